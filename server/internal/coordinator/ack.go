@@ -38,13 +38,13 @@ func (c *Coordinator) Acknowledge(ctx context.Context, a *Ack) *errcode.Error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.share == nil {
+	if g.sender == nil {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("group %s has no queue subscriptions", a.Of.Group), "commit positions with COMMIT")
 	}
 	if a.Accepted != nil {
 		a.Accepted()
 	}
-	g.share.acknowledgeLocked(a, []deliveredRecord{{a.Of.Offset, a.Of.Attempt}})
+	g.sender.acknowledgeLocked(a, []deliveredRecord{{a.Of.Offset, a.Of.Attempt}})
 	return nil
 }
 
@@ -55,7 +55,7 @@ type deliveredRecord struct {
 }
 
 // acknowledgeLocked applies the same report about several records of the partition in a.
-func (s *sharing) acknowledgeLocked(a *Ack, records []deliveredRecord) {
+func (s *sender) acknowledgeLocked(a *Ack, records []deliveredRecord) {
 	if !s.deferLocked(a, records) {
 		s.applyAllLocked(a, records)
 	}
@@ -67,7 +67,7 @@ const deferredMax = 1 << 16
 
 // deferLocked reports whether acknowledgements have to wait, and queues them. They wait if a former coordinator has
 // delivered their records, and this broker has not seen these records yet. The caller may not block.
-func (s *sharing) deferLocked(a *Ack, records []deliveredRecord) bool {
+func (s *sender) deferLocked(a *Ack, records []deliveredRecord) bool {
 	env := s.group.env
 	if a.Of.Run == env.run || !env.broker.InCluster() {
 		return false
@@ -87,7 +87,7 @@ func (s *sharing) deferLocked(a *Ack, records []deliveredRecord) bool {
 }
 
 // isUnseenLocked reports whether the log must be opened or refreshed to decide if it has a record.
-func (s *sharing) isUnseenLocked(p *sharedPartition, off record.Offset) bool {
+func (s *sender) isUnseenLocked(p *sharedPartition, off record.Offset) bool {
 	log := p.openLog(s.group.env)
 	if log == nil {
 		return true
@@ -97,7 +97,7 @@ func (s *sharing) isUnseenLocked(p *sharedPartition, off record.Offset) bool {
 }
 
 // applyDeferred refreshes the logs of deferred acknowledgements and applies these, until there are none.
-func (s *sharing) applyDeferred() {
+func (s *sender) applyDeferred() {
 	env := s.group.env
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
@@ -120,7 +120,7 @@ func (s *sharing) applyDeferred() {
 	s.deferred = nil
 }
 
-func (s *sharing) applyAllLocked(a *Ack, records []deliveredRecord) {
+func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 	p, now := s.partitionOfLocked(&a.Of), time.Now()
 	before := s.openingsLocked(p)
 	known := p != nil && s.group.set.Records.Explicit && a.Of.SameGeneration(p.stamp)
@@ -166,7 +166,7 @@ type openings struct {
 	full  bool // no new records are read
 }
 
-func (s *sharing) openingsLocked(p *sharedPartition) openings {
+func (s *sender) openingsLocked(p *sharedPartition) openings {
 	o := openings{save: !s.saving.due.IsZero(), room: s.members.HasRoom()}
 	if p != nil {
 		_, o.again = p.records.Again()
@@ -176,11 +176,11 @@ func (s *sharing) openingsLocked(p *sharedPartition) openings {
 }
 
 // findLocked returns the partition of a delivery, or nil if the group does not have it.
-func (s *sharing) findLocked(d *jetstream.Delivery) *sharedPartition {
+func (s *sender) findLocked(d *jetstream.Delivery) *sharedPartition {
 	topic := s.replies.streams[d.Stream]
 	if topic == "" {
 		for _, p := range s.parts.list {
-			s.replies.streams[string(jetstream.AppendStream(nil, p.at.Topic))] = p.at.Topic
+			s.replies.streams[string(jetstream.AppendStream(nil, p.name.Topic))] = p.name.Topic
 		}
 		topic = s.replies.streams[d.Stream]
 	}
@@ -189,12 +189,12 @@ func (s *sharing) findLocked(d *jetstream.Delivery) *sharedPartition {
 
 // partitionOfLocked works like findLocked. If no member has used the partition's log in this term, the log is opened,
 // and the group is unlocked meanwhile.
-func (s *sharing) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
+func (s *sender) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
 	p := s.findLocked(d)
 	if p == nil || p.log != nil {
 		return p
 	}
-	at := p.at
+	at := p.name
 	t := s.group.env.broker.Topics().Lookup([]byte(at.Topic))
 	if !hasPartition(t, p.topicID, at.ID) {
 		return p
@@ -214,7 +214,7 @@ type Acks struct {
 	changes uint64 // of the coordinator, when group was found
 	group   *Group // nil: Start was not called
 	names   []byte // of the stream and the group, as in the reply subjects
-	of      Ack    // the newest one
+	newest  Ack    // the newest one
 	records []deliveredRecord
 }
 
@@ -223,7 +223,7 @@ type Acks struct {
 func (k *Acks) Start(c *Coordinator, subject []byte, a *Ack) {
 	changes := c.Changes()
 	g := c.groups.get(a.Of.Group)
-	k.changes, k.group, k.of = changes, g, Ack{Of: a.Of}
+	k.changes, k.group, k.newest = changes, g, Ack{Of: a.Of}
 	k.names = append(k.names[:0], jetstream.DeliveryNames(subject)...)
 }
 
@@ -235,14 +235,14 @@ func (k *Acks) Add(subject []byte) bool {
 	if k.group == nil || !bytes.HasPrefix(subject, k.names) || k.changes != k.group.env.changes.Load() || k.group.env.ctx.Err() != nil {
 		return false
 	}
-	d := k.of.Of
+	d := k.newest.Of
 	if !d.ParseNumbers(subject[len(k.names):]) {
 		return false
 	}
-	if of := &k.of.Of; d.Partition != of.Partition || d.Generation != of.Generation || d.Run != of.Run {
+	if of := &k.newest.Of; d.Partition != of.Partition || d.Generation != of.Generation || d.Run != of.Run {
 		k.Flush()
 	}
-	k.of.Of, k.records = d, append(k.records, deliveredRecord{d.Offset, d.Attempt})
+	k.newest.Of, k.records = d, append(k.records, deliveredRecord{d.Offset, d.Attempt})
 	return true
 }
 
@@ -253,12 +253,12 @@ func (k *Acks) Flush() {
 	}
 	k.group.mu.Lock()
 	defer k.group.mu.Unlock()
-	k.group.share.acknowledgeLocked(&k.of, k.records)
+	k.group.sender.acknowledgeLocked(&k.newest, k.records)
 	k.records = k.records[:0]
 }
 
 // applyLocked returns false if the report has no effect.
-func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
+func (s *sender) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if a.Kind != jetstream.Acked && a.Of.Run != s.group.env.run {
 		return false // it is about a delivery of an earlier term, and this one has the same number
 	}
@@ -280,7 +280,7 @@ func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 }
 
 // applyToRecordLocked applies a report to the one record that it names.
-func (s *sharing) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, now time.Time) bool {
+func (s *sender) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, now time.Time) bool {
 	off := a.Of.Offset
 	switch a.Kind {
 	case jetstream.Refused:
@@ -297,7 +297,7 @@ func (s *sharing) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, n
 }
 
 // stampLocked makes acknowledgements of earlier deliveries void, if the group was moved or the topic created again.
-func (s *sharing) stampLocked(p *sharedPartition) {
+func (s *sender) stampLocked(p *sharedPartition) {
 	if s.api.name != "" { // JetStream's clients expect consumer sequences from 1 on, as long as nothing was moved
 		p.stamp = p.moves
 		return
@@ -308,7 +308,7 @@ func (s *sharing) stampLocked(p *sharedPartition) {
 }
 
 // subjectLocked returns the reply subject of a record that is being delivered.
-func (s *sharing) subjectLocked(p *sharedPartition, from *source.Source) []byte {
+func (s *sender) subjectLocked(p *sharedPartition, from *source.Source) []byte {
 	if !s.group.set.Records.Explicit && s.api.name == "" {
 		return nil
 	}
@@ -317,7 +317,7 @@ func (s *sharing) subjectLocked(p *sharedPartition, from *source.Source) []byte 
 		pending = source.Pending(p.log, p.records.Next())
 	}
 	d := jetstream.Delivery{
-		Stream: p.at.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.Offset) + 1, Partition: p.at.ID, Offset: from.Offset,
+		Stream: p.name.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.Offset) + 1, Partition: p.name.ID, Offset: from.Offset,
 		Generation: p.stamp, Count: s.replies.delivered + 1, Time: from.Record.Timestamp, Run: s.group.env.run, Pending: pending,
 	}
 	if s.api.name != "" {

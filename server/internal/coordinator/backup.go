@@ -35,8 +35,8 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	e := entry.Entry{Topics: g.topics.patternsLocked()}
-	if g.share != nil {
-		g.share.snapshotLocked(&e)
+	if g.sender != nil {
+		g.sender.snapshotLocked(&e)
 	}
 	for _, p := range g.positions.confirmedLocked() {
 		e.Positions = append(e.Positions, g.exportLocked(p))
@@ -78,10 +78,10 @@ func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.E
 // exportLocked returns a position with the acknowledgements that are about to be stored.
 func (g *Group) exportLocked(stored group.StoredPosition) entry.Position {
 	e := g.entryPosition(stored)
-	if g.share == nil {
+	if g.sender == nil {
 		return e
 	}
-	p := g.share.parts.byName[stored.Partition]
+	p := g.sender.parts.byName[stored.Partition]
 	if p == nil || p.topicID != e.TopicID {
 		return e
 	}
@@ -119,7 +119,7 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 	}
 	stored := make(chan *errcode.Error, 1)
 	g.mu.Lock()
-	result = backup.RestoreGroup{Differs: !maps.Equal(g.meta.Settings, from.Settings), Refused: g.kind != set.Share}
+	result = backup.RestoreGroup{Differs: !maps.Equal(g.meta.Settings, from.Settings), Refused: g.share != set.Share}
 	if !result.Refused {
 		if fault = g.importLocked(recode[entry.Entry](from.State)); fault == nil {
 			g.snapshotLocked(func(err *errcode.Error) { stored <- err })
@@ -166,12 +166,12 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 		}
 		return nil
 	}
-	g.share.importLocked(positions, &state)
+	g.sender.importLocked(positions, &state)
 	return nil
 }
 
 // importLocked adds the progress of a backup in the partitions of positions.
-func (s *sharing) importLocked(positions []group.StoredPosition, state *entry.State) {
+func (s *sender) importLocked(positions []group.StoredPosition, state *entry.State) {
 	for _, p := range positions {
 		if old := s.parts.byName[p.Partition]; old != nil { // of a deleted topic
 			s.removeWithTopicLocked(old)

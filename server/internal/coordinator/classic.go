@@ -11,9 +11,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
-// kafkaGroup is the memberKind of Kafka's classic protocol, whose members assign the partitions themselves. The group's
+// classicMembers is the memberKind of Kafka's classic protocol, whose members assign the partitions themselves. The group's
 // lock guards it.
-type kafkaGroup struct {
+type classicMembers struct {
 	group     *groupCore
 	state     *classic.Group
 	saved     *classic.Record            // the last one in the state log; may be nil
@@ -25,39 +25,39 @@ type kafkaGroup struct {
 }
 
 // classicLocked returns the members with Kafka's classic protocol, and adds that kind to the group if necessary.
-func (g *Group) classicLocked() *kafkaGroup {
+func (g *Group) classicLocked() *classicMembers {
 	for _, kind := range g.kinds {
-		if k, ok := kind.(*kafkaGroup); ok {
+		if k, ok := kind.(*classicMembers); ok {
 			return k
 		}
 	}
-	k := &kafkaGroup{group: &g.groupCore, state: classic.New(time.Now(), classic.Record{}), waiting: make(map[classic.Ticket]chan classic.Answer)}
+	k := &classicMembers{group: &g.groupCore, state: classic.New(time.Now(), classic.Record{}), waiting: make(map[classic.Ticket]chan classic.Answer)}
 	g.kinds = append(g.kinds, k)
 	return k
 }
 
 // restoreLocked takes the members of an earlier term.
-func (k *kafkaGroup) restoreLocked(saved *classic.Record) {
+func (k *classicMembers) restoreLocked(saved *classic.Record) {
 	k.state = classic.New(time.Now(), *saved)
 	k.save(saved)
 	k.runLocked()
 }
 
-func (k *kafkaGroup) statusLocked() memberStatus {
+func (k *classicMembers) statusLocked() memberStatus {
 	n := k.state.Members()
 	return memberStatus{protocol: "Kafka's protocol", active: n, total: n, generation: int64(k.state.Head().Generation), used: k.used, assigned: k.owners}
 }
 
-func (k *kafkaGroup) subscribesLocked(topic string) bool { return k.state.Subscribes(topic) }
+func (k *classicMembers) subscribesLocked(topic string) bool { return k.state.Subscribes(topic) }
 
-func (k *kafkaGroup) ownerLocked(at group.Partition) string {
+func (k *classicMembers) ownerLocked(at group.Partition) string {
 	if id := k.owners[at]; k.state.Has(id) {
 		return id
 	}
 	return ""
 }
 
-func (k *kafkaGroup) describeLocked(info *answer.GroupInfo) {
+func (k *classicMembers) describeLocked(info *answer.GroupInfo) {
 	r, state := k.state.Record(), k.state.State()
 	info.Kafka = &answer.KafkaInfo{State: string(state), ProtocolType: r.Type, Protocol: r.Protocol}
 	if info.Settled = state == classic.Stable; !info.Settled {
@@ -79,7 +79,7 @@ func (k *kafkaGroup) describeLocked(info *answer.GroupInfo) {
 	}
 }
 
-func (k *kafkaGroup) describeKafkaLocked(d *KafkaView, withMembers bool) {
+func (k *classicMembers) describeKafkaLocked(d *KafkaGroup, withMembers bool) {
 	d.State = k.state.State()
 	d.Record = k.state.Head()
 	if withMembers && k.state.Members() > 0 {
@@ -87,12 +87,12 @@ func (k *kafkaGroup) describeKafkaLocked(d *KafkaView, withMembers bool) {
 	}
 }
 
-func (k *kafkaGroup) tickLocked(now time.Time) {
+func (k *classicMembers) tickLocked(now time.Time) {
 	k.state.Tick(now)
 	k.runLocked()
 }
 
-func (k *kafkaGroup) endLocked(e ending) {
+func (k *classicMembers) endLocked(e ending) {
 	switch e.cause {
 	case termEnded: // the members are stored, and continue at the next coordinator
 		return
@@ -104,10 +104,10 @@ func (k *kafkaGroup) endLocked(e ending) {
 	k.runLocked()
 }
 
-func (k *kafkaGroup) snapshotLocked(e *entry.Entry) { e.Classic = k.saved }
+func (k *classicMembers) snapshotLocked(e *entry.Entry) { e.Classic = k.saved }
 
 // runLocked carries out the effects of the state machine.
-func (k *kafkaGroup) runLocked() {
+func (k *classicMembers) runLocked() {
 	effects := k.state.Effects()
 	for _, s := range effects.Stores {
 		k.save(&s.Record)
@@ -131,7 +131,7 @@ func (k *kafkaGroup) runLocked() {
 }
 
 // noteStored passes the outcome of an entry to the state machine.
-func (k *kafkaGroup) noteStored(serial uint64, err *errcode.Error) {
+func (k *classicMembers) noteStored(serial uint64, err *errcode.Error) {
 	if err != nil && k.group.env.stateLog.Ended() == nil {
 		k.group.env.log.Error("the members of a consumer group were not stored; they join again", "group", k.group.meta.Name, "err", err)
 	}
@@ -141,7 +141,7 @@ func (k *kafkaGroup) noteStored(serial uint64, err *errcode.Error) {
 	k.runLocked()
 }
 
-func (k *kafkaGroup) save(r *classic.Record) {
+func (k *classicMembers) save(r *classic.Record) {
 	before := k.committed
 	k.saved, k.owners, k.committed = r, make(map[group.Partition]string), make(map[string]time.Time)
 	for _, m := range r.Members {

@@ -14,7 +14,7 @@ import (
 
 // commit is a change of positions at the request of a client.
 type commit struct {
-	sender        *Membership            // nil: it has not sent JOIN
+	origin        *Membership            // nil: it has not sent JOIN
 	before, after []group.StoredPosition // without a TopicID, there is no position
 	inSnapshot    bool                   // another entry has the new positions, too
 	outcome       atomic.Int32
@@ -28,9 +28,9 @@ const (
 )
 
 // newCommitLocked notes the positions that are about to change.
-func (ps *positionSet) newCommitLocked(sender *Membership, positions []group.Position) *commit {
+func (ps *positionSet) newCommitLocked(origin *Membership, positions []group.Position) *commit {
 	ps.finishCommitsLocked()
-	c := &commit{sender: sender, before: make([]group.StoredPosition, len(positions))}
+	c := &commit{origin: origin, before: make([]group.StoredPosition, len(positions))}
 	for i, p := range positions {
 		c.before[i] = ps.group.state.Stored(p.Partition)
 	}
@@ -132,11 +132,11 @@ func (ps *positionSet) confirmedLocked() []group.StoredPosition {
 
 // withoutPendingAcksLocked lowers positions to the stored acknowledgements. Others are not taken back, but retried.
 func (g *Group) withoutPendingAcksLocked(all []group.StoredPosition) []group.StoredPosition {
-	if g.share == nil || g.meta.Volatile {
+	if g.sender == nil || g.meta.Volatile {
 		return all
 	}
 	for i, stored := range all {
-		if p := g.share.parts.byName[stored.Partition]; p != nil {
+		if p := g.sender.parts.byName[stored.Partition]; p != nil {
 			all[i].Next = min(stored.Next, p.stored.position())
 		}
 	}
@@ -148,6 +148,6 @@ func (g *Group) withoutPendingAcksLocked(all []group.StoredPosition) []group.Sto
 func (g *Group) awaitsCommitLocked() bool {
 	g.positions.finishCommitsLocked()
 	return len(g.native.members) > 0 && slices.ContainsFunc(g.positions.commits, func(c *commit) bool {
-		return c.sender == nil || g.native.members[c.sender.ID] != c.sender.member
+		return c.origin == nil || g.native.members[c.origin.ID] != c.origin.member
 	})
 }

@@ -43,7 +43,7 @@ type GivenUp struct {
 // SetStreams makes the groups call s from now on.
 func (c *Coordinator) SetStreams(s Streams) { c.env.streams.Store(&s) }
 
-// apiConsumer is the part of sharing for JetStream's API.
+// apiConsumer is the part of sender for JetStream's API.
 type apiConsumer struct {
 	name     string          // empty: the API has not created the group
 	pushes   bool            // records are sent without requests
@@ -75,7 +75,7 @@ func (c *Coordinator) DeadLetterTopic(name string, set group.Settings) string {
 }
 
 // nextLocked works like the method of p, within the limits of a consumer.
-func (s *sharing) nextLocked(p *sharedPartition) (from *source.Source, at record.Offset, ok bool) {
+func (s *sender) nextLocked(p *sharedPartition) (from *source.Source, at record.Offset, ok bool) {
 	from, at, ok = p.nextLocked()
 	if !ok || s.api.name == "" || from != &p.fresh || from.Loaded {
 		return from, at, ok
@@ -89,7 +89,7 @@ func (s *sharing) nextLocked(p *sharedPartition) (from *source.Source, at record
 
 // isFullLocked reports whether a consumer has max_ack_pending records without an acknowledgement. Records that wait for
 // their next delivery count, too, so a limit of 1 keeps the order.
-func (s *sharing) isFullLocked() bool {
+func (s *sender) isFullLocked() bool {
 	set := &s.group.set.Records
 	if s.api.name == "" || !set.Explicit || set.KeyOrder {
 		return false
@@ -101,20 +101,20 @@ func (s *sharing) isFullLocked() bool {
 	return open >= set.InFlightMax
 }
 
-// blockSatedLocked blocks a member that has no request for records, and reports whether it is one. Reading ahead for it
+// blockUnaskedLocked blocks a member that has no request for records, and reports whether it is one. Reading ahead for it
 // would apply a filter and a limit that may change before the next request.
-func (s *sharing) blockSatedLocked(m *Consumer) bool {
-	sated := m.waits != nil && !m.waits.Wants()
-	if sated {
+func (s *sender) blockUnaskedLocked(m *Consumer) bool {
+	unasked := m.waiter != nil && !m.waiter.Wants()
+	if unasked {
 		s.members.Block(m.id, true)
 	}
-	return sated
+	return unasked
 }
 
 // trimLocked ends the deliveries of records that were removed, so that they do not count for the group's limit. A
 // consumer also does that for records below the start of the log.
-func (s *sharing) trimLocked(p *sharedPartition) {
-	if p.log == nil || s.positions.restored[p.at] {
+func (s *sender) trimLocked(p *sharedPartition) {
+	if p.log == nil || s.positions.restored[p.name] {
 		return
 	}
 	if s.api.name != "" {
@@ -128,7 +128,7 @@ func (s *sharing) trimLocked(p *sharedPartition) {
 }
 
 // updateAloneLocked handles the timeouts of a consumer without members, whose clients may still work on records.
-func (s *sharing) updateAloneLocked(now time.Time) {
+func (s *sender) updateAloneLocked(now time.Time) {
 	if s.api.name == "" || len(s.consumers) > 0 || s.group.deleted {
 		return
 	}
@@ -141,7 +141,7 @@ func (s *sharing) updateAloneLocked(now time.Time) {
 const causeTerminated = "a member ended it (+TERM)"
 
 // terminateLocked gives a record up at the request of a client. It returns false if that has no effect.
-func (s *sharing) terminateLocked(p *sharedPartition, a *Ack, attempt int) bool {
+func (s *sender) terminateLocked(p *sharedPartition, a *Ack, attempt int) bool {
 	off, cause := a.Of.Offset, causeTerminated
 	if a.Reason != "" {
 		cause += ": " + a.Reason
@@ -156,26 +156,26 @@ func (s *sharing) terminateLocked(p *sharedPartition, a *Ack, attempt int) bool 
 }
 
 // reportFailureLocked reports a record that was delivered too often.
-func (s *sharing) reportFailureLocked(p *sharedPartition, f group.Failure) {
+func (s *sender) reportFailureLocked(p *sharedPartition, f group.Failure) {
 	if !strings.HasPrefix(f.Cause, causeTerminated) {
 		s.reportLocked(p, f.Offset, GivenUp{Deliveries: f.Attempts})
 	}
 }
 
-func (s *sharing) reportLocked(p *sharedPartition, off record.Offset, g GivenUp) {
+func (s *sender) reportLocked(p *sharedPartition, off record.Offset, g GivenUp) {
 	if to := s.group.env.streams.Load(); to != nil && s.api.name != "" {
-		g.Topic, g.Consumer, g.Last.Stream = p.at.Topic, s.api.name, jetstream.Sequence(p.at.ID, off)
+		g.Topic, g.Consumer, g.Last.Stream = p.name.Topic, s.api.name, jetstream.Sequence(p.name.ID, off)
 		(*to).GaveUp(g)
 	}
 }
 
 // isPulled reports whether clients ask for the group's records, and so are no members while they work on them.
-func (s *sharing) isPulled() bool {
+func (s *sender) isPulled() bool {
 	return s.api.name != "" && !s.api.pushes && s.group.set.Records.Explicit
 }
 
 // isBusyLocked reports whether clients that are no members work on records, or will get some after a delay or a pause.
-func (s *sharing) isBusyLocked(now time.Time) bool {
+func (s *sender) isBusyLocked(now time.Time) bool {
 	if now.Before(s.api.pauseEnd) {
 		return true
 	}

@@ -25,16 +25,16 @@ type Options struct {
 	Logger       *slog.Logger
 }
 
-// Home is the partition of __groups whose groups a coordinator runs, and its way to the groups of other partitions.
-type Home interface {
+// Partition is the partition of __groups whose groups a coordinator runs, and its way to the groups of other partitions.
+type Partition interface {
 	ID() partition.ID
 	// Leader returns the leader of the partition, and a channel that is closed when it changes.
 	Leader() (int32, <-chan struct{})
 	// Groups reads the groups of the partition.
 	Groups(ctx context.Context, store metadata.Store) ([]catalog.Group, error)
-	// Claim makes this the home of a group that is about to be created. It returns ErrMoved if that is another one.
+	// Claim makes this the coordinator partition of a group that is about to be created. It returns ErrMoved if that is another one.
 	Claim(ctx context.Context, group string) *errcode.Error
-	// Announce is called after Claim for the first group. It returns nil if no stream is trimmed without asking the home.
+	// Announce is called after Claim for the first group. It returns nil if no stream is trimmed without asking the coordinator partition.
 	Announce(ctx context.Context) *errcode.Error
 	// PositionsOf calls StoredPositions of the group's coordinator.
 	PositionsOf(ctx context.Context, group string) ([]group.StoredPosition, *errcode.Error)
@@ -58,13 +58,13 @@ type Coordinator struct {
 const writeTimeoutMin = 10 * time.Second
 
 // New returns a coordinator, which loads the groups in the background. Requests wait for that.
-func New(o Options, home Home) *Coordinator {
-	env := &environment{home: home, broker: o.Broker, subjects: o.Subjects, log: o.Logger, run: rand.Int64N(jetstream.RunMax)}
+func New(o Options, part Partition) *Coordinator {
+	env := &environment{partition: part, broker: o.Broker, subjects: o.Subjects, log: o.Logger, run: rand.Int64N(jetstream.RunMax)}
 	groups := newRegistry(env)
 	load := &loader{
 		env:     env,
 		groups:  groups,
-		storage: groupsStorage{o.Broker, home.ID()},
+		storage: groupsStorage{o.Broker, part.ID()},
 		machine: groupsMachine{groups: groups, log: o.Logger},
 	}
 	env.stateLog = statelog.New(statelog.Options{

@@ -113,8 +113,8 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	g.meta.Settings, g.meta.Consumer, g.meta.Owner, g.meta.Version, g.set = meta.Settings, meta.Consumer, meta.Owner, meta.Version, set
 	g.meta.TopicID = meta.TopicID
 	g.meta.Transient = false // the settings are worth keeping
-	if g.share != nil {
-		g.share.alterLocked(before)
+	if g.sender != nil {
+		g.sender.alterLocked(before)
 	}
 	g.scheduleLocked(0)
 	return nil

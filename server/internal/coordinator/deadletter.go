@@ -32,7 +32,7 @@ type deadLetters struct {
 	box *semaphore.Weighted
 
 	queue    []deadLetter    // to be stored
-	burying  bool            // a goroutine stores them
+	storing  bool            // a goroutine stores them
 	failure  error           // of the last attempt to store them
 	redriven deadletter.Ends // up to where GROUP REDRIVE has read them
 	unsaved  bool            // redriven is not stored
@@ -41,8 +41,8 @@ type deadLetters struct {
 
 // letterProgress is how dead letters change the progress of their group.
 type letterProgress interface {
-	// buriedLocked marks the record of a letter as done.
-	buriedLocked(l deadLetter, now time.Time)
+	// finishLetterLocked marks the record of a letter as done.
+	finishLetterLocked(l deadLetter, now time.Time)
 	// answerSoonLocked stores the progress without delay, and then calls the answers.
 	answerSoonLocked(answers []func(*errcode.Error))
 	saveLocked(done func(*errcode.Error))
@@ -57,13 +57,13 @@ type report struct {
 
 // giveUpLocked ends the delivery of records that have failed too often. With a topic for dead letters they stay in
 // flight until they are stored there.
-func (s *sharing) giveUpLocked(p *sharedPartition, now time.Time) {
+func (s *sender) giveUpLocked(p *sharedPartition, now time.Time) {
 	for _, f := range p.records.TakeFailures() {
 		s.group.env.log.Warn("consumer group gives a record up", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(f.Offset),
 			"attempts", f.Attempts, "cause", f.Cause, "dead_letter", s.group.set.Records.DeadLetter)
 		s.reportFailureLocked(p, f)
 		if s.group.set.Records.DeadLetter == "" {
-			s.buriedLocked(deadLetter{p, f}, now)
+			s.finishLetterLocked(deadLetter{p, f}, now)
 			continue
 		}
 		s.letters.addLocked(deadLetter{p, f})
@@ -71,7 +71,7 @@ func (s *sharing) giveUpLocked(p *sharedPartition, now time.Time) {
 	s.letters.startLocked()
 }
 
-func (s *sharing) buriedLocked(l deadLetter, now time.Time) {
+func (s *sender) finishLetterLocked(l deadLetter, now time.Time) {
 	if !l.part.removed && l.part.records.Ack(l.Offset) {
 		s.counts.givenUp, s.counts.givenUpAt = s.counts.givenUp+1, now.UnixMilli()
 		s.changedLocked(l.part, now)
@@ -85,8 +85,8 @@ func (dl *deadLetters) addLocked(l deadLetter) { dl.queue = append(dl.queue, l) 
 
 // startLocked starts the goroutine that stores the queued letters, unless it runs.
 func (dl *deadLetters) startLocked() {
-	if len(dl.queue) > 0 && !dl.burying {
-		dl.burying = true
+	if len(dl.queue) > 0 && !dl.storing {
+		dl.storing = true
 		dl.group.env.tasks.Go(dl.run)
 	}
 }
@@ -112,7 +112,7 @@ func (dl *deadLetters) run() {
 		now := time.Now()
 		for i, err := range errs {
 			if err == nil {
-				dl.progress.buriedLocked(all[i], now)
+				dl.progress.finishLetterLocked(all[i], now)
 				continue
 			}
 			dl.queue, failed = append(dl.queue, all[i]), err // the next ones may have less trouble
@@ -166,14 +166,14 @@ func (dl *deadLetters) dequeue() (all []deadLetter, failures []deadletter.Failed
 		switch {
 		case l.part.removed || l.part.records.State(l.Offset) != group.InFlight: // the group was moved, or the record acknowledged after all
 		case box.Topic == "":
-			dl.progress.buriedLocked(l, time.Now())
+			dl.progress.finishLetterLocked(l, time.Now())
 		default:
 			all = append(all, l)
 			failures = append(failures, deadletter.Failed{Failure: l.Failure, Log: l.part.log, Copy: l.part.records.Copies()[l.Offset], IsCopyOnly: l.part.copyLocked(l.Offset) != nil})
 		}
 	}
 	dl.releaseReportsLocked()
-	if dl.burying = len(all) > 0; !dl.burying {
+	if dl.storing = len(all) > 0; !dl.storing {
 		dl.failure = nil
 	}
 	return all, failures, box
@@ -184,11 +184,11 @@ func (dl *deadLetters) boxLocked() deadletter.Box {
 	box := deadletter.Box{Broker: g.env.broker, Logger: g.env.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter, Ends: dl.redriven}
 	owner := g.meta.Owner
 	box.Check = func(alters bool) *errcode.Error {
-		return g.env.home.CheckLetters(owner, box.Group, box.Topic, alters)
+		return g.env.partition.CheckLetters(owner, box.Group, box.Topic, alters)
 	}
 	for _, p := range dl.parts.list {
-		if p.at.ID == 0 {
-			box.Sources = append(box.Sources, p.at.Topic)
+		if p.name.ID == 0 {
+			box.Sources = append(box.Sources, p.name.Topic)
 		}
 	}
 	return box
@@ -239,8 +239,8 @@ func (g *Group) keepLetters() {
 		g.mu.Unlock()
 		return
 	}
-	g.share.letters.followTopicLocked()
-	box := g.share.letters.boxLocked()
+	g.sender.letters.followTopicLocked()
+	box := g.sender.letters.boxLocked()
 	g.mu.Unlock()
 	box.Keep(g.env.ctx)
 }

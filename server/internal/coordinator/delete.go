@@ -74,8 +74,8 @@ func (g *Group) afterDelete(err error) {
 	if err != nil {
 		g.deleted = false
 		g.scheduleLocked(0)
-		if g.share != nil && len(g.native.members) > 0 {
-			g.share.startLocked()
+		if g.sender != nil && len(g.native.members) > 0 {
+			g.sender.startLocked()
 		}
 		return
 	}
@@ -114,7 +114,7 @@ func (g *Group) expireLocked(now time.Time) {
 	if _, expires := g.lifeLeftLocked(now); !expires {
 		return
 	}
-	if g.share != nil && g.share.isBusyLocked(now) {
+	if g.sender != nil && g.sender.isBusyLocked(now) {
 		g.idleFrom = now
 	}
 	env := g.env

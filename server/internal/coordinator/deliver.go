@@ -27,7 +27,7 @@ func (p *sharedPartition) nextLocked() (from *source.Source, at record.Offset, o
 }
 
 // deliver sends records of one partition while members have room, up to a limit.
-func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
+func (s *sender) deliver(ctx context.Context, p *sharedPartition) {
 	g := s.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -79,7 +79,7 @@ func (p *sharedPartition) pauseSourcesLocked(inUse *source.Source) {
 }
 
 // readLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
-func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset) error {
+func (s *sender) readLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset) error {
 	filter := s.filter
 	if from == &p.again {
 		if c := p.copyLocked(at); c != nil {
@@ -101,7 +101,7 @@ func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *sour
 
 // readAgainLocked reads a record that was read before, whatever the filter selects now. It counts the new records that
 // the filter selects as pending.
-func (s *sharing) readAgainLocked(ctx context.Context, p *sharedPartition, at record.Offset) error {
+func (s *sender) readAgainLocked(ctx context.Context, p *sharedPartition, at record.Offset) error {
 	f, next, selected := s.filter, p.records.Next(), p.fresh.Selected
 	s.group.mu.Unlock()
 	defer s.group.mu.Lock()
@@ -117,7 +117,7 @@ func (s *sharing) readAgainLocked(ctx context.Context, p *sharedPartition, at re
 
 // skipDamageLocked moves the cursor past the damaged records that err reports, if any. It unlocks the group for that,
 // because it reads the log.
-func (s *sharing) skipDamageLocked(ctx context.Context, from *source.Source, err error) {
+func (s *sender) skipDamageLocked(ctx context.Context, from *source.Source, err error) {
 	if _, isDamage := errors.AsType[*logio.CorruptError](err); !isDamage {
 		return
 	}
@@ -127,7 +127,7 @@ func (s *sharing) skipDamageLocked(ctx context.Context, from *source.Source, err
 }
 
 // passLocked goes on after no record could be read at an offset. It returns false if it must be tried again later.
-func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.Offset, err error) bool {
+func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.Offset, err error) bool {
 	var damage *logio.CorruptError
 	var truncated *commitlog.TruncatedError
 	start := p.log.Log().Stats().LogStart
@@ -180,7 +180,7 @@ func hashKey(rules *group.Rules, r *record.Record) uint64 {
 }
 
 // sendLocked sends the record of a source to a member. It returns false if none has room.
-func (s *sharing) sendLocked(p *sharedPartition, from *source.Source, now time.Time) bool {
+func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Time) bool {
 	if from == &p.fresh && !from.Allowed {
 		if from.Offset < p.records.Next() || !p.records.Read(from.Offset, hashKey(&s.group.set.Records.Rules, &from.Record)) {
 			from.Loaded = false
@@ -210,7 +210,7 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source.Source, now time.T
 		m := s.consumers[id]
 		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, Reply: s.subjectLocked(p, from)}
 		s.out.Number, s.out.Explicit = s.replies.delivered+1, s.group.set.Records.Explicit
-		sent := m.to.Send(&s.out)
+		sent := m.receiver.Send(&s.out)
 		if sent == Ended && s.isPacedLocked(m) { // Leave or Disconnect follows, which has the reason for the end
 			sent = Full
 		}
@@ -233,7 +233,7 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source.Source, now time.T
 				s.leaveLocked(m)
 			}
 			from.Loaded = false
-			return !s.blockSatedLocked(m)
+			return !s.blockUnaskedLocked(m)
 		}
 	}
 }

@@ -38,8 +38,8 @@
 // # A coordinator changes
 //
 // A coordinator.Coordinator and its streams.Service last for one term (term.go). The term ends with the
-// leadership of their home, or when the replicas do not confirm an entry. roster.Home then replaces the coordinator,
-// whose members join again. Other brokers close their relays to that home when the leader changes. The leader epoch
+// leadership of their coordinator partition, or when the replicas do not confirm an entry. roster.Home then replaces the coordinator,
+// whose members join again. Other brokers close their relays to that coordinator partition when the leader changes. The leader epoch
 // fences entries; changes of the metadata and trims follow Coordinator.Confirm.
 //
 // # Lock order

@@ -23,17 +23,17 @@ import (
 // environment is what all groups of a coordinator use. It has no way to the groups. Its fields are immutable or safe for
 // concurrent use.
 type environment struct {
-	home     Home
-	broker   *broker.Broker
-	subjects *subjectindex.Set
-	log      *slog.Logger
-	stateLog *statelog.Log
-	logs     *logTracker
-	ctx      context.Context // ends with the term, or with Close
-	tasks    taskset.Set
-	run      int64                   // random, see jetstream.Delivery
-	changes  atomic.Uint64           // see Coordinator.Changes
-	streams  atomic.Pointer[Streams] // nil: SetStreams was not called
+	partition Partition
+	broker    *broker.Broker
+	subjects  *subjectindex.Set
+	log       *slog.Logger
+	stateLog  *statelog.Log
+	logs      *logTracker
+	ctx       context.Context // ends with the term, or with Close
+	tasks     taskset.Set
+	run       int64                   // random, see jetstream.Delivery
+	changes   atomic.Uint64           // see Coordinator.Changes
+	streams   atomic.Pointer[Streams] // nil: SetStreams was not called
 }
 
 // prepareConsumer is called before a group is stored. It keeps earlier versions away from settings that they would ignore.
@@ -99,7 +99,7 @@ func (env *environment) streamID(name string) string {
 // readersChange calls Streams.ReadersChange for each topic, at the broker that runs its stream.
 func (env *environment) readersChange(ctx context.Context, topics ...string) *errcode.Error {
 	for _, topic := range topics {
-		if err := env.home.ReadersChange(ctx, topic); err != nil {
+		if err := env.partition.ReadersChange(ctx, topic); err != nil {
 			return err
 		}
 	}
@@ -107,7 +107,7 @@ func (env *environment) readersChange(ctx context.Context, topics ...string) *er
 }
 
 // address names the partition with the state of the groups.
-func (env *environment) address() string { return fmt.Sprintf("%s/%d", topicName, env.home.ID()) }
+func (env *environment) address() string { return fmt.Sprintf("%s/%d", topicName, env.partition.ID()) }
 
 // openLog returns the log of a partition, or nil if it is not open or its topic has another id now.
 func (env *environment) openLog(at group.Partition, topicID string) *commitlog.Partition {

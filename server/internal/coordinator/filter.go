@@ -21,13 +21,13 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 		return func() {}, nil
 	}
 	g.positions.storing++
-	parts := slices.Clone(g.share.parts.list)
+	parts := slices.Clone(g.sender.parts.list)
 	g.mu.Unlock()
 	resume = func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.positions.storing--
-		g.share.signal()
+		g.sender.signal()
 		g.scheduleLocked(0)
 	}
 	if err := g.env.readersChange(ctx, g.topicsRead()...); err != nil || before == nil {
@@ -39,7 +39,7 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 	passed := make([][]record.Offset, len(parts))
 	for i, p := range parts {
 		var err *errcode.Error
-		if passed[i], err = g.share.findPassed(ctx, p, before, patterns); err != nil {
+		if passed[i], err = g.sender.findPassed(ctx, p, before, patterns); err != nil {
 			return resume, err
 		}
 	}
@@ -52,7 +52,7 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 			}
 		}
 	}
-	g.share.saveLocked(func(err *errcode.Error) { stored <- err })
+	g.sender.saveLocked(func(err *errcode.Error) { stored <- err })
 	g.mu.Unlock()
 	return resume, <-stored
 }
@@ -61,13 +61,13 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 const passedMax = 100_000
 
 // findPassed returns the jobs that are done and that only the patterns after a change select.
-func (s *sharing) findPassed(ctx context.Context, p *sharedPartition, before, after []string) (passed []record.Offset, _ *errcode.Error) {
+func (s *sender) findPassed(ctx context.Context, p *sharedPartition, before, after []string) (passed []record.Offset, _ *errcode.Error) {
 	env := s.group.env
-	t := env.broker.Topics().Lookup([]byte(p.at.Topic))
+	t := env.broker.Topics().Lookup([]byte(p.name.Topic))
 	if t == nil || t.Meta.ID != p.topicID || t.Meta.Retention() != catalog.RetentionWork {
 		return nil, nil
 	}
-	log, fault := t.Partition(p.at.ID)
+	log, fault := t.Partition(p.name.ID)
 	if fault == nil {
 		fault = log.Refresh(ctx)
 	}

@@ -62,8 +62,8 @@ func (g *Group) forget(ref topicRef) {
 	if len(effects) == 0 {
 		return
 	}
-	if g.share != nil {
-		g.share.forgetLocked(ref)
+	if g.sender != nil {
+		g.sender.forgetLocked(ref)
 	}
 	g.positions.changed = true
 	g.runLocked(effects)
@@ -72,9 +72,9 @@ func (g *Group) forget(ref topicRef) {
 	}
 }
 
-func (s *sharing) forgetLocked(ref topicRef) {
+func (s *sender) forgetLocked(ref topicRef) {
 	for _, p := range append([]*sharedPartition(nil), s.parts.list...) {
-		if p.at.Topic == ref.name && p.topicID == ref.id {
+		if p.name.Topic == ref.name && p.topicID == ref.id {
 			s.removeWithTopicLocked(p)
 		}
 	}

@@ -21,7 +21,7 @@ type Group struct {
 	positions positionSet
 	topics    topicSet
 	native    nativeMembers
-	share     *sharing    // nil: members share partitions, and none was a queue subscription
+	sender    *sender     // nil: members share partitions, and none was a queue subscription
 	kinds     memberKinds // native, and each other kind that has used the group
 
 	admin      iolock.Mutex // held during changes of the metadata, without mu
@@ -32,14 +32,14 @@ type Group struct {
 type groupCore struct {
 	env     *environment
 	effects groupEffects
-	kind    group.Share // set.Share, which does not change
+	share   group.Share // set.Share, which does not change
 
 	mu        sync.Mutex
 	meta      catalog.Group // its name and id do not change
 	set       group.Settings
 	state     *group.Group
 	timer     *time.Timer
-	next      time.Time // when timer fires; zero: it does not
+	nextTick  time.Time // when timer fires; zero: it does not
 	idleFrom  time.Time // when the last member left
 	inherited bool      // the group was created in an earlier term
 	deleted   bool
@@ -62,13 +62,13 @@ func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
 		r.env.keepFailed(meta.Name, &set)
 	}
 	g := &Group{unregister: r.remove}
-	g.groupCore = groupCore{env: r.env, effects: g, meta: meta, set: set, kind: set.Share, state: group.New(), idleFrom: time.Now()}
+	g.groupCore = groupCore{env: r.env, effects: g, meta: meta, set: set, share: set.Share, state: group.New(), idleFrom: time.Now()}
 	g.positions = positionSet{group: &g.groupCore}
 	g.topics = topicSet{group: &g.groupCore, positions: &g.positions}
 	g.native = nativeMembers{group: &g.groupCore, topics: &g.topics}
 	g.kinds = memberKinds{&g.native}
 	if set.Share == group.ShareRecords {
-		g.share = newSharing(&g.groupCore, &g.positions, &g.topics, &g.native)
+		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)
 		if pattern, _, scoped := strings.Cut(meta.Name, ":"); scoped {
 			g.topics.patterns = map[string][]string{"": {pattern}} // topics that are created before the first member comes are read, too
 		}
@@ -77,13 +77,13 @@ func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
 }
 
 // sharesRecords reports whether each record goes to any member. Otherwise each partition belongs to one member.
-func (g *groupCore) sharesRecords() bool { return g.kind == group.ShareRecords }
+func (g *groupCore) sharesRecords() bool { return g.share == group.ShareRecords }
 
 // begin starts the time after which a group without members is deleted. Call it when the coordinator has the group.
 func (g *Group) begin() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.inherited && g.share != nil && g.share.isPulled() { // clients may work on records of the last term
+	if g.inherited && g.sender != nil && g.sender.isPulled() { // clients may work on records of the last term
 		g.idleFrom = g.idleFrom.Add(g.set.Records.AckWait)
 	}
 	if g.set.Inactive > 0 {

@@ -13,8 +13,8 @@ func (c *Coordinator) GivenUp() map[string]int64 {
 	counts := make(map[string]int64)
 	for _, g := range c.groups.all() {
 		g.mu.Lock()
-		if g.share != nil && g.share.counts.givenUp > 0 {
-			counts[g.meta.Name] = g.share.counts.givenUp
+		if g.sender != nil && g.sender.counts.givenUp > 0 {
+			counts[g.meta.Name] = g.sender.counts.givenUp
 		}
 		g.mu.Unlock()
 	}
@@ -45,7 +45,7 @@ func (g *Group) summary(ctx context.Context) answer.Summary {
 // filterLag corrects the lag in the summary of a group that gets only some subjects.
 func (g *Group) filterLag(ctx context.Context, s *answer.Summary) {
 	g.mu.Lock()
-	filtered := g.share != nil && g.share.filter.Text != ""
+	filtered := g.sender != nil && g.sender.filter.Text != ""
 	g.mu.Unlock()
 	if filtered && s.Lag > 0 {
 		if lag, err := g.lag(ctx); err == nil {
@@ -72,11 +72,11 @@ func (g *Group) summaryLocked() answer.Summary {
 		s.Lag += max(lag.Lag, 0)
 		s.Skipped += lag.Skipped
 	}
-	if g.share != nil {
-		s.GivenUp = g.share.counts.givenUp
+	if g.sender != nil {
+		s.GivenUp = g.sender.counts.givenUp
 	}
 	if g.set.Records.DeadLetter != "" {
-		box := g.share.letters.boxLocked()
+		box := g.sender.letters.boxLocked()
 		s.LettersExpireEarly = box.ExpiresEarly() && box.Check(true) != nil
 	}
 	return s
@@ -92,15 +92,15 @@ func (c *Coordinator) Info(ctx context.Context, name string) (answer.GroupInfo, 
 	g.mu.Lock()
 	info := answer.GroupInfo{Group: g.summaryLocked(), Settings: g.set.Text()}
 	g.kinds.currentLocked().describeLocked(&info)
-	if g.share != nil {
-		info.Records = g.share.infoLocked()
+	if g.sender != nil {
+		info.Records = g.sender.infoLocked()
 	}
 	g.mu.Unlock()
 	g.filterLag(ctx, &info.Group)
 	return info, nil
 }
 
-func (s *sharing) infoLocked() *answer.RecordsInfo {
+func (s *sender) infoLocked() *answer.RecordsInfo {
 	info := &answer.RecordsInfo{Lost: s.counts.lost, GivenUp: s.counts.givenUp, StaleAcks: s.counts.staleAcks}
 	if time.Now().Before(s.api.pauseEnd) {
 		info.PausedUntil = s.api.pauseEnd.UTC()

@@ -27,8 +27,8 @@ func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (
 	return g, err
 }
 
-// withKafka calls f with the group locked, and a state machine for Kafka's members.
-func (g *Group) withKafka(f func(k *kafkaGroup, now time.Time)) *errcode.Error {
+// withClassic calls f with the group locked, and a state machine for Kafka's members.
+func (g *Group) withClassic(f func(k *classicMembers, now time.Time)) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if err := g.env.stateLog.Ended(); err != nil {
@@ -52,9 +52,9 @@ func (g *Group) takeOverLocked(now time.Time) {
 }
 
 // await runs a request that gets an Answer, and waits for that.
-func (g *Group) await(ctx context.Context, refusal classic.Code, step func(k *kafkaGroup, now time.Time, t classic.Ticket)) (classic.Answer, *errcode.Error) {
+func (g *Group) await(ctx context.Context, refusal classic.Code, step func(k *classicMembers, now time.Time, t classic.Ticket)) (classic.Answer, *errcode.Error) {
 	got := make(chan classic.Answer, 1)
-	err := g.withKafka(func(k *kafkaGroup, now time.Time) {
+	err := g.withClassic(func(k *classicMembers, now time.Time) {
 		if g.excludesLocked(k) {
 			got <- classic.Answer{Code: refusal}
 			return
@@ -86,7 +86,7 @@ func (c *Coordinator) JoinKafka(ctx context.Context, name string, j classic.Join
 	if err != nil {
 		return classic.Answer{}, err
 	}
-	return g.await(ctx, classic.InconsistentProtocol, func(k *kafkaGroup, now time.Time, t classic.Ticket) {
+	return g.await(ctx, classic.InconsistentProtocol, func(k *classicMembers, now time.Time, t classic.Ticket) {
 		k.used = true
 		g.takeOverLocked(now)
 		k.state.Join(now, t, j)
@@ -99,14 +99,14 @@ func (c *Coordinator) SyncKafka(ctx context.Context, name string, s classic.Sync
 	if err != nil {
 		return classic.Answer{}, err
 	}
-	return g.await(ctx, classic.UnknownMember, func(k *kafkaGroup, now time.Time, t classic.Ticket) { k.state.Sync(now, t, s) })
+	return g.await(ctx, classic.UnknownMember, func(k *classicMembers, now time.Time, t classic.Ticket) { k.state.Sync(now, t, s) })
 }
 
 // HeartbeatKafka handles Heartbeat.
 func (c *Coordinator) HeartbeatKafka(ctx context.Context, name string, who classic.Identity, generation int32) (code classic.Code, _ *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
 	if err == nil {
-		err = g.withKafka(func(k *kafkaGroup, now time.Time) { code = k.state.Heartbeat(now, who, generation) })
+		err = g.withClassic(func(k *classicMembers, now time.Time) { code = k.state.Heartbeat(now, who, generation) })
 	}
 	return code, err
 }
@@ -115,7 +115,7 @@ func (c *Coordinator) HeartbeatKafka(ctx context.Context, name string, who class
 func (c *Coordinator) LeaveKafka(ctx context.Context, name string, all []classic.Identity) (codes []classic.Code, _ *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
 	if err == nil {
-		err = g.withKafka(func(k *kafkaGroup, now time.Time) {
+		err = g.withClassic(func(k *classicMembers, now time.Time) {
 			codes = k.state.Leave(now, all)
 			k.runLocked()
 		})
@@ -123,15 +123,15 @@ func (c *Coordinator) LeaveKafka(ctx context.Context, name string, all []classic
 	return codes, err
 }
 
-// KafkaView is a group as Kafka's tools see it.
-type KafkaView struct {
+// KafkaGroup is a group as Kafka's tools see it.
+type KafkaGroup struct {
 	Name  string
 	State classic.State
 	classic.Record
 }
 
 // ListKafka describes all groups without their members. It reads no log.
-func (c *Coordinator) ListKafka(ctx context.Context) (all []KafkaView, _ *errcode.Error) {
+func (c *Coordinator) ListKafka(ctx context.Context) (all []KafkaGroup, _ *errcode.Error) {
 	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
@@ -142,18 +142,18 @@ func (c *Coordinator) ListKafka(ctx context.Context) (all []KafkaView, _ *errcod
 }
 
 // DescribeKafka describes a group. Members of our own protocol look like Kafka's consumers.
-func (c *Coordinator) DescribeKafka(ctx context.Context, name string) (KafkaView, *errcode.Error) {
+func (c *Coordinator) DescribeKafka(ctx context.Context, name string) (KafkaGroup, *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
 	if err != nil {
-		return KafkaView{}, err
+		return KafkaGroup{}, err
 	}
 	return g.describeKafka(true), nil
 }
 
-func (g *Group) describeKafka(withMembers bool) KafkaView {
+func (g *Group) describeKafka(withMembers bool) KafkaGroup {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	d := KafkaView{Name: g.meta.Name, State: classic.Empty}
+	d := KafkaGroup{Name: g.meta.Name, State: classic.Empty}
 	current := g.kinds.currentLocked()
 	for _, kind := range g.kinds {
 		if kind == current || current.statusLocked().total == 0 { // an empty group shows what its last members left

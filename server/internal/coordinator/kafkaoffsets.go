@@ -24,7 +24,7 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 		return code, err
 	}
 	stored := make(chan *errcode.Error, 1)
-	err = g.withKafka(func(k *kafkaGroup, now time.Time) {
+	err = g.withClassic(func(k *classicMembers, now time.Time) {
 		if code = g.mayCommitLocked(k, now, &r); code != classic.OK {
 			return
 		}
@@ -41,7 +41,7 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 	return code, awaitStored(ctx, stored)
 }
 
-func (g *Group) mayCommitLocked(k *kafkaGroup, now time.Time, r *KafkaCommit) classic.Code {
+func (g *Group) mayCommitLocked(k *classicMembers, now time.Time, r *KafkaCommit) classic.Code {
 	switch {
 	case g.sharesRecords():
 		return classic.InconsistentProtocol
@@ -120,7 +120,7 @@ func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all
 		return nil, code, err
 	}
 	kept, stored := make(map[string]bool), make(chan *errcode.Error, 1)
-	err = g.withKafka(func(k *kafkaGroup, now time.Time) {
+	err = g.withClassic(func(k *classicMembers, now time.Time) {
 		hasUnknownTopics := k.state.Members() > 0 && k.state.Head().Type != classic.Consumer
 		if g.excludesLocked(k) || hasUnknownTopics {
 			code = classic.NotEmpty

@@ -67,12 +67,12 @@ func (g *Group) lag(ctx context.Context) (answer.Lag, *errcode.Error) {
 func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log *commitlog.Partition) (oldest record.Offset, err error) {
 	oldest = max(lag.Offset, lag.LogStart)
 	g.mu.Lock()
-	if g.share == nil || g.share.filter.Text == "" || log == nil || lag.Lag == 0 {
+	if g.sender == nil || g.sender.filter.Text == "" || log == nil || lag.Lag == 0 {
 		g.mu.Unlock()
 		return oldest, nil
 	}
 	open, next, done := 0, oldest, group.Ranges(nil)
-	if p := g.share.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
+	if p := g.sender.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
 		if !p.stored.isRefused.Load() {
 			open, next = p.records.Open(), max(p.records.Next(), oldest)
 		} else {
@@ -81,7 +81,7 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 		_, done = p.reportedLocked()
 		done = slices.Clone(done).From(next) // after a restart
 	}
-	f := g.share.filter
+	f := g.sender.filter
 	g.mu.Unlock()
 	own := f.Reader(log, oldest)
 	count := func(from record.Offset) (n int64) {
@@ -106,8 +106,8 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	lag := answer.PartitionLag{
 		Topic: p.Topic, Partition: p.ID, Member: g.kinds.currentLocked().ownerLocked(p.Partition), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
 	}
-	if g.share != nil {
-		g.share.lagLocked(&lag)
+	if g.sender != nil {
+		g.sender.lagLocked(&lag)
 	}
 	if !hasPartition(t, p.TopicID, p.ID) {
 		lag.Error = errcode.UnknownTopic
@@ -132,8 +132,8 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	lag.Skipped += int64(max(lag.LogStart-lag.Offset, 0))
 	removed, from := part.Removed(), max(lag.Offset, lag.LogStart)
 	left := removed.Live(from, lag.HighWatermark)
-	if g.share != nil && g.share.parts.byName[p.Partition] != nil {
-		_, done := g.share.parts.byName[p.Partition].reportedLocked()
+	if g.sender != nil && g.sender.parts.byName[p.Partition] != nil {
+		_, done := g.sender.parts.byName[p.Partition].reportedLocked()
 		for _, r := range done {
 			left -= removed.Live(max(r.From, from), r.To)
 		}
@@ -143,7 +143,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 }
 
 // lagLocked sets the progress in one partition as it is now, which may not be stored yet.
-func (s *sharing) lagLocked(lag *answer.PartitionLag) {
+func (s *sender) lagLocked(lag *answer.PartitionLag) {
 	if p := s.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
 		next, done := p.reportedLocked()
 		lag.Offset, lag.Done = next, done.Count()

@@ -72,11 +72,11 @@ func (l *loader) keepLoading() bool {
 	return false
 }
 
-// awaitRole returns when this broker has to run the groups: when it leads their home, or has no cluster. It returns
+// awaitRole returns when this broker has to run the groups: when it leads their coordinator partition, or has no cluster. It returns
 // false if the coordinator is closed.
 func (l *loader) awaitRole() bool {
 	for {
-		leader, moved := l.env.home.Leader()
+		leader, moved := l.env.partition.Leader()
 		if leader == l.env.broker.ID() || !l.env.broker.InCluster() {
 			return true
 		}
@@ -99,7 +99,7 @@ func (l *loader) loadLocked() error {
 	if err != nil {
 		return err
 	}
-	if err := catalog.CheckRestored(l.env.ctx, store, l.env.home.ID()); err != nil {
+	if err := catalog.CheckRestored(l.env.ctx, store, l.env.partition.ID()); err != nil {
 		return err
 	}
 	if err := l.load(); err != nil {
@@ -119,7 +119,7 @@ func (l *loader) load() error {
 	if err != nil {
 		return err
 	}
-	all, err := l.env.home.Groups(l.env.ctx, store)
+	all, err := l.env.partition.Groups(l.env.ctx, store)
 	if err != nil || len(all) == 0 {
 		return err
 	}
@@ -162,7 +162,7 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 	if l.env.broker.InCluster() { // a log that only waits for its leader or for replicas must not be given up
 		err := l.loadLocked()
 		lost := errors.Is(err, errUnreadable) || errors.Is(err, catalog.ErrRestoring)
-		if errors.Is(err, statelog.ErrNoTerm) || err != nil && !lost && l.storage.hasSiblings() { // the operator may mean another home
+		if errors.Is(err, statelog.ErrNoTerm) || err != nil && !lost && l.storage.hasSiblings() { // the operator may mean another coordinator partition
 			return done, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the log of the consumer groups is not lost: %v", err), "start the brokers that are down")
 		}
 	}
@@ -177,7 +177,7 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 	}
 	copies, err := catalog.Checkpoints(ctx, store)
 	if err == nil {
-		err = catalog.BeginRestore(ctx, store, l.env.home.ID())
+		err = catalog.BeginRestore(ctx, store, l.env.partition.ID())
 	}
 	if err == nil {
 		err = l.env.stateLog.Replace(ctx, l.storage.renew)
@@ -198,7 +198,7 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 		}
 		g.state.Restore(time.Now(), 0, positions, nil)
 		if g.sharesRecords() {
-			g.share.restore(positions, &entry.State{})
+			g.sender.restore(positions, &entry.State{})
 		}
 		g.snapshotLocked(func(err *errcode.Error) { stored <- err })
 		s := g.summaryLocked()
@@ -213,7 +213,7 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 		}
 		done = append(done, answer.RestoredGroup{Name: s.Name, Partitions: s.Partitions, Lag: s.Lag})
 	}
-	if err := catalog.EndRestore(ctx, store, l.env.home.ID()); err != nil {
+	if err := catalog.EndRestore(ctx, store, l.env.partition.ID()); err != nil {
 		return done, errcode.From(err, errcode.MetadataUnavailable)
 	}
 	l.env.log.Warn("consumer groups continue at the positions in the metadata store", "groups", len(done))

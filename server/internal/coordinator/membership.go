@@ -29,7 +29,7 @@ type memberKind interface {
 	// describeLocked adds the members to the answer to GROUP INFO.
 	describeLocked(info *answer.GroupInfo)
 	// describeKafkaLocked sets what Kafka's tools show. A kind without any state changes nothing.
-	describeKafkaLocked(d *KafkaView, withMembers bool)
+	describeKafkaLocked(d *KafkaGroup, withMembers bool)
 	// tickLocked handles timeouts.
 	tickLocked(now time.Time)
 	// endLocked ends the memberships that cannot outlast an event.
@@ -154,5 +154,5 @@ func (c *Coordinator) IsQueue(ctx context.Context, name string) (bool, *errcode.
 func (g *Group) isQueueLocked() bool {
 	pattern, _, scoped := strings.Cut(g.meta.Name, ":")
 	isOfPattern := func(p group.StoredPosition) bool { return address.Match(pattern, p.Topic) }
-	return scoped && (g.share != nil || g.set.Records.Explicit || slices.ContainsFunc(g.state.Positions(), isOfPattern))
+	return scoped && (g.sender != nil || g.set.Records.Explicit || slices.ContainsFunc(g.state.Positions(), isOfPattern))
 }

@@ -122,7 +122,7 @@ func (n *nativeMembers) describeLocked(info *answer.GroupInfo) {
 }
 
 // describeKafkaLocked makes the members look like Kafka's consumers.
-func (n *nativeMembers) describeKafkaLocked(d *KafkaView, withMembers bool) {
+func (n *nativeMembers) describeKafkaLocked(d *KafkaGroup, withMembers bool) {
 	if n.statusLocked().total == 0 {
 		return
 	}
@@ -193,7 +193,7 @@ func (n *nativeMembers) listLocked() []answer.MemberInfo {
 	for i := range all {
 		one, id := &all[i], all[i].ID
 		if m, ok := n.members[id].(*Consumer); ok {
-			one.InFlight, one.LastCommit = m.sharing.members.InFlight(m.id), m.sharing.members.FinishedAt(m.id)
+			one.InFlight, one.LastCommit = m.sender.members.InFlight(m.id), m.sender.members.FinishedAt(m.id)
 		}
 		if s := n.sessions[id]; s != nil {
 			one.Address = s.client.Address

@@ -16,24 +16,24 @@ import (
 // again.
 const releaseTime = 5 * time.Second
 
-// tenure is what a subscription has as an owner of partitions.
-type tenure struct {
+// ownership is what a subscription has as an owner of partitions.
+type ownership struct {
 	owns      bool             // it has joined, and has or gets partitions
 	revoked   group.Generation // of the newest Revoke that is not confirmed; 0: none
 	releaseBy time.Time        // when partitions are released although records are in flight
 }
 
 // joinLocked lets a subscription have partitions.
-func (s *sharing) joinLocked(m *Consumer) {
+func (s *sender) joinLocked(m *Consumer) {
 	g := s.group
-	m.tenure = tenure{owns: true}
+	m.ownership = ownership{owns: true}
 	g.stepLocked(time.Now(), group.Join{Member: m.memberID, Patterns: s.topics.patterns[m.memberID], Session: request.SessionDefault})
 	g.scheduleLocked(0)
 }
 
 // Assign implements Member.
 func (m *Consumer) Assign(_ string, generation group.Generation, positions []group.Position) {
-	s := m.sharing
+	s := m.sender
 	for _, at := range positions {
 		if old := s.parts.byName[at.Partition]; old != nil {
 			s.removeLocked(old)
@@ -51,16 +51,16 @@ func (m *Consumer) Assign(_ string, generation group.Generation, positions []gro
 // Revoke implements Member. The goroutine confirms it when no record is in flight.
 func (m *Consumer) Revoke(_ string, generation group.Generation, partitions []group.Partition) {
 	for _, at := range partitions {
-		if p := m.sharing.parts.byName[at]; p != nil && p.owner == m {
+		if p := m.sender.parts.byName[at]; p != nil && p.owner == m {
 			p.revoked = true
 		}
 	}
 	m.revoked, m.releaseBy = generation, time.Now().Add(releaseTime)
-	m.sharing.signal()
+	m.sender.signal()
 }
 
 // holdsLocked reports whether records are in flight in partitions that a subscription must release.
-func (s *sharing) holdsLocked(m *Consumer) bool {
+func (s *sender) holdsLocked(m *Consumer) bool {
 	for _, p := range s.parts.list {
 		if p.owner == m && (p.revoked || m.left) {
 			if inFlight, _ := p.records.Count(); inFlight > 0 {
@@ -72,7 +72,7 @@ func (s *sharing) holdsLocked(m *Consumer) bool {
 }
 
 // releaseOwnedLocked releases the partitions that subscriptions must give up. It returns when it must be called again.
-func (s *sharing) releaseOwnedLocked(now time.Time) (next time.Time) {
+func (s *sender) releaseOwnedLocked(now time.Time) (next time.Time) {
 	if s.group.sharesRecords() {
 		return next
 	}
@@ -84,7 +84,7 @@ func (s *sharing) releaseOwnedLocked(now time.Time) (next time.Time) {
 				next = m.releaseBy
 			}
 		case m.left:
-			s.endTenureLocked(m)
+			s.endOwnershipLocked(m)
 			s.native.removeLocked(m.memberID)
 			s.dropLocked(m)
 		default:
@@ -97,27 +97,27 @@ func (s *sharing) releaseOwnedLocked(now time.Time) (next time.Time) {
 	return next
 }
 
-// checkTenureLocked takes all partitions from a subscription that shows no sign of life, until it does.
-func (s *sharing) checkTenureLocked(m *Consumer) {
+// checkOwnershipLocked takes all partitions from a subscription that shows no sign of life, until it does.
+func (s *sender) checkOwnershipLocked(m *Consumer) {
 	switch {
 	case s.group.sharesRecords() || m.left:
 	case m.silent && m.owns:
-		s.endTenureLocked(m)
+		s.endOwnershipLocked(m)
 	case !m.silent && !m.owns:
 		s.joinLocked(m)
 	}
 }
 
-// endTenureLocked takes all partitions from a subscription. The next owners continue where it is now.
-func (s *sharing) endTenureLocked(m *Consumer) {
+// endOwnershipLocked takes all partitions from a subscription. The next owners continue where it is now.
+func (s *sender) endOwnershipLocked(m *Consumer) {
 	s.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m })
-	m.tenure = tenure{}
+	m.ownership = ownership{}
 	s.group.stepLocked(time.Now(), group.Leave{Member: m.memberID}) // it may have been fenced
 	s.group.scheduleLocked(0)
 }
 
 // releasePartitionsLocked stores the progress and forgets partitions.
-func (s *sharing) releasePartitionsLocked(which func(*sharedPartition) bool) {
+func (s *sender) releasePartitionsLocked(which func(*sharedPartition) bool) {
 	if !s.saving.due.IsZero() {
 		s.saveLocked(nil)
 	}
@@ -129,12 +129,12 @@ func (s *sharing) releasePartitionsLocked(which func(*sharedPartition) bool) {
 }
 
 // ownerHasRoomLocked reports whether the owner of a partition can get a record. Without an owner, any member may.
-func (s *sharing) ownerHasRoomLocked(p *sharedPartition) bool {
+func (s *sender) ownerHasRoomLocked(p *sharedPartition) bool {
 	return p.owner == nil || !p.removed && !p.revoked && !p.owner.left && s.members.CanReceive(p.owner.id)
 }
 
 // chooseLocked returns the member that gets a record of a partition.
-func (s *sharing) chooseLocked(p *sharedPartition, off record.Offset) (group.Consumer, bool) {
+func (s *sender) chooseLocked(p *sharedPartition, off record.Offset) (group.Consumer, bool) {
 	switch {
 	case !s.group.sharesRecords():
 		return p.owner.id, s.ownerHasRoomLocked(p)
@@ -146,7 +146,7 @@ func (s *sharing) chooseLocked(p *sharedPartition, off record.Offset) (group.Con
 
 // applyInOrderLocked applies an acknowledgement by the owner of the partition. It counts for all earlier records, too. It
 // returns false if it has no effect, for example because an earlier record was refused and all later ones are sent again.
-func (s *sharing) applyInOrderLocked(p *sharedPartition, a *Ack, now time.Time) bool {
+func (s *sender) applyInOrderLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if !p.records.IsInFlight(a.Of.Offset, a.Of.Attempt) {
 		return false
 	}

@@ -16,7 +16,7 @@ import (
 
 // sharedPartition is the state of one partition.
 type sharedPartition struct {
-	at          group.Partition
+	name        group.Partition
 	removed     bool // the group has no such partition any more, or another object for it
 	topicID     string
 	records     *group.Records
@@ -36,14 +36,14 @@ type sharedPartition struct {
 	fresh, again source.Source // used by the goroutine
 }
 
-func (p *sharedPartition) logID() entry.LogID { return entry.LogID{TopicID: p.topicID, ID: p.at.ID} }
+func (p *sharedPartition) logID() entry.LogID { return entry.LogID{TopicID: p.topicID, ID: p.name.ID} }
 
 // openLog returns the log of the partition, also if no member has used it. It returns nil if the log is offline.
 func (p *sharedPartition) openLog(env *environment) *commitlog.Partition {
 	if p.log != nil {
 		return p.log
 	}
-	return env.openLog(p.at, p.topicID)
+	return env.openLog(p.name, p.topicID)
 }
 
 // partitionTable has the partitions from which a group delivers records.
@@ -54,12 +54,12 @@ type partitionTable struct {
 }
 
 func (t *partitionTable) add(p *sharedPartition) {
-	t.byName[p.at] = p
+	t.byName[p.name] = p
 	t.list = append(t.list, p)
 }
 
 func (t *partitionTable) remove(p *sharedPartition) {
-	delete(t.byName, p.at)
+	delete(t.byName, p.name)
 	t.list = slices.DeleteFunc(t.list, func(other *sharedPartition) bool { return other == p })
 }
 
@@ -72,16 +72,16 @@ func (t *partitionTable) releaseReplaced() {
 	t.replaced = nil
 }
 
-func (s *sharing) newPartition(from group.StoredPosition, done group.Ranges) *sharedPartition {
+func (s *sender) newPartition(from group.StoredPosition, done group.Ranges) *sharedPartition {
 	return &sharedPartition{
-		at: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
+		name: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
 		stored:  storedProgress{next: from.Next, done: slices.Clone(done)},
 		records: group.NewRecords(s.group.set.Rules(), &s.members, from.Next, done),
 	}
 }
 
 // moveLocked makes the group continue at the position that its state has for a partition.
-func (s *sharing) moveLocked(at group.Partition) *sharedPartition {
+func (s *sender) moveLocked(at group.Partition) *sharedPartition {
 	p := s.newPartition(s.group.state.Stored(at), nil)
 	if old := s.parts.byName[at]; old != nil {
 		s.removeLocked(old)
@@ -97,7 +97,7 @@ func (s *sharing) moveLocked(at group.Partition) *sharedPartition {
 }
 
 // removeLocked ends the use of a partition.
-func (s *sharing) removeLocked(p *sharedPartition) {
+func (s *sender) removeLocked(p *sharedPartition) {
 	p.records.Abandon()
 	p.removed = true
 	s.parts.remove(p)
@@ -109,10 +109,10 @@ func (s *sharing) removeLocked(p *sharedPartition) {
 	}
 }
 
-func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
+func (s *sender) openLocked(p *sharedPartition, log *commitlog.Partition) {
 	p.log, p.truncations = log, log.Truncations()
 	s.followElectionLocked(p)
-	if s.positions.restored[p.at] {
+	if s.positions.restored[p.name] {
 		s.checkRestoredLocked(p)
 	}
 	if s.running {
@@ -121,7 +121,7 @@ func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
 }
 
 // renewLocked replaces the state of a partition. What is in flight is delivered again.
-func (s *sharing) renewLocked(p *sharedPartition, position record.Offset, done group.Ranges) {
+func (s *sender) renewLocked(p *sharedPartition, position record.Offset, done group.Ranges) {
 	p.skipped += p.records.Skipped()
 	p.records.Abandon()
 	copies := p.records.Copies()
@@ -132,19 +132,19 @@ func (s *sharing) renewLocked(p *sharedPartition, position record.Offset, done g
 }
 
 // removeDeletedLocked drops the partitions of deleted topics, as far as which selects them by name.
-func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
+func (s *sender) removeDeletedLocked(which func(topic string) bool) {
 	for _, p := range slices.Clone(s.parts.list) {
-		if !which(p.at.Topic) {
+		if !which(p.name.Topic) {
 			continue
 		}
-		if t := s.group.env.broker.Topics().LookupStored([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
+		if t := s.group.env.broker.Topics().LookupStored([]byte(p.name.Topic)); t == nil || t.Meta.ID != p.topicID {
 			s.removeWithTopicLocked(p)
 		}
 	}
 }
 
 // openTopicsLocked takes up new partitions of topics.
-func (s *sharing) openTopicsLocked(topics []*broker.Topic) {
+func (s *sender) openTopicsLocked(topics []*broker.Topic) {
 	g := s.group
 	for _, t := range topics {
 		s.replies.streams[string(jetstream.AppendStream(nil, t.Meta.Name))] = t.Meta.Name
@@ -166,21 +166,21 @@ func (s *sharing) openTopicsLocked(topics []*broker.Topic) {
 }
 
 // openLogLocked opens the log of a partition, now or later.
-func (s *sharing) openLogLocked(t *broker.Topic, p *sharedPartition) {
+func (s *sender) openLogLocked(t *broker.Topic, p *sharedPartition) {
 	if t == nil || p.log != nil {
 		return
 	}
-	if log, _ := t.Open(p.at.ID); log != nil {
+	if log, _ := t.Open(p.name.ID); log != nil {
 		s.openLocked(p, log)
 		return
 	}
-	s.group.env.tasks.Go(func() { _, _ = t.Partition(p.at.ID) })
+	s.group.env.tasks.Go(func() { _, _ = t.Partition(p.name.ID) })
 	s.topics.noteTopicLocked(t.Meta.Name, startRetry)
 }
 
 // truncateLocked continues after records at the end of the log were lost, because a disk failed before they were
 // synced.
-func (s *sharing) truncateLocked(p *sharedPartition) {
+func (s *sender) truncateLocked(p *sharedPartition) {
 	end, ok := p.log.TruncatedSince(p.truncations)
 	p.truncations = p.log.Truncations()
 	if ok {
@@ -189,7 +189,7 @@ func (s *sharing) truncateLocked(p *sharedPartition) {
 }
 
 // cutLocked notes that a log has ended at an offset. New records have the offsets behind it again.
-func (s *sharing) cutLocked(p *sharedPartition, end record.Offset) {
+func (s *sender) cutLocked(p *sharedPartition, end record.Offset) {
 	if !p.exceeds(end) {
 		return
 	}
@@ -200,7 +200,7 @@ func (s *sharing) cutLocked(p *sharedPartition, end record.Offset) {
 	for _, m := range s.consumers { // what the sockets accept from now on says nothing about the new records
 		for i := range m.sent {
 			if m.sent[i].part == p {
-				m.sent[i].part = &sharedPartition{at: p.at, removed: true}
+				m.sent[i].part = &sharedPartition{name: p.name, removed: true}
 			}
 		}
 	}
@@ -211,29 +211,29 @@ func (s *sharing) cutLocked(p *sharedPartition, end record.Offset) {
 }
 
 // followsLocked reports whether truncateLocked has handled all truncations of a partition.
-func (s *sharing) followsLocked(at group.Partition) bool {
+func (s *sender) followsLocked(at group.Partition) bool {
 	p := s.parts.byName[at]
 	return p != nil && p.log != nil && !s.positions.restored[at] && p.truncations == p.log.Truncations()
 }
 
 // followElectionLocked handles an unclean election that truncateLocked cannot see, because this broker did not know the
 // lost records.
-func (s *sharing) followElectionLocked(p *sharedPartition) {
-	if end, cut := s.positions.takeElectionLocked(p.at); cut {
+func (s *sender) followElectionLocked(p *sharedPartition) {
+	if end, cut := s.positions.takeElectionLocked(p.name); cut {
 		s.cutLocked(p, end)
 	}
 }
 
 // checkRestoredLocked works like the method of Group, for the records of a partition whose log is open.
-func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
+func (s *sender) checkRestoredLocked(p *sharedPartition) bool {
 	s.followElectionLocked(p)
 	end, certain := s.group.env.logs.endBefore(p.log)
 	if !certain && p.exceeds(end) {
 		return false
 	}
-	delete(s.positions.restored, p.at)
+	delete(s.positions.restored, p.name)
 	s.cutLocked(p, end)
-	if unused := s.positions.unusedOffsets(p.at, p.log, p.records.Position()); unused > 0 {
+	if unused := s.positions.unusedOffsets(p.name, p.log, p.records.Position()); unused > 0 {
 		p.records.Trim(p.log.Log().Stats().LogStart)
 		p.skipped -= unused
 		s.changedLocked(p, time.Now())
@@ -242,7 +242,7 @@ func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
 }
 
 // retryRestoredLocked checks the partitions whose end was not certain when their logs were opened.
-func (s *sharing) retryRestoredLocked() {
+func (s *sender) retryRestoredLocked() {
 	for at := range s.positions.restored {
 		if p := s.parts.byName[at]; p != nil && p.log != nil && !s.checkRestoredLocked(p) {
 			if t := s.group.env.broker.Topics().Lookup([]byte(at.Topic)); t != nil {

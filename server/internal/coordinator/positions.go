@@ -150,7 +150,7 @@ func (ps *positionSet) epochLocked(t *broker.Topic, at group.Partition, isFollow
 }
 
 // followElectionLocked moves a position back after an unclean election. Call it before the position is used or changed.
-// With share=records, the method of sharing does this.
+// With share=records, the method of sender does this.
 func (ps *positionSet) followElectionLocked(at group.Partition) {
 	if ps.group.sharesRecords() {
 		return
@@ -180,8 +180,8 @@ func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
 	}
 	if !g.sharesRecords() {
 		g.positions.checkRestoredLocked(at, log)
-	} else if p := g.share.parts.byName[at]; p != nil && p.log == nil {
-		g.share.openLocked(p, log)
+	} else if p := g.sender.parts.byName[at]; p != nil && p.log == nil {
+		g.sender.openLocked(p, log)
 	}
 }
 

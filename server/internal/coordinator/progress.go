@@ -12,7 +12,7 @@ import (
 )
 
 // changedLocked has the progress of a partition stored soon.
-func (s *sharing) changedLocked(p *sharedPartition, now time.Time) {
+func (s *sender) changedLocked(p *sharedPartition, now time.Time) {
 	p.changed = true
 	if s.saving.due.IsZero() {
 		s.saving.due = now.Add(saveDelay)
@@ -20,7 +20,7 @@ func (s *sharing) changedLocked(p *sharedPartition, now time.Time) {
 }
 
 // saveLocked stores the progress of all partitions that have changed. done is called once, if it is not nil.
-func (s *sharing) saveLocked(done func(*errcode.Error)) {
+func (s *sender) saveLocked(done func(*errcode.Error)) {
 	s.saving.due = time.Time{}
 	if waiting := s.saving.waiting; len(waiting) > 0 || s.api.name != "" {
 		s.saving.waiting = nil
@@ -45,8 +45,8 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 			continue
 		}
 		p.changed = false
-		s.group.state.Advance(p.at, p.records.Position(), p.skipped+p.records.Skipped())
-		one := s.entryLocked(s.group.state.Stored(p.at))
+		s.group.state.Advance(p.name, p.records.Position(), p.skipped+p.records.Skipped())
+		one := s.entryLocked(s.group.state.Stored(p.name))
 		one.Moves = p.moves
 		if unsaved, uncopied := p.records.TakeUnsaved(), p.records.TakeUncopied(); p.incomplete {
 			s.completeLocked(&one)
@@ -66,7 +66,7 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 }
 
 // answerAcks answers the acknowledgements that have waited until the progress was stored.
-func (s *sharing) answerAcks(waiting []func(*errcode.Error), err *errcode.Error) {
+func (s *sender) answerAcks(waiting []func(*errcode.Error), err *errcode.Error) {
 	answer := func() {
 		for _, f := range waiting {
 			f(err)
@@ -80,7 +80,7 @@ func (s *sharing) answerAcks(waiting []func(*errcode.Error), err *errcode.Error)
 	}
 }
 
-func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
+func (s *sender) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 	if s.group.meta.Volatile {
 		if done != nil {
 			s.group.env.tasks.Go(func() { done(nil) }) // without the group's lock, as below
@@ -108,7 +108,7 @@ func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 }
 
 // scheduleRetry has refused progress stored again, also if all members have left.
-func (s *sharing) scheduleRetry() {
+func (s *sender) scheduleRetry() {
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	s.group.scheduleLocked(saveRetry)
@@ -124,9 +124,9 @@ func (c *Coordinator) SaveDeliveries() {
 	stored, pending := make(chan *errcode.Error, len(all)), 0
 	for _, g := range all {
 		g.mu.Lock()
-		if g.sharesRecords() && g.share.countInFlightLocked() {
+		if g.sharesRecords() && g.sender.countInFlightLocked() {
 			pending++
-			g.share.saveLocked(func(err *errcode.Error) { stored <- err })
+			g.sender.saveLocked(func(err *errcode.Error) { stored <- err })
 		}
 		g.mu.Unlock()
 	}
@@ -140,7 +140,7 @@ func (c *Coordinator) SaveDeliveries() {
 }
 
 // countInFlightLocked makes the deliveries in flight part of the progress, and reports whether there is any to store.
-func (s *sharing) countInFlightLocked() (changed bool) {
+func (s *sender) countInFlightLocked() (changed bool) {
 	for _, p := range s.parts.list {
 		p.records.CountInFlight()
 		p.changed = p.changed || p.records.Changed()
@@ -150,7 +150,7 @@ func (s *sharing) countInFlightLocked() (changed bool) {
 }
 
 // completeLocked makes an entry replace everything that was stored about the partition.
-func (s *sharing) completeLocked(e *entry.Position) {
+func (s *sender) completeLocked(e *entry.Position) {
 	e.Reset = true
 	if p := s.parts.byName[group.Partition{Topic: e.Topic, ID: e.Partition}]; p != nil && p.topicID == e.TopicID {
 		e.Done, e.Moves, e.Tried = entry.AppendRanges(nil, p.records.DoneAbove(), e.Next), p.moves, entry.RetriesOf(p.records.Retried(true))
@@ -159,22 +159,22 @@ func (s *sharing) completeLocked(e *entry.Position) {
 }
 
 // restore sets the progress to a stored one.
-func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
+func (s *sender) restore(positions []group.StoredPosition, from *entry.State) {
 	s.counts.lost, s.counts.givenUp, s.counts.givenUpAt, s.letters.redriven = from.Lost, from.GivenUp, from.GivenUpAt, from.Redriven
 	for _, stored := range positions {
 		p := s.newPartition(stored, from.Done[stored.Partition])
-		p.records.SetRetries(from.Retries[p.at])
-		p.records.SetCopies(from.Copies[p.at])
-		p.stored.copies = maps.Clone(from.Copies[p.at])
-		p.moves = from.Moves[p.at]
+		p.records.SetRetries(from.Retries[p.name])
+		p.records.SetCopies(from.Copies[p.name])
+		p.stored.copies = maps.Clone(from.Copies[p.name])
+		p.moves = from.Moves[p.name]
 		s.stampLocked(p)
-		s.parts.byName[p.at] = p
+		s.parts.byName[p.name] = p
 	}
 	s.parts.list = slices.Collect(maps.Values(s.parts.byName))
 }
 
 // entryLocked returns the stored form of a position, with the pause that its owner has asked for.
-func (s *sharing) entryLocked(p group.StoredPosition) entry.Position {
+func (s *sender) entryLocked(p group.StoredPosition) entry.Position {
 	e := s.positions.entryLocked(p, s.followsLocked(p.Partition))
 	if until, ok := s.delays[entry.LogID{TopicID: p.TopicID, ID: p.ID}]; ok && time.Until(until) > 0 {
 		e.Delay = until.UnixMilli()
@@ -183,14 +183,14 @@ func (s *sharing) entryLocked(p group.StoredPosition) entry.Position {
 }
 
 // snapshotLocked adds the state that concerns no single partition to an entry.
-func (s *sharing) snapshotLocked(e *entry.Entry) {
+func (s *sender) snapshotLocked(e *entry.Entry) {
 	e.Lost = s.counts.lost
 	e.GivenUp = s.counts.givenUp
 	e.GivenUpAt = s.counts.givenUpAt
 	e.Redriven = s.letters.redriven
 }
 
-func (s *sharing) answerSoonLocked(answers []func(*errcode.Error)) {
+func (s *sender) answerSoonLocked(answers []func(*errcode.Error)) {
 	s.saving.waiting = append(s.saving.waiting, answers...)
 	if len(s.saving.waiting) > 0 {
 		s.saving.due = time.Now()

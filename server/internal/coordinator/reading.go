@@ -67,8 +67,8 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	if !begun {
 		return r, true
 	}
-	if p := g.sharedLocked(t, at); p != nil && p.log != nil && g.share.running && (g.positions.restored[at] || p.log.Truncations() != p.truncations) {
-		g.share.signal() // its goroutine may be reading, and has to correct the position itself
+	if p := g.sharedLocked(t, at); p != nil && p.log != nil && g.sender.running && (g.positions.restored[at] || p.log.Truncations() != p.truncations) {
+		g.sender.signal() // its goroutine may be reading, and has to correct the position itself
 		return nil, false
 	}
 	g.resumeLocked(at, log) // the offsets of lost records are used again
@@ -79,12 +79,12 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	}
 	if p := g.sharedLocked(t, at); p != nil {
 		if p.log == nil {
-			g.share.openLocked(p, log)
+			g.sender.openLocked(p, log)
 		} else if g.positions.restored[at] {
-			g.share.checkRestoredLocked(p)
+			g.sender.checkRestoredLocked(p)
 		}
 		if p.log.Truncations() != p.truncations {
-			g.share.truncateLocked(p)
+			g.sender.truncateLocked(p)
 		}
 		next, r.Done = p.records.Position(), slices.Clone(p.records.DoneAbove())
 		if r.Patterns != nil {
@@ -98,7 +98,7 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 // sharedLocked returns the state of a partition's records, or nil if the group does not share them.
 func (g *Group) sharedLocked(t *broker.Topic, at group.Partition) *sharedPartition {
 	if g.sharesRecords() {
-		if p := g.share.parts.byName[at]; p != nil && p.topicID == t.Meta.ID {
+		if p := g.sender.parts.byName[at]; p != nil && p.topicID == t.Meta.ID {
 			return p
 		}
 	}
@@ -117,10 +117,10 @@ func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id parti
 			if p.records.Next() < finished {
 				p.records.Pass(finished, false)
 				p.changed = true
-				g.share.signal()
+				g.sender.signal()
 			}
 			if p.changed {
-				g.share.saveLocked(nil)
+				g.sender.saveLocked(nil)
 			}
 		}
 		g.mu.Unlock()
@@ -137,7 +137,7 @@ func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id parti
 	return nil
 }
 
-// ReadersChange calls the method of Streams for a stream of this home.
+// ReadersChange calls the method of Streams for a stream of this coordinator partition.
 func (c *Coordinator) ReadersChange(ctx context.Context, topic string) *errcode.Error {
 	err := c.Wait(ctx)
 	to := c.env.streams.Load()

@@ -21,9 +21,9 @@ func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
 	if _, err := g.state.Step(time.Now(), group.Seek{Positions: []group.Position{{Partition: at}}, TopicIDs: map[string]string{"jobs": "1"}}); err != nil {
 		t.Fatal(err)
 	}
-	p := g.share.moveLocked(at)
+	p := g.sender.moveLocked(at)
 	p.records.AckRange(group.Range{To: 3})
-	g.share.changedLocked(p, time.Now())
+	g.sender.changedLocked(p, time.Now())
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

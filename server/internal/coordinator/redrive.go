@@ -32,22 +32,22 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 	if g.sharesRecords() {
 		limited, cancel := context.WithTimeout(ctx, boxWait)
 		defer cancel()
-		if err := g.share.letters.box.Acquire(limited, 1); err != nil {
+		if err := g.sender.letters.box.Acquire(limited, 1); err != nil {
 			return result, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the dead letters of group %s are being stored or read", name), "try again")
 		}
-		defer g.share.letters.box.Release(1)
+		defer g.sender.letters.box.Release(1)
 	}
 	var scan deadletter.Scan
 	g.mu.Lock()
 	topic := g.set.Records.DeadLetter
 	owner := g.meta.Owner
-	had := topic == "" && g.share != nil && g.share.counts.givenUp > 0
+	had := topic == "" && g.sender != nil && g.sender.counts.givenUp > 0
 	if topic != "" {
 		if g.state.HasBegun() { // a topic may have been created again just now
 			g.updateTopicsLocked(time.Now())
 		}
 		rules := g.set.Records.Rules
-		scan = deadletter.Scan{Box: g.share.letters.boxLocked(), Hash: func(r *record.Record) uint64 { return hashKey(&rules, r) }}
+		scan = deadletter.Scan{Box: g.sender.letters.boxLocked(), Hash: func(r *record.Record) uint64 { return hashKey(&rules, r) }}
 	}
 	g.mu.Unlock()
 	if had {
@@ -61,7 +61,7 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 		return result, fault
 	}
 	stored := make(chan *errcode.Error, 1)
-	run := redrive{sharing: g.share, scan: &scan, result: &result, taken: make(map[group.Position]bool)}
+	run := redrive{sender: g.sender, scan: &scan, result: &result, taken: make(map[group.Position]bool)}
 	run.mayInherit = mayRead(owner, topic)
 	run.apply(func(err *errcode.Error) { stored <- err })
 	if fault := <-stored; fault != nil || dryRun {
@@ -79,10 +79,10 @@ const strayFeature = "a redrive of the dead letters of a deleted topic"
 
 // redrive is one GROUP REDRIVE. Its methods that end in Locked need the group's lock.
 type redrive struct {
-	sharing *sharing
-	scan    *deadletter.Scan
-	result  *answer.Redriven
-	taken   map[group.Position]bool // offsets that earlier letters of the scan have got
+	sender *sender
+	scan   *deadletter.Scan
+	result *answer.Redriven
+	taken  map[group.Position]bool // offsets that earlier letters of the scan have got
 
 	mayInherit bool // see deadletter.Letter.IsInherited
 }
@@ -100,7 +100,7 @@ const (
 
 // apply makes the records of dead letters available again. done is called once, when this is stored.
 func (r *redrive) apply(done func(*errcode.Error)) {
-	g := r.sharing.group
+	g := r.sender.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	fates := r.planLocked()
@@ -135,24 +135,24 @@ func (r *redrive) apply(done func(*errcode.Error)) {
 			continue
 		}
 		p.incomplete = true
-		r.sharing.changedLocked(p, time.Now())
+		r.sender.changedLocked(p, time.Now())
 	}
-	r.sharing.letters.redriven = r.scan.Advance(r.sharing.letters.redriven).WithWaiting(waiting)
-	r.sharing.letters.unsaved = true
-	r.sharing.saveLocked(func(err *errcode.Error) {
+	r.sender.letters.redriven = r.scan.Advance(r.sender.letters.redriven).WithWaiting(waiting)
+	r.sender.letters.unsaved = true
+	r.sender.saveLocked(func(err *errcode.Error) {
 		if err != nil {
 			err = errcode.Wrap(errcode.StorageUnknown, err, "the redrive has begun, but may not be stored: "+err.What, "try again")
 		}
 		done(err)
 	})
-	r.sharing.signal()
+	r.sender.signal()
 }
 
 // planLocked returns the fate of each letter, and counts them in the result.
 func (r *redrive) planLocked() []fate {
 	clear(r.taken)
 	r.result.Records, r.result.Deleted = 0, 0
-	hasSpares := r.sharing.group.env.broker.Levels().Check(broker.Level7, strayFeature) == nil
+	hasSpares := r.sender.group.env.broker.Levels().Check(broker.Level7, strayFeature) == nil
 	seen := make(map[deadletter.Digest]bool)
 	fates := make([]fate, len(r.scan.Letters))
 	for i, l := range r.scan.Letters {
@@ -178,7 +178,7 @@ func (r *redrive) planLocked() []fate {
 
 // targetLocked returns the partition that delivers a letter, or nil. A new topic may have fewer partitions.
 func (r *redrive) targetLocked(l *deadletter.Letter) *sharedPartition {
-	p := cmp.Or(r.sharing.parts.byName[l.Source], r.sharing.parts.byName[group.Partition{Topic: l.Source.Topic}])
+	p := cmp.Or(r.sender.parts.byName[l.Source], r.sender.parts.byName[group.Partition{Topic: l.Source.Topic}])
 	if p == nil || p.topicID != l.ComparedWith || l.IsInherited && !r.mayInherit {
 		return nil
 	}
@@ -186,15 +186,15 @@ func (r *redrive) targetLocked(l *deadletter.Letter) *sharedPartition {
 }
 
 func (r *redrive) fateLocked(p *sharedPartition, l *deadletter.Letter) fate {
-	at := group.Position{Partition: p.at, Next: l.Offset}
-	if l.Original == deadletter.Foreign || p.at != l.Source || r.taken[at] {
+	at := group.Position{Partition: p.name, Next: l.Offset}
+	if l.Original == deadletter.Foreign || p.name != l.Source || r.taken[at] {
 		return spareOffset
 	}
 	r.taken[at] = true
 	if p.records.IsGivenUp(l.Offset) {
 		return leftWaiting
 	}
-	if log := p.openLog(r.sharing.group.env); log != nil && l.Original == deadletter.Deleted { // the group may not have passed it, after a seek
+	if log := p.openLog(r.sender.group.env); log != nil && l.Original == deadletter.Deleted { // the group may not have passed it, after a seek
 		p.records.Trim(log.Log().LogStart())
 		p.records.Remove(l.Offset)
 	}
@@ -208,7 +208,7 @@ func (r *redrive) fateLocked(p *sharedPartition, l *deadletter.Letter) fate {
 }
 
 // removeWithTopicLocked ends the use of a deleted partition. Its redriven records wait for the next redrive.
-func (s *sharing) removeWithTopicLocked(p *sharedPartition) {
+func (s *sender) removeWithTopicLocked(p *sharedPartition) {
 	s.removeLocked(p)
 	if copies := p.records.Copies(); len(copies) > 0 {
 		s.letters.postponeLocked(slices.Collect(maps.Values(copies)))
@@ -223,8 +223,8 @@ func (g *Group) storeMarks(ctx context.Context) error {
 		g.mu.Unlock()
 		return nil
 	}
-	box := g.share.letters.boxLocked()
-	for _, p := range g.share.parts.list {
+	box := g.sender.letters.boxLocked()
+	for _, p := range g.sender.parts.list {
 		box.Ends = box.Ends.WithWaiting(slices.Collect(maps.Values(p.records.Copies())))
 	}
 	g.mu.Unlock()

@@ -172,12 +172,12 @@ func (r *registry) register(ctx context.Context, meta catalog.Group) (catalog.Gr
 	return meta, nil
 }
 
-// claim prepares the creation of a group in this home.
+// claim prepares the creation of a group in this coordinator partition.
 func (r *registry) claim(ctx context.Context, meta *catalog.Group) *errcode.Error {
 	first := !r.hasStoredGroup()
-	fault := r.env.home.Claim(ctx, meta.Name)
-	if fault == nil && first && !meta.Volatile { // a consumer has the home of its stream, which is always asked
-		fault = r.env.home.Announce(ctx)
+	fault := r.env.partition.Claim(ctx, meta.Name)
+	if fault == nil && first && !meta.Volatile { // a consumer has the coordinator partition of its stream, which is always asked
+		fault = r.env.partition.Announce(ctx)
 	}
 	if topic, _, scoped := strings.Cut(meta.Name, ":"); scoped && fault == nil {
 		fault = r.env.readersChange(ctx, topic)

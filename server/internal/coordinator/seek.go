@@ -62,8 +62,8 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	}
 	effects, _ := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: true}) // cannot fail
 	g.kinds.endLocked(ending{cause: positionsMoved})
-	if g.share != nil {
-		g.share.seekLocked(to)
+	if g.sender != nil {
+		g.sender.seekLocked(to)
 	}
 	stored := make(chan *errcode.Error, 1)
 	for _, e := range effects {
@@ -92,8 +92,8 @@ func (g *Group) storeAheadLocked(to []group.Position, topicIDs map[string]string
 	for _, p := range to {
 		one := g.entryPosition(group.StoredPosition{Position: p, TopicID: topicIDs[p.Topic]})
 		one.Reset = true
-		if g.sharesRecords() && g.share.parts.byName[p.Partition] != nil {
-			one.Moves = g.share.parts.byName[p.Partition].moves + 1
+		if g.sharesRecords() && g.sender.parts.byName[p.Partition] != nil {
+			one.Moves = g.sender.parts.byName[p.Partition].moves + 1
 		}
 		e.Positions = append(e.Positions, one)
 	}
@@ -105,7 +105,7 @@ func (g *Group) storeAheadLocked(to []group.Position, topicIDs map[string]string
 }
 
 // seekLocked makes the deliveries continue at new positions.
-func (s *sharing) seekLocked(to []group.Position) {
+func (s *sender) seekLocked(to []group.Position) {
 	for _, at := range to {
 		p := s.parts.byName[at.Partition]
 		delete(s.delays, entry.LogID{TopicID: s.group.state.Stored(at.Partition).TopicID, ID: at.ID})
@@ -144,7 +144,7 @@ func (g *Group) checkSeek(to []group.Position, copied bool) ([]group.Position, *
 func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, ids map[string]string) ([]group.Position, *errcode.Error) {
 	var to []group.Position
 	if r.From != "" {
-		other, err := c.env.home.PositionsOf(ctx, r.From)
+		other, err := c.env.partition.PositionsOf(ctx, r.From)
 		if err != nil {
 			return nil, err
 		}

@@ -15,10 +15,10 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 )
 
-// sharing sends records to the queue subscriptions of a group: each record to any of them, or with share=partitions to
+// sender sends records to the queue subscriptions of a group: each record to any of them, or with share=partitions to
 // the owner of its partition. While there are subscriptions, one goroutine reads the log and sends the records, see
 // deliver.go. It alone uses the cursors; everything else is guarded by the group's lock.
-type sharing struct {
+type sender struct {
 	group     *groupCore
 	positions *positionSet
 	topics    *topicSet
@@ -67,8 +67,8 @@ type counts struct {
 	staleAcks int64 // acknowledgements without effect
 }
 
-func newSharing(core *groupCore, positions *positionSet, topics *topicSet, native *nativeMembers) *sharing {
-	s := &sharing{
+func newSender(core *groupCore, positions *positionSet, topics *topicSet, native *nativeMembers) *sender {
+	s := &sender{
 		group:     core,
 		positions: positions,
 		topics:    topics,
@@ -85,7 +85,7 @@ func newSharing(core *groupCore, positions *positionSet, topics *topicSet, nativ
 	return s
 }
 
-func (s *sharing) setMembers() {
+func (s *sender) setMembers() {
 	set := &s.group.set.Records
 	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
 	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
@@ -96,7 +96,7 @@ func (s *sharing) setMembers() {
 }
 
 // alterLocked applies changed settings. ack and order change only without members.
-func (s *sharing) alterLocked(before group.Rules) {
+func (s *sender) alterLocked(before group.Rules) {
 	s.setMembers()
 	s.api.pauseEnd = newAPIConsumer(&s.group.meta).pauseEnd
 	set := s.group.set.Records
@@ -115,7 +115,7 @@ func (s *sharing) alterLocked(before group.Rules) {
 }
 
 // signal wakes the goroutine.
-func (s *sharing) signal() {
+func (s *sender) signal() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -123,7 +123,7 @@ func (s *sharing) signal() {
 }
 
 // startLocked starts the goroutine unless it runs.
-func (s *sharing) startLocked() {
+func (s *sender) startLocked() {
 	if s.running || s.group.env.ctx.Err() != nil {
 		return
 	}
@@ -137,7 +137,7 @@ func (s *sharing) startLocked() {
 }
 
 // tickLocked wakes the goroutine, and starts it if it has work without members.
-func (s *sharing) tickLocked() {
+func (s *sender) tickLocked() {
 	s.signal()
 	if s.api.name != "" || s.saving.failed.Load() {
 		s.startLocked() // see updateAloneLocked and scheduleRetry
@@ -158,7 +158,7 @@ const (
 )
 
 // run delivers records until the group has no members, or the term has ended.
-func (s *sharing) run() {
+func (s *sender) run() {
 	ctx := s.group.env.ctx
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -187,15 +187,15 @@ func (s *sharing) run() {
 
 // plan does what is due and returns the partitions that have something to deliver, and the time at which it must be
 // called again at the latest. The zero time ends the goroutine.
-func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
+func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	g := s.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
 	s.parts.releaseReplaced()
 	for _, m := range s.consumers {
-		if m.waits != nil {
-			m.waits.Begin()
+		if m.waiter != nil {
+			m.waiter.Begin()
 		}
 		ready := m.ready.Swap(false)
 		if ready {
@@ -204,7 +204,7 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 		if ready || m.accepted.Load() > 0 {
 			s.collectLocked(m, now)
 		}
-		s.blockSatedLocked(m)
+		s.blockUnaskedLocked(m)
 	}
 	s.updateAloneLocked(now)
 	if s.saving.failed.Swap(false) {
@@ -257,8 +257,8 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 	}
 	if idle {
 		for _, m := range s.consumers {
-			if m.waits != nil {
-				m.waits.Idle()
+			if m.waiter != nil {
+				m.waiter.Idle()
 			}
 		}
 	}
@@ -266,7 +266,7 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 }
 
 // updateLocked handles timeouts and deleted records in all partitions. It returns the time of the next call.
-func (s *sharing) updateLocked(now time.Time) (next time.Time) {
+func (s *sender) updateLocked(now time.Time) (next time.Time) {
 	for _, p := range s.parts.list {
 		if p.log == nil {
 			continue
@@ -290,20 +290,20 @@ func (s *sharing) updateLocked(now time.Time) (next time.Time) {
 }
 
 // checkLocked adapts the windows of members, and excludes those that show no sign of life, until they do.
-func (s *sharing) checkLocked(now time.Time) {
+func (s *sender) checkLocked(now time.Time) {
 	s.checkAt = now.Add(checkEvery)
 	s.members.Tick(now)
 	for _, m := range s.consumers {
-		if silent := m.to.Silent(now); silent != m.silent {
+		if silent := m.receiver.Silent(now); silent != m.silent {
 			m.silent = silent
 			s.members.Block(m.id, silent)
-			s.checkTenureLocked(m)
+			s.checkOwnershipLocked(m)
 		}
 	}
 }
 
 // stopLocked releases what the goroutine has used.
-func (s *sharing) stopLocked() {
+func (s *sender) stopLocked() {
 	s.running = false
 	s.parts.releaseReplaced()
 	for _, p := range s.parts.list {
@@ -319,7 +319,7 @@ func (s *sharing) stopLocked() {
 }
 
 // retireLocked drops all subscriptions after the term.
-func (s *sharing) retireLocked() {
+func (s *sender) retireLocked() {
 	for _, m := range s.consumers {
 		m.left = true
 		m.finished.Store(true)

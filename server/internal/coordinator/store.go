@@ -63,8 +63,8 @@ func (g *Group) entryLocked(positions []group.Position, members bool) entry.Entr
 
 // entryPosition returns the stored form of a position, without the state of single records.
 func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
-	if g.share != nil {
-		return g.share.entryLocked(p)
+	if g.sender != nil {
+		return g.sender.entryLocked(p)
 	}
 	return g.positions.entryLocked(p, false)
 }
@@ -72,8 +72,8 @@ func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
 // completePosition returns an entry that replaces earlier ones about its partition.
 func (g *Group) completePosition(p group.StoredPosition) entry.Position {
 	e := g.entryPosition(p)
-	if g.share != nil {
-		g.share.completeLocked(&e)
+	if g.sender != nil {
+		g.sender.completeLocked(&e)
 	}
 	return e
 }
@@ -96,8 +96,8 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 	for _, kind := range g.kinds {
 		kind.snapshotLocked(&first)
 	}
-	if g.share != nil {
-		g.share.snapshotLocked(&first)
+	if g.sender != nil {
+		g.sender.snapshotLocked(&first)
 	}
 	remaining := parts
 	var mu sync.Mutex
@@ -137,10 +137,10 @@ func (g *Group) restore(s *entry.State) {
 	}
 	g.positions.restoreLocked(s)
 	if g.sharesRecords() {
-		g.share.restore(positions, s)
+		g.sender.restore(positions, s)
 	} else if s.Lost > 0 || len(s.Delays) > 0 {
-		g.share = newSharing(&g.groupCore, &g.positions, &g.topics, &g.native)
-		g.share.counts.lost, g.share.delays = s.Lost, s.Delays
+		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)
+		g.sender.counts.lost, g.sender.delays = s.Lost, s.Delays
 	}
 	g.topics.restoreLocked(s)
 }

@@ -123,7 +123,7 @@ func (g *Group) consumer() StreamConsumer {
 func (s *StreamConsumer) Progress(ctx context.Context) Progress {
 	g := s.group
 	g.env.logs.refreshGroups(ctx, g)
-	c, unread := g.share.progress()
+	c, unread := g.sender.progress()
 	for _, at := range unread {
 		n, err := at.filter.Count(ctx, at.log, at.next)
 		if err != nil {
@@ -146,11 +146,11 @@ func sequenceBefore(p *sharedPartition, next record.Offset) uint64 {
 	if next == 0 {
 		return 0
 	}
-	return jetstream.Sequence(p.at.ID, next-1)
+	return jetstream.Sequence(p.name.ID, next-1)
 }
 
 // progress returns the progress without the records that were not read, and where these begin.
-func (s *sharing) progress() (c Progress, rest []unread) {
+func (s *sender) progress() (c Progress, rest []unread) {
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	c.Delivered.Consumer = s.replies.delivered

@@ -107,10 +107,10 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 		return nil, err
 	}
 	created := g.topics.noteCreatedSinceLocked(r)
-	if g.share == nil {
-		g.share, g.topics.stale = newSharing(&g.groupCore, &g.positions, &g.topics, &g.native), true
+	if g.sender == nil {
+		g.sender, g.topics.stale = newSender(&g.groupCore, &g.positions, &g.topics, &g.native), true
 	}
-	m := g.share.addLocked(to)
+	m := g.sender.addLocked(to)
 	first := len(g.native.members) == 0
 	m.session = session{client: r.Client, timeout: request.SessionDefault, joined: time.Now()}
 	g.native.addLocked(m.memberID, m, &m.session, []string{r.Pattern})
@@ -121,10 +121,10 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	return m, nil
 }
 
-func (s *sharing) addLocked(to Receiver) *Consumer {
+func (s *sender) addLocked(to Receiver) *Consumer {
 	s.lastID++
-	m := &Consumer{sharing: s, id: s.lastID, memberID: "s-" + datadir.RandomID()[:12], to: to}
-	m.waits, _ = to.(Waiter)
+	m := &Consumer{sender: s, id: s.lastID, memberID: "s-" + datadir.RandomID()[:12], receiver: to}
+	m.waiter, _ = to.(Waiter)
 	s.consumers[m.id] = m
 	return m
 }
@@ -132,19 +132,19 @@ func (s *sharing) addLocked(to Receiver) *Consumer {
 // confirmStart waits until the replicas have the group's start positions. Without them, the next coordinator would
 // begin at a later "now" and skip records. After an error, the member is removed.
 func (m *Consumer) confirmStart(ctx context.Context) *errcode.Error {
-	g := m.sharing.group
+	g := m.sender.group
 	err := g.env.stateLog.Confirm(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if m.confirming = false; err == nil && m.left {
 		err = cmp.Or(g.env.stateLog.Ended(), g.errDeleted("subscribe again"))
 	}
-	if err == nil && m.sharing.positions.unstored {
+	if err == nil && m.sender.positions.unstored {
 		err = errcode.New(errcode.StorageUnavailable, "the start of group "+g.meta.Name+" is not stored yet", "see the server's log, then subscribe again")
 	}
 	if err != nil {
 		m.asked = true
-		m.sharing.leaveLocked(m)
+		m.sender.leaveLocked(m)
 	}
 	return err
 }

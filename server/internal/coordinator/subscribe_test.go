@@ -15,7 +15,7 @@ func TestSubscriptionIsRefusedWhileItsStartIsNotStored(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := g.share.addLocked(nil)
+		m := g.sender.addLocked(nil)
 		g.native.members, g.positions.unstored, m.confirming = map[string]Member{m.memberID: m}, failure != nil, true
 		fault := m.confirmStart(t.Context())
 		g.mu.Lock()

@@ -13,11 +13,11 @@ import (
 
 // Consumer is the membership of a queue subscription.
 type Consumer struct {
-	sharing  *sharing
+	sender   *sender
 	id       group.Consumer
 	memberID string
-	to       Receiver
-	waits    Waiter       // the same; nil: it does not want to know
+	receiver Receiver
+	waiter   Waiter       // the same; nil: it does not want to know
 	accepted atomic.Int64 // records that the socket has accepted, and that are still in sent
 	ready    atomic.Bool  // Progress was called
 	finished atomic.Bool  // see Finished
@@ -30,7 +30,7 @@ type Consumer struct {
 	left       bool // gets no more records
 	asked      bool // the client has ended the subscription, so nothing that was sent counts as lost
 	session    session
-	tenure
+	ownership
 }
 
 // sentRun is consecutive records of one partition.
@@ -49,7 +49,7 @@ func (m *Consumer) noteSent(p *sharedPartition, off record.Offset) {
 
 // Start begins the delivery. Call it when the answer to SUB was sent.
 func (m *Consumer) Start() {
-	s := m.sharing
+	s := m.sender
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	if m.left || m.started {
@@ -74,8 +74,8 @@ func (m *Consumer) Start() {
 }
 
 // isPacedLocked reports whether the group chooses a member's window. JetStream's clients do that themselves.
-func (s *sharing) isPacedLocked(m *Consumer) bool {
-	return s.group.sharesRecords() && s.group.set.Records.Explicit && m.waits == nil
+func (s *sender) isPacedLocked(m *Consumer) bool {
+	return s.group.sharesRecords() && s.group.set.Records.Explicit && m.waiter == nil
 }
 
 // Progress reports that the socket has accepted this number of records, in their order, or that there is room again.
@@ -83,22 +83,22 @@ func (s *sharing) isPacedLocked(m *Consumer) bool {
 func (m *Consumer) Progress(records int) {
 	m.accepted.Add(int64(records))
 	m.ready.Store(true)
-	m.sharing.signal()
+	m.sender.signal()
 }
 
 // Leave ends the membership at the client's request. Records that were queued for it are still sent.
 func (m *Consumer) Leave() {
-	m.sharing.group.mu.Lock()
-	defer m.sharing.group.mu.Unlock()
+	m.sender.group.mu.Lock()
+	defer m.sender.group.mu.Unlock()
 	m.asked = true
-	m.sharing.leaveLocked(m)
+	m.sender.leaveLocked(m)
 }
 
 // Stop works like Leave for a client that acknowledges no further records. Its application has seen those up to the
 // delivery with the reply subject seen, or none if that is nil. Other members get the records in flight at once, and
 // the unseen deliveries do not count.
 func (m *Consumer) Stop(seen *jetstream.Delivery) {
-	s := m.sharing
+	s := m.sender
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	if now := time.Now(); s.group.set.Records.Explicit && !m.left {
@@ -116,7 +116,7 @@ func (m *Consumer) Stop(seen *jetstream.Delivery) {
 }
 
 // releaseAllLocked makes the records available again that a member has in flight. innocent is as in Records.Blame.
-func (s *sharing) releaseAllLocked(m *Consumer, now time.Time, innocent bool) {
+func (s *sender) releaseAllLocked(m *Consumer, now time.Time, innocent bool) {
 	s.blameLocked(m, innocent)
 	for _, p := range s.parts.list {
 		if p.records.Leave(now, m.id); p.records.Changed() {
@@ -125,13 +125,13 @@ func (s *sharing) releaseAllLocked(m *Consumer, now time.Time, innocent bool) {
 	}
 }
 
-func (s *sharing) blameLocked(m *Consumer, innocent bool) {
+func (s *sender) blameLocked(m *Consumer, innocent bool) {
 	for _, p := range s.parts.list {
 		p.records.Blame(m.id, innocent)
 	}
 }
 
-func (s *sharing) leaveLocked(m *Consumer) {
+func (s *sender) leaveLocked(m *Consumer) {
 	if !m.left {
 		s.blameLocked(m, false)
 		m.left, m.releaseBy = true, time.Now().Add(releaseTime)
@@ -147,7 +147,7 @@ func (s *sharing) leaveLocked(m *Consumer) {
 }
 
 // dropLocked forgets a member whose subscription was ended when all its records were sent.
-func (s *sharing) dropLocked(m *Consumer) {
+func (s *sender) dropLocked(m *Consumer) {
 	if m.left && m.asked && len(m.sent) == 0 && !m.owns {
 		delete(s.consumers, m.id)
 		m.finished.Store(true)
@@ -163,7 +163,7 @@ const lastSaveTime = 2 * time.Second
 // Disconnect ends the membership because the connection has ended. Records that the socket has not accepted go to other
 // members. With innocent, a broker has ended the connection, and not the client. Progress must not be called any more.
 func (m *Consumer) Disconnect(innocent bool) {
-	s := m.sharing
+	s := m.sender
 	if stored := s.disconnect(m, innocent); stored != nil {
 		select {
 		case <-stored:
@@ -173,7 +173,7 @@ func (m *Consumer) Disconnect(innocent bool) {
 }
 
 // disconnect returns a channel that reports when the progress is stored, if m was the last member.
-func (s *sharing) disconnect(m *Consumer, innocent bool) <-chan *errcode.Error {
+func (s *sender) disconnect(m *Consumer, innocent bool) <-chan *errcode.Error {
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	if m.finished.Load() {
@@ -182,7 +182,7 @@ func (s *sharing) disconnect(m *Consumer, innocent bool) <-chan *errcode.Error {
 	now := time.Now()
 	s.collectLocked(m, now)
 	if !m.asked && !s.group.set.Records.Explicit {
-		s.counts.lost += m.to.Unconfirmed()
+		s.counts.lost += m.receiver.Unconfirmed()
 	}
 	s.releaseAllLocked(m, now, innocent)
 	m.sent, m.asked = nil, true
@@ -197,7 +197,7 @@ func (s *sharing) disconnect(m *Consumer, innocent bool) <-chan *errcode.Error {
 }
 
 // collectLocked marks the records as done that the socket has accepted.
-func (s *sharing) collectLocked(m *Consumer, now time.Time) {
+func (s *sender) collectLocked(m *Consumer, now time.Time) {
 	n := int(m.accepted.Swap(0))
 	if s.group.set.Records.Explicit { // the client reports what is done
 		return
@@ -224,19 +224,19 @@ func (s *sharing) collectLocked(m *Consumer, now time.Time) {
 
 // Fence implements Member.
 func (m *Consumer) Fence(name, reason string) {
-	m.left, m.tenure = true, tenure{}
-	m.sharing.members.Remove(m.id)
-	m.sharing.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m })
+	m.left, m.ownership = true, ownership{}
+	m.sender.members.Remove(m.id)
+	m.sender.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m })
 	if m.confirming {
 		return
 	}
-	m.to.End(errcode.New(errcode.UnknownGroup, "this subscription is no member of group "+name+" any more: "+reason, "subscribe again"))
+	m.receiver.End(errcode.New(errcode.UnknownGroup, "this subscription is no member of group "+name+" any more: "+reason, "subscribe again"))
 }
 
 // Moved implements Member.
 func (m *Consumer) Moved(string) {
 	if !m.left && !m.confirming {
-		m.to.Moved()
+		m.receiver.Moved()
 	}
 }
 

@@ -24,7 +24,7 @@ const LeaderCheck = 100 * time.Millisecond
 // statelog.Log.Confirm for when to call it.
 func (c *Coordinator) Confirm(ctx context.Context) *errcode.Error { return c.env.stateLog.Confirm(ctx) }
 
-// Replaced returns a channel that is closed when the term has ended and the home has another coordinator.
+// Replaced returns a channel that is closed when the term has ended and the coordinator partition has another coordinator.
 func (c *Coordinator) Replaced() <-chan struct{} { return c.replaced }
 
 // Stopped returns a channel that is closed when the term has ended, and all its entries precede those of a later one.
@@ -36,8 +36,8 @@ func (c *Coordinator) Retire() {
 	for _, g := range c.groups.all() {
 		g.mu.Lock()
 		g.kinds.endLocked(ending{cause: termEnded})
-		if g.share != nil {
-			g.share.retireLocked()
+		if g.sender != nil {
+			g.sender.retireLocked()
 		}
 		g.mu.Unlock()
 	}
@@ -66,7 +66,7 @@ func (env *environment) awaitLoaded(ctx context.Context) *errcode.Error {
 		case <-env.stateLog.Serving():
 			return env.stateLog.Ended()
 		case <-time.After(roleWait):
-			if leader, _ := env.home.Leader(); leader != env.broker.ID() {
+			if leader, _ := env.partition.Leader(); leader != env.broker.ID() {
 				return ErrMoved
 			}
 		case <-ctx.Done():

@@ -23,10 +23,10 @@ func (g *groupCore) scheduleLocked(d time.Duration) {
 		return
 	}
 	at := time.Now().Add(max(d, gatherTime))
-	if !g.next.IsZero() && !at.Before(g.next) {
+	if !g.nextTick.IsZero() && !at.Before(g.nextTick) {
 		return
 	}
-	g.next = at
+	g.nextTick = at
 	if g.timer == nil {
 		g.timer = time.AfterFunc(time.Until(at), g.effects.tick)
 	} else {
@@ -48,7 +48,7 @@ func (g *Group) tick() {
 		return
 	}
 	now := time.Now()
-	g.next = time.Time{}
+	g.nextTick = time.Time{}
 	for _, kind := range g.kinds {
 		kind.tickLocked(now)
 	}
@@ -66,8 +66,8 @@ func (g *Group) tick() {
 		g.scheduleLocked(0)
 		return
 	}
-	if g.share != nil {
-		g.share.tickLocked()
+	if g.sender != nil {
+		g.sender.tickLocked()
 	}
 	before := g.state.Generation()
 	effects, _ := g.state.Step(now, group.Tick{}) // cannot fail

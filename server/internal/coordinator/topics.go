@@ -276,9 +276,9 @@ func (g *Group) topicsChanged(names []string, others bool) {
 // updateTopicsLocked finds all topics that the members read, and where each partition begins.
 func (g *Group) updateTopicsLocked(now time.Time) {
 	found := g.topics.updateAllLocked(now)
-	if g.share != nil {
-		g.share.removeDeletedLocked(func(string) bool { return true })
-		g.share.openTopicsLocked(found)
+	if g.sender != nil {
+		g.sender.removeDeletedLocked(func(string) bool { return true })
+		g.sender.openTopicsLocked(found)
 	}
 }
 
@@ -289,8 +289,8 @@ func (g *Group) followTopicsLocked(now time.Time) {
 		return
 	}
 	found, changed := g.topics.updateChangedLocked(now)
-	if g.share != nil {
-		g.share.removeDeletedLocked(func(name string) bool { return changed[name] })
-		g.share.openTopicsLocked(found)
+	if g.sender != nil {
+		g.sender.removeDeletedLocked(func(name string) bool { return changed[name] })
+		g.sender.openTopicsLocked(found)
 	}
 }

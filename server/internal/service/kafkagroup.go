@@ -21,8 +21,8 @@ import (
 // This file has the requests of Kafka's group protocol. They are not relayed: clients find the coordinator themselves.
 // Names are those of group.FromKafka. A member has no handle, so each of its requests is authorised.
 
-// KafkaView is a group as Kafka's tools see it.
-type KafkaView = coordinator.KafkaView
+// KafkaGroup is a group as Kafka's tools see it.
+type KafkaGroup = coordinator.KafkaGroup
 
 // ErrLoading is the cause of errors while this broker loads the groups.
 var ErrLoading = coordinator.ErrLoading
@@ -266,7 +266,7 @@ func (c *Client) deleteOffsets(ctx context.Context, r DeleteOffsets) (classic.Co
 }
 
 // ListKafkaGroups returns the groups that this broker runs and the client may describe, without their members.
-func (c *Client) ListKafkaGroups(ctx context.Context) (all []KafkaView, _ *errcode.Error) {
+func (c *Client) ListKafkaGroups(ctx context.Context) (all []KafkaGroup, _ *errcode.Error) {
 	for _, coordPartition := range c.svc.opt.Groups.Partitions() {
 		if c.leads(coordPartition) {
 			some, err := coordPartition.Current().ListKafka(ctx)
@@ -276,14 +276,14 @@ func (c *Client) ListKafkaGroups(ctx context.Context) (all []KafkaView, _ *errco
 			all = append(all, some...)
 		}
 	}
-	return slices.DeleteFunc(all, func(v KafkaView) bool { return !c.May(Describe, Group(v.Name)) }), nil
+	return slices.DeleteFunc(all, func(v KafkaGroup) bool { return !c.May(Describe, Group(v.Name)) }), nil
 }
 
 // DescribeKafkaGroup returns a group with its members. The bytes of consumers name only topics that the client may describe.
-func (c *Client) DescribeKafkaGroup(ctx context.Context, name string) (KafkaView, *errcode.Error) {
+func (c *Client) DescribeKafkaGroup(ctx context.Context, name string) (KafkaGroup, *errcode.Error) {
 	at, err := c.coordinating(ctx, Describe, name)
 	if err != nil {
-		return KafkaView{}, err
+		return KafkaGroup{}, err
 	}
 	v, err := at.DescribeKafka(ctx, name)
 	for i := 0; i < len(v.Members) && v.Type == classic.Consumer; i++ {

@@ -144,13 +144,13 @@ func (r *Roster) Import(ctx context.Context, g *backup.Group) (backup.RestoreGro
 	return got.Imported, fault
 }
 
-// PositionsOf implements coordinator.Home.
+// PositionsOf implements coordinator.Partition.
 func (cp *Partition) PositionsOf(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
 	got, fault := askCoordinatorOf(ctx, cp.roster, name, callPositions, name)
 	return got.Positions, fault
 }
 
-// ReadersChange implements coordinator.Home.
+// ReadersChange implements coordinator.Partition.
 func (cp *Partition) ReadersChange(ctx context.Context, topic string) *errcode.Error {
 	if t := cp.roster.broker.Topics().Lookup([]byte(topic)); t == nil || !t.Meta.IsQueue() {
 		return nil

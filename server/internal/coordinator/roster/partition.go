@@ -37,7 +37,7 @@ type term struct {
 	id uint64
 }
 
-var _ coordinator.Home = (*Partition)(nil)
+var _ coordinator.Partition = (*Partition)(nil)
 
 func newPartition(r *Roster, id partition.ID) *Partition {
 	cp := &Partition{id: id, roster: r, leader: catalog.NoBroker, moved: make(chan struct{}), elected: make(chan struct{})}
@@ -147,7 +147,7 @@ func (cp *Partition) Elsewhere(ctx context.Context) (_ Remote, elsewhere bool, _
 // String returns the address of the partition.
 func (cp *Partition) String() string { return fmt.Sprintf("%s/%d", broker.GroupsTopic, cp.id) }
 
-// Groups implements coordinator.Home. A slot is stored before its group, so the slots are read second.
+// Groups implements coordinator.Partition. A slot is stored before its group, so the slots are read second.
 func (cp *Partition) Groups(ctx context.Context, store metadata.Store) ([]catalog.Group, error) {
 	r := cp.roster
 	all, err := catalog.Groups(ctx, store)
@@ -160,7 +160,7 @@ func (cp *Partition) Groups(ctx context.Context, store metadata.Store) ([]catalo
 	return slices.DeleteFunc(all, func(g catalog.Group) bool { id, _ := r.slots.get(catalog.SlotOf(g.Name)); return id != cp.id }), nil
 }
 
-// Claim implements coordinator.Home.
+// Claim implements coordinator.Partition.
 func (cp *Partition) Claim(ctx context.Context, group string) *errcode.Error {
 	r := cp.roster
 	slot := catalog.SlotOf(group)

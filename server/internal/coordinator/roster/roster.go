@@ -71,7 +71,7 @@ type LetterCheck func(owner, group, topic string, alters bool) *errcode.Error
 // SetLetterCheck lets the groups store the dead letters that check allows.
 func (r *Roster) SetLetterCheck(check LetterCheck) { r.letters.Store(&check) }
 
-// CheckLetters implements coordinator.Home.
+// CheckLetters implements coordinator.Partition.
 func (cp *Partition) CheckLetters(owner, group, topic string, alters bool) *errcode.Error {
 	if check := cp.roster.letters.Load(); check != nil {
 		return (*check)(owner, group, topic, alters)

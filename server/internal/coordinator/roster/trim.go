@@ -129,7 +129,7 @@ func (r *Roster) readings(ctx context.Context, c *term, a trimArgs) (*broker.Top
 	return t, all, nil
 }
 
-// Announce implements coordinator.Home. A broker that trims a stream may not have seen a new coordinator partition yet,
+// Announce implements coordinator.Partition. A broker that trims a stream may not have seen a new coordinator partition yet,
 // but it always asks partition 0. So that coordinator must know of the coordinator partition before it has groups.
 // Later ones read it when they load.
 func (cp *Partition) Announce(ctx context.Context) *errcode.Error {

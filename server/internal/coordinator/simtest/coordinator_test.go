@@ -42,7 +42,7 @@ func TestNextCoordinatorKeepsPositionsAndLateAcknowledgements(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))
 		scenario.Ask(t, c.Brokers[0], "TOPIC CREATE orders partitions=3 replicas=1 sync=never", "+OK")
-		for _, name := range []string{"orders:workers share=records ack=explicit", "second", "third"} { // billing gets the home of the first
+		for _, name := range []string{"orders:workers share=records ack=explicit", "second", "third"} { // billing gets the coordinator partition of the first
 			scenario.Ask(t, c.Brokers[0], "GROUP CREATE "+name, "+OK")
 		}
 		for _, b := range c.Brokers {

@@ -35,16 +35,16 @@ func TestMembershipsEndWithAForwardedConnection(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(3)).Brokers
 		scenario.Ask(t, brokers[0], "TOPIC CREATE jobs", "+OK")
-		for _, name := range []string{"jobs:workers share=records ack=explicit max_deliver=1 ack_wait=1h", "second", "third"} { // billing gets the home of the first
+		for _, name := range []string{"jobs:workers share=records ack=explicit max_deliver=1 ack_wait=1h", "second", "third"} { // billing gets the coordinator partition of the first
 			scenario.Ask(t, brokers[0], "GROUP CREATE "+name, "+OK")
 		}
-		home := scenario.Coordinator(t, brokers, "jobs:workers")
-		away := brokers[(slices.Index(brokers, home)+1)%len(brokers)]
+		leader := scenario.Coordinator(t, brokers, "jobs:workers")
+		away := brokers[(slices.Index(brokers, leader)+1)%len(brokers)]
 		for range 3 {
-			scenario.AwaitAnswer(t, home, "SEND jobs x", "+OK")
+			scenario.AwaitAnswer(t, leader, "SEND jobs x", "+OK")
 		}
 		l, replies := subscribeJobs(t, away, [2]int{0, 1}, [2]int{1, 1}, [2]int{2, 1})
-		scenario.AwaitAnswer(t, home, "GROUP INFO jobs:workers", `"address":"`+l.Conn().LocalAddr().String()+`"`)
+		scenario.AwaitAnswer(t, leader, "GROUP INFO jobs:workers", `"address":"`+l.Conn().LocalAddr().String()+`"`)
 		l.Send(fmt.Sprintf("PUB %s 4\n+ACK\nUNSUB 1 seen=%[1]s\n", replies[0])) // a regular stop
 		if got := l.Read() + l.Read(); got != "+OK+OK" {
 			t.Fatal(got)
@@ -55,16 +55,16 @@ func TestMembershipsEndWithAForwardedConnection(t *testing.T) {
 			t.Fatal(got)
 		}
 		_ = l.Conn().Close() // a crash with two records
-		scenario.AwaitAnswer(t, home, "GROUP INFO billing", `"members":0`)
-		scenario.AwaitAnswer(t, home, "GROUP INFO jobs:workers", `"members":0`)
+		scenario.AwaitAnswer(t, leader, "GROUP INFO billing", `"members":0`)
+		scenario.AwaitAnswer(t, leader, "GROUP INFO jobs:workers", `"members":0`)
 		l, _ = subscribeJobs(t, away, [2]int{1, 2})
 		_ = l.Conn().Close() // a crash with one
-		scenario.AwaitAnswer(t, home, "GROUP INFO jobs:workers", `"members":0`)
+		scenario.AwaitAnswer(t, leader, "GROUP INFO jobs:workers", `"members":0`)
 
 		subscribeJobs(t, away, [2]int{2, 2})
 		away.Kill() // no failure of the record
-		subscribeJobs(t, home, [2]int{2, 3})
-		scenario.AwaitAnswer(t, home, "GROUP INFO jobs:workers", `"in_flight":1,"delayed":0,"lost":0,"given_up":1,`)
+		subscribeJobs(t, leader, [2]int{2, 3})
+		scenario.AwaitAnswer(t, leader, "GROUP INFO jobs:workers", `"in_flight":1,"delayed":0,"lost":0,"given_up":1,`)
 	})
 }
 
