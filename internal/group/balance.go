@@ -25,7 +25,8 @@ type balancer struct {
 // the same topic has at least two partitions less. So no more partitions move than needed.
 func (g *Group) balance() {
 	b := balancer{ids: slices.Sorted(maps.Keys(g.members))}
-	b.load, b.away = make([]int, len(b.ids)), make([]bool, len(b.ids))
+	b.load = make([]int, len(b.ids))
+	b.away = make([]bool, len(b.ids))
 	for n, id := range b.ids {
 		b.away[n] = !g.members[id].connected
 	}
@@ -96,7 +97,8 @@ func (g *Group) place(added []Partition) {
 			continue
 		}
 		for _, id := range ids {
-			m, least := g.members[id], g.members[o.target]
+			m := g.members[id]
+			least := g.members[o.target]
 			if MatchesAny(m.patterns, p.Topic) && (least == nil || m.connected && !least.connected || m.connected == least.connected && load[id] < load[o.target]) {
 				o.target = id
 			}
@@ -120,7 +122,8 @@ func (b *balancer) level(targets, readers []int) (moved bool) {
 		}
 		b.load[target]--
 		b.load[least]++
-		targets[id], moved = least, true
+		targets[id] = least
+		moved = true
 		least = b.least(readers)
 	}
 	return moved

@@ -58,11 +58,15 @@ func (c *Consumers) hasRoom(l *consumerLoad, window int) bool {
 // adapt changes the window of a member that has finished a record.
 func (l *consumerLoad) adapt() {
 	if l.inFlight == 0 && l.limited { // it has to wait for the next record
-		l.window, l.limited, l.calm = 2*l.window, false, 0
+		l.window = 2 * l.window
+		l.limited = false
+		l.calm = 0
 		return
 	}
-	if l.calm++; l.calm == calmRecords {
-		l.window, l.calm = max(l.window-1, shortMin), 0
+	l.calm++
+	if l.calm == calmRecords {
+		l.window = max(l.window-1, shortMin)
+		l.calm = 0
 	}
 }
 
@@ -118,14 +122,16 @@ func (c *Consumers) CanReceive(id Consumer) bool {
 // Choose returns the member with room that has the fewest records in flight. Members with equally many take turns, and with
 // Turns all do.
 func (c *Consumers) Choose() (id Consumer, ok bool) {
-	best, window := -1, c.Window()
+	best := -1
+	window := c.Window()
 	for i := range c.all {
 		n := (c.next + i) % len(c.all)
 		l := &c.all[n]
 		if !c.hasRoom(l, window) || best >= 0 && l.inFlight >= c.all[best].inFlight {
 			continue
 		}
-		if best = n; c.Turns || l.inFlight == 0 {
+		best = n
+		if c.Turns || l.inFlight == 0 {
 			break
 		}
 	}

@@ -36,7 +36,11 @@ func (e Join) apply(g *Group, _ time.Time) error {
 		g.effects = append(g.effects, Fence{m.id, "another client has joined with the same member id"})
 	}
 	g.stale = g.stale || !slices.Equal(m.patterns, e.Patterns)
-	m.patterns, m.session, m.connected, m.returned, m.expires = e.Patterns, e.Session, true, true, time.Time{}
+	m.patterns = e.Patterns
+	m.session = e.Session
+	m.connected = true
+	m.returned = true
+	m.expires = time.Time{}
 	m.user = e.User
 	g.generation++ // commits of the earlier client are outdated
 	for p := range m.owned {
@@ -74,7 +78,8 @@ func (e Disconnect) apply(g *Group, now time.Time) error {
 	case !m.static:
 		g.remove(m)
 	default:
-		m.connected, m.expires = false, now.Add(m.session)
+		m.connected = false
+		m.expires = now.Add(m.session)
 		for p := range m.owned {
 			if g.partitions[p].revoked != 0 {
 				g.free(p)
@@ -134,7 +139,8 @@ func (e Commit) apply(g *Group, _ time.Time) error {
 // move sets the position of a partition that has one.
 func (g *Group) move(to Position) {
 	at := g.positions[to.Partition]
-	at.next, at.note = to.Next, Note{}
+	at.next = to.Next
+	at.note = Note{}
 	g.positions[to.Partition] = at
 }
 
@@ -192,7 +198,8 @@ func (e Trim) apply(g *Group, _ time.Time) error {
 		return nil
 	}
 	at.skipped += int64(e.Next - at.next)
-	at.next, at.note = e.Next, Note{}
+	at.next = e.Next
+	at.note = Note{}
 	g.positions[e.Partition] = at
 	g.effects = append(g.effects, Save{Positions: []Position{e.Position}})
 	return nil
@@ -313,7 +320,8 @@ func (Tick) apply(g *Group, now time.Time) error {
 	case len(g.added) > 0:
 		g.place(g.added)
 	}
-	g.stale, g.added = false, nil
+	g.stale = false
+	g.added = nil
 	g.revokeMoved(now)
 	g.handOut()
 	return nil
@@ -370,7 +378,8 @@ func (g *Group) remove(m *member) {
 func (g *Group) free(p Partition) {
 	o := g.partitions[p]
 	delete(g.members[o.owner].owned, p)
-	o.owner, o.revoked = "", 0
+	o.owner = ""
+	o.revoked = 0
 	g.moving[p] = true
 }
 
@@ -395,7 +404,8 @@ func (g *Group) revokeMoved(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(moved)) {
 		for _, p := range moved[id] {
 			o := g.partitions[p]
-			o.revoked, o.deadline = g.generation, now.Add(g.members[id].session)
+			o.revoked = g.generation
+			o.deadline = now.Add(g.members[id].session)
 		}
 		sortPartitions(moved[id])
 		g.effects = append(g.effects, Revoke{id, g.generation, moved[id]})
@@ -423,12 +433,14 @@ func (g *Group) handOut() {
 		m := g.members[id]
 		for _, p := range given[id] {
 			o := g.partitions[p]
-			o.owner, o.since = id, g.generation
+			o.owner = id
+			o.since = g.generation
 			m.owned[p] = true
 			delete(g.moving, p)
 		}
 		if m.returned {
-			given[id], m.returned = slices.Collect(maps.Keys(m.owned)), false
+			given[id] = slices.Collect(maps.Keys(m.owned))
+			m.returned = false
 		}
 		g.assign(m, given[id])
 	}

@@ -316,3 +316,12 @@ func (g *Group) Settled() bool {
 	}
 	return true
 }
+
+// Advance sets the position of a partition whose records are shared, and how many were deleted before the group read them.
+func (g *Group) Advance(p Partition, next record.Offset, skipped int64) {
+	at := g.positions[p]
+	at.next = next
+	at.skipped = skipped
+	at.note = Note{}
+	g.positions[p] = at
+}

@@ -31,14 +31,16 @@ var freeChunks = sync.Pool{New: func() any { return new(openChunk) }}
 
 func (r *openRecords) chunk(at record.Offset) *openChunk {
 	if r.last == nil || r.lastAt != at {
-		r.last, r.lastAt = r.chunks[at], at
+		r.last = r.chunks[at]
+		r.lastAt = at
 	}
 	return r.last
 }
 
 // get returns an open record, or the zero value and false.
 func (r *openRecords) get(off record.Offset) (openRecord, bool) {
-	c, i := r.chunk(off/chunkRecords), off%chunkRecords
+	c := r.chunk(off / chunkRecords)
+	i := off % chunkRecords
 	if c == nil || c.used&(1<<i) == 0 {
 		return openRecord{}, false
 	}
@@ -47,14 +49,16 @@ func (r *openRecords) get(off record.Offset) (openRecord, bool) {
 
 // set adds or changes an open record.
 func (r *openRecords) set(off record.Offset, o openRecord) {
-	at, i := off/chunkRecords, off%chunkRecords
+	at := off / chunkRecords
+	i := off % chunkRecords
 	c := r.chunk(at)
 	if c == nil {
 		c = freeChunks.Get().(*openChunk)
 		if r.chunks == nil {
 			r.chunks = make(map[record.Offset]*openChunk)
 		}
-		r.chunks[at], r.last = c, c
+		r.chunks[at] = c
+		r.last = c
 	}
 	if c.used&(1<<i) == 0 {
 		c.used |= 1 << i
@@ -64,7 +68,8 @@ func (r *openRecords) set(off record.Offset, o openRecord) {
 }
 
 func (r *openRecords) remove(off record.Offset) {
-	at, i := off/chunkRecords, off%chunkRecords
+	at := off / chunkRecords
+	i := off % chunkRecords
 	c := r.chunk(at)
 	if c == nil || c.used&(1<<i) == 0 {
 		return

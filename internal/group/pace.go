@@ -42,7 +42,8 @@ const (
 func (c *Consumers) AddPaced(id Consumer) {
 	c.Add(id)
 	l := c.load(id)
-	l.paced, l.limit = true, limitStart
+	l.paced = true
+	l.limit = limitStart
 }
 
 // load returns a member, or nil. The result is valid until a member is added or removed.
@@ -98,7 +99,8 @@ func (r *Records) Reach(now time.Time, off record.Offset, attempt int) {
 	}
 	l.activeAt = now.UnixNano()
 	if o.sequence > l.reached {
-		l.reached, l.finishedAt = o.sequence, l.activeAt
+		l.reached = o.sequence
+		l.finishedAt = l.activeAt
 	}
 	if took := max(l.activeAt-(o.due-int64(r.rules.wait(attempt))), 1); l.fastest == 0 || took < l.fastest {
 		l.fastest = took
@@ -116,11 +118,16 @@ func (c *Consumers) Tick(at time.Time) {
 		switch l := &c.all[i]; {
 		case !l.paced || now-l.periodAt < int64(periodMin)+2*l.fastest:
 		case l.finished > 0:
-			l.limit, l.finished, l.periodAt = limitMin+l.finished, 0, now
+			l.limit = limitMin + l.finished
+			l.finished = 0
+			l.periodAt = now
 		case l.ahead() == 0: // its next records may take longer than the last ones
-			l.limit, l.fastest, l.periodAt = min(l.limit, limitStart), 0, now
+			l.limit = min(l.limit, limitStart)
+			l.fastest = 0
+			l.periodAt = now
 		case l.ahead() >= l.limit && now-l.activeAt >= int64(batchWait)+2*l.fastest:
-			l.limit, l.activeAt = min(2*l.limit, inFlightMaxLimit), now
+			l.limit = min(2*l.limit, inFlightMaxLimit)
+			l.activeAt = now
 		}
 	}
 }

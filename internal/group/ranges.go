@@ -40,7 +40,8 @@ func (r Ranges) Add(one Range) Ranges {
 	first := r.search(one.From)
 	last := first
 	for ; last < len(r) && r[last].From <= one.To; last++ {
-		one.From, one.To = min(one.From, r[last].From), max(one.To, r[last].To)
+		one.From = min(one.From, r[last].From)
+		one.To = max(one.To, r[last].To)
 	}
 	return slices.Replace(r, first, last, one)
 }
@@ -64,7 +65,8 @@ func (r Ranges) Remove(off record.Offset) Ranges {
 func (r Ranges) Without(other Ranges) (rest Ranges) {
 	for _, one := range r {
 		for i := other.search(one.From + 1); i < len(other) && other[i].From < one.To; i++ {
-			rest, one.From = rest.Add(Range{one.From, other[i].From}), other[i].To
+			rest = rest.Add(Range{one.From, other[i].From})
+			one.From = other[i].To
 		}
 		rest = rest.Add(one)
 	}
@@ -77,7 +79,8 @@ func (r Ranges) From(off record.Offset) Ranges {
 	for n < len(r) && r[n].To <= off {
 		n++
 	}
-	if r = slices.Delete(r, 0, n); len(r) > 0 {
+	r = slices.Delete(r, 0, n)
+	if len(r) > 0 {
 		r[0].From = max(r[0].From, off)
 	}
 	return r

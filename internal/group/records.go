@@ -99,7 +99,9 @@ func NewRecords(rules Rules, members *Consumers, position record.Offset, done Ra
 // SetRules changes the rules for later deliveries. Explicit and KeyOrder must stay.
 func (r *Records) SetRules(rules Rules) {
 	waiting := slices.Concat(r.ready, r.suspects)
-	r.rules, r.ready, r.suspects = rules, nil, nil
+	r.rules = rules
+	r.ready = nil
+	r.suspects = nil
 	for _, off := range waiting { // DeliverMax decides which are suspects
 		r.offer(off)
 	}
@@ -174,7 +176,8 @@ func (r *Records) Deliveries() Deliveries {
 	d := Deliveries{Next: r.Next()}
 	for _, off := range r.open.offsets() {
 		if o, _ := r.open.get(off); o.attempts > 0 {
-			if d.Delivered++; o.first > 0 {
+			d.Delivered++
+			if o.first > 0 {
 				d.Since = max(d.Since, r.members.deliveries-o.first+1)
 			}
 			continue
@@ -246,7 +249,8 @@ func (r *Records) Reopen(off record.Offset, key uint64) bool {
 		return false
 	}
 	if off < r.position {
-		r.done, r.position = r.done.Add(Range{off + 1, r.position}), off
+		r.done = r.done.Add(Range{off + 1, r.position})
+		r.position = off
 	} else {
 		r.done = r.done.Remove(off)
 	}
@@ -275,7 +279,9 @@ func (r *Records) Again() (off record.Offset, ok bool) {
 func (r *Records) Deliver(now time.Time, off record.Offset, to Consumer) (attempt int) {
 	r.unready(off)
 	o, _ := r.open.get(off)
-	o.state, o.consumer, o.doubtful = InFlight, to, false
+	o.state = InFlight
+	o.consumer = to
+	o.doubtful = false
 	o.attempts++
 	r.members.noteDelivery(now.UnixNano(), &o, r.holdFor(&o))
 	o.first = cmp.Or(o.first, o.number)
@@ -351,7 +357,8 @@ func (r *Records) Nak(now time.Time, off record.Offset, attempt int, delay time.
 	if !ok {
 		return false
 	}
-	o.suspicion, o.doubtful = Unsuspected, false
+	o.suspicion = Unsuspected
+	o.doubtful = false
 	r.open.set(off, o)
 	r.again(now, off, delay, "the last member refused it (-NAK)")
 	return true
@@ -381,7 +388,8 @@ func (r *Records) Extend(now time.Time, off record.Offset, attempt int) bool {
 	o.due = r.expect(now.Add(r.rules.wait(attempt)))
 	r.open.set(off, o)
 	if l := r.members.load(o.consumer); l != nil {
-		l.activeAt, l.holdUntil = now.UnixNano(), max(l.holdUntil, now.Add(l.hold).UnixNano())
+		l.activeAt = now.UnixNano()
+		l.holdUntil = max(l.holdUntil, now.Add(l.hold).UnixNano())
 	}
 	return true
 }
@@ -432,7 +440,8 @@ func (r *Records) Tick(now time.Time) {
 		case now.UnixNano() < o.due:
 			r.expect(time.Unix(0, o.due))
 		case o.state == Delayed:
-			o.state, o.due = Available, 0
+			o.state = Available
+			o.due = 0
 			r.open.set(off, o)
 			r.offer(off)
 		default:
@@ -544,9 +553,12 @@ func (r *Records) again(now time.Time, off record.Offset, delay time.Duration, c
 	if r.rules.Explicit {
 		r.retried = append(r.retried, off)
 	}
-	o.state, o.consumer, o.due = Available, 0, 0
+	o.state = Available
+	o.consumer = 0
+	o.due = 0
 	if delay > 0 {
-		o.state, o.due = Delayed, r.expect(now.Add(delay))
+		o.state = Delayed
+		o.due = r.expect(now.Add(delay))
 	}
 	r.open.set(off, o)
 	if delay <= 0 {
@@ -556,7 +568,9 @@ func (r *Records) again(now time.Time, off record.Offset, delay time.Duration, c
 
 func (r *Records) fail(off record.Offset, o openRecord, cause string) {
 	r.members.Move(o.consumer, -1)
-	o.state, o.consumer, o.due = InFlight, 0, 0
+	o.state = InFlight
+	o.consumer = 0
+	o.due = 0
 	r.open.set(off, o)
 	r.failures = append(r.failures, Failure{off, o.attempts, cause})
 }
@@ -582,7 +596,8 @@ func (r *Records) offer(off record.Offset) {
 
 func (r *Records) unready(off record.Offset) {
 	if len(r.ready) > 0 || len(r.suspects) > 0 {
-		r.ready, r.suspects = without(r.ready, off), without(r.suspects, off)
+		r.ready = without(r.ready, off)
+		r.suspects = without(r.suspects, off)
 	}
 }
 

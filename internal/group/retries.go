@@ -62,7 +62,8 @@ func (r *Records) Retries() map[record.Offset]Retry {
 // times it would cost an entry for each delivery.
 func (r *Records) CountInFlight() {
 	if r.rules.Explicit {
-		r.stopping, r.retried = true, r.open.offsets()
+		r.stopping = true
+		r.retried = r.open.offsets()
 	}
 }
 
@@ -78,7 +79,8 @@ func (r *Records) resume(off record.Offset, key uint64) (deliver bool) {
 	}
 	switch o, _ := r.open.get(off); {
 	case !stored.Until.IsZero():
-		o.state, o.due = Delayed, r.expect(stored.Until)
+		o.state = Delayed
+		o.due = r.expect(stored.Until)
 		r.open.set(off, o)
 	case r.isSuspect(&o):
 		r.offer(off)

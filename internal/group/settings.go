@@ -63,7 +63,9 @@ func DefaultSettings() Settings {
 // QueueSettings returns the settings of a group that a queue subscription creates.
 func QueueSettings() Settings {
 	s := DefaultSettings()
-	s.Share, s.Start, s.Inactive = ShareRecords, Latest, queueInactive
+	s.Share = ShareRecords
+	s.Start = Latest
+	s.Inactive = queueInactive
 	return s
 }
 
@@ -87,11 +89,13 @@ func (s *Settings) Set(key, value string) *errcode.Error {
 	valid := false
 	switch key {
 	case "share":
-		if valid = value == string(SharePartitions) || value == string(ShareRecords); valid {
+		valid = value == string(SharePartitions) || value == string(ShareRecords)
+		if valid {
 			s.Share = Share(value)
 		}
 	case "start":
-		if valid = value == string(Earliest) || value == string(Latest); valid {
+		valid = value == string(Earliest) || value == string(Latest)
+		if valid {
 			s.Start = StartPosition(value)
 		}
 	case "inactive_threshold":
@@ -100,7 +104,8 @@ func (s *Settings) Set(key, value string) *errcode.Error {
 			return nil
 		}
 		d, err := address.ParseDuration(value)
-		if valid = err == nil && d >= time.Second; valid {
+		valid = err == nil && d >= time.Second
+		if valid {
 			s.Inactive = d
 		}
 	case "ack":
@@ -123,7 +128,8 @@ func (s *Settings) Set(key, value string) *errcode.Error {
 		valid = value == "none" || value == "key"
 		s.Records.KeyOrder = value == "key"
 	case "filter":
-		s.Records.Filter, valid = value, validFilter(value)
+		s.Records.Filter = value
+		valid = validFilter(value)
 	case "max_ack_pending":
 		valid = setNumber(&s.Records.InFlightMax, value, inFlightMaxLimit)
 	default:
@@ -166,9 +172,10 @@ func setNumber(to *int, value string, limit int) bool {
 }
 
 const (
-	waitMin, waitMax = 10 * time.Millisecond, 24 * time.Hour
-	backoffMax       = 100
-	deliverMaxLimit  = 1_000_000
+	waitMin         = 10 * time.Millisecond
+	waitMax         = 24 * time.Hour
+	backoffMax      = 100
+	deliverMaxLimit = 1_000_000
 )
 
 func parseWait(value string) (time.Duration, bool) {
@@ -205,7 +212,8 @@ func formatBackoff(all []time.Duration) string {
 // Check returns an error if settings contradict each other.
 func (s *Settings) Check() *errcode.Error {
 	defaults := DefaultSettings()
-	set, unset := s.recordTexts(), defaults.recordTexts()
+	set := s.recordTexts()
+	unset := defaults.recordTexts()
 	for _, key := range slices.Sorted(maps.Keys(set)) {
 		switch {
 		case set[key] == unset[key]:

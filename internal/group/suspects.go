@@ -47,7 +47,8 @@ const (
 func (c *Consumers) isolate(l *consumerLoad, now int64, hold time.Duration) {
 	switch {
 	case hold > 0:
-		l.trial, l.hold = l.sent+1, hold
+		l.trial = l.sent + 1
+		l.hold = hold
 	case c.isReserved(l):
 		l.hold = min(2*l.hold, waitMax)
 	default:
@@ -139,7 +140,8 @@ func (r *Records) expire(now time.Time, off record.Offset, o openRecord) {
 	default:
 		only := o.sequence == l.sent && o.sequence == max(l.reached, l.doubted)+1
 		if o.sequence <= l.doubted || !only && o.sequence != l.trial || !r.members.isTrusted(l) {
-			o.doubtful, o.suspicion = true, max(o.suspicion, Suspect)
+			o.doubtful = true
+			o.suspicion = max(o.suspicion, Suspect)
 		} else if r.rules.DeliverMax > 0 && o.attempts >= r.rules.DeliverMax && l.graceUntil == 0 {
 			l.graceUntil = now.Add(min(graceWaits*r.rules.wait(o.attempts), graceMax)).UnixNano()
 		}
@@ -165,9 +167,11 @@ func (r *Records) Blame(member Consumer, innocent bool) {
 		case innocent:
 			o.doubtful = true
 		case l.inFlight > 1:
-			o.doubtful, o.suspicion = true, max(o.suspicion, Suspect)
+			o.doubtful = true
+			o.suspicion = max(o.suspicion, Suspect)
 		default: // a member that stops after its last acknowledgement does not look at the next record
-			o.doubtful, o.suspicion = l.reached > 0 && o.suspicion != SoleSuspect, SoleSuspect
+			o.doubtful = l.reached > 0 && o.suspicion != SoleSuspect
+			o.suspicion = SoleSuspect
 		}
 		r.open.set(off, o)
 	}

@@ -239,7 +239,8 @@ func (g *Group) sorted() []*member {
 func (g *Group) add(stored Member) *member {
 	g.counter++
 	m := &member{Member: stored, arrival: g.counter}
-	if g.members[m.ID] = m; m.Instance != "" {
+	g.members[m.ID] = m
+	if m.Instance != "" {
 		g.instances[m.Instance] = m
 	}
 	return m
@@ -261,7 +262,9 @@ func (m *member) waits() bool { return m.join != 0 || m.sync != 0 }
 
 // answer answers the request, if one waits.
 func (g *Group) answer(waiting *Ticket, a Answer) {
-	if a.Ticket, *waiting = *waiting, 0; a.Ticket != 0 {
+	a.Ticket = *waiting
+	*waiting = 0
+	if a.Ticket != 0 {
 		g.effects.Answers = append(g.effects.Answers, a)
 	}
 }
@@ -278,7 +281,8 @@ func (g *Group) store() uint64 {
 func (g *Group) find(who Identity) (*member, Code) {
 	m := g.members[who.ID]
 	if who.Instance != "" {
-		if m = g.instances[who.Instance]; m != nil && m.ID != who.ID {
+		m = g.instances[who.Instance]
+		if m != nil && m.ID != who.ID {
 			return nil, FencedInstance
 		}
 	}

@@ -82,13 +82,15 @@ func EncodeSubscription(topics []string) []byte {
 
 // EncodeAssignment returns the assignment of a consumer. The partitions of a topic must be adjacent.
 func EncodeAssignment(all []group.Partition) []byte {
-	b, count := make([]byte, 6), 0
+	b := make([]byte, 6)
+	count := 0
 	increment := func(at int) { binary.BigEndian.PutUint32(b[at:], binary.BigEndian.Uint32(b[at:])+1) }
 	for i, p := range all {
 		if i == 0 || p.Topic != all[i-1].Topic {
 			increment(2)
 			b = appendText(b, p.Topic)
-			count, b = len(b), append(b, 0, 0, 0, 0)
+			count = len(b)
+			b = append(b, 0, 0, 0, 0)
 		}
 		increment(count)
 		b = binary.BigEndian.AppendUint32(b, uint32(p.ID))

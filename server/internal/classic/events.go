@@ -28,7 +28,8 @@ func (g *Group) Sync(now time.Time, t Ticket, s Sync) {
 		return
 	}
 	g.refuse(&m.sync, Rebalancing)
-	m.sync, m.unsynced = t, false
+	m.sync = t
+	m.unsynced = false
 	if g.state == Stable {
 		g.synced(now, m)
 	} else if m.ID == g.leader && g.assigning == 0 {
@@ -72,7 +73,8 @@ func (g *Group) Stored(now time.Time, serial uint64, durable bool) {
 		delete(g.returning, serial)
 		// A rebalance that has begun meanwhile answers the join.
 		if m := g.members[a.MemberID]; m != nil && m.join == a.Ticket && g.state == Stable {
-			if m.renew(now); !durable {
+			m.renew(now)
+			if !durable {
 				a = Answer{Code: NotStored}
 			}
 			g.answer(&m.join, a)
@@ -81,7 +83,8 @@ func (g *Group) Stored(now time.Time, serial uint64, durable bool) {
 	switch {
 	case serial != g.assigning:
 	case durable:
-		g.state, g.assigning = Stable, 0
+		g.state = Stable
+		g.assigning = 0
 		for _, m := range g.sorted() {
 			if m.sync != 0 {
 				g.synced(now, m)
@@ -98,7 +101,8 @@ func (g *Group) Heartbeat(now time.Time, who Identity, generation int32) Code {
 	if code != OK {
 		return code
 	}
-	if m.renew(now); g.state == Preparing {
+	m.renew(now)
+	if g.state == Preparing {
 		return Rebalancing
 	}
 	return OK
@@ -123,7 +127,8 @@ func (g *Group) MayCommit(now time.Time, who Identity, generation int32) Code {
 
 // Leave removes members, and returns an outcome for each. A static member can be named by its instance alone.
 func (g *Group) Leave(now time.Time, all []Identity) []Code {
-	codes, before := make([]Code, len(all)), len(g.members)
+	codes := make([]Code, len(all))
+	before := len(g.members)
 	for i, who := range all {
 		if _, ok := g.invited[who.ID]; ok {
 			delete(g.invited, who.ID)
@@ -133,7 +138,8 @@ func (g *Group) Leave(now time.Time, all []Identity) []Code {
 			who.ID = m.ID
 		}
 		var m *member
-		if m, codes[i] = g.find(who); m != nil {
+		m, codes[i] = g.find(who)
+		if m != nil {
 			g.remove(m, UnknownMember)
 		}
 	}

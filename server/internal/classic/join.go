@@ -47,7 +47,8 @@ func (g *Group) Join(now time.Time, t Ticket, j Join) {
 		g.answer(&t, Answer{Code: MemberIDRequired, MemberID: j.FreshID})
 	case j.ID == "" || invited && j.Instance == "":
 		delete(g.invited, j.ID)
-		j.ID, g.kind = cmp.Or(j.ID, j.FreshID), j.Type
+		j.ID = cmp.Or(j.ID, j.FreshID)
+		g.kind = j.Type
 		g.add(j.Member).join = t
 		g.rebalance(now, true)
 	default:
@@ -99,17 +100,23 @@ func (g *Group) rejoin(now time.Time, t Ticket, j Join) {
 		return
 	}
 	g.refuse(&m.join, Rebalancing)
-	j.Identity, j.Assignment = m.Identity, m.Assignment
-	m.Member, m.join = j.Member, t
+	j.Identity = m.Identity
+	j.Assignment = m.Assignment
+	m.Member = j.Member
+	m.join = t
 	g.rebalance(now, false)
 }
 
 // replace gives a static member a new id, which fences its earlier process. A stable group needs no rebalance for that.
 func (g *Group) replace(now time.Time, t Ticket, old *member, j Join) {
 	g.remove(old, FencedInstance)
-	j.ID, j.Assignment = j.FreshID, old.Assignment
-	m, leader := g.add(j.Member), g.leader
-	if m.join, m.arrival = t, old.arrival; leader == old.ID {
+	j.ID = j.FreshID
+	j.Assignment = old.Assignment
+	m := g.add(j.Member)
+	leader := g.leader
+	m.join = t
+	m.arrival = old.arrival
+	if leader == old.ID {
 		g.leader = m.ID
 	}
 	if g.state != Stable || g.elect() != g.protocol {
@@ -117,7 +124,9 @@ func (g *Group) replace(now time.Time, t Ticket, old *member, j Join) {
 		return
 	}
 	a := g.joined(m)
-	if a.Ticket, a.SkipAssignment = t, m.ID == g.leader && j.CanSkip; !a.SkipAssignment {
+	a.Ticket = t
+	a.SkipAssignment = m.ID == g.leader && j.CanSkip
+	if !a.SkipAssignment {
 		a.Leader, a.Members = leader, nil // with the old id, a leader does not assign
 	}
 	g.returning[g.store()] = a
@@ -179,7 +188,10 @@ func (g *Group) tryComplete(now time.Time) {
 	switch {
 	case len(g.members) == 0:
 		g.generation++
-		g.state, g.protocol, g.leader, g.deadline = Empty, "", "", time.Time{}
+		g.state = Empty
+		g.protocol = ""
+		g.leader = ""
+		g.deadline = time.Time{}
 		g.store()
 	case eldest != nil:
 		if leader := g.members[g.leader]; leader == nil || leader.join == 0 {
@@ -188,7 +200,8 @@ func (g *Group) tryComplete(now time.Time) {
 		g.generation++
 		g.state, g.protocol = Completing, g.elect()
 		for _, m := range g.sorted() {
-			if m.unsynced = true; m.join != 0 {
+			m.unsynced = true
+			if m.join != 0 {
 				m.renew(now)
 				g.answer(&m.join, g.joined(m))
 			}

@@ -80,7 +80,8 @@ func (s *sender) deferLocked(a *Ack, records []deliveredRecord) bool {
 		env.tasks.Go(s.applyDeferred)
 	}
 	for _, r := range records[:min(len(records), deferredMax-len(s.deferred))] {
-		a.Of.Offset, a.Of.Attempt = r.offset, r.attempt
+		a.Of.Offset = r.offset
+		a.Of.Attempt = r.attempt
 		s.deferred = append(s.deferred, *a)
 	}
 	return true
@@ -121,11 +122,13 @@ func (s *sender) applyDeferred() {
 }
 
 func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
-	p, now := s.partitionOfLocked(&a.Of), time.Now()
+	p := s.partitionOfLocked(&a.Of)
+	now := time.Now()
 	before := s.openingsLocked(p)
 	known := p != nil && s.group.set.Records.Explicit && a.Of.SameGeneration(p.stamp)
 	for _, r := range records {
-		a.Of.Offset, a.Of.Attempt = r.offset, r.attempt
+		a.Of.Offset = r.offset
+		a.Of.Attempt = r.attempt
 		if !known || !s.applyLocked(p, a, now) {
 			s.counts.staleAcks++
 		} else if a.Kind == jetstream.Acked || p.records.Changed() {
@@ -136,11 +139,12 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 	if mayGiveUp {
 		s.giveUpLocked(p, now)
 	}
+	terminatesOld := a.Kind == jetstream.Terminated && a.Of.Run != s.group.env.run // for a delivery of an earlier term
 	switch {
 	case a.Stored == nil:
 	case mayGiveUp && p.records.IsGivenUp(a.Of.Offset):
 		s.letters.awaitLocked(p, a)
-	case mayGiveUp && a.Kind == jetstream.Terminated && a.Of.Run != s.group.env.run && p.records.State(a.Of.Offset) != group.Done:
+	case mayGiveUp && terminatesOld && p.records.State(a.Of.Offset) != group.Done:
 		a.Stored(ErrMoved) // the record is delivered again
 	default:
 		s.saving.waiting = append(s.saving.waiting, a.Stored)
@@ -152,7 +156,8 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 	if !s.saving.due.IsZero() || s.api.name != "" && a.Kind != jetstream.Acked {
 		s.startLocked() // members may have left
 	}
-	if a.Kind != jetstream.Acked || a.Stored != nil || !s.group.sharesRecords() || s.openingsLocked(p) != before {
+	alwaysWakes := a.Kind != jetstream.Acked || a.Stored != nil || !s.group.sharesRecords()
+	if alwaysWakes || s.openingsLocked(p) != before {
 		s.signal()
 	}
 }
@@ -223,7 +228,9 @@ type Acks struct {
 func (k *Acks) Start(c *Coordinator, subject []byte, a *Ack) {
 	changes := c.Changes()
 	g := c.groups.get(a.Of.Group)
-	k.changes, k.group, k.newest = changes, g, Ack{Of: a.Of}
+	k.changes = changes
+	k.group = g
+	k.newest = Ack{Of: a.Of}
 	k.names = append(k.names[:0], jetstream.DeliveryNames(subject)...)
 }
 
@@ -232,7 +239,10 @@ func (k *Acks) Names() []byte { return k.names }
 
 // Add takes an acknowledgement, which Flush applies. It returns false if it must be passed to Acknowledge.
 func (k *Acks) Add(subject []byte) bool {
-	if k.group == nil || !bytes.HasPrefix(subject, k.names) || k.changes != k.group.env.changes.Load() || k.group.env.ctx.Err() != nil {
+	if k.group == nil || !bytes.HasPrefix(subject, k.names) {
+		return false
+	}
+	if env := k.group.env; k.changes != env.changes.Load() || env.ctx.Err() != nil { // the group may be gone
 		return false
 	}
 	d := k.newest.Of
@@ -242,7 +252,8 @@ func (k *Acks) Add(subject []byte) bool {
 	if of := &k.newest.Of; d.Partition != of.Partition || d.Generation != of.Generation || d.Run != of.Run {
 		k.Flush()
 	}
-	k.newest.Of, k.records = d, append(k.records, deliveredRecord{d.Offset, d.Attempt})
+	k.newest.Of = d
+	k.records = append(k.records, deliveredRecord{d.Offset, d.Attempt})
 	return true
 }
 
@@ -262,7 +273,8 @@ func (s *sender) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if a.Kind != jetstream.Acked && a.Of.Run != s.group.env.run {
 		return false // it is about a delivery of an earlier term, and this one has the same number
 	}
-	off, attempt := a.Of.Offset, a.Of.Attempt
+	off := a.Of.Offset
+	attempt := a.Of.Attempt
 	if a.Kind != jetstream.InProgress && a.Of.Run == s.group.env.run {
 		p.records.Reach(now, off, attempt)
 	}
@@ -273,7 +285,8 @@ func (s *sender) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 		attempt = p.records.Attempts(off)
 	}
 	earlier := false
-	if s.api.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated) && p.log != nil && off < p.log.ReadBound() {
+	coversEarlier := s.api.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated)
+	if coversEarlier && p.log != nil && off < p.log.ReadBound() {
 		earlier = p.records.AckBelow(off, a.Of.Run != s.group.env.run)
 	}
 	return s.applyToRecordLocked(p, a, attempt, now) || earlier

@@ -55,7 +55,8 @@ func (s *seenLog) note(end record.Offset, now time.Time) {
 	s.ends = slices.Delete(s.ends, densest, densest+1)
 }
 
-// bound corrects the age of a record by the times between which it was written. It reports whether the earlier one is known.
+// bound corrects the age of a record by the times between which it was written. It reports whether the earlier one is
+// known.
 func (s *seenLog) bound(off record.Offset, age time.Duration, now time.Time) (_ time.Duration, isBounded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,8 +70,8 @@ func (s *seenLog) bound(off record.Offset, age time.Duration, now time.Time) (_ 
 	return age, isBounded
 }
 
-// secondsWaited returns how long the record at an offset has been in the log, or answer.Unknown. Its timestamp may be the
-// time of an event, so it counts only as far as it can be the time of the write.
+// secondsWaited returns how long the record at an offset has been in the log, or answer.Unknown. Its timestamp may be
+// the time of an event, so it counts only as far as it can be the time of the write.
 func (lt *logTracker) secondsWaited(ctx context.Context, p *commitlog.Partition, at record.Offset, now time.Time) float64 {
 	ctx, cancel := context.WithTimeout(ctx, refreshTime)
 	defer cancel()

@@ -90,14 +90,15 @@ func (g *Group) exportLocked(stored group.StoredPosition) entry.Position {
 		e.Next = min(e.Next, next)
 		return e
 	}
-	e.Next, e.Done = next, entry.AppendRanges(nil, done, next)
+	e.Next = next
+	e.Done = entry.AppendRanges(nil, done, next)
 	e.Copies = entry.CopiesOf(p.reportedCopiesLocked())
 	e.Tried = entry.RetriesOf(p.records.Retries())
 	return e
 }
 
-// Import creates a group of a backup unless it exists, and gives it the positions that it lacks. These must be in topics
-// that are being restored, so no member has read there. They are stored on return.
+// Import creates a group of a backup unless it exists, and gives it the positions that it lacks. These must be in
+// topics that are being restored, so no member has read there. They are stored on return.
 func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result backup.RestoreGroup, _ *errcode.Error) {
 	set, err := group.ParseSettings(from.Settings)
 	if err != nil {
@@ -121,7 +122,8 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 	g.mu.Lock()
 	result = backup.RestoreGroup{Differs: !maps.Equal(g.meta.Settings, from.Settings), Refused: g.share != set.Share}
 	if !result.Refused {
-		if fault = g.importLocked(recode[entry.Entry](from.State)); fault == nil {
+		fault = g.importLocked(recode[entry.Entry](from.State))
+		if fault == nil {
 			g.snapshotLocked(func(err *errcode.Error) { stored <- err })
 		}
 	}
@@ -177,7 +179,9 @@ func (s *sender) importLocked(positions []group.StoredPosition, state *entry.Sta
 			s.removeWithTopicLocked(old)
 		}
 	}
-	state.Lost, state.GivenUp, state.GivenUpAt = max(s.counts.lost, state.Lost), max(s.counts.givenUp, state.GivenUp), max(s.counts.givenUpAt, state.GivenUpAt)
+	state.Lost = max(s.counts.lost, state.Lost)
+	state.GivenUp = max(s.counts.givenUp, state.GivenUp)
+	state.GivenUpAt = max(s.counts.givenUpAt, state.GivenUpAt)
 	imported := state.Redriven
 	state.Redriven = slices.Clone(s.letters.redriven)
 	for _, end := range imported {

@@ -21,8 +21,8 @@ type checkpointer struct {
 	groups *registry
 }
 
-// checkpointInterval is how often changed positions are copied to the metadata store. That store takes some hundred changes a
-// second in all, so it cannot have each commit.
+// checkpointInterval is how often changed positions are copied to the metadata store. That store takes some hundred
+// changes a second in all, so it cannot have each commit.
 const checkpointInterval = 30 * time.Second
 
 // run copies changed positions until the term ends.
@@ -79,7 +79,8 @@ func (cp *checkpointer) checkpoint(ctx context.Context) error {
 		err = catalog.SaveCheckpoints(ctx, store, copies...)
 		for i, g := range groups {
 			g.mu.Lock()
-			g.positions.checkpointParts, g.positions.changed = copies[i].Parts, g.positions.changed || err != nil
+			g.positions.checkpointParts = copies[i].Parts
+			g.positions.changed = g.positions.changed || err != nil
 			g.mu.Unlock()
 		}
 		if err != nil {
@@ -99,7 +100,8 @@ func (g *Group) hasChanged() bool {
 func (g *Group) inherit(last catalog.Checkpoint) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.inherited, g.positions.checkpointParts = true, last.Parts
+	g.inherited = true
+	g.positions.checkpointParts = last.Parts
 	g.inheritStreamLocked()
 	if g.env.stateLog.IsReplicated() && !slices.Equal(g.positions.checkpointLocked(), last.Positions) {
 		g.positions.changed = true

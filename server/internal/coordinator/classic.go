@@ -11,8 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
-// classicMembers is the memberKind of Kafka's classic protocol, whose members assign the partitions themselves. The group's
-// lock guards it.
+// classicMembers is the memberKind of Kafka's classic protocol, whose members assign the partitions themselves. The
+// group's lock guards it.
 type classicMembers struct {
 	group     *groupCore
 	state     *classic.Group
@@ -58,9 +58,11 @@ func (k *classicMembers) ownerLocked(at group.Partition) string {
 }
 
 func (k *classicMembers) describeLocked(info *answer.GroupInfo) {
-	r, state := k.state.Record(), k.state.State()
+	r := k.state.Record()
+	state := k.state.State()
 	info.Kafka = &answer.KafkaInfo{State: string(state), ProtocolType: r.Type, Protocol: r.Protocol}
-	if info.Settled = state == classic.Stable; !info.Settled {
+	info.Settled = state == classic.Stable
+	if !info.Settled {
 		info.Kafka.RebalanceSeconds = time.Since(k.state.Began()).Round(time.Millisecond).Seconds()
 	}
 	owned := make(map[string]int)
@@ -111,7 +113,9 @@ func (k *classicMembers) runLocked() {
 	effects := k.state.Effects()
 	for _, s := range effects.Stores {
 		k.save(&s.Record)
-		if k.used, k.group.idleFrom = true, time.Now(); len(s.Record.Members) == 0 {
+		k.used = true
+		k.group.idleFrom = time.Now()
+		if len(s.Record.Members) == 0 {
 			k.group.scheduleLocked(0) // it may expire now
 		}
 		k.group.env.log.Info("consumer group is rebalanced", "group", k.group.meta.Name, "generation", s.Record.Generation, "members", len(s.Record.Members), "protocol", "kafka")
@@ -143,9 +147,12 @@ func (k *classicMembers) noteStored(serial uint64, err *errcode.Error) {
 
 func (k *classicMembers) save(r *classic.Record) {
 	before := k.committed
-	k.saved, k.owners, k.committed = r, make(map[group.Partition]string), make(map[string]time.Time)
+	k.saved = r
+	k.owners = make(map[group.Partition]string)
+	k.committed = make(map[string]time.Time)
 	for _, m := range r.Members {
-		if k.committed[m.ID] = before[m.ID]; r.Type == classic.Consumer {
+		k.committed[m.ID] = before[m.ID]
+		if r.Type == classic.Consumer {
 			for _, p := range classic.Assigned(m.Assignment) {
 				k.owners[p] = m.ID
 			}

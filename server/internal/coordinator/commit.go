@@ -143,8 +143,8 @@ func (g *Group) withoutPendingAcksLocked(all []group.StoredPosition) []group.Sto
 	return all
 }
 
-// awaitsCommitLocked reports whether a client that is no member has a commit pending. Its partitions must not be assigned
-// before the outcome is known.
+// awaitsCommitLocked reports whether a client that is no member has a commit pending. Its partitions must not be
+// assigned before the outcome is known.
 func (g *Group) awaitsCommitLocked() bool {
 	g.positions.finishCommitsLocked()
 	return len(g.native.members) > 0 && slices.ContainsFunc(g.positions.commits, func(c *commit) bool {

@@ -21,8 +21,8 @@ import (
 type Streams interface {
 	// GaveUp reports a record that a consumer does not deliver again. The group is locked, so it must not block.
 	GaveUp(GivenUp)
-	// Acknowledged reports that the progress of a group in a topic is stored. It must not block, and calls answer unless the
-	// term ends.
+	// Acknowledged reports that the progress of a group in a topic is stored. It must not block, and calls answer unless
+	// the term ends.
 	Acknowledged(topic string, answer func())
 	// Imported reports a consumer that was restored from a backup.
 	Imported(StreamConsumer)
@@ -101,8 +101,8 @@ func (s *sender) isFullLocked() bool {
 	return open >= set.InFlightMax
 }
 
-// blockUnaskedLocked blocks a member that has no request for records, and reports whether it is one. Reading ahead for it
-// would apply a filter and a limit that may change before the next request.
+// blockUnaskedLocked blocks a member that has no request for records, and reports whether it is one. Reading ahead for
+// it would apply a filter and a limit that may change before the next request.
 func (s *sender) blockUnaskedLocked(m *Consumer) bool {
 	unasked := m.waiter != nil && !m.waiter.Wants()
 	if unasked {
@@ -142,7 +142,8 @@ const causeTerminated = "a member ended it (+TERM)"
 
 // terminateLocked gives a record up at the request of a client. It returns false if that has no effect.
 func (s *sender) terminateLocked(p *sharedPartition, a *Ack, attempt int) bool {
-	off, cause := a.Of.Offset, causeTerminated
+	off := a.Of.Offset
+	cause := causeTerminated
 	if a.Reason != "" {
 		cause += ": " + a.Reason
 	}
@@ -164,7 +165,9 @@ func (s *sender) reportFailureLocked(p *sharedPartition, f group.Failure) {
 
 func (s *sender) reportLocked(p *sharedPartition, off record.Offset, g GivenUp) {
 	if to := s.group.env.streams.Load(); to != nil && s.api.name != "" {
-		g.Topic, g.Consumer, g.Last.Stream = p.name.Topic, s.api.name, jetstream.Sequence(p.name.ID, off)
+		g.Topic = p.name.Topic
+		g.Consumer = s.api.name
+		g.Last.Stream = jetstream.Sequence(p.name.ID, off)
 		(*to).GaveUp(g)
 	}
 }

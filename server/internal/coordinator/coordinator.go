@@ -25,16 +25,19 @@ type Options struct {
 	Logger       *slog.Logger
 }
 
-// Partition is the partition of __groups whose groups a coordinator runs, and its way to the groups of other partitions.
+// Partition is a coordinator partition: the partition of __groups whose groups a coordinator runs, and its way to the
+// groups of other partitions.
 type Partition interface {
 	ID() partition.ID
 	// Leader returns the leader of the partition, and a channel that is closed when it changes.
 	Leader() (int32, <-chan struct{})
 	// Groups reads the groups of the partition.
 	Groups(ctx context.Context, store metadata.Store) ([]catalog.Group, error)
-	// Claim makes this the coordinator partition of a group that is about to be created. It returns ErrMoved if that is another one.
+	// Claim makes this the coordinator partition of a group that is about to be created. It returns ErrMoved if that is
+	// another one.
 	Claim(ctx context.Context, group string) *errcode.Error
-	// Announce is called after Claim for the first group. It returns nil if no stream is trimmed without asking the coordinator partition.
+	// Announce is called after Claim for the first group. It returns nil if no stream is trimmed without asking the
+	// coordinator partition.
 	Announce(ctx context.Context) *errcode.Error
 	// PositionsOf calls StoredPositions of the group's coordinator.
 	PositionsOf(ctx context.Context, group string) ([]group.StoredPosition, *errcode.Error)
@@ -45,8 +48,8 @@ type Partition interface {
 	CheckLetters(owner, group, topic string, alters bool) *errcode.Error
 }
 
-// Coordinator runs the groups of one coordinator partition, for one term. Its methods are the requests about groups. It is
-// safe for concurrent use.
+// Coordinator runs the groups of one coordinator partition, for one term. Its methods are the requests about groups. It
+// is safe for concurrent use.
 type Coordinator struct {
 	env      *environment
 	groups   *registry

@@ -15,7 +15,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// Create creates a group. It returns GROUP_EXISTS if one of that name exists. Its dead letters need the rights of owner.
+// Create creates a group. It returns GROUP_EXISTS if one of that name exists. Its dead letters need the rights of
+// owner.
 func (c *Coordinator) Create(ctx context.Context, name, owner string, set group.Settings) *errcode.Error {
 	if err := group.CheckName(name); err != nil {
 		return err
@@ -60,7 +61,8 @@ func (c *Coordinator) Alter(ctx context.Context, name, owner string, change func
 
 // alter also replaces what JetStream's API has stored, unless next.Consumer is nil.
 func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func(*group.Settings) *errcode.Error) *errcode.Error {
-	name, consumer := next.Name, next.Consumer
+	name := next.Name
+	consumer := next.Consumer
 	g, fault := c.groups.find(ctx, name)
 	if fault != nil {
 		return fault
@@ -75,10 +77,14 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	g.admin.Lock()
 	defer g.admin.Unlock()
 	g.mu.Lock()
-	set, meta := g.set, g.meta
+	set := g.set
+	meta := g.meta
 	if g.deleted { // another group may have the name now
 		fault = g.errDeleted("try again")
-	} else if fault = change(&set); fault == nil {
+	} else {
+		fault = change(&set)
+	}
+	if fault == nil {
 		if meta.Consumer != nil || consumer != nil {
 			c.env.keepFailed(name, &set)
 		}
@@ -96,7 +102,9 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	if fault != nil {
 		return fault
 	}
-	meta.Settings, meta.Owner, meta.Transient = set.Text(), cmp.Or(next.Owner, meta.Owner), false
+	meta.Settings = set.Text()
+	meta.Owner = cmp.Or(next.Owner, meta.Owner)
+	meta.Transient = false
 	if consumer != nil {
 		meta.Consumer = consumer
 		meta.TopicID = cmp.Or(meta.TopicID, c.env.streamID(name))
@@ -110,7 +118,11 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before := g.set.Records.Rules
-	g.meta.Settings, g.meta.Consumer, g.meta.Owner, g.meta.Version, g.set = meta.Settings, meta.Consumer, meta.Owner, meta.Version, set
+	g.meta.Settings = meta.Settings
+	g.meta.Consumer = meta.Consumer
+	g.meta.Owner = meta.Owner
+	g.meta.Version = meta.Version
+	g.set = set
 	g.meta.TopicID = meta.TopicID
 	g.meta.Transient = false // the settings are worth keeping
 	if g.sender != nil {

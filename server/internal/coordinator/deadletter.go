@@ -73,7 +73,8 @@ func (s *sender) giveUpLocked(p *sharedPartition, now time.Time) {
 
 func (s *sender) finishLetterLocked(l deadLetter, now time.Time) {
 	if !l.part.removed && l.part.records.Ack(l.Offset) {
-		s.counts.givenUp, s.counts.givenUpAt = s.counts.givenUp+1, now.UnixMilli()
+		s.counts.givenUp++
+		s.counts.givenUpAt = now.UnixMilli()
 		s.changedLocked(l.part, now)
 		s.startLocked()
 		s.signal()
@@ -115,7 +116,8 @@ func (dl *deadLetters) run() {
 				dl.progress.finishLetterLocked(all[i], now)
 				continue
 			}
-			dl.queue, failed = append(dl.queue, all[i]), err // the next ones may have less trouble
+			dl.queue = append(dl.queue, all[i]) // at the end, so that it does not block other letters
+			failed = err
 		}
 		dl.failure = failed
 		dl.releaseReportsLocked() // before a redrive opens their records again
@@ -173,7 +175,8 @@ func (dl *deadLetters) dequeue() (all []deadLetter, failures []deadletter.Failed
 		}
 	}
 	dl.releaseReportsLocked()
-	if dl.storing = len(all) > 0; !dl.storing {
+	dl.storing = len(all) > 0
+	if !dl.storing {
 		dl.failure = nil
 	}
 	return all, failures, box

@@ -45,7 +45,8 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 		return g.errActive()
 	}
 	g.deleted = true // no new members
-	meta, positions := g.meta, catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.positions.checkpointParts}
+	meta := g.meta
+	positions := catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.positions.checkpointParts}
 	g.mu.Unlock()
 	if err := g.storeMarks(ctx); err != nil {
 		g.afterDelete(err)
@@ -59,7 +60,8 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 			g.env.log.Warn("the positions of a deleted consumer group remain in the metadata store", "group", meta.Name, "err", err)
 		}
 	}
-	if g.afterDelete(err); err != nil {
+	g.afterDelete(err)
+	if err != nil {
 		return metadataFailed(meta.Name, "deleted", err)
 	}
 	g.unregister(g)
@@ -83,7 +85,7 @@ func (g *Group) afterDelete(err error) {
 	g.stopTimer()
 }
 
-// errActive says that the group has members. Some may be away and still have their partitions.
+// errActive reports that the group has members. Some may be away and still have their partitions.
 func (g *Group) errActive() *errcode.Error {
 	n := g.kinds.statusLocked().total
 	return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s has %d members", g.meta.Name, n), "stop them, or add force=true")
@@ -100,7 +102,8 @@ const transientTime = time.Minute
 func (g *Group) lifeLeftLocked(now time.Time) (_ time.Duration, expires bool) {
 	life := g.set.Inactive
 	if g.meta.Transient && !g.state.HasPositions() {
-		if life = transientTime; g.inherited && !g.kinds.wasUsedLocked() { // restarts must not prolong it
+		life = transientTime
+		if g.inherited && !g.kinds.wasUsedLocked() { // restarts must not prolong it
 			life = 0
 		}
 	} else if life == 0 {

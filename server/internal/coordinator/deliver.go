@@ -102,7 +102,9 @@ func (s *sender) readLocked(ctx context.Context, p *sharedPartition, from *sourc
 // readAgainLocked reads a record that was read before, whatever the filter selects now. It counts the new records that
 // the filter selects as pending.
 func (s *sender) readAgainLocked(ctx context.Context, p *sharedPartition, at record.Offset) error {
-	f, next, selected := s.filter, p.records.Next(), p.fresh.Selected
+	f := s.filter
+	next := p.records.Next()
+	selected := p.fresh.Selected
 	s.group.mu.Unlock()
 	defer s.group.mu.Lock()
 	if p.fresh.Filter != f.Text {
@@ -182,11 +184,13 @@ func hashKey(rules *group.Rules, r *record.Record) uint64 {
 // sendLocked sends the record of a source to a member. It returns false if none has room.
 func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Time) bool {
 	if from == &p.fresh && !from.Allowed {
-		if from.Offset < p.records.Next() || !p.records.Read(from.Offset, hashKey(&s.group.set.Records.Rules, &from.Record)) {
+		if from.Offset >= p.records.Next() {
+			from.Allowed = p.records.Read(from.Offset, hashKey(&s.group.set.Records.Rules, &from.Record))
+		}
+		if !from.Allowed {
 			from.Loaded = false
 			return true
 		}
-		from.Allowed = true
 	}
 	if from == &p.fresh && from.Filter != s.filter.Text { // it was read before the filter was changed
 		if s.filter.Text != "" && !group.MatchesAny(s.filter.Patterns, p.log.Subject(&from.Record)) {
@@ -209,7 +213,8 @@ func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Ti
 		}
 		m := s.consumers[id]
 		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, Reply: s.subjectLocked(p, from)}
-		s.out.Number, s.out.Explicit = s.replies.delivered+1, s.group.set.Records.Explicit
+		s.out.Number = s.replies.delivered + 1
+		s.out.Explicit = s.group.set.Records.Explicit
 		sent := m.receiver.Send(&s.out)
 		if sent == Ended && s.isPacedLocked(m) { // Leave or Disconnect follows, which has the reason for the end
 			sent = Full

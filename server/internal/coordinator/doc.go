@@ -3,20 +3,35 @@
 //
 // A group without members costs a few hundred bytes: it has no goroutine and no timer.
 //
+// # Parts
+//
+//	Coordinator            the requests, for one coordinator partition and one term
+//	 ├── environment       what all groups use: the broker, the statelog.Log, the logTracker
+//	 ├── loader            reads the groups at the beginning of the term
+//	 ├── topicWatcher      passes changes of topics on
+//	 ├── checkpointer      copies positions to the metadata store
+//	 └── registry          finds and creates groups
+//	      └── Group
+//	           ├── groupCore      lock, settings, state machine, timer
+//	           ├── positionSet    pending commits, and corrections after lost records
+//	           ├── topicSet       the topics that members read, and where the group begins
+//	           ├── memberKind     nativeMembers or classicMembers
+//	           └── sender         delivers records to queue subscriptions
+//	                └── deadLetters
+//
 // # Consumer groups
 //
-// service/member.go passes JOIN to coordinator.Coordinator. Each group is a state machine in internal/group, which
-// decides the owners of partitions. tick.go gives it topics and time, and sends its events to members.
-// Changes are entries of the internal topic __groups (store.go). Readers get a commit only when it is
-// stored (commit.go). A broker that cannot reach another one hands its groups to one that can
-// (roster/links.go).
+// service/member.go passes JOIN to Coordinator.Join. Each group has a state machine of internal/group, which decides the
+// owners of partitions. Group.tick gives it topics and time, and sends its effects to members. Changes are entries of the
+// state log (store.go, FORMAT.md). Readers get a commit only when it is stored (commit.go). A broker that cannot reach
+// another one hands its groups to one that can (roster/links.go).
 //
-// # Groups of Kafka's clients
+// # Kinds of members
 //
-// Their members assign the partitions themselves, so server/internal/classic is a second state machine.
-// kafka.go runs it under the lock of the same group, and stores the assignments before it answers. Both
-// kinds of members share the positions (kafkaoffsets.go), but exclude each other. These memberships outlive
-// connections, so service/kafkagroup.go authorises each request. Nothing is relayed: clients find the broker.
+// Each protocol has an implementation of memberKind (membership.go). The kinds share the positions, but exclude each
+// other. Kafka's clients assign the partitions themselves, so classicMembers runs a second state machine, package classic,
+// and stores the assignments before it answers. Their requests are in kafka.go and kafkaoffsets.go. These memberships
+// outlive connections, so service/kafkagroup.go authorises each request. Nothing is relayed: clients find the broker.
 //
 // # Groups that share records
 //
@@ -37,13 +52,14 @@
 //
 // # A coordinator changes
 //
-// A coordinator.Coordinator and its streams.Service last for one term (term.go). The term ends with the
-// leadership of their coordinator partition, or when the replicas do not confirm an entry. roster.Home then replaces the coordinator,
-// whose members join again. Other brokers close their relays to that coordinator partition when the leader changes. The leader epoch
+// A Coordinator and its streams.Service last for one term of their statelog.Log. The term ends with the leadership of the
+// coordinator partition, or when the replicas do not confirm an entry. roster.Partition then replaces the coordinator,
+// whose members join again. Other brokers close their relays to that partition when the leader changes. The leader epoch
 // fences entries; changes of the metadata and trims follow Coordinator.Confirm.
 //
 // # Lock order
 //
 //   - Group.admin, held during changes of the metadata → deadLetters.box, held while letters are stored or redriven →
-//     Group.mu → statelog.Log.queueMu or outbox.Outbox.mu
+//     groupCore.mu → statelog.Log.queueMu or outbox.Outbox.mu
+//   - loader.mu or Group.admin → registry.mu → groupCore.mu
 package coordinator

@@ -20,8 +20,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/taskset"
 )
 
-// environment is what all groups of a coordinator use. It has no way to the groups. Its fields are immutable or safe for
-// concurrent use.
+// environment is what all groups of a coordinator use. It has no way to the groups. Its fields are immutable or safe
+// for concurrent use.
 type environment struct {
 	partition Partition
 	broker    *broker.Broker
@@ -36,7 +36,8 @@ type environment struct {
 	streams   atomic.Pointer[Streams] // nil: SetStreams was not called
 }
 
-// prepareConsumer is called before a group is stored. It keeps earlier versions away from settings that they would ignore.
+// prepareConsumer is called before a group is stored. It keeps earlier versions away from settings that they would
+// ignore.
 func (env *environment) prepareConsumer(meta *catalog.Group) *errcode.Error {
 	switch a := newAPIConsumer(meta); {
 	case meta.Volatile:

@@ -12,7 +12,8 @@ import (
 )
 
 // prepareFilter makes the jobs of work queues available that the group has passed over and that new patterns select.
-// Otherwise they would count as acknowledged. They are stored first, and the group reads nothing until resume is called.
+// Otherwise they would count as acknowledged. They are stored first, and the group reads nothing until resume is
+// called.
 func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume func(), _ *errcode.Error) {
 	g.mu.Lock()
 	before := g.set.Records.Patterns()
@@ -39,7 +40,8 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 	passed := make([][]record.Offset, len(parts))
 	for i, p := range parts {
 		var err *errcode.Error
-		if passed[i], err = g.sender.findPassed(ctx, p, before, patterns); err != nil {
+		passed[i], err = g.sender.findPassed(ctx, p, before, patterns)
+		if err != nil {
 			return resume, err
 		}
 	}
@@ -48,7 +50,8 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 	for i, p := range parts {
 		for _, off := range passed[i] {
 			if !p.removed && p.records.Reopen(off, 0) {
-				p.changed, p.incomplete = true, true
+				p.changed = true
+				p.incomplete = true
 			}
 		}
 	}
@@ -77,7 +80,8 @@ func (s *sender) findPassed(ctx context.Context, p *sharedPartition, before, aft
 	s.group.mu.Lock()
 	done := slices.Clone(p.records.DoneAbove()).Add(group.Range{To: p.records.Position()})
 	s.group.mu.Unlock()
-	was, is := env.subjects.Of(log).NewReader(before), env.subjects.Of(log).NewReader(after)
+	was := env.subjects.Of(log).NewReader(before)
+	is := env.subjects.Of(log).NewReader(after)
 	for from := record.Offset(0); len(done) > 0 && len(passed) <= passedMax; {
 		off, ok, err := is.Next(ctx, from)
 		if err == nil && (!ok || off >= done[len(done)-1].To) {
@@ -90,7 +94,8 @@ func (s *sender) findPassed(ctx context.Context, p *sharedPartition, before, aft
 		if err != nil {
 			return nil, errcode.From(err, errcode.StorageUnavailable)
 		}
-		if from = off + 1; (!ok || old != off) && done.Contains(off) {
+		from = off + 1
+		if (!ok || old != off) && done.Contains(off) {
 			passed = append(passed, off)
 		}
 	}

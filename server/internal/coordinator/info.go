@@ -59,7 +59,8 @@ func (g *Group) summaryLocked() answer.Summary {
 	s := answer.Summary{Name: g.meta.Name, ID: g.meta.ID, Generation: status.generation, Members: status.active}
 	if b := g.env.broker; b.InCluster() {
 		id := b.ID()
-		s.Broker, s.Home = new(int(id)), g.env.address()
+		s.Broker = new(int(id))
+		s.Home = g.env.address()
 	}
 	for _, p := range g.reportedLocked() {
 		lag, _ := g.partitionLag(p)

@@ -161,7 +161,7 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 }
 
 // checkEnds returns an error if a position is beyond the end of its log. Otherwise it returns the start of each log
-// that does not begin at offset 0, if the position is behind it.
+// that does not begin at offset 0, if the position is not below that start.
 func (ps *positionSet) checkEnds(positions []group.Position) (starts []group.Position, _ *errcode.Error) {
 	ctx, cancel := context.WithTimeout(ps.group.env.ctx, refreshTime)
 	defer cancel()

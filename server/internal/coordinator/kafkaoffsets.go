@@ -25,7 +25,8 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 	}
 	stored := make(chan *errcode.Error, 1)
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
-		if code = g.mayCommitLocked(k, now, &r); code != classic.OK {
+		code = g.mayCommitLocked(k, now, &r)
+		if code != classic.OK {
 			return
 		}
 		k.used = true
@@ -73,7 +74,8 @@ func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Err
 	change := g.positions.newCommitLocked(nil, save.Positions)
 	for _, p := range all {
 		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
-			start, old := log.Log().Stats().LogStart, g.state.Stored(p.Partition)
+			start := log.Log().Stats().LogStart
+			old := g.state.Stored(p.Partition)
 			if old.Next < start && start <= p.Next {
 				p.Skipped = int64(start - old.Next)
 			}
@@ -110,7 +112,8 @@ func (c *Coordinator) PositionsForKafka(ctx context.Context, name string) ([]gro
 	return g.withoutPendingAcksLocked(g.correctedLocked()), nil
 }
 
-// DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to them.
+// DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to
+// them.
 func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all []group.Partition) (kept map[string]bool, code classic.Code, _ *errcode.Error) {
 	g, err := c.groups.find(ctx, name)
 	if err == nil {
@@ -119,7 +122,8 @@ func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all
 	if err != nil {
 		return nil, code, err
 	}
-	kept, stored := make(map[string]bool), make(chan *errcode.Error, 1)
+	kept = make(map[string]bool)
+	stored := make(chan *errcode.Error, 1)
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
 		hasUnknownTopics := k.state.Members() > 0 && k.state.Head().Type != classic.Consumer
 		if g.excludesLocked(k) || hasUnknownTopics {

@@ -31,7 +31,8 @@ func (g *Group) lag(ctx context.Context) (answer.Lag, *errcode.Error) {
 	parts := make([]*commitlog.Partition, 0, len(positions))
 	for _, p := range positions {
 		lag, part := g.partitionLag(p)
-		all.Partitions, parts = append(all.Partitions, lag), append(parts, part)
+		all.Partitions = append(all.Partitions, lag)
+		parts = append(parts, part)
 	}
 	if g.sharesRecords() {
 		all.MemberList = g.native.listLocked()
@@ -67,14 +68,18 @@ func (g *Group) lag(ctx context.Context) (answer.Lag, *errcode.Error) {
 func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log *commitlog.Partition) (oldest record.Offset, err error) {
 	oldest = max(lag.Offset, lag.LogStart)
 	g.mu.Lock()
-	if g.sender == nil || g.sender.filter.Text == "" || log == nil || lag.Lag == 0 {
+	isUnfiltered := g.sender == nil || g.sender.filter.Text == ""
+	if isUnfiltered || log == nil || lag.Lag == 0 {
 		g.mu.Unlock()
 		return oldest, nil
 	}
-	open, next, done := 0, oldest, group.Ranges(nil)
+	open := 0
+	next := oldest
+	done := group.Ranges(nil)
 	if p := g.sender.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
 		if !p.stored.isRefused.Load() {
-			open, next = p.records.Open(), max(p.records.Next(), oldest)
+			open = p.records.Open()
+			next = max(p.records.Next(), oldest)
 		} else {
 			open = int(p.revivedLocked())
 		}
@@ -114,7 +119,8 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		return lag, nil
 	}
 	part, err := t.Open(p.ID)
-	if part == nil || hasNoLeader(t, p.ID) || part.NeedsRefresh() && g.env.logs.seenOf(part).failed.Load() {
+	isOffline := part == nil || hasNoLeader(t, p.ID) || part.NeedsRefresh() && g.env.logs.seenOf(part).failed.Load()
+	if isOffline {
 		lag.Lag = answer.Unknown
 		lag.Error = errcode.StorageUnavailable
 		if err != nil {
@@ -122,7 +128,8 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		}
 		return lag, nil
 	}
-	lag.LogStart, lag.HighWatermark = part.Log().Stats().LogStart, part.HighWatermark()
+	lag.LogStart = part.Log().Stats().LogStart
+	lag.HighWatermark = part.HighWatermark()
 	if lag.Offset == answer.Unknown {
 		if lag.LogStart < lag.HighWatermark { // the client decides where it begins
 			lag.Lag = answer.Unknown
@@ -130,7 +137,8 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		return lag, part
 	}
 	lag.Skipped += int64(max(lag.LogStart-lag.Offset, 0))
-	removed, from := part.Removed(), max(lag.Offset, lag.LogStart)
+	removed := part.Removed()
+	from := max(lag.Offset, lag.LogStart)
 	left := removed.Live(from, lag.HighWatermark)
 	if g.sender != nil && g.sender.parts.byName[p.Partition] != nil {
 		_, done := g.sender.parts.byName[p.Partition].reportedLocked()
@@ -146,13 +154,15 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 func (s *sender) lagLocked(lag *answer.PartitionLag) {
 	if p := s.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
 		next, done := p.reportedLocked()
-		lag.Offset, lag.Done = next, done.Count()
+		lag.Offset = next
+		lag.Done = done.Count()
 		lag.Skipped = p.skipped + p.records.Skipped()
 		lag.Lag = p.revivedLocked()
 	}
 }
 
-// reportedLocked returns the positions, and one with an unknown offset for each partition that is assigned and has none.
+// reportedLocked returns the positions, and one with an unknown offset for each partition that is assigned and has
+// none.
 func (g *Group) reportedLocked() []group.StoredPosition {
 	all := g.correctedLocked()
 	members := g.kinds.currentLocked()

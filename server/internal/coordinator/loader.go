@@ -72,8 +72,8 @@ func (l *loader) keepLoading() bool {
 	return false
 }
 
-// awaitRole returns when this broker has to run the groups: when it leads their coordinator partition, or has no cluster. It returns
-// false if the coordinator is closed.
+// awaitRole returns when this broker has to run the groups: when it leads their coordinator partition, or has no
+// cluster. It returns false if the coordinator is closed.
 func (l *loader) awaitRole() bool {
 	for {
 		leader, moved := l.env.partition.Leader()
@@ -150,8 +150,8 @@ func (l *loader) acceptEarlierLetters() {
 // ErrInService is the error of Restore if the groups are loaded.
 var ErrInService = errcode.New(errcode.BadArgs, "the consumer groups are in service; there is nothing to restore", "use GROUP SEEK to move positions")
 
-// Restore replaces the log with the state of the groups, which cannot be read, by an empty one. The groups continue at the
-// positions that were copied to the metadata store, up to half a minute before the log was lost.
+// Restore replaces the log with the state of the groups, which cannot be read, by an empty one. The groups continue at
+// the positions that were copied to the metadata store, up to half a minute before the log was lost.
 func (c *Coordinator) Restore(ctx context.Context) ([]answer.RestoredGroup, *errcode.Error) {
 	return c.loader.restore(ctx)
 }
@@ -162,7 +162,8 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 	if l.env.broker.InCluster() { // a log that only waits for its leader or for replicas must not be given up
 		err := l.loadLocked()
 		lost := errors.Is(err, errUnreadable) || errors.Is(err, catalog.ErrRestoring)
-		if errors.Is(err, statelog.ErrNoTerm) || err != nil && !lost && l.storage.hasSiblings() { // the operator may mean another coordinator partition
+		mayBeIntact := err != nil && !lost && l.storage.hasSiblings()
+		if errors.Is(err, statelog.ErrNoTerm) || mayBeIntact { // the operator may mean another coordinator partition
 			return done, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the log of the consumer groups is not lost: %v", err), "start the brokers that are down")
 		}
 	}

@@ -129,14 +129,14 @@ func (lt *logTracker) endBefore(log *commitlog.Partition) (end record.Offset, ce
 	return log.Opened(), true
 }
 
-// refreshMatching opens the partitions of the topics that match, so that "from now" can be resolved. Partitions that are offline
-// join the group later.
+// refreshMatching opens the partitions of the topics that match, so that "from now" can be resolved. Partitions that
+// are offline join the group later.
 func (lt *logTracker) refreshMatching(pattern string) {
 	for _, t := range lt.broker.Topics().All() {
 		if !address.Match(pattern, t.Meta.Name) {
 			continue
 		}
-		lt.refreshTopic(t) // "from now" is behind everything that was acknowledged anywhere
+		lt.refreshTopic(t) // "from now" is after everything that was acknowledged anywhere
 	}
 }
 

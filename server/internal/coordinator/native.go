@@ -28,8 +28,8 @@ type Member interface {
 	Ping()
 }
 
-// nativeMembers is the memberKind of the text protocol: clients that have sent JOIN, and queue subscriptions. Both are a
-// Member, and with share=partitions they divide the partitions among each other. The group's lock guards it.
+// nativeMembers is the memberKind of the text protocol: clients that have sent JOIN, and queue subscriptions. Both are
+// a Member, and with share=partitions they divide the partitions among each other. The group's lock guards it.
 type nativeMembers struct {
 	group    *groupCore
 	topics   *topicSet
@@ -185,15 +185,19 @@ func (n *nativeMembers) snapshotLocked(e *entry.Entry) {
 		}
 		list = append(list, one)
 	}
-	e.Members, e.Generation, e.Topics = &list, int64(n.group.state.Generation()), n.topics.patternsLocked()
+	e.Members = &list
+	e.Generation = int64(n.group.state.Generation())
+	e.Topics = n.topics.patternsLocked()
 }
 
 func (n *nativeMembers) listLocked() []answer.MemberInfo {
 	all := group.DescribeMembers(n.group.state, n.members, n.topics.patterns)
 	for i := range all {
-		one, id := &all[i], all[i].ID
+		one := &all[i]
+		id := all[i].ID
 		if m, ok := n.members[id].(*Consumer); ok {
-			one.InFlight, one.LastCommit = m.sender.members.InFlight(m.id), m.sender.members.FinishedAt(m.id)
+			one.InFlight = m.sender.members.InFlight(m.id)
+			one.LastCommit = m.sender.members.FinishedAt(m.id)
 		}
 		if s := n.sessions[id]; s != nil {
 			one.Address = s.client.Address
@@ -209,7 +213,8 @@ func (n *nativeMembers) listLocked() []answer.MemberInfo {
 // tickLocked ends the membership of clients that are silent for longer than their session.
 func (n *nativeMembers) tickLocked(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(n.members)) {
-		m, session := n.members[id], n.sessions[id].timeout
+		m := n.members[id]
+		session := n.sessions[id].timeout
 		switch idle := m.Idle(now); {
 		case idle >= session:
 			n.expelLocked(id, now, "the client was silent for longer than its session of "+address.FormatDuration(session))

@@ -9,8 +9,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-// A consumer of JetStream's API belongs to one topic, by its id. It is an orphan when that topic is deleted. Orphans are
-// deleted in the background, or by the first request that finds them. So no fault between the two deletions leaves one.
+// A consumer of JetStream's API belongs to one topic, by its id. It is an orphan when that topic is deleted. Orphans
+// are deleted in the background, or by the first request that finds them. So no fault between the two deletions leaves
+// one.
 
 // inheritStreamLocked takes the id of a consumer's topic from its position. Earlier versions store it only there.
 func (g *groupCore) inheritStreamLocked() {

@@ -9,8 +9,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// With share=partitions, a queue subscription owns partitions like a member that has sent JOIN. The server reads them for it,
-// sends the records in order, and moves the position.
+// With share=partitions, a queue subscription owns partitions like a member that has sent JOIN. The server reads them
+// for it, sends the records in order, and moves the position.
 
 // releaseTime is how long a partition stays with its owner because records are in flight. Then the next owner gets them
 // again.
@@ -39,7 +39,8 @@ func (m *Consumer) Assign(_ string, generation group.Generation, positions []gro
 			s.removeLocked(old)
 		}
 		p := s.newPartition(s.group.state.Stored(at.Partition), nil)
-		p.owner, p.pausedUntil = m, s.delays[p.logID()]
+		p.owner = m
+		p.pausedUntil = s.delays[p.logID()]
 		s.stampLocked(p)
 		p.stamp += int64(generation)
 		s.parts.add(p)
@@ -55,7 +56,8 @@ func (m *Consumer) Revoke(_ string, generation group.Generation, partitions []gr
 			p.revoked = true
 		}
 	}
-	m.revoked, m.releaseBy = generation, time.Now().Add(releaseTime)
+	m.revoked = generation
+	m.releaseBy = time.Now().Add(releaseTime)
 	m.sender.signal()
 }
 
@@ -144,8 +146,9 @@ func (s *sender) chooseLocked(p *sharedPartition, off record.Offset) (group.Cons
 	return s.members.Choose()
 }
 
-// applyInOrderLocked applies an acknowledgement by the owner of the partition. It counts for all earlier records, too. It
-// returns false if it has no effect, for example because an earlier record was refused and all later ones are sent again.
+// applyInOrderLocked applies an acknowledgement by the owner of the partition. It counts for all earlier records, too.
+// It returns false if it has no effect, for example because an earlier record was refused and all later ones are sent
+// again.
 func (s *sender) applyInOrderLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if !p.records.IsInFlight(a.Of.Offset, a.Of.Attempt) {
 		return false

@@ -110,7 +110,8 @@ func (s *sender) removeLocked(p *sharedPartition) {
 }
 
 func (s *sender) openLocked(p *sharedPartition, log *commitlog.Partition) {
-	p.log, p.truncations = log, log.Truncations()
+	p.log = log
+	p.truncations = log.Truncations()
 	s.followElectionLocked(p)
 	if s.positions.restored[p.name] {
 		s.checkRestoredLocked(p)
@@ -188,7 +189,7 @@ func (s *sender) truncateLocked(p *sharedPartition) {
 	}
 }
 
-// cutLocked notes that a log has ended at an offset. New records have the offsets behind it again.
+// cutLocked notes that a log has ended at an offset. New records have the offsets from there on again.
 func (s *sender) cutLocked(p *sharedPartition, end record.Offset) {
 	if !p.exceeds(end) {
 		return
@@ -197,7 +198,7 @@ func (s *sender) cutLocked(p *sharedPartition, end record.Offset) {
 	for _, r := range p.records.DoneAbove() {
 		done = done.Add(group.Range{From: r.From, To: min(r.To, end)})
 	}
-	for _, m := range s.consumers { // what the sockets accept from now on says nothing about the new records
+	for _, m := range s.consumers { // queued records must not finish the new records with their offsets
 		for i := range m.sent {
 			if m.sent[i].part == p {
 				m.sent[i].part = &sharedPartition{name: p.name, removed: true}
@@ -206,7 +207,8 @@ func (s *sender) cutLocked(p *sharedPartition, end record.Offset) {
 	}
 	p.moves++
 	s.stampLocked(p)
-	p.fresh.Loaded, p.again.Loaded = false, false
+	p.fresh.Loaded = false
+	p.again.Loaded = false
 	s.renewLocked(p, min(p.records.Position(), end), done)
 }
 
@@ -224,7 +226,7 @@ func (s *sender) followElectionLocked(p *sharedPartition) {
 	}
 }
 
-// checkRestoredLocked works like the method of Group, for the records of a partition whose log is open.
+// checkRestoredLocked works like the method of positionSet, for the records of a partition whose log is open.
 func (s *sender) checkRestoredLocked(p *sharedPartition) bool {
 	s.followElectionLocked(p)
 	end, certain := s.group.env.logs.endBefore(p.log)

@@ -33,7 +33,8 @@ type positionSet struct {
 
 // restoreLocked notes which positions of an earlier term must be compared with their logs.
 func (ps *positionSet) restoreLocked(s *entry.State) {
-	ps.restored, ps.ends = make(map[group.Partition]bool), s.Ends
+	ps.restored = make(map[group.Partition]bool)
+	ps.ends = s.Ends
 	if ps.group.env.broker.InCluster() {
 		ps.epochs = s.Epochs
 	}
@@ -83,7 +84,7 @@ func (ps *positionSet) entryLocked(p group.StoredPosition, isFollowed bool) entr
 	return e
 }
 
-// checkRestoredLocked moves a position of an earlier term back that is behind the end of its log. That happens when a
+// checkRestoredLocked moves a position of an earlier term back that is after the end of its log. That happens when a
 // machine fails before the last records are synced, and after an unclean election. It returns false if the log must be
 // refreshed first.
 func (ps *positionSet) checkRestoredLocked(at group.Partition, log *commitlog.Partition) bool {
@@ -94,7 +95,8 @@ func (ps *positionSet) checkRestoredLocked(at group.Partition, log *commitlog.Pa
 	}
 	delete(ps.restored, at)
 	ps.moveBackLocked(at, end)
-	stored, start := ps.group.state.Stored(at), log.Log().Stats().LogStart
+	stored := ps.group.state.Stored(at)
+	start := log.Log().Stats().LogStart
 	if unused := ps.unusedOffsets(at, log, stored.Next); unused > 0 {
 		ps.group.state.Advance(at, start, stored.Skipped+int64(start-stored.Next)-unused)
 		save := group.Save{Positions: []group.Position{{Partition: at, Next: start}}}
@@ -175,7 +177,8 @@ func (ps *positionSet) unusedOffsets(at group.Partition, log *commitlog.Partitio
 
 // resumeLocked corrects a position whose records were lost, when its log is open.
 func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
-	if g.positions.followElectionLocked(at); !g.positions.restored[at] {
+	g.positions.followElectionLocked(at)
+	if !g.positions.restored[at] {
 		return
 	}
 	if !g.sharesRecords() {

@@ -48,19 +48,25 @@ func (s *sender) saveLocked(done func(*errcode.Error)) {
 		s.group.state.Advance(p.name, p.records.Position(), p.skipped+p.records.Skipped())
 		one := s.entryLocked(s.group.state.Stored(p.name))
 		one.Moves = p.moves
-		if unsaved, uncopied := p.records.TakeUnsaved(), p.records.TakeUncopied(); p.incomplete {
+		unsaved := p.records.TakeUnsaved()
+		uncopied := p.records.TakeUncopied()
+		if p.incomplete {
 			s.completeLocked(&one)
 		} else {
-			one.Done, one.Tried, one.Uncopied = entry.AppendRanges(nil, unsaved, one.Next), entry.RetriesOf(p.records.Retried(false)), uncopied
+			one.Done = entry.AppendRanges(nil, unsaved, one.Next)
+			one.Tried = entry.RetriesOf(p.records.Retried(false))
+			one.Uncopied = uncopied
 		}
 		p.incomplete = false
-		if e.Positions = append(e.Positions, one); len(e.Positions) == positionsPerEntry {
+		e.Positions = append(e.Positions, one)
+		if len(e.Positions) == positionsPerEntry {
 			s.storeLocked(e, nil)
 			e.Positions = nil
 		}
 	}
 	if s.letters.unsaved {
-		s.letters.unsaved, e.Redriven = false, s.letters.redriven
+		s.letters.unsaved = false
+		e.Redriven = s.letters.redriven
 	}
 	s.storeLocked(e, done)
 }
@@ -121,7 +127,8 @@ func (c *Coordinator) SaveDeliveries() {
 		return
 	}
 	all := c.groups.all()
-	stored, pending := make(chan *errcode.Error, len(all)), 0
+	stored := make(chan *errcode.Error, len(all))
+	pending := 0
 	for _, g := range all {
 		g.mu.Lock()
 		if g.sharesRecords() && g.sender.countInFlightLocked() {
@@ -153,14 +160,19 @@ func (s *sender) countInFlightLocked() (changed bool) {
 func (s *sender) completeLocked(e *entry.Position) {
 	e.Reset = true
 	if p := s.parts.byName[group.Partition{Topic: e.Topic, ID: e.Partition}]; p != nil && p.topicID == e.TopicID {
-		e.Done, e.Moves, e.Tried = entry.AppendRanges(nil, p.records.DoneAbove(), e.Next), p.moves, entry.RetriesOf(p.records.Retried(true))
+		e.Done = entry.AppendRanges(nil, p.records.DoneAbove(), e.Next)
+		e.Moves = p.moves
+		e.Tried = entry.RetriesOf(p.records.Retried(true))
 		e.Copies = entry.CopiesOf(p.records.Copies())
 	}
 }
 
 // restore sets the progress to a stored one.
 func (s *sender) restore(positions []group.StoredPosition, from *entry.State) {
-	s.counts.lost, s.counts.givenUp, s.counts.givenUpAt, s.letters.redriven = from.Lost, from.GivenUp, from.GivenUpAt, from.Redriven
+	s.counts.lost = from.Lost
+	s.counts.givenUp = from.GivenUp
+	s.counts.givenUpAt = from.GivenUpAt
+	s.letters.redriven = from.Redriven
 	for _, stored := range positions {
 		p := s.newPartition(stored, from.Done[stored.Partition])
 		p.records.SetRetries(from.Retries[p.name])

@@ -67,7 +67,7 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	if !begun {
 		return r, true
 	}
-	if p := g.sharedLocked(t, at); p != nil && p.log != nil && g.sender.running && (g.positions.restored[at] || p.log.Truncations() != p.truncations) {
+	if p := g.sharedLocked(t, at); p != nil && p.log != nil && g.sender.running && !g.sender.followsLocked(at) {
 		g.sender.signal() // its goroutine may be reading, and has to correct the position itself
 		return nil, false
 	}
@@ -86,7 +86,8 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 		if p.log.Truncations() != p.truncations {
 			g.sender.truncateLocked(p)
 		}
-		next, r.Done = p.records.Position(), slices.Clone(p.records.DoneAbove())
+		next = p.records.Position()
+		r.Done = slices.Clone(p.records.DoneAbove())
 		if r.Patterns != nil {
 			r.Open = p.records.OpenOffsets()
 		}

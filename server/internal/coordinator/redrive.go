@@ -151,7 +151,8 @@ func (r *redrive) apply(done func(*errcode.Error)) {
 // planLocked returns the fate of each letter, and counts them in the result.
 func (r *redrive) planLocked() []fate {
 	clear(r.taken)
-	r.result.Records, r.result.Deleted = 0, 0
+	r.result.Records = 0
+	r.result.Deleted = 0
 	hasSpares := r.sender.group.env.broker.Levels().Check(broker.Level7, strayFeature) == nil
 	seen := make(map[deadletter.Digest]bool)
 	fates := make([]fate, len(r.scan.Letters))

@@ -101,7 +101,9 @@ func (r *registry) nameOf(d *jetstream.Delivery) string {
 		return name
 	}
 	for name, g := range r.byName {
-		if topic, queue, scoped := strings.Cut(name, ":"); scoped && g.sharesRecords() && address.Fold(topic) == d.Stream && group.UnescapeQueue(queue) == d.Group {
+		topic, queue, scoped := strings.Cut(name, ":")
+		isConsumer := scoped && g.sharesRecords()
+		if isConsumer && address.Fold(topic) == d.Stream && group.UnescapeQueue(queue) == d.Group {
 			r.dotted[short] = name
 			return name
 		}
@@ -140,7 +142,8 @@ func (r *registry) ensure(ctx context.Context, meta catalog.Group) (_ *Group, cr
 	return g, true, nil
 }
 
-// register adds a group to the metadata store, unless it is volatile. It returns the stored one if there is one already.
+// register adds a group to the metadata store, unless it is volatile. It returns the stored one if there is one
+// already.
 func (r *registry) register(ctx context.Context, meta catalog.Group) (catalog.Group, *errcode.Error) {
 	if meta.Volatile {
 		return meta, r.claim(ctx, &meta)

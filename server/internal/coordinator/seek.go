@@ -35,7 +35,8 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	if fault != nil {
 		return moves, fault
 	}
-	if to, fault = g.checkSeek(to, r.From != ""); fault != nil {
+	to, fault = g.checkSeek(to, r.From != "")
+	if fault != nil {
 		return moves, fault
 	}
 	g.mu.Lock()
@@ -149,7 +150,8 @@ func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, 
 			return nil, err
 		}
 		for _, p := range other {
-			to, ids[p.Topic] = append(to, p.Position), p.TopicID
+			to = append(to, p.Position)
+			ids[p.Topic] = p.TopicID
 		}
 		return to, nil
 	}
@@ -160,9 +162,11 @@ func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, 
 			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %.64s does not exist", addr.Topic), "TOPIC LIST shows what there is")
 		}
 		ids[t.Meta.Name] = t.Meta.ID
-		first, last := addr.Partition, addr.Partition
+		first := addr.Partition
+		last := addr.Partition
 		if addr.Partition == partition.None {
-			first, last = 0, partition.ID(t.Meta.Partitions-1)
+			first = 0
+			last = partition.ID(t.Meta.Partitions - 1)
 		}
 		for id := first; id <= last; id++ {
 			p, err := t.Partition(id)

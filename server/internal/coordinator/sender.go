@@ -87,7 +87,9 @@ func newSender(core *groupCore, positions *positionSet, topics *topicSet, native
 
 func (s *sender) setMembers() {
 	set := &s.group.set.Records
-	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
+	s.members.InFlightMax = set.InFlightMax
+	s.members.Turns = !set.Explicit
+	s.members.Short = set.KeyOrder
 	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
 	t := s.group.env.broker.Topics().Lookup([]byte(topic))
 	if f := source.NewFilter(set, s.api.ends, s.api.name != "" && t != nil && t.Set.UsesCompaction, s.group.env.subjects); s.filter.Text != f.Text {
@@ -208,9 +210,11 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	}
 	s.updateAloneLocked(now)
 	if s.saving.failed.Swap(false) {
-		s.saving.due, s.letters.unsaved = now.Add(saveRetry), true
+		s.saving.due = now.Add(saveRetry)
+		s.letters.unsaved = true
 		for _, p := range s.parts.list {
-			p.changed, p.incomplete = true, true
+			p.changed = true
+			p.incomplete = true
 		}
 	}
 	if !s.saving.due.IsZero() && (!now.Before(s.saving.due) || len(s.consumers) == 0) {
@@ -237,14 +241,16 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
 	})
 	ready := s.positions.isStartStoredLocked() // the start is stored before the first delivery
-	idle, room := ready, !g.sharesRecords() || s.members.HasRoom()
+	idle := ready
+	room := !g.sharesRecords() || s.members.HasRoom()
 	for _, p := range s.parts.list {
 		if p.log == nil {
 			continue
 		}
 		_, _, ok := s.nextLocked(p)
 		idle = idle && !ok
-		if ok && ready && room && s.ownerHasRoomLocked(p) {
+		canSend := ok && ready && room && s.ownerHasRoomLocked(p)
+		if canSend {
 			switch {
 			case now.Before(s.api.pauseEnd):
 				earlier(s.api.pauseEnd)

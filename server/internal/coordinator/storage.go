@@ -29,7 +29,10 @@ const (
 // TopicSettings returns the settings with which __groups is created.
 func TopicSettings() setting.Topic {
 	set := setting.Defaults()
-	set.RetentionTime, set.RetentionBytes, set.SegmentBytes, set.MessageBytes = 0, -1, snapshotBytes, entryBytesMax
+	set.RetentionTime = 0
+	set.RetentionBytes = -1
+	set.SegmentBytes = snapshotBytes
+	set.MessageBytes = entryBytesMax
 	return set
 }
 
@@ -70,7 +73,8 @@ func (s groupsStorage) hasSiblings() bool {
 	return t != nil && t.Meta.Partitions > 1
 }
 
-// renew replaces the log by an empty one. If __groups has other partitions, these must stay, so the log is only trimmed.
+// renew replaces the log by an empty one. If __groups has other partitions, these must stay, so the log is only
+// trimmed.
 func (s groupsStorage) renew(ctx context.Context) error {
 	if !s.hasSiblings() {
 		_, err := s.broker.RenewInternalTopic(ctx, topicName, TopicSettings())

@@ -83,10 +83,12 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 	for _, c := range g.positions.commits {
 		c.inSnapshot = true
 	}
-	chunks, weight := make([][]entry.Position, 1), 0
+	chunks := make([][]entry.Position, 1)
+	weight := 0
 	for _, p := range g.state.Positions() {
 		if weight >= positionsPerEntry {
-			chunks, weight = append(chunks, nil), 0
+			chunks = append(chunks, nil)
+			weight = 0
 		}
 		weight += 1 + len(p.Metadata)/positionBytes
 		chunks[len(chunks)-1] = append(chunks[len(chunks)-1], g.completePosition(p))
@@ -108,14 +110,16 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 		if failed == nil {
 			failed = err
 		}
-		if remaining--; remaining == 0 {
+		remaining--
+		if remaining == 0 {
 			done(failed)
 		}
 	}
 	e := first
 	for part := 1; part <= parts; part++ {
 		if parts > 1 {
-			e.Part, e.Parts = part, parts
+			e.Part = part
+			e.Parts = parts
 		}
 		e.Positions = chunks[part-1]
 		g.store(e, one)
@@ -140,7 +144,8 @@ func (g *Group) restore(s *entry.State) {
 		g.sender.restore(positions, s)
 	} else if s.Lost > 0 || len(s.Delays) > 0 {
 		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)
-		g.sender.counts.lost, g.sender.delays = s.Lost, s.Delays
+		g.sender.counts.lost = s.Lost
+		g.sender.delays = s.Delays
 	}
 	g.topics.restoreLocked(s)
 }

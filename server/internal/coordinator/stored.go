@@ -60,7 +60,8 @@ func (s *storedProgress) finished() group.Ranges {
 // reportedLocked returns the position and the finished records above it, for lags and backups. These include the
 // acknowledgements that are about to be stored, unless the log refuses them. The caller must not change the result.
 func (p *sharedPartition) reportedLocked() (next record.Offset, done group.Ranges) {
-	next, done = p.records.Position(), p.records.DoneAbove()
+	next = p.records.Position()
+	done = p.records.DoneAbove()
 	if !p.stored.isRefused.Load() {
 		return next, done
 	}

@@ -60,7 +60,8 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 	if !created {
 		return errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", name), "use it, or choose another name")
 	}
-	if _, err = c.seek(ctx, request.Seek{Name: name, To: start}, time.Now().UnixMilli(), true); err != nil {
+	_, err = c.seek(ctx, request.Seek{Name: name, To: start}, time.Now().UnixMilli(), true)
+	if err != nil {
 		_ = c.Delete(context.WithoutCancel(ctx), name, true) // else it would begin elsewhere
 	}
 	return err
@@ -69,9 +70,11 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 // AlterConsumer changes the settings of a consumer, except for those that JetStream does not have.
 func (c *Coordinator) AlterConsumer(ctx context.Context, s StreamConsumer) *errcode.Error {
 	return c.alter(ctx, catalog.Group{Name: group.QueueName(s.Topic, s.Name), Consumer: s.Config, Owner: s.Owner}, func(set *group.Settings) *errcode.Error {
-		letters, order := set.Records.DeadLetter, set.Records.KeyOrder
+		letters := set.Records.DeadLetter
+		order := set.Records.KeyOrder
 		*set = s.Settings
-		set.Records.DeadLetter, set.Records.KeyOrder = letters, order
+		set.Records.DeadLetter = letters
+		set.Records.KeyOrder = order
 		return nil
 	})
 }
@@ -100,7 +103,9 @@ func (c *Coordinator) Consumers(ctx context.Context, topic string) ([]StreamCons
 	}
 	var all []StreamConsumer
 	for _, g := range c.groups.all() {
-		if of, _, scoped := strings.Cut(g.meta.Name, ":"); scoped && (of == topic || topic == "") && g.sharesRecords() {
+		stream, _, scoped := strings.Cut(g.meta.Name, ":")
+		isSelected := scoped && (stream == topic || topic == "")
+		if isSelected && g.sharesRecords() {
 			switch err := g.checkStream(ctx); {
 			case err == nil:
 				all = append(all, g.consumer())
@@ -156,14 +161,19 @@ func (s *sender) progress() (c Progress, rest []unread) {
 	c.Delivered.Consumer = s.replies.delivered
 	above := uint64(0) // deliveries after the floor
 	for _, p := range s.parts.list {
-		log, start := p.openLog(s.group.env), record.Offset(0)
+		log := p.openLog(s.group.env)
+		start := record.Offset(0)
 		if log != nil { // trimLocked has no effect before the group has opened the log
 			s.trimLocked(p)
 			start = source.First(log)
 		}
-		open, position, next := p.records.Deliveries(), max(p.records.Position(), start), max(p.records.Next(), start)
+		open := p.records.Deliveries()
+		position := max(p.records.Position(), start)
+		next := max(p.records.Next(), start)
 		if next >= s.api.skip.From && next < s.api.skip.To {
-			position, next, open.Next = s.api.skip.To, s.api.skip.To, s.api.skip.To
+			position = s.api.skip.To
+			next = s.api.skip.To
+			open.Next = s.api.skip.To
 		}
 		c.Unacknowledged += open.Delivered
 		c.Redelivered += p.records.Redelivered()

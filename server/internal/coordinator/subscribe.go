@@ -30,7 +30,7 @@ type Receiver interface {
 	Moved()
 }
 
-// Waiter is a Receiver that wants to know when there is nothing to deliver.
+// Waiter is a Receiver that is notified when there is nothing to deliver.
 type Waiter interface {
 	Receiver
 	// Begin reports that the group looks for records again, and that Send will not be called before.
@@ -108,7 +108,8 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	}
 	created := g.topics.noteCreatedSinceLocked(r)
 	if g.sender == nil {
-		g.sender, g.topics.stale = newSender(&g.groupCore, &g.positions, &g.topics, &g.native), true
+		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)
+		g.topics.stale = true
 	}
 	m := g.sender.addLocked(to)
 	first := len(g.native.members) == 0
@@ -136,7 +137,8 @@ func (m *Consumer) confirmStart(ctx context.Context) *errcode.Error {
 	err := g.env.stateLog.Confirm(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if m.confirming = false; err == nil && m.left {
+	m.confirming = false
+	if err == nil && m.left {
 		err = cmp.Or(g.env.stateLog.Ended(), g.errDeleted("subscribe again"))
 	}
 	if err == nil && m.sender.positions.unstored {

@@ -17,7 +17,7 @@ type Consumer struct {
 	id       group.Consumer
 	memberID string
 	receiver Receiver
-	waiter   Waiter       // the same; nil: it does not want to know
+	waiter   Waiter       // the same; nil: the receiver is no Waiter
 	accepted atomic.Int64 // records that the socket has accepted, and that are still in sent
 	ready    atomic.Bool  // Progress was called
 	finished atomic.Bool  // see Finished
@@ -119,7 +119,8 @@ func (m *Consumer) Stop(seen *jetstream.Delivery) {
 func (s *sender) releaseAllLocked(m *Consumer, now time.Time, innocent bool) {
 	s.blameLocked(m, innocent)
 	for _, p := range s.parts.list {
-		if p.records.Leave(now, m.id); p.records.Changed() {
+		p.records.Leave(now, m.id)
+		if p.records.Changed() {
 			s.changedLocked(p, now)
 		}
 	}
@@ -134,7 +135,8 @@ func (s *sender) blameLocked(m *Consumer, innocent bool) {
 func (s *sender) leaveLocked(m *Consumer) {
 	if !m.left {
 		s.blameLocked(m, false)
-		m.left, m.releaseBy = true, time.Now().Add(releaseTime)
+		m.left = true
+		m.releaseBy = time.Now().Add(releaseTime)
 		s.members.Remove(m.id)
 		if !m.owns {
 			s.native.removeLocked(m.memberID)
@@ -185,7 +187,8 @@ func (s *sender) disconnect(m *Consumer, innocent bool) <-chan *errcode.Error {
 		s.counts.lost += m.receiver.Unconfirmed()
 	}
 	s.releaseAllLocked(m, now, innocent)
-	m.sent, m.asked = nil, true
+	m.sent = nil
+	m.asked = true
 	s.leaveLocked(m) // nothing is in flight
 	s.signal()
 	if len(s.consumers) > 0 {
@@ -210,7 +213,8 @@ func (s *sender) collectLocked(m *Consumer, now time.Time) {
 		run := &m.sent[i]
 		done := group.Range{From: run.From, To: min(run.To, run.From+record.Offset(n))}
 		n -= int(done.To - done.From)
-		if run.From = done.To; run.From == run.To {
+		run.From = done.To
+		if run.From == run.To {
 			complete++
 		}
 		if !run.part.removed {
@@ -224,7 +228,8 @@ func (s *sender) collectLocked(m *Consumer, now time.Time) {
 
 // Fence implements Member.
 func (m *Consumer) Fence(name, reason string) {
-	m.left, m.ownership = true, ownership{}
+	m.left = true
+	m.ownership = ownership{}
 	m.sender.members.Remove(m.id)
 	m.sender.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m })
 	if m.confirming {

@@ -20,11 +20,12 @@ var (
 // the partition, which may not exist or be offline.
 const LeaderCheck = 100 * time.Millisecond
 
-// Confirm returns nil if no other broker ran the groups at the time of the call, and all earlier changes are stored. See
-// statelog.Log.Confirm for when to call it.
+// Confirm returns nil if no other broker ran the groups at the time of the call, and all earlier changes are stored.
+// See statelog.Log.Confirm for when to call it.
 func (c *Coordinator) Confirm(ctx context.Context) *errcode.Error { return c.env.stateLog.Confirm(ctx) }
 
-// Replaced returns a channel that is closed when the term has ended and the coordinator partition has another coordinator.
+// Replaced returns a channel that is closed when the term has ended and the coordinator partition has another
+// coordinator.
 func (c *Coordinator) Replaced() <-chan struct{} { return c.replaced }
 
 // Stopped returns a channel that is closed when the term has ended, and all its entries precede those of a later one.

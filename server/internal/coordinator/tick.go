@@ -86,7 +86,8 @@ func (g *Group) tick() {
 
 // logMoves logs a rebalance.
 func (g *Group) logMoves(effects []group.Effect) {
-	assigned, revoked := 0, 0
+	assigned := 0
+	revoked := 0
 	for _, e := range effects {
 		switch e := e.(type) {
 		case group.Assign:

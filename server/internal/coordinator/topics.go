@@ -117,7 +117,9 @@ func (ts *topicSet) noteCreatedSinceLocked(r *QueueRequest) (found bool) {
 
 // updateAllLocked passes all topics that the members read to the state machine, and returns them.
 func (ts *topicSet) updateAllLocked(now time.Time) []*broker.Topic {
-	ts.stale, ts.listed, ts.news = false, true, nil
+	ts.stale = false
+	ts.listed = true
+	ts.news = nil
 	var found []*broker.Topic
 	named := map[string]bool{}
 	wildcard := false
@@ -187,7 +189,8 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		if ts.positions.restored[at] && !ts.group.sharesRecords() {
 			p, err := t.Open(at.ID)
 			uncertain := p != nil && !ts.positions.checkRestoredLocked(at, p) && !ts.fresh[t.Meta.Name]
-			if (p == nil && err == nil || uncertain) && !hasNoLeader(t, at.ID) {
+			mustOpen := p == nil && err == nil || uncertain
+			if mustOpen && !hasNoLeader(t, at.ID) {
 				ts.openTopicLocked(t)
 				return nil, false
 			}
@@ -198,7 +201,8 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		}
 		p, err := t.Open(at.ID)
 		stale := p != nil && p.NeedsRefresh() && !ts.fresh[t.Meta.Name] && !ts.group.sharesRecords() // Subscribe has refreshed it
-		if (p == nil && err == nil || stale) && !hasNoLeader(t, at.ID) {
+		mustOpen := p == nil && err == nil || stale
+		if mustOpen && !hasNoLeader(t, at.ID) {
 			ts.openTopicLocked(t)
 			return nil, false
 		}

@@ -17,7 +17,7 @@ type topicWatcher struct {
 type topicRef struct{ name, id string }
 
 const (
-	// forgetRetry is the pause after the metadata store could not say whether a topic exists.
+	// forgetRetry is the pause after the metadata store has not answered whether a topic exists.
 	forgetRetry = 5 * time.Second
 	// forgetTimeout limits one request for that.
 	forgetTimeout = 5 * time.Second
@@ -57,7 +57,8 @@ func (w *topicWatcher) run() {
 	}
 }
 
-// findMissing notes the topics that are not served and in which a group has positions. With names, it looks only at these.
+// findMissing notes the topics that are not served and in which a group has positions. With names, it looks only at
+// these.
 func (w *topicWatcher) findMissing(names []string) {
 	only := make(map[string]bool, len(names))
 	for _, name := range names {

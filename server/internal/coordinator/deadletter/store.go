@@ -98,7 +98,8 @@ func (b Box) write(ctx context.Context, from *cursor.Cursor, f *Failed, t *broke
 	id := t.Next()
 	if r.Key != nil {
 		var fault *errcode.Error
-		if id, fault = t.Choose(ctx, r.Key); fault != nil {
+		id, fault = t.Choose(ctx, r.Key)
+		if fault != nil {
 			return nil, fault
 		}
 	}

@@ -120,7 +120,8 @@ func CopiesOf(copies map[record.Offset]group.Copy) (all []Copies) {
 	for off, c := range copies {
 		i := slices.IndexFunc(all, func(e Copies) bool { return e.TopicID == c.TopicID && e.Partition == c.ID && e.Floor == c.Floor })
 		if i < 0 {
-			i, all = len(all), append(all, Copies{Place: Place{c.Topic, c.ID}, TopicID: c.TopicID, Floor: c.Floor})
+			i = len(all)
+			all = append(all, Copies{Place: Place{c.Topic, c.ID}, TopicID: c.TopicID, Floor: c.Floor})
 		}
 		all[i].Offsets = append(all[i].Offsets, [2]record.Offset{off, c.Offset})
 	}

@@ -48,7 +48,8 @@ func (s *State) Apply(e Entry) {
 		return
 	}
 	if e.Part == 1 {
-		s.snapshot, s.parts = &State{}, 0
+		s.snapshot = &State{}
+		s.parts = 0
 	}
 	if s.snapshot == nil || e.Part != s.parts+1 {
 		s.snapshot = nil // a part is missing, because the disk was full or the server was killed. The earlier entries still exist
@@ -63,10 +64,20 @@ func (s *State) Apply(e Entry) {
 
 func (s *State) change(e Entry) {
 	if e.Snapshot || s.Positions == nil {
-		*s = State{Positions: make(map[group.Partition]group.StoredPosition), Done: make(map[group.Partition]group.Ranges), Moves: make(map[group.Partition]int64),
-			Copies: make(map[group.Partition]map[record.Offset]group.Copy), Retries: make(map[group.Partition]map[record.Offset]group.Retry), Ends: make(map[group.Partition]record.Offset), Delays: make(map[LogID]time.Time), Epochs: make(map[LogID]record.Epoch)}
+		*s = State{
+			Positions: make(map[group.Partition]group.StoredPosition),
+			Done:      make(map[group.Partition]group.Ranges),
+			Moves:     make(map[group.Partition]int64),
+			Copies:    make(map[group.Partition]map[record.Offset]group.Copy),
+			Retries:   make(map[group.Partition]map[record.Offset]group.Retry),
+			Ends:      make(map[group.Partition]record.Offset),
+			Delays:    make(map[LogID]time.Time),
+			Epochs:    make(map[LogID]record.Epoch),
+		}
 	}
-	s.Lost, s.GivenUp, s.GivenUpAt = max(s.Lost, e.Lost), max(s.GivenUp, e.GivenUp), max(s.GivenUpAt, e.GivenUpAt)
+	s.Lost = max(s.Lost, e.Lost)
+	s.GivenUp = max(s.GivenUp, e.GivenUp)
+	s.GivenUpAt = max(s.GivenUpAt, e.GivenUpAt)
 	if len(e.Redriven) > 0 {
 		s.Redriven = e.Redriven
 	}
@@ -76,7 +87,8 @@ func (s *State) change(e Entry) {
 	s.Classic = cmp.Or(e.Classic, s.Classic)
 	s.Generation = max(s.Generation, group.Generation(e.Generation))
 	if e.Members != nil {
-		s.Members, s.Topics = nil, e.Topics
+		s.Members = nil
+		s.Topics = e.Topics
 		for _, m := range *e.Members {
 			one := group.StoredMember{ID: m.ID, User: m.User, Patterns: m.Topics, Session: time.Duration(m.SessionMS) * time.Millisecond}
 			for _, p := range m.Partitions {
@@ -97,12 +109,16 @@ func (s *State) change(e Entry) {
 			delete(s.Retries[at], off)
 		}
 		s.Positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped, Note: p.Note}
-		s.Moves[at], s.Epochs[LogID{p.TopicID, p.Partition}] = p.Moves, p.Epoch
-		if s.Ends[at] = p.End; p.End == 0 {
+		log := LogID{p.TopicID, p.Partition}
+		s.Moves[at] = p.Moves
+		s.Epochs[log] = p.Epoch
+		s.Ends[at] = p.End
+		if p.End == 0 {
 			delete(s.Ends, at)
 		}
-		if s.Delays[LogID{p.TopicID, p.Partition}] = time.UnixMilli(p.Delay); p.Delay == 0 {
-			delete(s.Delays, LogID{p.TopicID, p.Partition})
+		s.Delays[log] = time.UnixMilli(p.Delay)
+		if p.Delay == 0 {
+			delete(s.Delays, log)
 		}
 		for _, tried := range p.Tried {
 			if s.Retries[at] == nil {

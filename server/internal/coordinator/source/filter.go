@@ -22,7 +22,8 @@ type Filter struct {
 func NewFilter(set *group.RecordSettings, ends []record.Offset, compacted bool, index *subjectindex.Set) Filter {
 	f := Filter{Text: set.Filter, Patterns: set.Patterns(), index: index}
 	if f.Text == "" && (len(ends) > 0 || compacted) {
-		f.Text, f.Patterns = ">", []string{">"}
+		f.Text = ">"
+		f.Patterns = []string{">"}
 	}
 	for _, end := range ends {
 		f.latest = append(f.latest, subjectindex.NewLatest(end))

@@ -51,7 +51,8 @@ func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.O
 		s.Release()
 		s.Cursor = cursor.New(log, at)
 		s.Cursor.Meter()
-		if s.Filter = f.Text; f.Text != "" {
+		s.Filter = f.Text
+		if f.Text != "" {
 			s.Selected = f.Reader(log, at)
 			s.Cursor.Select(s.Selected)
 		}
@@ -76,7 +77,9 @@ func (s *Source) ReadBuffered(log *commitlog.Partition, at record.Offset, f Filt
 	end := log.ReadBound()
 	off, ok := s.Cursor.Buffered(end, &s.Record)
 	if ok {
-		s.Offset, s.Loaded, s.Allowed = off, true, false
+		s.Offset = off
+		s.Loaded = true
+		s.Allowed = false
 		s.count(log, end)
 	}
 	return ok
@@ -85,7 +88,9 @@ func (s *Source) ReadBuffered(log *commitlog.Partition, at record.Offset, f Filt
 // count sets Pending without a filter. While nothing is removed, it only counts the difference to the last call.
 func (s *Source) count(log *commitlog.Partition, end record.Offset) {
 	removed := log.Removed()
-	from, last, version := s.Offset+1, s.counted, removed.Version()
+	from := s.Offset + 1
+	last := s.counted
+	version := removed.Version()
 	if last.removed == removed && last.version == version && last.from <= from && from <= last.end && last.end <= end {
 		s.Pending = last.records + removed.Live(last.end, end) - removed.Live(last.from, from)
 	} else {

@@ -32,8 +32,8 @@ var _ commitlog.Fenced = fenced{}
 // LeaderEpoch implements commitlog.Fenced.
 func (f fenced) LeaderEpoch() record.Epoch { return f.since }
 
-// Append stores an entry after the earlier ones, and does not block. done is called once, possibly before Append returns.
-// It must not block, so it must not take a lock of the machine.
+// Append stores an entry after the earlier ones, and does not block. done is called once, possibly before Append
+// returns. It must not block, so it must not take a lock of the machine.
 func (l *Log) Append(key string, value []byte, done func(*errcode.Error)) {
 	l.queueMu.Lock()
 	if l.ended {
@@ -63,7 +63,8 @@ func (l *Log) run() {
 		}
 		l.queueMu.Lock()
 		all := l.queue
-		l.queue, l.ended = nil, l.ctx.Err() != nil
+		l.queue = nil
+		l.ended = l.ctx.Err() != nil
 		ended := l.ended
 		l.queueMu.Unlock()
 		for _, q := range all {

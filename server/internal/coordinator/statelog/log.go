@@ -1,11 +1,11 @@
 // Package statelog keeps the state of a machine in a replicated partition, so that the next leader of the partition can
 // continue with it. Entries are keys and values, which only the machine interprets.
 //
-// The machine changes its state in memory, appends an entry, and answers its client when the entry is stored. When the log
-// has grown, the machine appends its whole state, and the entries before this snapshot are deleted.
+// The machine changes its state in memory, appends an entry, and answers its client when the entry is stored. When the
+// log has grown, the machine appends its whole state, and the entries before this snapshot are deleted.
 //
-// A Log lasts for one term. Its owner calls Begin and Replay until both succeed, and then Serve. When the term has ended,
-// the owner discards the Log and the machine's state.
+// A Log lasts for one term. Its owner calls Begin and Replay until both succeed, and then Serve. When the term has
+// ended, the owner discards the Log and the machine's state.
 //
 // # Lock order
 //

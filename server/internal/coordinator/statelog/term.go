@@ -30,7 +30,8 @@ func (t *term) holds() (bool, <-chan struct{}) {
 // ErrNoTerm means that the partition is open, but this broker cannot write it now.
 var ErrNoTerm = errors.New("cannot be written")
 
-// Begin begins the term. It returns when all entries of earlier terms are below the high watermark, or will never appear.
+// Begin begins the term. It returns when all entries of earlier terms are below the high watermark, or will never
+// appear.
 func (l *Log) Begin() error {
 	if !l.opt.InCluster {
 		return nil
