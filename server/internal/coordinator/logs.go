@@ -95,7 +95,7 @@ func (lt *logTracker) refreshGroups(ctx context.Context, all ...*Group) {
 			if needsRefresh(t, p.ID) {
 				tasks.Go(func() error { lt.refreshLog(ctx, t, p.ID); return nil })
 			} else if log, _ := t.Open(p.ID); log != nil && !log.NeedsRefresh() {
-				lt.seenOf(log).note(log.HighWatermark(), time.Now())
+				lt.seenOf(log).note(log.ReadBound(), time.Now())
 			}
 		}
 	}
