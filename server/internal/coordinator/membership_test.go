@@ -1,0 +1,49 @@
+package coordinator
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// thirdKind is a kind of members that the package does not have. They read the topic "orders".
+type thirdKind struct {
+	memberKind
+	members int
+}
+
+func (k *thirdKind) statusLocked() memberStatus {
+	return memberStatus{protocol: "a third protocol", active: k.members, total: k.members, generation: 7}
+}
+
+func (k *thirdKind) subscribesLocked(topic string) bool { return topic == "orders" }
+
+func (k *thirdKind) endLocked(ending) { k.members = 0 }
+
+func TestAFurtherKindOfMembersIsCountedAndExcludesTheOthers(t *testing.T) {
+	g, err := stalledCoordinator(t).groups.newGroup(catalog.Group{Name: "billing", Settings: group.DefaultSettings().Text()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.kinds = append(g.kinds, &thirdKind{members: 2})
+	if s := g.kinds.statusLocked(); s.active != 2 || s.generation != 7 {
+		t.Errorf("the status is %+v", s)
+	}
+	if !g.mayReadLocked("orders") {
+		t.Error("the topic of the members is not protected from trims")
+	}
+	if err := g.admitLocked(""); err == nil || !strings.Contains(err.What, "2 members that use a third protocol") {
+		t.Errorf("JOIN gets %v", err)
+	}
+	if !g.excludesLocked(g.classicLocked()) {
+		t.Error("Kafka's classic members may join")
+	}
+	g.kinds.endLocked(ending{cause: positionsMoved})
+	if g.admitLocked("") != nil || g.excludesLocked(g.classicLocked()) {
+		t.Error("a kind without members excludes the others")
+	}
+}
