@@ -127,7 +127,8 @@ func (g *Group) replace(now time.Time, t Ticket, old *member, j Join) {
 	a.Ticket = t
 	a.SkipAssignment = m.ID == g.leader && j.CanSkip
 	if !a.SkipAssignment {
-		a.Leader, a.Members = leader, nil // with the old id, a leader does not assign
+		a.Leader = leader // with the old id, a leader does not assign
+		a.Members = nil
 	}
 	g.returning[g.store()] = a
 }
@@ -144,7 +145,10 @@ func (g *Group) joined(m *member) Answer {
 func (g *Group) rebalance(now time.Time, added bool) {
 	first := g.state == Empty
 	if g.state != Preparing {
-		g.state, g.began, g.deadline, g.assigning = Preparing, now, now.Add(g.patience()), 0
+		g.deadline = now.Add(g.patience())
+		g.state = Preparing
+		g.began = now
+		g.assigning = 0
 		for _, m := range g.sorted() {
 			if m.sync != 0 {
 				m.renew(now)
@@ -184,7 +188,8 @@ func (g *Group) tryComplete(now time.Time) {
 			eldest = m
 		}
 	}
-	g.gathering, g.deadline = time.Time{}, now.Add(g.patience())
+	g.deadline = now.Add(g.patience())
+	g.gathering = time.Time{}
 	switch {
 	case len(g.members) == 0:
 		g.generation++
@@ -198,7 +203,8 @@ func (g *Group) tryComplete(now time.Time) {
 			g.leader = eldest.ID
 		}
 		g.generation++
-		g.state, g.protocol = Completing, g.elect()
+		g.protocol = g.elect()
+		g.state = Completing
 		for _, m := range g.sorted() {
 			m.unsynced = true
 			if m.join != 0 {
