@@ -64,9 +64,6 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	}
 	now := time.Now()
 	conn := &session{client: from.Client, timeout: r.Session, joined: now, refusal: from.Refusal}
-	if g.native.members == nil { // the first member of the term replaces the stored patterns
-		g.topics.patterns = nil
-	}
 	g.native.addLocked(r.Member, nil, conn, r.Patterns) // effects of the Join are not for the new client
 	g.topics.stale = true
 	g.stepLocked(now, group.Join{Member: r.Member, User: from.User, Static: static, Patterns: r.Patterns, Session: r.Session})
