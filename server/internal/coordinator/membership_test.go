@@ -30,8 +30,8 @@ func TestAFurtherKindOfMembersIsCountedAndExcludesTheOthers(t *testing.T) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.kinds = append(g.kinds, &thirdKind{members: 2})
-	if s := g.kinds.statusLocked(); s.active != 2 || s.generation != 7 {
-		t.Errorf("the status is %+v", s)
+	if s := g.summaryLocked(); s.Members != 2 || s.Generation != 7 {
+		t.Errorf("the summary is %+v", s)
 	}
 	if !g.mayReadLocked("orders") {
 		t.Error("the topic of the members is not protected from trims")

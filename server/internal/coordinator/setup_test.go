@@ -2,12 +2,18 @@ package coordinator
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 )
 
 // stalledStorage never opens its partition, so no entry gets an outcome.
@@ -21,6 +27,30 @@ func (stalledStorage) Open(ctx context.Context) (*commitlog.Partition, error) {
 func stalledCoordinator(t *testing.T) *Coordinator {
 	log := statelog.New(statelog.Options{Storage: stalledStorage{}, Timeout: time.Hour, ErrMoved: ErrMoved, ErrUnconfirmed: errUnconfirmed})
 	t.Cleanup(func() { log.Close(ErrMoved) })
-	env := &environment{ctx: t.Context(), broker: &broker.Broker{}, stateLog: log}
+	env := &environment{ctx: t.Context(), broker: emptyBroker(t), stateLog: log}
 	return &Coordinator{env: env, groups: newRegistry(env)}
+}
+
+// emptyBroker returns a broker without topics. It is not started.
+func emptyBroker(t *testing.T) *broker.Broker {
+	quiet := slog.New(slog.DiscardHandler)
+	data, err := datadir.Open(t.Context(), vfs.OS(), t.TempDir(), 1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = data.Close() })
+	plugins, err := launch.NewProcesses(data, "never-started", quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := broker.New(broker.Options{
+		Plugins: pluginpool.Options{
+			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
+		},
+		Creation: broker.Creation{Partitions: 1}, Snapshots: dedup.Dir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: time.Minute, Logger: quiet,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
 }
