@@ -99,3 +99,39 @@ func (r *Records) IsBusy(now time.Time) bool {
 	}
 	return slices.ContainsFunc(r.open.offsets(), func(off record.Offset) bool { return r.State(off) != Available })
 }
+
+// Deliveries describes the records that were read and are not done.
+type Deliveries struct {
+	Delivered   int           // records that were delivered at least once
+	Undelivered int           // records that were not
+	Next        record.Offset // no record from here on was delivered
+	Since       uint64        // deliveries of the group from the first one of any of these records on
+}
+
+// Deliveries counts the records that were read and are not done.
+func (r *Records) Deliveries() Deliveries {
+	d := Deliveries{Next: r.Next()}
+	for _, off := range r.open.offsets() {
+		if o, _ := r.open.get(off); o.attempts > 0 {
+			d.Delivered++
+			if o.first > 0 {
+				d.Since = max(d.Since, r.members.deliveries-o.first+1)
+			}
+			continue
+		}
+		d.Undelivered++
+		d.Next = min(d.Next, off)
+	}
+	return d
+}
+
+// Redelivered returns how many records were delivered more than once and are not done.
+func (r *Records) Redelivered() int {
+	n := 0
+	for _, off := range r.open.offsets() {
+		if o, _ := r.open.get(off); o.attempts > 1 {
+			n++
+		}
+	}
+	return n
+}
