@@ -159,6 +159,7 @@ func sendBadInput(u user) {
 		`POST /groups/no/redrive {"dry_run":true}`, badArgs, `POST /groups/no/seek {"to":["no@1"],"dry_run":true}`, badJSON,
 		"POST /groups/no/seek {}", badArgs, `POST /groups/no/seek {"to":["force=true"]}`, refusal(400, "BAD_ADDRESS"),
 		"GET /groups/a%0D%0ATOPIC%20LIST", badArgs, "POST /topics/no/trim", badArgs, "GET /topics/no@1/offsets", refusal(400, "BAD_NAME"),
+		`POST /groups {"name":"büro\n"}`, badArgs,
 		"POST /topics", badJSON, "POST /topics name=no", badJSON, "POST /topics []", badJSON, `POST /topics {"name":"no"}}`, badJSON, "POST /topics {}", badArgs,
 		`POST /topics {"name":"no","partitions":1}`, badJSON, `POST /topics {"name":"no","settings":[]}`, badJSON,
 		`POST /topics {"name":"no","settings":{"sync":null}}`, badJSON, `POST /topics {"name":"no","settings":{"partitons":1}}`, refusal(400, "BAD_SETTING"),

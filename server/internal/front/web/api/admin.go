@@ -77,7 +77,15 @@ func createTopic(c *call) *errcode.Error {
 }
 
 func createGroup(c *call) *errcode.Error {
-	return create(c, request.ParseCreateGroup, `{"name":"billing","settings":{"start":"latest"}}`)
+	return create(c, parseCreateGroup, `{"name":"billing","settings":{"start":"latest"}}`)
+}
+
+// parseCreateGroup refuses control characters first, because the parser escapes them in a name that is not ASCII.
+func parseCreateGroup(name string, settings []string) (request.CreateGroup, *errcode.Error) {
+	if err := request.CheckWords(name); err != nil && strings.ContainsFunc(name, unicode.IsControl) {
+		return request.CreateGroup{}, err
+	}
+	return request.ParseCreateGroup(name, settings)
 }
 
 func alterTopic(c *call) *errcode.Error {
