@@ -203,6 +203,7 @@ var rows = []row{
 	{"/groups/orders:failing/redrive", "alter group:orders:failing; consume topic:orders", "200"},
 	{"POST /groups/orders:failing/redrive", "alter group:orders:failing; consume topic:orders", "dead letters again"},
 	{"/groups/clerks/seek?topic=orders&to=0", "alter group:clerks; consume topic:orders", "Move the position"},
+	{"/groups/clerks/seek?topic=orders&to=+", "describe group:clerks", "has no position"},
 	{"POST /groups/clerks/seek topic=orders&to=0&move=orders/0@0&force=on", "alter group:clerks; consume topic:orders", "was moved"},
 	{"/brokers", seesCluster, "running"}, {"/moves", seesCluster, "Pending"}, {"/plugins", seesCluster, "filelog"},
 	{"/bridges", seesCluster, "No bridges"}, {"/connections", seesCluster, "Host"},

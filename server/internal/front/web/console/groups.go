@@ -194,7 +194,11 @@ func (v *visit) seek(g answer.GroupInfo) *errcode.Error {
 			return v.finish(nil, groupPath(g.Name)+"?done=seek")
 		}
 	}
-	preview, err := ask(v, request.Seek{Name: g.Name, To: []address.Address{to}, DryRun: true, Force: true})
+	dryRun := request.Seek{Name: g.Name, DryRun: true, Force: true}
+	if err := dryRun.AddAddresses([]string{to.String()}, "enter an offset, a time, earliest or latest"); err != nil {
+		return v.show(data{"Err": cmp.Or(failure, err)})
+	}
+	preview, err := ask(v, dryRun)
 	return v.show(data{"Moves": preview.Moves, "Err": cmp.Or(failure, err)})
 }
 
