@@ -89,7 +89,7 @@ func (gs *Groups) pin(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	if err := catalog.PinSlots(ctx, store); err != nil {
-		return errcode.Wrap(errcode.MetadataUnavailable, err, "the homes of the consumer groups could not be written to metadata"+because(err), "try again")
+		return errcode.Wrap(errcode.MetadataUnavailable, err, "the coordinator partitions of the consumer groups could not be written to metadata"+because(err), "try again")
 	}
 	return nil
 }

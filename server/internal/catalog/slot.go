@@ -60,7 +60,7 @@ func DecodeSlot(e metadata.Entry) (Slot, partition.ID, error) {
 func ReadSlots(ctx context.Context, s metadata.Store) (map[Slot]partition.ID, metadata.Revision, error) {
 	snap, err := s.List(ctx, SlotsPrefix)
 	if err != nil {
-		return nil, 0, fmt.Errorf("list the homes of groups: %w", err)
+		return nil, 0, fmt.Errorf("list the coordinator partitions of groups: %w", err)
 	}
 	all := make(map[Slot]partition.ID, len(snap.Entries))
 	for _, e := range snap.Entries {
@@ -126,7 +126,7 @@ func PinSlots(ctx context.Context, s metadata.Store) error {
 			slot.claim(&txn, 0)
 		}
 		if _, err := s.Commit(ctx, txn); err != nil {
-			return fmt.Errorf("store the homes of existing groups: %w", err)
+			return fmt.Errorf("store the coordinator partitions of existing groups: %w", err)
 		}
 	}
 	return nil

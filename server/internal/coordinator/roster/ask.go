@@ -35,7 +35,7 @@ func (c coordinatorCall[A, R]) handler(r *Roster) call.Handler {
 	return c.remote.Handler(func(ctx context.Context, args A) (got R, _ error) {
 		id, last := args.partitions()
 		if min(id, last) < 0 || max(id, last) >= catalog.Slots {
-			return got, fmt.Errorf("a request names the homes %d and %d", id, last)
+			return got, fmt.Errorf("a request names the coordinator partitions %d and %d", id, last)
 		}
 		got, fault := c.serve(ctx, r, r.partition(id).current.Load(), args)
 		if fault != nil {

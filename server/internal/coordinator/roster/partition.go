@@ -171,7 +171,7 @@ func (cp *Partition) Claim(ctx context.Context, group string) *errcode.Error {
 	if !ok {
 		var err error
 		if id, err = r.claim(ctx, slot, cp.id); err != nil {
-			return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the home of the consumer groups could not be stored: %v", err), "nothing was created; try again")
+			return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the coordinator partition of the consumer groups could not be stored: %v", err), "nothing was created; try again")
 		}
 	}
 	if id != cp.id {
