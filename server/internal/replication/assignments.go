@@ -89,7 +89,8 @@ func (s *assignments) note(id catalog.PartID, a catalog.Assignment) {
 	isNew := a.Revision > before.Revision
 	if isNew {
 		s.led.add(&before.Assignment, &a)
-		s.changes, s.noticed = s.changes+1, time.Now()
+		s.changes = s.changes + 1
+		s.noticed = time.Now()
 		s.all[id] = noted{a, s.changes}
 	}
 	s.mu.Unlock()
@@ -239,7 +240,9 @@ func (s *assignments) split(ctx context.Context, batch []proposal) (all [][]prop
 	}
 	for changes := changesOf(batch); len(batch) > 0; {
 		n := limit.Changes(changes)
-		all, batch, changes = append(all, batch[:n]), batch[n:], changes[n:]
+		all = append(all, batch[:n])
+		batch = batch[n:]
+		changes = changes[n:]
 	}
 	return all
 }
@@ -264,7 +267,8 @@ func (s *assignments) dequeue() (batch []proposal) {
 		case taken[p.ID] || len(batch) == catalog.PartChangesMax:
 			return false
 		default:
-			batch, taken[p.ID] = append(batch, p), true
+			batch = append(batch, p)
+			taken[p.ID] = true
 		}
 		return true
 	})
@@ -301,10 +305,12 @@ func (s *assignments) write(ctx context.Context, batch []proposal) (again []prop
 	conflict, isConflict := errors.AsType[*metadata.ConflictError](err)
 	switch {
 	case isConflict && s.loadOne(short, store, conflict.Key):
-		err, isDone = nil, func(*proposal) bool { return false }
+		err = nil
+		isDone = func(*proposal) bool { return false }
 	case isConflict:
 		var brokers []catalog.Broker
-		if brokers, err = catalog.Brokers(short, store); err == nil { // first, so that the assignments are at least as new
+		brokers, err = catalog.Brokers(short, store)
+		if err == nil { // first, so that the assignments are at least as new
 			_, err = s.load(ctx, store)
 		}
 		isDone = func(p *proposal) bool { return err == nil && p.IsFencedBy(brokers) }
@@ -314,7 +320,8 @@ func (s *assignments) write(ctx context.Context, batch []proposal) (again []prop
 		sleep(ctx, storePause)
 	}
 	for _, p := range batch {
-		if p.unknown = p.unknown || unknown; isDone(&p) {
+		p.unknown = p.unknown || unknown
+		if isDone(&p) {
 			s.changed(p.ID) // as in dequeue
 			p.done()
 		} else {

@@ -53,7 +53,9 @@ func (d *driver) request(e replica.Fetch) error {
 		return nil
 	}
 	f := &d.following
-	if f.fetch, f.link = e, d.part.m.opt.Link(e.Leader.Broker); f.link == nil {
+	f.fetch = e
+	f.link = d.part.m.opt.Link(e.Leader.Broker)
+	if f.link == nil {
 		d.fetchFailed(peer.ErrAway)
 		return nil
 	}
@@ -79,7 +81,8 @@ func (d *driver) request(e replica.Fetch) error {
 	if f.inbox == nil || f.answer != nil { // an earlier request may still be answered
 		f.inbox = newInbox()
 	}
-	f.answer, f.id = f.inbox.answers, f.link.Start(peer.KindFetch, f.inbox.deliver, r.encode())
+	f.answer = f.inbox.answers
+	f.id = f.link.Start(peer.KindFetch, f.inbox.deliver, r.encode())
 	return nil
 }
 
@@ -108,7 +111,8 @@ func (d *driver) compareStart(e replica.Fetch) error {
 	if d.replica.Progress().MayLackValues(e.Offset, d.assignment.Unclean) {
 		return d.refetch(errNewerValuesLost)
 	}
-	l, start := &d.part.local, d.log.LogStart()
+	l := &d.part.local
+	start := d.log.LogStart()
 	_, inSync := d.assignment.Entry(d.self.Broker)
 	mayBeReused := e.LastEpoch < 0 && start > 0 && !inSync && d.assignment.Unclean > l.compared
 	if !mayBeReused && !l.lostStart.Load() {
@@ -180,13 +184,15 @@ func (d *driver) receive(a answer) error {
 			// Otherwise a follower with a full disk could never store the removals, and so would not learn of a trim.
 			err = errors.Join(err, d.followStart(min(r.start, f.committed)))
 		}
-		if d.step(replica.FetchFailed{Fetch: f.fetch}); err == nil {
+		d.step(replica.FetchFailed{Fetch: f.fetch})
+		if err == nil {
 			d.step(replica.Tick{})
 		}
 	case replyOutOfRange:
 		_, err = d.replica.Step(replica.OutOfRange{Fetch: f.fetch, Start: r.offset})
 	default:
-		if err = d.prepareCopy(r, g); errors.Is(err, commitlog.ErrTombstones) {
+		err = d.prepareCopy(r, g)
+		if errors.Is(err, commitlog.ErrTombstones) {
 			return d.refetch(err)
 		} else if err != nil {
 			d.fetchFailed(err)
@@ -204,7 +210,8 @@ func (d *driver) receive(a answer) error {
 	case err != nil:
 		d.retryLater(err)
 	default:
-		f.failures, f.reported = 0, ""
+		f.failures = 0
+		f.reported = ""
 	}
 	return nil
 }

@@ -202,11 +202,13 @@ func (d *driver) send(f *fetch, own marks, next record.Offset) {
 
 // sendStored answers with records from the log, when the throttle permits it.
 func (d *driver) sendStored(f *fetch, own marks, next record.Offset) {
-	throttle, credit := &d.part.m.throttle, d.credit(f)
+	throttle := &d.part.m.throttle
+	credit := d.credit(f)
 	bytesMax := min(min(credit, answerBytesMax)+throttle.current().portion(), answerBytesMax)
 	pooled := readBuffers.Get().(*[answerBytesMax]byte)
 	defer readBuffers.Put(pooled)
-	batches, origin := pooled[:0], d.replica.Progress().Origin()
+	batches := pooled[:0]
+	origin := d.replica.Progress().Origin()
 	err := d.read(max(f.Offset, d.log.LogStart()), min(next, d.log.End()), func(b record.Batch) bool {
 		fits := len(batches) == 0 || len(batches)+len(b) <= bytesMax && b.NextOffset()-f.Offset <= groupOffsetsMax
 		if fits {
@@ -218,7 +220,8 @@ func (d *driver) sendStored(f *fetch, own marks, next record.Offset) {
 		f.refuse(err)
 		return
 	}
-	if origin = origin.Until(d.replica.Progress().Origin()); origin.Reach <= f.Offset {
+	origin = origin.Until(d.replica.Progress().Origin())
+	if origin.Reach <= f.Offset {
 		origin = commitlog.Origin{}
 	} else if origin.Purged > origin.Clean {
 		f.refuse(logio.ErrMoved) // two passes of the cleaner have overtaken the read
@@ -257,13 +260,16 @@ func (d *driver) read(from, end record.Offset, more func(record.Batch) bool) err
 	for err == nil && from < end {
 		var b record.Batch
 		gapEnd := end
-		if b, err = r.Next(ctx, end); err == nil {
+		b, err = r.Next(ctx, end)
+		if err == nil {
 			if b.IsGap() && b.BaseOffset() < from { // the cleaner has merged batches of which a follower may have some
 				b = record.Gap(from, b.NextOffset(), b.Epoch())
 			}
-			gapEnd, err = min(b.BaseOffset(), end), d.checkEpoch(b)
+			gapEnd = min(b.BaseOffset(), end)
+			err = d.checkEpoch(b)
 		} else if errors.Is(err, logio.ErrEnd) {
-			b, err = nil, nil
+			b = nil
+			err = nil
 		}
 		if err == nil && from < gapEnd && gapEnd > d.log.GapsBelow() {
 			err = d.damageAt(from, fmt.Errorf("the offsets below %d are missing", gapEnd))
@@ -306,7 +312,8 @@ func (d *driver) fillGap(from, end record.Offset, more func(record.Batch) bool) 
 			return false
 		}
 		_, next := d.log.SegmentOf(from)
-		next, epoch := min(next, end, from+groupOffsetsMax), epochs[0].Epoch
+		next = min(next, end, from+groupOffsetsMax)
+		epoch := epochs[0].Epoch
 		for _, e := range epochs {
 			if e.Start > from {
 				next = min(next, e.Start)

@@ -76,7 +76,8 @@ func (inv *Inventory) Arrive(t Times, now int64) bool {
 	case inv.CoversArrival(now):
 		return false
 	case t.Oldest < now-tolerance || t.Newest > now+tolerance:
-		next.Since, next.Time = now, now+tolerance
+		next.Since = now
+		next.Time = now + tolerance
 	case last.Since == 0 && last.From <= n.End:
 		return false
 	}

@@ -86,7 +86,8 @@ func (inv *Inventory) Last(subject []byte) record.Offset {
 // Take appends the offsets that were removed since the last call.
 func (inv *Inventory) Take(dst []removal.Range) []removal.Range {
 	dst = append(dst, inv.removed...)
-	if inv.removed = inv.removed[:0]; cap(inv.removed) > windowMax {
+	inv.removed = inv.removed[:0]
+	if cap(inv.removed) > windowMax {
 		inv.removed = nil
 	}
 	return dst
@@ -125,7 +126,8 @@ func (inv *Inventory) Skip(next record.Offset) {
 		if inv.known.Next(end) < next {
 			inv.removed = removal.Append(inv.removed, removal.Range{From: end, To: next})
 		}
-		if inv.note.End = next; inv.covered == end {
+		inv.note.End = next
+		if inv.covered == end {
 			inv.covered = next
 		}
 	}
@@ -141,11 +143,16 @@ func (inv *Inventory) Add(off record.Offset, r *record.Record, now int64) {
 			inv.remove(inv.window.oldest())
 		}
 	}
-	inv.count, inv.note.Bytes, inv.note.LastTime = inv.count+1, inv.note.Bytes+int64(e.bytes), r.Timestamp
-	if inv.note.End = off + 1; inv.covered == off && inv.hasRoom() {
-		newest, most := inv.push(e, &m), inv.note.Rules.PerSubject
+	inv.count = inv.count + 1
+	inv.note.Bytes = inv.note.Bytes + int64(e.bytes)
+	inv.note.LastTime = r.Timestamp
+	inv.note.End = off + 1
+	if inv.covered == off && inv.hasRoom() {
+		newest := inv.push(e, &m)
+		most := inv.note.Rules.PerSubject
 		if m.Rollup == jetstream.RollupSubject {
-			if most = 1; address.HasWildcard(m.Subject) {
+			most = 1
+			if address.HasWildcard(m.Subject) {
 				inv.rollups = append(inv.rollups, wildRollup{string(m.Subject), off})
 			}
 		}
@@ -174,7 +181,8 @@ func (inv *Inventory) remove(i int32) (lastOfSubject bool) {
 }
 
 func (inv *Inventory) forget(off record.Offset, bytes uint32) {
-	inv.count, inv.note.Bytes = inv.count-1, inv.note.Bytes-int64(bytes)
+	inv.count = inv.count - 1
+	inv.note.Bytes = inv.note.Bytes - int64(bytes)
 	inv.removed = removal.Append(inv.removed, removal.Range{From: off, To: off + 1})
 }
 
@@ -186,7 +194,8 @@ func (inv *Inventory) SetRules(r Rules) {
 	if r.TTLs && !inv.note.Rules.TTLs {
 		inv.note.TTLsFrom = inv.note.End
 	}
-	if inv.note.Rules = r; !r.TTLs {
+	inv.note.Rules = r
+	if !r.TTLs {
 		inv.deadlines = nil
 	}
 	for i := inv.window.head; r.PerSubject > 0 && i < inv.window.size; i++ {
@@ -210,7 +219,8 @@ func (inv *Inventory) Fill(off record.Offset, r *record.Record) (more bool) {
 		inv.note.Bytes -= inv.known.Live(inv.covered, min(off, inv.note.Estimated)) * inv.note.SizeEach
 		inv.removed = removal.Append(inv.removed, removal.Range{From: inv.covered, To: off})
 	}
-	if inv.covered = off; r != nil {
+	inv.covered = off
+	if r != nil {
 		e, m := inv.describe(off, r)
 		inv.push(e, &m)
 		return inv.hasRoom()

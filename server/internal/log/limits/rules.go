@@ -46,8 +46,11 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 		r.Rollups = false // a backup lacks what its rollups have removed, and may have some from before they were allowed
 		return r
 	}
-	r.PerSubject, r.DiscardNew, r.DiscardNewPer = max(c.PerSubject, 0), c.Discard == "new", c.DiscardNewPer
-	r.MaxAge, r.MarkerTTL = set.MaxAge(), c.MarkerTTL
+	r.PerSubject = max(c.PerSubject, 0)
+	r.DiscardNew = c.Discard == "new"
+	r.DiscardNewPer = c.DiscardNewPer
+	r.MaxAge = set.MaxAge()
+	r.MarkerTTL = c.MarkerTTL
 	// A queue first removes its acknowledged messages, so package streams applies these limits. They would remove open
 	// jobs.
 	if c.Retention == "limits" || r.DiscardNew {

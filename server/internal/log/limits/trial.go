@@ -30,7 +30,10 @@ func (t *Trial) Begin(inv *Inventory) {
 		t.subjects = make(map[subjectID]trialSubject)
 	}
 	clear(t.subjects)
-	t.inventory, t.count, t.bytes, t.cleared = inv, inv.count, inv.note.Bytes, false
+	t.inventory = inv
+	t.count = inv.count
+	t.bytes = inv.note.Bytes
+	t.cleared = false
 }
 
 func (t *Trial) subject(id subjectID) trialSubject {
@@ -66,7 +69,8 @@ func (t *Trial) Check(r *record.Record) *errcode.Error {
 		return nil
 	}
 	e, m := t.inventory.describe(t.inventory.note.End, r)
-	s, size := t.subject(e.subject), int64(e.bytes)
+	s := t.subject(e.subject)
+	size := int64(e.bytes)
 	switch freed := t.replaced(&s); {
 	case rules.Sealed:
 		return jetstream.Sealed()
@@ -85,18 +89,27 @@ func (t *Trial) Add(off record.Offset, r *record.Record) {
 	e, m := t.inventory.describe(off, r)
 	if m.Rollup == jetstream.RollupAll {
 		clear(t.subjects)
-		t.count, t.bytes, t.cleared = 0, 0, true
+		t.count = 0
+		t.bytes = 0
+		t.cleared = true
 	}
-	if t.count, t.bytes = t.count+1, t.bytes+int64(e.bytes); !t.inventory.BySubject() {
+	t.count = t.count + 1
+	t.bytes = t.bytes + int64(e.bytes)
+	if !t.inventory.BySubject() {
 		return
 	}
 	s := t.subject(e.subject)
 	if freed := t.replaced(&s); freed > 0 {
-		t.count, t.bytes, s.count = t.count-1, t.bytes-freed, s.count-1
+		t.count = t.count - 1
+		t.bytes = t.bytes - freed
+		s.count = s.count - 1
 		if s.inWindow > 0 {
-			s.oldest, s.inWindow = t.inventory.window.at(s.oldest).newer, s.inWindow-1
+			s.oldest = t.inventory.window.at(s.oldest).newer
+			s.inWindow = s.inWindow - 1
 		}
 	}
-	s.last, s.count, s.lastBytes = off, s.count+1, e.bytes
+	s.last = off
+	s.count = s.count + 1
+	s.lastBytes = e.bytes
 	t.subjects[e.subject] = s
 }

@@ -81,7 +81,8 @@ func (w *window) push(e entry) *entry {
 	}
 	last := &w.pages[w.size>>pageBits]
 	*last = append(*last, e)
-	w.size, w.live = w.size+1, w.live+1
+	w.size = w.size + 1
+	w.live = w.live + 1
 	w.link(w.size - 1)
 	return w.at(w.size - 1)
 }
@@ -97,11 +98,15 @@ func (w *window) link(i int32) {
 		w.used++
 	}
 	if *slot == 0 || w.at(*slot-1).removed {
-		e.older, e.newer, e.count = i, i, 1
+		e.older = i
+		e.newer = i
+		e.count = 1
 		w.subjects++
 	} else {
 		before := w.at(*slot - 1)
-		e.older, e.newer, e.count = *slot-1, before.newer, before.count+1
+		e.older = *slot - 1
+		e.newer = before.newer
+		e.count = before.count + 1
 		w.at(before.newer).older, before.newer = i, i
 	}
 	*slot = i + 1
@@ -111,7 +116,8 @@ func (w *window) link(i int32) {
 func (w *window) remove(i int32) (last bool) {
 	e := w.at(i)
 	e.removed = true
-	if w.live--; w.table == nil {
+	w.live--
+	if w.table == nil {
 		return false
 	}
 	if e.older == i {
@@ -138,7 +144,8 @@ func (w *window) rebuild() {
 		}
 	}
 	n := int32(0)
-	w.used, w.subjects = 0, 0
+	w.used = 0
+	w.subjects = 0
 	for i := w.head; i < w.size; i++ {
 		if e := w.at(i); !e.removed {
 			*w.at(n) = *e
@@ -148,10 +155,13 @@ func (w *window) rebuild() {
 	}
 	pages := int(n+1<<pageBits-1) >> pageBits
 	clear(w.pages[pages:])
-	if w.pages = w.pages[:pages]; pages > 0 {
+	w.pages = w.pages[:pages]
+	if pages > 0 {
 		w.pages[pages-1] = w.pages[pages-1][:int(n)-(pages-1)<<pageBits]
 	}
-	w.size, w.head, w.aged = n, 0, 0
+	w.size = n
+	w.head = 0
+	w.aged = 0
 }
 
 // oldest returns the place of the oldest message. There must be one.
