@@ -107,7 +107,7 @@ func (f *inFlight) mayContinueLocked(g *writeGroup, r *route) bool {
 	for _, other := range f.groups {
 		later = later || other == g
 		switch other.state {
-		case groupWritten:
+		case groupAwaitingCommit:
 			open++
 			if r.role != roleLeading {
 				return false

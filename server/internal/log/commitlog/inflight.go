@@ -23,13 +23,13 @@ const duplicatesMax = 1 << 16
 type groupState uint8
 
 const (
-	groupWaiting   groupState = iota // for room or for a leader; nothing is written
-	groupWriting                     // to the log of this broker
-	groupAbandoned                   // the same, but the leadership has ended
-	groupWritten                     // waits for the high watermark
-	groupForwarded                   // waits for the leader's answer
-	groupReturning                   // the leader has refused it; its requests are being changed
-	groupResolved                    // the outcome is known
+	groupWaiting        groupState = iota // for room or for a leader; nothing is written
+	groupWriting                          // to the log of this broker
+	groupAbandoned                        // the same, but the leadership has ended
+	groupAwaitingCommit                   // waits for the high watermark
+	groupForwarded                        // waits for the leader's answer
+	groupReturning                        // the leader has refused it; its requests are being changed
+	groupResolved                         // the outcome is known
 )
 
 // flight is the part of a write group that inFlight.mu guards.
@@ -109,7 +109,7 @@ func (g *writeGroup) resolveLocked(o Outcome) {
 // answerLocked resolves the write groups and the duplicates that an answer of the state machine covers.
 func (f *inFlight) answerLocked(l Log, a replica.Answer) {
 	for _, g := range f.groups {
-		if g.state == groupWritten && g.next <= a.Next && (g.leaderOnly || a.Acks == replica.AcksAll) {
+		if g.state == groupAwaitingCommit && g.next <= a.Next && (g.leaderOnly || a.Acks == replica.AcksAll) {
 			g.resolveLocked(Outcome{Base: g.base, Durability: f.durability(l, g.next)})
 			if g.leaderOnly {
 				f.answered = g.next
@@ -133,7 +133,7 @@ func (f *inFlight) answerLocked(l Log, a replica.Answer) {
 func (f *inFlight) abandonLocked() {
 	for _, g := range f.groups {
 		switch g.state {
-		case groupWritten:
+		case groupAwaitingCommit:
 			g.resolveLocked(Outcome{Err: unconfirmed(f.cfg.address)})
 		case groupWriting:
 			g.state = groupAbandoned

@@ -243,7 +243,7 @@ func (r *Replica) reportSynced(g *writeGroup) {
 	if g.state == groupAbandoned {
 		g.resolveLocked(Outcome{Err: unconfirmed(p.Address())})
 	} else {
-		g.state = groupWritten
+		g.state = groupAwaitingCommit
 	}
 	// These fail only for a closed replica, which has abandoned the write group.
 	_, _ = r.stepLocked(replica.Appended{Next: g.next})
@@ -264,7 +264,7 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 	f := &r.part.inFlight
 	f.mu.Lock()
 	for _, g := range f.groups {
-		isLocal := g.state == groupWriting || g.state == groupWritten
+		isLocal := g.state == groupWriting || g.state == groupAwaitingCommit
 		if !isLocal || g.base != from || g.next <= from || g.next > next {
 			continue
 		}
