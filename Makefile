@@ -155,7 +155,7 @@ test-all: ## all three tiers; as root on Debian it installs what it needs
 
 test-cluster: test-programs ## the tests of clusters and replication; needs Java, ZooKeeper, etcd and python3-grpcio
 	$(call go-test,bin/test,-parallel 3 $(addprefix ./server/test/system/,cluster replication zookeeper etcd) ./server/test/cluster \
-		$(addprefix ./server/internal/,coordinator replication service) ./plugins/metadata/zookeeper ./plugins/metadata/etcd)
+		$(addprefix ./server/internal/,coordinator/... replication/... service/...) ./plugins/metadata/zookeeper ./plugins/metadata/etcd)
 
 # apt-install installs the Debian packages $(1), if there are any.
 define apt-install

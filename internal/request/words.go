@@ -8,7 +8,8 @@ import (
 )
 
 // Words spells a request as a person would type it. The audit log shows changes in this form, and requests about
-// groups travel to other brokers in it. It returns nil for the requests that need neither, or that are always typed.
+// groups travel to other brokers in it. It returns nil for the requests that need neither, or that only the text
+// protocol has.
 func Words(r Admin) []string {
 	switch r := r.(type) {
 	case CreateTopic:

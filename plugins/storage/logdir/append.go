@@ -34,7 +34,7 @@ func epochOf(g Group) (record.Epoch, error) {
 	return epoch, nil
 }
 
-// Append writes g at the end of the log. When it returns nil, readers can see g. With SyncBatch, g and all earlier
+// Append writes g at the end of the log. When it returns nil, the log can read g. With SyncBatch, g and all earlier
 // records are also durable, and the canary has confirmed that the directory works. Only one goroutine may append to a
 // log.
 //

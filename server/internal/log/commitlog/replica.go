@@ -236,7 +236,7 @@ func (r *Replica) reportWritten() {
 	r.driver.Written()
 }
 
-// reportSynced reports that the leader has synced g. It is completed as soon as the in-sync replicas have it too.
+// reportSynced reports that the leader has stored g as its setting sync requires. It is completed as soon as the in-sync replicas have it too.
 func (r *Replica) reportSynced(g *writeGroup) {
 	p := r.part
 	p.inFlight.mu.Lock()
