@@ -58,7 +58,7 @@ func (c *Client) ConfirmSettings(ctx context.Context) (wasPaused bool, _ error) 
 }
 
 // NoLeader is the Leader of a partition that has none.
-const NoLeader = -1
+const NoLeader = answer.NoLeader
 
 // DamagedReplica is a replica with damage that could not be repaired from another one.
 type DamagedReplica = answer.DamagedReplica

@@ -76,6 +76,9 @@ type OfflinePartition struct {
 	Reason    string       `json:"reason"`
 }
 
+// NoLeader is the Leader of a partition that has none.
+const NoLeader = -1
+
 // The states of brokers. A partition that is not served is also down.
 const (
 	StateRunning = "running"

@@ -11,11 +11,12 @@ import (
 	"github.com/spf13/cobra"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // GroupPrefix begins the names of the groups in which bridges store how far they have exported.
-const GroupPrefix = "bridge-"
+const GroupPrefix = doctor.BridgeGroupPrefix
 
 // Shell is what the commands need from the program.
 type Shell struct {

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -70,7 +71,7 @@ func leaderless(ctx context.Context, c *trunkline.Client) (names []string, _ err
 	}
 	for _, p := range info.Offline {
 		if p.Leader == trunkline.NoLeader {
-			names = append(names, nameOf(p))
+			names = append(names, fmt.Sprintf("%s/%d", p.Topic, p.Partition))
 		}
 	}
 	return names, nil
@@ -89,7 +90,7 @@ func describeElection(e *trunkline.Election) string {
 	}
 	fmt.Fprintf(&b, "the records from offset %d on %s lost; %s\n", e.LogEnd, are, count)
 	if len(e.GivenUp) > 0 {
-		fmt.Fprintf(&b, "they %s deleted on these brokers when they return: %s\n", are, ListBrokers(e.GivenUp))
+		fmt.Fprintf(&b, "they %s deleted on these brokers when they return: %s\n", are, words.Brokers(e.GivenUp))
 	}
 	if e.CertainEnd < e.LogEnd {
 		fmt.Fprintf(&b, "at offsets %d to %d, broker %d may have other records than those that were acknowledged\n", e.CertainEnd, e.LogEnd-1, e.Leader)

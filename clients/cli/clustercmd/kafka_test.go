@@ -5,17 +5,18 @@ import (
 	"strings"
 	"testing"
 
-	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/doctor"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 func TestExamineKafkaFindsBrokersThatClientsCannotReach(t *testing.T) {
 	for second, want := range map[string]string{"b:9092": "", "": "has no port", "a:9092": "both send", "127.0.0.1:9092": "only its own machine"} {
-		c := &trunkline.Cluster{Brokers: []trunkline.ClusterBroker{
-			{Broker: trunkline.Broker{ID: 1, Host: "a"}, State: stateRunning, Kafka: "a:9092"},
-			{Broker: trunkline.Broker{ID: 2, Host: "b"}, State: stateRunning, Kafka: second},
-			{Broker: trunkline.Broker{ID: 3}, State: "down"},
+		c := &answer.Cluster{Brokers: []answer.ClusterBroker{
+			{Broker: answer.Broker{ID: 1, Host: "a"}, State: stateRunning, Kafka: "a:9092"},
+			{Broker: answer.Broker{ID: 2, Host: "b"}, State: stateRunning, Kafka: second},
+			{Broker: answer.Broker{ID: 3}, State: "down"},
 		}}
-		if got := examineKafka(c); len(got) != min(len(want), 1) || !strings.Contains(fmt.Sprint(got), want) {
+		if got := doctor.ExamineKafka(c); len(got) != min(len(want), 1) || !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("%q: got %v, want %q", second, got, want)
 		}
 		if got := describe(c); !strings.Contains(got, "a:9092\n") || !strings.Contains(got, want) {

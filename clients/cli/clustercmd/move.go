@@ -13,6 +13,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -224,7 +225,7 @@ func (s *Shell) drained(ctx context.Context, c *trunkline.Client, of subject) (s
 
 func (s *Shell) moved(ctx context.Context, c *trunkline.Client, of subject, to []int32) (string, error) {
 	undone := fmt.Errorf("the move of %s was taken back, by another command or for lack of room", of.text)
-	return fmt.Sprintf("%s is on the brokers %s", of.text, ListBrokers(to)), s.awaitTrue(ctx, c, undone, func(c *trunkline.Client) (bool, error) {
+	return fmt.Sprintf("%s is on the brokers %s", of.text, words.Brokers(to)), s.awaitTrue(ctx, c, undone, func(c *trunkline.Client) (bool, error) {
 		again, err := c.MovePartition(ctx, of.topic, of.partition, to, trunkline.MoveOptions{DryRun: true})
 		return err == nil && !slices.ContainsFunc(again.Moves, func(m trunkline.Move) bool { return m.State == "planned" && !slices.Equal(m.From, m.To) }), err
 	})

@@ -14,6 +14,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/words"
 )
 
 const (
@@ -69,7 +70,7 @@ func describeMoves(all *trunkline.Moves, dryRun bool) string {
 	} else {
 		fmt.Fprintln(t, "PARTITION\tFROM\tTO\tTO COPY\tSTATE")
 		for _, m := range all.Moves[:min(len(all.Moves), partitionsShown)] {
-			fmt.Fprintf(t, "%s/%d\t%s\t%s\t%s\t%s\n", m.Topic, m.Partition, ListBrokers(m.From), ListBrokers(m.To), sizeOf(m.Bytes-m.Copied),
+			fmt.Fprintf(t, "%s/%d\t%s\t%s\t%s\t%s\n", m.Topic, m.Partition, words.Brokers(m.From), words.Brokers(m.To), sizeOf(m.Bytes-m.Copied),
 				strings.TrimSuffix(m.State+": "+m.Reason, ": "))
 		}
 		_ = t.Flush() // a strings.Builder accepts everything

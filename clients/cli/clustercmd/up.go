@@ -19,6 +19,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -323,7 +324,7 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 		end = "Ctrl-C ends the cluster; its data stay in " + o.data + "."
 	}
 	effect := "failure"
-	if c.Brokers >= replicasAdvised {
+	if c.Brokers >= doctor.ReplicasAdvised {
 		effect = "failover"
 	}
 	s.Note("To see a %s, run kill -9 %d: it ends broker %d, which starts again after %s.\n%s", effect, c.pids[last], last, o.restart, end)

@@ -5,11 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/doctor"
 )
 
 // Broker is a broker of a cluster with its plugins.
@@ -63,87 +62,17 @@ func Survey(ctx context.Context, c *trunkline.Client, of []trunkline.ClusterBrok
 }
 
 // Difference is a property in which the brokers differ for one plugin.
-type Difference struct {
-	Plugin string `json:"plugin"`
-	In     string `json:"in"` // presence, file or configuration
-	// Brokers are grouped by the property. For presence, the first group has the plugin and the second lacks it.
-	Brokers [][]int32 `json:"brokers"`
-	Running bool      `json:"running"` // it runs on some broker
-}
+type Difference = doctor.Difference
 
-func (d Difference) String() string {
-	if d.In == "presence" {
-		return fmt.Sprintf("%s is missing on %s", d.Plugin, nameBrokers(d.Brokers[1]))
-	}
-	var groups []string
-	for _, ids := range d.Brokers {
-		groups = append(groups, nameBrokers(ids))
-	}
-	return fmt.Sprintf("%s differs in its %s: %s", d.Plugin, d.In, strings.Join(groups, " against "))
-}
-
-// nameBrokers returns a text such as "broker 1, broker 3".
-func nameBrokers(ids []int32) string {
-	var names []string
-	for _, id := range ids {
-		names = append(names, "broker "+strconv.Itoa(int(id)))
-	}
-	return strings.Join(names, ", ")
-}
-
-// Differences compares the brokers that have answered. Included plugins count by their names alone, because their file
-// is the server.
-func Differences(brokers []Broker) (all []Difference) {
-	var names []string
+// Differences compares the brokers that have answered.
+func Differences(brokers []Broker) []Difference {
+	var answered []doctor.Inventory
 	for _, b := range brokers {
-		for i := range b.Plugins {
-			names = append(names, nameOf(&b.Plugins[i]))
+		if b.Err == nil {
+			answered = append(answered, doctor.Inventory{Broker: b.ID, Plugins: b.Plugins})
 		}
 	}
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		var have, lack []int32
-		var files, configs []string
-		running := false
-		for _, b := range brokers {
-			if p := b.find(name); p != nil {
-				have, files, configs = append(have, b.ID), append(files, fileOf(p)), append(configs, p.ConfigDigest)
-				running = running || p.State != "stopped"
-			} else if b.Err == nil {
-				lack = append(lack, b.ID)
-			}
-		}
-		if len(lack) > 0 {
-			all = append(all, Difference{name, "presence", [][]int32{have, lack}, running})
-		}
-		if groups := groupBy(have, files); len(groups) > 1 {
-			all = append(all, Difference{name, "file", groups, running})
-		}
-		if groups := groupBy(have, configs); len(groups) > 1 {
-			all = append(all, Difference{name, "configuration", groups, running})
-		}
-	}
-	return all
-}
-
-func fileOf(p *trunkline.Plugin) string {
-	if p.Shipped {
-		return "included"
-	}
-	return p.SHA256
-}
-
-// groupBy groups the brokers with equal values. An empty value is one too.
-func groupBy(ids []int32, values []string) (groups [][]int32) {
-	var seen []string
-	for i, id := range ids {
-		if !slices.Contains(seen, values[i]) {
-			seen, groups = append(seen, values[i]), append(groups, nil)
-		}
-		at := slices.Index(seen, values[i])
-		groups[at] = append(groups[at], id)
-	}
-	return groups
+	return doctor.Differences(answered)
 }
 
 // comparison is the part of a command's JSON that concerns the other brokers.

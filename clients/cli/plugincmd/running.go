@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/doctor"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -133,7 +135,7 @@ func (s *Shell) info(ctx context.Context, c *trunkline.Client, args []string) er
 	t := s.table()
 	t.row("BROKER", "STATE", "VERSION", "RESTARTS", "FILE", "CONFIGURATION", "LAST ERROR")
 	for _, p := range all {
-		t.row(strconv.Itoa(int(p.Broker)), p.State, p.Version, strconv.Itoa(p.Restarts), fmt.Sprintf("%.12s", fileOf(p.Plugin)), fmt.Sprintf("%.12s", p.ConfigDigest), p.LastError)
+		t.row(strconv.Itoa(int(p.Broker)), p.State, p.Version, strconv.Itoa(p.Restarts), fmt.Sprintf("%.12s", doctor.PluginFile(p.Plugin)), fmt.Sprintf("%.12s", p.ConfigDigest), p.LastError)
 	}
 	return t.flush()
 }
@@ -190,7 +192,7 @@ func (s *Shell) reload(ctx context.Context, c *trunkline.Client, name string, al
 		}{p, result})
 	}
 	if err = s.describe(p); len(result.LeftOut) > 0 {
-		fmt.Fprintf(s.Out, "reloaded on %s only; left out: %s; --all reloads on all\n", nameBrokers(result.Reloaded), nameBrokers(result.LeftOut))
+		fmt.Fprintf(s.Out, "reloaded on %s only; left out: %s; --all reloads on all\n", words.EachBroker(result.Reloaded), words.EachBroker(result.LeftOut))
 	}
 	return err
 }

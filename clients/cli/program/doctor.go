@@ -18,10 +18,11 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/doctor"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/remote"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
@@ -83,7 +84,8 @@ func (d *checkup) examine(ctx context.Context) {
 	if at := d.httpOf(c); at != "" {
 		d.health(ctx, at)
 	}
-	d.Examine(ctx, c)
+	broker := remote.Broker{Client: c}
+	d.Examine(ctx, broker, broker)
 	info := c.Info()
 	d.directory(&info)
 }

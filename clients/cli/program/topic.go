@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	"github.com/trunkline-mq/trunkline/clients/cli/topiccopy"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -556,9 +557,9 @@ func (a *app) describeTopic(ctx context.Context, c *trunkline.Client, args []str
 	}
 	fmt.Fprintln(w, "PARTITION\t"+head+"\tLOG START\tHIGH WATERMARK\tLOG END\tBYTES\tSEGMENTS\t"+tail)
 	for _, p := range t.Partitions {
-		brokers := clustercmd.ListBrokers([]int32{p.Leader})
+		brokers := words.Brokers([]int32{p.Leader})
 		if replicated {
-			brokers += fmt.Sprintf("\t%d\t%s\t%s", p.Epoch, clustercmd.ListBrokers(p.Replicas), clustercmd.ListBrokers(p.ISR))
+			brokers += fmt.Sprintf("\t%d\t%s\t%s", p.Epoch, words.Brokers(p.Replicas), words.Brokers(p.ISR))
 		}
 		if p.Log == nil || p.Error != "" { // the extent of a partition that is offline can be old
 			fmt.Fprintf(w, "%d\t%s\t%s\t\t\t\t\t\n", p.Partition, brokers, p.Error)

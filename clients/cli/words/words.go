@@ -1,36 +1,17 @@
 // Package words formats numbers and names for people.
+//
+// Deprecated: the programs do not use this package.
 package words
 
 import (
-	"cmp"
-	"strconv"
-	"time"
-
-	"github.com/dustin/go-humanize"
+	"github.com/trunkline-mq/trunkline/internal/words"
 )
 
-// Name returns a name that another program has chosen, without control characters, or "-".
-func Name(name string) string {
-	quoted := strconv.QuoteToGraphic(cmp.Or(name, "-"))
-	return quoted[1 : len(quoted)-1]
-}
+// Name returns a name without control characters, or "-".
+func Name(name string) string { return words.Name(name) }
 
 // Records returns a number of records with its unit.
-func Records(n int64) string {
-	if n == 1 {
-		return "1 record"
-	}
-	return humanize.Comma(n) + " records"
-}
+func Records(n int64) string { return words.Records(n) }
 
-// Age formats seconds for people.
-func Age(seconds float64) string {
-	d := time.Duration(seconds * float64(time.Second))
-	switch {
-	case d >= 48*time.Hour:
-		return strconv.Itoa(int(d/(24*time.Hour))) + "d"
-	case d >= time.Minute:
-		return d.Round(time.Second).String()
-	}
-	return d.Round(time.Second / 10).String()
-}
+// Age formats seconds.
+func Age(seconds float64) string { return words.Age(seconds) }

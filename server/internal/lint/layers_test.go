@@ -88,6 +88,8 @@ var layers = map[string][]string{
 	"internal/backoff":          {},
 	"internal/buildinfo":        {},
 	"internal/command":          {"protocol", "internal/access", "internal/group", "internal/request"},
+	"internal/doctor":           {"protocol", "internal/backoff", "internal/group", "internal/request", "internal/words"},
+	"internal/words":            {"protocol"},
 	"internal/group":            {"protocol"},
 	"internal/iolock":           {},
 	"internal/logio":            {"protocol", "plugins/storage"},
@@ -123,9 +125,10 @@ var layers = map[string][]string{
 	"clients/cli/program":          {"protocol", "clients/go", "clients/cli", "clients/internal"},
 	"clients/cli/bulk":             {"protocol", "clients/go"},
 	"clients/cli/backupcmd":        {"protocol", "clients/go", "clients/cli/platform"},
-	"clients/cli/bridgecmd":        {"protocol", "clients/go"},
-	"clients/cli/clustercmd":       {"protocol", "clients/go", "clients/cli/platform", "clients/cli/target"},
-	"clients/cli/doctor":           {"protocol", "clients/go", "clients/cli/bridgecmd", "clients/cli/clustercmd", "clients/cli/plugincmd", "clients/cli/words"},
+	"clients/cli/bridgecmd":        {"protocol", "clients/go", "clients/cli/internal/remote"},
+	"clients/cli/clustercmd":       {"protocol", "clients/go", "clients/cli/platform", "clients/cli/target", "clients/cli/internal/remote"},
+	"clients/cli/doctor":           {"protocol", "clients/go", "clients/cli/internal/remote"},
+	"clients/cli/internal/remote":  {"protocol", "clients/go"},
 	"clients/cli/words":            {},
 	"clients/cli/exact":            {"clients/go"},
 	"clients/cli/format":           {"protocol", "clients/go"},
@@ -179,9 +182,6 @@ func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {
 	}
 	for _, folder := range serverFolders[at:] {
 		row = append(row, server+folder)
-	}
-	if pkg == server+"program/server" { // the console shows the findings of the command
-		row = append(row, "clients/cli/doctor")
 	}
 	return append(row, "plugins", "protocol"), true
 }

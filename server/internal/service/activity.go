@@ -95,19 +95,6 @@ func (c *Client) listClients(ctx context.Context, _ request.ListClients) (answer
 	return answer.Connections{Connections: all, Unanswered: unanswered}, nil
 }
 
-// Doctor returns what trunkline doctor finds for the client's user. It takes more than 3 s while a group is behind.
-func (c *Client) Doctor(ctx context.Context) []answer.Finding {
-	all := c.svc.opt.Doctor(ctx, c.User())
-	a, _ := c.Activity(ctx) // the check of the cluster reports brokers that are down
-	for _, b := range a.Brokers {
-		if b.Damaged > 0 && int(b.ID) != c.svc.opt.BrokerID { // the command would connect to that broker
-			all = append(all, answer.Finding{Check: "cluster", State: answer.FindingFail, Fix: "trunkline doctor names the records",
-				What: fmt.Sprintf("broker %d has damage that could not be repaired; replicas: %d", b.ID, b.Damaged)})
-		}
-	}
-	return all
-}
-
 // History returns the last hour of the cluster, a topic or a group, summed over all brokers.
 func (c *Client) History(ctx context.Context, on Resource) (answer.History, *errcode.Error) {
 	if err := c.Authorize(Describe, on); err != nil {

@@ -22,8 +22,7 @@
 //
 // activity.go asks all other brokers in one round (broker.Survey) for their topics, replicas, clients or
 // history. Each records its own rates and lags every 10 s, for an hour and only in memory (service/history). The
-// findings are those of clients/cli/doctor, which the server runs as the asking user on a connection in memory
-// (text.Server.DialAs). For that, program/server imports this one package of the CLI.
+// findings are those of internal/doctor, whose requests doctor.go passes to Administer as the asking user.
 //
 // # Changed permissions
 //

@@ -42,7 +42,6 @@ type Options struct {
 	LiveSubjects    []string                              // patterns of subjects that are never topics
 	Bridges         func(context.Context) []bridge.Status // nil: there are none
 	Connections     func() []answer.Connection            // of this broker; never nil
-	Doctor          func(ctx context.Context, user string) []answer.Finding
 	Logger          *slog.Logger
 }
 

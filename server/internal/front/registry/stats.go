@@ -27,7 +27,7 @@ func (t *Traffic) add(o Traffic) {
 type ConnStats struct {
 	Protocol          string // empty: the text protocol
 	Local             bool   // it comes through the Unix socket
-	Internal          bool   // it comes from another broker, or from the server itself
+	Internal          bool   // it comes from another broker
 	ID                uint64
 	Address           string
 	User              string

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"errors"
-	"net"
 	"os"
 	"sync/atomic"
 	"time"
@@ -40,28 +39,9 @@ func newNonce(g *gate.Gate) string {
 	return rand.Text()
 }
 
-// isLocal reports whether the client is the server itself, or at the socket that only the server's own account reaches.
+// isLocal reports whether the client is at the socket that only the server's own account reaches.
 func (c *conn) isLocal() bool {
-	_, own := c.nc.(ownConn)
-	return own || c.nc.RemoteAddr().Network() == "unix"
-}
-
-// ownConn is a connection in memory on which the server acts for a user that has logged in elsewhere.
-type ownConn struct {
-	net.Conn
-	user string
-}
-
-// DialAs returns the client's end of such a connection.
-func (s *Server) DialAs(user string) (net.Conn, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closing {
-		return nil, net.ErrClosed
-	}
-	client, server := net.Pipe()
-	s.serving.Go(func() { s.serve(newConn(s, ownConn{server, user})) })
-	return client, nil
+	return c.nc.RemoteAddr().Network() == "unix"
 }
 
 // needsLogin reports whether the client has to send credentials.
@@ -69,9 +49,7 @@ func (c *conn) needsLogin() bool { return !c.isLocal() && c.srv.gate.NeedsLogin(
 
 // admit logs the client in. It returns nil without a session as awaitLogin does.
 func (c *conn) admit() error {
-	switch own, isOwn := c.nc.(ownConn); {
-	case isOwn:
-		return c.enter(gate.Trusted(own.user))
+	switch {
 	case c.isLocal():
 		return c.enter(gate.Trusted(access.Local))
 	case !c.fromBroker && !c.srv.gate.HasUsers():
@@ -159,8 +137,7 @@ func (c *conn) proof(cmd *line.Command) (p access.Proof) {
 }
 
 func (c *conn) enter(as gate.Login) error {
-	_, own := c.nc.(ownConn) // like a relay, it serves a session that the quota has counted
-	s, err := c.srv.gate.Open(as, c.fromBroker || own, func(why *errcode.Error) {
+	s, err := c.srv.gate.Open(as, c.fromBroker, func(why *errcode.Error) {
 		c.login.ended.Store(why)
 		c.stopReading()
 	})

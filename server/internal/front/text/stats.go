@@ -19,10 +19,9 @@ type seen struct {
 
 // Stats implements registry.Conn.
 func (c *conn) Stats() registry.ConnStats {
-	_, own := c.nc.(ownConn)
 	sent := c.box.Sent()
 	one := registry.ConnStats{
-		Local: c.isLocal(), Internal: own || c.fromBroker,
+		Local: c.isLocal(), Internal: c.fromBroker,
 		ID: c.seen.id, Address: c.nc.RemoteAddr().String(), User: c.client.User(), Start: c.seen.start, LastActive: time.UnixMilli(c.keepalive.lastInput.Load()), Pending: sent.Pending,
 		Traffic: registry.Traffic{
 			MessagesIn: c.seen.messages.Load(), ContentIn: c.seen.content.Load(), BytesIn: c.seen.bytes.Load(),

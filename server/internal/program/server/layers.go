@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -62,9 +61,6 @@ func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front fr
 	l.groups = roster.New(coordinator.Options{Broker: b, Subjects: l.subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
 	o.Groups, o.Subjects, o.Router = l.groups, l.subjects, l.router
 	o.Connections = func() []answer.Connection { return l.registry.Clients(int32(o.BrokerID)) }
-	o.Doctor = func(ctx context.Context, user string) []answer.Finding {
-		return doctor.Inside(ctx, func() (net.Conn, error) { return l.clients.DialAs(user) })
-	}
 	advertise, isGuess := kafkaAddress(cfg, front.kafkaPort)
 	if o.Kafka = advertise; isGuess {
 		advertise = ""

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 func TestKafkaWarnsOfAnAddressThatCannotBeReached(t *testing.T) {
@@ -23,8 +23,11 @@ func TestKafkaWarnsOfAnAddressThatCannotBeReached(t *testing.T) {
 		inside bool
 		want   string
 	}{{t.Context(), false, "are sent to"}, {ended, false, "cannot reach"}, {ended, true, "are sent to"}} {
-		d := Report{inside: row.inside}
-		d.kafka(row.ctx, []trunkline.ClusterBroker{{State: "running", Kafka: l.Addr().String()}, {State: "running"}})
+		var d Report
+		if !row.inside {
+			d.network = struct{ Network }{} // this check dials by itself
+		}
+		d.kafka(row.ctx, []answer.ClusterBroker{{State: answer.StateRunning, Kafka: l.Addr().String()}, {State: answer.StateRunning}})
 		if len(d.findings) != 1 || !strings.Contains(fmt.Sprint(d.findings), row.want) {
 			t.Errorf("got %v, want %q", d.findings, row.want)
 		}

@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,12 +10,13 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
-	"github.com/trunkline-mq/trunkline/clients/cli/words"
-	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
 // A group is behind if its oldest record has waited for lagSecondsMax. Such groups are looked at again after lagPause.
@@ -32,8 +32,8 @@ const givenUpWarning = 24 * time.Hour
 
 // expires reports whether a group without members is deleted within an hour, such as those of ordered JetStream
 // consumers.
-func (d *Report) expires(ctx context.Context, c *trunkline.Client, group string) bool {
-	info, err := c.GroupInfo(ctx, group)
+func (d *Report) expires(ctx context.Context, group string) bool {
+	info, err := ask(ctx, d.source, request.GroupInfo{Name: group})
 	if err != nil {
 		return false
 	}
@@ -42,35 +42,40 @@ func (d *Report) expires(ctx context.Context, c *trunkline.Client, group string)
 }
 
 // groups looks for consumer groups that fall behind or have lost records.
-func (d *Report) groups(ctx context.Context, c *trunkline.Client) {
+func (d *Report) groups(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 10*Patience)
 	defer cancel()
-	groups, err := c.Groups(ctx)
-	if errors.Is(err, trunkline.ErrNotSupported) { // an older server
+	list, err := ask(ctx, d.source, request.ListGroups{})
+	if isNotSupported(err) { // an older server
 		return
 	}
-	lagOf := func(name string) *trunkline.GroupLag {
-		lag, failure := c.GroupLag(ctx, name)
-		if failure != nil && !d.isForbidden("groups", failure) && !errors.Is(failure, trunkline.ErrNotFound) { // else it was deleted meanwhile
-			err = failure
+	if err != nil {
+		d.Fail("groups", fixRetry, "list groups: %v", err)
+		return
+	}
+	lagOf := func(name string) *answer.Lag {
+		lag, failure := ask(ctx, d.source, request.GroupLag{Name: name})
+		if failure != nil && !d.isForbidden("groups", failure) && !isNotFound(failure) { // else it was deleted meanwhile
+			err = fmt.Errorf("lag of group %s: %w", name, failure)
 		}
 		return lag
 	}
 	members := 0
-	var behind []*trunkline.GroupLag
-	for _, g := range groups {
-		members, d.group = members+g.Members, g.Name
+	var behind []*answer.Lag
+	for _, g := range list.Groups {
+		members = members + g.Members
+		d.group = g.Name
 		name := g.Name
 		g.Name = group.Display(name)
 		if g.UnknownPartitions > 0 {
-			d.unknownLag(ctx, c, lagOf(name))
+			d.unknownLag(ctx, lagOf(name))
 		}
-		d.losses(ctx, c, &g)
+		d.losses(ctx, &g)
 		if g.Lag == 0 {
 			continue
 		}
 		if g.Members == 0 {
-			if strings.HasPrefix(g.Name, bridgecmd.GroupPrefix) || d.expires(ctx, c, d.group) { // the check of bridges covers theirs
+			if strings.HasPrefix(g.Name, BridgeGroupPrefix) || d.expires(ctx, d.group) { // the check of bridges covers theirs
 				continue
 			}
 			d.Note("groups", "start its consumers; or, if nobody needs it, trunkline group rm "+g.Name, "%s has no members and a lag of %s", g.Name, words.Records(g.Lag))
@@ -85,22 +90,23 @@ func (d *Report) groups(ctx context.Context, c *trunkline.Client) {
 	}
 	for _, before := range behind {
 		if lag := lagOf(before.Name); lag != nil {
-			info, _ := c.GroupInfo(ctx, lag.Name) // without it, members have only ids
+			info, _ := ask(ctx, d.source, request.GroupInfo{Name: lag.Name}) // without it, members have only ids
 			d.group = lag.Name
 			lag.Name = group.Display(lag.Name)
 			d.compareLag(before, lag, info)
 		}
 	}
-	if d.group = ""; err != nil {
-		d.Fail("groups", "try again; if it stays, the server's log says more", "%v", err)
+	d.group = ""
+	if err != nil {
+		d.Fail("groups", fixRetry, "%v", err)
 		return
 	}
-	d.OK("groups", "%d with %d members", len(groups), members)
+	d.OK("groups", "%d with %d members", len(list.Groups), members)
 }
 
 // losses reports the records that a group has not processed and does not deliver again.
-func (d *Report) losses(ctx context.Context, c *trunkline.Client, g *trunkline.Group) {
-	if g.Skipped > 0 && (g.Members > 0 || !d.expires(ctx, c, d.group)) {
+func (d *Report) losses(ctx context.Context, g *answer.Summary) {
+	if g.Skipped > 0 && (g.Members > 0 || !d.expires(ctx, d.group)) {
 		d.Warn("groups", "trunkline group lag "+g.Name+" shows where; keep records longer there, or start more members. A seek resets the count",
 			"%s has skipped %s, deleted before it read them", g.Name, words.Records(g.Skipped))
 	}
@@ -111,7 +117,7 @@ func (d *Report) losses(ctx context.Context, c *trunkline.Client, g *trunkline.G
 	if g.GivenUp == 0 && (g.Lag == 0 || !strings.Contains(g.Name, ":")) {
 		return
 	}
-	info, err := c.GroupInfo(ctx, d.group)
+	info, err := ask(ctx, d.source, request.GroupInfo{Name: d.group})
 	if err != nil || info.Records == nil { // it was deleted meanwhile
 		return
 	}
@@ -133,7 +139,7 @@ func (d *Report) losses(ctx context.Context, c *trunkline.Client, g *trunkline.G
 		report("groups", "the server's log has their offsets; to keep later ones: trunkline group alter "+g.Name+" --set dead_letter=TOPIC",
 			"%s has given up %s, and stores no dead letters", g.Name, words.Records(g.GivenUp))
 	default:
-		left, err := c.RedriveGroup(ctx, g.Name, true)
+		left, err := ask(ctx, d.source, request.Redrive{Name: d.group, DryRun: true})
 		if !d.isForbidden("groups", err) && (err != nil || left.Records+left.Deleted > 0) {
 			d.Warn("groups", "read them with trunkline sub "+topic+"@earliest --exit; correct the cause; then trunkline group redrive "+g.Name,
 				"%s has given up %s; dead letters wait in %s", g.Name, words.Records(g.GivenUp), topic)
@@ -142,7 +148,7 @@ func (d *Report) losses(ctx context.Context, c *trunkline.Client, g *trunkline.G
 }
 
 // describeMember returns the id of a member with its address and name, and its idleClause.
-func describeMember(id string, info *trunkline.GroupInfo) (who, idle string) {
+func describeMember(id string, info *answer.GroupInfo) (who, idle string) {
 	if info != nil {
 		for _, m := range info.MemberList {
 			if m.ID == id && m.Address != "" {
@@ -162,21 +168,21 @@ func idleClause(seconds float64) string {
 }
 
 // unknownLag reports the partitions whose lag is unknown, one for each cause and member. lag may be nil.
-func (d *Report) unknownLag(ctx context.Context, c *trunkline.Client, lag *trunkline.GroupLag) {
+func (d *Report) unknownLag(ctx context.Context, lag *answer.Lag) {
 	if lag == nil {
 		return
 	}
 	name := group.Display(lag.Name)
-	if i := slices.IndexFunc(lag.Partitions, func(p trunkline.GroupPartitionLag) bool { return p.Lag < 0 && p.Error != "" }); i >= 0 {
+	if i := slices.IndexFunc(lag.Partitions, func(p answer.PartitionLag) bool { return p.Lag < 0 && p.Error != "" }); i >= 0 {
 		p := lag.Partitions[i]
 		d.Warn("groups", "trunkline topic info "+p.Topic+" shows why", "the lag of %s is unknown, because %s/%d is not available", name, p.Topic, p.Partition)
 	}
-	info, err := c.GroupInfo(ctx, lag.Name)
+	info, err := ask(ctx, d.source, request.GroupInfo{Name: lag.Name})
 	if err != nil { // it was deleted meanwhile
 		return
 	}
 	for _, m := range info.MemberList {
-		i := slices.IndexFunc(lag.Partitions, func(p trunkline.GroupPartitionLag) bool { return p.Member == m.ID && p.Lag < 0 && p.Error == "" })
+		i := slices.IndexFunc(lag.Partitions, func(p answer.PartitionLag) bool { return p.Member == m.ID && p.Lag < 0 && p.Error == "" })
 		if i < 0 {
 			continue
 		}
@@ -191,14 +197,14 @@ func (d *Report) unknownLag(ctx context.Context, c *trunkline.Client, lag *trunk
 }
 
 // unread reports the topics that add to the lag of a group although no member reads them.
-func (d *Report) unread(now *trunkline.GroupLag, info *trunkline.GroupInfo) {
+func (d *Report) unread(now *answer.Lag, info *answer.GroupInfo) {
 	checked := make(map[string]bool)
 	for _, p := range now.Partitions {
 		if p.Lag == 0 || checked[p.Topic] {
 			continue
 		}
 		checked[p.Topic] = true
-		reads := func(m trunkline.GroupMember) bool {
+		reads := func(m answer.MemberInfo) bool {
 			return slices.ContainsFunc(m.Topics, func(pattern string) bool { return address.Match(pattern, p.Topic) })
 		}
 		if !slices.ContainsFunc(info.MemberList, reads) {
@@ -210,7 +216,7 @@ func (d *Report) unread(now *trunkline.GroupLag, info *trunkline.GroupInfo) {
 
 // compareLag reports members that did not read between two looks at their group, or else that the lag has grown. info
 // may be nil.
-func (d *Report) compareLag(before, now *trunkline.GroupLag, info *trunkline.GroupInfo) {
+func (d *Report) compareLag(before, now *answer.Lag, info *answer.GroupInfo) {
 	found := len(d.findings)
 	if info != nil && info.Kafka != nil && info.Kafka.RebalanceSeconds > lagSecondsMax {
 		d.Warn("groups", "trunkline group info "+now.Name+" shows the members; one that does not poll holds up the others for its max.poll.interval.ms",
@@ -228,9 +234,9 @@ func (d *Report) compareLag(before, now *trunkline.GroupLag, info *trunkline.Gro
 	}
 	type place struct {
 		topic     string
-		partition trunkline.PartitionID
+		partition partition.ID
 	}
-	old := make(map[place]trunkline.GroupPartitionLag)
+	old := make(map[place]answer.PartitionLag)
 	for _, p := range before.Partitions {
 		old[place{p.Topic, p.Partition}] = p
 	}

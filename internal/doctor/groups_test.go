@@ -3,14 +3,16 @@ package doctor
 import (
 	"testing"
 
-	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 func TestCompareLagReportsIdleMembersOrGrowth(t *testing.T) {
-	part := func(p trunkline.PartitionID, member string, offset trunkline.Offset, lag int64, seconds float64) trunkline.GroupPartitionLag {
-		return trunkline.GroupPartitionLag{Topic: "t", Partition: p, Member: member, Offset: offset, Lag: lag, LagSeconds: seconds}
+	part := func(p partition.ID, member string, offset record.Offset, lag int64, seconds float64) answer.PartitionLag {
+		return answer.PartitionLag{Topic: "t", Partition: p, Member: member, Offset: offset, Lag: lag, LagSeconds: seconds}
 	}
-	type parts = []trunkline.GroupPartitionLag
+	type parts = []answer.PartitionLag
 	for _, tc := range []struct {
 		name        string
 		before, now parts
@@ -26,8 +28,8 @@ func TestCompareLagReportsIdleMembersOrGrowth(t *testing.T) {
 		{"grows", parts{part(0, "a", 1, 999, 60)}, parts{part(0, "a", 5, 1000, 60)}, "g falls behind: its lag has grown from 999 to 1,000 records in 3s"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			lag := func(all parts) *trunkline.GroupLag {
-				sum := &trunkline.GroupLag{Name: "g", Partitions: all}
+			lag := func(all parts) *answer.Lag {
+				sum := &answer.Lag{Name: "g", Partitions: all}
 				for _, p := range all {
 					sum.Lag += p.Lag
 				}
@@ -48,9 +50,9 @@ func TestCompareLagReportsIdleMembersOrGrowth(t *testing.T) {
 
 func TestCompareLagReportsLongRebalanceOfKafkaMembers(t *testing.T) {
 	var d Report
-	lag := &trunkline.GroupLag{Name: "g"}
-	d.compareLag(lag, lag, &trunkline.GroupInfo{Kafka: &trunkline.GroupKafka{RebalanceSeconds: 2}})
-	d.compareLag(lag, lag, &trunkline.GroupInfo{Kafka: &trunkline.GroupKafka{RebalanceSeconds: 40}})
+	lag := &answer.Lag{Name: "g"}
+	d.compareLag(lag, lag, &answer.GroupInfo{Kafka: &answer.KafkaInfo{RebalanceSeconds: 2}})
+	d.compareLag(lag, lag, &answer.GroupInfo{Kafka: &answer.KafkaInfo{RebalanceSeconds: 40}})
 	if len(d.findings) != 1 || d.findings[0].What != "g has been rebalancing for 40s" {
 		t.Errorf("got %+v", d.findings)
 	}

@@ -1,0 +1,96 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+)
+
+// cluster looks for brokers that are missing, configured wrongly, or report problems.
+func (d *Report) cluster(whole context.Context) {
+	ctx, cancel := context.WithTimeout(whole, Patience)
+	defer cancel()
+	info, err := ask(ctx, d.source, request.ClusterInfo{})
+	if d.isForbidden("cluster", err) || isNotSupported(err) { // an older server
+		return
+	}
+	if err != nil {
+		d.Fail("cluster", fixRetry, "cluster: %v", err)
+		return
+	}
+	if info.Level > 0 {
+		d.brokers = len(info.Brokers)
+		d.members = info.Brokers
+		d.offline = make(map[string]bool)
+		for _, p := range info.Offline {
+			d.offline[fmt.Sprintf("%s/%d", p.Topic, p.Partition)] = true
+		}
+	}
+	isFullReported := info.Level == 0 && slices.ContainsFunc(d.findings, func(f answer.Finding) bool { return f.Fix == FixFull })
+	seesAllBridges := d.network != nil || d.brokers <= 1
+	info.Problems = slices.DeleteFunc(info.Problems, func(p answer.Problem) bool { // other checks report these
+		return p.Kind == "disk_full" && isFullReported || p.Kind == "stalled_bridges" && seesAllBridges || p.Kind == "given_up_records"
+	})
+	found := ExamineCluster(info)
+	found = append(found, ExamineDamage(ctx, d.network, info)...)
+	for _, f := range found {
+		if f.Failed {
+			d.Fail("cluster", f.Fix, "%s", f.What)
+		} else {
+			d.Warn("cluster", f.Fix, "%s", f.What)
+		}
+	}
+	for _, n := range info.Notes {
+		d.Note("security", n.Fix, "%s", n.What)
+	}
+	d.comparePlugins(ctx)
+	d.kafka(whole, info.Brokers)
+	if info.Level > 0 && len(found) == 0 {
+		if len(info.Brokers) == 1 {
+			d.OK("cluster", "1 broker runs")
+		} else {
+			d.OK("cluster", "%d brokers run", len(info.Brokers))
+		}
+	}
+}
+
+// levelReplicas is the first level of a cluster that has replicas.
+const levelReplicas = 2
+
+// ExamineDamage reports damage that could not be repaired. Each broker lists only its own, so all running brokers are
+// asked, until ctx ends. Those that this machine cannot reach are left out. network may be nil.
+func ExamineDamage(ctx context.Context, network Network, c *answer.Cluster) []Fault {
+	if c.Level < levelReplicas {
+		return nil
+	}
+	lists := make([][]answer.DamagedReplica, len(c.Brokers))
+	var calls sync.WaitGroup
+	for i, b := range c.Brokers {
+		if len(c.Damaged) > 0 && c.Damaged[0].Broker == b.ID {
+			lists[i] = c.Damaged
+		} else if network != nil && b.State == answer.StateRunning && b.Port != 0 {
+			calls.Go(func() { lists[i] = damageAt(ctx, network.At(BrokerAddress(b.Broker)), c.ID) })
+		}
+	}
+	calls.Wait()
+	all := slices.Concat(lists...)
+	if len(all) == 0 {
+		return nil
+	}
+	d := all[0]
+	return []Fault{{true, fmt.Sprintf("%s/%d@%d is damaged on broker %d and could not be repaired%s", d.Topic, d.Partition, d.Offset, d.Broker, others(all)),
+		"check the disk, and start the brokers that are down; if all replicas have the damage, these records are lost: " +
+			"readers get CORRUPT, and no replica can be added or replaced until trunkline topic trim has deleted them"}}
+}
+
+func damageAt(ctx context.Context, broker Source, cluster string) []answer.DamagedReplica {
+	info, err := ask(ctx, broker, request.ClusterInfo{})
+	if err != nil || info.ID != cluster {
+		return nil
+	}
+	return info.Damaged
+}

@@ -1,0 +1,59 @@
+// Package words formats numbers and names for people.
+package words
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+)
+
+// Name returns a name that another program has chosen, without control characters, or "-".
+func Name(name string) string {
+	quoted := strconv.QuoteToGraphic(cmp.Or(name, "-"))
+	return quoted[1 : len(quoted)-1]
+}
+
+// Records returns a number of records with its unit.
+func Records(n int64) string {
+	if n == 1 {
+		return "1 record"
+	}
+	return humanize.Comma(n) + " records"
+}
+
+// Age formats seconds for people.
+func Age(seconds float64) string {
+	d := time.Duration(seconds * float64(time.Second))
+	switch {
+	case d >= 48*time.Hour:
+		return strconv.Itoa(int(d/(24*time.Hour))) + "d"
+	case d >= time.Minute:
+		return d.Round(time.Second).String()
+	}
+	return d.Round(time.Second / 10).String()
+}
+
+// Brokers returns ids of brokers for a table, or "none". It leaves out answer.NoLeader.
+func Brokers(ids []int32) string {
+	var texts []string
+	for _, id := range ids {
+		if id != answer.NoLeader {
+			texts = append(texts, strconv.Itoa(int(id)))
+		}
+	}
+	return cmp.Or(strings.Join(texts, ","), "none")
+}
+
+// EachBroker returns a text such as "broker 1, broker 3".
+func EachBroker(ids []int32) string {
+	var names []string
+	for _, id := range ids {
+		names = append(names, "broker "+strconv.Itoa(int(id)))
+	}
+	return strings.Join(names, ", ")
+}
