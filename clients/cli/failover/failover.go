@@ -1,29 +1,21 @@
-// Package failover lets commands wait for the next leader of a partition. Descriptions of topics do not wait: they show
-// the partition as offline.
+// Package failover waits for the next leader of a partition.
+//
+// Deprecated: the programs do not use this package.
 package failover
 
 import (
 	"context"
-	"slices"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-// Await returns t if no partition with several replicas is offline. Otherwise it waits as long as the server lets
-// readers wait for a leader, and returns a new description.
+// Await returns t, or a new description after waiting for the leaders of its offline partitions.
 func Await(ctx context.Context, c *trunkline.Client, t *trunkline.Topic) (*trunkline.Topic, error) {
-	if !slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Error != "" && len(p.Replicas) > 1 }) {
-		return t, nil
-	}
-	_, _ = c.Offsets(ctx, t.Name+"@latest") // it waits for leaders; the description shows what stays offline
-	return c.TopicInfo(ctx, t.Name)
+	return lookup.Await(ctx, c, t)
 }
 
 // TopicInfo describes a topic after Await.
 func TopicInfo(ctx context.Context, c *trunkline.Client, name string) (*trunkline.Topic, error) {
-	t, err := c.TopicInfo(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	return Await(ctx, c, t)
+	return lookup.TopicInfo(ctx, c, name)
 }

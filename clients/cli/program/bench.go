@@ -7,15 +7,13 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -62,7 +60,7 @@ type benchKind struct {
 }
 
 func (a *app) benchCommand() *cobra.Command {
-	cmd := a.group("bench", "Measure a server")
+	cmd := shell.Parent("bench", "Measure a server")
 	cmd.Long = "Measure a server over one connection of this client. With --rate, records are due at fixed times, and latency\n" +
 		"counts from then. Records stay in the topic. Results go to standard output as text, --json or --csv."
 	for _, kind := range []benchKind{
@@ -91,7 +89,7 @@ func (a *app) benchKindCommand(kind benchKind) *cobra.Command {
 		line = kind.name + " ADDRESS [--count N] [--size BYTES] [--rate R] [--partitions N] [--csv]"
 	}
 	cmd := &cobra.Command{
-		Use: line, Short: kind.short, Long: kind.long, Args: argCount(1, 1), DisableFlagsInUseLine: true, ValidArgsFunction: a.completeTopics,
+		Use: line, Short: kind.short, Long: kind.long, Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true, ValidArgsFunction: a.shell.CompleteTopics,
 	}
 	f.declare(cmd, kind)
 	var to address.Address
@@ -99,22 +97,22 @@ func (a *app) benchKindCommand(kind benchKind) *cobra.Command {
 		if err := f.check(cmd, kind); err != nil {
 			return err
 		}
-		if f.csv && a.json {
+		if f.csv && a.shell.JSON {
 			return errors.New("--csv and --json are two forms; leave one of them out")
 		}
 		forUse := (*address.Address).ForPublish
 		if !kind.produces() {
 			forUse = (*address.Address).ForRead
 		}
-		if to, err = checkAddress(args[0], forUse); err != nil {
+		if to, err = shell.CheckAddress(args[0], forUse); err != nil {
 			return err
 		}
 		if !kind.produces() {
-			return checkStored(&to)
+			return shell.CheckStored(&to)
 		}
-		return a.checkName(&to, f.live)
+		return a.shell.CheckName(&to, f.live)
 	}
-	cmd.RunE = a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+	cmd.RunE = a.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		if cmd.Flags().Changed("partitions") {
 			if err := c.CreateTopic(ctx, string(to.Topic), trunkline.TopicConfig{Partitions: f.partitions}); err != nil {
 				return err
@@ -135,7 +133,7 @@ func (f *benchFlags) declare(cmd *cobra.Command, kind benchKind) {
 		flags.IntVar(&f.Size, "size", 100, "`BYTES` of a record's value")
 		flags.Float64Var(&f.Rate, "rate", 0, "publish `R` records a second; default is as fast as possible")
 		flags.IntVar(&f.partitions, "partitions", 0, "make the topic first, with `N` partitions")
-		flags.BoolVar(&f.live, "live", false, liveHelp)
+		flags.BoolVar(&f.live, "live", false, shell.LiveHelp)
 	}
 	if kind.name == "produce" || kind.name == "pubsub" {
 		flags.IntVar(&f.Window, "window", 0, "have at most `N` records without an answer; default is what the client takes")
@@ -156,8 +154,8 @@ func (f *benchFlags) check(cmd *cobra.Command, kind benchKind) error {
 	}
 	_, known := codecs()[f.compression]
 	switch {
-	case checkAcks(f.acks) != nil:
-		return checkAcks(f.acks)
+	case shell.CheckAcks(f.acks) != nil:
+		return shell.CheckAcks(f.acks)
 	case !known:
 		return fmt.Errorf("--compression %q is not none, gzip, snappy, lz4 or zstd", f.compression)
 	case f.pub && (cmd.Flags().Changed("acks") || cmd.Flags().Changed("compression")):
@@ -191,7 +189,7 @@ func (a *app) bench(ctx context.Context, c *trunkline.Client, to address.Address
 func (a *app) benchProduce(ctx context.Context, c *trunkline.Client, to address.Address, f *benchFlags) (measure.Result, error) {
 	opts := []trunkline.ProducerOption{trunkline.RetryUnknown(false)}
 	if !f.pub && isReplicated(ctx, c, string(to.Topic)) { // a failover is part of the measurement
-		retrying, err := dial(ctx, target.Beside(c))
+		retrying, err := shell.Dial(ctx, target.Beside(c))
 		if err != nil {
 			return measure.Result{}, err
 		}
@@ -209,7 +207,7 @@ func (a *app) benchProduce(ctx context.Context, c *trunkline.Client, to address.
 
 func isReplicated(ctx context.Context, c *trunkline.Client, topic string) bool {
 	all, err := c.Metadata(ctx, topic)
-	return err == nil && len(all.Topics) == 1 && countReplicas(&all.Topics[0]) > 1
+	return err == nil && len(all.Topics) == 1 && lookup.CountReplicas(&all.Topics[0]) > 1
 }
 
 func (a *app) benchConsume(ctx context.Context, c *trunkline.Client, from address.Address, f *benchFlags) (measure.Result, error) {
@@ -241,7 +239,7 @@ func (a *app) recordsFrom(ctx context.Context, c *trunkline.Client, from address
 		if from.Partition != partition.None && from.Partition != id {
 			continue
 		}
-		part, err := partitionOf(topic, id)
+		part, err := lookup.Partition(topic, id)
 		if err != nil {
 			return 0, err
 		}
@@ -249,14 +247,14 @@ func (a *app) recordsFrom(ctx context.Context, c *trunkline.Client, from address
 		if from.Position.Kind != address.Earliest {
 			one := from
 			one.Partition = id
-			if start, err = resolve(ctx, c, one, part); err != nil {
+			if start, err = lookup.Offset(ctx, c, one, part); err != nil {
 				return 0, err
 			}
 		}
 		n += int(max(0, part.HighWatermark-start))
 	}
 	if from.Partition != partition.None {
-		_, err = partitionOf(topic, from.Partition)
+		_, err = lookup.Partition(topic, from.Partition)
 	}
 	return n, err
 }
@@ -276,33 +274,42 @@ func (a *app) benchLatency(ctx context.Context, c *trunkline.Client, to address.
 	return measure.RoundTrip(ctx, c, to.String(), listened(to), f.Options)
 }
 
+// progress shows a progress bar during a measurement, until end is called.
+func (a *app) progress(f *benchFlags) (end func()) {
+	if f.csv {
+		return func() {}
+	}
+	f.Progress, end = a.shell.Progress(f.Count)
+	return end
+}
+
 func (a *app) printMeasured(r measure.Result, asCSV bool) error {
 	switch {
-	case a.json:
-		return a.printJSON(r)
+	case a.shell.JSON:
+		return a.shell.PrintJSON(r)
 	case asCSV:
-		return writeCSV(a.out, r)
+		return writeCSV(a.shell.Out, r)
 	}
 	verb, n, of := "acknowledged", r.Acknowledged, r.Sent
 	if r.Bench == "consume" {
-		fmt.Fprintf(a.out, "%d records received", r.Received)
+		fmt.Fprintf(a.shell.Out, "%d records received", r.Received)
 	} else {
-		fmt.Fprintf(a.out, "%d of %d records %s%s", n, of, verb, reached(r.Durability))
+		fmt.Fprintf(a.shell.Out, "%d of %d records %s%s", n, of, verb, shell.DurabilityClause(r.Durability))
 		if r.Bench != "produce" {
-			fmt.Fprintf(a.out, ", %d delivered", r.Received)
+			fmt.Fprintf(a.shell.Out, ", %d delivered", r.Received)
 		}
 	}
-	fmt.Fprintf(a.out, ", partitions: %d, %s each, in %.2f s\n", r.Partitions, humanize.IBytes(uint64(r.Size)), r.Seconds)
-	fmt.Fprintf(a.out, "%s records/s, %.1f MB/s\n", humanize.Comma(int64(r.RecordsPerSecond)), r.BytesPerSecond/1e6)
+	fmt.Fprintf(a.shell.Out, ", partitions: %d, %s each, in %.2f s\n", r.Partitions, humanize.IBytes(uint64(r.Size)), r.Seconds)
+	fmt.Fprintf(a.shell.Out, "%s records/s, %.1f MB/s\n", humanize.Comma(int64(r.RecordsPerSecond)), r.BytesPerSecond/1e6)
 	for _, l := range []struct {
 		what string
 		*measure.Latency
 	}{{"answered", r.Answered}, {"delivered", r.Delivered}} {
 		if l.Latency != nil {
-			fmt.Fprintf(a.out, "%s within (ms): half %.3f, 90 %% %.3f, 99 %% %.3f, 99.9 %% %.3f, all %.3f\n", l.what, l.P50, l.P90, l.P99, l.P999, l.Max)
+			fmt.Fprintf(a.shell.Out, "%s within (ms): half %.3f, 90 %% %.3f, 99 %% %.3f, 99.9 %% %.3f, all %.3f\n", l.what, l.P50, l.P90, l.P99, l.P999, l.Max)
 		}
 	}
-	return a.out.Flush()
+	return a.shell.Out.Flush()
 }
 
 // writeCSV writes a line of names and one of values. A latency that was not measured is empty.
@@ -328,44 +335,4 @@ func writeCSV(w io.Writer, r measure.Result) error {
 	}
 	c := csv.NewWriter(w)
 	return c.WriteAll([][]string{names, values})
-}
-
-const (
-	progressEvery = 250 * time.Millisecond
-	progressWidth = 30
-)
-
-// progress shows a progress bar on standard error during a measurement, if that is a terminal and the output is for
-// people. The returned function removes it.
-func (a *app) progress(f *benchFlags) (end func()) {
-	if a.json || f.csv || a.env("TERM") == "dumb" || !a.terminal(a.streams.err) {
-		return func() {}
-	}
-	var done atomic.Int64
-	f.Progress = func(n int) { done.Store(int64(n)) }
-	stop := make(chan struct{})
-	var drawer sync.WaitGroup
-	drawer.Go(func() {
-		start := time.Now()
-		tick := time.NewTicker(progressEvery)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				fmt.Fprintf(a.streams.err, "\r%s\x1b[K", bar(int(done.Load()), f.Count, time.Since(start)))
-			case <-stop:
-				fmt.Fprint(a.streams.err, "\r\x1b[K") // remove the bar before the result
-				return
-			}
-		}
-	})
-	return func() { close(stop); drawer.Wait() }
-}
-
-// bar is one state of a progress bar.
-func bar(done, count int, took time.Duration) string {
-	share := min(1, float64(done)/float64(count))
-	full := int(share * progressWidth)
-	return fmt.Sprintf("[%s%s] %3.0f %%  %s/%s  %s records/s", strings.Repeat("=", full), strings.Repeat(" ", progressWidth-full), share*100,
-		humanize.Comma(int64(done)), humanize.Comma(int64(count)), humanize.Comma(int64(float64(done)/max(took.Seconds(), 1e-3))))
 }

@@ -16,6 +16,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -39,7 +40,7 @@ func runWith(t *testing.T, ctx context.Context, in io.Reader, args ...string) ou
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	var out, errs bytes.Buffer
-	code := run(ctx, args, streams{in: in, out: &out, err: &errs, env: func(string) string { return "" }})
+	code := run(ctx, args, shell.Streams{Stdin: in, Stdout: &out, Stderr: &errs, Env: func(string) string { return "" }})
 	return outcome{code, out.String(), errs.String()}
 }
 
@@ -178,7 +179,7 @@ func TestPubCommands(t *testing.T) {
 		{"pub json", "pub one hello --json", "", []string{"> PUB one 5\n> hello\n< +OK one/1@17 disk"},
 			outcome{0, `{"topic":"one","partition":1,"offset":17,"durability":"disk"}` + "\n", ""}},
 		{"pub stdin", "pub one/1", "a\r\n", []string{"> PUB one/1 3\n> a\n>\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},
-		{"pub to no topic", "pub one x --count 2", "", []string{"> PUB one 1\n> x\n> PUB one 1\n> x\n< +OK\n< +OK"}, outcome{0, "live\nlive\n", storedNowhere + "\n"}},
+		{"pub to no topic", "pub one x --count 2", "", []string{"> PUB one 1\n> x\n> PUB one 1\n> x\n< +OK\n< +OK"}, outcome{0, "live\nlive\n", "that is a live subject, and no topic: who listens now has it, and it is stored nowhere\n"}},
 		{"pub to what is no topic's name", "pub $one x", "", []string{"> PUB $one 1\n> x\n< +OK"}, outcome{0, "live\n", ""}},
 		{"pub nothing", "pub one", "", []string{"> PUB one 0\n>\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},
 		{"pub with key and headers", "pub one x --key k -H A:1 -H B:", "", []string{"> HPUB one 31 32\n> NATS/1.0\n> Key: k\n> A: 1\n> B: \n>\n> x\n< +OK one/1@0 disk"},
@@ -417,7 +418,7 @@ func TestInterruptEndsACommand(t *testing.T) {
 		var errs bytes.Buffer
 		out := writerFunc(func(b []byte) (int, error) { cancel(); return len(b), nil }) // the record was flushed at once
 		args := []string{"sub", "one", "-s", scripted.Start(t, named+stands("one"), named+follow("one")+"< +OK\n"+delivered("one/0@0", "a"))}
-		code := run(ctx, args, streams{out: out, err: &errs, env: func(string) string { return "" }})
+		code := run(ctx, args, shell.Streams{Stdout: out, Stderr: &errs, Env: func(string) string { return "" }})
 		if code != 130 || errs.String() != "next one/0@1 one/1@4\n" {
 			t.Errorf("%d, %q", code, errs.String())
 		}
@@ -456,7 +457,7 @@ func TestOutputThatFailsFailsTheCommand(t *testing.T) {
 	var errs bytes.Buffer
 	full := writerFunc(func([]byte) (int, error) { return 0, io.ErrShortWrite })
 	args := []string{"sub", "one", "-s", scripted.Start(t, named+stands("one"), named+follow("one")+"< +OK\n"+delivered("one/0@0", "a"))}
-	if code := run(t.Context(), args, streams{out: full, err: &errs, env: func(string) string { return "" }}); code != 1 || errs.Len() == 0 {
+	if code := run(t.Context(), args, shell.Streams{Stdout: full, Stderr: &errs, Env: func(string) string { return "" }}); code != 1 || errs.Len() == 0 {
 		t.Errorf("%d, %q", code, errs.String())
 	}
 }
@@ -465,14 +466,14 @@ func TestURLFromTheEnvironment(t *testing.T) {
 	address := scripted.Start(t, named+"> TOPIC LIST\n"+data(`{"topics":[]}`))
 	var out bytes.Buffer
 	env := func(name string) string { return map[string]string{"TRUNKLINE_URL": address + "\r"}[name] } // as from a file of Windows
-	if code := run(t.Context(), []string{"topic", "ls"}, streams{out: &out, err: io.Discard, env: env}); code != 0 || out.String() != "TOPIC  PARTITIONS  RECORDS  SIZE\n" {
+	if code := run(t.Context(), []string{"topic", "ls"}, shell.Streams{Stdout: &out, Stderr: io.Discard, Env: env}); code != 0 || out.String() != "TOPIC  PARTITIONS  RECORDS  SIZE\n" {
 		t.Errorf("%d, %q", code, out.String())
 	}
 }
 
 func TestServerFlagRefusesTopicSettings(t *testing.T) {
 	var errs bytes.Buffer
-	code := run(t.Context(), []string{"topic", "create", "t", "-s", "storage=memory"}, streams{out: io.Discard, err: &errs, env: func(string) string { return "" }})
+	code := run(t.Context(), []string{"topic", "create", "t", "-s", "storage=memory"}, shell.Streams{Stdout: io.Discard, Stderr: &errs, Env: func(string) string { return "" }})
 	if code != 2 || !strings.Contains(errs.String(), "--set storage=memory") {
 		t.Errorf("%d, %q", code, errs.String())
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/words"
 )
@@ -31,7 +32,7 @@ func (a *app) clientCommand() *cobra.Command {
 	var order string
 	orders := slices.Sorted(maps.Keys(clientOrders))
 	ls := &cobra.Command{
-		Use: "ls [TEXT] [--sort KEY]", Short: "List the connections of all brokers", Args: argCount(0, 1), SuggestFor: []string{"list"}, DisableFlagsInUseLine: true,
+		Use: "ls [TEXT] [--sort KEY]", Short: "List the connections of all brokers", Args: shell.ArgCount(0, 1), SuggestFor: []string{"list"}, DisableFlagsInUseLine: true,
 		Long: "List the connections of all brokers, or those whose address, user or name contains TEXT. IN and OUT count bytes\n" +
 			"from and to the client, and PENDING those that wait to be sent to it. It needs the permission describe on the\n" +
 			"cluster.",
@@ -41,11 +42,11 @@ func (a *app) clientCommand() *cobra.Command {
 	_ = ls.RegisterFlagCompletionFunc("sort", cobra.FixedCompletions(orders, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
 	ls.PreRunE = func(*cobra.Command, []string) error {
 		if clientOrders[order] == nil {
-			return usage("--sort %q is none of %s", order, strings.Join(orders, ", "))
+			return shell.Usage("--sort %q is none of %s", order, strings.Join(orders, ", "))
 		}
 		return nil
 	}
-	ls.RunE = a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+	ls.RunE = a.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		all, err := c.Connections(ctx)
 		if errors.Is(err, trunkline.ErrInvalid) {
 			return fmt.Errorf("the server has version %s, which cannot list its clients; update it, or read /connz at its HTTP port", c.Info().Trunkline.Version)
@@ -59,24 +60,24 @@ func (a *app) clientCommand() *cobra.Command {
 		slices.SortStableFunc(all.Connections, func(x, y trunkline.Connection) int { return cmp.Compare(value(&y), value(&x)) })
 		return a.printClients(all)
 	})
-	cmd := a.group("client", "Show the connected clients")
+	cmd := shell.Parent("client", "Show the connected clients")
 	cmd.AddCommand(ls)
 	return cmd
 }
 
 func (a *app) printClients(all *trunkline.Connections) error {
 	for _, broker := range all.Unanswered {
-		a.note("trunkline: warning: the clients of broker %d are missing: it is down, slow, or has an earlier version", broker)
+		a.shell.Note("trunkline: warning: the clients of broker %d are missing: it is down, slow, or has an earlier version", broker)
 	}
-	if a.json {
-		return a.printJSON(all)
+	if a.shell.JSON {
+		return a.shell.PrintJSON(all)
 	}
 	size := func(n int64) string { return humanize.IBytes(uint64(n)) }
-	t := a.table()
-	t.row("BROKER", "ADDRESS", "USER", "NAME", "LIBRARY", "AGE", "IDLE", "SUBS", "IN", "OUT", "PENDING")
+	t := a.shell.Table()
+	t.Row("BROKER", "ADDRESS", "USER", "NAME", "LIBRARY", "AGE", "IDLE", "SUBS", "IN", "OUT", "PENDING")
 	for _, c := range all.Connections {
-		t.row(strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name), words.Name(strings.TrimSpace(c.Protocol+" "+c.Lang+" "+c.Version)),
+		t.Row(strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name), words.Name(strings.TrimSpace(c.Protocol+" "+c.Lang+" "+c.Version)),
 			words.Age(max(time.Since(c.Start).Seconds(), c.IdleSeconds)), words.Age(c.IdleSeconds), strconv.Itoa(c.Subscriptions), size(c.BytesIn), size(c.BytesOut), size(c.PendingBytes))
 	}
-	return t.flush()
+	return t.Flush()
 }

@@ -7,19 +7,20 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
 func (a *app) contextCommand() *cobra.Command {
-	cmd := a.group("context", "Save servers under names, and select one")
+	cmd := shell.Parent("context", "Save servers under names, and select one")
 	cmd.Long = "Save servers under names. A command uses the first of: -s, --context, TRUNKLINE_URL, TRUNKLINE_CONTEXT, the\n" +
 		"selected context, 127.0.0.1:8765. Contexts are stored in $XDG_CONFIG_HOME/trunkline/context or\n" +
 		"~/.config/trunkline/context, readable only by you.\n\n" +
 		"A context also has the flags for a login and for TLS that add was given; trunkline help login lists them."
 	var description string
 	add := &cobra.Command{
-		Use: "add NAME URL [--description TEXT]", Short: "Save a server under a name", Args: argCount(2, 2), DisableFlagsInUseLine: true,
+		Use: "add NAME URL [--description TEXT]", Short: "Save a server under a name", Args: shell.ArgCount(2, 2), DisableFlagsInUseLine: true,
 		Long: "Save a server under a name, with the flags for a login and for TLS. Files are stored by their paths. A password or\n" +
 			"token file - is read from standard input, and the secret itself is stored.",
 		Example: "  trunkline context add test 10.0.0.7\n  trunkline context add prod tls://mq.example.com --ca-file ca.pem --user alice\n" +
@@ -31,23 +32,23 @@ func (a *app) contextCommand() *cobra.Command {
 	add.Flags().StringVar(&description, "description", "", "a `TEXT` that ls shows")
 	var yes bool
 	rm := &cobra.Command{
-		Use: "rm NAME [--yes]", Short: "Delete a context", Args: argCount(1, 1), DisableFlagsInUseLine: true, ValidArgsFunction: a.completeContexts,
+		Use: "rm NAME [--yes]", Short: "Delete a context", Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true, ValidArgsFunction: a.shell.CompleteContexts,
 	}
 	rm.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	rm.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.withContexts(func(s profile.Store, args []string) error {
-			if err := a.confirm(cmd.Context(), yes, "Forget the context "+args[0]+"?"); err != nil {
+			if err := a.shell.Confirm(cmd.Context(), yes, "Forget the context "+args[0]+"?"); err != nil {
 				return err
 			}
 			return a.removeContext(s, args[0])
 		})(cmd, args)
 	}
 	cmd.AddCommand(add, rm, &cobra.Command{
-		Use: "ls", Short: "List the contexts", Args: argCount(0, 0), RunE: a.withContexts(a.listContexts),
+		Use: "ls", Short: "List the contexts", Args: shell.ArgCount(0, 0), RunE: a.withContexts(a.listContexts),
 	}, &cobra.Command{
-		Use: "show [NAME]", Short: "Show a context, or the one that is selected", Args: argCount(0, 1), RunE: a.withContexts(a.showContext), ValidArgsFunction: a.completeContexts,
+		Use: "show [NAME]", Short: "Show a context, or the one that is selected", Args: shell.ArgCount(0, 1), RunE: a.withContexts(a.showContext), ValidArgsFunction: a.shell.CompleteContexts,
 	}, &cobra.Command{
-		Use: "select NAME", Short: "Use a context by default", Args: argCount(1, 1), RunE: a.withContexts(a.selectContext), ValidArgsFunction: a.completeContexts,
+		Use: "select NAME", Short: "Use a context by default", Args: shell.ArgCount(1, 1), RunE: a.withContexts(a.selectContext), ValidArgsFunction: a.shell.CompleteContexts,
 	})
 	return cmd
 }
@@ -56,14 +57,14 @@ func (a *app) contextCommand() *cobra.Command {
 // about it.
 func (a *app) withContexts(do func(s profile.Store, args []string) error) func(*cobra.Command, []string) error {
 	return func(_ *cobra.Command, args []string) error {
-		a.started = true
-		s, err := profile.Open(a.env)
+		a.shell.Begin()
+		s, err := profile.Open(a.shell.Env)
 		if err != nil {
-			return &usageError{err}
+			return shell.AsUsage(err)
 		}
 		for _, name := range args[:min(len(args), 1)] {
 			if err := profile.CheckName(name); err != nil {
-				return &usageError{err}
+				return shell.AsUsage(err)
 			}
 		}
 		return do(s, args)
@@ -80,10 +81,10 @@ type contextJSON struct {
 
 // overriding returns the environment variable because of which commands do not use the selected context; empty where they do.
 func (a *app) overriding(selected string) string {
-	if a.env("TRUNKLINE_URL") != "" {
+	if a.shell.Env("TRUNKLINE_URL") != "" {
 		return "TRUNKLINE_URL"
 	}
-	if name := a.env("TRUNKLINE_CONTEXT"); name != "" && name != selected {
+	if name := a.shell.Env("TRUNKLINE_CONTEXT"); name != "" && name != selected {
 		return "TRUNKLINE_CONTEXT"
 	}
 	return ""
@@ -92,23 +93,23 @@ func (a *app) overriding(selected string) string {
 // noteOverriding says that the selected context is not used, and why.
 func (a *app) noteOverriding(selected string) {
 	if name := a.overriding(selected); name != "" {
-		a.note("commands use %s=%s instead, as long as it is set in this shell; unset %s to use the context", name, trunkline.RedactURL(a.env(name)), name)
+		a.shell.Note("commands use %s=%s instead, as long as it is set in this shell; unset %s to use the context", name, trunkline.RedactURL(a.shell.Env(name)), name)
 	}
 }
 
 func (a *app) addContext(ctx context.Context, s profile.Store, args []string, description string) error {
-	login, err := a.server.ToSave(args[1], waiting(ctx, a.in), a.prompt(ctx))
+	login, err := a.shell.Server.ToSave(args[1], shell.Interruptible(ctx, a.shell.Stdin), a.shell.Prompt(ctx))
 	if err != nil {
-		return &usageError{err}
+		return shell.AsUsage(err)
 	}
 	added := profile.Context{URL: args[1], Description: description, Login: login}
 	if err := s.Add(args[0], added); err != nil {
 		return err
 	}
-	if a.json {
-		return a.printJSON(contextJSON{Name: args[0], Context: added.Redacted()})
+	if a.shell.JSON {
+		return a.shell.PrintJSON(contextJSON{Name: args[0], Context: added.Redacted()})
 	}
-	_, err = fmt.Fprintf(a.out, "context %s is %s\n", args[0], added.Redacted().URL)
+	_, err = fmt.Fprintf(a.shell.Out, "context %s is %s\n", args[0], added.Redacted().URL)
 	return err
 }
 
@@ -117,12 +118,12 @@ func (a *app) removeContext(s profile.Store, name string) error {
 	if err != nil {
 		return err
 	}
-	if a.json {
-		return a.printJSON(map[string]any{"name": name, "selected": selected})
+	if a.shell.JSON {
+		return a.shell.PrintJSON(map[string]any{"name": name, "selected": selected})
 	}
-	fmt.Fprintf(a.out, "context %s is forgotten\n", name)
+	fmt.Fprintf(a.shell.Out, "context %s is forgotten\n", name)
 	if selected {
-		a.note("it was the selected one; none is selected now")
+		a.shell.Note("it was the selected one; none is selected now")
 	}
 	return nil
 }
@@ -145,19 +146,19 @@ func (a *app) listContexts(s profile.Store, _ []string) error {
 		}
 		all = append(all, contextJSON{Name: name, Context: c.Redacted(), Selected: name == selected})
 	}
-	if a.json {
-		return errors.Join(a.printJSON(map[string]any{"contexts": all}), faults)
+	if a.shell.JSON {
+		return errors.Join(a.shell.PrintJSON(map[string]any{"contexts": all}), faults)
 	}
-	w := a.table()
-	w.row("CONTEXT", "SELECTED", "URL", "DESCRIPTION")
+	w := a.shell.Table()
+	w.Row("CONTEXT", "SELECTED", "URL", "DESCRIPTION")
 	for _, c := range all {
 		mark := ""
 		if c.Selected {
 			mark = "yes"
 		}
-		w.row(c.Name, mark, c.URL, c.Description)
+		w.Row(c.Name, mark, c.URL, c.Description)
 	}
-	return errors.Join(w.flush(), faults)
+	return errors.Join(w.Flush(), faults)
 }
 
 func (a *app) showContext(s profile.Store, args []string) error {
@@ -176,18 +177,18 @@ func (a *app) showContext(s profile.Store, args []string) error {
 	if err != nil {
 		return err
 	}
-	if c = c.Redacted(); a.json {
+	if c = c.Redacted(); a.shell.JSON {
 		shown := contextJSON{Name: name, Context: c, Selected: name == selected}
 		if shown.Selected {
 			shown.OverriddenBy = a.overriding(selected)
 		}
-		return a.printJSON(shown)
+		return a.shell.PrintJSON(shown)
 	}
-	fmt.Fprintf(a.out, "%s  %s\n", name, c.URL)
+	fmt.Fprintf(a.shell.Out, "%s  %s\n", name, c.URL)
 	if c.Description != "" {
-		fmt.Fprintln(a.out, c.Description)
+		fmt.Fprintln(a.shell.Out, c.Description)
 	}
-	fmt.Fprint(a.out, c.Login)
+	fmt.Fprint(a.shell.Out, c.Login)
 	if len(args) == 0 {
 		a.noteOverriding(selected)
 	}
@@ -198,18 +199,18 @@ func (a *app) selectContext(s profile.Store, args []string) error {
 	if err := s.Select(args[0]); err != nil {
 		return err
 	}
-	if a.json {
+	if a.shell.JSON {
 		c, err := s.Get(args[0])
 		if err != nil {
 			return err
 		}
-		return a.printJSON(contextJSON{Name: args[0], Context: c.Redacted(), Selected: true, OverriddenBy: a.overriding(args[0])})
+		return a.shell.PrintJSON(contextJSON{Name: args[0], Context: c.Redacted(), Selected: true, OverriddenBy: a.overriding(args[0])})
 	}
 	if a.overriding(args[0]) != "" {
-		fmt.Fprintf(a.out, "context %s is selected\n", args[0])
+		fmt.Fprintf(a.shell.Out, "context %s is selected\n", args[0])
 		a.noteOverriding(args[0])
 		return nil
 	}
-	_, err := fmt.Fprintf(a.out, "context %s is used from now on\n", args[0])
+	_, err := fmt.Fprintf(a.shell.Out, "context %s is used from now on\n", args[0])
 	return err
 }

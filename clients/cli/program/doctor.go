@@ -19,8 +19,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/remote"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
-	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -30,7 +30,7 @@ import (
 
 // checkup looks at a server from outside, and at its data directory where it is on this machine.
 type checkup struct {
-	*app
+	shell *shell.Shell
 	doctor.Report
 	http, data string
 }
@@ -39,7 +39,7 @@ type checkup struct {
 const dataDefault = "trunkline-data"
 
 func (a *app) doctorCommand() *cobra.Command {
-	d := &checkup{app: a}
+	d := &checkup{shell: a.shell}
 	cmd := &cobra.Command{
 		Use:   "doctor [--http HOST:PORT] [--data DIR]",
 		Short: "Check a server and suggest fixes",
@@ -52,16 +52,16 @@ func (a *app) doctorCommand() *cobra.Command {
 			"It also warns of records that a group has given up, or that were deleted before it read them.\n" +
 			"\n" +
 			"A check for which the user lacks the permission is a note.",
-		Args: argCount(0, 0), DisableFlagsInUseLine: true,
+		Args: shell.ArgCount(0, 0), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().StringVar(&d.http, "http", "", "the `HOST:PORT` where the server answers HTTP; default is what the server says; - does not ask")
 	cmd.Flags().StringVar(&d.data, "data", "", "the server's data `DIR`, on this machine; default is ./trunkline-data where it exists")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if err = a.resolve(cmd.Context()); err != nil {
+		if err = a.shell.Resolve(cmd.Context()); err != nil {
 			return err
 		}
-		if _, err = a.target.Addresses(); err != nil {
-			return &usageError{err}
+		if _, err = a.shell.Target.Addresses(); err != nil {
+			return shell.AsUsage(err)
 		}
 		d.examine(cmd.Context())
 		if err := cmd.Context().Err(); err != nil {
@@ -93,10 +93,10 @@ func (d *checkup) examine(ctx context.Context) {
 func (d *checkup) connect(ctx context.Context) *trunkline.Client {
 	limit, cancel := context.WithTimeout(ctx, doctor.Patience)
 	defer cancel()
-	c, err := d.target.Dial(limit, trunkline.WithoutRetry()) // to report each failure
+	c, err := d.shell.Target.Dial(limit, trunkline.WithoutRetry()) // to report each failure
 	if limit.Err() != nil {
-		if at := httpPort(ctx, d.target); at != "" {
-			d.Fail("connection", clientPort(at), "%s is a server's HTTP port", at)
+		if at := shell.HTTPPort(ctx, d.shell.Target); at != "" {
+			d.Fail("connection", shell.ClientPort(at), "%s is a server's HTTP port", at)
 			return nil
 		}
 	}
@@ -113,47 +113,16 @@ func (d *checkup) connect(ctx context.Context) *trunkline.Client {
 	case errors.Is(err, trunkline.ErrProtocol):
 		d.Fail("connection", "name the port of a Trunkline server with -s; its ready line says which it is", "%v", err)
 	case errors.Is(err, trunkline.ErrConnect):
-		d.Fail("connection", "start the server, look whether it listens there and no firewall is between, or name another with -s"+silentAdvice(err), "%v", err)
+		d.Fail("connection", "start the server, look whether it listens there and no firewall is between, or name another with -s"+shell.SilentAdvice(err), "%v", err)
 	default:
 		d.Fail("connection", "the server says why it refuses", "%v", err)
 	}
 	return nil
 }
 
-// httpPort returns the first address of a target that answers HTTP, or "". An HTTP server waits for a request and sends no
-// greeting.
-func httpPort(ctx context.Context, to *target.Target) string {
-	ctx, cancel := context.WithTimeout(ctx, greetingPatience)
-	defer cancel()
-	all, _ := to.Addresses() // the client has accepted them
-	for _, at := range all {
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+at+"/livez", nil)
-		if err != nil {
-			continue
-		}
-		request.Close = true
-		answer, err := http.DefaultClient.Do(request)
-		if err != nil {
-			continue
-		}
-		text, _ := io.ReadAll(io.LimitReader(answer.Body, 4)) // cut short, it is not ours
-		answer.Body.Close()
-		if string(text) == "ok\n" {
-			return at
-		}
-	}
-	return ""
-}
-
-// clientPort is the advice if the HTTP port was given instead of the client port.
-func clientPort(at string) string {
-	host, _, _ := net.SplitHostPort(at) // it was connected to
-	return "name the one for clients with -s, " + net.JoinHostPort(host, strconv.Itoa(trunkline.DefaultPort)) + " unless its ready line says otherwise"
-}
-
 // login reports the user, if the server has users or a login was given.
 func (d *checkup) login(ctx context.Context, c *trunkline.Client) {
-	if !c.Info().AuthRequired && !d.target.HasLogin() {
+	if !c.Info().AuthRequired && !d.shell.Target.HasLogin() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, doctor.Patience)
@@ -347,22 +316,22 @@ func openFiles(pid int) (uint64, error) {
 	return 0, errors.Join(errors.New("no line on open files"), lines.Err())
 }
 
-// report prints the results. It returns errUnhealthy if a check failed.
+// report prints the results. It returns ErrUnhealthy if a check failed.
 func (d *checkup) report() error {
 	findings := d.Findings()
 	sick := slices.ContainsFunc(findings, func(f answer.Finding) bool { return f.State == answer.FindingFail })
 	var end error
 	if sick {
-		end = errUnhealthy
+		end = shell.ErrUnhealthy
 	}
-	if d.json {
-		return errors.Join(end, d.printJSON(map[string]any{"healthy": !sick, "findings": findings}))
+	if d.shell.JSON {
+		return errors.Join(end, d.shell.PrintJSON(map[string]any{"healthy": !sick, "findings": findings}))
 	}
-	colours := map[string]string{answer.FindingOK: green, answer.FindingWarn: yellow, answer.FindingFail: red}
+	colours := map[string]string{answer.FindingOK: shell.Green, answer.FindingWarn: shell.Yellow, answer.FindingFail: shell.Red}
 	for _, f := range findings {
-		fmt.Fprintf(d.out, "%s  %-10s  %s\n", d.paint(d.streams.out, colours[f.State], fmt.Sprintf("%-4s", f.State)), f.Check, f.What)
+		fmt.Fprintf(d.shell.Out, "%s  %-10s  %s\n", d.shell.Paint(d.shell.Stdout, colours[f.State], fmt.Sprintf("%-4s", f.State)), f.Check, f.What)
 		if f.Fix != "" {
-			fmt.Fprintf(d.out, "%18s%s\n", "", "→ "+f.Fix)
+			fmt.Fprintf(d.shell.Out, "%18s%s\n", "", "→ "+f.Fix)
 		}
 	}
 	return end

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 )
 
@@ -56,7 +57,7 @@ func TestOnlyAServersOwnHTTPPortIsTakenForOne(t *testing.T) {
 	for text, want := range map[string]bool{"ok\n": true, "ok": false, "ok\nand more": false, "<html>": false} {
 		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) }))
 		at := web.Listener.Addr().String()
-		if got := httpPort(t.Context(), &target.Target{URL: "127.0.0.1:1, trunkline://" + at}); (got == at) != want || got != "" && !want {
+		if got := shell.HTTPPort(t.Context(), &target.Target{URL: "127.0.0.1:1, trunkline://" + at}); (got == at) != want || got != "" && !want {
 			t.Errorf("%q: %q", text, got)
 		}
 		web.Close()
@@ -73,7 +74,7 @@ func TestDoctorReportsAnOfflinePartitionOnce(t *testing.T) {
 		"> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" + data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + "> BRIDGE LIST\n" + data(`{"bridges":[]}`)
 	got := runWith(t, t.Context(), nil, "doctor", "--http", "-", "-s", scripted.Start(t, script))
 	want := "fail  cluster     broker 2 is down or cannot be reached: EOF; partitions that are offline with it: 1\n"
-	if got.code != exitUnhealthy || !strings.Contains(got.out, want) || strings.Contains(got.out, "  topics  ") {
+	if got.code != shell.ExitUnhealthy || !strings.Contains(got.out, want) || strings.Contains(got.out, "  topics  ") {
 		t.Errorf("%+v, want %q", got, want)
 	}
 }

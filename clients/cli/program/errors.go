@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/internal/typo"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -34,7 +35,7 @@ func (a *app) errorsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "errors [CODE]",
 		Short: "Explain an error code of the server, or list them",
-		Args:  argCount(0, 1),
+		Args:  shell.ArgCount(0, 1),
 		ValidArgsFunction: func(_ *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			var codes []string
 			for _, row := range errcode.Table {
@@ -45,29 +46,24 @@ func (a *app) errorsCommand() *cobra.Command {
 			return codes, cobra.ShellCompDirectiveNoFileComp
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			a.started = true
+			a.shell.Begin()
 			if len(args) == 0 {
 				return a.listErrors()
 			}
 			code := errcode.Code(strings.ToUpper(args[0]))
 			row, ok := errcode.Lookup(code)
 			if !ok {
-				return fmt.Errorf("%w%s; trunkline errors lists them", &noCodeError{args[0]}, nearestCode(string(code)))
+				return fmt.Errorf("%w%s; trunkline errors lists them", &shell.NoCodeError{Code: args[0]}, nearestCode(string(code)))
 			}
-			if a.json {
-				return a.printJSON(newErrorJSON(row))
+			if a.shell.JSON {
+				return a.shell.PrintJSON(newErrorJSON(row))
 			}
 			text, _ := errcode.Explain(code)
-			_, err := a.out.WriteString(text)
+			_, err := a.shell.Out.WriteString(text)
 			return err
 		},
 	}
 }
-
-// noCodeError is a word that is no code.
-type noCodeError struct{ code string }
-
-func (e *noCodeError) Error() string { return fmt.Sprintf("there is no error code %q", e.code) }
 
 func nearestCode(code string) string {
 	var codes []string
@@ -81,21 +77,21 @@ func nearestCode(code string) string {
 }
 
 func (a *app) listErrors() error {
-	if a.json {
+	if a.shell.JSON {
 		all := make([]errorJSON, len(errcode.Table))
 		for i, row := range errcode.Table {
 			all[i] = newErrorJSON(row)
 		}
-		return a.printJSON(map[string][]errorJSON{"errors": all})
+		return a.shell.PrintJSON(map[string][]errorJSON{"errors": all})
 	}
-	w := a.table()
-	w.row("CODE", "RETRY", "MEANING")
+	w := a.shell.Table()
+	w.Row("CODE", "RETRY", "MEANING")
 	for _, row := range errcode.Table {
 		retry := "no"
 		if row.Retriable {
 			retry = "yes"
 		}
-		w.row(string(row.Code), retry, row.Text)
+		w.Row(string(row.Code), retry, row.Text)
 	}
-	return w.flush()
+	return w.Flush()
 }

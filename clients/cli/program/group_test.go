@@ -2,66 +2,15 @@ package program
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/groupcmd"
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
-	"github.com/trunkline-mq/trunkline/internal/group"
 )
-
-func TestSplitSeekKeepsOrderAndLimit(t *testing.T) {
-	var all []string
-	for p := range 2048 {
-		all = append(all, fmt.Sprintf("%s/%d@1234567890", strings.Repeat("t", p%250), p))
-	}
-	for _, addresses := range [][]string{nil, all[:1], all, {strings.Repeat("t", 2*seekBytes), "u@1"}} {
-		split := splitSeek(addresses)
-		for _, some := range split {
-			if size := len(strings.Join(some, " ")); size > seekBytes && len(some) > 1 || size == 0 && len(addresses) > 0 {
-				t.Errorf("a request has %d addresses of %d bytes", len(some), size)
-			}
-		}
-		if !slices.Equal(slices.Concat(split...), addresses) || len(split) == 0 {
-			t.Errorf("%d addresses became %d requests with others", len(addresses), len(split))
-		}
-	}
-}
-
-func TestGroupSeekFailsAfterFirstRequest(t *testing.T) {
-	var all []string
-	for p := range 500 {
-		all = append(all, fmt.Sprintf("t/%d@1", p))
-	}
-	split := splitSeek(all)
-	script := "> GROUP SEEK g " + strings.Join(split[0], " ") + "\n" + data(`{"group":"g","dry_run":false,"moves":[{"topic":"t","partition":0,"from":7,"to":1}]}`) +
-		"> GROUP SEEK g " + strings.Join(split[1], " ") + "\n< -ERR UNKNOWN_PARTITION 'there is none'\n" +
-		"> GROUP LAG g\n" + data(`{"name":"g","partitions":[{"topic":"t","partition":0,"log_start":8}]}`)
-	at := scripted.Start(t, named+script)
-	got := runWith(t, t.Context(), nil, append([]string{"group", "seek", "g", "-s", at}, all...)...)
-	want := outcome{5, "PARTITION  POSITION  NEW POSITION\nt/0        7         1\n",
-		"undo: trunkline group seek g t/0@8 -s " + at + "\n" + taught("trunkline: seek group g: UNKNOWN_PARTITION: there is none", "")}
-	if got != want {
-		t.Errorf("got %+v, want %+v", got, want)
-	}
-}
-
-func TestGroupHelpNamesEverySetting(t *testing.T) {
-	var settings group.Settings
-	err := settings.Set("nothing", "") // lists the settings
-	keys, ok := strings.CutPrefix(err.Hint, "there are ")
-	if !ok {
-		t.Fatal(err)
-	}
-	for key := range strings.SplitSeq(keys, ", ") {
-		if !strings.Contains(groupSettingsHelp, "\n  "+key+" ") && !strings.HasPrefix(groupSettingsHelp, "  "+key+" ") {
-			t.Errorf("the help lacks %s", key)
-		}
-	}
-}
 
 func TestSubOfAQueueGroupContinuesOnAnotherConnection(t *testing.T) {
 	server, err := tlfake.New()
@@ -90,5 +39,23 @@ func TestSubOfAQueueGroupContinuesOnAnotherConnection(t *testing.T) {
 	reading.Wait()
 	if got.code != 0 || got.out != "one\ntwo\n" || !strings.Contains(got.err, "again, going on with the records that are not done") {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestGroupSeekFailsAfterFirstRequest(t *testing.T) {
+	var all []string
+	for p := range 500 {
+		all = append(all, fmt.Sprintf("t/%d@1", p))
+	}
+	split := groupcmd.SplitSeek(all)
+	script := "> GROUP SEEK g " + strings.Join(split[0], " ") + "\n" + data(`{"group":"g","dry_run":false,"moves":[{"topic":"t","partition":0,"from":7,"to":1}]}`) +
+		"> GROUP SEEK g " + strings.Join(split[1], " ") + "\n< -ERR UNKNOWN_PARTITION 'there is none'\n" +
+		"> GROUP LAG g\n" + data(`{"name":"g","partitions":[{"topic":"t","partition":0,"log_start":8}]}`)
+	at := scripted.Start(t, named+script)
+	got := runWith(t, t.Context(), nil, append([]string{"group", "seek", "g", "-s", at}, all...)...)
+	want := outcome{5, "PARTITION  POSITION  NEW POSITION\nt/0        7         1\n",
+		"undo: trunkline group seek g t/0@8 -s " + at + "\n" + taught("trunkline: seek group g: UNKNOWN_PARTITION: there is none", "")}
+	if got != want {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -456,7 +457,7 @@ func TestLogExportInterruptedLeavesNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	parent := t.TempDir()
-	if got := runWith(t, ctx, nil, "log", "export", path, "--to", filepath.Join(parent, "or-ders-3")); got.code != exitInterrupted {
+	if got := runWith(t, ctx, nil, "log", "export", path, "--to", filepath.Join(parent, "or-ders-3")); got.code != shell.ExitInterrupted {
 		t.Errorf("%+v", got)
 	}
 	if left := names(t, parent); len(left) > 0 {

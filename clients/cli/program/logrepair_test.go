@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -316,7 +317,7 @@ func TestLogRepairRefuses(t *testing.T) {
 	whole, _ := logOnDisk(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if got := runWith(t, ctx, nil, "log", "repair", whole, "--to", to); got.code != exitInterrupted {
+	if got := runWith(t, ctx, nil, "log", "repair", whole, "--to", to); got.code != shell.ExitInterrupted {
 		t.Errorf("interrupted: %+v", got)
 	}
 	if left := names(t, filepath.Dir(to)); len(left) > 0 {

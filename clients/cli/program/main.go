@@ -4,7 +4,6 @@ package program
 import (
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"runtime"
@@ -15,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/backupcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/plugincmd"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -32,7 +32,7 @@ func Main(linked string) {
 	// With this, a closed pipe is a write error and does not end the process, so the number of acknowledged records can
 	// still be printed. Ignoring the signal instead would affect programs that are started.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	code := run(ctx, os.Args[1:], streams{in: os.Stdin, out: os.Stdout, err: os.Stderr, env: os.Getenv})
+	code := run(ctx, os.Args[1:], shell.Streams{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Env: os.Getenv})
 	stop()
 	os.Exit(code)
 }
@@ -47,89 +47,81 @@ type versionJSON struct {
 
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Print this program's version", Args: argCount(0, 0),
+		Use: "version", Short: "Print this program's version", Args: shell.ArgCount(0, 0),
 		RunE: func(*cobra.Command, []string) error { return a.printVersion() },
 	}
 }
 
 func (a *app) printVersion() error {
-	a.started = true
+	a.shell.Begin()
 	v := versionJSON{Version: version, Commit: buildinfo.Commit(), Go: runtime.Version(), Protocol: trunkline.ProtocolVersion}
-	if a.json {
-		return a.printJSON(v)
+	if a.shell.JSON {
+		return a.shell.PrintJSON(v)
 	}
-	_, err := fmt.Fprintf(a.out, "trunkline %s (commit %s, %s, protocol %d)\n", v.Version, v.Commit, v.Go, v.Protocol)
+	_, err := fmt.Fprintf(a.shell.Out, "trunkline %s (commit %s, %s, protocol %d)\n", v.Version, v.Commit, v.Go, v.Protocol)
 	return err
 }
 
 // logCommand groups the commands that work on a partition's directory without a server.
 func (a *app) logCommand() *cobra.Command {
-	cmd := a.group("log", "Inspect, check, export and repair a partition's files")
+	cmd := shell.Parent("log", "Inspect, check, export and repair a partition's files")
 	cmd.Long = "Work on a partition's directory, <topic>-<partition>, without a server. Stop the server first: the end of a log\n" +
 		"that is being written looks damaged."
-	shell := &logcmd.Shell{
-		Out: a.out, JSON: &a.json, Begin: func() { a.started = true }, Args: argCount, Usage: usage, PrintJSON: a.printJSON, Note: a.note, Warn: a.warn,
+	family := &logcmd.Shell{
+		Out: a.shell.Out, JSON: &a.shell.JSON, Begin: a.shell.Begin, Args: shell.ArgCount, Usage: shell.Usage, PrintJSON: a.shell.PrintJSON, Note: a.shell.Note, Warn: a.shell.Warn,
 	}
-	cmd.AddCommand(shell.Commands()...)
+	cmd.AddCommand(family.Commands()...)
 	return cmd
 }
 
 // pluginCommand groups the commands for plugins.
 func (a *app) pluginCommand() *cobra.Command {
-	cmd := a.group("plugin", "List, restart, create, test and install plugins")
-	shell := &plugincmd.Shell{
-		Out: a.out, JSON: &a.json, Args: argCount, Connected: a.connected, PrintJSON: a.printJSON, Usage: usage, Begin: func() { a.started = true },
-		Note: a.note, Warn: a.warn, Complete: a.completeNames, AsksJSON: asksJSON,
+	cmd := shell.Parent("plugin", "List, restart, create, test and install plugins")
+	family := &plugincmd.Shell{
+		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Begin: a.shell.Begin,
+		Note: a.shell.Note, Warn: a.shell.Warn, Complete: a.shell.CompleteNames, AsksJSON: shell.AsksJSON,
 	}
-	cmd.AddCommand(shell.Commands()...)
+	cmd.AddCommand(family.Commands()...)
 	return cmd
 }
 
 // bridgeCommand groups the commands that show bridges.
 func (a *app) bridgeCommand() *cobra.Command {
-	cmd := a.group("bridge", "Show the bridges to NATS servers")
+	cmd := shell.Parent("bridge", "Show the bridges to NATS servers")
 	cmd.Long = "Show the bridges to NATS servers. The server's configuration lists them under bridges."
-	shell := &bridgecmd.Shell{Out: a.out, JSON: &a.json, Args: argCount, Connected: a.connected, PrintJSON: a.printJSON, Complete: a.completeNames}
-	cmd.AddCommand(shell.Commands()...)
+	family := &bridgecmd.Shell{Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Complete: a.shell.CompleteNames}
+	cmd.AddCommand(family.Commands()...)
 	return cmd
 }
 
 // clusterCommand groups the commands for clusters.
 func (a *app) clusterCommand() *cobra.Command {
-	cmd := a.group("cluster", "Show a cluster, elect a leader, or run a cluster on this machine")
-	shell := &clustercmd.Shell{
-		Out: a.out, JSON: &a.json, Args: argCount, Connected: a.connected, PrintJSON: a.printJSON, Usage: usage, Begin: func() { a.started = true },
-		Note: a.note, FindServer: plugincmd.FindServer, Env: a.env, Complete: a.completeNames, Confirm: a.confirm,
+	cmd := shell.Parent("cluster", "Show a cluster, elect a leader, or run a cluster on this machine")
+	family := &clustercmd.Shell{
+		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Begin: a.shell.Begin,
+		Note: a.shell.Note, FindServer: plugincmd.FindServer, Env: a.shell.Env, Complete: a.shell.CompleteNames, Confirm: a.shell.Confirm,
 		Dial: func(ctx context.Context) (*trunkline.Client, error) {
-			return dial(ctx, a.target, trunkline.WithoutRetry())
+			return shell.Dial(ctx, a.shell.Target, trunkline.WithoutRetry())
 		},
-		Terminal: a.progressStream,
+		Terminal: a.shell.ProgressStream,
 	}
-	cmd.AddCommand(shell.Commands()...)
+	cmd.AddCommand(family.Commands()...)
 	return cmd
 }
 
 // backupCommands returns the commands that make and restore backups.
 func (a *app) backupCommands() []*cobra.Command {
-	shell := &backupcmd.Shell{
-		Out: a.out, JSON: &a.json, Args: argCount, PrintJSON: a.printJSON, Usage: usage, Note: a.note, Warn: a.warn, Terminal: a.progressStream,
+	family := &backupcmd.Shell{
+		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Note: a.shell.Note, Warn: a.shell.Warn, Terminal: a.shell.ProgressStream,
 		Connected: func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
-			return a.dialled(do)
+			return a.shell.Dialled(do)
 		},
-		Dial: func(ctx context.Context) (*trunkline.Client, error) { return dial(ctx, a.target) },
+		Dial: func(ctx context.Context) (*trunkline.Client, error) { return shell.Dial(ctx, a.shell.Target) },
 	}
-	commands := shell.Commands()
+	commands := family.Commands()
 	for _, cmd := range commands {
-		cmd.Flags().StringVar(&a.server.Data, "data", "", "work without a login, through the running server that has the data directory `DIR`")
+		cmd.Flags().StringVar(&a.shell.Server.Data, "data", "", "work without a login, through the running server that has the data directory `DIR`")
 		_ = cmd.MarkFlagDirname("data") // fails only for a flag that does not exist
 	}
 	return commands
-}
-
-// progressStream returns standard error if it is a terminal, and otherwise nil.
-func (a *app) progressStream() io.Writer {
-	if a.out.Flush(); a.terminal(a.streams.err) {
-		return a.streams.err
-	}
-	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -39,7 +40,7 @@ func TestSubExitReadsOtherPartitionsAndFails(t *testing.T) {
 			got := runWith(t, t.Context(), nil, command...)
 			lines := strings.Split(got.out, "\n")
 			slices.Sort(lines)
-			if got.code != exitFailed || !slices.Equal(lines, []string{"", "value 0", "value 1"}) || !strings.Contains(got.err, unread) {
+			if got.code != shell.ExitFailed || !slices.Equal(lines, []string{"", "value 0", "value 1"}) || !strings.Contains(got.err, unread) {
 				t.Errorf("got %+v", got)
 			}
 			s.SetOffline(3, false)
@@ -81,10 +82,10 @@ func TestTopicListCountsOfflinePartitions(t *testing.T) {
 func TestTopicCopyRefusesOfflinePartition(t *testing.T) {
 	_, at := offlineTopic(t)
 	got := runWith(t, t.Context(), nil, "topic", "copy", "t", "u", "-s", at)
-	if got.code != exitFailed || !strings.Contains(got.err, "t/2 is offline") {
+	if got.code != shell.ExitFailed || !strings.Contains(got.err, "t/2 is offline") {
 		t.Errorf("got %+v", got)
 	}
-	if got := runWith(t, t.Context(), nil, "topic", "info", "u", "-s", at); got.code != exitNotFound {
+	if got := runWith(t, t.Context(), nil, "topic", "info", "u", "-s", at); got.code != shell.ExitNotFound {
 		t.Errorf("the destination was created: %+v", got)
 	}
 }

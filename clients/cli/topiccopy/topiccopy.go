@@ -13,7 +13,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/failover"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -55,7 +55,7 @@ type Copy struct {
 func (c *Copy) Run(ctx context.Context) (Result, error) {
 	r := Result{Source: c.Source, Destination: c.Destination}
 	start := time.Now()
-	source, err := failover.TopicInfo(ctx, c.From, c.Source)
+	source, err := lookup.TopicInfo(ctx, c.From, c.Source)
 	if err != nil {
 		return r, err
 	}

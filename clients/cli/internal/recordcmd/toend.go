@@ -1,4 +1,4 @@
-package program
+package recordcmd
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/failover"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -40,7 +40,7 @@ func (p *printer) toTheEnd(ctx context.Context, c *trunkline.Client, addr addres
 			}
 		}
 		slices.Sort(names)
-		if len(names) == 0 && areRecorded(all, string(addr.Topic)) {
+		if len(names) == 0 && lookup.AreRecorded(all, string(addr.Topic)) {
 			names = append(names, string(addr.Topic))
 		}
 		if len(names) == 0 {
@@ -59,7 +59,7 @@ func (p *printer) toTheEnd(ctx context.Context, c *trunkline.Client, addr addres
 		}
 	}
 	if bare {
-		p.note("trunkline: %s begins at its end unless it has a position; add @earliest to read what is there", addr)
+		p.shell.Note("trunkline: %s begins at its end unless it has a position; add @earliest to read what is there", addr)
 	}
 	return nil
 }
@@ -94,7 +94,7 @@ func covers(pattern, name string) bool {
 }
 
 func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr address.Address) (more bool, err error) {
-	topic, err := failover.TopicInfo(ctx, c, string(addr.Topic))
+	topic, err := lookup.TopicInfo(ctx, c, string(addr.Topic))
 	if errors.Is(err, trunkline.ErrNotFound) {
 		if recorded, fault := recordedTopic(ctx, c, string(addr.Topic)); fault == nil {
 			topic, err = recorded, nil
@@ -112,11 +112,11 @@ func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr a
 		first, last = 0, partition.ID(len(topic.Partitions)-1)
 	}
 	for id := first; id <= last; id++ {
-		if id < partition.ID(len(topic.Partitions)) && isOffline(&topic.Partitions[id]) {
+		if id < partition.ID(len(topic.Partitions)) && lookup.IsOffline(&topic.Partitions[id]) {
 			p.skipOffline(addr, &topic.Partitions[id])
 			continue
 		}
-		part, err := partitionOf(topic, id)
+		part, err := lookup.Partition(topic, id)
 		if err != nil {
 			return false, err
 		}

@@ -1,4 +1,4 @@
-package program
+package recordcmd
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/format"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
@@ -22,7 +23,7 @@ type requestFlags struct {
 	message trunkline.Message
 }
 
-func (a *app) requestCommand() *cobra.Command {
+func (cs *commands) requestCommand() *cobra.Command {
 	var f requestFlags
 	cmd := &cobra.Command{
 		Use: "request SUBJECT [BODY] [-H name:value]… [--timeout TIME] [--replies N]", Aliases: []string{"req"}, Short: "Send a request and print its reply",
@@ -31,7 +32,7 @@ func (a *app) requestCommand() *cobra.Command {
 			"\n" +
 			"Exit code 1: the subject has no subscribers, or too few replies have arrived in time.",
 		Example: "  trunkline request prices.get 'green tea'\n  trunkline request '$SRV.PING' '' --replies 0 --timeout 1s",
-		Args:    argCount(1, 2), DisableFlagsInUseLine: true,
+		Args:    shell.ArgCount(1, 2), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().StringArrayVarP(&f.headers, "header", "H", nil, "a header, `name:value`; may repeat")
 	cmd.Flags().StringVar(&f.file, "file", "", "read `FILE` instead of standard input")
@@ -40,37 +41,37 @@ func (a *app) requestCommand() *cobra.Command {
 	cmd.PreRunE = func(_ *cobra.Command, args []string) (err error) {
 		switch {
 		case f.timeout <= 0 || f.replies < 0:
-			return usage("--timeout must be above 0, and --replies 0 or more")
+			return shell.Usage("--timeout must be above 0, and --replies 0 or more")
 		case f.file != "" && len(args) == 2:
-			return usage("give BODY or --file, not both")
+			return shell.Usage("give BODY or --file, not both")
 		}
 		if f.message.Headers, err = readHeaders(f.headers); err == nil {
-			_, err = checkAddress(args[0], (*address.Address).ForPublish)
+			_, err = shell.CheckAddress(args[0], (*address.Address).ForPublish)
 		}
 		return err
 	}
-	cmd.RunE = a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+	cmd.RunE = cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		if len(args) == 2 {
 			f.message.Value = []byte(args[1])
-			return a.request(ctx, c, args[0], &f)
+			return cs.request(ctx, c, args[0], &f)
 		}
-		in, err := a.input(ctx, f.file)
+		in, err := cs.input(ctx, f.file)
 		if err != nil {
 			return err
 		}
 		defer in.Close()
-		if f.file == "" && a.terminal(a.in) {
-			a.note("trunkline: reading the request from standard input; end it with Ctrl-D")
+		if f.file == "" && cs.shell.IsTerminal(cs.shell.Stdin) {
+			cs.shell.Note("trunkline: reading the request from standard input; end it with Ctrl-D")
 		}
 		if f.message.Value, err = readBody(in, c.Info().MaxPayload); err != nil {
 			return err
 		}
-		return a.request(ctx, c, args[0], &f)
+		return cs.request(ctx, c, args[0], &f)
 	})
 	return cmd
 }
 
-func (a *app) request(ctx context.Context, c *trunkline.Client, subject string, f *requestFlags) error {
+func (cs *commands) request(ctx context.Context, c *trunkline.Client, subject string, f *requestFlags) error {
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	replies, err := c.Request(ctx, subject, &f.message)
@@ -89,16 +90,16 @@ func (a *app) request(ctx context.Context, c *trunkline.Client, subject string, 
 			return fmt.Errorf("%w: no client subscribes to %s; check the subject, or start the service", err, subject)
 		case err != nil:
 			return err
-		case a.json:
-			_ = a.printJSON(r) // Flush returns the error
-		case a.terminal(a.streams.out):
-			fmt.Fprintf(a.out, "%s\n", format.AppendVisible(nil, r.Value))
+		case cs.shell.JSON:
+			_ = cs.shell.PrintJSON(r) // Flush returns the error
+		case cs.shell.IsTerminal(cs.shell.Stdout):
+			fmt.Fprintf(cs.shell.Out, "%s\n", format.AppendVisible(nil, r.Value))
 		default:
-			fmt.Fprintf(a.out, "%s\n", r.Value)
+			fmt.Fprintf(cs.shell.Out, "%s\n", r.Value)
 		}
-		if count++; a.out.Flush() != nil || count == f.replies {
+		if count++; cs.shell.Out.Flush() != nil || count == f.replies {
 			break
 		}
 	}
-	return a.out.Flush()
+	return cs.shell.Out.Flush()
 }

@@ -1,4 +1,4 @@
-package program
+package shell
 
 import (
 	"errors"
@@ -18,7 +18,11 @@ type usageError struct{ err error }
 func (e *usageError) Error() string { return e.err.Error() }
 func (e *usageError) Unwrap() error { return e.err }
 
-func usage(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
+// AsUsage marks an error as one of the command line.
+func AsUsage(err error) error { return &usageError{err} }
+
+// Usage returns an error of the command line.
+func Usage(format string, args ...any) error { return AsUsage(fmt.Errorf(format, args...)) }
 
 // connectError is a connection that was not made, whatever the reason.
 type connectError struct{ err error }
@@ -32,8 +36,8 @@ type outputError struct{ err error }
 func (e *outputError) Error() string { return "write standard output: " + e.err.Error() }
 func (e *outputError) Unwrap() error { return e.err }
 
-// errUnhealthy means that a check failed; the details were printed.
-var errUnhealthy = errors.New("something is wrong")
+// ErrUnhealthy means that a check failed; the details were printed.
+var ErrUnhealthy = errors.New("something is wrong")
 
 // failure is an error as --json prints it, under the key error.
 type failure struct {
@@ -59,7 +63,7 @@ func explain(err error) failure {
 	if !ok {
 		return f
 	}
-	f.Code, f.Text, f.Fix, f.Retriable = server.Code, strings.Replace(f.Text, server.Error(), server.What(), 1), fix(server), server.Retriable()
+	f.Code, f.Text, f.Fix, f.Retriable = server.Code, strings.Replace(f.Text, server.Error(), server.What(), 1), Fix(server), server.Retriable()
 	if !errors.Is(err, trunkline.ErrInvalid) && !errors.Is(err, trunkline.ErrExists) { // for these, the text already names the cause
 		f.Cause = server.Cause()
 	}
@@ -67,41 +71,41 @@ func explain(err error) failure {
 }
 
 // report prints the error with which the program ends. For a server's error it adds the cause and what to do.
-func (a *app) report(err error, exit int) {
+func (sh *Shell) report(err error, exit int) {
 	server, ok := errors.AsType[*trunkline.ServerError](err)
-	if !ok || a.json {
-		a.complain(err, exit)
+	if !ok || sh.JSON {
+		sh.Complain(err, exit)
 		return
 	}
 	said := strings.Replace(err.Error(), server.Text, server.What(), 1) // what to do is on a line of its own
-	fmt.Fprintf(a.streams.err, "%s %s\n", a.paint(a.streams.err, red, "trunkline:"), said)
+	fmt.Fprintf(sh.Stderr, "%s %s\n", sh.Paint(sh.Stderr, Red, "trunkline:"), said)
 	f := explain(err)
 	for _, row := range [][2]string{{"cause", f.Cause}, {"fix", f.Fix}} {
 		if row[1] != "" {
-			fmt.Fprintf(a.streams.err, "%s: %s\n", row[0], row[1])
+			fmt.Fprintf(sh.Stderr, "%s: %s\n", row[0], row[1])
 		}
 	}
 }
 
-// complain prints an error in one line. exit is 0 if the program continues.
-func (a *app) complain(err error, exit int) {
-	if !a.json {
+// Complain prints an error in one line. exit is 0 if the program continues.
+func (sh *Shell) Complain(err error, exit int) {
+	if !sh.JSON {
 		prefix := "trunkline:"
-		if exit != 0 && exit != exitInterrupted {
-			prefix = a.paint(a.streams.err, red, prefix)
+		if exit != 0 && exit != ExitInterrupted {
+			prefix = sh.Paint(sh.Stderr, Red, prefix)
 		}
-		fmt.Fprintf(a.streams.err, "%s %v\n", prefix, err)
+		fmt.Fprintf(sh.Stderr, "%s %v\n", prefix, err)
 		return
 	}
 	f := explain(err)
 	f.Exit = exit
-	_ = encodeTo(a.streams.err, map[string]failure{"error": f}) // standard error is closed
+	_ = EncodeJSON(sh.Stderr, map[string]failure{"error": f}) // standard error is closed
 }
 
-// fix returns what to do about a server's error: the server's own advice, or else the advice for the code.
-func fix(e *trunkline.ServerError) string {
+// Fix returns what to do about a server's error: the server's own advice, or else the advice for the code.
+func Fix(e *trunkline.ServerError) string {
 	if e.Code == errcode.GroupActive {
-		return fixActive
+		return FixActive
 	}
 	hint := e.Hint()
 	if hint == "" || inVerbs(e.Code) && e.Fix() != "" {
@@ -110,8 +114,8 @@ func fix(e *trunkline.ServerError) string {
 	return hint
 }
 
-// fixActive is the advice for a group that has members, in the words of this program.
-const fixActive = "stop the members, or add --force"
+// FixActive is the advice for a group that has members, in the words of this program.
+const FixActive = "stop the members, or add --force"
 
 // inVerbs reports whether the server's advice on a code names verbs of the protocol, where this program has commands.
 func inVerbs(c errcode.Code) bool {
@@ -124,38 +128,43 @@ func inVerbs(c errcode.Code) bool {
 
 // The exit codes of failures.
 const (
-	exitFailed      = 1
-	exitUsage       = 2
-	exitUnconnected = 3
-	exitNotAllowed  = 4
-	exitNotFound    = 5
-	exitUnhealthy   = 10
-	exitInterrupted = 130
-	exitClosed      = 128 + int(syscall.SIGPIPE)
+	ExitFailed      = 1
+	ExitUsage       = 2
+	ExitUnconnected = 3
+	ExitNotAllowed  = 4
+	ExitNotFound    = 5
+	ExitUnhealthy   = 10
+	ExitInterrupted = 130
+	ExitClosed      = 128 + int(syscall.SIGPIPE)
 )
 
 // exitCode is the same for the same mistake, whether it was found out here or by the server.
 func exitCode(err error) int {
 	_, wrong := errors.AsType[*usageError](err)
 	_, unconnected := errors.AsType[*connectError](err)
-	_, noCode := errors.AsType[*noCodeError](err)
+	_, noCode := errors.AsType[*NoCodeError](err)
 	_, closed := errors.AsType[*outputError](err)
 	server, answered := errors.AsType[*trunkline.ServerError](err)
 	switch {
 	case closed && platform.IsClosedPipe(err):
-		return exitClosed
+		return ExitClosed
 	case wrong:
-		return exitUsage
-	case errors.Is(err, errUnhealthy):
-		return exitUnhealthy
+		return ExitUsage
+	case errors.Is(err, ErrUnhealthy):
+		return ExitUnhealthy
 	case errors.Is(err, trunkline.ErrNotAllowed):
-		return exitNotAllowed
+		return ExitNotAllowed
 	case unconnected:
-		return exitUnconnected
+		return ExitUnconnected
 	case answered && strings.HasPrefix(string(server.Code), "UNKNOWN_"), errors.Is(err, errcode.Of(errcode.UnknownTopic)), errors.Is(err, profile.ErrUnknown), noCode:
-		return exitNotFound
+		return ExitNotFound
 	case errors.Is(err, trunkline.ErrInvalid):
-		return exitUsage
+		return ExitUsage
 	}
-	return exitFailed
+	return ExitFailed
 }
+
+// NoCodeError is a word that is no code.
+type NoCodeError struct{ Code string }
+
+func (e *NoCodeError) Error() string { return fmt.Sprintf("there is no error code %q", e.Code) }

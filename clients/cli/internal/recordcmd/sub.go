@@ -1,4 +1,4 @@
-package program
+package recordcmd
 
 import (
 	"cmp"
@@ -9,6 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/together"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -16,7 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
-func (a *app) subCommand() *cobra.Command {
+func (cs *commands) subCommand() *cobra.Command {
 	var f readFlags
 	cmd := &cobra.Command{
 		Use:   "sub ADDRESS… [--group NAME [--ack]] [-c N] [--exit] [--until POSITION] [--format PATTERN]",
@@ -43,44 +45,44 @@ func (a *app) subCommand() *cobra.Command {
 			"  trunkline sub orders/0@17 orders/1@12\n" +
 			"  trunkline sub orders --group billing\n" +
 			"  trunkline sub orders --group orders:workers --ack",
-		Args: argCount(1, addressesMax), ValidArgsFunction: a.completeSources,
+		Args: shell.ArgCount(1, shell.AddressesMax), ValidArgsFunction: cs.shell.CompleteSources,
 	}
 	f.declare(cmd, 0, "stop after `N` records")
 	cmd.Flags().BoolVar(&f.exit, "exit", false, "stop at the end of the log")
 	var live bool
-	cmd.Flags().BoolVar(&live, "live", false, liveHelp)
+	cmd.Flags().BoolVar(&live, "live", false, shell.LiveHelp)
 	var group string
 	cmd.Flags().StringVar(&group, "group", "", "read as a member of the consumer group `NAME`")
-	a.completeGroupFlag(cmd, "group")
+	cs.shell.CompleteGroupFlag(cmd, "group")
 	var ack bool
 	cmd.Flags().BoolVar(&ack, "ack", false, "acknowledge each record of a queue group after it was printed")
 	var all []address.Address
 	var p *printer
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
-		if p, err = f.printer(a, cmd); err != nil {
+		if p, err = f.printer(cs.shell, cmd); err != nil {
 			return err
 		}
 		p.left, p.bounded = f.count, f.count > 0
-		all, err = checkAddresses(args, func(addr *address.Address) error { return a.checkPattern(addr, live) })
+		all, err = checkAddresses(args, func(addr *address.Address) error { return cs.shell.CheckPattern(addr, live) })
 		p.names = namesIn(all)
 		if err == nil && cmd.Flags().Changed("group") {
 			err = checkGroupReading(group, all, live || p.end != nil)
 		}
 		if err == nil && ack && !isQueue(group) {
-			err = usage("--ack needs a queue group, such as --group orders:workers; other groups remember what was printed without it")
+			err = shell.Usage("--ack needs a queue group, such as --group orders:workers; other groups remember what was printed without it")
 		}
 		return err
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if group != "" {
-			return a.subGroup(cmd, groupReading{p, group, args, f.exit, ack})
+			return cs.subGroup(cmd, groupReading{p, group, args, f.exit, ack})
 		}
 		if !f.exit && !p.endsInThePast() { // for long: it outlives the server's restarts
-			return a.dialled(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+			return cs.shell.Dialled(func(ctx context.Context, c *trunkline.Client, _ []string) error {
 				return p.finish(p.followToTheEnd(ctx, c, all), true)
-			}, trunkline.WithHooks(a.connectionHooks("subscription", behindLast)))(cmd, args)
+			}, trunkline.WithHooks(cs.shell.ConnectionHooks("subscription", behindLast)))(cmd, args)
 		}
-		return a.connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+		return cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
 			return p.finish(p.allToTheEnd(ctx, c, all), false)
 		})(cmd, args)
 	}
@@ -112,7 +114,7 @@ func (p *printer) followToTheEnd(ctx context.Context, c *trunkline.Client, all [
 	if err := p.flush(); err != nil {
 		return err
 	}
-	rest, err := checkAddresses(p.positions.addresses(), checkStored) // the remaining records
+	rest, err := checkAddresses(p.positions.addresses(), shell.CheckStored) // the remaining records
 	if err != nil {
 		return err
 	}
@@ -157,7 +159,7 @@ func (p *printer) begin(ctx context.Context, c *trunkline.Client, to address.Add
 	var list []trunkline.PartitionOffset
 	var err error
 	if address.ValidTopic(name) == nil {
-		asking, cancel := context.WithTimeout(ctx, connectPatience) // the subscription reports a partition that is offline
+		asking, cancel := context.WithTimeout(ctx, shell.ConnectPatience) // the subscription reports a partition that is offline
 		list, err = c.Offsets(asking, to.String())
 		cancel()
 	}
@@ -173,20 +175,20 @@ func (p *printer) begin(ctx context.Context, c *trunkline.Client, to address.Add
 	if !missing {
 		return sub, nil
 	}
-	asking, cancel := context.WithTimeout(ctx, completionPatience)
+	asking, cancel := context.WithTimeout(ctx, shell.CompletionPatience)
 	defer cancel()
 	topics, _ := c.Topics(asking) // only for advice
-	if areRecorded(topics, name) {
-		p.note(recordedNote)
+	if lookup.AreRecorded(topics, name) {
+		p.shell.Note(recordedNote)
 		return sub, nil
 	}
-	if near := nearestName(sortedNames(topics), []string{name}); near != "" {
+	if near := lookup.NearestName(lookup.SortedNames(topics), []string{name}); near != "" {
 		name += " (did you mean " + near + "?)"
 	}
 	if to.Partition == partition.None && to.Position.Kind == address.None {
-		p.note("trunkline: no topic %s: listening for live messages, and for the topic's records if it is created", name)
+		p.shell.Note("trunkline: no topic %s: listening for live messages, and for the topic's records if it is created", name)
 	} else { // a live subject has neither
-		p.note("trunkline: no topic %s: waiting until it is created", name)
+		p.shell.Note("trunkline: no topic %s: waiting until it is created", name)
 	}
 	return sub, nil
 }
@@ -219,18 +221,18 @@ func (p *printer) matching(ctx context.Context, c *trunkline.Client, to address.
 	if err != nil {
 		return err
 	}
-	names := slices.DeleteFunc(sortedNames(topics), func(name string) bool { return !covers(pattern, name) })
-	switch recorded := areRecorded(topics, pattern); {
+	names := slices.DeleteFunc(lookup.SortedNames(topics), func(name string) bool { return !covers(pattern, name) })
+	switch recorded := lookup.AreRecorded(topics, pattern); {
 	case len(names) > 0:
 	case recorded && to.Position.Kind == address.None && to.Partition == partition.None:
-		p.note(recordedNote)
+		p.shell.Note(recordedNote)
 	case recorded:
 		if list, err := c.Offsets(ctx, to.String()); err == nil { // it fails if several topics record them
 			p.storeStart(pattern, to.Position, list)
 		}
 		return nil
 	default:
-		p.note("trunkline: no topic matches %s yet: waiting for one, and for messages to live subjects", pattern)
+		p.shell.Note("trunkline: no topic matches %s yet: waiting for one, and for messages to live subjects", pattern)
 	}
 	for _, name := range names {
 		if p.end == nil {
@@ -267,7 +269,7 @@ func (p *printer) follow(ctx, limit context.Context, c *trunkline.Client, all []
 		if last = err; err != nil {
 			switch notice := err.(type) { // not wrapped: the subscription continues
 			case *trunkline.ServerError, *trunkline.GapError:
-				p.warn(notice)
+				p.shell.Warn(notice)
 				last = nil
 			}
 			if errors.Is(err, trunkline.ErrCorrupt) {
@@ -295,3 +297,6 @@ func (p *printer) follow(ctx, limit context.Context, c *trunkline.Client, all []
 	}
 	return last
 }
+
+// behindLast is where commands continue that know their last record.
+const behindLast = "behind the last record"

@@ -1,4 +1,4 @@
-package program
+package recordcmd
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -33,7 +34,7 @@ type pubFlags struct {
 	common         trunkline.Message // key, headers and null flag of every record
 }
 
-func (a *app) pubCommand() *cobra.Command {
+func (cs *commands) pubCommand() *cobra.Command {
 	var f pubFlags
 	cmd := &cobra.Command{
 		Use:   "pub ADDRESS [BODY] [--key K] [-H name:value]… [--acks 0|1|all] [--count N] | pub ADDRESS --lines [--file FILE]",
@@ -59,9 +60,9 @@ func (a *app) pubCommand() *cobra.Command {
 			"  trunkline pub orders --lines --file orders.txt\n" +
 			"  trunkline pub orders 'order {{.Count}}' --key 'customer-{{random 2}}' --count 1000\n" +
 			"  trunkline sub orders@earliest --exit --json | trunkline pub copy --records",
-		Args:                  argCount(1, 2),
+		Args:                  shell.ArgCount(1, 2),
 		DisableFlagsInUseLine: true,
-		ValidArgsFunction:     a.completeTopics,
+		ValidArgsFunction:     cs.shell.CompleteTopics,
 	}
 	cmd.Flags().StringVar(&f.key, "key", "", "the record's `KEY`")
 	cmd.Flags().StringVar(&f.keyBase64, "key-base64", "", "the record's key, any bytes, in `BASE64`")
@@ -76,7 +77,7 @@ func (a *app) pubCommand() *cobra.Command {
 	cmd.Flags().IntVar(&f.count, "count", 1, "publish the record `N` times")
 	cmd.Flags().StringVar(&f.acks, "acks", "all", "wait for: `0|1|all`, which is receipt, the leader, or the topic's setting")
 	cmd.Flags().BoolVar(&f.template, "template", false, "BODY, key and headers are templates; default where --count is given")
-	cmd.Flags().BoolVar(&f.live, "live", false, liveHelp)
+	cmd.Flags().BoolVar(&f.live, "live", false, shell.LiveHelp)
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
 		if !cmd.Flags().Changed("template") {
 			f.template = cmd.Flags().Changed("count")
@@ -87,31 +88,31 @@ func (a *app) pubCommand() *cobra.Command {
 		if f.common, err = f.message(cmd); err != nil {
 			return err
 		}
-		to, err := checkAddress(args[0], (*address.Address).ForPublish)
+		to, err := shell.CheckAddress(args[0], (*address.Address).ForPublish)
 		if err != nil {
 			return err
 		}
-		a.toldLive = address.ValidPlainTopic(string(to.Topic)) != nil // the command line says so
-		return a.checkName(&to, f.live)
+		cs.hasNotedLive = address.ValidPlainTopic(string(to.Topic)) != nil // the command line says so
+		return cs.shell.CheckName(&to, f.live)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if f.lines || f.records { // for long: it outlives the server's restarts
-			hooks, repeated := a.repeatHooks()
-			return a.dialled(func(ctx context.Context, c *trunkline.Client, args []string) error {
-				return a.publishInput(ctx, c, args[0], &f, repeated)
+			hooks, repeated := cs.repeatHooks()
+			return cs.shell.Dialled(func(ctx context.Context, c *trunkline.Client, args []string) error {
+				return cs.publishInput(ctx, c, args[0], &f, repeated)
 			}, trunkline.WithHooks(hooks))(cmd, args)
 		}
-		return a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
-			return a.publishBody(ctx, c, args, &f)
+		return cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			return cs.publishBody(ctx, c, args, &f)
 		})(cmd, args)
 	}
 	return cmd
 }
 
 // publishBody publishes one record, --count times.
-func (a *app) publishBody(ctx context.Context, c *trunkline.Client, args []string, f *pubFlags) error {
+func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args []string, f *pubFlags) error {
 	m := f.common
-	in, err := a.input(ctx, f.file)
+	in, err := cs.input(ctx, f.file)
 	if err != nil {
 		return err
 	}
@@ -130,11 +131,11 @@ func (a *app) publishBody(ctx context.Context, c *trunkline.Client, args []strin
 			return err
 		}
 	}
-	next, err := bulk.NewRepeater(m, f.template, func(err error) error { return &usageError{err} })
+	next, err := bulk.NewRepeater(m, f.template, func(err error) error { return shell.AsUsage(err) })
 	if err != nil {
-		return &usageError{err}
+		return shell.AsUsage(err)
 	}
-	return a.publish(ctx, by, args[0], next, f.count)
+	return cs.publish(ctx, by, args[0], next, f.count)
 }
 
 // publisher returns the sender for BODY and the function that closes it. PUB has no acks option, so with --acks records
@@ -149,15 +150,6 @@ func (f *pubFlags) publisher(c *trunkline.Client) (by measure.Publisher, end fun
 	}
 	by = measure.ByProducer(p)
 	return by, by.Close, nil
-}
-
-// checkAcks returns an error for an unknown value.
-func checkAcks(acks string) error {
-	switch trunkline.Acks(acks) {
-	case trunkline.AcksNone, trunkline.AcksLeader, trunkline.AcksAll:
-		return nil
-	}
-	return fmt.Errorf("--acks %q is not 0, 1 or all", acks)
 }
 
 // check refuses flags that do not go together.
@@ -191,7 +183,7 @@ func (f *pubFlags) check(cmd *cobra.Command, args int) error {
 	case f.count < 1:
 		return fmt.Errorf("--count %d is less than 1", f.count)
 	}
-	return checkAcks(f.acks)
+	return shell.CheckAcks(f.acks)
 }
 
 // message returns the fields that the flags set for every record.
@@ -221,9 +213,9 @@ func readHeaders(list []string) ([]trunkline.Header, error) {
 }
 
 // input is the file that was named, or standard input.
-func (a *app) input(ctx context.Context, file string) (io.ReadCloser, error) {
+func (cs *commands) input(ctx context.Context, file string) (io.ReadCloser, error) {
 	if file == "" {
-		return io.NopCloser(waiting(ctx, a.in)), nil
+		return io.NopCloser(shell.Interruptible(ctx, cs.shell.Stdin)), nil
 	}
 	return os.Open(file)
 }
@@ -258,7 +250,7 @@ func (r *result) complete(ack trunkline.Ack, err error) {
 
 // publish sends count records and prints each answer in order. At the first failure or an interrupt it stops, prints
 // the answers for records in flight, and then a summary.
-func (a *app) publish(ctx context.Context, by measure.Publisher, to string, next func() (*trunkline.Message, error), count int) error {
+func (cs *commands) publish(ctx context.Context, by measure.Publisher, to string, next func() (*trunkline.Message, error), count int) error {
 	var under []*result // way, from the oldest on
 	var failed error
 	acked := 0
@@ -284,22 +276,22 @@ func (a *app) publish(ctx context.Context, by measure.Publisher, to string, next
 		if under = append(under, r); len(under) < resultsMax {
 			continue
 		}
-		n, err := a.printResults(ctx, by, under)
+		n, err := cs.printResults(ctx, by, under)
 		under, acked = nil, acked+n
 		keep(err)
 	}
-	n, err := a.printResults(ctx, by, under)
+	n, err := cs.printResults(ctx, by, under)
 	acked += n
 	keep(err)
 	if failed != nil && tried > 0 && count > 1 {
-		a.note("%d of %d records acknowledged", acked, count)
+		cs.shell.Note("%d of %d records acknowledged", acked, count)
 	}
 	return failed
 }
 
 // printResults waits for results, an interrupted run only for a little, and prints them. It returns how many are
 // acknowledged, and the first failure.
-func (a *app) printResults(ctx context.Context, by measure.Publisher, results []*result) (acked int, failed error) {
+func (cs *commands) printResults(ctx context.Context, by measure.Publisher, results []*result) (acked int, failed error) {
 	for _, r := range results {
 		select {
 		case <-r.known:
@@ -310,7 +302,7 @@ func (a *app) printResults(ctx context.Context, by measure.Publisher, results []
 		err := r.err
 		if err == nil {
 			acked++
-			err = a.printAck(r.ack)
+			err = cs.printAck(r.ack)
 		}
 		if err != nil && failed == nil {
 			failed = err
@@ -322,18 +314,18 @@ func (a *app) printResults(ctx context.Context, by measure.Publisher, results []
 // storedNowhere is printed for messages on live subjects, because a misspelt topic name would lose them silently.
 const storedNowhere = "that is a live subject, and no topic: who listens now has it, and it is stored nowhere"
 
-func (a *app) printAck(ack trunkline.Ack) error {
-	if a.json {
-		return a.printJSON(ack)
+func (cs *commands) printAck(ack trunkline.Ack) error {
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(ack)
 	}
 	if ack.Offset < 0 {
-		if ack.Durability == trunkline.DurabilityLive && !a.toldLive {
-			a.toldLive = true
-			a.note(storedNowhere)
+		if ack.Durability == trunkline.DurabilityLive && !cs.hasNotedLive {
+			cs.hasNotedLive = true
+			cs.shell.Note(storedNowhere)
 		}
-		_, err := fmt.Fprintln(a.out, ack.Durability)
+		_, err := fmt.Fprintln(cs.shell.Out, ack.Durability)
 		return err
 	}
-	_, err := fmt.Fprintf(a.out, "%s/%d@%d %s\n", ack.Topic, ack.Partition, ack.Offset, ack.Durability)
+	_, err := fmt.Fprintf(cs.shell.Out, "%s/%d@%d %s\n", ack.Topic, ack.Partition, ack.Offset, ack.Durability)
 	return err
 }

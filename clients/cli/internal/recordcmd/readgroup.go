@@ -1,4 +1,4 @@
-package program
+package recordcmd
 
 import (
 	"cmp"
@@ -11,7 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/failover"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -24,18 +25,18 @@ import (
 // checkGroupReading refuses what a member of a group cannot do.
 func checkGroupReading(group string, topics []address.Address, other bool) error {
 	if group == "" {
-		return usage("--group needs a name, such as billing")
+		return shell.Usage("--group needs a name, such as billing")
 	}
 	if other {
-		return usage("--group reads records of topics from where the group has got to; leave out --until and --live")
+		return shell.Usage("--group reads records of topics from where the group has got to; leave out --until and --live")
 	}
 	for i := range topics {
 		addr := &topics[i]
-		if isLive(string(addr.Topic)) {
-			return usage("%s is a live subject, of which nothing is stored; a group reads topics", addr.Topic)
+		if shell.IsLive(string(addr.Topic)) {
+			return shell.Usage("%s is a live subject, of which nothing is stored; a group reads topics", addr.Topic)
 		}
 		if addr.Partition != partition.None || addr.Position.Kind != address.None {
-			return usage("%s has a partition or position, which a group assigns itself; write %s, and move the group with trunkline group seek", addr, addr.Topic)
+			return shell.Usage("%s has a partition or position, which a group assigns itself; write %s, and move the group with trunkline group seek", addr, addr.Topic)
 		}
 	}
 	topic, queue, scoped := strings.Cut(group, ":")
@@ -43,7 +44,7 @@ func checkGroupReading(group string, topics []address.Address, other bool) error
 	case !scoped:
 		return nil
 	case topic == "" || queue == "":
-		return usage("%q is no queue group; write TOPIC:QUEUE, such as orders:workers", group)
+		return shell.Usage("%q is no queue group; write TOPIC:QUEUE, such as orders:workers", group)
 	}
 	return nil
 }
@@ -76,7 +77,7 @@ func existingName(ctx context.Context, c *trunkline.Client, typed string) string
 	if name == typed {
 		return name
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectPatience)
+	ctx, cancel := context.WithTimeout(ctx, shell.ConnectPatience)
 	defer cancel()
 	if _, err := c.GroupInfo(ctx, name); err != nil {
 		return typed
@@ -84,7 +85,7 @@ func existingName(ctx context.Context, c *trunkline.Client, typed string) string
 	return name
 }
 
-func (a *app) subGroup(cmd *cobra.Command, g groupReading) error {
+func (cs *commands) subGroup(cmd *cobra.Command, g groupReading) error {
 	g.group = group.FromScript(g.group)
 	read := func(ctx context.Context, c *trunkline.Client, _ []string) error {
 		g.group = existingName(ctx, c, g.group)
@@ -108,8 +109,8 @@ func (a *app) subGroup(cmd *cobra.Command, g groupReading) error {
 				return g.readQueue(ctx, c, explicit)
 			}
 		}
-		late := time.AfterFunc(connectPatience, func() {
-			a.complain(fmt.Errorf("still waiting to join group %s; trunkline doctor may show why", g.group), 0)
+		late := time.AfterFunc(shell.ConnectPatience, func() {
+			cs.shell.Complain(fmt.Errorf("still waiting to join group %s; trunkline doctor may show why", g.group), 0)
 		})
 		member, err := c.NewGroupConsumer(ctx, g.group, g.topics, trunkline.WithCommitInterval(commitPause))
 		late.Stop()
@@ -120,19 +121,19 @@ func (a *app) subGroup(cmd *cobra.Command, g groupReading) error {
 		return cmp.Or(err, member.Close())
 	}
 	if g.exit {
-		return a.connected(read)(cmd, g.topics)
+		return cs.shell.Connected(read)(cmd, g.topics)
 	}
 	where := "at the committed positions"
 	if isQueue(g.group) {
 		where = "with the records that are not done"
 	}
-	return a.dialled(read, trunkline.WithHooks(a.connectionHooks("group", where)))(cmd, g.topics)
+	return cs.shell.Dialled(read, trunkline.WithHooks(cs.shell.ConnectionHooks("group", where)))(cmd, g.topics)
 }
 
 // checkTopics says which topics do not exist yet, since the user would wait in vain for a misspelt name. With --exit
 // that is an error.
 func (g *groupReading) checkTopics(ctx context.Context, c *trunkline.Client) error {
-	names, err := namesOf(ctx, c)
+	names, err := lookup.TopicNames(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -151,7 +152,7 @@ func (g *groupReading) checkTopics(ctx context.Context, c *trunkline.Client) err
 		if near := typo.Nearest(topic, names, len(topic)/3); near != "" {
 			topic += " (did you mean " + near + "?)"
 		}
-		g.note("trunkline: no topic %s: waiting until it is created", topic)
+		g.shell.Note("trunkline: no topic %s: waiting until it is created", topic)
 	}
 	return nil
 }
@@ -165,7 +166,7 @@ func (g *groupReading) follow(ctx context.Context, c *trunkline.Client, member *
 		switch notice := err.(type) { // not wrapped: the consumer continues
 		case nil:
 		case *trunkline.ServerError, *trunkline.GapError, *trunkline.CorruptError:
-			g.warn(notice)
+			g.shell.Warn(notice)
 			if errors.Is(err, trunkline.ErrCorrupt) {
 				damage = err
 			}
@@ -204,7 +205,7 @@ func (g *groupReading) commitPrinted(ctx context.Context, member *trunkline.Grou
 	if !ok || next <= first.Offset {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectPatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shell.ConnectPatience)
 	defer cancel()
 	return member.Commit(ctx, &trunkline.Record{Topic: first.Topic, Partition: first.Partition, Offset: next - 1})
 }
@@ -237,7 +238,7 @@ func (g *groupReading) checkQueueTopic(ctx context.Context, c *trunkline.Client)
 	}
 	info, err := c.GroupInfo(ctx, g.group)
 	if errors.Is(err, trunkline.ErrNotFound) || err == nil && info.Settings["share"] == "records" {
-		return usage("group %s reads only %s; write trunkline sub %s --group %s", g.group, topic, topic, g.group)
+		return shell.Usage("group %s reads only %s; write trunkline sub %s --group %s", g.group, topic, topic, g.group)
 	}
 	return err
 }
@@ -256,13 +257,13 @@ func (g *groupReading) checkQueue(ctx context.Context, c *trunkline.Client) (exp
 	explicit, err = !missing && info.Settings["ack"] == "explicit", nil
 	switch {
 	case explicit && !g.ack:
-		err = usage("group %s has ack=explicit, so its records come again until they are acknowledged; add --ack", g.group)
+		err = shell.Usage("group %s has ack=explicit, so its records come again until they are acknowledged; add --ack", g.group)
 	case missing && g.ack:
-		err = usage("group %s does not exist; create it with trunkline group create %s --set share=records --set ack=explicit", g.group, g.group)
+		err = shell.Usage("group %s does not exist; create it with trunkline group create %s --set share=records --set ack=explicit", g.group, g.group)
 	case !explicit && g.ack:
-		err = usage("group %s has ack=none, so its records are done when they are sent; leave out --ack, or use a group with ack=explicit", g.group)
+		err = shell.Usage("group %s has ack=none, so its records are done when they are sent; leave out --ack, or use a group with ack=explicit", g.group)
 	case !explicit && g.bounded:
-		err = usage("group %s has ack=none, so -c would lose the records that the server has sent beyond it; leave out -c, or use a group with ack=explicit", g.group)
+		err = shell.Usage("group %s has ack=none, so -c would lose the records that the server has sent beyond it; leave out -c, or use a group with ack=explicit", g.group)
 	}
 	return explicit, err == nil, err
 }
@@ -300,7 +301,7 @@ func (g *groupReading) followQueue(ctx context.Context, c *trunkline.Client, mem
 		records, err := member.Poll(limit, count)
 		cancel()
 		if notice, ok := err.(*trunkline.ServerError); ok { // not wrapped: the consumer continues
-			g.warn(notice)
+			g.shell.Warn(notice)
 			continue
 		}
 		if err != nil {
@@ -349,12 +350,12 @@ func offlineIn(ctx context.Context, c *trunkline.Client, topics []string) ([]pla
 	var all []place
 	for i := range list {
 		if slices.ContainsFunc(topics, func(pattern string) bool { return covers(pattern, list[i].Name) }) {
-			t, err := failover.Await(ctx, c, &list[i])
+			t, err := lookup.Await(ctx, c, &list[i])
 			if err != nil {
 				return nil, err
 			}
 			for _, p := range t.Partitions {
-				if isOffline(&p) {
+				if lookup.IsOffline(&p) {
 					all = append(all, place{list[i].Name, p.Partition})
 				}
 			}
@@ -363,16 +364,13 @@ func offlineIn(ctx context.Context, c *trunkline.Client, topics []string) ([]pla
 	return all, nil
 }
 
-// isOffline reports whether a partition cannot be used now. The extent of its log can be old.
-func isOffline(p *trunkline.Partition) bool { return p.Error != "" && p.Error.Retriable() }
-
 // warnOffline reports the partitions that a group does not read now.
 func (g *groupReading) warnOffline(ctx context.Context, c *trunkline.Client) error {
 	all, err := offlineIn(ctx, c, g.topics)
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	g.warn(offlineError(ctx, c, all))
+	g.shell.Warn(offlineError(ctx, c, all))
 	return nil
 }
 

@@ -1,4 +1,4 @@
-package program
+package recordcmd
 
 import (
 	"bytes"
@@ -6,10 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"os"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,9 +13,9 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/lines"
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
-	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -80,14 +76,6 @@ func (s *lineSource) next() (*trunkline.Message, int, error) {
 		s.m.Key, s.m.Value = key, value
 	}
 	return &s.m, number, nil
-}
-
-// waiting makes reads of a file end with ctx. Other readers are left as they are.
-func waiting(ctx context.Context, in io.Reader) io.Reader {
-	if f, ok := in.(*os.File); ok {
-		return platform.NewInput(ctx, f)
-	}
-	return in
 }
 
 // tally counts results.
@@ -199,16 +187,16 @@ const quietRetryTime = 3 * time.Second
 
 // repeatHooks reports connections that end and return, and refusals that last. It counts records that were sent again
 // although they may already be written.
-func (a *app) repeatHooks() (trunkline.Hooks, *atomic.Int64) {
+func (cs *commands) repeatHooks() (trunkline.Hooks, *atomic.Int64) {
 	var repeated atomic.Int64
-	hooks := a.connectionHooks("", behindLast)
+	hooks := cs.shell.ConnectionHooks("", behindLast)
 	var refusedSince, reported sync.Map // by partition, until its next batch has an outcome; by error code
 	hooks.Produced = func(p trunkline.Produced) { refusedSince.Delete(p.Partition) }
 	hooks.Retried = func(r trunkline.Retried) {
 		if refusal, ok := errors.AsType[*trunkline.ServerError](r.Err); ok && refusal.Code != errcode.ChainBroken {
 			if since, _ := refusedSince.LoadOrStore(r.Partition, time.Now()); time.Since(since.(time.Time)) > quietRetryTime {
 				if _, again := reported.Swap(refusal.Code, true); !again {
-					fmt.Fprintf(a.streams.err, "trunkline: will retry: %v\n", refusal)
+					fmt.Fprintf(cs.shell.Stderr, "trunkline: will retry: %v\n", refusal)
 				}
 			}
 		}
@@ -220,8 +208,8 @@ func (a *app) repeatHooks() (trunkline.Hooks, *atomic.Int64) {
 }
 
 // publishInput publishes the lines of the input.
-func (a *app) publishInput(ctx context.Context, c *trunkline.Client, to string, f *pubFlags, repeated *atomic.Int64) error {
-	in, err := a.input(ctx, f.file)
+func (cs *commands) publishInput(ctx context.Context, c *trunkline.Client, to string, f *pubFlags, repeated *atomic.Int64) error {
+	in, err := cs.input(ctx, f.file)
 	if err != nil {
 		return err
 	}
@@ -232,9 +220,9 @@ func (a *app) publishInput(ctx context.Context, c *trunkline.Client, to string, 
 	}
 	defer p.Close()
 	by := measure.Publisher{Publish: p.Publish, Flush: p.Flush, Close: p.Close}
-	err = a.publishLines(ctx, by, to, newLineSource(in, c.Info().MaxPayload, f), f.keepGoing)
+	err = cs.publishLines(ctx, by, to, newLineSource(in, c.Info().MaxPayload, f), f.keepGoing)
 	if n := repeated.Load() + p.Repeated(); n > 0 {
-		a.note("%d records may be in the log twice: they were sent again because their outcome was unknown", n)
+		cs.shell.Note("%d records may be in the log twice: they were sent again because their outcome was unknown", n)
 	}
 	return err
 }
@@ -244,7 +232,7 @@ const linesPerLook = 64
 
 // publishLines publishes all records of a source. It stops at the first failure, unless keepGoing is set and only that
 // line is at fault. Then it waits for records in flight and prints on standard error how many were acknowledged.
-func (a *app) publishLines(ctx context.Context, by measure.Publisher, to string, source *lineSource, keepGoing bool) error {
+func (cs *commands) publishLines(ctx context.Context, by measure.Publisher, to string, source *lineSource, keepGoing bool) error {
 	start := time.Now()
 	t := &tally{keepGoing: keepGoing, durability: make(map[string]int)}
 	sent, size, failed := 0, uint64(0), error(nil)
@@ -278,24 +266,24 @@ func (a *app) publishLines(ctx context.Context, by measure.Publisher, to string,
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.countLocked()
-	a.note("%s", t.summary(source.count(), size, time.Since(start)))
+	cs.shell.Note("%s", t.summary(source.count(), size, time.Since(start)))
 	if source.placed {
-		a.note("the partition in the lines was ignored: the key of each record chooses it, or an address such as orders/2")
+		cs.shell.Note("the partition in the lines was ignored: the key of each record chooses it, or an address such as orders/2")
 	}
 	if source.returns > 0 && source.returns >= source.count()-1 { // the last line may have no end
-		a.note("the lines end in CR LF, and each record has the CR; --crlf removes it")
+		cs.shell.Note("the lines end in CR LF, and each record has the CR; --crlf removes it")
 	}
-	if t.durability[trunkline.DurabilityLive] > 0 && !a.toldLive {
-		a.note(storedNowhere)
+	if t.durability[trunkline.DurabilityLive] > 0 && !cs.hasNotedLive {
+		cs.shell.Note(storedNowhere)
 	}
 	if failed == io.EOF || failed == errStopped {
 		failed = unflushed
 	}
-	return a.reportLines(t, failed)
+	return cs.reportLines(t, failed)
 }
 
 // reportLines prints the lines that failed. It returns the last failure.
-func (a *app) reportLines(t *tally, failed error) error {
+func (cs *commands) reportLines(t *tally, failed error) error {
 	if t.failures == 0 {
 		return failed
 	}
@@ -306,7 +294,7 @@ func (a *app) reportLines(t *tally, failed error) error {
 		return fmt.Errorf("%w; from there to line %d %d lines are not acknowledged", t.first, t.high, t.failures)
 	}
 	for _, err := range t.refused {
-		a.warn(err)
+		cs.shell.Warn(err)
 	}
 	return fmt.Errorf("lines refused: %d", t.failures)
 }
@@ -320,13 +308,5 @@ func (t *tally) summary(lines int, size uint64, took time.Duration) string {
 		acknowledged += n
 	}
 	return fmt.Sprintf("%d of %d records acknowledged%s, %s in %v",
-		acknowledged, lines, reached(t.durability), humanize.IBytes(size), took.Round(time.Millisecond))
-}
-
-// reached lists the durabilities of acknowledged records as " (disk)", or returns "".
-func reached(durability map[string]int) string {
-	if len(durability) == 0 {
-		return ""
-	}
-	return " (" + strings.Join(slices.Sorted(maps.Keys(durability)), ", ") + ")"
+		acknowledged, lines, shell.DurabilityClause(t.durability), humanize.IBytes(size), took.Round(time.Millisecond))
 }

@@ -1,4 +1,4 @@
-package program
+package groupcmd
 
 import (
 	"context"
@@ -8,15 +8,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
-func (a *app) seekCommand() *cobra.Command {
+func (cs *commands) seekCommand() *cobra.Command {
 	var to trunkline.GroupSeek
 	cmd := &cobra.Command{
-		Use: "seek NAME TOPIC[/PARTITION]@POSITION… [--from GROUP] [--dry-run] [--force]", Short: "Move the positions of a group", Args: argCount(1, addressesMax+1),
+		Use: "seek NAME TOPIC[/PARTITION]@POSITION… [--from GROUP] [--dry-run] [--force]", Short: "Move the positions of a group", Args: shell.ArgCount(1, shell.AddressesMax+1),
 		Long: "Move the positions of a group, backwards or forwards, in all partitions of a topic or in one. Positions are an offset,\n" +
 			"earliest, latest, -N for the last N records, a time, or 1h for an hour ago. Standard error has a command that\n" +
 			"restores the old positions.\n" +
@@ -25,7 +26,7 @@ func (a *app) seekCommand() *cobra.Command {
 		Example: "  trunkline group seek billing orders@1h --dry-run\n" +
 			"  trunkline group seek billing orders/0@17 orders/1@12\n" +
 			"  trunkline group seek billing-2 --from billing",
-		ValidArgsFunction: a.completeGroupAndTopics, DisableFlagsInUseLine: true,
+		ValidArgsFunction: cs.shell.CompleteGroupAndTopics, DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().StringVar(&to.From, "from", "", "take the positions of another `GROUP`")
 	cmd.Flags().BoolVar(&to.DryRun, "dry-run", false, "show the effect without changing anything")
@@ -33,37 +34,37 @@ func (a *app) seekCommand() *cobra.Command {
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		switch {
 		case to.From == "" && len(args) == 1:
-			return usage("name where to continue, such as orders@earliest, or another group with --from")
+			return shell.Usage("name where to continue, such as orders@earliest, or another group with --from")
 		case to.From != "" && len(args) > 1:
-			return usage("--from %s and %s both say where to continue; leave one of them out", to.From, args[1])
+			return shell.Usage("--from %s and %s both say where to continue; leave one of them out", to.From, args[1])
 		}
 		for _, text := range args[1:] {
-			addr, err := checkAddress(text, (*address.Address).ForRead)
+			addr, err := shell.CheckAddress(text, (*address.Address).ForRead)
 			if err == nil {
-				err = checkStored(&addr)
+				err = shell.CheckStored(&addr)
 			}
 			if err != nil {
 				return err
 			}
 			if addr.Position.Kind == address.None {
-				return usage("%q has no position; write TOPIC@POSITION, such as orders@earliest", text)
+				return shell.Usage("%q has no position; write TOPIC@POSITION, such as orders@earliest", text)
 			}
 		}
 		to.To = args[1:]
 		return nil
 	}
-	cmd.RunE = a.withGroup(func(ctx context.Context, c *trunkline.Client, args []string) error {
-		return a.seekGroup(ctx, c, args[0], to)
+	cmd.RunE = cs.withGroup(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		return cs.seekGroup(ctx, c, args[0], to)
 	})
-	a.completeGroupFlag(cmd, "from")
+	cs.shell.CompleteGroupFlag(cmd, "from")
 	return cmd
 }
 
 // seekBytes limits the addresses in one request, since the server limits its lines to 4096 bytes by default.
 const seekBytes = 3500
 
-// splitSeek divides addresses into requests. Without addresses there is one request.
-func splitSeek(addresses []string) [][]string {
+// SplitSeek divides addresses into requests. Without addresses there is one request.
+func SplitSeek(addresses []string) [][]string {
 	var all [][]string
 	first, size := 0, 0
 	for i, text := range addresses {
@@ -76,7 +77,7 @@ func splitSeek(addresses []string) [][]string {
 }
 
 // seekGroup moves positions. If one of several requests fails, the moves of the earlier ones are printed and can be undone.
-func (a *app) seekGroup(ctx context.Context, c *trunkline.Client, name string, seek trunkline.GroupSeek) error {
+func (cs *commands) seekGroup(ctx context.Context, c *trunkline.Client, name string, seek trunkline.GroupSeek) error {
 	all := trunkline.GroupMoves{Group: name, DryRun: seek.DryRun, Moves: []trunkline.GroupMove{}}
 	seek.From = group.FromTyped(seek.From)
 	sent := name
@@ -85,7 +86,7 @@ func (a *app) seekGroup(ctx context.Context, c *trunkline.Client, name string, s
 		seek.From = group.Display(seek.From)
 	}
 	var failure error
-	for _, seek.To = range splitSeek(seek.To) {
+	for _, seek.To = range SplitSeek(seek.To) {
 		var moves *trunkline.GroupMoves
 		if moves, failure = c.SeekGroup(ctx, sent, seek); failure != nil {
 			break
@@ -95,38 +96,42 @@ func (a *app) seekGroup(ctx context.Context, c *trunkline.Client, name string, s
 	if failure != nil && len(all.Moves) == 0 {
 		return failure
 	}
-	err := a.printMoves(&all)
+	err := cs.printMoves(&all)
 	if !seek.DryRun {
-		a.noteUndo(ctx, c, &all, seek.Force)
+		cs.noteUndo(ctx, c, &all, seek.Force)
 	} else if g, err := c.GroupInfo(ctx, name); err == nil { // the moves are there without it
-		a.noteActive(g, seek.Force)
+		cs.noteActive(g, seek.Force)
 	}
 	return errors.Join(failure, err)
 }
 
-func (a *app) printMoves(moves *trunkline.GroupMoves) error {
-	if a.json {
-		return a.printJSON(moves)
+func (cs *commands) printMoves(moves *trunkline.GroupMoves) error {
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(moves)
 	}
-	w := a.table()
+	w := cs.shell.Table()
 	to := "NEW POSITION"
 	if moves.DryRun {
 		to = "WOULD BE"
 	}
-	w.row("PARTITION", "POSITION", to)
+	w.Row("PARTITION", "POSITION", to)
 	for _, m := range moves.Moves {
 		from := strconv.FormatInt(int64(m.From), 10)
 		if m.From < 0 {
 			from = "none"
 		}
-		w.row(fmt.Sprintf("%s/%d", m.Topic, m.Partition), from, strconv.FormatInt(int64(m.To), 10))
+		w.Row(fmt.Sprintf("%s/%d", m.Topic, m.Partition), from, strconv.FormatInt(int64(m.To), 10))
 	}
-	return w.flush()
+	return w.Flush()
 }
 
 // noteUndo prints the command that restores the positions from before a seek. A position whose record was deleted since is
 // replaced by the start of the log, where the group would continue anyway.
-func (a *app) noteUndo(ctx context.Context, c *trunkline.Client, moves *trunkline.GroupMoves, force bool) {
+func (cs *commands) noteUndo(ctx context.Context, c *trunkline.Client, moves *trunkline.GroupMoves, force bool) {
+	type place struct {
+		topic     string
+		partition trunkline.PartitionID
+	}
 	starts := make(map[place]trunkline.Offset)
 	if lag, err := c.GroupLag(ctx, moves.Group); err == nil { // without it, the old positions are printed as they were
 		for _, p := range lag.Partitions {
@@ -150,5 +155,5 @@ func (a *app) noteUndo(ctx context.Context, c *trunkline.Client, moves *trunklin
 	if force {
 		command += " --force"
 	}
-	a.note("undo: %s%s", command, a.server.Text())
+	cs.shell.Note("undo: %s%s", command, cs.shell.Server.Text())
 }

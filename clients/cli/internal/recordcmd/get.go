@@ -1,4 +1,4 @@
-package program
+package recordcmd
 
 import (
 	"context"
@@ -6,11 +6,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
-func (a *app) getCommand() *cobra.Command {
+func (cs *commands) getCommand() *cobra.Command {
 	var f readFlags
 	cmd := &cobra.Command{
 		Use:   "get ADDRESS… [-c N] [--until POSITION] [--format PATTERN]",
@@ -21,21 +22,21 @@ func (a *app) getCommand() *cobra.Command {
 			"\n" +
 			"" + formatHelp + "\n\n" + untilHelp +
 			"All these records are printed unless -c is given.",
-		Args: argCount(1, addressesMax), ValidArgsFunction: a.completeSources,
+		Args: shell.ArgCount(1, shell.AddressesMax), ValidArgsFunction: cs.shell.CompleteSources,
 	}
 	f.declare(cmd, 10, "print up to `N` records")
 	var all []address.Address
 	var p *printer
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
-		if p, err = f.printer(a, cmd); err != nil {
+		if p, err = f.printer(cs.shell, cmd); err != nil {
 			return err
 		}
 		p.left, p.bounded = f.count, p.end == nil || cmd.Flags().Changed("count")
-		all, err = checkAddresses(args, checkStored)
+		all, err = checkAddresses(args, shell.CheckStored)
 		p.names = namesIn(all)
 		return err
 	}
-	cmd.RunE = a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+	cmd.RunE = cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		if p.end != nil {
 			return p.finish(p.getToTheEnd(ctx, c, all), true)
 		}
@@ -44,7 +45,7 @@ func (a *app) getCommand() *cobra.Command {
 			err = p.flush()
 		}
 		if err == nil {
-			a.note("next %s", strings.Join(next, " "))
+			cs.shell.Note("next %s", strings.Join(next, " "))
 			return nil
 		}
 		return p.finish(err, false)

@@ -1,4 +1,4 @@
-package program
+package topiccmd
 
 import (
 	"context"
@@ -9,19 +9,20 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 )
 
-func (a *app) compactCommand() *cobra.Command {
+func (cs *commands) compactCommand() *cobra.Command {
 	var noWait bool
 	cmd := &cobra.Command{
 		Use: "compact NAME [--no-wait]", Short: "Run the cleaner for a topic now", DisableFlagsInUseLine: true,
 		Long: "Free the space of replaced records in a topic with cleanup=compact, or of removed messages in a stream. The server\n" +
 			"also does this by itself. The command waits for all replicas whose brokers run; an interrupt does not stop them.",
-		Args: argCount(1, 1), ValidArgsFunction: a.completeTopics,
-		RunE: a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
-			return a.compactTopic(ctx, c, args[0], !noWait)
+		Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteTopics,
+		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			return cs.compactTopic(ctx, c, args[0], !noWait)
 		}),
 	}
 	cmd.Flags().BoolVar(&noWait, "no-wait", false, "only start the cleaner; topic info shows its state")
@@ -36,7 +37,7 @@ type compactedJSON struct {
 	Bytes       int64  `json:"bytes"`
 }
 
-func (a *app) compactTopic(ctx context.Context, c *trunkline.Client, name string, wait bool) error {
+func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name string, wait bool) error {
 	t, err := c.TopicInfo(ctx, name)
 	if err == nil {
 		err = c.CompactTopic(ctx, name)
@@ -64,12 +65,12 @@ func (a *app) compactTopic(ctx context.Context, c *trunkline.Client, name string
 		return fmt.Errorf("%d partitions of %s are offline, and were not cleaned: %w", n, name, trunkline.ErrUnavailable)
 	}
 	switch _, r.Bytes = held(t); {
-	case a.json:
-		return a.printJSON(r)
+	case cs.shell.JSON:
+		return cs.shell.PrintJSON(r)
 	case wait:
-		_, err = fmt.Fprintf(a.out, "compacted %s from %s to %s\n", name, humanize.IBytes(uint64(r.BytesBefore)), humanize.IBytes(uint64(r.Bytes)))
+		_, err = fmt.Fprintf(cs.shell.Out, "compacted %s from %s to %s\n", name, humanize.IBytes(uint64(r.BytesBefore)), humanize.IBytes(uint64(r.Bytes)))
 	default:
-		_, err = fmt.Fprintf(a.out, "started the cleaner for %s\n", name)
+		_, err = fmt.Fprintf(cs.shell.Out, "started the cleaner for %s\n", name)
 	}
 	return err
 }

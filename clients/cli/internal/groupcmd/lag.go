@@ -1,4 +1,4 @@
-package program
+package groupcmd
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -27,15 +28,15 @@ type lagFlags struct {
 // lagIntervalMin limits how often a server is asked.
 const lagIntervalMin = 100 * time.Millisecond
 
-func (a *app) lagCommand() *cobra.Command {
+func (cs *commands) lagCommand() *cobra.Command {
 	var f lagFlags
 	cmd := &cobra.Command{
-		Use: "lag NAME [--watch] [--interval TIME]", Short: "Show how far a group is behind, by partition", Args: argCount(1, 1), DisableFlagsInUseLine: true,
+		Use: "lag NAME [--watch] [--interval TIME]", Short: "Show how far a group is behind, by partition", Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
 		Long: "Show for each partition the position of the group, the end of the log, how many records lie between them, and the\n" +
 			"age of the oldest of them. Skipped records were deleted before the group read them. --watch refreshes the table on\n" +
 			"a terminal, and otherwise prints a line per interval.",
 		Example:           "  trunkline group lag billing\n  trunkline group lag billing --watch --interval 10s",
-		ValidArgsFunction: a.completeGroups,
+		ValidArgsFunction: cs.shell.CompleteGroups,
 	}
 	cmd.Flags().BoolVar(&f.watch, "watch", false, "go on until it is interrupted")
 	interval := cmd.Flags().String("interval", "2s", "`TIME` between two lines or tables")
@@ -53,42 +54,42 @@ func (a *app) lagCommand() *cobra.Command {
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if f.watch { // for long: it outlives the server's restarts
-			return a.dialled(func(ctx context.Context, c *trunkline.Client, _ []string) error {
-				return meantGroup(ctx, c, args[0], a.watchLag(ctx, c, group.FromTyped(args[0]), f.interval))
+			return cs.shell.Dialled(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+				return meantGroup(ctx, c, args[0], cs.watchLag(ctx, c, group.FromTyped(args[0]), f.interval))
 			})(cmd, nil)
 		}
-		return a.withGroup(a.showLag)(cmd, args)
+		return cs.withGroup(cs.showLag)(cmd, args)
 	}
 	return cmd
 }
 
-func (a *app) showLag(ctx context.Context, c *trunkline.Client, args []string) error {
+func (cs *commands) showLag(ctx context.Context, c *trunkline.Client, args []string) error {
 	lag, err := c.GroupLag(ctx, args[0])
 	if err != nil {
 		return err
 	}
-	if a.json {
-		return a.printJSON(lag)
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(lag)
 	}
-	return a.printLag(lag)
+	return cs.printLag(lag)
 }
 
 // watchLag shows the lag of a group until ctx ends. While the server does not answer, it prints errors.
-func (a *app) watchLag(ctx context.Context, c *trunkline.Client, name string, interval time.Duration) error {
-	f, ok := fileOf(a.streams.out)
-	redraw := !a.json && ok && a.terminal(f) && a.env("TERM") != "dumb" && platform.TakesColour(f)
+func (cs *commands) watchLag(ctx context.Context, c *trunkline.Client, name string, interval time.Duration) error {
+	f, ok := shell.FileOf(cs.shell.Stdout)
+	redraw := !cs.shell.JSON && ok && cs.shell.IsTerminal(f) && cs.shell.Env("TERM") != "dumb" && platform.TakesColour(f)
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
-		limit, cancel := context.WithTimeout(ctx, connectPatience)
+		limit, cancel := context.WithTimeout(ctx, shell.ConnectPatience)
 		lag, err := c.GroupLag(limit, name)
 		cancel()
 		if server, ok := errors.AsType[*trunkline.ServerError](err); ctx.Err() != nil || ok && !server.Retriable() {
 			return cmp.Or(err, context.Cause(ctx)) // the answer may have come just before the interruption
 		}
 		if err != nil {
-			a.warn(err)
-		} else if err := a.refreshLag(lag, redraw); err != nil {
+			cs.shell.Warn(err)
+		} else if err := cs.refreshLag(lag, redraw); err != nil {
 			return err
 		}
 		select {
@@ -100,18 +101,18 @@ func (a *app) watchLag(ctx context.Context, c *trunkline.Client, name string, in
 }
 
 // refreshLag prints a table in place of the previous one, or a line.
-func (a *app) refreshLag(lag *trunkline.GroupLag, redraw bool) error {
+func (cs *commands) refreshLag(lag *trunkline.GroupLag, redraw bool) error {
 	var err error
 	switch {
-	case a.json:
-		err = a.printJSON(lag)
+	case cs.shell.JSON:
+		err = cs.shell.PrintJSON(lag)
 	case redraw:
-		a.out.WriteString("\x1b[H\x1b[J") // the upper left corner, and clear from there
-		err = a.printLag(lag)
+		cs.shell.Out.WriteString("\x1b[H\x1b[J") // the upper left corner, and clear from there
+		err = cs.printLag(lag)
 	default:
-		_, err = fmt.Fprintf(a.out, "%s  %s\n", timestamp.Milli(time.Now().UnixMilli()), summary(lag))
+		_, err = fmt.Fprintf(cs.shell.Out, "%s  %s\n", timestamp.Milli(time.Now().UnixMilli()), summary(lag))
 	}
-	return cmp.Or(a.out.Flush(), err)
+	return cmp.Or(cs.shell.Out.Flush(), err)
 }
 
 // summary describes the lag of a group in one line.
@@ -138,13 +139,13 @@ func oldestOf(lag *trunkline.GroupLag) string {
 	return ", the oldest is " + words.Age(lag.LagSeconds) + " old"
 }
 
-func (a *app) printLag(lag *trunkline.GroupLag) error {
-	fmt.Fprintln(a.out, summary(lag))
+func (cs *commands) printLag(lag *trunkline.GroupLag) error {
+	fmt.Fprintln(cs.shell.Out, summary(lag))
 	if len(lag.Partitions) == 0 {
 		return nil
 	}
-	w := a.table()
-	w.row("PARTITION", "MEMBER", "POSITION", "END", "LAG", "OLDEST", "SKIPPED")
+	w := cs.shell.Table()
+	w.Row("PARTITION", "MEMBER", "POSITION", "END", "LAG", "OLDEST", "SKIPPED")
 	for _, p := range lag.Partitions {
 		at, member, oldest := fmt.Sprintf("%s/%d", p.Topic, p.Partition), p.Member, ""
 		switch n := len(lag.MemberList); {
@@ -164,13 +165,13 @@ func (a *app) printLag(lag *trunkline.GroupLag) error {
 			records = strconv.FormatInt(p.Lag, 10)
 		}
 		if p.Error != "" {
-			w.row(at, member, position, string(p.Error))
+			w.Row(at, member, position, string(p.Error))
 			continue
 		}
 		if p.Lag > 0 && p.LagSeconds >= 0 {
 			oldest = words.Age(p.LagSeconds)
 		}
-		w.row(at, member, position, strconv.FormatInt(int64(p.HighWatermark), 10), records, oldest, strconv.FormatInt(p.Skipped, 10))
+		w.Row(at, member, position, strconv.FormatInt(int64(p.HighWatermark), 10), records, oldest, strconv.FormatInt(p.Skipped, 10))
 	}
-	return cmp.Or(w.flush(), a.printMembers(lag.MemberList))
+	return cmp.Or(w.Flush(), cs.printMembers(lag.MemberList))
 }

@@ -1,4 +1,4 @@
-package program
+package recordcmd
 
 import (
 	"bytes"
@@ -13,11 +13,11 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/exact"
 	"github.com/trunkline-mq/trunkline/clients/cli/format"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
 // readFlags are the flags of sub and get.
@@ -43,13 +43,13 @@ const untilHelp = "With --until it stops before a position: --until 2026-12-01 p
 	"records older than an hour, --until 17 offsets below 17, --until latest the existing records.\n"
 
 // printer returns the printer for the flags.
-func (f *readFlags) printer(a *app, cmd *cobra.Command) (*printer, error) {
+func (f *readFlags) printer(sh *shell.Shell, cmd *cobra.Command) (*printer, error) {
 	if cmd.Flags().Changed("count") && f.count < 1 {
 		return nil, fmt.Errorf("-c %d is less than 1", f.count)
 	}
-	p := &printer{app: a, positions: newPositions(), onTerminal: a.terminal(a.streams.out)}
+	p := &printer{shell: sh, positions: newPositions(), onTerminal: sh.IsTerminal(sh.Stdout)}
 	if cmd.Flags().Changed("format") {
-		if a.json {
+		if sh.JSON {
 			return nil, errors.New("--format and --json are two forms; leave one of them out")
 		}
 		var err error
@@ -70,20 +70,6 @@ func (f *readFlags) printer(a *app, cmd *cobra.Command) (*printer, error) {
 	return p, nil
 }
 
-// addressesMax is how many addresses are read at a time: a connection each where they are followed, and all the
-// partitions that a topic can have.
-const addressesMax = partition.CountMax
-
-// checkStored returns an error for live subjects, which get cannot read.
-func checkStored(addr *address.Address) error {
-	name := string(addr.Topic)
-	err := address.ValidTopic(name)
-	if err == nil || isLive(name) || strings.ContainsAny(name, "*>") { // the server refuses the latter two, with advice
-		return nil
-	}
-	return &usageError{err}
-}
-
 // namesIn returns the topics, subjects and patterns in addresses.
 func namesIn(all []address.Address) []string {
 	var names []string
@@ -96,7 +82,7 @@ func namesIn(all []address.Address) []string {
 func checkAddresses(texts []string, checkName func(*address.Address) error) ([]address.Address, error) {
 	var all []address.Address
 	for _, text := range texts {
-		addr, err := checkAddress(text, (*address.Address).ForRead)
+		addr, err := shell.CheckAddress(text, (*address.Address).ForRead)
 		if err == nil {
 			err = checkName(&addr)
 		}
@@ -168,7 +154,7 @@ func (s *positions) addresses() []string {
 
 // printer prints records.
 type printer struct {
-	*app
+	shell      *shell.Shell
 	format     *format.Format // nil: the value and a line end
 	names      []string       // topics, subjects and patterns of the command
 	left       int            // records still to print
@@ -202,7 +188,7 @@ func (p *printer) placeOf(r *trunkline.Record) place {
 
 // print prints one record of a subscription or reading; false when it was the last one asked for.
 func (p *printer) print(ctx context.Context, c *trunkline.Client, r *trunkline.Record) (bool, error) {
-	if p.json {
+	if p.shell.JSON {
 		r = p.stored(ctx, c, r)
 	}
 	return p.printStored(r)
@@ -213,21 +199,21 @@ func (p *printer) printStored(r *trunkline.Record) (bool, error) {
 	var err error
 	switch {
 	case p.onTerminal:
-		_, err = p.out.Write(p.visible(r))
-	case p.json:
-		err = p.printJSON(r)
+		_, err = p.shell.Out.Write(p.visible(r))
+	case p.shell.JSON:
+		err = p.shell.PrintJSON(r)
 	case p.format != nil:
 		p.scratch = p.format.Append(p.scratch[:0], r)
-		_, err = p.out.Write(p.scratch)
+		_, err = p.shell.Out.Write(p.scratch)
 	default:
-		p.out.Write(r.Value) // a bufio.Writer keeps its first error
-		err = p.out.WriteByte('\n')
+		p.shell.Out.Write(r.Value) // a bufio.Writer keeps its first error
+		err = p.shell.Out.WriteByte('\n')
 	}
 	if err != nil {
 		return false, err
 	}
 	p.positions.printed(p.placeOf(r), r.Offset)
-	if p.out.Available() < outputBytes/2 { // flush before the buffer does it by itself, so that the position is known
+	if p.shell.Out.Available() < p.shell.Out.Size()/2 { // flush before the buffer does it by itself, so that the position is known
 		err = p.flush()
 	}
 	p.left--
@@ -237,9 +223,9 @@ func (p *printer) printStored(r *trunkline.Record) (bool, error) {
 // visible returns the output for a record without codes that control a terminal.
 func (p *printer) visible(r *trunkline.Record) []byte {
 	switch {
-	case p.json:
+	case p.shell.JSON:
 		var text bytes.Buffer
-		_ = encodeTo(&text, r) // texts and numbers: this cannot fail
+		_ = shell.EncodeJSON(&text, r) // texts and numbers: this cannot fail
 		return format.AppendVisible(nil, text.Bytes())
 	case p.format != nil:
 		return p.format.AppendVisible(nil, r)
@@ -260,13 +246,13 @@ func (p *printer) stored(ctx context.Context, c *trunkline.Client, r *trunkline.
 		return whole
 	}
 	if ctx.Err() == nil {
-		p.warn(fmt.Errorf("%s/%d@%d is printed as it was delivered, and headers that are not text may be missing or changed: %w", r.Topic, r.Partition, r.Offset, err))
+		p.shell.Warn(fmt.Errorf("%s/%d@%d is printed as it was delivered, and headers that are not text may be missing or changed: %w", r.Topic, r.Partition, r.Offset, err))
 	}
 	return r
 }
 
 func (p *printer) flush() error {
-	if err := p.out.Flush(); err != nil {
+	if err := p.shell.Out.Flush(); err != nil {
 		return err
 	}
 	p.positions.flushed()
@@ -282,7 +268,7 @@ func (p *printer) finish(err error, always bool) error {
 		return err
 	}
 	if next := p.positions.addresses(); len(next) > 0 {
-		fmt.Fprintf(p.streams.err, "next %s\n", strings.Join(next, " "))
+		fmt.Fprintf(p.shell.Stderr, "next %s\n", strings.Join(next, " "))
 	}
 	return err
 }

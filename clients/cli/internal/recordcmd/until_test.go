@@ -1,11 +1,11 @@
-package program
+package recordcmd
 
 import (
-	"bufio"
 	"bytes"
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -28,10 +28,10 @@ func TestUntilPrintsRecordsWhenTimePassesBeforeSubscribing(t *testing.T) {
 	}
 	var out, errs bytes.Buffer
 	p := &printer{
-		app: &app{streams: streams{out: &out, err: &errs}, out: bufio.NewWriterSize(&out, outputBytes)}, positions: newPositions(),
+		shell: shell.New(shell.Streams{Stdout: &out, Stderr: &errs}), positions: newPositions(),
 		end: &address.Position{Kind: address.Time, N: time.Now().UnixMilli()},
 	}
-	from, err := checkAddresses([]string{"orders@earliest"}, checkStored)
+	from, err := checkAddresses([]string{"orders@earliest"}, shell.CheckStored)
 	if err != nil {
 		t.Fatal(err)
 	}

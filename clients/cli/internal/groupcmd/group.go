@@ -1,0 +1,292 @@
+// Package groupcmd contains the commands that show and change consumer groups.
+package groupcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+type commands struct{ shell *shell.Shell }
+
+// Command returns trunkline group with its subcommands.
+func Command(sh *shell.Shell) *cobra.Command {
+	cs := &commands{shell: sh}
+	cmd := shell.Parent("group", "Manage consumer groups")
+	cmd.Long = "Manage consumer groups. The members of a group share the records of topics, and the group remembers how far it has\n" +
+		"read. trunkline sub TOPIC --group NAME joins a group. SUB TOPIC QUEUE joins the group TOPIC:QUEUE."
+	cmd.AddCommand(cs.createGroupCommand(), &cobra.Command{
+		Use: "ls", Short: "List groups", Args: shell.ArgCount(0, 0), RunE: cs.shell.Connected(cs.listGroups),
+	}, &cobra.Command{
+		Use: "info NAME", Short: "Show a group and its members", Args: shell.ArgCount(1, 1), RunE: cs.withGroup(cs.describeGroup),
+		ValidArgsFunction: cs.shell.CompleteGroups, SuggestFor: []string{"describe", "show"},
+	}, cs.lagCommand(), cs.alterGroupCommand(), cs.seekCommand(), cs.redriveCommand(), cs.removeGroupCommand(), cs.restoreGroupsCommand())
+	return cmd
+}
+
+// withGroup wraps a command whose first argument is a group and whose others are topics.
+func (cs *commands) withGroup(do func(ctx context.Context, c *trunkline.Client, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		return cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+			args[0] = group.FromTyped(args[0])
+			return meantGroup(ctx, c, args[0], do(ctx, c, args))
+		})(cmd, args[1:]) // connected compares them with the names of topics
+	}
+}
+
+// meantGroup adds to the error of a group that does not exist the one that was probably meant.
+func meantGroup(ctx context.Context, c *trunkline.Client, name string, err error) error {
+	server, ok := errors.AsType[*trunkline.ServerError](err)
+	if !ok || server.Code != errcode.UnknownGroup {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, shell.CompletionPatience)
+	defer cancel()
+	names, _ := lookup.GroupNames(ctx, c) // without the names there is no advice, but the error is still reported
+	if near := typo.Nearest(name, names, len(name)/3); near != "" && near != name {
+		return fmt.Errorf("%w; did you mean %s?", err, near)
+	}
+	return err
+}
+
+const groupSettingsHelp = `  share               How members share the work: partitions, each of which belongs to one member, or records, each of
+                      which goes to any queue subscription. Cannot be altered. Default: partitions.
+  start               Where the group begins in topics that exist when it first reads them: earliest or latest.
+                      Default: earliest.
+  inactive_threshold  Time without members after which the group is deleted, such as 7d. Default: -1, never.
+
+With share=records:
+
+  ack                 A record is done when it was sent: none; or when a member acknowledges it: explicit. Default: none.
+  max_ack_pending     Records that may be in flight. Default: 1000.
+  filter              Subjects or patterns, such as sensors.*.temp,lights. Only their records are delivered, from a topic
+                      that records subjects. Default: all.
+
+With ack=explicit:
+
+  ack_wait            Time for the acknowledgement, after which the record is delivered again. Default: 30s.
+  backoff             Times that replace ack_wait, such as 1s,10s,1m. Default: none.
+  max_deliver         A record that fails after so many deliveries is given up. Default: -1, without limit.
+  dead_letter         Topic for records that are given up. Default: none.
+  order               With key, the records of each key keep their order. Default: none.
+`
+
+func (cs *commands) createGroupCommand() *cobra.Command {
+	var list []string
+	var settings map[string]string
+	create := &cobra.Command{
+		Use: "create NAME [--set key=value]…", Short: "Create a group", Args: shell.OnlyName, DisableFlagsInUseLine: true,
+		Long: "Create a group. This is only necessary for other settings than the defaults. --set accepts these settings:\n\n" + groupSettingsHelp,
+		Example: "  trunkline group create audit --set start=latest\n" +
+			"  trunkline group create orders:workers --set share=records --set ack=explicit",
+		PreRunE: func(*cobra.Command, []string) (err error) {
+			settings, err = shell.ReadSettings(list)
+			return err
+		},
+		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			if err := c.CreateGroup(ctx, args[0], settings); err != nil {
+				return err
+			}
+			if cs.shell.JSON {
+				return cs.describeGroup(ctx, c, args)
+			}
+			_, err := fmt.Fprintf(cs.shell.Out, "created %s\n", args[0])
+			return err
+		}),
+	}
+	create.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`, as listed above; may repeat")
+	return create
+}
+
+func (cs *commands) alterGroupCommand() *cobra.Command {
+	var list []string
+	var settings map[string]string
+	alter := &cobra.Command{
+		Use: "alter NAME --set key=value…", Short: "Change settings", Args: shell.OnlyName, ValidArgsFunction: cs.shell.CompleteGroups, DisableFlagsInUseLine: true,
+		Long:    "Change settings of a group:\n\n" + groupSettingsHelp,
+		Example: "  trunkline group alter audit --set inactive_threshold=7d",
+		PreRunE: func(*cobra.Command, []string) (err error) {
+			if len(list) == 0 {
+				return shell.Usage("name what to change with --set key=value")
+			}
+			settings, err = shell.ReadSettings(list)
+			return err
+		},
+		RunE: cs.withGroup(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			if err := c.AlterGroup(ctx, args[0], settings); err != nil {
+				return err
+			}
+			return cs.describeGroup(ctx, c, args)
+		}),
+	}
+	alter.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`, as listed above; may repeat")
+	return alter
+}
+
+func (cs *commands) listGroups(ctx context.Context, c *trunkline.Client, _ []string) error {
+	groups, err := c.Groups(ctx)
+	if err != nil {
+		return err
+	}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(map[string][]trunkline.Group{"groups": append([]trunkline.Group{}, groups...)})
+	}
+	w := cs.shell.Table()
+	w.Row("GROUP", "MEMBERS", "PARTITIONS", "LAG")
+	for _, g := range groups {
+		w.Row(group.Display(g.Name), strconv.Itoa(g.Members), strconv.Itoa(g.Partitions), partialLag(humanize.Comma, g.Lag, g.UnknownPartitions))
+	}
+	return w.Flush()
+}
+
+func (cs *commands) describeGroup(ctx context.Context, c *trunkline.Client, args []string) error {
+	g, err := c.GroupInfo(ctx, args[0])
+	if err != nil {
+		return err
+	}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(g)
+	}
+	at := ""
+	if g.Broker != nil {
+		at = fmt.Sprintf(", run by broker %d, the leader of %s", *g.Broker, g.Home)
+	}
+	fmt.Fprintf(cs.shell.Out, "group %s, id %s%s\n", group.Display(g.Name), g.ID, at)
+	settings := cs.shell.Table()
+	for _, key := range slices.Sorted(maps.Keys(g.Settings)) {
+		settings.Row("  "+key, shell.ShowSetting(key, g.Settings[key]))
+	}
+	if err := settings.Flush(); err != nil {
+		return err
+	}
+	state := ""
+	if g.Members > 0 && !g.Settled {
+		state = "; partitions are moving to other members"
+	}
+	oldest := ""
+	if lag, err := c.GroupLag(ctx, g.Name); err == nil { // the rest is useful without it
+		oldest = oldestOf(lag)
+	}
+	fmt.Fprintf(cs.shell.Out, "members: %d, partitions: %d, lag: %s%s%s\n", g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions), oldest, state)
+	if r := g.Records; r != nil {
+		fmt.Fprintf(cs.shell.Out, "records: %d in flight, %d delayed, %d given up, at most %d lost\n", r.InFlight, r.Delayed, r.GivenUp, r.Lost)
+		if r.DeadLetterError != "" {
+			fmt.Fprintf(cs.shell.Out, "dead letters cannot be stored: %s\n", r.DeadLetterError)
+		}
+		if !r.PausedUntil.IsZero() {
+			fmt.Fprintf(cs.shell.Out, "paused until %s\n", r.PausedUntil.Format(time.RFC3339))
+		}
+	}
+	if k := g.Kafka; k != nil {
+		fmt.Fprintf(cs.shell.Out, "Kafka's protocol: %s, type %s, assignor %s\n", k.State, words.Name(k.ProtocolType), words.Name(k.Protocol))
+	}
+	return cs.printMembers(g.MemberList)
+}
+
+func (cs *commands) printMembers(all []trunkline.GroupMember) error {
+	if len(all) == 0 {
+		return nil
+	}
+	w := cs.shell.Table()
+	w.Row("  MEMBER", "STATE", "PARTITIONS", "TOPICS", "ADDRESS", "CLIENT", "LAST COMMIT")
+	for _, m := range all {
+		state, commit := "connected", "none"
+		if !m.Connected {
+			state = "away" // it may return within its session
+		}
+		if !m.LastCommit.IsZero() {
+			commit = words.Age(m.IdleSeconds) + " ago"
+		} else if m.IdleSeconds == 0 && m.Address != "" { // it has joined an earlier coordinator
+			commit = "unknown"
+		}
+		w.Row("  "+m.ID, state, strconv.Itoa(m.Partitions), strings.Join(m.Topics, " "), cmp.Or(m.Address, "-"), words.Name(m.ClientName), commit)
+	}
+	return w.Flush()
+}
+
+func (cs *commands) redriveCommand() *cobra.Command {
+	var dryRun bool
+	cmd := &cobra.Command{
+		Use: "redrive NAME [--dry-run]", Short: "Deliver failed records again", Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteGroups,
+		SuggestFor: []string{"retry"}, Example: "  trunkline group redrive mails:senders --dry-run",
+	}
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the effect without changing anything")
+	cmd.DisableFlagsInUseLine = true
+	cmd.Long = "Deliver the records again that the group has given up and stored as dead letters. Only this group receives them. Each dead\n" +
+		"letter counts once."
+	cmd.RunE = cs.withGroup(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		done, err := c.RedriveGroup(ctx, args[0], dryRun)
+		if err != nil {
+			return err
+		}
+		if cs.shell.JSON {
+			return cs.shell.PrintJSON(done)
+		}
+		text := "%s receives %s again\n"
+		if dryRun {
+			text = "%s would receive %s again\n"
+		}
+		fmt.Fprintf(cs.shell.Out, text, done.Group, words.Records(int64(done.Records)))
+		if done.Deleted > 0 {
+			cs.shell.Note("trunkline: records whose topic was deleted: %d; their dead letters wait until it exists again, "+
+				"and both you and the group's owner may consume the topic with the letters", done.Deleted)
+		}
+		return nil
+	})
+	return cmd
+}
+
+// noteActive says that a command would be refused because the group has members.
+func (cs *commands) noteActive(g *trunkline.GroupInfo, force bool) {
+	if g.Members > 0 && !force {
+		cs.shell.Note("trunkline: members of %s: %d; without --dry-run this would be refused: %s", g.Name, g.Members, shell.FixActive)
+	}
+}
+
+func (cs *commands) restoreGroupsCommand() *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use: "restore [--yes]", Short: "Restore all groups after their log was damaged", Args: shell.ArgCount(0, 0), SuggestFor: []string{"recover"},
+		Example: "  trunkline group restore",
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Long = "Give up the partitions of the internal topic __groups that the server cannot read. Their groups continue at positions\n" +
+		"of up to half a minute before the damage, so members process the last records again. If all groups are in service, this\n" +
+		"is refused."
+	cmd.RunE = cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+		if err := cs.shell.Confirm(ctx, yes, "Give up the unreadable logs of groups and continue at older positions?"); err != nil {
+			return err
+		}
+		groups, err := c.RestoreGroups(ctx)
+		if err != nil {
+			return err
+		}
+		if cs.shell.JSON {
+			return cs.shell.PrintJSON(map[string][]trunkline.RestoredGroup{"groups": append([]trunkline.RestoredGroup{}, groups...)})
+		}
+		w := cs.shell.Table()
+		w.Row("GROUP", "PARTITIONS", "LAG")
+		for _, g := range groups {
+			w.Row(g.Name, strconv.Itoa(g.Partitions), humanize.Comma(g.Lag))
+		}
+		return w.Flush()
+	})
+	return cmd
+}

@@ -1,0 +1,19 @@
+// Package recordcmd contains the commands that publish and read records.
+package recordcmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
+)
+
+type commands struct {
+	shell        *shell.Shell
+	hasNotedLive bool // the note about live subjects was printed
+}
+
+// Commands returns pub, sub, get and request.
+func Commands(sh *shell.Shell) []*cobra.Command {
+	cs := &commands{shell: sh}
+	return []*cobra.Command{cs.pubCommand(), cs.subCommand(), cs.getCommand(), cs.requestCommand()}
+}

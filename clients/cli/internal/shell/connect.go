@@ -1,0 +1,164 @@
+package shell
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/target"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// Connected wraps a command that needs a client. It connects before the command and closes the client after it. The
+// client does not retry, because the user decides whether to run a command again.
+func (sh *Shell) Connected(do func(ctx context.Context, c *trunkline.Client, args []string) error) func(*cobra.Command, []string) error {
+	return sh.Dialled(do, trunkline.WithoutRetry())
+}
+
+// Dialled is connected with options of the client's.
+func (sh *Shell) Dialled(do func(ctx context.Context, c *trunkline.Client, args []string) error, opts ...trunkline.Option) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		if err := sh.Resolve(cmd.Context()); err != nil {
+			return err
+		}
+		c, err := Dial(cmd.Context(), sh.Target, append([]trunkline.Option{trunkline.WithHooks(trunkline.Hooks{Refused: sh.reportRefusal})}, opts...)...)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		for name, refusal := range sh.ifMissing {
+			if _, err := c.TopicInfo(cmd.Context(), name); errors.Is(err, trunkline.ErrNotFound) {
+				return refusal
+			} else if err != nil {
+				return err
+			}
+		}
+		return meantTopic(cmd.Context(), c, args, do(cmd.Context(), c, args))
+	}
+}
+
+// Resolve sets the target and starts the command. It may ask for a password.
+func (sh *Shell) Resolve(ctx context.Context) (err error) {
+	if sh.Target, err = sh.Server.Resolve(sh.Env, sh.Prompt(ctx)); err != nil {
+		return AsUsage(err)
+	}
+	sh.Begin()
+	return nil
+}
+
+// reportRefusal prints why the client cannot open a further connection. The client keeps trying.
+func (sh *Shell) reportRefusal(err error) { sh.Complain(fmt.Errorf("%w; trying again", err), 0) }
+
+// SilentAdvice returns more advice for a server that has accepted the connection but sent no greeting, or else "".
+func SilentAdvice(err error) string {
+	if _, unreached := errors.AsType[*net.OpError](err); unreached || !errors.Is(err, context.DeadlineExceeded) {
+		return ""
+	}
+	return "; a server with tls.handshake_first needs --tls-first, and the port for Kafka's clients does not serve this program"
+}
+
+// Dial tries for ConnectPatience: the server may be starting, or busy with logins.
+func Dial(ctx context.Context, to *target.Target, opts ...trunkline.Option) (*trunkline.Client, error) {
+	limit, cancel := context.WithTimeout(ctx, ConnectPatience)
+	defer cancel()
+	var first error
+	for patience := greetingPatience; ; patience = ConnectPatience {
+		try, end := context.WithTimeout(limit, patience)
+		c, err := to.Dial(try, opts...)
+		silent := try.Err() != nil && limit.Err() == nil
+		end()
+		_, untrusted := errors.AsType[*trunkline.TLSError](err)
+		switch {
+		case err == nil:
+			return c, nil
+		case silent:
+			if at := HTTPPort(limit, to); at != "" {
+				return nil, &connectError{fmt.Errorf("%s is a server's HTTP port; %s", at, ClientPort(at))}
+			}
+			continue
+		case errors.Is(err, trunkline.ErrInvalid):
+			return nil, AsUsage(err)
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case errors.Is(err, errcode.Of(errcode.LimitExceeded)):
+		case untrusted, !errors.Is(err, trunkline.ErrConnect) && limit.Err() == nil:
+			return nil, &connectError{err}
+		case !errors.Is(err, trunkline.ErrConnect): // our own deadline
+			err = fmt.Errorf("%w within %v", trunkline.ErrConnect, ConnectPatience)
+		}
+		if timeout, ok := errors.AsType[net.Error](err); first == nil || limit.Err() == nil && !(ok && timeout.Timeout()) {
+			first = err // the last error is only the effect of our own deadline
+		}
+		select {
+		case <-time.After(ConnectPause):
+		case <-limit.Done():
+			if ctx.Err() != nil {
+				return nil, context.Cause(ctx)
+			}
+			if errors.Is(first, errcode.Of(errcode.LimitExceeded)) {
+				return nil, &connectError{first}
+			}
+			return nil, &connectError{fmt.Errorf("%w; start a server, or name another with -s%s", first, SilentAdvice(first))}
+		}
+	}
+}
+
+// ConnectionHooks reports the end and the return of connections whose purpose begins with a word, and where the command
+// continues then. The client's own connection counts only if the word is empty.
+func (sh *Shell) ConnectionHooks(word, where string) trunkline.Hooks {
+	var lost atomic.Bool
+	return trunkline.Hooks{
+		Refused: sh.reportRefusal,
+		Disconnected: func(d trunkline.Disconnected) {
+			if strings.HasPrefix(d.Purpose, word) && (!lost.Swap(true) || word != "") {
+				sh.Complain(fmt.Errorf("connection to %s ended: %w; connecting again", d.Address, d.Err), 0)
+			}
+		},
+		Connected: func(c trunkline.Connected) {
+			if strings.HasPrefix(c.Purpose, word) && lost.CompareAndSwap(true, false) {
+				fmt.Fprintf(sh.Stderr, "trunkline: connected to %s again, going on %s\n", c.Address, where)
+			}
+		},
+	}
+}
+
+// HTTPPort returns the first address of a target that answers HTTP, or "". An HTTP server waits for a request and sends no
+// greeting.
+func HTTPPort(ctx context.Context, to *target.Target) string {
+	ctx, cancel := context.WithTimeout(ctx, greetingPatience)
+	defer cancel()
+	all, _ := to.Addresses() // the client has accepted them
+	for _, at := range all {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+at+"/livez", nil)
+		if err != nil {
+			continue
+		}
+		request.Close = true
+		answer, err := http.DefaultClient.Do(request)
+		if err != nil {
+			continue
+		}
+		text, _ := io.ReadAll(io.LimitReader(answer.Body, 4)) // cut short, it is not ours
+		answer.Body.Close()
+		if string(text) == "ok\n" {
+			return at
+		}
+	}
+	return ""
+}
+
+// ClientPort is the advice if the HTTP port was given instead of the client port.
+func ClientPort(at string) string {
+	host, _, _ := net.SplitHostPort(at) // it was connected to
+	return "name the one for clients with -s, " + net.JoinHostPort(host, strconv.Itoa(trunkline.DefaultPort)) + " unless its ready line says otherwise"
+}

@@ -1,0 +1,135 @@
+package topiccmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+)
+
+func (cs *commands) trimCommand() *cobra.Command {
+	var f shell.DestroyFlags
+	cmd := &cobra.Command{
+		Use: "trim TOPIC/PARTITION@POSITION [--dry-run] [--yes]", Short: "Delete the records of a partition before a position", Args: shell.ArgCount(1, 1),
+		ValidArgsFunction: cs.shell.CompleteTopics,
+	}
+	f.Declare(cmd)
+	cmd.Long = "Delete the records of a partition before a position, permanently. " + shell.AsksHelp
+	var addr address.Address
+	cmd.PreRunE = func(_ *cobra.Command, args []string) (err error) {
+		if addr, err = shell.CheckAddress(args[0], (*address.Address).ForRead); err != nil {
+			return err
+		}
+		if addr.Partition == partition.None || addr.Position.Kind == address.None {
+			return shell.Usage("%q lacks a partition or a position; write TOPIC/PARTITION@POSITION, such as orders/0@100", args[0])
+		}
+		return nil
+	}
+	cmd.RunE = cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		return cs.trimTopic(ctx, c, addr, f)
+	})
+	return cmd
+}
+
+func (cs *commands) removeCommand() *cobra.Command {
+	var f shell.DestroyFlags
+	cmd := &cobra.Command{
+		Use: "rm NAME [--dry-run] [--yes]", Short: "Delete a topic and its records", Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteTopics,
+		SuggestFor: []string{"delete", "remove"},
+	}
+	f.Declare(cmd)
+	cmd.Long = "Delete a topic and its records, permanently. " + shell.AsksHelp
+	cmd.RunE = cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		return cs.deleteTopic(ctx, c, args[0], f)
+	})
+	return cmd
+}
+
+// lossJSON is the output of --dry-run --json.
+type lossJSON struct {
+	DryRun   bool   `json:"dry_run"`
+	Topic    string `json:"topic"`
+	LogStart string `json:"log_start,omitempty"` // the first record that would be left
+	Records  int64  `json:"records"`
+	Bytes    *int64 `json:"bytes,omitempty"`
+}
+
+func (cs *commands) trimTopic(ctx context.Context, c *trunkline.Client, addr address.Address, f shell.DestroyFlags) error {
+	if f.DryRun {
+		return cs.dryTrim(ctx, c, addr)
+	}
+	if err := cs.shell.Confirm(ctx, f.Yes, fmt.Sprintf("Remove the records below %s for good?", addr)); err != nil {
+		return err
+	}
+	start, err := c.TrimTopic(ctx, addr.String())
+	if err != nil {
+		return err
+	}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(map[string]string{"log_start": start})
+	}
+	_, err = fmt.Fprintf(cs.shell.Out, "%s is the first record now\n", start)
+	return err
+}
+
+// dryTrim finds out where a trim would end.
+func (cs *commands) dryTrim(ctx context.Context, c *trunkline.Client, addr address.Address) error {
+	topic, err := c.TopicInfo(ctx, string(addr.Topic))
+	if err != nil {
+		return err
+	}
+	part, err := lookup.Partition(topic, addr.Partition)
+	if err != nil {
+		return err
+	}
+	start, err := lookup.Offset(ctx, c, addr, part)
+	if err != nil {
+		return err
+	}
+	loss := lossJSON{DryRun: true, Topic: topic.Name, LogStart: fmt.Sprintf("%s/%d@%d", topic.Name, addr.Partition, start), Records: int64(start - part.Start)}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(loss)
+	}
+	_, err = fmt.Fprintf(cs.shell.Out, "%s would be the first record; records that would be lost: %d\n", loss.LogStart, loss.Records)
+	return err
+}
+
+func (cs *commands) deleteTopic(ctx context.Context, c *trunkline.Client, name string, f shell.DestroyFlags) error {
+	if f.DryRun {
+		return cs.dryDelete(ctx, c, name)
+	}
+	if err := cs.shell.Confirm(ctx, f.Yes, "Delete the topic "+name+" and all its records?"); err != nil {
+		return err
+	}
+	if err := c.DeleteTopic(ctx, name); err != nil {
+		return err
+	}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(trunkline.Topic{Name: name})
+	}
+	_, err := fmt.Fprintf(cs.shell.Out, "deleted %s\n", name)
+	return err
+}
+
+// dryDelete prints the content of a topic without deleting it.
+func (cs *commands) dryDelete(ctx context.Context, c *trunkline.Client, name string) error {
+	t, err := c.TopicInfo(ctx, name)
+	if err != nil {
+		return err
+	}
+	records, bytes := held(t)
+	loss := lossJSON{DryRun: true, Topic: name, Records: records, Bytes: &bytes}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(loss)
+	}
+	_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; partitions: %d, records that would be lost: %d, %s\n",
+		name, len(t.Partitions), loss.Records, humanize.IBytes(uint64(bytes)))
+	return err
+}

@@ -1,0 +1,70 @@
+package topiccmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/timestamp"
+)
+
+func (cs *commands) offsetsCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "offsets TOPIC[/PARTITION][@POSITION]", Short: "Print the offsets for a time or another position",
+		Long: "Print the offset for a position in each partition, and the time of the record there. For a time it is the first\n" +
+			"record that is not older. Without a position it is the end of the log.",
+		Example: "  trunkline topic offsets orders@2026-12-01\n  trunkline topic offsets orders/0@1h",
+		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteTopics, SuggestFor: []string{"offset"},
+	}
+	var addr address.Address
+	cmd.PreRunE = func(_ *cobra.Command, args []string) (err error) {
+		if addr, err = shell.CheckAddress(args[0], (*address.Address).ForRead); err == nil {
+			err = shell.CheckStored(&addr)
+		}
+		return err
+	}
+	cmd.RunE = cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error { return cs.showOffsets(ctx, c, addr) })
+	return cmd
+}
+
+// offsetsJSON is the protocol's answer to OFFSETS.
+type offsetsJSON struct {
+	Topic      string                      `json:"topic"`
+	Partitions []trunkline.PartitionOffset `json:"partitions"`
+}
+
+func (cs *commands) showOffsets(ctx context.Context, c *trunkline.Client, addr address.Address) error {
+	list, err := c.Offsets(ctx, addr.String())
+	if err != nil {
+		return err
+	}
+	for _, at := range list {
+		if at.Error != "" && err == nil {
+			err = &trunkline.ServerError{Code: at.Error, Text: fmt.Sprintf("%s/%d%s stands for no offset: the partition has the offsets %d to %d",
+				addr.Topic, at.Partition, addr.Position, at.LogStart, at.HighWatermark)}
+		}
+	}
+	if cs.shell.JSON {
+		return errors.Join(cs.shell.PrintJSON(offsetsJSON{string(addr.Topic), list}), err)
+	}
+	w := cs.shell.Table()
+	w.Row("PARTITION", "OFFSET", "TIME OF ITS RECORD", "LOG START", "HIGH WATERMARK")
+	number := func(o trunkline.Offset) string { return strconv.FormatInt(int64(o), 10) }
+	for _, at := range list {
+		offset, when := number(at.Offset), "none"
+		if at.Error != "" {
+			offset = string(at.Error)
+		}
+		if at.Timestamp != nil {
+			when = timestamp.Milli(at.Timestamp.UnixMilli()).String()
+		}
+		w.Row(strconv.Itoa(int(at.Partition)), offset, when, number(at.LogStart), number(at.HighWatermark))
+	}
+	return errors.Join(w.Flush(), err)
+}

@@ -1,0 +1,271 @@
+// Package topiccmd contains the commands that show and change topics.
+package topiccmd
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
+)
+
+type commands struct{ shell *shell.Shell }
+
+// Command returns trunkline topic with its subcommands.
+func Command(sh *shell.Shell) *cobra.Command {
+	cs := &commands{shell: sh}
+	topic := shell.Parent("topic", "Create, list, show, change, copy, trim, compact and delete topics")
+	var config trunkline.TopicConfig
+	var settings []string
+	var store string
+	var replicas int
+	create := &cobra.Command{
+		Use:   "create NAME [--partitions N] [--replicas N] [--storage NAME] [--set key=value]…",
+		Short: "Create a topic",
+		Long:  "Create a topic. --set accepts these settings:\n\n" + topicsetting.Help(100),
+		Args:  shell.OnlyName,
+		PreRunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if cmd.Flags().Changed("partitions") && config.Partitions < 1 {
+				return fmt.Errorf("--partitions %d is less than 1", config.Partitions)
+			}
+			if cmd.Flags().Changed("storage") {
+				settings = append(settings, "storage="+store)
+			}
+			if settings, err = addReplicas(cmd, settings, replicas); err != nil {
+				return err
+			}
+			config.Settings, err = shell.ReadSettings(settings)
+			return err
+		},
+		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			return cs.createTopic(ctx, c, args[0], config)
+		}),
+	}
+	create.Flags().IntVar(&config.Partitions, "partitions", 0, "number of partitions, `N`; default is the server's")
+	create.Flags().IntVar(&replicas, "replicas", 0, "`N` copies of each partition; default is 3 with three or more brokers, otherwise 1")
+	create.Flags().StringVar(&store, "storage", "", "the store `NAME`: filelog, memory or archive; cannot be changed later; default is filelog")
+	create.Flags().StringArrayVar(&settings, "set", nil, "a setting, `key=value`, as listed above; may repeat")
+	completeSetFlag(create, true)
+	create.DisableFlagsInUseLine = true
+	topic.AddCommand(create, cs.alterCommand(), cs.trimCommand(), cs.compactCommand(), cs.removeCommand(), cs.offsetsCommand(), cs.copyCommand(), &cobra.Command{
+		Use: "ls", Short: "List topics", Args: shell.ArgCount(0, 0), RunE: cs.shell.Connected(cs.listTopics),
+	}, &cobra.Command{
+		Use: "info NAME", Short: "Show a topic and its partitions", Args: shell.ArgCount(1, 1), RunE: cs.shell.Connected(cs.describeTopic),
+		ValidArgsFunction: cs.shell.CompleteTopics, SuggestFor: []string{"describe", "show"},
+	})
+	return topic
+}
+
+func (cs *commands) alterCommand() *cobra.Command {
+	var list []string
+	var settings map[string]string
+	var partitions, replicas int
+	alter := &cobra.Command{
+		Use:               "alter NAME [--partitions N] [--replicas N] [--set key=value]…",
+		Short:             "Change settings, or add partitions or replicas",
+		Args:              shell.OnlyName,
+		ValidArgsFunction: cs.shell.CompleteTopics,
+		PreRunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if cmd.Flags().Changed("partitions") {
+				list = append(list, "partitions="+strconv.Itoa(partitions))
+			}
+			if list, err = addReplicas(cmd, list, replicas); err != nil {
+				return err
+			}
+			if len(list) == 0 {
+				return shell.Usage("name what to change with --set key=value or --partitions N")
+			}
+			settings, err = shell.ReadSettings(list)
+			return err
+		},
+		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			if err := c.AlterTopic(ctx, args[0], settings); err != nil {
+				return err
+			}
+			if args[0] == clustercmd.GroupsTopic { // TOPIC INFO does not describe it
+				return cs.printGroupsMinInSync(settings["min.insync"])
+			}
+			return cs.describeTopic(ctx, c, args)
+		}),
+	}
+	alter.Flags().IntVar(&partitions, "partitions", 0, "grow the topic to `N` partitions")
+	alter.Flags().IntVar(&replicas, "replicas", 0, "grow the topic to `N` copies of each partition")
+	alter.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`; may repeat")
+	completeSetFlag(alter, false)
+	alter.DisableFlagsInUseLine = true
+	return alter
+}
+
+func (cs *commands) printGroupsMinInSync(value string) error {
+	if cs.shell.JSON {
+		n, _ := strconv.Atoi(value) // the server has accepted it
+		return cs.shell.PrintJSON(map[string]any{"name": clustercmd.GroupsTopic, "settings": map[string]int{"min.insync": n}})
+	}
+	_, err := fmt.Fprintf(cs.shell.Out, "%s has min.insync=%s\n", clustercmd.GroupsTopic, value)
+	return err
+}
+
+// addReplicas appends the value of --replicas to settings, if the flag was given.
+func addReplicas(cmd *cobra.Command, settings []string, replicas int) ([]string, error) {
+	switch {
+	case !cmd.Flags().Changed("replicas"):
+		return settings, nil
+	case replicas < 1:
+		return nil, fmt.Errorf("--replicas %d is less than 1", replicas)
+	}
+	return append(settings, "replicas="+strconv.Itoa(replicas)), nil
+}
+
+// completeSetFlag completes the key of --set. If fixed is false, it leaves out the settings that cannot be changed.
+func completeSetFlag(cmd *cobra.Command, fixed bool) {
+	_ = cmd.RegisterFlagCompletionFunc("set", func(_ *cobra.Command, _ []string, begun string) (keys []cobra.Completion, _ cobra.ShellCompDirective) {
+		for _, s := range topicsetting.All() {
+			if strings.HasPrefix(s.Key, begun) && (fixed || !s.Fixed) {
+				keys = append(keys, cobra.CompletionWithDesc(s.Key+"=", s.Effect))
+			}
+		}
+		return keys, cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
+	}) // it fails only for a flag that does not exist
+}
+
+func (cs *commands) createTopic(ctx context.Context, c *trunkline.Client, name string, config trunkline.TopicConfig) error {
+	if err := c.CreateTopic(ctx, name, config); err != nil {
+		return err
+	}
+	t, err := c.TopicInfo(ctx, name)
+	if err != nil {
+		return err
+	}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(t)
+	}
+	_, err = fmt.Fprintf(cs.shell.Out, "created %s, partitions: %d\n", t.Name, len(t.Partitions))
+	return err
+}
+
+func (cs *commands) listTopics(ctx context.Context, c *trunkline.Client, _ []string) error {
+	topics, err := c.Topics(ctx)
+	if err != nil {
+		return err
+	}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(map[string][]trunkline.Topic{"topics": append([]trunkline.Topic{}, topics...)})
+	}
+	w := cs.shell.Table()
+	head := []string{"TOPIC", "PARTITIONS", "RECORDS", "SIZE"}
+	replicated := slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return lookup.CountReplicas(&t) > 1 })
+	if replicated {
+		head = append(head, "REPLICAS")
+	}
+	offline := slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return countOffline(&t) > 0 })
+	if offline {
+		head = append(head, "OFFLINE PARTITIONS")
+	}
+	w.Row(head...)
+	for _, t := range topics {
+		if t.Error != "" {
+			w.Row(t.Name, string(t.Error))
+			continue
+		}
+		if !slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Log != nil || p.Error != "" }) { // an older server's
+			w.Row(t.Name, strconv.Itoa(len(t.Partitions)))
+			continue
+		}
+		records, size := held(&t)
+		row := []string{t.Name, strconv.Itoa(len(t.Partitions)), humanize.Comma(records), humanize.IBytes(uint64(size))}
+		if replicated {
+			row = append(row, strconv.Itoa(lookup.CountReplicas(&t)))
+		}
+		if offline { // the numbers of records and bytes in them can be old
+			row = append(row, strconv.Itoa(countOffline(&t)))
+		}
+		w.Row(row...)
+	}
+	return w.Flush()
+}
+
+func countOffline(t *trunkline.Topic) (n int) {
+	for i := range t.Partitions {
+		if lookup.IsOffline(&t.Partitions[i]) {
+			n++
+		}
+	}
+	return n
+}
+
+// held is how many records a topic holds, and how many bytes, as far as its partitions say so.
+func held(t *trunkline.Topic) (records, size int64) {
+	for _, p := range t.Partitions {
+		if p.Log != nil {
+			records += int64(p.HighWatermark - p.Start)
+			size += p.Bytes
+		}
+	}
+	return records, size
+}
+
+func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args []string) error {
+	t, err := c.TopicInfo(ctx, args[0])
+	if err != nil {
+		return err
+	}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(t)
+	}
+	fmt.Fprintf(cs.shell.Out, "topic %s, id %s\n", t.Name, t.ID)
+	settings := cs.shell.Table()
+	for _, key := range slices.Sorted(maps.Keys(t.Settings)) {
+		settings.Row("  "+key, shell.ShowSetting(key, t.Settings[key]))
+	}
+	if len(t.Ignored) > 0 {
+		settings.Row("  ignored", strings.Join(t.Ignored, ", "))
+	}
+	if err := settings.Flush(); err != nil {
+		return err
+	}
+	w := tabwriter.NewWriter(cs.shell.Out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	head, replicated := "LEADER", lookup.CountReplicas(t) > 1
+	if replicated {
+		head += "\tEPOCH\tREPLICAS\tIN SYNC"
+	}
+	tail := ""
+	if slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Cleaning != nil }) {
+		tail = "DIRTY BYTES\tCLEANER\t"
+	}
+	fmt.Fprintln(w, "PARTITION\t"+head+"\tLOG START\tHIGH WATERMARK\tLOG END\tBYTES\tSEGMENTS\t"+tail)
+	for _, p := range t.Partitions {
+		brokers := words.Brokers([]int32{p.Leader})
+		if replicated {
+			brokers += fmt.Sprintf("\t%d\t%s\t%s", p.Epoch, words.Brokers(p.Replicas), words.Brokers(p.ISR))
+		}
+		if p.Log == nil || p.Error != "" { // the extent of a partition that is offline can be old
+			fmt.Fprintf(w, "%d\t%s\t%s\t\t\t\t\t\n", p.Partition, brokers, p.Error)
+			continue
+		}
+		fmt.Fprintf(w, "%d\t%s\t%d\t%d\t%d\t%d\t%d\t", p.Partition, brokers, p.Start, p.HighWatermark, p.End, p.Bytes, p.Segments)
+		if p.Cleaning != nil {
+			fmt.Fprintf(w, "%d\t%s\t", p.Cleaning.DirtyBytes, p.Cleaning.State)
+		}
+		fmt.Fprintln(w)
+	}
+	err = w.Flush()
+	if failure := cleaningFailure(t); failure != nil {
+		cs.shell.Note("%v", failure)
+	}
+	for _, note := range clustercmd.ReplicaNotes(ctx, c, t) {
+		cs.shell.Note("%s", note)
+	}
+	return err
+}
