@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	metadatapb "github.com/trunkline-mq/trunkline/protocol/pluginpb/metadata/v1"
 )
@@ -73,7 +74,7 @@ func (c *Client) Describe(ctx context.Context) (metadata.Description, error) {
 	}
 	var warnings metadata.Warnings
 	for i, w := range resp.GetWarnings()[:min(len(resp.GetWarnings()), len(warnings))] {
-		warnings[i] = metadata.Warning{What: bounded(w.GetWhat()), Fix: bounded(w.GetFix()), ReadOnly: w.GetReadOnly()}
+		warnings[i] = metadata.Warning{What: rpcerror.Bounded(w.GetWhat()), Fix: rpcerror.Bounded(w.GetFix()), ReadOnly: w.GetReadOnly()}
 	}
 	return metadata.Description{
 		Name: resp.GetName(), Version: resp.GetVersion(), Shared: resp.GetShared(), Successors: resp.GetSuccessors(),
@@ -156,10 +157,8 @@ func unknown(err error) error {
 	if errors.As(err, &conflict) {
 		return err
 	}
-	for _, id := range identities() {
-		if errors.Is(err, id.err) {
-			return err
-		}
+	if _, ok := contract.Match(err); ok {
+		return err
 	}
 	return fmt.Errorf("%w: %w", metadata.ErrUnknown, err)
 }

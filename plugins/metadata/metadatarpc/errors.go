@@ -6,97 +6,48 @@ import (
 	"fmt"
 	"strings"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
 const (
-	errorDomain    = "trunkline.metadata"
 	reasonConflict = "CONFLICT"
-	conflictKey    = "key" // in the ErrorInfo's metadata
-	// messageBytesMax bounds an error's text, both ways.
-	messageBytesMax = 1 << 10
+	conflictKey    = "key" // a field of that reason
 )
 
-// identity is an error of the contract as it travels.
-type identity struct {
-	err    error
-	reason string
-	code   codes.Code
-}
+var contract = rpcerror.Contract{Domain: "trunkline.metadata", Sentinels: []rpcerror.Sentinel{
+	{Err: metadata.ErrNotFound, Reason: "NOT_FOUND", Code: codes.NotFound},
+	{Err: metadata.ErrCompacted, Reason: "COMPACTED", Code: codes.OutOfRange},
+	{Err: metadata.ErrBadKey, Reason: "BAD_KEY", Code: codes.InvalidArgument},
+	{Err: metadata.ErrTooLarge, Reason: "TOO_LARGE", Code: codes.InvalidArgument},
+	{Err: metadata.ErrUnknown, Reason: "UNKNOWN", Code: codes.Unknown},
+	{Err: metadata.ErrUnavailable, Reason: "UNAVAILABLE", Code: codes.Unavailable},
+	{Err: metadata.ErrSessionLost, Reason: "SESSION_LOST", Code: codes.FailedPrecondition},
+}}
 
-func identities() [7]identity {
-	return [...]identity{
-		{metadata.ErrNotFound, "NOT_FOUND", codes.NotFound},
-		{metadata.ErrCompacted, "COMPACTED", codes.OutOfRange},
-		{metadata.ErrBadKey, "BAD_KEY", codes.InvalidArgument},
-		{metadata.ErrTooLarge, "TOO_LARGE", codes.InvalidArgument},
-		{metadata.ErrUnknown, "UNKNOWN", codes.Unknown},
-		{metadata.ErrUnavailable, "UNAVAILABLE", codes.Unavailable},
-		{metadata.ErrSessionLost, "SESSION_LOST", codes.FailedPrecondition},
-	}
-}
+var failures = rpcerror.Failures{Kind: "metadata", Deadline: ErrDeadline, Unavailable: ErrUnavailable, Other: ErrPlugin}
 
 func toStatus(err error) error {
-	text := bounded(err.Error())
+	text := rpcerror.Bounded(err.Error())
 	if conflict, ok := errors.AsType[*metadata.ConflictError](err); ok {
-		info := &errdetails.ErrorInfo{
-			Domain: errorDomain, Reason: reasonConflict, Metadata: map[string]string{conflictKey: conflict.Key},
-		}
-		return withInfo(codes.Aborted, text, info)
+		return contract.Status(codes.Aborted, reasonConflict, text, map[string]string{conflictKey: conflict.Key})
 	}
-	for _, id := range identities() {
-		if errors.Is(err, id.err) {
-			return withInfo(id.code, text, &errdetails.ErrorInfo{Domain: errorDomain, Reason: id.reason})
-		}
-	}
-	switch {
-	case errors.Is(err, context.Canceled):
-		return status.Error(codes.Canceled, text)
-	case errors.Is(err, context.DeadlineExceeded):
-		return status.Error(codes.DeadlineExceeded, text)
-	}
-	return status.Error(codes.Internal, text)
+	return contract.Encode(err, text)
 }
 
-func withInfo(code codes.Code, text string, info *errdetails.ErrorInfo) error {
-	st, err := status.New(code, text).WithDetails(info)
-	if err != nil {
-		return status.Error(codes.Internal, text)
-	}
-	return st.Err()
-}
-
-// fromStatus gives an error its identity back. ctx is the call's.
+// fromStatus gives an error its identity back. ctx is that of the call.
 func fromStatus(ctx context.Context, call string, err error) error {
 	st := status.Convert(err)
-	text := bounded(st.Message())
-	for _, d := range st.Details() {
-		info, ok := d.(*errdetails.ErrorInfo)
-		if !ok || info.GetDomain() != errorDomain {
-			continue
-		}
-		if info.GetReason() == reasonConflict {
-			return &metadata.ConflictError{Key: bounded(info.GetMetadata()[conflictKey])}
-		}
-		for _, id := range identities() {
-			if info.GetReason() == id.reason {
-				return again(id.err, text)
-			}
-		}
+	if fields, ok := contract.Fields(st, reasonConflict); ok {
+		return &metadata.ConflictError{Key: rpcerror.Bounded(fields[conflictKey])}
 	}
-	switch code := st.Code(); {
-	case code == codes.DeadlineExceeded:
-		return fmt.Errorf("%w: %s: %w", ErrDeadline, call, context.DeadlineExceeded)
-	case code == codes.Canceled && ctx.Err() != nil:
-		return fmt.Errorf("metadata plugin: %s: %w", call, ctx.Err())
-	case code == codes.Unavailable, code == codes.Canceled: // gRPC cancels calls of a connection that is closed
-		return fmt.Errorf("%w: %s: %s", ErrUnavailable, call, text)
+	if sentinel := contract.Decode(st); sentinel != nil {
+		return again(sentinel, rpcerror.Bounded(st.Message()))
 	}
-	return fmt.Errorf("%w: %s: %s: %s", ErrPlugin, call, st.Code(), text)
+	return failures.Classify(ctx, call, st)
 }
 
 // again wraps sentinel with the plugin's text, without the sentinel's own words.
@@ -107,17 +58,4 @@ func again(sentinel error, text string) error {
 		return sentinel
 	}
 	return fmt.Errorf("%w: %s", sentinel, text)
-}
-
-// bounded is text on one line, without control characters, and not longer than an error should be.
-func bounded(text string) string {
-	if len(text) > messageBytesMax {
-		text = text[:messageBytesMax]
-	}
-	return strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f || r == '\uFFFD' {
-			return '?'
-		}
-		return r
-	}, text)
 }

@@ -4,19 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
-	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/fixture"
+	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	metadatapb "github.com/trunkline-mq/trunkline/protocol/pluginpb/metadata/v1"
 )
@@ -91,21 +89,9 @@ func (l *liar) Renew(context.Context, *metadatapb.RenewRequest) (*metadatapb.Ren
 // connect serves srv's registration over a pipe; stop ends the server before the test does, and waits for its handlers.
 func connect(t *testing.T, register func(*grpc.Server)) (c *Client, stop func()) {
 	t.Helper()
-	lis := bufconn.Listen(1 << 16)
 	srv := grpc.NewServer(grpc.WaitForHandlers(true))
 	register(srv)
-	var wg sync.WaitGroup
-	wg.Go(func() { _ = srv.Serve(lis) })
-	conn, err := grpc.NewClient("passthrough:///pipe", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = conn.Close()
-		srv.Stop()
-		wg.Wait()
-	})
+	conn := fixture.Pipe(t, srv)
 	return NewClient(conn), srv.Stop
 }
 
@@ -306,7 +292,7 @@ func TestErrorsKeepTheirIdentity(t *testing.T) {
 	})
 	c, _ = connect(t, func(s *grpc.Server) { Register(s, failing{errors.New(strings.Repeat("disk\x1b on fire ", 1000))}) })
 	each(t, t.Context(), c, func(name string, err error) {
-		if !errors.Is(err, ErrPlugin) || len(err.Error()) > 2*messageBytesMax || strings.Contains(err.Error(), "\x1b") {
+		if !errors.Is(err, ErrPlugin) || len(err.Error()) > 2*rpcerror.TextBytesMax || strings.Contains(err.Error(), "\x1b") {
 			t.Errorf("%s: %.200q", name, err)
 		}
 	})

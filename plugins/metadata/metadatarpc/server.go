@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	metadatapb "github.com/trunkline-mq/trunkline/protocol/pluginpb/metadata/v1"
 )
@@ -49,7 +50,7 @@ func (s *service) Describe(ctx context.Context, _ *metadatapb.DescribeRequest) (
 		OperationsMax: int32(min(d.OperationsMax, math.MaxInt32)),
 	}
 	for _, w := range d.Warnings.All() {
-		resp.Warnings = append(resp.Warnings, &metadatapb.Warning{What: bounded(w.What), Fix: bounded(w.Fix), ReadOnly: w.ReadOnly})
+		resp.Warnings = append(resp.Warnings, &metadatapb.Warning{What: rpcerror.Bounded(w.What), Fix: rpcerror.Bounded(w.Fix), ReadOnly: w.ReadOnly})
 	}
 	return resp, nil
 }

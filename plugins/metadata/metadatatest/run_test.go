@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,10 +14,9 @@ import (
 
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/plugins/internal/fixture"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
@@ -109,21 +107,9 @@ func TestThroughPipe(t *testing.T) {
 
 // throughPipe is a client of impl over gRPC in memory.
 func throughPipe(t *testing.T, impl metadata.Store) metadata.Store {
-	lis := bufconn.Listen(1 << 16)
 	srv := grpc.NewServer(grpc.MaxRecvMsgSize(handshake.MessageBytesMax))
 	metadatarpc.Register(srv, impl)
-	var wg sync.WaitGroup
-	wg.Go(func() { _ = srv.Serve(lis) })
-	conn, err := grpc.NewClient("passthrough:///pipe", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = conn.Close()
-		srv.Stop()
-		wg.Wait()
-	})
+	conn := fixture.Pipe(t, srv)
 	return metadatarpc.NewClientTimeout(conn, patience)
 }
 
@@ -154,7 +140,7 @@ func TestKeysAreTakenOverFromEndedProcess(t *testing.T) {
 func TestSecondProcessIsToldToStopTheFirst(t *testing.T) {
 	p := startProcess(t, embedded.Name, embeddedConfig(t))
 	spec := p.spec
-	spec.RunDir, spec.OnUp, spec.OnDown = shortDir(t), nil, nil
+	spec.RunDir, spec.OnUp, spec.OnDown = fixture.RunDir(t), nil, nil
 	err := host.New(spec, host.Options{Logger: slog.New(slog.DiscardHandler)}).Start(t.Context())
 	var start *host.StartError
 	if !errors.As(err, &start) || !errors.Is(err, host.ErrExited) {
@@ -186,7 +172,7 @@ func startProcess(t *testing.T, name string, config []byte) *process {
 	t.Helper()
 	p := &process{changed: make(chan struct{})}
 	p.spec = host.Spec{
-		Kind: sdk.KindMetadata, Name: name, RunDir: shortDir(t),
+		Kind: sdk.KindMetadata, Name: name, RunDir: fixture.RunDir(t),
 		Command: []string{"/proc/self/exe", "plugin", name},
 		Config:  config,
 		OnUp: func(_ context.Context, inst *host.Instance) error {
@@ -199,20 +185,7 @@ func startProcess(t *testing.T, name string, config []byte) *process {
 	p.sup = host.New(p.spec, host.Options{
 		Logger: slog.New(slog.DiscardHandler), BackoffMax: 100 * time.Millisecond, StartTimeout: patience, HeartbeatTimeout: patience,
 	})
-	if err := p.sup.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := p.sup.Run(ctx); err != nil {
-			t.Errorf("run: %v", err)
-		}
-	})
-	t.Cleanup(func() {
-		cancel()
-		wg.Wait()
-	})
+	fixture.Supervise(t, p.sup)
 	return p
 }
 
@@ -267,15 +240,4 @@ func (p *process) Kill(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-}
-
-// shortDir is a directory whose path leaves room for a socket's name.
-func shortDir(t *testing.T) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("", "tl")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	return dir
 }

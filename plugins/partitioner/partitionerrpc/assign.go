@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	partitionerpb "github.com/trunkline-mq/trunkline/protocol/pluginpb/partitioner/v1"
@@ -65,7 +66,7 @@ func (c *Client) AssignWithin(ctx context.Context, limit time.Duration, r partit
 		return fmt.Errorf("%w: assign: %w", ErrDeadline, context.DeadlineExceeded)
 	}
 	if text := resp.GetError(); text != "" {
-		return fmt.Errorf("%w: assign: %s", ErrPlugin, bounded(text))
+		return fmt.Errorf("%w: assign: %s", ErrPlugin, rpcerror.Bounded(text))
 	}
 	if len(resp.GetPartitions()) != len(to) {
 		return fmt.Errorf("%w: assign: %d answers to %d keys", ErrBadAnswer, len(resp.GetPartitions()), len(to))

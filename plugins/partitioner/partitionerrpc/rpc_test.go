@@ -4,17 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/fixture"
+	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	partitionerpb "github.com/trunkline-mq/trunkline/protocol/pluginpb/partitioner/v1"
@@ -53,23 +51,11 @@ func connect(t *testing.T, impl partitioner.Partitioner) (c *Client, stop func()
 
 func connectRaw(t *testing.T, impl partitionerpb.PartitionerServer) (c *Client, stop func()) {
 	t.Helper()
-	lis := bufconn.Listen(1 << 16)
 	srv := grpc.NewServer()
 	partitionerpb.RegisterPartitionerServer(srv, impl)
-	var wg sync.WaitGroup
-	wg.Go(func() { _ = srv.Serve(lis) })
-	conn, err := grpc.NewClient("passthrough:///pipe", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn := fixture.Pipe(t, srv)
 	c = NewClient(conn)
-	t.Cleanup(func() {
-		_ = c.Close()
-		_ = conn.Close()
-		srv.Stop()
-		wg.Wait()
-	})
+	t.Cleanup(func() { _ = c.Close() })
 	return c, srv.Stop
 }
 
@@ -126,7 +112,7 @@ func TestErrorsKeepTheirIdentity(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			c := tc.with(connect(t, tc.impl))
 			each(t.Context(), c, func(name string, err error) {
-				if !errors.Is(err, tc.is) || !strings.Contains(err.Error(), tc.says) || len(err.Error()) > 2*messageBytesMax {
+				if !errors.Is(err, tc.is) || !strings.Contains(err.Error(), tc.says) || len(err.Error()) > 2*rpcerror.TextBytesMax {
 					t.Errorf("%s: %.200v", name, err)
 				}
 			})

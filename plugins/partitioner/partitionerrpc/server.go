@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	partitionerpb "github.com/trunkline-mq/trunkline/protocol/pluginpb/partitioner/v1"
@@ -60,7 +61,7 @@ func (s *service) Assign(stream grpc.BidiStreamingServer[partitionerpb.AssignReq
 		}
 		resp.Id, resp.Partitions, resp.Error, resp.Late = req.GetId(), resp.Partitions[:0], "", false
 		if to, err = assignTo(stream.Context(), impl, req, to); err != nil {
-			resp.Error, resp.Late = bounded(err.Error()), errors.Is(err, context.DeadlineExceeded)
+			resp.Error, resp.Late = rpcerror.Bounded(err.Error()), errors.Is(err, context.DeadlineExceeded)
 		} else {
 			for _, p := range to {
 				resp.Partitions = append(resp.Partitions, uint32(p))

@@ -5,17 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"sync"
 	"testing"
 
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/plugins/internal/fixture"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
@@ -74,23 +72,11 @@ func TestThroughPipe(t *testing.T) {
 }
 
 func throughPipe(t testing.TB, p partitioner.Partitioner) *partitionerrpc.Client {
-	lis := bufconn.Listen(1 << 16)
 	srv := grpc.NewServer()
 	partitionerrpc.Register(srv, p)
-	var wg sync.WaitGroup
-	wg.Go(func() { _ = srv.Serve(lis) })
-	conn, err := grpc.NewClient("passthrough:///pipe", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn := fixture.Pipe(t, srv)
 	c := partitionerrpc.NewClient(conn)
-	t.Cleanup(func() {
-		_ = c.Close()
-		_ = conn.Close()
-		srv.Stop()
-		wg.Wait()
-	})
+	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
 
@@ -147,14 +133,9 @@ func TestKilledPluginIsUnavailable(t *testing.T) {
 
 func startProcess(t testing.TB, name string) (*partitionerrpc.Client, *host.Instance) {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "tl")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	first := make(chan *host.Instance, 1)
 	sup := host.New(host.Spec{
-		Kind: sdk.KindPartitioner, Name: name, RunDir: dir, Command: []string{"/proc/self/exe", "plugin", name},
+		Kind: sdk.KindPartitioner, Name: name, RunDir: fixture.RunDir(t), Command: []string{"/proc/self/exe", "plugin", name},
 		OnUp: func(_ context.Context, inst *host.Instance) error {
 			select {
 			case first <- inst:
@@ -163,22 +144,9 @@ func startProcess(t testing.TB, name string) (*partitionerrpc.Client, *host.Inst
 			return nil
 		},
 	}, host.Options{Logger: slog.New(slog.DiscardHandler)})
-	if err := sup.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := sup.Run(ctx); err != nil {
-			t.Errorf("run: %v", err)
-		}
-	})
+	fixture.Supervise(t, sup)
 	inst := <-first
 	c := partitionerrpc.NewClient(inst.Conn())
-	t.Cleanup(func() {
-		_ = c.Close()
-		cancel()
-		wg.Wait()
-	})
+	t.Cleanup(func() { _ = c.Close() })
 	return c, inst
 }

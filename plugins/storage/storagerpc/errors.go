@@ -12,10 +12,10 @@ import (
 	"errors"
 	"fmt"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/rpcerror"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
 
@@ -45,69 +45,36 @@ func (e *PluginError) Error() string { return "storage plugin: " + e.Method + ":
 // Unwrap returns the contract's error.
 func (e *PluginError) Unwrap() error { return e.Err }
 
-// errorDomain marks the details of a status as ours.
-const errorDomain = "storage.trunkline"
-
-// known is one of the contract's errors as it travels.
-type known struct {
-	err    error
-	reason string
-	code   codes.Code
-}
-
-// knownErrors is the table of errors that keep their identity. Reasons are part of the wire format.
-func knownErrors() []known {
-	return []known{
-		{storage.ErrDataMissing, "DATA_MISSING", codes.NotFound},
-		{storage.ErrHeldMismatch, "HELD_MISMATCH", codes.FailedPrecondition},
-		{storage.ErrLeaseHeld, "LEASE_HELD", codes.AlreadyExists},
-		{storage.ErrLeaseStale, "LEASE_STALE", codes.Aborted},
-		{storage.ErrOffsetOutOfRange, "OFFSET_OUT_OF_RANGE", codes.OutOfRange},
-		{storage.ErrQuarantined, "QUARANTINED", codes.DataLoss},
-		{storage.ErrNotOpen, "NOT_OPEN", codes.FailedPrecondition},
-		{storage.ErrFull, "STORAGE_FULL", codes.ResourceExhausted},
-		{storage.ErrFormat, "FORMAT", codes.FailedPrecondition},
-		{storage.ErrDamaged, "DAMAGED", codes.DataLoss},
-	}
-}
+var contract = rpcerror.Contract{Domain: "storage.trunkline", Sentinels: []rpcerror.Sentinel{
+	{Err: storage.ErrDataMissing, Reason: "DATA_MISSING", Code: codes.NotFound},
+	{Err: storage.ErrHeldMismatch, Reason: "HELD_MISMATCH", Code: codes.FailedPrecondition},
+	{Err: storage.ErrLeaseHeld, Reason: "LEASE_HELD", Code: codes.AlreadyExists},
+	{Err: storage.ErrLeaseStale, Reason: "LEASE_STALE", Code: codes.Aborted},
+	{Err: storage.ErrOffsetOutOfRange, Reason: "OFFSET_OUT_OF_RANGE", Code: codes.OutOfRange},
+	{Err: storage.ErrQuarantined, Reason: "QUARANTINED", Code: codes.DataLoss},
+	{Err: storage.ErrNotOpen, Reason: "NOT_OPEN", Code: codes.FailedPrecondition},
+	{Err: storage.ErrFull, Reason: "STORAGE_FULL", Code: codes.ResourceExhausted},
+	{Err: storage.ErrFormat, Reason: "FORMAT", Code: codes.FailedPrecondition},
+	{Err: storage.ErrDamaged, Reason: "DAMAGED", Code: codes.DataLoss},
+}}
 
 // toStatus is the plugin's side: err as it travels.
 func toStatus(err error) error {
 	if err == nil {
 		return nil
 	}
-	for _, k := range knownErrors() {
-		if !errors.Is(err, k.err) {
-			continue
-		}
-		s, detailErr := status.New(k.code, err.Error()).WithDetails(&errdetails.ErrorInfo{Reason: k.reason, Domain: errorDomain})
-		if detailErr != nil {
-			return status.Error(codes.Internal, err.Error())
-		}
-		return s.Err()
-	}
-	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
-		return status.FromContextError(err).Err()
-	}
-	return status.Error(codes.Internal, err.Error())
+	return contract.Encode(err, err.Error())
 }
 
-// fromStatus converts err, the result of method, on the core's side.
+// fromStatus converts err, the result of method, on the core's side. Unlike rpcerror.Failures, it treats a cancelled call
+// as ErrDeadline, because the store may still carry it out.
 func fromStatus(ctx context.Context, method string, err error) error {
 	if err == nil {
 		return nil
 	}
 	s := status.Convert(err)
-	for _, detail := range s.Details() {
-		info, ok := detail.(*errdetails.ErrorInfo)
-		if !ok || info.GetDomain() != errorDomain {
-			continue
-		}
-		for _, k := range knownErrors() {
-			if k.reason == info.GetReason() {
-				return &PluginError{Method: method, Text: s.Message(), Err: k.err}
-			}
-		}
+	if sentinel := contract.Decode(s); sentinel != nil {
+		return &PluginError{Method: method, Text: s.Message(), Err: sentinel}
 	}
 	switch s.Code() {
 	case codes.Unavailable:

@@ -199,18 +199,18 @@ func recoverRequest() storage.OpenRequest {
 func TestErrorsKeepTheirIdentity(t *testing.T) {
 	f := &fake{dir: t.TempDir()}
 	c, _ := connect(t, f)
-	for _, k := range knownErrors() {
-		if !storage.IsAnswer(k.err) {
-			t.Errorf("%v is not taken for an answer", k.err)
+	for _, k := range contract.Sentinels {
+		if !storage.IsAnswer(k.Err) {
+			t.Errorf("%v is not taken for an answer", k.Err)
 		}
-		f.err = fmt.Errorf("open orders-2: %w: it is like that", k.err)
+		f.err = fmt.Errorf("open orders-2: %w: it is like that", k.Err)
 		_, err := c.Open(context.Background(), recoverRequest())
-		if !errors.Is(err, k.err) || !strings.Contains(err.Error(), "it is like that") {
+		if !errors.Is(err, k.Err) || !strings.Contains(err.Error(), "it is like that") {
 			t.Errorf("%v came as %v", f.err, err)
 		}
-		for _, other := range knownErrors() {
-			if other.err != k.err && errors.Is(err, other.err) {
-				t.Errorf("%v is also %v", err, other.err)
+		for _, other := range contract.Sentinels {
+			if other.Err != k.Err && errors.Is(err, other.Err) {
+				t.Errorf("%v is also %v", err, other.Err)
 			}
 		}
 	}

@@ -1,24 +1,18 @@
 package storagetest_test
 
 import (
-	"context"
 	"errors"
 	"net"
-	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/fixture"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/storagerpc"
 	"github.com/trunkline-mq/trunkline/plugins/storage/storagetest"
 )
-
-// pipeBytes is the pipe's buffer.
-const pipeBytes = 1 << 16
 
 // throughAPipe serves a store in this process: calls through memory, descriptors through a real socket pair.
 func throughAPipe(t *testing.T, kind, dir string) (storage.Plugin, func()) {
@@ -39,19 +33,11 @@ func throughAPipe(t *testing.T, kind, dir string) (storage.Plugin, func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pipe := bufconn.Listen(pipeBytes)
 	server := grpc.NewServer()
 	storagerpc.Register(server, store, plugin)
-	var serving sync.WaitGroup
-	serving.Go(func() { _ = server.Serve(pipe) }) // ends with Stop
-	conn, err := grpc.NewClient("passthrough:pipe", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
+	conn := fixture.Pipe(t, server)
 	return storagerpc.NewClient(conn, core), func() {
 		server.Stop()
-		serving.Wait()
 		if err := errors.Join(conn.Close(), store.Stop(), plugin.Close(), core.Close()); err != nil {
 			t.Errorf("end of the pipe: %v", err)
 		}
@@ -78,19 +64,11 @@ func wire(t *testing.T, register func(*grpc.Server, *net.UnixConn)) storage.Plug
 	if err := errors.Join(err, child.Close()); err != nil {
 		t.Fatal(err)
 	}
-	pipe := bufconn.Listen(pipeBytes)
 	server := grpc.NewServer()
 	register(server, conn.(*net.UnixConn))
-	var serving sync.WaitGroup
-	serving.Go(func() { _ = server.Serve(pipe) }) // ends with Stop
-	cc, err := grpc.NewClient("passthrough:pipe", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return pipe.DialContext(ctx) }))
-	if err != nil {
-		t.Fatal(err)
-	}
+	cc := fixture.Pipe(t, server)
 	t.Cleanup(func() {
 		server.Stop()
-		serving.Wait()
 		if err := errors.Join(cc.Close(), conn.Close(), core.Close()); err != nil {
 			t.Errorf("end of the pipe: %v", err)
 		}

@@ -41,6 +41,8 @@ var layers = map[string][]string{
 
 	"plugins/internal/handshake": {},
 	"plugins/internal/failpoint": {},
+	"plugins/internal/fixture":   {},
+	"plugins/internal/rpcerror":  {},
 	"plugins/internal/retention": {},
 	"plugins/storage":            {"protocol"},
 	"plugins/partitioner":        {"protocol"},
@@ -51,9 +53,9 @@ var layers = map[string][]string{
 	// A client of both sides.
 	"plugins/bridge/nats": {"plugins/bridge", "protocol", "clients/go"},
 
-	"plugins/storage/storagerpc":         {"plugins/storage", "protocol"},
-	"plugins/partitioner/partitionerrpc": {"plugins/partitioner", "protocol"},
-	"plugins/metadata/metadatarpc":       {"plugins/metadata", "protocol"},
+	"plugins/storage/storagerpc":         {"plugins/storage", "protocol", "plugins/internal/rpcerror"},
+	"plugins/partitioner/partitionerrpc": {"plugins/partitioner", "protocol", "plugins/internal/rpcerror"},
+	"plugins/metadata/metadatarpc":       {"plugins/metadata", "protocol", "plugins/internal/rpcerror"},
 
 	// What ships is written as a third party's plugin is: contract, protocol, and a file system.
 	"plugins/storage/filelog":    {"plugins/storage", "protocol", "plugins/internal/retention", "plugins/internal/failpoint"},
@@ -241,7 +243,7 @@ var knows = map[string][]string{
 	"go.etcd.io/bbolt":                    {"plugins/metadata/embedded"},
 	"go.etcd.io/etcd":                     {"plugins/metadata/etcd"},
 	"go.uber.org/zap":                     {"plugins/metadata/etcd"},
-	"google.golang.org/grpc":              {"*rpc", "plugins/metadata/etcd", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
+	"google.golang.org/grpc":              {"*rpc", "plugins/internal/rpcerror", "plugins/internal/fixture", "plugins/metadata/etcd", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
 	"google.golang.org/protobuf":          {"*rpc", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
 	module + "protocol/pluginpb":          {"*rpc"},
 	module + "internal/vfs/faultfs":       {"plugins/storage/storagetest"},
