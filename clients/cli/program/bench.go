@@ -104,7 +104,8 @@ func (a *app) benchKindCommand(kind benchKind) *cobra.Command {
 		if !kind.produces() {
 			forUse = (*address.Address).ForRead
 		}
-		if to, err = shell.CheckAddress(args[0], forUse); err != nil {
+		to, err = shell.CheckAddress(args[0], forUse)
+		if err != nil {
 			return err
 		}
 		if !kind.produces() {
@@ -138,7 +139,8 @@ func (f *benchFlags) declare(cmd *cobra.Command, kind benchKind) {
 	if kind.name == "produce" || kind.name == "pubsub" {
 		flags.IntVar(&f.Window, "window", 0, "have at most `N` records without an answer; default is what the client takes")
 	}
-	f.acks, f.compression = "all", "none"
+	f.acks = "all"
+	f.compression = "none"
 	if kind.name == "produce" {
 		flags.StringVar(&f.acks, "acks", f.acks, "`WHAT` is waited for: 0, nothing; 1, the leader; all")
 		flags.StringVar(&f.compression, "compression", f.compression, "compress batches with `CODEC`: none, gzip, snappy, lz4 or zstd")
@@ -194,7 +196,8 @@ func (a *app) benchProduce(ctx context.Context, c *trunkline.Client, to address.
 			return measure.Result{}, err
 		}
 		defer retrying.Close()
-		c, opts = retrying, []trunkline.ProducerOption{trunkline.WithRecordTimeout(bulk.Patience), trunkline.RetryIf(bulk.IsWorthRetry)}
+		c = retrying
+		opts = []trunkline.ProducerOption{trunkline.WithRecordTimeout(bulk.Patience), trunkline.RetryIf(bulk.IsWorthRetry)}
 	}
 	by, end, err := f.publisher(c, opts...)
 	if err != nil {
@@ -247,7 +250,8 @@ func (a *app) recordsFrom(ctx context.Context, c *trunkline.Client, from address
 		if from.Position.Kind != address.Earliest {
 			one := from
 			one.Partition = id
-			if start, err = lookup.Offset(ctx, c, one, part); err != nil {
+			start, err = lookup.Offset(ctx, c, one, part)
+			if err != nil {
 				return 0, err
 			}
 		}
@@ -290,7 +294,9 @@ func (a *app) printMeasured(r measure.Result, asCSV bool) error {
 	case asCSV:
 		return writeCSV(a.shell.Out, r)
 	}
-	verb, n, of := "acknowledged", r.Acknowledged, r.Sent
+	verb := "acknowledged"
+	n := r.Acknowledged
+	of := r.Sent
 	if r.Bench == "consume" {
 		fmt.Fprintf(a.shell.Out, "%d records received", r.Received)
 	} else {

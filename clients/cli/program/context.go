@@ -137,7 +137,8 @@ func (a *app) listContexts(s profile.Store, _ []string) error {
 	if err != nil {
 		return err
 	}
-	all, faults := []contextJSON{}, error(nil)
+	all := []contextJSON{}
+	faults := error(nil)
 	for _, name := range names {
 		c, err := s.Get(name)
 		if err != nil {
@@ -177,7 +178,8 @@ func (a *app) showContext(s profile.Store, args []string) error {
 	if err != nil {
 		return err
 	}
-	if c = c.Redacted(); a.shell.JSON {
+	c = c.Redacted()
+	if a.shell.JSON {
 		shown := contextJSON{Name: name, Context: c, Selected: name == selected}
 		if shown.Selected {
 			shown.OverriddenBy = a.overriding(selected)

@@ -57,10 +57,12 @@ func (a *app) doctorCommand() *cobra.Command {
 	cmd.Flags().StringVar(&d.http, "http", "", "the `HOST:PORT` where the server answers HTTP; default is what the server says; - does not ask")
 	cmd.Flags().StringVar(&d.data, "data", "", "the server's data `DIR`, on this machine; default is ./trunkline-data where it exists")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if err = a.shell.Resolve(cmd.Context()); err != nil {
+		err = a.shell.Resolve(cmd.Context())
+		if err != nil {
 			return err
 		}
-		if _, err = a.shell.Target.Addresses(); err != nil {
+		_, err = a.shell.Target.Addresses()
+		if err != nil {
 			return shell.AsUsage(err)
 		}
 		d.examine(cmd.Context())
@@ -168,7 +170,8 @@ func (d *checkup) httpOf(c *trunkline.Client) string {
 		d.Warn("health", sayHTTP, "not checked: the server names no address for HTTP")
 		return ""
 	}
-	ip, here := net.ParseIP(host), net.ParseIP(info.ClientIP)
+	ip := net.ParseIP(host)
+	here := net.ParseIP(info.ClientIP)
 	switch {
 	case ip.IsUnspecified():
 		host, _, _ = net.SplitHostPort(c.Address()) // the client has connected to it
@@ -266,7 +269,8 @@ func (d *checkup) room(path string) {
 		d.Fail("disk", "look at the mount", "%s: %v", path, err)
 		return
 	}
-	free, all := disk.Free, disk.Total
+	free := disk.Free
+	all := disk.Total
 	what := fmt.Sprintf("%s of %s are free for %s", humanize.IBytes(free), humanize.IBytes(all), path)
 	switch {
 	case free < max(all/roomLowest, groupBytes) || disk.NoFiles:

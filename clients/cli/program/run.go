@@ -30,7 +30,8 @@ func run(ctx context.Context, args []string, streams shell.Streams) int {
 // command builds the tree of commands.
 func (a *app) command() *cobra.Command {
 	root := shell.Parent("trunkline", "Publish to, read from and manage a Trunkline server")
-	root.SilenceErrors, root.SilenceUsage = true, true
+	root.SilenceErrors = true
+	root.SilenceUsage = true
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.SetFlagErrorFunc(flagError)
 	a.shell.Server.Declare(root)

@@ -17,7 +17,8 @@ func (a *app) accessCommands() []*cobra.Command {
 		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Note: a.shell.Note, Complete: a.shell.CompleteNames,
 		Confirm: a.shell.Confirm, Prompt: a.shell.AskSecret, In: func(ctx context.Context) io.Reader { return shell.Interruptible(ctx, a.shell.Stdin) }, Denied: shell.ErrUnhealthy,
 	}
-	user, acl := shell.Parent("user", "Manage users and their logins"), shell.Parent("acl", "Manage what users may do")
+	user := shell.Parent("user", "Manage users and their logins")
+	acl := shell.Parent("acl", "Manage what users may do")
 	user.AddCommand(family.UserCommands()...)
 	acl.AddCommand(family.ACLCommands()...)
 	acl.Long = "Manage what users may do.\n\n" + usercmd.RulesHelp

@@ -79,7 +79,8 @@ func (cs *commands) deletePositions(ctx context.Context, c *trunkline.Client, na
 	loss := groupLossJSON{DryRun: f.DryRun, Group: name}
 	for _, p := range lag.Partitions {
 		if p.Topic == topic {
-			loss.Partitions, loss.Lag = loss.Partitions+1, loss.Lag+max(p.Lag, 0)
+			loss.Partitions = loss.Partitions + 1
+			loss.Lag = loss.Lag + max(p.Lag, 0)
 		}
 	}
 	text := "would be deleted"

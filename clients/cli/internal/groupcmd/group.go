@@ -207,7 +207,8 @@ func (cs *commands) printMembers(all []trunkline.GroupMember) error {
 	w := cs.shell.Table()
 	w.Row("  MEMBER", "STATE", "PARTITIONS", "TOPICS", "ADDRESS", "CLIENT", "LAST COMMIT")
 	for _, m := range all {
-		state, commit := "connected", "none"
+		state := "connected"
+		commit := "none"
 		if !m.Connected {
 			state = "away" // it may return within its session
 		}

@@ -44,7 +44,8 @@ func (cs *commands) lagCommand() *cobra.Command {
 		if cmd.Flags().Changed("interval") && !f.watch {
 			return errors.New("--interval needs --watch")
 		}
-		if f.interval, err = address.ParseDuration(*interval); err != nil {
+		f.interval, err = address.ParseDuration(*interval)
+		if err != nil {
 			return fmt.Errorf("--interval: %w", err)
 		}
 		if f.interval < lagIntervalMin {
@@ -147,7 +148,9 @@ func (cs *commands) printLag(lag *trunkline.GroupLag) error {
 	w := cs.shell.Table()
 	w.Row("PARTITION", "MEMBER", "POSITION", "END", "LAG", "OLDEST", "SKIPPED")
 	for _, p := range lag.Partitions {
-		at, member, oldest := fmt.Sprintf("%s/%d", p.Topic, p.Partition), p.Member, ""
+		at := fmt.Sprintf("%s/%d", p.Topic, p.Partition)
+		member := p.Member
+		oldest := ""
 		switch n := len(lag.MemberList); {
 		case n == 1:
 			member = lag.MemberList[0].ID

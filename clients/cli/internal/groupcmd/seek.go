@@ -66,11 +66,14 @@ const seekBytes = 3500
 // SplitSeek divides addresses into requests. Without addresses there is one request.
 func SplitSeek(addresses []string) [][]string {
 	var all [][]string
-	first, size := 0, 0
+	first := 0
+	size := 0
 	for i, text := range addresses {
-		if size += len(text) + 1; size > seekBytes && i > first {
+		size += len(text) + 1
+		if size > seekBytes && i > first {
 			all = append(all, addresses[first:i])
-			first, size = i, len(text)+1
+			first = i
+			size = len(text) + 1
 		}
 	}
 	return append(all, addresses[first:])
@@ -88,7 +91,8 @@ func (cs *commands) seekGroup(ctx context.Context, c *trunkline.Client, name str
 	var failure error
 	for _, seek.To = range SplitSeek(seek.To) {
 		var moves *trunkline.GroupMoves
-		if moves, failure = c.SeekGroup(ctx, sent, seek); failure != nil {
+		moves, failure = c.SeekGroup(ctx, sent, seek)
+		if failure != nil {
 			break
 		}
 		all.Moves = append(all.Moves, moves.Moves...)
@@ -138,13 +142,16 @@ func (cs *commands) noteUndo(ctx context.Context, c *trunkline.Client, moves *tr
 			starts[place{p.Topic, p.Partition}] = p.LogStart
 		}
 	}
-	command, restored, seen := "trunkline group seek "+moves.Group, false, make(map[place]bool)
+	command := "trunkline group seek " + moves.Group
+	restored := false
+	seen := make(map[place]bool)
 	for _, m := range moves.Moves {
 		at := place{m.Topic, m.Partition}
 		if seen[at] || m.From == m.To {
 			continue
 		}
-		if seen[at] = true; m.From >= 0 { // the first move of a partition has the position from before
+		seen[at] = true
+		if m.From >= 0 { // the first move of a partition has the position from before
 			command += fmt.Sprintf(" %s/%d@%d", m.Topic, m.Partition, max(m.From, starts[at]))
 			restored = true
 		}

@@ -28,10 +28,12 @@ func (cs *commands) getCommand() *cobra.Command {
 	var all []address.Address
 	var p *printer
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
-		if p, err = f.printer(cs.shell, cmd); err != nil {
+		p, err = f.printer(cs.shell, cmd)
+		if err != nil {
 			return err
 		}
-		p.left, p.bounded = f.count, p.end == nil || cmd.Flags().Changed("count")
+		p.left = f.count
+		p.bounded = p.end == nil || cmd.Flags().Changed("count")
 		all, err = checkAddresses(args, shell.CheckStored)
 		p.names = namesIn(all)
 		return err
@@ -97,7 +99,8 @@ func (p *printer) get(ctx context.Context, c *trunkline.Client, from string, cou
 	defer reading.Close()
 	var last error
 	for r, err := range reading.Messages(ctx) {
-		if last = err; err != nil {
+		last = err
+		if err != nil {
 			continue
 		}
 		if _, err := p.print(ctx, c, r); err != nil {

@@ -34,7 +34,8 @@ type lineSource struct {
 
 func newLineSource(in io.Reader, limit int, f *pubFlags) *lineSource {
 	s := &lineSource{m: f.common, records: f.records, delimiter: []byte(f.delimiter), crlf: f.crlf}
-	if s.lines = lines.NewReader(in, limit); f.records {
+	s.lines = lines.NewReader(in, limit)
+	if f.records {
 		s.lines = lines.NewJSONReader(in, limit)
 	}
 	return s
@@ -55,7 +56,8 @@ func (s *lineSource) next() (*trunkline.Message, int, error) {
 		return nil, number, err
 	}
 	if s.records {
-		if s.m, err = lines.ParseRecord(text); err != nil {
+		s.m, err = lines.ParseRecord(text)
+		if err != nil {
 			return nil, number, &lines.Error{Err: err}
 		}
 		s.placed = s.placed || lines.NamesPartition(text)
@@ -68,12 +70,14 @@ func (s *lineSource) next() (*trunkline.Message, int, error) {
 			s.returns++
 		}
 	}
-	if s.m.Value = text; len(s.delimiter) > 0 {
+	s.m.Value = text
+	if len(s.delimiter) > 0 {
 		key, value, ok := bytes.Cut(text, s.delimiter)
 		if !ok {
 			return nil, number, &lines.Error{Err: fmt.Errorf("%w: the key delimiter %q is not in it", lines.ErrNoRecord, s.delimiter)}
 		}
-		s.m.Key, s.m.Value = key, value
+		s.m.Key = key
+		s.m.Value = value
 	}
 	return &s.m, number, nil
 }
@@ -116,7 +120,8 @@ func (t *tally) begin(number int) *pendingLine {
 	}
 	var l *pendingLine
 	if n := len(t.own); n > 0 {
-		l, t.own = t.own[n-1], t.own[:n-1]
+		l = t.own[n-1]
+		t.own = t.own[:n-1]
 	} else {
 		l = &pendingLine{tally: t}
 		l.done = l.complete
@@ -160,12 +165,14 @@ func (t *tally) refuse(line int, err error) {
 // failLocked keeps a failure. Only one that is about the line alone is passed over.
 func (t *tally) failLocked(line int, err error) {
 	told := fmt.Errorf("line %d: %w", line, lineFailure(err))
-	if t.failures++; len(t.refused) < refusedMax {
+	t.failures++
+	if len(t.refused) < refusedMax {
 		t.refused = append(t.refused, told)
 	}
 	// A line that could not be sent can be reported before earlier lines that failed on the server.
 	if t.first == nil || line < t.low {
-		t.first, t.low = told, line
+		t.first = told
+		t.low = line
 	}
 	t.high = max(t.high, line)
 	passable := errors.Is(err, trunkline.ErrTooLarge) || errors.Is(err, trunkline.ErrInvalid) || errors.Is(err, lines.ErrNoRecord)
@@ -235,7 +242,9 @@ const linesPerLook = 64
 func (cs *commands) publishLines(ctx context.Context, by measure.Publisher, to string, source *lineSource, keepGoing bool) error {
 	start := time.Now()
 	t := &tally{keepGoing: keepGoing, durability: make(map[string]int)}
-	sent, size, failed := 0, uint64(0), error(nil)
+	sent := 0
+	size := uint64(0)
+	failed := error(nil)
 	for n := 0; failed == nil; n++ {
 		if t.stopped.Load() {
 			failed = errStopped

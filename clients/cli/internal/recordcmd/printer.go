@@ -53,7 +53,8 @@ func (f *readFlags) printer(sh *shell.Shell, cmd *cobra.Command) (*printer, erro
 			return nil, errors.New("--format and --json are two forms; leave one of them out")
 		}
 		var err error
-		if p.format, err = format.Parse(f.format); err != nil {
+		p.format, err = format.Parse(f.format)
+		if err != nil {
 			return nil, err
 		}
 	}

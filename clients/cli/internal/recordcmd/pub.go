@@ -85,7 +85,8 @@ func (cs *commands) pubCommand() *cobra.Command {
 		if err := f.check(cmd, len(args)); err != nil {
 			return err
 		}
-		if f.common, err = f.message(cmd); err != nil {
+		f.common, err = f.message(cmd)
+		if err != nil {
 			return err
 		}
 		to, err := shell.CheckAddress(args[0], (*address.Address).ForPublish)
@@ -127,7 +128,8 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	case len(args) == 2:
 		m.Value = []byte(args[1])
 	default:
-		if m.Value, err = readBody(in, c.Info().MaxPayload); err != nil {
+		m.Value, err = readBody(in, c.Info().MaxPayload)
+		if err != nil {
 			return err
 		}
 	}
@@ -154,7 +156,8 @@ func (f *pubFlags) publisher(c *trunkline.Client) (by measure.Publisher, end fun
 
 // check refuses flags that do not go together.
 func (f *pubFlags) check(cmd *cobra.Command, args int) error {
-	many, changed := f.lines || f.records, cmd.Flags().Changed
+	many := f.lines || f.records
+	changed := cmd.Flags().Changed
 	switch {
 	case f.lines && f.records:
 		return errors.New("--lines and --records do not go together: a line is a value or a record in JSON")
@@ -192,7 +195,8 @@ func (f *pubFlags) message(cmd *cobra.Command) (m trunkline.Message, err error) 
 		m.Key = []byte(f.key)
 	}
 	if cmd.Flags().Changed("key-base64") {
-		if m.Key, err = base64.StdEncoding.DecodeString(f.keyBase64); err != nil {
+		m.Key, err = base64.StdEncoding.DecodeString(f.keyBase64)
+		if err != nil {
 			return m, fmt.Errorf("--key-base64 %q is no base64", f.keyBase64)
 		}
 	}
@@ -244,7 +248,8 @@ type result struct {
 }
 
 func (r *result) complete(ack trunkline.Ack, err error) {
-	r.ack, r.err = ack, err
+	r.ack = ack
+	r.err = err
 	close(r.known)
 }
 
@@ -261,7 +266,8 @@ func (cs *commands) publish(ctx context.Context, by measure.Publisher, to string
 	}
 	tried := 0
 	for ; tried < count && failed == nil; tried++ {
-		if failed = context.Cause(ctx); failed != nil { // publishing itself ends only where it has to wait
+		failed = context.Cause(ctx)
+		if failed != nil { // publishing itself ends only where it has to wait
 			break
 		}
 		m, err := next()
@@ -270,14 +276,17 @@ func (cs *commands) publish(ctx context.Context, by measure.Publisher, to string
 			break
 		}
 		r := &result{known: make(chan struct{})}
-		if failed = by.Publish(ctx, to, m, r.complete); failed != nil {
+		failed = by.Publish(ctx, to, m, r.complete)
+		if failed != nil {
 			break
 		}
-		if under = append(under, r); len(under) < resultsMax {
+		under = append(under, r)
+		if len(under) < resultsMax {
 			continue
 		}
 		n, err := cs.printResults(ctx, by, under)
-		under, acked = nil, acked+n
+		under = nil
+		acked = acked + n
 		keep(err)
 	}
 	n, err := cs.printResults(ctx, by, under)

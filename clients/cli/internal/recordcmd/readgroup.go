@@ -184,7 +184,8 @@ func (g *groupReading) follow(ctx context.Context, c *trunkline.Client, member *
 		for i := 0; i < len(records) && more && err == nil; i++ {
 			more, err = g.printStored(&records[i])
 		}
-		if err = cmp.Or(err, g.flush()); err != nil || !more {
+		err = cmp.Or(err, g.flush())
+		if err != nil || !more {
 			return cmp.Or(err, g.commitPrinted(ctx, member, &records[0]), damage)
 		}
 	}
@@ -254,7 +255,8 @@ func (g *groupReading) checkQueue(ctx context.Context, c *trunkline.Client) (exp
 	if !missing && info.Settings["share"] != "records" {
 		return false, false, nil
 	}
-	explicit, err = !missing && info.Settings["ack"] == "explicit", nil
+	explicit = !missing && info.Settings["ack"] == "explicit"
+	err = nil
 	switch {
 	case explicit && !g.ack:
 		err = shell.Usage("group %s has ack=explicit, so its records come again until they are acknowledged; add --ack", g.group)
@@ -290,7 +292,8 @@ func (g *groupReading) readQueue(ctx context.Context, c *trunkline.Client, expli
 
 func (g *groupReading) followQueue(ctx context.Context, c *trunkline.Client, member *trunkline.QueueConsumer) error {
 	for {
-		limit, cancel := ctx, func() {}
+		limit := ctx
+		cancel := func() {}
 		if g.exit {
 			limit, cancel = context.WithTimeout(ctx, exitPause)
 		}
@@ -326,7 +329,8 @@ func (g *groupReading) followQueue(ctx context.Context, c *trunkline.Client, mem
 // printQueue prints records and acknowledges them when standard output has accepted them.
 func (g *groupReading) printQueue(ctx context.Context, c *trunkline.Client, records []trunkline.QueueRecord) (more bool, err error) {
 	for i := range records {
-		if more, err = g.print(ctx, c, &records[i].Record); err != nil {
+		more, err = g.print(ctx, c, &records[i].Record)
+		if err != nil {
 			return false, err
 		}
 	}

@@ -45,7 +45,8 @@ func (cs *commands) requestCommand() *cobra.Command {
 		case f.file != "" && len(args) == 2:
 			return shell.Usage("give BODY or --file, not both")
 		}
-		if f.message.Headers, err = readHeaders(f.headers); err == nil {
+		f.message.Headers, err = readHeaders(f.headers)
+		if err == nil {
 			_, err = shell.CheckAddress(args[0], (*address.Address).ForPublish)
 		}
 		return err
@@ -63,7 +64,8 @@ func (cs *commands) requestCommand() *cobra.Command {
 		if f.file == "" && cs.shell.IsTerminal(cs.shell.Stdin) {
 			cs.shell.Note("trunkline: reading the request from standard input; end it with Ctrl-D")
 		}
-		if f.message.Value, err = readBody(in, c.Info().MaxPayload); err != nil {
+		f.message.Value, err = readBody(in, c.Info().MaxPayload)
+		if err != nil {
 			return err
 		}
 		return cs.request(ctx, c, args[0], &f)
@@ -97,7 +99,8 @@ func (cs *commands) request(ctx context.Context, c *trunkline.Client, subject st
 		default:
 			fmt.Fprintf(cs.shell.Out, "%s\n", r.Value)
 		}
-		if count++; cs.shell.Out.Flush() != nil || count == f.replies {
+		count++
+		if cs.shell.Out.Flush() != nil || count == f.replies {
 			break
 		}
 	}

@@ -59,10 +59,12 @@ func (cs *commands) subCommand() *cobra.Command {
 	var all []address.Address
 	var p *printer
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
-		if p, err = f.printer(cs.shell, cmd); err != nil {
+		p, err = f.printer(cs.shell, cmd)
+		if err != nil {
 			return err
 		}
-		p.left, p.bounded = f.count, f.count > 0
+		p.left = f.count
+		p.bounded = f.count > 0
 		all, err = checkAddresses(args, func(addr *address.Address) error { return cs.shell.CheckPattern(addr, live) })
 		p.names = namesIn(all)
 		if err == nil && cmd.Flags().Changed("group") {
@@ -127,14 +129,16 @@ func (p *printer) isPast(r *trunkline.Record) bool {
 	if p.end == nil || r.Offset < 0 {
 		return false
 	}
-	at, past := p.placeOf(r), false
+	at := p.placeOf(r)
+	past := false
 	if open, known := p.open[at]; known && !open {
 		return true
 	}
 	last := false
 	switch p.end.Kind {
 	case address.Offset:
-		past, last = int64(r.Offset) >= p.end.N, int64(r.Offset)+1 >= p.end.N
+		past = int64(r.Offset) >= p.end.N
+		last = int64(r.Offset)+1 >= p.end.N
 	case address.Time:
 		past = r.Timestamp.UnixMilli() >= p.end.N
 	}
@@ -200,7 +204,8 @@ func (p *printer) storeStart(topic string, from address.Position, list []trunkli
 	for _, at := range list {
 		if at.Error == errcode.StorageUnavailable {
 			if next, ok := offlineStart(from, at.LogStart, at.HighWatermark); ok {
-				at.Offset, at.Error = next, ""
+				at.Offset = next
+				at.Error = ""
 			}
 		}
 		if at.Error != "" {
@@ -266,7 +271,8 @@ func (p *printer) follow(ctx, limit context.Context, c *trunkline.Client, all []
 	}
 	var damage, last error
 	for r, err := range subs.Messages(limit) {
-		if last = err; err != nil {
+		last = err
+		if err != nil {
 			switch notice := err.(type) { // not wrapped: the subscription continues
 			case *trunkline.ServerError, *trunkline.GapError:
 				p.shell.Warn(notice)
@@ -279,7 +285,8 @@ func (p *printer) follow(ctx, limit context.Context, c *trunkline.Client, all []
 		}
 		more := true
 		if !p.isPast(r) {
-			if more, err = p.print(ctx, c, r); err != nil {
+			more, err = p.print(ctx, c, r)
+			if err != nil {
 				return err
 			}
 		}

@@ -81,7 +81,8 @@ func recordedTopic(ctx context.Context, c *trunkline.Client, subject string) (*t
 
 // covers reports whether a pattern, * for one token and > for the rest, covers a name.
 func covers(pattern, name string) bool {
-	tokens, names := strings.Split(pattern, "."), strings.Split(name, ".")
+	tokens := strings.Split(pattern, ".")
+	names := strings.Split(name, ".")
 	for i, t := range tokens {
 		switch {
 		case t == ">" && i == len(tokens)-1:
@@ -97,7 +98,8 @@ func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr a
 	topic, err := lookup.TopicInfo(ctx, c, string(addr.Topic))
 	if errors.Is(err, trunkline.ErrNotFound) {
 		if recorded, fault := recordedTopic(ctx, c, string(addr.Topic)); fault == nil {
-			topic, err = recorded, nil
+			topic = recorded
+			err = nil
 		}
 	}
 	if err != nil {
@@ -107,9 +109,11 @@ func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr a
 	if err != nil {
 		return false, err
 	}
-	first, last := addr.Partition, addr.Partition
+	first := addr.Partition
+	last := addr.Partition
 	if addr.Partition == partition.None {
-		first, last = 0, partition.ID(len(topic.Partitions)-1)
+		first = 0
+		last = partition.ID(len(topic.Partitions) - 1)
 	}
 	for id := first; id <= last; id++ {
 		if id < partition.ID(len(topic.Partitions)) && lookup.IsOffline(&topic.Partitions[id]) {
@@ -120,7 +124,8 @@ func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr a
 		if err != nil {
 			return false, err
 		}
-		from, log := addr, *part.Log
+		from := addr
+		log := *part.Log
 		from.Partition = id
 		if end, ok := ends[id]; ok {
 			log.HighWatermark = min(log.HighWatermark, end)
@@ -184,7 +189,8 @@ func (p *printer) until(ctx context.Context, c *trunkline.Client, from address.A
 		if from.Position.Kind == address.Offset && reached <= next && reached < log.HighWatermark {
 			return false, fmt.Errorf("%s has no records before %d, though its high watermark is %d", from, reached, log.HighWatermark)
 		}
-		from, next = after, reached
+		from = after
+		next = reached
 	}
 	return true, nil
 }
@@ -193,7 +199,8 @@ func (p *printer) until(ctx context.Context, c *trunkline.Client, from address.A
 func (p *printer) readBelow(ctx context.Context, c *trunkline.Client, reading *trunkline.Reading, end trunkline.Offset) (more bool, err error) {
 	var last error
 	for r, err := range reading.Messages(ctx) {
-		if last = err; err != nil {
+		last = err
+		if err != nil {
 			continue
 		}
 		if r.Offset >= end {

@@ -49,7 +49,8 @@ func (sh *Shell) Dialled(do func(ctx context.Context, c *trunkline.Client, args 
 
 // Resolve sets the target and starts the command. It may ask for a password.
 func (sh *Shell) Resolve(ctx context.Context) (err error) {
-	if sh.Target, err = sh.Server.Resolve(sh.Env, sh.Prompt(ctx)); err != nil {
+	sh.Target, err = sh.Server.Resolve(sh.Env, sh.Prompt(ctx))
+	if err != nil {
 		return AsUsage(err)
 	}
 	sh.Begin()

@@ -57,13 +57,18 @@ func explain(err error) failure {
 		f.Outcome = "unknown"
 	}
 	if local, ok := errors.AsType[*errcode.Error](err); ok {
-		f.Code, f.Text, f.Fix = local.Code, strings.Replace(f.Text, local.Error(), local.What, 1), local.Hint
+		f.Code = local.Code
+		f.Text = strings.Replace(f.Text, local.Error(), local.What, 1)
+		f.Fix = local.Hint
 	}
 	server, ok := errors.AsType[*trunkline.ServerError](err)
 	if !ok {
 		return f
 	}
-	f.Code, f.Text, f.Fix, f.Retriable = server.Code, strings.Replace(f.Text, server.Error(), server.What(), 1), Fix(server), server.Retriable()
+	f.Code = server.Code
+	f.Text = strings.Replace(f.Text, server.Error(), server.What(), 1)
+	f.Fix = Fix(server)
+	f.Retriable = server.Retriable()
 	if !errors.Is(err, trunkline.ErrInvalid) && !errors.Is(err, trunkline.ErrExists) { // for these, the text already names the cause
 		f.Cause = server.Cause()
 	}

@@ -53,7 +53,8 @@ func bar(done, count int, took time.Duration) string {
 
 // ProgressStream returns standard error if it is a terminal, and otherwise nil.
 func (sh *Shell) ProgressStream() io.Writer {
-	if sh.Out.Flush(); sh.IsTerminal(sh.Stderr) {
+	sh.Out.Flush()
+	if sh.IsTerminal(sh.Stderr) {
 		return sh.Stderr
 	}
 	return nil

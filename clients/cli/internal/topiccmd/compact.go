@@ -51,7 +51,8 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 		if err := backoff.Sleep(ctx, pause); err != nil {
 			return err
 		}
-		if t, err = c.TopicInfo(ctx, name); err != nil {
+		t, err = c.TopicInfo(ctx, name)
+		if err != nil {
 			return err
 		}
 		r.Done = !slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool {
@@ -64,7 +65,8 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 	if n := countOffline(t); wait && n > 0 {
 		return fmt.Errorf("%d partitions of %s are offline, and were not cleaned: %w", n, name, trunkline.ErrUnavailable)
 	}
-	switch _, r.Bytes = held(t); {
+	_, r.Bytes = held(t)
+	switch {
 	case cs.shell.JSON:
 		return cs.shell.PrintJSON(r)
 	case wait:

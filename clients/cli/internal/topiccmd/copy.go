@@ -55,7 +55,8 @@ func (cs *commands) copyCommand() *cobra.Command {
 			if err != nil {
 				return shell.AsUsage(err)
 			}
-			if there, err = shell.Dial(ctx, other); err != nil {
+			there, err = shell.Dial(ctx, other)
+			if err != nil {
 				return fmt.Errorf("server of %s: %w", args[1], err)
 			}
 			defer there.Close()

@@ -24,7 +24,8 @@ func (cs *commands) trimCommand() *cobra.Command {
 	cmd.Long = "Delete the records of a partition before a position, permanently. " + shell.AsksHelp
 	var addr address.Address
 	cmd.PreRunE = func(_ *cobra.Command, args []string) (err error) {
-		if addr, err = shell.CheckAddress(args[0], (*address.Address).ForRead); err != nil {
+		addr, err = shell.CheckAddress(args[0], (*address.Address).ForRead)
+		if err != nil {
 			return err
 		}
 		if addr.Partition == partition.None || addr.Position.Kind == address.None {

@@ -24,7 +24,8 @@ func (cs *commands) offsetsCommand() *cobra.Command {
 	}
 	var addr address.Address
 	cmd.PreRunE = func(_ *cobra.Command, args []string) (err error) {
-		if addr, err = shell.CheckAddress(args[0], (*address.Address).ForRead); err == nil {
+		addr, err = shell.CheckAddress(args[0], (*address.Address).ForRead)
+		if err == nil {
 			err = shell.CheckStored(&addr)
 		}
 		return err
@@ -57,7 +58,8 @@ func (cs *commands) showOffsets(ctx context.Context, c *trunkline.Client, addr a
 	w.Row("PARTITION", "OFFSET", "TIME OF ITS RECORD", "LOG START", "HIGH WATERMARK")
 	number := func(o trunkline.Offset) string { return strconv.FormatInt(int64(o), 10) }
 	for _, at := range list {
-		offset, when := number(at.Offset), "none"
+		offset := number(at.Offset)
+		when := "none"
 		if at.Error != "" {
 			offset = string(at.Error)
 		}

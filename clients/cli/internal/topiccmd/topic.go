@@ -43,7 +43,8 @@ func Command(sh *shell.Shell) *cobra.Command {
 			if cmd.Flags().Changed("storage") {
 				settings = append(settings, "storage="+store)
 			}
-			if settings, err = addReplicas(cmd, settings, replicas); err != nil {
+			settings, err = addReplicas(cmd, settings, replicas)
+			if err != nil {
 				return err
 			}
 			config.Settings, err = shell.ReadSettings(settings)
@@ -81,7 +82,8 @@ func (cs *commands) alterCommand() *cobra.Command {
 			if cmd.Flags().Changed("partitions") {
 				list = append(list, "partitions="+strconv.Itoa(partitions))
 			}
-			if list, err = addReplicas(cmd, list, replicas); err != nil {
+			list, err = addReplicas(cmd, list, replicas)
+			if err != nil {
 				return err
 			}
 			if len(list) == 0 {
@@ -236,7 +238,8 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 		return err
 	}
 	w := tabwriter.NewWriter(cs.shell.Out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	head, replicated := "LEADER", lookup.CountReplicas(t) > 1
+	head := "LEADER"
+	replicated := lookup.CountReplicas(t) > 1
 	if replicated {
 		head += "\tEPOCH\tREPLICAS\tIN SYNC"
 	}
