@@ -12,7 +12,7 @@ import (
 )
 
 // Group is the server's description of a consumer group, in the protocol's JSON.
-type Group = answer.Summary
+type Group = answer.Group
 
 // GroupInfo describes a consumer group with its settings and members, in the protocol's JSON.
 type GroupInfo = answer.GroupInfo

@@ -105,7 +105,7 @@ func (d *Report) groups(ctx context.Context) {
 }
 
 // losses reports the records that a group has not processed and does not deliver again.
-func (d *Report) losses(ctx context.Context, g *answer.Summary) {
+func (d *Report) losses(ctx context.Context, g *answer.Group) {
 	if g.Skipped > 0 && (g.Members > 0 || !d.expires(ctx, d.group)) {
 		d.Warn("groups", "trunkline group lag "+g.Name+" shows where; keep records longer there, or start more members. A seek resets the count",
 			"%s has skipped %s, deleted before it read them", g.Name, words.Records(g.Skipped))

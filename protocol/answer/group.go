@@ -10,11 +10,11 @@ import (
 
 // Groups lists groups by name.
 type Groups struct {
-	Groups []Summary `json:"groups"`
+	Groups []Group `json:"groups"`
 }
 
-// Summary describes a group in a list.
-type Summary struct {
+// Group describes a group in a list.
+type Group struct {
 	Name       string `json:"name"`
 	ID         string `json:"id"`
 	Generation int64  `json:"generation"`         // number of the newest change of partition owners
@@ -29,9 +29,6 @@ type Summary struct {
 	UnknownPartitions  int  `json:"unknown_partitions,omitempty"`   // partitions whose lag is unknown, and is missing in Lag
 	LettersExpireEarly bool `json:"letters_expire_early,omitempty"` // the topic for dead letters has a shorter retention than a source
 }
-
-// Group is the name by which GroupInfo embeds its Summary.
-type Group = Summary
 
 // GroupInfo describes a group.
 type GroupInfo struct {

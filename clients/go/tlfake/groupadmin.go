@@ -146,8 +146,8 @@ func (c *conn) resolve(a address.Address, seek *group.Seek) *errcode.Error {
 	return nil
 }
 
-func (c *conn) describeGroup(g *consumers) answer.Summary {
-	j := answer.Summary{Name: g.name, ID: g.id, Generation: int64(g.state.Generation()), Members: len(g.members)}
+func (c *conn) describeGroup(g *consumers) answer.Group {
+	j := answer.Group{Name: g.name, ID: g.id, Generation: int64(g.state.Generation()), Members: len(g.members)}
 	for _, p := range g.state.Positions() {
 		j.Partitions++
 		j.Lag += c.partitionLag(g, p).Lag
@@ -156,7 +156,7 @@ func (c *conn) describeGroup(g *consumers) answer.Summary {
 }
 
 func (c *conn) listGroups() answer.Groups {
-	list := []answer.Summary{}
+	list := []answer.Group{}
 	for _, g := range byName(c.server.groups) {
 		list = append(list, c.describeGroup(g))
 	}

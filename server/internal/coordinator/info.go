@@ -22,7 +22,7 @@ func (c *Coordinator) GivenUp() map[string]int64 {
 }
 
 // List returns the groups by name.
-func (c *Coordinator) List(ctx context.Context) (list []answer.Summary, _ *errcode.Error) {
+func (c *Coordinator) List(ctx context.Context) (list []answer.Group, _ *errcode.Error) {
 	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
@@ -34,7 +34,7 @@ func (c *Coordinator) List(ctx context.Context) (list []answer.Summary, _ *errco
 	return list, nil
 }
 
-func (g *Group) summary(ctx context.Context) answer.Summary {
+func (g *Group) summary(ctx context.Context) answer.Group {
 	g.mu.Lock()
 	s := g.summaryLocked()
 	g.mu.Unlock()
@@ -43,7 +43,7 @@ func (g *Group) summary(ctx context.Context) answer.Summary {
 }
 
 // filterLag corrects the lag in the summary of a group that gets only some subjects.
-func (g *Group) filterLag(ctx context.Context, s *answer.Summary) {
+func (g *Group) filterLag(ctx context.Context, s *answer.Group) {
 	g.mu.Lock()
 	filtered := g.sender != nil && g.sender.filter.Text != ""
 	g.mu.Unlock()
@@ -54,9 +54,9 @@ func (g *Group) filterLag(ctx context.Context, s *answer.Summary) {
 	}
 }
 
-func (g *Group) summaryLocked() answer.Summary {
+func (g *Group) summaryLocked() answer.Group {
 	status := g.kinds.statusLocked()
-	s := answer.Summary{Name: g.meta.Name, ID: g.meta.ID, Generation: status.generation, Members: status.active}
+	s := answer.Group{Name: g.meta.Name, ID: g.meta.ID, Generation: status.generation, Members: status.active}
 	if b := g.env.broker; b.InCluster() {
 		id := b.ID()
 		s.Broker = new(int(id))

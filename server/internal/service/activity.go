@@ -116,7 +116,7 @@ func seriesOf(on Resource) string {
 // recordHistory adds a point at the end of each step, until ctx ends.
 func (s *Service) recordHistory(ctx context.Context) {
 	var before map[string]answer.TopicActivity
-	var groups []answer.Summary
+	var groups []answer.Group
 	for last := time.Now(); ; {
 		select {
 		case <-ctx.Done():
@@ -153,7 +153,7 @@ func (s *Service) recordHistory(ctx context.Context) {
 }
 
 // ownGroups returns the groups that this broker runs, or the earlier list if they do not answer in time.
-func (s *Service) ownGroups(ctx context.Context, earlier []answer.Summary) []answer.Summary {
+func (s *Service) ownGroups(ctx context.Context, earlier []answer.Group) []answer.Group {
 	if s.opt.Groups == nil {
 		return nil
 	}

@@ -26,8 +26,8 @@ func (c *Client) OwnGroups(ctx context.Context) (answer.Groups, *errcode.Error) 
 	return c.describable(c.svc.opt.Groups.ListOwn(ctx))
 }
 
-func (c *Client) describable(all []answer.Summary, err *errcode.Error) (answer.Groups, *errcode.Error) {
-	return answer.Groups{Groups: slices.DeleteFunc(all, func(g answer.Summary) bool { return !c.May(Describe, Group(g.Name)) })}, err
+func (c *Client) describable(all []answer.Group, err *errcode.Error) (answer.Groups, *errcode.Error) {
+	return answer.Groups{Groups: slices.DeleteFunc(all, func(g answer.Group) bool { return !c.May(Describe, Group(g.Name)) })}, err
 }
 
 // groupInfo returns the settings and members of a group.

@@ -90,12 +90,12 @@ func askEach[R any](partitions []*Partition, ask func(*Partition) (R, *errcode.E
 }
 
 // List returns the groups of all partitions by name. It fails if a partition does not answer.
-func (r *Roster) List(ctx context.Context) ([]answer.Summary, *errcode.Error) {
+func (r *Roster) List(ctx context.Context) ([]answer.Group, *errcode.Error) {
 	return list(r.Partitions(), func(cp *Partition) (listReply, *errcode.Error) { return callList.askPatiently(ctx, r, target{cp.id}) })
 }
 
 // ListOwn returns the groups that this broker runs.
-func (r *Roster) ListOwn(ctx context.Context) ([]answer.Summary, *errcode.Error) {
+func (r *Roster) ListOwn(ctx context.Context) ([]answer.Group, *errcode.Error) {
 	return list(r.Partitions(), func(cp *Partition) (listReply, *errcode.Error) {
 		if r.broker.InCluster() && !cp.Runs() {
 			return listReply{}, nil
@@ -104,13 +104,13 @@ func (r *Roster) ListOwn(ctx context.Context) ([]answer.Summary, *errcode.Error)
 	})
 }
 
-func list(partitions []*Partition, ask func(*Partition) (listReply, *errcode.Error)) ([]answer.Summary, *errcode.Error) {
-	all := []answer.Summary{}
+func list(partitions []*Partition, ask func(*Partition) (listReply, *errcode.Error)) ([]answer.Group, *errcode.Error) {
+	all := []answer.Group{}
 	replies, fault := askEach(partitions, ask)
 	for _, got := range replies {
 		all = append(all, got.Groups...)
 	}
-	slices.SortFunc(all, func(a, b answer.Summary) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(all, func(a, b answer.Group) int { return strings.Compare(a.Name, b.Name) })
 	return all, fault
 }
 

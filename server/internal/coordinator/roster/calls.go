@@ -85,8 +85,8 @@ type trimArgs struct {
 func (a trimArgs) partitions() (id, last partition.ID) { return a.Partition, a.Last }
 
 type listReply struct {
-	Term   uint64           `json:"term"`
-	Groups []answer.Summary `json:"groups,omitempty"`
+	Term   uint64         `json:"term"`
+	Groups []answer.Group `json:"groups,omitempty"`
 }
 
 func serveList(ctx context.Context, _ *Roster, c *term, _ target) (listReply, *errcode.Error) {

@@ -23,7 +23,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callImport.remote, importArgs{target{1}, &backup.Group{}}, `{"name":"groups","topic":"","groups":{"kind":"import","home":1,"group":`+calltest.JSON(backup.Group{})+`}}`)
 	calltest.Command(t, callLinks.remote, target{1}, `{"name":"groups","topic":"","groups":{"kind":"links","home":1}}`)
 
-	calltest.Result(t, callList.remote, listReply{Term: 7, Groups: []answer.Summary{{}}}, `{"term":7,"groups":`+calltest.JSON([]answer.Summary{{}})+`}`)
+	calltest.Result(t, callList.remote, listReply{Term: 7, Groups: []answer.Group{{}}}, `{"term":7,"groups":`+calltest.JSON([]answer.Group{{}})+`}`)
 	calltest.Result(t, callRestore.remote, restoreReply{Term: 7, Restored: []answer.RestoredGroup{{}}}, `{"term":7,"restored":`+calltest.JSON([]answer.RestoredGroup{{}})+`}`)
 	calltest.Result(t, callRestore.remote, restoreReply{Term: 7, InService: true}, `{"term":7,"in_service":true}`)
 	calltest.Result(t, callPositions.remote, positionsReply{Term: 7, Positions: []group.StoredPosition{{}}}, `{"term":7,"positions":`+calltest.JSON([]group.StoredPosition{{}})+`}`)

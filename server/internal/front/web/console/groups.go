@@ -45,7 +45,7 @@ func lagCount(lag int64, unknownPartitions int) string {
 }
 
 type groupRow struct {
-	answer.Summary
+	answer.Group
 	State   string
 	Seconds float64 // age of the oldest waiting record; negative: unknown
 }
@@ -55,8 +55,8 @@ func (v *visit) groups() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	l := paginate(v.r.Form, all.Groups, func(g answer.Summary) string { return group.ToKafka(g.Name) + " " + g.Name },
-		orders[answer.Summary]{"lag": func(g answer.Summary) float64 { return float64(g.Lag) }})
+	l := paginate(v.r.Form, all.Groups, func(g answer.Group) string { return group.ToKafka(g.Name) + " " + g.Name },
+		orders[answer.Group]{"lag": func(g answer.Group) float64 { return float64(g.Lag) }})
 	ctx, cancel := context.WithTimeout(v.r.Context(), agesTime)
 	defer cancel()
 	var rows []groupRow

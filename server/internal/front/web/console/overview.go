@@ -22,7 +22,7 @@ func (v *visit) overview() *errcode.Error {
 	sortDown(topics, func(t topicRow) int64 { return t.Bytes })
 	sortDown(topics, func(t topicRow) float64 { return t.Rate })
 	groups, groupsErr := ask(v, request.ListGroups{})
-	sortDown(groups.Groups, func(g answer.Summary) int64 { return g.Lag })
+	sortDown(groups.Groups, func(g answer.Group) int64 { return g.Lag })
 	var cluster answer.Cluster
 	var drawn charts
 	if v.client.May(service.Describe, service.Cluster()) {
