@@ -78,6 +78,9 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 	if err := address.ValidTopic(name); err != nil {
 		return nil, err
 	}
+	if fault := b.DropIfDeleted(ctx, name); fault != nil {
+		return nil, fault
+	}
 	var t *Topic
 	err := b.changes.run(ctx, func(ctx context.Context) error {
 		var err error

@@ -81,6 +81,28 @@ func (b *Broker) applyStored(ctx context.Context, name string) error {
 	})
 }
 
+// DropIfDeleted stops serving a topic that another broker has deleted. Call it before a creation is answered with an
+// existing topic, because a deletion does not wait for a broker that lags or is cut off.
+func (b *Broker) DropIfDeleted(ctx context.Context, name string) *errcode.Error {
+	t := b.topics.lookup([]byte(name))
+	if t == nil || !b.InCluster() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	defer cancel()
+	store, err := b.Metadata(ctx)
+	if err == nil {
+		_, err = b.metadata.reread(ctx, store, t)
+	}
+	if errors.Is(err, catalog.ErrUnknown) {
+		err = b.applyStored(ctx, name)
+	}
+	if err != nil {
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
+	return nil
+}
+
 // fromElsewhere returns a topic that another broker has created. If there is none yet, it returns nil after a short
 // pause.
 func (b *Broker) fromElsewhere(ctx context.Context, name string) (*Topic, error) {

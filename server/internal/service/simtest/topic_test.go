@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestEveryBrokerServesEveryPartition(t *testing.T) {
@@ -60,5 +61,18 @@ func TestSubscriptionFollowsPartitionsOfAllBrokers(t *testing.T) {
 				seen[value] = true
 			}
 		}
+	})
+}
+
+func TestCreateDoesNotFindATopicThatWasDeletedElsewhere(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		c.CreateTopic("t", "replicas=3")
+		cut := c.Brokers[2]
+		c.Cut(cut.ID, testcluster.ZooKeeper)
+		scenario.Ask(t, c.Brokers[0], "TOPIC DELETE t", "+OK")
+		scenario.Ask(t, cut, "TOPIC CREATE t", "-ERR METADATA_UNAVAILABLE")
+		c.Heal()
+		scenario.AwaitAnswer(t, cut, "TOPIC CREATE t", "+OK")
 	})
 }

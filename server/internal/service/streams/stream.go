@@ -125,6 +125,12 @@ func (s *Service) checkStream(c *StreamConfig) *Fault {
 // CreateStream creates a stream. As in JetStream, a second request with the same configuration succeeds.
 func (s *Service) CreateStream(ctx context.Context, client *service.Client, c StreamConfig) (info StreamInfo, created bool, fault *Fault) {
 	t, fault := s.open(client, service.Create, c.Name)
+	if t != nil {
+		if err := s.broker.DropIfDeleted(ctx, t.Meta.Name); err != nil {
+			return info, false, faultOf(err)
+		}
+		t, fault = s.open(client, service.Create, c.Name)
+	}
 	if fault == nil || fault == ErrNoStream {
 		fault = s.checkStream(&c)
 	}
