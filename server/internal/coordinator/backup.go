@@ -25,7 +25,7 @@ func recode[To any](from any) (to To) {
 
 // Export returns a group for a backup. Its positions include all that were acknowledged.
 func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *errcode.Error) {
-	g, fault := c.groups.find(ctx, name)
+	g, fault := c.groups.findStored(ctx, name)
 	if fault != nil {
 		return backup.Group{}, fault
 	}

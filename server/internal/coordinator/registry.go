@@ -80,6 +80,32 @@ func (r *registry) find(ctx context.Context, name string) (*Group, *errcode.Erro
 	return g, g.checkStream(ctx)
 }
 
+// findStored works like find, but also completes a creation that has failed with an unknown outcome. Such a group may be
+// only in the metadata store, until the next term or the next attempt to create it.
+func (r *registry) findStored(ctx context.Context, name string) (*Group, *errcode.Error) {
+	g, fault := r.find(ctx, name)
+	if g != nil || fault.Code != errcode.UnknownGroup || r.unserved.Load() {
+		return g, fault
+	}
+	store, err := r.env.broker.Metadata(ctx)
+	if err != nil {
+		return nil, errcode.From(err, errcode.MetadataUnavailable)
+	}
+	stored, err := r.env.partition.Groups(ctx, store)
+	if err != nil {
+		return nil, errcode.From(err, errcode.MetadataUnavailable)
+	}
+	i := slices.IndexFunc(stored, func(meta catalog.Group) bool { return meta.Name == name })
+	if i < 0 {
+		return nil, fault
+	}
+	g, _, fault = r.ensure(ctx, stored[i])
+	if fault != nil {
+		return nil, fault
+	}
+	return g, g.checkStream(ctx)
+}
+
 func errUnknown(name string) *errcode.Error {
 	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %.64s does not exist", name), "GROUP LIST shows what there is; JOIN creates a group")
 }

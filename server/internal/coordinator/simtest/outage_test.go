@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
@@ -104,5 +105,19 @@ func TestLagIsUnknownWhileLeaderIsDown(t *testing.T) {
 		c.Others(at)[0].Kill()
 		scenario.AwaitAnswer(t, at, "GROUP LAG t:g", `"lag":-1,"lag_seconds":-1`)
 		scenario.AwaitAnswer(t, at, "GROUP INFO t:g", `"unknown_partitions":1`)
+	})
+}
+
+func TestBackupHasGroupWhoseCreationWasNotConfirmed(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(1))
+		l := c.Brokers[0].Line()
+		expectAnswer(t, l, "GROUP CREATE g", "+OK") // gives the name a coordinator
+		expectAnswer(t, l, "GROUP DELETE g", "+OK")
+		expectAnswer(t, l, "BACKUP GROUP g", "UNKNOWN_GROUP")
+		_, err := catalog.CreateGroup(t.Context(), sim.Metadata(c), catalog.Group{Name: "g", ID: strings.Repeat("1", 32)})
+		scenario.Must(t, err)
+		expectAnswer(t, l, "BACKUP GROUP g", `"name":"g"`)
+		expectAnswer(t, l, "GROUP DELETE g", "+OK")
 	})
 }
