@@ -32,6 +32,7 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	defer p.pauseSourcesLocked(nil)
+	p.releaseTrimmedLocked()
 	now := time.Now()
 	for range roundRecords {
 		from, at, ok := s.nextLocked(p)
@@ -71,11 +72,27 @@ func (p *sharedPartition) pauseSourcesLocked(inUse *source.Source) {
 		p.again.Release()
 	}
 	if inUse != &p.fresh && !p.fresh.Cursor.Pause() {
-		if p.fresh.Loaded && p.fresh.Allowed && !p.removed {
-			p.records.Return(p.fresh.Offset)
-		}
-		p.fresh.Release()
+		p.releaseFreshLocked()
 	}
+}
+
+// releaseTrimmedLocked releases the sources that may have buffered records below the start of the log. Their next read
+// moves the group to that start.
+func (p *sharedPartition) releaseTrimmedLocked() {
+	if p.again.IsTrimmed(p.log) {
+		p.again.Release()
+	}
+	if p.fresh.IsTrimmed(p.log) {
+		p.releaseFreshLocked()
+	}
+}
+
+// releaseFreshLocked releases the source of new records. A record that it has not sent is read again.
+func (p *sharedPartition) releaseFreshLocked() {
+	if p.fresh.Loaded && p.fresh.Allowed && !p.removed {
+		p.records.Return(p.fresh.Offset)
+	}
+	p.fresh.Release()
 }
 
 // readLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.

@@ -27,7 +27,7 @@ func (c *client) follow(h head, on bool) {
 	}
 }
 
-// report sends the state of a partition now, and whenever its high watermark moves, until ctx ends.
+// report sends the state of a partition now, and whenever its high watermark moves or it is trimmed, until ctx ends.
 func (c *client) report(ctx context.Context, h head) {
 	p := c.await(ctx, h.key)
 	if p == nil {

@@ -128,3 +128,26 @@ func TestOutageOfZooKeeperAdvisesNoRestore(t *testing.T) {
 		}
 	})
 }
+
+func TestWorkerGetsNoBufferedRecordAfterItsTrim(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		l := c.Brokers[0].Line()
+		nc := scenario.DialNATS(t, c.Brokers[0])
+		c.CreateTopic("t", "partitions=3 replicas=1") // the coordinator leads one of them
+		expectAnswer(t, l, "GROUP CREATE t:q share=records ack=explicit", "+OK")
+		for id := range 3 {
+			for _, value := range []string{"first", "trimmed", "trimmed", "last"} {
+				expectAnswer(t, l, fmt.Sprintf("SEND t/%d %s", id, value), "+OK")
+			}
+			for _, want := range []string{"first", "last"} {
+				m := callAPI(t, nc, "CONSUMER.MSG.NEXT.t.q", "1")
+				if string(m.Data) != want {
+					t.Fatalf("partition %d: got %q, want %q", id, m.Data, want)
+				}
+				scenario.Acknowledge(t, c.Brokers[0], m.Reply, "+ACK")
+				expectAnswer(t, l, fmt.Sprintf("TOPIC TRIM t/%d@3", id), "+OK")
+			}
+		}
+	})
+}

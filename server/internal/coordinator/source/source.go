@@ -45,6 +45,18 @@ func (s *Source) Release() {
 	*s = Source{}
 }
 
+// IsTrimmed reports whether the source reads log, and its next record is below the start.
+func (s *Source) IsTrimmed(log *commitlog.Partition) bool {
+	if log == nil || s.Cursor.Partition() != log {
+		return false
+	}
+	next := s.Cursor.Offset()
+	if s.Loaded {
+		next = s.Offset
+	}
+	return next < log.Log().LogStart()
+}
+
 // Read reads the record at an offset or, from the log's new records, the next one that the filter selects.
 func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.Offset, f Filter) error {
 	if s.Cursor.Partition() != log || s.Cursor.Offset() != at || s.Filter != f.Text {

@@ -38,6 +38,7 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 		if err != nil {
 			return 0, err
 		}
+		p.watchers.wake() // other brokers with readers get the new start
 	}
 	start := r.log.LogStart()
 	if r.driver == nil {

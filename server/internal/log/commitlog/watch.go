@@ -15,8 +15,8 @@ type watchers struct {
 	list map[chan<- struct{}]struct{}
 }
 
-// Watch sends on c whenever the high watermark has moved or the partition has closed. It never blocks. c needs a buffer
-// of one element, so that a change between two checks is not missed. Unwatch ends this.
+// Watch sends on c whenever the high watermark has moved, or the partition was trimmed or closed. It never blocks.
+// c needs a buffer of one element, so that a change between two checks is not missed. Unwatch ends this.
 func (p *Partition) Watch(c chan<- struct{}) { p.watchers.add(c) }
 
 func (w *watchers) add(c chan<- struct{}) {
