@@ -17,6 +17,7 @@ import (
 const (
 	messageNotFound = "10037"
 	streamNotFound  = "10059"
+	storeFailed     = "10077"
 )
 
 // greetAsLibrary begins a connection as a NATS library does.

@@ -99,7 +99,8 @@ func purgeSubject(c *call, r *model.Removal) error {
 func deleteMessage(c *call, r *model.Removal) error {
 	r.From = r.To - 1
 	err := c.api("STREAM.MSG.DELETE."+c.topic.name, object{"seq": r.From + 1}, nil)
-	if isRefusal(err) && c.isAllowed() {
+	mayBeDeleted := hasCode(err, storeFailed)
+	if isRefusal(err) && c.isAllowed() && !mayBeDeleted {
 		return errors.Join(err, c.refreshModel()) // the message may be lost
 	}
 	return err
