@@ -160,6 +160,9 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 		}
 		positions = append(positions, p)
 	}
+	for _, p := range positions {
+		g.positions.forgetEarlierTermLocked(p.Partition)
+	}
 	g.state.Restore(time.Now(), g.state.Generation(), positions, nil)
 	g.positions.changed = true
 	if !g.sharesRecords() {

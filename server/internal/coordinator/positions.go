@@ -47,6 +47,12 @@ func (ps *positionSet) restoreLocked(s *entry.State) {
 	}
 }
 
+// forgetEarlierTermLocked undoes restoreLocked for a partition whose name belongs to another topic now.
+func (ps *positionSet) forgetEarlierTermLocked(at group.Partition) {
+	delete(ps.restored, at)
+	delete(ps.ends, at)
+}
+
 func (ps *positionSet) isStartStoredLocked() bool { return ps.storing == 0 && !ps.unstored }
 
 // holdLocked keeps partitions from being assigned until a change is stored. The caller passes the result to the
