@@ -47,7 +47,7 @@ func (ps *positionSet) restoreLocked(s *entry.State) {
 	}
 }
 
-// forgetEarlierTermLocked undoes restoreLocked for a partition whose name belongs to another topic now.
+// forgetEarlierTermLocked undoes restoreLocked for a partition that gets a new position.
 func (ps *positionSet) forgetEarlierTermLocked(at group.Partition) {
 	delete(ps.restored, at)
 	delete(ps.ends, at)

@@ -62,6 +62,9 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 		return moves, fault
 	}
 	effects, _ := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: true}) // cannot fail
+	for _, p := range to {
+		g.positions.forgetEarlierTermLocked(p.Partition)
+	}
 	g.kinds.endLocked(ending{cause: positionsMoved})
 	if g.sender != nil {
 		g.sender.seekLocked(to)
