@@ -83,9 +83,12 @@ func (b *Broker) applyStored(ctx context.Context, name string) error {
 
 // DropIfDeleted stops serving a topic that another broker has deleted. Call it before a creation is answered with an
 // existing topic, because a deletion does not wait for a broker that lags or is cut off.
+//
+// While the metadata store is away, the topic counts as existing. Many programs create their topics at each start, and
+// must be able to start then.
 func (b *Broker) DropIfDeleted(ctx context.Context, name string) *errcode.Error {
 	t := b.topics.lookup([]byte(name))
-	if t == nil || !b.InCluster() {
+	if t == nil || !b.InCluster() || b.Peers().IsMetadataAway() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
@@ -97,7 +100,7 @@ func (b *Broker) DropIfDeleted(ctx context.Context, name string) *errcode.Error 
 	if errors.Is(err, catalog.ErrUnknown) {
 		err = b.applyStored(ctx, name)
 	}
-	if err != nil {
+	if err != nil && !b.Peers().IsMetadataAway() {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
 	return nil

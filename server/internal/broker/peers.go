@@ -31,6 +31,12 @@ func (ps *Peers) id() int32 {
 	return ps.cluster.Self().Broker
 }
 
+// IsMetadataAway reports whether this broker has noticed that it cannot reach the metadata store.
+func (ps *Peers) IsMetadataAway() bool {
+	state, _ := ps.State()
+	return state.Away != nil
+}
+
 // State returns the cluster, or false if the broker is alone.
 func (ps *Peers) State() (ClusterState, bool) {
 	if !ps.inCluster() {

@@ -42,11 +42,6 @@ const MetadataWait = 3 * time.Second
 // errMetadataAway refuses a request that would only wait for a timeout, and hold up its connection meanwhile.
 var errMetadataAway = errcode.New(errcode.MetadataUnavailable, "nothing can be created while the metadata store is away", "try again when it is back")
 
-func (c *Client) isMetadataAway() bool {
-	state, _ := c.broker.Peers().State()
-	return state.Away != nil
-}
-
 func newCreations() *creations {
 	return &creations{queue: make(chan *creation, creationsMax), pending: make(map[string]*creation)}
 }
@@ -84,7 +79,7 @@ func (c *Client) createInBackground(ctx context.Context, name string) (*broker.T
 		return nil, err
 	}
 	one := c.svc.creations.enqueue(c, name)
-	if one != nil && !c.isMetadataAway() {
+	if one != nil && !c.broker.Peers().IsMetadataAway() {
 		select {
 		case <-one.done:
 			if one.err == nil || one.client.User() == c.User() { // an error can depend on the permissions

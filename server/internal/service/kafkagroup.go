@@ -32,7 +32,7 @@ func (c *Client) FindCoordinator(ctx context.Context, name string) (int32, *errc
 	if err := c.Authorize(Describe, Group(name)); err != nil {
 		return 0, err
 	}
-	if c.broker.Groups().Topic() == nil && c.isMetadataAway() {
+	if c.broker.Groups().Topic() == nil && c.broker.Peers().IsMetadataAway() {
 		return 0, errMetadataAway
 	}
 	valid := group.CheckName(name) == nil

@@ -266,7 +266,7 @@ func (c *Client) createOnDemand(ctx context.Context, name string, id partition.I
 	if err := c.Authorize(Create, Topic(name)); err != nil {
 		return nil, err
 	}
-	if c.svc.creations.hasFailed.Load() && c.isMetadataAway() { // the first one waits, in case the outage is short
+	if c.svc.creations.hasFailed.Load() && c.broker.Peers().IsMetadataAway() { // the first one waits, in case the outage is short
 		return nil, errMetadataAway
 	}
 	t, err := c.broker.EnsureTopic(ctx, name, id)

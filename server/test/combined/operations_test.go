@@ -133,7 +133,11 @@ func recreating(remove func(*call) error) func(*call) error {
 		if !c.isAllowed() {
 			return remove(c)
 		}
-		c.replaceTopic(remove, func() { c.insist(c.topic, "create the topic", createTopic) })
+		c.replaceTopic(remove, func() {
+			c.insist(c.topic, "create the topic", createTopic)
+			c.settle()
+			c.insist(c.topic, "create the topic", createTopic) // a broker without the metadata store may have found the deleted one
+		})
 		return nil
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -71,8 +72,41 @@ func TestCreateDoesNotFindATopicThatWasDeletedElsewhere(t *testing.T) {
 		cut := c.Brokers[2]
 		c.Cut(cut.ID, testcluster.ZooKeeper)
 		scenario.Ask(t, c.Brokers[0], "TOPIC DELETE t", "+OK")
-		scenario.Ask(t, cut, "TOPIC CREATE t", "-ERR METADATA_UNAVAILABLE")
 		c.Heal()
-		scenario.AwaitAnswer(t, cut, "TOPIC CREATE t", "+OK")
+		scenario.Ask(t, cut, "TOPIC CREATE t", "+OK")
+	})
+}
+
+func TestCreateFindsItsTopicWhileTheMetadataStoreIsAway(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		c.CreateTopic("t", "replicas=3")
+		for _, b := range c.Brokers {
+			c.Cut(b.ID, testcluster.ZooKeeper)
+		}
+		<-time.After(time.Minute)
+		scenario.Ask(t, c.Brokers[0], "TOPIC CREATE t", "-ERR TOPIC_EXISTS")
+		c.Heal()
+	})
+}
+
+func TestSeekAfterARestartKeepsItsPositionInANewTopic(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, testcluster.Options{Alone: true}).Brokers[0]
+		for _, request := range []string{"TOPIC CREATE t", "SEND t a", "GROUP CREATE g"} {
+			scenario.Ask(t, b, request, "+OK")
+		}
+		scenario.Ask(t, b, "GROUP SEEK g t@1", "DATA")
+		b.Kill()
+		b.Start()
+		for _, request := range []string{"TOPIC DELETE t", "TOPIC CREATE t", "SEND t b", "SEND t c"} {
+			scenario.Ask(t, b, request, "+OK")
+		}
+		scenario.Ask(t, b, "GROUP SEEK g t@2", "DATA")
+		var got struct{ Partitions []struct{ Offset int } }
+		scenario.Must(t, b.Query("COMMITTED g", &got))
+		if len(got.Partitions) != 1 || got.Partitions[0].Offset != 2 {
+			t.Errorf("the positions are %+v, want 2", got)
+		}
 	})
 }
