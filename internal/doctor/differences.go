@@ -23,7 +23,7 @@ type Difference struct {
 	In     string `json:"in"` // presence, file or configuration
 	// Brokers are grouped by the property. For presence, the first group has the plugin and the second lacks it.
 	Brokers [][]int32 `json:"brokers"`
-	Running bool      `json:answer.StateRunning` // it runs on some broker
+	Running bool      `json:"running"` // it runs on some broker
 }
 
 func (d Difference) String() string {
