@@ -62,8 +62,10 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 		return moves, fault
 	}
 	effects, _ := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: true}) // cannot fail
-	for _, p := range to {
-		g.positions.forgetEarlierTermLocked(p.Partition)
+	if r.From == "" { // the positions of another group may be beyond the end of a log that has lost records
+		for _, p := range to {
+			g.positions.forgetEarlierTermLocked(p.Partition)
+		}
 	}
 	g.kinds.endLocked(ending{cause: positionsMoved})
 	if g.sender != nil {
