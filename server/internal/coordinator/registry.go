@@ -23,7 +23,8 @@ import (
 // registry has the groups of a coordinator, and creates new ones. It is safe for concurrent use.
 type registry struct {
 	env      *environment
-	unserved atomic.Bool // a stored group is missing in byName
+	unserved atomic.Bool  // a stored group is missing in byName
+	creating atomic.Int32 // creations in progress
 
 	mu     sync.Mutex
 	byName map[string]*Group
@@ -96,7 +97,7 @@ func (r *registry) findStored(ctx context.Context, name string) (*Group, *errcod
 		return nil, errcode.From(err, errcode.MetadataUnavailable)
 	}
 	i := slices.IndexFunc(stored, func(meta catalog.Group) bool { return meta.Name == name })
-	if i < 0 {
+	if i < 0 || r.creating.Load() > 0 { // a creation that is overtaken would not set its first positions
 		return nil, fault
 	}
 	g, _, fault = r.ensure(ctx, stored[i])
@@ -143,6 +144,8 @@ func (r *registry) ensure(ctx context.Context, meta catalog.Group) (_ *Group, cr
 	if g, err := r.find(ctx, name); err == nil || err.Code != errcode.UnknownGroup {
 		return g, false, err
 	}
+	r.creating.Add(1)
+	defer r.creating.Add(-1)
 	meta.ID = datadir.RandomID()
 	if meta.Consumer != nil {
 		meta.TopicID = r.env.streamID(name)
