@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -201,7 +202,16 @@ func (g *Group) correctedLocked() []group.StoredPosition {
 			g.resumeLocked(p.Partition, log)
 		}
 	}
-	return g.positions.confirmedLocked()
+	return g.currentLocked()
+}
+
+// currentLocked works like confirmedLocked, without the positions in deleted topics whose names are in use again. The
+// group drops these in the background, also after a restart.
+func (g *Group) currentLocked() []group.StoredPosition {
+	return slices.DeleteFunc(g.positions.confirmedLocked(), func(p group.StoredPosition) bool {
+		t := g.env.broker.Topics().Lookup([]byte(p.Topic))
+		return t != nil && p.TopicID != "" && t.Meta.ID != p.TopicID
+	})
 }
 
 // aboveLogStartLocked moves positions up whose records were deleted before the group read them.

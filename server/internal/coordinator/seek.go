@@ -62,7 +62,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 		return moves, fault
 	}
 	effects, _ := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: true}) // cannot fail
-	if r.From == "" { // the positions of another group may be beyond the end of a log that has lost records
+	if r.From == "" {                                                                             // the positions of another group may be beyond the end of a log that has lost records
 		for _, p := range to {
 			g.positions.forgetEarlierTermLocked(p.Partition)
 		}
@@ -208,5 +208,5 @@ func (c *Coordinator) StoredPositions(ctx context.Context, name string) ([]group
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.withoutPendingAcksLocked(g.positions.confirmedLocked()), nil
+	return g.withoutPendingAcksLocked(g.currentLocked()), nil
 }
