@@ -150,7 +150,9 @@ func (r *Roster) followSlots() {
 		Store:    r.broker.Metadata,
 		Load:     r.slots.load,
 		Apply:    r.slots.apply,
-		Failed:   func(err error) { r.log.Debug("the coordinator partitions of consumer groups are read again", "err", err) },
-		Pause:    followRetry,
+		Failed: func(err error) {
+			r.log.Debug("the coordinator partitions of consumer groups are read again", "err", err)
+		},
+		Pause: followRetry,
 	})
 }
