@@ -42,7 +42,7 @@ func TestAnyBrokerShowsTheCluster(t *testing.T) {
 	b.open("/topics/orders", "Records are missing")
 	b.open("/topics/orders/partitions", "offline")
 	b.looksWhole("offline")
-	b.open("/topics", "Broker 2 is down")
+	b.open("/topics", "broker 2 is down")
 	b.open("/", "The charts may be too low")
 	b.open("/topics/orders/delete", "and the records of 2 partitions that cannot be read")
 }
