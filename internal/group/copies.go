@@ -12,7 +12,7 @@ type Copy struct {
 	Partition
 	TopicID string
 	Offset  record.Offset
-	// Floor is the signed floor of the letter if that is above Offset, or 0. It tells apart the letters that had one offset.
+	// Floor is the signed floor of the letter if that is above Offset, or 0. It distinguishes letters with the same offset.
 	Floor record.Offset
 }
 

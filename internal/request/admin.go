@@ -16,5 +16,5 @@ type Returns[A any] struct{}
 func (Returns[A]) isAdmin()     {}
 func (Returns[A]) answeredBy(A) {}
 
-// Name is the answer to a change without another result: the name of what was changed.
+// Name is the answer to a change without another result: the name of the changed topic, group, user or plugin.
 type Name = string

@@ -37,7 +37,7 @@ type (
 		Name string
 		Set  group.Settings
 
-		written Settings // what has changed Set from the defaults
+		written Settings // the settings as the client has written them
 	}
 	// AlterGroup changes the settings of a group.
 	AlterGroup struct {

@@ -43,7 +43,7 @@
 //
 // # Terms
 //
-//   - note: what the core tells a store from time to time: the end of the log, and index entries
+//   - note: the core's periodic report to a store: the end of the log, and index entries
 //   - canary: a small file that the core syncs with the log, to notice a failed disk
 //   - fence: stop all writes to a log directory after a failed write or sync, until the store has recovered it
 //   - park: close the file of an idle log, to free its descriptor

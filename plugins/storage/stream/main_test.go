@@ -160,7 +160,7 @@ type machine struct {
 	kills     atomic.Int32
 	down      atomic.Bool // no successor is started
 	started   sync.WaitGroup
-	dead      chan struct{} // tells the supervisor that an instance was killed
+	dead      chan struct{} // signals to the supervisor that an instance was killed
 	over      context.CancelFunc
 	server    *Server
 	reasons   []error

@@ -26,7 +26,7 @@ type Members interface {
 	Running() (others []int32, listed bool)
 	// AddressOf returns where clients reach a broker that runs, or "".
 	AddressOf(broker int32) string
-	// ClusterState returns what is known of all brokers.
+	// ClusterState returns the last known state of all brokers.
 	ClusterState() ClusterState
 	// Brokers returns the brokers for the planner. Those that are down are away, however long that has lasted.
 	Brokers() []placement.Broker

@@ -187,7 +187,7 @@ func (s *sender) run() {
 	s.stopLocked()
 }
 
-// plan does what is due and returns the partitions that have something to deliver, and the time at which it must be
+// plan runs the due work and returns the partitions that have something to deliver, and the time at which it must be
 // called again at the latest. The zero time ends the goroutine.
 func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	g := s.group

@@ -202,7 +202,7 @@ func (s *sender) disconnect(m *Consumer, innocent bool) <-chan *errcode.Error {
 // collectLocked marks the records as done that the socket has accepted.
 func (s *sender) collectLocked(m *Consumer, now time.Time) {
 	n := int(m.accepted.Swap(0))
-	if s.group.set.Records.Explicit { // the client reports what is done
+	if s.group.set.Records.Explicit { // the client acknowledges each record
 		return
 	}
 	if n > 0 {
