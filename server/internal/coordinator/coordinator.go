@@ -39,7 +39,7 @@ type Partition interface {
 	// Announce is called after Claim for the first group. It returns nil if no stream is trimmed without asking the
 	// coordinator partition.
 	Announce(ctx context.Context) *errcode.Error
-	// PositionsOf calls StoredPositions of the group's coordinator.
+	// PositionsOf calls PositionsToCopy of the group's coordinator.
 	PositionsOf(ctx context.Context, group string) ([]group.StoredPosition, *errcode.Error)
 	// ReadersChange calls the method of the coordinator that runs the topic's stream.
 	ReadersChange(ctx context.Context, topic string) *errcode.Error

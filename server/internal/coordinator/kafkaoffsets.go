@@ -93,25 +93,6 @@ func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Err
 	g.scheduleLocked(0) // it may expire now
 }
 
-// PositionsForKafka works like StoredPositions, but first moves those back whose records were lost.
-func (c *Coordinator) PositionsForKafka(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
-	if err := c.Wait(ctx); err != nil { // find does not check the role before that
-		return nil, err
-	}
-	g, err := c.groups.find(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.positions.restored) > 0 {
-		g.mu.Unlock()
-		c.env.logs.refreshGroups(ctx, g)
-		g.mu.Lock()
-	}
-	return g.withoutPendingAcksLocked(g.correctedLocked()), nil
-}
-
 // DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to
 // them.
 func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all []group.Partition) (kept map[string]bool, code classic.Code, _ *errcode.Error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
@@ -62,10 +63,8 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 		return moves, fault
 	}
 	effects, _ := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: true}) // cannot fail
-	if r.From == "" {                                                                             // the positions of another group may be beyond the end of a log that has lost records
-		for _, p := range to {
-			g.positions.forgetEarlierTermLocked(p.Partition)
-		}
+	for _, p := range to {
+		g.positions.forgetEarlierTermLocked(p.Partition)
 	}
 	g.kinds.endLocked(ending{cause: positionsMoved})
 	if g.sender != nil {
@@ -200,6 +199,37 @@ func (c *Coordinator) Positions(ctx context.Context, name, topic string) (answer
 	return all, err
 }
 
+// PositionsToCopy works like CorrectedPositions, but fails if a position cannot be compared with its log. The group that
+// gets the positions does not compare them again.
+func (c *Coordinator) PositionsToCopy(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
+	all, fault := c.CorrectedPositions(ctx, name)
+	if fault != nil {
+		return nil, fault
+	}
+	g, fault := c.groups.find(ctx, name)
+	if fault != nil {
+		return nil, fault
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for i, p := range all {
+		exists := hasPartition(c.env.broker.Topics().Lookup([]byte(p.Topic)), p.TopicID, p.ID)
+		if !exists || !g.positions.restored[p.Partition] {
+			continue
+		}
+		end, certain := record.Offset(0), false
+		if log := c.env.openLog(p.Partition, p.TopicID); log != nil {
+			end, certain = c.env.logs.endBefore(log)
+		}
+		if p.Next > end && !certain {
+			what := fmt.Sprintf("the position of group %s cannot be checked, because %s/%d is offline", name, p.Topic, p.ID)
+			return nil, errcode.New(errcode.StorageUnavailable, what, "try again")
+		}
+		all[i].Next = min(p.Next, end)
+	}
+	return all, nil
+}
+
 // StoredPositions returns all positions of a group.
 func (c *Coordinator) StoredPositions(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
 	g, err := c.groups.find(ctx, name)
@@ -209,4 +239,23 @@ func (c *Coordinator) StoredPositions(ctx context.Context, name string) ([]group
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.withoutPendingAcksLocked(g.currentLocked()), nil
+}
+
+// CorrectedPositions works like StoredPositions, but first moves those back whose records were lost.
+func (c *Coordinator) CorrectedPositions(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
+	if err := c.Wait(ctx); err != nil { // find does not check the role before that
+		return nil, err
+	}
+	g, err := c.groups.find(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.positions.restored) > 0 {
+		g.mu.Unlock()
+		c.env.logs.refreshGroups(ctx, g)
+		g.mu.Lock()
+	}
+	return g.withoutPendingAcksLocked(g.correctedLocked()), nil
 }

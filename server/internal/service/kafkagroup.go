@@ -210,7 +210,7 @@ func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Pa
 	var stored []group.StoredPosition
 	at, err := c.coordinating(ctx, Describe, name)
 	if err == nil {
-		stored, err = at.PositionsForKafka(ctx, name)
+		stored, err = at.CorrectedPositions(ctx, name)
 	}
 	if err != nil && err.Code != errcode.UnknownGroup && err.Code != errcode.BadName {
 		return nil, err

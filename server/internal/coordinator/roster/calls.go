@@ -114,7 +114,7 @@ type positionsReply struct {
 }
 
 func servePositions(ctx context.Context, _ *Roster, c *term, a nameArgs) (positionsReply, *errcode.Error) {
-	positions, fault := c.StoredPositions(ctx, a.Name)
+	positions, fault := c.PositionsToCopy(ctx, a.Name)
 	return positionsReply{c.id, positions}, fault
 }
 

@@ -90,6 +90,29 @@ func TestCreateFindsItsTopicWhileTheMetadataStoreIsAway(t *testing.T) {
 	})
 }
 
+func TestSeekAfterARestartKeepsCopiedPositions(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, testcluster.Options{Alone: true}).Brokers[0]
+		for _, request := range []string{"TOPIC CREATE t sync=never", "SEND t a", "GROUP CREATE idle"} {
+			scenario.Ask(t, b, request, "+OK")
+		}
+		scenario.Ask(t, b, "GROUP SEEK idle t@1", "DATA")
+		b.Kill()
+		b.Start()
+		for _, request := range []string{"SEND t b", "SEND t c", "GROUP CREATE active"} {
+			scenario.Ask(t, b, request, "+OK")
+		}
+		for _, request := range []string{"GROUP SEEK active t@2", "GROUP SEEK idle from=active", "GROUP INFO idle"} {
+			scenario.Ask(t, b, request, "DATA")
+		}
+		var got struct{ Partitions []struct{ Offset int } }
+		scenario.Must(t, b.Query("COMMITTED idle", &got))
+		if len(got.Partitions) != 1 || got.Partitions[0].Offset != 2 {
+			t.Errorf("the positions are %+v, want 2", got)
+		}
+	})
+}
+
 func TestSeekAfterARestartKeepsItsPositionInANewTopic(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		b := sim.Start(t, testcluster.Options{Alone: true}).Brokers[0]
