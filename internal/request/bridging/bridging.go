@@ -37,6 +37,9 @@ type Import struct {
 	Unsure uint64 `json:"unsure"`
 	// Untraced is the last sequence that may have been stored by a placement that can no longer be evaluated.
 	Untraced uint64 `json:"untraced,omitempty"`
+	// LastLetter is the sequence of the last message that became a dead letter. It is stored after the records of all
+	// earlier messages, so a backup with this value has them.
+	LastLetter uint64 `json:"last_letter,omitempty"`
 	// Restored is set by a restore, until the import has fetched the messages that the backup lacks.
 	Restored bool `json:"restored,omitempty"`
 	// Initial has the positions of the backup. Each counts until the producer writes to its partition.

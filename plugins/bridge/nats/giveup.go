@@ -74,19 +74,28 @@ func (s *streamSession) beginLetters(ctx context.Context, suffix string, old *br
 	return state, err
 }
 
-// giveUp stores a message as a dead letter, unless another session has done so.
-func (s *streamSession) giveUp(ctx context.Context, m *source, r *trunkline.Message, cause error) (err error) {
-	letters := &destination{topic: s.dead.topic, aliases: []string{s.records.self}}
-	if d := s.destinations[s.records.topicOf(m)]; d != nil {
-		if m.sequence <= d.oldest() || m.again && !d.Restored {
-			return nil
-		}
-		letters.aliases = d.aliases
+// giveUp stores a message as a dead letter, and notes that in the state of its topic. The destination is nil if the
+// message can have no topic.
+func (s *streamSession) giveUp(ctx context.Context, d *destination, m *source, r *trunkline.Message, cause error) error {
+	if d == nil {
+		d = &destination{aliases: []string{s.records.self}}
+	} else if m.sequence <= d.oldest() || m.again && !d.Restored {
+		return nil
 	}
-	err = s.writer.flush(ctx) // the letter's position also covers the earlier messages
-	if err != nil {
+	err := s.writer.flush(ctx) // the letter's position also covers the earlier messages
+	if err == nil {
+		err = s.storeLetter(ctx, d, m, r, cause)
+	}
+	if err != nil || d.Producer == 0 || m.sequence <= d.LastLetter {
 		return err
 	}
+	next := bridging.Import{Producer: d.Producer, Restored: d.Restored, LastLetter: m.sequence}
+	_, err = s.states.store(ctx, d.topic, &d.state, bridging.Flow{Import: &next})
+	return err
+}
+
+// storeLetter stores a dead letter, unless another session has done so.
+func (s *streamSession) storeLetter(ctx context.Context, d *destination, m *source, r *trunkline.Message, cause error) (err error) {
 	origin := fmt.Sprintf("message %d of stream %s", m.sequence, m.stream)
 	if s.fence == nil {
 		s.fence, err = s.openFence(ctx, m)
@@ -94,9 +103,11 @@ func (s *streamSession) giveUp(ctx context.Context, m *source, r *trunkline.Mess
 	if err != nil {
 		return s.dead.report(origin, cause, err)
 	}
-	if !m.again && m.sequence <= s.fence.done { // one that is read again may have had a record in place of a letter
+	mayHaveLostRecord := m.again && m.sequence > d.LastLetter // the restored topic may have lower limits
+	if m.sequence <= s.fence.done && !mayHaveLostRecord {
 		return nil
 	}
+	letters := &destination{topic: s.dead.topic, aliases: d.aliases}
 	letters.Unsure = s.fence.unsure
 	stored, err := s.past.contains(ctx, letters, m, r)
 	if err != nil || stored {

@@ -105,6 +105,7 @@ func (s *streamSession) loadPositions(ctx context.Context, d *destination, to *t
 		} else {
 			next.Floor = d.oldest()
 			next.Untraced = d.Untraced
+			next.LastLetter = d.LastLetter
 		}
 	}
 	if d.Producer == 0 && len(d.state.Clusters) > 0 { // the backup is older than the positions

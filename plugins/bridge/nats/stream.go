@@ -325,12 +325,12 @@ func (s *streamSession) enqueue(ctx context.Context, m *source, slot int) (bool,
 		return false, nil
 	}
 	topic := s.records.topicOf(m)
-	r, to, err := s.records.prepare(ctx, s.targets, topic, m)
-	if isPermanent(err) {
-		return false, s.giveUp(ctx, m, r, err)
+	r, to, refusal := s.records.prepare(ctx, s.targets, topic, m)
+	if refusal != nil && !isPermanent(refusal) {
+		return false, fmt.Errorf("message %d of stream %s: %w", m.sequence, m.stream, refusal)
 	}
-	if err != nil {
-		return false, fmt.Errorf("message %d of stream %s: %w", m.sequence, m.stream, err)
+	if to == nil {
+		return false, s.giveUp(ctx, nil, m, r, refusal)
 	}
 	d, err := s.destination(ctx, topic, to)
 	switch {
@@ -340,6 +340,8 @@ func (s *streamSession) enqueue(ctx context.Context, m *source, slot int) (bool,
 		return false, errChanged
 	case m.sequence <= d.Floor || hasReturned(m, d.aliases...):
 		return false, nil
+	case refusal != nil:
+		return false, s.giveUp(ctx, d, m, r, refusal)
 	}
 	err = s.finishHandover(ctx, d, m)
 	if err == nil && d.handover != nil {
@@ -353,7 +355,7 @@ func (s *streamSession) enqueue(ctx context.Context, m *source, slot int) (bool,
 		err = s.past.checkUntraced(ctx, d, m)
 	}
 	if isPermanent(err) {
-		return false, s.giveUp(ctx, m, r, err)
+		return false, s.giveUp(ctx, d, m, r, err)
 	}
 	if err == nil {
 		err = s.lock.check()

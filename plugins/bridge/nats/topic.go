@@ -118,6 +118,7 @@ func openTargets(ctx context.Context, c *trunkline.Client, fixed string) (*targe
 
 // admit prepares a topic for a record, and the record for the topic. It returns a permanentError if the topic cannot
 // store the record. To wait for the server's refusal would be too late, because later records are in flight by then.
+// It also returns the topic for which a record is too large.
 func (t *targets) admit(ctx context.Context, topic string, m *trunkline.Message) (*target, error) {
 	to := t.known[topic]
 	if to == nil && len(t.known) >= topicsMax && t.isMissing(ctx, topic) {
@@ -130,7 +131,7 @@ func (t *targets) admit(ctx context.Context, topic string, m *trunkline.Message)
 		}
 		t.known[topic] = to
 		if n := to.size(m); n > to.bytesMax {
-			return nil, permanentError{fmt.Errorf("it has %d bytes as a record, and topic %s allows %d (message.bytes, limits.payload)", n, topic, to.bytesMax)}
+			return to, permanentError{fmt.Errorf("it has %d bytes as a record, and topic %s allows %d (message.bytes, limits.payload)", n, topic, to.bytesMax)}
 		}
 	}
 	if to.singly { // the server would apply the instructions that were meant for the message's own stream

@@ -71,7 +71,8 @@ func changedFlows(meta *catalog.Topic, c *bridging.Change) ([]bridging.Flow, err
 	case next.Import == nil:
 	case old.Import != nil && next.Producer() == old.Producer():
 		next.Import = new(*old.Import)
-		next.Import.Restored = false
+		next.Import.Restored = old.Import.Restored && c.Import.Restored
+		next.Import.LastLetter = max(old.Import.LastLetter, c.Import.LastLetter)
 	default:
 		next.Import = new(*c.Import)
 		next.Import.Producer = newImportID(flows)

@@ -203,3 +203,36 @@ func TestImportStoresADeadLetterOnceAfterLostAcknowledgements(t *testing.T) {
 		t.Errorf("after the trim: %+v", f)
 	}
 }
+
+func TestRestoreRepeatsNoDeadLetterFromBeforeTheBackup(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", `import: [{stream: S, subject: "in.*", to: "{1}"}]`)
+	h.stream("S", "in.*")
+	c := h.run()
+	h.command(c, "TOPIC CREATE t message.bytes=4KiB")
+	publish := func(bytes, sequence int) {
+		_, err := h.js.Publish(t.Context(), "in.t", make([]byte, bytes))
+		scenario.Must(t, err)
+		h.publish("in.other", sequence, sequence+1)
+		h.wantNumbers(c, "other", 0, sequence+1)
+	}
+	publish(5000, 0)
+	h.command(c, "TOPIC TRIM "+deadLetters+"/0@1")
+	dir := filepath.Join(t.TempDir(), "backup")
+	h.cli(t, "backup "+dir)
+	h.command(c, "TOPIC ALTER t message.bytes=8KiB")
+	publish(6000, 1)
+	publish(9000, 2)
+	scenario.Must(t, c.DeleteTopic(t.Context(), "t"))
+	h.cli(t, "restore --topic t "+dir)
+	h.publish("in.t", 0, 1)
+	h.wantNumbers(c, "t", 0, 1)
+	var sizes []int
+	for _, r := range h.read(c, deadLetters, 2) {
+		sizes = append(sizes, len(r.Value))
+	}
+	slices.Sort(sizes)
+	if !slices.Equal(sizes, []int{6000, 9000}) {
+		t.Errorf("the letters have %v bytes", sizes)
+	}
+}
