@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 )
 
 // logServers are the brokers of Trunkline or Kafka, with their client. A topic has a replica on each broker.
@@ -207,10 +206,7 @@ func (d delivery) measure(tb testing.TB, length time.Duration, timed func(func()
 	<-listening
 	timed(func() reading {
 		for n, due := 0, time.Since(origin); n < r.records; n, due = n+1, due+time.Second/deliveryRate {
-			for time.Since(origin) < due { // Go's timers would be up to 1 ms late
-				rest := unix.NsecToTimespec(int64(due - time.Since(origin)))
-				_ = unix.Nanosleep(&rest, nil)
-			}
+			sleepUntil(origin.Add(due))
 			value := make([]byte, recordBytes)
 			binary.BigEndian.PutUint64(value, uint64(due))
 			d.send(value)

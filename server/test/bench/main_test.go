@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -64,10 +65,36 @@ func fileSystem(dir string) string {
 	return string(bytes.TrimSpace(bytes.TrimPrefix(out, []byte("Type"))))
 }
 
+// runTool runs a program and returns its trimmed output.
+func runTool(program string, args ...string) (string, error) {
+	var stderr bytes.Buffer
+	cmd := exec.Command(program, args...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%v: %w\n%s", cmd, err, &stderr)
+	}
+	return string(bytes.TrimSpace(out)), nil
+}
+
+// sleepUntil avoids Go's timers, which are up to 1 ms late.
+func sleepUntil(due time.Time) {
+	for time.Now().Before(due) {
+		rest := unix.NsecToTimespec(int64(time.Until(due)))
+		_ = unix.Nanosleep(&rest, nil) // the loop repeats it after a signal
+	}
+}
+
 // median is the middle one; of an even number the upper of the two.
 func median(values []float64) float64 {
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[len(sorted)/2]
+}
+
+// percentile returns the value below which a percentage of the values lies. The percentage is less than 100.
+func percentile(values []float64, percent float64) float64 {
+	sorted := slices.Sorted(slices.Values(values))
+	return sorted[int(float64(len(sorted))*percent/100)]
 }
 
 // spread is the range that holds the middle half.

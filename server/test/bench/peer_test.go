@@ -18,12 +18,13 @@ import (
 // peerEnv makes this binary a peer: what Trunkline is compared with, in a process of its own.
 const peerEnv = "TRUNKLINE_BENCH_PEER"
 
-// The peers. The last three want a directory behind a colon.
+// The peers. All but the first need a directory after a colon.
 const (
 	peerCore      = "core"      // a nats-server with the defaults of one that is started without arguments
 	peerJetStream = "jetstream" // the same, with JetStream and its store of files
 	peerSink      = "sink"      // takes frames, checks their CRC, and writes them to a file: nothing else
 	peerSource    = "source"    // sends a file, as often as it is asked
+	peerDisk      = "disk"      // serves a slowDisk; its address is the root of the file system
 )
 
 // runPeer serves until standard input ends, which it does with the benchmark.
@@ -34,6 +35,12 @@ func runPeer() int {
 		return runBare(dir, sink)
 	case peerSource:
 		return runBare(dir, source)
+	case peerDisk:
+		if err := serveDisk(dir); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			return 1
+		}
+		return 0
 	}
 	s, err := nats.NewServer(&nats.Options{Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true, JetStream: kind == peerJetStream, StoreDir: dir})
 	if err != nil {

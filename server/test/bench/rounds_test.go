@@ -22,10 +22,11 @@ var (
 // turn is the part of one system in a round. It passes the work to be measured to timed, which it calls once.
 type turn func(round int, timed func(work func() reading))
 
-// reading is the result of a turn. The load sets the first two fields.
+// reading is the result of a turn. The load sets the first three fields.
 type reading struct {
-	records   int
-	latencies []float64 // in ms
+	records       int
+	latencies     []float64 // in ms
+	driverSeconds float64   // processor time of a client outside this process
 
 	rate           float64 // records per second
 	server, client float64 // processor time per record in µs

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -23,20 +24,51 @@ type trunklineServers struct {
 	client  *trunkline.Client
 }
 
-func startTrunkline(tb testing.TB, n int) *trunklineServers {
+var otherBuild = flag.String("other", "", "folder with another build of trunkline-server, which BenchmarkPeers and BenchmarkCloudDisk also measure")
+
+// build is a version of Trunkline.
+type build struct{ name, program string }
+
+var thisBuild = build{name: "this"}
+
+// builds returns this build, and that of the flag -other.
+func builds() []build {
+	if *otherBuild == "" {
+		return []build{thisBuild}
+	}
+	return []build{thisBuild, {"other", filepath.Join(*otherBuild, "trunkline-server")}}
+}
+
+func startTrunkline(tb testing.TB, n int) *trunklineServers { return thisBuild.start(tb, n) }
+
+// start starts n brokers.
+func (b build) start(tb testing.TB, n int) *trunklineServers {
+	var dirs []string
+	for range n {
+		dirs = append(dirs, tb.TempDir())
+	}
+	return b.startOn(tb, dirs...)
+}
+
+// startOn starts a broker on each data directory.
+func (b build) startOn(tb testing.TB, dirs ...string) *trunklineServers {
 	s := &trunklineServers{}
 	s.processes = started(func() {
 		args := []string{"--kafka", "127.0.0.1:0"}
-		if n > 1 {
+		if len(dirs) > 1 {
 			zk := zookeepertest.Start(tb)
 			tb.Cleanup(zk.Kill) // if the next cluster reused it, it would not be among that cluster's processes
 			args = append(args, "--zookeeper", zk.Address)
 		}
-		for range n {
-			s.brokers = append(s.brokers, harness.Start(tb, args...))
+		for _, dir := range dirs {
+			broker := harness.Prepare(tb, dir, args...)
+			broker.Program = b.program
+			broker.Restart()
+			tb.Cleanup(broker.Kill)
+			s.brokers = append(s.brokers, broker)
 		}
 	})
-	if n > 1 {
+	if len(dirs) > 1 {
 		awaitCluster(tb, s.brokers)
 	}
 	var err error
@@ -77,6 +109,8 @@ func awaitRemoval(tb testing.TB, pattern string) {
 		return len(left) == 0
 	})
 }
+
+func (s *trunklineServers) kafkaAddress() string { return s.brokers[0].Kafka }
 
 func (s *trunklineServers) create(tb testing.TB, topic string, partitions int) {
 	createInSync(tb, s.client, topic, partitions, len(s.brokers))

@@ -5,6 +5,7 @@ package harness
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/tls"
 	"fmt"
 	"net"
@@ -65,12 +66,13 @@ func Binary(name string) string { return filepath.Join(os.Getenv(binEnv), name) 
 
 // Server is a running server, and can be started again on the same data after its end.
 type Server struct {
-	t      testing.TB
-	Data   string
-	Client string // HOST:PORT
-	HTTP   string
-	Kafka  string   // empty without --kafka
-	Flags  []string // for the next starts, in addition to the arguments
+	t       testing.TB
+	Data    string
+	Client  string // HOST:PORT
+	HTTP    string
+	Kafka   string   // empty without --kafka
+	Flags   []string // for the next starts, in addition to the arguments
+	Program string   // path of another build, for the next starts; empty: this build
 	// SocketOptions, unless nil, prepares the sockets of later calls of Dial.
 	SocketOptions func(network, address string, c syscall.RawConn) error
 
@@ -150,10 +152,11 @@ func (s *Server) Launch() error {
 	}
 	args := append([]string{"--data", s.Data, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"}, s.args...)
 	args = append(args, s.Flags...)
-	s.cmd = exec.Command(Binary("trunkline-server"), args...)
+	program := cmp.Or(s.Program, Binary("trunkline-server"))
+	s.cmd = exec.Command(program, args...)
 	if s.descriptors > 0 {
 		limited := fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, s.descriptors) // the process stays the same
-		s.cmd = exec.Command("sh", append([]string{"-c", limited, Binary("trunkline-server")}, args...)...)
+		s.cmd = exec.Command("sh", append([]string{"-c", limited, program}, args...)...)
 	}
 	s.cmd.Env = os.Environ()
 	if raceDetector { // dozens of processes share the cores, and their idle threads would take a quarter of the time

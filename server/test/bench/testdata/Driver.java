@@ -1,0 +1,114 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Random;
+import java.util.Scanner;
+import java.util.concurrent.atomic.LongAdder;
+import java.util.concurrent.locks.LockSupport;
+
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
+
+/** Runs Kafka's producers with their default settings. driver_test.go describes the commands. */
+public class Driver {
+    private final List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
+    private final LongAdder acknowledged = new LongAdder();
+    private final StringBuffer latencies = new StringBuffer();
+    private String topic;
+    private byte[] value;
+    private boolean keyed;
+
+    public static void main(String[] args) throws Exception {
+        PrintStream answers = System.out;
+        System.setOut(System.err); // for the client's log
+        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> check(error));
+        Driver driver = new Driver();
+        BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));
+        for (String line = commands.readLine(); line != null; line = commands.readLine()) {
+            answers.println(driver.execute(new Scanner(line)));
+        }
+    }
+
+    private static void check(Throwable error) {
+        if (error != null) {
+            error.printStackTrace();
+            Runtime.getRuntime().halt(1);
+        }
+    }
+
+    private String execute(Scanner words) throws InterruptedException {
+        acknowledged.reset();
+        latencies.setLength(0);
+        switch (words.next()) {
+            case "open" -> open(words);
+            case "send" -> send(words.nextLong(), words.nextLong(), words.nextLong());
+            case "close" -> close();
+            default -> throw new IllegalArgumentException("unknown command");
+        }
+        return acknowledged.toString() + latencies;
+    }
+
+    private void open(Scanner words) {
+        Map<String, Object> settings = Map.of("bootstrap.servers", words.next());
+        topic = words.next();
+        int partitions = words.nextInt();
+        int count = words.nextInt();
+        value = new byte[words.nextInt()];
+        keyed = words.nextBoolean();
+        Random random = new Random(0);
+        for (int i = 0; i < value.length; i++) {
+            value[i] = (byte) ('A' + random.nextInt(26));
+        }
+        for (int i = 0; i < count; i++) {
+            var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
+            producers.add(producer);
+            for (int partition = 0; partition < partitions; partition++) {
+                produce(producer, new ProducerRecord<>(topic, partition, null, value), false);
+            }
+        }
+        producers.forEach(KafkaProducer::flush);
+    }
+
+    private void send(long nanos, long records, long rate) throws InterruptedException {
+        List<Thread> threads = new ArrayList<>();
+        for (var producer : producers) {
+            threads.add(new Thread(() -> sendWith(producer, nanos, records, rate)));
+        }
+        threads.forEach(Thread::start);
+        for (Thread thread : threads) {
+            thread.join();
+        }
+    }
+
+    private void sendWith(KafkaProducer<byte[], byte[]> producer, long nanos, long records, long rate) {
+        long begin = System.nanoTime();
+        for (long n = 0; n < records && System.nanoTime() - begin < nanos; n++) {
+            while (rate > 0 && System.nanoTime() - begin < n * 1_000_000_000 / rate) {
+                LockSupport.parkNanos(1_000_000);
+            }
+            byte[] key = keyed ? Long.toString(n).getBytes() : null;
+            produce(producer, new ProducerRecord<>(topic, key, value), rate > 0);
+        }
+        producer.flush();
+    }
+
+    private void produce(KafkaProducer<byte[], byte[]> producer, ProducerRecord<byte[], byte[]> record, boolean timed) {
+        long begin = System.nanoTime();
+        producer.send(record, (metadata, error) -> {
+            check(error);
+            acknowledged.increment();
+            if (timed) {
+                latencies.append(" " + (System.nanoTime() - begin) / 1000);
+            }
+        });
+    }
+
+    private void close() {
+        producers.forEach(KafkaProducer::close);
+        producers.clear();
+    }
+}
