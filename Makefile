@@ -20,11 +20,12 @@ VENV_PACKAGES = $(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null
 unless-installed = $(if $(shell command -v $(1) 2>/dev/null),,$(2))
 
 ZOOKEEPER_PACKAGES = $(call unless-installed,java,openjdk-17-jre-headless) $(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java)
-JAVA_PACKAGES      = $(strip $(ZOOKEEPER_PACKAGES) $(call unless-installed,mvn,maven))
+C_PACKAGES         = $(call unless-installed,gcc,gcc libc6-dev) $(if $(wildcard /usr/include/librdkafka),,librdkafka-dev)
+BENCH_PACKAGES     = $(strip $(ZOOKEEPER_PACKAGES) $(C_PACKAGES) $(call unless-installed,mvn,maven) $(call unless-installed,javac,openjdk-17-jdk-headless))
 
 # The missing Debian packages of the second tier.
 SYSTEM_PACKAGES = $(strip \
-	$(call unless-installed,gcc,gcc libc6-dev) \
+	$(C_PACKAGES) \
 	$(if $(shell nc -h 2>&1 | grep OpenBSD),,netcat-openbsd) \
 	$(call unless-installed,curl,curl) \
 	$(call unless-installed,kcat,kcat) \
@@ -248,15 +249,17 @@ lint-javascript: ## check the console's JavaScript with eslint and tsc; needs np
 bench: ## run the benchmarks that match BENCH
 	$(GO) test -run '^$$' -bench '$(BENCH)' ./...
 
-# ROWS=2,5,6a selects rows, and leaves the page as it is. ROUNDS and ROUND are the number and length of the rounds.
-bench-peers: ROUNDS := 5
+# ROWS=2,13,18a selects rows, and leaves the page as it is. ROUNDS and ROUND are the number and length of the rounds.
+# OTHER is a folder with another build, which takes turns too. PEERS=false leaves out Kafka and JetStream.
+bench-peers: ROUNDS := 3
+bench-peers: PEERS := true
 bench-peers: ROUND := 2s
 bench-peers: export CGO_ENABLED := 0
 bench-peers: export TRUNKLINE_TEST_REQUIRE := 1
 bench-peers: ## measure beside Kafka and JetStream, and rewrite docs/benchmarks.md; as root on Debian it installs what it needs
-	$(call apt-install,$(JAVA_PACKAGES))
+	$(call apt-install,$(BENCH_PACKAGES))
 	$(GO) test -run '^$$' -bench 'Peers$$' -benchtime 1x -timeout 0 ./server/test/bench \
-		-rows '$(ROWS)' -rounds $(ROUNDS) -round $(ROUND) -page '$(CURDIR)/docs/benchmarks.md'
+		-rows '$(ROWS)' -rounds $(ROUNDS) -round $(ROUND) -peers=$(PEERS) -other '$(abspath $(OTHER))' -page '$(CURDIR)/docs/benchmarks.md'
 
 # Each fuzz target for FUZZTIME; go test takes one at a time. FUZZTIME=10s is a quick look.
 fuzz: ## run each fuzz target for FUZZTIME

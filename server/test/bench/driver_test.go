@@ -49,6 +49,7 @@ type driver struct {
 	commands io.Writer
 	answers  *bufio.Reader
 	log      bytes.Buffer // complete after stop
+	warm     bool         // see warmUpDriver
 }
 
 // drivers keeps one driver of each library until the end of a benchmark.
@@ -72,7 +73,7 @@ func (all drivers) get(tb testing.TB, l library) *driver {
 		all[l] = d
 	}
 	tb.Cleanup(func() {
-		if tb.Failed() {
+		if tb.Failed() && all[l] == d {
 			d.stop()
 			delete(all, l)
 		}
@@ -128,7 +129,7 @@ func (d *driver) execute(tb testing.TB, command ...any) reading {
 	after, err := cpuSeconds(d.cmd.Process.Pid)
 	must(tb, err)
 	words := strings.Fields(line)
-	r := reading{driverSeconds: after - before}
+	r := reading{valueBytes: driverValueBytes, driverSeconds: after - before}
 	r.records, err = strconv.Atoi(words[0])
 	must(tb, err)
 	for _, word := range words[1:] {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,6 +25,7 @@ type kafkaServers struct {
 	brokers []*kafkad.Broker
 	client  *kgo.Client
 	cold    bool // the warm-up ended before the JVM's compiler had finished
+	syncs   bool // new topics sync each batch
 }
 
 func startKafka(tb testing.TB, n int) *kafkaServers {
@@ -43,18 +43,39 @@ func startKafka(tb testing.TB, n int) *kafkaServers {
 	return k
 }
 
-// warmUp runs two loads with many requests in turn, until the JVM's compiler takes less than a tenth of the machine. It
-// gives up after six turns of each load for each broker.
-func (k *kafkaServers) warmUp(tb testing.TB, length time.Duration) {
+// warmUp runs Java's producer and a load with many small requests in turn, until the JVM's compiler takes less than a
+// sixth of Kafka's processor time. A turn of both takes length. It gives up after ten lengths for one broker, and twenty
+// for three.
+func (k *kafkaServers) warmUp(tb testing.TB, d *driver, length time.Duration) {
+	end := time.Now().Add(time.Duration(5+5*len(k.brokers)) * length)
+	small := contender{processes: k.processes, turn: producing{recordBytes, 12, 50}.prepare(tb, k, length/2)}
 	k.cold = true
-	for n := 0; k.cold && n < 6*len(k.brokers); n++ {
-		before, begin := k.compilerSeconds(), time.Now()
-		contender{k.processes, producing{recordBytes, 12, 50}.prepare(tb, k, length)}.measure(tb, 0, 0)
-		last := contender{k.processes, smallBatches(tb, k, length)}.measure(tb, 0, 0)
-		share := (k.compilerSeconds() - before) / time.Since(begin).Seconds() / float64(runtime.NumCPU())
-		k.cold = share > othersMax
-		fmt.Printf("Kafka warms up: %v; its compiler takes %.0f %% of the machine\n", last, 100*share)
+	for k.cold && time.Now().Before(end) {
+		compilerBefore := k.compilerSeconds()
+		before, _ := k.usage(tb)
+		warmUpDriver(tb, k, d, length/2)
+		last := small.measure(tb, 0, 0)
+		after, _ := k.usage(tb)
+		share := (k.compilerSeconds() - compilerBefore) / (after - before)
+		k.cold = share > 1.0/6
+		fmt.Printf("Kafka warms up: %.0f/s; its compiler takes %.0f %% of its processor time\n", last.rate, 100*share)
 	}
+}
+
+// withSyncs returns the same brokers with another setting for new topics.
+func (k *kafkaServers) withSyncs(syncs bool) *kafkaServers {
+	changed := *k
+	changed.syncs = syncs
+	return &changed
+}
+
+func (k *kafkaServers) kafkaAddress() string { return k.brokers[0].Address }
+
+func (k *kafkaServers) partitionDirs(topic string) (patterns []string) {
+	for _, b := range k.brokers {
+		patterns = append(patterns, b.Data+"/"+topic+"-*")
+	}
+	return patterns
 }
 
 // compilerSeconds returns the processor time of the JVM's compiler threads.
@@ -86,6 +107,9 @@ func (k *kafkaServers) await(tb testing.TB, ok func(*kmsg.MetadataResponse) bool
 func (k *kafkaServers) create(tb testing.TB, topic string, partitions int) {
 	request := kmsg.NewPtrCreateTopicsRequest()
 	request.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: int32(partitions), ReplicationFactor: int16(len(k.brokers))}}
+	if k.syncs {
+		request.Topics[0].Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "flush.messages", Value: new("1")}}
+	}
 	answer, err := request.RequestWith(tb.Context(), k.client)
 	must(tb, err)
 	must(tb, kerr.ErrorForCode(answer.Topics[0].ErrorCode))
@@ -101,11 +125,13 @@ func (k *kafkaServers) remove(tb testing.TB, topic string) {
 	request := kmsg.NewPtrDeleteTopicsRequest()
 	request.TimeoutMillis = int32(kafkad.BrokerPatience.Milliseconds())
 	request.TopicNames, request.Topics = []string{topic}, []kmsg.DeleteTopicsRequestTopic{{Topic: &topic}}
-	answer, err := request.RequestWith(tb.Context(), k.client)
+	ctx, cancel := context.WithTimeout(context.Background(), runPatience) // that of tb ends before its cleanups
+	defer cancel()
+	answer, err := request.RequestWith(ctx, k.client)
 	must(tb, err)
 	must(tb, kerr.ErrorForCode(answer.Topics[0].ErrorCode))
-	for _, b := range k.brokers {
-		awaitRemoval(tb, b.Data+"/"+topic+"-*")
+	for _, pattern := range k.partitionDirs(topic) {
+		awaitRemoval(tb, pattern)
 	}
 }
 
@@ -115,28 +141,25 @@ type franz string
 // viaKafka are Trunkline's servers with franz-go as their client.
 type viaKafka struct{ *trunklineServers }
 
-func (s viaKafka) connect(ctx context.Context, tb testing.TB, o sending) sender {
-	return franz(s.brokers[0].Kafka).connect(ctx, tb, o)
+func (s viaKafka) connect(ctx context.Context, tb testing.TB, topic string, done func(error)) sender {
+	return franz(s.kafkaAddress()).connect(ctx, tb, topic, done)
 }
 
 func (s viaKafka) consume(ctx context.Context, topic string, each func(value []byte) bool) error {
-	return franz(s.brokers[0].Kafka).consume(ctx, topic, each)
+	return franz(s.kafkaAddress()).consume(ctx, topic, each)
 }
 
 // connect gives franz-go room for twice as many bytes as Trunkline's client has.
-func (k franz) connect(ctx context.Context, tb testing.TB, o sending) sender {
-	options := []kgo.Opt{kgo.SeedBrokers(string(k)), kgo.ProducerLinger(o.linger), kgo.ProducerBatchMaxBytes(int32(o.batchBytes)),
+func (k franz) connect(ctx context.Context, tb testing.TB, topic string, done func(error)) sender {
+	options := []kgo.Opt{kgo.SeedBrokers(string(k)), kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(largeBatch),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(1 << 20), kgo.MaxBufferedBytes(64 << 20),
 		kgo.MetadataMinAge(100 * time.Millisecond)} // the first records of a topic may be refused
-	if o.partitions > 0 {
-		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	}
 	c, err := kgo.NewClient(options...)
 	must(tb, err)
-	done := func(r *kgo.Record, err error) { o.done(int(r.Partition), err) }
+	acknowledged := func(_ *kgo.Record, err error) { done(err) }
 	return sender{
-		send: func(partition int, value []byte) {
-			c.Produce(ctx, &kgo.Record{Topic: o.topic, Partition: int32(partition), Value: value}, done)
+		send: func(value []byte) {
+			c.Produce(ctx, &kgo.Record{Topic: topic, Value: value}, acknowledged)
 		},
 		flush: func() { must(tb, c.Flush(ctx)) },
 		close: c.Close,

@@ -15,32 +15,24 @@ import (
 // logServers are the brokers of Trunkline or Kafka, with their client. A topic has a replica on each broker.
 type logServers interface {
 	running() processes
+	kafkaAddress() string
+	// partitionDirs returns a pattern for the directories of a topic on each broker.
+	partitionDirs(topic string) []string
 	create(tb testing.TB, topic string, partitions int)
 	remove(tb testing.TB, topic string)
-	connect(ctx context.Context, tb testing.TB, o sending) sender
+	// connect returns a producer that neither lingers nor compresses. It calls done for each record.
+	connect(ctx context.Context, tb testing.TB, topic string, done func(error)) sender
 	// consume reads a topic from its start until each returns false.
 	consume(ctx context.Context, topic string, each func(value []byte) bool) error
 }
 
 func (p processes) running() processes { return p }
 
-// sending configures a sender. Neither client compresses.
-type sending struct {
-	topic      string
-	partitions int // of the topic, if the load chooses them; 0: it sends to anyPartition
-	batchBytes int
-	linger     time.Duration
-	done       func(partition int, err error) // called for each record
-}
-
-const (
-	anyPartition = -1
-	largeBatch   = 1_000_000 // about the default of both clients
-)
+const largeBatch = 1_000_000 // about the default of both clients
 
 // sender is a producer for one goroutine.
 type sender struct {
-	send         func(partition int, value []byte)
+	send         func(value []byte)
 	flush, close func()
 }
 
@@ -48,6 +40,28 @@ var names atomic.Int64
 
 // newName returns an unused name for a topic, stream or consumer.
 func newName() string { return fmt.Sprint("t", names.Add(1)) }
+
+// newTopic returns a topic that lasts until the end of the row.
+func newTopic(tb testing.TB, s logServers, partitions int) string {
+	topic := newName()
+	s.create(tb, topic, partitions)
+	tb.Cleanup(func() { s.remove(tb, topic) })
+	return topic
+}
+
+// filledTopic returns a newTopic with 12 partitions that holds a number of records.
+func filledTopic(tb testing.TB, s logServers, records, valueBytes int) string {
+	topic := newTopic(tb, s, 12)
+	value := bytes.Repeat([]byte("v"), valueBytes)
+	ctx, check := limited(tb, *roundTime)
+	to := s.connect(ctx, tb, topic, check)
+	for range records {
+		to.send(value)
+	}
+	to.flush()
+	to.close()
+	return topic
+}
 
 // limited returns the context of a turn. It ends after a failure, which it reports, or if the turn is stuck.
 func limited(tb testing.TB, length time.Duration) (_ context.Context, check func(error)) {
@@ -73,19 +87,20 @@ func (p producing) prepare(tb testing.TB, s logServers, length time.Duration) tu
 		topic, slots := newName(), make(chan struct{}, p.inFlight)
 		s.create(tb, topic, p.partitions)
 		ctx, check := limited(tb, length)
-		to := s.connect(ctx, tb, sending{topic: topic, batchBytes: largeBatch, done: func(_ int, err error) {
+		to := s.connect(ctx, tb, topic, func(err error) {
 			if check(err); p.inFlight > 0 {
 				<-slots
 			}
-		}})
+		})
 		run := func(length time.Duration) (r reading) {
 			for end := time.Now().Add(length); r.records == 0 || r.records%256 > 0 || time.Now().Before(end); r.records++ {
 				if p.inFlight > 0 {
 					slots <- struct{}{}
 				}
-				to.send(anyPartition, value)
+				to.send(value)
 			}
 			to.flush()
+			r.valueBytes = p.valueBytes
 			return r
 		}
 		run(length / 10) // connects, and gives each partition its first segment
@@ -95,57 +110,11 @@ func (p producing) prepare(tb testing.TB, s logServers, length time.Duration) tu
 	}
 }
 
-// smallBatches has the defaults of Kafka's Java producer: batches of 16 KiB, five in flight, and a linger of 5 ms. The
-// load enforces the five for each partition, because franz-go counts requests per broker.
-func smallBatches(tb testing.TB, s logServers, length time.Duration) turn {
-	const partitions, inFlight, batchBytes, batchRecords = 12, 5, 16 << 10, 15
-	value := bytes.Repeat([]byte("v"), 1<<10)
-	return func(_ int, timed func(func() reading)) {
-		topic, ready := newName(), make(chan int, partitions*inFlight) // a partition for each batch that may be sent
-		s.create(tb, topic, partitions)
-		ctx, check := limited(tb, length)
-		var answered [partitions]atomic.Int64
-		to := s.connect(ctx, tb, sending{topic, partitions, batchBytes, 5 * time.Millisecond, func(partition int, err error) {
-			if check(err); err == nil && answered[partition].Add(1)%batchRecords == 0 {
-				ready <- partition
-			}
-		}})
-		for i := range cap(ready) {
-			ready <- i % partitions
-		}
-		run := func(length time.Duration) (r reading) {
-			for end := time.Now().Add(length); r.records < partitions*batchRecords || time.Now().Before(end); r.records += batchRecords {
-				select {
-				case <-ctx.Done():
-					tb.Fatal(ctx.Err())
-				case partition := <-ready:
-					for range batchRecords {
-						to.send(partition, value)
-					}
-				}
-			}
-			to.flush()
-			return r
-		}
-		run(0) // connects to all leaders
-		timed(func() reading { return run(length) })
-		to.close()
-		s.remove(tb, topic)
-	}
-}
-
 // consuming reads 12 partitions from the page cache, which hold 256 MiB of values for each second of a round.
 func consuming(valueBytes int) func(testing.TB, logServers, time.Duration) turn {
 	return func(tb testing.TB, s logServers, length time.Duration) turn {
-		topic, value, records := newName(), bytes.Repeat([]byte("v"), valueBytes), perSecond(256<<20/valueBytes, length)
-		s.create(tb, topic, 12)
-		ctx, check := limited(tb, length)
-		to := s.connect(ctx, tb, sending{topic: topic, batchBytes: largeBatch, done: func(_ int, err error) { check(err) }})
-		for range records {
-			to.send(anyPartition, value)
-		}
-		to.flush()
-		to.close()
+		records := perSecond(256<<20/valueBytes, length)
+		topic := filledTopic(tb, s, records, valueBytes)
 		return func(_ int, timed func(func() reading)) {
 			ctx, _ := limited(tb, length)
 			timed(func() (r reading) {
@@ -166,9 +135,9 @@ func logDelivery(tb testing.TB, s logServers, length time.Duration) turn {
 		topic := newName()
 		s.create(tb, topic, 1)
 		ctx, check := limited(tb, length)
-		to := s.connect(ctx, tb, sending{topic: topic, batchBytes: largeBatch, done: func(_ int, err error) { check(err) }})
+		to := s.connect(ctx, tb, topic, check)
 		delivery{
-			send:    func(value []byte) { to.send(anyPartition, value) },
+			send:    to.send,
 			receive: func(each func([]byte) bool) error { return s.consume(ctx, topic, each) },
 		}.measure(tb, length, timed)
 		to.flush()
@@ -188,7 +157,7 @@ type delivery struct {
 
 // measure times each record from the moment at which it was due. So a stall also counts for the records that it delays.
 func (d delivery) measure(tb testing.TB, length time.Duration, timed func(func() reading)) {
-	r, origin := reading{records: perSecond(deliveryRate, length)}, time.Now()
+	r, origin := reading{records: perSecond(deliveryRate, length), valueBytes: recordBytes}, time.Now()
 	listening := make(chan struct{}, 1) // signals the first record, which is not timed, or the consumer's end
 	var consumer errgroup.Group
 	consumer.Go(func() error {

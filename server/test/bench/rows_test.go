@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -12,60 +13,118 @@ const (
 	inFlightFew = 500 // records without an answer in the rows 6
 )
 
-// row is a load of BenchmarkPeers. It has either onStreams, which runs beside JetStream, or onLog, which runs beside Kafka.
+// row is a load of BenchmarkPeers.
 type row struct {
-	id, load  string
-	servers   int
-	kind      rowKind
-	goal      float64 // least ratio of speeds
+	id, load string
+	servers  int
+	kind     rowKind
+	goal     goal
+
+	// A row has one of these. The first runs beside JetStream, and the others beside Kafka.
 	onStreams func(testing.TB, streamServers, time.Duration) turn
 	onLog     func(testing.TB, logServers, time.Duration) turn
+	onDriver  *defaultLoad
+
+	sameClient bool // onLog uses franz-go for Trunkline too
+	peerSyncs  bool // Kafka syncs each batch before it acknowledges it
 }
 
-// rowKind says what a row compares, and how the disk changes its goal.
+// rowKind is the figure that a row compares.
 type rowKind int
 
 const (
-	byRate       rowKind = iota
-	byRateOrDisk         // 0.9 of the bare file's rate also meets the goal
-	bySameClient         // both have franz-go; processor time and memory have goals too
-	byLatency            // the goal is the peer's median plus one bare sync
-	byDelivery           // percentiles, without a goal
+	byRate   rowKind = iota
+	byMedian         // of the latencies
+	byTail           // the 99th percentile of the latencies
 )
 
+// goal has the goals of a row. A zero field sets none.
+type goal struct {
+	ratio       float64 // least ratio of the rates
+	orBareFile  bool    // 0.9 of the bare file's rate is enough too
+	plusMillis  float64 // the latency exceeds the peer's by at most this
+	plusSync    bool    // the latency exceeds the peer's by at most one small sync
+	cpu, memory float64 // largest ratios to the peer
+	disk        float64 // most bytes on the disk per byte
+}
+
+var (
+	javaGoal   = goal{ratio: 1.1, cpu: 0.8, disk: diskGoal.disk}
+	diskGoal   = goal{disk: 1.2}
+	franzGoal  = goal{ratio: 1, cpu: 0.7, memory: 0.25}
+	steadyGoal = goal{plusMillis: 2}
+)
+
+// rows keep their ids, so that the pages of different versions can be compared.
 var rows = []row{
-	{"1", "48 streams, one waiting publisher each, 100 B", copies, byRate, 1.2, waitingPublishers(48), nil},
-	{"2", "pull consumer with acks, at another server", copies, byRate, 2.5, pullWithAcks, nil},
-	{"3", "`PublishAsync`, 100 B", copies, byRate, 2, publishAhead, nil},
-	{"4", "latency of one publish, median", copies, byLatency, 0, waitingPublishers(1), nil},
-	{"5a", "1 KiB in batches, 1 partition", 1, byRateOrDisk, 1.2, nil, producing{1 << 10, 1, 0}.prepare},
-	{"5b", "1 KiB in batches, 12 partitions", 1, byRateOrDisk, 1.2, nil, producing{1 << 10, 12, 0}.prepare},
-	{"6a", "500 in flight, 100 B, 1 partition", 1, byRate, 1.1, nil, producing{100, 1, inFlightFew}.prepare},
-	{"6b", "500 in flight, 100 B, 12 partitions", 1, byRate, 1.1, nil, producing{100, 12, inFlightFew}.prepare},
-	{"6c", "500 in flight, 1 KiB, 1 partition", 1, byRate, 1.1, nil, producing{1 << 10, 1, inFlightFew}.prepare},
-	{"6d", "500 in flight, 1 KiB, 12 partitions", 1, byRate, 1.1, nil, producing{1 << 10, 12, inFlightFew}.prepare},
-	{"7", "1 KiB, batches of 16 KiB, 12 partitions", copies, byRate, 1.1, nil, smallBatches},
-	{"8", "100 B in batches, 12 partitions", 1, byRate, 1, nil, producing{100, 12, 0}.prepare},
-	{"9a", "consume 100 B, 12 partitions", 1, byRate, 1.9, nil, consuming(100)},
-	{"9b", "consume 1 KiB, 12 partitions", 1, byRate, 1.5, nil, consuming(1 << 10)},
-	{"10a", "`PublishAsync`, 100 B", 1, byRate, 1.2, publishAhead, nil},
-	{"10b", "pull consumer with acks", 1, byRate, 2, pullWithAcks, nil},
-	{"10c", "ordered consumer", 1, byRate, 1.5, readInOrder, nil},
-	{"11a", "nats.go", copies, byDelivery, 0, streamDelivery, nil},
-	{"11b", "its own Go client", copies, byDelivery, 0, nil, logDelivery},
-	{"12a", "franz-go: 100 B in batches, 12 partitions", 1, bySameClient, 1, nil, producing{100, 12, 0}.prepare},
-	{"12b", "franz-go: consume 100 B, 12 partitions", 1, bySameClient, 1, nil, consuming(100)},
+	{id: "1", load: "48 streams, one waiting publisher each, 100 B", servers: copies, goal: goal{ratio: 1.5}, onStreams: waitingPublishers(48)},
+	{id: "2", load: "pull consumer with acks, at another server", servers: copies, goal: goal{ratio: 2.5}, onStreams: pullWithAcks},
+	{id: "3", load: "`PublishAsync`, 100 B", servers: copies, goal: goal{ratio: 2}, onStreams: publishAhead},
+	{id: "4", load: "latency of one publish, median", servers: copies, kind: byMedian, goal: goal{plusSync: true}, onStreams: waitingPublishers(1)},
+	{id: "5a", load: "Go: 1 KiB in batches, 1 partition", servers: 1, goal: goal{ratio: 1.2, orBareFile: true}, onLog: producing{1 << 10, 1, 0}.prepare},
+	{id: "6b", load: "Go: 500 in flight, 100 B, 12 partitions", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{100, 12, inFlightFew}.prepare},
+	{id: "6c", load: "Go: 500 in flight, 1 KiB, 1 partition", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{1 << 10, 1, inFlightFew}.prepare},
+	{id: "8", load: "Go: 100 B in batches, 12 partitions", servers: 1, goal: goal{ratio: 1}, onLog: producing{100, 12, 0}.prepare},
+	{id: "9b", load: "Go: consume 1 KiB, 12 partitions", servers: 1, goal: goal{ratio: 1.5}, onLog: consuming(1 << 10)},
+	{id: "10a", load: "`PublishAsync`, 100 B", servers: 1, goal: goal{ratio: 1.2}, onStreams: publishAhead},
+	{id: "10b", load: "pull consumer with acks", servers: 1, goal: goal{ratio: 2}, onStreams: pullWithAcks},
+	{id: "10c", load: "ordered consumer", servers: 1, goal: goal{ratio: 1.5}, onStreams: readInOrder},
+	{id: "11a", load: "from publish to delivery", servers: copies, kind: byTail, goal: goal{plusSync: true}, onStreams: streamDelivery},
+	{id: "11b", load: "Go: from publish to delivery", servers: copies, kind: byTail, onLog: logDelivery},
+	{id: "12a", load: "franz-go: 100 B in batches, 12 partitions", servers: 1, goal: franzGoal, sameClient: true, onLog: producing{100, 12, 0}.prepare},
+	{id: "12b", load: "franz-go: consume 100 B, 12 partitions", servers: 1, goal: franzGoal, sameClient: true, onLog: consuming(100)},
+	defaultRow("13a", 1, javaGoal, defaultLoad{library: java, partitions: 1}),
+	defaultRow("13b", 1, javaGoal, defaultLoad{library: java, partitions: 100}),
+	defaultRow("13c", 1, javaGoal, defaultLoad{library: java, partitions: 100, keyed: true}),
+	defaultRow("14a", 1, diskGoal, defaultLoad{library: librdkafka, partitions: 1}),
+	defaultRow("14b", 1, diskGoal, defaultLoad{library: librdkafka, partitions: 100}),
+	defaultRow("14c", 1, diskGoal, defaultLoad{library: librdkafka, partitions: 100, keyed: true}),
+	defaultRow("15a", copies, diskGoal, defaultLoad{library: java, partitions: 1}),
+	defaultRow("15b", copies, diskGoal, defaultLoad{library: java, partitions: 100}),
+	defaultRow("15c", copies, diskGoal, defaultLoad{library: java, partitions: 100, keyed: true}),
+	defaultRow("16a", copies, diskGoal, defaultLoad{library: librdkafka, partitions: 1}),
+	defaultRow("16b", copies, diskGoal, defaultLoad{library: librdkafka, partitions: 100}),
+	defaultRow("16c", copies, diskGoal, defaultLoad{library: librdkafka, partitions: 100, keyed: true}),
+	defaultRow("17", 1, goal{}, defaultLoad{library: java, partitions: 100}).withSyncingPeer(),
+	defaultRow("18a", 1, steadyGoal, defaultLoad{library: java, partitions: 100, steady: true}),
+	defaultRow("18b", 1, goal{}, defaultLoad{library: java, partitions: 100, steady: true, backlog: true}),
+	defaultRow("18c", 1, steadyGoal, defaultLoad{library: librdkafka, partitions: 100, steady: true}),
+}
+
+func defaultRow(id string, servers int, g goal, load defaultLoad) row {
+	r := row{id: id, load: load.String(), servers: servers, goal: g, onDriver: &load}
+	if load.steady {
+		r.kind = byTail
+	}
+	return r
+}
+
+func (r row) withSyncingPeer() row {
+	r.peerSyncs = true
+	return r
 }
 
 func (r row) peer() string {
-	if r.onLog != nil {
-		return "Kafka"
+	if r.onStreams != nil {
+		return "JetStream"
 	}
-	return "JetStream"
+	return "Kafka"
 }
 
-// isIn reports whether a list such as "2,5,6a" selects the row. An empty list selects all.
+// withServers adds the number of servers to the name of a system.
+func (r row) withServers(name string) string {
+	if r.servers == 1 {
+		return name
+	}
+	return fmt.Sprint(name, " × ", r.servers)
+}
+
+// isIn reports whether a list such as "2,13,18a" selects the row. An empty list selects all.
 func (r row) isIn(list string) bool {
 	ids := strings.Split(list, ",")
 	return list == "" || slices.Contains(ids, r.id) || slices.Contains(ids, strings.TrimRight(r.id, "abcd"))
+}
+
+func selectRows(list string) []row {
+	return slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !r.isIn(list) })
 }

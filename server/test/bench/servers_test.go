@@ -29,14 +29,19 @@ var otherBuild = flag.String("other", "", "folder with another build of trunklin
 // build is a version of Trunkline.
 type build struct{ name, program string }
 
-var thisBuild = build{name: "this"}
+const (
+	thisName  = "this"
+	otherName = "other"
+)
+
+var thisBuild = build{name: thisName}
 
 // builds returns this build, and that of the flag -other.
 func builds() []build {
 	if *otherBuild == "" {
 		return []build{thisBuild}
 	}
-	return []build{thisBuild, {"other", filepath.Join(*otherBuild, "trunkline-server")}}
+	return []build{thisBuild, {otherName, filepath.Join(*otherBuild, "trunkline-server")}}
 }
 
 func startTrunkline(tb testing.TB, n int) *trunklineServers { return thisBuild.start(tb, n) }
@@ -116,32 +121,37 @@ func (s *trunklineServers) create(tb testing.TB, topic string, partitions int) {
 	createInSync(tb, s.client, topic, partitions, len(s.brokers))
 }
 
-func (s *trunklineServers) remove(tb testing.TB, topic string) {
-	must(tb, s.client.DeleteTopic(tb.Context(), topic))
+func (s *trunklineServers) partitionDirs(topic string) (patterns []string) {
 	for _, b := range s.brokers {
-		awaitRemoval(tb, b.Data+"/logs/"+topic+"-*")
-		awaitRemoval(tb, b.Data+"/trash/*")
+		patterns = append(patterns, b.Data+"/logs/"+topic+"-*")
+	}
+	return patterns
+}
+
+func (s *trunklineServers) remove(tb testing.TB, topic string) {
+	ctx, cancel := context.WithTimeout(context.Background(), runPatience) // that of tb ends before its cleanups
+	defer cancel()
+	must(tb, s.client.DeleteTopic(ctx, topic))
+	for i, pattern := range s.partitionDirs(topic) {
+		awaitRemoval(tb, pattern)
+		awaitRemoval(tb, s.brokers[i].Data+"/trash/*")
 	}
 }
 
-func (s *trunklineServers) connect(ctx context.Context, tb testing.TB, o sending) sender {
-	p, err := s.client.NewProducer(trunkline.WithBatchBytes(o.batchBytes), trunkline.WithLinger(o.linger))
+func (s *trunklineServers) connect(ctx context.Context, tb testing.TB, topic string, done func(error)) sender {
+	p, err := s.client.NewProducer(trunkline.WithBatchBytes(largeBatch), trunkline.WithLinger(0))
 	must(tb, err)
-	addresses := []string{o.topic} // by partition, from anyPartition on
-	for id := range o.partitions {
-		addresses = append(addresses, fmt.Sprint(o.topic, "/", id))
-	}
-	done := func(a trunkline.Ack, err error) {
+	acknowledged := func(a trunkline.Ack, err error) {
 		if err == nil && a.Durability != "disk" {
 			err = fmt.Errorf("acknowledged as %q", a.Durability)
 		}
-		o.done(int(a.Partition), err)
+		done(err)
 	}
 	var m trunkline.Message
 	return sender{
-		send: func(partition int, value []byte) {
+		send: func(value []byte) {
 			m.Value = value
-			if err := p.Produce(ctx, addresses[partition+1], &m, done); err != nil {
+			if err := p.Produce(ctx, topic, &m, acknowledged); err != nil {
 				tb.Fatal(err)
 			}
 		},

@@ -107,7 +107,7 @@ func waitingPublishers(streams int) func(testing.TB, streamServers, time.Duratio
 				}
 				must(tb, publishers.Wait())
 				all := slices.Concat(latencies...)
-				return reading{records: len(all), latencies: all}
+				return reading{records: len(all), valueBytes: recordBytes, latencies: all}
 			})
 		}
 	}
@@ -120,7 +120,7 @@ func publishAhead(tb testing.TB, s streamServers, length time.Duration) turn {
 		timed(func() reading {
 			_, err := publishAsync(s.address(round), subject, records)
 			must(tb, err)
-			return reading{records: records}
+			return reading{records: records, valueBytes: recordBytes}
 		})
 	}
 }

@@ -117,7 +117,7 @@ func BenchmarkGroupDelivery(b *testing.B) {
 	s := harness.Start(b)
 	fillTopic(b, s, "t", records, 0)
 	nats := startJetStream(b, 1)
-	pulling := contender{nats.processes, pullWithAcks(b, nats, records*time.Second/streamRecords)}
+	pulling := contender{processes: nats.processes, turn: pullWithAcks(b, nats, records*time.Second/streamRecords)}
 	for b.Loop() {
 		plain := receive(b, s, "SUB t@earliest 1", records)
 		createGroup(b, s, "t:none", "ack=none")

@@ -1,0 +1,132 @@
+package bench
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+)
+
+var (
+	roundTime  = flag.Duration("round", 2*time.Second, "about how long each system runs in a round of BenchmarkPeers; also scales BenchmarkCloudDisk")
+	roundCount = flag.Int("rounds", 3, "rounds of each row of BenchmarkPeers, after one to warm up")
+	rowList    = flag.String("rows", "", "rows of BenchmarkPeers, such as 2,13,18a; empty: all")
+	withPeers  = flag.Bool("peers", true, "whether BenchmarkPeers runs Kafka and JetStream")
+	pagePath   = flag.String("page", "", "page into which BenchmarkPeers writes the results, if it runs all rows with the peers")
+)
+
+// comparison is a run of BenchmarkPeers.
+type comparison struct {
+	drivers drivers
+	results map[string]result // by id; a row that failed has none
+}
+
+// BenchmarkPeers is make bench-peers. docs/benchmarks.md describes the method.
+func BenchmarkPeers(b *testing.B) {
+	describe()
+	chosen := selectRows(*rowList)
+	if len(chosen) == 0 || *roundCount < 1 || *roundTime <= 0 {
+		b.Fatalf("-rows %q selects nothing, or there is no round", *rowList)
+	}
+	run := describeRun(*roundCount, *roundTime)
+	b.Setenv("TMPDIR", b.TempDir()) // killed servers leave the directories of their sockets there
+	c := comparison{drivers: newDrivers(b), results: map[string]result{}}
+	for _, servers := range []int{1, copies} {
+		for _, peer := range []string{"Kafka", "JetStream"} {
+			group := slices.DeleteFunc(slices.Clone(chosen), func(r row) bool { return r.servers != servers || r.peer() != peer })
+			if len(group) > 0 {
+				b.Run(fmt.Sprint(servers, peer), func(b *testing.B) { c.runGroup(b, group) })
+			}
+		}
+	}
+	var results []result
+	for _, r := range chosen {
+		if found, ok := c.results[r.id]; ok {
+			results = append(results, found)
+		} else {
+			b.Errorf("row %s has no result", r.id)
+			run += fmt.Sprintf("**Row %s failed.**\n", r.id)
+		}
+	}
+	printResults(results)
+	isFullRun := *rowList == "" && *withPeers
+	if *pagePath != "" && isFullRun && len(results) > 0 {
+		must(b, writePage(*pagePath, run, results))
+		must(b, replaceGenerated("README.md", goals(results)))
+	}
+}
+
+func printResults(results []result) {
+	if *withPeers {
+		fmt.Print("\n", tables(results), "\n", goals(results))
+	}
+	if *otherBuild != "" {
+		fmt.Print("\n", tables(besideOtherBuild(results)))
+	}
+}
+
+// runGroup measures rows that have the same peer and number of servers. Each row gets new servers, except that Kafka
+// keeps running: a restart would discard the code that the JVM has compiled.
+func (c comparison) runGroup(b *testing.B, group []row) {
+	var kafka *kafkaServers
+	if *withPeers && group[0].onStreams == nil {
+		kafka = startKafka(b, group[0].servers)
+		kafka.warmUp(b, c.drivers.get(b, java), time.Duration(*roundCount)**roundTime)
+	}
+	for _, r := range group {
+		b.Run(r.id, func(b *testing.B) { c.runRow(b, r, kafka) })
+	}
+}
+
+func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
+	var all []contender
+	for _, build := range builds() {
+		ours := build.start(b, r.servers)
+		all = append(all, r.contender(b, system{build.name, ours, ours.streams()}, c.drivers, *roundTime))
+	}
+	if *withPeers {
+		peer := system{name: r.peer()}
+		if kafka != nil {
+			peer.log = kafka.withSyncs(r.peerSyncs)
+		} else {
+			peer.streams = startJetStream(b, r.servers)
+		}
+		all = append(all, r.contender(b, peer, c.drivers, *roundTime))
+	}
+	for b.Loop() {
+		measured := r.compare(b, all, *roundCount, *roundTime)
+		if kafka != nil && kafka.cold {
+			measured.beside += ", cold"
+		}
+		c.results[r.id] = measured
+	}
+}
+
+// TestEveryLoadIsMeasurable leaves out the JVM and clusters of nats-server, which take long to start.
+func TestEveryLoadIsMeasurable(t *testing.T) {
+	const length = 5 * time.Millisecond
+	ours := startTrunkline(t, copies)
+	nats := startJetStream(t, 1)
+	clients := newDrivers(t)
+	chosen := append(selectRows("2,3,4,5a,6c,9b,10c,11,12b"), // the others differ only in numbers
+		defaultRow("full", copies, goal{}, defaultLoad{library: librdkafka, partitions: 2, keyed: true}),
+		defaultRow("steady", copies, goal{}, defaultLoad{library: librdkafka, partitions: 2, steady: true, backlog: true}))
+	for _, r := range chosen {
+		t.Run(r.id, func(t *testing.T) {
+			all := []contender{r.contender(t, system{thisName, ours, ours.streams()}, clients, length)}
+			if r.onStreams != nil {
+				all = append(all, r.contender(t, system{name: r.peer(), streams: nats}, clients, length))
+			}
+			for _, c := range all {
+				s := c.measure(t, 1, length)
+				if s.rate <= 0 || s.mib < 1 || r.kind != byRate && len(s.latencies) != s.records {
+					t.Errorf("%s: %v, %v MiB, %d latencies", c.name, s, s.mib, len(s.latencies))
+				}
+			}
+			if bare := r.measureDisk(t, length); (bare > 0) != r.isIn("4,5,11a") {
+				t.Errorf("the limit of the disk is %v", bare)
+			}
+		})
+	}
+}

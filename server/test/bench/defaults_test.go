@@ -1,0 +1,136 @@
+package bench
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+// Rates in records per second.
+const (
+	steadyRate  = 10_000_000 / driverValueBytes
+	backlogRate = 100_000_000 / driverValueBytes // fixed, so that both systems have the same work
+)
+
+// defaultLoad is the load of kafka-producer-perf-test: one producer with its library's default settings.
+type defaultLoad struct {
+	library    library
+	partitions int
+	keyed      bool
+	steady     bool // sends at steadyRate instead of full speed, and times each record
+	backlog    bool // meanwhile, a consumer reads another topic from the disk
+}
+
+func (l defaultLoad) String() string {
+	text := fmt.Sprintf("%s: %d partition", l.library, l.partitions)
+	if l.partitions > 1 {
+		text += "s"
+	}
+	if l.keyed {
+		text += ", keys"
+	}
+	if l.steady {
+		text += ", 10 MB/s"
+	}
+	if l.backlog {
+		text += ", reads from disk"
+	}
+	return text
+}
+
+// prepare creates one topic for all rounds, so that they measure logs that are already growing.
+func (l defaultLoad) prepare(tb testing.TB, s logServers, d *driver, length time.Duration) turn {
+	if l.library == java && !d.warm {
+		warmUpDriver(tb, s, d, 5*length)
+	}
+	if l.steady {
+		length *= 2 // the tail comes from rare events
+	}
+	producer := producerSet{address: s.kafkaAddress(), topic: newTopic(tb, s, l.partitions), partitions: l.partitions, count: 1, keyed: l.keyed}
+	work := func() reading {
+		if l.steady {
+			return d.send(tb, perSecond(steadyRate, length), steadyRate)
+		}
+		return d.sendFor(tb, length)
+	}
+	var old backlog
+	if l.backlog {
+		old = newBacklog(tb, s, length)
+	}
+	return func(_ int, timed func(func() reading)) {
+		d.open(tb, producer)
+		if l.backlog {
+			old.evict(tb)
+			timed(func() reading { return old.readDuring(tb, work) })
+		} else {
+			timed(work)
+		}
+		d.close(tb)
+	}
+}
+
+// warmUpDriver gives a JVM time to compile the producer, with and without keys.
+func warmUpDriver(tb testing.TB, s logServers, d *driver, length time.Duration) {
+	const partitions = 12
+	topic := newName()
+	s.create(tb, topic, partitions)
+	for _, keyed := range []bool{true, false} {
+		d.open(tb, producerSet{address: s.kafkaAddress(), topic: topic, partitions: partitions, count: 1, keyed: keyed})
+		d.sendFor(tb, length/2)
+		d.close(tb)
+	}
+	s.remove(tb, topic)
+	d.warm = true
+}
+
+// backlog is a topic with old records, which franz-go reads at backlogRate.
+type backlog struct {
+	servers logServers
+	topic   string
+	records int
+}
+
+func newBacklog(tb testing.TB, s logServers, length time.Duration) backlog {
+	records := perSecond(backlogRate, length)
+	return backlog{servers: s, topic: filledTopic(tb, s, records, driverValueBytes), records: records}
+}
+
+// evict removes the topic's segments from the page cache.
+func (b backlog) evict(tb testing.TB) {
+	for _, pattern := range b.servers.partitionDirs(b.topic) {
+		paths, _ := filepath.Glob(pattern + "/*.log") // the pattern is valid
+		if len(paths) == 0 {
+			tb.Fatalf("%s has no segments", pattern)
+		}
+		for _, path := range paths {
+			file, err := os.Open(path)
+			must(tb, err)
+			must(tb, errors.Join(file.Sync(), unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED), file.Close()))
+		}
+	}
+}
+
+// readDuring reads all records while work runs, and returns the result of work.
+func (b backlog) readDuring(tb testing.TB, work func() reading) reading {
+	ctx, _ := limited(tb, *roundTime)
+	var consumer errgroup.Group
+	consumer.Go(func() error {
+		begin := time.Now()
+		count := 0
+		return franz(b.servers.kafkaAddress()).consume(ctx, b.topic, func([]byte) bool {
+			count++
+			if count%1000 == 0 {
+				sleepUntil(begin.Add(time.Duration(count) * time.Second / backlogRate))
+			}
+			return count < b.records
+		})
+	})
+	defer func() { must(tb, consumer.Wait()) }()
+	return work()
+}

@@ -1,0 +1,79 @@
+package bench
+
+import "slices"
+
+// result has the readings of a row.
+type result struct {
+	row
+	beside       string // name of the system that theirs belongs to
+	ours, theirs readings
+	other        readings  // of the flag -other
+	bare         []float64 // by round; see measureDisk
+}
+
+// readings are those of one system, by round.
+type readings []reading
+
+func (all readings) median(field func(reading) float64) float64 {
+	var values []float64
+	for _, s := range all {
+		values = append(values, field(s))
+	}
+	return median(values)
+}
+
+func (all readings) rate() float64   { return all.median(func(s reading) float64 { return s.rate }) }
+func (all readings) cpu() float64    { return all.median(func(s reading) float64 { return s.server }) }
+func (all readings) memory() float64 { return all.median(func(s reading) float64 { return s.mib }) }
+
+// percentile covers the latencies of all rounds.
+func (all readings) percentile(percent float64) float64 {
+	var latencies []float64
+	for _, s := range all {
+		latencies = append(latencies, s.latencies...)
+	}
+	return percentile(latencies, percent)
+}
+
+// diskPerCopy returns the bytes on the disk for each byte of a value on one server, or 0 if they are unknown. It covers
+// all rounds, because a server may write in one round what it uses in the next.
+func (r row) diskPerCopy(all readings) float64 {
+	var written, values float64
+	for _, s := range all {
+		written += s.diskWritten
+		values += float64(s.records * s.valueBytes * r.servers)
+	}
+	if values == 0 {
+		return 0
+	}
+	return written / values
+}
+
+// latency returns the time in ms that the row compares.
+func (r row) latency(all readings) float64 {
+	if r.kind == byTail {
+		return all.percentile(99)
+	}
+	return all.median(func(s reading) float64 { return median(s.latencies) })
+}
+
+// speed is higher for the faster system.
+func (r row) speed(all readings) float64 {
+	if r.kind == byRate {
+		return all.rate()
+	}
+	return 1 / r.latency(all)
+}
+
+func (r result) ratio() float64 { return r.speed(r.ours) / r.speed(r.theirs) }
+
+// besideOtherBuild returns results in which the other build takes the place of the peer.
+func besideOtherBuild(results []result) []result {
+	results = slices.Clone(results)
+	for i := range results {
+		r := &results[i]
+		r.theirs = r.other
+		r.beside = r.withServers("other build")
+	}
+	return results
+}
