@@ -80,6 +80,8 @@ type Credential struct {
 	ID     string
 }
 
+func (c Credential) key() string { return c.Method + " " + c.ID }
+
 // Credentials returns the ways in which the user can log in.
 func (u *User) Credentials() (all []Credential) {
 	if u.Password != nil {
@@ -178,7 +180,7 @@ func (s *Set) owner(c Credential) *User {
 	if s == nil {
 		return nil
 	}
-	return s.byKey[c]
+	return s.byCredential.get(c.key())
 }
 
 // Has reports whether a user still has a credential.

@@ -10,7 +10,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"hash"
-	"slices"
 	"strings"
 )
 
@@ -66,8 +65,8 @@ func (s *Set) BeginScram(mechanism, first string) (_ *Scram, answer string) {
 // decoyFor returns a password without verifiers. Its salt is the same at each attempt and broker, as a real one is.
 func (s *Set) decoyFor(name string) *Password {
 	secret := sha256.New()
-	if i := slices.IndexFunc(s.Users(), func(u *User) bool { return u.Password != nil }); i >= 0 {
-		secret.Write(s.Users()[i].Password.SHA256.ServerKey)
+	if s != nil && s.withPassword != nil {
+		secret.Write(s.withPassword.first().Password.SHA256.ServerKey)
 	}
 	secret.Write([]byte(name))
 	return &Password{Salt: []byte(base32.StdEncoding.EncodeToString(secret.Sum(nil))[:len(rand.Text())]), Iterations: iterations}

@@ -2,8 +2,6 @@
 package access
 
 import (
-	"cmp"
-	"maps"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -22,24 +20,81 @@ var ErrNoLogin = errcode.New(errcode.NotAuthenticated, "this server needs a logi
 
 // Set is an immutable snapshot of all users. nil is a set without users.
 type Set struct {
-	byName map[string]*User
-	byKey  map[Credential]*User // by token, nkey and certificate
+	byName       *tree
+	byCredential *tree // by Credential.key
+	withPassword *tree // by name
+	admins       int   // those that can log in
 }
 
 // NewSet returns a set. The users must not be changed afterwards.
 func NewSet(users ...*User) *Set {
-	s := &Set{byName: make(map[string]*User), byKey: make(map[Credential]*User)}
+	s := new(Set)
 	for _, u := range users {
-		s.byName[u.Name] = u
-		for _, c := range u.Credentials() {
-			s.byKey[c] = u
-		}
+		s = s.With(u.Name, u)
 	}
 	return s
 }
 
+// With returns a set in which u is the user of a name; nil removes it. u must not be changed afterwards. The sets share
+// the other users, so the cost hardly depends on their number.
+func (s *Set) With(name string, u *User) *Set {
+	var next Set
+	if s != nil {
+		next = *s
+	}
+	if old := next.byName.get(name); old != nil {
+		next.unindex(old)
+	}
+	if u != nil {
+		next.index(u)
+	}
+	next.byName = next.byName.with(name, u)
+	return &next
+}
+
+func (s *Set) index(u *User) {
+	for _, c := range u.Credentials() {
+		s.byCredential = s.byCredential.with(c.key(), u)
+	}
+	if u.Password != nil {
+		s.withPassword = s.withPassword.with(u.Name, u)
+	}
+	if u.canAdminister() {
+		s.admins++
+	}
+}
+
+func (s *Set) unindex(u *User) {
+	for _, c := range u.Credentials() {
+		s.byCredential = s.byCredential.with(c.key(), nil)
+	}
+	if u.Password != nil {
+		s.withPassword = s.withPassword.with(u.Name, nil)
+	}
+	if u.canAdminister() {
+		s.admins--
+	}
+}
+
+// Change says whose logins and rights may differ between two sets.
+type Change struct {
+	Everybody bool
+	Users     []string // unless Everybody: the names of the added, replaced and removed users
+	OnlyAdds  bool     // no user has lost a right
+}
+
+// Since compares a set with an earlier one. If With has led from that to s, it visits only the changed users.
+func (s *Set) Since(earlier *Set) Change {
+	if s.IsEmpty() || earlier.IsEmpty() {
+		return Change{Everybody: true}
+	}
+	names := appendDifferences(nil, earlier.byName, s.byName)
+	mayLose := func(name string) bool { return !s.User(name).extends(earlier.User(name)) }
+	return Change{Users: names, OnlyAdds: !slices.ContainsFunc(names, mayLose)}
+}
+
 // IsEmpty reports whether there are no users, so that everybody may do everything.
-func (s *Set) IsEmpty() bool { return s == nil || len(s.byName) == 0 }
+func (s *Set) IsEmpty() bool { return s == nil || s.byName == nil }
 
 // User returns a user, or nil.
 func (s *Set) User(name string) *User {
@@ -49,7 +104,7 @@ func (s *Set) User(name string) *User {
 	case s == nil:
 		return nil
 	}
-	return s.byName[name]
+	return s.byName.get(name)
 }
 
 // Users returns all users, ordered by name.
@@ -57,7 +112,7 @@ func (s *Set) Users() []*User {
 	if s == nil {
 		return nil
 	}
-	return slices.SortedFunc(maps.Values(s.byName), func(a, b *User) int { return cmp.Compare(a.Name, b.Name) })
+	return s.byName.appendUsers(nil)
 }
 
 // IsAdmin reports whether a user may do everything.

@@ -70,8 +70,7 @@ const RulesMax = 800
 
 // CheckChange refuses to store u as the user of a name. nil removes the user.
 func (s *Set) CheckChange(name string, u *User) *errcode.Error {
-	otherAdmin := slices.ContainsFunc(s.Users(), func(o *User) bool { return o.Name != name && o.Admin && len(o.Credentials()) > 0 })
-	switch keeps := otherAdmin || u != nil && u.Admin && len(u.Credentials()) > 0; {
+	switch keeps := u.canAdminister() || s.hasOtherAdmin(name); {
 	case !keeps && s.IsEmpty():
 		return errcode.New(errcode.BadArgs, "the first user must be an administrator who can log in", "add it with --admin and a password")
 	case !keeps:
@@ -89,6 +88,29 @@ func (s *Set) CheckChange(name string, u *User) *errcode.Error {
 		}
 	}
 	return nil
+}
+
+// canAdminister reports whether a user, which may be nil, is an administrator with a credential.
+func (u *User) canAdminister() bool { return u != nil && u.Admin && len(u.Credentials()) > 0 }
+
+func (s *Set) hasOtherAdmin(name string) bool {
+	if s.User(name).canAdminister() {
+		return s.admins > 1
+	}
+	return s != nil && s.admins > 0
+}
+
+// extends reports whether a user certainly has all rights of its earlier state. Each is nil if the user does not exist.
+func (u *User) extends(earlier *User) bool {
+	if earlier == nil {
+		return true
+	}
+	kept := len(earlier.Rules)
+	if u == nil || u.ID != earlier.ID || u.Admin != earlier.Admin || len(u.Rules) < kept {
+		return false
+	}
+	denies := func(r Rule) bool { return r.Deny }
+	return slices.Equal(u.Rules[:kept], earlier.Rules) && !slices.ContainsFunc(u.Rules[kept:], denies)
 }
 
 func (u *User) ruleBytes() (n int) {

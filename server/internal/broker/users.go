@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
@@ -23,22 +22,19 @@ type Users struct {
 	data     *datadir.Dir
 	log      *slog.Logger
 
-	newest atomic.Pointer[catalog.Users]
+	cache catalog.UserCache
 }
 
 // Current returns the newest users that the broker has read. If it has had users and finds none, only access.Local remains.
 func (us *Users) Current() *access.Set {
-	var set *access.Set
-	if users := us.newest.Load(); users != nil {
-		set = users.Set
-	}
+	set := us.cache.Newest()
 	if set.IsEmpty() && us.data.HasUsers() {
 		return access.OnlyLocal
 	}
 	return set
 }
 
-// read reads the users, and keeps them unless a concurrent read was newer.
+// read returns the users that the store has now.
 func (us *Users) read(ctx context.Context) (metadata.Store, catalog.Users, error) {
 	store, err := us.metadata.connect(ctx)
 	if err != nil {
@@ -46,14 +42,20 @@ func (us *Users) read(ctx context.Context) (metadata.Store, catalog.Users, error
 	}
 	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
 	defer cancel()
-	users, err := catalog.ReadUsers(ctx, store)
+	users, err := us.cache.Read(ctx, store)
+	return store, users, err
+}
+
+// load reads all users into the cache, and returns their revision.
+func (us *Users) load(ctx context.Context) (metadata.Revision, error) {
+	store, err := us.metadata.connect(ctx)
 	if err != nil {
-		return nil, users, err
+		return 0, err
 	}
-	for old := us.newest.Load(); old == nil || old.Version < users.Version; old = us.newest.Load() {
-		us.newest.CompareAndSwap(old, &users)
-	}
-	return store, users, nil
+	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	defer cancel()
+	users, err := us.cache.Load(ctx, store)
+	return users.Revision, err
 }
 
 // mark records in the data directory that there are users. It returns false if that must be retried. Users take effect
@@ -96,20 +98,27 @@ func (us *Users) Follow(ctx context.Context, changed func()) {
 	var marker sync.WaitGroup
 	defer marker.Wait()
 	marker.Go(func() { us.keepMarked(ctx, due) })
+	report := func() {
+		changed()
+		select {
+		case due <- struct{}{}:
+		default:
+		}
+	}
 	catalog.Watch(ctx, catalog.WatchOptions{
 		Prefixes: []string{catalog.UsersPrefix},
 		Store:    us.metadata.connect,
 		Load: func(ctx context.Context, _ metadata.Store) (metadata.Revision, error) {
-			_, users, err := us.read(ctx)
-			if err != nil {
-				return 0, err
+			defer report()
+			return us.load(ctx)
+		},
+		Apply: func(ctx context.Context, events []metadata.Event) error {
+			defer report()
+			if us.cache.Apply(events) {
+				return nil
 			}
-			changed()
-			select {
-			case due <- struct{}{}:
-			default:
-			}
-			return users.Revision, nil
+			_, err := us.load(ctx)
+			return err
 		},
 		Failed: func(err error) { us.log.Debug("the users are read again", "err", err) },
 		Pause:  usersPause,
@@ -127,7 +136,7 @@ const usersCopyTime = 2 * time.Second
 func (us *Users) Change(ctx context.Context, name string, change func(*access.Set) (*access.User, *errcode.Error)) *errcode.Error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
-	for stored := false; !stored; {
+	for {
 		store, users, err := us.read(ctx)
 		if err == nil && users.IsEmpty() {
 			err = us.levels.checkFirstUser(ctx, store)
@@ -147,11 +156,15 @@ func (us *Users) Change(ctx context.Context, name string, change func(*access.Se
 				return errcode.New(errcode.StorageUnavailable, err.Error(), "nothing was changed; check the disk")
 			}
 		}
-		if stored, err = users.Put(ctx, store, name, u); err != nil {
+		users, err = users.Put(ctx, store, name, u)
+		if err == nil {
+			us.cache.Advance(users)
+			break
+		}
+		if !errors.Is(err, catalog.ErrUsersChanged) {
 			return usersUnavailable(err)
 		}
 	}
-	_, _, _ = us.read(ctx) // Follow retries
 	if us.peers.inCluster() {
 		short, cancel := context.WithTimeout(ctx, usersCopyTime)
 		defer cancel()

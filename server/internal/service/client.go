@@ -57,7 +57,10 @@ func (s *Service) NewClient(user string, hooks Hooks) *Client {
 }
 
 // User returns the name of the client's user, which is empty if it is anonymous and no setting names a user for that.
-func (c *Client) User() string { return cmp.Or(*c.user.Load(), c.svc.gate.Anonymous()) }
+func (c *Client) User() string { return cmp.Or(c.login(), c.svc.gate.Anonymous()) }
+
+// login returns the user as which the client has logged in, or "".
+func (c *Client) login() string { return *c.user.Load() }
 
 // Address returns where the client is, or "".
 func (c *Client) Address() string { return *cmp.Or(c.address.Load(), new("")) }
@@ -75,7 +78,7 @@ func (c *Client) BrokerAddress() (host string, port int) {
 	return host, port
 }
 
-// SetLogin makes later requests those of a user.
+// SetLogin makes later requests those of a user. The client must have no subscriptions yet.
 func (c *Client) SetLogin(as gate.Login) {
 	c.user.Store(&as.User)
 	c.byPassword.Store(as.IsByPassword())

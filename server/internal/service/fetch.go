@@ -118,7 +118,7 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 	timer := time.NewTimer(f.Wait)
 	defer timer.Stop()
 	for over := f.Wait == 0; ; {
-		changed := f.client.svc.AccessChanged()
+		changed := f.client.svc.accessChangedFor(f.client.User())
 		f.review()
 		size, after := f.gather(ctx)
 		if over || after == gatherAnswer || size >= min(f.Min, max(f.Max, 1)) {

@@ -117,7 +117,7 @@ func (w *world) allow(rules ...string) (*service.Client, *access.User) {
 		w.must(err)
 		alice.Rules = append(alice.Rules, access.Rule{Action: access.Action(action), On: on})
 	}
-	w.svc.SetAccess(access.NewSet(alice))
+	w.svc.SetAccess(access.NewSet(alice), access.Change{Everybody: true})
 	return w.svc.NewClient(alice.Name, nil), alice
 }
 

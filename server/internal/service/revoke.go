@@ -23,33 +23,51 @@ type accessChanges struct {
 	count atomic.Uint64
 
 	mu   sync.Mutex
-	next chan struct{} // closed by the next call; may be nil
+	next map[string]chan struct{} // by user, or anyUser: closed by the next call that concerns it
+}
+
+const anyUser = ""
+
+func (a *accessChanges) report(change access.Change) {
+	a.count.Add(1)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	names := append([]string{anyUser}, change.Users...)
+	if change.Everybody {
+		names = slices.Collect(maps.Keys(a.next))
+	}
+	for _, name := range names {
+		if next := a.next[name]; next != nil {
+			close(next)
+			delete(a.next, name)
+		}
+	}
 }
 
 // AccessChanged returns a channel that is closed when the users or rules have changed.
-func (s *Service) AccessChanged() <-chan struct{} {
+func (s *Service) AccessChanged() <-chan struct{} { return s.accessChangedFor(anyUser) }
+
+// accessChangedFor returns a channel that is closed when the rights of a user may have changed.
+func (s *Service) accessChangedFor(user string) <-chan struct{} {
 	s.changes.mu.Lock()
 	defer s.changes.mu.Unlock()
-	if s.changes.next == nil {
-		s.changes.next = make(chan struct{})
+	if s.users.Load().User(user) == nil { // a channel of its own would never be removed
+		user = anyUser
 	}
-	return s.changes.next
+	if s.changes.next[user] == nil {
+		s.changes.next[user] = make(chan struct{})
+	}
+	return s.changes.next[user]
 }
 
-// SetAccess applies changed users and rules, also to subscriptions, waiting fetches and memberships.
-func (s *Service) SetAccess(users *access.Set) {
+// SetAccess applies changed users and rules, also to the subscriptions, waiting fetches and memberships that they concern.
+func (s *Service) SetAccess(users *access.Set, change access.Change) {
 	s.users.Store(users)
-	s.changes.count.Add(1)
-	s.changes.mu.Lock()
-	if s.changes.next != nil {
-		close(s.changes.next)
-		s.changes.next = nil
-	}
-	s.changes.mu.Unlock()
-	for _, sub := range s.watchers.list() {
+	s.changes.report(change)
+	for _, sub := range s.watchers.affected(change, s.gate.Anonymous()) {
 		sub.review()
 	}
-	if s.opt.Groups != nil {
+	if s.opt.Groups != nil && !change.OnlyAdds {
 		for _, coordPartition := range s.opt.Groups.Partitions() {
 			coordPartition.Current().Expel(func(user, name string, isQueue bool) bool {
 				return s.Refusal(s.ActingUser(user), Consume, memberNeeds(name, isQueue)...) != nil

@@ -70,10 +70,11 @@ type Service struct {
 
 // New returns a service. Its subscriptions notice new topics while Run runs.
 func New(o Options) *Service {
-	s := &Service{opt: o, gate: gate.New(o.Logger), watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{}), started: make(map[*Subscription]struct{})}}
+	s := &Service{opt: o, gate: gate.New(o.Logger), watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{}), started: make(access.Index[*Subscription])}}
 	if o.Groups != nil {
 		o.Groups.SetLetterCheck(s.letterRefusal)
 	}
+	s.changes.next = make(map[string]chan struct{})
 	s.creations = newCreations()
 	s.tuned.Store(&Tuning{})
 	if o.Broker != nil { // tests of live subjects have none

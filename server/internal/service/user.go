@@ -26,8 +26,8 @@ func (s *Service) applyUsers() {
 	if anonymous == s.gate.Anonymous() && (users.IsEmpty() || users == s.users.Load()) {
 		return
 	}
-	s.gate.Update(users, anonymous) // first, so that a client learns that its login has ended, and not only its rights
-	s.SetAccess(users)
+	change := s.gate.Update(users, anonymous) // first, so that a client learns that its login has ended, and not only its rights
+	s.SetAccess(users, change)
 }
 
 // refuse records a refusal, and returns it.
@@ -119,13 +119,7 @@ func (c *Client) putUser(ctx context.Context, r request.PutUser) (d answer.Chang
 		self = r.Name
 	}
 	err := c.changeUser(ctx, r.Name, self, func(users *access.Set) (*access.User, *errcode.Error) {
-		u, err := users.Copy(r.Name)
-		switch {
-		case r.Add && err == nil:
-			err = errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name), "change it with trunkline user passwd or alter, where --token makes a new token")
-		case r.Add:
-			u, err = c.newUser(users, r.Name)
-		}
+		u, err := c.userToPut(users, r)
 		if err != nil {
 			return nil, err
 		}
@@ -135,6 +129,17 @@ func (c *Client) putUser(ctx context.Context, r request.PutUser) (d answer.Chang
 		return u, nil
 	})
 	return d, err
+}
+
+// userToPut returns the new user of a request, or a copy of the one that it changes.
+func (c *Client) userToPut(users *access.Set, r request.PutUser) (*access.User, *errcode.Error) {
+	switch {
+	case !r.Add:
+		return users.Copy(r.Name)
+	case users.User(r.Name) != nil:
+		return nil, errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name), "change it with trunkline user passwd or alter, where --token makes a new token")
+	}
+	return c.newUser(users, r.Name)
 }
 
 // checkFirstUser refuses a first user that a stranger adds, or that would lock out the clients of a migration.
@@ -234,17 +239,28 @@ func (c *Client) changeRules(ctx context.Context, r request.ChangeRules) *errcod
 func (c *Client) listRules(_ context.Context, r request.ListRules) ([]answer.Rule, *errcode.Error) {
 	users := c.svc.users.Load()
 	all := []answer.Rule{}
-	if _, err := c.visibleUser(users, r.User); err != nil && (r.User != "" || err.Code != errcode.UnknownUser) {
+	listed, err := c.visibleUsers(users, r.User)
+	if err != nil {
 		return nil, err
 	}
-	for _, u := range users.Users() {
+	for _, u := range listed {
 		for _, rule := range u.Rules {
-			if r.User == "" || r.User == u.Name {
-				all = append(all, describeRule(u.Name, rule))
-			}
+			all = append(all, describeRule(u.Name, rule))
 		}
 	}
 	return all, nil
+}
+
+// visibleUsers works like visibleUser, but an empty name means all users.
+func (c *Client) visibleUsers(users *access.Set, name string) ([]*access.User, *errcode.Error) {
+	if name != "" {
+		u, err := c.visibleUser(users, name)
+		return []*access.User{u}, err
+	}
+	if err := c.needAdmin(users, ""); err != nil {
+		return nil, err
+	}
+	return users.Users(), nil
 }
 
 func describeRule(user string, r access.Rule) answer.Rule {

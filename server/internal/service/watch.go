@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
@@ -16,8 +17,8 @@ type watchers struct {
 	byName *live.Router // finds them by the name of a topic
 
 	mu         sync.Mutex
-	positioned map[*Subscription]struct{} // with a partition or a position: they also read recorded subjects; or with an empty token
-	started    map[*Subscription]struct{} // all, for changes of the rules
+	positioned map[*Subscription]struct{}  // with a partition or a position: they also read recorded subjects; or with an empty token
+	started    access.Index[*Subscription] // all, for changes of the rules
 }
 
 // watcher is a subscription as an entry of watchers.byName, to which no message is published.
@@ -44,22 +45,22 @@ func (w *watchers) remove(s *Subscription) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.positioned, s)
-	delete(w.started, s)
+	w.started.Remove(s.client.login(), s)
 }
 
-// addStarted makes list return a subscription, unless it is closed.
+// addStarted makes affected return a subscription, unless it is closed.
 func (w *watchers) addStarted(s *Subscription) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !isClosed(s.stop) {
-		w.started[s] = struct{}{}
+		w.started.Add(s.client.login(), s)
 	}
 }
 
-func (w *watchers) list() []*Subscription {
+func (w *watchers) affected(change access.Change, anonymous string) []*Subscription {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.Collect(maps.Keys(w.started))
+	return w.started.Affected(change, anonymous)
 }
 
 // reportSubjects starts feeds of a new topic for the subscriptions that read some of its subjects, or have its name

@@ -14,6 +14,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -28,7 +30,7 @@ type Gate struct {
 	checks *checks
 
 	mu     sync.Mutex
-	open   map[*Session]struct{}
+	open   access.Index[*Session]
 	meters map[string]*meter // by user; they outlast sessions, so that a new connection gets no new allowance
 }
 
@@ -40,31 +42,55 @@ type state struct {
 
 // New returns a gate without users.
 func New(log *slog.Logger) *Gate {
-	g := &Gate{Audit: newAudit(log), checks: newChecks(), open: make(map[*Session]struct{}), meters: make(map[string]*meter)}
+	g := &Gate{Audit: newAudit(log), checks: newChecks(), open: make(access.Index[*Session]), meters: make(map[string]*meter)}
 	g.state.Store(&state{})
 	return g
 }
 
-// Update applies changed users, and ends the sessions that are no longer valid.
-func (g *Gate) Update(users *access.Set, anonymous string) {
+// Update applies changed users, and ends the sessions that are no longer valid. It visits only those of the
+// changed users, and returns the change.
+func (g *Gate) Update(users *access.Set, anonymous string) access.Change {
 	now := &state{users, anonymous}
 	var ended []*Session
 	g.mu.Lock()
-	g.state.Store(now)
-	for s := range g.open {
-		if g.bindLocked(s); !now.admits(s.login) {
+	change := now.since(g.state.Swap(now))
+	for _, s := range g.open.Affected(change, anonymous) {
+		g.bindLocked(s)
+		if !now.admits(s.login) {
 			ended = append(ended, s)
 		}
 	}
-	for name, m := range g.meters {
-		u := users.User(name)
-		if m.setQuota(u); u == nil && m.sessions == 0 {
-			delete(g.meters, name)
-		}
+	names := slices.Values(change.Users)
+	if change.Everybody {
+		names = maps.Keys(g.meters)
+	}
+	for name := range names {
+		g.updateMeterLocked(name)
 	}
 	g.mu.Unlock()
 	for _, s := range ended {
 		s.end(s.login.revoked())
+	}
+	return change
+}
+
+func (st *state) since(earlier *state) access.Change {
+	if st.anonymous != earlier.anonymous {
+		return access.Change{Everybody: true}
+	}
+	return st.users.Since(earlier.users)
+}
+
+// updateMeterLocked applies the quota of a user to its meter. That of a removed user ends with its last session.
+func (g *Gate) updateMeterLocked(name string) {
+	m := g.meters[name]
+	if m == nil {
+		return
+	}
+	u := g.state.Load().users.User(name)
+	m.setQuota(u)
+	if u == nil && m.sessions == 0 {
+		delete(g.meters, name)
 	}
 }
 
@@ -184,7 +210,7 @@ func (g *Gate) Open(l Login, relayed bool, end func(*errcode.Error)) (*Session, 
 			"close one, or raise the quota with trunkline user alter")
 	}
 	s := &Session{gate: g, login: l, relayed: relayed, end: end}
-	g.open[s] = struct{}{}
+	g.open.Add(l.User, s)
 	g.bindLocked(s)
 	return s, nil
 }
@@ -196,9 +222,10 @@ func (s *Session) Close() {
 	}
 	s.gate.mu.Lock()
 	defer s.gate.mu.Unlock()
-	delete(s.gate.open, s)
+	s.gate.open.Remove(s.login.User, s)
 	if m := s.meter.Load(); m != nil {
 		m.sessions--
+		s.gate.updateMeterLocked(s.gate.state.Load().nameOf(s.login))
 	}
 }
 
