@@ -27,8 +27,8 @@ type Streams interface {
 	// Imported reports a consumer that was restored from a backup.
 	Imported(StreamConsumer)
 	// ReadersChange is called before a group of a topic is created or deleted, or gets another filter. Acknowledged
-	// records may look unacknowledged afterwards. An error prevents the change.
-	ReadersChange(ctx context.Context, topic string) *errcode.Error
+	// records may look unacknowledged afterwards, if they match patterns; nil: all. An error prevents the change.
+	ReadersChange(ctx context.Context, topic string, patterns []string) *errcode.Error
 }
 
 // GivenUp is a record that was delivered too often, or that a client has terminated.

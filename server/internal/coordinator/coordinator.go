@@ -42,7 +42,7 @@ type Partition interface {
 	// PositionsOf calls PositionsToCopy of the group's coordinator.
 	PositionsOf(ctx context.Context, group string) ([]group.StoredPosition, *errcode.Error)
 	// ReadersChange calls the method of the coordinator that runs the topic's stream.
-	ReadersChange(ctx context.Context, topic string) *errcode.Error
+	ReadersChange(ctx context.Context, topic string, patterns []string) *errcode.Error
 	// CheckLetters returns an error if the owner of a group may not store its dead letters in a topic. With alters, it
 	// must also be allowed to change the topic.
 	CheckLetters(owner, group, topic string, alters bool) *errcode.Error

@@ -42,10 +42,8 @@ func (c *Coordinator) beginNow(ctx context.Context, name string) {
 		return
 	}
 	r := request.Seek{Name: name}
-	for _, t := range c.env.broker.Topics().All() {
-		if address.Match(pattern, t.Meta.Name) {
-			r.To = append(r.To, address.Address{Topic: []byte(t.Meta.Name), Partition: partition.None, Position: address.Position{Kind: address.Earliest}})
-		}
+	for _, t := range matchingTopics(c.env.broker, pattern) {
+		r.To = append(r.To, address.Address{Topic: []byte(t.Meta.Name), Partition: partition.None, Position: address.Position{Kind: address.Earliest}})
 	}
 	if len(r.To) > 0 {
 		if _, err := c.seek(ctx, r, time.Now().UnixMilli(), true); err != nil {
@@ -115,6 +113,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	if err != nil {
 		return metadataFailed(name, "changed", err)
 	}
+	defer c.groups.reindex(g)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before := g.set.Records.Rules

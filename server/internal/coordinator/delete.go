@@ -30,7 +30,7 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
 	g.native.awaitLeaving()
-	if err := g.env.readersChange(ctx, g.topicsRead()...); err != nil {
+	if err := g.env.readersChange(ctx, g.patterns(), g.topicsRead()...); err != nil {
 		return err
 	}
 	g.admin.Lock()

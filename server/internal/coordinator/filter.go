@@ -11,6 +11,13 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
+// patterns returns the group's filter, or nil if it selects all subjects.
+func (g *Group) patterns() []string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.set.Records.Patterns()
+}
+
 // prepareFilter makes the jobs of work queues available that the group has passed over and that new patterns select.
 // Otherwise they would count as acknowledged. They are stored first, and the group reads nothing until resume is
 // called.
@@ -31,7 +38,11 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 		g.sender.signal()
 		g.scheduleLocked(0)
 	}
-	if err := g.env.readersChange(ctx, g.topicsRead()...); err != nil || before == nil {
+	var either []string // nil: all subjects
+	if before != nil && patterns != nil {
+		either = slices.Concat(before, patterns)
+	}
+	if err := g.env.readersChange(ctx, either, g.topicsRead()...); err != nil || before == nil {
 		return resume, err
 	}
 	if patterns == nil {

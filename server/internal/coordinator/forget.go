@@ -14,7 +14,7 @@ import (
 func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *errcode.Error {
 	g, fault := c.groups.find(ctx, name)
 	if fault == nil {
-		fault = c.env.readersChange(ctx, topic)
+		fault = c.env.readersChange(ctx, nil, topic)
 	}
 	if fault != nil {
 		return fault

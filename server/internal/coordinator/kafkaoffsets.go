@@ -98,7 +98,7 @@ func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Err
 func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all []group.Partition) (kept map[string]bool, code classic.Code, _ *errcode.Error) {
 	g, err := c.groups.find(ctx, name)
 	if err == nil {
-		err = c.env.readersChange(ctx, g.topicsRead()...)
+		err = c.env.readersChange(ctx, nil, g.topicsRead()...)
 	}
 	if err != nil {
 		return nil, code, err

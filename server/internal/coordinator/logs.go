@@ -9,7 +9,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -132,10 +131,7 @@ func (lt *logTracker) endBefore(log *commitlog.Partition) (end record.Offset, ce
 // refreshMatching opens the partitions of the topics that match, so that "from now" can be resolved. Partitions that
 // are offline join the group later.
 func (lt *logTracker) refreshMatching(pattern string) {
-	for _, t := range lt.broker.Topics().All() {
-		if !address.Match(pattern, t.Meta.Name) {
-			continue
-		}
+	for _, t := range matchingTopics(lt.broker, pattern) {
 		lt.refreshTopic(t) // "from now" is after everything that was acknowledged anywhere
 	}
 }

@@ -51,7 +51,21 @@ func (g *Group) checkStream(ctx context.Context) *errcode.Error {
 	return cmp.Or(g.delete(ctx, func() bool { return false }), errUnknown(g.meta.Name))
 }
 
-// DeleteOrphans deletes the consumers of deleted topics. It stops at the first failure of the metadata store.
-func (c *Coordinator) DeleteOrphans(ctx context.Context) *errcode.Error {
-	return c.groups.deleteOrphans(ctx)
+// DeleteOrphans deletes the consumers of a deleted topic. It stops at the first failure of the metadata store.
+func (c *Coordinator) DeleteOrphans(ctx context.Context, topic string) *errcode.Error {
+	return deleteOrphans(ctx, c.groups.consumersOf(topic, nil))
+}
+
+func deleteOrphans(ctx context.Context, groups []*Group) (failure *errcode.Error) {
+	for _, g := range groups {
+		err := g.checkStream(ctx)
+		if err == nil || err.Code == errcode.UnknownGroup {
+			continue
+		}
+		failure = err
+		if err.Code == errcode.MetadataUnavailable {
+			break
+		}
+	}
+	return failure
 }

@@ -23,8 +23,8 @@ type Reading struct {
 }
 
 // Reads reports whether a group may read a topic. It is cheaper than Readings, and needs no open log.
-func (c *Coordinator) Reads(t *broker.Topic) bool {
-	return c.groups.unserved.Load() || slices.ContainsFunc(c.groups.all(), func(g *Group) bool {
+func (c *Coordinator) Reads(t *broker.Topic, patterns ...string) bool {
+	return c.groups.unserved.Load() || slices.ContainsFunc(c.groups.readersOf(t.Meta.Name, patterns), func(g *Group) bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		for id := range partition.ID(t.Meta.Partitions) {
@@ -37,12 +37,12 @@ func (c *Coordinator) Reads(t *broker.Topic) bool {
 }
 
 // Readings returns one Reading for each group that reads a partition. It returns false unless all groups and their
-// positions are known.
-func (c *Coordinator) Readings(t *broker.Topic, log *commitlog.Partition) (all []Reading, ok bool) {
+// positions are known. With patterns, it may leave out the groups that select none of these subjects.
+func (c *Coordinator) Readings(t *broker.Topic, log *commitlog.Partition, patterns ...string) (all []Reading, ok bool) {
 	if !c.env.stateLog.Runs() || c.groups.unserved.Load() {
 		return nil, false
 	}
-	for _, g := range c.groups.all() {
+	for _, g := range c.groups.readersOf(t.Meta.Name, patterns) {
 		r, certain := g.reading(t, log)
 		if !certain {
 			return nil, false
@@ -139,13 +139,13 @@ func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id parti
 }
 
 // ReadersChange calls the method of Streams for a stream of this coordinator partition.
-func (c *Coordinator) ReadersChange(ctx context.Context, topic string) *errcode.Error {
+func (c *Coordinator) ReadersChange(ctx context.Context, topic string, patterns []string) *errcode.Error {
 	err := c.Wait(ctx)
 	to := c.env.streams.Load()
 	if err != nil || to == nil {
 		return err
 	}
-	return (*to).ReadersChange(ctx, topic)
+	return (*to).ReadersChange(ctx, topic, patterns)
 }
 
 // topicsRead returns the topics in which the group has positions.

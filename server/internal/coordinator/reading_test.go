@@ -16,7 +16,7 @@ func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.groups.byName = map[string]*Group{g.meta.Name: g}
+	c.groups.addLocked(g)
 	at := group.Partition{Topic: "jobs"}
 	if _, err := g.state.Step(time.Now(), group.Seek{Positions: []group.Position{{Partition: at}}, TopicIDs: map[string]string{"jobs": "1"}}); err != nil {
 		t.Fatal(err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -28,6 +27,7 @@ type registry struct {
 
 	mu     sync.Mutex
 	byName map[string]*Group
+	index  groupIndex
 	dotted map[string]string // names of groups whose topic has dots, by the names in reply subjects, see nameOf
 }
 
@@ -46,7 +46,7 @@ func (r *registry) get(name string) *Group {
 func (r *registry) all() []*Group {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.SortedFunc(maps.Values(r.byName), func(a, b *Group) int { return strings.Compare(a.meta.Name, b.meta.Name) })
+	return slices.Clone(r.index.sorted)
 }
 
 // listed returns the groups by name, without orphans.
@@ -164,7 +164,7 @@ func (r *registry) ensure(ctx context.Context, meta catalog.Group) (_ *Group, cr
 	if other := r.byName[name]; other != nil { // another request was faster
 		return other, false, nil
 	}
-	r.byName[name] = g
+	r.addLocked(g)
 	r.env.changes.Add(1)
 	g.begin()
 	r.env.log.Info("consumer group is created", "group", name)
@@ -212,7 +212,8 @@ func (r *registry) claim(ctx context.Context, meta *catalog.Group) *errcode.Erro
 		fault = r.env.partition.Announce(ctx)
 	}
 	if topic, _, scoped := strings.Cut(meta.Name, ":"); scoped && fault == nil {
-		fault = r.env.readersChange(ctx, topic)
+		set, _ := group.ParseSettings(meta.Settings) // newGroup reports an error
+		fault = r.env.readersChange(ctx, set.Records.Patterns(), topic)
 	}
 	return fault
 }
@@ -220,26 +221,7 @@ func (r *registry) claim(ctx context.Context, meta *catalog.Group) *errcode.Erro
 func (r *registry) hasStoredGroup() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, g := range r.byName {
-		if !g.meta.Volatile {
-			return true
-		}
-	}
-	return false
-}
-
-func (r *registry) deleteOrphans(ctx context.Context) (failure *errcode.Error) {
-	for _, g := range r.all() {
-		err := g.checkStream(ctx)
-		if err == nil || err.Code == errcode.UnknownGroup {
-			continue
-		}
-		failure = err
-		if err.Code == errcode.MetadataUnavailable {
-			break
-		}
-	}
-	return failure
+	return r.index.stored > 0
 }
 
 // replace replaces all groups by stored ones, with their states and checkpoints by group id.
@@ -250,6 +232,7 @@ func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, c
 		g.stopTimer()
 		delete(r.byName, name)
 	}
+	r.index = groupIndex{}
 	for _, meta := range all {
 		g, err := r.newGroup(meta)
 		if err != nil {
@@ -261,8 +244,24 @@ func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, c
 			g.restore(s)
 		}
 		g.inherit(copies[meta.ID])
-		r.byName[meta.Name] = g
+		r.addLocked(g)
 		g.begin()
+	}
+}
+
+// addLocked adds a group whose name is free.
+func (r *registry) addLocked(g *Group) {
+	r.byName[g.meta.Name] = g
+	r.index.add(g)
+}
+
+// reindex is called after the settings of a group have changed.
+func (r *registry) reindex(g *Group) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byName[g.meta.Name] == g {
+		r.index.remove(g)
+		r.index.add(g)
 	}
 }
 
@@ -272,6 +271,7 @@ func (r *registry) remove(g *Group) {
 	defer r.mu.Unlock()
 	if r.byName[g.meta.Name] == g {
 		delete(r.byName, g.meta.Name)
+		r.index.remove(g)
 	}
 	r.env.changes.Add(1)
 }

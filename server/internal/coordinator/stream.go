@@ -93,28 +93,45 @@ func (c *Coordinator) Consumer(ctx context.Context, topic, name string) (StreamC
 
 // StreamConsumers returns the consumers of all topics.
 func (c *Coordinator) StreamConsumers(ctx context.Context) ([]StreamConsumer, *errcode.Error) {
-	return c.Consumers(ctx, "")
-}
-
-// Consumers returns the consumers of a topic by name.
-func (c *Coordinator) Consumers(ctx context.Context, topic string) ([]StreamConsumer, *errcode.Error) {
 	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
 	var all []StreamConsumer
 	for _, g := range c.groups.all() {
-		stream, _, scoped := strings.Cut(g.meta.Name, ":")
-		isSelected := scoped && (stream == topic || topic == "")
-		if isSelected && g.sharesRecords() {
-			switch err := g.checkStream(ctx); {
-			case err == nil:
-				all = append(all, g.consumer())
-			case err.Code != errcode.UnknownGroup && topic != "":
-				return nil, err
-			}
+		if _, ok := streamOf(g); ok && g.checkStream(ctx) == nil {
+			all = append(all, g.consumer())
 		}
 	}
 	return all, nil
+}
+
+// Consumers returns the consumers of a topic by name; with patterns, those whose filters overlap one.
+func (c *Coordinator) Consumers(ctx context.Context, topic string, patterns ...string) ([]StreamConsumer, *errcode.Error) {
+	if err := c.Wait(ctx); err != nil {
+		return nil, err
+	}
+	var all []StreamConsumer
+	for _, g := range c.groups.consumersOf(topic, patterns) {
+		switch err := g.checkStream(ctx); {
+		case err == nil:
+			all = append(all, g.consumer())
+		case err.Code != errcode.UnknownGroup:
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// CountConsumers returns how many consumers a topic has.
+func (c *Coordinator) CountConsumers(ctx context.Context, topic string) (int, *errcode.Error) {
+	if err := c.Wait(ctx); err != nil {
+		return 0, err
+	}
+	if n, exact := c.groups.countConsumers(topic); exact {
+		return n, nil
+	}
+	all, err := c.Consumers(ctx, topic)
+	return len(all), err
 }
 
 func (g *Group) consumer() StreamConsumer {

@@ -106,8 +106,8 @@ func (ts *topicSet) noteCreatedSinceLocked(r *QueueRequest) (found bool) {
 	for _, id := range r.Existing {
 		existing[id] = true
 	}
-	for _, t := range ts.group.env.broker.Topics().All() {
-		if !existing[t.Meta.ID] && address.Match(r.Pattern, t.Meta.Name) && !ts.created[t.Meta.ID] {
+	for _, t := range matchingTopics(ts.group.env.broker, r.Pattern) {
+		if !existing[t.Meta.ID] && !ts.created[t.Meta.ID] {
 			ts.noteCreatedLocked(t.Meta.ID)
 			found = true
 		}

@@ -28,10 +28,11 @@ const (
 func (w *topicWatcher) run() {
 	_, seen, changed, _ := w.env.broker.Topics().Changed(0)
 	w.findMissing(nil)
+	concerned := w.groups.all()
 	for {
-		fault := w.groups.deleteOrphans(w.env.ctx)
+		fault := deleteOrphans(w.env.ctx, concerned)
 		w.forgetDeleted()
-		for _, g := range w.groups.all() {
+		for _, g := range concerned {
 			g.keepLetters()
 		}
 		var retry <-chan time.Time
@@ -41,6 +42,7 @@ func (w *topicWatcher) run() {
 		select {
 		case <-changed:
 		case <-retry:
+			concerned = w.groups.all()
 			continue
 		case <-w.env.ctx.Done():
 			return
@@ -48,13 +50,25 @@ func (w *topicWatcher) run() {
 		var names []string
 		var ok bool
 		names, seen, changed, ok = w.env.broker.Topics().Changed(seen)
-		for _, g := range w.groups.all() {
+		concerned = w.concernedBy(names)
+		for _, g := range concerned {
 			g.topicsChanged(names, !ok || len(names) == 0)
 		}
 		if !ok || len(names) > 0 {
 			w.findMissing(names)
 		}
+		if fault != nil { // orphans of earlier changes remain
+			concerned = w.groups.all()
+		}
 	}
+}
+
+// concernedBy returns the groups that a change of these topics may concern. Without names, any topic may have changed.
+func (w *topicWatcher) concernedBy(names []string) []*Group {
+	if len(names) == 0 {
+		return w.groups.all()
+	}
+	return w.groups.concernedBy(names...)
 }
 
 // findMissing notes the topics that are not served and in which a group has positions. With names, it looks only at
@@ -69,7 +83,7 @@ func (w *topicWatcher) findMissing(names []string) {
 	if names != nil && len(only) == 0 {
 		return
 	}
-	for _, g := range w.groups.all() {
+	for _, g := range w.concernedBy(names) {
 		g.mu.Lock()
 		for _, p := range g.state.Positions() {
 			if len(only) > 0 && !only[p.Topic] {
@@ -85,7 +99,7 @@ func (w *topicWatcher) findMissing(names []string) {
 
 // hasEarlierTopic reports whether a group has a position in an earlier topic of this name.
 func (w *topicWatcher) hasEarlierTopic(name, id string) bool {
-	for _, g := range w.groups.all() {
+	for _, g := range w.groups.concernedBy(name) {
 		g.mu.Lock()
 		at := group.Partition{Topic: name}
 		_, ok := g.state.Next(at)
@@ -111,7 +125,7 @@ func (w *topicWatcher) forgetDeleted() {
 			continue
 		}
 		w.env.logs.forgetTopic(ref.id)
-		for _, g := range w.groups.all() {
+		for _, g := range w.groups.concernedBy(ref.name) {
 			g.forget(ref)
 		}
 	}

@@ -130,7 +130,7 @@ func (r *Roster) Restore(ctx context.Context) ([]answer.RestoredGroup, *errcode.
 
 // Export returns a group for a backup, from whichever broker runs it.
 func (r *Roster) Export(ctx context.Context, name string) (backup.Group, *errcode.Error) {
-	got, fault := askCoordinatorOf(ctx, r, name, callExport, name)
+	got, fault := askCoordinatorOf(ctx, r, name, callExport, nameArgs{Name: name})
 	return got.Exported, fault
 }
 
@@ -146,24 +146,25 @@ func (r *Roster) Import(ctx context.Context, g *backup.Group) (backup.RestoreGro
 
 // PositionsOf implements coordinator.Partition.
 func (cp *Partition) PositionsOf(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
-	got, fault := askCoordinatorOf(ctx, cp.roster, name, callPositions, name)
+	got, fault := askCoordinatorOf(ctx, cp.roster, name, callPositions, nameArgs{Name: name})
 	return got.Positions, fault
 }
 
 // ReadersChange implements coordinator.Partition.
-func (cp *Partition) ReadersChange(ctx context.Context, topic string) *errcode.Error {
+func (cp *Partition) ReadersChange(ctx context.Context, topic string, patterns []string) *errcode.Error {
 	if t := cp.roster.broker.Topics().Lookup([]byte(topic)); t == nil || !t.Meta.IsQueue() {
 		return nil
 	}
-	_, fault := askCoordinatorOf(ctx, cp.roster, catalog.StreamGroups(topic), callReadersChange, topic)
+	_, fault := askCoordinatorOf(ctx, cp.roster, catalog.StreamGroups(topic), callReadersChange, nameArgs{Name: topic, Patterns: patterns})
 	return fault
 }
 
 // askCoordinatorOf makes a call about a name at the coordinator of a group.
-func askCoordinatorOf[R any](ctx context.Context, r *Roster, group string, c coordinatorCall[nameArgs, R], name string) (got R, _ *errcode.Error) {
+func askCoordinatorOf[R any](ctx context.Context, r *Roster, group string, c coordinatorCall[nameArgs, R], args nameArgs) (got R, _ *errcode.Error) {
 	cp, fault := r.Locate(ctx, group, false)
 	if fault != nil {
 		return got, fault
 	}
-	return c.askPatiently(ctx, r, nameArgs{target{cp.id}, name})
+	args.Partition = cp.id
+	return c.askPatiently(ctx, r, args)
 }

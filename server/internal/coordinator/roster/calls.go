@@ -58,7 +58,8 @@ func (t target) partitions() (id, last partition.ID) { return t.Partition, 0 }
 
 type nameArgs struct {
 	target
-	Name string `json:"name,omitempty"` // of a group or topic
+	Name     string   `json:"name,omitempty"`     // of a group or topic
+	Patterns []string `json:"patterns,omitempty"` // of ReadersChange; earlier versions ignore them, and take all subjects
 }
 
 type importArgs struct {
@@ -123,7 +124,7 @@ type termReply struct {
 }
 
 func serveReadersChange(ctx context.Context, _ *Roster, c *term, a nameArgs) (termReply, *errcode.Error) {
-	return termReply{c.id}, c.ReadersChange(ctx, a.Name)
+	return termReply{c.id}, c.ReadersChange(ctx, a.Name, a.Patterns)
 }
 
 func serveAnnounce(ctx context.Context, r *Roster, c *term, a announceArgs) (termReply, *errcode.Error) {

@@ -13,13 +13,13 @@ import (
 func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callList.remote, target{1}, `{"name":"groups","topic":"","groups":{"kind":"list","home":1}}`)
 	calltest.Command(t, callRestore.remote, target{1}, `{"name":"groups","topic":"","groups":{"kind":"restore","home":1}}`)
-	calltest.Command(t, callPositions.remote, nameArgs{target{1}, "n"}, `{"name":"groups","topic":"","groups":{"kind":"positions","home":1,"name":"n"}}`)
-	calltest.Command(t, callReadersChange.remote, nameArgs{target{1}, "n"}, `{"name":"groups","topic":"","groups":{"kind":"readers_change","home":1,"name":"n"}}`)
+	calltest.Command(t, callPositions.remote, nameArgs{target: target{1}, Name: "n"}, `{"name":"groups","topic":"","groups":{"kind":"positions","home":1,"name":"n"}}`)
+	calltest.Command(t, callReadersChange.remote, nameArgs{target: target{1}, Name: "n"}, `{"name":"groups","topic":"","groups":{"kind":"readers_change","home":1,"name":"n"}}`)
 	calltest.Command(t, callAnnounce.remote, announceArgs{target{1}, 2}, `{"name":"groups","topic":"","groups":{"kind":"announce","home":1,"last":2}}`)
 	calltest.Command(t, callStamp.remote, target{1}, `{"name":"groups","topic":"","groups":{"kind":"stamp","home":1}}`)
-	calltest.Command(t, callReadings.remote, trimArgs{target{1}, "t", 2, trim{"id", 3, 4, 5, []string{"g"}, 6}, true}, `{"name":"groups","topic":"","groups":{"kind":"readings","home":1,"name":"t","last":2,"trim":{"topic_id":"id","partition":3,"unclean":4,"term":5,"groups":["g"],"finished":6}}}`)
-	calltest.Command(t, callPrepareTrim.remote, trimArgs{target{1}, "t", 2, trim{"id", 3, 4, 5, []string{"g"}, 6}, true}, `{"name":"groups","topic":"","groups":{"kind":"prepare_trim","home":1,"name":"t","last":2,"trim":{"topic_id":"id","partition":3,"unclean":4,"term":5,"groups":["g"],"finished":6}}}`)
-	calltest.Command(t, callExport.remote, nameArgs{target{1}, "n"}, `{"name":"groups","topic":"","groups":{"kind":"export","home":1,"name":"n"}}`)
+	calltest.Command(t, callReadings.remote, trimArgs{target{1}, "t", 2, trim{"id", 3, 4, nil, 5, []string{"g"}, 6}, true}, `{"name":"groups","topic":"","groups":{"kind":"readings","home":1,"name":"t","last":2,"trim":{"topic_id":"id","partition":3,"unclean":4,"term":5,"groups":["g"],"finished":6}}}`)
+	calltest.Command(t, callPrepareTrim.remote, trimArgs{target{1}, "t", 2, trim{"id", 3, 4, nil, 5, []string{"g"}, 6}, true}, `{"name":"groups","topic":"","groups":{"kind":"prepare_trim","home":1,"name":"t","last":2,"trim":{"topic_id":"id","partition":3,"unclean":4,"term":5,"groups":["g"],"finished":6}}}`)
+	calltest.Command(t, callExport.remote, nameArgs{target: target{1}, Name: "n"}, `{"name":"groups","topic":"","groups":{"kind":"export","home":1,"name":"n"}}`)
 	calltest.Command(t, callImport.remote, importArgs{target{1}, &backup.Group{}}, `{"name":"groups","topic":"","groups":{"kind":"import","home":1,"group":`+calltest.JSON(backup.Group{})+`}}`)
 	calltest.Command(t, callLinks.remote, target{1}, `{"name":"groups","topic":"","groups":{"kind":"links","home":1}}`)
 

@@ -22,7 +22,8 @@ import (
 type trim struct {
 	TopicID   string       `json:"topic_id"`
 	Partition partition.ID `json:"partition"`
-	Unclean   record.Epoch `json:"unclean,omitempty"` // of the last unclean election that the sender has seen
+	Unclean   record.Epoch `json:"unclean,omitempty"`  // of the last unclean election that the sender has seen
+	Patterns  []string     `json:"patterns,omitempty"` // see Roster.Readers; earlier versions ignore them
 
 	// For the second round: the reply to the first, and the offset below which all records are finished.
 	Term     uint64        `json:"term,omitempty"`
@@ -42,15 +43,16 @@ type Readers struct {
 	replies    []readingsReply // by coordinator partition
 }
 
-// Readers returns the readers of a partition. It fails unless all groups and their positions are known.
-func (r *Roster) Readers(ctx context.Context, t *broker.Topic, id partition.ID) (*Readers, *errcode.Error) {
+// Readers returns the readers of a partition. It fails unless all groups and their positions are known. With
+// patterns, it may leave out the groups that select none of these subjects, and PrepareTrim fails if it has.
+func (r *Roster) Readers(ctx context.Context, t *broker.Topic, id partition.ID, patterns ...string) (*Readers, *errcode.Error) {
 	ctx, cancel := context.WithTimeout(ctx, trimTime)
 	defer cancel()
 	a, _ := t.Assignment(int(id))
 	all := &Readers{partitions: r.Partitions()}
 	all.first = trimArgs{
 		Topic: t.Meta.Name, Last: partition.ID(len(all.partitions) - 1), isRefreshed: true,
-		Trim: trim{TopicID: t.Meta.ID, Partition: id, Unclean: a.Unclean},
+		Trim: trim{TopicID: t.Meta.ID, Partition: id, Unclean: a.Unclean, Patterns: patterns},
 	}
 	var fault *errcode.Error
 	all.replies, fault = askEach(all.partitions, func(cp *Partition) (readingsReply, *errcode.Error) {
@@ -70,6 +72,7 @@ func (r *Readers) PrepareTrim(ctx context.Context, finished record.Offset) *errc
 		args := r.first
 		args.Partition = cp.id
 		args.Trim.Term = r.replies[cp.id].Term
+		args.Trim.Patterns = nil
 		args.Trim.Finished = finished
 		for _, one := range r.replies[cp.id].Readings {
 			args.Trim.Groups = append(args.Trim.Groups, one.Group)
@@ -95,7 +98,11 @@ func servePrepareTrim(ctx context.Context, r *Roster, c *term, a trimArgs) (term
 	if fault != nil {
 		return termReply{}, fault
 	}
-	hasNewReader := slices.ContainsFunc(all, func(one coordinator.Reading) bool { return !slices.Contains(a.Trim.Groups, one.Group) })
+	known := make(map[string]bool, len(a.Trim.Groups))
+	for _, id := range a.Trim.Groups {
+		known[id] = true
+	}
+	hasNewReader := slices.ContainsFunc(all, func(one coordinator.Reading) bool { return !known[one.Group] })
 	if c.id != a.Trim.Term || hasNewReader {
 		return termReply{}, errUncertain
 	}
@@ -111,7 +118,7 @@ func (r *Roster) readings(ctx context.Context, c *term, a trimArgs) (*broker.Top
 	if int32(a.Last) < r.slots.width()-1 { // the sender leaves a coordinator out
 		return nil, nil, errUncertain
 	}
-	if !c.Reads(t) {
+	if !c.Reads(t, a.Trim.Patterns...) {
 		return t, nil, nil
 	}
 	log, fault := t.Partition(a.Trim.Partition)
@@ -122,7 +129,7 @@ func (r *Roster) readings(ctx context.Context, c *term, a trimArgs) (*broker.Top
 		return nil, nil, fault
 	}
 	assignment, _ := t.Assignment(int(a.Trim.Partition))
-	all, ok := c.Readings(t, log)
+	all, ok := c.Readings(t, log, a.Trim.Patterns...)
 	if !ok || assignment.Unclean < a.Trim.Unclean { // until this broker sees an unclean election, its positions count lost records
 		return nil, nil, errUncertain
 	}

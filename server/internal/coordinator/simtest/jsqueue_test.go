@@ -76,3 +76,30 @@ func TestNextCoordinatorKeepsPausesAndRemovedJobs(t *testing.T) {
 		}
 	})
 }
+
+func TestNewConsumerWithAFilterGetsOnlyOpenJobs(t *testing.T) {
+	for retention, pending := range map[jetstream.RetentionPolicy]uint64{jetstream.WorkQueuePolicy: 1, jetstream.InterestPolicy: 0} {
+		sim.Run(t, func(t *testing.T) {
+			js, err := scenario.NewJetStream(scenario.DialNATS(t, sim.Start(t, scenario.Options(3)).Brokers[0]))
+			scenario.Must(t, err)
+			made, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: retention})
+			scenario.Must(t, err)
+			create := func(name, filter string) jetstream.Consumer {
+				c, err := made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: name, FilterSubject: filter})
+				scenario.Must(t, err)
+				return c
+			}
+			create("slow", "w.b")
+			first := create("first", "w.a")
+			_, err = js.Publish(t.Context(), "w.b", nil)
+			scenario.Must(t, err)
+			scenario.Pass(t, js, first, "w.a")
+			_, err = js.Publish(t.Context(), "w.a", nil)
+			scenario.Must(t, err)
+			scenario.Must(t, made.DeleteConsumer(t.Context(), "first"))
+			if got := create("second", "*.a").CachedInfo().NumPending; got != pending {
+				t.Errorf("%s: %d pending, want %d", retention, got, pending)
+			}
+		})
+	}
+}

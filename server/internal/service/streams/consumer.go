@@ -110,33 +110,30 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 		s.making.Lock()
 		defer s.making.Unlock()
 	}
-	all, err := s.groups.Consumers(ctx, t.Meta.Name)
-	if err != nil {
+	old, err := s.groups.Consumer(ctx, id.topic, id.name)
+	if err != nil && err.Code != errcode.UnknownGroup {
 		return info, faultOf(err)
 	}
-	at := slices.IndexFunc(all, func(g coordinator.StreamConsumer) bool { return g.Name == c.Name })
-	if at >= 0 { // only Pause changes it
-		c.PauseUntil = storedOf(&all[at]).Config.PauseUntil
+	exists := err == nil
+	var before storedConsumer
+	if exists {
+		before = storedOf(&old)
+		c.PauseUntil = before.Config.PauseUntil // only Pause changes it
 	}
 	switch {
-	case at >= 0 && action == "create" && !sameConsumer(storedOf(&all[at]).Config, c):
+	case exists && action == "create" && !sameConsumer(before.Config, c):
 		return info, badConsumer(10148, "consumer already exists")
-	case at < 0 && action == "update":
+	case !exists && action == "update":
 		return info, badConsumer(10149, "consumer does not exist")
+	case exists:
+		fault = checkChange(before.Config, c)
 	}
-	others := all
-	if at >= 0 {
-		if fault := checkChange(storedOf(&all[at]).Config, c); fault != nil {
-			return info, fault
-		}
-		others = slices.Delete(slices.Clone(all), at, at+1)
-	}
-	if fault := c.checkStream(t, others); fault != nil {
+	if fault := cmp.Or(fault, s.checkAmongOthers(ctx, t, &c, exists)); fault != nil {
 		return info, fault
 	}
-	if at < 0 {
+	if !exists {
 		fault = s.makeConsumer(ctx, client, t, c)
-	} else if before := storedOf(&all[at]); !sameConsumer(before.Config, c) || s.takesOver(client, id, &before) {
+	} else if !sameConsumer(before.Config, c) || s.takesOver(client, id, &before) {
 		fault = s.changeConsumer(ctx, client, id, c)
 	}
 	if fault != nil {
@@ -146,6 +143,29 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 		s.startPush(id, c)
 	}
 	return s.consumerInfo(ctx, client, t, id)
+}
+
+// otherConsumers describes the consumers of a stream apart from the one that is created or changed.
+type otherConsumers struct {
+	count   int
+	overlap bool // only in a work queue: one of them selects subjects of the filter
+}
+
+// checkAmongOthers refuses a consumer that does not fit its stream, or the stream's other consumers.
+func (s *Service) checkAmongOthers(ctx context.Context, t *broker.Topic, c *ConsumerConfig, exists bool) *Fault {
+	count, err := s.groups.CountConsumers(ctx, t.Meta.Name)
+	if exists {
+		count--
+	}
+	var overlapping []coordinator.StreamConsumer
+	if err == nil && t.Set.Stream.Config.Retention == retentionWork {
+		overlapping, err = s.groups.Consumers(ctx, t.Meta.Name, c.filters()...)
+	}
+	if err != nil {
+		return faultOf(err)
+	}
+	isOther := func(g coordinator.StreamConsumer) bool { return g.Name != c.Name }
+	return c.checkStream(t, otherConsumers{count, slices.ContainsFunc(overlapping, isOther)})
 }
 
 // nameBytesMax is JetStream's limit for the name of a consumer.

@@ -212,7 +212,7 @@ func (c *ConsumerConfig) filters() []string {
 }
 
 // checkStream refuses what the consumer's stream does not allow. others are the consumers that it has.
-func (c *ConsumerConfig) checkStream(t *broker.Topic, others []coordinator.StreamConsumer) *Fault {
+func (c *ConsumerConfig) checkStream(t *broker.Topic, others otherConsumers) *Fault {
 	stream := configOf(t)
 	switch {
 	case c.Replicas > stream.Replicas:
@@ -230,7 +230,7 @@ func (c *ConsumerConfig) checkStream(t *broker.Topic, others []coordinator.Strea
 			return Refused("an ordered consumer on a stream with several partitions is", "use a durable consumer: each subject stays in order")
 		}
 	}
-	if stream.MaxConsumers > 0 && len(others) >= stream.MaxConsumers {
+	if stream.MaxConsumers > 0 && others.count >= stream.MaxConsumers {
 		return badConsumer(10026, "maximum consumers limit reached")
 	}
 	if stream.Retention != retentionWork {
@@ -243,17 +243,10 @@ func (c *ConsumerConfig) checkStream(t *broker.Topic, others []coordinator.Strea
 		return badConsumer(10098, "workqueue stream requires explicit ack")
 	case c.DeliverPolicy != deliverAll:
 		return badConsumer(10101, "consumer must be deliver all on workqueue stream")
-	}
-	for _, other := range others {
-		theirs := other.Settings.Records.Patterns()
-		if len(c.filters()) == 0 {
-			return badConsumer(10099, "multiple non-filtered consumers not allowed on workqueue stream")
-		}
-		for _, f := range c.filters() {
-			if theirs == nil || slices.ContainsFunc(theirs, func(p string) bool { return address.Overlap(p, f) }) {
-				return badConsumer(10100, "filtered consumer not unique on workqueue stream")
-			}
-		}
+	case others.count > 0 && len(c.filters()) == 0:
+		return badConsumer(10099, "multiple non-filtered consumers not allowed on workqueue stream")
+	case others.overlap:
+		return badConsumer(10100, "filtered consumer not unique on workqueue stream")
 	}
 	return nil
 }

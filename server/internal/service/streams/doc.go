@@ -19,5 +19,6 @@
 // coordinator partition, a group or a position is not loaded. A group without a position has acknowledged nothing. A
 // new coordinator partition is announced to partition 0 before it has groups, so a broker that has not seen it yet
 // cannot leave it out. In an exact stream, finished.go also removes the finished records after an open one. It searches
-// only the offsets that groups have finished since its last search.
+// only the offsets that groups have finished since its last search. Before a consumer is created, changed or deleted,
+// the finished records are removed if its filter selects one.
 package streams

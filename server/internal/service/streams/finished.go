@@ -158,6 +158,37 @@ func (q *queues) forget(b *broker.Broker) {
 	})
 }
 
+// areOpen reports whether it is certain that no finished job matches a pattern. It visits only these jobs and their groups.
+func (s *Service) areOpen(ctx context.Context, t *broker.Topic, patterns []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, refreshTime)
+	defer cancel()
+	all, fault := present(ctx, t)
+	return fault == nil && !slices.ContainsFunc(all, func(p extent) bool { return !s.areOpenIn(ctx, t, p, patterns) })
+}
+
+func (s *Service) areOpenIn(ctx context.Context, t *broker.Topic, p extent, patterns []string) bool {
+	matching := s.index.Of(p.log).NewReader(patterns)
+	var open search
+	for from := p.start; from < p.end; {
+		off, ok, err := matching.Next(ctx, from)
+		if !ok || off >= p.end {
+			return err == nil
+		}
+		if open.jobs == nil {
+			j, err := s.openJobs(ctx, t, p, patterns...)
+			if err != nil {
+				return false
+			}
+			open = j.search()
+		}
+		if next, _, err := open.Next(ctx, off); err != nil || next != off {
+			return false
+		}
+		from = off + 1
+	}
+	return true
+}
+
 // sweepPatience is how long a change of a queue's readers waits for coordinators that are starting.
 const sweepPatience = 3 * time.Second
 

@@ -42,9 +42,10 @@ type reader struct {
 type size struct{ messages, bytes int64 }
 
 // openJobs returns the jobs as they are now. The extent must be older, so that all its records existed at one time.
-func (s *Service) openJobs(ctx context.Context, t *broker.Topic, p extent) (*jobs, error) {
+// With subjects, the result is valid only for the records that match one of these patterns.
+func (s *Service) openJobs(ctx context.Context, t *broker.Topic, p extent, subjects ...string) (*jobs, error) {
 	truncations := p.log.Truncations()
-	groups, fault := s.role.opt.Groups.Readers(ctx, t, p.log.Name.ID)
+	groups, fault := s.role.opt.Groups.Readers(ctx, t, p.log.Name.ID, subjects...)
 	if fault != nil {
 		return nil, errNotReady
 	}

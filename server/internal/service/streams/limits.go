@@ -52,7 +52,7 @@ func (s *Service) keepLimits() {
 			case checked[t.Meta.ID] == state || begin.Before(retryAt[t.Meta.ID]):
 			case s.applyLimits(s.ctx, t):
 				checked[t.Meta.ID] = state
-				retryAt[t.Meta.ID] = begin.Add(limitsShare * time.Since(begin))
+				retryAt[t.Meta.ID] = begin.Add(s.limitsPause(t, time.Since(begin)))
 			default:
 				retryAt[t.Meta.ID] = time.Now().Add(limitsRetry)
 			}
@@ -63,6 +63,19 @@ func (s *Service) keepLimits() {
 			return
 		}
 	}
+}
+
+// consumerPause is the pause between two checks of a queue for each of its consumers. A check visits all of them, so
+// their number does not change its share of the time. Requests about messages do not wait for it, see openSwept.
+const consumerPause = 500 * time.Microsecond
+
+// limitsPause returns the least time between the beginnings of two checks of a stream.
+func (s *Service) limitsPause(t *broker.Topic, took time.Duration) time.Duration {
+	consumers := 0
+	if isQueue(t) {
+		consumers, _ = s.groups.CountConsumers(s.ctx, t.Meta.Name) // the next check finds the failure, too
+	}
+	return max(limitsShare*took, time.Duration(consumers)*consumerPause)
 }
 
 // runs reports whether a stream has this coordinator partition.
@@ -181,9 +194,12 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 // ReadersChange implements coordinator.Streams. It removes the finished jobs, which could look open after the change.
 // They would then be delivered again, and evict open ones. If they cannot be removed, the records that exist now no longer
 // count for the limits.
-func (s *Service) ReadersChange(ctx context.Context, topic string) *errcode.Error {
+func (s *Service) ReadersChange(ctx context.Context, topic string, patterns []string) *errcode.Error {
 	t := s.broker.Topics().Lookup([]byte(topic))
 	if t == nil || !isQueue(t) {
+		return nil
+	}
+	if patterns != nil && s.areOpen(ctx, t, patterns) {
 		return nil
 	}
 	swept := s.sweepPatiently(ctx, t)

@@ -125,6 +125,8 @@ const (
 	pushWatch = 250 * time.Millisecond
 	// pushSweep is how often deleted consumers are forgotten.
 	pushSweep = time.Minute
+	// pushWakesMax limits the consumers that are checked ahead of pushWatch. Further ones wait for it.
+	pushWakesMax = 256
 )
 
 // startPush begins to deliver if there are subscriptions, and otherwise as soon as there are some.
@@ -132,7 +134,7 @@ func (s *Service) startPush(id consumerID, cfg ConsumerConfig) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.addPushLocked(id, cfg.pushConfig)
-	s.wakePushes()
+	s.wakePush(id)
 }
 
 // Imported implements coordinator.Streams.
@@ -148,7 +150,7 @@ func (s *Service) addPushLocked(id consumerID, c pushConfig) {
 		s.router.Watch(old, nil)
 	}
 	s.pushes[id] = c
-	s.router.Watch(c.DeliverSubject, s.wakePushes)
+	s.router.Watch(c.DeliverSubject, func() { s.wakePush(id) })
 }
 
 // removePush forgets a push consumer that was deleted.
@@ -161,9 +163,9 @@ func (s *Service) removePush(id consumerID) {
 	}
 }
 
-func (s *Service) wakePushes() {
+func (s *Service) wakePush(id consumerID) {
 	select {
-	case s.pushWake <- struct{}{}:
+	case s.pushWake <- id:
 	default:
 	}
 }
@@ -175,31 +177,43 @@ func (s *Service) runPushes() {
 	defer tick.Stop()
 	sweep := time.NewTicker(pushSweep)
 	defer sweep.Stop()
+	s.joinDuePushes()
 	for {
-		for _, id := range s.duePushes() {
-			t, fault := s.topic(id.topic)
-			var g coordinator.StreamConsumer
-			if fault == nil {
-				g, fault = s.consumer(s.ctx, id)
-			}
-			if fault == ErrNoConsumer || fault == ErrNoStream && s.broker.Topics().LookupStored([]byte(id.topic)) == nil {
-				s.removePush(id)
-			}
-			if fault != nil {
-				continue
-			}
-			if _, fault := s.join(s.ctx, id, t.Meta.ID, storedOf(&g)); fault != nil { // also if it was deleted and created again just now
-				s.log.Warn("a push consumer cannot deliver; will retry", "stream", id.topic, "consumer", id.name, "err", fault.Description)
-			}
-		}
 		select {
-		case <-s.pushWake:
+		case id := <-s.pushWake:
+			if s.isDue(id) {
+				s.joinPush(id)
+			}
 		case <-tick.C:
+			s.joinDuePushes()
 		case <-sweep.C:
 			s.sweepPushes()
 		case <-s.ctx.Done():
 			return
 		}
+	}
+}
+
+func (s *Service) joinDuePushes() {
+	for _, id := range s.duePushes() {
+		s.joinPush(id)
+	}
+}
+
+func (s *Service) joinPush(id consumerID) {
+	t, fault := s.topic(id.topic)
+	var g coordinator.StreamConsumer
+	if fault == nil {
+		g, fault = s.consumer(s.ctx, id)
+	}
+	if fault == ErrNoConsumer || fault == ErrNoStream && s.broker.Topics().LookupStored([]byte(id.topic)) == nil {
+		s.removePush(id)
+	}
+	if fault != nil {
+		return
+	}
+	if _, fault := s.join(s.ctx, id, t.Meta.ID, storedOf(&g)); fault != nil { // also if it was deleted and created again just now
+		s.log.Warn("a push consumer cannot deliver; will retry", "stream", id.topic, "consumer", id.name, "err", fault.Description)
 	}
 }
 
@@ -234,6 +248,14 @@ func (s *Service) duePushes() []consumerID {
 		}
 	}
 	return due
+}
+
+// isDue reports whether duePushes would return a consumer.
+func (s *Service) isDue(id consumerID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c, ok := s.pushes[id]
+	return ok && s.couriers[id] == nil && s.isBound(c)
 }
 
 // loadConsumers finds the push consumers that exist at the start of a term, and deletes those that do not survive one.

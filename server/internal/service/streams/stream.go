@@ -103,8 +103,8 @@ func awaitLeader(ctx context.Context, p *commitlog.Partition) *Fault {
 func (s *Service) describe(ctx context.Context, t *broker.Topic) StreamInfo {
 	s.applyLimits(ctx, t)
 	info := s.describeLogs(ctx, t)
-	if consumers, err := s.groups.Consumers(ctx, t.Meta.Name); err == nil {
-		info.State.Consumers = len(consumers)
+	if consumers, err := s.groups.CountConsumers(ctx, t.Meta.Name); err == nil {
+		info.State.Consumers = consumers
 	}
 	return info
 }
@@ -335,6 +335,6 @@ func (s *Service) DeleteStream(ctx context.Context, client *service.Client, stre
 	if _, err := service.DoStep(ctx, client, request.DeleteTopic{Name: t.Meta.Name}); err != nil {
 		return faultOf(err)
 	}
-	_ = s.groups.DeleteOrphans(ctx) // the coordinator retries, and hides them meanwhile
+	_ = s.groups.DeleteOrphans(ctx, t.Meta.Name) // the coordinator retries, and hides them meanwhile
 	return nil
 }

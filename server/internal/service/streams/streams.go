@@ -131,7 +131,7 @@ type Service struct {
 	altering   iolock.Mutex // held while a storedStream is replaced
 	advisories advisories
 	queues     queues
-	pushWake   chan struct{} // one element: there are new push consumers
+	pushWake   chan consumerID // push consumers that are new, or have a new subscription
 
 	mu       sync.Mutex
 	couriers map[consumerID]*courier   // of consumers whose clients want messages
@@ -142,7 +142,7 @@ func newService(r *Role, h *roster.Partition) *Service {
 	o := r.opt
 	s := &Service{
 		role: r, coordPartition: h, broker: o.Broker, groups: h.Current(), index: o.Subjects, router: o.Router, log: o.Logger,
-		couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]pushConfig), pushWake: make(chan struct{}, 1),
+		couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]pushConfig), pushWake: make(chan consumerID, pushWakesMax),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.advisories.wake = make(chan struct{}, 1)

@@ -1,0 +1,71 @@
+package coordinator
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+func TestFilterTreeAgreesWithOverlap(t *testing.T) {
+	patterns := strings.Fields("> * a b a.> a.* a.a a.b *.a *.* *.> b.a a.a.a a.*.b a.b.> *.*.* *.b.a")
+	var tree filterTree
+	groups := make(map[string]*Group)
+	for _, p := range patterns {
+		groups[p] = new(Group)
+		tree.add(p, groups[p])
+	}
+	for removed, next := range patterns {
+		for _, asked := range patterns {
+			found := make(groupSet)
+			tree.collect(asked, found)
+			for i, p := range patterns {
+				if want := i >= removed && address.Overlap(asked, p); found[groups[p]] != want {
+					t.Errorf("after %d removals, %s finds %s: %t", removed, asked, p, !want)
+				}
+			}
+		}
+		tree.remove(next, groups[next])
+	}
+	if len(tree.children) > 0 {
+		t.Errorf("tokens remain: %v", tree.children)
+	}
+}
+
+func TestRegistryFindsOnlyTheConcernedGroups(t *testing.T) {
+	r := stalledCoordinator(t).groups
+	for name, filter := range map[string]string{"s:a": "s.a", "s:b": "s.b", "s:all": "", "t:a": "s.a", "*:any": ""} {
+		set := group.QueueSettings()
+		set.Records.Filter = filter
+		g, err := r.newGroup(catalog.Group{Name: name, Settings: set.Text()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.addLocked(g)
+	}
+	check := func(found []*Group, want string) {
+		t.Helper()
+		var names []string
+		for _, g := range slices.SortedFunc(slices.Values(found), compareNames) {
+			names = append(names, g.meta.Name)
+		}
+		if got := strings.Join(names, " "); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+	check(r.consumersOf("s", nil), "s:a s:all s:b")
+	check(r.readersOf("s", []string{"s.a"}), "*:any s:a s:all")
+	check(r.concernedBy("t"), "*:any t:a")
+
+	altered := r.get("s:a")
+	altered.set.Records.Filter = "s.c"
+	altered.set.Records.DeadLetter = "t"
+	r.reindex(altered)
+	r.remove(r.get("s:all"))
+	check(r.consumersOf("s", []string{"s.a"}), "")
+	check(r.consumersOf("s", []string{"s.b", "*.c"}), "s:a s:b")
+	check(r.concernedBy("t"), "*:any s:a t:a")
+}
