@@ -53,6 +53,7 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition) {
 				from.Loaded = false
 				return
 			case from.Loaded:
+				p.watch.misses = 0
 			case s.passLocked(p, from, at, err):
 				continue
 			default:
@@ -180,6 +181,7 @@ func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.O
 		p.records.Remove(at)
 	case from.Cursor.Offset() > at: // there are no records, only marks
 		p.records.Pass(from.Cursor.Offset(), false)
+		p.watch.misses++
 	default:
 		return false
 	}

@@ -40,7 +40,8 @@
 // holds the state of each record, and group.Consumers chooses the member. The outbox reports which records the socket
 // has accepted (outbox/receipt.go). With share=partitions the member is always the owner of the partition
 // (owner.go). group/pace.go adapts the window of a member to its speed, and group/suspects.go decides
-// whether a crash or timeout is the failure of a record.
+// whether a crash or timeout is the failure of a record. A publish does not wake the consumers that wait for other
+// subjects (wake.go).
 //
 // # References use ids
 //
@@ -60,6 +61,6 @@
 // # Lock order
 //
 //   - Group.admin, held during changes of the metadata → deadLetters.box, held while letters are stored or redriven →
-//     groupCore.mu → statelog.Log.queueMu or outbox.Outbox.mu
+//     groupCore.mu → statelog.Log.queueMu, outbox.Outbox.mu or subjectWatches.mu
 //   - loader.mu or Group.admin → registry.mu → groupCore.mu
 package coordinator

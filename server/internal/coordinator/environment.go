@@ -31,6 +31,7 @@ type environment struct {
 	log       *slog.Logger
 	stateLog  *statelog.Log
 	logs      *logTracker
+	watches   subjectWatches
 	ctx       context.Context // ends with the term, or with Close
 	tasks     taskset.Set
 	run       int64                   // random, see jetstream.Delivery

@@ -5,54 +5,52 @@ import (
 	"strings"
 )
 
-// filterTree finds groups by the patterns of their filters. Each level stands for one token. Its zero value is empty.
-type filterTree struct {
-	groups   groupSet // with a pattern that ends here
-	children map[string]*filterTree
+// filterTree finds readers by the patterns of their filters. Each level stands for one token. Its zero value is empty.
+type filterTree[T comparable] struct {
+	readers  map[T]bool // with a pattern that ends here
+	children map[string]*filterTree[T]
 }
 
-type groupSet = map[*Group]bool
-
-func (t *filterTree) add(pattern string, g *Group) {
+func (t *filterTree[T]) add(pattern string, reader T) {
 	for token := range strings.SplitSeq(pattern, ".") {
 		if t.children[token] == nil {
-			put(&t.children, token, new(filterTree))
+			put(&t.children, token, new(filterTree[T]))
 		}
 		t = t.children[token]
 	}
-	put(&t.groups, g, true)
+	put(&t.readers, reader, true)
 }
 
-func (t *filterTree) remove(pattern string, g *Group) {
+func (t *filterTree[T]) remove(pattern string, reader T) {
 	token, rest, more := strings.Cut(pattern, ".")
 	child := t.children[token]
 	switch {
 	case child == nil: // the filter has this pattern twice
 		return
 	case more:
-		child.remove(rest, g)
+		child.remove(rest, reader)
 	default:
-		delete(child.groups, g)
+		delete(child.readers, reader)
 	}
-	if len(child.groups) == 0 && len(child.children) == 0 {
+	if len(child.readers) == 0 && len(child.children) == 0 {
 		delete(t.children, token)
 	}
 }
 
-// collect adds the groups to found that have a pattern for which address.Overlap holds.
-func (t *filterTree) collect(pattern string, found groupSet) {
+// collect adds the readers to found that have a pattern for which address.Overlap holds.
+func (t *filterTree[T]) collect(pattern string, found map[T]bool) {
 	token, rest, more := strings.Cut(pattern, ".")
-	visit := func(child *filterTree) {
+	visit := func(child *filterTree[T]) {
 		switch {
 		case child == nil:
 		case more:
 			child.collect(rest, found)
 		default:
-			maps.Copy(found, child.groups)
+			maps.Copy(found, child.readers)
 		}
 	}
 	if tail := t.children[">"]; tail != nil {
-		maps.Copy(found, tail.groups)
+		maps.Copy(found, tail.readers)
 	}
 	if token != "*" && pattern != ">" {
 		visit(t.children[token])

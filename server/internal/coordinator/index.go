@@ -18,10 +18,12 @@ type groupIndex struct {
 	stored      int                     // how many are not volatile
 }
 
+type groupSet = map[*Group]bool
+
 // streamIndex has the consumers of one topic: the groups that share its records, and read no other topic.
 type streamIndex struct {
 	patterns map[*Group][]string // of each consumer, as in filters
-	filters  filterTree
+	filters  filterTree[*Group]
 	topicIDs map[*Group]string // of the consumers that can become orphans, as they were added
 	perID    map[string]int    // counts the values of topicIDs
 }

@@ -12,7 +12,7 @@ import (
 
 func TestFilterTreeAgreesWithOverlap(t *testing.T) {
 	patterns := strings.Fields("> * a b a.> a.* a.a a.b *.a *.* *.> b.a a.a.a a.*.b a.b.> *.*.* *.b.a")
-	var tree filterTree
+	var tree filterTree[*Group]
 	groups := make(map[string]*Group)
 	for _, p := range patterns {
 		groups[p] = new(Group)

@@ -29,6 +29,7 @@ type sharedPartition struct {
 	changed     bool                 // not stored
 	incomplete  bool                 // changes could not be stored: store everything
 	stored      storedProgress
+	watch       logWatch
 	pausedUntil time.Time // the log cannot be read, or the owner has asked for a pause
 	owner       *Consumer // with share=partitions
 	revoked     bool      // the owner gets no more records
@@ -103,9 +104,7 @@ func (s *sender) removeLocked(p *sharedPartition) {
 	s.parts.remove(p)
 	if s.running {
 		s.parts.replaced = append(s.parts.replaced, p)
-		if p.log != nil {
-			p.log.Unwatch(s.wake)
-		}
+		p.watch.end()
 	}
 }
 
@@ -117,7 +116,8 @@ func (s *sender) openLocked(p *sharedPartition, log *commitlog.Partition) {
 		s.checkRestoredLocked(p)
 	}
 	if s.running {
-		log.Watch(s.wake)
+		p.watch.end()
+		s.watchLocked(p)
 	}
 }
 

@@ -132,7 +132,7 @@ func (s *sender) startLocked() {
 	s.running = true
 	for _, p := range s.parts.list {
 		if p.log != nil {
-			p.log.Watch(s.wake)
+			s.watchLocked(p)
 		}
 	}
 	s.group.env.tasks.Go(s.run)
@@ -247,6 +247,7 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		if p.log == nil {
 			continue
 		}
+		s.watchLocked(p)
 		_, _, ok := s.nextLocked(p)
 		idle = idle && !ok
 		canSend := ok && ready && room && s.ownerHasRoomLocked(p)
@@ -313,9 +314,7 @@ func (s *sender) stopLocked() {
 	s.running = false
 	s.parts.releaseReplaced()
 	for _, p := range s.parts.list {
-		if p.log != nil {
-			p.log.Unwatch(s.wake)
-		}
+		p.watch.end()
 		if p.fresh.Loaded && p.fresh.Allowed {
 			p.records.Return(p.fresh.Offset)
 		}

@@ -93,6 +93,13 @@ func processorTimeWithPlugins(b *testing.B, servers []*harness.Server) float64 {
 	return sum
 }
 
+func mustSucceed(b *testing.B, err error) {
+	b.Helper()
+	if err != nil {
+		b.Fatal(err)
+	}
+}
+
 // mustAsk sends a request that must succeed.
 func mustAsk(b *testing.B, l *harness.Line, format string, args ...any) {
 	b.Helper()
@@ -142,31 +149,31 @@ func loginItems(b *testing.B, s *harness.Server) items {
 	}
 }
 
+func createStream(b *testing.B, s *harness.Server, retention jetstream.RetentionPolicy) (jetstream.JetStream, jetstream.Stream) {
+	nc, err := nats.Connect(s.Client)
+	mustSucceed(b, err)
+	b.Cleanup(nc.Close)
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(settleMax))
+	mustSucceed(b, err)
+	stream, err := js.CreateStream(b.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, Retention: retention})
+	mustSucceed(b, err)
+	return js, stream
+}
+
 // consumerItems are durable consumers with filters on one stream, which has a message that is not acknowledged.
 func consumerItems(retention jetstream.RetentionPolicy) func(*testing.B, *harness.Server) items {
 	return func(b *testing.B, s *harness.Server) items {
-		check := func(err error) {
-			if err != nil {
-				b.Fatal(err)
-			}
-		}
-		nc, err := nats.Connect(s.Client)
-		check(err)
-		b.Cleanup(nc.Close)
-		js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(settleMax))
-		check(err)
-		stream, err := js.CreateStream(b.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, Retention: retention})
-		check(err)
+		js, stream := createStream(b, s, retention)
 		create := func(name string) {
 			_, err := stream.CreateConsumer(b.Context(), jetstream.ConsumerConfig{Durable: name, FilterSubject: "s." + name})
-			check(err)
+			mustSucceed(b, err)
 		}
 		create("slow")
-		_, err = js.Publish(b.Context(), "s.slow", nil)
-		check(err)
+		_, err := js.Publish(b.Context(), "s.slow", nil)
+		mustSucceed(b, err)
 		return items{
 			create: func(i int) { create(fmt.Sprint("c", i)) },
-			remove: func(i int) { check(stream.DeleteConsumer(b.Context(), fmt.Sprint("c", i))) },
+			remove: func(i int) { mustSucceed(b, stream.DeleteConsumer(b.Context(), fmt.Sprint("c", i))) },
 		}
 	}
 }
@@ -191,4 +198,36 @@ func topicItems(b *testing.B, s *harness.Server) items {
 		create: func(i int) { mustAsk(b, l, "TOPIC CREATE t%d", i) },
 		remove: func(i int) { mustAsk(b, l, "TOPIC DELETE t%d", i) },
 	}
+}
+
+// BenchmarkWaitingConsumers reports the broker's processor time for a publish while -few consumers wait for other
+// subjects, and its ratio to that without consumers.
+func BenchmarkWaitingConsumers(b *testing.B) {
+	describe()
+	const publishes = 1000
+	for b.Loop() {
+		servers := startOn(b, "alone")
+		js, stream := createStream(b, servers[0], jetstream.LimitsPolicy)
+		cost := func() float64 {
+			before := processorTime(b, servers)
+			for range publishes {
+				_, err := js.Publish(b.Context(), "s.other", nil)
+				mustSucceed(b, err)
+			}
+			return processorTime(b, servers) - before
+		}
+		without := cost()
+		for i := range *fewItems {
+			name := fmt.Sprint("c", i)
+			c, err := stream.CreateConsumer(b.Context(), jetstream.ConsumerConfig{Durable: name, FilterSubject: "s." + name})
+			mustSucceed(b, err)
+			waiting, err := c.Consume(func(jetstream.Msg) {})
+			mustSucceed(b, err)
+			b.Cleanup(waiting.Stop)
+		}
+		with := cost()
+		b.ReportMetric(1000*with/publishes, "ms-publish")
+		b.ReportMetric(with/without, "ratio")
+	}
+	b.ReportMetric(0, "ns/op")
 }

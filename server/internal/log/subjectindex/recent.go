@@ -1,0 +1,29 @@
+package subjectindex
+
+import (
+	"context"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Recent returns the subjects of the records from an offset up to next, which has reached the high watermark. Each appears
+// once. It returns false unless the newest range has all these records, and can name their subjects.
+func (x *Index) Recent(ctx context.Context, from record.Offset) (subjects []string, next record.Offset, ok bool) {
+	t, err := x.catchUp(ctx)
+	if err != nil {
+		return nil, 0, false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if from < t.base || from > t.read() {
+		return nil, 0, false
+	}
+	first := min(int(from-t.base), len(t.records))
+	for _, r := range t.records[first:] {
+		if r.subject >= 0 && int(r.older) < first {
+			subjects = append(subjects, t.subjects[r.subject].name)
+		}
+	}
+	return subjects, t.read(), !slices.Contains(subjects, damaged)
+}
