@@ -67,32 +67,37 @@ type consumerPage struct {
 }
 
 // consumers returns the page of consumers that a request selects.
-func (c call) consumers(ctx context.Context, limit int) (p consumerPage, _ *streams.Fault) {
+func (c call) consumers(ctx context.Context, limit int) (page, []streams.ListedConsumer, *streams.Fault) {
 	var ask listRequest
 	if fault := c.parse(&ask); fault != nil {
-		return p, fault
+		return page{}, nil, fault
 	}
-	all, fault := c.streams.Consumers(ctx, c.Client, c.names[0])
-	p.page, p.Consumers = cut(all, ask.Offset, limit)
-	return p, fault
+	all, fault := c.streams.ListConsumers(ctx, c.Client, c.names[0])
+	p, listed := cut(all, ask.Offset, limit)
+	return p, listed, fault
 }
 
 // consumerNames answers CONSUMER.NAMES.<stream>.
 func (c call) consumerNames(ctx context.Context) (any, *streams.Fault) {
-	p, fault := c.consumers(ctx, namesLimit)
-	names := make([]string, len(p.Consumers))
+	p, listed, fault := c.consumers(ctx, namesLimit)
+	names := make([]string, len(listed))
 	for i := range names {
-		names[i] = p.Consumers[i].Name
+		names[i] = listed[i].Name
 	}
 	return struct {
 		page
 		Consumers []string `json:"consumers"`
-	}{p.page, names}, fault
+	}{p, names}, fault
 }
 
 // consumerList answers CONSUMER.LIST.<stream>.
 func (c call) consumerList(ctx context.Context) (any, *streams.Fault) {
-	return c.consumers(ctx, listLimit)
+	p, listed, fault := c.consumers(ctx, listLimit)
+	infos := make([]streams.ConsumerInfo, len(listed))
+	for i := range infos {
+		infos[i] = listed[i].Describe(ctx)
+	}
+	return consumerPage{p, infos}, fault
 }
 
 // deleteConsumer answers CONSUMER.DELETE.<stream>.<consumer>.

@@ -24,52 +24,6 @@ import (
 // consumerID is a consumer of a topic.
 type consumerID struct{ topic, name string }
 
-// ConsumerInfo describes a consumer.
-type ConsumerInfo struct {
-	Stream      string         `json:"stream_name"`
-	Name        string         `json:"name"`
-	Created     time.Time      `json:"created"`
-	Config      ConsumerConfig `json:"config"`
-	Delivered   sequences      `json:"delivered"`
-	AckFloor    sequences      `json:"ack_floor"`
-	AckPending  int            `json:"num_ack_pending"`
-	Redelivered int            `json:"num_redelivered"`
-	Waiting     int            `json:"num_waiting"`
-	Pending     int64          `json:"num_pending"`
-	PushBound   bool           `json:"push_bound,omitempty"`
-	Time        time.Time      `json:"ts"`
-	Paused      bool           `json:"paused,omitempty"`
-	PauseLeft   time.Duration  `json:"pause_remaining,omitempty"`
-}
-
-type sequences struct {
-	Consumer uint64 `json:"consumer_seq"`
-	Stream   uint64 `json:"stream_seq"`
-}
-
-func (s *Service) describeConsumer(ctx context.Context, client *service.Client, t *broker.Topic, g *coordinator.StreamConsumer) ConsumerInfo {
-	progress := g.Progress(ctx)
-	stored := storedOf(g)
-	info := ConsumerInfo{
-		Stream: streamName(t), Name: g.Name, Created: stored.Created, Config: stored.Config, Delivered: sequences(progress.Delivered), AckFloor: sequences(progress.AckFloor),
-		AckPending: progress.Unacknowledged, Redelivered: progress.Redelivered, Pending: progress.Pending, Time: time.Now().UTC(),
-	}
-	info.PauseLeft = max(time.Until(stored.Config.PauseUntil), 0)
-	info.Paused = info.PauseLeft > 0
-	if !g.Settings.Records.Explicit { // it is done when it was sent
-		info.AckPending, info.AckFloor = 0, info.Delivered
-	}
-	info.PushBound = stored.Config.DeliverSubject != "" && s.isBound(stored.Config.pushConfig)
-	id := consumerID{t.Meta.Name, g.Name}
-	if c := s.courier(id); c != nil {
-		info.Waiting = c.waiting()
-	}
-	if !client.May(service.Consume, service.Topic(id.topic)) || !client.May(service.Consume, id.group()) {
-		info.Config.DeliverSubject = "" // every subscriber of an inbox gets the messages
-	}
-	return info
-}
-
 // openConsumer returns the topic and the id of a consumer on which the client may act. The consumer need not exist.
 func (s *Service) openConsumer(c *service.Client, action service.Action, stream, name string) (*broker.Topic, consumerID, *Fault) {
 	t, fault := s.open(c, action, stream)
@@ -333,38 +287,6 @@ func (s *Service) PauseConsumer(ctx context.Context, client *service.Client, str
 }
 
 func sameTime(a, b *time.Time) bool { return a == b || a != nil && b != nil && a.Equal(*b) }
-
-// Consumer describes a consumer.
-func (s *Service) Consumer(ctx context.Context, c *service.Client, stream, name string) (ConsumerInfo, *Fault) {
-	t, id, fault := s.openConsumer(c, service.Describe, stream, name)
-	if fault != nil {
-		return ConsumerInfo{}, fault
-	}
-	return s.consumerInfo(ctx, c, t, id)
-}
-
-func (s *Service) consumerInfo(ctx context.Context, c *service.Client, t *broker.Topic, id consumerID) (ConsumerInfo, *Fault) {
-	g, fault := s.consumer(ctx, id)
-	if fault != nil {
-		return ConsumerInfo{}, fault
-	}
-	return s.describeConsumer(ctx, c, t, &g), nil
-}
-
-// Consumers describes the consumers of a stream that the client may describe.
-func (s *Service) Consumers(ctx context.Context, c *service.Client, stream string) (found []ConsumerInfo, _ *Fault) {
-	t, fault := s.open(c, service.Describe, stream)
-	if fault != nil {
-		return nil, fault
-	}
-	all, err := s.groups.Consumers(ctx, t.Meta.Name)
-	for i := range all {
-		if c.May(service.Describe, consumerID{t.Meta.Name, all[i].Name}.group()) {
-			found = append(found, s.describeConsumer(ctx, c, t, &all[i]))
-		}
-	}
-	return found, faultOf(err)
-}
 
 // DeleteConsumer deletes a consumer, also one with clients.
 func (s *Service) DeleteConsumer(ctx context.Context, c *service.Client, stream, name string) *Fault {
