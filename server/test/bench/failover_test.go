@@ -18,14 +18,13 @@ import (
 )
 
 var (
-	manyPartitions = flag.Int("many", 5000, "partitions of the large cluster in BenchmarkFailover and BenchmarkIdleCluster")
-	kills          = flag.Int("kills", 5, "brokers that BenchmarkFailover kills in turn")
-	idleFor        = flag.Duration("idle", time.Minute, "for how long BenchmarkIdleCluster measures")
+	manyPartitions  = flag.Int("many", 5000, "partitions of the large cluster in the benchmarks that have one")
+	topicPartitions = flag.Int("topic-partitions", 100, "partitions of each of its topics")
+	kills           = flag.Int("kills", 5, "brokers that BenchmarkFailover kills in turn")
+	idleFor         = flag.Duration("idle", time.Minute, "for how long BenchmarkIdleCluster measures")
 )
 
 const (
-	// topicPartitions is the size of the topics of a wideCluster.
-	topicPartitions = 100
 	// probesMax is the number of partitions that get records after a kill.
 	probesMax = 24
 	// settleMax limits the wait for a healthy cluster.
@@ -63,10 +62,11 @@ func startBrokers(b *testing.B, flag, store string) *wideCluster {
 }
 
 func (c *wideCluster) create(partitions int) {
+	line := c.brokers[0].Dial()
 	for topic := 0; len(c.partitions) < partitions; topic++ {
-		name, n := fmt.Sprint("w.", topic), min(topicPartitions, partitions-len(c.partitions))
+		name, n := fmt.Sprint("w.", topic), min(*topicPartitions, partitions-len(c.partitions))
 		c.await("the topic is created", func() bool {
-			answer := c.brokers[0].Dial().Ask(fmt.Sprintf("TOPIC CREATE %s partitions=%d replicas=3 min.insync=2", name, n))
+			answer := line.Ask(fmt.Sprintf("TOPIC CREATE %s partitions=%d replicas=3 min.insync=2", name, n))
 			return strings.HasPrefix(answer, "+OK") || strings.Contains(answer, "EXISTS")
 		})
 		for id := range n {
@@ -227,44 +227,4 @@ func (f *failover) consume(ctx context.Context, value string) error {
 			return nil
 		}
 	}
-}
-
-// BenchmarkIdleCluster reports the percentage of a core that one broker uses without requests, with its plugins.
-func BenchmarkIdleCluster(b *testing.B) {
-	describe()
-	for _, partitions := range []int{0, *manyPartitions} {
-		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
-			c := startWide(b, partitions)
-			c.settle()
-			<-time.After(2 * idleTime)
-			b.Logf("measuring; the first broker is process %d, with the plugins %v", c.brokers[0].PID(), c.brokers[0].Plugins())
-			before := c.processorSeconds()
-			<-time.After(*idleFor)
-			sum := 0.0
-			for kind, seconds := range c.processorSeconds() {
-				percent := 100 * (seconds - before[kind]) / idleFor.Seconds() / copies
-				b.ReportMetric(percent, "%-"+kind)
-				sum += percent
-			}
-			b.ReportMetric(sum, "%-broker")
-			b.ReportMetric(0, "ns/op")
-		})
-	}
-}
-
-// processorSeconds returns the time that the processes of all brokers have used, by kind.
-func (c *wideCluster) processorSeconds() map[string]float64 {
-	all := make(map[string]float64)
-	for _, s := range c.brokers {
-		pids := s.Plugins()
-		pids["core"] = s.PID()
-		for kind, pid := range pids {
-			seconds, err := cpuSeconds(pid)
-			if err != nil {
-				c.b.Fatal(err)
-			}
-			all[kind] += seconds
-		}
-	}
-	return all
 }
