@@ -25,14 +25,14 @@ type WatchOptions struct {
 	Pause  time.Duration // after an error
 }
 
-// errReload ends a round of a watch without Apply.
-var errReload = errors.New("the watched keys have changed")
+// ErrReload, returned by Apply, repeats Load without a pause.
+var ErrReload = errors.New("the watched keys have changed")
 
 // Watch loads the state and applies all later changes, until ctx ends. After an error it pauses and loads again.
 func Watch(ctx context.Context, o WatchOptions) {
 	for ctx.Err() == nil {
 		err := o.loadAndApply(ctx)
-		if ctx.Err() == nil && !errors.Is(err, errReload) {
+		if ctx.Err() == nil && !errors.Is(err, ErrReload) {
 			o.Failed(err)
 			_ = backoff.Sleep(ctx, o.Pause) // the loop checks ctx
 		}
@@ -68,7 +68,7 @@ func (o *WatchOptions) applyChanges(ctx context.Context, s metadata.Store, prefi
 			return err
 		}
 		if o.Apply == nil {
-			return errReload
+			return ErrReload
 		}
 		if err := o.Apply(ctx, events); err != nil {
 			return err

@@ -438,6 +438,30 @@ func (d *Dir) WriteFile(name, text string) error { return d.write(name, text, vf
 // WritePrivate is WriteFile for a file that only the owner may read.
 func (d *Dir) WritePrivate(name, text string) error { return d.write(name, text, vfs.Private) }
 
+// Append durably adds bytes to a file in the directory, which must have a certain size. After an error or a crash, the
+// file may have a part of them.
+func (d *Dir) Append(name string, size int64, more []byte) error {
+	f, err := d.FS.Open(filepath.Join(d.Path, name), vfs.Write)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // the sync has reported the errors
+	found, err := f.Size()
+	if err != nil {
+		return err
+	}
+	if found != size {
+		return fmt.Errorf("%s has %d bytes instead of %d", name, found, size)
+	}
+	begin := d.Writes.Begin()
+	_, err = f.WriteAt(more, size)
+	if err == nil {
+		err = f.Sync()
+	}
+	d.Writes.End(begin, err != nil)
+	return err
+}
+
 // RemoveFile removes a file in the directory durably, and reports whether it existed.
 func (d *Dir) RemoveFile(name string) (existed bool, _ error) {
 	err := d.FS.Remove(filepath.Join(d.Path, name))

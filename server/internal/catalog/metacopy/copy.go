@@ -1,28 +1,12 @@
 package metacopy
 
 import (
-	"bytes"
 	"cmp"
-	"compress/gzip"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"io/fs"
 	"maps"
-	"path/filepath"
 
-	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
-
-// FileName is the copy's file in the data directory: a Copy as JSON, compressed by gzip, which adds a checksum.
-const FileName = "metadata-copy.json.gz"
-
-// formatVersion is the version of that JSON.
-const formatVersion = 1
 
 // Copy has the keys of a store that belong to no session.
 type Copy struct {
@@ -33,6 +17,7 @@ type Copy struct {
 	Keys map[string]string `json:"keys"`
 
 	provisional bool // it has a change that Position does not show yet, so the next update replaces it
+	objected    bool // it has objections
 }
 
 // Position orders the copies of a cluster's brokers.
@@ -78,6 +63,7 @@ func newCopy(c catalog.Cluster, snap metadata.Snapshot) *Copy {
 		if e.Session == metadata.NoSession {
 			made.Keys[e.Key] = string(e.Value)
 		}
+		made.objected = made.objected || catalog.IsObjection(e.Key)
 		if catalog.IsMark(e.Key) {
 			made.Versions[e.Key] = e.Version
 		}
@@ -95,38 +81,47 @@ func (c *Copy) differsFrom(other *Copy) bool {
 	return other == nil || other.provisional || !maps.Equal(decisions(c), decisions(other))
 }
 
-// load returns the copy in a directory, or nil if there is none.
-func load(data *datadir.Dir) (*Copy, error) {
-	path := filepath.Join(data.Path, FileName)
-	packed, err := vfs.ReadFile(data.FS, path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-	var c Copy
-	var text []byte
-	unpacker, err := gzip.NewReader(bytes.NewReader(packed))
-	if err == nil {
-		text, err = io.ReadAll(unpacker)
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &c)
-	}
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("%s is damaged (%w): remove it, and the directory counts as one from a backup: partitions with one replica then need trunkline cluster elect --unclean", path, err)
-	case c.V > formatVersion:
-		return nil, fmt.Errorf("%s has version %d, and this server reads up to %d: start a newer version", path, c.V, formatVersion)
-	}
-	return &c, nil
+// delta leads from one copy to the next.
+type delta struct {
+	Position
+	Mark    metadata.Version  `json:"mark"`
+	Puts    map[string]string `json:"puts"`
+	Deletes []string          `json:"deletes,omitempty"`
 }
 
-func (c *Copy) save(data *datadir.Dir) error {
-	var packed bytes.Buffer
-	packer, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // the level is valid
-	if err := errors.Join(json.NewEncoder(packer).Encode(c), packer.Close()); err != nil {
-		return err
+// deltaOf returns the delta for the newest events of some keys. The last of them has advanced the mark with the key own.
+// It returns nil if c has them all.
+func (c *Copy) deltaOf(events map[string]metadata.Event, own string) *delta {
+	mark := events[own]
+	if mark.Revision <= c.Revision {
+		return nil
 	}
-	return data.WritePrivate(FileName, packed.String()) // it has the cluster's secret
+	d := &delta{Position: Position{c.Generation, maps.Clone(c.Versions), mark.Revision}, Mark: max(c.Mark, mark.Version), Puts: make(map[string]string)}
+	for key, e := range events {
+		switch {
+		case e.Revision <= c.Revision:
+		case e.Deleted || e.Session != metadata.NoSession:
+			d.Deletes = append(d.Deletes, key)
+			delete(d.Versions, key)
+		default:
+			d.Puts[key] = string(e.Value)
+			if catalog.IsMark(key) {
+				d.Versions[key] = e.Version
+			}
+		}
+	}
+	return d
+}
+
+// apply returns the next copy, which takes over c.Keys.
+func (c *Copy) apply(d *delta) *Copy {
+	next := *c
+	next.Position = d.Position
+	next.Mark = d.Mark
+	next.provisional = false
+	maps.Copy(next.Keys, d.Puts)
+	for _, key := range d.Deletes {
+		delete(next.Keys, key)
+	}
+	return &next
 }

@@ -7,6 +7,11 @@
 // the copy has. The mark also names the last copy that was saved before. So a directory with an earlier one is itself
 // out of date. Revisions cannot show either, because they mean nothing across a restore.
 //
+// # The cost of a change
+//
+// A watch delivers the changes (feed.go), and those up to an advance of the mark are appended to the file (file.go).
+// The whole store is read only at the start, at the stop, and after an error or an objection (update.go).
+//
 // # The metadata go back
 //
 // metacopy.Saver saves the store's keys in the data directory, and advances the directory's mark after each change

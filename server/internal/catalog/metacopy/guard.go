@@ -13,6 +13,7 @@ import (
 // Guard returns s as a store that is away while it lacks the mark. So nothing is read from an empty, older or foreign
 // store, and nothing is written to it. Call it after Begin, for each process of the plugin.
 func (sv *Saver) Guard(s metadata.Store) metadata.Store {
+	sv.abandonFeed()
 	sv.mu.Lock()
 	defer sv.mu.Unlock()
 	sv.store = s
@@ -31,6 +32,9 @@ func (sv *Saver) setLost(why error) {
 	before := sv.lost
 	sv.lost = why
 	sv.mu.Unlock()
+	if why != nil {
+		sv.abandonFeed()
+	}
 	switch {
 	case why == nil && before != nil:
 		sv.opt.Logger.Info("the metadata store has the cluster's data again")

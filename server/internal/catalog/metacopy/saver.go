@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -39,31 +39,38 @@ type Saver struct {
 	// commits has a place for each commit, and advance takes all. Otherwise the new mark would fail the commits in
 	// flight, and under many changes the store would spend most of its time on repetitions.
 	commits *semaphore.Weighted
+	feed    atomic.Pointer[feed] // of the newest watch; nil before the first
 
-	mu      sync.Mutex
-	store   metadata.Store   // the client of the newest plugin process, without the guard
-	mark    metadata.Version // the store has at least this version
-	seen    *Copy            // the newest read that the mark covers
-	saved   *Copy            // the one in the directory, or nil
-	unsaved error            // why seen is not saved, or nil
-	lost    error            // why the store counts as away, or nil
-	next    *attempt         // the next update that begins
+	// Used only by the running update.
+	file     *file
+	followed *feed // has all changes after seen, unless it is abandoned; may be nil
+
+	mu       sync.Mutex
+	store    metadata.Store    // the client of the newest plugin process, without the guard
+	mark     metadata.Version  // the store has at least this version
+	advanced metadata.Revision // of its last advance during this watch, or 0
+	seen     *Copy             // the newest read that the mark covers
+	saved    *Copy             // the one in the directory, or nil; from Run on, its Keys may be newer
+	unsaved  error             // why seen is not saved, or nil
+	lost     error             // why the store counts as away, or nil
+	next     *attempt          // the next update that begins
 }
 
 // attempt is an update of the copy.
 type attempt struct {
-	done chan struct{}
-	err  error // set before done is closed
+	awaited bool // by Save; guarded by Saver.mu until the update begins
+	done    chan struct{}
+	err     error // set before done is closed
 }
 
 // Open reads the copy of a data directory.
 func Open(o Options) (*Saver, error) {
-	saved, err := load(o.Data)
+	saved, err := load(o.Data, o.Logger)
 	if saved != nil && saved.Cluster != o.Data.ClusterID { // the directory has joined another cluster since
 		saved = nil
 	}
 	return &Saver{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1), next: &attempt{done: make(chan struct{})},
-		commits: semaphore.NewWeighted(math.MaxInt32)}, err
+		file: newFile(o.Data), commits: semaphore.NewWeighted(math.MaxInt32)}, err
 }
 
 // HasCopy reports whether the directory has a copy.
@@ -149,102 +156,11 @@ func (sv *Saver) Begin(ctx context.Context, s metadata.Store, c catalog.Cluster)
 // Seal saves a copy and names it in the mark, so that every earlier state of the directory counts as restored. Run must
 // not be running.
 func (sv *Saver) Seal(ctx context.Context) error {
-	err := sv.update(ctx, true)
+	err := sv.reread(ctx, true)
 	if err == nil {
 		_, err = sv.advance(ctx)
 	}
 	return err
-}
-
-// advance raises the version of the mark and returns it.
-func (sv *Saver) advance(ctx context.Context) (metadata.Version, error) {
-	if err := sv.commits.Acquire(ctx, math.MaxInt32); err != nil {
-		return 0, awayError{err}
-	}
-	defer sv.commits.Release(math.MaxInt32)
-	sv.mu.Lock()
-	s, mark := sv.store, catalog.Mark{Saved: sv.savedMark(sv.cluster), Process: sv.process}
-	sv.mu.Unlock()
-	t := mark.Advance(sv.key)
-	t.Guards = nil // commit adds it
-	_, before, err := guarded{s, sv}.commit(ctx, t)
-	if err != nil {
-		return 0, err
-	}
-	sv.mu.Lock()
-	defer sv.mu.Unlock()
-	sv.mark = max(sv.mark, before+1)
-	return before + 1, nil
-}
-
-// update reads the store, and saves a copy if something has changed or always is true. It returns the errors of the
-// store. It is also the only place at which a lost store counts again, because one read shows mark and contents.
-func (sv *Saver) update(ctx context.Context, always bool) error {
-	sv.mu.Lock()
-	s, least, seen, unsaved := sv.store, sv.mark, sv.seen, sv.unsaved
-	sv.mu.Unlock()
-	snap, err := s.List(ctx, "/")
-	if err != nil {
-		return err
-	}
-	var mark metadata.Entry
-	if i := slices.IndexFunc(snap.Entries, func(e metadata.Entry) bool { return e.Key == sv.key }); i >= 0 {
-		mark = snap.Entries[i]
-	}
-	if err := sv.verify(ctx, s, mark, least); err != nil {
-		if lost, ok := errors.AsType[*LostError](err); ok && lost.older {
-			return errors.Join(err, catalog.Object(ctx, s, sv.opt.Data.ID))
-		}
-		return err
-	}
-	if slices.ContainsFunc(snap.Entries, func(e metadata.Entry) bool { return catalog.IsObjection(e.Key) }) {
-		err := sv.checkObjections(ctx, s, sv.cluster)
-		if lost, ok := errors.AsType[*LostError](err); ok {
-			sv.setLost(lost)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	sv.setLost(nil)
-	if now := newCopy(sv.cluster, snap); always || now.differsFrom(seen) {
-		if seen, err = sv.cover(ctx, s, now); err != nil {
-			return err
-		}
-	} else if unsaved == nil {
-		return nil
-	}
-	sv.mu.Lock()
-	sv.seen = seen
-	sv.mu.Unlock()
-	if err = seen.save(sv.opt.Data); err != nil && unsaved == nil {
-		sv.opt.Logger.Warn("the copy of the metadata was not saved; will retry", "err", err)
-	}
-	sv.mu.Lock()
-	defer sv.mu.Unlock()
-	if sv.unsaved = err; err == nil {
-		sv.saved = seen
-	}
-	return nil
-}
-
-// cover advances the mark after the read first, and returns a later read with the mark that covers it. Only that read has
-// a version of the mark from after the changes. So its position is ahead of every store that lacks them.
-func (sv *Saver) cover(ctx context.Context, s metadata.Store, first *Copy) (*Copy, error) {
-	mark, err := sv.advance(ctx)
-	if err != nil {
-		return nil, err
-	}
-	snap, err := guarded{s, sv}.List(ctx, "/")
-	if err != nil {
-		return nil, err
-	}
-	now := newCopy(sv.cluster, snap)
-	if now.Mark = mark; now.differsFrom(first) {
-		now.provisional = true
-		now.Mark, err = sv.advance(ctx)
-	}
-	return now, err
 }
 
 const (
@@ -290,7 +206,8 @@ func (sv *Saver) updateOnce(ctx context.Context) time.Duration {
 	sv.mu.Unlock()
 	defer close(a.done)
 	begin := time.Now()
-	if a.err = cmp.Or(sv.update(ctx, false), sv.Unsaved()); a.err != nil {
+	a.err = cmp.Or(sv.update(ctx, a.awaited), sv.Unsaved())
+	if a.err != nil {
 		raise(sv.changed)
 		return retryPause
 	}
@@ -308,12 +225,17 @@ func (sv *Saver) watch(ctx context.Context) {
 		},
 		Load: func(ctx context.Context, s metadata.Store) (metadata.Revision, error) {
 			snap, err := s.List(ctx, catalog.ClusterPrefix) // for the revision
+			sv.feed.Store(newFeed(sv.key))
+			sv.mu.Lock()
+			sv.advanced = 0
+			sv.mu.Unlock()
 			raise(sv.changed)
 			return snap.Revision, err
 		},
 		Apply: sv.noteChanges,
 		Failed: func(err error) {
 			sv.opt.Logger.Debug("the metadata are watched again for their copy", "err", err)
+			sv.abandonFeed()
 			raise(sv.changed)
 		},
 		Pause: retryPause,
@@ -321,16 +243,40 @@ func (sv *Saver) watch(ctx context.Context) {
 }
 
 func (sv *Saver) noteChanges(ctx context.Context, events []metadata.Event) error {
-	if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsDecision(e.Key) }) {
-		// The broker acts on the change at once, so a store without it must not pass while the copy waits.
-		call, cancel := context.WithTimeout(ctx, updateTime)
-		_, _ = sv.advance(call) // the update reports and repeats a failure
-		cancel()
-		raise(sv.changed)
-	} else if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsObjection(e.Key) }) {
+	f := sv.feed.Load()
+
+	var decided metadata.Revision
+	for _, e := range events {
+		isForeignMark := e.Key == sv.key && catalog.DecodeMark(e.Entry).Process != sv.process
+		if isForeignMark || catalog.IsObjection(e.Key) {
+			f.abandon()
+		}
+		if catalog.IsDecision(e.Key) {
+			decided = e.Revision
+		}
+	}
+	if f.add(events) {
 		raise(sv.changed)
 	}
+	if decided > 0 {
+		// The broker acts on the change at once, so a store without it must not pass while the copy waits.
+		ctx, cancel := context.WithTimeout(ctx, updateTime)
+		defer cancel()
+		if _, err := sv.advanceAfter(ctx, decided); err != nil { // the update reports and repeats it
+			f.abandon()
+		}
+	}
+	if _, abandoned := f.state(); abandoned {
+		return catalog.ErrReload
+	}
 	return nil
+}
+
+// abandonFeed makes the next update read the whole store.
+func (sv *Saver) abandonFeed() {
+	if f := sv.feed.Load(); f != nil {
+		f.abandon()
+	}
 }
 
 func raise(signal chan<- struct{}) {
@@ -344,6 +290,7 @@ func raise(signal chan<- struct{}) {
 func (sv *Saver) Save(ctx context.Context) error {
 	sv.mu.Lock()
 	a := sv.next
+	a.awaited = true
 	sv.mu.Unlock()
 	raise(sv.urgent)
 	select {
