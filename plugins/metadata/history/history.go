@@ -67,9 +67,8 @@ func (h *History) trimLocked() {
 			drop++
 		}
 	}
-	if drop > 0 {
-		h.events = slices.Delete(h.events, 0, drop)
-	}
+	clear(h.events[:drop])
+	h.events = h.events[drop:] // moving the rest would cost each commit the whole history
 }
 
 func (h *History) wakeLocked() {

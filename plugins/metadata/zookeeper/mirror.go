@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -20,6 +19,7 @@ type mirror struct {
 	revision metadata.Revision // of the newest commit that is in it
 	turn     int64             // commits in a generation
 	entries  map[string]metadata.Entry
+	below    prefixIndex         // of entries
 	pending  map[string]*pending // commits of this store whose outcome is not known yet, by id
 	changed  chan struct{}       // closed and replaced by each change
 }
@@ -35,7 +35,7 @@ type pending struct {
 
 func newMirror() *mirror {
 	return &mirror{
-		entries: make(map[string]metadata.Entry), pending: make(map[string]*pending), changed: make(chan struct{}),
+		entries: make(map[string]metadata.Entry), below: make(prefixIndex), pending: make(map[string]*pending), changed: make(chan struct{}),
 	}
 }
 
@@ -92,6 +92,10 @@ func (m *mirror) load(c content) {
 	}
 	m.loaded, m.trouble = true, nil
 	m.at, m.revision, m.turn, m.entries = c.at, c.revision, c.turn, c.entries
+	m.below = make(prefixIndex)
+	for key := range m.entries {
+		m.below.add(key)
+	}
 	for _, p := range m.pending {
 		p.missed = p.missed || !p.seen
 	}
@@ -102,7 +106,7 @@ func (m *mirror) load(c content) {
 func (m *mirror) apply(c change, events []metadata.Event, revision metadata.Revision, to place) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	applyTo(m.entries, events)
+	m.applyLocked(events)
 	m.at, m.revision = to, revision
 	if p := m.pending[c.ID]; p != nil {
 		p.seen, p.revision = true, revision
@@ -110,12 +114,14 @@ func (m *mirror) apply(c change, events []metadata.Event, revision metadata.Revi
 	m.wakeLocked()
 }
 
-func applyTo(entries map[string]metadata.Entry, events []metadata.Event) {
+func (m *mirror) applyLocked(events []metadata.Event) {
 	for _, ev := range events {
 		if ev.Deleted {
-			delete(entries, ev.Key)
+			delete(m.entries, ev.Key)
+			m.below.remove(ev.Key)
 		} else {
-			entries[ev.Key] = ev.Entry
+			m.entries[ev.Key] = ev.Entry
+			m.below.add(ev.Key)
 		}
 	}
 }
@@ -169,11 +175,10 @@ func (m *mirror) list(prefix string) metadata.Snapshot {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	snap := metadata.Snapshot{Revision: m.revision}
-	for key, e := range m.entries {
-		if strings.HasPrefix(key, prefix) {
-			e.Value = slices.Clone(e.Value)
-			snap.Entries = append(snap.Entries, e)
-		}
+	for key := range m.below[prefix] {
+		e := m.entries[key]
+		e.Value = slices.Clone(e.Value)
+		snap.Entries = append(snap.Entries, e)
 	}
 	slices.SortFunc(snap.Entries, func(a, b metadata.Entry) int { return cmp.Compare(a.Key, b.Key) })
 	return snap
