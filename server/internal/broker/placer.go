@@ -71,7 +71,7 @@ func (pv *provisioner) newPlacer(ctx context.Context, store metadata.Store, meta
 		}
 		p.brokers = append(p.brokers, next)
 	}
-	p.existing = pv.peers.cluster.Replicas().Partitions()
+	p.existing = pv.peers.cluster.Replicas().Partitions(meta.ID)
 	if meta.Adopt { // also on a broker that is being drained
 		p.brokers = []placement.Broker{{ID: self.Broker}}
 		p.active = []int32{self.Broker}

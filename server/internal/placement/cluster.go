@@ -146,7 +146,7 @@ func newCluster(brokers []Broker, partitions []Partition, g Goal) *cluster {
 		if p == nil {
 			p = &part{topic: cmp.Or(topics[partitions[i].Topic], other), at: c.indexes(partitions[i].Replicas)}
 		}
-		c.count(p, 1)
+		c.count(p, max(1, partitions[i].weight))
 	}
 	slices.SortFunc(c.parts, func(a, b *part) int {
 		return cmp.Or(cmp.Compare(partitions[a.index].Bytes, partitions[b.index].Bytes), cmp.Compare(a.index, b.index))
@@ -219,11 +219,11 @@ func (c *cluster) racksOf(at []int) (n int) {
 	return n
 }
 
-// count adds a partition to the counts and the score if by is 1, and removes it if by is -1.
+// count adds a partition to the counts and the score a number of times; -1 removes it.
 func (c *cluster) count(p *part, by int32) {
 	total, topics := c.ranks()
 	add := func(n *int32, squares *int64) {
-		*squares += int64(by * (2**n + by))
+		*squares += int64(by) * int64(2**n+by)
 		*n += by
 	}
 	for _, r := range [...]role{replicas, leaders} {

@@ -50,6 +50,8 @@ type Partition struct {
 	Barred   []int32 // brokers that may not get a new replica of it
 	Fixed    bool    // it counts, but is not changed and is never Stuck
 	Sticky   bool    // a change of its leader is expensive, and is the last choice
+
+	weight int32 // how many partitions of a Census it stands for; 0: one
 }
 
 // Move gives a partition other replicas, or only a new order.

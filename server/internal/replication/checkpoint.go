@@ -107,6 +107,13 @@ func (c *checkpoint) saveLocked(parts []*part) error {
 	return err
 }
 
+// hasRecords reports whether the file may have a high watermark above 0 for a partition.
+func (c *checkpoint) hasRecords(p *part) bool {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	return p.committed.Load() > 0 || c.saved[p.served.Name.String()] > 0
+}
+
 // lower saves the high watermarks if the file has one above end for a partition.
 func (c *checkpoint) lower(p storage.Partition, end record.Offset, parts func() []*part) error {
 	c.writing.Lock()

@@ -59,7 +59,8 @@
 // # An idle partition rests
 //
 // It gets no ticks until its state machine gets an event or a connection ends. A poll finds trims, rolls and failed
-// logs (tick.go). Checkpoints and the controller's reviews run only after a change.
+// logs (tick.go). Checkpoints and the controller's reviews run only after a change. Reviews and moves visit
+// only the partitions that it concerns (partset.go).
 //
 // # A replica starts
 //
@@ -71,6 +72,7 @@
 // # Lock order
 //
 //   - Manager.changing → part.assigning or commitlog.Partition.writeMu, and then the order of package commitlog
+//   - Manager.mu → assignments.mu or partSet.mu
 //
 // # Terms
 //

@@ -180,7 +180,7 @@ func (d *driver) applyAssignment() {
 	}
 	d.step(replica.Assigned{Assignment: a.Assignment})
 	if a.Target != nil { // the next step may have waited for this leader
-		d.part.m.moveDue.raise()
+		d.part.m.due.move.raise()
 	}
 	switch {
 	case a.Leader != d.self:

@@ -16,18 +16,30 @@ import (
 )
 
 // ReviewDue returns a channel that delivers when Review may have something to do.
-func (m *Manager) ReviewDue() <-chan struct{} { return m.reviewDue }
+func (m *Manager) ReviewDue() <-chan struct{} { return m.due.review }
 
-func (m *Manager) requestReview() {
-	m.due.review.Store(true)
-	m.reviewDue.raise()
+func (m *Manager) requestReview(parts ...*part) {
+	m.reviewLater(parts...)
+	m.due.review.raise()
+}
+
+// reviewLater includes partitions in the next review.
+func (m *Manager) reviewLater(parts ...*part) {
+	for _, p := range parts {
+		m.due.reviews.add(p.id)
+	}
 }
 
 // Review does the controller's work: it replaces dead leaders, and removes dead brokers from in-sync sets. Each change
 // is a compare-and-set, and a dead incarnation never returns. So a former controller that still runs does no harm.
 func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
-	due, parts := m.due.review.Swap(false), m.allParts()
-	if !due || len(parts) == 0 {
+	var parts []*part
+	for id := range m.due.reviews.drain() {
+		if p := m.part(id); p != nil {
+			parts = append(parts, p)
+		}
+	}
+	if len(parts) == 0 {
 		return nil
 	}
 	known := make([]*assignment, len(parts))
@@ -38,7 +50,7 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 	defer cancel()
 	brokers, _, err := catalog.LiveBrokers(short, s) // after the assignments, see replica.Lives
 	if err != nil {
-		m.due.review.Store(true)
+		m.reviewLater(parts...)
 		return err
 	}
 	live := newLiveSet(brokers)
@@ -54,10 +66,10 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 			changes = append(changes, p.change(a, next))
 		case (t.isLazy() || a.stored.Recovering) && isAbandoned(a.Assignment):
 			abandoned = append(abandoned, p)
+		default:
+			continue
 		}
-	}
-	if len(changes)+len(abandoned) > 0 { // they may fail
-		m.due.review.Store(true)
+		m.reviewLater(p) // the change may fail
 	}
 	m.assignments.commit(ctx, changes...)
 	var elections sync.WaitGroup

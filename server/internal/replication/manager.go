@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
+	"github.com/trunkline-mq/trunkline/server/internal/placement"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -62,6 +63,9 @@ type Topic struct {
 // isLazy reports whether records are acknowledged before they are synced.
 func (t *Topic) isLazy() bool { return t.Log.Sync.Mode != logdir.SyncBatch }
 
+// has reports whether a topic, which may be nil, has a partition.
+func (t *Topic) has(partition int) bool { return t != nil && partition < len(t.Assignments) }
+
 // Manager runs the replicated partitions of one broker. It is safe for concurrent use.
 type Manager struct {
 	opt          Options
@@ -69,8 +73,6 @@ type Manager struct {
 	assignments  *assignments
 	checkpoint   *checkpoint
 	opening      chan struct{} // has an element for each log that is being opened
-	moveDue      signal
-	reviewDue    signal
 	throttle     throttle
 	due          due
 	presumedDead presumedDead
@@ -82,7 +84,8 @@ type Manager struct {
 	mu       sync.Mutex
 	topics   map[string]*Topic // by id
 	parts    map[catalog.PartID]*part
-	listed   []*part // the values of parts; nil: they have changed
+	listed   []*part          // the values of parts; nil: some were removed
+	census   placement.Census // of topics
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -91,8 +94,10 @@ type Manager struct {
 
 // due says which periodic work has something to do.
 type due struct {
-	tick, ticks  atomic.Bool // of the partitions that do not rest; of all
-	save, review atomic.Bool
+	tick, ticks    atomic.Bool // of the partitions that do not rest; of all
+	save           atomic.Bool
+	reviews, moves partSet
+	review, move   signal // wake the work on these sets
 }
 
 // session is the registration of this broker.
@@ -155,7 +160,8 @@ func New(o Options) (*Manager, error) {
 		return nil, err
 	}
 	m := &Manager{
-		opt: o, log: o.Logger, checkpoint: saved, opening: make(chan struct{}, openParallel), moveDue: make(signal, 1), reviewDue: make(signal, 1),
+		opt: o, log: o.Logger, checkpoint: saved, opening: make(chan struct{}, openParallel),
+		due:    due{move: make(signal, 1), review: make(signal, 1)},
 		topics: make(map[string]*Topic), parts: make(map[catalog.PartID]*part),
 	}
 	m.assignments = newAssignments(o.Store, m.assigned, o.Logger)
@@ -200,8 +206,8 @@ func (m *Manager) Registered(incarnation int64, lease time.Time) {
 func (m *Manager) SetLive(live []catalog.LiveBroker) {
 	m.live.Store(new(newLiveSet(live)))
 	m.due.ticks.Store(true)
-	m.moveDue.raise()
-	m.requestReview()
+	m.due.move.raise()
+	m.requestReview(m.allParts()...)
 }
 
 func (m *Manager) self() replica.Incarnation          { return m.session.Load().self }
@@ -225,14 +231,16 @@ func (m *Manager) SetTopic(t *Topic) error {
 	for i, a := range t.Assignments {
 		id := catalog.PartID{TopicID: t.ID, Partition: i}
 		m.assignments.note(id, a)
+		m.recount(id)
+		m.due.moves.add(id)
 		if p := m.part(id); p != nil {
 			errs = append(errs, p.alter(t))
+			m.requestReview(p)
 		} else {
 			m.addPartLocked(t, id)
 		}
 	}
-	m.moveDue.raise()
-	m.requestReview()
+	m.due.move.raise()
 	return errors.Join(errs...)
 }
 
@@ -245,11 +253,14 @@ func (m *Manager) addPartLocked(t *Topic, id catalog.PartID) {
 	}
 	p := newPart(m, t, served, a)
 	m.mu.Lock()
-	m.parts[id], m.listed = p, nil
+	m.parts[id] = p
+	if m.listed != nil {
+		m.listed = append(m.listed, p)
+	}
 	m.mu.Unlock()
 	p.reassign()
 	p.endRest()
-	m.requestReview()
+	m.requestReview(p)
 }
 
 // RemoveTopic closes the replicas of a deleted topic.
@@ -258,16 +269,21 @@ func (m *Manager) RemoveTopic(topicID string) {
 	defer m.changing.Unlock()
 	var removed []*part
 	m.mu.Lock()
-	delete(m.topics, topicID)
-	for id, p := range m.parts {
-		if id.TopicID == topicID {
+	for i := 0; m.topics[topicID].has(i); i++ {
+		id := catalog.PartID{TopicID: topicID, Partition: i}
+		if p := m.parts[id]; p != nil {
 			removed = append(removed, p)
 			delete(m.parts, id)
 			m.listed = nil
+			m.due.reviews.remove(id)
+			m.due.save.Store(true)
 		}
 	}
+	delete(m.topics, topicID)
+	m.census.Remove(topicID)
 	m.mu.Unlock()
-	if stopAll(removed); len(removed) > 0 {
+	stopAll(removed)
+	if slices.ContainsFunc(removed, m.checkpoint.hasRecords) {
 		m.save() // the file has names, and the next topic can have the same
 	}
 }
@@ -282,13 +298,15 @@ func (m *Manager) Note(id catalog.PartID, a catalog.Assignment) { m.assignments.
 
 // assigned is called when a partition has a new assignment.
 func (m *Manager) assigned(id catalog.PartID) {
+	m.recount(id)
 	p := m.part(id)
 	if p != nil {
 		p.reassign()
-		m.requestReview()
+		m.requestReview(p)
 	}
-	if a, _ := m.assignments.get(id); p == nil || a.Target != nil {
-		m.moveDue.raise()
+	if a, _ := m.assignments.get(id); p == nil || isMoving(a) {
+		m.due.moves.add(id)
+		m.due.move.raise()
 	}
 }
 

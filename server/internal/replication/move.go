@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -24,7 +23,7 @@ const (
 
 // move carries out the moves of the partitions that this broker leads, until ctx ends.
 func (m *Manager) move(ctx context.Context) {
-	for pause := moveEvery; m.moveDue.wait(ctx, pause); {
+	for pause := moveEvery; m.due.move.wait(ctx, pause); {
 		changes, pending := m.nextSteps()
 		m.assignments.commit(ctx, changes...)
 		if pause = time.Hour; pending {
@@ -40,22 +39,27 @@ func (m *Manager) nextSteps() (changes []catalog.PartChange, pending bool) {
 	defer m.changing.Unlock()
 	adding := make(map[int32]int)
 	var own []catalog.PartChange
-	for _, t := range m.topics { // changed only with m.changing held
-		for i := range t.Assignments {
-			id := catalog.PartID{TopicID: t.ID, Partition: i}
-			a, _ := m.assignments.get(id)
-			if a.IsReplicated() && m.part(id) == nil {
-				m.addPartLocked(t, id)
-				pending = true
+	for id := range m.due.moves.drain() {
+		t := m.topics[id.TopicID] // changed only with m.changing held
+		if !t.has(id.Partition) { // SetTopic adds it again
+			continue
+		}
+		a, _ := m.assignments.get(id)
+		isMissing := a.IsReplicated() && m.part(id) == nil
+		if isMissing {
+			m.addPartLocked(t, id)
+			pending = true
+		}
+		if isMissing || isMoving(a) {
+			m.due.moves.add(id)
+		}
+		for _, broker := range a.Adding {
+			if (*m.live.Load())[a.Leader] != 0 { // otherwise nothing is fetched
+				adding[broker]++
 			}
-			for _, broker := range a.Adding {
-				if (*m.live.Load())[a.Leader] != 0 { // otherwise nothing is fetched
-					adding[broker]++
-				}
-			}
-			if a.Target != nil && a.Leader == m.opt.Broker {
-				own = append(own, catalog.PartChange{ID: id, Next: a})
-			}
+		}
+		if a.Target != nil && a.Leader == m.opt.Broker {
+			own = append(own, catalog.PartChange{ID: id, Next: a})
 		}
 	}
 	for _, c := range own {
@@ -65,6 +69,8 @@ func (m *Manager) nextSteps() (changes []catalog.PartChange, pending bool) {
 	}
 	return changes, pending || len(own) > 0
 }
+
+func isMoving(a catalog.Assignment) bool { return a.Target != nil || len(a.Adding) > 0 }
 
 // step returns the next change of a move, or begins its handover. adding counts the new replicas of each broker.
 //
@@ -191,17 +197,19 @@ func (p *part) deleteCopy() error {
 	return nil
 }
 
-// Partitions returns all partitions for the planner, as fixed ones.
-func (m *Manager) Partitions() (all []placement.Partition) {
+// Partitions returns all partitions as fixed ones, for a plan that adds some to a topic.
+func (m *Manager) Partitions(topicID string) []placement.Partition {
 	m.mu.Lock()
-	topics := slices.Collect(maps.Values(m.topics))
-	m.mu.Unlock()
-	for _, t := range topics {
-		for i := range t.Assignments {
-			if a, ok := m.assignments.get(catalog.PartID{TopicID: t.ID, Partition: i}); ok {
-				all = append(all, placement.Partition{Topic: t.ID, Replicas: a.Goal(), Wanted: len(a.Goal()), Fixed: true})
-			}
-		}
+	defer m.mu.Unlock()
+	return m.census.Fixed(topicID)
+}
+
+// recount enters the newest assignment of a partition into the census, if the partition is served.
+func (m *Manager) recount(id catalog.PartID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.topics[id.TopicID].has(id.Partition) {
+		a, _ := m.assignments.get(id)
+		m.census.Set(id.TopicID, id.Partition, a.Goal())
 	}
-	return all
 }

@@ -68,6 +68,10 @@ const (
 	// settleTime is how long the brokers must stay the same before they are evened out. Brokers that are started
 	// together are then planned together.
 	settleTime = 10 * time.Second
+	// changeRestFactor times the duration of a plan passes before changes of partitions alone cause the next one. A plan
+	// visits all partitions, so its share of the processor would otherwise grow with them.
+	changeRestFactor = 100
+	changeRestMax    = 5 * time.Second
 	// planTime limits one plan with its calls of the metadata store.
 	planTime = 8 * time.Second
 	// quietFailures is how many plans in a row must fail before a warning. A few fail because of concurrent changes.
@@ -83,11 +87,17 @@ type inputs struct {
 	settled             bool
 }
 
+func (in inputs) withoutPartitions() inputs {
+	in.topics = 0
+	in.assignments = 0
+	return in
+}
+
 // Run plans while this broker is the controller, until ctx ends. Below broker.GrowthLevel each leader plans, because an
 // earlier version would not follow a target.
 func (b *Balancer) Run(ctx context.Context) {
 	var seen, planned inputs
-	var changed, due time.Time
+	var changed, due, rested time.Time
 	failures := 0 // in a row
 	for backoff.Sleep(ctx, reviewEvery) == nil {
 		state, settings := b.cluster.ClusterState(), *b.settings.Load()
@@ -101,7 +111,8 @@ func (b *Balancer) Run(ctx context.Context) {
 			planned = inputs{}
 			continue
 		}
-		if now == planned && time.Now().Before(due) {
+		mayWait := now == planned || now.withoutPartitions() == planned.withoutPartitions() && time.Now().Before(rested)
+		if mayWait && time.Now().Before(due) {
 			continue
 		}
 		begin := time.Now()
@@ -109,6 +120,7 @@ func (b *Balancer) Run(ctx context.Context) {
 		if planned, due = now, begin.Add(restEvery); err != nil || busy {
 			due = begin.Add(2 * time.Second)
 		}
+		rested = begin.Add(min(changeRestFactor*time.Since(begin), changeRestMax))
 		if failures++; err == nil {
 			failures = 0
 		} else if failures == quietFailures {
