@@ -119,7 +119,11 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 	}
 	t, err := b.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
 		limit := b.Creation().Max
-		if n := len(b.topics.All()); n >= limit {
+		n := b.topics.count()
+		if n >= limit { // only then it matters that hidden topics do not count
+			n = len(b.topics.All())
+		}
+		if n >= limit {
 			return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("there are %d topics and topics.auto_create_max is %d", n, limit),
 				"create it with TOPIC CREATE, or raise the limit")
 		}

@@ -38,8 +38,10 @@ func (b *Broker) follow(ctx context.Context) error {
 func (b *Broker) applyEvents(ctx context.Context, events []metadata.Event) error {
 	for _, e := range events {
 		name := strings.TrimPrefix(e.Key, catalog.TopicsPrefix)
-		if t := b.topics.lookup([]byte(name)); !e.Deleted && t != nil && t.Meta.Version >= e.Version {
-			continue // it is applied already
+		t := b.topics.lookup([]byte(name))
+		isApplied := t != nil && t.Meta.Version >= e.Version
+		if !e.Deleted && (isApplied || t == nil && catalog.IsCreating(e.Entry)) {
+			continue
 		}
 		if err := b.applyStored(ctx, name); err != nil {
 			b.log.Warn("a change of a topic is not applied yet; will retry", "topic", name, "err", err)

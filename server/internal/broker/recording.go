@@ -2,7 +2,6 @@ package broker
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -79,9 +78,7 @@ func (tt *Table) Recorders(pattern string) []*Topic {
 	if tt.recordings.router.Len() == 0 {
 		return nil
 	}
-	found := slices.DeleteFunc(tt.All(), func(t *Topic) bool { return !t.Records(pattern) })
-	slices.SortFunc(found, func(x, y *Topic) int { return strings.Compare(x.Meta.Name, y.Meta.Name) })
-	return found
+	return slices.DeleteFunc(tt.overlapping(pattern), func(t *Topic) bool { return t.Set.Restoring || !t.Records(pattern) })
 }
 
 // Records reports whether the topic records subjects that match a pattern.
@@ -98,9 +95,7 @@ func (tt *Table) checkSubjects(name string, set setting.Topic) error {
 		}
 		return nil
 	}
-	topics := tt.Stored()
-	slices.SortFunc(topics, func(x, y *Topic) int { return strings.Compare(x.Meta.Name, y.Meta.Name) }) // the error names the first one
-	for _, t := range topics {
+	for _, t := range tt.overlapping(set.Patterns()...) {
 		if t.Meta.Name == name {
 			continue
 		}

@@ -25,8 +25,10 @@ type Table struct {
 	mu         sync.RWMutex
 	byName     map[string]*Topic
 	byID       map[string]*topicState // also topics whose files are being deleted
+	deleting   map[*topicState]*Topic // only those
 	changeLog  changeLog
 	recordings recordings
+	claims     claims // of byName
 }
 
 func newTable(stopping <-chan struct{}) *Table {
@@ -34,6 +36,7 @@ func newTable(stopping <-chan struct{}) *Table {
 		stopping:   stopping,
 		byName:     make(map[string]*Topic),
 		byID:       make(map[string]*topicState),
+		deleting:   make(map[*topicState]*Topic),
 		changeLog:  changeLog{changed: make(chan struct{})},
 		recordings: recordings{router: live.NewRouter(), byTopic: make(map[string]recording)},
 	}
@@ -45,6 +48,7 @@ func (tt *Table) put(t *Topic) {
 	tt.mu.Lock()
 	before := tt.byName[name]
 	tt.byName[name] = t
+	tt.claims.replace(before, t)
 	tt.byID[t.Meta.ID] = t.state
 	tt.recordings.setLocked(name, t.Set)
 	if before == nil || before.Set.Restoring && !t.Set.Restoring { // for clients it is created now
@@ -65,6 +69,8 @@ func (tt *Table) remove(t *Topic) {
 	defer tt.mu.Unlock()
 	if tt.byName[t.Meta.Name] == t {
 		delete(tt.byName, t.Meta.Name)
+		tt.deleting[t.state] = t
+		tt.claims.replace(t, nil)
 		tt.recordings.setLocked(t.Meta.Name, setting.Topic{})
 		tt.changeLog.addLocked(t.Meta.Name)
 	}
@@ -75,6 +81,7 @@ func (tt *Table) clear() map[string]*Topic {
 	tt.mu.Lock()
 	defer tt.mu.Unlock()
 	all := tt.byName
+	tt.claims = claims{}
 	tt.byName = make(map[string]*Topic)
 	tt.changeLog.addLocked("")
 	return all
@@ -207,10 +214,10 @@ func (tt *Table) awaitPartition(ctx context.Context, topicID string, id partitio
 // awaitDeletion returns when the files of an earlier topic with the same name are deleted. Until then its store cannot
 // open the new partitions. The deletion was made at another broker, and this one applies it soon.
 func (tt *Table) awaitDeletion(ctx context.Context, meta *catalog.Topic) error {
-	isEarlier := func(t *Topic) bool { return t.Meta.Name == meta.Name && t.Meta.ID != meta.ID }
+	isEarlier := func(t *Topic) bool { return t.Meta.ID != meta.ID }
 	for {
 		_, _, changed, _ := tt.Changed(0)
-		if !slices.ContainsFunc(tt.withDeleted(), isEarlier) {
+		if !slices.ContainsFunc(tt.namesakes(meta.Name), isEarlier) {
 			return nil
 		}
 		select {
@@ -221,10 +228,26 @@ func (tt *Table) awaitDeletion(ctx context.Context, meta *catalog.Topic) error {
 	}
 }
 
+// namesakes returns the topics of a name that may have files.
+func (tt *Table) namesakes(name string) (all []*Topic) {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	if t := tt.byName[name]; t != nil {
+		all = append(all, t)
+	}
+	for _, t := range tt.deleting {
+		if t.Meta.Name == name {
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
 // forget ends the deletion of a topic that remove has begun.
 func (tt *Table) forget(t *Topic) {
 	tt.mu.Lock()
 	defer tt.mu.Unlock()
+	delete(tt.deleting, t.state)
 	if tt.byID[t.Meta.ID] == t.state {
 		delete(tt.byID, t.Meta.ID)
 		tt.changeLog.addLocked("")

@@ -423,5 +423,11 @@ func decode(e metadata.Entry) (Topic, error) {
 	return t, nil
 }
 
+// IsCreating reports whether an entry is a topic in the state Creating.
+func IsCreating(e metadata.Entry) bool {
+	t, err := decode(e)
+	return err == nil && t.State == Creating
+}
+
 // IsInMemory reports whether the records of the topic end with the process of their broker.
 func (t *Topic) IsInMemory() bool { return t.Store() == "memory" }

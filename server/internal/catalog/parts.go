@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -76,7 +77,12 @@ func (a *Assignment) text() ([]byte, error) {
 
 func decodeAssignment(e metadata.Entry) (Assignment, error) {
 	a := Assignment{Version: e.Version, Revision: e.Revision}
-	err := errors.Join(json.Unmarshal(e.Value, &a), json.Unmarshal(e.Value, &a.others))
+	strict := json.NewDecoder(bytes.NewReader(e.Value))
+	strict.DisallowUnknownFields()
+	err := strict.Decode(&a)
+	if err != nil || strict.InputOffset() < int64(len(e.Value)) { // only then the slower search for other fields is needed
+		err = errors.Join(json.Unmarshal(e.Value, &a), json.Unmarshal(e.Value, &a.others))
+	}
 	if err == nil && (a.V < 1 || a.Epoch < 0 || len(a.Replicas) == 0) {
 		err = fmt.Errorf("version %d, epoch %d and %d replicas", a.V, a.Epoch, len(a.Replicas))
 	}
