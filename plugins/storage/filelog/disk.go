@@ -27,8 +27,9 @@ import (
 //	<data>/logs/.reserve       reserved space     <data>/adopt/       partitions to adopt
 //	<data>/logs/retention-clock, *-checkpoint     state for the next process
 type disk struct {
-	fs   vfs.FS
-	data string
+	fs     vfs.FS
+	data   string
+	builds *sharedSync // of the moves from tmp/ to logs/
 }
 
 func (d disk) logs() string       { return filepath.Join(d.data, "logs") }
@@ -215,8 +216,13 @@ func (d disk) move(from, to string) error {
 	if err := d.fs.Rename(from, to); err != nil {
 		return err
 	}
+	return d.syncMove(filepath.Dir(from), filepath.Dir(to))
+}
+
+// syncMove makes the moves between two parents durable.
+func (d disk) syncMove(from, to string) error {
 	failpoint.Hit("plugin.move.renamed")
-	return errors.Join(d.fs.SyncDir(filepath.Dir(to)), d.fs.SyncDir(filepath.Dir(from)))
+	return errors.Join(d.fs.SyncDir(to), d.fs.SyncDir(from))
 }
 
 // moveAside moves a directory to the wanted path. If that path is taken, it adds a number. If the name is too long, it

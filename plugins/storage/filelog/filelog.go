@@ -97,7 +97,7 @@ func New(o Options) (*Store, error) {
 		o.Clock = retention.System()
 	}
 	s := &Store{
-		disk: disk{fs: o.FS, data: data}, log: o.Logger, parts: make(map[string]*part),
+		disk: disk{fs: o.FS, data: data, builds: new(sharedSync)}, log: o.Logger, parts: make(map[string]*part),
 		clock: &retentionClock{clock: o.Clock}, reserve: reserve{turn: make(chan struct{}, 1)}, riskyOpen: make(chan struct{}, 1),
 		trash: newBacklog(), spares: newBacklog(), tidying: newBacklog(),
 	}

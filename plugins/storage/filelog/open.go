@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 )
@@ -278,42 +277,6 @@ func isNewer(v string) bool {
 		return false
 	}
 	return strings.Trim(v, "0123456789") == ""
-}
-
-// build creates a new partition completely in tmp/ and then moves it to its final name.
-func (s *Store) build(r storage.OpenRequest) error {
-	name := r.Partition.String()
-	// The path leaves out the topic's name, which may already have the maximum length.
-	tmp := filepath.Join(s.disk.tmp(), fmt.Sprintf("%s-%d", r.Partition.TopicID, r.Partition.ID))
-	if err := s.disk.fs.RemoveAll(tmp); err != nil { // remove the rest of an earlier attempt
-		return err
-	}
-	if err := s.disk.fs.Mkdir(tmp); err != nil {
-		return err
-	}
-	metadata, err := kafkalog.PartitionMetadata(r.Partition.TopicID)
-	if err != nil {
-		return err
-	}
-	epochs, _ := kafkalog.Epochs(nil).Assign(r.Epoch, 0)
-	for _, file := range []struct {
-		name    string
-		content []byte
-	}{
-		{kafkalog.PartitionMetadataName, metadata},
-		{kafkalog.EpochCheckpointName, epochs.AppendText(nil)},
-		{kafkalog.SegmentName(0), nil},
-	} {
-		if err := s.disk.create(filepath.Join(tmp, file.name), file.content); err != nil {
-			return err
-		}
-	}
-	failpoint.Hit("plugin.create.filled")
-	if err := s.disk.fs.SyncDir(tmp); err != nil {
-		return err
-	}
-	failpoint.Hit("plugin.create.built")
-	return s.disk.move(tmp, s.disk.partition(name))
 }
 
 // setAside moves a damaged partition to quarantine, where it stays until an operator acts.

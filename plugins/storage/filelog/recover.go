@@ -42,7 +42,6 @@ type recovery struct {
 	r      storage.OpenRequest
 	epochs kafkalog.Epochs
 	known  bool // epochs were read from the checkpoint; false: the scan collects them from the batches
-	built  bool // the log was just created: it is empty and needs no scan
 	buf    []byte
 
 	point record.Offset // the recovery point: everything below was synced
@@ -92,6 +91,9 @@ func (s *Store) recover(ctx context.Context, r storage.OpenRequest) (opened stor
 	if err != nil {
 		return storage.Opened{}, state{}, err
 	}
+	if built && s.beginsAtZero(r) {
+		return s.grant(r, s.builtState(r))
+	}
 	if err := s.disk.resumeSwap(s.disk.partition(r.Partition.String())); err != nil {
 		return storage.Opened{}, state{}, err
 	}
@@ -100,7 +102,7 @@ func (s *Store) recover(ctx context.Context, r storage.OpenRequest) (opened stor
 	}
 	buf := scanBuffers.Get().(*[]byte)
 	defer scanBuffers.Put(buf)
-	v := &recovery{store: s, dir: s.disk.partition(r.Partition.String()), r: r, buf: *buf, built: built}
+	v := &recovery{store: s, dir: s.disk.partition(r.Partition.String()), r: r, buf: *buf}
 	if v.content, err = s.disk.list(v.dir); err != nil {
 		return storage.Opened{}, state{}, err
 	}

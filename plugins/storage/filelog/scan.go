@@ -45,9 +45,6 @@ func (v *recovery) countScanned(ctx context.Context, n int64) {
 // entries, and returns a nil end if the whole segment is valid. next is the base of the following segment, or -1 for
 // the last one.
 func (v *recovery) scan(ctx context.Context, f *found, next record.Offset) (g *segment, e *end, err error) {
-	if v.built {
-		return &segment{Segment: storage.Segment{Base: f.base, Next: f.base, MaxTimestamp: -1}, x: noIndexes()}, nil, nil
-	}
 	file, err := v.store.disk.fs.Open(segmentPath(v.dir, f.base), vfs.Write)
 	if err != nil {
 		return nil, nil, err

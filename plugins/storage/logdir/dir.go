@@ -90,15 +90,19 @@ type syncs struct {
 // openLogs are the logs of a Dir.
 type openLogs struct {
 	Logs[*Log]
-	changed chan struct{} // one slot; a log was added, or its settings have changed
+	changed chan struct{} // one slot; a log has got or lost a sync interval
 	offline atomic.Bool   // one of them may be offline
-	listed  []*Log        // all of them; nil: they have changed
+	listed  []*Log        // all of them; nil: some were removed
 }
 
 func (o *openLogs) add(l *Log) {
 	o.Add(l.part, l)
-	o.listed = nil
-	o.noteChange()
+	if o.listed != nil {
+		o.listed = append(o.listed, l)
+	}
+	if l.opt.Sync.Mode == SyncInterval {
+		o.noteChange()
+	}
 }
 
 func (o *openLogs) noteChange() {

@@ -175,7 +175,9 @@ func (l *Log) Alter(s Settings) error {
 	was := l.set.Sync.Mode
 	l.set = s
 	l.mu.Unlock()
-	l.dir.logs.noteChange()
+	if s.Sync.Mode != was {
+		l.dir.logs.noteChange()
+	}
 	if s.Sync.Mode != SyncBatch {
 		if was == SyncBatch {
 			// If write groups are not synced one by one, recovery would take the filler for lost records.
