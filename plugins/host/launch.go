@@ -152,6 +152,7 @@ func handshakeAndDial(ctx context.Context, inst *Instance) error {
 func dialHeart(addr net.Addr) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///plugin",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithStaticStreamWindowSize(handshake.WindowBytes), // otherwise each answer causes a ping that measures the link
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			var d net.Dialer
 			return d.DialContext(ctx, addr.Network(), addr.String())

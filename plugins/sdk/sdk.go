@@ -132,6 +132,9 @@ func (p Plugin) versions(register func(*grpc.Server)) map[int]plugin.PluginSet {
 	return sets
 }
 
+// callWorkers is the number of goroutines that are kept for calls. Further calls get new ones, whose stacks must grow.
+const callWorkers = 16
+
 func (p Plugin) serveConfig(offer *served) *plugin.ServeConfig {
 	return &plugin.ServeConfig{
 		HandshakeConfig: plugin.HandshakeConfig{
@@ -140,6 +143,7 @@ func (p Plugin) serveConfig(offer *served) *plugin.ServeConfig {
 		VersionedPlugins: p.versions(offer.register),
 		GRPCServer: func(opts []grpc.ServerOption) *grpc.Server {
 			return grpc.NewServer(append(opts,
+				grpc.NumStreamWorkers(callWorkers),
 				grpc.MaxRecvMsgSize(handshake.MessageBytesMax),
 				grpc.MaxSendMsgSize(handshake.MessageBytesMax),
 				grpc.StaticStreamWindowSize(handshake.WindowBytes), grpc.StaticConnWindowSize(handshake.WindowBytes),
