@@ -1,4 +1,4 @@
-// Package backoff has the pauses between repeated attempts.
+// Package backoff has the pauses between repeated attempts, and between the rounds of periodic tasks.
 package backoff
 
 import (

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 )
@@ -93,15 +94,15 @@ func (i *Instance) watch(opt Options) {
 }
 
 func (i *Instance) beat(ctx context.Context, opt Options) {
-	tick := time.NewTicker(opt.HeartbeatEvery)
-	defer tick.Stop()
+	tick := backoff.NextTick(opt.HeartbeatEvery)
 	misses := 0
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick:
 		}
+		tick = backoff.NextTick(opt.HeartbeatEvery) // first, so that no pause follows a timeout
 		err := i.ping(ctx, opt.HeartbeatTimeout)
 		switch {
 		case ctx.Err() != nil:

@@ -272,6 +272,7 @@ func isFull(err error) bool {
 func (l *Log) confirmLocked(g Group, w *appendSlot) byteRange {
 	active := l.activeLocked()
 	active.written = time.Now()
+	l.setBusyLocked(true)
 	active.note(active.written, g.Age, active.size == 0)
 	l.use.appended += int64(g.Size())
 	active.next = g.Next

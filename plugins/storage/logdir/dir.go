@@ -93,6 +93,7 @@ type openLogs struct {
 	changed chan struct{} // one slot; a log has got or lost a sync interval
 	offline atomic.Bool   // one of them may be offline
 	listed  []*Log        // all of them; nil: some were removed
+	busy    busyLogs
 }
 
 func (o *openLogs) add(l *Log) {

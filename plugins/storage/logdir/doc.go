@@ -36,7 +36,7 @@
 //
 // # Lock order
 //
-//   - sharedJournal.fileMu, held during checkpoints and replays → Log.mu → sharedJournal.mu, Dir.mu or Budget.mu
+//   - sharedJournal.fileMu, held during checkpoints and replays → Log.mu → sharedJournal.mu, busyLogs.mu, Dir.mu or Budget.mu
 //   - sharedJournal.fileMu → replayer.mu
 //   - activeUse.syncMu, held during a sync → only Dir.mu
 //   - in package stream: Dir.mu → Log.mu

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -69,7 +70,7 @@ func (d *Dir) Run(ctx context.Context) error {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	tasks.Go(func() {
-		every(ctx, noteEvery, func(time.Time) { d.noteAll(ctx, d.all()) })
+		every(ctx, noteEvery, func(time.Time) { d.noteAll(ctx, d.logs.busy.all()) })
 	})
 	tasks.Go(func() { every(ctx, noteEvery, d.releaseIdleBlocks) })
 	tasks.Go(func() { d.retryAll(ctx) })
@@ -94,17 +95,10 @@ func (d *Dir) Run(ctx context.Context) error {
 	return nil
 }
 
-// every calls do, with a pause between two calls, until ctx ends.
-func every(ctx context.Context, pause time.Duration, do func(now time.Time)) {
-	t := time.NewTicker(pause)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-t.C:
-			do(now)
-		}
+// every calls do once per period, until ctx ends.
+func every(ctx context.Context, period time.Duration, do func(now time.Time)) {
+	for backoff.AwaitTick(ctx, period) {
+		do(time.Now())
 	}
 }
 

@@ -16,6 +16,7 @@ type activeUse struct {
 	count      int          // number of appends and syncs in progress
 	idle       *sync.Cond   // signalled when count falls, when appends resume, and when the log goes offline
 	paused     bool         // no append may begin, because the log is being parked, sealed or truncated
+	busy       bool         // the log is among the busyLogs
 	appended   int64        // bytes of all appends so far
 	syncMu     iolock.Mutex // held during a sync; see Log.syncActive
 	rewriteMu  iolock.Mutex // held during Replace and Mend

@@ -100,7 +100,7 @@ func (l *Log) removeFiller() {
 
 // releaseIdleBlocks returns the reserved blocks of idle partitions.
 func (d *Dir) releaseIdleBlocks(now time.Time) {
-	for _, l := range d.all() {
+	for _, l := range d.logs.busy.all() {
 		l.mu.Lock()
 		idle := l.hasPreallocatedLocked() && now.Sub(l.activeLocked().written) >= preallocateIdle
 		l.mu.Unlock()

@@ -362,6 +362,7 @@ func (l *Log) confirmHeld(a storage.Opened, held *storage.Held, p *Plugin) error
 	l.state = stateAttached
 	l.outage = outage{}
 	l.notes.replay()
+	l.setBusyLocked(true)
 	return nil
 }
 

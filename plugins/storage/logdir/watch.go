@@ -87,10 +87,18 @@ func (d *Dir) watchFiles(ctx context.Context) {
 		round = round + 1
 		last = time.Now()
 		turns := len(logs)/watchIdleMax + 1
-		for i, l := range logs {
-			if i%turns == round%turns || l.wasWritten(since) {
-				l.CheckFiles(ctx)
+		due := make(map[*Log]bool)
+		for i := round % turns; i < len(logs); i += turns {
+			due[logs[i]] = true
+		}
+		for _, l := range d.logs.busy.all() {
+			if l.wasWritten(since) {
+				due[l] = true
 			}
+			l.endBusy()
+		}
+		for l := range due {
+			l.CheckFiles(ctx)
 		}
 	})
 }

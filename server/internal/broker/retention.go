@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -18,7 +19,10 @@ import (
 const (
 	// retentionTick is how often the broker checks for segments that must end and for records that retention deletes.
 	retentionTick = time.Second
-	expireTimeout = 10 * time.Second
+	// retentionPartitions is about how many partitions without a tight limit it checks per tick. With more, their checks
+	// become rarer.
+	retentionPartitions = 1000
+	expireTimeout       = 10 * time.Second
 	// A store is asked again after 1/expirePart of the retention time, but at least every expirePauseMax. If the log
 	// has changed, it is asked earlier.
 	expirePart     = 64
@@ -39,16 +43,11 @@ func (rt *retention) run(ctx context.Context) error {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
 	workers := make(map[string]*retentionWorker)
-	tick := time.NewTicker(retentionTick)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	var schedule retentionSchedule
+	for backoff.AwaitTick(ctx, retentionTick) {
+		due, isAll := schedule.next(rt.topics)
 		topics := make(map[string][]*Topic)
-		for _, t := range rt.topics.withInternal() {
+		for _, t := range due {
 			for p := range t.open() {
 				if p.NeedsTick() {
 					p.Tick()
@@ -68,11 +67,50 @@ func (rt *retention) run(ctx context.Context) error {
 			if w.busy.CompareAndSwap(false, true) {
 				rounds.Go(func() {
 					defer w.busy.Store(false)
-					w.expireAll(ctx, all)
+					w.expireAll(ctx, all, isAll)
 				})
+			} else if isAll {
+				schedule.ticksLeft = 0 // the store has missed its turn
 			}
 		}
 	}
+	return nil
+}
+
+// retentionSchedule chooses the topics of each tick.
+type retentionSchedule struct {
+	ticksLeft int      // before the next one with all topics
+	tight     []*Topic // those with a tight limit, which get every tick
+}
+
+func (s *retentionSchedule) next(table *Table) (due []*Topic, isAll bool) {
+	if s.ticksLeft > 0 {
+		s.ticksLeft--
+		for _, t := range s.tight {
+			if newest := table.ByID(t.Meta.ID); newest != nil {
+				due = append(due, newest)
+			}
+		}
+		return due, false
+	}
+	due = table.withInternal()
+	s.tight = nil
+	others := 0
+	for _, t := range due {
+		if hasTightLimit(t) {
+			s.tight = append(s.tight, t)
+		} else {
+			others += len(t.partitions)
+		}
+	}
+	s.ticksLeft = others / retentionPartitions
+	return due, true
+}
+
+// hasTightLimit reports whether some seconds matter for the retention of a topic.
+func hasTightLimit(t *Topic) bool {
+	age := t.Set.StoreAge()
+	return t.Set.RetentionBytes >= 0 || 0 < age && age < time.Hour
 }
 
 // retentionWorker applies retention to the topics of one store.
@@ -92,8 +130,11 @@ type retentionCheck struct {
 }
 
 // expireAll asks the store about all partitions for which its answer may have changed.
-func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic) {
-	checks := make(map[*commitlog.Partition]retentionCheck, len(w.checks))
+func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic, isAll bool) {
+	checks := w.checks
+	if isAll || checks == nil { // this drops the deleted partitions
+		checks = make(map[*commitlog.Partition]retentionCheck, len(w.checks))
+	}
 	for _, t := range topics {
 		rule := logdir.Retention{Time: t.Set.StoreAge(), Bytes: retentionBytes(t)}
 		for p := range t.open() {
@@ -145,6 +186,9 @@ func (rt *retention) expire(ctx context.Context, t *Topic, p *commitlog.Partitio
 		rt.log.Warn("retention failed; will retry", "partition", p.Name.Address(), "err", err)
 	case err == nil && start > before:
 		rt.log.Info("retention moved the log start", "partition", p.Name.Address(), "from", int64(before), "to", int64(start))
+		if p.IsReplicated() {
+			t.state.replicas.Expired(catalog.PartID{TopicID: t.Meta.ID, Partition: int(p.Name.ID)})
+		}
 	}
 	return err == nil
 }

@@ -65,3 +65,20 @@ func TestStoreThatHangsDelaysNoOther(t *testing.T) {
 		}
 	})
 }
+
+func TestRetentionScheduleVisitsOnlyTightLimitsWithEveryTick(t *testing.T) {
+	table := newTable(nil)
+	for name, bytes := range map[string]int64{"tight": 1 << 20, "loose": -1} {
+		topic := &Topic{Meta: catalog.Topic{Name: name, ID: name}, state: newTopicState(), partitions: make([]*commitlog.Partition, 2*retentionPartitions)}
+		topic.Set.RetentionBytes = bytes
+		topic.state.newest.Store(topic)
+		table.put(topic)
+	}
+	var schedule retentionSchedule
+	for tick, want := range []int{2, 1, 1, 2} {
+		due, isAll := schedule.next(table)
+		if len(due) != want || !isAll && due[0].Meta.Name != "tight" {
+			t.Errorf("tick %d: %d topics, want %d", tick, len(due), want)
+		}
+	}
+}

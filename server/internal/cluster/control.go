@@ -25,7 +25,7 @@ func (n *Node) control(ctx context.Context) {
 	for {
 		select {
 		case <-n.replicas.ReviewDue():
-		case <-time.After(controlEvery):
+		case <-backoff.NextTick(controlEvery):
 		case <-ctx.Done():
 			return
 		}
@@ -87,7 +87,7 @@ func (n *Node) findController(ctx context.Context, s metadata.Store) error {
 
 // maintain follows the level of the cluster, and does the controller's work that must not delay elections.
 func (n *Node) maintain(ctx context.Context) {
-	for backoff.Sleep(ctx, controlEvery) == nil {
+	for backoff.AwaitTick(ctx, controlEvery) {
 		state := n.ClusterState()
 		controls := state.Controller == n.Self().Broker
 		var err error

@@ -3,6 +3,7 @@ package replication
 import (
 	"time"
 
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -22,7 +23,11 @@ func (p *part) pendingWrite() time.Duration {
 
 // hasDiskTrouble reports whether a write has failed, or is pending for longer than a limit.
 func (p *part) hasDiskTrouble(limit time.Duration) bool {
-	return p.served.Writes().HasFailed() || p.m.opt.Data.Writes.HasFailed() || p.pendingWrite() > limit
+	return hasTrouble(p.served.Writes(), limit) || hasTrouble(&p.m.opt.Data.Writes, limit)
+}
+
+func hasTrouble(w *datadir.Writes, limit time.Duration) bool {
+	return w.HasFailed() || w.Pending() > limit
 }
 
 // leaveDisk hands over because of a write. After failed writes it does so once in giveUpEvery, because followers write

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
@@ -35,7 +36,7 @@ const gossipPartsMax = 2000
 // gossip polls the other brokers while there is no lease, until ctx ends.
 func (m *Manager) gossip(ctx context.Context) {
 	cursors := make(map[int32]*gossipCursor)
-	for sleep(ctx, tickMax) {
+	for backoff.AwaitTick(ctx, tickMax) {
 		for broker := range *m.live.Load() {
 			if cursors[broker] == nil {
 				cursors[broker] = new(gossipCursor)

@@ -81,6 +81,7 @@ func (p *part) attach() (*driver, error) {
 		return nil, err
 	}
 	p.active.Store(d)
+	p.endRest()
 	return d, nil
 }
 

@@ -156,6 +156,7 @@ func (p *part) run() {
 			reported = err.Error()
 			p.log.Error("replica is offline; will retry", "err", err)
 		}
+		p.endRest()
 		p.resign(false)
 		failures++
 		_ = reopenPauses.Wait(p.ctx, failures)

@@ -6,7 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -16,7 +18,7 @@ import (
 const (
 	// tickMax is the longest time between two ticks. Idle followers get a new high watermark with the next one.
 	tickMax = 250 * time.Millisecond
-	// pollTicks is the number of ticks between two polls. Followers get a new log start after the next one.
+	// pollTicks is the number of ticks between two polls of up to a thousand partitions.
 	pollTicks = 3
 	// followerPollTicks applies to the log of a follower, which can only fail.
 	followerPollTicks = 4 * pollTicks
@@ -47,8 +49,9 @@ func (d *driver) logState() logState {
 
 // tick reports the time to the partitions that do not rest, until ctx ends.
 func (m *Manager) tick(ctx context.Context) {
-	for n := 0; sleep(ctx, min(tickMax, m.opt.LagMax/8)); n++ {
-		all, polls := m.due.ticks.Swap(false), n%pollTicks == 0
+	for n := 0; backoff.AwaitTick(ctx, min(tickMax, m.opt.LagMax/8)); n++ {
+		all := m.due.ticks.Swap(false)
+		polls := n%(pollTicks*m.crowding()) == 0 || n%pollTicks == 0 && hasTrouble(&m.opt.Data.Writes, slowWrite)
 		if !m.due.tick.Swap(false) && !all && !polls {
 			continue
 		}
@@ -70,6 +73,13 @@ func (m *Manager) crowding() int { return 1 + len(m.allParts())/1000 }
 
 // Disconnected reports that a connection to or from another broker has ended.
 func (m *Manager) Disconnected() { m.due.ticks.Store(true) }
+
+// Expired reports that retention has moved the start of a log. Its followers get the start with the next tick.
+func (m *Manager) Expired(id catalog.PartID) {
+	if p := m.part(id); p != nil {
+		p.endRest()
+	}
+}
 
 func (p *part) endRest() {
 	p.rest.lasts.Store(false)

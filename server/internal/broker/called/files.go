@@ -9,8 +9,8 @@ import (
 	"log/slog"
 	"path/filepath"
 	"sync"
-	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -83,11 +83,9 @@ func (f *files) removeLater(id string) {
 
 // run writes the pending changes until ctx ends, and once more then.
 func (f *files) run(ctx context.Context) {
-	tick := time.NewTicker(reviewEvery)
-	defer tick.Stop()
 	for failing := false; ; {
 		select {
-		case <-tick.C:
+		case <-backoff.NextTick(reviewEvery):
 		case <-f.urgent:
 		case <-ctx.Done():
 		}

@@ -99,7 +99,7 @@ func (b *Balancer) Run(ctx context.Context) {
 	var seen, planned inputs
 	var changed, due, rested time.Time
 	failures := 0 // in a row
-	for backoff.Sleep(ctx, reviewEvery) == nil {
+	for backoff.AwaitTick(ctx, reviewEvery) {
 		state, settings := b.cluster.ClusterState(), *b.settings.Load()
 		now := inputs{fmt.Sprint(brokersOf(state.Members, settings.deadAfter())), b.broker.Topics().Version(), b.cluster.Replicas().Changes(), settings, state.Level, false}
 		if now.brokers != seen.brokers || now.level != seen.level {

@@ -18,7 +18,7 @@ const (
 // brokers: they lead the partitions that it reads, and pass on the requests of their clients.
 func (r *Roster) followLinks() {
 	complete := time.Now()
-	for backoff.Sleep(r.ctx, linksCheck) == nil {
+	for backoff.AwaitTick(r.ctx, linksCheck) {
 		if r.broker.Peers().ReachesAll() {
 			complete = time.Now()
 		}

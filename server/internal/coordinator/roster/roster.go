@@ -20,8 +20,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -113,12 +113,12 @@ func (r *Roster) Partitions() []*Partition {
 
 // followLeaders notices changes of the leaders, until Close.
 func (r *Roster) followLeaders() {
-	for tick := time.Tick(coordinator.LeaderCheck); ; {
+	for {
 		for _, cp := range r.Partitions() {
 			cp.Leader()
 		}
 		select {
-		case <-tick:
+		case <-backoff.NextTick(coordinator.LeaderCheck):
 		case <-r.ctx.Done():
 			return
 		}

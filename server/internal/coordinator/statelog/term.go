@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -125,8 +126,6 @@ const probeEvery = time.Second
 
 // watchTerm ends the term when the leadership has ended, or when an entry waits too long for replicas.
 func (l *Log) watchTerm(t *term) {
-	tick := time.NewTicker(overdueCheck)
-	defer tick.Stop()
 	var probed time.Time
 	for {
 		holds, changed := t.holds()
@@ -141,7 +140,7 @@ func (l *Log) watchTerm(t *term) {
 		}
 		select {
 		case <-changed:
-		case <-tick.C:
+		case <-backoff.NextTick(overdueCheck):
 		case <-l.ctx.Done():
 			return
 		}

@@ -3,6 +3,8 @@ package text
 import (
 	"context"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 )
 
 // expireEvery is the interval between two checks for publishes past their deadline.
@@ -10,13 +12,11 @@ const expireEvery = 100 * time.Millisecond
 
 // expireAll answers, on all connections, the publishes whose deadline has passed. It returns when ctx ends.
 func (s *Server) expireAll(ctx context.Context) {
-	tick := time.NewTicker(expireEvery)
-	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case now := <-tick.C:
+		case now := <-backoff.NextTick(expireEvery):
 			for _, c := range s.openConns() {
 				c.box.Expire(now.UnixMilli())
 			}

@@ -24,6 +24,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -187,9 +188,9 @@ const (
 
 // Run cleans until ctx ends. all lists the partitions to clean. job returns false for one that is no longer cleaned.
 func (c *Cleaner) Run(ctx context.Context, all func() []*commitlog.Partition, job func(*commitlog.Partition) (Job, bool)) {
-	for tick := time.Tick(lookPause); ; {
+	for {
 		select {
-		case <-tick:
+		case <-backoff.NextTick(lookPause):
 		case <-c.wake:
 		case <-ctx.Done():
 			return

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -28,9 +29,9 @@ func (s *Server) reportProblems(ctx context.Context) {
 	b := s.broker
 	store := exposureOf(s.opt.Config)
 	recent := rises{}
-	for tick := time.Tick(problemsPause); ; {
+	for {
 		select {
-		case <-tick:
+		case <-backoff.NextTick(problemsPause):
 		case <-ctx.Done():
 			return
 		}
