@@ -30,6 +30,9 @@ func newFeed(own string) *feed {
 func (f *feed) add(events []metadata.Event) (coversDecision bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.abandoned { // an update may be between await and dequeue
+		return false
+	}
 	for _, e := range events {
 		f.later[e.Key] = e
 		if e.Key != f.own {
@@ -61,8 +64,9 @@ func (f *feed) state() (mark metadata.Version, abandoned bool) {
 	return f.mark, f.abandoned
 }
 
-// feedLagMax is how long an update waits for the watch before it reads the whole store instead.
-const feedLagMax = 2 * time.Second
+// feedLagMax is how long an update waits for the watch before it reads the whole store instead. Brokers answer a change
+// after two seconds at most, and that read must fit into the rest.
+const feedLagMax = time.Second
 
 // await waits for a version of the mark, and reports whether it has arrived in time.
 func (f *feed) await(ctx context.Context, wanted metadata.Version) bool {

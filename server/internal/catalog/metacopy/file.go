@@ -20,7 +20,7 @@ import (
 //
 //	Copy | delta | delta | ...
 //
-// Only a Copy of a cluster at deltaLevel is followed by deltas, and a broker that has stopped in order leaves none.
+// Only a Copy of a cluster at deltaLevel is followed by deltas. Saver.Seal leaves none.
 const FileName = "metadata-copy.json.gz"
 
 const (

@@ -46,6 +46,9 @@ func (sv *Saver) advanceAfter(ctx context.Context, change metadata.Revision) (me
 // any trouble it reads the whole store instead. It returns the errors of the store.
 func (sv *Saver) update(ctx context.Context, awaited bool) error {
 	if !sv.catchUp(ctx, awaited) {
+		if sv.followed != nil {
+			sv.followed.abandon() // so that no later update waits for a silent watch, or relies on it
+		}
 		sv.followed = nil
 		return sv.reread(ctx, false)
 	}

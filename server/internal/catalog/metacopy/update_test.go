@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -161,6 +162,41 @@ func TestSaveIsCompleteAfterAFault(t *testing.T) {
 				f.put("/users/b", "2", "/users/a")
 			})
 		})
+	}
+}
+
+func TestSaveWaitsBrieflyAndOnceForASilentWatch(t *testing.T) {
+	withSaver(t, deltaLevel, func(f *fixture) {
+		f.dropsEvents.Store(true)
+		begin := time.Now()
+		f.put("/users/a", "1")
+		f.put("/users/a", "2")
+		if waited := time.Since(begin); waited > time.Second {
+			f.t.Errorf("waited for %v", waited)
+		}
+	})
+}
+
+func TestSaveHasTheChangesThatASilentWatchHasSkipped(t *testing.T) {
+	withSaver(t, deltaLevel, func(f *fixture) {
+		f.dropsEvents.Store(true)
+		f.put("/users/a", "1")
+		_, err := f.Commit(f.t.Context(), metadata.Txn{Deletes: []string{"/users/a"}})
+		f.must(err)
+		synctest.Wait()
+		f.dropsEvents.Store(false)
+		f.put("/users/b", "2")
+	})
+}
+
+func TestAbandonedFeedPassesNoDeletionsOfAnEmptiedStore(t *testing.T) {
+	f := newFeed(catalog.MarkKey(0, "d"))
+	f.abandon()
+	for _, key := range []string{"/cluster/id", f.own} {
+		f.add([]metadata.Event{{Entry: metadata.Entry{Key: key, Revision: 9}, Deleted: true}})
+	}
+	if events := f.dequeue(); len(events) > 0 {
+		t.Errorf("the copy would get %v", events)
 	}
 }
 
