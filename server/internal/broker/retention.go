@@ -186,9 +186,6 @@ func (rt *retention) expire(ctx context.Context, t *Topic, p *commitlog.Partitio
 		rt.log.Warn("retention failed; will retry", "partition", p.Name.Address(), "err", err)
 	case err == nil && start > before:
 		rt.log.Info("retention moved the log start", "partition", p.Name.Address(), "from", int64(before), "to", int64(start))
-		if p.IsReplicated() {
-			t.state.replicas.Expired(catalog.PartID{TopicID: t.Meta.ID, Partition: int(p.Name.ID)})
-		}
 	}
 	return err == nil
 }

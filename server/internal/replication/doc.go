@@ -58,9 +58,9 @@
 //
 // # An idle partition rests
 //
-// It gets no ticks until its state machine gets an event or a connection ends. A poll finds trims, rolls and failed
-// logs (tick.go). Checkpoints and the controller's reviews run only after a change. Reviews and moves visit
-// only the partitions that it concerns (partset.go).
+// It gets no ticks until its state machine gets an event, a connection ends, or its leader trims or fails a write. A poll
+// finds rolls and failed logs (tick.go). Checkpoints and the controller's reviews run only after a change. Reviews and
+// moves visit only the partitions that it concerns (partset.go).
 //
 // # A replica starts
 //

@@ -8,7 +8,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -73,13 +72,6 @@ func (m *Manager) crowding() int { return 1 + len(m.allParts())/1000 }
 
 // Disconnected reports that a connection to or from another broker has ended.
 func (m *Manager) Disconnected() { m.due.ticks.Store(true) }
-
-// Expired reports that retention has moved the start of a log. Its followers get the start with the next tick.
-func (m *Manager) Expired(id catalog.PartID) {
-	if p := m.part(id); p != nil {
-		p.endRest()
-	}
-}
 
 func (p *part) endRest() {
 	p.rest.lasts.Store(false)

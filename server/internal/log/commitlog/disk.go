@@ -19,17 +19,33 @@ import (
 func (p *Partition) Writes() *datadir.Writes { return &p.disk.writes }
 
 // diskWatch notes the writes of a replica that hang or fail.
-type diskWatch struct{ writes datadir.Writes }
+type diskWatch struct {
+	writes datadir.Writes
+	route  *router
+}
 
 // write runs a write under the watch of Writes.
 func (d *diskWatch) write(write func() error) error {
 	begin := d.writes.Begin()
 	err := write()
-	d.writes.End(begin, isDiskFailure(err))
+	failed := isDiskFailure(err)
+	d.writes.End(begin, failed)
+	if failed {
+		d.wakeLeader()
+	}
 	return err
 }
 
+// wakeLeader gives a resting leader a tick. Among many partitions, its next poll can come after a failure has ceased to
+// count.
+func (d *diskWatch) wakeLeader() {
+	if driver := d.route.Load().driver; driver != nil {
+		driver.Wake()
+	}
+}
+
 func (d *diskWatch) trim(ctx context.Context, l Log, to record.Offset) error {
+	defer d.wakeLeader() // the tick sends the new start to the followers
 	return d.write(func() error {
 		_, err := l.Trim(ctx, to)
 		return err

@@ -58,6 +58,7 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.watermark.next.Store(int64(r.opened))
 	p.watchers = watchers{route: &p.route, closed: ctx.Done()}
 	p.writeMu = writeLock{route: &p.route, held: make(chan struct{}, 1)}
+	p.disk.route = &p.route
 	p.cleaning = cleaning{cfg: cfg, disk: &p.disk}
 	p.removals = Removals{cfg: cfg, disk: &p.disk, stored: removal.Store{FS: o.Removals.FS, Path: o.Removals.File(name)}}
 	p.queue = writeQueue{cfg: cfg, route: &p.route, room: make(chan struct{}), work: sync.NewCond(&p.queue.mu)}

@@ -33,7 +33,7 @@ func (r *Replica) now() time.Time { return r.created.Add(time.Since(r.created)) 
 type Driver interface {
 	// Queue gets the effects Fetch, Truncate, Restart, ChangeInSync and Resign. It must not call the Replica.
 	Queue(e replica.Effect)
-	// Wake reports the end of a replica.Rest, and returns the lease. It must not call the Replica.
+	// Wake requests a tick, as at the end of a replica.Rest, and returns the lease. It must not call the Replica.
 	Wake() (lease time.Time)
 	// Written reports that the leader has new records or removals for its followers.
 	Written()

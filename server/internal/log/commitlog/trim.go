@@ -66,6 +66,7 @@ func (p *Partition) Expire(ctx context.Context, rule logdir.Retention) (start re
 		return err
 	})
 	if start > before && r.driver != nil {
+		r.driver.Wake()
 		_ = r.driver.AwaitStart(cancelled, start) // without a wait, which would delay other partitions
 	}
 	return start, err
