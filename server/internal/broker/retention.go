@@ -87,7 +87,7 @@ func (s *retentionSchedule) next(table *Table) (due []*Topic, isAll bool) {
 	if s.ticksLeft > 0 {
 		s.ticksLeft--
 		for _, t := range s.tight {
-			if newest := table.ByID(t.Meta.ID); newest != nil {
+			if newest := table.lookup([]byte(t.Meta.Name)); newest != nil {
 				due = append(due, newest)
 			}
 		}
@@ -109,8 +109,8 @@ func (s *retentionSchedule) next(table *Table) (due []*Topic, isAll bool) {
 
 // hasTightLimit reports whether some seconds matter for the retention of a topic.
 func hasTightLimit(t *Topic) bool {
-	age := t.Set.StoreAge()
-	return t.Set.RetentionBytes >= 0 || 0 < age && age < time.Hour
+	isShort := func(limit time.Duration) bool { return 0 < limit && limit < time.Hour }
+	return t.Set.RetentionBytes >= 0 || isShort(t.Set.StoreAge()) || isShort(t.Set.SegmentTime)
 }
 
 // retentionWorker applies retention to the topics of one store.

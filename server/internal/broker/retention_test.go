@@ -82,3 +82,24 @@ func TestRetentionScheduleVisitsOnlyTightLimitsWithEveryTick(t *testing.T) {
 		}
 	}
 }
+
+func TestRetentionScheduleVisitsAShortSegmentTimeUntilTheDeletion(t *testing.T) {
+	table := newTable(nil)
+	for name, age := range map[string]time.Duration{"tight": time.Second, "loose": time.Hour} {
+		topic := &Topic{Meta: catalog.Topic{Name: name, ID: name}, state: newTopicState(), partitions: make([]*commitlog.Partition, 2*retentionPartitions)}
+		topic.Set.RetentionBytes = -1
+		topic.Set.SegmentTime = age
+		topic.state.newest.Store(topic)
+		table.put(topic)
+	}
+	var schedule retentionSchedule
+	schedule.next(table)
+	due, _ := schedule.next(table)
+	if len(due) != 1 {
+		t.Fatalf("%d topics, want 1", len(due))
+	}
+	table.remove(due[0])
+	if due, _ := schedule.next(table); len(due) > 0 {
+		t.Error("a topic is visited during its deletion")
+	}
+}
