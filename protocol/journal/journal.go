@@ -1,24 +1,28 @@
 // Package journal is the format of the file in which a server makes the small writes of many partitions durable with
 // one sync. An entry is a copy of bytes that were written to a segment, with their place.
 //
-// The file has a fixed size, and is overwritten from its start in each generation. Integers are big-endian.
+// The file has a fixed size and two halves, so that one takes entries while the other is being emptied. Each is a header
+// with entries, and is overwritten from its start in each generation. A file of version 1 has no halves, but one header
+// for all its entries. Integers are big-endian.
 //
-//	header   "TLJ" | version 1 | generation 8 | size of the file 4 | CRC-32C 4 of the bytes before it | the same again
+//	header   "TLJ" | version 1 | generation 8 | size of the half 4 | CRC-32C 4 of the bytes before it | the same again
 //	entry    generation 8 | length 4 of what follows the CRC | CRC-32C 4 of the generation and the same |
 //	         synced 4 | segment 8 | position 8 | anchor 21 | length of the name 1 | name | batches
 //
-// Synced is the length of the journal that was durable when the entry was made. It distinguishes damage from a write
-// that a power loss has torn. The second half of the header counts if the first is invalid. It is overwritten only when
+// Synced is the length of the half that was durable when the entry was made. It distinguishes damage from a write
+// that a power loss has torn. The second copy of the header counts if the first is invalid. It is overwritten only when
 // the first is durable.
 package journal
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
@@ -39,11 +43,12 @@ const (
 )
 
 const (
-	magic      = "TLJ"
-	version    = 1
-	frameBytes = 16 // of an entry, up to its CRC
-	anchorAt   = 20
-	fixedBytes = anchorAt + len(Anchor{}) + 1 // of an entry, from its CRC to its name
+	magic         = "TLJ"
+	versionWhole  = 1
+	versionHalves = 2
+	frameBytes    = 16 // of an entry, up to its CRC
+	anchorAt      = 20
+	fixedBytes    = anchorAt + len(Anchor{}) + 1 // of an entry, from its CRC to its name
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -90,13 +95,21 @@ func holds(file io.ReaderAt, position int64, want []byte) (bool, error) {
 	return bytes.Equal(got[:n], want), err
 }
 
-// Header returns the start of a journal without entries.
-func Header(g Generation, fileBytes int) []byte {
-	b := binary.BigEndian.AppendUint32(append(append([]byte(magic), version), g[:]...), uint32(fileBytes))
-	return bytes.Repeat(binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)), 2)
+// Header returns the start of a journal without halves and without entries.
+func Header(g Generation, fileBytes int) []byte { return header(versionWhole, g, fileBytes) }
+
+// HalfHeader returns the start of a half without entries.
+func HalfHeader(g Generation, halfBytes int) []byte { return header(versionHalves, g, halfBytes) }
+
+func header(version byte, g Generation, size int) []byte {
+	b := append([]byte(magic), version)
+	b = append(b, g[:]...)
+	b = binary.BigEndian.AppendUint32(b, uint32(size))
+	b = binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+	return bytes.Repeat(b, 2)
 }
 
-func isHalfHeader(b []byte) bool {
+func isHeader(b []byte) bool {
 	return crc32.Checksum(b[:16], castagnoli) == binary.BigEndian.Uint32(b[16:])
 }
 
@@ -122,24 +135,59 @@ func checksum(entry []byte) uint32 {
 // ErrDamaged means that entries are missing which were durable.
 var ErrDamaged = errors.New("the journal is damaged")
 
-// Parse returns the entries of a journal in their order. They point into file. With ErrDamaged it returns all valid ones.
-func Parse(file []byte) (entries []Entry, err error) {
-	header := file
-	if len(file) >= HeaderBytes && !isHalfHeader(header) {
-		header = file[HeaderBytes/2:]
+// Parse returns the entries of a journal, those of each segment in their order. They point into file. With ErrDamaged it
+// returns all valid ones.
+func Parse(file []byte) ([]Entry, error) {
+	h, err := parseHeader(file)
+	if err != nil {
+		return nil, err
 	}
-	if len(file) < HeaderBytes || !isHalfHeader(header) {
-		return nil, fmt.Errorf("%w in its header", ErrDamaged)
+	if h.version == versionWhole || len(file) < h.size {
+		return h.parseEntries(file)
 	}
-	if header[len(magic)] != version {
-		return nil, fmt.Errorf("the journal has version %d: start a newer server", header[len(magic)])
+	entries, firstErr := h.parseEntries(file[:h.size])
+	second := file[h.size:]
+	h, err = parseHeader(second)
+	if err != nil {
+		return entries, err
 	}
-	if size := binary.BigEndian.Uint32(header[12:]); int64(len(file)) < int64(size) {
-		err = fmt.Errorf("%w: it has only %d of its %d bytes", ErrDamaged, len(file), size)
+	more, err := h.parseEntries(second)
+	entries = append(entries, more...)
+	slices.SortStableFunc(entries, func(a, b Entry) int { // either half can be the older one
+		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Position, b.Position))
+	})
+	return entries, cmp.Or(firstErr, err)
+}
+
+type parsedHeader struct {
+	version    byte
+	generation []byte
+	size       int
+}
+
+func parseHeader(file []byte) (parsedHeader, error) {
+	b := file
+	if len(file) >= HeaderBytes && !isHeader(b) {
+		b = file[HeaderBytes/2:]
 	}
-	generation, whole := header[4:12], HeaderBytes // there is no gap below whole
+	if len(file) < HeaderBytes || !isHeader(b) {
+		return parsedHeader{}, fmt.Errorf("%w in its header", ErrDamaged)
+	}
+	h := parsedHeader{version: b[len(magic)], generation: b[4:12], size: max(int(binary.BigEndian.Uint32(b[12:])), HeaderBytes)}
+	if h.version != versionWhole && h.version != versionHalves {
+		return h, fmt.Errorf("the journal has version %d: start a newer server", h.version)
+	}
+	return h, nil
+}
+
+// parseEntries returns the entries of the file or half that begins with h.
+func (h parsedHeader) parseEntries(file []byte) (entries []Entry, err error) {
+	if len(file) < h.size {
+		err = fmt.Errorf("%w: it has only %d of its %d bytes", ErrDamaged, len(file), h.size)
+	}
+	whole := HeaderBytes // there is no gap below it
 	for at := HeaderBytes; ; {
-		skipped := bytes.Index(file[at:], generation)
+		skipped := bytes.Index(file[at:], h.generation)
 		if skipped < 0 {
 			return entries, err
 		}

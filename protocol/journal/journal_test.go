@@ -78,3 +78,26 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestParseJoinsBothHalvesInOrder(t *testing.T) {
+	const halfBytes = 200
+	older := Entry{Dir: "a-0", Position: 100, Batches: []byte("older")}
+	newer := Entry{Dir: "a-0", Position: 105, Batches: []byte("newer")}
+	file := make([]byte, 2*halfBytes)
+	for i, e := range []Entry{newer, older} {
+		g := Generation{byte(i), 9, 9, 9}
+		copy(file[i*halfBytes:], e.Append(HalfHeader(g, halfBytes), g, HeaderBytes))
+	}
+	if got, err := Parse(file); err != nil || !reflect.DeepEqual(got, []Entry{older, newer}) {
+		t.Errorf("%+v, %v", got, err)
+	}
+	for n := range len(file) {
+		if _, err := Parse(file[:n]); !errors.Is(err, ErrDamaged) {
+			t.Fatalf("%d bytes: %v", n, err)
+		}
+	}
+	copy(file, Header(generation, len(file)))
+	if got, err := Parse(file); err != nil || len(got) > 0 {
+		t.Errorf("after a replay: %+v, %v", got, err)
+	}
+}

@@ -52,7 +52,7 @@ var errKilled = errors.New("process was killed")
 func boot(ctx context.Context, disk *crashfs.FS, instance string) (*machine, error) {
 	m := &machine{disk: disk, instance: instance, core: faultfs.New(disk)}
 	m.dir = logdir.NewDir(logdir.Options{FS: m.core, Instance: instance, Budget: logdir.NewBudget(2), Journal: logdir.JournalOptions{
-		Dir: filepath.Join(data, "logs"), Permitted: m.journals.Load, GroupMax: 1500, Bytes: 4096, Eager: true,
+		Dir: filepath.Join(data, "logs"), Permitted: m.journals.Load, GroupMax: 1500, Bytes: 8192, Eager: true,
 		Mark: func(inUse bool) error { return vfs.WriteDurably(m.core, markPath, []byte(strconv.FormatBool(inUse))) }, Marked: isMarked(disk),
 	}})
 	if err := m.startPlugin(ctx); err != nil {

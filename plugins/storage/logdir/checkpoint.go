@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -13,39 +14,44 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// While several logs write small write groups at the same time, they share one sync: each writes its segment, and a
-// copy to the journal, and only the journal is synced. A checkpoint syncs the segments, and then empties the journal.
-// After a crash, replay.go writes the entries to their segments again.
-//
-// An entry must never outlive the bytes that it copies, or it would bring back removed records. A store changes a log
-// only when the core has closed it, apart from deleting whole segments. So a log with entries is closed only after a
-// checkpoint. No append waits for the journal to have room: it syncs its own segment instead.
-
-// pause ends the intake of entries, and waits until all have their outcome. It returns the logs with entries, which do
-// not change until the journal accepts entries again.
-func (j *sharedJournal) pause() map[journaledLog]record.Offset {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.accepts = false
+// drainLocked sets a state in which the journal takes no entries, and waits until all have their outcome.
+func (j *sharedJournal) drainLocked(state journalState) {
+	j.state = state
 	for j.flush.waiting > 0 {
 		j.flush.done.Wait()
 	}
-	return j.logs
 }
 
-// begin starts a generation in a file whose header names it. A nil file ends the use of the journal.
-func (j *sharedJournal) begin(file vfs.File, g journal.Generation) {
+// pause ends the intake of entries. The halves do not change until the journal begins again.
+func (j *sharedJournal) pause() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.file = file
-	j.generation = g
-	j.accepts = file != nil
+	j.drainLocked(journalStopped)
+}
+
+// switchHalves directs new entries to the other half, unless the journal has failed.
+func (j *sharedJournal) switchHalves() error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.state != journalStopped {
+		j.drainLocked(journalSwitching)
+	}
+	if j.state == journalStopped {
+		return ErrFenced
+	}
+	j.active, j.other = j.other, j.active
+	j.beginLocked()
+	return nil
+}
+
+// beginLocked takes entries from the start of the active half on.
+func (j *sharedJournal) beginLocked() {
+	j.state = journalOpen
 	j.changed = time.Now()
 	j.flush = flushing{done: j.flush.done, size: journal.HeaderBytes, synced: journal.HeaderBytes}
-	clear(j.logs)
+	j.flush.done.Broadcast()
 }
 
 func newGeneration() (g journal.Generation) {
@@ -53,28 +59,47 @@ func newGeneration() (g journal.Generation) {
 	return g
 }
 
-// checkpoint syncs the segments with entries, and empties the journal. A failure fences the directory. The caller holds
-// fileMu.
-func (j *sharedJournal) checkpoint() error {
+// checkpoint removes the present entries, while the journal takes new ones. It spreads the syncs of the segments over a
+// number of steps. A failure fences the directory. The caller holds fileMu.
+func (j *sharedJournal) checkpoint(steps int) {
+	if j.isUnlinked() {
+		if j.close() == nil {
+			j.log.Error("the journal was deleted or replaced; no record is lost, and it will be created again", "file", j.path(journal.Name))
+		}
+		return
+	}
+	err := j.switchHalves()
+	if err == nil {
+		err = j.empty(j.other, steps)
+	}
+	if err != nil {
+		j.pause() // both halves stay for the replay
+	}
+}
+
+// empty syncs the segments with entries in a half that takes no new ones, and begins another generation there.
+func (j *sharedJournal) empty(h *journalHalf, steps int) error {
+	if len(h.logs) == 0 {
+		return nil
+	}
 	var syncs errgroup.Group
-	syncs.SetLimit(checkpointParallel)
-	for l, next := range j.pause() {
+	syncs.SetLimit(min(1+len(h.logs)/steps, checkpointParallel))
+	for l, next := range h.logs {
 		syncs.Go(func() error { return l.syncBelow(next) })
 	}
-	if err := errors.Join(syncs.Wait(), j.disk.fenceErr()); err != nil {
+	err := errors.Join(syncs.Wait(), j.disk.fenceErr())
+	if err != nil {
 		return err
 	}
 	failpoint.Hit("core.journal.checkpoint")
-	g, err := empty(j.file, j.disk.sync)
+	h.generation = newGeneration()
+	err = writeHeader(j.file, journal.HalfHeader(h.generation, j.halfBytes()), h.start, j.sync)
 	if err != nil {
 		return j.fence(err)
 	}
-	if j.isUnlinked() { // checked while it is paused, because remove closes the file
-		j.log.Error("the journal was deleted or replaced; no record is lost, and it will be created again", "file", j.path(journal.Name))
-		j.remove()
-	} else {
-		j.begin(j.file, g)
-	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	clear(h.logs)
 	return nil
 }
 
@@ -85,32 +110,29 @@ func (j *sharedJournal) isUnlinked() bool {
 	return err == nil && (named.Dev != open.Dev || named.Ino != open.Ino)
 }
 
-// empty durably starts another generation in a journal's file.
-func empty(file vfs.File, sync func(vfs.File) error) (journal.Generation, error) {
-	g := newGeneration()
-	size, err := file.Size()
-	if err != nil {
-		return g, err
-	}
-	half := journal.Header(g, int(size))[:journal.HeaderBytes/2]
-	for _, at := range []int64{0, journal.HeaderBytes / 2} { // a power loss tears at most one
-		if _, err := file.WriteAt(half, at); err != nil {
-			return g, err
+// writeHeader durably replaces a header. It syncs its two copies separately, so that a power loss tears at most one.
+func writeHeader(file vfs.File, header []byte, at int64, sync func(vfs.File) error) error {
+	for part := range slices.Chunk(header, len(header)/2) {
+		_, err := file.WriteAt(part, at)
+		if err == nil {
+			err = sync(file)
 		}
-		if err := sync(file); err != nil {
-			return g, err
+		if err != nil {
+			return err
 		}
+		at += int64(len(part))
 	}
-	return g, nil
+	return nil
 }
 
 // mustRetire reports whether a log has entries that a checkpoint can remove. In a fenced directory the replay does that,
 // before the store changes any log.
 func (j *sharedJournal) mustRetire(l journaledLog) bool {
 	j.mu.Lock()
-	_, has := j.logs[l]
+	_, inActive := j.active.logs[l]
+	_, inOther := j.other.logs[l]
 	j.mu.Unlock()
-	return has && j.disk.fenceErr() == nil
+	return (inActive || inOther) && j.disk.fenceErr() == nil
 }
 
 // retire removes the entries of a log, or fences the directory.
@@ -118,7 +140,7 @@ func (j *sharedJournal) retire(l journaledLog) {
 	j.fileMu.Lock()
 	defer j.fileMu.Unlock()
 	if j.mustRetire(l) {
-		_ = j.checkpoint()
+		j.checkpoint(1)
 	}
 }
 
@@ -149,15 +171,15 @@ func (j *sharedJournal) tend(asked bool) bool {
 	j.fileMu.Lock()
 	defer j.fileMu.Unlock()
 	j.mu.Lock()
-	used := len(j.logs) > 0
-	stopped := !j.accepts
+	used := len(j.active.logs) > 0
+	filling := j.state == journalFilling
 	j.mu.Unlock()
 	switch {
 	case j.disk.fenceErr() != nil:
 	case j.file == nil:
 		return !asked || j.replayer.isComplete() && j.create()
-	case stopped || used && !asked:
-		_ = j.checkpoint()
+	case filling || used && !asked:
+		j.checkpoint(checkpointSteps)
 	case !used && time.Since(j.changed) > journalIdle:
 		_ = j.close()
 	}
@@ -176,9 +198,11 @@ func (j *sharedJournal) create() bool {
 	if !j.disk.writesInPlace() || !j.opt.Permitted() { // elsewhere, overwriting can fail for lack of space
 		return false
 	}
-	g := newGeneration()
 	content := make([]byte, j.opt.Bytes)
-	copy(content, journal.Header(g, len(content)))
+	for _, h := range []*journalHalf{j.active, j.other} {
+		h.generation = newGeneration()
+		copy(content[h.start:], journal.HalfHeader(h.generation, j.halfBytes()))
+	}
 	err := vfs.WriteDurably(fs, path, content)
 	if err == nil {
 		j.marked = true // also after an error, whose outcome is unknown
@@ -193,7 +217,10 @@ func (j *sharedJournal) create() bool {
 		j.log.Warn("the journal was not created, so each partition syncs its own file; will retry", "err", err)
 		return false
 	}
-	j.begin(file, g)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.file = file
+	j.beginLocked()
 	return true
 }
 
@@ -202,23 +229,28 @@ func (j *sharedJournal) close() error {
 	if j.file == nil {
 		return nil
 	}
-	if len(j.pause()) > 0 {
-		if err := j.checkpoint(); err != nil {
+	j.pause()
+	for _, h := range []*journalHalf{j.other, j.active} {
+		err := j.empty(h, 1)
+		if err != nil {
 			return err
 		}
-		return j.close()
 	}
 	j.remove()
 	return nil
 }
 
-// remove closes the journal, and removes it unless a replay has left entries. If that fails, as on a full disk, the
+// remove closes a paused journal, and removes it unless a replay has left entries. If that fails, as on a full disk, the
 // next start repeats it.
 func (j *sharedJournal) remove() {
 	if j.file != nil {
 		_ = j.file.Close() // all of it is synced
 	}
-	j.begin(nil, journal.Generation{})
+	j.mu.Lock()
+	j.file = nil
+	j.active = newHalf(0)
+	j.other = newHalf(j.halfBytes())
+	j.mu.Unlock()
 	if !j.replayer.isComplete() {
 		return
 	}

@@ -2,6 +2,8 @@ package logdir
 
 import (
 	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // AheadIdle is how long a partition that is not written keeps what it holds ahead.
@@ -14,5 +16,20 @@ func (d *Dir) GiveIdleBack(now time.Time) { d.releaseIdleBlocks(now) }
 func (d *Dir) JournalAccepts() bool {
 	d.journal.mu.Lock()
 	defer d.journal.mu.Unlock()
-	return d.journal.accepts
+	return d.journal.state != journalStopped
+}
+
+// CheckpointWith runs a checkpoint that calls during among the syncs of its segments.
+func (d *Dir) CheckpointWith(during func()) {
+	d.journal.fileMu.Lock()
+	defer d.journal.fileMu.Unlock()
+	d.journal.active.logs[&syncHook{during}] = 0
+	d.journal.checkpoint(checkpointSteps)
+}
+
+type syncHook struct{ call func() }
+
+func (h *syncHook) syncBelow(record.Offset) error {
+	h.call()
+	return nil
 }

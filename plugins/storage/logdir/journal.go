@@ -20,8 +20,9 @@ import (
 )
 
 // While several logs write small write groups at the same time, they share one sync: each writes its segment, and a
-// copy to the journal, and only the journal is synced. A checkpoint syncs the segments, and then empties the journal.
-// After a crash, replay.go writes the entries to their segments again.
+// copy to the journal, and only the journal is synced. The journal has two halves. A checkpoint directs new entries to
+// the empty half, syncs the segments of the other one, and empties that. After a crash, replay.go
+// writes the entries to their segments again.
 //
 // An entry must never outlive the bytes that it copies, or it would bring back removed records. A store changes a log
 // only when the core has closed it, apart from deleting whole segments. So a log with entries is closed only after a
@@ -52,8 +53,11 @@ const (
 	checkpointAfter = 5 * time.Second
 	// journalIdle is the time without entries after which the file is removed, and the pause after a failure to create it.
 	journalIdle = time.Minute
-	// checkpointParallel is the number of segments that are synced at the same time. It leaves room for other syncs.
+	// checkpointParallel limits the segments that are synced at the same time. It leaves room for other syncs.
 	checkpointParallel = 16
+	// checkpointSteps is the number of syncs over which a checkpoint spreads its segments, unless a caller waits for it.
+	// Synced all at once, they would delay the journal's own sync.
+	checkpointSteps = 64
 	// gatherRounds limits how often a flush lets other appends run first.
 	gatherRounds = 4
 )
@@ -83,25 +87,49 @@ type sharedJournal struct {
 	opt      JournalOptions // zero: there is no journal
 	due      chan struct{}  // one slot; the journal is full, or needed and missing
 	fileMu   iolock.Mutex   // held while the file is created, emptied, replayed or removed
+	syncMu   iolock.Mutex   // held during a sync of the file
 
 	// Guarded by fileMu.
 	marked  bool      // see JournalOptions.Mark
 	changed time.Time // when the journal was last created or emptied
 
-	mu         sync.Mutex
-	file       vfs.File // nil: there is none; changed only with fileMu held, too
-	accepts    bool     // it takes entries; false during a checkpoint and after a failure
+	mu        sync.Mutex
+	file      vfs.File // nil: there is none; changed only with fileMu held, too
+	state     journalState
+	active    *journalHalf // takes the entries
+	other     *journalHalf // has entries only during a checkpoint, or after a failed one; changed only with fileMu held, too
+	contended time.Time
+	flush     flushing
+}
+
+// journalState says what happens to a new entry.
+type journalState uint8
+
+const (
+	journalStopped   journalState = iota // it is refused: there is no file, or the file is being closed or has failed
+	journalOpen                          // it is taken
+	journalFilling                       // it is taken if it fits, and a checkpoint is due
+	journalSwitching                     // it waits for the last flush of the active half
+)
+
+// journalHalf is one half of the file.
+type journalHalf struct {
+	start      int64
 	generation journal.Generation
 	logs       map[journaledLog]record.Offset // the end of the entries of each log that has some
-	contended  time.Time
-	flush      flushing
 }
+
+func newHalf(start int) *journalHalf {
+	return &journalHalf{start: int64(start), logs: make(map[journaledLog]record.Offset)}
+}
+
+func (j *sharedJournal) halfBytes() int { return j.opt.Bytes / 2 }
 
 // flushing writes many entries at once. The first append that finds no flush in progress does the next one for all.
 type flushing struct {
 	done           *sync.Cond
 	pending, spare []byte
-	size, synced   int // of the journal, with and without the entries that wait
+	size, synced   int // of the active half, with and without the entries that wait
 	waiting        int // number of appends that wait for a flush
 	running        bool
 	err            error // why no entry above synced will be durable
@@ -111,9 +139,11 @@ func newSharedJournal(disk journalDisk, o Options) *sharedJournal {
 	j := &sharedJournal{
 		disk: disk, fs: o.FS, log: o.Logger, opt: o.Journal, marked: o.Journal.Marked,
 		replayer: newReplayer(o.FS, o.Journal.Dir, o.Logger, disk.setFull),
-		due:      make(chan struct{}, 1), logs: make(map[journaledLog]record.Offset),
+		due:      make(chan struct{}, 1),
 	}
 	j.opt.Bytes = cmp.Or(j.opt.Bytes, journal.FileBytes)
+	j.active = newHalf(0)
+	j.other = newHalf(j.halfBytes())
 	j.flush.done = sync.NewCond(&j.mu)
 	return j
 }
@@ -148,7 +178,7 @@ func (j *sharedJournal) isWorthwhile() bool {
 	if j.file == nil {
 		j.wake()
 	}
-	return j.accepts
+	return j.state != journalStopped
 }
 
 func (j *sharedJournal) wake() {
@@ -163,15 +193,19 @@ func (j *sharedJournal) commit(l journaledLog, e *journal.Entry, next record.Off
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	f := &j.flush
-	if j.accepts && f.size+e.Size() > j.opt.Bytes {
-		j.accepts = false
+	for j.state == journalSwitching {
+		f.done.Wait()
+	}
+	room := j.halfBytes() - f.size - e.Size()
+	if j.state == journalOpen && room < j.halfBytes()/8 {
+		j.state = journalFilling
 		j.wake()
 	}
-	if !j.accepts {
+	if j.state == journalStopped || room < 0 {
 		return false, nil
 	}
-	j.logs[l] = next
-	f.pending = e.Append(f.pending, j.generation, f.synced)
+	j.active.logs[l] = next
+	f.pending = e.Append(f.pending, j.active.generation, f.synced)
 	f.size = f.size + e.Size()
 	f.waiting++
 	end := f.size
@@ -183,8 +217,8 @@ func (j *sharedJournal) commit(l journaledLog, e *journal.Entry, next record.Off
 		}
 	}
 	f.waiting--
-	if f.waiting == 0 && !j.accepts {
-		f.done.Broadcast() // for pause
+	if f.waiting == 0 {
+		f.done.Broadcast() // for drainLocked
 	}
 	if f.synced < end {
 		return true, f.err
@@ -207,13 +241,13 @@ func (j *sharedJournal) flushLocked() {
 	}
 	file := j.file
 	entries := f.pending
-	at := f.synced
+	at := j.active.start + int64(f.synced)
 	f.pending = f.spare[:0]
 	f.spare = nil
 	j.mu.Unlock()
-	_, err := file.WriteAt(entries, int64(at))
+	_, err := file.WriteAt(entries, at)
 	if err == nil {
-		err = j.disk.sync(file)
+		err = j.sync(file)
 	}
 	if err != nil {
 		err = j.fence(err)
@@ -226,9 +260,20 @@ func (j *sharedJournal) flushLocked() {
 	if err == nil {
 		f.synced += len(entries)
 	} else {
-		j.accepts = false
+		j.state = journalStopped
 	}
 	f.done.Broadcast()
+}
+
+// sync syncs the file for a flush or a checkpoint. These run one at a time, for the same reason as in Log.syncActive.
+func (j *sharedJournal) sync(file vfs.File) error {
+	j.syncMu.Lock()
+	defer j.syncMu.Unlock()
+	err := j.disk.sync(file)
+	if err != nil {
+		_ = j.fence(err) // the caller reports it
+	}
+	return err
 }
 
 func (j *sharedJournal) fence(cause error) error {

@@ -117,7 +117,7 @@ func (r *replayer) replay(marked bool, discard func(dir string, why error) bool)
 			return nil, err
 		}
 	}
-	if len(entries) == 0 { // a power loss may have torn the second half of the header, so the first must stay
+	if len(entries) == 0 { // a power loss may have torn the second copy of the header, so the first must stay
 		return nil, r.change(vfs.File.Sync)
 	}
 	return blocked, r.keepOnly(slices.DeleteFunc(entries, func(e journal.Entry) bool { return blocked[e.Dir] == nil }))
@@ -135,8 +135,7 @@ func (r *replayer) keepOnly(entries []journal.Entry) error {
 		return vfs.WriteDurably(r.fs, r.path(journal.Name), content)
 	}
 	return r.change(func(file vfs.File) error {
-		_, err := empty(file, vfs.File.Sync)
-		return err
+		return writeHeader(file, journal.Header(newGeneration(), journal.HeaderBytes), 0, vfs.File.Sync)
 	})
 }
 

@@ -29,10 +29,11 @@ import (
 
 // Formats of the directory. Joining a cluster changes it to FormatCluster, so that earlier versions, which know no
 // other brokers, refuse the directory. With the first user it becomes FormatUsers, alone or in a cluster, because earlier
-// versions would admit everybody. It is FormatJournal only while the journal may have records that the segments lack.
+// versions would admit everybody. Earlier versions have set FormatJournal while their journal was in use.
 // It becomes FormatRemovals for good before records leave the middle of a log, because earlier versions would show them.
 // It becomes FormatKafka for good before state is stored that only Kafka's clients cause, which earlier versions would lose.
-// Format7 is the same for the state that docs/backup-upgrade.md lists.
+// Format7 is the same for the state that docs/backup-upgrade.md lists. The directory also has it while the journal may
+// have records that the segments lack.
 const (
 	FormatAlone    = 1
 	FormatCluster  = 2
@@ -298,6 +299,9 @@ func (d *Dir) identify() error {
 	if format >= FormatRemovals {
 		d.lasting = format
 	}
+	if lasting, err := strconv.Atoi(props["lasting.format"]); err == nil {
+		d.lasting = lasting
+	}
 	if format == FormatCluster && d.ID == "" {
 		return fmt.Errorf("%s is damaged: it names no directory.id; restore it from a backup, or choose another data directory with --data", path)
 	}
@@ -357,10 +361,12 @@ func (d *Dir) writeIdentity(hasUsers bool) error {
 	if hasUsers {
 		format = FormatUsers
 	}
-	if d.lasting != 0 {
-		format, id = d.lasting, fmt.Sprintf("%susers=%t\njournal=%t\n", id, hasUsers, d.hasJournal)
-	} else if d.hasJournal {
-		format, id = FormatJournal, fmt.Sprintf("%susers=%t\n", id, hasUsers)
+	if d.hasJournal {
+		format = Format7
+		id += fmt.Sprintf("users=%t\njournal=true\nlasting.format=%d\n", hasUsers, d.lasting)
+	} else if d.lasting != 0 {
+		format = d.lasting
+		id += fmt.Sprintf("users=%t\njournal=false\n", hasUsers)
 	}
 	return d.WriteFile(propertiesName, fmt.Sprintf("format=%d\ncluster.id=%s\nbroker.id=%d\n%s", format, d.ClusterID, d.BrokerID, id))
 }
@@ -410,7 +416,7 @@ func (d *Dir) HasJournal() bool {
 	return d.hasJournal
 }
 
-// MarkJournal changes the format to FormatJournal, or back.
+// MarkJournal changes the format to Format7, or back.
 func (d *Dir) MarkJournal(inUse bool) error {
 	d.marking.Lock()
 	defer d.marking.Unlock()

@@ -113,11 +113,11 @@ func TestJournalRaisesTheFormatOnlyWhileItIsInUse(t *testing.T) {
 		format         string
 		users, journal bool
 	}{
-		{func(d *Dir) error { return d.MarkJournal(true) }, "format=4", false, true},
+		{func(d *Dir) error { return d.MarkJournal(true) }, "format=7", false, true},
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=1", false, false},
-		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.MarkUsers()) }, "format=4", true, true},
+		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.MarkUsers()) }, "format=7", true, true},
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=3", true, false},
-		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.Raise(FormatRemovals)) }, "format=5", true, true},
+		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.Raise(FormatRemovals)) }, "format=7", true, true},
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=5", true, false},
 		{func(d *Dir) error { return d.Raise(FormatKafka) }, "format=6", true, false},
 		{func(d *Dir) error { return d.Raise(FormatRemovals) }, "format=6", true, false},

@@ -37,7 +37,7 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 			SyncParallel: cfg.Storage.SyncParallel, OpenFiles: openFiles(cfg), Reserve: cfg.Storage.Reserve, Memory: cfg.Storage.Memory,
 			JournalMax: cfg.Storage.Journal, ObserveSync: s.writes.ObserveSync,
 			// While a cluster has brokers of a release, an operator must be able to return to it after a crash.
-			MayJournal: func() bool { return node == nil || !node.Joined() || !node.AllowsReleased() },
+			MayJournal: func() bool { return node == nil || !node.Joined() || node.ClusterState().Level >= broker.Level7 },
 			Waiting:    func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) },
 		},
 		Cleaner:   cleaner.New(s.log, cleanerLimits(cfg)),

@@ -31,7 +31,7 @@ func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 	var entries []journal.Entry
 	harness.Eventually(t, "the server is killed with entries in its journal", func() bool {
 		load := harness.StartLoad(t, s, "t", harness.LoadOptions{Name: fmt.Sprint(len(history.Acked), "."), Bytes: 50})
-		harness.Eventually(t, "the journal is in use", func() bool { return format() == "format=4" })
+		harness.Eventually(t, "the journal is in use", func() bool { return format() == "format=7" })
 		load.WaitMore(500)
 		s.Kill()
 		history.Add(load.End())
@@ -60,7 +60,7 @@ func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 	s.Restart()
 	history.Check(t, s, partitions)
 	load := harness.StartLoad(t, s, "t", harness.LoadOptions{Name: "last", Bytes: 50})
-	harness.Eventually(t, "the journal is in use again", func() bool { return format() == "format=4" })
+	harness.Eventually(t, "the journal is in use again", func() bool { return format() == "format=7" })
 	s.Term()
 	load.End()
 	if _, err := os.Stat(filepath.Join(logs, journal.Name)); !os.IsNotExist(err) || format() != "format=1" {
