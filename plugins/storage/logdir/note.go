@@ -56,8 +56,14 @@ func (n *notes) replay() {
 	n.next = -1
 }
 
-// noteEvery is the interval between notes. A written batch may be unknown to the plugin for that long.
-const noteEvery = time.Second
+const (
+	// noteEvery is the least interval between the notes of a log.
+	noteEvery = time.Second
+	// notePause separates the notes of two logs. The store writes three files for each, so a burst would delay records.
+	notePause = 30 * time.Millisecond
+	// notePausesMax limits the sum of these pauses in one pass over the logs.
+	notePausesMax = 3 * time.Second
+)
 
 // tick is the interval of the periodic work. It is short enough for the shortest useful sync interval.
 const tick = 50 * time.Millisecond
@@ -120,18 +126,31 @@ func (d *Dir) noteAll(ctx context.Context, logs []*Log) {
 		return
 	}
 	d.checkSpace(ctx, p)
+	logs = slices.DeleteFunc(slices.Clone(logs), func(l *Log) bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return !l.needsNoteLocked()
+	})
 	for _, l := range logs {
 		if !l.sendNotes(ctx, p) {
 			return
 		}
+		if backoff.Sleep(ctx, min(notePause, notePausesMax/time.Duration(len(logs)))) != nil {
+			return
+		}
 	}
+}
+
+func (l *Log) needsNoteLocked() bool {
+	awaitsCheckpoint := l.notes.next == l.durable.synced.next && l.durable.journal.next > l.durable.synced.next
+	return l.state == stateAttached && l.notes.pending && !l.notes.sending && !awaitsCheckpoint
 }
 
 // sendNotes sends a log's durable end and its new index entries to p. It returns false if p needs no further notes,
 // because it was replaced or ctx has ended.
 func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
 	l.mu.Lock()
-	if l.state != stateAttached || !l.notes.pending || l.notes.sending || l.notes.next == l.durable.synced.next && l.durable.journal.next > l.durable.synced.next {
+	if !l.needsNoteLocked() {
 		l.mu.Unlock()
 		return true
 	}
