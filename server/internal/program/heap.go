@@ -17,6 +17,8 @@ const (
 	heapTick  = time.Second
 	heapBurst = 64 << 20 // allocated since the last time: less is not worth a collection
 	heapCalm  = 4 << 20  // allocated in one tick: more means that the server is busy
+	heapIdle  = 1 << 20  // allocated in one tick: less causes few collections
+	heapRoom  = 32 << 20 // the most garbage that paceCollector adds
 )
 
 // trimHeap returns memory to the system when the server is calm after a burst, until ctx ends. Without it, the process keeps
@@ -42,6 +44,35 @@ func trimHeap(ctx context.Context) {
 		}
 		before = now
 	}
+}
+
+// paceCollector makes collections rarer while the server is busy with a small heap, until ctx ends. Each collection
+// delays records and empties the pools of buffers. GOGC replaces it.
+func paceCollector(ctx context.Context) {
+	if os.Getenv("GOGC") != "" {
+		return
+	}
+	samples := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	metrics.Read(samples)
+	present := gcPercent(0, 0)
+	for backoff.AwaitTick(ctx, heapTick) {
+		before := samples[0].Value.Uint64()
+		metrics.Read(samples)
+		wanted := gcPercent(samples[0].Value.Uint64()-before, samples[1].Value.Uint64())
+		if wanted != present {
+			debug.SetGCPercent(wanted)
+			present = wanted
+		}
+	}
+}
+
+// gcPercent returns the value of GOGC for the bytes that were allocated in one tick, and those in use.
+func gcPercent(allocated, live uint64) int {
+	const factorMax = 4
+	if allocated < heapIdle {
+		return 100
+	}
+	return 100 * int(min(1+heapRoom/(live+1), factorMax))
 }
 
 // limitHeap makes the collector keep the process near twice the budget of its clients, until ctx ends. By default, garbage

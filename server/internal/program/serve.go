@@ -83,6 +83,7 @@ func (p *program) handleSignals(s *server.Server) error {
 	ctx, stop := context.WithCancel(context.Background())
 	var task sync.WaitGroup
 	task.Go(func() { trimHeap(ctx) })
+	task.Go(func() { paceCollector(ctx) })
 	p.budget.Store(int64(p.cfg.Limits.Budget()))
 	task.Go(func() { limitHeap(ctx, &p.budget) })
 	defer task.Wait()
