@@ -136,10 +136,7 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 				w.blocks = l.preallocated.extend(w.pos+size, l.set.SegmentBytes)
 			}
 			if w.sync {
-				w.entry = l.entryLocked(g)
-			}
-			if w.sync && w.entry.Dir == "" && l.dir.writesInPlace() && (size <= fillBusyMax || !l.dir.isSyncing()) {
-				w.fill = l.preallocated.fill(size, w.pos+size, l.set.SegmentBytes)
+				l.chooseMethodLocked(&w, g)
 			}
 			l.mu.Unlock() // no defer, because a defer in a loop allocates
 			return w, nil

@@ -20,13 +20,23 @@
 // logdir.Dir.Attach gives the files to the next process, which scans and cuts nothing. If the outcome of a call is
 // unknown, the core kills the plugin and follows the same path.
 //
-// # Partitions share a sync
+// # How a write group becomes durable
 //
-// While logs compete for the disk, a small write group is written to its segment and to the journal, and only the
-// journal is synced (journal.go). A checkpoint syncs the segments and empties it: when it is full, after 5 s, and
-// before a log with entries is closed. So no entry outlives a truncation or deletion. At the start and after a fence,
-// replay.go writes the entries to their segments before the store sees a log. Stores and replication need no rule for
-// it. Likewise, peer/message.go sends the messages of many partitions with one write.
+// A plain sync of a segment writes about 12 KiB besides the records. So only a smaller write group is written twice
+// (method.go): to the journal while logs compete for the disk, and otherwise over filler. A larger one is written once,
+// with a plain sync. These syncs take turns, and a write group grows until its turn (turn.go). The rule looks only at
+// the size and at the disk, and nothing waits while the disk is idle.
+//
+// Two other ways to sync many segments were rejected. syncfs also waits for the data of other programs. Syncs through
+// io_submit only move processor time to the kernel's threads. Neither raises the rate.
+//
+// # The journal
+//
+// A write group is written to its segment and to the journal, and only the journal is synced (journal.go). A checkpoint
+// syncs the segments and empties one half of the journal, while the other half takes entries. That happens when a half
+// is full, after 5 s, and before a log with entries is closed. So no entry outlives a truncation or deletion. At the
+// start and after a fence, replay.go writes the entries to their segments before the store sees a log. Stores and
+// replication need no rule for it.
 //
 // # A write or sync fails
 //
@@ -38,7 +48,7 @@
 //
 //   - sharedJournal.fileMu, held during checkpoints and replays → Log.mu → sharedJournal.mu, busyLogs.mu, Dir.mu or Budget.mu
 //   - sharedJournal.fileMu → replayer.mu
-//   - activeUse.syncMu, held during a sync → only Dir.mu
+//   - activeUse.syncMu or sharedJournal.syncMu, held during a sync → only Dir.mu
 //   - in package stream: Dir.mu → Log.mu
 //
 // # Terms
@@ -48,5 +58,6 @@
 //   - fence: stop all writes to a log directory after a failed write or sync, until the store has recovered it
 //   - park: close the file of an idle log, to free its descriptor
 //   - filler: meaningless bytes beyond the end of a log, which later records overwrite; they make syncs faster
+//   - turn: the right of a log to close its next write group, which only a few logs have at a time
 //   - pinned file: a file of a store in memory: it exists only while a process has it open
 package logdir

@@ -375,3 +375,38 @@ func TestConcurrentLogsShareTheJournal(t *testing.T) {
 	}
 	writers.Wait()
 }
+
+func TestJournalTakesEntriesDuringACheckpoint(t *testing.T) {
+	b := journalBench(t, t.TempDir(), logdir.JournalOptions{Eager: true, Bytes: 1 << 16}, nil)
+	b.restartStore()
+	l := b.open(true, 1<<20)
+	eventually(t, "the journal has entries", func() bool {
+		mustAdd(t, l, "v")
+		return len(b.journalEntries()) > 0
+	})
+	b.end() // no other checkpoint
+	mustAdd(t, l, "older")
+	before := len(b.journalEntries())
+	b.dir.CheckpointWith(func() {
+		err := add(l, "newer")
+		if got := len(b.journalEntries()); err != nil || got != before+1 {
+			t.Errorf("%d entries after %d; %v", got, before, err)
+		}
+	})
+	if left := b.journalEntries(); len(left) != 1 || !bytes.Contains(left[0].Batches, []byte("newer")) {
+		t.Errorf("the checkpoint has left %+v", left)
+	}
+}
+
+func TestLargeGroupsAreWrittenOnce(t *testing.T) {
+	b := journalBench(t, t.TempDir(), logdir.JournalOptions{Eager: true}, nil)
+	b.restartStore()
+	l := b.open(true, 1<<20)
+	for range 5 {
+		mustAdd(t, l, strings.Repeat("v", 15_000))
+	}
+	writes := b.fs.Calls(faultfs.On(faultfs.Write, "*"+kafkalog.LogSuffix))
+	if len(writes) != 5 || len(b.journalEntries()) > 0 {
+		t.Errorf("%d writes to the segment, %d entries", len(writes), len(b.journalEntries()))
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -23,6 +24,7 @@ type activeUse struct {
 	pluginEnds int          // number of plugin processes in a row that ended while they opened this log
 
 	loweredAt record.Offset // the end of the log when its size limit was lowered on a full disk
+	turn      *time.Timer   // runs while the log has a turn; used only by its writer
 }
 
 func (l *Log) parked() bool {

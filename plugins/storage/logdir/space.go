@@ -23,20 +23,13 @@ const (
 
 // Filler is meaningless bytes beyond the end of a log. The core writes filler after small write groups that it syncs.
 // Later write groups overwrite the filler, so the file does not grow with each write group. The sync of a file that has
-// grown needs a commit of the file system's journal, and not only a write of the data. On ext4, filler shortens the
-// sync of 25 KiB from 0.30 ms to 0.19 ms.
+// grown needs a commit of the file system's journal, and not only a write of the data.
 //
 // If a core was killed, recovery removes its filler. Recovery accepts at most 1 MiB of filler, so fillMax must not be
 // larger.
 const (
 	fillBlock = 4 << 10 // size of a file system block; filler in the last block takes no extra space
 	fillMax   = 256 << 10
-	// fillGroupMax is the size of the largest write group with filler. For larger write groups, writing each place
-	// twice takes longer than the commit.
-	fillGroupMax = 64 << 10
-	// fillBusyMax replaces fillGroupMax while other logs are being synced. They share the commit, and need the disk's
-	// bandwidth.
-	fillBusyMax = 8 << 10
 )
 
 // preallocation tracks the space beyond the end of the active segment.
@@ -64,7 +57,7 @@ type preallocation struct {
 // segment so far, in whole blocks, so its cost is in proportion to the data. It never exceeds the segment's maximum
 // size. The first write group of a segment gets no filler, because many partitions are written only once.
 func (a *preallocation) fill(size, end, most int64) byteRange {
-	if size > fillGroupMax || size == end || end < a.length {
+	if size == end || end < a.length {
 		return byteRange{}
 	}
 	until := min(max(2*end/fillBlock*fillBlock, fillBlock), end+fillMax, most)

@@ -38,9 +38,6 @@ const writebackBytes = 4 << 20
 // sync makes f durable and then checks the canary. Options.SyncParallel limits concurrent syncs. The canary is needed
 // because fdatasync can return success although data is lost. This was measured after an abort of the file system's
 // journal.
-//
-// A single syncfs for many partitions was rejected. It is hardly faster, it also
-// waits for data of other programs, and its error names no file.
 func (d *Dir) sync(f vfs.File) error {
 	d.syncs.running <- struct{}{}
 	begin := time.Now()
@@ -228,17 +225,4 @@ type journaling struct {
 	dir    string         // see journal.Entry; empty: the log does not use the journal
 	anchor journal.Anchor // of the last batch; zero until the first append
 	next   record.Offset  // end of the records that are durable in the journal
-}
-
-// entryLocked returns the entry for a write group that must be durable, without a Dir if the log syncs the write group
-// itself.
-func (l *Log) entryLocked(g Group) journal.Entry {
-	own := &l.durable.journal
-	active := l.activeLocked()
-	fits := own.dir != "" && g.Size() <= l.dir.journal.opt.GroupMax
-	followsDurableBatch := active.size > 0 && own.anchor != (journal.Anchor{}) && l.durable.end() == g.Base
-	if !fits || !followsDurableBatch || !l.dir.journal.isWorthwhile() {
-		return journal.Entry{}
-	}
-	return journal.Entry{Dir: own.dir, Segment: active.base, Position: active.size, Anchor: own.anchor, Batches: g.Joined()}
 }

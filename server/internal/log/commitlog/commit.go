@@ -16,10 +16,10 @@ import (
 // outcome.
 func (p *Partition) commitAll() {
 	for {
-		job, g := p.queue.next()
+		job, bytes := p.queue.next()
 		switch job {
 		case jobWrite:
-			p.dispatch(g) // calls write at the leader, and forward elsewhere
+			p.dispatchOldest(bytes)
 		case jobFinish:
 			if p.inFlight.wait() {
 				return
@@ -34,6 +34,15 @@ func (p *Partition) commitAll() {
 			p.dispatch(nil)
 		}
 	}
+}
+
+// dispatchOldest writes or forwards the oldest write group. It stays open for more records until the disk has room.
+func (p *Partition) dispatchOldest(bytes int) {
+	if files, ok := p.inFlight.writableLog().(lent); ok {
+		files.AwaitTurn(bytes)
+		defer files.EndTurn()
+	}
+	p.dispatch(p.queue.dequeue())
 }
 
 // rollAged rolls the active segment if it is old enough. Only the writer may call it.

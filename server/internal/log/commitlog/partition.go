@@ -61,7 +61,7 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.disk.route = &p.route
 	p.cleaning = cleaning{cfg: cfg, disk: &p.disk}
 	p.removals = Removals{cfg: cfg, disk: &p.disk, stored: removal.Store{FS: o.Removals.FS, Path: o.Removals.File(name)}}
-	p.queue = writeQueue{cfg: cfg, route: &p.route, room: make(chan struct{}), work: sync.NewCond(&p.queue.mu)}
+	p.queue = writeQueue{cfg: cfg, route: &p.route, work: sync.NewCond(&p.queue.mu)}
 	p.inFlight = inFlight{cfg: cfg, route: &p.route, watermark: &p.watermark, queue: &p.queue, changed: sync.NewCond(&p.inFlight.mu)}
 	p.dedup = Deduplicator{
 		cfg: cfg, route: &p.route, watermark: &p.watermark, inFlight: &p.inFlight, closedBy: p.queue.closedBy,

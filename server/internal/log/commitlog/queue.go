@@ -38,7 +38,7 @@ type writeQueue struct {
 	spare     []*writeGroup  // write groups to use again; at most spareGroupsMax
 	requested [jobWrite]bool // by job
 	closed    *errcode.Error // why publishes are refused, or nil
-	room      chan struct{}  // closed and replaced whenever the writer takes a write group
+	room      chan struct{}  // closed when the writer takes a write group; nil: no publisher waits
 	work      *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
 }
 
@@ -147,6 +147,9 @@ func (q *writeQueue) offer(stop <-chan struct{}, completion Completion, bytes in
 		}
 		hasMemory := q.hasMemory(bytes)
 		added := hasMemory && addLocked()
+		if !added && q.room == nil {
+			q.room = make(chan struct{})
+		}
 		room := q.room
 		filled := q.filled
 		q.mu.Unlock()
@@ -238,34 +241,43 @@ func (q *writeQueue) request(j job) {
 	q.work.Signal()
 }
 
-// next waits for the writer's next job. With jobWrite, it returns the oldest write group. Requested jobs come first,
-// because under steady load there is always a write group.
-func (q *writeQueue) next() (job, *writeGroup) {
+// next waits for the writer's next job. With jobWrite, it returns the present size of the oldest write group. Requested
+// jobs come first, because under steady load there is always a write group.
+func (q *writeQueue) next() (_ job, bytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for {
 		for j := range jobWrite {
 			if q.requested[j] && (q.closed == nil || j == jobSendAgain) {
 				q.requested[j] = false
-				return j, nil
+				return j, 0
 			}
 		}
 		switch {
 		case len(q.full) > 0:
-			g := q.full[0]
-			q.full = append(q.full[:0], q.full[1:]...)
-			q.wakePublishersLocked()
-			return jobWrite, g
+			return jobWrite, q.full[0].size()
 		case q.pending != nil:
-			g := q.pending
-			q.pending = nil
-			q.wakePublishersLocked()
-			return jobWrite, g
+			return jobWrite, q.pending.size()
 		case q.closed != nil:
-			return jobFinish, nil
+			return jobFinish, 0
 		}
 		q.work.Wait()
 	}
+}
+
+// dequeue removes the oldest write group. It returns nil if all were refused meanwhile.
+func (q *writeQueue) dequeue() *writeGroup {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	g := q.pending
+	if len(q.full) > 0 {
+		g = q.full[0]
+		q.full = slices.Delete(q.full, 0, 1)
+	} else {
+		q.pending = nil
+	}
+	q.wakePublishersLocked()
+	return g
 }
 
 // reuse keeps g for a later write group, and frees its memory. The completion and each reader of its parts
@@ -308,8 +320,10 @@ func (q *writeQueue) refuseFenced() {
 }
 
 func (q *writeQueue) wakePublishersLocked() {
-	close(q.room)
-	q.room = make(chan struct{})
+	if q.room != nil {
+		close(q.room)
+		q.room = nil
+	}
 	q.filled = time.Time{}
 }
 

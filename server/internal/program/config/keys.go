@@ -114,7 +114,7 @@ func keys() []key {
 
 		{"storage.sync_parallel", 64, "", "Maximum number of partitions that are synced at the same time.",
 			count(func(c *Config) *int { return &c.Storage.SyncParallel }, 1, 1024)},
-		{"storage.journal", "64KiB", "", "Largest write that shares one sync with other partitions, through the file logs/journal. It is written twice, so choose less if the disk's bandwidth is the limit. 0: no journal. All values are equally durable.",
+		{"storage.journal", "12KiB", "", "Largest write that shares one sync with other partitions, through the file logs/journal. It is written twice. Above the default, that costs more bandwidth than a sync of its own. 0: no journal. All values are equally durable.",
 			size(func(c *Config) *int64 { return &c.Storage.Journal }, 0, 1<<20)},
 		{"storage.open_files", 0, "", "Maximum number of open segment files. Above it, files of idle partitions are closed. 0: what limits.connections leaves of the process's limit, but at most half of that limit.",
 			count(func(c *Config) *int { return &c.Storage.OpenFiles }, 0, 10_000_000)},
