@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -24,6 +25,7 @@ type Table struct {
 
 	mu         sync.RWMutex
 	byName     map[string]*Topic
+	dotted     map[string]string      // the names with dots, by address.Fold
 	byID       map[string]*topicState // also topics whose files are being deleted
 	deleting   map[*topicState]*Topic // only those
 	changeLog  changeLog
@@ -35,6 +37,7 @@ func newTable(stopping <-chan struct{}) *Table {
 	return &Table{
 		stopping:   stopping,
 		byName:     make(map[string]*Topic),
+		dotted:     make(map[string]string),
 		byID:       make(map[string]*topicState),
 		deleting:   make(map[*topicState]*Topic),
 		changeLog:  changeLog{changed: make(chan struct{})},
@@ -48,6 +51,9 @@ func (tt *Table) put(t *Topic) {
 	tt.mu.Lock()
 	before := tt.byName[name]
 	tt.byName[name] = t
+	if folded := address.Fold(name); folded != name && before == nil {
+		tt.dotted[folded] = name
+	}
 	tt.claims.replace(before, t)
 	tt.byID[t.Meta.ID] = t.state
 	tt.recordings.setLocked(name, t.Set)
@@ -69,6 +75,9 @@ func (tt *Table) remove(t *Topic) {
 	defer tt.mu.Unlock()
 	if tt.byName[t.Meta.Name] == t {
 		delete(tt.byName, t.Meta.Name)
+		if folded := address.Fold(t.Meta.Name); tt.dotted[folded] == t.Meta.Name { // its successor may be served already
+			delete(tt.dotted, folded)
+		}
 		tt.deleting[t.state] = t
 		tt.claims.replace(t, nil)
 		tt.recordings.setLocked(t.Meta.Name, setting.Topic{})
@@ -82,6 +91,7 @@ func (tt *Table) clear() map[string]*Topic {
 	defer tt.mu.Unlock()
 	all := tt.byName
 	tt.claims = claims{}
+	clear(tt.dotted)
 	tt.byName = make(map[string]*Topic)
 	tt.changeLog.addLocked("")
 	return all
@@ -109,6 +119,22 @@ func (tt *Table) Lookup(name []byte) *Topic {
 		return t
 	}
 	return nil
+}
+
+// LookupFolded is Lookup that also accepts the result of address.Fold for a name.
+func (tt *Table) LookupFolded(name string) *Topic {
+	if t := tt.Lookup([]byte(name)); t != nil {
+		return t
+	}
+	tt.mu.RLock()
+	dotted := tt.dotted[name]
+	tt.mu.RUnlock()
+	return tt.Lookup([]byte(dotted))
+}
+
+// Matching returns the topics of All whose names match a pattern, ordered by name. It does not visit the others.
+func (tt *Table) Matching(pattern string) []*Topic {
+	return slices.DeleteFunc(tt.overlapping(pattern), func(t *Topic) bool { return t.Set.Restoring || !address.Match(pattern, t.Meta.Name) })
 }
 
 // LookupStored is Lookup that also returns a topic that is being restored.

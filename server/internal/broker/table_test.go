@@ -28,3 +28,26 @@ func TestTableReportsARestoredTopicWhenItIsServed(t *testing.T) {
 		t.Error("only the id must find a topic that is being deleted")
 	}
 }
+
+func putTopic(table *Table, name string, set setting.Topic) *Topic {
+	t := &Topic{Meta: catalog.Topic{Name: name, ID: name}, Set: set, state: newTopicState(), altered: make(chan struct{})}
+	t.state.newest.Store(t)
+	table.put(t)
+	return t
+}
+
+func TestTableFindsServedTopicsByPatternAndFoldedName(t *testing.T) {
+	table := newTable(nil)
+	earlier := putTopic(table, "a_b.c", setting.Topic{})
+	later := putTopic(table, "a.b_c", setting.Topic{})
+	putTopic(table, "a.hidden", setting.Topic{Restoring: true})
+	if got := table.Matching("a.*"); len(got) != 1 || got[0] != later {
+		t.Errorf("a.* matches %v", got)
+	}
+	table.remove(earlier)
+	for name, want := range map[string]*Topic{"a_b_c": later, "a.b_c": later, "a_b.c": nil, "a_hidden": nil} {
+		if got := table.LookupFolded(name); got != want {
+			t.Errorf("%s finds %v", name, got)
+		}
+	}
+}

@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -126,15 +124,4 @@ func (env *environment) openLog(at group.Partition, topicID string) *commitlog.P
 // hasPartition reports whether a topic, which may be nil, has this id and this partition.
 func hasPartition(t *broker.Topic, topicID string, id partition.ID) bool {
 	return t != nil && t.Meta.ID == topicID && int32(id) < t.Meta.Partitions
-}
-
-// matchingTopics returns the served topics that match a pattern.
-func matchingTopics(b *broker.Broker, pattern string) []*broker.Topic {
-	if address.HasWildcard(pattern) {
-		return slices.DeleteFunc(b.Topics().All(), func(t *broker.Topic) bool { return !address.Match(pattern, t.Meta.Name) })
-	}
-	if t := b.Topics().Lookup([]byte(pattern)); t != nil {
-		return []*broker.Topic{t}
-	}
-	return nil
 }

@@ -131,7 +131,7 @@ func (lt *logTracker) endBefore(log *commitlog.Partition) (end record.Offset, ce
 // refreshMatching opens the partitions of the topics that match, so that "from now" can be resolved. Partitions that
 // are offline join the group later.
 func (lt *logTracker) refreshMatching(pattern string) {
-	for _, t := range matchingTopics(lt.broker, pattern) {
+	for _, t := range lt.broker.Topics().Matching(pattern) {
 		lt.refreshTopic(t) // "from now" is after everything that was acknowledged anywhere
 	}
 }

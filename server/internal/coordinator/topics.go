@@ -106,7 +106,7 @@ func (ts *topicSet) noteCreatedSinceLocked(r *QueueRequest) (found bool) {
 	for _, id := range r.Existing {
 		existing[id] = true
 	}
-	for _, t := range matchingTopics(ts.group.env.broker, r.Pattern) {
+	for _, t := range ts.group.env.broker.Topics().Matching(r.Pattern) {
 		if !existing[t.Meta.ID] && !ts.created[t.Meta.ID] {
 			ts.noteCreatedLocked(t.Meta.ID)
 			found = true

@@ -8,7 +8,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
@@ -86,15 +85,7 @@ func (s *Service) topicName(stream string) string {
 
 // StreamTopic returns the topic of a stream, or nil. It also accepts the topic's own name.
 func (s *Service) StreamTopic(stream string) *broker.Topic {
-	if t := s.opt.Broker.Topics().Lookup([]byte(stream)); t != nil || !strings.Contains(stream, "_") {
-		return t
-	}
-	for _, t := range s.opt.Broker.Topics().All() {
-		if address.Fold(t.Meta.Name) == stream {
-			return t
-		}
-	}
-	return nil
+	return s.opt.Broker.Topics().LookupFolded(stream)
 }
 
 // AuthorizeFound checks an action on the topic that was found for another name: a stream, or a subject that it records.

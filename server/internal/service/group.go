@@ -10,7 +10,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
@@ -97,10 +96,8 @@ func (c *Client) AuthorizeNewLetters(group, topic string) *errcode.Error {
 	}
 	box := deadletter.Box{Broker: c.broker, Topic: topic}
 	pattern, _, _ := strings.Cut(group, ":")
-	for _, t := range c.broker.Topics().All() {
-		if address.Match(pattern, t.Meta.Name) {
-			box.Sources = append(box.Sources, t.Meta.Name)
-		}
+	for _, t := range c.broker.Topics().Matching(pattern) {
+		box.Sources = append(box.Sources, t.Meta.Name)
 	}
 	if !box.ExpiresEarly() {
 		return nil

@@ -207,8 +207,8 @@ func (s *Subscription) matching() (found []*broker.Topic) {
 	if !wild {
 		return found
 	}
-	for _, t := range b.Topics().All() {
-		if name := []byte(t.Meta.Name); !t.IsRecording() && address.Match(s.name, name) && !address.IsLive(name, s.client.svc.opt.LiveSubjects) {
+	for _, t := range b.Topics().Matching(s.name) {
+		if !t.IsRecording() && !address.IsLive([]byte(t.Meta.Name), s.client.svc.opt.LiveSubjects) {
 			found = append(found, t)
 		}
 	}
