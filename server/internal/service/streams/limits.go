@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -27,8 +28,6 @@ const limitsShare = 5
 // keepLimits deletes what JetStream's limits say, and topics do not do by themselves: the messages beyond max_msgs. Of a
 // workqueue or interest stream, it also deletes the acknowledged messages and those beyond max_bytes.
 func (s *Service) keepLimits() {
-	tick := time.NewTicker(limitsEvery)
-	defer tick.Stop()
 	var limited []*broker.Topic
 	checked := make(map[string]string)    // what the limits depend on, by topic id
 	retryAt := make(map[string]time.Time) // after a failure or a long check, by topic id
@@ -57,9 +56,7 @@ func (s *Service) keepLimits() {
 				retryAt[t.Meta.ID] = time.Now().Add(limitsRetry)
 			}
 		}
-		select {
-		case <-tick.C:
-		case <-s.ctx.Done():
+		if !backoff.AwaitTick(s.ctx, limitsEvery) {
 			return
 		}
 	}
