@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -58,10 +57,11 @@ func (tt *Table) put(t *Topic) {
 	tt.byID[t.Meta.ID] = t.state
 	tt.recordings.setLocked(name, t.Set)
 	if before == nil || before.Set.Restoring && !t.Set.Restoring { // for clients it is created now
-		tt.changeLog.addLocked(name)
+		tt.changeLog.createdOrDeleted.add(name)
 	} else {
-		tt.changeLog.addLocked("")
+		tt.changeLog.altered.add(name)
 	}
+	tt.changeLog.reportLocked()
 	tt.mu.Unlock()
 	older := t.state.newest.Swap(t)
 	if older != t {
@@ -81,7 +81,8 @@ func (tt *Table) remove(t *Topic) {
 		tt.deleting[t.state] = t
 		tt.claims.replace(t, nil)
 		tt.recordings.setLocked(t.Meta.Name, setting.Topic{})
-		tt.changeLog.addLocked(t.Meta.Name)
+		tt.changeLog.createdOrDeleted.add(t.Meta.Name)
+		tt.changeLog.reportLocked()
 	}
 }
 
@@ -93,7 +94,7 @@ func (tt *Table) clear() map[string]*Topic {
 	tt.claims = claims{}
 	clear(tt.dotted)
 	tt.byName = make(map[string]*Topic)
-	tt.changeLog.addLocked("")
+	tt.changeLog.reportLocked()
 	return all
 }
 
@@ -191,15 +192,16 @@ func (tt *Table) withInternal() []*Topic {
 func (tt *Table) Changed(n uint64) (names []string, next uint64, changed <-chan struct{}, ok bool) {
 	tt.mu.RLock()
 	defer tt.mu.RUnlock()
-	next = tt.changeLog.count
-	changed = tt.changeLog.changed
-	if next-n > uint64(len(tt.changeLog.names)) {
-		return nil, next, changed, false
-	}
-	for ; n < next; n++ {
-		names = append(names, tt.changeLog.names[n%newsKept])
-	}
-	return names, next, changed, true
+	names, next, ok = tt.changeLog.createdOrDeleted.since(n)
+	return names, next, tt.changeLog.changed, ok
+}
+
+// Altered works like Changed for the topics that have a new version, or whose deletion has ended. The channel of Changed
+// also reports these.
+func (tt *Table) Altered(n uint64) (names []string, next uint64, ok bool) {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	return tt.changeLog.altered.since(n)
 }
 
 // OpenPartition returns a partition for the request of another broker, or nil if it is not open.
@@ -276,7 +278,8 @@ func (tt *Table) forget(t *Topic) {
 	delete(tt.deleting, t.state)
 	if tt.byID[t.Meta.ID] == t.state {
 		delete(tt.byID, t.Meta.ID)
-		tt.changeLog.addLocked("")
+		tt.changeLog.altered.add(t.Meta.Name)
+		tt.changeLog.reportLocked()
 	}
 }
 
@@ -305,31 +308,4 @@ func (tt *Table) CheckRestoring(name string) *errcode.Error {
 		return errRestoring(name)
 	}
 	return nil
-}
-
-// newsKept is the number of created and deleted topics whose names are kept.
-const newsKept = 1024
-
-// changeLog records changes of the served topics. Guarded by Table.mu, except version.
-type changeLog struct {
-	version atomic.Uint64 // counts all changes
-	changed chan struct{} // closed and replaced by each change
-	names   []string      // names of the last created and deleted topics, as a ring buffer
-	count   uint64        // number of all names so far
-}
-
-// addLocked records a change. name is the topic that was added or removed; it is empty if the set of topics is the
-// same.
-func (n *changeLog) addLocked(name string) {
-	if name != "" && !isInternal(name) {
-		if len(n.names) < newsKept {
-			n.names = append(n.names, name)
-		} else {
-			n.names[n.count%newsKept] = name
-		}
-		n.count++
-	}
-	n.version.Add(1)
-	close(n.changed)
-	n.changed = make(chan struct{})
 }

@@ -51,3 +51,20 @@ func TestTableFindsServedTopicsByPatternAndFoldedName(t *testing.T) {
 		}
 	}
 }
+
+func TestTableReportsAnAlterationBesideACreation(t *testing.T) {
+	table := newTable(nil)
+	grown := putTopic(table, "grown", setting.Topic{})
+	table.put(grown)
+	putTopic(table, "new", setting.Topic{})
+	names, seen, ok := table.Altered(0)
+	if !ok || len(names) != 1 || names[0] != "grown" {
+		t.Errorf("altered: %v, %t", names, ok)
+	}
+	for range newsKept + 1 {
+		table.put(grown)
+	}
+	if _, _, ok := table.Altered(seen); ok {
+		t.Error("overwritten names are not reported")
+	}
+}

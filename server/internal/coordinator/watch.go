@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -11,6 +12,9 @@ type topicWatcher struct {
 	env     *environment
 	groups  *registry
 	missing map[topicRef]bool // topics with positions that may be deleted
+
+	// The arguments for the next calls of Changed and Altered of broker.Table.
+	changes, alterations uint64
 }
 
 // topicRef identifies a topic that may be deleted.
@@ -27,6 +31,8 @@ const (
 // topics that were deleted before the groups were loaded.
 func (w *topicWatcher) run() {
 	_, seen, changed, _ := w.env.broker.Topics().Changed(0)
+	w.changes = seen
+	_, w.alterations, _ = w.env.broker.Topics().Altered(0)
 	w.findMissing(nil)
 	concerned := w.groups.all()
 	for {
@@ -47,20 +53,34 @@ func (w *topicWatcher) run() {
 		case <-w.env.ctx.Done():
 			return
 		}
-		var names []string
-		var ok bool
-		names, seen, changed, ok = w.env.broker.Topics().Changed(seen)
-		concerned = w.concernedBy(names)
-		for _, g := range concerned {
-			g.topicsChanged(names, !ok || len(names) == 0)
-		}
-		if !ok || len(names) > 0 {
-			w.findMissing(names)
-		}
+		concerned, changed = w.passChangesOn()
 		if fault != nil { // orphans of earlier changes remain
 			concerned = w.groups.all()
 		}
 	}
+}
+
+// passChangesOn reports the new changes to the groups that they concern. It returns these, and a channel that the next
+// change closes.
+func (w *topicWatcher) passChangesOn() (concerned []*Group, _ <-chan struct{}) {
+	topics := w.env.broker.Topics()
+	names, changes, changed, hasNames := topics.Changed(w.changes)
+	altered, alterations, hasAltered := topics.Altered(w.alterations)
+	w.changes = changes
+	w.alterations = alterations
+	isComplete := hasNames && hasAltered
+	if isComplete {
+		concerned = w.groups.concernedBy(slices.Concat(names, altered)...)
+	} else {
+		concerned = w.groups.all()
+	}
+	for _, g := range concerned {
+		g.topicsChanged(names, !isComplete || len(altered) > 0)
+	}
+	if !hasNames || len(names) > 0 {
+		w.findMissing(names)
+	}
+	return concerned, changed
 }
 
 // concernedBy returns the groups that a change of these topics may concern. Without names, any topic may have changed.

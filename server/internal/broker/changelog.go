@@ -1,0 +1,52 @@
+package broker
+
+import (
+	"sync/atomic"
+)
+
+// changeLog records changes of the served topics. Guarded by Table.mu, except version.
+type changeLog struct {
+	version atomic.Uint64 // counts all changes
+	changed chan struct{} // closed and replaced by each change
+
+	createdOrDeleted, altered nameRing
+}
+
+// reportLocked is called after each change.
+func (c *changeLog) reportLocked() {
+	c.version.Add(1)
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
+// newsKept is the number of names in a nameRing.
+const newsKept = 1024
+
+// nameRing keeps the names of the topics that have changed last, without the broker's own.
+type nameRing struct {
+	names []string
+	count uint64 // number of all names so far
+}
+
+func (r *nameRing) add(name string) {
+	if isInternal(name) {
+		return
+	}
+	if len(r.names) < newsKept {
+		r.names = append(r.names, name)
+	} else {
+		r.names[r.count%newsKept] = name
+	}
+	r.count++
+}
+
+// since returns the names after the first n, and the next n. It returns false if some were overwritten.
+func (r *nameRing) since(n uint64) (names []string, next uint64, ok bool) {
+	if r.count-n > uint64(len(r.names)) {
+		return nil, r.count, false
+	}
+	for ; n < r.count; n++ {
+		names = append(names, r.names[n%newsKept])
+	}
+	return names, r.count, true
+}
