@@ -12,6 +12,7 @@ package group
 
 import (
 	"errors"
+	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -210,6 +211,9 @@ func (g *Group) Stored(p Partition) StoredPosition {
 	at := g.positions[p]
 	return StoredPosition{Position{p, at.next}, at.topicID, at.skipped, at.note}
 }
+
+// Partitions returns the partitions with a position, in any order.
+func (g *Group) Partitions() iter.Seq[Partition] { return maps.Keys(g.positions) }
 
 // Positions returns all positions, ordered by topic and partition.
 func (g *Group) Positions() []StoredPosition {

@@ -26,6 +26,7 @@ type classicMembers struct {
 
 // classicLocked returns the members with Kafka's classic protocol, and adds that kind to the group if necessary.
 func (g *Group) classicLocked() *classicMembers {
+	g.registry.joined.add(g)
 	for _, kind := range g.kinds {
 		if k, ok := kind.(*classicMembers); ok {
 			return k

@@ -64,7 +64,7 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 	if err != nil {
 		return metadataFailed(meta.Name, "deleted", err)
 	}
-	g.unregister(g)
+	g.registry.remove(g)
 	g.env.log.Info("consumer group is deleted", "group", meta.Name)
 	return nil
 }

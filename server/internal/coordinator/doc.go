@@ -10,7 +10,7 @@
 //	 ├── loader            reads the groups at the beginning of the term
 //	 ├── topicWatcher      passes changes of topics on
 //	 ├── checkpointer      copies positions to the metadata store
-//	 └── registry          creates groups, and finds them by name, topic or filter (index.go)
+//	 └── registry          creates groups, and finds them by name, topic or filter (index.go, topicindex.go)
 //	      └── Group
 //	           ├── groupCore      lock, settings, state machine, timer
 //	           ├── positionSet    pending commits, and corrections after lost records

@@ -24,8 +24,8 @@ type Group struct {
 	sender    *sender     // nil: members share partitions, and none was a queue subscription
 	kinds     memberKinds // native, and each other kind that has used the group
 
-	admin      iolock.Mutex // held during changes of the metadata, without mu
-	unregister func(*Group) // removes a deleted group from its registry
+	admin    iolock.Mutex // held during changes of the metadata, without mu
+	registry *registry
 }
 
 // groupCore is what all parts of a group need: its lock, identity, settings, state machine and timer.
@@ -50,6 +50,7 @@ type groupEffects interface {
 	runLocked(effects []group.Effect)
 	entryLocked(positions []group.Position, members bool) entry.Entry
 	snapshotLocked(done func(*errcode.Error))
+	markUnindexedLocked()
 	tick()
 }
 
@@ -61,7 +62,7 @@ func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
 	if meta.Consumer != nil {
 		r.env.keepFailed(meta.Name, &set)
 	}
-	g := &Group{unregister: r.remove}
+	g := &Group{registry: r}
 	g.groupCore = groupCore{env: r.env, effects: g, meta: meta, set: set, share: set.Share, state: group.New(), idleFrom: time.Now()}
 	g.positions = positionSet{group: &g.groupCore}
 	g.topics = topicSet{group: &g.groupCore, positions: &g.positions}

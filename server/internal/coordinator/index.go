@@ -14,6 +14,7 @@ type groupIndex struct {
 	sorted      []*Group                // all, by name
 	streams     map[string]*streamIndex // the consumers, by topic
 	unbound     groupSet                // all others: they may read any topic
+	used        topicIndex              // of unbound
 	withLetters groupSet                // those with a topic for dead letters
 	stored      int                     // how many are not volatile
 }
@@ -51,6 +52,7 @@ func (x *groupIndex) add(g *Group) {
 	topic, ok := streamOf(g)
 	if !ok {
 		put(&x.unbound, g, true)
+		g.markUnindexedLocked()
 		return
 	}
 	if x.streams[topic] == nil {
@@ -68,6 +70,7 @@ func (x *groupIndex) remove(g *Group) {
 	}
 	delete(x.withLetters, g)
 	delete(x.unbound, g)
+	x.used.set(g, nil)
 	if topic, ok := streamOf(g); ok {
 		x.streams[topic].remove(g)
 		if len(x.streams[topic].patterns) == 0 {
@@ -146,15 +149,19 @@ func (r *registry) concernedBy(topics ...string) []*Group {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	found := make(groupSet)
-	for g := range r.index.withLetters {
-		if !r.index.unbound[g] {
+	maps.Copy(found, r.index.withLetters)
+	for g := range r.unindexed.all {
+		if !r.index.unbound[g] { // it was removed
+			r.unindexed.remove(g)
+		} else if !r.indexTopicsLocked(g) {
 			found[g] = true
 		}
 	}
 	for _, topic := range topics {
 		r.index.streams[topic].collect(nil, found)
+		r.index.used.groups.collect(topic, found)
 	}
-	return slices.AppendSeq(slices.Collect(maps.Keys(found)), maps.Keys(r.index.unbound))
+	return slices.Collect(maps.Keys(found))
 }
 
 // countConsumers returns the number of a topic's consumers. It is not exact if some may be orphans.

@@ -49,6 +49,7 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	if err := g.admitLocked("join again"); err != nil {
 		return nil, 0, err
 	}
+	g.registry.joined.add(g)
 	if err := from.Refusal(g.isQueueLocked()); err != nil { // Expel may have passed the group just now
 		return nil, 0, err
 	}

@@ -129,12 +129,15 @@ func (g *Group) excludesLocked(kind memberKind) bool {
 // Expel ends the memberships of clients that have lost the permission since their Join. Kafka's members outlive their
 // connections, so refused decides about them by their user.
 func (c *Coordinator) Expel(refused func(user, group string, isQueue bool) bool) {
-	for _, g := range c.groups.all() {
+	for g := range c.groups.joined.all {
 		g.mu.Lock()
 		if c.Runs() {
 			isQueue := g.isQueueLocked()
 			isRefused := func(user string) bool { return refused(user, g.meta.Name, isQueue) }
 			g.kinds.endLocked(ending{cause: rightsChanged, isQueue: isQueue, refused: isRefused})
+		}
+		if g.kinds.statusLocked().total == 0 {
+			c.groups.joined.remove(g)
 		}
 		g.mu.Unlock()
 	}

@@ -50,6 +50,7 @@ func (n *nativeMembers) addLocked(id string, m Member, s *session, patterns []st
 	put(&n.members, id, m)
 	put(&n.sessions, id, s)
 	put(&n.topics.patterns, id, patterns)
+	n.group.effects.markUnindexedLocked()
 }
 
 func (n *nativeMembers) removeLocked(id string) {

@@ -21,9 +21,11 @@ import (
 
 // registry has the groups of a coordinator, and creates new ones. It is safe for concurrent use.
 type registry struct {
-	env      *environment
-	unserved atomic.Bool  // a stored group is missing in byName
-	creating atomic.Int32 // creations in progress
+	env       *environment
+	unserved  atomic.Bool  // a stored group is missing in byName
+	creating  atomic.Int32 // creations in progress
+	joined    groupMarks   // may have members that Expel checks
+	unindexed groupMarks   // unbound groups that may use other topics than index.used has for them
 
 	mu     sync.Mutex
 	byName map[string]*Group
@@ -231,6 +233,7 @@ func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, c
 	for name, g := range r.byName { // of an earlier attempt
 		g.stopTimer()
 		delete(r.byName, name)
+		r.joined.remove(g)
 	}
 	r.index = groupIndex{}
 	for _, meta := range all {
@@ -273,5 +276,7 @@ func (r *registry) remove(g *Group) {
 		delete(r.byName, g.meta.Name)
 		r.index.remove(g)
 	}
+	r.joined.remove(g)
+	r.unindexed.remove(g)
 	r.env.changes.Add(1)
 }
