@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -69,25 +70,38 @@ func (cp *checkpointer) checkpoint(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		copies := make([]*catalog.Checkpoint, len(groups))
-		for i, g := range groups {
-			g.mu.Lock()
-			copies[i] = &catalog.Checkpoint{GroupID: g.meta.ID, Positions: g.positions.checkpointLocked(), Parts: g.positions.checkpointParts}
-			g.positions.changed = len(g.positions.commits) > 0
-			g.mu.Unlock()
-		}
-		err = catalog.SaveCheckpoints(ctx, store, copies...)
-		for i, g := range groups {
-			g.mu.Lock()
-			g.positions.checkpointParts = copies[i].Parts
-			g.positions.changed = g.positions.changed || err != nil
-			g.mu.Unlock()
-		}
-		if err != nil {
+		if err := saveCheckpoints(ctx, store, groups); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// saveCheckpoints copies the positions of some groups. It removes the copies of those that were deleted meanwhile.
+func saveCheckpoints(ctx context.Context, store metadata.Store, groups []*Group) error {
+	copies := make([]*catalog.Checkpoint, len(groups))
+	for i, g := range groups {
+		g.mu.Lock()
+		copies[i] = &catalog.Checkpoint{GroupID: g.meta.ID, Positions: g.positions.checkpointLocked(), Parts: g.positions.checkpointParts}
+		g.positions.changed = len(g.positions.commits) > 0
+		g.mu.Unlock()
+	}
+	err := catalog.SaveCheckpoints(ctx, store, copies...)
+	var obsolete []*catalog.Checkpoint
+	for i, g := range groups {
+		g.mu.Lock()
+		g.positions.checkpointParts = copies[i].Parts
+		g.positions.changed = g.positions.changed || err != nil
+		if g.deleted {
+			obsolete = append(obsolete, &catalog.Checkpoint{GroupID: g.meta.ID, Parts: copies[i].Parts})
+			g.positions.changed = true // the deletion may still fail
+		}
+		g.mu.Unlock()
+	}
+	if err != nil {
+		return err
+	}
+	return catalog.SaveCheckpoints(ctx, store, obsolete...)
 }
 
 func (g *Group) hasChanged() bool {
