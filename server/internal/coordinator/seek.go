@@ -202,8 +202,7 @@ func (c *Coordinator) Positions(ctx context.Context, name, topic string) (answer
 // PositionsToCopy works like CorrectedPositions, but fails if a position cannot be compared with its log. The group that
 // gets the positions does not compare them again.
 func (c *Coordinator) PositionsToCopy(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
-	all, fault := c.CorrectedPositions(ctx, name)
-	if fault != nil {
+	if _, fault := c.CorrectedPositions(ctx, name); fault != nil { // opens the logs
 		return nil, fault
 	}
 	g, fault := c.groups.find(ctx, name)
@@ -212,6 +211,7 @@ func (c *Coordinator) PositionsToCopy(ctx context.Context, name string) ([]group
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	all := g.withoutPendingAcksLocked(g.correctedLocked()) // as of the same moment as restored
 	for i, p := range all {
 		exists := hasPartition(c.env.broker.Topics().Lookup([]byte(p.Topic)), p.TopicID, p.ID)
 		if !exists || !g.positions.restored[p.Partition] {
