@@ -59,6 +59,7 @@ func startOn(b *testing.B, store string) []*harness.Server {
 }
 
 func measureChanges(b *testing.B, servers []*harness.Server, kind items) {
+	defer logWarningsAfterFailure(b, servers)
 	cost := func(change func(int), from, to int) float64 {
 		before := processorTimeWithPlugins(b, servers)
 		for i := from; i < to; i++ {
@@ -77,6 +78,19 @@ func measureChanges(b *testing.B, servers []*harness.Server, kind items) {
 	report("create", first, cost(kind.create, few, all))
 	rest := cost(kind.remove, few, all)
 	report("delete", cost(kind.remove, 0, few), rest)
+}
+
+func logWarningsAfterFailure(b *testing.B, servers []*harness.Server) {
+	if !b.Failed() {
+		return
+	}
+	for _, s := range servers {
+		for line := range strings.Lines(s.Stderr()) {
+			if !strings.Contains(line, "INFO") {
+				b.Log(line)
+			}
+		}
+	}
 }
 
 func processorTimeWithPlugins(b *testing.B, servers []*harness.Server) float64 {
