@@ -148,6 +148,7 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 	if g.deleted {
 		return g.errDeleted("try again")
 	}
+	g.markUnindexedLocked() // before the topics are read
 	var state entry.State
 	state.Apply(e)
 	var positions []group.StoredPosition

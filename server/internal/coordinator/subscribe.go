@@ -106,6 +106,7 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	if err := g.admitLocked("subscribe again"); err != nil {
 		return nil, err
 	}
+	g.markUnindexedLocked() // before the topics are read
 	created := g.topics.noteCreatedSinceLocked(r)
 	if g.sender == nil {
 		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)

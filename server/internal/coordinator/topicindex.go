@@ -38,9 +38,11 @@ func (g *Group) markUnindexedLocked() {
 // indexedTopicsMax limits the topics of an indexed group. With more, a visit at each change is cheaper than the index.
 const indexedTopicsMax = 16
 
-// indexTopicsLocked indexes a marked group, which it locks. It returns false if the group has too many topics, and stays marked.
+// indexTopicsLocked indexes a marked group. It returns false and keeps the mark if the group is busy or has too many topics.
 func (r *registry) indexTopicsLocked(g *Group) bool {
-	g.mu.Lock()
+	if !g.mu.TryLock() { // all lookups would wait
+		return false
+	}
 	defer g.mu.Unlock()
 	used := make(map[string]bool)
 	for at := range g.state.Partitions() {
