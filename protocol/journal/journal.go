@@ -136,7 +136,7 @@ func checksum(entry []byte) uint32 {
 var ErrDamaged = errors.New("the journal is damaged")
 
 // Parse returns the entries of a journal, those of each segment in their order. They point into file. With ErrDamaged it
-// returns all valid ones.
+// returns all valid ones, unless the first header is lost.
 func Parse(file []byte) ([]Entry, error) {
 	h, err := parseHeader(file)
 	if err != nil {
@@ -157,6 +157,15 @@ func Parse(file []byte) ([]Entry, error) {
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Position, b.Position))
 	})
 	return entries, cmp.Or(firstErr, err)
+}
+
+// MendedHeader returns the first header of a journal, with the copy that counts in place of both.
+func MendedHeader(file []byte) ([]byte, error) {
+	h, err := parseHeader(file)
+	if err != nil {
+		return nil, err
+	}
+	return header(h.version, Generation(h.generation), h.size), nil
 }
 
 type parsedHeader struct {

@@ -101,3 +101,14 @@ func TestParseJoinsBothHalvesInOrder(t *testing.T) {
 		t.Errorf("after a replay: %+v, %v", got, err)
 	}
 }
+
+func TestMendedHeaderRestoresEitherCopy(t *testing.T) {
+	whole := HalfHeader(generation, 200)
+	for at := range whole {
+		torn := slices.Clone(whole)
+		torn[at]++
+		if got, err := MendedHeader(torn); err != nil || !slices.Equal(got, whole) {
+			t.Fatalf("byte %d: %x, %v", at, got, err)
+		}
+	}
+}

@@ -105,7 +105,10 @@ func (d *logDir) checkJournal() error {
 	} else if err != nil {
 		return err
 	}
-	entries, _ := journal.Parse(content) // the server reports damage; a running one seems to cause some
+	entries, err := journal.Parse(content)
+	if err != nil && !errors.Is(err, journal.ErrDamaged) { // the server reports damage; a running one seems to cause some
+		return fmt.Errorf("read %s: %w", path, err)
+	}
 	for _, e := range entries {
 		if e.Dir != filepath.Base(d.path) || e.Segment < d.segments[0].base {
 			continue

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // drainLocked sets a state in which the journal takes no entries, and waits until all have their outcome.
@@ -59,9 +61,9 @@ func newGeneration() (g journal.Generation) {
 	return g
 }
 
-// checkpoint removes the present entries, while the journal takes new ones. It spreads the syncs of the segments over a
-// number of steps. A failure fences the directory. The caller holds fileMu.
-func (j *sharedJournal) checkpoint(steps int) {
+// checkpoint removes the present entries, while the journal takes new ones. A failure fences the directory.
+// The caller holds fileMu.
+func (j *sharedJournal) checkpoint() {
 	if j.isUnlinked() {
 		if j.close() == nil {
 			j.log.Error("the journal was deleted or replaced; no record is lost, and it will be created again", "file", j.path(journal.Name))
@@ -70,7 +72,7 @@ func (j *sharedJournal) checkpoint(steps int) {
 	}
 	err := j.switchHalves()
 	if err == nil {
-		err = j.empty(j.other, steps)
+		err = j.empty(j.other)
 	}
 	if err != nil {
 		j.pause() // both halves stay for the replay
@@ -78,16 +80,11 @@ func (j *sharedJournal) checkpoint(steps int) {
 }
 
 // empty syncs the segments with entries in a half that takes no new ones, and begins another generation there.
-func (j *sharedJournal) empty(h *journalHalf, steps int) error {
+func (j *sharedJournal) empty(h *journalHalf) error {
 	if len(h.logs) == 0 {
 		return nil
 	}
-	var syncs errgroup.Group
-	syncs.SetLimit(min(1+len(h.logs)/steps, checkpointParallel))
-	for l, next := range h.logs {
-		syncs.Go(func() error { return l.syncBelow(next) })
-	}
-	err := errors.Join(syncs.Wait(), j.disk.fenceErr())
+	err := errors.Join(j.syncSegments(h.logs), j.disk.fenceErr())
 	if err != nil {
 		return err
 	}
@@ -100,6 +97,28 @@ func (j *sharedJournal) empty(h *journalHalf, steps int) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	clear(h.logs)
+	return nil
+}
+
+// syncSegments syncs logs up to the end of their entries, a few at a time unless a caller waits.
+func (j *sharedJournal) syncSegments(ends map[journaledLog]record.Offset) error {
+	rest := slices.Collect(maps.Keys(ends))
+	for len(rest) > 0 {
+		step := rest
+		if j.waiters.Load() == 0 {
+			step = rest[:min(1+len(ends)/checkpointSteps, len(rest))]
+		}
+		rest = rest[len(step):]
+		var syncs errgroup.Group
+		syncs.SetLimit(checkpointParallel)
+		for _, l := range step {
+			syncs.Go(func() error { return l.syncBelow(ends[l]) })
+		}
+		err := syncs.Wait()
+		if err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -137,10 +156,12 @@ func (j *sharedJournal) mustRetire(l journaledLog) bool {
 
 // retire removes the entries of a log, or fences the directory.
 func (j *sharedJournal) retire(l journaledLog) {
+	j.waiters.Add(1)
+	defer j.waiters.Add(-1)
 	j.fileMu.Lock()
 	defer j.fileMu.Unlock()
 	if j.mustRetire(l) {
-		j.checkpoint(1)
+		j.checkpoint()
 	}
 }
 
@@ -179,7 +200,7 @@ func (j *sharedJournal) tend(asked bool) bool {
 	case j.file == nil:
 		return !asked || j.replayer.isComplete() && j.create()
 	case filling || used && !asked:
-		j.checkpoint(checkpointSteps)
+		j.checkpoint()
 	case !used && time.Since(j.changed) > journalIdle:
 		_ = j.close()
 	}
@@ -231,7 +252,7 @@ func (j *sharedJournal) close() error {
 	}
 	j.pause()
 	for _, h := range []*journalHalf{j.other, j.active} {
-		err := j.empty(h, 1)
+		err := j.empty(h)
 		if err != nil {
 			return err
 		}
@@ -264,6 +285,8 @@ func (j *sharedJournal) remove() {
 
 // stop closes the journal at the end of the process.
 func (j *sharedJournal) stop() {
+	j.waiters.Add(1)
+	defer j.waiters.Add(-1)
 	j.fileMu.Lock()
 	defer j.fileMu.Unlock()
 	if j.close() != nil {

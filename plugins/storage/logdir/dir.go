@@ -362,11 +362,12 @@ func (d *Dir) setFull(cause error) {
 }
 
 // checkSpace asks p whether a full disk has space again, and if so, lets the directory accept records.
-func (d *Dir) checkSpace(ctx context.Context, p *Plugin) {
+func (d *Dir) checkSpace(ctx context.Context) {
 	d.mu.Lock()
 	full := d.full
+	p := d.plugin
 	d.mu.Unlock()
-	if full == nil {
+	if full == nil || p == nil {
 		return
 	}
 	for _, l := range d.all() {

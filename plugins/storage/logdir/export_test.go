@@ -24,7 +24,7 @@ func (d *Dir) CheckpointWith(during func()) {
 	d.journal.fileMu.Lock()
 	defer d.journal.fileMu.Unlock()
 	d.journal.active.logs[&syncHook{during}] = 0
-	d.journal.checkpoint(checkpointSteps)
+	d.journal.checkpoint()
 }
 
 type syncHook struct{ call func() }

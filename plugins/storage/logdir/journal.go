@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -55,7 +56,7 @@ const (
 	journalIdle = time.Minute
 	// checkpointParallel limits the segments that are synced at the same time. It leaves room for other syncs.
 	checkpointParallel = 16
-	// checkpointSteps is the number of syncs over which a checkpoint spreads its segments, unless a caller waits for it.
+	// checkpointSteps is the number of steps over which a checkpoint spreads its segments, unless a caller waits for it.
 	// Synced all at once, they would delay the journal's own sync.
 	checkpointSteps = 64
 	// gatherRounds limits how often a flush lets other appends run first.
@@ -88,6 +89,7 @@ type sharedJournal struct {
 	due      chan struct{}  // one slot; the journal is full, or needed and missing
 	fileMu   iolock.Mutex   // held while the file is created, emptied, replayed or removed
 	syncMu   iolock.Mutex   // held during a sync of the file
+	waiters  atomic.Int32   // callers that wait for a checkpoint
 
 	// Guarded by fileMu.
 	marked  bool      // see JournalOptions.Mark

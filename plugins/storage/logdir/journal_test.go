@@ -402,10 +402,12 @@ func TestLargeGroupsAreWrittenOnce(t *testing.T) {
 	b := journalBench(t, t.TempDir(), logdir.JournalOptions{Eager: true}, nil)
 	b.restartStore()
 	l := b.open(true, 1<<20)
+	toSegment := faultfs.On(faultfs.Write, "*"+kafkalog.LogSuffix)
+	before := len(b.fs.Calls(toSegment))
 	for range 5 {
 		mustAdd(t, l, strings.Repeat("v", 15_000))
 	}
-	writes := b.fs.Calls(faultfs.On(faultfs.Write, "*"+kafkalog.LogSuffix))
+	writes := b.fs.Calls(toSegment)[before:]
 	if len(writes) != 5 || len(b.journalEntries()) > 0 {
 		t.Errorf("%d writes to the segment, %d entries", len(writes), len(b.journalEntries()))
 	}

@@ -79,6 +79,7 @@ func (d *Dir) Run(ctx context.Context) error {
 		every(ctx, noteEvery, func(time.Time) { d.noteAll(ctx, d.logs.busy.all()) })
 	})
 	tasks.Go(func() { every(ctx, noteEvery, d.releaseIdleBlocks) })
+	tasks.Go(func() { every(ctx, noteEvery, func(time.Time) { d.checkSpace(ctx) }) })
 	tasks.Go(func() { d.retryAll(ctx) })
 	tasks.Go(func() { d.journal.run(ctx) })
 	tasks.Go(func() { every(ctx, watchEvery, d.probe) })
@@ -125,8 +126,7 @@ func (d *Dir) noteAll(ctx context.Context, logs []*Log) {
 	if p == nil {
 		return
 	}
-	d.checkSpace(ctx, p)
-	logs = slices.DeleteFunc(slices.Clone(logs), func(l *Log) bool {
+	logs = slices.DeleteFunc(logs, func(l *Log) bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return !l.needsNoteLocked()

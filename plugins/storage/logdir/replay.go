@@ -117,7 +117,7 @@ func (r *replayer) replay(marked bool, discard func(dir string, why error) bool)
 			return nil, err
 		}
 	}
-	if len(entries) == 0 { // a power loss may have torn the second copy of the header, so the first must stay
+	if len(entries) == 0 {
 		return nil, r.change(vfs.File.Sync)
 	}
 	return blocked, r.keepOnly(slices.DeleteFunc(entries, func(e journal.Entry) bool { return blocked[e.Dir] == nil }))
@@ -134,9 +134,24 @@ func (r *replayer) keepOnly(entries []journal.Entry) error {
 		copy(content, journal.Header(g, len(content)))
 		return vfs.WriteDurably(r.fs, r.path(journal.Name), content)
 	}
-	return r.change(func(file vfs.File) error {
-		return writeHeader(file, journal.Header(newGeneration(), journal.HeaderBytes), 0, vfs.File.Sync)
-	})
+	return r.change(emptyJournal)
+}
+
+// emptyJournal durably removes the entries of both halves. A power loss may have torn one copy of the header, so that is
+// mended before the other one is overwritten.
+func emptyJournal(file vfs.File) error {
+	present := make([]byte, journal.HeaderBytes)
+	_, err := file.ReadAt(present, 0)
+	if err == nil {
+		present, err = journal.MendedHeader(present)
+	}
+	if err == nil {
+		err = writeHeader(file, present, 0, vfs.File.Sync)
+	}
+	if err != nil {
+		return err
+	}
+	return writeHeader(file, journal.Header(newGeneration(), journal.HeaderBytes), 0, vfs.File.Sync)
 }
 
 func (r *replayer) change(do func(file vfs.File) error) error {

@@ -9,6 +9,8 @@ const (
 	turnsPerProcessor = 2
 	// turnMax ends a turn during its append. So a slow disk gets more syncs at once, and a log that hangs blocks no other.
 	turnMax = 5 * time.Millisecond
+	// turnWaitMax is the time after which a log continues without a turn.
+	turnWaitMax = 100 * time.Millisecond
 	// turnBytesMax is the size from which a write group needs no turn, because its sync adds less than a tenth.
 	turnBytesMax = 10 * syncCostBytes
 )
@@ -21,7 +23,9 @@ func (l *Log) AwaitTurn(bytes int) {
 	if isSmall || bytes >= turnBytesMax || !l.syncsEachGroup() {
 		return
 	}
-	l.dir.syncs.turns <- struct{}{}
+	if !l.dir.acquireTurn() {
+		return
+	}
 	if l.use.turn == nil {
 		l.use.turn = time.AfterFunc(turnMax, l.dir.releaseTurn)
 	} else {
@@ -33,6 +37,20 @@ func (l *Log) AwaitTurn(bytes int) {
 func (l *Log) EndTurn() {
 	if l.use.turn != nil && l.use.turn.Stop() {
 		l.dir.releaseTurn()
+	}
+}
+
+func (d *Dir) acquireTurn() bool {
+	select {
+	case d.syncs.turns <- struct{}{}:
+		return true
+	default:
+	}
+	select {
+	case d.syncs.turns <- struct{}{}:
+		return true
+	case <-time.After(turnWaitMax):
+		return false
 	}
 }
 

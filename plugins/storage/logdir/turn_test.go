@@ -1,6 +1,7 @@
 package logdir
 
 import (
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,4 +42,19 @@ func TestAwaitTurnWaitsOnlyForAPlainSyncOnABusyDisk(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAwaitTurnGivesUpInALongQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := NewDir(Options{})
+		begin := time.Now()
+		var writers sync.WaitGroup
+		for range 100 * cap(d.syncs.turns) {
+			writers.Go(func() { (&Log{dir: d}).AwaitTurn(2 * syncCostBytes) })
+		}
+		writers.Wait()
+		if waited := time.Since(begin); waited != turnWaitMax {
+			t.Errorf("waited for %v", waited)
+		}
+	})
 }

@@ -241,8 +241,8 @@ func (q *writeQueue) request(j job) {
 	q.work.Signal()
 }
 
-// next waits for the writer's next job. With jobWrite, it returns the present size of the oldest write group. Requested
-// jobs come first, because under steady load there is always a write group.
+// next waits for the writer's next job. With jobWrite, it returns the size of the oldest write group, or 0 if that can
+// no longer grow. Requested jobs come first, because under steady load there is always a write group.
 func (q *writeQueue) next() (_ job, bytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -255,7 +255,7 @@ func (q *writeQueue) next() (_ job, bytes int) {
 		}
 		switch {
 		case len(q.full) > 0:
-			return jobWrite, q.full[0].size()
+			return jobWrite, 0
 		case q.pending != nil:
 			return jobWrite, q.pending.size()
 		case q.closed != nil:

@@ -32,6 +32,9 @@ func TestQueueOrdersTheJobsOfTheWriter(t *testing.T) {
 		var got []job
 		for range test.want {
 			j, _ := q.next()
+			if j == jobWrite {
+				q.dequeue()
+			}
 			got = append(got, j)
 		}
 		if !slices.Equal(got, test.want) {
