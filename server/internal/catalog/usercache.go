@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -13,7 +14,7 @@ import (
 // UserCache keeps the users of a store in memory, so that a change needs no ReadUsers. Its zero value is empty. It is
 // safe for concurrent use.
 type UserCache struct {
-	newest atomic.Pointer[Users] // with the highest version so far; written under mu
+	newest atomic.Pointer[Users] // in effect; written under mu
 
 	mu      sync.Mutex
 	stored  *Users        // a recent state of the store; nil: not known
@@ -28,8 +29,9 @@ func (c *UserCache) Newest() *access.Set {
 	return nil
 }
 
-// Load reads all users.
+// Load reads all users. They take effect even with a lower version, because the store may be from a backup.
 func (c *UserCache) Load(ctx context.Context, s metadata.Store) (Users, error) {
+	before := c.newest.Load()
 	users, err := ReadUsers(ctx, s)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -37,13 +39,18 @@ func (c *UserCache) Load(ctx context.Context, s metadata.Store) (Users, error) {
 		c.stored = nil
 		return Users{}, err
 	}
-	c.keepLocked(users)
+	now := c.newest.Load()
+	isOvertaken := now != before && now.Version > users.Version // by a change during the read
+	if !isOvertaken {
+		c.keepLocked(users)
+	}
 	return users, nil
 }
 
 func (c *UserCache) keepLocked(users Users) {
 	c.stored = &users
-	if old := c.newest.Load(); old == nil || old.Version < users.Version {
+	isLost := users.Version == 0
+	if old := c.newest.Load(); old == nil || !isLost && old.UsersStamp != users.UsersStamp {
 		c.newest.Store(&users)
 	}
 	if c.changed != nil {
@@ -107,7 +114,7 @@ func (c *UserCache) snapshot() (stored *Users, changed <-chan struct{}) {
 func (c *UserCache) Advance(users Users) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.stored == nil || c.stored.Version < users.Version {
+	if known := cmp.Or(c.stored, c.newest.Load()); known == nil || known.Version < users.Version {
 		c.keepLocked(users)
 	}
 }

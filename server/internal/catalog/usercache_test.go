@@ -20,6 +20,7 @@ type userStore struct {
 	t       *testing.T
 	watcher metadata.Watcher
 	lists   int
+	listed  func() // called before List returns; may be nil
 }
 
 func openUserStore(t *testing.T) *userStore {
@@ -42,6 +43,9 @@ func (s *userStore) must(err error) {
 
 func (s *userStore) List(ctx context.Context, prefix string) (metadata.Snapshot, error) {
 	s.lists++
+	if s.listed != nil {
+		defer s.listed()
+	}
 	return s.Store.List(ctx, prefix)
 }
 
@@ -115,5 +119,42 @@ func TestUserCacheKeepsItsUsersWhileOneIsUnreadable(t *testing.T) {
 		if _, err := read(t.Context(), s); err == nil || c.Newest().User("a") == nil {
 			t.Errorf("error %v, users %v", err, c.Newest().Users())
 		}
+	}
+}
+
+func TestUserCacheAppliesChangesAfterTheStoreHasGoneBack(t *testing.T) {
+	for name, kept := range map[string][]string{"empty": nil, "older": {"a"}} {
+		t.Run(name, func(t *testing.T) {
+			var c UserCache
+			s := openUserStore(t)
+			for _, user := range []string{"a", "b", "c"} {
+				s.put(&c, user, &access.User{Name: user})
+			}
+			restored := openUserStore(t)
+			for _, user := range kept {
+				restored.put(new(UserCache), user, &access.User{Name: user})
+			}
+			if _, err := c.Load(t.Context(), restored); err != nil || c.Newest().User("a") == nil {
+				t.Fatalf("error %v, users %v", err, c.Newest().Users())
+			}
+			restored.put(&c, "d", &access.User{Name: "d"})
+			for _, user := range kept {
+				restored.put(&c, user, nil)
+			}
+			if users := c.Newest(); len(users.Users()) != 1 || users.User("d") == nil {
+				t.Errorf("users %v", users.Users())
+			}
+		})
+	}
+}
+
+func TestUserCacheKeepsAChangeThatOvertakesALoad(t *testing.T) {
+	s := openUserStore(t)
+	var c UserCache
+	s.put(&c, "a", &access.User{Name: "a"})
+	s.put(&c, "b", &access.User{Name: "b"})
+	s.listed = func() { s.put(&c, "b", nil) }
+	if _, err := c.Load(t.Context(), s); err != nil || c.Newest().User("b") != nil {
+		t.Errorf("error %v, users %v", err, c.Newest().Users())
 	}
 }
