@@ -3,6 +3,7 @@ package filelog
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"sync"
 
@@ -18,10 +19,7 @@ func (s *Store) build(r storage.OpenRequest) error {
 	name := r.Partition.String()
 	// The path leaves out the topic's name, which may already have the maximum length.
 	tmp := filepath.Join(s.disk.tmp(), fmt.Sprintf("%s-%d", r.Partition.TopicID, r.Partition.ID))
-	if err := s.disk.fs.RemoveAll(tmp); err != nil { // remove the rest of an earlier attempt
-		return err
-	}
-	if err := s.disk.fs.Mkdir(tmp); err != nil {
+	if err := s.disk.makeEmptyDir(tmp); err != nil {
 		return err
 	}
 	metadata, err := kafkalog.PartitionMetadata(r.Partition.TopicID)
@@ -47,6 +45,17 @@ func (s *Store) build(r storage.OpenRequest) error {
 	return s.disk.builds.do(func() error { return s.disk.syncMove(s.disk.tmp(), s.disk.logs()) })
 }
 
+// makeEmptyDir creates a directory, in place of the rest of an earlier attempt if there is one.
+func (d disk) makeEmptyDir(path string) error {
+	if err := d.fs.Mkdir(path); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if err := d.fs.RemoveAll(path); err != nil {
+		return err
+	}
+	return d.fs.Mkdir(path)
+}
+
 func firstEpochs(r storage.OpenRequest) kafkalog.Epochs {
 	epochs, _ := kafkalog.Epochs(nil).Assign(r.Epoch, 0)
 	return epochs
@@ -61,11 +70,9 @@ func (s *Store) beginsAtZero(r storage.OpenRequest) bool {
 }
 
 // builtState returns the state of such a partition.
-func (s *Store) builtState(r storage.OpenRequest) state {
+func builtState(r storage.OpenRequest) state {
 	empty := &segment{Segment: storage.Segment{MaxTimestamp: -1}, x: noIndexes()}
-	st := state{epochs: firstEpochs(r), segments: []*segment{empty}}
-	s.loadStamps(s.disk.partition(r.Partition.String()), &st)
-	return st
+	return state{epochs: firstEpochs(r), segments: []*segment{empty}}
 }
 
 type newFile struct {

@@ -92,7 +92,7 @@ func (s *Store) recover(ctx context.Context, r storage.OpenRequest) (opened stor
 		return storage.Opened{}, state{}, err
 	}
 	if built && s.beginsAtZero(r) {
-		return s.grant(r, s.builtState(r))
+		return s.grant(r, builtState(r))
 	}
 	if err := s.disk.resumeSwap(s.disk.partition(r.Partition.String())); err != nil {
 		return storage.Opened{}, state{}, err

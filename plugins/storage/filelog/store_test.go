@@ -87,7 +87,6 @@ func TestNewPartitionIsCompleteAndDurableBeforeItsName(t *testing.T) {
 	}
 	tmp := "tmp/0123456789abcdef0123456789abcdef-2"
 	want := []string{
-		"removeall " + tmp,
 		"mkdir " + tmp,
 		"create " + tmp + "/partition.metadata",
 		"write " + tmp + "/partition.metadata 0+44",
@@ -105,6 +104,20 @@ func TestNewPartitionIsCompleteAndDurableBeforeItsName(t *testing.T) {
 	// The checkpoint of epoch 1 at offset 0 is there already; nothing else is written.
 	if !slices.Equal(got, want) {
 		t.Errorf("calls:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+func TestNewPartitionReplacesTheRestOfAnEarlierAttempt(t *testing.T) {
+	dir := t.TempDir()
+	s := newStore(t, dir, nil)
+	rest := filepath.Join(dir, "tmp", storagetest.Part().TopicID+"-2")
+	if err := os.Mkdir(rest, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	write(t, filepath.Join(rest, kafkalog.PartitionMetadataName), "torn")
+	storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
+	if exists(rest) {
+		t.Errorf("%s remains", rest)
 	}
 }
 

@@ -85,7 +85,7 @@ func (s *Store) repairIndexes(ctx context.Context, p *part) error {
 	var todo []*segment
 	active, parked := p.state.active(), p.state.parked
 	for _, g := range p.state.segments {
-		if g.x.broken || g == active && (len(g.x.pending) > 0 || parked) {
+		if g.x.broken || g == active && (len(g.x.pending) > 0 || parked && g.Size > 0) {
 			todo = append(todo, g)
 		}
 	}
