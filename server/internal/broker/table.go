@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/patterntree"
 )
 
 // Table has the newest versions of the served topics. Only changes of topics write to it, and lookups never wait for
@@ -29,7 +30,7 @@ type Table struct {
 	deleting   map[*topicState]*Topic // only those
 	changeLog  changeLog
 	recordings recordings
-	claims     claims // of byName
+	byPattern  patterntree.Tree[string] // the keys of byName, by Topic.nameAndPatterns
 }
 
 func newTable(stopping <-chan struct{}) *Table {
@@ -53,7 +54,7 @@ func (tt *Table) put(t *Topic) {
 	if folded := address.Fold(name); folded != name && before == nil {
 		tt.dotted[folded] = name
 	}
-	tt.claims.replace(before, t)
+	tt.indexPatternsLocked(before, t)
 	tt.byID[t.Meta.ID] = t.state
 	tt.recordings.setLocked(name, t.Set)
 	if before == nil || before.Set.Restoring && !t.Set.Restoring { // for clients it is created now
@@ -79,7 +80,7 @@ func (tt *Table) remove(t *Topic) {
 			delete(tt.dotted, folded)
 		}
 		tt.deleting[t.state] = t
-		tt.claims.replace(t, nil)
+		tt.indexPatternsLocked(t, nil)
 		tt.recordings.setLocked(t.Meta.Name, setting.Topic{})
 		tt.changeLog.createdOrDeleted.add(t.Meta.Name)
 		tt.changeLog.reportLocked()
@@ -91,7 +92,7 @@ func (tt *Table) clear() map[string]*Topic {
 	tt.mu.Lock()
 	defer tt.mu.Unlock()
 	all := tt.byName
-	tt.claims = claims{}
+	tt.byPattern = patterntree.Tree[string]{}
 	clear(tt.dotted)
 	tt.byName = make(map[string]*Topic)
 	tt.changeLog.reportLocked()

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/server/internal/patterntree"
 )
 
 // groupIndex finds the groups that a change concerns without visiting the others. The lock of its registry guards it.
@@ -24,7 +25,7 @@ type groupSet = map[*Group]bool
 // streamIndex has the consumers of one topic: the groups that share its records, and read no other topic.
 type streamIndex struct {
 	patterns map[*Group][]string // of each consumer, as in filters
-	filters  filterTree[*Group]
+	filters  patterntree.Tree[*Group]
 	topicIDs map[*Group]string // of the consumers that can become orphans, as they were added
 	perID    map[string]int    // counts the values of topicIDs
 }
@@ -86,7 +87,7 @@ func (s *streamIndex) add(g *Group) {
 	}
 	put(&s.patterns, g, patterns)
 	for _, pattern := range patterns {
-		s.filters.add(pattern, g)
+		s.filters.Add(pattern, g)
 	}
 	if g.meta.Consumer != nil {
 		put(&s.topicIDs, g, g.meta.TopicID)
@@ -96,7 +97,7 @@ func (s *streamIndex) add(g *Group) {
 
 func (s *streamIndex) remove(g *Group) {
 	for _, pattern := range s.patterns[g] {
-		s.filters.remove(pattern, g)
+		s.filters.Remove(pattern, g)
 	}
 	delete(s.patterns, g)
 	if id, ok := s.topicIDs[g]; ok {
@@ -119,7 +120,7 @@ func (s *streamIndex) collect(patterns []string, found groupSet) {
 		}
 	}
 	for _, pattern := range patterns {
-		s.filters.collect(pattern, found)
+		s.filters.Collect(pattern, found)
 	}
 }
 
@@ -159,7 +160,7 @@ func (r *registry) concernedBy(topics ...string) []*Group {
 	}
 	for _, topic := range topics {
 		r.index.streams[topic].collect(nil, found)
-		r.index.used.groups.collect(topic, found)
+		r.index.used.groups.Collect(topic, found)
 	}
 	return slices.Collect(maps.Keys(found))
 }

@@ -6,34 +6,8 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
-
-func TestFilterTreeAgreesWithOverlap(t *testing.T) {
-	patterns := strings.Fields("> * a b a.> a.* a.a a.b *.a *.* *.> b.a a.a.a a.*.b a.b.> *.*.* *.b.a")
-	var tree filterTree[*Group]
-	groups := make(map[string]*Group)
-	for _, p := range patterns {
-		groups[p] = new(Group)
-		tree.add(p, groups[p])
-	}
-	for removed, next := range patterns {
-		for _, asked := range patterns {
-			found := make(groupSet)
-			tree.collect(asked, found)
-			for i, p := range patterns {
-				if want := i >= removed && address.Overlap(asked, p); found[groups[p]] != want {
-					t.Errorf("after %d removals, %s finds %s: %t", removed, asked, p, !want)
-				}
-			}
-		}
-		tree.remove(next, groups[next])
-	}
-	if len(tree.children) > 0 {
-		t.Errorf("tokens remain: %v", tree.children)
-	}
-}
 
 func TestRegistryFindsOnlyTheConcernedGroups(t *testing.T) {
 	r := stalledCoordinator(t).groups

@@ -3,6 +3,8 @@ package coordinator
 import (
 	"maps"
 	"slices"
+
+	"github.com/trunkline-mq/trunkline/server/internal/patterntree"
 )
 
 // The topics of a group that is no consumer change with its members and positions. The group only marks itself then, and
@@ -11,17 +13,17 @@ import (
 // topicIndex finds groups by the topics that they use. Its zero value is empty.
 type topicIndex struct {
 	patterns map[*Group][]string
-	groups   filterTree[*Group]
+	groups   patterntree.Tree[*Group]
 }
 
 // set replaces the topics and patterns of a group.
 func (x *topicIndex) set(g *Group, patterns []string) {
 	for _, pattern := range x.patterns[g] {
-		x.groups.remove(pattern, g)
+		x.groups.Remove(pattern, g)
 	}
 	delete(x.patterns, g)
 	for _, pattern := range patterns {
-		x.groups.add(pattern, g)
+		x.groups.Add(pattern, g)
 	}
 	if len(patterns) > 0 {
 		put(&x.patterns, g, patterns)

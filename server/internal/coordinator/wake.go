@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/patterntree"
 )
 
 // A sender watches its logs, so each publish wakes it. A consumer whose filter rarely matches shares a subjectWatch with
@@ -66,7 +67,7 @@ type subjectWatches struct {
 // subjectWatch reads the subjects of a log's new records once for all waiters.
 type subjectWatch struct {
 	stop    func()
-	waiters filterTree[*subjectWaiter] // guarded by subjectWatches.mu
+	waiters patterntree.Tree[*subjectWaiter] // guarded by subjectWatches.mu
 }
 
 // watchSubjects wakes a waiter for each later record that it selects, and perhaps for others, until stop is called.
@@ -80,15 +81,15 @@ func (env *environment) watchSubjects(log *commitlog.Partition, waiter *subjectW
 		put(&all.byLog, log, w)
 	}
 	for _, pattern := range waiter.patterns {
-		w.waiters.add(pattern, waiter)
+		w.waiters.Add(pattern, waiter)
 	}
 	return func() {
 		all.mu.Lock()
 		defer all.mu.Unlock()
 		for _, pattern := range waiter.patterns {
-			w.waiters.remove(pattern, waiter)
+			w.waiters.Remove(pattern, waiter)
 		}
-		if len(w.waiters.children) == 0 {
+		if w.waiters.IsEmpty() {
 			w.stop()
 			delete(all.byLog, log)
 		}
@@ -132,7 +133,7 @@ func (all *subjectWatches) selecting(w *subjectWatch, subjects []string) map[*su
 	defer all.mu.Unlock()
 	found := make(map[*subjectWaiter]bool)
 	for _, subject := range subjects {
-		w.waiters.collect(subject, found)
+		w.waiters.Collect(subject, found)
 	}
 	return found
 }

@@ -1,4 +1,4 @@
-package broker
+package patterntree
 
 import (
 	"strings"
@@ -7,25 +7,25 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
-func TestClaimsFindExactlyTheOverlappingPatterns(t *testing.T) {
-	patterns := strings.Fields("a b * > a.a a.b a.* a.> *.a *.* *.> b.a.a a.*.b a.b.> *.*.*")
-	var tree claims
+func TestCollectFindsExactlyTheOverlappingPatterns(t *testing.T) {
+	patterns := strings.Fields("a b * > a.a a.b a.* a.> *.a *.* *.> b.a.a a.*.b a.b.> *.*.* b.a a.a.a *.b.a")
+	var tree Tree[string]
 	for _, p := range patterns {
-		tree.add(tokensOf(p), p)
+		tree.Add(p, p)
 	}
 	for removed, next := range patterns {
 		for _, wanted := range patterns {
 			found := make(map[string]bool)
-			tree.collect(tokensOf(wanted), found)
+			tree.Collect(wanted, found)
 			for i, p := range patterns {
 				if found[p] != (i >= removed && address.Overlap(p, wanted)) {
 					t.Errorf("after %d removals, %s finds %s: %v", removed, wanted, p, found[p])
 				}
 			}
 		}
-		tree.remove(tokensOf(next), next)
+		tree.Remove(next, next)
 	}
-	if len(tree.next) > 0 {
-		t.Errorf("left: %v", tree.next)
+	if !tree.IsEmpty() {
+		t.Errorf("left: %v", tree.children)
 	}
 }
