@@ -247,9 +247,6 @@ func (j *sharedJournal) create() bool {
 
 // close empties the journal and removes its file. After an error the file stays for a replay. The caller holds fileMu.
 func (j *sharedJournal) close() error {
-	if j.file == nil {
-		return nil
-	}
 	j.pause()
 	for _, h := range []*journalHalf{j.other, j.active} {
 		err := j.empty(h)
@@ -261,8 +258,8 @@ func (j *sharedJournal) close() error {
 	return nil
 }
 
-// remove closes a paused journal, and removes it unless a replay has left entries. If that fails, as on a full disk, the
-// next start repeats it.
+// remove closes a paused journal, and removes it unless a replay has left entries. If that fails, as on a full disk,
+// stop and the next start repeat it.
 func (j *sharedJournal) remove() {
 	if j.file != nil {
 		_ = j.file.Close() // all of it is synced
@@ -280,6 +277,7 @@ func (j *sharedJournal) remove() {
 	}
 	if !j.marked {
 		_ = j.fs.Remove(j.path(journal.Name))
+		_ = j.fs.Remove(j.path(journal.Name + vfs.TmpSuffix)) // left by a crash during create
 	}
 }
 
@@ -291,6 +289,10 @@ func (j *sharedJournal) stop() {
 	defer j.fileMu.Unlock()
 	if j.close() != nil {
 		_ = j.file.Close() // the fence was logged
+	}
+	if j.marked {
+		j.log.Warn("the journal remains, so earlier versions refuse this directory; to go back, check the disk and its free space, then start and stop this version",
+			"file", j.path(journal.Name))
 	}
 }
 

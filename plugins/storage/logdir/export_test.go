@@ -1,6 +1,7 @@
 package logdir
 
 import (
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -23,7 +24,7 @@ func (d *Dir) JournalAccepts() bool {
 func (d *Dir) CheckpointWith(during func()) {
 	d.journal.fileMu.Lock()
 	defer d.journal.fileMu.Unlock()
-	d.journal.active.logs[&syncHook{during}] = 0
+	d.journal.active.logs[&syncHook{sync.OnceFunc(during)}] = 0
 	d.journal.checkpoint()
 }
 

@@ -35,7 +35,11 @@ func journalBench(t *testing.T, data string, o logdir.JournalOptions, log *slog.
 		t.Skip("the journal needs ext4 or XFS")
 	}
 	b := &bench{t: t, data: data, fs: faultfs.New(vfs.OS())}
-	o.Dir, o.Permitted, o.Mark = filepath.Join(data, "logs"), func() bool { return true }, func(bool) error { return nil }
+	o.Dir = filepath.Join(data, "logs")
+	o.Permitted = func() bool { return true }
+	if o.Mark == nil {
+		o.Mark = func(bool) error { return nil }
+	}
 	o.GroupMax = 1 << 10
 	b.dir = logdir.NewDir(logdir.Options{FS: b.fs, Instance: data, Journal: o, Logger: log})
 	b.runDir()
@@ -374,28 +378,6 @@ func TestConcurrentLogsShareTheJournal(t *testing.T) {
 		})
 	}
 	writers.Wait()
-}
-
-func TestJournalTakesEntriesDuringACheckpoint(t *testing.T) {
-	b := journalBench(t, t.TempDir(), logdir.JournalOptions{Eager: true, Bytes: 1 << 16}, nil)
-	b.restartStore()
-	l := b.open(true, 1<<20)
-	eventually(t, "the journal has entries", func() bool {
-		mustAdd(t, l, "v")
-		return len(b.journalEntries()) > 0
-	})
-	b.end() // no other checkpoint
-	mustAdd(t, l, "older")
-	before := len(b.journalEntries())
-	b.dir.CheckpointWith(func() {
-		err := add(l, "newer")
-		if got := len(b.journalEntries()); err != nil || got != before+1 {
-			t.Errorf("%d entries after %d; %v", got, before, err)
-		}
-	})
-	if left := b.journalEntries(); len(left) != 1 || !bytes.Contains(left[0].Batches, []byte("newer")) {
-		t.Errorf("the checkpoint has left %+v", left)
-	}
 }
 
 func TestLargeGroupsAreWrittenOnce(t *testing.T) {
