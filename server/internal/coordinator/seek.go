@@ -202,16 +202,13 @@ func (c *Coordinator) Positions(ctx context.Context, name, topic string) (answer
 // PositionsToCopy works like CorrectedPositions, but fails if a position cannot be compared with its log. The group that
 // gets the positions does not compare them again.
 func (c *Coordinator) PositionsToCopy(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
-	if _, fault := c.CorrectedPositions(ctx, name); fault != nil { // opens the logs
-		return nil, fault
-	}
-	g, fault := c.groups.find(ctx, name)
+	g, fault := c.findWithOpenLogs(ctx, name)
 	if fault != nil {
 		return nil, fault
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	all := g.withoutPendingAcksLocked(g.correctedLocked()) // as of the same moment as restored
+	all := g.withoutPendingAcksLocked(g.correctedLocked())
 	for i, p := range all {
 		exists := hasPartition(c.env.broker.Topics().Lookup([]byte(p.Topic)), p.TopicID, p.ID)
 		if !exists || !g.positions.restored[p.Partition] {
@@ -243,6 +240,17 @@ func (c *Coordinator) StoredPositions(ctx context.Context, name string) ([]group
 
 // CorrectedPositions works like StoredPositions, but first moves those back whose records were lost.
 func (c *Coordinator) CorrectedPositions(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
+	g, err := c.findWithOpenLogs(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.withoutPendingAcksLocked(g.correctedLocked()), nil
+}
+
+// findWithOpenLogs returns a group. If it has positions of an earlier term, their logs are opened first.
+func (c *Coordinator) findWithOpenLogs(ctx context.Context, name string) (*Group, *errcode.Error) {
 	if err := c.Wait(ctx); err != nil { // find does not check the role before that
 		return nil, err
 	}
@@ -251,11 +259,10 @@ func (c *Coordinator) CorrectedPositions(ctx context.Context, name string) ([]gr
 		return nil, err
 	}
 	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.positions.restored) > 0 {
-		g.mu.Unlock()
+	isUnchecked := len(g.positions.restored) > 0
+	g.mu.Unlock()
+	if isUnchecked {
 		c.env.logs.refreshGroups(ctx, g)
-		g.mu.Lock()
 	}
-	return g.withoutPendingAcksLocked(g.correctedLocked()), nil
+	return g, nil
 }

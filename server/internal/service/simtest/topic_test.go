@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -110,6 +111,20 @@ func TestSeekAfterARestartKeepsCopiedPositions(t *testing.T) {
 		if len(got.Partitions) != 1 || got.Partitions[0].Offset != 2 {
 			t.Errorf("the positions are %+v, want 2", got)
 		}
+	})
+}
+
+func TestSeekCopiesNoPositionWhoseLogIsOfflineSinceARestart(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, testcluster.Options{Alone: true}).Brokers[0]
+		for _, request := range []string{"TOPIC CREATE t sync=never", "SEND t a", "GROUP CREATE old", "GROUP CREATE new"} {
+			scenario.Ask(t, b, request, "+OK")
+		}
+		scenario.Ask(t, b, "GROUP SEEK old t@1", "DATA")
+		b.Stop()
+		scenario.Must(t, b.Files().RemoveAll(filepath.Dir(scenario.SegmentsOf(b, "t")[0])))
+		b.Start()
+		scenario.Ask(t, b, "GROUP SEEK new from=old", "-ERR STORAGE_UNAVAILABLE 'the position of group old cannot be checked")
 	})
 }
 
