@@ -15,7 +15,7 @@ const (
 	turnBytesMax = 10 * syncCostBytes
 )
 
-// AwaitTurn returns when the disk has room for a write group of this size. It returns at once unless the group needs a
+// AwaitTurn returns when the log may sync a write group of this size. It returns at once unless the group needs a
 // plain sync. The log's writer calls it before it closes a write group, and EndTurn after the append. So records that
 // arrive while the disk is busy with other logs join the group, and do not need another sync.
 func (l *Log) AwaitTurn(bytes int) {

@@ -19,8 +19,8 @@ func (c *changeLog) reportLocked() {
 	c.changed = make(chan struct{})
 }
 
-// newsKept is the number of names in a nameRing.
-const newsKept = 1024
+// namesKept is the number of names in a nameRing.
+const namesKept = 1024
 
 // nameRing keeps the names of the topics that have changed last, without the broker's own.
 type nameRing struct {
@@ -32,10 +32,10 @@ func (r *nameRing) add(name string) {
 	if isInternal(name) {
 		return
 	}
-	if len(r.names) < newsKept {
+	if len(r.names) < namesKept {
 		r.names = append(r.names, name)
 	} else {
-		r.names[r.count%newsKept] = name
+		r.names[r.count%namesKept] = name
 	}
 	r.count++
 }
@@ -46,7 +46,7 @@ func (r *nameRing) since(n uint64) (names []string, next uint64, ok bool) {
 		return nil, r.count, false
 	}
 	for ; n < r.count; n++ {
-		names = append(names, r.names[n%newsKept])
+		names = append(names, r.names[n%namesKept])
 	}
 	return names, r.count, true
 }

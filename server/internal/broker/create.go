@@ -120,7 +120,7 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 	t, err := b.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
 		limit := b.Creation().Max
 		n := b.topics.count()
-		if n >= limit { // only then it matters that hidden topics do not count
+		if n >= limit { // count includes hidden topics; All leaves them out, but is slower
 			n = len(b.topics.All())
 		}
 		if n >= limit {

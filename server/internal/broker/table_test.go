@@ -61,7 +61,7 @@ func TestTableReportsAnAlterationBesideACreation(t *testing.T) {
 	if !ok || len(names) != 1 || names[0] != "grown" {
 		t.Errorf("altered: %v, %t", names, ok)
 	}
-	for range newsKept + 1 {
+	for range namesKept + 1 {
 		table.put(grown)
 	}
 	if _, _, ok := table.Altered(seen); ok {

@@ -114,8 +114,9 @@ func (env *environment) startSubjectWatch(log *commitlog.Partition) *subjectWatc
 				return
 			}
 			subjects, next, ok := env.subjects.Of(log).Recent(ctx, from)
-			if !ok || truncations != log.Truncations() { // each sender reads the log itself, and reports what is wrong
-				subjects = []string{">"}
+			wasTruncated := truncations != log.Truncations()
+			if !ok || wasTruncated {
+				subjects = []string{">"} // the new subjects are unknown, so wake all waiters
 				truncations = log.Truncations()
 				next = log.ReadBound()
 			}

@@ -50,7 +50,8 @@ func (d *driver) logState() logState {
 func (m *Manager) tick(ctx context.Context) {
 	for n := 0; backoff.AwaitTick(ctx, min(tickMax, m.opt.LagMax/8)); n++ {
 		all := m.due.ticks.Swap(false)
-		polls := n%(pollTicks*m.crowding()) == 0 || n%pollTicks == 0 && hasTrouble(&m.opt.Data.Writes, slowWrite)
+		pollsEarly := n%pollTicks == 0 && hasTrouble(&m.opt.Data.Writes, slowWrite)
+		polls := pollsEarly || n%(pollTicks*m.crowding()) == 0
 		if !m.due.tick.Swap(false) && !all && !polls {
 			continue
 		}

@@ -116,7 +116,8 @@ func (sv *Saver) reread(ctx context.Context, always bool) error {
 	}
 	sv.setLost(nil)
 	if now := newCopy(sv.cluster, snap); always || now.differsFrom(seen) {
-		if seen, err = sv.cover(ctx, s, now); err != nil {
+		seen, err = sv.cover(ctx, s, now)
+		if err != nil {
 			return err
 		}
 		sv.followed = watching
@@ -144,7 +145,7 @@ func (sv *Saver) write(c *Copy, d *delta) {
 	}
 }
 
-// cover advances the mark after the read first, and returns a later read with the mark that covers it. Only that read has
+// cover advances the mark after a first read, and returns a later read with the mark that covers it. Only that read has
 // a version of the mark from after the changes. So its position is ahead of every store that lacks them.
 func (sv *Saver) cover(ctx context.Context, s metadata.Store, first *Copy) (*Copy, error) {
 	mark, err := sv.advance(ctx)
@@ -156,7 +157,8 @@ func (sv *Saver) cover(ctx context.Context, s metadata.Store, first *Copy) (*Cop
 		return nil, err
 	}
 	now := newCopy(sv.cluster, snap)
-	if now.Mark = mark; now.differsFrom(first) {
+	now.Mark = mark
+	if now.differsFrom(first) {
 		now.provisional = true
 		now.Mark, err = sv.advance(ctx)
 	}

@@ -36,7 +36,7 @@ func (p *Partition) commitAll() {
 	}
 }
 
-// dispatchOldest writes or forwards the oldest write group. It stays open for more records until the disk has room.
+// dispatchOldest writes or forwards the oldest write group. It stays open for more records until the log's turn to sync.
 func (p *Partition) dispatchOldest(bytes int) {
 	if files, ok := p.inFlight.writableLog().(lent); ok {
 		files.AwaitTurn(bytes)

@@ -53,7 +53,8 @@ func (g *Gate) Update(users *access.Set, anonymous string) access.Change {
 	now := &state{users, anonymous}
 	var ended []*Session
 	g.mu.Lock()
-	change := now.since(g.state.Swap(now))
+	before := g.state.Swap(now)
+	change := now.since(before)
 	for _, s := range g.open.Affected(change, anonymous) {
 		g.bindLocked(s)
 		if !now.admits(s.login) {
