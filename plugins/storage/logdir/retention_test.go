@@ -8,10 +8,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -269,4 +272,35 @@ func TestCopiedRecordsKeepTheirAge(t *testing.T) {
 	if start, err := l.Expire(t.Context(), time.Hour, -1, l.End()); start != 1 || err != nil {
 		t.Errorf("after an hour the log starts at %d: %v", start, err)
 	}
+}
+
+// slowExpiry is a store whose Expire takes a while.
+type slowExpiry struct{ *filelog.Store }
+
+func (s slowExpiry) Expire(ctx context.Context, r storage.ExpireRequest) (record.Offset, error) {
+	<-time.After(10 * time.Millisecond)
+	return s.Store.Expire(ctx, r)
+}
+
+func TestRollAgedWaitsForAConcurrentExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.dir.Detach()
+		if err := b.dir.Attach(t.Context(), &logdir.Plugin{Store: slowExpiry{b.store}, Kill: func(error) {}}); err != nil {
+			t.Fatal(err)
+		}
+		l := b.open(true, 1<<30)
+		mustAdd(t, l, strings.Repeat("x", 100_000))
+		keep := logdir.Retention{Bytes: 1000}
+		if err := l.Alter(logdir.Settings{SegmentBytes: 1 << 30, Retention: &keep}); err != nil {
+			t.Fatal(err)
+		}
+		var expiry sync.WaitGroup
+		defer expiry.Wait()
+		expiry.Go(func() { _, _ = l.Expire(t.Context(), 0, keep.Bytes, l.End()) })
+		synctest.Wait()
+		if err := l.RollAged(t.Context()); err != nil || l.Stats().Segments != 2 {
+			t.Errorf("%d segments, %v", l.Stats().Segments, err)
+		}
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -133,17 +134,20 @@ func (l *Log) Roll(ctx context.Context) error {
 	}
 }
 
-// RollAged rolls the active segment if it is Aged. Only the log's writer may call it. It does not wait for a plugin. If
-// there is none, or another call about the log is in progress, it returns nil, and the next call of RollAged tries
-// again.
+// agedRollWait is how long RollAged waits for another call about the log. Without a wait it could fail every time,
+// because the periodic check that starts it also calls Expire.
+const agedRollWait = 250 * time.Millisecond
+
+// RollAged rolls the active segment if it is Aged. Only the log's writer may call it. If there is no plugin, or another
+// call about the log does not end soon, it returns nil, and the next call of RollAged tries again.
 func (l *Log) RollAged(ctx context.Context) error {
-	atOnce, cancel := context.WithCancel(ctx)
-	cancel()
+	wait, cancel := context.WithTimeout(ctx, agedRollWait)
+	defer cancel()
 	for range 2 { // for a parked log, the first roll only unparks it
-		if !l.Aged() {
+		if !l.Aged() || l.dir.isPlugin(nil) {
 			return nil
 		}
-		if err := l.roll(ctx, atOnce); err != nil && !errors.Is(err, ErrNoStore) {
+		if err := l.roll(ctx, wait); err != nil && !errors.Is(err, ErrNoStore) {
 			return err
 		}
 	}
