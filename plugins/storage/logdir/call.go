@@ -178,6 +178,10 @@ func (d *Dir) forget(p *Plugin) {
 	}
 }
 
+// briefWait is how long periodic work waits for another call about its log. Without a wait it could fail every time,
+// because all periodic tasks start at the same tick.
+const briefWait = 250 * time.Millisecond
+
 // runExclusive runs f when no other call about this partition is in progress, as the contract requires. If ctx has
 // already ended, it runs f only if that is possible at once.
 func (l *Log) runExclusive(ctx context.Context, f func() error) error {

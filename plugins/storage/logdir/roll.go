@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -134,14 +133,10 @@ func (l *Log) Roll(ctx context.Context) error {
 	}
 }
 
-// agedRollWait is how long RollAged waits for another call about the log. Without a wait it could fail every time,
-// because the periodic check that starts it also calls Expire.
-const agedRollWait = 250 * time.Millisecond
-
 // RollAged rolls the active segment if it is Aged. Only the log's writer may call it. If there is no plugin, or another
 // call about the log does not end soon, it returns nil, and the next call of RollAged tries again.
 func (l *Log) RollAged(ctx context.Context) error {
-	wait, cancel := context.WithTimeout(ctx, agedRollWait)
+	wait, cancel := context.WithTimeout(ctx, briefWait)
 	defer cancel()
 	for range 2 { // for a parked log, the first roll only unparks it
 		if !l.Aged() || l.dir.isPlugin(nil) {

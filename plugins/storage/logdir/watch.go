@@ -214,10 +214,10 @@ func (l *Log) lose(ctx context.Context, cause error) {
 	l.mu.Lock()
 	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: l.durable.synced.position, Next: l.durable.synced.next}
 	l.mu.Unlock()
-	atOnce, cancel := context.WithCancel(ctx)
-	cancel()
+	wait, cancel := context.WithTimeout(ctx, briefWait)
+	defer cancel()
 	// After an error, the next open replaces the plugin.
-	_ = l.callOnce(atOnce, func(p *Plugin) error { return p.Store.Close(context.WithoutCancel(ctx), req) })
+	_ = l.callOnce(wait, func(p *Plugin) error { return p.Store.Close(context.WithoutCancel(ctx), req) })
 	_ = l.recoverLater(nil, cause)
 }
 
