@@ -83,6 +83,7 @@ type canary struct {
 type syncs struct {
 	running chan struct{} // one element for each
 	turns   chan struct{} // one element for each log that has a turn
+	streak  streak
 	observe func(took time.Duration)
 
 	done, probes atomic.Uint64 // completed syncs, and completed calls of probe

@@ -24,8 +24,9 @@
 //
 // A plain sync of a segment writes about 12 KiB besides the records. So only a smaller write group is written twice
 // (method.go): to the journal while logs compete for the disk, and otherwise over filler. A larger one is written once,
-// with a plain sync. These syncs take turns, and a write group grows until its turn (turn.go). The rule looks only at
-// the size and at the disk, and a lone log never waits.
+// with a plain sync. These syncs take turns, and a write group grows until its turn (turn.go). A log that has the disk
+// to itself never waits, and has bandwidth to spare, so it gets filler up to 64 KiB. The rule looks only at the size and
+// at the disk.
 //
 // Two other ways to sync many segments were rejected. syncfs also waits for the data of other programs. Syncs through
 // io_submit only move processor time to the kernel's threads. Neither raises the rate.

@@ -382,3 +382,22 @@ func TestIdlePartitionGivesBlocksBack(t *testing.T) {
 	mustAdd(t, l, "c")
 	want(t, read(t, l, 0), behind("c")...)
 }
+
+func TestMediumGroupsGetFillerOnlyInALoneLog(t *testing.T) {
+	b := newBench(t)
+	logs := b.openMany(2, true, logdir.Settings{SegmentBytes: roomy})
+	fillerAfter := func(writers ...*logdir.Log) int64 {
+		for range 12 {
+			for _, l := range writers {
+				mustAdd(t, l, strings.Repeat("v", 30_000))
+			}
+		}
+		return b.first(0).Size - logs[0].Stats().Bytes
+	}
+	if got := fillerAfter(logs...); got != 0 {
+		t.Errorf("%d bytes of filler beside another log", got)
+	}
+	if fillerAfter(logs[0]) == 0 {
+		t.Error("a lone log has no filler")
+	}
+}
