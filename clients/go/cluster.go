@@ -82,8 +82,9 @@ type ClusterBroker struct {
 	Version     string `json:"version,omitempty"` // of the server; empty if the broker is down for long
 	Rack        string `json:"rack,omitempty"`
 	Draining    bool   `json:"draining,omitempty"`
-	Full        bool   `json:"full,omitempty"`  // its disk is nearly full, so it gets no replicas
-	Kafka       string `json:"kafka,omitempty"` // HOST:PORT for Kafka's clients
+	Full        bool   `json:"full,omitempty"`       // its disk is nearly full, so it gets no replicas
+	Kafka       string `json:"kafka,omitempty"`      // HOST:PORT for Kafka's clients
+	KafkaMore   string `json:"kafka_more,omitempty"` // the same for the ports after the first, joined by commas
 }
 
 // OfflinePartition is a partition that cannot be used now.

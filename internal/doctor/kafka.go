@@ -15,35 +15,70 @@ import (
 // kafka connects to the addresses to which Kafka's clients are sent. A broker only lists them, because they may be
 // valid only outside of its container.
 func (d *Report) kafka(ctx context.Context, brokers []answer.ClusterBroker) {
-	brokers = slices.DeleteFunc(slices.Clone(brokers), func(b answer.ClusterBroker) bool { return b.Kafka == "" || b.State != answer.StateRunning })
-	failures := make([]error, len(brokers))
+	ports := kafkaPorts(brokers)
 	if d.network != nil {
-		ctx, cancel := context.WithTimeout(ctx, Patience)
-		defer cancel()
-		var dials sync.WaitGroup
-		for i, b := range brokers {
-			dials.Go(func() {
-				var nc net.Conn
-				nc, failures[i] = new(net.Dialer).DialContext(ctx, "tcp", b.Kafka)
-				if nc != nil {
-					_ = nc.Close()
-				}
-			})
-		}
-		dials.Wait()
+		dialKafka(ctx, slices.Concat(ports...))
 	}
-	var addresses []string
-	for i, b := range brokers {
-		if failures[i] == nil {
-			addresses = append(addresses, b.Kafka)
+	isReached := func(port []*kafkaAddress) bool {
+		return slices.ContainsFunc(port, func(a *kafkaAddress) bool { return a.failure == nil })
+	}
+	for _, port := range ports {
+		isForOthers := !isReached(port) && slices.ContainsFunc(ports, isReached)
+		var addresses []string
+		for _, a := range port {
+			if a.failure == nil || isForOthers {
+				addresses = append(addresses, a.address)
+				continue
+			}
+			d.Warn("kafka", "correct its kafka.advertise, unless the clients reach that address from their machines",
+				"broker %d sends Kafka's clients to %s, which this machine cannot reach: %v", a.broker, a.address, a.failure)
+		}
+		if isForOthers {
+			d.Note("kafka", "run trunkline doctor in the network of these clients too",
+				"the clients of another port are sent to %s, which this machine cannot reach", strings.Join(addresses, ", "))
+		} else if len(addresses) > 0 {
+			d.OK("kafka", "its clients are sent to %s", strings.Join(addresses, ", "))
+		}
+	}
+}
+
+// kafkaAddress is an address that a broker advertises.
+type kafkaAddress struct {
+	broker  int32
+	address string
+	failure error // set by dialKafka
+}
+
+// kafkaPorts returns the addresses of the running brokers, by their position in kafka.listen.
+func kafkaPorts(brokers []answer.ClusterBroker) (ports [][]*kafkaAddress) {
+	for _, b := range brokers {
+		if b.State != answer.StateRunning {
 			continue
 		}
-		d.Warn("kafka", "correct its kafka.advertise, unless the clients reach that address from their machines",
-			"broker %d sends Kafka's clients to %s, which this machine cannot reach: %v", b.ID, b.Kafka, failures[i])
+		for i, address := range b.KafkaAddresses() {
+			if i == len(ports) {
+				ports = append(ports, nil)
+			}
+			ports[i] = append(ports[i], &kafkaAddress{broker: b.ID, address: address})
+		}
 	}
-	if len(addresses) > 0 {
-		d.OK("kafka", "its clients are sent to %s", strings.Join(addresses, ", "))
+	return ports
+}
+
+func dialKafka(ctx context.Context, all []*kafkaAddress) {
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	var dials sync.WaitGroup
+	for _, a := range all {
+		dials.Go(func() {
+			var nc net.Conn
+			nc, a.failure = new(net.Dialer).DialContext(ctx, "tcp", a.address)
+			if nc != nil {
+				_ = nc.Close()
+			}
+		})
 	}
+	dials.Wait()
 }
 
 // ignoredConfigs reports each of Kafka's configurations that lacks its effect, once for all topics.
@@ -69,20 +104,31 @@ func ExamineKafka(c *answer.Cluster) (all []Fault) {
 	if !HasKafka(c) {
 		return nil
 	}
+	ports := len(kafkaPorts(c.Brokers))
 	owners := make(map[string]int32)
 	for _, b := range c.Brokers {
 		host, _, _ := net.SplitHostPort(b.Kafka)
-		switch other, taken := owners[b.Kafka]; {
+		addresses := b.KafkaAddresses()
+		shared := slices.IndexFunc(addresses, func(address string) bool {
+			_, taken := owners[address]
+			return taken
+		})
+		switch {
 		case b.State != answer.StateRunning:
 			continue
 		case b.Kafka == "":
 			all = append(all, Fault{true, fmt.Sprintf("broker %d has no port for Kafka's clients, so they cannot use its partitions and groups", b.ID), "set its kafka.listen, and restart it"})
-		case taken:
-			all = append(all, Fault{true, fmt.Sprintf("brokers %d and %d both send Kafka's clients to %s", other, b.ID, b.Kafka), "give each its own kafka.advertise"})
-		case isLoopback(host) && b.Host != "" && !isLoopback(b.Host):
+		case len(addresses) < ports:
+			all = append(all, Fault{true, fmt.Sprintf("broker %d has only %d of %d ports for Kafka's clients, so those of the other ports cannot use its partitions and groups", b.ID, len(addresses), ports),
+				"give kafka.listen as many addresses on every broker, in the same order"})
+		case shared >= 0:
+			all = append(all, Fault{true, fmt.Sprintf("brokers %d and %d both send Kafka's clients to %s", owners[addresses[shared]], b.ID, addresses[shared]), "give each its own kafka.advertise"})
+		case ports == 1 && isLoopback(host) && b.Host != "" && !isLoopback(b.Host):
 			all = append(all, Fault{false, fmt.Sprintf("broker %d sends Kafka's clients to %s, which only its own machine reaches", b.ID, b.Kafka), "set its kafka.listen and kafka.advertise"})
 		}
-		owners[b.Kafka] = b.ID
+		for _, address := range addresses {
+			owners[address] = b.ID
+		}
 	}
 	return all
 }

@@ -1,6 +1,8 @@
 package answer
 
 import (
+	"strings"
+
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -61,11 +63,17 @@ type ClusterBroker struct {
 	Replicas    int    `json:"replicas,omitempty"`   // partitions that it leads or follows; only in a cluster
 	Incarnation int64  `json:"incarnation,omitempty"`
 	HTTP        string `json:"http,omitempty"`
-	Kafka       string `json:"kafka,omitempty"` // HOST:PORT for Kafka's clients
+	Kafka       string `json:"kafka,omitempty"`      // HOST:PORT for Kafka's clients
+	KafkaMore   string `json:"kafka_more,omitempty"` // the same for the ports after the first, joined by commas
 	Version     string `json:"version,omitempty"`
 	Rack        string `json:"rack,omitempty"`
 	Draining    bool   `json:"draining,omitempty"`
 	Full        bool   `json:"full,omitempty"` // its disk is nearly full, so it gets no replicas
+}
+
+// KafkaAddresses returns the advertised address of each port for Kafka's clients.
+func (b ClusterBroker) KafkaAddresses() []string {
+	return strings.FieldsFunc(b.Kafka+","+b.KafkaMore, func(r rune) bool { return r == ',' })
 }
 
 // OfflinePartition is a partition that cannot be used now.

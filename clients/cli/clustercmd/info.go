@@ -70,7 +70,7 @@ func describe(c *answer.Cluster) string {
 			fmt.Fprintf(t, "\t%s", cmp.Or(m.Rack, "-"))
 		}
 		if kafka {
-			fmt.Fprintf(t, "\t%s", cmp.Or(m.Kafka, "-"))
+			fmt.Fprintf(t, "\t%s", cmp.Or(strings.Join(m.KafkaAddresses(), ","), "-"))
 		}
 		fmt.Fprintln(t)
 	}

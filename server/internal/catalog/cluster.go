@@ -166,16 +166,28 @@ func UpdateBroker(ctx context.Context, s metadata.Store, b Broker) (bool, error)
 type LiveBroker struct {
 	ID          int32              `json:"-"`
 	Incarnation int64              `json:"incarnation"`
-	Address     string             `json:"address"`         // HOST:PORT for clients
-	Peers       string             `json:"peers"`           // HOST:PORT for other brokers
-	HTTP        string             `json:"http,omitempty"`  // HOST:PORT for monitoring
-	Kafka       string             `json:"kafka,omitempty"` // HOST:PORT for Kafka's clients
-	Level       int                `json:"level"`           // highest level that it supports
+	Address     string             `json:"address"`              // HOST:PORT for clients
+	Peers       string             `json:"peers"`                // HOST:PORT for other brokers
+	HTTP        string             `json:"http,omitempty"`       // HOST:PORT for monitoring
+	Kafka       string             `json:"kafka,omitempty"`      // HOST:PORT for Kafka's clients
+	KafkaMore   string             `json:"kafka_more,omitempty"` // the same for the ports after the first, joined by commas
+	Level       int                `json:"level"`                // highest level that it supports
 	Software    string             `json:"version"`
 	Full        bool               `json:"full,omitempty"` // its disk is nearly full
 	Session     metadata.SessionID `json:"-"`
 	// Plugins are those that it can run, as KIND/NAME. Earlier versions announce none.
 	Plugins []string `json:"plugins,omitempty"`
+}
+
+// EncodeKafka returns Kafka and KafkaMore of a LiveBroker. Earlier versions read only the first.
+func EncodeKafka(addresses []string) (first, more string) {
+	first, more, _ = strings.Cut(strings.Join(addresses, ","), ",")
+	return first, more
+}
+
+// KafkaAddresses is the reverse of EncodeKafka.
+func (b LiveBroker) KafkaAddresses() []string {
+	return strings.FieldsFunc(b.Kafka+","+b.KafkaMore, func(r rune) bool { return r == ',' })
 }
 
 // LiveBrokers reads the running brokers, and the revision from which their changes can be watched below LivePrefix.

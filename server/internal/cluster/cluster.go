@@ -122,7 +122,10 @@ type members struct {
 }
 
 // Addresses are where others reach this broker, as HOST:PORT.
-type Addresses struct{ Clients, Peers, HTTP, Kafka string }
+type Addresses struct {
+	Clients, Peers, HTTP string
+	Kafka                []string // one for each port
+}
 
 var _ broker.Cluster = (*Node)(nil)
 

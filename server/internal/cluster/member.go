@@ -168,10 +168,11 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 		n.mu.Unlock()
 	}
 	entry = catalog.LiveBroker{
-		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP, Kafka: n.opt.Addresses.Kafka,
+		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP,
 		Level: Level, Software: n.opt.Software,
 		Session: session.ID(), Plugins: n.broker.Plugins().Usable(),
 	}
+	entry.Kafka, entry.KafkaMore = catalog.EncodeKafka(n.opt.Addresses.Kafka)
 	owner := metadata.NoSession
 	if at >= 0 {
 		owner = live[at].Session

@@ -20,11 +20,15 @@ func (p *program) openPorts(ctx context.Context) (ports server.Listeners, err er
 	if err == nil {
 		ports.HTTP, err = p.listenAfter(ctx, "HTTP", "http", p.cfg.HTTP)
 	}
-	if err == nil {
-		ports.Kafka, err = p.listenAfter(ctx, "Kafka's clients", "kafka", p.cfg.Kafka.Listen)
-	}
 	if err != nil {
 		return server.Listeners{}, errors.Join(err, ports.Close())
+	}
+	for _, address := range p.cfg.Kafka.Listen {
+		l, err := p.listenAfter(ctx, "Kafka's clients", "kafka", address)
+		if err != nil {
+			return server.Listeners{}, errors.Join(err, ports.Close())
+		}
+		ports.Kafka = append(ports.Kafka, l)
 	}
 	return ports, nil
 }

@@ -70,9 +70,9 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 			b.Host = host
 			b.Port = port
 		}
-		b.Kafka = m.Kafka
+		b.Kafka, b.KafkaMore = m.Kafka, m.KafkaMore
 		if !joined {
-			b.Kafka = s.opt.Kafka
+			b.Kafka, b.KafkaMore = catalog.EncodeKafka(s.opt.Kafka)
 		} else {
 			b.Replicas = held[b.ID]
 			b.Rack = m.Rack

@@ -1,7 +1,6 @@
 package service
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -19,20 +18,23 @@ type KafkaBroker struct {
 	Rack string
 }
 
-// KafkaBrokers returns the running brokers that have such a port, and one of them for administration. own is the
-// address of this one, unless it has registered one.
-func (s *Service) KafkaBrokers(own string) (all []KafkaBroker, controller int32) {
+// KafkaBrokers returns the running brokers that have a port with this index, and one of them for administration. own is
+// the address of this one, unless it has registered one.
+func (s *Service) KafkaBrokers(index int, own string) (all []KafkaBroker, controller int32) {
 	state, _ := s.opt.Broker.Peers().State()
 	controller = int32(s.opt.BrokerID)
 	for _, m := range s.members(state) {
 		isSelf := int(m.ID) == s.opt.BrokerID
-		if isSelf {
-			m.Kafka = cmp.Or(m.Kafka, own)
+		at := ""
+		if registered := m.KafkaAddresses(); index < len(registered) {
+			at = registered[index]
+		} else if isSelf {
+			at = own
 		}
-		if m.Kafka == "" || !isSelf && !m.Registered {
+		if at == "" || !isSelf && !m.Registered {
 			continue
 		}
-		host, port := splitAddress(m.Kafka)
+		host, port := splitAddress(at)
 		all = append(all, KafkaBroker{m.ID, host, int32(port), m.Rack})
 		if m.ID == state.Controller && m.Runs() {
 			controller = m.ID

@@ -38,7 +38,7 @@ type Options struct {
 	Advertise       string                                // HOST:PORT for clients; empty: the address to which each has connected
 	Forwarder       Forwarder                             // not used without a cluster
 	RequestBytesMax int                                   // of the words of an administrative request; 0: no limit
-	Kafka           string                                // HOST:PORT for Kafka's clients; empty: there is none
+	Kafka           []string                              // the advertised HOST:PORT of each port for Kafka's clients
 	LiveSubjects    []string                              // patterns of subjects that are never topics
 	Bridges         func(context.Context) []bridge.Status // nil: there are none
 	Connections     func() []answer.Connection            // of this broker; never nil

@@ -27,6 +27,7 @@ import (
 // conn is one connection.
 type conn struct {
 	srv    *Server
+	port   Port
 	tuned  *Tuning
 	id     uint64
 	nc     *transport.Conn
@@ -60,8 +61,8 @@ type seen struct {
 // answersMax is more than the requests that any client has in flight, except with acks=0.
 const answersMax = 256
 
-func newConn(s *Server, nc net.Conn) *conn {
-	c := &conn{srv: s, tuned: s.tuned.Load(), id: s.opt.Registry.NextID(), nc: transport.NewConn(nc), client: s.opt.Service.NewClient("", nil), answers: make(chan *call, answersMax)}
+func newConn(s *Server, nc net.Conn, port Port) *conn {
+	c := &conn{srv: s, port: port, tuned: s.tuned.Load(), id: s.opt.Registry.NextID(), nc: transport.NewConn(nc), client: s.opt.Service.NewClient("", nil), answers: make(chan *call, answersMax)}
 	c.client.SetAddress(nc.RemoteAddr().String())
 	c.ctx, c.abort = context.WithCancel(s.cutOff)
 	c.in.ctx, c.stopRead = context.WithCancel(c.ctx)

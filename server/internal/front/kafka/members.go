@@ -87,7 +87,7 @@ func (c *conn) coordinatorOf(ctx context.Context, kind int8, key string) kmsg.Fi
 			return kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: id, Host: b.Host, Port: b.Port}
 		}
 	}
-	return refuse(kerr.CoordinatorNotAvailable.Code, fmt.Sprintf("broker %d runs the group, but is down or has no kafka.listen", id))
+	return refuse(kerr.CoordinatorNotAvailable.Code, fmt.Sprintf("broker %d runs the group, but is down or has no kafka.listen for this port", id))
 }
 
 func identity(id string, instance *string) classic.Identity {

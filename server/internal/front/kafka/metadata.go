@@ -12,14 +12,14 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// brokers returns the running brokers that have a port for Kafka's clients.
+// brokers returns the running brokers that have a port for this client's network.
 func (c *conn) brokers() []service.KafkaBroker {
 	all, _ := c.cluster()
 	return all
 }
 
 func (c *conn) cluster() ([]service.KafkaBroker, int32) {
-	return c.srv.opt.Service.KafkaBrokers(cmp.Or(c.srv.opt.Advertise, c.nc.LocalAddr().String()))
+	return c.srv.opt.Service.KafkaBrokers(c.port.Index, cmp.Or(c.port.Advertise, c.nc.LocalAddr().String()))
 }
 
 func (c *conn) metadata(ctx context.Context, r *kmsg.MetadataRequest) kmsg.Response {

@@ -34,13 +34,12 @@ import (
 
 // Options configure a Server.
 type Options struct {
-	Service   *service.Service
-	Registry  *registry.Registry
-	Budget    *budget.Budget
-	TLS       *transport.TLS // nil: there is none
-	Advertise string         // HOST:PORT for clients; empty: the address to which the client has connected
-	Publish   time.Duration  // how long a Produce without a timeout may wait for its outcome
-	Logger    *slog.Logger
+	Service  *service.Service
+	Registry *registry.Registry
+	Budget   *budget.Budget
+	TLS      *transport.TLS // nil: there is none
+	Publish  time.Duration  // how long a Produce without a timeout may wait for its outcome
+	Logger   *slog.Logger
 }
 
 // Tuning holds the options that can change while the server runs. They apply to later connections.
@@ -64,7 +63,6 @@ type Server struct {
 	close   context.CancelFunc
 	cutOff  context.Context // ends when its time is over
 	cut     context.CancelFunc
-	serving sync.WaitGroup
 }
 
 // NewServer returns a server that is not listening yet. Call Tune before Serve.
@@ -78,17 +76,24 @@ func NewServer(o Options) *Server {
 // Tune applies changed options.
 func (s *Server) Tune(t Tuning) { s.tuned.Store(&t) }
 
+// Port describes one listener. Its clients are sent to the port with the same index at every broker.
+type Port struct {
+	Index     int    // in kafka.listen
+	Advertise string // HOST:PORT; empty: the address to which the client has connected
+}
+
 // Serve accepts connections until l is closed. It returns when they have ended.
-func (s *Server) Serve(l net.Listener) error {
-	err := socket.Accept(l, s.opt.Logger, func(nc net.Conn) { s.serving.Go(newConn(s, nc).run) })
+func (s *Server) Serve(l net.Listener, port Port) error {
+	var serving sync.WaitGroup
+	err := socket.Accept(l, s.opt.Logger, func(nc net.Conn) { serving.Go(newConn(s, nc, port).run) })
 	if err == nil {
-		s.serving.Wait()
+		serving.Wait()
 	}
 	return err
 }
 
 // Shutdown lets every connection send its pending answers and close. It cuts off those that remain when ctx ends. The
-// caller closes the listener first, and waits for Serve.
+// caller closes the listeners first, and waits for Serve.
 func (s *Server) Shutdown(ctx context.Context) {
 	s.close()
 	context.AfterFunc(ctx, s.cut)

@@ -324,18 +324,17 @@ func (l *loader) apply(c *Config) {
 			l.from("limits.pending"), l.from("limits.payload"))
 	}
 	l.checkPorts(c)
+	l.checkKafkaPairs(c.Kafka)
 }
 
 // checkPorts refuses listeners that share an address.
 func (l *loader) checkPorts(c *Config) {
-	names, at := []string{"listen", "http", "kafka.listen"}, []string{c.Listen, c.HTTP, c.Kafka.Listen}
+	names := append([]string{"listen", "http"}, slices.Repeat([]string{kafkaListenKey}, len(c.Kafka.Listen))...)
+	at := append([]string{c.Listen, c.HTTP}, c.Kafka.Listen...)
 	for i, name := range names {
 		if j := slices.Index(at, at[i]); j < i && l.sound(name, names[j]) && at[i] != "" && !strings.HasSuffix(at[i], ":0") {
 			l.fault("%s%s and %s%s are the same address %s; give each its own port", names[j], l.from(names[j]), name, l.from(name), at[i])
 		}
-	}
-	if l.sound("kafka.listen") && c.Kafka.Advertise != "" && c.Kafka.Listen == "" {
-		l.warnings = append(l.warnings, "kafka.advertise"+l.from("kafka.advertise")+" has no effect without kafka.listen")
 	}
 }
 

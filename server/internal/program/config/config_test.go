@@ -174,7 +174,7 @@ bridges: [{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]
 log: {level: debug, format: json}
 `
 	want := Config{
-		Data: "/d", Listen: "[::1]:0", Advertise: "broker.example:8765", Kafka: Kafka{"0.0.0.0:9092", "broker.example:9092"}, BrokerID: 7, Metadata: "zookeeper",
+		Data: "/d", Listen: "[::1]:0", Advertise: "broker.example:8765", Kafka: Kafka{[]string{"0.0.0.0:9092"}, []string{"broker.example:9092"}}, BrokerID: 7, Metadata: "zookeeper",
 		Zookeeper: Zookeeper{Servers: []string{"zk1:2181", "zk2:2181"}, Chroot: "/a/b", Session: 3 * time.Second, Digest: "user:pass:word", CAFile: "/za", CertFile: "/zc", KeyFile: "/zk"},
 		Cluster:   Cluster{SecretFile: "/s", OldSecretFile: "/o", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, ReplicaLagMax: 7 * time.Second},
 		TLS:       TLS{CertFile: "/tc", KeyFile: "/tk", CAFile: "/ta", HandshakeFirst: "true", AllowPlain: true, HandshakeTimeout: 2 * time.Second},

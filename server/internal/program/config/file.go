@@ -170,7 +170,7 @@ func (r *fileReader) key(name string, line int, value *yaml.Node) {
 	switch {
 	case below && slices.Contains(pluginKinds(), kind):
 		r.readPlugins(kind, value)
-	case name == bridgesKey && mapping:
+	case name == bridgesKey && mapping, isKafkaList(name) && value.Kind == yaml.SequenceNode:
 		r.value(name, line, value)
 	case r.known(name) && null:
 		r.faultAt(line, "%s has no value; write one, or leave the key out", name)

@@ -3,33 +3,87 @@ package config
 import (
 	"fmt"
 	"net"
+	"regexp"
 	"strings"
 )
 
-// Kafka holds the addresses for Kafka's protocol.
+// Kafka holds the addresses for Kafka's protocol. The two lists are paired by position.
 type Kafka struct {
-	Listen    string // empty: it is not offered
-	Advertise string // empty: see the key
+	Listen    []string // empty: it is not offered
+	Advertise []string // empty, or as long as Listen; an empty entry is derived from its port
 }
+
+const (
+	kafkaListenKey    = "kafka.listen"
+	kafkaAdvertiseKey = "kafka.advertise"
+	// kafkaPortsMax keeps the registration of a broker in the metadata store small.
+	kafkaPortsMax = 8
+)
 
 func kafkaKeys() []key {
 	return []key{
-		{"kafka.listen", "", "kafka", "Address for Kafka's clients, such as 127.0.0.1:9092. Empty: there is none. In a cluster, every broker needs one.",
-			socket(func(c *Config) *string { return &c.Kafka.Listen }, true)},
-		{"kafka.advertise", "", "", "Address to which Kafka's clients are sent for this broker. Empty: the port of kafka.listen, at the host of advertise if it listens on all addresses.",
-			parsed("HOST:PORT or empty", readKafkaAdvertise)},
+		{kafkaListenKey, "", "kafka", "Addresses for Kafka's clients, such as 127.0.0.1:9092, one for each network. Empty: there is none. In a cluster, every broker needs as many, in the same order.",
+			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Listen }, checkKafkaListen)},
+		{kafkaAdvertiseKey, "", "", "For each address of kafka.listen, the one to which its clients are sent for this broker. Empty: the port of kafka.listen, at the host of advertise if it listens on all addresses.",
+			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Advertise }, checkKafkaAdvertise)},
 	}
 }
 
-func readKafkaAdvertise(c *Config, s string) error {
-	if c.Kafka.Advertise = s; s == "" {
+// isKafkaList reports whether a key takes a list as well as one text.
+func isKafkaList(name string) bool { return name == kafkaListenKey || name == kafkaAdvertiseKey }
+
+var listenerName = regexp.MustCompile(`[^,]*://`)
+
+func kafkaAddresses(at func(*Config) *[]string, check func(address string) error) kind {
+	return kind{fmt.Sprintf("HOST:PORT, a list of up to %d, or empty", kafkaPortsMax), func(c *Config, value any) error {
+		all, err := list(value, "HOST:PORT", `["kafka:9092", "localhost:29092"]`)
+		joined := strings.Join(all, ",")
+		switch {
+		case err != nil:
+			return err
+		case joined == "" || joined == "-":
+			return nil
+		case listenerName.MatchString(joined):
+			return fmt.Errorf("%q has the name of a listener; write only HOST:PORT, such as %s", joined, listenerName.ReplaceAllString(joined, ""))
+		case len(all) > kafkaPortsMax:
+			return fmt.Errorf("has %d addresses; write at most %d", len(all), kafkaPortsMax)
+		}
+		for _, address := range all {
+			if err := check(address); err != nil {
+				return err
+			}
+		}
+		*at(c) = all
+		return nil
+	}}
+}
+
+func checkKafkaListen(address string) error {
+	if err := splitAddress(address, 0); err != nil {
+		return err
+	}
+	return listenable(address)
+}
+
+func checkKafkaAdvertise(address string) error {
+	if address == "" {
 		return nil
 	}
-	if _, rest, found := strings.Cut(s, "://"); found {
-		return fmt.Errorf("%q has the name of a listener; write only HOST:PORT, such as %s", s, rest)
+	host, _, _ := net.SplitHostPort(address)
+	if host == "" || strings.Contains(host, ",") || net.ParseIP(host).IsUnspecified() {
+		return fmt.Errorf("%q names no host that a client could reach; write HOST:PORT", address)
 	}
-	if host, _, _ := net.SplitHostPort(s); host == "" || net.ParseIP(host).IsUnspecified() {
-		return fmt.Errorf("%q names no host that a client could reach; write HOST:PORT", s)
+	return splitAddress(address, 1)
+}
+
+// checkKafkaPairs refuses lists that cannot be paired.
+func (l *loader) checkKafkaPairs(k Kafka) {
+	switch {
+	case !l.sound(kafkaListenKey) || len(k.Advertise) == 0:
+	case len(k.Listen) == 0:
+		l.warnings = append(l.warnings, kafkaAdvertiseKey+l.from(kafkaAdvertiseKey)+" has no effect without kafka.listen")
+	case len(k.Listen) != len(k.Advertise):
+		l.fault("kafka.listen%s and kafka.advertise%s have %d and %d addresses; give each advertised address a port of its own, in the same order",
+			l.from(kafkaListenKey), l.from(kafkaAdvertiseKey), len(k.Listen), len(k.Advertise))
 	}
-	return splitAddress(s, 1)
 }

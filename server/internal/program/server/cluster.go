@@ -137,18 +137,27 @@ func outside(l net.Listener) (address string, found bool) {
 	return net.JoinHostPort("127.0.0.1", port), false
 }
 
-// kafkaAddress returns the address to which Kafka's clients are sent, or "" without a listener. isGuess reports that the
-// address which a client has used is a better one.
-func kafkaAddress(cfg config.Config, l net.Listener) (address string, isGuess bool) {
-	if l == nil {
-		return "", false
+// kafkaAddresses returns the address to which the clients of each of Kafka's ports are sent.
+func (s *Server) kafkaAddresses() (all []string) {
+	for i := range s.opt.Listeners.Kafka {
+		address, _ := s.kafkaAddress(i)
+		all = append(all, address)
 	}
+	return all
+}
+
+// kafkaAddress returns one of kafkaAddresses. isGuess reports that the address which a client has used is a better one.
+func (s *Server) kafkaAddress(index int) (address string, isGuess bool) {
+	if given := s.cfg.Kafka.Advertise; len(given) > 0 && given[index] != "" {
+		return given[index], false
+	}
+	l := s.opt.Listeners.Kafka[index]
 	at, _ := l.Addr().(*net.TCPAddr)
-	if cfg.Kafka.Advertise != "" || !at.IP.IsUnspecified() {
-		host, _, _ := net.SplitHostPort(cfg.Kafka.Listen) // a name stays, for certificates
-		return cmp.Or(cfg.Kafka.Advertise, net.JoinHostPort(host, strconv.Itoa(at.Port))), false
+	named := s.cfg.Kafka.Listen[index] // a name stays, for certificates
+	if at.IP.IsUnspecified() {
+		named = s.cfg.Advertise
 	}
-	if host, _, err := net.SplitHostPort(cfg.Advertise); err == nil {
+	if host, _, err := net.SplitHostPort(named); err == nil {
 		return net.JoinHostPort(host, strconv.Itoa(at.Port)), false
 	}
 	address, _ = outside(l)

@@ -40,7 +40,7 @@ func (s *Server) addMonitoring(identity text.Identity, start time.Time) {
 		Service: s.service, JetStream: s.jetStream, Clients: s.registry, Identity: identity, Address: s.opt.Listeners.Clients.Addr().String(),
 		Start: start, Writes: s.writes, Certificates: s.certs.validities, Logger: s.log,
 	}
-	if s.opt.Listeners.Kafka != nil {
+	if len(s.opt.Listeners.Kafka) > 0 {
 		source.Kafka = s.kafka.Counts
 	}
 	for path, page := range source.Pages() {

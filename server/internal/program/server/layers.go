@@ -5,7 +5,6 @@ package server
 import (
 	"context"
 	"log/slog"
-	"net"
 	"path/filepath"
 	"sync"
 
@@ -46,14 +45,8 @@ type layers struct {
 	tasks sync.WaitGroup
 }
 
-// fronts has what the front ends need besides the layers.
-type fronts struct {
-	text.Options
-	kafkaPort net.Listener // may be nil
-}
-
 // newLayers connects the parts and starts their background work. It completes the options with the parts.
-func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front fronts) *layers {
+func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front text.Options) *layers {
 	b, log := o.Broker, o.Logger
 	l := &layers{subjects: subjectindex.NewSet(data.FS, filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: b.Budget(),
 		registry: new(registry.Registry), balancer: o.Balancer}
@@ -61,16 +54,12 @@ func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front fr
 	l.groups = roster.New(coordinator.Options{Broker: b, Subjects: l.subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
 	o.Groups, o.Subjects, o.Router = l.groups, l.subjects, l.router
 	o.Connections = func() []answer.Connection { return l.registry.Clients(int32(o.BrokerID)) }
-	advertise, isGuess := kafkaAddress(cfg, front.kafkaPort)
-	if o.Kafka = advertise; isGuess {
-		advertise = ""
-	}
 	l.service = service.New(o)
 	l.streams = streams.NewRole(streams.Options{Service: l.service, Broker: b, Groups: l.groups, Subjects: l.subjects, Router: l.router, Logger: log})
 	l.jetStream = jsapi.New(l.service, l.streams, front.Peers, log)
 	front.Service, front.JetStream, front.Budget, front.Registry = l.service, l.jetStream, l.budget, l.registry
-	l.clients = text.NewServer(front.Options)
-	l.kafka = kafka.NewServer(kafka.Options{Service: l.service, Registry: l.registry, Budget: l.budget, TLS: front.TLS, Advertise: advertise, Publish: front.Publish, Logger: log})
+	l.clients = text.NewServer(front)
+	l.kafka = kafka.NewServer(kafka.Options{Service: l.service, Registry: l.registry, Budget: l.budget, TLS: front.TLS, Publish: front.Publish, Logger: log})
 	l.tune(cfg, log)
 	var ctx context.Context
 	ctx, l.stop = context.WithCancel(context.Background())

@@ -38,14 +38,23 @@ type Options struct {
 
 // Listeners are the ports of a server. Their addresses are of the type *net.TCPAddr.
 type Listeners struct {
-	Clients net.Listener // also for other brokers
-	HTTP    net.Listener // nil: there is no HTTP
-	Kafka   net.Listener // nil: Kafka's protocol is not offered
+	Clients net.Listener   // also for other brokers
+	HTTP    net.Listener   // nil: there is no HTTP
+	Kafka   []net.Listener // one for each address of kafka.listen
 }
 
 // Close closes the listeners that are open.
 func (l Listeners) Close() error {
-	return errors.Join(closeListener(l.HTTP), closeListener(l.Clients), closeListener(l.Kafka))
+	return errors.Join(closeListener(l.HTTP), l.closeForClients())
+}
+
+// closeForClients closes all listeners but that of HTTP.
+func (l Listeners) closeForClients() error {
+	err := closeListener(l.Clients)
+	for _, port := range l.Kafka {
+		err = errors.Join(err, closeListener(port))
+	}
+	return err
 }
 
 // HTTPAddress returns the address of the HTTP port, or "-" if there is none.
@@ -165,7 +174,7 @@ func (s *Server) drain(ctx context.Context) error {
 	defer cancel()
 	var tasks sync.WaitGroup
 	tasks.Go(s.broker.EndChanges) // clients may wait for them
-	err := errors.Join(closeListener(s.opt.Listeners.Clients), closeListener(s.opt.Listeners.Kafka))
+	err := s.opt.Listeners.closeForClients()
 	s.kafka.Shutdown(ctx)
 	tasks.Go(func() { s.gate.Shutdown(ctx) })
 	s.clients.Shutdown(ctx)

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/front/kafka"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
@@ -81,7 +82,7 @@ func (s *Server) openData(ctx context.Context) (err error) {
 func (s *Server) startBroker(ctx context.Context) error {
 	ports := s.opt.Listeners
 	addresses := clusterAddresses(s.cfg, ports.Clients, ports.HTTP)
-	addresses.Kafka, _ = kafkaAddress(s.cfg, ports.Kafka)
+	addresses.Kafka = s.kafkaAddresses()
 	node, err := newNode(s.cfg, s.data, cluster.Options{
 		Addresses: addresses, Listener: ports.Clients.Addr(), Dialer: s.opt.Dialer, TLS: s.certs.tls, Software: s.opt.Version, Fail: s.end, Logger: s.log,
 	})
@@ -117,8 +118,9 @@ func (s *Server) startLayers(identity text.Identity) error {
 	local := localListener{socket, reachable(ports.Clients)}
 	s.closeLater(local.Close)
 	s.bridges = &bridges{log: s.log, launcher: s.launcher, server: "unix:" + local.Addr().String()}
-	front := fronts{s.textOptions(identity, local), ports.Kafka}
+	front := s.textOptions(identity, local)
 	services := serviceOptions(s.cfg, s.broker, s.bridges, s.data)
+	services.Kafka = s.kafkaAddresses()
 	if s.node != nil {
 		front.Peers = s.node
 		services.Forwarder = text.Forwarder{Peers: s.node}
@@ -141,9 +143,13 @@ func (s *Server) serveClients() {
 	}
 	s.stopLater(s.streams.Close) // while the other brokers can be reached
 	ports := s.opt.Listeners
-	if ports.Kafka != nil {
-		s.accepting.Go(func() { s.end(s.kafka.Serve(ports.Kafka)) })
-		s.log.Info("the port for Kafka's clients is ready", "address", ports.Kafka.Addr().String())
+	for i, l := range ports.Kafka {
+		port := kafka.Port{Index: i}
+		if address, isGuess := s.kafkaAddress(i); !isGuess {
+			port.Advertise = address
+		}
+		s.accepting.Go(func() { s.end(s.kafka.Serve(l, port)) })
+		s.log.Info("the port for Kafka's clients is ready", "address", l.Addr().String())
 	}
 	s.accepting.Go(func() { s.end(s.clients.Serve(ports.Clients)) })
 	if s.node != nil {

@@ -89,9 +89,13 @@ func (m *machine) Start() error {
 
 func (p *process) newServer(cfg config.Config) *server.Server {
 	b := p.machine.broker
+	ports := server.Listeners{Clients: p.sockets.listen(b.Address), HTTP: p.sockets.listen(b.HTTP)}
+	for _, address := range cfg.Kafka.Listen {
+		ports.Kafka = append(ports.Kafka, p.sockets.listen(address))
+	}
 	return server.New(server.Options{
 		Config:    cfg,
-		Listeners: server.Listeners{Clients: p.sockets.listen(b.Address), HTTP: p.sockets.listen(b.HTTP), Kafka: p.sockets.listen(b.Kafka)},
+		Listeners: ports,
 		Dialer:    p.sockets,
 		FS:        p.files,
 		Launcher:  func(data *datadir.Dir) (launch.Launcher, error) { return &launcher{p, data, cfg}, nil },

@@ -648,6 +648,7 @@ components:
         incarnation: {type: integer, format: int64}
         http: {type: string}
         kafka: {type: string}
+        kafka_more: {type: string}
         version: {type: string}
         rack: {type: string}
         draining: {type: boolean}
