@@ -36,6 +36,11 @@ type Config struct {
 	Creds    string `json:"creds,omitempty"` // file with JWT and seed
 	TLS      *TLS   `json:"tls,omitempty"`
 
+	// The first lines of these files take the places of Password, Token and Server.
+	PasswordFile string `json:"password_file,omitempty"`
+	TokenFile    string `json:"token_file,omitempty"`
+	ServerFile   string `json:"server_file,omitempty"`
+
 	Import []Import `json:"import,omitempty"`
 	Export []Export `json:"export,omitempty"`
 }
@@ -146,7 +151,7 @@ func (c *Config) checkConnection() error {
 		}
 	}
 	ways := 0
-	for _, way := range []string{c.User, c.Token, c.NKey, c.Creds} {
+	for _, way := range []string{c.User, c.Token + c.TokenFile, c.NKey, c.Creds} {
 		if way != "" {
 			ways++
 		}
@@ -156,7 +161,11 @@ func (c *Config) checkConnection() error {
 		return fmt.Errorf("domain %.64q is no name of a JetStream domain; write the name alone, such as hub", c.Domain)
 	case ways > 1:
 		return fmt.Errorf("user, token, nkey and creds exclude each other; keep one of them")
-	case (c.User == "") != (c.Password == ""):
+	case c.Password != "" && c.PasswordFile != "":
+		return fmt.Errorf("password and password_file exclude each other; keep one of them")
+	case c.Token != "" && c.TokenFile != "":
+		return fmt.Errorf("token and token_file exclude each other; keep one of them")
+	case (c.User == "") != (c.Password == "" && c.PasswordFile == ""):
 		return fmt.Errorf("user and password belong together; add the missing one")
 	case c.TLS != nil && (c.TLS.Cert == "") != (c.TLS.Key == ""):
 		return fmt.Errorf("tls: cert and key belong together; add the missing one")

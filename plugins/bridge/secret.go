@@ -13,7 +13,7 @@ func IsFileContent(text string) bool {
 // CheckFiles returns an error if a key has the content of a file instead of its name. An error from opening the file
 // would repeat that secret. It is no part of Check, because the server starts without a bridge's files.
 func (c *Config) CheckFiles() error {
-	files := [][2]string{{"nkey", c.NKey}, {"creds", c.Creds}}
+	files := [][2]string{{"nkey", c.NKey}, {"creds", c.Creds}, {"password_file", c.PasswordFile}, {"token_file", c.TokenFile}}
 	if t := c.TLS; t != nil {
 		files = append(files, [][2]string{{"tls.ca", t.CA}, {"tls.cert", t.Cert}, {"tls.key", t.Key}}...)
 	}

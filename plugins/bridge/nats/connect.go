@@ -17,6 +17,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/secretfile"
 	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
@@ -81,9 +82,17 @@ func natsOptions(c *bridge.Config, purpose string) ([]natsgo.Option, error) {
 	}
 	switch {
 	case c.User != "":
-		all = append(all, natsgo.UserInfo(c.User, c.Password))
-	case c.Token != "":
-		all = append(all, natsgo.Token(c.Token))
+		password, err := secretOf("password_file", c.PasswordFile, c.Password)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, natsgo.UserInfo(c.User, password))
+	case c.Token != "" || c.TokenFile != "":
+		token, err := secretOf("token_file", c.TokenFile, c.Token)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, natsgo.Token(token))
 	case c.Creds != "":
 		all = append(all, natsgo.UserCredentials(c.Creds))
 	case c.NKey != "":
@@ -97,6 +106,14 @@ func natsOptions(c *bridge.Config, purpose string) ([]natsgo.Option, error) {
 		all = append(all, natsgo.Secure(), tlsOption(t))
 	}
 	return all, nil
+}
+
+// secretOf returns the first line of a file, or text if path is empty.
+func secretOf(key, path, text string) (string, error) {
+	if path == "" {
+		return text, nil
+	}
+	return secretfile.Read(key, path, secretfile.LineBytesMax)
 }
 
 // tlsOption reads the files for each connection, so that they can be renewed.
@@ -224,7 +241,11 @@ func (b *Bridge) dialTrunkline(ctx context.Context, options ...trunkline.Option)
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	usual := []trunkline.Option{trunkline.WithDialer(b.dialer.DialContext), trunkline.WithName("bridge " + b.config.Name), trunkline.WithPingInterval(pingInterval)}
-	client, err := trunkline.Dial(ctx, b.config.Server, append(usual, options...)...)
+	server, err := secretOf("server_file", b.config.ServerFile, b.config.Server)
+	if err != nil {
+		return nil, err
+	}
+	client, err := trunkline.Dial(ctx, server, append(usual, options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("connect to Trunkline server: %w", err)
 	}

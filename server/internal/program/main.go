@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"os"
 	"os/signal"
@@ -21,7 +20,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/program/hangup"
-	"github.com/trunkline-mq/trunkline/server/internal/program/server"
 	"github.com/trunkline-mq/trunkline/server/internal/program/termlog"
 )
 
@@ -67,35 +65,8 @@ func run(args, env []string, stderr io.Writer) int {
 	if err != nil {
 		return refuse(err, stderr)
 	}
-	secrets, err := server.ReadSecrets(cfg.Cluster)
-	switch {
-	case err == nil || !cfg.Test: // a start reports it when it needs the secret
-	case isForAnotherMachine(cfg.Cluster.SecretFile):
-		_, _ = fmt.Fprintf(stderr, "cluster.secret_file is not checked, because this machine has no %s\n", serviceDir)
-	default:
+	if err := prepare(&cfg, stderr); err != nil {
 		return refuse(err, stderr)
-	}
-	if w := secretWarning(cfg.Cluster.SecretFile, secrets.Current); w != "" {
-		cfg.Warnings = append(cfg.Warnings, w)
-	}
-	cfg.Warnings = append(cfg.Warnings, server.AdminWarnings(cfg.Auth)...)
-	if secrets.Changing {
-		cfg.Warnings = append(cfg.Warnings, "the secret of cluster.old_secret_file is still accepted; remove that key when all brokers run with the new secret")
-	}
-	if cfg.TLS.AllowPlain && cfg.TLS.CertFile != "" {
-		cfg.Warnings = append(cfg.Warnings, "connections without TLS are still accepted; remove tls.allow_plain when all clients and brokers use TLS")
-	}
-	if cfg.Test {
-		warnings, err := server.CheckCertificates(cfg)
-		if err == nil {
-			_, err = server.AdminPassword(cfg.Auth)
-		}
-		if missing, ok := errors.AsType[*fs.PathError](err); ok && isForAnotherMachine(missing.Path) {
-			_, _ = fmt.Fprintf(stderr, "the certificates and passwords are not checked, because this machine has no %s\n", serviceDir)
-		} else if err != nil {
-			return refuse(err, stderr)
-		}
-		cfg.Warnings = append(cfg.Warnings, warnings...)
 	}
 	for _, w := range cfg.Warnings {
 		_, _ = fmt.Fprintf(stderr, "trunkline-server: warning: %s\n", w)

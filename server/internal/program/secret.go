@@ -28,9 +28,9 @@ func isForAnotherMachine(path string) bool {
 
 // secretWarning names the invisible bytes that an editor may have added to a secret, or returns "". They stay part of the
 // secret, because other brokers may have the same file.
-func secretWarning(path string, secret []byte) string {
+func secretWarning(source string, secret []byte) string {
 	if utf8.Valid(secret) && config.NamesVariable(string(secret)) {
-		return fmt.Sprintf("cluster.secret_file %s seems to name a variable, which is not replaced; write the secret itself", path)
+		return fmt.Sprintf("%s seems to name a variable, which is not replaced; write the secret itself", source)
 	}
 	const mark = "\uFEFF"
 	var stray []string
@@ -56,6 +56,6 @@ func secretWarning(path string, secret []byte) string {
 	if stray == nil {
 		return ""
 	}
-	return fmt.Sprintf("cluster.secret_file %s has %s; these bytes are part of the secret, so the files of all brokers must have them, or none",
-		path, strings.Join(stray, " and "))
+	return fmt.Sprintf("%s has %s; these bytes are part of the secret, so the files of all brokers must have them, or none",
+		source, strings.Join(stray, " and "))
 }

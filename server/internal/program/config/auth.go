@@ -21,7 +21,7 @@ func authKeys() []key {
 		{"auth.admin", "", "", "Name of an administrator that is added if there are no users. Later changes of this key and its password have no effect. See docs/security.md.",
 			userName(func(c *Config) *string { return &c.Auth.Admin })},
 		{"auth.admin_password", "", "", "Password of auth.admin.",
-			parsed("a text or empty", func(c *Config, s string) error { c.Auth.AdminPassword = s; return nil })},
+			secret(func(c *Config) *string { return &c.Auth.AdminPassword })},
 		{"auth.admin_password_file", "", "", "File whose first line is the password of auth.admin.", file(func(c *Config) *string { return &c.Auth.AdminPasswordFile })},
 		{"auth.anonymous_user", "", "", "User whose rights clients without a login have, during a migration. Use the same for all brokers.",
 			userName(func(c *Config) *string { return &c.Auth.AnonymousUser })},

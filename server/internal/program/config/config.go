@@ -1,7 +1,7 @@
 // Package config builds a checked Config from flags, environment variables, a YAML file and defaults, in this order of
 // precedence. Open reports all faults at once, so that an operator can fix a file in one round.
 //
-// It is the only package that uses viper. It reads the configuration file and nothing else. The server itself finds out
+// It is the only package that uses viper. It opens no certificate and no data. The server itself finds out
 // whether a directory is writable or a port is free.
 package config
 
@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -70,23 +71,25 @@ const (
 
 // Zookeeper holds the address of ZooKeeper and the path used there.
 type Zookeeper struct {
-	Servers []string // HOST:PORT each
-	Chroot  string
-	Session time.Duration // equal to Cluster.Session
-	Digest  string        // "user:password"; empty: everybody may read and write
+	Servers    []string // HOST:PORT each
+	Chroot     string
+	Session    time.Duration // equal to Cluster.Session
+	Digest     string        // "user:password"; empty: everybody may read and write
+	DigestFile string        // ReadLogins sets Digest from it
 
 	CAFile, CertFile, KeyFile string // absolute or empty
 }
 
 // Cluster configures how brokers reach each other, and how replicas move.
 type Cluster struct {
-	SecretFile    string // empty: the secret is in the metadata
-	OldSecretFile string // SecretInMetadata or a file; empty: the secret does not change
-	CAFile        string // absolute; empty: TLS.CAFile
-	Rack          string
-	Balance       bool
-	ReplaceAfter  time.Duration
-	MoveRate      int64 // bytes per second; 0: no limit
+	Secret, OldSecret string // in place of their files
+	SecretFile        string // empty, and no Secret: the secret is in the metadata
+	OldSecretFile     string // SecretInMetadata or a file; empty: the secret does not change
+	CAFile            string // absolute; empty: TLS.CAFile
+	Rack              string
+	Balance           bool
+	ReplaceAfter      time.Duration
+	MoveRate          int64 // bytes per second; 0: no limit
 
 	Session       time.Duration
 	ReplicaLagMax time.Duration
@@ -233,6 +236,9 @@ func loadAll(args, env []string) (Config, *loader, error) {
 // clientVariables are the variables of the command line client, without envPrefix.
 var clientVariables = []string{"URL", "CONTEXT", "USER", "PASSWORD", "PASSWORD_FILE", "TOKEN", "TOKEN_FILE", "NKEY_FILE", "CA_FILE", "CERT_FILE", "KEY_FILE", "TLS_FIRST"}
 
+// serviceLinkPattern matches the variables that Kubernetes sets for each Service, whose name may begin with trunkline.
+var serviceLinkPattern = regexp.MustCompile(`^\w+_(SERVICE_HOST=|SERVICE_PORT(_\w+)?=|PORT=(tcp|udp|sctp)://|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?=)`)
+
 func (l *loader) readEnv(env []string) {
 	names := map[string]string{}
 	for _, k := range l.keys {
@@ -247,6 +253,7 @@ func (l *loader) readEnv(env []string) {
 		case variable == "TRUNKLINE_CONFIG": // names the file
 		case slices.Contains(clientVariables, strings.TrimPrefix(variable, envPrefix)), strings.HasPrefix(variable, "TRUNKLINE_TEST_"):
 			// the client's, and the tests' own
+		case serviceLinkPattern.MatchString(entry):
 		case strings.HasPrefix(variable, envPrefix+"AUTH_"): // the server would be open
 			l.fault("environment variable %s is not known%s", variable, l.nearestVariable(variable))
 		default:
@@ -315,6 +322,7 @@ func (l *loader) apply(c *Config) {
 	l.applyEtcd(&c.Etcd)
 	l.applyTLS(c)
 	l.checkAuth(c)
+	l.checkSecrets(c)
 	l.warnOfVariables(c)
 	if l.sound(sessionKey, zookeeperSessionKey) {
 		l.applySession(c)

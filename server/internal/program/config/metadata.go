@@ -13,6 +13,7 @@ type Etcd struct {
 	OperationsMax int
 
 	User, Password            string
+	PasswordFile              string // ReadLogins sets Password from it
 	CAFile, CertFile, KeyFile string // absolute or empty
 }
 
@@ -37,11 +38,12 @@ func etcdKeys() []key {
 			count(func(c *Config) *int { return &c.Etcd.OperationsMax }, 64, 1_000_000)},
 		{"etcd.user", "", "", "User for an etcd with authentication.", field("a name or empty", func(e *Etcd) *string { return &e.User })},
 		{"etcd.password", "", "", "Password of etcd.user.", field("a password or empty", func(e *Etcd) *string { return &e.Password })},
+		{"etcd.password_file", "", "", "File whose first line is etcd.password.", file(func(c *Config) *string { return &c.Etcd.PasswordFile })},
 		{"etcd.ca_file", "", "", "PEM file with the authorities of etcd's certificates. With it or etcd.cert_file, the broker uses TLS.",
-			field("a file or empty", func(e *Etcd) *string { return &e.CAFile })},
+			file(func(c *Config) *string { return &c.Etcd.CAFile })},
 		{"etcd.cert_file", "", "", "PEM file with the broker's certificate, for an etcd that requires one.",
-			field("a file or empty", func(e *Etcd) *string { return &e.CertFile })},
-		{"etcd.key_file", "", "", "PEM file with the key of etcd.cert_file.", field("a file or empty", func(e *Etcd) *string { return &e.KeyFile })},
+			file(func(c *Config) *string { return &c.Etcd.CertFile })},
+		{"etcd.key_file", "", "", "PEM file with the key of etcd.cert_file.", file(func(c *Config) *string { return &c.Etcd.KeyFile })},
 	}
 }
 
@@ -95,7 +97,7 @@ func (l *loader) applyEtcd(e *Etcd) {
 	if len(e.Servers) == 0 {
 		return
 	}
-	if (e.User == "") != (e.Password == "") {
+	if (e.User == "") != (e.Password == "" && e.PasswordFile == "") {
 		l.fault("etcd.user%s and etcd.password%s need each other; set both or neither", l.from("etcd.user"), l.from("etcd.password"))
 	}
 	l.applyFiles("etcd", &e.CertFile, &e.KeyFile, &e.CAFile)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -88,16 +89,26 @@ func readPlugin(name string, node yaml.Node) (Plugin, error) {
 		return p, err
 	}
 	var said struct {
-		SHA256 yaml.Node      `yaml:"sha256"`
-		Config map[string]any `yaml:"config"`
+		SHA256     yaml.Node      `yaml:"sha256"`
+		Config     map[string]any `yaml:"config"`
+		ConfigFile string         `yaml:"config_file"`
 	}
 	dec := yaml.NewDecoder(bytes.NewReader(raw))
 	dec.KnownFields(true)
 	if err := dec.Decode(&said); err != nil && !errors.Is(err, io.EOF) {
-		return p, errors.New("it has sha256, a text or a list of texts, and config, a group, and nothing else")
+		return p, errors.New("it has sha256, a text or a list of texts, and config, a group, and nothing else but config_file")
 	}
 	if p.SHA256, err = readPins(said.SHA256); err != nil {
 		return p, err
+	}
+	if said.ConfigFile != "" {
+		text, err := os.ReadFile(said.ConfigFile)
+		if err != nil {
+			return p, fmt.Errorf("config_file: %w", err)
+		}
+		if yaml.Unmarshal(text, &said.Config) != nil { // its error may repeat a secret
+			return p, fmt.Errorf("config_file %s is no group of keys in YAML or JSON", said.ConfigFile)
+		}
 	}
 	if said.Config != nil {
 		if p.Config, err = json.Marshal(said.Config); err != nil {

@@ -83,7 +83,7 @@ const hidden = "(hidden)"
 
 // shown is a value as it may be printed and logged.
 func (k *key) shown(value string) string {
-	if (k.name == "zookeeper.digest" || k.name == "etcd.password" || k.name == "auth.admin_password") && value != "" || k.name == bridgesKey && value != "[]" {
+	if slices.Contains(secretKeys(), k.name) && value != "" || k.name == bridgesKey && value != "[]" {
 		return hidden
 	}
 	return value

@@ -5,7 +5,51 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/secretfile"
 )
+
+// secretKeys are never printed. Each has a twin that ends in _file.
+func secretKeys() []string {
+	return []string{"auth.admin_password", "zookeeper.digest", "etcd.password", "cluster.secret", "cluster.old_secret"}
+}
+
+func secret(at func(*Config) *string) kind {
+	return parsed("a text or empty", func(c *Config, s string) error { *at(c) = s; return nil })
+}
+
+// checkSecrets refuses a secret with two sources. checkAuth does so for the administrator.
+func (l *loader) checkSecrets(c *Config) {
+	exclusive := func(name, text, file string) {
+		if text != "" && file != "" {
+			l.fault("%s%s and %[1]s_file%[3]s exclude each other; leave one of them out, or make it empty", name, l.from(name), l.from(name+"_file"))
+		}
+	}
+	exclusive("zookeeper.digest", c.Zookeeper.Digest, c.Zookeeper.DigestFile)
+	exclusive("etcd.password", c.Etcd.Password, c.Etcd.PasswordFile)
+	exclusive("cluster.secret", c.Cluster.Secret, c.Cluster.SecretFile)
+	exclusive("cluster.old_secret", c.Cluster.OldSecret, c.Cluster.OldSecretFile)
+	l.absolute("zookeeper.digest_file", &c.Zookeeper.DigestFile)
+	l.absolute("etcd.password_file", &c.Etcd.PasswordFile)
+}
+
+// ReadLogins reads the files with the logins for the metadata store. Open does not, so that a configuration can be shown
+// without access to its secrets.
+func (c *Config) ReadLogins() (err error) {
+	if path := c.Zookeeper.DigestFile; path != "" {
+		text, err := secretfile.Read("zookeeper.digest_file", path, digestBytesMax)
+		if err != nil {
+			return err
+		}
+		if err := digest().set(c, text); err != nil {
+			return fmt.Errorf("zookeeper.digest_file %s: %w", path, err)
+		}
+	}
+	if path := c.Etcd.PasswordFile; path != "" {
+		c.Etcd.Password, err = secretfile.Read("etcd.password_file", path, secretfile.LineBytesMax)
+	}
+	return err
+}
 
 // variablePattern matches what a shell, Kubernetes, Windows or a template would have replaced. A password such as $ecret
 // does not match.

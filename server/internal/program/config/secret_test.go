@@ -1,7 +1,10 @@
 package config
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -20,6 +23,7 @@ func TestFaultsRepeatNoSecret(t *testing.T) {
 		"auth: {admin_password: {hunter2}}", "auth: {admin_password: !!int hunter2}", "auth: {admin_password:hunter2}",
 		"auth: {admin: root, admin_password: !hunter2 x}", "etcd: {password: *hunter2}", "zookeeper: {digest: [hunter2]}",
 		"auth: {admin: root, admin_password: &hunter2 x}", "auth: {admin_password: a,hunter2}", "etcd: {password: a,hunter2: b}",
+		"tls: {cert_file: /c, key_file: '-----BEGIN hunter2'}", "cluster: {secret: a,hunter2}",
 		"etcd: {servers: ['http://root:hunter2@host:1']}", "etcd: {servers: ['root:hunter2@host:1']}",
 	} {
 		if _, err := load(t, text, nil, nil); err == nil || strings.Contains(err.Error(), "hunter2") {
@@ -33,5 +37,67 @@ func TestVariableAsSecretGivesAWarning(t *testing.T) {
 		if c, err := load(t, "zookeeper: {digest: 'u:"+text+"'}", nil, nil); err != nil || len(c.Warnings) != want {
 			t.Errorf("%s: %q, %v", text, c.Warnings, err)
 		}
+	}
+}
+
+func TestSecretIsHiddenAndHasOneSource(t *testing.T) {
+	for _, name := range secretKeys() {
+		variable := (&key{name: name}).envName()
+		env := []string{"TRUNKLINE_AUTH_ADMIN=root", "TRUNKLINE_AUTH_ADMIN_PASSWORD=x", variable + "=me:hunter2"}
+		if text, err := Show(nil, env, true); err != nil || strings.Contains(text, "hunter2") {
+			t.Errorf("%s: %v\n%s", name, err, text)
+		}
+		if _, err := open(nil, append(env, variable+"_FILE=/f")); err == nil || !strings.Contains(err.Error(), name+"_file") {
+			t.Errorf("%s with its file: %v", name, err)
+		}
+	}
+}
+
+func secretFile(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "secret")
+	if err := errors.Join(os.WriteFile(path+".target", []byte(text), 0o440), os.Symlink(path+".target", path)); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestReadLoginsTakesTheFirstLine(t *testing.T) {
+	for text, isValid := range map[string]bool{"me:hunter2": true, "\ufeffme:hunter2\r\n": true, "hunter2": false, "\nme:hunter2": false} {
+		c, err := load(t, fmt.Sprintf("zookeeper: {digest_file: %s}\netcd: {servers: e:1, user: me, password_file: %[1]s}", secretFile(t, text)), nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = c.ReadLogins()
+		if (err == nil) != isValid || strings.Contains(fmt.Sprint(err), "hunter2") {
+			t.Errorf("%q: %v", text, err)
+		}
+		if isValid && (c.Zookeeper.Digest != "me:hunter2" || c.Etcd.Password != "me:hunter2") {
+			t.Errorf("%q: %+v", text, c)
+		}
+	}
+}
+
+func TestPluginConfigFileAddsKeys(t *testing.T) {
+	const file = "plugins: {dir: /p, storage: {s: {sha256: %s, config: {a: 1}, config_file: %s}}}"
+	pin := strings.Repeat("a", 64)
+	c, err := load(t, fmt.Sprintf(file, pin, secretFile(t, "b: hunter2")), nil, nil)
+	if got := string(c.Plugins.Named["storage"]["s"].Config); err != nil || got != `{"a":1,"b":"hunter2"}` {
+		t.Errorf("%s, %v", got, err)
+	}
+	for _, path := range []string{secretFile(t, "hunter2"), "/missing"} {
+		if _, err := load(t, fmt.Sprintf(file, pin, path), nil, nil); err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+}
+
+func TestServiceLinksAreIgnored(t *testing.T) {
+	env := []string{"TRUNKLINE_PORT=8765", "TRUNKLINE_URL=u", "TRUNKLINE_PASSWORD_FILE=/p"}
+	for _, link := range []string{"SERVICE_HOST=10.0.0.1", "SERVICE_PORT=80", "SERVICE_PORT_HTTP=80", "PORT=tcp://10.0.0.1:80", "PORT_80_TCP=tcp://10.0.0.1:80", "PORT_80_TCP_PORT=80"} {
+		env = append(env, "TRUNKLINE_"+link, "TRUNKLINE_AUTH_PROXY_"+link)
+	}
+	if c, err := open(nil, env); err != nil || len(c.Warnings) != 1 {
+		t.Errorf("%q, %v; want a warning only of the first variable", c.Warnings, err)
 	}
 }

@@ -1,9 +1,12 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
 // TLS configures the encryption of the server's own ports.
@@ -32,7 +35,13 @@ func tlsKeys() []key {
 }
 
 func file(at func(*Config) *string) kind {
-	return parsed("a file or empty", func(c *Config, s string) error { *at(c) = s; return nil })
+	return parsed("a file or empty", func(c *Config, s string) error {
+		if s != "" && bridge.IsFileContent(s) { // the error from opening it would repeat a private key
+			return errors.New("has the content of a file; store it in a file, and write the name of that")
+		}
+		*at(c) = s
+		return nil
+	})
 }
 
 func boolean(at func(*Config) *bool) kind {

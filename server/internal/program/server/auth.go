@@ -7,10 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/secretfile"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/transport"
@@ -21,15 +21,7 @@ func AdminPassword(a config.Auth) (string, error) {
 	if a.AdminPasswordFile == "" {
 		return a.AdminPassword, nil
 	}
-	text, err := os.ReadFile(a.AdminPasswordFile)
-	if err != nil {
-		return "", fmt.Errorf("auth.admin_password_file: %w", err)
-	}
-	first, _, _ := strings.Cut(strings.TrimPrefix(string(text), "\ufeff"), "\n")
-	if first = strings.TrimSuffix(first, "\r"); first == "" || len(first) > access.PasswordBytesMax || strings.ContainsRune(first, 0) {
-		return "", fmt.Errorf("auth.admin_password_file %s must have a password of 1 to %d bytes in its first line, in UTF-8", a.AdminPasswordFile, access.PasswordBytesMax)
-	}
-	return first, nil
+	return secretfile.Read("auth.admin_password_file", a.AdminPasswordFile, access.PasswordBytesMax)
 }
 
 var errVariable = errors.New("auth.admin_password or its file names a variable, which is not replaced, so no user is created from it; " +

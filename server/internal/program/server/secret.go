@@ -16,24 +16,38 @@ const secretBytesMin = 16
 
 // ReadSecrets reads the current secret, and during a change the old one.
 func ReadSecrets(c config.Cluster) (s cluster.Secrets, err error) {
-	s.Current, err = readSecret("cluster.secret_file", c.SecretFile)
-	if s.Changing = c.OldSecretFile != ""; err == nil && c.OldSecretFile != config.SecretInMetadata {
-		s.Old, err = readSecret("cluster.old_secret_file", c.OldSecretFile)
+	s.Current, err = readSecret("cluster.secret", c.Secret, c.SecretFile)
+	s.Changing = c.OldSecret != "" || c.OldSecretFile != ""
+	if err == nil && c.OldSecretFile != config.SecretInMetadata {
+		s.Old, err = readSecret("cluster.old_secret", c.OldSecret, c.OldSecretFile)
 	}
 	return s, err
 }
 
-// readSecret returns nil without a file: then the brokers use a secret that is in the metadata.
-func readSecret(key, path string) ([]byte, error) {
-	if path == "" {
+// readSecret returns nil without a text and a file: then the brokers use a secret that is in the metadata.
+func readSecret(key, text, path string) (secret []byte, err error) {
+	switch {
+	case path != "":
+		secret, err = os.ReadFile(path)
+		if err != nil {
+			return nil, fmt.Errorf("%s_file: %w", key, err)
+		}
+	case text != "":
+		secret = []byte(text)
+	default:
 		return nil, nil
 	}
-	secret, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", key, err)
-	}
-	if secret = bytes.TrimRight(secret, "\r\n"); len(secret) < secretBytesMin {
-		return nil, fmt.Errorf("%s %s has %d bytes; write at least %d random ones, the same for all brokers", key, path, len(secret), secretBytesMin)
+	secret = bytes.TrimRight(secret, "\r\n")
+	if len(secret) < secretBytesMin {
+		return nil, fmt.Errorf("%s has %d bytes; write at least %d random ones, the same for all brokers", SecretSource(key, path), len(secret), secretBytesMin)
 	}
 	return secret, nil
+}
+
+// SecretSource names a secret in a message: by its file, or by its key if path is empty.
+func SecretSource(key, path string) string {
+	if path == "" {
+		return key
+	}
+	return key + "_file " + path
 }

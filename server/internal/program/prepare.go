@@ -1,0 +1,95 @@
+//go:build linux
+
+package program
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/program/server"
+)
+
+// prepare adds the logins and the warnings from the files that a configuration names.
+func prepare(cfg *config.Config, stderr io.Writer) error {
+	secrets, err := server.ReadSecrets(cfg.Cluster)
+	switch {
+	case err == nil || !cfg.Test: // a start reports it when it needs the secret
+	case isForAnotherMachine(cfg.Cluster.SecretFile):
+		_, _ = fmt.Fprintf(stderr, "cluster.secret_file is not checked, because this machine has no %s\n", serviceDir)
+	default:
+		return err
+	}
+	if w := secretWarning(server.SecretSource("cluster.secret", cfg.Cluster.SecretFile), secrets.Current); w != "" {
+		cfg.Warnings = append(cfg.Warnings, w)
+	}
+	cfg.Warnings = append(cfg.Warnings, server.AdminWarnings(cfg.Auth)...)
+	if secrets.Changing {
+		key := "cluster.old_secret_file"
+		if cfg.Cluster.OldSecret != "" {
+			key = "cluster.old_secret"
+		}
+		cfg.Warnings = append(cfg.Warnings, "the secret of "+key+" is still accepted; remove that key when all brokers run with the new secret")
+	}
+	if cfg.TLS.AllowPlain && cfg.TLS.CertFile != "" {
+		cfg.Warnings = append(cfg.Warnings, "connections without TLS are still accepted; remove tls.allow_plain when all clients and brokers use TLS")
+	}
+	if cfg.Test {
+		return checkFiles(cfg, stderr)
+	}
+	return cfg.ReadLogins()
+}
+
+// checkFiles opens, for --test, the files that a server opens when it needs them.
+func checkFiles(cfg *config.Config, stderr io.Writer) error {
+	warnings, certificateErr := server.CheckCertificates(*cfg)
+	_, adminErr := server.AdminPassword(cfg.Auth)
+	err := cmp.Or(certificateErr, adminErr, cfg.ReadLogins())
+	if missing, ok := errors.AsType[*fs.PathError](err); ok && isForAnotherMachine(missing.Path) {
+		_, _ = fmt.Fprintf(stderr, "the certificates and passwords are not checked, because this machine has no %s\n", serviceDir)
+	} else if err != nil {
+		return err
+	}
+	cfg.Warnings = append(cfg.Warnings, warnings...)
+	return checkPlugins(cfg)
+}
+
+// checkPlugins returns the third-party plugins that a server would refuse. A missing one is only a warning, because
+// the configuration may be for another machine.
+func checkPlugins(cfg *config.Config) error {
+	var faults []string
+	for _, kind := range slices.Sorted(maps.Keys(cfg.Plugins.Named)) {
+		named := cfg.Plugins.Named[kind]
+		for _, name := range slices.Sorted(maps.Keys(named)) {
+			switch err := checkExecutable(filepath.Join(cfg.Plugins.Dir, host.ExecutableName(kind, name)), named[name].SHA256); {
+			case errors.Is(err, host.ErrNoExecutable):
+				cfg.Warnings = append(cfg.Warnings, err.Error())
+			case err != nil:
+				faults = append(faults, err.Error())
+			}
+		}
+	}
+	if faults != nil {
+		return &config.Error{Faults: faults}
+	}
+	return nil
+}
+
+func checkExecutable(path string, pins []string) error {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return err
+	}
+	exe, err := host.OpenExecutable(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(exe.Matches(pins), exe.Close())
+}
