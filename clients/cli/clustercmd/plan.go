@@ -222,6 +222,7 @@ func (p *plan) broker(server string, number int, env func(string) string) *progr
 			settings = append(settings, variable+"="+value)
 		}
 	}
+	orElse("TRUNKLINE_CLUSTER_SIZE", strconv.Itoa(p.Brokers))
 	orElse("TRUNKLINE_STORAGE_RESERVE", "1MiB")
 	if env("TRUNKLINE_CLUSTER_SESSION") == "" {
 		orElse("TRUNKLINE_ZOOKEEPER_SESSION", "4s") // the name that every version of the server knows

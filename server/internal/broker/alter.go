@@ -24,9 +24,10 @@ type Alteration struct {
 	Partitioner string     // empty: no change
 	Partitions  int32      // 0: no change
 	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
-	AcceptReorder bool
-	Stream        json.RawMessage // replaces that of catalog.Topic; nil: no change
-	DryRun        bool            // the change is only checked
+	AcceptReorder   bool
+	Stream          json.RawMessage // replaces that of catalog.Topic; nil: no change
+	DryRun          bool            // the change is only checked
+	ChoosesReplicas bool            // Settings names their number, so the topic is not catalog.Topic.Early any more
 
 	flow  *bridging.Change                // see StoreFlow; nil: no change
 	marks func([]group.Mark) []group.Mark // see StoreMarks; nil: no change
@@ -112,6 +113,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 			m.Seal.Marks = a.marks(m.Seal.Marks)
 		}
 		m.Settings = set.Text()
+		m.Early = m.Early && !a.ChoosesReplicas
 		m.Plan = next.Plan
 		if next.movesKeys {
 			m.Reference = next.reference

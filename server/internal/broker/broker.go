@@ -157,6 +157,9 @@ func (b *Broker) Ready() error {
 		return errors.New("starting")
 	}
 	state, _ := b.peers.State()
+	if errors.Is(state.Unreachable, ErrUnresolved) { // Kubernetes may publish the name only when the broker is ready
+		return b.pool.Healthy()
+	}
 	return cmp.Or(b.pool.Healthy(), state.Unreachable)
 }
 

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -57,10 +58,15 @@ type ClusterState struct {
 	Store       string   // names the metadata store, such as "ZooKeeper"
 	Away        error    // why the metadata store cannot be changed, or nil
 	Unreachable error    // why no other broker connects to this one, or nil
+	Forming     error    // why a new cluster creates no topics yet, or nil; it wraps ErrForming
+	CatchingUp  error    // why this broker has not caught up since its start, or nil
 	Lost        bool     // Away is because the store is empty, older or of another cluster
 	Members     []Member // without the removed ones
 	Stalled     []string // describes the moves that need an operator; only at the controller
 }
+
+// ErrUnresolved is a cause of ClusterState.Unreachable.
+var ErrUnresolved = errors.New("the name does not resolve yet")
 
 // Member is a broker of a cluster.
 type Member struct {

@@ -70,6 +70,7 @@ type NewTopic struct {
 	Stream      json.RawMessage // see catalog.Topic
 
 	restored *backup.RestoreTopic // nil: it is not from a backup
+	isEarly  bool                 // see catalog.Topic
 }
 
 // CreateTopic creates a topic and serves it. On return it is durable. It returns TOPIC_EXISTS, NAME_COLLISION,
@@ -177,6 +178,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		return nil, err
 	}
 	meta.Settings = n.Set.Text()
+	meta.Early = n.isEarly
 	if meta.Partitions == 0 {
 		meta.Partitions = b.Creation().Partitions
 	}

@@ -54,6 +54,8 @@ const (
 	problemRestoring    = "unfinished_restores"
 	problemCleaner      = "uncleaned_logs"
 	problemLimits       = "stream_limits"
+	problemForming      = "awaited_brokers"
+	problemEarly        = "early_topics"
 )
 
 // ProblemAccess is the kind of problems with logins.
@@ -63,7 +65,8 @@ const ProblemAccess = "access"
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits, ProblemAccess}
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits,
+		problemForming, problemEarly, ProblemAccess}
 }
 
 // Health is what only a broker itself can see.
@@ -196,6 +199,8 @@ func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
 	f.add(problemInDoubt, true, hc.inDoubt(), "put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
 	f.add(problemMoves, false, state.Stalled, "trunkline cluster moves lists them")
 	f.addError(problemUnreachable, true, state.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
+	f.addError(problemForming, true, state.Forming, "no topic can be created meanwhile; "+fixForming)
+	hc.examineEarly(f, state)
 	if state.Lost {
 		f.addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
 	}

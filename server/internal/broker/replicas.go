@@ -53,6 +53,9 @@ func (pv *provisioner) replicasMax(ctx context.Context, store metadata.Store, d 
 
 // chooseReplicas sets the default number of replicas of a new topic, or checks the number that it has.
 func (pv *provisioner) chooseReplicas(ctx context.Context, store metadata.Store, d storage.Description, name string, n *NewTopic) error {
+	if err := pv.peers.checkFormed(); err != nil && !isInternal(name) { // see Groups.Replicate
+		return err
+	}
 	most, tooMany, err := pv.replicasMax(ctx, store, d)
 	switch set := &n.Set; {
 	case err != nil:
@@ -63,6 +66,7 @@ func (pv *provisioner) chooseReplicas(ctx context.Context, store metadata.Store,
 		return tooMany
 	case set.Replicas == 0:
 		set.Replicas = DefaultReplicas(most)
+		n.isEarly = set.Replicas == 1 && d.Replicated && pv.peers.inCluster()
 	}
 	return n.Set.CheckReplicas()
 }

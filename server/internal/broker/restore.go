@@ -146,6 +146,9 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 // createHiddenLocked creates the topic with settings that keep every record, and keep it as it is. End
 // replaces them.
 func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (*Topic, error) {
+	if err := rs.provisioner.peers.checkFormed(); err != nil { // before the brokers are counted
+		return nil, err
+	}
 	store, err := rs.metadata.connect(ctx)
 	if err != nil {
 		return nil, err

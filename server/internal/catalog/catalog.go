@@ -68,6 +68,8 @@ type Topic struct {
 	Adopt      bool              `json:"adopt,omitempty"`    // while creating: the directories are moved in
 	Stream     json.RawMessage   `json:"stream,omitempty"`   // configuration that JetStream's API has got; nil: the API did not create the topic
 	Seal       group.Seal        `json:"seal,omitzero"`
+	// Early means that the topic has one replica only because the cluster had too few brokers at its creation.
+	Early bool `json:"early,omitempty"`
 	// Origin names the topic and the run of a backup that this topic was restored from; empty: none.
 	Origin string `json:"origin,omitempty"`
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only a restore sets it.

@@ -20,6 +20,7 @@ const (
 	secretKey     = "/cluster/secret"
 	copyingKey    = "/cluster/copying"
 	generationKey = "/cluster/generation"
+	expectedKey   = "/cluster/expected"
 	controllerKey = "/controller"
 	brokersPrefix = "/brokers/"
 	livePrefix    = "/live/"
@@ -36,6 +37,8 @@ type Cluster struct {
 
 	// Generation counts how often the store was rebuilt from the brokers' copies.
 	Generation int64
+	// Expected is the number of brokers that a new cluster waits for. 0: it does not wait, or they have joined.
+	Expected int
 
 	version, copying metadata.Version // of the keys with ID and Copying
 }
@@ -67,6 +70,12 @@ func ReadCluster(ctx context.Context, s metadata.Store) (c Cluster, err error) {
 			err = fmt.Errorf("read %s: %w", generationKey, err)
 		}
 	}
+	if expected, _ := read(expectedKey); expected != "" && err == nil {
+		c.Expected, err = strconv.Atoi(expected)
+		if err != nil {
+			err = fmt.Errorf("read %s: %w", expectedKey, err)
+		}
+	}
 	return c, err
 }
 
@@ -77,6 +86,9 @@ func FoundCluster(ctx context.Context, s metadata.Store, c Cluster) (bool, error
 		Guards: []metadata.Guard{{Key: levelKey, Version: metadata.Absent}, {Key: copyingKey, Version: c.copying}},
 		Puts:   []metadata.Put{{Key: clusterIDKey, Value: []byte(c.ID)}, {Key: levelKey, Value: strconv.AppendInt(nil, int64(c.Level), 10)}, {Key: secretKey, Value: c.Secret}},
 	}
+	if c.Expected > 0 {
+		t.Puts = append(t.Puts, metadata.Put{Key: expectedKey, Value: []byte(strconv.Itoa(c.Expected))})
+	}
 	if c.copying != metadata.Absent {
 		t.Deletes = []string{copyingKey}
 	}
@@ -85,6 +97,12 @@ func FoundCluster(ctx context.Context, s metadata.Store, c Cluster) (bool, error
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// MarkFormed stores that the cluster waits for no more brokers.
+func MarkFormed(ctx context.Context, s metadata.Store) error {
+	_, err := s.Commit(ctx, metadata.Txn{Deletes: []string{expectedKey}})
+	return err
 }
 
 // RaiseLevel replaces a level of the cluster. Another broker may have done it.

@@ -22,6 +22,7 @@ type admission struct {
 	secrets      [][]byte           // the current one first
 	storedSecret []byte             // from the metadata; may be nil
 	recovery     *metacopy.Recovery // nil: it is not permitted
+	expected     int                // brokers that a new cluster waits for; 0: it has formed before this start
 	waiting      time.Time          // since when Admit waits for the end of a predecessor
 }
 
@@ -53,6 +54,7 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 	n.secrets = n.opt.Secrets.list(c.Secret)
 	n.storedSecret = c.Secret
 	n.setLevel(c.Level)
+	n.expect(c.Expected)
 	me, err := n.enter(ctx, s, c.ID, restored)
 	if err == nil && restored {
 		err = n.withdrawAll(ctx, s, me.ID)
@@ -99,6 +101,9 @@ func (n *Node) found(ctx context.Context, s metadata.Store, c catalog.Cluster) (
 	if c.ID == "" {
 		if err := n.copyMetadata(ctx, s, &c); err != nil {
 			return c, err
+		}
+		if n.opt.Size > 1 {
+			c.Expected = n.opt.Size
 		}
 	}
 	topics := 0

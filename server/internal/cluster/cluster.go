@@ -12,6 +12,11 @@
 // change. A partition with another leader is a commitlog.Partition like others, but its log is a remote.Log. It sends
 // groups of records to the leader and reads from there. remote.Server is the leader's side. interest does the same for
 // live messages. Commands about a consumer group go through a relay to the broker that runs it.
+//
+// # Brokers start in any order
+//
+// The founder stores cluster.size, and topics wait until that many brokers have joined (form.go). After each start, a
+// broker reports when another one may be stopped (catchup.go).
 package cluster
 
 import (
@@ -60,6 +65,7 @@ type Options struct {
 	Dialer    transport.Dialer
 	Timing    replication.Timing
 	Rack      string
+	Size      int // brokers that a new cluster expects; 0: not configured
 	Store     Store
 	// Recover and LostBrokers are the flags of a recovery of the metadata.
 	Recover     bool
@@ -119,6 +125,9 @@ type members struct {
 	away       error                        // why the metadata store cannot be changed, or nil
 	callers    int                          // open connections from other brokers
 	uncalled   time.Time                    // since when there are none, although others run; zero: that is not so
+	unresolved time.Time                    // when this broker last failed to resolve its own name
+	forming    error                        // see broker.ClusterState
+	catchingUp error                        // see broker.ClusterState
 }
 
 // Addresses are where others reach this broker, as HOST:PORT.
@@ -137,7 +146,7 @@ func New(o Options) (n *Node, err error) {
 		err = n.permitRecovery()
 	}
 	n.members = members{live: make(map[int32]catalog.LiveBroker), known: make(map[int32]string), absent: make(map[int32]time.Time),
-		listed: make(chan struct{}), controller: catalog.NoBroker}
+		listed: make(chan struct{}), controller: catalog.NoBroker, catchingUp: errUnregistered}
 	n.balancer = balance.New(n, o.Logger)
 	n.logs = remote.NewLogs(n.link)
 	n.own = remote.NewServer(
@@ -183,6 +192,9 @@ func (n *Node) Register() {
 	n.tasks.Go(func() { n.stayRegistered(n.ctx) })
 	n.tasks.Go(func() { n.control(n.ctx) })
 	n.tasks.Go(func() { n.maintain(n.ctx) })
+	n.tasks.Go(func() { n.form(n.ctx) })
+	n.tasks.Go(func() { n.catchUp(n.ctx) })
+	n.tasks.Go(func() { n.watchName(n.ctx) })
 	n.tasks.Go(func() { n.balancer.Run(n.ctx) })
 }
 
@@ -220,6 +232,7 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 		Lost:        func() bool { return n.copies.Away() != nil },
 		Link:        func(id int32) *peer.Link { return n.fetches.Link(id) },
 		Remote:      func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
+		IsConnected: func() bool { return n.checkConnections() == nil },
 		ElectsEarly: func() bool { return n.ClusterState().Level >= broker.GrowthLevel },
 	})
 	if err != nil {

@@ -2,11 +2,15 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/placement"
@@ -18,6 +22,8 @@ func (n *Node) ClusterState() broker.ClusterState {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	v := broker.ClusterState{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Store: n.opt.Store.Name, Lost: lost != nil, Stalled: n.balancer.Stalled()}
+	v.Forming = n.forming
+	v.CatchingUp = n.catchingUp
 	for _, b := range n.roster {
 		if b.Removed {
 			continue
@@ -71,8 +77,36 @@ func (n *Node) unreachableLocked(v broker.ClusterState) error {
 	if !slices.ContainsFunc(others, func(m broker.Member) bool { return !errors.Is(m.Down, peer.ErrRefused) }) {
 		return fmt.Errorf("no other broker accepts broker %d: %w", self, others[0].Down)
 	}
-	if time.Since(n.uncalled) > max(n.opt.Timing.Session, n.granted)+controlEvery {
-		return fmt.Errorf("no other broker reaches broker %d at its address %s", self, n.opt.Addresses.Peers)
+	if time.Since(n.uncalled) <= max(n.opt.Timing.Session, n.granted)+controlEvery {
+		return nil
 	}
-	return nil
+	err := fmt.Errorf("no other broker reaches broker %d at its address %s", self, n.opt.Addresses.Peers)
+	if time.Since(n.unresolved) < nameDelay {
+		return fmt.Errorf("%w: %w", err, broker.ErrUnresolved)
+	}
+	return err
+}
+
+// nameDelay is how long a new name may take to reach all brokers. The name servers of Kubernetes cache for 30 s.
+const nameDelay = 40 * time.Second
+
+// watchName checks whether the name of this broker resolves, while no other broker connects to it.
+func (n *Node) watchName(ctx context.Context) {
+	if _, err := netip.ParseAddrPort(n.opt.Addresses.Peers); err == nil {
+		return
+	}
+	for backoff.AwaitTick(ctx, controlEvery) {
+		n.mu.Lock()
+		isCalled := n.uncalled.IsZero()
+		n.mu.Unlock()
+		if isCalled {
+			continue
+		}
+		err := n.greet(ctx, n.Self().Broker, n.opt.Addresses.Peers)
+		if _, isUnresolved := errors.AsType[*net.DNSError](err); isUnresolved {
+			n.mu.Lock()
+			n.unresolved = time.Now()
+			n.mu.Unlock()
+		}
+	}
 }

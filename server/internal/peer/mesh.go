@@ -98,6 +98,18 @@ func (m *Mesh) Link(broker int32) *Link {
 	return m.links[broker]
 }
 
+// IsCalledBy reports whether a broker has a connection to this one.
+func (m *Mesh) IsCalledBy(broker int32) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for p := range m.peers {
+		if p.Broker == broker {
+			return true
+		}
+	}
+	return false
+}
+
 // Redial ends the pause before the next attempt to connect to a broker, which has just started.
 func (m *Mesh) Redial(broker int32) {
 	if l := m.Link(broker); l != nil {

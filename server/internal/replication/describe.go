@@ -31,7 +31,7 @@ type description struct {
 	PriorEpoch     record.Epoch  `json:"prior_epoch"`  // of the record before LastEpochStart
 	IntactStart    bool          `json:"intact_start"` // see local.lostStart
 	DiskTrouble    bool          `json:"disk_trouble,omitempty"`
-	Unfit          bool          `json:"unfit,omitempty"`       // see Topic.IsUnfit
+	Unfit          bool          `json:"unfit,omitempty"`       // see Topic.IsUnfit and Options.IsConnected
 	TakesStart     bool          `json:"takes_start,omitempty"` // also from a replica that does not lead yet
 
 	commitlog.Origin
@@ -131,7 +131,7 @@ func (m *Manager) serveDescription(r *peer.Request) {
 	if d := m.driver(id); d != nil {
 		l := d.describe()
 		isUnfit := d.part.topic.Load().IsUnfit
-		l.Unfit = isUnfit != nil && isUnfit()
+		l.Unfit = !m.opt.IsConnected() || isUnfit != nil && isUnfit()
 		text, _ = json.Marshal(l) // numbers: this cannot fail
 	}
 	r.Answer(text)

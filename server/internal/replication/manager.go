@@ -35,6 +35,7 @@ type Options struct {
 	// SaveCopy returns nil when the broker's copy of the metadata has all earlier changes.
 	SaveCopy    func(ctx context.Context) error
 	ElectsEarly func() bool // the level of the cluster permits it
+	IsConnected func() bool // with all running brokers; otherwise this one gets no leadership for balance
 	Logger      *slog.Logger
 }
 
@@ -201,6 +202,9 @@ func (m *Manager) Registered(incarnation int64, lease time.Time) {
 		}
 	}
 }
+
+// IsRegistered reports whether this broker has a lease, and is among those of SetLive.
+func (m *Manager) IsRegistered() bool { return m.isLeased() && m.lives(m.self()) }
 
 // SetLive reports the registered brokers.
 func (m *Manager) SetLive(live []catalog.LiveBroker) {

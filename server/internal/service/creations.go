@@ -42,6 +42,14 @@ const MetadataWait = 3 * time.Second
 // errMetadataAway refuses a request that would only wait for a timeout, and hold up its connection meanwhile.
 var errMetadataAway = errcode.New(errcode.MetadataUnavailable, "nothing can be created while the metadata store is away", "try again when it is back")
 
+// ErrForming is the cause of the refusal to create a topic while a new cluster waits for its brokers.
+var ErrForming = broker.ErrForming
+
+// AwaitFormed waits at most for limit until ErrForming has ended, and reports whether it has.
+func (c *Client) AwaitFormed(ctx context.Context, limit time.Duration) bool {
+	return c.broker.Peers().AwaitFormed(ctx, limit)
+}
+
 func newCreations() *creations {
 	return &creations{queue: make(chan *creation, creationsMax), pending: make(map[string]*creation)}
 }

@@ -43,6 +43,9 @@ func (c *Client) createKafkaTopic(ctx context.Context, r CreateKafkaTopic) (Crea
 	if err := planned.Set.ChangeKafka(r.Configs, true); err != nil {
 		return CreatedTopic{}, err
 	}
+	if planned.Set.Replicas == 1 { // a single copy by default must not look like the client's choice
+		planned.Set.Replicas = topic.Set.Replicas
+	}
 	return c.addTopic(ctx, r.Name, broker.NewTopic{Partitions: planned.Partitions, Set: planned.Set}, r.DryRun)
 }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -268,6 +269,9 @@ func (c *Client) createOnDemand(ctx context.Context, name string, id partition.I
 	}
 	if c.svc.creations.hasFailed.Load() && c.broker.Peers().IsMetadataAway() { // the first one waits, in case the outage is short
 		return nil, errMetadataAway
+	}
+	if !c.svc.creations.hasFailed.Load() {
+		c.AwaitFormed(ctx, time.Second) // the last broker may just have joined
 	}
 	t, err := c.broker.EnsureTopic(ctx, name, id)
 	c.svc.creations.hasFailed.Store(errors.Is(err, errcode.Of(errcode.MetadataUnavailable)))

@@ -45,6 +45,7 @@ func (c *Client) addTopic(ctx context.Context, name string, topic broker.NewTopi
 		err := c.broker.CheckTopic(ctx, name, &topic)
 		return CreatedTopic{Partitions: topic.Partitions, Set: topic.Set}, c.concealCollision(metadataError(err), name)
 	}
+	c.AwaitFormed(ctx, MetadataWait)
 	t, err := c.broker.CreateTopic(ctx, name, topic)
 	if err != nil {
 		return CreatedTopic{}, c.concealCollision(errcode.From(err, errcode.StorageUnavailable), name)
@@ -78,6 +79,7 @@ func (c *Client) check(t *setting.Topic, recorded []string) *errcode.Error {
 
 func (c *Client) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
 	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, Stream: r.Stream}
+	change.ChoosesReplicas = slices.ContainsFunc(r.Settings, func(s request.Setting) bool { return s.Key == "replicas" })
 	if len(r.Settings) > 0 {
 		change.Settings = c.checked(r.Name, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -23,9 +22,8 @@ type Metadata struct {
 }
 
 const (
-	// backendTimeout is how long a start waits for the metadata backend. The configuration's documentation has the
-	// same value.
-	backendTimeout = 30 * time.Second
+	// remindEvery is how often a start logs that it still waits for the metadata backend.
+	remindEvery = 30 * time.Second
 	// admitTimeout limits one attempt to join a cluster, which may write all metadata. Each call has a shorter limit.
 	admitTimeout = 10 * time.Minute
 	backendPoll  = 250 * time.Millisecond
@@ -78,24 +76,24 @@ func (p *Pool) newMetadataSupervisor() launch.Supervisor {
 	})
 }
 
-// RetryStart repeats a step of the start until the metadata backend answers. A wait for other brokers has no time limit.
+// RetryStart repeats a step of the start until the metadata backend answers, or ctx ends.
 func (p *Pool) RetryStart(ctx context.Context, step func(context.Context) error) error {
 	var why error // of the last attempt
-	for end := time.Now().Add(backendTimeout); ; {
+	var logged time.Time
+	for {
 		err := step(ctx)
 		_, conflict := errors.AsType[*metadata.ConflictError](err) // with a late commit of an earlier attempt
 		_, waits := errors.AsType[catalog.WaitError](err)
 		switch {
 		case waits:
-			if end = time.Now().Add(backendTimeout); why == nil || why.Error() != err.Error() {
+			if why == nil || why.Error() != err.Error() {
 				p.log.Warn("the start waits", "reason", err)
 			}
 		case err == nil || !Temporary(err) && !conflict:
 			return err
-		case why == nil:
-			p.log.Warn("waiting for the metadata backend", "at most", backendTimeout.String(), "err", err)
-		case time.Now().After(end):
-			return fmt.Errorf("%w (waited %s; %s)", err, backendTimeout, cmp.Or(p.opt.Metadata.Advice, "start the backend of the metadata plugin "+p.metadataName()))
+		case time.Since(logged) > remindEvery:
+			logged = time.Now()
+			p.log.Warn("waiting for the metadata backend", "err", err, "do", cmp.Or(p.opt.Metadata.Advice, "start the backend of the metadata plugin "+p.metadataName()))
 		}
 		if why = err; p.opt.Waiting != nil {
 			p.opt.Waiting(err)

@@ -23,6 +23,7 @@ var causes = []struct {
 	{handle.ErrNotLeader, kerr.NotLeaderForPartition},
 	{handle.ErrNoLease, kerr.NotLeaderForPartition},
 	{handle.ErrTooFewInSync, kerr.NotEnoughReplicas},
+	{service.ErrForming, kerr.NotController}, // admin clients repeat CreateTopics only after this one
 	{service.ErrOldEpoch, kerr.FencedLeaderEpoch},
 	{service.ErrNewEpoch, kerr.UnknownLeaderEpoch},
 	{service.ErrPartitionCount, kerr.InvalidPartitions},

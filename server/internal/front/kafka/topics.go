@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"iter"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -62,8 +63,12 @@ func auditText(verb, what string, changes []setting.KafkaChange) string {
 // auditedChangesMax is more than the number of configurations.
 const auditedChangesMax = 50
 
+// formingWait limits the wait of CreateTopics for the brokers of a new cluster. Some clients retry only a few times.
+const formingWait = 15 * time.Second
+
 func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) kmsg.Response {
 	res := kmsg.NewPtrCreateTopicsResponse()
+	c.client.AwaitFormed(ctx, min(time.Duration(r.TimeoutMillis)*time.Millisecond/2, formingWait))
 	described := 0
 	for t, err := range once(ctx, r.Topics, func(t *kmsg.CreateTopicsRequestTopic) string { return t.Topic }) {
 		var made service.CreatedTopic

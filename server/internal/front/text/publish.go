@@ -1,6 +1,7 @@
 package text
 
 import (
+	"errors"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/command"
@@ -26,7 +27,7 @@ type publisher struct {
 	runVerb   line.Verb
 
 	runRecords int
-	waitedMS   int64 // when a publish last ended its wait for a partitioner in vain; later timeouts count from then
+	waitedMS   int64 // when a publish last ended its wait for a new cluster, or for a partitioner in vain; later timeouts count from then
 
 	chains map[string]*chain // newest chain of PRODUCE requests, by address
 }
@@ -119,12 +120,25 @@ func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *addre
 		c.flush()
 	}
 	to, refusal := route.Place(c.ctx, addr, m)
+	if refusal != nil && errors.Is(refusal.Err, service.ErrForming) && cmd.Verb != line.Send && (c.opt.Library || !c.opt.Verbose) {
+		c.awaitFormed()
+		to, refusal = route.Place(c.ctx, addr, m)
+	}
 	if refusal == nil {
 		c.queueRecord(cmd, to)
 	} else if refusal.Err.Code == errcode.PartitionerUnavailable {
 		c.pub.waitedMS = time.Now().UnixMilli()
 	}
 	return refusal
+}
+
+// awaitFormed holds the connection until a new cluster creates topics. A client that expects no answer to a publish
+// would not repeat it.
+func (c *conn) awaitFormed() {
+	for c.ctx.Err() == nil && !c.client.AwaitFormed(c.ctx, time.Second) {
+		c.keepalive.active.Store(true) // its PONG cannot be read meanwhile
+	}
+	c.pub.waitedMS = time.Now().UnixMilli()
 }
 
 // runRecordsMax is the length of a run of publishes, whose answers are encoded together.

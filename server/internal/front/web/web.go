@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -36,11 +37,25 @@ const timeout = 5 * time.Second
 // headerBytesMax limits the URL and the headers of a request. It has room for the positions of all partitions of a topic.
 const headerBytesMax = 64 << 10
 
-// New returns a server. ready says why the broker does not serve, nil when it does.
-func New(ready func() error) *Server {
+// Readiness returns why the broker does not serve, or nil. With caughtUp, it must also have caught up since its start.
+type Readiness func(caughtUp bool) error
+
+func (ready Readiness) serve(w http.ResponseWriter, r *http.Request) {
+	query := r.URL.Query()
+	caughtUp, err := strconv.ParseBool(query.Get("caught_up"))
+	if err != nil && query.Has("caught_up") {
+		protect(w.Header())
+		http.Error(w, "caught_up must be true or false", http.StatusBadRequest)
+		return
+	}
+	answer(w, ready(caughtUp))
+}
+
+// New returns a server.
+func New(ready Readiness) *Server {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { answer(w, nil) })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { answer(w, ready()) })
+	mux.HandleFunc("GET /readyz", ready.serve)
 	origins := http.NewCrossOriginProtection()
 	origins.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { Fail(w, r, errOrigin) }))
 	s := &Server{mux: mux, http: http.Server{

@@ -82,6 +82,7 @@ type Zookeeper struct {
 
 // Cluster configures how brokers reach each other, and how replicas move.
 type Cluster struct {
+	Size              int    // 0: not set
 	Secret, OldSecret string // in place of their files
 	SecretFile        string // empty, and no Secret: the secret is in the metadata
 	OldSecretFile     string // SecretInMetadata or a file; empty: the secret does not change

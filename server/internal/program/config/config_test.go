@@ -161,7 +161,7 @@ zookeeper: {servers: ["zk1:2181", "zk2:2181"], chroot: /a/b, session: 3s, digest
 etcd: {prefix: /e, compact_after: 2h, max_txn_ops: 256, user: u, password: p, ca_file: /ca, cert_file: /c, key_file: /k}
 rack: r1
 tls: {cert_file: /tc, key_file: /tk, ca_file: /ta, handshake_first: true, allow_plain: true, handshake_timeout: 2s}
-cluster: {secret_file: /s, old_secret_file: /o, ca_file: /ba, balance: off, replace_after: 1m, move_rate: 1MiB/s}
+cluster: {size: 3, secret_file: /s, old_secret_file: /o, ca_file: /ba, balance: off, replace_after: 1m, move_rate: 1MiB/s}
 auth: {admin: root, admin_password: pw, anonymous_user: old, open_http: true, timeout: 3s}
 replica: {lag: {max: 7s}}
 topics: {auto_create: false, auto_create_max: 5, defaults: {partitions: 6}}
@@ -176,7 +176,7 @@ log: {level: debug, format: json}
 	want := Config{
 		Data: "/d", Listen: "[::1]:0", Advertise: "broker.example:8765", Kafka: Kafka{[]string{"0.0.0.0:9092"}, []string{"broker.example:9092"}}, BrokerID: 7, Metadata: "zookeeper",
 		Zookeeper: Zookeeper{Servers: []string{"zk1:2181", "zk2:2181"}, Chroot: "/a/b", Session: 3 * time.Second, Digest: "user:pass:word", CAFile: "/za", CertFile: "/zc", KeyFile: "/zk"},
-		Cluster:   Cluster{SecretFile: "/s", OldSecretFile: "/o", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, ReplicaLagMax: 7 * time.Second},
+		Cluster:   Cluster{Size: 3, SecretFile: "/s", OldSecretFile: "/o", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, ReplicaLagMax: 7 * time.Second},
 		TLS:       TLS{CertFile: "/tc", KeyFile: "/tk", CAFile: "/ta", HandshakeFirst: "true", AllowPlain: true, HandshakeTimeout: 2 * time.Second},
 		Etcd:      Etcd{Prefix: "/e", CompactAfter: 2 * time.Hour, OperationsMax: 256, User: "u", Password: "p", CAFile: "/ca", CertFile: "/c", KeyFile: "/k"},
 		Auth:      Auth{Admin: "root", AdminPassword: "pw", AnonymousUser: "old", OpenHTTP: true, Timeout: 3 * time.Second},
@@ -201,7 +201,7 @@ log: {level: debug, format: json}
 		"TRUNKLINE_AUTH_ADMIN=root", "TRUNKLINE_AUTH_ADMIN_PASSWORD=pw", "TRUNKLINE_AUTH_ADMIN_PASSWORD_FILE=", "TRUNKLINE_AUTH_ANONYMOUS_USER=old", "TRUNKLINE_AUTH_OPEN_HTTP=true", "TRUNKLINE_AUTH_TIMEOUT=3s",
 		"TRUNKLINE_ZOOKEEPER_DIGEST_FILE=", "TRUNKLINE_ETCD_PASSWORD_FILE=", "TRUNKLINE_CLUSTER_SECRET=", "TRUNKLINE_CLUSTER_OLD_SECRET=",
 		"TRUNKLINE_ZOOKEEPER_CA_FILE=/za", "TRUNKLINE_ZOOKEEPER_CERT_FILE=/zc", "TRUNKLINE_ZOOKEEPER_KEY_FILE=/zk",
-		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",
+		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_SIZE=3", "TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",
 		"TRUNKLINE_ZOOKEEPER_DIGEST=user:pass:word", "TRUNKLINE_CLUSTER_SECRET_FILE=/s", "TRUNKLINE_TOPICS_AUTO_CREATE=false", "TRUNKLINE_TOPICS_AUTO_CREATE_MAX=5", "TRUNKLINE_TOPICS_DEFAULTS_PARTITIONS=6",
 		"TRUNKLINE_SUBJECTS_LIVE=live.>, a.*", "TRUNKLINE_LIMITS_CONNECTIONS=10", "TRUNKLINE_LIMITS_CONTROL_LINE=8KiB", "TRUNKLINE_LIMITS_PAYLOAD=64KiB",
 		"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_PENDING_TOTAL=64MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=500ms", "TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=1m", "TRUNKLINE_LIMITS_SUBSCRIPTIONS=7",

@@ -50,19 +50,9 @@ func keys() []key {
 		{"rack", "", "rack", "Rack or zone of this broker. The copies of a partition are spread over racks. Empty: the broker is a rack of its own.", rack()},
 		{"metadata", MetadataEmbedded, "metadata", "Store for topics and their settings: embedded is a file in the data directory. zookeeper is the default if zookeeper.servers is set, and etcd if etcd.servers is.",
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
-	}, kafkaKeys(), tlsKeys(), authKeys(), []key{
-		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits up to 30s for them.",
-			servers(func(c *Config) *[]string { return &c.Zookeeper.Servers }, "zk1:2181", "zk2:2181")},
-		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},
-		{zookeeperSessionKey, sessionDefault.String(), "", "Another name for cluster.session.",
-			span(func(c *Config) *time.Duration { return &c.Zookeeper.Session }, time.Second, time.Minute)},
-		{"zookeeper.digest", "", "", "User and password that protect the keys in ZooKeeper. Empty: everybody who can connect may read and change them.", digest()},
-		{"zookeeper.digest_file", "", "", "File whose first line is zookeeper.digest.", file(func(c *Config) *string { return &c.Zookeeper.DigestFile })},
-		{"zookeeper.ca_file", "", "", "PEM file with the authorities of ZooKeeper's certificates. With it or zookeeper.cert_file, the broker uses TLS.",
-			file(func(c *Config) *string { return &c.Zookeeper.CAFile })},
-		{"zookeeper.cert_file", "", "", "PEM file with the broker's certificate, for a ZooKeeper that requires one.", file(func(c *Config) *string { return &c.Zookeeper.CertFile })},
-		{"zookeeper.key_file", "", "", "PEM file with the key of zookeeper.cert_file.", file(func(c *Config) *string { return &c.Zookeeper.KeyFile })},
-	}, etcdKeys(), []key{
+	}, kafkaKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), []key{
+		{"cluster.size", 0, "", "Number of brokers that a new cluster expects. No topic is created until that many have joined once; after that it has no effect. Use the same for all brokers. 0: a cluster that this broker founds does not wait.",
+			count(func(c *Config) *int { return &c.Cluster.Size }, 0, 1000)},
 		{sessionKey, sessionDefault.String(), "", "Time after which a silent broker counts as dead, and its partitions get other leaders. The metadata store may enforce other limits. A third party's plugin needs the same time in its own configuration.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.Session }, time.Second, time.Minute)},
 		{"cluster.secret_file", "", "", "File with a secret of at least 16 bytes, the same for all brokers of a cluster, which they prove to each other. Empty: they use one that is in the metadata store, so that everybody who can read the keys there can pass for a broker.",

@@ -24,12 +24,28 @@ const (
 	sessionDefault      = 6 * time.Second
 )
 
+func zookeeperKeys() []key {
+	return []key{
+		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits until they answer.",
+			servers(func(c *Config) *[]string { return &c.Zookeeper.Servers }, "zk1:2181", "zk2:2181")},
+		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},
+		{zookeeperSessionKey, sessionDefault.String(), "", "Another name for cluster.session.",
+			span(func(c *Config) *time.Duration { return &c.Zookeeper.Session }, time.Second, time.Minute)},
+		{"zookeeper.digest", "", "", "User and password that protect the keys in ZooKeeper. Empty: everybody who can connect may read and change them.", digest()},
+		{"zookeeper.digest_file", "", "", "File whose first line is zookeeper.digest.", file(func(c *Config) *string { return &c.Zookeeper.DigestFile })},
+		{"zookeeper.ca_file", "", "", "PEM file with the authorities of ZooKeeper's certificates. With it or zookeeper.cert_file, the broker uses TLS.",
+			file(func(c *Config) *string { return &c.Zookeeper.CAFile })},
+		{"zookeeper.cert_file", "", "", "PEM file with the broker's certificate, for a ZooKeeper that requires one.", file(func(c *Config) *string { return &c.Zookeeper.CertFile })},
+		{"zookeeper.key_file", "", "", "PEM file with the key of zookeeper.cert_file.", file(func(c *Config) *string { return &c.Zookeeper.KeyFile })},
+	}
+}
+
 func etcdKeys() []key {
 	field := func(bounds string, at func(*Etcd) *string) kind {
 		return parsed(bounds, func(c *Config, s string) error { *at(&c.Etcd) = s; return nil })
 	}
 	return []key{
-		{"etcd.servers", []string{}, "etcd", "Members of the etcd cluster, version 3.4 or later. At its start the broker waits up to 30s for them.",
+		{"etcd.servers", []string{}, "etcd", "Members of the etcd cluster, version 3.4 or later. At its start the broker waits until they answer.",
 			servers(func(c *Config) *[]string { return &c.Etcd.Servers }, "etcd1:2379", "etcd2:2379")},
 		{"etcd.prefix", "/trunkline", "", "Beginning of all keys in etcd.", chroot(func(c *Config) *string { return &c.Etcd.Prefix })},
 		{"etcd.compact_after", "1h", "", "Age at which the brokers compact etcd's history, also that of other prefixes. off: for a shared etcd that is compacted otherwise. Without compaction, etcd fills up.",

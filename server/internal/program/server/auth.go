@@ -8,10 +8,13 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/secretfile"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/transport"
 )
@@ -50,10 +53,19 @@ func (s *Server) addFirstAdmin(ctx context.Context, a config.Auth, users *access
 	if config.NamesVariable(password) {
 		return errVariable
 	}
-	if err := s.service.AddFirstAdmin(ctx, a.Admin, password); err != nil {
-		return fmt.Errorf("auth.admin cannot be added: %s; or start without that key", err.Text())
+	for {
+		fault := s.service.AddFirstAdmin(ctx, a.Admin, password)
+		if fault == nil {
+			return nil
+		}
+		if fault.Code != errcode.MetadataUnavailable || s.node == nil {
+			return fmt.Errorf("auth.admin cannot be added: %s; or start without that key", fault.Text())
+		}
+		s.log.Warn("auth.admin is not added yet; will retry", "err", fault.What) // an ensemble that starts may change its leader
+		if backoff.Sleep(ctx, time.Second) != nil {
+			return context.Cause(ctx)
+		}
 	}
-	return nil
 }
 
 // accessWarnings returns what an operator should know about the logins at this server.

@@ -4,6 +4,7 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -13,19 +14,19 @@ import (
 
 // health holds the result of /readyz.
 type health struct {
-	ready atomic.Pointer[func() error]
+	ready atomic.Pointer[web.Readiness]
 	data  atomic.Pointer[datadir.Dir] // nil: it is not open yet
 }
 
 // is has another ask why the server does not serve.
-func (h *health) is(ready func() error) { h.ready.Store(&ready) }
+func (h *health) is(ready web.Readiness) { h.ready.Store(&ready) }
 
 // isNot says why the server does not serve.
-func (h *health) isNot(why string) { h.is(func() error { return errors.New(why) }) }
+func (h *health) isNot(why string) { h.is(func(bool) error { return errors.New(why) }) }
 
 // now leaves the reasons out once there are users, because they have names and addresses, and a probe needs no login.
-func (h *health) now() error {
-	err := (*h.ready.Load())()
+func (h *health) now(caughtUp bool) error {
+	err := (*h.ready.Load())(caughtUp)
 	if data := h.data.Load(); err == nil || data == nil || !data.HasUsers() {
 		return err
 	}
@@ -36,9 +37,12 @@ func (h *health) now() error {
 }
 
 // readiness returns the result of /readyz for a broker that has started.
-func readiness(b *broker.Broker) error {
+func readiness(b *broker.Broker, caughtUp bool) error {
 	if err := b.Ready(); err != nil {
 		return err
+	}
+	if state, _ := b.Peers().State(); caughtUp && state.CatchingUp != nil {
+		return fmt.Errorf("catching up: %w", state.CatchingUp)
 	}
 	var warnings web.Warnings
 	for _, p := range b.Health().Own().Problems {

@@ -54,7 +54,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.bridges.apply(s.cfg.Bridges)
 	s.watchProblems()
 	s.addConsoleAndAPI()
-	s.health.is(func() error { return readiness(s.broker) })
+	s.health.is(func(caughtUp bool) error { return readiness(s.broker, caughtUp) })
 	return nil
 }
 

@@ -1,15 +1,13 @@
 package sim_test
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
+	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
@@ -159,20 +157,13 @@ func TestUnsyncedRecordsSurviveAKillButNotEveryPowerLoss(t *testing.T) {
 	})
 }
 
-// The end of the bubble shows that the failed start has left no goroutine.
-func TestStartWithoutTheMetadataStoreFailsAndCanBeRepeated(t *testing.T) {
+func TestStartWaitsForTheMetadataStore(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Brokers: 1})
 		b := c.Brokers[0]
 		b.Stop()
 		c.Stores[0].Kill()
-		if err := b.TryStart(); !errors.Is(err, metadata.ErrUnavailable) {
-			t.Errorf("the start returns %v", err)
-		}
-		if _, err := b.Dial(); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("a client gets %v", err)
-		}
-		c.Stores[0].Restart()
+		time.AfterFunc(50*time.Second, c.Stores[0].Restart)
 		b.Start()
 		c.WaitConnected()
 	})

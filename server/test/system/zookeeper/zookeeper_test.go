@@ -269,7 +269,7 @@ func TestStartThatWaitsCanBeEnded(t *testing.T) {
 		t.Fatal(err)
 	}
 	lines := newReader(out)
-	lines.until(t, "waiting for the metadata backend")
+	lines.until(t, "start ZooKeeper there, or name other servers with --zookeeper")
 	began := time.Now()
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
@@ -277,19 +277,6 @@ func TestStartThatWaitsCanBeEnded(t *testing.T) {
 	lines.end()
 	if err := cmd.Wait(); err != nil || time.Since(began) > time.Minute {
 		t.Errorf("it ended after %s with %v", time.Since(began), err)
-	}
-}
-
-func TestStartWithoutZooKeeperTellsWhatToDo(t *testing.T) {
-	t.Parallel() // they mostly wait
-	zookeepertest.Require(t)
-	began := time.Now()
-	code, said := run(t, t.TempDir(), "", fmt.Sprintf("127.0.0.1:%d", zookeepertest.FreePort(t)))
-	if code != 1 || !strings.Contains(said, "start ZooKeeper there, or name other servers with --zookeeper") {
-		t.Errorf("exit code %d: %s", code, said)
-	}
-	if took := time.Since(began); took < 20*time.Second || took > 2*time.Minute {
-		t.Errorf("it waited %s", took)
 	}
 }
 
