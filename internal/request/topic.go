@@ -3,6 +3,7 @@ package request
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -61,6 +62,7 @@ type CreateTopic struct {
 	Storage     string // empty: the default
 	Adopt       bool   // take over the directories of a Kafka topic
 	Set         setting.Topic
+	Given       []string        // the keys that the client has set; the server's defaults apply to the others
 	Stream      json.RawMessage // its configuration in JetStream's API; may be nil
 
 	written []string // the settings as the client has written them
@@ -101,7 +103,6 @@ func ParseCreateTopic(name string, settings []string) (CreateTopic, *errcode.Err
 	if err := address.ValidTopic(name); err != nil {
 		return r, errcode.From(err, errcode.BadName)
 	}
-	hasRetention := false
 	for _, text := range settings {
 		key, value, err := cutSetting(text)
 		switch {
@@ -117,14 +118,14 @@ func ParseCreateTopic(name string, settings []string) (CreateTopic, *errcode.Err
 		case key == "adopt":
 			r.Adopt, err = parseFlag(key, value)
 		default:
-			hasRetention = hasRetention || key == "retention.time"
 			err = r.Set.Set(key, value)
 		}
 		if err != nil {
 			return r, err
 		}
+		r.Given = append(r.Given, key)
 	}
-	if r.Adopt && !hasRetention {
+	if r.Adopt && !slices.Contains(r.Given, "retention.time") {
 		r.Set.RetentionTime = 0 // Kafka's retention settings are not stored in its data directory, and a compacted topic keeps its records for ever
 	}
 	return r, nil

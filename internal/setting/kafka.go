@@ -36,12 +36,12 @@ type KafkaConfig struct {
 	IsSet       bool
 }
 
-// KafkaConfigs returns all configurations of the topic, ordered by name.
-func (t *Topic) KafkaConfigs() (all []KafkaConfig) {
-	set := t.kafkaSet()
+// KafkaConfigs returns all configurations of the topic, ordered by name. One that differs from its default counts as set.
+func (t *Topic) KafkaConfigs(p Preset) (all []KafkaConfig) {
+	set := t.kafkaSet(p)
 	for i := range kafkaKeys {
 		k := &kafkaKeys[i]
-		c := KafkaConfig{Name: k.name, Default: k.defaultFor(t), BrokerName: k.broker, Setting: k.setting, Type: k.kind}
+		c := KafkaConfig{Name: k.name, Default: k.defaultFor(t, p), BrokerName: k.broker, Setting: k.setting, Type: k.kind}
 		if k.limitsTime() {
 			c.Setting = "kafka"
 		}
@@ -81,12 +81,16 @@ func isClamped(given, applied int64) bool {
 	return given != applied && given >= 0 && given < timeMax.Milliseconds() && !isUsualBatch
 }
 
-func (k *kafkaKey) defaultFor(t *Topic) string {
+func (k *kafkaKey) defaultFor(t *Topic, p Preset) string {
 	if k.setting == "" {
 		return k.initial
 	}
 	d := Defaults()
+	if value, isSet := p[k.setting]; isSet {
+		_ = d.Set(k.setting, value) // the configuration has checked it
+	}
 	d.Replicas = t.Replicas
+	d.MinInSync = p.MinInSync(t.Replicas)
 	return k.get(&d)
 }
 
@@ -112,11 +116,11 @@ func (t *Topic) kafkaStored() map[string]string {
 }
 
 // kafkaSet returns the configurations that were set, under Kafka's names or as settings.
-func (t *Topic) kafkaSet() map[string]string {
+func (t *Topic) kafkaSet(p Preset) map[string]string {
 	all := t.kafkaStored()
 	for i := range kafkaKeys {
 		k := &kafkaKeys[i]
-		if _, stored := all[k.name]; !stored && k.applies(t) && k.get(t) != k.defaultFor(t) {
+		if _, stored := all[k.name]; !stored && k.applies(t) && k.get(t) != k.defaultFor(t, p) {
 			all[k.name] = k.get(t)
 		}
 	}
@@ -173,6 +177,15 @@ type KafkaChange struct {
 	Name, Value string
 }
 
+// Setting returns the key of the setting that the configuration stands for, or "" if there is none.
+func (c KafkaChange) Setting() string {
+	k, err := findKafkaKey(c.Name)
+	if err != nil {
+		return ""
+	}
+	return k.setting
+}
+
 // String returns a short text for the audit log.
 func (c KafkaChange) String() string {
 	if c.Op == KafkaDelete {
@@ -182,13 +195,13 @@ func (c KafkaChange) String() string {
 }
 
 // ChangeKafka applies changes. With replace, all other configurations get their defaults; settings that Kafka lacks stay.
-func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool) *errcode.Error {
-	before, next := t.kafkaSet(), make(map[string]string)
+func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool, p Preset) *errcode.Error {
+	before, next := t.kafkaSet(p), make(map[string]string)
 	if !replace {
 		maps.Copy(next, before)
 	}
 	for _, c := range changes {
-		if err := c.apply(t, next); err != nil {
+		if err := c.apply(t, next, p); err != nil {
 			return err
 		}
 	}
@@ -203,9 +216,9 @@ func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool) *errcode.Error 
 		switch {
 		case !k.applies(t), k.applies(&was) && value == before[k.name]: // a setting may be more exact than its configuration
 		case !isSet && k.setting == "min.insync":
-			t.MinInSync = 0 // its default changes with the replicas
+			t.MinInSync = p.MinInSync(t.Replicas) // the built-in default changes with the replicas
 		default:
-			k.set(t, cmp.Or(value, k.defaultFor(t)))
+			k.set(t, cmp.Or(value, k.defaultFor(t, p)))
 		}
 	}
 	t.Kafka = Kafka{text, parseTimeLimits(text)}
@@ -213,7 +226,7 @@ func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool) *errcode.Error 
 	return nil
 }
 
-func (c KafkaChange) apply(t *Topic, configs map[string]string) (err *errcode.Error) {
+func (c KafkaChange) apply(t *Topic, configs map[string]string, p Preset) (err *errcode.Error) {
 	k, err := findKafkaKey(c.Name)
 	switch {
 	case c.Op == KafkaDelete: // as in Kafka, also of an unknown key
@@ -224,10 +237,10 @@ func (c KafkaChange) apply(t *Topic, configs map[string]string) (err *errcode.Er
 	case c.Op != KafkaSet && k.kind != KafkaList:
 		return errcode.New(errcode.BadSetting, k.name+" is no list, so it has no items to append or subtract", "set it")
 	case c.Op == KafkaAppend:
-		c.Value = cmp.Or(configs[k.name], k.defaultFor(t)) + "," + c.Value
+		c.Value = cmp.Or(configs[k.name], k.defaultFor(t, p)) + "," + c.Value
 	case c.Op == KafkaSubtract:
 		gone := items(c.Value)
-		c.Value = strings.Join(slices.DeleteFunc(items(cmp.Or(configs[k.name], k.defaultFor(t))), func(item string) bool { return slices.Contains(gone, item) }), ",")
+		c.Value = strings.Join(slices.DeleteFunc(items(cmp.Or(configs[k.name], k.defaultFor(t, p))), func(item string) bool { return slices.Contains(gone, item) }), ",")
 	}
 	configs[k.name], err = k.normalize(c.Value)
 	return err

@@ -32,7 +32,7 @@ func TestKafkaConfigsBecomeSettingsAndSurviveStorage(t *testing.T) {
 	} {
 		topic := Defaults()
 		topic.Replicas = 3
-		if err := cmp.Or(topic.ChangeKafka(changes(KafkaSet, row.configs), true), topic.CheckCleanup()); err != nil {
+		if err := cmp.Or(topic.ChangeKafka(changes(KafkaSet, row.configs), true, nil), topic.CheckCleanup()); err != nil {
 			t.Fatalf("%s: %v", row.name, err)
 		}
 		stored, err := Parse(topic.Text())
@@ -45,7 +45,7 @@ func TestKafkaConfigsBecomeSettingsAndSurviveStorage(t *testing.T) {
 			}
 		}
 		var set []string
-		for _, k := range stored.KafkaConfigs() {
+		for _, k := range stored.KafkaConfigs(nil) {
 			if k.IsSet {
 				set = append(set, k.Name+"="+k.Value)
 			}
@@ -59,11 +59,11 @@ func TestKafkaConfigsBecomeSettingsAndSurviveStorage(t *testing.T) {
 func TestAllShownKafkaConfigsCanBeSet(t *testing.T) {
 	topic := Defaults()
 	var all []KafkaChange
-	for _, k := range topic.KafkaConfigs() {
+	for _, k := range topic.KafkaConfigs(nil) {
 		all = append(all, KafkaChange{KafkaSet, k.Name, k.Value})
 	}
 	want := topic.Text()
-	err := topic.ChangeKafka(all, true)
+	err := topic.ChangeKafka(all, true, nil)
 	if want["kafka"] = topic.Kafka.Query; err != nil || !maps.Equal(topic.Text(), want) {
 		t.Errorf("got %v, %v", topic.Text(), err)
 	}
@@ -83,12 +83,12 @@ func TestChangeKafkaKeepsWhatItDoesNotName(t *testing.T) {
 		{KafkaDelete, "cleanup.policy", 5 * time.Second},
 		{KafkaDelete, "retention.ms", Defaults().RetentionTime},
 	} {
-		if err := topic.ChangeKafka(changes(step.op, step.configs), false); err != nil || topic.RetentionTime != step.retention || topic.SegmentTime == Defaults().SegmentTime {
+		if err := topic.ChangeKafka(changes(step.op, step.configs), false, nil); err != nil || topic.RetentionTime != step.retention || topic.SegmentTime == Defaults().SegmentTime {
 			t.Fatalf("after %s: %+v, %v", step.configs, topic, err)
 		}
 	}
 	before := topic
-	if err := topic.ChangeKafka(changes(KafkaSet, "retention.ms=1 message.format.version="+strings.Repeat("9", kafkaBytesMax)), false); err == nil || topic != before {
+	if err := topic.ChangeKafka(changes(KafkaSet, "retention.ms=1 message.format.version="+strings.Repeat("9", kafkaBytesMax)), false, nil); err == nil || topic != before {
 		t.Errorf("a long value gives %+v, %v", topic, err)
 	}
 	for _, text := range []string{"colour=red", "retention.ms=x", "retention.ms=01", "flush.ms=1&flush.ms=2", "%"} {

@@ -135,7 +135,15 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	if now["replicas"] == "1" { // min.insync then keeps its default, which rises with more replicas
 		delete(now, "min.insync")
 	}
-	return later, c.To.CreateTopic(ctx, c.Destination, trunkline.TopicConfig{Partitions: len(source.Partitions), Settings: now})
+	config := trunkline.TopicConfig{Partitions: len(source.Partitions), Settings: now}
+	if now["cleanup"] == "" { // the source does not show this value, and the destination's default may be to compact
+		now["cleanup"] = "delete"
+		if err := c.To.CreateTopic(ctx, c.Destination, config); !errors.Is(err, trunkline.ErrInvalid) {
+			return later, err
+		}
+		delete(now, "cleanup") // an older server refuses the setting
+	}
+	return later, c.To.CreateTopic(ctx, c.Destination, config)
 }
 
 func (c *Copy) checkEmpty(there *trunkline.Topic, partitions int) error {

@@ -10,6 +10,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
 )
 
 // Headers of a dead letter, in addition to those of the message.
@@ -29,8 +30,16 @@ func isPermanent(err error) bool {
 }
 
 // ownTopic returns the settings of the topics that a bridge keeps for itself. Their source may have no age limit.
+// It names every setting, so that no default of the server deletes or refuses their records.
 func ownTopic() trunkline.TopicConfig {
-	return trunkline.TopicConfig{Partitions: 1, Settings: map[string]string{"retention.time": "-1"}}
+	settings := make(map[string]string)
+	for _, s := range topicsetting.All() {
+		if s.Default != "" {
+			settings[s.Key] = s.Default
+		}
+	}
+	settings["retention.time"] = "-1"
+	return trunkline.TopicConfig{Partitions: 1, Settings: settings}
 }
 
 // deadLetters stores the messages that a session gives up. Only one goroutine at a time may use it.

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
@@ -42,8 +43,9 @@ func (b *Broker) Budget() *budget.Budget { return b.opt.Budget }
 // Creation configures topics that are created by publishing. Tune changes it at run time.
 type Creation struct {
 	Auto       bool
-	Max        int   // a publish creates no topic if there are this many
-	Partitions int32 // number of partitions of a topic that is created by a publish
+	Max        int            // a publish creates no topic if there are this many
+	Partitions int32          // number of partitions of a topic that is created by a publish
+	Defaults   setting.Preset // the other defaults of new topics
 }
 
 // settings are the options, and the changes that Tune has made.

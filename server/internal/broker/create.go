@@ -15,7 +15,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -66,11 +65,14 @@ type NewTopic struct {
 	Partitioner string // empty: the default partitioner
 	Storage     string // empty: the default store
 	Set         setting.Topic
+	Given       []string        // the keys of Set that topics.defaults must not replace
+	DeadLetters bool            // the server creates it for the dead letters of a group
 	Adopt       bool            // the topic is adopted: its directories are moved here from the adopt directory
 	Stream      json.RawMessage // see catalog.Topic
 
 	restored *backup.RestoreTopic // nil: it is not from a backup
 	isEarly  bool                 // see catalog.Topic
+	defaults setting.Preset       // set by applyDefaults
 }
 
 // CreateTopic creates a topic and serves it. On return it is durable. It returns TOPIC_EXISTS, NAME_COLLISION,
@@ -157,11 +159,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	} else if err == nil && b.InCluster() && !b.clearHalfMade(ctx, store, name) { // another broker has created it
 		return nil, errExists(name)
 	}
-	meta := catalog.Topic{
-		Name: name, ID: datadir.RandomID(), Partitions: n.Partitions, Storage: cmp.Or(n.Storage, catalog.DefaultStore),
-		Adopt: n.Adopt, Stream: n.Stream,
-	}
-	d, err := b.plugins.describeStore(ctx, meta.Storage)
+	d, err := b.applyDefaults(ctx, name, &n)
 	if err != nil {
 		return nil, err
 	}
@@ -176,6 +174,10 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	if err := b.provisioner.chooseReplicas(ctx, store, d, name, &n); err != nil {
 		return nil, err
+	}
+	meta := catalog.Topic{
+		Name: name, ID: datadir.RandomID(), Partitions: n.Partitions, Storage: n.Storage,
+		Adopt: n.Adopt, Stream: n.Stream,
 	}
 	meta.Settings = n.Set.Text()
 	meta.Early = n.isEarly
@@ -192,7 +194,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 			return nil, err
 		}
 	}
-	first, err := b.partitioners.plan(ctx, name, cmp.Or(n.Partitioner, pluginpool.DefaultPartitioner), meta.Partitions)
+	first, err := b.partitioners.plan(ctx, name, n.Partitioner, meta.Partitions)
 	if err == nil && n.restored != nil {
 		meta.Bridging = restoredBridging(&n.restored.Topic)
 		meta.Origin = n.restored.Origin
@@ -294,7 +296,7 @@ func (tt *Table) checkNew(name string, n *NewTopic) error {
 }
 
 // CheckTopic returns the reason why CreateTopic would refuse a topic with the default partitioner, as far as that is
-// known without a change. It sets the numbers of partitions and replicas that n leaves to the broker.
+// known without a change. It completes the settings that n leaves to the broker.
 func (b *Broker) CheckTopic(ctx context.Context, name string, n *NewTopic) error {
 	if err := cmp.Or(address.ValidTopic(name), b.topics.checkNew(name, n)); err != nil {
 		return err
@@ -306,7 +308,7 @@ func (b *Broker) CheckTopic(ctx context.Context, name string, n *NewTopic) error
 	if err := catalog.CheckCollision(ctx, store, name); err != nil {
 		return createFailed(name, err)
 	}
-	d, err := b.plugins.describeStore(ctx, cmp.Or(n.Storage, catalog.DefaultStore))
+	d, err := b.applyDefaults(ctx, name, n)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -65,9 +66,13 @@ func (pv *provisioner) chooseReplicas(ctx context.Context, store metadata.Store,
 	case set.Replicas > most:
 		return tooMany
 	case set.Replicas == 0:
-		set.Replicas = DefaultReplicas(most)
-		n.isEarly = set.Replicas == 1 && d.Replicated && pv.peers.inCluster()
+		set.Replicas, err = pv.defaultReplicas(d, n, most)
+		if err != nil {
+			return err
+		}
+		n.isEarly = set.Replicas == 1 && n.defaults.Replicas() != 1 && d.Replicated && pv.peers.inCluster()
 	}
+	n.Set.MinInSync = cmp.Or(n.Set.MinInSync, n.defaults.MinInSync(n.Set.Replicas))
 	return n.Set.CheckReplicas()
 }
 

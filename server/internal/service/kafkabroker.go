@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -19,9 +20,11 @@ func (s *Service) BrokerID() int32 { return int32(s.opt.BrokerID) }
 // brokerConfigs describes this broker under Kafka's names, for tools that look for defaults and features there.
 func (c *Client) brokerConfigs(_ context.Context, _ BrokerConfigs) (all []setting.KafkaConfig, _ *errcode.Error) {
 	state, _ := c.broker.Peers().State()
-	topic := setting.Defaults()
+	defaults := c.TopicDefaults()
+	topic := defaults.Without("cleanup").Fill(setting.Defaults(), nil) // Kafka shows a retention also with compaction
 	rack := ""
 	topic.Replicas = broker.DefaultReplicas(len(slices.DeleteFunc(slices.Clone(state.Members), func(m broker.Member) bool { return m.Draining })))
+	topic.Replicas = cmp.Or(defaults.Replicas(), topic.Replicas)
 	for _, m := range state.Members {
 		if m.ID == c.svc.BrokerID() {
 			rack = m.Rack
@@ -30,15 +33,15 @@ func (c *Client) brokerConfigs(_ context.Context, _ BrokerConfigs) (all []settin
 	add := func(name string, kind setting.KafkaType, value any, isSet bool) {
 		all = append(all, setting.KafkaConfig{Name: name, Value: fmt.Sprint(value), Type: kind, IsSet: isSet})
 	}
-	for _, k := range topic.KafkaConfigs() {
+	for _, k := range topic.KafkaConfigs(defaults) {
 		if k.BrokerName != "" {
-			add(k.BrokerName, k.Type, k.Value, false)
+			add(k.BrokerName, k.Type, k.Default, defaults[k.Setting] != "")
 		}
 	}
-	add("log.retention.hours", setting.KafkaInt, int(topic.RetentionTime.Hours()), false)
+	add("log.retention.hours", setting.KafkaInt, int(cmp.Or(topic.RetentionTime.Hours(), -1)), false)
 	add("log.cleaner.enable", setting.KafkaBoolean, true, false)
 	add("delete.topic.enable", setting.KafkaBoolean, true, false)
-	add("default.replication.factor", setting.KafkaInt, topic.Replicas, false)
+	add("default.replication.factor", setting.KafkaInt, topic.Replicas, defaults.Replicas() != 0)
 	add("inter.broker.protocol.version", setting.KafkaString, "3.9", false) // consoles choose their requests by it
 	add("broker.id", setting.KafkaInt, c.svc.BrokerID(), true)
 	add("node.id", setting.KafkaInt, c.svc.BrokerID(), true)

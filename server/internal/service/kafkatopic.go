@@ -40,13 +40,19 @@ func (c *Client) createKafkaTopic(ctx context.Context, r CreateKafkaTopic) (Crea
 	if err != nil {
 		return CreatedTopic{}, withCause(err, ErrReplicaCount)
 	}
-	if err := planned.Set.ChangeKafka(r.Configs, true); err != nil {
+	topic.Set.Replicas = planned.Set.Replicas
+	changes := r.Configs
+	if planned.Set.IsCompacted() { // as in Kafka, retention.ms does not add the policy delete to this default
+		changes = append([]setting.KafkaChange{{Name: "cleanup.policy", Value: planned.Set.Text()["cleanup"]}}, changes...)
+	}
+	if err := topic.Set.ChangeKafka(changes, true, nil); err != nil {
 		return CreatedTopic{}, err
 	}
-	if planned.Set.Replicas == 1 { // a single copy by default must not look like the client's choice
-		planned.Set.Replicas = topic.Set.Replicas
+	for _, change := range changes {
+		topic.Given = append(topic.Given, change.Setting())
 	}
-	return c.addTopic(ctx, r.Name, broker.NewTopic{Partitions: planned.Partitions, Set: planned.Set}, r.DryRun)
+	topic.Set.Replicas = max(r.Replicas, 0) // a default must not look like the client's choice
+	return c.addTopic(ctx, r.Name, topic, r.DryRun)
 }
 
 // withCause adds a cause to a BAD_SETTING. It returns other errors and nil unchanged.
@@ -142,13 +148,13 @@ func (c *Client) topicConfigs(_ context.Context, r TopicConfigs) ([]setting.Kafk
 	if err != nil {
 		return nil, err
 	}
-	return t.Set.KafkaConfigs(), nil
+	return t.Set.KafkaConfigs(c.TopicDefaults()), nil
 }
 
 func (c *Client) alterConfigs(ctx context.Context, r AlterConfigs) *errcode.Error {
 	if _, err := c.existingTopic(r.Name); err != nil {
 		return err
 	}
-	change := c.checked(r.Name, func(t *setting.Topic) *errcode.Error { return t.ChangeKafka(r.Changes, r.Replace) })
+	change := c.checked(r.Name, func(t *setting.Topic) *errcode.Error { return t.ChangeKafka(r.Changes, r.Replace, c.TopicDefaults()) })
 	return metadataError(c.broker.AlterTopic(ctx, r.Name, broker.Alteration{Settings: change, DryRun: r.DryRun}))
 }

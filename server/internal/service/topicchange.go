@@ -21,10 +21,13 @@ func (c *Client) createTopic(ctx context.Context, r request.CreateTopic) *errcod
 			return err
 		}
 	}
-	topic := broker.NewTopic{Partitions: r.Partitions, Partitioner: r.Partitioner, Storage: r.Storage, Set: r.Set, Adopt: r.Adopt, Stream: r.Stream}
+	topic := broker.NewTopic{Partitions: r.Partitions, Partitioner: r.Partitioner, Storage: r.Storage, Set: r.Set, Given: r.Given, Adopt: r.Adopt, Stream: r.Stream}
 	_, err := c.addTopic(ctx, r.Name, topic, false)
 	return err
 }
+
+// TopicDefaults returns this broker's defaults for new topics.
+func (c *Client) TopicDefaults() setting.Preset { return c.broker.Creation().Defaults }
 
 // CreatedTopic describes a new topic.
 type CreatedTopic struct {

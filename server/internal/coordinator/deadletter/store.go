@@ -190,7 +190,7 @@ func (b Box) ensure(ctx context.Context) (*broker.Topic, error) {
 	}
 	set := setting.Defaults()
 	set.RetentionTime = b.retention(set.RetentionTime)
-	t, err := b.Broker.CreateTopic(ctx, b.Topic, broker.NewTopic{Set: set})
+	t, err := b.Broker.CreateTopic(ctx, b.Topic, broker.NewTopic{Set: set, DeadLetters: true})
 	if fault, ok := errors.AsType[*errcode.Error](err); ok && fault.Code == errcode.TopicExists {
 		if t := b.Broker.Topics().Lookup([]byte(b.Topic)); t != nil {
 			return t, nil

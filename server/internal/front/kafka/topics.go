@@ -90,7 +90,7 @@ func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) km
 			if described > describedMax {
 				one.ConfigErrorCode = kerr.PolicyViolation.Code
 			} else {
-				one.Configs = createdConfigs(&made.Set)
+				one.Configs = c.createdConfigs(&made.Set)
 			}
 		}
 		res.Topics = append(res.Topics, one)
@@ -101,8 +101,8 @@ func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) km
 // describedMax limits the new topics whose configurations a response has. They are 100 times the size of their request.
 const describedMax = 1000
 
-func createdConfigs(t *setting.Topic) (all []kmsg.CreateTopicsResponseTopicConfig) {
-	for _, k := range t.KafkaConfigs() {
+func (c *conn) createdConfigs(t *setting.Topic) (all []kmsg.CreateTopicsResponseTopicConfig) {
+	for _, k := range t.KafkaConfigs(c.client.TopicDefaults()) {
 		all = append(all, kmsg.CreateTopicsResponseTopicConfig{Name: k.Name, Value: &k.Value, Source: int8(sourceOf(k, kmsg.ConfigResourceTypeTopic))})
 	}
 	return all

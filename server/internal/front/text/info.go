@@ -57,11 +57,12 @@ func (c *conn) appendInfo(dst []byte) []byte { return c.appendInfoOf(dst, greeti
 func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 	id := c.srv.opt.Identity
 	var urls []string
-	if id.Advertise != "" && reason != leaving {
-		urls = []string{id.Advertise}
-	}
-	if c.srv.opt.Peers != nil {
+	switch {
+	case id.NoAdvertise:
+	case c.srv.opt.Peers != nil:
 		urls = c.srv.opt.Service.Addresses(reason != leaving)
+	case id.Advertise != "" && reason != leaving:
+		urls = []string{id.Advertise}
 	}
 	host, number := c.client.BrokerAddress()
 	peer, _, _ := net.SplitHostPort(c.nc.RemoteAddr().String())

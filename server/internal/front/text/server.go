@@ -84,6 +84,8 @@ type Identity struct {
 	Broker    int
 	Advertise string // HOST:PORT for clients; empty: the address to which the client has connected
 	HTTP      string // HOST:PORT of the health endpoints, or empty
+
+	NoAdvertise bool // INFO has no connect_urls
 }
 
 // Server accepts connections until it is shut down.

@@ -14,12 +14,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/typo"
-	"github.com/trunkline-mq/trunkline/plugins/bridge"
-
 	"github.com/spf13/pflag"
 	"github.com/spf13/viper"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
 // Recovery asks to rebuild the metadata of the cluster if they are lost.
@@ -88,6 +89,7 @@ type Cluster struct {
 	OldSecretFile     string // SecretInMetadata or a file; empty: the secret does not change
 	CAFile            string // absolute; empty: TLS.CAFile
 	Rack              string
+	NoAdvertise       bool // INFO has no connect_urls
 	Balance           bool
 	ReplaceAfter      time.Duration
 	MoveRate          int64 // bytes per second; 0: no limit
@@ -105,7 +107,8 @@ type Topics struct {
 	AutoCreateOwn bool // not by NATS libraries
 	AutoCreateMax int  // no topic is made by a publish when there are so many
 	Partitions    int32
-	LiveSubjects  []string // never become topics
+	Defaults      setting.Preset // of the other settings
+	LiveSubjects  []string       // never become topics
 }
 
 // Limits limits the resources that clients can use. Sizes are in bytes.
@@ -181,7 +184,8 @@ type loader struct {
 }
 
 func newLoader() *loader {
-	return &loader{keys: keys(), values: viper.New(), origin: map[string]string{}, inFile: map[string]bool{}, bad: map[string]bool{},
+	values := viper.NewWithOptions(viper.KeyDelimiter("/")) // keys stay flat, because one may be the beginning of another
+	return &loader{keys: keys(), values: values, origin: map[string]string{}, inFile: map[string]bool{}, bad: map[string]bool{},
 		plugins: map[string]map[string]Plugin{}}
 }
 
@@ -251,6 +255,8 @@ func (l *loader) readEnv(env []string) {
 		case !strings.HasPrefix(variable, envPrefix):
 		case known:
 			l.set(name, value, variable)
+		case whyNoDefault(variable) != "":
+			l.fault("%s", whyNoDefault(variable))
 		case variable == "TRUNKLINE_CONFIG": // names the file
 		case slices.Contains(clientVariables, strings.TrimPrefix(variable, envPrefix)), strings.HasPrefix(variable, "TRUNKLINE_TEST_"):
 			// the client's, and the tests' own
@@ -334,6 +340,7 @@ func (l *loader) apply(c *Config) {
 	}
 	l.checkPorts(c)
 	l.checkKafkaPairs(c.Kafka)
+	l.checkTopicDefaults(c)
 }
 
 // checkPorts refuses listeners that share an address.

@@ -208,6 +208,10 @@ log: {level: debug, format: json}
 		"TRUNKLINE_LIMITS_PING_INTERVAL=1s", "TRUNKLINE_LIMITS_LAME_DUCK_GRACE=2s", "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=3s", "TRUNKLINE_STORAGE_SYNC_PARALLEL=2", "TRUNKLINE_STORAGE_JOURNAL=4KiB",
 		"TRUNKLINE_STORAGE_OPEN_FILES=4096", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_STORAGE_MEMORY=1GiB", "TRUNKLINE_PLUGINS_DIR=/p", "TRUNKLINE_PLUGINS_BREAKER_CRASHES=5", "TRUNKLINE_PLUGINS_BREAKER_WINDOW=30s",
 		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
+	env = append(env, "TRUNKLINE_CLUSTER_NO_ADVERTISE=false")
+	for _, k := range topicDefaultKeys() { // they have tests of their own
+		env = append(env, k.envName()+"=")
+	}
 	if len(env) != len(keys()) {
 		t.Errorf("%d variables for %d keys", len(env), len(keys()))
 	}

@@ -174,7 +174,9 @@ func (r *fileReader) key(name string, line int, value *yaml.Node) {
 		r.value(name, line, value)
 	case r.known(name) && null:
 		r.faultAt(line, "%s has no value; write one, or leave the key out", name)
-	case r.takesText(name):
+	case whyNoDefault(name) != "":
+		r.faultAt(line, "%s", whyNoDefault(name))
+	case r.takesText(name) && !(mapping && r.isGroup(name)):
 		r.text(name, line, value)
 	case mapping && len(value.Content) > 0 && strings.Count(name, ".") < deepest:
 		r.group(name+".", value)

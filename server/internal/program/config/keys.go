@@ -63,6 +63,8 @@ func keys() []key {
 		{"cluster.old_secret", "", "", "The old secret itself, in place of cluster.old_secret_file.", secret(func(c *Config) *string { return &c.Cluster.OldSecret })},
 		{"cluster.ca_file", "", "", "PEM file with the authorities of the certificates of other brokers. Empty: tls.ca_file, or without it the authorities of the system.",
 			file(func(c *Config) *string { return &c.Cluster.CAFile })},
+		{"cluster.no_advertise", false, "", "Whether NATS libraries get no addresses of brokers, so that they reconnect only to those that they were given. See docs/addresses.md.",
+			boolean(func(c *Config) *bool { return &c.Cluster.NoAdvertise })},
 		{"cluster.balance", "on", "", "Whether the cluster evens out its brokers, and replaces the replicas of dead ones, without a command. The value of the controller counts, so use the same for all brokers.",
 			onOff(func(c *Config) *bool { return &c.Cluster.Balance })},
 		{"cluster.replace_after", "30m", "", "Time after which the replicas of a dead broker are rebuilt on others.",
@@ -79,7 +81,7 @@ func keys() []key {
 			count(func(c *Config) *int { return &c.Topics.AutoCreateMax }, 0, 1_000_000)},
 		{"topics.defaults.partitions", 1, "", "Number of partitions of a new topic that names none.",
 			count(func(c *Config) *int32 { return &c.Topics.Partitions }, 1, partition.CountMax)},
-
+	}, topicDefaultKeys(), []key{
 		{"subjects.live", []string{}, "", "Patterns of subjects that never become topics, such as [\"live.>\"].", subjects()},
 
 		{"limits.connections", 10000, "", "Maximum number of client connections.",

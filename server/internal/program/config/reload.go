@@ -7,13 +7,17 @@ import (
 
 // reloadable lists the keys that a running server takes over when it is sent HUP. All others need a restart.
 func reloadable() []string {
-	return []string{
+	all := []string{
 		"tls.cert_file", "tls.key_file", "tls.ca_file", "cluster.ca_file",
 		"cluster.balance", "cluster.replace_after", "cluster.move_rate", "cleaner.memory", "cleaner.rate",
 		"topics.auto_create", "topics.auto_create_max", "topics.defaults.partitions",
 		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline",
 		"limits.lame_duck_grace", "limits.lame_duck_spread", bridgesKey, "log.level", "auth.anonymous_user", "auth.timeout",
 	}
+	for _, k := range topicDefaultKeys() {
+		all = append(all, k.name)
+	}
+	return all
 }
 
 // Source is where a configuration came from: it can be read again.

@@ -72,7 +72,7 @@ func render(all []entry) (string, error) {
 	var b strings.Builder
 	var open []string
 	for _, e := range all {
-		path := strings.Split(e.name, ".")
+		path := keyPath(e.name)
 		groups, name := path[:len(path)-1], path[len(path)-1]
 		same := 0
 		for same < len(groups) && same < len(open) && groups[same] == open[same] {

@@ -56,7 +56,7 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 
 // creation returns the broker's settings that a reload may change.
 func creation(cfg config.Config) broker.Creation {
-	return broker.Creation{Auto: cfg.Topics.AutoCreate, Max: cfg.Topics.AutoCreateMax, Partitions: cfg.Topics.Partitions}
+	return broker.Creation{Auto: cfg.Topics.AutoCreate, Max: cfg.Topics.AutoCreateMax, Partitions: cfg.Topics.Partitions, Defaults: cfg.Topics.Defaults}
 }
 
 func cleanerLimits(cfg config.Config) cleaner.Limits {
@@ -121,7 +121,7 @@ func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *d
 func (s *Server) newIdentity() text.Identity {
 	return text.Identity{
 		ServerID: datadir.RandomID(), Name: fmt.Sprintf("trunkline-%d", s.data.BrokerID), Version: s.opt.Version,
-		Cluster: s.data.ClusterID, Broker: s.data.BrokerID, Advertise: s.cfg.Advertise, HTTP: strings.TrimPrefix(s.opt.Listeners.HTTPAddress(), "-"),
+		Cluster: s.data.ClusterID, Broker: s.data.BrokerID, Advertise: s.cfg.Advertise, NoAdvertise: s.cfg.Cluster.NoAdvertise, HTTP: strings.TrimPrefix(s.opt.Listeners.HTTPAddress(), "-"),
 	}
 }
 

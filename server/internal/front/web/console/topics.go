@@ -133,6 +133,7 @@ func (v *visit) fields(t topicRow) (all []field) {
 		if s.Key == "adopt" { // needs files on the server
 			continue
 		}
+		s.Default = cmp.Or(v.client.TopicDefaults()[s.Key], s.Default)
 		f := field{s, t.setting(s.Key), t.setting(s.Key)}
 		if v.r.Form.Has("set." + s.Key) {
 			f.Value, f.Was = strings.TrimSpace(v.r.Form.Get("set."+s.Key)), v.r.Form.Get("was."+s.Key)

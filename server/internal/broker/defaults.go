@@ -1,0 +1,83 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// isPlain reports whether all of topics.defaults apply. Other topics have records or rules before they are created, so
+// no default may delete their records or prevent their creation.
+func (n *NewTopic) isPlain() bool {
+	return !n.Adopt && !n.DeadLetters && len(n.Stream) == 0 && n.restored == nil
+}
+
+// defaultsFor returns the part of topics.defaults that applies to a new topic.
+func (b *Broker) defaultsFor(name string, n *NewTopic) setting.Preset {
+	all := b.Creation().Defaults
+	switch {
+	case isInternal(name) || n.restored != nil:
+		return nil
+	case n.Adopt:
+		return all.Without("storage", "cleanup", "retention.time", "retention.bytes")
+	case !n.isPlain():
+		return setting.Preset{"replicas": all["replicas"], "min.insync": all["min.insync"]}
+	}
+	return all
+}
+
+// applyDefaults completes a new topic, except for its replicas, and describes its store. A default gives way to the
+// settings that the client has given.
+func (b *Broker) applyDefaults(ctx context.Context, name string, n *NewTopic) (storage.Description, error) {
+	n.defaults = b.defaultsFor(name, n)
+	n.Partitioner = cmp.Or(n.Partitioner, n.defaults["partitioner"], pluginpool.DefaultPartitioner)
+	if usual := n.defaults["storage"]; n.Storage == "" && usual != "" {
+		d, err := b.plugins.describeStore(ctx, usual)
+		if err != nil {
+			return d, err
+		}
+		hasReplicas := d.Replicated || max(n.Set.Replicas, n.Set.MinInSync) <= 1
+		if hasReplicas && fits(d, n.settingsOn(d)) == nil {
+			n.Storage = usual
+		}
+	}
+	n.Storage = cmp.Or(n.Storage, catalog.DefaultStore)
+	d, err := b.plugins.describeStore(ctx, n.Storage)
+	if err != nil {
+		return d, err
+	}
+	n.Set = n.settingsOn(d)
+	return d, nil
+}
+
+// settingsOn returns the settings with those defaults that a store supports.
+func (n *NewTopic) settingsOn(d storage.Description) setting.Topic {
+	supported := n.defaults
+	if !d.Compacts {
+		supported = supported.Without("cleanup")
+	}
+	if d.Streams {
+		supported = supported.Without("sync")
+	}
+	return supported.Fill(n.Set, n.Given)
+}
+
+// defaultReplicas returns the replicas of a topic that names none, and can have at most so many.
+func (pv *provisioner) defaultReplicas(d storage.Description, n *NewTopic, most int) (int, error) {
+	wanted := n.defaults.Replicas()
+	_, joined := pv.peers.State()
+	switch {
+	case wanted == 0:
+		return DefaultReplicas(most), nil
+	case wanted > most && joined && d.Replicated && n.isPlain():
+		return 0, errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("topics.defaults.replicas is %d, and the cluster has brokers for only %d", wanted, most),
+			"start more brokers, or create the topic with fewer replicas")
+	}
+	return min(max(wanted, n.Set.MinInSync), most), nil
+}

@@ -1,0 +1,46 @@
+package config
+
+import (
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+)
+
+func TestTopicDefaultsAreReadInEveryForm(t *testing.T) {
+	want := setting.Preset{"retention.time": "-1", "compact.lag": "1s", "compact.lag.max": "1h"}
+	env := []string{"TRUNKLINE_TOPICS_DEFAULTS_RETENTION_TIME=-1", "TRUNKLINE_TOPICS_DEFAULTS_COMPACT_LAG=1s", "TRUNKLINE_TOPICS_DEFAULTS_COMPACT_LAG_MAX=1h"}
+	shown, err := Show(nil, env, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range []string{
+		shown,
+		"topics: {defaults: {retention.time: -1, compact.lag: 1s, compact.lag.max: 1h}}",
+		"topics: {defaults: {retention: {time: -1}, compact: {lag: 1s, lag.max: 1h}}}",
+	} {
+		if c, err := load(t, file, nil, nil); err != nil || !maps.Equal(c.Topics.Defaults, want) {
+			t.Errorf("%s: %v, %v", file, c.Topics.Defaults, err)
+		}
+	}
+}
+
+func TestTopicDefaultsRefuseWhatNoTopicCouldHave(t *testing.T) {
+	for defaults, want := range map[string]string{
+		"retention.time: soon":                 "choose a time from 1s",
+		"compact: {lag: {max: x}}":             "compact.lag.max",
+		"retention.ms: 5":                      "use topics.defaults.retention.time",
+		"subjects: a.>":                        "subjects cannot be a default",
+		"replicas: 1, min.insync: 2":           "more than replicas=1",
+		"cleanup: compact, retention.time: 7d": "choose cleanup=compact,delete",
+		"partitioner: murmur":                  "is unknown",
+		"storage: memory":                      "needs a limit",
+		"storage: archive, sync: never":        "only sync=batch",
+		"storage: archive, replicas: 2":        "neither compaction nor replicas",
+	} {
+		if _, err := load(t, "topics: {defaults: {"+defaults+"}}", nil, nil); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", defaults, err, want)
+		}
+	}
+}
