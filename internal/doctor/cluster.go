@@ -47,7 +47,7 @@ func (d *Report) cluster(whole context.Context) {
 	for _, n := range info.Notes {
 		d.Note("security", n.Fix, "%s", n.What)
 	}
-	d.comparePlugins(ctx)
+	d.comparePlugins(whole)
 	d.kafka(whole, info.Brokers)
 	if info.Level > 0 && len(found) == 0 {
 		if len(info.Brokers) == 1 {

@@ -56,6 +56,8 @@ func (d *Report) plugins(ctx context.Context) {
 
 // comparePlugins looks for plugins in use that differ between brokers. The brokers report missing ones themselves.
 func (d *Report) comparePlugins(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
 	running := slices.DeleteFunc(slices.Clone(d.members), func(b answer.ClusterBroker) bool { return b.State != answer.StateRunning })
 	if len(running) < 2 {
 		return

@@ -110,6 +110,7 @@ func (r *requester) awaitPartitions(ctx context.Context) error {
 func (r *requester) follow() {
 	ctx, cancel := link.Until(context.Background(), r.stop)
 	defer cancel()
+	defer time.AfterFunc(r.link.LeaderWait(), r.endWaiting).Stop()
 	for failures := 1; !r.removeIfUnused(); failures++ {
 		conn, parser, err := r.link.DialBroker(ctx, purpose, r.broker)
 		if err == nil {
@@ -138,6 +139,19 @@ func (r *requester) follow() {
 		r.setState(unreachable)
 		r.expireMetadata() // the broker may have another address now
 		_ = r.link.Backoff.Wait(ctx, failures)
+	}
+}
+
+// endWaiting lets the home requester fetch the leader's partitions, if the first attempt is still in progress.
+func (r *requester) endWaiting() {
+	r.mu.Lock()
+	isWaiting := r.state == connecting
+	if isWaiting {
+		r.state = unreachable
+	}
+	r.mu.Unlock()
+	if isWaiting {
+		r.interrupt()
 	}
 }
 

@@ -53,6 +53,9 @@ func (s *Session) askOthers(ctx context.Context, request string, usable func([]b
 			continue
 		}
 		to := Broker{Cluster: now.cluster, ID: AnyBroker, Address: others[try%len(others)].Address}
+		if s.opt.isOutside() && try%2 == 0 && !slices.Contains(s.opt.Servers, to.Address) {
+			to.Address = s.opt.Servers[try/2%len(s.opt.Servers)] // a load balancer may choose another broker
+		}
 		data, err := s.askBroker(ctx, to, request)
 		if err == nil && usable(data) {
 			return data

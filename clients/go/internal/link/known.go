@@ -11,6 +11,9 @@ import (
 type Known struct {
 	newest atomic.Pointer[known]
 	start  atomic.Int64 // index of the server that new dialers try first; it has answered after another was silent
+
+	reached atomic.Bool // an advertised address has led to its broker
+	missed  atomic.Bool // one has failed, or was silent for entranceDelay
 }
 
 type known struct {

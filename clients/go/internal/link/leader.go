@@ -23,16 +23,15 @@ type Broker struct {
 // AnyBroker stands for any broker of a cluster.
 const AnyBroker = -1
 
-// leaderConnectTime limits one attempt to connect to a leader. Meanwhile, requests wait. Afterwards, they are sent to
-// another broker, which forwards them.
+// leaderConnectTime limits one attempt to connect to a leader. See also LeaderWait.
 const leaderConnectTime = 2 * time.Second
 
 // DialBroker tries once to connect to a certain broker.
 func (o *Options) DialBroker(ctx context.Context, purpose string, b Broker) (net.Conn, *line.FrameParser, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderConnectTime)
 	defer cancel()
-	conn, parser, err := o.Connect(ctx, b)
-	if err != nil {
+	d := o.reach(ctx, b)
+	if err := d.err; err != nil {
 		level := slog.LevelDebug
 		if isRefusal(err) || errors.Is(err, fault.ErrNotAllowed) {
 			level = slog.LevelWarn
@@ -40,9 +39,9 @@ func (o *Options) DialBroker(ctx context.Context, purpose string, b Broker) (net
 		o.Log.Log(ctx, level, "cannot connect to a leader; other brokers forward the requests", "component", purpose, "server", b.Address, "broker", b.ID, "err", err)
 		return nil, nil, err
 	}
-	o.Log.Info("connected", "component", purpose, "server", b.Address, "broker", b.ID)
-	o.Connected(purpose, b.Address, 1)
-	return conn, parser, nil
+	o.Log.Info("connected", "component", purpose, "server", d.address, "broker", b.ID)
+	o.Connected(purpose, d.address, 1)
+	return d.conn, d.parser, nil
 }
 
 // Leaders keeps one link to each broker that leads partitions. It is safe for concurrent use.
@@ -127,9 +126,10 @@ func (l *Leader) Living() *Link {
 	return k
 }
 
-// Get works like Living but waits for the attempt to connect, unless the previous one has failed. If retries are turned
-// off, it returns the error that has ended the link.
+// Get works like Living but waits up to LeaderWait for the attempt to connect, unless the previous one has failed. If
+// retries are turned off, it returns the error that has ended the link.
 func (l *Leader) Get(ctx context.Context) (*Link, error) {
+	patience := time.After(l.set.opt.LeaderWait())
 	for {
 		k, pending, err := l.connect()
 		if err != nil {
@@ -140,6 +140,11 @@ func (l *Leader) Get(ctx context.Context) (*Link, error) {
 		}
 		select {
 		case <-pending:
+		case <-patience:
+			k, _, err = l.connect()
+			if err == nil {
+				return k, nil
+			}
 		case <-ctx.Done():
 			return nil, l.set.opt.Errors.Link(false, context.Cause(ctx))
 		}

@@ -6,7 +6,8 @@
 // goroutine with a connection per leader (fetch/leader.go). If a leader cannot be reached, its requests go to another
 // broker that the client knows, which forwards them. A partition changes its link only when all its requests have an
 // answer (producer/route.go), so batches keep their order. While requests fail or are overdue, the client makes surveys
-// of METADATA, and the highest leader epoch wins (survey.go).
+// of METADATA, and the highest leader epoch wins (survey.go). Outside the brokers' network, the client looks for the
+// leaders at the addresses that the user has named (outside.go).
 package link
 
 import (

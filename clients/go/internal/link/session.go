@@ -187,8 +187,8 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 			left = max(len(all)-try+1, 1)
 		}
 		at := all[d.server%len(all)]
-		address := at.Address
-		conn, parser, silent, err := o.connectOne(ctx, at, left)
+		result, silent := o.connectOne(ctx, at, left)
+		address, err := result.address, result.err
 		if silent && slow < 0 {
 			slow = d.server
 		}
@@ -199,7 +199,7 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 			d.made = true
 			o.Log.Info("connected", "component", d.purpose, "server", address, "tries", try)
 			o.Connected(d.purpose, address, try)
-			return conn, parser, address, nil
+			return result.conn, result.parser, address, nil
 		}
 		d.server++
 		if last == nil || ctx.Err() == nil && (!isRefusal(last) || isRefusal(err) || errors.Is(err, fault.ErrNotAllowed)) {
@@ -238,10 +238,9 @@ func isRefusal(err error) bool {
 
 // connectOne tries to connect to the first of some servers that are left to try. If there are others, it uses only its
 // share of the time. silent reports that this share has ended.
-func (o *Options) connectOne(ctx context.Context, to Broker, left int) (_ net.Conn, _ *line.FrameParser, silent bool, _ error) {
+func (o *Options) connectOne(ctx context.Context, to Broker, left int) (_ dialed, silent bool) {
 	if left == 1 {
-		conn, parser, err := o.Connect(ctx, to)
-		return conn, parser, false, err
+		return o.dial(ctx, to), false
 	}
 	share := knownConnectTime
 	if end, ok := ctx.Deadline(); ok {
@@ -250,8 +249,8 @@ func (o *Options) connectOne(ctx context.Context, to Broker, left int) (_ net.Co
 	end := time.Now().Add(share)
 	limit, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
-	conn, parser, err := o.Connect(limit, to)
-	return conn, parser, err != nil && !time.Now().Before(end), err
+	d := o.reach(limit, to)
+	return d, d.err != nil && !time.Now().Before(end)
 }
 
 // ReportEnd reports that a connection to a server has ended, unless this side closed it.

@@ -87,11 +87,14 @@ func (s *Session) Survey(ctx context.Context, request string) (answers [][]byte)
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	chosen := rand.Perm(len(now.addresses))[:min(len(now.addresses), surveyBrokers)]
+	chosen := sample(now.addresses)
+	if s.opt.isOutside() {
+		chosen = append(chosen, sample(s.opt.Servers)...)
+	}
 	results := make(chan Answer, len(chosen))
-	for _, i := range chosen {
+	for _, address := range chosen {
 		wg.Go(func() {
-			data, err := s.askBroker(ctx, Broker{Cluster: now.cluster, ID: AnyBroker, Address: now.addresses[i]}, request)
+			data, err := s.askBroker(ctx, Broker{Cluster: now.cluster, ID: AnyBroker, Address: address}, request)
 			results <- Answer{Data: data, Err: err}
 		})
 	}
@@ -107,4 +110,12 @@ func (s *Session) Survey(ctx context.Context, request string) (answers [][]byte)
 		}
 	}
 	return answers
+}
+
+// sample returns up to surveyBrokers random addresses.
+func sample(addresses []string) (chosen []string) {
+	for _, i := range rand.Perm(len(addresses))[:min(len(addresses), surveyBrokers)] {
+		chosen = append(chosen, addresses[i])
+	}
+	return chosen
 }
