@@ -157,4 +157,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.key }} of {{ $labels.instance }} expires soon"
-          description: Replace the file, and send the server HUP.
+          description: Replace the file.

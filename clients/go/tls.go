@@ -205,7 +205,7 @@ func explainTLS(address string, err error) error {
 		e.Fix = "connect to one of these names, or add this one to the certificate as a subject alternative name"
 	case x509.CertificateInvalidError:
 		if cause.Reason == x509.Expired {
-			e.Fix = "renew the certificate and send HUP to the server, or correct the clock of this machine"
+			e.Fix = "renew the certificate of the server, or correct the clock of this machine"
 		}
 	}
 	return e

@@ -129,7 +129,7 @@ func (f *findings) addError(kind string, failed bool, err error, fix string) {
 func (f *findings) addReported(r *Reported) {
 	f.add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
 	f.add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
-	f.add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file and send the server HUP; see docs/tls.md")
+	f.add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file; see docs/tls.md")
 	if w := r.OpenStore; r.OpenStoreIsNote {
 		f.health.Notes = append(f.health.Notes, Problem{Kind: problemOpenStore, Broker: f.broker, Count: 1, What: w.What, Fix: w.Fix})
 	} else if w.What != "" {

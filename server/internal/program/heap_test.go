@@ -12,3 +12,11 @@ func TestGCPercentRisesOnlyForABusySmallHeap(t *testing.T) {
 		}
 	}
 }
+
+func TestHeapLimitStaysBelowTheCeilingWhileItCan(t *testing.T) {
+	for _, c := range []struct{ inUseMiB, wantMiB int64 }{{10, 128}, {120, 160}, {160, 180}} {
+		if got := heapLimit(32<<20, c.inUseMiB<<20, 160<<20); got != c.wantMiB<<20 {
+			t.Errorf("%+v: got %d", c, got)
+		}
+	}
+}

@@ -31,6 +31,7 @@ func prepare(cfg *config.Config, stderr io.Writer) error {
 		cfg.Warnings = append(cfg.Warnings, w)
 	}
 	cfg.Warnings = append(cfg.Warnings, server.AdminWarnings(cfg.Auth)...)
+	cfg.Warnings = append(cfg.Warnings, heapWarnings(cfg.Limits.Memory)...)
 	if secrets.Changing {
 		key := "cluster.old_secret_file"
 		if cfg.Cluster.OldSecret != "" {

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -43,6 +44,8 @@ func (p *program) serve() error {
 	}
 	signal.Notify(p.stops, syscall.SIGTERM, syscall.SIGINT, syscall.SIGUSR2)
 	defer signal.Stop(p.stops)
+	stopHeap := p.manageHeap()
+	defer stopHeap()
 	var ports server.Listeners
 	interrupted, err := p.untilSignal(func(ctx context.Context) (err error) {
 		ports, err = p.openPorts(ctx)
@@ -80,16 +83,12 @@ func (p *program) serve() error {
 
 // handleSignals returns when the server is to be closed.
 func (p *program) handleSignals(s *server.Server) error {
-	ctx, stop := context.WithCancel(context.Background())
-	var task sync.WaitGroup
-	task.Go(func() { trimHeap(ctx) })
-	task.Go(func() { paceCollector(ctx) })
-	p.budget.Store(int64(p.cfg.Limits.Budget()))
-	task.Go(func() { limitHeap(ctx, &p.budget) })
-	defer task.Wait()
-	defer stop()
+	certificates := time.NewTicker(time.Second)
+	defer certificates.Stop()
 	for {
 		select {
+		case <-certificates.C:
+			s.PollCertificates()
 		case <-p.hups:
 			p.reload(s)
 		case sig := <-p.stops:

@@ -23,8 +23,18 @@ type GateOptions struct {
 	Service  *service.Service
 	Records  *records.Log
 	Listener net.Addr // of the port for clients
-	Open     bool     // without users, requests of other machines are admitted too
+	Audience Audience
 }
+
+// Audience selects the requests that a server without users admits.
+type Audience uint8
+
+// The audiences.
+const (
+	ThisMachine  Audience = iota // from a loopback address, with a loopback Host
+	LoopbackHost                 // from any address, because the published port of a container hides the sender
+	Everybody
+)
 
 // Gate admits the requests of the console and the API. It is safe for concurrent use.
 type Gate struct {
@@ -83,7 +93,7 @@ func (g *Gate) serve(w http.ResponseWriter, r *http.Request, h Handler) *errcode
 	case as.User != "":
 	case g.Service.Gate().HasUsers(): // auth.anonymous_user is for the clients that existed before the users
 		return access.ErrNoLogin
-	case !g.Open && !isLocal(r):
+	case !g.Audience.includes(r):
 		return errRemote
 	}
 	client.SetLogin(as)
@@ -129,9 +139,12 @@ func isForeign(r *http.Request) bool {
 	return new(http.CrossOriginProtection).Check(&asChange) != nil
 }
 
-// isLocal reports whether a request is from this machine and for it. Another Host may be a name that a web page has made
+// includes reports whether a request is admitted. A Host other than localhost may be a name that a web page has made
 // resolve to a loopback address. A proxy on this machine passes on the requests of other machines.
-func isLocal(r *http.Request) bool {
+func (a Audience) includes(r *http.Request) bool {
+	if a == Everybody {
+		return true
+	}
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -139,7 +152,8 @@ func isLocal(r *http.Request) bool {
 	to, _ := netip.ParseAddr(strings.Trim(host, "[]"))
 	from, _ := netip.ParseAddrPort(r.RemoteAddr)
 	proxied := slices.ContainsFunc([]string{"Forwarded", "X-Forwarded-For", "X-Real-Ip"}, func(name string) bool { return r.Header.Get(name) != "" })
-	return from.Addr().IsLoopback() && (to.IsLoopback() || strings.EqualFold(host, "localhost")) && !proxied
+	isForLoopback := to.IsLoopback() || strings.EqualFold(host, "localhost")
+	return isForLoopback && !proxied && (a == LoopbackHost || from.Addr().IsLoopback())
 }
 
 func (g *Gate) add(x *exchange) *errcode.Error {

@@ -26,7 +26,7 @@ func TestIsLocalNeedsALoopbackPeerAndHost(t *testing.T) {
 	}
 	for _, tt := range tests {
 		r := &http.Request{RemoteAddr: tt.peer, Host: tt.host, Header: http.Header{tt.header: {"192.0.2.1"}}}
-		if got := isLocal(r); got != tt.want {
+		if got := ThisMachine.includes(r); got != tt.want {
 			t.Errorf("%s: got %v", tt.name, got)
 		}
 	}

@@ -12,7 +12,7 @@ type Auth struct {
 	AdminPassword     string
 	AdminPasswordFile string
 	AnonymousUser     string // empty: all clients log in once there are users
-	OpenHTTP          bool   // without users, the console and the API answer other machines too
+	OpenHTTP          string // "true", "false" or "localhost"
 	Timeout           time.Duration
 }
 
@@ -25,8 +25,8 @@ func authKeys() []key {
 		{"auth.admin_password_file", "", "", "File whose first line is the password of auth.admin.", file(func(c *Config) *string { return &c.Auth.AdminPasswordFile })},
 		{"auth.anonymous_user", "", "", "User whose rights clients without a login have, during a migration. Use the same for all brokers.",
 			userName(func(c *Config) *string { return &c.Auth.AnonymousUser })},
-		{"auth.open_http", "false", "", "Without users, the console and the HTTP API answer only requests from this machine to a loopback address. true opens them, and so all records, to everybody that reaches the HTTP port. See docs/http.md.",
-			boolean(func(c *Config) *bool { return &c.Auth.OpenHTTP })},
+		{"auth.open_http", "false", "", "Without users, the console and the HTTP API answer only requests from this machine to a loopback address. true opens them, and so all records, to everybody that reaches the HTTP port. localhost does so only for requests that name a loopback host, as through the published port of a container. See docs/http.md.",
+			word(func(c *Config) *string { return &c.Auth.OpenHTTP }, "true", "false", "localhost")},
 		{"auth.timeout", "20s", "", "Time after which a client that has not logged in is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Auth.Timeout }, 100*time.Millisecond, 10*time.Minute)},
 	}

@@ -118,6 +118,7 @@ type Limits struct {
 	Payload        int
 	Pending        int
 	PendingTotal   int
+	Memory         int64 // of the server with its plugins; 0: no limit
 	WriteDeadline  time.Duration
 	PublishTimeout time.Duration
 	Subscriptions  int // of one connection; 0: any number
@@ -230,6 +231,7 @@ func loadAll(args, env []string) (Config, *loader, error) {
 	}
 	l.readEnv(env)
 	l.readFlags(flags)
+	l.scaleBudgets()
 	l.apply(&c)
 	c.Warnings = l.warnings
 	if len(l.faults) > 0 {
@@ -331,6 +333,7 @@ func (l *loader) apply(c *Config) {
 	l.checkAuth(c)
 	l.checkSecrets(c)
 	l.warnOfVariables(c)
+	l.warnOfMemory(c)
 	if l.sound(sessionKey, zookeeperSessionKey) {
 		l.applySession(c)
 	}

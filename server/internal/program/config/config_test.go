@@ -21,6 +21,7 @@ import (
 func TestMain(m *testing.M) {
 	rewriteFull := flag.Bool("rewrite", false, "write conf/trunkline-full.yaml anew")
 	flag.Parse()
+	cgroupMemory = func() int64 { return 0 }
 	if *rewriteFull {
 		if err := os.WriteFile(fullFile, []byte(fullYAML()), 0o644); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -41,7 +42,7 @@ func defaults() Config {
 		Zookeeper: Zookeeper{Chroot: "/trunkline", Session: 6 * time.Second}, Etcd: Etcd{Prefix: "/trunkline", CompactAfter: time.Hour, OperationsMax: 128},
 		Cluster: Cluster{Balance: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20, Session: 6 * time.Second, ReplicaLagMax: 4 * time.Second},
 		TLS:     TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},
-		Auth:    Auth{Timeout: 20 * time.Second},
+		Auth:    Auth{OpenHTTP: "false", Timeout: 20 * time.Second},
 		Topics:  Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20, PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
 			PingInterval: 2 * time.Minute, LameDuck: LameDuck{Grace: 10 * time.Second, Spread: 2 * time.Minute}},
@@ -179,7 +180,7 @@ log: {level: debug, format: json}
 		Cluster:   Cluster{Size: 3, SecretFile: "/s", OldSecretFile: "/o", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, ReplicaLagMax: 7 * time.Second},
 		TLS:       TLS{CertFile: "/tc", KeyFile: "/tk", CAFile: "/ta", HandshakeFirst: "true", AllowPlain: true, HandshakeTimeout: 2 * time.Second},
 		Etcd:      Etcd{Prefix: "/e", CompactAfter: 2 * time.Hour, OperationsMax: 256, User: "u", Password: "p", CAFile: "/ca", CertFile: "/c", KeyFile: "/k"},
-		Auth:      Auth{Admin: "root", AdminPassword: "pw", AnonymousUser: "old", OpenHTTP: true, Timeout: 3 * time.Second},
+		Auth:      Auth{Admin: "root", AdminPassword: "pw", AnonymousUser: "old", OpenHTTP: "true", Timeout: 3 * time.Second},
 		Topics:    Topics{AutoCreateMax: 5, Partitions: 6, LiveSubjects: []string{"live.>", "a.*"}},
 		Limits: Limits{Connections: 10, ControlLine: 8 << 10, Payload: 64 << 10, Pending: 1 << 20, PendingTotal: 64 << 20, WriteDeadline: 500 * time.Millisecond, PublishTimeout: time.Minute,
 			Subscriptions: 7, PingInterval: time.Second, LameDuck: LameDuck{Grace: 2 * time.Second, Spread: 3 * time.Second}},
@@ -199,7 +200,7 @@ log: {level: debug, format: json}
 		"TRUNKLINE_TLS_CERT_FILE=/tc", "TRUNKLINE_TLS_KEY_FILE=/tk", "TRUNKLINE_TLS_CA_FILE=/ta", "TRUNKLINE_TLS_HANDSHAKE_FIRST=true", "TRUNKLINE_TLS_ALLOW_PLAIN=true",
 		"TRUNKLINE_CLEANER_MEMORY=2MiB", "TRUNKLINE_CLEANER_RATE=3MiB", "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2s", "TRUNKLINE_CLUSTER_CA_FILE=/ba", "TRUNKLINE_CLUSTER_OLD_SECRET_FILE=/o",
 		"TRUNKLINE_AUTH_ADMIN=root", "TRUNKLINE_AUTH_ADMIN_PASSWORD=pw", "TRUNKLINE_AUTH_ADMIN_PASSWORD_FILE=", "TRUNKLINE_AUTH_ANONYMOUS_USER=old", "TRUNKLINE_AUTH_OPEN_HTTP=true", "TRUNKLINE_AUTH_TIMEOUT=3s",
-		"TRUNKLINE_ZOOKEEPER_DIGEST_FILE=", "TRUNKLINE_ETCD_PASSWORD_FILE=", "TRUNKLINE_CLUSTER_SECRET=", "TRUNKLINE_CLUSTER_OLD_SECRET=",
+		"TRUNKLINE_ZOOKEEPER_DIGEST_FILE=", "TRUNKLINE_ETCD_PASSWORD_FILE=", "TRUNKLINE_CLUSTER_SECRET=", "TRUNKLINE_CLUSTER_OLD_SECRET=", "TRUNKLINE_LIMITS_MEMORY=off",
 		"TRUNKLINE_ZOOKEEPER_CA_FILE=/za", "TRUNKLINE_ZOOKEEPER_CERT_FILE=/zc", "TRUNKLINE_ZOOKEEPER_KEY_FILE=/zk",
 		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_SIZE=3", "TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",
 		"TRUNKLINE_ZOOKEEPER_DIGEST=user:pass:word", "TRUNKLINE_CLUSTER_SECRET_FILE=/s", "TRUNKLINE_TOPICS_AUTO_CREATE=false", "TRUNKLINE_TOPICS_AUTO_CREATE_MAX=5", "TRUNKLINE_TOPICS_DEFAULTS_PARTITIONS=6",

@@ -70,6 +70,7 @@ Usage:
   trunkline-server [flags]                          serves
   trunkline-server config show [--origin] [flags]   prints the configuration it would have
   trunkline-server bridge [flags]                   runs only the bridges to NATS servers
+  trunkline-server health [flags]                   exits with 0 if the server with this configuration is ready
 
 Flags:
 ` + f.FlagUsagesWrapped(110) + `

@@ -96,6 +96,7 @@ func keys() []key {
 			size(func(c *Config) *int { return &c.Limits.Pending }, 64<<10, 1<<30)},
 		{"limits.pending_total", "256MiB", "", "Memory for the requests, reads and unsent messages of all clients together. Beyond it they wait, or the one with the most is disconnected. Values below twice limits.pending count as that.",
 			size(func(c *Config) *int { return &c.Limits.PendingTotal }, 1<<20, 1<<40)},
+		{memoryKey, auto, "", "Memory that the server has. The garbage collector follows it. Below 2GiB, so do the defaults of limits.pending_total, storage.memory and cleaner.memory. auto: the limit of the cgroup, as in a container.", memoryLimit()},
 		{"limits.write_deadline", "10s", "", "Time after which a client that accepts no data is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Limits.WriteDeadline }, 100*time.Millisecond, time.Hour)},
 		{"limits.publish_timeout", "10s", "", "Time after which a publish without an outcome is answered with TIMEOUT.",

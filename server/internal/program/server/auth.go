@@ -75,7 +75,7 @@ func (s *Server) accessWarnings(users *access.Set) (all []metadata.Warning) {
 	case users.IsEmpty() && !at.IP.IsLoopback():
 		return []metadata.Warning{{What: fmt.Sprintf("there are no users, so everybody who reaches %s may read and delete everything", at),
 			Fix: "add an administrator with trunkline user add NAME --admin; see docs/security.md"}}
-	case users.IsEmpty() && s.http != nil && s.opt.Config.Auth.OpenHTTP:
+	case users.IsEmpty() && s.http != nil && s.opt.Config.Auth.OpenHTTP != "false":
 		return []metadata.Warning{{What: fmt.Sprintf("there are no users and auth.open_http is on, so everybody that reaches %s may read and delete everything", s.opt.Listeners.HTTPAddress()),
 			Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting; see docs/http.md"}}
 	case users.IsEmpty():

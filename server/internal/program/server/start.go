@@ -128,8 +128,9 @@ func (s *Server) startLayers(identity text.Identity) error {
 	}
 	s.layers = newLayers(s.cfg, s.data, services, front)
 	s.stopLater(s.layers.close)
+	audience := map[string]web.Audience{"true": web.Everybody, "localhost": web.LoopbackHost}[s.cfg.Auth.OpenHTTP]
 	s.gate = web.NewGate(web.GateOptions{
-		Service: s.service, Listener: ports.Clients.Addr(), Open: s.cfg.Auth.OpenHTTP,
+		Service: s.service, Listener: ports.Clients.Addr(), Audience: audience,
 		Records: &records.Log{PayloadMax: s.cfg.Limits.Payload, PublishTimeout: s.cfg.Limits.PublishTimeout},
 	})
 	return nil

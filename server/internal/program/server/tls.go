@@ -22,11 +22,12 @@ type certificates struct {
 	host    string                             // under which other brokers connect; empty: there are none
 	store   atomic.Pointer[[]tlsconf.Validity] // of the files for the metadata store, which its plugin reads itself
 	refused atomic.Pointer[error]              // why the last reload has failed, or nil
+	watch   *fileWatch                         // only for the goroutine that reloads
 }
 
 // loadCertificates reads the files. address is where other brokers connect; empty: it is not known.
 func loadCertificates(cfg config.Config, address string) (c *certificates, err error) {
-	c = &certificates{}
+	c = &certificates{watch: watchCertificates(cfg)}
 	if cfg.Metadata != config.MetadataEmbedded {
 		c.host, _, _ = net.SplitHostPort(address) // without an address there is no host
 	}
@@ -37,6 +38,11 @@ func loadCertificates(cfg config.Config, address string) (c *certificates, err e
 		}
 	}
 	return c, c.loadStore(cfg)
+}
+
+func watchCertificates(cfg config.Config) *fileWatch {
+	store := storeFiles(cfg)
+	return watchFiles(cfg.TLS.CertFile, cfg.TLS.KeyFile, cfg.TLS.CAFile, cfg.Cluster.CAFile, store.Cert, store.Key, store.CA)
 }
 
 func (c *certificates) files(cfg config.Config) transport.Files {
@@ -80,19 +86,39 @@ func CheckCertificates(cfg config.Config) (warnings []string, _ error) {
 // does not depend on its reload.
 func (s *Server) ReloadCertificates() {
 	c := s.certs
+	c.watch = watchCertificates(s.cfg)
 	if err := c.loadStore(s.cfg); err != nil {
 		s.log.Error("new connections to the metadata store will fail", "err", err)
 	}
 	if c.tls == nil {
 		return
 	}
-	if err := c.tls.Reload(c.files(s.cfg)); err != nil {
+	if err := s.reloadOwnCertificates(); err != nil {
 		s.log.Error("certificates not reloaded; the earlier ones stay in use", "err", err)
+	}
+}
+
+// PollCertificates reloads the files if they have changed. The caller repeats it, about once a second.
+func (s *Server) PollCertificates() {
+	switch isChanged, isSteady := s.certs.watch.poll(); {
+	case !isSteady: // the rest of a chain, or the key, may still be written
+	case isChanged:
+		s.ReloadCertificates()
+	case s.certs.refused.Load() != nil: // a certificate becomes valid late if its issuer's clock is ahead
+		_ = s.reloadOwnCertificates() // the first failure was logged
+	}
+}
+
+// reloadOwnCertificates reads the files for the server's ports, which must have TLS.
+func (s *Server) reloadOwnCertificates() error {
+	c := s.certs
+	if err := c.tls.Reload(c.files(s.cfg)); err != nil {
 		c.refused.Store(&err)
-		return
+		return err
 	}
 	c.refused.Store(nil)
 	s.log.Info("certificates reloaded", "expires", c.tls.Validities()[0].To.Format(time.RFC3339))
+	return nil
 }
 
 // validities describe all files in use.

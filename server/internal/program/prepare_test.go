@@ -1,0 +1,51 @@
+//go:build linux
+
+package program
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+)
+
+func TestCheckPluginsRefusesWhatAServerWould(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change   func(path string) error
+		isValid  bool
+		warnings int
+	}{
+		"unchanged":             {func(string) error { return nil }, true, 0},
+		"missing":               {os.Remove, true, 1},
+		"writable by the group": {func(p string) error { return os.Chmod(p, 0o775) }, false, 0},
+		"another hash":          {func(p string) error { return os.Truncate(p, 1) }, false, 0},
+		"a link":                {func(p string) error { return errors.Join(os.Rename(p, p+"2"), os.Symlink(p+"2", p)) }, false, 0},
+	} {
+		dir := t.TempDir()
+		path := filepath.Join(dir, "trunkline-plugin-storage-s")
+		if err := errors.Join(os.Chmod(dir, 0o700), os.WriteFile(path, nil, 0o755), tc.change(path)); err != nil {
+			t.Fatal(err)
+		}
+		plugin := config.Plugin{SHA256: []string{fmt.Sprintf("%x", sha256.Sum256(nil))}}
+		cfg := config.Config{Plugins: config.Plugins{Dir: dir, Named: map[string]map[string]config.Plugin{"storage": {"s": plugin}}}}
+		if err := checkPlugins(&cfg); (err == nil) != tc.isValid || len(cfg.Warnings) != tc.warnings {
+			t.Errorf("%s: %q, %v", name, cfg.Warnings, err)
+		}
+	}
+}
+
+func TestPrepareChecksASecretFromAVariable(t *testing.T) {
+	for secret, want := range map[string]string{"hunter2\n": "cluster.secret has 7 bytes", "hunter2-0123456789 ": "cluster.secret has trailing white space"} {
+		cfg := config.Config{Invocation: config.Invocation{Test: true}, Cluster: config.Cluster{Secret: secret}}
+		err := prepare(&cfg, io.Discard)
+		if got := fmt.Sprint(err, cfg.Warnings); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
+			t.Errorf("%q: %s", secret, got)
+		}
+	}
+}
