@@ -16,7 +16,7 @@ VENV := bin/tools/python
 
 VENV_PACKAGES = $(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null),,python3 python3-venv)
 
-# unless-installed returns the Debian packages $(2) if the program $(1) is missing.
+# unless-installed returns the packages $(2) if the program $(1) is missing.
 unless-installed = $(if $(shell command -v $(1) 2>/dev/null),,$(2))
 
 ZOOKEEPER_PACKAGES = $(call unless-installed,java,openjdk-17-jre-headless) $(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java)
@@ -44,7 +44,15 @@ RELEASE_PACKAGES = $(strip \
 	$(call unless-installed,mvn,maven) \
 	$(call unless-installed,promtool,prometheus) \
 	$(call unless-installed,npm,npm) \
+	$(call unless-installed,ip,iproute2) \
 	$(call unless-installed,chromium,chromium fonts-dejavu-core))
+
+# Its missing programs that Debian does not have. They come from conda-forge.
+CONDA := $(CURDIR)/bin/tools/conda
+CONDA_PACKAGES := $(strip \
+	$(call unless-installed,helm,kubernetes-helm=4.2.0) \
+	$(call unless-installed,kube-apiserver,kubernetes-server=1.34.3) \
+	$(call unless-installed,docker-compose,docker-compose=5.5.1))
 
 # The folder of a test decides its tier. The first tier has all folders that these three lists do not name.
 SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(addprefix plugins/metadata/,zookeeper etcd metadatatest)
@@ -89,7 +97,7 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build help dist dist-test run test test-cluster test-system test-combined test-race test-release test-all test-programs race-programs system-tools test-tools chaos chaos-combined chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-go lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
+.PHONY: build help dist dist-test image run test test-cluster test-system test-combined test-race test-release test-all test-programs race-programs system-tools conda-tools test-tools chaos chaos-combined chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-go lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
@@ -103,6 +111,11 @@ help: ## list these targets
 # GOARCH=arm64 or amd64 chooses the machine.
 dist: ## build a static tar.gz and a Debian package in bin/dist
 	@GO='$(GO)' VERSION='$(VERSION)' GOARCH="$$($(GO) env GOARCH)" DIST='$(DIST)' packaging/build
+
+# ENGINE=podman chooses the engine, and ENGINE=none only writes the archive. The default is the first that answers.
+IMAGE := trunkline:latest
+image: ## build the container image in bin/dist, and load it into docker, podman or buildah
+	@GO='$(GO)' VERSION='$(VERSION)' GOARCH="$$($(GO) env GOARCH)" IMAGE='$(IMAGE)' ENGINE='$(ENGINE)' packaging/image
 
 # Installs the package in a new Debian 12, runs the server there and removes the package. As root; takes two minutes.
 dist-test: dist ## install and run the package in a new Debian 12; as root
@@ -148,6 +161,7 @@ test-race: TEST_ENV := GORACE=atexit_sleep_ms=0
 test-race: race-programs ## of the second tier: the folders in RACED with the race detector; needs gcc
 	$(call go-test,bin/test-race,-race -parallel 2 $(call packages,$(RACED)))
 
+test-release: export PATH := $(PATH):$(CONDA)/bin
 test-release: test-tools test-programs ## the third tier: real Kafka, Chromium, packaging, seeded bugs, random faults
 	$(call go-test,bin/test,-parallel 3 $(call packages,$(RELEASE)))
 
@@ -168,8 +182,14 @@ endef
 system-tools: python-tools ## install what the second tier needs; as root
 	$(call apt-install,$(SYSTEM_PACKAGES))
 
-test-tools: system-tools ## install what all tiers need; as root
+test-tools: system-tools conda-tools ## install what all tiers need; as root
 	$(call apt-install,$(RELEASE_PACKAGES))
+
+conda-tools: ## install helm, kube-apiserver and docker-compose below bin, unless they are on the PATH; needs micromamba
+	@[ -z '$(CONDA_PACKAGES)' ] || [ "$$(cat '$(CONDA)/pins' 2>/dev/null)" = '$(CONDA_PACKAGES)' ] || { \
+		rm -rf '$(CONDA)' && micromamba create -q -y -p '$(CONDA)' --override-channels -c conda-forge $(CONDA_PACKAGES) && \
+		echo '$(CONDA_PACKAGES)' >'$(CONDA)/pins'; } || \
+		{ echo 'make $@: put helm, kube-apiserver and docker-compose on the PATH, or micromamba, which installs $(CONDA_PACKAGES)' >&2; exit 1; }
 
 python-tools: ## install the pinned Python linters and libraries below bin; needs python3 with venv
 	$(call apt-install,$(VENV_PACKAGES))
@@ -222,7 +242,7 @@ chaos-brokers: ## kill the brokers of a cluster in turn under load
 lint: lint-python lint-javascript lint-go ## check the code in all three languages
 
 lint-go: ## check formatting, go vet, staticcheck and the house rules
-	@unformatted="$$(gofmt -l clients internal plugins protocol server)"; \
+	@unformatted="$$(gofmt -l clients internal packaging plugins protocol server)"; \
 		[ -z "$$unformatted" ] || { echo 'make lint: run gofmt -w on:' $$unformatted >&2; exit 1; }
 	$(TOOL_GC) $(GO) vet ./...
 	$(TOOL_GC) GOMEMLIMIT=3GiB $(GO) run -exec 'env $(TESTEXEC)' $(STATICCHECK) ./...

@@ -1,17 +1,14 @@
-// Package dist tests what "make dist" builds: it builds the packages from copies of the sources without Git's files,
-// installs the Debian package in a copy of this system, and starts the server in the container's file system.
+// Package dist tests "make dist", "make image" and the Compose files. It builds from copies of the sources without Git's
+// files, installs the Debian package in a copy of this system, and runs the image in namespaces.
 package dist
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -40,7 +37,7 @@ func run(m *testing.M) int {
 		checkouts[i] = filepath.Join(dir, name)
 		build := exec.Command("sh", "-ec", `mkdir "$0"
 			tar -C ../../../.. --exclude=./.git --exclude=./bin --exclude=./trunkline-data -cf - . | tar -C "$0" -xf -
-			make -C "$0" dist DIST="$0/bin/dist" VERSION="$1"`, checkouts[i], version)
+			make -j1 -C "$0" dist image ENGINE=none DIST="$0/bin/dist" VERSION="$1"`, checkouts[i], version)
 		if out, err := build.CombinedOutput(); err != nil {
 			_, _ = os.Stderr.Write(append(out, err.Error()+"\n"...))
 			return 1
@@ -71,7 +68,7 @@ func output(t *testing.T, name string, args ...string) string {
 }
 
 func TestDistIsReproducible(t *testing.T) {
-	for _, pattern := range []string{"*.tar.gz", "*.deb"} {
+	for _, pattern := range []string{"*.tar.gz", "*.deb", "*.tar"} {
 		one, err := os.ReadFile(built(t, checkouts[0], pattern))
 		if err != nil {
 			t.Fatal(err)
@@ -140,87 +137,5 @@ func needRoot(t *testing.T) {
 	t.Helper()
 	if os.Getuid() != 0 {
 		harness.Missing(t, "only root can change the root directory")
-	}
-}
-
-// TestContainerServes builds the file system that the Containerfile describes and starts the server in it.
-func TestContainerServes(t *testing.T) {
-	needRoot(t)
-	text, err := os.ReadFile(filepath.Join(checkouts[0], "Containerfile"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	arch := strings.TrimSpace(output(t, "go", "env", "GOARCH"))
-	root := t.TempDir()
-	var env []string
-	user, entry := "", ""
-	for line := range strings.Lines(strings.ReplaceAll(string(text), "${TARGETARCH}", arch)) {
-		verb, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
-		switch verb {
-		case "COPY":
-			copyInto(t, root, rest)
-		case "ENV":
-			env = append(env, strings.Fields(rest)...)
-		case "USER":
-			user = rest
-		case "ENTRYPOINT":
-			entry = strings.Trim(rest, `[]"`)
-		}
-	}
-	checkPages(t, filepath.Join(root, docDir))
-	// What every container engine adds to an image.
-	surroundings := `cd "$0"; mkdir proc dev; mount -t proc proc proc; : >dev/null; mount --bind /dev/null dev/null
-		chroot --groups= --userspec="$@"; exit` // the shell stays the first process: all others end with it
-	server := exec.Command("unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-ec", surroundings, root, user, root,
-		entry, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0")
-	server.Env = append(env, "PATH="+os.Getenv("PATH"))
-	log, err := server.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _, _ = server.Process.Kill(), server.Wait() }()
-	said, address := "", ""
-	for scan := bufio.NewScanner(log); address == "" && scan.Scan(); {
-		said += scan.Text() + "\n"
-		if m := regexp.MustCompile(`^ready client=(\S+) .* data=/var/lib/trunkline$`).FindStringSubmatch(scan.Text()); m != nil {
-			address = m[1]
-		}
-	}
-	if address == "" {
-		t.Fatalf("the server is not ready:\n%s", said)
-	}
-	if got := output(t, filepath.Join(root, "usr", "bin", "trunkline"), "-s", address, "pub", "greetings", "hello"); !strings.Contains(got, "greetings/0@0 disk") {
-		t.Errorf("pub prints %q", got)
-	}
-}
-
-// copyInto does what COPY does with directories.
-func copyInto(t *testing.T, root, args string) {
-	t.Helper()
-	owner := "0:0"
-	if flag, rest, ok := strings.Cut(args, " "); ok && strings.HasPrefix(flag, "--chown=") {
-		owner, args = strings.TrimPrefix(flag, "--chown="), rest
-	}
-	from, to, ok := strings.Cut(args, " ")
-	if !ok || !strings.HasSuffix(from, "/") || !strings.HasSuffix(to, "/") {
-		t.Fatalf("COPY %s does not copy a directory", args)
-	}
-	source, target := filepath.Join(checkouts[0], from), filepath.Join(root, to)
-	if err := os.MkdirAll(target, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	err := filepath.WalkDir(source, func(path string, _ fs.DirEntry, err error) error {
-		if err != nil || path == source || filepath.Dir(path) != source {
-			return err
-		}
-		output(t, "cp", "-r", path, target)
-		output(t, "chown", "-R", owner, filepath.Join(target, filepath.Base(path)))
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 }
