@@ -117,11 +117,14 @@ func lacksKcat(b block) bool {
 	return usesKafka(b) && (noKcat != nil || noNC != nil) && !testenv.Required()
 }
 
+// runElsewhere are the pages of the packages system/cluster and release/kubernetes.
+var runElsewhere = []string{"docs/plugins.md", "docs/kubernetes.md"}
+
 func TestCommands(t *testing.T) {
 	t.Parallel()
 	for _, page := range pages {
 		text := read(t, page)
-		if !strings.Contains(text, "\n```console\n") || page == "docs/plugins.md" { // package system/cluster runs that page
+		if !strings.Contains(text, "\n```console\n") || slices.Contains(runElsewhere, page) {
 			continue
 		}
 		t.Run(page, func(t *testing.T) {

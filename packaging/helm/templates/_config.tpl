@@ -1,0 +1,73 @@
+{{/* The keys of the server that follow from the values. */}}
+{{- define "trunkline.config" -}}
+data: /var/lib/trunkline
+listen: ":8765"
+http: ":8766"
+{{- if .Values.kafka.enabled }}
+kafka:
+  listen: [":9092"{{ if .Values.external.enabled }}, ":9094"{{ end }}]
+{{- end }}
+cluster:
+  secret_file: /etc/trunkline/secret/cluster-secret
+{{- if .Values.external.enabled }}
+  no_advertise: true
+{{- end }}
+{{- if .Values.tls.secretName }}
+  ca_file: /etc/trunkline/tls/ca.crt
+tls:
+  cert_file: /etc/trunkline/tls/tls.crt
+  key_file: /etc/trunkline/tls/tls.key
+{{- end }}
+{{- if .Values.admin.enabled }}
+auth:
+  admin: {{ quote .Values.admin.name }}
+  admin_password_file: /etc/trunkline/secret/admin-password
+{{- end }}
+{{- if .Values.etcd.servers }}
+etcd:
+  {{- include "trunkline.givenStore" .Values.etcd | nindent 2 }}
+{{- else if .Values.zookeeper.servers }}
+zookeeper:
+  {{- include "trunkline.givenStore" .Values.zookeeper | nindent 2 }}
+{{- else }}
+zookeeper:
+  digest_file: /etc/trunkline/secret/zookeeper-digest
+  servers:
+    {{- range include "trunkline.ensembleHosts" . | fromJsonArray }}
+    - {{ . }}:2181
+    {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The argument is the value "zookeeper" or "etcd". */}}
+{{- define "trunkline.givenStore" -}}
+servers: {{ toJson .servers }}
+{{- if .digestSecret }}
+digest_file: /etc/trunkline/store-login/digest
+{{- end }}
+{{- if .user }}
+user: {{ quote .user }}
+password_file: /etc/trunkline/store-login/password
+{{- end }}
+{{- if .tlsSecret }}
+ca_file: /etc/trunkline/store-tls/ca.crt
+{{- end }}
+{{- if .clientCertificate }}
+cert_file: /etc/trunkline/store-tls/tls.crt
+key_file: /etc/trunkline/store-tls/tls.key
+{{- end }}
+{{- end }}
+
+{{/* The Secrets of a broker, by their folders in /etc/trunkline. */}}
+{{- define "trunkline.mountedSecrets" -}}
+secret: {{ include "trunkline.secretName" . | quote }}
+{{- with .Values.tls.secretName }}
+tls: {{ quote . }}
+{{- end }}
+{{- with or .Values.zookeeper.digestSecret .Values.etcd.passwordSecret }}
+store-login: {{ quote . }}
+{{- end }}
+{{- with or .Values.zookeeper.tlsSecret .Values.etcd.tlsSecret }}
+store-tls: {{ quote . }}
+{{- end }}
+{{- end }}

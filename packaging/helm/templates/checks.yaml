@@ -1,0 +1,42 @@
+{{- /* Rules between values, with messages that a schema cannot give. This file renders no object. */ -}}
+{{- if and .Values.zookeeper.servers .Values.etcd.servers }}
+{{- fail "set zookeeper.servers or etcd.servers, not both" }}
+{{- end }}
+
+{{- range $name, $store := pick .Values "zookeeper" "etcd" }}
+{{- range $key, $value := $store }}
+{{- if and $value (not $store.servers) }}
+{{- fail (printf "%s.%s is for a given store; also set %s.servers" $name $key $name) }}
+{{- end }}
+{{- end }}
+{{- if and $store.clientCertificate (not $store.tlsSecret) }}
+{{- fail (printf "%s.clientCertificate needs %s.tlsSecret" $name $name) }}
+{{- end }}
+{{- if dig $name "servers" "" $.Values.config }}
+{{- fail (printf "set %s.servers instead of config.%s.servers" $name $name) }}
+{{- end }}
+{{- end }}
+
+{{- if ne (empty .Values.etcd.user) (empty .Values.etcd.passwordSecret) }}
+{{- fail "etcd.user and etcd.passwordSecret need each other; set both or neither" }}
+{{- end }}
+
+{{- if and .Values.admin.password (or .Values.existingSecret (not .Values.admin.enabled)) }}
+{{- fail "admin.password has no effect with existingSecret, or without admin.enabled; remove it" }}
+{{- end }}
+
+{{- if and .Values.external.enabled (not .Values.external.domain) }}
+{{- fail "external.enabled needs external.domain, below which each broker has its name" }}
+{{- end }}
+
+{{- range $key, $_ := pick .Values.config "data" "listen" "http" "advertise" "broker_id" "kafka" }}
+{{- fail (printf "the chart sets %s; remove it from config" $key) }}
+{{- end }}
+
+{{- /* New members have no data, and could outvote the old ones. */ -}}
+{{- $members := include "trunkline.ensembleHosts" . | fromJsonArray | len }}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-zookeeper" (include "trunkline.name" .)) }}
+{{- $before := regexFindAll "(?m)^server\\." (dig "data" "zoo.cfg" "" $installed) -1 | len }}
+{{- if and $members $before (ne $members $before) }}
+{{- fail (printf "ensemble.replicas cannot change; set it to %d" $before) }}
+{{- end }}

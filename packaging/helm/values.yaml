@@ -1,0 +1,103 @@
+# docs/kubernetes.md has the steps to install, update, grow and shrink a cluster.
+
+# No image is published. Build it with "make image", and push it to your registry.
+image:
+  repository: trunkline
+  tag: latest
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Number of brokers. Topics get three copies from three brokers on. Drain a broker before you lower the number.
+replicas: 3
+
+# The volume of each broker. Kubernetes refuses later changes here; enlarge the claims themselves instead.
+persistence:
+  size: 20Gi
+  storageClass: "" # empty: the default class
+
+# The server's budgets follow the memory limit. The page cache counts against it too.
+resources:
+  requests: {cpu: 500m, memory: 2Gi}
+  limits: {memory: 2Gi}
+
+# More keys of the server, as in conf/trunkline-full.yaml. A change restarts the brokers in turn.
+config: {}
+
+# The first administrator. Without one, every client may read and delete everything.
+admin:
+  enabled: true
+  name: admin
+  password: "" # empty: a random one; only the first installation uses it
+
+# A Secret with the keys cluster-secret, admin-password and, for the chart's own ensemble, zookeeper-digest.
+# Empty: the chart generates one. Set it if you deploy the output of "helm template", as Argo CD does.
+existingSecret: ""
+
+tls:
+  secretName: "" # a Secret with tls.crt, tls.key and ca.crt; empty: no TLS
+
+kafka:
+  enabled: true # port 9092
+
+# One load balancer for each broker, for clients outside Kubernetes. Kafka's clients use its port 9094.
+external:
+  enabled: false
+  domain: "" # POD.DOMAIN must resolve to the balancer of that pod
+  annotations: {}
+  sourceRanges: []
+
+# The metadata store. Without servers in one of these two, the chart starts the ensemble below.
+zookeeper:
+  servers: [] # HOST:PORT each
+  digestSecret: "" # a Secret whose key digest is USER:PASSWORD
+  tlsSecret: "" # a Secret with ca.crt
+  clientCertificate: false # whether it also has tls.crt and tls.key
+etcd:
+  servers: []
+  user: ""
+  passwordSecret: "" # a Secret with the key password
+  tlsSecret: ""
+  clientCertificate: false
+
+# The chart's own ZooKeeper.
+ensemble:
+  image: zookeeper:3.9
+  replicas: 3 # cannot change later
+  persistence:
+    size: 5Gi
+    storageClass: ""
+  resources:
+    requests: {cpu: 100m, memory: 768Mi}
+    limits: {memory: 768Mi}
+
+monitoring:
+  enabled: false # a ServiceMonitor for the Prometheus Operator
+  tokenSecret: "" # a Secret whose key token is the login of Prometheus; empty: NAME-metrics
+  labels: {} # those by which your Prometheus selects monitors and rules
+  rules: "" # a PrometheusRule: --set-file monitoring.rules=conf/prometheus-alerts.yaml
+  dashboard: "" # a ConfigMap for Grafana: --set-file monitoring.dashboard=conf/grafana-dashboard.json
+
+# required: two brokers never share a node, nor do two members of the ensemble. preferred also fits a single node.
+spread: preferred
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+# The pause of a rolling update after a broker is ready. Keep it above the time for which clients cache names.
+minReadySeconds: 30
+clusterDomain: cluster.local
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# Additions to the pods of the brokers.
+podAnnotations: {}
+extraArgs: []
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

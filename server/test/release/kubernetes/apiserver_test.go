@@ -1,0 +1,178 @@
+package kubernetes
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/testcert"
+	"github.com/trunkline-mq/trunkline/internal/testenv"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+const token = "test-token"
+
+// apiServer is a kube-apiserver without controllers and nodes.
+type apiServer struct {
+	url        string
+	client     http.Client
+	kubeconfig string // path
+}
+
+func startAPIServer(t *testing.T) *apiServer {
+	program := testenv.Program(t, "kube-apiserver")
+	testenv.Program(t, "helm")
+	dir := t.TempDir()
+	ca := testcert.NewCA(t)
+	cert := ca.Server(t)
+	address := harness.FreeAddress(t)
+	host, port, _ := strings.Cut(address, ":")
+	s := &apiServer{url: "https://" + address}
+	s.client = http.Client{Transport: &http.Transport{TLSClientConfig: ca.Config()}, Timeout: harness.Patience}
+	s.kubeconfig = writeFile(t, dir+"/kubeconfig", fmt.Sprintf(`{apiVersion: v1, kind: Config, current-context: test,
+  contexts: [{name: test, context: {cluster: test, user: test}}], users: [{name: test, user: {token: %s}}],
+  clusters: [{name: test, cluster: {server: %q, certificate-authority: %q}}]}`, token, s.url, ca.File), 0o600)
+	start(t, "kube-apiserver", exec.Command(program,
+		"--etcd-servers=http://"+etcdtest.Start(t).Address,
+		"--bind-address="+host, "--secure-port="+port, "--advertise-address="+host, "--endpoint-reconciler-type=none",
+		"--tls-cert-file="+cert.CertFile, "--tls-private-key-file="+cert.KeyFile,
+		"--token-auth-file="+writeFile(t, dir+"/tokens", token+",test,1,system:masters\n", 0o600),
+		"--service-account-issuer="+s.url, "--service-account-key-file="+cert.CertFile, "--service-account-signing-key-file="+cert.KeyFile,
+	))
+	await(t, "kube-apiserver is ready", func() bool {
+		_, err := s.request(http.MethodGet, "/readyz", "")
+		return err == nil
+	})
+	return s
+}
+
+func (s *apiServer) request(method, path, yaml string) ([]byte, error) {
+	request, err := http.NewRequest(method, s.url+path, strings.NewReader(yaml))
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Authorization", "Bearer "+token)
+	request.Header.Set("Content-Type", "application/yaml")
+	answer, err := s.client.Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer answer.Body.Close()
+	body, err := io.ReadAll(answer.Body)
+	if answer.StatusCode >= http.StatusBadRequest {
+		return nil, fmt.Errorf("%s %s: %s", method, path, body)
+	}
+	return body, err
+}
+
+func (s *apiServer) create(t *testing.T, path, format string, args ...any) {
+	t.Helper()
+	_, err := s.request(http.MethodPost, path, fmt.Sprintf(format, args...))
+	must(t, err)
+}
+
+// defineMonitoring adds the kinds of the Prometheus Operator, without their schemas.
+func (s *apiServer) defineMonitoring(t *testing.T) {
+	for _, kind := range []string{"ServiceMonitor", "PrometheusRule"} {
+		plural := strings.ToLower(kind) + "s"
+		s.create(t, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", `metadata: {name: %[1]s.monitoring.coreos.com}
+spec: {group: monitoring.coreos.com, scope: Namespaced, names: {plural: %[1]s, kind: %s}, versions: [{name: v1, served: true,
+  storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}`, plural, kind)
+		await(t, kind+" is served", func() bool {
+			kinds, _ := s.request(http.MethodGet, "/apis/monitoring.coreos.com/v1", "")
+			return strings.Contains(string(kinds), kind)
+		})
+	}
+}
+
+func (s *apiServer) command(name string, args ...string) *exec.Cmd {
+	cmd := exec.Command(name, args...)
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "KUBECONFIG=" + s.kubeconfig, "HOME=" + filepath.Dir(s.kubeconfig)}
+	return cmd
+}
+
+func (s *apiServer) install(namespace string, flags ...string) *exec.Cmd {
+	return s.command("helm", append([]string{"upgrade", "--install", "trunkline", chart, "--namespace", namespace}, flags...)...)
+}
+
+// secretsAndPod returns the data of the Secret, and the template of the brokers' pods.
+func (s *apiServer) secretsAndPod(t *testing.T) (secrets, pod string) {
+	var both struct {
+		Data json.RawMessage
+		Spec struct{ Template json.RawMessage }
+	}
+	for _, path := range []string{"/api/v1/namespaces/default/secrets", "/apis/apps/v1/namespaces/default/statefulsets"} {
+		body, err := s.request(http.MethodGet, path+"/trunkline", "")
+		must(t, err)
+		must(t, json.Unmarshal(body, &both))
+	}
+	return string(both.Data), string(both.Spec.Template)
+}
+
+func TestAPIServer(t *testing.T) {
+	s := startAPIServer(t)
+	s.defineMonitoring(t)
+	t.Run("accepts all variants as restricted pods", s.testVariants)
+	t.Run("upgrades keep the secrets", s.testUpgrades)
+	t.Run("manual", s.testManual)
+}
+
+func (s *apiServer) testVariants(t *testing.T) {
+	for name, flags := range variants {
+		s.create(t, "/api/v1/namespaces", "metadata: {name: %s, labels: {pod-security.kubernetes.io/warn: restricted}}", name)
+		if out := output(t, s.install(name, flags...)); strings.Contains(strings.ToLower(out), "warn") {
+			t.Errorf("%s: %s", name, out)
+		}
+	}
+}
+
+func (s *apiServer) testUpgrades(t *testing.T) {
+	output(t, s.install("default"))
+	firstSecrets, firstPod := s.secretsAndPod(t)
+	for values, restarts := range map[string]bool{"replicas=5": false, "config.log.level=warn": true} {
+		output(t, s.install("default", "--set", values))
+		secrets, pod := s.secretsAndPod(t)
+		if secrets != firstSecrets || (pod != firstPod) != restarts {
+			t.Errorf("%s: secrets changed: %t, pods changed: %t", values, secrets != firstSecrets, pod != firstPod)
+		}
+	}
+	if out, _ := s.install("default", "--set", "ensemble.replicas=5").CombinedOutput(); !strings.Contains(string(out), "set it to 3") {
+		t.Errorf("another size of the ensemble: %s", out)
+	}
+	output(t, s.command("helm", "uninstall", "trunkline"))
+	output(t, s.install("default"))
+	if secrets, _ := s.secretsAndPod(t); secrets != firstSecrets {
+		t.Error("a second installation has other secrets")
+	}
+}
+
+func (s *apiServer) testManual(t *testing.T) {
+	dir := t.TempDir()
+	shell(t, "cp -r %[1]s/packaging %[1]s/conf '%s'", repository, dir)
+	blocks := regexp.MustCompile("(?ms)^```(?:console|yaml (\\S+))\n(.*?)^```$").FindAllStringSubmatch(readFile(t, repository+"/docs/kubernetes.md"), -1)
+	if len(blocks) == 0 {
+		t.Fatal("the page has no examples")
+	}
+	for _, block := range blocks {
+		file, text := block[1], block[2]
+		if file != "" {
+			writeFile(t, filepath.Join(dir, file), text, 0o600)
+			continue
+		}
+		for _, step := range harness.Steps(t, text) {
+			cmd := s.command("sh", "-c", step.Command)
+			cmd.Dir = dir
+			if got := output(t, cmd); !harness.Matches(step.Want, got) {
+				t.Errorf("%s:\n%s", step.Command, got)
+			}
+		}
+	}
+}

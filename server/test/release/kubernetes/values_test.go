@@ -1,0 +1,64 @@
+package kubernetes
+
+import (
+	"strings"
+	"testing"
+)
+
+// variants together use all parts of the templates.
+var variants = map[string][]string{
+	"defaults": nil,
+	"small":    {"--set", "replicas=1,ensemble.replicas=1,admin.enabled=false,kafka.enabled=false"},
+	"zookeeper": {
+		"--set", "zookeeper.servers={zk:2181},zookeeper.digestSecret=login,zookeeper.tlsSecret=certificate",
+		"--set", "existingSecret=login,spread=required,persistence.storageClass=fast,nodeSelector.disk=ssd",
+	},
+	"etcd": {
+		"--set", "etcd.servers={a:2379,b:2379},etcd.user=shop,etcd.passwordSecret=login",
+		"--set", "etcd.tlsSecret=certificate,etcd.clientCertificate=true",
+	},
+	"everything": {"--values", "testdata/everything.yaml",
+		"--set-file", "monitoring.rules=" + repository + "/conf/prometheus-alerts.yaml",
+		"--set-file", "monitoring.dashboard=" + repository + "/conf/grafana-dashboard.json",
+	},
+}
+
+func TestServerAcceptsTheRenderedConfiguration(t *testing.T) {
+	n := newNetwork(t)
+	for name, flags := range variants {
+		m := render(t, flags...)
+		m.addCertificate(t, "certificate")
+		m["Secret/login"] = object{Data: map[string]string{
+			"digest": "shop:secret", "password": "secret", "admin-password": "correct horse", "cluster-secret": "0123456789abcdef",
+		}}
+		p := newPod(n, m, "trunkline", 0)
+		got := output(t, p.command(append(p.commandLine(), "-t")...))
+		if !strings.HasPrefix(got, "configuration is valid") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}
+
+func TestChartRefusesWrongValues(t *testing.T) {
+	for values, want := range map[string]string{
+		"replica=3":                 "replica",
+		"replicas=0":                "replicas",
+		"persistence.size=20GB":     "size",
+		"ensemble.replicas=2":       "replicas",
+		"etcd.servers={http://a:1}": "servers",
+		"external.enabled=true":     "needs external.domain",
+		"config.listen=:1":          "the chart sets listen",
+		"config.etcd.servers={a:1}": "set etcd.servers instead",
+		"zookeeper.digestSecret=a":  "also set zookeeper.servers",
+
+		"etcd.servers={a:1},zookeeper.servers={b:1}":     "not both",
+		"etcd.servers={a:1},etcd.user=a":                 "need each other",
+		"etcd.servers={a:1},etcd.clientCertificate=true": "needs etcd.tlsSecret",
+		"admin.password=a,existingSecret=b":              "has no effect",
+	} {
+		out, err := helmTemplate(t, "--set", values).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("%s: %v, %.300s", values, err, out)
+		}
+	}
+}
