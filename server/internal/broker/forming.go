@@ -15,10 +15,7 @@ import (
 // ErrForming is the cause of a refusal to create a topic before cluster.size brokers have joined.
 var ErrForming = errors.New("the new cluster waits for its brokers")
 
-const (
-	fixForming  = "start the other brokers, or restart this one with a lower cluster.size"
-	formingPoll = 50 * time.Millisecond
-)
+const formingPoll = 50 * time.Millisecond
 
 // checkFormed returns a retriable error while a new cluster waits for its brokers.
 func (ps *Peers) checkFormed() error {
@@ -26,7 +23,7 @@ func (ps *Peers) checkFormed() error {
 	if state.Forming == nil {
 		return nil
 	}
-	return errcode.Wrap(errcode.MetadataUnavailable, state.Forming, "no topic can be created yet: "+state.Forming.Error(), "try again; if this stays, "+fixForming)
+	return errcode.Wrap(errcode.MetadataUnavailable, state.Forming, "no topic can be created yet: "+state.Forming.Error(), "try again")
 }
 
 // AwaitFormed waits while a new cluster waits for its brokers, at most for limit. It reports whether that has ended.

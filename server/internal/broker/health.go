@@ -199,7 +199,9 @@ func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
 	f.add(problemInDoubt, true, hc.inDoubt(), "put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
 	f.add(problemMoves, false, state.Stalled, "trunkline cluster moves lists them")
 	f.addError(problemUnreachable, true, state.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
-	f.addError(problemForming, true, state.Forming, "no topic can be created meanwhile; "+fixForming)
+	if state.LacksBrokers {
+		f.addError(problemForming, true, state.Forming, "no topic can be created meanwhile; start the other brokers, or restart this one with a lower cluster.size")
+	}
 	hc.examineEarly(f, state)
 	if state.Lost {
 		f.addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")

@@ -23,6 +23,7 @@ func (n *Node) ClusterState() broker.ClusterState {
 	defer n.mu.Unlock()
 	v := broker.ClusterState{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Store: n.opt.Store.Name, Lost: lost != nil, Stalled: n.balancer.Stalled()}
 	v.Forming = n.forming
+	v.LacksBrokers = n.forming != nil && len(n.roster) < n.expected
 	v.CatchingUp = n.catchingUp
 	for _, b := range n.roster {
 		if b.Removed {

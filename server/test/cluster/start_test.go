@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -89,6 +90,25 @@ func TestNewClusterCreatesTopicsOnlyWithAllItsBrokers(t *testing.T) {
 		first.Start()
 		scenario.Ask(t, first, "TOPIC CREATE later", "+OK")
 		awaitPage(t, first, caughtUp, 200, "ok")
+	})
+}
+
+func TestGoProducerOutlastsTheWaitOfANewCluster(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c, first := startFirstOfThree(t)
+		client, err := trunkline.Dial(t.Context(), first.Address, trunkline.WithDialer(c.DialContext))
+		scenario.Must(t, err)
+		defer func() { _ = client.Close() }()
+		p, err := client.NewProducer()
+		scenario.Must(t, err)
+		done := make(chan error, 1)
+		scenario.Must(t, p.Produce(t.Context(), "orders", &trunkline.Message{Value: []byte("early")}, func(_ trunkline.Ack, err error) { done <- err }))
+		<-time.After(15 * time.Second)
+		c.Add()
+		c.Add()
+		scenario.Must(t, <-done)
+		scenario.Must(t, p.Close(t.Context()))
+		scenario.AwaitInSync(t, first, "orders", 3)
 	})
 }
 
