@@ -27,6 +27,7 @@ type outsideNetwork struct {
 	advertised string // what any other address does
 	turn       atomic.Int32
 	failed     atomic.Int32 // the broker that the balancer leaves out
+	leaked     atomic.Int32 // connections on which a foreign server got data, such as a login
 }
 
 func (n *outsideNetwork) dial(ctx context.Context, network, address string) (net.Conn, error) {
@@ -44,7 +45,9 @@ func (n *outsideNetwork) dial(ctx context.Context, network, address string) (net
 	case n.advertised == "foreign":
 		ours, theirs := net.Pipe()
 		time.AfterFunc(0, func() {
-			_, _ = io.WriteString(theirs, `INFO {"trunkline":{"cluster":"other"}}`+"\r\n")
+			_, _ = io.WriteString(theirs, `INFO {"trunkline":{"cluster":"other","protocol":1}}`+"\r\n")
+			received, _ := theirs.Read(make([]byte, 1))
+			n.leaked.Add(int32(received))
 		})
 		return ours, nil
 	default:
@@ -105,6 +108,60 @@ func failOverOutside(t *testing.T, url, advertised string) {
 	frozen.Pause()
 	defer frozen.Resume()
 	passWithin(40 * time.Second) // before the PINGs would end a connection
+	if network.leaked.Load() > 0 {
+		t.Error("the client has written to a server of another cluster")
+	}
+}
+
+func TestGroupOutsideTheNetworkGetsRecordsOnceAndInOrder(t *testing.T) {
+	for _, url := range []string{"port:1,port:2,port:3", "balancer:1"} {
+		t.Run(url, func(t *testing.T) {
+			sim.Run(t, func(t *testing.T) { consumeOutside(t, url) })
+		})
+	}
+}
+
+// consumeOutside kills each broker once, and so both the leader and the coordinator.
+func consumeOutside(t *testing.T, url string) {
+	c := sim.Start(t, testcluster.Options{})
+	c.CreateTopic("t", "partitions=1 replicas=3")
+	network := &outsideNetwork{cluster: c, advertised: "silent"}
+	client, err := trunkline.Dial(t.Context(), url, trunkline.WithDialer(network.dial))
+	scenario.Must(t, err)
+	defer client.Close()
+	producer, err := client.NewProducer()
+	scenario.Must(t, err)
+	defer producer.Close(t.Context())
+	consumer, err := client.NewGroupConsumer(t.Context(), "g", []string{"t"}, trunkline.WithManualCommit())
+	scenario.Must(t, err)
+	defer consumer.Close()
+	pass := func(round int) {
+		t.Helper()
+		const count = 20
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		for i := range count {
+			m := &trunkline.Message{Value: fmt.Append(nil, round, i)}
+			scenario.Must(t, producer.Produce(ctx, "t", m, func(trunkline.Ack, error) {}))
+			<-time.After(300 * time.Millisecond) // routes change meanwhile
+		}
+		for i := range count {
+			got, err := consumer.Poll(ctx, 1)
+			scenario.Must(t, err)
+			if want := fmt.Sprint(round, i); string(got[0].Value) != want {
+				t.Fatalf("got %q, want %q", got[0].Value, want)
+			}
+			scenario.Must(t, consumer.Commit(ctx, &got[0]))
+		}
+	}
+	pass(0)
+	for _, b := range c.Brokers {
+		scenario.AwaitHealth(t, c)
+		network.failed.Store(int32(b.ID))
+		b.Kill()
+		pass(b.ID)
+		b.Start()
+	}
 }
 
 func TestNoAdvertiseLeavesTheBrokersOutOfInfo(t *testing.T) {

@@ -112,11 +112,11 @@ func (r *requester) follow() {
 	defer cancel()
 	defer time.AfterFunc(r.link.LeaderWait(), r.endWaiting).Stop()
 	for failures := 1; !r.removeIfUnused(); failures++ {
-		conn, parser, err := r.link.DialBroker(ctx, purpose, r.broker)
+		opened, err := r.link.DialBroker(ctx, purpose, r.broker, failures-1)
 		if err == nil {
 			start := time.Now()
 			r.setState(connected)
-			_, err = r.use(ctx, conn, parser)
+			_, err = r.use(ctx, opened.Conn, opened.Parser)
 			if errors.Is(err, errIdle) {
 				failures = 0
 				continue
@@ -124,7 +124,7 @@ func (r *requester) follow() {
 			if ctx.Err() != nil {
 				return
 			}
-			r.link.ReportEnd(purpose, r.broker.Address, err)
+			r.link.ReportEnd(purpose, opened.Address, err)
 			if r.link.Once {
 				r.End(err)
 				return

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 // Broker identifies a broker of a cluster, with its address from METADATA. The zero value is no broker.
@@ -26,22 +24,26 @@ const AnyBroker = -1
 // leaderConnectTime limits one attempt to connect to a leader. See also LeaderWait.
 const leaderConnectTime = 2 * time.Second
 
-// DialBroker tries once to connect to a certain broker.
-func (o *Options) DialBroker(ctx context.Context, purpose string, b Broker) (net.Conn, *line.FrameParser, error) {
+// DialBroker tries once to connect to a certain broker. failures counts the attempts in a row that have failed.
+func (o *Options) DialBroker(ctx context.Context, purpose string, b Broker, failures int) (Opened, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderConnectTime)
 	defer cancel()
-	d := o.reach(ctx, b)
+	connect := o.dial
+	if isSearchDue(failures) {
+		connect = o.reach
+	}
+	d := connect(ctx, b)
 	if err := d.err; err != nil {
 		level := slog.LevelDebug
 		if isRefusal(err) || errors.Is(err, fault.ErrNotAllowed) {
 			level = slog.LevelWarn
 		}
 		o.Log.Log(ctx, level, "cannot connect to a leader; other brokers forward the requests", "component", purpose, "server", b.Address, "broker", b.ID, "err", err)
-		return nil, nil, err
+		return Opened{}, err
 	}
-	o.Log.Info("connected", "component", purpose, "server", d.address, "broker", b.ID)
-	o.Connected(purpose, d.address, 1)
-	return d.conn, d.parser, nil
+	o.Log.Info("connected", "component", purpose, "server", d.Address, "broker", b.ID)
+	o.Connected(purpose, d.Address, 1)
+	return d.Opened, nil
 }
 
 // Leaders keeps one link to each broker that leads partitions. It is safe for concurrent use.
@@ -122,7 +124,7 @@ func (l *Leader) Living() *Link {
 	if k := l.current(); k != nil {
 		return k
 	}
-	k, _, _ := l.connect()
+	k, _, _ := l.connect(false)
 	return k
 }
 
@@ -130,8 +132,9 @@ func (l *Leader) Living() *Link {
 // retries are turned off, it returns the error that has ended the link.
 func (l *Leader) Get(ctx context.Context) (*Link, error) {
 	patience := time.After(l.set.opt.LeaderWait())
+	awaitsAttempt := true
 	for {
-		k, pending, err := l.connect()
+		k, pending, err := l.connect(awaitsAttempt)
 		if err != nil {
 			return nil, l.set.opt.Errors.Link(false, err)
 		}
@@ -141,10 +144,7 @@ func (l *Leader) Get(ctx context.Context) (*Link, error) {
 		select {
 		case <-pending:
 		case <-patience:
-			k, _, err = l.connect()
-			if err == nil {
-				return k, nil
-			}
+			awaitsAttempt = false
 		case <-ctx.Done():
 			return nil, l.set.opt.Errors.Link(false, context.Cause(ctx))
 		}
@@ -164,8 +164,9 @@ func (l *Leader) current() *Link {
 }
 
 // connect returns the link. If there is none, it starts an attempt to connect, if that is due. The caller may wait for
-// pending and then call connect again. If pending is nil, that is not worthwhile.
-func (l *Leader) connect() (k *Link, pending <-chan struct{}, _ error) {
+// pending and then call connect again. If pending is nil, that is not worthwhile. Without awaitsAttempt, pending is only
+// the end of an old link, whose error the caller must not miss.
+func (l *Leader) connect(awaitsAttempt bool) (k *Link, pending <-chan struct{}, _ error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if k := l.current(); k != nil || l.ended != nil {
@@ -177,7 +178,7 @@ func (l *Leader) connect() (k *Link, pending <-chan struct{}, _ error) {
 	if l.attempt == nil && !time.Now().Before(l.retryAt) {
 		l.startLocked()
 	}
-	if l.attempt == nil || l.failures > 0 {
+	if l.attempt == nil || l.failures > 0 || !awaitsAttempt {
 		return nil, nil, nil
 	}
 	return nil, l.attempt, nil
@@ -190,19 +191,20 @@ func (l *Leader) startLocked() {
 	defer s.mu.Unlock()
 	if s.all[l.broker] == l {
 		l.attempt = make(chan struct{})
-		s.wg.Go(l.run)
+		failures := l.failures
+		s.wg.Go(func() { l.run(failures) })
 	}
 }
 
 // run opens a link and waits for its end.
-func (l *Leader) run() {
+func (l *Leader) run(failures int) {
 	s := l.set
 	ctx, cancel := Until(context.Background(), s.stop)
-	conn, parser, err := s.opt.DialBroker(ctx, s.purpose, l.broker)
+	opened, err := s.opt.DialBroker(ctx, s.purpose, l.broker, failures)
 	cancel()
 	var k *Link
 	if err == nil {
-		k = New(conn, parser, s.handler, s.opt)
+		k = New(opened.Conn, opened.Parser, s.handler, s.opt)
 		l.used.Store(true)
 		l.link.Store(k)
 	}
@@ -218,7 +220,7 @@ func (l *Leader) run() {
 		return
 	}
 	start := time.Now()
-	err = l.keep(k)
+	err = l.keep(k, opened.Address)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	close(l.end)
@@ -247,7 +249,7 @@ var errSilent = errors.New("the broker has left the cluster and does not answer"
 
 // keep waits until a link and its goroutines have ended. It ends the link if that is idle or the broker was removed. It
 // returns the error that has ended the link, or nil if this side has closed it.
-func (l *Leader) keep(k *Link) error {
+func (l *Leader) keep(k *Link, address string) error {
 	s := l.set
 	check := time.NewTicker(2 * s.opt.PingInterval)
 	defer check.Stop()
@@ -262,7 +264,7 @@ func (l *Leader) keep(k *Link) error {
 			if errors.Is(err, errIdle) || errors.Is(err, fault.ErrClosed) {
 				return nil
 			}
-			s.opt.ReportEnd(s.purpose, l.broker.Address, err)
+			s.opt.ReportEnd(s.purpose, address, err)
 			return err
 		case <-s.stop:
 			k.Close()

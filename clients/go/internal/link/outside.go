@@ -21,9 +21,12 @@ const (
 	entranceDelay = 200 * time.Millisecond
 	// entranceRetry is the pause between two attempts at an entrance, while an advertised address stays silent.
 	entranceRetry = 500 * time.Millisecond
+	// After quickSearchesMax failures in a row, probably no entrance leads to a broker. Then only one of slowSearchPeriod
+	// attempts tries them, because each search costs the other brokers a connection.
+	quickSearchesMax, slowSearchPeriod = 12, 16
 )
 
-// entrances returns nil if the client is known to be in the brokers' network.
+// entrances returns the addresses that the user has named, or nil if the client is known to be in the brokers' network.
 func (o *Options) entrances() []string {
 	now := o.Known.newest.Load()
 	isNamed := func(address string) bool { return slices.Contains(o.Servers, address) }
@@ -48,17 +51,27 @@ func (o *Options) LeaderWait() time.Duration {
 	return 2 * entranceDelay
 }
 
+// Opened is a connection on which the server was greeted.
+type Opened struct {
+	Conn    net.Conn
+	Parser  *line.FrameParser
+	Address string // the advertised one, or an entrance
+}
+
 // dialed is the result of an attempt to connect.
 type dialed struct {
-	conn    net.Conn
-	parser  *line.FrameParser
-	address string
-	err     error
+	Opened
+	err error
 }
 
 func (o *Options) dial(ctx context.Context, b Broker) dialed {
 	conn, parser, err := o.Connect(ctx, b)
-	return dialed{conn, parser, b.Address, err}
+	return dialed{Opened{conn, parser, b.Address}, err}
+}
+
+// isSearchDue reports whether an attempt after so many failures in a row also tries the entrances.
+func isSearchDue(failures int) bool {
+	return failures < quickSearchesMax || failures%slowSearchPeriod == 0
 }
 
 // reach connects to a broker at its advertised address, or else at an entrance that leads to it. An error is that of
@@ -87,18 +100,23 @@ func (o *Options) reach(ctx context.Context, b Broker) dialed {
 	if best.err == nil {
 		o.Known.reached.Store(true)
 	}
-	if best.err == nil || b.ID == AnyBroker { // a Dialer comes to the entrances by itself
+	if best.err == nil || b.ID == AnyBroker { // after a failure, a Dialer tries the entrances in their turn
 		cancel()
 	}
 	endHeadStart()
 	attempts.Wait()
+	return keepFirst(best, others)
+}
+
+// keepFirst returns the first attempt that has succeeded, or else best. It closes all other connections.
+func keepFirst(best dialed, others []dialed) dialed {
 	for _, other := range others {
 		switch {
 		case other.err != nil:
 		case best.err != nil:
 			best = other
 		default:
-			other.conn.Close()
+			other.Conn.Close()
 		}
 	}
 	return best

@@ -188,7 +188,7 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 		}
 		at := all[d.server%len(all)]
 		result, silent := o.connectOne(ctx, at, left)
-		address, err := result.address, result.err
+		address, err := result.Address, result.err
 		if silent && slow < 0 {
 			slow = d.server
 		}
@@ -199,7 +199,7 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 			d.made = true
 			o.Log.Info("connected", "component", d.purpose, "server", address, "tries", try)
 			o.Connected(d.purpose, address, try)
-			return result.conn, result.parser, address, nil
+			return result.Conn, result.Parser, address, nil
 		}
 		d.server++
 		if last == nil || ctx.Err() == nil && (!isRefusal(last) || isRefusal(err) || errors.Is(err, fault.ErrNotAllowed)) {
