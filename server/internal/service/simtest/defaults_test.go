@@ -2,11 +2,17 @@ package simtest
 
 import (
 	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -81,5 +87,85 @@ func TestTooManyDefaultReplicasRefuseTopicsButNotStreams(t *testing.T) {
 		scenario.AwaitAnswer(t, b, "TOPIC CREATE t", "topics.defaults.replicas is 3")
 		scenario.CreateStream(t, b, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
 		wantSettings(t, b, "S", "replicas=2")
+	})
+}
+
+// lossyDefaults would delete or refuse most records.
+const lossyDefaults = `topics: {defaults: {cleanup: "compact,delete", retention.time: 1h, retention.bytes: 1MiB}}`
+
+func TestReloadedDefaultsApplyOnlyToLaterTopics(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true})
+		b := c.Brokers[0]
+		scenario.Ask(t, b, "TOPIC CREATE before", "+OK")
+		sim.Reload(c, lossyDefaults)
+		synctest.Wait()
+		scenario.Ask(t, b, "SEND during#key x", "+OK")
+		b.Stop()
+		b.Start()
+		sim.Reload(c, "")
+		synctest.Wait()
+		scenario.Ask(t, b, "TOPIC CREATE after", "+OK")
+		wantSettings(t, b, "before", "retention.time=7d retention.bytes=-1")
+		wantSettings(t, b, "during", "retention.time=1h cleanup=compact,delete")
+		wantSettings(t, b, "after", "retention.time=7d retention.bytes=-1")
+	})
+}
+
+func TestTopicDefaultsApplyOverHTTP(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true, Config: "auth: {open_http: true}\n" + lossyDefaults})
+		b := c.Brokers[0]
+		client := &http.Client{Transport: &http.Transport{DialContext: c.DialContext, DisableKeepAlives: true}}
+		body := func(r *http.Response, err error) string {
+			scenario.Must(t, err)
+			defer r.Body.Close()
+			text, err := io.ReadAll(r.Body)
+			scenario.Must(t, err)
+			return string(text)
+		}
+		root := "http://" + b.HTTP
+		body(client.Post(root+"/v1/topics", "application/json", strings.NewReader(`{"name":"api"}`)))
+		wantSettings(t, b, "api", "retention.time=1h cleanup=compact,delete")
+		body(client.PostForm(root+"/new-topic", url.Values{"name": {"form"}, "set.retention.time": {"7d"}, "set.cleanup": {""}}))
+		wantSettings(t, b, "form", "retention.time=7d cleanup=compact,delete")
+		for cleanup, warns := range map[string]bool{"compact,delete": true, "": true, "delete": false} {
+			page := body(client.Get(root + "/topics/api/alter?was.cleanup=compact&set.cleanup=" + cleanup))
+			if strings.Contains(page, "Compaction deletes") != warns {
+				t.Errorf("cleanup=%s: the console's warning is shown: %v", cleanup, !warns)
+			}
+		}
+	})
+}
+
+func TestDefaultsDeleteNeitherDeadLettersNorAdoptedRecords(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, testcluster.Options{Alone: true, Config: lossyDefaults}).Brokers[0]
+		scenario.Ask(t, b, "TOPIC CREATE jobs cleanup=delete", "+OK")
+		scenario.Ask(t, b, "GROUP CREATE jobs:workers share=records ack=explicit dead_letter=dead", "+OK")
+		scenario.Ask(t, b, "SEND jobs x", "+OK")
+		scenario.Acknowledge(t, b, scenario.NextJob(t, scenario.SubscribeJobs(t, b), 0, 1), "+TERM")
+		scenario.AwaitAnswer(t, b, "TOPIC INFO dead", "retention.time")
+		wantSettings(t, b, "dead", "retention.time=7d retention.bytes=-1")
+		scenario.Ask(t, b, "SEND dead without a key", "+OK")
+
+		dir := filepath.Join(b.Data, "adopt", "old-0")
+		scenario.Must(t, vfs.MakeDirs(b.Files(), dir))
+		scenario.Must(t, vfs.WriteFile(b.Files(), filepath.Join(dir, "00000000000000000000.log"), nil, vfs.Synced))
+		scenario.Ask(t, b, "TOPIC CREATE old adopt=true", "+OK")
+		wantSettings(t, b, "old", "retention.time=-1 retention.bytes=-1")
+		scenario.Ask(t, b, "SEND old without a key", "+OK")
+	})
+}
+
+func TestRestoredTopicsGetNoDefaults(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, testcluster.Options{Alone: true, Config: lossyDefaults}).Brokers[0]
+		const topic = `{"name":"t","origin":"test","plan":{"kind":"murmur2"},"logs":[{}]}`
+		for _, step := range []string{"BEGIN", "END"} {
+			scenario.Query(b, fmt.Sprintf("RESTORE %s 0 %d\r\n%s", step, len(topic), topic))
+		}
+		wantSettings(t, b, "t", "retention.time=7d retention.bytes=-1")
+		scenario.Ask(t, b, "SEND t without a key", "+OK")
 	})
 }

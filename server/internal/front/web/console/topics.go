@@ -187,7 +187,7 @@ func (v *visit) alter(t topicRow) *errcode.Error {
 		return slices.ContainsFunc(changes, func(f field) bool { return strings.HasPrefix(f.Key, prefix) })
 	}
 	v.set(data{"Changes": changes, "Retains": changed("retention."), "Reorders": changed("partition"),
-		"Compacts": changed("compact.") || slices.ContainsFunc(changes, func(f field) bool { return f.Key == "cleanup" && f.Value != f.Default })})
+		"Compacts": changed("compact.") || slices.ContainsFunc(changes, func(f field) bool { return f.Key == "cleanup" && strings.Contains(f.Value, "compact") })})
 	if !v.isPost() {
 		return v.show(nil)
 	}
