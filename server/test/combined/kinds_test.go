@@ -10,9 +10,10 @@ import (
 // kind is a kind of topic.
 type kind struct {
 	name     string
-	settings string // of TOPIC CREATE
-	stream   object // JetStream's configuration; nil: it is created by TOPIC CREATE
-	subjects bool   // it records subjects
+	settings string   // of TOPIC CREATE
+	defaults []string // variables for topics.defaults, which must not affect the other topics of the scenario
+	stream   object   // JetStream's configuration; nil: it is created by TOPIC CREATE
+	subjects bool     // it records subjects
 	bucket   bool
 	volatile bool // it has one replica, which loses its records when its broker ends
 	limits   model.Limits
@@ -22,6 +23,7 @@ var kinds = []*kind{
 	{name: "plain", settings: "segment.bytes=64KiB"},
 	{name: "compacted", settings: "cleanup=compact", limits: model.Limits{Compacted: true}},
 	{name: "compacted with subjects", settings: "cleanup=compact", subjects: true, limits: model.Limits{Compacted: true}},
+	{name: "compacted by default", defaults: []string{"TRUNKLINE_TOPICS_DEFAULTS_CLEANUP=compact"}, limits: model.Limits{Compacted: true}},
 	{name: "size-limited", settings: "retention.bytes=128KiB", limits: model.Limits{Bytes: 128 << 10}},
 	{name: "memory", settings: "storage=memory retention.bytes=16MiB", volatile: true, limits: model.Limits{Bytes: 8 << 20}},
 	{name: "stream", stream: object{}, subjects: true},
@@ -91,6 +93,9 @@ func createTopic(c *call) error {
 		return c.api("STREAM.CREATE."+t.name, t.streamConfig(), nil)
 	}
 	settings := t.kind.settings
+	if !t.kind.limits.Compacted {
+		settings += " cleanup=delete"
+	}
 	if t.kind.subjects {
 		settings += " subjects=" + t.prefix + ">"
 	}

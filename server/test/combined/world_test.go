@@ -62,7 +62,12 @@ func play(t *testing.T, p plan, j *journal) {
 }
 
 func (w *world) startCluster() {
-	w.cluster = sim.Start(w.t, testcluster.Options{Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true})
+	setDefaults := func(b *testcluster.Broker) {
+		for _, t := range w.topics {
+			b.Setenv(t.kind.defaults...)
+		}
+	}
+	w.cluster = sim.Start(w.t, testcluster.Options{Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true, Prepare: setDefaults})
 	clear(w.tokens)
 	for _, u := range users {
 		if u == admin || slices.Contains(w.users, u) {
