@@ -3,7 +3,7 @@
 # No image is published. Build it with "make image", and push it to your registry.
 image:
   repository: trunkline
-  tag: latest
+  tag: latest # give each build its own, or an upgrade changes nothing
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
@@ -40,6 +40,7 @@ kafka:
   enabled: true # port 9092
 
 # One load balancer for each broker, for clients outside Kubernetes. Kafka's clients use its port 9094.
+# Most clouds make them public, unless annotations or sourceRanges restrict them.
 external:
   enabled: false
   domain: "" # POD.DOMAIN must resolve to the balancer of that pod
@@ -63,6 +64,7 @@ etcd:
 ensemble:
   image: zookeeper:3.9
   replicas: 3 # cannot change later
+  heapMiB: 512
   persistence:
     size: 5Gi
     storageClass: ""
@@ -83,8 +85,9 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 
-# The pause of a rolling update after a broker is ready. Keep it above the time for which clients cache names.
-minReadySeconds: 30
+# A new pod is not ready before this time, so a rolling update waits until clients have dropped its old address.
+# Kubernetes can ignore minReadySeconds for pods that start in parallel.
+readinessDelaySeconds: 30
 clusterDomain: cluster.local
 
 podSecurityContext:
@@ -97,6 +100,8 @@ podSecurityContext:
 
 # Additions to the pods of the brokers.
 podAnnotations: {}
+podLabels: {}
+serviceAccountName: ""
 extraArgs: []
 extraEnv: []
 extraVolumes: []

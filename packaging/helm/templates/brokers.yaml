@@ -9,7 +9,6 @@ spec:
   replicas: {{ .Values.replicas }}
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
-  minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels:
       {{- include "trunkline.labels" (list $ "broker") | nindent 6 }}
@@ -17,6 +16,9 @@ spec:
     metadata:
       labels:
         {{- include "trunkline.labels" (list $ "broker") | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         # It leaves out cluster.size, so that growing restarts no broker.
         checksum/config: {{ print (include "trunkline.config" .) (toYaml .Values.config) | sha256sum | quote }}
@@ -25,6 +27,9 @@ spec:
         {{- end }}
     spec:
       {{- include "trunkline.pod" (list $ "broker") | nindent 6 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: 60
       containers:
         - name: trunkline
@@ -74,6 +79,7 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: "/readyz?caught_up=true", port: http}
+            initialDelaySeconds: {{ .Values.readinessDelaySeconds }}
             periodSeconds: 2
             timeoutSeconds: 5
           resources:

@@ -1,4 +1,8 @@
 {{- /* Rules between values, with messages that a schema cannot give. This file renders no object. */ -}}
+{{- if not (regexMatch "^[a-z][a-z0-9-]*$" .Release.Name) }}
+{{- fail "the name of the release must begin with a letter and have no dot, because Services are named after it" }}
+{{- end }}
+
 {{- if and .Values.zookeeper.servers .Values.etcd.servers }}
 {{- fail "set zookeeper.servers or etcd.servers, not both" }}
 {{- end }}
@@ -39,4 +43,7 @@
 {{- $before := regexFindAll "(?m)^server\\." (dig "data" "zoo.cfg" "" $installed) -1 | len }}
 {{- if and $members $before (ne $members $before) }}
 {{- fail (printf "ensemble.replicas cannot change; set it to %d" $before) }}
+{{- end }}
+{{- if and $before (not $members) (not (has "--recover-metadata" .Values.extraArgs)) }}
+{{- fail "the chart's ensemble has the metadata of this cluster; see docs/kubernetes.md for the move to another store" }}
 {{- end }}

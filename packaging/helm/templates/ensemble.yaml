@@ -45,7 +45,6 @@ spec:
   serviceName: {{ $name }}
   replicas: {{ len $hosts }}
   podManagementPolicy: Parallel
-  minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels:
       {{- $labels | nindent 6 }}
@@ -69,7 +68,7 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - {name: JMXDISABLE, value: "true"}
-            - {name: ZK_SERVER_HEAP, value: "512"}
+            - {name: ZK_SERVER_HEAP, value: {{ quote .Values.ensemble.heapMiB }}}
             - {name: ZOO_LOG_DIR, value: /tmp}
             # A replaced member has a new address, so names are cached only briefly.
             - name: JVMFLAGS
@@ -85,6 +84,7 @@ spec:
           readinessProbe:
             exec:
               command: [bash, -c, "exec 3<>/dev/tcp/127.0.0.1/2181 && printf srvr >&3 && grep -q ^Mode: <&3"]
+            initialDelaySeconds: {{ .Values.readinessDelaySeconds }}
             periodSeconds: 5
             timeoutSeconds: 5
           resources:

@@ -144,8 +144,10 @@ func (s *apiServer) testUpgrades(t *testing.T) {
 			t.Errorf("%s: secrets changed: %t, pods changed: %t", values, secrets != firstSecrets, pod != firstPod)
 		}
 	}
-	if out, _ := s.install("default", "--set", "ensemble.replicas=5").CombinedOutput(); !strings.Contains(string(out), "set it to 3") {
-		t.Errorf("another size of the ensemble: %s", out)
+	for values, want := range map[string]string{"ensemble.replicas=5": "set it to 3", "etcd.servers={a:1}": "has the metadata"} {
+		if out, err := s.install("default", "--set", values).CombinedOutput(); err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("%s: %v, %s", values, err, out)
+		}
 	}
 	output(t, s.command("helm", "uninstall", "trunkline"))
 	output(t, s.install("default"))

@@ -42,6 +42,7 @@ func TestServerAcceptsTheRenderedConfiguration(t *testing.T) {
 func TestChartRefusesWrongValues(t *testing.T) {
 	for values, want := range map[string]string{
 		"replica=3":                 "replica",
+		"image.tag=20261230":        "tag",
 		"replicas=0":                "replicas",
 		"persistence.size=20GB":     "size",
 		"ensemble.replicas=2":       "replicas",

@@ -18,6 +18,8 @@ monitoring:
 tolerations: [{key: dedicated, operator: Exists}]
 priorityClassName: brokers
 podAnnotations: {example.com/team: shop}
+podLabels: {team: shop}
+serviceAccountName: brokers
 extraArgs: [--rack, north]
 extraEnv: [{name: TRUNKLINE_LOG_LEVEL, value: warn}]
 extraVolumes: [{name: backups, emptyDir: {}}]
