@@ -70,10 +70,7 @@ type Topic struct {
 	Seal       group.Seal        `json:"seal,omitzero"`
 	// Early means that the topic has one replica only because the cluster had too few brokers at its creation.
 	Early bool `json:"early,omitempty"`
-	// Origin names the topic and the run of a backup that this topic was restored from; empty: none.
-	Origin string `json:"origin,omitempty"`
-	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only a restore sets it.
-	TTLsFrom map[partition.ID]record.Offset `json:"ttls_from,omitempty"`
+	Restored
 	// Bridging is the state of the imports and exports of bridges.
 	Bridging bridging.Topic `json:"bridging,omitzero"`
 	// Grow is, while partitions are being added, the plan that counts once they are made. Until then those from
@@ -87,6 +84,14 @@ type Topic struct {
 	Creator *BrokerIncarnation `json:"maker,omitempty"`
 	Version metadata.Version   `json:"-"`
 	Parts   []Assignment       `json:"-"` // as they were when the topic was read; nil: there is no cluster
+}
+
+// Restored is the part of a Topic that only a restore sets.
+type Restored struct {
+	// Origin names the topic and the run of a backup that this topic was restored from; empty: none.
+	Origin string `json:"origin,omitempty"`
+	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition.
+	TTLsFrom map[partition.ID]record.Offset `json:"ttls_from,omitempty"`
 }
 
 // Digests identify the file and the configuration of a plugin.
