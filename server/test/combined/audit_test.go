@@ -46,6 +46,9 @@ func checkCluster(c *call) error {
 		if !allRun || info.MetadataError != "" || len(info.Offline)+len(info.UnderReplicated)+info.Moving > 0 {
 			return fmt.Errorf("broker %d reports %+v", c.broker().ID, info)
 		}
+		if err := c.probeCaughtUp(); err != nil {
+			return err
+		}
 		c.useNextBroker()
 	}
 	return nil

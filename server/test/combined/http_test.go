@@ -113,3 +113,19 @@ func (j jsonRecord) decode() model.Record {
 	}
 	return r
 }
+
+// probeCaughtUp returns an error unless a rolling update would continue after the broker. It has no login.
+func (c *call) probeCaughtUp() error {
+	b := c.broker()
+	client := b.HTTPClient()
+	defer client.CloseIdleConnections()
+	response, err := client.Get("http://" + b.HTTP + "/readyz?caught_up=true")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = response.Body.Close() }()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("the probe of broker %d gets %s", b.ID, response.Status)
+	}
+	return nil
+}
