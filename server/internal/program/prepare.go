@@ -9,8 +9,10 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
@@ -63,13 +65,16 @@ func checkFiles(cfg *config.Config, stderr io.Writer) error {
 }
 
 // checkPlugins returns the third-party plugins that a server would refuse. A missing one is only a warning, because
-// the configuration may be for another machine.
+// the configuration may be for another machine, and so is one that may belong to the server's user.
 func checkPlugins(cfg *config.Config) error {
 	var faults []string
 	for _, kind := range slices.Sorted(maps.Keys(cfg.Plugins.Named)) {
 		named := cfg.Plugins.Named[kind]
 		for _, name := range slices.Sorted(maps.Keys(named)) {
-			switch err := checkExecutable(filepath.Join(cfg.Plugins.Dir, host.ExecutableName(kind, name)), named[name].SHA256); {
+			path := filepath.Join(cfg.Plugins.Dir, host.ExecutableName(kind, name))
+			switch err := checkExecutable(path, named[name].SHA256); {
+			case isOfAnotherUser(path) || isOfAnotherUser(cfg.Plugins.Dir) || errors.Is(err, fs.ErrPermission):
+				cfg.Warnings = append(cfg.Warnings, path+" is not checked, because it is another user's; repeat this as the server's user")
 			case errors.Is(err, host.ErrNoExecutable):
 				cfg.Warnings = append(cfg.Warnings, err.Error())
 			case err != nil:
@@ -93,4 +98,10 @@ func checkExecutable(path string, pins []string) error {
 		return err
 	}
 	return errors.Join(exe.Matches(pins), exe.Close())
+}
+
+// isOfAnotherUser reports whether a file belongs neither to root nor to the user of this process.
+func isOfAnotherUser(path string) bool {
+	var st syscall.Stat_t
+	return syscall.Lstat(path, &st) == nil && st.Uid != 0 && int(st.Uid) != os.Geteuid()
 }

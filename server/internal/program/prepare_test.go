@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
@@ -25,11 +26,14 @@ func TestCheckPluginsRefusesWhatAServerWould(t *testing.T) {
 		"missing":               {os.Remove, true, 1},
 		"writable by the group": {func(p string) error { return os.Chmod(p, 0o775) }, false, 0},
 		"another hash":          {func(p string) error { return os.Truncate(p, 1) }, false, 0},
+		"of the server's user":  {func(p string) error { return os.Chown(p, 65532, -1) }, true, 1},
 		"a link":                {func(p string) error { return errors.Join(os.Rename(p, p+"2"), os.Symlink(p+"2", p)) }, false, 0},
 	} {
 		dir := t.TempDir()
 		path := filepath.Join(dir, "trunkline-plugin-storage-s")
-		if err := errors.Join(os.Chmod(dir, 0o700), os.WriteFile(path, nil, 0o755), tc.change(path)); err != nil {
+		if err := errors.Join(os.Chmod(dir, 0o700), os.WriteFile(path, nil, 0o755), tc.change(path)); errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EINVAL) {
+			continue // only root can change the owner
+		} else if err != nil {
 			t.Fatal(err)
 		}
 		plugin := config.Plugin{SHA256: []string{fmt.Sprintf("%x", sha256.Sum256(nil))}}
