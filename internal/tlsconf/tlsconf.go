@@ -17,6 +17,7 @@ import (
 type Files struct {
 	Section   string // of the configuration, with the keys cert_file, key_file and ca_file; for messages
 	Cert, Key string // empty: this side presents no certificate
+	KeyText   string // PEM in place of the file Key
 	CA        string // empty: the authorities of the system
 }
 
@@ -38,13 +39,13 @@ func (f Files) Load() (config *tls.Config, valid []Validity, _ error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		key, err := readPEM(f.Key)
+		key, source, err := f.readKey()
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s.key_file: %w", f.Section, err)
+			return nil, nil, err
 		}
 		pair, err := tls.X509KeyPair(text, key)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s.key_file %s is not the unencrypted key of %[1]s.cert_file %[3]s: %w", f.Section, f.Key, f.Cert, err)
+			return nil, nil, fmt.Errorf("%s is not the unencrypted key of %s.cert_file %s: %w", source, f.Section, f.Cert, err)
 		}
 		own = chain
 		config.Certificates = []tls.Certificate{pair}
@@ -62,6 +63,18 @@ func (f Files) Load() (config *tls.Config, valid []Validity, _ error) {
 		valid = append(valid, earliest(Validity{Key: f.Section + ".ca_file", File: f.CA, Authority: true}, inUse(authorities, own, time.Now())))
 	}
 	return config, valid, nil
+}
+
+// readKey returns the private key, and its source for messages.
+func (f Files) readKey() (key []byte, source string, err error) {
+	if f.KeyText != "" {
+		return []byte(f.KeyText), f.Section + ".key", nil
+	}
+	key, err = readPEM(f.Key)
+	if err != nil {
+		return nil, "", fmt.Errorf("%s.key_file: %w", f.Section, err)
+	}
+	return key, f.Section + ".key_file " + f.Key, nil
 }
 
 // readPEM removes byte order marks. A file that was joined from several can have one before each block.

@@ -41,15 +41,20 @@ type Config struct {
 	TokenFile    string `json:"token_file,omitempty"`
 	ServerFile   string `json:"server_file,omitempty"`
 
+	// These are the contents of the files NKey and Creds, in their places.
+	NKeyText  string `json:"nkey_text,omitempty"`
+	CredsText string `json:"creds_text,omitempty"`
+
 	Import []Import `json:"import,omitempty"`
 	Export []Export `json:"export,omitempty"`
 }
 
 // TLS names files in PEM format.
 type TLS struct {
-	CA   string `json:"ca,omitempty"`
-	Cert string `json:"cert,omitempty"`
-	Key  string `json:"key,omitempty"`
+	CA      string `json:"ca,omitempty"`
+	Cert    string `json:"cert,omitempty"`
+	Key     string `json:"key,omitempty"`
+	KeyText string `json:"key_text,omitempty"` // PEM in place of the file Key
 }
 
 // Import copies messages into topics, from a JetStream stream or from core subjects.
@@ -150,8 +155,11 @@ func (c *Config) checkConnection() error {
 			return fmt.Errorf("nats is not a URL such as nats://127.0.0.1:4222, or several with commas between them")
 		}
 	}
+	if err := c.checkSources(); err != nil {
+		return err
+	}
 	ways := 0
-	for _, way := range []string{c.User, c.Token + c.TokenFile, c.NKey, c.Creds} {
+	for _, way := range []string{c.User, c.Token + c.TokenFile, c.NKey + c.NKeyText, c.Creds + c.CredsText} {
 		if way != "" {
 			ways++
 		}
@@ -161,13 +169,9 @@ func (c *Config) checkConnection() error {
 		return fmt.Errorf("domain %.64q is no name of a JetStream domain; write the name alone, such as hub", c.Domain)
 	case ways > 1:
 		return fmt.Errorf("user, token, nkey and creds exclude each other; keep one of them")
-	case c.Password != "" && c.PasswordFile != "":
-		return fmt.Errorf("password and password_file exclude each other; keep one of them")
-	case c.Token != "" && c.TokenFile != "":
-		return fmt.Errorf("token and token_file exclude each other; keep one of them")
 	case (c.User == "") != (c.Password == "" && c.PasswordFile == ""):
 		return fmt.Errorf("user and password belong together; add the missing one")
-	case c.TLS != nil && (c.TLS.Cert == "") != (c.TLS.Key == ""):
+	case c.TLS != nil && (c.TLS.Cert == "") != (c.TLS.Key == "" && c.TLS.KeyText == ""):
 		return fmt.Errorf("tls: cert and key belong together; add the missing one")
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nkeys"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/secretfile"
@@ -95,6 +96,10 @@ func natsOptions(c *bridge.Config, purpose string) ([]natsgo.Option, error) {
 		all = append(all, natsgo.Token(token))
 	case c.Creds != "":
 		all = append(all, natsgo.UserCredentials(c.Creds))
+	case c.CredsText != "":
+		all = append(all, natsgo.UserCredentialBytes([]byte(c.CredsText)))
+	case c.NKeyText != "":
+		all = append(all, seedOption(c.NKeyText))
 	case c.NKey != "":
 		nkey, err := natsgo.NkeyOptionFromSeed(c.NKey)
 		if err != nil {
@@ -108,6 +113,19 @@ func natsOptions(c *bridge.Config, purpose string) ([]natsgo.Option, error) {
 	return all, nil
 }
 
+// seedOption logs in with the seed of an nkey.
+func seedOption(seed string) natsgo.Option {
+	return func(o *natsgo.Options) error {
+		pair, err := nkeys.ParseDecoratedUserNKey([]byte(seed))
+		if err != nil {
+			return fmt.Errorf("nkey_text: %w", err)
+		}
+		o.SignatureCB = pair.Sign
+		o.Nkey, err = pair.PublicKey()
+		return err
+	}
+}
+
 // secretOf returns the first line of a file, or text if path is empty.
 func secretOf(key, path, text string) (string, error) {
 	if path == "" {
@@ -118,7 +136,7 @@ func secretOf(key, path, text string) (string, error) {
 
 // tlsOption reads the files for each connection, so that they can be renewed.
 func tlsOption(t *bridge.TLS) natsgo.Option {
-	files := tlsconf.Files{Section: "tls", Cert: t.Cert, Key: t.Key, CA: t.CA}
+	files := tlsconf.Files{Section: "tls", Cert: t.Cert, Key: t.Key, KeyText: t.KeyText, CA: t.CA}
 	return func(o *natsgo.Options) error {
 		if t.CA != "" {
 			o.RootCAsCB = func() (*x509.CertPool, error) {

@@ -1,13 +1,16 @@
 package nats
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nkeys"
 
+	"github.com/trunkline-mq/trunkline/internal/testcert"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
@@ -31,5 +34,38 @@ func TestNATSOptionsReadLoginsFromFiles(t *testing.T) {
 		if err != nil || got.Password+got.Token != "hunter2" {
 			t.Errorf("%s: %q, %v", key, got.Password+got.Token, err)
 		}
+	}
+}
+
+func TestNATSOptionsTakeKeysFromTexts(t *testing.T) {
+	user, _ := nkeys.CreateUser() // these calls fail only without randomness
+	seed, _ := user.Seed()
+	own := testcert.NewCA(t).Client(t, "bridge")
+	key, err := os.ReadFile(own.KeyFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	creds := "-----BEGIN NATS USER JWT-----\na.b.c\n------END NATS USER JWT------\n\n" +
+		"-----BEGIN USER NKEY SEED-----\n" + string(seed) + "\n------END USER NKEY SEED------\n"
+	for _, c := range []bridge.Config{{NKeyText: string(seed)}, {CredsText: creds}} {
+		c.TLS = &bridge.TLS{Cert: own.CertFile, KeyText: string(key)}
+		options, err := natsOptions(&c, "test")
+		var got natsgo.Options
+		for _, apply := range options {
+			err = errors.Join(err, apply(&got))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range 2 { // a reconnect signs again
+			signature, signErr := got.SignatureCB([]byte("nonce"))
+			_, certErr := got.TLSCertCB()
+			if err := errors.Join(signErr, certErr, user.Verify([]byte("nonce"), signature)); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	if err := seedOption("hunter2")(new(natsgo.Options)); err == nil || strings.Contains(err.Error(), "hunter2") {
+		t.Errorf("a wrong seed: %v", err)
 	}
 }

@@ -72,6 +72,7 @@ type Options struct {
 	CAFile   string `json:"ca_file,omitempty"` // empty: the authorities of the system
 	CertFile string `json:"cert_file,omitempty"`
 	KeyFile  string `json:"key_file,omitempty"`
+	Key      string `json:"key,omitempty"` // PEM in place of KeyFile
 
 	Logger *slog.Logger `json:"-"` // nil: slog.Default()
 }

@@ -91,6 +91,13 @@ func TestTLSChecksBothSides(t *testing.T) {
 	opt := options(etcdtest.Start(t, "--cert-file", cert, "--key-file", key, "--client-cert-auth", "--trusted-ca-file", cert))
 	opt.CAFile, opt.CertFile, opt.KeyFile = cert, cert, key
 	put(t, open(t, opt), "/k")
+	text, err := os.ReadFile(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	opt.KeyFile = ""
+	opt.Key = string(text)
+	put(t, open(t, opt), "/with-text")
 	opt.CAFile, _ = certify(t)
 	s := open(t, opt)
 	etcdtest.Eventually(t, "another authority is named as the reason", func() bool {

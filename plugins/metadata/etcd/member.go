@@ -50,7 +50,7 @@ func (o *Options) readTLS() (*tls.Config, error) {
 	}
 	if o.CertFile != "" {
 		cert, certErr := readPEM(o.CertFile)
-		key, keyErr := readPEM(o.KeyFile)
+		key, keyErr := o.readKey()
 		pair, err := tls.X509KeyPair(cert, key)
 		if err := cmp.Or(certErr, keyErr, err); err != nil {
 			return nil, fmt.Errorf("read etcd.cert_file and etcd.key_file: %w", err)
@@ -58,6 +58,13 @@ func (o *Options) readTLS() (*tls.Config, error) {
 		config.Certificates = []tls.Certificate{pair}
 	}
 	return config, nil
+}
+
+func (o *Options) readKey() ([]byte, error) {
+	if o.Key != "" {
+		return []byte(o.Key), nil
+	}
+	return readPEM(o.KeyFile)
 }
 
 // readPEM removes byte order marks, which OpenSSL ignores.

@@ -14,7 +14,7 @@ func (o *Options) readTLS() (*tls.Config, error) {
 	if o.CAFile == "" && o.CertFile == "" {
 		return nil, nil
 	}
-	config, _, err := tlsconf.Files{Section: Name, Cert: o.CertFile, Key: o.KeyFile, CA: o.CAFile}.Load()
+	config, _, err := tlsconf.Files{Section: Name, Cert: o.CertFile, Key: o.KeyFile, KeyText: o.Key, CA: o.CAFile}.Load()
 	return config, err
 }
 

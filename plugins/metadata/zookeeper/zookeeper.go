@@ -74,6 +74,7 @@ type Options struct {
 	RequireRenew bool
 	// With CAFile or CertFile, connections use TLS. Each connection reads the PEM files again.
 	CAFile, CertFile, KeyFile string
+	Key                       string // PEM in place of KeyFile
 
 	names *names // set by Open
 }

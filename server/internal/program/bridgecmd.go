@@ -48,7 +48,7 @@ func runBridges(args, env []string, stderr io.Writer) int {
 	var all []bridge.Bridge
 	code := exitOK
 	for _, c := range cfg.Bridges {
-		if c.Server == "" {
+		if c.Server == "" && c.ServerFile == "" {
 			c.Server = cfg.Listen
 		}
 		b, err := nats.Start(nats.Options{Config: c, Logger: log.With("bridge", c.Name), Standalone: true})

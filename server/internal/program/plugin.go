@@ -45,6 +45,7 @@ type zookeeperConfig struct {
 	CAFile   string `json:"ca_file,omitempty"`
 	CertFile string `json:"cert_file,omitempty"`
 	KeyFile  string `json:"key_file,omitempty"`
+	Key      string `json:"key,omitempty"` // PEM in place of KeyFile
 }
 
 // metadataOptions say which metadata plugin is started, and how.
@@ -55,13 +56,13 @@ func metadataOptions(cfg config.Config) pluginpool.Metadata {
 	case len(z.Servers) > 0:
 		m.Advice = "start ZooKeeper there, or name other servers with --zookeeper"
 		plugin.Zookeeper = zookeeperConfig{
-			Servers: z.Servers, Chroot: z.Chroot, Session: cfg.Cluster.Session, Digest: z.Digest, CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile,
+			Servers: z.Servers, Chroot: z.Chroot, Session: cfg.Cluster.Session, Digest: z.Digest, CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile, Key: z.Key,
 		}
 	case len(e.Servers) > 0:
 		m.Advice = "start etcd there, or name other servers with --etcd"
 		plugin.Etcd = etcd.Options{
 			Servers: e.Servers, Prefix: e.Prefix, Session: cfg.Cluster.Session, CompactAfter: e.CompactAfter, OperationsMax: e.OperationsMax,
-			User: e.User, Password: e.Password, CAFile: e.CAFile, CertFile: e.CertFile, KeyFile: e.KeyFile,
+			User: e.User, Password: e.Password, CAFile: e.CAFile, CertFile: e.CertFile, KeyFile: e.KeyFile, Key: e.Key,
 		}
 	default:
 		return m
@@ -128,7 +129,7 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 		p.Metadata, err = zookeeper.Open(zookeeper.Options{
 			RequireRenew: true,
 			Servers:      z.Servers, Chroot: z.Chroot, Session: z.Session, Digest: z.Digest, Logger: sdk.Logger(),
-			CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile,
+			CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile, Key: z.Key,
 		})
 	case "metadata/etcd":
 		cfg.Etcd.Logger = sdk.Logger()

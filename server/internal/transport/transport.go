@@ -38,6 +38,7 @@ type Options struct {
 // Files name the certificates of a server.
 type Files struct {
 	Cert, Key string
+	KeyText   string // PEM in place of the file Key
 	ClientCA  string // empty: clients are not asked for certificates
 	BrokerCA  string // empty: ClientCA, or without it the authorities of the system
 	Host      string // under which other brokers connect to this one; empty: there are none
@@ -80,7 +81,7 @@ func (t *TLS) Reload(f Files) error {
 }
 
 func (f Files) load() (*loaded, error) {
-	base, valid, err := tlsconf.Files{Section: "tls", Cert: f.Cert, Key: f.Key, CA: f.ClientCA}.Load()
+	base, valid, err := tlsconf.Files{Section: "tls", Cert: f.Cert, Key: f.Key, KeyText: f.KeyText, CA: f.ClientCA}.Load()
 	if err != nil {
 		return nil, err
 	}

@@ -66,7 +66,7 @@ func child(n *yaml.Node, step string) (name, value *yaml.Node) {
 }
 
 // secrets are the keys of a bridge that are not printed.
-func secrets() []string { return []string{"password", "token"} }
+func secrets() []string { return []string{"password", "token", "nkey_text", "creds_text", "key_text"} }
 
 // withoutSecrets returns a copy of the value of bridges that can be printed.
 func withoutSecrets(value any) any {

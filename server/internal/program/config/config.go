@@ -79,6 +79,7 @@ type Zookeeper struct {
 	DigestFile string        // ReadLogins sets Digest from it
 
 	CAFile, CertFile, KeyFile string // absolute or empty
+	Key                       string // PEM in place of KeyFile
 }
 
 // Cluster configures how brokers reach each other, and how replicas move.

@@ -15,6 +15,7 @@ type Etcd struct {
 	User, Password            string
 	PasswordFile              string // ReadLogins sets Password from it
 	CAFile, CertFile, KeyFile string // absolute or empty
+	Key                       string // PEM in place of KeyFile
 }
 
 // The two names of the session timeout, and its default.
@@ -37,6 +38,7 @@ func zookeeperKeys() []key {
 			file(func(c *Config) *string { return &c.Zookeeper.CAFile })},
 		{"zookeeper.cert_file", "", "", "PEM file with the broker's certificate, for a ZooKeeper that requires one.", file(func(c *Config) *string { return &c.Zookeeper.CertFile })},
 		{"zookeeper.key_file", "", "", "PEM file with the key of zookeeper.cert_file.", file(func(c *Config) *string { return &c.Zookeeper.KeyFile })},
+		{"zookeeper.key", "", "", "The key itself, in place of zookeeper.key_file.", privateKey(func(c *Config) *string { return &c.Zookeeper.Key })},
 	}
 }
 
@@ -60,6 +62,7 @@ func etcdKeys() []key {
 		{"etcd.cert_file", "", "", "PEM file with the broker's certificate, for an etcd that requires one.",
 			file(func(c *Config) *string { return &c.Etcd.CertFile })},
 		{"etcd.key_file", "", "", "PEM file with the key of etcd.cert_file.", file(func(c *Config) *string { return &c.Etcd.KeyFile })},
+		{"etcd.key", "", "", "The key itself, in place of etcd.key_file.", privateKey(func(c *Config) *string { return &c.Etcd.Key })},
 	}
 }
 

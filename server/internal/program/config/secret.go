@@ -11,7 +11,7 @@ import (
 
 // secretKeys are never printed. Each has a twin that ends in _file.
 func secretKeys() []string {
-	return []string{"auth.admin_password", "zookeeper.digest", "etcd.password", "cluster.secret", "cluster.old_secret"}
+	return []string{"auth.admin_password", "zookeeper.digest", "etcd.password", "cluster.secret", "cluster.old_secret", "tls.key", "zookeeper.key", "etcd.key"}
 }
 
 func secret(at func(*Config) *string) kind {
@@ -29,6 +29,9 @@ func (l *loader) checkSecrets(c *Config) {
 	exclusive("etcd.password", c.Etcd.Password, c.Etcd.PasswordFile)
 	exclusive("cluster.secret", c.Cluster.Secret, c.Cluster.SecretFile)
 	exclusive("cluster.old_secret", c.Cluster.OldSecret, c.Cluster.OldSecretFile)
+	exclusive("tls.key", c.TLS.Key, c.TLS.KeyFile)
+	exclusive("zookeeper.key", c.Zookeeper.Key, c.Zookeeper.KeyFile)
+	exclusive("etcd.key", c.Etcd.Key, c.Etcd.KeyFile)
 	l.absolute("zookeeper.digest_file", &c.Zookeeper.DigestFile)
 	l.absolute("etcd.password_file", &c.Etcd.PasswordFile)
 }

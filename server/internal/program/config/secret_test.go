@@ -23,7 +23,7 @@ func TestFaultsRepeatNoSecret(t *testing.T) {
 		"auth: {admin_password: {hunter2}}", "auth: {admin_password: !!int hunter2}", "auth: {admin_password:hunter2}",
 		"auth: {admin: root, admin_password: !hunter2 x}", "etcd: {password: *hunter2}", "zookeeper: {digest: [hunter2]}",
 		"auth: {admin: root, admin_password: &hunter2 x}", "auth: {admin_password: a,hunter2}", "etcd: {password: a,hunter2: b}",
-		"tls: {cert_file: /c, key_file: '-----BEGIN hunter2'}", "cluster: {secret: a,hunter2}",
+		"tls: {cert_file: /c, key_file: '-----BEGIN hunter2'}", "tls: {cert_file: /c, key: hunter2}", "cluster: {secret: a,hunter2}",
 		"etcd: {servers: ['http://root:hunter2@host:1']}", "etcd: {servers: ['root:hunter2@host:1']}",
 	} {
 		if _, err := load(t, text, nil, nil); err == nil || strings.Contains(err.Error(), "hunter2") {
@@ -44,6 +44,9 @@ func TestSecretIsHiddenAndHasOneSource(t *testing.T) {
 	for _, name := range secretKeys() {
 		variable := (&key{name: name}).envName()
 		env := []string{"TRUNKLINE_AUTH_ADMIN=root", "TRUNKLINE_AUTH_ADMIN_PASSWORD=x", variable + "=me:hunter2"}
+		if section, isKey := strings.CutSuffix(variable, "_KEY"); isKey {
+			env = []string{section + "_CERT_FILE=/c", variable + "=-----BEGIN PRIVATE KEY-----\nhunter2A\n-----END PRIVATE KEY-----"}
+		}
 		if text, err := Show(nil, env, true); err != nil || strings.Contains(text, "hunter2") {
 			t.Errorf("%s: %v\n%s", name, err, text)
 		}

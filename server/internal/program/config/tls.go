@@ -1,9 +1,11 @@
 package config
 
 import (
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
@@ -12,6 +14,7 @@ import (
 // TLS configures the encryption of the server's own ports.
 type TLS struct {
 	CertFile, KeyFile string // absolute; empty: there is no TLS
+	Key               string // PEM in place of KeyFile
 	CAFile            string // absolute; empty: clients are not asked for certificates
 	HandshakeFirst    string // "true", "false" or "auto"
 	AllowPlain        bool
@@ -23,6 +26,7 @@ func tlsKeys() []key {
 		{"tls.cert_file", "", "", "PEM file with the server's certificate, followed by its intermediate ones. With it, clients, HTTP and other brokers use TLS. Turning TLS on or off needs a restart. See docs/tls.md.",
 			file(func(c *Config) *string { return &c.TLS.CertFile })},
 		{"tls.key_file", "", "", "PEM file with the key of tls.cert_file.", file(func(c *Config) *string { return &c.TLS.KeyFile })},
+		{"tls.key", "", "", "The key itself, in place of tls.key_file.", privateKey(func(c *Config) *string { return &c.TLS.Key })},
 		{"tls.ca_file", "", "", "PEM file with the authorities of the certificates of clients and other brokers. Empty: clients are not asked for one.",
 			file(func(c *Config) *string { return &c.TLS.CAFile })},
 		{"tls.handshake_first", false, "", "Whether clients start TLS before they get INFO, as openssl s_client does. auto: a client that is silent for 250ms gets INFO first.",
@@ -38,6 +42,17 @@ func file(at func(*Config) *string) kind {
 	return parsed("a file or empty", func(c *Config, s string) error {
 		if s != "" && bridge.IsFileContent(s) { // the error from opening it would repeat a private key
 			return errors.New("has the content of a file; store it in a file, and write the name of that")
+		}
+		*at(c) = s
+		return nil
+	})
+}
+
+func privateKey(at func(*Config) *string) kind {
+	return parsed("a text in the PEM format, or empty", func(c *Config, s string) error {
+		s = strings.TrimPrefix(s, "\ufeff")
+		if block, _ := pem.Decode([]byte(s)); s != "" && block == nil {
+			return errors.New("is not in the PEM format; keep the line ends of the key, or name its file with key_file")
 		}
 		*at(c) = s
 		return nil
@@ -72,12 +87,17 @@ func (l *loader) applyTLS(c *Config) {
 // applyFiles checks the cert_file, key_file and ca_file of a section, and makes their names absolute.
 func (l *loader) applyFiles(section string, cert, key, ca *string) {
 	certKey, keyKey := section+".cert_file", section+".key_file"
-	if (*cert == "") != (*key == "") {
+	hasKey := *key != ""
+	if l.values.GetString(section+".key") != "" {
+		hasKey = true
+		keyKey = section + ".key"
+	}
+	if (*cert != "") != hasKey {
 		l.fault("%s%s and %s%s need each other; set both or neither", certKey, l.from(certKey), keyKey, l.from(keyKey))
 	}
 	l.absolute(section+".ca_file", ca)
 	l.absolute(certKey, cert)
-	l.absolute(keyKey, key)
+	l.absolute(section+".key_file", key)
 }
 
 // absolute makes the name of a file absolute, because the process of a plugin has another directory.

@@ -60,7 +60,7 @@ func (b *bridges) apply(configs []bridge.Config) {
 	b.running = nil
 	var added []*bridgeProcess
 	for _, c := range configs {
-		if c.Server == "" {
+		if c.Server == "" && c.ServerFile == "" {
 			c.Server = b.server
 		}
 		text, _ := json.Marshal(c) // cannot fail: texts

@@ -46,7 +46,7 @@ func watchCertificates(cfg config.Config) *fileWatch {
 }
 
 func (c *certificates) files(cfg config.Config) transport.Files {
-	return transport.Files{Cert: cfg.TLS.CertFile, Key: cfg.TLS.KeyFile, ClientCA: cfg.TLS.CAFile, BrokerCA: cfg.Cluster.CAFile, Host: c.host}
+	return transport.Files{Cert: cfg.TLS.CertFile, Key: cfg.TLS.KeyFile, KeyText: cfg.TLS.Key, ClientCA: cfg.TLS.CAFile, BrokerCA: cfg.Cluster.CAFile, Host: c.host}
 }
 
 func (c *certificates) loadStore(cfg config.Config) error {
@@ -60,10 +60,10 @@ func (c *certificates) loadStore(cfg config.Config) error {
 // storeFiles returns the files for the connections to the metadata store.
 func storeFiles(cfg config.Config) tlsconf.Files {
 	if e := cfg.Etcd; len(e.Servers) > 0 {
-		return tlsconf.Files{Section: "etcd", Cert: e.CertFile, Key: e.KeyFile, CA: e.CAFile}
+		return tlsconf.Files{Section: "etcd", Cert: e.CertFile, Key: e.KeyFile, KeyText: e.Key, CA: e.CAFile}
 	}
 	if z := cfg.Zookeeper; len(z.Servers) > 0 {
-		return tlsconf.Files{Section: "zookeeper", Cert: z.CertFile, Key: z.KeyFile, CA: z.CAFile}
+		return tlsconf.Files{Section: "zookeeper", Cert: z.CertFile, Key: z.KeyFile, KeyText: z.Key, CA: z.CAFile}
 	}
 	return tlsconf.Files{}
 }

@@ -4,6 +4,7 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -56,5 +57,26 @@ func TestPollCertificatesLoadsOnlyCompletePairs(t *testing.T) {
 	expect(2, second, 3)
 	if s.certs.tls.ForClients().ClientCAs.Equal(authorities) {
 		t.Error("the earlier authorities are still in use")
+	}
+}
+
+func TestCheckCertificatesTakesKeysFromVariables(t *testing.T) {
+	ca := testcert.NewCA(t)
+	own := ca.Server(t)
+	key, err := os.ReadFile(own.KeyFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for section, args := range map[string][]string{"tls": nil, "zookeeper": {"--zookeeper=z:1"}, "etcd": {"--etcd=e:1"}} {
+		prefix := "TRUNKLINE_" + strings.ToUpper(section)
+		for cert, want := range map[string]string{own.CertFile: "<nil>", ca.File: section + ".key is not the unencrypted key"} {
+			cfg, _, err := config.Open(args, []string{prefix + "_CERT_FILE=" + cert, prefix + "_KEY=" + string(key)})
+			if err == nil {
+				_, err = CheckCertificates(cfg)
+			}
+			if !strings.HasPrefix(fmt.Sprint(err), want) {
+				t.Errorf("%s: got %v, want %s", section, err, want)
+			}
+		}
 	}
 }
