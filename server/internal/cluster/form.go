@@ -16,12 +16,13 @@ const registerTime = 5 * time.Second
 
 // expect begins the wait for the stored number of brokers, unless that is 0. A lower cluster.size corrects the number.
 func (n *Node) expect(stored int) {
+	n.mu.Lock() // ClusterState reads both fields, also while Admit is repeated
+	defer n.mu.Unlock()
 	n.expected = min(stored, cmp.Or(n.opt.Size, stored))
-	var why error
+	n.forming = nil
 	if n.expected > 0 {
-		why = fmt.Errorf("%w: cluster.size is %d", broker.ErrForming, n.expected)
+		n.forming = fmt.Errorf("%w: cluster.size is %d", broker.ErrForming, n.expected)
 	}
-	n.setForming(why)
 }
 
 func (n *Node) setForming(why error) {

@@ -137,10 +137,13 @@ func TestWaitingPublishDoesNotDelayAStop(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		_, first := startFirstOfThree(t)
 		scenario.Must(t, scenario.DialNATS(t, first).Publish("plain", nil))
-		<-time.After(time.Second)
+		<-time.After(2 * time.Second)
 		began := time.Now()
 		if code := first.Stop(); code != 0 || time.Since(began) > 5*time.Second {
 			t.Errorf("exit code %d after %s", code, time.Since(began))
+		}
+		if !strings.Contains(first.Log(), "publishes are not stored") {
+			t.Error("the loss is not logged")
 		}
 	})
 }

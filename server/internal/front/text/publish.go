@@ -26,6 +26,7 @@ type publisher struct {
 	runReport outbox.Report
 	runVerb   line.Verb
 
+	isDropping bool // the connection has ended during the wait for a new cluster
 	runRecords int
 	waitedMS   int64 // when a publish last ended its wait for a new cluster, or for a partitioner in vain; later timeouts count from then
 
@@ -120,7 +121,7 @@ func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *addre
 		c.flush()
 	}
 	to, refusal := route.Place(c.ctx, addr, m)
-	if refusal != nil && errors.Is(refusal.Err, service.ErrForming) && cmd.Verb != line.Send && (c.opt.Library || !c.opt.Verbose) {
+	if refusal != nil && errors.Is(refusal.Err, service.ErrForming) && c.mayHold(cmd) {
 		c.awaitFormed()
 		to, refusal = route.Place(c.ctx, addr, m)
 	}
@@ -132,11 +133,27 @@ func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *addre
 	return refusal
 }
 
-// awaitFormed holds the connection until a new cluster creates topics. A client that expects no answer to a publish
-// would not repeat it.
+// mayHold reports whether a publish waits for a new cluster. A client that expects no answer would not repeat it.
+func (c *conn) mayHold(cmd *line.Command) bool {
+	expectsAnswer := cmd.Verb == line.Send || c.opt.Verbose && !c.opt.Library
+	return !expectsAnswer && !c.pub.isDropping
+}
+
+// formingPoll is how often a held connection checks whether the cluster has formed.
+const formingPoll = 50 * time.Millisecond
+
+// awaitFormed holds the connection until a new cluster creates topics.
 func (c *conn) awaitFormed() {
-	for c.ctx.Err() == nil && !c.client.AwaitFormed(c.ctx, time.Second) {
-		c.keepalive.active.Store(true) // its PONG cannot be read meanwhile
+	// The client may have closed its socket. The INFO about a joining broker would then fail, and end the connection.
+	if c.keepalive.informed.Swap(false) {
+		c.opt.InfoDue = true
+	}
+	for !c.client.AwaitFormed(c.ctx, 0) {
+		if c.ctx.Err() != nil || !c.slowDown(formingPoll) {
+			c.log.Warn("publishes are not stored, because their connection ends before cluster.size brokers have joined")
+			c.pub.isDropping = true
+			return
+		}
 	}
 	c.pub.waitedMS = time.Now().UnixMilli()
 }

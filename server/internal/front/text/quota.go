@@ -28,8 +28,8 @@ func (c *conn) Slice(n int) int { return c.login.session.Load().Slice(gate.Out, 
 // Pace implements socket.Pacer.
 func (c *conn) Pace(n int) { c.login.session.Load().Pace(gate.Out, n, c.slowDown) }
 
-// slowDown waits for a quota, and reports whether the connection may wait further. The wait also delays PING and PONG, so
-// the client counts as alive meanwhile, also at the brokers that run its groups.
+// slowDown waits for a quota or a new cluster, and reports whether the connection may wait further. The wait also delays
+// PING and PONG, so the client counts as alive meanwhile, also at the brokers that run its groups.
 func (c *conn) slowDown(d time.Duration) bool {
 	c.keepalive.excuse()
 	c.groups.elsewhere.Excuse()
