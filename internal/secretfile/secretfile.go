@@ -20,7 +20,7 @@ func Read(key, path string, bytesMax int) (string, error) {
 	first, _, _ := strings.Cut(strings.TrimPrefix(string(text), "\ufeff"), "\n")
 	first = strings.TrimSuffix(first, "\r")
 	if first == "" || len(first) > bytesMax || strings.ContainsRune(first, 0) {
-		return "", fmt.Errorf("%s %s must have a password of 1 to %d bytes in its first line, in UTF-8", key, path, bytesMax)
+		return "", fmt.Errorf("%s %s must have a secret of 1 to %d bytes in its first line, in UTF-8", key, path, bytesMax)
 	}
 	return first, nil
 }

@@ -36,6 +36,7 @@ func runBridges(args, env []string, stderr io.Writer) int {
 	if len(cfg.Bridges) == 0 {
 		return refuse(errors.New("the configuration has no bridges"), stderr)
 	}
+	printWarnings(cfg.Warnings, stderr)
 	if cfg.Test {
 		_, _ = fmt.Fprintf(stderr, "configuration is valid (%s)\n", cfg.File)
 		return exitOK

@@ -72,9 +72,7 @@ func run(args, env []string, stderr io.Writer) int {
 	if err := prepare(&cfg, stderr); err != nil {
 		return refuse(err, stderr)
 	}
-	for _, w := range cfg.Warnings {
-		_, _ = fmt.Fprintf(stderr, "trunkline-server: warning: %s\n", w)
-	}
+	printWarnings(cfg.Warnings, stderr)
 	if cfg.Test {
 		from := "no file, the defaults"
 		if cfg.File != "" {
@@ -168,4 +166,10 @@ func isTerminal(w io.Writer) bool {
 	}
 	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
 	return err == nil
+}
+
+func printWarnings(warnings []string, stderr io.Writer) {
+	for _, w := range warnings {
+		_, _ = fmt.Fprintf(stderr, "trunkline-server: warning: %s\n", w)
+	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/trunkline-mq/trunkline/internal/secretfile"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
@@ -34,6 +35,21 @@ func bridges() kind {
 		}
 		return err
 	}}
+}
+
+// warnOfBridgeFiles reports unusable files with logins. They are no fault, because a bridge waits for them.
+func (l *loader) warnOfBridgeFiles(c *Config) {
+	for _, b := range c.Bridges {
+		err := b.CheckFiles()
+		for _, f := range []struct{ key, path string }{{"password_file", b.PasswordFile}, {"token_file", b.TokenFile}, {"server_file", b.ServerFile}} {
+			if err == nil && f.path != "" {
+				_, err = secretfile.Read(f.key, f.path, secretfile.LineBytesMax)
+			}
+		}
+		if err != nil {
+			l.warnings = append(l.warnings, fmt.Sprintf("bridge %s cannot connect: %v", b.Name, err))
+		}
+	}
 }
 
 // locateBridgeFault moves the origin of bridges to the line that a fault is about, if they come from the file.

@@ -334,6 +334,9 @@ func (l *loader) apply(c *Config) {
 	l.checkAuth(c)
 	l.checkSecrets(c)
 	l.warnOfVariables(c)
+	l.warnOfLineEnds(c)
+	l.warnOfBridgeFiles(c)
+	l.warnOfSize(c)
 	l.warnOfMemory(c)
 	if l.sound(sessionKey, zookeeperSessionKey) {
 		l.applySession(c)

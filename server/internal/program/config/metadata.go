@@ -147,3 +147,9 @@ func (l *loader) applySession(c *Config) {
 	c.Zookeeper.Session, l.origin[to] = c.Cluster.Session, from
 	l.values.Set(to, l.values.Get(from))
 }
+
+func (l *loader) warnOfSize(c *Config) {
+	if c.Cluster.Size > 1 && c.Metadata == MetadataEmbedded {
+		l.warnings = append(l.warnings, "cluster.size"+l.from("cluster.size")+" has no effect, because this server runs alone; set zookeeper.servers or etcd.servers")
+	}
+}

@@ -89,14 +89,15 @@ func readPlugin(name string, node yaml.Node) (Plugin, error) {
 		return p, err
 	}
 	var said struct {
-		SHA256     yaml.Node      `yaml:"sha256"`
-		Config     map[string]any `yaml:"config"`
-		ConfigFile string         `yaml:"config_file"`
+		SHA256         yaml.Node      `yaml:"sha256"`
+		Config         map[string]any `yaml:"config"`
+		ConfigFile     string         `yaml:"config_file"`
+		ConfigVariable string         `yaml:"config_variable"`
 	}
 	dec := yaml.NewDecoder(bytes.NewReader(raw))
 	dec.KnownFields(true)
 	if err := dec.Decode(&said); err != nil && !errors.Is(err, io.EOF) {
-		return p, errors.New("it has sha256, a text or a list of texts, and config, a group, and nothing else but config_file")
+		return p, errors.New("it has sha256, a text or a list of texts, and config, a group, and nothing else but config_file and config_variable")
 	}
 	if p.SHA256, err = readPins(said.SHA256); err != nil {
 		return p, err
@@ -108,6 +109,12 @@ func readPlugin(name string, node yaml.Node) (Plugin, error) {
 		}
 		if yaml.Unmarshal(text, &said.Config) != nil { // its error may repeat a secret
 			return p, fmt.Errorf("config_file %s is no group of keys in YAML or JSON", said.ConfigFile)
+		}
+	}
+	if said.ConfigVariable != "" {
+		text := os.Getenv(said.ConfigVariable)
+		if text == "" || yaml.Unmarshal([]byte(text), &said.Config) != nil {
+			return p, errors.New("config_variable must name a variable with a group of keys in YAML or JSON")
 		}
 	}
 	if said.Config != nil {

@@ -77,6 +77,18 @@ func (l *loader) warnOfVariables(c *Config) {
 	}
 }
 
+// warnOfLineEnds covers passwords that were stored with echo. They stay as they are, because they may be in use.
+func (l *loader) warnOfLineEnds(c *Config) {
+	warn := func(name, secret string) {
+		if strings.HasSuffix(secret, "\n") {
+			l.warnings = append(l.warnings, name+l.from(name)+" ends with a line end, which is part of the password; remove it unless you mean that")
+		}
+	}
+	warn("auth.admin_password", c.Auth.AdminPassword)
+	warn("zookeeper.digest", c.Zookeeper.Digest)
+	warn("etcd.password", c.Etcd.Password)
+}
+
 var loginPattern = regexp.MustCompile(`(://|"[^\s":/]+:)[^\s"]+@`)
 
 // withoutLogins hides the passwords and tokens of the addresses in a message.

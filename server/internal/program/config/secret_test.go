@@ -104,3 +104,33 @@ func TestServiceLinksAreIgnored(t *testing.T) {
 		t.Errorf("%q, %v; want a warning only of the first variable", c.Warnings, err)
 	}
 }
+
+func TestPluginConfigVariableAddsKeys(t *testing.T) {
+	file := "plugins: {dir: /p, storage: {s: {sha256: " + strings.Repeat("a", 64) + ", config: {a: 1}, config_variable: STORE_LOGIN}}}"
+	for value, want := range map[string]string{"b: hunter2": `{"a":1,"b":"hunter2"}`, "hunter2": "", "": ""} {
+		t.Setenv("STORE_LOGIN", value)
+		c, err := load(t, file, nil, nil)
+		got := string(c.Plugins.Named["storage"]["s"].Config)
+		if got != want || strings.Contains(fmt.Sprint(err), "hunter2") {
+			t.Errorf("%q: %s, %v", value, got, err)
+		}
+		if shown, _ := Show([]string{"-c", secretFile(t, file)}, nil, true); strings.Contains(shown, "hunter2") {
+			t.Errorf("config show prints the secret:\n%s", shown)
+		}
+	}
+}
+
+func TestLikelyMistakesGiveAWarning(t *testing.T) {
+	const bridge = "TRUNKLINE_BRIDGES=[{name: b, nats: 'nats://h:1', import: [{subject: x, to: t}], %s}]"
+	for want, variable := range map[string]string{
+		"ends with a line end": "TRUNKLINE_ZOOKEEPER_DIGEST=me:secret\r\n",
+		"runs alone":           "TRUNKLINE_CLUSTER_SIZE=3",
+		"token_file: open":     fmt.Sprintf(bridge, "token_file: /missing"),
+		"in its first line":    fmt.Sprintf(bridge, "server_file: "+secretFile(t, "")),
+	} {
+		c, err := open(nil, []string{variable})
+		if err != nil || len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0], want) {
+			t.Errorf("%q: %q, %v", variable, c.Warnings, err)
+		}
+	}
+}
