@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -85,5 +86,18 @@ func (l *loader) checkKafkaPairs(k Kafka) {
 	case len(k.Listen) != len(k.Advertise):
 		l.fault("kafka.listen%s and kafka.advertise%s have %d and %d addresses; give each advertised address a port of its own, in the same order",
 			l.from(kafkaListenKey), l.from(kafkaAdvertiseKey), len(k.Listen), len(k.Advertise))
+	default:
+		l.checkKafkaDistinct(k.Advertise)
+	}
+}
+
+// checkKafkaDistinct refuses an address that is advertised for two ports, because it can lead to only one.
+func (l *loader) checkKafkaDistinct(advertised []string) {
+	for i, address := range advertised {
+		isSame := func(other string) bool { return strings.EqualFold(other, address) }
+		if address != "" && slices.ContainsFunc(advertised[:i], isSame) {
+			l.faultOf(kafkaAdvertiseKey, "has %s twice; give each port of kafka.listen the address that leads to it", address)
+			return
+		}
 	}
 }

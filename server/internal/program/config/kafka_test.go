@@ -25,14 +25,15 @@ func TestKafkaTakesListsAndCommas(t *testing.T) {
 
 func TestKafkaRefusesBadLists(t *testing.T) {
 	for keys, want := range map[string]string{
-		"listen: ':1,:2', advertise: 'a:1'":    "have 2 and 1 addresses",
-		"listen: ':1', advertise: 'a:1,b:2'":   "have 1 and 2 addresses",
-		"listen: 'IN://:1,OUT://:2'":           "such as :1,:2",
-		"advertise: ['IN://a:1', 'OUT://b:2']": "such as a:1,b:2",
-		"listen: ':1,:1'":                      "the same address",
-		"listen: ':1,'":                        "is no address",
-		"listen: [9092]":                       "not a HOST:PORT",
-		"listen: ':1,:2,:3,:4,:5,:6,:7,:8,:9'": "at most 8",
+		"listen: ':1,:2', advertise: 'a:1'":     "have 2 and 1 addresses",
+		"listen: ':1,:2', advertise: 'A:1,a:1'": "has a:1 twice",
+		"listen: ':1', advertise: 'a:1,b:2'":    "have 1 and 2 addresses",
+		"listen: 'IN://:1,OUT://:2'":            "such as :1,:2",
+		"advertise: ['IN://a:1', 'OUT://b:2']":  "such as a:1,b:2",
+		"listen: ':1,:1'":                       "the same address",
+		"listen: ':1,'":                         "is no address",
+		"listen: [9092]":                        "not a HOST:PORT",
+		"listen: ':1,:2,:3,:4,:5,:6,:7,:8,:9'":  "at most 8",
 	} {
 		if _, err := load(t, "kafka: {"+keys+"}", nil, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", keys, err, want)

@@ -39,7 +39,7 @@ func topicDefault(s topicsetting.Setting) kind {
 			return nil
 		}
 		if _, err := request.ParseCreateTopic("any", []string{s.Key + "=" + value}); err != nil {
-			return fmt.Errorf("%q is not allowed; choose %s", value, s.Range)
+			return fmt.Errorf("is not allowed: %w", plain(err))
 		}
 		if c.Topics.Defaults == nil {
 			c.Topics.Defaults = setting.Preset{}

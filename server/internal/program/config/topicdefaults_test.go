@@ -29,6 +29,9 @@ func TestTopicDefaultsAreReadInEveryForm(t *testing.T) {
 func TestTopicDefaultsRefuseWhatNoTopicCouldHave(t *testing.T) {
 	for defaults, want := range map[string]string{
 		"retention.time: soon":                 "choose a time from 1s",
+		"retention.time: 1000":                 "has no unit",
+		"retention.time: 1ms":                  "1s",
+		"retention.bytes: 1GB":                 "GiB",
 		"compact: {lag: {max: x}}":             "compact.lag.max",
 		"retention.ms: 5":                      "use topics.defaults.retention.time",
 		"subjects: a.>":                        "subjects cannot be a default",
