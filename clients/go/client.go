@@ -63,8 +63,9 @@ type ServerInfo struct {
 	ServerID   string `json:"server_id"`
 	ServerName string `json:"server_name"`
 	Version    string `json:"version"`
-	Host       string `json:"host"`      // address that the server advertises, or else the one to which this client has connected
-	ClientIP   string `json:"client_ip"` // address of this client as the server sees it
+	Host       string `json:"host"`           // address that the server advertises, or else the one to which this client has connected
+	Port       int    `json:"port,omitempty"` // port that belongs to Host
+	ClientIP   string `json:"client_ip"`      // address of this client as the server sees it
 	// MaxPayload is the largest size of a record's value and header block, in bytes.
 	MaxPayload int  `json:"max_payload"`
 	Headers    bool `json:"headers"`

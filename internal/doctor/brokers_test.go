@@ -108,3 +108,15 @@ func TestAdviceNamesTheMetadataStore(t *testing.T) {
 		}
 	}
 }
+
+func TestReplicaWithoutABrokerIsCountedAndNeedsANewOne(t *testing.T) {
+	both := []int32{1, 2}
+	all := ExamineCluster(&answer.Cluster{
+		Level:           2,
+		Brokers:         []answer.ClusterBroker{member(1, "a", answer.StateRunning), member(2, "b", answer.StateRunning)},
+		UnderReplicated: []answer.PartitionReplicas{{Topic: "t", Leader: 1, Replicas: both, ISR: both, Running: both, MinInSync: 2, Missing: 1}},
+	})
+	if len(all) != 1 || !strings.Contains(all[0].What, "only 2 of its 3") || !strings.HasPrefix(all[0].Fix, "add a broker") {
+		t.Errorf("%+v", all)
+	}
+}

@@ -35,6 +35,7 @@ func (d *Report) cluster(whole context.Context) {
 	info.Problems = slices.DeleteFunc(info.Problems, func(p answer.Problem) bool { // other checks report these
 		return p.Kind == "disk_full" && isFullReported || p.Kind == "stalled_bridges" && seesAllBridges || p.Kind == "given_up_records"
 	})
+	d.hasEarly = slices.ContainsFunc(info.Problems, func(p answer.Problem) bool { return p.Kind == "early_topics" })
 	found := ExamineCluster(info)
 	found = append(found, ExamineDamage(ctx, d.network, info)...)
 	for _, f := range found {

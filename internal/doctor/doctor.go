@@ -27,6 +27,7 @@ type Report struct {
 	brokers  int                    // in the cluster; 0: the server is alone
 	members  []answer.ClusterBroker // nil without a cluster
 	offline  map[string]bool        // partitions that the check of the cluster has reported, by address
+	hasEarly bool                   // the check of the cluster has reported topics with one replica
 	largest  struct {               // the partition on disk that has the most bytes
 		address string
 		bytes   int64

@@ -79,10 +79,23 @@ func examineReplicas(c *answer.Cluster) (all []Fault) {
 	}
 	if short := slices.DeleteFunc(AboveMinimum(c), func(p answer.PartitionReplicas) bool { return isStalled(c, p) }); len(short) > 0 {
 		p := short[0]
-		all = append(all, Fault{false, fmt.Sprintf("%s/%d works, but has only %d of its %d replicas in sync%s", p.Topic, p.Partition, len(p.Running), len(p.Replicas), others(short)),
-			"start the brokers that are down; a running one catches up by itself, or its log says why not"})
+		all = append(all, Fault{false, fmt.Sprintf("%s/%d works, but has only %d of its %d replicas in sync%s", p.Topic, p.Partition, len(p.Running), len(p.Replicas)+p.Missing, others(short)),
+			fixShort(c, p)})
 	}
 	return all
+}
+
+// fixShort returns the advice for a partition that works with too few replicas.
+func fixShort(c *answer.Cluster, p answer.PartitionReplicas) string {
+	staying := slices.DeleteFunc(slices.Clone(c.Brokers), func(b answer.ClusterBroker) bool { return b.Draining })
+	lacksBrokers := p.Missing > 0 && len(staying) < len(p.Replicas)+p.Missing
+	switch {
+	case !lacksBrokers || len(p.Running) < len(p.Replicas):
+		return "start the brokers that are down; a running one catches up by itself, or its log says why not"
+	case p.Topic == groupsTopic:
+		return "add a broker"
+	}
+	return fmt.Sprintf("add a broker, or accept fewer copies with trunkline topic alter %s --replicas %d", p.Topic, len(p.Replicas))
 }
 
 // isAnyDown reports whether one of some brokers is not known to run.

@@ -22,7 +22,11 @@ func (d *Report) topics(ctx context.Context) {
 		return
 	}
 	topics := list.Topics
-	for _, f := range ExamineTopics(d.brokers, topics) {
+	examined := topics
+	if d.hasEarly { // one warning of single replicas at a time
+		examined = slices.DeleteFunc(slices.Clone(topics), func(t answer.Topic) bool { return numberOf(&t, "replicas") == 1 })
+	}
+	for _, f := range ExamineTopics(d.brokers, examined) {
 		d.Warn("topics", f.Fix, "%s", f.What)
 	}
 	d.ignoredConfigs(topics)

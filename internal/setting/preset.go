@@ -1,8 +1,11 @@
 package setting
 
 import (
+	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // Preset has the values of topics.defaults by the keys of their settings, in the form that Topic.Set accepts. They
@@ -65,4 +68,13 @@ func (p Preset) Check() error {
 		return nil
 	}
 	return t.CheckReplicas()
+}
+
+// FixDefaultReplicas is the hint of TooManyDefaultReplicas. It distinguishes that error from others with its code.
+const FixDefaultReplicas = "add brokers, lower topics.defaults.replicas, or create the topic with fewer replicas"
+
+// TooManyDefaultReplicas returns the refusal of a new topic. It is retriable, because brokers may be about to join.
+func TooManyDefaultReplicas(replicas, brokers int) *errcode.Error {
+	what := fmt.Sprintf("topics.defaults.replicas is %d, and the cluster has brokers for only %d", replicas, brokers)
+	return errcode.New(errcode.MetadataUnavailable, what, FixDefaultReplicas)
 }

@@ -51,6 +51,7 @@ type PartitionReplicas struct {
 	ISR       []int32      `json:"isr"`
 	Running   []int32      `json:"running"` // the part of ISR that can be reached and keeps up
 	MinInSync int          `json:"min_insync"`
+	Missing   int          `json:"missing,omitempty"` // number of further replicas that have no broker
 }
 
 // ClusterBroker is a broker of a cluster.

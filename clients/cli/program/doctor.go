@@ -172,9 +172,15 @@ func (d *checkup) httpOf(c *trunkline.Client) string {
 	}
 	ip := net.ParseIP(host)
 	here := net.ParseIP(info.ClientIP)
+	dialledHost, dialledPort, _ := net.SplitHostPort(c.Address()) // the client has connected to it
+	isForwarded := info.Port != 0 && dialledPort != strconv.Itoa(info.Port)
 	switch {
+	case isForwarded && (ip.IsUnspecified() || ip.IsLoopback()):
+		d.Note("health", "name the address that leads to its HTTP port with --http HOST:PORT",
+			"not checked: the server's port %d is %s from here, so port %s may be another server's", info.Port, dialledPort, port)
+		return ""
 	case ip.IsUnspecified():
-		host, _, _ = net.SplitHostPort(c.Address()) // the client has connected to it
+		host = dialledHost
 	case ip.IsLoopback() && !here.IsLoopback() && info.ClientIP != info.Host:
 		d.Warn("health", "run doctor on the server's machine, or "+sayHTTP, "not checked: the server answers HTTP to its own machine only, at %s", info.Trunkline.HTTP)
 		return ""

@@ -33,6 +33,7 @@ func TestDoctorAsksWhereTheServerAnswersHTTP(t *testing.T) {
 	for name, tc := range map[string]struct{ peers, http, want string }{
 		"its address":                     {`"host":"127.0.0.1","client_ip":"127.0.0.1"`, at, says},
 		"all addresses":                   {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, "[::]:" + port, says},
+		"a forwarded port":                {`"host":"b2","port":1,"client_ip":"10.0.0.2"`, "[::]:" + port, "note  health      not checked: the server's port 1 is "},
 		"all addresses of one kind":       {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, "0.0.0.0:" + port, says},
 		"its own machine, which is ours":  {`"host":"10.0.0.1","client_ip":"10.0.0.1"`, at, says},
 		"its own machine, which is not":   {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, at, "warn  health      not checked: the server answers HTTP to its own machine only, at " + at + "\n"},
@@ -76,5 +77,19 @@ func TestDoctorReportsAnOfflinePartitionOnce(t *testing.T) {
 	want := "fail  cluster     broker 2 is down or cannot be reached: EOF; partitions that are offline with it: 1\n"
 	if got.code != shell.ExitUnhealthy || !strings.Contains(got.out, want) || strings.Contains(got.out, "  topics  ") {
 		t.Errorf("%+v, want %q", got, want)
+	}
+}
+
+func TestDoctorReportsAnEarlyTopicOnce(t *testing.T) {
+	t.Chdir(t.TempDir()) // where no data directory is
+	const topic = `{"name":"t","settings":{"replicas":1,"storage":"filelog"},"partitions":[]}`
+	for _, problem := range []string{"", `{"kind":"early_topics","broker":1,"what":"t has one replica"}`} {
+		script := named + "> PLUGIN LIST\n" + data(`{"plugins":[]}`) +
+			"> CLUSTER INFO\n" + data(`{"cluster":"c","level":1,"brokers":[{"id":1},{"id":2},{"id":3}],"problems":[`+problem+`]}`) +
+			"> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" + data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + "> BRIDGE LIST\n" + data(`{"bridges":[]}`)
+		got := runWith(t, t.Context(), nil, "doctor", "--http", "-", "-s", scripted.Start(t, script))
+		if strings.Count(got.out, "has one replica") != 1 {
+			t.Errorf("%s: %+v", problem, got)
+		}
 	}
 }

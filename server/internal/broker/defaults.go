@@ -3,11 +3,10 @@ package broker
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
@@ -28,6 +27,8 @@ func (b *Broker) defaultsFor(name string, n *NewTopic) setting.Preset {
 		return all.Without("storage", "cleanup", "retention.time", "retention.bytes")
 	case !n.isPlain():
 		return setting.Preset{"replicas": all["replicas"], "min.insync": all["min.insync"]}
+	case n.Set.Subjects != "": // compaction would keep only the last message of each subject
+		return all.Without("cleanup")
 	}
 	return all
 }
@@ -43,7 +44,8 @@ func (b *Broker) applyDefaults(ctx context.Context, name string, n *NewTopic) (s
 			return d, err
 		}
 		hasReplicas := d.Replicated || max(n.Set.Replicas, n.Set.MinInSync) <= 1
-		if hasReplicas && fits(d, n.settingsOn(d)) == nil {
+		ignoresSync := d.Durability == "memory" && n.asksForSync()
+		if hasReplicas && !ignoresSync && fits(d, n.settingsOn(d)) == nil {
 			n.Storage = usual
 		}
 	}
@@ -54,6 +56,11 @@ func (b *Broker) applyDefaults(ctx context.Context, name string, n *NewTopic) (s
 	}
 	n.Set = n.settingsOn(d)
 	return d, nil
+}
+
+// asksForSync reports whether the client has chosen to have the records synced to a disk.
+func (n *NewTopic) asksForSync() bool {
+	return slices.Contains(n.Given, "sync") && n.Set.Sync != setting.SyncNever
 }
 
 // settingsOn returns the settings with those defaults that a store supports.
@@ -76,8 +83,18 @@ func (pv *provisioner) defaultReplicas(d storage.Description, n *NewTopic, most 
 	case wanted == 0:
 		return DefaultReplicas(most), nil
 	case wanted > most && joined && d.Replicated && n.isPlain():
-		return 0, errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("topics.defaults.replicas is %d, and the cluster has brokers for only %d", wanted, most),
-			"start more brokers, or create the topic with fewer replicas")
+		return 0, setting.TooManyDefaultReplicas(wanted, most)
 	}
 	return min(max(wanted, n.Set.MinInSync), most), nil
+}
+
+// examineDefaults reports a default of replicas for which the cluster is too small.
+func (hc *HealthCheck) examineDefaults(f *findings, state ClusterState) {
+	wanted := hc.creation().Defaults.Replicas()
+	brokers := max(countStaying(state.Members), 1)
+	if wanted <= brokers || state.Forming != nil {
+		return
+	}
+	refusal := setting.TooManyDefaultReplicas(wanted, brokers)
+	f.add(problemDefaults, true, []string{"new topics are refused: " + refusal.What}, refusal.Hint)
 }

@@ -37,13 +37,17 @@ func (ps *Peers) AwaitFormed(ctx context.Context, limit time.Duration) bool {
 	return true
 }
 
+// countStaying returns the number of brokers that can get new replicas.
+func countStaying(members []Member) int {
+	return len(slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Draining }))
+}
+
 // earlyNamesMax limits the topics that one problem names.
 const earlyNamesMax = 20
 
 // examineEarly reports the topics that would get more copies if they were created now. Only the controller does so.
 func (hc *HealthCheck) examineEarly(f *findings, state ClusterState) {
-	staying := slices.DeleteFunc(slices.Clone(state.Members), func(m Member) bool { return m.Draining })
-	if state.Controller != hc.peers.id() || len(staying) < replicasDefault {
+	if state.Controller != hc.peers.id() || countStaying(state.Members) < replicasDefault {
 		return
 	}
 	var names []string
@@ -62,7 +66,7 @@ func (hc *HealthCheck) examineEarly(f *findings, state ClusterState) {
 	}
 	f.health.Problems = append(f.health.Problems, Problem{
 		Kind: problemEarly, Broker: f.broker, Count: len(names),
-		What: "these topics have only one copy, because they were created before three brokers had joined: " + list,
-		Fix:  fmt.Sprintf("add copies to each, as in trunkline topic alter %s --replicas %d; --replicas 1 confirms the single copy", names[0], replicasDefault),
+		What: "these topics have only one copy, because they were created while the cluster had fewer than three brokers: " + list,
+		Fix:  fmt.Sprintf("add copies to each, as in trunkline topic alter %s --replicas %d", names[0], replicasDefault),
 	})
 }

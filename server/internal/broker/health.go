@@ -56,6 +56,7 @@ const (
 	problemLimits       = "stream_limits"
 	problemForming      = "awaited_brokers"
 	problemEarly        = "early_topics"
+	problemDefaults     = "default_replicas"
 )
 
 // ProblemAccess is the kind of problems with logins.
@@ -66,7 +67,7 @@ func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits,
-		problemForming, problemEarly, ProblemAccess}
+		problemForming, problemEarly, problemDefaults, ProblemAccess}
 }
 
 // Health is what only a broker itself can see.
@@ -88,13 +89,14 @@ type Reported struct {
 
 // HealthCheck finds the problems that need an operator.
 type HealthCheck struct {
-	topics  *Table
-	peers   *Peers
-	plugins *Plugins
-	pool    *pluginpool.Pool
-	called  *called.Set
-	data    *datadir.Dir
-	cleaner *cleaner.Cleaner
+	topics   *Table
+	peers    *Peers
+	plugins  *Plugins
+	pool     *pluginpool.Pool
+	called   *called.Set
+	data     *datadir.Dir
+	cleaner  *cleaner.Cleaner
+	creation func() Creation
 
 	reported atomic.Pointer[Reported]
 }
@@ -203,6 +205,7 @@ func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
 		f.addError(problemForming, true, state.Forming, "no topic can be created meanwhile; start the other brokers, or restart this one with a lower cluster.size")
 	}
 	hc.examineEarly(f, state)
+	hc.examineDefaults(f, state)
 	if state.Lost {
 		f.addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
 	}

@@ -73,13 +73,14 @@ func (b *Broker) addParts() {
 		log:      b.log,
 	}
 	b.health = &HealthCheck{
-		topics:  b.topics,
-		peers:   b.peers,
-		plugins: b.plugins,
-		pool:    b.pool,
-		called:  b.called,
-		data:    b.Data(),
-		cleaner: b.opt.Cleaner,
+		topics:   b.topics,
+		peers:    b.peers,
+		plugins:  b.plugins,
+		pool:     b.pool,
+		called:   b.called,
+		data:     b.Data(),
+		cleaner:  b.opt.Cleaner,
+		creation: b.Creation,
 	}
 	b.groups = &Groups{topics: b.topics, peers: b.peers, metadata: b.metadata, changes: b.changes, changer: b}
 	lazy := &lazyOpener{

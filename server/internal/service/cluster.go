@@ -167,6 +167,7 @@ func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[
 			continue
 		}
 		p.MinInSync = a.State().MinInSync(p.MinInSync)
+		p.Missing = max(t.Set.Replicas-len(p.Replicas), 0)
 		c.Counts.UnderReplicated++
 		c.UnderReplicated = appendListed(c.UnderReplicated, p)
 		if len(p.Running) < p.MinInSync {

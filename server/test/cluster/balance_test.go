@@ -23,3 +23,13 @@ func TestPartitionBelowMinInSyncIsRebuilt(t *testing.T) {
 		}
 	})
 }
+
+func TestReplicaOfARemovedBrokerIsReportedAsMissing(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		brokers := sim.Start(t, scenario.Options(3, "")).Brokers
+		scenario.Ask(t, brokers[0], "TOPIC CREATE t replicas=3", "+OK")
+		brokers[2].Stop()
+		scenario.AwaitAnswer(t, brokers[0], "CLUSTER REMOVE 3", `"moves"`)
+		scenario.AwaitAnswer(t, brokers[0], "CLUSTER INFO", `"missing":1`)
+	})
+}

@@ -159,7 +159,7 @@ func TestEarlyTopicsAreReportedUntilTheirReplicasAreChosen(t *testing.T) {
 		c.Add()
 		scenario.AwaitHealth(t, c)
 		third := c.Add()
-		scenario.AwaitAnswer(t, third, "CLUSTER INFO", `had joined: a, b"`)
+		scenario.AwaitAnswer(t, third, "CLUSTER INFO", `than three brokers: a, b"`)
 		scenario.Ask(t, third, "TOPIC ALTER a replicas=3", "+OK")
 		scenario.AwaitAnswer(t, third, "CLUSTER INFO", "trunkline topic alter b --replicas 3")
 		scenario.Ask(t, third, "TOPIC ALTER b replicas=1", "+OK")

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -69,7 +70,8 @@ func explain(err error) failure {
 	f.Text = strings.Replace(f.Text, server.Error(), server.What(), 1)
 	f.Fix = Fix(server)
 	f.Retriable = server.Retriable()
-	if !errors.Is(err, trunkline.ErrInvalid) && !errors.Is(err, trunkline.ErrExists) { // for these, the text already names the cause
+	namesCause := errors.Is(err, trunkline.ErrInvalid) || errors.Is(err, trunkline.ErrExists) || server.Hint() == setting.FixDefaultReplicas
+	if !namesCause {
 		f.Cause = server.Cause()
 	}
 	return f
@@ -113,6 +115,9 @@ func Fix(e *trunkline.ServerError) string {
 		return FixActive
 	}
 	hint := e.Hint()
+	if hint == setting.FixDefaultReplicas {
+		return hint
+	}
 	if hint == "" || inVerbs(e.Code) && e.Fix() != "" {
 		return e.Fix()
 	}

@@ -57,6 +57,8 @@ func TestTopicDefaultsGiveWayToGivenSettings(t *testing.T) {
 			{"retention.time=1h", "cleanup=compact,delete retention.time=1h"},
 			{"cleanup=delete", "cleanup=delete retention.time=7d"},
 			{"compact.lag.max=1m", "compact.lag=0"},
+			{"subjects=r.>", "cleanup=delete replicas=2"},
+			{"subjects=s.> cleanup=compact", "cleanup=compact,compact.lag"},
 			{"min.insync=3", "replicas=3"},
 			{"storage=memory retention.bytes=1MiB", "cleanup=delete replicas=1"},
 		} {
@@ -74,6 +76,10 @@ func TestDefaultStoreIsOnlyForTopicsThatFitIt(t *testing.T) {
 		b := sim.Start(t, testcluster.Options{Alone: true, Config: "topics: {defaults: {storage: memory, retention.bytes: 1MiB}}"}).Brokers[0]
 		scenario.Ask(t, b, "TOPIC CREATE plain", "+OK")
 		wantSettings(t, b, "plain", "storage=memory")
+		scenario.Ask(t, b, "TOPIC CREATE synced sync=batch", "+OK")
+		wantSettings(t, b, "synced", "storage=filelog")
+		scenario.Ask(t, b, "TOPIC CREATE unsynced sync=never", "+OK")
+		wantSettings(t, b, "unsynced", "storage=memory")
 		scenario.Ask(t, b, "TOPIC CREATE table cleanup=compact", "+OK")
 		wantSettings(t, b, "table", "storage=filelog retention.bytes=-1")
 		scenario.CreateStream(t, b, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, MaxBytes: 1 << 20})
@@ -85,6 +91,7 @@ func TestTooManyDefaultReplicasRefuseTopicsButNotStreams(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		b := sim.Start(t, testcluster.Options{Brokers: 2, Config: "topics: {defaults: {replicas: 3, cleanup: compact}}"}).Brokers[0]
 		scenario.AwaitAnswer(t, b, "TOPIC CREATE t", "topics.defaults.replicas is 3")
+		scenario.AwaitAnswer(t, b, "CLUSTER INFO", "new topics are refused: topics.defaults.replicas is 3")
 		scenario.CreateStream(t, b, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
 		wantSettings(t, b, "S", "replicas=2")
 	})

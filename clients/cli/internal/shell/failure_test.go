@@ -1,0 +1,16 @@
+package shell
+
+import (
+	"testing"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+)
+
+func TestTooManyDefaultReplicasAreNotBlamedOnTheMetadataStore(t *testing.T) {
+	refusal := setting.TooManyDefaultReplicas(4, 3)
+	got := explain(&trunkline.ServerError{Code: refusal.Code, Text: refusal.Text()})
+	if got.Cause != "" || got.Fix != refusal.Hint {
+		t.Errorf("%+v", got)
+	}
+}
