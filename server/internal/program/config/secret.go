@@ -84,7 +84,6 @@ func (l *loader) warnOfLineEnds(c *Config) {
 			l.warnings = append(l.warnings, name+l.from(name)+" ends with a line end, which is part of the password; remove it unless you mean that")
 		}
 	}
-	warn("auth.admin_password", c.Auth.AdminPassword)
 	warn("zookeeper.digest", c.Zookeeper.Digest)
 	warn("etcd.password", c.Etcd.Password)
 }
