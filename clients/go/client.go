@@ -210,6 +210,7 @@ func isRepeatable(err error) bool {
 
 // askWhile works like ask, but repeats the request only after failures for which repeatable returns true.
 func (c *Client) askWhile(ctx context.Context, text string, repeatable func(error) bool) (a link.Answer, repeated bool, err error) {
+	var previous error
 	for try := 1; ; try++ {
 		var l *link.Link
 		if l, err = c.main.Get(ctx); err == nil {
@@ -217,9 +218,13 @@ func (c *Client) askWhile(ctx context.Context, text string, repeatable func(erro
 				return a, repeated, nil
 			}
 		}
+		if previous != nil && errors.Is(err, context.Cause(ctx)) { // only as text, because the last attempt may have succeeded
+			return a, repeated, fmt.Errorf("%w: %s", err, previous.Error())
+		}
 		if c.opt.Once || ctx.Err() != nil || !repeatable(err) {
 			return a, repeated, err
 		}
+		previous = err
 		repeated = repeated || errors.Is(err, ErrOutcomeUnknown)
 		c.opt.Log.Debug("asking again", "component", "client", "request", withoutPassword(text), "err", err)
 		if ended := c.opt.Backoff.Wait(ctx, try); ended != nil {

@@ -7,7 +7,7 @@
 //   - Import of a stream: each batch has the position of its last message, and the partition's leader accepts only the
 //     batch that continues its position. A session skips what the positions cover. So every message is stored once and
 //     in order.
-//   - Import of core subjects: messages wait in memory while a server is away, up to a limit.
+//   - Import of core subjects: messages wait in memory while a server is away or the topic cannot be created, up to a limit.
 //   - Export: a consumer group stores the positions. They are committed after the NATS server has acknowledged the
 //     messages. JetStream drops repeated messages by their id.
 //

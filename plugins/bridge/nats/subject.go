@@ -22,6 +22,9 @@ const pendingBytesMax = 256 << 20
 // oversizeMax limits the messages that wait for a second attempt. Further ones are lost.
 const oversizeMax = 256
 
+// handoverTimeout is how long a session tries to store its messages after another process has got the lock.
+const handoverTimeout = time.Minute
+
 // subjectImport copies core messages into topics. NATS does not repeat them, so a session keeps its connections, and
 // both clients reconnect.
 type subjectImport struct {
@@ -37,6 +40,7 @@ type subjectSession struct {
 	*subjectImport
 	producer   *trunkline.Producer
 	subscribed atomic.Bool
+	opened     chan struct{} // closed when targets is set, or the session has given up its messages
 	unlock     chan struct{} // one slot; the lock is lost, or another process should get it
 	oversize   chan *source  // messages that the server has refused, because a limit was lowered during the session
 	inFlight   atomic.Int64  // messages that have left the subscription and have no outcome
@@ -44,7 +48,7 @@ type subjectSession struct {
 	overflown  int           // messages that the subscription had dropped at the last look
 
 	mu      iolock.Mutex // held while a message is handled
-	targets *targets     // guarded by mu
+	targets *targets     // guarded by mu once opened is closed
 	dead    *deadLetters // guarded by mu
 }
 
@@ -59,9 +63,7 @@ func (in *subjectImport) session(parent context.Context) error {
 	server := serverID(client)
 	in.records.self = in.bridge.config.Name + "-" + server
 	s := &subjectSession{subjectImport: in, unlock: make(chan struct{}, 1), oversize: make(chan *source, oversizeMax), dead: in.bridge.deadLetters(in.flow, client)}
-	if s.targets, err = openTargets(ctx, client, in.records.fixed); err != nil {
-		return err
-	}
+	s.opened = make(chan struct{})
 	if s.producer, err = client.NewProducer(); err != nil {
 		return err
 	}
@@ -75,9 +77,10 @@ func (in *subjectImport) session(parent context.Context) error {
 	}
 	defer in.lock.release()
 	copying, stop := context.WithCancel(context.WithoutCancel(ctx)) // messages that have arrived are copied after the end of ctx
-	var again sync.WaitGroup
-	again.Go(func() { s.resubmit(copying) })
-	defer again.Wait()
+	var workers sync.WaitGroup
+	workers.Go(func() { s.open(copying, client) })
+	workers.Go(func() { s.resubmit(copying) })
+	defer workers.Wait()
 	defer stop()
 	sub, err := nc.QueueSubscribe(in.in.Subject, in.bridge.config.ConsumerName(in.in, server), func(m *natsgo.Msg) { s.message(copying, m) })
 	if err != nil {
@@ -88,12 +91,56 @@ func (in *subjectImport) session(parent context.Context) error {
 		return fmt.Errorf("subscribe to %s: %w", in.in.Subject, err)
 	}
 	s.subscribed.Store(true)
-	in.flow.running()
 	var task sync.WaitGroup
+	task.Go(func() {
+		select {
+		case <-s.opened:
+			s.reportRunning(nc)
+		case <-ctx.Done():
+		}
+	})
 	task.Go(func() { fail(s.keepLock(ctx, nc)) })
 	s.watch(ctx, sub)
 	task.Wait()
+	if errors.Is(context.Cause(ctx), errStandby) {
+		s.handOver(parent, sub)
+	}
 	return context.Cause(ctx)
+}
+
+// open opens the targets, and retries until ctx ends. Meanwhile, messages wait in the subscription.
+func (s *subjectSession) open(ctx context.Context, client *trunkline.Client) {
+	defer close(s.opened)
+	for failures := 1; ctx.Err() == nil; failures++ {
+		targets, err := openTargets(ctx, client, s.records.fixed)
+		if err == nil {
+			s.targets = targets
+			return
+		}
+		if ctx.Err() == nil {
+			s.flow.fail(err)
+		}
+		_ = pauses.Wait(ctx, failures) // the loop checks ctx
+	}
+}
+
+// reportRunning marks the flow as working if both sides are ready.
+func (s *subjectSession) reportRunning(nc *natsgo.Conn) {
+	select {
+	case <-s.opened:
+		if nc.IsConnected() {
+			s.flow.running()
+		}
+	default:
+	}
+}
+
+// handOver leaves new messages to the holder of the lock, and waits until those that have arrived are stored.
+func (s *subjectSession) handOver(ctx context.Context, sub *natsgo.Subscription) {
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+	defer cancel()
+	s.drain(ctx, sub)
+	_ = s.producer.Flush(ctx) // the outcome of each record is reported
 }
 
 // connect opens a connection that is replaced when it ends. It calls fail if the subscription has ended for good.
@@ -108,9 +155,9 @@ func (s *subjectSession) connect(ctx context.Context, fail func(error)) (*natsgo
 				signal(s.unlock)
 			}
 		}),
-		natsgo.ReconnectHandler(func(*natsgo.Conn) {
+		natsgo.ReconnectHandler(func(nc *natsgo.Conn) {
 			if ctx.Err() == nil {
-				s.flow.running()
+				s.reportRunning(nc)
 			}
 		}),
 		natsgo.ClosedHandler(func(nc *natsgo.Conn) { fail(lostNATS(nc.LastError())) }),
@@ -175,6 +222,7 @@ func (s *subjectSession) resubmit(ctx context.Context) {
 
 // copy submits a message in flight, and retries until ctx ends.
 func (s *subjectSession) copy(ctx context.Context, in *source) {
+	<-s.opened
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if in.again {
@@ -262,10 +310,8 @@ func (s *subjectSession) count(sub *natsgo.Subscription) {
 	}
 }
 
-// end ends the subscription and waits until the messages that have arrived are stored. It counts the rest as lost.
-func (s *subjectSession) end(sub *natsgo.Subscription, stop func()) {
-	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
-	defer cancel()
+// drain ends the subscription, and waits until its messages are submitted or ctx ends.
+func (s *subjectSession) drain(ctx context.Context, sub *natsgo.Subscription) {
 	drained := sub.StatusChanged(natsgo.SubscriptionClosed)
 	if sub.Drain() == nil {
 		select {
@@ -275,6 +321,13 @@ func (s *subjectSession) end(sub *natsgo.Subscription, stop func()) {
 			s.count(sub)
 		}
 	}
+}
+
+// end ends the subscription and waits until the messages that have arrived are stored. It counts the rest as lost.
+func (s *subjectSession) end(sub *natsgo.Subscription, stop func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	s.drain(ctx, sub)
 	s.flow.dropped.Add(int64(s.waiting))
 	_ = sub.Unsubscribe() // the connection is closed next
 	stop()

@@ -18,6 +18,9 @@ import (
 // topicsMax limits the topics to which one session adds new ones. It is the default of topics.auto_create_max.
 const topicsMax = 10000
 
+// openTimeout is longer than a server delays its refusal to create a topic, so that the error has the reason.
+const openTimeout = 2 * callTimeout
+
 // target describes a topic to which the bridge writes.
 type target struct {
 	bytesMax    int  // of a batch
@@ -34,7 +37,7 @@ func openTopic(ctx context.Context, c *trunkline.Client, name string, config tru
 	if err := address.ValidPlainTopic(name); err != nil {
 		return nil, permanentError{err}
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	m, err := c.Metadata(ctx, name)
 	if err == nil && m.Topics[0].Error == errcode.UnknownTopic {
