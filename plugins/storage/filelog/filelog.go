@@ -123,6 +123,9 @@ func New(o Options) (*Store, error) {
 	if vfs.IsUnsupported(err) {
 		err = fmt.Errorf("the file system does not offer what the store needs; use a local one, such as ext4 or XFS: %w", err)
 	}
+	if errors.Is(withFull(err), storage.ErrFull) {
+		err = fmt.Errorf("%w; no reserve is left for the start: add space, or delete files outside the data directory", err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("prepare %s: %w", data, withFull(err))
 	}

@@ -324,3 +324,12 @@ func TestRecoverySaysHowFarItIs(t *testing.T) {
 		}
 	})
 }
+
+func TestStartWithoutSpaceOrReserveSaysWhatToDo(t *testing.T) {
+	fsys := faultfs.New(vfs.OS())
+	fsys.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Create, ".generation.tmp"), Times: -1, Err: syscall.ENOSPC})
+	_, err := filelog.New(filelog.Options{Data: t.TempDir(), FS: fsys})
+	if !errors.Is(err, storage.ErrFull) || !strings.Contains(err.Error(), "add space") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -165,6 +165,9 @@ func (b *Broker) Ready() error {
 	return cmp.Or(b.pool.Healthy(), state.Unreachable)
 }
 
+// CheckRoom returns an error unless the default store has its reserve, and room for records.
+func (b *Broker) CheckRoom(ctx context.Context) error { return b.pool.CheckRoom(ctx) }
+
 // ID returns the number of this broker in its cluster, or catalog.NoBroker.
 func (b *Broker) ID() int32 { return b.peers.id() }
 

@@ -28,7 +28,7 @@ func (n *Node) setCatchingUp(why error) {
 }
 
 // checkCaughtUp returns why this broker could not take over from another one now.
-func (n *Node) checkCaughtUp(context.Context) error {
+func (n *Node) checkCaughtUp(ctx context.Context) error {
 	if !n.replicas.IsRegistered() {
 		return errUnregistered
 	}
@@ -38,7 +38,7 @@ func (n *Node) checkCaughtUp(context.Context) error {
 	if behind := n.replicas.OutOfSync(); len(behind) > 0 {
 		return fmt.Errorf("this broker is not in sync for %s", listSome(behind))
 	}
-	return nil
+	return n.broker.CheckRoom(ctx) // a start on a full disk uses the reserve, which lasts only for a few records
 }
 
 // checkConnections returns an error if a connection to or from a registered broker is missing.

@@ -214,3 +214,19 @@ func TestLoneServerWaitsForNoBrokers(t *testing.T) {
 		scenario.Ask(t, b, "SEND orders x", "+OK")
 	})
 }
+
+func TestBrokerThatStartsOnAFullDiskHasNotCaughtUp(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{})
+		c.CreateTopic("orders", "partitions=1")
+		c.WaitInSync("orders")
+		b := c.Brokers[2]
+		b.Kill()
+		free := b.FillDisk(0)
+		b.Start()
+		<-time.After(10 * time.Second)
+		awaitPage(t, b, caughtUp, 503, "storage.reserve")
+		free()
+		awaitPage(t, b, caughtUp, 200, "ok")
+	})
+}

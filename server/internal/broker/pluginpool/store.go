@@ -273,3 +273,23 @@ func (p *Pool) Healthy() error {
 	}
 	return nil
 }
+
+// CheckRoom returns an error unless the default store has its reserve, and room for records. Healthy reports a full
+// disk only after a write has failed.
+func (p *Pool) CheckRoom(ctx context.Context) error {
+	s, fault := p.store(catalog.DefaultStore)
+	if fault != nil {
+		return fault
+	}
+	inst, ok := s.inst.now()
+	if !ok {
+		return ErrStarting
+	}
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	err := inst.Storage.Room(ctx)
+	if errors.Is(err, storage.ErrFull) {
+		return fmt.Errorf("the disk is full; add space, delete other files on it, or lower storage.reserve (%w)", err)
+	}
+	return err
+}
