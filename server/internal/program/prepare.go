@@ -61,11 +61,15 @@ func checkFiles(cfg *config.Config, stderr io.Writer) error {
 		return err
 	}
 	cfg.Warnings = append(cfg.Warnings, warnings...)
+	if _, err := os.Stat(cfg.Plugins.Dir); len(cfg.Plugins.Named) > 0 && errors.Is(err, fs.ErrNotExist) {
+		_, _ = fmt.Fprintf(stderr, "the plugins are not checked, because this machine has no %s\n", cfg.Plugins.Dir)
+		return nil
+	}
 	return checkPlugins(cfg)
 }
 
 // checkPlugins returns the third-party plugins that a server would refuse. A missing one is only a warning, because
-// the configuration may be for another machine, and so is one that may belong to the server's user.
+// it may be installed later, and so is one that may belong to the server's user.
 func checkPlugins(cfg *config.Config) error {
 	var faults []string
 	for _, kind := range slices.Sorted(maps.Keys(cfg.Plugins.Named)) {
