@@ -131,7 +131,7 @@ func (l *Leader) Living() *Link {
 // Get works like Living but waits up to LeaderWait for the attempt to connect, unless the previous one has failed. If
 // retries are turned off, it returns the error that has ended the link.
 func (l *Leader) Get(ctx context.Context) (*Link, error) {
-	patience := time.After(l.set.opt.LeaderWait())
+	var patience <-chan time.Time // starts with the first wait, because most calls find a link
 	awaitsAttempt := true
 	for {
 		k, pending, err := l.connect(awaitsAttempt)
@@ -140,6 +140,9 @@ func (l *Leader) Get(ctx context.Context) (*Link, error) {
 		}
 		if pending == nil {
 			return k, nil
+		}
+		if patience == nil {
+			patience = time.After(l.set.opt.LeaderWait())
 		}
 		select {
 		case <-pending:
