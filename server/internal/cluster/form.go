@@ -47,7 +47,10 @@ func (n *Node) form(ctx context.Context) {
 	}
 	n.setForming(nil)
 	n.log.Info("the cluster has formed; topics can be created")
-	for n.markFormed(ctx) != nil && backoff.AwaitTick(ctx, controlEvery) { // a store that is away is reported elsewhere
+	for n.markFormed(ctx) != nil { // a store that is away is reported elsewhere
+		if !backoff.AwaitTick(ctx, controlEvery) {
+			return
+		}
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -83,11 +84,9 @@ func (p *program) serve() error {
 
 // handleSignals returns when the server is to be closed.
 func (p *program) handleSignals(s *server.Server) error {
-	certificates := time.NewTicker(time.Second)
-	defer certificates.Stop()
 	for {
 		select {
-		case <-certificates.C:
+		case <-backoff.NextTick(time.Second):
 			s.PollCertificates()
 		case <-p.hups:
 			p.reload(s)

@@ -77,7 +77,7 @@ func (l *loader) warnOfVariables(c *Config) {
 	}
 }
 
-// warnOfLineEnds covers passwords that were stored with echo. They stay as they are, because they may be in use.
+// warnOfLineEnds warns of passwords that end with a newline. It is not removed, because the store may expect it.
 func (l *loader) warnOfLineEnds(c *Config) {
 	warn := func(name, secret string) {
 		if strings.HasSuffix(secret, "\n") {
