@@ -1,8 +1,11 @@
 package kubernetes
 
 import (
+	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 // variants together use all parts of the templates.
@@ -61,5 +64,12 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		if err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%s: %v, %.300s", values, err, out)
 		}
+	}
+}
+
+func TestChartRefusesANameThatNoServiceCanHave(t *testing.T) {
+	out, err := exec.Command(testenv.Program(t, "helm"), "template", "1a.b", chart).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "must begin with a letter") {
+		t.Errorf("%v, %.300s", err, out)
 	}
 }
