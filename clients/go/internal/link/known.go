@@ -13,7 +13,7 @@ type Known struct {
 	start  atomic.Int64 // index of the server that new dialers try first; it has answered after another was silent
 
 	reached atomic.Bool // an advertised address has led to its broker
-	missed  atomic.Bool // an advertised address has failed, or was silent for entranceDelay
+	missed  atomic.Bool // an advertised address has failed, or was silent for seedDelay
 }
 
 type known struct {

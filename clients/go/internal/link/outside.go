@@ -13,21 +13,21 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
-// A client outside the brokers' network cannot use the addresses that they advertise. It has only its entrances: the
+// A client outside the brokers' network cannot use the addresses that they advertise. It has only its seeds: the
 // addresses that the user has named, such as published ports or a load balancer.
 
 const (
-	// entranceDelay is how long an advertised address may be silent before the entrances are tried too.
-	entranceDelay = 200 * time.Millisecond
-	// entranceRetry is the pause between two attempts at an entrance, while an advertised address stays silent.
-	entranceRetry = 500 * time.Millisecond
-	// After quickSearchesMax failures in a row, probably no entrance leads to a broker. Then only one of slowSearchPeriod
+	// seedDelay is how long an advertised address may be silent before the seeds are tried too.
+	seedDelay = 200 * time.Millisecond
+	// seedRetry is the pause between two attempts at a seed, while an advertised address stays silent.
+	seedRetry = 500 * time.Millisecond
+	// After quickSearchesMax failures in a row, probably no seed leads to a broker. Then only one of slowSearchPeriod
 	// attempts tries them, because each search costs the other brokers a connection.
 	quickSearchesMax, slowSearchPeriod = 12, 16
 )
 
-// entrances returns the addresses that the user has named, or nil if the client is known to be in the brokers' network.
-func (o *Options) entrances() []string {
+// seeds returns the addresses that the user has named, or nil if the client is known to be in the brokers' network.
+func (o *Options) seeds() []string {
 	now := o.Known.newest.Load()
 	isNamed := func(address string) bool { return slices.Contains(o.Servers, address) }
 	if now == nil || o.Known.reached.Load() || slices.ContainsFunc(now.addresses, isNamed) {
@@ -37,25 +37,25 @@ func (o *Options) entrances() []string {
 }
 
 // isOutside reports whether advertised addresses were tried, and none has ever led to its broker.
-func (o *Options) isOutside() bool { return o.Known.missed.Load() && o.entrances() != nil }
+func (o *Options) isOutside() bool { return o.Known.missed.Load() && o.seeds() != nil }
 
 // LeaderWait returns how long requests wait for the first attempt to connect to their leader. Afterwards they are sent
 // to another broker, while the attempt continues.
 func (o *Options) LeaderWait() time.Duration {
 	switch {
-	case o.entrances() == nil:
+	case o.seeds() == nil:
 		return leaderConnectTime
 	case o.isOutside():
 		return 0
 	}
-	return 2 * entranceDelay
+	return 2 * seedDelay
 }
 
 // Opened is a connection on which the server was greeted.
 type Opened struct {
 	Conn    net.Conn
 	Parser  *line.FrameParser
-	Address string // the advertised one, or an entrance
+	Address string // the advertised one, or a seed
 }
 
 // dialed is the result of an attempt to connect.
@@ -69,25 +69,25 @@ func (o *Options) dial(ctx context.Context, b Broker) dialed {
 	return dialed{Opened{conn, parser, b.Address}, err}
 }
 
-// isSearchDue reports whether an attempt after so many failures in a row also tries the entrances.
+// isSearchDue reports whether an attempt after so many failures in a row also tries the seeds.
 func isSearchDue(failures int) bool {
 	return failures < quickSearchesMax || failures%slowSearchPeriod == 0
 }
 
-// reach connects to a broker at its advertised address, or else at an entrance that leads to it. An error is that of
+// reach connects to a broker at its advertised address, or else at a seed that leads to it. An error is that of
 // the advertised address.
 func (o *Options) reach(ctx context.Context, b Broker) dialed {
-	entrances := o.entrances()
-	if b.Cluster == "" || entrances == nil || slices.Contains(entrances, b.Address) {
+	seeds := o.seeds()
+	if b.Cluster == "" || seeds == nil || slices.Contains(seeds, b.Address) {
 		return o.dial(ctx, b)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	headStart, endHeadStart := context.WithTimeout(ctx, min(entranceDelay, o.LeaderWait()))
+	headStart, endHeadStart := context.WithTimeout(ctx, min(seedDelay, o.LeaderWait()))
 	defer endHeadStart()
-	others := make([]dialed, len(entrances))
+	others := make([]dialed, len(seeds))
 	var attempts sync.WaitGroup
-	for i, address := range entrances {
+	for i, address := range seeds {
 		attempts.Go(func() {
 			<-headStart.Done()
 			others[i] = o.enter(ctx, Broker{Cluster: b.Cluster, ID: b.ID, Address: address})
@@ -100,7 +100,7 @@ func (o *Options) reach(ctx context.Context, b Broker) dialed {
 	if best.err == nil {
 		o.Known.reached.Store(true)
 	}
-	if best.err == nil || b.ID == AnyBroker { // after a failure, a Dialer tries the entrances in their turn
+	if best.err == nil || b.ID == AnyBroker { // after a failure, a Dialer tries the seeds in their turn
 		cancel()
 	}
 	endHeadStart()
@@ -122,7 +122,7 @@ func keepFirst(best dialed, others []dialed) dialed {
 	return best
 }
 
-// enter connects through an entrance. It tries once for a certain broker, and for any broker until ctx ends.
+// enter connects through a seed. It tries once for a certain broker, and for any broker until ctx ends.
 func (o *Options) enter(ctx context.Context, b Broker) dialed {
 	for ctx.Err() == nil {
 		o.Known.missed.Store(true)
@@ -130,7 +130,7 @@ func (o *Options) enter(ctx context.Context, b Broker) dialed {
 		if d.err == nil || b.ID != AnyBroker || errors.Is(d.err, fault.ErrNotAllowed) {
 			return d
 		}
-		_ = backoff.Sleep(ctx, entranceRetry)
+		_ = backoff.Sleep(ctx, seedRetry)
 	}
 	return dialed{err: ctx.Err()}
 }

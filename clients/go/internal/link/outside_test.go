@@ -20,14 +20,14 @@ type plainErrors struct{ fault.Maker }
 
 func (plainErrors) Link(_ bool, err error) error { return err }
 
-// outsideLeader returns a leader whose advertised address fails. enter answers at the only entrance.
+// outsideLeader returns a leader whose advertised address fails. enter answers at the only seed.
 func outsideLeader(t *testing.T, enter func() (net.Conn, error)) (*Options, *Leader) {
 	o := &Options{
-		Servers: []string{"entrance"}, PingInterval: time.Hour, Backoff: backoff.Backoff{Min: time.Second, Max: time.Second},
+		Servers: []string{"seed"}, PingInterval: time.Hour, Backoff: backoff.Backoff{Min: time.Second, Max: time.Second},
 		Errors: plainErrors{}, Log: slog.New(slog.DiscardHandler), Connected: func(string, string, int) {},
 	}
 	o.Connect = func(_ context.Context, b Broker) (net.Conn, *line.FrameParser, error) {
-		if b.Address != "entrance" {
+		if b.Address != "seed" {
 			return nil, nil, syscall.ECONNREFUSED
 		}
 		conn, err := enter()
@@ -39,7 +39,7 @@ func outsideLeader(t *testing.T, enter func() (net.Conn, error)) (*Options, *Lea
 	return o, leaders.Find(Broker{Cluster: "c", ID: 1, Address: "advertised"})
 }
 
-func TestSearchForABrokerWithoutAnEntranceSlowsDown(t *testing.T) {
+func TestSearchForABrokerWithoutASeedSlowsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var searches atomic.Int32
 		_, leader := outsideLeader(t, func() (net.Conn, error) {
@@ -56,13 +56,13 @@ func TestSearchForABrokerWithoutAnEntranceSlowsDown(t *testing.T) {
 	})
 }
 
-func TestEndOfALinkThroughAnEntranceIsReported(t *testing.T) {
+func TestEndOfALinkThroughASeedIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
 		o, leader := outsideLeader(t, func() (net.Conn, error) { return ours, nil })
 		o.Once = true
 		o.Disconnected = func(_, address string, _ error) {
-			if address != "entrance" {
+			if address != "seed" {
 				t.Errorf("the hook got the address %q", address)
 			}
 			<-time.After(time.Minute) // the link is still ending when Get is called
