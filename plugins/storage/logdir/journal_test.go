@@ -193,7 +193,8 @@ func TestSegmentThatCannotBeWrittenBlocksOnlyItsLog(t *testing.T) {
 		if _, _, err := b.dir.Open(t.Context(), part, logdir.OpenOptions{}); !errors.Is(err, cause) {
 			t.Fatalf("open before the replay: %v", err)
 		}
-		if _, _, err := b.dir.Open(t.Context(), storage.Partition{Topic: "other", TopicID: part.TopicID}, logdir.OpenOptions{Create: true}); err != nil {
+		other := storage.Partition{Topic: "other", TopicID: strings.Repeat("1e", 16)}
+		if _, _, err := b.dir.Open(t.Context(), other, logdir.OpenOptions{Create: true}); err != nil {
 			t.Error(err)
 		}
 		if len(b.fs.Calls(faultfs.On(faultfs.Remove, ".reserve"))) == 0 && cause == syscall.ENOSPC {
