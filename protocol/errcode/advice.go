@@ -152,4 +152,12 @@ var advice = map[Code]Advice{
 		"Give each record a key, as in trunkline pub TOPIC --key KEY. Or turn compaction off with trunkline topic alter TOPIC --set cleanup=delete."},
 	UserExists: {"USER ADD names a user that the server has already.",
 		"Choose another name, or change the user with trunkline user passwd or trunkline user alter."},
+	TransactionAborted: {"A step of the transaction failed, it exceeded its timeout, or an operator aborted it.",
+		"Correct the cause that the error names, and run the whole transaction again."},
+	TransactionBusy: {"An earlier transaction is decided, but a partition or group has not stored its outcome yet.",
+		"Try again. If the error stays, trunkline transaction ls shows the transaction, and trunkline doctor shows what is offline."},
+	TransactionState: {"There is no open transaction, one is open already, or it was decided the other way.",
+		"Begin a transaction before its steps, and end it once. trunkline transaction info shows its state."},
+	UnknownTransaction: {"The transactional id was never used, has expired, or does not have this producer id.",
+		"Check the spelling with trunkline transaction ls --all. A producer must start again."},
 }

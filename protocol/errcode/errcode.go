@@ -65,6 +65,10 @@ const (
 	UnknownRoute           Code = "UNKNOWN_ROUTE"
 	BadMethod              Code = "BAD_METHOD"
 	KeyRequired            Code = "KEY_REQUIRED"
+	TransactionAborted     Code = "TRANSACTION_ABORTED"
+	TransactionBusy        Code = "TRANSACTION_BUSY"
+	TransactionState       Code = "TRANSACTION_STATE"
+	UnknownTransaction     Code = "UNKNOWN_TRANSACTION"
 )
 
 // Outcome says whether a failed publish has written its record.
@@ -141,6 +145,10 @@ var Table = []Info{
 	{Code: UnknownRoute, Text: "the HTTP API has no such path", HTTP: 404, JetStream: 10003},
 	{Code: BadMethod, Text: "the path of the HTTP API has no such method", HTTP: 405, JetStream: 10003},
 	{Code: KeyRequired, Text: "a record for a compacted topic has no key", HTTP: 400, JetStream: 10003},
+	{Code: TransactionAborted, Text: "the transaction was aborted, and has no effect", HTTP: 409, JetStream: 10077},
+	{Code: TransactionBusy, Text: "an earlier transaction has not ended everywhere yet", Retriable: true, HTTP: 409, JetStream: 10008},
+	{Code: TransactionState, Text: "the request does not fit the state of the transaction", HTTP: 409, JetStream: 10003},
+	{Code: UnknownTransaction, Text: "there is no such transactional id", HTTP: 404, JetStream: 10003},
 }
 
 // Lookup returns the row of c, and false for a code this version does not know.
