@@ -30,6 +30,7 @@ type Stream struct {
 		DiscardNewPer bool          `json:"discard_new_per_subject"`
 		Rollups       bool          `json:"allow_rollup_hdrs"`
 		TTLs          bool          `json:"allow_msg_ttl"`
+		Atomic        bool          `json:"allow_atomic"`
 		Sealed        bool          `json:"sealed"`
 	} `json:"config"`
 }

@@ -50,7 +50,7 @@ var asking = []struct {
 	{"Nats-Expected-*", codeBadRequest, "this expectation of what was published before is not offered yet"},
 	{TTLHeader, codeTTLDisabled, "a time to live for each record needs a stream that allows it"},
 	{RollupHeader, codeBadRequest, "rollup needs a stream that allows it"},
-	{"Nats-Batch-*", codeBatchDisabled, "atomic batches are not offered yet"},
+	{batchHeaders, codeBatchDisabled, "an atomic batch needs a NATS library, and a subject of a stream with allow_atomic"},
 	{"Nats-Schedule*", codeScheduleDisabled, "schedules are not offered yet"},
 	{"Nats-Incr", codeCounterDisabled, "counters are not offered yet"},
 }
@@ -100,6 +100,9 @@ func ReadStreamConditions(r *record.Record, c *Conditions, stream *Allowed) (Ref
 			if err := stream.check(h); err != nil {
 				return Refuse(err), true
 			}
+			continue
+		}
+		if stream != nil && stream.Batches && means(batchHeaders, h.Key) {
 			continue
 		}
 		if field := c.field(h.Key); field != nil && (stream != nil || field != &c.LastOfSubject && field != &c.Subject) {

@@ -18,13 +18,17 @@ import (
 // JSON number still holds exactly.
 const seqOffsetBits = 42
 
+// APILevel makes libraries offer times to live for messages and keys, and atomic batches.
+const APILevel = 2
+
 // Ack is the position and durability of a record.
 type Ack struct {
 	Topic      string
 	Partition  partition.ID
 	Offset     record.Offset
 	Durability string
-	Duplicate  bool // an earlier record has the same id, and this is its position
+	Duplicate  bool   // an earlier record has the same id, and this is its position
+	Batch      *Batch // that ends with the record; may be nil
 }
 
 // AppendStream appends the stream's name of a topic: a stream's name has no dots.
@@ -66,6 +70,13 @@ func AppendAck(dst []byte, a Ack) []byte {
 	dst = append(dst, '"')
 	if a.Duplicate {
 		dst = append(dst, `,"duplicate":true`...)
+	}
+	if a.Batch != nil {
+		id, _ := json.Marshal(a.Batch.ID) // cannot fail for a string
+		dst = append(dst, `,"batch":`...)
+		dst = append(dst, id...)
+		dst = append(dst, `,"count":`...)
+		dst = strconv.AppendInt(dst, int64(a.Batch.Count), 10)
 	}
 	return append(dst, '}')
 }

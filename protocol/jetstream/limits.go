@@ -55,6 +55,7 @@ func parseTTL(text []byte) (_ time.Duration, ok bool) {
 type Allowed struct {
 	Rollups bool `json:"rollups,omitempty"`
 	TTLs    bool `json:"ttls,omitempty"`
+	Batches bool `json:"-"` // the headers of atomic batches, which have no effect once they are stored
 }
 
 // check returns an error if the stream does not allow a header, or if its value is invalid.

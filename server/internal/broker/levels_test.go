@@ -60,3 +60,12 @@ func TestNamesAndSettingsOfKafkaWaitForTheLevelOfTheCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestAtomicBatchesNeedLevel7(t *testing.T) {
+	for _, level := range []int{Level7 - 1, Level7} {
+		levels := Levels{peers: &Peers{cluster: clusterOfLevel{level: level}}}
+		if err := admit("S", new(setting.Topic), []byte(`{"config":{"allow_atomic":true}}`), levels.Check); (err == nil) != (level == Level7) {
+			t.Errorf("level %d: %v", level, err)
+		}
+	}
+}

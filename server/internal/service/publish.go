@@ -73,6 +73,8 @@ func (t Target) Publish(stop <-chan struct{}, m *Message, done handle.Completion
 
 // Place checks a message and returns its target. It creates a missing topic, unless it refuses the message. If the
 // subject is recorded, its subscribers receive the message, and the record gets the subject as a header.
+//
+// A message for which IsAtomic is true belongs to Stage instead.
 func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to Target, _ *jetstream.Refusal) {
 	rec := &m.Record
 	if len(rec.Headers) > 0 {
@@ -139,7 +141,7 @@ func (r Route) readConditions(name []byte, rec *record.Record) (*commitlog.Condi
 	var stream *jetstream.Allowed
 	if t := r.topic; t != nil && t.IsRecording() {
 		c := &t.Set.Stream.Config // the leader of a sealed stream has the better reason for a refusal
-		stream = &jetstream.Allowed{Rollups: c.Rollups || c.Sealed, TTLs: c.TTLs}
+		stream = &jetstream.Allowed{Rollups: c.Rollups || c.Sealed, TTLs: c.TTLs, Batches: r.allowsBatches()}
 	}
 	if refusal, refused := jetstream.ReadStreamConditions(rec, &p.headers, stream); refused {
 		onHeap := refusal // copied here so that only refusals allocate

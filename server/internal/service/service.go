@@ -23,6 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 	"github.com/trunkline-mq/trunkline/server/internal/service/history"
+	"github.com/trunkline-mq/trunkline/server/internal/service/staging"
 	"github.com/trunkline-mq/trunkline/server/internal/service/waitlist"
 )
 
@@ -64,6 +65,7 @@ type Service struct {
 	waitlist     waitlist.List // wakes subscriptions that wait for new records
 	watchers     watchers
 	creations    *creations
+	batches      *staging.Area // atomic batches before their commit
 	history      history.Store
 	rates        atomic.Pointer[map[string]history.Value] // of its last step
 }
@@ -79,6 +81,7 @@ func New(o Options) *Service {
 	s.tuned.Store(&Tuning{})
 	if o.Broker != nil { // tests of live subjects have none
 		s.registerCalls()
+		s.batches = staging.New(o.Broker.Budget(), o.Logger)
 	}
 	return s
 }

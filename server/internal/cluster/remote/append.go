@@ -192,6 +192,11 @@ func (w *writing) writeEach(g *commitlog.Forwarded) {
 	var r record.Record
 	it, i := record.NewIterator(record.Batch(g.Batches)), 0
 	for ; i < n; i++ {
+		if length := int(g.Conditions[i].Atomic); length > 0 {
+			w.writeAtomic(&it, i, g.Conditions[i:i+length])
+			i += length - 1
+			continue
+		}
 		if _, ok := it.Next(&r); !ok {
 			break
 		}
@@ -202,6 +207,16 @@ func (w *writing) writeEach(g *commitlog.Forwarded) {
 	}
 	for ; i < n; i++ { // unreachable: parseGroup has counted the records
 		element{w, i}.Resolved(commitlog.Outcome{N: 1, Err: errcode.New(errcode.BadBatch, "the group has fewer records than conditions", "send it again")})
+	}
+}
+
+// writeAtomic publishes the next records as an atomic batch. first is the index of its first record.
+func (w *writing) writeAtomic(records *record.Iterator, first int, conditions []commitlog.Conditions) {
+	completionOf := func(i int) commitlog.Completion { return element{w, first + i} }
+	if err := w.part.PublishAtomic(w.client.peer.Gone(), records, conditions, completionOf); err != nil {
+		for i := range conditions {
+			completionOf(i).Resolved(commitlog.Outcome{N: 1, Err: err})
+		}
 	}
 }
 

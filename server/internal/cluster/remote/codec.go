@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
@@ -193,10 +194,11 @@ func parseFault(b []byte) (*errcode.Error, error) {
 //	+-------+---------+-------------------------------------+---------
 const (
 	flagConditions byte = 1
-	flagEarly      byte = 2  // the offsets are wanted before readers can see the records
-	flagEpoch      byte = 4  // the leader epoch follows the number of records, in four bytes
-	flagLeaderOnly byte = 8  // acks=1
-	flagChains     byte = 16 // in place of conditions: the number of batches, and the chain of each, in four bytes each
+	flagEarly      byte = 2   // the offsets are wanted before readers can see the records
+	flagEpoch      byte = 4   // the leader epoch follows the number of records, in four bytes
+	flagLeaderOnly byte = 8   // acks=1
+	flagChains     byte = 16  // in place of conditions: the number of batches, and the chain of each, in four bytes each
+	flagAtomic     byte = 128 // the conditions are followed by Conditions.Atomic of each record, in two bytes; from level 7
 	conditionBytes      = 16 + 8 + 16
 )
 
@@ -204,6 +206,9 @@ func appendGroup(dst []byte, g *commitlog.Forwarded) []byte {
 	flags := byte(0)
 	if len(g.Conditions) > 0 {
 		flags |= flagConditions
+	}
+	if slices.ContainsFunc(g.Conditions, func(c commitlog.Conditions) bool { return c.Atomic > 0 }) {
+		flags |= flagAtomic
 	}
 	if len(g.Chains) > 0 {
 		flags |= flagChains
@@ -232,6 +237,11 @@ func appendGroup(dst []byte, g *commitlog.Forwarded) []byte {
 		dst = append(dst, c.ID[:]...)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(c.Next))
 		dst = append(dst, c.LastID[:]...)
+	}
+	if flags&flagAtomic != 0 {
+		for i := range g.Conditions {
+			dst = binary.BigEndian.AppendUint16(dst, g.Conditions[i].Atomic)
+		}
 	}
 	return dst
 }
@@ -264,8 +274,32 @@ func parseGroup(b []byte) (g commitlog.Forwarded, early bool, _ error) {
 			b = b[conditionBytes:]
 		}
 	}
+	if flags&flagAtomic != 0 {
+		var err error
+		b, err = cutAtomic(b, g.Conditions)
+		if err != nil {
+			return g, false, err
+		}
+	}
 	g.Batches = b
 	return g, flags&flagEarly != 0, checkGroup(&g)
+}
+
+// cutAtomic sets the lengths of the atomic batches. These neither overlap nor exceed the group.
+func cutAtomic(b []byte, all []commitlog.Conditions) (rest []byte, _ error) {
+	if len(b) < 2*len(all) {
+		return nil, fmt.Errorf("%w: the atomic batches are cut off", errCodec)
+	}
+	end := 0
+	for i := range all {
+		n := binary.BigEndian.Uint16(b[2*i:])
+		if n > 0 && i < end || i+int(n) > len(all) {
+			return nil, fmt.Errorf("%w: an atomic batch of %d records begins at record %d of %d", errCodec, n, i, len(all))
+		}
+		all[i].Atomic = n
+		end = max(end, i+int(n))
+	}
+	return b[2*len(all):], nil
 }
 
 func cutChains(b []byte) (chains []int32, rest []byte, _ error) {

@@ -105,3 +105,11 @@ func TestGroupWithOtherBatchesIsNoMalformedMessage(t *testing.T) {
 		t.Errorf("half a batch: %v", err)
 	}
 }
+
+func TestCutAtomicRejectsImpossibleLengths(t *testing.T) {
+	for name, lengths := range map[string][]byte{"cut off": {0, 2, 0}, "beyond the group": {0, 0, 0, 2}, "overlapping": {0, 2, 0, 1}} {
+		if _, err := cutAtomic(lengths, make([]commitlog.Conditions, 2)); !errors.Is(err, errCodec) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -280,10 +280,9 @@ func (c call) accountInfo(ctx context.Context) (any, *streams.Fault) {
 	}{Storage: u.Bytes, Streams: u.Streams, Consumers: u.Consumers, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: c.api.calls()}, fault
 }
 
-// apiLevel makes libraries offer times to live for messages and keys.
-const apiLevel = 1
-
-func (s *API) calls() apiCalls { return apiCalls{apiLevel, s.requests.Load(), s.errors.Load()} }
+func (s *API) calls() apiCalls {
+	return apiCalls{jetstream.APILevel, s.requests.Load(), s.errors.Load()}
+}
 
 // listRequest selects a page of streams or consumers.
 type listRequest struct {

@@ -120,6 +120,9 @@ func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *addre
 	} else {
 		c.flush()
 	}
+	if route.IsAtomic(m) {
+		return c.stageRecord(cmd, route, addr)
+	}
 	to, refusal := route.Place(c.ctx, addr, m)
 	if refusal != nil && errors.Is(refusal.Err, service.ErrForming) && c.mayHold(cmd) {
 		c.awaitFormed()
@@ -165,7 +168,7 @@ const runRecordsMax = 4 << 10
 // answer. A record with a reply subject or with conditions is a run of its own.
 func (c *conn) queueRecord(cmd *line.Command, to service.Target) {
 	p := &c.pub
-	at := outbox.Request{Partition: to.Partition, Report: c.reportFor(cmd), Verb: cmd.Verb, Due: c.due(c.srv.opt.Publish), Own: !c.opt.Echo, Reply: command.ReplyTo(cmd)}
+	at := c.requestFor(cmd, to.Partition)
 	alone := len(at.Reply) > 0 || to.IsConditional()
 	if !alone && p.run != nil && p.runPart == to.Partition && p.runReport == at.Report && p.runVerb == at.Verb && p.runRecords < runRecordsMax &&
 		to.Extend(&p.message, p.run) {
@@ -180,6 +183,31 @@ func (c *conn) queueRecord(cmd *line.Command, to service.Target) {
 	if !to.Publish(c.stop, &p.message, p.run) || alone {
 		p.run = nil
 	}
+}
+
+// requestFor describes the answer to a publish.
+func (c *conn) requestFor(cmd *line.Command, to *handle.Partition) outbox.Request {
+	return outbox.Request{Partition: to, Report: c.reportFor(cmd), Verb: cmd.Verb, Due: c.due(c.srv.opt.Publish), Own: !c.opt.Echo, Reply: command.ReplyTo(cmd)}
+}
+
+// stageRecord adds the newest message to its atomic batch. Only the commit gets an acknowledgement with a position.
+func (c *conn) stageRecord(cmd *line.Command, route service.Route, addr *address.Address) *jetstream.Refusal {
+	c.pub.run = nil
+	batch, refusal := route.Stage(c.ctx, addr, &c.pub.message)
+	if refusal != nil {
+		return refusal
+	}
+	if batch != nil {
+		at := c.requestFor(cmd, batch.Partition)
+		at.Batch = batch.Summary()
+		batch.Publish(c.stop, c.box.Reserve(at))
+		return nil
+	}
+	c.ok()
+	if reply := command.ReplyTo(cmd); len(reply) > 0 {
+		c.replyNow(reply, nil)
+	}
+	return nil
 }
 
 // due returns the time at which waiting for an outcome ends, in milliseconds since the epoch, or 0 without a timeout.

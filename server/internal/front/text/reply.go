@@ -40,7 +40,7 @@ func appendAck(dst []byte, a *outbox.Ack) []byte {
 	switch {
 	case o.Err == nil:
 		return jetstream.AppendAck(dst, jetstream.Ack{
-			Topic: a.Topic, Partition: a.Partition, Offset: o.Base, Durability: o.Durability, Duplicate: o.Duplicate,
+			Topic: a.Topic, Partition: a.Partition, Offset: o.Base, Durability: o.Durability, Duplicate: o.Duplicate, Batch: a.Batch,
 		})
 	case o.Err.Code.Outcome() == errcode.Unknown:
 		return dst
@@ -50,8 +50,13 @@ func appendAck(dst []byte, a *outbox.Ack) []byte {
 
 // refuseReply sends an error to the reply subject of a publish that was refused before it was queued.
 func (c *conn) refuseReply(reply []byte, r jetstream.Refusal) {
+	c.replyNow(reply, jetstream.AppendError(nil, r))
+}
+
+// replyNow sends an answer to a reply subject. It does not wait for earlier acknowledgements.
+func (c *conn) replyNow(reply, answer []byte) {
 	s := &c.live.replies
-	s.message = live.Message{Subject: reply, Payload: jetstream.AppendError(nil, r), From: s, Batch: s.batch()}
+	s.message = live.Message{Subject: reply, Payload: answer, From: s, Batch: s.batch()}
 	c.srv.opt.Service.Reply(&s.cache, &s.message)
 	s.flush()
 }

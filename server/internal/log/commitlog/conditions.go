@@ -18,6 +18,8 @@ type Conditions struct {
 	ID     msgid.ID      // if a recent record has the same id, the outcome is that record's position; zero: no id
 	Next   record.Offset // the offset that the record must get; -1: any
 	LastID msgid.ID      // the id of the record before it; zero: any
+	// Atomic is the number of records in the atomic batch that begins with this record; 0: none begins here.
+	Atomic uint16
 
 	// The leader sets these.
 	bySubject bool // the record has a header with an expectation about a subject
@@ -26,7 +28,15 @@ type Conditions struct {
 
 // PublishIf is like Publish for a record with conditions. The record is always a run of its own.
 func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditions, completion Completion) *errcode.Error {
-	// The publisher waits for the ids, so that the writer stays free for records without one.
+	if err := p.prepareChecks(stop, r, &c); err != nil {
+		return err
+	}
+	return p.queue.addRecord(stop, r, &c, completion)
+}
+
+// prepareChecks completes c, and loads the state that its checks need. The publisher waits for that, so that the writer
+// stays free for records without conditions.
+func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Conditions) *errcode.Error {
 	needsIDs := c.ID != (msgid.ID{}) && p.cfg.settings().DuplicateWindow > 0
 	if to := p.route.Load(); needsIDs && to.role == roleLeading && !p.dedup.tracker.IsReady() {
 		if err := p.dedup.tracker.Await(scanner{to.log}, stop); err != nil {
@@ -39,7 +49,7 @@ func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditio
 			return appendError(p.Address(), p.route.Load(), err)
 		}
 	}
-	return p.queue.addRecord(stop, r, &c, completion)
+	return nil
 }
 
 // conditional is a record with conditions in a write group.
@@ -76,14 +86,20 @@ func (dd *Deduplicator) checkConditions(g *writeGroup, l Log, base record.Offset
 	if n := dd.watermark.truncations.Load(); n != k.prior.truncations {
 		k.prior = lastRecord{next: -1, truncations: n}
 	}
-	for i := range g.conditions {
-		c := &g.conditions[i]
-		off := base + record.Offset(int(c.record)-removed)
+	for rest := g.conditions; len(rest) > 0; {
+		unit := rest[:max(rest[0].Atomic, 1)] // all of these records are written, or none
+		rest = rest[len(unit):]
+		off := base + record.Offset(int(unit[0].record)-removed)
 		if off > base && k.prior.next != off {
 			k.prior.next, k.prior.id = off, msgid.ID{} // a record without conditions has no id
 		}
-		k.stream.seek(c, off)
-		if o, waits := k.check(c, off); o != nil {
+		o, waits := k.checkUnit(unit, off)
+		for i := range unit {
+			c := &unit[i]
+			if o == nil {
+				k.remember(c, off+record.Offset(i))
+				continue
+			}
 			c.removed = true
 			removed++
 			w := &g.waiters[c.waiter]
@@ -96,14 +112,7 @@ func (dd *Deduplicator) checkConditions(g *writeGroup, l Log, base record.Offset
 				dd.inFlight.awaitOriginal(g, l, duplicate{w.completion, *o})
 			}
 			w.completion = nil
-			continue
 		}
-		c.added = k.ids != nil && c.ID != (msgid.ID{})
-		if c.added {
-			k.ids.Add(c.ID, off, k.now)
-		}
-		k.prior.next, k.prior.id = off+1, c.ID
-		k.stream.accept(off)
 	}
 	dd.last = k.prior
 	var arrival time.Time
@@ -126,6 +135,29 @@ type checker struct {
 	prior    lastRecord
 	stream   admission
 	isLeader func() bool // see isCertainLeader; the write group shares one answer
+}
+
+// checkUnit is check for one record or an atomic batch. It adds the records that pass to the stream's trial.
+func (k *checker) checkUnit(unit []conditional, off record.Offset) (o *Outcome, waits bool) {
+	first := &unit[0]
+	k.stream.seek(first, off)
+	if first.Atomic > 0 {
+		return k.checkAtomic(unit, off)
+	}
+	o, waits = k.check(first, off)
+	if o == nil {
+		k.stream.accept(off)
+	}
+	return o, waits
+}
+
+// remember notes the id of a record that is written at off.
+func (k *checker) remember(c *conditional, off record.Offset) {
+	c.added = k.ids != nil && c.ID != (msgid.ID{})
+	if c.added {
+		k.ids.Add(c.ID, off, k.now)
+	}
+	k.prior.next, k.prior.id = off+1, c.ID
 }
 
 // refuse returns the outcome of a record whose expectation does not hold in this log. It may hold in that of a later

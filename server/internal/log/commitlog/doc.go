@@ -29,6 +29,9 @@
 // a dedup.Tracker with the recent ids and batches, which sees every append and saves a snapshot at each roll. After a
 // start or a truncation, it rebuilds them from the newest snapshot that matches the log, and the batches after it.
 //
+// The records of an atomic batch (atomic.go) join one write group together, and pass or fail their checks together. The
+// single records of a write group are one batch with one checksum, so neither a crash nor a failover divides them.
+//
 // # Large batches are not copied
 //
 // Batches of 512 KiB or more are written from the memory of their requests (parts.go). They are copied if the

@@ -18,7 +18,7 @@ type Outcomes chan Outcome
 func (c Outcomes) Resolved(o Outcome) { c <- o }
 
 // OffsetObserver is a Completion that needs the offsets of its records before readers can see them. OffsetsAssigned is
-// called at most once, before Resolved, and must not block. It is not called if no record was written.
+// called at most once for a record, before Resolved, and must not block. It is not called if no record was written.
 type OffsetObserver interface {
 	OffsetsAssigned(base record.Offset, n int32)
 }

@@ -96,6 +96,20 @@ func (a *admission) checkLimits(c *conditional) *errcode.Error {
 	return a.inventory.trial.Check(&a.inventory.scanner.record)
 }
 
+// save sets the state to which undo returns.
+func (a *admission) save() {
+	if a.inventory != nil {
+		a.inventory.trial.Save()
+	}
+}
+
+// undo takes back the records that were accepted since save.
+func (a *admission) undo() {
+	if a.inventory != nil {
+		a.inventory.trial.Undo()
+	}
+}
+
 // accept notes that the record is written.
 func (a *admission) accept(off record.Offset) {
 	if a.inventory != nil {

@@ -63,8 +63,8 @@ func (q *writeQueue) extend(r *record.Record, completion Completion) bool {
 	return true
 }
 
-// addRecord checks r against the settings, waits for room, and begins a run with a copy of r. c may be nil.
-func (q *writeQueue) addRecord(stop <-chan struct{}, r *record.Record, c *Conditions, completion Completion) *errcode.Error {
+// checkRecord checks r against the settings. c may be nil.
+func (q *writeQueue) checkRecord(r *record.Record, c *Conditions) *errcode.Error {
 	if q.cfg.settings().tooLarge(r) && (c == nil || !c.marker) {
 		return errcode.New(errcode.TooLarge,
 			fmt.Sprintf("record exceeds the topic's message.bytes of %d", q.cfg.settings().MessageBytes),
@@ -72,6 +72,14 @@ func (q *writeQueue) addRecord(stop <-chan struct{}, r *record.Record, c *Condit
 	}
 	if q.cfg.settings().lacksKey(r) {
 		return setting.KeyRequired(q.cfg.name.Topic)
+	}
+	return nil
+}
+
+// addRecord checks r against the settings, waits for room, and begins a run with a copy of r. c may be nil.
+func (q *writeQueue) addRecord(stop <-chan struct{}, r *record.Record, c *Conditions, completion Completion) *errcode.Error {
+	if err := q.checkRecord(r, c); err != nil {
+		return err
 	}
 	if c == nil && q.cfg.settings().mayRefuse() {
 		c = &Conditions{Next: -1}
@@ -83,15 +91,20 @@ func (q *writeQueue) addRecord(stop <-chan struct{}, r *record.Record, c *Condit
 		if g == nil {
 			return false
 		}
-		if c != nil {
-			g.conditions = append(g.conditions, conditional{Conditions: *c, record: g.batch.Count(), waiter: int32(len(g.waiters))})
-		}
-		q.addWaiterLocked(g, waiter{completion: completion, n: 1, fence: fence})
-		g.batch.Append(r)
-		g.times.Add(r.Timestamp)
-		q.count(g, g.size())
+		q.beginRunLocked(g, r, c, waiter{completion: completion, n: 1, fence: fence})
 		return true
 	})
+}
+
+// beginRunLocked adds a copy of r to g. c may be nil.
+func (q *writeQueue) beginRunLocked(g *writeGroup, r *record.Record, c *Conditions, w waiter) {
+	if c != nil {
+		g.conditions = append(g.conditions, conditional{Conditions: *c, record: g.batch.Count(), waiter: int32(len(g.waiters))})
+	}
+	q.addWaiterLocked(g, w)
+	g.batch.Append(r)
+	g.times.Add(r.Timestamp)
+	q.count(g, g.size())
 }
 
 // addBatches waits for room and adds batches. kept reports that the queue keeps their memory.

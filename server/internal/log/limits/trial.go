@@ -1,6 +1,8 @@
 package limits
 
 import (
+	"slices"
+
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -9,10 +11,24 @@ import (
 // Trial checks the records of a write group before they are written. It sees the inventory and the earlier records of
 // the write group, and leaves the inventory as it is, because the write can fail.
 type Trial struct {
-	inventory    *Inventory
+	inventory *Inventory
+	trialState
+	saved   trialState    // by Save; without subjects if it was not called
+	changes []trialChange // to saved.subjects since then
+	rolled  bool          // subjects is another map than saved.subjects
+}
+
+// trialState is the stream after the records so far.
+type trialState struct {
 	count, bytes int64
 	cleared      bool // a record has rolled up all messages of the inventory
 	subjects     map[subjectID]trialSubject
+}
+
+// trialChange has the state of a subject before a record.
+type trialChange struct {
+	id     subjectID
+	before trialSubject
 }
 
 // trialSubject is a subject after the records so far.
@@ -34,7 +50,27 @@ func (t *Trial) Begin(inv *Inventory) {
 	t.count = inv.count
 	t.bytes = inv.note.Bytes
 	t.cleared = false
+	t.saved = trialState{}
 }
+
+// Save sets the state to which Undo returns.
+func (t *Trial) Save() {
+	t.saved = t.trialState
+	t.changes = t.changes[:0]
+	t.rolled = false
+}
+
+// Undo takes back the records that were added since Save.
+func (t *Trial) Undo() {
+	t.trialState = t.saved
+	for _, c := range slices.Backward(t.changes) {
+		t.subjects[c.id] = c.before
+	}
+	t.saved = trialState{}
+}
+
+// changesSaved reports whether a change of subjects affects the saved state.
+func (t *Trial) changesSaved() bool { return t.saved.subjects != nil && !t.rolled }
 
 func (t *Trial) subject(id subjectID) trialSubject {
 	if s, ok := t.subjects[id]; ok {
@@ -88,6 +124,10 @@ func (t *Trial) Check(r *record.Record) *errcode.Error {
 func (t *Trial) Add(off record.Offset, r *record.Record) {
 	e, m := t.inventory.describe(off, r)
 	if m.Rollup == jetstream.RollupAll {
+		if t.changesSaved() {
+			t.subjects = make(map[subjectID]trialSubject)
+			t.rolled = true
+		}
 		clear(t.subjects)
 		t.count = 0
 		t.bytes = 0
@@ -99,6 +139,9 @@ func (t *Trial) Add(off record.Offset, r *record.Record) {
 		return
 	}
 	s := t.subject(e.subject)
+	if t.changesSaved() {
+		t.changes = append(t.changes, trialChange{e.subject, s})
+	}
 	if freed := t.replaced(&s); freed > 0 {
 		t.count = t.count - 1
 		t.bytes = t.bytes - freed

@@ -49,6 +49,7 @@ type streamFlags struct {
 	Sealed        bool `json:"sealed"`
 	AllowRollup   bool `json:"allow_rollup_hdrs"`
 	AllowTTL      bool `json:"allow_msg_ttl,omitempty"`
+	AllowAtomic   bool `json:"allow_atomic,omitempty"`
 	DiscardNewPer bool `json:"discard_new_per_subject,omitempty"`
 }
 

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -35,12 +36,13 @@ type Request struct {
 	Partition *handle.Partition // gets the records of a publish; nil: not a publish
 	Report    Report            // what the client learns of the outcome
 	Verb      line.Verb
-	Once      bool        // one answer for the whole run, as for PRODUCE
-	Own       bool        // Options.Own gets the offsets
-	Reply     []byte      // reply subject for a JetStream acknowledgement; empty: none
-	Link      handle.Link // place in a chain of PRODUCEs
-	Due       int64       // milliseconds since the epoch at which waiting for the outcome ends; 0: never
-	Memory    int         // bytes that the waiting request uses in addition to this
+	Once      bool             // one answer for the whole run, as for PRODUCE
+	Own       bool             // Options.Own gets the offsets
+	Reply     []byte           // reply subject for a JetStream acknowledgement; empty: none
+	Batch     *jetstream.Batch // that this publish commits; may be nil
+	Link      handle.Link      // place in a chain of PRODUCEs
+	Due       int64            // milliseconds since the epoch at which waiting for the outcome ends; 0: never
+	Memory    int              // bytes that the waiting request uses in addition to this
 }
 
 const (
@@ -210,6 +212,7 @@ type Ack struct {
 	Topic     string
 	Partition partition.ID
 	Outcome   handle.Outcome
+	Batch     *jetstream.Batch // may be nil
 }
 
 // queueAckLocked queues the acknowledgement of a settled publish for the writer and reuses earlier buffers.
@@ -222,6 +225,7 @@ func (b *Outbox) queueAckLocked(a *Answer) {
 	k := &b.acks[len(b.acks)-1]
 	k.Reply, a.req.Reply = a.req.Reply, k.Reply[:0]
 	k.Topic, k.Partition, k.Outcome = a.req.Partition.Name.Topic, a.req.Partition.Name.ID, a.outcome
+	k.Batch = a.req.Batch
 	b.held += k.bytes()
 }
 
