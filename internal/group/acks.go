@@ -105,7 +105,7 @@ func (r *Records) Terminate(off record.Offset, attempt int, cause string) bool {
 // TerminateWaiting works like Terminate for a record that waits for its next delivery.
 func (r *Records) TerminateWaiting(off record.Offset, cause string) bool {
 	o, _ := r.open.get(off)
-	if o.attempts == 0 || o.state == InFlight {
+	if o.attempts == 0 || o.state == InFlight || o.state == Reserved {
 		return false
 	}
 	r.unready(off)

@@ -126,7 +126,8 @@ func (g *Group) handOut() {
 			delete(g.moving, p)
 			continue
 		}
-		if o.owner == "" && o.target != "" && g.members[o.target] != nil && g.HasPosition(p, g.topics[p.Topic].ID) {
+		isStable := g.HasPosition(p, g.topics[p.Topic].ID) && !g.isPending(p)
+		if o.owner == "" && o.target != "" && g.members[o.target] != nil && isStable {
 			given[o.target] = append(given[o.target], p)
 		}
 	}

@@ -45,7 +45,7 @@ func (e Join) apply(g *Group, _ time.Time) error {
 	g.generation++ // commits of the earlier client are outdated
 	for p := range m.owned {
 		o := g.partitions[p]
-		if o.revoked != 0 { // it was to be released, and the new client does not read it
+		if o.revoked != 0 || g.isPending(p) { // the new client must not read it now
 			g.free(p)
 			continue
 		}
@@ -116,7 +116,8 @@ type Commit struct {
 	Positions  []Position
 }
 
-func (e Commit) apply(g *Group, _ time.Time) error {
+// Check returns the error that Step would return, and changes nothing.
+func (e Commit) Check(g *Group) error {
 	if g.members[e.Member] == nil {
 		return ErrUnknownMember
 	}
@@ -128,6 +129,13 @@ func (e Commit) apply(g *Group, _ time.Time) error {
 		case p.Next < g.positions[p.Partition].next:
 			return &PositionError{p, ErrBackwards}
 		}
+	}
+	return nil
+}
+
+func (e Commit) apply(g *Group, _ time.Time) error {
+	if err := e.Check(g); err != nil {
+		return err
 	}
 	for _, p := range e.Positions {
 		g.move(p)
@@ -168,7 +176,7 @@ func (e Seek) apply(g *Group, _ time.Time) error {
 		return ErrActive
 	}
 	for _, p := range e.Positions {
-		g.positions[p.Partition] = position{next: p.Next, topicID: e.TopicIDs[p.Topic]}
+		g.positions[p.Partition] = position{next: p.Next, topicID: e.TopicIDs[p.Topic], order: g.order}
 		if o := g.partitions[p.Partition]; o != nil && o.owner != "" {
 			// A commit with an earlier generation would undo the change.
 			o.since = g.generation + 1

@@ -54,6 +54,7 @@ type position struct {
 	topicID string // the position is void if the topic has another id now
 	skipped int64  // records that were deleted before the group read them
 	note    Note
+	order   Order
 }
 
 // Note holds the extra fields of an offset commit from Kafka's clients. Any other move of the position clears it.
@@ -144,6 +145,8 @@ type Group struct {
 	added      []Partition            // since the last Tick
 	positions  map[Partition]position // also of topics that no member reads now
 	stale      bool                   // the assignment must be computed again
+	pending    map[pendingKey]int     // number of transactions that may move each position
+	order      Order
 	effects    []Effect
 }
 
@@ -204,12 +207,13 @@ type StoredPosition struct {
 	TopicID string
 	Skipped int64 // records that were deleted before the group read them
 	Note
+	Order Order `json:"-"`
 }
 
 // Stored returns what is stored of the position in a partition.
 func (g *Group) Stored(p Partition) StoredPosition {
 	at := g.positions[p]
-	return StoredPosition{Position{p, at.next}, at.topicID, at.skipped, at.note}
+	return StoredPosition{Position{p, at.next}, at.topicID, at.skipped, at.note, at.order}
 }
 
 // Partitions returns the partitions with a position, in any order.
@@ -219,7 +223,7 @@ func (g *Group) Partitions() iter.Seq[Partition] { return maps.Keys(g.positions)
 func (g *Group) Positions() []StoredPosition {
 	all := make([]StoredPosition, 0, len(g.positions))
 	for p, at := range g.positions {
-		all = append(all, StoredPosition{Position{p, at.next}, at.topicID, at.skipped, at.note})
+		all = append(all, StoredPosition{Position{p, at.next}, at.topicID, at.skipped, at.note, at.order})
 	}
 	SortPositions(all)
 	return all
@@ -236,7 +240,7 @@ func (g *Group) Put(p StoredPosition) {
 		delete(g.positions, p.Partition)
 		return
 	}
-	at := position{next: p.Next, topicID: p.TopicID, note: p.Note}
+	at := position{next: p.Next, topicID: p.TopicID, note: p.Note, order: p.Order}
 	if old := g.positions[p.Partition]; old.topicID == p.TopicID && old.next <= p.Next {
 		at.skipped = old.skipped + p.Skipped
 	}
@@ -249,7 +253,7 @@ func (g *Group) Revert(p StoredPosition) {
 		delete(g.positions, p.Partition)
 		return
 	}
-	g.positions[p.Partition] = position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note}
+	g.positions[p.Partition] = position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note, order: p.Order}
 }
 
 // HasPositions reports whether the group has any position.
@@ -288,7 +292,8 @@ func (g *Group) StaticMembers() []StoredMember {
 func (g *Group) Restore(now time.Time, generation Generation, positions []StoredPosition, members []StoredMember) {
 	g.generation = generation
 	for _, p := range positions {
-		g.positions[p.Partition] = position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note}
+		g.positions[p.Partition] = position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note, order: p.Order}
+		g.order = max(g.order, p.Order)
 		if g.topics[p.Topic].ID == "" {
 			g.topics[p.Topic] = Topic{Name: p.Topic, ID: p.TopicID}
 		}

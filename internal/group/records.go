@@ -38,6 +38,7 @@ const (
 	InFlight                     // is delivered and not acknowledged, or given up and not stored as a dead letter
 	Delayed                      // will be delivered again later
 	Done                         // is acknowledged, given up or skipped
+	Reserved                     // is acknowledged in a transaction that has not ended
 )
 
 // openRecord is a record that was read and is not done.
@@ -81,6 +82,7 @@ type Records struct {
 	due      time.Time // no record is due earlier; zero: none is
 	failures []Failure
 	skipped  int64
+	reserved map[record.Offset]Holder
 	retries
 	redriven
 }
@@ -134,7 +136,7 @@ func (r *Records) TakeUnsaved() Ranges {
 func (r *Records) Count() (inFlight, delayed int) {
 	for _, off := range r.open.offsets() {
 		switch o, _ := r.open.get(off); o.state {
-		case InFlight:
+		case InFlight, Reserved:
 			inFlight++
 		case Delayed:
 			delayed++
@@ -273,6 +275,9 @@ func (r *Records) Return(off record.Offset) {
 
 // offer adds a record to those that can be delivered again.
 func (r *Records) offer(off record.Offset) {
+	if r.reserved[off] != 0 {
+		return
+	}
 	list := &r.ready
 	if r.IsSuspect(off) {
 		list = &r.suspects
@@ -306,6 +311,9 @@ func (r *Records) finish(off record.Offset) {
 // close removes an open record, and makes the next one with its key available.
 func (r *Records) close(off record.Offset) {
 	r.dropCopy(off)
+	if len(r.reserved) > 0 {
+		delete(r.reserved, off)
+	}
 	o, ok := r.open.get(off)
 	if !ok {
 		return

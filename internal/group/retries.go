@@ -69,11 +69,15 @@ func (r *Records) CountInFlight() {
 
 // resume adds an open record with its stored state, and returns whether it can be delivered now.
 func (r *Records) resume(off record.Offset, key uint64) (deliver bool) {
-	if len(r.earlier) == 0 {
+	if len(r.earlier) == 0 && len(r.reserved) == 0 {
 		return r.admit(off, openRecord{}, key)
 	}
 	stored := r.earlier[off]
 	delete(r.earlier, off)
+	if r.reserved[off] != 0 {
+		r.admit(off, openRecord{state: Reserved, attempts: max(stored.Attempts, 1)}, key)
+		return false
+	}
 	if !r.admit(off, openRecord{attempts: stored.Attempts, suspicion: stored.Suspicion}, key) {
 		return false
 	}

@@ -125,6 +125,16 @@ func (g *Group) MayCommit(now time.Time, who Identity, generation int32) Code {
 	return OK
 }
 
+// MayStage works like MayCommit for a transaction. Its producer need not name a member, and a rebalance is no obstacle,
+// because the next owner waits for the end of the transaction (KIP-447).
+func (g *Group) MayStage(who Identity, generation int32) Code {
+	if generation < 0 && (g.state == Empty || who == Identity{}) {
+		return OK
+	}
+	_, code := g.current(who, generation)
+	return code
+}
+
 // Leave removes members, and returns an outcome for each. A static member can be named by its instance alone.
 func (g *Group) Leave(now time.Time, all []Identity) []Code {
 	codes := make([]Code, len(all))

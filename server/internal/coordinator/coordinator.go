@@ -23,6 +23,8 @@ type Options struct {
 	Subjects     *subjectindex.Set
 	WriteTimeout time.Duration // how long an entry of __groups may wait for replicas
 	Logger       *slog.Logger
+
+	DescribeTransaction DescribeTransaction // the roster sets it
 }
 
 // Partition is a coordinator partition: the partition of __groups whose groups a coordinator runs, and its way to the
@@ -63,6 +65,7 @@ const writeTimeoutMin = 10 * time.Second
 // New returns a coordinator, which loads the groups in the background. Requests wait for that.
 func New(o Options, part Partition) *Coordinator {
 	env := &environment{partition: part, broker: o.Broker, subjects: o.Subjects, log: o.Logger, run: rand.Int64N(jetstream.RunMax)}
+	env.describeTransaction = o.DescribeTransaction
 	groups := newRegistry(env)
 	load := &loader{
 		env:     env,

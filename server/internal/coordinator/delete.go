@@ -10,13 +10,17 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// Delete deletes a group with its positions. With members it needs force, and ends their membership.
+// Delete deletes a group with its positions. With members or pending changes it needs force, and ends these.
 func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errcode.Error {
 	g, fault := c.groups.find(ctx, name)
 	if fault != nil {
 		return fault
 	}
-	return g.delete(ctx, func() bool { return !force && g.kinds.statusLocked().active > 0 })
+	return g.delete(ctx, func() bool { return !force && g.isInUseLocked() })
+}
+
+func (g *Group) isInUseLocked() bool {
+	return g.kinds.statusLocked().active > 0 || len(g.pending.transactions) > 0
 }
 
 // delete deletes the group unless it is in use. inUse is called with the group locked.
@@ -85,10 +89,24 @@ func (g *Group) afterDelete(err error) {
 	g.stopTimer()
 }
 
-// errActive reports that the group has members. Some may be away and still have their partitions.
+// errActive reports that the group has pending changes or members. Some may be away and still have their partitions.
 func (g *Group) errActive() *errcode.Error {
 	n := g.kinds.statusLocked().total
+	if n == 0 && len(g.pending.transactions) > 0 {
+		return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s takes part in an open transaction", g.meta.Name), "wait for its end, or add force=true")
+	}
 	return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s has %d members", g.meta.Name, n), "stop them, or add force=true")
+}
+
+// checkUsableLocked returns a retriable error after the term, and during a deletion.
+func (g *groupCore) checkUsableLocked() *errcode.Error {
+	if err := g.env.stateLog.Ended(); err != nil {
+		return err
+	}
+	if g.deleted { // the deletion may still fail
+		return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("group %s is being deleted", g.meta.Name), "try again")
+	}
+	return nil
 }
 
 func (g *groupCore) errDeleted(advice string) *errcode.Error {
@@ -109,7 +127,7 @@ func (g *Group) lifeLeftLocked(now time.Time) (_ time.Duration, expires bool) {
 	} else if life == 0 {
 		return 0, false
 	}
-	return life - now.Sub(g.idleFrom), g.kinds.statusLocked().active == 0
+	return life - now.Sub(g.idleFrom), !g.isInUseLocked()
 }
 
 // expireLocked deletes a group that had no members for too long.

@@ -16,6 +16,7 @@
 //	           ├── positionSet    pending commits, and corrections after lost records
 //	           ├── topicSet       the topics that members read, and where the group begins
 //	           ├── memberKind     nativeMembers or classicMembers
+//	           ├── pendingSet     positions and acknowledgements of open transactions
 //	           └── sender         delivers records to queue subscriptions
 //	                └── deadLetters
 //
@@ -42,6 +43,12 @@
 // (owner.go). group/pace.go adapts the window of a member to its speed, and group/suspects.go decides
 // whether a crash or timeout is the failure of a record. A publish does not wake the consumers that wait for other
 // subjects (wake.go).
+//
+// # Transactions
+//
+// A transaction stages positions (stage.go) and acknowledgements (stageacks.go). They are stored as pending, and their
+// partitions are not assigned and their records not delivered meanwhile. The marker applies or drops them (marker.go).
+// outcome.go handles late changes and lost markers.
 //
 // # References use ids
 //

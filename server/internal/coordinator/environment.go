@@ -35,6 +35,8 @@ type environment struct {
 	run       int64                   // random, see jetstream.Delivery
 	changes   atomic.Uint64           // see Coordinator.Changes
 	streams   atomic.Pointer[Streams] // nil: SetStreams was not called
+
+	describeTransaction DescribeTransaction
 }
 
 // prepareConsumer is called before a group is stored. It keeps earlier versions away from settings that they would

@@ -21,6 +21,7 @@ type Group struct {
 	positions positionSet
 	topics    topicSet
 	native    nativeMembers
+	pending   pendingSet
 	sender    *sender     // nil: members share partitions, and none was a queue subscription
 	kinds     memberKinds // native, and each other kind that has used the group
 

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -31,11 +30,8 @@ func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (
 func (g *Group) withClassic(f func(k *classicMembers, now time.Time)) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if err := g.env.stateLog.Ended(); err != nil {
+	if err := g.checkUsableLocked(); err != nil {
 		return err
-	}
-	if g.deleted { // the deletion may still fail
-		return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("group %s is being deleted", g.meta.Name), "try again")
 	}
 	f(g.classicLocked(), time.Now())
 	return nil

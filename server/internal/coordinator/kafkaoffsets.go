@@ -25,15 +25,14 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 	}
 	stored := make(chan *errcode.Error, 1)
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
-		code = g.mayCommitLocked(k, now, &r)
+		code = g.refuseKafkaLocked(k)
+		if code == classic.OK {
+			code = k.state.MayCommit(now, r.Identity, r.Generation)
+		}
 		if code != classic.OK {
 			return
 		}
-		k.used = true
-		g.takeOverLocked(now)
-		if k.state.Has(r.ID) && k.saved != nil {
-			k.committed[r.ID] = now
-		}
+		g.noteKafkaCommitLocked(k, now, r.ID)
 		g.putLocked(r.Positions, stored)
 	})
 	if err != nil || code != classic.OK {
@@ -42,14 +41,23 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 	return code, awaitStored(ctx, stored)
 }
 
-func (g *Group) mayCommitLocked(k *classicMembers, now time.Time, r *KafkaCommit) classic.Code {
+func (g *Group) noteKafkaCommitLocked(k *classicMembers, now time.Time, member string) {
+	k.used = true
+	g.takeOverLocked(now)
+	if k.state.Has(member) && k.saved != nil {
+		k.committed[member] = now
+	}
+}
+
+// refuseKafkaLocked returns OK unless the group takes no commits from Kafka's clients now.
+func (g *Group) refuseKafkaLocked(k *classicMembers) classic.Code {
 	switch {
 	case g.sharesRecords():
 		return classic.InconsistentProtocol
 	case g.excludesLocked(k):
 		return classic.UnknownMember
 	}
-	return k.state.MayCommit(now, r.Identity, r.Generation)
+	return classic.OK
 }
 
 func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Error {
@@ -66,22 +74,12 @@ func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Err
 	var save group.Save
 	for _, p := range all {
 		save.Positions = append(save.Positions, p.Position)
-		g.positions.followElectionLocked(p.Partition)
-		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
-			g.resumeLocked(p.Partition, log)
-		}
+		g.correctLocked(p.Partition, p.TopicID)
 	}
 	change := g.positions.newCommitLocked(nil, save.Positions)
 	for _, p := range all {
-		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
-			start := log.Log().Stats().LogStart
-			old := g.state.Stored(p.Partition)
-			if old.Next < start && start <= p.Next {
-				p.Skipped = int64(start - old.Next)
-			}
-		}
-		delete(g.positions.restored, p.Partition)
-		g.state.Put(p)
+		p.Order = g.state.Order()
+		g.setPositionLocked(p)
 	}
 	done := g.positions.trackLocked(change, func(err *errcode.Error) { stored <- err })
 	if !slices.ContainsFunc(all, func(p group.StoredPosition) bool { return p.Next < 0 }) {

@@ -126,8 +126,12 @@ func (s *sender) renewLocked(p *sharedPartition, position record.Offset, done gr
 	p.skipped += p.records.Skipped()
 	p.records.Abandon()
 	copies := p.records.Copies()
+	reserved := p.records.Reservations()
 	p.records = group.NewRecords(s.group.set.Rules(), &s.members, position, done)
 	p.records.SetCopies(copies)
+	for off, holder := range reserved {
+		p.records.Reserve(off, holder)
+	}
 	p.incomplete = true
 	s.changedLocked(p, time.Now())
 }
@@ -205,6 +209,9 @@ func (s *sender) cutLocked(p *sharedPartition, end record.Offset) {
 			}
 		}
 	}
+	for _, off := range p.reservedFrom(end) {
+		p.records.Release(off)
+	}
 	p.moves++
 	s.stampLocked(p)
 	p.fresh.Loaded = false
@@ -254,8 +261,18 @@ func (s *sender) retryRestoredLocked() {
 	}
 }
 
-// exceeds reports whether records from end on were read or are done.
+// exceeds reports whether records from end on were read, or are done or reserved.
 func (p *sharedPartition) exceeds(end record.Offset) bool {
 	above := p.records.DoneAbove()
-	return end < p.records.Next() || len(above) > 0 && end < above[len(above)-1].To
+	return end < p.records.Next() || len(above) > 0 && end < above[len(above)-1].To || len(p.reservedFrom(end)) > 0
+}
+
+// reservedFrom returns the reserved records of the log from an offset on.
+func (p *sharedPartition) reservedFrom(from record.Offset) (all []record.Offset) {
+	for off := range p.records.Reservations() {
+		if off >= from && !group.IsSpare(off) {
+			all = append(all, off)
+		}
+	}
+	return all
 }

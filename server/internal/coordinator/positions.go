@@ -40,12 +40,16 @@ func (ps *positionSet) restoreLocked(s *entry.State) {
 		ps.epochs = s.Epochs
 	}
 	for _, p := range s.Positions {
-		t := ps.group.env.broker.Topics().Lookup([]byte(p.Topic))
-		mayLoseRecords := t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.Ends[p.Partition] > 0
-		if mayLoseRecords {
+		if ps.mayLoseRecords(p.Partition) {
 			ps.restored[p.Partition] = true
 		}
 	}
+}
+
+// mayLoseRecords reports whether a log can be shorter than in an earlier term.
+func (ps *positionSet) mayLoseRecords(at group.Partition) bool {
+	t := ps.group.env.broker.Topics().Lookup([]byte(at.Topic))
+	return t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || ps.ends[at] > 0
 }
 
 // forgetEarlierTermLocked undoes restoreLocked for a partition that gets a new position.
@@ -79,7 +83,7 @@ func (ps *positionSet) holdLocked() func(*errcode.Error) {
 // entryLocked returns the stored form of a position. isFollowed means that the position accounts for all truncations of
 // its log.
 func (ps *positionSet) entryLocked(p group.StoredPosition, isFollowed bool) entry.Position {
-	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped, Note: p.Note}
+	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped, Note: p.Note, Order: p.Order}
 	if t := ps.group.env.broker.Topics().Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
 		e.Epoch = ps.epochLocked(t, p.Partition, isFollowed)
 		if t.Meta.Store() != catalog.DefaultStore {
@@ -193,6 +197,27 @@ func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
 	} else if p := g.sender.parts.byName[at]; p != nil && p.log == nil {
 		g.sender.openLocked(p, log)
 	}
+}
+
+// correctLocked works like resumeLocked for a log that may not be open.
+func (g *Group) correctLocked(at group.Partition, topicID string) {
+	g.positions.followElectionLocked(at)
+	if log := g.env.openLog(at, topicID); log != nil {
+		g.resumeLocked(at, log)
+	}
+}
+
+// setPositionLocked sets or removes a position, and counts the deleted records that it passes.
+func (g *Group) setPositionLocked(p group.StoredPosition) {
+	if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
+		start := log.Log().Stats().LogStart
+		old := g.state.Stored(p.Partition)
+		if old.Next < start && start <= p.Next {
+			p.Skipped = int64(start - old.Next)
+		}
+	}
+	delete(g.positions.restored, p.Partition)
+	g.state.Put(p)
 }
 
 // correctedLocked works like confirmedLocked, but first moves the positions back whose records were lost.

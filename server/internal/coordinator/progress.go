@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
@@ -45,11 +46,9 @@ func (s *sender) saveLocked(done func(*errcode.Error)) {
 			continue
 		}
 		p.changed = false
-		s.group.state.Advance(p.name, p.records.Position(), p.skipped+p.records.Skipped())
+		unsaved, uncopied := s.takeProgressLocked(p)
 		one := s.entryLocked(s.group.state.Stored(p.name))
 		one.Moves = p.moves
-		unsaved := p.records.TakeUnsaved()
-		uncopied := p.records.TakeUncopied()
 		if p.incomplete {
 			s.completeLocked(&one)
 		} else {
@@ -69,6 +68,12 @@ func (s *sender) saveLocked(done func(*errcode.Error)) {
 		e.Redriven = s.letters.redriven
 	}
 	s.storeLocked(e, done)
+}
+
+// takeProgressLocked moves the group's position to that of the records, and returns the changes since the last call.
+func (s *sender) takeProgressLocked(p *sharedPartition) (unsaved group.Ranges, uncopied []record.Offset) {
+	s.group.state.Advance(p.name, p.records.Position(), p.skipped+p.records.Skipped())
+	return p.records.TakeUnsaved(), p.records.TakeUncopied()
 }
 
 // answerAcks answers the acknowledgements that have waited until the progress was stored.
@@ -99,7 +104,9 @@ func (s *sender) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 	}
 	s.group.store(e, func(err *errcode.Error) {
 		for i, p := range parts {
-			p.stored.note(&e.Positions[i], err == nil)
+			if p != nil {
+				p.stored.note(&e.Positions[i], err == nil)
+			}
 		}
 		if err != nil && s.group.env.stateLog.Ended() != ErrMoved {
 			s.saving.failed.Store(true)

@@ -95,7 +95,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 func (g *Group) storeAheadLocked(to []group.Position, topicIDs map[string]string) *errcode.Error {
 	var e entry.Entry
 	for _, p := range to {
-		one := g.entryPosition(group.StoredPosition{Position: p, TopicID: topicIDs[p.Topic]})
+		one := g.entryPosition(group.StoredPosition{Position: p, TopicID: topicIDs[p.Topic], Order: g.state.Order()})
 		one.Reset = true
 		if g.sharesRecords() && g.sender.parts.byName[p.Partition] != nil {
 			one.Moves = g.sender.parts.byName[p.Partition].moves + 1

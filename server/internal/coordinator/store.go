@@ -96,6 +96,7 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 	}
 	parts := len(chunks)
 	first := entry.Entry{Snapshot: true, Undecided: g.topics.undecidedLocked()}
+	g.pending.snapshotLocked(&first)
 	for _, kind := range g.kinds {
 		kind.snapshotLocked(&first)
 	}
@@ -149,4 +150,5 @@ func (g *Group) restore(s *entry.State) {
 		g.sender.delays = s.Delays
 	}
 	g.topics.restoreLocked(s)
+	g.restorePendingLocked(s)
 }

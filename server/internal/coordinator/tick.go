@@ -49,6 +49,7 @@ func (g *Group) tick() {
 	}
 	now := time.Now()
 	g.nextTick = time.Time{}
+	g.lookUpOldLocked(now)
 	for _, kind := range g.kinds {
 		kind.tickLocked(now)
 	}

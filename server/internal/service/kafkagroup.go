@@ -132,7 +132,8 @@ func (c *Client) LeaveGroup(ctx context.Context, name string, all []classic.Iden
 type Offset struct {
 	group.Position
 	group.Note
-	Err *errcode.Error
+	Err       *errcode.Error
+	IsPending bool // in an answer: an open transaction may move the position
 }
 
 // OffsetMetadataBytesMax limits the text that is committed with an offset. It is Kafka's default.
@@ -155,7 +156,15 @@ func (c *Client) CommitOffsets(ctx context.Context, name string, by classic.Iden
 	if err != nil {
 		return classic.OK, err
 	}
-	commit := coordinator.KafkaCommit{Identity: by, Generation: generation}
+	commit := coordinator.KafkaCommit{Identity: by, Generation: generation, Positions: c.committable(ctx, all)}
+	if len(commit.Positions) == 0 {
+		return classic.OK, nil
+	}
+	return at.CommitKafka(ctx, name, commit)
+}
+
+// committable returns the positions of the offsets that it does not give an Err.
+func (c *Client) committable(ctx context.Context, all []Offset) (positions []group.StoredPosition) {
 	seen := make(map[group.Partition]bool, len(all))
 	for i := range slices.Backward(all) { // the last of a partition counts; the journal would repeat its metadata for each
 		o := &all[i]
@@ -167,13 +176,10 @@ func (c *Client) CommitOffsets(ctx context.Context, name string, by classic.Iden
 		if o.Err == nil && !seen[o.Partition] {
 			seen[o.Partition] = true
 			o.Metadata = strings.ToValidUTF8(o.Metadata, string(unicode.ReplacementChar)) // as JSON stores it
-			commit.Positions = append(commit.Positions, group.StoredPosition{Position: o.Position, TopicID: t.Meta.ID, Note: c.plausible(t, o.Position, o.Note)})
+			positions = append(positions, group.StoredPosition{Position: o.Position, TopicID: t.Meta.ID, Note: c.plausible(t, o.Position, o.Note)})
 		}
 	}
-	if len(commit.Positions) == 0 {
-		return classic.OK, nil
-	}
-	return at.CommitKafka(ctx, name, commit)
+	return positions
 }
 
 // checkOffset accepts an offset beyond the end, as Kafka does, unless the topic would then delete records unread.
@@ -208,8 +214,12 @@ const NoOffset record.Offset = -1
 // FetchOffsets returns the positions in partitions, in their order. With nil it returns all that the client may describe.
 func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Partition) (all []Offset, _ *errcode.Error) {
 	var stored []group.StoredPosition
+	var pending map[group.Partition]bool
 	at, err := c.coordinating(ctx, Describe, name)
 	if err == nil {
+		pending, err = at.PendingPartitions(ctx, name)
+	}
+	if err == nil || err.Code == errcode.UnknownGroup { // only this call confirms that
 		stored, err = at.CorrectedPositions(ctx, name)
 	}
 	if err != nil && err.Code != errcode.UnknownGroup && err.Code != errcode.BadName {
@@ -238,6 +248,9 @@ func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Pa
 			found[p] = Offset{Position: o.Position} // repetitions must not multiply the metadata
 		}
 		all = append(all, o)
+	}
+	for i, o := range all {
+		all[i].IsPending = o.Err == nil && pending[o.Partition]
 	}
 	return all, nil
 }

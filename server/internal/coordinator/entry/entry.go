@@ -34,6 +34,9 @@ type Entry struct {
 	// position do not count.
 	Undecided []Place         `json:"undecided,omitempty"`
 	Classic   *classic.Record `json:"classic,omitempty"` // the members with Kafka's protocol; nil: as before
+
+	Pending []Pending      `json:"pending,omitempty"` // each replaces what its transaction has staged before
+	Ended   TransactionKey `json:"ended,omitzero"`    // its changes are not pending any more
 }
 
 // Member is a member that has chosen its id.
@@ -60,6 +63,7 @@ type Position struct {
 	Skipped int64         `json:"skipped,omitempty"`
 	End     record.Offset `json:"end,omitempty"`           // of a log in memory
 	Delay   int64         `json:"delayed_until,omitempty"` // with share=partitions; milliseconds since the epoch
+	Order   group.Order   `json:"order,omitempty"`
 	group.Note
 
 	// With share=records.

@@ -36,6 +36,7 @@ type State struct {
 	Lost, GivenUp int64
 	GivenUpAt     int64
 	Classic       *classic.Record
+	Pending       map[TransactionKey]Pending
 
 	snapshot *State // incomplete
 	parts    int    // of snapshot
@@ -75,6 +76,7 @@ func (s *State) change(e Entry) {
 			Epochs:    make(map[LogID]record.Epoch),
 		}
 	}
+	s.changePending(&e)
 	s.Lost = max(s.Lost, e.Lost)
 	s.GivenUp = max(s.GivenUp, e.GivenUp)
 	s.GivenUpAt = max(s.GivenUpAt, e.GivenUpAt)
@@ -108,7 +110,7 @@ func (s *State) change(e Entry) {
 			delete(s.Copies[at], off)
 			delete(s.Retries[at], off)
 		}
-		s.Positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped, Note: p.Note}
+		s.Positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped, Note: p.Note, Order: p.Order}
 		log := LogID{p.TopicID, p.Partition}
 		s.Moves[at] = p.Moves
 		s.Epochs[log] = p.Epoch

@@ -48,7 +48,7 @@ type Session struct {
 
 	mu     sync.Mutex
 	relay  *Relay
-	joined map[string]bool          // groups that the client has joined
+	joined map[string]string        // the client's member ids, by group
 	subs   map[string]*Subscription // by sid
 	pings  []int64                  // numbers of the PINGs to the client that stand for one of the other broker
 	over   bool
@@ -80,7 +80,7 @@ func (s *Session) open(ctx context.Context, at Target) (*Relay, error) {
 		return nil, err
 	}
 	s.mu.Lock()
-	s.relay, s.joined, s.subs = r, make(map[string]bool), make(map[string]*Subscription)
+	s.relay, s.joined, s.subs = r, make(map[string]string), make(map[string]*Subscription)
 	over = s.over
 	s.mu.Unlock()
 	if over {
@@ -98,7 +98,7 @@ func (s *Session) Do(ctx context.Context, at Target, cmd *line.Command) *errcode
 	}
 	fault := s.ask(r, commandText(cmd), func(frame []byte) {
 		if len(cmd.Args) > 0 && frame[0] == '+' {
-			s.note(cmd.Verb, string(cmd.Args[0]))
+			s.note(cmd.Verb, string(cmd.Args[0]), frame)
 		}
 		s.Box.Answer(func(dst []byte) []byte { return append(dst, frame...) })
 	})
@@ -109,12 +109,12 @@ func (s *Session) Do(ctx context.Context, at Target, cmd *line.Command) *errcode
 }
 
 // note remembers the memberships of the client.
-func (s *Session) note(v line.Verb, group string) {
+func (s *Session) note(v line.Verb, group string, answer []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch v {
 	case line.Join:
-		s.joined[group] = true
+		s.joined[group], _, _ = strings.Cut(strings.TrimPrefix(string(answer), "+OK "), " ")
 	case line.Leave:
 		delete(s.joined, group)
 	}

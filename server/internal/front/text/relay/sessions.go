@@ -64,3 +64,16 @@ func (s *Sessions) Close(byClient bool) {
 	}
 	closing.Wait()
 }
+
+// MemberID returns the id of the client in a group that it has joined at another broker, or "".
+func (s *Sessions) MemberID(group string) string {
+	for _, one := range s.all() {
+		one.mu.Lock()
+		id := one.joined[group]
+		one.mu.Unlock()
+		if id != "" {
+			return id
+		}
+	}
+	return ""
+}

@@ -1,0 +1,102 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+)
+
+// This file stages changes of groups in transactions. The caller has authorised the transactional id, and added the group
+// to the transaction. A change is stored on return, and may be repeated. After an error it may still be pending, so the
+// transaction must not be committed.
+
+type (
+	// InTransaction names an open transaction.
+	InTransaction = coordinator.InTransaction
+	// MemberCommit is the COMMIT of a member that has sent JOIN.
+	MemberCommit = coordinator.MemberCommit
+)
+
+// OffsetCommit is a TxnOffsetCommit.
+type OffsetCommit struct {
+	Group      string
+	By         classic.Identity
+	Generation int32 // negative: the client names no member
+	Offsets    []Offset
+}
+
+// StageOffsets works like CommitOffsets in a transaction.
+func (c *Client) StageOffsets(ctx context.Context, in InTransaction, r OffsetCommit) (classic.Code, *errcode.Error) {
+	at, err := c.coordinating(ctx, Consume, r.Group)
+	if err != nil {
+		return classic.OK, err
+	}
+	commit := coordinator.KafkaCommit{Identity: r.By, Generation: r.Generation, Positions: c.committable(ctx, r.Offsets)}
+	if len(commit.Positions) == 0 {
+		return classic.OK, nil
+	}
+	return at.StageKafka(ctx, r.Group, in, commit)
+}
+
+// CheckPositions has the checks of StagePositions that need no coordinator.
+func (c *Client) CheckPositions(r MemberCommit) *errcode.Error {
+	if err := cmp.Or(c.Authorize(Consume, Group(r.Group)), group.CheckName(r.Group)); err != nil {
+		return err
+	}
+	if r.Member == "" {
+		return errcode.New(errcode.StaleGeneration, "this connection is no member of group "+request.Clip(r.Group), "send JOIN first")
+	}
+	for _, p := range r.Positions {
+		if _, err := c.consumable(p.Partition); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// StagePositions works like Membership.Commit in a transaction, at any broker.
+func (c *Client) StagePositions(ctx context.Context, in InTransaction, r MemberCommit) *errcode.Error {
+	if err := c.CheckPositions(r); err != nil {
+		return err
+	}
+	return c.svc.opt.Groups.StagePositions(ctx, in, c.Reference(), r)
+}
+
+// CheckAck parses and authorises an acknowledgement for StageAcks. The result has the full name of its group.
+func (c *Client) CheckAck(subject, payload []byte) (jetstream.Delivery, *errcode.Error) {
+	d, ok := jetstream.ParseDelivery(subject)
+	if !ok {
+		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not the reply subject of a record", request.Clip(subject)), "send it as it was received")
+	}
+	kind, _, _, ok := jetstream.ParseAck(payload)
+	if _, pulls := jetstream.CutNext(payload); !ok || pulls || kind != jetstream.Acked {
+		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q cannot be part of a transaction", request.Clip(payload)), "send +ACK, or send this outside the transaction")
+	}
+	topic := d.Stream
+	if t := c.svc.StreamTopic(d.Stream); t != nil && c.May(Describe, Topic(t.Meta.Name)) {
+		topic = t.Meta.Name
+	}
+	pattern, _, isScoped := strings.Cut(d.Group, ":")
+	if isFullName := isScoped && address.ValidSubject(pattern) && address.Match(pattern, topic); !isFullName {
+		d.Group = group.QueueName(topic, d.Group)
+	}
+	return d, cmp.Or(c.Authorize(Consume, groupAndTopics(d.Group)...), group.CheckName(d.Group))
+}
+
+// StageAcks acknowledges deliveries of one group in a transaction, at any broker. Their records are not delivered again
+// unless it is aborted. STALE_GENERATION means that a delivery is not current.
+func (c *Client) StageAcks(ctx context.Context, in InTransaction, name string, all []jetstream.Delivery) *errcode.Error {
+	if err := c.Authorize(Consume, groupAndTopics(name)...); err != nil {
+		return err
+	}
+	return c.svc.opt.Groups.StageAcks(ctx, name, in, all)
+}
