@@ -51,3 +51,14 @@ type Stats struct {
 	Segments            int
 	Down                error // why the log refuses appends, or nil
 }
+
+// Batches yields the batches of all parts.
+func (g *WriteGroup) Batches(yield func(record.Batch) bool) {
+	for part := range g.Parts {
+		for rest := record.Batch(part); len(rest) > 0; rest = rest[rest.Size():] {
+			if !yield(rest[:rest.Size()]) {
+				return
+			}
+		}
+	}
+}

@@ -128,4 +128,4 @@ func (t *Table) AddMark(m Mark, now time.Time) {
 	}
 }
 
-func (t *Table) isPinned(id int64) bool { return IsImport(id) && t.Pinned != nil && t.Pinned(id) }
+func (t *Table) isPinned(id int64) bool { return t.Pinned != nil && t.Pinned(id) }

@@ -74,6 +74,9 @@ func NewID(user string, random uint64) int64 {
 	return tagged(user, int64(random>>3|ownedBit))
 }
 
+// IsGranted reports whether an id can be a result of NewID, unlike those in a log of Kafka.
+func IsGranted(id int64) bool { return id >= ownedBit }
+
 // GrantTo works like Grant, but the id belongs to a user unless that is empty.
 func GrantTo(user string, args [][]byte, random uint64) (string, *errcode.Error) {
 	fresh := fmt.Sprintf("%d 0", NewID(user, random))

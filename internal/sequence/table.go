@@ -11,7 +11,7 @@ import (
 
 // Table holds the last batches of the producers of one partition. The zero Table is empty.
 type Table struct {
-	// Pinned reports whether an import still exists. Such a producer is never forgotten. May be nil.
+	// Pinned reports whether a producer is an import or has an open transaction. It is then not forgotten. May be nil.
 	Pinned func(id int64) bool
 
 	producers map[int64]*producer
@@ -96,7 +96,7 @@ func (t *Table) admit(id int64, p producer, b batch) Verdict {
 	return Verdict{}
 }
 
-// checkOrder returns nil if s may follow last, which has no records if the producer is not known.
+// checkOrder returns nil if s may follow last, which is zero if the producer is not known.
 func checkOrder(id int64, last, s span) *errcode.Error {
 	next := Number(0)
 	if s.epoch == last.epoch {
@@ -108,7 +108,7 @@ func checkOrder(id int64, last, s span) *errcode.Error {
 			"stop this producer, or get a new id with PRODUCERID")
 	case s.first == next:
 		return nil
-	case last.records == 0: // the producer may have expired after it wrote this batch
+	case last == span{}: // the producer may have expired after it wrote this batch
 		return errcode.New(errcode.SequenceUnknown, fmt.Sprintf("the partition has no recent batch of producer %d, and sequence %d is not the first", id, s.first),
 			"begin the next epoch with sequence 0")
 	case s.epoch == last.epoch && s.first.IsBefore(next):
@@ -122,6 +122,14 @@ func checkOrder(id int64, last, s span) *errcode.Error {
 // Add remembers a numbered batch of the log. Offsets ascend from call to call.
 func (t *Table) Add(b record.Batch, now time.Time) {
 	t.add(ProducerOf(b), batch{spanOf(b), b.BaseOffset()}, now)
+}
+
+// AddMarker ends the epochs below that of a transaction marker. The next batch of a new epoch has sequence 0.
+// An unknown producer stays unknown, because it may have used the marker's epoch before.
+func (t *Table) AddMarker(b record.Batch, now time.Time) {
+	if p := t.producers[b.ProducerID()]; p != nil && b.ProducerEpoch() > p.batches[0].epoch {
+		t.add(b.ProducerID(), batch{span{epoch: b.ProducerEpoch()}, b.BaseOffset()}, now)
+	}
 }
 
 func (t *Table) add(id int64, b batch, now time.Time) {
@@ -153,7 +161,7 @@ func (t *Table) evict() {
 		}
 	}
 	slices.Sort(bases)
-	t.retain(func(p *producer) bool { return p.batches[0].base >= bases[len(bases)/10] })
+	t.retain(func(p *producer) bool { return len(bases) > 0 && p.batches[0].base >= bases[len(bases)/10] })
 }
 
 // retain moves the selected and the pinned producers to a new map, because maps never shrink.
@@ -194,13 +202,37 @@ type Remembered struct{ Oldest, Newest record.Offset }
 func (t *Table) Remembered() map[int64]Remembered {
 	all := make(map[int64]Remembered, len(t.producers))
 	for id, p := range t.producers {
-		r := Remembered{Newest: p.batches[0].base}
+		r := Remembered{Oldest: p.batches[0].base, Newest: p.batches[0].base}
 		for _, b := range p.batches {
 			if b.records > 0 {
 				r.Oldest = b.base
 			}
 		}
 		all[id] = r
+	}
+	return all
+}
+
+// Description describes the newest batch of a producer.
+type Description struct {
+	ID           int64
+	Epoch        int16
+	LastSequence Number // -1: no record of the epoch is known
+	Written      time.Time
+}
+
+// Describe returns all producers except imports, by their ids.
+func (t *Table) Describe() map[int64]Description {
+	all := make(map[int64]Description, len(t.producers))
+	for id, p := range t.producers {
+		newest := p.batches[0]
+		d := Description{ID: id, Epoch: newest.epoch, LastSequence: -1, Written: time.UnixMilli(p.written)}
+		if newest.records > 0 {
+			d.LastSequence = newest.first.Add(newest.records - 1)
+		}
+		if !IsImport(id) {
+			all[id] = d
+		}
 	}
 	return all
 }

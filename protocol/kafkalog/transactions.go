@@ -1,7 +1,6 @@
 package kafkalog
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -30,11 +29,11 @@ func (t *Transactions) Add(b record.Batch) error {
 		t.open[id] = append(t.open[id], b.BaseOffset())
 		return nil
 	}
-	committed, err := committed(b)
+	marker, err := b.Marker()
 	if err != nil {
 		return fmt.Errorf("transaction marker at offset %d: %w", b.BaseOffset(), err)
 	}
-	if !committed {
+	if !marker.Commit {
 		for _, base := range t.open[id] {
 			t.aborted[base] = true
 		}
@@ -57,28 +56,4 @@ func (t *Transactions) Open() (first record.Offset, ok bool) {
 		}
 	}
 	return first, ok
-}
-
-// committed reads a control batch. Its one record has a key of two numbers: a version, and 0 for an abort or 1 for a commit.
-func committed(b record.Batch) (bool, error) {
-	rest, size := b[record.HeaderBytes:], int64(0)
-	for field := range 5 { // length, attributes, timestamp delta, offset delta, length of the key
-		v, n := binary.Varint(rest)
-		if field == 1 {
-			n = min(1, len(rest)) // no varint, but a byte
-		}
-		if n <= 0 {
-			return false, record.ErrRecord
-		}
-		size, rest = v, rest[n:]
-	}
-	if size < 4 || len(rest) < 4 {
-		return false, record.ErrRecord
-	}
-	switch kind := binary.BigEndian.Uint16(rest[2:]); kind {
-	case 0, 1:
-		return kind == 1, nil
-	default:
-		return false, fmt.Errorf("%w: a marker of type %d", record.ErrRecord, kind)
-	}
 }

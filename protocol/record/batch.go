@@ -261,6 +261,11 @@ func (b Batch) SetProducer(id int64, epoch int16, sequence int32) {
 	binary.BigEndian.PutUint64(b[producerIDAt:], uint64(id))
 	binary.BigEndian.PutUint16(b[producerEpochAt:], uint16(epoch))
 	binary.BigEndian.PutUint32(b[sequenceAt:], uint32(sequence))
+	b.adjustChecksum(before)
+}
+
+// adjustChecksum follows a change of the header, whose own checksum was before.
+func (b Batch) adjustChecksum(before uint32) {
 	change := before ^ checksum(b[:HeaderBytes])
 	binary.BigEndian.PutUint32(b[crcAt:], joinSums(change, b.CRC(), len(b)-HeaderBytes))
 }

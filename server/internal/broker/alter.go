@@ -29,8 +29,9 @@ type Alteration struct {
 	DryRun          bool            // the change is only checked
 	ChoosesReplicas bool            // Settings names their number, so the topic is not catalog.Topic.Early any more
 
-	flow  *bridging.Change                // see StoreFlow; nil: no change
-	marks func([]group.Mark) []group.Mark // see StoreMarks; nil: no change
+	flow         *bridging.Change                // see StoreFlow; nil: no change
+	marks        func([]group.Mark) []group.Mark // see StoreMarks; nil: no change
+	transactions bool                            // see UseTransactions; nothing else changes
 }
 
 // AlterTopic changes a topic. On return the change is durable and applies to all later publishes; pending publishes do
@@ -70,6 +71,9 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if t, err = b.catchUpLocked(ctx, store, t, meta); err != nil {
 		return err
 	}
+	if a.transactions && t.UsesTransactions() {
+		return nil
+	}
 	set, err := b.nextSettings(ctx, store, t, a)
 	if err != nil {
 		return err
@@ -86,6 +90,9 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		return err
 	}
 	set.Stream = setting.ParseStream(stream) // a.Settings may have replaced all settings
+	if err := a.checkTransactions(t, &set.Stream); err != nil {
+		return err
+	}
 	if err := cmp.Or(set.CheckStreamChange(&t.Set, a.Partitions > t.Meta.Partitions), b.levels.prepareStream(set.Stream, max(a.Partitions, t.Meta.Partitions))); err != nil {
 		return err
 	}
@@ -114,6 +121,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		}
 		m.Settings = set.Text()
 		m.Early = m.Early && !a.ChoosesReplicas
+		m.Transactions = m.Transactions || a.transactions
 		m.Plan = next.Plan
 		if next.movesKeys {
 			m.Reference = next.reference

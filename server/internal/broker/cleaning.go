@@ -28,7 +28,7 @@ func (cl *Cleaning) Cleaner() *cleaner.Cleaner { return cl.cleaner }
 func cleaningJob(t *Topic, p *commitlog.Partition) (cleaner.Job, bool) {
 	rules := compact.Rules{Lag: t.Set.CompactLag, LagMax: t.Set.CompactLagMax, Tombstones: t.Set.CompactTombstones}
 	switch {
-	case t.Set.Restoring, !t.Set.IsCompacted() && p.Removed() == nil:
+	case t.Set.Restoring, !t.Set.IsCompacted() && !p.HasRemovals():
 		return cleaner.Job{}, false
 	case !t.Set.IsCompacted():
 		rules = compact.Rules{Removed: p.Removals().ForGood()}
@@ -80,7 +80,7 @@ func (cl *Cleaning) Compact(ctx context.Context, t *Topic) *errcode.Error {
 		return errcode.New(errcode.BadSetting, "the cleaner is paused, because the recovered metadata may have old settings", "check them, then run trunkline cluster confirm")
 	}
 	for p := range t.open() {
-		if p.Removed() != nil { // the cleaner sees only stored removals
+		if p.HasRemovals() { // the cleaner sees only stored removals
 			if err := p.Remove(ctx, nil); err != nil {
 				return errcode.From(err, errcode.StorageUnavailable)
 			}

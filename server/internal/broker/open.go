@@ -143,10 +143,14 @@ func (r *reopened) notify() {
 }
 
 func (r *reopened) checkTrim(ctx context.Context, to record.Offset) error {
-	if p := r.part.Load(); p != nil {
-		return p.Deduplicator().KeepPositions(ctx, r.log, to)
+	p := r.part.Load()
+	if p == nil {
+		return nil
 	}
-	return nil
+	if err := p.CheckDecided(to); err != nil && !p.IsReplicated() { // a single log applies retention.bytes by itself
+		return err
+	}
+	return p.Deduplicator().KeepPositions(ctx, r.log, to)
 }
 
 func (r *reopened) beforeTrim(ctx context.Context, to record.Offset) {

@@ -208,11 +208,14 @@ func (b *Broker) Confirm(ctx context.Context) (wasPaused bool, _ error) {
 	return true, nil
 }
 
-// Trim deletes a partition's records below off, which must not be above the high watermark. See
+// Trim deletes a partition's records below off, which must not be above the read bound. See
 // commitlog.Partition.Trim.
 func Trim(ctx context.Context, p *commitlog.Partition, off record.Offset) (record.Offset, error) {
 	if end := p.HighWatermark(); off > end {
 		return 0, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", p.Address(), end, off), "trim to @latest at most")
+	}
+	if err := p.CheckDecided(off); err != nil {
+		return 0, err
 	}
 	// If the client disconnects, the call must complete anyway, because an unanswered call ends the plugin.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)

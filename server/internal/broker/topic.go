@@ -82,10 +82,11 @@ func (t *Topic) Partition(id partition.ID) (*commitlog.Partition, *errcode.Error
 		return nil, errcode.New(errcode.UnknownPartition,
 			fmt.Sprintf("topic %s has partitions 0 to %d, not %d", t.Meta.Name, len(t.partitions)-1, id), "name one of these, or none")
 	}
+	p, fault := t.partitions[id], t.faults[id]
 	if l := t.lazyAt(int(id)); l != nil {
-		return l.get(context.Background()) // it has a time limit
+		p, fault = l.get(context.Background()) // it has a time limit
 	}
-	if p := t.partitions[id]; p != nil && !p.IsKnown() {
+	if p != nil && !p.IsKnown() {
 		if err := p.Refresh(context.Background()); err != nil { // it has a time limit
 			if down := p.Log().Stats().Down; down != nil { // the request may be a publish
 				err = errcode.Wrap(errcode.StorageUnavailable, down, fmt.Sprintf("%s is offline: %v", p.Address(), down), "try again")
@@ -93,7 +94,7 @@ func (t *Topic) Partition(id partition.ID) (*commitlog.Partition, *errcode.Error
 			return nil, err
 		}
 	}
-	return t.partitions[id], t.faults[id]
+	return p, fault
 }
 
 // refreshAtOnce limits how many partitions RefreshAll handles at the same time.
@@ -124,13 +125,14 @@ func (t *Topic) RefreshAll(ctx context.Context) {
 // Open returns a partition that is open, or the reason why it is not. It returns neither if the partition is still to
 // be opened after a start, or if its leader, another broker, was not asked yet. id must be valid.
 func (t *Topic) Open(id partition.ID) (*commitlog.Partition, *errcode.Error) {
+	p, fault := t.partitions[id], t.faults[id]
 	if l := t.lazyAt(int(id)); l != nil {
-		return l.now()
+		p, fault = l.now()
 	}
-	if p := t.partitions[id]; p != nil && !p.IsKnown() {
+	if p != nil && !p.IsKnown() {
 		return nil, p.Down()
 	}
-	return t.partitions[id], t.faults[id]
+	return p, fault
 }
 
 func (t *Topic) lazyAt(id int) *lazyPartition {

@@ -68,8 +68,7 @@ type Topic struct {
 	Adopt      bool              `json:"adopt,omitempty"`    // while creating: the directories are moved in
 	Stream     json.RawMessage   `json:"stream,omitempty"`   // configuration that JetStream's API has got; nil: the API did not create the topic
 	Seal       group.Seal        `json:"seal,omitzero"`
-	// Early means that the topic has one replica only because the cluster had too few brokers at its creation.
-	Early bool `json:"early,omitempty"`
+	History
 	Restored
 	// Bridging is the state of the imports and exports of bridges.
 	Bridging bridging.Topic `json:"bridging,omitzero"`
@@ -84,6 +83,14 @@ type Topic struct {
 	Creator *BrokerIncarnation `json:"maker,omitempty"`
 	Version metadata.Version   `json:"-"`
 	Parts   []Assignment       `json:"-"` // as they were when the topic was read; nil: there is no cluster
+}
+
+// History is the part of a Topic that the broker notes by itself. No setting shows it.
+type History struct {
+	// Early means that the topic has one replica only because the cluster had too few brokers at its creation.
+	Early bool `json:"early,omitempty"`
+	// Transactions is set, for good, before a log of the topic gets its first transaction.
+	Transactions bool `json:"transactions,omitempty"`
 }
 
 // Restored is the part of a Topic that only a restore sets.

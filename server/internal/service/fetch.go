@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // fetchReadTime is the time limit for reading, in addition to the wait for new records.
@@ -25,7 +26,9 @@ const fetchReadTime = 10 * time.Second
 type Fetch struct {
 	request.Fetch
 	Parts []Part // the results of Run, one for each item
-	nowMS int64
+	// Uncommitted lets a FetchLed read undecided transactions. Set it before Run.
+	Uncommitted bool
+	nowMS       int64
 
 	client    *Client
 	led       bool   // see FetchLed
@@ -37,9 +40,11 @@ type Fetch struct {
 type Part struct {
 	Batches                 commitlog.Extent // nil: there are no new ones, or they did not fit; the caller releases them
 	Fault                   errcode.Code
-	Err                     *errcode.Error // the reason for Fault
-	InMemory                bool           // Batches were copied from the log
-	HighWatermark, LogStart record.Offset  // with Batches or Fault; -1: unknown
+	Err                     *errcode.Error   // the reason for Fault
+	InMemory                bool             // Batches were copied from the log
+	HighWatermark, LogStart record.Offset    // with Batches or Fault; -1: unknown
+	ReadBound               record.Offset    // set with HighWatermark
+	Aborted                 []handle.Aborted // the transactions that the client of a FetchLed must leave out
 
 	topic       *broker.Topic
 	log         *commitlog.Partition // nil unless locate has found it
@@ -156,6 +161,7 @@ func (p *Part) Release() {
 	if p.Batches != nil {
 		p.Batches.Release()
 		p.Batches = nil
+		p.Aborted = nil
 	}
 }
 
@@ -167,7 +173,7 @@ func (p *Part) locateLed(ctx context.Context, c *Client, it *request.FetchItem) 
 		p.log = l.log
 		p.truncations = l.log.Truncations()
 		p.off = record.Offset(it.Position.N)
-		p.HighWatermark, p.LogStart = l.log.HighWatermark(), l.log.Log().LogStart() // gather may end before this part
+		defer p.noteBounds() // gather may end before this part
 		if l.log.AwaitReadable(ctx, -1) != nil {
 			err = errNotLeader(at)
 		} else if p.off > l.log.HighWatermark() || p.off < l.log.Log().LogStart() {
@@ -184,6 +190,7 @@ func (p *Part) locateLed(ctx context.Context, c *Client, it *request.FetchItem) 
 
 // locate finds the partition and resolves the start position.
 func (p *Part) locate(ctx context.Context, it *request.FetchItem, nowMS int64) {
+	p.ReadBound = -1
 	p.HighWatermark = -1
 	p.LogStart = -1
 	if p.topic == nil {
@@ -204,9 +211,14 @@ func (p *Part) fail(err *errcode.Error) {
 	p.Fault = err.Code
 	p.Err = err
 	if p.log != nil {
-		p.HighWatermark = p.log.HighWatermark()
-		p.LogStart = p.log.Log().Stats().LogStart
+		p.noteBounds()
 	}
+}
+
+func (p *Part) noteBounds() {
+	p.ReadBound = p.log.ReadBound()
+	p.HighWatermark = p.log.HighWatermark()
+	p.LogStart = p.log.Log().LogStart()
 }
 
 // gathered is the next step of Run if gather has read less than the requested minimum.
@@ -241,14 +253,13 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 			if p.log.IsRemote() {
 				p.fail(errNotLeader(At{Topic: f.Items[i].Topic, Partition: f.Items[i].Partition}))
 			}
-			p.HighWatermark = p.log.HighWatermark()
-			p.LogStart = p.log.Log().LogStart()
+			p.noteBounds()
 			if _, hasFiles := p.log.Log().(commitlog.ReplicaLog); !hasFiles || room <= 0 {
 				limit = min(limit, room)
 			}
 		}
 		if p.Fault == "" && (size == 0 || limit > 0) {
-			n, err := p.read(ctx, limit, size == 0, f.led)
+			n, err := p.read(ctx, f, limit, size == 0)
 			switch noDescriptor := errors.Is(err, logio.ErrNoDescriptor); {
 			case noDescriptor && size == 0 && after == gatherWait:
 				return size, gatherAgain
@@ -283,17 +294,20 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // read sets the new batches of one partition and returns their size. It is 0 if there are no new records or if the first
-// batch exceeds limit. If first is true, one batch may exceed limit. dense leaves empty batches out.
-func (p *Part) read(ctx context.Context, limit int64, first, dense bool) (int64, error) {
+// batch exceeds limit. If first is true, one batch may exceed limit.
+func (p *Part) read(ctx context.Context, f *Fetch, limit int64, first bool) (int64, error) {
 	if to, truncated := p.log.TruncatedSince(p.truncations); truncated && p.off > to {
 		return 0, errcode.New(errcode.OffsetOutOfRange, "", "")
 	}
 	p.isCut = false
 	end := p.log.ReadBound()
+	if f.Uncommitted {
+		end = p.log.HighWatermark()
+	}
 	var e commitlog.Extent
 	var err error
-	if dense {
-		e, p.InMemory, err = p.log.DenseExtent(ctx, &p.off, end, limit)
+	if f.led {
+		e, err = p.readLed(ctx, end, limit, f.Uncommitted)
 	} else {
 		e, err = p.log.Extent(ctx, p.off, end, limit)
 		_, p.InMemory = e.(*stream.Extent)
@@ -312,12 +326,26 @@ func (p *Part) read(ctx context.Context, limit int64, first, dense bool) (int64,
 	_, size := e.Place()
 	if size > limit && !first {
 		e.Release()
+		p.Aborted = nil
 		p.isCut = true
 		return 0, nil
 	}
 	p.isCut = e.End() < end
 	p.Batches = e
-	p.HighWatermark = end
-	p.LogStart = p.log.Log().Stats().LogStart
+	p.noteBounds()
 	return size, nil
+}
+
+// readLed returns batches without the empty ones, and sets Aborted.
+func (p *Part) readLed(ctx context.Context, end record.Offset, limit int64, uncommitted bool) (e commitlog.Extent, err error) {
+	e, p.InMemory, err = p.log.DenseExtent(ctx, &p.off, end, limit)
+	if err != nil || uncommitted {
+		return e, err
+	}
+	p.Aborted, err = p.log.AbortedIn(p.off, e.End())
+	if err != nil {
+		e.Release()
+		return nil, err
+	}
+	return e, nil
 }

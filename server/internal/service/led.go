@@ -127,20 +127,34 @@ func (l Led) Refresh(ctx context.Context) *errcode.Error {
 
 // Start returns the first offset for readers.
 func (l Led) Start(ctx context.Context) (record.Offset, *errcode.Error) {
+	if l.log.UsesTransactions() { // these clients also get markers and aborted batches
+		return l.log.Log().LogStart(), nil
+	}
 	return cursor.SeekBelow(ctx, l.log, address.Position{Kind: address.Earliest}, l.log.ReadBound(), 0)
 }
 
-// FirstSince returns the offset and the time of the first record that is not older than ms, or twice -1.
-func (l Led) FirstSince(ctx context.Context, ms int64) (record.Offset, int64, *errcode.Error) {
-	return cursor.FirstSince(ctx, l.log, ms, l.log.ReadBound())
+// End returns the read bound, or the high watermark for a reader of undecided transactions.
+func (l Led) End(uncommitted bool) record.Offset {
+	if uncommitted {
+		return l.log.HighWatermark()
+	}
+	return l.log.ReadBound()
+}
+
+// FirstSince returns the offset and the time of the first record below end that is not older than ms, or twice -1.
+func (l Led) FirstSince(ctx context.Context, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
+	if l.log.UsesTransactions() {
+		return cursor.FirstStoredSince(ctx, l.log, ms, end)
+	}
+	return cursor.FirstSince(ctx, l.log, ms, end)
 }
 
 // Youngest works like FirstSince for the largest time in the log.
-func (l Led) Youngest(ctx context.Context) (off record.Offset, ms int64, err *errcode.Error) {
-	off, ms, err = l.FirstSince(ctx, 0)
+func (l Led) Youngest(ctx context.Context, end record.Offset) (off record.Offset, ms int64, err *errcode.Error) {
+	off, ms, err = l.FirstSince(ctx, 0, end)
 	for most := int64(math.MaxInt64); err == nil && off >= 0 && ms < most; {
 		middle := most - (most-ms)/2
-		at, found, fault := l.FirstSince(ctx, middle)
+		at, found, fault := l.FirstSince(ctx, middle, end)
 		err = fault
 		if at >= 0 {
 			off = at

@@ -51,7 +51,7 @@ func (c *Client) offsets(ctx context.Context, r request.Offsets) (answer.Offsets
 
 func resolve(ctx context.Context, from source, p *commitlog.Partition, pos address.Position, nowMS int64) answer.Offset {
 	cur, err := from.cursor(ctx, p, pos, address.Latest, nowMS)
-	o := answer.Offset{Partition: p.Name.ID, Offset: -1, LogStart: p.Log().Stats().LogStart, HighWatermark: p.HighWatermark()}
+	o := answer.Offset{Partition: p.Name.ID, Offset: -1, LogStart: p.Log().Stats().LogStart, HighWatermark: p.ReadBound()}
 	if err != nil {
 		o.Error = err.Code
 		return o

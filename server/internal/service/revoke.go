@@ -167,7 +167,7 @@ func (f *Fetch) review() {
 	f.access = count
 	for i := range f.Parts {
 		if err := f.client.refusal(Consume, Topic(f.Items[i].Topic)); err != nil {
-			f.Parts[i] = Part{Fault: err.Code, Err: err, HighWatermark: -1, LogStart: -1}
+			f.Parts[i] = Part{Fault: err.Code, Err: err, ReadBound: -1, HighWatermark: -1, LogStart: -1}
 		}
 	}
 }

@@ -166,7 +166,7 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 		if extents && served != nil {
 			stats := served.Log().Stats()
 			p.Extent = &answer.Extent{
-				Start: stats.LogStart, HighWatermark: served.HighWatermark(), End: stats.Confirmed,
+				Start: stats.LogStart, HighWatermark: served.ReadBound(), End: stats.Confirmed,
 				Bytes: stats.Bytes, Segments: stats.Segments,
 			}
 		}

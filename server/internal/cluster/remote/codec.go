@@ -89,24 +89,61 @@ type state struct {
 	fell        record.Offset // the lowest high watermark since the truncations that the requester knows; -1: it did not fall
 	opened      record.Offset // end of the log when the process opened it
 	age         time.Duration // of the process
-	start, end  record.Offset // of the visible records
+	start, end  record.Offset // of the committed records
 	bytes       int64
 	segments    int32
 	epoch       record.Epoch
 	durability  string
 	down        string // why the log is offline, or empty
+	// Only for a partition with transactions; see commitlog.Report.
+	stable record.Offset
+	hidden string
 }
 
 // stateBytes is the size of a state without its texts, which follow with a length byte or two.
 const stateBytes = 8*8 + 2*4
 
+// flagStable in the number of segments means that more follows the texts: the stable offset in eight bytes, and the
+// update of the hidden offsets after its length in four. Only a cluster of level 7 has transactions.
+const flagStable = 1 << 31
+
 func (s *state) append(dst []byte) []byte {
 	for _, n := range []uint64{s.run, s.truncations, uint64(s.fell), uint64(s.opened), uint64(s.start), uint64(s.end), uint64(s.bytes), uint64(s.age)} {
 		dst = binary.BigEndian.AppendUint64(dst, n)
 	}
-	dst = binary.BigEndian.AppendUint32(dst, uint32(s.segments))
+	segments := uint32(s.segments)
+	if s.hidden != "" {
+		segments |= flagStable
+	}
+	dst = binary.BigEndian.AppendUint32(dst, segments)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(s.epoch))
-	return appendText(appendText(dst, s.durability), s.down)
+	dst = appendText(appendText(dst, s.durability), s.down)
+	if s.hidden == "" {
+		return dst
+	}
+	dst = binary.BigEndian.AppendUint64(dst, uint64(s.stable))
+	return append(binary.BigEndian.AppendUint32(dst, uint32(len(s.hidden))), s.hidden...)
+}
+
+func (s *state) cutStable(b []byte) (rest []byte, _ error) {
+	if len(b) < 12 || int64(binary.BigEndian.Uint32(b[8:])) > int64(len(b)-12) {
+		return nil, fmt.Errorf("%w: the hidden offsets are cut off", errCodec)
+	}
+	end := 12 + int(binary.BigEndian.Uint32(b[8:]))
+	s.segments &= flagStable - 1
+	s.stable = record.Offset(binary.BigEndian.Uint64(b))
+	s.hidden = string(b[12:end])
+	if s.stable < 0 || s.stable > s.end || s.hidden == "" {
+		return nil, fmt.Errorf("%w: the stable offset %d of a log that ends at %d", errCodec, s.stable, s.end)
+	}
+	return b[end:], nil
+}
+
+func (s *state) report() commitlog.Report {
+	if s.hidden == "" {
+		return commitlog.Report{HighWatermark: s.end, Stable: s.end}
+	}
+	return commitlog.Report{HighWatermark: s.end, Stable: s.stable, Hidden: []byte(s.hidden)}
 }
 
 func parseState(b []byte) (s state, rest []byte, err error) {
@@ -121,7 +158,10 @@ func parseState(b []byte) (s state, rest []byte, err error) {
 	if s.durability, rest, err = cutText(b[stateBytes:]); err == nil {
 		s.down, rest, err = cutText(rest)
 	}
-	if err == nil && (s.start < 0 || s.end < s.start || s.bytes < 0 || s.segments < 0) {
+	if err == nil && uint32(s.segments)&flagStable != 0 {
+		rest, err = s.cutStable(rest)
+	}
+	if err == nil && (s.start < 0 || s.end < s.start || s.bytes < 0) {
 		err = fmt.Errorf("%w: a log from %d to %d", errCodec, s.start, s.end)
 	}
 	return s, rest, err

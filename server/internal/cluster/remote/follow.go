@@ -43,6 +43,8 @@ func (c *client) report(ctx context.Context, h head) {
 		removed := p.RemovedSince(h.removed)
 		if len(removed) > 0 {
 			h.removed = removal.PositionAt(removed)
+		} else if s.hidden != "" {
+			h.removed = removal.PositionAt([]byte(s.hidden[:removal.PositionBytes]))
 		}
 		c.peer.Post(peer.KindMoved, me.append(nil), s.append(nil), removed)
 		select {

@@ -184,7 +184,9 @@ func (l *Log) open(answer []byte) ([]byte, error) {
 			}
 			rest = rest[end:]
 		}
-		l.note(s)
+		if err := l.note(s); err != nil {
+			return nil, err
+		}
 	}
 	if outcome == outcomeOK || outcome == outcomeRemoved {
 		return rest, nil
@@ -198,7 +200,12 @@ func (l *Log) open(answer []byte) ([]byte, error) {
 
 // noteRemoved applies the leader's removals. It precedes note, so that readers never get a high watermark without them.
 func (l *Log) noteRemoved(update []byte) error {
-	switch err := l.bound.RemovedAtLeader(update); {
+	return l.checkUpdate(l.bound.RemovedAtLeader(update))
+}
+
+// checkUpdate handles the result of an update of the removed or hidden offsets.
+func (l *Log) checkUpdate(err error) error {
+	switch {
 	case errors.Is(err, removal.ErrGap): // a late answer of the former leader has replaced the set
 		l.start(request{kind: peer.KindState, done: func(error) {}})
 	case err != nil:
@@ -209,13 +216,18 @@ func (l *Log) noteRemoved(update []byte) error {
 
 // note replaces the known state and reports changes to the partition. The connection's reader calls it. Answers to
 // concurrent requests may report the same truncation, and an older state may follow a newer one.
-func (l *Log) note(s state) {
-	fell, end := s.fell, s.end
+func (l *Log) note(s state) error {
+	fell := s.fell
+	report := s.report()
+	s.hidden = ""
+	if len(report.Hidden) > 0 {
+		l.bound.UseTransactions() // before End returns an offset that may be undecided
+	}
 	l.mu.Lock()
 	before := l.known
 	switch {
 	case before.run == 0:
-		l.first = firstState{began: time.Now().Add(-s.age), opened: s.opened, end: s.end}
+		l.first = firstState{began: time.Now().Add(-s.age), opened: s.opened, end: report.Stable}
 	case l.replicated:
 		if before.run == s.run && before.opened == s.opened { // the next leader may lack a trim that was not answered
 			s.start = min(max(s.start, before.start), s.end)
@@ -225,7 +237,7 @@ func (l *Log) note(s state) {
 		fell = s.opened
 	case s.truncations < before.truncations:
 		l.mu.Unlock()
-		return
+		return nil
 	case s.truncations == before.truncations:
 		fell = -1
 		s.start, s.end = max(s.start, before.start), max(s.end, before.end)
@@ -237,7 +249,7 @@ func (l *Log) note(s state) {
 	if fell >= 0 {
 		l.bound.Fell(fell)
 	}
-	l.bound.Moved(end)
+	return l.checkUpdate(l.bound.Reported(report))
 }
 
 // call sends a request and waits for the answer until ctx ends. See request for read and parts.

@@ -61,7 +61,9 @@ func (s *Logs) Moved(broker int32, m *peer.Message) {
 			return
 		}
 	}
-	l.note(now)
+	if err := l.note(now); err != nil {
+		m.Reject(err)
+	}
 }
 
 // Connected reports that a broker can be reached again.

@@ -185,7 +185,7 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 // readBytesMax limits the answer to a read, unless a single batch is larger.
 const readBytesMax = 1 << 20
 
-// read returns whole batches below the read bound.
+// read returns whole batches below the high watermark, which a repair needs. Readers stop at their own read bound.
 func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit int64) ([]byte, error) {
 	r, err := p.Records(ctx, from)
 	if err != nil {
@@ -193,7 +193,7 @@ func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit
 	}
 	defer r.Idle()
 	commitlog.SetAdmit(r, budget.FromContext(ctx).Admit(ctx))
-	end := p.ReadBound()
+	end := p.HighWatermark()
 	var all []byte
 	for {
 		b, err := r.Next(ctx, end)
@@ -248,7 +248,10 @@ func (c *client) stateOf(p *commitlog.Partition, h *head) state {
 	if end, fell := p.TruncatedSince(h.known); fell {
 		s.fell = end
 	}
-	s.end = p.HighWatermark()
+	report := p.Report(h.removed) // before the start of the log, below which it hides all offsets
+	s.end = report.HighWatermark
+	s.stable = report.Stable
+	s.hidden = string(report.Hidden)
 	stats := p.Log().Stats()
 	s.start, s.bytes, s.segments = min(stats.LogStart, s.end), stats.Bytes, int32(stats.Segments)
 	if stats.Down != nil && !p.IsRemote() {

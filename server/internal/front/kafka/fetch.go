@@ -30,6 +30,9 @@ const (
 	quotaSlices = 10
 )
 
+// readUncommitted is the isolation level of a client that also reads undecided and aborted transactions.
+const readUncommitted = 0
+
 // fetch answers a Fetch. It has no sessions, so each request names all its partitions.
 func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 	if r.SessionEpoch > 0 && r.Version >= 7 {
@@ -55,6 +58,7 @@ func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 		ask.Wait = 0
 	}
 	f := c.client.FetchLed(ask, int64(c.tuned.Pending))
+	f.Uncommitted = r.IsolationLevel == readUncommitted
 	f.Run(c.in.ctx.Done(), nil)
 	defer f.Release()
 	c.sendFetched(k, f)
@@ -151,16 +155,20 @@ func (e *encoder) end() {
 
 // partition writes the fields before the batches, and returns the size of these.
 func (e *encoder) partition(id partition.ID, p *service.Part) (size int64) {
-	end, start := int64(p.HighWatermark), int64(p.LogStart)
+	end, stable, start := int64(p.HighWatermark), int64(p.ReadBound), int64(p.LogStart)
 	if p.Err != nil {
-		end, start = -1, -1
+		end, stable, start = -1, -1, -1
 	}
 	e.bytes = kbin.AppendInt16(kbin.AppendInt32(e.bytes, int32(id)), readCode(p.Err))
-	e.bytes = kbin.AppendInt64(kbin.AppendInt64(e.bytes, end), end) // without transactions, all records are stable
+	e.bytes = kbin.AppendInt64(kbin.AppendInt64(e.bytes, end), stable)
 	if e.version >= 5 {
 		e.bytes = kbin.AppendInt64(e.bytes, start)
 	}
-	e.length(0) // aborted transactions
+	e.length(len(p.Aborted))
+	for _, a := range p.Aborted {
+		e.bytes = kbin.AppendInt64(kbin.AppendInt64(e.bytes, a.ProducerID), int64(a.First))
+		e.end()
+	}
 	if e.version >= 11 {
 		e.bytes = kbin.AppendInt32(e.bytes, -1) // no preferred replica
 	}

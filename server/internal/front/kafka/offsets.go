@@ -41,7 +41,7 @@ func (c *conn) listOffsets(ctx context.Context, r *kmsg.ListOffsetsRequest) kmsg
 			default:
 				at.Epoch = record.Epoch(p.CurrentLeaderEpoch)
 				lookups.Go(func() error {
-					c.guard(func() { out.ErrorCode = readCode(c.findOffset(ctx, at, p.Timestamp, out)) })
+					c.guard(func() { out.ErrorCode = readCode(c.findOffset(ctx, at, p.Timestamp, r.IsolationLevel, out)) })
 					return nil
 				})
 			}
@@ -51,7 +51,7 @@ func (c *conn) listOffsets(ctx context.Context, r *kmsg.ListOffsetsRequest) kmsg
 	return res
 }
 
-func (c *conn) findOffset(ctx context.Context, at service.At, ms int64, out *kmsg.ListOffsetsResponseTopicPartition) *errcode.Error {
+func (c *conn) findOffset(ctx context.Context, at service.At, ms int64, isolation int8, out *kmsg.ListOffsetsResponseTopicPartition) *errcode.Error {
 	led, err := c.client.Lead(ctx, service.Describe, at)
 	if err == nil {
 		err = led.Refresh(ctx)
@@ -59,17 +59,18 @@ func (c *conn) findOffset(ctx context.Context, at service.At, ms int64, out *kms
 	if err != nil {
 		return err
 	}
+	end := led.End(isolation == readUncommitted)
 	var off record.Offset
 	switch ms {
 	case latest:
-		out.Offset, out.LeaderEpoch = int64(led.Partition().ReadBound()), int32(led.Epoch)
+		out.Offset, out.LeaderEpoch = int64(end), int32(led.Epoch)
 		return nil
 	case earliest:
 		off, err = led.Start(ctx)
 	case largestTime:
-		off, out.Timestamp, err = led.Youngest(ctx)
+		off, out.Timestamp, err = led.Youngest(ctx, end)
 	default:
-		off, out.Timestamp, err = led.FirstSince(ctx, ms)
+		off, out.Timestamp, err = led.FirstSince(ctx, ms, end)
 	}
 	if err == nil && off >= 0 {
 		out.Offset, out.LeaderEpoch = int64(off), int32(led.EpochOf(ctx, off))

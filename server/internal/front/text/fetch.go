@@ -56,12 +56,12 @@ func encodeParts(f *service.Fetch) (pieces []outbox.Piece) {
 		case p.Batches != nil:
 			base, size := p.Batches.Place()
 			head := address.AppendAddress(append(make([]byte, 0, 64+len(it.Topic)), "BATCH "...), it.Topic, it.Partition, base)
-			for _, n := range [...]int64{int64(p.HighWatermark), int64(p.LogStart), size} {
+			for _, n := range [...]int64{int64(p.ReadBound), int64(p.LogStart), size} {
 				head = strconv.AppendInt(append(head, ' '), n, 10)
 			}
 			pieces = append(pieces, outbox.Piece{Head: line.AppendEnd(head), Extent: p.Batches, InMemory: p.InMemory})
 		case p.Fault != "":
-			pieces = append(pieces, outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.HighWatermark, p.LogStart, p.Fault)})
+			pieces = append(pieces, outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.ReadBound, p.LogStart, p.Fault)})
 		}
 	}
 	return pieces

@@ -64,6 +64,10 @@ func (p *Partition) rollAged() {
 
 // write writes g to the leader's log and syncs it. Its publishers get the outcome when it is committed.
 func (p *Partition) write(g *writeGroup, l Log) {
+	if fault := p.txns.prepareWrite(g); fault != nil {
+		p.inFlight.resolve(g, Outcome{Err: fault})
+		return
+	}
 	inv, fault := p.limiter.beforeAppend(g) // takes writeMu
 	if fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
@@ -73,6 +77,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	base := l.End()
 	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
 		p.dedup.reset()
+		p.txns.reset(l)
 	}
 	if g.whole && !g.continues(base) {
 		p.inFlight.resolve(g, Outcome{Err: errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, where the restored batches do not begin", p.Address(), base),
@@ -160,9 +165,13 @@ func (p *Partition) append(g *writeGroup, l Log, base record.Offset, inv *invent
 	return r, nil
 }
 
-// expireIDs frees the memory of old ids and producers.
+// expireIDs frees the memory of old ids, producers and transactions.
 func (p *Partition) expireIDs() {
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
 	p.dedup.tracker.Expire()
+	if p.txns.tracker.IsDue() {
+		p.txns.tracker.Expire()
+		p.txns.show()
+	}
 }

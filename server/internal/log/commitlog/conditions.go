@@ -37,13 +37,17 @@ func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditio
 // prepareChecks completes c, and loads the state that its checks need. The publisher waits for that, so that the writer
 // stays free for records without conditions.
 func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Conditions) *errcode.Error {
+	subject, _ := jetstream.ExpectedOfSubject(r, p.Name.Topic)
+	if expects := subject != nil || c.Next >= 0 || c.LastID != (msgid.ID{}); expects && p.UsesTransactions() {
+		return noExpectations(p.Name.Topic)
+	}
 	needsIDs := c.ID != (msgid.ID{}) && p.cfg.settings().DuplicateWindow > 0
 	if to := p.route.Load(); needsIDs && to.role == roleLeading && !p.dedup.tracker.IsReady() {
 		if err := p.dedup.tracker.Await(scanner{to.log}, stop); err != nil {
 			return p.dedup.idsUnknown(to.log, err)
 		}
 	}
-	if subject, _ := jetstream.ExpectedOfSubject(r, p.Name.Topic); subject != nil {
+	if subject != nil {
 		c.bySubject = true
 		if err := p.limiter.requireSubjects(); err != nil {
 			return appendError(p.Address(), p.route.Load(), err)

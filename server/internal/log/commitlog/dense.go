@@ -15,6 +15,7 @@ import (
 
 // DenseExtent is Extent without the batches that have no record from *off on. Several libraries for Kafka stall or
 // crash on those. It advances *off over them. copied reports that the extent is in memory.
+// It keeps markers and aborted batches; see AbortedIn.
 func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (_ Extent, copied bool, _ error) {
 	memory := p.cfg.Budget.NewReservation(budget.Read)
 	defer memory.Release() // the connection counts the result
@@ -23,7 +24,7 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 			limit = min(limit, thinBytesMax)
 		}
 		memory.Release()
-		e, err := p.Extent(ctx, *off, end, limit)
+		e, err := p.markedExtent(ctx, off, end, limit)
 		if errors.Is(err, logio.ErrMoved) {
 			continue
 		} else if err != nil {
@@ -65,7 +66,7 @@ func (p *Partition) mayBeThinned(off record.Offset) bool {
 	if err != nil || p.cfg.settings().KeyRequired {
 		return true
 	}
-	return off < max(cleaned.Reach, cleaned.Copied, p.Removed().End()) || hasFiles && off < files.GapsBelow()
+	return off < max(cleaned.Reach, cleaned.Copied, p.removals.visible().End()) || hasFiles && off < files.GapsBelow()
 }
 
 // withRecords removes the batches without a record from *off on, in place. Until it keeps one, it advances *off.

@@ -87,27 +87,32 @@ func OpenRemote(name storage.Partition, l Remote, o Options) *Partition {
 func (p *Partition) IsKnown() bool {
 	r := p.route.Load()
 	if r.role == roleLeading {
-		return !r.began.IsZero()
+		return !r.began.IsZero() && p.txns.isKnown.Load()
 	}
 	_, known := r.remote.Opened()
-	return known
+	return known && p.txns.isKnown.Load()
 }
 
 // remoteCloseTime is how long a partition that is being closed waits for the answers of its leader.
 const remoteCloseTime = 2 * time.Second
 
 // Moved reports the high watermark of the leader. It has no effect while readers get this broker's log: a later leader
-// has other records at the offsets that are not committed here.
+// has other records at the offsets that are not committed here. Only Reported moves a stable offset.
 func (p *Partition) Moved(end record.Offset) {
 	p.watermark.mu.Lock()
-	moved := p.IsRemote() && end > p.HighWatermark()
-	if moved {
-		p.watermark.setLocked(end)
-	}
+	moved := p.moveLocked(end)
 	p.watermark.mu.Unlock()
 	if moved {
 		p.watchers.wake()
 	}
+}
+
+func (p *Partition) moveLocked(end record.Offset) bool {
+	moved := p.IsRemote() && end > p.HighWatermark()
+	if moved {
+		p.watermark.setLocked(end)
+	}
+	return moved
 }
 
 // Fell reports that the leader's log was cut, and the lowest high watermark since the last report.

@@ -57,7 +57,8 @@ func (p *Partition) Publish(stop <-chan struct{}, r *record.Record, completion C
 	return p.queue.addRecord(stop, r, nil, completion)
 }
 
-// Batches are whole batches from a client. A batch with a sequence number must be the only one.
+// Batches are whole batches from a client. A batch with a sequence number must be the only one. A transactional
+// batch has its txn.Serial as its base offset.
 type Batches struct {
 	Bytes   []byte // checked; their offsets and epoch are set in place when they are written
 	Records int32

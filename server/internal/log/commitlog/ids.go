@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
 )
 
 // Deduplicator removes the requests from a write group that repeat stored records, or whose conditions do not hold. It
@@ -26,6 +27,7 @@ type Deduplicator struct {
 	closedBy  func() *errcode.Error
 
 	tracker *dedup.Tracker // recent message ids and batches of producers
+	txns    *txnstate.Tracker
 	last    lastRecord
 }
 
@@ -33,15 +35,16 @@ type Deduplicator struct {
 func (p *Partition) Deduplicator() *Deduplicator { return &p.dedup }
 
 // newTracker returns the tracker of the partition's producers and message ids.
-func newTracker(cfg *config, disk *diskWatch) *dedup.Tracker {
+func newTracker(cfg *config, disk *diskWatch, txns *txnstate.Tracker) *dedup.Tracker {
 	o := dedup.Options{
-		Name: cfg.name, Timeout: cfg.PublishTimeout, Logger: cfg.Logger,
+		Name: cfg.name, Dir: cfg.snapshotDir(), Timeout: cfg.PublishTimeout, Logger: cfg.Logger,
 		Window:  func() time.Duration { return cfg.settings().DuplicateWindow },
 		Watch:   disk.write,
 		Imports: func() map[int64][]sequence.Position { return cfg.settings().Imports },
-	}
-	if cfg.Durable == durableDisk { // other logs end with the process
-		o.Dir = cfg.Snapshots
+		InTransaction: func(id int64) bool {
+			_, ok := txns.OpenOf(id)
+			return ok
+		},
 	}
 	return dedup.New(o)
 }
@@ -95,6 +98,10 @@ func (dd *Deduplicator) checkSequences(g *writeGroup, l Log, base record.Offset)
 	if err == nil {
 		state.Producers.BeginGroup()
 	}
+	var txns txnstate.Group
+	if err == nil && g.checksTransactions {
+		txns, err = dd.txns.BeginGroup()
+	}
 	next := base
 	isLeader := sync.OnceValue(dd.route.isCertainLeader)
 	g.removeRequests(func(w *waiter, batch []byte) bool {
@@ -111,7 +118,10 @@ func (dd *Deduplicator) checkSequences(g *writeGroup, l Log, base record.Offset)
 			if w.anySequence {
 				admit = state.Producers.AdmitAny
 			}
-			verdict = admit(batch, next)
+			verdict = txns.Check(batch, unendedOf(w))
+			if verdict.Err == nil && !record.Batch(batch).Control() {
+				verdict = admit(batch, next)
+			}
 			if verdict.Err != nil && !isLeader() {
 				verdict.Err = inDoubt(dd.cfg.address, verdict.Err)
 			}
@@ -122,6 +132,7 @@ func (dd *Deduplicator) checkSequences(g *writeGroup, l Log, base record.Offset)
 			w.link.Break()
 			w.completion.Resolved(Outcome{N: int(w.n), Err: verdict.Err})
 		case !verdict.Duplicate:
+			txns.Admit(batch, next)
 			next += record.Offset(w.n)
 			return false
 		case verdict.Original >= base:
@@ -147,7 +158,7 @@ func (dd *Deduplicator) resolveRepetitions(g *writeGroup, l Log, repeated []repe
 	}
 }
 
-// scanner makes a Log a dedup.Log.
+// scanner makes a Log a dedup.Log and a txnstate.Log.
 type scanner struct{ Log }
 
 func (l scanner) WrittenSince(at time.Time) record.Offset {
@@ -164,6 +175,15 @@ func (l scanner) WrittenSince(at time.Time) record.Offset {
 }
 
 func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error {
+	return l.scan(ctx, from, end, true, visit)
+}
+
+func (l scanner) ScanAll(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error {
+	return l.scan(ctx, from, end, false, visit)
+}
+
+// scan continues after damaged and deleted batches if skips is true.
+func (l scanner) scan(ctx context.Context, from, end record.Offset, skips bool, visit func(record.Batch)) error {
 	for from < end {
 		r, err := l.Reader(ctx, from)
 		for err == nil {
@@ -176,7 +196,7 @@ func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(r
 			from = max(from, r.Offset())
 		}
 		if r != nil {
-			if _, damaged := errors.AsType[*logio.CorruptError](err); damaged {
+			if _, damaged := errors.AsType[*logio.CorruptError](err); damaged && skips {
 				from = r.Skip(ctx)
 				err = nil
 			}
@@ -185,7 +205,7 @@ func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(r
 		switch {
 		case errors.Is(err, logio.ErrEnd):
 			return nil
-		case errors.Is(err, storage.ErrOffsetOutOfRange) && l.Stats().LogStart > from:
+		case skips && errors.Is(err, storage.ErrOffsetOutOfRange) && l.Stats().LogStart > from:
 			from = l.Stats().LogStart // retention has deleted these records
 		case err != nil && !errors.Is(err, logio.ErrMoved):
 			return err

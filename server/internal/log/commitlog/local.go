@@ -35,7 +35,7 @@ var _ rewritable = lent{}
 type LocalReplica struct {
 	// Progress is that at the time of Partition.LocalReplica.
 	Progress Progress
-	// Limit is the end of the committed and durable records. Later ones must neither be removed nor replace others.
+	// Limit is the end of the committed, decided and durable records. Later ones must neither be removed nor replace others.
 	Limit record.Offset
 	// PurgeLimit is the lowest Progress.Cleaned of all replicas. Tombstones from there on must stay.
 	PurgeLimit record.Offset
@@ -64,6 +64,10 @@ func (p *Partition) LocalReplica() (*LocalReplica, error) {
 		return nil, err
 	}
 	o.Limit = min(committed, l.Durable())
+	if p.UsesTransactions() {
+		stable, _, _ := p.txns.tracker.Commit(committed) // 0 while the log is being read
+		o.Limit = min(o.Limit, max(stable, l.LogStart()))
+	}
 	o.PurgeLimit = o.Progress.Cleaned
 	if o.replica != nil {
 		o.PurgeLimit = min(o.PurgeLimit, o.replica.PurgeLimit())

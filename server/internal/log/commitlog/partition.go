@@ -26,6 +26,7 @@ type Partition struct {
 	queue     writeQueue
 	dedup     Deduplicator
 	limiter   limiter
+	txns      transactions
 	inFlight  inFlight
 	watermark watermark
 	watchers  watchers
@@ -63,9 +64,10 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.removals = Removals{cfg: cfg, disk: &p.disk, stored: removal.Store{FS: o.Removals.FS, Path: o.Removals.File(name)}}
 	p.queue = writeQueue{cfg: cfg, route: &p.route, work: sync.NewCond(&p.queue.mu)}
 	p.inFlight = inFlight{cfg: cfg, route: &p.route, watermark: &p.watermark, queue: &p.queue, changed: sync.NewCond(&p.inFlight.mu)}
+	p.initTransactions()
 	p.dedup = Deduplicator{
 		cfg: cfg, route: &p.route, watermark: &p.watermark, inFlight: &p.inFlight, closedBy: p.queue.closedBy,
-		tracker: newTracker(cfg, &p.disk),
+		tracker: newTracker(cfg, &p.disk, p.txns.tracker), txns: p.txns.tracker,
 	}
 	p.limiter = limiter{
 		cfg: cfg, route: &p.route, writeMu: &p.writeMu, watermark: &p.watermark, watchers: &p.watchers, disk: &p.disk,
@@ -76,8 +78,8 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	return p
 }
 
-// ReadBound returns the end of the records that readers may see. It is at most the high watermark, and falls only when
-// Truncations increases. Every reader takes its end from here.
+// ReadBound returns the end of the records that readers may see. It is the high watermark, or the start of the oldest
+// undecided transaction. It falls only after Truncations has increased. Every reader takes its end from here.
 func (p *Partition) ReadBound() record.Offset { return p.watermark.readBound() }
 
 // HighWatermark returns the end of the committed records: those that all in-sync replicas have. It is for replication,
@@ -98,9 +100,9 @@ func (p *Partition) Opened() record.Offset {
 func (p *Partition) EndAt(t time.Time) record.Offset {
 	r := p.route.Load()
 	if r.role != roleLeading {
-		return r.remote.EndAt(t)
+		return min(r.remote.EndAt(t), p.ReadBound())
 	}
-	return r.opened
+	return min(r.opened, p.ReadBound())
 }
 
 // Written returns how much this broker has appended as the leader since it has opened the partition.
@@ -128,6 +130,9 @@ func (p *Partition) InMemory() bool {
 // Alter changes the settings for new records.
 func (p *Partition) Alter(s Settings) {
 	p.cfg.current.Store(&s)
+	if s.Transactions {
+		p.txns.use()
+	}
 	if s.Limits != nil {
 		p.removals.inUse.Store(true)
 		p.limiter.wake()
@@ -188,8 +193,10 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	}
 	p.writer.Wait()
 	p.limiter.stop()
+	p.txns.tracker.Stop()
 	p.writeMu.Lock()
 	p.dedup.tracker.Save()
+	p.txns.tracker.Save()
 	p.writeMu.Unlock()
 	p.watchers.wake()
 }
@@ -205,10 +212,15 @@ func (p *Partition) Down() *errcode.Error {
 		down = *failure
 	}
 	if down == nil {
+		down = p.txns.failure()
+	}
+	if down == nil {
 		return nil
 	}
 	return errcode.Wrap(errcode.StorageUnavailable, down, fmt.Sprintf("partition %s is offline: %v", p.Address(), down), "see the server's log")
 }
 
 // NeedsTick reports whether Tick has something to do.
-func (p *Partition) NeedsTick() bool { return p.Log().Aged() || p.dedup.tracker.IsDue() }
+func (p *Partition) NeedsTick() bool {
+	return p.Log().Aged() || p.dedup.tracker.IsDue() || p.txns.tracker.IsDue()
+}

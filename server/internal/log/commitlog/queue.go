@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -128,7 +127,8 @@ func (q *writeQueue) tryAddBatches(b *Batches, completion Completion) (added, ke
 
 // addBatchesLocked adds batches if there is room. kept reports that it keeps their memory.
 func (q *writeQueue) addBatchesLocked(b *Batches, completion Completion) (added, kept bool) {
-	g := q.groupLocked(groupKind{whole: true, numbered: sequence.IsNumbered(b.Bytes), leaderOnly: b.LeaderOnly && q.route.Load().isReplicated()}, len(b.Bytes))
+	leaderOnly := b.LeaderOnly && q.route.Load().isReplicated() && !record.Batch(b.Bytes).Transactional()
+	g := q.groupLocked(groupKind{whole: true, numbered: isNumbered(b.Bytes), leaderOnly: leaderOnly}, len(b.Bytes))
 	if g == nil {
 		return false, false
 	}

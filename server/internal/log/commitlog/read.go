@@ -20,7 +20,7 @@ func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refre
 // NeedsRefresh reports whether the high watermark may lack acknowledged records until Refresh. That includes a leader
 // with followers: it may be new or replaced, or have answered with acks=1.
 func (p *Partition) NeedsRefresh() bool {
-	return p.route.Load().remote != nil || p.limiter.lacksInventory()
+	return p.route.Load().remote != nil || p.limiter.lacksInventory() || p.txns.lacksState()
 }
 
 // RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
@@ -51,6 +51,11 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 				continue
 			}
 			again = isLeaderGone(err)
+		case err == nil && p.txns.lacksState():
+			err = p.txns.awaitState(ctx)
+			if err == nil {
+				continue
+			}
 		case err == nil && (!confirm || r.remote == nil):
 		case err == nil && r.role == roleLeading:
 			p.awaitAnswered(ctx)
@@ -102,10 +107,18 @@ func (p *Partition) awaitAnswered(ctx context.Context) {
 	}
 }
 
+// awaitRemoved waits until a leader on this broker has the offsets that readers leave out.
+func (p *Partition) awaitRemoved(ctx context.Context) error {
+	if err := p.limiter.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+		return err
+	}
+	return p.txns.awaitState(ctx)
+}
+
 // Records returns a reader of the log that starts with the batch that contains off. When the leader has changed, it
 // returns logio.ErrMoved.
 func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, error) {
-	if err := p.limiter.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+	if err := p.awaitRemoved(ctx); err != nil {
 		return nil, err
 	}
 	r := p.route.Load()
@@ -119,16 +132,19 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 // Extent works like Log.Extent, without the removed records. After damage it returns logio.ErrMoved, if another
 // replica has taken over.
 func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	if err := p.limiter.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+	if err := p.awaitRemoved(ctx); err != nil {
 		return nil, err
+	}
+	if p.UsesTransactions() {
+		return p.committedExtent(ctx, off, end, limit)
 	}
 	r := p.route.Load()
 	if removed := p.Removed(); off < min(end, removed.End()) && off >= r.log.LogStart() && removed.Live(off, end) < int64(end-off) {
 		return p.thinExtent(ctx, off, end, limit)
 	}
-	e, err := r.log.Extent(ctx, off, end, limit)
+	e, err := p.storedExtent(ctx, off, end, limit)
 	if err != nil {
-		return nil, p.route.readFailed(ctx, r, err)
+		return nil, err
 	}
 	// The first batch may begin before off, which a client that has asked for @earliest does not know.
 	if base, _ := e.Place(); base < min(off, p.Removed().End()) {
@@ -137,6 +153,16 @@ func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit in
 			e.Release()
 			return p.thinExtent(ctx, off, end, limit)
 		}
+	}
+	return e, nil
+}
+
+// storedExtent is Extent with the removed records.
+func (p *Partition) storedExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
+	r := p.route.Load()
+	e, err := r.log.Extent(ctx, off, end, limit)
+	if err != nil {
+		return nil, p.route.readFailed(ctx, r, err)
 	}
 	return e, nil
 }

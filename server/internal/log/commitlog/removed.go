@@ -26,10 +26,20 @@ type Removals struct {
 // Removals returns the part that stores the removals of this broker's replica.
 func (p *Partition) Removals() *Removals { return &p.removals }
 
-// Removed returns the records that readers must leave out, or nil if the partition has never had limits of a stream. It
-// is always the same set. It has all removals that follow from the records below the high watermark, and after Refresh all
+// Removed returns the records that readers must leave out, or nil if the partition has neither had limits of a stream nor
+// transactions. With transactions, these are markers, aborted records, and offsets below the start of the log.
+//
+// It is always the same set. It has all removals that follow from the records below the high watermark, and after Refresh all
 // that were answered before.
-func (p *Partition) Removed() *removal.Set { return p.removals.visible() }
+func (p *Partition) Removed() *removal.Set {
+	if p.UsesTransactions() {
+		return &p.removals.shown.Set
+	}
+	return p.removals.visible()
+}
+
+// HasRemovals reports whether the partition is that of an exact stream. It then has no transactions.
+func (p *Partition) HasRemovals() bool { return p.removals.inUse.Load() }
 
 func (rm *Removals) visible() *removal.Set {
 	if !rm.inUse.Load() {
@@ -38,7 +48,7 @@ func (rm *Removals) visible() *removal.Set {
 	return &rm.shown.Set
 }
 
-// ForGood returns the removals that this broker's replica has stored, or nil like Partition.Removed.
+// ForGood returns the removals that this broker's replica has stored, or nil without Partition.HasRemovals.
 func (rm *Removals) ForGood() *removal.Set {
 	if !rm.inUse.Load() {
 		return nil
@@ -71,7 +81,7 @@ func (rm *Removals) Check(l Log) error {
 
 // RemovedPosition returns how far this broker has the leader's removals.
 func (p *Partition) RemovedPosition() removal.Position {
-	if !p.removals.inUse.Load() {
+	if p.Removed() == nil {
 		return removal.Position{}
 	}
 	return p.removals.shown.Position()

@@ -81,6 +81,7 @@ func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) 
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
 	p.dedup.tracker.Drop() // recovery may have changed the log
+	p.txns.reset(a.Log)
 	starts, err := a.Log.Epochs(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the leader epochs: %w", err)
@@ -99,7 +100,7 @@ func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) 
 		if p.IsRemote() {
 			return 0 // a follower deletes only what its leader has deleted
 		}
-		return p.HighWatermark()
+		return p.ReadBound()
 	})
 	_, _ = r.machine.Step(time.Now(), replica.Lease{Until: a.Lease}) // cannot fail
 	p.inFlight.mu.Lock()
@@ -300,7 +301,9 @@ func (r *Replica) append(ctx context.Context, g logio.WriteGroup, from dedup.Ori
 			return err
 		}
 	}
+	r.part.txns.beforeAppend(&g)
 	err := r.log.Append(ctx, g)
+	r.part.txns.afterAppend(r.log, &g, err)
 	r.part.dedup.track(r.log, g, from, err)
 	return err
 }
@@ -339,6 +342,9 @@ func (r *Replica) Receive(ctx context.Context, e replica.Received, g logio.Write
 	}
 	r.part.inFlight.mu.Lock()
 	_, err = r.stepLocked(replica.Appended{Next: g.Next})
+	if r.part.UsesTransactions() {
+		_, _, _ = r.part.txns.tracker.Commit(r.machine.HighWatermark()) // only to free memory
+	}
 	_, syncedErr := r.stepUnlock(replica.Synced{Next: g.Next})
 	return cmp.Or(err, syncedErr)
 }
@@ -354,6 +360,7 @@ func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
 		err = r.files.CutBack(ctx, next)
 	}
 	r.part.dedup.reset()
+	r.part.txns.reset(r.log)
 	if end := r.log.End(); err == nil && end != next {
 		err = fmt.Errorf("the log was cut at %d, because %d is inside a batch", end, next)
 	}

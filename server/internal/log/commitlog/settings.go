@@ -40,6 +40,14 @@ type config struct {
 
 func (c *config) settings() *Settings { return c.current.Load() }
 
+// snapshotDir returns the zero Dir for a log that ends with the process.
+func (c *config) snapshotDir() dedup.Dir {
+	if c.Durable != durableDisk {
+		return dedup.Dir{}
+	}
+	return c.Snapshots
+}
+
 // Settings can change while a partition runs.
 type Settings struct {
 	MessageBytes int  // bound on key + value + headers of one record
@@ -58,6 +66,8 @@ type Settings struct {
 	Imports map[int64][]sequence.Position
 	// HasStoredRemovals is set if every replica with records must have the file of its removals.
 	HasStoredRemovals bool
+	// Transactions is set, for good, before the log gets its first transaction.
+	Transactions bool
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
 	TTLsFrom map[partition.ID]record.Offset
 }

@@ -45,15 +45,19 @@ func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limi
 			break
 		}
 		read += len(b)
-		if !b.Control() && removed.Live(b.BaseOffset(), b.NextOffset()) <= int64(b.LastDelta()) {
+		switch left := removed.Live(b.BaseOffset(), b.NextOffset()); {
+		case b.Control() || left > int64(b.LastDelta()):
+		case left == 0:
+			b = b.AppendEmpty(nil)
+		default:
 			b, err = thinWithin(ctx, memory, &thinner, b, func(at record.Offset, _ *record.Record) bool { return !removed.Has(at) })
-			if err == budget.ErrFull {
-				break
-			}
-			if err != nil {
-				err = &logio.CorruptError{Partition: p.Name, Offset: next, Err: err}
-				break
-			}
+		}
+		if err == budget.ErrFull {
+			break
+		}
+		if err != nil {
+			err = &logio.CorruptError{Partition: p.Name, Offset: next, Err: err}
+			break
 		}
 		before := len(out)
 		for ; next < b.BaseOffset(); next = min(b.BaseOffset(), next+math.MaxInt32) {

@@ -3,6 +3,7 @@ package commitlog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -33,6 +34,9 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 	if r.role != roleLeading || r.isReplicated() && (r.driver == nil || to > p.HighWatermark()) {
 		return 0, notLeader(p.Address())
 	}
+	if err := p.CheckDecided(to); err != nil {
+		return 0, err
+	}
 	if to > 0 {
 		err := p.disk.trim(ctx, r.log, to)
 		if err != nil {
@@ -57,12 +61,21 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 	return start, nil
 }
 
+// CheckDecided refuses the deletion of the records below an offset if an open transaction precedes it.
+func (p *Partition) CheckDecided(to record.Offset) *errcode.Error {
+	if stable := p.ReadBound(); to > stable && p.UsesTransactions() {
+		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s has an undecided transaction at offset %d, before %d", p.Address(), stable, to),
+			"trim to @latest at most, or wait until the transaction has ended")
+	}
+	return nil
+}
+
 // Expire applies retention to the leader's log, and returns its start. The followers get a new start at once.
 func (p *Partition) Expire(ctx context.Context, rule logdir.Retention) (start record.Offset, err error) {
 	r := p.route.Load()
 	before := r.log.Stats().LogStart
 	err = p.disk.write(func() error {
-		start, err = r.log.Expire(ctx, rule.Time, rule.Bytes, p.HighWatermark())
+		start, err = r.log.Expire(ctx, rule.Time, rule.Bytes, p.ReadBound())
 		return err
 	})
 	if start > before && r.driver != nil {

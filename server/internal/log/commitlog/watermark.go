@@ -28,8 +28,10 @@ const truncationsMax = 64
 // watermark is the high watermark of a partition, with the history of its falls. Readers need that history, because new
 // records hide that the log was cut.
 type watermark struct {
-	mu          sync.Mutex    // held during each change, also of the removals that readers see
-	next        atomic.Int64  // end of the committed records
+	mu          sync.Mutex   // held during each change, also of the removals that readers see
+	next        atomic.Int64 // end of the committed records
+	stable      atomic.Int64 // end of the decided records, if hasStable is set; it rises before next
+	hasStable   atomic.Bool
 	truncations atomic.Uint64 // number of falls
 	// ends is in ascending order of number and of end. A fall to a lower end replaces the entries above it.
 	ends []truncation
@@ -45,7 +47,17 @@ func (w *watermark) load() record.Offset { return record.Offset(w.next.Load()) }
 func (w *watermark) setLocked(next record.Offset) { w.next.Store(int64(next)) }
 
 // readBound returns the end of the records that readers may see. This is the one place to hold committed records back.
-func (w *watermark) readBound() record.Offset { return w.load() }
+func (w *watermark) readBound() record.Offset {
+	next := w.load() // first, because hasStable is set before the first transaction is committed
+	if !w.hasStable.Load() {
+		return next
+	}
+	return min(next, record.Offset(w.stable.Load()))
+}
+
+func (w *watermark) lowerStableLocked(to record.Offset) {
+	w.stable.Store(min(w.stable.Load(), int64(to)))
+}
 
 // Truncations returns how often the high watermark has fallen. When the number changes, a reader calls TruncatedSince.
 func (p *Partition) Truncations() uint64 { return p.watermark.truncations.Load() }
@@ -76,6 +88,7 @@ func (p *Partition) Reopened() {
 	end := p.Log().End()
 	if end < p.HighWatermark() {
 		p.dedup.tracker.Drop()
+		p.txns.reset(p.Log())
 		p.watermark.fallLocked(end)
 	}
 	p.watermark.mu.Unlock()
@@ -88,6 +101,7 @@ func (p *Partition) Reopened() {
 // fallLocked lowers the high watermark to end, because the records from there on are gone.
 func (w *watermark) fallLocked(end record.Offset) {
 	w.setLocked(end)
+	w.lowerStableLocked(end)
 	n := w.truncations.Load() + 1
 	ends := w.ends
 	for len(ends) > 0 && ends[len(ends)-1].end >= end {
@@ -107,8 +121,9 @@ func (w *watermark) fallLocked(end record.Offset) {
 // progress is not known yet.
 func (p *Partition) showRecovered() {
 	if end := p.Log().End(); !p.IsReplicated() && end > p.HighWatermark() {
+		p.txns.reset(p.Log())
 		p.raiseHighWatermark(p.Log(), end)
-		if p.Removed() != nil {
+		if p.HasRemovals() {
 			p.limiter.wake()
 		}
 		p.watchers.wake()
@@ -120,5 +135,7 @@ func (p *Partition) showRecovered() {
 func (p *Partition) raiseHighWatermark(l Log, next record.Offset) {
 	p.watermark.mu.Lock()
 	defer p.watermark.mu.Unlock()
-	p.limiter.commitLocked(max(p.HighWatermark(), min(next, l.End())))
+	next = max(p.HighWatermark(), min(next, l.End()))
+	p.txns.commitLocked(next)
+	p.limiter.commitLocked(next)
 }

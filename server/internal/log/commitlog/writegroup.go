@@ -28,6 +28,8 @@ type writeGroup struct {
 	duplicates []duplicate   // of records in this write group
 	each       []Outcome     // of each request, if the leader has checked conditions or sequence numbers
 
+	checksTransactions bool // of a numbered write group; see transactions.prepareWrite
+
 	flight
 	readers atomic.Int32 // goroutines that send the parts to followers, and read waiters for that
 }
@@ -106,7 +108,7 @@ func (g *writeGroup) completeEach() {
 type groupKind struct {
 	whole       bool  // whole batches, and not single records
 	conditional bool  // each record has conditions; set only if the write group may be forwarded
-	numbered    bool  // each request is one batch of an idempotent producer
+	numbered    bool  // each request is one batch of an idempotent producer, or a transaction marker
 	leaderOnly  bool  // see Batches
 	fence       fence // of single records
 }

@@ -1,4 +1,4 @@
-// Package cursor reads one partition record by record, from any position up to the high watermark. GET and
+// Package cursor reads one partition record by record, from any position up to the read bound. GET and
 // subscriptions use it.
 //
 // It decompresses batches in a stream, within limits. The partition's log has already checked them. Damage is returned
@@ -42,6 +42,7 @@ type Cursor struct {
 	in          bool   // batch has unread records
 	filter      Filter // nil: all records are selected
 	all         bool   // removed records are returned, too
+	whole       bool   // no record of batch can be removed
 	meter       *meter // nil: its memory is not counted
 }
 
@@ -80,7 +81,7 @@ func (c *Cursor) Partition() *commitlog.Partition { return c.part }
 func (c *Cursor) Offset() record.Offset { return c.next }
 
 // Record returns the next selected record below the offset end, and false if there is none yet. end must not be above
-// the high watermark. The record aliases the cursor's buffer until the next call. If the log was truncated below the
+// the read bound. The record aliases the cursor's buffer until the next call. If the log was truncated below the
 // cursor's position, Record returns a *commitlog.TruncatedError once and continues at the end of the log.
 func (c *Cursor) Record(ctx context.Context, end record.Offset, r *record.Record) (record.Offset, bool, error) {
 	if n := c.part.Truncations(); n != c.truncations {
@@ -111,7 +112,7 @@ func (c *Cursor) inBatch(end record.Offset, r *record.Record) (record.Offset, bo
 		case !ok || off >= end:
 			return off, false
 		case off >= c.next:
-			if c.next = off + 1; c.all || !c.part.Removed().Has(off) {
+			if c.next = off + 1; c.whole || !c.part.Removed().Has(off) {
 				return off, true
 			}
 		}
@@ -201,8 +202,8 @@ func (c *Cursor) readReserved(ctx context.Context, end record.Offset, r *record.
 			c.next = max(c.next, c.reader.Offset())
 			c.takeTurns()
 		}
-		if removed := c.part.Removed(); !c.all && c.next < min(end, removed.End()) {
-			c.jump(min(removed.Next(c.next), end))
+		if !c.all {
+			end = c.skipRemoved(end)
 		}
 		if c.next >= end {
 			c.idle()
@@ -212,6 +213,22 @@ func (c *Cursor) readReserved(ctx context.Context, end record.Offset, r *record.
 			return 0, false, err
 		}
 	}
+}
+
+// skipRemoved moves to the next record below end that is not removed. It returns end, or a stable offset below it.
+func (c *Cursor) skipRemoved(end record.Offset) record.Offset {
+	transactions := c.part.UsesTransactions()
+	if transactions {
+		end = min(end, c.part.ReadBound()) // a truncation may have removed a marker
+	}
+	switch live := min(c.part.Removed().Next(c.next), end); {
+	case live <= c.next:
+	case transactions && c.next < c.part.Log().LogStart():
+		c.Release() // the next read reports the deleted records
+	default:
+		c.jump(live)
+	}
+	return end
 }
 
 // handleTruncation handles truncations of the log since the last call. Earlier buffers become invalid.
@@ -245,6 +262,9 @@ func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 		if c.meter != nil {
 			commitlog.SetAdmit(r, c.meter.admitBuffer)
 		}
+		if c.part.UsesTransactions() && !c.all && end > c.part.ReadBound() { // it has fallen while Records waited
+			return nil
+		}
 	}
 	b, err := c.reader.Next(ctx, end)
 	switch {
@@ -256,6 +276,13 @@ func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 	}
 	if b.Control() { // Kafka's markers are no records
 		c.next = max(c.next, b.NextOffset())
+		return nil
+	}
+	c.whole = c.all || c.part.UsesTransactions() // a transaction hides only whole batches
+	if c.whole && !c.all && c.part.Removed().Has(b.LastOffset()) {
+		if c.next >= c.part.Log().LogStart() { // otherwise skipRemoved has the deletion reported
+			c.next = max(c.next, b.NextOffset())
+		}
 		return nil
 	}
 	if c.meter != nil {
@@ -316,6 +343,9 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	case address.LastN:
 		return p.Removed().Last(stats.LogStart, max(stats.LogStart, end), pos.N), nil
 	case address.Offset:
+		if p.UsesTransactions() { // a reader can wait at a record that an open transaction delays
+			end = p.HighWatermark()
+		}
 		if off := record.Offset(pos.N); off >= stats.LogStart && off <= end {
 			return off, nil
 		}
@@ -339,7 +369,15 @@ func seekTime(ctx context.Context, p *commitlog.Partition, ms int64, end record.
 // FirstSince returns the offset and the time of the first record below end that is not older than ms, or twice -1. An
 // index returns an offset near it, and the records from there are read.
 func FirstSince(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
-	cur := New(p, p.Log().FirstSince(ctx, ms))
+	return firstSince(ctx, New(p, p.Log().FirstSince(ctx, ms)), ms, end)
+}
+
+// FirstStoredSince is FirstSince with the aborted and undecided records.
+func FirstStoredSince(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
+	return firstSince(ctx, WithRemoved(p, p.Log().FirstSince(ctx, ms)), ms, end)
+}
+
+func firstSince(ctx context.Context, cur Cursor, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
 	cur.Meter()
 	defer cur.Release()
 	var r record.Record
@@ -350,7 +388,7 @@ func FirstSince(ctx context.Context, p *commitlog.Partition, ms int64, end recor
 		case errors.As(err, &damage):
 			cur.Skip(ctx)
 		case err != nil:
-			return -1, -1, ReadFailed(p, err)
+			return -1, -1, ReadFailed(cur.part, err)
 		case !ok:
 			return -1, -1, nil
 		case r.Timestamp >= ms:

@@ -24,7 +24,13 @@ type Dir struct {
 	Path string
 }
 
-const slots = 2
+// Slots is the number of files that are written in turn.
+const Slots = 2
+
+// TransactionsFile returns a file for the checkpoints of package txnstate. It is deleted with the snapshots.
+func (d Dir) TransactionsFile(p storage.Partition, slot int) string {
+	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.transactions.%d", p.ID, slot))
+}
 
 func (d Dir) file(p storage.Partition, slot int) string {
 	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.%d", p.ID, slot))
@@ -43,7 +49,11 @@ func (d Dir) RemovePartition(p storage.Partition) error {
 	if d.Path == "" {
 		return nil
 	}
-	return errors.Join(d.FS.RemoveAll(d.file(p, 0)), d.FS.RemoveAll(d.file(p, 1)), d.FS.RemoveAll(d.trimmedFile(p)), d.FS.RemoveAll(d.positionsFile(p)))
+	err := errors.Join(d.FS.RemoveAll(d.trimmedFile(p)), d.FS.RemoveAll(d.positionsFile(p)))
+	for slot := range Slots {
+		err = errors.Join(err, d.FS.RemoveAll(d.file(p, slot)), d.FS.RemoveAll(d.TransactionsFile(p, slot)))
+	}
+	return err
 }
 
 // Retain deletes the snapshots of all topics except the given ones. It keeps names that are no topic ids.
@@ -85,9 +95,9 @@ func (s *State) encode() []byte {
 	be := binary.BigEndian
 	b := s.Producers.Encode(make([]byte, headerBytes, headerBytes+s.saved))
 	be.PutUint32(b[4:], version)
-	be.PutUint64(b[8:], uint64(s.last.next))
-	be.PutUint32(b[16:], uint32(s.last.epoch))
-	be.PutUint32(b[20:], s.last.crc)
+	be.PutUint64(b[8:], uint64(s.last.Next))
+	be.PutUint32(b[16:], uint32(s.last.Epoch))
+	be.PutUint32(b[20:], s.last.CRC)
 	be.PutUint32(b[24:], uint32(len(b)-headerBytes))
 	b = s.IDs.Encode(b)
 	be.PutUint32(b, checksum(b))
@@ -104,8 +114,8 @@ func decode(b []byte) (*State, error) {
 	case int64(be.Uint32(b[24:])) > int64(len(b)-headerBytes):
 		return nil, errors.New("it has an impossible length")
 	}
-	last := mark{record.Offset(be.Uint64(b[8:])), record.Epoch(be.Uint32(b[16:])), be.Uint32(b[20:])}
-	s, ids := &State{end: last.next, last: last, saved: int64(len(b))}, headerBytes+int(be.Uint32(b[24:]))
+	last := Mark{record.Offset(be.Uint64(b[8:])), record.Epoch(be.Uint32(b[16:])), be.Uint32(b[20:])}
+	s, ids := &State{end: last.Next, last: last, saved: int64(len(b))}, headerBytes+int(be.Uint32(b[24:]))
 	return s, errors.Join(s.Producers.Decode(b[headerBytes:ids]), s.IDs.Decode(b[ids:]))
 }
 
@@ -128,12 +138,12 @@ func (t *Tracker) save(s *State) {
 		t.opt.Logger.Warn("snapshot of producers and ids was not saved; will retry", "partition", t.opt.Name.Address(), "err", err)
 		return
 	}
-	s.slot = (s.slot + 1) % slots
+	s.slot = (s.slot + 1) % Slots
 }
 
 // restore returns the newest snapshot that matches the log, or nil. It deletes those that do not match.
 func (t *Tracker) restore(ctx context.Context, l Log) (newest *State, _ error) {
-	for slot := 0; slot < slots && t.opt.Dir.Path != ""; slot++ {
+	for slot := 0; slot < Slots && t.opt.Dir.Path != ""; slot++ {
 		file := t.opt.Dir.file(t.opt.Name, slot)
 		b, err := vfs.ReadFile(t.opt.Dir.FS, file)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -153,7 +163,7 @@ func (t *Tracker) restore(ctx context.Context, l Log) (newest *State, _ error) {
 		case !matches:
 			_ = t.opt.Dir.FS.Remove(file) // if it stays, it is checked again
 		case newest == nil || s.end > newest.end:
-			newest, s.slot = s, (slot+1)%slots
+			newest, s.slot = s, (slot+1)%Slots
 		}
 	}
 	return newest, nil
@@ -162,9 +172,7 @@ func (t *Tracker) restore(ctx context.Context, l Log) (newest *State, _ error) {
 // matches reports whether the log has the last batch of the state, or what the cleaner has left of it.
 func (s *State) matches(ctx context.Context, l Log) (found bool, err error) {
 	if l.Stats().LogStart < s.end && s.end <= l.End() {
-		err = l.Scan(ctx, s.end-1, s.end, func(b record.Batch) {
-			found = markOf(b) == s.last || b.Epoch() == s.last.epoch && b.Count() <= b.LastDelta()
-		})
+		err = l.Scan(ctx, s.end-1, s.end, func(b record.Batch) { found = s.last.Matches(b) })
 	}
 	return found, err
 }

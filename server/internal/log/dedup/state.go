@@ -39,7 +39,7 @@ type State struct {
 
 	unread  []entry // saved ids from end on
 	end     record.Offset
-	last    mark  // the newest batch
+	last    Mark  // the newest batch
 	unsaved int64 // bytes of the log since the newest snapshot
 	saved   int64 // size of that snapshot
 	slot    int   // the file for the next snapshot
@@ -50,14 +50,20 @@ type State struct {
 	marksEnd atomic.Int64                    // marks describes the log at least up to this offset
 }
 
-// mark identifies a batch, and with it the log up to there: a leader writes each offset once in its epoch.
-type mark struct {
-	next  record.Offset
-	epoch record.Epoch
-	crc   uint32
+// Mark identifies a batch, and with it the log up to there: a leader writes each offset once in its epoch.
+type Mark struct {
+	Next  record.Offset
+	Epoch record.Epoch
+	CRC   uint32
 }
 
-func markOf(b record.Batch) mark { return mark{b.NextOffset(), b.Epoch(), b.CRC()} }
+// MarkOf returns the mark of a batch.
+func MarkOf(b record.Batch) Mark { return Mark{b.NextOffset(), b.Epoch(), b.CRC()} }
+
+// Matches reports whether b, which contains the offset before Next, is the batch or what the cleaner has left of it.
+func (m Mark) Matches(b record.Batch) bool {
+	return MarkOf(b) == m || b.Epoch() == m.Epoch && b.Count() <= b.LastDelta()
+}
 
 // Origin is the source of batches. It determines the times of their ids.
 type Origin uint8
@@ -75,9 +81,13 @@ var idHeader = []byte(jetstream.IDHeader)
 
 // apply adds the next batch of the log. Numbered and compressed batches come from PRODUCE, which ignores ids.
 func (s *State) apply(b record.Batch, from Origin, now time.Time) {
-	s.end, s.last = b.NextOffset(), markOf(b)
+	s.end, s.last = b.NextOffset(), MarkOf(b)
 	s.unsaved += int64(len(b))
 	defer s.marksEnd.Store(int64(s.end))
+	if b.Control() {
+		s.Producers.AddMarker(b, now)
+		return
+	}
 	if sequence.IsNumbered(b) {
 		s.Producers.Add(b, now)
 		if sequence.IsImport(b.ProducerID()) {

@@ -24,6 +24,8 @@ type Options struct {
 	Watch func(write func() error) error
 	// Imports returns a map with the producer ids of the topic's imports. May be nil.
 	Imports func() map[int64][]sequence.Position
+	// InTransaction reports whether a producer has an open transaction. May be nil.
+	InTransaction func(id int64) bool
 }
 
 // Tracker keeps the State of one replica up to date. It rebuilds the state in the background when it is first needed,
@@ -160,7 +162,7 @@ func (t *Tracker) readOnce(ctx context.Context, l Log) (*State, error) {
 		}
 	}
 	s.unread = t.readTrimmed(s.end, l.End())
-	s.Producers.Pinned = t.isImport
+	s.Producers.Pinned = t.isPinned
 	if err := s.catchUp(ctx, l); err != nil {
 		return nil, err
 	}
@@ -169,6 +171,13 @@ func (t *Tracker) readOnce(ctx context.Context, l Log) (*State, error) {
 		return nil, err
 	}
 	return s, t.addTrimmedMarks(s)
+}
+
+func (t *Tracker) isPinned(id int64) bool {
+	if sequence.IsImport(id) {
+		return t.isImport(id)
+	}
+	return t.opt.InTransaction != nil && t.opt.InTransaction(id)
 }
 
 // Drop discards the state. Call it after the log was cut, or may have been.

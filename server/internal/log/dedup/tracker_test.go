@@ -150,7 +150,7 @@ func TestRebuildBeginsAtNewestMatchingSnapshot(t *testing.T) {
 			r.check()
 			row.change(r)
 			r.Drop()
-			if r.check(); r.read < row.read || r.read > row.read+slots {
+			if r.check(); r.read < row.read || r.read > row.read+Slots {
 				t.Errorf("%d batches were read, want %d", r.read, row.read)
 			}
 		})

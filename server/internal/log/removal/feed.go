@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/RoaringBitmap/roaring/v2"
 
@@ -76,6 +77,15 @@ func (f *Feed) addLocked(ranges []Range) {
 	f.version.Add(1)
 }
 
+// LimitRecent keeps only n recent ranges if there are twice as many.
+func (f *Feed) LimitRecent(n int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.recent) >= 2*n {
+		f.recent = slices.Clone(f.recent[len(f.recent)-n:])
+	}
+}
+
 // Fork returns a copy in a new run, without the removals from the offset end on.
 func (f *Feed) Fork(end record.Offset) *Feed {
 	f.mu.RLock()
@@ -125,6 +135,14 @@ func (f *Feed) Since(dst []byte, p Position) []byte {
 		previous = r.To
 	}
 	return dst
+}
+
+// Update is Since with a result that is never empty. So Apply fails if the copy has left that position meanwhile.
+func (f *Feed) Update(p Position) []byte {
+	if update := f.Since(nil, p); len(update) > 0 {
+		return update
+	}
+	return append(p.Append(nil), updateRanges)
 }
 
 // Whole appends the update for a copy with any position.

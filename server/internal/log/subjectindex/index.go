@@ -157,7 +157,7 @@ func (x *Index) newest() (t *tail, complete bool) {
 // cleanedNow returns how far this broker has compacted the log by keys. With an error of the cleaner's state, or without
 // a replica here, Reader.Missing finds the changes.
 func (x *Index) cleanedNow() int64 {
-	if x.part.Removed() != nil {
+	if x.part.HasRemovals() {
 		return 0
 	}
 	p, _ := x.part.Progress()

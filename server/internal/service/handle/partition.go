@@ -5,6 +5,7 @@ package handle
 import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
 )
 
 // Partition describes a partition. It can neither read nor write records.
@@ -34,3 +35,6 @@ func (p *Partition) TruncatedSince(count uint64) (end record.Offset, truncated b
 
 // Extent is a range of stored batches, which a socket can send without a copy.
 type Extent = commitlog.Extent
+
+// Aborted is an aborted transaction in a partition.
+type Aborted = txnstate.Aborted

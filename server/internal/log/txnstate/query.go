@@ -1,0 +1,85 @@
+package txnstate
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/txn"
+)
+
+// The methods of this file return ErrRebuilding or a zero value while there is no state.
+
+// Failure returns why the last attempt to rebuild the state has failed, or nil.
+func (t *Tracker) Failure() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.failure
+}
+
+// Commit notes a high watermark of the replica. It returns the stable offset, and the offsets that readers leave out.
+func (t *Tracker) Commit(highWatermark record.Offset) (stable record.Offset, hidden *removal.Feed, err error) {
+	err = t.inspect(func(s *state) {
+		stable = s.stable(highWatermark)
+		hidden = s.hidden
+	})
+	return stable, hidden, err
+}
+
+// IsCurrent reports whether a result of Commit belongs to the present state.
+func (t *Tracker) IsCurrent(hidden *removal.Feed) (is bool) {
+	_ = t.inspect(func(s *state) { is = s.hidden == hidden })
+	return is
+}
+
+// Open returns the open transactions, oldest first.
+func (t *Tracker) Open() (all []Open) {
+	_ = t.inspect(func(s *state) {
+		for _, one := range s.Open {
+			all = append(all, one.Open)
+		}
+	})
+	slices.SortFunc(all, func(a, b Open) int { return cmp.Compare(a.First, b.First) })
+	return all
+}
+
+// OpenOf returns the open transaction of a producer.
+func (t *Tracker) OpenOf(producerID int64) (open Open, ok bool) {
+	_ = t.inspect(func(s *state) {
+		if one := s.Open[producerID]; one != nil {
+			open, ok = one.Open, true
+		}
+	})
+	return open, ok
+}
+
+// EndedSerial returns the serial of a producer's last marker.
+func (t *Tracker) EndedSerial(producerID int64) (serial txn.Serial) {
+	_ = t.inspect(func(s *state) { serial = s.Ended[producerID].Serial })
+	return serial
+}
+
+// AbortedIn returns the aborted transactions that overlap [from, end), in the order of their markers.
+func (t *Tracker) AbortedIn(from, end record.Offset) (all []Aborted, err error) {
+	err = t.inspect(func(s *state) { all = s.abortedIn(from, end) })
+	return all, err
+}
+
+// Aborted returns a copy of the offsets of all aborted records.
+func (t *Tracker) Aborted() (all Ranges, err error) {
+	err = t.inspect(func(s *state) { all = slices.Clone(s.Aborted) })
+	return all, err
+}
+
+// NextAborted returns the first range of aborted records that ends after an offset, or a range after all offsets.
+func (t *Tracker) NextAborted(off record.Offset) (r removal.Range, err error) {
+	err = t.inspect(func(s *state) { r = s.Aborted.next(off) })
+	return r, err
+}
+
+// NextUnmarked is NextAborted for the records whose marker is lost. Kafka's clients cannot filter those.
+func (t *Tracker) NextUnmarked(off record.Offset) (r removal.Range, err error) {
+	err = t.inspect(func(s *state) { r = s.Unmarked.next(off) })
+	return r, err
+}

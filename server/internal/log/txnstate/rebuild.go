@@ -1,0 +1,119 @@
+package txnstate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+var rebuildPauses = backoff.Backoff{Min: 10 * time.Millisecond, Max: 2 * time.Second}
+
+// lastScanTime limits how long a rebuild holds up the writer.
+const lastScanTime = 10 * time.Second
+
+// draft is a state that is being rebuilt.
+type draft struct {
+	*state
+	files checkpoints
+}
+
+// rebuild tries to build the state until that succeeds or ctx ends.
+func (t *Tracker) rebuild(ctx context.Context, l Log) {
+	var d draft
+	for failures := 1; ; failures++ {
+		err := t.build(ctx, l, &d)
+		if _, isDamage := errors.AsType[*logio.CorruptError](err); isDamage { // the next attempt continues there
+			err = fmt.Errorf("%w, so the outcomes of transactions are unknown; unless another replica mends it, run trunkline log repair", err)
+		} else {
+			d = draft{}
+		}
+		if err != nil {
+			t.noteFailure(ctx, err)
+		}
+		if ctx.Err() == nil {
+			t.opt.Rebuilt(err)
+		}
+		if err == nil || rebuildPauses.Wait(ctx, failures) != nil {
+			return
+		}
+	}
+}
+
+func (t *Tracker) noteFailure(ctx context.Context, err error) {
+	t.mu.Lock()
+	isFirst := ctx.Err() == nil && t.failure == nil
+	if ctx.Err() == nil {
+		t.failure = err
+	}
+	t.mu.Unlock()
+	if isFirst {
+		t.opt.Logger.Warn("transactions of a replica cannot be read; will retry", "partition", t.opt.Name.Address(), "err", err)
+	}
+}
+
+// build completes a draft, and makes it the state.
+func (t *Tracker) build(ctx context.Context, l Log, d *draft) error {
+	if d.state == nil {
+		*d = t.restore(ctx, l)
+	}
+	for range 2 { // the second scan leaves few batches for the last one
+		if err := t.catchUp(ctx, l, d); err != nil {
+			return err
+		}
+	}
+	t.opt.Writer.Lock()
+	defer t.opt.Writer.Unlock()
+	short, cancel := context.WithTimeout(ctx, lastScanTime)
+	defer cancel()
+	if err := t.catchUp(short, l, d); err != nil {
+		return err
+	}
+	t.mu.Lock()
+	err := ctx.Err()
+	if err == nil {
+		t.state = d.state
+		t.failure = nil
+	}
+	t.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	if n := len(d.Unmarked); n > 0 {
+		t.opt.Logger.Error("records count as aborted, because the markers of their transactions may be lost", "partition", t.opt.Name.Address(),
+			"from", int64(d.Unmarked[0].From), "to", int64(d.Unmarked[n-1].To), "ranges", n)
+	}
+	t.files = d.files
+	if t.files.saved == 0 || t.files.isDue() {
+		t.Save()
+	}
+	return nil
+}
+
+// catchUp reads the rest of the log.
+func (t *Tracker) catchUp(ctx context.Context, l Log, d *draft) error {
+	end := l.End()
+	stats := l.Stats()
+	if stats.Down != nil { // then the log seems to be empty
+		return stats.Down
+	}
+	if end < d.End {
+		return logio.ErrMoved
+	}
+	d.trim(stats.LogStart)
+	committed := t.opt.Committed()
+	now := time.Now()
+	err := l.ScanAll(ctx, d.End, end, func(b record.Batch) {
+		d.apply(b, now)
+		d.commit(committed)
+		d.files.unsaved += int64(len(b))
+	})
+	if err == nil {
+		d.End = max(d.End, end)
+	}
+	return err
+}

@@ -1,0 +1,180 @@
+package txnstate
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+)
+
+// Log is the log of a replica, including the records above the high watermark.
+type Log interface {
+	End() record.Offset
+	Stats() logio.Stats
+	// ScanAll calls visit for the batches with records in [from, end). It fails at damaged and deleted ones.
+	ScanAll(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error
+}
+
+// Options configure a Tracker.
+type Options struct {
+	Name   storage.Partition
+	Dir    dedup.Dir
+	Logger *slog.Logger
+	// IsUnused is set if the log has no transaction so far. Then a rebuild reads none of its present records.
+	IsUnused bool
+	// Writer is held during each change of the log.
+	Writer sync.Locker
+	// Committed returns a lower bound of the replica's high watermark.
+	Committed func() record.Offset
+	// Watch runs the write of a checkpoint, and returns its error.
+	Watch func(write func() error) error
+	// Rebuilt is called without locks after each attempt to rebuild the state.
+	Rebuilt func(err error)
+}
+
+// Tracker keeps the state of one replica up to date. From Start on, it rebuilds a missing state in the background. It is
+// safe for concurrent use.
+type Tracker struct {
+	opt      Options
+	floor    atomic.Int64 // no transaction begins below this offset
+	rebuilds sync.WaitGroup
+	files    checkpoints // guarded by opt.Writer
+
+	mu       sync.Mutex // only the lock of a removal.Set is taken under it
+	phase    phase
+	log      Log    // nil: this broker has no replica
+	state    *state // nil: it is being rebuilt
+	failure  error  // of the last attempt to rebuild it
+	cancel   context.CancelFunc
+	expireAt time.Time
+}
+
+type phase uint8
+
+const (
+	phaseIdle phase = iota
+	phaseStarted
+	phaseStopped
+)
+
+// ErrRebuilding means that the state is not known yet.
+var ErrRebuilding = errors.New("the transactions in its log are still being read")
+
+// New returns a Tracker without a log.
+func New(o Options) *Tracker {
+	t := &Tracker{opt: o, cancel: func() {}}
+	if o.IsUnused {
+		t.floor.Store(math.MaxInt64)
+	}
+	return t
+}
+
+// Start begins the tracking. Further calls have no effect.
+func (t *Tracker) Start() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.phase == phaseIdle {
+		t.phase = phaseStarted
+		t.resetLocked()
+	}
+}
+
+// Stop ends a rebuild and waits for it. An existing state remains usable.
+func (t *Tracker) Stop() {
+	t.mu.Lock()
+	t.phase = phaseStopped
+	t.cancel()
+	t.mu.Unlock()
+	t.rebuilds.Wait()
+}
+
+// Reset discards the state, because the replica has another log, or none, or because its log may have been cut.
+func (t *Tracker) Reset(l Log) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.log = l
+	t.resetLocked()
+}
+
+func (t *Tracker) resetLocked() {
+	t.cancel()
+	t.state = nil
+	t.failure = nil
+	if l := t.log; l != nil && t.phase == phaseStarted {
+		var ctx context.Context
+		ctx, t.cancel = context.WithCancel(context.Background())
+		t.rebuilds.Go(func() { t.rebuild(ctx, l) })
+	}
+}
+
+// inspect calls look with the state and with mu held, or returns why there is no state.
+func (t *Tracker) inspect(look func(*state)) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.state == nil {
+		return ErrRebuilding
+	}
+	look(t.state)
+	return nil
+}
+
+// Expect precedes the append of a transactional batch at an offset, also before Start. The caller holds Options.Writer.
+func (t *Tracker) Expect(off record.Offset) { t.floor.Store(min(t.floor.Load(), int64(off))) }
+
+// Appended adds a write group that was just appended. The caller holds Options.Writer.
+func (t *Tracker) Appended(g *logio.WriteGroup) {
+	now := time.Now()
+	_ = t.inspect(func(s *state) { // otherwise the rebuild reads the batches
+		if s.End != g.Base {
+			t.resetLocked()
+			return
+		}
+		for b := range g.Batches {
+			s.apply(b, now)
+		}
+		clear(s.trial)
+	})
+	t.files.unsaved += int64(g.Size())
+	if t.files.isDue() {
+		t.Save()
+	}
+}
+
+// expireEvery is the time between two searches for idle producers.
+const expireEvery = time.Minute
+
+// logStart returns 0 if there is no state.
+func (t *Tracker) logStart() record.Offset {
+	var l Log
+	if t.inspect(func(*state) { l = t.log }) != nil {
+		return 0
+	}
+	return l.Stats().LogStart
+}
+
+// IsDue reports whether Expire has something to do.
+func (t *Tracker) IsDue() (due bool) {
+	start := t.logStart()
+	_ = t.inspect(func(s *state) { due = start > s.Start || len(s.Ended) > 0 && time.Now().After(t.expireAt) })
+	return due
+}
+
+// Expire frees the memory of deleted records and of idle producers. The caller holds Options.Writer.
+func (t *Tracker) Expire() {
+	start := t.logStart()
+	_ = t.inspect(func(s *state) {
+		s.trim(start)
+		if now := time.Now(); now.After(t.expireAt) {
+			s.expire(now)
+			t.expireAt = now.Add(expireEvery)
+		}
+	})
+}
