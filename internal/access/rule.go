@@ -45,7 +45,7 @@ func ParseActions(list string) (all []Action, _ *errcode.Error) {
 
 // Resource is what a request acts on.
 type Resource struct {
-	Kind string `json:"kind"`           // "topic", "group" or "cluster"
+	Kind string `json:"kind"`           // "topic", "group", "transaction" or "cluster"
 	Name string `json:"name,omitempty"` // empty for the cluster
 }
 
@@ -54,6 +54,14 @@ func Topic(name string) Resource { return Resource{"topic", name} }
 
 // Group returns the resource of a consumer group.
 func Group(name string) Resource { return Resource{"group", name} }
+
+// Transaction returns the resource of a transactional id. Its names and patterns have the form of those of groups.
+func Transaction(name string) Resource { return Resource{"transaction", name} }
+
+// IsTransaction reports whether a resource is a result of Transaction.
+func (r Resource) IsTransaction() bool { return r == Transaction(r.Name) }
+
+func isNamedLikeGroup(kind string) bool { return kind == "group" || kind == "transaction" }
 
 // Cluster returns the resource of the brokers, their plugins and their bridges.
 func Cluster() Resource { return Resource{Kind: "cluster"} }
@@ -79,23 +87,24 @@ var slips = regexp.MustCompile(`,|/[0-9]+$|[^.][*>]|[*>][^.]`)
 // ParseResource parses what String returns.
 func ParseResource(text string) (Resource, *errcode.Error) {
 	kind, name, _ := strings.Cut(text, ":")
-	if kind == "group" && !strings.Contains(name, ":") { // with a colon, a queue and a Kafka program would mean different groups
+	if isNamedLikeGroup(kind) && !strings.Contains(name, ":") { // with a colon, a queue and a Kafka program would mean different groups
 		stem := strings.TrimSuffix(name, allGroups)
 		name = group.FromScript(stem) + name[len(stem):]
 	}
 	switch {
 	case text == "cluster":
 		return Cluster(), nil
-	case kind != "group" && len(name) > resourceBytesMax:
+	case !isNamedLikeGroup(kind) && len(name) > resourceBytesMax:
 	case kind == "topic" && slips.MatchString(name):
 		return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q would match only a subject with exactly these characters", text),
 			"add one rule for each topic, without a partition; * and > stand for whole tokens, as in topic:orders.>")
 	case kind == "topic" && address.ValidTopic(name) == nil && !strings.HasSuffix(name, "."): // a shell makes that of orders.>
 		return Resource{kind, name}, nil
-	case kind == "topic" && address.ValidSubject(name), kind == "group" && isGroupPattern(name):
+	case kind == "topic" && address.ValidSubject(name), isNamedLikeGroup(kind) && isGroupPattern(name):
 		return Resource{kind, name}, nil
 	}
-	return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is no resource", text), "use topic:orders, topic:orders.>, group:NAME, group:orders:>, group:> or cluster")
+	return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is no resource", text),
+		"use topic:orders, topic:orders.>, group:NAME, group:orders:>, group:>, transaction:NAME or cluster")
 }
 
 func isGroupPattern(name string) bool {
@@ -239,7 +248,7 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 	if stream, ok := Advised(on); ok {
 		on = Topic(stream)
 	}
-	if on.Kind == "group" && !isGroupPattern(on.Name) {
+	if isNamedLikeGroup(on.Kind) && !isGroupPattern(on.Name) {
 		on.Name = group.FromTyped(on.Name)
 	}
 	word := fmt.Sprintf("%.256s", on)

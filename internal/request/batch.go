@@ -23,6 +23,8 @@ type BatchRules struct {
 	BytesMax int // of one batch, as it is sent
 	// OpensAll also checks compressed records that no rule concerns, and limits each to 16 MiB or BytesMax.
 	OpensAll bool
+	// AllowsTransactions is set by a caller that checks transactional batches with their coordinator.
+	AllowsTransactions bool
 	// Record returns why a record is refused; nil: none is. It may get a record twice.
 	Record func(*record.Record) *errcode.Error
 }
@@ -71,6 +73,9 @@ func (rules BatchRules) Check(ctx context.Context, b []byte) (int32, *errcode.Er
 		}
 		if batch.Epoch() == record.KeepOffsets { // only RESTORE may ask for that
 			batch.SetEpoch(-1)
+		}
+		if batch.Transactional() && !rules.AllowsTransactions {
+			return 0, errcode.New(errcode.NotSupported, "transactional batches are offered only at the port for Kafka", "send ordinary records between BEGIN and COMMIT")
 		}
 		if err := sequence.Validate(batch, size == len(b)); err != nil {
 			return 0, err

@@ -97,5 +97,6 @@ func rewriteBatch(b record.Batch, change func(*record.Record)) (record.Batch, er
 	}
 	rewritten := builder.Finish(0, -1)
 	rewritten.SetProducer(b.ProducerID(), b.ProducerEpoch(), b.BaseSequence())
+	rewritten.SetTransactional(b.Transactional())
 	return packer.Pack(rewritten)
 }

@@ -100,8 +100,10 @@ func GrantTo(user string, args [][]byte, random uint64) (string, *errcode.Error)
 // Validate checks the producer's fields in a batch from a client. alone is true if the request has no other batch.
 func Validate(b record.Batch, alone bool) *errcode.Error {
 	switch {
-	case b.Transactional() || b.Control():
-		return errcode.New(errcode.NotSupported, "transactional batches are not offered", "send the records outside a transaction")
+	case b.Control():
+		return errcode.New(errcode.NotSupported, "only the server writes the markers of transactions", "send batches with records")
+	case b.Transactional() && (b.ProducerID() < 0 || IsImport(b.ProducerID())):
+		return errcode.New(errcode.BadBatch, "the transactional batch lacks the producer id of a transactional id", "get one with InitProducerId")
 	case b.ProducerID() < 0:
 		return nil
 	case !IsNumbered(b):

@@ -26,7 +26,7 @@ type Rule struct {
 	User string `json:"user"`
 	// Action is produce, consume, describe, create, alter or delete. ACL ADD and ACL DELETE accept several, with commas.
 	Action string `json:"action"`
-	// Resource is topic:NAME, topic:PATTERN, group:NAME or cluster.
+	// Resource is topic:NAME, topic:PATTERN, group:NAME, transaction:ID or cluster.
 	Resource string `json:"resource"`
 	Deny     bool   `json:"deny"`
 }

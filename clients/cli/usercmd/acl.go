@@ -17,7 +17,8 @@ import (
 
 // RulesHelp explains the arguments of trunkline acl.
 const RulesHelp = "Actions: produce, consume, describe, create, alter, delete.\n" +
-	"Resources: topic:NAME, topic:PATTERN with * or >, group:NAME, group:> for all groups, cluster. Quote * and > for the shell.\n" +
+	"Resources: topic:NAME, topic:PATTERN with * or >, group:NAME, group:> for all groups, transaction:ID,\n" +
+	"transaction:PREFIX-> for transactional ids, cluster. Quote * and > for the shell.\n" +
 	"A rule that denies wins, and what no rule allows is denied. Administrators need no rules."
 
 // ACLCommands returns the commands of trunkline acl.

@@ -38,6 +38,28 @@ func SlotOf(group string) Slot {
 // StreamGroups returns a name that stands for a stream and all its consumers. stream may be the name of its topic.
 func StreamGroups(stream string) string { return stream + ":" }
 
+// transactionSlots is the number of slots that transactional ids share. Flink can make an id for each checkpoint, and
+// these must not use up the slots with which new groups reach new brokers.
+const transactionSlots = 64
+
+// TransactionGroup returns the name of a group that has the slot of a transactional id.
+func TransactionGroup(id string) string {
+	return transactionGroup(crc32.ChecksumIEEE([]byte(id)) % transactionSlots)
+}
+
+func transactionGroup(n uint32) string { return "transactions " + strconv.Itoa(int(n)) }
+
+// HasTransactionSlots reports whether a coordinator partition may have transactional ids.
+func HasTransactionSlots(ctx context.Context, s metadata.Store, id partition.ID) (bool, error) {
+	all, _, err := ReadSlots(ctx, s)
+	for n := range uint32(transactionSlots) {
+		if home, ok := all[SlotOf(transactionGroup(n))]; ok && home == id {
+			return true, nil
+		}
+	}
+	return false, err
+}
+
 func (s Slot) key() string { return SlotsPrefix + strconv.Itoa(int(s)) }
 
 // claim adds the first write of the slot to a transaction.

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 )
 
@@ -53,17 +54,18 @@ type Partition interface {
 // Coordinator runs the groups of one coordinator partition, for one term. Its methods are the requests about groups. It
 // is safe for concurrent use.
 type Coordinator struct {
-	env      *environment
-	groups   *registry
-	loader   *loader
-	replaced chan struct{} // see Replaced
+	env          *environment
+	groups       *registry
+	loader       *loader
+	transactions *txnrun.Runner
+	replaced     chan struct{} // see Replaced
 }
 
 // writeTimeoutMin is the least Options.WriteTimeout. An entry must outlast the removal of a dead replica from the ISR.
 const writeTimeoutMin = 10 * time.Second
 
 // New returns a coordinator, which loads the groups in the background. Requests wait for that.
-func New(o Options, part Partition) *Coordinator {
+func New(o Options, part Partition, host txnrun.Host) *Coordinator {
 	env := &environment{partition: part, broker: o.Broker, subjects: o.Subjects, log: o.Logger, run: rand.Int64N(jetstream.RunMax)}
 	env.describeTransaction = o.DescribeTransaction
 	groups := newRegistry(env)
@@ -87,7 +89,9 @@ func New(o Options, part Partition) *Coordinator {
 	})
 	env.ctx = env.stateLog.Context()
 	env.logs = &logTracker{broker: o.Broker, stateLog: env.stateLog}
-	c := &Coordinator{env: env, groups: groups, loader: load, replaced: make(chan struct{})}
+	transactions := txnrun.New(env.stateLog, host, o.Logger)
+	load.machine.transactions = transactions
+	c := &Coordinator{env: env, groups: groups, loader: load, transactions: transactions, replaced: make(chan struct{})}
 	env.tasks.Go(c.serve)
 	return c
 }
@@ -96,6 +100,7 @@ func (c *Coordinator) serve() {
 	if !c.loader.keepLoading() {
 		return
 	}
+	c.env.tasks.Go(c.transactions.Run)
 	checkpoints := checkpointer{env: c.env, groups: c.groups}
 	c.env.tasks.Go(checkpoints.run)
 	watcher := topicWatcher{env: c.env, groups: c.groups, missing: make(map[topicRef]bool)}
@@ -115,3 +120,8 @@ func (c *Coordinator) Close() {
 
 // Changes counts changes of groups and their positions. While it is the same, so is every Reading.
 func (c *Coordinator) Changes() uint64 { return c.env.changes.Load() }
+
+// Transactions returns the transactional ids of the coordinator partition, when they are loaded.
+func (c *Coordinator) Transactions(ctx context.Context) (*txnrun.Runner, *errcode.Error) {
+	return c.transactions, c.Wait(ctx)
+}

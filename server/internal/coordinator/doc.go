@@ -8,6 +8,7 @@
 //	Coordinator            the requests, for one coordinator partition and one term
 //	 ├── environment       what all groups use: the broker, the statelog.Log, the logTracker
 //	 ├── loader            reads the groups at the beginning of the term
+//	 ├── txnrun.Runner     runs the transactional ids that share the state log
 //	 ├── topicWatcher      passes changes of topics on
 //	 ├── checkpointer      copies positions to the metadata store
 //	 └── registry          creates groups, and finds them by name, topic or filter (index.go, topicindex.go)

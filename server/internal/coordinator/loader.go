@@ -120,8 +120,14 @@ func (l *loader) load() error {
 		return err
 	}
 	all, err := l.env.partition.Groups(l.env.ctx, store)
-	if err != nil || len(all) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(all) == 0 { // a single server creates the topic only when it has something to store
+		used, err := catalog.HasTransactionSlots(l.env.ctx, store, l.env.partition.ID())
+		if !used {
+			return err
+		}
 	}
 	saved, err := l.machine.replay(l.env.stateLog)
 	if err != nil {

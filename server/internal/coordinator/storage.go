@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -87,24 +88,41 @@ func (s groupsStorage) renew(ctx context.Context) error {
 	return s.Trim(ctx, p, p.HighWatermark())
 }
 
-// groupsMachine presents the groups to their state log. It implements statelog.Machine.
+// groupsMachine presents the groups and the transactional ids to their state log. It implements statelog.Machine.
 type groupsMachine struct {
-	groups *registry
-	log    *slog.Logger
-	states map[string]*entry.State // by group id; only during replay
+	groups       *registry
+	transactions *txnrun.Runner
+	log          *slog.Logger
+
+	// Only during replay.
+	states map[string]*entry.State // by group id
+	ids    txnrun.Stored
 }
 
-// replay returns the stored state of all groups, by group id.
+// replay loads the transactional ids, and returns the stored state of all groups, by group id.
 func (m *groupsMachine) replay(log *statelog.Log) (map[string]*entry.State, error) {
 	states := make(map[string]*entry.State)
 	m.states = states
+	m.ids = make(txnrun.Stored)
 	err := log.Replay()
+	m.transactions.Load(m.ids)
 	m.states = nil
+	m.ids = nil
 	return states, err
 }
 
 // Apply implements statelog.Machine.
-func (m *groupsMachine) Apply(offset record.Offset, groupID, value []byte) error {
+func (m *groupsMachine) Apply(offset record.Offset, key, value []byte) error {
+	if !txnrun.IsKey(key) {
+		return m.applyToGroup(offset, key, value)
+	}
+	if err := m.ids.Apply(key, value); err != nil {
+		return fmt.Errorf("%w: record %d is no state of a transaction: %w", errUnreadable, offset, err)
+	}
+	return nil
+}
+
+func (m *groupsMachine) applyToGroup(offset record.Offset, groupID, value []byte) error {
 	var e entry.Entry
 	if err := json.Unmarshal(value, &e); err != nil || e.Version < 1 {
 		return fmt.Errorf("%w: record %d is no entry: %w", errUnreadable, offset, err)
@@ -123,11 +141,14 @@ func (m *groupsMachine) Apply(offset record.Offset, groupID, value []byte) error
 
 // Damaged implements statelog.Machine.
 func (m *groupsMachine) Damaged(offset record.Offset, err error) {
-	m.log.Error("the state of consumer groups is damaged; groups may continue at an earlier position", "offset", int64(offset), "err", err)
+	m.log.Error("the state of consumer groups is damaged; groups may continue at an earlier position, and unfinished transactions may be aborted", "offset", int64(offset), "err", err)
 }
 
 // Snapshot implements statelog.Machine.
 func (m *groupsMachine) Snapshot() error {
+	if fault := m.transactions.Snapshot(); fault != nil {
+		return fault
+	}
 	all := m.groups.all()
 	results := make(chan *errcode.Error, len(all))
 	for _, g := range all {

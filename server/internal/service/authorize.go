@@ -34,6 +34,9 @@ func Topic(name string) Resource { return access.Topic(name) }
 // Group returns the resource of a consumer group.
 func Group(name string) Resource { return access.Group(name) }
 
+// Transaction returns the resource of a transactional id.
+func Transaction(name string) Resource { return access.Transaction(name) }
+
 // Cluster returns the resource of the brokers, their plugins and their bridges.
 func Cluster() Resource { return access.Cluster() }
 

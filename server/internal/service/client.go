@@ -27,6 +27,7 @@ type Client struct {
 	routes   routeCache
 	placed   placement
 	acks     pendingAcks
+	enlisted enlisted
 	topicIDs map[string]string // by name: the ids that fetches have named for existing topics
 	held     []byte            // the beginning of the next RESTORE or PRODUCE
 }

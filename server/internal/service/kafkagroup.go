@@ -40,6 +40,10 @@ func (c *Client) FindCoordinator(ctx context.Context, name string) (int32, *errc
 	if err != nil {
 		return 0, err
 	}
+	return c.brokerOf(ctx, coordPartition)
+}
+
+func (c *Client) brokerOf(ctx context.Context, coordPartition *CoordinatorPartition) (int32, *errcode.Error) {
 	at, elsewhere, err := coordPartition.Elsewhere(ctx)
 	if !elsewhere {
 		at.Broker = int32(c.svc.opt.BrokerID)

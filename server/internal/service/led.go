@@ -107,9 +107,14 @@ func (l Led) Produce(stop <-chan struct{}, b handle.Batches, done handle.Fenced)
 }
 
 // Admit checks a batch, and returns it as it is to be written. It also opens a compressed one, because a consumer of
-// Kafka cannot continue after a batch that it cannot read.
+// Kafka cannot continue after a batch that it cannot read. A transactional batch needs Client.Enlist afterwards.
 func (l Led) Admit(ctx context.Context, b record.Batch) (handle.Batches, *errcode.Error) {
-	return l.client.admitBatches(ctx, l.topic, b, request.BatchRules{BytesMax: l.topic.Set.KafkaBatchBytes(), OpensAll: true})
+	return l.client.admitBatches(ctx, l.topic, b, request.BatchRules{BytesMax: l.topic.Set.KafkaBatchBytes(), OpensAll: true, AllowsTransactions: true})
+}
+
+// Producers describes the producers that the partition remembers.
+func (l Led) Producers(ctx context.Context) ([]commitlog.Producer, *errcode.Error) {
+	return l.log.DescribeProducers(ctx)
 }
 
 // Refresh makes the high watermark include everything that was acknowledged before the call.

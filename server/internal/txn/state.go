@@ -17,7 +17,7 @@ const (
 	Ending Phase = "ending" // it is decided, and some participants may lack its marker
 )
 
-// Cause says who has decided a transaction.
+// Cause is the source of a decision.
 type Cause string
 
 // The causes.
@@ -82,6 +82,14 @@ func (s *State) IsUsed() bool { return s.Revision > 0 }
 
 // Deadline returns when an open transaction is aborted.
 func (s *State) Deadline() time.Time { return s.Began.Add(s.Timeout) }
+
+// Waiting returns the participants that may wait for a marker.
+func (s *State) Waiting() Participants {
+	if s.Phase == Ending {
+		return s.Last.Participants
+	}
+	return s.Participants
+}
 
 func (s *State) touch(env Env) {
 	s.Revision++

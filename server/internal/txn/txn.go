@@ -11,7 +11,7 @@
 //
 // # Late messages
 //
-//   - A late batch would open a transaction that nobody ends. So each batch carries the Serial that Add has returned,
+//   - A late batch would open a transaction that never ends. So each batch carries the Serial that Add has returned,
 //     and a participant refuses a serial whose marker it has.
 //   - A late marker would end the next transaction. A participant ignores it by the same rule.
 //   - A late End would end the next transaction. With End.NewEpoch, each transaction has its own epoch. Without it, the
@@ -22,8 +22,6 @@ import "time"
 
 // The limits of a transactional id.
 const (
-	// NameBytesMax is the longest id.
-	NameBytesMax = 512
 	// TimeoutMax is the longest that a transaction may stay open. It is Flink's default.
 	TimeoutMax = time.Hour
 	// ParticipantsMax limits the partitions and groups of one transaction.

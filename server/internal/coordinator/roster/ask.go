@@ -77,6 +77,24 @@ func (c coordinatorCall[A, R]) askPatiently(ctx context.Context, r *Roster, args
 	return c.ask(ctx, r, args)
 }
 
+// askUntilMoved works like ask, but does not wait for a broker that has lost the role. The call must be safe to repeat.
+func (c coordinatorCall[A, R]) askUntilMoved(ctx context.Context, cp *Partition, args A) (R, *errcode.Error) {
+	if cp.Runs() || !cp.roster.broker.InCluster() {
+		return c.ask(ctx, cp.roster, args)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	_, moved := cp.Leader()
+	cp.roster.tasks.Go(func() {
+		select {
+		case <-moved:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return c.ask(ctx, cp.roster, args)
+}
+
 // askEach calls ask for the partitions at the same time, and returns the replies and the first error.
 func askEach[R any](partitions []*Partition, ask func(*Partition) (R, *errcode.Error)) ([]R, *errcode.Error) {
 	all := make([]R, len(partitions))

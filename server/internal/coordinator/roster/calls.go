@@ -29,6 +29,10 @@ var (
 
 func (r *Roster) registerCalls() {
 	r.broker.Peers().Calls().Register(
+		callTransact.handler(r),
+		callTransaction.handler(r),
+		callTransactions.handler(r),
+		callResolve.handler(r),
 		callList.handler(r),
 		callRestore.handler(r),
 		callPositions.handler(r),

@@ -51,7 +51,7 @@ func newPartition(r *Roster, id partition.ID) *Partition {
 }
 
 func (cp *Partition) beginTerm() {
-	cp.current.Store(&term{coordinator.New(cp.roster.opt, cp), rand.Uint64()})
+	cp.current.Store(&term{coordinator.New(cp.roster.opt, cp, cp), rand.Uint64()})
 }
 
 // replaceCoordinators begins a term after each that ends, until the roster is closed.
@@ -162,11 +162,14 @@ func (cp *Partition) Groups(ctx context.Context, store metadata.Store) ([]catalo
 
 // Claim implements coordinator.Partition.
 func (cp *Partition) Claim(ctx context.Context, group string) *errcode.Error {
-	r := cp.roster
-	slot := catalog.SlotOf(group)
-	if !r.broker.InCluster() {
+	if !cp.roster.broker.InCluster() {
 		return nil
 	}
+	return cp.claim(ctx, catalog.SlotOf(group))
+}
+
+func (cp *Partition) claim(ctx context.Context, slot catalog.Slot) *errcode.Error {
+	r := cp.roster
 	id, ok := r.slots.get(slot)
 	if !ok {
 		var err error

@@ -29,7 +29,7 @@ type stagePositionsArgs struct {
 func (r *Roster) StagePositions(ctx context.Context, in coordinator.InTransaction, user string, commit coordinator.MemberCommit) *errcode.Error {
 	cp, fault := r.findNamed(ctx, commit.Group)
 	if fault == nil {
-		_, fault = callStagePositions.ask(ctx, r, stagePositionsArgs{target{cp.id}, in, user, commit}) // a membership ends in a failover
+		_, fault = callStagePositions.askUntilMoved(ctx, cp, stagePositionsArgs{target{cp.id}, in, user, commit}) // a membership ends in a failover
 	}
 	return fault
 }
@@ -58,7 +58,7 @@ func (r *Roster) StageAcks(ctx context.Context, name string, in coordinator.InTr
 		for i := range some {
 			some[i].Group = "" // the call has it once
 		}
-		if _, fault := callStageAcks.ask(ctx, r, stageAcksArgs{target{cp.id}, in, name, some}); fault != nil {
+		if _, fault := callStageAcks.askUntilMoved(ctx, cp, stageAcksArgs{target{cp.id}, in, name, some}); fault != nil {
 			return fault
 		}
 	}
@@ -83,7 +83,7 @@ func (r *Roster) endInGroup(ctx context.Context, name string, m txn.Marker) *err
 	}
 	cp, fault := r.Find(ctx, name, false)
 	if fault == nil {
-		_, fault = callEndInGroup.ask(ctx, r, endInGroupArgs{target{cp.id}, name, m})
+		_, fault = callEndInGroup.askUntilMoved(ctx, cp, endInGroupArgs{target{cp.id}, name, m})
 	}
 	return fault
 }

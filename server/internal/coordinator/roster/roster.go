@@ -8,6 +8,9 @@
 // share. The slot's coordinator partition is stored once, by compare-and-set (catalog/slot.go), so every broker caches
 // it (slots.go). Requests about other coordinator partitions, such as GROUP LIST, are in ask.go.
 //
+// Transactional ids have slots too, and reach their coordinators in the same way (transactions.go). A coordinator sends
+// its markers through markers.go. Each leader ends the transactions whose markers are lost (unended.go).
+//
 // # Lock order
 //
 //   - streams.Role.mu, Roster.adding and Partition.mu → Roster.mu and broker.Table.mu
@@ -54,8 +57,10 @@ type Roster struct {
 func New(o coordinator.Options) *Roster {
 	r := &Roster{opt: o, broker: o.Broker, log: o.Logger, elected: make(chan struct{})}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.opt.DescribeTransaction = r.Transactions().stateOf
 	r.partitions.Store(new([]*Partition))
 	r.partition(0)
+	r.tasks.Go(r.watchUnended)
 	if r.broker.InCluster() {
 		r.registerCalls()
 		r.tasks.Go(r.followLeaders)

@@ -55,6 +55,15 @@ var handlers = map[kmsg.Key]handler{
 	kmsg.ListGroups:      serve((*conn).listGroups),
 	kmsg.DeleteGroups:    serve((*conn).deleteGroups),
 
+	// Transactions.
+	kmsg.AddPartitionsToTxn:   serve((*conn).addPartitionsToTxn),
+	kmsg.AddOffsetsToTxn:      serve((*conn).addOffsetsToTxn),
+	kmsg.TxnOffsetCommit:      serve((*conn).txnOffsetCommit),
+	kmsg.EndTxn:               serve((*conn).endTxn),
+	kmsg.DescribeProducers:    serve((*conn).describeProducers),
+	kmsg.DescribeTransactions: serve((*conn).describeTransactions),
+	kmsg.ListTransactions:     serve((*conn).listTransactions),
+
 	// Refusals.
 	kmsg.DescribeACLs: serve((*conn).describeACLs),
 	kmsg.CreateACLs:   serve((*conn).createACLs),
@@ -83,8 +92,15 @@ func (c *conn) apiVersions(_ context.Context, r *kmsg.ApiVersionsRequest) kmsg.R
 	return versionsResponse(0)
 }
 
+// With this level of the feature, clients get an epoch for each transaction, and their writes add participants (KIP-890).
+const transactionFeature, transactionLevel = "transaction.version", 2
+
 func versionsResponse(code int16) kmsg.Response {
 	res := kmsg.NewPtrApiVersionsResponse()
-	res.ErrorCode, res.ApiKeys = code, offered
+	res.ErrorCode = code
+	res.ApiKeys = offered
+	res.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: transactionFeature, MinVersion: transactionLevel, MaxVersion: transactionLevel}}
+	res.FinalizedFeaturesEpoch = 1
+	res.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: transactionFeature, MinVersionLevel: transactionLevel, MaxVersionLevel: transactionLevel}}
 	return res
 }

@@ -23,6 +23,8 @@ var causes = []struct {
 	{handle.ErrNotLeader, kerr.NotLeaderForPartition},
 	{handle.ErrNoLease, kerr.NotLeaderForPartition},
 	{handle.ErrTooFewInSync, kerr.NotEnoughReplicas},
+	{service.ErrNoCoordinator, kerr.NotEnoughReplicas}, // as in Kafka, because all producers retry after it
+	{service.ErrTransactionDenied, kerr.TransactionalIDAuthorizationFailed},
 	{service.ErrForming, kerr.NotController}, // admin clients repeat CreateTopics only after this one
 	{service.ErrOldEpoch, kerr.FencedLeaderEpoch},
 	{service.ErrNewEpoch, kerr.UnknownLeaderEpoch},
@@ -59,6 +61,10 @@ var codes = map[errcode.Code]*kerr.Error{
 	errcode.SequenceGap:         kerr.OutOfOrderSequenceNumber,
 	errcode.SequenceUnknown:     kerr.OutOfOrderSequenceNumber,
 	errcode.ProducerFenced:      kerr.InvalidProducerEpoch,
+	errcode.TransactionAborted:  kerr.InvalidProducerEpoch,
+	errcode.TransactionBusy:     kerr.NotEnoughReplicas,
+	errcode.TransactionState:    kerr.InvalidTxnState,
+	errcode.UnknownTransaction:  kerr.InvalidProducerIDMapping,
 	errcode.ShuttingDown:        kerr.NotLeaderForPartition,
 	errcode.StorageFull:         kerr.KafkaStorageError,
 	errcode.StorageUnavailable:  kerr.KafkaStorageError,

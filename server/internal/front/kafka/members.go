@@ -68,26 +68,36 @@ func (c *conn) coordinatorOf(ctx context.Context, kind int8, key string) kmsg.Fi
 	refuse := func(code int16, text string) kmsg.FindCoordinatorResponseCoordinator {
 		return kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1, ErrorCode: code, ErrorMessage: &text}
 	}
-	if kind == ofTransaction {
-		return refuse(kerr.TransactionalIDAuthorizationFailed.Code, noTransactions)
-	}
-	if kind != ofGroup {
-		return refuse(kerr.InvalidRequest.Code, "Trunkline does not offer share groups; use a consumer group")
-	}
-	id, err := c.client.FindCoordinator(ctx, group.FromKafka(key))
-	if err != nil {
-		text := err.Text()
-		if err.Code == errcode.NotAllowed {
-			text += "; a consumer needs consume instead, which includes describe"
+	var id int32
+	var err *errcode.Error
+	switch kind {
+	case ofGroup:
+		id, err = c.client.FindCoordinator(ctx, group.FromKafka(key))
+		if err != nil {
+			return refuse(c.groupCode(classic.OK, err, kerr.CoordinatorNotAvailable), withNeeded(err, "a consumer needs consume"))
 		}
-		return refuse(c.groupCode(classic.OK, err, kerr.CoordinatorNotAvailable), text)
+	case ofTransaction:
+		id, err = c.client.FindTransactionCoordinator(ctx, group.FromKafka(key))
+		if err != nil {
+			return refuse(c.transactionCode(err, true), withNeeded(err, "a producer needs produce"))
+		}
+	default:
+		return refuse(kerr.InvalidRequest.Code, "Trunkline does not offer share groups; use a consumer group")
 	}
 	for _, b := range c.brokers() {
 		if b.ID == id {
 			return kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: id, Host: b.Host, Port: b.Port}
 		}
 	}
-	return refuse(kerr.CoordinatorNotAvailable.Code, fmt.Sprintf("broker %d runs the group, but is down or has no kafka.listen for this port", id))
+	return refuse(kerr.CoordinatorNotAvailable.Code, fmt.Sprintf("broker %d is the coordinator, but is down or has no kafka.listen for this port", id))
+}
+
+// withNeeded returns the text of an error. To a missing describe it adds the permission for the next requests.
+func withNeeded(err *errcode.Error, needed string) string {
+	if err.Code != errcode.NotAllowed {
+		return err.Text()
+	}
+	return err.Text() + "; " + needed + " instead, which includes describe"
 }
 
 func identity(id string, instance *string) classic.Identity {

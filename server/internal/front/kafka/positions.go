@@ -35,14 +35,18 @@ func place(topic string, id int32) group.Partition {
 	return group.Partition{Topic: topic, ID: partition.ID(id)}
 }
 
+func newOffset(at group.Partition, next int64, leaderEpoch int32, metadata *string) service.Offset {
+	return service.Offset{
+		Position: group.Position{Partition: at, Next: record.Offset(next)},
+		Note:     group.Note{Metadata: *cmp.Or(metadata, new("")), ClientEpoch: new(record.Epoch(leaderEpoch))},
+	}
+}
+
 func (c *conn) offsetCommit(ctx context.Context, r *kmsg.OffsetCommitRequest) kmsg.Response {
 	var all []service.Offset
 	for _, t := range r.Topics {
 		for _, p := range t.Partitions {
-			all = append(all, service.Offset{
-				Position: group.Position{Partition: place(t.Topic, p.Partition), Next: record.Offset(p.Offset)},
-				Note:     group.Note{Metadata: *cmp.Or(p.Metadata, new("")), ClientEpoch: new(record.Epoch(p.LeaderEpoch))},
-			})
+			all = append(all, newOffset(place(t.Topic, p.Partition), p.Offset, p.LeaderEpoch, p.Metadata))
 		}
 	}
 	outcome, err := c.client.CommitOffsets(ctx, group.FromKafka(r.Group), identity(r.MemberID, r.InstanceID), r.Generation, all)
@@ -73,7 +77,7 @@ func (c *conn) offsetFetch(ctx context.Context, r *kmsg.OffsetFetchRequest) kmsg
 		for _, t := range g.Topics {
 			asked = appendPlaces(asked, t.Topic, t.Partitions)
 		}
-		res.Groups = append(res.Groups, c.fetchOffsets(ctx, g.Group, asked))
+		res.Groups = append(res.Groups, c.fetchOffsets(ctx, g.Group, asked, r.RequireStable))
 	}
 	if r.Version >= 8 {
 		return res
@@ -82,7 +86,7 @@ func (c *conn) offsetFetch(ctx context.Context, r *kmsg.OffsetFetchRequest) kmsg
 	for _, t := range r.Topics {
 		asked = appendPlaces(asked, t.Topic, t.Partitions)
 	}
-	g := c.fetchOffsets(ctx, r.Group, asked)
+	g := c.fetchOffsets(ctx, r.Group, asked, r.RequireStable)
 	if res.ErrorCode = g.ErrorCode; g.ErrorCode != 0 && r.Version < 2 { // it has no code for the whole request
 		for _, p := range asked {
 			appendOffset(&g, service.Offset{Position: group.Position{Partition: p, Next: service.NoOffset}}, g.ErrorCode)
@@ -113,10 +117,14 @@ func appendPlaces(all []group.Partition, topic string, ids []int32) []group.Part
 	return all
 }
 
-func (c *conn) fetchOffsets(ctx context.Context, id string, asked []group.Partition) kmsg.OffsetFetchResponseGroup {
+func (c *conn) fetchOffsets(ctx context.Context, id string, asked []group.Partition, requireStable bool) kmsg.OffsetFetchResponseGroup {
 	all, err := c.client.FetchOffsets(ctx, group.FromKafka(id), asked)
 	g := kmsg.OffsetFetchResponseGroup{Group: id, ErrorCode: c.groupCode(classic.OK, err, kerr.GroupIDNotFound)}
 	for _, o := range all {
+		if o.IsPending && requireStable {
+			appendOffset(&g, service.Offset{Position: group.Position{Partition: o.Partition, Next: service.NoOffset}}, kerr.UnstableOffsetCommit.Code)
+			continue
+		}
 		appendOffset(&g, o, code(o.Err))
 	}
 	return g

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -83,6 +84,8 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 	p.open.Store(int32(batches))
 	ctx, cancel := context.WithDeadline(c.ctx, p.deadline)
 	defer cancel()
+	var transactional []service.TransactionalBatch
+	var waiting []*outcome // for these
 	next := p.outcomes
 	for _, t := range r.Topics {
 		for _, part := range t.Partitions {
@@ -90,44 +93,81 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 			o.conn = c
 			o.produce = p
 			next = next[1:]
-			if err := c.produceBatch(ctx, t.Topic, &part, o, in); err != nil {
+			admitted, err := c.admitBatch(ctx, t.Topic, &part, o)
+			switch {
+			case err != nil:
 				o.Resolved(handle.Outcome{Err: err})
+			case record.Batch(part.Records).Transactional():
+				transactional = append(transactional, service.TransactionalBatch{Target: o.target, Batches: admitted})
+				waiting = append(waiting, o)
+			default:
+				admitted.LeaderOnly = r.Acks != -1
+				o.queue(ctx, admitted, in)
 			}
 		}
+	}
+	if len(transactional) > 0 {
+		c.client.Enlist(ctx, group.FromKafka(*r.TransactionID), r.Version < produceAdds, transactional)
+	}
+	for i, b := range transactional {
+		waiting[i].queueEnlisted(ctx, b, in)
 	}
 	return p
 }
 
-// produceBatch returns an error, or passes the outcome to o.
-func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.ProduceRequestTopicPartition, o *outcome, in *frame) (err *errcode.Error) {
+// The versions of Produce from which a client knows TRANSACTION_ABORTABLE, and from which it adds its partitions.
+const produceAbortable, produceAdds = 11, 12
+
+func (o *outcome) queueEnlisted(ctx context.Context, b service.TransactionalBatch, in *frame) {
+	switch {
+	case b.Err == nil:
+		o.queue(ctx, b.Batches, in)
+		return
+	case b.Err.Code == errcode.NotSupported: // with this code, clients show the text and can abort
+		o.code = kerr.InvalidRecord.Code
+	case b.Err.Code == errcode.TooLarge: // of the transaction; the client would split the batch for ever
+		o.code = kerr.InvalidRecord.Code
+	case b.Err.Code == errcode.TransactionState && o.produce.request.Version >= produceAbortable:
+		o.code = kerr.TransactionAbortable.Code
+	}
+	o.Resolved(handle.Outcome{Err: b.Err})
+}
+
+// admitBatch checks a batch, and sets the target of o.
+func (c *conn) admitBatch(ctx context.Context, topic string, part *kmsg.ProduceRequestTopicPartition, o *outcome) (batches handle.Batches, err *errcode.Error) {
 	r := o.produce.request
 	b := record.Batch(part.Records)
 	if refusal, what := refusalOf(r, b); refusal != nil {
 		o.code = refusal.Code
-		return errcode.New(errcode.NotSupported, what, "")
+		return batches, errcode.New(errcode.NotSupported, what, "")
 	}
 	if len(b) >= record.HeaderBytes && sequence.IsNumbered(b) { // also a refused batch counts for those after it
 		o.isFirst = c.follow(runKey{topic, part.Partition, b.ProducerID()}, b, o)
 	}
 	if err := overdue(ctx); err != nil { // the client would get no outcome, and repeat the batch
-		return err
+		return batches, err
 	}
 	o.target, err = c.client.Lead(ctx, service.Produce, service.At{Topic: topic, Partition: partition.ID(part.Partition), Epoch: service.AnyEpoch})
 	if err != nil {
-		return err
+		return batches, err
 	}
-	batches, err := o.target.Admit(ctx, b)
-	if err != nil {
-		return err
+	batches, err = o.target.Admit(ctx, b)
+	if err == nil {
+		c.seen.records.Add(int64(batches.Records))
+		c.seen.content.Add(int64(len(b)))
 	}
-	batches.LeaderOnly = r.Acks != -1
+	return batches, err
+}
+
+// queue passes a batch of a request to its partition.
+func (o *outcome) queue(ctx context.Context, batches handle.Batches, in *frame) {
 	batches.AnySequence = o.isFirst
-	c.seen.records.Add(int64(batches.Records))
-	c.seen.content.Add(int64(len(b)))
 	in.users.Add(1)
 	batches.Owner = in
 	batches.Held = cap(in.bytes)
-	return o.target.Produce(ctx.Done(), batches, o)
+	if err := o.target.Produce(ctx.Done(), batches, o); err != nil {
+		o.Resolved(handle.Outcome{Err: err})
+	}
 }
 
 // refusalOf applies the rules of the protocol itself.
@@ -138,8 +178,8 @@ func refusalOf(r *kmsg.ProduceRequest, b record.Batch) (*kerr.Error, string) {
 		return kerr.UnsupportedVersion, "Produce needs version 3 or later, as in Kafka 0.11"
 	case r.Acks < -1 || r.Acks > 1:
 		return kerr.InvalidRequiredAcks, "acks must be 0, 1 or all"
-	case r.TransactionID != nil && *r.TransactionID != "" || err == nil && size <= len(b) && b.Transactional():
-		return kerr.TransactionalIDAuthorizationFailed, noTransactions
+	case r.TransactionID == nil && err == nil && size <= len(b) && b.Transactional():
+		return kerr.TransactionalIDAuthorizationFailed, "a transactional batch needs a request with a transactional id"
 	case errors.Is(err, record.ErrLength):
 		return kerr.CorruptMessage, err.Error()
 	case err != nil || size != len(b):
@@ -151,8 +191,6 @@ func refusalOf(r *kmsg.ProduceRequest, b record.Batch) (*kerr.Error, string) {
 	}
 	return nil, ""
 }
-
-const noTransactions = "Trunkline does not offer transactions; remove transactional.id, and keep idempotence on"
 
 // awaitProduced returns the response to a Produce, or nil for acks=0.
 func (c *conn) awaitProduced(p *produced) kmsg.Response {
@@ -210,20 +248,4 @@ func (o *outcome) describe(p *kmsg.ProduceResponseTopicPartition) {
 		p.LogStartOffset = int64(o.target.Partition().LogStart())
 		p.LogAppendTime = cmp.Or(o.result.AppendTime, -1)
 	}
-}
-
-func (c *conn) initProducerID(_ context.Context, r *kmsg.InitProducerIDRequest) kmsg.Response {
-	res := &kmsg.InitProducerIDResponse{ProducerID: -1, ProducerEpoch: -1}
-	switch id, err := c.client.NewProducerID(); {
-	case r.TransactionalID != nil && *r.TransactionalID == "":
-		res.ErrorCode = kerr.InvalidRequest.Code
-	case r.TransactionalID != nil:
-		res.ErrorCode = kerr.TransactionalIDAuthorizationFailed.Code // every client takes it as final
-	case err != nil:
-		res.ErrorCode = kerr.ClusterAuthorizationFailed.Code
-	default:
-		res.ProducerID = id
-		res.ProducerEpoch = 0
-	}
-	return res
 }

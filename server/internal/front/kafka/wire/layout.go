@@ -43,8 +43,12 @@ var layouts = map[kmsg.Key]layout{
 	kmsg.CreateTopics:            {2, 7, "[ s 4 2 [ 4 ( 4 ) ] [ s s ] ] 4 1"},
 	kmsg.DeleteTopics:            {1, 6, "(:0-5 s ) [:6- s 16 ] 4"},
 	kmsg.DeleteRecords:           {0, 2, "[ s [ 4 8 ] ] 4"},
-	kmsg.InitProducerID:          {0, 4, "s 4 8:3- 2:3-"},
+	kmsg.InitProducerID:          {0, 5, "s 4 8:3- 2:3-"},
 	kmsg.OffsetForLeaderEpoch:    {2, 4, "4:3- [ s [ 4 4 4 ] ]"},
+	kmsg.AddPartitionsToTxn:      {0, 3, "s 8 2 [ s ( 4 ) ]"},
+	kmsg.AddOffsetsToTxn:         {0, 4, "s 8 2 s"},
+	kmsg.EndTxn:                  {0, 5, "s 8 2 1"},
+	kmsg.TxnOffsetCommit:         {0, 5, "s s 8 2 4:3- s:3- s:3- [ s [ 4 8 4:2- s ] ]"},
 	kmsg.DescribeACLs:            {1, 3, "1 s 1 s s 1 1"},
 	kmsg.CreateACLs:              {1, 3, "[ 1 s 1 s s 1 1 ]"},
 	kmsg.DeleteACLs:              {1, 3, "[ 1 s 1 s s 1 1 ]"},
@@ -57,6 +61,9 @@ var layouts = map[kmsg.Key]layout{
 	kmsg.IncrementalAlterConfigs: {0, 1, "[ 1 s [ s 1 s ] ] 1"},
 	kmsg.OffsetDelete:            {0, 0, "s [ s [ 4 ] ]"},
 	kmsg.DescribeCluster:         {0, 1, "1 1:1-"},
+	kmsg.DescribeProducers:       {0, 0, "[ s ( 4 ) ]"},
+	kmsg.DescribeTransactions:    {0, 0, "( s )"},
+	kmsg.ListTransactions:        {0, 2, "( s ) ( 8 ) 8:1- s:2-"},
 }
 
 // field is a parsed word of a layout.
