@@ -138,6 +138,12 @@ groups:
         annotations:
           summary: "Records were deleted before group {{ $labels.group }} read them"
           description: Keep records longer, or start more members. A seek resets the count.
+      - alert: TrunklineTransactionOpen
+        expr: max by (job) (trunkline_transaction_oldest_seconds) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: A transaction has delayed the readers of its partitions for more than five minutes
+          description: Run trunkline doctor, which names it. trunkline transaction abort ends it.
       - alert: TrunklinePluginDown
         expr: trunkline_plugin_up == 0
         for: 2m

@@ -14,6 +14,10 @@ const (
 	advisoryPrefix  = eventPrefix + "ADVISORY.CONSUMER." // the event, the stream and the consumer follow
 )
 
+// PrivateTransactionPrefix begins the transactional ids that need no rule in the text protocol. Each belongs to the user
+// that has used it first.
+const PrivateTransactionPrefix = "_TXN."
+
 // isReserved reports whether a resource names only inboxes, or only subjects of JetStream.
 func (r Resource) isReserved() bool { return r.Kind == "topic" && IsReserved(r.Name) }
 

@@ -34,7 +34,8 @@ type Report struct {
 	}
 }
 
-// Examine checks the plugins, cluster, topics, groups and bridges of a server. network is nil inside a broker.
+// Examine checks the plugins, cluster, topics, groups, transactions and bridges of a server. network is nil inside a
+// broker.
 func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 	d.source = source
 	d.network = network
@@ -42,6 +43,7 @@ func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 	d.cluster(ctx)
 	d.topics(ctx)
 	d.groups(ctx)
+	d.transactions(ctx)
 	d.bridges(ctx)
 }
 

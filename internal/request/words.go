@@ -44,6 +44,8 @@ func Words(r Admin) []string {
 		return []string{"GROUP", "DELETE", r.Name, "topic=" + r.Topic}
 	case RestoreGroups:
 		return []string{"GROUP", "RESTORE"}
+	case AbortTransaction:
+		return appendIf([]string{"TXN", "ABORT", r.Name}, r.Serial != 0, fmt.Sprint(r.Serial))
 	case Move:
 		return r.words()
 	}

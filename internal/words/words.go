@@ -57,3 +57,22 @@ func EachBroker(ids []int32) string {
 	}
 	return strings.Join(names, ", ")
 }
+
+// Some joins the first names, and counts the others.
+func Some(names []string) string {
+	const shown = 5
+	if len(names) <= shown {
+		return strings.Join(names, ", ")
+	}
+	return strings.Join(names[:shown], ", ") + " and " + strconv.Itoa(len(names)-shown) + " more"
+}
+
+// PartitionsOf returns the addresses of the partitions in a transaction.
+func PartitionsOf(t *answer.Transaction) (all []string) {
+	for _, topic := range t.Topics {
+		for _, id := range topic.Partitions {
+			all = append(all, topic.Topic+"/"+strconv.Itoa(int(id)))
+		}
+	}
+	return all
+}

@@ -48,6 +48,7 @@ const (
 	ACL
 	Backup
 	Restore
+	Txn
 	verbCount
 )
 
@@ -97,6 +98,7 @@ var verbs = [verbCount]struct {
 	Commit:     {"COMMIT", fields, 0, 0, "COMMIT <group> <generation> <topic>/<partition>@<next>…", true},
 	Committed:  {"COMMITTED", fields, 0, 0, "COMMITTED <group> [topic]", true},
 	Group:      {"GROUP", fields, 0, 0, "GROUP CREATE|LIST|INFO|LAG|ALTER|SEEK|REDRIVE|DELETE|RESTORE …", true},
+	Txn:        {"TXN", fields, 0, 0, "TXN LIST|INFO|ABORT …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
 	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|CLIENTS|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},

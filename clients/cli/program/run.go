@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/recordcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/topiccmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/txncmd"
 )
 
 // app builds the tree of commands, and has those without a package of their own.
@@ -46,7 +47,7 @@ func (a *app) command() *cobra.Command {
 	root.PersistentFlags().BoolVar(&a.shell.JSON, "json", false, "print JSON, one object a line for streams; errors too, on standard error")
 	root.AddCommand(topiccmd.Command(a.shell), groupcmd.Command(a.shell), a.benchCommand(), a.logCommand(),
 		a.contextCommand(), a.pluginCommand(), a.bridgeCommand(), a.clusterCommand(), a.doctorCommand(), a.errorsCommand(), a.completionCommand(), a.versionCommand())
-	root.AddCommand(a.clientCommand())
+	root.AddCommand(a.clientCommand(), txncmd.Command(a.shell))
 	root.AddCommand(recordcmd.Commands(a.shell)...)
 	root.AddCommand(a.accessCommands()...)
 	root.AddCommand(a.backupCommands()...)

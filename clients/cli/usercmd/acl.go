@@ -157,5 +157,11 @@ func resources(ctx context.Context, c *trunkline.Client) ([]string, error) {
 	for _, g := range groups {
 		all = append(all, access.Group(g.Name).String())
 	}
+	transactions, _ := c.Transactions(ctx, true)
+	for _, t := range transactions {
+		if !strings.HasPrefix(t.ID, access.PrivateTransactionPrefix) {
+			all = append(all, access.Transaction(t.ID).String())
+		}
+	}
 	return all, nil
 }

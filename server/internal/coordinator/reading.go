@@ -24,16 +24,28 @@ type Reading struct {
 
 // Reads reports whether a group may read a topic. It is cheaper than Readings, and needs no open log.
 func (c *Coordinator) Reads(t *broker.Topic, patterns ...string) bool {
-	return c.groups.unserved.Load() || slices.ContainsFunc(c.groups.readersOf(t.Meta.Name, patterns), func(g *Group) bool {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		for id := range partition.ID(t.Meta.Partitions) {
-			if g.state.HasPosition(group.Partition{Topic: t.Meta.Name, ID: id}, t.Meta.ID) {
-				return true
-			}
+	return c.groups.unserved.Load() || slices.ContainsFunc(c.groups.readersOf(t.Meta.Name, patterns), func(g *Group) bool { return g.reads(t) })
+}
+
+// ReaderNames returns the groups that may read a topic.
+func (c *Coordinator) ReaderNames(t *broker.Topic) (names []string) {
+	for _, g := range c.groups.readersOf(t.Meta.Name, nil) {
+		if g.reads(t) {
+			names = append(names, g.meta.Name)
 		}
-		return g.mayReadLocked(t.Meta.Name)
-	})
+	}
+	return names
+}
+
+func (g *Group) reads(t *broker.Topic) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for id := range partition.ID(t.Meta.Partitions) {
+		if g.state.HasPosition(group.Partition{Topic: t.Meta.Name, ID: id}, t.Meta.ID) {
+			return true
+		}
+	}
+	return g.mayReadLocked(t.Meta.Name)
 }
 
 // Readings returns one Reading for each group that reads a partition. It returns false unless all groups and their

@@ -28,7 +28,7 @@ type permission struct {
 var checkedByHandler permission
 
 func (c *Client) operationOf(r request.Admin) operation {
-	op := cmp.Or(c.topicOperation(r), c.groupOperation(r), c.userOperation(r), c.clusterOperation(r), c.kafkaOperation(r))
+	op := cmp.Or(c.topicOperation(r), c.groupOperation(r), c.transactionOperation(r), c.userOperation(r), c.clusterOperation(r), c.kafkaOperation(r))
 	if op == nil {
 		panic(fmt.Sprintf("request %T has no operation", r))
 	}
@@ -86,6 +86,18 @@ func (c *Client) groupOperation(r request.Admin) *operation {
 		return change(r, named(r.Name, c.deletePositions), permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.RestoreGroups:
 		return change(r, c.restoreGroups, permission{Alter, Cluster()}).routed(GroupRoute{})
+	}
+	return nil
+}
+
+func (c *Client) transactionOperation(r request.Admin) *operation {
+	switch r := r.(type) {
+	case request.ListTransactions:
+		return query(r, c.listTransactions, checkedByHandler)
+	case request.TransactionInfo:
+		return query(r, c.transactionInfo, checkedByHandler)
+	case request.AbortTransaction:
+		return change(r, c.abortTransaction, checkedByHandler)
 	}
 	return nil
 }

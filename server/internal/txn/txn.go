@@ -18,7 +18,11 @@
 //     two requests are equal, as in Kafka before the second part of KIP-890.
 package txn
 
-import "time"
+import (
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+)
 
 // The limits of a transactional id.
 const (
@@ -54,8 +58,8 @@ type Outcome string
 
 // The outcomes.
 const (
-	Undecided Outcome = "undecided" // it can still be committed
-	Committed Outcome = "committed"
-	Aborted   Outcome = "aborted"
-	Forgotten Outcome = "unknown"
+	Undecided Outcome = answer.OutcomeUndecided
+	Committed Outcome = answer.OutcomeCommitted
+	Aborted   Outcome = answer.OutcomeAborted
+	Forgotten Outcome = answer.OutcomeUnknown
 )

@@ -56,6 +56,11 @@ func send(ctx context.Context, c *trunkline.Client, r request.Admin) (any, error
 		return c.GroupInfo(ctx, r.Name)
 	case request.GroupLag:
 		return c.GroupLag(ctx, r.Name)
+	case request.ListTransactions:
+		all, err := c.Transactions(ctx, r.All)
+		return answer.Transactions{Transactions: all}, err
+	case request.TransactionInfo:
+		return c.TransactionInfo(ctx, r.Name, int64(r.Serial))
 	case request.Redrive:
 		return c.RedriveGroup(ctx, r.Name, r.DryRun)
 	}

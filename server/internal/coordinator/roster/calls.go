@@ -33,6 +33,7 @@ func (r *Roster) registerCalls() {
 		callTransaction.handler(r),
 		callTransactions.handler(r),
 		callResolve.handler(r),
+		callReaderNames.handler(r),
 		callList.handler(r),
 		callRestore.handler(r),
 		callPositions.handler(r),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -16,6 +17,7 @@ var (
 	callTransact     = newTransactionCall("transact", serveTransact)
 	callTransaction  = newTransactionCall("transaction", serveTransaction)
 	callTransactions = newTransactionCall("transactions", serveTransactions)
+	callReaderNames  = newCall("reader_names", serveReaderNames)
 )
 
 func newTransactionCall[A arguments, R any](name string, serve func(context.Context, *txnrun.Runner, A) (R, *errcode.Error)) coordinatorCall[A, R] {
@@ -115,6 +117,35 @@ func (ts Transactions) list(ctx context.Context, partitions []*Partition, idleMa
 	all := slices.Concat(replies...)
 	slices.SortFunc(all, func(a, b txnrun.Info) int { return strings.Compare(a.Name, b.Name) })
 	return all, fault
+}
+
+type readerNamesArgs struct {
+	target
+	TopicIDs []string `json:"topic_ids"`
+}
+
+func serveReaderNames(_ context.Context, r *Roster, c *term, a readerNamesArgs) (names []string, _ *errcode.Error) {
+	for _, id := range a.TopicIDs {
+		if t := r.broker.Topics().ByID(id); t != nil {
+			names = append(names, c.ReaderNames(t)...)
+		}
+	}
+	return names, nil
+}
+
+// readerNamesTime is how long ReaderNames waits for other brokers.
+const readerNamesTime = time.Second
+
+// ReaderNames returns the groups that read any of some topics, in order. It leaves out coordinators that do not answer.
+func (r *Roster) ReaderNames(ctx context.Context, topicIDs []string) []string {
+	ctx, cancel := context.WithTimeout(ctx, readerNamesTime)
+	defer cancel()
+	replies, _ := askEach(r.Partitions(), func(cp *Partition) ([]string, *errcode.Error) {
+		return callReaderNames.ask(ctx, r, readerNamesArgs{target{cp.id}, topicIDs})
+	})
+	names := slices.Concat(replies...)
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // ClaimTransaction implements txnrun.Host. A single server stores the slot too, because the metadata has no other trace of

@@ -72,6 +72,15 @@ func (r *Roster) oldTransactions() (all []oldTransaction) {
 	return all
 }
 
+// LongestOpen returns the age of the oldest transaction in the partitions that this broker leads, or 0 if none is old. It
+// needs no coordinator.
+func (ts Transactions) LongestOpen() (age time.Duration) {
+	for _, one := range ts.roster.oldTransactions() {
+		age = max(age, time.Since(one.Since))
+	}
+	return age
+}
+
 func (r *Roster) endUnended(old []oldTransaction) error {
 	ctx, cancel := context.WithTimeout(r.ctx, unendedTime)
 	defer cancel()

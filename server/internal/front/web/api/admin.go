@@ -72,6 +72,26 @@ func redrive(c *call) *errcode.Error {
 	return c.run(request.Redrive{Name: c.group(), DryRun: c.flag("dry_run")})
 }
 
+func listTransactions(c *call) *errcode.Error {
+	return c.run(request.ListTransactions{All: c.flag("all")})
+}
+
+func transactionInfo(c *call) *errcode.Error {
+	t, err := request.ParseTransaction(c.r.PathValue("id"), c.query.Get("serial"))
+	if err != nil {
+		return err
+	}
+	return c.run(request.TransactionInfo{Transaction: t})
+}
+
+func abortTransaction(c *call) *errcode.Error {
+	t, err := request.ParseTransaction(c.r.PathValue("id"), c.query.Get("serial"))
+	if err != nil {
+		return err
+	}
+	return c.run(request.AbortTransaction{Transaction: t})
+}
+
 func createTopic(c *call) *errcode.Error {
 	return create(c, request.ParseCreateTopic, `{"name":"orders","settings":{"partitions":3}}`)
 }

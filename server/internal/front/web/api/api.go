@@ -52,6 +52,10 @@ var routes = []route{
 	{"POST", "/v1/groups/{group}/seek", "dry_run force", true, seek},
 	{"POST", "/v1/groups/{group}/redrive", "dry_run", false, redrive},
 
+	{"GET", "/v1/transactions", "all", false, listTransactions},
+	{"GET", "/v1/transactions/{id}", "serial", false, transactionInfo},
+	{"POST", "/v1/transactions/{id}/abort", "serial", false, abortTransaction},
+
 	{"GET", "/v1/cluster", "", false, always(request.ClusterInfo{})},
 	{"GET", "/v1/cluster/moves", "", false, move(request.ListMoves)},
 	{"DELETE", "/v1/cluster/moves", "dry_run", false, move(request.CancelMoves)},
@@ -87,7 +91,7 @@ func New(g *web.Gate) http.Handler {
 
 func unknownRoute(w http.ResponseWriter, r *http.Request, _ *service.Client) {
 	web.Fail(w, r, errcode.New(errcode.UnknownRoute, fmt.Sprintf("the API has no path %q", request.Clip(r.URL.Path)),
-		"paths begin with /v1/topics, /v1/groups or /v1/cluster; GET /v1/openapi.yaml describes them"))
+		"paths begin with /v1/topics, /v1/groups, /v1/transactions or /v1/cluster; GET /v1/openapi.yaml describes them"))
 }
 
 func (c *call) dispatch(byMethod map[string]route) *errcode.Error {

@@ -203,6 +203,38 @@ paths:
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Redriven"}}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/transactions:
+    get:
+      operationId: listTransactions
+      tags: [transactions]
+      summary: List the transactions that have not ended
+      parameters:
+        - {name: all, in: query, schema: {type: boolean}, description: Also list idle ids.}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Transactions"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/transactions/{id}:
+    parameters: [{$ref: "#/components/parameters/transaction"}]
+    get:
+      operationId: getTransaction
+      tags: [transactions]
+      summary: Show a transactional id, and the outcome of one of its transactions
+      parameters:
+        - {$ref: "#/components/parameters/serial"}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Transaction"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/transactions/{id}/abort:
+    parameters: [{$ref: "#/components/parameters/transaction"}]
+    post:
+      operationId: abortTransaction
+      tags: [transactions]
+      summary: Abort a transaction unless it is decided
+      parameters:
+        - {$ref: "#/components/parameters/serial"}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Transaction"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/cluster:
     get:
       operationId: getCluster
@@ -294,6 +326,8 @@ components:
   parameters:
     topic: {name: topic, in: path, required: true, schema: {type: string}}
     group: {name: group, in: path, required: true, schema: {type: string}}
+    transaction: {name: id, in: path, required: true, schema: {type: string}}
+    serial: {name: serial, in: query, schema: {type: integer, minimum: 1}, description: The default is the newest transaction.}
     broker: {name: broker, in: path, required: true, schema: {type: integer, minimum: 0}}
     partition: {name: partition, in: query, schema: {type: integer, minimum: 0}, description: The default is all partitions.}
     dry_run: {name: dry_run, in: query, schema: {type: boolean}, description: Show the result and change nothing.}
@@ -768,3 +802,32 @@ components:
         dropped: {type: integer, format: int64}
         restarts: {type: integer, format: int64}
         given_up: {type: integer, format: int64}
+    Transactions:
+      type: object
+      required: [transactions]
+      properties:
+        transactions: {type: array, items: {$ref: "#/components/schemas/Transaction"}}
+    Transaction:
+      type: object
+      required: [id, state, serial, age_seconds, timeout_seconds, producer_id, producer_epoch]
+      properties:
+        id: {type: string}
+        user: {type: string}
+        state: {type: string, enum: [idle, open, committing, aborting]}
+        serial: {type: integer, format: int64}
+        outcome: {type: string, enum: [undecided, committed, aborted, unknown]}
+        decided_by: {type: string}
+        age_seconds: {type: number}
+        timeout_seconds: {type: number}
+        producer_id: {type: integer, format: int64}
+        producer_epoch: {type: integer}
+        topics: {type: array, items: {$ref: "#/components/schemas/TransactionTopic"}}
+        groups: {type: array, items: {type: string}}
+        delayed_groups: {type: array, items: {type: string}}
+        error: {type: string}
+    TransactionTopic:
+      type: object
+      required: [topic, partitions]
+      properties:
+        topic: {type: string}
+        partitions: {type: array, items: {type: integer}}

@@ -119,6 +119,9 @@ var (
 	bridgeDropped   = desc("bridge_dropped_total", "Messages of core subjects that were lost.", bridgeLabels...)
 	groupLagUnknown = desc("group_lag_unknown_partitions", "Partitions of the consumer group that are offline, or have records and no commit yet.", "group")
 	groupLagSeconds = desc("group_lag_seconds", "Age of the oldest record that the consumer group has not processed.", "group")
+
+	transactionsOpen = desc("transactions_open", "Transactions that this broker coordinates and that have not ended.")
+	transactionAge   = desc("transaction_oldest_seconds", "Age of the oldest of these, or of those in the partitions that this broker leads.")
 )
 
 // collector reads all values that are not recorded.
@@ -209,7 +212,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		gauge(pluginUp, number(p.State == host.StateReady), p.Kind, p.Name)
 		counter(pluginRestarts, int64(p.Restarts), p.Kind, p.Name)
 	}
-	c.collectGroups(gauge, counter)
+	c.collectCoordinators(gauge, counter)
 	bridges, _ := service.Do(context.Background(), c.client, request.ListBridges{}) // it has a time limit of its own
 	for _, b := range bridges.Bridges {
 		for _, f := range b.Flows {
@@ -240,9 +243,12 @@ func validLabels(labels []string) []string {
 	return labels
 }
 
-func (c collector) collectGroups(gauge func(*prometheus.Desc, float64, ...string), counter func(*prometheus.Desc, int64, ...string)) {
+func (c collector) collectCoordinators(gauge func(*prometheus.Desc, float64, ...string), counter func(*prometheus.Desc, int64, ...string)) {
 	ctx, cancel := context.WithTimeout(context.Background(), groupsTime)
 	defer cancel()
+	open, oldest := c.client.OwnTransactions(ctx)
+	gauge(transactionsOpen, float64(open))
+	gauge(transactionAge, oldest.Seconds())
 	list, err := c.client.OwnGroups(ctx)
 	if err != nil {
 		c.Logger.Warn("metrics of consumer groups are missing", "err", err)

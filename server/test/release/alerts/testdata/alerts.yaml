@@ -12,3 +12,12 @@ tests:
       - {eval_time: 5m, expr: count(ALERTS), exp_samples: []}
       - {eval_time: 15m, expr: count by (alertname) (ALERTS), exp_samples: [{labels: '{alertname="TrunklineRecordsGivenUp"}', value: 1}]}
       - {eval_time: 120m, expr: count(ALERTS), exp_samples: []}
+  - name: a transaction stays open for ten minutes
+    interval: 1m
+    input_series:
+      - series: trunkline_transaction_oldest_seconds{job="trunkline",instance="a"}
+        values: 0+60x10 0x10
+    promql_expr_test:
+      - {eval_time: 4m, expr: count(ALERTS), exp_samples: []}
+      - {eval_time: 8m, expr: count by (alertname) (ALERTS), exp_samples: [{labels: '{alertname="TrunklineTransactionOpen"}', value: 1}]}
+      - {eval_time: 13m, expr: count(ALERTS), exp_samples: []}

@@ -1,0 +1,48 @@
+package request
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+type (
+	// ListTransactions asks for the transactions that have not ended.
+	ListTransactions struct {
+		Returns[answer.Transactions]
+		All bool // also for idle ids
+	}
+	// TransactionInfo asks for a transactional id, and for the outcome of one of its transactions.
+	TransactionInfo struct {
+		Returns[answer.Transaction]
+		Transaction
+	}
+	// AbortTransaction aborts a transaction. If it has a serial and is decided already, the answer reports the outcome.
+	AbortTransaction struct {
+		Returns[answer.Transaction]
+		Transaction
+	}
+)
+
+// Transaction names a transaction.
+type Transaction struct {
+	Name   string
+	Serial int32 // 0: the newest
+}
+
+// ParseTransaction parses an id, also as a Kafka program writes it, and a serial that may be empty.
+func ParseTransaction(id, serial string) (Transaction, *errcode.Error) {
+	t := Transaction{Name: group.FromTyped(id)}
+	if serial == "" {
+		return t, nil
+	}
+	n, err := strconv.ParseInt(serial, 10, 32)
+	if err != nil || n < 1 {
+		return t, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no serial of a transaction", Clip(serial)), "use a number from 1 on, or leave it out")
+	}
+	t.Serial = int32(n)
+	return t, nil
+}

@@ -1,0 +1,143 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
+	"github.com/trunkline-mq/trunkline/server/internal/txn"
+)
+
+// idleListedMax limits the idle ids of each coordinator partition in a list.
+const idleListedMax = 10_000
+
+// mayUseOnlyOwn reports whether the client may act on a private id only if that belongs to its user.
+func (c *Client) mayUseOnlyOwn(action Action, name string) bool {
+	isUser := c.svc.users.Load().User(c.User()) != nil
+	return isUser && strings.HasPrefix(name, access.PrivateTransactionPrefix) && !c.May(action, Transaction(name))
+}
+
+func (c *Client) mayDescribeTransaction(info *TransactionInfo) bool {
+	return c.May(Describe, Transaction(info.Name)) || c.mayUseOnlyOwn(Describe, info.Name) && info.User == c.Reference()
+}
+
+func (c *Client) listTransactions(ctx context.Context, r request.ListTransactions) (answer.Transactions, *errcode.Error) {
+	idleMax := 0
+	if r.All {
+		idleMax = idleListedMax
+	}
+	all, err := c.transactions().List(ctx, idleMax)
+	unended := []answer.Transaction{}
+	var idle []answer.Transaction
+	for i := range all {
+		switch info := &all[i]; {
+		case !c.mayDescribeTransaction(info):
+		case info.Phase == txn.Idle:
+			idle = append(idle, c.describeTransaction(info, 0))
+		default:
+			unended = append(unended, c.describeTransaction(info, 0))
+		}
+	}
+	slices.SortStableFunc(unended, func(a, b answer.Transaction) int { return cmp.Compare(b.AgeSeconds, a.AgeSeconds) })
+	return answer.Transactions{Transactions: append(unended, idle...)}, err
+}
+
+func (c *Client) transactionInfo(ctx context.Context, r request.TransactionInfo) (answer.Transaction, *errcode.Error) {
+	if !c.mayUseOnlyOwn(Describe, r.Name) {
+		if err := c.authorizeTransaction(Describe, r.Name); err != nil {
+			return answer.Transaction{}, err
+		}
+	}
+	info, err := c.transactions().Describe(ctx, r.Name)
+	if err == nil && !c.mayDescribeTransaction(&info) {
+		err = c.authorizeTransaction(Describe, r.Name)
+	}
+	if err != nil {
+		return answer.Transaction{}, err
+	}
+	described := c.describeTransaction(&info, txn.Serial(r.Serial))
+	if topics := info.Waiting().Partitions; len(topics) > 0 {
+		described.DelayedGroups = c.describableGroups(c.svc.opt.Groups.ReaderNames(ctx, slices.Collect(maps.Keys(topics))))
+	}
+	return described, nil
+}
+
+// abortTransaction needs the permission of a holder, which could abort the transaction by fencing it.
+func (c *Client) abortTransaction(ctx context.Context, r request.AbortTransaction) (answer.Transaction, *errcode.Error) {
+	abort := txn.Abort{User: c.Reference(), OwnOnly: c.mayUseOnlyOwn(Produce, r.Name), Serial: txn.Serial(r.Serial)}
+	if !abort.OwnOnly {
+		if err := c.authorizeTransaction(Produce, r.Name); err != nil {
+			return answer.Transaction{}, err
+		}
+	}
+	next, err := c.transactions().Do(ctx, txnrun.Request{Name: r.Name, Abort: &abort})
+	if err != nil {
+		return answer.Transaction{}, err
+	}
+	info, err := c.transactions().Describe(ctx, r.Name)
+	return c.describeTransaction(&info, cmp.Or(abort.Serial, next.Serial-1)), err
+}
+
+// describeTransaction leaves out the names that the client may not describe. serial may be 0.
+func (c *Client) describeTransaction(info *TransactionInfo, serial txn.Serial) answer.Transaction {
+	t := answer.Transaction{
+		ID: info.Name, User: c.svc.users.Load().Resolve(info.User), TimeoutSeconds: info.Timeout.Seconds(),
+		ProducerID: info.Producer.ID, ProducerEpoch: info.Producer.Epoch, Groups: c.describableGroups(info.Waiting().Groups),
+	}
+	since := info.Began
+	switch {
+	case info.Phase == txn.Open:
+		t.State = answer.TransactionOpen
+		serial = cmp.Or(serial, info.Serial)
+	case info.Phase == txn.Idle:
+		t.State = answer.TransactionIdle
+		since = info.Updated
+	case info.Last.Marker.Commit:
+		t.State = answer.TransactionCommitting
+	default:
+		t.State = answer.TransactionAborting
+	}
+	t.AgeSeconds = float64(max(time.Since(since).Milliseconds(), 0)) / 1000
+	serial = cmp.Or(serial, info.Last.Marker.Serial)
+	if serial != 0 {
+		t.Serial = int64(serial)
+		t.Outcome = string(info.Outcome(serial))
+	}
+	if serial == info.Last.Marker.Serial {
+		t.DecidedBy = string(info.Last.Cause)
+	}
+	partitions := c.PartitionsOf(info)
+	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
+		t.Topics = append(t.Topics, answer.TransactionTopic{Topic: topic, Partitions: partitions[topic]})
+	}
+	if c.May(Describe, Cluster()) {
+		t.Error = info.Delay
+	}
+	return t
+}
+
+func (c *Client) describableGroups(names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !c.May(Describe, Group(name)) })
+}
+
+// OwnTransactions returns how many transactions of this broker's coordinators have not ended. It also returns the age of
+// the oldest one among these, and among those in the partitions that it leads.
+func (c *Client) OwnTransactions(ctx context.Context) (count int, oldest time.Duration) {
+	if !c.May(Describe, Cluster()) {
+		return 0, 0
+	}
+	all, _ := c.transactions().ListOwn(ctx, 0) // the partitions show those of a coordinator that is not loaded
+	oldest = c.transactions().LongestOpen()
+	for i := range all {
+		oldest = max(oldest, time.Since(all[i].Began))
+	}
+	return len(all), oldest
+}
