@@ -33,7 +33,7 @@ func BenchmarkPeers(b *testing.B) {
 	b.Setenv("TMPDIR", b.TempDir()) // killed servers leave the directories of their sockets there
 	c := comparison{drivers: newDrivers(b), results: map[string]result{}}
 	for _, servers := range []int{1, copies} {
-		for _, peer := range []string{"Kafka", "JetStream"} {
+		for _, peer := range []string{"Kafka", idempotent, "JetStream"} {
 			group := slices.DeleteFunc(slices.Clone(chosen), func(r row) bool { return r.servers != servers || r.peer() != peer })
 			if len(group) > 0 {
 				b.Run(fmt.Sprint(servers, peer), func(b *testing.B) { c.runGroup(b, group) })
@@ -70,7 +70,7 @@ func printResults(results []result) {
 // keeps running: a restart would discard the code that the JVM has compiled.
 func (c comparison) runGroup(b *testing.B, group []row) {
 	var kafka *kafkaServers
-	if *withPeers && group[0].onStreams == nil {
+	if *withPeers && group[0].peer() == "Kafka" {
 		kafka = startKafka(b, group[0].servers)
 		kafka.warmUp(b, c.drivers.get(b, java), time.Duration(*roundCount)**roundTime)
 	}
@@ -82,10 +82,16 @@ func (c comparison) runGroup(b *testing.B, group []row) {
 func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
 	var all []contender
 	for _, build := range builds() {
+		if build.name == otherName && r.hasTransactions() { // no release has them
+			continue
+		}
 		ours := build.start(b, r.servers)
 		all = append(all, r.contender(b, system{build.name, ours, ours.streams()}, c.drivers, *roundTime))
+		if r.peer() == idempotent {
+			all = append(all, r.withoutTransactions().contender(b, system{name: idempotent, log: ours}, c.drivers, *roundTime))
+		}
 	}
-	if *withPeers {
+	if *withPeers && r.peer() != idempotent {
 		peer := system{name: r.peer()}
 		if kafka != nil {
 			peer.log = kafka.withSyncs(r.peerSyncs)

@@ -25,9 +25,14 @@ type defaultLoad struct {
 	keyed      bool
 	steady     bool // sends at steadyRate instead of full speed, and times each record
 	backlog    bool // meanwhile, a consumer reads another topic from the disk
+	commits    commitRule
+	producers  int // 0: one
 }
 
 func (l defaultLoad) String() string {
+	if l.commits == smallCommits {
+		return fmt.Sprintf("%s: small transactions, %d at a time", l.library, l.producers)
+	}
 	text := fmt.Sprintf("%s: %d partition", l.library, l.partitions)
 	if l.partitions > 1 {
 		text += "s"
@@ -41,6 +46,9 @@ func (l defaultLoad) String() string {
 	if l.backlog {
 		text += ", reads from disk"
 	}
+	if l.commits == timedCommits {
+		text += ", commit every 100 ms"
+	}
 	return text
 }
 
@@ -52,8 +60,18 @@ func (l defaultLoad) prepare(tb testing.TB, s logServers, d *driver, length time
 	if l.steady {
 		length *= 2 // the tail comes from rare events
 	}
-	producer := producerSet{address: s.kafkaAddress(), topic: newTopic(tb, s, l.partitions), partitions: l.partitions, count: 1, keyed: l.keyed}
+	producer := producerSet{address: s.kafkaAddress(), topic: newTopic(tb, s, l.partitions), partitions: l.partitions, keyed: l.keyed}
+	producer.count = max(l.producers, 1)
+	producer.commits = l.commits
+	if l.commits == smallCommits { // the other loads have not made the JVMs compile this path
+		d.open(tb, producer)
+		d.sendFor(tb, 5*length)
+		d.close(tb)
+	}
 	work := func() reading {
+		if l.commits == smallCommits {
+			return d.sendFor(tb, length).perTransaction(l.commits.records)
+		}
 		if l.steady {
 			return d.send(tb, perSecond(steadyRate, length), steadyRate)
 		}
@@ -73,6 +91,13 @@ func (l defaultLoad) prepare(tb testing.TB, s logServers, d *driver, length time
 		}
 		d.close(tb)
 	}
+}
+
+// perTransaction returns a reading that counts transactions in place of records.
+func (r reading) perTransaction(records int) reading {
+	r.records /= records
+	r.valueBytes *= records
+	return r
 }
 
 // warmUpDriver gives a JVM time to compile the producer, with and without keys.

@@ -38,6 +38,7 @@ var driverSources embed.FS
 // driver is a process that runs the producers of a library with their default settings. It serves many loads, so that a
 // JVM warms up only once. It reads these commands:
 //
+//	transact NANOSECONDS RECORDS                          only Java: the next producers commit after either limit
 //	open ADDRESS TOPIC PARTITIONS PRODUCERS BYTES KEYED   each new producer sends one record to every partition
 //	send NANOSECONDS RECORDS RATE                         each producer sends until either limit; rate 0 is full speed
 //	close                                                 ends the producers
@@ -145,9 +146,25 @@ type producerSet struct {
 	address, topic    string
 	partitions, count int
 	keyed             bool // the key of a record is its number
+	commits           commitRule
 }
 
+// commitRule says when a producer commits. With the zero value, it has no transactions.
+type commitRule struct {
+	after   time.Duration
+	records int
+}
+
+// The rules of Streams with exactly_once_v2, and of a program that moves money between two accounts.
+var (
+	timedCommits = commitRule{100 * time.Millisecond, math.MaxInt}
+	smallCommits = commitRule{time.Hour, 2}
+)
+
 func (d *driver) open(tb testing.TB, p producerSet) {
+	if p.commits != (commitRule{}) {
+		d.execute(tb, "transact", p.commits.after.Nanoseconds(), p.commits.records)
+	}
 	d.execute(tb, "open", p.address, p.topic, p.partitions, p.count, driverValueBytes, p.keyed)
 }
 

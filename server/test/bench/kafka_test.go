@@ -32,7 +32,8 @@ func startKafka(tb testing.TB, n int) *kafkaServers {
 	k, java := &kafkaServers{}, kafkad.Find(tb).Tuned()
 	k.processes = started(func() { // the numbers of threads are Kafka's defaults, which kafkad lowers
 		k.brokers = kafkad.StartCluster(tb, java, n, "num.network.threads=3", "num.io.threads=8",
-			"log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100", "min.insync.replicas="+strconv.Itoa(n/2+1))
+			"log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100", "min.insync.replicas="+strconv.Itoa(n/2+1),
+			"transaction.state.log.replication.factor="+strconv.Itoa(n), "transaction.state.log.min.isr="+strconv.Itoa(n/2+1))
 	})
 	k.franz = franz(k.brokers[0].Address)
 	var err error

@@ -69,7 +69,7 @@ func (r result) ratio() float64 { return r.speed(r.ours) / r.speed(r.theirs) }
 
 // besideOtherBuild returns results in which the other build takes the place of the peer.
 func besideOtherBuild(results []result) []result {
-	results = slices.Clone(results)
+	results = slices.DeleteFunc(slices.Clone(results), func(r result) bool { return len(r.other) == 0 })
 	for i := range results {
 		r := &results[i]
 		r.theirs = r.other

@@ -91,6 +91,13 @@ var rows = []row{
 	defaultRow("18a", 1, steadyGoal, defaultLoad{library: java, partitions: 100, steady: true}),
 	defaultRow("18b", 1, goal{}, defaultLoad{library: java, partitions: 100, steady: true, backlog: true}),
 	defaultRow("18c", 1, steadyGoal, defaultLoad{library: librdkafka, partitions: 100, steady: true}),
+
+	defaultRow("19a", 1, goal{ratio: 0.85}, defaultLoad{library: java, partitions: 1, commits: timedCommits}),
+	defaultRow("19b", 1, goal{ratio: 0.85}, defaultLoad{library: java, partitions: 12, keyed: true, commits: timedCommits}),
+	defaultRow("19c", copies, goal{ratio: 0.85}, defaultLoad{library: java, partitions: 12, keyed: true, commits: timedCommits}),
+	defaultRow("20a", 1, goal{ratio: 1}, defaultLoad{library: java, partitions: 12, keyed: true, commits: smallCommits, producers: 1}),
+	defaultRow("20b", 1, goal{ratio: 1}, defaultLoad{library: java, partitions: 12, keyed: true, commits: smallCommits, producers: 16}),
+	defaultRow("20c", copies, goal{ratio: 1}, defaultLoad{library: java, partitions: 12, keyed: true, commits: smallCommits, producers: 16}),
 }
 
 func defaultRow(id string, servers int, g goal, load defaultLoad) row {
@@ -106,9 +113,24 @@ func (r row) withSyncingPeer() row {
 	return r
 }
 
+// idempotent is the peer of a row that compares Trunkline with itself, under the same load without transactions.
+const idempotent = "idempotent"
+
+func (r row) hasTransactions() bool { return r.onDriver != nil && r.onDriver.commits != commitRule{} }
+
+func (r row) withoutTransactions() row {
+	load := *r.onDriver
+	load.commits = commitRule{}
+	r.onDriver = &load
+	return r
+}
+
 func (r row) peer() string {
-	if r.onStreams != nil {
+	switch {
+	case r.onStreams != nil:
 		return "JetStream"
+	case r.hasTransactions() && r.onDriver.commits == timedCommits:
+		return idempotent
 	}
 	return "Kafka"
 }

@@ -2,6 +2,7 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
@@ -21,6 +22,8 @@ public class Driver {
     private String topic;
     private byte[] value;
     private boolean keyed;
+    private long commitNanos; // 0: no transactions
+    private long commitRecords;
 
     public static void main(String[] args) throws Exception {
         PrintStream answers = System.out;
@@ -44,6 +47,10 @@ public class Driver {
         acknowledged.reset();
         latencies.setLength(0);
         switch (words.next()) {
+            case "transact" -> {
+                commitNanos = words.nextLong();
+                commitRecords = words.nextLong();
+            }
             case "open" -> open(words);
             case "send" -> send(words.nextLong(), words.nextLong(), words.nextLong());
             case "close" -> close();
@@ -53,7 +60,7 @@ public class Driver {
     }
 
     private void open(Scanner words) {
-        Map<String, Object> settings = Map.of("bootstrap.servers", words.next());
+        Map<String, Object> settings = new HashMap<>(Map.of("bootstrap.servers", words.next()));
         topic = words.next();
         int partitions = words.nextInt();
         int count = words.nextInt();
@@ -64,13 +71,30 @@ public class Driver {
             value[i] = (byte) ('A' + random.nextInt(26));
         }
         for (int i = 0; i < count; i++) {
+            if (commitNanos > 0) {
+                settings.put("transactional.id", topic + "-" + i);
+            }
             var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
             producers.add(producer);
+            if (commitNanos > 0) {
+                producer.initTransactions();
+                producer.beginTransaction();
+            }
             for (int partition = 0; partition < partitions; partition++) {
                 produce(producer, new ProducerRecord<>(topic, partition, null, value), false);
             }
         }
-        producers.forEach(KafkaProducer::flush);
+        producers.forEach(this::finish);
+    }
+
+    /** Returns when the producer's records are acknowledged, and committed if it has transactions. */
+    private void finish(KafkaProducer<byte[], byte[]> producer) {
+        if (commitNanos > 0) {
+            producer.commitTransaction();
+            producer.beginTransaction();
+        } else {
+            producer.flush();
+        }
     }
 
     private void send(long nanos, long records, long rate) throws InterruptedException {
@@ -86,14 +110,21 @@ public class Driver {
 
     private void sendWith(KafkaProducer<byte[], byte[]> producer, long nanos, long records, long rate) {
         long begin = System.nanoTime();
-        for (long n = 0; n < records && System.nanoTime() - begin < nanos; n++) {
+        long lastCommit = begin;
+        long now = begin;
+        for (long n = 0; n < records && now - begin < nanos; n++) {
+            if (commitNanos > 0 && n > 0 && (n % commitRecords == 0 || now - lastCommit >= commitNanos)) {
+                finish(producer);
+                lastCommit = System.nanoTime();
+            }
             while (rate > 0 && System.nanoTime() - begin < n * 1_000_000_000 / rate) {
                 LockSupport.parkNanos(1_000_000);
             }
             byte[] key = keyed ? Long.toString(n).getBytes() : null;
             produce(producer, new ProducerRecord<>(topic, key, value), rate > 0);
+            now = System.nanoTime();
         }
-        producer.flush();
+        finish(producer);
     }
 
     private void produce(KafkaProducer<byte[], byte[]> producer, ProducerRecord<byte[], byte[]> record, boolean timed) {
@@ -110,5 +141,6 @@ public class Driver {
     private void close() {
         producers.forEach(KafkaProducer::close);
         producers.clear();
+        commitNanos = 0;
     }
 }
