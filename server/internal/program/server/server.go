@@ -20,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/transport"
 )
 
@@ -105,6 +106,9 @@ func (s *Server) Start(ctx context.Context) error {
 
 // DataPath returns the absolute path of the data directory. The server must have started.
 func (s *Server) DataPath() string { return s.data.Path }
+
+// Service returns the layer below the front ends. Call it after Start.
+func (s *Server) Service() *service.Service { return s.layers.service }
 
 // Ended delivers one value when the server cannot go on, and the caller must close it. The value is the fault, or nil
 // if the end is in order, as for a broker that was removed from its cluster.

@@ -42,6 +42,7 @@ type machine struct {
 // in the background, without an effect that others can see.
 type process struct {
 	machine *machine
+	server  *server.Server
 	sockets *sockets
 	files   *crashfs.Mount
 	log     *slog.Logger
@@ -73,9 +74,9 @@ func (m *machine) Start() error {
 	}
 	p.log = slog.New(slog.NewJSONHandler(p, &slog.HandlerOptions{Level: cfg.Log.Level}))
 	m.process.Store(p)
-	s := p.newServer(cfg)
+	p.server = p.newServer(cfg)
 	ready := make(chan struct{})
-	m.world.servers.Go(func() { p.exit(p.serve(ctx, s, ready)) })
+	m.world.servers.Go(func() { p.exit(p.serve(ctx, p.server, ready)) })
 	select {
 	case <-ready:
 		return nil
