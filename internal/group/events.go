@@ -198,14 +198,17 @@ func (e Seek) apply(g *Group, _ time.Time) error {
 }
 
 // Trim reports that the records below an offset were deleted. A position below it moves up.
-type Trim struct{ Position }
+type Trim struct {
+	Position
+	Hidden int64 // how many of the offsets that it passes had no records to read
+}
 
 func (e Trim) apply(g *Group, _ time.Time) error {
 	at, ok := g.positions[e.Partition]
 	if !ok || at.next >= e.Next {
 		return nil
 	}
-	at.skipped += int64(e.Next - at.next)
+	at.skipped += int64(e.Next-at.next) - e.Hidden
 	at.next = e.Next
 	at.note = Note{}
 	g.positions[e.Partition] = at

@@ -205,8 +205,8 @@ func TestSeekTellsMembersWhereToContinue(t *testing.T) {
 func TestTrimCountsSkippedRecords(t *testing.T) {
 	g := New()
 	step(t, g, epoch, Topics{[]Topic{topic("t", 1)}})
-	step(t, g, epoch, Trim{Position{Partition{"t", 0}, 7}})
-	step(t, g, epoch, Trim{Position{Partition{"t", 0}, 5}})
+	step(t, g, epoch, Trim{Position: Position{Partition{"t", 0}, 7}})
+	step(t, g, epoch, Trim{Position: Position{Partition{"t", 0}, 5}})
 	if next, _ := g.Next(Partition{"t", 0}); next != 7 || g.Skipped(Partition{"t", 0}) != 7 {
 		t.Errorf("position %d, %d skipped", next, g.Skipped(Partition{"t", 0}))
 	}

@@ -286,7 +286,7 @@ func (s *sender) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	}
 	earlier := false
 	coversEarlier := s.api.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated)
-	if coversEarlier && p.log != nil && off < p.log.ReadBound() {
+	if coversEarlier && p.log != nil && off < p.log.HighWatermark() {
 		earlier = p.records.AckBelow(off, a.Of.Run != s.group.env.run)
 	}
 	return s.applyToRecordLocked(p, a, attempt, now) || earlier
@@ -306,7 +306,7 @@ func (s *sender) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, no
 	if a.Of.Run == s.group.env.run && p.records.Attempts(off) == 0 {
 		return false // it was not delivered: the acknowledgement is for a group or topic of the same name that was deleted
 	}
-	return p.log != nil && (off < p.log.ReadBound() || group.IsSpare(off)) && p.records.Ack(off)
+	return p.log != nil && (off < p.log.HighWatermark() || group.IsSpare(off)) && p.records.Ack(off)
 }
 
 // stampLocked makes acknowledgements of earlier deliveries void, if the group was moved or the topic created again.

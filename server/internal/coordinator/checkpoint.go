@@ -37,6 +37,7 @@ func (cp *checkpointer) run() {
 			return
 		case <-tick.C:
 		}
+		cp.groups.storeHidden()
 		if !slices.ContainsFunc(cp.groups.all(), (*Group).hasChanged) || cp.env.stateLog.Confirm(cp.env.ctx) != nil {
 			continue
 		}

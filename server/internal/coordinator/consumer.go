@@ -117,6 +117,12 @@ func (s *sender) trimLocked(p *sharedPartition) {
 	if p.log == nil || s.positions.restored[p.name] {
 		return
 	}
+	if p.log.UsesTransactions() { // it hides no record that was read
+		if s.api.name != "" {
+			s.trimRecordsLocked(p, p.log.Log().LogStart())
+		}
+		return
+	}
 	if s.api.name != "" {
 		p.records.Trim(source.First(p.log))
 	}

@@ -160,7 +160,7 @@ func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.O
 		from.Release()
 		s.truncateLocked(p)
 	case start > at && !copied:
-		p.records.Trim(start)
+		s.trimRecordsLocked(p, start)
 	case errors.As(err, &damage):
 		log.Error("consumer group passes over damaged records", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(at), "err", err)
 		if from == &p.again {

@@ -3,11 +3,13 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
 // DeletePositions removes the positions of a group in a topic that its members do not read. It is stored on return.
@@ -62,6 +64,7 @@ func (g *Group) forget(ref topicRef) {
 	if len(effects) == 0 {
 		return
 	}
+	maps.DeleteFunc(g.positions.hidden, func(log entry.LogID, _ group.Range) bool { return log.TopicID == ref.id })
 	if g.sender != nil {
 		g.sender.forgetLocked(ref)
 	}

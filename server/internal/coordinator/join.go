@@ -145,9 +145,7 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 		g.positions.followElectionLocked(p.Partition)
 	}
 	for _, start := range ends { // counts the records that were deleted before the group read them
-		if next, ok := g.state.Next(start.Partition); ok && next < start.Next {
-			g.stepLocked(time.Now(), group.Trim{Position: start})
-		}
+		g.positions.trimLocked(start)
 	}
 	change := g.positions.newCommitLocked(m, positions)
 	if _, err := g.state.Step(time.Now(), group.Commit{Member: m.ID, Generation: generation, Positions: positions}); err != nil {

@@ -116,14 +116,15 @@ func (lt *logTracker) refreshTopic(t *broker.Topic) {
 }
 
 // endBefore returns the limit for positions of earlier terms. Positions beyond it are of records that were lost. If
-// certain is false, the limit may be higher, and refreshLog finds it.
+// certain is false, the limit may be higher, and refreshLog finds it. It is not the read bound, because Kafka's clients
+// may read and commit beyond that.
 func (lt *logTracker) endBefore(log *commitlog.Partition) (end record.Offset, certain bool) {
 	switch {
-	case log.NeedsRefresh():
+	case log.NeedsRefresh() && lt.broker.InCluster():
 		certain = lt.seenOf(log).refreshed.Load()
-		return log.ReadBound(), certain
+		return log.HighWatermark(), certain
 	case lt.stateLog.IsReplicated(): // the groups may have run at another broker since the log was opened
-		return log.ReadBound(), true
+		return log.HighWatermark(), true
 	}
 	return log.Opened(), true
 }

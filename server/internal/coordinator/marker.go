@@ -105,7 +105,7 @@ func (g *Group) decideLocked(t *pendingTransaction, commit bool, changes []entry
 	}
 	t.outcome = txn.Committed
 	for _, c := range changes {
-		if p := g.deliveredLocked(&c); p != nil {
+		if p := g.deliveredLocked(c.At(), c.TopicID); p != nil {
 			g.sender.ackReservedLocked(p, t.holder)
 		} else if c.Kind != entry.Finish {
 			g.applyPositionLocked(c, t.inherited)
@@ -154,7 +154,7 @@ func (g *Group) storeEndLocked(t *pendingTransaction, done func(*errcode.Error))
 		if !g.state.HasPosition(c.At(), c.TopicID) {
 			continue
 		}
-		if p := g.deliveredLocked(&c); p != nil {
+		if p := g.deliveredLocked(c.At(), c.TopicID); p != nil {
 			g.sender.takeProgressLocked(p)
 		}
 		e.Positions = append(e.Positions, g.completePosition(g.state.Stored(c.At())))
@@ -175,7 +175,7 @@ func (g *Group) releaseTransaction(t *pendingTransaction) {
 	}
 	g.removePendingLocked(t)
 	for _, c := range t.Changes {
-		if p := g.deliveredLocked(&c); p != nil {
+		if p := g.deliveredLocked(c.At(), c.TopicID); p != nil {
 			g.sender.releaseReservedLocked(p, t.holder)
 		}
 	}

@@ -195,6 +195,7 @@ func (s *sender) truncateLocked(p *sharedPartition) {
 
 // cutLocked notes that a log has ended at an offset. New records have the offsets from there on again.
 func (s *sender) cutLocked(p *sharedPartition, end record.Offset) {
+	s.positions.cutHiddenLocked(p.name, end)
 	if !p.exceeds(end) {
 		return
 	}

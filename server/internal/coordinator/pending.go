@@ -107,7 +107,7 @@ func (g *Group) restorePendingLocked(s *entry.State) {
 		t := g.putPendingLocked(stored)
 		t.inherited = true
 		for _, c := range t.Changes {
-			p := g.deliveredLocked(&c)
+			p := g.deliveredLocked(c.At(), c.TopicID)
 			if p == nil || overrides(g.state.Stored(c.At()), &c) {
 				continue
 			}
@@ -124,12 +124,12 @@ func (g *Group) restorePendingLocked(s *entry.State) {
 // overrides reports whether a position was set by a commit or seek that is later than a change.
 func overrides(p group.StoredPosition, c *entry.Change) bool { return p.Order >= c.Order }
 
-// deliveredLocked returns the partition of a change if the group delivers its records, or nil.
-func (g *Group) deliveredLocked(c *entry.Change) *sharedPartition {
+// deliveredLocked returns a partition if the group delivers its records, or nil.
+func (g *Group) deliveredLocked(at group.Partition, topicID string) *sharedPartition {
 	if g.sender == nil {
 		return nil
 	}
-	if p := g.sender.parts.byName[c.At()]; p != nil && p.topicID == c.TopicID {
+	if p := g.sender.parts.byName[at]; p != nil && p.topicID == topicID {
 		return p
 	}
 	return nil

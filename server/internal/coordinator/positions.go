@@ -27,6 +27,7 @@ type positionSet struct {
 	restored map[group.Partition]bool          // positions of an earlier term, which may be after the end of a log that has lost records
 	ends     map[group.Partition]record.Offset // of logs in memory, in that term
 	epochs   map[entry.LogID]record.Epoch      // leader epochs of the positions, see epochLocked; nil without a cluster
+	hidden   map[entry.LogID]group.Range       // see noteHiddenLocked
 
 	changed         bool // positions have moved since the last checkpoint
 	checkpointParts int  // keys of that checkpoint in the metadata store
@@ -36,6 +37,7 @@ type positionSet struct {
 func (ps *positionSet) restoreLocked(s *entry.State) {
 	ps.restored = make(map[group.Partition]bool)
 	ps.ends = s.Ends
+	ps.hidden = s.Hidden
 	if ps.group.env.broker.InCluster() {
 		ps.epochs = s.Epochs
 	}
@@ -85,6 +87,9 @@ func (ps *positionSet) holdLocked() func(*errcode.Error) {
 func (ps *positionSet) entryLocked(p group.StoredPosition, isFollowed bool) entry.Position {
 	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped, Note: p.Note, Order: p.Order}
 	if t := ps.group.env.broker.Topics().Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
+		if t.UsesTransactions() {
+			e.Hidden, _ = ps.noteHiddenLocked(p)
+		}
 		e.Epoch = ps.epochLocked(t, p.Partition, isFollowed)
 		if t.Meta.Store() != catalog.DefaultStore {
 			if log, _ := t.Open(p.ID); log != nil && log.InMemory() {
@@ -118,6 +123,7 @@ func (ps *positionSet) checkRestoredLocked(at group.Partition, log *commitlog.Pa
 
 // moveBackLocked lowers a position to end, because the records from there on were lost.
 func (ps *positionSet) moveBackLocked(at group.Partition, end record.Offset) {
+	ps.cutHiddenLocked(at, end)
 	if next, _ := ps.group.state.Next(at); next > end {
 		ps.group.env.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", ps.group.meta.Name,
 			"partition", fmt.Sprintf("%s/%d", at.Topic, at.ID), "from", int64(next), "to", int64(end))
@@ -213,7 +219,7 @@ func (g *Group) setPositionLocked(p group.StoredPosition) {
 		start := log.Log().Stats().LogStart
 		old := g.state.Stored(p.Partition)
 		if old.Next < start && start <= p.Next {
-			p.Skipped = int64(start - old.Next)
+			p.Skipped = int64(start-old.Next) - g.positions.hiddenLocked(p.Partition, old.Next, start)
 		}
 	}
 	delete(g.positions.restored, p.Partition)
@@ -256,7 +262,7 @@ func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position
 		}
 		if start := part.Log().Stats().LogStart; positions[i].Next < start {
 			positions[i].Next = start
-			g.stepLocked(time.Now(), group.Trim{Position: positions[i]})
+			g.positions.trimLocked(positions[i])
 		}
 	}
 	return positions

@@ -196,7 +196,7 @@ func (r *redrive) fateLocked(p *sharedPartition, l *deadletter.Letter) fate {
 		return leftWaiting
 	}
 	if log := p.openLog(r.sender.group.env); log != nil && l.Original == deadletter.Deleted { // the group may not have passed it, after a seek
-		p.records.Trim(log.Log().LogStart())
+		r.sender.trimRecordsLocked(p, log.Log().LogStart())
 		p.records.Remove(l.Offset)
 	}
 	switch {

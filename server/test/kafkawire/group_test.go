@@ -331,3 +331,20 @@ func TestWorkQueueDeletesWhatKafkasClientsCommit(t *testing.T) {
 		return err == nil && info.State.Msgs == 2
 	})
 }
+
+func TestSubOfAGroupExitsBeforeTrailingMarkers(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	do(t, s, "TOPIC CREATE orders")
+	do(t, s, "GROUP CREATE orders:workers share=records")
+	c := newClient(t, s.Kafka, kgo.TransactionalID("writer"))
+	for _, commit := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+		must(t, c.BeginTransaction())
+		must(t, c.ProduceSync(patient(t), &kgo.Record{Topic: "orders", Value: []byte("a")}).FirstErr())
+		must(t, c.EndTransaction(patient(t), commit))
+	}
+	for _, name := range []string{"billing", "orders:workers"} {
+		shell(t, s, "echo lines=$(trunkline sub orders --exit --group "+name+" | wc -l).", "lines=1.")
+		shell(t, s, "trunkline group lag "+name, "lag 0")
+	}
+}

@@ -64,6 +64,7 @@ type Position struct {
 	End     record.Offset `json:"end,omitempty"`           // of a log in memory
 	Delay   int64         `json:"delayed_until,omitempty"` // with share=partitions; milliseconds since the epoch
 	Order   group.Order   `json:"order,omitempty"`
+	Hidden  record.Offset `json:"hidden,omitempty"` // end of the markers and aborted records that begin at Next
 	group.Note
 
 	// With share=records.

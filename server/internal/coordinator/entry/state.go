@@ -30,6 +30,7 @@ type State struct {
 	Ends          map[group.Partition]record.Offset // of logs in memory
 	Delays        map[LogID]time.Time
 	Epochs        map[LogID]record.Epoch
+	Hidden        map[LogID]group.Range
 	Redriven      deadletter.Ends
 	Undecided     []Place
 	Topics        []string
@@ -38,8 +39,13 @@ type State struct {
 	Classic       *classic.Record
 	Pending       map[TransactionKey]Pending
 
-	snapshot *State // incomplete
-	parts    int    // of snapshot
+	snapshot *partialSnapshot
+}
+
+// partialSnapshot is the state in the first parts of a snapshot.
+type partialSnapshot struct {
+	State
+	parts int
 }
 
 // Apply applies the next entry of the group.
@@ -49,17 +55,16 @@ func (s *State) Apply(e Entry) {
 		return
 	}
 	if e.Part == 1 {
-		s.snapshot = &State{}
-		s.parts = 0
+		s.snapshot = &partialSnapshot{}
 	}
-	if s.snapshot == nil || e.Part != s.parts+1 {
+	if s.snapshot == nil || e.Part != s.snapshot.parts+1 {
 		s.snapshot = nil // a part is missing, because the disk was full or the server was killed. The earlier entries still exist
 		return
 	}
-	s.parts++
+	s.snapshot.parts++
 	s.snapshot.change(e)
 	if e.Part == e.Parts {
-		*s = *s.snapshot
+		*s = s.snapshot.State
 	}
 }
 
@@ -73,6 +78,7 @@ func (s *State) change(e Entry) {
 			Retries:   make(map[group.Partition]map[record.Offset]group.Retry),
 			Ends:      make(map[group.Partition]record.Offset),
 			Delays:    make(map[LogID]time.Time),
+			Hidden:    make(map[LogID]group.Range),
 			Epochs:    make(map[LogID]record.Epoch),
 		}
 	}
@@ -114,6 +120,10 @@ func (s *State) change(e Entry) {
 		log := LogID{p.TopicID, p.Partition}
 		s.Moves[at] = p.Moves
 		s.Epochs[log] = p.Epoch
+		delete(s.Hidden, log)
+		if p.Hidden > 0 {
+			s.Hidden[log] = group.Range{From: p.Next, To: p.Hidden}
+		}
 		s.Ends[at] = p.End
 		if p.End == 0 {
 			delete(s.Ends, at)

@@ -1,0 +1,108 @@
+package coordinator
+
+import (
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+)
+
+// A group that has read all records often stands before hidden offsets: markers and aborted records. A log forgets
+// which offsets were hidden when it deletes them. So the group notes those that follow its position, and does not count
+// them as skipped. Moving the position instead would change what clients have committed.
+
+// noteHiddenLocked extends the hidden offsets that follow a position. It returns their end, or 0 if there are none.
+func (ps *positionSet) noteHiddenLocked(p group.StoredPosition) (end record.Offset, isNew bool) {
+	key := entry.LogID{TopicID: p.TopicID, ID: p.ID}
+	from := p.Next
+	if known := ps.hidden[key]; known.From <= from && from < known.To {
+		from = known.To
+		end = known.To
+	}
+	log := ps.group.env.openLog(p.Partition, p.TopicID)
+	if log == nil || !log.UsesTransactions() || from < 0 {
+		return end, false
+	}
+	next := min(log.Removed().Next(from), log.ReadBound())
+	if next <= from || from < log.Log().LogStart() { // deleted offsets look hidden, too
+		return end, false
+	}
+	put(&ps.hidden, key, group.Range{From: p.Next, To: next})
+	return next, true
+}
+
+// hiddenLocked returns how many offsets in [from, to) of a partition are noted as hidden.
+func (ps *positionSet) hiddenLocked(at group.Partition, from, to record.Offset) int64 {
+	known := ps.hidden[ps.logIDLocked(at)]
+	return int64(max(min(to, known.To)-max(from, known.From), 0))
+}
+
+func (ps *positionSet) logIDLocked(at group.Partition) entry.LogID {
+	return entry.LogID{TopicID: ps.group.state.Stored(at).TopicID, ID: at.ID}
+}
+
+// cutHiddenLocked is called when new records get the offsets from end on.
+func (ps *positionSet) cutHiddenLocked(at group.Partition, end record.Offset) {
+	if key := ps.logIDLocked(at); ps.hidden[key].To > end {
+		delete(ps.hidden, key)
+	}
+}
+
+// trimLocked moves a position up to the start of its log.
+func (ps *positionSet) trimLocked(start group.Position) {
+	next, _ := ps.group.state.Next(start.Partition)
+	ps.group.stepLocked(time.Now(), group.Trim{Position: start, Hidden: ps.hiddenLocked(start.Partition, next, start.Next)})
+}
+
+// trimRecordsLocked does the same for the records of a partition.
+func (s *sender) trimRecordsLocked(p *sharedPartition, start record.Offset) {
+	if known := s.positions.hidden[p.logID()]; known.From <= p.records.Next() {
+		p.records.Pass(min(known.To, start), false)
+	}
+	p.records.Trim(start)
+}
+
+// storeHidden notes the offsets that were hidden since the groups have stored their positions.
+func (r *registry) storeHidden() {
+	all := slices.DeleteFunc(r.all(), func(g *Group) bool { return !g.readsTransactions() })
+	r.env.logs.refreshGroups(r.env.ctx, all...)
+	for _, g := range all {
+		g.storeHidden()
+	}
+}
+
+func (g *Group) readsTransactions() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for at := range g.state.Partitions() {
+		if t := g.env.broker.Topics().Lookup([]byte(at.Topic)); t != nil && t.UsesTransactions() {
+			return true
+		}
+	}
+	return false
+}
+
+func (g *Group) storeHidden() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var save group.Save
+	replaced := g.positions.replacedLocked()
+	for _, p := range g.state.Positions() {
+		if _, mayFail := replaced[p.Partition]; mayFail {
+			continue
+		}
+		if _, isNew := g.positions.noteHiddenLocked(p); !isNew {
+			continue
+		}
+		if shared := g.deliveredLocked(p.Partition, p.TopicID); shared != nil && shared.changed {
+			continue // the sender is about to store it
+		}
+		save.Positions = append(save.Positions, p.Position)
+	}
+	if len(save.Positions) > 0 {
+		g.store(g.entryLocked(save.Positions, false), func(*errcode.Error) {}) // only a count depends on it
+	}
+}
