@@ -18,7 +18,7 @@ const (
 
 // transactions names the oldest transaction that has not ended, and the readers that it delays.
 func (d *Report) transactions(ctx context.Context) {
-	const check = "transactions"
+	const check = "transaction"
 	ctx, cancel := context.WithTimeout(ctx, 2*Patience)
 	defer cancel()
 	list, err := ask(ctx, d.source, request.ListTransactions{})

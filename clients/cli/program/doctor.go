@@ -339,7 +339,7 @@ func (d *checkup) report() error {
 	}
 	colours := map[string]string{answer.FindingOK: shell.Green, answer.FindingWarn: shell.Yellow, answer.FindingFail: shell.Red}
 	for _, f := range findings {
-		fmt.Fprintf(d.shell.Out, "%s  %-10s  %s\n", d.shell.Paint(d.shell.Stdout, colours[f.State], fmt.Sprintf("%-4s", f.State)), f.Check, f.What)
+		fmt.Fprintf(d.shell.Out, "%s  %-11s %s\n", d.shell.Paint(d.shell.Stdout, colours[f.State], fmt.Sprintf("%-4s", f.State)), f.Check, f.What)
 		if f.Fix != "" {
 			fmt.Fprintf(d.shell.Out, "%18s%s\n", "", "→ "+f.Fix)
 		}

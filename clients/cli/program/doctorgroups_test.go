@@ -15,7 +15,7 @@ func TestDoctorWarnsOfGivenUpRecordsForOneDay(t *testing.T) {
 		script := named + "> PLUGIN LIST\n" + data(`{"plugins":[]}`) + alone + "> TOPIC LIST\n" + data(`{"topics":[]}`) +
 			"> GROUP LIST\n" + data(`{"groups":[{"name":"t:g","given_up":2}]}`) +
 			"> GROUP INFO t:g\n" + data(`{"name":"t:g","records":{"given_up":2,"last_given_up":"`+at+`"}}`) +
-			"> BRIDGE LIST\n" + data(`{"bridges":[]}`)
+			noTransactionsOrBridges
 		got := runWith(t, t.Context(), nil, "doctor", "-s", scripted.Start(t, script))
 		if !regexp.MustCompile(want + " +groups +t:g has given up 2 records").MatchString(got.out) {
 			t.Errorf("after %v: %+v, want %s", ago, got, want)

@@ -281,7 +281,7 @@ func TestPositionsFollowKafkasRules(t *testing.T) {
 	do(t, s, "GROUP CREATE orders:workers share=records")
 	commit(commitRequest("orders:workers", 4, ""), kerr.InconsistentGroupProtocol)
 	expectPosition(t, s.Kafka, "orders:workers", "0 -1 ")
-	expectCode(t, "transaction", ask(t, s.Kafka, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1}), kerr.TransactionalIDAuthorizationFailed)
+	expectCode(t, "an empty transactional id", ask(t, s.Kafka, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1}), kerr.InvalidRequest)
 	expectCode(t, "share group", ask(t, s.Kafka, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 2}), kerr.InvalidRequest)
 
 	remove := func(group string, want *kerr.Error) {

@@ -181,10 +181,9 @@ func TestStrangersShareTheLimitOfConnections(t *testing.T) {
 	}
 }
 
-func TestTransactionsAndACLsAreRefusedFinally(t *testing.T) {
+func TestACLsAreRefusedFinally(t *testing.T) {
 	t.Parallel()
 	s := start(t)
-	expectCode(t, "a producer id", ask(t, s.Kafka, &kmsg.InitProducerIDRequest{Version: 4, TransactionalID: new("t")}), kerr.TransactionalIDAuthorizationFailed)
 	for _, r := range []kmsg.Request{
 		&kmsg.DescribeACLsRequest{Version: 3}, &kmsg.CreateACLsRequest{Version: 3, Creations: make([]kmsg.CreateACLsRequestCreation, 1)},
 		&kmsg.DeleteACLsRequest{Version: 3, Filters: make([]kmsg.DeleteACLsRequestFilter, 1)},

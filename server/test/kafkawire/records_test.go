@@ -120,7 +120,6 @@ func TestProduceRefusesWhatKafkaRefuses(t *testing.T) {
 		"unpacks too large": {kafkaconn.Produce("a", 0, packed(record.CodecZstd, strings.Repeat("x", 10<<20))), kerr.MessageTooLarge},
 		"no key":            {kafkaconn.Produce("table", 0, keyless.Finish(0, -1)), kerr.InvalidRecord},
 		"acks=2":            {with(func(r *kmsg.ProduceRequest) { r.Acks = 2 }), kerr.InvalidRequiredAcks},
-		"transaction":       {with(func(r *kmsg.ProduceRequest) { r.TransactionID = new("t") }), kerr.TransactionalIDAuthorizationFailed},
 		"version 2":         {with(func(r *kmsg.ProduceRequest) { r.Version = 2 }), kerr.UnsupportedVersion},
 		"zstd in version 6": {with(func(r *kmsg.ProduceRequest) { r.Version = 6 }), kerr.UnsupportedCompressionType},
 	} {

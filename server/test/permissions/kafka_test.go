@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -24,6 +25,7 @@ type kafkaRow struct {
 
 // kafkaRows returns the rows of all requests. The topic kw exists.
 func kafkaRows() []kafkaRow {
+	stale := &kafkaconn.Transaction{ID: "kw-1", ProducerID: 1}
 	return []kafkaRow{
 		{request: kafkaconn.Metadata("kw", false), rules: []string{"describe topic:kw"}},
 		{request: kafkaconn.Metadata("kw-new", true), rules: []string{"create topic:kw-new"}},
@@ -70,6 +72,19 @@ func kafkaRows() []kafkaRow {
 		{request: &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"kw.g"}}, rules: []string{"describe group:kw.g"}},
 		{request: &kmsg.ListGroupsRequest{Version: 5}},
 		{request: &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{"kw.g"}}, rules: []string{"delete group:kw.g"}},
+
+		// Transactions.
+		{request: &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1, CoordinatorKey: "kw-1"}, rules: []string{"describe transaction:kw-1"}},
+		{request: stale.Init(time.Minute), rules: []string{"produce transaction:kw->"}},
+		{request: stale.AddPartition("kw", 0), rules: []string{"produce transaction:kw-1", "produce topic:kw"}},
+		{request: stale.Produce("kw", 0, "x"), rules: []string{"produce transaction:kw-1", "produce topic:kw"}},
+		{request: stale.AddGroup("kw.g"), rules: []string{"produce transaction:kw-1", "consume group:kw.g"}},
+		{request: stale.CommitOffset("kw.g", "kw", 0), rules: []string{"produce transaction:kw-1", "consume group:kw.g"}},
+		{request: stale.End(true), rules: []string{"produce transaction:kw-1"}},
+		{request: &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"kw-1"}}, rules: []string{"describe transaction:kw-1"}},
+		{request: kmsg.NewPtrListTransactionsRequest()},
+		{request: &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "kw", Partitions: []int32{0}}}},
+			rules: []string{"consume topic:kw"}},
 	}
 }
 
@@ -89,7 +104,8 @@ func (w *world) isRefusedAtKafka(u user, row kafkaRow) (refused bool) {
 		}
 		c := w.dialKafka(b, u)
 		switch kafkaconn.Code(c.Ask(row.request)) {
-		case kerr.TopicAuthorizationFailed.Code, kerr.GroupAuthorizationFailed.Code, kerr.ClusterAuthorizationFailed.Code:
+		case kerr.TopicAuthorizationFailed.Code, kerr.GroupAuthorizationFailed.Code, kerr.ClusterAuthorizationFailed.Code,
+			kerr.TransactionalIDAuthorizationFailed.Code:
 			refused = true
 		}
 		_ = c.Close()

@@ -44,8 +44,6 @@ func TestJavaReportsMissingFeaturesAndEnds(t *testing.T) {
 	java, s := kafkad.Find(t), start(t)
 	s.play(t, `$ trunkline topic create orders > /dev/null`)
 	for _, row := range []struct{ name, command, want string }{
-		{"transactions", "ProducerPerformance --topic orders --num-records 1 --record-size 1 --throughput -1 --transactional-id shop",
-			"TransactionalIdAuthorizationException"},
 		// The client throws at its next poll. The console's share consumer logs the error, but polls without a timeout.
 		{"share groups", "ShareConsumerPerformance --topic orders --num-records 1 --timeout 600000",
 			"UnsupportedVersionException: The cluster does not support the share group protocol"},

@@ -37,7 +37,8 @@ var metricNames = []string{
 	"trunkline_plugin_up", "trunkline_problems", "trunkline_ready", "trunkline_received_bytes_total", "trunkline_received_messages_total",
 	"trunkline_refused_requests_total", "trunkline_sent_bytes_total", "trunkline_sent_messages_total", "trunkline_slow_consumers_total", "trunkline_stored_bytes",
 	"trunkline_subscriptions", "trunkline_sync_seconds", "trunkline_topic_records", "trunkline_topic_stored_bytes", "trunkline_topic_written_bytes_total",
-	"trunkline_topic_written_records_total", "trunkline_topics", "trunkline_topics_without_metrics", "trunkline_write_errors_total", "trunkline_write_seconds",
+	"trunkline_topic_written_records_total", "trunkline_topics", "trunkline_topics_without_metrics",
+	"trunkline_transaction_oldest_seconds", "trunkline_transactions_open", "trunkline_write_errors_total", "trunkline_write_seconds",
 	"trunkline_written_bytes_total", "trunkline_written_records_total",
 }
 

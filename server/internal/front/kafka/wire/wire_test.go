@@ -78,7 +78,7 @@ func TestDecodeRefusesCountsThatKmsgWouldTrust(t *testing.T) {
 		"many elements":  {append(header(kmsg.DeleteGroups, 0, 0, 0x10, 0, 0), make([]byte, 2<<20)...), ErrTooMany},
 		"a long string":  {append(header(kmsg.ApiVersions, 3, 0, 0xff, 0xff, 0x03), make([]byte, 1<<20)...), ErrMalformed},
 		"a late version": {header(kmsg.Fetch, 13), ErrVersion},
-		"a transaction":  {header(kmsg.EndTxn, 0), ErrVersion},
+		"markers":        {header(kmsg.WriteTxnMarkers, 0), ErrVersion},
 	} {
 		if _, err := Decode(row.frame); err != row.want {
 			t.Errorf("%s: got %v, want %v", name, err, row.want)
