@@ -185,10 +185,11 @@ func TestCommitEndsAfterAFullDiskAndLeavesOutADeletedTopic(t *testing.T) {
 		}
 		scenario.Ask(t, b, "TOPIC DELETE reused", "+OK")
 		p.cluster.CreateTopic("reused", "")
-		b.Stop() // the logs give up the room that they have prepared
-		b.Start()
-		awaitVisible(t, b, "kept")
+		scenario.Ask(t, b, "GROUP CREATE filler", "+OK")
 		free := b.FillDisk(0)
+		for l := b.Line(); strings.HasPrefix(l.Ask("GROUP SEEK filler kept@0"), "DATA"); { // uses up the allocated space
+			l.Read()
+		}
 		p.do(p.End(true), kerr.CoordinatorNotAvailable)
 		awaitVisible(t, b, "kept")
 		free()
