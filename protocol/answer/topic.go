@@ -66,6 +66,8 @@ type Extent struct {
 	End           record.Offset `json:"log_end"`
 	Bytes         int64         `json:"bytes"`
 	Segments      int           `json:"segments"`
+	// Hidden counts the transaction markers and aborted records between Start and HighWatermark.
+	Hidden int64 `json:"hidden,omitempty"`
 }
 
 // Metadata lists brokers, topics and their partitions.

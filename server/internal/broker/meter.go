@@ -108,7 +108,8 @@ func (mt *Meter) Activity() answer.Activity {
 			stored := t.StoredBytes(i)
 			own.Stored += stored
 			if !p.IsRemote() {
-				sum.Records += max(0, int64(p.HighWatermark()-p.Log().LogStart()))
+				start, end := p.Log().LogStart(), p.ReadBound()
+				sum.Records += max(0, int64(end-start)-p.Hidden(start, end))
 				sum.Bytes = sum.Bytes + stored
 				leads = true
 			}

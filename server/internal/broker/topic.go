@@ -77,14 +77,18 @@ func (t *Topic) Altered() <-chan struct{} { return t.altered }
 
 // Partition returns one partition, or UNKNOWN_PARTITION if id is out of range, or STORAGE_UNAVAILABLE if it could not
 // be opened. After a start it opens the partition if needed and waits as long as a publish may wait.
-func (t *Topic) Partition(id partition.ID) (*commitlog.Partition, *errcode.Error) {
+func (t *Topic) Partition(id partition.ID) (p *commitlog.Partition, fault *errcode.Error) {
 	if id < 0 || int(id) >= len(t.partitions) {
 		return nil, errcode.New(errcode.UnknownPartition,
 			fmt.Sprintf("topic %s has partitions 0 to %d, not %d", t.Meta.Name, len(t.partitions)-1, id), "name one of these, or none")
 	}
-	p, fault := t.partitions[id], t.faults[id]
 	if l := t.lazyAt(int(id)); l != nil {
 		p, fault = l.get(context.Background()) // it has a time limit
+		if !t.UsesTransactions() {             // otherwise its log may still be read
+			return p, fault
+		}
+	} else {
+		p, fault = t.partitions[id], t.faults[id]
 	}
 	if p != nil && !p.IsKnown() {
 		if err := p.Refresh(context.Background()); err != nil { // it has a time limit
@@ -124,10 +128,14 @@ func (t *Topic) RefreshAll(ctx context.Context) {
 
 // Open returns a partition that is open, or the reason why it is not. It returns neither if the partition is still to
 // be opened after a start, or if its leader, another broker, was not asked yet. id must be valid.
-func (t *Topic) Open(id partition.ID) (*commitlog.Partition, *errcode.Error) {
-	p, fault := t.partitions[id], t.faults[id]
+func (t *Topic) Open(id partition.ID) (p *commitlog.Partition, fault *errcode.Error) {
 	if l := t.lazyAt(int(id)); l != nil {
 		p, fault = l.now()
+		if !t.UsesTransactions() { // otherwise its log may still be read
+			return p, fault
+		}
+	} else {
+		p, fault = t.partitions[id], t.faults[id]
 	}
 	if p != nil && !p.IsKnown() {
 		return nil, p.Down()

@@ -132,9 +132,6 @@ func (l Led) Refresh(ctx context.Context) *errcode.Error {
 
 // Start returns the first offset for readers.
 func (l Led) Start(ctx context.Context) (record.Offset, *errcode.Error) {
-	if l.log.UsesTransactions() { // these clients also get markers and aborted batches
-		return l.log.Log().LogStart(), nil
-	}
 	return cursor.SeekBelow(ctx, l.log, address.Position{Kind: address.Earliest}, l.log.ReadBound(), 0)
 }
 

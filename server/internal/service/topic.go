@@ -169,6 +169,7 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 				Start: stats.LogStart, HighWatermark: served.ReadBound(), End: stats.Confirmed,
 				Bytes: stats.Bytes, Segments: stats.Segments,
 			}
+			p.Hidden = served.Hidden(p.Start, p.HighWatermark)
 		}
 		d.Partitions = append(d.Partitions, p)
 	}

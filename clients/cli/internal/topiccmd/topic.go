@@ -211,7 +211,7 @@ func countOffline(t *trunkline.Topic) (n int) {
 func held(t *trunkline.Topic) (records, size int64) {
 	for _, p := range t.Partitions {
 		if p.Log != nil {
-			records += int64(p.HighWatermark - p.Start)
+			records += int64(p.HighWatermark-p.Start) - p.Hidden
 			size += p.Bytes
 		}
 	}

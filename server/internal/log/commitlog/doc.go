@@ -32,6 +32,12 @@
 // The records of an atomic batch (atomic.go) join one write group together, and pass or fail their checks together. The
 // single records of a write group are one batch with one checksum, so neither a crash nor a failover divides them.
 //
+// # Transactions
+//
+// Each replica has a txnstate.Tracker, against which the writer checks numbered batches and markers (transactions.go).
+// The leader shows the hidden offsets, then the stable offset, then the high watermark, and reports all three together
+// to other brokers (stable.go). Fetches copy only around aborted batches (aborted.go).
+//
 // # Large batches are not copied
 //
 // Batches of 512 KiB or more are written from the memory of their requests (parts.go). They are copied if the
@@ -57,6 +63,7 @@
 //     replication.driver.mu, dedup.Tracker.mu, watermark.mu or watchers.mu
 //   - logdir.activeUse.rewriteMu → Partition.writeMu → inventory.mu, watermark.mu or removal.Store.fileMu →
 //     removal.Set.mu
+//   - watermark.mu → txnstate.Tracker.mu → removal.Set.mu
 //   - watchers.mu → remote.Log.mu → peer.Mesh.mu
 //
 // # Terms

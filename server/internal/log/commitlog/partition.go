@@ -86,6 +86,10 @@ func (p *Partition) ReadBound() record.Offset { return p.watermark.readBound() }
 // for checks of offsets, and for reports. Readers use ReadBound. It falls only when Truncations increases.
 func (p *Partition) HighWatermark() record.Offset { return p.watermark.load() }
 
+// IsAfterEnd reports whether no reader can stand at an offset. One can wait after the read bound, at a record that an
+// open transaction delays.
+func (p *Partition) IsAfterEnd(off record.Offset) bool { return off > p.HighWatermark() }
+
 // Opened returns the end of the log when its leader began to serve it.
 func (p *Partition) Opened() record.Offset {
 	r := p.route.Load()

@@ -168,6 +168,14 @@ func (tx *transactions) failure() error {
 	return tx.tracker.Failure()
 }
 
+// Hidden returns how many offsets in [lo, hi) are hidden because of transactions.
+func (p *Partition) Hidden(lo, hi record.Offset) int64 {
+	if !p.UsesTransactions() || lo >= hi {
+		return 0
+	}
+	return int64(hi-lo) - p.Removed().Live(lo, hi)
+}
+
 // Report is what the readers at another broker need of the leader.
 type Report struct {
 	HighWatermark, Stable record.Offset

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -67,7 +69,7 @@ func (p *publisher) wantView(want string) {
 	}
 }
 
-func openFlagged(t *testing.T, l *memoryLog) *publisher {
+func openFlagged(t *testing.T, l Log) *publisher {
 	o := Options{PublishTimeout: time.Minute, Durable: "disk", Logger: slog.New(slog.DiscardHandler), Set: Settings{MessageBytes: 1 << 20, Transactions: true}}
 	p := Open(storage.Partition{Topic: "t"}, l, o)
 	t.Cleanup(func() { p.Close(errcode.New(errcode.ShuttingDown, "over", "")) })
@@ -229,6 +231,50 @@ func TestLateReportsAndAnswersShowNoUndecidedOrAbortedRecord(t *testing.T) {
 			}
 			p.part.Moved(3)
 			p.wantView(row.view)
+		}
+	})
+}
+
+// sendingLog has extents that stand for parts of a file.
+type sendingLog struct{ *memoryLog }
+
+type fileExtent struct{ Extent }
+
+func (sendingLog) LogStart() record.Offset { return 0 }
+
+func (l sendingLog) Extent(_ context.Context, off, end record.Offset, _ int64) (Extent, error) {
+	var all []byte
+	for _, b := range l.batches[off:end] {
+		all = append(all, b...)
+	}
+	return fileExtent{stream.ExtentOf(all)}, nil
+}
+
+func TestFetchesCopyOnlyAroundAbortedBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := sendingLog{&memoryLog{}}
+		p := openFlagged(t, l)
+		p.publish(strings.Repeat("a", directBytesMin))
+		p.transact("1 0 1 0", "1 0 1 commit", "1 0 2 1", "1 0 2 abort", "1 0 3 2", "1 0 3 commit")
+		p.wantView("rr---r-")
+		describe := func(off record.Offset, forKafka bool) string {
+			e, err := p.part.Extent(t.Context(), off, 7, 1<<20)
+			if forKafka {
+				e, _, err = p.part.DenseExtent(t.Context(), &off, 7, 1<<20)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			base, _ := e.Place()
+			_, isFile := e.(fileExtent)
+			return fmt.Sprint(base, e.End(), isFile)
+		}
+		got := []string{describe(0, false), describe(1, false), describe(4, false), describe(0, true)}
+		l.batches[4] = record.Emptied(4, 5, 0) // without the marker, Kafka's clients must not get offset 3
+		p = openFlagged(t, l)
+		got = append(got, describe(0, true), describe(3, true))
+		if got, want := strings.Join(got, ", "), "0 3 true, 1 7 false, 4 7 true, 0 7 true, 0 3 true, 5 7 false"; got != want {
+			t.Errorf("got %s, want %s", got, want)
 		}
 	})
 }

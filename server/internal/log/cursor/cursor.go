@@ -129,6 +129,7 @@ func (c *Cursor) selected(ctx context.Context, end record.Offset, r *record.Reco
 		if err != nil {
 			return 0, false, err
 		}
+		end = min(end, c.part.ReadBound())
 		if !ok || next >= end {
 			c.idle()
 			c.next = max(c.next, end)
@@ -337,6 +338,9 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	}
 	switch pos.Kind {
 	case address.Earliest:
+		if p.UsesTransactions() { // hidden offsets are not deleted, and Kafka's clients read them
+			return stats.LogStart, nil
+		}
 		return max(stats.LogStart, min(p.Removed().Next(stats.LogStart), end)), nil
 	case address.Latest:
 		return end, nil

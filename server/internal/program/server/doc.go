@@ -50,6 +50,7 @@
 //	      ├── called.Set.Run: judges new partitioner processes and exchanges samples; one more goroutine saves them
 //	      ├── broker.follow: applies changes of topics that other brokers make
 //	      ├── dedup.Tracker: one per partition, only while its producers and ids are rebuilt
+//	      ├── txnstate.Tracker: the same for its transactions
 //	      ├── commitlog.keep: one per partition of an exact stream; builds the view, expires, stores and trims
 //	      └── commitlog.commitAll: one per partition, the writer
 package server

@@ -25,6 +25,19 @@ func (p *Partition) LogStart() record.Offset { return p.log().Log().LogStart() }
 // ReadBound returns the end of the records that readers may see.
 func (p *Partition) ReadBound() record.Offset { return p.log().ReadBound() }
 
+// IsAfterEnd reports whether no reader can stand or wait at an offset.
+func (p *Partition) IsAfterEnd(off record.Offset) bool { return p.log().IsAfterEnd(off) }
+
+// Before returns the offset of the nth record before end, or the start of the log. Removed records do not count.
+func (p *Partition) Before(end record.Offset, n int) record.Offset {
+	return p.log().Removed().Last(p.LogStart(), end, int64(n))
+}
+
+// Count returns the number of offsets in [lo, hi) without transaction markers and aborted records.
+func (p *Partition) Count(lo, hi record.Offset) int64 {
+	return int64(max(hi-lo, 0)) - p.log().Hidden(lo, hi)
+}
+
 // Truncations counts how often the log has lost records that readers may have seen.
 func (p *Partition) Truncations() uint64 { return p.log().Truncations() }
 

@@ -19,6 +19,18 @@ func (s *Service) wantsExact(c *StreamConfig) bool {
 	return c.removes() && s.broker.Levels().Check(broker.RemovalLevel, "") == nil
 }
 
+// keepsTransactions reports whether an update of a topic with transactions has no limits but its present retention.
+func keepsTransactions(t *broker.Topic, c StreamConfig) bool {
+	now := configOf(t)
+	if c.MaxAge == now.MaxAge {
+		c.MaxAge = 0
+	}
+	if c.MaxBytes == now.MaxBytes {
+		c.MaxBytes = -1
+	}
+	return t.UsesTransactions() && !c.removes()
+}
+
 // makeExact lets records leave the middle of a stream's log.
 func (s *Service) makeExact(ctx context.Context, t *broker.Topic) *Fault {
 	if t.Set.Stream.Exact == setting.Exact {

@@ -52,7 +52,7 @@ func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) StreamInfo 
 		}
 		last := timeOf(usage.LastTime)
 		if usage.LastTime == 0 {
-			last = timeAt(ctx, p.log, max(p.end-1, first))
+			last = timeAt(ctx, p.log, p.log.Removed().Last(first, p.end, 1))
 		}
 		if last.After(state.LastTime) {
 			state.LastTime = last

@@ -165,7 +165,7 @@ func (c *Cursor) Partitions() []*commitlog.Partition {
 // Behind reports whether there are records to read, or a log was truncated.
 func (c *Cursor) Behind() bool {
 	for i := range c.Cursors {
-		if one := &c.Cursors[i]; one.Offset() != one.Partition().ReadBound() {
+		if one := &c.Cursors[i]; one.Offset() < one.Partition().ReadBound() || one.Partition().IsAfterEnd(one.Offset()) {
 			return true
 		}
 	}

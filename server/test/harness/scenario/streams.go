@@ -167,7 +167,7 @@ func FetchValues(t *testing.T, s harness.Endpoint, topic string) (values []strin
 			}
 			var r record.Record
 			it := record.NewIterator(b[:b.Size()])
-			for _, ok := it.Next(&r); ok; _, ok = it.Next(&r) {
+			for _, ok := it.Next(&r); ok && !b.Control(); _, ok = it.Next(&r) {
 				values = append(values, string(r.Value))
 			}
 		}

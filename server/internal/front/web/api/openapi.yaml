@@ -577,6 +577,7 @@ components:
         log_end: {type: integer, format: int64}
         bytes: {type: integer, format: int64}
         segments: {type: integer}
+        hidden: {type: integer, format: int64, description: Transaction markers and aborted records below high_watermark.}
         cleaning:
           type: object
           required: [state, dirty_bytes]

@@ -101,7 +101,8 @@ func (s *stream) tail() (update, *errcode.Error) {
 		}
 		for id, e := range w.parts {
 			if from, ok := seen[id]; ok {
-				arrived, skipped = arrived+int64(max(0, e.hi-from)), skipped+int64(max(0, e.lo-from))
+				arrived += e.log.Count(from, e.hi)
+				skipped += e.log.Count(from, e.lo)
 			}
 			seen[id] = e.hi
 		}

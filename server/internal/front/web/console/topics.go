@@ -104,7 +104,7 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 			if p.Extent == nil || p.State == answer.StateDown {
 				unread++
 			} else {
-				t.Records += int64(p.HighWatermark - p.Start)
+				t.Records += int64(p.HighWatermark-p.Start) - p.Hidden
 				t.Bytes += p.Bytes
 			}
 		}

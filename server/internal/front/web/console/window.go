@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 const (
@@ -40,7 +41,10 @@ type window struct {
 }
 
 // extent has the offsets of a partition: its log is [start, end), and the window covers [lo, hi).
-type extent struct{ start, lo, hi, end record.Offset }
+type extent struct {
+	start, lo, hi, end record.Offset
+	log                *handle.Partition
+}
 
 func (v *visit) window(s span) (window, *errcode.Error) {
 	ctx, cancel := context.WithTimeout(v.r.Context(), windowTime)
@@ -102,13 +106,14 @@ func (v *visit) readPartition(ctx context.Context, s span, n int) (rows []row, e
 	}
 	p, at := opened[0].Partition(), opened[0].Offset()
 	opened[0].Release()
+	e.log = p
 	e.start, e.end = p.LogStart(), p.ReadBound()
 	if s.at != nil {
 		at = max(e.start, min(s.at[s.Partition], e.end))
 	}
 	e.lo, e.hi = at, e.end
 	if s.isBackward {
-		e.lo, e.hi = min(at, max(e.start, s.floor[s.Partition], at-record.Offset(n))), at
+		e.lo, e.hi = min(at, max(e.start, s.floor[s.Partition], p.Before(at, n))), at
 	}
 	cur := opened[0].At(e.lo)
 	cur.Meter()

@@ -130,7 +130,7 @@ func open(ctx context.Context, client *service.Client, q *Query, fallback string
 		cur, p := &all[i], all[i].Partition()
 		switch off, named := at[p.Name.ID]; {
 		case !named:
-		case off > p.ReadBound():
+		case p.IsAfterEnd(off):
 			return nil, nil, address.Position{Kind: address.Offset, N: int64(off)}.OutOfRange(p.Address(), cur.Offset(), p.ReadBound())
 		case off < cur.Offset():
 			deleted += cur.Offset() - off
