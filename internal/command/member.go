@@ -50,6 +50,19 @@ func ParseGeneration(arg []byte) (group.Generation, *errcode.Error) {
 	return group.Generation(n), nil
 }
 
+// ParseCommit parses the arguments of a COMMIT after its group.
+func ParseCommit(cmd *line.Command) (group.Generation, []group.Position, *errcode.Error) {
+	if err := Count(cmd, 3, math.MaxInt); err != nil {
+		return 0, nil, err
+	}
+	generation, err := ParseGeneration(cmd.Args[1])
+	if err != nil {
+		return 0, nil, err
+	}
+	positions, err := ParsePositions(cmd.Args[2:])
+	return generation, positions, err
+}
+
 // ParsePositions parses the <topic>/<partition>@<next> of a COMMIT.
 func ParsePositions(args [][]byte) (all []group.Position, _ *errcode.Error) {
 	for _, arg := range args {

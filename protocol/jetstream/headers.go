@@ -32,6 +32,7 @@ var headerPrefix = []byte("Nats-")
 const IDHeader = "Nats-Msg-Id"
 
 const (
+	expectationHeaders = "Nats-Expected-*"
 	streamHeader       = "Nats-Expected-Stream"
 	lastSequenceHeader = "Nats-Expected-Last-Sequence"
 	lastIDHeader       = "Nats-Expected-Last-Msg-Id"
@@ -47,7 +48,7 @@ var asking = []struct {
 	what    string
 }{
 	{subjectSequenceHeader + "*", codeBadRequest, "an expectation about a subject needs a topic that records subjects"},
-	{"Nats-Expected-*", codeBadRequest, "this expectation of what was published before is not offered yet"},
+	{expectationHeaders, codeBadRequest, "this expectation of what was published before is not offered yet"},
 	{TTLHeader, codeTTLDisabled, "a time to live for each record needs a stream that allows it"},
 	{RollupHeader, codeBadRequest, "rollup needs a stream that allows it"},
 	{batchHeaders, codeBatchDisabled, "an atomic batch needs a NATS library, and a subject of a stream with allow_atomic"},
@@ -120,6 +121,16 @@ func ReadStreamConditions(r *record.Record, c *Conditions, stream *Allowed) (Ref
 		}
 	}
 	return Refusal{}, false
+}
+
+// ConditionHeader returns the name of a header that makes storing a record depend on other records, or nil.
+func ConditionHeader(r *record.Record) []byte {
+	for _, h := range r.Headers {
+		if means(IDHeader, h.Key) || means(expectationHeaders, h.Key) || means(batchHeaders, h.Key) {
+			return h.Key
+		}
+	}
+	return nil
 }
 
 // field returns the field for a header, or nil.

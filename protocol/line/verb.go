@@ -49,6 +49,8 @@ const (
 	Backup
 	Restore
 	Txn
+	Begin
+	Abort
 	verbCount
 )
 
@@ -95,7 +97,9 @@ var verbs = [verbCount]struct {
 	Join:       {"JOIN", fields, 0, 0, "JOIN <group> <topic|pattern>… [member=<id>] [session=<time>]", true},
 	Accept:     {"ACCEPT", fields, 0, 0, "ACCEPT <group> <generation>", true},
 	Leave:      {"LEAVE", fields, 0, 0, "LEAVE <group>", true},
-	Commit:     {"COMMIT", fields, 0, 0, "COMMIT <group> <generation> <topic>/<partition>@<next>…", true},
+	Commit:     {"COMMIT", fields, 0, 0, "COMMIT <group> <generation> <topic>/<partition>@<next>…, or COMMIT after BEGIN", true},
+	Begin:      {"BEGIN", fields, 0, 0, "BEGIN [id=<name>] [timeout=<time>]", true},
+	Abort:      {"ABORT", fields, 0, 0, "ABORT", true},
 	Committed:  {"COMMITTED", fields, 0, 0, "COMMITTED <group> [topic]", true},
 	Group:      {"GROUP", fields, 0, 0, "GROUP CREATE|LIST|INFO|LAG|ALTER|SEEK|REDRIVE|DELETE|RESTORE …", true},
 	Txn:        {"TXN", fields, 0, 0, "TXN LIST|INFO|ABORT …", true},

@@ -19,7 +19,7 @@ import (
 // Message is one record that a client publishes.
 type Message struct {
 	Record record.Record
-	Live   *live.Message // the same for the current subscribers; needed only if the subject is recorded
+	Live   *live.Message // the same for the current subscribers of a recorded subject; nil: they do not get it now
 	NowMS  int64         // time of its arrival, in milliseconds since the epoch
 	// Read numbers the reads from the client's socket. The records without a key in one read go to the same partition,
 	// and those of the next read to the next one. Changing the partition with every record would create tiny batches
@@ -43,6 +43,7 @@ type placement struct {
 // Target is the partition that accepts a message. It is valid until the client's next message.
 type Target struct {
 	Partition  *handle.Partition
+	topic      *broker.Topic
 	conditions *commitlog.Conditions // nil: there are none
 }
 
@@ -104,6 +105,7 @@ func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to
 		var p *commitlog.Partition
 		p, err = t.Partition(id)
 		to.Partition = handle.OfPartition(p)
+		to.topic = t
 	}
 	return to, Refusal(err)
 }
@@ -119,7 +121,7 @@ func (r Route) admit(t *broker.Topic, subject []byte, m *Message) (err *errcode.
 	if err == nil {
 		err = r.client.checkRecord(t, &m.Record, m.NowMS)
 	}
-	if r.recorded && (err == nil || err.Code != errcode.NotAllowed) {
+	if r.recorded && m.Live != nil && (err == nil || err.Code != errcode.NotAllowed) {
 		r.Broadcast(m.Live)
 	}
 	return err

@@ -9,8 +9,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 )
 
-// fail answers a command that was refused.
+// fail answers a command that was refused. An open transaction fails with it.
 func (c *conn) fail(cmd *line.Command, e *errcode.Error) {
+	c.failTransaction(e)
 	c.box.Answer(func(dst []byte) []byte { return command.AppendRefusal(dst, &c.opt, cmd, e) })
 }
 

@@ -25,6 +25,10 @@ func (c *conn) handleBackup(cmd *line.Command) {
 
 // handleRestore carries out a step of a restore.
 func (c *conn) handleRestore(cmd *line.Command) {
+	if err := c.refuseInTransaction(cmd.Verb); err != nil {
+		c.fail(cmd, err)
+		return
+	}
 	r, err := command.ParseRestore(cmd)
 	var result any
 	if err == nil {

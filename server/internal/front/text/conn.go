@@ -61,6 +61,8 @@ type lifetime struct {
 	ctx  context.Context    // for calls made by commands
 	stop <-chan struct{}    // of ctx
 	halt context.CancelFunc // stops the work in progress; queued answers are still sent
+
+	aborted atomic.Bool // the server has cut the connection off
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
@@ -122,10 +124,17 @@ func (c *conn) task(f func()) {
 }
 
 // aside runs f in another goroutine and waits for it. The reader's stack stays small, which matters for idle connections.
-func (c *conn) aside(f func()) {
+func (c *conn) aside(f func()) { checkAside(<-c.startAside(f)) }
+
+// startAside is the first half of aside. The caller passes the result to checkAside.
+func (c *conn) startAside(f func()) <-chan bool {
 	returned := make(chan bool, 1)
 	c.tasks.Go(func() { returned <- c.guard(f) })
-	if !<-returned {
+	return returned
+}
+
+func checkAside(returned bool) {
+	if !returned {
 		panic("a step of the reader has failed") // it must not go on as if the step had succeeded
 	}
 }
@@ -154,6 +163,7 @@ func (c *conn) serve(refusal *errcode.Error) {
 		reason = ended
 	}
 	c.halt()
+	c.endTransaction()
 	c.subs.endAll()
 	c.leaveGroups()
 	c.sendReason(reason)
@@ -207,6 +217,7 @@ func (c *conn) shutdown() {
 
 // abort ends the connection at once.
 func (c *conn) abort() {
+	c.aborted.Store(true)
 	c.box.Kill()
 	c.halt()
 	_ = c.nc.Close()

@@ -109,17 +109,26 @@ func (c *conn) handleAccept(cmd *line.Command) {
 	c.reply(cmd, "", err)
 }
 
-// handleCommit handles COMMIT <group> <generation> <topic>/<p>@<next>…. The answer follows when the positions are
-// stored; meanwhile the connection goes on.
+// handleCommit handles both forms of COMMIT.
 func (c *conn) handleCommit(cmd *line.Command) {
+	switch {
+	case len(cmd.Args) == 0:
+		c.commitTransaction(cmd)
+	case c.pub.transaction != nil:
+		c.reply(cmd, "staged", c.stagePositions(cmd))
+	case !c.relayed(cmd):
+		c.commitPositions(cmd)
+	}
+}
+
+// commitPositions handles COMMIT <group> <generation> <topic>/<p>@<next>…. The answer follows when the positions are
+// stored; meanwhile the connection goes on.
+func (c *conn) commitPositions(cmd *line.Command) {
 	var generation group.Generation
 	var positions []group.Position
 	m, err := c.membership(cmd, 3, math.MaxInt)
 	if err == nil {
-		generation, err = command.ParseGeneration(cmd.Args[1])
-	}
-	if err == nil {
-		positions, err = command.ParsePositions(cmd.Args[2:])
+		generation, positions, err = command.ParseCommit(cmd)
 	}
 	if err != nil {
 		c.fail(cmd, err)

@@ -18,6 +18,7 @@ import (
 // handleProduce writes whole record batches to a partition.
 func (c *conn) handleProduce(cmd *line.Command) {
 	r, flaw := command.ParseProduce(cmd)
+	flaw = cmp.Or(c.refuseInTransaction(cmd.Verb), flaw)
 	if r.IsPart || r.Held > 0 {
 		defer func() { c.box.SetParts(c.client.Held()) }()
 	}

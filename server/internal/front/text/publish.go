@@ -31,7 +31,12 @@ type publisher struct {
 	waitedMS   int64 // when a publish last ended its wait for a new cluster, or for a partitioner in vain; later timeouts count from then
 
 	chains map[string]*chain // newest chain of PRODUCE requests, by address
+
+	transaction *transaction    // nil: none is open
+	holder      *service.Holder // nil before the first transaction
 }
+
+var errNoHeaders = errcode.New(errcode.BadHeaders, "this connection does not speak headers, by its CONNECT", "publish with PUB, or send CONNECT with \"headers\":true")
 
 // handlePublish publishes one record. It returns when the record is queued at its partition or refused.
 func (c *conn) handlePublish(cmd *line.Command) {
@@ -47,6 +52,9 @@ func (c *conn) handlePublish(cmd *line.Command) {
 }
 
 func (c *conn) publish(cmd *line.Command) *errcode.Error {
+	if c.pub.transaction != nil {
+		return c.stagePublish(cmd)
+	}
 	addr, err := command.PublishAddress(cmd, c.opt.Literal)
 	if err != nil {
 		return err
@@ -72,7 +80,7 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 		isLive, err = route.IsLive(&addr, len(reply) > 0)
 	}
 	if err == nil && cmd.Verb == line.HPub && !c.opt.Headers {
-		err = errcode.New(errcode.BadHeaders, "this connection does not speak headers, by its CONNECT", "publish with PUB, or send CONNECT with \"headers\":true")
+		err = errNoHeaders
 		if isLive {
 			return err
 		}
@@ -102,8 +110,8 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 	return refusal.Err
 }
 
-// publishRecord queues a record at its partition or refuses it.
-func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *address.Address) *jetstream.Refusal {
+// readMessage makes a publish the newest message.
+func (c *conn) readMessage(cmd *line.Command, route service.Route, addr *address.Address) *errcode.Error {
 	m := &c.pub.message
 	rec := &m.Record
 	*rec = record.Record{Timestamp: m.NowMS, Key: addr.Key, Value: cmd.Payload, Headers: rec.Headers[:0]}
@@ -112,7 +120,7 @@ func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *addre
 	}
 	if cmd.Verb == line.HPub && len(cmd.Header) > 0 { // some libraries send an empty header block for a message without headers
 		if err := command.ParseHeaders(cmd.Header, addr, rec, c.opt.Library); err != nil {
-			return service.Refusal(err)
+			return err
 		}
 	}
 	if route.IsRecorded() {
@@ -120,6 +128,15 @@ func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *addre
 	} else {
 		c.flush()
 	}
+	return nil
+}
+
+// publishRecord queues a record at its partition or refuses it.
+func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *address.Address) *jetstream.Refusal {
+	if err := c.readMessage(cmd, route, addr); err != nil {
+		return service.Refusal(err)
+	}
+	m := &c.pub.message
 	if route.IsAtomic(m) {
 		return c.stageRecord(cmd, route, addr)
 	}

@@ -31,10 +31,14 @@ func (c *conn) Pace(n int) { c.login.session.Load().Pace(gate.Out, n, c.slowDown
 // slowDown waits for a quota or a new cluster, and reports whether the connection may wait further. The wait also delays
 // PING and PONG, so the client counts as alive meanwhile, also at the brokers that run its groups.
 func (c *conn) slowDown(d time.Duration) bool {
-	c.keepalive.excuse()
-	c.groups.elsewhere.Excuse()
+	c.excuse()
 	time.Sleep(d)
 	return !c.down.Load() && c.login.ended.Load() == nil
+}
+
+func (c *conn) excuse() {
+	c.keepalive.excuse()
+	c.groups.elsewhere.Excuse()
 }
 
 // excuse records that the client's silence is the server's doing.

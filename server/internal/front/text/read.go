@@ -85,6 +85,7 @@ func (c *conn) handleAll(cmd *line.Command) error {
 		c.flush()
 		c.live.pace(c.stop)
 		if !c.box.WaitRoom(c.stop) {
+			c.finishTransaction(cmd)
 			return nil
 		}
 		for range commandsPerLook {
@@ -141,7 +142,7 @@ func (c *conn) handle(cmd *line.Command) {
 		return
 	}
 	switch cmd.Verb {
-	case line.Join, line.Accept, line.Leave, line.Commit:
+	case line.Join, line.Accept, line.Leave:
 		if c.relayed(cmd) {
 			return
 		}
@@ -188,6 +189,10 @@ func (c *conn) handle(cmd *line.Command) {
 		c.handleAccept(cmd)
 	case line.Leave:
 		c.handleLeave(cmd)
+	case line.Begin:
+		c.handleBegin(cmd)
+	case line.Abort:
+		c.handleAbort(cmd)
 	case line.Commit:
 		c.handleCommit(cmd)
 	case line.Help:

@@ -41,7 +41,11 @@ func (c *conn) relayed(cmd *line.Command) bool {
 
 // relayTo sends a command to another broker, and puts the answer into the outbox.
 func (c *conn) relayTo(to *service.GroupBroker, cmd *line.Command) *errcode.Error {
-	return c.groups.elsewhere.At(to.Partition).Do(c.ctx, relay.Target(to.Remote), cmd)
+	isRefused, err := c.groups.elsewhere.At(to.Partition).Do(c.ctx, relay.Target(to.Remote), cmd)
+	if isRefused {
+		c.failTransaction(errcode.New(errcode.TransactionState, "the broker of a group has refused "+cmd.Verb.String(), ""))
+	}
+	return err
 }
 
 // dropRelay ends the connection of another broker that acts for a client, because the groups are not here. That broker

@@ -94,6 +94,7 @@ type pending struct {
 	sending int // bytes that the writer took out of buf and has not sent
 	input   int // bytes of an incomplete command
 	parts   int // bytes of an incomplete batch, from earlier commands
+	staged  int // bytes of a transaction
 	lent    int // bytes of loans, which share does not count
 }
 
@@ -119,10 +120,10 @@ func New(o Options) *Outbox {
 // countLocked reports this connection's pending bytes to the budget that all connections share.
 func (b *Outbox) countLocked() {
 	if b.dead {
-		b.pending.share.Set(0)
+		b.pending.share.Set(b.pending.staged)
 		return
 	}
-	b.pending.share.Set(len(b.buf) + b.held + b.pending.sending + b.pending.input + b.pending.parts)
+	b.pending.share.Set(len(b.buf) + b.held + b.pending.sending + b.pending.input + b.pending.parts + b.pending.staged)
 }
 
 // SetInput sets how many bytes of an incomplete command have arrived, which the budget counts too.
@@ -138,6 +139,14 @@ func (b *Outbox) SetParts(bytes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.pending.parts = bytes
+	b.countLocked()
+}
+
+// SetStaged is SetInput for a transaction. Its bytes also count after the peer has gone, because its commit continues.
+func (b *Outbox) SetStaged(bytes int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.pending.staged = bytes
 	b.countLocked()
 }
 
@@ -195,6 +204,7 @@ func (b *Outbox) Kill() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.dead, b.buf, b.receipts.queued = true, nil, nil
+	b.pending.staged = 0
 	b.countLocked()
 	b.freeLocked()
 	b.ready.Signal()

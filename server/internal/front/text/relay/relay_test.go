@@ -106,7 +106,7 @@ func (c *client) do(address string, v line.Verb, args ...string) string {
 	for _, arg := range args {
 		cmd.Args = append(cmd.Args, []byte(arg))
 	}
-	if err := c.Do(context.Background(), Target{Address: address}, cmd); err != nil {
+	if _, err := c.Do(context.Background(), Target{Address: address}, cmd); err != nil {
 		return string(err.Code) + " " + err.Text()
 	}
 	c.out.Scan()
@@ -163,7 +163,7 @@ func TestEndOfTheConnectionEndsMemberships(t *testing.T) {
 			if got := c.do(at, line.Join, "billing", "orders"); got != "+OK" {
 				t.Fatal(got)
 			}
-			_ = c.Do(t.Context(), Target{Address: at}, &line.Command{Verb: line.Commit, Args: [][]byte{[]byte("billing")}})
+			_, _ = c.Do(t.Context(), Target{Address: at}, &line.Command{Verb: line.Commit, Args: [][]byte{[]byte("billing")}})
 			for c.out.Scan() && !strings.HasPrefix(c.out.Text(), "-ERR ASYNC ") {
 			}
 			if got := c.out.Text(); !strings.HasPrefix(got, "-ERR ASYNC STALE_GENERATION 'JOIN billing") {
@@ -262,7 +262,7 @@ func TestCommitHasAnUnknownOutcomeWhenTheRoleMoves(t *testing.T) {
 		}
 		return accepting("PONG\r\n")(command) // no answer, as from a paused broker
 	})
-	err := newClient(t).Do(t.Context(), Target{Address: at, Moved: moved}, &line.Command{Verb: line.Commit})
+	_, err := newClient(t).Do(t.Context(), Target{Address: at, Moved: moved}, &line.Command{Verb: line.Commit})
 	if err == nil || err.Code != errcode.StorageUnknown || !strings.HasSuffix(err.What, "it has lost this role") {
 		t.Errorf("got %v", err)
 	}

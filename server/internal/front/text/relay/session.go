@@ -91,21 +91,24 @@ func (s *Session) open(ctx context.Context, at Target) (*Relay, error) {
 
 // Do sends a command of the client to a broker, and passes the answer on. All earlier requests of the
 // client have their answers, so that events after this answer stay behind it.
-func (s *Session) Do(ctx context.Context, at Target, cmd *line.Command) *errcode.Error {
+// isRefused reports that this answer is an error.
+func (s *Session) Do(ctx context.Context, at Target, cmd *line.Command) (isRefused bool, _ *errcode.Error) {
 	r, err := s.open(ctx, at)
 	if err != nil {
-		return Failed(err)
+		return false, Failed(err)
 	}
+	var refused atomic.Bool // the answer may come after the wait has ended
 	fault := s.ask(r, commandText(cmd), func(frame []byte) {
+		refused.Store(frame[0] == '-')
 		if len(cmd.Args) > 0 && frame[0] == '+' {
 			s.note(cmd.Verb, string(cmd.Args[0]), frame)
 		}
 		s.Box.Answer(func(dst []byte) []byte { return append(dst, frame...) })
 	})
 	if fault != nil && cmd.Verb == line.Commit {
-		return errcode.Wrap(errcode.StorageUnknown, fault.Err, fault.What, "the positions may or may not be stored; join again")
+		return false, errcode.Wrap(errcode.StorageUnknown, fault.Err, fault.What, "the positions may or may not be stored; join again")
 	}
-	return fault
+	return refused.Load(), fault
 }
 
 // note remembers the memberships of the client.

@@ -1,0 +1,135 @@
+package service
+
+import (
+	"context"
+	"crypto/rand"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
+	"github.com/trunkline-mq/trunkline/server/internal/txn"
+)
+
+// Holder is a connection as the holder of a transactional id. The zero value holds none.
+type Holder struct {
+	user      string
+	generated string // the id for transactions that name none
+	id        string
+	timeout   time.Duration
+	granted   txnrun.Holder
+	// confirmed is when the coordinator has last returned granted. It is zero if there is any doubt.
+	confirmed time.Time
+}
+
+// holdTime is how long a private id is used again without Init. A coordinator without room forgets it after twice that.
+const holdTime = 5 * time.Minute
+
+func (h *Holder) isPrivate() bool { return strings.HasPrefix(h.id, access.PrivateTransactionPrefix) }
+
+func (h *Holder) isReusable() bool { return h.isPrivate() && time.Since(h.confirmed) < holdTime }
+
+func (h *Holder) confirm(granted txnrun.Holder) {
+	h.granted = granted
+	h.confirmed = time.Now()
+}
+
+// choose sets the id of the next transaction.
+func (h *Holder) choose(user string, r request.Begin) {
+	if h.generated == "" || h.user != user {
+		*h = Holder{user: user, generated: access.PrivateTransactionPrefix + rand.Text()}
+	}
+	if r.ID == "" {
+		r.ID = h.generated
+	}
+	if r.ID != h.id || r.Timeout != h.timeout {
+		*h = Holder{user: user, generated: h.generated, id: r.ID, timeout: r.Timeout}
+	}
+}
+
+// authorizeHolder checks the id. Whether a private one belongs to the user, only its coordinator can decide.
+func (c *Client) authorizeHolder(h *Holder) *errcode.Error {
+	if c.mayUseOnlyOwn(Produce, h.id) {
+		return checkTransactionName(h.id)
+	}
+	return c.authorizeTransaction(Produce, h.id)
+}
+
+// Begin starts a transaction of up to bytesMax. If the request names an id, its earlier holders are fenced.
+func (c *Client) Begin(ctx context.Context, h *Holder, r request.Begin, bytesMax int) (*Staged, *errcode.Error) {
+	h.choose(c.Reference(), r)
+	if err := c.authorizeHolder(h); err != nil {
+		return nil, err
+	}
+	if r.Timeout > txn.TimeoutMax {
+		return nil, errcode.New(errcode.BadArgs, "the timeout is too long", "choose one of up to "+address.FormatDuration(txn.TimeoutMax))
+	}
+	if err := c.broker.Levels().Check(broker.Level7, "a transaction"); err != nil {
+		return nil, err
+	}
+	s := &Staged{
+		client: c, holder: h, isNamed: r.ID != "", rules: c.svc.changes.count.Load(), bytesMax: bytesMax,
+		topics:    make(map[string]*stagedTopic),
+		positions: make(map[groupGeneration][]group.Position),
+		acks:      make(map[string][]jetstream.Delivery),
+	}
+	if !s.isNamed || h.isReusable() {
+		return s, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.timeout)
+	defer cancel()
+	if err := s.acquire(ctx); err != nil {
+		return nil, definite("the transaction has not begun", err)
+	}
+	return s, nil
+}
+
+// Serial returns the serial of a transaction whose client has named the id, or else 0.
+func (s *Staged) Serial() int {
+	if !s.isNamed {
+		return 0
+	}
+	return int(s.holder.granted.Serial)
+}
+
+// acquire makes the connection the holder of its id.
+func (s *Staged) acquire(ctx context.Context) *errcode.Error {
+	h := s.holder
+	granted, err := s.ask(ctx, txnrun.Request{Init: &txn.Init{User: h.user, OwnOnly: h.isPrivate(), Timeout: h.timeout}})
+	if err == nil {
+		h.confirm(granted)
+	}
+	return err
+}
+
+// ask sends a request to the coordinator of the id, with retries.
+func (s *Staged) ask(ctx context.Context, q txnrun.Request) (granted txnrun.Holder, err *errcode.Error) {
+	q.Name = s.holder.id
+	err = retryFailover(ctx, func() *errcode.Error {
+		granted, err = s.client.transactions().Do(ctx, q)
+		return err
+	})
+	return granted, err
+}
+
+var failoverPause = backoff.Backoff{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond, Jitter: 0.2}
+
+// retryFailover repeats an attempt until ctx ends, unless its error would remain after a failover.
+func retryFailover(ctx context.Context, attempt func() *errcode.Error) *errcode.Error {
+	for failures := 1; ; failures++ {
+		err := attempt()
+		if err == nil || !err.Code.Retriable() || err.Code == errcode.StorageFull || err.Code == errcode.LimitExceeded {
+			return err
+		}
+		if failoverPause.Wait(ctx, failures) != nil {
+			return err
+		}
+	}
+}
