@@ -1,13 +1,14 @@
 // Package trunkline is the Go client. It publishes records and reports the outcome of each, reads records, and manages
 // topics. It uses only the line protocol.
 //
-// There are two ways to write and several ways to read.
+// There are several ways to write and to read.
 //
 //   - A Producer collects records into batches, compresses them if configured, and retries failures. Every record is
 //     stored at least once, in the order of the calls. Most programs should use it. It is several times as fast as
 //     Publish.
 //   - Client.Publish sends each record on its own and never retries. If the connection ends before the answer, the
 //     outcome is unknown, and the error matches ErrOutcomeUnknown. Publish also works for live subjects.
+//   - Client.Transact stores records together with the progress of a consumer, all or nothing.
 //   - A Consumer fetches batches ahead of the caller, checks and decompresses them, and can seek and pause. Most
 //     programs should use it. Its method Positions returns the positions, which the caller saves.
 //   - A GroupConsumer is a Consumer that shares partitions with the other members of its group. The server saves the
@@ -89,8 +90,9 @@ type Client struct {
 	main       *link.Session             // for publishes and administration
 	lastVerb   atomic.Pointer[knownVerb] // see checkVerb
 	maxPayload atomic.Int64
-	clustered  atomic.Bool // a server has reported several brokers
-	lost       lostRecords // failures of publishes without a callback
+	clustered  atomic.Bool     // a server has reported several brokers
+	lost       lostRecords     // failures of publishes without a callback
+	idle       chan *txSession // for the next transactions
 
 	mu     sync.Mutex
 	info   ServerInfo          // guarded by mu; received on the newest connection
@@ -114,7 +116,7 @@ type closer interface{ close() }
 // "unix:PATH" names the local socket of a broker, which has neither TLS nor logins. The client then connects to nothing
 // else, and that broker forwards requests to the others.
 func Dial(ctx context.Context, url string, opts ...Option) (*Client, error) {
-	c := &Client{opt: newOptions(opts), open: make(map[closer]struct{})}
+	c := &Client{opt: newOptions(opts), open: make(map[closer]struct{}), idle: make(chan *txSession, idleSessionsMax)}
 	if err := errors.Join(c.opt.err, c.opt.readURL(url)); err != nil {
 		return nil, err
 	}

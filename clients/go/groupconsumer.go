@@ -68,7 +68,7 @@ func WithMemberID(id string) GroupOption { return func(o *groupOptions) { o.ID =
 // them to other members. The default is 10 s.
 func WithSession(d time.Duration) GroupOption { return func(o *groupOptions) { o.Session = d } }
 
-// WithManualCommit turns automatic commits off. Only Commit stores positions.
+// WithManualCommit turns automatic commits off. Only Commit and Tx.Positions store positions.
 func WithManualCommit() GroupOption { return func(o *groupOptions) { o.Manual = true } }
 
 // WithCommitInterval sets the time between automatic commits, 1 s by default.
@@ -98,6 +98,8 @@ type GroupConsumer struct {
 	member   *member.Member
 	once     iolock.Once
 	err      error // result of Close
+
+	privateID privateID // only for its open transaction
 }
 
 // NewGroupConsumer joins a consumer group, and creates it if necessary. topics contains names and patterns, such as
@@ -259,6 +261,18 @@ func (c *GroupConsumer) commitError(err error) error {
 		return fmt.Errorf("commit to group %s: %w", c.opt.Group, err)
 	}
 	return nil
+}
+
+// rewind makes the consumer deliver the unprocessed records of assignments again.
+func (c *GroupConsumer) rewind(all []*member.Assignment) {
+	if len(all) == 0 {
+		return
+	}
+	list := fetched(all)
+	for i, a := range all {
+		list[i].Offset = c.member.Processed(a)
+	}
+	c.consumer.fetcher.Rewind(list)
 }
 
 // Lag returns how far the group is behind in each partition.

@@ -98,7 +98,8 @@ func (c *Client) PublishFunc(ctx context.Context, address string, m *Message, do
 	return c.publish(ctx, address, &e.record, done)
 }
 
-func (c *Client) publish(ctx context.Context, address string, r *record.Record, done func(Ack, error)) error {
+// checkPublish refuses what a PUB or HPUB cannot carry, except for its size.
+func (c *Client) checkPublish(address string, r *record.Record) error {
 	if err := checkField("address", address); err != nil {
 		return err
 	}
@@ -107,6 +108,13 @@ func (c *Client) publish(ctx context.Context, address string, r *record.Record, 
 	}
 	if len(address) > c.opt.ControlLine-len("HPUB  999999999 999999999") {
 		return invalid("address of %d bytes is longer than a control line", len(address))
+	}
+	return nil
+}
+
+func (c *Client) publish(ctx context.Context, address string, r *record.Record, done func(Ack, error)) error {
+	if err := c.checkPublish(address, r); err != nil {
+		return err
 	}
 	size := len(address) + len(r.Key) + len(r.Value) + requestOverhead
 	for i := range r.Headers {

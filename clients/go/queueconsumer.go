@@ -68,6 +68,9 @@ type queueBuffer struct {
 	taken   time.Time     // when the application got its last record
 	seen    string        // reply subject of the last record that the application got; empty: none
 	leaving bool          // the server takes back the records that arrive and need an acknowledgement
+
+	isOrdered bool       // the group shares partitions
+	current   *queueLink // whose records are kept; nil after rewind
 }
 
 // unackedBytesMax is the size of received records from which the consumer stops reading, so that the server sends records to
@@ -152,6 +155,9 @@ func (c *QueueConsumer) tryJoin(ctx context.Context) (*queueLink, error) {
 	l := &queueLink{consumer: c, address: address, ended: make(chan struct{})}
 	l.building.names = make(names)
 	l.link = link.New(conn, parser, l, &c.client.opt.Options)
+	c.mu.Lock()
+	c.current = l
+	c.mu.Unlock()
 	c.acks.connect(l.link) // first, so that the server does not deliver the acknowledged records again
 	if err := c.subscribe(ctx, l.link); err != nil {
 		l.link.Close()
@@ -170,6 +176,7 @@ func (c *QueueConsumer) subscribe(ctx context.Context, l *link.Link) error {
 	c.existed = err == nil
 	c.mu.Lock()
 	c.ackWait = shortestWait(settings)
+	c.isOrdered = settings["share"] == "partitions"
 	c.mu.Unlock()
 	_, err = l.Call(ctx, "SUB "+c.source+" "+queueSID, false)
 	return err
@@ -327,7 +334,31 @@ func (c *QueueConsumer) lastSeen() string {
 func (c *QueueConsumer) dropUnfinished() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.dropUnfinishedLocked()
+}
+
+func (c *QueueConsumer) dropUnfinishedLocked() {
 	c.waiting = slices.DeleteFunc(c.waiting, func(r QueueRecord) bool { return r.reply != "" })
+}
+
+// rewind has the server repeat deliveries, unless their records are finished. A member that owns partitions joins again,
+// because the acknowledgement of a later record that it has received would include them.
+func (c *QueueConsumer) rewind(subjects []string) {
+	c.mu.Lock()
+	isOrdered, l := c.isOrdered, c.current
+	if isOrdered {
+		c.current = nil
+		c.dropUnfinishedLocked()
+	}
+	c.mu.Unlock()
+	switch {
+	case !isOrdered:
+		for _, subject := range subjects {
+			c.acks.send(&queueAck{subject: subject, payload: "-NAK", answered: make(chan error, 1)}) // after an error, ack_wait applies
+		}
+	case l != nil:
+		l.link.Fail(errRejoin)
+	}
 }
 
 func (c *QueueConsumer) finish(err error) {
@@ -376,7 +407,7 @@ func (l *queueLink) Message(f *line.Frame) error {
 	switch {
 	case out.reply == "":
 		c.unacked += out.size()
-	case c.leaving:
+	case c.leaving, c.current != l:
 		return nil
 	case c.ackWait > 0:
 		out.until = time.Now().Add(c.ackWait)

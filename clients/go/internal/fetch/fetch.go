@@ -191,6 +191,19 @@ func (f *Fetcher) Assign(all []Assignment) {
 	f.interrupt()
 }
 
+// Rewind works like Seek for the partitions that still have the same tags.
+func (f *Fetcher) Rewind(all []Assignment) {
+	f.mu.Lock()
+	for _, a := range all {
+		if p := f.byKey[key{a.Topic, a.Partition}]; p != nil && p.tag == a.Tag {
+			p.verification = verification{}
+			f.moveLocked(p, a.Offset)
+		}
+	}
+	f.mu.Unlock()
+	f.interrupt()
+}
+
 // Unassign stops fetching partitions and discards their fetched records.
 func (f *Fetcher) Unassign(all []Assignment) {
 	f.mu.Lock()

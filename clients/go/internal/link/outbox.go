@@ -84,6 +84,16 @@ func (l *Link) Publish(ctx context.Context, size int, done Completion, encode fu
 	return nil
 }
 
+// SendEncoded queues a complete request, with its line ends. It waits like Publish.
+func (l *Link) SendEncoded(ctx context.Context, encoded []byte, done func(Answer)) error {
+	if err := l.lockForRoom(ctx, len(encoded)); err != nil {
+		return err
+	}
+	l.out.buf = append(l.out.buf, encoded...)
+	l.commitAndUnlock(Request{Done: done, size: len(encoded)}, len(encoded))
+	return nil
+}
+
 // commitAndUnlock queues r, whose bytes were just appended to out.buf, wakes the writer and unlocks.
 func (l *Link) commitAndUnlock(r Request, bytes int) {
 	r.start = l.out.queued

@@ -212,13 +212,8 @@ const requestBytesMax = 4000
 
 // store sends COMMITs and waits for the answers.
 func (s *session) store(ctx context.Context, marks []mark, generation int64) error {
-	head := "COMMIT " + s.member.opt.Group + " " + strconv.FormatInt(generation, 10)
 	for len(marks) > 0 {
-		text, n := []byte(head), 0
-		for n < len(marks) && (n == 0 || len(text) < requestBytesMax-addressBytesMax) {
-			text = address.AppendAddress(append(text, ' '), marks[n].of.Topic, marks[n].of.Partition, marks[n].next)
-			n++
-		}
+		text, n := commitLine(s.member.opt.Group, generation, marks)
 		_, err := s.link.Call(ctx, string(text), false)
 		refused := fault.HasCode(err, errcode.StaleGeneration) || fault.HasCode(err, errcode.OffsetOutOfRange)
 		switch {
@@ -238,6 +233,16 @@ func (s *session) store(ctx context.Context, marks []mark, generation int64) err
 		marks = marks[n:]
 	}
 	return nil
+}
+
+// commitLine returns a COMMIT for the first n marks.
+func commitLine(group string, generation int64, marks []mark) (text []byte, n int) {
+	text = fmt.Appendf(nil, "COMMIT %s %d", group, generation)
+	for n < len(marks) && (n == 0 || len(text) < requestBytesMax-addressBytesMax) {
+		text = address.AppendAddress(append(text, ' '), marks[n].of.Topic, marks[n].of.Partition, marks[n].next)
+		n++
+	}
+	return text, n
 }
 
 // addressBytesMax is the size of the longest address with an offset.

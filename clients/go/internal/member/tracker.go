@@ -57,6 +57,15 @@ type tracker struct {
 	generation int64               // guarded by mu; generation of the newest event
 	inHand     mark                // guarded by mu; the records that the application is processing; inHand.of is nil if there are none
 	moved      chan struct{}       // guarded by mu; closed when inHand changes; nil: no goroutine waits
+
+	inTransaction bool // guarded by mu
+	// hasStrays is true if the application may hold records whose positions a transaction cannot store. Guarded by mu.
+	hasStrays bool
+}
+
+func (t *tracker) endLocked(a *Assignment) {
+	a.state = ended
+	t.hasStrays = t.hasStrays || a.processed < a.handed
 }
 
 // assign adds assignments. An earlier assignment of the same partition ends.
@@ -68,7 +77,7 @@ func (t *tracker) assign(generation int64, positions []Position) []*Assignment {
 	for i, p := range positions {
 		a := &Assignment{key: key{p.Topic, p.Partition}, Start: p.Offset, handed: p.Offset, processed: p.Offset, committed: p.Offset}
 		if earlier := t.current[a.key]; earlier != nil {
-			earlier.state = ended
+			t.endLocked(earlier)
 		}
 		t.current[a.key], all[i] = a, a
 	}
@@ -109,7 +118,7 @@ func (t *tracker) end(all ...*Assignment) bool {
 			current = false
 			continue
 		}
-		a.state = ended
+		t.endLocked(a)
 		delete(t.current, a.key)
 	}
 	return current
@@ -120,7 +129,7 @@ func (t *tracker) endAll() (uncommitted bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range t.current {
-		a.state = ended
+		t.endLocked(a)
 		uncommitted = uncommitted || a.committed < a.processed
 	}
 	clear(t.current)
