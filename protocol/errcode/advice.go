@@ -82,7 +82,7 @@ var advice = map[Code]Advice{
 		"trunkline topic info NAME shows the partitions. Leave the number out to let the server choose. trunkline topic alter NAME --partitions N adds partitions."},
 	NotSupported: {"The request is valid, but this server does not offer it.",
 		"Leave that part out, or use a version that offers it."},
-	TooLarge: {"Key, value and headers of a record, or a batch of PRODUCE, exceed the topic's message.bytes.",
+	TooLarge: {"Key, value and headers of a record, or a batch of PRODUCE, exceed the topic's message.bytes, or a transaction exceeds its limits.",
 		"Send smaller records, or raise the topic's message.bytes. PUB and HTTP also need limits.payload. No batch may exceed 65 MiB."},
 	OffsetOutOfRange: {"The offset is below the log start, because retention or a trim deleted its record, or above the end of the log.",
 		"Continue from @earliest or @latest. If the offset is above the end, the topic was probably deleted and created again."},

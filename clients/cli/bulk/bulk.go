@@ -189,7 +189,7 @@ func (p *Publisher) single(ctx context.Context, to string, m *trunkline.Message,
 	if err := p.producer.Flush(ctx); err != nil {
 		return err
 	}
-	if name, ok := unfit(m.Headers); ok && p.opt.Exact {
+	if name, ok := UnfitHeader(m.Headers); ok && p.opt.Exact {
 		return fmt.Errorf("%w: header %q cannot be sent by PUB, and the record does not go in a batch: there is no such topic, or the record "+
 			"is too large for its message.bytes; make the topic with trunkline topic create, or raise message.bytes", trunkline.ErrInvalid, name)
 	}
@@ -246,8 +246,8 @@ func judged(headers []trunkline.Header) bool {
 	return false
 }
 
-// unfit returns the first header that PUB would change or refuse.
-func unfit(headers []trunkline.Header) (name string, ok bool) {
+// UnfitHeader returns the first header that PUB would change or refuse.
+func UnfitHeader(headers []trunkline.Header) (name string, ok bool) {
 	for i := range headers {
 		h := &headers[i]
 		if isField(h.Name) || h.Name == "" || strings.ContainsFunc(h.Name, unusual) || bytes.ContainsAny(h.Value, "\r\n") || len(bytes.Trim(h.Value, " \t")) != len(h.Value) || h.Value == nil {

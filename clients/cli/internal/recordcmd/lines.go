@@ -221,13 +221,17 @@ func (cs *commands) publishInput(ctx context.Context, c *trunkline.Client, to st
 		return err
 	}
 	defer in.Close()
+	source := newLineSource(in, c.Info().MaxPayload, f)
+	if f.atomic {
+		return cs.publishAtomic(ctx, c, to, source)
+	}
 	p, err := bulk.New(c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: f.records})
 	if err != nil {
 		return err
 	}
 	defer p.Close()
 	by := measure.Publisher{Publish: p.Publish, Flush: p.Flush, Close: p.Close}
-	err = cs.publishLines(ctx, by, to, newLineSource(in, c.Info().MaxPayload, f), f.keepGoing)
+	err = cs.publishLines(ctx, by, to, source, f.keepGoing)
 	if n := repeated.Load() + p.Repeated(); n > 0 {
 		cs.shell.Note("%d records may be in the log twice: they were sent again because their outcome was unknown", n)
 	}
@@ -276,12 +280,7 @@ func (cs *commands) publishLines(ctx context.Context, by measure.Publisher, to s
 	defer t.mu.Unlock()
 	t.countLocked()
 	cs.shell.Note("%s", t.summary(source.count(), size, time.Since(start)))
-	if source.placed {
-		cs.shell.Note("the partition in the lines was ignored: the key of each record chooses it, or an address such as orders/2")
-	}
-	if source.returns > 0 && source.returns >= source.count()-1 { // the last line may have no end
-		cs.shell.Note("the lines end in CR LF, and each record has the CR; --crlf removes it")
-	}
+	cs.noteInput(source)
 	if t.durability[trunkline.DurabilityLive] > 0 && !cs.hasNotedLive {
 		cs.shell.Note(storedNowhere)
 	}
@@ -289,6 +288,16 @@ func (cs *commands) publishLines(ctx context.Context, by measure.Publisher, to s
 		failed = unflushed
 	}
 	return cs.reportLines(t, failed)
+}
+
+// noteInput reports what the user may not have meant.
+func (cs *commands) noteInput(source *lineSource) {
+	if source.placed {
+		cs.shell.Note("the partition in the lines was ignored: the key of each record chooses it, or an address such as orders/2")
+	}
+	if source.returns > 0 && source.returns >= source.count()-1 { // the last line may have no end
+		cs.shell.Note("the lines end in CR LF, and each record has the CR; --crlf removes it")
+	}
 }
 
 // reportLines prints the lines that failed. It returns the last failure.

@@ -27,6 +27,7 @@ type pubFlags struct {
 	lines, records bool
 	delimiter      string
 	keepGoing      bool
+	atomic         bool
 	template       bool
 	live, crlf     bool
 	count          int
@@ -46,6 +47,9 @@ func (cs *commands) pubCommand() *cobra.Command {
 			"Both read UTF-8, and UTF-16 with a byte-order mark. For up to two minutes they reconnect, and send unconfirmed\n" +
 			"records again. If some may be stored twice, standard error has their number. Without these flags nothing is\n" +
 			"sent again.\n" +
+			"\n" +
+			"With --atomic the lines are one transaction: all are stored, or none. They must fit into the server's limits.pending,\n" +
+			"8 MiB by default. Exit code 6 means that the outcome is unknown, and the error says how to find it out.\n" +
 			"\n" +
 			"With --count, BODY, key and headers are templates: {{.Count}} is the record's number from 1, {{.Time}} the time,\n" +
 			"{{.Unix}} the time in seconds, {{random 8}} a random text of 8 letters and digits.\n" +
@@ -74,6 +78,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&f.records, "records", false, "publish each line of the input, which is JSON")
 	cmd.Flags().StringVar(&f.delimiter, "key-delimiter", "", "with --lines: the key is the part of a line before the first `TEXT`")
 	cmd.Flags().BoolVar(&f.keepGoing, "keep-going", false, "with --lines or --records: continue after a refused line; the exit code is then 1")
+	cmd.Flags().BoolVar(&f.atomic, "atomic", false, "with --lines or --records: store all lines or none")
 	cmd.Flags().IntVar(&f.count, "count", 1, "publish the record `N` times")
 	cmd.Flags().StringVar(&f.acks, "acks", "all", "wait for: `0|1|all`, which is receipt, the leader, or the topic's setting")
 	cmd.Flags().BoolVar(&f.template, "template", false, "BODY, key and headers are templates; default where --count is given")
@@ -183,6 +188,10 @@ func (f *pubFlags) check(cmd *cobra.Command, args int) error {
 		return errors.New("--crlf is for --lines")
 	case f.keepGoing && !many:
 		return errors.New("--keep-going is for --lines and --records")
+	case f.atomic && !many:
+		return errors.New("--atomic is for --lines and --records")
+	case f.atomic && (f.keepGoing || f.live || f.acks != string(trunkline.AcksAll)):
+		return errors.New("--atomic stores all lines or none; leave --keep-going, --live and --acks out")
 	case f.count < 1:
 		return fmt.Errorf("--count %d is less than 1", f.count)
 	}

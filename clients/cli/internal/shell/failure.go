@@ -42,13 +42,15 @@ var ErrUnhealthy = errors.New("something is wrong")
 
 // failure is an error as --json prints it, under the key error.
 type failure struct {
-	Code      errcode.Code `json:"code,omitempty"` // the protocol's code; empty if the error did not come from the server
-	Text      string       `json:"text"`
-	Cause     string       `json:"cause,omitempty"`
-	Fix       string       `json:"fix,omitempty"`
-	Retriable bool         `json:"retriable,omitempty"`
-	Outcome   string       `json:"outcome,omitempty"` // "unknown": a record may be in the log all the same
-	Exit      int          `json:"exit,omitempty"`    // the program's exit code; 0 if it continues
+	Code        errcode.Code `json:"code,omitempty"` // the protocol's code; empty if the error did not come from the server
+	Text        string       `json:"text"`
+	Cause       string       `json:"cause,omitempty"`
+	Fix         string       `json:"fix,omitempty"`
+	Retriable   bool         `json:"retriable,omitempty"`
+	Outcome     string       `json:"outcome,omitempty"`     // "unknown": a record may be in the log all the same
+	Transaction string       `json:"transaction,omitempty"` // whose outcome is unknown
+	Serial      int64        `json:"serial,omitempty"`
+	Exit        int          `json:"exit,omitempty"` // the program's exit code; 0 if it continues
 }
 
 // explain splits an error into what happened, its cause, and what to do.
@@ -56,6 +58,10 @@ func explain(err error) failure {
 	f := failure{Text: err.Error()}
 	if errors.Is(err, trunkline.ErrOutcomeUnknown) {
 		f.Outcome = "unknown"
+	}
+	if unknown, ok := errors.AsType[*trunkline.UnknownOutcomeError](err); ok {
+		f.Transaction = unknown.ID
+		f.Serial = unknown.Serial
 	}
 	if local, ok := errors.AsType[*errcode.Error](err); ok {
 		f.Code = local.Code
@@ -143,6 +149,7 @@ const (
 	ExitUnconnected = 3
 	ExitNotAllowed  = 4
 	ExitNotFound    = 5
+	ExitUnknown     = 6 // a transaction may be committed or not
 	ExitUnhealthy   = 10
 	ExitInterrupted = 130
 	ExitClosed      = 128 + int(syscall.SIGPIPE)
@@ -155,7 +162,10 @@ func exitCode(err error) int {
 	_, noCode := errors.AsType[*NoCodeError](err)
 	_, closed := errors.AsType[*outputError](err)
 	server, answered := errors.AsType[*trunkline.ServerError](err)
+	_, isUnknown := errors.AsType[*trunkline.UnknownOutcomeError](err)
 	switch {
+	case isUnknown:
+		return ExitUnknown
 	case closed && platform.IsClosedPipe(err):
 		return ExitClosed
 	case wrong:

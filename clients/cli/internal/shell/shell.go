@@ -72,13 +72,13 @@ func (sh *Shell) Run(ctx context.Context, root *cobra.Command, args []string) in
 		err = AsUsage(err)
 		sh.JSON = sh.JSON || AsksJSON(args) // the flag may follow the argument that could not be parsed
 	}
-	if ctx.Err() != nil {
+	code := exitCode(err)
+	if ctx.Err() != nil && code != ExitUnknown {
 		if !errors.Is(err, context.Canceled) && !errors.Is(err, context.Cause(ctx)) { // more than the interruption itself
 			sh.Complain(fmt.Errorf("interrupted: %w", err), ExitInterrupted)
 		}
 		return ExitInterrupted
 	}
-	code := exitCode(err)
 	if code != ExitClosed && code != ExitUnhealthy {
 		sh.report(err, code)
 	}

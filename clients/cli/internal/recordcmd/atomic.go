@@ -1,0 +1,70 @@
+package recordcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+// committedJSON is the output of pub --atomic --json.
+type committedJSON struct {
+	Outcome string `json:"outcome"`
+	Records int    `json:"records"`
+	Bytes   uint64 `json:"bytes"` // of the values
+}
+
+// publishAtomic publishes all records of a source in one transaction.
+func (cs *commands) publishAtomic(ctx context.Context, c *trunkline.Client, to string, source *lineSource) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var limit *time.Timer // counts from the end of the input
+	var size uint64
+	start := time.Now()
+	err := c.Transact(ctx, func(tx *trunkline.Tx) (err error) {
+		size, err = addLines(tx, to, source)
+		limit = time.AfterFunc(bulk.Patience, func() { cancel(context.DeadlineExceeded) })
+		return err
+	})
+	limit.Stop()
+	if unknown, ok := errors.AsType[*trunkline.UnknownOutcomeError](err); ok {
+		return fmt.Errorf("%w; trunkline transaction abort %s %d reports the final outcome", err, unknown.ID, unknown.Serial)
+	}
+	if err != nil {
+		return fmt.Errorf("no line is stored: %w", err)
+	}
+	cs.shell.Note("%d records committed, %s in %v", source.count(), humanize.IBytes(size), time.Since(start).Round(time.Millisecond))
+	cs.noteInput(source)
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(committedJSON{trunkline.TransactionCommitted, source.count(), size})
+	}
+	return nil
+}
+
+// addLines returns the size of the values.
+func addLines(tx *trunkline.Tx, to string, source *lineSource) (size uint64, _ error) {
+	for {
+		m, number, err := source.next()
+		if err == io.EOF {
+			return size, nil
+		}
+		if err == nil && source.records {
+			if name, isUnfit := bulk.UnfitHeader(m.Headers); isUnfit {
+				err = fmt.Errorf("%w: a transaction cannot store header %q unchanged; leave --atomic out", trunkline.ErrInvalid, name)
+			}
+		}
+		if err == nil {
+			err = tx.Publish(to, m)
+		}
+		if err != nil {
+			return 0, fmt.Errorf("line %d: %w", number, err)
+		}
+		size += uint64(len(m.Value))
+	}
+}
