@@ -96,7 +96,7 @@ var rows = []row{
 	{"ACCEPT clerks 1", login, "STALE_GENERATION"}, {"COMMIT clerks 1 orders/0@1", login, "STALE_GENERATION"}, {"LEAVE clerks", login, "STALE_GENERATION"},
 	{"BEGIN\r\nABORT", login, "+OK"}, {"ABORT", login, "TRANSACTION_STATE"}, {"COMMIT", login, "TRANSACTION_STATE"},
 	{"BEGIN id=typed\r\nCOMMIT", "produce transaction:typed", "+OK"},
-	{"BEGIN\r\nSEND mine x\r\nCOMMIT", "produce topic:mine", "disk"},
+	{"BEGIN\r\nSEND doomed x\r\nCOMMIT", "produce topic:doomed", "disk"},
 	{"BEGIN\r\nCOMMIT clerks 1 orders/0@1\r\nABORT", "consume group:clerks", "STALE_GENERATION"},
 	{"BEGIN\r\n" + pub(ack, "+ACK") + "\r\nABORT", puller, "staged"},
 	{"COMMITTED clerks", "describe group:clerks", "DATA"},
