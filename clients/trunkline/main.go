@@ -2,7 +2,8 @@
 // goes to standard output, unchanged, and everything else to standard error.
 //
 // It uses only clients/go. Exit codes: 0 success, 1 failure, 2 usage, 3 no connection within five seconds, 4 not
-// allowed, 5 not found, 10 problem found by doctor, 130 interrupted, 141 standard output was closed.
+// allowed, 5 not found, 6 unknown outcome of a transaction, 10 problem found by doctor, 130 interrupted,
+// 141 standard output was closed.
 package main
 
 import "github.com/trunkline-mq/trunkline/clients/cli/program"
