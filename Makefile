@@ -11,7 +11,7 @@ PROTOC_GEN_GO_GRPC     := v1.6.2
 # The linters for Python with all that they need, and the libraries that our Python code imports.
 PYTHON_PINS := ruff==0.17.8 mypy==2.5.0 ast_serialize==0.13.1 librt==0.17.0 mypy_extensions==1.2.0 pathspec==1.1.1 \
 	typing_extensions==4.16.0 types-grpcio==1.85.0.20261028 types-protobuf==7.37.0.20261223 grpcio==1.86.1 protobuf==7.37.1 \
-	nats-py==2.16.0
+	nats-py==2.16.0 confluent-kafka==2.16.2
 VENV := bin/tools/python
 
 VENV_PACKAGES = $(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null),,python3 python3-venv)
@@ -42,6 +42,7 @@ SYSTEM_PACKAGES = $(strip \
 # Those that the third tier adds.
 RELEASE_PACKAGES = $(strip \
 	$(call unless-installed,mvn,maven) \
+	$(call unless-installed,javac,openjdk-17-jdk-headless) \
 	$(call unless-installed,promtool,prometheus) \
 	$(call unless-installed,npm,npm) \
 	$(call unless-installed,ip,iproute2) \

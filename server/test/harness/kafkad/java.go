@@ -10,6 +10,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,7 +25,7 @@ import (
 const (
 	// Version is the one in pom.xml.
 	Version = "4.3.1"
-	// downloadPatience bounds the first run on a machine; 56 MB come then.
+	// downloadPatience bounds the first run on a machine; about 130 MB come then.
 	downloadPatience = 4 * time.Minute
 	// Patience bounds a run of one of Kafka's tools.
 	Patience = 3 * time.Minute
@@ -81,7 +82,7 @@ func fetchJars(t testing.TB) (string, error) {
 		cache = os.TempDir()
 	}
 	cache = filepath.Join(cache, "trunkline-test")
-	jars := filepath.Join(cache, "kafka-"+Version)
+	jars := filepath.Join(cache, fmt.Sprintf("kafka-%s-%08x", Version, crc32.ChecksumIEEE(project)))
 	if _, err := os.Stat(jars); err == nil {
 		return jars, nil
 	}

@@ -1,8 +1,9 @@
 // Package kafkaclients runs unmodified clients of Kafka against a server: kcat, kafka-go, and the Java client in Kafka's
-// own tools. Package kafkawire runs franz-go.
+// own tools. Streams, franz-go and confluent-kafka process records exactly once. Package kafkawire has more of franz-go.
 package kafkaclients
 
 import (
+	"log"
 	"os"
 	"strings"
 	"testing"
@@ -10,7 +11,12 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
+func TestMain(m *testing.M) {
+	if seeds := os.Getenv(copierEnv); seeds != "" {
+		log.Fatal(copyWithFranz(seeds))
+	}
+	os.Exit(harness.Main(m))
+}
 
 // shell is a server with a console in which $KAFKA is the address for Kafka's clients, and $DATA the data directory.
 type shell struct {

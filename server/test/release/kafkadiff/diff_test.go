@@ -35,12 +35,15 @@ type step struct{ name, answer string }
 
 // differences has the steps whose answers must differ, by the beginning of their names, with the reasons.
 var differences = map[string]string{
-	"Produce: garbled gzip": "INVALID_RECORD instead of UNKNOWN_SERVER_ERROR; both are final",
-	"ListOffsets: twice":    "each entry of a repeated partition gets the error, and not only one",
+	"Produce: garbled gzip":                     "INVALID_RECORD instead of UNKNOWN_SERVER_ERROR; both are final",
+	"ListOffsets: twice":                        "each entry of a repeated partition gets the error, and not only one",
+	"EndTxn: timed out, commit in timeout-true": "PRODUCER_FENCED as in earlier versions, instead of INVALID_TXN_STATE",
+	"DescribeTransactions: recovered":           "the state stays CompleteAbort until the next transaction, instead of Empty",
 }
 
 func TestAnswersEqualThoseOfKafka(t *testing.T) {
-	kafka := kafkad.NewBroker(t, kafkad.Find(t), "auto.create.topics.enable=true", "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
+	kafka := kafkad.NewBroker(t, kafkad.Find(t), "auto.create.topics.enable=true", "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0",
+		"transaction.state.log.num.partitions=1", "transaction.abort.timed.out.transaction.cleanup.interval.ms=200")
 	client, err := kgo.NewClient(kgo.SeedBrokers(kafka.Address))
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +53,7 @@ func TestAnswersEqualThoseOfKafka(t *testing.T) {
 	var both [2]*script
 	for i, address := range []string{kafka.Address, harness.Start(t, "--kafka", "127.0.0.1:0").Kafka} {
 		s := &script{T: t, address: address, conn: kafkaconn.Dial(t, address), names: map[string]string{}}
-		for _, part := range []func(*script){administer, produce, fetch, offsets, describe, commit, join, closeConnections} {
+		for _, part := range []func(*script){administer, produce, fetch, offsets, describe, commit, join, transact, closeConnections} {
 			part(s)
 		}
 		both[i] = s
