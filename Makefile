@@ -249,10 +249,12 @@ lint-go: ## check formatting, go vet, staticcheck and the house rules
 	$(TOOL_GC) GOMEMLIMIT=3GiB $(GO) run -exec 'env $(TESTEXEC)' $(STATICCHECK) ./...
 	$(GO) test -vet=off -count=1 ./server/internal/lint
 
-# The example of docs/python.md is checked as a file. Tests need no types.
-PYTHON_FILES = $(shell find clients internal packaging plugins protocol server -name '*.py' -not -path '*/node_modules/*') bin/tools/worker.py
+# The examples of the manual are checked as files. Tests need no types.
+PYTHON_FILES = $(shell find clients internal packaging plugins protocol server -name '*.py' -not -path '*/node_modules/*') $(PYTHON_EXAMPLES:%=bin/tools/%)
+PYTHON_EXAMPLES := worker.py receipts.py
 lint-python: python-tools ## check the Python code with ruff and mypy
-	@sed -n '/^```python worker.py$$/,/^```$$/{/^```/!p;}' docs/python.md >bin/tools/worker.py && [ -s bin/tools/worker.py ]
+	@for name in $(PYTHON_EXAMPLES); do \
+		sed -n '/^```python '$$name'$$/,/^```$$/{/^```/!p;}' docs/*.md >bin/tools/$$name && [ -s bin/tools/$$name ] || exit 1; done
 	$(VENV)/bin/ruff check -q $(PYTHON_FILES)
 	$(VENV)/bin/ruff format -q --diff $(PYTHON_FILES)
 	$(VENV)/bin/python3 -m mypy --strict --cache-dir bin/tools/mypy-cache $(filter-out server/test/%,$(PYTHON_FILES))

@@ -29,7 +29,6 @@ func (d *Report) transactions(ctx context.Context) {
 		d.Fail(check, fixRetry, "list transactions: %v", err)
 		return
 	case len(list.Transactions) == 0:
-		d.OK(check, "none is open")
 		return
 	}
 	oldest := &list.Transactions[0]

@@ -107,7 +107,9 @@ var clusterLine = regexp.MustCompile(`(?m)^\$ (bin/trunkline cluster (up|drain)|
 var downloadLine = regexp.MustCompile(`(?m)^\$ (go mod tidy|\S*pip install)`)
 
 // usesKafka reports whether a block needs the port for Kafka's clients.
-func usesKafka(b block) bool { return b.kind == "console" && strings.Contains(b.text, "kcat -b ") }
+func usesKafka(b block) bool {
+	return b.kind == "console" && (strings.Contains(b.text, "kcat -b ") || strings.Contains(b.text, ".py 127.0.0.1:9092"))
+}
 
 // lacksKcat reports whether a block is left out because kcat or nc is not installed. Later blocks must not depend
 // on such a block.
@@ -290,6 +292,13 @@ func TestTheGoProgramRuns(t *testing.T) {
 	out, err := cmd.CombinedOutput()
 	if err != nil || string(out) != want {
 		t.Errorf("%v\n%swant\n%s", err, out, want)
+	}
+}
+
+func TestTheProgramWithTransactionsIsTheExample(t *testing.T) {
+	asProgram := strings.NewReplacer("package trunkline_test\n", "package main\n", "func ExampleClient_Transact() {\n", "func main() {\n")
+	if !strings.Contains(read(t, "docs/transactions.md"), asProgram.Replace(read(t, "clients/go/transact_example_test.go"))) {
+		t.Error("it differs from clients/go/transact_example_test.go")
 	}
 }
 
