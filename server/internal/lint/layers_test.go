@@ -177,7 +177,7 @@ var layers = map[string][]string{
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
-	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classic", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "lint",
+	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classic", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
 }
 
 // frontMay is what front ends may import of the server. They see the log only through service/handle. Package classic has

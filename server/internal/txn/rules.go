@@ -6,6 +6,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/seeded"
 )
 
 // The refusals without details. Between brokers only their codes and texts remain.
@@ -135,6 +136,9 @@ type End struct {
 
 // End decides the open transaction. A repetition succeeds until the id is used again, with or without NewEpoch.
 func (s *State) End(env Env, r End) *errcode.Error {
+	if seeded.Has("late-commit") && s.Phase == Open && r.Producer == s.Last.Producer {
+		r.Producer = s.Producer
+	}
 	isDecided := s.Phase != Open && s.Last.Cause != "" && r.Producer == s.Last.Producer
 	hasMissedEpoch := isDecided && r.Producer == s.Previous
 	switch {

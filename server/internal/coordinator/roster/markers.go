@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/seeded"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
 
@@ -64,6 +65,9 @@ func writeMarker(ctx context.Context, t *broker.Topic, id partition.ID, m txn.Ma
 	p, err := t.Partition(id)
 	if err != nil {
 		return err
+	}
+	if seeded.Has("lost-marker") && m.Serial%3 == 0 {
+		return nil
 	}
 	done := make(commitlog.Outcomes, 1)
 	if err := p.WriteMarker(ctx.Done(), m, done); err != nil {
