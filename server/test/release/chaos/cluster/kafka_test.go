@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,7 +23,7 @@ const kafkaGroup = "kafka-readers"
 // kafkaLoad has clients of Kafka's protocol on the topic of the workload.
 type kafkaLoad struct {
 	*workload
-	seeds kgo.Opt
+	brokers []*testcluster.Broker // those at the start
 	// uncertain has the positions of commits that have failed or were slow. A copy of one may arrive after a later commit,
 	// and Kafka's protocol lets it take effect.
 	uncertain sync.Map
@@ -30,11 +31,7 @@ type kafkaLoad struct {
 
 // startKafka starts two idempotent producers, a consumer, a group of two, and a watcher of its positions.
 func (w *workload) startKafka(c *testcluster.Cluster, start func(reader bool, run func(context.Context))) {
-	var seeds []string
-	for _, b := range c.Brokers {
-		seeds = append(seeds, b.Kafka)
-	}
-	k := &kafkaLoad{workload: w, seeds: kgo.SeedBrokers(seeds...)}
+	k := &kafkaLoad{workload: w, brokers: slices.Clone(c.Brokers)}
 	start(false, func(ctx context.Context) { k.produce(ctx, "franz-1", kgo.NoCompression()) })
 	start(false, func(ctx context.Context) { k.produce(ctx, "franz-2", kgo.Lz4Compression()) })
 	start(true, func(ctx context.Context) { k.consume(ctx, poll{consumer: "franz-consumer"}) })
@@ -47,8 +44,12 @@ func (w *workload) startKafka(c *testcluster.Cluster, start func(reader bool, ru
 	start(true, k.watchPositions)
 }
 
-func (k *kafkaLoad) connect(options ...kgo.Opt) *kgo.Client {
-	c, err := kgo.NewClient(append(options, k.seeds, kgo.MetadataMinAge(250*time.Millisecond), kgo.RequestTimeoutOverhead(3*time.Second), kgo.DialTimeout(2*time.Second),
+func connectKafka(brokers []*testcluster.Broker, options ...kgo.Opt) *kgo.Client {
+	var seeds []string
+	for _, b := range brokers {
+		seeds = append(seeds, b.Kafka)
+	}
+	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(seeds...), kgo.MetadataMinAge(250*time.Millisecond), kgo.RequestTimeoutOverhead(3*time.Second), kgo.DialTimeout(2*time.Second),
 		kgo.AlwaysRetryEOF(), // the proxy of a dead broker accepts connections, and closes them
 		kgo.RetryBackoffFn(func(int) time.Duration { return 200 * time.Millisecond }))...)
 	if err != nil {
@@ -58,7 +59,7 @@ func (k *kafkaLoad) connect(options ...kgo.Opt) *kgo.Client {
 }
 
 func (k *kafkaLoad) produce(ctx context.Context, name string, compression kgo.CompressionCodec) {
-	c := k.connect(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(compression),
+	c := connectKafka(k.brokers, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(compression),
 		kgo.ProduceRequestTimeout(3*time.Second), kgo.StopProducerOnDataLossDetected(), kgo.UnknownTopicRetries(-1))
 	defer c.Close()
 	for pause(ctx, 50*time.Millisecond) {
@@ -83,7 +84,7 @@ func (k *kafkaLoad) produce(ctx context.Context, name string, compression kgo.Co
 }
 
 func (k *kafkaLoad) consume(ctx context.Context, as poll, options ...kgo.Opt) {
-	c := k.connect(append(options, kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()), kgo.FetchMaxWait(500*time.Millisecond))...)
+	c := connectKafka(k.brokers, append(options, kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()), kgo.FetchMaxWait(500*time.Millisecond))...)
 	defer c.CloseAllowingRebalance()
 	for as.partition = range partitions {
 		k.history.addPoll(as)
@@ -129,7 +130,7 @@ func (k *kafkaLoad) commit(ctx context.Context, c *kgo.Client, last []*kgo.Recor
 }
 
 func (k *kafkaLoad) watchPositions(ctx context.Context) {
-	c := k.connect()
+	c := connectKafka(k.brokers)
 	defer c.Close()
 	for pause(ctx, 300*time.Millisecond) {
 		begin, r := time.Now(), &kmsg.OffsetFetchRequest{Group: kafkaGroup, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0, 1, 2}}}}

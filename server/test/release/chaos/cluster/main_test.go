@@ -61,7 +61,8 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", partitions))
 	h := newHistory()
 	w := startWorkload(t, c, h)
-	n := &nemesis{Cluster: c, t: t, history: h, random: rand.New(rand.NewPCG(seed, 0)), counts: map[string]int{}}
+	money := startBank(t, c)
+	n := &nemesis{Cluster: c, t: t, history: h, ledger: money.ledger, random: rand.New(rand.NewPCG(seed, 0)), counts: map[string]int{}}
 	defer func() { // also reports a run that has ended early
 		for _, f := range kinds {
 			t.Logf("%5d  %s", n.counts[f.name], f.name)
@@ -73,7 +74,9 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 		failOn(t, h.check())
 	}()
 	n.run(kinds, *timeFlag)
+	money.tellers.stop()
 	w.finish(c)
+	money.finish(c, *timeFlag)
 }
 
 // failOn fails the test with the first examples of each anomaly.

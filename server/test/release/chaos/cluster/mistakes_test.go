@@ -11,11 +11,13 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-// harmFiles harms a random segment of a running broker: of the load, the table, the work queue, or the groups.
+// harmFiles harms a random segment of a running broker: of the load, the table, the work queue, the groups, or a book.
 func (n *nemesis) harmFiles(harm func(file string) error) {
 	n.WaitReplicated()
 	partition := n.random.IntN(partitions)
 	logs := []string{n.either.Dir(topic, partition), n.either.Dir(topic, partition), n.either.Dir(table, 0), n.either.Dir(queue, 0), n.either.Dir("__groups", 0)}
+	postings := books[n.random.IntN(len(books))]
+	logs = append(logs, n.either.Dir(postings.topic, postings.partition))
 	log := logs[n.random.IntN(len(logs))]
 	files, _ := filepath.Glob(filepath.Join(log, "*.log"))
 	if len(files) == 0 {
@@ -87,4 +89,20 @@ func (n *nemesis) recoverMetadata() {
 	n.SetFlags()
 	n.awaitProgress()
 	n.restartInTurn() // a second recovery needs a start without the flag
+}
+
+// deleteCheckpoints makes one broker or all of them read their transactions from the logs.
+func (n *nemesis) deleteCheckpoints() {
+	victims := [][]*testcluster.Broker{{n.either}, n.Brokers}[n.random.IntN(2)]
+	testcluster.Kill(victims...)
+	for _, b := range victims {
+		files, _ := filepath.Glob(filepath.Join(b.Data, "dedup", "*", "*.transactions.*"))
+		n.t.Logf("broker %d loses %d checkpoints", b.ID, len(files))
+		for _, file := range files {
+			if err := os.Remove(file); err != nil {
+				n.t.Fatal(err)
+			}
+		}
+	}
+	n.startOneFirst()
 }

@@ -18,6 +18,7 @@ type nemesis struct {
 	*testcluster.Cluster
 	t       *testing.T
 	history *history
+	ledger  *ledger
 	random  *rand.Rand
 	counts  map[string]int // completed faults by name
 
@@ -65,6 +66,7 @@ func faults() []fault {
 		{"remove a log", func(n *nemesis) { n.harmFiles(func(file string) error { return os.RemoveAll(filepath.Dir(file)) }) }},
 		{"remove a segment", func(n *nemesis) { n.harmFiles(os.Remove) }},
 		{"shorten a segment", func(n *nemesis) { n.harmFiles(func(file string) error { return os.Truncate(file, 30) }) }},
+		{"delete the checkpoints of transactions", (*nemesis).deleteCheckpoints},
 		{"restore an old directory", (*nemesis).restoreDirectory},
 		{"empty the store, and bring its data back", (*nemesis).lendEmptyZooKeeper},
 		{"empty the store, and recover", (*nemesis).recoverMetadata},
@@ -114,9 +116,11 @@ func (n *nemesis) cause(f fault) {
 	}
 	n.Heal()
 	n.StartAll()
+	healed := time.Now()
 	n.awaitProgress()
 	if n.random.IntN(3) > 0 { // otherwise the next fault may begin while a replica catches up
 		n.WaitInSync(topic)
+		testcluster.Await(n.t, "a transfer is committed", func() error { return n.ledger.committedSince(healed) })
 		n.hold(0, 0.5)
 	}
 	n.counts[f.name]++
