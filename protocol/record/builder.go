@@ -138,6 +138,11 @@ func Emptied(base, next Offset, epoch Epoch) Batch {
 	return h
 }
 
+// IsEmptied reports whether b is a result of Emptied, with which a repair replaces lost batches. It reads only the header.
+func (b Batch) IsEmptied() bool {
+	return b.Count() == 0 && b.BaseTimestamp() == -1 && b.ProducerID() < 0
+}
+
 // Gap returns a batch without records that stands for the offsets [base, next), which another copy of the log leaves
 // out. Its base timestamp of 0 distinguishes it from the empty batches that both copies have.
 func Gap(base, next Offset, epoch Epoch) Batch {

@@ -338,6 +338,7 @@ func (p *Part) read(ctx context.Context, f *Fetch, limit int64, first bool) (int
 
 // readLed returns batches without the empty ones, and sets Aborted.
 func (p *Part) readLed(ctx context.Context, end record.Offset, limit int64, uncommitted bool) (e commitlog.Extent, err error) {
+	purged := p.log.PurgedMarkers()
 	e, p.InMemory, err = p.log.DenseExtent(ctx, &p.off, end, limit)
 	if err != nil || uncommitted {
 		return e, err
@@ -346,6 +347,11 @@ func (p *Part) readLed(ctx context.Context, end record.Offset, limit int64, unco
 	if err != nil {
 		e.Release()
 		return nil, err
+	}
+	if p.log.PurgedMarkers() != purged {
+		e.Release()
+		p.Aborted = nil
+		return p.readLed(ctx, end, limit, uncommitted)
 	}
 	return e, nil
 }

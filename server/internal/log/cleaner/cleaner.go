@@ -8,6 +8,9 @@
 // needs stay, and so does the last record. A tombstone goes in a later pass than the older records of its key, and only
 // when all replicas have made that pass. For a stream, the rule is its set of removed offsets. compact/space.go starts
 // passes earlier as the disk fills, and skips the rewrites that do not fit.
+//
+// A pass ends at the stable offset. It drops aborted batches, and makes committed ones ordinary. Their markers then go
+// as tombstones do, so no replica can get a transactional batch without its marker.
 package cleaner
 
 import (
@@ -32,6 +35,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
+	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
 )
 
 // Limits bound the resources of the cleaner.
@@ -249,6 +253,7 @@ func (c *Cleaner) visit(ctx context.Context, j Job, holds func() bool) {
 		t.status, t.served = answer.Cleaning{}, requests
 	case ctx.Err() != nil, errors.Is(err, logio.ErrMoved), errors.Is(err, storage.ErrOffsetOutOfRange):
 		// A trim, a repair or new settings have ended the pass. The next round starts over.
+	case errors.Is(err, txnstate.ErrRebuilding): // the partition reports it if that fails
 	case err != nil:
 		failed, t.status.Error, t.served = true, err.Error(), requests
 		t.notBefore = time.Now().Add(min(retryPause<<min(t.failures, 10), retryPauseMax))

@@ -63,11 +63,16 @@ func (w *work) run(ctx context.Context, force bool) (more bool, _ error) {
 	if err != nil {
 		return false, err
 	}
+	isAborted, err := w.aborted()
+	if err != nil {
+		return false, err
+	}
 	begin := time.Now()
 	more, err = w.task.planner.Run(ctx, &compact.Pass{
 		LogState: *state, Log: w, Producers: producers, Thorough: plan.Thorough || !plan.Run, Clock: time.Now,
-		Room:    func() int64 { return w.spaceNow().Room() },
-		KeysMax: max(1, int(w.cleaner.memory.Load()/compact.KeyBytes)),
+		Room:      func() int64 { return w.spaceNow().Room() },
+		KeysMax:   max(1, int(w.cleaner.memory.Load()/compact.KeyBytes)),
+		IsAborted: isAborted,
 	})
 	if err != nil {
 		return false, err
@@ -77,6 +82,15 @@ func (w *work) run(ctx context.Context, force bool) (more bool, _ error) {
 	w.show(func(s *answer.Cleaning) { s.LastPass = timestamp.Milli(time.Now().UnixMilli()).String() })
 	_, _, err = w.look(false)
 	return more, err
+}
+
+// aborted returns compact.Pass.IsAborted.
+func (w *work) aborted() (func(record.Offset) bool, error) {
+	if !w.Partition.UsesTransactions() || w.Rules.Removed != nil {
+		return nil, nil
+	}
+	all, err := w.own.Aborted()
+	return all.Has, err
 }
 
 // look returns the log as it is now, and the plan for it.
@@ -135,7 +149,7 @@ func (w *work) prepare(ctx context.Context, roll bool) (p compact.Producers, _ e
 	}
 	p = compact.Producers{Oldest: make(map[int64]record.Offset, len(spans)), End: end}
 	for id, s := range spans {
-		if p.Oldest[id] = s.Oldest; s.Newest >= w.own.Limit { // after a truncation, its earlier batches would count
+		if p.Oldest[id] = s.Oldest; s.Newest >= w.own.Committed { // after a truncation, its earlier batches would count
 			p.Oldest[id] = 0
 		}
 	}
@@ -195,7 +209,10 @@ func (w *work) Begin(reach, purged record.Offset) error {
 	if !w.own.Continues(w.first) {
 		return logio.ErrMoved
 	}
-	return w.own.Begin(reach, purged)
+	if err := w.own.Begin(reach, purged); err != nil || purged == 0 {
+		return err
+	}
+	return w.own.ForgetAborted(purged)
 }
 
 // Replace implements compact.Log.

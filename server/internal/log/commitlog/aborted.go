@@ -94,6 +94,15 @@ func (p *Partition) AbortedIn(from, end record.Offset) ([]txnstate.Aborted, erro
 	return all, nil
 }
 
+// PurgedMarkers returns the offset below which the cleaner may have purged markers. If it changes between DenseExtent
+// and AbortedIn, the extent may be from a replaced segment whose aborted transactions are forgotten.
+func (p *Partition) PurgedMarkers() record.Offset {
+	if progress := p.cleaning.progress.Load(); progress != nil && p.UsesTransactions() {
+		return progress.Purged
+	}
+	return 0
+}
+
 // Aborted returns the offsets of aborted batches. They are complete below Limit.
 func (o *LocalReplica) Aborted() (txnstate.Ranges, error) {
 	if !o.part.UsesTransactions() {

@@ -37,6 +37,8 @@ type LocalReplica struct {
 	Progress Progress
 	// Limit is the end of the committed, decided and durable records. Later ones must neither be removed nor replace others.
 	Limit record.Offset
+	// Committed is like Limit, but includes undecided records, and the markers for those below Limit.
+	Committed record.Offset
 	// PurgeLimit is the lowest Progress.Cleaned of all replicas. Tombstones from there on must stay.
 	PurgeLimit record.Offset
 
@@ -63,7 +65,8 @@ func (p *Partition) LocalReplica() (*LocalReplica, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Limit = min(committed, l.Durable())
+	o.Committed = min(committed, l.Durable())
+	o.Limit = o.Committed
 	if p.UsesTransactions() {
 		stable, _, _ := p.txns.tracker.Commit(committed) // 0 while the log is being read
 		o.Limit = min(o.Limit, max(stable, l.LogStart()))
@@ -133,6 +136,9 @@ func (o *LocalReplica) Begin(reach, purged record.Offset) error {
 	if reach > o.Limit || purged > o.PurgeLimit {
 		return fmt.Errorf("cleaning up to %d and purging up to %d exceeds the limits %d and %d", reach, purged, o.Limit, o.PurgeLimit)
 	}
+	if o.part.UsesTransactions() { // batches change because of their markers
+		reach = max(reach, o.Committed)
+	}
 	return o.part.cleaning.change(func(p *Progress) (bool, error) {
 		changed := reach > p.Reach || purged > p.Purged
 		if p.Reach == 0 {
@@ -148,12 +154,23 @@ func (o *LocalReplica) Begin(reach, purged record.Offset) error {
 // whole batches in the order of their offsets. Offsets that they leave out get empty batches. On a full disk the error
 // is a *logio.FullError, and the log is unchanged.
 func (o *LocalReplica) Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error {
-	return o.log.Replace(ctx, base, next, func(w io.Writer) error {
+	var rewritten *hiddenWriter
+	err := o.log.Replace(ctx, base, next, func(w io.Writer) error {
 		if err := o.check(); err != nil {
 			return err
 		}
+		rewritten = o.newHiddenWriter(w, base)
+		if rewritten != nil {
+			w = rewritten
+		}
 		return write(w)
 	})
+	if err == nil && rewritten != nil && o.check() == nil {
+		rewritten.skipTo(next)
+		o.part.txns.tracker.Hide(rewritten.dropped)
+		o.part.txns.show()
+	}
+	return err
 }
 
 // Finish stores the result of a pass that has rewritten all segments below cleaned.

@@ -22,14 +22,15 @@ var errCrash = errors.New("crash")
 // model is a log in memory, with the state that the uncleaned log would give.
 type model struct {
 	LogState
-	t       testing.TB
-	batches map[record.Offset][]record.Batch // by the base of their segment
-	planner Planner
-	table   sequence.Table
-	want    map[string]string
-	steps   int // until a crash; negative: none
-	written int64
-	keysMax int
+	t               testing.TB
+	batches         map[record.Offset][]record.Batch // by the base of their segment
+	planner         Planner
+	table           sequence.Table
+	want            map[string]string
+	steps           int // until a crash; negative: none
+	written         int64
+	keysMax         int
+	hasTransactions bool
 }
 
 func newModel(t testing.TB, r Rules) *model {
@@ -69,6 +70,11 @@ func (m *model) add(c record.Codec, producer int64, pairs ...string) {
 		b.SetProducer(producer, 0, int32(s.Next))
 		m.table.Add(b, m.Now)
 	}
+	m.store(b)
+}
+
+func (m *model) store(b record.Batch) {
+	s := m.active()
 	if s.Next == s.Base {
 		s.First = m.Now
 	}
@@ -143,6 +149,9 @@ func (m *model) clean(force bool) bool {
 		for id, r := range m.table.Remembered() {
 			p.Producers.Oldest[id] = r.Oldest
 		}
+		if m.hasTransactions {
+			p.IsAborted = m.outcomes().Aborted
+		}
 		var err error
 		if more, err = m.planner.Run(m.t.Context(), p); err != nil {
 			m.planner = Planner{}
@@ -156,9 +165,13 @@ func (m *model) replay() (state map[string]string, offsets []record.Offset, tabl
 	state = map[string]string{}
 	var records codec.Reader
 	var r record.Record
+	outcomes := m.outcomes()
 	_ = m.Scan(m.t.Context(), 0, m.active().Next, func(b record.Batch) error {
 		if sequence.IsNumbered(b) {
 			table.Add(b, m.Now)
+		}
+		if b.Control() || outcomes.Aborted(b.BaseOffset()) {
+			return nil
 		}
 		records.Reset(b, 1<<20)
 		for o, ok := records.Next(&r); ok; o, ok = records.Next(&r) {

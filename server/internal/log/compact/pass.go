@@ -17,7 +17,8 @@ import (
 type Log interface {
 	// Scan calls visit with the checked batches that have offsets in [from, end), until it returns an error.
 	Scan(ctx context.Context, from, end record.Offset, visit func(record.Batch) error) error
-	// Begin stores that records will be removed because of later ones below reach, and tombstones below purged.
+	// Begin stores that records will be removed because of later ones below reach, and tombstones and markers below
+	// purged.
 	Begin(reach, purged record.Offset) error
 	// Replace replaces the segments with the offsets [base, next) by the written batches.
 	Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error
@@ -41,6 +42,9 @@ type Pass struct {
 	Thorough  bool             // see Plan
 	Clock     func() time.Time // for the end of the pass
 	Room      func() int64     // returns the present Space.Room; nil: there is no limit
+	// IsAborted reports whether the record at an offset is aborted. It is nil for a log without transactions, and
+	// with Rules.Removed.
+	IsAborted func(record.Offset) bool
 
 	thinner codec.Thinner
 	keys    keyTable // of the records from Cleaned on
@@ -52,6 +56,8 @@ type rule struct {
 	keeps func(record.Offset, *record.Record) bool
 	// dropsAll reports whether no record of a batch stays, if that is known without reading them.
 	dropsAll func(record.Batch) bool
+	// purges reports whether the marker at an offset goes. It is called only with Pass.IsAborted.
+	purges func(record.Offset) bool
 }
 
 // Run carries out a pass. more is true if there were more keys than KeysMax, so that another pass must follow. After an
@@ -69,7 +75,7 @@ func (pl *Planner) Run(ctx context.Context, p *Pass) (more bool, _ error) {
 }
 
 // dropReplaced keeps the newest record of each key. A tombstone goes in a later pass than the older records of its key,
-// so that no crash leaves these without it.
+// so that no crash leaves these without it. Likewise, a marker goes in a later pass than the one that has applied it.
 func (p *Pass) dropReplaced(ctx context.Context) (more bool, _ error) {
 	ripe := p.ripe()
 	if len(ripe) == 0 {
@@ -106,6 +112,11 @@ func (p *Pass) dropReplaced(ctx context.Context) (more bool, _ error) {
 		return true
 	}, dropsAll: func(b record.Batch) bool {
 		return !p.keyless && b.BaseOffset() >= p.Cleaned && nextNewest(b.BaseOffset()) >= b.NextOffset()
+	}, purges: func(o record.Offset) bool {
+		if purge <= o && o < reach {
+			tombstonesEnd = o + 1
+		}
+		return o < purge && o != p.Limit-1
 	}}
 	var skipped error
 	for _, g := range p.groups(ripe) {
@@ -148,7 +159,7 @@ func (p *Pass) readKeys(ctx context.Context, end record.Offset) (reach record.Of
 	defer records.Close()
 	var r record.Record
 	err := p.Log.Scan(ctx, max(p.Cleaned, p.Start), end, func(b record.Batch) error {
-		if b.Control() {
+		if b.Control() || p.isAborted(b) {
 			return nil
 		}
 		records.Reset(b, record.BatchBytesMax)
@@ -174,7 +185,7 @@ func (p *Pass) readKeys(ctx context.Context, end record.Offset) (reach record.Of
 // marksPerPeriod bounds the marks. Tombstones may stay longer by this part of Rules.Tombstones.
 const marksPerPeriod = 16
 
-// nextMarks returns the marks after a pass that has left tombstones in [purged, end).
+// nextMarks returns the marks after a pass that has left tombstones or markers in [purged, end).
 func (p *Pass) nextMarks(purged, end record.Offset) []Mark {
 	marks := slices.DeleteFunc(slices.Clone(p.Marks), func(m Mark) bool { return m.Cleaned <= purged })
 	n, now := len(marks), p.Clock()
@@ -261,31 +272,43 @@ func (p *Pass) rewrite(ctx context.Context, g []Segment, keep rule) (kept int64,
 	return kept, err
 }
 
-// copyKept writes the batches for rewrite.
+func (p *Pass) isAborted(b record.Batch) bool {
+	return p.IsAborted != nil && p.IsAborted(b.LastOffset())
+}
+
+// copyKept writes the batches for rewrite. None of them needs a marker any more.
 func (p *Pass) copyKept(ctx context.Context, g []Segment, keep rule, w io.Writer) (kept int64, _ error) {
-	var anonymous, empty record.Batch
+	var changed, empty record.Batch
+	hasTransactions := p.IsAborted != nil
 	err := p.Log.Scan(ctx, max(g[0].Base, p.Start), g[len(g)-1].Next, func(b record.Batch) (err error) {
-		if b.Control() {
-			_, err = w.Write(b)
+		oldest, remembered := p.Producers.Oldest[sequence.ProducerOf(b)]
+		// After a restart, sequence numbers and epochs are taken from these headers.
+		isNeeded := b.ProducerID() >= 0 && b.BaseOffset() >= p.Producers.End || remembered && b.BaseOffset() >= oldest
+		if b.Control() || hasTransactions && b.IsEmptied() { // the latter may stand for a lost marker
+			if !hasTransactions || !keep.purges(b.LastOffset()) || isNeeded {
+				_, err = w.Write(b)
+			}
 			return err
 		}
-		if keep.dropsAll(b) {
+		if p.isAborted(b) || keep.dropsAll(b) {
 			empty = b.AppendEmpty(empty[:0])
 			b = empty
 		} else if b, err = p.thinner.Thin(b, keep.keeps); err != nil {
 			return err
 		}
-		oldest, remembered := p.Producers.Oldest[sequence.ProducerOf(b)]
-		switch {
-		case b.ProducerID() >= 0 && b.BaseOffset() >= p.Producers.End, remembered && b.BaseOffset() >= oldest:
-			// After a restart, the sequence numbers are taken from these headers.
-		case b.Count() == 0:
+		if b.Count() == 0 && !isNeeded {
 			return nil
-		case b.ProducerID() >= 0 && !remembered && !b.Transactional():
+		}
+		if hasTransactions && b.Transactional() {
+			changed = append(changed[:0], b...)
+			changed.SetTransactional(false)
+			b = changed
+		}
+		if b.ProducerID() >= 0 && !isNeeded && !remembered && !b.Transactional() {
 			// Its later batches may go, and then this one would give the producer an old sequence number.
-			anonymous = append(anonymous[:0], b...)
-			anonymous.SetProducer(-1, -1, -1)
-			b = anonymous
+			changed = append(changed[:0], b...)
+			changed.SetProducer(-1, -1, -1)
+			b = changed
 		}
 		kept += int64(b.Count())
 		_, err = w.Write(b)

@@ -19,7 +19,8 @@ type Segment struct {
 	First, Last time.Time // when its first and its last record were written, or later
 }
 
-// Mark says that the tombstones below Cleaned have been the only records of their keys since Time.
+// Mark says that the tombstones below Cleaned have been the only records of their keys since Time. No batch
+// has needed the markers below it since then.
 type Mark struct {
 	Cleaned record.Offset
 	Time    time.Time
@@ -49,8 +50,8 @@ type LogState struct {
 	Now        time.Time
 	Segments   []Segment // the last is the active one
 	Start      record.Offset
-	Limit      record.Offset // the end of the committed records
-	PurgeLimit record.Offset // tombstones from there on stay
+	Limit      record.Offset // the end of the committed and decided records
+	PurgeLimit record.Offset // tombstones and markers from there on stay
 	Cleaned    record.Offset // no record is replaced by a later one below it
 	Reach      record.Offset // no pass has changed a segment from there on
 	Marks      []Mark        // in ascending order
@@ -96,7 +97,9 @@ func (p *Planner) Plan(state *LogState, force bool) (plan Plan) {
 	}
 	candidates, active := state.ripe(), state.Segments[len(state.Segments)-1]
 	// A segment is sealed long before it is ripe. Sealing it at every look would leave very many small ones.
-	mayRoll := active.Next > active.Base && (force || state.Lag == 0 || state.Now.Sub(active.First) >= state.Lag/4)
+	isOldEnough := state.Lag == 0 || state.Now.Sub(active.First) >= state.Lag/4
+	isReachable := active.Base <= state.Limit // false after the beginning of an open transaction
+	mayRoll := active.Next > active.Base && (force || isOldEnough && isReachable)
 	if mayRoll {
 		candidates = append(candidates[:len(candidates):len(candidates)], active)
 	}

@@ -124,6 +124,8 @@ func (t *Tracker) restore(ctx context.Context, l Log) (newest draft) {
 		case errors.Is(err, fs.ErrNotExist):
 		case err != nil:
 			t.opt.Logger.Warn("checkpoint of transactions is unusable; reading the log instead", "file", file, "err", err)
+		case s.End > l.End() && l.Stats().Down == nil: // it could match later, although the new batches are cleaned differently
+			_ = t.opt.Dir.FS.Remove(file) // otherwise one of the next two checkpoints replaces it
 		case (newest.state == nil || s.End > newest.End) && s.matches(ctx, l):
 			newest = draft{s, checkpoints{slot: (slot + 1) % dedup.Slots, saved: int64(len(b))}}
 		}

@@ -27,6 +27,15 @@ func (t *Tracker) Commit(highWatermark record.Offset) (stable record.Offset, hid
 	return stable, hidden, err
 }
 
+// Hide adds the offsets of batches that the cleaner has dropped, as a rebuild would. Otherwise the hidden offsets would
+// grow with each marker.
+func (t *Tracker) Hide(dropped Ranges) {
+	_ = t.inspect(func(s *state) {
+		s.hidden.Add(dropped, nil)
+		s.hidden.LimitRecent(RecentRanges)
+	})
+}
+
 // IsCurrent reports whether a result of Commit belongs to the present state.
 func (t *Tracker) IsCurrent(hidden *removal.Feed) (is bool) {
 	_ = t.inspect(func(s *state) { is = s.hidden == hidden })

@@ -94,7 +94,7 @@ func (s *state) apply(b record.Batch, now time.Time) {
 	s.Last = dedup.MarkOf(b)
 	switch {
 	case b.Count() == 0: // it opens no transaction, because the cleaner may have purged the marker
-		if b.BaseTimestamp() == -1 && b.ProducerID() < 0 { // see record.Emptied
+		if b.IsEmptied() {
 			s.noteLoss()
 		}
 		s.hide(offsets.From, Ranges{offsets})
