@@ -51,7 +51,7 @@ type RestoredBatches struct {
 }
 
 // Batches parses and checks the body of RESTORE WRITE. It marks the batches with record.KeepOffsets, and removes their
-// sequence numbers: the producers belong to another cluster, or to a deleted topic.
+// producers, which belong to another cluster or to a deleted topic. All records of a backup are committed.
 func (r *Restore) Batches() (w RestoredBatches, _ *errcode.Error) {
 	head := *r
 	head.Body, w.Bytes, _ = bytes.Cut(r.Body, []byte("\n"))
@@ -72,9 +72,10 @@ func (r *Restore) Batches() (w RestoredBatches, _ *errcode.Error) {
 			return w, badBatch(at, err)
 		}
 		b.SetEpoch(record.KeepOffsets)
-		if b.Transactional() { // its marker has the same producer
-			b.SetProducer(b.ProducerID(), b.ProducerEpoch(), -1)
-		} else if b.ProducerID() >= 0 {
+		if b.Control() { // Kafka's format requires a producer, and no server grants this one
+			b.SetProducer(0, 0, -1)
+		} else if b.ProducerID() >= 0 || b.Transactional() {
+			b.SetTransactional(false)
 			b.SetProducer(-1, -1, -1)
 		}
 		next = b.NextOffset()

@@ -57,6 +57,9 @@ func (b *backingUp) copyCleaned(ctx context.Context, c *copying, syncs *errgroup
 			safe = max(state.Compacted, state.Purged)
 			state.Unsure = 0
 		}
+		if err := b.awaitStable(ctx, c); err != nil {
+			return err
+		}
 		err := b.copyRound(ctx, c, syncs)
 		if err != nil && !errors.Is(err, trunkline.ErrOffsetOutOfRange) { // otherwise the start has moved
 			return readFailed(err)
@@ -80,6 +83,10 @@ func (b *backingUp) describe(ctx context.Context, c *copying) (l backup.CleanedL
 	}
 	if l.Epoch != c.log.Epoch || l.End < c.log.End {
 		return l, fmt.Errorf("%s may have lost records: %w", c.address(), errChanged)
+	}
+	if l.Transactions && max(l.Start, l.Reach) <= c.log.End { // a later end would need a wait for later transactions
+		l.End = c.log.End
+		l.Imports = c.log.Imports
 	}
 	return l, nil
 }

@@ -88,6 +88,9 @@ func (b *backingUp) copyRecords(ctx context.Context, r *run) error {
 		t := &r.Topics[i]
 		for id := range t.Logs {
 			c := &copying{run: r, topic: t, id: id, log: &t.Logs[id], dir: b.dir.topicPath(t.ID)}
+			if err := b.awaitStable(ctx, c); err != nil {
+				return err
+			}
 			if err := b.resume(ctx, c, before[t.ID]); err != nil {
 				return err
 			}
@@ -339,7 +342,7 @@ func (b *backingUp) store(c *copying, batches []byte, syncs *errgroup.Group) err
 				return b.dropLast(c)
 			}
 		case batch.NextOffset() <= c.next:
-		case batch.BaseOffset() >= c.log.End || batch.Count() == 0:
+		case batch.BaseOffset() >= c.log.End || batch.Count() == 0 || batch.Control() && !c.keepsMarkers():
 			c.next = min(batch.NextOffset(), c.log.End)
 		case batch.NextOffset() > c.log.End || batch.BaseOffset() < c.next && len(c.files) > 0:
 			return fmt.Errorf("%s has other batches than before: %w", c.address(), errChanged)
@@ -348,7 +351,7 @@ func (b *backingUp) store(c *copying, batches []byte, syncs *errgroup.Group) err
 				return err
 			}
 			c.files[len(c.files)-1].add(batch)
-			c.next, records = batch.NextOffset(), records+int64(batch.Count())
+			c.next, records = batch.NextOffset(), records+recordsIn(batch)
 			kept = append(kept, batch...) // in place
 		}
 	}

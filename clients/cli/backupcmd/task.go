@@ -33,7 +33,7 @@ type task struct {
 }
 
 func (t *task) declareWait(cmd *cobra.Command) {
-	cmd.Flags().DurationVar(&t.wait, "wait", time.Minute, "how long to wait for a server or partition that is offline")
+	cmd.Flags().DurationVar(&t.wait, "wait", time.Minute, "how long to wait for a server or partition that is offline, or for a transaction")
 }
 
 func (t *task) start(s *Shell, dir string) {

@@ -142,7 +142,7 @@ func (w *writer) writeAll(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := w.fill(ctx, w.log.End); err != nil {
+	if err := w.fillEnd(ctx); err != nil {
 		return err
 	}
 	return w.flush(ctx)
@@ -168,7 +168,7 @@ func (w *writer) add(ctx context.Context, b record.Batch) error {
 			return err
 		}
 	}
-	w.body, w.next, w.records = append(w.body, b...), b.NextOffset(), w.records+int64(b.Count())
+	w.body, w.next, w.records = append(w.body, b...), b.NextOffset(), w.records+recordsIn(b)
 	return nil
 }
 

@@ -64,7 +64,7 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 		if p.Log == nil || p.Error != "" { // the extent of a partition that is offline can be old
 			return r, &trunkline.ServerError{Code: p.Error, Text: fmt.Sprintf("%s/%d is offline, so its records cannot be copied; retry when it has returned", c.Source, p.Partition)}
 		}
-		records += int64(p.HighWatermark - p.Start)
+		records += int64(p.HighWatermark-p.Start) - p.Hidden
 	}
 	if c.Begun != nil {
 		c.Begun(records)

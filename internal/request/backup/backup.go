@@ -53,6 +53,11 @@ func (t *Topic) TTLsFrom() map[partition.ID]record.Offset {
 	return all
 }
 
+// UsesTransactions reports whether a log has Log.Transactions.
+func (t *Topic) UsesTransactions() bool {
+	return slices.ContainsFunc(t.Logs, func(l Log) bool { return l.Transactions })
+}
+
 // PlacedKey is a key with its partition.
 type PlacedKey struct {
 	Key       []byte       `json:"key"`
@@ -67,6 +72,8 @@ type Log struct {
 	Epoch record.Epoch `json:"epoch"`
 	// Imports has the positions of imports at End, by producer id.
 	Imports map[int64]sequence.Position `json:"imports,omitempty"`
+	// Transactions is true if the log may have them. Its records up to End can be read when those before have ended.
+	Transactions bool `json:"transactions,omitempty"`
 	// Cleaned is true if records can leave the middle of the log. Copy it with BACKUP LOG and BACKUP READ.
 	Cleaned bool `json:"cleaned,omitempty"`
 	// Removed has the messages of a stream that readers do not get. Only BACKUP LOG sets it.

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -129,16 +130,17 @@ func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _
 		l.Epoch = a.Unclean
 	}
 	l.End = p.HighWatermark()
-	l.Cleaned = t.Set.UsesCompaction || t.Set.IsExact() || p.Removed() != nil
+	l.Cleaned = t.Set.UsesCompaction || t.Set.IsExact() || p.HasRemovals()
 	l.Start = min(p.Log().Stats().LogStart, l.End)
 	err := t.addImports(ctx, p, &l)
+	l.Transactions = p.UsesTransactions() // after the end, so that it covers all records
 	return l, err
 }
 
 // hasHoles reports whether records may have left the middle of a log. In a queue, its groups have that information too.
 func (t *Topic) hasHoles(id partition.ID) bool {
 	p := t.at(int(id))
-	if set := p.Removed(); set != nil && !t.Meta.IsQueue() {
+	if set := p.Removed(); set != nil && p.HasRemovals() && !t.Meta.IsQueue() {
 		end := p.HighWatermark()
 		first := min(set.Next(p.Log().LogStart()), end)
 		return t.Set.UsesCompaction || set.Live(first, end) < int64(end-first)
@@ -165,8 +167,8 @@ func (bk *Backups) Log(ctx context.Context, topicID string, id partition.ID) (l 
 	}
 	var err error
 	var removed backup.Ranges
-	if set := p.Removed(); set != nil { // before the end, which then includes the records that have caused the removals
-		removed = backup.Missing(set, p.Log().LogStart(), p.HighWatermark())
+	if p.HasRemovals() { // before the end, which then includes the records that have caused the removals
+		removed = backup.Missing(p.Removed(), p.Log().LogStart(), p.HighWatermark())
 	}
 	if t.Set.UsesCompaction {
 		l, err = bk.askProgress(ctx, t, p)
@@ -222,16 +224,25 @@ func (bk *Backups) Read(ctx context.Context, topicID string, id partition.ID, fr
 	if fault != nil {
 		return nil, fault
 	}
-	for end := p.HighWatermark(); from < end; {
+	committed := p.HighWatermark()
+	end := p.ReadBound()
+	if end <= from && from < committed { // the client would take an empty answer for a gap
+		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("%s has an open transaction at offset %d", p.Address(), end),
+			"try again when it has ended; trunkline transaction ls shows it, and trunkline transaction abort ends it")
+	}
+	for from < end {
 		r, err := p.Records(ctx, from)
 		for err == nil && len(all) < backupReadBytes {
 			var batch record.Batch
 			if batch, err = r.Next(ctx, end); err == nil {
-				all = append(all, batch...)
+				all = appendUnlessAborted(all, p, batch)
 			}
 		}
 		if r != nil {
 			r.Idle()
+		}
+		if p.UsesTransactions() && from < p.Log().LogStart() { // deleted records count as hidden
+			return nil, cursor.ReadFailed(p, storage.ErrOffsetOutOfRange)
 		}
 		if len(all) > 0 || errors.Is(err, logio.ErrEnd) { // the next call meets the error again
 			break
@@ -240,4 +251,11 @@ func (bk *Backups) Read(ctx context.Context, topicID string, id partition.ID, fr
 		}
 	}
 	return all, nil
+}
+
+func appendUnlessAborted(all []byte, p *commitlog.Partition, b record.Batch) []byte {
+	if b.Transactional() && !b.Control() && p.Hidden(b.LastOffset(), b.NextOffset()) > 0 {
+		return b.AppendEmpty(all)
+	}
+	return append(all, b...)
 }

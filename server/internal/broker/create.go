@@ -196,6 +196,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	first, err := b.partitioners.plan(ctx, name, n.Partitioner, meta.Partitions)
 	if err == nil && n.restored != nil {
+		meta.Transactions = n.restored.UsesTransactions()
 		meta.Bridging = restoredBridging(&n.restored.Topic)
 		meta.Restored = catalog.Restored{Origin: n.restored.Origin, TTLsFrom: n.restored.TTLsFrom()}
 		err = checkPlacement(ctx, &n.restored.Topic, first)

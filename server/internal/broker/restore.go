@@ -167,6 +167,11 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 			return nil, fault
 		}
 	}
+	if r.UsesTransactions() {
+		if fault := rs.levels.Prepare(Level7, "a topic with transactions"); fault != nil {
+			return nil, fault
+		}
+	}
 	set.Replicas = min(set.Replicas, most)
 	set.MinInSync = min(set.MinInSync, cmp.Or(set.Replicas, most))
 	// Retention deletes whole segments, so they must be as small as it will need them.
