@@ -72,4 +72,6 @@ type Adoption struct {
 	TopicID    string         // 32 hex digits; empty if the directories contain none
 	Partitions int32          // directories 0 to Partitions-1 are there
 	Epochs     []record.Epoch // the last leader epoch of each partition; -1: unknown
+	// Transactions is true if a partition has transaction markers. Without it, counts and lag include them.
+	Transactions bool
 }

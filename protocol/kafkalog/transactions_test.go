@@ -61,3 +61,21 @@ func TestAppendEmptyKeepsTheOffsetsOfABatch(t *testing.T) {
 		t.Errorf("%v: %d records in [%d, %d)", err, e.Count(), e.BaseOffset(), e.NextOffset())
 	}
 }
+
+func TestTransactionsAbortsWhatMayHaveLostItsMarker(t *testing.T) {
+	for serial, want := range map[int32]bool{1: false, 2: true} {
+		var all Transactions
+		for _, b := range []record.Batch{
+			transactional(0, 1, -1), record.Emptied(1, 2, 0), transactional(2, 1, -1),
+			record.Marker{ProducerID: 1, ProducerEpoch: -1, Commit: true, CoordinatorEpoch: serial}.Batch(0),
+			transactional(4, 2, 0).AppendEmpty(nil), transactional(5, 3, -1).AppendEmpty(nil),
+		} {
+			if err := all.Add(b); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, isOpen := all.Open(); isOpen || all.Aborted(0) != want || all.Aborted(2) {
+			t.Errorf("serial %d: %+v", serial, all)
+		}
+	}
+}

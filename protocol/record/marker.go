@@ -68,6 +68,15 @@ func (b Batch) Marker() (Marker, error) {
 	return m, nil
 }
 
+// CertainlyEnds reports whether m ends a transaction of an epoch, although batches before m are lost: no other marker fits
+// in between. previous is the CoordinatorEpoch before that transaction. continues is true if the producer has records
+// of that epoch after the loss.
+func (m Marker) CertainlyEnds(epoch int16, previous int32, continues bool) bool {
+	isNextSerial := m.CoordinatorEpoch-1 <= previous
+	hasOwnEpoch := m.Commit && m.ProducerEpoch == epoch+1
+	return isNextSerial || continues && hasOwnEpoch
+}
+
 // SetTransactional makes the batch a part of a transaction, or an ordinary one. It adjusts the checksum as SetProducer
 // does.
 func (b Batch) SetTransactional(on bool) {

@@ -81,7 +81,7 @@ func (p *dumper) segment(ctx context.Context, g logSegment) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := p.printBatch(name, &b); err != nil {
+		if err := p.printBatch(name, &b, outcomeOf(f, &b)); err != nil {
 			return err
 		}
 		if p.records && b.Err == nil {
@@ -115,16 +115,19 @@ type BatchJSON struct {
 	Sequence      *int32  `json:"base_sequence,omitempty"`
 	Transactional bool    `json:"transactional,omitempty"`
 	Control       bool    `json:"control,omitempty"`
+	Marker        string  `json:"marker,omitempty"` // commit or abort
 	Error         string  `json:"error,omitempty"`
 }
 
 // printBatch prints a batch's header, unless it is too damaged to find the next one.
-func (p *dumper) printBatch(file string, b *kafkalog.Walked) error {
+func (p *dumper) printBatch(file string, b *kafkalog.Walked, outcome string) error {
 	if b.Err != nil {
 		p.damaged++
 	}
 	if *p.JSON {
-		return p.PrintJSON(describe(file, b))
+		out := describe(file, b)
+		out.Marker = outcome
+		return p.PrintJSON(out)
 	}
 	fmt.Fprintf(p.Out, "position %d", b.Position)
 	if b.Known() {
@@ -142,6 +145,9 @@ func (p *dumper) printBatch(file string, b *kafkalog.Walked) error {
 		}
 		if h.Control() {
 			fmt.Fprint(p.Out, " control")
+		}
+		if outcome != "" {
+			fmt.Fprint(p.Out, " ", outcome)
 		}
 	}
 	if b.Err != nil {

@@ -27,7 +27,7 @@ func (a *Shell) logExportCommand() *cobra.Command {
 		Short: "Copy a partition's directory for a Kafka broker",
 		Long: "Copy a partition's log to a new directory for a Kafka broker, with indexes and epoch checkpoint. Stop the\n" +
 			"broker, and put the files into the directory of the same partition, which may contain nothing else but its own\n" +
-			"partition.metadata. A damaged log is refused.\n" +
+			"partition.metadata. A damaged log is refused, and so is one with an open transaction. Aborted records are left out.\n" +
 			"\n" +
 			"" +
 			"The topic in Kafka must have one replica; add others afterwards. With more, the broker copies the log of the\n" +
@@ -77,6 +77,12 @@ func (a *Shell) exportLog(ctx context.Context, from, to string, compacted bool) 
 			"again; or export what trunkline log repair makes of it, or a replica", from, n)
 	}
 	x := &exporter{dir: d, next: v.Next(), gaps: gaps}
+	if err := x.readOutcomes(ctx); err != nil {
+		return err
+	}
+	if n := x.outcomes.Unmarked(); n > 0 {
+		a.Warn(fmt.Errorf("batches that count as aborted, because their markers may be lost: %d", n))
+	}
 	if err := x.make(ctx, to, x.fill); err != nil {
 		return fmt.Errorf("export to %s: %w", to, err)
 	}
@@ -130,6 +136,8 @@ type exporter struct {
 	dir  *logDir
 	next record.Offset // the log's end
 	gaps record.Offset // below it records may be missing
+
+	outcomes kafkalog.Transactions
 }
 
 // logCopy is a partition's directory that is being written.
@@ -226,7 +234,12 @@ func (x *exporter) segment(ctx context.Context, g logSegment) (err error) {
 			}
 		}
 		b.Header.SetEpoch(0) // a broker refuses epochs above its own; the checksum does not cover it
-		if err := x.batch(out, f, &b); err != nil {
+		exported := b
+		err = x.applyOutcome(f, &exported)
+		if err == nil {
+			err = x.batch(out, f, &exported)
+		}
+		if err != nil {
 			out.abandon()
 			return err
 		}

@@ -68,7 +68,13 @@ func (a *Shell) repairLog(ctx context.Context, from, to string, compacted bool) 
 	if err := r.know(ctx, to); err != nil {
 		return err
 	}
-	if err := r.make(ctx, to, r.fill); err != nil {
+	err = r.make(ctx, to, func(ctx context.Context) error {
+		if err := r.fill(ctx); err != nil {
+			return err
+		}
+		return r.removeCheckpoints(to) // before a running server finds the copy
+	})
+	if err != nil {
 		return fmt.Errorf("repair to %s: %w", to, err)
 	}
 	gone := int64(0)

@@ -7,7 +7,9 @@ import (
 	"io/fs"
 	"math"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
@@ -54,8 +56,39 @@ func (s *Store) Adoptable(ctx context.Context, topic string) (storage.Adoption, 
 		}
 		a.TopicID = topicID
 		a.Epochs = append(a.Epochs, epoch)
+		a.Transactions = a.Transactions || s.hasMarkers(ctx, name, markerSearchTime/time.Duration(len(ids)))
 	}
 	return a, nil
+}
+
+// markerSearchTime limits the search in all partitions, because a call of Adoptable has a deadline. A marker that it
+// misses only counts as a record.
+const markerSearchTime = 10 * time.Second
+
+var errMarker = errors.New("the log has a marker")
+
+// hasMarkers reads the batch headers of a directory to adopt, from its newest segment on. moveIn reports their faults.
+func (s *Store) hasMarkers(ctx context.Context, name string, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	v := &recovery{store: s, dir: filepath.Join(s.disk.adoptable(), name)}
+	c, _ := s.adoptedContent(v.dir)
+	for _, f := range slices.Backward(c.segments) {
+		err := v.eachBatch(ctx, f, func(b record.Batch, _ int64) error {
+			if b.Transactional() {
+				return errMarker
+			}
+			return nil
+		})
+		if errors.Is(err, errMarker) {
+			return true
+		}
+		if ctx.Err() != nil {
+			s.log.Info("only the newest records were searched for transaction markers", "directory", name, "segment", f.base)
+			break
+		}
+	}
+	return false
 }
 
 // survey returns a directory's topic id and last leader epoch without reading every batch.

@@ -239,7 +239,7 @@ func truncateFromWire(q *storagepb.TruncateRequest) storage.TruncateRequest {
 }
 
 func adoptionToWire(a storage.Adoption) *storagepb.AdoptableResponse {
-	w := &storagepb.AdoptableResponse{TopicId: a.TopicID, Partitions: a.Partitions}
+	w := &storagepb.AdoptableResponse{TopicId: a.TopicID, Partitions: a.Partitions, Transactions: a.Transactions}
 	for _, e := range a.Epochs {
 		w.Epochs = append(w.Epochs, int32(e))
 	}
@@ -247,7 +247,7 @@ func adoptionToWire(a storage.Adoption) *storagepb.AdoptableResponse {
 }
 
 func adoptionFromWire(w *storagepb.AdoptableResponse) storage.Adoption {
-	a := storage.Adoption{TopicID: w.GetTopicId(), Partitions: w.GetPartitions()}
+	a := storage.Adoption{TopicID: w.GetTopicId(), Partitions: w.GetPartitions(), Transactions: w.GetTransactions()}
 	for _, e := range w.GetEpochs() {
 		a.Epochs = append(a.Epochs, record.Epoch(e))
 	}

@@ -48,7 +48,7 @@ func TestKeeperTravels(t *testing.T) {
 	if fmt.Sprintf("%+v", o) != fmt.Sprintf("%+v", truncated()) {
 		t.Errorf("truncate: %+v", o)
 	}
-	f.kept.adoption = storage.Adoption{TopicID: strings.Repeat("0f", 16), Partitions: 2, Epochs: []record.Epoch{4, -1}}
+	f.kept.adoption = storage.Adoption{TopicID: strings.Repeat("0f", 16), Partitions: 2, Epochs: []record.Epoch{4, -1}, Transactions: true}
 	a, err := c.Adoptable(ctx, "orders")
 	if err != nil || fmt.Sprint(a) != fmt.Sprint(f.kept.adoption) || f.kept.topic != "orders" {
 		t.Errorf("adoptable: %+v, %v, asked %q", a, err, f.kept.topic)

@@ -11,8 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// prepareAdoption sets id, partition count and epochs from the directories below adopt.
-func prepareAdoption(ctx context.Context, from pluginpool.Logs, meta *catalog.Topic, partitions int32) error {
+// prepareAdoption sets id, partition count, epochs and the use of transactions from the directories below adopt.
+func (b *Broker) prepareAdoption(ctx context.Context, from pluginpool.Logs, meta *catalog.Topic, partitions int32) error {
 	found, err := from.Adoptable(ctx, meta.Name)
 	if err != nil {
 		return errcode.Wrap(errcode.BadSetting, err, fmt.Sprintf("topic %s cannot be adopted: %v", meta.Name, err),
@@ -29,6 +29,12 @@ func prepareAdoption(ctx context.Context, from pluginpool.Logs, meta *catalog.To
 	meta.Epochs = make([]record.Epoch, found.Partitions)
 	for i, e := range found.Epochs {
 		meta.Epochs[i] = e + 1 // e is -1 if the epoch is unknown; new records always get a new one
+	}
+	if found.Transactions && b.levels.Check(Level7, transactionalTopic) == nil { // below that level, markers count as records
+		if fault := b.levels.Prepare(Level7, transactionalTopic); fault != nil {
+			return fault
+		}
+		meta.Transactions = true
 	}
 	return nil
 }

@@ -188,7 +188,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if n.Adopt {
 		engine, err := b.pool.Engine(ctx, meta.Storage)
 		if err == nil {
-			err = prepareAdoption(ctx, engine, &meta, n.Partitions)
+			err = b.prepareAdoption(ctx, engine, &meta, n.Partitions)
 		}
 		if err != nil {
 			return nil, err

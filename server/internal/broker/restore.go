@@ -168,7 +168,7 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 		}
 	}
 	if r.UsesTransactions() {
-		if fault := rs.levels.Prepare(Level7, "a topic with transactions"); fault != nil {
+		if fault := rs.levels.Prepare(Level7, transactionalTopic); fault != nil {
 			return nil, fault
 		}
 	}

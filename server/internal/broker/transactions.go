@@ -10,6 +10,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
+// transactionalTopic names an adopted or restored topic in errors about the level.
+const transactionalTopic = "a topic with transactions"
+
 // UsesTransactions reports whether the logs of the topic may have transactions.
 func (t *Topic) UsesTransactions() bool { return t.Meta.Transactions }
 

@@ -2171,7 +2171,8 @@ type AdoptableResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TopicId       string                 `protobuf:"bytes,1,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"` // empty: the directories name none
 	Partitions    int32                  `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	Epochs        []int32                `protobuf:"varint,3,rep,packed,name=epochs,proto3" json:"epochs,omitempty"` // the last leader epoch of each partition, -1 where none is known
+	Epochs        []int32                `protobuf:"varint,3,rep,packed,name=epochs,proto3" json:"epochs,omitempty"`      // the last leader epoch of each partition, -1 where none is known
+	Transactions  bool                   `protobuf:"varint,4,opt,name=transactions,proto3" json:"transactions,omitempty"` // a partition has transaction markers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2225,6 +2226,13 @@ func (x *AdoptableResponse) GetEpochs() []int32 {
 		return x.Epochs
 	}
 	return nil
+}
+
+func (x *AdoptableResponse) GetTransactions() bool {
+	if x != nil {
+		return x.Transactions
+	}
+	return false
 }
 
 type RoomRequest struct {
@@ -2961,13 +2969,14 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x10TruncateResponse\x124\n" +
 	"\x06opened\x18\x01 \x01(\v2\x1c.trunkline.storage.v1.OpenedR\x06opened\"(\n" +
 	"\x10AdoptableRequest\x12\x14\n" +
-	"\x05topic\x18\x01 \x01(\tR\x05topic\"f\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\"\x8a\x01\n" +
 	"\x11AdoptableResponse\x12\x19\n" +
 	"\btopic_id\x18\x01 \x01(\tR\atopicId\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\x05R\n" +
 	"partitions\x12\x16\n" +
-	"\x06epochs\x18\x03 \x03(\x05R\x06epochs\"\r\n" +
+	"\x06epochs\x18\x03 \x03(\x05R\x06epochs\x12\"\n" +
+	"\ftransactions\x18\x04 \x01(\bR\ftransactions\"\r\n" +
 	"\vRoomRequest\"\x0e\n" +
 	"\fRoomResponse\"8\n" +
 	"\n" +

@@ -103,7 +103,7 @@ func (s *state) apply(b record.Batch, now time.Time) {
 			s.applyMarker(m, offsets.From, now)
 		}
 		s.hide(offsets.From, Ranges{offsets})
-	case b.Transactional() && b.ProducerID() >= 0:
+	case b.Transactional() && sequence.IsGranted(b.ProducerID()): // an adoption leaves only committed records of others
 		s.applyRecords(txn.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}, offsets, now)
 	}
 }
@@ -152,7 +152,7 @@ func (e ending) after(m record.Marker, at record.Offset) ending {
 }
 
 func (s *state) decide(t *transaction, m record.Marker, at record.Offset) {
-	if t.Doubtful > 0 && !t.isCertainlyEndedBy(m) {
+	if t.Doubtful > 0 && !m.CertainlyEnds(t.Producer.Epoch, int32(t.After), t.Doubtful < len(t.Ranges)) {
 		s.abortUnmarked(t.Ranges[:t.Doubtful])
 		t.Ranges = t.Ranges[t.Doubtful:]
 	}
@@ -163,14 +163,6 @@ func (s *state) decide(t *transaction, m record.Marker, at record.Offset) {
 	s.Entries = append(s.Entries, abortedEntry{Aborted{m.ProducerID, t.First, at}, s.firstOpen()})
 	s.Aborted = s.Aborted.with(t.Ranges)
 	s.hide(t.First, t.Ranges)
-}
-
-// isCertainlyEndedBy reports whether no other marker fits between the transaction's first batch and m.
-func (t *transaction) isCertainlyEndedBy(m record.Marker) bool {
-	isNextSerial := sequence.IsGranted(m.ProducerID) && txn.Serial(m.CoordinatorEpoch)-1 <= t.After
-	continues := t.Doubtful < len(t.Ranges)
-	hasOwnEpoch := m.Commit && m.ProducerEpoch == t.Producer.Epoch+1
-	return isNextSerial || continues && hasOwnEpoch
 }
 
 func (s *state) abortUnmarked(ranges Ranges) {

@@ -16,32 +16,51 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkad"
 )
 
 // TestDirectoriesGoToKafkaAndComeFromIt uses one broker for both ways: starting it is what takes the time.
 func TestDirectoriesGoToKafkaAndComeFromIt(t *testing.T) {
 	j := kafkad.Find(t)
-	s := harness.Start(t)
+	s := harness.Start(t, "--kafka", "127.0.0.1:0")
 	ours := fill(t, s, "carried")
+	s.Dial().Ask("TOPIC CREATE decided")
+	kafkaconn.NewTransactor(t, s.Kafka, "w").Write("decided", "a").Commit().Write("decided", "aborted").Abort().Write("decided", "b").Commit()
 	if code := s.Term(); code != 0 {
 		t.Fatalf("the server ended with %d\n%s", code, s.Stderr())
 	}
-	exported := filepath.Join(t.TempDir(), "carried-0")
-	if out, errs, code := cli(t, "log", "export", partitionDir(s, "carried-0"), "--to", exported); code != 0 {
-		t.Fatalf("%d\n%s%s", code, out, errs)
+	exported := t.TempDir()
+	for _, name := range []string{"carried-0", "decided-0"} {
+		if out, errs, code := cli(t, "log", "export", partitionDir(s, name), "--to", filepath.Join(exported, name)); code != 0 {
+			t.Fatalf("%d\n%s%s", code, out, errs)
+		}
 	}
 
 	b := newBroker(t, j)
 	b.start(t)
 	b.create(t, "carried")
+	b.create(t, "decided")
 	theirs := compressed(t, b)
 	b.Stop(t)
 
 	t.Run("from Kafka", func(t *testing.T) { fromKafka(t, copyDir(t, filepath.Join(b.Data, "codecs-0")), theirs) })
 
-	b.carry(t, exported, "carried-0")
+	b.carry(t, filepath.Join(exported, "carried-0"), "carried-0")
+	b.carry(t, filepath.Join(exported, "decided-0"), "decided-0")
 	b.start(t)
+	t.Run("transactions", func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), kafkad.BrokerPatience)
+		defer cancel()
+		c := b.client(t, kgo.ConsumeTopics("decided"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+		got := ""
+		for len(got) < 2 && ctx.Err() == nil {
+			c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got += string(r.Value) })
+		}
+		if got != "ab" {
+			t.Errorf("Kafka has %q", got)
+		}
+	})
 	t.Run("to Kafka", func(t *testing.T) { compareKafka(t, b.read(t, "carried", len(ours)), ours) })
 	t.Run("goes on there", func(t *testing.T) {
 		c := b.client(t, kgo.DefaultProduceTopic("carried"))
