@@ -160,7 +160,8 @@ func (p *past) note(d *destination, end *topicEnd, r *trunkline.Record) {
 }
 
 // awaitCommit waits until the records that a topic has written so far can be read. After the loss of a broker, the last
-// records of an earlier session wait for replicas. It also sets into.trimmed, and begins into.tails.
+// records of an earlier session wait for replicas, and an open transaction delays all records after its first.
+// It also sets into.trimmed, and begins into.tails.
 func (p *past) awaitCommit(ctx context.Context, topic string, into *topicEnd) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
@@ -185,7 +186,7 @@ func (p *past) awaitCommit(ctx context.Context, topic string, into *topicEnd) er
 			return nil
 		}
 		if err := backoff.Sleep(ctx, commitPause); err != nil {
-			return fmt.Errorf("wait for its replicas: %w", err)
+			return fmt.Errorf("wait for its replicas, or for a transaction that trunkline transaction ls shows: %w", err)
 		}
 	}
 }
