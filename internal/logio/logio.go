@@ -16,6 +16,8 @@ type WriteGroup struct {
 	Base, Next   record.Offset // offsets [Base, Next)
 	MaxTimestamp int64
 	Age          storage.Age // of the segment from which the batches were copied; zero for new records
+	// Urgent lets a small write group use the reserve of a full disk, because records cannot be deleted without it.
+	Urgent bool
 	// Written, if not nil, is called without locks after the bytes are written and before they are synced. From then on
 	// Append either succeeds or fails with ErrUnknown.
 	Written func()

@@ -42,6 +42,22 @@ func epochOf(g Group) (record.Epoch, error) {
 // ctx ended), ErrFenced and ErrClosed. After ErrUnknown, g may or may not be in the log, and the directory is fenced.
 // ctx limits the wait for a plugin but not for the disk.
 func (l *Log) Append(ctx context.Context, g Group) error {
+	err := l.appendOnce(ctx, g)
+	if needsReserve(g, err) && l.Compacts() && l.BorrowReserve(ctx) == nil {
+		return l.appendOnce(ctx, g)
+	}
+	return err
+}
+
+func needsReserve(g Group, err error) bool {
+	if err == nil || !g.Urgent {
+		return false
+	}
+	_, isFull := errors.AsType[*FullError](err)
+	return isFull
+}
+
+func (l *Log) appendOnce(ctx context.Context, g Group) error {
 	w, err := l.begin(ctx, g)
 	if err != nil {
 		return err
@@ -88,8 +104,10 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 		return appendSlot{}, err
 	}
 	for {
-		if err := l.dir.Healthy(); err != nil {
-			return appendSlot{}, err
+		health := l.dir.Healthy()
+		usesReserve := needsReserve(g, health) // then it takes no more space than its own
+		if health != nil && !usesReserve {
+			return appendSlot{}, health
 		}
 		l.mu.Lock()
 		for l.use.paused && l.refusalLocked() == nil {
@@ -132,10 +150,10 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 			l.dir.files.touch(active)
 			w := appendSlot{file: l.file, pos: active.size, length: max(active.size, l.preallocated.length), sync: l.set.Sync.Mode == SyncBatch}
 			// Files in memory, and partitions that are written only once, get no reserved blocks.
-			if w.pos > 0 && !pinned {
+			if w.pos > 0 && !pinned && !usesReserve {
 				w.blocks = l.preallocated.extend(w.pos+size, l.set.SegmentBytes)
 			}
-			if w.sync {
+			if w.sync && !usesReserve {
 				l.chooseMethodLocked(&w, g)
 			}
 			l.mu.Unlock() // no defer, because a defer in a loop allocates

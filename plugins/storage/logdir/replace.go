@@ -97,7 +97,7 @@ func (l *Log) replace(ctx context.Context, base, next record.Offset, write func(
 	return err
 }
 
-// BorrowReserve prepares a Replace on a full disk. A store may release its reserved space when it lends a scratch file.
+// BorrowReserve prepares a write on a full disk. A store may release its reserved space when it lends a scratch file.
 func (l *Log) BorrowReserve(ctx context.Context) error {
 	l.use.rewriteMu.Lock()
 	defer l.use.rewriteMu.Unlock()

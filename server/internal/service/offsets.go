@@ -88,9 +88,14 @@ func (c *Client) trimTopic(ctx context.Context, r request.TrimTopic) (address.Ad
 	if fault != nil {
 		return address.Address{}, fault
 	}
+	isHeld := r.To.Position.Kind != address.Offset && p.UsesTransactions() && to < p.HighWatermark() && to == p.ReadBound()
 	start, err := broker.Trim(ctx, p, to)
 	if err != nil {
 		return address.Address{}, errcode.From(err, errcode.StorageUnavailable)
+	}
+	if isHeld {
+		return address.Address{}, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s is trimmed only up to offset %d, where an open transaction begins", p.Address(), start),
+			"trim again when it has ended; trunkline transaction ls shows it, and trunkline transaction abort ends it")
 	}
 	r.To.Position = address.Position{Kind: address.Offset, N: int64(start)}
 	return r.To, nil

@@ -175,7 +175,7 @@ func TestOldTransactionIsReportedAndCanBeAborted(t *testing.T) {
 	})
 }
 
-func TestCommitEndsAfterAFullDiskAndLeavesOutADeletedTopic(t *testing.T) {
+func TestCommitEndsOnAFullDiskAndLeavesOutADeletedTopic(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		p := startTransactor(t, testcluster.Options{Alone: true, DiskBytes: 256 << 20}, true)
 		b := p.served
@@ -190,11 +190,10 @@ func TestCommitEndsAfterAFullDiskAndLeavesOutADeletedTopic(t *testing.T) {
 		for l := b.Line(); strings.HasPrefix(l.Ask("GROUP SEEK filler kept@0"), "DATA"); { // uses up the allocated space
 			l.Read()
 		}
-		p.do(p.End(true), kerr.CoordinatorNotAvailable)
-		awaitVisible(t, b, "kept")
-		free()
-		awaitVisible(t, b, "kept", "x")
 		p.do(p.End(true), nil)
+		awaitVisible(t, b, "kept", "x")
+		free()
+		<-time.After(10 * time.Second) // the store gets its reserve back
 		scenario.AwaitAnswer(t, b, "TXN LIST", `"transactions":[]`)
 		scenario.Ask(t, b, "SEND reused first", "+OK reused/0@0")
 	})

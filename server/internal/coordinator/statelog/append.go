@@ -13,9 +13,10 @@ import (
 
 // queued is an entry on its way to the log.
 type queued struct {
-	log    *Log
-	record record.Record
-	done   func(*errcode.Error)
+	log      *Log
+	record   record.Record
+	done     func(*errcode.Error)
+	isUrgent bool
 }
 
 // Resolved implements commitlog.Completion.
@@ -35,6 +36,15 @@ func (f fenced) LeaderEpoch() record.Epoch { return f.since }
 // Append stores an entry after the earlier ones, and does not block. done is called once, possibly before Append
 // returns. It must not block, so it must not take a lock of the machine.
 func (l *Log) Append(key string, value []byte, done func(*errcode.Error)) {
+	l.enqueue(key, value, false, done)
+}
+
+// AppendUrgent is Append for an entry that may use the reserve of a full disk. It does not share its write with others.
+func (l *Log) AppendUrgent(key string, value []byte, done func(*errcode.Error)) {
+	l.enqueue(key, value, true, done)
+}
+
+func (l *Log) enqueue(key string, value []byte, isUrgent bool, done func(*errcode.Error)) {
 	l.queueMu.Lock()
 	if l.ended {
 		l.queueMu.Unlock()
@@ -42,7 +52,7 @@ func (l *Log) Append(key string, value []byte, done func(*errcode.Error)) {
 		return
 	}
 	now := time.Now()
-	q := &queued{l, record.Record{Key: []byte(key), Value: value, Timestamp: now.UnixMilli()}, done}
+	q := &queued{l, record.Record{Key: []byte(key), Value: value, Timestamp: now.UnixMilli()}, done, isUrgent}
 	l.queue = append(l.queue, q)
 	l.pending[q] = now
 	l.queueMu.Unlock()
@@ -90,6 +100,12 @@ func (l *Log) write(q *queued) *errcode.Error {
 	var outcome commitlog.Completion = q
 	if t := l.term.Load(); t != nil {
 		outcome = fenced{q, t.since}
+	}
+	if q.isUrgent {
+		var batch record.Builder
+		batch.Reset(nil)
+		batch.Append(&q.record)
+		return p.Produce(l.ctx.Done(), commitlog.Batches{Bytes: batch.Finish(0, -1), Records: 1, Urgent: true}, outcome)
 	}
 	if fault := p.Publish(l.ctx.Done(), &q.record, outcome); fault != nil {
 		return fault

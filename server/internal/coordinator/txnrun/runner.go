@@ -15,6 +15,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
@@ -26,6 +27,7 @@ import (
 // Log has the methods of statelog.Log that a Runner uses.
 type Log interface {
 	Append(key string, value []byte, done func(*errcode.Error))
+	AppendUrgent(key string, value []byte, done func(*errcode.Error))
 	CheckRole(ctx context.Context) *errcode.Error
 	Context() context.Context
 	Ended() *errcode.Error
@@ -63,6 +65,8 @@ type tracked struct {
 	// connection is the youngest of those that have changed the id in this term.
 	connection Connection
 	charge     charge
+	// opened is the newest serial whose transaction is stored as open, and so may have records. It needs no lock.
+	opened atomic.Int64
 }
 
 // New returns a runner without ids. Call Load, and then Run, before the first request.
@@ -116,7 +120,7 @@ func (r *Runner) Do(ctx context.Context, q Request) (Holder, *errcode.Error) {
 	}
 	for {
 		result := r.step(q)
-		if err := result.write.await(ctx); err != nil {
+		if err := r.awaitStored(ctx, q.Name, result.write); err != nil {
 			return Holder{}, err
 		}
 		if result.refusal == txn.ErrBusy && r.awaitMarkers(ctx, result.ended, busyWait) {

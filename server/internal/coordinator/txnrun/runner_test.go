@@ -42,6 +42,10 @@ func (w *world) Append(key string, value []byte, done func(*errcode.Error)) {
 	done(w.logErr)
 }
 
+func (w *world) AppendUrgent(key string, value []byte, done func(*errcode.Error)) {
+	w.Append(key, value, done)
+}
+
 func (w *world) SendMarker(_ context.Context, m txn.Marker, to txn.Participants) (txn.Participants, *errcode.Error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -52,6 +52,9 @@ func (r *Runner) Load(stored Stored) {
 	r.usage = make(map[string]*usage)
 	for name, state := range stored {
 		t := &tracked{name: name, state: state}
+		if state.Phase == txn.Open {
+			t.opened.Store(int64(state.Serial))
+		}
 		r.ids[name] = t
 		r.chargeLocked(t)
 		if state.Phase != txn.Idle {
@@ -92,10 +95,40 @@ func (w *write) hasFailed() bool {
 	}
 }
 
+// awaitStored waits for a write of an id, and for its repetition if that may use the reserve of a full disk.
+func (r *Runner) awaitStored(ctx context.Context, name string, w *write) *errcode.Error {
+	err := w.await(ctx)
+	if err == nil || err.Code != errcode.StorageFull {
+		return err
+	}
+	r.mu.Lock()
+	if t := r.ids[name]; t != nil && t.hasDecidedRecords() {
+		w = r.newestWriteLocked(t)
+	}
+	r.mu.Unlock()
+	return w.await(ctx)
+}
+
+// hasDecidedRecords reports whether the last decision is about a transaction that may have records. None can be opened on a
+// full disk, which bounds the use of its reserve.
+func (t *tracked) hasDecidedRecords() bool {
+	return t.opened.Load() == int64(t.state.Last.Marker.Serial)
+}
+
 func (r *Runner) appendLocked(t *tracked) *write {
+	store := r.log.Append
+	isFull := t.write.hasFailed() && t.write.err.Code == errcode.StorageFull
+	if isFull && t.state.Phase == txn.Ending && t.hasDecidedRecords() { // no trim passes them until they have markers
+		store = r.log.AppendUrgent
+	}
+	isOpen := t.state.Phase == txn.Open
+	serial := t.state.Serial
 	value, _ := json.Marshal(entry{entryVersion, t.state}) // texts, numbers and present times: this cannot fail
 	w := &write{done: make(chan struct{})}
-	r.log.Append(keyPrefix+t.name, value, func(err *errcode.Error) {
+	store(keyPrefix+t.name, value, func(err *errcode.Error) {
+		if err == nil && isOpen {
+			t.opened.Store(int64(serial))
+		}
 		w.err = err
 		close(w.done)
 	})

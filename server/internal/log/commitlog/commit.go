@@ -148,6 +148,7 @@ func (p *Partition) append(g *writeGroup, l Log, base record.Offset, inv *invent
 	defer ctx.Cancel()
 	out := g.setOffsets(p.Name.ID, g.base, epoch, p.cfg.settings().AppendTime)
 	out.Written = r.written
+	out.Urgent = r.driver == nil && g.isUrgent() // otherwise another replica takes over
 	begin := time.Now()
 	err = r.append(ctx, out, dedup.Written)
 	if p.cfg.Observe != nil {

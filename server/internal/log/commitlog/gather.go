@@ -70,6 +70,8 @@ type Batches struct {
 	LeaderOnly bool
 	// AnySequence lets a producer that the partition does not know begin with any sequence number. It needs Fenced.
 	AnySequence bool
+	// Urgent: see logio.WriteGroup. It applies only to a log without other replicas. Markers are always urgent.
+	Urgent bool
 }
 
 // Produce adds b. It waits, fails and calls completion as Publish does. In every case it finally calls b's owner. If b

@@ -128,7 +128,7 @@ func (q *writeQueue) tryAddBatches(b *Batches, completion Completion) (added, ke
 // addBatchesLocked adds batches if there is room. kept reports that it keeps their memory.
 func (q *writeQueue) addBatchesLocked(b *Batches, completion Completion) (added, kept bool) {
 	leaderOnly := b.LeaderOnly && q.route.Load().isReplicated() && !record.Batch(b.Bytes).Transactional()
-	g := q.groupLocked(groupKind{whole: true, numbered: isNumbered(b.Bytes), leaderOnly: leaderOnly}, len(b.Bytes))
+	g := q.groupLocked(groupKind{whole: true, numbered: isNumbered(b.Bytes), leaderOnly: leaderOnly, urgent: b.Urgent}, len(b.Bytes))
 	if g == nil {
 		return false, false
 	}

@@ -65,7 +65,7 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 func (p *Partition) CheckDecided(to record.Offset) *errcode.Error {
 	if stable := p.ReadBound(); to > stable && p.UsesTransactions() {
 		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s has an undecided transaction at offset %d, before %d", p.Address(), stable, to),
-			"trim to @latest at most, or wait until the transaction has ended")
+			"trim to that offset at most, wait for the transaction, or end it with trunkline transaction ls and abort")
 	}
 	return nil
 }

@@ -110,7 +110,21 @@ type groupKind struct {
 	conditional bool  // each record has conditions; set only if the write group may be forwarded
 	numbered    bool  // each request is one batch of an idempotent producer, or a transaction marker
 	leaderOnly  bool  // see Batches
+	urgent      bool  // see Batches
 	fence       fence // of single records
+}
+
+// isUrgent reports whether g is needed to end transactions, and has nothing else.
+func (g *writeGroup) isUrgent() bool {
+	if !g.numbered {
+		return g.urgent
+	}
+	for b := range g.batches {
+		if !b.Control() {
+			return false
+		}
+	}
+	return true
 }
 
 // continues reports whether the batches with record.KeepOffsets would get the offsets that they have. So a repeated
