@@ -40,6 +40,9 @@ func jsonCases() []jsonCase {
 		{"topic info", "topic info t"},
 		{"topic offsets", "topic offsets t/0@-1"},
 		{"topic copy", "topic copy t t2"},
+		{"transaction ls", "transaction ls --all"},
+		{"transaction abort", "transaction abort till 1 --yes"},
+		{"transaction info", "transaction info till"},
 		{"backup", "backup saved"},
 		{"restore", "topic rm t2 --yes > /dev/null; trunkline restore saved --topic t2"},
 		{"topic alter", "topic alter t --set retention.time=-1"},
@@ -138,6 +141,7 @@ func TestJSONKeepsItsKeys(t *testing.T) {
 	console.Set("SECURED", secured.Client)
 	console.Set("SECURED_DATA", secured.Data)
 	s.Dial().Ask("JOIN joined t member=one") // a group with a member
+	s.Dial().Ask("BEGIN id=till")
 	left := commands(t, console)
 	shapes := map[string]shape{}
 	for _, c := range jsonCases() {
