@@ -18,6 +18,7 @@ func (w *world) settle() {
 		pause(time.Second) // for the requests that have waited for the cluster
 		w.insist(w.topics[0], "wait for the cluster", checkCluster)
 	}
+	w.endTransactions()
 	w.doubtful = false
 	w.moving = false
 	for _, t := range w.topics {

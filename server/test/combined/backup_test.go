@@ -22,6 +22,9 @@ func backUp(c *call) error {
 	if c.backupDir == "" {
 		c.backupDir = c.t.TempDir()
 	}
+	if c.hasPendingGroup() {
+		c.settle() // the backup would have the earlier positions
+	}
 	if err := c.runCLI("backup", c.backupDir); err != nil {
 		return err
 	}

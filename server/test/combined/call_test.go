@@ -101,6 +101,8 @@ func (c *call) outcome(err error) model.Outcome {
 	switch {
 	case err == nil:
 		return model.Acked
+	case errors.Is(err, errNothingToDo):
+		return model.Refused
 	case !c.isAllowed():
 		return model.Forbidden
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"runtime/debug"
 	"runtime/pprof"
 	"slices"
@@ -22,6 +23,7 @@ import (
 var (
 	runTime   = flag.Duration("time", 0, "run scenarios for this real time, and until each row has run")
 	firstSeed = flag.Int64("seed", -1, "seed of the first scenario, which without -time is the only one; 0: random")
+	onlyRows  = flag.String("rows", "", "regular expression; each scenario includes one of the rows that match")
 	showSteps = flag.Bool("steps", false, "print all steps")
 	showLogs  = flag.Bool("logs", false, "print the logs of the brokers")
 	showFault = flag.String("fault", "", "report the known fault of this name like a new one")
@@ -39,6 +41,9 @@ func TestFeaturesKeepPromisesTogether(t *testing.T) {
 	isShown := func(k *knownFault) bool { return k.name == *showFault }
 	if *showFault != "" && !slices.ContainsFunc(knownFaults, isShown) {
 		t.Fatalf("-fault: known_test.go has no fault %q", *showFault)
+	}
+	if len(wantedRows()) == 0 {
+		t.Fatalf("-rows: %q matches no row", *onlyRows)
 	}
 	t.Setenv("GODEBUG", os.Getenv("GODEBUG")+",tracebacklabels=1") // a panic shows the seed
 	// This goroutine of nats-server waits for a global channel. Started in a bubble, it would stop the fake clock.
@@ -62,6 +67,9 @@ func repeatCommand(seed uint64) string {
 	command := fmt.Sprintf("go test ./server/test/combined -seed %d -count 10 -failfast", seed)
 	if *showFault != "" {
 		command += fmt.Sprintf(" -fault %q", *showFault)
+	}
+	if *onlyRows != "" {
+		command += fmt.Sprintf(" -rows %q", *onlyRows)
 	}
 	return command
 }
@@ -163,8 +171,17 @@ func allRows() (rows []string) {
 	return rows
 }
 
+// wantedRows returns the rows that the seeds take turns to include.
+func wantedRows() []string {
+	wanted, err := regexp.Compile(*onlyRows)
+	if err != nil {
+		return nil
+	}
+	return filter(allRows(), wanted.MatchString)
+}
+
 func (r *run) missingRows() []string {
-	return filter(allRows(), func(row string) bool { return r.counts[row] == 0 })
+	return filter(wantedRows(), func(row string) bool { return r.counts[row] == 0 })
 }
 
 func (r *run) String() string {

@@ -140,6 +140,9 @@ func (d *damage) disturbances() (rows []string) {
 	return rows
 }
 
+// isCalm reports whether the cluster is complete, and stays so during this step.
+func (d *damage) isCalm() bool { return d.fuse == nil && len(d.disturbances()) == 0 }
+
 // arm prepares the fault of a step. It strikes at its moment, and at the latest in awaitFault.
 func (w *world) arm(s *strike, t *topic) {
 	victim := w.cluster.Brokers[(w.leaderIndex(t)+s.victim)%len(w.cluster.Brokers)]
@@ -228,7 +231,10 @@ func (w *world) mustProgress(a *action, t *topic) bool {
 		return true
 	}
 	survived := a.survives
-	if len(w.cluster.Brokers) == 1 || t.kind.volatile {
+	// An id waits for the markers of its previous transaction, which may concern any topic.
+	needsOneReplica := t.kind.volatile ||
+		a.transacts() && slices.ContainsFunc(w.topics, func(t *topic) bool { return t.kind.volatile && t.mayTransact })
+	if len(w.cluster.Brokers) == 1 || needsOneReplica {
 		survived &^= oneBroker
 	}
 	if w.moving {

@@ -3,6 +3,7 @@ package combined
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -18,7 +19,7 @@ func (t *topic) workers() string { return t.name + ":workers" }
 func (t *topic) deadLetters() string { return t.name + "_failed" }
 
 // advance checks the position of the group, and commits a later one.
-func (c *call) advance(position int64, commit func(next int64) error) error {
+func (c *call) advance(position int64, commit func(next int64) (model.Outcome, error)) error {
 	if err := c.refreshModel(); err != nil {
 		return err
 	}
@@ -28,27 +29,44 @@ func (c *call) advance(position int64, commit func(next int64) error) error {
 		return errNothingToDo
 	}
 	c.notef("from %d to %d", position, next)
-	err := commit(next)
-	c.topic.Position.Set(next, c.outcome(err))
+	outcome, err := commit(next)
+	c.topic.Position.Set(next, outcome)
 	return err
 }
 
 func commitText(c *call) error {
+	return c.advanceAsMember(func(request string) (model.Outcome, error) {
+		err := c.command("%s", request)
+		return c.outcome(err), err
+	})
+}
+
+func (c *call) advanceAsMember(commit func(request string) (model.Outcome, error)) error {
 	t := c.topic
 	if err := c.command("JOIN %s %s", t.group(), t.name); err != nil {
 		return err
 	}
 	assignment, err := c.text().await("ASSIGN")
+	for err == nil && assignment.word(3) == "" { // the position is pending
+		assignment, err = c.text().await("ASSIGN")
+	}
 	if err != nil {
 		return err
 	}
-	return c.advance(offsetIn(assignment.line), func(next int64) error {
-		return c.command("COMMIT %s %s %s/0@%d", t.group(), assignment.word(2), t.name, next)
+	return c.advance(offsetIn(assignment.line), func(next int64) (model.Outcome, error) {
+		return commit(fmt.Sprintf("COMMIT %s %s %s/0@%d", t.group(), assignment.word(2), t.name, next))
 	})
 }
 
 func commitKafka(c *call) error {
-	conn, err := c.kafkaCoordinator()
+	return c.advanceInKafka(func(conn *kafkaConn, next int64) (model.Outcome, error) {
+		err := conn.commit(c.topic, next)
+		return c.outcome(err), err
+	})
+}
+
+func (c *call) advanceInKafka(commit func(conn *kafkaConn, next int64) (model.Outcome, error)) error {
+	conn, err := c.findCoordinator(c.topic.group(), 0)
 	if err != nil {
 		return err
 	}
@@ -56,7 +74,7 @@ func commitKafka(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.advance(position, func(next int64) error { return conn.commit(c.topic, next) })
+	return c.advance(position, func(next int64) (model.Outcome, error) { return commit(conn, next) })
 }
 
 func readPosition(c *call) error {
@@ -89,15 +107,23 @@ func createWorkers(c *call) error {
 func work(c *call) error   { return c.answerJobs(1+c.number%4, "+ACK", c.topic.Acknowledge) }
 func giveUp(c *call) error { return c.answerJobs(1, "+TERM", c.topic.GiveUp) }
 
-// answerJobs pulls some records, sends the same answer for each, and passes its outcome to the model.
-func (c *call) answerJobs(count int, answer string, record func(int, model.Outcome)) error {
+func (c *call) pullJobs(count int) ([]delivery, error) {
 	jobs, err := c.library().pull(c.topic.name, "workers", count)
 	for _, job := range jobs {
 		c.notef("record %d", job.ID)
 		c.topic.Deliver(job.Record)
 	}
 	if err != nil || len(jobs) == 0 {
-		return cmp.Or(err, errNothingToDo)
+		return nil, cmp.Or(err, errNothingToDo)
+	}
+	return jobs, nil
+}
+
+// answerJobs pulls some records, sends the same answer for each, and passes its outcome to the model.
+func (c *call) answerJobs(count int, answer string, record func(int, model.Outcome)) error {
+	jobs, err := c.pullJobs(count)
+	if err != nil {
+		return err
 	}
 	for _, job := range jobs {
 		_, err := c.library().request(job.reply, nil, []byte(answer))

@@ -18,6 +18,7 @@ const (
 	messageNotFound = "10037"
 	streamNotFound  = "10059"
 	storeFailed     = "10077"
+	batchIncomplete = "10176"
 )
 
 // greetAsLibrary begins a connection as a NATS library does.

@@ -79,8 +79,9 @@ func (c *call) kafkaLeader() (*kafkaConn, error) {
 	return c.connectKafka(c.cluster.Broker(int(leader)), 2)
 }
 
-func (c *call) kafkaCoordinator() (*kafkaConn, error) {
-	answer, err := c.bootstrap(&kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: c.topic.group()})
+// findCoordinator connects to the coordinator of a group (0) or a transactional id (1).
+func (c *call) findCoordinator(key string, keyType int8) (*kafkaConn, error) {
+	answer, err := c.bootstrap(&kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: key, CoordinatorType: keyType})
 	if err != nil {
 		return nil, err
 	}
@@ -108,13 +109,17 @@ func produceKafka(acks int16) func(*call, []*draft) (int64, error) {
 		}
 		request := kafkaconn.Produce(c.topic.name, 0, batch)
 		request.Acks = acks
-		request.TimeoutMillis = int32(c.cluster.Options.PublishTimeout.Milliseconds())
-		answer, err := conn.ask(request)
-		if err != nil {
-			return 0, err
-		}
-		return answer.(*kmsg.ProduceResponse).Topics[0].Partitions[0].BaseOffset, nil
+		return c.sendBatch(conn, request)
 	}
+}
+
+func (c *call) sendBatch(conn *kafkaConn, request *kmsg.ProduceRequest) (int64, error) {
+	request.TimeoutMillis = int32(c.cluster.Options.PublishTimeout.Milliseconds())
+	answer, err := conn.ask(request)
+	if err != nil {
+		return 0, err
+	}
+	return answer.(*kmsg.ProduceResponse).Topics[0].Partitions[0].BaseOffset, nil
 }
 
 func fetchKafka(c *call) ([]model.Record, error) {
@@ -132,7 +137,11 @@ func fetchKafka(c *call) ([]model.Record, error) {
 	}
 	log := batchReader{next: bounds[0]}
 	for {
-		answer, err := conn.ask(kafkaconn.Fetch(c.topic.name, 0, log.next))
+		request := kafkaconn.Fetch(c.topic.name, 0, log.next)
+		if c.topic.mayTransact {
+			request.IsolationLevel = 1 // read_committed
+		}
+		answer, err := conn.ask(request)
 		if err != nil {
 			return nil, err
 		}
@@ -143,6 +152,7 @@ func fetchKafka(c *call) ([]model.Record, error) {
 		if len(part.RecordBatches) == 0 {
 			return log.records, nil
 		}
+		log.aborted = part.AbortedTransactions
 		if err := log.add(part.RecordBatches); err != nil {
 			return nil, err
 		}
@@ -152,7 +162,7 @@ func fetchKafka(c *call) ([]model.Record, error) {
 // fetchPosition returns 0 for a group without a position.
 func (c *kafkaConn) fetchPosition(t *topic) (int64, error) {
 	topics := []kmsg.OffsetFetchRequestTopic{{Topic: t.name, Partitions: []int32{0}}}
-	answer, err := c.ask(&kmsg.OffsetFetchRequest{Version: 7, Group: t.group(), Topics: topics})
+	answer, err := c.ask(&kmsg.OffsetFetchRequest{Version: 7, Group: t.group(), Topics: topics, RequireStable: true})
 	if err != nil {
 		return 0, err
 	}
@@ -192,7 +202,24 @@ func encodeBatch(drafts []*draft) record.Batch {
 // batchReader collects the records of consecutive fetches.
 type batchReader struct {
 	records []model.Record
-	next    int64 // the offset to fetch; a batch may begin before it
+	next    int64                // the offset to fetch; a batch may begin before it
+	aborted []abortedTransaction // of this fetch, until their markers; only Kafka's clients get them
+}
+
+type abortedTransaction = kmsg.FetchResponseTopicPartitionAbortedTransaction
+
+// skips reports whether the next batch is a marker or aborted, by the rules of Kafka's consumer.
+func (b *batchReader) skips(batch record.Batch) bool {
+	includes := func(a abortedTransaction) bool {
+		return a.ProducerID == batch.ProducerID() && a.FirstOffset < int64(batch.NextOffset())
+	}
+	if !batch.Control() {
+		return batch.Transactional() && slices.ContainsFunc(b.aborted, includes)
+	}
+	if m, err := batch.Marker(); err == nil && !m.Commit {
+		b.aborted = slices.DeleteFunc(b.aborted, includes)
+	}
+	return true
 }
 
 func (b *batchReader) add(batches []byte) error {
@@ -208,10 +235,11 @@ func (b *batchReader) add(batches []byte) error {
 		if err := batch.Check(); err != nil {
 			return fmt.Errorf("%w: %w", errMalformed, err)
 		}
+		isSkipped := b.skips(batch)
 		reader.Reset(batch, record.BatchBytesMax)
 		var r record.Record
 		for offset, ok := reader.Next(&r); ok; offset, ok = reader.Next(&r) {
-			if int64(offset) >= first {
+			if int64(offset) >= first && !isSkipped {
 				b.records = append(b.records, decodeRecord(int64(offset), &r))
 			}
 		}

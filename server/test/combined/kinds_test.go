@@ -45,6 +45,8 @@ func hasRetention(k *kind) bool { return !k.limits.Compacted && !isStream(k) }
 // allowsGroups is false for a work queue, from which any group would take records away.
 func allowsGroups(k *kind) bool { return !k.limits.WorkQueue }
 
+func allowsTransactions(k *kind) bool { return len(k.stream) == 0 }
+
 // topic is a topic of a scenario.
 type topic struct {
 	*model.Topic
@@ -54,6 +56,8 @@ type topic struct {
 	parts    parts
 	exported map[string][]model.Record // read at NATS so far, by bridge
 	backup   *model.Topic              // nil before the first backup
+
+	mayTransact, mayBeExact bool // see makeExact
 }
 
 // parts are what a topic gets at its creation, because steps need them.
@@ -81,7 +85,7 @@ func newTopic(k *kind, number int) *topic {
 func (t *topic) has(p parts) bool { return t.parts&p != 0 }
 
 func (t *topic) streamConfig() object {
-	config := object{"name": t.name, "subjects": []string{t.prefix + ">"}}
+	config := object{"name": t.name, "subjects": []string{t.prefix + ">"}, "allow_atomic": true}
 	maps.Copy(config, t.kind.stream)
 	return config
 }

@@ -25,6 +25,7 @@ var operations = []*action{
 	{name: "restore elsewhere", run: restoreElsewhere, global: true, rare: true, companion: "back up"},
 	{name: "delete and create", run: recreating(deleteTopic), needs: mayDelete},
 	{name: "delete and create a stream", run: recreating(deleteStream), fits: isStream, needs: mayDelete},
+	{name: "resume a transaction", run: resumeInKafka, fits: allowsTransactions, global: true, companion: "open Kafka transaction"},
 	{name: "change rules", run: changeRules, global: true},
 }
 
@@ -35,7 +36,7 @@ func alter(c *call) (err error) {
 	if isStream(t.kind) {
 		config := t.streamConfig()
 		config["max_age"] = time.Duration(days) * 24 * time.Hour
-		err = c.api("STREAM.UPDATE."+t.name, config, nil)
+		err = t.makeExact(c.api("STREAM.UPDATE."+t.name, config, nil))
 	} else {
 		err = c.command("TOPIC ALTER %s retention.time=%dd", t.name, days)
 	}
@@ -93,12 +94,12 @@ func purge(c *call, r *model.Removal) error {
 
 func purgeSubject(c *call, r *model.Removal) error {
 	r.Subject = c.topic.prefix + c.key
-	return purge(c, r)
+	return c.topic.makeExact(purge(c, r))
 }
 
 func deleteMessage(c *call, r *model.Removal) error {
 	r.From = r.To - 1
-	err := c.api("STREAM.MSG.DELETE."+c.topic.name, object{"seq": r.From + 1}, nil)
+	err := c.topic.makeExact(c.api("STREAM.MSG.DELETE."+c.topic.name, object{"seq": r.From + 1}, nil))
 	mayBeDeleted := hasCode(err, storeFailed)
 	if isRefusal(err) && c.isAllowed() && !mayBeDeleted {
 		return errors.Join(err, c.refreshModel()) // the message may be lost

@@ -29,6 +29,8 @@ type action struct {
 
 func (a *action) fitsKind(k *kind) bool { return a.fits == nil || a.fits(k) }
 
+func (a *action) transacts() bool { return a.writer != nil && a.writer.send == nil }
+
 // step is an action with all its choices.
 type step struct {
 	action  *action
@@ -94,7 +96,7 @@ func allActionRows() []*action { return slices.Concat(writers, readers, operatio
 
 // newPlan draws plans until one uses the seed's own row several times. So consecutive seeds cover all rows.
 func newPlan(seed uint64) plan {
-	rows := allRows()
+	rows := wantedRows()
 	row := rows[seed%uint64(len(rows))]
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 10_000 {
@@ -125,7 +127,7 @@ func drawPlan(random *rand.Rand) plan {
 		p.topics = append(p.topics, newTopic(pick(p, kinds), i+1))
 	}
 	p.users = some(p, users, 1, 3)
-	p.enable(writers, 3, 24)
+	p.enable(writers, 4, 24)
 	p.enable(readers, 3, 12)
 	p.enable(operations, 5, 16)
 	special := filter(shapes, func(s *shape) bool { return s.fits != nil && p.canWrite(s) })
@@ -137,6 +139,9 @@ func drawPlan(random *rand.Rand) plan {
 		s := p.drawStep()
 		if active == 0 && p.oneIn(8) || active == 1 && p.oneIn(14) {
 			s.strike = p.drawStrike()
+			if s.action.transacts() {
+				s.strike.requests = 1 + p.Int32N(7) // a transaction has several, and the last one decides
+			}
 			active++
 		}
 		if active > 0 && p.oneIn(4) {

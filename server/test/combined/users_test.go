@@ -25,23 +25,26 @@ type user struct {
 	ownKey   string // it may also publish to the subjects that end in this token
 }
 
-const allActions = "produce,consume,create,alter,delete"
+const (
+	allActions     = "produce,consume,create,alter,delete"
+	anyTransaction = "produce transaction:>"
+)
 
 var (
 	admin    = &user{name: "admin", rights: mayProduce | mayConsume | mayAlter | mayDelete | mayAdminister}
 	operator = &user{
 		name: "operator", rights: mayProduce | mayConsume | mayAlter | mayDelete,
-		rules: []string{allActions + " topic:>", allActions + " group:>"},
+		rules: []string{allActions + " topic:>", allActions + " group:>", anyTransaction},
 	}
 )
 
 var users = []*user{
 	admin,
 	operator,
-	{name: "app", rights: mayProduce | mayConsume, rules: []string{"produce,consume topic:>", "create,consume group:>"}},
+	{name: "app", rights: mayProduce | mayConsume, rules: []string{"produce,consume topic:>", "create,consume group:>", anyTransaction}},
 	{
 		name: "auditor", rights: mayConsume, confined: true,
-		rules: []string{"produce,consume topic:t1", "consume topic:KV_t1", "produce topic:> deny=true", "consume group:>"},
+		rules: []string{"produce,consume topic:t1", "consume topic:KV_t1", "produce topic:> deny=true", "consume group:>", anyTransaction},
 	},
 	{name: "sensor", ownKey: "a", rules: []string{"produce topic:*.a", "produce topic:$KV.*.a"}},
 }
@@ -69,7 +72,7 @@ func (c *call) may(r rights) bool {
 // isAllowed reports whether the user has the permissions for the step.
 func (c *call) isAllowed() bool {
 	toOwnSubject := c.action.writer != nil && c.action.writer.bySubject && c.topic.kind.subjects && c.key == c.user.ownKey
-	return toOwnSubject || c.may(c.action.needs)
+	return toOwnSubject && c.action.needs == mayProduce || c.may(c.action.needs)
 }
 
 // changeRules takes the operator's rule for topics away, or gives it back.

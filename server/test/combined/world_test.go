@@ -25,15 +25,16 @@ type world struct {
 	plan
 	damage
 	*journal
-	t         *testing.T
-	cluster   *testcluster.Cluster
-	nats      *natsServer // nil without bridges
-	tokens    map[*user]string
-	rights    map[*user]rights
-	stalled   map[string]bool // topics with actions that were reported for a lack of progress
-	lastID    int             // of a record
-	backupDir string
-	row       string // the action that runs
+	t            *testing.T
+	cluster      *testcluster.Cluster
+	nats         *natsServer // nil without bridges
+	tokens       map[*user]string
+	rights       map[*user]rights
+	stalled      map[string]bool // topics with actions that were reported for a lack of progress
+	lastID       int             // of a record
+	backupDir    string
+	transactions []*transaction // since the last settle
+	row          string         // the action that runs
 }
 
 // errAbandoned is the panic that ends a scenario after a finding with which it cannot continue.

@@ -36,6 +36,9 @@ const (
 	Redelivered Symptom = "deletions and positions: delivered after its acknowledgement"
 	WrongValue  Symptom = "deletions and positions: not the acknowledged value"
 
+	Uncommitted Symptom = "transactions: read although aborted or open"
+	TwoOutcomes Symptom = "transactions: both committed and aborted"
+
 	Changed   Symptom = "protocols: not read as written"
 	Different Symptom = "protocols: readers differ"
 

@@ -13,7 +13,13 @@ func (t *Topic) identify(r Record) *entry {
 		t.violations = append(t.violations, Violation{Symptom: Unexpected, Detail: detail})
 		return nil
 	}
+	t.followTransactions()
+	if e.Transaction != nil && e.Outcome == Unknown {
+		e.Transaction.Decide(Acked)
+	}
 	switch difference := e.difference(r); {
+	case e.Transaction != nil && e.Outcome == Refused:
+		t.report(e, Uncommitted, "was read")
 	case e.Outcome == Forbidden:
 		t.report(e, Unauthorised, "was stored")
 	case e.Outcome == Refused:
@@ -26,6 +32,7 @@ func (t *Topic) identify(r Record) *entry {
 
 // locate checks that a record may be in the log, at the offset at which it was read.
 func (t *Topic) locate(e *entry, offset int64) {
+	e.awaited = nil
 	switch {
 	case e.hasOffset() && e.Offset != offset:
 		t.report(e, Duplicated, fmt.Sprintf("is at offset %d%s", offset, e.removalNote()))

@@ -34,6 +34,7 @@ func (t *Topic) AllowLoss() {
 }
 
 func (t *Topic) applyRules() {
+	t.followTransactions()
 	for _, e := range t.entries {
 		for _, r := range t.removals {
 			e.applyRemoval(r)
@@ -115,6 +116,9 @@ func (t *Topic) applyLimits(e *entry) {
 	var possible, certain successors
 	for _, later := range t.entries {
 		if !later.mayFollow(e) {
+			if later.Transaction != nil && later.Outcome == Refused && !later.former && e.index < later.overtakes {
+				possible.bytes += len(later.Value) + overheadBytesMax // aborted records take space too
+			}
 			continue
 		}
 		possible.add(e, later)

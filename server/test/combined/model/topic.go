@@ -14,6 +14,8 @@ type Write struct {
 	Expires   bool // the server may remove it at any time
 	Rollup    bool // it removes all earlier records
 	Contained bool // its writer may not remove the records of other subjects
+	// Transaction, unless nil, takes the place of Outcome. Offset may then be NoOffset.
+	Transaction *Transaction
 }
 
 // presence is whether readers must get a record that is stored. It only rises, except by a restore.
@@ -28,9 +30,11 @@ const (
 // entry is all that is known about one record.
 type entry struct {
 	Write
-	index     int   // in Topic.entries
-	floor     int64 // the end of the log when it was sent
-	overtakes int   // while it has no offset, it may be stored after the entries below this index
+	index     int            // in Topic.entries
+	floor     int64          // the end of the log when it was sent
+	overtakes int            // while it has no offset, it may be stored after the entries below this index
+	writtenAt int64          // its offset if its transaction is committed, or NoOffset
+	awaited   []*Transaction // readers may stop before it while one of them is pending
 	presence  presence
 	job       job
 	imported  bool
@@ -47,7 +51,9 @@ func (e *entry) mayBeStored() bool {
 	return !e.former && e.Outcome != Refused && e.Outcome != Forbidden
 }
 
-func (e *entry) isRequired() bool { return e.Outcome == Acked && e.presence == required && !e.reported }
+func (e *entry) isRequired() bool {
+	return e.Outcome == Acked && e.presence == required && !e.reported && !e.isDelayed()
+}
 
 // removalNote is for violations that the removal of the record could explain.
 func (e *entry) removalNote() string {
@@ -141,6 +147,8 @@ func (t *Topic) Write(w Write) {
 		e.deletable = true
 	}
 	t.entries = append(t.entries, e)
+	e.writtenAt = w.Offset
+	e.awaited = t.pendingTransactions()
 	if w.Outcome == Acked {
 		t.place(e, w.Offset)
 	}
@@ -179,6 +187,7 @@ func (t *Topic) Settle() {
 			e.Outcome = Acked
 		}
 	}
+	t.applyRules()
 	t.Position.settle()
 	t.Retention.settle()
 }
@@ -198,6 +207,7 @@ func (t *Topic) Delete(cause string) {
 
 // Backup returns a copy for Restore.
 func (t *Topic) Backup() *Topic {
+	t.applyRules()
 	backup := &Topic{Position: t.Position.clone(), Retention: t.Retention.clone(), removals: slices.Clone(t.removals)}
 	for _, e := range t.entries {
 		backup.entries = append(backup.entries, new(*e))

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // Transaction builds the requests of a transactional producer.
@@ -57,14 +59,18 @@ func (t *Transaction) AddPartition(topic string, partition int32) *kmsg.AddParti
 
 // Produce returns a request with the next batch for a partition.
 func (t *Transaction) Produce(topic string, partition int32, values ...string) *kmsg.ProduceRequest {
+	return t.ProduceBatch(topic, partition, Batch(values...))
+}
+
+// ProduceBatch is Produce for a given batch, which it changes.
+func (t *Transaction) ProduceBatch(topic string, partition int32, batch record.Batch) *kmsg.ProduceRequest {
 	if t.sequences == nil {
 		t.sequences = make(map[string]int32)
 	}
 	key := fmt.Sprint(topic, "/", partition)
-	batch := Batch(values...)
 	batch.SetProducer(t.ProducerID, t.Epoch, t.sequences[key])
 	batch.SetTransactional(true)
-	t.sequences[key] += int32(len(values))
+	t.sequences[key] += int32(batch.Count())
 	r := Produce(topic, partition, batch)
 	r.Version = t.version(10, 12)
 	r.TransactionID = new(t.ID)
