@@ -3,8 +3,10 @@ package txnrun
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
@@ -77,7 +79,7 @@ func (r *Runner) makeRoomLocked(user string, t *tracked, now time.Time) *errcode
 		u.evicted = now
 		old := r.idleSinceLocked(now.Add(-lifetimeMin))
 		old = slices.DeleteFunc(old, func(other *tracked) bool { return other.state.User != user || other == t })
-		slices.SortFunc(old, func(a, b *tracked) int { return a.state.Updated.Compare(b.state.Updated) })
+		slices.SortFunc(old, compareWorth)
 		for i := 0; i < len(old) && u.bytes > userBytesMax*9/10; i++ {
 			r.forgetLocked(old[i])
 		}
@@ -87,6 +89,18 @@ func (r *Runner) makeRoomLocked(user string, t *tracked, now time.Time) *errcode
 	}
 	return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the recent transactional ids of this user need more than %d MiB at their coordinator", userBytesMax>>20),
 		"use each id or connection for many transactions, or wait ten minutes")
+}
+
+// compareWorth puts private ids first, because each connection leaves one, and its broker does not rely on an old one.
+func compareWorth(a, b *tracked) int {
+	isPrivate := strings.HasPrefix(a.name, access.PrivateTransactionPrefix)
+	switch {
+	case isPrivate == strings.HasPrefix(b.name, access.PrivateTransactionPrefix):
+		return a.state.Updated.Compare(b.state.Updated)
+	case isPrivate:
+		return -1
+	}
+	return 1
 }
 
 // idleSinceLocked returns the idle ids that have not changed since a time.

@@ -130,6 +130,9 @@ func (r *Runner) Do(ctx context.Context, q Request) (Holder, *errcode.Error) {
 			return Holder{}, r.confirm(ctx, result.refusal)
 		}
 		r.awaitMarkers(ctx, result.ended, markerWait)
+		if q.End != nil && !result.isChange { // a later coordinator may have the next transaction of this epoch
+			return result.holder, r.confirm(ctx, nil)
+		}
 		return result.holder, nil
 	}
 }
@@ -168,10 +171,11 @@ func (r *Runner) awaitMarkers(ctx context.Context, ended <-chan struct{}, limit 
 
 // stepResult is the result of a rule. It holds when its write has succeeded.
 type stepResult struct {
-	holder  Holder
-	refusal *errcode.Error
-	write   *write
-	ended   <-chan struct{}
+	holder   Holder
+	refusal  *errcode.Error
+	write    *write
+	ended    <-chan struct{}
+	isChange bool
 }
 
 func (r *Runner) step(q Request) stepResult {
@@ -185,7 +189,8 @@ func (r *Runner) step(q Request) stepResult {
 	r.advanceLocked(t, env)
 	next := t.state
 	refusal := q.apply(&next, env)
-	if next.Revision != t.state.Revision {
+	isChange := next.Revision != t.state.Revision
+	if isChange {
 		if err := r.admitLocked(t, q, &next); err != nil {
 			return stepResult{refusal: err}
 		}
@@ -196,7 +201,7 @@ func (r *Runner) step(q Request) stepResult {
 		r.ids[t.name] = t
 		r.changedLocked(t)
 	}
-	return stepResult{Holder{next.Producer, next.Serial}, refusal, r.newestWriteLocked(t), t.ended}
+	return stepResult{Holder{next.Producer, next.Serial}, refusal, r.newestWriteLocked(t), t.ended, isChange}
 }
 
 func (q Request) apply(s *txn.State, env txn.Env) *errcode.Error {

@@ -216,3 +216,23 @@ func TestLimitOfAUserDisplacesOnlyItsOwnOldIDs(t *testing.T) {
 		}
 	})
 }
+
+// To this coordinator, the commit of a later transaction in the same epoch looks like a repetition.
+func TestReplacedCoordinatorConfirmsNoCommit(t *testing.T) {
+	inWorld(t, func(w *world) {
+		p := w.do(commitOf(w.open()), "")
+		w.roleErr = errcode.New(errcode.StorageUnavailable, "moved", "")
+		w.do(commitOf(p), errcode.StorageUnavailable)
+	})
+}
+
+func TestLimitDisplacesPrivateIDsFirst(t *testing.T) {
+	inWorld(t, func(w *world) {
+		p := w.do(initOf("a", ""), "")
+		<-time.After(time.Second)
+		w.do(initOf("_TXN."+strings.Repeat("x", userBytesMax), ""), "")
+		<-time.After(lifetimeMin + time.Second)
+		w.do(initOf("b", ""), "")
+		w.do(addOf(p), "")
+	})
+}
