@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -24,6 +25,12 @@ func (t *Topic) CheckTransactions() *errcode.Error {
 	}
 	return errcode.New(errcode.NotSupported, fmt.Sprintf("%s is %s, which cannot take part in transactions", t.Meta.Name, kind),
 		"publish outside a transaction, or use an atomic batch of JetStream")
+}
+
+// MayHaveLostMarkers reports whether a crash or an election can have cut confirmed batches off a partition.
+func (t *Topic) MayHaveLostMarkers(id partition.ID) bool {
+	a, _ := t.Assignment(int(id))
+	return a.Unclean > 0 || t.Set.Sync != setting.SyncBatch
 }
 
 // kindWithoutTransactions names a stream that removes records before their transaction could be decided, or returns "".

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -29,9 +30,12 @@ type enlisted struct {
 }
 
 type leadership struct {
-	log   *commitlog.Partition
-	since record.Epoch
+	log         *commitlog.Partition
+	since       record.Epoch
+	truncations uint64
 }
+
+func (l Led) leadership() leadership { return leadership{l.log, l.Since, l.log.Truncations()} }
 
 const (
 	// enlistedTime is how long a serial is used without asking again. Partitions remember ended serials much longer.
@@ -45,7 +49,7 @@ const (
 var ErrNoCoordinator = errors.New("the coordinator of the transaction is not available")
 
 func (e *enlisted) has(l Led) bool {
-	return e.partitions[leadership{l.log, l.Since}] && e.serial > l.log.EndedSerial(e.producer.ID)
+	return e.partitions[l.leadership()] && e.serial > l.log.EndedSerial(e.producer.ID)
 }
 
 // Enlist prepares the batches of one request for Led.Produce, or sets their Err. It asks the coordinator once about the
@@ -72,8 +76,10 @@ func (c *Client) Enlist(ctx context.Context, name string, verifyOnly bool, all [
 		case known.has(b.Target):
 			b.setSerial(known.serial)
 		default:
-			add.Participants.AddPartition(b.Target.topic.Meta.ID, b.Target.log.Name.ID)
-			asked = append(asked, b)
+			b.Err = b.Target.addTo(ctx, &add)
+			if b.Err == nil {
+				asked = append(asked, b)
+			}
 		}
 	}
 	if len(asked) == 0 {
@@ -86,10 +92,24 @@ func (c *Client) Enlist(ctx context.Context, name string, verifyOnly bool, all [
 	for _, b := range asked {
 		b.Err = err
 		if err == nil {
-			known.partitions[leadership{b.Target.log, b.Target.Since}] = true
+			known.partitions[b.Target.leadership()] = true
 			b.setSerial(serial)
 		}
 	}
+}
+
+func (l Led) addTo(ctx context.Context, add *txn.Add) *errcode.Error {
+	if l.topic.Current().MayHaveLostMarkers(l.log.Name.ID) {
+		inherited, err := l.log.InheritedSerial(ctx, add.Producer)
+		if err != nil {
+			return err
+		}
+		if inherited != 0 {
+			add.Inherited = min(inherited, cmp.Or(add.Inherited, inherited))
+		}
+	}
+	add.Participants.AddPartition(l.topic.Meta.ID, l.log.Name.ID)
+	return nil
 }
 
 func producerOf(b record.Batch) txn.Producer {

@@ -20,6 +20,7 @@ var (
 	errFenced        = errcode.New(errcode.ProducerFenced, "the transactional id has a newer holder", "stop this producer, or give it an id of its own")
 	errOtherUser     = errcode.New(errcode.NotAllowed, "the transactional id belongs to another user", "choose another id")
 	errNotOpen       = errcode.New(errcode.TransactionState, "the transactional id has no open transaction", "begin one first")
+	errLostMarker    = errcode.New(errcode.TransactionAborted, "the transaction is aborted, because a partition may have lost the abort of an earlier one", "run it again")
 	errNotAdded      = errcode.New(errcode.TransactionState, "the partition or group is no part of an open transaction", "add it to one first")
 )
 
@@ -84,6 +85,8 @@ func (s *State) checkHolder(p Producer) *errcode.Error {
 			"run it again, or raise the timeout")
 	case hasMissedDecision && s.Last.Cause == ByOperator:
 		return errcode.New(errcode.TransactionAborted, "the transaction was aborted on request", "run it again")
+	case hasMissedDecision && s.Last.Cause == ByRecovery:
+		return errLostMarker
 	}
 	return errFenced
 }
@@ -94,10 +97,25 @@ type Add struct {
 	Participants Participants `json:"participants"`
 	// VerifyOnly refuses participants that an earlier Add has not named.
 	VerifyOnly bool `json:"verify_only,omitempty"`
+	// Inherited is set by a partition that may have lost a marker, and has found open records of this epoch in its log. It
+	// is the first serial to which they can belong. They get the outcome of the present transaction, so that is aborted
+	// if theirs may have been.
+	Inherited Serial `json:"inherited,omitempty"`
 }
 
 // Add opens a transaction or extends it. Its serial is State.Serial.
 func (s *State) Add(env Env, r Add) *errcode.Error {
+	if err := s.extend(env, r); err != nil {
+		return err
+	}
+	if r.Inherited != 0 && s.LastAbort.Producer == r.Producer && s.LastAbort.Serial >= r.Inherited {
+		s.decideAndFence(env, false, ByRecovery)
+		return errLostMarker
+	}
+	return nil
+}
+
+func (s *State) extend(env Env, r Add) *errcode.Error {
 	if err := s.checkHolder(r.Producer); err != nil {
 		return err
 	}

@@ -26,6 +26,7 @@ const (
 	BySuccessor Cause = "successor"
 	ByTimeout   Cause = "timeout"
 	ByOperator  Cause = "operator"
+	ByRecovery  Cause = "recovery" // see Add.Inherited
 )
 
 // State is the state of a transactional id. The zero value is an unused id. A copy is independent of its original. Its

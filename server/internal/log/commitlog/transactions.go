@@ -48,6 +48,21 @@ func (p *Partition) EndedSerial(producerID int64) txn.Serial {
 	return p.txns.tracker.EndedSerial(producerID)
 }
 
+// InheritedSerial returns txn.Add.Inherited at the leader.
+func (p *Partition) InheritedSerial(ctx context.Context, of txn.Producer) (lowest txn.Serial, _ *errcode.Error) {
+	if !p.UsesTransactions() {
+		return 0, nil
+	}
+	err := p.txns.awaitState(ctx)
+	if err == nil {
+		lowest, err = p.txns.tracker.Inherited(of)
+	}
+	if err != nil {
+		return 0, unavailable(p.Address(), err, "nothing was written; try again")
+	}
+	return lowest, nil
+}
+
 // OpenTransactions returns the transactions without a marker, oldest first. It returns nil unless this broker leads.
 func (p *Partition) OpenTransactions() []txnstate.Open {
 	if !p.UsesTransactions() || p.IsRemote() {

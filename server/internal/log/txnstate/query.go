@@ -63,6 +63,17 @@ func (t *Tracker) OpenOf(producerID int64) (open Open, ok bool) {
 	return open, ok
 }
 
+// Inherited returns the lowest possible serial of a producer's open transaction, if the log alone describes it. Otherwise
+// it returns 0.
+func (t *Tracker) Inherited(p txn.Producer) (lowest txn.Serial, err error) {
+	err = t.inspect(func(s *state) {
+		if one := s.Open[p.ID]; one != nil && one.Producer == p && one.serial == 0 {
+			lowest = one.After + 1
+		}
+	})
+	return lowest, err
+}
+
 // EndedSerial returns the serial of a producer's last marker.
 func (t *Tracker) EndedSerial(producerID int64) (serial txn.Serial) {
 	_ = t.inspect(func(s *state) { serial = s.Ended[producerID].Serial })
