@@ -219,7 +219,7 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		case ts.group.set.Start != group.Latest, t.Meta.Retention() == catalog.RetentionWork: // a work queue deletes the jobs before the position
 			start[id] = source.First(p)
 		case ts.undecided[at]: // the group has begun before the partition was opened
-			start[id] = p.Opened()
+			start[id] = p.OpenedBound()
 		default:
 			start[id] = p.ReadBound()
 		}

@@ -96,15 +96,15 @@ type state struct {
 	durability  string
 	down        string // why the log is offline, or empty
 	// Only for a partition with transactions; see commitlog.Report.
-	stable record.Offset
-	hidden string
+	stable, openedBound record.Offset
+	hidden              string
 }
 
 // stateBytes is the size of a state without its texts, which follow with a length byte or two.
 const stateBytes = 8*8 + 2*4
 
-// flagStable in the number of segments means that more follows the texts: the stable offset in eight bytes, and the
-// update of the hidden offsets after its length in four. Only a cluster of level 7 has transactions.
+// flagStable in the number of segments means that more follows the texts: stable and openedBound in eight bytes each,
+// and the update of the hidden offsets after its length in four. Only a cluster of level 7 has transactions.
 const flagStable = 1 << 31
 
 func (s *state) append(dst []byte) []byte {
@@ -122,18 +122,21 @@ func (s *state) append(dst []byte) []byte {
 		return dst
 	}
 	dst = binary.BigEndian.AppendUint64(dst, uint64(s.stable))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(s.openedBound))
 	return append(binary.BigEndian.AppendUint32(dst, uint32(len(s.hidden))), s.hidden...)
 }
 
 func (s *state) cutStable(b []byte) (rest []byte, _ error) {
-	if len(b) < 12 || int64(binary.BigEndian.Uint32(b[8:])) > int64(len(b)-12) {
+	const fixedBytes = 8 + 8 + 4
+	if len(b) < fixedBytes || int64(binary.BigEndian.Uint32(b[16:])) > int64(len(b)-fixedBytes) {
 		return nil, fmt.Errorf("%w: the hidden offsets are cut off", errCodec)
 	}
-	end := 12 + int(binary.BigEndian.Uint32(b[8:]))
+	end := fixedBytes + int(binary.BigEndian.Uint32(b[16:]))
 	s.segments &= flagStable - 1
 	s.stable = record.Offset(binary.BigEndian.Uint64(b))
-	s.hidden = string(b[12:end])
-	if s.stable < 0 || s.stable > s.end || s.hidden == "" {
+	s.openedBound = record.Offset(binary.BigEndian.Uint64(b[8:]))
+	s.hidden = string(b[fixedBytes:end])
+	if min(s.stable, s.openedBound) < 0 || s.stable > s.end || s.hidden == "" {
 		return nil, fmt.Errorf("%w: the stable offset %d of a log that ends at %d", errCodec, s.stable, s.end)
 	}
 	return b[end:], nil
@@ -141,9 +144,9 @@ func (s *state) cutStable(b []byte) (rest []byte, _ error) {
 
 func (s *state) report() commitlog.Report {
 	if s.hidden == "" {
-		return commitlog.Report{HighWatermark: s.end, Stable: s.end}
+		return commitlog.Report{HighWatermark: s.end, Stable: s.end, Opened: s.opened}
 	}
-	return commitlog.Report{HighWatermark: s.end, Stable: s.stable, Hidden: []byte(s.hidden)}
+	return commitlog.Report{HighWatermark: s.end, Stable: s.stable, Opened: s.openedBound, Hidden: []byte(s.hidden)}
 }
 
 func parseState(b []byte) (s state, rest []byte, err error) {

@@ -227,7 +227,7 @@ func (l *Log) note(s state) error {
 	before := l.known
 	switch {
 	case before.run == 0:
-		l.first = firstState{began: time.Now().Add(-s.age), opened: s.opened, end: report.Stable}
+		l.first = firstState{began: time.Now().Add(-s.age), opened: report.Opened, end: report.Stable}
 	case l.replicated:
 		if before.run == s.run && before.opened == s.opened { // the next leader may lack a trim that was not answered
 			s.start = min(max(s.start, before.start), s.end)

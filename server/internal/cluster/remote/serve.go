@@ -251,6 +251,7 @@ func (c *client) stateOf(p *commitlog.Partition, h *head) state {
 	report := p.Report(h.removed) // before the start of the log, below which it hides all offsets
 	s.end = report.HighWatermark
 	s.stable = report.Stable
+	s.openedBound = report.Opened
 	s.hidden = string(report.Hidden)
 	stats := p.Log().Stats()
 	s.start, s.bytes, s.segments = min(stats.LogStart, s.end), stats.Bytes, int32(stats.Segments)

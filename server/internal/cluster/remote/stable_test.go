@@ -6,7 +6,7 @@ import (
 )
 
 func TestStateCarriesStableOffsetOnlyWithTransactions(t *testing.T) {
-	s := state{end: 9, segments: 2, stable: 4}
+	s := state{end: 9, segments: 2, stable: 4, openedBound: 3}
 	if n := len(s.append(nil)); n != stateBytes+4 {
 		t.Errorf("earlier versions cannot read a state of %d bytes", n)
 	}

@@ -106,7 +106,7 @@ func (p *Partition) EndAt(t time.Time) record.Offset {
 	if r.role != roleLeading {
 		return min(r.remote.EndAt(t), p.ReadBound())
 	}
-	return min(r.opened, p.ReadBound())
+	return min(p.OpenedBound(), p.ReadBound())
 }
 
 // Written returns how much this broker has appended as the leader since it has opened the partition.

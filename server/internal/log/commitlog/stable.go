@@ -3,6 +3,7 @@ package commitlog
 import (
 	"context"
 	"errors"
+	"math"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
@@ -25,6 +26,44 @@ type transactions struct {
 	tracker *txnstate.Tracker
 	source  atomic.Pointer[removal.Feed] // the tracker's set that shown has last copied
 	isKnown atomic.Bool                  // the stable offset has had a true value
+
+	inherited      atomic.Pointer[inheritance] // nil before the first numbered write
+	reportedOpened atomic.Int64                // Report.Opened of the leader
+}
+
+// inheritance is the start of the oldest transaction that a leader has found open, or an offset after all others.
+type inheritance struct {
+	since record.Epoch
+	first record.Offset
+}
+
+// noteInherited precedes each marker that this leader writes.
+func (tx *transactions) noteInherited() {
+	since := tx.route.Load().since
+	if known := tx.inherited.Load(); !tx.inUse() || known != nil && known.since == since {
+		return
+	}
+	found := inheritance{since, math.MaxInt64}
+	if open := tx.tracker.Open(); len(open) > 0 {
+		found.first = open[0].First
+	}
+	tx.inherited.Store(&found)
+}
+
+// OpenedBound returns the read bound at the time of Opened. A reader that has waited since before then begins there.
+func (p *Partition) OpenedBound() record.Offset {
+	if !p.UsesTransactions() {
+		return p.Opened()
+	}
+	bound := min(p.Opened(), p.ReadBound()) // first, because noteInherited precedes its rise
+	r := p.route.Load()
+	if r.role != roleLeading {
+		return min(bound, record.Offset(p.txns.reportedOpened.Load()))
+	}
+	if known := p.txns.inherited.Load(); known != nil && known.since == r.since {
+		return min(bound, known.first)
+	}
+	return bound
 }
 
 func (p *Partition) initTransactions() {
@@ -41,6 +80,7 @@ func (p *Partition) initTransactions() {
 		tracker: txnstate.New(o),
 	}
 	p.txns.isKnown.Store(o.IsUnused)
+	p.txns.reportedOpened.Store(math.MaxInt64)
 	if !p.IsRemote() {
 		p.txns.reset(p.Log())
 	}
@@ -179,24 +219,27 @@ func (p *Partition) Hidden(lo, hi record.Offset) int64 {
 // Report is what the readers at another broker need of the leader.
 type Report struct {
 	HighWatermark, Stable record.Offset
+	Opened                record.Offset // see OpenedBound
 	// Hidden is an update of a removal.Feed. It is empty exactly if the leader's log has no transactions.
 	Hidden []byte
 }
 
 // Report returns the report for a broker with a RemovedPosition.
 func (p *Partition) Report(at removal.Position) Report {
+	opened := p.OpenedBound()
 	if end := p.HighWatermark(); !p.UsesTransactions() {
-		return Report{HighWatermark: end, Stable: end}
+		return Report{HighWatermark: end, Stable: end, Opened: opened}
 	}
 	p.watermark.mu.Lock()
 	defer p.watermark.mu.Unlock()
-	return Report{HighWatermark: p.HighWatermark(), Stable: p.ReadBound(), Hidden: p.removals.shown.Update(at)}
+	return Report{HighWatermark: p.HighWatermark(), Stable: p.ReadBound(), Opened: opened, Hidden: p.removals.shown.Update(at)}
 }
 
 // Reported applies a report, which may be late or from a former leader. After removal.ErrGap, ask for another one.
 func (p *Partition) Reported(r Report) (err error) {
 	w := &p.watermark
 	w.mu.Lock()
+	p.txns.reportedOpened.Store(int64(r.Opened))
 	bound := w.readBound()
 	switch {
 	case !p.UsesTransactions() || r.Stable < bound:

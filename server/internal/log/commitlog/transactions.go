@@ -40,6 +40,7 @@ func (tx *transactions) prepareWrite(g *writeGroup) *errcode.Error {
 	if err := tx.awaitState(context.Background()); err != nil {
 		return unavailable(tx.cfg.address, err, "nothing was written; try again")
 	}
+	tx.noteInherited()
 	return nil
 }
 
