@@ -65,7 +65,7 @@ func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
 	}
 	g := &Group{registry: r}
 	g.groupCore = groupCore{env: r.env, effects: g, meta: meta, set: set, share: set.Share, state: group.New(), idleFrom: time.Now()}
-	g.positions = positionSet{group: &g.groupCore}
+	g.positions = positionSet{group: &g.groupCore, staged: &g.pending}
 	g.topics = topicSet{group: &g.groupCore, positions: &g.positions}
 	g.native = nativeMembers{group: &g.groupCore, topics: &g.topics}
 	g.kinds = memberKinds{&g.native}

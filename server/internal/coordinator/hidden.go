@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
 
 // A group that has read all records often stands before hidden offsets: markers and aborted records. A log forgets
@@ -34,10 +35,23 @@ func (ps *positionSet) noteHiddenLocked(p group.StoredPosition) (end record.Offs
 	return next, true
 }
 
-// hiddenLocked returns how many offsets in [from, to) of a partition are noted as hidden.
-func (ps *positionSet) hiddenLocked(at group.Partition, from, to record.Offset) int64 {
-	known := ps.hidden[ps.logIDLocked(at)]
-	return int64(max(min(to, known.To)-max(from, known.From), 0))
+// notSkippedLocked returns how many offsets in [from, to) of a partition do not count as skipped: they are noted as hidden,
+// or were read in a transaction whose marker has not arrived.
+func (ps *positionSet) notSkippedLocked(at group.Partition, from, to record.Offset) int64 {
+	if from >= to {
+		return 0
+	}
+	log := ps.logIDLocked(at)
+	known := ps.hidden[log]
+	n := max(min(to, known.To)-max(from, known.From), 0)
+	for _, t := range ps.staged.transactions {
+		for _, c := range t.Changes {
+			if c.At() == at && c.TopicID == log.TopicID && t.outcome != txn.Aborted {
+				n = max(n, min(to, c.Next)-max(from, c.Start))
+			}
+		}
+	}
+	return int64(n)
 }
 
 func (ps *positionSet) logIDLocked(at group.Partition) entry.LogID {
@@ -54,7 +68,7 @@ func (ps *positionSet) cutHiddenLocked(at group.Partition, end record.Offset) {
 // trimLocked moves a position up to the start of its log.
 func (ps *positionSet) trimLocked(start group.Position) {
 	next, _ := ps.group.state.Next(start.Partition)
-	ps.group.stepLocked(time.Now(), group.Trim{Position: start, Hidden: ps.hiddenLocked(start.Partition, next, start.Next)})
+	ps.group.stepLocked(time.Now(), group.Trim{Position: start, Hidden: ps.notSkippedLocked(start.Partition, next, start.Next)})
 }
 
 // trimRecordsLocked does the same for the records of a partition.

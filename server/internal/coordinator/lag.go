@@ -136,7 +136,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		}
 		return lag, part
 	}
-	lag.Skipped += int64(max(lag.LogStart-lag.Offset, 0)) - g.positions.hiddenLocked(p.Partition, lag.Offset, lag.LogStart)
+	lag.Skipped += int64(max(lag.LogStart-lag.Offset, 0)) - g.positions.notSkippedLocked(p.Partition, lag.Offset, lag.LogStart)
 	removed := part.Removed()
 	from := max(lag.Offset, lag.LogStart)
 	left := removed.Live(from, lag.HighWatermark)

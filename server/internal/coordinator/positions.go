@@ -28,6 +28,7 @@ type positionSet struct {
 	ends     map[group.Partition]record.Offset // of logs in memory, in that term
 	epochs   map[entry.LogID]record.Epoch      // leader epochs of the positions, see epochLocked; nil without a cluster
 	hidden   map[entry.LogID]group.Range       // see noteHiddenLocked
+	staged   *pendingSet
 
 	changed         bool // positions have moved since the last checkpoint
 	checkpointParts int  // keys of that checkpoint in the metadata store
@@ -219,7 +220,7 @@ func (g *Group) setPositionLocked(p group.StoredPosition) {
 		start := log.Log().Stats().LogStart
 		old := g.state.Stored(p.Partition)
 		if old.Next < start && start <= p.Next {
-			p.Skipped = int64(start-old.Next) - g.positions.hiddenLocked(p.Partition, old.Next, start)
+			p.Skipped = int64(start-old.Next) - g.positions.notSkippedLocked(p.Partition, old.Next, start)
 		}
 	}
 	delete(g.positions.restored, p.Partition)

@@ -103,6 +103,9 @@ func (g *Group) newChangeLocked(kind entry.ChangeKind, to group.Position, topicI
 	if t := g.env.broker.Topics().Lookup([]byte(to.Topic)); hasPartition(t, topicID, to.ID) {
 		a, _ := t.Assignment(int(to.ID))
 		c.Epoch = a.Epoch
+		if log, _ := t.Open(to.ID); log != nil {
+			c.Start = log.Log().LogStart()
+		}
 	}
 	return c
 }

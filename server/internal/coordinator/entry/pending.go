@@ -38,6 +38,7 @@ type Change struct {
 	Order   group.Order   `json:"order"`
 	Kind    ChangeKind    `json:"kind"`
 	Next    record.Offset `json:"next,omitempty"`
+	Start   record.Offset `json:"start,omitempty"` // of the log when the change was staged
 	group.Note
 	Acks []record.Offset `json:"acks,omitempty"`
 }
