@@ -93,6 +93,7 @@ type Client struct {
 	clustered  atomic.Bool     // a server has reported several brokers
 	lost       lostRecords     // failures of publishes without a callback
 	idle       chan *txSession // for the next transactions
+	held       heldIDs
 
 	mu     sync.Mutex
 	info   ServerInfo          // guarded by mu; received on the newest connection

@@ -46,6 +46,9 @@ const transactionTimeoutDefault = 30 * time.Second
 // WithTransactionID names the transactional id, which needs the permission produce. The transaction aborts any undecided
 // one of that id, so a restarted program need not wait for its timeout. By default, each connection has a private id,
 // which needs no permission and is faster.
+//
+// A client's first transaction with an id fences the other clients that have used it. All their later transactions with
+// that id fail with the code PRODUCER_FENCED.
 func WithTransactionID(id string) TransactionOption {
 	return func(o *transactionOptions) { o.id = group.FromTyped(id) }
 }

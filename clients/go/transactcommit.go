@@ -132,10 +132,17 @@ func (x *exchange) begin(ctx context.Context) error {
 	if x.id == "" {
 		x.id = x.private.get()
 	}
-	a, err := x.call(ctx, "BEGIN id="+x.id+" timeout="+address.FormatDuration(x.tx.opt.timeout))
+	text := "BEGIN id=" + x.id + " timeout=" + address.FormatDuration(x.tx.opt.timeout)
+	held := &x.tx.client.held
+	previous := held.get(x.tx.opt.id)
+	if previous != 0 {
+		text += fmt.Sprint(" after=", previous)
+	}
+	a, err := x.call(ctx, text)
 	if err == nil {
 		x.serial, err = strconv.ParseInt(string(a.Detail), 10, 64)
 		if err == nil && x.serial > 0 {
+			held.advance(x.tx.opt.id, previous, x.serial)
 			return nil
 		}
 		err = violation("BEGIN is answered with %.80q", a.Detail)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
@@ -23,6 +24,33 @@ func (p *privateID) get() string {
 }
 
 func (p *privateID) forget() { p.name = "" }
+
+// heldIDs has the newest serial of each named id. With it, a fenced client does not take the id back.
+type heldIDs struct {
+	mu      sync.Mutex
+	serials map[string]int64
+}
+
+// heldIDsMax limits the memory of a client that uses each id only once.
+const heldIDsMax = 1 << 16
+
+func (h *heldIDs) get(id string) int64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.serials[id]
+}
+
+// advance notes the answer to a BEGIN that has named the serial from. It is lower if the id had expired.
+func (h *heldIDs) advance(id string, from, to int64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.serials == nil || len(h.serials) > heldIDsMax {
+		h.serials = make(map[string]int64)
+	}
+	if known := h.serials[id]; id != "" && (known == from || known < to) {
+		h.serials[id] = to
+	}
+}
 
 // txSession is a connection that serves one transaction at a time.
 type txSession struct {

@@ -2,6 +2,7 @@ package command
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -10,13 +11,19 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
-// ParseBegin parses BEGIN [id=<name>] [timeout=<time>].
+// ParseBegin parses BEGIN [id=<name> [after=<serial>]] [timeout=<time>].
 func ParseBegin(cmd *line.Command) (request.Begin, *errcode.Error) {
 	r := request.Begin{Timeout: request.CommitTimeoutDefault}
 	for _, arg := range cmd.Args {
 		switch key, value, _ := strings.Cut(string(arg), "="); {
 		case key == "id" && value != "":
 			r.ID = value
+		case key == "after":
+			serial, err := strconv.ParseInt(value, 10, 32)
+			if err != nil || serial < 1 {
+				return r, badArgs(line.Begin, "%q is no serial", request.Clip(value))
+			}
+			r.After = int32(serial)
 		case key == "timeout":
 			d, err := address.ParseDuration(value)
 			if err != nil || d <= 0 {
@@ -26,6 +33,9 @@ func ParseBegin(cmd *line.Command) (request.Begin, *errcode.Error) {
 		default:
 			return r, badArgs(line.Begin, "%q is no option of BEGIN", request.Clip(arg))
 		}
+	}
+	if r.After != 0 && r.ID == "" {
+		return r, badArgs(line.Begin, "the option after needs an id")
 	}
 	return r, nil
 }

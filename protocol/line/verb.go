@@ -98,7 +98,7 @@ var verbs = [verbCount]struct {
 	Accept:     {"ACCEPT", fields, 0, 0, "ACCEPT <group> <generation>", true},
 	Leave:      {"LEAVE", fields, 0, 0, "LEAVE <group>", true},
 	Commit:     {"COMMIT", fields, 0, 0, "COMMIT <group> <generation> <topic>/<partition>@<next>…, or COMMIT after BEGIN", true},
-	Begin:      {"BEGIN", fields, 0, 0, "BEGIN [id=<name>] [timeout=<time>]", true},
+	Begin:      {"BEGIN", fields, 0, 0, "BEGIN [id=<name> [after=<serial>]] [timeout=<time>]", true},
 	Abort:      {"ABORT", fields, 0, 0, "ABORT", true},
 	Committed:  {"COMMITTED", fields, 0, 0, "COMMITTED <group> [topic]", true},
 	Group:      {"GROUP", fields, 0, 0, "GROUP CREATE|LIST|INFO|LAG|ALTER|SEEK|REDRIVE|DELETE|RESTORE …", true},

@@ -85,7 +85,7 @@ func (c *Client) Begin(ctx context.Context, h *Holder, r request.Begin, bytesMax
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.timeout)
 	defer cancel()
-	if err := s.acquire(ctx); err != nil {
+	if err := s.acquire(ctx, txn.Serial(r.After)); err != nil {
 		return nil, definite("the transaction has not begun", err)
 	}
 	return s, nil
@@ -99,10 +99,10 @@ func (s *Staged) Serial() int {
 	return int(s.holder.granted.Serial)
 }
 
-// acquire makes the connection the holder of its id.
-func (s *Staged) acquire(ctx context.Context) *errcode.Error {
+// acquire makes the connection the holder of its id. after is as in txn.Init.
+func (s *Staged) acquire(ctx context.Context, after txn.Serial) *errcode.Error {
 	h := s.holder
-	granted, err := s.ask(ctx, txnrun.Request{Init: &txn.Init{User: h.user, OwnOnly: h.isPrivate(), Timeout: h.timeout}})
+	granted, err := s.ask(ctx, txnrun.Request{Init: &txn.Init{User: h.user, OwnOnly: h.isPrivate(), Timeout: h.timeout, After: after}})
 	if err == nil {
 		h.confirm(granted)
 	}

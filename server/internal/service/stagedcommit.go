@@ -99,7 +99,7 @@ func (s *Staged) prepare(ctx context.Context) *errcode.Error {
 	if s.isNamed || s.holder.isReusable() {
 		return nil
 	}
-	return s.acquire(ctx)
+	return s.acquire(ctx, 0)
 }
 
 // open stores all participants at the coordinator.

@@ -31,6 +31,8 @@ type Init struct {
 	Timeout time.Duration `json:"timeout"`
 	// Holder is set by a holder that only needs the next epoch (KIP-360).
 	Holder Producer `json:"holder,omitzero"`
+	// After is an earlier serial of a client that continues only if the id has had no other holder since.
+	After Serial `json:"after,omitempty"`
 }
 
 // Init fences earlier holders; the new one is State.Producer. If a transaction is open, Init aborts it and returns ErrBusy.
@@ -49,6 +51,8 @@ func (s *State) Init(env Env, r Init) *errcode.Error {
 		return errOtherUser
 	case hasHolder && r.Holder != s.Producer && r.Holder != s.Previous:
 		return errFenced
+	case r.After != 0 && (r.After < s.HeldFrom || r.After > s.Serial):
+		return errFenced
 	case s.Phase == Ending:
 		return ErrBusy
 	case hasHolder && r.Holder == s.Previous:
@@ -60,6 +64,9 @@ func (s *State) Init(env Env, r Init) *errcode.Error {
 	}
 	s.nextSerial(false) // an earlier holder may look up the serial that it has got
 	s.nextEpoch(env)
+	if r.After == 0 {
+		s.HeldFrom = s.Serial
+	}
 	if r.User != s.User {
 		s.User = r.User
 		s.replaceProducerID(env)

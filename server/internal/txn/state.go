@@ -43,6 +43,7 @@ type State struct {
 	// RetiredID is the producer id before the present one.
 	RetiredID int64         `json:"retired_id,omitempty"`
 	Timeout   time.Duration `json:"timeout"`
+	HeldFrom  Serial        `json:"held_from,omitempty"` // earlier serials are those of former holders
 
 	Phase        Phase        `json:"phase"`
 	Serial       Serial       `json:"serial"`                // of the open or the next transaction
@@ -132,6 +133,7 @@ func (s *State) nextEpoch(env Env) {
 	switch {
 	case s.Serial >= serialMax:
 		s.Serial = 1
+		s.HeldFrom = 0
 		s.replaceProducerID(env)
 	case s.Producer.Epoch == epochMax:
 		s.replaceProducerID(env)

@@ -44,7 +44,7 @@ func (c *conn) endTransaction() {
 	c.box.SetStaged(0)
 }
 
-// handleBegin handles BEGIN [id=<name>] [timeout=<time>].
+// handleBegin handles BEGIN [id=<name> [after=<serial>]] [timeout=<time>].
 func (c *conn) handleBegin(cmd *line.Command) {
 	if c.pub.transaction != nil {
 		c.fail(cmd, errcode.New(errcode.TransactionState, "the previous transaction of this connection has not ended", abortFirst))

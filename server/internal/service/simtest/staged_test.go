@@ -75,7 +75,7 @@ func TestStagedTransactionFailsWithAnyRefusal(t *testing.T) {
 			scenario.Request(t, l, row[0], "-ERR "+row[1]+"…")
 			scenario.RequestLines(t, l, "SEND t after\nCOMMIT", "-ERR TRANSACTION_ABORTED…", "-ERR TRANSACTION_ABORTED…")
 		}
-		for _, option := range []string{"now", "id=", "id=a/b", "timeout=0s", "timeout=2h"} {
+		for _, option := range []string{"now", "id=", "id=a/b", "timeout=0s", "timeout=2h", "after=1", "id=a after=0"} {
 			scenario.RequestLines(t, l, "BEGIN "+option+"\nSEND t after\nABORT", "-ERR BAD_…", "-ERR TRANSACTION_ABORTED…", "+OK")
 		}
 		scenario.RequestLines(t, l, "BEGIN\nCOMMIT\nSEND t first", "+OK", "+OK", "+OK t/0@0 disk")
