@@ -69,8 +69,10 @@ type queueBuffer struct {
 	seen    string        // reply subject of the last record that the application got; empty: none
 	leaving bool          // the server takes back the records that arrive and need an acknowledgement
 
-	isOrdered bool       // the group shares partitions
-	current   *queueLink // whose records are kept; nil after rewind
+	isOrdered  bool       // the group shares partitions
+	current    *queueLink // whose records are kept; nil after rewind
+	transacted string     // seen, if a transaction has included that record
+	isSuspect  bool       // a cumulative acknowledgement may cover records that the application has dropped
 }
 
 // unackedBytesMax is the size of received records from which the consumer stops reading, so that the server sends records to
@@ -348,6 +350,8 @@ func (c *QueueConsumer) rewind(subjects []string) {
 	isOrdered, l := c.isOrdered, c.current
 	if isOrdered {
 		c.current = nil
+		c.isSuspect = false
+		c.transacted = c.seen
 		c.dropUnfinishedLocked()
 	}
 	c.mu.Unlock()
@@ -359,6 +363,26 @@ func (c *QueueConsumer) rewind(subjects []string) {
 	case l != nil:
 		l.link.Fail(errRejoin)
 	}
+}
+
+func (c *QueueConsumer) noteTransacted(reply string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if reply == c.seen {
+		c.transacted = reply
+	}
+}
+
+func (c *QueueConsumer) suspectDropped() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.isSuspect = c.isSuspect || c.isOrdered && c.seen != c.transacted
+}
+
+func (c *QueueConsumer) mayHaveDropped() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.isSuspect
 }
 
 func (c *QueueConsumer) finish(err error) {

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -97,12 +99,41 @@ func (c *Client) Transact(ctx context.Context, f func(*Tx) error, opts ...Transa
 	}
 	isCommitted := false
 	defer func() { tx.end(isCommitted) }() // also after a panic
-	if err := cmp.Or(f(tx), tx.close(), context.Cause(ctx)); err != nil {
+	if err := cmp.Or(tx.gather(f), context.Cause(ctx)); err != nil {
 		return err
 	}
 	err := tx.commit(ctx)
 	isCommitted = err == nil
 	return err
+}
+
+// gather calls f. If that fails, it may not have reached Positions or Ack, so the caller may drop records of any consumer.
+// Such a consumer cannot be rewound here, because it may have nothing to do with transactions.
+func (tx *Tx) gather(f func(*Tx) error) error {
+	hasFailed := true
+	defer func() { // also after a panic
+		if hasFailed {
+			tx.client.suspectDropped()
+		}
+	}()
+	err := cmp.Or(f(tx), tx.close())
+	hasFailed = err != nil
+	return err
+}
+
+// suspectDropped aborts the next transaction of each consumer that has delivered records outside a transaction.
+func (c *Client) suspectDropped() {
+	c.mu.Lock()
+	all := slices.Collect(maps.Keys(c.open))
+	c.mu.Unlock()
+	for _, one := range all {
+		switch consumer := one.(type) {
+		case *GroupConsumer:
+			consumer.member.SuspectDropped()
+		case *QueueConsumer:
+			consumer.suspectDropped()
+		}
+	}
 }
 
 // change runs a method, and keeps its error.
@@ -152,7 +183,8 @@ func (tx *Tx) Publish(address string, m *Message) error {
 }
 
 // Positions adds the positions after all records that a consumer has delivered when the transaction's function returns.
-// Call it first in that function: only a failure after this call rewinds the consumer.
+// Call it first in that function, so that a failure rewinds the consumer at once. If the function of any transaction of the
+// client fails between a delivery and this call, the consumer's next transaction is aborted and rewinds it.
 //
 // The consumer must come from the same client, and have WithManualCommit. No other goroutine may read from it meanwhile.
 // A transaction has at most one such consumer.
@@ -187,6 +219,7 @@ func (tx *Tx) Ack(r *QueueRecord) error {
 		if tx.acks == nil {
 			tx.acks = make(map[*QueueConsumer][]string)
 		}
+		r.from.noteTransacted(r.reply)
 		tx.acks[r.from] = append(tx.acks[r.from], r.reply)
 		requests := append(append(tx.requests, "PUB "...), r.reply...)
 		return tx.keep(append(requests, " 4\r\n+ACK\r\n"...))

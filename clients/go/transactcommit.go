@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
+	"github.com/trunkline-mq/trunkline/clients/go/internal/member"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -26,6 +27,11 @@ func (tx *Tx) commit(ctx context.Context) error {
 			return err
 		}
 	}
+	for from := range tx.acks {
+		if from.mayHaveDropped() {
+			return tx.classify(member.ErrDropped)
+		}
+	}
 	switch {
 	case tx.consumer != nil:
 		return tx.classify(tx.commitAsMember(ctx))
@@ -40,7 +46,7 @@ func (tx *Tx) classify(err error) error {
 	if _, isUnknown := errors.AsType[*UnknownOutcomeError](err); isUnknown || err == nil {
 		return err
 	}
-	isTemporary := isWorthAnotherServer(err) || errors.Is(err, ErrNotOwner) || errors.Is(err, ErrOffsetOutOfRange) ||
+	isTemporary := isWorthAnotherServer(err) || errors.Is(err, ErrNotOwner) || errors.Is(err, ErrOffsetOutOfRange) || errors.Is(err, member.ErrDropped) ||
 		fault.HasCode(err, errcode.TransactionAborted) || fault.HasCode(err, errcode.UnknownTransaction) ||
 		fault.HasCode(err, errcode.ProducerFenced) && tx.opt.id == ""
 	if cut, ok := errors.AsType[*LinkError](err); ok {

@@ -59,6 +59,7 @@ type tracker struct {
 	moved      chan struct{}       // guarded by mu; closed when inHand changes; nil: no goroutine waits
 
 	inTransaction bool // guarded by mu
+	isSuspect     bool // guarded by mu; see Member.SuspectDropped
 	// hasStrays is true if the application may hold records whose positions a transaction cannot store. Guarded by mu.
 	hasStrays bool
 }

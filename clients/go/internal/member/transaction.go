@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
@@ -31,6 +32,19 @@ func (m *Member) Begin() (*Transaction, error) {
 	return &Transaction{member: m}, nil
 }
 
+// ErrDropped refuses a transaction that could skip records.
+var ErrDropped = errors.New("an earlier transaction has failed without naming this consumer, so its records are delivered again")
+
+// SuspectDropped makes the next transaction fail if the application has unprocessed records outside a transaction.
+func (m *Member) SuspectDropped() {
+	t := &m.tracker
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, a := range t.current {
+		t.isSuspect = t.isSuspect || !t.inTransaction && a.processed < a.handed
+	}
+}
+
 // Prepare returns the member's link, and the requests that stage the positions. Other commits wait until End.
 func (x *Transaction) Prepare(ctx context.Context) (_ *link.Link, requests [][]byte, _ error) {
 	m := x.member
@@ -43,6 +57,9 @@ func (x *Transaction) Prepare(ctx context.Context) (_ *link.Link, requests [][]b
 	t := &m.tracker
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.isSuspect {
+		return nil, nil, ErrDropped
+	}
 	if t.hasStrays {
 		return nil, nil, fmt.Errorf("%w: group %s has reassigned a partition of the records", fault.ErrNotOwner, m.opt.Group)
 	}
@@ -73,6 +90,7 @@ func (x *Transaction) End(isCommitted bool) (rewound []*Assignment) {
 	defer t.mu.Unlock()
 	t.inTransaction = false
 	t.hasStrays = false
+	t.isSuspect = false
 	t.finishLocked()
 	if isCommitted {
 		for _, m := range x.marks {
