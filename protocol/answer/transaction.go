@@ -32,7 +32,7 @@ type Transaction struct {
 	// the last decided one, or 0.
 	Serial    int64  `json:"serial"`
 	Outcome   string `json:"outcome,omitempty"`    // of Serial
-	DecidedBy string `json:"decided_by,omitempty"` // "producer", "successor", "timeout" or "operator"; only for the last decision
+	DecidedBy string `json:"decided_by,omitempty"` // "producer", "successor", "timeout", "operator" or "recovery"; only for the last decision
 	// AgeSeconds is the time since the transaction was opened, or for an idle id since its last use.
 	AgeSeconds     float64 `json:"age_seconds"`
 	TimeoutSeconds float64 `json:"timeout_seconds"`

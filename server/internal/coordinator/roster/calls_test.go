@@ -6,8 +6,11 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call/calltest"
+	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
 
 func TestCallsKeepTheirReleasedJSON(t *testing.T) {
@@ -33,4 +36,44 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Result(t, callLinks.remote, linksReply{Term: 7, ReachesAll: true}, `{"term":7,"reaches_all":true}`)
 	calltest.Result(t, callImport.remote, importReply{Term: 7}, `{"term":7}`)
 	calltest.Result(t, callAnnounce.remote, termReply{7}, `{"term":7}`)
+}
+
+func TestCallsAboutTransactionsKeepTheirJSON(t *testing.T) {
+	command := func(kind, fields string) string {
+		return `{"name":"groups","topic":"","groups":{"kind":"` + kind + `","home":1,` + fields + `}}`
+	}
+	const producer = `"producer":{"id":4611686018427387905,"epoch":3}`
+	const transaction = `"transaction":{"id":"a",` + producer + `,"serial":4}`
+	home := target{1}
+	p := txn.Producer{ID: 1<<62 + 1, Epoch: 3}
+	in := coordinator.InTransaction{ID: "a", Producer: p, Serial: 4}
+	add := txn.Add{Producer: p, Participants: txn.Participants{Groups: []string{"g"}}, VerifyOnly: true, Inherited: 4}
+	add.Participants.AddPartition("t", 2)
+	for _, row := range []struct {
+		request txnrun.Request
+		want    string
+	}{
+		{txnrun.Request{Init: &txn.Init{User: "u", OwnOnly: true, Timeout: 5, Holder: txn.Producer{ID: 2}, After: 4}}, `"init":{"user":"u","own_only":true,"timeout":5,"holder":{"id":2,"epoch":0},"after":4}`},
+		{txnrun.Request{Add: &add}, `"add":{` + producer + `,"participants":{"partitions":{"t":[2]},"groups":["g"]},"verify_only":true,"inherited":4}`},
+		{txnrun.Request{End: &txn.End{Producer: p, Commit: true, NewEpoch: true}}, `"end":{` + producer + `,"commit":true,"new_epoch":true}`},
+		{txnrun.Request{Abort: &txn.Abort{User: "u", OwnOnly: true, Serial: 4}}, `"abort":{"user":"u","own_only":true,"serial":4}`},
+	} {
+		calltest.Command(t, callTransact.remote, transactArgs{home, row.request}, command("transact", `"name":"",`+row.want))
+	}
+	calltest.Command(t, callTransaction.remote, nameArgs{target: home, Name: "a"}, command("transaction", `"name":"a"`))
+	calltest.Command(t, callTransactions.remote, transactionsArgs{home, 2}, command("transactions", `"idle_max":2`))
+	calltest.Command(t, callReaderNames.remote, readerNamesArgs{home, []string{"t"}}, command("reader_names", `"topic_ids":["t"]`))
+	calltest.Command(t, callResolve.remote, resolveArgs{home, []txn.Unended{{Producer: p, TopicID: "t", Partition: 2, After: 4}}},
+		command("resolve", `"unended":[{`+producer+`,"topic_id":"t","partition":2,"after":4}]`))
+	calltest.Command(t, callEndInGroup.remote, endInGroupArgs{home, "g", txn.Marker{Producer: p, Serial: 4, Commit: true}},
+		command("end_in_group", `"name":"g","marker":{`+producer+`,"serial":4,"commit":true}`))
+	calltest.Command(t, callStagePositions.remote, stagePositionsArgs{home, in, "u", coordinator.MemberCommit{Group: "g", Member: "m", Generation: 2, Positions: []group.Position{{}}}},
+		command("stage_positions", transaction+`,"user":"u","commit":{"group":"g","member":"m","generation":2,"positions":[{"Topic":"","ID":0,"Next":0}]}`))
+	calltest.Command(t, callStageAcks.remote, stageAcksArgs{home, in, "g", []jetstream.Delivery{{}}},
+		command("stage_acks", transaction+`,"name":"g","deliveries":[{"Stream":"","Group":"","Attempt":0,"Partition":0,"Offset":0,"Generation":0,"Count":0,"Time":0,"Run":0,"Pending":0}]`))
+
+	calltest.Result(t, callTransact.remote, txnrun.Holder{Producer: p, Serial: 4}, `{`+producer+`,"serial":4}`)
+	calltest.Result(t, callResolve.remote, []txn.Outcome{txn.Undecided, txn.Committed, txn.Aborted, txn.Forgotten}, `["undecided","committed","aborted","unknown"]`)
+	calltest.Result(t, callTransaction.remote, txnrun.Info{Name: "a", State: txn.State{Producer: p, Phase: txn.Idle, HeldFrom: 2}, Delay: "d"},
+		`{"name":"a","revision":0,"updated":"0001-01-01T00:00:00Z",`+producer+`,"timeout":0,"held_from":2,"phase":"idle","serial":0,"delay":"d"}`)
 }
