@@ -188,7 +188,7 @@ func TestProducersAreBounded(t *testing.T) {
 		t.Errorf("%d idle producers", n)
 	}
 	for id := range int64(OpenMax) {
-		s.apply(recordOf(id, 0), now)
+		s.apply(recordOf(1<<62+id, 0), now)
 	}
 	if err := s.checkRecords(recordOf(OpenMax, 0)); err == nil || err.Code != errcode.TransactionBusy {
 		t.Errorf("one more transaction: %v", err)
