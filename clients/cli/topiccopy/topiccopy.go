@@ -15,6 +15,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -49,6 +50,8 @@ type Copy struct {
 	// copied. Either may be nil.
 	Begun    func(records int64)
 	Progress func(records int64)
+	// Warn is called for each partition whose last records cannot be read yet. It may be nil.
+	Warn func(error)
 }
 
 // Run copies the records that exist now. No other program may publish to the destination meanwhile.
@@ -65,6 +68,9 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 			return r, &trunkline.ServerError{Code: p.Error, Text: fmt.Sprintf("%s/%d is offline, so its records cannot be copied; retry when it has returned", c.Source, p.Partition)}
 		}
 		records += int64(p.HighWatermark-p.Start) - p.Hidden
+	}
+	if err := c.awaitReadable(ctx, source); err != nil {
+		return r, err
 	}
 	if c.Begun != nil {
 		c.Begun(records)
@@ -89,6 +95,37 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 		return r, &IncompleteError{err}
 	}
 	return r, nil
+}
+
+// The wait for the records after an open transaction, and the pause between its requests.
+const readableWait, readablePause = 2 * time.Second, 100 * time.Millisecond
+
+// awaitReadable waits a moment until all records of a description can be read, and reports the others.
+func (c *Copy) awaitReadable(ctx context.Context, source *trunkline.Topic) (err error) {
+	now := source
+	for end := time.Now().Add(readableWait); len(unreadable(source, now)) > 0 && time.Now().Before(end); {
+		_ = backoff.Sleep(ctx, readablePause) // the request fails if ctx has ended
+		now, err = c.From.TopicInfo(ctx, c.Source)
+		if err != nil {
+			return err
+		}
+	}
+	for _, from := range unreadable(source, now) {
+		if c.Warn != nil {
+			c.Warn(fmt.Errorf("the copy may lack the records from %s on, which wait for a transaction or for replicas; see trunkline transaction ls", from))
+		}
+	}
+	return nil
+}
+
+// unreadable returns the addresses from which the records of an earlier description cannot be read now.
+func unreadable(earlier, now *trunkline.Topic) (all []string) {
+	for i, p := range now.Partitions {
+		if i < len(earlier.Partitions) && p.Log != nil && p.HighWatermark < earlier.Partitions[i].End {
+			all = append(all, fmt.Sprintf("%s/%d@%d", now.Name, p.Partition, p.HighWatermark))
+		}
+	}
+	return all
 }
 
 // Settings that a copy is made with, whatever the source has: every record keeps its timestamp, and every batch fits.

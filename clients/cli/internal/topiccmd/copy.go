@@ -67,6 +67,7 @@ func (cs *commands) copyCommand() *cobra.Command {
 }
 
 func (cs *commands) copyTopic(ctx context.Context, c *topiccopy.Copy, server string) error {
+	c.Warn = cs.shell.Warn
 	var update func(done int)
 	end := func() {}
 	c.Begun = func(records int64) {
