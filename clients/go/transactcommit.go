@@ -175,6 +175,9 @@ func (x *exchange) finish(ctx context.Context) error {
 	if refusal := x.refusal.Load(); refusal != nil {
 		return refusal
 	}
+	if fault.IsRetriable(err) { // the abort may wait for a partition that is offline
+		x.private.forget()
+	}
 	if !leavesOutcomeOpen(err) {
 		return err
 	}

@@ -176,9 +176,12 @@ func equalFold(b []byte, upper string) bool {
 	return true
 }
 
-// Nearest returns the verb that word was probably meant to be, or Unknown. The word begins with that verb or differs
-// from it by at most two typing errors.
+// Nearest returns the verb that word was probably meant to be, or Unknown. The word begins with that verb, differs
+// from it by at most two typing errors, or is its name in SQL.
 func Nearest(word []byte) Verb {
+	if equalFold(word, "ROLLBACK") {
+		return Abort
+	}
 	var names []string
 	for v := Connect; v < verbCount; v++ {
 		name := verbs[v].name

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"strings"
@@ -38,12 +39,16 @@ func (h *Holder) isReusable() bool { return h.isPrivate() && time.Since(h.confir
 
 func (h *Holder) confirm(granted txnrun.Holder) {
 	h.granted = granted
-	h.confirmed = time.Now()
+	if !granted.IsEnding {
+		h.confirmed = time.Now()
+	}
 }
 
-// choose sets the id of the next transaction.
+// choose sets the id of the next transaction. A generated id is replaced if its last transaction may not have ended, so
+// that one offline partition does not block the connection.
 func (h *Holder) choose(user string, r request.Begin) {
-	if h.generated == "" || h.user != user {
+	isInDoubt := h.id == h.generated && h.confirmed.IsZero()
+	if isInDoubt || h.user != user {
 		*h = Holder{user: user, generated: access.PrivateTransactionPrefix + rand.Text()}
 	}
 	if r.ID == "" {
@@ -109,27 +114,37 @@ func (s *Staged) acquire(ctx context.Context, after txn.Serial) *errcode.Error {
 	return err
 }
 
-// ask sends a request to the coordinator of the id, with retries.
+// ask sends a request to the coordinator of the id, with retries. A busy private id is not retried, because the
+// client can choose another one.
 func (s *Staged) ask(ctx context.Context, q txnrun.Request) (granted txnrun.Holder, err *errcode.Error) {
 	q.Name = s.holder.id
+	var busy *errcode.Error
 	err = retryFailover(ctx, func() *errcode.Error {
 		granted, err = s.client.transactions().Do(ctx, q)
+		if err != nil && err.Code == errcode.TransactionBusy && s.holder.isPrivate() {
+			busy = err
+			return nil
+		}
 		return err
 	})
-	return granted, err
+	return granted, cmp.Or(busy, err)
 }
 
 var failoverPause = backoff.Backoff{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond, Jitter: 0.2}
 
 // retryFailover repeats an attempt until ctx ends, unless its error would remain after a failover.
 func retryFailover(ctx context.Context, attempt func() *errcode.Error) *errcode.Error {
+	var cause *errcode.Error
 	for failures := 1; ; failures++ {
 		err := attempt()
 		if err == nil || !err.Code.Retriable() || err.Code == errcode.StorageFull || err.Code == errcode.LimitExceeded {
 			return err
 		}
+		if cause == nil || ctx.Err() == nil { // an interrupted attempt does not show the cause
+			cause = err
+		}
 		if failoverPause.Wait(ctx, failures) != nil {
-			return err
+			return errcode.Wrap(cause.Code, cause, "its timeout has passed: "+cause.What, cause.Hint)
 		}
 	}
 }

@@ -31,6 +31,9 @@ func (p Participants) Len() int {
 	return n
 }
 
+// Sorted returns a copy in the form that a State has.
+func (p Participants) Sorted() Participants { return Participants{}.union(p) }
+
 func (p Participants) hasPartition(topicID string, id partition.ID) bool {
 	_, found := slices.BinarySearch(p.Partitions[topicID], id)
 	return found

@@ -38,7 +38,8 @@ func Command(sh *shell.Shell) *cobra.Command {
 		Use: "abort ID [SERIAL] [--dry-run] [--yes]", Short: "Abort a transaction", Args: shell.ArgCount(1, 2),
 		RunE: cs.withTransaction(cs.abort), ValidArgsFunction: cs.completeID(false), SuggestFor: []string{"rm", "cancel", "kill"},
 		Long: "Abort the open transaction of an id, or the one with a serial. Its records are never delivered, and its program gets\n" +
-			"an error. The command fails if the transaction is committed already. " + shell.AsksHelp,
+			"an error. The command fails if the transaction is committed already. It needs the permission produce on the id.\n" +
+			"Between BEGIN and COMMIT, a transaction delays nobody and is not listed; only its serial stops it.\n\n" + shell.AsksHelp,
 		Example: "  trunkline transaction abort billing-1",
 	}
 	cs.destroy.Declare(abort)
@@ -134,7 +135,7 @@ func (cs *commands) describe(_ context.Context, _ *trunkline.Client, t *trunklin
 // abort names the serial, so that it does not hit a transaction that begins while the user reads the question.
 func (cs *commands) abort(ctx context.Context, c *trunkline.Client, t *trunkline.Transaction) (err error) {
 	name := fmt.Sprintf("transaction %d of %s", t.Serial, t.ID)
-	text := name + " was aborted before"
+	text := name + " was aborted before, or never begun"
 	switch {
 	case t.Outcome != trunkline.TransactionUndecided:
 	case cs.destroy.DryRun:
@@ -150,7 +151,7 @@ func (cs *commands) abort(ctx context.Context, c *trunkline.Client, t *trunkline
 	case err != nil:
 		return err
 	case t.Serial == 0:
-		return fmt.Errorf("%s has no open transaction", t.ID)
+		return fmt.Errorf("%s has no open transaction; to stop one before its COMMIT, add the serial that BEGIN has returned", t.ID)
 	case t.Outcome == trunkline.TransactionCommitted:
 		return fmt.Errorf("%s is committed already; nothing was changed", name)
 	case t.Outcome == trunkline.TransactionUnknown:

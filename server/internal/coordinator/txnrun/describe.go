@@ -12,7 +12,7 @@ import (
 type Info struct {
 	Name string `json:"name"`
 	txn.State
-	// Delay says why a decided transaction has not ended yet. It may be empty.
+	// Delay says why a decided transaction has not ended yet. If it is set, Last has only the late participants.
 	Delay string `json:"delay,omitempty"`
 }
 
@@ -20,6 +20,7 @@ func (t *tracked) info() Info {
 	info := Info{Name: t.name, State: t.state}
 	if t.delay != nil {
 		info.Delay = t.delay.What
+		info.Last.Participants = t.rest
 	}
 	return info
 }

@@ -95,7 +95,7 @@ func (r *Runner) finish(t *tracked, m txn.Marker, rest txn.Participants) {
 	for failures := 1; ; failures++ {
 		var err *errcode.Error
 		rest, err = r.attempt(t, m, rest)
-		r.noteAttempt(t, m, err)
+		r.noteAttempt(t, m, rest, err)
 		if err == nil || attemptPause.Wait(r.log.Context(), failures) != nil {
 			return
 		}
@@ -117,10 +117,11 @@ func (r *Runner) attempt(t *tracked, m txn.Marker, to txn.Participants) (rest tx
 	return r.host.SendMarker(ctx, m, to)
 }
 
-func (r *Runner) noteAttempt(t *tracked, m txn.Marker, err *errcode.Error) {
+func (r *Runner) noteAttempt(t *tracked, m txn.Marker, rest txn.Participants, err *errcode.Error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t.delay = err
+	t.rest = rest.Sorted()
 	if err == nil {
 		t.state.Complete(m)
 		close(t.ended)

@@ -59,9 +59,10 @@ type Runner struct {
 type tracked struct {
 	name  string
 	state txn.State
-	write *write         // of the newest revision; nil: it was read from the log
-	ended chan struct{}  // closed when the markers are confirmed; nil: none are being sent
-	delay *errcode.Error // why they are not confirmed yet; may be nil
+	write *write           // of the newest revision; nil: it was read from the log
+	ended chan struct{}    // closed when the markers are confirmed; nil: none are being sent
+	delay *errcode.Error   // why they are not confirmed yet; may be nil
+	rest  txn.Participants // with delay: those that have not confirmed
 	// connection is the youngest of those that have changed the id in this term.
 	connection Connection
 	charge     charge
@@ -80,6 +81,8 @@ func New(log Log, host Host, logger *slog.Logger) *Runner {
 type Holder struct {
 	Producer txn.Producer `json:"producer"`
 	Serial   txn.Serial   `json:"serial"` // of the open or the next transaction
+	// IsEnding is true if some participants lack the last marker. The next transaction of the id would wait for them.
+	IsEnding bool `json:"is_ending,omitempty"`
 }
 
 // Connection numbers the connections of this broker in the order of their age. 0 stands for any other sender.
@@ -129,7 +132,7 @@ func (r *Runner) Do(ctx context.Context, q Request) (Holder, *errcode.Error) {
 		if result.refusal != nil {
 			return Holder{}, r.confirm(ctx, result.refusal)
 		}
-		r.awaitMarkers(ctx, result.ended, markerWait)
+		result.holder.IsEnding = !r.awaitMarkers(ctx, result.ended, markerWait)
 		if q.End != nil && !result.isChange { // a later coordinator may have the next transaction of this epoch
 			return result.holder, r.confirm(ctx, nil)
 		}
@@ -201,7 +204,7 @@ func (r *Runner) step(q Request) stepResult {
 		r.ids[t.name] = t
 		r.changedLocked(t)
 	}
-	return stepResult{Holder{next.Producer, next.Serial}, refusal, r.newestWriteLocked(t), t.ended, isChange}
+	return stepResult{Holder{Producer: next.Producer, Serial: next.Serial}, refusal, r.newestWriteLocked(t), t.ended, isChange}
 }
 
 func (q Request) apply(s *txn.State, env txn.Env) *errcode.Error {

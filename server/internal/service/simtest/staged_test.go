@@ -271,3 +271,29 @@ func TestStagedCommitReportsOnlyTrueOutcomes(t *testing.T) {
 		awaitValues(t, b, "t", 0, want...)
 	})
 }
+
+func TestOfflinePartitionDoesNotBlockLaterTransactionsOfAConnection(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		c.CreateTopic("live", "partitions=1")
+		c.CreateTopic("lost", "partitions=1 replicas=1")
+		dead := c.Broker(c.WaitInSync("lost")[0].Leader)
+		b := c.Others(dead)[0]
+		generated := b.Line()
+		private := b.Line()
+		stage(t, generated, "BEGIN timeout=15s", "SEND live aborted", "SEND lost aborted")
+		stage(t, private, "BEGIN id=_TXN.a timeout=15s", "SEND lost aborted")
+		dead.Stop()
+		scenario.Request(t, generated, "COMMIT", "-ERR STORAGE_UNAVAILABLE …its timeout has passed: lost/0…")
+		scenario.Request(t, private, "COMMIT", "-ERR STORAGE_UNAVAILABLE …")
+		scenario.Request(t, private, "BEGIN id=_TXN.a timeout=15s", "-ERR TRANSACTION_BUSY 'the transaction has not begun: the previous…")
+		stage(t, generated, "BEGIN timeout=15s", "SEND live committed")
+		scenario.Request(t, generated, "COMMIT", "+OK live/0…")
+		awaitValues(t, b, "live", 0, "committed")
+		if list := scenario.Query(b, "TXN LIST"); strings.Contains(list, `"live"`) || !strings.Contains(list, `"lost"`) {
+			t.Error(list)
+		}
+		dead.Start()
+		scenario.AwaitAnswer(t, b, "TXN LIST", `"transactions":[]`)
+	})
+}
