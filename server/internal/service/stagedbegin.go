@@ -121,13 +121,19 @@ func (s *Staged) ask(ctx context.Context, q txnrun.Request) (granted txnrun.Hold
 	var busy *errcode.Error
 	err = retryFailover(ctx, func() *errcode.Error {
 		granted, err = s.client.transactions().Do(ctx, q)
-		if err != nil && err.Code == errcode.TransactionBusy && s.holder.isPrivate() {
+		if err != nil && err.Code == errcode.TransactionBusy {
 			busy = err
-			return nil
+			if s.holder.isPrivate() {
+				return nil
+			}
 		}
 		return err
 	})
-	return granted, cmp.Or(busy, err)
+	isCutShort := q.Init != nil && err != nil && ctx.Err() != nil // such an attempt does not show the cause
+	if s.holder.isPrivate() || isCutShort {
+		return granted, cmp.Or(busy, err)
+	}
+	return granted, err
 }
 
 var failoverPause = backoff.Backoff{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond, Jitter: 0.2}

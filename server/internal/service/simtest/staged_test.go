@@ -297,3 +297,21 @@ func TestOfflinePartitionDoesNotBlockLaterTransactionsOfAConnection(t *testing.T
 		scenario.AwaitAnswer(t, b, "TXN LIST", `"transactions":[]`)
 	})
 }
+
+func TestBeginNamesUnendedTransactionAtItsDeadline(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		c.CreateTopic("t", "partitions=1 replicas=1")
+		victim := c.Broker(c.WaitInSync("t")[0].Leader)
+		l := c.Others(victim)[0].Line()
+		stage(t, l, "BEGIN id=a", "SEND t one")
+		scenario.Request(t, l, "COMMIT", "+OK t/0@0 disk")
+		c.WaitReplicated()
+		stage(t, l, "BEGIN id=a timeout=10s", "SEND t two")
+		victim.Kill()
+		scenario.Request(t, l, "COMMIT", "-ERR …")
+		for _, b := range c.Others(victim) { // one of them is the coordinator
+			scenario.Request(t, b.Line(), "BEGIN id=a timeout=3s", "-ERR TRANSACTION_BUSY …")
+		}
+	})
+}
