@@ -146,6 +146,8 @@ type PartitionOffset struct {
 	LogStart      Offset       `json:"log_start"`
 	HighWatermark Offset       `json:"high_watermark"`
 	Error         errcode.Code `json:"error,omitempty"`
+	// Hidden counts the transaction markers and aborted records from LogStart up to Offset, as far as HighWatermark.
+	Hidden int64 `json:"hidden,omitempty"`
 }
 
 // UnmarshalJSON reads the protocol's JSON. That may contain times that time.Time cannot parse.

@@ -46,8 +46,9 @@ func (r *Restore) Decode(into any) *errcode.Error {
 // RestoredBatches are batches with consecutive offsets, for one partition.
 type RestoredBatches struct {
 	backup.RestoreWrite
-	Bytes   []byte
-	Offsets int32
+	Bytes      []byte
+	Offsets    int32
+	HasMarkers bool
 }
 
 // Batches parses and checks the body of RESTORE WRITE. It marks the batches with record.KeepOffsets, and removes their
@@ -74,6 +75,7 @@ func (r *Restore) Batches() (w RestoredBatches, _ *errcode.Error) {
 		b.SetEpoch(record.KeepOffsets)
 		if b.Control() { // Kafka's format requires a producer, and no server grants this one
 			b.SetProducer(0, 0, -1)
+			w.HasMarkers = true
 		} else if b.ProducerID() >= 0 || b.Transactional() {
 			b.SetTransactional(false)
 			b.SetProducer(-1, -1, -1)

@@ -68,6 +68,8 @@ type Extent struct {
 	Segments      int           `json:"segments"`
 	// Hidden counts the transaction markers and aborted records between Start and HighWatermark.
 	Hidden int64 `json:"hidden,omitempty"`
+	// Delayed counts the offsets from HighWatermark on that are stored, but wait for an open transaction.
+	Delayed int64 `json:"delayed,omitempty"`
 }
 
 // Metadata lists brokers, topics and their partitions.
@@ -104,6 +106,8 @@ type Offset struct {
 	LogStart      record.Offset    `json:"log_start"`
 	HighWatermark record.Offset    `json:"high_watermark"`
 	Error         errcode.Code     `json:"error,omitempty"`
+	// Hidden counts the transaction markers and aborted records from LogStart up to Offset, as far as HighWatermark.
+	Hidden int64 `json:"hidden,omitempty"`
 }
 
 // Located has the partitions of the keys of a LOCATE, in their order.

@@ -243,6 +243,11 @@ func (rs *Restores) Write(ctx context.Context, w *request.RestoredBatches) *errc
 	if fault != nil {
 		return fault
 	}
+	if w.HasMarkers {
+		if fault := rs.hideMarkers(ctx, t, p); fault != nil {
+			return fault
+		}
+	}
 	done := make(commitlog.Outcomes, 1)
 	if fault := p.Produce(ctx.Done(), commitlog.Batches{Bytes: w.Bytes, Records: w.Offsets}, done); fault != nil {
 		return fault
@@ -257,6 +262,31 @@ func (rs *Restores) Write(ctx context.Context, w *request.RestoredBatches) *errc
 	case <-time.After(rs.publishTimeout):
 	}
 	return errcode.New(errcode.StorageUnknown, fmt.Sprintf("%s has not confirmed the batches", p.Address()), "try again")
+}
+
+// hideMarkers flags a topic whose backup has markers, but does not declare transactions. As in an adopted log, markers
+// count as records if the level or the stream excludes that.
+func (rs *Restores) hideMarkers(ctx context.Context, t *Topic, p *commitlog.Partition) *errcode.Error {
+	if t.UsesTransactions() || t.CheckTransactions() != nil || rs.levels.Check(Level7, transactionalTopic) != nil {
+		return nil
+	}
+	if fault := rs.levels.Prepare(Level7, transactionalTopic); fault != nil {
+		return fault
+	}
+	if err := rs.changer.alter(ctx, rs.lookupSame(t), t.Meta.Name, Alteration{transactions: true}); err != nil {
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
+	return p.Refresh(ctx)
+}
+
+// lookupSame returns a lookup that finds t although it is hidden, and no later topic with its name.
+func (rs *Restores) lookupSame(t *Topic) func(name []byte) *Topic {
+	return func(name []byte) *Topic {
+		if now := rs.topics.lookup(name); now != nil && now.Meta.ID == t.Meta.ID {
+			return now
+		}
+		return nil
+	}
 }
 
 // trimRestored removes the empty batches that have moved a new log to its start.
@@ -295,13 +325,7 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 			s.Notes = append(s.Notes, fmt.Sprintf("%s lacks the offsets %d to %d, which its store has not kept", p.Address(), want.Start, start-1))
 		}
 	}
-	same := func(name []byte) *Topic {
-		if now := rs.topics.lookup(name); now != nil && now.Meta.ID == t.Meta.ID {
-			return now
-		}
-		return nil
-	}
-	return s, rs.changer.alter(ctx, same, r.Name, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
+	return s, rs.changer.alter(ctx, rs.lookupSame(t), r.Name, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
 		if now.Restoring { // otherwise another request was faster
 			set.Replicas = now.Replicas
 			set.MinInSync = now.MinInSync

@@ -208,6 +208,12 @@ func (b *Broker) Confirm(ctx context.Context) (wasPaused bool, _ error) {
 	return true, nil
 }
 
+// TrimStopped returns the error for a deletion that has stopped at an open transaction.
+func TrimStopped(p *commitlog.Partition, stable record.Offset) *errcode.Error {
+	return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s is trimmed only up to offset %d, where an open transaction begins", p.Address(), stable),
+		"try again when it has ended; trunkline transaction ls shows it, and trunkline transaction abort ends it")
+}
+
 // Trim deletes a partition's records below off, which must not be above the read bound. See
 // commitlog.Partition.Trim.
 func Trim(ctx context.Context, p *commitlog.Partition, off record.Offset) (record.Offset, error) {

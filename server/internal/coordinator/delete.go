@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -93,7 +94,12 @@ func (g *Group) afterDelete(err error) {
 func (g *Group) errActive() *errcode.Error {
 	n := g.kinds.statusLocked().total
 	if n == 0 && len(g.pending.transactions) > 0 {
-		return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s takes part in an open transaction", g.meta.Name), "wait for its end, or add force=true")
+		var ids []string
+		for _, t := range g.pending.transactions {
+			ids = append(ids, fmt.Sprintf("%.64q", t.ID))
+		}
+		return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s takes part in the open transaction %s", g.meta.Name, slices.Min(ids)),
+			"wait for its end, end it with trunkline transaction abort, or add force=true")
 	}
 	return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s has %d members", g.meta.Name, n), "stop them, or add force=true")
 }

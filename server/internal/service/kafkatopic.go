@@ -123,7 +123,8 @@ func (c *Client) deleteRecords(ctx context.Context, r DeleteRecords) (record.Off
 	if t.Set.Cleanup == setting.CleanupCompact {
 		return 0, errcode.Wrap(errcode.BadSetting, ErrCompacted, fmt.Sprintf("topic %s keeps the newest record of each key", r.Name), "add delete to its cleanup.policy")
 	}
-	end, err := cursor.Seek(ctx, p, address.Position{}, address.Latest, 0)
+	_, err = cursor.Seek(ctx, p, address.Position{}, address.Latest, 0) // fails for an offline partition
+	end, delayed := p.Delayed()
 	below := r.Below
 	if below == -1 {
 		below = end
@@ -137,6 +138,9 @@ func (c *Client) deleteRecords(ctx context.Context, r DeleteRecords) (record.Off
 		below = 0 // the followers may still lack that start
 	}
 	start, failure := broker.Trim(ctx, p, below)
+	if failure == nil && r.Below == -1 && delayed > 0 {
+		return 0, broker.TrimStopped(p, end)
+	}
 	return start, metadataError(failure)
 }
 

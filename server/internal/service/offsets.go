@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,6 +58,7 @@ func resolve(ctx context.Context, from source, p *commitlog.Partition, pos addre
 		return o
 	}
 	o.Offset = cur.Offset()
+	o.Hidden = p.Hidden(o.LogStart, min(o.Offset, o.HighWatermark))
 	cur.Meter()
 	defer cur.Release()
 	var r record.Record
@@ -84,19 +86,35 @@ func (c *Client) trimTopic(ctx context.Context, r request.TrimTopic) (address.Ad
 	if fault != nil {
 		return address.Address{}, fault
 	}
-	to, fault := cursor.Seek(ctx, p, r.To.Position, address.Latest, time.Now().UnixMilli())
+	start, fault := trimTo(ctx, p, r.To.Position)
 	if fault != nil {
 		return address.Address{}, fault
 	}
-	isHeld := r.To.Position.Kind != address.Offset && p.UsesTransactions() && to < p.HighWatermark() && to == p.ReadBound()
-	start, err := broker.Trim(ctx, p, to)
-	if err != nil {
-		return address.Address{}, errcode.From(err, errcode.StorageUnavailable)
-	}
-	if isHeld {
-		return address.Address{}, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s is trimmed only up to offset %d, where an open transaction begins", p.Address(), start),
-			"trim again when it has ended; trunkline transaction ls shows it, and trunkline transaction abort ends it")
-	}
 	r.To.Position = address.Position{Kind: address.Offset, N: int64(start)}
 	return r.To, nil
+}
+
+// trimTo returns the new start of the log. It refuses an offset after the start of an open transaction. For other
+// positions, it trims up to the transaction and returns an error.
+func trimTo(ctx context.Context, p *commitlog.Partition, pos address.Position) (record.Offset, *errcode.Error) {
+	pos.Kind = cmp.Or(pos.Kind, address.Latest)
+	if fault := p.Refresh(ctx); fault != nil {
+		return 0, fault
+	}
+	stable, delayed := p.Delayed()
+	to, fault := cursor.SeekBelow(ctx, p, pos, stable, time.Now().UnixMilli())
+	if fault != nil {
+		return 0, fault
+	}
+	if pos.Kind != address.Offset {
+		to = min(to, stable)
+	}
+	start, err := broker.Trim(ctx, p, to)
+	if err != nil {
+		return 0, errcode.From(err, errcode.StorageUnavailable)
+	}
+	if pos.Kind != address.Offset && delayed > 0 && to == stable {
+		return 0, broker.TrimStopped(p, stable)
+	}
+	return start, nil
 }

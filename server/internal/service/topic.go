@@ -166,9 +166,10 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 		if extents && served != nil {
 			stats := served.Log().Stats()
 			p.Extent = &answer.Extent{
-				Start: stats.LogStart, HighWatermark: served.ReadBound(), End: stats.Confirmed,
+				Start: stats.LogStart, End: stats.Confirmed,
 				Bytes: stats.Bytes, Segments: stats.Segments,
 			}
+			p.HighWatermark, p.Delayed = served.Delayed()
 			p.Hidden = served.Hidden(p.Start, p.HighWatermark)
 		}
 		d.Partitions = append(d.Partitions, p)

@@ -118,6 +118,9 @@ func (sh *Shell) Complain(err error, exit int) {
 // Fix returns what to do about a server's error: the server's own advice, or else the advice for the code.
 func Fix(e *trunkline.ServerError) string {
 	if e.Code == errcode.GroupActive {
+		if strings.Contains(e.Hint(), "transaction") { // the group has no members
+			return strings.Replace(e.Hint(), "force=true", "--force", 1)
+		}
 		return FixActive
 	}
 	hint := e.Hint()

@@ -10,7 +10,9 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
@@ -95,11 +97,41 @@ func (cs *commands) dryTrim(ctx context.Context, c *trunkline.Client, addr addre
 		return err
 	}
 	loss := lossJSON{DryRun: true, Topic: topic.Name, LogStart: fmt.Sprintf("%s/%d@%d", topic.Name, addr.Partition, start), Records: int64(start - part.Start)}
+	if part.Hidden > 0 || part.Delayed > 0 {
+		loss.Records, err = countTrimmed(ctx, c, addr, part)
+		if err != nil {
+			return err
+		}
+	}
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)
 	}
 	_, err = fmt.Fprintf(cs.shell.Out, "%s would be the first record; records that would be lost: %d\n", loss.LogStart, loss.Records)
 	return err
+}
+
+// countTrimmed returns how many records a trim would delete in a partition with transactions, or why it would fail.
+func countTrimmed(ctx context.Context, c *trunkline.Client, addr address.Address, part *trunkline.Partition) (int64, error) {
+	all, err := c.Offsets(ctx, addr.String())
+	if err != nil {
+		return 0, err
+	}
+	if len(all) != 1 || all[0].Offset < 0 {
+		return 0, fmt.Errorf("find %s: %w", addr, trunkline.ErrUnavailable)
+	}
+	at := all[0]
+	records := int64(min(at.Offset, at.HighWatermark)-at.LogStart) - at.Hidden
+	var outcome string
+	switch {
+	case addr.Position.Kind == address.Offset && at.Offset > at.HighWatermark:
+		outcome = "be refused"
+	case addr.Position.Kind != address.Offset && at.Offset >= at.HighWatermark && part.Delayed > 0:
+		outcome = "delete " + words.Records(records) + " and stop"
+	default:
+		return records, nil
+	}
+	text := fmt.Sprintf("the trim would %s, because an open transaction begins at offset %d; trunkline transaction ls shows it", outcome, at.HighWatermark)
+	return 0, &trunkline.ServerError{Code: errcode.OffsetOutOfRange, Text: text}
 }
 
 func (cs *commands) deleteTopic(ctx context.Context, c *trunkline.Client, name string, f shell.DestroyFlags) error {
@@ -126,6 +158,12 @@ func (cs *commands) dryDelete(ctx context.Context, c *trunkline.Client, name str
 		return err
 	}
 	records, bytes := held(t)
+	for _, p := range t.Partitions {
+		if p.Log != nil {
+			records += p.Delayed
+		}
+	}
+	cs.noteDelayed(t)
 	loss := lossJSON{DryRun: true, Topic: name, Records: records, Bytes: &bytes}
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)

@@ -264,6 +264,7 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 		fmt.Fprintln(w)
 	}
 	err = w.Flush()
+	cs.noteDelayed(t)
 	if failure := cleaningFailure(t); failure != nil {
 		cs.shell.Note("%v", failure)
 	}
@@ -271,4 +272,17 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 		cs.shell.Note("%s", note)
 	}
 	return err
+}
+
+// noteDelayed reports the records that wait for an open transaction.
+func (cs *commands) noteDelayed(t *trunkline.Topic) {
+	var from []string
+	for _, p := range t.Partitions {
+		if p.Log != nil && p.Error == "" && p.Delayed > 0 {
+			from = append(from, fmt.Sprintf("%s/%d@%d", t.Name, p.Partition, p.HighWatermark))
+		}
+	}
+	if len(from) > 0 {
+		cs.shell.Note("the records from %s on wait for an open transaction; trunkline transaction ls shows it", words.Some(from))
+	}
 }

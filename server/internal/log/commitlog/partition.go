@@ -135,6 +135,9 @@ func (p *Partition) InMemory() bool {
 func (p *Partition) Alter(s Settings) {
 	p.cfg.current.Store(&s)
 	if s.Transactions {
+		if s.IsRestoring { // the empty batches of aborted records precede the first marker
+			p.txns.tracker.Expect(0)
+		}
 		p.txns.use()
 	}
 	if s.Limits != nil {

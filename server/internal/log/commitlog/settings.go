@@ -68,6 +68,8 @@ type Settings struct {
 	HasStoredRemovals bool
 	// Transactions is set, for good, before the log gets its first transaction.
 	Transactions bool
+	// IsRestoring is set while the log is filled from a backup.
+	IsRestoring bool
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
 	TTLsFrom map[partition.ID]record.Offset
 }

@@ -208,6 +208,13 @@ func (tx *transactions) failure() error {
 	return tx.tracker.Failure()
 }
 
+// Delayed returns the read bound, and how many committed offsets from there on wait for an open transaction.
+func (p *Partition) Delayed() (from record.Offset, count int64) {
+	committed := p.HighWatermark() // first, so that a concurrent write does not count
+	from = p.ReadBound()
+	return from, int64(max(committed-from, 0))
+}
+
 // Hidden returns how many offsets in [lo, hi) are hidden because of transactions.
 func (p *Partition) Hidden(lo, hi record.Offset) int64 {
 	if !p.UsesTransactions() || lo >= hi {

@@ -361,9 +361,14 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	}
 }
 
-// seekTime returns the offset of FirstSince, or end.
+// seekTime returns the offset of FirstSince, or end. It also searches the records that an open transaction delays,
+// because a reader at end would get them later, whatever their time.
 func seekTime(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, *errcode.Error) {
 	off, _, err := FirstSince(ctx, p, ms, end)
+	if committed := p.HighWatermark(); err == nil && off < 0 && p.UsesTransactions() && committed > end {
+		off, _, err = firstSince(ctx, WithRemoved(p, max(end, p.Log().FirstSince(ctx, ms))), ms, committed)
+		end = committed
+	}
 	if err == nil && off < 0 {
 		return end, nil
 	}

@@ -126,8 +126,12 @@ func (t *Tracker) inspect(look func(*state)) error {
 	return nil
 }
 
-// Expect precedes the append of a transactional batch at an offset, also before Start. The caller holds Options.Writer.
-func (t *Tracker) Expect(off record.Offset) { t.floor.Store(min(t.floor.Load(), int64(off))) }
+// Expect precedes the append of a transactional batch at an offset, also before Start.
+func (t *Tracker) Expect(off record.Offset) {
+	for floor := t.floor.Load(); int64(off) < floor; floor = t.floor.Load() {
+		t.floor.CompareAndSwap(floor, int64(off))
+	}
+}
 
 // Appended adds a write group that was just appended. The caller holds Options.Writer.
 func (t *Tracker) Appended(g *logio.WriteGroup) {

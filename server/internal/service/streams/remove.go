@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -148,15 +149,30 @@ func (s *Service) Purge(ctx context.Context, c *service.Client, stream string, a
 		return 0, fault
 	}
 	all, fault := present(ctx, t)
+	var stopped *Fault // the other partitions are still purged
 	for i := 0; fault == nil && i < len(all); i++ {
-		var n int64
+		var n, delayed int64
+		if all[i].log.UsesTransactions() {
+			all[i].end, delayed = all[i].log.Delayed()
+		}
+		if delayed > 0 && ask.dependsOnDelayed(all[i], delayed) {
+			stopped = faultOf(broker.TrimStopped(all[i].log, all[i].end))
+		}
 		if ask.Seq > 0 {
 			all[i].end = record.Offset(min(ask.Seq-1, uint64(all[i].end)))
 		}
 		n, fault = purge(ctx, all[i], ask)
 		purged += n
 	}
-	return purged, fault
+	return purged, cmp.Or(fault, stopped)
+}
+
+// dependsOnDelayed reports whether the purge could delete more if the delayed offsets after p.end were readable.
+func (r PurgeRequest) dependsOnDelayed(p extent, delayed int64) bool {
+	if r.Seq > 0 {
+		return r.Seq-1 > uint64(p.end)
+	}
+	return r.Keep < uint64(p.log.Removed().Live(p.start, p.end)+delayed)
 }
 
 // purgeStart trims a partition, which also works on a full disk.

@@ -36,6 +36,11 @@ func (w *Transactor) Write(topic string, values ...string) *Transactor {
 	return w.do(w.state.Produce(topic, 0, values...))
 }
 
+// Position adds a group's position in partition 0 of a topic to the transaction.
+func (w *Transactor) Position(group, topic string, next int64) *Transactor {
+	return w.do(w.state.AddGroup(group)).do(w.state.CommitOffset(group, topic, next))
+}
+
 // Commit commits the transaction.
 func (w *Transactor) Commit() *Transactor { return w.do(w.state.End(true)) }
 

@@ -2,11 +2,15 @@ package backup
 
 import (
 	"bufio"
+	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 )
@@ -90,4 +94,44 @@ func TestBackupWaitsOnlyForEarlierTransactions(t *testing.T) {
 	to.run("trunkline restore "+dir, 0, "3 records")
 	to.equals(from, "plain", "table")
 	from.run("trunkline topic copy plain part", 0, "may lack the records from plain/0@2 on")
+}
+
+func TestRestoreHidesMarkersThatBackupDoesNotDeclare(t *testing.T) {
+	t.Parallel()
+	to := connect(t, harness.Start(t).Client)
+	to.run("trunkline topic create model", 0)
+	model, err := to.TopicInfo(patient(t), "model")
+	must(t, err)
+	topic, err := json.Marshal(map[string]any{"name": "t", "origin": "o", "plan": model.Plan, "logs": []backup.Log{{Start: 1, End: 5}}})
+	must(t, err)
+	answer, err := to.Command(patient(t), "RESTORE BEGIN 0", topic)
+	must(t, err)
+	var state backup.RestoreProgress
+	must(t, json.Unmarshal(answer, &state))
+	empty := kafkaconn.Batch("aborted").AppendEmpty(nil)
+	for i, b := range []record.Batch{empty, empty, empty, kafkaconn.Batch("a"), record.Marker{Commit: true}.Batch(-1)} {
+		b.SetBase(record.Offset(i))
+		_, err = to.Command(patient(t), "RESTORE WRITE 0", fmt.Appendf(nil, "{\"topic\":\"t\",\"id\":%q,\"start\":1}\n%s", state.ID, b))
+		must(t, err)
+	}
+	_, err = to.Command(patient(t), "RESTORE END 0", topic)
+	must(t, err)
+	to.run("trunkline topic info t --json && trunkline get t@-1 --json", 0, `"hidden":3`, `"value":"a"`)
+}
+
+func TestCommandsReportOpenTransaction(t *testing.T) {
+	t.Parallel()
+	server := harness.Start(t, "--kafka", "127.0.0.1:0")
+	s := connect(t, server.Client)
+	s.run("trunkline group create g && echo a | trunkline pub t --lines --atomic", 0, "1 record committed")
+	kafkaconn.NewTransactor(t, server.Kafka, "w").Write("t", "open").Position("g", "t", 1)
+	s.run("trunkline pub t b && trunkline topic info t", 0, "from t/0@2 on wait")
+	s.run("trunkline topic rm t --dry-run", 0, "lost: 3,")
+	s.run("trunkline topic trim t/0@2 --dry-run", 0, "lost: 1")
+	s.run("! trunkline topic trim t/0@3 --dry-run", 0, "would be refused")
+	s.run("! trunkline topic trim t/0@latest --dry-run", 0, "would delete 1 record and stop")
+	s.run("! trunkline group rm g --yes", 0, `transaction "w"`, "transaction abort, or add --force")
+	const late = "t/0@2200-01-01T00:00:00Z"
+	s.run("trunkline sub --exit "+late+" && trunkline group create h && trunkline group seek h "+late+" && trunkline sub t --group h --exit", 0)
+	s.run("! trunkline topic trim --yes "+late, 0, "only up to offset 2")
 }

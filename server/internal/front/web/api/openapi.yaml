@@ -577,6 +577,7 @@ components:
         log_end: {type: integer, format: int64}
         bytes: {type: integer, format: int64}
         segments: {type: integer}
+        delayed: {type: integer, format: int64, description: Offsets from the high watermark on that wait for an open transaction.}
         hidden: {type: integer, format: int64, description: Transaction markers and aborted records below high_watermark.}
         cleaning:
           type: object
@@ -595,6 +596,7 @@ components:
         timestamp: {type: string, nullable: true}
         log_start: {type: integer, format: int64}
         high_watermark: {type: integer, format: int64}
+        hidden: {type: integer, format: int64, description: Transaction markers and aborted records below offset and high_watermark.}
         error: {type: string}
     Summary:
       type: object

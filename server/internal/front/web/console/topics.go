@@ -51,6 +51,32 @@ func (t topicRow) Replicas() int {
 // IsCleaned reports whether the cleaner works on the topic.
 func (t topicRow) IsCleaned() bool { return len(t.Partitions) > 0 && t.Partitions[0].Cleaning != nil }
 
+// DelayedFrom returns the addresses from which records wait for an open transaction, or "".
+func (t topicRow) DelayedFrom() string {
+	var from []string
+	for _, p := range t.Partitions {
+		if p.Extent != nil && p.State != answer.StateDown && p.Delayed > 0 {
+			from = append(from, fmt.Sprintf("%s/%d@%d", t.Name, p.Partition, p.HighWatermark))
+		}
+	}
+	const shown = 5
+	if len(from) > shown {
+		from = append(from[:shown], "…")
+	}
+	return strings.Join(from, ", ")
+}
+
+// Stored returns the number of records, including the offsets that wait for an open transaction.
+func (t topicRow) Stored() int64 {
+	n := t.Records
+	for _, p := range t.Partitions {
+		if p.Extent != nil && p.State != answer.StateDown {
+			n += p.Delayed
+		}
+	}
+	return n
+}
+
 // Retention returns how long records are kept.
 func (t topicRow) Retention() string {
 	if kept := t.setting("retention.time"); kept != "-1" {
