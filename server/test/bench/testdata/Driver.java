@@ -78,8 +78,8 @@ public class Driver {
             producers.add(producer);
             if (commitNanos > 0) {
                 producer.initTransactions();
-                producer.beginTransaction();
             }
+            begin(producer);
             for (int partition = 0; partition < partitions; partition++) {
                 produce(producer, new ProducerRecord<>(topic, partition, null, value), false);
             }
@@ -87,11 +87,16 @@ public class Driver {
         producers.forEach(this::finish);
     }
 
+    private void begin(KafkaProducer<byte[], byte[]> producer) {
+        if (commitNanos > 0) {
+            producer.beginTransaction();
+        }
+    }
+
     /** Returns when the producer's records are acknowledged, and committed if it has transactions. */
     private void finish(KafkaProducer<byte[], byte[]> producer) {
         if (commitNanos > 0) {
             producer.commitTransaction();
-            producer.beginTransaction();
         } else {
             producer.flush();
         }
@@ -112,9 +117,11 @@ public class Driver {
         long begin = System.nanoTime();
         long lastCommit = begin;
         long now = begin;
+        begin(producer);
         for (long n = 0; n < records && now - begin < nanos; n++) {
             if (commitNanos > 0 && n > 0 && (n % commitRecords == 0 || now - lastCommit >= commitNanos)) {
                 finish(producer);
+                begin(producer);
                 lastCommit = System.nanoTime();
             }
             while (rate > 0 && System.nanoTime() - begin < n * 1_000_000_000 / rate) {
