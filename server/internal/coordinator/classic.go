@@ -76,7 +76,7 @@ func (k *classicMembers) describeLocked(info *answer.GroupInfo) {
 			LastCommit: k.committed[m.ID].UTC().Truncate(time.Millisecond),
 		}
 		if since := cmp.Or(k.committed[m.ID], k.state.Began()); !since.IsZero() {
-			one.IdleSeconds = time.Since(since).Round(time.Millisecond).Seconds()
+			one.IdleSeconds = idleSeconds(time.Since(since))
 		}
 		info.MemberList = append(info.MemberList, one)
 	}

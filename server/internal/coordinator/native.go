@@ -204,7 +204,7 @@ func (n *nativeMembers) listLocked() []answer.MemberInfo {
 			one.Address = s.client.Address
 			one.ClientName = s.client.Name
 			one.LastCommit = cmp.Or(one.LastCommit, s.committed)
-			one.IdleSeconds = time.Since(cmp.Or(one.LastCommit, s.joined)).Round(time.Millisecond).Seconds()
+			one.IdleSeconds = idleSeconds(time.Since(cmp.Or(one.LastCommit, s.joined)))
 			one.LastCommit = one.LastCommit.UTC().Truncate(time.Millisecond)
 		}
 	}
@@ -223,4 +223,9 @@ func (n *nativeMembers) tickLocked(now time.Time) {
 			m.Ping()
 		}
 	}
+}
+
+// idleSeconds rounds the idle time of a member. The result is never 0, which stands for an unknown time.
+func idleSeconds(d time.Duration) float64 {
+	return max(d.Round(time.Millisecond), time.Millisecond).Seconds()
 }
