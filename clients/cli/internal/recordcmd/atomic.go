@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/words"
 )
 
 // committedJSON is the output of pub --atomic --json.
@@ -40,7 +40,8 @@ func (cs *commands) publishAtomic(ctx context.Context, c *trunkline.Client, to s
 	if err != nil {
 		return fmt.Errorf("no line is stored: %w", err)
 	}
-	cs.shell.Note("%s committed, %s in %v", words.Records(int64(source.count())), humanize.IBytes(size), time.Since(start).Round(time.Millisecond))
+	unit := english.PluralWord(source.count(), "record", "")
+	cs.shell.Note("%d %s committed, %s in %v", source.count(), unit, humanize.IBytes(size), time.Since(start).Round(time.Millisecond))
 	cs.noteInput(source)
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(committedJSON{trunkline.TransactionCommitted, source.count(), size})
