@@ -20,9 +20,13 @@ import (
 const idleListedMax = 10_000
 
 // mayUseOnlyOwn reports whether the client may act on a private id only if that belongs to its user.
+// That is the case if no rule allows or denies the action.
 func (c *Client) mayUseOnlyOwn(action Action, name string) bool {
 	isUser := c.svc.users.Load().User(c.User()) != nil
-	return isUser && strings.HasPrefix(name, access.PrivateTransactionPrefix) && !c.May(action, Transaction(name))
+	if !isUser || !strings.HasPrefix(name, access.PrivateTransactionPrefix) {
+		return false
+	}
+	return !c.May(action, Transaction(name)) && !c.IsDenied(action, Transaction(name))
 }
 
 func (c *Client) mayDescribeTransaction(info *TransactionInfo) bool {

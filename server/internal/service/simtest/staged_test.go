@@ -182,6 +182,22 @@ func TestStagedTransactionIsCheckedAgainAtCommit(t *testing.T) {
 		stage(t, l, "BEGIN", "SEND witness x", "SEND s.c x")
 		do("TOPIC ALTER s sync=never")
 		scenario.Request(t, l, "COMMIT", "+OK witness/0@0 s/0@0 page")
+
+		stage(t, l, "BEGIN", "SEND witness x")
+		do("ACL ADD shop produce transaction:> deny=true; ACL ADD shop describe transaction:> deny=true")
+		for _, request := range []string{"COMMIT", "TXN ABORT _TXN.new 3", "TXN INFO _TXN.new", "BEGIN"} {
+			scenario.Request(t, l, request, "-ERR NOT_ALLOWED…")
+		}
+	})
+}
+
+func TestNothingIsStoredAfterBeginWithBadOption(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		l := sim.Start(t, scenario.Options(1)).Brokers[0].Line()
+		for _, options := range []string{"id=", "id=a after=0", "id=a after=x", "after=1", "timeout=soon", "timeout=2h", "now"} {
+			scenario.RequestLines(t, l, "BEGIN "+options+"\nSEND t x\nCOMMIT", "-ERR BAD_ARGS…", "-ERR TRANSACTION_ABORTED…", "-ERR TRANSACTION_ABORTED…")
+		}
+		scenario.Request(t, l, "SEND t x", "+OK t/0@0 disk")
 	})
 }
 
