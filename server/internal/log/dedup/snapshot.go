@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"path/filepath"
 
@@ -82,41 +81,29 @@ func (d Dir) Retain(topicIDs map[string]bool) error {
 //	+-----+---------+-------------+--------------+-----+-----------+----------------+-------------+
 //
 // A snapshot of another version is ignored, so the migration is a rebuild from the log.
-const (
-	version     = 1
-	headerBytes = 28
-)
-
-func checksum(snapshot []byte) uint32 {
-	return crc32.Checksum(snapshot[4:], crc32.MakeTable(crc32.Castagnoli))
-}
+var header = Header{Version: 1, Bytes: 28}
 
 func (s *State) encode() []byte {
 	be := binary.BigEndian
-	b := s.Producers.Encode(make([]byte, headerBytes, headerBytes+s.saved))
-	be.PutUint32(b[4:], version)
+	b := s.Producers.Encode(make([]byte, header.Bytes, int64(header.Bytes)+s.saved))
+	tableBytes := len(b) - header.Bytes
 	be.PutUint64(b[8:], uint64(s.last.Next))
 	be.PutUint32(b[16:], uint32(s.last.Epoch))
 	be.PutUint32(b[20:], s.last.CRC)
-	be.PutUint32(b[24:], uint32(len(b)-headerBytes))
 	b = s.IDs.Encode(b)
-	be.PutUint32(b, checksum(b))
+	header.Seal(b, tableBytes)
 	return b
 }
 
 func decode(b []byte) (*State, error) {
-	be := binary.BigEndian
-	switch {
-	case len(b) < headerBytes || be.Uint32(b) != checksum(b):
-		return nil, errors.New("it fails its checksum")
-	case be.Uint32(b[4:]) != version:
-		return nil, fmt.Errorf("it has version %d", be.Uint32(b[4:]))
-	case int64(be.Uint32(b[24:])) > int64(len(b)-headerBytes):
-		return nil, errors.New("it has an impossible length")
+	table, ids, err := header.Split(b)
+	if err != nil {
+		return nil, err
 	}
+	be := binary.BigEndian
 	last := Mark{record.Offset(be.Uint64(b[8:])), record.Epoch(be.Uint32(b[16:])), be.Uint32(b[20:])}
-	s, ids := &State{end: last.Next, last: last, saved: int64(len(b))}, headerBytes+int(be.Uint32(b[24:]))
-	return s, errors.Join(s.Producers.Decode(b[headerBytes:ids]), s.IDs.Decode(b[ids:]))
+	s := &State{end: last.Next, last: last, saved: int64(len(b))}
+	return s, errors.Join(s.Producers.Decode(table), s.IDs.Decode(ids))
 }
 
 // save writes a snapshot. After a failure, the next rebuild reads more of the log.
@@ -124,17 +111,11 @@ func (t *Tracker) save(s *State) {
 	if t.opt.Dir.Path == "" || s.unsaved == 0 {
 		return
 	}
-	b, file := s.encode(), t.opt.Dir.file(t.opt.Name, s.slot)
-	s.unsaved, s.saved = 0, int64(len(b))
-	err := t.opt.Watch(func() error {
-		err := vfs.MakeDirsVolatile(t.opt.Dir.FS, filepath.Dir(file))
-		if err != nil {
-			return err
-		}
-		return vfs.WriteFile(t.opt.Dir.FS, file, b, vfs.Unsynced)
-	})
-	if err != nil {
-		_ = t.opt.Dir.FS.Remove(file) // the disk may be full
+	b := s.encode()
+	file := t.opt.Dir.file(t.opt.Name, s.slot)
+	s.unsaved = 0
+	s.saved = int64(len(b))
+	if err := t.opt.Watch(func() error { return t.opt.Dir.WriteUnsynced(file, b) }); err != nil {
 		t.opt.Logger.Warn("snapshot of producers and ids was not saved; will retry", "partition", t.opt.Name.Address(), "err", err)
 		return
 	}
@@ -163,7 +144,8 @@ func (t *Tracker) restore(ctx context.Context, l Log) (newest *State, _ error) {
 		case !matches:
 			_ = t.opt.Dir.FS.Remove(file) // if it stays, it is checked again
 		case newest == nil || s.end > newest.end:
-			newest, s.slot = s, (slot+1)%Slots
+			newest = s
+			s.slot = (slot + 1) % Slots
 		}
 	}
 	return newest, nil

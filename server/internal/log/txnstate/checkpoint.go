@@ -2,14 +2,10 @@ package txnstate
 
 import (
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"hash/crc32"
 	"io/fs"
 	"math"
-	"path/filepath"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -25,37 +21,22 @@ import (
 //	+-----+-------------+------------------+---------------+--------------------------------------+
 //
 // A checkpoint of another version is ignored, so the migration is a rebuild from the log.
-const (
-	version     = 1
-	headerBytes = 12
-)
-
-func checksum(checkpoint []byte) uint32 {
-	return crc32.Checksum(checkpoint[4:], crc32.MakeTable(crc32.Castagnoli))
-}
+var header = dedup.Header{Version: 1, Bytes: 12}
 
 func (s *state) encode() []byte {
 	text, _ := json.Marshal(s) // numbers and present times: this cannot fail
-	b := s.hidden.Whole(append(make([]byte, headerBytes), text...))
-	binary.BigEndian.PutUint32(b[4:], version)
-	binary.BigEndian.PutUint32(b[8:], uint32(len(text)))
-	binary.BigEndian.PutUint32(b, checksum(b))
+	b := s.hidden.Whole(append(make([]byte, header.Bytes), text...))
+	header.Seal(b, len(text))
 	return b
 }
 
 func decode(b []byte) (*state, error) {
-	be := binary.BigEndian
-	switch {
-	case len(b) < headerBytes || be.Uint32(b) != checksum(b):
-		return nil, errors.New("it fails its checksum")
-	case be.Uint32(b[4:]) != version:
-		return nil, fmt.Errorf("it has version %d", be.Uint32(b[4:]))
-	case int64(be.Uint32(b[8:])) > int64(len(b)-headerBytes):
-		return nil, errors.New("it has an impossible length")
+	text, hidden, err := header.Split(b)
+	if err != nil {
+		return nil, err
 	}
 	s := newState(0)
-	end := headerBytes + int(be.Uint32(b[8:]))
-	err := errors.Join(json.Unmarshal(b[headerBytes:end], s), s.hidden.Apply(b[end:]))
+	err = errors.Join(json.Unmarshal(text, s), s.hidden.Apply(hidden))
 	s.hidden = s.hidden.Fork(math.MaxInt64) // copies may have later changes of the stored run
 	return s, err
 }
@@ -81,14 +62,7 @@ func (t *Tracker) Save() {
 	file := t.opt.Dir.TransactionsFile(t.opt.Name, t.files.slot)
 	t.files.unsaved = 0
 	t.files.saved = int64(len(b))
-	err := t.opt.Watch(func() error {
-		if err := vfs.MakeDirsVolatile(t.opt.Dir.FS, filepath.Dir(file)); err != nil {
-			return err
-		}
-		return vfs.WriteFile(t.opt.Dir.FS, file, b, vfs.Unsynced)
-	})
-	if err != nil {
-		_ = t.opt.Dir.FS.Remove(file) // the disk may be full
+	if err := t.opt.Watch(func() error { return t.opt.Dir.WriteUnsynced(file, b) }); err != nil {
 		t.opt.Logger.Warn("checkpoint of transactions was not saved; will retry", "partition", t.opt.Name.Address(), "err", err)
 		return
 	}

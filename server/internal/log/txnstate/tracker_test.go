@@ -135,6 +135,23 @@ func TestCheckpointIsUsedOnlyIfItMatchesTheLog(t *testing.T) {
 	}
 }
 
+func TestLogIsReadAgainIfNoCheckpointCanBeWritten(t *testing.T) {
+	file := t.TempDir() + "/no-directory"
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		l := logOf("r1 a101 r1 c102")
+		tracker := track(t, l, file)
+		if got := view(tracker, l.End()); got != "--r-" || l.read != 4 {
+			t.Errorf("%q after %d batches, want --r- after 4", got, l.read)
+		}
+		if tracker.ForgetAborted(l.End()) == nil {
+			t.Error("markers may be purged without a checkpoint")
+		}
+	}
+}
+
 func TestEntriesGoWithTheLogStartAndWithPurgedMarkers(t *testing.T) {
 	dir := t.TempDir()
 	l := logOf("r1 a101 r1 a102 r1 a103")
