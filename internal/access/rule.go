@@ -58,9 +58,6 @@ func Group(name string) Resource { return Resource{"group", name} }
 // Transaction returns the resource of a transactional id. Its names and patterns have the form of those of groups.
 func Transaction(name string) Resource { return Resource{"transaction", name} }
 
-// IsTransaction reports whether a resource is a result of Transaction.
-func (r Resource) IsTransaction() bool { return r == Transaction(r.Name) }
-
 func isNamedLikeGroup(kind string) bool { return kind == "group" || kind == "transaction" }
 
 // Cluster returns the resource of the brokers, their plugins and their bridges.

@@ -2,7 +2,6 @@ package command
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -19,11 +18,11 @@ func ParseBegin(cmd *line.Command) (request.Begin, *errcode.Error) {
 		case key == "id" && value != "":
 			r.ID = value
 		case key == "after":
-			serial, err := strconv.ParseInt(value, 10, 32)
-			if err != nil || serial < 1 {
-				return r, badArgs(line.Begin, "%q is no serial", request.Clip(value))
+			serial, err := request.ParseSerial(value)
+			if err != nil {
+				return r, err
 			}
-			r.After = int32(serial)
+			r.After = serial
 		case key == "timeout":
 			d, err := address.ParseDuration(value)
 			if err != nil || d <= 0 {

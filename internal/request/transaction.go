@@ -34,15 +34,19 @@ type Transaction struct {
 }
 
 // ParseTransaction parses an id, also as a Kafka program writes it, and a serial that may be empty.
-func ParseTransaction(id, serial string) (Transaction, *errcode.Error) {
-	t := Transaction{Name: group.FromTyped(id)}
-	if serial == "" {
-		return t, nil
+func ParseTransaction(id, serial string) (t Transaction, err *errcode.Error) {
+	t.Name = group.FromTyped(id)
+	if serial != "" {
+		t.Serial, err = ParseSerial(serial)
 	}
-	n, err := strconv.ParseInt(serial, 10, 32)
+	return t, err
+}
+
+// ParseSerial parses the serial of a transaction.
+func ParseSerial(text string) (int32, *errcode.Error) {
+	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || n < 1 {
-		return t, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no serial of a transaction", Clip(serial)), "use a number from 1 on, or leave it out")
+		return 0, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no serial of a transaction", Clip(text)), "use a number from 1 on, or leave it out")
 	}
-	t.Serial = int32(n)
-	return t, nil
+	return int32(n), nil
 }

@@ -273,20 +273,10 @@ func (rs *Restores) hideMarkers(ctx context.Context, t *Topic, p *commitlog.Part
 	if fault := rs.levels.Prepare(Level7, transactionalTopic); fault != nil {
 		return fault
 	}
-	if err := rs.changer.alter(ctx, rs.lookupSame(t), t.Meta.Name, Alteration{transactions: true}); err != nil {
+	if err := rs.changer.alter(ctx, rs.topics.lookupSame(t), t.Meta.Name, Alteration{transactions: true}); err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
 	return p.Refresh(ctx)
-}
-
-// lookupSame returns a lookup that finds t although it is hidden, and no later topic with its name.
-func (rs *Restores) lookupSame(t *Topic) func(name []byte) *Topic {
-	return func(name []byte) *Topic {
-		if now := rs.topics.lookup(name); now != nil && now.Meta.ID == t.Meta.ID {
-			return now
-		}
-		return nil
-	}
 }
 
 // trimRestored removes the empty batches that have moved a new log to its start.
@@ -325,7 +315,7 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 			s.Notes = append(s.Notes, fmt.Sprintf("%s lacks the offsets %d to %d, which its store has not kept", p.Address(), want.Start, start-1))
 		}
 	}
-	return s, rs.changer.alter(ctx, rs.lookupSame(t), r.Name, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
+	return s, rs.changer.alter(ctx, rs.topics.lookupSame(t), r.Name, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
 		if now.Restoring { // otherwise another request was faster
 			set.Replicas = now.Replicas
 			set.MinInSync = now.MinInSync

@@ -153,6 +153,16 @@ func (tt *Table) lookup(name []byte) *Topic {
 	return tt.byName[string(name)]
 }
 
+// lookupSame returns a lookup that finds t even while it is restored, and no later topic with its name.
+func (tt *Table) lookupSame(t *Topic) func(name []byte) *Topic {
+	return func(name []byte) *Topic {
+		if now := tt.lookup(name); now != nil && now.Meta.ID == t.Meta.ID {
+			return now
+		}
+		return nil
+	}
+}
+
 // ByID returns the topic with an id, or nil. It may be one of the broker's own.
 func (tt *Table) ByID(topicID string) *Topic {
 	tt.mu.RLock()

@@ -63,13 +63,7 @@ func (b *Broker) UseTransactions(ctx context.Context, t *Topic) *errcode.Error {
 	if err := b.levels.Prepare(Level7, "a transaction"); err != nil {
 		return err
 	}
-	sameTopic := func(name []byte) *Topic {
-		if now := b.topics.Lookup(name); now != nil && now.Meta.ID == t.Meta.ID {
-			return now
-		}
-		return nil
-	}
-	if err := b.alter(ctx, sameTopic, t.Meta.Name, Alteration{transactions: true}); err != nil {
+	if err := b.alter(ctx, b.topics.lookupSame(t), t.Meta.Name, Alteration{transactions: true}); err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
 	return nil
