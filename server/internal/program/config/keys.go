@@ -92,7 +92,7 @@ func keys() []key {
 			size(func(c *Config) *int { return &c.Limits.ControlLine }, 1<<10, 1<<20)},
 		{"limits.payload", "1MiB", "", "Maximum size of a payload with its headers. A topic's own limit is its setting message.bytes, 1MiB by default.",
 			size(func(c *Config) *int { return &c.Limits.Payload }, 1<<10, 64<<20)},
-		{"limits.pending", "8MiB", "", "Maximum bytes queued for one client, or from it for stalled partitions. Topic subscriptions pause there; live subscribers are disconnected. At least limits.payload.",
+		{"limits.pending", "8MiB", "", "Maximum bytes queued for one client, or from it for stalled partitions or between BEGIN and COMMIT. Topic subscriptions pause there; live subscribers are disconnected. At least limits.payload.",
 			size(func(c *Config) *int { return &c.Limits.Pending }, 64<<10, 1<<30)},
 		{"limits.pending_total", "256MiB", "", "Memory for the requests, reads and unsent messages of all clients together. Beyond it they wait, or the one with the most is disconnected. Values below twice limits.pending count as that.",
 			size(func(c *Config) *int { return &c.Limits.PendingTotal }, 1<<20, 1<<40)},

@@ -121,7 +121,7 @@ var (
 	groupLagSeconds = desc("group_lag_seconds", "Age of the oldest record that the consumer group has not processed.", "group")
 
 	transactionsOpen = desc("transactions_open", "Transactions that this broker coordinates and that have not ended.")
-	transactionAge   = desc("transaction_oldest_seconds", "Age of the oldest of these, or of those in the partitions that this broker leads.")
+	transactionAge   = desc("transaction_oldest_seconds", "Age of the oldest open transaction that this broker coordinates, or that is in a partition that it leads.")
 )
 
 // collector reads all values that are not recorded.
