@@ -347,7 +347,8 @@ func (c *QueueConsumer) dropUnfinishedLocked() {
 // because the acknowledgement of a later record that it has received would include them.
 func (c *QueueConsumer) rewind(subjects []string) {
 	c.mu.Lock()
-	isOrdered, l := c.isOrdered, c.current
+	isOrdered := c.isOrdered
+	l := c.current
 	if isOrdered {
 		c.current = nil
 		c.isSuspect = false

@@ -351,7 +351,8 @@ func (b *backingUp) store(c *copying, batches []byte, syncs *errgroup.Group) err
 				return err
 			}
 			c.files[len(c.files)-1].add(batch)
-			c.next, records = batch.NextOffset(), records+recordsIn(batch)
+			c.next = batch.NextOffset()
+			records += recordsIn(batch)
 			kept = append(kept, batch...) // in place
 		}
 	}

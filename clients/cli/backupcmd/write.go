@@ -168,7 +168,9 @@ func (w *writer) add(ctx context.Context, b record.Batch) error {
 			return err
 		}
 	}
-	w.body, w.next, w.records = append(w.body, b...), b.NextOffset(), w.records+recordsIn(b)
+	w.body = append(w.body, b...)
+	w.next = b.NextOffset()
+	w.records += recordsIn(b)
 	return nil
 }
 

@@ -84,7 +84,7 @@ func (t *Topic) Partition(id partition.ID) (p *commitlog.Partition, fault *errco
 	}
 	if l := t.lazyAt(int(id)); l != nil {
 		p, fault = l.get(context.Background()) // it has a time limit
-		if !t.UsesTransactions() {             // otherwise its log may still be read
+		if !t.UsesTransactions() {             // otherwise its open transactions may not be known yet
 			return p, fault
 		}
 	} else {
@@ -131,7 +131,7 @@ func (t *Topic) RefreshAll(ctx context.Context) {
 func (t *Topic) Open(id partition.ID) (p *commitlog.Partition, fault *errcode.Error) {
 	if l := t.lazyAt(int(id)); l != nil {
 		p, fault = l.now()
-		if !t.UsesTransactions() { // otherwise its log may still be read
+		if !t.UsesTransactions() { // otherwise its open transactions may not be known yet
 			return p, fault
 		}
 	} else {

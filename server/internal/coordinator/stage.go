@@ -44,7 +44,7 @@ func (c *Coordinator) StageKafka(ctx context.Context, name string, in InTransact
 }
 
 // MemberCommit is the COMMIT of a member that has sent JOIN, from any broker. The member id must be that of the client's
-// own connection. The generation tells it from an earlier connection with the same id.
+// own connection. An earlier connection with the same id has another generation.
 type MemberCommit struct {
 	Group      string           `json:"group"`
 	Member     string           `json:"member"`

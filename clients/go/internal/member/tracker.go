@@ -60,13 +60,13 @@ type tracker struct {
 
 	inTransaction bool // guarded by mu
 	isSuspect     bool // guarded by mu; see Member.SuspectDropped
-	// hasStrays is true if the application may hold records whose positions a transaction cannot store. Guarded by mu.
-	hasStrays bool
+	// hasUntracked is true if the application may hold records whose positions a transaction cannot store. Guarded by mu.
+	hasUntracked bool
 }
 
 func (t *tracker) endLocked(a *Assignment) {
 	a.state = ended
-	t.hasStrays = t.hasStrays || a.processed < a.handed
+	t.hasUntracked = t.hasUntracked || a.processed < a.handed
 }
 
 // assign adds assignments. An earlier assignment of the same partition ends.

@@ -25,7 +25,7 @@ func (m *Member) Begin() (*Transaction, error) {
 	case !t.manual:
 		return nil, fault.Invalid("the consumer of group %s commits automatically; create it with WithManualCommit", m.opt.Group)
 	case t.inTransaction:
-		t.hasStrays = true
+		t.hasUntracked = true
 		return nil, fault.Invalid("the consumer of group %s is part of another transaction; use it in one at a time", m.opt.Group)
 	}
 	t.inTransaction = true
@@ -60,7 +60,7 @@ func (x *Transaction) Prepare(ctx context.Context) (_ *link.Link, requests [][]b
 	if t.isSuspect {
 		return nil, nil, ErrDropped
 	}
-	if t.hasStrays {
+	if t.hasUntracked {
 		return nil, nil, fmt.Errorf("%w: group %s has reassigned a partition of the records", fault.ErrNotOwner, m.opt.Group)
 	}
 	for _, a := range t.current {
@@ -89,7 +89,7 @@ func (x *Transaction) End(isCommitted bool) (rewound []*Assignment) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.inTransaction = false
-	t.hasStrays = false
+	t.hasUntracked = false
 	t.isSuspect = false
 	t.finishLocked()
 	if isCommitted {

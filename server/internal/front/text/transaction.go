@@ -169,7 +169,7 @@ func (c *conn) awaitCoordinator(step func(context.Context)) {
 // finishTransaction handles the rest of the open transaction, as far as it has arrived, after the client has gone.
 func (c *conn) finishTransaction(cmd *line.Command) {
 	for c.pub.transaction != nil && !c.aborted.Load() && c.login.ended.Load() == nil {
-		ok, _ := c.parser.Next(cmd) // no error can be sent
+		ok, _ := c.parser.Next(cmd) // after an error, ok is false
 		if !ok {
 			return
 		}

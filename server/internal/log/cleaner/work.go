@@ -149,7 +149,8 @@ func (w *work) prepare(ctx context.Context, roll bool) (p compact.Producers, _ e
 	}
 	p = compact.Producers{Oldest: make(map[int64]record.Offset, len(spans)), End: end}
 	for id, s := range spans {
-		if p.Oldest[id] = s.Oldest; s.Newest >= w.own.Committed { // after a truncation, its earlier batches would count
+		p.Oldest[id] = s.Oldest
+		if s.Newest >= w.own.Committed { // after a truncation, its earlier batches would count
 			p.Oldest[id] = 0
 		}
 	}

@@ -161,7 +161,8 @@ func (k *checker) remember(c *conditional, off record.Offset) {
 	if c.added {
 		k.ids.Add(c.ID, off, k.now)
 	}
-	k.prior.next, k.prior.id = off+1, c.ID
+	k.prior.next = off + 1
+	k.prior.id = c.ID
 }
 
 // refuse returns the outcome of a record whose expectation does not hold in this log. It may hold in that of a later

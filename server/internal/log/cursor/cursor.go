@@ -112,7 +112,8 @@ func (c *Cursor) inBatch(end record.Offset, r *record.Record) (record.Offset, bo
 		case !ok || off >= end:
 			return off, false
 		case off >= c.next:
-			if c.next = off + 1; c.whole || !c.part.Removed().Has(off) {
+			c.next = off + 1
+			if c.whole || !c.part.Removed().Has(off) {
 				return off, true
 			}
 		}

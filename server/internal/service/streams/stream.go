@@ -184,7 +184,8 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	defer s.altering.Unlock()
 	t = t.Current()
 	next := stored(t)
-	if next.Config = c; next.Exact == "" && s.wantsExact(&c) && !keepsTransactions(t, c) {
+	next.Config = c
+	if next.Exact == "" && s.wantsExact(&c) && !keepsTransactions(t, c) {
 		next.Exact = setting.ExactStarting
 	}
 	switch now := configOf(t); {
