@@ -696,7 +696,8 @@ func TestFaultsOfOneVerbLeaveOthersAlone(t *testing.T) {
 func TestFlushAndCloseReturnFailuresWithoutCallback(t *testing.T) {
 	_, c := fake(t, nil)
 	p := newTestProducer(t, c)
-	for i := range 300 {
+	// The first record goes to a missing partition. Once the topic exists, Produce itself refuses such records.
+	for i := 1; i <= 300; i++ {
 		if err := p.Produce(longContext(t), "brandnew/"+strconv.Itoa(i%3), &Message{Value: []byte("x")}, nil); err != nil && !fault.HasCode(err, errcode.UnknownPartition) {
 			t.Fatal(err)
 		}
