@@ -46,6 +46,9 @@ type topicEnd struct {
 type tail struct {
 	first, end trunkline.Offset
 	records    int64 // in [first, end)
+	logStart   trunkline.Offset
+	// hasHidden is true if the partition has markers. It is false with compaction, whose emptied batches are hidden too.
+	hasHidden bool
 }
 
 // stamp identifies a message. The sequence alone does not, because a restored or recreated stream uses it again.
@@ -124,7 +127,9 @@ func (p *past) read(ctx context.Context, d *destination, end *topicEnd) error {
 			return err
 		}
 		if t := end.tails[r.Partition]; r.Offset < t.end {
-			end.tails[r.Partition] = tail{first: min(t.first, r.Offset), end: t.end, records: t.records + 1}
+			t.first = min(t.first, r.Offset)
+			t.records++
+			end.tails[r.Partition] = t
 		}
 		p.note(d, end, r)
 	}
@@ -176,11 +181,15 @@ func (p *past) awaitCommit(ctx context.Context, topic string, into *topicEnd) er
 			if part.Log == nil {
 				return fmt.Errorf("partition %d is not available: %s", part.Partition, part.Error)
 			}
-			if t, ok := into.tails[part.Partition]; !ok || part.End < t.end {
-				into.tails[part.Partition] = tail{first: part.End, end: part.End}
+			t, ok := into.tails[part.Partition]
+			if !ok || part.End < t.end {
+				t = tail{first: part.End, end: part.End}
 			}
+			t.logStart = part.Start
+			t.hasHidden = part.Hidden > 0 && part.Cleaning == nil
+			into.tails[part.Partition] = t
 			into.trimmed = into.trimmed || part.Start > 0
-			pending = pending || part.HighWatermark < into.tails[part.Partition].end
+			pending = pending || part.HighWatermark < t.end
 		}
 		if !pending {
 			return nil

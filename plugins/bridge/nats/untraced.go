@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
@@ -34,21 +35,52 @@ func (p *past) checkUntraced(ctx context.Context, d *destination, m *source) err
 // isWhole reports whether no record was removed among those of a search, or directly before them.
 func (p *past) isWhole(ctx context.Context, topic string, end *topicEnd) (bool, error) {
 	for id, t := range end.tails {
-		if t.records != int64(t.end-t.first) {
+		isWhole, err := p.isWholeTail(ctx, topic, id, t)
+		if errors.Is(err, trunkline.ErrOffsetOutOfRange) || errors.Is(err, trunkline.ErrCorrupt) {
 			return false, nil
 		}
-		if t.first == 0 {
-			continue
-		}
-		exists, err := p.hasRecord(ctx, topic, id, t.first-1)
-		if err != nil && !errors.Is(err, trunkline.ErrOffsetOutOfRange) && !errors.Is(err, trunkline.ErrCorrupt) {
+		if err != nil || !isWhole {
 			return false, err
-		}
-		if !exists {
-			return false, nil
 		}
 	}
 	return true, nil
+}
+
+func (p *past) isWholeTail(ctx context.Context, topic string, id trunkline.PartitionID, t tail) (bool, error) {
+	var err error
+	// rank counts the offsets below an offset, without markers and aborted records.
+	rank := func(offset trunkline.Offset) int64 {
+		var hidden int64
+		if t.hasHidden && err == nil && offset > t.logStart {
+			hidden, err = p.hiddenBelow(ctx, topic, id, offset)
+		}
+		return int64(offset) - hidden
+	}
+	before := rank(t.first)
+	if t.records != rank(t.end)-before {
+		return false, err
+	}
+	if before == 0 {
+		return true, err
+	}
+	previous := sort.Search(int(t.first), func(offset int) bool { return rank(trunkline.Offset(offset+1)) == before })
+	if err != nil {
+		return false, err
+	}
+	return p.hasRecord(ctx, topic, id, trunkline.Offset(previous))
+}
+
+func (p *past) hiddenBelow(ctx context.Context, topic string, id trunkline.PartitionID, offset trunkline.Offset) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	found, err := p.client.Offsets(ctx, fmt.Sprintf("%s/%d@%d", topic, id, offset))
+	if err != nil {
+		return 0, err
+	}
+	if len(found) != 1 || found[0].Offset < 0 {
+		return 0, fmt.Errorf("offset %d of partition %d is not available", offset, id)
+	}
+	return found[0].Hidden, nil
 }
 
 func (p *past) hasRecord(ctx context.Context, topic string, id trunkline.PartitionID, offset trunkline.Offset) (bool, error) {

@@ -57,7 +57,7 @@ func TestImportStoresEachMessageOnceAfterAChangeOfPlacement(t *testing.T) {
 	for _, row := range []struct {
 		name, partitioner, key string
 		requests               []string
-		kept                   bool
+		kept, transaction      bool
 		stored, letters        int
 	}{
 		{name: "partitions", partitioner: "murmur2", key: key, requests: []string{grow}, stored: 6},
@@ -65,6 +65,7 @@ func TestImportStoresEachMessageOnceAfterAChangeOfPlacement(t *testing.T) {
 		{name: "key with a called partitioner", partitioner: "jump", stored: 6},
 		{name: "called partitioner", partitioner: "jump", key: key, requests: []string{grow}, stored: 5, letters: 4},
 		{name: "called partitioner with all records", partitioner: "jump", key: key, requests: []string{grow}, kept: true, stored: 6},
+		{name: "markers are no removed records", partitioner: "jump", key: key, requests: []string{grow}, kept: true, transaction: true, stored: 8},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -79,6 +80,11 @@ func TestImportStoresEachMessageOnceAfterAChangeOfPlacement(t *testing.T) {
 			h.importAll(t, s, key)
 			if !row.kept {
 				h.trimAll(t, c)
+			}
+			if row.transaction { // its record and its marker count as stored
+				scenario.Must(t, c.Transact(t.Context(), func(tx *trunkline.Tx) error {
+					return tx.Publish("t/0", &trunkline.Message{Value: []byte("x")})
+				}))
 			}
 			h.command(c, row.requests...)
 			letters := h.importAll(t, s, row.key)
