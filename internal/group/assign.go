@@ -13,14 +13,14 @@ type Tick struct{}
 func (Tick) apply(g *Group, now time.Time) error {
 	for _, id := range slices.Sorted(maps.Keys(g.members)) {
 		m := g.members[id]
-		if !m.connected && !now.Before(m.expires) {
+		if m.mayExpire() && !now.Before(m.expires) {
 			g.remove(m)
 			continue
 		}
 	}
 	g.fenceSlow(now)
 	switch {
-	case g.stale:
+	case g.stale, len(g.added) > 0 && g.Assignor() == RangeAssignor:
 		g.balance()
 	case len(g.added) > 0:
 		g.place(g.added)
@@ -55,7 +55,7 @@ func (g *Group) Deadline() time.Time {
 		}
 	}
 	for _, m := range g.members {
-		if !m.connected {
+		if m.mayExpire() {
 			earlier(m.expires)
 		}
 	}
@@ -73,8 +73,9 @@ func (g *Group) remove(m *member) {
 		g.free(p)
 	}
 	delete(g.members, m.id)
+	delete(g.kafka, m.id)
 	g.stale = true
-	if m.static { // otherwise it would be back after a restart
+	if m.static || m.kafka != nil { // otherwise it would be back after a restart
 		g.effects = append(g.effects, Save{Members: true})
 	}
 }
@@ -96,7 +97,7 @@ func (g *Group) revokeMoved(now time.Time) {
 		if o.owner == "" || o.owner == o.target || o.revoked != 0 {
 			continue
 		}
-		if m := g.members[o.owner]; !m.connected || m.returned { // it does not read
+		if m := g.members[o.owner]; !m.connected || m.returned || m.isUnsent(o) { // it does not read
 			g.free(p)
 			continue
 		}
@@ -110,7 +111,7 @@ func (g *Group) revokeMoved(now time.Time) {
 		for _, p := range moved[id] {
 			o := g.partitions[p]
 			o.revoked = g.generation
-			o.deadline = now.Add(g.members[id].session)
+			o.deadline = now.Add(g.members[id].releaseTime())
 		}
 		sortPartitions(moved[id])
 		g.effects = append(g.effects, Revoke{id, g.generation, moved[id]})
@@ -126,7 +127,8 @@ func (g *Group) handOut() {
 			delete(g.moving, p)
 			continue
 		}
-		isStable := g.HasPosition(p, g.topics[p.Topic].ID) && !g.isPending(p)
+		hasStart := g.HasPosition(p, g.topics[p.Topic].ID) || g.kafka[o.target] != nil
+		isStable := hasStart && !g.isPending(p) && !g.topics[p.Topic].IsOpening
 		if o.owner == "" && o.target != "" && g.members[o.target] != nil && isStable {
 			given[o.target] = append(given[o.target], p)
 		}
@@ -144,12 +146,21 @@ func (g *Group) handOut() {
 			m.owned[p] = true
 			delete(g.moving, p)
 		}
-		if m.returned {
+		if m.returned && !g.ownsOpening(m) {
 			given[id] = slices.Collect(maps.Keys(m.owned))
 			m.returned = false
 		}
 		g.assign(m, given[id])
 	}
+}
+
+func (g *Group) ownsOpening(m *member) bool {
+	for p := range m.owned {
+		if g.topics[p.Topic].IsOpening {
+			return true
+		}
+	}
+	return false
 }
 
 // assign sends a member the positions of partitions that it owns. A member that is away gets them when it returns.

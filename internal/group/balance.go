@@ -21,10 +21,31 @@ type balancer struct {
 	away []bool   // static members that are not connected: they keep what they have
 }
 
-// balance chooses the member that should own each partition. Members keep what they have, unless another one that reads
-// the same topic has at least two partitions less. So no more partitions move than needed.
+// balance chooses the member that should own each partition.
 func (g *Group) balance() {
-	b := balancer{ids: slices.Sorted(maps.Keys(g.members))}
+	ids := slices.Sorted(maps.Keys(g.members))
+	choose := g.uniformTargets
+	if g.Assignor() == RangeAssignor {
+		choose = g.rangeTargets
+	}
+	for name, targets := range choose(ids) {
+		for id, target := range targets {
+			o := g.partitions[Partition{name, partition.ID(id)}]
+			o.target = ""
+			if target >= 0 {
+				o.target = ids[target]
+			}
+			if o.target != o.owner {
+				g.moving[Partition{name, partition.ID(id)}] = true
+			}
+		}
+	}
+}
+
+// uniformTargets returns an index into ids, or -1, for each topic and partition. Members keep what they have, unless
+// another one that reads the same topic has at least two partitions less. So no more partitions move than needed.
+func (g *Group) uniformTargets(ids []string) map[string][]int {
+	b := balancer{ids: ids}
 	b.load = make([]int, len(b.ids))
 	b.away = make([]bool, len(b.ids))
 	for n, id := range b.ids {
@@ -65,18 +86,7 @@ func (g *Group) balance() {
 			break
 		}
 	}
-	for _, name := range topics {
-		for id, target := range targets[name] {
-			o := g.partitions[Partition{name, partition.ID(id)}]
-			o.target = ""
-			if target >= 0 {
-				o.target = b.ids[target]
-			}
-			if o.target != o.owner {
-				g.moving[Partition{name, partition.ID(id)}] = true
-			}
-		}
-	}
+	return targets
 }
 
 // place chooses the members that should own new partitions. The others stay, because each new one goes to a member with few.
@@ -99,7 +109,7 @@ func (g *Group) place(added []Partition) {
 		for _, id := range ids {
 			m := g.members[id]
 			least := g.members[o.target]
-			if MatchesAny(m.patterns, p.Topic) && (least == nil || m.connected && !least.connected || m.connected == least.connected && load[id] < load[o.target]) {
+			if m.reads(p.Topic) && (least == nil || m.connected && !least.connected || m.connected == least.connected && load[id] < load[o.target]) {
 				o.target = id
 			}
 		}
@@ -148,9 +158,10 @@ func (g *Group) readers(ids []string) map[string][]int {
 		classes[patterns] = append(classes[patterns], n)
 	}
 	all := make(map[string][]int, len(g.topics))
-	for patterns, members := range classes {
-		for name := range g.topics {
-			if !MatchesAny(strings.Fields(patterns), name) {
+	for _, members := range classes {
+		first := g.members[ids[members[0]]]
+		for name, t := range g.topics {
+			if t.isRemoved || !first.reads(name) {
 				continue
 			}
 			if all[name] == nil {

@@ -164,7 +164,7 @@ func (e *PositionError) Error() string { return e.Err.Error() }
 func (e *PositionError) Unwrap() error { return e.Err }
 
 // Seek moves positions in any direction. With members it needs Force. The members get their partitions assigned again, with
-// the new positions.
+// the new positions. Kafka members read positions only for new partitions, so they have to join again.
 type Seek struct {
 	Positions []Position
 	TopicIDs  map[string]string // by topic name
@@ -177,7 +177,9 @@ func (e Seek) apply(g *Group, _ time.Time) error {
 	}
 	for _, p := range e.Positions {
 		g.positions[p.Partition] = position{next: p.Next, topicID: e.TopicIDs[p.Topic], order: g.order}
-		if o := g.partitions[p.Partition]; o != nil && o.owner != "" {
+		if m := g.kafka[g.Owner(p.Partition)]; m != nil {
+			m.kafka.IsFenced = true
+		} else if o := g.partitions[p.Partition]; o != nil && o.owner != "" {
 			// A commit with an earlier generation would undo the change.
 			o.since = g.generation + 1
 		}
@@ -266,15 +268,18 @@ type ChangeTopics struct {
 
 func (e ChangeTopics) apply(g *Group, _ time.Time) error {
 	for _, name := range e.Removed {
-		g.removePartitions(name, 0)
-		delete(g.topics, name)
+		g.removeTopic(name)
 	}
 	var fresh []Position
 	for _, t := range e.Topics {
 		if g.topics[t.Name].ID != t.ID {
 			g.removePartitions(t.Name, 0)
 		}
+		if g.HasKafkaMembers() { // a new coordinator may not have seen the newest partitions yet
+			t = g.withAllPartitions(t)
+		}
 		g.removePartitions(t.Name, len(t.Start))
+		g.stale = g.stale || g.topics[t.Name].isRemoved
 		g.topics[t.Name] = t
 		for id, start := range t.Start {
 			p := Partition{t.Name, partition.ID(id)}
@@ -293,6 +298,31 @@ func (e ChangeTopics) apply(g *Group, _ time.Time) error {
 		g.effects = append(g.effects, Save{Positions: fresh, Before: true})
 	}
 	return nil
+}
+
+// withAllPartitions extends a topic to the partitions that the group has of it.
+func (g *Group) withAllPartitions(t Topic) Topic {
+	t.Start = slices.Clip(t.Start)
+	for g.partitions[Partition{t.Name, partition.ID(len(t.Start))}] != nil {
+		t.Start = append(t.Start, Undecided)
+	}
+	return t
+}
+
+// removeTopic removes a topic, unless Kafka members still read it. Their partitions are revoked instead, because another
+// member may subscribe to the topic before they have stopped. A later Topics removes it.
+func (g *Group) removeTopic(name string) {
+	t := g.withAllPartitions(g.topics[name])
+	for id := range t.Start {
+		if g.kafka[g.Owner(Partition{name, partition.ID(id)})] != nil {
+			t.isRemoved = true
+			g.topics[name] = t
+			g.stale = true
+			return
+		}
+	}
+	g.removePartitions(name, 0)
+	delete(g.topics, name)
 }
 
 // removePartitions removes the partitions of a topic from an id on.

@@ -41,11 +41,15 @@ type Topic struct {
 	Name string
 	ID   string // differs after the topic was deleted and created again
 	// Start is the first offset to read in each partition, for partitions that have no position yet. Partitions with Undecided
-	// are not assigned.
+	// are assigned only to Kafka members.
 	Start []record.Offset
+	// IsOpening means that the positions are not checked yet. Owners keep their partitions, and none is assigned.
+	IsOpening bool
+
+	isRemoved bool // it stays only for the Kafka members that have to release its partitions
 }
 
-// Undecided is the start of a partition whose log cannot be read now.
+// Undecided is the start of a partition whose log cannot be read now, or whose owner chooses the start.
 const Undecided record.Offset = -1
 
 // position is where a group continues in a partition.
@@ -122,8 +126,28 @@ type member struct {
 	session   time.Duration
 	connected bool
 	returned  bool      // connected again, without an Assign since
-	expires   time.Time // end of the session of a static member that is not connected
+	expires   time.Time // end of the session of a member that mayExpire
 	owned     map[Partition]bool
+	kafka     *kafkaMember // nil: it has sent Join
+}
+
+// mayExpire reports whether the member has no connection whose end would be reported.
+func (m *member) mayExpire() bool { return !m.connected || m.kafka != nil }
+
+func (m *member) reads(topic string) bool {
+	if m.kafka == nil {
+		return MatchesAny(m.patterns, topic)
+	}
+	_, found := slices.BinarySearch(m.patterns, topic) // a regular expression may select thousands
+	return found
+}
+
+// releaseTime returns how long the member may take to release a revoked partition.
+func (m *member) releaseTime() time.Duration {
+	if m.kafka == nil {
+		return m.session
+	}
+	return time.Duration(m.kafka.ReleaseMS) * time.Millisecond
 }
 
 // ownership is the state of a partition.
@@ -139,7 +163,8 @@ type ownership struct {
 type Group struct {
 	generation Generation
 	members    map[string]*member
-	topics     map[string]Topic // that members read
+	kafka      map[string]*member // the Kafka members among them
+	topics     map[string]Topic   // that members read
 	partitions map[Partition]*ownership
 	moving     map[Partition]bool     // partitions whose owner is not their target; others may be included
 	added      []Partition            // since the last Tick
@@ -175,6 +200,14 @@ func (g *Group) Owner(p Partition) string {
 		return o.owner
 	}
 	return ""
+}
+
+// Owned returns the partitions of a member, in order.
+func (g *Group) Owned(id string) []Partition {
+	if m := g.members[id]; m != nil {
+		return slices.SortedFunc(maps.Keys(m.owned), comparePartitions)
+	}
+	return nil
 }
 
 // Members returns the number of members, also of those that are away.
@@ -234,7 +267,7 @@ func SortPositions(all []StoredPosition) {
 	slices.SortFunc(all, func(a, b StoredPosition) int { return comparePartitions(a.Partition, b.Partition) })
 }
 
-// Put sets a position that no member owns, in any direction. A negative one removes it.
+// Put sets a position that no member or a Kafka member owns, in any direction. A negative one removes it.
 func (g *Group) Put(p StoredPosition) {
 	if p.Next < 0 {
 		delete(g.positions, p.Partition)
@@ -273,16 +306,18 @@ type StoredMember struct {
 	User       string
 	Patterns   []string
 	Session    time.Duration
-	Partitions []Partition
+	Partitions []Partition  // empty with Kafka
+	Kafka      *StoredKafka // nil: it has sent Join
 }
 
-// StaticMembers returns the members that may return, by id.
-func (g *Group) StaticMembers() []StoredMember {
+// StoredMembers returns the static members and the Kafka members, by id.
+func (g *Group) StoredMembers() []StoredMember {
 	var all []StoredMember
 	for _, id := range slices.Sorted(maps.Keys(g.members)) {
-		if m := g.members[id]; m.static {
-			owned := slices.SortedFunc(maps.Keys(m.owned), comparePartitions)
-			all = append(all, StoredMember{ID: id, User: m.user, Patterns: m.patterns, Session: m.session, Partitions: owned})
+		if m := g.members[id]; m.kafka != nil {
+			all = append(all, StoredMember{ID: id, User: m.user, Patterns: m.patterns, Session: m.session, Kafka: g.storedKafka(m)})
+		} else if m.static {
+			all = append(all, StoredMember{ID: id, User: m.user, Patterns: m.patterns, Session: m.session, Partitions: g.Owned(id)})
 		}
 	}
 	return all
@@ -307,6 +342,14 @@ func (g *Group) Restore(now time.Time, generation Generation, positions []Stored
 			}
 		}
 		g.members[s.ID] = m
+		if s.Kafka != nil {
+			g.restoreKafka(now, m, s.Kafka)
+		}
+	}
+	for p := range g.partitions { // those of a topic have no gaps
+		for p.ID--; p.ID >= 0 && g.partitions[p] == nil; p.ID-- {
+			g.partitions[p] = &ownership{}
+		}
 	}
 	g.stale = true
 }
@@ -320,6 +363,11 @@ func (g *Group) Settled() bool {
 	for p := range g.moving {
 		o := g.partitions[p]
 		if o.owner != o.target || o.revoked != 0 {
+			return false
+		}
+	}
+	for _, m := range g.kafka {
+		if m.connected && g.hasUnsent(m) {
 			return false
 		}
 	}

@@ -301,13 +301,28 @@ type world struct {
 	connected map[string]bool
 	committed map[Partition]record.Offset
 	topics    map[string]Topic
+
+	kafka           [3]*kafkaClient // nil: it does not run
+	saved           []StoredMember
+	savedGeneration Generation
 }
 
 func (w *world) do(e Event) error {
 	effects, err := w.g.Step(w.now, e)
+	if _, isTick := e.(Tick); isTick {
+		w.dropExpired()
+	}
 	for _, e := range effects {
 		switch e := e.(type) {
+		case Save:
+			if e.Members {
+				w.saved = w.g.StoredMembers()
+				w.savedGeneration = w.g.generation
+			}
 		case Assign:
+			if w.g.kafka[e.Member] != nil {
+				continue
+			}
 			if !w.connected[e.Member] {
 				w.t.Fatalf("%s is assigned partitions and is not connected", e.Member)
 			}
@@ -396,7 +411,7 @@ func (w *world) random() {
 	case n < 78:
 		name := []string{"a.1", "a.2", "b"}[w.rng.IntN(3)]
 		old := w.topics[name]
-		w.topics[name] = Topic{name, old.ID, make([]record.Offset, min(5, len(old.Start)+w.rng.IntN(2)))}
+		w.topics[name] = Topic{Name: name, ID: old.ID, Start: make([]record.Offset, min(5, len(old.Start)+w.rng.IntN(2)))}
 		if w.rng.IntN(2) == 0 {
 			_ = w.do(ChangeTopics{Topics: []Topic{w.topics[name]}})
 		} else {
@@ -423,12 +438,17 @@ func TestRandomWalks(t *testing.T) {
 		_ = w.do(Topics{slices.Collect(maps.Values(w.topics))})
 		for range 300 {
 			w.random()
+			if seed%2 == 1 {
+				w.randomKafka()
+			}
 			if t.Failed() {
 				t.Fatalf("seed %d", seed)
 			}
 		}
 		// Without further trouble every partition gets an owner.
-		w.now = w.now.Add(2 * session)
+		_ = w.do(Tick{})
+		converge(t, w.g, w.now, slices.DeleteFunc(w.kafka[:], func(c *kafkaClient) bool { return c == nil })...)
+		w.now = w.now.Add(2 * KafkaSession)
 		settle(t, w.g, w.now)
 		for p, o := range w.g.partitions {
 			readers := w.g.readers(w.members())[p.Topic]

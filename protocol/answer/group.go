@@ -37,13 +37,13 @@ type GroupInfo struct {
 	// Settled is true if no partition is about to move to another member.
 	Settled    bool         `json:"settled"`
 	Records    *RecordsInfo `json:"records,omitempty"` // nil if the members share partitions
-	Kafka      *KafkaInfo   `json:"kafka,omitempty"`   // nil unless the members use Kafka's protocol
+	Kafka      *KafkaInfo   `json:"kafka,omitempty"`   // nil unless members use Kafka's protocol
 	MemberList []MemberInfo `json:"member_list"`
 }
 
 // KafkaInfo describes a group whose members use Kafka's protocol.
 type KafkaInfo struct {
-	State            string  `json:"state"`                       // Stable, PreparingRebalance or CompletingRebalance
+	State            string  `json:"state"`                       // Stable, PreparingRebalance, CompletingRebalance or Reconciling
 	ProtocolType     string  `json:"protocol_type"`               // such as consumer or connect
 	Protocol         string  `json:"protocol"`                    // for consumers, their assignor
 	RebalanceSeconds float64 `json:"rebalance_seconds,omitempty"` // how long the present rebalance has lasted

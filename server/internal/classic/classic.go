@@ -31,6 +31,7 @@ const (
 	MemberIDRequired     Code = 79
 	Full                 Code = 81
 	FencedInstance       Code = 82
+	StaleEpoch           Code = 113 // only in the consumer protocol
 )
 
 // State is the phase of a group. The texts are Kafka's.

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"cmp"
+	"maps"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -46,7 +47,7 @@ func (k *classicMembers) restoreLocked(saved *classic.Record) {
 
 func (k *classicMembers) statusLocked() memberStatus {
 	n := k.state.Members()
-	return memberStatus{protocol: "Kafka's protocol", active: n, total: n, generation: int64(k.state.Head().Generation), used: k.used, assigned: k.owners}
+	return memberStatus{protocol: "Kafka's classic protocol", active: n, total: n, generation: int64(k.state.Head().Generation), used: k.used, assigned: maps.Keys(k.owners)}
 }
 
 func (k *classicMembers) subscribesLocked(topic string) bool { return k.state.Subscribes(topic) }

@@ -15,6 +15,7 @@ import (
 // commit is a change of positions at the request of a client.
 type commit struct {
 	origin        *Membership            // nil: it has not sent JOIN
+	kafkaMember   string                 // empty unless it uses Kafka's consumer protocol
 	before, after []group.StoredPosition // without a TopicID, there is no position
 	inSnapshot    bool                   // another entry has the new positions, too
 	outcome       atomic.Int32
@@ -147,7 +148,11 @@ func (g *Group) withoutPendingAcksLocked(all []group.StoredPosition) []group.Sto
 // assigned before the outcome is known.
 func (g *Group) awaitsCommitLocked() bool {
 	g.positions.finishCommitsLocked()
-	return len(g.native.members) > 0 && slices.ContainsFunc(g.positions.commits, func(c *commit) bool {
-		return c.origin == nil || g.native.members[c.origin.ID] != c.origin.member
+	hasMembers := len(g.native.members) > 0 || g.state.HasKafkaMembers()
+	return hasMembers && slices.ContainsFunc(g.positions.commits, func(c *commit) bool {
+		if c.origin == nil {
+			return !g.state.HasMember(c.kafkaMember)
+		}
+		return g.native.members[c.origin.ID] != c.origin.member
 	})
 }

@@ -113,6 +113,7 @@ func (c *Coordinator) Close() {
 	for _, g := range c.groups.all() {
 		g.mu.Lock()
 		g.stopTimer()
+		g.native.kafka.releaseLocked()
 		g.mu.Unlock()
 	}
 	c.env.tasks.Close()

@@ -21,7 +21,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errc
 }
 
 func (g *Group) isInUseLocked() bool {
-	return g.kinds.statusLocked().active > 0 || len(g.pending.transactions) > 0
+	return g.kinds.statusLocked().active > 0 || g.state.HasKafkaMembers() || len(g.pending.transactions) > 0
 }
 
 // delete deletes the group unless it is in use. inUse is called with the group locked.

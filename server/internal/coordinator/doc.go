@@ -16,7 +16,7 @@
 //	           ├── groupCore      lock, settings, state machine, timer
 //	           ├── positionSet    pending commits, and corrections after lost records
 //	           ├── topicSet       the topics that members read, and where the group begins
-//	           ├── memberKind     nativeMembers or classicMembers
+//	           ├── memberKind     nativeMembers with its kafkaMembers, or classicMembers
 //	           ├── pendingSet     positions and acknowledgements of open transactions
 //	           └── sender         delivers records to queue subscriptions
 //	                └── deadLetters
@@ -30,10 +30,13 @@
 //
 // # Kinds of members
 //
-// Each protocol has an implementation of memberKind (membership.go). The kinds share the positions, but exclude each
-// other. Kafka's clients assign the partitions themselves, so classicMembers runs a second state machine, package classic,
+// There are two implementations of memberKind (membership.go). The kinds share the positions, but exclude each other.
+// Kafka's classic members assign the partitions themselves, so classicMembers runs a second state machine, package classic,
 // and stores the assignments before it answers. Their requests are in kafka.go and kafkaoffsets.go. These memberships
 // outlive connections, so service/kafkagroup.go authorises each request. Nothing is relayed: clients find the broker.
+//
+// Members with Kafka's consumer protocol belong to nativeMembers. heartbeat.go passes their requests to the group's state
+// machine, and stores each change before the answer. Their partitions get no start position (topics.go).
 //
 // # Groups that share records
 //
@@ -71,4 +74,5 @@
 //   - Group.admin, held during changes of the metadata → deadLetters.box, held while letters are stored or redriven →
 //     groupCore.mu → statelog.Log.queueMu, outbox.Outbox.mu or subjectWatches.mu
 //   - loader.mu or Group.admin → registry.mu → groupCore.mu
+//   - kafkaMembers.storing → groupCore.mu
 package coordinator

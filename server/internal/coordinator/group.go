@@ -68,6 +68,7 @@ func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
 	g.positions = positionSet{group: &g.groupCore, staged: &g.pending}
 	g.topics = topicSet{group: &g.groupCore, positions: &g.positions}
 	g.native = nativeMembers{group: &g.groupCore, topics: &g.topics}
+	g.native.kafka = kafkaMembers{group: &g.groupCore, topics: &g.topics}
 	g.kinds = memberKinds{&g.native}
 	if set.Share == group.ShareRecords {
 		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)

@@ -56,6 +56,9 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	if user := g.state.UserOf(r.Member); user != "" && from.User != "" && user != from.User {
 		return nil, 0, errcode.New(errcode.NotAllowed, fmt.Sprintf("member %s of group %s belongs to another user", r.Member, name), "choose another member id")
 	}
+	if _, isKafka := g.state.Kafka(r.Member); isKafka {
+		return nil, 0, errcode.New(errcode.NotAllowed, fmt.Sprintf("member %s of group %s uses Kafka's protocol", r.Member, name), "choose another member id")
+	}
 	static := r.Member != ""
 	if !static {
 		r.Member = "m-" + datadir.RandomID()[:12]

@@ -25,7 +25,7 @@ func TestFirstJoinOfATermKeepsTheTopicsOfMembersThatAreAway(t *testing.T) {
 	away := group.StoredMember{ID: "away", Patterns: []string{"refunds"}, Session: time.Hour}
 	c.groups.replace([]catalog.Group{meta}, nil, nil)
 	g := c.groups.get(meta.Name)
-	stored := &entry.State{Members: []group.StoredMember{away}}
+	stored := &entry.State{Membership: entry.Membership{Members: []group.StoredMember{away}}}
 	g.state.Restore(time.Now(), 1, nil, stored.Members)
 	g.topics.restoreLocked(stored)
 	c.env.stateLog.Serve()

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -84,6 +85,7 @@ func (c *Coordinator) JoinKafka(ctx context.Context, name string, j classic.Join
 	}
 	return g.await(ctx, classic.InconsistentProtocol, func(k *classicMembers, now time.Time, t classic.Ticket) {
 		k.used = true
+		g.native.kafka.isConsumerType = false
 		g.takeOverLocked(now)
 		k.state.Join(now, t, j)
 	})
@@ -107,16 +109,23 @@ func (c *Coordinator) HeartbeatKafka(ctx context.Context, name string, who class
 	return code, err
 }
 
-// LeaveKafka handles LeaveGroup.
+// LeaveKafka handles LeaveGroup. Administrators also send it for members with the consumer protocol.
 func (c *Coordinator) LeaveKafka(ctx context.Context, name string, all []classic.Identity) (codes []classic.Code, _ *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
-	if err == nil {
-		err = g.withClassic(func(k *classicMembers, now time.Time) {
-			codes = k.state.Leave(now, all)
-			k.runLocked()
-		})
+	if err != nil {
+		return nil, err
 	}
-	return codes, err
+	var change uint64
+	err = g.withClassic(func(k *classicMembers, now time.Time) {
+		if g.state.HasKafkaMembers() {
+			codes = g.native.kafka.removeLocked(all)
+			change = g.native.kafka.changes
+			return
+		}
+		codes = k.state.Leave(now, all)
+		k.runLocked()
+	})
+	return codes, cmp.Or(err, g.storeKafkaMembers(ctx, change))
 }
 
 // KafkaGroup is a group as Kafka's tools see it.
@@ -124,6 +133,7 @@ type KafkaGroup struct {
 	Name  string
 	State classic.State
 	classic.Record
+	ConsumerState string // empty unless it is also a ConsumerGroup
 }
 
 // ListKafka describes all groups without their members. It reads no log.
@@ -158,6 +168,10 @@ func (g *Group) describeKafka(withMembers bool) KafkaGroup {
 	}
 	if d.Type == "" && !g.meta.Transient {
 		d.Type = classic.Consumer
+	}
+	if g.native.kafka.isConsumerType {
+		d.Type = classic.Consumer
+		d.ConsumerState = g.native.consumerStateLocked()
 	}
 	return d
 }

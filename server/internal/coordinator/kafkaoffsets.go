@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -25,15 +26,12 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 	}
 	stored := make(chan *errcode.Error, 1)
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
-		code = g.refuseKafkaLocked(k)
-		if code == classic.OK {
-			code = k.state.MayCommit(now, r.Identity, r.Generation)
-		}
+		code = g.mayCommitLocked(k, now, &r)
 		if code != classic.OK {
 			return
 		}
 		g.noteKafkaCommitLocked(k, now, r.ID)
-		g.putLocked(r.Positions, stored)
+		g.putLocked(r.ID, r.Positions, stored)
 	})
 	if err != nil || code != classic.OK {
 		return code, err
@@ -41,7 +39,52 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 	return code, awaitStored(ctx, stored)
 }
 
+// mayCommitLocked checks the sender of an OffsetCommit.
+func (g *Group) mayCommitLocked(k *classicMembers, now time.Time, r *KafkaCommit) classic.Code {
+	if g.state.HasKafkaMembers() {
+		return kafkaCode(g.state.CheckKafkaCommit(r.ID, group.Generation(r.Generation), r.Positions))
+	}
+	if code := g.refuseKafkaLocked(k); code != classic.OK {
+		return code
+	}
+	return k.state.MayCommit(now, r.Identity, r.Generation)
+}
+
+// mayStageLocked checks the sender of a TxnOffsetCommit, which need not name a member.
+func (g *Group) mayStageLocked(k *classicMembers, now time.Time, r *KafkaCommit) classic.Code {
+	switch {
+	case !g.state.HasKafkaMembers():
+		return cmp.Or(g.refuseKafkaLocked(k), k.state.MayStage(r.Identity, r.Generation))
+	case r.Generation < 0 && r.Identity == classic.Identity{}:
+		return kafkaCode(g.state.CheckKafkaPositions(r.Positions))
+	}
+	return g.mayCommitLocked(k, now, r)
+}
+
+// CheckKafkaMember checks the member that an OffsetFetch names. Only groups with the consumer protocol do that.
+func (c *Coordinator) CheckKafkaMember(ctx context.Context, name, member string, epoch int32) (classic.Code, *errcode.Error) {
+	if err := c.Wait(ctx); err != nil {
+		return classic.OK, err
+	}
+	g := c.groups.get(name)
+	if g == nil {
+		return classic.OK, nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.native.kafka.isConsumerType {
+		return classic.OK, nil
+	}
+	return kafkaCode(g.state.CheckKafkaFetch(member, group.Generation(epoch))), nil
+}
+
 func (g *Group) noteKafkaCommitLocked(k *classicMembers, now time.Time, member string) {
+	if s := g.native.kafka.sessions[member]; s != nil {
+		s.committed = now
+	}
+	if g.state.HasKafkaMembers() {
+		return
+	}
 	k.used = true
 	g.takeOverLocked(now)
 	if k.state.Has(member) && k.saved != nil {
@@ -69,14 +112,15 @@ func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Err
 	}
 }
 
-// putLocked sets or removes positions, and sends the outcome to a channel with room.
-func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Error) {
+// putLocked sets or removes positions, and sends the outcome to a channel with room. member may be empty.
+func (g *Group) putLocked(member string, all []group.StoredPosition, stored chan<- *errcode.Error) {
 	var save group.Save
 	for _, p := range all {
 		save.Positions = append(save.Positions, p.Position)
 		g.correctLocked(p.Partition, p.TopicID)
 	}
 	change := g.positions.newCommitLocked(nil, save.Positions)
+	change.kafkaMember = member
 	for _, p := range all {
 		p.Order = g.state.Order()
 		g.setPositionLocked(p)
@@ -105,22 +149,22 @@ func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all
 	stored := make(chan *errcode.Error, 1)
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
 		hasUnknownTopics := k.state.Members() > 0 && k.state.Head().Type != classic.Consumer
-		if g.excludesLocked(k) || hasUnknownTopics {
+		if g.excludesLocked(k) && !g.state.HasKafkaMembers() || hasUnknownTopics {
 			code = classic.NotEmpty
 			return
 		}
+		k.used = true
+		g.takeOverLocked(now)
 		var removed []group.StoredPosition
 		for _, p := range all {
 			if _, ok := kept[p.Topic]; !ok {
-				kept[p.Topic] = k.subscribesLocked(p.Topic)
+				kept[p.Topic] = g.kinds.currentLocked().subscribesLocked(p.Topic)
 			}
 			if !kept[p.Topic] {
 				removed = append(removed, group.StoredPosition{Position: group.Position{Partition: p, Next: -1}})
 			}
 		}
-		k.used = true
-		g.takeOverLocked(now)
-		g.putLocked(removed, stored)
+		g.putLocked("", removed, stored)
 	})
 	if err != nil || code != classic.OK {
 		return nil, code, err

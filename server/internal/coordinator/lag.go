@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -166,7 +165,12 @@ func (s *sender) lagLocked(lag *answer.PartitionLag) {
 func (g *Group) reportedLocked() []group.StoredPosition {
 	all := g.correctedLocked()
 	members := g.kinds.currentLocked()
-	missing := maps.Clone(members.statusLocked().assigned)
+	var missing map[group.Partition]bool
+	if assigned := members.statusLocked().assigned; assigned != nil {
+		for at := range assigned {
+			put(&missing, at, true)
+		}
+	}
 	if len(missing) == 0 {
 		return all
 	}

@@ -81,7 +81,7 @@ func (lt *logTracker) refreshGroups(ctx context.Context, all ...*Group) {
 	for _, g := range all {
 		g.mu.Lock()
 		positions := g.state.Positions()
-		if len(g.kinds.statusLocked().assigned) > 0 {
+		if g.kinds.statusLocked().assigned != nil {
 			positions = g.reportedLocked()
 		}
 		g.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -15,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
-// memberKind has the members of a group that use one protocol. Only one kind has members at a time, and all kinds share
+// memberKind has the members of a group that can share its partitions. Only one kind has members at a time, and all kinds share
 // the positions.
 //
 // Requests of a protocol go to its own type. Everything else uses this interface. So a further protocol needs an
@@ -45,9 +46,9 @@ type memberStatus struct {
 	total      int    // includes those that are away and keep their partitions
 	generation int64
 	used       bool // a client has changed something in this term, which keeps a transient group alive
-	// assigned has the owners of partitions, if clients choose their own start and so may own partitions without a
-	// position. The caller must not change it.
-	assigned map[group.Partition]string
+	// assigned yields the partitions of the clients that choose their own start, and so may have no position. It may
+	// be nil.
+	assigned iter.Seq[group.Partition]
 }
 
 // ending is an event that may end memberships.
@@ -101,7 +102,7 @@ func (all memberKinds) endLocked(e ending) {
 // membersMax limits the members of one group.
 const membersMax = 10_000
 
-// admitLocked returns an error if the group takes no further member of the text protocol. retry is the advice after a
+// admitLocked returns an error if the group takes no further member of nativeMembers. retry is the advice after a
 // deletion.
 func (g *Group) admitLocked(retry string) *errcode.Error {
 	if err := g.env.stateLog.Ended(); err != nil {
@@ -113,9 +114,9 @@ func (g *Group) admitLocked(retry string) *errcode.Error {
 	if other := g.kinds.otherLocked(&g.native); other != nil {
 		status := other.statusLocked()
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has %d members that use %s", g.meta.Name, status.total, status.protocol),
-			"stop them first, or use another group; the members of a group use one protocol at a time")
+			"stop them first, or use another group; they share a group with no other protocol")
 	}
-	if n := len(g.native.members); n >= membersMax {
+	if n := len(g.native.members) + len(g.native.kafka.sessions); n >= membersMax {
 		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", g.meta.Name, n), "use another group")
 	}
 	return nil

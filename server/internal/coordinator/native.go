@@ -28,13 +28,15 @@ type Member interface {
 	Ping()
 }
 
-// nativeMembers is the memberKind of the text protocol: clients that have sent JOIN, and queue subscriptions. Both are
-// a Member, and with share=partitions they divide the partitions among each other. The group's lock guards it.
+// nativeMembers is the memberKind whose partitions the server assigns. Clients that have sent JOIN and queue
+// subscriptions are each a Member. With share=partitions they divide the partitions among each other and the members
+// with Kafka's consumer protocol. The group's lock guards it.
 type nativeMembers struct {
 	group    *groupCore
 	topics   *topicSet
 	members  map[string]Member // those that are connected
 	sessions map[string]*session
+	kafka    kafkaMembers
 }
 
 // session is the connection of a member.
@@ -56,7 +58,7 @@ func (n *nativeMembers) addLocked(id string, m Member, s *session, patterns []st
 func (n *nativeMembers) removeLocked(id string) {
 	delete(n.members, id)
 	delete(n.sessions, id)
-	if len(n.members) == 0 {
+	if len(n.members) == 0 && !n.group.state.HasKafkaMembers() {
 		n.group.idleFrom = time.Now() // the patterns stay, see topicsChanged
 	} else if !n.group.state.HasMember(id) {
 		delete(n.topics.patterns, id)
@@ -102,12 +104,18 @@ func (n *nativeMembers) awaitLeaving() {
 const ownProtocol = "trunkline"
 
 func (n *nativeMembers) statusLocked() memberStatus {
-	return memberStatus{
-		protocol:   "the text protocol",
-		active:     len(n.members),
-		total:      max(len(n.members), n.group.state.Members()),
+	active := len(n.members) + n.group.state.ActiveKafkaMembers()
+	status := memberStatus{
+		protocol:   "the text protocol or " + consumerProtocol,
+		active:     active,
+		used:       n.kafka.used,
+		total:      max(active, n.group.state.Members()),
 		generation: int64(n.group.state.Generation()),
 	}
+	if n.group.state.HasKafkaMembers() {
+		status.assigned = n.group.state.KafkaPartitions
+	}
+	return status
 }
 
 func (n *nativeMembers) subscribesLocked(topic string) bool {
@@ -120,6 +128,12 @@ func (n *nativeMembers) describeLocked(info *answer.GroupInfo) {
 	isAssigned := n.group.sharesRecords() || n.group.state.Settled()
 	info.Settled = isAssigned && !n.topics.hasChangesLocked()
 	info.MemberList = n.listLocked()
+	if state := n.group.state; state.HasKafkaMembers() {
+		info.Kafka = &answer.KafkaInfo{
+			State: n.consumerStateLocked(), ProtocolType: classic.Consumer, Protocol: string(state.Assignor()),
+			RebalanceSeconds: state.LongestRelease(time.Now()).Round(time.Millisecond).Seconds(),
+		}
+	}
 }
 
 // describeKafkaLocked makes the members look like Kafka's consumers.
@@ -132,20 +146,17 @@ func (n *nativeMembers) describeKafkaLocked(d *KafkaGroup, withMembers bool) {
 	if !withMembers {
 		return
 	}
-	owned := make(map[string][]group.Partition)
-	for _, p := range n.group.state.Positions() {
-		id := n.group.state.Owner(p.Partition)
-		owned[id] = append(owned[id], p.Partition)
-	}
 	for _, m := range n.listLocked() {
+		kafka, _ := n.group.state.Kafka(m.ID)
 		d.Members = append(d.Members, classic.Member{
-			Identity: classic.Identity{ID: m.ID}, Client: m.ClientName, Address: m.Address,
-			Protocols: []classic.Protocol{{Name: ownProtocol, Metadata: classic.EncodeSubscription(m.Topics)}}, Assignment: classic.EncodeAssignment(owned[m.ID]),
+			Identity: classic.Identity{ID: m.ID, Instance: kafka.Instance}, Client: m.ClientName, Address: m.Address,
+			Protocols: []classic.Protocol{{Name: ownProtocol, Metadata: classic.EncodeSubscription(m.Topics)}}, Assignment: classic.EncodeAssignment(n.group.state.Owned(m.ID)),
 		})
 	}
 }
 
 func (n *nativeMembers) endLocked(e ending) {
+	n.kafka.endLocked(e)
 	name := n.group.meta.Name
 	switch e.cause {
 	case groupDeleted:
@@ -179,14 +190,15 @@ func (n *nativeMembers) expelRefusedLocked(isQueue bool) {
 // snapshotLocked adds the members that may return, and the topics that all members read.
 func (n *nativeMembers) snapshotLocked(e *entry.Entry) {
 	list := []entry.Member{}
-	for _, m := range n.group.state.StaticMembers() {
-		one := entry.Member{ID: m.ID, User: m.User, Topics: m.Patterns, SessionMS: m.Session.Milliseconds(), Partitions: []entry.Place{}}
+	for _, m := range n.group.state.StoredMembers() {
+		one := entry.Member{ID: m.ID, User: m.User, Topics: m.Patterns, SessionMS: m.Session.Milliseconds(), Partitions: []entry.Place{}, Kafka: m.Kafka}
 		for _, p := range m.Partitions {
 			one.Partitions = append(one.Partitions, entry.Place{Topic: p.Topic, Partition: p.ID})
 		}
 		list = append(list, one)
 	}
 	e.Members = &list
+	e.IsConsumerType = n.kafka.isConsumerType
 	e.Generation = int64(n.group.state.Generation())
 	e.Topics = n.topics.patternsLocked()
 }
@@ -199,6 +211,12 @@ func (n *nativeMembers) listLocked() []answer.MemberInfo {
 		if m, ok := n.members[id].(*Consumer); ok {
 			one.InFlight = m.sender.members.InFlight(m.id)
 			one.LastCommit = m.sender.members.FinishedAt(m.id)
+		}
+		if s := n.kafka.sessions[id]; s != nil {
+			one.LastCommit = s.committed.UTC().Truncate(time.Millisecond)
+			if since := cmp.Or(s.committed, s.joined); !since.IsZero() {
+				one.IdleSeconds = idleSeconds(time.Since(since))
+			}
 		}
 		if s := n.sessions[id]; s != nil {
 			one.Address = s.client.Address

@@ -25,7 +25,7 @@ func (c *Coordinator) StageKafka(ctx context.Context, name string, in InTransact
 	stored := make(chan *errcode.Error, 1)
 	var refusal *errcode.Error
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
-		code = cmp.Or(g.refuseKafkaLocked(k), k.state.MayStage(r.Identity, r.Generation))
+		code = g.mayStageLocked(k, now, &r)
 		if code != classic.OK {
 			return
 		}

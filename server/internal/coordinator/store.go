@@ -138,6 +138,10 @@ func (g *Group) restore(s *entry.State) {
 		positions = append(positions, p)
 	}
 	g.state.Restore(time.Now(), s.Generation, positions, s.Members)
+	g.native.kafka.restoreLocked(s)
+	if g.state.HasKafkaMembers() {
+		g.registry.joined.add(g)
+	}
 	if s.Classic != nil {
 		g.classicLocked().restoreLocked(s.Classic)
 	}

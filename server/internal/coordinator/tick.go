@@ -73,6 +73,8 @@ func (g *Group) tick() {
 	before := g.state.Generation()
 	effects, _ := g.state.Step(now, group.Tick{}) // cannot fail
 	g.runLocked(effects)
+	g.native.kafka.sweepLocked()
+	g.topics.noteAwaitedStartsLocked()
 	if g.state.Generation() != before {
 		g.logMoves(effects)
 	}
@@ -97,6 +99,6 @@ func (g *Group) logMoves(effects []group.Effect) {
 			revoked += len(e.Partitions)
 		}
 	}
-	g.env.log.Info("consumer group is rebalanced", "group", g.meta.Name, "generation", int64(g.state.Generation()), "members", len(g.native.members),
+	g.env.log.Info("consumer group is rebalanced", "group", g.meta.Name, "generation", int64(g.state.Generation()), "members", g.native.statusLocked().active,
 		"assigned", assigned, "revoked", revoked)
 }

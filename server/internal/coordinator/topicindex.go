@@ -58,7 +58,7 @@ func (r *registry) indexTopicsLocked(g *Group) bool {
 			used[p.Topic] = true
 		}
 	}
-	for _, pattern := range g.topics.patternsLocked() {
+	for _, pattern := range slices.Concat(g.topics.patternsLocked(), g.state.KafkaTopics()) {
 		used[pattern] = true
 	}
 	r.index.used.set(g, slices.Collect(maps.Keys(used)))

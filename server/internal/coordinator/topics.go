@@ -22,7 +22,7 @@ import (
 type topicSet struct {
 	group     *groupCore
 	positions *positionSet
-	patterns  map[string][]string // by member, also of those that have left last
+	patterns  map[string][]string // by member, also of those that have left last; the state machine has those of Kafka members
 
 	stale  bool            // the next tick looks at all topics, because patterns or many topics have changed
 	news   map[string]bool // topics that were created, deleted or opened since the last tick
@@ -52,14 +52,16 @@ func (ts *topicSet) restoreLocked(s *entry.State) {
 	}
 	if len(s.Members) > 0 {
 		for _, m := range s.Members {
-			put(&ts.patterns, m.ID, m.Patterns)
+			if m.Kafka == nil {
+				put(&ts.patterns, m.ID, m.Patterns)
+			}
 		}
 		ts.stale = true
 		ts.group.scheduleLocked(0)
 	}
 }
 
-// patternsLocked returns the topics and patterns that members read, each once.
+// patternsLocked returns the topics and patterns that members of the text protocol read, each once.
 func (ts *topicSet) patternsLocked() []string {
 	all := make(map[string]bool)
 	for _, patterns := range ts.patterns {
@@ -83,7 +85,7 @@ func (ts *topicSet) readsLocked(name string) bool {
 			return true
 		}
 	}
-	return false
+	return ts.group.state.KafkaReads(name)
 }
 
 // hasChangesLocked reports whether the state machine lacks changes of topics.
@@ -93,6 +95,18 @@ func (ts *topicSet) hasChangesLocked() bool { return ts.stale || len(ts.news) > 
 func (ts *topicSet) noteTopicLocked(name string, d time.Duration) {
 	put(&ts.news, name, true)
 	ts.group.scheduleLocked(d)
+}
+
+// noteAwaitedStartsLocked has the next tick decide the starts that were left to Kafka members, and that others need now.
+func (ts *topicSet) noteAwaitedStartsLocked() {
+	if !ts.group.state.HasKafkaMembers() {
+		return
+	}
+	for at := range ts.group.state.AwaitingStart {
+		if !ts.news[at.Topic] { // else it is offline, and has its own pause
+			ts.noteTopicLocked(at.Topic, 0)
+		}
+	}
 }
 
 // noteCreatedLocked has a topic read from its first record.
@@ -123,14 +137,12 @@ func (ts *topicSet) updateAllLocked(now time.Time) []*broker.Topic {
 	var found []*broker.Topic
 	named := map[string]bool{}
 	wildcard := false
-	for _, patterns := range ts.patterns {
-		for _, p := range patterns {
-			if address.HasWildcard(p) {
-				wildcard = true
-			} else if t := ts.group.env.broker.Topics().Lookup([]byte(p)); t != nil && !named[p] && !ts.group.hasLostStreamLocked() {
-				named[p] = true
-				found = append(found, t)
-			}
+	for _, p := range slices.Concat(ts.patternsLocked(), ts.group.state.KafkaTopics()) {
+		if address.HasWildcard(p) {
+			wildcard = true
+		} else if t := ts.group.env.broker.Topics().Lookup([]byte(p)); t != nil && !named[p] && !ts.group.hasLostStreamLocked() {
+			named[p] = true
+			found = append(found, t)
 		}
 	}
 	if wildcard {
@@ -159,16 +171,19 @@ func (ts *topicSet) updateChangedLocked(now time.Time) (found []*broker.Topic, n
 	return found, news
 }
 
-// startsLocked describes topics to the state. It leaves out those whose logs are still being opened.
+// startsLocked describes topics to the state. It leaves out those whose logs are still being opened, unless
+// Kafka members would then lose their partitions.
 func (ts *topicSet) startsLocked(found []*broker.Topic) []group.Topic {
 	var all []group.Topic
 	for _, t := range found {
 		start, ok := ts.startLocked(t)
 		if !ok {
 			ts.noteTopicLocked(t.Meta.Name, startRetry)
-			continue
+			start = slices.Repeat([]record.Offset{group.Undecided}, int(t.Meta.Partitions))
 		}
-		all = append(all, group.Topic{Name: t.Meta.Name, ID: t.Meta.ID, Start: start})
+		if ok || ts.group.state.HasKafkaMembers() {
+			all = append(all, group.Topic{Name: t.Meta.Name, ID: t.Meta.ID, Start: start, IsOpening: !ok})
+		}
 	}
 	return all
 }
@@ -177,6 +192,7 @@ func (ts *topicSet) startsLocked(found []*broker.Topic) []group.Topic {
 // a log that is needed to answer that is still being opened.
 func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 	start := make([]record.Offset, t.Meta.Partitions)
+	hasKafkaReader := ts.group.state.KafkaReads(t.Meta.Name)
 	// All members of a queue group have one pattern. A topic without a position was created after the group had
 	// started.
 	known := ts.group.sharesRecords() && ts.group.state.HasBegun()
@@ -195,8 +211,12 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 				return nil, false
 			}
 		}
+		if hasKafkaReader && !ts.group.state.AwaitsStart(at) { // a position would override auto.offset.reset
+			start[id] = group.Undecided
+			continue
+		}
 		wasAdded := (known || ts.created[t.Meta.ID]) && !ts.undecided[at]
-		if ts.group.state.HasPosition(at, t.Meta.ID) || wasAdded {
+		if ts.group.state.HasPosition(at, t.Meta.ID) || wasAdded && !hasKafkaReader {
 			continue // a position, or a partition that was added: from its first record
 		}
 		p, err := t.Open(at.ID)
@@ -217,6 +237,8 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		}
 		switch {
 		case ts.group.set.Start != group.Latest, t.Meta.Retention() == catalog.RetentionWork: // a work queue deletes the jobs before the position
+			start[id] = source.First(p)
+		case wasAdded: // or a Kafka member has had it, and committed only in other partitions
 			start[id] = source.First(p)
 		case ts.undecided[at]: // the group has begun before the partition was opened
 			start[id] = p.OpenedBound()
@@ -259,10 +281,10 @@ func (ts *topicSet) undecidedLocked() []entry.Place {
 func (g *Group) topicsChanged(names []string, others bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.topics.patterns) == 0 {
+	if len(g.topics.patterns) == 0 && !g.state.HasKafkaMembers() {
 		return
 	}
-	if others && len(g.native.members) > 0 {
+	if others && (len(g.native.members) > 0 || g.state.HasKafkaMembers()) {
 		g.topics.stale = true
 		g.scheduleLocked(0)
 	}

@@ -35,10 +35,12 @@ func (c *call) advance(position int64, commit func(next int64) (model.Outcome, e
 }
 
 func commitText(c *call) error {
-	return c.advanceAsMember(func(request string) (model.Outcome, error) {
-		err := c.command("%s", request)
-		return c.outcome(err), err
-	})
+	return c.advanceAsMember(c.commitCommand)
+}
+
+func (c *call) commitCommand(request string) (model.Outcome, error) {
+	err := c.command("%s", request)
+	return c.outcome(err), err
 }
 
 func (c *call) advanceAsMember(commit func(request string) (model.Outcome, error)) error {
@@ -46,6 +48,11 @@ func (c *call) advanceAsMember(commit func(request string) (model.Outcome, error
 	if err := c.command("JOIN %s %s", t.group(), t.name); err != nil {
 		return err
 	}
+	return c.advanceWhenAssigned(commit)
+}
+
+func (c *call) advanceWhenAssigned(commit func(request string) (model.Outcome, error)) error {
+	t := c.topic
 	assignment, err := c.text().await("ASSIGN")
 	for err == nil && assignment.word(3) == "" { // the position is pending
 		assignment, err = c.text().await("ASSIGN")

@@ -19,6 +19,7 @@ var readers = []*action{
 	{name: "JetStream consumer", run: read, list: consumeJetStream, fits: allowsGroups, needs: mayConsume, survives: oneBroker | noSpace},
 	{name: "bucket get", run: getKeys, fits: isBucket, needs: mayConsume, survives: oneBroker | noSpace},
 	{name: "text group", run: commitText, fits: allowsGroups, needs: mayConsume, survives: oneBroker},
+	{name: "mixed group", run: commitMixed, fits: allowsGroups, needs: mayConsume},
 	{name: "Kafka group", run: commitKafka, fits: allowsGroups, needs: mayConsume, survives: oneBroker},
 	{name: "worker", run: work, finish: finishWork, parts: withWorkers, needs: mayConsume, survives: oneBroker},
 	{name: "failing worker", run: giveUp, parts: withWorkers, needs: mayConsume, survives: oneBroker},

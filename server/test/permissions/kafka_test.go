@@ -70,6 +70,9 @@ func kafkaRows() []kafkaRow {
 			{Topic: "kw", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}},
 		}}, rules: []string{"alter group:kw.g", "consume topic:kw"}},
 		{request: &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"kw.g"}}, rules: []string{"describe group:kw.g"}},
+		{request: (&kafkaconn.Member{Group: "kw.new", ID: "m", Epoch: 1}).Heartbeat(), rules: []string{"consume group:kw.new"}},
+		{request: (&kafkaconn.Member{Group: "kw.new", ID: "m", Topics: []string{"kw"}}).Heartbeat(), rules: []string{"consume group:kw.new", "consume topic:kw"}},
+		{request: &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"kw.new"}}, rules: []string{"describe group:kw.new"}},
 		{request: &kmsg.ListGroupsRequest{Version: 5}},
 		{request: &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{"kw.g"}}, rules: []string{"delete group:kw.g"}},
 
@@ -146,6 +149,7 @@ func tryKafka(w *world) {
 	}
 	revokeAtKafka(w)
 	revokeKafkaMember(w)
+	followRulesWithRegex(w)
 }
 
 // revokeAtKafka ends a waiting Fetch by a changed rule, and the connection by the removal of its user.
@@ -163,6 +167,38 @@ func revokeAtKafka(w *world) {
 	}
 	w.do("USER DELETE kw-revoked")
 	c.AwaitEnd()
+}
+
+// followRulesWithRegex changes the rules of a member with the consumer protocol.
+func followRulesWithRegex(w *world) {
+	w.do("TOPIC CREATE kw-regex partitions=2")
+	u := w.add("kw-regex", "consume group:kw-regex", "consume topic:kw", "describe topic:kw-regex")
+	m := &kafkaconn.Member{Group: "kw-regex", ID: "m", Regex: new("kw.*")}
+	await := func(partitions int) {
+		harness.Eventually(w.T, "the member has "+strconv.Itoa(partitions)+" partitions", func() bool {
+			for _, b := range w.brokers {
+				c := w.dialKafka(b, u)
+				m.Follow(c.Ask(m.Heartbeat()))
+				_ = c.Close()
+			}
+			return m.Partitions() == partitions
+		})
+	}
+	await(1)
+	w.acl("ADD", u, "consume topic:kw-regex")
+	await(3)
+	w.acl("DELETE", u, "consume topic:kw")
+	await(2)
+	for _, b := range w.brokers {
+		res := w.dialKafka(b, w.with("describe group:kw-regex")).Ask(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{m.Group}})
+		for _, shown := range res.(*kmsg.ConsumerGroupDescribeResponse).Groups[0].Members {
+			if len(shown.Assignment.TopicPartitions)+len(shown.TargetAssignment.TopicPartitions) > 0 {
+				w.Errorf("a user without topics sees %+v", shown)
+			}
+		}
+	}
+	w.acl("DELETE", u, "consume group:kw-regex")
+	harness.Eventually(w.T, "the member is expelled", func() bool { return w.field(w.do("GROUP INFO kw-regex"), "members") == "0" })
 }
 
 // revokeKafkaMember ends a membership by a changed rule, long before its session.

@@ -34,18 +34,22 @@ type Entry struct {
 	// position do not count.
 	Undecided []Place         `json:"undecided,omitempty"`
 	Classic   *classic.Record `json:"classic,omitempty"` // the members with Kafka's protocol; nil: as before
+	// IsConsumerType is set with Members if the last of Kafka's clients to join has used the consumer protocol.
+	IsConsumerType bool `json:"consumer_type,omitempty"`
 
 	Pending []Pending      `json:"pending,omitempty"` // each replaces what its transaction has staged before
 	Ended   TransactionKey `json:"ended,omitzero"`    // its changes are not pending any more
 }
 
-// Member is a member that has chosen its id.
+// Member is a member that has chosen its id, or that uses Kafka's consumer protocol.
 type Member struct {
 	ID         string   `json:"id"`
 	User       string   `json:"user,omitempty"`
 	Topics     []string `json:"topics"`
 	SessionMS  int64    `json:"session_ms"`
 	Partitions []Place  `json:"partitions"`
+
+	Kafka *group.StoredKafka `json:"kafka,omitempty"`
 }
 
 // Place is a partition.

@@ -18,10 +18,17 @@ type LogID struct {
 	ID      partition.ID
 }
 
+// Membership is what an entry with members replaces.
+type Membership struct {
+	Members        []group.StoredMember
+	Topics         []string
+	IsConsumerType bool
+}
+
 // State is the stored state of a group.
 type State struct {
+	Membership
 	Generation    group.Generation
-	Members       []group.StoredMember
 	Positions     map[group.Partition]group.StoredPosition
 	Done          map[group.Partition]group.Ranges // with share=records
 	Moves         map[group.Partition]int64
@@ -33,7 +40,6 @@ type State struct {
 	Hidden        map[LogID]group.Range
 	Redriven      deadletter.Ends
 	Undecided     []Place
-	Topics        []string
 	Lost, GivenUp int64
 	GivenUpAt     int64
 	Classic       *classic.Record
@@ -95,10 +101,9 @@ func (s *State) change(e Entry) {
 	s.Classic = cmp.Or(e.Classic, s.Classic)
 	s.Generation = max(s.Generation, group.Generation(e.Generation))
 	if e.Members != nil {
-		s.Members = nil
-		s.Topics = e.Topics
+		s.Membership = Membership{Topics: e.Topics, IsConsumerType: e.IsConsumerType}
 		for _, m := range *e.Members {
-			one := group.StoredMember{ID: m.ID, User: m.User, Patterns: m.Topics, Session: time.Duration(m.SessionMS) * time.Millisecond}
+			one := group.StoredMember{ID: m.ID, User: m.User, Patterns: m.Topics, Session: time.Duration(m.SessionMS) * time.Millisecond, Kafka: m.Kafka}
 			for _, p := range m.Partitions {
 				one.Partitions = append(one.Partitions, group.Partition{Topic: p.Topic, ID: p.Partition})
 			}

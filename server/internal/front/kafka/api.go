@@ -55,6 +55,10 @@ var handlers = map[kmsg.Key]handler{
 	kmsg.ListGroups:      serve((*conn).listGroups),
 	kmsg.DeleteGroups:    serve((*conn).deleteGroups),
 
+	// Groups with the consumer protocol.
+	kmsg.ConsumerGroupHeartbeat: serve((*conn).consumerGroupHeartbeat),
+	kmsg.ConsumerGroupDescribe:  serve((*conn).consumerGroupDescribe),
+
 	// Transactions.
 	kmsg.AddPartitionsToTxn:   serve((*conn).addPartitionsToTxn),
 	kmsg.AddOffsetsToTxn:      serve((*conn).addOffsetsToTxn),

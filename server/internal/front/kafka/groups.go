@@ -16,8 +16,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// groupType is Kafka's name for groups whose clients assign the work.
-const groupType = "classic"
+// Kafka's types of groups.
+const classicType, consumerType = "classic", "consumer"
 
 func (c *conn) listGroups(ctx context.Context, r *kmsg.ListGroupsRequest) kmsg.Response {
 	passes := func(filter []string, value string) bool {
@@ -29,8 +29,13 @@ func (c *conn) listGroups(ctx context.Context, r *kmsg.ListGroupsRequest) kmsg.R
 		res.ErrorCode = kerr.CoordinatorLoadInProgress.Code
 	}
 	for _, g := range all {
-		if passes(r.StatesFilter, string(g.State)) && passes(r.TypesFilter, groupType) {
-			res.Groups = append(res.Groups, kmsg.ListGroupsResponseGroup{Group: group.ToKafka(g.Name), ProtocolType: g.Type, GroupState: string(g.State), GroupType: groupType})
+		one := kmsg.ListGroupsResponseGroup{Group: group.ToKafka(g.Name), ProtocolType: g.Type, GroupState: string(g.State), GroupType: classicType}
+		if g.ConsumerState != "" {
+			one.GroupState = g.ConsumerState
+			one.GroupType = consumerType
+		}
+		if passes(r.StatesFilter, one.GroupState) && passes(r.TypesFilter, one.GroupType) {
+			res.Groups = append(res.Groups, one)
 		}
 	}
 	return res

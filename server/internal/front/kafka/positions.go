@@ -53,6 +53,8 @@ func (c *conn) offsetCommit(ctx context.Context, r *kmsg.OffsetCommitRequest) km
 	unknown := kerr.IllegalGeneration
 	if r.Version >= 9 {
 		unknown = kerr.GroupIDNotFound
+	} else {
+		outcome = withoutEpochs(outcome)
 	}
 	shared, res := c.groupCode(outcome, err, unknown), kmsg.NewPtrOffsetCommitResponse()
 	for _, t := range r.Topics {
@@ -73,6 +75,13 @@ func (c *conn) offsetFetch(ctx context.Context, r *kmsg.OffsetFetchRequest) kmsg
 			continue
 		}
 		seen[g.Group] = true
+		if r.Version >= 9 && g.MemberID != nil && g.MemberEpoch > 0 {
+			outcome, err := c.client.CheckMember(ctx, group.FromKafka(g.Group), *g.MemberID, g.MemberEpoch)
+			if refusal := c.groupCode(outcome, err, kerr.GroupIDNotFound); refusal != 0 {
+				res.Groups = append(res.Groups, kmsg.OffsetFetchResponseGroup{Group: g.Group, ErrorCode: refusal})
+				continue
+			}
+		}
 		asked := askedList(g.Topics == nil)
 		for _, t := range g.Topics {
 			asked = appendPlaces(asked, t.Topic, t.Partitions)

@@ -149,7 +149,7 @@ func (c *conn) txnOffsetCode(outcome classic.Code, err *errcode.Error, version i
 		err.Code == errcode.UnknownTransaction, errors.Is(err, service.ErrTransactionDenied):
 		return code(err)
 	}
-	return c.groupCode(outcome, err, kerr.IllegalGeneration)
+	return c.groupCode(withoutEpochs(outcome), err, kerr.IllegalGeneration)
 }
 
 func (c *conn) endTxn(ctx context.Context, r *kmsg.EndTxnRequest) kmsg.Response {

@@ -55,11 +55,7 @@ func TestProgramsProcessExactlyOnceAcrossKills(t *testing.T) {
 			return cmd
 		},
 		"confluent-kafka": func(t *testing.T, seeds string) *exec.Cmd {
-			const python = "../../../../bin/tools/python/bin/python3"
-			if _, err := os.Stat(python); err != nil {
-				harness.Missing(t, "make python-tools installs confluent-kafka: %v", err)
-			}
-			return exec.CommandContext(t.Context(), python, "testdata/copier.py", seeds)
+			return python(t, "testdata/copier.py", seeds)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -94,10 +90,20 @@ func TestProgramsProcessExactlyOnceAcrossKills(t *testing.T) {
 	}
 }
 
+func python(t *testing.T, args ...string) *exec.Cmd {
+	const program = "../../../../bin/tools/python/bin/python3"
+	if _, err := os.Stat(program); err != nil {
+		harness.Missing(t, "make python-tools installs confluent-kafka: %v", err)
+	}
+	return exec.CommandContext(t.Context(), program, args...)
+}
+
 // startProgram returns a function that kills the program, which must not end by itself.
 func startProgram(t *testing.T, cmd *exec.Cmd) (kill func()) {
 	var output bytes.Buffer
-	cmd.Stdout = &output
+	if cmd.Stdout == nil {
+		cmd.Stdout = &output
+	}
 	cmd.Stderr = &output
 	scenario.Must(t, cmd.Start())
 	kill = sync.OnceFunc(func() {

@@ -42,12 +42,12 @@ func TestJavaProducesConsumesAndMovesAGroup(t *testing.T) {
 func TestJavaReportsMissingFeaturesAndEnds(t *testing.T) {
 	t.Parallel()
 	java, s := kafkad.Find(t), start(t)
-	s.play(t, `$ trunkline topic create orders > /dev/null`)
+	s.play(t, `$ trunkline topic create orders > /dev/null && trunkline group create orders:workers --set share=records > /dev/null`)
 	for _, row := range []struct{ name, command, want string }{
 		// The client throws at its next poll. The console's share consumer logs the error, but polls without a timeout.
 		{"share groups", "ShareConsumerPerformance --topic orders --num-records 1 --timeout 600000",
 			"UnsupportedVersionException: The cluster does not support the share group protocol"},
-		{"the new group protocol", "consumer.ConsoleConsumer --topic orders --command-property group.protocol=consumer", "group.protocol=classic"},
+		{"a group that shares records", "consumer.ConsoleConsumer --topic orders --group orders:workers --command-property group.protocol=consumer", "share=records"},
 		{"ACLs", "AclCommand --list", "Trunkline does not offer Kafka's ACLs"},
 	} {
 		t.Run(row.name, func(t *testing.T) {

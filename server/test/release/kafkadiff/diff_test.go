@@ -35,6 +35,7 @@ type step struct{ name, answer string }
 
 // differences has the steps whose answers must differ, by the beginning of their names, with the reasons.
 var differences = map[string]string{
+	"ConsumerGroupHeartbeat: an unknown group":  "UNKNOWN_MEMBER_ID instead of GROUP_ID_NOT_FOUND, so that the client joins again",
 	"Produce: garbled gzip":                     "INVALID_RECORD instead of UNKNOWN_SERVER_ERROR; both are final",
 	"ListOffsets: twice":                        "each entry of a repeated partition gets the error, and not only one",
 	"EndTxn: timed out, commit in timeout-true": "PRODUCER_FENCED as in earlier versions, instead of INVALID_TXN_STATE",
@@ -53,7 +54,7 @@ func TestAnswersEqualThoseOfKafka(t *testing.T) {
 	var both [2]*script
 	for i, address := range []string{kafka.Address, harness.Start(t, "--kafka", "127.0.0.1:0").Kafka} {
 		s := &script{T: t, address: address, conn: kafkaconn.Dial(t, address), names: map[string]string{}}
-		for _, part := range []func(*script){administer, produce, fetch, offsets, describe, commit, join, transact, closeConnections} {
+		for _, part := range []func(*script){administer, produce, fetch, offsets, describe, commit, join, heartbeat, transact, closeConnections} {
 			part(s)
 		}
 		both[i] = s

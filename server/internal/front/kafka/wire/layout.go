@@ -38,6 +38,8 @@ var layouts = map[kmsg.Key]layout{
 	kmsg.SyncGroup:               {0, 5, "s 4 s s:3- s:5- s:5- [ s b ]"},
 	kmsg.DescribeGroups:          {0, 5, "( s ) 1:3-"},
 	kmsg.ListGroups:              {0, 5, "(:4- s ) (:5- s )"},
+	kmsg.ConsumerGroupHeartbeat:  {0, 1, "s s 4 s s 4 ( s ) s:1- s [ 16 ( 4 ) ]"},
+	kmsg.ConsumerGroupDescribe:   {0, 1, "( s ) 1"},
 	kmsg.SASLHandshake:           {0, 1, "s"},
 	kmsg.ApiVersions:             {0, 4, "s:3- s:3-"},
 	kmsg.CreateTopics:            {2, 7, "[ s 4 2 [ 4 ( 4 ) ] [ s s ] ] 4 1"},

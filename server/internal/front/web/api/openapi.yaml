@@ -472,7 +472,7 @@ components:
         settled: {type: boolean}
         kafka:
           type: object
-          description: Only while the members use Kafka's protocol.
+          description: Only while members use Kafka's protocol.
           properties:
             state: {type: string}
             protocol_type: {type: string}
