@@ -3,59 +3,13 @@ package access
 import (
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/subtle"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
 
 	"github.com/nats-io/nkeys"
-	"github.com/xdg-go/scram"
 )
-
-// Password has the SCRAM verifiers of a password, as in RFC 5802. The password's bytes are used without SASLprep, as
-// Kafka does.
-type Password struct {
-	Salt       []byte   `json:"salt"`
-	Iterations int      `json:"iterations"`
-	SHA256     Verifier `json:"sha256"`
-	SHA512     Verifier `json:"sha512"`
-}
-
-// Verifier is what a server keeps of a password for one hash function.
-type Verifier struct {
-	StoredKey []byte `json:"stored_key"`
-	ServerKey []byte `json:"server_key"`
-}
-
-// iterations is the least number that RFC 7677 allows. The server derives the key at each login, and a thousand clients
-// must be able to reconnect within seconds.
-const iterations = 4096
-
-// PasswordBytesMax limits a password, so that it fits into a control line however it is escaped.
-const PasswordBytesMax = 512
-
-// NewPassword returns the verifiers of a password, with a new salt.
-func NewPassword(text string) *Password {
-	p := &Password{Salt: []byte(rand.Text()), Iterations: iterations}
-	p.SHA256, p.SHA512 = p.derive(scram.SHA256, text), p.derive(scram.SHA512, text)
-	return p
-}
-
-// derive returns an empty verifier if the stored salt or iterations are invalid.
-func (p *Password) derive(hash scram.HashGeneratorFcn, text string) Verifier {
-	client, _ := hash.NewClientUnprepped("", text, "") // only SASLprep fails
-	keys, _ := client.GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(p.Salt), Iters: p.Iterations})
-	return Verifier{keys.StoredKey, keys.ServerKey}
-}
-
-func (p *Password) matches(text string) bool {
-	key := p.derive(scram.SHA256, text).StoredKey
-	return len(key) > 0 && subtle.ConstantTimeCompare(key, p.SHA256.StoredKey) == 1
-}
-
-// decoy is checked for a user without a password, so that the time of a login does not show which users exist.
-var decoy = &Password{Salt: []byte("decoy"), Iterations: iterations}
 
 // NewToken returns a random token, and its stored form.
 func NewToken() (token, stored string) {
@@ -82,10 +36,10 @@ type Credential struct {
 
 func (c Credential) key() string { return c.Method + " " + c.ID }
 
-// Credentials returns the ways in which the user can log in.
+// Credentials returns the ways in which the user can log in. It may have a password for each mechanism of SCRAM.
 func (u *User) Credentials() (all []Credential) {
-	if u.Password != nil {
-		all = append(all, Credential{"password", string(u.Password.Salt)})
+	for _, s := range u.secrets() {
+		all = append(all, s.credential)
 	}
 	for _, c := range []Credential{{"token", u.Token}, {"nkey", u.NKey}, {"certificate", u.Certificate}} {
 		if c.ID != "" {
@@ -140,22 +94,32 @@ func (s *Set) Verify(p Proof) (*User, Credential, error) {
 }
 
 func (s *Set) verifyPassword(p Proof) (*User, Credential, error) {
-	u, stored, why := s.User(p.User), decoy, "wrong password"
+	u := s.User(p.User)
+	stored := []secret{decoy}
+	why := "wrong password"
 	switch {
 	case u == nil:
 		why = "no such user"
 	case u.Password == nil:
 		why = "the user has no password"
 	default:
-		stored = u.Password
+		stored = u.secrets()
 	}
 	if token := (Credential{"token", hashToken(p.Password)}); p.OrToken && s.Has(p.User, token) {
 		return u, token, nil
 	}
-	if p.Scram != nil && !p.Scram.matches(stored) || p.Scram == nil && !stored.matches(p.Password) {
+	if p.Scram != nil {
+		if p.Scram.proves(u) {
+			return u, p.Scram.secret.credential, nil
+		}
 		return u, Credential{}, errors.New(why)
 	}
-	return u, Credential{"password", string(stored.Salt)}, nil
+	for _, one := range stored {
+		if one.matches(p.Password) {
+			return u, one.credential, nil
+		}
+	}
+	return u, Credential{}, errors.New(why)
 }
 
 // isSigned accepts both forms of base64, as nats-server does.

@@ -25,13 +25,13 @@ const (
 	Delete   Action = "delete" // also records, by a trim or a purge
 )
 
-// ActionNames lists all actions.
+// ActionNames lists our own actions.
 var ActionNames = []string{string(Produce), string(Consume), string(Describe), string(Create), string(Alter), string(Delete)}
 
 // ParseActions parses a list with commas.
 func ParseActions(list string) (all []Action, _ *errcode.Error) {
 	for name := range strings.SplitSeq(list, ",") {
-		if !slices.Contains(ActionNames, name) {
+		if !slices.Contains(ActionNames, name) && !slices.Contains(KafkaActions, Action(name)) {
 			hint := "use " + strings.Join(ActionNames, ", ")
 			if meant := typo.Nearest(name, ActionNames, 2); meant != "" {
 				hint = "did you mean " + meant + "?"
@@ -47,16 +47,19 @@ func ParseActions(list string) (all []Action, _ *errcode.Error) {
 type Resource struct {
 	Kind string `json:"kind"`           // "topic", "group", "transaction" or "cluster"
 	Name string `json:"name,omitempty"` // empty for the cluster
+	// IsPrefix makes a rule apply to all topics and subjects that begin with Name. A > within a token of Name cannot
+	// express that, because it is an ordinary character of a subject.
+	IsPrefix bool `json:"prefix,omitempty"`
 }
 
 // Topic returns the resource of a topic, a subject, or a pattern of them. Topics and subjects are one namespace.
-func Topic(name string) Resource { return Resource{"topic", name} }
+func Topic(name string) Resource { return Resource{Kind: "topic", Name: name} }
 
 // Group returns the resource of a consumer group.
-func Group(name string) Resource { return Resource{"group", name} }
+func Group(name string) Resource { return Resource{Kind: "group", Name: name} }
 
 // Transaction returns the resource of a transactional id. Its names and patterns have the form of those of groups.
-func Transaction(name string) Resource { return Resource{"transaction", name} }
+func Transaction(name string) Resource { return Resource{Kind: "transaction", Name: name} }
 
 func isNamedLikeGroup(kind string) bool { return kind == "group" || kind == "transaction" }
 
@@ -67,15 +70,18 @@ func (r Resource) String() string {
 	if r == Cluster() {
 		return r.Kind
 	}
+	if r.IsPrefix {
+		return r.Kind + ":" + r.Name + anyRest
+	}
 	return r.Kind + ":" + r.Name
 }
 
 // resourceBytesMax limits the name of a topic in a rule.
 const resourceBytesMax = 512
 
-// allGroups is the name in a rule that stands for every group. After a topic and a colon it stands for the topic's groups.
-// After a dot or hyphen it stands for any rest, because Kafka's programs invent names such as connect-orders.
-const allGroups = ">"
+// anyRest ends a prefix in a rule, for programs that invent names such as connect-orders. Alone it stands for every name.
+// After a topic and a colon it stands for the topic's groups.
+const anyRest = ">"
 
 // slips finds a list, a partition, or a wildcard within a token. These are valid in a subject, but a rule that denies one
 // would silently protect nothing.
@@ -85,32 +91,32 @@ var slips = regexp.MustCompile(`,|/[0-9]+$|[^.][*>]|[*>][^.]`)
 func ParseResource(text string) (Resource, *errcode.Error) {
 	kind, name, _ := strings.Cut(text, ":")
 	if isNamedLikeGroup(kind) && !strings.Contains(name, ":") { // with a colon, a queue and a Kafka program would mean different groups
-		stem := strings.TrimSuffix(name, allGroups)
+		stem := strings.TrimSuffix(name, anyRest)
 		name = group.FromScript(stem) + name[len(stem):]
 	}
 	switch {
 	case text == "cluster":
 		return Cluster(), nil
 	case !isNamedLikeGroup(kind) && len(name) > resourceBytesMax:
+	case kind == "topic" && isTopicPrefix(name):
+		return topicPrefix(strings.TrimSuffix(name, anyRest)), nil
 	case kind == "topic" && slips.MatchString(name):
 		return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q would match only a subject with exactly these characters", text),
-			"add one rule for each topic, without a partition; * and > stand for whole tokens, as in topic:orders.>")
+			"add one rule for each topic, without a partition; * stands for a whole token, and > ends a prefix, as in topic:orders->")
 	case kind == "topic" && address.ValidTopic(name) == nil && !strings.HasSuffix(name, "."): // a shell makes that of orders.>
-		return Resource{kind, name}, nil
+		return Resource{Kind: kind, Name: name}, nil
 	case kind == "topic" && address.ValidSubject(name), isNamedLikeGroup(kind) && isGroupPattern(name):
-		return Resource{kind, name}, nil
+		return Resource{Kind: kind, Name: name}, nil
 	}
 	return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is no resource", text),
 		"use topic:orders, topic:orders.>, group:NAME, group:orders:>, group:>, transaction:NAME or cluster")
 }
 
 func isGroupPattern(name string) bool {
-	if topic, all := strings.CutSuffix(name, ":"+allGroups); all {
+	if topic, all := strings.CutSuffix(name, ":"+anyRest); all {
 		name = group.QueueName(topic, "any")
-	} else if strings.HasSuffix(name, "."+allGroups) || strings.HasSuffix(name, "-"+allGroups) {
-		name = strings.TrimSuffix(name, allGroups)
 	}
-	return name == allGroups || group.CheckName(name) == nil
+	return name == anyRest || group.CheckName(strings.TrimSuffix(name, anyRest)) == nil
 }
 
 // Rule allows or denies one action of a user.
@@ -127,8 +133,8 @@ type Decision struct {
 	Reason  string // without a rule: why
 }
 
-// Decide reports whether a user may act on a resource. A pattern is allowed only if all names that match it are. Every
-// allowed action includes Describe.
+// Decide reports whether a user may act on a resource. A pattern is allowed only if all names that match it are. Each
+// of our own actions includes Describe.
 func (s *Set) Decide(user string, action Action, on Resource) Decision {
 	u := s.User(user)
 	switch {
@@ -143,12 +149,18 @@ func (s *Set) Decide(user string, action Action, on Resource) Decision {
 		on = Topic(stream)
 	}
 	if on.isReserved() {
-		return decideReserved(action, on.Name)
+		return decideReserved(action.own(), on.Name)
 	}
-	d := u.decide(action, on)
-	if action == Describe && d.Rule == nil {
+	n := needOf(action, on.Kind)
+	d := u.decide(n, on)
+	if d.Rule == nil && n.onCluster != "" {
+		if wide := u.decide(need{operation: n.onCluster}, Cluster()); wide.Allowed {
+			return wide
+		}
+	}
+	if n.own == Describe && d.Rule == nil {
 		for _, other := range [...]Action{Produce, Consume, Create, Alter, Delete} {
-			if included := u.decide(other, on); included.Allowed {
+			if included := u.decide(need{own: other}, on); included.Allowed {
 				return included
 			}
 		}
@@ -159,14 +171,14 @@ func (s *Set) Decide(user string, action Action, on Resource) Decision {
 // noRule is the reason for the default.
 const noRule = "no rule allows it"
 
-func (u *User) decide(action Action, on Resource) Decision {
+func (u *User) decide(n need, on Resource) Decision {
 	d := Decision{Reason: noRule}
 	for i := range u.Rules {
 		switch r := &u.Rules[i]; {
-		case r.On.Kind != on.Kind || r.Action != action:
-		case r.Deny && r.On.overlaps(on):
+		case r.On.Kind != on.Kind || !n.isDecidedBy(r):
+		case r.Deny && r.reaches(on):
 			return Decision{Rule: r}
-		case !r.Deny && !d.Allowed && r.On.covers(on):
+		case !r.Deny && !d.Allowed && r.reaches(on):
 			d = Decision{Allowed: true, Rule: r}
 		}
 	}
@@ -185,9 +197,10 @@ func (s *Set) ConsumesSome(user, pattern string) bool {
 		on = Topic(">")
 	}
 	some := false
+	n := needOf(Consume, on.Kind)
 	for _, r := range u.Rules {
 		switch {
-		case r.On.Kind != on.Kind || r.Action != Consume:
+		case r.On.Kind != on.Kind || !n.isDecidedBy(&r):
 		case r.Deny && r.On.covers(on):
 			return false
 		case !r.Deny:
@@ -199,6 +212,9 @@ func (s *Set) ConsumesSome(user, pattern string) bool {
 
 // overlaps reports whether a name matches both resources, which are of one kind.
 func (r Resource) overlaps(on Resource) bool {
+	if r.IsPrefix {
+		return prefixOverlaps(r.Name, on.Name)
+	}
 	if r.Kind == "topic" {
 		return address.Overlap(r.Name, on.Name)
 	}
@@ -207,8 +223,11 @@ func (r Resource) overlaps(on Resource) bool {
 
 // covers reports whether all names that match on match r, which is of the same kind.
 func (r Resource) covers(on Resource) bool {
+	if r.IsPrefix {
+		return strings.HasPrefix(on.Name, r.Name)
+	}
 	if r.Kind != "topic" {
-		prefix, all := strings.CutSuffix(r.Name, allGroups)
+		prefix, all := strings.CutSuffix(r.Name, anyRest)
 		return r.Name == on.Name || all && strings.HasPrefix(on.Name, prefix)
 	}
 	for wide, narrow := r.Name, on.Name; ; {
@@ -235,6 +254,7 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 	if user == "" {
 		return ErrNoLogin
 	}
+	action = action.own()
 	what := fmt.Sprintf("user %s lacks the permission %s on %.256s", user, action, on)
 	switch {
 	case d.Rule != nil:

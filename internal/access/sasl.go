@@ -4,12 +4,10 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/sha512"
 	"crypto/subtle"
 	"encoding/base32"
 	"encoding/base64"
 	"fmt"
-	"hash"
 	"strings"
 )
 
@@ -32,14 +30,12 @@ const (
 // Scram is the server's side of one exchange of RFC 5802, without channel binding. The server of the library for SCRAM
 // cannot be used: it refuses librdkafka before 2.6.1, which repeats its own nonce before the combined one.
 type Scram struct {
-	hash     func() hash.Hash
-	user     string
-	salt     string
-	verifier Verifier // empty: the user has no password
-	header   string   // of the client's first message
-	nonce    string
-	signed   string // the messages so far
-	proof    []byte // nil: the final message is wrong
+	user   string
+	secret secret // without keys if the user has no password
+	header string // of the client's first message
+	nonce  string
+	signed string // the messages so far
+	proof  []byte // nil: the final message is wrong
 }
 
 // BeginScram returns the answer to the client's first message, or a nil Scram if that is malformed.
@@ -49,27 +45,26 @@ func (s *Set) BeginScram(mechanism, first string) (_ *Scram, answer string) {
 		parts[1] != "" && parts[1] != "a="+parts[2][2:] {
 		return nil, ""
 	}
-	x := &Scram{hash: sha256.New, user: parts[2][2:], header: parts[0] + "," + parts[1] + ",", nonce: parts[3][2:] + rand.Text()} // no user's name needs escapes
-	p := s.decoyFor(x.user)
-	if u := s.User(x.user); u != nil && u.Password != nil {
-		p = u.Password
+	x := &Scram{user: parts[2][2:], header: parts[0] + "," + parts[1] + ",", nonce: parts[3][2:] + rand.Text()} // no user's name needs escapes
+	x.secret = secret{Verifier: s.decoyFor(x.user), mechanism: mechanism}
+	if stored := s.User(x.user).secret(mechanism); !stored.IsEmpty() {
+		x.secret = stored
 	}
-	if x.salt, x.verifier = string(p.Salt), p.SHA256; mechanism == ScramSHA512 {
-		x.hash, x.verifier = sha512.New, p.SHA512
-	}
-	answer = fmt.Sprintf("r=%s,s=%s,i=%d", x.nonce, base64.StdEncoding.EncodeToString(p.Salt), p.Iterations)
+	answer = fmt.Sprintf("r=%s,s=%s,i=%d", x.nonce, base64.StdEncoding.EncodeToString(x.secret.Salt), x.secret.Iterations)
 	x.signed = first[len(x.header):] + "," + answer + ","
 	return x, answer
 }
 
-// decoyFor returns a password without verifiers. Its salt is the same at each attempt and broker, as a real one is.
-func (s *Set) decoyFor(name string) *Password {
-	secret := sha256.New()
+// decoyFor returns a verifier without keys. Its salt is the same at each attempt and broker, as a real one is.
+func (s *Set) decoyFor(name string) Verifier {
+	seed := sha256.New()
 	if s != nil && s.withPassword != nil {
-		secret.Write(s.withPassword.first().Password.SHA256.ServerKey)
+		for _, one := range s.withPassword.first().secrets() {
+			seed.Write(one.ServerKey)
+		}
 	}
-	secret.Write([]byte(name))
-	return &Password{Salt: []byte(base32.StdEncoding.EncodeToString(secret.Sum(nil))[:len(rand.Text())]), Iterations: iterations}
+	seed.Write([]byte(name))
+	return Verifier{Salt: []byte(base32.StdEncoding.EncodeToString(seed.Sum(nil))[:len(rand.Text())]), Iterations: iterations}
 }
 
 // Proof returns the proof in the client's final message. Call it once.
@@ -83,24 +78,18 @@ func (x *Scram) Proof(final string) Proof {
 	return Proof{User: x.user, Scram: x}
 }
 
-func (x *Scram) sign(key []byte) []byte {
-	mac := hmac.New(x.hash, key)
-	mac.Write([]byte(x.signed))
-	return mac.Sum(nil)
-}
-
-// matches reports whether the client has proved a password.
-func (x *Scram) matches(p *Password) bool {
-	key, h := x.sign(x.verifier.StoredKey), x.hash()
+// proves reports whether the client has proved a password that a user, which may be nil, still has.
+func (x *Scram) proves(u *User) bool {
+	mechanism := x.secret.mechanism
+	key := sign(mechanism, x.secret.StoredKey, x.signed)
 	if len(x.proof) != len(key) {
 		return false
 	}
 	subtle.XORBytes(key, key, x.proof)
-	h.Write(key)
-	return hmac.Equal(h.Sum(nil), x.verifier.StoredKey) && x.salt == string(p.Salt)
+	return hmac.Equal(digest(mechanism, key), u.secret(mechanism).StoredKey)
 }
 
 // Confirmation returns the server's last message, for a client whose proof was accepted.
 func (x *Scram) Confirmation() string {
-	return "v=" + base64.StdEncoding.EncodeToString(x.sign(x.verifier.ServerKey))
+	return "v=" + base64.StdEncoding.EncodeToString(sign(x.secret.mechanism, x.secret.ServerKey, x.signed))
 }

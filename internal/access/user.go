@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/typo"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -29,14 +30,14 @@ type Quota struct {
 	Connections int64 `json:"connections,omitempty"`
 }
 
-var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
+var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
 
 // CheckName refuses a name that no user can have.
 func CheckName(name string) *errcode.Error {
 	if namePattern.MatchString(name) {
 		return nil
 	}
-	return errcode.New(errcode.BadName, fmt.Sprintf("user name %.64q is not allowed", name), "use 1 to 64 of A-Z a-z 0-9 . _ -, and begin with a letter or digit")
+	return errcode.New(errcode.BadName, fmt.Sprintf("user name %.64q is not allowed", name), "use 1 to 64 of A-Z a-z 0-9 . _ - @, and begin with a letter or digit")
 }
 
 // Copy returns a copy of a user that may be changed.
@@ -118,4 +119,24 @@ func (u *User) ruleBytes() (n int) {
 		n += len(r.On.Name)
 	}
 	return n
+}
+
+// Level7Feature names a property of a user that the versions before level 7 would misread, or returns "". u may be nil.
+func (u *User) Level7Feature() string {
+	switch {
+	case u == nil:
+		return ""
+	case strings.Contains(u.Name, "@"):
+		return "a user name with @"
+	case u.Password.isSplit():
+		return "a password for one mechanism of SCRAM"
+	case slices.ContainsFunc(u.Rules, Rule.needsLevel7):
+		return "a rule with such a prefix, or with one of Kafka's operations,"
+	}
+	return ""
+}
+
+// IsBlank reports whether a user has nothing but its name.
+func (u *User) IsBlank() bool {
+	return !u.Admin && len(u.Rules) == 0 && len(u.Credentials()) == 0 && u.Quota == Quota{}
 }

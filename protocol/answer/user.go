@@ -25,8 +25,9 @@ type ChangedUser struct {
 type Rule struct {
 	User string `json:"user"`
 	// Action is produce, consume, describe, create, alter or delete. ACL ADD and ACL DELETE accept several, with commas.
+	// A rule from one of Kafka's ACLs has its operation, such as kafka:read.
 	Action string `json:"action"`
-	// Resource is topic:NAME, topic:PATTERN, group:NAME, transaction:ID or cluster.
+	// Resource is topic:NAME, topic:PATTERN, group:NAME, transaction:ID or cluster. A > at the end stands for any rest.
 	Resource string `json:"resource"`
 	Deny     bool   `json:"deny"`
 }

@@ -142,6 +142,8 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 		return nil, c.checkEmpty(there, len(source.Partitions))
 	case !errors.Is(err, trunkline.ErrNotFound):
 		return nil, err
+	case source.Settings["retention.time"] == nil: // the default could delete records that the source keeps
+		return nil, fmt.Errorf("this user may not see the settings of topic %s; create %s first, or allow describe on the source", source.Name, c.Destination)
 	}
 	_, settable := source.Settings["min.insync"] // an older server shows replicas and refuses it
 	keepReplicas := settable && c.From.Info().Trunkline.Cluster == c.To.Info().Trunkline.Cluster

@@ -16,9 +16,9 @@ import (
 )
 
 // RulesHelp explains the arguments of trunkline acl.
-const RulesHelp = "Actions: produce, consume, describe, create, alter, delete.\n" +
-	"Resources: topic:NAME, topic:PATTERN with * or >, group:NAME, group:> for all groups, transaction:ID,\n" +
-	"transaction:PREFIX-> for transactional ids, cluster. Quote * and > for the shell.\n" +
+const RulesHelp = "Actions: produce, consume, describe, create, alter, delete. Kafka's ACLs have actions such as kafka:read.\n" +
+	"Resources: topic:NAME, topic:PATTERN with * or >, group:NAME, transaction:ID, cluster. A > at the end stands for\n" +
+	"any rest, as in topic:shop->, group:> and transaction:billing->. Quote * and > for the shell.\n" +
 	"A rule that denies wins, and what no rule allows is denied. Administrators need no rules."
 
 // ACLCommands returns the commands of trunkline acl.
@@ -75,8 +75,12 @@ func (s *Shell) ruleCommand(name, done string, change func(*trunkline.Client, co
 
 // noteUnmatched points out a denial that may have a typing error, because nothing else would show that.
 func (s *Shell) noteUnmatched(ctx context.Context, c *trunkline.Client, pattern string) {
+	prefix, isPrefix := strings.CutSuffix(pattern, ">")
+	matches := func(t trunkline.Topic) bool {
+		return address.Match(pattern, t.Name) || isPrefix && strings.HasPrefix(t.Name, prefix)
+	}
 	topics, err := c.Topics(ctx)
-	if err == nil && !slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return address.Match(pattern, t.Name) }) {
+	if err == nil && !slices.ContainsFunc(topics, matches) {
 		s.Note("no topic matches %s; the rule applies to subjects and to later topics", pattern)
 	}
 }
@@ -134,7 +138,13 @@ func (s *Shell) completeRule(cmd *cobra.Command, args []string, begun string) ([
 	case 1:
 		var all []string
 		before := begun[:strings.LastIndex(begun, ",")+1]
-		for _, action := range access.ActionNames {
+		names := slices.Clone(access.ActionNames)
+		if begun != before { // Kafka's operations would crowd the first list
+			for _, action := range access.KafkaActions {
+				names = append(names, string(action))
+			}
+		}
+		for _, action := range names {
 			if strings.HasPrefix(before+action, begun) && !slices.Contains(strings.Split(before, ","), action) {
 				all = append(all, before+action)
 			}

@@ -46,6 +46,12 @@ func (us *Users) read(ctx context.Context) (metadata.Store, catalog.Users, error
 	return store, users, err
 }
 
+// Refresh waits until Current has the changes that other brokers have stored.
+func (us *Users) Refresh(ctx context.Context) error {
+	_, _, err := us.read(ctx)
+	return err
+}
+
 // load reads all users into the cache, and returns their revision.
 func (us *Users) load(ctx context.Context) (metadata.Revision, error) {
 	store, err := us.metadata.connect(ctx)
@@ -148,8 +154,14 @@ func (us *Users) Change(ctx context.Context, name string, change func(*access.Se
 		if refusal == nil {
 			refusal = users.CheckChange(name, u)
 		}
+		if feature := u.Level7Feature(); refusal == nil && feature != "" {
+			refusal = us.levels.Prepare(Level7, feature)
+		}
 		if refusal != nil {
 			return refusal
+		}
+		if u == nil && users.User(name) == nil {
+			return nil
 		}
 		if !us.peers.inCluster() { // first, because earlier versions would open the directory and admit everybody
 			if err := us.data.MarkUsers(); err != nil {

@@ -4,6 +4,7 @@
 // Keys: /topics/<name> is the topic. /names/<name with . as _> prevents names that differ only in these characters.
 // /tombstones/<id> is a deleted topic whose directories may still exist. /plans/floor is the highest plan version of
 // all deleted topics. /users/<name> is a user with its rules, and /users/_format is written with each change of one.
+// A name with @ has the key /users/_x<hexadecimal>.
 //
 // Only clusters have the others. /cluster/ has the cluster's id, level, secret and generation. /brokers/<id> is a
 // broker that has joined, and /live/<id> exists while it runs. /controller names the controller.

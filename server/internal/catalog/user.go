@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,7 +19,25 @@ const (
 	// usersKey has usersFormat. Each change of a user guards and writes it, so that rules about all users hold.
 	usersKey    = UsersPrefix + "_format"
 	usersFormat = "1"
+	// encodedUsersPrefix precedes a name with @ in hexadecimal, because no key may have that character.
+	encodedUsersPrefix = UsersPrefix + "_x"
 )
+
+func userKey(name string) string {
+	if strings.Contains(name, "@") {
+		return encodedUsersPrefix + hex.EncodeToString([]byte(name))
+	}
+	return UsersPrefix + name
+}
+
+// userName is the inverse of userKey.
+func userName(key string) string {
+	if digits, ok := strings.CutPrefix(key, encodedUsersPrefix); ok {
+		name, _ := hex.DecodeString(digits) // the caller compares it with the name in the value
+		return string(name)
+	}
+	return strings.TrimPrefix(key, UsersPrefix)
+}
 
 // Users are all users as of one revision. They do not change.
 type Users struct {
@@ -65,7 +84,7 @@ func ReadUsers(ctx context.Context, s metadata.Store) (Users, error) {
 
 // with returns the users after a change of one key.
 func (users Users) with(e metadata.Event) (Users, error) {
-	name := strings.TrimPrefix(e.Key, UsersPrefix)
+	name := userName(e.Key)
 	u := new(access.User)
 	switch {
 	case e.Key == usersKey && string(e.Value) != usersFormat:
@@ -119,9 +138,9 @@ func (users Users) Put(ctx context.Context, s metadata.Store, name string, u *ac
 	}
 	text, _ := json.Marshal(u) // texts and numbers: this cannot fail
 	if u == nil {
-		txn.Deletes = []string{UsersPrefix + name}
+		txn.Deletes = []string{userKey(name)}
 	} else {
-		txn.Puts = append(txn.Puts, metadata.Put{Key: UsersPrefix + name, Value: text})
+		txn.Puts = append(txn.Puts, metadata.Put{Key: userKey(name), Value: text})
 	}
 	revision, err := s.Commit(ctx, txn)
 	if isConflict(err) {
@@ -130,7 +149,7 @@ func (users Users) Put(ctx context.Context, s metadata.Store, name string, u *ac
 	if err != nil {
 		return Users{}, err
 	}
-	written := metadata.Event{Entry: metadata.Entry{Key: UsersPrefix + name, Value: text, Revision: revision}, Deleted: u == nil}
+	written := metadata.Event{Entry: metadata.Entry{Key: userKey(name), Value: text, Revision: revision}, Deleted: u == nil}
 	users.UsersStamp = UsersStamp{users.Version + 1, revision}
 	return users.with(written) // decoded as at other brokers
 }

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
@@ -23,6 +26,9 @@ const (
 	Create   = access.Create
 	Alter    = access.Alter
 	Delete   = access.Delete
+
+	DescribeSettings = access.KafkaDescribeConfigs // a part of Describe
+	DeletePositions  = access.DeletePositions      // a part of Alter
 )
 
 // Resource is what a request acts on.
@@ -111,6 +117,22 @@ func (c *Client) mention(t *broker.Topic) string {
 		return t.Meta.Name
 	}
 	return hiddenName
+}
+
+// HidesSettings reports whether the client may describe a topic, but not its settings. Only Kafka's ACLs separate these.
+func (c *Client) HidesSettings(topic string) bool {
+	return !c.May(DescribeSettings, Topic(topic)) && c.May(Describe, Topic(topic))
+}
+
+// layoutSettings are the settings that clients need to write and read a topic.
+var layoutSettings = []string{"partitions", "partitioner", "replicas", "storage", "subjects", "cleanup", "message.bytes"}
+
+func (c *Client) concealSettings(d answer.Topic) answer.Topic {
+	if c.HidesSettings(d.Name) {
+		d.Ignored = nil
+		maps.DeleteFunc(d.Settings, func(key string, _ any) bool { return !slices.Contains(layoutSettings, key) })
+	}
+	return d
 }
 
 // hiddenName stands for a topic that the client may not describe.

@@ -262,7 +262,7 @@ func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Pa
 // deleteOffsets removes the positions that it does not give an Err. GROUP_ACTIVE means that members read the topic.
 func (c *Client) deleteOffsets(ctx context.Context, r DeleteOffsets) (classic.Code, *errcode.Error) {
 	all := r.Offsets
-	at, err := c.coordinating(ctx, Alter, r.Name)
+	at, err := c.coordinating(ctx, DeletePositions, r.Name)
 	if err != nil {
 		return classic.OK, err
 	}

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -54,6 +55,35 @@ type (
 	// DescribeLogDir asks for this broker's replicas.
 	DescribeLogDir struct {
 		request.Returns[LogDir]
+	}
+	// ReadUsers asks for the users, with the changes that other brokers have just made.
+	ReadUsers struct {
+		request.Returns[*access.Set]
+		MayBeStale bool // without the metadata store, the answer has the users that are in effect
+	}
+	// ChangeACLs adds ACLs to a user, or deletes the rules that these stand for. It makes all changes, or none.
+	ChangeACLs struct {
+		request.Returns[request.Name]
+		User   string
+		Rules  []access.Rule // results of access.ACL.Rule
+		Delete bool
+	}
+	// SetVerifiers changes the passwords of a user.
+	SetVerifiers struct {
+		request.Returns[request.Name]
+		User      string
+		Verifiers map[string]access.Verifier // by mechanism; an empty one removes the password
+	}
+	// ListReassignments asks for the partitions that move.
+	ListReassignments struct {
+		request.Returns[[]Reassignment]
+	}
+	// Reassign starts, redirects and cancels moves of a topic's partitions. The answer has those that were refused.
+	Reassign struct {
+		request.Returns[Refusals]
+		Topic      string
+		Targets    map[partition.ID][]int32 // nil cancels the move
+		KeepsCount bool                     // the number of replicas must not change
 	}
 	// DeleteKafkaGroup deletes a group without members that this broker runs.
 	DeleteKafkaGroup struct {

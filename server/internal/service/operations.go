@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -57,7 +58,7 @@ func (c *Client) topicOperation(r request.Admin) *operation {
 	case request.CompactTopic:
 		return change(r, named(r.Name, c.compactTopic), permission{Alter, Topic(r.Name)})
 	case request.DeleteTopic:
-		return change(r, named(r.Name, c.deleteTopic), permission{Delete, Topic(r.Name)})
+		return change(r, named(r.Name, c.deleteTopic), permission{access.DeleteTopic, Topic(r.Name)})
 	}
 	return nil
 }
@@ -81,7 +82,11 @@ func (c *Client) groupOperation(r request.Admin) *operation {
 	case request.Redrive:
 		return change(r, c.redrive, permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.DeleteGroup:
-		return change(r, named(r.Name, c.deleteGroup), permission{Delete, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
+		action := Delete
+		if r.Force {
+			action = access.DeleteActive
+		}
+		return change(r, named(r.Name, c.deleteGroup), permission{action, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.DeletePositions:
 		return change(r, named(r.Name, c.deletePositions), permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.RestoreGroups:
@@ -166,17 +171,27 @@ func (c *Client) kafkaOperation(r request.Admin) *operation {
 	case CreateKafkaTopic:
 		return change(r, c.createKafkaTopic, permission{Create, Topic(r.Name)}).unlessDryRun(r.DryRun)
 	case AddPartitions:
-		return change(r, named(r.Name, c.addPartitions), permission{Alter, Topic(r.Name)}).unlessDryRun(r.DryRun)
+		return change(r, named(r.Name, c.addPartitions), permission{access.KafkaAlter, Topic(r.Name)}).unlessDryRun(r.DryRun)
 	case AlterConfigs:
-		return change(r, named(r.Name, c.alterConfigs), permission{Alter, Topic(r.Name)}).unlessDryRun(r.DryRun)
+		return change(r, named(r.Name, c.alterConfigs), permission{access.KafkaAlterConfigs, Topic(r.Name)}).unlessDryRun(r.DryRun)
 	case TopicConfigs:
-		return query(r, c.topicConfigs, permission{Describe, Topic(r.Name)})
+		return query(r, c.topicConfigs, permission{access.KafkaDescribeConfigs, Topic(r.Name)})
 	case DeleteRecords:
 		return change(r, c.deleteRecords, permission{Delete, Topic(r.Name)})
 	case BrokerConfigs:
-		return query(r, c.brokerConfigs, permission{Describe, Cluster()})
+		return query(r, c.brokerConfigs, permission{access.KafkaDescribeConfigs, Cluster()})
 	case DescribeLogDir:
-		return query(r, c.describeLogDir, permission{Describe, Cluster()})
+		return query(r, c.describeLogDir, permission{access.KafkaDescribe, Cluster()})
+	case ReadUsers:
+		return query(r, c.readUsers, checkedByHandler)
+	case ChangeACLs:
+		return change(r, named(r.User, c.changeACLs), checkedByHandler)
+	case SetVerifiers:
+		return change(r, named(r.User, c.setVerifiers), checkedByHandler)
+	case ListReassignments:
+		return query(r, c.listReassignments, permission{access.KafkaDescribe, Cluster()})
+	case Reassign:
+		return change(r, c.reassign, permission{access.KafkaAlter, Cluster()})
 	case DeleteKafkaGroup:
 		return change(r, named(r.Name, c.deleteKafkaGroup), checkedByHandler)
 	case DeleteOffsets:

@@ -32,7 +32,7 @@ func (c *Client) listTopics(_ context.Context, _ request.ListTopics) (answer.Top
 		if time.Now().After(deadline) {
 			look = t.Open
 		}
-		list.Topics = append(list.Topics, c.svc.describe(t, failed, look))
+		list.Topics = append(list.Topics, c.concealSettings(c.svc.describe(t, failed, look)))
 	}
 	return list, nil
 }
@@ -51,7 +51,7 @@ func (c *Client) topicInfo(_ context.Context, r request.TopicInfo) (answer.Topic
 		return answer.Topic{}, err
 	}
 	states := c.broker.Cleaning().Status(context.Background(), t) // first, so that the sizes include a pass that has ended; it has a time limit
-	d := c.svc.describe(t, refresh(t), t.Partition)
+	d := c.concealSettings(c.svc.describe(t, refresh(t), t.Partition))
 	for i := range states {
 		d.Partitions[i].Cleaning = &states[i]
 	}
@@ -62,12 +62,12 @@ func (c *Client) metadata(_ context.Context, r request.Metadata) (answer.Metadat
 	m := answer.Metadata{Cluster: c.svc.opt.Cluster, Brokers: c.svc.brokers(c.BrokerAddress()), Topics: []any{}}
 	if len(r.Topics) == 0 {
 		for _, t := range c.visibleTopics() {
-			m.Topics = append(m.Topics, c.svc.describe(t, nil, t.Open))
+			m.Topics = append(m.Topics, c.concealSettings(c.svc.describe(t, nil, t.Open)))
 		}
 	}
 	for _, name := range r.Topics {
 		if t, err := c.topic(Describe, name); err == nil {
-			m.Topics = append(m.Topics, c.svc.describe(t, nil, t.Open))
+			m.Topics = append(m.Topics, c.concealSettings(c.svc.describe(t, nil, t.Open)))
 		} else {
 			m.Topics = append(m.Topics, answer.MissingTopic{Name: name, Error: err.Code})
 		}

@@ -94,6 +94,7 @@ func describeUser(u *access.User) answer.User {
 	for _, c := range u.Credentials() {
 		d.Logins = append(d.Logins, c.Method)
 	}
+	d.Logins = slices.Compact(d.Logins)
 	return d
 }
 
@@ -219,20 +220,37 @@ func (c *Client) changeRules(ctx context.Context, r request.ChangeRules) *errcod
 		if err != nil {
 			return nil, err
 		}
-		for _, rule := range r.Rules {
-			switch at := slices.Index(u.Rules, rule); {
-			case r.Delete && at < 0:
-				return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("user %s has no rule to %s", r.User, rule), "nothing was changed; trunkline acl ls lists the rules")
-			case r.Delete:
-				u.Rules = slices.Delete(u.Rules, at, at+1)
-			case rule.Deny && u.Admin:
-				return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("user %s is an administrator, whom no rule denies anything", r.User), "change that first with trunkline user alter")
-			case at < 0:
-				u.Rules = append(u.Rules, rule)
-			}
+		if r.Delete {
+			return u, deleteRules(u, r.Rules)
 		}
-		return u, nil
+		return u, addRules(u, r.Rules)
 	})
+}
+
+func deleteRules(u *access.User, rules []access.Rule) *errcode.Error {
+	for _, rule := range rules {
+		at := slices.Index(u.Rules, rule)
+		if at < 0 {
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s has no rule to %s", u.Name, rule), "nothing was changed; trunkline acl ls lists the rules")
+		}
+		u.Rules = slices.Delete(u.Rules, at, at+1)
+	}
+	return nil
+}
+
+func addRules(u *access.User, rules []access.Rule) *errcode.Error {
+	for _, rule := range rules {
+		if err := rule.Check(); err != nil {
+			return err
+		}
+		if rule.Deny && u.Admin {
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s is an administrator, whom no rule denies anything", u.Name), "change that first with trunkline user alter")
+		}
+		if len(u.Rules) <= access.RulesMax && !slices.Contains(u.Rules, rule) { // one more is enough for the refusal
+			u.Rules = append(u.Rules, rule)
+		}
+	}
+	return nil
 }
 
 // listRules lists the rules of a user, or of all if the name is empty.
@@ -272,6 +290,9 @@ func (c *Client) testRule(_ context.Context, r request.TestRule) (answer.Decisio
 	users := c.svc.users.Load()
 	if _, err := c.visibleUser(users, r.User); err != nil {
 		return answer.Decision{}, err
+	}
+	if r.On.IsPrefix {
+		return answer.Decision{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64s is a prefix, which no request can name", r.On), "test a name that begins with it")
 	}
 	d := users.Decide(r.User, r.Action, r.On)
 	result := answer.Decision{Allowed: d.Allowed, Reason: d.Reason}

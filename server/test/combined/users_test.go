@@ -46,6 +46,13 @@ var users = []*user{
 		name: "auditor", rights: mayConsume, confined: true,
 		rules: []string{"produce,consume topic:t1", "consume topic:KV_t1", "produce topic:> deny=true", "consume group:>", anyTransaction},
 	},
+	{
+		name: "streams@shop", rights: mayProduce | mayConsume,
+		rules: []string{
+			"kafka:read,kafka:write,kafka:describe-configs topic:t>", "produce,consume topic:s>", "produce,consume topic:KV_>", "produce,consume topic:$K>",
+			"kafka:all topic:t0> deny=true", "create,kafka:read group:>", "kafka:write transaction:>",
+		},
+	},
 	{name: "sensor", ownKey: "a", rules: []string{"produce topic:*.a", "produce topic:$KV.*.a"}},
 }
 

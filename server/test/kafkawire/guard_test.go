@@ -181,7 +181,7 @@ func TestStrangersShareTheLimitOfConnections(t *testing.T) {
 	}
 }
 
-func TestACLsAreRefusedFinally(t *testing.T) {
+func TestServerWithoutUsersRefusesACLsFinally(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	for _, r := range []kmsg.Request{

@@ -18,9 +18,10 @@ func init() { scenarios["kafka"] = tryKafka }
 // kafkaRow is a request of Kafka's protocol. A user with all of its rules is not refused, and one that lacks any of
 // them is. Without rules, a login is enough.
 type kafkaRow struct {
-	request kmsg.Request
-	rules   []string
-	before  string // a command of root before each attempt; it may fail
+	request  kmsg.Request
+	rules    []string
+	before   string // a command of root before each attempt; it may fail
+	isAdmins bool   // no rule is enough
 }
 
 // kafkaRows returns the rows of all requests. The topic kw exists.
@@ -35,9 +36,21 @@ func kafkaRows() []kafkaRow {
 		{request: kafkaconn.EndOfEpoch("kw", 0, 0), rules: []string{"describe topic:kw"}},
 		{request: &kmsg.InitProducerIDRequest{Version: 4}},
 		{request: &kmsg.DescribeClusterRequest{Version: 0}},
-		{request: &kmsg.DescribeACLsRequest{Version: 3}},
-		{request: &kmsg.CreateACLsRequest{Version: 3}},
-		{request: &kmsg.DeleteACLsRequest{Version: 3}},
+
+		// Users, their rules, and moves.
+		{request: kafkaconn.CreateACLs("kw@acl ALLOW READ TOPIC LITERAL kw"), isAdmins: true},
+		{request: kafkaconn.DescribeACLs(kafkaconn.AllACLs), isAdmins: true},
+		{request: kafkaconn.DeleteACLs("kw@acl ANY ANY ANY ANY ANY"), isAdmins: true},
+		{request: kafkaconn.SetPassword("kw@acl", "x", 4096), isAdmins: true},
+		{request: kafkaconn.DescribePasswords(), isAdmins: true},
+		{request: &kmsg.DescribeClientQuotasRequest{Version: 1}, isAdmins: true},
+		{request: new(kmsg.ListPartitionReassignmentsRequest), rules: []string{"describe cluster"}},
+		{request: kafkaconn.Reassign("kw", nil), rules: []string{"alter cluster"}},
+		{request: kafkaconn.Reassign("kw", []int32{1, 9}), rules: []string{"kafka:alter cluster"}},
+		{request: &kmsg.ListConfigResourcesRequest{Version: 1}, rules: []string{"describe cluster"}},
+		{request: kafkaconn.CreateTopic("kw-app-log", 1, 1), rules: []string{"create topic:kw-app->"}},
+		{request: kafkaconn.CreatePartitions("kw-app-log", 2), rules: []string{"kafka:alter topic:kw-app>"}},
+		{request: kafkaconn.AlterConfigs("kw-app-log", "segment.ms=60000"), rules: []string{"kafka:alter-configs topic:kw-app>"}},
 
 		// Topics and their configurations.
 		{request: kafkaconn.CreateTopic("kw-made", 1, 1), rules: []string{"create topic:kw-made"}},
@@ -125,6 +138,12 @@ func tryKafka(w *world) {
 		stranger := kafkaconn.New(w.T, w.connect(w.at.Kafka))
 		stranger.Send(row.request)
 		stranger.AwaitEnd()
+		if row.isAdmins {
+			if !w.isRefusedAtKafka(w.with("alter,kafka:all cluster"), row) || w.isRefusedAtKafka(w.root, row) {
+				w.Errorf("%s is not for administrators only", key.Name())
+			}
+			continue
+		}
 		for i, rule := range row.rules {
 			others := append(slices.Delete(slices.Clone(row.rules), i, i+1), "produce topic:kw-other")
 			if action, on, _ := strings.Cut(rule, " "); action != "describe" && len(row.rules) == 1 {
@@ -147,9 +166,23 @@ func tryKafka(w *world) {
 	if len(all) != 1 || *all[0].Topic != "kw" {
 		w.Errorf("a user with one topic sees %+v", all)
 	}
+	exceedACLs(w)
 	revokeAtKafka(w)
 	revokeKafkaMember(w)
 	followRulesWithRegex(w)
+}
+
+// exceedACLs tries what our nearest actions permit beyond Kafka's operations, and the reverse.
+func exceedACLs(w *world) {
+	u := w.with("kafka:read,kafka:alter topic:kw", "kafka:delete group:kw>", "kafka:all cluster")
+	for _, command := range []string{"TOPIC ALTER kw replicas=1", "GROUP DELETE kw.g force=true", "CLUSTER CLIENTS", "CLUSTER REBALANCE", api("STREAM.INFO.kw", "")} {
+		w.refused(u, "lacks the permission", command)
+	}
+	w.refused(w.with("kafka:all topic:kw", "kafka:describe topic:kw deny=true"), "a rule denies it", "TOPIC DELETE kw", api("STREAM.DELETE.kw", ""))
+	w.lacks(w.allowed(u, `"kw"`, "TOPIC INFO kw", "TOPIC LIST", "METADATA kw", api("STREAM.LIST", "")), "retention")
+	if len(w.brokers) > 1 && !w.isRefusedAtKafka(w.with("alter cluster"), kafkaRow{request: kafkaconn.Reassign("kw", []int32{1, 2})}) {
+		w.Error("alter on the cluster changes the number of a topic's replicas")
+	}
 }
 
 // revokeAtKafka ends a waiting Fetch by a changed rule, and the connection by the removal of its user.

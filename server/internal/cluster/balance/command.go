@@ -29,17 +29,22 @@ func (b *Balancer) Do(ctx context.Context, r request.Move) (answer.ReplicaMoves,
 			return !slices.ContainsFunc(members, func(m broker.Member) bool { return m.ID == r.Broker && m.Registered && m.Down != nil })
 		})
 	}
+	return b.command(ctx, r, func(s *snapshot) error { return s.decide(r) })
+}
+
+// command stores what decide plans for a request. It calls decide again if the metadata have changed meanwhile.
+func (b *Balancer) command(ctx context.Context, r request.Move, decide func(*snapshot) error) (answer.ReplicaMoves, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), planTime)
 	defer cancel()
 	for try := 1; ; try++ {
-		moves, err := b.try(ctx, r, try > 1)
+		moves, err := b.try(ctx, r, decide, try > 1)
 		if !errors.Is(err, errOvertaken) || try == commandTries || ctx.Err() != nil {
 			return moves, err
 		}
 	}
 }
 
-func (b *Balancer) try(ctx context.Context, r request.Move, repeated bool) (moves answer.ReplicaMoves, _ error) {
+func (b *Balancer) try(ctx context.Context, r request.Move, decide func(*snapshot) error, repeated bool) (moves answer.ReplicaMoves, _ error) {
 	changes := r.Action != request.ListMoves
 	if changes && b.broker.Peers().RetentionPaused() {
 		return moves, errcode.New(errcode.BadArgs, "moves are paused, because the metadata were recovered without some brokers", "check the settings of all topics, then use CLUSTER CONFIRM")
@@ -57,7 +62,7 @@ func (b *Balancer) try(ctx context.Context, r request.Move, repeated bool) (move
 	}
 	s.usage, s.repeated = b.broker.Meter().ClusterUsage(ctx), repeated
 	hold := s.hold
-	if err := s.decide(r); err != nil {
+	if err := decide(s); err != nil {
 		return moves, err
 	}
 	if moves = s.report(r); !changes || r.DryRun {
@@ -150,7 +155,7 @@ func (s *snapshot) decide(r request.Move) error {
 	case request.Remove:
 		return s.remove(r.Broker)
 	case request.MoveOne:
-		return s.move(&s.parts[at], r.To)
+		return s.move(&s.parts[at], r.To, s.room(), false)
 	case request.CancelMoves:
 		s.cancel(r)
 	case request.Undrain:
@@ -262,7 +267,8 @@ func (s *snapshot) remove(id int32) error {
 	return nil
 }
 
-func (s *snapshot) move(p *part, to []int32) error {
+// move plans the move of a partition, and takes its bytes from room. With redirect, it replaces a pending move.
+func (s *snapshot) move(p *part, to []int32, room map[int32]int64, redirect bool) error {
 	refuse := func(hint, format string, args ...any) error {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf(format, args...), hint)
 	}
@@ -271,10 +277,9 @@ func (s *snapshot) move(p *part, to []int32) error {
 		return refuse("nothing was changed", "%s cannot move: %v", p, why)
 	case len(to) != s.wanted(p):
 		return refuse("name as many, or change replicas with TOPIC ALTER", "%s has %d replicas, and %d brokers are named", p, s.wanted(p), len(to))
-	case p.Target != nil && !slices.Equal(p.Target, to):
+	case p.Target != nil && !slices.Equal(p.Target, to) && !redirect:
 		return refuse("wait for that move, or cancel it", "%s is moving to the brokers %v", p, p.Target)
 	}
-	room := make(map[int32]int64)
 	for _, id := range to {
 		switch m := s.member(id); {
 		case m == nil:
@@ -285,9 +290,6 @@ func (s *snapshot) move(p *part, to []int32) error {
 			return refuse("start it first", "broker %d is down", id)
 		case slices.Contains(p.lacking, id) && !slices.Contains(p.Replicas, id):
 			return refuse("install it there and reload it, or name another broker", "broker %d lacks the store %s", id, p.store)
-		}
-		if u, known := s.usage[id]; known {
-			room[id] = u.Room
 		}
 	}
 	if id, ok := s.reserve(room, p, to); !ok {
@@ -314,13 +316,19 @@ func (s *snapshot) cancel(r request.Move) {
 			}
 		}
 	}
+	s.keepRequired(pending)
+}
+
+// keepRequired gives cancelled moves their pending targets again if they must continue, and marks them as stuck.
+func (s *snapshot) keepRequired(pending map[*part][]int32) {
+	if len(pending) == 0 {
+		return
+	}
 	moves, _ := s.propose(placement.Repair)
 	for _, m := range moves {
 		if p := &s.parts[m.Partition]; pending[p] != nil {
 			p.to, p.stuck = pending[p], errors.New("its move continues, because the topic's replicas have changed, or one is on a drained, dead or removed broker")
 		}
 	}
-	if len(pending) > 0 {
-		s.hold = s.shape()
-	}
+	s.hold = s.shape()
 }

@@ -254,6 +254,15 @@ func (p *part) incoming(to []int32) []int32 {
 	return slices.DeleteFunc(slices.Clone(to), func(id int32) bool { return slices.Contains(p.Replicas, id) && !slices.Contains(p.Adding, id) })
 }
 
+// room returns the bytes that moves may add to each broker whose usage is known.
+func (s *snapshot) room() map[int32]int64 {
+	room := make(map[int32]int64)
+	for id, u := range s.usage {
+		room[id] = u.Room
+	}
+	return room
+}
+
 // reserve takes the room for a move from the brokers of its target. If one has too little, it returns that one instead.
 func (s *snapshot) reserve(room map[int32]int64, p *part, to []int32) (tooSmall int32, ok bool) {
 	need := func(id int32) int64 { return max(0, s.bytes(p)-s.usage[id].Bytes(p.id)) }
@@ -272,10 +281,7 @@ func (s *snapshot) reserve(room map[int32]int64, p *part, to []int32) (tooSmall 
 
 // plan adds the moves for a goal. No move may make a disk nearly full, so a pending one that would is taken back.
 func (s *snapshot) plan(goal placement.Goal) {
-	room := make(map[int32]int64)
-	for id, u := range s.usage {
-		room[id] = u.Room
-	}
+	room := s.room()
 	noRoom := func(p *part, id int32) {
 		p.stuck = fmt.Errorf("the disk of broker %d has no room for it; add space or a broker", id)
 		s.member(id).Full = true

@@ -1,27 +1,132 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// Kafka answers in this way if it has no authorizer. Tools and consoles know the code, and continue without ACLs.
-var (
-	noACLs     = kerr.SecurityDisabled.Code
-	noACLsText = new("Trunkline does not offer Kafka's ACLs; its own rules apply to this port, and trunkline acl shows and changes them")
-)
-
-func (c *conn) describeACLs(context.Context, *kmsg.DescribeACLsRequest) kmsg.Response {
-	return &kmsg.DescribeACLsResponse{ErrorCode: noACLs, ErrorMessage: noACLsText}
+func (c *conn) describeACLs(ctx context.Context, r *kmsg.DescribeACLsRequest) kmsg.Response {
+	filter := aclFilter{
+		ResourceType: r.ResourceType, ResourceName: r.ResourceName, ResourcePatternType: r.ResourcePatternType,
+		Principal: r.Principal, Host: r.Host, Operation: r.Operation, PermissionType: r.PermissionType,
+	}
+	users, err := service.Do(ctx, c.client, service.ReadUsers{MayBeStale: true})
+	err = cmp.Or(err, filter.check())
+	res := &kmsg.DescribeACLsResponse{ErrorCode: code(ofCluster(err)), ErrorMessage: message(err)}
+	if err != nil {
+		return res
+	}
+	indexes := make(map[access.ACL]int) // in res.Resources
+	for _, b := range filter.apply(bindingsOf(users)) {
+		resource := access.ACL{Kind: b.Kind, Name: b.Name, IsPrefix: b.IsPrefix}
+		if _, isListed := indexes[resource]; !isListed {
+			indexes[resource] = len(res.Resources)
+			res.Resources = append(res.Resources, kmsg.DescribeACLsResponseResource{ResourceType: resourceTypes[b.Kind], ResourceName: b.Name, ResourcePatternType: b.pattern()})
+		}
+		one := &res.Resources[indexes[resource]]
+		one.ACLs = append(one.ACLs, kmsg.DescribeACLsResponseResourceACL{
+			Principal: b.principal, Host: anyHost, Operation: actionOperations[b.Operation], PermissionType: b.permission(),
+		})
+	}
+	return res
 }
 
-func (c *conn) createACLs(_ context.Context, r *kmsg.CreateACLsRequest) kmsg.Response {
-	return &kmsg.CreateACLsResponse{Results: slices.Repeat([]kmsg.CreateACLsResponseResult{{ErrorCode: noACLs, ErrorMessage: noACLsText}}, len(r.Creations))}
+var errDenialRefused = errcode.New(errcode.BadArgs, "the ACL could allow too much, because a denial for its principal in this request is refused",
+	"correct that denial, or leave it out")
+
+func (c *conn) createACLs(ctx context.Context, r *kmsg.CreateACLsRequest) kmsg.Response {
+	refusal := c.client.AuthorizeUsers()
+	errs := make([]*errcode.Error, len(r.Creations))
+	rules := make([]access.Rule, len(r.Creations))
+	lacksDenial := make(map[string]bool) // by principal
+	for i, acl := range r.Creations {
+		rules[i], errs[i] = ruleOf(&acl)
+		if errs[i] != nil && acl.PermissionType == kmsg.ACLPermissionTypeDeny {
+			lacksDenial[acl.Principal] = true
+		}
+	}
+	accepted := make(map[string][]access.Rule)
+	for i, acl := range r.Creations {
+		switch {
+		case refusal != nil || errs[i] != nil:
+		case !rules[i].Deny && (lacksDenial[acl.Principal] || lacksDenial[anyPrincipal]):
+			errs[i] = errDenialRefused
+		default:
+			accepted[acl.Principal] = append(accepted[acl.Principal], rules[i])
+		}
+	}
+	failed := c.changeACLs(ctx, kmsg.CreateACLs, accepted)
+	res := kmsg.NewPtrCreateACLsResponse()
+	for i, acl := range r.Creations {
+		err := cmp.Or(refusal, errs[i], failed[acl.Principal])
+		res.Results = append(res.Results, kmsg.CreateACLsResponseResult{ErrorCode: code(ofCluster(err)), ErrorMessage: message(err)})
+	}
+	return res
 }
 
-func (c *conn) deleteACLs(_ context.Context, r *kmsg.DeleteACLsRequest) kmsg.Response {
-	return &kmsg.DeleteACLsResponse{Results: slices.Repeat([]kmsg.DeleteACLsResponseResult{{ErrorCode: noACLs, ErrorMessage: noACLsText}}, len(r.Filters))}
+// changeACLs makes one change for each principal, and returns their errors.
+func (c *conn) changeACLs(ctx context.Context, key kmsg.Key, rules map[string][]access.Rule) map[string]*errcode.Error {
+	failed := make(map[string]*errcode.Error)
+	for _, principal := range slices.Sorted(maps.Keys(rules)) {
+		err := overdue(ctx)
+		if err == nil {
+			ask := service.ChangeACLs{User: strings.TrimPrefix(principal, userPrincipal), Rules: rules[principal], Delete: key == kmsg.DeleteACLs}
+			_, err = service.DoAs(ctx, c.client, auditText(key.Name(), principal, nil), ask)
+		}
+		failed[principal] = err
+	}
+	return failed
+}
+
+// deletedACLsMax limits the matches of all filters in a request, because the response repeats an ACL for each filter.
+const deletedACLsMax = 10_000
+
+var errTooManyACLs = errcode.New(errcode.BadArgs, fmt.Sprintf("the filters of the request match more than %d ACLs", deletedACLsMax), "delete them in several requests")
+
+func (c *conn) deleteACLs(ctx context.Context, r *kmsg.DeleteACLsRequest) kmsg.Response {
+	users, refusal := service.Do(ctx, c.client, service.ReadUsers{})
+	all := bindingsOf(users)
+	res := kmsg.NewPtrDeleteACLsResponse()
+	matched := make([][]*binding, len(r.Filters))
+	rules := make(map[string][]access.Rule)
+	room := deletedACLsMax
+	for i := range r.Filters {
+		filter := aclFilter(r.Filters[i])
+		err := cmp.Or(refusal, filter.check(), overdue(ctx))
+		if err == nil {
+			matched[i] = filter.apply(all)
+		}
+		if len(matched[i]) > room {
+			matched[i] = nil
+			err = errTooManyACLs
+		}
+		room -= len(matched[i])
+		for _, b := range matched[i] {
+			rule, _ := b.Rule() // bindingsOf has checked it
+			rules[b.principal] = append(rules[b.principal], rule)
+		}
+		res.Results = append(res.Results, kmsg.DeleteACLsResponseResult{ErrorCode: code(ofCluster(err)), ErrorMessage: message(err)})
+	}
+	failed := c.changeACLs(ctx, kmsg.DeleteACLs, rules)
+	for i := range matched {
+		for _, b := range matched[i] {
+			err := failed[b.principal]
+			res.Results[i].MatchingACLs = append(res.Results[i].MatchingACLs, kmsg.DeleteACLsResponseResultMatchingACL{
+				ErrorCode: code(ofCluster(err)), ErrorMessage: message(err),
+				ResourceType: resourceTypes[b.Kind], ResourceName: b.Name, ResourcePatternType: b.pattern(),
+				Principal: b.principal, Host: anyHost, Operation: actionOperations[b.Operation], PermissionType: b.permission(),
+			})
+		}
+	}
+	return res
 }

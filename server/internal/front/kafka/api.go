@@ -38,6 +38,7 @@ var handlers = map[kmsg.Key]handler{
 	kmsg.CreatePartitions:        serve((*conn).createPartitions),
 	kmsg.DeleteRecords:           serve((*conn).deleteRecords),
 	kmsg.DescribeLogDirs:         serve((*conn).describeLogDirs),
+	kmsg.ListConfigResources:     serve((*conn).listConfigResources),
 	kmsg.DescribeConfigs:         serve((*conn).describeConfigs),
 	kmsg.AlterConfigs:            serve((*conn).alterConfigs),
 	kmsg.IncrementalAlterConfigs: serve((*conn).incrementalAlterConfigs),
@@ -68,10 +69,17 @@ var handlers = map[kmsg.Key]handler{
 	kmsg.DescribeTransactions: serve((*conn).describeTransactions),
 	kmsg.ListTransactions:     serve((*conn).listTransactions),
 
-	// Refusals.
-	kmsg.DescribeACLs: serve((*conn).describeACLs),
-	kmsg.CreateACLs:   serve((*conn).createACLs),
-	kmsg.DeleteACLs:   serve((*conn).deleteACLs),
+	// Moves.
+	kmsg.ListPartitionReassignments: serve((*conn).listReassignments),
+	kmsg.AlterPartitionAssignments:  serve((*conn).alterReassignments),
+
+	// Users and their rules.
+	kmsg.DescribeUserSCRAMCredentials: serve((*conn).describeCredentials),
+	kmsg.AlterUserSCRAMCredentials:    serve((*conn).alterCredentials),
+	kmsg.DescribeClientQuotas:         serve((*conn).describeQuotas),
+	kmsg.DescribeACLs:                 serve((*conn).describeACLs),
+	kmsg.CreateACLs:                   serve((*conn).createACLs),
+	kmsg.DeleteACLs:                   serve((*conn).deleteACLs),
 }
 
 // offered lists handlers for ApiVersions.

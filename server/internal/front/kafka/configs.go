@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -16,10 +18,10 @@ import (
 
 var errOfCluster = errors.New("not allowed for the cluster")
 
-// ofCluster marks the refusal of an action on the cluster, for which Kafka has its own code. It returns nil for nil.
+// ofCluster marks the refusal of an action on the cluster, for which Kafka has its own code. Other errors and nil stay.
 func ofCluster(err *errcode.Error) *errcode.Error {
-	if err == nil {
-		return nil
+	if err == nil || err.Code != errcode.NotAllowed && err.Code != errcode.NotAuthenticated {
+		return err
 	}
 	return errcode.Wrap(err.Code, errOfCluster, err.What, err.Hint)
 }
@@ -133,6 +135,9 @@ func (c *conn) incrementalAlterConfigs(ctx context.Context, r *kmsg.IncrementalA
 
 // alter adds the changes of a resource to ask, and applies them.
 func (c *conn) alter(ctx context.Context, resource *kmsg.IncrementalAlterConfigsRequestResource, ask service.AlterConfigs) *errcode.Error {
+	if onlyClearsThrottles(resource) {
+		return ofCluster(c.client.Authorize(access.KafkaAlterConfigs, service.Cluster()))
+	}
 	if resource.ResourceType != kmsg.ConfigResourceTypeTopic {
 		return errcode.New(errcode.NotSupported, "only the configurations of topics can be changed here", "change those of a broker in its file")
 	}
@@ -152,4 +157,35 @@ func (c *conn) alter(ctx context.Context, resource *kmsg.IncrementalAlterConfigs
 	}
 	_, err := service.DoAs(ctx, c.client, auditText(verb, ask.Name, ask.Changes), ask)
 	return err
+}
+
+// listConfigResources lists topics and brokers. Version 0 asks only for subscriptions to the metrics of clients.
+func (c *conn) listConfigResources(_ context.Context, r *kmsg.ListConfigResourcesRequest) kmsg.Response {
+	err := c.client.Authorize(access.KafkaDescribeConfigs, service.Cluster())
+	res := &kmsg.ListConfigResourcesResponse{ErrorCode: code(ofCluster(err))}
+	if err != nil || r.Version == 0 {
+		return res
+	}
+	if len(r.ResourceTypes) == 0 {
+		r.ResourceTypes = []int8{int8(kmsg.ConfigResourceTypeTopic), int8(kmsg.ConfigResourceTypeBroker)}
+	}
+	slices.Sort(r.ResourceTypes)
+	for _, kind := range slices.Compact(r.ResourceTypes) {
+		var names []string
+		switch kmsg.ConfigResourceType(kind) {
+		case kmsg.ConfigResourceTypeTopic:
+			names = c.client.TopicNames()
+		case kmsg.ConfigResourceTypeBroker:
+			for _, b := range c.brokers() {
+				names = append(names, fmt.Sprint(b.ID))
+			}
+		case kmsg.ConfigResourceTypeBrokerLogger, kmsg.ConfigResourceTypeClientMetrics, kmsg.ConfigResourceTypeGroupConfig:
+		default:
+			return &kmsg.ListConfigResourcesResponse{ErrorCode: kerr.UnsupportedVersion.Code}
+		}
+		for _, name := range names {
+			res.ConfigResources = append(res.ConfigResources, kmsg.ListConfigResourcesResponseConfigResource{Name: name, Type: kind})
+		}
+	}
+	return res
 }

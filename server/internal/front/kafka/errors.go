@@ -32,6 +32,12 @@ var causes = []struct {
 	{service.ErrReplicaCount, kerr.InvalidReplicationFactor},
 	{service.ErrAssignment, kerr.InvalidReplicaAssignment},
 	{service.ErrCompacted, kerr.PolicyViolation},
+	{service.ErrNotMoving, kerr.NoReassignmentInProgress},
+	{service.ErrNoUsers, kerr.SecurityDisabled}, // as in Kafka without an authorizer; consoles then continue without ACLs
+	{service.ErrNoPassword, kerr.ResourceNotFound},
+	{errMechanism, kerr.UnsupportedSaslMechanism},
+	{errCredential, kerr.UnacceptableCredential},
+	{errDuplicate, kerr.DuplicateResource},
 	{errOfCluster, kerr.ClusterAuthorizationFailed},
 	{setting.ErrTimestamp, kerr.InvalidTimestamp},
 	{record.ErrCRC, kerr.CorruptMessage},

@@ -113,26 +113,14 @@ func (c *conn) describeCluster(_ context.Context, r *kmsg.DescribeClusterRequest
 	return res
 }
 
-// operationsOf has Kafka's operations for each of our actions.
-var operationsOf = map[service.Action][]kmsg.ACLOperation{
-	service.Produce:  {kmsg.ACLOperationWrite},
-	service.Consume:  {kmsg.ACLOperationRead},
-	service.Describe: {kmsg.ACLOperationDescribe, kmsg.ACLOperationDescribeConfigs},
-	service.Create:   {kmsg.ACLOperationCreate},
-	service.Alter:    {kmsg.ACLOperationAlter, kmsg.ACLOperationAlterConfigs},
-	service.Delete:   {kmsg.ACLOperationDelete},
-}
-
 // operations returns what the client may do with a resource, as a set of bits.
 func (c *conn) operations(on service.Resource) (set int32) {
-	for action, all := range operationsOf {
-		for _, op := range all {
-			if c.client.May(action, on) {
-				set |= 1 << op
-			}
+	for op, action := range operationActions {
+		if c.client.May(action, on) {
+			set |= 1 << op
 		}
 	}
-	return set
+	return set &^ (1<<kmsg.ACLOperationAll | 1<<kmsg.ACLOperationIdempotentWrite)
 }
 
 // clusterOperations is operations for the cluster. In Kafka, CREATE there allows topics of every name.

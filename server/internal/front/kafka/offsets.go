@@ -14,7 +14,17 @@ import (
 )
 
 // The times in ListOffsets that stand for a position.
-const latest, earliest, largestTime = -1, -2, -3
+const (
+	latest = -1 - iota
+	earliest
+	largestTime
+	earliestLocal
+	latestTiered
+	earliestPendingUpload
+)
+
+// positionSince has the first version with each position.
+var positionSince = map[int64]int16{latest: 0, earliest: 0, largestTime: 7, earliestLocal: 8, latestTiered: 9, earliestPendingUpload: 11}
 
 // lookupsAtOnce limits the partitions of one request that wait for their followers together.
 const lookupsAtOnce = 64
@@ -36,7 +46,7 @@ func (c *conn) listOffsets(ctx context.Context, r *kmsg.ListOffsetsRequest) kmsg
 			switch *out = (kmsg.ListOffsetsResponseTopicPartition{Partition: p.Partition, Timestamp: -1, Offset: -1, LeaderEpoch: -1}); {
 			case asked[at] > 1:
 				out.ErrorCode = kerr.InvalidRequest.Code
-			case p.Timestamp < largestTime || p.Timestamp == largestTime && r.Version < 7:
+			case p.Timestamp < earliestPendingUpload || r.Version < positionSince[p.Timestamp]:
 				out.ErrorCode = kerr.UnsupportedVersion.Code
 			default:
 				at.Epoch = record.Epoch(p.CurrentLeaderEpoch)
@@ -65,7 +75,9 @@ func (c *conn) findOffset(ctx context.Context, at service.At, ms int64, isolatio
 	case latest:
 		out.Offset, out.LeaderEpoch = int64(end), int32(led.Epoch)
 		return nil
-	case earliest:
+	case latestTiered, earliestPendingUpload: // as in Kafka without tiered storage
+		return nil
+	case earliest, earliestLocal:
 		off, err = led.Start(ctx)
 	case largestTime:
 		off, out.Timestamp, err = led.Youngest(ctx, end)

@@ -87,9 +87,12 @@ func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) km
 			one.NumPartitions = made.Partitions
 			one.ReplicationFactor = int16(made.Set.Replicas)
 			described++
-			if described > describedMax {
+			switch {
+			case !c.client.May(service.DescribeSettings, service.Topic(t.Topic)):
+				one.ConfigErrorCode = kerr.TopicAuthorizationFailed.Code
+			case described > describedMax:
 				one.ConfigErrorCode = kerr.PolicyViolation.Code
-			} else {
+			default:
 				one.Configs = c.createdConfigs(&made.Set)
 			}
 		}

@@ -90,6 +90,13 @@ func (s *Server) accessWarnings(users *access.Set) (all []metadata.Warning) {
 		all = append(all, metadata.Warning{What: "clients without a login have the rights of user " + anonymous,
 			Fix: "remove auth.anonymous_user when all clients log in; /connz shows their users"})
 	}
+	for _, u := range users.Users() {
+		if len(u.Rules) > 0 && len(u.Credentials()) == 0 && u.Name != s.service.Gate().Anonymous() {
+			all = append(all, metadata.Warning{What: fmt.Sprintf("user %s has rules and cannot log in; an ACL with a mistyped name causes that", u.Name),
+				Fix: "give it a password with trunkline user passwd, or remove it; trunkline user ls shows the logins of all users"})
+			break
+		}
+	}
 	if t := s.certs.tls; t != nil && !t.IsRequired() {
 		all = append(all, metadata.Warning{What: "tls.allow_plain is on, so clients may send passwords and tokens without TLS", Fix: "remove it when all clients use TLS"})
 	} else if t == nil && !at.IP.IsLoopback() {

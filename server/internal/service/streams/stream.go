@@ -233,10 +233,19 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	return s.describe(ctx, t.Current()), nil
 }
 
+// openWithConfig is open for a request whose answer has the stream's configuration.
+func (s *Service) openWithConfig(c *service.Client, action service.Action, stream string) (*broker.Topic, *Fault) {
+	t, fault := s.open(c, action, stream)
+	if fault == nil && c.HidesSettings(t.Meta.Name) {
+		fault = faultOf(c.Authorize(service.DescribeSettings, service.Topic(t.Meta.Name)))
+	}
+	return t, fault
+}
+
 // Stream describes a stream without its subjects, whichever broker runs it. It counts no consumers if that one does not
 // answer.
 func (s *Service) Stream(ctx context.Context, c *service.Client, stream string, ask AskCoordinator) (StreamInfo, *Fault) {
-	t, fault := s.open(c, service.Describe, stream)
+	t, fault := s.openWithConfig(c, service.Describe, stream)
 	switch {
 	case fault != nil:
 		return StreamInfo{}, fault
@@ -256,7 +265,7 @@ func (s *Service) StreamWithSubjects(ctx context.Context, c *service.Client, str
 	if filter != "" { // subjects are part of the records
 		action = service.Consume
 	}
-	t, fault := s.open(c, action, stream)
+	t, fault := s.openWithConfig(c, action, stream)
 	if fault != nil {
 		return info, fault
 	}
@@ -275,7 +284,7 @@ type AskCoordinator func(ctx context.Context, broker int32, stream string) ([]Co
 
 // StreamWithConsumers describes a stream and its consumers, whichever broker runs them.
 func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client, stream string, ask AskCoordinator) (info StreamInfo, all []ConsumerInfo, err error) {
-	t, fault := s.open(c, service.Describe, stream)
+	t, fault := s.openWithConfig(c, service.Describe, stream)
 	switch leader, _ := s.coordPartition.Leader(); {
 	case fault != nil:
 	case !s.broker.InCluster() || s.groups.Runs() || leader == s.broker.ID():
@@ -314,7 +323,9 @@ func (s *Service) Topics(c *service.Client, subject string) (names []string) {
 
 // visible returns the topics that the client may describe.
 func (s *Service) visible(c *service.Client) []*broker.Topic {
-	return slices.DeleteFunc(s.broker.Topics().All(), func(t *broker.Topic) bool { return !c.May(service.Describe, service.Topic(t.Meta.Name)) })
+	return slices.DeleteFunc(s.broker.Topics().All(), func(t *broker.Topic) bool {
+		return !c.May(service.Describe, service.Topic(t.Meta.Name)) || c.HidesSettings(t.Meta.Name)
+	})
 }
 
 // records reports whether a topic stores records of a subject or pattern.

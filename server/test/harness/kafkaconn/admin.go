@@ -71,3 +71,12 @@ func ChangeConfigs(topic string, op kmsg.IncrementalAlterConfigOp, configs ...st
 	}
 	return &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []kmsg.IncrementalAlterConfigsRequestResource{of}}
 }
+
+// Reassign returns a request with the brokers of the first partitions of a topic. nil cancels a move.
+func Reassign(topic string, targets ...[]int32) *kmsg.AlterPartitionAssignmentsRequest {
+	t := kmsg.AlterPartitionAssignmentsRequestTopic{Topic: topic}
+	for id, to := range targets {
+		t.Partitions = append(t.Partitions, kmsg.AlterPartitionAssignmentsRequestTopicPartition{Partition: int32(id), Replicas: to})
+	}
+	return &kmsg.AlterPartitionAssignmentsRequest{Version: 1, TimeoutMillis: 30_000, AllowReplicationFactorChange: true, Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{t}}
+}

@@ -48,7 +48,7 @@ func TestJavaReportsMissingFeaturesAndEnds(t *testing.T) {
 		{"share groups", "ShareConsumerPerformance --topic orders --num-records 1 --timeout 600000",
 			"UnsupportedVersionException: The cluster does not support the share group protocol"},
 		{"a group that shares records", "consumer.ConsoleConsumer --topic orders --group orders:workers --command-property group.protocol=consumer", "share=records"},
-		{"ACLs", "AclCommand --list", "Trunkline does not offer Kafka's ACLs"},
+		{"ACLs without users", "AclCommand --list", "this server has no users"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)

@@ -59,6 +59,11 @@ func TestAnswersEqualThoseOfKafka(t *testing.T) {
 		}
 		both[i] = s
 	}
+	compare(t, both, differences)
+}
+
+// compare expects equal answers from Kafka and from Trunkline, except for the steps in differences.
+func compare(t *testing.T, both [2]*script, differences map[string]string) {
 	found := map[string]bool{}
 	for i, theirs := range both[0].steps {
 		ours, known := both[1].steps[i], false

@@ -27,7 +27,7 @@ type layout struct {
 var layouts = map[kmsg.Key]layout{
 	kmsg.Produce:                 {0, 12, "s:3- 2 4 [ s [ 4 b ] ]"},
 	kmsg.Fetch:                   {4, 12, "4 4 4 4 1 8:7- [ s [ 4 4:9- 8 4:12- 8:5- 4 ] ] [:7- s ( 4 ) ] s:11-"},
-	kmsg.ListOffsets:             {1, 7, "4 1:2- [ s [ 4 4:4- 8 ] ]"},
+	kmsg.ListOffsets:             {1, 11, "4 1:2- [ s [ 4 4:4- 8 ] ] 4:10-"},
 	kmsg.Metadata:                {0, 12, "[ 16:10- s ] 1:4- 1:8-10 1:8-"},
 	kmsg.OffsetCommit:            {2, 9, "s 4 s s:7- 8:2-4 [ s [ 4 8 4:6- s ] ]"},
 	kmsg.OffsetFetch:             {1, 9, "s:0-7 [:0-7 s ( 4 ) ] [:8- s s:9- 4:9- [ s ( 4 ) ] ] 1:7-"},
@@ -66,6 +66,13 @@ var layouts = map[kmsg.Key]layout{
 	kmsg.DescribeProducers:       {0, 0, "[ s ( 4 ) ]"},
 	kmsg.DescribeTransactions:    {0, 0, "( s )"},
 	kmsg.ListTransactions:        {0, 2, "( s ) ( 8 ) 8:1- s:2-"},
+
+	kmsg.AlterPartitionAssignments:    {0, 1, "4 1:1- [ s [ 4 ( 4 ) ] ]"},
+	kmsg.ListPartitionReassignments:   {0, 0, "4 [ s ( 4 ) ]"},
+	kmsg.DescribeClientQuotas:         {0, 1, "[ s 1 s ] 1"},
+	kmsg.DescribeUserSCRAMCredentials: {0, 0, "[ s ]"},
+	kmsg.AlterUserSCRAMCredentials:    {0, 0, "[ s 1 ] [ s 1 4 b b ]"},
+	kmsg.ListConfigResources:          {0, 1, "(:1- 1 )"},
 }
 
 // field is a parsed word of a layout.

@@ -1,12 +1,19 @@
+import java.io.FileReader;
 import java.util.Properties;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 
-/** Writes each key's number of records from the topic in to the topic out. Arguments: brokers, state directory. */
+/**
+ * Writes each key's number of records from the topic in to the topic out. Arguments: brokers, state directory, and
+ * optionally a file with more settings.
+ */
 public class Counter {
-    public static void main(String[] args) {
+    public static void main(String[] args) throws Exception {
         Properties settings = new Properties();
+        if (args.length > 2) {
+            settings.load(new FileReader(args[2]));
+        }
         settings.put("bootstrap.servers", args[0]);
         settings.put("state.dir", args[1]);
         settings.put("application.id", "copier");

@@ -1,0 +1,65 @@
+package access
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+)
+
+// kafkaTopic matches Kafka's names of topics, and their beginnings.
+var kafkaTopic = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
+
+// topicPrefix returns the resource of all topics and subjects that begin with a text.
+func topicPrefix(stem string) Resource {
+	if pattern := stem + anyRest; strings.HasSuffix(stem, ".") && address.ValidSubject(pattern) {
+		return Topic(pattern)
+	}
+	return Resource{Kind: "topic", Name: stem, IsPrefix: true}
+}
+
+// isTopicPrefix reports whether the name in a rule is a text without wildcards, followed by >.
+func isTopicPrefix(name string) bool {
+	stem, ok := strings.CutSuffix(name, anyRest)
+	if !ok || stem == "" || strings.ContainsAny(stem, "*>,/") {
+		return false
+	}
+	return kafkaTopic.MatchString(stem) || address.ValidSubject(name)
+}
+
+// prefixOverlaps reports whether some name that matches a pattern begins with a prefix.
+func prefixOverlaps(prefix, pattern string) bool {
+	for {
+		fixed, prefixRest, isWhole := strings.Cut(prefix, ".")
+		token, patternRest, more := strings.Cut(pattern, ".")
+		switch {
+		case token == ">" && !more:
+			return true
+		case !isWhole:
+			return token == "*" || strings.HasPrefix(token, fixed)
+		case !more, token != fixed && token != "*":
+			return false
+		}
+		prefix, pattern = prefixRest, patternRest
+	}
+}
+
+// reaches reports whether a denial concerns some name of a resource, or another rule all its names.
+func (r *Rule) reaches(on Resource) bool {
+	if stem, ok := strings.CutSuffix(r.On.Name, anyRest); ok && r.Action.isKafkas() && isNamedLikeGroup(on.Kind) {
+		// The end of an id decides whether its beginning is escaped.
+		return strings.HasPrefix(group.ToKafka(on.Name), group.ToKafka(stem))
+	}
+	if r.Deny {
+		return r.On.overlaps(on)
+	}
+	return r.On.covers(on)
+}
+
+// needsLevel7 reports whether earlier versions would misread a rule, or could not delete it.
+func (r Rule) needsLevel7() bool {
+	stem, isOpen := strings.CutSuffix(r.On.Name, anyRest)
+	endsInWord := isOpen && isNamedLikeGroup(r.On.Kind) && stem != "" && strings.TrimRight(stem, ".-:") == stem
+	return r.Action.isKafkas() || r.On.IsPrefix || endsInWord
+}

@@ -1,0 +1,131 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// Causes of errors about users for which Kafka has codes of its own.
+var (
+	ErrNoUsers    = errors.New("server has no users")
+	ErrNoPassword = errors.New("user has no such password")
+)
+
+// The first user must be an administrator, and turns logins on. Kafka's requests cannot express that.
+var errNoUsers = errcode.Wrap(errcode.NotSupported, ErrNoUsers, "this server has no users, so it admits everybody and has no ACLs",
+	"first add an administrator with trunkline user add NAME --admin, and log in as that user")
+
+// AuthorizeUsers refuses a client that may not see or change users with Kafka's requests.
+func (c *Client) AuthorizeUsers() *errcode.Error {
+	users := c.svc.users.Load()
+	if users.IsEmpty() {
+		return errNoUsers
+	}
+	return c.needAdmin(users, "")
+}
+
+// staleUsersWait is how long a list waits for the metadata store.
+const staleUsersWait = 2 * time.Second
+
+func (c *Client) readUsers(ctx context.Context, r ReadUsers) (*access.Set, *errcode.Error) {
+	if err := c.AuthorizeUsers(); err != nil {
+		return nil, err
+	}
+	if r.MayBeStale {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, staleUsersWait)
+		defer cancel()
+	}
+	if err := c.broker.Users().Refresh(ctx); err != nil && !r.MayBeStale {
+		return nil, metadataError(err)
+	}
+	c.svc.applyUsers()
+	return c.svc.users.Load(), nil
+}
+
+// changeKafkaUser changes a user that need not exist. As in Kafka, it begins with its first password or ACL, and ends
+// with its last.
+func (c *Client) changeKafkaUser(ctx context.Context, name string, change func(*access.User) *errcode.Error) *errcode.Error {
+	if err := cmp.Or(c.AuthorizeUsers(), access.CheckName(name)); err != nil {
+		return err
+	}
+	return c.changeUser(ctx, name, "", func(users *access.Set) (u *access.User, err *errcode.Error) {
+		if users.User(name) == nil {
+			u, err = c.newUser(users, name)
+		} else {
+			u, err = users.Copy(name)
+		}
+		if err == nil {
+			err = change(u)
+		}
+		if err != nil || u.IsBlank() && name != c.svc.gate.Anonymous() {
+			return nil, err
+		}
+		return u, nil
+	})
+}
+
+// kafkaAnonymous is Kafka's name for clients without a login.
+const kafkaAnonymous = "ANONYMOUS"
+
+// changeACLs audits each rule in a line of its own, because the length of a line is limited.
+func (c *Client) changeACLs(ctx context.Context, r ChangeACLs) *errcode.Error {
+	var changed []access.Rule
+	err := c.changeKafkaUser(ctx, r.User, func(u *access.User) *errcode.Error {
+		if r.Delete {
+			changed = deleteACLs(u, r.Rules)
+			return nil
+		}
+		if r.User == kafkaAnonymous && c.svc.gate.Anonymous() != kafkaAnonymous {
+			return errcode.New(errcode.BadArgs, "an ACL for User:ANONYMOUS would not apply to clients without a login", "name the user in auth.anonymous_user")
+		}
+		before := len(u.Rules)
+		err := addRules(u, r.Rules)
+		changed = u.Rules[before:]
+		return err
+	})
+	verb := "ADD"
+	if r.Delete {
+		verb = "DELETE"
+	}
+	for _, rule := range changed {
+		c.audit(fmt.Sprintf("ACL %s %s %s %s deny=%t", verb, r.User, rule.Action, rule.On, rule.Deny), err)
+	}
+	return err
+}
+
+// deleteACLs deletes and returns the rules that Kafka's clients cannot distinguish from the given ones.
+func deleteACLs(u *access.User, rules []access.Rule) (deleted []access.Rule) {
+	named := make(map[access.ACL]bool)
+	for _, rule := range rules {
+		acl, _ := rule.ACL()
+		named[acl] = true
+	}
+	u.Rules = slices.DeleteFunc(u.Rules, func(rule access.Rule) bool {
+		if acl, ok := rule.ACL(); !ok || !named[acl] {
+			return false
+		}
+		deleted = append(deleted, rule)
+		return true
+	})
+	return deleted
+}
+
+func (c *Client) setVerifiers(ctx context.Context, r SetVerifiers) *errcode.Error {
+	return c.changeKafkaUser(ctx, r.User, func(u *access.User) *errcode.Error {
+		for mechanism, v := range r.Verifiers {
+			if v.IsEmpty() && u.Iterations(mechanism) == 0 {
+				return errcode.Wrap(errcode.BadArgs, ErrNoPassword, fmt.Sprintf("user %s has no password for %s", r.User, mechanism), "nothing was changed; describe the user to see its mechanisms")
+			}
+			u.Password = u.Password.With(mechanism, v)
+		}
+		return nil
+	})
+}
