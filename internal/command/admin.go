@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
-// ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, TXN, USER, ACL, CLUSTER, PLUGIN and BRIDGE.
+// ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, TXN, SCHEDULE, USER, ACL, CLUSTER, PLUGIN and BRIDGE.
 func ParseAdmin(cmd *line.Command) (request.Admin, *errcode.Error) {
 	args := make([]string, len(cmd.Args))
 	for i, arg := range cmd.Args {
@@ -44,6 +44,8 @@ func ParseAdmin(cmd *line.Command) (request.Admin, *errcode.Error) {
 		return c.parseGroup()
 	case line.Txn:
 		return c.parseTxn()
+	case line.Schedule:
+		return c.parseSchedule()
 	case line.User:
 		return c.parseUser()
 	case line.ACL:

@@ -46,6 +46,8 @@ func Words(r Admin) []string {
 		return []string{"GROUP", "RESTORE"}
 	case AbortTransaction:
 		return appendIf([]string{"TXN", "ABORT", r.Name}, r.Serial != 0, fmt.Sprint(r.Serial))
+	case CancelSchedule:
+		return []string{"SCHEDULE", "CANCEL", r.Stream, r.Subject}
 	case Move:
 		return r.words()
 	}

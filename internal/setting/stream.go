@@ -31,6 +31,7 @@ type Stream struct {
 		Rollups       bool          `json:"allow_rollup_hdrs"`
 		TTLs          bool          `json:"allow_msg_ttl"`
 		Atomic        bool          `json:"allow_atomic"`
+		Schedules     bool          `json:"allow_msg_schedules"`
 		Sealed        bool          `json:"sealed"`
 	} `json:"config"`
 }

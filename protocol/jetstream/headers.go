@@ -31,7 +31,17 @@ var headerPrefix = []byte("Nats-")
 // IDHeader is the header with the id of a record, by which duplicates are found.
 const IDHeader = "Nats-Msg-Id"
 
+// The headers that every schedule has. The name of each further one begins with ScheduleHeader.
 const (
+	ScheduleHeader       = "Nats-Schedule"
+	ScheduleTargetHeader = "Nats-Schedule-Target"
+)
+
+// EnableSchedules is the hint for a schedule without a stream that allows it.
+const EnableSchedules = "run trunkline schedule enable STREAM SUBJECT, or set it with $JS.API.STREAM.CREATE or UPDATE"
+
+const (
+	scheduleHeaders    = ScheduleHeader + "*"
 	expectationHeaders = "Nats-Expected-*"
 	streamHeader       = "Nats-Expected-Stream"
 	lastSequenceHeader = "Nats-Expected-Last-Sequence"
@@ -52,7 +62,7 @@ var asking = []struct {
 	{TTLHeader, codeTTLDisabled, "a time to live for each record needs a stream that allows it"},
 	{RollupHeader, codeBadRequest, "rollup needs a stream that allows it"},
 	{batchHeaders, codeBatchDisabled, "an atomic batch needs a NATS library, and a subject of a stream with allow_atomic"},
-	{"Nats-Schedule*", codeScheduleDisabled, "schedules are not offered yet"},
+	{scheduleHeaders, codeScheduleDisabled, "a schedule needs a subject of a stream with allow_msg_schedules"},
 	{"Nats-Incr", codeCounterDisabled, "counters are not offered yet"},
 }
 
@@ -103,7 +113,7 @@ func ReadStreamConditions(r *record.Record, c *Conditions, stream *Allowed) (Ref
 			}
 			continue
 		}
-		if stream != nil && stream.Batches && means(batchHeaders, h.Key) {
+		if stream != nil && (stream.Batches && means(batchHeaders, h.Key) || stream.Schedules && means(scheduleHeaders, h.Key)) {
 			continue
 		}
 		if field := c.field(h.Key); field != nil && (stream != nil || field != &c.LastOfSubject && field != &c.Subject) {
@@ -117,6 +127,9 @@ func ReadStreamConditions(r *record.Record, c *Conditions, stream *Allowed) (Ref
 				continue
 			}
 			e := errcode.New(errcode.NotSupported, a.what, "publish without the header "+string(h.Key))
+			if a.name == scheduleHeaders {
+				e.Hint = EnableSchedules
+			}
 			return Refusal{HTTP: 400, ErrCode: a.errCode, Err: e}, true
 		}
 	}

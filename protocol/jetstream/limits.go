@@ -51,11 +51,18 @@ func parseTTL(text []byte) (_ time.Duration, ok bool) {
 	return d, len(text) == 0 || err == nil && d >= time.Second
 }
 
+// IsTTL reports whether a text is empty, or a valid value of TTLHeader.
+func IsTTL(text []byte) bool {
+	_, ok := parseTTL(text)
+	return ok
+}
+
 // Allowed says which of these headers a stream allows.
 type Allowed struct {
-	Rollups bool `json:"rollups,omitempty"`
-	TTLs    bool `json:"ttls,omitempty"`
-	Batches bool `json:"-"` // the headers of atomic batches, which have no effect once they are stored
+	Rollups   bool `json:"rollups,omitempty"`
+	TTLs      bool `json:"ttls,omitempty"`
+	Schedules bool `json:"schedules,omitempty"`
+	Batches   bool `json:"-"` // the headers of atomic batches, which have no effect once they are stored
 }
 
 // check returns an error if the stream does not allow a header, or if its value is invalid.

@@ -51,6 +51,7 @@ const (
 	Txn
 	Begin
 	Abort
+	Schedule
 	verbCount
 )
 
@@ -103,6 +104,7 @@ var verbs = [verbCount]struct {
 	Committed:  {"COMMITTED", fields, 0, 0, "COMMITTED <group> [topic]", true},
 	Group:      {"GROUP", fields, 0, 0, "GROUP CREATE|LIST|INFO|LAG|ALTER|SEEK|REDRIVE|DELETE|RESTORE …", true},
 	Txn:        {"TXN", fields, 0, 0, "TXN LIST|INFO|ABORT …", true},
+	Schedule:   {"SCHEDULE", fields, 0, 0, "SCHEDULE LIST|CANCEL …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
 	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|CLIENTS|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},

@@ -82,6 +82,8 @@ type Log struct {
 	TTLsFrom record.Offset `json:"ttls_from,omitempty"`
 	// Arrivals are in ascending order. Only BACKUP LOG sets them. Without any, they are unknown.
 	Arrivals []Arrival `json:"arrivals,omitempty"`
+	// Schedules is set only by BACKUP LOG.
+	Schedules Schedules `json:"schedules,omitzero"`
 }
 
 // Arrival says when the messages of a stream from an offset on were written, in milliseconds: between Since and Time, or

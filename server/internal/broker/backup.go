@@ -181,6 +181,7 @@ func (bk *Backups) Log(ctx context.Context, topicID string, id partition.ID) (l 
 		noted, err = bk.askProgress(ctx, t, p)
 		l.TTLsFrom = min(noted.TTLsFrom, l.End)
 		l.Arrivals = noted.Arrivals
+		l.Schedules = noted.Schedules.Below(l.End)
 	}
 	if err != nil {
 		return l, errcode.From(err, errcode.StorageUnavailable)

@@ -54,6 +54,8 @@ const (
 	problemRestoring    = "unfinished_restores"
 	problemCleaner      = "uncleaned_logs"
 	problemLimits       = "stream_limits"
+	problemStuck        = "stuck_schedules"
+	problemDropped      = "dropped_schedules"
 	problemForming      = "awaited_brokers"
 	problemEarly        = "early_topics"
 	problemDefaults     = "default_replicas"
@@ -67,7 +69,7 @@ func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits,
-		problemForming, problemEarly, problemDefaults, ProblemAccess}
+		problemStuck, problemDropped, problemForming, problemEarly, problemDefaults, ProblemAccess}
 }
 
 // Health is what only a broker itself can see.
@@ -154,6 +156,7 @@ func (hc *HealthCheck) Own() Health {
 	}
 	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/compaction.md")
 	f.add(problemLimits, true, hc.failedLimits(), "it is retried by itself; check the disk")
+	hc.addSchedules(f)
 	missing, disagreeing := hc.called.Problems()
 	f.add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
 	f.add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+

@@ -96,6 +96,8 @@ func admit(name string, set *setting.Topic, stream json.RawMessage, need func(le
 			"use max_msgs_per_subject for a stream, and TOPIC ALTER for a compacted topic")
 	case setting.ParseStream(stream).Config.Atomic:
 		return need(Level7, "allow_atomic")
+	case setting.ParseStream(stream).Config.Schedules:
+		return need(Level7, "allow_msg_schedules")
 	case set.Kafka.TimeLimits.NeedsLevel7():
 		return need(Level7, "a limit for timestamps")
 	case !address.IsPlain(name) && !isInternal(name): // earlier versions hide such topics, or cannot open them

@@ -61,6 +61,7 @@ func (b *Broker) addParts() {
 			PublishTimeout: b.opt.PublishTimeout, Logger: b.log,
 			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
 			Removals: b.opt.Removals, KeepLimits: b.peers.RetentionPaused, Budget: b.opt.Budget,
+			AuthorizeDue: b.users.authorizeDue,
 		},
 		log: b.log,
 	}

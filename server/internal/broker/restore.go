@@ -133,7 +133,7 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 	for id := range partition.ID(t.Meta.Partitions) {
 		p, fault := t.present(ctx, id)
 		if fault == nil {
-			fault = p.RestoreArrivals(ctx, r.ArrivalsOf(id, time.Now()))
+			fault = p.RestoreNote(ctx, r.ArrivalsOf(id, time.Now()), r.Logs[id].Schedules)
 		}
 		if fault != nil {
 			return s, fault

@@ -235,6 +235,7 @@ var asThirdParty = []string{"plugins/metadata/etcd"}
 // * an end.
 var knows = map[string][]string{
 	"github.com/KimMachineGun/automemlimit": {"server/internal/program/config"},
+	"github.com/robfig/cron":                {"server/internal/log/schedule"},
 	"github.com/spf13/viper":                {"server/internal/program/config"},
 	"github.com/hashicorp/go-plugin":        {"plugins/host", "plugins/sdk", "plugins/internal/handshake"},
 	"github.com/go-zookeeper":               {"plugins/metadata/zookeeper", "plugins/metadata/zookeeper/zookeepertest"},

@@ -48,7 +48,9 @@ func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Er
 		}
 		return all, metadataError(err)
 	case "LOG":
-		return c.broker.Backups().Log(ctx, r.TopicID, r.Partition)
+		l, err := c.broker.Backups().Log(ctx, r.TopicID, r.Partition)
+		c.svc.exportAuthors(&l.Schedules)
+		return l, err
 	case "READ":
 		return c.broker.Backups().Read(ctx, r.TopicID, r.Partition, r.From)
 	}
@@ -169,6 +171,9 @@ func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup
 		return s, fault
 	}
 	translateFlowOwners(&t.Bridging, c.svc.users.Load().Adopt) // without its position, an import would leave a gap
+	for i := range t.Logs {
+		c.svc.adoptAuthors(&t.Logs[i].Schedules)
+	}
 	step := c.broker.Restores().Begin
 	if r.Word == "END" {
 		step = c.broker.Restores().End

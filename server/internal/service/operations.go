@@ -57,6 +57,10 @@ func (c *Client) topicOperation(r request.Admin) *operation {
 		return change(r, c.trimTopic, permission{Delete, Topic(string(r.To.Topic))})
 	case request.CompactTopic:
 		return change(r, named(r.Name, c.compactTopic), permission{Alter, Topic(r.Name)})
+	case request.ListSchedules:
+		return query(r, c.listSchedules, checkedByHandler)
+	case request.CancelSchedule:
+		return change(r, c.cancelSchedule, checkedByHandler)
 	case request.DeleteTopic:
 		return change(r, named(r.Name, c.deleteTopic), permission{access.DeleteTopic, Topic(r.Name)})
 	}

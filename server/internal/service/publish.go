@@ -121,6 +121,9 @@ func (r Route) admit(t *broker.Topic, subject []byte, m *Message) (err *errcode.
 	if err == nil {
 		err = r.client.checkRecord(t, &m.Record, m.NowMS)
 	}
+	if err == nil {
+		r.client.stampSchedule(t, &m.Record, m.NowMS)
+	}
 	if r.recorded && m.Live != nil && (err == nil || err.Code != errcode.NotAllowed) {
 		r.Broadcast(m.Live)
 	}
@@ -143,7 +146,7 @@ func (r Route) readConditions(name []byte, rec *record.Record) (*commitlog.Condi
 	var stream *jetstream.Allowed
 	if t := r.topic; t != nil && t.IsRecording() {
 		c := &t.Set.Stream.Config // the leader of a sealed stream has the better reason for a refusal
-		stream = &jetstream.Allowed{Rollups: c.Rollups || c.Sealed, TTLs: c.TTLs, Batches: r.allowsBatches()}
+		stream = &jetstream.Allowed{Rollups: c.Rollups || c.Sealed, TTLs: c.TTLs, Schedules: c.Schedules, Batches: r.allowsBatches()}
 	}
 	if refusal, refused := jetstream.ReadStreamConditions(rec, &p.headers, stream); refused {
 		onHeap := refusal // copied here so that only refusals allocate

@@ -21,12 +21,17 @@ import (
 )
 
 // This file has the rules for the keys, headers and timestamps of new records, for all protocols. A record needs a
-// permission check of its own only if it can remove the records of other subjects.
+// permission check of its own only if it can remove or schedule the records of other subjects.
 
 // checkRecord refuses a record that its topic does not accept, or whose effect the client may not cause.
 func (c *Client) checkRecord(t *broker.Topic, r *record.Record, nowMS int64) *errcode.Error {
 	if r.Key == nil && t.Set.IsCompacted() {
 		return setting.KeyRequired(t.Meta.Name)
+	}
+	if concernsSchedules(t, r) {
+		if err := c.checkSchedule(t, r, nowMS); err != nil {
+			return err
+		}
 	}
 	if t.Set.Stream.Config.Rollups {
 		m := jetstream.ReadStored(r, nil, jetstream.Allowed{Rollups: true})
@@ -126,12 +131,14 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 	if isImport {
 		settle = (*Client).settleImported
 	}
-	needsSubjects := false
-	if t.IsRecording() || t.Set.IsCompacted() || t.Set.LimitsTimestamps() {
+	needsRewrite := false
+	if t.IsRecording() || t.Set.IsCompacted() || t.Set.LimitsTimestamps() || t.Set.Stream.Config.Schedules {
 		nowMS := time.Now().UnixMilli()
 		rules.Record = func(r *record.Record) *errcode.Error {
+			needsRewrite = needsRewrite || concernsSchedules(t, r)
+			shieldImported(t, r)
 			added, err := settle(c, t, r)
-			needsSubjects = needsSubjects || added
+			needsRewrite = needsRewrite || added
 			return cmp.Or(err, c.checkRecord(t, r, nowMS))
 		}
 	}
@@ -144,12 +151,14 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 	}
 	noteKeys(t, sent)
 	b.Bytes = sent
-	if needsSubjects {
+	if needsRewrite {
 		b.Bytes, err = request.RewriteBatches(ctx, sent, func(r *record.Record) {
+			shieldImported(t, r)
 			_, _ = settle(c, t, r) // the record has passed
+			c.stampSchedule(t, r, time.Now().UnixMilli())
 		})
 	}
-	if needsSubjects && isImport && err == nil {
+	if needsRewrite && isImport && err == nil {
 		record.Batch(b.Bytes).SetBase(sent.BaseOffset()) // the position that the batch continues
 	}
 	return b, err

@@ -25,6 +25,9 @@ func (w *world) settle() {
 		if t.has(withImport) && w.nats.isBridged {
 			w.insist(t, "wait for the import", checkImport)
 		}
+		if hasSchedules(t.kind) {
+			w.insist(t, "wait for the schedules", checkSchedules)
+		}
 		t.Settle()
 	}
 }

@@ -28,6 +28,7 @@ var kinds = []*kind{
 	{name: "memory", settings: "storage=memory retention.bytes=16MiB", volatile: true, limits: model.Limits{Bytes: 8 << 20}},
 	{name: "stream", stream: object{}, subjects: true},
 	{name: "stream with limits", stream: object{"max_msgs": 6}, subjects: true, limits: model.Limits{Messages: 6}},
+	{name: "stream with schedules", stream: object{"allow_msg_schedules": true}, subjects: true},
 	{name: "work queue", stream: object{"retention": "workqueue"}, subjects: true, limits: model.Limits{WorkQueue: true}},
 	{
 		name: "bucket", subjects: true, bucket: true, limits: model.Limits{PerSubject: 2},

@@ -16,6 +16,7 @@ var operations = []*action{
 	{name: "purge", run: removing(purge), fits: isStream, needs: mayDelete},
 	{name: "purge a subject", run: removing(purgeSubject), fits: isStream, needs: mayDelete},
 	{name: "delete a message", run: removing(deleteMessage), fits: isStream, needs: mayDelete},
+	{name: "cancel a schedule", run: cancelSchedule, fits: hasSchedules, needs: mayProduce | mayConsume, companion: "schedule"},
 	{name: "clean", run: clean, fits: hasCleaner, needs: mayAlter},
 	{name: "move", run: move, fits: isReplicated, needs: mayAdminister},
 	{name: "redrive", run: redrive, parts: withWorkers, needs: mayAlter | mayConsume, companion: "failing worker"},

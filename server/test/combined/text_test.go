@@ -206,7 +206,11 @@ func decodeText(offset int64, block, value []byte) model.Record {
 }
 
 func newRecord(offset int64, headers map[string]string) model.Record {
-	return model.Record{ID: int(number(headers[idHeader])), Offset: offset, Subject: headers[subjectHeader], Headers: headers}
+	id := int(number(headers[idHeader]))
+	if headers["Nats-Schedule"] != "" || strings.Contains(headers["Key"], scheduleToken) { // an export has only the key
+		id = -id
+	}
+	return model.Record{ID: id, Offset: offset, Subject: headers[subjectHeader], Headers: headers}
 }
 
 // parseTimestamp returns 0 for a missing time, and for a year beyond 9999.

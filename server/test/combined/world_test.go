@@ -42,9 +42,13 @@ var errAbandoned = errors.New("the scenario is abandoned")
 
 func pause(d time.Duration) { <-time.After(d) }
 
+func newWorld(t *testing.T, p plan, j *journal) *world {
+	return &world{plan: p, journal: j, t: t, tokens: map[*user]string{}, rights: map[*user]rights{}, stalled: map[string]bool{}}
+}
+
 // play runs a scenario in a bubble, up to its first finding that is not a known fault.
 func play(t *testing.T, p plan, j *journal) {
-	w := &world{plan: p, journal: j, t: t, tokens: map[*user]string{}, rights: map[*user]rights{}, stalled: map[string]bool{}}
+	w := newWorld(t, p, j)
 	defer func() {
 		cause := recover()
 		if err, _ := cause.(error); cause != nil && !errors.Is(err, errAbandoned) {

@@ -37,6 +37,10 @@ var writers = []*action{
 	writing("Kafka acks=1", writer{send: produceKafka(1), success: model.Unknown, timestamps: true, batches: true}),
 	writing("HTTP post", writer{send: postHTTP, success: model.Acked, timestamps: true}),
 	{name: "import", run: write, parts: withImport, writer: &writer{send: publishAtNATS, success: model.Queued}},
+	{
+		name: "schedule", run: write, fits: hasSchedules, needs: mayProduce, survives: oneBroker | metadata,
+		writer: &writer{send: publishSchedule, success: model.Queued},
+	},
 	batching("atomic batch", publishAtomically, model.Acked),
 	batching("atomic batch with a gap", publishWithGap, model.Refused),
 	transacting(staging, action{name: "text commit", run: commitInText}),

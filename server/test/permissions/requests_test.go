@@ -139,6 +139,8 @@ var rows = []row{
 	{"CLUSTER CANCEL dry_run=true", runsCluster, ""}, {"CLUSTER REBALANCE dry_run=true", runsCluster, ""}, {"CLUSTER MOVE orders/0 to=9", runsCluster, ""},
 	{"CLUSTER CLIENTS", seesCluster, "connections"}, {"CLUSTER DRAIN 9", runsCluster, ""}, {"CLUSTER UNDRAIN 9", runsCluster, ""}, {"CLUSTER REMOVE 9", runsCluster, ""},
 	{"PLUGIN LIST", seesCluster, "filelog"}, {"PLUGIN INFO storage/filelog", seesCluster, "filelog"}, {"PLUGIN RELOAD storage/none", runsCluster, "-ERR"},
+	{"SCHEDULE LIST S", "consume topic:S", "allow_msg_schedules"},
+	{"SCHEDULE CANCEL S S.a", "produce topic:S.a", "allow_msg_schedules"},
 	{"TXN LIST", login, "transactions"}, {"TXN INFO none", "describe transaction:none", "UNKNOWN_TRANSACTION"},
 	{"TXN ABORT none", "produce transaction:none", "UNKNOWN_TRANSACTION"},
 	{"TXN INFO _TXN.none 1", login, "UNKNOWN_TRANSACTION"}, {"TXN ABORT _TXN.none 1", login, "UNKNOWN_TRANSACTION"},

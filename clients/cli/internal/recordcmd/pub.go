@@ -32,6 +32,7 @@ type pubFlags struct {
 	live, crlf     bool
 	count          int
 	acks           string
+	later          laterFlags
 	common         trunkline.Message // key, headers and null flag of every record
 }
 
@@ -57,10 +58,14 @@ func (cs *commands) pubCommand() *cobra.Command {
 			"A record with a header Nats-Msg-Id can be published again after a failure: the topic stores it once within its\n" +
 			"duplicate.window, and the same address is printed. This works without --lines, --records and --acks.\n" +
 			"\n" +
+			"With --after or --at, the server stores the message at that time. ADDRESS must be a subject of a stream that allows\n" +
+			"schedules; see trunkline schedule --help. The output names the schedule, by which it can be cancelled.\n" +
+			"\n" +
 			"The acknowledgement ends in a word for its durability, such as disk. With --acks 0 the server acknowledges a record\n" +
 			"when it has received it, and does not report a failure to store it.",
 		Example: "  trunkline pub orders 'two coffees' --key anna -H colour:green\n" +
 			"  trunkline pub orders 'one tea' -H Nats-Msg-Id:order-17\n" +
+			"  trunkline pub jobs.mail 'remind anna' --after 10m\n" +
 			"  trunkline pub orders --lines --file orders.txt\n" +
 			"  trunkline pub orders 'order {{.Count}}' --key 'customer-{{random 2}}' --count 1000\n" +
 			"  trunkline sub orders@earliest --exit --json | trunkline pub copy --records",
@@ -83,6 +88,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 	cmd.Flags().StringVar(&f.acks, "acks", "all", "wait for: `0|1|all`, which is receipt, the leader, or the topic's setting")
 	cmd.Flags().BoolVar(&f.template, "template", false, "BODY, key and headers are templates; default where --count is given")
 	cmd.Flags().BoolVar(&f.live, "live", false, shell.LiveHelp)
+	f.later.declare(cmd)
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
 		if !cmd.Flags().Changed("template") {
 			f.template = cmd.Flags().Changed("count")
@@ -96,6 +102,9 @@ func (cs *commands) pubCommand() *cobra.Command {
 		}
 		to, err := shell.CheckAddress(args[0], (*address.Address).ForPublish)
 		if err != nil {
+			return err
+		}
+		if err := f.later.parse(cmd, &to); err != nil {
 			return err
 		}
 		cs.hasNotedLive = address.ValidPlainTopic(string(to.Topic)) != nil // the command line says so
@@ -141,6 +150,9 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	next, err := bulk.NewRepeater(m, f.template, func(err error) error { return shell.AsUsage(err) })
 	if err != nil {
 		return shell.AsUsage(err)
+	}
+	if f.later.isSet {
+		return cs.publishLater(ctx, c, next, f)
 	}
 	return cs.publish(ctx, by, args[0], next, f.count)
 }

@@ -12,8 +12,8 @@ type commands struct {
 	hasNotedLive bool // the note about live subjects was printed
 }
 
-// Commands returns pub, sub, get and request.
+// Commands returns pub, sub, get, request and schedule.
 func Commands(sh *shell.Shell) []*cobra.Command {
 	cs := &commands{shell: sh}
-	return []*cobra.Command{cs.pubCommand(), cs.subCommand(), cs.getCommand(), cs.requestCommand()}
+	return []*cobra.Command{cs.pubCommand(), cs.subCommand(), cs.getCommand(), cs.requestCommand(), cs.scheduleCommand()}
 }

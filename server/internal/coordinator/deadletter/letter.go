@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/schedule"
 )
 
 // A letter is its record with more headers, from group.HeaderCause to group.HeaderID. Clients can write such headers, too.
@@ -155,7 +156,7 @@ func wrap(t *broker.Topic, r *record.Record, added []record.Header) {
 	}
 }
 
-// wouldAct reports whether a header could remove or hide records in a topic.
+// wouldAct reports whether a header could remove, hide or schedule records in a topic.
 func wouldAct(set *setting.Topic, h record.Header) bool {
 	switch string(h.Key) {
 	case jetstream.RollupHeader:
@@ -167,7 +168,7 @@ func wouldAct(set *setting.Topic, h record.Header) bool {
 	case jetstream.SubjectHeader:
 		return group.MatchesAny(set.Patterns(), h.Value)
 	}
-	return false
+	return schedule.IsHeader(h) && (set.Stream.Config.Schedules || set.Subjects != "") // the leader may allow schedules already
 }
 
 // Strip makes a dead letter the record that it was made of.

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
@@ -19,7 +21,9 @@ type Question struct {
 	Subject []byte          `json:"subject,omitempty"`
 	Offsets []record.Offset `json:"offsets,omitempty"` // ascending
 	// Arrivals are those of a backup, with AskRemove. Earlier versions ignore them.
-	Arrivals []limits.Arrival `json:"arrivals,omitempty"`
+	Arrivals  []limits.Arrival  `json:"arrivals,omitempty"`
+	Schedules *backup.Schedules `json:"schedules,omitempty"` // like Arrivals
+	Finished  bool              `json:"finished,omitempty"`  // a queue removes the messages by itself
 }
 
 // Action is what a Question asks for.
@@ -35,7 +39,9 @@ const (
 	AskPositions Action = "positions"
 	// AskRemove removes the messages at the offsets, if there are any. All removals so far are then stored by the in-sync
 	// replicas.
-	AskRemove Action = "remove"
+	AskRemove    Action = "remove"
+	AskCancel    Action = "cancel"    // like AskRemove, for the schedule of the subject
+	AskSchedules Action = "schedules" // from the first offset on
 )
 
 // Reply is the leader's answer to a Question.
@@ -46,6 +52,9 @@ type Reply struct {
 	Record *record.Record `json:"record,omitempty"` // nil: there is no such message
 
 	Positions map[int64]sequence.Position `json:"positions,omitempty"` // by producer id
+
+	Schedules *answer.Schedules `json:"schedules,omitempty"`
+	Cancelled bool              `json:"cancelled,omitempty"`
 }
 
 // Ask passes a question to the leader. The reply includes everything that was acknowledged before the call, at any broker.
@@ -95,9 +104,19 @@ const removeMax = 1 << 16
 // Remove removes the messages at some offsets of a stream with limits. When it returns nil, the in-sync replicas have stored
 // that, and all earlier removals. After an error, they may be removed or not.
 func (p *Partition) Remove(ctx context.Context, offsets []record.Offset) error {
+	return p.removeAll(ctx, Question{Action: AskRemove}, offsets)
+}
+
+// RemoveFinished is Remove for the finished jobs of a queue. Schedules among them count as dropped.
+func (p *Partition) RemoveFinished(ctx context.Context, offsets []record.Offset) error {
+	return p.removeAll(ctx, Question{Action: AskRemove, Finished: true}, offsets)
+}
+
+func (p *Partition) removeAll(ctx context.Context, q Question, offsets []record.Offset) error {
 	for offsets = slices.Compact(slices.Sorted(slices.Values(offsets))); ; {
 		n := min(len(offsets), removeMax)
-		if _, err := p.Ask(ctx, Question{Action: AskRemove, Offsets: offsets[:n]}); err != nil {
+		q.Offsets = offsets[:n]
+		if _, err := p.Ask(ctx, q); err != nil {
 			return err
 		}
 		offsets = offsets[n:]

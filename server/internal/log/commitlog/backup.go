@@ -13,6 +13,9 @@ import (
 // cleaner has come in a compacted log.
 func (p *Partition) DescribeForBackup(compacted bool) (l backup.CleanedLog, err error) {
 	err = p.limiter.describeNote(&l.Log)
+	if err == nil {
+		l.Schedules, err = p.limiter.describeSchedules()
+	}
 	if err != nil {
 		return l, err
 	}
@@ -65,12 +68,23 @@ func (lim *limiter) describeNote(l *backup.Log) error {
 	return err
 }
 
-// RestoreArrivals gives a stream that is being restored the arrivals of its backup. It precedes the records.
-func (p *Partition) RestoreArrivals(ctx context.Context, all []backup.Arrival) *errcode.Error {
+// describeSchedules reads the inventory, because the stored note may be older than the removals that readers see.
+func (lim *limiter) describeSchedules() (state backup.Schedules, _ error) {
+	if rules := lim.cfg.settings().Limits; rules == nil || !rules.Schedules {
+		return state, nil
+	}
+	ctx, cancel := context.WithTimeout(lim.ctx, lim.cfg.PublishTimeout)
+	defer cancel()
+	_, err := lim.freshInventory(ctx, func(inv *inventory) { state = inv.ExportSchedules() })
+	return state, err
+}
+
+// RestoreNote gives a stream that is being restored the state that its records do not show. It precedes them.
+func (p *Partition) RestoreNote(ctx context.Context, all []backup.Arrival, schedules backup.Schedules) *errcode.Error {
 	if p.Limits() == nil {
 		return nil
 	}
-	q := Question{Action: AskRemove}
+	q := Question{Action: AskRemove, Schedules: &schedules}
 	for _, a := range all {
 		q.Arrivals = append(q.Arrivals, limits.Arrival(a))
 	}

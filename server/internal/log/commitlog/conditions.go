@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 )
 
 // Conditions are the conditions under which a record is written. The writer checks them when the record gets its
@@ -22,9 +23,13 @@ type Conditions struct {
 	Atomic uint16
 
 	// The leader sets these.
-	bySubject bool // the record has a header with an expectation about a subject
-	marker    bool // the record is written only if its subject has no message
+	bySubject bool         // the record has a header with an expectation about a subject
+	marker    bool         // the record is written only if its subject has no message
+	turn      *limits.Turn // the record is written only if this turn of a schedule is open
 }
+
+// isLeadersOwn reports whether the leader has made the record. c may be nil.
+func (c *Conditions) isLeadersOwn() bool { return c != nil && (c.marker || c.turn != nil) }
 
 // PublishIf is like Publish for a record with conditions. The record is always a run of its own.
 func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditions, completion Completion) *errcode.Error {
@@ -37,6 +42,9 @@ func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditio
 // prepareChecks completes c, and loads the state that its checks need. The publisher waits for that, so that the writer
 // stays free for records without conditions.
 func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Conditions) *errcode.Error {
+	if err := p.limiter.checkAllowsSchedule(r); err != nil {
+		return err
+	}
 	subject, _ := jetstream.ExpectedOfSubject(r, p.Name.Topic)
 	if expects := subject != nil || c.Next >= 0 || c.LastID != (msgid.ID{}); expects && p.UsesTransactions() {
 		return noExpectations(p.Name.Topic)

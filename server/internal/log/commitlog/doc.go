@@ -56,6 +56,9 @@
 // yet, and the times of arrival where timestamps differ from the clock (limits/arrival.go). A batch with message ids
 // and old timestamps has its arrival as its base timestamp, from which a rebuild counts their window.
 //
+// The limiter also writes the due messages of schedules (limiter_schedules.go). Each has the condition that its turn is
+// still open, so the writer decides between it and a cancellation. Package schedule has the overview.
+//
 // # Lock order
 //
 //   - writeQueue.mu → watermark.mu → logdir.Log.mu or stream.Log.mu

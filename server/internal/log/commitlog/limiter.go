@@ -26,7 +26,7 @@ type limiter struct {
 	watchers  *watchers
 	disk      *diskWatch
 	removals  *Removals    // gets the results
-	queue     *writeQueue  // gets the markers of expired messages
+	queue     *writeQueue  // gets the markers of expired messages, and the messages of schedules
 	canCommit func() error // returns why no record could be committed now
 
 	inventory atomic.Pointer[inventory] // changed with writeMu held; nil: there is none

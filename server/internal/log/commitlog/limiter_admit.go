@@ -9,7 +9,7 @@ import (
 )
 
 func (g *writeGroup) expectsOfSubjects() bool {
-	return slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.bySubject || c.marker })
+	return slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.bySubject || c.isLeadersOwn() })
 }
 
 // eachRecord calls visit for the records of g until it returns false.
@@ -73,6 +73,9 @@ func (a *admission) seek(c *conditional, off record.Offset) {
 
 // checkSubject returns why the record's expectation about a subject does not hold, or nil.
 func (a *admission) checkSubject(c *conditional, topic string) *errcode.Error {
+	if c.turn != nil && !a.inventory.trial.IsOpen(*c.turn) {
+		return errScheduleChanged
+	}
 	if !c.bySubject && !c.marker {
 		return nil
 	}

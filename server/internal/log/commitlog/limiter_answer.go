@@ -12,19 +12,26 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/point"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
+var errOldSettings = errors.New("its leader does not have the new settings yet")
+
 // answer answers a question about the messages of the stream.
 func (lim *limiter) answer(ctx context.Context, q Question) (Reply, error) {
 	if lim.cfg.settings().Limits == nil {
-		return Reply{}, unavailable(lim.cfg.address, errors.New("its leader does not have the new settings yet"), "try again")
+		return Reply{}, unavailable(lim.cfg.address, errOldSettings, "try again")
 	}
 	switch {
 	case q.Action == AskRemove:
-		return Reply{}, lim.remove(ctx, q.Offsets, q.Arrivals)
+		return Reply{}, lim.remove(ctx, &q)
+	case q.Action == AskCancel:
+		err := lim.remove(ctx, &q)
+		return Reply{Cancelled: len(q.Offsets) > 0}, err
+	case q.Action == AskSchedules && len(q.Offsets) == 1:
+		list, err := lim.listSchedules(ctx, q.Offsets[0])
+		return Reply{Schedules: &list}, err
 	case q.Action == AskUsage:
 		var reply Reply
 		var end record.Offset
@@ -156,7 +163,8 @@ func (lim *limiter) readRecord(ctx context.Context, inv *inventory, off record.O
 	return r, err
 }
 
-func (lim *limiter) remove(ctx context.Context, offsets []record.Offset, arrivals []limits.Arrival) error {
+// remove carries out AskRemove and AskCancel. For the latter, it sets q.Offsets if the subject has a schedule.
+func (lim *limiter) remove(ctx context.Context, q *Question) error {
 	ctx, cancel := context.WithTimeout(ctx, lim.cfg.PublishTimeout)
 	defer cancel()
 	inv, err := lim.lockInventory(ctx, true)
@@ -167,7 +175,10 @@ func (lim *limiter) remove(ctx context.Context, offsets []record.Offset, arrival
 	if err == nil {
 		err = lim.awaitCommitted(ctx, inv, inv.End())
 	}
-	if err != nil || len(offsets) > 0 && inv.Rules().Sealed {
+	if off, ok := inv.ScheduleOf(q.Subject); ok && q.Action == AskCancel {
+		q.Offsets = []record.Offset{off}
+	}
+	if err != nil || len(q.Offsets) > 0 && inv.Rules().Sealed {
 		lim.writeMu.Unlock()
 		return cmp.Or[error](err, jetstream.Sealed())
 	}
@@ -175,8 +186,12 @@ func (lim *limiter) remove(ctx context.Context, offsets []record.Offset, arrival
 	inv.mustStore = true
 	var unread offsetList
 	inv.mu.Lock()
-	inv.RestoreArrivals(arrivals)
-	for _, off := range offsets {
+	inv.RestoreArrivals(q.Arrivals)
+	inv.RestoreSchedules(q.Schedules)
+	if q.Finished {
+		inv.CountDrops(q.Offsets)
+	}
+	for _, off := range q.Offsets {
 		if !inv.Remove(off, nil) {
 			unread = append(unread, off)
 		}

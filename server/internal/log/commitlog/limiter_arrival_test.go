@@ -27,7 +27,7 @@ func TestRestoredMessagesKeepTheirArrivals(t *testing.T) {
 		produce(source)
 		<-time.After(59 * time.Minute)
 		l, err := source.part.DescribeForBackup(false)
-		fault := target.part.RestoreArrivals(t.Context(), l.Arrivals)
+		fault := target.part.RestoreNote(t.Context(), l.Arrivals, l.Schedules)
 		if err != nil || fault != nil {
 			t.Fatal(err, fault)
 		}

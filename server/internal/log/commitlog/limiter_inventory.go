@@ -17,7 +17,7 @@ import (
 )
 
 // inventory is the limiter's state during one leadership. The holder of writeMu changes it, with mu held. Others read
-// it with mu held.
+// it with mu held. The turns of schedules are taken and retried with only mu held.
 type inventory struct {
 	mu sync.RWMutex
 	*limits.Inventory
@@ -104,6 +104,10 @@ func (lim *limiter) loadInventory(l Log, exact bool) (*limits.Inventory, *remova
 		if len(lim.removals.stored.Note()) == 0 && !lim.cfg.settings().HasStoredRemovals { // the records are older than all rules
 			note.RollupsFrom = end
 			note.TTLsFrom = end
+			note.Schedules.From = end
+		}
+		if !note.Rules.Restoring {
+			note.Schedules = note.Schedules.Below(end)
 		}
 		note.TTLsFrom = max(note.TTLsFrom, lim.cfg.settings().TTLsFrom[lim.cfg.name.ID])
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// The limiter's loop starts at its first use. It builds the inventory, expires messages, stores the removals and
-// trims the log.
+// The limiter's loop starts at its first use. It builds the inventory, expires messages, stores the removals,
+// sends due messages and trims the log.
 const (
 	roundPause = 20 * time.Millisecond // between two rounds
 	// storeEvery is how often the removals that follow from the log are stored. A later leader replays the newer records.
@@ -126,6 +126,7 @@ func (lim *limiter) runRound(ctx context.Context, r *route) (time.Duration, erro
 	if pending {
 		wait = min(wait, roundRetry)
 	}
+	wait = min(wait, lim.sendDue(ctx, inv))
 	if first > inv.log.LogStart() && lim.isCurrent(inv) {
 		trim, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin
 		defer cancel()

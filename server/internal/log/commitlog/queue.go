@@ -64,7 +64,7 @@ func (q *writeQueue) extend(r *record.Record, completion Completion) bool {
 
 // checkRecord checks r against the settings. c may be nil.
 func (q *writeQueue) checkRecord(r *record.Record, c *Conditions) *errcode.Error {
-	if q.cfg.settings().tooLarge(r) && (c == nil || !c.marker) {
+	if q.cfg.settings().tooLarge(r) && !c.isLeadersOwn() {
 		return errcode.New(errcode.TooLarge,
 			fmt.Sprintf("record exceeds the topic's message.bytes of %d", q.cfg.settings().MessageBytes),
 			fmt.Sprintf("send a smaller record, or raise the limit with TOPIC ALTER %s message.bytes=<size>", q.cfg.name.Topic))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -14,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/log/schedule"
 )
 
 // Options configure a partition.
@@ -28,6 +30,8 @@ type Options struct {
 	Budget         *budget.Budget // of the broker; may be nil
 	Logger         *slog.Logger
 	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
+	// AuthorizeDue returns why the author of a schedule may not store its message, or nil. Only such streams need it.
+	AuthorizeDue func(topic string, h *schedule.Headers) *errcode.Error
 }
 
 // config has the name, the options and the settings of a partition, which all its parts read.

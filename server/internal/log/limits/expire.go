@@ -57,6 +57,9 @@ func (inv *Inventory) addDeadline(e *entry, ttl time.Duration) {
 func (inv *Inventory) expireByTTL(now int64) {
 	for len(inv.deadlines) > 0 && inv.deadlines[0].time <= now {
 		if i, ok := inv.window.find(inv.deadlines[0].offset); ok {
+			if s := inv.timerOf(inv.window.at(i)); s != nil && !s.repeats { // a time to live is the usual end of a repetition
+				inv.countDrop(i)
+			}
 			inv.expire(i)
 		}
 		heap.Pop(&inv.deadlines)
@@ -84,8 +87,10 @@ func (inv *Inventory) ageDue() int64 {
 func (inv *Inventory) Expire(now int64) (due int64) {
 	inv.expireByTTL(now)
 	for due = inv.ageDue(); due <= now; due = inv.ageDue() {
+		inv.countDrop(inv.window.aged)
 		inv.expire(inv.window.aged)
 	}
+	inv.noteDrops(now)
 	if len(inv.deadlines) > 0 {
 		return min(due, inv.deadlines[0].time)
 	}

@@ -23,6 +23,8 @@ type Inventory struct {
 	covered record.Offset
 	window  window
 
+	timetable timetable
+	authors   map[string]bool // of the schedules so far
 	deadlines deadlines
 	removed   []removal.Range // since Take
 	lapsed    []record.Offset // since Lapsed
@@ -46,6 +48,7 @@ func (inv *Inventory) Rebind(known *removal.Set) { inv.known = known }
 func (inv *Inventory) Note() Note {
 	n := inv.note
 	n.Arrivals = slices.Clone(n.Arrivals)
+	n.Schedules = inv.scheduleState()
 	return n
 }
 
@@ -143,6 +146,9 @@ func (inv *Inventory) Add(off record.Offset, r *record.Record, now int64) {
 			inv.remove(inv.window.oldest())
 		}
 	}
+	if inv.hasSchedulesAt(off) {
+		inv.applySchedules(&e, r)
+	}
 	inv.count = inv.count + 1
 	inv.note.Bytes = inv.note.Bytes + int64(e.bytes)
 	inv.note.LastTime = r.Timestamp
@@ -150,7 +156,7 @@ func (inv *Inventory) Add(off record.Offset, r *record.Record, now int64) {
 	if inv.covered == off && inv.hasRoom() {
 		newest := inv.push(e, &m)
 		most := inv.note.Rules.PerSubject
-		if m.Rollup == jetstream.RollupSubject {
+		if m.Rollup == jetstream.RollupSubject || e.waiting {
 			most = 1
 			if address.HasWildcard(m.Subject) {
 				inv.rollups = append(inv.rollups, wildRollup{string(m.Subject), off})
@@ -170,12 +176,14 @@ func (inv *Inventory) limitSubject(newest *entry, most int64) {
 // Limit removes the oldest messages while there are too many, as far as the inventory has them. See Wants.
 func (inv *Inventory) Limit() {
 	for r := &inv.note.Rules; !r.DiscardNew && inv.window.live > 0 && (r.MaxMsgs > 0 && inv.count > r.MaxMsgs || r.MaxBytes > 0 && inv.note.Bytes > r.MaxBytes); {
+		inv.countDrop(inv.window.oldest())
 		inv.remove(inv.window.oldest())
 	}
 }
 
 func (inv *Inventory) remove(i int32) (lastOfSubject bool) {
 	e := inv.window.at(i)
+	inv.endSchedule(e)
 	inv.forget(e.offset, e.bytes)
 	return inv.window.remove(i)
 }
@@ -193,6 +201,9 @@ func (inv *Inventory) SetRules(r Rules) {
 	}
 	if r.TTLs && !inv.note.Rules.TTLs {
 		inv.note.TTLsFrom = inv.note.End
+	}
+	if r.Schedules != inv.note.Rules.Schedules {
+		inv.resetSchedules()
 	}
 	inv.note.Rules = r
 	if !r.TTLs {
@@ -258,6 +269,9 @@ func (inv *Inventory) Trim(start record.Offset) bool {
 		return false
 	}
 	for inv.window.live > 0 && inv.window.at(inv.window.oldest()).offset < start {
+		if inv.note.Rules.TrimsDrop {
+			inv.countDrop(inv.window.oldest())
+		}
 		inv.remove(inv.window.oldest())
 	}
 	inv.Skip(start)

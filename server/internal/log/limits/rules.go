@@ -8,6 +8,7 @@ package limits
 import (
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -26,8 +27,9 @@ type Rules struct {
 	DiscardNew    bool `json:"discard_new,omitempty"`     // MaxMsgs and MaxBytes refuse new messages
 	DiscardNewPer bool `json:"discard_new_per,omitempty"` // PerSubject does, too
 	Sealed        bool `json:"sealed,omitempty"`
-	Restoring     bool `json:"restoring,omitempty"` // the records have their arrivals from a backup
-	InMemory      bool `json:"in_memory,omitempty"` // sizes are those of JetStream's store in memory
+	Restoring     bool `json:"restoring,omitempty"`  // the records have their arrivals from a backup
+	InMemory      bool `json:"in_memory,omitempty"`  // sizes are those of JetStream's store in memory
+	TrimsDrop     bool `json:"trims_drop,omitempty"` // a trim is no cancellation of schedules, because a queue trims by itself
 	jetstream.Allowed
 }
 
@@ -37,7 +39,7 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 		return nil
 	}
 	c := &set.Stream.Config
-	r := &Rules{InMemory: c.Storage == "memory", Allowed: jetstream.Allowed{Rollups: c.Rollups, TTLs: c.TTLs}}
+	r := &Rules{InMemory: c.Storage == "memory", Allowed: jetstream.Allowed{Rollups: c.Rollups, TTLs: c.TTLs, Schedules: c.Schedules}}
 	if c.Sealed {
 		return &Rules{InMemory: r.InMemory, Sealed: !set.Restoring, Restoring: set.Restoring}
 	}
@@ -51,6 +53,7 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 	r.DiscardNewPer = c.DiscardNewPer
 	r.MaxAge = set.MaxAge()
 	r.MarkerTTL = c.MarkerTTL
+	r.TrimsDrop = c.Schedules && c.Retention != "limits"
 	// A queue first removes its acknowledged messages, so package streams applies these limits. They would remove open
 	// jobs.
 	if c.Retention == "limits" || r.DiscardNew {
@@ -65,11 +68,11 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 }
 
 // BySubject reports whether the rules need an inventory with all messages by subject.
-func (r *Rules) BySubject() bool { return r.PerSubject > 0 || r.Rollups || r.TTLs }
+func (r *Rules) BySubject() bool { return r.PerSubject > 0 || r.Rollups || r.TTLs || r.Schedules }
 
 // Refuses reports whether the rules can refuse a message.
 func (r *Rules) Refuses() bool {
-	return r.Sealed || r.DiscardNewPer || r.DiscardNew && (r.MaxMsgs > 0 || r.MaxBytes > 0)
+	return r.Sealed || r.Schedules && !r.Restoring || r.DiscardNewPer || r.DiscardNew && (r.MaxMsgs > 0 || r.MaxBytes > 0)
 }
 
 // Note is the part of an inventory that is stored with its removals.
@@ -92,4 +95,7 @@ type Note struct {
 	// The headers of earlier records have no effect, because the rules did not allow them.
 	RollupsFrom record.Offset `json:"rollups_from,omitempty"`
 	TTLsFrom    record.Offset `json:"ttls_from,omitempty"`
+
+	Schedules backup.Schedules `json:"schedules,omitzero"`
+	Dropped   Dropped          `json:"dropped,omitzero"`
 }

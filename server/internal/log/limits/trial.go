@@ -1,11 +1,13 @@
 package limits
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/schedule"
 )
 
 // Trial checks the records of a write group before they are written. It sees the inventory and the earlier records of
@@ -20,9 +22,10 @@ type Trial struct {
 
 // trialState is the stream after the records so far.
 type trialState struct {
-	count, bytes int64
-	cleared      bool // a record has rolled up all messages of the inventory
-	subjects     map[subjectID]trialSubject
+	count, bytes         int64
+	schedules, repeating int  // at most so many
+	cleared              bool // a record has rolled up all messages of the inventory
+	subjects             map[subjectID]trialSubject
 }
 
 // trialChange has the state of a subject before a record.
@@ -33,9 +36,10 @@ type trialChange struct {
 
 // trialSubject is a subject after the records so far.
 type trialSubject struct {
-	last      record.Offset
-	count     int64
-	lastBytes uint32
+	last             record.Offset
+	count            int64
+	lastBytes        uint32
+	waiting, repeats bool // the last message is a schedule, and a repeating one
 	// The oldest messages are in the window: inWindow of them, from the place oldest on.
 	oldest, inWindow int32
 }
@@ -50,6 +54,8 @@ func (t *Trial) Begin(inv *Inventory) {
 	t.count = inv.count
 	t.bytes = inv.note.Bytes
 	t.cleared = false
+	t.schedules = len(inv.timetable.all)
+	t.repeating = len(inv.timetable.repeating)
 	t.saved = trialState{}
 }
 
@@ -78,7 +84,8 @@ func (t *Trial) subject(id subjectID) trialSubject {
 	}
 	if t.inventory.BySubject() && !t.cleared {
 		if e := t.inventory.window.newest(id); e != nil {
-			return trialSubject{e.offset, int64(e.count), e.bytes, e.newer, e.count}
+			repeats := e.waiting && t.inventory.timerOf(e).repeats
+			return trialSubject{e.offset, int64(e.count), e.bytes, e.waiting, repeats, e.newer, e.count}
 		}
 	}
 	return trialSubject{last: -1}
@@ -110,6 +117,8 @@ func (t *Trial) Check(r *record.Record) *errcode.Error {
 	switch freed := t.replaced(&s); {
 	case rules.Sealed:
 		return jetstream.Sealed()
+	case rules.Schedules: // such a stream discards old messages
+		return t.checkSchedule(r, &s)
 	case rules.DiscardNewPer && freed > 0 && m.Rollup == "":
 		return jetstream.Full("messages per subject")
 	case rules.MaxMsgs > 0 && t.count >= rules.MaxMsgs && freed == 0:
@@ -151,8 +160,62 @@ func (t *Trial) Add(off record.Offset, r *record.Record) {
 			s.inWindow = s.inWindow - 1
 		}
 	}
+	if t.inventory.note.Rules.Schedules {
+		t.addSchedule(r, &s)
+	}
 	s.last = off
 	s.count = s.count + 1
 	s.lastBytes = e.bytes
 	t.subjects[e.subject] = s
+}
+
+// The limits for the schedules of a stream. Each needs memory at the leader, and each repeating one room in the note.
+const (
+	schedulesMax = 1_000_000
+	repeatingMax = 10_000
+)
+
+// checkSchedule is Check for a stream with schedules. own is the record's subject.
+func (t *Trial) checkSchedule(r *record.Record, own *trialSubject) *errcode.Error {
+	const hint = "cancel some, or use another stream"
+	switch h := schedule.Read(r); {
+	case h.IsSchedule() && !own.waiting && t.schedules >= schedulesMax:
+		return errcode.New(errcode.StreamFull, fmt.Sprintf("the stream has %d schedules", schedulesMax), hint)
+	case h.Repeats() && !own.repeats && t.repeating >= repeatingMax:
+		return errcode.New(errcode.StreamFull, fmt.Sprintf("the stream has %d repeating schedules", repeatingMax), hint)
+	case h.Ends():
+		if ended := t.subject(idOf(h.Scheduler)); ended.last >= 0 && !ended.waiting {
+			return schedule.NoSchedule(h.Scheduler)
+		}
+	}
+	return nil
+}
+
+// addSchedule notes the schedules that a record begins and ends. own is its subject.
+func (t *Trial) addSchedule(r *record.Record, own *trialSubject) {
+	h := schedule.Read(r)
+	if h.IsSchedule() && !own.waiting {
+		t.schedules++
+	}
+	if h.Repeats() && !own.repeats {
+		t.repeating++
+	}
+	own.waiting = h.IsSchedule()
+	own.repeats = h.Repeats()
+	if !h.Ends() {
+		return
+	}
+	id := idOf(h.Scheduler)
+	if ended := t.subject(id); ended.waiting {
+		if t.changesSaved() {
+			t.changes = append(t.changes, trialChange{id, ended})
+		}
+		t.subjects[id] = trialSubject{last: -1}
+	}
+}
+
+// IsOpen reports whether the message of a turn is still to be written. It is not if the schedule was cancelled or
+// replaced, if the log has that message, or if the turn is from another inventory.
+func (t *Trial) IsOpen(turn Turn) bool {
+	return t.inventory.timetable.isOpen(turn) && t.subject(turn.timer.subject).last == turn.Offset
 }

@@ -30,6 +30,7 @@ type entry struct {
 	removed bool
 	lasting bool // MaxAge does not apply
 	marker  bool // no marker follows it
+	waiting bool // it is a schedule in the timetable
 }
 
 const pageBits = 10

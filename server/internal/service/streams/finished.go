@@ -68,7 +68,7 @@ func (s *Service) removeFinished(ctx context.Context, j *jobs, first record.Offs
 		if !prepared && j.groups.PrepareTrim(ctx, first) != nil {
 			return errNotReady
 		}
-		err := j.log.Remove(ctx, batch)
+		err := j.log.RemoveFinished(ctx, batch)
 		batch, prepared = nil, true
 		return err
 	}

@@ -199,6 +199,8 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 		return info, newFault(500, codeInvalidConfig, "stream configuration update can not unseal a sealed stream")
 	case now.AllowTTL && !c.AllowTTL:
 		return info, newFault(500, codeInvalidConfig, "message TTL status can not be disabled")
+	case now.AllowSchedules && !c.AllowSchedules:
+		return info, newFault(500, codeInvalidConfig, "message schedules can not be disabled")
 	case now.DenyDelete && !c.DenyDelete:
 		return info, newFault(500, codeInvalidConfig, "stream configuration update can not cancel deny message deletes")
 	case now.DenyPurge && !c.DenyPurge:

@@ -42,15 +42,16 @@ type StreamConfig struct {
 
 // streamFlags are the parts of a StreamConfig that allow or forbid requests.
 type streamFlags struct {
-	AllowDirect   bool `json:"allow_direct"`
-	DenyDelete    bool `json:"deny_delete"`
-	DenyPurge     bool `json:"deny_purge"`
-	MirrorDirect  bool `json:"mirror_direct"`
-	Sealed        bool `json:"sealed"`
-	AllowRollup   bool `json:"allow_rollup_hdrs"`
-	AllowTTL      bool `json:"allow_msg_ttl,omitempty"`
-	AllowAtomic   bool `json:"allow_atomic,omitempty"`
-	DiscardNewPer bool `json:"discard_new_per_subject,omitempty"`
+	AllowDirect    bool `json:"allow_direct"`
+	DenyDelete     bool `json:"deny_delete"`
+	DenyPurge      bool `json:"deny_purge"`
+	MirrorDirect   bool `json:"mirror_direct"`
+	Sealed         bool `json:"sealed"`
+	AllowRollup    bool `json:"allow_rollup_hdrs"`
+	AllowTTL       bool `json:"allow_msg_ttl,omitempty"`
+	AllowAtomic    bool `json:"allow_atomic,omitempty"`
+	AllowSchedules bool `json:"allow_msg_schedules,omitempty"`
+	DiscardNewPer  bool `json:"discard_new_per_subject,omitempty"`
 }
 
 // partitionsKey is the name in metadata for the number of partitions.
@@ -81,6 +82,10 @@ func (c *StreamConfig) setDefaults() {
 	orElse(&c.MaxConsumers, -1)
 	if c.MarkerTTL > 0 { // a marker is a rollup with a time to live
 		c.AllowTTL, c.AllowRollup, c.DenyPurge = true, true, false
+	}
+	if c.AllowSchedules && !c.AllowRollup { // a schedule is a rollup of its subject
+		c.AllowRollup = true
+		c.DenyPurge = false
 	}
 	if c.Sealed {
 		c.MaxAge, c.MarkerTTL, c.Discard, c.DenyDelete, c.DenyPurge, c.AllowRollup = 0, 0, "new", true, true, false
@@ -118,6 +123,10 @@ func (c *StreamConfig) check() *Fault {
 		return invalid("discard new per subject requires discard new policy to be set")
 	case c.DiscardNewPer && c.MaxMsgsPer <= 0:
 		return invalid("discard new per subject requires max msgs per subject > 0")
+	case c.AllowSchedules && c.Discard == "new" && !c.Sealed:
+		return invalid("message scheduling cannot use discard new")
+	case c.AllowSchedules && c.partitions() > 1:
+		return Refused("schedules on a stream with several partitions are", "leave "+partitionsKey+" out")
 	case c.AllowRollup && c.DenyPurge:
 		return invalid("roll-ups require the purge permission")
 	case c.MaxAge != 0 && c.MaxAge < int64(100*time.Millisecond):

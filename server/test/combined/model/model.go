@@ -18,7 +18,7 @@ const (
 	Acked                    // it has taken effect
 	Refused                  // it never takes effect
 	Forbidden                // it must not take effect, because its user lacks the permission
-	Queued                   // another server has the record, and a bridge stores it before Topic.Settle
+	Queued                   // a bridge or a schedule stores the record before Topic.Settle
 )
 
 // Symptom is a way to break a promise. Its text begins with the name of the check.

@@ -22,6 +22,7 @@ type Removal struct {
 
 // Remove notes a trim, a purge or the deletion of a message.
 func (t *Topic) Remove(r Removal) {
+	t.doubtSchedules(r)
 	t.removals = append(t.removals, r)
 	t.applyRules()
 }

@@ -13,6 +13,7 @@ type Write struct {
 	Causes    []string
 	Expires   bool // the server may remove it at any time
 	Rollup    bool // it removes all earlier records
+	Scheduled bool // it is the message of a schedule
 	Contained bool // its writer may not remove the records of other subjects
 	// Transaction, unless nil, takes the place of Outcome. Offset may then be NoOffset.
 	Transaction *Transaction
@@ -140,7 +141,7 @@ func (t *Topic) Required() []int64 {
 
 // Write adds a record that was sent after the answers to all earlier ones, or in a batch with them.
 func (t *Topic) Write(w Write) {
-	e := &entry{Write: w, index: len(t.entries), floor: t.End(), overtakes: math.MaxInt, imported: w.Outcome == Queued}
+	e := &entry{Write: w, index: len(t.entries), floor: t.End(), overtakes: math.MaxInt, imported: w.Outcome == Queued && !w.Scheduled}
 	e.Offset = NoOffset
 	if w.Expires {
 		e.presence = optional

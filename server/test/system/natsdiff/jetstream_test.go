@@ -42,7 +42,7 @@ const (
 )
 
 // untested are the differences in what the steps never ask for.
-var untested = []string{"limits of queues", "erasing", "stored bytes", "restarts", "times", "own headers", "refused updates", "atomic batches"}
+var untested = []string{"limits of queues", "erasing", "stored bytes", "restarts", "times", "own headers", "refused updates", "atomic batches", "schedules"}
 
 // readDifferences returns the first column of the manual's table.
 func readDifferences(t *testing.T) map[string]bool {

@@ -1,0 +1,32 @@
+package recordcmd
+
+import (
+	"testing"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+func TestSchedulePatternKeepsSchedulesFromOtherReaders(t *testing.T) {
+	for subjects, want := range map[string]string{
+		"":                      "later.*.jobs.mail",
+		"jobs.mail,audit.>":     "later.*.jobs.mail",
+		"jobs.>,later.*.jobs.>": "later.*.jobs.mail",
+		"schedules.>":           "later.*.jobs.mail",
+		"jobs.>,schedules.>":    "schedules.>",
+		"audit.>,jobs.*":        "jobs.*",
+	} {
+		topics := []trunkline.Topic{{Settings: map[string]any{"subjects": subjects}}}
+		if got := schedulePattern(topics, "jobs.mail"); got != want {
+			t.Errorf("%q: %s, want %s", subjects, got, want)
+		}
+	}
+}
+
+func TestScheduleIDRepeatsOnlyWithAMessageID(t *testing.T) {
+	for name, repeats := range map[string]bool{"Nats-Msg-Id": true, "Other": false} {
+		m := &trunkline.Message{Headers: []trunkline.Header{{Name: name, Value: []byte("1")}}}
+		if first, second := scheduleID(m), scheduleID(m); (first == second) != repeats || len(first) != 16 {
+			t.Errorf("%s: %s and %s", name, first, second)
+		}
+	}
+}

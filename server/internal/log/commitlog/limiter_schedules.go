@@ -1,0 +1,188 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+	"unique"
+
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
+	"github.com/trunkline-mq/trunkline/server/internal/log/schedule"
+)
+
+const (
+	// turnsMax limits the due messages of one round, and the schedules in one answer.
+	turnsMax = 1000
+	// clockCheck is the longest wait for a schedule. Timers do not notice when the system's clock is set.
+	clockCheck = time.Minute
+)
+
+// attempt is the completion of a due message.
+type attempt struct {
+	limiter   *limiter
+	inventory *inventory
+	turn      limits.Turn
+}
+
+// LeaderEpoch implements Fenced.
+func (a *attempt) LeaderEpoch() record.Epoch { return a.inventory.since }
+
+// Resolved implements Completion. After a success, the record itself has changed the inventory.
+func (a *attempt) Resolved(o Outcome) {
+	if o.Err == nil {
+		return
+	}
+	failure := unique.Make(o.Err.Text()).Value() // many schedules fail for the same reason
+	a.inventory.mu.Lock()
+	a.inventory.RetryTurn(a.turn, failure, time.Now().UnixMilli())
+	a.inventory.mu.Unlock()
+	a.limiter.wake()
+}
+
+var errScheduleChanged = errcode.New(errcode.ExpectationFailed, "the schedule or its source has changed meanwhile", "it is retried")
+
+// sendDue publishes the messages of due schedules, and returns the time until the next one.
+func (lim *limiter) sendDue(ctx context.Context, inv *inventory) time.Duration {
+	limited := &Deadline{Parent: ctx, Limit: lim.cfg.PublishTimeout}
+	defer limited.Cancel()
+	for n, bytes := 0, 0; n < turnsMax && bytes < groupBytesMax && lim.isCurrent(inv); n++ {
+		now := time.Now()
+		inv.mu.Lock()
+		turn, isDue := inv.TakeTurn(now.UnixMilli())
+		next := inv.NextTurn()
+		inv.mu.Unlock()
+		switch {
+		case !isDue && next == math.MaxInt64:
+			return math.MaxInt64
+		case !isDue:
+			return min(time.UnixMilli(next).Sub(now), clockCheck)
+		}
+		a := &attempt{lim, inv, turn}
+		r, err := lim.dueMessage(limited, inv, turn)
+		if err != nil {
+			a.Resolved(Outcome{Err: err})
+			continue
+		}
+		bytes += record.EncodedBound(&r)
+		err = lim.queue.addRecord(ctx.Done(), &r, &Conditions{Next: -1, turn: &a.turn}, a)
+		if err != nil {
+			a.Resolved(Outcome{Err: err})
+			break // each further one could wait as long
+		}
+	}
+	return 0
+}
+
+// dueMessage returns the message of a turn, if its author may store it.
+func (lim *limiter) dueMessage(ctx context.Context, inv *inventory, turn limits.Turn) (none record.Record, _ *errcode.Error) {
+	content, err := lim.readExisting(ctx, inv, turn.Offset)
+	if err != nil {
+		return none, err
+	}
+	subject := jetstream.Subject(content, lim.cfg.name.Topic)
+	h := inv.readSchedule(turn.Offset, content)
+	if err := lim.cfg.AuthorizeDue(lim.cfg.name.Topic, &h); err != nil {
+		return none, err
+	}
+	if len(h.Source) > 0 {
+		inv.mu.RLock()
+		last := inv.Last(h.Source)
+		inv.mu.RUnlock()
+		if last >= 0 {
+			content, err = lim.readExisting(ctx, inv, last)
+		}
+	}
+	if err != nil {
+		return none, err
+	}
+	return h.Message(subject, content, time.UnixMilli(turn.Due), time.Now())
+}
+
+// readSchedule returns the headers of a schedule, with the author whose rights apply.
+func (inv *inventory) readSchedule(off record.Offset, r *record.Record) schedule.Headers {
+	h := schedule.Read(r)
+	inv.mu.RLock()
+	defer inv.mu.RUnlock()
+	h.Author = inv.ActingAuthor(off, h.Author)
+	return h
+}
+
+// readExisting is readRecord for a record that the inventory has just had.
+func (lim *limiter) readExisting(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, *errcode.Error) {
+	r, err := lim.readRecord(ctx, inv, off)
+	switch {
+	case err != nil:
+		return nil, errcode.From(err, errcode.StorageUnavailable)
+	case r == nil:
+		return nil, errScheduleChanged
+	}
+	return r, nil
+}
+
+// checkAllowsSchedule refuses a schedule that a broker with newer settings has accepted. It would be stored as data.
+func (lim *limiter) checkAllowsSchedule(r *record.Record) *errcode.Error {
+	set := lim.cfg.settings()
+	decides := set.Limits != nil && (set.Limits.Schedules || set.Limits.Sealed)
+	if decides || !set.RecordsSubjects || schedule.Read(r).Author == nil {
+		return nil
+	}
+	return unavailable(lim.cfg.address, errOldSettings, "nothing was written; try again")
+}
+
+// listSchedules describes some schedules from an offset on. Their authors are references.
+func (lim *limiter) listSchedules(ctx context.Context, from record.Offset) (list answer.Schedules, _ error) {
+	inv, err := lim.freshInventory(ctx, func(*inventory) {})
+	if err != nil {
+		return list, err
+	}
+	inv.mu.RLock()
+	turns := inv.Turns(from, turnsMax+1)
+	counts := inv.ScheduleCounts()
+	end := inv.End()
+	inv.mu.RUnlock()
+	list = answer.Schedules{Schedules: []answer.Schedule{}, Waiting: counts.Waiting, Stuck: counts.Stuck, Dropped: counts.Dropped.Count}
+	bytes := 0
+	for i, turn := range turns {
+		if i == turnsMax || bytes > groupBytesMax/8 { // JSON can make a text six times as long
+			list.Next = turn.Offset
+			break
+		}
+		one := answer.Schedule{Offset: turn.Offset, Due: time.UnixMilli(turn.Due).UTC().Format(time.RFC3339Nano), Error: turn.Failure}
+		switch r, err := lim.readRecord(ctx, inv, turn.Offset); {
+		case errors.Is(err, errcode.Of(errcode.Corrupt)):
+			one.Error = err.Error()
+		case err != nil:
+			return list, err
+		case r == nil:
+			continue
+		default:
+			h := inv.readSchedule(turn.Offset, r)
+			one.Subject = string(jetstream.Subject(r, lim.cfg.name.Topic))
+			one.Pattern = string(h.Pattern)
+			one.Target = string(h.Target)
+			one.Author = string(h.Author)
+		}
+		bytes += len(one.Subject) + len(one.Pattern) + len(one.Target) + len(one.Error)
+		list.Schedules = append(list.Schedules, one)
+	}
+	return list, lim.awaitCommitted(ctx, inv, end)
+}
+
+// ScheduleCounts counts the schedules of a stream that this broker leads. damage may hide further ones.
+func (p *Partition) ScheduleCounts() (_ limits.ScheduleCounts, damage error) {
+	inv := p.limiter.currentInventory()
+	if inv == nil {
+		return limits.ScheduleCounts{}, nil
+	}
+	inv.mu.RLock()
+	defer inv.mu.RUnlock()
+	if inv.damage != nil && p.removals.visible().Next(0) <= inv.damage.Offset {
+		damage = inv.damage
+	}
+	return inv.ScheduleCounts(), damage
+}
