@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -23,9 +24,9 @@ type kafkaGroup struct {
 	broker  *testcluster.Broker // the coordinator
 }
 
-func runKafkaGroup(t *testing.T, brokers int, test func(*kafkaGroup)) {
+func runKafkaGroup(t *testing.T, brokers int, test func(*kafkaGroup), config ...string) {
 	sim.Run(t, func(t *testing.T) {
-		options := scenario.Options(brokers)
+		options := scenario.Options(brokers, config...)
 		options.Kafka = true
 		g := &kafkaGroup{T: t, cluster: sim.Start(t, options)}
 		g.cluster.CreateTopic("orders", "partitions=2")
@@ -294,4 +295,47 @@ func TestKafkaMembersAreRefusedWithTheReason(t *testing.T) {
 		g.expect(join, nil)
 		g.expect(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"billing"}}, kerr.GroupIDNotFound)
 	})
+}
+
+func TestKafkaMembersNeedLevel7(t *testing.T) {
+	runKafkaGroup(t, 3, func(g *kafkaGroup) {
+		g.cluster.WaitReplicated()
+		old := g.cluster.Others(g.broker)[0]
+		old.Stop() // the level does not rise without it
+		g.broker.Stop()
+		_, err := sim.Metadata(g.cluster).Commit(g.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("6")}}})
+		scenario.Must(g.T, err)
+		g.broker.Start()
+		last := g.cluster.Others(g.broker)[1]
+		last.Stop()
+		last.Start()
+		g.broker = scenario.Coordinator(g.T, g.cluster.Others(old), "billing")
+		res := g.expect(kafkaMember("anna").Heartbeat(), kerr.UnsupportedVersion).(*kmsg.ConsumerGroupHeartbeatResponse)
+		if !strings.Contains(*res.ErrorMessage, "group.protocol=consumer needs cluster level 7") {
+			g.Error(*res.ErrorMessage)
+		}
+	})
+}
+
+func TestKafkaSubscriptionsCountAgainstTheBudget(t *testing.T) {
+	runKafkaGroup(t, 1, func(g *kafkaGroup) {
+		fill := func() {
+			for n := 0; ; n++ {
+				m := &kafkaconn.Member{Group: "billing", ID: fmt.Sprint("m", n), Topics: manyTopics(1000)}
+				if kafkaconn.Code(g.ask(m.Heartbeat())) == 0 {
+					continue
+				}
+				g.expect(m.Heartbeat(), kerr.CoordinatorNotAvailable)
+				if n < 2 {
+					g.Fatalf("there is room for only %d members", n)
+				}
+				return
+			}
+		}
+		fill()
+		<-time.After(time.Minute)
+		fill()
+		g.command("GROUP DELETE billing force=true")
+		fill()
+	}, "limits: {pending: 2MiB, pending_total: 5MiB}")
 }

@@ -40,7 +40,8 @@ func (c *conn) heartbeatCode(err *errcode.Error) int16 {
 		}
 	}
 	switch err.Code {
-	case errcode.BadArgs, errcode.BadName, errcode.BadSetting: // all clients report this code at once
+	case errcode.BadArgs, errcode.BadName, errcode.BadSetting: // all clients report this code at once, but librdkafka drops its text
+		c.logGroupFailure(err)
 		return kerr.InvalidRequest.Code
 	case errcode.LimitExceeded, errcode.TooLarge:
 		return kerr.GroupMaxSizeReached.Code

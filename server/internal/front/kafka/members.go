@@ -40,10 +40,16 @@ func (c *conn) groupCode(outcome classic.Code, err *errcode.Error, unknown *kerr
 		return kerr.CoordinatorLoadInProgress.Code
 	}
 	known := groupCodes[err.Code]
-	if (known == nil || known == kerr.UnsupportedVersion) && c.srv.warnings.Allow() { // the responses have no text
-		c.srv.opt.Logger.Warn("request of a Kafka client about a group failed; about one per second is logged", "client", c.client.Address(), "err", err)
+	if known == nil || known == kerr.UnsupportedVersion { // the responses have no text
+		c.logGroupFailure(err)
 	}
 	return cmp.Or(known, kerr.CoordinatorNotAvailable).Code
+}
+
+func (c *conn) logGroupFailure(err *errcode.Error) {
+	if c.srv.warnings.Allow() {
+		c.srv.opt.Logger.Warn("request of a Kafka client about a group failed; about one per second is logged", "client", c.client.Address(), "err", err)
+	}
 }
 
 // The kinds of coordinators.

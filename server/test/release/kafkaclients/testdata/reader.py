@@ -1,4 +1,4 @@
-"""Prints the values of the topics that begin with ord, with the consumer protocol. Usage: reader.py BROKERS"""
+"""Prints the values of orders, with the consumer protocol. Usage: reader.py BROKERS"""
 
 import sys
 
