@@ -89,7 +89,7 @@ func TestToolsSetUpAUserWhoseStreamsRunWithPrefixes(t *testing.T) {
 	}
 	kill()
 	s.play(t, `
-		$ trunkline topic copy in copier-in --user app@example.com 2>&1 | grep -c 'may not see the settings'
+		$ TRUNKLINE_USER=app@example.com trunkline topic copy in copier-in 2>&1 | grep -c 'may not see the settings'
 		1`)
 	run(tools+"AclCommand --remove --force --resource-pattern-type match --topic in", "…")
 	if left := s.acls(t); len(left) != 5 {
