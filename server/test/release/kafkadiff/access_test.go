@@ -162,9 +162,10 @@ func filterACLs(s *script) {
 	s.ask("bad names", kafkaconn.CreateACLs("b ALLOW READ TOPIC LITERAL ", "b ALLOW ALTER CLUSTER LITERAL other"))
 	s.ask("without an equal", kafkaconn.CreateACLs("* ALLOW READ TOPIC LITERAL a", "b ALLOW CLUSTER_ACTION CLUSTER LITERAL kafka-cluster"))
 	s.conn = s.logIn("app")
+	s.ask("without a permission", kafkaconn.DescribePasswords("app"), "Results") // Kafka repeats the error without a name
 	for _, r := range []kmsg.Request{
 		kafkaconn.CreateACLs("app ALLOW READ TOPIC LITERAL a"), kafkaconn.DescribeACLs(kafkaconn.AllACLs), kafkaconn.DeleteACLs(kafkaconn.AllACLs),
-		kafkaconn.SetPassword("app", "y", 4096), kafkaconn.DescribePasswords("app"), kafkaconn.Reassign("a-1", nil), &kmsg.DescribeClientQuotasRequest{Version: 1},
+		kafkaconn.SetPassword("app", "y", 4096), kafkaconn.Reassign("a-1", nil), &kmsg.DescribeClientQuotasRequest{Version: 1},
 	} {
 		s.ask("without a permission", r)
 	}
