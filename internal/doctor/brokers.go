@@ -62,6 +62,7 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 		return all
 	}
 	all = append(all, ExamineKafka(c)...)
+	all = append(all, examineWebSocket(c)...)
 	fail := func(fix, what string, args ...any) { all = append(all, Fault{true, fmt.Sprintf(what, args...), fix}) }
 	down := make(map[int32]bool)
 	versions := make(map[string][]string)

@@ -66,6 +66,7 @@ type ClusterBroker struct {
 	HTTP        string `json:"http,omitempty"`
 	Kafka       string `json:"kafka,omitempty"`      // HOST:PORT for Kafka's clients
 	KafkaMore   string `json:"kafka_more,omitempty"` // the same for the ports after the first, joined by commas
+	WebSocket   string `json:"websocket,omitempty"`  // HOST:PORT for such clients
 	Version     string `json:"version,omitempty"`
 	Rack        string `json:"rack,omitempty"`
 	Draining    bool   `json:"draining,omitempty"`

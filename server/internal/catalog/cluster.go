@@ -189,6 +189,7 @@ type LiveBroker struct {
 	HTTP        string             `json:"http,omitempty"`       // HOST:PORT for monitoring
 	Kafka       string             `json:"kafka,omitempty"`      // HOST:PORT for Kafka's clients
 	KafkaMore   string             `json:"kafka_more,omitempty"` // the same for the ports after the first, joined by commas
+	WebSocket   string             `json:"websocket,omitempty"`  // HOST:PORT for such clients
 	Level       int                `json:"level"`                // highest level that it supports
 	Software    string             `json:"version"`
 	Full        bool               `json:"full,omitempty"` // its disk is nearly full

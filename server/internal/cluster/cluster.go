@@ -134,6 +134,7 @@ type members struct {
 type Addresses struct {
 	Clients, Peers, HTTP string
 	Kafka                []string // one for each port
+	WebSocket            string   // empty: there is no such port
 }
 
 var _ broker.Cluster = (*Node)(nil)

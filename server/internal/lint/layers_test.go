@@ -244,6 +244,7 @@ var knows = map[string][]string{
 	"github.com/twmb/franz-go":              {"server/internal/front/kafka", "server/internal/front/kafka/wire", "server/test/harness/kafkaconn"},
 	"github.com/segmentio/kafka-go":         {},
 	"github.com/hanwen/go-fuse":             {},
+	"github.com/coder/websocket":            {"server/internal/transport"},
 	"github.com/go-rod/rod":                 {},
 	"github.com/prometheus/client_golang":   {"server/internal/front/web/monitor"},
 	"github.com/RoaringBitmap/roaring":      {"server/internal/log/removal"},

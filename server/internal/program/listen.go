@@ -20,6 +20,9 @@ func (p *program) openPorts(ctx context.Context) (ports server.Listeners, err er
 	if err == nil {
 		ports.HTTP, err = p.listenAfter(ctx, "HTTP", "http", p.cfg.HTTP)
 	}
+	if err == nil {
+		ports.WebSocket, err = p.listenAfter(ctx, "WebSocket", "websocket", p.cfg.WebSocket.Listen)
+	}
 	if err != nil {
 		return server.Listeners{}, errors.Join(err, ports.Close())
 	}

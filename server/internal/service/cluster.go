@@ -71,7 +71,9 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 			b.Port = port
 		}
 		b.Kafka, b.KafkaMore = m.Kafka, m.KafkaMore
+		b.WebSocket = m.WebSocket
 		if !joined {
+			b.WebSocket = s.opt.WebSocket
 			b.Kafka, b.KafkaMore = catalog.EncodeKafka(s.opt.Kafka)
 		} else {
 			b.Replicas = held[b.ID]

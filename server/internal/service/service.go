@@ -40,6 +40,7 @@ type Options struct {
 	Forwarder       Forwarder                             // not used without a cluster
 	RequestBytesMax int                                   // of the words of an administrative request; 0: no limit
 	Kafka           []string                              // the advertised HOST:PORT of each port for Kafka's clients
+	WebSocket       string                                // advertised address of that port; empty: there is none
 	LiveSubjects    []string                              // patterns of subjects that are never topics
 	Bridges         func(context.Context) []bridge.Status // nil: there are none
 	Connections     func() []answer.Connection            // of this broker; never nil
@@ -111,11 +112,20 @@ func (s *Service) Budget() *budget.Budget { return s.opt.Broker.Budget() }
 func (s *Service) Ready() error { return s.opt.Broker.Ready() }
 
 // Addresses returns where clients reach the running brokers of the cluster.
-func (s *Service) Addresses(withOwn bool) (all []string) {
+func (s *Service) Addresses(withOwn bool) []string {
+	return s.addresses(withOwn, func(m broker.Member) string { return m.Address })
+}
+
+// WebSocketAddresses works like Addresses, for the brokers that have such a port.
+func (s *Service) WebSocketAddresses(withOwn bool) []string {
+	return s.addresses(withOwn, func(m broker.Member) string { return m.WebSocket })
+}
+
+func (s *Service) addresses(withOwn bool, addressOf func(broker.Member) string) (all []string) {
 	state, _ := s.opt.Broker.Peers().State()
 	for _, m := range state.Members {
-		if m.Registered && (withOwn || int(m.ID) != s.opt.BrokerID) {
-			all = append(all, m.Address)
+		if m.Registered && addressOf(m) != "" && (withOwn || int(m.ID) != s.opt.BrokerID) {
+			all = append(all, addressOf(m))
 		}
 	}
 	return all

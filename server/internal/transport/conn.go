@@ -20,6 +20,8 @@ type Conn struct {
 	ahead   []byte                   // read by BeginsTLS
 	span    atomic.Int64             // from the last SetWriteDeadline to its deadline; 0: no deadline
 	secured atomic.Pointer[tls.Conn] // nil before the handshake
+
+	isFramed atomic.Bool // TLS or a WebSocket runs on it, and cannot repeat a write
 }
 
 // NewConn wraps a connection.
@@ -50,6 +52,7 @@ func (c *Conn) handshake(t *tls.Conn) error {
 	if err := t.Handshake(); err != nil {
 		return err
 	}
+	c.isFramed.Store(true)
 	c.secured.Store(t)
 	return nil
 }
@@ -78,7 +81,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	if t := c.secured.Load(); t != nil {
 		return t.Write(p)
 	}
-	return c.Conn.Write(p)
+	return records{c}.Write(p)
 }
 
 // SetDeadline implements net.Conn.
@@ -111,13 +114,13 @@ func (c *Conn) CloseWrite() error {
 
 // SyscallConn returns the socket for sendfile and writev. With TLS it fails, because these would not encrypt.
 func (c *Conn) SyscallConn() (syscall.RawConn, error) {
-	if socket, ok := c.Conn.(syscall.Conn); ok && !c.IsTLS() {
+	if socket, ok := c.Conn.(syscall.Conn); ok && !c.isFramed.Load() {
 		return socket.SyscallConn()
 	}
 	return nil, errors.ErrUnsupported
 }
 
-// records is the connection below TLS.
+// records is the connection below TLS or a WebSocket.
 type records struct{ *Conn }
 
 func (r records) Read(p []byte) (int, error) {
@@ -133,7 +136,7 @@ func (r records) Read(p []byte) (int, error) {
 // proves nothing: the kernel wakes a writer only when much of the buffer is free.
 func (r records) Write(p []byte) (sent int, _ error) {
 	socket := r.Conn.Conn
-	if !r.IsTLS() { // the deadline of the handshake is not extended
+	if !r.isFramed.Load() { // the deadline of the handshake is not extended
 		return socket.Write(p)
 	}
 	for again := false; ; again = true {

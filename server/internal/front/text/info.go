@@ -59,6 +59,8 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 	var urls []string
 	switch {
 	case id.NoAdvertise:
+	case c.webSocket() != nil:
+		urls = c.srv.opt.Service.WebSocketAddresses(reason != leaving)
 	case c.srv.opt.Peers != nil:
 		urls = c.srv.opt.Service.Addresses(reason != leaving)
 	case id.Advertise != "" && reason != leaving:
@@ -67,6 +69,10 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 	host, number := c.client.BrokerAddress()
 	peer, _, _ := net.SplitHostPort(c.nc.RemoteAddr().String())
 	offersTLS, requiresTLS := c.tlsOffer() != nil, c.srv.opt.TLS.IsRequired()
+	if ws := c.webSocket(); ws != nil {
+		offersTLS = ws.IsTLS()
+		requiresTLS = true
+	}
 	return command.AppendInfo(dst, answer.Info{
 		ServerID: id.ServerID, ServerName: id.Name, Host: host, Port: number, MaxPayload: c.srv.opt.Limits.Payload, JetStream: true,
 		ClientID: c.seen.id, ClientIP: peer, URLs: urls, Connected: reason == connected, LameDuck: reason == leaving,

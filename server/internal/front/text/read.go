@@ -204,7 +204,7 @@ func (c *conn) handle(cmd *line.Command) {
 
 // isPeer reports whether a command begins the connection of another broker, which then leaves this package.
 func (c *conn) isPeer(cmd *line.Command) bool {
-	if cmd.Verb != line.Peer || c.srv.opt.Peers == nil || len(cmd.Args) != 1 {
+	if cmd.Verb != line.Peer || c.srv.opt.Peers == nil || len(cmd.Args) != 1 || c.webSocket() != nil {
 		return false
 	}
 	c.peer = bytes.Clone(cmd.Args[0])

@@ -65,7 +65,7 @@ var errNoBroker = errcode.New(errcode.NotAllowed, "only the brokers of a cluster
 
 // mayRelay reports whether the connection may act for the client of another broker.
 func (c *conn) mayRelay() bool {
-	return c.fromBroker || c.srv.opt.Peers != nil && c.srv.opt.Peers.AllowsReleased()
+	return c.fromBroker || c.srv.opt.Peers != nil && c.srv.opt.Peers.AllowsReleased() && c.webSocket() == nil
 }
 
 // Dial implements relay.Owner.

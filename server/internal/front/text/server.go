@@ -42,7 +42,6 @@ type Options struct {
 	Identity     Identity
 	Peers        Peers          // nil: there are no other brokers
 	TLS          *transport.TLS // nil: there is none
-	Local        net.Listener   // a Unix socket, whose clients are administrators; may be nil
 	Logger       *slog.Logger
 }
 
@@ -113,8 +112,9 @@ func NewServer(o Options) *Server {
 // Tune applies changed options.
 func (s *Server) Tune(t Tuning) { s.tuned.Store(&t) }
 
-// Serve accepts connections from l until l is closed; then it returns nil. It also serves and closes Options.Local.
-func (s *Server) Serve(l net.Listener) error {
+// Serve accepts connections from l until l is closed; then it returns nil. It also serves and closes the other listeners.
+// The clients of a Unix socket are administrators.
+func (s *Server) Serve(l net.Listener, others ...net.Listener) error {
 	ctx, stop := context.WithCancel(context.Background())
 	var watches sync.WaitGroup
 	watches.Go(func() { s.endLostPulls(ctx) })
@@ -125,13 +125,15 @@ func (s *Server) Serve(l net.Listener) error {
 		stop()
 		watches.Wait()
 	}()
-	local := s.opt.Local
-	if local == nil {
-		return s.accept(l)
+	var loops errgroup.Group
+	for _, other := range others {
+		loops.Go(func() error { return s.accept(other) })
 	}
-	var other errgroup.Group
-	other.Go(func() error { return s.accept(local) })
-	return errors.Join(s.accept(l), local.Close(), other.Wait())
+	err := s.accept(l)
+	for _, other := range others {
+		err = errors.Join(err, other.Close())
+	}
+	return errors.Join(err, loops.Wait())
 }
 
 func (s *Server) accept(l net.Listener) error {

@@ -28,6 +28,9 @@ func (c *conn) Stats() registry.ConnStats {
 			MessagesOut: sent.Messages, ContentOut: sent.Content, BytesOut: sent.Bytes,
 		},
 	}
+	if c.webSocket() != nil {
+		one.Protocol = "websocket"
+	}
 	if by := c.seen.client.Load(); by != nil {
 		one.Name, one.Lang, one.ClientVersion = by.Name, by.Lang, by.Version
 	}

@@ -22,12 +22,19 @@ var (
 		"turn on the client's option for the handshake first, or use openssl s_client -connect HOST:PORT")
 )
 
-// offerTLS returns the connection of a new client. The local socket needs no TLS.
+// offerTLS returns the connection of a new client. The local socket needs no TLS, and a WebSocket has had its offer.
 func (s *Server) offerTLS(nc net.Conn) net.Conn {
-	if s.opt.TLS == nil || nc.RemoteAddr().Network() != "tcp" {
+	_, isWebSocket := nc.(*transport.WebSocket)
+	if s.opt.TLS == nil || isWebSocket || nc.RemoteAddr().Network() != "tcp" {
 		return nc
 	}
 	return transport.NewConn(nc)
+}
+
+// webSocket returns nil for other connections.
+func (c *conn) webSocket() *transport.WebSocket {
+	ws, _ := c.nc.(*transport.WebSocket)
+	return ws
 }
 
 // tlsOffer returns the connection if the client can or must use TLS, and otherwise nil.

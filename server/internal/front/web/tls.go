@@ -18,22 +18,33 @@ func (s *Server) ServeTLS(l net.Listener, t *transport.TLS) error {
 	if t == nil {
 		return s.Serve(l)
 	}
-	s.http.ConnContext = func(ctx context.Context, nc net.Conn) context.Context { return context.WithValue(ctx, connKey{}, nc) }
-	pages := s.http.Handler
-	s.http.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return s.Serve(offerTLS(&s.http, l, t, probes))
+}
+
+// offerTLS prepares a server for the returned listener. If t requires TLS, only plainPaths work without it. t may be nil.
+func offerTLS(s *http.Server, l net.Listener, t *transport.TLS, plainPaths []string) net.Listener {
+	s.ConnContext = func(ctx context.Context, nc net.Conn) context.Context { return context.WithValue(ctx, connKey{}, nc) }
+	pages := s.Handler
+	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.WithContext(r.Context()) // a copy that may be changed
 		r.TLS = nil                    // it was read before the handshake
-		if state := r.Context().Value(connKey{}).(*conn).ConnectionState(); state.HandshakeComplete {
+		if state := connOf(r).ConnectionState(); state.HandshakeComplete {
 			r.TLS = &state
-		} else if t.IsRequired() && !slices.Contains(probes, r.URL.Path) {
+		} else if t.IsRequired() && !slices.Contains(plainPaths, r.URL.Path) {
+			scheme := "https"
+			if r.Header.Get("Sec-WebSocket-Key") != "" {
+				scheme = "wss"
+			}
 			protect(w.Header())
-			http.Error(w, "this server requires TLS; use https://", http.StatusBadRequest)
+			http.Error(w, "this server requires TLS; use "+scheme+"://", http.StatusBadRequest)
 			return
 		}
 		pages.ServeHTTP(w, r)
 	})
-	return s.Serve(listener{l, t})
+	return listener{l, t}
 }
+
+func connOf(r *http.Request) *transport.Conn { return r.Context().Value(connKey{}).(*conn).Conn }
 
 type connKey struct{}
 

@@ -25,7 +25,7 @@ func authKeys() []key {
 		{"auth.admin_password_file", "", "", "File whose first line is the password of auth.admin.", file(func(c *Config) *string { return &c.Auth.AdminPasswordFile })},
 		{"auth.anonymous_user", "", "", "User whose rights clients without a login have, during a migration. Use the same for all brokers.",
 			userName(func(c *Config) *string { return &c.Auth.AnonymousUser })},
-		{"auth.open_http", "false", "", "Without users, the console and the HTTP API answer only requests from this machine to a loopback address. true opens them, and so all records, to everybody that reaches the HTTP port. localhost does so only for requests that name a loopback host, as through the published port of a container. See docs/http.md.",
+		{"auth.open_http", "false", "", "Without users, the console, the HTTP API and WebSocket answer only requests from this machine to a loopback address. true opens them, and so all records, to everybody that reaches their ports. localhost does so only for requests that name a loopback host, as through the published port of a container. See docs/http.md.",
 			word(func(c *Config) *string { return &c.Auth.OpenHTTP }, "true", "false", "localhost")},
 		{"auth.timeout", "20s", "", "Time after which a client that has not logged in is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Auth.Timeout }, 100*time.Millisecond, 10*time.Minute)},

@@ -45,6 +45,7 @@ type Config struct {
 	HTTP      string // empty: no HTTP
 	Advertise string // empty: the address the client reached
 	Kafka     Kafka
+	WebSocket WebSocket
 	BrokerID  int32     // -1: the directory or the cluster decides
 	Metadata  string    // MetadataEmbedded, MetadataZookeeper, MetadataEtcd, or the name of a third party's plugin
 	Zookeeper Zookeeper // has servers only if it is the metadata store
@@ -338,6 +339,7 @@ func (l *loader) apply(c *Config) {
 	l.warnOfBridgeFiles(c)
 	l.warnOfSize(c)
 	l.warnOfMemory(c)
+	l.warnOfWebSocket(c.WebSocket)
 	if l.sound(sessionKey, zookeeperSessionKey) {
 		l.applySession(c)
 	}
@@ -352,8 +354,8 @@ func (l *loader) apply(c *Config) {
 
 // checkPorts refuses listeners that share an address.
 func (l *loader) checkPorts(c *Config) {
-	names := append([]string{"listen", "http"}, slices.Repeat([]string{kafkaListenKey}, len(c.Kafka.Listen))...)
-	at := append([]string{c.Listen, c.HTTP}, c.Kafka.Listen...)
+	names := append([]string{"listen", "http", webSocketListenKey}, slices.Repeat([]string{kafkaListenKey}, len(c.Kafka.Listen))...)
+	at := append([]string{c.Listen, c.HTTP, c.WebSocket.Listen}, c.Kafka.Listen...)
 	for i, name := range names {
 		if j := slices.Index(at, at[i]); j < i && l.sound(name, names[j]) && at[i] != "" && !strings.HasSuffix(at[i], ":0") {
 			l.fault("%s%s and %s%s are the same address %s; give each its own port", names[j], l.from(names[j]), name, l.from(name), at[i])

@@ -24,9 +24,9 @@ const (
 func kafkaKeys() []key {
 	return []key{
 		{kafkaListenKey, "", "kafka", "Addresses for Kafka's clients, such as 127.0.0.1:9092, one for each network. Empty: there is none. In a cluster, every broker needs as many, in the same order.",
-			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Listen }, checkKafkaListen)},
+			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Listen }, checkListen)},
 		{kafkaAdvertiseKey, "", "", "For each address of kafka.listen, the one to which its clients are sent for this broker. Empty: the port of kafka.listen, at the host of advertise if it listens on all addresses.",
-			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Advertise }, checkKafkaAdvertise)},
+			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Advertise }, checkAdvertise)},
 	}
 }
 
@@ -59,14 +59,14 @@ func kafkaAddresses(at func(*Config) *[]string, check func(address string) error
 	}}
 }
 
-func checkKafkaListen(address string) error {
+func checkListen(address string) error {
 	if err := splitAddress(address, 0); err != nil {
 		return err
 	}
 	return listenable(address)
 }
 
-func checkKafkaAdvertise(address string) error {
+func checkAdvertise(address string) error {
 	if address == "" {
 		return nil
 	}

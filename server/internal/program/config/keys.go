@@ -50,7 +50,7 @@ func keys() []key {
 		{"rack", "", "rack", "Rack or zone of this broker. The copies of a partition are spread over racks. Empty: the broker is a rack of its own.", rack()},
 		{"metadata", MetadataEmbedded, "metadata", "Store for topics and their settings: embedded is a file in the data directory. zookeeper is the default if zookeeper.servers is set, and etcd if etcd.servers is.",
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
-	}, kafkaKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), []key{
+	}, kafkaKeys(), webSocketKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), []key{
 		{"cluster.size", 0, "", "Number of brokers that a new cluster expects. No topic is created until that many have joined once; after that it has no effect. Use the same for all brokers. 0: a cluster that this broker founds does not wait.",
 			count(func(c *Config) *int { return &c.Cluster.Size }, 0, 1000)},
 		{sessionKey, sessionDefault.String(), "", "Time after which a silent broker counts as dead, and its partitions get other leaders. The metadata store may enforce other limits. A third party's plugin needs the same time in its own configuration.",

@@ -69,7 +69,11 @@ func (s *Server) addFirstAdmin(ctx context.Context, a config.Auth, users *access
 }
 
 // accessWarnings returns what an operator should know about the logins at this server.
-func (s *Server) accessWarnings(users *access.Set) (all []metadata.Warning) {
+func (s *Server) accessWarnings(users *access.Set) []metadata.Warning {
+	return append(s.loginWarnings(users), s.webSocketWarnings()...)
+}
+
+func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
 	at, _ := s.opt.Listeners.Clients.Addr().(*net.TCPAddr)
 	switch anonymous := s.service.Gate().Anonymous(); {
 	case users.IsEmpty() && !at.IP.IsLoopback():

@@ -152,9 +152,12 @@ func (s *Server) kafkaAddress(index int) (address string, isGuess bool) {
 	if given := s.cfg.Kafka.Advertise; len(given) > 0 && given[index] != "" {
 		return given[index], false
 	}
-	l := s.opt.Listeners.Kafka[index]
+	return s.derivedAddress(s.opt.Listeners.Kafka[index], s.cfg.Kafka.Listen[index])
+}
+
+// derivedAddress returns the address to advertise for a listener. A name in its configured address stays, for certificates.
+func (s *Server) derivedAddress(l net.Listener, named string) (address string, isGuess bool) {
 	at, _ := l.Addr().(*net.TCPAddr)
-	named := s.cfg.Kafka.Listen[index] // a name stays, for certificates
 	if at.IP.IsUnspecified() {
 		named = s.cfg.Advertise
 	}

@@ -22,6 +22,7 @@
 //	 │         ├── outbox.Outbox.Write: writer
 //	 │         ├── prefetcher.run: reads ahead, only while a partitioner plugin must be called
 //	 │         └── service.Subscription.run: one per feed that has something to deliver
+//	 ├── web.WebSockets.Serve: handshakes; text.Server takes the connections, each with one more goroutine that receives
 //	 ├── kafka.Server.Serve: accept loop; a reader and a writer for each connection
 //	 ├── registry.Registry.Shed: keeps the memory limit of all connections
 //	 ├── roster.Roster: follows the leaders of __groups and the slots; replaces each coordinator after its term

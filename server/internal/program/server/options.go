@@ -5,7 +5,6 @@ package server
 import (
 	"fmt"
 	"log/slog"
-	"net"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -125,11 +124,11 @@ func (s *Server) newIdentity() text.Identity {
 	}
 }
 
-func (s *Server) textOptions(identity text.Identity, local net.Listener) text.Options {
+func (s *Server) textOptions(identity text.Identity) text.Options {
 	limits := s.cfg.Limits
 	return text.Options{
 		Limits:  line.Limits{ControlLine: limits.ControlLine, Payload: limits.Payload},
 		Publish: limits.PublishTimeout, PingInterval: limits.PingInterval,
-		Identity: identity, TLS: s.certs.tls, Local: local, Logger: s.log,
+		Identity: identity, TLS: s.certs.tls, Logger: s.log,
 	}
 }

@@ -39,17 +39,18 @@ type Options struct {
 
 // Listeners are the ports of a server. Their addresses are of the type *net.TCPAddr.
 type Listeners struct {
-	Clients net.Listener   // also for other brokers
-	HTTP    net.Listener   // nil: there is no HTTP
-	Kafka   []net.Listener // one for each address of kafka.listen
+	Clients   net.Listener   // also for other brokers
+	HTTP      net.Listener   // nil: there is no HTTP
+	Kafka     []net.Listener // one for each address of kafka.listen
+	WebSocket net.Listener   // nil: there is none
 }
 
 // Close closes the listeners that are open.
 func (l Listeners) Close() error {
-	return errors.Join(closeListener(l.HTTP), l.closeForClients())
+	return errors.Join(closeListener(l.HTTP), closeListener(l.WebSocket), l.closeForClients())
 }
 
-// closeForClients closes all listeners but that of HTTP.
+// closeForClients closes the listeners of the text protocol and of Kafka's. That for WebSocket ends with the first.
 func (l Listeners) closeForClients() error {
 	err := closeListener(l.Clients)
 	for _, port := range l.Kafka {
@@ -83,6 +84,7 @@ type Server struct {
 	node     *cluster.Node // nil: there is no cluster
 	broker   *broker.Broker
 	bridges  *bridges
+	local    net.Listener // the Unix socket
 	*layers
 
 	health    health

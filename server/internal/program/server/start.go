@@ -5,6 +5,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
 	"time"
 
@@ -83,6 +84,7 @@ func (s *Server) startBroker(ctx context.Context) error {
 	ports := s.opt.Listeners
 	addresses := clusterAddresses(s.cfg, ports.Clients, ports.HTTP)
 	addresses.Kafka = s.kafkaAddresses()
+	addresses.WebSocket = s.webSocketAddress()
 	node, err := newNode(s.cfg, s.data, cluster.Options{
 		Addresses: addresses, Listener: ports.Clients.Addr(), Dialer: s.opt.Dialer, TLS: s.certs.tls, Software: s.opt.Version, Fail: s.end, Logger: s.log,
 	})
@@ -115,12 +117,13 @@ func (s *Server) startLayers(identity text.Identity) error {
 	if err != nil {
 		return err
 	}
-	local := localListener{socket, reachable(ports.Clients)}
-	s.closeLater(local.Close)
-	s.bridges = &bridges{log: s.log, launcher: s.launcher, server: "unix:" + local.Addr().String()}
-	front := s.textOptions(identity, local)
+	s.local = localListener{socket, reachable(ports.Clients)}
+	s.closeLater(s.local.Close)
+	s.bridges = &bridges{log: s.log, launcher: s.launcher, server: "unix:" + s.local.Addr().String()}
+	front := s.textOptions(identity)
 	services := serviceOptions(s.cfg, s.broker, s.bridges, s.data)
 	services.Kafka = s.kafkaAddresses()
+	services.WebSocket = s.webSocketAddress()
 	if s.node != nil {
 		front.Peers = s.node
 		services.Forwarder = text.Forwarder{Peers: s.node}
@@ -152,7 +155,11 @@ func (s *Server) serveClients() {
 		s.accepting.Go(func() { s.end(s.kafka.Serve(l, port)) })
 		s.log.Info("the port for Kafka's clients is ready", "address", l.Addr().String())
 	}
-	s.accepting.Go(func() { s.end(s.clients.Serve(ports.Clients)) })
+	others := []net.Listener{s.local}
+	if ports.WebSocket != nil {
+		others = append(others, s.serveWebSocket())
+	}
+	s.accepting.Go(func() { s.end(s.clients.Serve(ports.Clients, others...)) })
 	if s.node != nil {
 		s.node.Register()
 	}

@@ -94,6 +94,9 @@ func (p *process) newServer(cfg config.Config) *server.Server {
 	for _, address := range cfg.Kafka.Listen {
 		ports.Kafka = append(ports.Kafka, p.sockets.listen(address))
 	}
+	if cfg.WebSocket.Listen != "" {
+		ports.WebSocket = p.sockets.listen(cfg.WebSocket.Listen)
+	}
 	return server.New(server.Options{
 		Config:    cfg,
 		Listeners: ports,

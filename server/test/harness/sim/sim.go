@@ -98,6 +98,10 @@ func (w *world) NewMachine(b *testcluster.Broker) (testcluster.Machine, testclus
 		args: []string{"--data", b.Data, "--listen", b.Address, "--http", b.HTTP, "--broker-id", strconv.Itoa(b.ID)},
 		env:  []string{"TRUNKLINE_STORAGE_RESERVE=1MiB"},
 	}
+	if o.WebSocket {
+		b.WebSocket = addressOf(b.ID, 8767).String()
+		m.args = append(m.args, "--websocket", b.WebSocket)
+	}
 	if o.Kafka {
 		b.Kafka = addressOf(b.ID, 9092).String()
 		m.args = append(m.args, "--kafka", b.Kafka)

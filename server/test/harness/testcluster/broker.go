@@ -11,11 +11,12 @@ import (
 
 // Broker is one broker. It keeps its id and its addresses across restarts.
 type Broker struct {
-	ID      int
-	Address string // the advertised address
-	Kafka   string // the same for Kafka's clients; empty without Options.Kafka
-	HTTP    string
-	Data    string // path of the data directory in Files
+	ID        int
+	Address   string // the advertised address
+	Kafka     string // the same for Kafka's clients; empty without Options.Kafka
+	WebSocket string // empty without Options.WebSocket
+	HTTP      string
+	Data      string // path of the data directory in Files
 
 	// These are nil unless the broker is a process.
 	Server *harness.Server // start and end it only through the Broker

@@ -32,6 +32,7 @@ type Options struct {
 	Direct         bool          // processes get no proxies, so their links cannot be cut, and the port of a dead one refuses connections
 	Etcd           bool          // etcd takes the place of ZooKeeper
 	Kafka          bool          // each broker has a port for Kafka's clients
+	WebSocket      bool          // the same for WebSocket; processes get no proxy for it
 	Ensemble       bool          // three servers of the metadata store instead of one
 	DiskBytes      int64         // size of the disk of each broker; 0: processes get plain directories
 	Session        time.Duration // at most 20 s; 0: 3 s

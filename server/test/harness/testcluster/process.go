@@ -79,6 +79,10 @@ func (p *processes) NewMachine(b *Broker) (Machine, Volume) {
 	if _, measures := t.(*testing.B); !measures {
 		b.Server.Setenv("GOMAXPROCS=1") // dozens of processes share the cores, and their idle threads would take a quarter of the time
 	}
+	if c.Options.WebSocket {
+		b.WebSocket = harness.FreeAddress(t)
+		b.Server.Setenv("TRUNKLINE_WEBSOCKET_LISTEN=" + b.WebSocket)
+	}
 	if c.Options.Kafka {
 		listen := harness.FreeAddress(t)
 		b.Kafka = p.proxyTo(b, listen)

@@ -34,7 +34,7 @@ func StartSecured(t testing.TB) *Secured {
 	s := &Secured{CA: testcert.NewCA(t), Password: `p@ss:+%, "wörd"`}
 	s.Certificate = s.CA.Client(t, "client.example.com")
 	env := append(s.CA.Env(s.CA.Server(t)), "TRUNKLINE_STORAGE_RESERVE=1MiB")
-	s.Cluster = Start(t, Options{Direct: true, Session: 4 * time.Second, LagMax: 4 * time.Second, Env: env, TLS: s.CA.Config()})
+	s.Cluster = Start(t, Options{Direct: true, WebSocket: true, Session: 4 * time.Second, LagMax: 4 * time.Second, Env: env, TLS: s.CA.Config()})
 	s.CreateTopic("orders", "partitions=1 replicas=3")
 	// retry repeats a step as root until it succeeds. Without users the server ignores the login.
 	retry := func(at *Broker, what string, step func(context.Context, *trunkline.Client) (bool, error)) {

@@ -686,6 +686,7 @@ components:
         http: {type: string}
         kafka: {type: string}
         kafka_more: {type: string}
+        websocket: {type: string}
         version: {type: string}
         rack: {type: string}
         draining: {type: boolean}
