@@ -29,6 +29,7 @@ type Shell struct {
 	Note      func(format string, args ...any)       // prints to standard error
 	Warn      func(error)                            // prints an error after which the command continues
 	Terminal  func() io.Writer                       // returns standard error if it is a terminal, or nil
+	Begin     func()                                 // marks the end of the errors of the command line, as Connected does; may be nil
 }
 
 // Commands returns backup and restore.
@@ -57,6 +58,11 @@ var notDirectory = regexp.MustCompile(`^-?$|^[^/\\]{2,}:(\D|$)|^[^/\\]+@[^/\\]+:
 
 func (s *Shell) backupCommand() *cobra.Command {
 	b := &backingUp{}
+	var list bool
+	backUp := s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		b.start(s, args[0])
+		return s.report(&b.task, b.run(ctx, c), "Backed up %s, %s and %s to %s as run %d")
+	})
 	cmd := &cobra.Command{
 		Use: "backup DIR", Short: "Back up a running server or cluster", Args: s.Args(1, 1), ValidArgsFunction: completeDir,
 		Long: `Copy topics, records, groups, streams and users to a directory. The backup has everything that was
@@ -64,21 +70,30 @@ acknowledged when the command began. If there are users, it needs an administrat
 
 Each further run copies only what is new, and an interrupted one continues. Earlier runs can still be restored, so the
 directory grows until --keep deletes them.`,
-		Example: "  trunkline backup /mnt/backup/trunkline\n  trunkline backup /mnt/backup/trunkline --keep 7 --verify",
+		Example: "  trunkline backup /mnt/backup/trunkline\n  trunkline backup /mnt/backup/trunkline --keep 7 --verify\n  trunkline backup /mnt/backup/trunkline --list",
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			if notDirectory.MatchString(args[0]) {
 				return s.Usage("%q is not a directory of this machine; back up to one, and copy it from there. If it is one, begin its name with ./", args[0])
+			}
+			if list && cmd.Flags().Changed("keep") {
+				return s.Usage("--list deletes nothing; leave out --keep")
 			}
 			if b.keep < 1 && cmd.Flags().Changed("keep") {
 				return s.Usage("--keep must be 1 or more")
 			}
 			return s.checkWait(b.wait)
 		},
-		RunE: s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
-			b.start(s, args[0])
-			return s.report(&b.task, b.run(ctx, c), "Backed up %s, %s and %s to %s as run %d")
-		}),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if list {
+				if s.Begin != nil {
+					s.Begin()
+				}
+				return s.listRuns(args[0], b.verify)
+			}
+			return backUp(cmd, args)
+		},
 	}
+	cmd.Flags().BoolVar(&list, "list", false, "list the runs in DIR instead, without a server; with --verify, read all their files")
 	cmd.Flags().IntVar(&b.keep, "keep", 0, "afterwards, delete all but the newest `N` runs (default: keep all)")
 	cmd.Flags().BoolVar(&b.verify, "verify", false, "also read the files of earlier runs that this one needs, and copy damaged ones again")
 	b.declareWait(cmd)
@@ -114,11 +129,12 @@ when all are complete. After an interruption, run the same command again.`,
 		}),
 	}
 	cmd.Flags().StringArrayVar(&r.patterns, "topic", nil, "restore only the topics that match `NAME`, with their groups and without users; repeatable")
-	cmd.Flags().IntVar(&r.number, "run", 0, "restore the run with the number `N` (default: the newest)")
+	cmd.Flags().IntVar(&r.number, "run", 0, "restore the run with the number `N`, as trunkline backup --list shows it (default: the newest)")
 	cmd.Flags().StringArrayVar(&r.settings, "set", nil, "give the topics another setting, `KEY=VALUE`, such as replicas=3; repeatable")
 	cmd.Flags().BoolVar(&r.noUsers, "no-users", false, "leave the users out")
 	r.declareWait(cmd)
 	_ = cmd.RegisterFlagCompletionFunc("topic", completeTopic) // fails only for a flag that does not exist
+	_ = cmd.RegisterFlagCompletionFunc("run", completeRun)
 	_ = cmd.RegisterFlagCompletionFunc("set", cobra.NoFileCompletions)
 	return cmd
 }

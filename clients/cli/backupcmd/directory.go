@@ -141,21 +141,27 @@ func openForRestore(path string, note func(format string, args ...any)) (*direct
 	if err := d.acquire(os.O_RDONLY); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	err := d.readIndex()
-	if (errors.Is(err, fs.ErrNotExist) || errors.Is(err, errDamaged)) && d.findRuns() {
-		note("%v; the runs %d to %d were found without this file", err, d.Oldest, d.Newest)
-		return d, nil
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%s has no %s; name a directory that trunkline backup has written", path, indexName)
-	} else if err == nil && d.Newest == 0 {
-		err = fmt.Errorf("the first backup to %s was not completed; run trunkline backup again", path)
-	}
-	if err != nil {
+	if err := d.loadRuns(note); err != nil {
 		d.close()
 		return nil, err
 	}
 	return d, nil
+}
+
+// loadRuns finds the range of the complete runs, which must not be empty.
+func (d *directory) loadRuns(note func(format string, args ...any)) error {
+	err := d.readIndex()
+	if (errors.Is(err, fs.ErrNotExist) || errors.Is(err, errDamaged)) && d.findRuns() {
+		note("%v; the runs %d to %d were found without this file", err, d.Oldest, d.Newest)
+		return nil
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s has no %s; name a directory that trunkline backup has written", d.path, indexName)
+	}
+	if err == nil && d.Newest == 0 {
+		return fmt.Errorf("the first backup to %s was not completed; run trunkline backup again", d.path)
+	}
+	return err
 }
 
 func (d *directory) acquire(flag int) (err error) {

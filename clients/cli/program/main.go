@@ -116,7 +116,8 @@ func (a *app) backupCommands() []*cobra.Command {
 		Connected: func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
 			return a.shell.Dialled(do)
 		},
-		Dial: func(ctx context.Context) (*trunkline.Client, error) { return shell.Dial(ctx, a.shell.Target) },
+		Dial:  func(ctx context.Context) (*trunkline.Client, error) { return shell.Dial(ctx, a.shell.Target) },
+		Begin: a.shell.Begin,
 	}
 	commands := family.Commands()
 	for _, cmd := range commands {

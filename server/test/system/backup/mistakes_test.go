@@ -32,6 +32,22 @@ func TestRestoreNeedsNoIndex(t *testing.T) {
 	to.run("trunkline restore .", 1, "has no backup.json")
 }
 
+func TestListShowsRunsAndTheirDamage(t *testing.T) {
+	t.Parallel()
+	server, dir := harness.Start(t), t.TempDir()
+	s := connect(t, server.Client)
+	list := "trunkline backup --list " + dir
+	s.run(list, 1, "has no backup.json")
+	s.run(fmt.Sprintf("for n in 1 2 3; do trunkline pub t$n x && trunkline backup --keep 2 %s; done", dir), 0)
+	server.Kill()
+	s.run(list+" --json", 0, `"runs":[{"run":2,`, `"topics":["t1","t2","t3"]`)
+	s.run(list+" --keep 1", 2, "deletes nothing")
+	newest := dir + "/records/*/*-r3-*"
+	s.run("printf y | dd conv=notrunc of=$(echo "+newest+") && "+list, 0)
+	s.run(list+" --verify", 1, "complete", "has damaged runs")
+	s.run("rm "+newest+" && "+list, 1, "complete", "no such file")
+}
+
 func TestMistakesAreExplained(t *testing.T) {
 	t.Parallel()
 	s, dir := connect(t, harness.Start(t).Client), t.TempDir()
