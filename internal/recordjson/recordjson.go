@@ -1,4 +1,4 @@
-// Package recordjson writes the protocol's JSON form of a record, for the Go client and the HTTP API.
+// Package recordjson reads and writes the protocol's JSON form of a record, for the clients and the HTTP API.
 package recordjson
 
 import (
