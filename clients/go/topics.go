@@ -181,3 +181,18 @@ func (c *Client) TopicInfo(ctx context.Context, name string) (*Topic, error) {
 	}
 	return t, nil
 }
+
+// TopicGroups has the groups that read a topic, with their lag in it.
+type TopicGroups = answer.TopicGroups
+
+// TopicGroups lists the groups of a topic that the user may describe.
+func (c *Client) TopicGroups(ctx context.Context, name string) (*TopicGroups, error) {
+	if err := checkField("topic name", name); err != nil {
+		return nil, err
+	}
+	all := new(TopicGroups)
+	if err := c.callJSON(ctx, "TOPIC GROUPS "+name, all); err != nil {
+		return nil, fmt.Errorf("list groups of topic %s: %w", name, err)
+	}
+	return all, nil
+}

@@ -19,6 +19,9 @@ func (c subcommand) parseTopic() (request.Admin, *errcode.Error) {
 	case "INFO":
 		name, err := c.name()
 		return request.TopicInfo{Name: name}, err
+	case "GROUPS":
+		name, err := c.name()
+		return request.TopicGroups{Name: name}, err
 	case "ALTER":
 		if len(c.args) < 2 {
 			return nil, c.miscounted("<name> key=value…")

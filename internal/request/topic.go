@@ -188,3 +188,9 @@ func parseFlag(key, value string) (bool, *errcode.Error) {
 	}
 	return value == "true", nil
 }
+
+// TopicGroups asks for the groups that read a topic.
+type TopicGroups struct {
+	Returns[answer.TopicGroups]
+	Name string
+}

@@ -160,4 +160,6 @@ var advice = map[Code]Advice{
 		"Begin a transaction before its steps, and end it once. trunkline transaction info shows its state."},
 	UnknownTransaction: {"The transactional id was never used, has expired, or does not have this producer id.",
 		"Check the spelling with trunkline transaction ls --all. A producer must start again."},
+	UnknownKey: {"The key, revision or file was never stored, or was deleted or replaced.",
+		"Check the spelling with trunkline bucket keys or trunkline bucket files."},
 }

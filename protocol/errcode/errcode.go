@@ -69,6 +69,7 @@ const (
 	TransactionBusy        Code = "TRANSACTION_BUSY"
 	TransactionState       Code = "TRANSACTION_STATE"
 	UnknownTransaction     Code = "UNKNOWN_TRANSACTION"
+	UnknownKey             Code = "UNKNOWN_KEY"
 )
 
 // Outcome says whether a failed publish has written its record.
@@ -149,6 +150,7 @@ var Table = []Info{
 	{Code: TransactionBusy, Text: "an earlier transaction has not ended everywhere yet", Retriable: true, HTTP: 409, JetStream: 10008},
 	{Code: TransactionState, Text: "the request does not fit the state of the transaction", HTTP: 409, JetStream: 10003},
 	{Code: UnknownTransaction, Text: "there is no such transactional id", HTTP: 404, JetStream: 10003},
+	{Code: UnknownKey, Text: "the bucket has no such key or file", HTTP: 404, JetStream: 10003},
 }
 
 // Lookup returns the row of c, and false for a code this version does not know.

@@ -49,6 +49,7 @@ const (
 	Backup
 	Restore
 	Txn
+	Bucket
 	Begin
 	Abort
 	Schedule
@@ -89,7 +90,7 @@ var verbs = [verbCount]struct {
 	Send:       {"SEND", text, 0, 0, "SEND <address> <text>", true},
 	Get:        {"GET", fields, 0, 0, "GET <address> [count]", true},
 	Quit:       {"QUIT", fields, 0, 0, "QUIT", true},
-	Topic:      {"TOPIC", fields, 0, 0, "TOPIC CREATE|LIST|INFO|ALTER|TRIM|COMPACT|DELETE …", true},
+	Topic:      {"TOPIC", fields, 0, 0, "TOPIC CREATE|LIST|INFO|GROUPS|ALTER|TRIM|COMPACT|DELETE …", true},
 	Metadata:   {"METADATA", fields, 0, 0, "METADATA [topic…]", true},
 	Produce:    {"PRODUCE", payload, 1, 5, "PRODUCE <topic>/<partition> [acks=0|1|all] [timeout=<time>] [plan=<version>] [chain=<number>] <#bytes>", true},
 	Fetch:      {"FETCH", maybe, 0, 0, "FETCH <topic>/<partition>@<offset>… [max=<size>] [wait=<time>] [min=<size>], or FETCH <#bytes> and JSON", true},
@@ -105,6 +106,7 @@ var verbs = [verbCount]struct {
 	Group:      {"GROUP", fields, 0, 0, "GROUP CREATE|LIST|INFO|LAG|ALTER|SEEK|REDRIVE|DELETE|RESTORE …", true},
 	Txn:        {"TXN", fields, 0, 0, "TXN LIST|INFO|ABORT …", true},
 	Schedule:   {"SCHEDULE", fields, 0, 0, "SCHEDULE LIST|CANCEL …", true},
+	Bucket:     {"BUCKET", fields, 0, 0, "BUCKET LIST|KEYS|GET|HISTORY|FILES|READ …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
 	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|CLIENTS|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/bucketcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/groupcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/recordcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
@@ -51,6 +52,7 @@ func (a *app) command() *cobra.Command {
 	root.AddCommand(recordcmd.Commands(a.shell)...)
 	root.AddCommand(a.accessCommands()...)
 	root.AddCommand(a.backupCommands()...)
+	root.AddCommand(bucketcmd.Command(a.shell))
 	completeNoFiles(root)
 	return root
 }

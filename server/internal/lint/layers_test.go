@@ -88,6 +88,7 @@ var layers = map[string][]string{
 	// Packages outside of internal may import these without an entry in their row; see also frontMayShared and knows.
 	"internal/access":           {"protocol", "internal/group", "internal/typo"},
 	"internal/backoff":          {},
+	"internal/bucket":           {"protocol"},
 	"internal/buildinfo":        {},
 	"internal/command":          {"protocol", "internal/access", "internal/group", "internal/request"},
 	"internal/doctor":           {"protocol", "internal/backoff", "internal/group", "internal/request", "internal/words"},
@@ -151,6 +152,7 @@ var layers = map[string][]string{
 	"clients/cli/internal/lookup":    {"protocol", "clients/go"},
 	"clients/cli/internal/shell":     {"protocol", "clients/go", "clients/cli/internal/lookup", "clients/cli/platform", "clients/cli/profile", "clients/cli/target"},
 	"clients/cli/internal/topiccmd":  {"protocol", "clients/go", "clients/cli/clustercmd", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/target", "clients/cli/topiccopy"},
+	"clients/cli/internal/bucketcmd": {"protocol", "clients/go", "clients/cli/format", "clients/cli/internal/shell"},
 	"clients/cli/internal/txncmd":    {"protocol", "clients/go", "clients/cli/internal/shell"},
 	"clients/cli/internal/groupcmd":  {"protocol", "clients/go", "clients/cli/bridgecmd", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/platform"},
 	"clients/cli/internal/recordcmd": {"protocol", "clients/go", "clients/cli/bulk", "clients/cli/exact", "clients/cli/format", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/lines", "clients/cli/measure", "clients/cli/platform", "clients/cli/together"},
@@ -204,7 +206,7 @@ func rowAllows(row []string, pkg, imported string) bool {
 }
 
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
-var frontMayShared = []string{"access", "backoff", "command", "group", "iolock", "recordjson", "request", "sequence", "setting", "tlsconf"}
+var frontMayShared = []string{"access", "backoff", "bucket", "command", "group", "iolock", "recordjson", "request", "sequence", "setting", "tlsconf"}
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.
 func bypassesService(pkg, imported string) bool {
@@ -244,7 +246,7 @@ var knows = map[string][]string{
 	"github.com/twmb/franz-go":              {"server/internal/front/kafka", "server/internal/front/kafka/wire", "server/test/harness/kafkaconn"},
 	"github.com/segmentio/kafka-go":         {},
 	"github.com/hanwen/go-fuse":             {},
-	"github.com/coder/websocket":            {"server/internal/transport"},
+	"github.com/coder/websocket":            {"server/internal/transport", "server/test/harness/scenario"},
 	"github.com/go-rod/rod":                 {},
 	"github.com/prometheus/client_golang":   {"server/internal/front/web/monitor"},
 	"github.com/RoaringBitmap/roaring":      {"server/internal/log/removal"},

@@ -6,7 +6,9 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/bucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
@@ -29,7 +31,7 @@ type permission struct {
 var checkedByHandler permission
 
 func (c *Client) operationOf(r request.Admin) operation {
-	op := cmp.Or(c.topicOperation(r), c.groupOperation(r), c.transactionOperation(r), c.userOperation(r), c.clusterOperation(r), c.kafkaOperation(r))
+	op := cmp.Or(c.topicOperation(r), c.bucketOperation(r), c.groupOperation(r), c.transactionOperation(r), c.userOperation(r), c.clusterOperation(r), c.kafkaOperation(r))
 	if op == nil {
 		panic(fmt.Sprintf("request %T has no operation", r))
 	}
@@ -42,6 +44,8 @@ func (c *Client) topicOperation(r request.Admin) *operation {
 		return query(r, c.listTopics, checkedByHandler)
 	case request.TopicInfo:
 		return query(r, c.topicInfo, permission{Describe, Topic(r.Name)})
+	case request.TopicGroups:
+		return query(r, c.topicGroups, permission{Describe, Topic(r.Name)})
 	case request.Metadata:
 		return query(r, c.metadata, checkedByHandler)
 	case request.Offsets:
@@ -63,6 +67,25 @@ func (c *Client) topicOperation(r request.Admin) *operation {
 		return change(r, c.cancelSchedule, checkedByHandler)
 	case request.DeleteTopic:
 		return change(r, named(r.Name, c.deleteTopic), permission{access.DeleteTopic, Topic(r.Name)})
+	}
+	return nil
+}
+
+func (c *Client) bucketOperation(r request.Admin) *operation {
+	reads := func(b answer.Bucket) permission { return permission{Consume, Topic(b.Topic)} }
+	switch r := r.(type) {
+	case request.ListBuckets:
+		return query(r, c.listBuckets, checkedByHandler)
+	case request.ListKeys:
+		return query(r, c.listKeys, reads(bucket.Keys(r.Bucket)))
+	case request.GetKey:
+		return query(r, c.getKey, reads(bucket.Keys(r.Bucket)))
+	case request.KeyHistory:
+		return query(r, c.keyHistory, reads(bucket.Keys(r.Bucket)))
+	case request.ListFiles:
+		return query(r, c.listFiles, reads(bucket.Files(r.Bucket)))
+	case request.ReadFile:
+		return query(r, c.readFile, reads(bucket.Files(r.Bucket)))
 	}
 	return nil
 }

@@ -69,7 +69,8 @@ func (c *Client) transactionInfo(ctx context.Context, r request.TransactionInfo)
 	}
 	described := c.describeTransaction(&info, txn.Serial(r.Serial))
 	if topics := info.Waiting().Partitions; len(topics) > 0 {
-		described.DelayedGroups = c.describableGroups(c.svc.opt.Groups.ReaderNames(ctx, slices.Collect(maps.Keys(topics))))
+		readers, _ := c.svc.opt.Groups.ReaderNames(ctx, slices.Collect(maps.Keys(topics))) // the outcome matters more
+		described.DelayedGroups = c.describableGroups(readers)
 	}
 	return described, nil
 }

@@ -60,7 +60,7 @@ func Command(sh *shell.Shell) *cobra.Command {
 	create.Flags().StringArrayVar(&settings, "set", nil, "a setting, `key=value`, as listed above; may repeat")
 	completeSetFlag(create, true)
 	create.DisableFlagsInUseLine = true
-	topic.AddCommand(create, cs.alterCommand(), cs.trimCommand(), cs.compactCommand(), cs.removeCommand(), cs.offsetsCommand(), cs.copyCommand(), &cobra.Command{
+	topic.AddCommand(create, cs.alterCommand(), cs.trimCommand(), cs.compactCommand(), cs.removeCommand(), cs.offsetsCommand(), cs.copyCommand(), cs.groupsCommand(), &cobra.Command{
 		Use: "ls", Short: "List topics", Args: shell.ArgCount(0, 0), RunE: cs.shell.Connected(cs.listTopics),
 	}, &cobra.Command{
 		Use: "info NAME", Short: "Show a topic and its partitions", Args: shell.ArgCount(1, 1), RunE: cs.shell.Connected(cs.describeTopic),

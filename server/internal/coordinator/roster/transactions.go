@@ -124,7 +124,10 @@ type readerNamesArgs struct {
 	TopicIDs []string `json:"topic_ids"`
 }
 
-func serveReaderNames(_ context.Context, r *Roster, c *term, a readerNamesArgs) (names []string, _ *errcode.Error) {
+func serveReaderNames(ctx context.Context, r *Roster, c *term, a readerNamesArgs) (names []string, _ *errcode.Error) {
+	if fault := c.Wait(ctx); fault != nil {
+		return nil, fault
+	}
 	for _, id := range a.TopicIDs {
 		if t := r.broker.Topics().ByID(id); t != nil {
 			names = append(names, c.ReaderNames(t)...)
@@ -136,16 +139,16 @@ func serveReaderNames(_ context.Context, r *Roster, c *term, a readerNamesArgs) 
 // readerNamesTime is how long ReaderNames waits for other brokers.
 const readerNamesTime = time.Second
 
-// ReaderNames returns the groups that read any of some topics, in order. It leaves out coordinators that do not answer.
-func (r *Roster) ReaderNames(ctx context.Context, topicIDs []string) []string {
+// ReaderNames returns the groups that read any of some topics, in order. With an error, some may be missing.
+func (r *Roster) ReaderNames(ctx context.Context, topicIDs []string) ([]string, *errcode.Error) {
 	ctx, cancel := context.WithTimeout(ctx, readerNamesTime)
 	defer cancel()
-	replies, _ := askEach(r.Partitions(), func(cp *Partition) ([]string, *errcode.Error) {
+	replies, fault := askEach(r.Partitions(), func(cp *Partition) ([]string, *errcode.Error) {
 		return callReaderNames.ask(ctx, r, readerNamesArgs{target{cp.id}, topicIDs})
 	})
 	names := slices.Concat(replies...)
 	slices.Sort(names)
-	return slices.Compact(names)
+	return slices.Compact(names), fault
 }
 
 // ClaimTransaction implements txnrun.Host. A single server stores the slot too, because the metadata has no other trace of

@@ -1,0 +1,187 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+)
+
+const (
+	// bucketNamesMax is the number of keys or files that can be sorted for a list.
+	bucketNamesMax = 1_000_000
+	// bucketLookupsMax is the number of names that one page examines. Deleted ones count.
+	bucketLookupsMax = 2 * request.BucketPageMax
+)
+
+// bucketLog finds the records of a bucket for one request, at any broker. A record is valid until the next call.
+type bucketLog struct {
+	answer.Bucket
+	log    *commitlog.Partition
+	index  *subjectindex.Index
+	turn   chan struct{} // Service.bucketTurn
+	cursor cursor.Cursor
+	record record.Record
+}
+
+// openBucket returns a log that has all acknowledged writes.
+func (c *Client) openBucket(ctx context.Context, b answer.Bucket) (*bucketLog, *errcode.Error) {
+	if err := c.broker.Topics().CheckRestoring(b.Topic); err != nil {
+		return nil, err
+	}
+	t := c.broker.Topics().Lookup([]byte(b.Topic))
+	exists := false
+	if t != nil {
+		_, exists = bucket.Of(b.Topic, t.Set.Subjects)
+	}
+	if !exists {
+		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("there is no bucket %q with %s", request.Clip(b.Name), b.Kind), "BUCKET LIST shows the buckets and their kinds")
+	}
+	if t.Meta.Partitions > 1 {
+		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s has several partitions, so its revisions have no order", b.Topic), "read it as a topic")
+	}
+	p, err := t.Partition(0)
+	if err != nil {
+		return nil, err
+	}
+	return &bucketLog{Bucket: b, log: p, index: c.svc.opt.Subjects.Of(p), turn: c.svc.bucketTurn, cursor: cursor.New(p, 0)}, p.Refresh(ctx)
+}
+
+func (l *bucketLog) close() { l.cursor.Release() }
+
+// missing returns err, or else the error for something that the bucket lacks.
+func (l *bucketLog) missing(err *errcode.Error, noun, name string) *errcode.Error {
+	return cmp.Or(err, errcode.New(errcode.UnknownKey, fmt.Sprintf("bucket %s has no %s %q", l.Name, noun, request.Clip(name)), "check the spelling; it may have been deleted"))
+}
+
+func isLiteral(subject string) bool {
+	return address.ValidSubject(subject) && !address.HasWildcard(subject)
+}
+
+// next returns the first record of a subject from an offset on, or nil.
+func (l *bucketLog) next(ctx context.Context, subject string, from record.Offset) (record.Offset, *record.Record, *errcode.Error) {
+	for isLiteral(subject) && from < l.log.ReadBound() {
+		from = max(from, l.log.Log().LogStart())
+		l.cursor.Release()
+		l.cursor = cursor.New(l.log, from)
+		if memory := budget.FromContext(ctx); memory != nil {
+			l.cursor.MeterWith(memory, 0)
+		} else {
+			l.cursor.Meter()
+		}
+		l.cursor.Select(l.index.NewReader([]string{subject}))
+		end := l.log.ReadBound()
+		at, ok, err := l.cursor.Record(ctx, end, &l.record)
+		switch {
+		case ok:
+			return at, &l.record, nil
+		case err == nil:
+			from = end // a record that has arrived meanwhile may have replaced the others
+		case from >= l.log.Log().LogStart():
+			return 0, nil, cursor.ReadFailed(l.log, err)
+		}
+	}
+	return 0, nil, nil
+}
+
+// nthLast returns the offset from which a subject has at most n records.
+func (l *bucketLog) nthLast(ctx context.Context, subject string, n int64) (record.Offset, *errcode.Error) {
+	if !isLiteral(subject) {
+		return 0, nil
+	}
+	at, err := l.index.NewReader([]string{subject}).Newest(ctx, n)
+	if err != nil {
+		return 0, cursor.ReadFailed(l.log, err)
+	}
+	return at, nil
+}
+
+// newest returns the last record of a key, or the last description of a file, or nil.
+func (l *bucketLog) newest(ctx context.Context, name string) (record.Offset, *record.Record, *errcode.Error) {
+	var newest string
+	var from record.Offset
+	for _, subject := range bucket.Subjects(l.Bucket, name) {
+		if !isLiteral(subject) {
+			continue
+		}
+		at, ok, err := l.index.Last(ctx, subject)
+		if err != nil {
+			return 0, nil, cursor.ReadFailed(l.log, err)
+		}
+		if ok && at >= from {
+			newest = subject
+			from = at
+		}
+	}
+	return l.next(ctx, newest, from)
+}
+
+// page passes the newest record of each name to add, which returns the bytes that it has kept, or 0 for a deleted name.
+// It returns the name after which the next page begins, or "".
+func (l *bucketLog) page(ctx context.Context, p request.BucketPage, add func(string, record.Offset, *record.Record) int) (string, *errcode.Error) {
+	if p.Limit < 0 || p.Limit > request.BucketPageMax {
+		return "", errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", p.Limit), fmt.Sprintf("choose 1 to %d, and continue with next", request.BucketPageMax))
+	}
+	names, err := l.names(ctx, p)
+	left := cmp.Or(p.Limit, request.BucketPageMax)
+	bytes := 0
+	for i, name := range names {
+		if left == 0 || bytes >= bucketAnswerBytes || i == bucketLookupsMax {
+			return names[i-1], nil
+		}
+		at, found, err := l.newest(ctx, name)
+		if err != nil {
+			return "", err
+		}
+		if found == nil {
+			continue
+		}
+		if kept := add(name, at, found); kept > 0 {
+			bytes += kept
+			left--
+		}
+	}
+	return "", err
+}
+
+// names returns the first names of a page in order, and one more than it examines.
+func (l *bucketLog) names(ctx context.Context, p request.BucketPage) ([]string, *errcode.Error) {
+	select {
+	case l.turn <- struct{}{}:
+		defer func() { <-l.turn }()
+	case <-ctx.Done():
+		return nil, budget.ErrFull
+	}
+	pattern := bucket.SubjectPrefix(l.Bucket)
+	if words := p.Prefix[:strings.LastIndexByte(p.Prefix, '.')+1]; l.Kind == answer.BucketKeys && isLiteral(words+"x") {
+		pattern += words
+	}
+	subjects, err := l.index.Subjects(ctx, pattern+">", bucketNamesMax+1)
+	if err != nil {
+		return nil, cursor.ReadFailed(l.log, err)
+	}
+	if len(subjects) > bucketNamesMax {
+		return nil, errcode.New(errcode.TooLarge, fmt.Sprintf("bucket %s has more than %d %s", l.Name, bucketNamesMax, l.Kind), "give a prefix that ends with a dot, or use a NATS client")
+	}
+	var names []string
+	for subject := range subjects {
+		if name := bucket.NameOf(l.Bucket, subject); name > p.After && strings.HasPrefix(name, p.Prefix) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	return slices.Clone(names[:min(len(names), bucketLookupsMax+1)]), nil
+}
