@@ -41,6 +41,8 @@ const (
 	allActions  = "produce,consume,describe,create,alter,delete"
 	member      = "consume topic:orders; consume group:clerks"
 	puller      = "consume topic:S; consume group:S:c"
+	readsKeys   = "consume topic:KV_b"
+	readsFiles  = "consume topic:OBJ_b"
 	seesCluster = "describe cluster"
 	runsCluster = "alter cluster"
 )
@@ -113,6 +115,10 @@ var rows = []row{
 	{"TOPIC ALTER __groups min.insync=1", runsCluster, ""},
 	{"TOPIC TRIM doomed/0@1", "delete topic:doomed", "+OK"},
 	{"TOPIC ALTER doomed cleanup=compact", "alter topic:doomed; delete topic:doomed", ""},
+	{"TOPIC GROUPS orders", "describe topic:orders", "groups"},
+	{"BUCKET LIST", "describe topic:KV_b", shown + "KV_b"}, {"BUCKET KEYS b", readsKeys, treasure},
+	{"BUCKET GET b k", readsKeys, treasure}, {"BUCKET HISTORY b k", readsKeys, treasure},
+	{"BUCKET FILES b", readsFiles, "UNKNOWN_TOPIC"}, {"BUCKET READ b f", readsFiles, "UNKNOWN_TOPIC"},
 	{"TOPIC COMPACT orders", "alter topic:orders", "BAD_SETTING"},
 	{"TOPIC DELETE doomed", "delete topic:doomed", "+OK"},
 
@@ -218,6 +224,11 @@ var rows = []row{
 	{"/brokers", seesCluster, "running"}, {"/moves", seesCluster, "Pending"}, {"/plugins", seesCluster, "filelog"},
 	{"/bridges", seesCluster, "No bridges"}, {"/connections", seesCluster, "Host"},
 	{"/users", admin, shown + ">root<"}, {"/users/root", admin, "may do everything"},
+	{"/new-user", login, "Password again"}, {"POST /new-user name=root&token=on", admin, "USER_EXISTS"},
+	{"POST /users/missing action=consume&resource=topic:a", admin, "UNKNOWN_USER"},
+	{"/topics/orders/groups", "describe topic:orders", "this topic"},
+	{"/buckets", "describe topic:KV_b", shown + "KV_b"}, {"/buckets/b/keys", readsKeys, treasure}, {"/buckets/b/key?key=k", readsKeys, treasure},
+	{"/buckets/b/files", readsFiles, "UNKNOWN_TOPIC"}, {"/buckets/b/file?name=f", readsFiles, "UNKNOWN_TOPIC"},
 
 	// Rows of the API that change something name what does not exist, or are dry runs.
 	{"/v1/openapi.yaml", login, "openapi:"},
@@ -244,6 +255,14 @@ var rows = []row{
 	{"POST /v1/groups/orders:missing/redrive", "alter group:orders:missing; consume topic:orders", "UNKNOWN_GROUP"},
 	{"/v1/transactions?all", login, "transactions"}, {"/v1/transactions/none", "describe transaction:none", "UNKNOWN_TRANSACTION"},
 	{"POST /v1/transactions/none/abort?serial=1", "produce transaction:none", "UNKNOWN_TRANSACTION"},
+	{"POST /v1/topics/orders/records?lines x", "produce topic:orders", `"stored":1`}, {"/v1/topics/orders/groups", "describe topic:orders", "groups"},
+	{"/v1/buckets", "describe topic:KV_b", shown + "KV_b"}, {"/v1/buckets/b/keys", readsKeys, treasure},
+	{"/v1/buckets/b/keys/k", readsKeys, treasure}, {"/v1/buckets/b/keys/k/history", readsKeys, treasure},
+	{"/v1/buckets/b/files", readsFiles, "UNKNOWN_TOPIC"}, {"/v1/buckets/b/files/f", readsFiles, "UNKNOWN_TOPIC"},
+	{"/v1/users", admin, "root"}, {"/v1/users/root", admin, "logins"}, {`POST /v1/users {"name":"root"}`, admin, "USER_EXISTS"},
+	{`PATCH /v1/users/missing {"admin":true}`, admin, "UNKNOWN_USER"}, {"DELETE /v1/users/missing", admin, "UNKNOWN_USER"},
+	{"/v1/users/root/rules", admin, "rules"}, {`POST /v1/users/missing/rules {"action":"consume","resource":"topic:a"}`, admin, "UNKNOWN_USER"},
+	{"DELETE /v1/users/missing/rules?action=consume&resource=topic:a", admin, "UNKNOWN_USER"},
 	{"/v1/cluster", seesCluster, "brokers"}, {"/v1/cluster/moves", seesCluster, "moves"}, {"/v1/cluster/plugins", seesCluster, "filelog"},
 	{"/v1/cluster/bridges", seesCluster, "bridges"}, {"/v1/cluster/connections", seesCluster, "connections"},
 	{"DELETE /v1/cluster/moves?dry_run", runsCluster, ""}, {"POST /v1/cluster/rebalance?dry_run", runsCluster, ""},
@@ -329,6 +348,7 @@ func tryRequests(w *world) {
 	w.do("TOPIC CREATE orders", "SEND orders "+treasure, "TOPIC CREATE mine", "TOPIC CREATE shop.orders", "GROUP CREATE clerks", "GROUP SEEK clerks orders@0",
 		"GROUP CREATE orders:failing share=records ack=explicit dead_letter=mine",
 		stream("S", ""), consumer("S", "c", ""), "SEND S.a "+treasure, strings.Repeat("SEND S.b "+treasure+"\r\n", 8))
+	w.do(api("STREAM.CREATE.KV_b", `{"name":"KV_b","subjects":["$KV.b.>"],"max_msgs_per_subject":1}`), "SEND $KV.b.k "+treasure)
 	for i, b := range w.brokers {
 		w.do("TOPIC CREATE doomed", "SEND doomed x", stream("D", ""), "SEND D.a x", consumer("D", "d", ""), "GROUP CREATE idle",
 			"GROUP CREATE orders:idle share=records ack=explicit", "TOPIC CREATE spare")

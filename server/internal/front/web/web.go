@@ -48,13 +48,13 @@ func (ready Readiness) serve(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "caught_up must be true or false", http.StatusBadRequest)
 		return
 	}
-	answer(w, ready(caughtUp))
+	answerProbe(w, ready(caughtUp))
 }
 
 // New returns a server.
 func New(ready Readiness) *Server {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { answer(w, nil) })
+	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { answerProbe(w, nil) })
 	mux.HandleFunc("GET /readyz", ready.serve)
 	origins := http.NewCrossOriginProtection()
 	origins.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { Fail(w, r, errOrigin) }))
@@ -114,7 +114,7 @@ func protect(h http.Header) {
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 }
 
-func answer(w http.ResponseWriter, fault error) {
+func answerProbe(w http.ResponseWriter, fault error) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	protect(w.Header())
 	warnings, serves := errors.AsType[Warnings](fault)

@@ -48,7 +48,7 @@ func TestAnswerAfterTheRequestsTimeIsOver(t *testing.T) {
 		if err := http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)); err != nil {
 			t.Error(err)
 		}
-		answer(timed, nil)
+		answerProbe(timed, nil)
 	}))
 	defer s.Close()
 	got, err := s.Client().Get(s.URL)

@@ -43,6 +43,7 @@ func visitPages(b *tab, s shop) {
 		{"tail", "/topics/orders/tail", "0 new records"},
 		{"search", "/topics/orders?text=cake", "The search is complete"},
 		{"partitions", "/topics/orders/partitions", "First offset", "online"},
+		{"topic-groups", "/topics/payments/groups", "Read by audit", "audit no members 0 30"},
 		{"settings", "/topics/orders/settings", "Review changes"},
 		{"alter", "/topics/orders/alter?set.retention.time=1d&was.retention.time=7d", "cannot be undone"},
 		{"publish", "/topics/orders/publish", "Headers"},

@@ -22,7 +22,10 @@ type named struct {
 
 // run carries out a request, and answers with its result.
 func (c *call) run(r request.Admin) *errcode.Error {
-	result, err := c.client.Administer(c.r.Context(), service.Call{Request: r})
+	return c.answer(c.client.Administer(c.r.Context(), service.Call{Request: r}))
+}
+
+func (c *call) answer(result any, err *errcode.Error) *errcode.Error {
 	if err != nil {
 		return err
 	}
@@ -55,6 +58,8 @@ func topicInfo(c *call) *errcode.Error {
 	}
 	return c.run(request.TopicInfo{Name: c.topic()})
 }
+
+func topicGroups(c *call) *errcode.Error { return c.run(request.TopicGroups{Name: c.topic()}) }
 
 func compactTopic(c *call) *errcode.Error { return c.run(request.CompactTopic{Name: c.topic()}) }
 

@@ -31,7 +31,7 @@ type route struct {
 var routes = []route{
 	{"GET", "/v1/openapi.yaml", "", false, describe},
 
-	{"POST", "/v1/topics/{topic}/records", "key partition id header", true, publish},
+	{"POST", "/v1/topics/{topic}/records", "key partition id header lines records", true, publish},
 	{"GET", "/v1/topics/{topic}/records", "from partition limit key text follow", false, read},
 
 	{"GET", "/v1/topics", "", false, always(request.ListTopics{})},
@@ -40,6 +40,7 @@ var routes = []route{
 	{"PATCH", "/v1/topics/{topic}", "", true, alterTopic},
 	{"DELETE", "/v1/topics/{topic}", "", false, deleteTopic},
 	{"GET", "/v1/topics/{topic}/offsets", "partition at", false, offsets},
+	{"GET", "/v1/topics/{topic}/groups", "", false, topicGroups},
 	{"POST", "/v1/topics/{topic}/trim", "partition before", false, trim},
 	{"POST", "/v1/topics/{topic}/compact", "", false, compactTopic},
 
@@ -55,6 +56,22 @@ var routes = []route{
 	{"GET", "/v1/transactions", "all", false, listTransactions},
 	{"GET", "/v1/transactions/{id}", "serial", false, transactionInfo},
 	{"POST", "/v1/transactions/{id}/abort", "serial", false, abortTransaction},
+
+	{"GET", "/v1/buckets", "", false, always(request.ListBuckets{})},
+	{"GET", "/v1/buckets/{bucket}/keys", "prefix after limit", false, listKeys},
+	{"GET", "/v1/buckets/{bucket}/keys/{key}", "revision", false, getKey},
+	{"GET", "/v1/buckets/{bucket}/keys/{key}/history", "", false, keyHistory},
+	{"GET", "/v1/buckets/{bucket}/files", "prefix after limit", false, listFiles},
+	{"GET", "/v1/buckets/{bucket}/files/{file}", "", false, getFile},
+
+	{"GET", "/v1/users", "", false, listUsers},
+	{"POST", "/v1/users", "", true, addUser},
+	{"GET", "/v1/users/{user}", "", false, userInfo},
+	{"PATCH", "/v1/users/{user}", "", true, alterUser},
+	{"DELETE", "/v1/users/{user}", "", false, deleteUser},
+	{"GET", "/v1/users/{user}/rules", "", false, listRules},
+	{"POST", "/v1/users/{user}/rules", "", true, addRule},
+	{"DELETE", "/v1/users/{user}/rules", "action resource deny", false, deleteRule},
 
 	{"GET", "/v1/cluster", "", false, always(request.ClusterInfo{})},
 	{"GET", "/v1/cluster/moves", "", false, move(request.ListMoves)},
@@ -91,7 +108,7 @@ func New(g *web.Gate) http.Handler {
 
 func unknownRoute(w http.ResponseWriter, r *http.Request, _ *service.Client) {
 	web.Fail(w, r, errcode.New(errcode.UnknownRoute, fmt.Sprintf("the API has no path %q", request.Clip(r.URL.Path)),
-		"paths begin with /v1/topics, /v1/groups, /v1/transactions or /v1/cluster; GET /v1/openapi.yaml describes them"))
+		"paths begin with /v1/topics, /v1/groups, /v1/transactions, /v1/buckets, /v1/users or /v1/cluster; GET /v1/openapi.yaml describes them"))
 }
 
 func (c *call) dispatch(byMethod map[string]route) *errcode.Error {
@@ -111,7 +128,8 @@ func (c *call) dispatch(byMethod map[string]route) *errcode.Error {
 var paths = strings.NewReplacer(
 	"TOPIC CREATE", "POST /v1/topics", "TOPIC LIST", "GET /v1/topics", "TOPIC INFO", "GET /v1/topics/NAME", "TOPIC ALTER", "PATCH /v1/topics/NAME",
 	"GROUP CREATE", "POST /v1/groups", "GROUP LIST", "GET /v1/groups", "GROUP INFO", "GET /v1/groups/NAME", "GROUP ALTER", "PATCH /v1/groups/NAME",
-	"CLUSTER INFO", "GET /v1/cluster", "CLUSTER MOVES", "GET /v1/cluster/moves",
+	"CLUSTER INFO", "GET /v1/cluster", "CLUSTER MOVES", "GET /v1/cluster/moves", "BUCKET LIST", "GET /v1/buckets",
+	"USER LIST", "GET /v1/users", "USER ADD", "POST /v1/users", "USER ALTER", "PATCH /v1/users/NAME",
 )
 
 var createWithPartitions = regexp.MustCompile(`TOPIC CREATE (\S+) partitions=N`)

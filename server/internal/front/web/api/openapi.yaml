@@ -22,17 +22,19 @@ paths:
     post:
       operationId: publish
       tags: [records]
-      summary: Publish the body as one record, and wait until it is stored. Creates a missing topic
+      summary: Publish the body as one record or as one for each line, and wait until it is stored. Creates a missing topic
       parameters:
         - {name: key, in: query, schema: {type: string}, description: "The key of the record."}
         - {name: partition, in: query, schema: {type: integer, minimum: 0}, description: "Without it, the key or the server chooses."}
         - {name: id, in: query, schema: {type: string}, description: "A message id. A record with the id of a recent one is not stored again."}
         - {name: header, in: query, schema: {type: array, items: {type: string}}, description: "A header of the record, as 'Name: value'. May be repeated."}
+        - {name: lines, in: query, schema: {type: boolean}, description: "Each line of the body is the value of a record. The answer is Receipts."}
+        - {name: records, in: query, schema: {type: boolean}, description: "Each line is a Record, of which only the value is required. The answer is Receipts."}
       requestBody:
-        description: The value, whatever the content type is. With the headers it has at most limits.payload bytes.
+        description: The value, whatever the content type is. With the headers it has at most limits.payload bytes. Lines may have 8 MiB together.
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
       responses:
-        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Receipt"}}}}
+        "200": {description: Success, content: {application/json: {schema: {oneOf: [{$ref: "#/components/schemas/Receipt"}, {$ref: "#/components/schemas/Receipts"}]}}}}
         default: {$ref: "#/components/responses/Error"}
     get:
       operationId: read
@@ -106,6 +108,15 @@ paths:
         - {name: at, in: query, schema: {type: string}, description: "A position: earliest, latest, an offset such as 17, -10 for the last ten, a span such as 1h, or a time in RFC 3339. The default is latest."}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Offsets"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/groups:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: getTopicGroups
+      tags: [topics]
+      summary: List the groups that read a topic, with their lag in it
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TopicGroups"}}}}
         default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/trim:
     parameters: [{$ref: "#/components/parameters/topic"}]
@@ -235,6 +246,137 @@ paths:
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Transaction"}}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/buckets:
+    get:
+      operationId: listBuckets
+      tags: [buckets]
+      summary: List the buckets that the user may describe
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Buckets"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/buckets/{bucket}/keys:
+    parameters: [{$ref: "#/components/parameters/bucket"}]
+    get:
+      operationId: listKeys
+      tags: [buckets]
+      summary: List keys with the beginnings of their values
+      parameters:
+        - {$ref: "#/components/parameters/prefix"}
+        - {$ref: "#/components/parameters/after"}
+        - {$ref: "#/components/parameters/names"}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Entries"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/buckets/{bucket}/keys/{key}:
+    parameters: [{$ref: "#/components/parameters/bucket"}, {$ref: "#/components/parameters/key"}]
+    get:
+      operationId: getKey
+      tags: [buckets]
+      summary: Show the whole value of a key
+      parameters:
+        - {name: revision, in: query, schema: {type: integer, format: int64}, description: The default is the present value.}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Entry"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/buckets/{bucket}/keys/{key}/history:
+    parameters: [{$ref: "#/components/parameters/bucket"}, {$ref: "#/components/parameters/key"}]
+    get:
+      operationId: getKeyHistory
+      tags: [buckets]
+      summary: List the revisions of a key, the oldest first
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Entries"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/buckets/{bucket}/files:
+    parameters: [{$ref: "#/components/parameters/bucket"}]
+    get:
+      operationId: listFiles
+      tags: [buckets]
+      summary: List the objects of a bucket
+      parameters:
+        - {$ref: "#/components/parameters/prefix"}
+        - {$ref: "#/components/parameters/after"}
+        - {$ref: "#/components/parameters/names"}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Files"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/buckets/{bucket}/files/{file}:
+    parameters: [{$ref: "#/components/parameters/bucket"}, {$ref: "#/components/parameters/file"}]
+    get:
+      operationId: getFile
+      tags: [buckets]
+      summary: Download an object
+      responses:
+        "200": {description: Success, content: {application/octet-stream: {}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/users:
+    get:
+      operationId: listUsers
+      tags: [users]
+      summary: List the users
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Users"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: addUser
+      tags: [users]
+      summary: Add a user
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/UserChange"}}}}
+      responses:
+        "201": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/users/{user}:
+    parameters: [{$ref: "#/components/parameters/user"}]
+    get:
+      operationId: getUser
+      tags: [users]
+      summary: Show a user
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    patch:
+      operationId: alterUser
+      tags: [users]
+      summary: Change the logins or quotas of a user
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/UserChange"}}}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteUser
+      tags: [users]
+      summary: Delete a user and its rules
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/users/{user}/rules:
+    parameters: [{$ref: "#/components/parameters/user"}]
+    get:
+      operationId: listRules
+      tags: [users]
+      summary: List the rules of a user
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Rules"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: addRule
+      tags: [users]
+      summary: Add a rule for each action
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/RuleChange"}}}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteRule
+      tags: [users]
+      summary: Delete the rule of each action
+      parameters:
+        - {name: action, in: query, required: true, schema: {type: string}}
+        - {name: resource, in: query, required: true, schema: {type: string}}
+        - {name: deny, in: query, schema: {type: boolean}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/cluster:
     get:
       operationId: getCluster
@@ -326,6 +468,13 @@ components:
   parameters:
     topic: {name: topic, in: path, required: true, schema: {type: string}}
     group: {name: group, in: path, required: true, schema: {type: string}}
+    bucket: {name: bucket, in: path, required: true, schema: {type: string}}
+    key: {name: key, in: path, required: true, schema: {type: string}}
+    file: {name: file, in: path, required: true, schema: {type: string}}
+    user: {name: user, in: path, required: true, schema: {type: string}}
+    prefix: {name: prefix, in: query, schema: {type: string}, description: Only names with this beginning.}
+    after: {name: after, in: query, schema: {type: string}, description: The next of the previous page.}
+    names: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000}, description: Names at most.}
     transaction: {name: id, in: path, required: true, schema: {type: string}}
     serial: {name: serial, in: query, schema: {type: integer, minimum: 1}, description: The default is the newest transaction.}
     broker: {name: broker, in: path, required: true, schema: {type: integer, minimum: 0}}
@@ -357,6 +506,136 @@ components:
         offset: {type: integer, format: int64}
         durability: {type: string, example: disk}
         duplicate: {type: boolean, description: An earlier record has the same id. The offset is that of the earlier record.}
+    Receipts:
+      type: object
+      description: The outcomes in the order of the lines. After a failure, the status is that of error, and later lines may not have been sent.
+      required: [stored, records]
+      properties:
+        stored: {type: integer, format: int64}
+        records: {type: array, items: {$ref: "#/components/schemas/Outcome"}}
+        error: {$ref: "#/components/schemas/Fault"}
+    Outcome:
+      oneOf: [{$ref: "#/components/schemas/Receipt"}, {type: object, required: [error], properties: {error: {$ref: "#/components/schemas/Fault"}}}]
+    TopicGroups:
+      type: object
+      required: [groups]
+      properties:
+        groups: {type: array, items: {$ref: "#/components/schemas/TopicGroup"}}
+        more: {type: integer, format: int64}
+    TopicGroup:
+      type: object
+      required: [name, members, lag, lag_seconds]
+      properties:
+        name: {type: string}
+        members: {type: integer, format: int64}
+        lag: {type: integer, format: int64}
+        lag_seconds: {type: number}
+        unknown_partitions: {type: integer, format: int64}
+    Buckets:
+      type: object
+      required: [buckets]
+      properties:
+        buckets: {type: array, items: {$ref: "#/components/schemas/Bucket"}}
+    Bucket:
+      type: object
+      description: The kind is keys or files.
+      required: [name, kind, topic]
+      properties:
+        name: {type: string}
+        kind: {type: string}
+        topic: {type: string}
+        history: {type: integer, format: int64}
+    Entries:
+      type: object
+      required: [entries]
+      properties:
+        entries: {type: array, items: {$ref: "#/components/schemas/Entry"}}
+        next: {type: string}
+    Entry:
+      type: object
+      description: The operation is put, delete, purge or expire.
+      required: [key, revision, time, operation, bytes]
+      properties:
+        key: {type: string}
+        revision: {type: integer, format: int64}
+        time: {type: string, format: date-time}
+        operation: {type: string}
+        bytes: {type: integer, format: int64}
+        value: {type: string}
+        value_base64: {type: string, format: byte}
+        truncated: {type: boolean}
+    Files:
+      type: object
+      required: [files]
+      properties:
+        files: {type: array, items: {$ref: "#/components/schemas/File"}}
+        next: {type: string}
+    File:
+      type: object
+      required: [name, bytes, time]
+      properties:
+        name: {type: string}
+        bytes: {type: integer, format: int64}
+        time: {type: string, format: date-time}
+        description: {type: string}
+        digest: {type: string}
+        id: {type: string}
+        link: {type: string}
+        error: {type: string}
+    Users:
+      type: object
+      required: [users]
+      properties:
+        users: {type: array, items: {$ref: "#/components/schemas/User"}}
+    User:
+      type: object
+      description: Only the answer that creates a token has new_token.
+      required: [name, admin, logins, rules]
+      properties:
+        name: {type: string}
+        admin: {type: boolean}
+        logins: {type: array, items: {type: string}}
+        rules: {type: integer, format: int64}
+        nkey: {type: string}
+        certificate: {type: string}
+        bytes_in: {type: integer, format: int64}
+        bytes_out: {type: integer, format: int64}
+        connections: {type: integer, format: int64}
+        new_token: {type: string}
+    UserChange:
+      type: object
+      description: Only a new user has a name here. An empty text removes a login.
+      properties:
+        name: {type: string}
+        admin: {type: boolean}
+        password: {type: string}
+        token: {type: boolean}
+        nkey: {type: string}
+        certificate: {type: string}
+        bytes_in: {type: integer, format: int64}
+        bytes_out: {type: integer, format: int64}
+        connections: {type: integer, format: int64}
+    Rules:
+      type: object
+      required: [rules]
+      properties:
+        rules: {type: array, items: {$ref: "#/components/schemas/Rule"}}
+    Rule:
+      type: object
+      required: [user, action, resource, deny]
+      properties:
+        user: {type: string}
+        action: {type: string}
+        resource: {type: string}
+        deny: {type: boolean}
+    RuleChange:
+      type: object
+      description: Several actions are joined by commas.
+      required: [action, resource]
+      properties:
+        action: {type: string}
+        resource: {type: string}
+        deny: {type: boolean}
     Record:
       type: object
       description: A record as trunkline sub --json prints it. Bytes that are not UTF-8 are in the fields that end with _base64.

@@ -15,14 +15,14 @@ import (
 
 func publish(c *call) *errcode.Error {
 	log := c.gate.Records
-	m := records.Message{Topic: c.r.PathValue("topic"), Key: c.key(), Headers: c.query["header"]}
-	if id := c.query.Get("id"); id != "" {
-		m.Headers = append(m.Headers, "Nats-Msg-Id: "+id)
-	}
+	m := records.Message{Topic: c.r.PathValue("topic"), Key: c.key(), Headers: c.query["header"], ID: c.query.Get("id")}
 	var err *errcode.Error
 	m.Partition, err = c.partition()
 	if err != nil {
 		return err
+	}
+	if c.flag("lines") || c.flag("records") {
+		return publishLines(c, m)
 	}
 	m.Value, err = c.body(log.PayloadMax, log.TooLarge())
 	if err != nil {

@@ -122,29 +122,3 @@ func (v *visit) connections() *errcode.Error {
 	})
 	return v.show(data{"List": l, "Unanswered": all.Unanswered})
 }
-
-// users shows all users to an administrator, and to other users their own entry.
-func (v *visit) users() *errcode.Error {
-	own, err := ask(v, request.UserInfo{})
-	all, isOwn := []answer.User{own}, v.client.User() != "" && !own.Admin
-	if !isOwn {
-		all, err = ask(v, request.ListUsers{})
-	}
-	if err != nil {
-		return err
-	}
-	return v.show(data{"List": paginate(v.r.Form, all, func(u answer.User) string { return u.Name }, nil), "IsOwn": isOwn})
-}
-
-func (v *visit) user() *errcode.Error {
-	info, err := ask(v, request.UserInfo{Name: v.r.PathValue("name")})
-	if err != nil {
-		return err
-	}
-	rules, err := ask(v, request.ListRules{User: info.Name})
-	if err != nil {
-		return err
-	}
-	l := paginate(v.r.Form, rules, func(r answer.Rule) string { return r.Action + " " + r.Resource }, nil)
-	return v.show(data{"Title": info.Name, "Info": info, "List": l})
-}

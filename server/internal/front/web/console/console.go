@@ -53,6 +53,7 @@ var sections = []section{
 	{"/", "Overview", "M3 12h4l3-8 4 16 3-8h4", false},
 	{"/topics", "Topics", "M12 3l9 5-9 5-9-5zM3 12l9 5 9-5M3 16l9 5 9-5", false},
 	{"/groups", "Groups", "M3 12h7M10 5v14M10 5h6M10 12h6M10 19h6M18 3h3v4h-3zM18 10h3v4h-3zM18 17h3v4h-3z", false},
+	{"/buckets", "Buckets", "M4 6a8 3 0 1 0 16 0 8 3 0 1 0-16 0l2 13c2 2.5 10 2.5 12 0l2-13", false},
 	{"/brokers", "Brokers", "M3 4h18v7H3zM3 13h18v7H3zM7 7.5h.01M7 16.5h.01", true},
 	{"/moves", "Moves", "M4 8h16l-4-4M20 16H4l4 4", true},
 	{"/plugins", "Plugins", "M9 3v5M15 3v5M6 8h12v4a6 6 0 0 1-12 0zM12 18v3", true},
@@ -82,6 +83,7 @@ var routes = []route{
 	{"/topics/{name}/tail/events", "", "/topics", "Live tail", false, streaming(tails, (*stream).tail)},
 	{"/topics/{name}/search/events", "", "/topics", "Search", false, streaming(searches, (*stream).search)},
 	{"/topics/{name}/partitions", "partitions", "/topics", "Topic", false, ofTopic((*visit).partitions)},
+	{"/topics/{name}/groups", "topic groups", "/topics", "Topic", false, ofTopic((*visit).topicGroups)},
 	{"/topics/{name}/settings", "settings", "/topics", "Topic", false, ofTopic((*visit).settings)},
 	{"/topics/{name}/publish", "publish", "/topics", "Topic", true, ofTopic((*visit).publish)},
 	{"/topics/{name}/alter", "alter", "/topics", "Topic", true, ofTopic((*visit).alter)},
@@ -92,13 +94,19 @@ var routes = []route{
 	{"/groups/{name}/letters", "letters", "/groups", "Group", false, ofGroup((*visit).letters)},
 	{"/groups/{name}/redrive", "redrive", "/groups", "Group", true, ofGroup((*visit).redrive)},
 	{"/groups/{name}/seek", "seek", "/groups", "Group", true, ofGroup((*visit).seek)},
+	{"/buckets", "buckets", "/buckets", "Buckets", false, (*visit).buckets},
+	{"/buckets/{name}/keys", "keys", "/buckets", "Bucket", false, (*visit).keys},
+	{"/buckets/{name}/key", "key", "/buckets", "Key", false, (*visit).key},
+	{"/buckets/{name}/files", "files", "/buckets", "Bucket", false, (*visit).files},
+	{"/buckets/{name}/file", "", "/buckets", "File", false, (*visit).file},
 	{"/brokers", "brokers", "/brokers", "Brokers", false, (*visit).brokers},
 	{"/moves", "moves", "/moves", "Moves of replicas", false, (*visit).moves},
 	{"/plugins", "plugins", "/plugins", "Plugins", false, (*visit).plugins},
 	{"/bridges", "bridges", "/bridges", "Bridges", false, (*visit).bridges},
 	{"/connections", "connections", "/connections", "Connections", false, (*visit).connections},
 	{"/users", "users", "/users", "Users", false, (*visit).users},
-	{"/users/{name}", "user", "/users", "User", false, (*visit).user},
+	{"/new-user", "new user", "/users", "Add a user", true, (*visit).addUser},
+	{"/users/{name}", "user", "/users", "User", true, (*visit).user},
 }
 
 // results has the message for each value of the parameter done. A link cannot choose its own text.
@@ -106,6 +114,7 @@ var results = map[string]string{
 	"create": "The topic was created.", "alter": "The settings were changed.", "delete": "The topic was deleted.",
 	"publish": "The record was stored.", "duplicate": "The topic has a record with this id already, so nothing was stored.",
 	"seek": "The position was moved.", "redrive": "The group receives its dead letters again.",
+	"rules": "The rules were changed.",
 }
 
 type console struct {

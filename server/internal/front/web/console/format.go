@@ -20,8 +20,11 @@ import (
 var functions = template.FuncMap{
 	"count": count, "size": size, "rate": rate, "seconds": seconds, "plural": plural, "list": list,
 	"age": func(since time.Time) string { return seconds(time.Since(since).Seconds()) },
-	"lag": lagCount, "groupName": group.Display,
-	"topic": topicPath, "group": groupPath, "segment": url.PathEscape,
+	"lag": lagCount, "groupName": group.Display, "groupState": groupState,
+	"time":      func(at time.Time) string { return at.Format(time.DateTime) },
+	"beginning": func(value []byte) string { return line(value, lineBytes) },
+	"removal":   func(operation string) string { return removals[operation] },
+	"topic":     topicPath, "group": groupPath, "bucket": bucketPath, "segment": url.PathEscape,
 	"tone": func(state string) string { return tones[state] }, "headline": headline, "sentence": sentence,
 	"has": slices.Contains[[]int32], "partitionState": partitionState, "effect": effect, "commands": commands.Replace,
 }
@@ -30,7 +33,7 @@ var functions = template.FuncMap{
 var commands = strings.NewReplacer(
 	"TOPIC CREATE", "trunkline topic create", "TOPIC LIST", "trunkline topic ls", "TOPIC INFO", "trunkline topic info", "TOPIC ALTER", "trunkline topic alter",
 	"GROUP CREATE", "trunkline group create", "GROUP LIST", "trunkline group ls", "GROUP INFO", "trunkline group info", "GROUP ALTER", "trunkline group alter",
-	"CLUSTER INFO", "trunkline cluster info", "JOIN creates", "trunkline sub --group creates",
+	"BUCKET LIST", "trunkline bucket ls", "CLUSTER INFO", "trunkline cluster info", "JOIN creates", "trunkline sub --group creates",
 )
 
 // tones has the colour of each state's badge. Other states are grey.

@@ -10,6 +10,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -37,7 +39,7 @@ type row struct {
 	order      int64  // the largest timestamp so far in its partition
 }
 
-var removals = map[string]string{"DEL": "deleted", "PURGE": "purged", "MaxAge": "expired"}
+var removals = map[string]string{answer.OperationDelete: "deleted", answer.OperationPurge: "purged", answer.OperationExpire: "expired"}
 
 type header struct{ Name, Value string }
 
@@ -53,12 +55,11 @@ func (w row) fill(r *record.Record, bytesMax int) row {
 	w.Time = time.UnixMilli(r.Timestamp).UTC().Format("2006-01-02 15:04:05.000")
 	w.Key, w.Value = contentOf(r.Key, bytesMax), contentOf(r.Value, bytesMax)
 	w.Bytes, w.IsCut = len(r.Key)+len(r.Value), len(r.Value) > bytesMax
+	w.Removal = removals[bucket.Operation(r)]
 	room := bytesMax
 	for _, h := range r.Headers {
 		w.Bytes += len(h.Key) + len(h.Value)
 		switch string(h.Key) {
-		case "KV-Operation", "Nats-Marker-Reason":
-			w.Removal = removals[string(h.Value)]
 		case "Dead-Letter-Cause":
 			w.Cause = line(h.Value, 2*lineBytes)
 		case "Dead-Letter-Group":

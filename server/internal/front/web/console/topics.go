@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/bucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -118,6 +119,9 @@ func (v *visit) topics() *errcode.Error {
 	return v.show(data{"List": l, "Rows": rows, "ActivityErr": err})
 }
 
+// namedGroupsMax is the number of groups that the head of a topic names.
+const namedGroupsMax = 5
+
 // ofTopic returns a page about the topic in the URL.
 func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 	return func(v *visit) *errcode.Error {
@@ -138,12 +142,23 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 			"Title": t.Name, "Topic": t, "Unread": unread,
 			"MayProduce": v.client.May(service.Produce, on), "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(service.Delete, on),
 		})
+		if b, ok := bucket.Of(t.Name, t.setting("subjects")); ok {
+			v.set(data{"Bucket": b})
+		}
+		groups, err := v.client.GroupsOf(v.r.Context(), t.Name)
+		shown := min(len(groups), namedGroupsMax)
+		v.set(data{"Readers": groups[:shown], "MoreReaders": len(groups) - shown, "ReadersErr": err})
 		return page(v, t)
 	}
 }
 
 func (v *visit) partitions(t topicRow) *errcode.Error {
 	return v.show(data{"List": paginate(v.r.Form, t.Partitions, nil, nil), "Charts": v.charts(service.Topic(t.Name), recordSeries, byteSeries)})
+}
+
+func (v *visit) topicGroups(t topicRow) *errcode.Error {
+	all, err := ask(v, request.TopicGroups{Name: t.Name})
+	return v.show(data{"List": paginate(v.r.Form, all.Groups, nil, nil), "More": all.More, "Err": err})
 }
 
 // field is a setting in a form. The form also sends the value that it has shown first. So it changes only what the user

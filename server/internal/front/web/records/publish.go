@@ -4,6 +4,7 @@ package records
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -38,6 +39,7 @@ type Message struct {
 	Key       []byte        // nil: none
 	Value     []byte
 	Headers   []string // each as "Name: value", with the meaning that it has in HPUB
+	ID        string   // by which the topic recognises a repetition; may be empty
 }
 
 // Receipt says where a record is stored.
@@ -55,29 +57,90 @@ func (l *Log) Publish(ctx context.Context, client *service.Client, m Message) (R
 	if err != nil {
 		return Receipt{}, err
 	}
+	only := l.publishAll(ctx, client, []prepared{{addr, msg}})[0]
+	return only.Receipt, only.Err
+}
+
+// Result is the outcome of one record.
+type Result struct {
+	Receipt
+	Err *errcode.Error
+}
+
+type prepared struct {
+	to      address.Address
+	message *service.Message
+}
+
+// inFlight is a record that waits for its outcome.
+type inFlight struct {
+	partition *handle.Partition
+	index     int
+	outcome   handle.Outcome
+	resolved  chan<- *inFlight // has room for all
+}
+
+// Resolved implements handle.Completion.
+func (f *inFlight) Resolved(o handle.Outcome) {
+	f.outcome = o
+	f.resolved <- f
+}
+
+// publishAll queues records in order, and waits for their outcomes. It stops at the first that is refused at once, which
+// then has the last result.
+func (l *Log) publishAll(ctx context.Context, client *service.Client, all []prepared) []Result {
 	if l.PublishTimeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, l.PublishTimeout)
 		defer cancel()
 	}
-	route, err := client.Resolve(addr.Topic)
+	sent := make([]inFlight, 0, len(all)) // its elements must not move
+	resolved := make(chan *inFlight, len(all))
+	for i, p := range all {
+		sent = append(sent, inFlight{index: i, resolved: resolved})
+		if !sent[i].queue(ctx, client, p) {
+			break
+		}
+	}
+	results := make([]Result, len(sent))
+	for left := len(sent); left > 0 && (ctx.Err() == nil || len(resolved) > 0); {
+		select {
+		case f := <-resolved:
+			results[f.index] = f.result()
+			left--
+		case <-ctx.Done():
+		}
+	}
+	for i := range results {
+		if results[i] == (Result{}) {
+			results[i].Err = request.NoOutcome(sent[i].partition.Address())
+		}
+	}
+	return results
+}
+
+// queue reports whether a partition has accepted the record. Otherwise f is resolved.
+func (f *inFlight) queue(ctx context.Context, client *service.Client, p prepared) bool {
+	route, err := client.Resolve(p.to.Topic)
 	if err != nil {
-		return Receipt{}, err
+		f.Resolved(handle.Outcome{Err: err})
+		return false
 	}
-	to, refusal := route.Place(ctx, &addr, msg)
+	to, refusal := route.Place(ctx, &p.to, p.message)
 	if refusal != nil {
-		return Receipt{}, refusal.Err
+		f.Resolved(handle.Outcome{Err: refusal.Err})
+		return false
 	}
-	done := make(handle.Outcomes, 1)
-	if !to.Publish(ctx.Done(), msg, done) {
-		return Receipt{}, (<-done).Err
+	f.partition = to.Partition
+	return to.Publish(ctx.Done(), p.message, f)
+}
+
+func (f *inFlight) result() Result {
+	o := f.outcome
+	if o.Err != nil {
+		return Result{Err: o.Err}
 	}
-	select {
-	case o := <-done:
-		return Receipt{to.Partition.Name.Topic, to.Partition.Name.ID, o.Base, o.Durability, o.Duplicate}, o.Err
-	case <-ctx.Done():
-		return Receipt{}, request.NoOutcome(to.Partition.Address())
-	}
+	return Result{Receipt: Receipt{f.partition.Name.Topic, f.partition.Name.ID, o.Base, o.Durability, o.Duplicate}}
 }
 
 // TooLarge returns the error for a record that exceeds PayloadMax.
@@ -93,6 +156,9 @@ func (l *Log) prepare(m Message) (address.Address, *service.Message, *errcode.Er
 		return addr, nil, err
 	case address.HasWildcard(m.Topic):
 		return addr, nil, errcode.New(errcode.BadAddress, "a record goes to one topic, not to a pattern", "name the topic")
+	}
+	if m.ID != "" {
+		m.Headers = append(slices.Clip(m.Headers), "Nats-Msg-Id: "+m.ID)
 	}
 	var block []byte
 	for _, h := range m.Headers {
