@@ -60,6 +60,21 @@ func postHTTP(c *call, drafts []*draft) (int64, error) {
 	return ack.Offset, err
 }
 
+func postLines(c *call, drafts []*draft) (int64, error) {
+	d := drafts[0]
+	var headers []object
+	for name, value := range d.Headers {
+		headers = append(headers, object{"name": name, "value_base64": []byte(value)})
+	}
+	line, err := json.Marshal(object{"key": d.Key, "value_base64": d.Value, "header_list": headers})
+	if err != nil {
+		return 0, notSent(err)
+	}
+	var acks struct{ Records [1]struct{ Offset int64 } }
+	err = c.askHTTP(http.MethodPost, url.Values{"records": {"true"}}, line, &acks)
+	return acks.Records[0].Offset, err
+}
+
 func getHTTP(c *call) ([]model.Record, error) {
 	var records []model.Record
 	for from := "earliest"; ; {

@@ -2,8 +2,10 @@ package combined
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 )
 
@@ -18,6 +20,8 @@ var readers = []*action{
 	{name: "JetStream get", run: read, list: getJetStream, needs: mayConsume, survives: oneBroker | noSpace},
 	{name: "JetStream consumer", run: read, list: consumeJetStream, fits: allowsGroups, needs: mayConsume, survives: oneBroker | noSpace},
 	{name: "bucket get", run: getKeys, fits: isBucket, needs: mayConsume, survives: oneBroker | noSpace},
+	{name: "bucket list", run: listKeys, fits: isBucket, needs: mayConsume, survives: anyOutage},
+	{name: "WebSocket fetch", run: read, list: fetchOverWebSocket, needs: mayConsume, survives: anyOutage},
 	{name: "text group", run: commitText, fits: allowsGroups, needs: mayConsume, survives: oneBroker},
 	{name: "mixed group", run: commitMixed, fits: allowsGroups, needs: mayConsume},
 	{name: "Kafka group", run: commitKafka, fits: allowsGroups, needs: mayConsume, survives: oneBroker},
@@ -137,6 +141,27 @@ func getKeys(c *call) error {
 			return err
 		}
 		c.topic.ReadNewest(c.topic.prefix+key, found)
+	}
+	return nil
+}
+
+// listKeys checks that the list has the newest revision of each key.
+func listKeys(c *call) error {
+	if err := c.refreshModel(); err != nil {
+		return err
+	}
+	var page answer.Entries
+	if err := c.query("BUCKET KEYS "+strings.TrimPrefix(c.topic.name, "KV_"), &page); err != nil {
+		return err
+	}
+	for _, key := range keys {
+		newest := int64(model.NoOffset)
+		for _, e := range page.Entries {
+			if e.Key == key {
+				newest = int64(e.Revision) - 1
+			}
+		}
+		c.topic.ReadNewestOffset(c.topic.prefix+key, newest)
 	}
 	return nil
 }

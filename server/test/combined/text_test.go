@@ -75,9 +75,13 @@ func (c *call) text() *textConn {
 		if err != nil {
 			return &textConn{err: err}
 		}
-		c.textConn = greet(conn, fmt.Sprintf(`CONNECT {"timestamps":true,"auth_token":%q}`, c.tokens[c.user]))
+		c.textConn = c.logIn(conn)
 	}
 	return c.textConn
+}
+
+func (c *call) logIn(conn net.Conn) *textConn {
+	return greet(conn, fmt.Sprintf(`CONNECT {"timestamps":true,"auth_token":%q}`, c.tokens[c.user]))
 }
 
 func (c *call) command(format string, args ...any) error {

@@ -72,7 +72,7 @@ func (w *world) startCluster() {
 			b.Setenv(t.kind.defaults...)
 		}
 	}
-	w.cluster = sim.Start(w.t, testcluster.Options{Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true, Prepare: setDefaults})
+	w.cluster = sim.Start(w.t, testcluster.Options{Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true, WebSocket: true, Prepare: setDefaults})
 	clear(w.tokens)
 	for _, u := range users {
 		if u == admin || slices.Contains(w.users, u) {

@@ -36,6 +36,8 @@ var writers = []*action{
 	writing("Kafka idempotent", writer{send: produceKafka(-1), success: model.Acked, timestamps: true, batches: true, idempotent: true}),
 	writing("Kafka acks=1", writer{send: produceKafka(1), success: model.Unknown, timestamps: true, batches: true}),
 	writing("HTTP post", writer{send: postHTTP, success: model.Acked, timestamps: true}),
+	writing("HTTP lines", writer{send: postLines, success: model.Acked}),
+	writing("WebSocket publish", writer{send: publishOverWebSocket, success: model.Acked, timestamps: true, bySubject: true}),
 	{name: "import", run: write, parts: withImport, writer: &writer{send: publishAtNATS, success: model.Queued}},
 	{
 		name: "schedule", run: write, fits: hasSchedules, needs: mayProduce, survives: oneBroker | metadata,

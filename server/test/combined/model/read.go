@@ -88,6 +88,11 @@ func (t *Topic) ReadNewest(key string, answer []Record) {
 			t.locate(e, r.Offset)
 		}
 	}
+	t.ReadNewestOffset(key, newest)
+}
+
+// ReadNewestOffset works like ReadNewest for a reader that returns only an offset, or NoOffset.
+func (t *Topic) ReadNewestOffset(key string, newest int64) {
 	t.applyRules()
 	for _, e := range t.entries {
 		if e.isRequired() && !e.attacked && e.Key == key && e.Offset > newest {

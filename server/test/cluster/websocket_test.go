@@ -1,0 +1,120 @@
+package cluster
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+// webSocketPort is a harness.Endpoint.
+type webSocketPort struct {
+	t      *testing.T
+	broker *testcluster.Broker
+	host   string
+	header http.Header
+}
+
+func (p webSocketPort) Connect() (net.Conn, error) {
+	socket, err := p.broker.DialContext(p.t.Context(), "tcp", p.broker.WebSocket)
+	if err != nil {
+		return nil, err
+	}
+	return scenario.UpgradeToWebSocket(socket, "ws://"+p.host, p.header)
+}
+
+func (p webSocketPort) Line() *harness.Line { return harness.Dial(p.t, p) }
+
+func TestWebSocketChecksOriginAndHost(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		const config = "websocket: {origins: [https://Shop.example/]}\n"
+		c := sim.Start(t, testcluster.Options{Alone: true, WebSocket: true, Config: config})
+		expect := func(host, origin, want string) {
+			t.Helper()
+			conn, err := webSocketPort{t, c.Brokers[0], host, http.Header{"Origin": {origin}}}.Connect()
+			if err == nil {
+				_ = conn.Close()
+			}
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("host %s, origin %q: got %v, want %s", host, origin, err, want)
+			}
+		}
+		const admitted, foreign = "<nil>", "websocket.origins"
+		expect("localhost", "", admitted)
+		expect("localhost", "https://shop.example", admitted)
+		expect("localhost", "http://localhost", admitted)
+		for _, origin := range []string{"http://shop.example", "https://shop.example:8443", "https://shop.example.org", "http://localhost:3000", "null"} {
+			expect("localhost", origin, foreign)
+		}
+		expect("rebound.example", "http://rebound.example", "has no users")
+
+		scenario.Ask(t, c.Brokers[0], "USER ADD root admin=true password=secret", "DATA")
+		expect("broker.example", "http://broker.example", admitted)
+		expect("broker.example", "http://other.example", foreign)
+		port := webSocketPort{t: t, broker: c.Brokers[0], host: "broker.example"}
+		scenario.Ask(t, port, "SEND a x", "-ERR NOT_AUTHENTICATED")
+		scenario.Ask(t, port, "AUTH root secret", "+OK root")
+		scenario.Expect(t, port.Line(), "-ERR NOT_AUTHENTICATED 'no login has arrived…")
+
+		sim.Reload(c, config+"auth: {anonymous_user: root}")
+		expect("rebound.example", "http://rebound.example", foreign)
+	})
+}
+
+func TestWebSocketCarriesTheTextProtocol(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{WebSocket: true})
+		c.CreateTopic("orders", "partitions=1")
+		b := c.Brokers[0]
+		port := webSocketPort{t: t, broker: b, host: "localhost"}
+		if got := fmt.Sprint(scenario.DialNATS(t, port).DiscoveredServers()); strings.Count(got, ":8767") != 3 {
+			t.Errorf("a client is sent to %s", got)
+		}
+		scenario.Ask(t, port, "PEER {}", "-ERR")
+
+		l := port.Line()
+		for _, letter := range "SEND orders tea\r\n" {
+			l.Send(string(letter))
+		}
+		scenario.Expect(t, l, "+OK orders/0@0 disk")
+		large := strings.Repeat("x", 900<<10)
+		scenario.Request(t, l, fmt.Sprintf("PUB orders %d\r\n%s", len(large), large), "+OK orders/0@1 disk")
+		scenario.JoinAlone(t, port.Line(), "billing", "orders")
+		if got := scenario.Read(t, port, "orders/0", 2); got[1] != large {
+			t.Error("the large record has changed")
+		}
+		if got := scenario.Query(b, "CLUSTER CLIENTS"); !strings.Contains(got, `"protocol":"websocket"`) {
+			t.Errorf("the connections are %s", got)
+		}
+		b.Stop()
+		scenario.Expect(t, l, "-ERR …SHUTTING_DOWN…")
+	})
+}
+
+func TestWebSocketKeepsASlowReaderAndCutsAStalledOne(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, testcluster.Options{Alone: true, WebSocket: true, Config: "limits: {write_deadline: 1s}"}).Brokers[0]
+		scenario.Ask(t, b, "TOPIC CREATE orders", "+OK orders")
+		scenario.FillTo(t, b, "orders/0", 16<<20)
+		l := webSocketPort{t: t, broker: b, host: "localhost"}.Line()
+		l.Send("SUB orders@earliest 1\r\n")
+		isConnected := func() bool { return strings.Contains(scenario.Query(b, "CLUSTER CLIENTS"), "websocket") }
+		for range 20 {
+			<-time.After(500 * time.Millisecond)
+			_, err := io.CopyN(io.Discard, l.Conn(), 32<<10)
+			scenario.Must(t, err)
+		}
+		if !isConnected() {
+			t.Fatal("the slow reader was cut off")
+		}
+		harness.Eventually(t, "the stalled reader is cut off", func() bool { return !isConnected() })
+	})
+}
