@@ -59,7 +59,7 @@ func buildSite(t *testing.T, site, address string) {
 	node, modules := tools(t)
 	manual, err := os.ReadFile("../../../../docs/websocket.md")
 	scenario.Must(t, err)
-	script := regexp.MustCompile("(?s)```js\n(.*?)```").FindStringSubmatch(string(manual))[1]
+	script := regexp.MustCompile("(?s)```js main.js\n(.*?)```").FindStringSubmatch(string(manual))[1]
 	ctx, cancel := context.WithTimeout(t.Context(), runPatience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, node, "esbuild-wasm/bin/esbuild", "--bundle", "--format=esm", "--outfile="+filepath.Join(site, "main.js"))
