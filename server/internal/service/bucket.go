@@ -25,7 +25,9 @@ func (c *Client) listBuckets(_ context.Context, _ request.ListBuckets) (answer.B
 	all := []answer.Bucket{}
 	for _, t := range c.visibleTopics() {
 		if b, ok := bucket.Of(t.Meta.Name, t.Set.Subjects); ok {
-			b.History = max(t.Set.Stream.Config.PerSubject, 0)
+			if !c.HidesSettings(b.Topic) {
+				b.History = max(t.Set.Stream.Config.PerSubject, 0)
+			}
 			all = append(all, b)
 		}
 	}

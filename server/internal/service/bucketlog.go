@@ -19,19 +19,14 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 )
 
-const (
-	// bucketNamesMax is the number of keys or files that can be sorted for a list.
-	bucketNamesMax = 1_000_000
-	// bucketLookupsMax is the number of names that one page examines. Deleted ones count.
-	bucketLookupsMax = 2 * request.BucketPageMax
-)
+// bucketLookupsMax is the number of names that one page examines. Deleted ones count.
+const bucketLookupsMax = 2 * request.BucketPageMax
 
 // bucketLog finds the records of a bucket for one request, at any broker. A record is valid until the next call.
 type bucketLog struct {
 	answer.Bucket
 	log    *commitlog.Partition
 	index  *subjectindex.Index
-	turn   chan struct{} // Service.bucketTurn
 	cursor cursor.Cursor
 	record record.Record
 }
@@ -56,7 +51,7 @@ func (c *Client) openBucket(ctx context.Context, b answer.Bucket) (*bucketLog, *
 	if err != nil {
 		return nil, err
 	}
-	return &bucketLog{Bucket: b, log: p, index: c.svc.opt.Subjects.Of(p), turn: c.svc.bucketTurn, cursor: cursor.New(p, 0)}, p.Refresh(ctx)
+	return &bucketLog{Bucket: b, log: p, index: c.svc.opt.Subjects.Of(p), cursor: cursor.New(p, 0)}, p.Refresh(ctx)
 }
 
 func (l *bucketLog) close() { l.cursor.Release() }
@@ -158,30 +153,33 @@ func (l *bucketLog) page(ctx context.Context, p request.BucketPage, add func(str
 
 // names returns the first names of a page in order, and one more than it examines.
 func (l *bucketLog) names(ctx context.Context, p request.BucketPage) ([]string, *errcode.Error) {
-	select {
-	case l.turn <- struct{}{}:
-		defer func() { <-l.turn }()
-	case <-ctx.Done():
-		return nil, budget.ErrFull
-	}
 	pattern := bucket.SubjectPrefix(l.Bucket)
 	if words := p.Prefix[:strings.LastIndexByte(p.Prefix, '.')+1]; l.Kind == answer.BucketKeys && isLiteral(words+"x") {
 		pattern += words
 	}
-	subjects, err := l.index.Subjects(ctx, pattern+">", bucketNamesMax+1)
+	const wanted = bucketLookupsMax + 1
+	var names []string
+	var last string // later names are not among the first; empty: there are too few so far
+	keepFirst := func() {
+		slices.Sort(names)
+		names = slices.Compact(names)
+		if len(names) >= wanted {
+			names = names[:wanted]
+			last = names[wanted-1]
+		}
+	}
+	err := l.index.EachSubject(ctx, pattern+">", func(subject []byte) {
+		name := bucket.NameOf(l.Bucket, string(subject))
+		if name > p.After && strings.HasPrefix(name, p.Prefix) && (last == "" || name < last) {
+			names = append(names, name)
+		}
+		if len(names) == 2*wanted {
+			keepFirst()
+		}
+	})
 	if err != nil {
 		return nil, cursor.ReadFailed(l.log, err)
 	}
-	if len(subjects) > bucketNamesMax {
-		return nil, errcode.New(errcode.TooLarge, fmt.Sprintf("bucket %s has more than %d %s", l.Name, bucketNamesMax, l.Kind), "give a prefix that ends with a dot, or use a NATS client")
-	}
-	var names []string
-	for subject := range subjects {
-		if name := bucket.NameOf(l.Bucket, subject); name > p.After && strings.HasPrefix(name, p.Prefix) {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	names = slices.Compact(names)
-	return slices.Clone(names[:min(len(names), bucketLookupsMax+1)]), nil
+	keepFirst()
+	return names, nil
 }

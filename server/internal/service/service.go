@@ -67,7 +67,6 @@ type Service struct {
 	watchers     watchers
 	creations    *creations
 	batches      *staging.Area // atomic batches before their commit
-	bucketTurn   chan struct{} // holds a token while a request has all names of a bucket in memory
 	history      history.Store
 	rates        atomic.Pointer[map[string]history.Value] // of its last step
 }
@@ -80,7 +79,6 @@ func New(o Options) *Service {
 	}
 	s.changes.next = make(map[string]chan struct{})
 	s.creations = newCreations()
-	s.bucketTurn = make(chan struct{}, 1)
 	s.tuned.Store(&Tuning{})
 	if o.Broker != nil { // tests of live subjects have none
 		s.registerCalls()

@@ -74,6 +74,22 @@ func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[st
 	}
 }
 
+// EachSubject calls visit at least once for each subject that matches a pattern and has a record, and perhaps for
+// some that had one. Unlike Subjects, it keeps none of them. visit must not block.
+func (x *Index) EachSubject(ctx context.Context, pattern string, visit func(subject []byte)) error {
+	f := newFilter([]string{pattern})
+	for {
+		// Removed records count, because their replacements may not be indexed yet.
+		err := x.each(ctx, f, nil, func(_ span, subject []byte, _ []uint32) bool {
+			visit(subject)
+			return true
+		})
+		if !errors.Is(err, errMoved) {
+			return err
+		}
+	}
+}
+
 // Last returns the newest record whose subject matches a pattern, and false if there is none.
 func (x *Index) Last(ctx context.Context, pattern string) (record.Offset, bool, error) {
 	f, removed := newFilter([]string{pattern}), x.part.Removed()

@@ -101,12 +101,12 @@ func TestBucketAsKeys(t *testing.T) {
 		"GET /buckets/b/keys?limit=1001", refusal(400, "BAD_ARGS"), "GET /buckets/b/files", refusal(404, "UNKNOWN_TOPIC"),
 	)
 	var many strings.Builder
-	for i := range 2500 {
+	for i := range 4500 {
 		fmt.Fprintf(&many, `{"key":"$KV.b.n%d","value":"x"}`+"\n", i)
 	}
-	u.expect("POST /topics/KV_b/records?records "+many.String(), `200 {"stored":2500,…`)
+	u.expect("POST /topics/KV_b/records?records "+many.String(), `200 {"stored":4500,…`)
 	u.expectOfCLI(
-		"trunkline bucket keys b --prefix n | sort -u | wc -l", "0 2501", "trunkline bucket get b a/1 --json", `0 {"key":"a/1",…`,
+		"trunkline bucket keys b --prefix n | sort -u | wc -l", "0 4501", "trunkline bucket get b a/1 --json", `0 {"key":"a/1",…`,
 		"trunkline bucket get b gone", "5 …has no key…", "trunkline bucket keys c", "5 …trunkline bucket ls…",
 		"trunkline __complete bucket get b sh", "0 shop.long…", "trunkline bucket ls", "0 BUCKET…KV_b", "trunkline topic groups KV_b --json", `0 {"groups":[]}`,
 	)
