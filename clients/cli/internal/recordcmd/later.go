@@ -129,17 +129,11 @@ func scheduleID(m *trunkline.Message) string {
 
 // publishLater publishes a schedule for each message, one after the other.
 func (cs *commands) publishLater(ctx context.Context, c *trunkline.Client, next func() (*trunkline.Message, error), f *pubFlags) error {
-	pattern := f.later.subject
-	if pattern == "" {
-		topics, err := c.Topics(ctx)
-		if err != nil {
-			return err
-		}
-		pattern = schedulePattern(topics, f.later.target)
-		if address.Match(pattern, f.later.target) {
-			cs.shell.Note("readers of %s also get the schedule itself, now; trunkline schedule enable adds separate subjects for schedules", pattern)
-		}
+	topics, err := c.Topics(ctx)
+	if err != nil {
+		return err
 	}
+	pattern := cmp.Or(f.later.subject, schedulePattern(topics, f.later.target))
 	for range f.count {
 		m, err := next()
 		if err == nil {
@@ -149,7 +143,25 @@ func (cs *commands) publishLater(ctx context.Context, c *trunkline.Client, next 
 			return err
 		}
 	}
+	if address.Match(pattern, f.later.target) {
+		cs.shell.Note("readers of %s also get the schedule itself, now; trunkline schedule enable adds separate subjects for schedules", pattern)
+	}
+	if name := expiringTopic(topics, f.later.target, max(f.later.delay, time.Until(f.later.time))); name != "" {
+		cs.shell.Note("%s keeps messages for a shorter time, and drops the schedule unless it has Nats-TTL:never; "+
+			"trunkline topic alter %[1]s --set retention.time=TIME raises the limit", name)
+	}
 	return nil
+}
+
+// expiringTopic returns the topic of a target if its records expire within a time, or else "".
+func expiringTopic(topics []trunkline.Topic, target string, wait time.Duration) string {
+	for _, t := range topics {
+		age, err := address.ParseDuration(fmt.Sprint(t.Settings["retention.time"]))
+		if err == nil && age > 0 && age <= wait && address.RecordsSome(subjectsOf(&t), target) {
+			return t.Name
+		}
+	}
+	return ""
 }
 
 func (cs *commands) publishSchedule(ctx context.Context, c *trunkline.Client, subject string, m trunkline.Message, f *laterFlags) error {
