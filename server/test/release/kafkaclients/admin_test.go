@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -94,6 +95,35 @@ func TestToolsSetUpAUserWhoseStreamsRunWithPrefixes(t *testing.T) {
 	run(tools+"AclCommand --remove --force --resource-pattern-type match --topic in", "…")
 	if left := s.acls(t); len(left) != 5 {
 		t.Errorf("%q are left", left)
+	}
+}
+
+func TestScriptOfTheManualSetsUpAUser(t *testing.T) {
+	t.Parallel()
+	java, s, dir := kafkad.Find(t), startSecured(t), t.TempDir()
+	for name, class := range map[string]string{"kafka-configs.sh": "kafka.admin.ConfigCommand", "kafka-acls.sh": tools + "AclCommand"} {
+		launcher := fmt.Sprintf("#!/bin/sh\nexec '%s' \"$@\"\n", strings.Join(java.Command(t.Context(), class).Args, "' '"))
+		install := exec.CommandContext(t.Context(), "install", fileWith(t, launcher), filepath.Join(dir, name)) // a file written here could be busy after a fork
+		scenario.Must(t, install.Run())
+	}
+	manual, err := os.ReadFile("../../../../docs/kafka-admin.md")
+	scenario.Must(t, err)
+	_, script, _ := strings.Cut(string(manual), "```sh add-user.sh\n")
+	script, _, _ = strings.Cut(script, "```")
+	script = strings.NewReplacer("127.0.0.1:9092", s.Kafka, "root.properties", loginFile(t, "root")).Replace(script)
+	if !strings.Contains(script, s.Kafka) {
+		t.Fatalf("the script does not name the server:\n%s", script)
+	}
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
+	cmd.Env = append(os.Environ(), "PATH="+dir)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+	if code := kafkaconn.Dial(t, s.Kafka).LogIn("app@example.com", "a-long-secret"); code != 0 {
+		t.Errorf("the login gets error %d", code)
+	}
+	if all := s.acls(t); len(all) != 3 {
+		t.Errorf("the ACLs are %q", all)
 	}
 }
 
