@@ -65,17 +65,21 @@ func isLiteral(subject string) bool {
 	return address.ValidSubject(subject) && !address.HasWildcard(subject)
 }
 
+func (l *bucketLog) seek(ctx context.Context, from record.Offset) {
+	l.cursor.Release()
+	l.cursor = cursor.New(l.log, from)
+	if memory := budget.FromContext(ctx); memory != nil {
+		l.cursor.MeterWith(memory, 0)
+	} else {
+		l.cursor.Meter()
+	}
+}
+
 // next returns the first record of a subject from an offset on, or nil.
 func (l *bucketLog) next(ctx context.Context, subject string, from record.Offset) (record.Offset, *record.Record, *errcode.Error) {
 	for isLiteral(subject) && from < l.log.ReadBound() {
 		from = max(from, l.log.Log().LogStart())
-		l.cursor.Release()
-		l.cursor = cursor.New(l.log, from)
-		if memory := budget.FromContext(ctx); memory != nil {
-			l.cursor.MeterWith(memory, 0)
-		} else {
-			l.cursor.Meter()
-		}
+		l.seek(ctx, from)
 		l.cursor.Select(l.index.NewReader([]string{subject}))
 		end := l.log.ReadBound()
 		at, ok, err := l.cursor.Record(ctx, end, &l.record)
@@ -123,6 +127,21 @@ func (l *bucketLog) newest(ctx context.Context, name string) (record.Offset, *re
 	return l.next(ctx, newest, from)
 }
 
+// indexedName is a name with the offset at which the index has seen it last.
+type indexedName struct {
+	name   string
+	offset record.Offset
+}
+
+// read works like newest, and searches the index only if the record is gone.
+func (l *bucketLog) read(ctx context.Context, n indexedName) (record.Offset, *record.Record, *errcode.Error) {
+	l.seek(ctx, n.offset)
+	if at, ok, _ := l.cursor.Record(ctx, min(n.offset+1, l.log.ReadBound()), &l.record); ok { // newest meets an error again
+		return at, &l.record, nil
+	}
+	return l.newest(ctx, n.name)
+}
+
 // page passes the newest record of each name to add, which returns the bytes that it has kept, or 0 for a deleted name.
 // It returns the name after which the next page begins, or "".
 func (l *bucketLog) page(ctx context.Context, p request.BucketPage, add func(string, record.Offset, *record.Record) int) (string, *errcode.Error) {
@@ -132,18 +151,18 @@ func (l *bucketLog) page(ctx context.Context, p request.BucketPage, add func(str
 	names, err := l.names(ctx, p)
 	left := cmp.Or(p.Limit, request.BucketPageMax)
 	bytes := 0
-	for i, name := range names {
+	for i, n := range names {
 		if left == 0 || bytes >= bucketAnswerBytes || i == bucketLookupsMax {
-			return names[i-1], nil
+			return names[i-1].name, nil
 		}
-		at, found, err := l.newest(ctx, name)
+		at, found, err := l.read(ctx, n)
 		if err != nil {
 			return "", err
 		}
 		if found == nil {
 			continue
 		}
-		if kept := add(name, at, found); kept > 0 {
+		if kept := add(n.name, at, found); kept > 0 {
 			bytes += kept
 			left--
 		}
@@ -152,26 +171,28 @@ func (l *bucketLog) page(ctx context.Context, p request.BucketPage, add func(str
 }
 
 // names returns the first names of a page in order, and one more than it examines.
-func (l *bucketLog) names(ctx context.Context, p request.BucketPage) ([]string, *errcode.Error) {
+func (l *bucketLog) names(ctx context.Context, p request.BucketPage) ([]indexedName, *errcode.Error) {
 	pattern := bucket.SubjectPrefix(l.Bucket)
 	if words := p.Prefix[:strings.LastIndexByte(p.Prefix, '.')+1]; l.Kind == answer.BucketKeys && isLiteral(words+"x") {
 		pattern += words
 	}
 	const wanted = bucketLookupsMax + 1
-	var names []string
+	var names []indexedName
 	var last string // later names are not among the first; empty: there are too few so far
 	keepFirst := func() {
-		slices.Sort(names)
-		names = slices.Compact(names)
+		slices.SortFunc(names, func(a, b indexedName) int {
+			return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(b.offset, a.offset))
+		})
+		names = slices.CompactFunc(names, func(a, b indexedName) bool { return a.name == b.name })
 		if len(names) >= wanted {
 			names = names[:wanted]
-			last = names[wanted-1]
+			last = names[wanted-1].name
 		}
 	}
-	err := l.index.EachSubject(ctx, pattern+">", func(subject []byte) {
+	err := l.index.EachSubject(ctx, pattern+">", func(subject []byte, at record.Offset) {
 		name := bucket.NameOf(l.Bucket, string(subject))
-		if name > p.After && strings.HasPrefix(name, p.Prefix) && (last == "" || name < last) {
-			names = append(names, name)
+		if name > p.After && strings.HasPrefix(name, p.Prefix) && (last == "" || name <= last) {
+			names = append(names, indexedName{name, at})
 		}
 		if len(names) == 2*wanted {
 			keepFirst()

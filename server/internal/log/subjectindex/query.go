@@ -75,13 +75,13 @@ func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[st
 }
 
 // EachSubject calls visit at least once for each subject that matches a pattern and has a record, and perhaps for
-// some that had one. Unlike Subjects, it keeps none of them. visit must not block.
-func (x *Index) EachSubject(ctx context.Context, pattern string, visit func(subject []byte)) error {
+// some that had one. The highest offset is that of its newest record, which may be removed. visit must not block.
+func (x *Index) EachSubject(ctx context.Context, pattern string, visit func(subject []byte, at record.Offset)) error {
 	f := newFilter([]string{pattern})
 	for {
 		// Removed records count, because their replacements may not be indexed yet.
-		err := x.each(ctx, f, nil, func(_ span, subject []byte, _ []uint32) bool {
-			visit(subject)
+		err := x.each(ctx, f, nil, func(s span, subject []byte, records []uint32) bool {
+			visit(subject, s.base+record.Offset(records[len(records)-1]))
 			return true
 		})
 		if !errors.Is(err, errMoved) {
