@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
@@ -87,6 +88,12 @@ func compare(c *call) error {
 		c.topic.Read(records)
 		c.collect(c.topic)
 		ids[i] = model.IDs(records)
+	}
+	// Each replica compacts by itself, so an index from the time of an earlier leader can lack replaced records that the
+	// present one still has. Read has checked that no other record is missing.
+	mayLackReplaced := c.topic.kind.limits.Compacted && c.brokers > 1 && strings.HasPrefix(c.action.name, "JetStream")
+	if mayLackReplaced && !slices.ContainsFunc(ids[1], func(id int) bool { return !slices.Contains(ids[0], id) }) {
+		return errNothingToDo
 	}
 	if slices.Equal(ids[0], ids[2]) && !slices.Equal(ids[0], ids[1]) {
 		detail := fmt.Sprintf("it gets the records %v, and GET %v", ids[1], ids[0])
