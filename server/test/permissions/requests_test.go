@@ -256,6 +256,7 @@ var rows = []row{
 	{"/v1/transactions?all", login, "transactions"}, {"/v1/transactions/none", "describe transaction:none", "UNKNOWN_TRANSACTION"},
 	{"POST /v1/transactions/none/abort?serial=1", "produce transaction:none", "UNKNOWN_TRANSACTION"},
 	{"POST /v1/topics/orders/records?lines x", "produce topic:orders", `"stored":1`}, {"/v1/topics/orders/groups", "describe topic:orders", "groups"},
+	{"/v1/topics/S/schedules", "consume topic:S", "allow_msg_schedules"}, {"DELETE /v1/topics/S/schedules/S.a", "produce topic:S.a", "allow_msg_schedules"},
 	{"/v1/buckets", "describe topic:KV_b", shown + "KV_b"}, {"/v1/buckets/b/keys", readsKeys, treasure},
 	{"/v1/buckets/b/keys/k", readsKeys, treasure}, {"/v1/buckets/b/keys/k/history", readsKeys, treasure},
 	{"/v1/buckets/b/files", readsFiles, "UNKNOWN_TOPIC"}, {"/v1/buckets/b/files/f", readsFiles, "UNKNOWN_TOPIC"},

@@ -147,6 +147,18 @@ func TestBucketAsFiles(t *testing.T) {
 	u.expectOfCLI(command+" -o f || test ! -e f", "0 …size and digest…")
 }
 
+func TestListAndCancelSchedules(t *testing.T) {
+	t.Parallel()
+	u := user{T: t, server: harness.Start(t)}
+	u.expectOfCLI("trunkline schedule enable JOBS mail && trunkline pub mail x --after 1h --schedule later.1.mail", "0 …")
+	u.expect(
+		"GET /topics/JOBS/schedules", `200 {"schedules":[{"subject":"later.1.mail",…`,
+		"DELETE /topics/JOBS/schedules/later.*.mail", "400 …",
+		"DELETE /topics/JOBS/schedules/later.1.mail", `200 …"cancelled":true}`,
+		"GET /topics/JOBS/schedules", `200 {"schedules":[],…`,
+	)
+}
+
 // expectOfCLI takes pairs of a shell command and a pattern for its exit code and output.
 func (u user) expectOfCLI(pairs ...string) {
 	u.Helper()

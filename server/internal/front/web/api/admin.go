@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -75,6 +76,18 @@ func deleteGroup(c *call) *errcode.Error {
 
 func redrive(c *call) *errcode.Error {
 	return c.run(request.Redrive{Name: c.group(), DryRun: c.flag("dry_run")})
+}
+
+func listSchedules(c *call) *errcode.Error {
+	from, err := request.ParseOptionalNumber("from", c.query.Get("from"))
+	if err != nil {
+		return err
+	}
+	return c.run(request.ListSchedules{Stream: c.topic(), From: record.Offset(from)})
+}
+
+func cancelSchedule(c *call) *errcode.Error {
+	return c.run(request.CancelSchedule{Stream: c.topic(), Subject: c.r.PathValue("subject")})
 }
 
 func listTransactions(c *call) *errcode.Error {

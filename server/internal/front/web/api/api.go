@@ -41,6 +41,8 @@ var routes = []route{
 	{"DELETE", "/v1/topics/{topic}", "", false, deleteTopic},
 	{"GET", "/v1/topics/{topic}/offsets", "partition at", false, offsets},
 	{"GET", "/v1/topics/{topic}/groups", "", false, topicGroups},
+	{"GET", "/v1/topics/{topic}/schedules", "from", false, listSchedules},
+	{"DELETE", "/v1/topics/{topic}/schedules/{subject}", "", false, cancelSchedule},
 	{"POST", "/v1/topics/{topic}/trim", "partition before", false, trim},
 	{"POST", "/v1/topics/{topic}/compact", "", false, compactTopic},
 

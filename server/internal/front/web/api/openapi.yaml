@@ -118,6 +118,26 @@ paths:
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TopicGroups"}}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/schedules:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: listSchedules
+      tags: [topics]
+      summary: List the messages of a stream that wait for their time
+      parameters:
+        - {name: from, in: query, schema: {type: integer, format: int64}, description: The next of the previous page.}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Schedules"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/schedules/{subject}:
+    parameters: [{$ref: "#/components/parameters/topic"}, {name: subject, in: path, required: true, schema: {type: string}}]
+    delete:
+      operationId: cancelSchedule
+      tags: [topics]
+      summary: Cancel the schedule of a subject
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Cancellation"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/topics/{topic}/trim:
     parameters: [{$ref: "#/components/parameters/topic"}]
     post:
@@ -531,6 +551,32 @@ components:
         lag: {type: integer, format: int64}
         lag_seconds: {type: number}
         unknown_partitions: {type: integer, format: int64}
+    Schedules:
+      type: object
+      required: [schedules, waiting, stuck, dropped]
+      properties:
+        schedules: {type: array, items: {$ref: "#/components/schemas/Schedule"}}
+        next: {type: integer, format: int64}
+        waiting: {type: integer}
+        stuck: {type: integer}
+        dropped: {type: integer, format: int64}
+    Schedule:
+      type: object
+      required: [subject, offset, pattern, target, due, author]
+      properties:
+        subject: {type: string}
+        offset: {type: integer, format: int64}
+        pattern: {type: string}
+        target: {type: string}
+        due: {type: string}
+        author: {type: string}
+        error: {type: string, description: Why the due message is not stored yet.}
+    Cancellation:
+      type: object
+      required: [subject, cancelled]
+      properties:
+        subject: {type: string}
+        cancelled: {type: boolean, description: False if the subject has had no schedule.}
     Buckets:
       type: object
       required: [buckets]
