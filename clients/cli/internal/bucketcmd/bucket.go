@@ -56,16 +56,11 @@ func withAdvice(do action) action {
 	return func(ctx context.Context, c *trunkline.Client, args []string) error {
 		err := do(ctx, c, args)
 		if refusal, ok := errors.AsType[*trunkline.ServerError](err); ok && refusal.Code == errcode.UnknownTopic {
-			return missingError{errcode.New(refusal.Code, refusal.What(), "trunkline bucket ls shows the buckets and their kinds")}
+			return errcode.New(refusal.Code, refusal.What(), "trunkline bucket ls shows the buckets and their kinds")
 		}
 		return err
 	}
 }
-
-// missingError has the exit code for something that does not exist.
-type missingError struct{ error }
-
-func (e missingError) Unwrap() []error { return []error{e.error, trunkline.ErrNotFound} }
 
 // complete completes a bucket of a kind, and then a name in it.
 func (cs *commands) complete(kind string, argsMax int) cobra.CompletionFunc {

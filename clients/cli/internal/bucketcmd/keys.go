@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/format"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 func (cs *commands) keys(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -51,7 +52,7 @@ func (cs *commands) get(ctx context.Context, c *trunkline.Client, args []string)
 	case cs.shell.JSON:
 		return cs.shell.PrintJSON(e)
 	case e.Operation != answer.OperationPut:
-		return missingError{fmt.Errorf("revision %d has no value, because its operation is %s", e.Revision, e.Operation)}
+		return errcode.New(errcode.UnknownKey, fmt.Sprintf("revision %d has no value, because its operation is %s", e.Revision, e.Operation), "choose one that is a put")
 	}
 	value := e.Value()
 	if cs.shell.IsTerminal(cs.shell.Out) {
