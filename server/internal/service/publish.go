@@ -97,6 +97,9 @@ func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to
 	if err == nil {
 		err = r.admit(t, addr.Topic, m)
 	}
+	if err == nil && t.Set.Stream.Config.Schedules {
+		to.conditions = r.client.placed.markSchedulesChecked(to.conditions)
+	}
 	id := addr.Partition
 	if err == nil && id == partition.None {
 		id, err = r.client.choose(ctx, t, m, to.conditions)

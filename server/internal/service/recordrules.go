@@ -151,6 +151,7 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 	}
 	noteKeys(t, sent)
 	b.Bytes = sent
+	b.SchedulesChecked = t.Set.Stream.Config.Schedules
 	if needsRewrite {
 		b.Bytes, err = request.RewriteBatches(ctx, sent, func(r *record.Record) {
 			shieldImported(t, r)

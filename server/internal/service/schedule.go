@@ -55,6 +55,17 @@ func (c *Client) stampSchedule(t *broker.Topic, r *record.Record, nowMS int64) {
 	}
 }
 
+// markSchedulesChecked returns the conditions of a record for a stream with schedules. c may be nil. Ordinary records
+// get the mark too, so that they share write groups with schedules.
+func (p *placement) markSchedulesChecked(c *commitlog.Conditions) *commitlog.Conditions {
+	if c == nil {
+		p.conditions = commitlog.Conditions{Next: -1}
+		c = &p.conditions
+	}
+	c.SchedulesChecked = true
+	return c
+}
+
 // shieldImported renames such headers in a record from a bridge. The source stores the due messages itself, and its
 // clients must not act with the rights of the bridge.
 func shieldImported(t *broker.Topic, r *record.Record) {

@@ -39,7 +39,7 @@ func (c *client) writeNow(h *head, r *peer.Request) bool {
 		return false
 	}
 	w := &writing{client: c, head: *h, request: r, part: p, early: early, epoch: g.Epoch}
-	return p.TryProduce(commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w, LeaderOnly: g.LeaderOnly}, w)
+	return p.TryProduce(commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w, LeaderOnly: g.LeaderOnly, SchedulesChecked: g.SchedulesChecked}, w)
 }
 
 // writeAll writes the groups of a lane until there are none.
@@ -119,7 +119,7 @@ func (w *writing) LeaderEpoch() record.Epoch { return w.epoch }
 func (w *writing) Free() { w.request.Free() }
 
 func (w *writing) writeAll(g *commitlog.Forwarded) {
-	b := commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w, LeaderOnly: g.LeaderOnly}
+	b := commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w, LeaderOnly: g.LeaderOnly, SchedulesChecked: g.SchedulesChecked}
 	if err := w.part.Produce(w.client.peer.Gone(), b, w); err != nil {
 		w.Resolved(commitlog.Outcome{N: int(g.Records), Err: err})
 	}
@@ -227,7 +227,7 @@ func (w *writing) writeNumbered(g *commitlog.Forwarded) {
 	w.outcomes, w.open = make([]commitlog.Outcome, n), n
 	chains, rest := make([]commitlog.Chain, n), record.Batch(g.Batches)
 	for i, first := range g.Chains {
-		b := commitlog.Batches{Bytes: rest[:rest.Size()], Records: rest.LastDelta() + 1, Link: chains[first].Next(), LeaderOnly: g.LeaderOnly}
+		b := commitlog.Batches{Bytes: rest[:rest.Size()], Records: rest.LastDelta() + 1, Link: chains[first].Next(), LeaderOnly: g.LeaderOnly, SchedulesChecked: g.SchedulesChecked}
 		rest = rest[len(b.Bytes):]
 		c := element{w, i}
 		if err := w.part.Produce(w.client.peer.Gone(), b, c); err != nil {

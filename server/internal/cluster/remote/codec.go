@@ -241,6 +241,7 @@ const (
 	flagEpoch      byte = 4   // the leader epoch follows the number of records, in four bytes
 	flagLeaderOnly byte = 8   // acks=1
 	flagChains     byte = 16  // in place of conditions: the number of batches, and the chain of each, in four bytes each
+	flagSchedules  byte = 32  // Forwarded.SchedulesChecked; from level 7
 	flagAtomic     byte = 128 // the conditions are followed by Conditions.Atomic of each record, in two bytes; from level 7
 	conditionBytes      = 16 + 8 + 16
 )
@@ -261,6 +262,9 @@ func appendGroup(dst []byte, g *commitlog.Forwarded) []byte {
 	}
 	if g.Replicated {
 		flags |= flagEpoch
+	}
+	if g.SchedulesChecked {
+		flags |= flagSchedules
 	}
 	if g.LeaderOnly {
 		flags |= flagLeaderOnly
@@ -299,6 +303,7 @@ func parseGroup(b []byte) (g commitlog.Forwarded, early bool, _ error) {
 	g.Records = int32(binary.BigEndian.Uint32(b[1:]))
 	b = b[5:]
 	g.LeaderOnly = flags&flagLeaderOnly != 0
+	g.SchedulesChecked = flags&flagSchedules != 0
 	if g.Replicated = flags&flagEpoch != 0; g.Replicated {
 		g.Epoch, b = record.Epoch(binary.BigEndian.Uint32(b)), b[4:]
 	}
@@ -314,6 +319,7 @@ func parseGroup(b []byte) (g commitlog.Forwarded, early bool, _ error) {
 		g.Conditions = make([]commitlog.Conditions, g.Records)
 		for i := range g.Conditions {
 			g.Conditions[i] = commitlog.Conditions{ID: msgid.ID(b[:16]), Next: record.Offset(binary.BigEndian.Uint64(b[16:])), LastID: msgid.ID(b[24:40])}
+			g.Conditions[i].SchedulesChecked = g.SchedulesChecked
 			b = b[conditionBytes:]
 		}
 	}

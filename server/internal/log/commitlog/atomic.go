@@ -40,8 +40,10 @@ func (p *Partition) PublishAtomic(stop <-chan struct{}, records *record.Iterator
 	q := &p.queue
 	last := completionOf(len(conditions) - 1)
 	fence := fenceOf(last)
+	// Records that were staged before the stream allowed schedules cannot have their headers.
+	checked := conditions[len(conditions)-1].SchedulesChecked
 	return q.offer(stop, last, bound, func() bool {
-		g := q.groupLocked(groupKind{conditional: q.route.Load().remote != nil, fence: fence}, bound)
+		g := q.groupLocked(groupKind{conditional: q.route.Load().remote != nil, fence: fence, schedulesChecked: checked}, bound)
 		if g == nil {
 			return false
 		}

@@ -74,6 +74,10 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		return
 	}
 	defer p.writeMu.Unlock()
+	if fault := p.limiter.checkSchedules(inv, g); fault != nil {
+		p.inFlight.resolve(g, Outcome{Err: fault})
+		return
+	}
 	base := l.End()
 	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
 		p.dedup.reset()

@@ -21,6 +21,8 @@ type Conditions struct {
 	LastID msgid.ID      // the id of the record before it; zero: any
 	// Atomic is the number of records in the atomic batch that begins with this record; 0: none begins here.
 	Atomic uint16
+	// SchedulesChecked: see Batches.
+	SchedulesChecked bool
 
 	// The leader sets these.
 	bySubject bool         // the record has a header with an expectation about a subject
@@ -42,9 +44,6 @@ func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditio
 // prepareChecks completes c, and loads the state that its checks need. The publisher waits for that, so that the writer
 // stays free for records without conditions.
 func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Conditions) *errcode.Error {
-	if err := p.limiter.checkAllowsSchedule(r); err != nil {
-		return err
-	}
 	subject, _ := jetstream.ExpectedOfSubject(r, p.Name.Topic)
 	if expects := subject != nil || c.Next >= 0 || c.LastID != (msgid.ID{}); expects && p.UsesTransactions() {
 		return noExpectations(p.Name.Topic)

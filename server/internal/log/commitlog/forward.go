@@ -52,6 +52,8 @@ type Forwarded struct {
 	Replicated bool
 	Epoch      record.Epoch // see Fenced
 	LeaderOnly bool         // see Batches
+	// SchedulesChecked applies to all records; see Batches.
+	SchedulesChecked bool
 	// Conditions has an element for each record, or is empty.
 	Conditions []Conditions
 	// Chains has an element for each batch if these are several numbered ones, and is otherwise empty. It is the index
@@ -141,6 +143,7 @@ func (p *Partition) forward(g *writeGroup, r *route) {
 		g.buf = g.batch.Finish(0, 0)
 	}
 	f := Forwarded{Batches: g.forLog().Joined(), Records: g.records(), Replicated: r.isReplicated(), Epoch: r.epoch, LeaderOnly: g.leaderOnly}
+	f.SchedulesChecked = g.schedulesChecked
 	if g.numbered && len(g.waiters) > 1 {
 		f.Chains = g.chains()
 	}

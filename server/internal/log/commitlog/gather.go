@@ -72,6 +72,8 @@ type Batches struct {
 	AnySequence bool
 	// Urgent: see logio.WriteGroup. It applies only to a log without other replicas. Markers are always urgent.
 	Urgent bool
+	// SchedulesChecked is set if the client's broker has applied the rules of a stream with schedules to the records.
+	SchedulesChecked bool
 }
 
 // Produce adds b. It waits, fails and calls completion as Publish does. In every case it finally calls b's owner. If b

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"time"
 	"unique"
 
@@ -69,7 +70,7 @@ func (lim *limiter) sendDue(ctx context.Context, inv *inventory) time.Duration {
 			continue
 		}
 		bytes += record.EncodedBound(&r)
-		err = lim.queue.addRecord(ctx.Done(), &r, &Conditions{Next: -1, turn: &a.turn}, a)
+		err = lim.queue.addRecord(ctx.Done(), &r, &Conditions{Next: -1, SchedulesChecked: true, turn: &a.turn}, a)
 		if err != nil {
 			a.Resolved(Outcome{Err: err})
 			break // each further one could wait as long
@@ -124,14 +125,40 @@ func (lim *limiter) readExisting(ctx context.Context, inv *inventory, off record
 	return r, nil
 }
 
-// checkAllowsSchedule refuses a schedule that a broker with newer settings has accepted. It would be stored as data.
-func (lim *limiter) checkAllowsSchedule(r *record.Record) *errcode.Error {
-	set := lim.cfg.settings()
-	decides := set.Limits != nil && (set.Limits.Schedules || set.Limits.Sealed)
-	if decides || !set.RecordsSubjects || schedule.Read(r).Author == nil {
+var errSchedulesDisputed = errors.New("not all brokers have its setting allow_msg_schedules yet")
+
+// checkSchedules refuses headers of schedules if the client's broker and the inventory disagree on whether they have an
+// effect. Otherwise a schedule could have any author, or be stored as data. inv may be nil. The caller holds writeMu, so
+// the same rules apply to the write.
+func (lim *limiter) checkSchedules(inv *inventory, g *writeGroup) *errcode.Error {
+	if inv != nil && (inv.Rules().Restoring || inv.Rules().Sealed) {
 		return nil
 	}
-	return unavailable(lim.cfg.address, errOldSettings, "nothing was written; try again")
+	haveEffect := inv != nil && inv.Rules().Schedules
+	if haveEffect == g.schedulesChecked || !g.hasScheduleHeaders() {
+		return nil
+	}
+	return unavailable(lim.cfg.address, errSchedulesDisputed, "nothing was written; try again")
+}
+
+// hasScheduleHeaders also returns true if a batch cannot be read.
+func (g *writeGroup) hasScheduleHeaders() bool {
+	var scanner recordScanner
+	hasHeaders := func(b record.Batch) bool {
+		none, err := scanner.each(b, func(_ record.Offset, r *record.Record) bool {
+			return !slices.ContainsFunc(r.Headers, schedule.IsHeader)
+		})
+		return !none || err != nil
+	}
+	if !g.whole {
+		return hasHeaders(g.batch.Finish(0, 0))
+	}
+	for b := range g.batches {
+		if hasHeaders(b) {
+			return true
+		}
+	}
+	return false
 }
 
 // listSchedules describes some schedules from an offset on. Their authors are references.

@@ -85,8 +85,9 @@ func (q *writeQueue) addRecord(stop <-chan struct{}, r *record.Record, c *Condit
 	}
 	bound := record.EncodedBound(r)
 	fence := fenceOf(completion)
+	checked := c != nil && c.SchedulesChecked
 	return q.offer(stop, completion, bound, func() bool {
-		g := q.groupLocked(groupKind{conditional: c != nil && q.route.Load().remote != nil, fence: fence}, bound)
+		g := q.groupLocked(groupKind{conditional: c != nil && q.route.Load().remote != nil, fence: fence, schedulesChecked: checked}, bound)
 		if g == nil {
 			return false
 		}
@@ -128,7 +129,8 @@ func (q *writeQueue) tryAddBatches(b *Batches, completion Completion) (added, ke
 // addBatchesLocked adds batches if there is room. kept reports that it keeps their memory.
 func (q *writeQueue) addBatchesLocked(b *Batches, completion Completion) (added, kept bool) {
 	leaderOnly := b.LeaderOnly && q.route.Load().isReplicated() && !record.Batch(b.Bytes).Transactional()
-	g := q.groupLocked(groupKind{whole: true, numbered: isNumbered(b.Bytes), leaderOnly: leaderOnly, urgent: b.Urgent}, len(b.Bytes))
+	kind := groupKind{whole: true, numbered: isNumbered(b.Bytes), leaderOnly: leaderOnly, urgent: b.Urgent, schedulesChecked: b.SchedulesChecked}
+	g := q.groupLocked(kind, len(b.Bytes))
 	if g == nil {
 		return false, false
 	}

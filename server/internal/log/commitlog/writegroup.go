@@ -112,6 +112,8 @@ type groupKind struct {
 	leaderOnly  bool  // see Batches
 	urgent      bool  // see Batches
 	fence       fence // of single records
+
+	schedulesChecked bool // see Batches
 }
 
 // isUrgent reports whether g is needed to end transactions, and has nothing else.

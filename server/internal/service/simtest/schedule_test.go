@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
@@ -176,6 +177,86 @@ func TestBatchesScheduleOnlyAfterTheStreamAllowsIt(t *testing.T) {
 		scenario.Must(t, s.Query(fmt.Sprint("SCHEDULE LIST S ", first.Next), &second))
 		if len(first.Schedules) != 1000 || len(second.Schedules) != 1 || second.Next != 0 || second.Schedules[0].Author != "$local" {
 			t.Errorf("%d schedules, then %+v", len(first.Schedules), second)
+		}
+	})
+}
+
+func TestSchedulesAreRefusedWhileBrokersDisagree(t *testing.T) {
+	for name, leaderLags := range map[string]bool{"the leader lags": true, "the client's broker lags": false} {
+		t.Run(name, func(t *testing.T) {
+			sim.Run(t, func(t *testing.T) {
+				c := sim.Start(t, testcluster.Options{Session: 20 * time.Second})
+				cfg := scheduling
+				cfg.AllowMsgSchedules = false
+				scenario.CreateStream(t, c.Brokers[0], cfg)
+				leader := c.Broker(c.WaitInSync("S")[0].Leader)
+				entry := c.Others(leader)[0]
+				lagging := entry
+				if leaderLags {
+					lagging = leader
+				}
+				c.Cut(lagging.ID, testcluster.ZooKeeper)
+				allowSchedulesInMetadata(t, c)
+				<-time.After(time.Second)
+
+				produce := func(headers ...string) string {
+					return testcluster.Produce("S/0", packedBatch(t, withHeaders("", append(headers, "Nats-Subject", "later.a")...)))
+				}
+				forged := produce("Nats-Schedule", "@daily", "Nats-Schedule-Target", "due", "Nats-Schedule-Author", "forged")
+				cancel := produce("Nats-Scheduler", "later.b", "Nats-Schedule-Next", "purge")
+				single := hpub("later.a", "Nats-Schedule: @daily\r\nNats-Schedule-Target: due")
+				for i, request := range []string{forged, cancel, single} {
+					if got := entry.Ask(request).Line; !strings.Contains(got, "allow_msg_schedules") {
+						t.Errorf("request %d: %s", i, got)
+					}
+				}
+				scenario.Ask(t, entry, produce(), "+OK S/0@0")
+
+				c.Heal()
+				scenario.AwaitAnswer(t, entry, "SCHEDULE LIST S", `"waiting":0`)
+				<-time.After(time.Second)
+				scenario.Ask(t, entry, single, "+OK S/0@1")
+				scenario.Ask(t, entry, forged, "+OK S/0@2")
+				scenario.AwaitAnswer(t, entry, "SCHEDULE LIST S", `"author":"$local"`)
+			})
+		})
+	}
+}
+
+// allowSchedulesInMetadata changes stream S without its coordinator, which may be the lagging broker.
+func allowSchedulesInMetadata(t *testing.T, c *testcluster.Cluster) {
+	store := sim.Metadata(c)
+	topic, err := store.Get(t.Context(), "/topics/S")
+	scenario.Must(t, err)
+	changed := strings.Replace(string(topic.Value), `"config":{`, `"config":{"allow_msg_schedules":true,`, 1)
+	_, err = store.Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: topic.Key, Value: []byte(changed)}}})
+	scenario.Must(t, err)
+}
+
+func TestSchedulesNeedLevel7(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{})
+		cfg := scheduling
+		cfg.AllowMsgSchedules = false
+		scenario.CreateStream(t, c.Brokers[0], cfg)
+		c.WaitReplicated()
+		c.Brokers[2].Stop() // the level does not rise without it
+		c.Brokers[0].Stop()
+		_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("6")}}})
+		scenario.Must(t, err)
+		c.Brokers[0].Start()
+		c.Brokers[1].Stop()
+		c.Brokers[1].Start()
+		js, err := scenario.NewJetStream(scenario.DialNATS(t, c.Brokers[0]))
+		scenario.Must(t, err)
+		for _, cfg := range []jetstream.StreamConfig{scheduling, {Name: "NEW", AllowMsgSchedules: true}} {
+			testcluster.Await(t, "the refusal of "+cfg.Name, func() error {
+				_, err := js.CreateOrUpdateStream(t.Context(), cfg)
+				if strings.Contains(fmt.Sprint(err), "allow_msg_schedules needs cluster level 7") {
+					return nil
+				}
+				return fmt.Errorf("got %w", err)
+			})
 		}
 	})
 }
