@@ -56,8 +56,9 @@ func (t *Topic) MaxAge() time.Duration {
 }
 
 // StoreAge returns the age at which a store deletes the records of a topic. Some messages of a stream may stay longer.
+// With schedules, only the leader removes messages, because it must report the waiting ones.
 func (t *Topic) StoreAge() time.Duration {
-	if c := &t.Stream.Config; c.TTLs || c.Sealed {
+	if c := &t.Stream.Config; c.TTLs || c.Schedules || c.Sealed {
 		return 0
 	}
 	return t.RetentionTime

@@ -33,3 +33,11 @@ func TestChangesAgainstTheLimitsOfAStreamAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestStoreDoesNotExpireSchedules(t *testing.T) {
+	topic := Defaults()
+	topic.Stream.Config.Schedules = true
+	if topic.StoreAge() != 0 || topic.MaxAge() == 0 {
+		t.Errorf("the store has the age %s, and the leader %s", topic.StoreAge(), topic.MaxAge())
+	}
+}

@@ -31,6 +31,9 @@ func concernsSchedules(t *broker.Topic, r *record.Record) bool {
 func (c *Client) checkSchedule(t *broker.Topic, r *record.Record, nowMS int64) *errcode.Error {
 	h := schedule.Read(r)
 	stream := schedule.Stream{AllowsTTLs: t.Set.Stream.Config.TTLs, Records: func(subject []byte) bool { return recordsSubject(t, subject) }}
+	if jetstream.ReadStored(r, nil, jetstream.Allowed{TTLs: stream.AllowsTTLs}).TTL != jetstream.Never {
+		stream.MaxAge = t.Set.MaxAge()
+	}
 	if err := h.Check(jetstream.Subject(r, t.Meta.Name), stream, time.UnixMilli(nowMS)); err != nil {
 		return err
 	}

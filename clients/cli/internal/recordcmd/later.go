@@ -146,22 +146,24 @@ func (cs *commands) publishLater(ctx context.Context, c *trunkline.Client, next 
 	if address.Match(pattern, f.later.target) {
 		cs.shell.Note("readers of %s also get the schedule itself, now; trunkline schedule enable adds separate subjects for schedules", pattern)
 	}
-	if name := expiringTopic(topics, f.later.target, max(f.later.delay, time.Until(f.later.time))); name != "" {
-		cs.shell.Note("%s keeps messages for a shorter time, and drops the schedule unless it has Nats-TTL:never; "+
-			"trunkline topic alter %[1]s --set retention.time=TIME raises the limit", name)
+	if name := interestStream(ctx, c, topics, f.later.target); name != "" {
+		cs.shell.Note("%s is an interest stream, and drops the schedule unless a consumer selects %s and acknowledges nothing", name, pattern)
 	}
 	return nil
 }
 
-// expiringTopic returns the topic of a target if its records expire within a time, or else "".
-func expiringTopic(topics []trunkline.Topic, target string, wait time.Duration) string {
-	for _, t := range topics {
-		age, err := address.ParseDuration(fmt.Sprint(t.Settings["retention.time"]))
-		if err == nil && age > 0 && age <= wait && address.RecordsSome(subjectsOf(&t), target) {
-			return t.Name
-		}
+// interestStream returns the stream of a target if it is known to keep messages only for consumers, or else "".
+func interestStream(ctx context.Context, c *trunkline.Client, topics []trunkline.Topic, target string) string {
+	i := slices.IndexFunc(topics, func(t trunkline.Topic) bool { return address.RecordsSome(subjectsOf(&t), target) })
+	if i < 0 {
+		return ""
 	}
-	return ""
+	stream := address.Fold(topics[i].Name)
+	config, err := askStream(ctx, c, "INFO."+stream, map[string]any{})
+	if err != nil || config["retention"] != "interest" { // the schedule is stored, so the command must not fail
+		return ""
+	}
+	return stream
 }
 
 func (cs *commands) publishSchedule(ctx context.Context, c *trunkline.Client, subject string, m trunkline.Message, f *laterFlags) error {

@@ -2,7 +2,6 @@ package recordcmd
 
 import (
 	"testing"
-	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
@@ -28,15 +27,6 @@ func TestScheduleIDRepeatsOnlyWithAMessageID(t *testing.T) {
 		m := &trunkline.Message{Headers: []trunkline.Header{{Name: name, Value: []byte("1")}}}
 		if first, second := scheduleID(m), scheduleID(m); (first == second) != repeats || len(first) != 16 {
 			t.Errorf("%s: %s and %s", name, first, second)
-		}
-	}
-}
-
-func TestExpiringTopicComparesRetentionAndWait(t *testing.T) {
-	for retention, want := range map[string]string{"1d": "JOBS", "7d": "", "-1": ""} {
-		topics := []trunkline.Topic{{Name: "JOBS", Settings: map[string]any{"subjects": "jobs.>", "retention.time": retention}}}
-		if got := expiringTopic(topics, "jobs.mail", 48*time.Hour); got != want {
-			t.Errorf("%s: %q", retention, got)
 		}
 	}
 }

@@ -161,6 +161,37 @@ func (g *writeGroup) hasScheduleHeaders() bool {
 	return false
 }
 
+// dropWait limits how long dropSchedules delays a trim.
+const dropWait = 2 * time.Second
+
+// dropSchedules counts and removes the schedules that the trim of a queue is about to delete. Afterwards, no later leader
+// could find them. Only an inventory that is still being built prevents the trim, because a trim frees a full disk.
+func (lim *limiter) dropSchedules(ctx context.Context, below record.Offset) *errcode.Error {
+	if rules := lim.cfg.settings().Limits; rules == nil || !rules.TrimsDrop {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, dropWait)
+	defer cancel()
+	inv, err := lim.awaitInventory(ctx)
+	switch {
+	case errors.Is(err, ErrNotLeader):
+		return notLeader(lim.cfg.address)
+	case err != nil && ctx.Err() != nil:
+		return unavailable(lim.cfg.address, errors.New("its leader has not read all schedules yet"), "nothing was deleted; try again")
+	case err == nil:
+		inv.mu.RLock()
+		offsets := inv.SchedulesBelow(below)
+		inv.mu.RUnlock()
+		if len(offsets) > 0 {
+			err = lim.remove(ctx, &Question{Action: AskRemove, Offsets: offsets, Finished: true})
+		}
+	}
+	if err != nil {
+		lim.cfg.Logger.Warn("a trim may drop schedules whose number is not stored", "partition", lim.cfg.address, "err", err)
+	}
+	return nil
+}
+
 // listSchedules describes some schedules from an offset on. Their authors are references.
 func (lim *limiter) listSchedules(ctx context.Context, from record.Offset) (list answer.Schedules, _ error) {
 	inv, err := lim.freshInventory(ctx, func(*inventory) {})

@@ -38,6 +38,12 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 		return 0, err
 	}
 	if to > 0 {
+		if err := p.limiter.dropSchedules(ctx, to); err != nil {
+			return 0, err
+		}
+		if now := p.route.Load(); now.role != roleLeading || now.since != r.since { // it may have changed during that wait
+			return 0, notLeader(p.Address())
+		}
 		err := p.disk.trim(ctx, r.log, to)
 		if err != nil {
 			return 0, err

@@ -237,6 +237,16 @@ func (inv *Inventory) ScheduleOf(subject []byte) (record.Offset, bool) {
 	return 0, false
 }
 
+// SchedulesBelow returns the offsets of the schedules before end.
+func (inv *Inventory) SchedulesBelow(end record.Offset) (all []record.Offset) {
+	for i := inv.window.head; i < inv.window.size && inv.window.at(i).offset < end; i++ {
+		if e := inv.window.at(i); e.waiting {
+			all = append(all, e.offset)
+		}
+	}
+	return all
+}
+
 // Turns returns the next turns of at most n schedules from an offset on, in the order of the log.
 func (inv *Inventory) Turns(from record.Offset, n int) (all []Turn) {
 	n = min(n, len(inv.timetable.all))

@@ -111,6 +111,7 @@ func (h *Headers) NextTime() (time.Time, bool) {
 // Stream is what the checks need of a stream.
 type Stream struct {
 	AllowsTTLs bool
+	MaxAge     time.Duration // at which the stream removes the record; 0: never
 	Records    func(subject []byte) bool
 }
 
@@ -135,7 +136,7 @@ func (h *Headers) checkSchedule(subject []byte, stream Stream, now time.Time) *e
 		return err
 	}
 	isOther := func(s []byte) bool { return isLiteral(s) && !bytes.Equal(s, subject) && stream.Records(s) }
-	switch _, comes := pattern.First(now); {
+	switch first, comes := pattern.First(now); {
 	case !comes:
 		return invalid(codePattern, fmt.Sprintf("the schedule %.64q is not due within five years", h.Pattern), "correct its day and month")
 	case !jetstream.IsTTL(h.ttl):
@@ -154,6 +155,9 @@ func (h *Headers) checkSchedule(subject []byte, stream Stream, now time.Time) *e
 			"name a third subject of the same stream in "+sourceHeader+", without wildcards")
 	case h.ownRollup != nil && !bytes.EqualFold(h.ownRollup, []byte(jetstream.RollupSubject)), !isLiteral(subject):
 		return invalid(codeRollup, "a schedule replaces only the messages of its own subject", "leave "+jetstream.RollupHeader+" and wildcards out")
+	case stream.MaxAge > 0 && first.Sub(now) >= stream.MaxAge: // JetStream accepts and loses it
+		return invalid(codePattern, fmt.Sprintf("the stream would remove the schedule after %s, before it is due", address.FormatDuration(stream.MaxAge)),
+			"raise its max_age, which is retention.time in trunkline topic alter, or set allow_msg_ttl and send "+jetstream.TTLHeader+": never")
 	}
 	return nil
 }

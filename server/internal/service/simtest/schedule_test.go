@@ -114,7 +114,7 @@ func TestRepetitionOutlastsItsMessagesAndCatchesUpOnce(t *testing.T) {
 
 func TestDroppedSchedulesAreReported(t *testing.T) {
 	for name, limit := range map[string]func(*jetstream.StreamConfig){
-		"age":      func(c *jetstream.StreamConfig) { c.MaxAge = time.Second },
+		"age":      func(c *jetstream.StreamConfig) { c.MaxAge = 5 * time.Second },
 		"count":    func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 },
 		"interest": func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy },
 		"queue":    func(c *jetstream.StreamConfig) { c.Retention, c.MaxMsgs = jetstream.WorkQueuePolicy, 1 },
@@ -125,7 +125,7 @@ func TestDroppedSchedulesAreReported(t *testing.T) {
 				cfg := scheduling
 				limit(&cfg)
 				js, _ := scenario.CreateStream(t, s, cfg)
-				publishSchedule(t, js, "a", dueIn(time.Hour))
+				publishSchedule(t, js, "a", "@every 4s")
 				scenario.Publish(t, js, "due", "now")
 				<-time.After(10 * time.Second)
 				s.Kill()
@@ -135,6 +135,57 @@ func TestDroppedSchedulesAreReported(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestScheduleThatExpiresDuringAnOutageIsReported(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.StartServer(t)
+		cfg := scheduling
+		cfg.MaxAge = time.Minute
+		js, _ := scenario.CreateStream(t, s, cfg)
+		publishSchedule(t, js, "a", dueIn(30*time.Second))
+		s.Kill()
+		<-time.After(time.Hour)
+		s.Start()
+		<-time.After(10 * time.Second)
+		scenario.AwaitAnswer(t, s, "SCHEDULE LIST S", `"waiting":0,"stuck":0,"dropped":1`)
+		scenario.AwaitAnswer(t, s, "TOPIC INFO S", `"start":1`)
+	})
+}
+
+func TestTrimOfAQueueStoresItsDropsFirst(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.StartServer(t)
+		cfg := scheduling
+		cfg.Retention = jetstream.WorkQueuePolicy
+		js, _ := scenario.CreateStream(t, s, cfg)
+		publishSchedule(t, js, "a", dueIn(time.Hour))
+		publishSchedule(t, js, "b", dueIn(time.Hour))
+		scenario.Ask(t, s, "TOPIC TRIM S/0@1", "+OK")
+		s.Kill()
+		s.Start()
+		scenario.AwaitAnswer(t, s, "SCHEDULE LIST S", `"waiting":1,"stuck":0,"dropped":1`)
+	})
+}
+
+func TestScheduleBeyondTheAgeLimitIsRefused(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.StartServer(t)
+		cfg := scheduling
+		cfg.MaxAge = time.Hour
+		cfg.AllowMsgTTL = true
+		scenario.CreateStream(t, s, cfg)
+		const refusal = "-ERR BAD_HEADERS 'the stream would remove the schedule after 1h"
+		for headers, want := range map[string]string{
+			dueIn(59 * time.Minute):        "+OK",
+			dueIn(61 * time.Minute):        refusal,
+			"@every 2h":                    refusal,
+			"@every 2h\r\nNats-TTL: 3h":    refusal,
+			"@every 2h\r\nNats-TTL: never": "+OK",
+		} {
+			scenario.Ask(t, s, hpub("later.a", "Nats-Schedule-Target: due\r\nNats-Schedule: "+headers), want)
+		}
+	})
 }
 
 func TestWorkQueueDeliversOnlyDueMessages(t *testing.T) {
@@ -188,6 +239,7 @@ func TestSchedulesAreRefusedWhileBrokersDisagree(t *testing.T) {
 				c := sim.Start(t, testcluster.Options{Session: 20 * time.Second})
 				cfg := scheduling
 				cfg.AllowMsgSchedules = false
+				cfg.AllowRollup = true
 				scenario.CreateStream(t, c.Brokers[0], cfg)
 				leader := c.Broker(c.WaitInSync("S")[0].Leader)
 				entry := c.Others(leader)[0]
