@@ -157,8 +157,9 @@ func (l *recordLine) headers() ([]record.Header, error) {
 	var all []record.Header
 	if l.HeaderList == nil {
 		for _, name := range slices.Sorted(maps.Keys(l.Headers)) {
+			key := []byte(name) // a copy for each value would need memory in the square of the line's length
 			for _, value := range l.Headers[name] {
-				all = append(all, record.Header{Key: []byte(name), Value: []byte(value)})
+				all = append(all, record.Header{Key: key, Value: []byte(value)})
 			}
 		}
 		return all, nil

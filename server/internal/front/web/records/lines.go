@@ -18,6 +18,8 @@ const (
 	LinesBytesMax = 8 << 20
 	// lineOverhead is the memory that a record needs beside its bytes.
 	lineOverhead = 512
+	// lineItemsMax limits the fields and elements in the JSON of a record. Each can need 30 times its length in memory.
+	lineItemsMax = 10_000
 )
 
 // LineFormat says what a line is.
@@ -78,12 +80,18 @@ func (l *Log) prepareLine(m Message, format LineFormat) (prepared, *errcode.Erro
 	if err != nil || format == LineIsValue {
 		return prepared{to, message}, err
 	}
+	if countItems(line) > lineItemsMax {
+		return prepared{}, errcode.New(errcode.TooLarge, fmt.Sprintf("its JSON has more than %d fields and elements", lineItemsMax), "send fewer headers")
+	}
 	r, invalid := recordjson.Decode(line, message.NowMS)
 	if invalid != nil {
 		return prepared{}, errcode.New(errcode.BadJSON, errcode.Clean(fmt.Sprintf("%.300s", invalid)),
 			`write lines such as {"key":"anna","value":"one tea"}, or use the parameter lines to store each as a value`)
 	}
 	r.Headers = slices.Concat(r.Headers, message.Record.Headers)
+	if sizeOf(&r)-len(r.Key)-len(r.Headers)*headerOverhead > l.PayloadMax { // before a name is copied for each of its values
+		return prepared{}, l.TooLarge()
+	}
 	message.Record = r
 	message.Live.Header = jetstream.AppendHeaders(nil, &r)
 	message.Live.Payload = r.Value
@@ -91,4 +99,21 @@ func (l *Log) prepareLine(m Message, format LineFormat) (prepared, *errcode.Erro
 		err = l.TooLarge()
 	}
 	return prepared{to, message}, err
+}
+
+// countItems returns the number of commas outside the strings of some JSON, plus one.
+func countItems(text []byte) int {
+	n := 1
+	inString := false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case c == ',' && !inString:
+			n++
+		}
+	}
+	return n
 }
