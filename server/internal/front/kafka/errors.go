@@ -60,6 +60,7 @@ var codes = map[errcode.Code]*kerr.Error{
 	errcode.NotAllowed:          kerr.TopicAuthorizationFailed,
 	errcode.NotAuthenticated:    kerr.TopicAuthorizationFailed,
 	errcode.BadBatch:            kerr.InvalidRecord,
+	errcode.BadHeaders:          kerr.InvalidRecord,
 	errcode.KeyRequired:         kerr.InvalidRecord,
 	errcode.TooLarge:            kerr.MessageTooLarge,
 	errcode.Corrupt:             kerr.CorruptMessage,

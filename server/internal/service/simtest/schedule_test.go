@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -149,7 +150,7 @@ func TestScheduleThatExpiresDuringAnOutageIsReported(t *testing.T) {
 		s.Start()
 		<-time.After(10 * time.Second)
 		scenario.AwaitAnswer(t, s, "SCHEDULE LIST S", `"waiting":0,"stuck":0,"dropped":1`)
-		scenario.AwaitAnswer(t, s, "TOPIC INFO S", `"start":1`)
+		scenario.AwaitAnswer(t, s, "TOPIC INFO S", `"log_start":1`)
 	})
 }
 
@@ -218,6 +219,8 @@ func TestBatchesScheduleOnlyAfterTheStreamAllowsIt(t *testing.T) {
 		produce("early", 1)
 		_, err := js.UpdateStream(t.Context(), scheduling)
 		scenario.Must(t, err)
+		invalid := withHeaders("", "Nats-Schedule", "junk", "Nats-Subject", "later.junk")
+		wantProduced(t, kafka, kafkaconn.Produce("S", 0, packedBatch(t, invalid)), kerr.InvalidRecord)
 		produce("imported", 1, "Trunkline-Path", "bridge/core")
 		produce("letter", 1, "Dead-Letter-Bridge", "bridge")
 		produce("new", 1001)

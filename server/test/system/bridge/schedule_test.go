@@ -30,7 +30,7 @@ func TestImportNeitherBeginsNorCancelsSchedules(t *testing.T) {
 			schedule := nats.Header{"Nats-Schedule": {"@at 2100-01-01T00:00:00Z"}, "Nats-Schedule-Target": {"due"}, "Z": {"last"}}
 			publish(own, "later.own", schedule)
 			h.configure("import: [" + flow + "]")
-			h.trunkline.Stop()
+			h.trunkline.Term()
 			scenario.Must(t, h.trunkline.Launch())
 			c := h.dial()
 			harness.Eventually(t, "the import runs", func() bool { return h.flow(c).State == "running" })
