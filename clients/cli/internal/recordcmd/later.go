@@ -137,7 +137,7 @@ func (cs *commands) publishLater(ctx context.Context, c *trunkline.Client, next 
 	for range f.count {
 		m, err := next()
 		if err == nil {
-			err = cs.publishSchedule(ctx, c, withID(pattern, scheduleID(m)), *m, &f.later)
+			err = cs.publishSchedule(ctx, c, pattern, *m, &f.later)
 		}
 		if err != nil {
 			return err
@@ -166,7 +166,8 @@ func interestStream(ctx context.Context, c *trunkline.Client, topics []trunkline
 	return stream
 }
 
-func (cs *commands) publishSchedule(ctx context.Context, c *trunkline.Client, subject string, m trunkline.Message, f *laterFlags) error {
+func (cs *commands) publishSchedule(ctx context.Context, c *trunkline.Client, pattern string, m trunkline.Message, f *laterFlags) error {
+	subject := withID(pattern, scheduleID(&m))
 	at := f.time
 	if at.IsZero() {
 		at = time.Now().Add(f.delay).Truncate(time.Millisecond)
@@ -177,11 +178,15 @@ func (cs *commands) publishSchedule(ctx context.Context, c *trunkline.Client, su
 		{Name: jetstream.ScheduleTargetHeader, Value: []byte(f.target)},
 	}, m.Headers...)
 	ack, err := c.PublishSync(ctx, subject, &m)
+	if err != nil {
+		return explainRefusal(err, subject, pattern, f)
+	}
+	if ack.Offset >= 0 && slices.ContainsFunc(m.Headers, func(h trunkline.Header) bool { return h.Name == jetstream.IDHeader }) {
+		cs.shell.Note("if this %s is a duplicate, the time of the first attempt applies; trunkline schedule ls %s shows it", jetstream.IDHeader, ack.Topic)
+	}
 	switch {
-	case err != nil:
-		return err
 	case ack.Offset < 0:
-		return fmt.Errorf("nothing is scheduled, because no stream with allow_msg_schedules records %s; %s", subject, jetstream.EnableSchedules)
+		return fmt.Errorf("nothing is scheduled, because no stream with allow_msg_schedules records %s; %s", subject, f.streamHint())
 	case cs.shell.JSON:
 		return cs.shell.PrintJSON(struct {
 			trunkline.Ack
@@ -191,4 +196,24 @@ func (cs *commands) publishSchedule(ctx context.Context, c *trunkline.Client, su
 	}
 	_, err = fmt.Fprintf(cs.shell.Out, "%s/%d@%d %s, schedule %s, due %s\n", ack.Topic, ack.Partition, ack.Offset, ack.Durability, subject, due)
 	return err
+}
+
+// explainRefusal adapts the server's advice to the flags. A rule must name the pattern, because each schedule has another id.
+func explainRefusal(err error, subject, pattern string, f *laterFlags) error {
+	refusal, ok := errors.AsType[*trunkline.ServerError](err)
+	if !ok {
+		return err
+	}
+	adapted := *refusal
+	adapted.Text = strings.NewReplacer("produce topic:"+subject, `produce "topic:`+pattern+`"`, jetstream.EnableSchedules, f.streamHint()).Replace(refusal.Text)
+	return &adapted
+}
+
+// streamHint says what to do if no stream with schedules records the subject of the schedule.
+func (f *laterFlags) streamHint() string {
+	const enable = "run trunkline schedule enable STREAM SUBJECT"
+	if f.subject != "" {
+		return fmt.Sprintf("give --schedule a subject of the target's stream, such as %s, or %s", withID(laterPrefix+f.target, "NAME"), enable)
+	}
+	return enable + ", and publish to that subject and not to the name of a topic"
 }

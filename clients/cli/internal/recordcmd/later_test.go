@@ -1,6 +1,7 @@
 package recordcmd
 
 import (
+	"strings"
 	"testing"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -28,5 +29,13 @@ func TestScheduleIDRepeatsOnlyWithAMessageID(t *testing.T) {
 		if first, second := scheduleID(m), scheduleID(m); (first == second) != repeats || len(first) != 16 {
 			t.Errorf("%s: %s and %s", name, first, second)
 		}
+	}
+}
+
+func TestRefusalNamesARuleForAllIDs(t *testing.T) {
+	refusal := &trunkline.ServerError{Code: "NOT_ALLOWED", Text: "trunkline acl add ann produce topic:later.1f.jobs"}
+	err := explainRefusal(refusal, "later.1f.jobs", "later.*.jobs", &laterFlags{})
+	if !strings.Contains(err.Error(), "topic:later.*.jobs") {
+		t.Error(err)
 	}
 }

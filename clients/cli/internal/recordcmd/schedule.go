@@ -85,6 +85,7 @@ func (cs *commands) listSchedules(ctx context.Context, c *trunkline.Client, args
 	if list.Dropped > 0 {
 		cs.shell.Note("the limits or the retention of %s have dropped %d of its schedules while they waited", args[0], list.Dropped)
 	}
+	slices.SortStableFunc(list.Schedules, func(a, b answer.Schedule) int { return dueTime(a).Compare(dueTime(b)) })
 	visible := func(text string) string { return string(format.AppendVisible(nil, []byte(text))) }
 	table := cs.shell.Table()
 	table.Row("SCHEDULE", "TARGET", "DUE", "REPEATS", "AUTHOR", "STATE")
@@ -100,6 +101,11 @@ func (cs *commands) listSchedules(ctx context.Context, c *trunkline.Client, args
 		table.Row(visible(s.Subject), visible(s.Target), s.Due, visible(repeats), s.Author, visible(state))
 	}
 	return table.Flush()
+}
+
+func dueTime(s answer.Schedule) time.Time {
+	due, _ := time.Parse(time.RFC3339, s.Due) // it only decides the order
+	return due
 }
 
 func (cs *commands) cancelSchedule(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -132,6 +138,10 @@ func (cs *commands) enableSchedules(ctx context.Context, c *trunkline.Client, ar
 		config = map[string]any{"name": stream}
 	case err != nil:
 		return err
+	default:
+		if err := checkSchedulable(ctx, c, args[0]); err != nil {
+			return err
+		}
 	}
 	var subjects []string
 	present, _ := config["subjects"].([]any)
@@ -150,6 +160,19 @@ func (cs *commands) enableSchedules(ctx context.Context, c *trunkline.Client, ar
 	}
 	_, err = fmt.Fprintf(cs.shell.Out, "stream %s allows schedules, and records %s\n", stream, strings.Join(subjects, " "))
 	return err
+}
+
+// checkSchedulable explains why a topic cannot get schedules. The server's refusal would be in JetStream's terms.
+func checkSchedulable(ctx context.Context, c *trunkline.Client, name string) error {
+	const hint = "create a stream with trunkline schedule enable NEW 'jobs.>'"
+	switch t, err := c.TopicInfo(ctx, name); {
+	case err != nil: // the topic of the stream may have another name; the server decides
+	case len(t.Partitions) > 1:
+		return fmt.Errorf("%s has %d partitions, and schedules need a stream with one; %s", name, len(t.Partitions), hint)
+	case subjectsOf(t)[0] == "":
+		return fmt.Errorf("%s records no subjects, which schedules need; %s", name, hint)
+	}
+	return nil
 }
 
 // withLaterSubjects adds some subjects to those of a stream, and then the subjects for the schedules of all.

@@ -21,3 +21,18 @@ func TestRestoreKeepsOnlyWaitingSchedules(t *testing.T) {
 	to.run("trunkline schedule ls S --json", 0, `"waiting":1,"stuck":0`)
 	to.expectMessages("0:data 1:waiting 3:stored")
 }
+
+func TestScheduleCommandsExplainMistakes(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t)
+	c := connect(t, s.Client)
+	api(t, dialNATS(s), "STREAM.CREATE.I", `{"name":"I","subjects":["i"],"retention":"interest"}`)
+	c.run("trunkline schedule enable I && trunkline pub i x --after 1h", 0, "I is an interest stream")
+	c.run("trunkline topic create plain && trunkline schedule enable plain", 1, "records no subjects")
+	c.run("trunkline topic create wide --partitions 2 && trunkline schedule enable wide", 1, "has 2 partitions")
+	c.run("trunkline topic create S --set 'subjects=s.>' && trunkline schedule enable S", 0)
+	c.run("trunkline pub s.a x --after 30d", 2, "would remove the schedule after 7d")
+	c.run("trunkline pub s.a x --after 1h --schedule mine", 1, "later.NAME.s.a")
+	c.run("trunkline pub s.a x --after 2h -H Nats-Msg-Id:k --count 2", 0, "the time of the first attempt")
+	c.run("trunkline pub s.first x --after 1h >/dev/null && trunkline schedule ls S | head -2", 0, "s.first")
+}
