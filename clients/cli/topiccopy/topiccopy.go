@@ -50,7 +50,7 @@ type Copy struct {
 	// copied. Either may be nil.
 	Begun    func(records int64)
 	Progress func(records int64)
-	// Warn is called for each partition whose last records cannot be read yet. It may be nil.
+	// Warn is called for each partition whose last records cannot be read yet, and for a stream. It may be nil.
 	Warn func(error)
 }
 
@@ -71,6 +71,9 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 	}
 	if err := c.awaitReadable(ctx, source); err != nil {
 		return r, err
+	}
+	if subjects, _ := source.Settings["subjects"].(string); subjects != "" && c.Warn != nil {
+		c.Warn(fmt.Errorf("if %s is a stream or bucket, its limits and waiting schedules do not apply to the copy; trunkline backup and restore keep them", c.Source))
 	}
 	if c.Begun != nil {
 		c.Begun(records)
