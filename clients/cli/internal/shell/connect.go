@@ -65,7 +65,7 @@ func SilentAdvice(err error) string {
 	if _, unreached := errors.AsType[*net.OpError](err); unreached || !errors.Is(err, context.DeadlineExceeded) {
 		return ""
 	}
-	return "; a server with tls.handshake_first needs --tls-first, and the port for Kafka's clients does not serve this program"
+	return "; a server with tls.handshake_first needs --tls-first, and the port for Kafka's clients or for WebSocket does not serve this program"
 }
 
 // Dial tries for ConnectPatience: the server may be starting, or busy with logins.

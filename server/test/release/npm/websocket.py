@@ -1,4 +1,4 @@
-"""Uses a bucket over WebSocket, before and after the kill of its broker. Usage: websocket.py URL..."""
+"""Uses a bucket over WebSocket, across the kill of its broker. Usage: websocket.py URL..."""
 
 import asyncio
 import sys
