@@ -49,6 +49,9 @@ func TestProgramsProcessExactlyOnceAcrossKills(t *testing.T) {
 		"Streams": func(t *testing.T, seeds string) *exec.Cmd {
 			return kafkad.Find(t).Command(t.Context(), "testdata/Counter.java", seeds, t.TempDir())
 		},
+		"Java with the consumer protocol": func(t *testing.T, seeds string) *exec.Cmd {
+			return kafkad.Find(t).Command(t.Context(), "testdata/Copier.java", seeds)
+		},
 		"franz-go": func(t *testing.T, seeds string) *exec.Cmd {
 			cmd := exec.CommandContext(t.Context(), os.Args[0])
 			cmd.Env = append(os.Environ(), copierEnv+"="+seeds)
