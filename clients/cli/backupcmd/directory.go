@@ -19,8 +19,12 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 )
 
-// The versions of the files. Only a run with removed messages has the second, so earlier programs read all others.
-const format, formatRemovals = 1, 2
+// The versions of the files. A run has the lowest one that fits, so that earlier programs read what they can.
+const (
+	format         = 1
+	formatRemovals = 2
+	formatLevel7   = 3
+)
 
 // Names in a backup directory.
 const (
@@ -54,6 +58,18 @@ type run struct {
 	Groups []backup.Group    `json:"groups"`
 	Users  []json.RawMessage `json:"users"`
 	Missed []missed          `json:"missed,omitempty"`
+}
+
+func (r *run) format() int {
+	switch {
+	case slices.ContainsFunc(r.Users, backup.UserNeedsLevel7),
+		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel7() }),
+		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel7() }):
+		return formatLevel7
+	case slices.ContainsFunc(r.Topics, topic.hasRemovals):
+		return formatRemovals
+	}
+	return format
 }
 
 type topic struct {
@@ -288,8 +304,8 @@ func readJSON(path string, into any) error {
 	}
 	var e envelope
 	switch err = json.Unmarshal(text, &e); {
-	case e.Format > formatRemovals:
-		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, formatRemovals)
+	case e.Format > formatLevel7:
+		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, formatLevel7)
 	case err == nil && (e.Format < 1 || crc32.Checksum(e.Content, castagnoli) != e.CRC):
 		err = errors.New("it fails its checksum")
 	case err == nil:
@@ -310,8 +326,8 @@ func writeJSON(path string, content any) error {
 		return err
 	}
 	inner, version := strings.TrimSpace(text.String()), format
-	if r, ok := content.(*run); ok && slices.ContainsFunc(r.Topics, topic.hasRemovals) {
-		version = formatRemovals
+	if r, ok := content.(*run); ok {
+		version = r.format()
 	}
 	f, err := os.OpenFile(path+newSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fileMode)
 	if err != nil {

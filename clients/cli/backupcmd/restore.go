@@ -49,11 +49,7 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 	if err != nil {
 		return err
 	}
-	plan := backup.RestorePlan{Users: from.Users}
-	for _, t := range r.targets {
-		plan.Topics = append(plan.Topics, t.RestoreTopic)
-	}
-	if err := r.step(ctx, "CHECK", plan, nil); err != nil {
+	if err := r.check(ctx, from); err != nil {
 		return err
 	}
 	if err := r.restoreTopics(ctx, from); err != nil {
@@ -61,6 +57,49 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 		return err
 	}
 	return r.restoreUsers(ctx, from.Users)
+}
+
+// check finds what would stop the restore, before anything is changed.
+func (r *restoring) check(ctx context.Context, from *run) error {
+	plan := backup.RestorePlan{Users: from.Users}
+	for _, t := range r.targets {
+		plan.Topics = append(plan.Topics, t.RestoreTopic)
+	}
+	part := r.level7Part(from)
+	if part == "" {
+		return r.step(ctx, "CHECK", plan, nil)
+	}
+	plan.Level = backup.Level7
+	err := r.step(ctx, "CHECK", plan, new(backup.RestoreCheck))
+	if errors.Is(err, errNoData) {
+		return fmt.Errorf("the server at %s is too old for %s of this backup; upgrade it, or restore only a part with --topic", r.client.Address(), part)
+	}
+	return err
+}
+
+// level7Part names a selected part of a run that needs backup.Level7, or returns "".
+func (r *restoring) level7Part(from *run) string {
+	for _, t := range r.targets {
+		if t.NeedsLevel7() {
+			return "topic " + t.Name
+		}
+	}
+	isSelected := func(p backup.Position) bool { return r.byID[p.TopicID] != nil }
+	for _, g := range from.Groups {
+		if g.NeedsLevel7() && (len(r.patterns) == 0 || r.isScopedToTarget(g.Name) || slices.ContainsFunc(g.State.Positions, isSelected)) {
+			return "group " + g.Name
+		}
+	}
+	if slices.ContainsFunc(from.Users, backup.UserNeedsLevel7) {
+		return "the users"
+	}
+	return ""
+}
+
+// isScopedToTarget reports whether the name of a group selects a topic that is being restored.
+func (r *restoring) isScopedToTarget(group string) bool {
+	pattern, _, scoped := strings.Cut(group, ":")
+	return scoped && slices.ContainsFunc(r.targets, func(t *target) bool { return !t.state.Served && address.Match(pattern, t.Name) })
 }
 
 // choose reads the run, and selects its topics.
@@ -220,9 +259,7 @@ func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
 			g.State.Redriven = append(g.State.Redriven, p)
 		}
 	}
-	pattern, _, scoped := strings.Cut(g.Name, ":")
-	reads := scoped && slices.ContainsFunc(r.targets, func(t *target) bool { return !t.state.Served && address.Match(pattern, t.Name) })
-	if len(g.State.Positions) == 0 && !reads && (len(all.Positions) > 0 || len(r.patterns) > 0) {
+	if len(g.State.Positions) == 0 && !r.isScopedToTarget(g.Name) && (len(all.Positions) > 0 || len(r.patterns) > 0) {
 		return nil // it belongs to other topics, or was restored with them
 	}
 	var result backup.RestoreGroup

@@ -153,9 +153,13 @@ func (t *task) ask(ctx context.Context, c *trunkline.Client, request string, pay
 		return fmt.Errorf("the server at %s has not answered for %s: %w", c.Address(), t.wait, err)
 	case err != nil || into == nil:
 		return err
+	case len(data) == 0:
+		return fmt.Errorf("read the answer to %s: %w", request, errNoData)
 	}
 	if err := json.Unmarshal(data, into); err != nil {
 		return fmt.Errorf("read the answer to %s: %w", request, err)
 	}
 	return nil
 }
+
+var errNoData = errors.New("it has no data")

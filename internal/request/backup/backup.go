@@ -205,6 +205,7 @@ func (r *RestoreTopic) ArrivalsOf(id partition.ID, now time.Time) []Arrival {
 type RestorePlan struct {
 	Topics []RestoreTopic    `json:"topics,omitempty"`
 	Users  []json.RawMessage `json:"users,omitempty"`
+	Level  int               `json:"level,omitempty"` // that the topics, groups and users need; 0: below Level7
 }
 
 // RestoreWrite is the first line in the body of RESTORE WRITE. Batches follow it.

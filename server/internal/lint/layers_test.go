@@ -102,7 +102,7 @@ var layers = map[string][]string{
 	"internal/recordjson":       {"protocol"},
 	"internal/reopen":           {"internal/backoff"},
 	"internal/request":          {"protocol", "internal/access", "internal/group", "internal/request/backup", "internal/request/bridging", "internal/sequence", "internal/setting"},
-	"internal/request/backup":   {"protocol", "internal/group", "internal/request/bridging", "internal/sequence"},
+	"internal/request/backup":   {"protocol", "internal/group", "internal/request/bridging", "internal/sequence", "internal/setting"},
 	"internal/request/bridging": {"protocol", "internal/sequence"},
 	"internal/secretfile":       {},
 	"internal/testcert":         {},

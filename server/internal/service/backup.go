@@ -49,7 +49,9 @@ func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Er
 		return all, metadataError(err)
 	case "LOG":
 		l, err := c.broker.Backups().Log(ctx, r.TopicID, r.Partition)
-		c.svc.exportAuthors(&l.Schedules)
+		if t := c.broker.Topics().ByID(r.TopicID); t != nil && t.Set.Stream.Config.Schedules {
+			c.svc.exportAuthors(&l.Schedules)
+		}
 		return l, err
 	case "READ":
 		return c.broker.Backups().Read(ctx, r.TopicID, r.Partition, r.From)
@@ -79,6 +81,9 @@ func (c *Client) backupList(ctx context.Context) (backup.List, error) {
 	}
 	for _, u := range users.Users() {
 		text, _ := json.Marshal(u) // texts and numbers: this cannot fail
+		if u.Level7Feature() != "" {
+			text = backup.WrapUser(text)
+		}
 		list.Users = append(list.Users, text)
 	}
 	return list, nil
@@ -107,7 +112,7 @@ func (c *Client) Restore(ctx context.Context, r request.Restore) (any, *errcode.
 		}
 		return "", c.broker.Restores().Write(ctx, &w)
 	case "CHECK":
-		return "", c.checkRestore(ctx, &r)
+		return c.checkRestore(ctx, &r)
 	case "BEGIN", "END":
 		return c.restoreTopic(ctx, &r)
 	case "GROUP":
@@ -119,11 +124,18 @@ func (c *Client) Restore(ctx context.Context, r request.Restore) (any, *errcode.
 }
 
 // checkRestore finds what would stop a restore, before anything is changed.
-func (c *Client) checkRestore(ctx context.Context, r *request.Restore) *errcode.Error {
+func (c *Client) checkRestore(ctx context.Context, r *request.Restore) (any, *errcode.Error) {
 	var plan backup.RestorePlan
 	if err := r.Decode(&plan); err != nil {
-		return err
+		return nil, err
 	}
+	if err := c.checkPlan(ctx, &plan); err != nil || plan.Level == 0 {
+		return "", err
+	}
+	return backup.RestoreCheck{Level: broker.Level7}, c.broker.Levels().Check(plan.Level, "this backup")
+}
+
+func (c *Client) checkPlan(ctx context.Context, plan *backup.RestorePlan) *errcode.Error {
 	for i := range plan.Topics {
 		set, err := c.restoredSettings(&plan.Topics[i])
 		if err == nil {
@@ -171,6 +183,7 @@ func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup
 		return s, fault
 	}
 	translateFlowOwners(&t.Bridging, c.svc.users.Load().Adopt) // without its position, an import would leave a gap
+	losesSchedules := t.VoidUnknownSchedules()
 	for i := range t.Logs {
 		c.svc.adoptAuthors(&t.Logs[i].Schedules)
 	}
@@ -179,6 +192,9 @@ func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup
 		step = c.broker.Restores().End
 	}
 	s, err := step(ctx, &t, set)
+	if losesSchedules && r.Word == "END" {
+		s.Notes = append(s.Notes, fmt.Sprintf("topic %s: its schedules are plain messages now, because an earlier version of trunkline has made the backup; publish them again", t.Name))
+	}
 	return s, metadataError(err)
 }
 
@@ -207,7 +223,7 @@ func (c *Client) auditRestore(r *request.Restore, what string, fault *errcode.Er
 func (c *Client) restoredUsers(texts []json.RawMessage) (all []*access.User, _ *errcode.Error) {
 	for _, text := range texts {
 		u := new(access.User)
-		if json.Unmarshal(text, u) != nil {
+		if json.Unmarshal(backup.UnwrapUser(text), u) != nil {
 			return nil, errcode.New(errcode.BadJSON, "a user of the backup cannot be read", "restore it with a newer server, or with --no-users")
 		}
 		if err := access.CheckName(u.Name); err != nil {

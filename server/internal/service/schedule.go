@@ -89,8 +89,8 @@ func isOfBridge(header []byte) bool {
 
 // exportAuthors prepares the authors of schedules for a backup.
 func (s *Service) exportAuthors(state *backup.Schedules) {
+	state.Cluster = s.ClusterID()
 	for i, a := range state.Authors {
-		state.Cluster = s.ClusterID()
 		state.Authors[i].Acting = s.users.Load().Export(a.Acting)
 	}
 }

@@ -1,0 +1,60 @@
+package backup
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+)
+
+// Level7 is the level of the cluster, or the format of a single server, that follows the third release.
+const Level7 = 7
+
+// RestoreCheck is the result of RESTORE CHECK for a plan with a level. Versions before Level7 return none.
+type RestoreCheck struct {
+	Level int `json:"level"`
+}
+
+// WrapUser puts a user that needs Level7 into an array, which earlier servers refuse to restore. They would drop its
+// denials, and an earlier CLI does not raise the format of the run.
+func WrapUser(text json.RawMessage) json.RawMessage {
+	return slices.Concat([]byte("["), text, []byte("]"))
+}
+
+// UnwrapUser returns the object of a user, whether or not it is wrapped.
+func UnwrapUser(text json.RawMessage) json.RawMessage { return bytes.Trim(text, "[]") }
+
+// UserNeedsLevel7 reports whether a user is wrapped.
+func UserNeedsLevel7(text json.RawMessage) bool { return bytes.HasPrefix(text, []byte("[")) }
+
+// NeedsLevel7 reports whether earlier versions would restore a topic with another meaning.
+func (t *Topic) NeedsLevel7() bool {
+	config := setting.ParseStream(t.Stream).Config
+	return config.Schedules || config.Atomic || t.UsesTransactions()
+}
+
+// NeedsLevel7 reports whether earlier versions would misread the state of a group, or take its owner's id for a name.
+func (g *Group) NeedsLevel7() bool {
+	var consumer struct {
+		Owner string `json:"owner"`
+	}
+	_ = json.Unmarshal(g.Consumer, &consumer) // most groups have none
+	return g.State.NeedsLevel7() || strings.Contains(g.Owner+consumer.Owner, "#")
+}
+
+// VoidUnknownSchedules turns the schedules of a run from an earlier CLI into plain messages, and reports whether there
+// may be any. Such a run lacks Schedules.From, below which a client may have written any author.
+func (t *Topic) VoidUnknownSchedules() (mayHaveAny bool) {
+	if !setting.ParseStream(t.Stream).Config.Schedules {
+		return false
+	}
+	for i, l := range t.Logs {
+		if l.Schedules.Cluster == "" && l.End > l.Start {
+			t.Logs[i].Schedules = Schedules{From: l.End}
+			mayHaveAny = true
+		}
+	}
+	return mayHaveAny
+}

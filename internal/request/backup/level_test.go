@@ -1,0 +1,22 @@
+package backup
+
+import "testing"
+
+func TestSchedulesWithoutTheirStateAreVoid(t *testing.T) {
+	topic := Topic{Logs: []Log{{End: 5}, {End: 5, Schedules: Schedules{From: 2, Cluster: "c"}}}}
+	if topic.VoidUnknownSchedules() {
+		t.Error("a plain topic loses schedules")
+	}
+	topic.Stream = []byte(`{"config":{"allow_msg_schedules":true}}`)
+	if !topic.VoidUnknownSchedules() || topic.Logs[0].Schedules.From != 5 || topic.Logs[1].Schedules.From != 2 {
+		t.Errorf("the logs are %+v", topic.Logs)
+	}
+}
+
+func TestOwnerWithAnIDNeedsLevel7(t *testing.T) {
+	for g, want := range map[*Group]bool{{Owner: "ann"}: false, {Owner: "ann#1"}: true, {Consumer: []byte(`{"owner":"ann#1"}`)}: true} {
+		if g.NeedsLevel7() != want {
+			t.Errorf("%+v: %t", g, !want)
+		}
+	}
+}

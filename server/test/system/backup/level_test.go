@@ -1,0 +1,61 @@
+package backup
+
+import (
+	"bufio"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+func TestOnlyNewRulesRaiseTheFormat(t *testing.T) {
+	from, to, dir := pair(t)
+	const asRoot = "export TRUNKLINE_USER=root TRUNKLINE_PASSWORD=hush; "
+	_, err := from.Command(patient(t), "USER ADD root admin=true password=hush", nil)
+	must(t, err)
+	backUp := " && trunkline backup " + dir + " && cat " + dir
+	from.run(asRoot+"trunkline user add ann --token && trunkline acl add ann consume 'topic:>'"+backUp+"/runs/000001.json", 0, `{"format":1`)
+	from.run(asRoot+"trunkline acl add ann consume 'topic:pay>' --deny"+backUp+"/runs/000002.json", 0, `{"format":3`, `"users":[[{"name":"ann"`)
+	to.run("trunkline restore "+dir, 0)
+	to.run(asRoot+"trunkline acl ls ann", 0, "topic:pay>")
+}
+
+// withoutLevels passes one connection to a server, and hides the key that the third release ignores.
+func withoutLevels(t *testing.T, server string) string {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	out, err := net.Dial("tcp", server)
+	must(t, err)
+	var tasks sync.WaitGroup
+	t.Cleanup(func() {
+		_ = listener.Close()
+		_ = out.Close()
+		tasks.Wait()
+	})
+	tasks.Go(func() {
+		in, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		defer in.Close()
+		tasks.Go(func() { _, _ = io.Copy(in, out) })
+		for lines := bufio.NewScanner(in); lines.Scan(); {
+			_, _ = io.WriteString(out, strings.ReplaceAll(lines.Text(), `"level"`, `"other"`)+"\r\n")
+		}
+	})
+	return listener.Addr().String()
+}
+
+func TestEarlierServerGetsNoStreamWithSchedules(t *testing.T) {
+	t.Parallel()
+	source, other := harness.Start(t), harness.Start(t)
+	from, to, dir := connect(t, source.Client), connect(t, other.Client), t.TempDir()
+	api(t, dialNATS(source), "STREAM.CREATE.S", `{"name":"S","subjects":["s.>"],"allow_msg_schedules":true}`)
+	from.run("trunkline topic create plain && trunkline backup "+dir+" && cat "+dir+"/runs/000001.json", 0, `{"format":3`)
+	restore := "trunkline restore " + dir + " --server "
+	to.run(restore+withoutLevels(t, other.Client), 1, "too old for topic S")
+	to.run(restore+withoutLevels(t, other.Client)+" --topic plain", 0, "Restored 1 topic")
+}
