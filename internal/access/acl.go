@@ -111,3 +111,21 @@ func (r Rule) Check() *errcode.Error {
 	}
 	return errcode.New(errcode.BadArgs, fmt.Sprintf("Kafka has no ACL to %.256s", r), "use "+strings.Join(ActionNames, ", "))
 }
+
+// CheckLifted refuses that Kafka's tools have deleted a denial from a user, if they could not foresee or undo the
+// effect. They do not see all rules, and would create a narrower denial in place of one with our own action.
+func (u *User) CheckLifted(deleted Rule) *errcode.Error {
+	if !deleted.Deny {
+		return nil
+	}
+	for _, r := range u.Rules {
+		if r.Deny || r.On.Kind != deleted.On.Kind || !deleted.reaches(r.On) && !r.On.overlaps(deleted.On) {
+			continue
+		}
+		if _, isVisible := r.ACL(); !isVisible || !deleted.Action.isKafkas() {
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("the rule to %.256s may limit the one to %.256s, and Kafka's ACLs cannot express both", deleted, r),
+				fmt.Sprintf("no rule of user %s was deleted; first delete one of these with trunkline acl rm", u.Name))
+		}
+	}
+	return nil
+}

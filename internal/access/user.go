@@ -135,8 +135,3 @@ func (u *User) Level7Feature() string {
 	}
 	return ""
 }
-
-// IsBlank reports whether a user has nothing but its name.
-func (u *User) IsBlank() bool {
-	return !u.Admin && len(u.Rules) == 0 && len(u.Credentials()) == 0 && u.Quota == Quota{}
-}

@@ -50,8 +50,8 @@ func (c *Client) readUsers(ctx context.Context, r ReadUsers) (*access.Set, *errc
 	return c.svc.users.Load(), nil
 }
 
-// changeKafkaUser changes a user that need not exist. As in Kafka, it begins with its first password or ACL, and ends
-// with its last.
+// changeKafkaUser changes a user that need not exist. As in Kafka, it begins with its first password or ACL. It stays
+// after its last, because tools replace these by deleting them first, and stored state refers to the user's id.
 func (c *Client) changeKafkaUser(ctx context.Context, name string, change func(*access.User) *errcode.Error) *errcode.Error {
 	if err := cmp.Or(c.AuthorizeUsers(), access.CheckName(name)); err != nil {
 		return err
@@ -65,8 +65,11 @@ func (c *Client) changeKafkaUser(ctx context.Context, name string, change func(*
 		if err == nil {
 			err = change(u)
 		}
-		if err != nil || u.IsBlank() && name != c.svc.gate.Anonymous() {
+		if err != nil {
 			return nil, err
+		}
+		if users.User(name) == nil && u.Password == nil && len(u.Rules) == 0 { // a deletion adds no user
+			return nil, nil
 		}
 		return u, nil
 	})
@@ -81,6 +84,11 @@ func (c *Client) changeACLs(ctx context.Context, r ChangeACLs) *errcode.Error {
 	err := c.changeKafkaUser(ctx, r.User, func(u *access.User) *errcode.Error {
 		if r.Delete {
 			changed = deleteACLs(u, r.Rules)
+			for _, rule := range changed {
+				if err := u.CheckLifted(rule); err != nil {
+					return err
+				}
+			}
 			return nil
 		}
 		if r.User == kafkaAnonymous && c.svc.gate.Anonymous() != kafkaAnonymous {

@@ -3,6 +3,7 @@ package simtest
 import (
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -89,7 +91,7 @@ func TestKafkasRequestsSetUpAUserForAllPortsAndBrokers(t *testing.T) {
 		wantKafkaAnswer(t, root, kafkaconn.DeletePassword("a@b.c"), nil)
 		user.AwaitEnd()
 		wantKafkaAnswer(t, root, kafkaconn.DeleteACLs(kafkaconn.AllACLs), nil)
-		wantAnswer(t, admin, "USER INFO a@b.c", "UNKNOWN_USER")
+		wantAnswer(t, admin, "USER INFO a@b.c", `"logins":[]`)
 		for text, want := range map[string]bool{
 			"ACL ADD a@b.c kafka:read group:my%20shop%3A": true, "ACL DELETE a@b.c consume": true, `"AlterUserScramCredentials a@b.c set SCRAM-SHA-512"`: true, "hush": false,
 		} {
@@ -135,6 +137,76 @@ func TestRefusedACLsAndPasswordsChangeNothing(t *testing.T) {
 		wantKafkaAnswer(t, root, kafkaconn.DeleteACLs(valid), kerr.RequestTimedOut)
 		wantKafkaAnswer(t, root, kafkaconn.CreateACLs(many[0]), kerr.RequestTimedOut)
 		wantACLs(t, root, kafkaconn.AllACLs, valid)
+	})
+}
+
+func TestUserKeepsItsIDWhileAToolReplacesAllItHas(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c, as := startWithRoot(t)
+		root, admin := as("root", 1), loggedIn(t, c.Broker(1), "root hush")
+		provision := func() (id string) {
+			wantKafkaAnswer(t, root, kafkaconn.SetPassword("a", "hush", 4096), nil)
+			wantKafkaAnswer(t, root, kafkaconn.CreateACLs("a ALLOW READ TOPIC LITERAL t"), nil)
+			admin.Ask("BACKUP LIST")
+			return regexp.MustCompile(`a#\w+`).FindString(admin.Read())
+		}
+		before := provision()
+		wantKafkaAnswer(t, root, kafkaconn.DeletePassword("a"), nil)
+		wantKafkaAnswer(t, root, kafkaconn.DeleteACLs(kafkaconn.AllACLs), nil)
+		if after := provision(); after != before || after == "" {
+			t.Errorf("the id %q has become %q", before, after)
+		}
+	})
+}
+
+func TestToolsLiftOnlyDenialsWhoseEffectTheySee(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c, as := startWithRoot(t)
+		root, admin := as("root", 1), loggedIn(t, c.Broker(1), "root hush")
+		for user, row := range map[string]struct {
+			allow, deny string
+			want        *kerr.Error
+		}{
+			"hidden":  {"consume topic:*.eu", "kafka:read topic:pay>", kerr.InvalidRequest},
+			"own":     {"alter topic:p>", "alter topic:pay", kerr.InvalidRequest},
+			"apart":   {"consume topic:*.eu", "consume topic:pay.us", nil},
+			"visible": {"consume topic:>", "kafka:read topic:pay", nil},
+		} {
+			wantKafkaAnswer(t, root, kafkaconn.SetPassword(user, "hush", 4096), nil)
+			wantAnswer(t, admin, "ACL ADD "+user+" "+row.allow, "+OK")
+			wantAnswer(t, admin, "ACL ADD "+user+" "+row.deny+" deny=true", "+OK")
+			denials := user + " DENY ANY ANY ANY ANY"
+			wantKafkaAnswer(t, root, kafkaconn.DeleteACLs(denials), row.want)
+			if left := root.ACLs(denials); (len(left) == 0) != (row.want == nil) {
+				t.Errorf("%s has the denials %q", user, left)
+			}
+		}
+	})
+}
+
+func TestACLsPrefixesAndSCRAMNeedLevel7(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c, as := startWithRoot(t)
+		c.Broker(2).Stop() // the level does not rise without it
+		c.Broker(1).Stop()
+		_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("6")}}})
+		scenario.Must(t, err)
+		c.Broker(1).Start()
+		root, admin := as("root", 1), loggedIn(t, c.Broker(1), "root hush")
+		wantAnswer(t, admin, "USER ADD a password=hush", `"name":"a"`)
+		wantAnswer(t, admin, "ACL ADD a consume topic:shop.>", "+OK")
+		wantAnswer(t, admin, "ACL ADD a consume group:shop->", "+OK")
+		for _, request := range []string{
+			"USER ADD a@b password=hush", "ACL ADD a consume topic:shop-> deny=true", "ACL ADD a consume group:shop>", "ACL ADD a kafka:read topic:t",
+			"RESTORE CHECK 0 11\r\n{\"level\":7}",
+		} {
+			wantAnswer(t, admin, request, "needs cluster level 7")
+		}
+		for _, r := range []kmsg.Request{kafkaconn.CreateACLs("a DENY READ TOPIC LITERAL t"), kafkaconn.SetPassword("b", "x", 4096), kafkaconn.DeletePassword("a")} {
+			wantKafkaAnswer(t, root, r, kerr.InvalidRequest)
+		}
+		wantACLs(t, root, kafkaconn.AllACLs, "a ALLOW READ GROUP PREFIXED shop-", "a ALLOW READ TOPIC PREFIXED shop.")
+		wantAnswer(t, admin, "USER INFO b", "UNKNOWN_USER")
 	})
 }
 
