@@ -76,8 +76,18 @@ func (g *Group) remove(m *member) {
 	delete(g.kafka, m.id)
 	g.stale = true
 	if m.static || m.kafka != nil { // otherwise it would be back after a restart
-		g.effects = append(g.effects, Save{Members: true})
+		g.saveMembers()
 	}
+}
+
+// saveMembers adds at most one Save to a step. The caller stores all members, as they are after the step.
+func (g *Group) saveMembers() {
+	for _, e := range g.effects {
+		if save, ok := e.(Save); ok && save.Members {
+			return
+		}
+	}
+	g.effects = append(g.effects, Save{Members: true})
 }
 
 // free takes a partition from its owner.
@@ -135,7 +145,7 @@ func (g *Group) handOut() {
 	}
 	if len(given) > 0 {
 		g.generation++
-		g.effects = append(g.effects, Save{Members: true})
+		g.saveMembers()
 	}
 	for _, id := range slices.Sorted(maps.Keys(g.members)) {
 		m := g.members[id]

@@ -222,3 +222,13 @@ func (w *world) failOver() {
 	}
 	_ = w.do(Topics{slices.Collect(maps.Values(w.topics))})
 }
+
+func TestMembersThatExpireTogetherAreSavedOnce(t *testing.T) {
+	g, now := New(), time.Unix(0, 0)
+	for i := range 10 {
+		step(t, g, now, newKafkaClient(fmt.Sprint(i)).request())
+	}
+	if effects, _ := g.Step(now.Add(KafkaSession), Tick{}); len(effects) != 1 {
+		t.Errorf("the effects are %+v", effects)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -192,6 +193,13 @@ func heartbeatRefusal(name string, e *group.Heartbeat, err error) *errcode.Error
 	return errcode.Wrap(errcode.StaleGeneration, err, what, "join again")
 }
 
+// storePause returns the least time between two entries for the requests of members with so many bytes. Each entry has
+// all members, so without it a rebalance would write bytes in proportion to the square of their number.
+func storePause(bytes int) time.Duration {
+	const bytesPerMS, longest = 4 << 10, 500 * time.Millisecond
+	return min(time.Duration(bytes/bytesPerMS)*time.Millisecond, longest)
+}
+
 // storeKafkaMembers returns when a change is durable. An entry has all members, so concurrent requests share one.
 func (g *Group) storeKafkaMembers(ctx context.Context, change uint64) *errcode.Error {
 	if change == 0 {
@@ -208,6 +216,15 @@ func (g *Group) storeKafkaMembers(ctx context.Context, change uint64) *errcode.E
 	if change <= k.stored {
 		return nil
 	}
+	if pause := time.Until(k.nextStore); pause > 0 {
+		g.mu.Unlock()
+		err := backoff.Sleep(ctx, pause)
+		g.mu.Lock()
+		if err != nil {
+			return errUnconfirmed
+		}
+	}
+	k.nextStore = time.Now().Add(storePause(k.bytes))
 	included := k.changes
 	stored := make(chan *errcode.Error, 1)
 	g.saveLocked(group.Save{Members: true}, func(err *errcode.Error) { stored <- err })

@@ -24,9 +24,10 @@ type kafkaMembers struct {
 	isConsumerType bool // see entry.Entry
 	used           bool // see memberStatus
 
-	changes uint64       // counts the requests that have changed a member
-	stored  uint64       // the changes up to this one are durable
-	storing iolock.Mutex // held while the members are stored, without the group's lock
+	changes   uint64       // counts the requests that have changed a member
+	stored    uint64       // the changes up to this one are durable
+	storing   iolock.Mutex // held while the members are stored, without the group's lock
+	nextStore time.Time    // see storePause
 }
 
 // kafkaSession is the state of a member that lasts for one term.

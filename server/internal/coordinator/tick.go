@@ -79,7 +79,7 @@ func (g *Group) tick() {
 		g.logMoves(effects)
 	}
 	if end := g.state.Deadline(); !end.IsZero() {
-		g.scheduleLocked(time.Until(end))
+		g.scheduleLocked(max(time.Until(end), 0)) // it may have passed during this tick
 	}
 	for _, session := range g.native.sessions {
 		g.scheduleLocked(session.timeout / checksPerSession)
