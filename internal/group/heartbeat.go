@@ -2,6 +2,7 @@ package group
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -63,6 +64,7 @@ func (e Heartbeat) apply(g *Group, now time.Time) error {
 		return nil
 	}
 	m.kafka.confirmed = e.Epoch
+	e.noteReport(g, m)
 	hasNewProfile := e.subscribe(g, m)
 	hasNewAnswer := e.reconcile(g, m)
 	m.kafka.answered = g.generation
@@ -128,6 +130,45 @@ func (e Heartbeat) join(g *Group, now time.Time) error {
 	g.stale = true
 	g.effects = append(g.effects, Save{Members: true})
 	return nil
+}
+
+// noteReport records which topics the client reads.
+func (e Heartbeat) noteReport(g *Group, m *member) {
+	if e.Owned == nil {
+		return
+	}
+	names := make(map[string]string)
+	maps.Copy(names, m.kafka.reported)
+	for p := range m.owned {
+		names[g.topics[p.Topic].ID] = p.Topic
+	}
+	m.kafka.reported = make(map[string]string)
+	for p := range e.Owned {
+		if name, ok := names[p.TopicID]; ok {
+			m.kafka.reported[p.TopicID] = name
+		}
+	}
+}
+
+// ReadsDeletedTopic reports whether a Kafka member still reads an earlier topic with the name of one in its commit.
+// A commit has only names, so the offsets would skip the first records of the new topic.
+func (g *Group) ReadsDeletedTopic(id string, positions []StoredPosition) bool {
+	m := g.kafka[id]
+	if m == nil {
+		return false
+	}
+	unread := make(map[string]bool)
+	for _, p := range positions {
+		if m.kafka.reported[p.TopicID] == "" {
+			unread[p.Topic] = true
+		}
+	}
+	for _, name := range m.kafka.reported {
+		if unread[name] {
+			return true
+		}
+	}
+	return false
 }
 
 // subscribe takes the member's profile and topics, and reports whether they have changed.

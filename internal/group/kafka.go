@@ -49,8 +49,9 @@ type KafkaState struct {
 
 type kafkaMember struct {
 	KafkaState
-	confirmed Generation // the highest epoch in a heartbeat
-	answered  Generation // of the group at the last heartbeat: the revocations up to it were sent
+	confirmed Generation        // the highest epoch in a heartbeat
+	answered  Generation        // of the group at the last heartbeat: the revocations up to it were sent
+	reported  map[string]string // the names of the topics that the client reads, by id; some may be deleted
 }
 
 // StoredKafka is what StoredMember adds for a Kafka member.

@@ -20,6 +20,7 @@ type Code int16
 const (
 	Failed               Code = -1 // the assignments are too large
 	OK                   Code = 0
+	UnknownTopic         Code = 3
 	NotStored            Code = 15
 	IllegalGeneration    Code = 22
 	InconsistentProtocol Code = 23

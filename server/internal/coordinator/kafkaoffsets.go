@@ -41,6 +41,9 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 
 // mayCommitLocked checks the sender of an OffsetCommit.
 func (g *Group) mayCommitLocked(k *classicMembers, now time.Time, r *KafkaCommit) classic.Code {
+	if g.state.ReadsDeletedTopic(r.ID, r.Positions) {
+		return classic.UnknownTopic // after StaleEpoch, Java's client would retry instead of releasing the topic
+	}
 	if g.state.HasKafkaMembers() {
 		return kafkaCode(g.state.CheckKafkaCommit(r.ID, group.Generation(r.Generation), r.Positions))
 	}
@@ -55,6 +58,8 @@ func (g *Group) mayStageLocked(k *classicMembers, now time.Time, r *KafkaCommit)
 	switch {
 	case !g.state.HasKafkaMembers():
 		return cmp.Or(g.refuseKafkaLocked(k), k.state.MayStage(r.Identity, r.Generation))
+	case g.state.ReadsDeletedTopic(r.ID, r.Positions):
+		return classic.StaleEpoch // producers retry after UnknownTopic, but must abort
 	case r.Generation < 0 && r.Identity == classic.Identity{}:
 		return kafkaCode(g.state.CheckKafkaPositions(r.Positions))
 	}

@@ -173,6 +173,23 @@ func TestKafkaSubscriptionFollowsTopics(t *testing.T) {
 	})
 }
 
+func TestKafkaCommitForADeletedTopicSkipsNothingInTheNext(t *testing.T) {
+	runKafkaGroup(t, 1, func(g *kafkaGroup) {
+		anna := kafkaMember("anna")
+		g.beat(2, anna)
+		g.command("TOPIC DELETE orders")
+		g.command("TOPIC CREATE orders")
+		g.command(testcluster.Produce("orders/0", testcluster.Batch("x")))
+		g.expect(anna.Commit("orders", 0, 1), kerr.UnknownTopicOrPartition)
+		<-time.After(3 * time.Second)
+		anna.Follow(g.expect(anna.Heartbeat(), nil))
+		g.expect(anna.Commit("orders", 0, 1), kerr.UnknownTopicOrPartition) // at the revocation
+		g.beat(1, anna)
+		g.wantPosition(anna, 0, -1)
+		g.expect(anna.Commit("orders", 0, 1), nil)
+	})
+}
+
 func TestStaticKafkaMemberReturnsToItsPartitions(t *testing.T) {
 	runKafkaGroup(t, 1, func(g *kafkaGroup) {
 		first, next, other := kafkaMember("first"), kafkaMember("next"), kafkaMember("other")
