@@ -100,7 +100,8 @@ func copyHeaders(c *call, d *draft) {
 	source := c.asAdmin(c.other)
 	defer source.close()
 	records, _ := source.get(c.other.name + "@-1") // without a record there is nothing to copy
-	if len(records) == 0 {
+	// A record with the subject of a schedule would cancel it.
+	if len(records) == 0 || strings.Contains(records[0].Subject, scheduleToken) {
 		c.shape = ordinary // the step does not count for this row
 		return
 	}
