@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -127,7 +128,7 @@ func ReadStreamConditions(r *record.Record, c *Conditions, stream *Allowed) (Ref
 				continue
 			}
 			e := errcode.New(errcode.NotSupported, a.what, "publish without the header "+string(h.Key))
-			if a.name == scheduleHeaders {
+			if a.name == scheduleHeaders && slices.ContainsFunc(r.Headers, isSchedulePattern) { // otherwise it may be a due message
 				e.Hint = EnableSchedules
 			}
 			return Refusal{HTTP: 400, ErrCode: a.errCode, Err: e}, true
@@ -135,6 +136,8 @@ func ReadStreamConditions(r *record.Record, c *Conditions, stream *Allowed) (Ref
 	}
 	return Refusal{}, false
 }
+
+func isSchedulePattern(h record.Header) bool { return string(h.Key) == ScheduleHeader }
 
 // ConditionHeader returns the name of a header that makes storing a record depend on other records, or nil.
 func ConditionHeader(r *record.Record) []byte {

@@ -38,6 +38,9 @@ func (a *attempt) Resolved(o Outcome) {
 	if o.Err == nil {
 		return
 	}
+	if o.Err.Code == errcode.StorageFull {
+		o.Err = errcode.New(o.Err.Code, o.Err.What, "free space elsewhere, because a trim or a lower limit also deletes waiting schedules")
+	}
 	failure := unique.Make(o.Err.Text()).Value() // many schedules fail for the same reason
 	a.inventory.mu.Lock()
 	a.inventory.RetryTurn(a.turn, failure, time.Now().UnixMilli())

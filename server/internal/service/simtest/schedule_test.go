@@ -82,6 +82,7 @@ func TestScheduleWaitsForRoomAndIsReported(t *testing.T) {
 		free := s.FillDisk(0)
 		<-time.After(10 * time.Second)
 		scenario.AwaitAnswer(t, s, "SCHEDULE LIST S", `"stuck":1`)
+		scenario.AwaitAnswer(t, s, "SCHEDULE LIST S", "also deletes waiting schedules")
 		if !strings.Contains(scenario.Metrics(t, s), `trunkline_problems{kind="stuck_schedules"} 1`) {
 			t.Error("the metric is missing")
 		}
@@ -217,6 +218,9 @@ func TestBatchesScheduleOnlyAfterTheStreamAllowsIt(t *testing.T) {
 			wantProduced(t, kafka, kafkaconn.Produce("S", 0, packedBatch(t, all...)), nil)
 		}
 		produce("early", 1)
+		if got := s.Ask(hpub("due", "Nats-Scheduler: later.a")).Line; !strings.Contains(got, "publish without the header Nats-Scheduler") {
+			t.Errorf("a copy of a due message gets %s", got)
+		}
 		_, err := js.UpdateStream(t.Context(), scheduling)
 		scenario.Must(t, err)
 		invalid := withHeaders("", "Nats-Schedule", "junk", "Nats-Subject", "later.junk")

@@ -35,4 +35,5 @@ func TestScheduleCommandsExplainMistakes(t *testing.T) {
 	c.run("trunkline pub s.a x --after 1h --schedule mine", 1, "later.NAME.s.a")
 	c.run("trunkline pub s.a x --after 2h -H Nats-Msg-Id:k --count 2", 0, "the time of the first attempt")
 	c.run("trunkline pub s.first x --after 1h >/dev/null && trunkline schedule ls S | head -2", 0, "s.first")
+	c.run("trunkline topic copy S S --to "+harness.Start(t).Client, 0, "waiting schedules")
 }
