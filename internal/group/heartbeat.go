@@ -150,6 +150,17 @@ func (e Heartbeat) noteReport(g *Group, m *member) {
 	}
 }
 
+// readsReplacedTopic reports whether a client reads a topic whose name another one has now. Clients compare their
+// assignments by name. If one answer exchanged the two, they would continue in the new topic at their old offsets.
+func (g *Group) readsReplacedTopic(m *member) bool {
+	for id, name := range m.kafka.reported {
+		if t, ok := g.topics[name]; ok && t.ID != id {
+			return true
+		}
+	}
+	return false
+}
+
 // ReadsDeletedTopic reports whether a Kafka member still reads an earlier topic with the name of one in its commit.
 // A commit has only names, so the offsets would skip the first records of the new topic.
 func (g *Group) ReadsDeletedTopic(id string, positions []StoredPosition) bool {
@@ -186,7 +197,7 @@ func (e Heartbeat) subscribe(g *Group, m *member) bool {
 func (e Heartbeat) reconcile(g *Group, m *member) bool {
 	k := m.kafka
 	var revoked []Partition
-	isReleased := true
+	isReleased := !g.readsReplacedTopic(m)
 	hasNews := false
 	for p := range m.owned {
 		o := g.partitions[p]

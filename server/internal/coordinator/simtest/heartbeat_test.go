@@ -184,6 +184,9 @@ func TestKafkaCommitForADeletedTopicSkipsNothingInTheNext(t *testing.T) {
 		<-time.After(3 * time.Second)
 		anna.Follow(g.expect(anna.Heartbeat(), nil))
 		g.expect(anna.Commit("orders", 0, 1), kerr.UnknownTopicOrPartition) // at the revocation
+		if anna.Partitions() != 0 {
+			g.Error("the member gets the new topic before it has released the old one")
+		}
 		g.beat(1, anna)
 		g.wantPosition(anna, 0, -1)
 		g.expect(anna.Commit("orders", 0, 1), nil)
