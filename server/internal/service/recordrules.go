@@ -33,15 +33,18 @@ func (c *Client) checkRecord(t *broker.Topic, r *record.Record, nowMS int64) *er
 			return err
 		}
 	}
-	if t.Set.Stream.Config.Rollups {
-		m := jetstream.ReadStored(r, nil, jetstream.Allowed{Rollups: true})
-		if m.Rollup == jetstream.RollupAll || m.Rollup == jetstream.RollupSubject && address.HasWildcard(m.Subject) {
-			if err := c.Authorize(Delete, Topic(t.Meta.Name)); err != nil {
-				return err
-			}
+	if t.Set.Stream.Config.Rollups && rollsUpOthers(r) {
+		if err := c.Authorize(Delete, Topic(t.Meta.Name)); err != nil {
+			return err
 		}
 	}
 	return t.Set.CheckTimestamp(r.Timestamp, nowMS)
+}
+
+// rollsUpOthers reports whether a record removes those of other subjects, if its stream allows rollups.
+func rollsUpOthers(r *record.Record) bool {
+	m := jetstream.ReadStored(r, nil, jetstream.Allowed{Rollups: true})
+	return m.Rollup == jetstream.RollupAll || m.Rollup == jetstream.RollupSubject && address.HasWildcard(m.Subject)
 }
 
 // authorizeKey checks the key of a record for a recorded subject. Compaction removes the earlier records with this key:
@@ -132,6 +135,7 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 		settle = (*Client).settleImported
 	}
 	needsRewrite := false
+	hasRollupAsData := false
 	if t.IsRecording() || t.Set.IsCompacted() || t.Set.LimitsTimestamps() || t.Set.Stream.Config.Schedules {
 		nowMS := time.Now().UnixMilli()
 		rules.Record = func(r *record.Record) *errcode.Error {
@@ -139,6 +143,7 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 			shieldImported(t, r)
 			added, err := settle(c, t, r)
 			needsRewrite = needsRewrite || added
+			hasRollupAsData = hasRollupAsData || t.IsRecording() && !t.Set.Stream.Config.Rollups && rollsUpOthers(r)
 			return cmp.Or(err, c.checkRecord(t, r, nowMS))
 		}
 	}
@@ -152,6 +157,7 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 	noteKeys(t, sent)
 	b.Bytes = sent
 	b.SchedulesChecked = t.Set.Stream.Config.Schedules
+	b.RollupDenied = hasRollupAsData && !c.May(Delete, Topic(t.Meta.Name))
 	if needsRewrite {
 		b.Bytes, err = request.RewriteBatches(ctx, sent, func(r *record.Record) {
 			shieldImported(t, r)

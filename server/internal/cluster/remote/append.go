@@ -39,7 +39,7 @@ func (c *client) writeNow(h *head, r *peer.Request) bool {
 		return false
 	}
 	w := &writing{client: c, head: *h, request: r, part: p, early: early, epoch: g.Epoch}
-	return p.TryProduce(commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w, LeaderOnly: g.LeaderOnly, SchedulesChecked: g.SchedulesChecked}, w)
+	return p.TryProduce(batchesOf(&g, w), w)
 }
 
 // writeAll writes the groups of a lane until there are none.
@@ -118,8 +118,15 @@ func (w *writing) LeaderEpoch() record.Epoch { return w.epoch }
 // Free implements commitlog.Owner.
 func (w *writing) Free() { w.request.Free() }
 
+func batchesOf(g *commitlog.Forwarded, owner commitlog.Owner) commitlog.Batches {
+	return commitlog.Batches{
+		Bytes: g.Batches, Records: g.Records, Owner: owner,
+		LeaderOnly: g.LeaderOnly, SchedulesChecked: g.SchedulesChecked, RollupDenied: g.RollupDenied,
+	}
+}
+
 func (w *writing) writeAll(g *commitlog.Forwarded) {
-	b := commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w, LeaderOnly: g.LeaderOnly, SchedulesChecked: g.SchedulesChecked}
+	b := batchesOf(g, w)
 	if err := w.part.Produce(w.client.peer.Gone(), b, w); err != nil {
 		w.Resolved(commitlog.Outcome{N: int(g.Records), Err: err})
 	}
@@ -227,7 +234,10 @@ func (w *writing) writeNumbered(g *commitlog.Forwarded) {
 	w.outcomes, w.open = make([]commitlog.Outcome, n), n
 	chains, rest := make([]commitlog.Chain, n), record.Batch(g.Batches)
 	for i, first := range g.Chains {
-		b := commitlog.Batches{Bytes: rest[:rest.Size()], Records: rest.LastDelta() + 1, Link: chains[first].Next(), LeaderOnly: g.LeaderOnly, SchedulesChecked: g.SchedulesChecked}
+		b := batchesOf(g, nil)
+		b.Bytes = rest[:rest.Size()]
+		b.Records = rest.LastDelta() + 1
+		b.Link = chains[first].Next()
 		rest = rest[len(b.Bytes):]
 		c := element{w, i}
 		if err := w.part.Produce(w.client.peer.Gone(), b, c); err != nil {

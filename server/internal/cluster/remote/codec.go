@@ -242,6 +242,7 @@ const (
 	flagLeaderOnly byte = 8   // acks=1
 	flagChains     byte = 16  // in place of conditions: the number of batches, and the chain of each, in four bytes each
 	flagSchedules  byte = 32  // Forwarded.SchedulesChecked; from level 7
+	flagNoRollup   byte = 64  // Forwarded.RollupDenied; earlier versions ignore it
 	flagAtomic     byte = 128 // the conditions are followed by Conditions.Atomic of each record, in two bytes; from level 7
 	conditionBytes      = 16 + 8 + 16
 )
@@ -262,6 +263,9 @@ func appendGroup(dst []byte, g *commitlog.Forwarded) []byte {
 	}
 	if g.Replicated {
 		flags |= flagEpoch
+	}
+	if g.RollupDenied {
+		flags |= flagNoRollup
 	}
 	if g.SchedulesChecked {
 		flags |= flagSchedules
@@ -304,6 +308,7 @@ func parseGroup(b []byte) (g commitlog.Forwarded, early bool, _ error) {
 	b = b[5:]
 	g.LeaderOnly = flags&flagLeaderOnly != 0
 	g.SchedulesChecked = flags&flagSchedules != 0
+	g.RollupDenied = flags&flagNoRollup != 0
 	if g.Replicated = flags&flagEpoch != 0; g.Replicated {
 		g.Epoch, b = record.Epoch(binary.BigEndian.Uint32(b)), b[4:]
 	}

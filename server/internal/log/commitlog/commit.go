@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -74,7 +75,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		return
 	}
 	defer p.writeMu.Unlock()
-	if fault := p.limiter.checkSchedules(inv, g); fault != nil {
+	if fault := cmp.Or(p.limiter.checkSchedules(inv, g), p.limiter.checkRollup(inv, g)); fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
 	}

@@ -54,6 +54,7 @@ type Forwarded struct {
 	LeaderOnly bool         // see Batches
 	// SchedulesChecked applies to all records; see Batches.
 	SchedulesChecked bool
+	RollupDenied     bool // see Batches
 	// Conditions has an element for each record, or is empty.
 	Conditions []Conditions
 	// Chains has an element for each batch if these are several numbered ones, and is otherwise empty. It is the index
@@ -144,6 +145,7 @@ func (p *Partition) forward(g *writeGroup, r *route) {
 	}
 	f := Forwarded{Batches: g.forLog().Joined(), Records: g.records(), Replicated: r.isReplicated(), Epoch: r.epoch, LeaderOnly: g.leaderOnly}
 	f.SchedulesChecked = g.schedulesChecked
+	f.RollupDenied = g.rollupDenied
 	if g.numbered && len(g.waiters) > 1 {
 		f.Chains = g.chains()
 	}

@@ -74,6 +74,8 @@ type Batches struct {
 	Urgent bool
 	// SchedulesChecked is set if the client's broker has applied the rules of a stream with schedules to the records.
 	SchedulesChecked bool
+	// RollupDenied is set if a header is data for the client's broker, and would be a rollup that the client may not cause.
+	RollupDenied bool
 }
 
 // Produce adds b. It waits, fails and calls completion as Publish does. In every case it finally calls b's owner. If b

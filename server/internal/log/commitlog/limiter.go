@@ -146,3 +146,13 @@ func (lim *limiter) show(inv *inventory) {
 		lim.watchers.wake()
 	}
 }
+
+var errRollupsDisputed = errors.New("not all brokers have its setting allow_rollup_hdrs yet")
+
+// checkRollup refuses a header that a broker with older settings has passed as data. inv may be nil.
+func (lim *limiter) checkRollup(inv *inventory, g *writeGroup) *errcode.Error {
+	if !g.rollupDenied || inv == nil || !inv.Rules().Rollups {
+		return nil
+	}
+	return unavailable(lim.cfg.address, errRollupsDisputed, "nothing was written; try again")
+}

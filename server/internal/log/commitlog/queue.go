@@ -130,6 +130,7 @@ func (q *writeQueue) tryAddBatches(b *Batches, completion Completion) (added, ke
 func (q *writeQueue) addBatchesLocked(b *Batches, completion Completion) (added, kept bool) {
 	leaderOnly := b.LeaderOnly && q.route.Load().isReplicated() && !record.Batch(b.Bytes).Transactional()
 	kind := groupKind{whole: true, numbered: isNumbered(b.Bytes), leaderOnly: leaderOnly, urgent: b.Urgent, schedulesChecked: b.SchedulesChecked}
+	kind.rollupDenied = b.RollupDenied
 	g := q.groupLocked(kind, len(b.Bytes))
 	if g == nil {
 		return false, false

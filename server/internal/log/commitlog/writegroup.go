@@ -114,6 +114,7 @@ type groupKind struct {
 	fence       fence // of single records
 
 	schedulesChecked bool // see Batches
+	rollupDenied     bool // see Batches
 }
 
 // isUrgent reports whether g is needed to end transactions, and has nothing else.
