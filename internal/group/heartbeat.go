@@ -64,11 +64,11 @@ func (e Heartbeat) apply(g *Group, now time.Time) error {
 		return nil
 	}
 	m.kafka.confirmed = e.Epoch
-	e.noteReport(g, m)
+	hasNewTopics := e.noteReport(g, m)
 	hasNewProfile := e.subscribe(g, m)
 	hasNewAnswer := e.reconcile(g, m)
 	m.kafka.answered = g.generation
-	if hasNewProfile || hasNewAnswer {
+	if hasNewTopics || hasNewProfile || hasNewAnswer {
 		g.effects = append(g.effects, Save{Members: true})
 	}
 	return nil
@@ -132,28 +132,30 @@ func (e Heartbeat) join(g *Group, now time.Time) error {
 	return nil
 }
 
-// noteReport records which topics the client reads.
-func (e Heartbeat) noteReport(g *Group, m *member) {
+// noteReport records which topics the client reads, and reports whether they have changed.
+func (e Heartbeat) noteReport(g *Group, m *member) bool {
 	if e.Owned == nil {
-		return
+		return false
 	}
+	before := m.kafka.Reported
 	names := make(map[string]string)
-	maps.Copy(names, m.kafka.reported)
+	maps.Copy(names, before)
 	for p := range m.owned {
 		names[g.topics[p.Topic].ID] = p.Topic
 	}
-	m.kafka.reported = make(map[string]string)
+	m.kafka.Reported = make(map[string]string)
 	for p := range e.Owned {
 		if name, ok := names[p.TopicID]; ok {
-			m.kafka.reported[p.TopicID] = name
+			m.kafka.Reported[p.TopicID] = name
 		}
 	}
+	return !maps.Equal(before, m.kafka.Reported)
 }
 
 // readsReplacedTopic reports whether a client reads a topic whose name another one has now. Clients compare their
 // assignments by name. If one answer exchanged the two, they would continue in the new topic at their old offsets.
 func (g *Group) readsReplacedTopic(m *member) bool {
-	for id, name := range m.kafka.reported {
+	for id, name := range m.kafka.Reported {
 		if t, ok := g.topics[name]; ok && t.ID != id {
 			return true
 		}
@@ -170,11 +172,11 @@ func (g *Group) ReadsDeletedTopic(id string, positions []StoredPosition) bool {
 	}
 	unread := make(map[string]bool)
 	for _, p := range positions {
-		if m.kafka.reported[p.TopicID] == "" {
+		if m.kafka.Reported[p.TopicID] == "" {
 			unread[p.Topic] = true
 		}
 	}
-	for _, name := range m.kafka.reported {
+	for _, name := range m.kafka.Reported {
 		if unread[name] {
 			return true
 		}

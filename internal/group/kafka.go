@@ -45,13 +45,14 @@ type KafkaState struct {
 	Epoch    Generation `json:"epoch"`
 	Previous Generation `json:"previous"`         // the client has this epoch if the answer with Epoch was lost
 	IsFenced bool       `json:"fenced,omitempty"` // it must join again, and keeps its partitions until then
+	// Reported has the names of the topics that the client reads, by id. Some may be deleted. Copies share the map.
+	Reported map[string]string `json:"reported,omitempty"`
 }
 
 type kafkaMember struct {
 	KafkaState
-	confirmed Generation        // the highest epoch in a heartbeat
-	answered  Generation        // of the group at the last heartbeat: the revocations up to it were sent
-	reported  map[string]string // the names of the topics that the client reads, by id; some may be deleted
+	confirmed Generation // the highest epoch in a heartbeat
+	answered  Generation // of the group at the last heartbeat: the revocations up to it were sent
 }
 
 // StoredKafka is what StoredMember adds for a Kafka member.

@@ -181,6 +181,8 @@ func TestKafkaCommitForADeletedTopicSkipsNothingInTheNext(t *testing.T) {
 		g.command("TOPIC CREATE orders")
 		g.command(testcluster.Produce("orders/0", testcluster.Batch("x")))
 		g.expect(anna.Commit("orders", 0, 1), kerr.UnknownTopicOrPartition)
+		g.broker.Kill()
+		g.broker.Start()
 		<-time.After(3 * time.Second)
 		anna.Follow(g.expect(anna.Heartbeat(), nil))
 		g.expect(anna.Commit("orders", 0, 1), kerr.UnknownTopicOrPartition) // at the revocation
