@@ -57,12 +57,17 @@ func fetchText(c *call) ([]model.Record, error) {
 	var offsets struct {
 		Partitions [1]struct {
 			Start int64 `json:"log_start"`
+			Error string
 		}
 	}
 	if err := c.query("OFFSETS "+c.topic.name, &offsets); err != nil {
 		return nil, err
 	}
-	return c.fetch(fmt.Sprint(offsets.Partitions[0].Start))
+	only := offsets.Partitions[0]
+	if only.Start < 0 { // as a position, it would mean the last record
+		return nil, &answerError{code: only.Error, text: "the start of the log is unknown", definite: true}
+	}
+	return c.fetch(fmt.Sprint(only.Start))
 }
 
 func fetchEarliest(c *call) ([]model.Record, error) { return c.fetch("earliest") }
