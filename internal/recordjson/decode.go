@@ -97,8 +97,8 @@ func Decode(text []byte, milli int64) (m record.Record, err error) {
 	if err := d.Decode(&l); err != nil {
 		return m, fmt.Errorf("%w: %v", ErrNoRecord, explain(err))
 	}
-	if d.More() {
-		return m, fmt.Errorf("%w: there is more behind it", ErrNoRecord)
+	if rest := text[d.InputOffset():]; len(bytes.TrimSpace(rest)) > 0 {
+		return m, fmt.Errorf("%w: more text follows the object", ErrNoRecord)
 	}
 	if hasLoneSurrogate(text) {
 		return m, fmt.Errorf(`%w: it has half of a surrogate pair, \uD800 to \uDFFF, which is no character`, ErrNoRecord)
@@ -130,7 +130,8 @@ func hasLoneSurrogate(text []byte) bool {
 		if text[i] != '\\' {
 			continue
 		}
-		if i++; text[i] != 'u' {
+		i++
+		if text[i] != 'u' {
 			continue
 		}
 		unit := func(at int) string {

@@ -28,3 +28,15 @@ func TestEncodeKeepsFieldsOfSeveralPieces(t *testing.T) {
 		t.Errorf("a key of %d bytes, a value of %d, and %s", len(got.Key), len(got.Value), got.Headers)
 	}
 }
+
+func TestDecodeRefusesTextAfterTheObject(t *testing.T) {
+	const object = `{"value":"a"}`
+	for _, rest := range []string{object, "}" + object, " ]", ",", " x"} {
+		if _, err := Decode([]byte(object+rest), 0); !errors.Is(err, ErrNoRecord) {
+			t.Errorf("the object with %q after it: %v, want %v", rest, err, ErrNoRecord)
+		}
+	}
+	if _, err := Decode([]byte(object+" \t\r\n"), 0); err != nil {
+		t.Errorf("the object with white space after it: %v", err)
+	}
+}
