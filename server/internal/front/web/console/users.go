@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -45,8 +46,8 @@ func (v *visit) user() *errcode.Error {
 		return err
 	}
 	own, _ := ask(v, request.UserInfo{}) // otherwise the page has no forms
-	actions := map[string]bool{"produce": false, "consume": false, "describe": false, "create": false, "alter": false, "delete": false}
-	for action := range actions {
+	actions := map[string]bool{}
+	for _, action := range access.ActionNames {
 		actions[action] = slices.Contains(v.r.PostForm["action"], action)
 	}
 	l := paginate(v.r.Form, rules, func(r answer.Rule) string { return r.Action + " " + r.Resource }, nil)
