@@ -207,7 +207,8 @@ func (w *world) dropExpired() {
 	}
 }
 
-// failOver continues with what was saved, at a coordinator that learns the topics late. Only Kafka members read on.
+// failOver restores the saved group at a new coordinator, which learns the topics in two steps. Native members lose
+// their connections, and Kafka members keep reading.
 func (w *world) failOver() {
 	positions := w.g.Positions()
 	w.g = New()

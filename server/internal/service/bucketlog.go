@@ -136,7 +136,7 @@ type indexedName struct {
 // read works like newest, and searches the index only if the record is gone.
 func (l *bucketLog) read(ctx context.Context, n indexedName) (record.Offset, *record.Record, *errcode.Error) {
 	l.seek(ctx, n.offset)
-	if at, ok, _ := l.cursor.Record(ctx, min(n.offset+1, l.log.ReadBound()), &l.record); ok { // newest meets an error again
+	if at, ok, _ := l.cursor.Record(ctx, min(n.offset+1, l.log.ReadBound()), &l.record); ok { // newest reports read errors
 		return at, &l.record, nil
 	}
 	return l.newest(ctx, n.name)

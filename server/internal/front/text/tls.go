@@ -22,7 +22,7 @@ var (
 		"turn on the client's option for the handshake first, or use openssl s_client -connect HOST:PORT")
 )
 
-// offerTLS returns the connection of a new client. The local socket needs no TLS, and a WebSocket has had its offer.
+// offerTLS returns the connection of a new client. The local socket needs no TLS, and HTTP provides a WebSocket's.
 func (s *Server) offerTLS(nc net.Conn) net.Conn {
 	_, isWebSocket := nc.(*transport.WebSocket)
 	if s.opt.TLS == nil || isWebSocket || nc.RemoteAddr().Network() != "tcp" {
