@@ -98,7 +98,7 @@ func Decode(text []byte, milli int64) (m record.Record, err error) {
 		return m, fmt.Errorf("%w: %v", ErrNoRecord, explain(err))
 	}
 	if rest := text[d.InputOffset():]; len(bytes.TrimSpace(rest)) > 0 {
-		return m, fmt.Errorf("%w: more text follows the object", ErrNoRecord)
+		return m, fmt.Errorf("%w: there is more behind it", ErrNoRecord)
 	}
 	if hasLoneSurrogate(text) {
 		return m, fmt.Errorf(`%w: it has half of a surrogate pair, \uD800 to \uDFFF, which is no character`, ErrNoRecord)
