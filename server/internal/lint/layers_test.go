@@ -47,6 +47,7 @@ var layers = map[string][]string{
 	"plugins/storage":            {"protocol"},
 	"plugins/partitioner":        {"protocol"},
 	"plugins/metadata":           {"protocol"},
+	"plugins/objects":            {},
 	"plugins/metadata/history":   {"plugins/metadata"},
 	"plugins/bridge":             {"protocol"},
 	"plugins/bridge/bridgerpc":   {"plugins/bridge", "protocol"},
