@@ -32,6 +32,7 @@ type Options struct {
 	Cleaner        *cleaner.Cleaner   // nil: one with a small limit of memory
 	Progress       cleaner.Dir        // of the cleaner
 	Budget         *budget.Budget     // for the memory that clients cause; may be nil
+	Tier           TierOptions
 	PublishTimeout time.Duration
 	Logger         *slog.Logger
 	ObserveWrite   func(records, bytes int, took time.Duration, err error) // called after each write to a log; nil: not at all

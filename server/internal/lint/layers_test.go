@@ -175,6 +175,8 @@ var layers = map[string][]string{
 	"server/test/combined/model":       {},
 	"server/test/harness/natsd":        {"server/test/harness"},
 	"server/test/harness/trouble":      {"server/test/harness", "server/internal/broker"},
+
+	"server/test/harness/sim/membucket": {"plugins/objects"},
 }
 
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,

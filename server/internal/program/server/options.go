@@ -30,6 +30,7 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 	memory.SetMax(int64(cfg.Limits.Budget()))
 	o := broker.Options{
 		Budget: memory,
+		Tier:   s.opt.Tier,
 		Plugins: pluginpool.Options{
 			Data: data, Launcher: s.launcher, Metadata: s.opt.Metadata,
 			ThirdParty: thirdParty(cfg), Breaker: pluginpool.Breaker{Crashes: cfg.Plugins.BreakerCrashes, Window: cfg.Plugins.BreakerWindow},

@@ -23,6 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
 )
 
 // Options configure a cluster. The zero value is valid.
@@ -42,6 +43,8 @@ type Options struct {
 	TLS            *tls.Config   // for Broker.Dial, if Env makes the brokers require TLS
 	Config         string        // their configuration file, in YAML
 	Prepare        func(*Broker) // called before the first start of each broker; may be nil
+
+	Bucket *membucket.Bucket // the object store of all brokers; only for package sim
 }
 
 // Cluster is a running cluster. It ends with the test.

@@ -14,10 +14,11 @@ import (
 	"time"
 )
 
-// Nodes of the network are the brokers, by their ids, and these two.
+// Nodes of the network are the brokers, by their ids, and these.
 const (
 	Clients   = 0
 	ZooKeeper = -1 // or the etcd in its place
+	Bucket    = -2 // only in package sim
 )
 
 // direction is one direction of all connections between two nodes, whichever of them has dialled.

@@ -22,6 +22,9 @@ func Start(t testing.TB, o Options) *Cluster {
 	if o.Alone {
 		t.Fatal("use harness.Start for a process without a cluster")
 	}
+	if o.Bucket != nil {
+		t.Fatal("set TRUNKLINE_TIER_URL in Env for the object store of processes")
+	}
 	return StartOn(t, &processes{}, o)
 }
 
