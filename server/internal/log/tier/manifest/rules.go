@@ -1,0 +1,178 @@
+package manifest
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// The reasons for which a rule refuses a change.
+var (
+	ErrDeleted   = errors.New("its history was deleted from the bucket")
+	ErrForeign   = errors.New("another cluster owns its history in the bucket")
+	ErrStale     = errors.New("a later leader has claimed its history in the bucket")
+	ErrBehind    = errors.New("the bucket has records that the local log lacks")
+	ErrDiverged  = errors.New("the local log and the bucket have different records")
+	ErrOvertaken = errors.New("the manifest has changed during the upload")
+)
+
+// Log describes the local log of a leader.
+type Log struct {
+	Start, End record.Offset
+	Last       Mark // of its batch with the offset before Manifest.End; zero: unknown
+}
+
+// Compare returns ErrBehind or ErrDiverged unless the log continues the uploaded records.
+func (m *Manifest) Compare(l Log) error {
+	switch {
+	case l.End < m.End:
+		return fmt.Errorf("%w: it ends at %d, and the bucket at %d", ErrBehind, l.End, m.End)
+	case l.Last != Mark{} && m.Last != Mark{} && l.Last != m.Last:
+		return fmt.Errorf("%w at offset %d", ErrDiverged, m.End-1)
+	}
+	return nil
+}
+
+// Leader is a broker that leads the partition, or did so.
+type Leader struct {
+	Owner string
+	Epoch record.Epoch
+}
+
+// Check returns why the leader may not change a manifest, or nil.
+func (l Leader) Check(m *Manifest) error {
+	switch {
+	case m.Deleted:
+		return ErrDeleted
+	case m.Owner != l.Owner:
+		return ErrForeign
+	case m.Epoch > l.Epoch:
+		return fmt.Errorf("%w, in epoch %d", ErrStale, m.Epoch)
+	}
+	return nil
+}
+
+// Claim fences earlier leaders. It precedes each other rule of a leader, in the same write. start is that of the local log.
+//
+// Eviction never passes End. So if the local log starts later, it has lost records, and they become a hole.
+func (l Leader) Claim(m Manifest, start record.Offset, now int64) (Manifest, error) {
+	if err := l.Check(&m); err != nil {
+		return m, err
+	}
+	if m.IsNew() {
+		m.Start = start
+		m.End = start
+	}
+	if start > m.End {
+		hole := Object{Base: m.End, Next: start, MaxTimestamp: math.MaxInt64, Written: now}
+		m.Objects = append(slices.Clip(m.Objects), hole)
+		m.End = start
+		m.Last = Mark{}
+	}
+	m.Epoch = l.Epoch
+	return m, nil
+}
+
+// Upload is an object that the store has confirmed.
+type Upload struct {
+	Object
+	Last   Mark
+	Epochs []EpochStart
+	// Sweeps is that of a manifest from before the upload. After a later sweep, the object may be deleted at any time.
+	Sweeps int64
+}
+
+// Add lists an object. It must begin at End, or replace one with the same offsets.
+func (m Manifest) Add(u *Upload) (Manifest, error) {
+	rest := m.From(u.Base)
+	replaces := len(rest) > 0 && rest[0].Next == u.Next && u.Base == max(rest[0].Base, m.Start)
+	continues := u.Base == m.End || len(m.Objects) == 0 && u.Base < m.End // a trim has entered it
+	switch {
+	case u.Next <= m.Start, len(rest) > 0 && rest[0].Name == u.Name:
+		return m, nil
+	case u.Sweeps != m.Sweeps, !replaces && !continues:
+		return m, ErrOvertaken
+	case replaces:
+		m.Objects = slices.Clone(m.Objects)
+		m.Objects[len(m.Objects)-len(rest)] = u.Object
+		return m, nil
+	}
+	m.Objects = append(slices.Clip(m.Objects), u.Object)
+	m.End = u.Next
+	m.Last = u.Last
+	for _, e := range u.Epochs {
+		if e.Epoch > m.LastEpoch() {
+			m.Epochs = append(slices.Clip(m.Epochs), e)
+		}
+	}
+	return m, nil
+}
+
+// Trim raises the start. It precedes the deletion of local records that are not uploaded.
+func (m Manifest) Trim(start record.Offset, now int64) Manifest {
+	m.Start = max(m.Start, start)
+	if m.Start > m.End {
+		m.End = m.Start
+		m.Last = Mark{}
+	}
+	m.Expired = slices.Clip(m.Expired)
+	for len(m.Objects) > 0 && m.Objects[0].Next <= m.Start {
+		if !m.Objects[0].IsHole() {
+			m.Expired = append(m.Expired, Expired{m.Objects[0].Name, now})
+		}
+		m.Objects = m.Objects[1:]
+	}
+	for len(m.Epochs) > 1 && m.Epochs[1].Start <= m.Start {
+		m.Epochs = m.Epochs[1:]
+	}
+	return m
+}
+
+// Sweep forgets the objects that have expired before a time, and refuses the uploads in flight. A leader lists the
+// partition's objects, then stores this change, and then deletes their Garbage. No other order is safe.
+func (m Manifest) Sweep(before int64) Manifest {
+	m.Sweeps++
+	m.Expired = slices.DeleteFunc(slices.Clone(m.Expired), func(e Expired) bool { return e.Since <= before })
+	return m
+}
+
+// Garbage returns the names of objects that the manifest lacks. It spares the names that no upload has, and the objects
+// in a hole, which can be the last copy of its records.
+func (m *Manifest) Garbage(names []string) (garbage []string) {
+	expired := make(map[string]bool, len(m.Expired))
+	for _, e := range m.Expired {
+		expired[e.Name] = true
+	}
+	for _, name := range names {
+		base, isUpload := baseOf(name)
+		rest := m.From(base)
+		isNeeded := len(rest) > 0 && (rest[0].Name == name || rest[0].IsHole() && rest[0].Base <= base)
+		if isUpload && !isNeeded && !expired[name] {
+			garbage = append(garbage, name)
+		}
+	}
+	return garbage
+}
+
+// TakeOver gives the partition to an owner whose leader epochs begin at 0.
+func (m Manifest) TakeOver(owner string) (Manifest, error) {
+	if m.Deleted {
+		return m, ErrDeleted
+	}
+	m.Owner = owner
+	m.Epoch = Unclaimed
+	m.Inherited = m.End
+	m.Epochs = []EpochStart{{Start: m.Start}}
+	return m, nil
+}
+
+// Delete returns the marker that stays of an owner's partition.
+func (m Manifest) Delete(owner string) (Manifest, error) {
+	if m.Owner != owner {
+		return m, ErrForeign
+	}
+	return Manifest{Owner: owner, Deleted: true}, nil
+}
