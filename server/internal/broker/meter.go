@@ -55,7 +55,7 @@ func (t *Topic) StoredBytes(id int) int64 {
 	case p != nil && p.IsReplicated():
 		return t.state.replicas.Bytes(catalog.PartID{TopicID: t.Meta.ID, Partition: id})
 	case p != nil && !p.IsRemote():
-		return p.Log().Stats().Bytes
+		return p.LocalLog().Stats().Bytes
 	}
 	return 0
 }

@@ -15,6 +15,7 @@
 package budget
 
 import (
+	"math"
 	"sync"
 	"sync/atomic"
 )
@@ -41,6 +42,14 @@ func New() *Budget { return &Budget{over: make(chan struct{}, 1)} }
 func (b *Budget) SetMax(bytes int64) {
 	b.max.Store(bytes)
 	b.wake()
+}
+
+// Max returns how many bytes may be used.
+func (b *Budget) Max() int64 {
+	if b == nil {
+		return math.MaxInt64
+	}
+	return b.max.Load()
 }
 
 // Exceeded reports whether more than the maximum is used.

@@ -125,7 +125,7 @@ func (e OutOfRange) apply(r *Replica, _ time.Time) error {
 	if e.Start <= r.log.next {
 		return ErrBadAnswer
 	}
-	r.log = logState{start: e.Start, highWatermark: e.Start, synced: e.Start, written: e.Start, next: e.Start}
+	r.log = emptyLog(e.Start)
 	r.following.truncating = true
 	r.emit(Restart{e.Start})
 	return nil

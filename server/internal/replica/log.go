@@ -69,6 +69,20 @@ func (e Trimmed) apply(r *Replica, _ time.Time) error {
 	return nil
 }
 
+// Restarted reports that the log is empty and begins at an offset, because a bucket has the committed records below it. The
+// replica is about to lead, or leads without publishers.
+type Restarted struct{ Start record.Offset }
+
+func (e Restarted) apply(r *Replica, _ time.Time) error {
+	r.log = emptyLog(e.Start)
+	r.emit(MoveHighWatermark{e.Start})
+	return nil
+}
+
+func emptyLog(start record.Offset) logState {
+	return logState{start: start, highWatermark: start, synced: start, written: start, next: start}
+}
+
 // EpochStored reports that an epoch is durable.
 type EpochStored struct{ Epoch record.Epoch }
 

@@ -22,6 +22,8 @@ import (
 //	| 32 hex   | 4         | 8           | 4     | 4          | 8      | 8              | 8         | 8       |
 //	+----------+-----------+-------------+-------+------------+--------+----------------+-----------+---------+
 //
+// The byte 1 follows if the topic is tiered. Only brokers of level 7 have such topics.
+//
 // Its answer, with batches or the text of a refusal at the end. Only the batches have checksums:
 //
 //	+------+-------+--------+----------------+-----------+---------+-----------
@@ -80,21 +82,27 @@ type request struct {
 	id          catalog.PartID
 	incarnation int64 // of the follower
 	replica.Fetch
-	marks // of the follower
+	marks    // of the follower
+	isTiered bool
 }
 
 func (r *request) encode() []byte {
-	b := make([]byte, topicIDBytes, requestBytes)
+	b := make([]byte, topicIDBytes, requestBytes+1)
 	copy(b, r.id.TopicID)
 	b = binary.BigEndian.AppendUint32(b, uint32(r.id.Partition))
 	b = binary.BigEndian.AppendUint64(b, uint64(r.incarnation))
 	b = binary.BigEndian.AppendUint32(b, uint32(r.Epoch))
 	b = binary.BigEndian.AppendUint32(b, uint32(r.LastEpoch))
-	return r.marks.append(binary.BigEndian.AppendUint64(b, uint64(r.Offset)))
+	b = r.marks.append(binary.BigEndian.AppendUint64(b, uint64(r.Offset)))
+	if r.isTiered {
+		b = append(b, 1)
+	}
+	return b
 }
 
 func parseRequest(b []byte) (r request, _ error) {
-	if len(b) != requestBytes {
+	r.isTiered = len(b) == requestBytes+1 && b[requestBytes] == 1
+	if len(b) != requestBytes && !r.isTiered {
 		return r, fmt.Errorf("%w: a request of %d bytes", errCodec, len(b))
 	}
 	r.id.TopicID, b = string(b[:topicIDBytes]), b[topicIDBytes:]

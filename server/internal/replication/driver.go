@@ -99,6 +99,8 @@ func (d *driver) run() error {
 			d.part.wake.clear() // the next request has raised it, and this loop looks at everything now
 		case <-d.following.retry:
 			d.step(replica.Tick{})
+		case r := <-d.part.local.restarts:
+			r.result <- d.restart(r)
 		case <-d.part.wake:
 		case <-d.ctx.Done():
 		}
@@ -160,6 +162,11 @@ func (d *driver) applyAssignment() {
 		return
 	}
 	if l := &d.part.local; a.Leader == d.self {
+		if err := d.matchBucket(a); err != nil {
+			d.part.log.Error("replica cannot lead yet; will retry", "err", err)
+			d.following.retry = time.After(bucketTime)
+			return
+		}
 		if l.unverified && !d.verify(a) {
 			d.following.retry = time.After(verifyPause)
 			return

@@ -124,7 +124,10 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bo
 	if len(logs) == 0 {
 		return Election{}, errcode.New(errcode.StorageUnavailable, "no replica of "+name+" is available", fmt.Sprintf("start one of the brokers %v", a.Replicas))
 	}
-	best := mostComplete(a.Assignment, logs)
+	best, fault := p.winnerOf(ctx, a, logs)
+	if fault != nil {
+		return Election{}, fault
+	}
 	e := Election{Leader: best.Broker, Epoch: a.Epoch + 1, End: best.End, Certain: best.HighWatermark, Committed: p.served.HighWatermark(), Lost: a.stored.InSyncBrokers()}
 	for _, l := range logs {
 		if _, inSync := a.Entry(l.Broker); inSync {
@@ -148,9 +151,22 @@ func (p *part) hasFailedLeader(ctx context.Context, a *assignment) bool {
 // ErrSingleReplica refuses an election for a partition with one replica.
 var ErrSingleReplica = errcode.New(errcode.BadArgs, "the partition has a single replica, so no other can lead it", "start its broker")
 
+// winnerOf describes the log with which an unclean election continues.
+func (p *part) winnerOf(ctx context.Context, a *assignment, logs []description) (description, *errcode.Error) {
+	winner, err := p.withUploaded(ctx, mostComplete(a.Assignment, logs))
+	if err != nil {
+		what := fmt.Sprintf("the election for %s needs the bucket, which may have more records than the replicas: %v", p.served.Address(), err)
+		return winner, errcode.Wrap(errcode.StorageUnavailable, err, what, "try again when the bucket answers, or give its records up with tier=off")
+	}
+	return winner, nil
+}
+
 // elect makes the most complete of some logs the leader, although it is not in sync.
 func (p *part) elect(ctx context.Context, a *assignment, logs []description) *errcode.Error {
-	winner := mostComplete(a.Assignment, logs)
+	winner, fault := p.winnerOf(ctx, a, logs)
+	if fault != nil {
+		return fault
+	}
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	leader := replica.Incarnation{Broker: winner.Broker, Number: winner.Incarnation}

@@ -70,7 +70,7 @@ func (d *driver) request(e replica.Fetch) error {
 		d.fetchFailed(err)
 		return nil
 	}
-	r := request{id: d.part.id, incarnation: d.self.Number, Fetch: e}
+	r := request{id: d.part.id, incarnation: d.self.Number, Fetch: e, isTiered: d.part.served.IsTiered()}
 	d.replica.Inspect(func(m *replica.Replica) { f.committed = m.HighWatermark() })
 	r.highWatermark = f.committed
 	if d.part.local.unverified {

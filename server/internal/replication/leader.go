@@ -107,7 +107,7 @@ func (d *driver) answer(f *fetch, onlyMarks bool) {
 		return
 	}
 	if !d.hasRemovals(f.by(), f.Epoch, d.storedRemovals()) {
-		f.from.Answer(reply{kind: replyRemovals, marks: marks{start: d.trimmedTo()}}.encode())
+		f.from.Answer(reply{kind: replyRemovals, marks: marks{start: d.startFor(f)}}.encode())
 		return
 	}
 	effect, err := d.replica.Step(replica.Requested{By: f.by(), Fetch: f.Fetch})
@@ -115,15 +115,21 @@ func (d *driver) answer(f *fetch, onlyMarks bool) {
 	case replica.SendDivergence:
 		f.from.Answer(reply{kind: replyDiverged, epoch: e.Epoch, offset: e.End}.encode())
 	case replica.SendStart:
+		if !d.mayPassStart(f) {
+			f.refuse(errTierUnknown)
+			return
+		}
 		f.from.Answer(reply{kind: replyOutOfRange, offset: e.Start}.encode())
 	case replica.SendRecords:
 		segment, segmentEnd := d.log.SegmentOf(e.First)
-		own := marks{e.HighWatermark, min(d.trimmedTo(), e.HighWatermark), segment}
+		own := marks{e.HighWatermark, min(d.startFor(f), e.HighWatermark), segment}
 		switch {
 		case e.Next > e.First:
 			d.send(f, own, min(e.Next, segmentEnd))
 		case onlyMarks && (own.highWatermark > f.highWatermark || own.start > f.start || segment == f.Offset && segment != f.segment):
 			f.from.Answer(reply{marks: own}.encode())
+		case !d.mayPassStart(f) && d.trimmedTo() > f.start: // the request may be older than the setting
+			f.refuse(errTierUnknown)
 		default:
 			d.park(f)
 		}

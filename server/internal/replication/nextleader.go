@@ -51,7 +51,7 @@ func (d *driver) refuseOrPassStart(f *fetch, why error) {
 	d.mu.Lock()
 	waiting := d.removals.nextLeader
 	d.mu.Unlock()
-	start := d.trimmedTo()
+	start := d.startFor(f)
 	if waiting.replica != f.by() || waiting.epoch != f.Epoch || f.start >= start {
 		f.refuse(why)
 		return

@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// local is the log of this broker. Only part.run uses it, except that others read lostStart.
+// local is the log of this broker. Only part.run uses it, except that others read lostStart and send restarts.
 type local struct {
 	log   commitlog.ReplicaLog // nil: it is not open
 	end   record.Offset        // of the records that the last driver has reported as written
@@ -26,6 +26,8 @@ type local struct {
 	lostStart  atomic.Bool  // its first segments are missing, and are fetched when there is a leader
 	compared   record.Epoch // the last epoch in which its start was compared with that of a leader
 	refetch    bool         // it is to be emptied, see errRefetch
+
+	restarts chan restartRequest
 }
 
 // openWait is how long an attempt waits for the plugin and for a descriptor.
@@ -70,6 +72,11 @@ func (p *part) attach() (*driver, error) {
 	if epochs, _ := l.log.Epochs(p.work); len(epochs) > 0 && epochs[len(epochs)-1].Epoch > a.Epoch { // Attach reports the error
 		return nil, fmt.Errorf("the log has records of leader epoch %d, and the metadata end with epoch %d: they are older than the log; "+
 			"start all brokers with an empty metadata store and --recover-metadata", epochs[len(epochs)-1].Epoch, a.Epoch)
+	}
+	if a.Leader == s.self {
+		if err := p.matchBucket(a, func(start record.Offset) error { return l.log.Restart(p.work, start) }); err != nil {
+			return nil, err
+		}
 	}
 	d := newDriver(p, s.self, a)
 	var err error

@@ -56,6 +56,7 @@ func newPart(m *Manager, t *Topic, served *commitlog.Partition, a catalog.Assign
 	p.work, p.stopWork = context.WithCancel(context.Background())
 	p.topic.Store(t)
 	p.local.epoch = -1
+	p.local.restarts = make(chan restartRequest)
 	p.committed.Store(int64(m.checkpoint.loadedOf(served.Name)))
 	if own := served.Replicate(func() commitlog.Remote { return m.opt.Remote(served.Name) }, m.isLeased); own != nil {
 		p.local.log, _ = own.(commitlog.ReplicaLog) // the settings permit replicas only for such logs

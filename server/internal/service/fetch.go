@@ -51,6 +51,7 @@ type Part struct {
 	off         record.Offset
 	truncations uint64 // of the partition when off was resolved
 	isCut       bool   // the last read has left records out
+	isDeferred  bool   // its records are not downloaded yet
 }
 
 // copiedBytesMax limits the batches of a Fetch that cannot be sent from a file, such as those of another broker.
@@ -123,6 +124,7 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 	timer := time.NewTimer(f.Wait)
 	defer timer.Stop()
 	for over := f.Wait == 0; ; {
+		f.awaitDownloads(ctx, wake, stop)
 		changed := f.client.svc.accessChangedFor(f.client.User())
 		f.review()
 		size, after := f.gather(ctx)
@@ -258,7 +260,7 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 				limit = min(limit, room)
 			}
 		}
-		if p.Fault == "" && (size == 0 || limit > 0) {
+		if p.Fault == "" && !p.isDeferred && (size == 0 || limit > 0) {
 			n, err := p.read(ctx, f, limit, size == 0)
 			switch noDescriptor := errors.Is(err, logio.ErrNoDescriptor); {
 			case noDescriptor && size == 0 && after == gatherWait:
@@ -343,12 +345,13 @@ func (p *Part) readLed(ctx context.Context, end record.Offset, limit int64, unco
 	if err != nil || uncommitted {
 		return e, err
 	}
-	p.Aborted, err = p.log.AbortedIn(p.off, e.End())
-	if err != nil {
+	p.Aborted, err = p.log.AbortedIn(ctx, p.off, e.End())
+	isMoved := errors.Is(err, logio.ErrMoved)
+	if err != nil && !isMoved {
 		e.Release()
 		return nil, err
 	}
-	if p.log.PurgedMarkers() != purged {
+	if isMoved || p.log.PurgedMarkers() != purged {
 		e.Release()
 		p.Aborted = nil
 		return p.readLed(ctx, end, limit, uncommitted)

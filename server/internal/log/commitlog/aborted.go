@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
 	"github.com/trunkline-mq/trunkline/server/internal/seeded"
@@ -60,6 +61,9 @@ func (p *Partition) checkStart(off record.Offset) error {
 // markedExtent is Extent at the leader for a client that filters aborted transactions itself. It advances *off over
 // those whose marker is lost.
 func (p *Partition) markedExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (Extent, error) {
+	if t := p.coldAt(*off); t != nil {
+		return t.extent(ctx, stream.Bounds{Offset: *off, End: end, Limit: limit}, true)
+	}
 	if !p.UsesTransactions() {
 		return p.Extent(ctx, *off, end, limit)
 	}
@@ -72,19 +76,33 @@ func (p *Partition) markedExtent(ctx context.Context, off *record.Offset, end re
 			return nil, err
 		}
 		if unmarked.From > *off {
-			return p.storedExtent(ctx, *off, min(end, unmarked.From), limit)
+			e, err := p.storedExtent(ctx, *off, min(end, unmarked.From), limit)
+			if err == nil && p.IsCold(*off) { // it may be from the bucket, without its aborted records
+				e.Release()
+				return nil, logio.ErrMoved
+			}
+			return e, err
 		}
 		*off = unmarked.To
 	}
 }
 
 // AbortedIn returns the aborted transactions that overlap a DenseExtent with the offsets [from, end), which must end at
-// or below the read bound.
-func (p *Partition) AbortedIn(from, end record.Offset) ([]txnstate.Aborted, error) {
+// or below the read bound. After logio.ErrMoved, read the extent again.
+func (p *Partition) AbortedIn(ctx context.Context, from, end record.Offset) ([]txnstate.Aborted, error) {
+	if t := p.coldAt(from); t != nil {
+		return t.cold.AbortedIn(ctx, from, end)
+	}
+	if p.IsTiered() && p.IsRemote() {
+		return nil, notLeader(p.Address())
+	}
 	if !p.UsesTransactions() {
 		return nil, nil
 	}
 	all, err := p.txns.tracker.AbortedIn(from, end)
+	if p.IsCold(from) { // the tracker may have forgotten them
+		return nil, logio.ErrMoved
+	}
 	if err != nil || p.IsRemote() || p.txns.lacksState() || end > p.ReadBound() { // the log was cut meanwhile
 		return nil, notLeader(p.Address())
 	}

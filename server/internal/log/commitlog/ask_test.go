@@ -10,8 +10,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 )
 
-func (*memoryLog) LogStart() record.Offset                           { return 0 }
-func (otherBrokers) AwaitStart(context.Context, record.Offset) error { return nil }
+func (*memoryLog) LogStart() record.Offset                                       { return 0 }
+func (otherBrokers) AwaitStart(context.Context, record.Offset) error             { return nil }
+func (otherBrokers) Restart(context.Context, record.Offset, record.Offset) error { return nil }
 
 func (otherBrokers) AwaitRemovals(context.Context) error { return nil }
 

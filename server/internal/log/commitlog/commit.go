@@ -65,6 +65,10 @@ func (p *Partition) rollAged() {
 
 // write writes g to the leader's log and syncs it. Its publishers get the outcome when it is committed.
 func (p *Partition) write(g *writeGroup, l Log) {
+	if fault := p.admitTiered(g); fault != nil {
+		p.inFlight.resolve(g, Outcome{Err: fault})
+		return
+	}
 	if fault := p.txns.prepareWrite(g); fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return

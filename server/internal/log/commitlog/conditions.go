@@ -219,7 +219,7 @@ func (k *checker) checkLast(c *conditional, off record.Offset) *Outcome {
 	if k.prior.next != off {
 		ctx, cancel := context.WithTimeout(context.Background(), k.dedup.cfg.PublishTimeout)
 		defer cancel()
-		id, err := lastID(ctx, k.dedup.route.Load().log, off)
+		id, err := lastID(ctx, k.dedup.wholeLog(), off)
 		if err != nil {
 			return &Outcome{N: 1, Err: k.dedup.idsUnknown(k.log, err)}
 		}

@@ -25,6 +25,7 @@ type Deduplicator struct {
 	watermark *watermark
 	inFlight  *inFlight // completes a duplicate when its original is committed
 	closedBy  func() *errcode.Error
+	wholeLog  func() Log
 
 	tracker *dedup.Tracker // recent message ids and batches of producers
 	txns    *txnstate.Tracker

@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )
 
@@ -41,7 +40,7 @@ func SetAdmit(r Reader, admit func(bytes int) error) {
 	if routed, ok := r.(*routedReader); ok {
 		r = routed.Reader
 	}
-	if files, ok := r.(*logdir.Reader); ok {
+	if files, ok := r.(interface{ SetAdmit(func(bytes int) error) }); ok {
 		files.SetAdmit(admit)
 	}
 }

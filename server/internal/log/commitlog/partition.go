@@ -39,6 +39,7 @@ type Partition struct {
 	removals Removals
 	cleaning cleaning
 	disk     diskWatch
+	tiering  tiering
 }
 
 // Open returns a running partition on l, which this broker leads.
@@ -51,6 +52,7 @@ func Open(name storage.Partition, l Log, o Options) *Partition {
 func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p := &Partition{Name: name, cfg: config{Options: o, name: name, address: fmt.Sprintf("%s/%d", name.Topic, name.ID)}}
 	cfg := &p.cfg
+	cfg.current.Store(&o.Set)
 	ctx, cancel := context.WithCancel(context.Background())
 
 	r.changed = make(chan struct{})
@@ -66,7 +68,7 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.inFlight = inFlight{cfg: cfg, route: &p.route, watermark: &p.watermark, queue: &p.queue, changed: sync.NewCond(&p.inFlight.mu)}
 	p.initTransactions()
 	p.dedup = Deduplicator{
-		cfg: cfg, route: &p.route, watermark: &p.watermark, inFlight: &p.inFlight, closedBy: p.queue.closedBy,
+		cfg: cfg, route: &p.route, watermark: &p.watermark, inFlight: &p.inFlight, closedBy: p.queue.closedBy, wholeLog: p.Log,
 		tracker: newTracker(cfg, &p.disk, p.txns.tracker), txns: p.txns.tracker,
 	}
 	p.limiter = limiter{
@@ -144,6 +146,7 @@ func (p *Partition) Alter(s Settings) {
 		p.removals.inUse.Store(true)
 		p.limiter.wake()
 	}
+	p.tiered()
 }
 
 // Limits returns Settings.Limits.
@@ -156,11 +159,17 @@ func (p *Partition) Tick() { p.queue.request(jobTick) }
 func (p *Partition) Address() string { return p.cfg.address }
 
 // Log returns the leader's log, which readers may read up to ReadBound. Callers do not keep it.
-func (p *Partition) Log() Log { return p.route.Load().log }
+func (p *Partition) Log() Log {
+	_, l := p.readersRoute()
+	return l
+}
+
+// LocalLog is Log without the records that this broker reads from the bucket.
+func (p *Partition) LocalLog() Log { return p.route.Load().log }
 
 // MissingFiles describes the lost files of a partition without other replicas, or returns nil.
 func (p *Partition) MissingFiles() error {
-	files, ok := p.Log().(ReplicaLog)
+	files, ok := p.LocalLog().(ReplicaLog)
 	if !ok || p.IsReplicated() {
 		return nil
 	}
@@ -200,6 +209,7 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	}
 	p.writer.Wait()
 	p.limiter.stop()
+	p.tiering.tasks.Close()
 	p.txns.tracker.Stop()
 	p.writeMu.Lock()
 	p.dedup.tracker.Save()

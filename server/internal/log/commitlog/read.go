@@ -20,7 +20,7 @@ func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refre
 // NeedsRefresh reports whether the high watermark may lack acknowledged records until Refresh. That includes a leader
 // with followers: it may be new or replaced, or have answered with acks=1.
 func (p *Partition) NeedsRefresh() bool {
-	return p.route.Load().remote != nil || p.limiter.lacksInventory() || p.txns.lacksState()
+	return p.route.Load().remote != nil || p.limiter.lacksInventory() || p.txns.lacksState() || p.tiered().isLoading()
 }
 
 // RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
@@ -70,6 +70,7 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 			again = isLeaderGone(err)
 		}
 		if err == nil {
+			p.tiered().awaitManifest(ctx)
 			return nil
 		}
 		if again && r.isReplicated() && p.route.awaitRetry(ctx, r, begin) {
@@ -121,8 +122,8 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 	if err := p.awaitRemoved(ctx); err != nil {
 		return nil, err
 	}
-	r := p.route.Load()
-	reader, err := r.log.Reader(ctx, off)
+	r, l := p.readersRoute()
+	reader, err := l.Reader(ctx, off)
 	if err != nil {
 		return nil, p.route.readFailed(ctx, r, err)
 	}
@@ -134,6 +135,9 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
 	if err := p.awaitRemoved(ctx); err != nil {
 		return nil, err
+	}
+	if p.IsCold(off) { // aborted batches from the bucket are empty
+		return p.storedExtent(ctx, off, end, limit)
 	}
 	if p.UsesTransactions() {
 		return p.committedExtent(ctx, off, end, limit)
@@ -159,8 +163,8 @@ func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit in
 
 // storedExtent is Extent with the removed records.
 func (p *Partition) storedExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	r := p.route.Load()
-	e, err := r.log.Extent(ctx, off, end, limit)
+	r, l := p.readersRoute()
+	e, err := l.Extent(ctx, off, end, limit)
 	if err != nil {
 		return nil, p.route.readFailed(ctx, r, err)
 	}

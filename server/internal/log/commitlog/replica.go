@@ -31,6 +31,7 @@ func (r *Replica) now() time.Time { return r.created.Add(time.Since(r.created)) 
 // Driver does the work of a Replica that needs other brokers or the metadata store. Only the methods with a
 // context may block.
 type Driver interface {
+	Deletions
 	// Queue gets the effects Fetch, Truncate, Restart, ChangeInSync and Resign. It must not call the Replica.
 	Queue(e replica.Effect)
 	// Wake requests a tick, as at the end of a replica.Rest, and returns the lease. It must not call the Replica.
@@ -43,6 +44,12 @@ type Driver interface {
 	Damaged(damage *logio.CorruptError) bool
 	// Confirm returns nil if no other leader has committed records before the call. It may wait for other brokers.
 	Confirm(ctx context.Context) error
+	// Restart calls Replica.Restart for the leader.
+	Restart(ctx context.Context, end, start record.Offset) error
+}
+
+// Deletions has the methods of a Driver that make deletions outlast the leader.
+type Deletions interface {
 	// AwaitRemovals returns nil when every replica that can become the leader has the stored removals of this one.
 	AwaitRemovals(ctx context.Context) error
 	// AwaitStart does the same for a start of the log.

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/log/schedule"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Options configure a partition.
@@ -28,6 +29,7 @@ type Options struct {
 	Removals       removal.Dir
 	KeepLimits     func() bool    // reports that Settings.Limits may be old ones; nil: they never are
 	Budget         *budget.Budget // of the broker; may be nil
+	Bucket         *tier.Bucket   // only tiered topics need it
 	Logger         *slog.Logger
 	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
 	// AuthorizeDue returns why the author of a schedule may not store its message, or nil. Only such streams need it.
@@ -72,6 +74,8 @@ type Settings struct {
 	HasStoredRemovals bool
 	// Transactions is set, for good, before the log gets its first transaction.
 	Transactions bool
+	// Tier is nil unless the topic is tiered. Its log then applies no retention by itself. It is not changed.
+	Tier *tier.Settings
 	// IsRestoring is set while the log is filled from a backup.
 	IsRestoring bool
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.

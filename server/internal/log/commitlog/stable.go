@@ -69,7 +69,7 @@ func (p *Partition) OpenedBound() record.Offset {
 func (p *Partition) initTransactions() {
 	o := txnstate.Options{
 		Name: p.Name, Dir: p.cfg.snapshotDir(), Logger: p.cfg.Logger, IsUnused: !p.cfg.Set.Transactions,
-		Writer: &p.writeMu, Watch: p.disk.write, Rebuilt: p.transactionsRebuilt,
+		Writer: &p.writeMu, Watch: p.disk.write, Rebuilt: p.transactionsRebuilt, Deleted: p.deletedBelow,
 		Committed: func() record.Offset {
 			_, committed := p.ownLog(new(LocalReplica))
 			return committed
@@ -82,7 +82,7 @@ func (p *Partition) initTransactions() {
 	p.txns.isKnown.Store(o.IsUnused)
 	p.txns.reportedOpened.Store(math.MaxInt64)
 	if !p.IsRemote() {
-		p.txns.reset(p.Log())
+		p.txns.reset(p.LocalLog())
 	}
 }
 

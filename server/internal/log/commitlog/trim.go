@@ -41,7 +41,10 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 		if err := p.limiter.dropSchedules(ctx, to); err != nil {
 			return 0, err
 		}
-		if now := p.route.Load(); now.role != roleLeading || now.since != r.since { // it may have changed during that wait
+		if err := p.trimTier(ctx, to); err != nil {
+			return 0, err
+		}
+		if now := p.route.Load(); now.role != roleLeading || now.since != r.since { // it may have changed during these waits
 			return 0, notLeader(p.Address())
 		}
 		err := p.disk.trim(ctx, r.log, to)
@@ -50,7 +53,7 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 		}
 		p.watchers.wake() // other brokers with readers get the new start
 	}
-	start := r.log.LogStart()
+	start := p.Log().LogStart()
 	if r.driver == nil {
 		return start, nil
 	}
@@ -78,6 +81,9 @@ func (p *Partition) CheckDecided(to record.Offset) *errcode.Error {
 
 // Expire applies retention to the leader's log, and returns its start. The followers get a new start at once.
 func (p *Partition) Expire(ctx context.Context, rule logdir.Retention) (start record.Offset, err error) {
+	if p.IsTiered() { // see tier.Log.Step
+		return p.Log().LogStart(), nil
+	}
 	r := p.route.Load()
 	before := r.log.Stats().LogStart
 	err = p.disk.write(func() error {

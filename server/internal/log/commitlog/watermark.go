@@ -85,10 +85,10 @@ func (p *Partition) Reopened() {
 		return
 	}
 	p.watermark.mu.Lock()
-	end := p.Log().End()
+	end := p.LocalLog().End()
 	if end < p.HighWatermark() {
 		p.dedup.tracker.Drop()
-		p.txns.reset(p.Log())
+		p.txns.reset(p.LocalLog())
 		p.watermark.fallLocked(end)
 	}
 	p.watermark.mu.Unlock()
@@ -120,9 +120,9 @@ func (w *watermark) fallLocked(end record.Offset) {
 // its publishers were asked to read the log. Only the writer may call it, because the outcome of a write group in
 // progress is not known yet.
 func (p *Partition) showRecovered() {
-	if end := p.Log().End(); !p.IsReplicated() && end > p.HighWatermark() {
-		p.txns.reset(p.Log())
-		p.raiseHighWatermark(p.Log(), end)
+	if end := p.LocalLog().End(); !p.IsReplicated() && end > p.HighWatermark() {
+		p.txns.reset(p.LocalLog())
+		p.raiseHighWatermark(p.LocalLog(), end)
 		if p.HasRemovals() {
 			p.limiter.wake()
 		}

@@ -339,6 +339,9 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	}
 	switch pos.Kind {
 	case address.Earliest:
+		if err := p.CheckStart(); err != nil {
+			return 0, ReadFailed(p, err)
+		}
 		if p.UsesTransactions() { // hidden offsets are not deleted, and Kafka's clients read them
 			return stats.LogStart, nil
 		}
@@ -425,6 +428,8 @@ func ReadFailed(p *commitlog.Partition, err error) *errcode.Error {
 			"read from a later offset")
 	case errors.Is(err, storage.ErrOffsetOutOfRange):
 		return errcode.Wrap(errcode.OffsetOutOfRange, err, fmt.Sprintf("%s does not hold that offset", p.Address()), "read from @earliest or @latest")
+	case p.IsTiered() && errors.Is(err, errcode.Of(errcode.StorageUnavailable)): // it names the cause
+		return errcode.From(err, errcode.StorageUnavailable)
 	}
 	return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s cannot be read now", p.Address()), "try again")
 }

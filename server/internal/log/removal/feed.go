@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 
@@ -96,6 +97,16 @@ func (f *Feed) Fork(end record.Offset) *Feed {
 	}
 	next.end.Store(f.end.Load())
 	next.truncateLocked(end)
+	return next
+}
+
+// ForkWithout returns a copy in a new run, without the removals in a range.
+func (f *Feed) ForkWithout(r Range) *Feed {
+	next := f.Fork(math.MaxInt64)
+	next.Set.addLocked(r.From, min(r.To, next.End()))
+	for _, p := range next.parts {
+		p.RunOptimize()
+	}
 	return next
 }
 

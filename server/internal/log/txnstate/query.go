@@ -28,7 +28,7 @@ func (t *Tracker) Commit(highWatermark record.Offset) (stable record.Offset, hid
 }
 
 // Hide adds the offsets of batches that the cleaner has dropped, as a rebuild would. Otherwise the hidden offsets would
-// grow with each marker.
+// grow with each marker. It also takes the hidden offsets of records in the bucket.
 func (t *Tracker) Hide(dropped Ranges) {
 	_ = t.inspect(func(s *state) {
 		s.hidden.Add(dropped, nil)
@@ -84,6 +84,21 @@ func (t *Tracker) EndedSerial(producerID int64) (serial txn.Serial) {
 func (t *Tracker) AbortedIn(from, end record.Offset) (all []Aborted, err error) {
 	err = t.inspect(func(s *state) { all = s.abortedIn(from, end) })
 	return all, err
+}
+
+// Aborts describes the aborted transactions in a part of a log.
+type Aborts struct {
+	Transactions []Aborted
+	Records      Ranges // it may have later ones too, like Unmarked
+	Unmarked     Ranges // the records whose marker is lost
+}
+
+// Aborts describes the records in [from, end).
+func (t *Tracker) Aborts(from, end record.Offset) (a Aborts, err error) {
+	err = t.inspect(func(s *state) {
+		a = Aborts{s.abortedIn(from, end), slices.Clone(s.Aborted.from(from)), slices.Clone(s.Unmarked.from(from))}
+	})
+	return a, err
 }
 
 // Aborted returns a copy of the offsets of all aborted records.

@@ -104,7 +104,7 @@ func (t *Tracker) catchUp(ctx context.Context, l Log, d *draft) error {
 	if end < d.End {
 		return logio.ErrMoved
 	}
-	d.trim(stats.LogStart)
+	d.trim(stats.LogStart, t.opt.Deleted(stats.LogStart))
 	committed := t.opt.Committed()
 	now := time.Now()
 	err := l.ScanAll(ctx, d.End, end, func(b record.Batch) {

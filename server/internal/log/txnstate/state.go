@@ -68,6 +68,8 @@ type change struct {
 // state describes a log up to End. It has no clock and does no I/O. A checkpoint has its exported fields.
 type state struct {
 	Start, End record.Offset
+	Deleted    record.Offset // the start of the whole log; below Start only in a tiered one
+	Forgotten  record.Offset // the hidden offsets between Deleted and this one are unknown
 	Last       dedup.Mark
 	Open       map[int64]*transaction // by producer id
 	Ended      map[int64]ending
@@ -76,7 +78,7 @@ type state struct {
 	Aborted    Ranges         // the records of aborted transactions
 	Unmarked   Ranges         // the part of Aborted whose markers are lost
 
-	hidden *removal.Feed      // markers, aborted records, empty batches, and all offsets below Start
+	hidden *removal.Feed      // markers, aborted records, empty batches, and all offsets below Deleted
 	trial  map[int64]producer // the producers of the current write group, as they will be after its write
 }
 
@@ -226,12 +228,23 @@ func (s *state) forgetAborted(below record.Offset) {
 	s.Unmarked = slices.Clone(s.Unmarked.from(below))
 }
 
-// trim frees the memory for the offsets below the start of the log.
-func (s *state) trim(start record.Offset) {
+// ColdOffsets is for how many offsets before the local log of a tiered partition the hidden ones are kept, in at most 16 MiB.
+// Only counts need them, because objects list their own.
+const ColdOffsets = 1 << 27
+
+// trim frees the memory for the offsets below the start of the local log.
+func (s *state) trim(start, deleted record.Offset) {
 	if start > s.Start {
 		s.Start = start
 		s.forgetAborted(start)
-		s.hidden.Add([]removal.Range{{To: start}}, nil)
+	}
+	if deleted > s.Deleted {
+		s.Deleted = deleted
+		s.hidden.Add([]removal.Range{{To: deleted}}, nil)
+	}
+	if oldest := s.Start - ColdOffsets; oldest > max(s.Forgotten, s.Deleted)+ColdOffsets/8 {
+		s.Forgotten = oldest
+		s.hidden = s.hidden.ForkWithout(removal.Range{From: s.Deleted, To: oldest})
 	}
 }
 

@@ -34,6 +34,8 @@ type Options struct {
 	Writer sync.Locker
 	// Committed returns a lower bound of the replica's high watermark.
 	Committed func() record.Offset
+	// Deleted returns the start of the whole log or a lower offset, for this start of the local one. nil: they are the same.
+	Deleted func(start record.Offset) record.Offset
 	// Watch runs the write of a checkpoint, and returns its error.
 	Watch func(write func() error) error
 	// Rebuilt is called without locks after each attempt to rebuild the state.
@@ -70,6 +72,9 @@ var ErrRebuilding = errors.New("the transactions in its log are still being read
 
 // New returns a Tracker without a log.
 func New(o Options) *Tracker {
+	if o.Deleted == nil {
+		o.Deleted = func(start record.Offset) record.Offset { return start }
+	}
 	t := &Tracker{opt: o, cancel: func() {}}
 	if o.IsUnused {
 		t.floor.Store(math.MaxInt64)
@@ -167,15 +172,20 @@ func (t *Tracker) logStart() record.Offset {
 // IsDue reports whether Expire has something to do.
 func (t *Tracker) IsDue() (due bool) {
 	start := t.logStart()
-	_ = t.inspect(func(s *state) { due = start > s.Start || len(s.Ended) > 0 && time.Now().After(t.expireAt) })
+	deleted := t.opt.Deleted(start)
+	_ = t.inspect(func(s *state) {
+		isTrimmed := start > s.Start || deleted > s.Deleted
+		due = isTrimmed || len(s.Ended) > 0 && time.Now().After(t.expireAt)
+	})
 	return due
 }
 
 // Expire frees the memory of deleted records and of idle producers. The caller holds Options.Writer.
 func (t *Tracker) Expire() {
 	start := t.logStart()
+	deleted := t.opt.Deleted(start)
 	_ = t.inspect(func(s *state) {
-		s.trim(start)
+		s.trim(start, deleted)
 		if now := time.Now(); now.After(t.expireAt) {
 			s.expire(now)
 			t.expireAt = now.Add(expireEvery)

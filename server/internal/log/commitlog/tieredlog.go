@@ -1,0 +1,191 @@
+package commitlog
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
+	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
+)
+
+// tieredLog is the Log that readers get from the leader of a tiered partition. The writer, replication and the trackers
+// keep the local log.
+type tieredLog struct {
+	lent
+	cold *tier.Log
+	part *Partition
+	term tierTerm
+
+	began  time.Time
+	tried  chan struct{} // closed after the first attempt to load the manifest
+	due    chan struct{} // one element: there is a backlog
+	cancel context.CancelFunc
+
+	completed atomic.Pointer[removal.Feed] // the tracker's set for which hideCold has succeeded
+	hideAt    atomic.Int64                 // the time of its next attempt, in nanoseconds after began
+}
+
+func newTieredLog(p *Partition, term tierTerm, cancel context.CancelFunc) *tieredLog {
+	t := &tieredLog{lent: term.files, part: p, term: term, began: time.Now(), tried: make(chan struct{}), due: make(chan struct{}, 1), cancel: cancel}
+	t.cold = p.cfg.Bucket.Open(p.Name, term.identity, term.files.Log, tierLeader{p, term})
+	return t
+}
+
+// readersRoute returns the route, and its log for readers.
+func (p *Partition) readersRoute() (*route, Log) {
+	for {
+		r := p.route.Load()
+		t := p.tiered()
+		switch {
+		case p.route.Load() != r: // a former leader's local log would seem to be the whole one
+		case t != nil:
+			return r, t
+		default:
+			return r, r.log
+		}
+	}
+}
+
+func (t *tieredLog) LogStart() record.Offset { return t.cold.Start() }
+
+// Stats counts the objects before the local log as segments.
+func (t *tieredLog) Stats() logio.Stats {
+	s := t.lent.Stats()
+	bytes, objects := t.cold.Cold(s.LogStart)
+	s.LogStart = min(s.LogStart, t.cold.Start())
+	s.Bytes += bytes
+	s.Segments += objects
+	return s
+}
+
+func (t *tieredLog) FirstSince(ctx context.Context, ms int64) record.Offset {
+	return t.cold.FirstSince(ctx, ms)
+}
+
+func (t *tieredLog) Epochs(ctx context.Context) ([]storage.EpochStart, error) {
+	return t.cold.Epochs(ctx)
+}
+
+func (t *tieredLog) AgeOf(off record.Offset) storage.Age {
+	if m := t.cold.Manifest(); m != nil && t.cold.IsCold(off) && len(m.From(off)) > 0 {
+		age := max(time.Since(time.UnixMilli(m.From(off)[0].Written)), 0)
+		return storage.Age{First: age, Last: age}
+	}
+	return t.lent.AgeOf(off)
+}
+
+func (t *tieredLog) Reader(ctx context.Context, from record.Offset) (Reader, error) {
+	if t.cold.IsCold(from) {
+		t.awaitManifest(ctx)
+	}
+	r, err := t.cold.NewReader(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+func (t *tieredLog) Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
+	return t.extent(ctx, stream.Bounds{Offset: off, End: end, Limit: limit}, false)
+}
+
+// extent is Extent. withAborted applies to the batches from the bucket.
+func (t *tieredLog) extent(ctx context.Context, in stream.Bounds, withAborted bool) (Extent, error) {
+	if !t.cold.IsCold(in.Offset) {
+		e, err := t.lent.Extent(ctx, in.Offset, in.End, in.Limit)
+		if err == nil || !t.cold.IsCold(in.Offset) {
+			return e, err
+		}
+	}
+	t.awaitManifest(ctx)
+	e, err := t.cold.Extent(ctx, in, withAborted)
+	if err != nil {
+		return nil, err
+	}
+	return e, nil
+}
+
+// coldAt returns the log if this broker reads an offset from the bucket, and otherwise nil.
+func (p *Partition) coldAt(off record.Offset) *tieredLog {
+	if t := p.tiered(); t != nil && t.cold.IsCold(off) {
+		return t
+	}
+	return nil
+}
+
+// IsCold reports whether this broker reads an offset from the bucket.
+func (p *Partition) IsCold(off record.Offset) bool { return p.coldAt(off) != nil }
+
+// Prefetch starts the download for a cold offset, and reports whether a read would wait for it. Its end wakes the watchers.
+func (p *Partition) Prefetch(off record.Offset) (isPending bool) {
+	t := p.coldAt(off)
+	return t != nil && t.cold.Prefetch(off)
+}
+
+// CheckStart returns an error while this leader reports the start 0, because it has not read the true one from the bucket.
+func (p *Partition) CheckStart() error {
+	if t := p.tiered(); t != nil {
+		return t.cold.CheckStart()
+	}
+	return nil
+}
+
+// deletedBelow returns an offset below which no reader gets records, for a replica whose local log has this start.
+func (p *Partition) deletedBelow(local record.Offset) record.Offset {
+	if !p.IsTiered() {
+		return local
+	}
+	if t := p.tiered(); t != nil {
+		return t.cold.Start()
+	}
+	return 0
+}
+
+// hideCold works for hideTime at once, and pauses for hidePause after an error.
+const hideTime, hidePause = time.Second, 10 * time.Second
+
+// hideCold completes Partition.Removed for the records that this replica never had, newest first. Only counts need that.
+func (t *tieredLog) hideCold(ctx context.Context) {
+	tx := &t.part.txns
+	m := t.cold.Manifest()
+	if m == nil || !tx.inUse() || time.Since(t.began) < time.Duration(t.hideAt.Load()) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, hideTime)
+	defer cancel()
+	if tx.awaitState(ctx) != nil {
+		return
+	}
+	hidden := tx.source.Load()
+	if hidden == t.completed.Load() {
+		return
+	}
+	defer tx.show()
+	var failure error
+	for _, o := range slices.Backward(m.From(t.lent.LogStart() - txnstate.ColdOffsets)) {
+		base := max(o.Base, m.Start)
+		known := int64(o.Next-base) - hidden.Live(base, o.Next)
+		if known >= o.Hidden || !t.cold.IsCold(base) {
+			continue
+		}
+		ranges, err := t.cold.HiddenAt(ctx, o.Next-1)
+		if ctx.Err() != nil {
+			return
+		}
+		failure = cmp.Or(failure, err)
+		tx.tracker.Hide(ranges)
+	}
+	if failure != nil {
+		t.hideAt.Store(int64(time.Since(t.began) + hidePause))
+		return
+	}
+	t.completed.Store(hidden)
+}

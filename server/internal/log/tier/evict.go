@@ -1,0 +1,154 @@
+package tier
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+)
+
+// Trim stores a new start of the whole log in the bucket. Only then may the caller trim the local log.
+func (l *Log) Trim(ctx context.Context, to record.Offset) error {
+	if err := l.bucket.opt.Owns(ctx, l.identity.Owner, true); err != nil {
+		return err
+	}
+	if err := l.claim(ctx); err != nil {
+		return err
+	}
+	_, err := l.commit(ctx, func(m manifest.Manifest) (manifest.Manifest, error) {
+		_, now := l.clock.Load().now()
+		return m.Trim(to, now), nil
+	})
+	return err
+}
+
+// expire applies retention. It also completes a trim that has reached only the bucket.
+func (l *Log) expire(ctx context.Context, limit logdir.Retention) error {
+	m := l.Manifest()
+	now, _ := l.clock.Load().now()
+	decided := l.leader.Decided()
+	if start := min(m.RetainedFrom(l.local(), limit, now), decided); start > m.Start && !l.bucket.opt.KeepAll() {
+		if err := l.Trim(ctx, start); err != nil {
+			return err
+		}
+		l.bucket.opt.Logger.Info("retention moved the log start", "partition", l.name.Address(), "from", int64(m.Start), "to", int64(start))
+	}
+	return l.trimLocal(ctx, min(l.Manifest().Start, decided))
+}
+
+func (l *Log) trimLocal(ctx context.Context, to record.Offset) error {
+	if to <= l.files.LogStart() {
+		return nil
+	}
+	ctx, cancel := localContext(ctx)
+	defer cancel()
+	l.evicted.Store(max(l.evicted.Load(), int64(to)))
+	return l.leader.TrimLocal(ctx, to)
+}
+
+// Space says how full the disk with the logs is.
+type Space int
+
+// The disk is tight with less than a quarter and less than tightBytes free, and scarce with half of that.
+const (
+	SpaceAmple  Space = iota
+	SpaceTight        // all uploaded segments are evicted
+	SpaceScarce       // also, publishers wait for the uploads
+
+	tightBytes = 2 << 30
+)
+
+// Space measures the disk.
+func (b *Bucket) Space() Space {
+	free, size := b.opt.Disk()
+	switch tight := min(size/4, tightBytes); {
+	case free < tight/2:
+		return SpaceScarce
+	case free < tight:
+		return SpaceTight
+	}
+	return SpaceAmple
+}
+
+// evict deletes the uploaded segments that exceed the local limit. It looks at the bucket first, because the upload can be
+// days ago.
+func (l *Log) evict(ctx context.Context, limit logdir.Retention) error {
+	local := l.local()
+	if len(local.Closed) > 0 && l.bucket.Space() != SpaceAmple {
+		limit.Time = time.Nanosecond
+	}
+	evictable := func() record.Offset { return l.Manifest().LocalFrom(local, limit, time.Now().UnixMilli()) }
+	if evictable() <= l.files.LogStart() {
+		return nil
+	}
+	if err := l.bucket.opt.Owns(ctx, l.identity.Owner, false); err != nil {
+		return err
+	}
+	if err := l.Reload(ctx); err != nil {
+		return err
+	}
+	to := evictable()
+	if err := l.verify(ctx, to); err != nil {
+		return err
+	}
+	return l.trimLocal(ctx, to)
+}
+
+// verifyAtOnce limits the concurrent requests of verify.
+const verifyAtOnce = 8
+
+// verify reads the trailers of the objects with the local records below an offset. If one is missing or damaged, it uploads
+// the records again, and still returns the error.
+func (l *Log) verify(ctx context.Context, to record.Offset) error {
+	start := l.files.LogStart()
+	m := l.Manifest()
+	all := m.From(start)
+	errs := make([]error, len(all))
+	reads, reading := errgroup.WithContext(ctx)
+	reads.SetLimit(verifyAtOnce)
+	for i := 0; i < len(all) && all[i].Base < to; i++ {
+		reads.Go(func() error {
+			errs[i] = l.verifyObject(reading, &all[i])
+			if isDamage(errs[i]) {
+				return nil
+			}
+			return errs[i]
+		})
+	}
+	if err := reads.Wait(); err != nil {
+		return err
+	}
+	for i, o := range all {
+		base := max(o.Base, m.Start)
+		if errs[i] == nil || base < start {
+			continue
+		}
+		l.bucket.opt.Logger.Error("an object is unusable; uploading its records again", "partition", l.name.Address(), "err", errs[i])
+		l.sweepSoon()
+		if err := l.upload(ctx, []manifest.Segment{{Base: base, Next: o.Next, Bytes: o.Bytes, Written: o.Written}}); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(errs...)
+}
+
+func (l *Log) verifyObject(ctx context.Context, o *manifest.Object) error {
+	if o.IsHole() { // this replica has the records that another one has lost
+		return errHole
+	}
+	key := l.folder.Key(o.Name)
+	packed, _, err := l.bucket.readRange(ctx, key, o.Bytes, o.TrailerBytes)
+	if err != nil {
+		return err
+	}
+	if _, err := manifest.DecodeTrailer(o, packed); err != nil {
+		return fmt.Errorf("read %s from the bucket: %w", key, err)
+	}
+	return nil
+}

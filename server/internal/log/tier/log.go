@@ -1,0 +1,216 @@
+package tier
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
+)
+
+// Identity says which history a topic has in the bucket.
+type Identity struct {
+	ID         string // the tier id
+	Owner      string // under which this cluster changes it
+	IsAttached bool
+}
+
+// Settings are those of a tiered topic.
+type Settings struct {
+	Identity
+	Retention logdir.Retention // of both tiers together
+	Local     logdir.Retention // of the local records that are uploaded
+}
+
+// Leader is what a Log needs of its partition.
+type Leader interface {
+	// Confirm returns the leader epoch, unless the leadership has ended.
+	Confirm(ctx context.Context) (record.Epoch, error)
+	// Decided returns the end of the committed and decided records.
+	Decided() record.Offset
+	// Aborts describes the local records in [from, end), which must be decided.
+	Aborts(from, end record.Offset) (txnstate.Aborts, error)
+	// TrimLocal deletes the local records below an offset.
+	TrimLocal(ctx context.Context, to record.Offset) error
+	// RestartLocal empties the local log if it still has this end. It then begins at start.
+	RestartLocal(ctx context.Context, end, start record.Offset) error
+	// ReadFailed reports an error of the local log, so that another replica can mend it.
+	ReadFailed(err error)
+	// Wake makes waiting readers look again.
+	Wake()
+}
+
+// Log joins the uploaded records of a partition with its local log, for one leadership. Only one goroutine may call Step.
+// The other methods are safe for concurrent use.
+type Log struct {
+	bucket   *Bucket
+	name     storage.Partition
+	identity Identity
+	folder   Folder
+	files    *logdir.Log
+	leader   Leader
+
+	changing *semaphore.Weighted // held while the manifest is read or written
+	view     atomic.Pointer[view]
+	clock    atomic.Pointer[bucketClock] // nil before the claim
+	evicted  atomic.Int64                // local records below it may be gone
+
+	problem atomic.Pointer[error]      // of the last Step
+	damage  atomic.Pointer[readDamage] // the last that a reader has met
+
+	// Only for Step.
+	reloadAt time.Time
+	sweepAt  time.Time
+	sweptAt  time.Time
+}
+
+// view is the newest known manifest. It is immutable.
+type view struct {
+	*Stored
+	bytes    int64 // of its objects
+	conflict error // why the local log must get no more records, or nil
+}
+
+// Open returns the Log for a leadership. It makes no request.
+func (b *Bucket) Open(name storage.Partition, id Identity, files *logdir.Log, leader Leader) *Log {
+	return &Log{
+		bucket: b, name: name, identity: id, folder: FolderOf(id.ID, name.ID), files: files, leader: leader,
+		changing: semaphore.NewWeighted(1), sweepAt: time.Now().Add(b.opt.DeleteDelay),
+	}
+}
+
+// Identity returns the argument of Open.
+func (l *Log) Identity() Identity { return l.identity }
+
+// Manifest returns the newest known manifest, or nil before it is loaded.
+func (l *Log) Manifest() *manifest.Manifest {
+	if v := l.view.Load(); v != nil {
+		return &v.Manifest
+	}
+	return nil
+}
+
+// Step does the work that is due. It reports whether more is due at once.
+func (l *Log) Step(ctx context.Context, s *Settings) (more bool, err error) {
+	more, err = l.step(ctx, s)
+	if ctx.Err() == nil {
+		l.noteProblem(err)
+	}
+	if err != nil {
+		l.reloadAt = time.Time{}
+	}
+	return more, err
+}
+
+// followPause limits the time after which an attached topic gets the new uploads of its owner.
+const followPause = 5 * time.Second
+
+// checksPerDelay is how often within Options.DeleteDelay an idle leader looks at its manifest, and a busy one sweeps.
+const checksPerDelay = 6
+
+func (l *Log) step(ctx context.Context, s *Settings) (more bool, _ error) {
+	if !time.Now().Before(l.reloadAt) {
+		isFirst := l.view.Load() == nil
+		if err := l.Reload(ctx); err != nil {
+			return false, err
+		}
+		pause := l.bucket.opt.DeleteDelay / checksPerDelay
+		if l.identity.IsAttached {
+			pause = min(pause, followPause)
+		}
+		l.reloadAt = time.Now().Add(pause)
+		if isFirst { // readers wait for the end of the first step
+			return true, nil
+		}
+	}
+	if l.identity.IsAttached {
+		return false, nil
+	}
+	if err := l.claim(ctx); err != nil {
+		return false, err
+	}
+	if err := l.expire(ctx, s.Retention); err != nil {
+		return false, err
+	}
+	more, uploadErr := l.uploadBacklog(ctx)
+	var evictErr error
+	if uploadErr == nil {
+		evictErr = l.evict(ctx, s.Local)
+	}
+	sweepErr := l.sweep(ctx) // also after a failure, because the bucket may be full
+	return more, cmp.Or(uploadErr, evictErr, sweepErr)
+}
+
+func (l *Log) noteProblem(err error) {
+	log := l.bucket.opt.Logger
+	if err == nil {
+		if l.problem.Swap(nil) != nil {
+			log.Info("tiering works again", "partition", l.name.Address())
+		}
+	} else if l.problem.Swap(&err) == nil {
+		log.Warn("tiering has failed; will retry", "partition", l.name.Address(), "err", err)
+	}
+}
+
+// Problem returns the error of the last Step.
+func (l *Log) Problem() error {
+	if err := l.problem.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Conflict returns why new records could never be uploaded, or nil.
+func (l *Log) Conflict() error {
+	if v := l.view.Load(); v != nil {
+		return v.conflict
+	}
+	return nil
+}
+
+var errNotLoaded = errors.New("the bucket has not answered yet")
+
+// loaded returns the view, or why there is none.
+func (l *Log) loaded() (*view, error) {
+	v := l.view.Load()
+	switch {
+	case v == nil:
+		return nil, l.unavailable(cmp.Or(l.Problem(), errNotLoaded))
+	case v.Deleted:
+		return nil, l.unavailable(manifest.ErrDeleted)
+	}
+	return v, nil
+}
+
+// local describes the local log.
+func (l *Log) local() *manifest.Local {
+	decided := l.leader.Decided()
+	segments := l.files.Segments()
+	var local manifest.Local
+	for i, s := range segments {
+		if i < len(segments)-1 && s.Next <= decided {
+			local.Closed = append(local.Closed, manifest.Segment{Base: s.Base, Next: s.Next, Bytes: s.Bytes, Written: s.Last.UnixMilli()})
+		} else {
+			local.Pending += s.Bytes
+		}
+	}
+	return &local
+}
+
+// HasBacklog reports whether a segment waits for its upload. It is cheap enough for each write.
+func (l *Log) HasBacklog() bool {
+	var uploaded record.Offset
+	if v := l.view.Load(); v != nil {
+		uploaded = v.End
+	}
+	_, next := l.files.SegmentOf(uploaded)
+	return next <= l.leader.Decided()
+}

@@ -1,0 +1,269 @@
+package tier
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/plugins/objects"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
+)
+
+// Start returns the start of the whole log. It is 0 until the manifest is loaded: with the start of the local log, groups
+// would skip the history.
+func (l *Log) Start() record.Offset {
+	local := l.files.LogStart()
+	switch v := l.view.Load(); {
+	case v == nil:
+		return 0
+	case v.IsNew():
+		return local
+	default:
+		return min(v.Start, local)
+	}
+}
+
+// CheckStart returns an error while Start may be too low.
+func (l *Log) CheckStart() error {
+	if l.files.LogStart() == 0 && !l.identity.IsAttached {
+		return nil
+	}
+	_, err := l.loaded()
+	return err
+}
+
+// coldEnd returns the offset from which on readers get the local log.
+func (l *Log) coldEnd() record.Offset {
+	return max(l.files.LogStart(), record.Offset(l.evicted.Load()))
+}
+
+// IsCold reports whether an offset is before the local log. Ask again after a failed local read, because an eviction can
+// overtake it.
+func (l *Log) IsCold(off record.Offset) bool { return off < l.coldEnd() }
+
+var errHole = fmt.Errorf("%w: the records were lost before their upload", objects.ErrMissing)
+
+// unavailable returns the error for a cold read that may succeed later.
+func (l *Log) unavailable(err error) error {
+	return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the old records of %s cannot be read now: %v", l.name.Address(), err),
+		"try again; trunkline doctor shows the state of the bucket")
+}
+
+// unreadable returns the error for a failed read of an object.
+func (l *Log) unreadable(o *manifest.Object, err error) error {
+	if !isDamage(err) {
+		return l.unavailable(err)
+	}
+	what := fmt.Sprintf("offsets %d to %d of %s cannot be read from %s in the bucket: %v", o.Base, o.Next-1, l.name.Address(), l.folder.Key(o.Name), err)
+	return errcode.Wrap(errcode.StorageUnavailable, err, what, fmt.Sprintf("restore the object, or read from offset %d", o.Next))
+}
+
+// await waits for a piece of an object, which a reader needs for an offset.
+func (l *Log) await(ctx context.Context, p *piece, o *manifest.Object, off record.Offset) error {
+	err := p.await(ctx)
+	if err == nil {
+		return nil
+	}
+	if off < l.Start() {
+		return l.outOfRange(off)
+	}
+	err = l.unreadable(o, err)
+	if isDamage(err) && l.damage.Swap(&readDamage{off, o.Next, err}) == nil {
+		l.bucket.opt.Logger.Error("records in the bucket cannot be read", "partition", l.name.Address(), "err", err)
+	}
+	return err
+}
+
+func (l *Log) outOfRange(off record.Offset) error {
+	return fmt.Errorf("read %s@%d, the log starts at %d: %w", l.name, off, l.Start(), storage.ErrOffsetOutOfRange)
+}
+
+// objectAt returns the object with a cold offset.
+func (l *Log) objectAt(off record.Offset) (*view, *manifest.Object, error) {
+	v, err := l.loaded()
+	if err != nil {
+		return nil, nil, err
+	}
+	rest := v.From(off)
+	switch {
+	case off < l.Start():
+		return nil, nil, l.outOfRange(off)
+	case len(rest) == 0 || off < rest[0].Base:
+		return nil, nil, l.unavailable(fmt.Errorf("the manifest does not list offset %d", off))
+	case rest[0].IsHole():
+		return nil, nil, l.unreadable(&rest[0], errHole)
+	}
+	return v, &rest[0], nil
+}
+
+// locate returns the block with a cold offset.
+func (l *Log) locate(ctx context.Context, off record.Offset) (*view, place, error) {
+	v, o, err := l.objectAt(off)
+	if err != nil {
+		return nil, place{}, err
+	}
+	p := l.trailerPiece(o)
+	if err := l.await(ctx, p, o, off); err != nil {
+		return nil, place{}, err
+	}
+	return v, l.placeOf(v, o, p.trailer, off), nil
+}
+
+// Prefetch starts the next download that a read at a cold offset needs. It reports whether the read would wait for it. Then
+// Leader.Wake follows when the download ends.
+func (l *Log) Prefetch(off record.Offset) (isPending bool) {
+	v, o, err := l.objectAt(off)
+	if err != nil {
+		return false
+	}
+	p := l.trailerPiece(o)
+	if p.isPending() {
+		return true
+	}
+	return p.isDone() && p.err == nil && l.blockPiece(l.placeOf(v, o, p.trailer, off)).isPending()
+}
+
+// coldBatches returns batches of one block, as logdir.Log.Extent does. The caller must not change them.
+func (l *Log) coldBatches(ctx context.Context, off, end record.Offset, limit int64) ([]byte, *manifest.Trailer, error) {
+	v, at, err := l.locate(ctx, off)
+	if err != nil {
+		return nil, nil, err
+	}
+	p := l.blockPiece(at)
+	if err := l.await(ctx, p, at.object, off); err != nil {
+		return nil, nil, err
+	}
+	next := at.trailer.Blocks[at.key.block].Next
+	if d := l.damage.Load(); d != nil && off <= d.from && d.from < next { // the object was restored
+		l.damage.CompareAndSwap(d, nil)
+	}
+	rest := record.Batch(p.batches)
+	for rest.NextOffset() <= off {
+		rest = rest[rest.Size():]
+	}
+	size := rest.Size()
+	for size < len(rest) && rest[size:].BaseOffset() < end && int64(size+rest[size:].Size()) <= limit {
+		size += rest[size:].Size()
+	}
+	if size == len(rest) {
+		l.bucket.cache.finish(p)
+		l.readAhead(v, next, p.ahead)
+	}
+	return rest[:size:size], at.trailer, nil
+}
+
+// appendCommitted appends batches, of which the aborted ones lose their records.
+func appendCommitted(dst, batches []byte, t *manifest.Trailer) []byte {
+	if len(t.Aborted) == 0 {
+		return append(dst, batches...)
+	}
+	for rest := record.Batch(batches); len(rest) > 0; rest = rest[rest.Size():] {
+		if b := rest[:rest.Size()]; t.IsAborted(b) {
+			dst = b.AppendEmpty(dst)
+		} else {
+			dst = append(dst, b...)
+		}
+	}
+	return dst
+}
+
+// Extent works like logdir.Log.Extent for a cold offset. Aborted batches are empty unless withAborted is true.
+func (l *Log) Extent(ctx context.Context, in stream.Bounds, withAborted bool) (*stream.Extent, error) {
+	if in.Offset >= in.End {
+		return nil, logio.ErrEnd
+	}
+	batches, t, err := l.coldBatches(ctx, in.Offset, in.End, in.Limit)
+	switch {
+	case err != nil:
+		return nil, err
+	case !withAborted && len(t.Aborted) > 0:
+		batches = appendCommitted(make([]byte, 0, len(batches)), batches, t)
+	case len(batches) < manifest.BlockBytes/2: // a slow client would keep the whole block in memory
+		batches = slices.Clone(batches)
+	}
+	return stream.ExtentOf(batches), nil
+}
+
+// AbortedIn returns the aborted transactions that overlap [from, end), where from is cold. It returns logio.ErrMoved if
+// these offsets are in several objects, which those of an Extent never are.
+func (l *Log) AbortedIn(ctx context.Context, from, end record.Offset) ([]txnstate.Aborted, error) {
+	_, at, err := l.locate(ctx, from)
+	switch {
+	case err != nil:
+		return nil, err
+	case end > at.object.Next:
+		return nil, logio.ErrMoved
+	}
+	return manifest.Overlapping(at.trailer.Aborted, from, end), nil
+}
+
+// HiddenAt returns the offsets without a record for readers, in the object with an offset.
+func (l *Log) HiddenAt(ctx context.Context, off record.Offset) (txnstate.Ranges, error) {
+	_, at, err := l.locate(ctx, off)
+	if err != nil {
+		return nil, err
+	}
+	return at.trailer.Hidden, nil
+}
+
+// FirstSince works like logdir.Log.FirstSince. After an error it returns an earlier offset, at which a reader gets the error.
+func (l *Log) FirstSince(ctx context.Context, ms int64) record.Offset {
+	local := l.files.FirstSince(ctx, ms) // first, because an eviction can overtake it
+	coldEnd := l.coldEnd()
+	start := l.Start()
+	if start >= coldEnd {
+		return local
+	}
+	v, err := l.loaded()
+	if err != nil {
+		return start
+	}
+	i := slices.IndexFunc(v.Objects, func(o manifest.Object) bool { return o.MaxTimestamp >= ms })
+	if i < 0 || v.Objects[i].Base >= coldEnd {
+		return local
+	}
+	found := max(v.Objects[i].Base, start)
+	_, at, err := l.locate(ctx, found)
+	if err != nil {
+		return found
+	}
+	for _, b := range at.trailer.Blocks {
+		if b.MaxTimestamp >= ms {
+			break
+		}
+		found = max(found, b.Next)
+	}
+	return found
+}
+
+// Epochs works like logdir.Log.Epochs. Until the manifest is loaded, it has only the local ones.
+func (l *Log) Epochs(ctx context.Context) (all []storage.EpochStart, _ error) {
+	local, err := l.files.Epochs(ctx)
+	v := l.view.Load()
+	if err != nil || v == nil {
+		return local, err
+	}
+	start := l.Start()
+	coldEnd := l.files.LogStart()
+	uploaded := v.Epochs
+	if l.identity.IsAttached {
+		uploaded = []manifest.EpochStart{{}}
+	}
+	for _, e := range uploaded {
+		if first := max(e.Start, start); first < coldEnd {
+			all = append(all, storage.EpochStart{Epoch: e.Epoch, Start: first})
+		}
+	}
+	for _, e := range local {
+		if len(all) == 0 || e.Epoch > all[len(all)-1].Epoch {
+			all = append(all, e)
+		}
+	}
+	return all, nil
+}

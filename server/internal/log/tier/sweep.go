@@ -1,0 +1,93 @@
+package tier
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+)
+
+// idleDelays is the time between two sweeps without a reason, in units of Options.DeleteDelay. They find the late uploads
+// of earlier leaders.
+const idleDelays = 24
+
+// sweepSoon plans a sweep for an object that the manifest may lack.
+func (l *Log) sweepSoon() {
+	if due := time.Now().Add(l.bucket.opt.DeleteDelay); due.Before(l.sweepAt) {
+		l.sweepAt = due
+	}
+}
+
+// sweep deletes the objects that have expired, or were never committed, Options.DeleteDelay ago.
+func (l *Log) sweep(ctx context.Context) error {
+	delay := l.bucket.opt.DeleteDelay
+	now, _ := l.clock.Load().now()
+	before := now - delay.Milliseconds()
+	expired := l.Manifest().Expired
+	hasExpired := len(expired) > 0 && expired[0].Since <= before
+	isDue := hasExpired && time.Since(l.sweptAt) >= delay/checksPerDelay || !time.Now().Before(l.sweepAt)
+	if !isDue || l.bucket.opt.KeepAll() {
+		return nil
+	}
+	l.sweepAt = time.Now() // until it has succeeded
+	old, young, err := l.listNames(ctx, before)
+	if err != nil {
+		return err
+	}
+	if hasExpired || len(l.Manifest().Garbage(old)) > 0 {
+		if err := l.deleteGarbage(ctx, old, before); err != nil {
+			return err
+		}
+	}
+	l.sweptAt = time.Now()
+	l.sweepAt = l.sweptAt.Add(idleDelays * delay)
+	if len(l.Manifest().Garbage(young)) > 0 {
+		l.sweepSoon()
+	}
+	return nil
+}
+
+// listNames divides the partition's objects by the time of their upload.
+func (l *Log) listNames(ctx context.Context, before int64) (old, young []string, _ error) {
+	listed, err := l.bucket.List(ctx, string(l.folder))
+	for _, info := range listed {
+		name := strings.TrimPrefix(info.Key, string(l.folder))
+		if info.Modified.UnixMilli() <= before {
+			old = append(old, name)
+		} else {
+			young = append(young, name)
+		}
+	}
+	return old, young, err
+}
+
+func (l *Log) deleteGarbage(ctx context.Context, listed []string, before int64) error {
+	if err := l.bucket.opt.Owns(ctx, l.identity.Owner, true); err != nil {
+		return err
+	}
+	swept, err := l.commit(ctx, func(m manifest.Manifest) (manifest.Manifest, error) { return m.Sweep(before), nil })
+	if err != nil {
+		return err
+	}
+	var keys []string
+	for _, name := range swept.Garbage(listed) {
+		keys = append(keys, l.folder.Key(name))
+	}
+	return l.bucket.DeleteAll(ctx, keys)
+}
+
+// deleteAtOnce limits the concurrent requests of DeleteAll.
+const deleteAtOnce = 8
+
+// DeleteAll deletes objects until the first error.
+func (b *Bucket) DeleteAll(ctx context.Context, keys []string) error {
+	deletes, ctx := errgroup.WithContext(ctx)
+	deletes.SetLimit(deleteAtOnce)
+	for _, key := range keys {
+		deletes.Go(func() error { return b.Delete(ctx, key) })
+	}
+	return deletes.Wait()
+}

@@ -1,0 +1,63 @@
+package service
+
+import (
+	"context"
+	"time"
+)
+
+const (
+	// coldPartsMax limits the parts of a fetch for which blocks are downloaded at once. Later ones would not fit into the answer.
+	coldPartsMax = 16
+	// coldGrace is how long cold records wait for the downloads of the other parts, so that one answer has all.
+	coldGrace = 250 * time.Millisecond
+)
+
+// awaitDownloads starts the downloads for the parts that are read from the bucket. It returns when they have ended, or when
+// another part has records. So a slow bucket delays no local records, and an empty answer still means that there are none.
+func (f *Fetch) awaitDownloads(ctx context.Context, wake, stop <-chan struct{}) {
+	for begin := time.Now(); ; {
+		found := f.prefetch()
+		if !found.pending || found.local || found.cold && time.Since(begin) >= coldGrace {
+			return
+		}
+		select {
+		case <-wake:
+		case <-time.After(coldGrace):
+		case <-stop:
+			return
+		case <-ctx.Done():
+			for i := range f.Parts {
+				f.Parts[i].isDeferred = false // the read reports the timeout
+			}
+			return
+		}
+	}
+}
+
+// partKinds says which kinds of parts a fetch has.
+type partKinds struct {
+	pending bool // a download is running
+	cold    bool // its download has ended
+	local   bool // it has a fault, or records that need no download here
+}
+
+// prefetch starts the downloads, and sets Part.isDeferred.
+func (f *Fetch) prefetch() (found partKinds) {
+	coldParts := 0
+	for i := range f.Parts {
+		p := &f.Parts[i]
+		p.isDeferred = false
+		switch {
+		case p.Fault != "" || !p.log.IsCold(p.off):
+			found.local = found.local || p.Fault != "" || p.off < p.log.ReadBound()
+		case coldParts == coldPartsMax:
+			p.isDeferred = true
+		default:
+			coldParts++
+			p.isDeferred = p.log.Prefetch(p.off)
+			found.pending = found.pending || p.isDeferred
+			found.cold = found.cold || !p.isDeferred
+		}
+	}
+	return found
+}
