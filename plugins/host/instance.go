@@ -39,6 +39,9 @@ type Instance struct {
 // Conn returns the connection to this instance. It fails after the instance has ended and never leads to the next one.
 func (i *Instance) Conn() grpc.ClientConnInterface { return i.conn }
 
+// SocketDir returns the private directory of this instance's sockets. A later start removes those that are left.
+func (i *Instance) SocketDir() string { return i.proc.sockDir }
+
 // PID returns the process id. Another process may get it after Done is closed.
 func (i *Instance) PID() int { return i.proc.cmd.Process.Pid }
 

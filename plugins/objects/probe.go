@@ -64,7 +64,7 @@ func unconditional(fault string) error {
 	return fmt.Errorf("%w: it %s; use another store, or a proxy that passes this header on", ErrUnconditional, fault)
 }
 
-// probeDelete also reads the key, because S3 reports a missing object only to users who may list the bucket.
+// probeDelete also reads the key, because S3 reports a missing object only with the permission to list the bucket.
 func probeDelete(ctx context.Context, store Store, key string) error {
 	if err := store.Delete(ctx, key); err != nil {
 		return fmt.Errorf("delete %s: %w", key, err)

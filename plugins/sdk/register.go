@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge/bridgerpc"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
+	"github.com/trunkline-mq/trunkline/plugins/objects/objectsrpc"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/plugins/storage/storagerpc"
 )
@@ -28,7 +29,7 @@ type served struct {
 // prepare picks p's implementation. The caller calls release in the end.
 func (p Plugin) prepare() (*served, error) {
 	given := 0
-	for _, v := range []any{p.Storage, p.Metadata, p.Partitioner, p.Bridge} {
+	for _, v := range []any{p.Storage, p.Metadata, p.Partitioner, p.Bridge, p.Objects} {
 		if v != nil {
 			given++
 		}
@@ -48,6 +49,9 @@ func (p Plugin) prepare() (*served, error) {
 	case p.Kind == KindBridge && p.Bridge != nil:
 		register := func(s *grpc.Server) { bridgerpc.Register(s, p.Bridge) }
 		return &served{impl: p.Bridge, register: register, release: nothing}, nil
+	case p.Kind == KindObjects && p.Objects != nil:
+		register := func(s *grpc.Server) { objectsrpc.Register(s, p.Objects) }
+		return &served{impl: p.Objects, register: register, release: nothing}, nil
 	case p.Kind == KindStorage && p.Storage != nil:
 		sock, err := storagerpc.SocketFromFd(lendFd)
 		if err != nil {

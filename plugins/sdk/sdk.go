@@ -31,6 +31,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
@@ -41,6 +42,7 @@ const (
 	KindMetadata    = "metadata"
 	KindPartitioner = "partitioner"
 	KindBridge      = "bridge"
+	KindObjects     = "objects"
 )
 
 // Plugin describes the implementation that a process serves. A process serves one kind.
@@ -60,6 +62,7 @@ type Plugin struct {
 	Metadata    metadata.Store
 	Partitioner partitioner.Partitioner
 	Bridge      bridge.Bridge
+	Objects     objects.Store
 }
 
 // notByHand is printed if a person starts a plugin.
@@ -207,6 +210,6 @@ func Config(v any) error {
 	return nil
 }
 
-// DataDir returns the absolute path of the server's data directory. Storage and metadata plugins keep their files
-// there, in a directory of their own. It is empty for other kinds.
+// DataDir returns the absolute path of the server's data directory. Storage, metadata and objects plugins may keep
+// files there, in a directory of their own. It is empty for other kinds.
 func DataDir() string { return os.Getenv(handshake.DataEnv) }

@@ -57,7 +57,7 @@ type Result struct {
 }
 
 // ErrKind says that there is no such kind of plugin.
-var ErrKind = errors.New("a plugin is of kind storage, partitioner or metadata")
+var ErrKind = errors.New("a plugin is of kind objects, storage, partitioner or metadata")
 
 // patience is the time limit for calls and starts. It is long, because speed is not tested.
 const patience = 20 * time.Second
@@ -139,6 +139,8 @@ func (b *bench) cases() ([]testCase, error) {
 			v := b.victim(t)
 			metadatatest.TakeOver(t, v, v.stop)
 		}})
+	case sdk.KindObjects:
+		all = append(all, b.objectsCases()...)
 	case sdk.KindStorage: // storageCases follow once the store has described itself
 	default:
 		return nil, fmt.Errorf("%w, not %q", ErrKind, b.o.Kind)

@@ -38,6 +38,7 @@ var layers = map[string][]string{
 	"protocol/pluginpb/partitioner/v1": {},
 	"protocol/pluginpb/metadata/v1":    {},
 	"protocol/pluginpb/bridge/v1":      {},
+	"protocol/pluginpb/objects/v1":     {},
 
 	"plugins/internal/handshake": {},
 	"plugins/internal/failpoint": {},
@@ -57,6 +58,12 @@ var layers = map[string][]string{
 	"plugins/storage/storagerpc":         {"plugins/storage", "protocol", "plugins/internal/rpcerror"},
 	"plugins/partitioner/partitionerrpc": {"plugins/partitioner", "protocol", "plugins/internal/rpcerror"},
 	"plugins/metadata/metadatarpc":       {"plugins/metadata", "protocol", "plugins/internal/rpcerror"},
+
+	"plugins/objects/internal/body": {},
+	"plugins/objects/objectsrpc":    {"plugins/objects", "protocol", "plugins/internal/rpcerror"},
+	"plugins/objects/objectstest":   {"plugins/objects"},
+	"plugins/objects/dir":           {"plugins/objects"},
+	"plugins/objects/s3":            {"plugins/objects"},
 
 	// What ships is written as a third party's plugin is: contract, protocol, and a file system.
 	"plugins/storage/filelog":    {"plugins/storage", "protocol", "plugins/internal/retention", "plugins/internal/failpoint"},
@@ -231,7 +238,7 @@ var composers = []string{"server/internal/program", "server/internal/program/ser
 // implementations are reached through their contract by all packages but the composers.
 var implementations = []string{"plugins/storage/filelog", "plugins/storage/memory", "plugins/storage/archive", "plugins/partitioner/jump",
 	"plugins/partitioner/stated", "plugins/metadata/embedded",
-	"plugins/metadata/zookeeper", "plugins/metadata/etcd", "plugins/bridge/nats"}
+	"plugins/metadata/zookeeper", "plugins/metadata/etcd", "plugins/bridge/nats", "plugins/objects/dir", "plugins/objects/s3"}
 
 // asThirdParty are the packages that import nothing internal, so that another author could have written them.
 var asThirdParty = []string{"plugins/metadata/etcd"}
@@ -240,6 +247,7 @@ var asThirdParty = []string{"plugins/metadata/etcd"}
 // * an end.
 var knows = map[string][]string{
 	"github.com/KimMachineGun/automemlimit": {"server/internal/program/config"},
+	"github.com/minio/minio-go":             {"plugins/objects/s3", "server/test/harness/seaweed"},
 	"github.com/robfig/cron":                {"server/internal/log/schedule"},
 	"github.com/spf13/viper":                {"server/internal/program/config"},
 	"github.com/hashicorp/go-plugin":        {"plugins/host", "plugins/sdk", "plugins/internal/handshake"},
