@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper"
+	"github.com/trunkline-mq/trunkline/plugins/objects/dir"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
@@ -29,11 +30,12 @@ import (
 
 // pluginConfig is the configuration that the server passes to a bundled plugin.
 type pluginConfig struct {
-	Data      string          `json:"data,omitempty"`    // the data directory, absolute
+	Data      string          `json:"data,omitempty"`    // the data directory, or that of objects/dir; absolute
 	Reserve   int64           `json:"reserve,omitempty"` // bytes a store keeps free; -1: it decides
 	Memory    int64           `json:"memory,omitempty"`  // bytes that a store in memory may take
 	Zookeeper zookeeperConfig `json:"zookeeper,omitzero"`
 	Etcd      etcd.Options    `json:"etcd,omitzero"`
+	S3        s3Config        `json:"s3,omitzero"`
 }
 
 type zookeeperConfig struct {
@@ -134,6 +136,10 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 	case "metadata/etcd":
 		cfg.Etcd.Logger = sdk.Logger()
 		p.Metadata, err = etcd.Open(cfg.Etcd)
+	case "objects/dir":
+		p.Objects, err = dir.New(cfg.Data)
+	case "objects/s3":
+		p.Objects, err = cfg.S3.open()
 	case "partitioner/jump":
 		p.Partitioner = jump.New()
 	default:

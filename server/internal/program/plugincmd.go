@@ -29,7 +29,7 @@ import (
 
 const pluginUsage = `usage:
   trunkline-server plugin test FILE [--kind KIND] [--name NAME] [--config JSON] [--match TEXT] [--verbose] [--json]
-      runs the conformance suite of KIND (storage, partitioner, metadata) on an executable, in processes of its own;
+      runs the conformance suite of KIND (storage, partitioner, metadata, objects) on an executable, in processes of its own;
       FILE may be the name of a shipped plugin. Kind and name are read from a file's name, trunkline-plugin-KIND-NAME.
       --match runs the cases whose names contain the text. In JSON, ${CASE} becomes a word of its own for each case, and ${DATA} the directory it may use.
   trunkline-server plugin verify FILE [--json]

@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -21,6 +22,7 @@ const (
 	KindPartitioner = "partitioner"
 	KindMetadata    = "metadata"
 	KindBridge      = "bridge"
+	KindObjects     = "objects"
 )
 
 // Launcher runs the plugins of one data directory.
@@ -59,6 +61,7 @@ type Instance struct {
 	Storage     storage.Plugin
 	Metadata    metadata.Store
 	Partitioner Partitioner
+	Objects     objects.Store
 	Bridge      func(ctx context.Context) (bridge.Status, error)
 
 	Executable *host.Executable // of a third party's plugin

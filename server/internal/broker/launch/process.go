@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge/bridgerpc"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
+	"github.com/trunkline-mq/trunkline/plugins/objects/objectsrpc"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/plugins/storage/storagerpc"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -48,6 +49,9 @@ func (p *Processes) Supervise(spec Spec, o host.Options) Supervisor {
 	if spec.Kind == KindStorage || spec.Kind == KindMetadata {
 		process.Data = p.data.Path
 		process.Files = c.inheritedFiles
+	}
+	if spec.Kind == KindObjects { // without the lock: a process that hangs on its mount must not delay the next server
+		process.Data = p.data.Path
 	}
 	return host.New(process, o)
 }
@@ -127,10 +131,17 @@ func (c *child) up(ctx context.Context, process *host.Instance) error {
 		inst.Metadata = metadatarpc.NewClient(conn)
 	case KindPartitioner:
 		inst.Partitioner = partitionerrpc.NewClient(conn)
+	case KindObjects:
+		client, err := objectsrpc.NewClient(conn, process.SocketDir())
+		if err != nil {
+			return err
+		}
+		inst.Objects = client
 	case KindBridge:
 		inst.Bridge = func(ctx context.Context) (bridge.Status, error) { return bridgerpc.Status(ctx, conn) }
 	}
 	if err := c.spec.OnUp(ctx, inst); err != nil {
+		closeObjects(inst)
 		return err
 	}
 	c.instances[process] = inst
@@ -139,6 +150,13 @@ func (c *child) up(ctx context.Context, process *host.Instance) error {
 
 func (c *child) down(process *host.Instance, cause error) {
 	c.spec.OnDown(c.instances[process], cause)
+	closeObjects(c.instances[process])
 	delete(c.instances, process)
 	c.closeSocket()
+}
+
+func closeObjects(inst *Instance) {
+	if client, ok := inst.Objects.(*objectsrpc.Client); ok {
+		_ = client.Close() // the next start removes a socket that is left
+	}
 }

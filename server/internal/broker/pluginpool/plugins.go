@@ -24,6 +24,7 @@ const (
 	KindStorage     = launch.KindStorage
 	KindPartitioner = launch.KindPartitioner
 	KindMetadata    = launch.KindMetadata
+	KindObjects     = launch.KindObjects
 )
 
 // Shipped returns the names of the plugins of a kind that are part of the server's binary.
@@ -35,6 +36,8 @@ func Shipped(kind string) []string {
 		return shippedPartitioners()
 	case KindMetadata:
 		return []string{defaultMetadata, "zookeeper", etcdMetadata}
+	case KindObjects:
+		return []string{"dir", "s3"}
 	}
 	return nil
 }
@@ -59,6 +62,9 @@ func (p *Pool) Plugins() []Plugin {
 			}
 			all = append(all, p.state(kind, name))
 		}
+	}
+	if store := p.opt.Objects; store != nil {
+		all = append(all, p.state(KindObjects, store.name))
 	}
 	return all
 }
@@ -160,6 +166,9 @@ func (p *Pool) supervisor(kind, name string) launch.Supervisor {
 	if kind == KindMetadata {
 		return p.metadataSup
 	}
+	if kind == KindObjects {
+		return p.opt.Objects.supervisor()
+	}
 	if r := p.runner(kind, name); r != nil {
 		return r.supervisor()
 	}
@@ -207,7 +216,7 @@ const reloadTimeout = 30 * time.Second
 //
 // A partitioner has no state, so the new process starts first, and calls in progress are repeated there. A store needs
 // its directory for itself, and a metadata plugin needs a file or a session. So their old process is stopped first,
-// after the new executable was checked.
+// after the new executable was checked. An objects plugin starts first too, but its calls in progress fail.
 func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 	if err := p.thirdParty.refresh(); err != nil {
 		return errcode.Wrap(errcode.BadSetting, err, fmt.Sprintf("the configuration has faults: %v", err), "nothing was changed; mend it, then try again")
@@ -247,6 +256,8 @@ func (p *Pool) reload(ctx context.Context, kind, name string) error {
 			return fault
 		}
 		return one.replace(ctx, starts)
+	case KindObjects:
+		return p.opt.Objects.reload(ctx)
 	}
 	return p.metadataSup.Reload(ctx)
 }

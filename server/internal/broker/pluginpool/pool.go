@@ -1,5 +1,5 @@
-// Package pluginpool runs the plugins of one broker and hands out their clients: the metadata store, the stores and the
-// partitioners. The defaults run from the start; others start when a topic needs them first.
+// Package pluginpool runs the plugins of one broker and hands out their clients: the metadata store, the stores, the
+// partitioners and the object store. The last one and the defaults run from the start, others when a topic needs them.
 //
 // A plugin that crashes is restarted. Callers either wait for it or get the reason why it does not run.
 //
@@ -37,6 +37,7 @@ type Options struct {
 	Data         *datadir.Dir
 	Launcher     launch.Launcher
 	Metadata     Metadata
+	Objects      *Objects                   // nil: there is no object store
 	ThirdParty   func() (ThirdParty, error) // called at the start and at each reload; nil: no third-party plugins
 	Breaker      Breaker
 	SyncParallel int
@@ -117,6 +118,9 @@ func New(o Options) (*Pool, error) {
 	p.metadataSup = p.newMetadataSupervisor()
 	p.newStoreLocked(catalog.DefaultStore)
 	p.newPartitionerLocked(DefaultPartitioner)
+	if o.Objects != nil {
+		o.Objects.attach(p)
+	}
 	return p, nil
 }
 
@@ -149,6 +153,9 @@ func (p *Pool) Start(ctx context.Context) error {
 	p.spawn = func(task func(context.Context) error) { p.tasks.Go(func() error { return task(ctx) }) }
 	for _, run := range started {
 		p.spawn(run)
+	}
+	if err == nil && p.opt.Objects != nil {
+		p.spawn(p.opt.Objects.run)
 	}
 	return err
 }

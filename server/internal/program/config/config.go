@@ -57,6 +57,7 @@ type Config struct {
 	Topics  Topics
 	Limits  Limits
 	Storage Storage
+	Tier    Tier
 	Plugins Plugins
 	Bridges []bridge.Config
 	Log     Log
@@ -331,6 +332,7 @@ func (l *loader) apply(c *Config) {
 		l.applyMetadata(c)
 	}
 	l.applyEtcd(&c.Etcd)
+	l.applyTier(&c.Tier)
 	l.applyTLS(c)
 	l.checkAuth(c)
 	l.checkSecrets(c)

@@ -44,6 +44,7 @@ func defaults() Config {
 		TLS:     TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},
 		Auth:    Auth{OpenHTTP: "false", Timeout: 20 * time.Second},
 		Topics:  Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
+		Tier:    Tier{CacheBytes: 128 << 20, DeleteDelay: time.Hour},
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20, PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
 			PingInterval: 2 * time.Minute, LameDuck: LameDuck{Grace: 10 * time.Second, Spread: 2 * time.Minute}},
 		Storage: Storage{SyncParallel: 64, Journal: 12 << 10, Reserve: -1, Memory: 256 << 20, CleanerMemory: 128 << 20, CleanerRate: 100 << 20},
@@ -171,6 +172,7 @@ subjects: {live: ["live.>", "a.*"]}
 limits: {connections: 10, control_line: 8KiB, payload: 64KiB, pending: 1MiB, pending_total: 64MiB, write_deadline: 500ms, publish_timeout: 1m, subscriptions: 7, ping_interval: 1s, lame_duck_grace: 2s, lame_duck_spread: 3s}
 storage: {sync_parallel: 2, journal: 4KiB, open_files: 4096, reserve: 1MiB, memory: 1GiB}
 cleaner: {memory: 2MiB, rate: 3MiB}
+tier: {url: "s3://logs/p", endpoint: "https://s3.example/", region: r, access_key: a, secret_key_file: /sk, ca_file: /sa, cache: 16MiB, delete_delay: 3s}
 plugins: {dir: /p, breaker_crashes: 5, breaker_window: 30s}
 bridges: [{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]
 log: {level: debug, format: json}
@@ -189,6 +191,8 @@ log: {level: debug, format: json}
 		Storage: Storage{SyncParallel: 2, Journal: 4 << 10, OpenFiles: 4096, Reserve: 1 << 20, Memory: 1 << 30, CleanerMemory: 2 << 20, CleanerRate: 3 << 20}, Plugins: Plugins{Dir: "/p", BreakerCrashes: 5, BreakerWindow: 30 * time.Second},
 		Bridges: []bridge.Config{{Name: "b", NATS: "nats://n", Import: []bridge.Import{{Stream: "S", To: "t"}}}},
 		Log:     Log{Level: slog.LevelDebug, Format: "json"},
+		Tier: Tier{URL: "s3://logs/p", Plugin: "s3", Bucket: "logs", Path: "p", Endpoint: "https://s3.example", Region: "r",
+			AccessKey: "a", SecretKeyFile: "/sk", CAFile: "/sa", CacheBytes: 16 << 20, DeleteDelay: 3 * time.Second},
 	}
 	ignore := cmp.FilterPath(func(p cmp.Path) bool { return p.String() == "Invocation.File" }, cmp.Ignore())
 	got, err := load(t, file, nil, nil)
@@ -214,6 +218,10 @@ log: {level: debug, format: json}
 		"TRUNKLINE_WEBSOCKET_LISTEN=0.0.0.0:8767", "TRUNKLINE_WEBSOCKET_ADVERTISE=broker.example:443", "TRUNKLINE_WEBSOCKET_ORIGINS=https://shop.example",
 		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
 	env = append(env, "TRUNKLINE_CLUSTER_NO_ADVERTISE=false")
+	for _, entry := range strings.Fields("URL=s3://logs/p ENDPOINT=https://s3.example REGION=r ACCESS_KEY=a ACCESS_KEY_FILE= SECRET_KEY= " +
+		"SECRET_KEY_FILE=/sk MACHINE_CREDENTIALS=false CA_FILE=/sa CACHE=16MiB DELETE_DELAY=3s") {
+		env = append(env, "TRUNKLINE_TIER_"+entry)
+	}
 	for _, k := range topicDefaultKeys() { // they have tests of their own
 		env = append(env, k.envName()+"=")
 	}

@@ -123,7 +123,7 @@ func keys() []key {
 			size(func(c *Config) *int64 { return &c.Storage.CleanerMemory }, 64<<10, 1<<40)},
 		{"cleaner.rate", "100MiB", "", "Maximum bytes per second that the cleaner reads and writes together. 0: no limit.",
 			rate(func(c *Config) *int64 { return &c.Storage.CleanerRate })},
-	}, pluginKeys(), []key{
+	}, tierKeys(), pluginKeys(), []key{
 		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each copies streams and subjects into topics, and topics to subjects. See docs/bridges.md.", bridges()},
 
 		{"log.level", "info", "", "Minimum level of log messages.", level()},

@@ -11,7 +11,8 @@ import (
 
 // secretKeys are never printed. Each has a twin that ends in _file.
 func secretKeys() []string {
-	return []string{"auth.admin_password", "zookeeper.digest", "etcd.password", "cluster.secret", "cluster.old_secret", "tls.key", "zookeeper.key", "etcd.key"}
+	return []string{"auth.admin_password", "zookeeper.digest", "etcd.password", "cluster.secret", "cluster.old_secret", "tls.key", "zookeeper.key", "etcd.key",
+		"tier.access_key", "tier.secret_key"}
 }
 
 func secret(at func(*Config) *string) kind {
@@ -32,6 +33,8 @@ func (l *loader) checkSecrets(c *Config) {
 	exclusive("tls.key", c.TLS.Key, c.TLS.KeyFile)
 	exclusive("zookeeper.key", c.Zookeeper.Key, c.Zookeeper.KeyFile)
 	exclusive("etcd.key", c.Etcd.Key, c.Etcd.KeyFile)
+	exclusive("tier.access_key", c.Tier.AccessKey, c.Tier.AccessKeyFile)
+	exclusive("tier.secret_key", c.Tier.SecretKey, c.Tier.SecretKeyFile)
 	l.absolute("zookeeper.digest_file", &c.Zookeeper.DigestFile)
 	l.absolute("etcd.password_file", &c.Etcd.PasswordFile)
 }
@@ -72,6 +75,8 @@ func (l *loader) warnOfVariables(c *Config) {
 	_, password, _ := strings.Cut(c.Zookeeper.Digest, ":")
 	warn("zookeeper.digest", password)
 	warn("etcd.password", c.Etcd.Password)
+	warn("tier.access_key", c.Tier.AccessKey)
+	warn("tier.secret_key", c.Tier.SecretKey)
 	for _, b := range c.Bridges {
 		warn(bridgesKey, b.Password, b.Token, b.NATS, b.Server)
 	}

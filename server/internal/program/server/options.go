@@ -30,7 +30,7 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 	memory.SetMax(int64(cfg.Limits.Budget()))
 	o := broker.Options{
 		Budget: memory,
-		Tier:   s.opt.Tier,
+		Tier:   broker.TierOptions{URL: cfg.Tier.URL, CacheBytes: cfg.Tier.CacheBytes, DeleteDelay: cfg.Tier.DeleteDelay},
 		Plugins: pluginpool.Options{
 			Data: data, Launcher: s.launcher, Metadata: s.opt.Metadata,
 			ThirdParty: thirdParty(cfg), Breaker: pluginpool.Breaker{Crashes: cfg.Plugins.BreakerCrashes, Window: cfg.Plugins.BreakerWindow},
@@ -45,6 +45,10 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 		Removals:  removal.Dir{FS: data.FS, Path: filepath.Join(data.Path, "removed")},
 		Snapshots: dedup.Dir{FS: data.FS, Path: filepath.Join(data.Path, "dedup")},
 		Creation:  creation(cfg), PublishTimeout: cfg.Limits.PublishTimeout, ObserveWrite: s.writes.Observe, Logger: s.log,
+	}
+	if cfg.Tier.URL != "" {
+		o.Plugins.Objects = pluginpool.NewObjects(cfg.Tier.Plugin, s.opt.Objects)
+		o.Tier.Store = o.Plugins.Objects
 	}
 	if node != nil {
 		o.Cluster = node

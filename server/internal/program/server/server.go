@@ -33,7 +33,7 @@ type Options struct {
 	// Launcher is called once, when the data directory is locked. The server closes the result.
 	Launcher func(data *datadir.Dir) (launch.Launcher, error)
 	Metadata pluginpool.Metadata
-	Tier     broker.TierOptions
+	Objects  []byte // configuration of a shipped objects plugin
 	Version  string
 	Logger   *slog.Logger
 }

@@ -54,6 +54,8 @@ func (l *launcher) open(spec launch.Spec, inst *launch.Instance, log *slog.Logge
 		return l.openStore(spec.Name, inst, log)
 	case spec.Kind == launch.KindMetadata:
 		return l.openMetadata(inst)
+	case spec.Kind == launch.KindObjects:
+		return l.openObjects(inst)
 	case spec.Kind == launch.KindBridge:
 		return l.openBridge(spec.Config, inst, log)
 	}
@@ -91,6 +93,16 @@ func (l *launcher) openMetadata(inst *launch.Instance) (stop func() error, _ err
 	})
 	inst.Metadata = client
 	return client.Close, nil
+}
+
+func (l *launcher) openObjects(inst *launch.Instance) (stop func() error, _ error) {
+	m := l.process.machine
+	bucket := m.world.cluster.Options.Bucket
+	if bucket == nil {
+		return nil, errNeedsProcess
+	}
+	inst.Objects = bucket.Connect(m.broker.ID, link{l.process.sockets, testcluster.Bucket})
+	return func() error { return nil }, nil
 }
 
 func (l *launcher) openBridge(text []byte, inst *launch.Instance, log *slog.Logger) (stop func() error, _ error) {

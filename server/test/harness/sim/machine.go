@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -98,12 +97,7 @@ func (p *process) newServer(cfg config.Config) *server.Server {
 	if cfg.WebSocket.Listen != "" {
 		ports.WebSocket = p.sockets.listen(cfg.WebSocket.Listen)
 	}
-	var tier broker.TierOptions
-	if bucket := p.machine.world.cluster.Options.Bucket; bucket != nil {
-		tier = broker.TierOptions{Store: bucket.Connect(b.ID, link{p.sockets, testcluster.Bucket}), URL: "s3://simulated", CacheBytes: 128 << 20, DeleteDelay: time.Hour}
-	}
 	return server.New(server.Options{
-		Tier:      tier,
 		Config:    cfg,
 		Listeners: ports,
 		Dialer:    p.sockets,

@@ -98,6 +98,9 @@ func (w *world) NewMachine(b *testcluster.Broker) (testcluster.Machine, testclus
 		args: []string{"--data", b.Data, "--listen", b.Address, "--http", b.HTTP, "--broker-id", strconv.Itoa(b.ID)},
 		env:  []string{"TRUNKLINE_STORAGE_RESERVE=1MiB"},
 	}
+	if o.Bucket != nil { // the launcher starts a client of it in the place of that plugin
+		m.Setenv("TRUNKLINE_TIER_URL=s3://simulated", "TRUNKLINE_TIER_ACCESS_KEY=none", "TRUNKLINE_TIER_SECRET_KEY=none")
+	}
 	if o.WebSocket {
 		b.WebSocket = addressOf(b.ID, 8767).String()
 		m.args = append(m.args, "--websocket", b.WebSocket)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/plugins/objects"
+	"github.com/trunkline-mq/trunkline/plugins/objects/objectstest"
 )
 
 func TestProbeMakesSixRequestsAndLeavesNothing(t *testing.T) {
@@ -31,4 +32,9 @@ func TestInterceptedPutCanTakeEffectLater(t *testing.T) {
 	if data, _ := b.Read("a"); err != nil || string(data) != "x" {
 		t.Errorf("%q, %v", data, err)
 	}
+}
+
+func TestConformance(t *testing.T) {
+	b := New()
+	objectstest.Run(t, func(objectstest.TB) objects.Store { return b })
 }
