@@ -16,11 +16,11 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 )
 
-const newHelp = `Create a plugin of KIND (partitioner, storage or metadata) that passes trunkline plugin test.
+const newHelp = `Create a plugin of KIND (partitioner, storage, metadata or objects) that passes trunkline plugin test.
 
 In Go, it is a module in a new directory. Its README.md explains how to build, test and install it.
 
-With --lang python, it is a partitioner in one executable file, in which you change one function. It needs grpcio and
+With --lang python, it is a partitioner or an object store in one executable file. It needs grpcio and
 protobuf (Debian: python3-grpcio python3-protobuf). Its first line names python3 in PATH, or /usr/bin/python3 if only
 that one has them.`
 
@@ -34,7 +34,7 @@ func (s *Shell) newCommand() *cobra.Command {
 		Args:    s.Args(2, 2), ValidArgs: skeleton.Kinds(), DisableFlagsInUseLine: true,
 	}
 	f := cmd.Flags()
-	f.StringVar(&p.Lang, "lang", skeleton.Go, "write it in `LANG`: go, or python for a partitioner")
+	f.StringVar(&p.Lang, "lang", skeleton.Go, "write it in `LANG`: go, or python for a partitioner or objects")
 	f.StringVar(&dir, "dir", "", "write into `DIR`; for Go it must be empty, and the default is trunkline-plugin-KIND-NAME")
 	f.StringVar(&p.Checkout, "checkout", "", "a `DIR` with Trunkline's source, which the Go module is built against")
 	_ = cmd.RegisterFlagCompletionFunc("lang", cobra.FixedCompletions(skeleton.Langs(), cobra.ShellCompDirectiveNoFileComp)) // the flag exists
@@ -76,7 +76,11 @@ func (s *Shell) create(ctx context.Context, p *skeleton.Plugin, dir string) erro
 		return err
 	}
 	_, err = fmt.Fprintln(s.Out, filepath.Join(dir, files[0]))
-	s.Note("Change the function partition in this file, and run trunkline plugin test on it.")
+	part := "function partition"
+	if p.Kind == "objects" {
+		part = "class Store"
+	}
+	s.Note("Change the %s in this file, and run trunkline plugin test on it.", part)
 	if p.Interpreter == "" {
 		s.Note("It needs python3 with grpcio and protobuf; install them with pip, or run apt install python3-grpcio python3-protobuf.")
 	}

@@ -11,8 +11,15 @@ import (
 	"strings"
 )
 
-//go:embed partitioner.py
-var python string
+var (
+	//go:embed partitioner.py
+	partitionerScript string
+	//go:embed objects.py
+	objectsScript string
+)
+
+// scriptOf has the kinds that have a skeleton in Python.
+var scriptOf = map[string]string{"objects": objectsScript, "partitioner": partitionerScript}
 
 // The languages of a new plugin.
 const (
@@ -23,12 +30,12 @@ const (
 // Langs are the languages for which there is a skeleton.
 func Langs() []string { return []string{Go, Python} }
 
-// DefaultInterpreter is the program in the first line of partitioner.py.
+// DefaultInterpreter is the program in the first line of the scripts.
 const DefaultInterpreter = "/usr/bin/env python3"
 
 // writePython writes the script into dir, and returns its name.
 func (p *Plugin) writePython(dir string) ([]string, error) {
-	text := strings.Replace(python, `NAME = "example"`, "NAME = "+strconv.Quote(p.Name), 1)
+	text := strings.Replace(scriptOf[p.Kind], `NAME = "example"`, "NAME = "+strconv.Quote(p.Name), 1)
 	if p.Interpreter != "" {
 		text = strings.Replace(text, DefaultInterpreter, p.Interpreter, 1)
 	}

@@ -33,7 +33,7 @@ func TestANewPluginPassesItsSuite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, kind := range []string{"partitioner", "storage", "metadata"} {
+	for _, kind := range []string{"partitioner", "storage", "metadata", "objects"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			a := &author{t: t, dir: filepath.Join(t.TempDir(), "begun")}
@@ -61,7 +61,7 @@ func TestANewPluginPassesItsSuite(t *testing.T) {
 
 // TestANewPluginIsTheExample compares what is written with the examples, which are tested by themselves.
 func TestANewPluginIsTheExample(t *testing.T) {
-	for kind, name := range map[string]string{"partitioner": "prefix", "storage": "onefile", "metadata": "journal"} {
+	for kind, name := range map[string]string{"partitioner": "prefix", "storage": "onefile", "metadata": "journal", "objects": "flat"} {
 		dir := t.TempDir()
 		out, code := client(t, dir, "plugin", "new", kind, name, "--json")
 		var said struct {
@@ -97,7 +97,7 @@ func TestANewPluginIsTheExample(t *testing.T) {
 
 func TestWhatCannotBeBegunIsRefused(t *testing.T) {
 	for args, want := range map[string]string{
-		"bridge mine": "there is a skeleton of a partitioner, of storage and of metadata, not of", "partitioner Mine": "small letters", "partitioner ../mine": "small letters",
+		"bridge mine": "there is a skeleton of a partitioner, of storage, of metadata and of objects, not of", "partitioner Mine": "small letters", "partitioner ../mine": "small letters",
 		"partitioner -mine": "--help", "storage": "an argument is missing",
 	} {
 		dir := t.TempDir()
