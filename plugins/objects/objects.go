@@ -63,7 +63,8 @@ type Store interface {
 	// is positive or ToEnd. The body can be read until ctx ends, and the caller closes it.
 	Get(ctx context.Context, key string, from, length int64) (io.ReadCloser, Info, error)
 	// List returns up to limit objects whose keys begin with prefix and are greater than after, in the byte order of their
-	// keys. It returns fewer only if there are no more.
+	// keys. It returns fewer only if there are no more. Some services sort the folder "a" before the keys "a-1" and "a.1",
+	// so callers avoid such neighbours.
 	List(ctx context.Context, prefix, after string, limit int) ([]Info, error)
 	// Delete removes an object. A missing object is no error.
 	Delete(ctx context.Context, key string) error

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 )
@@ -94,7 +95,11 @@ func testRace(ctx context.Context, t *trial) {
 	const writers = 4
 	stores := []objects.Store{t.store, t.open(t.TB)}
 	condition := absent
-	for range 8 {
+	began := time.Now()
+	for round := range 8 {
+		if round >= 2 && time.Since(began) > 5*time.Second { // some services make each loser wait for seconds
+			return
+		}
 		var contents [writers][]byte
 		var versions [writers]objects.Version
 		var errs [writers]error

@@ -11,6 +11,7 @@ import (
 	"io"
 	"math"
 	"net/http"
+	"path"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -136,14 +137,21 @@ func (s *Store) List(ctx context.Context, prefix, after string, limit int) (page
 		return nil, err
 	}
 	options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, MaxKeys: limit, Recursive: true, FetchOwner: new(false)}
-	if after != "" {
+	// SeaweedFS lists wrongly from a start outside the prefix, and from any start unless the prefix is a whole folder.
+	if after != "" && strings.HasPrefix(after, prefix) {
+		options.Prefix, _ = path.Split(options.Prefix)
 		options.StartAfter = s.prefix + after
+	} else if after > prefix {
+		return nil, ctx.Err()
 	}
 	for found := range s.client.ListObjectsIter(ctx, s.bucket, options) {
 		if found.Err != nil {
 			return nil, s.explain(ctx, "s3:ListBucket", found.Err)
 		}
-		if key, ok := strings.CutPrefix(found.Key, s.prefix); ok && objects.CheckKey(key) == nil {
+		if !strings.HasPrefix(found.Key, s.prefix+prefix) {
+			break
+		}
+		if key := found.Key[len(s.prefix):]; objects.CheckKey(key) == nil {
 			page = append(page, describe(key, found))
 		}
 		if len(page) == limit {

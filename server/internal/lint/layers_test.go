@@ -88,6 +88,7 @@ var layers = map[string][]string{
 	"plugins/host":                 {"plugins/internal/handshake"},
 	"plugins/sdk":                  {"plugins", "protocol"},
 	"plugins/sdk/examples":         {},
+	"plugins/sdk/examples/flat":    {"plugins"},
 	"plugins/sdk/examples/prefix":  {"plugins", "protocol"},
 	"plugins/sdk/examples/onefile": {"plugins", "protocol"},
 	"plugins/sdk/examples/journal": {"plugins", "protocol"},
@@ -183,6 +184,7 @@ var layers = map[string][]string{
 	"server/test/harness/natsd":        {"server/test/harness"},
 	"server/test/harness/trouble":      {"server/test/harness", "server/internal/broker"},
 
+	"server/test/harness/seaweed":       {},
 	"server/test/harness/sim/membucket": {"plugins/objects"},
 }
 

@@ -20,6 +20,10 @@ var variants = map[string][]string{
 		"--set", "etcd.servers={a:2379,b:2379},etcd.user=shop,etcd.passwordSecret=login",
 		"--set", "etcd.tlsSecret=certificate,etcd.clientCertificate=true",
 	},
+	"tier": {
+		"--set", "config.tier.url=s3://logs/shop,config.tier.endpoint=https://127.0.0.1:9000",
+		"--set", "tier.credentialsSecret=login,tier.tlsSecret=certificate",
+	},
 	"everything": {"--values", "testdata/everything.yaml",
 		"--set-file", "monitoring.rules=" + repository + "/conf/prometheus-alerts.yaml",
 		"--set-file", "monitoring.dashboard=" + repository + "/conf/grafana-dashboard.json",
@@ -33,6 +37,7 @@ func TestServerAcceptsTheRenderedConfiguration(t *testing.T) {
 		m.addCertificate(t, "certificate")
 		m["Secret/login"] = object{Data: map[string]string{
 			"digest": "shop:secret", "password": "secret", "admin-password": "correct horse", "cluster-secret": "0123456789abcdef",
+			"access-key": "shop", "secret-key": "secret",
 		}}
 		p := newPod(n, m, "trunkline", 0)
 		got := output(t, p.command(append(p.commandLine(), "-t")...))
@@ -54,6 +59,8 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"config.listen=:1":          "the chart sets listen",
 		"config.etcd.servers={a:1}": "set etcd.servers instead",
 		"zookeeper.digestSecret=a":  "also set zookeeper.servers",
+		"tier.credentialsSecret=a":  "also set config.tier.url",
+		"config.tier.secret_key=a":  "set tier.credentialsSecret instead",
 
 		"etcd.servers={a:1},zookeeper.servers={b:1}":     "not both",
 		"etcd.servers={a:1},etcd.user=a":                 "need each other",
