@@ -60,6 +60,11 @@ etcd:
   tlsSecret: ""
   clientCertificate: false
 
+# The Secrets for the bucket of config.tier.url. For the role of serviceAccountName, set config.tier.machine_credentials.
+tier:
+  credentialsSecret: "" # a Secret with the keys access-key and secret-key
+  tlsSecret: "" # a Secret with ca.crt; empty: the public authorities
+
 # The chart's own ZooKeeper.
 ensemble:
   image: zookeeper:3.9

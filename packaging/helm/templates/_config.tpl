@@ -23,6 +23,16 @@ auth:
   admin: {{ quote .Values.admin.name }}
   admin_password_file: /etc/trunkline/secret/admin-password
 {{- end }}
+{{- if or .Values.tier.credentialsSecret .Values.tier.tlsSecret }}
+tier:
+  {{- if .Values.tier.credentialsSecret }}
+  access_key_file: /etc/trunkline/tier-login/access-key
+  secret_key_file: /etc/trunkline/tier-login/secret-key
+  {{- end }}
+  {{- if .Values.tier.tlsSecret }}
+  ca_file: /etc/trunkline/tier-tls/ca.crt
+  {{- end }}
+{{- end }}
 {{- if .Values.etcd.servers }}
 etcd:
   {{- include "trunkline.givenStore" .Values.etcd | nindent 2 }}
@@ -69,5 +79,11 @@ store-login: {{ quote . }}
 {{- end }}
 {{- with or .Values.zookeeper.tlsSecret .Values.etcd.tlsSecret }}
 store-tls: {{ quote . }}
+{{- end }}
+{{- with .Values.tier.credentialsSecret }}
+tier-login: {{ quote . }}
+{{- end }}
+{{- with .Values.tier.tlsSecret }}
+tier-tls: {{ quote . }}
 {{- end }}
 {{- end }}

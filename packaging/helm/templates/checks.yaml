@@ -29,6 +29,14 @@
 {{- fail "admin.password has no effect with existingSecret, or without admin.enabled; remove it" }}
 {{- end }}
 
+{{- if and (or .Values.tier.credentialsSecret .Values.tier.tlsSecret) (not (dig "tier" "url" "" .Values.config)) }}
+{{- fail "the Secrets of tier are for a bucket; also set config.tier.url" }}
+{{- end }}
+
+{{- if dig "tier" "secret_key" "" .Values.config }}
+{{- fail "config is not secret; set tier.credentialsSecret instead of config.tier.secret_key" }}
+{{- end }}
+
 {{- if and .Values.external.enabled (not .Values.external.domain) }}
 {{- fail "external.enabled needs external.domain, below which each broker has its name" }}
 {{- end }}
