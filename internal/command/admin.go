@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
-// ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, TXN, SCHEDULE, BUCKET, USER, ACL, CLUSTER, PLUGIN and BRIDGE.
+// ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, TXN, SCHEDULE, BUCKET, TIER, USER, ACL, CLUSTER, PLUGIN and BRIDGE.
 func ParseAdmin(cmd *line.Command) (request.Admin, *errcode.Error) {
 	args := make([]string, len(cmd.Args))
 	for i, arg := range cmd.Args {
@@ -46,6 +46,8 @@ func ParseAdmin(cmd *line.Command) (request.Admin, *errcode.Error) {
 		return c.parseTxn()
 	case line.Schedule:
 		return c.parseSchedule()
+	case line.Tier:
+		return c.parseTier()
 	case line.Bucket:
 		return c.parseBucket()
 	case line.User:

@@ -75,6 +75,7 @@ type AlterTopic struct {
 	Partitions    int32  // 0: no change
 	Partitioner   string // empty: no change
 	AcceptReorder bool   // keys may move to other partitions
+	AcceptDelete  bool   // tier=off may delete the uploaded records
 	Settings      Settings
 	Stream        json.RawMessage // replaces its configuration in JetStream's API; nil: no change
 
@@ -145,6 +146,8 @@ func ParseAlterTopic(name string, settings []string) (AlterTopic, *errcode.Error
 			err = checkPlugin(key, value)
 		case key == "accept_reorder":
 			r.AcceptReorder, err = parseFlag(key, value)
+		case key == "accept_delete":
+			r.AcceptDelete, err = parseFlag(key, value)
 		case key == "adopt" || key == "storage":
 			err = errcode.New(errcode.BadSetting, key+" cannot be altered", "it is chosen when the topic is created")
 		default:

@@ -20,6 +20,15 @@ const (
 
 var cleanupNames = []string{CleanupDelete: "delete", CleanupCompact: "compact", CleanupBoth: "compact,delete"}
 
+// Compaction has the settings of the cleaner.
+type Compaction struct {
+	CompactLag        time.Duration // younger records are not compacted
+	CompactTombstones time.Duration // how long a tombstone stays after the older records of its key have gone
+	// UsesCompaction is true once one of these or Topic.Cleanup has differed from its default. The logs may be cleaned then.
+	UsesCompaction bool
+	CompactLagMax  time.Duration // a record of this age starts a pass of the cleaner; 0: no limit
+}
+
 const tombstonesDefault = 24 * time.Hour
 
 // IsCompacted reports whether only the newest record of each key must stay.

@@ -64,7 +64,7 @@ func (t *Topic) Ignored() (all []string) {
 	for name, value := range t.kafkaStored() {
 		k, _ := findKafkaKey(name)
 		switch {
-		case k.setting == "" && !k.limitsTime() && value != k.initial:
+		case k.isIgnored(t) && value != k.initial:
 			all = append(all, name+"="+value)
 		case k.applies(t) && isClamped(number(value), number(k.get(t))):
 			all = append(all, fmt.Sprintf("%s=%s (%s applies)", name, value, k.get(t)))
@@ -72,6 +72,13 @@ func (t *Topic) Ignored() (all []string) {
 	}
 	slices.Sort(all)
 	return all
+}
+
+func (k *kafkaKey) isIgnored(t *Topic) bool {
+	if k.isLocalLimit() || k.name == keyAcceptDelete {
+		return !t.Tier.IsOn
+	}
+	return k.setting == "" && !k.limitsTime()
 }
 
 // isClamped reports whether a setting has another number than was given. Negative and huge numbers all mean no limit.
@@ -86,6 +93,9 @@ func (k *kafkaKey) defaultFor(t *Topic, p Preset) string {
 		return k.initial
 	}
 	d := Defaults()
+	if t.Tier.IsOn {
+		d.SegmentTime = tieredSegmentTime
+	}
 	if value, isSet := p[k.setting]; isSet {
 		_ = d.Set(k.setting, value) // the configuration has checked it
 	}
@@ -96,6 +106,9 @@ func (k *kafkaKey) defaultFor(t *Topic, p Preset) string {
 
 // applies reports whether the key has an effect on the topic. Kafka keeps the retention of a compacted topic for later.
 func (k *kafkaKey) applies(t *Topic) bool {
+	if k.isLocalLimit() {
+		return t.Tier.IsOn
+	}
 	return k.setting != "" && (t.Cleanup != CleanupCompact || !strings.HasPrefix(k.name, "retention."))
 }
 
@@ -195,10 +208,13 @@ func (c KafkaChange) String() string {
 }
 
 // ChangeKafka applies changes. With replace, all other configurations get their defaults; settings that Kafka lacks stay.
+// So does tier, because an omission must not delete the history.
 func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool, p Preset) *errcode.Error {
 	before, next := t.kafkaSet(p), make(map[string]string)
 	if !replace {
 		maps.Copy(next, before)
+	} else if t.Tier.IsOn || p["tier"] == "on" {
+		next[keyTier] = fmt.Sprint(t.Tier.IsOn)
 	}
 	for _, c := range changes {
 		if err := c.apply(t, next, p); err != nil {

@@ -45,7 +45,7 @@ const (
 	timeMax = 100 * 365 * 24 * time.Hour
 )
 
-// kafkaKeys has cleanup.policy first, because it resets retention.
+// kafkaKeys has cleanup.policy first, because it resets retention. Likewise keyTier precedes the local limits.
 var kafkaKeys = []kafkaKey{
 	{name: "cleanup.policy", broker: "log.cleanup.policy", kind: KafkaList, only: []string{"compact", "delete"}, setting: "cleanup",
 		get: func(t *Topic) string { return cleanupNames[t.Cleanup] }, set: func(t *Topic, v string) { readCleanup(t, v) }},
@@ -68,10 +68,15 @@ var kafkaKeys = []kafkaKey{
 		get: func(t *Topic) string { return millisOr(t.CompactLagMax, noLimit) }, set: func(t *Topic, v string) { t.CompactLagMax = limitOf(v) }},
 	{name: "delete.retention.ms", broker: "log.cleaner.delete.retention.ms", kind: KafkaLong, setting: "compact.tombstones",
 		get: func(t *Topic) string { return millisOr(t.CompactTombstones, "0") }, set: func(t *Topic, v string) { t.CompactTombstones = timeOf(v) }},
+	{name: keyTier, kind: KafkaBoolean, setting: "tier",
+		get: func(t *Topic) string { return fmt.Sprint(t.Tier.IsOn) }, set: func(t *Topic, v string) { t.Tier.turn(v == "true") }},
+	{name: "local.retention.ms", broker: "log.local.retention.ms", kind: KafkaLong, min: -2, initial: "-2", setting: "local.time",
+		get: localMillis, set: func(t *Topic, v string) { t.Tier.LocalTime = max(timeOf(v), -1) }},
+	{name: "local.retention.bytes", broker: "log.local.retention.bytes", kind: KafkaLong, min: -2, initial: "-2", setting: "local.bytes",
+		get: localBytes, set: func(t *Topic, v string) { t.Tier.LocalBytes = max(number(v), -1) }},
 
 	{name: "unclean.leader.election.enable", broker: "unclean.leader.election.enable", kind: KafkaBoolean, initial: "false", only: []string{"false"},
 		why: "only an operator starts such an election, with trunkline cluster elect --unclean"},
-	{name: "remote.storage.enable", kind: KafkaBoolean, initial: "false", only: []string{"false"}, why: "Trunkline has no tiered storage"},
 	{name: keyTimeBefore, broker: "log." + keyTimeBefore, kind: KafkaLong, initial: noLimit},
 	{name: keyTimeAfter, broker: "log." + keyTimeAfter, kind: KafkaLong, initial: noLimit},
 	{name: keyTimeDifference, kind: KafkaLong, initial: noLimit, retired: true},
@@ -86,12 +91,10 @@ var kafkaKeys = []kafkaKey{
 	{name: "follower.replication.throttled.replicas", kind: KafkaList},
 	{name: "leader.replication.throttled.replicas", kind: KafkaList},
 	{name: "index.interval.bytes", broker: "log.index.interval.bytes", kind: KafkaInt, initial: "4096"},
-	{name: "local.retention.bytes", broker: "log.local.retention.bytes", kind: KafkaLong, min: -2, initial: "-2"},
-	{name: "local.retention.ms", broker: "log.local.retention.ms", kind: KafkaLong, min: -2, initial: "-2"},
 	{name: "min.cleanable.dirty.ratio", broker: "log.cleaner.min.cleanable.ratio", kind: KafkaDouble, initial: "0.5"},
 	{name: "preallocate", broker: "log.preallocate", kind: KafkaBoolean, initial: "false"},
 	{name: "remote.log.copy.disable", kind: KafkaBoolean, initial: "false"},
-	{name: "remote.log.delete.on.disable", kind: KafkaBoolean, initial: "false"},
+	{name: keyAcceptDelete, kind: KafkaBoolean, initial: "false"},
 	{name: "segment.index.bytes", broker: "log.index.size.max.bytes", kind: KafkaInt, min: 4, initial: "10485760"},
 	{name: "segment.jitter.ms", kind: KafkaLong, initial: "0"},
 	{name: "message.downconversion.enable", kind: KafkaBoolean, initial: "true", retired: true},

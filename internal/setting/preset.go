@@ -29,15 +29,21 @@ func (p Preset) MinInSync(replicas int) int { return min(int(number(p["min.insyn
 // contradicts the given settings. It also leaves out replicas and min.insync, which depend on the cluster.
 func (p Preset) Fill(t Topic, given []string) Topic {
 	open := p.Without(given...).Without("replicas", "min.insync").Without(elsewhere...)
-	for _, key := range slices.Sorted(maps.Keys(open)) { // cleanup comes before the retention that it resets
+	if open["tier"] == "on" && !t.UsesCompaction { // first, because it decides about other defaults
+		t.Tier.IsOn = true
+	}
+	for _, key := range slices.Sorted(maps.Keys(open.Without("tier"))) { // cleanup comes before the retention that it resets
 		next := t
 		_ = next.Set(key, open[key]) // the configuration has checked it
 		if key == "cleanup" {
 			next.keepRetention(&t, given)
 		}
-		if next.CheckCleanup() == nil {
+		if next.CheckCleanup() == nil && next.CheckTier() == nil {
 			t = next
 		}
+	}
+	if t.Tier.IsOn {
+		t.CompleteTier(p, given)
 	}
 	return t
 }
@@ -63,6 +69,9 @@ func (p Preset) Check() error {
 	}
 	if err := t.CheckCleanup(); err != nil {
 		return err
+	}
+	if t.Tier.IsOn && t.IsCompacted() {
+		return t.CheckTier()
 	}
 	if p.Replicas() == 0 {
 		return nil

@@ -46,16 +46,13 @@ type Topic struct {
 	// Subjects has the patterns of the subjects that the topic records, joined by commas; empty: none.
 	Subjects string
 	// DuplicateWindow is how long the id of a record is remembered, so that the record is not stored again; 0: not at all.
-	DuplicateWindow   time.Duration
-	Replicas          int // 0: the broker chooses when it creates the topic
-	MinInSync         int // 0: see InSyncMin
-	Cleanup           Cleanup
-	CompactLag        time.Duration // younger records are not compacted
-	CompactTombstones time.Duration // how long a tombstone stays after the older records of its key have gone
-	// UsesCompaction is true once one of these three has differed from its default. The logs may be cleaned then.
-	UsesCompaction bool
-	CompactLagMax  time.Duration // a record of this age starts a pass of the cleaner; 0: no limit
-	Kafka          Kafka
+	DuplicateWindow time.Duration
+	Replicas        int // 0: the broker chooses when it creates the topic
+	MinInSync       int // 0: see InSyncMin
+	Cleanup         Cleanup
+	Compaction
+	Tier  Tier
+	Kafka Kafka
 	// Restoring hides the topic from clients while a backup is written into it. Clients cannot set it.
 	Restoring bool
 	// Stream is not stored with the settings. The broker derives it from the configuration of the stream.
@@ -70,7 +67,7 @@ func Defaults() Topic {
 	return Topic{
 		Sync: SyncBatch, RetentionTime: 7 * 24 * time.Hour, RetentionBytes: -1,
 		SegmentBytes: 1 << 30, SegmentTime: 7 * 24 * time.Hour, MessageBytes: 1 << 20,
-		DuplicateWindow: 2 * time.Minute, CompactTombstones: tombstonesDefault,
+		DuplicateWindow: 2 * time.Minute, Compaction: Compaction{CompactTombstones: tombstonesDefault}, Tier: Untiered(),
 	}
 }
 
@@ -97,7 +94,7 @@ func rules() []rule {
 	return []rule{
 		{"sync", (*Topic).readSync, func(t *Topic) any { return t.syncText() }},
 		{"retention.time", readForever(func(t *Topic) *time.Duration { return &t.RetentionTime }), func(t *Topic) any { return foreverText(t.RetentionTime) }},
-		{"retention.bytes", readRetentionBytes, func(t *Topic) any { return t.RetentionBytes }},
+		{"retention.bytes", func(t *Topic, v string) bool { return readSizeLimit(&t.RetentionBytes, v) }, func(t *Topic) any { return t.RetentionBytes }},
 		{"segment.bytes", readSegmentBytes, func(t *Topic) any { return t.SegmentBytes }},
 		{"segment.time", readSegmentTime, func(t *Topic) any { return address.FormatDuration(t.SegmentTime) }},
 		{"message.bytes", readMessageBytes, func(t *Topic) any { return t.MessageBytes }},
@@ -110,6 +107,9 @@ func rules() []rule {
 		{"compact.lag", func(t *Topic, v string) bool { return readTime(&t.CompactLag, v) }, func(t *Topic) any { return windowText(t.CompactLag) }},
 		{"compact.tombstones", func(t *Topic, v string) bool { return readTime(&t.CompactTombstones, v) }, func(t *Topic) any { return windowText(t.CompactTombstones) }},
 		{"compact.lag.max", readForever(func(t *Topic) *time.Duration { return &t.CompactLagMax }), func(t *Topic) any { return foreverText(t.CompactLagMax) }},
+		{"tier", readTier, func(t *Topic) any { return t.Tier.text() }},
+		{"local.time", readLocalTime, func(t *Topic) any { return t.Tier.localTimeText() }},
+		{"local.bytes", func(t *Topic, v string) bool { return readSizeLimit(&t.Tier.LocalBytes, v) }, func(t *Topic) any { return t.Tier.LocalBytes }},
 		{"kafka", readKafka, func(t *Topic) any { return t.kafkaText() }},
 	}
 }
@@ -160,6 +160,11 @@ func (t *Topic) Show() map[string]any {
 		delete(shown, "cleanup")
 		delete(shown, "compact.lag")
 		delete(shown, "compact.tombstones")
+	}
+	if !t.Tier.IsOn { // and these
+		delete(shown, "tier")
+		delete(shown, "local.time")
+		delete(shown, "local.bytes")
 	}
 	return shown
 }
@@ -245,16 +250,16 @@ func foreverText(d time.Duration) any {
 	return address.FormatDuration(d)
 }
 
-func readRetentionBytes(t *Topic, value string) bool {
+func readSizeLimit(field *int64, value string) bool {
 	if value == "-1" {
-		t.RetentionBytes = -1
+		*field = -1
 		return true
 	}
 	n, ok := bytesOf(value)
 	if !ok || n < 0 {
 		return false
 	}
-	t.RetentionBytes = n
+	*field = n
 	return true
 }
 

@@ -82,6 +82,8 @@ func (s *Server) ensureLocked(name string, id partition.ID) (*topic, *errcode.Er
 func (t *topic) check(set *setting.Topic) error {
 	s := t.server
 	switch {
+	case set.Tier != setting.Untiered():
+		return errcode.New(errcode.BadSetting, "this server has no tiered storage", "it is a fake one, for tests")
 	case set.UsesCompaction:
 		return errNoCompaction()
 	case t.store == "memory" && set.RetentionBytes < 0:

@@ -25,6 +25,7 @@ type Alteration struct {
 	Partitions  int32      // 0: no change
 	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
 	AcceptReorder   bool
+	AcceptDelete    bool            // tier=off may delete the uploaded records
 	Stream          json.RawMessage // replaces that of catalog.Topic; nil: no change
 	DryRun          bool            // the change is only checked
 	ChoosesReplicas bool            // Settings names their number, so the topic is not catalog.Topic.Early any more
@@ -82,6 +83,9 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if a.Stream != nil {
 		stream = a.Stream
 	}
+	if err := b.tiering.checkAlteration(t, &set, &a); err != nil {
+		return err
+	}
 	need := b.levels.Prepare
 	if a.DryRun {
 		need = b.levels.Check
@@ -96,15 +100,19 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err := cmp.Or(set.CheckStreamChange(&t.Set, a.Partitions > t.Meta.Partitions), b.levels.prepareStream(set.Stream, max(a.Partitions, t.Meta.Partitions))); err != nil {
 		return err
 	}
-	next, err := b.partitioners.replan(ctx, t, a)
+	next, err := b.partitioners().replan(ctx, t, a)
 	if err != nil || a.DryRun {
 		return err
 	}
 	if t.Meta.Grow != nil && next.Plan != t.Meta.Plan {
 		return errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("broker %d is adding partitions to topic %s", t.Meta.Creator.Broker, name), "try again")
 	}
+	tier, err := b.tiering.nextTier(ctx, &t.Meta, set.Tier.IsOn, next.Partitions)
+	if err != nil {
+		return err
+	}
 	if next.Partitions > t.Meta.Partitions {
-		return b.growLocked(ctx, store, t, set, next)
+		return b.growLocked(ctx, store, t, growth{next, set, tier})
 	}
 	flows, err := changedFlows(&meta, a.flow)
 	if err != nil {
@@ -127,6 +135,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 			m.Reference = next.reference
 		}
 		m.Stream = stream
+		m.Tier = tier
 	})
 	if err != nil {
 		return err

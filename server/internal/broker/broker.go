@@ -64,15 +64,14 @@ type Broker struct {
 	opt settings
 	log *slog.Logger
 
-	topics       *Table
-	changes      *changes
-	metadata     *topicStore
-	partitioners *partitioners
-	provisioner  *provisioner
-	opener       *opener
-	queue        *openQueue
-	pool         *pluginpool.Pool
-	called       *called.Set
+	topics      *Table
+	changes     *changes
+	metadata    *topicStore
+	provisioner *provisioner
+	opener      *opener
+	queue       *openQueue
+	pool        *pluginpool.Pool
+	called      *called.Set
 
 	peers   *Peers
 	levels  *Levels
@@ -80,6 +79,7 @@ type Broker struct {
 	plugins *Plugins
 	health  *HealthCheck
 	groups  *Groups
+	tiering *Tiering
 
 	ready  chan struct{} // closed when Start is done
 	cancel context.CancelCauseFunc
@@ -112,7 +112,7 @@ func (b *Broker) Start(ctx context.Context) error {
 func (b *Broker) run() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	b.cancel = cancel
-	tasks := []func(context.Context) error{b.newRetention().run, b.Cleaning().run, b.reconcileLoop, b.called.Run}
+	tasks := []func(context.Context) error{b.newRetention().run, b.Cleaning().run, b.reconcileLoop, b.called.Run, b.tendTiers}
 	if b.InCluster() {
 		tasks = append(tasks, b.follow)
 	}
@@ -148,6 +148,7 @@ func (b *Broker) Close() error {
 		}
 	}
 	logs.Wait()
+	b.tiering.bucket.Close()
 	b.cancel(errors.New("broker is closing"))
 	return errors.Join(b.tasks.Wait(), b.pool.Close())
 }

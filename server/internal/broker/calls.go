@@ -32,6 +32,10 @@ var (
 	callCompact = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "compact")
 	// callProgress returns what a backup needs from the leader of a partition.
 	callProgress = call.New[partitionArgs, backup.CleanedLog](call.Broker, "progress")
+	// callSaveToken makes the asked broker read the tokens of tiered storage, and save its copy of the metadata.
+	callSaveToken = call.New[call.NoArgs, call.NoResult](call.Broker, "save_token")
+	// callSeeToken returns why the broker's configuration keeps it from reading the token of an owner, or "".
+	callSeeToken = call.New[ownerArgs, string](call.Broker, "see_token")
 
 	callHealth  = call.New[call.NoArgs, Health](call.Broker, "health")
 	callUsage   = call.New[call.NoArgs, Usage](call.Broker, "usage")
@@ -48,6 +52,10 @@ type partitionArgs struct {
 	Topic     string       `json:"topic"`
 	Partition partition.ID `json:"partition,omitempty"`
 	DryRun    bool         `json:"dry_run,omitempty"` // only for callElect
+}
+
+type ownerArgs struct {
+	Owner string `json:"owner"`
 }
 
 type pluginArgs struct {
@@ -90,6 +98,12 @@ func (b *Broker) registerCalls() {
 		}),
 		callProgress.Handler(func(_ context.Context, a partitionArgs) (backup.CleanedLog, error) {
 			return b.Backups().leaderProgress(a.Topic, a.Partition)
+		}),
+		callSaveToken.Handler(func(ctx context.Context, _ call.NoArgs) (call.NoResult, error) {
+			return nil, b.tiering.saveToken(ctx)
+		}),
+		callSeeToken.Handler(func(ctx context.Context, a ownerArgs) (string, error) {
+			return b.tiering.seeToken(ctx, a.Owner), nil
 		}),
 		callHealth.Handler(func(context.Context, call.NoArgs) (Health, error) {
 			return b.health.Own(), nil

@@ -194,7 +194,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 			return nil, err
 		}
 	}
-	first, err := b.partitioners.plan(ctx, name, n.Partitioner, meta.Partitions)
+	first, err := b.partitioners().plan(ctx, name, n.Partitioner, meta.Partitions)
 	if err == nil && n.restored != nil {
 		meta.Transactions = n.restored.UsesTransactions()
 		meta.Bridging = restoredBridging(&n.restored.Topic)
@@ -207,6 +207,16 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	meta.Plan = first.Plan
 	meta.Reference = first.reference
 	meta.Seal = b.Seals().firstSeal(&n)
+	meta.Tier, err = b.tiering.nextTier(ctx, &meta, n.Set.Tier.IsOn, meta.Partitions)
+	if err != nil {
+		return nil, err
+	}
+	return b.storeNewLocked(ctx, store, meta)
+}
+
+// storeNewLocked writes a new topic to the metadata, and serves it.
+func (b *Broker) storeNewLocked(ctx context.Context, store metadata.Store, meta catalog.Topic) (*Topic, error) {
+	name := meta.Name
 	if b.InCluster() {
 		meta.State = catalog.Creating
 		meta.Creator = b.peers.creator()
@@ -221,7 +231,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 			return nil, errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the brokers of topic %s could not be written to metadata%s", name, because(err)), "try again")
 		}
 	}
-	err = catalog.Create(ctx, store, &meta)
+	err := catalog.Create(ctx, store, &meta)
 	if errors.Is(err, catalog.ErrExists) && b.clearHalfMade(ctx, store, name) {
 		err = catalog.Create(ctx, store, &meta)
 	}

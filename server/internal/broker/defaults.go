@@ -20,11 +20,14 @@ func (n *NewTopic) isPlain() bool {
 // defaultsFor returns the part of topics.defaults that applies to a new topic.
 func (b *Broker) defaultsFor(name string, n *NewTopic) setting.Preset {
 	all := b.Creation().Defaults
+	if all["tier"] != "" && b.levels.Check(Level7, "") != nil { // topics can be created during an upgrade
+		all = all.Without("tier")
+	}
 	switch {
 	case isInternal(name) || n.restored != nil:
 		return nil
 	case n.Adopt:
-		return all.Without("storage", "cleanup", "retention.time", "retention.bytes")
+		return all.Without("storage", "tier", "cleanup", "retention.time", "retention.bytes")
 	case !n.isPlain():
 		return setting.Preset{"replicas": all["replicas"], "min.insync": all["min.insync"]}
 	case n.Set.Subjects != "": // compaction would keep only the last message of each subject
@@ -55,6 +58,9 @@ func (b *Broker) applyDefaults(ctx context.Context, name string, n *NewTopic) (s
 		return d, err
 	}
 	n.Set = n.settingsOn(d)
+	if err := b.tiering.checkStore(); err != nil && n.Set.Tier.IsOn {
+		return d, err
+	}
 	return d, nil
 }
 
@@ -68,6 +74,9 @@ func (n *NewTopic) settingsOn(d storage.Description) setting.Topic {
 	supported := n.defaults
 	if !d.Compacts {
 		supported = supported.Without("cleanup")
+	}
+	if !canTier(d) {
+		supported = supported.Without("tier")
 	}
 	if d.Streams {
 		supported = supported.Without("sync")

@@ -16,12 +16,20 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
+// growth is a plan with more partitions, and what changes together with it.
+type growth struct {
+	nextPlan
+	set  setting.Topic
+	tier catalog.Tier
+}
+
 // growLocked adds partitions in three steps: it writes the intention to the metadata, creates the directories, and
 // writes the result. If it is interrupted, catchUpLocked continues. If the directories cannot be created, the change is
 // undone.
-func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, set setting.Topic, next nextPlan) error {
+func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, next growth) error {
 	meta, err := b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
-		m.Settings = set.Text()
+		m.Settings = next.set.Text()
+		m.Tier = next.tier
 		m.Grow = &next.Plan
 		m.GrowReference = next.reference
 		m.Creator = b.peers.creator()
@@ -29,7 +37,7 @@ func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic,
 	if err != nil {
 		return err
 	}
-	if t, err = b.replaceLocked(t, meta, set); err != nil {
+	if t, err = b.replaceLocked(t, meta, next.set); err != nil {
 		return err
 	}
 	_, err = b.finishGrowthLocked(ctx, store, t, meta)

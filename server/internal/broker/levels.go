@@ -94,6 +94,11 @@ func admit(name string, set *setting.Topic, stream json.RawMessage, need func(le
 	case set.IsCompacted() && len(stream) > 0:
 		return errcode.New(errcode.BadSetting, "a topic cannot both be compacted and have the configuration of a JetStream stream",
 			"use max_msgs_per_subject for a stream, and TOPIC ALTER for a compacted topic")
+	case set.Tier.IsOn:
+		if err := checkTierable(name, stream); err != nil {
+			return err
+		}
+		return need(Level7, "tiered storage")
 	case setting.ParseStream(stream).Config.Atomic:
 		return need(Level7, "allow_atomic")
 	case setting.ParseStream(stream).Config.Schedules:

@@ -52,7 +52,7 @@ func (b *Broker) addParts() {
 	b.metadata = &topicStore{peers: b.peers, pool: b.pool, log: b.log}
 	b.users = &Users{peers: b.peers, levels: b.levels, metadata: b.metadata, data: b.Data(), log: b.log}
 	b.plugins = &Plugins{peers: b.peers, metadata: b.metadata, pool: b.pool, called: b.called, data: b.Data()}
-	b.partitioners = &partitioners{peers: b.peers, pool: b.pool}
+	b.tiering = b.newTiering()
 	b.opener = &opener{
 		peers:    b.peers,
 		metadata: b.metadata,
@@ -61,7 +61,7 @@ func (b *Broker) addParts() {
 			PublishTimeout: b.opt.PublishTimeout, Logger: b.log,
 			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
 			Removals: b.opt.Removals, KeepLimits: b.peers.RetentionPaused, Budget: b.opt.Budget,
-			AuthorizeDue: b.users.authorizeDue,
+			AuthorizeDue: b.users.authorizeDue, Bucket: b.tiering.bucket,
 		},
 		log: b.log,
 	}
@@ -99,6 +99,11 @@ func (b *Broker) addParts() {
 func (b *Broker) newRetention() *retention {
 	return &retention{topics: b.topics, changes: b.changes, storeRuns: b.pool.StoreRuns, log: b.log}
 }
+
+func (b *Broker) partitioners() *partitioners { return &partitioners{peers: b.peers, pool: b.pool} }
+
+// Tiering returns the part that connects topics with the bucket.
+func (b *Broker) Tiering() *Tiering { return b.tiering }
 
 // Topics returns the served topics.
 func (b *Broker) Topics() *Table { return b.topics }

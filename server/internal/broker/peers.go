@@ -31,6 +31,12 @@ func (ps *Peers) id() int32 {
 	return ps.cluster.Self().Broker
 }
 
+// isController reports whether this broker is the controller, or alone.
+func (ps *Peers) isController() bool {
+	state, joined := ps.State()
+	return !joined || state.Controller == ps.id()
+}
+
 // IsMetadataAway reports whether this broker has noticed that it cannot reach the metadata store.
 func (ps *Peers) IsMetadataAway() bool {
 	state, _ := ps.State()

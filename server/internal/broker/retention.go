@@ -110,7 +110,7 @@ func (s *retentionSchedule) next(table *Table) (due []*Topic, isAll bool) {
 // hasTightLimit reports whether some seconds matter for the retention of a topic.
 func hasTightLimit(t *Topic) bool {
 	isShort := func(limit time.Duration) bool { return 0 < limit && limit < time.Hour }
-	return t.Set.RetentionBytes >= 0 || isShort(t.Set.StoreAge()) || isShort(t.Set.SegmentTime)
+	return t.Set.RetentionBytes >= 0 || isShort(t.Set.StoreAge()) || isShort(t.Set.SegmentTime) || isShort(t.Set.Tier.LocalTime)
 }
 
 // retentionWorker applies retention to the topics of one store.
@@ -138,7 +138,7 @@ func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic, isAll 
 	for _, t := range topics {
 		rule := logdir.Retention{Time: t.Set.StoreAge(), Bytes: retentionBytes(t)}
 		for p := range t.open() {
-			if rule.Time == 0 && rule.Bytes < 0 || p.IsRemote() {
+			if rule.Time == 0 && rule.Bytes < 0 || p.IsRemote() || p.IsTiered() {
 				continue
 			}
 			if ctx.Err() != nil || !w.retention.storeRuns(w.store) {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -18,6 +19,8 @@ func fits(d storage.Description, s setting.Topic) *errcode.Error {
 	switch {
 	case s.IsCompacted() && !d.Compacts:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("the store %s does not support compaction", d.Name), "leave cleanup out, or choose storage=filelog")
+	case s.Tier.IsOn && !canTier(d):
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("a topic on the store %s cannot be tiered", d.Name), "leave tier out, or choose storage=filelog")
 	case d.Pinned && s.RetentionBytes < 0:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("a topic on the store %s needs retention.bytes, because memory is limited", d.Name),
 			"say how much each partition may keep, such as retention.bytes=64MiB")
@@ -25,7 +28,7 @@ func fits(d storage.Description, s setting.Topic) *errcode.Error {
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("the store %[2]s does not support sync=%[1]s, because it always stores records before it acknowledges them", s.Sync, d.Name),
 			"leave sync out, or choose sync=batch")
 	}
-	return s.CheckCleanup()
+	return cmp.Or(s.CheckTier(), s.CheckCleanup())
 }
 
 // queueSegmentMin is the least size to which its limit reduces the segments of a queue. One open job keeps all later ones.
@@ -43,10 +46,14 @@ func logSettings(t *Topic) logdir.Settings {
 	modes := map[setting.SyncMode]logdir.SyncMode{
 		setting.SyncBatch: logdir.SyncBatch, setting.SyncInterval: logdir.SyncInterval, setting.SyncNever: logdir.SyncNever,
 	}
-	return logdir.Settings{
+	all := logdir.Settings{
 		SegmentBytes: s.SegmentBytes, SegmentTime: s.SegmentTime, Sync: logdir.Sync{Mode: modes[s.Sync], Interval: s.SyncEvery},
 		Retention: &logdir.Retention{Time: t.Set.StoreAge(), Bytes: s.RetentionBytes},
 	}
+	if s.Tier.IsOn {
+		return tieredLogSettings(t, all)
+	}
+	return all
 }
 
 func partitionSettings(t *Topic) commitlog.Settings {
@@ -56,6 +63,7 @@ func partitionSettings(t *Topic) commitlog.Settings {
 		Imports: t.Meta.Bridging.Imports(), Transactions: t.UsesTransactions(), IsRestoring: s.Restoring,
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 		Limits: limits.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,
+		Tier: tierSettings(t),
 	}
 }
 

@@ -94,8 +94,9 @@ func (ts *topicStore) rewrite(ctx context.Context, store metadata.Store, t *Topi
 		if ts.peers.inCluster() && meta.Version != t.Meta.Version {
 			return meta, errOvertaken
 		}
+		before := meta.Tier
 		change(&meta)
-		err = catalog.Update(ctx, store, &meta)
+		err = catalog.UpdateTier(ctx, store, &meta, before)
 		if err == nil {
 			return meta, nil
 		}

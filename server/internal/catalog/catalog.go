@@ -4,7 +4,8 @@
 // Keys: /topics/<name> is the topic. /names/<name with . as _> prevents names that differ only in these characters.
 // /tombstones/<id> is a deleted topic whose directories may still exist. /plans/floor is the highest plan version of
 // all deleted topics. /users/<name> is a user with its rules, and /users/_format is written with each change of one.
-// A name with @ has the key /users/_x<hexadecimal>.
+// A name with @ has the key /users/_x<hexadecimal>. /tier/owner is the cluster's name in the bucket of tiered storage.
+// /tier/deletions/<tier id> is a history to delete there. /tier/takeovers/<tier id> keeps two topics from taking over one.
 //
 // Only clusters have the others. /cluster/ has the cluster's id, level, secret and generation. /brokers/<id> is a
 // broker that has joined, and /live/<id> exists while it runs. /controller names the controller.
@@ -92,6 +93,7 @@ type History struct {
 	Early bool `json:"early,omitempty"`
 	// Transactions is set, for good, before a log of the topic gets its first transaction.
 	Transactions bool `json:"transactions,omitempty"`
+	Tier         Tier `json:"tier,omitzero"`
 }
 
 // Restored is the part of a Topic that only a restore sets.
@@ -281,14 +283,22 @@ func lostFloor(err error) bool {
 
 // Update writes t back; ErrUnknown when it was changed or deleted meanwhile.
 func Update(ctx context.Context, s metadata.Store, t *Topic) error {
+	return UpdateTier(ctx, s, t, t.Tier)
+}
+
+// UpdateTier is Update for a topic that may have had another Tier before. If it gives up a history that it owns, the same
+// transaction stores a TierDeletion.
+func UpdateTier(ctx context.Context, s metadata.Store, t *Topic, before Tier) error {
 	value, err := json.Marshal(t)
 	if err != nil {
 		return fmt.Errorf("encode topic %s: %w", t.Name, err)
 	}
-	_, err = s.Commit(ctx, metadata.Txn{
+	txn := metadata.Txn{
 		Guards: []metadata.Guard{{Key: TopicsPrefix + t.Name, Version: t.Version}},
 		Puts:   []metadata.Put{{Key: TopicsPrefix + t.Name, Value: value}},
-	})
+	}
+	addTierChange(&txn, t.Name, before, t.Tier)
+	_, err = s.Commit(ctx, txn)
 	if isConflict(err) {
 		return ErrUnknown
 	}
@@ -333,6 +343,7 @@ func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 		Puts:    []metadata.Put{{Key: tombstonesPrefix + t.ID, Value: value}},
 		Deletes: []string{TopicsPrefix + t.Name, namesPrefix + address.Fold(t.Name)},
 	}
+	addTierChange(&txn, t.Name, t.Tier, Tier{})
 	if t.Plan.Version > floor {
 		txn.Puts = append(txn.Puts, metadata.Put{Key: floorKey, Value: strconv.AppendInt(nil, t.Plan.Version, 10)})
 	}
@@ -429,6 +440,8 @@ func decode(e metadata.Entry) (Topic, error) {
 		return t, fmt.Errorf("read %s: %d epochs for %d partitions", e.Key, len(t.Epochs), t.Partitions)
 	case slices.Min(t.Epochs) < 0:
 		return t, fmt.Errorf("read %s: leader epoch %d", e.Key, slices.Min(t.Epochs))
+	case t.Tier != Tier{} && !IsTierID(t.Tier.ID):
+		return t, fmt.Errorf("read %s: tier id %.80q", e.Key, t.Tier.ID)
 	case t.Plan.Partitions != t.Partitions:
 		return t, fmt.Errorf("read %s: a plan for %d of %d partitions", e.Key, t.Plan.Partitions, t.Partitions)
 	}

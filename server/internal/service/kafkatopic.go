@@ -159,6 +159,6 @@ func (c *Client) alterConfigs(ctx context.Context, r AlterConfigs) *errcode.Erro
 	if _, err := c.existingTopic(r.Name); err != nil {
 		return err
 	}
-	change := c.checked(r.Name, func(t *setting.Topic) *errcode.Error { return t.ChangeKafka(r.Changes, r.Replace, c.TopicDefaults()) })
+	change := c.checked(r.Name, nil, func(t *setting.Topic) *errcode.Error { return t.ChangeKafka(r.Changes, r.Replace, c.TopicDefaults()) })
 	return metadataError(c.broker.AlterTopic(ctx, r.Name, broker.Alteration{Settings: change, DryRun: r.DryRun}))
 }

@@ -81,20 +81,28 @@ func (c *Client) check(t *setting.Topic, recorded []string) *errcode.Error {
 }
 
 func (c *Client) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
-	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, Stream: r.Stream}
-	change.ChoosesReplicas = slices.ContainsFunc(r.Settings, func(s request.Setting) bool { return s.Key == "replicas" })
+	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, AcceptDelete: r.AcceptDelete, Stream: r.Stream}
+	var given []string
+	for _, s := range r.Settings {
+		given = append(given, s.Key)
+	}
+	change.ChoosesReplicas = slices.Contains(given, "replicas")
 	if len(r.Settings) > 0 {
-		change.Settings = c.checked(r.Name, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
+		change.Settings = c.checked(r.Name, given, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
 	}
 	return c.concealCollision(metadataError(c.broker.AlterTopic(ctx, r.Name, change)), r.Name)
 }
 
-// checked adds the checks of their result to a change of a topic's settings.
-func (c *Client) checked(name string, change func(*setting.Topic) *errcode.Error) func(*setting.Topic) *errcode.Error {
+// checked adds the checks of their result to a change of a topic's settings. No default replaces the given keys.
+func (c *Client) checked(name string, given []string, change func(*setting.Topic) *errcode.Error) func(*setting.Topic) *errcode.Error {
 	return func(t *setting.Topic) *errcode.Error {
 		before := *t
 		err := cmp.Or(change(t), c.check(t, before.Patterns()))
-		if err == nil && (IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1) || t.CompactsMore(&before)) {
+		if t.Tier.IsOn && !before.Tier.IsOn {
+			t.CompleteTier(c.TopicDefaults(), given)
+		}
+		keepsLess := IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1)
+		if err == nil && (keepsLess || t.CompactsMore(&before) || before.Tier.IsOn && !t.Tier.IsOn) {
 			err = c.Authorize(Delete, Topic(name))
 		}
 		return err

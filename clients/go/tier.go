@@ -1,0 +1,68 @@
+package trunkline
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+)
+
+type (
+	// TieredTopics lists the topics in the bucket of tiered storage.
+	TieredTopics = answer.TieredTopics
+	// TieredTopic describes the uploaded records of a topic.
+	TieredTopic = answer.TieredTopic
+)
+
+// TieredTopics lists the topics that any cluster has in the bucket of the server's tier.url.
+func (c *Client) TieredTopics(ctx context.Context) (*TieredTopics, error) {
+	list := new(TieredTopics)
+	if err := c.callJSON(ctx, "TIER LIST", list); err != nil {
+		return nil, fmt.Errorf("list tiered topics: %w", err)
+	}
+	return list, nil
+}
+
+// AttachTopic serves a topic from that bucket, read-only. source is its name or tier id. Unless as is empty, it is the
+// topic's name in this cluster. The call may be repeated.
+func (c *Client) AttachTopic(ctx context.Context, source, as string) (*TieredTopic, error) {
+	t, err := c.attach(ctx, "ATTACH", source, TakeoverOptions{As: as})
+	if err != nil {
+		return nil, fmt.Errorf("attach %s: %w", source, err)
+	}
+	return t, nil
+}
+
+// TakeoverOptions configure TakeOverTopic.
+type TakeoverOptions struct {
+	As           string // the topic's name in this cluster; empty: the same
+	DiscardLocal bool   // if a local log differs from the bucket, delete the local records of all partitions
+}
+
+// TakeOverTopic attaches a topic, and lets this cluster write to it. Its former owner can upload no more. After an error,
+// repeat the call.
+func (c *Client) TakeOverTopic(ctx context.Context, source string, o TakeoverOptions) (*TieredTopic, error) {
+	t, err := c.attach(ctx, "TAKEOVER", source, o)
+	if err != nil {
+		return nil, fmt.Errorf("take over %s: %w", source, err)
+	}
+	return t, nil
+}
+
+func (c *Client) attach(ctx context.Context, word, source string, o TakeoverOptions) (*TieredTopic, error) {
+	if err := checkField("topic name", source); err != nil {
+		return nil, err
+	}
+	text := "TIER " + word + " " + source
+	if o.As != "" {
+		if err := checkField("topic name", o.As); err != nil {
+			return nil, err
+		}
+		text += " as=" + o.As
+	}
+	if o.DiscardLocal {
+		text += " discard_local=true"
+	}
+	t := new(TieredTopic)
+	return t, c.callJSON(ctx, text, t)
+}

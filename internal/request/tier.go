@@ -1,0 +1,56 @@
+package request
+
+import (
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// ListTiered asks for the topics in the bucket of tiered storage.
+type ListTiered struct {
+	Returns[answer.TieredTopics]
+}
+
+// Attach serves a topic from that bucket.
+type Attach struct {
+	Returns[answer.TieredTopic]
+	Source       string // a name or a tier id
+	As           string // its name in this cluster; empty: the same
+	TakesOver    bool   // this cluster becomes its owner; otherwise it only reads
+	DiscardLocal bool   // a takeover may delete local logs that differ from the bucket
+}
+
+// ParseAttach parses the options of TIER ATTACH or TIER TAKEOVER. Each is written as key=value.
+func ParseAttach(source string, takesOver bool, options []string) (Attach, *errcode.Error) {
+	r := Attach{Source: source, TakesOver: takesOver}
+	for _, text := range options {
+		key, value, err := cutSetting(text)
+		switch {
+		case err != nil:
+		case key == "as":
+			r.As = value
+			if bad := address.ValidTopic(value); bad != nil {
+				err = errcode.From(bad, errcode.BadName)
+			}
+		case key == "discard_local" && takesOver:
+			r.DiscardLocal, err = parseFlag(key, value)
+		default:
+			err = errcode.New(errcode.BadArgs, fmt.Sprintf("option %q is unknown", Clip(key)), "there is as=<name>, and for a takeover discard_local=true")
+		}
+		if err != nil {
+			return r, err
+		}
+	}
+	return r, nil
+}
+
+func (r *Attach) words() []string {
+	words := []string{"TIER", "ATTACH", r.Source}
+	if r.TakesOver {
+		words[1] = "TAKEOVER"
+	}
+	words = appendIf(words, r.As != "", "as="+r.As)
+	return appendIf(words, r.DiscardLocal, "discard_local=true")
+}

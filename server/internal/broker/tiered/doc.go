@@ -1,0 +1,11 @@
+// Package tiered manages whole topics in the bucket of tiered storage. Package log/tier does the work of each partition.
+//
+//	clusters/<owner>       the token of an owner
+//	<tier id>/topic.json   what another cluster needs to serve the topic
+//
+// # Owners
+//
+// A copy of a data directory has the same owner as the original. So the controller replaces the token regularly, first in
+// the metadata and its copies, and then in the bucket (owner.go). A cluster that finds an unknown token has lost that owner
+// for good. For a new topic or a takeover it creates another owner, so it never locks the original out of other topics.
+package tiered

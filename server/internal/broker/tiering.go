@@ -1,0 +1,180 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/objects"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
+)
+
+// Tiering connects topics with the bucket of tiered storage. It is safe for concurrent use.
+type Tiering struct {
+	opt      TierOptions
+	bucket   *tier.Bucket
+	owner    *tiered.Owner
+	topics   *Table
+	peers    *Peers
+	metadata *topicStore
+	log      *slog.Logger
+
+	isProbed atomic.Bool
+	timedOut atomic.Pointer[time.Time] // when a change of a topic has last waited in vain
+}
+
+func (b *Broker) newTiering() *Tiering {
+	o := b.opt.Tier
+	tg := &Tiering{opt: o, topics: b.topics, peers: b.peers, metadata: b.metadata, log: b.log}
+	tg.bucket = tier.NewBucket(tier.Options{
+		Store: o.Store, CacheBytes: o.CacheBytes, Budget: b.opt.Budget, DeleteDelay: o.DeleteDelay,
+		Owns:    func(ctx context.Context, owner string, fresh bool) error { return tg.owner.Owns(ctx, owner, fresh) },
+		KeepAll: b.peers.RetentionPaused, Disk: b.Data().LogDisk, Logger: b.log,
+	})
+	tg.owner = tiered.NewOwner(tiered.OwnerOptions{
+		Bucket: tg.bucket, Metadata: b.metadata.connect, DeleteDelay: o.DeleteDelay, SaveCopies: tg.saveCopies, CheckBrokers: tg.checkBrokers,
+	})
+	return tg
+}
+
+// Bucket returns this broker's access to the object store.
+func (tg *Tiering) Bucket() *tier.Bucket { return tg.bucket }
+
+// checkStore refuses tiering at a broker without a bucket.
+func (tg *Tiering) checkStore() *errcode.Error {
+	if tg.opt.Store != nil {
+		return nil
+	}
+	return errcode.New(errcode.BadSetting, "tiered storage needs a bucket, and "+tier.ErrNoStore.Error(),
+		"set it in the configuration of every broker, as s3://bucket/prefix or file:///path")
+}
+
+// saveCopies succeeds if any copy of the metadata is saved. Otherwise one full disk would stop retention in the bucket.
+func (tg *Tiering) saveCopies(ctx context.Context) error {
+	if !tg.peers.inCluster() {
+		return nil
+	}
+	saved := askOthers(ctx, tg.peers, callSaveToken, call.NoArgs{})
+	if err := tg.saveToken(ctx); len(saved) == 0 {
+		return err
+	}
+	return nil
+}
+
+func (tg *Tiering) saveToken(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	defer cancel()
+	_, err := tg.owner.Load(ctx)
+	return cmp.Or(err, tg.peers.cluster.Copies().Save(ctx))
+}
+
+var errOtherBroker = errors.New("not all brokers can use it")
+
+// checkBrokers returns an error if a broker reports a wrong configuration. One that does not answer notices it by itself.
+func (tg *Tiering) checkBrokers(ctx context.Context, owner string) error {
+	for id, reason := range askOthers(ctx, tg.peers, callSeeToken, ownerArgs{owner}) {
+		if reason != "" {
+			return fmt.Errorf("%w: broker %d reports: %s", errOtherBroker, id, reason)
+		}
+	}
+	return nil
+}
+
+// seeToken returns what is wrong with this broker's configuration, or "".
+func (tg *Tiering) seeToken(ctx context.Context, owner string) string {
+	if err := tg.owner.CheckVisible(ctx, owner); isMisconfigured(err) {
+		return err.Error()
+	}
+	return ""
+}
+
+func isMisconfigured(err error) bool {
+	causes := []error{tier.ErrNoStore, tiered.ErrNoToken, objects.ErrDenied, objects.ErrUnconditional, errOtherBroker}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
+}
+
+// explain returns an error about the bucket for a client, or nil for nil.
+func (tg *Tiering) explain(err error) error {
+	if _, hasCode := errors.AsType[*errcode.Error](err); hasCode || err == nil {
+		return err
+	}
+	what := fmt.Sprintf("the bucket %s: %v", tg.opt.URL, err)
+	switch {
+	case isMisconfigured(err):
+		return errcode.Wrap(errcode.BadSetting, err, what, "check tier.url and its credentials at every broker")
+	case errors.Is(err, tiered.ErrLost), errors.Is(err, manifest.ErrForeign):
+		return errcode.Wrap(errcode.NotSupported, err, what, "if this cluster is to continue the topic, run trunkline tier takeover")
+	case errors.Is(err, manifest.ErrDeleted):
+		return errcode.Wrap(errcode.UnknownTopic, err, what, "trunkline tier ls shows the topics there")
+	}
+	return errcode.Wrap(errcode.StorageUnavailable, err, what, "try again")
+}
+
+// prepareOwner checks the store once, and then works like tiered.Owner.Ensure.
+func (tg *Tiering) prepareOwner(ctx context.Context, isNeeded func(owner string) bool) (string, error) {
+	if !tg.isProbed.Load() {
+		if err := objects.Probe(ctx, tg.opt.Store, objects.ProbePrefix+datadir.RandomID()); err != nil {
+			return "", err
+		}
+		tg.isProbed.Store(true)
+	}
+	return tg.owner.Ensure(ctx, isNeeded)
+}
+
+func (tg *Tiering) hasTopicsOf(owner string) bool {
+	return slices.ContainsFunc(tg.topics.withInternal(), func(t *Topic) bool { return t.Meta.Tier.Owner == owner })
+}
+
+var errBucketSilent = errors.New("it does not answer in time")
+
+// provide creates the manifests of the partitions [first, count). For the zero Tier, it begins a new history.
+//
+// The caller delays all other changes of topics. So after a timeout, the next calls fail at once.
+func (tg *Tiering) provide(ctx context.Context, t catalog.Tier, first, count int32) (_ catalog.Tier, err error) {
+	if at := tg.timedOut.Load(); at != nil && time.Since(*at) < 2*tiered.Patience {
+		return t, tg.explain(errBucketSilent)
+	}
+	short, cancel := context.WithTimeout(ctx, tiered.Patience)
+	defer cancel()
+	if t.ID == "" {
+		t.ID = datadir.RandomID()
+		t.Owner, err = tg.prepareOwner(short, tg.hasTopicsOf)
+	} else {
+		err = cmp.Or(tg.owner.Owns(short, t.Owner, false), tiered.CheckManifest(short, tg.bucket, t, 0))
+	}
+	if err == nil {
+		err = tiered.CreateManifests(ctx, tg.bucket, t, first, count)
+	}
+	if err != nil && short.Err() != nil {
+		now := time.Now()
+		tg.timedOut.Store(&now)
+		err = fmt.Errorf("%w: %w", errBucketSilent, err)
+	}
+	return t, tg.explain(err)
+}
+
+// nextTier prepares the bucket for a topic that will have so many partitions, and returns its Tier.
+func (tg *Tiering) nextTier(ctx context.Context, meta *catalog.Topic, isOn bool, partitions int32) (catalog.Tier, error) {
+	switch {
+	case !isOn:
+		return catalog.Tier{}, nil
+	case meta.Tier.ID == "" && meta.Grow != nil:
+		return tg.provide(ctx, meta.Tier, 0, meta.Grow.Partitions)
+	case meta.Tier.ID == "":
+		return tg.provide(ctx, meta.Tier, 0, partitions)
+	case partitions > meta.Partitions && !meta.Tier.Attached:
+		return tg.provide(ctx, meta.Tier, meta.Partitions, partitions)
+	}
+	return meta.Tier, nil
+}
