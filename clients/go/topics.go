@@ -57,8 +57,10 @@ type Partition struct {
 	ISR       []int32     `json:"isr"`
 	*Log
 	// Cleaning is set by TopicInfo for a compacted topic, and for a stream with removed messages.
-	Cleaning *Cleaning    `json:"cleaning,omitempty"`
-	Error    errcode.Code `json:"error,omitempty"`
+	Cleaning *Cleaning `json:"cleaning,omitempty"`
+	// Tier is set by TopicInfo for a tiered topic, if the partition's leader answers.
+	Tier  *Tier        `json:"tier,omitempty"`
+	Error errcode.Code `json:"error,omitempty"`
 }
 
 // Log is the extent of a partition's log. Invariant: Start <= HighWatermark <= End; records [Start, HighWatermark) can
@@ -67,6 +69,9 @@ type Log = answer.Extent
 
 // Cleaning is the state of the cleaner for a partition. With several replicas, it is that of the one furthest behind.
 type Cleaning = answer.Cleaning
+
+// Tier says which records of a partition are local, and which are in the bucket of tiered storage.
+type Tier = answer.Tier
 
 // CreateTopic creates a topic. When it returns nil, the topic is durable. It returns ErrExists if the name is in use.
 // If the request was repeated after a lost connection, an existing topic counts as created.

@@ -37,7 +37,7 @@ type Fault struct {
 // ExamineProblems returns what the brokers report of themselves. The same problem of several brokers is one finding.
 func ExamineProblems(c *answer.Cluster) (all []Fault) {
 	for i, p := range c.Problems {
-		isSame := func(other answer.Problem) bool { return other.What == p.What }
+		isSame := func(other answer.Problem) bool { return isSameProblem(p, other) }
 		if slices.ContainsFunc(c.Problems[:i], isSame) || p.Kind == "refusing_partitions" && len(c.BelowMinInSync) > 0 { // that list says more
 			continue
 		}
@@ -53,6 +53,11 @@ func ExamineProblems(c *answer.Cluster) (all []Fault) {
 		all = append(all, Fault{p.Failed, p.What, p.Fix})
 	}
 	return all
+}
+
+// isSameProblem ignores the details of a failing bucket, which differ between requests.
+func isSameProblem(a, b answer.Problem) bool {
+	return a.What == b.What || a.Kind == "tier_bucket" && b.Kind == a.Kind && b.Fix == a.Fix && b.Failed == a.Failed
 }
 
 // ExamineCluster returns the problems of a cluster, or of a server without one.

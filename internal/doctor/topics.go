@@ -54,7 +54,7 @@ func (d *Report) topics(ctx context.Context) {
 					continue
 				}
 				d.Fail("topics", "trunkline get "+address+" shows the reason and what to do", "%s is offline: %s", address, p.Error)
-			} else if p.Extent.Bytes > d.largest.bytes && whole.Settings["storage"] != "memory" {
+			} else if p.Extent.Bytes > d.largest.bytes && isOnlyOnDisk(whole) {
 				d.largest.address = fmt.Sprintf("%s/%d", t.Name, p.Partition)
 				d.largest.bytes = p.Extent.Bytes
 			}
@@ -63,6 +63,11 @@ func (d *Report) topics(ctx context.Context) {
 	if offline == 0 {
 		d.OK("topics", "%d with %d partitions", len(topics), partitions)
 	}
+}
+
+// isOnlyOnDisk reports whether the size of a topic is disk space that a trim would free.
+func isOnlyOnDisk(t *answer.Topic) bool {
+	return t.Settings["storage"] != "memory" && t.Settings["tier"] != "on"
 }
 
 // ReplicasAdvised is the number of replicas with which a topic works while any one broker is down.

@@ -41,6 +41,22 @@ type Partition struct {
 	Reason string `json:"reason,omitempty"`
 	*Extent
 	Cleaning *Cleaning `json:"cleaning,omitempty"` // only in TOPIC INFO, and only if the cleaner works on the topic
+	Tier     *Tier     `json:"tier,omitempty"`     // only in TOPIC INFO of a tiered topic, and only if the leader answers
+}
+
+// Tier says where the records of a tiered partition are. Those from LocalStart up to UploadedEnd are in both places.
+type Tier struct {
+	LocalStart record.Offset `json:"local_start"`
+	LocalBytes int64         `json:"local_bytes"` // at the leader
+	// UploadedEnd is -1 until the leader has read the bucket. Then the next two are 0, and the backlog may be too high.
+	UploadedEnd record.Offset `json:"uploaded_end"`
+	RemoteBytes int64         `json:"remote_bytes"`
+	Objects     int           `json:"objects"`
+
+	BacklogBytes   int64  `json:"backlog_bytes"`      // of the closed segments that wait for their upload
+	BacklogSeconds int64  `json:"backlog_seconds"`    // how long the oldest of them has waited at this leader
+	Attached       bool   `json:"attached,omitempty"` // the topic is read-only
+	Error          string `json:"error,omitempty"`
 }
 
 // Cleaning is the state of the cleaner for a partition. With several replicas, it is that of the one furthest behind.
