@@ -57,7 +57,7 @@ func (p *part) matchBucket(a *assignment, restart func(start record.Offset) erro
 
 // matchBucket is part.matchBucket for an open replica.
 func (d *driver) matchBucket(a *assignment) error {
-	if d.leads() {
+	if d.part.served.Leadership().Leads {
 		return nil
 	}
 	return d.part.matchBucket(a, func(start record.Offset) error {
@@ -101,7 +101,7 @@ func (d *driver) Restart(ctx context.Context, end, start record.Offset) error {
 }
 
 func (d *driver) restart(r restartRequest) error {
-	if !d.leads() {
+	if !d.part.served.Leadership().Leads {
 		return commitlog.ErrNotLeader
 	}
 	defer d.answerParked(false)

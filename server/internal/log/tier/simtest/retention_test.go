@@ -1,0 +1,62 @@
+package simtest
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+func TestTrimSurvivesTheLeaderAndReachesTheBucketAfterTheDelay(t *testing.T) {
+	run(t, testcluster.Options{}, evicting, func(t *testing.T, c *tiered) {
+		leader := c.leader()
+		c.publish(leader, 41)
+		c.awaitEvicted(c.Brokers...)
+		before := len(c.objects())
+		scenario.Ask(t, c.Others(leader)[0], "TOPIC TRIM t/0@20", "+OK t/0@20")
+		leader.Kill()
+		leader.Start()
+		c.wantFrom(20)
+		scenario.Ask(t, leader, "GET t/0@19", "-ERR OFFSET_OUT_OF_RANGE")
+		if len(c.objects()) != before {
+			t.Error("objects are deleted before the delay")
+		}
+		pause(2 * deleteDelay)
+		c.wantNoGarbage()
+		scenario.Ask(t, leader, "TOPIC TRIM t/0@40", "+OK t/0@40")
+		c.publish(leader, 10)
+		c.awaitEvicted(c.Brokers...)
+		c.wantFrom(40)
+	})
+}
+
+func TestRetentionBySizeCoversBothTiers(t *testing.T) {
+	run(t, alone, "tier=on local.bytes=256KiB retention.bytes=1MiB", func(t *testing.T, c *tiered) {
+		c.publish(c.Brokers[0], 300)
+		pause(2 * deleteDelay)
+		start := int64(c.manifest().Start)
+		if kept := c.end - start; kept < 104 || kept > 112 {
+			t.Errorf("%d records are kept", kept)
+		}
+		c.wantFrom(start)
+		c.wantNoGarbage()
+	})
+}
+
+func TestRetentionByAgeWaitsForBothClocks(t *testing.T) {
+	for _, skew := range []time.Duration{-2 * time.Minute, 0, time.Hour} {
+		t.Run(fmt.Sprint(skew), func(t *testing.T) {
+			run(t, alone, "", func(t *testing.T, c *tiered) {
+				c.bucket.SetSkew(skew)
+				scenario.Ask(t, c.Brokers[0], "TOPIC ALTER t retention.time=1m "+evicting, "+OK")
+				c.publish(c.Brokers[0], 20)
+				pause(50*time.Second - min(skew, 0))
+				c.wantFrom(0)
+				pause(15 * time.Second)
+				c.wantFrom(20)
+			})
+		})
+	}
+}
