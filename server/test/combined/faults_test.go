@@ -27,6 +27,7 @@ type fault struct {
 	outage  outage
 	cluster bool // a lone server cannot have it
 	bridges bool // it needs a bridge
+	tiers   bool // it concerns the object store
 	kills   bool // the broker's process ends
 	disk    bool // it concerns only the disk
 }
@@ -53,6 +54,11 @@ var faults = []*fault{
 	}},
 	{name: "cut from both", outage: oneBroker, cluster: true, inject: func(w *world, b *broker) { w.cluster.Isolate(b) }},
 	{name: "cut from NATS", outage: anyOutage, bridges: true, inject: func(w *world, _ *broker) { w.repairWith(w.nats.cut()) }},
+	{name: "object store away", outage: anyOutage, tiers: true, inject: func(w *world, _ *broker) { w.intercept(refuseObjects) }},
+	{name: "unsteady object store", outage: anyOutage, tiers: true, inject: func(w *world, _ *broker) { w.intercept(unsteadyObjects()) }},
+	{name: "cut from the object store", outage: anyOutage, tiers: true, inject: func(w *world, b *broker) {
+		w.cluster.Cut(b.ID, testcluster.Bucket)
+	}},
 	{name: "full disk", outage: oneBroker | noSpace, disk: true, inject: func(w *world, b *broker) { w.repairWith(b.FillDisk(0)) }},
 	{name: "frozen disk", outage: oneBroker, disk: true, inject: func(w *world, b *broker) { w.repairWith(b.FreezeDisk()) }},
 	{name: "metadata away", outage: metadata, cluster: true, inject: func(w *world, _ *broker) {
@@ -241,6 +247,9 @@ func (w *world) mustProgress(a *action, t *topic) bool {
 		survived &^= metadata // a change of the leader may be half done
 	}
 	for _, i := range w.recent {
+		if i.tiers && t.kind.tiered && a.writer == nil { // it may need old records
+			return false
+		}
 		survived &= i.outage
 		if i.victim != w.recent[0].victim {
 			survived &^= oneBroker | noSpace

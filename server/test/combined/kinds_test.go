@@ -15,9 +15,13 @@ type kind struct {
 	stream   object   // JetStream's configuration; nil: it is created by TOPIC CREATE
 	subjects bool     // it records subjects
 	bucket   bool
+	tiered   bool
 	volatile bool // it has one replica, which loses its records when its broker ends
 	limits   model.Limits
 }
+
+// tierSettings move each record to the bucket within seconds.
+const tierSettings = "tier=on local.bytes=0 local.time=1s segment.time=1s"
 
 var kinds = []*kind{
 	{name: "plain", settings: "segment.bytes=64KiB"},
@@ -26,6 +30,9 @@ var kinds = []*kind{
 	{name: "compacted by default", defaults: []string{"TRUNKLINE_TOPICS_DEFAULTS_CLEANUP=compact"}, limits: model.Limits{Compacted: true}},
 	{name: "size-limited", settings: "retention.bytes=128KiB", limits: model.Limits{Bytes: 128 << 10}},
 	{name: "memory", settings: "storage=memory retention.bytes=16MiB", volatile: true, limits: model.Limits{Bytes: 8 << 20}},
+	{name: "tiered", settings: tierSettings, tiered: true},
+	{name: "tiered and size-limited", settings: tierSettings + " retention.bytes=128KiB", tiered: true, limits: model.Limits{Bytes: 128 << 10}},
+	{name: "tiered stream", stream: object{}, subjects: true, tiered: true},
 	{name: "stream", stream: object{}, subjects: true},
 	{name: "stream with limits", stream: object{"max_msgs": 6}, subjects: true, limits: model.Limits{Messages: 6}},
 	{name: "stream with schedules", stream: object{"allow_msg_schedules": true}, subjects: true},
@@ -37,6 +44,7 @@ var kinds = []*kind{
 }
 
 func isStream(k *kind) bool     { return k.stream != nil }
+func canBeExact(k *kind) bool   { return isStream(k) && !k.tiered }
 func isBucket(k *kind) bool     { return k.bucket }
 func isReplicated(k *kind) bool { return !k.volatile }
 func hasCleaner(k *kind) bool   { return k.limits.Compacted || k.limits.PerSubject > 0 }
@@ -95,7 +103,11 @@ func (t *topic) streamConfig() object {
 func createTopic(c *call) error {
 	t := c.topic
 	if isStream(t.kind) {
-		return c.api("STREAM.CREATE."+t.name, t.streamConfig(), nil)
+		err := c.api("STREAM.CREATE."+t.name, t.streamConfig(), nil)
+		if err != nil || !t.kind.tiered {
+			return err
+		}
+		return c.command("TOPIC ALTER %s %s", t.name, tierSettings)
 	}
 	settings := t.kind.settings
 	if !t.kind.limits.Compacted {

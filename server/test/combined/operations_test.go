@@ -14,8 +14,8 @@ var operations = []*action{
 	{name: "trim", run: removing(trim), needs: mayDelete},
 	{name: "Kafka trim", run: removing(trimKafka), fits: hasRetention, needs: mayDelete},
 	{name: "purge", run: removing(purge), fits: isStream, needs: mayDelete},
-	{name: "purge a subject", run: removing(purgeSubject), fits: isStream, needs: mayDelete},
-	{name: "delete a message", run: removing(deleteMessage), fits: isStream, needs: mayDelete},
+	{name: "purge a subject", run: removing(purgeSubject), fits: canBeExact, needs: mayDelete},
+	{name: "delete a message", run: removing(deleteMessage), fits: canBeExact, needs: mayDelete},
 	{name: "cancel a schedule", run: cancelSchedule, fits: hasSchedules, needs: mayProduce | mayConsume, companion: "schedule"},
 	{name: "clean", run: clean, fits: hasCleaner, needs: mayAlter},
 	{name: "move", run: move, fits: isReplicated, needs: mayAdminister},
@@ -34,7 +34,7 @@ var operations = []*action{
 func alter(c *call) (err error) {
 	t := c.topic
 	days := 1 + c.number%9
-	if isStream(t.kind) {
+	if canBeExact(t.kind) {
 		config := t.streamConfig()
 		config["max_age"] = time.Duration(days) * 24 * time.Hour
 		err = t.makeExact(c.api("STREAM.UPDATE."+t.name, config, nil))

@@ -65,6 +65,10 @@ type plan struct {
 	steps   []step
 }
 
+func (p *plan) hasTiers() bool {
+	return slices.ContainsFunc(p.topics, func(t *topic) bool { return t.kind.tiered })
+}
+
 const stepsPerScenario = 60
 
 // planner draws steps from a few rows of each table, so that these rows meet often (swarm testing).
@@ -175,7 +179,7 @@ func (p *planner) canWrite(s *shape) bool {
 
 func (p *planner) canInject(f *fault) bool {
 	hasBridge := slices.ContainsFunc(p.actions, func(a *action) bool { return a.parts&withBridges != 0 })
-	return (p.brokers > 1 || !f.cluster) && (hasBridge || !f.bridges)
+	return (p.brokers > 1 || !f.cluster) && (hasBridge || !f.bridges) && (p.hasTiers() || !f.tiers)
 }
 
 func (p *planner) topicsFor(a *action) []*topic {
@@ -204,6 +208,9 @@ func (p *planner) drawStep() step {
 	}
 	if p.oneIn(16) {
 		s.idle = 30 * time.Millisecond << p.IntN(8)
+	}
+	if s.topic.kind.tiered && p.oneIn(12) {
+		s.idle = 2500 * time.Millisecond // so that later steps meet evicted records
 	}
 	return s
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -27,7 +28,8 @@ type world struct {
 	*journal
 	t            *testing.T
 	cluster      *testcluster.Cluster
-	nats         *natsServer // nil without bridges
+	objects      *membucket.Bucket // nil without tiered topics; it outlasts the cluster
+	nats         *natsServer       // nil without bridges
 	tokens       map[*user]string
 	rights       map[*user]rights
 	stalled      map[string]bool // topics with actions that were reported for a lack of progress
@@ -72,7 +74,13 @@ func (w *world) startCluster() {
 			b.Setenv(t.kind.defaults...)
 		}
 	}
-	w.cluster = sim.Start(w.t, testcluster.Options{Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true, WebSocket: true, Prepare: setDefaults})
+	if w.objects == nil && w.hasTiers() {
+		w.objects = membucket.New()
+	}
+	w.cluster = sim.Start(w.t, testcluster.Options{
+		Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true, WebSocket: true, Prepare: setDefaults,
+		Bucket: w.objects, Env: []string{"TRUNKLINE_TIER_DELETE_DELAY=12s"},
+	})
 	clear(w.tokens)
 	for _, u := range users {
 		if u == admin || slices.Contains(w.users, u) {
