@@ -191,7 +191,7 @@ func (t *tieredLog) awaitSpace() *errcode.Error {
 			break
 		}
 		t.EndTurn()
-		if t.cold.Problem() != nil || waited >= p.cfg.PublishTimeout/2 || backoff.Sleep(p.limiter.ctx, spacePause) != nil {
+		if t.cold.IsStuck() || waited >= p.cfg.PublishTimeout/2 || backoff.Sleep(p.limiter.ctx, spacePause) != nil {
 			return errcode.New(errcode.StorageFull, fmt.Sprintf("the disk is nearly full, and old records of %s wait for their upload", p.Address()),
 				"nothing was written; try again; trunkline doctor shows the state of the bucket")
 		}

@@ -63,13 +63,15 @@ type Log struct {
 	clock    atomic.Pointer[bucketClock] // nil before the claim
 	evicted  atomic.Int64                // local records below it may be gone
 
+	isStuck atomic.Bool
 	problem atomic.Pointer[error]      // of the last Step
 	damage  atomic.Pointer[readDamage] // the last that a reader has met
 
 	// Only for Step.
 	reloadAt time.Time
 	sweepAt  time.Time
-	sweptAt  time.Time
+	sweptAt  time.Time // of the last attempt
+	sweepErr error     // its result
 }
 
 // view is the newest known manifest. It is immutable.
@@ -98,17 +100,33 @@ func (l *Log) Manifest() *manifest.Manifest {
 	return nil
 }
 
-// Step does the work that is due. It reports whether more is due at once.
+// Step does the work that is due. It reports whether more is due at once. After an error, the caller pauses. Failures that
+// do not stop the uploads are only the Problem.
 func (l *Log) Step(ctx context.Context, s *Settings) (more bool, err error) {
-	more, err = l.step(ctx, s)
+	var lesser error
+	isFirst := l.view.Load() == nil // readers wait for the end of that step
+	err = l.reloadIfDue(ctx)
+	mayChange := !isFirst && !l.identity.IsAttached
+	if err == nil && mayChange {
+		err = l.claim(ctx)
+	}
+	if err == nil && mayChange {
+		lesser = l.expire(ctx, s.Retention)
+		more, err = l.uploadBacklog(ctx)
+		if err == nil {
+			lesser = cmp.Or(lesser, l.evict(ctx, s.Local))
+		}
+		lesser = cmp.Or(lesser, l.sweepIfDue(ctx)) // also after a failure, because the bucket may be full
+	}
+	l.isStuck.Store(err != nil)
 	if ctx.Err() == nil {
-		l.noteProblem(err)
+		l.noteProblem(cmp.Or(err, lesser))
 	}
-	if err != nil {
-		l.reloadAt = time.Time{}
-	}
-	return more, err
+	return more || isFirst, err
 }
+
+// IsStuck reports whether the last Step has returned an error.
+func (l *Log) IsStuck() bool { return l.isStuck.Load() }
 
 // followPause limits the time after which an attached topic gets the new uploads of its owner.
 const followPause = 5 * time.Second
@@ -116,37 +134,16 @@ const followPause = 5 * time.Second
 // checksPerDelay is how often within Options.DeleteDelay an idle leader looks at its manifest, and a busy one sweeps.
 const checksPerDelay = 6
 
-func (l *Log) step(ctx context.Context, s *Settings) (more bool, _ error) {
-	if !time.Now().Before(l.reloadAt) {
-		isFirst := l.view.Load() == nil
-		if err := l.Reload(ctx); err != nil {
-			return false, err
-		}
-		pause := l.bucket.opt.DeleteDelay / checksPerDelay
-		if l.identity.IsAttached {
-			pause = min(pause, followPause)
-		}
-		l.reloadAt = time.Now().Add(pause)
-		if isFirst { // readers wait for the end of the first step
-			return true, nil
-		}
+func (l *Log) reloadIfDue(ctx context.Context) error {
+	if l.Problem() == nil && time.Now().Before(l.reloadAt) {
+		return nil
 	}
+	pause := l.bucket.opt.DeleteDelay / checksPerDelay
 	if l.identity.IsAttached {
-		return false, nil
+		pause = min(pause, followPause)
 	}
-	if err := l.claim(ctx); err != nil {
-		return false, err
-	}
-	if err := l.expire(ctx, s.Retention); err != nil {
-		return false, err
-	}
-	more, uploadErr := l.uploadBacklog(ctx)
-	var evictErr error
-	if uploadErr == nil {
-		evictErr = l.evict(ctx, s.Local)
-	}
-	sweepErr := l.sweep(ctx) // also after a failure, because the bucket may be full
-	return more, cmp.Or(uploadErr, evictErr, sweepErr)
+	l.reloadAt = time.Now().Add(pause)
+	return l.Reload(ctx)
 }
 
 func (l *Log) noteProblem(err error) {
@@ -160,7 +157,7 @@ func (l *Log) noteProblem(err error) {
 	}
 }
 
-// Problem returns the error of the last Step.
+// Problem returns what has failed in the last Step.
 func (l *Log) Problem() error {
 	if err := l.problem.Load(); err != nil {
 		return *err

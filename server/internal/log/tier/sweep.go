@@ -21,8 +21,11 @@ func (l *Log) sweepSoon() {
 	}
 }
 
-// sweep deletes the objects that have expired, or were never committed, Options.DeleteDelay ago.
-func (l *Log) sweep(ctx context.Context) error {
+// sweepRetry is the pause after a failed sweep.
+const sweepRetry = 10 * time.Second
+
+// sweepIfDue returns the result of the last sweep.
+func (l *Log) sweepIfDue(ctx context.Context) error {
 	delay := l.bucket.opt.DeleteDelay
 	now, _ := l.clock.Load().now()
 	before := now - delay.Milliseconds()
@@ -30,9 +33,18 @@ func (l *Log) sweep(ctx context.Context) error {
 	hasExpired := len(expired) > 0 && expired[0].Since <= before
 	isDue := hasExpired && time.Since(l.sweptAt) >= delay/checksPerDelay || !time.Now().Before(l.sweepAt)
 	if !isDue || l.bucket.opt.KeepAll() {
-		return nil
+		return l.sweepErr
 	}
-	l.sweepAt = time.Now() // until it has succeeded
+	l.sweepErr = l.sweep(ctx, before, hasExpired)
+	l.sweptAt = time.Now()
+	if l.sweepErr != nil {
+		l.sweepAt = l.sweptAt.Add(min(sweepRetry, delay))
+	}
+	return l.sweepErr
+}
+
+// sweep deletes the objects that have expired before a time, or were uploaded before it and never committed.
+func (l *Log) sweep(ctx context.Context, before int64, hasExpired bool) error {
 	old, young, err := l.listNames(ctx, before)
 	if err != nil {
 		return err
@@ -42,8 +54,7 @@ func (l *Log) sweep(ctx context.Context) error {
 			return err
 		}
 	}
-	l.sweptAt = time.Now()
-	l.sweepAt = l.sweptAt.Add(idleDelays * delay)
+	l.sweepAt = time.Now().Add(idleDelays * l.bucket.opt.DeleteDelay)
 	if len(l.Manifest().Garbage(young)) > 0 {
 		l.sweepSoon()
 	}

@@ -71,7 +71,7 @@ func (l *Log) upload(ctx context.Context, segments []manifest.Segment) error {
 
 // putAll returns the objects before the first failure.
 func (l *Log) putAll(ctx context.Context, segments []manifest.Segment) (all []manifest.Upload, _ error) {
-	if l.Problem() != nil { // a lasting failure would leave objects behind at each attempt
+	if l.IsStuck() { // a lasting failure would leave objects behind at each attempt
 		segments = segments[:1]
 	}
 	uploads := make([][]manifest.Upload, len(segments))

@@ -3,7 +3,6 @@ package manifest
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -67,7 +66,7 @@ func (l Leader) Claim(m Manifest, start record.Offset, now int64) (Manifest, err
 		m.End = start
 	}
 	if start > m.End {
-		hole := Object{Base: m.End, Next: start, MaxTimestamp: math.MaxInt64, Written: now}
+		hole := Object{Base: m.End, Next: start, MaxTimestamp: now, Written: now}
 		m.Objects = append(slices.Clip(m.Objects), hole)
 		m.End = start
 		m.Last = Mark{}

@@ -1,11 +1,13 @@
 package simtest
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -59,4 +61,26 @@ func TestRetentionByAgeWaitsForBothClocks(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFailingDeletionsDoNotSlowTheUploads(t *testing.T) {
+	run(t, alone, evicting+" retention.bytes=1MiB", func(t *testing.T, c *tiered) {
+		b := c.Brokers[0]
+		c.bucket.Intercept(func(_ context.Context, call membucket.Call, apply func() error) error {
+			if call.Op == membucket.Delete {
+				return errAway
+			}
+			return apply()
+		})
+		c.publish(b, 150)
+		pause(2 * deleteDelay)
+		c.publish(b, 60)
+		pause(2 * time.Second)
+		if local := scenario.SegmentsOf(b, "t"); len(local) != 1 {
+			t.Errorf("%d segments are local", len(local))
+		}
+		c.bucket.Intercept(nil)
+		pause(2 * deleteDelay)
+		c.wantNoGarbage()
+	})
 }
