@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 // An index file holds the subjects of one range of offsets. All integers are big-endian, and checksums are CRC-32C.
@@ -23,23 +24,13 @@ import (
 //
 // The file covers the offsets [base, next). Leader epoch and crc are those of the batch that contains next-1. They show
 // whether the log still has the same records. Flag 1 means that some records could not be read. The checksum covers the
-// bytes before it and the directory, which has an entry for each block:
-//
-//	length of subject · first subject of the block · bytes of the block
-//
-// A block contains subjects in ascending order and ends with its checksum. A subject has
-//
-//	bytes shared with the previous subject · length of the rest · rest · number of records · distances of the records
-//
-// from each other, the first from base. These numbers are unsigned varints.
+// bytes before it and the directory. Package subjectlist describes that and the blocks.
 const (
 	fileMagic   = "TLSI"
 	fileVersion = 2
 	flagDamaged = 1
 	headerBytes = 40
-	// blockBytes is the size after which a block ends. A reader of one subject reads one block of each file.
-	blockBytes = 16 << 10
-	sumBytes   = 4
+	sumBytes    = 4
 	// directoryBytesMax limits what a damaged header can make a reader allocate.
 	directoryBytesMax = 64 << 20
 )
@@ -64,10 +55,6 @@ type header struct {
 	damaged bool
 }
 
-// visitor receives a subject and its records, as ascending distances from the base of their range. It must not keep
-// either.
-type visitor func(subject []byte, records []uint32)
-
 // encode returns the index file for the records that t has read. The caller holds Index.updateMu.
 func (t *tail) encode(last batchID) []byte {
 	order := make([]int32, len(t.subjects))
@@ -75,42 +62,14 @@ func (t *tail) encode(last batchID) []byte {
 		order[n] = int32(n)
 	}
 	slices.SortFunc(order, func(a, b int32) int { return strings.Compare(t.subjects[a].name, t.subjects[b].name) })
-	var directory, blocks []byte
+	var list subjectlist.Encoder
 	var records []uint32
-	start, previous := 0, ""
-	endBlock := func() {
-		if len(blocks) == start {
-			return
-		}
-		blocks = binary.BigEndian.AppendUint32(blocks, crc32.Checksum(blocks[start:], castagnoli))
-		directory = binary.AppendUvarint(directory, uint64(len(blocks)-start))
-		start, previous = len(blocks), ""
-	}
 	for _, n := range order {
-		name := t.subjects[n].name
-		if len(blocks) == start {
-			directory = binary.AppendUvarint(directory, uint64(len(name)))
-			directory = append(directory, name...)
-		}
-		shared := sharedBytes(previous, name)
-		previous = name
-		blocks = binary.AppendUvarint(blocks, uint64(shared))
-		blocks = binary.AppendUvarint(blocks, uint64(len(name)-shared))
-		blocks = append(blocks, name[shared:]...)
 		records = t.appendRecords(records[:0], n, 0)
-		blocks = binary.AppendUvarint(blocks, uint64(len(records)))
-		before := uint32(0)
-		for _, r := range records {
-			blocks = binary.AppendUvarint(blocks, uint64(r-before))
-			before = r
-		}
-		if len(blocks)-start >= blockBytes {
-			endBlock()
-		}
+		list.Add(t.subjects[n].name, records)
 	}
-	endBlock()
-
-	_, lost := t.numbers[damaged]
+	directory, blocks := list.Finish()
+	_, lost := t.numbers[subjectlist.Damaged]
 	flags := uint16(0)
 	if lost {
 		flags = flagDamaged
@@ -130,14 +89,6 @@ func (t *tail) encode(last batchID) []byte {
 
 func headerSum(header, directory []byte) uint32 {
 	return crc32.Update(crc32.Checksum(header[:headerBytes-sumBytes], castagnoli), castagnoli, directory)
-}
-
-func sharedBytes(a, b string) int {
-	n := 0
-	for n < len(a) && n < len(b) && a[n] == b[n] {
-		n++
-	}
-	return n
 }
 
 // indexFile is the place of an index file.
@@ -199,7 +150,7 @@ func (i indexFile) header() (header, error) {
 
 // find calls visit for each subject in the file that f selects. If the file does not cover exactly
 // the range s, or a necessary block is damaged, it returns errUnusable without a call of visit.
-func (i indexFile) find(s span, f filter, visit visitor) error {
+func (i indexFile) find(s span, f subjectlist.Filter, visit subjectlist.Visitor) error {
 	file, err := i.open()
 	if err != nil {
 		return err
@@ -212,113 +163,14 @@ func (i indexFile) find(s span, f filter, visit visitor) error {
 	if h.span != s {
 		return fmt.Errorf("%w: it covers the offsets %d to %d", errUnusable, h.base, h.end-1)
 	}
-	blocks, err := readBlocks(file, directory, f)
+	blocks, err := subjectlist.ReadBlocks(file, int64(headerBytes+len(directory)), directory, f)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", errUnusable, err)
 	}
 	for _, b := range blocks {
-		if !visitBlock(b, f, visit) {
+		if !subjectlist.VisitBlock(b, f, visit) {
 			return fmt.Errorf("index file %s has invalid numbers", i.path)
 		}
 	}
 	return nil
-}
-
-// readBlocks reads and checks the blocks that may have subjects which f selects.
-func readBlocks(file vfs.File, directory []byte, f filter) (blocks [][]byte, err error) {
-	at := int64(headerBytes + len(directory))
-	d := decoder{rest: directory}
-	first := string(d.bytes())
-	for len(d.rest) > 0 {
-		size, end := int64(d.number()), ""
-		if len(d.rest) > 0 {
-			end = string(d.bytes())
-		}
-		if d.bad || size < sumBytes || size > record.BatchBytesMax {
-			return nil, fmt.Errorf("%w: invalid directory", errUnusable)
-		}
-		if f.mayMatch(first, end) {
-			b := make([]byte, size)
-			if _, err := file.ReadAt(b, at); err != nil {
-				return nil, fmt.Errorf("%w: %w", errUnusable, err)
-			}
-			sum := binary.BigEndian.Uint32(b[size-sumBytes:])
-			if b = b[:size-sumBytes]; crc32.Checksum(b, castagnoli) != sum {
-				return nil, fmt.Errorf("%w: a block fails its checksum", errUnusable)
-			}
-			blocks = append(blocks, b)
-		}
-		at, first = at+size, end
-	}
-	return blocks, nil
-}
-
-// visitBlock calls visit for each subject in a block that f selects. It returns false if the block has invalid numbers.
-func visitBlock(b []byte, f filter, visit visitor) bool {
-	d := decoder{rest: b}
-	var subject []byte
-	var records []uint32
-	for len(d.rest) > 0 {
-		shared := d.number()
-		rest := d.bytes()
-		if d.bad || shared > uint64(len(subject)) {
-			return false
-		}
-		subject = append(subject[:shared], rest...)
-		count, at := d.number(), uint32(0)
-		if d.bad || count > uint64(len(d.rest)) {
-			return false
-		}
-		if matches(f, subject) {
-			records = records[:0]
-			for range count {
-				at += uint32(d.number())
-				records = append(records, at)
-			}
-			visit(subject, records)
-			continue
-		}
-		for range count {
-			d.skip()
-		}
-	}
-	return !d.bad
-}
-
-// decoder reads numbers and byte strings. After an error it returns zero values, and bad is true.
-type decoder struct {
-	rest []byte
-	bad  bool
-}
-
-func (d *decoder) number() uint64 {
-	v, n := binary.Uvarint(d.rest)
-	if n <= 0 {
-		d.rest, d.bad = nil, true
-		return 0
-	}
-	d.rest = d.rest[n:]
-	return v
-}
-
-// skip passes a number without decoding it.
-func (d *decoder) skip() {
-	for i, b := range d.rest {
-		if b < 0x80 {
-			d.rest = d.rest[i+1:]
-			return
-		}
-	}
-	d.rest, d.bad = nil, true
-}
-
-func (d *decoder) bytes() []byte {
-	n := d.number()
-	if n > uint64(len(d.rest)) {
-		d.rest, d.bad = nil, true
-		return nil
-	}
-	b := d.rest[:n]
-	d.rest = d.rest[n:]
-	return b
 }

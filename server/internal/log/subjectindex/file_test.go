@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 // writeFile writes an index file with one record for each subject.
@@ -52,7 +53,7 @@ func TestFilesOfManyBlocksAreSearchedCompletely(t *testing.T) {
 			}
 		}
 		previous := ""
-		err := indexFile{vfs.OS(), path}.find(s, newFilter(patterns), func(subject []byte, records []uint32) {
+		err := indexFile{vfs.OS(), path}.find(s, subjectlist.NewFilter(patterns), func(subject []byte, records []uint32) {
 			if string(subject) <= previous {
 				t.Errorf("%q after %q", subject, previous)
 			}
@@ -74,7 +75,7 @@ func FuzzFile(f *testing.F) {
 	f.Add(content[headerBytes : headerBytes+5])
 	f.Add(content[headerBytes+5 : len(content)-sumBytes])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		visitBlock(b, nil, func([]byte, []uint32) {})
+		subjectlist.VisitBlock(b, nil, func([]byte, []uint32) {})
 		path := filepath.Join(t.TempDir(), "file")
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
@@ -84,6 +85,6 @@ func FuzzFile(f *testing.F) {
 			t.Fatal(err)
 		}
 		defer func() { _ = file.Close() }()
-		_, _ = readBlocks(file, b, nil)
+		_, _ = subjectlist.ReadBlocks(file, headerBytes, b, nil)
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 const (
@@ -489,7 +490,7 @@ func (x *Index) load(h *header) *tail {
 }
 
 // find calls visit for each subject in a complete range that f selects. It may return errMoved.
-func (x *Index) find(ctx context.Context, s span, f filter, visit visitor) error {
+func (x *Index) find(ctx context.Context, s span, f subjectlist.Filter, visit subjectlist.Visitor) error {
 	for {
 		err := x.file(s.base).find(s, f, visit)
 		if !errors.Is(err, errUnusable) {

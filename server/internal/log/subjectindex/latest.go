@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 // Latest narrows a selection: below an offset, only the last record of each subject is left. The first Reader finds
@@ -24,7 +25,7 @@ func NewLatest(end record.Offset) *Latest { return &Latest{end: end} }
 func (l *Latest) End() record.Offset { return l.end }
 
 // load finds the last records, unless they are known. It does nothing for nil.
-func (l *Latest) load(ctx context.Context, x *Index, f filter) error {
+func (l *Latest) load(ctx context.Context, x *Index, f subjectlist.Filter) error {
 	for l != nil && l.found.Load() == nil {
 		var found []record.Offset
 		seen := make(map[[2]uint64]struct{}) // hashes, because a million strings would keep the garbage collector busy
@@ -40,7 +41,7 @@ func (l *Latest) load(ctx context.Context, x *Index, f filter) error {
 					found = append(found, s.base+record.Offset(records[len(records)-1]))
 				}
 			}
-			return len(seen) < len(f) || f.wild()
+			return len(seen) < len(f) || f.IsWild()
 		})
 		if err == nil {
 			slices.Sort(found)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 // readersMax is the number of Readers that Count keeps. One that selects most records needs 1 MB.
@@ -43,7 +44,7 @@ func (x *Index) Count(ctx context.Context, patterns []string, latest *Latest, fr
 // Subjects returns the number of stored records of each subject that matches a pattern. If there are more than limit
 // subjects, it returns limit of them.
 func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[string]int64, error) {
-	f := newFilter([]string{pattern})
+	f := subjectlist.NewFilter([]string{pattern})
 	for {
 		numbers := make(map[string]int) // of subjects; a lookup allocates nothing
 		var counts []int64
@@ -77,7 +78,7 @@ func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[st
 // EachSubject calls visit at least once for each subject that matches a pattern and has a record, and perhaps for
 // some that had one. The highest offset is that of its newest record, which may be removed. visit must not block.
 func (x *Index) EachSubject(ctx context.Context, pattern string, visit func(subject []byte, at record.Offset)) error {
-	f := newFilter([]string{pattern})
+	f := subjectlist.NewFilter([]string{pattern})
 	for {
 		// Removed records count, because their replacements may not be indexed yet.
 		err := x.each(ctx, f, nil, func(s span, subject []byte, records []uint32) bool {
@@ -92,7 +93,7 @@ func (x *Index) EachSubject(ctx context.Context, pattern string, visit func(subj
 
 // Last returns the newest record whose subject matches a pattern, and false if there is none.
 func (x *Index) Last(ctx context.Context, pattern string) (record.Offset, bool, error) {
-	f, removed := newFilter([]string{pattern}), x.part.Removed()
+	f, removed := subjectlist.NewFilter([]string{pattern}), x.part.Removed()
 	for before := record.Offset(-1); ; {
 		off, newest := record.Offset(-1), record.Offset(-1) // newest may be removed
 		err := x.each(ctx, f, nil, func(s span, subject []byte, records []uint32) bool {
@@ -116,14 +117,14 @@ func (x *Index) Last(ctx context.Context, pattern string) (record.Offset, bool, 
 
 // each calls visit for the selected subjects of each range, from the newest to the oldest one, and ends after a range
 // in which visit has returned false. It leaves out the records in removed.
-func (x *Index) each(ctx context.Context, f filter, removed *removal.Set, visit func(s span, subject []byte, records []uint32) bool) error {
+func (x *Index) each(ctx context.Context, f subjectlist.Filter, removed *removal.Set, visit func(s span, subject []byte, records []uint32) bool) error {
 	t, err := x.catchUp(ctx)
 	if err != nil {
 		return err
 	}
 	x.used.Store(true)
 	more := true
-	in := func(s span) visitor {
+	in := func(s span) subjectlist.Visitor {
 		return func(subject []byte, records []uint32) {
 			if s.base < removed.End() {
 				records = slices.DeleteFunc(records, func(at uint32) bool { return removed.Has(s.base + record.Offset(at)) })

@@ -9,13 +9,14 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 // Reader finds the records whose subject matches one of several patterns. It remembers what it has found, so that
 // calls for ascending offsets are fast. It is not safe for concurrent use.
 type Reader struct {
 	index  *Index
-	filter filter
+	filter subjectlist.Filter
 	latest *Latest // nil: the filter alone selects
 
 	tail   span                  // the newest range at the last call
@@ -48,7 +49,7 @@ func (x *Index) NewReader(patterns []string) *Reader { return x.NewLatestReader(
 
 // NewLatestReader works like NewReader, but leaves out the records that latest does. It may be nil.
 func (x *Index) NewLatestReader(patterns []string, latest *Latest) *Reader {
-	return &Reader{index: x, filter: newFilter(patterns), latest: latest, counts: make(map[record.Offset]int)}
+	return &Reader{index: x, filter: subjectlist.NewFilter(patterns), latest: latest, counts: make(map[record.Offset]int)}
 }
 
 // Next returns the first selected record at or after from and below the high watermark, and false if there is none. It

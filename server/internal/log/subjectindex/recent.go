@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 // Recent returns the subjects of the records from an offset up to next, which has reached the high watermark. Each appears
@@ -25,5 +26,5 @@ func (x *Index) Recent(ctx context.Context, from record.Offset) (subjects []stri
 			subjects = append(subjects, t.subjects[r.subject].name)
 		}
 	}
-	return subjects, t.read(), !slices.Contains(subjects, damaged)
+	return subjects, t.read(), !slices.Contains(subjects, subjectlist.Damaged)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 // tail holds the subjects of the records in one range of offsets, while they are being read from the log. The holder of
@@ -102,7 +103,7 @@ func (t *tail) appendRecords(dst []uint32, subject, from int32) []uint32 {
 }
 
 // find calls visit for each subject that f selects.
-func (t *tail) find(f filter, visit visitor) {
+func (t *tail) find(f subjectlist.Filter, visit subjectlist.Visitor) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var records []uint32
@@ -113,13 +114,13 @@ func (t *tail) find(f filter, visit visitor) {
 }
 
 // appendSelectedLocked appends the numbers of the subjects that f selects, from the number from on, in ascending order.
-func (t *tail) appendSelectedLocked(dst []int32, f filter, from int) []int32 {
+func (t *tail) appendSelectedLocked(dst []int32, f subjectlist.Filter, from int) []int32 {
 	if from == len(t.subjects) {
 		return dst
 	}
-	if f.wild() {
+	if f.IsWild() {
 		for n := from; n < len(t.subjects); n++ {
-			if matches(f, t.subjects[n].name) {
+			if subjectlist.Matches(f, t.subjects[n].name) {
 				dst = append(dst, int32(n))
 			}
 		}
@@ -127,9 +128,9 @@ func (t *tail) appendSelectedLocked(dst []int32, f filter, from int) []int32 {
 	}
 	old := len(dst)
 	for i := range len(f) + 1 {
-		name := damaged
+		name := subjectlist.Damaged
 		if i < len(f) {
-			name = f[i].text
+			name = f.Name(i)
 		}
 		if n, ok := t.numbers[name]; ok && int(n) >= from {
 			dst = append(dst, n)
@@ -149,7 +150,7 @@ type selection struct {
 }
 
 // extend adds what was read from the log since the last call.
-func (t *tail) extend(m *selection, f filter) {
+func (t *tail) extend(m *selection, f subjectlist.Filter) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	m.numbers = t.appendSelectedLocked(m.numbers, f, m.subjects)

@@ -1,4 +1,4 @@
-package subjectindex
+package subjectlist
 
 import (
 	"slices"
@@ -7,8 +7,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
-// filter selects subjects. nil selects all of them.
-type filter []pattern
+// Filter selects subjects. nil selects all of them.
+type Filter []pattern
 
 type pattern struct {
 	text   string
@@ -16,12 +16,13 @@ type pattern struct {
 	wild   bool   // text has a wildcard
 }
 
-// damaged is the subject of records that cannot be read. Every filter selects it, so that a reader finds the damage
+// Damaged is the subject of records that cannot be read. Every filter selects it, so that a reader finds the damage
 // and reports it.
-const damaged = ""
+const Damaged = ""
 
-func newFilter(patterns []string) filter {
-	f := make(filter, 0, len(patterns))
+// NewFilter returns the filter for patterns, in which * and > are wildcards.
+func NewFilter(patterns []string) Filter {
+	f := make(Filter, 0, len(patterns))
 	for _, text := range patterns {
 		p := pattern{text: text, prefix: text, wild: address.HasWildcard(text)}
 		if p.wild {
@@ -39,13 +40,13 @@ func newFilter(patterns []string) filter {
 	return f
 }
 
-// wild reports whether f may select subjects that it does not name.
-func (f filter) wild() bool {
+// IsWild reports whether f may select subjects that it does not name.
+func (f Filter) IsWild() bool {
 	return f == nil || slices.ContainsFunc(f, func(p pattern) bool { return p.wild })
 }
 
-// matches reports whether f selects a subject.
-func matches[S string | []byte](f filter, subject S) bool {
+// Matches reports whether f selects a subject.
+func Matches[S string | []byte](f Filter, subject S) bool {
 	if f == nil || len(subject) == 0 {
 		return true
 	}
@@ -63,8 +64,8 @@ func matches[S string | []byte](f filter, subject S) bool {
 }
 
 // mayMatch reports whether f may select a subject in [first, end). An empty end has no bound.
-func (f filter) mayMatch(first, end string) bool {
-	if f == nil || first == damaged {
+func (f Filter) mayMatch(first, end string) bool {
+	if f == nil || first == Damaged {
 		return true
 	}
 	for i := range f {
@@ -75,3 +76,6 @@ func (f filter) mayMatch(first, end string) bool {
 	}
 	return false
 }
+
+// Name returns the text of one pattern.
+func (f Filter) Name(i int) string { return f[i].text }
