@@ -385,6 +385,8 @@ func (c *Consumer) close() {
 // the reason for the end. After other errors it continues: a *CorruptError, a *GapError for records that were deleted
 // before they were read, or a *ServerError with Async set, such as TOPIC_DELETED. The loop may continue or break. After
 // a break, a new call continues with the next record.
+//
+// While old records of a tiered topic cannot be read, it yields STORAGE_UNAVAILABLE about once a minute, and retries them.
 func (c *Consumer) Records(ctx context.Context) iter.Seq2[*Record, error] {
 	return func(yield func(*Record, error) bool) {
 		if c.used.Swap(true) {

@@ -195,6 +195,23 @@ func (t *Table) Due() time.Time {
 	return time.UnixMilli(t.oldest).Add(Lifetime)
 }
 
+// Below returns a table without imports that describes the log below an offset. If later batches have displaced all
+// earlier ones of a producer, it keeps the sequence number with which these begin.
+func (t *Table) Below(end record.Offset) (older Table) {
+	for id, p := range t.producers {
+		kept := &producer{written: p.written}
+		if i := slices.IndexFunc(p.batches[:], func(b batch) bool { return b.base < end }); i >= 0 {
+			copy(kept.batches[:], p.batches[i:])
+		} else if oldest := p.batches[BatchesMax-1]; end > 0 {
+			kept.batches[0] = batch{span{first: oldest.first, epoch: oldest.epoch}, end - 1}
+		}
+		if kept.batches[0].span != (span{}) && !IsImport(id) {
+			older.insert(id, kept)
+		}
+	}
+	return older
+}
+
 // Remembered has the offsets at which the oldest and the newest remembered batch of a producer begin.
 type Remembered struct{ Oldest, Newest record.Offset }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 const (
@@ -172,7 +173,7 @@ func (s *exportSession) publishAll(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case errors.Is(err, trunkline.ErrCorrupt), errors.Is(err, trunkline.ErrOffsetOutOfRange):
+		case errors.Is(err, trunkline.ErrCorrupt), errors.Is(err, trunkline.ErrOffsetOutOfRange), isStall(err):
 			s.flow.note(err)
 			continue
 		case err != nil:
@@ -187,6 +188,12 @@ func (s *exportSession) publishAll(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// isStall reports whether old records of one partition are unavailable. The consumer retries them, and reads the others.
+func isStall(err error) bool {
+	notice, ok := err.(*trunkline.ServerError) // not wrapped: the consumer continues
+	return ok && notice.Async && notice.Code == errcode.StorageUnavailable
 }
 
 // confirm finishes the core messages in flight when the NATS server has accepted them.

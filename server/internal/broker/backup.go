@@ -121,6 +121,9 @@ func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _
 	if fault != nil {
 		return l, fault
 	}
+	if err := p.CheckStart(); err != nil {
+		return l, err
+	}
 	switch a, _ := t.Assignment(int(id)); {
 	case !a.IsReplicated(): // a log that is cut after a crash gets a new epoch
 		l.Epoch = p.Log().Epoch()

@@ -8,10 +8,13 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // nextLocked returns the offset that is read next, and where from.
@@ -54,6 +57,9 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition) {
 				return
 			case from.Loaded:
 				p.watch.misses = 0
+			case errors.Is(err, tier.ErrPending):
+				p.pausedUntil = time.Now().Add(tier.TurnTime)
+				return
 			case s.passLocked(p, from, at, err):
 				continue
 			default:
@@ -130,7 +136,7 @@ func (s *sender) readAgainLocked(ctx context.Context, p *sharedPartition, at rec
 	}
 	err := p.again.Read(ctx, p.log, at, source.Filter{})
 	if err == nil {
-		p.again.Pending, err = selected.Count(ctx, next)
+		p.again.Pending, err = source.CountSelected(ctx, p.log, selected, next)
 	}
 	return err
 }
@@ -172,6 +178,9 @@ func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.O
 		p.records.Skip(at)
 	case err != nil:
 		log.Warn("consumer group cannot read a partition; will retry", "group", s.group.meta.Name, "partition", p.log.Address(), "err", err)
+		if at < p.log.EvictedBelow() {
+			s.reportStallLocked(p, cursor.ReadFailed(p.log, err))
+		}
 		return false
 	case copied:
 		s.letters.postponeLocked([]group.Copy{p.records.Copies()[at]}) // a restore may bring the letter back
@@ -187,6 +196,23 @@ func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.O
 	}
 	s.changedLocked(p, time.Now())
 	return true
+}
+
+// Reporter is a Receiver whose client can get an error without losing its subscription.
+type Reporter interface {
+	// Report must not block.
+	Report(*errcode.Error)
+}
+
+// reportStallLocked passes an error of the bucket to the members that wait for a partition.
+func (s *sender) reportStallLocked(p *sharedPartition, fault *errcode.Error) {
+	for _, m := range s.consumers {
+		to, canReport := m.receiver.(Reporter)
+		waits := m.started && !m.left && (s.group.sharesRecords() || p.owner == m)
+		if canReport && waits && m.stall.Note(0, fault) { // one report stands for all partitions
+			to.Report(fault)
+		}
+	}
 }
 
 // keySeed makes the hashes of keys.

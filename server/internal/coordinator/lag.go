@@ -87,10 +87,17 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 	}
 	f := g.sender.filter
 	g.mu.Unlock()
+	evicted := log.EvictedBelow() // all these records count, because metrics must not download indexes
 	own := f.Reader(log, oldest)
+	if evicted > lag.LogStart {
+		own = g.env.subjects.Of(log).NewReader(f.Patterns)
+	}
 	count := func(from record.Offset) (n int64) {
 		if err == nil {
-			n, err = own.Count(ctx, from)
+			n, err = own.Count(ctx, max(from, evicted))
+		}
+		if from < evicted {
+			n += log.Removed().Live(from, evicted)
 		}
 		return n
 	}
@@ -98,7 +105,7 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 	for _, r := range done {
 		lag.Lag -= count(r.From) - count(r.To)
 	}
-	if err == nil {
+	if err == nil && oldest >= evicted {
 		oldest, _, err = own.Next(ctx, oldest)
 	}
 	return oldest, err

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // sender sends records to the queue subscriptions of a group: each record to any of them, or with share=partitions to
@@ -161,7 +162,7 @@ const (
 
 // run delivers records until the group has no members, or the term has ended.
 func (s *sender) run() {
-	ctx := s.group.env.ctx
+	ctx := tier.WithPatience(s.group.env.ctx, tier.TurnTime)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for ctx.Err() == nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
 // Consumer is the membership of a queue subscription.
@@ -30,6 +31,7 @@ type Consumer struct {
 	left       bool // gets no more records
 	asked      bool // the client has ended the subscription, so nothing that was sent counts as lost
 	session    session
+	stall      cursor.Stall
 	ownership
 }
 

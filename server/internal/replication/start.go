@@ -68,7 +68,10 @@ func (d *driver) followStart(start record.Offset) error {
 	}
 	ctx, cancel := context.WithTimeout(d.part.work, pluginTime)
 	defer cancel()
-	_, err := d.log.Trim(ctx, start)
+	err := d.part.served.KeepProducers(ctx, d.log, start, func() error {
+		_, err := d.log.Trim(ctx, start)
+		return err
+	})
 	if err != nil {
 		d.following.untrimmed = start
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -19,6 +20,8 @@ type trimmedRequest struct {
 	End  record.Offset `json:"end"`
 	// Positions asks for the positions of imports instead. The range is empty then.
 	Positions bool `json:"positions,omitempty"`
+	// Producers likewise asks for the producers of evicted batches.
+	Producers bool `json:"producers,omitempty"`
 }
 
 // fetchTrimmedIDs gets the message ids of the records that the leader has deleted before this follower had them.
@@ -37,27 +40,35 @@ func (d *driver) fetchTrimmedIDs(end record.Offset) error {
 		}
 		r.From = max(next, r.From+1)
 	}
-	return d.fetchTrimmedPositions(ctx)
+	kept := d.part.served.Deduplicator().TrimmedIDs()
+	err := d.fetchKept(ctx, trimmedRequest{PartID: d.part.id, Positions: true}, kept.ImportPositions)
+	if err != nil || !d.part.served.IsTiered() {
+		return err
+	}
+	return d.fetchKept(ctx, trimmedRequest{PartID: d.part.id, Producers: true}, kept.ImportEvicted)
 }
 
-// fetchTrimmedPositions does the same for the positions of imports.
-func (d *driver) fetchTrimmedPositions(ctx context.Context) error {
+// fetchKept does the same for the positions of imports, or for other producers.
+func (d *driver) fetchKept(ctx context.Context, r trimmedRequest, save func([]byte) error) error {
 	if d.following.link == nil {
 		return nil
 	}
-	question, _ := json.Marshal(trimmedRequest{PartID: d.part.id, Positions: true}) // a text and numbers: this cannot fail
+	question, _ := json.Marshal(r) // a text and numbers: this cannot fail
 	answer, err := d.following.link.Call(ctx, peer.KindTrimmedIDs, question)
 	defer answer.Free()
 	if err == nil {
-		err = d.part.served.Deduplicator().TrimmedIDs().ImportPositions(answer.Body)
+		err = save(slices.Clone(answer.Body))
 	}
 	if err != nil {
-		return fmt.Errorf("fetch the import positions of trimmed records: %w", err)
+		return fmt.Errorf("fetch the producers of trimmed records: %w", err)
 	}
 	return nil
 }
 
 func (d *driver) exportTrimmed(q *trimmedRequest) ([]byte, error) {
+	if q.Producers {
+		return d.part.served.Deduplicator().TrimmedIDs().ExportEvicted()
+	}
 	if q.Positions {
 		return d.part.served.Deduplicator().TrimmedIDs().ExportPositions()
 	}

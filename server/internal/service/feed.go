@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 	"github.com/trunkline-mq/trunkline/server/internal/service/topiccursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service/waitlist"
@@ -174,6 +175,7 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 	idle := time.NewTimer(0) // a feed without new records is added to the waitlist at once
 	defer idle.Stop()
 	again := (<-chan time.Time)(nil) // fires when unreadable partitions are to be retried; nil: no retry is due
+	var coldAgain <-chan time.Time   // the same for records in the bucket
 	for {
 		last := isClosed(s.draining) // read before the high watermarks, so that all records published before the UNSUB are delivered
 		if again == nil && r.HasOffline() {
@@ -190,6 +192,9 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 		if last {
 			return feedOver
 		}
+		if coldAgain == nil && r.IsTiered() && r.Behind() {
+			coldAgain = time.After(tier.TurnTime)
+		}
 		for looked := false; !looked; {
 			looked = true
 			select {
@@ -202,6 +207,9 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 					return feedWaits
 				}
 			case <-s.draining:
+			case <-coldAgain:
+				coldAgain = nil
+				idle.Reset(idleTime)
 			case <-again:
 				again = nil
 			case <-r.Topic().Altered():
@@ -228,7 +236,9 @@ const offlinePause = time.Second
 // the next call of Deliver then retries.
 func (s *Subscription) Skip(ctx context.Context, failed *handle.Cursor, err error) bool {
 	cur := (*cursor.Cursor)(failed)
-	s.to.Report(cursor.ReadFailed(cur.Partition(), err))
+	if fault := cursor.ReadFailed(cur.Partition(), err); fault.Code != errcode.StorageUnavailable || s.stalls.note(cur, err) {
+		s.to.Report(fault)
+	}
 	var damage *logio.CorruptError
 	var truncated *commitlog.TruncatedError
 	switch start := cur.Partition().Log().Stats().LogStart; {

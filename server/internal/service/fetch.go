@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
@@ -52,6 +53,7 @@ type Part struct {
 	truncations uint64 // of the partition when off was resolved
 	isCut       bool   // the last read has left records out
 	isDeferred  bool   // its records are not downloaded yet
+	isPending   bool   // the same at another broker, as of the last read
 }
 
 // copiedBytesMax limits the batches of a Fetch that cannot be sent from a file, such as those of another broker.
@@ -128,6 +130,9 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 		changed := f.client.svc.accessChangedFor(f.client.User())
 		f.review()
 		size, after := f.gather(ctx)
+		if size == 0 && after == gatherWait && f.awaitLeaders(stop) {
+			continue
+		}
 		if over || after == gatherAnswer || size >= min(f.Min, max(f.Max, 1)) {
 			return
 		}
@@ -311,12 +316,16 @@ func (p *Part) read(ctx context.Context, f *Fetch, limit int64, first bool) (int
 	if f.led {
 		e, err = p.readLed(ctx, end, limit, f.Uncommitted)
 	} else {
+		if p.log.IsTiered() && p.log.IsRemote() {
+			ctx = tier.WithPatience(ctx, tier.TurnTime)
+		}
 		e, err = p.log.Extent(ctx, p.off, end, limit)
 		_, p.InMemory = e.(*stream.Extent)
 	}
 	var damage *logio.CorruptError
+	p.isPending = errors.Is(err, tier.ErrPending)
 	switch {
-	case errors.Is(err, logio.ErrEnd):
+	case errors.Is(err, logio.ErrEnd), p.isPending:
 		return 0, nil
 	case errors.As(err, &damage):
 		return 0, errcode.Wrap(errcode.Corrupt, err, "", "")

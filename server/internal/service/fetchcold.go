@@ -2,7 +2,10 @@ package service
 
 import (
 	"context"
+	"slices"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 const (
@@ -31,6 +34,19 @@ func (f *Fetch) awaitDownloads(ctx context.Context, wake, stop <-chan struct{}) 
 			}
 			return
 		}
+	}
+}
+
+// awaitLeaders pauses and returns true if another broker is downloading the records of a part.
+func (f *Fetch) awaitLeaders(stop <-chan struct{}) bool {
+	if !slices.ContainsFunc(f.Parts, func(p Part) bool { return p.isPending }) {
+		return false
+	}
+	select {
+	case <-time.After(tier.TurnTime):
+		return true
+	case <-stop:
+		return false
 	}
 }
 

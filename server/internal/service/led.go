@@ -135,6 +135,29 @@ func (l Led) Start(ctx context.Context) (record.Offset, *errcode.Error) {
 	return cursor.SeekBelow(ctx, l.log, address.Position{Kind: address.Earliest}, l.log.ReadBound(), 0)
 }
 
+// LocalStart returns the first offset that needs no bucket.
+func (l Led) LocalStart(ctx context.Context) (record.Offset, *errcode.Error) {
+	if l.log.IsTiered() {
+		return l.log.EvictedBelow(), nil
+	}
+	return l.Start(ctx)
+}
+
+// Uploaded returns the end of the records in the bucket, or -1 if it has none.
+func (l Led) Uploaded() (record.Offset, *errcode.Error) {
+	cold := l.log.Tier()
+	if cold == nil {
+		return -1, nil
+	}
+	switch m := cold.Manifest(); {
+	case m == nil:
+		return -1, cursor.ReadFailed(l.log, cold.Problem())
+	case len(m.Objects) > 0:
+		return m.End, nil
+	}
+	return -1, nil
+}
+
 // End returns the read bound, or the high watermark for a reader of undecided transactions.
 func (l Led) End(uncommitted bool) record.Offset {
 	if uncommitted {

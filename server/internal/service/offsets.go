@@ -36,6 +36,7 @@ func (c *Client) offsets(ctx context.Context, r request.Offsets) (answer.Offsets
 			fmt.Sprintf("add a position, such as %s@latest", request.Clip(addr.Topic)))
 	}
 	all := answer.Offsets{Topic: t.Meta.Name}
+	var peeker cursor.Peeker
 	for id, last := topiccursor.PartitionRange(t, addr); id <= last; id++ {
 		p, err := t.Partition(id)
 		if err != nil && addr.Partition != partition.None {
@@ -45,13 +46,13 @@ func (c *Client) offsets(ctx context.Context, r request.Offsets) (answer.Offsets
 			all.Partitions = append(all.Partitions, answer.Offset{Partition: id, Offset: -1, LogStart: -1, HighWatermark: -1, Error: err.Code})
 			continue
 		}
-		all.Partitions = append(all.Partitions, resolve(ctx, source, p, addr.Position, nowMS))
+		all.Partitions = append(all.Partitions, source.resolve(ctx, &peeker, p, addr.Position, nowMS))
 	}
 	return all, nil
 }
 
-func resolve(ctx context.Context, from source, p *commitlog.Partition, pos address.Position, nowMS int64) answer.Offset {
-	cur, err := from.cursor(ctx, p, pos, address.Latest, nowMS)
+func (s source) resolve(ctx context.Context, peeker *cursor.Peeker, p *commitlog.Partition, pos address.Position, nowMS int64) answer.Offset {
+	cur, err := s.cursor(ctx, p, pos, address.Latest, nowMS)
 	o := answer.Offset{Partition: p.Name.ID, Offset: -1, LogStart: p.Log().Stats().LogStart, HighWatermark: p.ReadBound()}
 	if err != nil {
 		o.Error = err.Code
@@ -62,7 +63,7 @@ func resolve(ctx context.Context, from source, p *commitlog.Partition, pos addre
 	cur.Meter()
 	defer cur.Release()
 	var r record.Record
-	_, ok, readErr := cur.Record(ctx, p.ReadBound(), &r)
+	ok, readErr := peeker.Peek(ctx, &cur, &r)
 	var damage *logio.CorruptError
 	switch {
 	case errors.As(readErr, &damage):

@@ -51,7 +51,7 @@ func (c *Client) countPartitions(all []*broker.Topic) (states map[string]int, by
 				states["opening"]++
 			default:
 				states["online"]++
-				bytes += p.Log().Stats().Bytes
+				bytes += p.LocalLog().Stats().Bytes
 			}
 		}
 	}

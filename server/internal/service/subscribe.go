@@ -61,6 +61,8 @@ type Subscription struct {
 
 	mu    sync.Mutex
 	feeds map[string]*feed // the newest of each topic, by its name
+
+	stalls stalls
 }
 
 // Subscribe checks a request and returns a subscription that has no effect yet. r must not change afterwards.

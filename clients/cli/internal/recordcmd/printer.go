@@ -155,18 +155,19 @@ func (s *positions) addresses() []string {
 
 // printer prints records.
 type printer struct {
-	shell      *shell.Shell
-	format     *format.Format // nil: the value and a line end
-	names      []string       // topics, subjects and patterns of the command
-	left       int            // records still to print
-	bounded    bool
-	onTerminal bool
-	end        *address.Position // the value of --until; nil: none; never Ago
-	open       map[place]bool    // of follow, with end: whether records of a partition are still wanted
-	positions  positions
-	unread     []place // partitions that were skipped because they are offline
-	scratch    []byte
-	exact      *exact.Reader // for JSON; nil before the first record
+	shell       *shell.Shell
+	format      *format.Format // nil: the value and a line end
+	names       []string       // topics, subjects and patterns of the command
+	left        int            // records still to print
+	bounded     bool
+	onTerminal  bool
+	end         *address.Position // the value of --until; nil: none; never Ago
+	open        map[place]bool    // of follow, with end: whether records of a partition are still wanted
+	positions   positions
+	unread      []place // partitions that were skipped because they are offline
+	unreadCause error   // of the last read that has added to unread
+	scratch     []byte
+	exact       *exact.Reader // for JSON; nil before the first record
 }
 
 // placeOf returns the place from which to read on after a record. For the record of a subject this is the subject,

@@ -163,6 +163,9 @@ func (g *groupReading) follow(ctx context.Context, c *trunkline.Client, member *
 	var damage error
 	for {
 		records, err := g.poll(ctx, member)
+		if g.exit && isUnavailable(ctx, err) { // old records in a bucket
+			return err
+		}
 		switch notice := err.(type) { // not wrapped: the consumer continues
 		case nil:
 		case *trunkline.ServerError, *trunkline.GapError, *trunkline.CorruptError:
@@ -303,6 +306,9 @@ func (g *groupReading) followQueue(ctx context.Context, c *trunkline.Client, mem
 		}
 		records, err := member.Poll(limit, count)
 		cancel()
+		if g.exit && isUnavailable(ctx, err) { // old records in a bucket
+			return err
+		}
 		if notice, ok := err.(*trunkline.ServerError); ok { // not wrapped: the consumer continues
 			g.shell.Warn(notice)
 			continue
@@ -374,7 +380,7 @@ func (g *groupReading) warnOffline(ctx context.Context, c *trunkline.Client) err
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	g.shell.Warn(offlineError(ctx, c, all))
+	g.shell.Warn(offlineError(ctx, c, all, nil))
 	return nil
 }
 
@@ -395,5 +401,5 @@ func (g *groupReading) isRead(ctx context.Context, c *trunkline.Client, lag []tr
 			return false, nil
 		}
 	}
-	return true, offlineError(ctx, c, unread)
+	return true, offlineError(ctx, c, unread, nil)
 }

@@ -22,7 +22,7 @@ func (p *printer) allToTheEnd(ctx context.Context, c *trunkline.Client, all []ad
 			return err
 		}
 	}
-	return offlineError(ctx, c, p.unread)
+	return offlineError(ctx, c, p.unread, p.unreadCause)
 }
 
 // toTheEnd prints the records below the current high watermarks, topic by topic and partition by partition.
@@ -131,7 +131,8 @@ func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr a
 			log.HighWatermark = min(log.HighWatermark, end)
 		}
 		more, err := p.until(ctx, c, from, &log)
-		if isUnavailable(ctx, err) { // since a moment ago
+		if isUnavailable(ctx, err) { // since a moment ago, or only its old records
+			p.unreadCause = err
 			p.skipOffline(addr, part)
 			continue
 		}
@@ -157,8 +158,11 @@ func (p *printer) ends(ctx context.Context, c *trunkline.Client, topic *trunklin
 	at := address.Address{Topic: []byte(topic.Name), Partition: partition.None, Position: *p.end}
 	list, err := c.Offsets(ctx, at.String())
 	for _, at := range list {
-		if at.Offset >= 0 { // else it is not served, which reading it reports
+		if at.Offset >= 0 {
 			ends[at.Partition] = at.Offset
+		} else if int(at.Partition) < len(topic.Partitions) && !lookup.IsOffline(&topic.Partitions[at.Partition]) {
+			text := fmt.Sprintf("the end for --until cannot be found in %s/%d now; try again, trunkline doctor shows why", topic.Name, at.Partition)
+			return nil, &trunkline.ServerError{Code: at.Error, Text: text}
 		}
 	}
 	return ends, err
@@ -241,8 +245,9 @@ func (p *printer) skipOffline(addr address.Address, part *trunkline.Partition) {
 	}
 }
 
-// offlineError returns an error that names partitions which were not read, or nil if there are none.
-func offlineError(ctx context.Context, c *trunkline.Client, all []place) error {
+// offlineError returns an error that names partitions which were not read, or nil if there are none. cause is the error of
+// a read, or nil.
+func offlineError(ctx context.Context, c *trunkline.Client, all []place, cause error) error {
 	if len(all) == 0 {
 		return nil
 	}
@@ -260,6 +265,9 @@ func offlineError(ctx context.Context, c *trunkline.Client, all []place) error {
 			o := info.Offline[i]
 			reason = ": " + strings.TrimPrefix(o.Reason, fmt.Sprintf("partition %s/%d is offline: ", o.Topic, o.Partition))
 		}
+	}
+	if failed, ok := errors.AsType[*trunkline.ServerError](cause); ok && reason == "" {
+		return &trunkline.ServerError{Code: failed.Code, Text: "not read to the end: " + what + ": " + failed.Text}
 	}
 	return &trunkline.ServerError{Code: errcode.StorageUnavailable, Text: "not read, because offline: " + what + reason + "; read them when they have returned"}
 }

@@ -136,6 +136,7 @@ type partitionState struct {
 	leader   *requester // nil: the leader is not known, or there is only one broker
 
 	leadership   link.Leadership // guarded by Fetcher.mu
+	stall        stall           // guarded by Fetcher.mu
 	verification verification    // guarded by Fetcher.mu
 }
 

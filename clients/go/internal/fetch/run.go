@@ -39,6 +39,8 @@ type requester struct {
 	waiting io.Writer     // guarded by Fetcher.mu; the connection while a FETCH is in flight, or nil
 	due     time.Time     // guarded by Fetcher.mu; when the answer is overdue; zero: the last request was answered
 
+	isExplaining bool // guarded by Fetcher.mu; explainStall runs
+
 	dialer    link.Dialer
 	refreshed time.Time // time of the last METADATA; zero: request it again
 	rotate    int       // index of the first partition in the next request
@@ -469,6 +471,9 @@ func (r *requester) handlePart() error {
 		r.expireMetadata()
 	}
 	r.postpone(a, code)
+	if code == errcode.StorageUnavailable && a.from < high {
+		r.noteStall(*a, high)
+	}
 	return nil
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // All requests begin with the partition, and all integers are big-endian:
@@ -98,6 +99,10 @@ type state struct {
 	// Only for a partition with transactions; see commitlog.Report.
 	stable, openedBound record.Offset
 	hidden              string
+
+	// Only for a tiered partition.
+	localStart record.Offset
+	startFault string // why start may be too low, as a fault; or empty
 }
 
 // stateBytes is the size of a state without its texts, which follow with a length byte or two.
@@ -107,6 +112,13 @@ const stateBytes = 8*8 + 2*4
 // and the update of the hidden offsets after its length in four. Only a cluster of level 7 has transactions.
 const flagStable = 1 << 31
 
+// flagTiered likewise means that startFault and eight bytes of localStart follow the texts, before the part of flagStable.
+const flagTiered = 1 << 30
+
+// patienceShift is the place of tier.PatienceOf, in milliseconds, in the limit of a KindRead for a tiered partition.
+// flagSparse there stands for tier.WithoutReadAhead.
+const patienceShift, flagSparse = 40, 1 << 39
+
 func (s *state) append(dst []byte) []byte {
 	for _, n := range []uint64{s.run, s.truncations, uint64(s.fell), uint64(s.opened), uint64(s.start), uint64(s.end), uint64(s.bytes), uint64(s.age)} {
 		dst = binary.BigEndian.AppendUint64(dst, n)
@@ -115,15 +127,34 @@ func (s *state) append(dst []byte) []byte {
 	if s.hidden != "" {
 		segments |= flagStable
 	}
+	if s.localStart > 0 || s.startFault != "" {
+		segments |= flagTiered
+	}
 	dst = binary.BigEndian.AppendUint32(dst, segments)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(s.epoch))
 	dst = appendText(appendText(dst, s.durability), s.down)
+	if segments&flagTiered != 0 {
+		dst = binary.BigEndian.AppendUint64(appendText(dst, s.startFault), uint64(s.localStart))
+	}
 	if s.hidden == "" {
 		return dst
 	}
 	dst = binary.BigEndian.AppendUint64(dst, uint64(s.stable))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(s.openedBound))
 	return append(binary.BigEndian.AppendUint32(dst, uint32(len(s.hidden))), s.hidden...)
+}
+
+func (s *state) cutTiered(b []byte) (rest []byte, err error) {
+	s.startFault, rest, err = cutText(b)
+	if err != nil || len(rest) < 8 {
+		return nil, fmt.Errorf("%w: the start of the local log is cut off", errCodec)
+	}
+	s.segments &^= flagTiered
+	s.localStart = record.Offset(binary.BigEndian.Uint64(rest))
+	if s.localStart < 0 || s.localStart > s.end {
+		return nil, fmt.Errorf("%w: the local start %d of a log that ends at %d", errCodec, s.localStart, s.end)
+	}
+	return rest[8:], nil
 }
 
 func (s *state) cutStable(b []byte) (rest []byte, _ error) {
@@ -160,6 +191,9 @@ func parseState(b []byte) (s state, rest []byte, err error) {
 	}
 	if s.durability, rest, err = cutText(b[stateBytes:]); err == nil {
 		s.down, rest, err = cutText(rest)
+	}
+	if err == nil && s.segments&flagTiered != 0 {
+		rest, err = s.cutTiered(rest)
 	}
 	if err == nil && uint32(s.segments)&flagStable != 0 {
 		rest, err = s.cutStable(rest)
@@ -203,7 +237,8 @@ type fault struct {
 	JetStream int  `json:"jetstream,omitempty"`
 	NotLeader bool `json:"not_leader,omitempty"` // see commitlog.ErrNotLeader
 	// Resume is the first offset after the damage, for CORRUPT.
-	Resume record.Offset `json:"resume,omitempty"`
+	Resume  record.Offset `json:"resume,omitempty"`
+	Pending bool          `json:"pending,omitempty"` // see tier.ErrPending
 }
 
 // whatMax limits the text of a fault, so that it fits into an outcome.
@@ -211,7 +246,8 @@ const whatMax = 4 << 10
 
 func appendFault(dst []byte, e *errcode.Error) []byte {
 	what := e.What[:min(len(e.What), whatMax)]
-	text, _ := json.Marshal(fault{e.Code, what, e.Hint, jetstream.Number(e), errors.Is(e, commitlog.ErrNotLeader), resumeOf(e)}) // texts and a number: this cannot fail
+	f := fault{e.Code, what, e.Hint, jetstream.Number(e), errors.Is(e, commitlog.ErrNotLeader), resumeOf(e), errors.Is(e, tier.ErrPending)}
+	text, _ := json.Marshal(f) // texts and a number: this cannot fail
 	return append(dst, text...)
 }
 
@@ -222,6 +258,9 @@ func parseFault(b []byte) (*errcode.Error, error) {
 	}
 	if f.Resume > 0 {
 		return errcode.Wrap(f.Code, &skipError{errors.New(f.What), f.Resume}, f.What, f.Hint), nil
+	}
+	if f.Pending {
+		return errcode.Wrap(f.Code, tier.ErrPending, f.What, f.Hint), nil
 	}
 	if f.NotLeader {
 		return errcode.Wrap(f.Code, commitlog.ErrNotLeader, f.What, f.Hint), nil

@@ -24,6 +24,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -394,6 +395,22 @@ func (l *Log) EndAt(t time.Time) record.Offset {
 // LogStart returns the offset of the first record.
 func (l *Log) LogStart() record.Offset { return l.state().start }
 
+// LocalStart returns the leader's result of Partition.EvictedBelow.
+func (l *Log) LocalStart() record.Offset { return l.state().localStart }
+
+// CheckStart returns the leader's result of Partition.CheckStart.
+func (l *Log) CheckStart() error {
+	text := l.state().startFault
+	if text == "" {
+		return nil
+	}
+	fault, err := parseFault([]byte(text))
+	if err != nil {
+		return err
+	}
+	return fault
+}
+
 // Stats returns what the leader has reported last. Down says whether it can be reached now.
 func (l *Log) Stats() logio.Stats {
 	s := l.state()
@@ -431,7 +448,14 @@ const fetchTime = 10 * time.Second
 func (l *Log) Fetch(ctx context.Context, off record.Offset, limit int64, into []byte) (batches []byte, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime)
 	defer cancel()
-	ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(off)), uint64(limit))
+	limits := min(limit, readBytesMax)
+	if l.bound.IsTiered() {
+		limits = max(limits, 0) | tier.PatienceOf(ctx).Milliseconds()<<patienceShift
+		if !tier.ReadsAhead(ctx) {
+			limits |= flagSparse
+		}
+	}
+	ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(off)), uint64(limits))
 	err := l.call(ctx, peer.KindRead, func(data []byte) error {
 		if err := checkRead(data, limit); err != nil {
 			return err

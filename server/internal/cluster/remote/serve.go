@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -162,7 +163,15 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 	case peer.KindState:
 		return nil, nil
 	case peer.KindRead:
-		return read(ctx, p, record.Offset(at(0)), at(1))
+		limit := at(1)
+		if limit >= flagSparse {
+			ctx = tier.WithPatience(ctx, time.Duration(limit>>patienceShift)*time.Millisecond)
+			if limit&flagSparse != 0 {
+				ctx = tier.WithoutReadAhead(ctx)
+			}
+			limit &= flagSparse - 1
+		}
+		return read(ctx, p, record.Offset(at(0)), limit)
 	case peer.KindSince:
 		return binary.BigEndian.AppendUint64(nil, uint64(p.Log().FirstSince(ctx, at(0)))), nil
 	case peer.KindTrim:
@@ -209,7 +218,13 @@ func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit
 		case err != nil:
 			return nil, err
 		}
+		if len(all) == 0 && p.IsTiered() { // these records do not wait for the next download
+			ctx = tier.WithPatience(ctx, time.Nanosecond)
+		}
 		all = append(all, b...)
+		if !tier.ReadsAhead(ctx) && p.IsCold(r.Offset()) {
+			return all, nil
+		}
 	}
 }
 
@@ -253,6 +268,10 @@ func (c *client) stateOf(p *commitlog.Partition, h *head) state {
 	s.stable = report.Stable
 	s.openedBound = report.Opened
 	s.hidden = string(report.Hidden)
+	if err := p.CheckStart(); err != nil { // before the start, which is right once there is no error
+		s.startFault = string(appendFault(nil, faultOf(p, err)))
+	}
+	s.localStart = min(p.EvictedBelow(), s.end)
 	stats := p.Log().Stats()
 	s.start, s.bytes, s.segments = min(stats.LogStart, s.end), stats.Bytes, int32(stats.Segments)
 	if stats.Down != nil && !p.IsRemote() {

@@ -2,6 +2,7 @@ package source
 
 import (
 	"context"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -44,12 +45,33 @@ func (f *Filter) Reader(log *commitlog.Partition, from record.Offset) *subjectin
 	return f.index.Of(log).NewLatestReader(f.Patterns, f.latestOf(log, from))
 }
 
-// Count returns the number of selected records from an offset on.
+// evictedCountTime limits a count that needs the bucket. The next one continues it.
+const evictedCountTime = 2 * time.Second
+
+// Count returns the number of selected records from an offset on. With an error, it counts all records.
 func (f *Filter) Count(ctx context.Context, log *commitlog.Partition, from record.Offset) (int64, error) {
 	if f.Text == "" {
 		return Pending(log, from), nil
 	}
-	return f.index.Of(log).Count(ctx, f.Patterns, f.latestOf(log, from), from)
+	if from < log.EvictedBelow() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, evictedCountTime)
+		defer cancel()
+	}
+	n, err := f.index.Of(log).Count(ctx, f.Patterns, f.latestOf(log, from), from)
+	if err != nil {
+		n = Pending(log, from)
+	}
+	return n, err
+}
+
+// CountSelected works like Filter.Count for a reader. After an error, 0 would make clients stop before the end.
+func CountSelected(ctx context.Context, log *commitlog.Partition, selected *subjectindex.Reader, from record.Offset) (int64, error) {
+	n, err := selected.Count(ctx, from)
+	if err != nil {
+		n = Pending(log, from)
+	}
+	return n, err
 }
 
 // First returns the offset of the first record that is neither deleted nor removed, or the high watermark.

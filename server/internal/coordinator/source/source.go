@@ -74,7 +74,7 @@ func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.O
 	var err error
 	s.Offset, s.Loaded, err = s.Cursor.Record(ctx, end, &s.Record)
 	if s.Loaded && s.Selected != nil {
-		s.Pending, err = s.Selected.Count(ctx, s.Offset+1)
+		s.Pending, err = CountSelected(ctx, log, s.Selected, s.Offset+1)
 	} else if s.Loaded {
 		s.count(log, end)
 	}

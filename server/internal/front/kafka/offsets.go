@@ -75,9 +75,14 @@ func (c *conn) findOffset(ctx context.Context, at service.At, ms int64, isolatio
 	case latest:
 		out.Offset, out.LeaderEpoch = int64(end), int32(led.Epoch)
 		return nil
-	case latestTiered, earliestPendingUpload: // as in Kafka without tiered storage
-		return nil
-	case earliest, earliestLocal:
+	case latestTiered:
+		off, err = led.Uploaded()
+		off--
+	case earliestPendingUpload:
+		off, err = led.Uploaded()
+	case earliestLocal:
+		off, err = led.LocalStart(ctx)
+	case earliest:
 		off, err = led.Start(ctx)
 	case largestTime:
 		off, out.Timestamp, err = led.Youngest(ctx, end)

@@ -38,6 +38,7 @@ func (f *feed) Close() { f.own.Close() }
 // Deliver implements service.Feed.
 func (f *feed) Deliver(cur *handle.Cursor) bool {
 	s, end := f.of, cur.Partition().ReadBound()
+	ctx := s.core.ReadContext(s.conn.ctx, cur)
 	cur.Meter()
 	defer cur.Yield()
 	var r record.Record
@@ -45,7 +46,7 @@ func (f *feed) Deliver(cur *handle.Cursor) bool {
 		if !s.conn.waitFeedRoom(s.core.Done(), cur, &r) || f.stopped.Load() {
 			return false
 		}
-		off, ok, err := cur.Record(s.conn.ctx, end, &r)
+		off, ok, err := cur.Record(ctx, end, &r)
 		f.own.Truncate(cur.Partition())
 		switch {
 		case s.conn.ctx.Err() != nil:

@@ -241,6 +241,9 @@ func (q *queueMember) End(reason *errcode.Error) {
 	})
 }
 
+// Report implements coordinator.Reporter.
+func (q *queueMember) Report(err *errcode.Error) { q.sub.Report(err) }
+
 // Moved implements service.Receiver.
 func (q *queueMember) Moved() {
 	if q.sub.f.Opt.Relay {

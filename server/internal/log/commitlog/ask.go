@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Question is a request about the messages of a stream with limits, which only the leader can answer. It travels as JSON.
@@ -24,6 +25,8 @@ type Question struct {
 	Arrivals  []limits.Arrival  `json:"arrivals,omitempty"`
 	Schedules *backup.Schedules `json:"schedules,omitempty"` // like Arrivals
 	Finished  bool              `json:"finished,omitempty"`  // a queue removes the messages by itself
+
+	Search *Search `json:"search,omitempty"`
 }
 
 // Action is what a Question asks for.
@@ -42,6 +45,7 @@ const (
 	AskRemove    Action = "remove"
 	AskCancel    Action = "cancel"    // like AskRemove, for the schedule of the subject
 	AskSchedules Action = "schedules" // from the first offset on
+	AskSubjects  Action = "subjects"  // of an object of a tiered topic; see Search
 )
 
 // Reply is the leader's answer to a Question.
@@ -55,6 +59,8 @@ type Reply struct {
 
 	Schedules *answer.Schedules `json:"schedules,omitempty"`
 	Cancelled bool              `json:"cancelled,omitempty"`
+
+	Subjects tier.Subjects `json:"subjects,omitzero"`
 }
 
 // Ask passes a question to the leader. The reply includes everything that was acknowledged before the call, at any broker.
@@ -86,6 +92,9 @@ func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
 
 // Answer answers a question at the leader, after RefreshLeader.
 func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
+	if q.Action == AskSubjects && q.Search != nil {
+		return p.answerSearch(ctx, q.Search)
+	}
 	if q.Action == AskPositions {
 		return p.answerPositions(ctx)
 	}

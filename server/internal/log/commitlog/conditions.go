@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Conditions are the conditions under which a record is written. The writer checks them when the record gets its
@@ -25,9 +26,10 @@ type Conditions struct {
 	SchedulesChecked bool
 
 	// The leader sets these.
-	bySubject bool         // the record has a header with an expectation about a subject
-	marker    bool         // the record is written only if its subject has no message
-	turn      *limits.Turn // the record is written only if this turn of a schedule is open
+	bySubject bool           // the record has a header with an expectation about a subject
+	marker    bool           // the record is written only if its subject has no message
+	turn      *limits.Turn   // the record is written only if this turn of a schedule is open
+	last      *lastOfSubject // with bySubject, in a tiered log
 }
 
 // isLeadersOwn reports whether the leader has made the record. c may be nil.
@@ -59,6 +61,7 @@ func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Con
 		if err := p.limiter.requireSubjects(); err != nil {
 			return appendError(p.Address(), p.route.Load(), err)
 		}
+		c.last = p.findLastOf(subject)
 	}
 	return nil
 }
@@ -185,7 +188,7 @@ func (k *checker) refuse(why *errcode.Error) *Outcome {
 // check returns the outcome of a record that must not be written at off, or nil. If waits is true, the outcome holds only
 // when the record at its Base is committed. The checks have the order of JetStream's.
 func (k *checker) check(c *conditional, off record.Offset) (_ *Outcome, waits bool) {
-	why := k.stream.checkSubject(c, k.dedup.cfg.name.Topic)
+	why := k.stream.checkSubject(c, k.dedup)
 	if why == nil {
 		if o := k.checkLast(c, off); o != nil {
 			return o, o.Duplicate
@@ -219,7 +222,7 @@ func (k *checker) checkLast(c *conditional, off record.Offset) *Outcome {
 	if k.prior.next != off {
 		ctx, cancel := context.WithTimeout(context.Background(), k.dedup.cfg.PublishTimeout)
 		defer cancel()
-		id, err := lastID(ctx, k.dedup.wholeLog(), off)
+		id, err := lastID(tier.WithPatience(ctx, expectationWait), k.dedup.wholeLog(), off)
 		if err != nil {
 			return &Outcome{N: 1, Err: k.dedup.idsUnknown(k.log, err)}
 		}

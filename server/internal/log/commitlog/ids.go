@@ -252,4 +252,6 @@ type TrimmedIDs interface {
 	Import(ctx context.Context, ids []byte) (next record.Offset, _ error)
 	ExportPositions() ([]byte, error)
 	ImportPositions(positions []byte) error
+	ExportEvicted() ([]byte, error)
+	ImportEvicted(producers []byte) error
 }

@@ -72,7 +72,7 @@ func (a *admission) seek(c *conditional, off record.Offset) {
 }
 
 // checkSubject returns why the record's expectation about a subject does not hold, or nil.
-func (a *admission) checkSubject(c *conditional, topic string) *errcode.Error {
+func (a *admission) checkSubject(c *conditional, dd *Deduplicator) *errcode.Error {
 	if c.turn != nil && !a.inventory.trial.IsOpen(*c.turn) {
 		return errScheduleChanged
 	}
@@ -80,12 +80,21 @@ func (a *admission) checkSubject(c *conditional, topic string) *errcode.Error {
 		return nil
 	}
 	r := &a.inventory.scanner.record
+	topic := dd.cfg.name.Topic
 	subject, want := jetstream.ExpectedOfSubject(r, topic)
 	if c.marker {
 		subject = jetstream.Subject(r, topic)
 		want = -1
 	}
-	if last := a.inventory.trial.Last(subject); last != want {
+	last := a.inventory.trial.Last(subject)
+	if last < 0 {
+		var unknown *errcode.Error
+		last, unknown = dd.evictedLast(a.inventory, c.last)
+		if unknown != nil {
+			return unknown
+		}
+	}
+	if last != want {
 		return jetstream.WrongLastOfSubject(last)
 	}
 	return nil

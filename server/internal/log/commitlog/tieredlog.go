@@ -130,12 +130,39 @@ func (p *Partition) Prefetch(off record.Offset) (isPending bool) {
 	return t != nil && t.cold.Prefetch(off)
 }
 
-// CheckStart returns an error while this leader reports the start 0, because it has not read the true one from the bucket.
+// splitLog is a Log that may have evicted records, here or at another broker.
+type splitLog interface {
+	LocalStart() record.Offset
+	CheckStart() error
+}
+
+func (t *tieredLog) LocalStart() record.Offset { return t.lent.LogStart() }
+func (t *tieredLog) CheckStart() error         { return t.cold.CheckStart() }
+
+// CheckStart returns an error while the leader reports the start 0, because it has not read the true one from the bucket.
 func (p *Partition) CheckStart() error {
-	if t := p.tiered(); t != nil {
-		return t.cold.CheckStart()
+	if l, ok := p.Log().(splitLog); ok {
+		return l.CheckStart()
 	}
 	return nil
+}
+
+// EvictedBelow returns the start of the leader's local log, or 0 if the partition is not tiered. It works at any broker.
+func (p *Partition) EvictedBelow() record.Offset {
+	if l, ok := p.Log().(splitLog); ok {
+		return l.LocalStart()
+	}
+	return 0
+}
+
+// KeepAborted makes a result of Records at the leader return aborted records also from the bucket.
+func KeepAborted(r Reader) {
+	if routed, ok := r.(*routedReader); ok {
+		r = routed.Reader
+	}
+	if cold, ok := r.(*tier.Reader); ok {
+		cold.KeepAborted()
+	}
 }
 
 // deletedBelow returns an offset below which no reader gets records, for a replica whose local log has this start.

@@ -61,7 +61,8 @@ func (l tierLeader) TrimLocal(ctx context.Context, to record.Offset) error {
 	if err != nil {
 		return err
 	}
-	if err := l.part.disk.trim(ctx, l.term.files, to); err != nil {
+	trim := func() error { return l.part.disk.trim(ctx, l.term.files, to) }
+	if err := l.part.KeepProducers(ctx, l.term.files, to, trim); err != nil {
 		return err
 	}
 	if r.driver != nil {
@@ -99,6 +100,7 @@ func (p *Partition) restartLocked(ctx context.Context, files ReplicaLog, end, st
 	if now := files.End(); now != end {
 		return fmt.Errorf("the log ends at %d now, and not at %d", now, end)
 	}
+	_ = p.dedup.tracker.ImportEvicted(nil) // they may describe other records; nil is always valid
 	err := files.Restart(ctx, start)
 	p.dedup.reset()
 	p.txns.reset(files)
@@ -127,3 +129,5 @@ func (l tierLeader) ReadFailed(err error) {
 }
 
 func (l tierLeader) Wake() { l.part.watchers.wake() }
+
+func (l tierLeader) RecordsSubjects() bool { return l.part.cfg.settings().RecordsSubjects }

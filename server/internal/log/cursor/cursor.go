@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Filter selects the records that a cursor returns.
@@ -103,6 +104,9 @@ func (c *Cursor) Buffered(end record.Offset, r *record.Record) (record.Offset, b
 	}
 	return c.inBatch(end, r)
 }
+
+// IsInBatch reports whether the current batch covers the next offset.
+func (c *Cursor) IsInBatch() bool { return c.in && c.next < c.reader.Offset() }
 
 // inBatch returns the next record of the current batch, and false if it has no more below end.
 func (c *Cursor) inBatch(end record.Offset, r *record.Record) (record.Offset, bool) {
@@ -253,6 +257,9 @@ func (c *Cursor) moveBack(end record.Offset) error {
 
 func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 	if c.reader == nil {
+		if c.part.IsTiered() { // only a second read shows that the cursor does not jump or end
+			ctx = tier.WithoutReadAhead(ctx)
+		}
 		r, err := c.part.Records(ctx, c.next)
 		if errors.Is(err, logio.ErrMoved) {
 			return nil
@@ -261,6 +268,9 @@ func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 			return err
 		}
 		c.reader = r
+		if c.all {
+			commitlog.KeepAborted(r)
+		}
 		if c.meter != nil {
 			commitlog.SetAdmit(r, c.meter.admitBuffer)
 		}
@@ -320,6 +330,10 @@ func (c *Cursor) Skip(ctx context.Context) {
 	}
 }
 
+// AnyStart is the position earliest for a caller that then advances the cursor. It may be before the start of a tiered
+// log, so it needs no bucket.
+var AnyStart = address.Position{Kind: address.Earliest, N: -1}
+
 // Seek resolves a position in a partition; none is the default position.
 func Seek(ctx context.Context, p *commitlog.Partition, pos address.Position, none address.PositionKind, nowMS int64) (record.Offset, *errcode.Error) {
 	if pos.Kind == address.None {
@@ -339,7 +353,7 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	}
 	switch pos.Kind {
 	case address.Earliest:
-		if err := p.CheckStart(); err != nil {
+		if err := p.CheckStart(); err != nil && pos != AnyStart {
 			return 0, ReadFailed(p, err)
 		}
 		if p.UsesTransactions() { // hidden offsets are not deleted, and Kafka's clients read them

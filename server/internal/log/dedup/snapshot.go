@@ -48,7 +48,7 @@ func (d Dir) RemovePartition(p storage.Partition) error {
 	if d.Path == "" {
 		return nil
 	}
-	err := errors.Join(d.FS.RemoveAll(d.trimmedFile(p)), d.FS.RemoveAll(d.positionsFile(p)))
+	err := errors.Join(d.FS.RemoveAll(d.trimmedFile(p)), d.FS.RemoveAll(d.positionsFile(p)), d.FS.RemoveAll(d.evictedPath(p)))
 	for slot := range Slots {
 		err = errors.Join(err, d.FS.RemoveAll(d.file(p, slot)), d.FS.RemoveAll(d.TransactionsFile(p, slot)))
 	}

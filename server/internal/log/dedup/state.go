@@ -2,8 +2,8 @@
 // producers, and the ids of recent records.
 //
 // The log is the only authority. A snapshot saves reading all of it, and is used only if it matches the log. So
-// snapshots are not synced, and may be deleted at any time. Only the ids and the import positions of trimmed records
-// have files that count.
+// snapshots are not synced, and may be deleted at any time. Only the ids and the import positions of trimmed records,
+// and the producers of evicted ones, have files that count.
 package dedup
 
 import (

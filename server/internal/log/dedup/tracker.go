@@ -42,6 +42,7 @@ type Tracker struct {
 	trimMu    chan struct{}         // held while the ids of trimmed records are written or used
 	untracked int64                 // bytes appended without a state; used by the owner
 	positions trimmedMarks
+	evicted   evictedFile
 	rebuilds  sync.WaitGroup
 
 	mu      sync.Mutex
@@ -155,6 +156,9 @@ func (t *Tracker) readOnce(ctx context.Context, l Log) (*State, error) {
 		s = withoutSnapshot(ctx, l, window)
 		if t.hasImports() { // their last batches may be anywhere
 			s.end = l.Stats().LogStart
+		}
+		if err := t.addEvicted(s); err != nil {
+			return nil, err
 		}
 		now := time.Now()
 		for _, e := range t.readTrimmed(0, max(s.end, l.Stats().LogStart)) {
@@ -273,6 +277,7 @@ func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
 
 // Save writes a snapshot if the log has grown since the last one.
 func (t *Tracker) Save() {
+	t.SaveEvicted()
 	if s := t.state.Load(); s != nil {
 		t.save(s)
 	}

@@ -43,6 +43,8 @@ var errUnusable = errors.New("index file cannot be used")
 // span is a half-open range of offsets.
 type span struct{ base, end record.Offset }
 
+func (s span) contains(off record.Offset) bool { return s.base <= off && off < s.end }
+
 // batchID identifies a batch, and with it all records before it.
 type batchID struct {
 	epoch record.Epoch

@@ -52,11 +52,16 @@ type Index struct {
 	cleaned     atomic.Int64         // the result of cleanedNow for which the files are valid
 	tail        atomic.Pointer[tail] // the newest range; nil: the index is not open
 	used        atomic.Bool          // since look was called
+	evicted     atomic.Int64         // see floor
 
 	mu      sync.Mutex
 	readers map[readerKey]*Reader // idle Readers of Count; at most readersMax
 
-	// These belong to the caller of look.
+	lookState
+}
+
+// lookState belongs to the caller of look.
+type lookState struct {
 	followed bool          // new records are indexed without a request
 	known    record.Offset // high watermark at the last call
 	indexed  record.Offset // high watermark when new records were last indexed
@@ -92,7 +97,8 @@ func (x *Index) look(ctx context.Context) error {
 		return err
 	}
 	defer x.unlock()
-	x.trim(x.start())
+	x.raiseFloor(x.rangeOf(x.part.EvictedBelow()).base)
+	x.trim(x.indexedStart())
 	if x.idle < idleTicks {
 		return nil
 	}
@@ -114,7 +120,7 @@ func (x *Index) release(ctx context.Context) error {
 
 // forget drops the range that contains off, the tail, and what Readers remember.
 func (x *Index) forget(ctx context.Context, off record.Offset) {
-	if x.lock(ctx) != nil {
+	if off < x.floor() || x.lock(ctx) != nil {
 		return
 	}
 	defer x.unlock()
@@ -256,6 +262,7 @@ func (x *Index) emptyTail(off record.Offset) *tail {
 // newTail returns an empty tail for the range that contains off, which is read from its first record.
 func (x *Index) newTail(off record.Offset) *tail {
 	t := x.emptyTail(off)
+	x.skipEvicted(t)
 	t.skip(x.start())
 	t.log = cursor.WithRemoved(x.part, t.read())
 	return t
@@ -263,7 +270,7 @@ func (x *Index) newTail(off record.Offset) *tail {
 
 // refresh opens the index if necessary, and returns the tail without records that were truncated or deleted.
 func (x *Index) refresh(ctx context.Context) (*tail, error) {
-	t, truncations, start := x.tail.Load(), x.part.Truncations(), x.start()
+	t, truncations, start := x.tail.Load(), x.part.Truncations(), x.localStart()
 	end, cut := x.part.TruncatedSince(x.truncations.Load())
 	cleaned := x.cleanedNow()
 	switch {
@@ -289,7 +296,7 @@ func (x *Index) refresh(ctx context.Context) (*tail, error) {
 	case start > t.read():
 		t = x.newTail(start)
 	}
-	x.trim(start)
+	x.trim(x.indexedStart())
 	x.tail.Store(t)
 	x.truncations.Store(truncations)
 	x.cleaned.Store(cleaned)
@@ -310,12 +317,16 @@ func (x *Index) removeWrong(bases ...record.Offset) {
 	_ = x.set.fs.SyncDir(x.dir)
 }
 
-// read adds records to t until it is full or has all records below the high watermark. After a truncation or a trim it
-// may return early; then refresh must be called.
+// read adds records to t until it is full or has all records below the high watermark. After a truncation, a trim or an
+// eviction it may return early; then refresh must be called.
 func (x *Index) read(ctx context.Context, t *tail) error {
 	var r record.Record
 	end := x.part.ReadBound()
+	isTiered := x.part.IsTiered()
 	for !t.full() {
+		if isTiered && !t.log.IsInBatch() && t.read() < x.part.EvictedBelow() {
+			break
+		}
 		off, ok, err := t.log.Record(ctx, end, &r)
 		switch {
 		case err != nil:
@@ -357,7 +368,7 @@ func (x *Index) pass(ctx context.Context, t *tail, err error) (again bool, _ err
 
 // save writes the records that t has read to its file.
 func (x *Index) save(ctx context.Context, t *tail) error {
-	if t.unchanged {
+	if t.unchanged || t.read() <= max(x.floor(), x.part.EvictedBelow()) {
 		return nil
 	}
 	last, err := x.batchBelow(ctx, t.read())
@@ -409,7 +420,8 @@ func (x *Index) open(ctx context.Context) (*tail, error) {
 	if err != nil {
 		return nil, err
 	}
-	start, end := x.start(), x.part.ReadBound()
+	x.raiseFloor(x.part.EvictedBelow())
+	start, end := x.indexedStart(), x.part.ReadBound()
 	x.oldest = x.rangeOf(start).base
 	var last *header
 	var wrong []record.Offset
@@ -418,7 +430,7 @@ func (x *Index) open(ctx context.Context) (*tail, error) {
 		if err != nil && !errors.Is(err, errUnusable) {
 			return nil, err
 		}
-		usable := err == nil && h.base == base && !h.damaged && h.end > start && h.end <= end
+		usable := err == nil && h.base == base && !h.damaged && h.end > start && h.end <= end && x.restoreFloor(h)
 		if usable && last == nil {
 			id, err := x.batchBelow(ctx, h.end)
 			if err != nil {
@@ -496,7 +508,8 @@ func (x *Index) find(ctx context.Context, s span, f subjectlist.Filter, visit su
 		if !errors.Is(err, errUnusable) {
 			return err
 		}
-		if s.end <= x.start() {
+		x.raiseFloor(x.part.EvictedBelow())
+		if s.end <= x.indexedStart() {
 			return nil
 		}
 		if err := x.rebuild(ctx, s, err); err != nil {

@@ -124,8 +124,10 @@ func (x *Index) each(ctx context.Context, f subjectlist.Filter, removed *removal
 	}
 	x.used.Store(true)
 	more := true
+	floor := x.floor()
 	in := func(s span) subjectlist.Visitor {
 		return func(subject []byte, records []uint32) {
+			records = records[place(records, floor-s.base):]
 			if s.base < removed.End() {
 				records = slices.DeleteFunc(records, func(at uint32) bool { return removed.Has(s.base + record.Offset(at)) })
 			}
@@ -133,7 +135,7 @@ func (x *Index) each(ctx context.Context, f subjectlist.Filter, removed *removal
 		}
 	}
 	t.find(f, in(t.span))
-	for s := t.span; more && s.base > x.start(); {
+	for s := t.span; more && s.base > max(x.start(), floor); {
 		if s = x.rangeOf(s.base - 1); x.part.Removed().Live(s.base, s.end) == 0 {
 			continue
 		}
@@ -141,5 +143,11 @@ func (x *Index) each(ctx context.Context, f subjectlist.Filter, removed *removal
 			return err
 		}
 	}
-	return nil
+	switch {
+	case x.floor() != floor:
+		return errMoved
+	case !more:
+		return nil
+	}
+	return x.eachUploaded(ctx, f, floor, visit)
 }

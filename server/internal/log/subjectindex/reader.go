@@ -1,6 +1,7 @@
 package subjectindex
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -30,7 +31,8 @@ type Reader struct {
 	later int      // selected records of the complete ranges after here; -1: not known
 	none  span     // offsets without selected records
 
-	live liveCount
+	live     liveCount
+	uploaded uploadedSearch
 }
 
 // liveCount has the selected records of a partition with removals. Their numbers by range would not stay valid.
@@ -121,21 +123,32 @@ func (r *Reader) Newest(ctx context.Context, n int64) (record.Offset, error) {
 }
 
 func (r *Reader) newest(ctx context.Context, n int64) (record.Offset, error) {
-	start, oldest, removed := r.index.start(), r.recent.next, r.index.part.Removed()
+	floor := r.index.floor()
+	oldest, missing, err := r.newestLocal(ctx, max(r.index.start(), floor), n)
+	if err != nil || r.index.floor() != floor {
+		return 0, cmp.Or(err, errMoved)
+	}
+	return r.newestUploaded(ctx, floor, oldest, missing)
+}
+
+// newestLocal searches the records from start on. It also returns how many of the n are missing.
+func (r *Reader) newestLocal(ctx context.Context, start record.Offset, n int64) (record.Offset, int64, error) {
+	oldest := r.recent.next
+	removed := r.index.part.Removed()
 	for s, found := r.tail, r.recent.records; ; found = r.found {
 		for _, at := range slices.Backward(found[place(found, start-s.base):]) {
 			if off := s.base + record.Offset(at); !removed.Has(off) {
 				if oldest, n = off, n-1; n <= 0 {
-					return off, nil
+					return off, 0, nil
 				}
 			}
 		}
 		if s.base <= start {
-			return oldest, nil
+			return oldest, n, nil
 		}
 		s = r.index.rangeOf(s.base - 1)
 		if err := r.load(ctx, s); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 	}
 }
@@ -172,6 +185,18 @@ func (r *Reader) use(t *tail) {
 // next searches the records that are indexed.
 func (r *Reader) next(ctx context.Context, from record.Offset) (record.Offset, bool, error) {
 	from = max(from, r.index.start())
+	floor := r.index.floor()
+	if off, ok, err := r.nextUploaded(ctx, from, floor); ok || err != nil {
+		return off, ok, err
+	}
+	off, ok, err := r.nextLocal(ctx, max(from, floor))
+	if r.index.floor() != floor {
+		return 0, false, errMoved
+	}
+	return off, ok, err
+}
+
+func (r *Reader) nextLocal(ctx context.Context, from record.Offset) (record.Offset, bool, error) {
 	if from >= r.none.base && from < r.none.end {
 		from = r.none.end
 	}
@@ -199,6 +224,19 @@ func (r *Reader) next(ctx context.Context, from record.Offset) (record.Offset, b
 
 func (r *Reader) count(ctx context.Context, from record.Offset) (int, error) {
 	from = max(from, r.index.start())
+	floor := r.index.floor()
+	local, err := r.countLocal(ctx, max(from, floor))
+	switch {
+	case r.index.floor() != floor:
+		return 0, errMoved
+	case err != nil || from >= floor:
+		return local, err
+	}
+	uploaded, err := r.countUploaded(ctx, from, floor)
+	return uploaded + local, err
+}
+
+func (r *Reader) countLocal(ctx context.Context, from record.Offset) (int, error) {
 	if removed := r.index.part.Removed(); removed != nil {
 		return r.countLive(ctx, removed, from)
 	}

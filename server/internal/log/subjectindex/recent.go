@@ -17,7 +17,7 @@ func (x *Index) Recent(ctx context.Context, from record.Offset) (subjects []stri
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if from < t.base || from > t.read() {
+	if from < max(t.base, x.floor()) || from > t.read() {
 		return nil, 0, false
 	}
 	first := min(int(from-t.base), len(t.records))

@@ -8,7 +8,7 @@
 // has compacted a log by keys, it is indexed again.
 //
 // One goroutine of the Set indexes the partitions that were given to Follow. The others are indexed by the first request
-// that needs them.
+// that needs them. For the evicted records of a tiered log, searches use the indexes in the bucket (floor.go).
 //
 // # Records of one subject
 //

@@ -39,6 +39,7 @@ type Options struct {
 type Bucket struct {
 	opt      Options
 	cache    *cache
+	rebuilds *semaphore.Weighted // of indexes; each can need as much memory as its object
 	uploads  *semaphore.Weighted
 	requests *semaphore.Weighted // all that are neither uploads nor for readers
 }
@@ -60,6 +61,7 @@ func NewBucket(o Options) *Bucket {
 	return &Bucket{
 		opt:      o,
 		cache:    newCache(o.CacheBytes, o.Budget),
+		rebuilds: semaphore.NewWeighted(1),
 		uploads:  semaphore.NewWeighted(uploadsMax),
 		requests: semaphore.NewWeighted(requestsMax),
 	}

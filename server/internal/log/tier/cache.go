@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"errors"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 	"github.com/trunkline-mq/trunkline/server/internal/taskset"
 )
@@ -22,26 +24,34 @@ const (
 	// wantedTime is how long an unused block waits for its reader, and idleTime how long it stays at all.
 	wantedTime = 5 * time.Second
 	idleTime   = 30 * time.Second
+	// indexIdleTime is longer, because each search for a rare subject needs all indexes.
+	indexIdleTime = time.Hour
 )
 
-// pieceKey names a block or a trailer.
+// pieceKey names a block, a trailer or an index.
 type pieceKey struct {
 	object      string // its name, whose random part distinguishes partitions
-	block       int    // or trailerBlock
+	block       int    // or one of the constants below
 	isInherited bool   // see manifest.Manifest.Inherited
 }
 
-const trailerBlock = -1
+// The pieces that are no blocks.
+const (
+	trailerBlock = -1 - iota
+	indexBlock
+	plainIndexBlock // the index while the topic records no subjects
+)
 
-// piece is a block or a trailer. Its content is immutable, so readers can use it after it has left the cache.
+// piece is a block, a trailer or an index. Its content is immutable, so readers can use it after it has left the cache.
 type piece struct {
 	key   pieceKey
 	begun time.Time
 	ahead int64         // how many bytes to download when a reader reaches its end
-	done  chan struct{} // closed when the next three are set
+	done  chan struct{} // closed when the next four are set
 
 	batches []byte
 	trailer *manifest.Trailer
+	index   subjectlist.Packed
 	err     error
 
 	// Guarded by cache.mu.
@@ -73,7 +83,10 @@ func (p *piece) await(ctx context.Context) error {
 	select {
 	case <-p.done:
 		return p.err
-	case <-time.After(readWait - time.Since(p.begun)):
+	case <-time.After(min(cmp.Or(PatienceOf(ctx), readWait), readWait) - time.Since(p.begun)):
+		if time.Since(p.begun) < readWait {
+			return ErrPending
+		}
 		return errSlow
 	case <-ctx.Done():
 		return ctx.Err()
@@ -106,6 +119,7 @@ type cache struct {
 	pieces   map[pieceKey]*piece
 	wanted   queue // a reader is expected
 	finished queue
+	indexes  queue
 	planned  int64 // bytes of the pieces that are not downloaded yet
 	loading  int64 // the part of planned that has memory
 	loads    int   // downloads that have memory
@@ -142,7 +156,9 @@ func (c *cache) size() int64 {
 	return c.sizeLocked()
 }
 
-func (c *cache) sizeLocked() int64 { return c.wanted.bytes + c.finished.bytes + c.loading }
+func (c *cache) sizeLocked() int64 {
+	return c.wanted.bytes + c.finished.bytes + c.indexes.bytes + c.loading
+}
 
 // findLocked returns a piece, or nil if it must be downloaded.
 func (c *cache) findLocked(key pieceKey) *piece {
@@ -193,6 +209,9 @@ func (c *cache) leave() {
 	c.balanceLocked()
 }
 
+// pieceMemory is about the size of a piece without content.
+const pieceMemory = 512
+
 // complete ends the download of a piece, whose result is set.
 func (c *cache) complete(p *piece) {
 	c.mu.Lock()
@@ -203,7 +222,12 @@ func (c *cache) complete(p *piece) {
 	if p.trailer != nil {
 		p.bytes = p.trailer.Memory()
 	}
-	c.moveLocked(p, &c.wanted)
+	if p.index != nil {
+		p.bytes = int64(len(p.index)) + pieceMemory
+		c.moveLocked(p, &c.indexes)
+	} else {
+		c.moveLocked(p, &c.wanted)
+	}
 	close(p.done)
 	c.balanceLocked()
 }
@@ -228,6 +252,9 @@ func (c *cache) balanceLocked() {
 	}
 	for c.sizeLocked() > capacity && c.finished.Len() > 0 {
 		c.dropLocked(c.finished.oldest())
+	}
+	for c.sizeLocked() > capacity && c.indexes.Len() > 1 {
+		c.dropLocked(c.indexes.oldest())
 	}
 	for c.sizeLocked() > capacity && c.wanted.Len() > 2 { // a block and its trailer stay, even if they are too large
 		c.dropLocked(c.wanted.oldest())
@@ -278,6 +305,9 @@ func (c *cache) ageOnce() (hasPieces bool) {
 		}
 	}
 	for p := c.finished.oldest(); p != nil && time.Since(p.used) >= idleTime; p = c.finished.oldest() {
+		c.dropLocked(p)
+	}
+	for p := c.indexes.oldest(); p != nil && time.Since(p.used) >= indexIdleTime; p = c.indexes.oldest() {
 		c.dropLocked(p)
 	}
 	c.balanceLocked()

@@ -14,6 +14,7 @@
 //
 // Offsets below the local log are cold (read.go). All readers share one cache of trailers and blocks (cache.go).
 // Downloads outlive their requests, and run ahead of readers that reach the end of a block (download.go).
+// Searches by subject download only the indexes at the ends of the objects (subjects.go).
 //
 // No error about the bucket is a logio.CorruptError. Readers would skip the records, and the leader would resign.
 //

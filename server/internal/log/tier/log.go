@@ -44,6 +44,8 @@ type Leader interface {
 	RestartLocal(ctx context.Context, end, start record.Offset) error
 	// ReadFailed reports an error of the local log, so that another replica can mend it.
 	ReadFailed(err error)
+	// RecordsSubjects reports whether records have their own subjects. Otherwise all have the name of the topic.
+	RecordsSubjects() bool
 	// Wake makes waiting readers look again.
 	Wake()
 }

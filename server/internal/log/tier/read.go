@@ -153,7 +153,9 @@ func (l *Log) coldBatches(ctx context.Context, off, end record.Offset, limit int
 	}
 	if size == len(rest) {
 		l.bucket.cache.finish(p)
-		l.readAhead(v, next, p.ahead)
+		if ReadsAhead(ctx) {
+			l.readAhead(v, next, p.ahead)
+		}
 	}
 	return rest[:size:size], at.trailer, nil
 }

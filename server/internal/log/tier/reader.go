@@ -17,6 +17,8 @@ type Reader struct {
 	local *logdir.Reader // exactly one of the two is set
 	cold  *stream.Reader
 	admit func(bytes int) error
+
+	keepsAborted bool
 }
 
 // NewReader returns a reader that starts with the batch that contains from.
@@ -56,6 +58,9 @@ func (r *Reader) SetAdmit(admit func(bytes int) error) {
 		r.local.SetAdmit(admit)
 	}
 }
+
+// KeepAborted leaves the records in aborted batches.
+func (r *Reader) KeepAborted() { r.keepsAborted = true }
 
 // Next returns the next batch below end.
 func (r *Reader) Next(ctx context.Context, end record.Offset) (record.Batch, error) {
@@ -120,6 +125,9 @@ func (s coldSource) Fetch(ctx context.Context, off record.Offset, limit int64, i
 	}
 	if err != nil {
 		return nil, err
+	}
+	if s.reader.keepsAborted {
+		return append(into[:0], batches...), nil
 	}
 	return appendCommitted(into[:0], batches, t), nil
 }

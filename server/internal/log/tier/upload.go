@@ -133,16 +133,20 @@ func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _
 	defer second.close()
 
 	builder := manifest.NewBuilder(s.Base)
+	index := l.indexForUpload(s.Base)
 	sum := md5.New()
-	for builder.Next() < s.Next && !builder.IsFull() {
+	for builder.Next() < s.Next && !builder.IsFull() && !index.isFull(builder.Next()) {
 		b, err := first.read(reading)
 		if err != nil || ctx.Err() != nil {
 			return u, cmp.Or(err, ctx.Err())
 		}
-		builder.Add(b, aborts.Records.Has(b.LastOffset()))
+		isAborted := aborts.Records.Has(b.LastOffset())
+		builder.Add(b, isAborted)
+		index.add(b, isAborted)
 		sum.Write(b)
 	}
 	u, trailer := builder.Finish(aborts.Transactions)
+	trailer = append(trailer, index.finish(&u.Object)...)
 	sum.Write(trailer)
 	u.Name = manifest.ObjectName(s.Base, rand.Uint64())
 	u.Written = s.Written
@@ -153,7 +157,7 @@ func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _
 	batches := &batchStream{next: func() (record.Batch, error) { return second.read(reading) }}
 	body := io.MultiReader(io.LimitReader(batches, u.Bytes), bytes.NewReader(trailer))
 	_, err = l.bucket.opt.Store.Put(ctx, objects.Upload{
-		Key: l.folder.Key(u.Name), Body: watch.reader(body), Size: u.Bytes + u.TrailerBytes, MD5: [md5.Size]byte(sum.Sum(nil)),
+		Key: l.folder.Key(u.Name), Body: watch.reader(body), Size: u.Bytes + int64(len(trailer)), MD5: [md5.Size]byte(sum.Sum(nil)),
 	})
 	if err != nil {
 		return u, cmp.Or(context.Cause(ctx), err)

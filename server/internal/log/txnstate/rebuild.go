@@ -60,6 +60,9 @@ func (t *Tracker) noteFailure(ctx context.Context, err error) {
 func (t *Tracker) build(ctx context.Context, l Log, d *draft) error {
 	if d.state == nil {
 		*d = t.restore(ctx, l)
+		if err := t.addEvicted(d.state); err != nil {
+			return err
+		}
 	}
 	for range 2 { // the second scan leaves few batches for the last one
 		if err := t.catchUp(ctx, l, d); err != nil {

@@ -46,6 +46,14 @@ type ending struct {
 	Epoch  int16
 	Offset record.Offset
 	Milli  int64 // when this replica saw it
+	// Prior is the marker before it, which a truncation can make the last one again.
+	Prior priorEnding `json:",omitzero"`
+}
+
+type priorEnding struct {
+	Serial txn.Serial
+	Epoch  int16
+	Offset record.Offset
 }
 
 // Aborted is an aborted transaction, as Kafka's clients need it.
@@ -150,7 +158,8 @@ func (s *state) applyMarker(m record.Marker, at record.Offset, now time.Time) {
 }
 
 func (e ending) after(m record.Marker, at record.Offset) ending {
-	return ending{Serial: max(e.Serial, txn.Serial(m.CoordinatorEpoch)), Epoch: max(e.Epoch, m.ProducerEpoch), Offset: at}
+	prior := priorEnding{e.Serial, e.Epoch, e.Offset}
+	return ending{Serial: max(e.Serial, txn.Serial(m.CoordinatorEpoch)), Epoch: max(e.Epoch, m.ProducerEpoch), Offset: at, Prior: prior}
 }
 
 func (s *state) decide(t *transaction, m record.Marker, at record.Offset) {
@@ -252,7 +261,7 @@ const (
 	// A last marker is remembered for sequence.Lifetime, or for crowdedLifetime among more than sequence.ProducersMax.
 	// No batch or marker is under way for that long.
 	crowdedLifetime = 10 * time.Minute
-	// endedMax limits the last markers in any case, to about 20 MiB.
+	// endedMax limits the last markers in any case, to about 30 MiB.
 	endedMax = 1 << 18
 )
 

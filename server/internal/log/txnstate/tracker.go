@@ -36,6 +36,8 @@ type Options struct {
 	Committed func() record.Offset
 	// Deleted returns the start of the whole log or a lower offset, for this start of the local one. nil: they are the same.
 	Deleted func(start record.Offset) record.Offset
+	// Evicted returns the saved result of LastMarkers, or nil. May be nil.
+	Evicted func() ([]byte, error)
 	// Watch runs the write of a checkpoint, and returns its error.
 	Watch func(write func() error) error
 	// Rebuilt is called without locks after each attempt to rebuild the state.

@@ -12,6 +12,9 @@ import (
 // Cursor reads the records of one partition. Package cursor has the details of its methods.
 type Cursor cursor.Cursor
 
+// AnyStart is the position earliest for a caller that then calls Advance.
+var AnyStart = cursor.AnyStart
+
 // OfCursor returns the handle of c.
 func OfCursor(c *cursor.Cursor) *Cursor { return (*Cursor)(c) }
 

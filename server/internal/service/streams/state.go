@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -33,6 +34,7 @@ type StreamState struct {
 func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) StreamInfo {
 	info := StreamInfo{Config: configOf(t), Created: stored(t).Created, Time: time.Now().UTC()}
 	state := &info.State
+	var peeker cursor.Peeker
 	for i, p := range extents(ctx, t) {
 		usage := s.usage(ctx, t, &p)
 		first := min(p.log.Removed().Next(p.start), p.end)
@@ -47,12 +49,12 @@ func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) StreamInfo 
 		if p.end > 0 {
 			state.LastSeq = max(state.LastSeq, jetstream.Sequence(p.log.Name.ID, p.end-1))
 		}
-		if at := timeAt(ctx, p.log, first); !at.IsZero() && (state.FirstTime.IsZero() || at.Before(state.FirstTime)) {
+		if at := s.role.tallies.timeAt(ctx, &peeker, p.log, first); !at.IsZero() && (state.FirstTime.IsZero() || at.Before(state.FirstTime)) {
 			state.FirstTime = at
 		}
 		last := timeOf(usage.LastTime)
 		if usage.LastTime == 0 {
-			last = timeAt(ctx, p.log, p.log.Removed().Last(first, p.end, 1))
+			last = s.role.tallies.timeAt(ctx, &peeker, p.log, p.log.Removed().Last(first, p.end, 1))
 		}
 		if last.After(state.LastTime) {
 			state.LastTime = last
@@ -89,6 +91,13 @@ const (
 type tallies struct {
 	mu sync.Mutex
 	of map[string]tally // by topic id and address
+
+	evictedTimes map[recordID]time.Time // so that a monitor does not repeat downloads
+}
+
+type recordID struct {
+	partition storage.Partition
+	offset    record.Offset
 }
 
 type tally struct {
@@ -104,6 +113,9 @@ func (all *tallies) count(ctx context.Context, t *broker.Topic, p *extent) (byte
 	all.mu.Unlock()
 	if n := p.log.Truncations(); sum.start != p.start || sum.end > p.end || sum.truncations != n {
 		sum = tally{start: p.start, end: p.start, truncations: n}
+	}
+	if sum.end < p.log.EvictedBelow() {
+		return 0, false
 	}
 	from, topic := cursor.New(p.log, sum.end), []byte(t.Meta.Name)
 	from.Meter()
@@ -128,13 +140,27 @@ func (all *tallies) count(ctx context.Context, t *broker.Topic, p *extent) (byte
 }
 
 // timeAt returns the timestamp of the first record from an offset on, or the zero time if it cannot be read.
-func timeAt(ctx context.Context, p *commitlog.Partition, off record.Offset) time.Time {
+func (all *tallies) timeAt(ctx context.Context, peeker *cursor.Peeker, p *commitlog.Partition, off record.Offset) time.Time {
+	all.mu.Lock()
+	at, known := all.evictedTimes[recordID{p.Name, off}]
+	all.mu.Unlock()
+	if known {
+		return at
+	}
 	from := cursor.New(p, off)
 	from.Meter()
 	defer from.Release()
 	var r record.Record
-	if _, ok, err := from.Record(ctx, p.ReadBound(), &r); !ok || err != nil {
+	if ok, err := peeker.Peek(ctx, &from, &r); !ok || err != nil {
 		return time.Time{}
+	}
+	if from.Offset() <= p.EvictedBelow() {
+		all.mu.Lock()
+		defer all.mu.Unlock()
+		if all.evictedTimes == nil || len(all.evictedTimes) >= talliesMax {
+			all.evictedTimes = make(map[recordID]time.Time)
+		}
+		all.evictedTimes[recordID{p.Name, off}] = timeOf(r.Timestamp)
 	}
 	return timeOf(r.Timestamp)
 }

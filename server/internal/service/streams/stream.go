@@ -271,7 +271,9 @@ func (s *Service) StreamWithSubjects(ctx context.Context, c *service.Client, str
 	if fault != nil {
 		return info, fault
 	}
-	if info = s.describe(ctx, t); filter == "" && (!t.IsRecording() || info.State.NumSubjects > 0 || info.State.Messages > subjectsCounted) {
+	info = s.describe(ctx, t)
+	isCostly := info.State.Messages > subjectsCounted || hasEvicted(t)
+	if filter == "" && (!t.IsRecording() || info.State.NumSubjects > 0 || isCostly) {
 		return info, nil
 	}
 	subjects, fault := s.subjects(ctx, t, cmp.Or(filter, ">"))
@@ -279,6 +281,16 @@ func (s *Service) StreamWithSubjects(ctx context.Context, c *service.Client, str
 		info.State.Subjects = subjects
 	}
 	return info, fault
+}
+
+// hasEvicted reports whether some messages of a stream are only in the bucket.
+func hasEvicted(t *broker.Topic) bool {
+	for id := range partition.ID(t.Meta.Partitions) {
+		if p, _ := t.Open(id); p != nil && p.EvictedBelow() > p.Log().LogStart() {
+			return true
+		}
+	}
+	return false
 }
 
 // AskCoordinator returns the consumers of a stream from the broker that runs them.

@@ -162,6 +162,9 @@ func (c *Cursor) Partitions() []*commitlog.Partition {
 	return all
 }
 
+// IsTiered reports whether records may be in a bucket, whose return causes no signal.
+func (c *Cursor) IsTiered() bool { return len(c.Cursors) > 0 && c.Cursors[0].Partition().IsTiered() }
+
 // Behind reports whether there are records to read, or a log was truncated.
 func (c *Cursor) Behind() bool {
 	for i := range c.Cursors {

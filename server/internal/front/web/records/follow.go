@@ -60,7 +60,7 @@ func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send 
 	defer cancel(nil)
 	// The subscription has one position for all partitions, so its cursors are moved to f.at.
 	from, _ := addressOf(q.Topic, q.Partition) // open has checked it
-	from.Position.Kind = address.Earliest
+	from.Position = handle.AnyStart
 	if f.sub, err = client.Subscribe(&request.Sub{From: from, Text: from.String()}, service.SubscribeOptions{}, f); err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (f *follower) run(ctx context.Context, warnings []*errcode.Error) *errcode.
 			before := f.sent
 			memory := budget.FromContext(ctx)
 			cur.MeterWith(memory, 0)
-			goesOn = f.deliver(ctx, cur)
+			goesOn = f.deliver(f.sub.ReadContext(ctx, cur), cur)
 			cur.Release()
 			memory.Release()
 			f.turnOver <- goesOn

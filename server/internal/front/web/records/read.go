@@ -116,6 +116,9 @@ func open(ctx context.Context, client *service.Client, q *Query, fallback string
 	if err != nil {
 		return nil, nil, err
 	}
+	if at != nil {
+		addr.Position = handle.AnyStart
+	}
 	all, err := client.Read(ctx, &addr, time.Now().UnixMilli())
 	if err != nil {
 		return nil, nil, endedOr(ctx, err)

@@ -78,7 +78,7 @@ func Decode(packed []byte) (m Manifest, _ error) {
 	next := m.Start
 	for i, o := range m.Objects {
 		continues := o.Base == next || i == 0 && o.Base < next
-		hasSizes := o.Bytes >= 0 && o.TrailerBytes >= 0 && o.TrailerBytes <= BytesMax
+		hasSizes := min(o.Bytes, o.TrailerBytes, o.IndexBytes) >= 0 && max(o.TrailerBytes, o.IndexBytes) <= BytesMax
 		if !continues || o.Next <= next || !hasSizes {
 			return m, fmt.Errorf("%w: its entry for offset %d is impossible", ErrDamaged, next)
 		}

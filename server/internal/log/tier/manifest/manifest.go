@@ -73,6 +73,9 @@ type Object struct {
 	MaxTimestamp int64         `json:"max_timestamp"`
 	Written      int64         `json:"written"`          // when its last record was written, or later
 	Hidden       int64         `json:"hidden,omitempty"` // number of offsets in Trailer.Hidden
+	// These describe the subjectlist.Packed after the trailer. Only a topic that records subjects writes one.
+	IndexBytes int64  `json:"index_bytes,omitempty"`
+	IndexCRC   uint32 `json:"index_crc,omitempty"`
 }
 
 // IsHole reports whether the records are lost.

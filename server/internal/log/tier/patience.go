@@ -1,0 +1,37 @@
+package tier
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// ErrPending is the cause of a read that has ended because of WithPatience. The download continues.
+var ErrPending = errors.New("their download has not ended")
+
+// TurnTime is the patience of a reader that also serves other partitions, and its pause after ErrPending.
+const TurnTime = 100 * time.Millisecond
+
+type patienceKey struct{}
+
+// WithPatience makes reads wait for a download only until it has run for some time. 0 restores the default. Unlike a
+// deadline, it does not interrupt local reads or transfers between brokers.
+func WithPatience(ctx context.Context, d time.Duration) context.Context {
+	return context.WithValue(ctx, patienceKey{}, d)
+}
+
+// PatienceOf returns the argument of WithPatience, or 0.
+func PatienceOf(ctx context.Context) time.Duration {
+	d, _ := ctx.Value(patienceKey{}).(time.Duration)
+	return d
+}
+
+type sparseKey struct{}
+
+// WithoutReadAhead is for reads that probably skip the next records.
+func WithoutReadAhead(ctx context.Context) context.Context {
+	return context.WithValue(ctx, sparseKey{}, true)
+}
+
+// ReadsAhead returns false after WithoutReadAhead.
+func ReadsAhead(ctx context.Context) bool { return ctx.Value(sparseKey{}) == nil }

@@ -1,0 +1,219 @@
+package tier
+
+import (
+	"context"
+	"errors"
+	"math"
+
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+)
+
+// indexMemoryMax ends an object after a million records, or earlier with many subjects.
+const indexMemoryMax = 8 << 20
+
+// indexBuilder collects the subjects of one object. nil collects nothing.
+type indexBuilder struct {
+	base   record.Offset
+	topic  []byte
+	list   subjectlist.Builder
+	batch  codec.Reader
+	record record.Record
+}
+
+func (l *Log) newIndex(base record.Offset) *indexBuilder {
+	return &indexBuilder{base: base, topic: []byte(l.name.Topic)}
+}
+
+// indexForUpload returns nil if an object gets no index. A replacement must end where its original does.
+func (l *Log) indexForUpload(base record.Offset) *indexBuilder {
+	replaced := l.Manifest().From(base)
+	if !l.leader.RecordsSubjects() || len(replaced) > 0 && replaced[0].IndexBytes == 0 {
+		return nil
+	}
+	return l.newIndex(base)
+}
+
+// isFull reports whether the object should end at an offset. Otherwise the distances in any batch fit into 32 bits.
+func (x *indexBuilder) isFull(next record.Offset) bool {
+	return x != nil && (x.list.Memory() >= indexMemoryMax || next-x.base >= math.MaxInt32)
+}
+
+func (x *indexBuilder) add(b record.Batch, isAborted bool) {
+	if x == nil || isAborted || b.Control() || b.Count() == 0 {
+		return
+	}
+	x.batch.Reset(b, int(codec.BatchLimit(len(b))))
+	defer x.batch.Close()
+	next := max(x.base, b.BaseOffset())
+	for off, ok := x.batch.Next(&x.record); ok; off, ok = x.batch.Next(&x.record) {
+		subject := jetstream.Subject(&x.record, "")
+		if !jetstream.IsSubject(subject) {
+			subject = x.topic
+		}
+		if off >= next {
+			x.list.Add(subject, uint32(off-x.base))
+			next = off + 1
+		}
+	}
+	if x.batch.Err() != nil && next < b.NextOffset() {
+		x.list.Add([]byte(subjectlist.Damaged), uint32(next-x.base))
+	}
+}
+
+// finish returns the index, and describes it in o.
+func (x *indexBuilder) finish(o *manifest.Object) subjectlist.Packed {
+	if x == nil {
+		return nil
+	}
+	index := x.list.Finish()
+	if len(index) > manifest.BytesMax { // it would make the manifest invalid
+		return nil
+	}
+	o.IndexBytes = int64(len(index))
+	o.IndexCRC = index.CRC()
+	return index
+}
+
+// Subjects has the subjects of the records [Base, Next), without the aborted ones. It travels as JSON.
+type Subjects struct {
+	Base record.Offset      `json:"base"`
+	Next record.Offset      `json:"next"`
+	List subjectlist.Packed `json:"list"`
+}
+
+// Subjects returns the index of the object with an uploaded offset. It starts the downloads for up to ahead later objects,
+// or for earlier ones if that is negative.
+func (l *Log) Subjects(ctx context.Context, off record.Offset, ahead int) (Subjects, error) {
+	v, o, err := l.objectAt(off)
+	if err != nil {
+		return Subjects{}, err
+	}
+	p := l.indexPiece(o, false)
+	at := len(v.Objects) - len(v.From(off))
+	for n := 1; n <= min(max(ahead, -ahead), aheadObjects); n++ {
+		i := at + n
+		if ahead < 0 {
+			i = at - n
+		}
+		if i < 0 || i >= len(v.Objects) || v.Objects[i].IndexBytes == 0 || l.indexPiece(&v.Objects[i], true) == nil {
+			break
+		}
+	}
+	if err := l.await(ctx, p, o, off); err != nil {
+		return Subjects{}, err
+	}
+	return Subjects{o.Base, o.Next, p.index}, nil
+}
+
+// indexPiece returns the index of an object, and starts its download if necessary. It returns nil if there is no room to
+// read ahead.
+func (l *Log) indexPiece(o *manifest.Object, isAhead bool) *piece {
+	key := pieceKey{object: o.Name, block: plainIndexBlock}
+	if l.leader.RecordsSubjects() {
+		key.block = indexBlock
+	}
+	c := l.bucket.cache
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p := c.findLocked(key)
+	if p != nil || isAhead && !c.hasRoomAheadLocked(aheadObjects*o.IndexBytes) {
+		return p
+	}
+	p = c.planLocked(key, o.IndexBytes, 0)
+	c.tasks.Go(func() {
+		c.admit(o.IndexBytes)
+		defer c.leave()
+		if key.block == indexBlock {
+			p.index, p.err = l.loadIndex(c.ctx, o)
+		} else {
+			p.index, p.err = l.plainIndex(c.ctx, o)
+		}
+		l.complete(p)
+	})
+	return p
+}
+
+// readPart reads some bytes of an object. It returns fewer if the object is too short.
+func (l *Log) readPart(ctx context.Context, o *manifest.Object, from, length int64) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, transferTime(length))
+	defer cancel()
+	for try := 1; ; try++ {
+		content, _, err := l.bucket.readRange(ctx, l.folder.Key(o.Name), from, length)
+		if try == downloadTries || !isTransient(err) || downloadPauses.Wait(ctx, try) != nil {
+			return content, err
+		}
+	}
+}
+
+func (l *Log) loadIndex(ctx context.Context, o *manifest.Object) (subjectlist.Packed, error) {
+	if o.IndexBytes > 0 {
+		index, err := l.readPart(ctx, o, o.Bytes+o.TrailerBytes, o.IndexBytes)
+		if err != nil || subjectlist.Packed(index).CRC() == o.IndexCRC {
+			return index, err
+		}
+		l.bucket.opt.Logger.Warn("the index of subjects in an object is damaged; reading its records instead", "partition", l.name.Address(), "object", l.folder.Key(o.Name))
+	}
+	return l.rebuildIndex(ctx, o)
+}
+
+func (l *Log) trailerForIndex(ctx context.Context, o *manifest.Object) (*manifest.Trailer, error) {
+	if o.Next-o.Base > math.MaxUint32 {
+		return nil, errors.New("an object has too many offsets for a search by subject")
+	}
+	packed, err := l.readPart(ctx, o, o.Bytes, o.TrailerBytes)
+	if err != nil {
+		return nil, err
+	}
+	return manifest.DecodeTrailer(o, packed)
+}
+
+// rebuildIndex bypasses the cache, because its caller holds memory for which other downloads may wait.
+func (l *Log) rebuildIndex(ctx context.Context, o *manifest.Object) (subjectlist.Packed, error) {
+	t, err := l.trailerForIndex(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	waiting, cancel := context.WithTimeout(ctx, readWait)
+	defer cancel()
+	if l.bucket.rebuilds.Acquire(waiting, 1) != nil {
+		return nil, errors.New("other indexes of subjects are being rebuilt")
+	}
+	defer l.bucket.rebuilds.Release(1)
+	index := l.newIndex(o.Base)
+	for _, block := range t.Blocks {
+		batches, err := l.readPart(ctx, o, block.Position, block.Bytes)
+		if err == nil {
+			err = block.Check(batches)
+		}
+		if err != nil {
+			return nil, err
+		}
+		for rest := record.Batch(batches); len(rest) > 0; rest = rest[rest.Size():] {
+			index.add(rest[:rest.Size()], t.IsAborted(rest))
+		}
+	}
+	return index.list.Finish(), nil
+}
+
+// plainIndex gives all records the name of the topic.
+func (l *Log) plainIndex(ctx context.Context, o *manifest.Object) (subjectlist.Packed, error) {
+	t, err := l.trailerForIndex(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	index := l.newIndex(o.Base)
+	hidden := t.Hidden
+	for off := o.Base; off < o.Next; off++ {
+		if len(hidden) > 0 && off >= hidden[0].From {
+			off = hidden[0].To - 1
+			hidden = hidden[1:]
+			continue
+		}
+		index.list.Add(index.topic, uint32(off-o.Base))
+	}
+	return index.list.Finish(), nil
+}
