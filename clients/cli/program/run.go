@@ -48,7 +48,7 @@ func (a *app) command() *cobra.Command {
 	root.PersistentFlags().BoolVar(&a.shell.JSON, "json", false, "print JSON, one object a line for streams; errors too, on standard error")
 	root.AddCommand(topiccmd.Command(a.shell), groupcmd.Command(a.shell), a.benchCommand(), a.logCommand(),
 		a.contextCommand(), a.pluginCommand(), a.bridgeCommand(), a.clusterCommand(), a.doctorCommand(), a.errorsCommand(), a.completionCommand(), a.versionCommand())
-	root.AddCommand(a.clientCommand(), txncmd.Command(a.shell))
+	root.AddCommand(a.clientCommand(), txncmd.Command(a.shell), topiccmd.TierCommand(a.shell))
 	root.AddCommand(recordcmd.Commands(a.shell)...)
 	root.AddCommand(a.accessCommands()...)
 	root.AddCommand(a.backupCommands()...)

@@ -33,6 +33,9 @@ type Alteration struct {
 	flow         *bridging.Change                // see StoreFlow; nil: no change
 	marks        func([]group.Mark) []group.Mark // see StoreMarks; nil: no change
 	transactions bool                            // see UseTransactions; nothing else changes
+
+	tier          catalog.Tier // replaces one with the same id; zero: no change
+	needsAttached bool         // the change is for an attached topic, and may add partitions to it
 }
 
 // AlterTopic changes a topic. On return the change is durable and applies to all later publishes; pending publishes do
@@ -42,7 +45,7 @@ func (b *Broker) AlterTopic(ctx context.Context, name string, a Alteration) erro
 }
 
 func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name string, a Alteration) error {
-	err := b.changes.run(ctx, func(ctx context.Context) error {
+	err := b.changeWithBucket(ctx, func(ctx context.Context) error {
 		for try := 1; ; try++ {
 			err := b.alterLocked(ctx, lookup([]byte(name)), name, a)
 			if !errors.Is(err, errOvertaken) || try == advanceTries {
@@ -52,6 +55,9 @@ func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name str
 	})
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
+	}
+	if err == nil && !a.DryRun && (a.Settings != nil || a.Partitions > 0) { // publishers wait for other changes
+		b.tiering.describeNow(ctx, name)
 	}
 	return err
 }
@@ -135,7 +141,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 			m.Reference = next.reference
 		}
 		m.Stream = stream
-		m.Tier = tier
+		m.Tier = cmp.Or(a.tier, tier)
 	})
 	if err != nil {
 		return err

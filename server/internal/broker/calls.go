@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
@@ -36,6 +37,8 @@ var (
 	callSaveToken = call.New[call.NoArgs, call.NoResult](call.Broker, "save_token")
 	// callSeeToken returns why the broker's configuration keeps it from reading the token of an owner, or "".
 	callSeeToken = call.New[ownerArgs, string](call.Broker, "see_token")
+	// callSyncTier is Attachments.syncOwn.
+	callSyncTier = call.New[syncArgs, string](call.Broker, "sync_tier")
 
 	callHealth  = call.New[call.NoArgs, Health](call.Broker, "health")
 	callUsage   = call.New[call.NoArgs, Usage](call.Broker, "usage")
@@ -56,6 +59,12 @@ type partitionArgs struct {
 
 type ownerArgs struct {
 	Owner string `json:"owner"`
+}
+
+type syncArgs struct {
+	TopicID   string       `json:"topic_id"`
+	Partition partition.ID `json:"partition"`
+	Tier      catalog.Tier `json:"tier"` // that the topic must have
 }
 
 type pluginArgs struct {
@@ -105,6 +114,7 @@ func (b *Broker) registerCalls() {
 		callSeeToken.Handler(func(ctx context.Context, a ownerArgs) (string, error) {
 			return b.tiering.seeToken(ctx, a.Owner), nil
 		}),
+		callSyncTier.Handler(b.Attachments().syncOwn),
 		callHealth.Handler(func(context.Context, call.NoArgs) (Health, error) {
 			return b.health.Own(), nil
 		}),

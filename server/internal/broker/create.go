@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -71,6 +72,7 @@ type NewTopic struct {
 	Stream      json.RawMessage // see catalog.Topic
 
 	restored *backup.RestoreTopic // nil: it is not from a backup
+	attached *tiered.Description  // nil: it is not from the bucket
 	isEarly  bool                 // see catalog.Topic
 	defaults setting.Preset       // set by applyDefaults
 }
@@ -85,13 +87,14 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 		return nil, fault
 	}
 	var t *Topic
-	err := b.changes.run(ctx, func(ctx context.Context) error {
+	err := b.changeWithBucket(ctx, func(ctx context.Context) error {
 		var err error
 		t, err = b.createLocked(ctx, name, n)
 		return err
 	})
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
+		b.tiering.describeNow(ctx, name)
 	}
 	return t, err
 }
@@ -181,6 +184,10 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	meta.Settings = n.Set.Text()
 	meta.Early = n.isEarly
+	if n.attached != nil {
+		meta.Tier = attachedTo(n.attached.ID)
+		meta.Transactions = n.attached.Transactions
+	}
 	if meta.Partitions == 0 {
 		meta.Partitions = b.Creation().Partitions
 	}

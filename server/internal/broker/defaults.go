@@ -14,8 +14,11 @@ import (
 // isPlain reports whether all of topics.defaults apply. Other topics have records or rules before they are created, so
 // no default may delete their records or prevent their creation.
 func (n *NewTopic) isPlain() bool {
-	return !n.Adopt && !n.DeadLetters && len(n.Stream) == 0 && n.restored == nil
+	return !n.Adopt && !n.DeadLetters && len(n.Stream) == 0 && !n.isCopy()
 }
+
+// isCopy reports whether the topic has had all its settings elsewhere.
+func (n *NewTopic) isCopy() bool { return n.restored != nil || n.attached != nil }
 
 // defaultsFor returns the part of topics.defaults that applies to a new topic.
 func (b *Broker) defaultsFor(name string, n *NewTopic) setting.Preset {
@@ -24,7 +27,7 @@ func (b *Broker) defaultsFor(name string, n *NewTopic) setting.Preset {
 		all = all.Without("tier")
 	}
 	switch {
-	case isInternal(name) || n.restored != nil:
+	case isInternal(name) || n.isCopy():
 		return nil
 	case n.Adopt:
 		return all.Without("storage", "tier", "cleanup", "retention.time", "retention.bytes")
@@ -71,6 +74,9 @@ func (n *NewTopic) asksForSync() bool {
 
 // settingsOn returns the settings with those defaults that a store supports.
 func (n *NewTopic) settingsOn(d storage.Description) setting.Topic {
+	if n.isCopy() {
+		return n.Set
+	}
 	supported := n.defaults
 	if !d.Compacts {
 		supported = supported.Without("cleanup")

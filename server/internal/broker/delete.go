@@ -35,6 +35,18 @@ func (b *Broker) DeleteTopic(ctx context.Context, name, id string) error {
 	return err
 }
 
+// detach deletes a topic if it is still attached, so its history stays.
+func (b *Broker) detach(ctx context.Context, t *Topic) error {
+	defer b.peers.awaitApplied(ctx, t.Meta.Name)
+	return b.changes.run(ctx, func(ctx context.Context) error {
+		now := b.topics.lookupSame(t)([]byte(t.Meta.Name))
+		if now == nil || !now.IsAttached() {
+			return errOvertaken
+		}
+		return b.deleteLocked(ctx, now)
+	})
+}
+
 // RenewInternalTopic deletes one of the broker's own topics, which may be offline, and creates it again.
 func (b *Broker) RenewInternalTopic(ctx context.Context, name string, set setting.Topic) (*Topic, error) {
 	err := b.changes.run(ctx, func(ctx context.Context) error {
@@ -60,6 +72,9 @@ func (b *Broker) deleteLocked(ctx context.Context, t *Topic) error {
 		fresh, err := b.metadata.reread(ctx, store, t)
 		if err != nil {
 			return err
+		}
+		if t.IsAttached() && !fresh.Tier.Attached { // the request was not meant to delete the history
+			return errOvertaken
 		}
 		if grave, err = catalog.Delete(ctx, store, fresh); err == nil {
 			break

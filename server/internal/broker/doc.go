@@ -13,7 +13,8 @@
 //   - A new partition needs a plan (partitioners), brokers and directories (provisioner), and its log (opener).
 //   - openQueue and lazyOpener open the partitions of existing topics.
 //   - retention and Cleaning remove records in the background.
-//   - Groups, Restores and Seals request changes of topics, each through a small interface.
+//   - Tiering prepares the bucket for tiered topics, and keeps it in order in the background; see package tiered.
+//   - Groups, Restores, Attachments and Seals request changes of topics, each through a small interface.
 //   - Users, Plugins, HealthCheck, Meter and Backups change no topic.
 //
 // # A partition cannot be opened
@@ -64,6 +65,8 @@
 //   - a replica's log, after a move (replication/move.go): its removal in the assignment, and in the broker's copy of
 //     the metadata
 //   - the logs of a topic (delete.go): a tombstone with the topic's id in the metadata
+//   - the objects of a tiered topic (tiered/deletion.go): a deletion with its tier id in the metadata, and the present
+//     token of its owner; not while a recovery is unconfirmed
 //   - the logs of an unfinished creation or growth (create.go, provision.go, grow.go): the topic's state in the
 //     metadata, in which they never took a record
 //   - a log of __groups (trunkline group restore): the operator's command

@@ -145,9 +145,15 @@ func (b *Broker) Restores() *Restores {
 		metadata:       b.metadata,
 		plugins:        b.plugins,
 		provisioner:    b.provisioner,
+		tiering:        b.tiering,
 		publishTimeout: b.opt.PublishTimeout,
 		changer:        b,
 	}
+}
+
+// Attachments returns the part that serves topics from the bucket.
+func (b *Broker) Attachments() *Attachments {
+	return &Attachments{tiering: b.tiering, topics: b.topics, peers: b.peers, metadata: b.metadata, plugins: b.plugins, provisioner: b.provisioner, changer: b}
 }
 
 // Seals returns the part that seals topics for dead letters.

@@ -52,6 +52,17 @@ func (pv *provisioner) replicasMax(ctx context.Context, store metadata.Store, d 
 	return len(brokers), setting.TooFewBrokers(len(brokers)), nil
 }
 
+// fitReplicas lowers the replicas of a topic from another cluster to what this one can store.
+func (pv *provisioner) fitReplicas(ctx context.Context, store metadata.Store, d storage.Description, set *setting.Topic) error {
+	if err := pv.peers.checkFormed(); err != nil { // before the brokers are counted
+		return err
+	}
+	most, _, err := pv.replicasMax(ctx, store, d)
+	set.Replicas = min(set.Replicas, most)
+	set.MinInSync = min(set.MinInSync, cmp.Or(set.Replicas, most))
+	return err
+}
+
 // chooseReplicas sets the default number of replicas of a new topic, or checks the number that it has.
 func (pv *provisioner) chooseReplicas(ctx context.Context, store metadata.Store, d storage.Description, name string, n *NewTopic) error {
 	if err := pv.peers.checkFormed(); err != nil && !isInternal(name) { // see Groups.Replicate

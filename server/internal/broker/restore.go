@@ -35,6 +35,7 @@ type Restores struct {
 	metadata       *topicStore
 	plugins        *Plugins
 	provisioner    *provisioner
+	tiering        *Tiering
 	publishTimeout time.Duration
 	changer        restoreChanger
 }
@@ -122,10 +123,16 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 		return s, err
 	}
 	s.WriteBytes = min(t.Set.SegmentBytes, restoreWriteBytes)
+	if t.Set.Tier.IsOn {
+		s.WriteBytes = min(s.WriteBytes, logSettings(t).SegmentBytes)
+	}
 	s.WriteOffsets = min(cmp.Or(d.SegmentRecords, math.MaxInt32), math.MaxInt32)
 	if was := max(set.Replicas, 1); t.Set.Replicas != was || t.Set.MinInSync < set.MinInSync {
 		s.Notes = append(s.Notes, fmt.Sprintf("topic %s has replicas=%d and min.insync=%d here, instead of %d and %d",
 			r.Name, t.Set.Replicas, t.Set.InSyncMin(), was, cmp.Or(set.MinInSync, set.InSyncMin())))
+	}
+	if set.Tier.IsOn && !t.Set.Tier.IsOn {
+		s.Notes = append(s.Notes, fmt.Sprintf("topic %s has tier=off here, because the server has no tier.url; all its records must fit on the disk", r.Name))
 	}
 	if t.remote != nil && len(r.Sample) == 0 {
 		s.Notes = append(s.Notes, fmt.Sprintf("topic %s: its partitioner did not answer during the backup, so it is not checked that keys stay in their partitions", r.Name))
@@ -146,9 +153,6 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 // createHiddenLocked creates the topic with settings that keep every record, and keep it as it is. End
 // replaces them.
 func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (*Topic, error) {
-	if err := rs.provisioner.peers.checkFormed(); err != nil { // before the brokers are counted
-		return nil, err
-	}
 	store, err := rs.metadata.connect(ctx)
 	if err != nil {
 		return nil, err
@@ -157,8 +161,7 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 	if err != nil {
 		return nil, err
 	}
-	most, _, err := rs.provisioner.replicasMax(ctx, store, d)
-	if err != nil {
+	if err := rs.provisioner.fitReplicas(ctx, store, d, &set); err != nil {
 		return nil, err
 	}
 	if len(r.Bridging.Flows) > 0 {
@@ -172,8 +175,9 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 			return nil, fault
 		}
 	}
-	set.Replicas = min(set.Replicas, most)
-	set.MinInSync = min(set.MinInSync, cmp.Or(set.Replicas, most))
+	if rs.tiering.checkStore() != nil {
+		set.Tier = setting.Untiered()
+	}
 	// Retention deletes whole segments, so they must be as small as it will need them.
 	set.Stream = setting.ParseStream(r.Stream)
 	set.SegmentBytes = max(logSettings(&Topic{Meta: catalog.Topic{Stream: r.Stream}, Set: set}).Bounded().SegmentBytes, setting.SegmentBytesMin)
@@ -319,6 +323,7 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 		if now.Restoring { // otherwise another request was faster
 			set.Replicas = now.Replicas
 			set.MinInSync = now.MinInSync
+			set.Tier = now.Tier
 			*now = set
 		}
 		return nil

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -227,7 +228,10 @@ func Trim(ctx context.Context, p *commitlog.Partition, off record.Offset) (recor
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
 	start, err := p.Trim(ctx, off)
-	if err != nil && p.IsReplicated() {
+	if errors.Is(err, errcode.Of(errcode.NotSupported)) { // the topic is attached
+		return 0, err
+	}
+	if err != nil && (p.IsReplicated() || p.IsTiered()) {
 		what := fmt.Sprintf("the trim of %s is not confirmed: %s", p.Address(), errcode.From(err, errcode.StorageUnknown).What)
 		return 0, errcode.Wrap(errcode.StorageUnknown, err, what, "the records may be deleted or not; try again")
 	}

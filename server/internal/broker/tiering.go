@@ -32,6 +32,9 @@ type Tiering struct {
 
 	isProbed atomic.Bool
 	timedOut atomic.Pointer[time.Time] // when a change of a topic has last waited in vain
+
+	tokenJob, descriptionJob, deletionJob tierJob
+	deletions                             atomic.Int64 // that are pending
 }
 
 func (b *Broker) newTiering() *Tiering {
@@ -113,21 +116,44 @@ func (tg *Tiering) explain(err error) error {
 	switch {
 	case isMisconfigured(err):
 		return errcode.Wrap(errcode.BadSetting, err, what, "check tier.url and its credentials at every broker")
-	case errors.Is(err, tiered.ErrLost), errors.Is(err, manifest.ErrForeign):
+	case tiered.IsNotOwned(err):
 		return errcode.Wrap(errcode.NotSupported, err, what, "if this cluster is to continue the topic, run trunkline tier takeover")
+	case tiered.IsDamage(err):
+		return errcode.Wrap(errcode.NotSupported, err, what, "put that object back from a copy of the bucket, or use the version that has written it")
 	case errors.Is(err, manifest.ErrDeleted):
 		return errcode.Wrap(errcode.UnknownTopic, err, what, "trunkline tier ls shows the topics there")
 	}
 	return errcode.Wrap(errcode.StorageUnavailable, err, what, "try again")
 }
 
+const probeTime = 20 * time.Second
+
+func (tg *Tiering) probe(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	err := objects.Probe(ctx, tg.opt.Store, objects.ProbePrefix+datadir.RandomID())
+	if err == nil {
+		tg.isProbed.Store(true)
+		tg.timedOut.Store(nil)
+	}
+	return err
+}
+
+// changeWithBucket is changes.run. If the bucket was too slow, it waits for that without the lock, and tries once more.
+func (b *Broker) changeWithBucket(ctx context.Context, change func(context.Context) error) error {
+	err := b.changes.run(ctx, change)
+	if errors.Is(err, errBucketSilent) && b.tiering.probe(ctx) == nil {
+		return b.changes.run(ctx, change)
+	}
+	return err
+}
+
 // prepareOwner checks the store once, and then works like tiered.Owner.Ensure.
 func (tg *Tiering) prepareOwner(ctx context.Context, isNeeded func(owner string) bool) (string, error) {
 	if !tg.isProbed.Load() {
-		if err := objects.Probe(ctx, tg.opt.Store, objects.ProbePrefix+datadir.RandomID()); err != nil {
+		if err := tg.probe(ctx); err != nil {
 			return "", err
 		}
-		tg.isProbed.Store(true)
 	}
 	return tg.owner.Ensure(ctx, isNeeded)
 }
@@ -151,7 +177,7 @@ func (tg *Tiering) provide(ctx context.Context, t catalog.Tier, first, count int
 		t.ID = datadir.RandomID()
 		t.Owner, err = tg.prepareOwner(short, tg.hasTopicsOf)
 	} else {
-		err = cmp.Or(tg.owner.Owns(short, t.Owner, false), tiered.CheckManifest(short, tg.bucket, t, 0))
+		err = tg.owner.CheckTopic(short, t)
 	}
 	if err == nil {
 		err = tiered.CreateManifests(ctx, tg.bucket, t, first, count)

@@ -85,7 +85,10 @@ func checkTierable(name string, stream json.RawMessage) *errcode.Error {
 func (tg *Tiering) checkAlteration(t *Topic, next *setting.Topic, a *Alteration) *errcode.Error {
 	turnsOff := t.Set.Tier.IsOn && !next.Tier.IsOn
 	switch {
-	case t.IsAttached() && (turnsOff || a.Partitions > t.Meta.Partitions):
+	case a.needsAttached && !t.IsAttached(), a.tier.ID != "" && a.tier.ID != t.Meta.Tier.ID:
+		return errOvertaken
+	case a.needsAttached:
+	case t.IsAttached() && (turnsOff || a.transactions || a.Partitions > t.Meta.Partitions):
 		return commitlog.ErrAttached(t.Meta.Name)
 	case turnsOff && !a.AcceptDelete && !next.KafkaAcceptsDelete():
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("tier=off deletes all records of %s that are only in the bucket", t.Meta.Name),

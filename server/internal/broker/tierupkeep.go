@@ -1,16 +1,50 @@
 package broker
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/plugins/objects"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
 
-// tierTick limits the pause between two rounds of upkeep.
+// tierTick limits the pause between two rounds of a tierJob.
 const tierTick = 2 * time.Second
 
-// tendTiers changes the token at the controller, until ctx ends.
+// tierJob is work for all tiered topics. Each has its own goroutine, so that a long deletion does not delay the token.
+type tierJob struct{ failure atomic.Pointer[error] }
+
+func (j *tierJob) problem() error {
+	if err := j.failure.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// repeat runs a job until ctx ends.
+func (tg *Tiering) repeat(ctx context.Context, j *tierJob, name string, round func(context.Context) error) {
+	for ctx.Err() == nil {
+		err := round(ctx)
+		if err == nil {
+			j.failure.Store(nil)
+		} else if ctx.Err() == nil && j.failure.Swap(&err) == nil {
+			tg.log.Warn("the upkeep of the bucket has failed; will retry", "job", name, "err", err)
+		}
+		_ = backoff.Sleep(ctx, min(tierTick, tg.owner.Period()))
+	}
+}
+
+// tendTiers runs the jobs until ctx ends.
 func (b *Broker) tendTiers(ctx context.Context) error {
 	tg := b.tiering
 	if tg.opt.Store == nil {
@@ -20,12 +54,168 @@ func (b *Broker) tendTiers(ctx context.Context) error {
 	case <-b.ready:
 	case <-ctx.Done():
 	}
-	var due time.Time
-	for ctx.Err() == nil {
-		if b.peers.isController() && !time.Now().Before(due) && tg.owner.ChangeToken(ctx) == nil {
-			due = time.Now().Add(tg.owner.Period())
-		}
-		_ = backoff.Sleep(ctx, min(tierTick, tg.owner.Period()))
-	}
+	var jobs sync.WaitGroup
+	tokens := &tokenKeeper{tiering: tg}
+	descriptions := &describer{tiering: tg, attachments: b.Attachments()}
+	jobs.Go(func() { tg.repeat(ctx, &tg.tokenJob, "token", tokens.round) })
+	jobs.Go(func() { tg.repeat(ctx, &tg.descriptionJob, "descriptions", descriptions.round) })
+	jobs.Go(func() { tg.repeat(ctx, &tg.deletionJob, "deletions", tg.deleteDue) })
+	jobs.Wait()
 	return nil
+}
+
+// tokenKeeper checks the token at each broker, and changes it at the controller.
+type tokenKeeper struct {
+	tiering *Tiering
+	due     time.Time // of the next change
+}
+
+func (k *tokenKeeper) round(ctx context.Context) error {
+	tg := k.tiering
+	_, err := tg.owner.Load(ctx)
+	owner := tg.owner.ID()
+	if owner == "" {
+		return nil
+	}
+	err = cmp.Or(tg.owner.Owns(ctx, owner, false), err)
+	switch {
+	case errors.Is(err, tiered.ErrLost) && !tg.hasTopicsOf(owner):
+		return nil
+	case err != nil, !tg.peers.isController(), time.Now().Before(k.due):
+		return err
+	}
+	began := time.Now()
+	if err := tg.owner.ChangeToken(ctx); err != nil {
+		return err
+	}
+	k.due = began.Add(tg.owner.Period())
+	return nil
+}
+
+// describer writes the descriptions of the cluster's topics, and follows those of attached ones.
+type describer struct {
+	tiering     *Tiering
+	attachments *Attachments
+	visits      map[string]descriptionVisit // by topic id
+}
+
+// descriptionVisit is the last comparison of a topic with its description.
+type descriptionVisit struct {
+	version metadata.Version
+	next    time.Time
+}
+
+// followPause limits the time after which an attached topic gets the new partitions of its owner.
+const followPause = 5 * time.Second
+
+func (d *describer) round(ctx context.Context) (failure error) {
+	tg := d.tiering
+	before := d.visits
+	d.visits = make(map[string]descriptionVisit)
+	if !tg.peers.isController() {
+		return nil
+	}
+	for _, t := range tg.tieredTopics() {
+		visit := before[t.Meta.ID]
+		if visit.version != t.Meta.Version || time.Now().After(visit.next) {
+			pause, err := d.visit(ctx, t)
+			switch {
+			case errors.Is(err, objects.ErrConflict):
+				continue
+			case err == nil, tiered.IsNotOwned(err), errors.Is(err, manifest.ErrDeleted): // the partitions report these
+				visit = descriptionVisit{t.Meta.Version, time.Now().Add(pause)}
+			default:
+				failure = cmp.Or(failure, fmt.Errorf("topic %s: %w", t.Meta.Name, err))
+			}
+		}
+		d.visits[t.Meta.ID] = visit
+	}
+	return failure
+}
+
+func (d *describer) visit(ctx context.Context, t *Topic) (pause time.Duration, _ error) {
+	tg := d.tiering
+	if !t.IsAttached() {
+		return tg.opt.DeleteDelay, tg.owner.Describe(ctx, t.Meta.Name, t.Meta.Tier)
+	}
+	source, err := tiered.ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
+	if err != nil {
+		return 0, err
+	}
+	return followPause, d.attachments.follow(ctx, t, &source)
+}
+
+// describeNow lets other clusters see the change of a topic when it is answered. After a failure, describer repeats it.
+func (tg *Tiering) describeNow(ctx context.Context, name string) {
+	t := tg.topics.Lookup([]byte(name))
+	if t == nil || t.Meta.Tier.Owner == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	_ = tg.owner.Describe(ctx, name, t.Meta.Tier)
+}
+
+// tieredTopics leaves out those that are being restored.
+func (tg *Tiering) tieredTopics() []*Topic {
+	return slices.DeleteFunc(tg.topics.All(), func(t *Topic) bool { return t.Meta.Tier.ID == "" })
+}
+
+// deleteDue continues the stored deletions at the controller.
+func (tg *Tiering) deleteDue(ctx context.Context) error {
+	if !tg.peers.isController() || tg.owner.ID() == "" {
+		tg.deletions.Store(0)
+		return nil
+	}
+	all, failure := tg.owner.Deletions(ctx)
+	if failure != nil {
+		return failure
+	}
+	tg.deletions.Store(int64(len(all)))
+	for _, d := range all {
+		if tg.peers.RetentionPaused() || !tg.peers.isController() {
+			break
+		}
+		err := tg.owner.Delete(ctx, d)
+		if tiered.IsNotOwned(err) {
+			tg.log.Warn("the history of a deleted topic stays in the bucket", "topic", d.Name, "tier_id", d.ID, "reason", err)
+		} else if err != nil {
+			failure = cmp.Or(failure, fmt.Errorf("delete the history of %s (%s): %w", d.Name, d.ID, err))
+		}
+	}
+	return failure
+}
+
+// TierStatus has the problems of tiered storage that belong to no single partition.
+type TierStatus struct {
+	URL    string
+	Frozen []string // topics whose owner the cluster has lost; each needs a takeover
+	Token  error    // why this broker cannot read or change the token
+
+	// Only the controller has these.
+	Description error // why a topic.json is out of date, or cannot be followed
+	Deletions   int   // histories that wait for their removal
+	Deletion    error // why one of them makes no progress
+}
+
+// Status returns the results of the last rounds. It makes no request.
+func (tg *Tiering) Status() TierStatus {
+	s := TierStatus{
+		URL: tg.opt.URL, Token: tg.tokenJob.problem(), Description: tg.descriptionJob.problem(),
+		Deletions: int(tg.deletions.Load()), Deletion: tg.deletionJob.problem(),
+	}
+	present := tg.owner.ID()
+	isLost := errors.Is(s.Token, tiered.ErrLost)
+	if isLost {
+		s.Token = nil
+	}
+	for _, t := range tg.tieredTopics() {
+		switch owner := t.Meta.Tier.Owner; {
+		case tg.opt.Store == nil:
+			s.Token = tier.ErrNoStore
+		case owner != "" && present != "" && (isLost || owner != present):
+			s.Frozen = append(s.Frozen, t.Meta.Name)
+		}
+	}
+	return s
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // transactionalTopic names an adopted or restored topic in errors about the level.
@@ -19,6 +20,9 @@ func (t *Topic) UsesTransactions() bool { return t.Meta.Transactions }
 
 // CheckTransactions refuses a topic that cannot take part in transactions.
 func (t *Topic) CheckTransactions() *errcode.Error {
+	if t.IsAttached() {
+		return commitlog.ErrAttached(t.Meta.Name)
+	}
 	kind := kindWithoutTransactions(t.Meta.Name, &t.Set.Stream)
 	if kind == "" {
 		return nil
@@ -54,7 +58,7 @@ func kindWithoutTransactions(name string, s *setting.Stream) string {
 // UseTransactions must succeed before a topic gets a transactional batch or a marker. The first call stores that.
 func (b *Broker) UseTransactions(ctx context.Context, t *Topic) *errcode.Error {
 	t = t.Current()
-	if t.UsesTransactions() {
+	if t.UsesTransactions() && !t.IsAttached() {
 		return nil
 	}
 	if err := t.CheckTransactions(); err != nil {
@@ -71,7 +75,7 @@ func (b *Broker) UseTransactions(ctx context.Context, t *Topic) *errcode.Error {
 
 // checkTransactions refuses an alteration after which t would both use transactions and have a stream that excludes them.
 func (a *Alteration) checkTransactions(t *Topic, next *setting.Stream) *errcode.Error {
-	if a.transactions {
+	if a.transactions && !a.needsAttached {
 		return t.CheckTransactions()
 	}
 	if kind := kindWithoutTransactions(t.Meta.Name, next); kind != "" && t.UsesTransactions() {

@@ -171,6 +171,10 @@ func (c *Client) clusterOperation(r request.Admin) *operation {
 			return query(r, c.move, permission{Describe, Cluster()})
 		}
 		return change(r, c.move, permission{Alter, Cluster()})
+	case request.ListTiered: // the rules of this cluster do not cover the topics of others
+		return query(r, c.listTiered, permission{Alter, Cluster()})
+	case request.Attach:
+		return change(r, c.attach, permission{Alter, Cluster()})
 	case request.ListPlugins:
 		return query(r, c.listPlugins, permission{Describe, Cluster()})
 	case request.PluginInfo:

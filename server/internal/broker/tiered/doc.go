@@ -8,4 +8,9 @@
 // A copy of a data directory has the same owner as the original. So the controller replaces the token regularly, first in
 // the metadata and its copies, and then in the bucket (owner.go). A cluster that finds an unknown token has lost that owner
 // for good. For a new topic or a takeover it creates another owner, so it never locks the original out of other topics.
+//
+// # Deletions and takeovers
+//
+// Both change the manifest of partition 0 first, so that one names the owner of the topic. A deletion needs its decision in
+// the metadata. It turns the manifests into markers, and removes the other objects after the delay (deletion.go).
 package tiered

@@ -19,8 +19,8 @@ const Patience = 4 * time.Second
 
 const requestsAtOnce = 16
 
-// forEach makes concurrent calls for [0, n), until the first error.
-func forEach(ctx context.Context, n int, call func(ctx context.Context, i int) error) error {
+// ForEach makes concurrent calls for [0, n), until the first error.
+func ForEach(ctx context.Context, n int, call func(ctx context.Context, i int) error) error {
 	calls, ctx := errgroup.WithContext(ctx)
 	calls.SetLimit(requestsAtOnce)
 	for i := range n {
@@ -36,23 +36,54 @@ func forEach(ctx context.Context, n int, call func(ctx context.Context, i int) e
 
 // CreateManifests prepares the partitions [first, count) of a topic. It can be repeated.
 func CreateManifests(ctx context.Context, b *tier.Bucket, t catalog.Tier, first, count int32) error {
-	return forEach(ctx, int(count-first), func(ctx context.Context, i int) error {
+	return ForEach(ctx, int(count-first), func(ctx context.Context, i int) error {
 		ctx, cancel := context.WithTimeout(ctx, Patience)
 		defer cancel()
-		id := partition.ID(int(first) + i)
-		_, err := b.WriteManifest(ctx, tier.FolderOf(t.ID, id), manifest.New(t.Owner), "")
-		if errors.Is(err, objects.ErrConflict) {
-			return CheckManifest(ctx, b, t, id)
+		folder := tier.FolderOf(t.ID, partition.ID(int(first)+i))
+		_, err := b.WriteManifest(ctx, folder, manifest.New(t.Owner), "")
+		if !errors.Is(err, objects.ErrConflict) {
+			return err
 		}
+		_, err = b.ChangeManifest(ctx, folder, nil, func(m manifest.Manifest) (manifest.Manifest, error) {
+			if m.IsNew() { // an earlier owner may have left it
+				m.Owner = t.Owner
+			}
+			return m, checkOwner(&m, t.Owner)
+		})
 		return err
 	})
 }
 
-// CheckManifest returns an error unless a partition belongs to t.Owner.
-func CheckManifest(ctx context.Context, b *tier.Bucket, t catalog.Tier, id partition.ID) error {
-	m, err := b.ReadManifest(ctx, tier.FolderOf(t.ID, id))
+func checkOwner(m *manifest.Manifest, owner string) error {
+	return manifest.Leader{Owner: owner, Epoch: m.Epoch}.Check(m)
+}
+
+// CheckTopic returns an error unless this cluster may change a topic in the bucket.
+func (w *Owner) CheckTopic(ctx context.Context, t catalog.Tier) error {
+	if err := w.Owns(ctx, t.Owner, false); err != nil {
+		return err
+	}
+	m, err := w.opt.Bucket.ReadManifest(ctx, tier.FolderOf(t.ID, 0))
 	if err != nil {
 		return err
 	}
-	return manifest.Leader{Owner: t.Owner, Epoch: m.Epoch}.Check(&m.Manifest)
+	return checkOwner(&m.Manifest, t.Owner)
+}
+
+// TakeOver gives the partitions of a topic to t.Owner.
+func TakeOver(ctx context.Context, b *tier.Bucket, t catalog.Tier, partitions int32) error {
+	return forFirstThenEach(ctx, int(partitions), func(ctx context.Context, i int) error {
+		_, err := b.ChangeManifest(ctx, tier.FolderOf(t.ID, partition.ID(i)), nil, func(m manifest.Manifest) (manifest.Manifest, error) {
+			return m.TakeOver(t.Owner)
+		})
+		return err
+	})
+}
+
+// forFirstThenEach is ForEach, but the other calls wait for the success of the first.
+func forFirstThenEach(ctx context.Context, n int, call func(ctx context.Context, i int) error) error {
+	if err := ForEach(ctx, min(n, 1), call); err != nil {
+		return err
+	}
+	return ForEach(ctx, n-1, func(ctx context.Context, i int) error { return call(ctx, i+1) })
 }

@@ -122,6 +122,9 @@ func (w *Owner) Load(ctx context.Context) (stored catalog.TierOwner, err error) 
 	return stored, err
 }
 
+// ID returns the owner that Load has read last, or "".
+func (w *Owner) ID() string { return w.stored.Load().ID }
+
 // Owns implements tier.Options.Owns.
 func (w *Owner) Owns(ctx context.Context, owner string, fresh bool) error {
 	if fresh {

@@ -78,6 +78,9 @@ func (l *loader) checkTopicDefaults(c *Config) {
 		}
 	}
 	l.checkDefaultStore(p)
+	if p["tier"] == "on" && c.Tier.URL == "" {
+		l.faultOf(defaultsPrefix+"tier", "on needs a bucket; set tier.url")
+	}
 	if p.Replicas() > 1 && c.Metadata == MetadataEmbedded {
 		const name = defaultsPrefix + "replicas"
 		l.warnings = append(l.warnings, name+l.from(name)+" has no effect without a cluster: topics get one replica")

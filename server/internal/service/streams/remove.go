@@ -20,8 +20,8 @@ func (s *Service) wantsExact(c *StreamConfig) bool {
 	return c.removes() && s.broker.Levels().Check(broker.RemovalLevel, "") == nil
 }
 
-// keepsTransactions reports whether an update of a topic with transactions has no limits but its present retention.
-func keepsTransactions(t *broker.Topic, c StreamConfig) bool {
+// staysInexact reports whether an update has no limits but the present retention, for a topic that cannot become exact.
+func staysInexact(t *broker.Topic, c StreamConfig) bool {
 	now := configOf(t)
 	if c.MaxAge == now.MaxAge {
 		c.MaxAge = 0
@@ -29,7 +29,7 @@ func keepsTransactions(t *broker.Topic, c StreamConfig) bool {
 	if c.MaxBytes == now.MaxBytes {
 		c.MaxBytes = -1
 	}
-	return t.UsesTransactions() && !c.removes()
+	return (t.UsesTransactions() || t.Set.Tier.IsOn) && !c.removes()
 }
 
 // makeExact lets records leave the middle of a stream's log.

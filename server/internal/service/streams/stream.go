@@ -185,7 +185,7 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	t = t.Current()
 	next := stored(t)
 	next.Config = c
-	if next.Exact == "" && s.wantsExact(&c) && !keepsTransactions(t, c) {
+	if next.Exact == "" && s.wantsExact(&c) && !staysInexact(t, c) {
 		next.Exact = setting.ExactStarting
 	}
 	switch now := configOf(t); {

@@ -105,6 +105,9 @@ func jsonCases() []jsonCase {
 		{"schedule enable", "schedule enable JOBS mail"},
 		{"schedule ls", "pub mail x --after 1h --schedule later.1.mail > /dev/null; trunkline schedule ls JOBS"},
 		{"schedule cancel", "schedule cancel JOBS later.1.mail"},
+		{"tier ls", `topic create old --set tier=on -s "$TIERED" > /dev/null; until trunkline tier ls -s "$TIERED" | grep -q old; do :; done; trunkline tier ls -s "$TIERED"`},
+		{"tier attach", `tier attach old --as older -s "$TIERED"`},
+		{"tier takeover", `tier takeover old -s "$TIERED"`},
 		{"errors", "errors STORAGE_FULL --json; trunkline errors"},
 		{"version", "version"},
 		{"topic rm", "topic rm t --dry-run --json; trunkline topic rm t"},
@@ -148,6 +151,7 @@ func TestJSONKeepsItsKeys(t *testing.T) {
 	console.Run(t, `printf '#!/bin/sh\nexec trunkline-server plugin partitioner murmur2\n' > trunkline-plugin-partitioner-murmur2; mkdir -m 755 mine; printf '#!/bin/sh\n' > mine/trunkline-plugin-partitioner-mine; chmod 755 mine/*`)
 	console.Set("DENYING", denying(t))
 	console.Set("DAMAGED", withoutGroups(t))
+	console.Set("TIERED", harness.StartIn(t, []string{"TRUNKLINE_TIER_URL=file://" + t.TempDir()}).Client)
 	secured := harness.Start(t)
 	console.Set("SECURED", secured.Client)
 	console.Set("SECURED_DATA", secured.Data)

@@ -37,7 +37,11 @@ func play(t *testing.T, file string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := harness.Start(t)
+	var env []string
+	if filepath.Base(file) == "tier.txt" {
+		env = append(env, "TRUNKLINE_TIER_URL=file://"+t.TempDir())
+	}
+	s := harness.StartIn(t, env)
 	console, here := harness.NewConsole(t, s.Client), s.Ports()
 	console.Set("DATA", s.Data)
 	console.Set("DENYING", denying(t))

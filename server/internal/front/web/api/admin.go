@@ -90,6 +90,21 @@ func cancelSchedule(c *call) *errcode.Error {
 	return c.run(request.CancelSchedule{Stream: c.topic(), Subject: c.r.PathValue("subject")})
 }
 
+func attach(takesOver bool) func(*call) *errcode.Error {
+	return func(c *call) *errcode.Error {
+		var options []string
+		if c.query.Has("as") {
+			options = append(options, "as="+c.query.Get("as"))
+		}
+		r, err := request.ParseAttach(c.r.PathValue("source"), takesOver, options)
+		if err != nil {
+			return err
+		}
+		r.DiscardLocal = c.flag("discard_local")
+		return c.run(r)
+	}
+}
+
 func listTransactions(c *call) *errcode.Error {
 	return c.run(request.ListTransactions{All: c.flag("all")})
 }

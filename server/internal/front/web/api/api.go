@@ -66,6 +66,10 @@ var routes = []route{
 	{"GET", "/v1/buckets/{bucket}/files", "prefix after limit", false, listFiles},
 	{"GET", "/v1/buckets/{bucket}/files/{file}", "", false, getFile},
 
+	{"GET", "/v1/tier", "", false, always(request.ListTiered{})},
+	{"POST", "/v1/tier/{source}/attach", "as", false, attach(false)},
+	{"POST", "/v1/tier/{source}/takeover", "as discard_local", false, attach(true)},
+
 	{"GET", "/v1/users", "", false, listUsers},
 	{"POST", "/v1/users", "", true, addUser},
 	{"GET", "/v1/users/{user}", "", false, userInfo},
@@ -110,7 +114,7 @@ func New(g *web.Gate) http.Handler {
 
 func unknownRoute(w http.ResponseWriter, r *http.Request, _ *service.Client) {
 	web.Fail(w, r, errcode.New(errcode.UnknownRoute, fmt.Sprintf("the API has no path %q", request.Clip(r.URL.Path)),
-		"paths begin with /v1/topics, /v1/groups, /v1/transactions, /v1/buckets, /v1/users or /v1/cluster, and a / in a name is %2F; GET /v1/openapi.yaml describes them"))
+		"paths begin with /v1/topics, /v1/groups, /v1/transactions, /v1/buckets, /v1/tier, /v1/users or /v1/cluster, and a / in a name is %2F; GET /v1/openapi.yaml describes them"))
 }
 
 func (c *call) dispatch(byMethod map[string]route) *errcode.Error {

@@ -34,7 +34,7 @@ type call struct {
 }
 
 // flagNames are the parameters that are true or false. Without a value they are true.
-var flagNames = []string{"dry_run", "force", "fewer_racks", "follow", "all", "lines", "records", "deny"}
+var flagNames = []string{"dry_run", "force", "fewer_racks", "follow", "all", "lines", "records", "deny", "discard_local"}
 
 // checkInput refuses what a route would ignore. A misspelt or misplaced dry_run would otherwise make the change.
 func (c *call) checkInput(rt route) *errcode.Error {

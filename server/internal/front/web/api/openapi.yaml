@@ -329,6 +329,37 @@ paths:
       responses:
         "200": {description: Success, content: {application/octet-stream: {}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/tier:
+    get:
+      operationId: listTieredTopics
+      tags: [tier]
+      summary: List the topics in the bucket of tiered storage
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopics"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/tier/{source}/attach:
+    parameters: [{name: source, in: path, required: true, schema: {type: string}, description: A name or a tier id.}]
+    post:
+      operationId: attachTopic
+      tags: [tier]
+      summary: Serve a topic from that bucket for readers
+      parameters:
+        - {name: as, in: query, schema: {type: string}, description: The name of the topic in this cluster.}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopic"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/tier/{source}/takeover:
+    parameters: [{name: source, in: path, required: true, schema: {type: string}, description: A name or a tier id.}]
+    post:
+      operationId: takeOverTopic
+      tags: [tier]
+      summary: Make this cluster the owner of a topic in that bucket
+      parameters:
+        - {name: as, in: query, schema: {type: string}, description: The name of the topic in this cluster.}
+        - {name: discard_local, in: query, schema: {type: boolean}, description: Delete local logs that differ from the bucket.}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopic"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/users:
     get:
       operationId: listUsers
@@ -821,6 +852,25 @@ components:
         group: {type: string}
         dry_run: {type: boolean}
         moves: {type: array, nullable: true, items: {$ref: "#/components/schemas/Move"}}
+    TieredTopics:
+      type: object
+      required: [url, topics]
+      properties:
+        url: {type: string}
+        topics: {type: array, items: {$ref: "#/components/schemas/TieredTopic"}}
+    TieredTopic:
+      type: object
+      required: [name, id, partitions, offsets, bytes, state]
+      properties:
+        name: {type: string}
+        id: {type: string, description: The tier id.}
+        partitions: {type: integer}
+        offsets: {type: integer, format: int64, description: Counts uploaded records and transaction markers.}
+        bytes: {type: integer, format: int64}
+        written: {type: string, format: date-time}
+        state: {type: string, enum: [owned, attached, frozen, detached]}
+        topic: {type: string, description: Its name in this cluster.}
+        error: {type: string}
     Redriven:
       type: object
       required: [group, dry_run, records, deleted]

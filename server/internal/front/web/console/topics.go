@@ -228,12 +228,15 @@ func (v *visit) alter(t topicRow) *errcode.Error {
 		return slices.ContainsFunc(changes, func(f field) bool { return strings.HasPrefix(f.Key, prefix) })
 	}
 	v.set(data{"Changes": changes, "Retains": changed("retention."), "Reorders": changed("partition"),
+		"Untiers":  t.setting("tier") == "on" && changed("tier"),
 		"Compacts": changed("compact.") || slices.ContainsFunc(changes, func(f field) bool { return f.Key == "cleanup" && strings.Contains(f.Value, "compact") })})
 	if !v.isPost() {
 		return v.show(nil)
 	}
-	if v.r.PostForm.Has("accept_reorder") {
-		settings = append(settings, "accept_reorder=true")
+	for _, key := range []string{"accept_reorder", "accept_delete"} {
+		if v.r.PostForm.Has(key) {
+			settings = append(settings, key+"=true")
+		}
 	}
 	r, err := request.ParseAlterTopic(t.Name, settings)
 	if err == nil {

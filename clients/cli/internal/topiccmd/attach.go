@@ -1,0 +1,131 @@
+package topiccmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+// TierCommand returns trunkline tier with its subcommands.
+func TierCommand(sh *shell.Shell) *cobra.Command {
+	cs := &commands{shell: sh}
+	tier := shell.Parent("tier", "List, attach and take over the topics in tiered storage")
+	tier.Long = "List, attach and take over the topics in the bucket of the server's tier.url. To upload a topic there, run\n" +
+		"trunkline topic alter NAME --set tier=on."
+	tier.AddCommand(cs.attachCommand(), cs.takeoverCommand(), &cobra.Command{
+		Use: "ls", Short: "List the topics that any cluster has in the bucket",
+		Long: "List the topics that any cluster has in the bucket, with their uploaded records. Their state in this cluster is\n" +
+			"owned, attached (read-only), detached (not served), or frozen: it was owned, and needs a takeover to upload again.",
+		Args: shell.ArgCount(0, 0), ValidArgsFunction: cobra.NoFileCompletions, RunE: sh.Connected(cs.listTiered),
+	})
+	return tier
+}
+
+const asHelp = "the topic's `NAME` in this cluster; default is that in the bucket"
+
+func (cs *commands) attachCommand() *cobra.Command {
+	var as string
+	cmd := &cobra.Command{
+		Use: "attach NAME|ID [--as NAME]", Short: "Serve a topic from the bucket, read-only", DisableFlagsInUseLine: true,
+		Long: "Serve the uploaded records of a topic, without copying them. The topic is read-only, and follows the uploads of its\n" +
+			"owner. Nothing is written to the bucket. trunkline topic rm detaches the topic, and leaves its records there.",
+		Example: "  trunkline tier attach orders --as orders-history",
+		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.completeTiered,
+		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			t, err := c.AttachTopic(ctx, args[0], as)
+			if err != nil {
+				return err
+			}
+			return cs.printAttached("attached", t)
+		}),
+	}
+	cmd.Flags().StringVar(&as, "as", "", asHelp)
+	return cmd
+}
+
+func (cs *commands) takeoverCommand() *cobra.Command {
+	var o trunkline.TakeoverOptions
+	var yes bool
+	cmd := &cobra.Command{
+		Use: "takeover NAME|ID [--as NAME] [--discard-local] [--yes]", Short: "Continue a topic from the bucket in this cluster", DisableFlagsInUseLine: true,
+		Long: "Make this cluster the owner of a topic in the bucket. New records follow the uploaded ones, and retention applies.\n" +
+			"Stop the former owner first: it can upload no more, and records that it has not uploaded are missing here.\n" +
+			"The command asks for confirmation on a terminal. After an interruption the topic is read-only; run it again.",
+		Example: "  trunkline tier takeover orders",
+		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.completeTiered,
+		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			question := "Take " + args[0] + " away from its present owner"
+			if o.DiscardLocal {
+				question += ", and delete its local records if they differ"
+			}
+			if err := cs.shell.Confirm(ctx, yes, question+"?"); err != nil {
+				return err
+			}
+			t, err := c.TakeOverTopic(ctx, args[0], o)
+			if err != nil {
+				return err
+			}
+			return cs.printAttached("took over", t)
+		}),
+	}
+	cmd.Flags().StringVar(&o.As, "as", "", asHelp)
+	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false, "if a log differs from the bucket, delete all local records and group positions of the topic")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	return cmd
+}
+
+func (cs *commands) printAttached(done string, t *trunkline.TieredTopic) error {
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(t)
+	}
+	_, err := fmt.Fprintf(cs.shell.Out, "%s %s, partitions: %d, offsets in the bucket: %d\n", done, t.Topic, t.Partitions, t.Offsets)
+	return err
+}
+
+func (cs *commands) completeTiered(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	return cs.shell.CompleteNames(cmd, func(ctx context.Context, c *trunkline.Client) (names []string, _ error) {
+		list, err := c.TieredTopics(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range list.Topics {
+			names = append(names, cmp.Or(t.Name, t.ID))
+			if begun != "" {
+				names = append(names, t.ID)
+			}
+		}
+		return names, nil
+	}, begun)
+}
+
+func (cs *commands) listTiered(ctx context.Context, c *trunkline.Client, _ []string) error {
+	list, err := c.TieredTopics(ctx)
+	if err != nil {
+		return err
+	}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(list)
+	}
+	table := cs.shell.Table()
+	table.Row("NAME", "ID", "PARTITIONS", "OFFSETS", "SIZE", "WRITTEN", "STATE")
+	for _, t := range list.Topics {
+		state := t.State
+		if t.Topic != "" && t.Topic != t.Name {
+			state += " as " + t.Topic
+		}
+		if t.Error != "" {
+			state += "; " + t.Error
+		}
+		table.Row(cmp.Or(t.Name, "-"), t.ID, fmt.Sprint(t.Partitions), fmt.Sprint(t.Offsets), humanize.IBytes(uint64(t.Bytes)), cmp.Or(t.Written, "-"), state)
+	}
+	return table.Flush()
+}

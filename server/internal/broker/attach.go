@@ -1,0 +1,235 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+)
+
+// Attachments serves topics that exist in the bucket, and takes them over.
+type Attachments struct {
+	tiering     *Tiering
+	topics      *Table
+	peers       *Peers
+	metadata    *topicStore
+	plugins     *Plugins
+	provisioner *provisioner
+	changer     attachChanger
+}
+
+// attachChanger makes the changes of topics that Attachments needs. A Broker is one.
+type attachChanger interface {
+	restoreChanger
+	detach(ctx context.Context, t *Topic) error
+}
+
+// AttachCheck refuses a topic with this name and these settings, or returns nil. It is called before any change.
+type AttachCheck func(name string, set *setting.Topic) *errcode.Error
+
+// attachment is a topic of the bucket, and the name under which it is to be served.
+type attachment struct {
+	name   string
+	source tiered.Topic
+	set    setting.Topic // those of source
+}
+
+// Attach carries out a request, which can be repeated after an error. Only a takeover writes to the bucket.
+func (at *Attachments) Attach(ctx context.Context, r *request.Attach, check AttachCheck) (shown answer.TieredTopic, _ error) {
+	tg := at.tiering
+	if err := tg.checkStore(); err != nil {
+		return shown, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, tierRequestTime)
+	defer cancel()
+	a, err := at.resolve(ctx, r)
+	if err != nil {
+		return shown, tg.explain(err)
+	}
+	if err := check(a.name, &a.set); err != nil {
+		return shown, err
+	}
+	t := at.topics.Lookup([]byte(a.name))
+	switch {
+	case t != nil && (t.Meta.Tier.ID != a.source.ID || !t.IsAttached() && !r.TakesOver):
+		err = errOtherTopic(a.name)
+	case r.TakesOver:
+		t, err = at.takeOver(ctx, a, r.DiscardLocal)
+	default:
+		t, err = at.serve(ctx, a)
+	}
+	if err != nil {
+		return shown, tg.explain(err)
+	}
+	return tg.show(ctx, &a.source, t.Current()), nil
+}
+
+func errOtherTopic(name string) error {
+	return errcode.New(errcode.TopicExists, fmt.Sprintf("this cluster has its own topic %s", name), "choose another name with --as, or as=<name>")
+}
+
+func (at *Attachments) resolve(ctx context.Context, r *request.Attach) (*attachment, error) {
+	source, err := at.tiering.find(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	a := &attachment{name: cmp.Or(r.As, source.Name), source: source}
+	named := at.topics.Lookup([]byte(r.Source))
+	switch served := at.tiering.byTierID()[source.ID]; {
+	case r.As != "":
+	case named != nil && named.Meta.Tier.ID == source.ID:
+		a.name = r.Source
+	case served != nil && r.TakesOver:
+		a.name = served.Meta.Name
+	}
+	a.set, err = setting.Parse(source.Settings)
+	a.set.Restoring = false
+	return a, err
+}
+
+// serve returns the attached topic, which it creates if necessary, when its readers get all uploaded records.
+func (at *Attachments) serve(ctx context.Context, a *attachment) (*Topic, error) {
+	t, err := at.changer.ensure(ctx, a.name, func(ctx context.Context) (*Topic, error) { return at.createLocked(ctx, a) })
+	if err != nil {
+		return nil, err
+	}
+	if t.Meta.Tier != attachedTo(a.source.ID) {
+		return nil, errOtherTopic(a.name)
+	}
+	return t, at.catchUp(ctx, t, a)
+}
+
+func attachedTo(id string) catalog.Tier { return catalog.Tier{ID: id, Attached: true} }
+
+func (at *Attachments) createLocked(ctx context.Context, a *attachment) (*Topic, error) {
+	store, err := at.metadata.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	d, err := at.plugins.describeStore(ctx, catalog.DefaultStore)
+	if err != nil {
+		return nil, err
+	}
+	set := a.set
+	if set.Replicas == 1 { // it may come from a single server
+		set.Replicas = 0
+	}
+	if err := at.provisioner.fitReplicas(ctx, store, d, &set); err != nil {
+		return nil, err
+	}
+	s := &a.source.Description
+	return at.changer.createLocked(ctx, a.name, NewTopic{Partitions: s.Partitions, Partitioner: s.Plan.By(), Set: set, Stream: s.Stream, attached: s})
+}
+
+// alterAttached fails unless the topic is still attached.
+func (at *Attachments) alterAttached(ctx context.Context, t *Topic, change Alteration) error {
+	change.needsAttached = true
+	return at.changer.alter(ctx, at.topics.lookupSame(t), t.Meta.Name, change)
+}
+
+// follow gives an attached topic the partitions and the flag for transactions that it has in the bucket.
+func (at *Attachments) follow(ctx context.Context, t *Topic, source *tiered.Description) error {
+	t = t.Current()
+	if source.Transactions && !t.UsesTransactions() {
+		if err := at.alterAttached(ctx, t, Alteration{transactions: true}); err != nil {
+			return err
+		}
+	}
+	if source.Partitions <= t.Meta.Partitions {
+		return nil
+	}
+	return at.alterAttached(ctx, t, Alteration{Partitions: source.Partitions, AcceptReorder: true})
+}
+
+func (at *Attachments) catchUp(ctx context.Context, t *Topic, a *attachment) error {
+	if err := at.follow(ctx, t, &a.source.Description); err != nil {
+		return err
+	}
+	return at.syncAll(ctx, t.Current())
+}
+
+// errMismatch is the cause of an error about a local log that does not continue the bucket.
+var errMismatch = errors.New("the log does not match the bucket")
+
+var syncPauses = backoff.Backoff{Min: 20 * time.Millisecond, Max: time.Second, Jitter: 0.2}
+
+// syncTime limits one attempt, because its leader may be cut off.
+const syncTime = 10 * time.Second
+
+// syncAll calls syncOwn at the leader of each partition, and waits through elections.
+func (at *Attachments) syncAll(ctx context.Context, t *Topic) error {
+	return tiered.ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error {
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
+		address := t.name(id).Address()
+		for try := 1; ; try++ {
+			mismatch, err := at.askLeader(ctx, t, id)
+			switch {
+			case mismatch != "":
+				return errcode.Wrap(errcode.NotSupported, errMismatch, fmt.Sprintf("%s stays read-only, because %s", address, mismatch),
+					"copy the local records out with trunkline get, then run trunkline tier takeover "+t.Meta.Name+" --discard-local")
+			case err == nil:
+				return nil
+			case syncPauses.Wait(ctx, try) != nil:
+				return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the leader of %s has not read the bucket: %v", address, err),
+					"repeat the request; trunkline doctor shows the state of the brokers")
+			}
+		}
+	})
+}
+
+func (at *Attachments) askLeader(ctx context.Context, t *Topic, id int) (mismatch string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, syncTime)
+	defer cancel()
+	args := syncArgs{TopicID: t.Meta.ID, Partition: partition.ID(id), Tier: t.Meta.Tier}
+	switch leader, inCluster := t.Leader(id); {
+	case !inCluster, leader == at.peers.id():
+		return at.syncOwn(ctx, args)
+	case leader == catalog.NoBroker:
+		return "", errors.New("the partition has no leader")
+	default:
+		return callSyncTier.Ask(ctx, at.peers.cluster, leader, args)
+	}
+}
+
+var errNotLed = errors.New("this broker does not lead the present version of the partition")
+
+// syncOwn reads the manifest of a partition that this broker leads. It returns why the log cannot continue it, or "".
+func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (mismatch string, err error) {
+	t := at.topics.ByID(args.TopicID)
+	if t == nil || t.Meta.Tier != args.Tier {
+		return "", errNotLed
+	}
+	p, fault := t.Partition(args.Partition)
+	if fault != nil {
+		return "", fault
+	}
+	switch cold := p.Tier(); {
+	case cold == nil:
+		return "", errNotLed
+	case t.IsAttached():
+		err = p.SyncTier(ctx)
+	case errors.Is(cold.Problem(), manifest.ErrStale):
+		return manifest.ErrStale.Error(), nil
+	default:
+		err = cold.Reload(ctx)
+		if conflict := cold.Conflict(); conflict != nil {
+			return conflict.Error(), nil
+		}
+	}
+	if errors.Is(err, manifest.ErrDiverged) {
+		return err.Error(), nil
+	}
+	return "", err
+}

@@ -1,0 +1,158 @@
+package simtest
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+func TestAttachOnlyReadsAndFollowsTheOwner(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		owner.Stop()
+		before := bucket.Counts()
+		c, b := start(t, bucket, 3)
+		expect(t, b, "TIER LIST", `"state":"detached"`, "TIER ATTACH none", "UNKNOWN_TOPIC", "TIER ATTACH t as=old", `"state":"attached"`,
+			"TIER ATTACH t as=old", `"offsets":2`, "TOPIC INFO old", `"replicas":3`)
+		for _, b := range c.Brokers {
+			expect(t, b, "OFFSETS old/0", `"high_watermark":2`)
+			wantValues(t, b, "old", 0, "a b")
+			for _, change := range []string{"SEND old/0 x", "TOPIC TRIM old/0@1", "TOPIC ALTER old partitions=3", "TOPIC ALTER old tier=off accept_delete=true"} {
+				expect(t, b, change, "NOT_SUPPORTED")
+			}
+		}
+		scenario.RequestLines(t, b.Line(), "BEGIN\nSEND old x", "+OK", "-ERR NOT_SUPPORTED…")
+		askKafka(t, c.Broker(c.WaitInSync("old")[0].Leader), kafkaconn.Produce("old", 0, kafkaconn.Batch("x")), kerr.InvalidRequest)
+		expect(t, b, "TIER ATTACH t", "attached", "TOPIC DELETE t", "+OK")
+		<-time.After(settleTime)
+		if now := bucket.Counts(); now.Puts != before.Puts || now.Deletes != before.Deletes {
+			t.Fatalf("the bucket was changed: %+v, before %+v", now, before)
+		}
+		owner.Start()
+		growAndCommit(t, owner)
+		<-time.After(2 * settleTime)
+		wantValues(t, b, "old", 2, "c d")
+		expect(t, b, "TOPIC INFO old", `"hidden":1`)
+	})
+}
+
+func growAndCommit(t *testing.T, b *testcluster.Broker) {
+	expect(t, b, "TOPIC ALTER t partitions=3 accept_reorder=true", "+OK")
+	scenario.RequestLines(t, b.Line(), "BEGIN\nSEND t/2 c\nSEND t/1 c\nCOMMIT", "+OK", "+OK…", "+OK…", "+OK…")
+	upload(t, b, "t/2", "d")
+}
+
+func TestTakeoverFindsWhatTheDescriptionLacks(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		fail(bucket, errAway, func(c membucket.Call) bool { return c.Op == membucket.Put && strings.HasSuffix(c.Key, ".json") })
+		growAndCommit(t, owner)
+		owner.Kill()
+		bucket.Intercept(nil)
+		_, b := start(t, bucket, 1)
+		expect(t, b, "TIER TAKEOVER t", `"partitions":3`, "TOPIC INFO t", `"hidden":1`, "SEND t/2 e", "+OK")
+		wantValues(t, b, "t", 2, "c d e")
+	})
+}
+
+func TestInterruptedTakeoverIsRepeatedAndFencesTheFormerOwner(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		c, b := start(t, bucket, 3)
+		fail(bucket, errAway, func(c membucket.Call) bool { return c.Op == membucket.Put && strings.HasSuffix(c.Key, "/1/manifest") })
+		expect(t, b, "TIER TAKEOVER t", errAway.Error(), "SEND t/0 x", "read-only")
+		bucket.Intercept(nil)
+		upload(t, owner, "t/1", "late")
+		leader := c.Broker(c.WaitInSync("t")[1].Leader)
+		leader.Kill()
+		b = c.Others(leader)[0]
+		expect(t, b, "TIER TAKEOVER t", `"state":"owned"`, "TIER TAKEOVER t", `"state":"owned"`, "TIER TAKEOVER t as=second", "TOPIC_EXISTS")
+		upload(t, b, "t/1", "next")
+		wantValues(t, b, "t", 1, "late next")
+		expect(t, owner, "TIER LIST", `"state":"frozen"`, "SEND t/0 x", "takeover", "TOPIC ALTER t partitions=3 accept_reorder=true", "takeover",
+			"TOPIC DELETE t", "+OK", "TIER TAKEOVER t", `"offsets":4`)
+		testcluster.Kill(c.Brokers...)
+		<-time.After(2 * delay)
+		wantValues(t, owner, "t", 1, "late next")
+	})
+}
+
+func TestListSkipsObjectsAndReportsDamageAndEqualNames(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		id := onlyID(t, owner)
+		for i := range 3000 {
+			bucket.Write(fmt.Sprint(id, "/1/other", i), nil)
+		}
+		_, b := start(t, bucket, 1)
+		before := bucket.Counts().Lists
+		if onlyID(t, b) != id || bucket.Counts().Lists > before+2 {
+			t.Errorf("%d listings", bucket.Counts().Lists-before)
+		}
+		expect(t, b, "TOPIC CREATE t tier=on", "+OK", "TIER TAKEOVER t", id, "TIER TAKEOVER "+id, "TOPIC_EXISTS", "TIER ATTACH "+id+" as=old", "attached")
+		owner.Stop()
+		bucket.Write(id+"/topic.json", []byte("{"))
+		expect(t, b, "TIER LIST", "damaged", "TIER ATTACH "+id+" as=other", "damaged", "TIER TAKEOVER old", `"state":"owned"`, "TIER LIST", `"name":"old"`)
+		bucket.Remove(id + "/1/manifest")
+		expect(t, b, "TIER ATTACH old as=other", "/1/manifest")
+	})
+}
+
+func TestTieringNeedsPermissionsOnTheTopic(t *testing.T) {
+	withHistory(t, func(t *testing.T, _ *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		expect(t, owner, "USER ADD root password=x admin=true", "root")
+		scenario.RequestLines(t, owner.Line(), "AUTH root x\nUSER ADD ops password=x\nACL ADD ops alter cluster\nACL ADD ops alter,create topic:t",
+			"+OK…", "DATA…", "{…", "+OK…", "+OK…")
+		ops := owner.Line()
+		scenario.RequestLines(t, ops, "AUTH ops x\nTOPIC ALTER t local.time=0", "+OK…", "+OK…")
+		for _, line := range []string{"TOPIC ALTER t tier=off accept_delete=true", "TIER ATTACH t as=other", "TIER TAKEOVER t discard_local=true"} {
+			scenario.Request(t, ops, line, "-ERR NOT_ALLOWED…")
+		}
+		scenario.Request(t, ops, "TIER TAKEOVER t", "DATA …")
+	})
+}
+
+func TestStreamOfAClusterContinuesOnALoneServer(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		bucket := membucket.New()
+		c, owner := start(t, bucket, 3)
+		config := jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Description: "kept"}
+		js, _ := scenario.CreateStream(t, owner, config)
+		scenario.Publish(t, js, "s.a", "old")
+		expect(t, owner, "TOPIC ALTER S min.insync=3"+eager, "+OK", "TIER ATTACH S as=twin", "NAME_COLLISION")
+		<-time.After(settleTime)
+		testcluster.Kill(c.Brokers...)
+		_, b := start(t, bucket, 1)
+		expect(t, b, "TIER TAKEOVER S", "owned")
+		js, s := scenario.CreateStream(t, b, config)
+		scenario.Publish(t, js, "s.b", "new")
+		scenario.WantFetch(t, scenario.CreateConsumer(t, s, jetstream.ConsumerConfig{Durable: "c"}), "s.a=old", "s.b=new")
+	})
+}
+
+func TestOnlyOneOfTwoConcurrentTakeoversOwnsTheHistory(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, _ *testcluster.Broker) {
+		c, _ := start(t, bucket, 2)
+		var takeovers sync.WaitGroup
+		var owners atomic.Int32
+		for _, b := range c.Brokers {
+			takeovers.Go(func() {
+				if b.Query(fmt.Sprint("TIER TAKEOVER t as=t", b.ID), new(any)) == nil {
+					owners.Add(1)
+				}
+			})
+		}
+		takeovers.Wait()
+		if n := owners.Load(); n != 1 {
+			t.Errorf("%d owners", n)
+		}
+	})
+}

@@ -1,0 +1,124 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// tierRequestTime limits a request that reads or changes many objects.
+const tierRequestTime = 2 * time.Minute
+
+// List describes the topics in the bucket.
+func (tg *Tiering) List(ctx context.Context) (answer.TieredTopics, error) {
+	list := answer.TieredTopics{URL: tg.opt.URL, Topics: []answer.TieredTopic{}}
+	if err := tg.checkStore(); err != nil {
+		return list, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, tierRequestTime)
+	defer cancel()
+	all, err := tg.search(ctx, "")
+	if err != nil {
+		return list, tg.explain(err)
+	}
+	served := tg.byTierID()
+	for i := range all {
+		list.Topics = append(list.Topics, tg.show(ctx, &all[i], served[all[i].ID]))
+	}
+	slices.SortStableFunc(list.Topics, func(a, b answer.TieredTopic) int { return strings.Compare(a.Name, b.Name) })
+	return list, nil
+}
+
+// search is tiered.List without the topics that this cluster is about to mark as deleted.
+func (tg *Tiering) search(ctx context.Context, wanted string) ([]tiered.Topic, error) {
+	deletions, err := tg.owner.Deletions(ctx)
+	if err != nil {
+		return nil, errcode.From(err, errcode.MetadataUnavailable)
+	}
+	all, err := tiered.List(ctx, tg.bucket, wanted)
+	return slices.DeleteFunc(all, func(t tiered.Topic) bool {
+		isDecided := slices.ContainsFunc(deletions, func(d catalog.TierDeletion) bool { return d.ID == t.ID && d.Owner == t.Owner })
+		return isDecided && tg.owner.Owns(ctx, t.Owner, false) == nil
+	}), err
+}
+
+// byTierID returns a served topic for each tier id. It prefers one that is not attached.
+func (tg *Tiering) byTierID() map[string]*Topic {
+	served := make(map[string]*Topic)
+	for _, t := range tg.tieredTopics() {
+		if served[t.Meta.Tier.ID] == nil || !t.IsAttached() {
+			served[t.Meta.Tier.ID] = t
+		}
+	}
+	return served
+}
+
+// show describes a topic of the bucket. served may be nil.
+func (tg *Tiering) show(ctx context.Context, t *tiered.Topic, served *Topic) answer.TieredTopic {
+	shown := answer.TieredTopic{Name: t.Name, ID: t.ID, Partitions: t.Partitions, Offsets: t.Offsets, Bytes: t.Bytes, State: answer.TierDetached}
+	if t.Written > 0 {
+		shown.Written = time.UnixMilli(t.Written).UTC().Format(time.RFC3339)
+	}
+	if t.Damage != nil {
+		shown.Error = t.Damage.Error()
+	}
+	if served == nil {
+		return shown
+	}
+	shown.Topic = served.Meta.Name
+	switch owner := served.Meta.Tier.Owner; {
+	case served.IsAttached():
+		shown.State = answer.TierAttached
+	case t.IsShared, cmp.Or(t.Owner, owner) != owner, tiered.IsNotOwned(tg.owner.Owns(ctx, owner, false)):
+		shown.State = answer.TierFrozen
+	default:
+		shown.State = answer.TierOwned
+	}
+	return shown
+}
+
+// find returns the topic of the bucket that a request means.
+func (tg *Tiering) find(ctx context.Context, r *request.Attach) (tiered.Topic, error) {
+	all, err := tg.search(ctx, r.Source)
+	if err != nil {
+		return tiered.Topic{}, err
+	}
+	target := tg.topics.Lookup([]byte(cmp.Or(r.As, r.Source)))
+	var ids []string
+	for _, t := range all {
+		wasChosen := target != nil && target.IsAttached() && target.Meta.Tier.ID == t.ID
+		if len(all) == 1 || wasChosen {
+			return t, t.Damage
+		}
+		ids = append(ids, t.ID)
+	}
+	if len(ids) > 0 {
+		what := fmt.Sprintf("the bucket has %d topics named %s, with the ids %.400s", len(ids), r.Source, strings.Join(ids, ", "))
+		return tiered.Topic{}, errcode.New(errcode.BadArgs, what, "name one by its id; trunkline tier ls describes them")
+	}
+	if t := tg.topics.Lookup([]byte(r.Source)); t != nil && t.Meta.Tier.ID != "" { // it has another name there
+		return tg.inspect(ctx, t)
+	}
+	return tiered.Topic{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("the bucket %s has no topic %s", tg.opt.URL, request.Clip(r.Source)),
+		"trunkline tier ls shows its topics")
+}
+
+// inspect reads the state of a served topic from the bucket. Its metadata replace a lost description.
+func (tg *Tiering) inspect(ctx context.Context, t *Topic) (tiered.Topic, error) {
+	d, err := tiered.ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
+	if tiered.IsDamage(err) {
+		d = tiered.DescriptionOf(&t.Meta)
+	} else if err != nil {
+		return tiered.Topic{}, err
+	}
+	return tiered.Inspect(ctx, tg.bucket, d)
+}

@@ -1,0 +1,37 @@
+package service
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+func (c *Client) listTiered(ctx context.Context, _ request.ListTiered) (answer.TieredTopics, *errcode.Error) {
+	list, err := c.broker.Tiering().List(ctx)
+	return list, metadataError(err)
+}
+
+func (c *Client) attach(ctx context.Context, r request.Attach) (answer.TieredTopic, *errcode.Error) {
+	needs := []Action{Create}
+	if r.TakesOver {
+		needs = append(needs, Alter)
+	}
+	if r.DiscardLocal {
+		needs = append(needs, access.DeleteTopic)
+	}
+	c.AwaitFormed(ctx, MetadataWait)
+	t, err := c.broker.Attachments().Attach(ctx, &r, func(name string, set *setting.Topic) *errcode.Error {
+		for _, action := range needs {
+			if err := c.Authorize(action, Topic(name)); err != nil {
+				return err
+			}
+		}
+		return cmp.Or(c.checkNewName(name), c.check(set, nil))
+	})
+	return t, c.concealCollision(metadataError(err), cmp.Or(r.As, r.Source))
+}
