@@ -113,6 +113,27 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within four hours"
           description: Add space, or lower the retention of the topics that grow.
+      - alert: TrunklineTierBucketFailing
+        expr: count by (job) (trunkline_tier_up == 0) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The bucket of tiered storage fails for {{ $value }} brokers"
+          description: Run trunkline doctor, which has the cause. Meanwhile the disks fill, and old records may be unreadable.
+      - alert: TrunklineTierBacklog
+        expr: max by (job, topic) (trunkline_tier_backlog_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for their upload"
+          description: Run trunkline doctor. If the bucket works, check the bandwidth to it.
+      - alert: TrunklineTierBroken
+        expr: sum by (job, kind) (trunkline_problems{kind=~"tier_(conflict|owner|damage|unconfigured)"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Tiered storage has the problem {{ $labels.kind }}, which does not end by itself"
+          description: Run trunkline doctor, which says what to do.
       - alert: TrunklineGroupBehind
         # Positions do not expire, so a group without members for a day counts as abandoned.
         expr: >-

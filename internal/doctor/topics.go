@@ -32,6 +32,7 @@ func (d *Report) topics(ctx context.Context) {
 	d.ignoredConfigs(topics)
 	partitions := 0
 	offline := 0
+	var tiered TierSum
 	for i, t := range topics {
 		if i == topicsExamined {
 			d.Warn("topics", "trunkline topic info NAME looks at one", "only the first %d of %d topics were looked at", i, len(topics))
@@ -45,6 +46,7 @@ func (d *Report) topics(ctx context.Context) {
 			d.Fail("topics", fixRetry, "topic %s: %v", t.Name, err)
 			return
 		}
+		tiered.Add(whole)
 		for _, p := range whole.Partitions {
 			partitions++
 			if p.Extent == nil || p.Error != "" {
@@ -63,6 +65,7 @@ func (d *Report) topics(ctx context.Context) {
 	if offline == 0 {
 		d.OK("topics", "%d with %d partitions", len(topics), partitions)
 	}
+	d.tiers(tiered)
 }
 
 // isOnlyOnDisk reports whether the size of a topic is disk space that a trim would free.

@@ -116,6 +116,9 @@ func (b *Broker) run() {
 	if b.InCluster() {
 		tasks = append(tasks, b.follow)
 	}
+	if b.opt.Tier.Store != nil {
+		tasks = append(tasks, b.tiering.meter.Check)
+	}
 	for _, task := range tasks {
 		b.tasks.Go(func() error { return task(ctx) })
 	}

@@ -31,6 +31,8 @@ var (
 	callCleaning = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "cleaning")
 	// callCompact also requests a pass over them.
 	callCompact = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "compact")
+	// callTierStatus describes the tiered partitions of a topic that the broker leads.
+	callTierStatus = call.New[topicArgs, map[int]answer.Tier](call.Broker, "tier_status")
 	// callProgress returns what a backup needs from the leader of a partition.
 	callProgress = call.New[partitionArgs, backup.CleanedLog](call.Broker, "progress")
 	// callSaveToken makes the asked broker read the tokens of tiered storage, and save its copy of the metadata.
@@ -104,6 +106,9 @@ func (b *Broker) registerCalls() {
 		}),
 		callCompact.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Cleaning, error) {
 			return b.Cleaning().ownStatus(a.Topic, true), nil
+		}),
+		callTierStatus.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Tier, error) {
+			return b.tiering.ownStatus(b.topics.Lookup([]byte(a.Topic))), nil
 		}),
 		callProgress.Handler(func(_ context.Context, a partitionArgs) (backup.CleanedLog, error) {
 			return b.Backups().leaderProgress(a.Topic, a.Partition)

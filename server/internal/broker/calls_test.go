@@ -16,6 +16,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callStart, pluginArgs{request.Plugin{Kind: "k", Name: "n"}}, `{"name":"start","topic":"","plugin":{"Kind":"k","Name":"n"}}`)
 	calltest.Command(t, callRestores, call.NoArgs{}, `{"name":"restores","topic":""}`)
 	calltest.Command(t, callCleaning, topicArgs{"t"}, `{"name":"cleaning","topic":"t"}`)
+	calltest.Command(t, callTierStatus, topicArgs{"t"}, `{"name":"tier_status","topic":"t"}`)
 	calltest.Command(t, callCompact, topicArgs{"t"}, `{"name":"compact","topic":"t"}`)
 	calltest.Command(t, callProgress, partitionArgs{Topic: "t"}, `{"name":"progress","topic":"t"}`)
 	calltest.Command(t, callSaveToken, call.NoArgs{}, `{"name":"save_token","topic":""}`)

@@ -59,6 +59,14 @@ const (
 	problemForming      = "awaited_brokers"
 	problemEarly        = "early_topics"
 	problemDefaults     = "default_replicas"
+	problemTierBucket   = "tier_bucket"
+	problemTierUnset    = "tier_unconfigured"
+	problemTierOwner    = "tier_owner"
+	problemTierConflict = "tier_conflict"
+	problemTierDamage   = "tier_damage"
+	problemTierBacklog  = "tier_backlog"
+	problemTierObjects  = "tier_objects"
+	problemTierUpkeep   = "tier_upkeep"
 )
 
 // ProblemAccess is the kind of problems with logins.
@@ -69,7 +77,8 @@ func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits,
-		problemStuck, problemDropped, problemForming, problemEarly, problemDefaults, ProblemAccess}
+		problemStuck, problemDropped, problemForming, problemEarly, problemDefaults, ProblemAccess,
+		problemTierBucket, problemTierUnset, problemTierOwner, problemTierConflict, problemTierDamage, problemTierBacklog, problemTierObjects, problemTierUpkeep}
 }
 
 // Health is what only a broker itself can see.
@@ -99,6 +108,7 @@ type HealthCheck struct {
 	data     *datadir.Dir
 	cleaner  *cleaner.Cleaner
 	creation func() Creation
+	tiering  *Tiering
 
 	reported atomic.Pointer[Reported]
 }
@@ -157,6 +167,7 @@ func (hc *HealthCheck) Own() Health {
 	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/compaction.md")
 	f.add(problemLimits, true, hc.failedLimits(), "it is retried by itself; check the disk")
 	hc.addSchedules(f)
+	hc.tiering.examine(f)
 	missing, disagreeing := hc.called.Problems()
 	f.add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
 	f.add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+

@@ -82,6 +82,7 @@ func (b *Broker) addParts() {
 		data:     b.Data(),
 		cleaner:  b.opt.Cleaner,
 		creation: b.Creation,
+		tiering:  b.tiering,
 	}
 	b.groups = &Groups{topics: b.topics, peers: b.peers, metadata: b.metadata, changes: b.changes, changer: b}
 	lazy := &lazyOpener{

@@ -25,6 +25,7 @@ type Tiering struct {
 	opt      TierOptions
 	bucket   *tier.Bucket
 	owner    *tiered.Owner
+	meter    *tiered.Meter // it is opt.Store, unless that is nil
 	topics   *Table
 	peers    *Peers
 	metadata *topicStore
@@ -39,7 +40,11 @@ type Tiering struct {
 
 func (b *Broker) newTiering() *Tiering {
 	o := b.opt.Tier
-	tg := &Tiering{opt: o, topics: b.topics, peers: b.peers, metadata: b.metadata, log: b.log}
+	meter := tiered.NewMeter(o.Store)
+	if o.Store != nil {
+		o.Store = meter
+	}
+	tg := &Tiering{opt: o, meter: meter, topics: b.topics, peers: b.peers, metadata: b.metadata, log: b.log}
 	tg.bucket = tier.NewBucket(tier.Options{
 		Store: o.Store, CacheBytes: o.CacheBytes, Budget: b.opt.Budget, DeleteDelay: o.DeleteDelay,
 		Owns:    func(ctx context.Context, owner string, fresh bool) error { return tg.owner.Owns(ctx, owner, fresh) },

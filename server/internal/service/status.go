@@ -1,6 +1,9 @@
 package service
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -11,11 +14,15 @@ import (
 type Status struct {
 	Topics      int
 	Partitions  map[string]int // that the broker leads, by state: online, offline or opening
-	StoredBytes int64          // in its open logs
+	StoredBytes int64          // in its open logs, without the bucket
 	Problems    map[string]int // by kind; it has all kinds
 	InCluster   bool
 	Cleaner     cleaner.Totals
+	Tier        TierUsage // with the topics that the client may describe, the oldest backlog first
 }
+
+// TierUsage describes how one broker uses the bucket of tiered storage.
+type TierUsage = broker.TierUsage
 
 // Status returns the numbers of this broker. It waits for no other process.
 func (c *Client) Status() (Status, *errcode.Error) {
@@ -25,6 +32,11 @@ func (c *Client) Status() (Status, *errcode.Error) {
 	all := c.broker.Topics().All()
 	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: c.broker.InCluster(), Cleaner: c.broker.Cleaning().Cleaner().Totals()}
 	s.Partitions, s.StoredBytes = c.countPartitions(all)
+	s.Tier = c.broker.Tiering().Usage()
+	s.Tier.Topics = slices.DeleteFunc(s.Tier.Topics, func(t broker.TierTotals) bool { return c.isHidden(t.Topic) })
+	slices.SortFunc(s.Tier.Topics, func(a, b broker.TierTotals) int {
+		return cmp.Or(cmp.Compare(b.BacklogAge, a.BacklogAge), cmp.Compare(a.Topic, b.Topic))
+	})
 	for _, kind := range broker.ProblemKinds() {
 		s.Problems[kind] = 0
 	}

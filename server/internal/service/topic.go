@@ -55,6 +55,9 @@ func (c *Client) topicInfo(_ context.Context, r request.TopicInfo) (answer.Topic
 	for i := range states {
 		d.Partitions[i].Cleaning = &states[i]
 	}
+	for id, tier := range c.broker.Tiering().Partitions(context.Background(), t) { // it has a time limit
+		d.Partitions[id].Tier = &tier
+	}
 	return d, nil
 }
 

@@ -263,7 +263,10 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 		}
 		fmt.Fprintln(w)
 	}
-	err = w.Flush()
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	err = cs.describeTiers(t)
 	cs.noteDelayed(t)
 	if failure := cleaningFailure(t); failure != nil {
 		cs.shell.Note("%v", failure)

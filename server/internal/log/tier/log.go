@@ -68,6 +68,8 @@ type Log struct {
 	isStuck atomic.Bool
 	problem atomic.Pointer[error]      // of the last Step
 	damage  atomic.Pointer[readDamage] // the last that a reader has met
+	opened  time.Time
+	drained atomic.Int64 // when Step has last found no backlog, in nanoseconds after opened
 
 	// Only for Step.
 	reloadAt time.Time
@@ -87,7 +89,7 @@ type view struct {
 func (b *Bucket) Open(name storage.Partition, id Identity, files *logdir.Log, leader Leader) *Log {
 	return &Log{
 		bucket: b, name: name, identity: id, folder: FolderOf(id.ID, name.ID), files: files, leader: leader,
-		changing: semaphore.NewWeighted(1), sweepAt: time.Now().Add(b.opt.DeleteDelay),
+		changing: semaphore.NewWeighted(1), opened: time.Now(), sweepAt: time.Now().Add(b.opt.DeleteDelay),
 	}
 }
 

@@ -20,7 +20,7 @@ type Status struct {
 	Objects     int
 
 	BacklogBytes int64
-	BacklogAge   time.Duration // since the last record of its oldest segment was written
+	BacklogAge   time.Duration // how long its oldest segment has waited in this leadership
 
 	Problem  error // see Log.Problem
 	Conflict error // see Log.Conflict
@@ -42,6 +42,8 @@ func (l *Log) Status() Status {
 		s.BacklogBytes += segment.BytesFrom(s.Uploaded)
 		s.BacklogAge = max(s.BacklogAge, time.Since(time.UnixMilli(segment.Written)))
 	}
+	// A segment can be closed long after its last record.
+	s.BacklogAge = min(s.BacklogAge, time.Since(l.opened)-time.Duration(l.drained.Load()))
 	return s
 }
 

@@ -11,6 +11,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
@@ -38,6 +39,7 @@ func (l *Log) uploadBacklog(ctx context.Context) (bool, error) {
 		size += s.Bytes
 	}
 	if len(round) == 0 {
+		l.drained.Store(int64(time.Since(l.opened)))
 		return false, nil
 	}
 	err := l.upload(ctx, round)

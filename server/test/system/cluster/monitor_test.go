@@ -51,15 +51,18 @@ func awaitSum(t *testing.T, series string, ok func(sum float64) bool, brokers ..
 }
 
 func TestMetricsAndClientsFollowTheDeathOfABroker(t *testing.T) {
-	b := testcluster.Start(t, scenario.Options(3)).Brokers
+	options := scenario.Options(3)
+	options.Env = append(options.Env, "TRUNKLINE_TIER_URL=file://"+t.TempDir())
+	b := testcluster.Start(t, options).Brokers
 	is := func(want float64) func(float64) bool { return func(sum float64) bool { return sum == want } }
 	some := func(sum float64) bool { return sum > 0 }
-	scenario.Ask(t, b[0], "TOPIC CREATE t partitions=3", "+OK")
+	scenario.Ask(t, b[0], "TOPIC CREATE t partitions=3 tier=on", "+OK")
 	scenario.AwaitInSync(t, b[0], "t", 3)
 	scenario.Ask(t, b[0], "SEND t/1 x", "+OK")
 	scenario.Ask(t, b[0], "GROUP CREATE g", "+OK")
 	awaitSum(t, `topic_written_records_total{topic="t"}`, is(1), b...)
 	awaitSum(t, `topic_records{topic="t"}`, is(1), b...)
+	awaitSum(t, `tier_remote_bytes{topic="t"}`, is(0), b...)
 	t.Run("conf names only metrics that exist", func(t *testing.T) { checkNames(t, b) })
 
 	b[2].Line().Ask(`CONNECT {"name":"worker"}`)

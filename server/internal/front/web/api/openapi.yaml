@@ -954,6 +954,20 @@ components:
         segments: {type: integer}
         delayed: {type: integer, format: int64, description: Offsets from the high watermark on that wait for an open transaction.}
         hidden: {type: integer, format: int64, description: Transaction markers and aborted records below high_watermark.}
+        tier:
+          type: object
+          description: Where the records of a tiered partition are. Only for a single topic, and if the leader answers.
+          required: [local_start, local_bytes, uploaded_end, remote_bytes, objects, backlog_bytes, backlog_seconds]
+          properties:
+            local_start: {type: integer, format: int64}
+            local_bytes: {type: integer, format: int64}
+            uploaded_end: {type: integer, format: int64, description: It is -1 until the leader has read the bucket.}
+            remote_bytes: {type: integer, format: int64}
+            objects: {type: integer}
+            backlog_bytes: {type: integer, format: int64}
+            backlog_seconds: {type: integer, format: int64}
+            attached: {type: boolean}
+            error: {type: string}
         cleaning:
           type: object
           required: [state, dirty_bytes]

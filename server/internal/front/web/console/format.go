@@ -19,8 +19,9 @@ import (
 // functions are what templates may call.
 var functions = template.FuncMap{
 	"count": count, "size": size, "rate": rate, "seconds": seconds, "plural": plural, "list": list,
-	"age": func(since time.Time) string { return seconds(time.Since(since).Seconds()) },
-	"lag": lagCount, "groupName": group.Display, "groupState": groupState,
+	"age":          func(since time.Time) string { return seconds(time.Since(since).Seconds()) },
+	"wholeSeconds": func(n int64) string { return seconds(float64(n)) },
+	"lag":          lagCount, "groupName": group.Display, "groupState": groupState,
 	"time":      func(at time.Time) string { return at.Format(time.DateTime) },
 	"beginning": func(value []byte) string { return line(value, lineBytes) },
 	"removal":   func(operation string) string { return removals[operation] },

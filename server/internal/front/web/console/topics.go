@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -51,6 +52,15 @@ func (t topicRow) Replicas() int {
 
 // IsCleaned reports whether the cleaner works on the topic.
 func (t topicRow) IsCleaned() bool { return len(t.Partitions) > 0 && t.Partitions[0].Cleaning != nil }
+
+// IsTiered reports whether old records go to the bucket. A user may see only the setting, or only the partitions.
+func (t topicRow) IsTiered() bool { return t.setting("tier") == "on" || t.Tier().Partitions > 0 }
+
+// Tier returns the sums of the partitions whose leaders have described their tiers.
+func (t topicRow) Tier() (sum doctor.TierSum) {
+	sum.Add(&t.Topic)
+	return sum
+}
 
 // DelayedFrom returns the addresses from which records wait for an open transaction, or "".
 func (t topicRow) DelayedFrom() string {
@@ -140,7 +150,7 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 		}
 		v.set(data{
 			"Title": t.Name, "Topic": t, "Unread": unread,
-			"MayProduce": v.client.May(service.Produce, on), "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(service.Delete, on),
+			"MayProduce": v.client.May(service.Produce, on) && !t.Tier().IsAttached, "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(service.Delete, on),
 		})
 		if b, ok := bucket.Of(t.Name, t.setting("subjects")); ok {
 			v.set(data{"Bucket": b})

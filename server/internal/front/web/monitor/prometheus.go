@@ -186,6 +186,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	counter(cleanerRead, status.Cleaner.ReadBytes)
 	counter(cleanerFreed, status.Cleaner.FreedBytes)
 	gauge(cleanerDirty, float64(status.Cleaner.DirtyBytes))
+	samples(out).tier(status.Tier)
 	for kind, n := range status.Problems {
 		gauge(problems, float64(n), kind)
 	}

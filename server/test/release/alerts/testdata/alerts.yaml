@@ -21,3 +21,26 @@ tests:
       - {eval_time: 4m, expr: count(ALERTS), exp_samples: []}
       - {eval_time: 8m, expr: count by (alertname) (ALERTS), exp_samples: [{labels: '{alertname="TrunklineTransactionOpen"}', value: 1}]}
       - {eval_time: 13m, expr: count(ALERTS), exp_samples: []}
+  - name: the bucket fails for two brokers, and the backlog outlasts that
+    interval: 1m
+    input_series:
+      - series: trunkline_tier_up{job="trunkline",instance="a"}
+        values: 0x10 1x20
+      - series: trunkline_tier_up{job="trunkline",instance="b"}
+        values: 0x10 1x20
+      - series: trunkline_tier_backlog_seconds{job="trunkline",instance="a",topic="t"}
+        values: 0+60x20 0x10
+    promql_expr_test:
+      - {eval_time: 1m, expr: 'count(ALERTS{alertstate="firing"})', exp_samples: []}
+      - {eval_time: 5m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineTierBucketFailing"}', value: 1}]}
+      - {eval_time: 18m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineTierBacklog"}', value: 1}]}
+      - {eval_time: 25m, expr: count(ALERTS), exp_samples: []}
+  - name: a missing object is urgent, and many objects are not
+    interval: 1m
+    input_series:
+      - series: trunkline_problems{job="trunkline",instance="a",kind="tier_damage"}
+        values: 1x5
+      - series: trunkline_problems{job="trunkline",instance="a",kind="tier_objects"}
+        values: 1x5
+    promql_expr_test:
+      - {eval_time: 4m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineTierBroken"}', value: 1}]}

@@ -1,0 +1,127 @@
+package broker
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/objects"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+)
+
+const (
+	backlogAgeMax = 10 * time.Minute
+	// objectsAdvised keeps a manifest, which each upload rewrites, at a few megabytes.
+	objectsAdvised = 50_000
+)
+
+// tierCases has the descriptions of problems with tiered topics, by kind.
+type tierCases map[string][]string
+
+func (c tierCases) add(kind, format string, args ...any) {
+	c[kind] = append(c[kind], fmt.Sprintf(format, args...))
+}
+
+// examine makes no request to the bucket.
+func (tg *Tiering) examine(f *findings) {
+	failure := tg.meter.Failure()
+	topics := tg.tieredTopics()
+	upkeep := tg.Status()
+	cases := tierCases{}
+	for _, t := range topics {
+		if tg.opt.Store == nil {
+			cases.add(problemTierUnset, "topic %s is tiered, but %v", t.Meta.Name, tier.ErrNoStore)
+			continue
+		}
+		if errors.Is(upkeep.Token, tiered.ErrNoToken) && !t.IsAttached() {
+			cases.addLostOwner(t.Meta.Name, upkeep.Token)
+		}
+		for id, s := range tg.led(t) {
+			cases.addPartition(t.Meta.Name, id, s, failure != nil)
+		}
+	}
+	cases.addUpkeep(upkeep, failure != nil)
+	if failure != nil {
+		f.add(problemTierBucket, len(topics) > 0, []string{fmt.Sprintf("the bucket %s fails: %v", tg.opt.URL, failure)}, fixBucket(failure))
+	}
+	report := func(kind string, failed bool, fix string) {
+		slices.Sort(cases[kind])
+		f.add(kind, failed, slices.Compact(cases[kind]), fix)
+	}
+	takeover := "if this cluster is to continue the topic, stop any other that writes it, and run trunkline tier takeover NAME" + tg.peers.serverFlag()
+	report(problemTierUnset, true, "give it the keys tier.* with which the topic was uploaded, and restart it")
+	report(problemTierOwner, true, "check tier.url; "+takeover)
+	report(problemTierConflict, true, takeover+"; otherwise delete the topic here")
+	report(problemTierDamage, true, "check tier.url and the bucket's lifecycle rules; restore the object, or give its records up with trunkline topic trim")
+	report(problemTierBacklog, false, "it is retried by itself, and the local log grows meanwhile; check the broker's log, and its bandwidth to the bucket")
+	report(problemTierUpkeep, false, "it is retried by itself; check the metadata store, the permissions in the bucket, and the broker's log")
+	report(problemTierObjects, false, "raise local.bytes, local.time, segment.bytes or segment.time for larger objects, or lower the retention")
+}
+
+func fixBucket(failure error) string {
+	if errors.Is(failure, objects.ErrDenied) {
+		return "correct the bucket or its permissions; or correct the keys tier.*, and restart the broker"
+	}
+	return "check the object store and the network to it; requests are retried, and tiered topics grow on the disks meanwhile"
+}
+
+func (c tierCases) addLostOwner(topic string, err error) {
+	cause := tiered.ErrLost
+	if errors.Is(err, tiered.ErrNoToken) {
+		cause = tiered.ErrNoToken
+	}
+	c.add(problemTierOwner, "topic %s uploads and evicts nothing: %v", topic, cause)
+}
+
+func (c tierCases) addUpkeep(s TierStatus, bucketFails bool) {
+	for _, topic := range s.Frozen {
+		c.addLostOwner(topic, tiered.ErrLost)
+	}
+	isExplained := bucketFails || len(c[problemTierUnset]) > 0 || len(c[problemTierOwner]) > 0
+	if errors.Is(s.Token, tiered.ErrNoToken) { // without topics, the next one gets a new token
+		s.Token = nil
+	}
+	if err := cmp.Or(s.Token, s.Deletion, s.Description); err != nil && !isExplained {
+		c.add(problemTierUpkeep, "the upkeep of the bucket %s has failed: %v", s.URL, err)
+	}
+}
+
+func (c tierCases) addPartition(topic string, id int, s tier.Status, bucketFails bool) {
+	isAny := func(causes ...error) bool {
+		return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(s.Problem, cause) })
+	}
+	switch {
+	case s.Conflict != nil:
+		c.add(problemTierConflict, "%s/%d takes no records: %v", topic, id, s.Conflict)
+	case isAny(manifest.ErrDeleted, manifest.ErrForeign, manifest.ErrDiverged, manifest.ErrBehind, manifest.ErrStale):
+		c.add(problemTierConflict, "%s/%d does not match the bucket: %v", topic, id, s.Problem)
+	case isAny(tiered.ErrLost, tiered.ErrNoToken):
+		c.addLostOwner(topic, s.Problem)
+	case isAny(objects.ErrMissing, manifest.ErrDamaged):
+		c.add(problemTierDamage, "%s/%d: %s", topic, id, causeText(s.Problem))
+	case bucketFails: // one finding covers all partitions
+	case s.Problem != nil:
+		c.add(problemTierBacklog, "tiering of %s/%d has failed: %s", topic, id, causeText(s.Problem))
+	case s.BacklogAge > backlogAgeMax:
+		c.add(problemTierBacklog, "records of %s/%d have waited %v for their upload", topic, id, s.BacklogAge.Truncate(time.Second))
+	}
+	if s.Damage != nil {
+		c.add(problemTierDamage, "%s", causeText(s.Damage))
+	}
+	if s.Objects > objectsAdvised {
+		c.add(problemTierObjects, "%s/%d has %d objects in the bucket, and each upload rewrites their list", topic, id, s.Objects)
+	}
+}
+
+// causeText returns the text of an error without the code and the hint for clients.
+func causeText(err error) string {
+	if coded, ok := errors.AsType[*errcode.Error](err); ok {
+		return coded.What
+	}
+	return err.Error()
+}

@@ -1,0 +1,43 @@
+package broker
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/objects"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+)
+
+func TestTierCasesNameOneCause(t *testing.T) {
+	for name, c := range map[string]struct {
+		status tier.Status
+		want   string
+	}{
+		"at the limits":    {tier.Status{BacklogAge: backlogAgeMax, Objects: objectsAdvised}, ""},
+		"old backlog":      {tier.Status{BacklogAge: time.Hour}, problemTierBacklog},
+		"failed step":      {tier.Status{Problem: errors.New("x")}, problemTierBacklog},
+		"conflict":         {tier.Status{Conflict: manifest.ErrForeign, BacklogAge: time.Hour}, problemTierConflict},
+		"deleted history":  {tier.Status{Problem: manifest.ErrDeleted}, problemTierConflict},
+		"lost owner":       {tier.Status{Problem: tiered.ErrLost, BacklogAge: time.Hour}, problemTierOwner},
+		"missing manifest": {tier.Status{Problem: objects.ErrMissing}, problemTierDamage},
+		"damaged object":   {tier.Status{Damage: manifest.ErrDamaged}, problemTierDamage},
+		"many objects":     {tier.Status{Objects: objectsAdvised + 1}, problemTierObjects},
+	} {
+		for _, bucketFails := range []bool{false, true} {
+			if bucketFails && c.want == problemTierBacklog {
+				c.want = ""
+			}
+			cases := tierCases{}
+			cases.addPartition("t", 0, c.status, bucketFails)
+			if got := strings.Join(slices.Sorted(maps.Keys(cases)), " "); got != c.want {
+				t.Errorf("%s, failing bucket %v: got %v, want %q", name, bucketFails, cases, c.want)
+			}
+		}
+	}
+}
