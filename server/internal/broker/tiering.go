@@ -134,6 +134,9 @@ func (tg *Tiering) explain(err error) error {
 const probeTime = 20 * time.Second
 
 func (tg *Tiering) probe(ctx context.Context) error {
+	if tg.opt.Store == nil {
+		return tier.ErrNoStore
+	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	err := objects.Probe(ctx, tg.opt.Store, objects.ProbePrefix+datadir.RandomID())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -154,5 +155,45 @@ func TestOnlyOneOfTwoConcurrentTakeoversOwnsTheHistory(t *testing.T) {
 		if n := owners.Load(); n != 1 {
 			t.Errorf("%d owners", n)
 		}
+	})
+}
+
+func TestFormerOwnerTakesItsTopicBackWithAnOpenTransaction(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		bucket := membucket.New()
+		c, first := start(t, bucket, 3)
+		c.CreateTopic("t", "partitions=2"+eager)
+		upload(t, first, "t/0", "a")
+		txn := &kafkaconn.Transaction{ID: "open"}
+		for _, step := range []func() kmsg.Request{
+			func() kmsg.Request { return txn.Init(20 * time.Second) },
+			func() kmsg.Request { return txn.AddPartition("t", 1) },
+			func() kmsg.Request { return txn.Produce("t", 1, "aborted") },
+		} {
+			next := 0
+			testcluster.Await(t, "a broker accepts the request", func() error {
+				next++
+				kafka := dialKafka(t, c.Brokers[next%len(c.Brokers)])
+				kafka.Ask(&kmsg.FindCoordinatorRequest{Version: 1, CoordinatorKey: txn.ID, CoordinatorType: 1})
+				response := kafka.Ask(step())
+				err := kerr.ErrorForCode(kafkaconn.Code(response))
+				if err == nil {
+					txn.Follow(response)
+				}
+				return err
+			})
+		}
+		_, second := start(t, bucket, 1)
+		expect(t, second, "TIER TAKEOVER t", "owned")
+		upload(t, second, "t/0", "b")
+		second.Stop()
+		fail(bucket, errAway, func(c membucket.Call) bool { return c.Op == membucket.Put && strings.HasSuffix(c.Key, "/manifest") })
+		expect(t, first, "TIER TAKEOVER t", errAway.Error())
+		<-time.After(30 * time.Second) // the transaction times out while the topic is read-only
+		bucket.Intercept(nil)
+		expect(t, first, "TIER TAKEOVER t", "owned", "SEND t/0 c", "+OK", "SEND t/1 d", "+OK")
+		scenario.AwaitAnswer(t, first, "TIER LIST", `"offsets":6`)
+		wantValues(t, first, "t", 0, "a b c")
+		wantValues(t, first, "t", 1, "d")
 	})
 }

@@ -147,11 +147,15 @@ func copyServer(t *testing.T, from *testcluster.Cluster) *testcluster.Broker {
 	return b
 }
 
-func askKafka(t *testing.T, b *testcluster.Broker, r kmsg.Request, want error) {
-	t.Helper()
+func dialKafka(t *testing.T, b *testcluster.Broker) *kafkaconn.Conn {
 	conn, err := b.DialContext(t.Context(), "tcp", b.Kafka)
 	scenario.Must(t, err)
-	if got := kerr.ErrorForCode(kafkaconn.Code(kafkaconn.New(t, conn).Ask(r))); !errors.Is(got, want) {
+	return kafkaconn.New(t, conn)
+}
+
+func askKafka(t *testing.T, b *testcluster.Broker, r kmsg.Request, want error) {
+	t.Helper()
+	if got := kerr.ErrorForCode(kafkaconn.Code(dialKafka(t, b).Ask(r))); !errors.Is(got, want) {
 		t.Fatalf("%T: got %v, want %v", r, got, want)
 	}
 }

@@ -159,6 +159,25 @@ func TestListAndCancelSchedules(t *testing.T) {
 	)
 }
 
+func TestRestoreAttachAndTakeOverATieredTopic(t *testing.T) {
+	t.Parallel()
+	env := []string{"TRUNKLINE_TIER_URL=file://" + t.TempDir()}
+	owner := user{T: t, server: harness.StartIn(t, env)}
+	owner.expectOfCLI("trunkline topic create t --set tier=on --set local.bytes=0 --set segment.time=1s --set segment.bytes=64KiB && "+
+		"seq 30000 | trunkline pub t --lines && trunkline topic trim t/0@10000 && trunkline backup saved && trunkline topic rm t && trunkline restore saved", "0 …")
+	u := user{T: t, server: harness.StartIn(t, env)}
+	scenario.AwaitAnswer(t, owner.server, "TIER LIST", `"offsets":20000`)
+	harness.Eventually(t, "the deleted topic is marked", func() bool { return strings.Count(scenario.Query(u.server, "TIER LIST"), `"id"`) == 1 })
+	u.expect(
+		"GET /tier", `200 {"url":"file://…"state":"detached"}]}`,
+		"POST /tier/t/attach?as=", refusal(400, "BAD_NAME"),
+		"POST /tier/t/attach?as=old", `200 …"state":"attached","topic":"old"}`,
+		"GET /topics/old/records?limit=1", `200 …"value":"10001"…`,
+		"POST /tier/t/takeover?discard_local", `200 …"state":"owned","topic":"old"}`,
+		"POST /topics/old/records x", `200 …"offset":30000,…`,
+	)
+}
+
 // expectOfCLI takes pairs of a shell command and a pattern for its exit code and output.
 func (u user) expectOfCLI(pairs ...string) {
 	u.Helper()

@@ -1,0 +1,29 @@
+package tier
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/seaweed"
+)
+
+// Each topic has more objects than a page of the listing, which then skips to a key that does not exist.
+func TestFreshServerFindsAndTakesOverTopicsInS3(t *testing.T) {
+	env := seaweed.Start(t).Env("attach")
+	owner := harness.StartIn(t, env)
+	for _, name := range []string{"a", "b"} {
+		scenario.AwaitAnswer(t, owner, "TOPIC CREATE "+name+" partitions=110 tier=on segment.time=1s", "+OK")
+		for i := range 110 {
+			scenario.Ask(t, owner, fmt.Sprintf("SEND %s/%d x", name, i), "+OK")
+		}
+	}
+	fresh := harness.StartIn(t, env)
+	for _, name := range []string{"a", "b"} {
+		scenario.AwaitAnswer(t, fresh, "TIER ATTACH "+name, `"offsets":110`)
+	}
+	owner.Term()
+	scenario.Ask(t, fresh, "TIER TAKEOVER a", "DATA")
+	scenario.Ask(t, fresh, "SEND a/109 y", "+OK a/109@1")
+}
