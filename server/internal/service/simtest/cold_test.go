@@ -95,13 +95,13 @@ func (c coldCluster) askKafka(r kmsg.Request) kmsg.Response {
 	return kafkaconn.New(c.t, nc).Ask(r)
 }
 
-func (c coldCluster) wantHTTP(b *testcluster.Broker, from, want string) {
+func (c coldCluster) wantHTTP(b *testcluster.Broker, path, want string) {
 	c.t.Helper()
-	res, err := b.HTTPClient().Get("http://" + b.HTTP + "/v1/topics/t/records?from=" + from)
+	res, err := b.HTTPClient().Get("http://" + b.HTTP + path)
 	scenario.Must(c.t, err)
 	defer res.Body.Close()
 	if body, _ := io.ReadAll(res.Body); !strings.Contains(string(body), want) {
-		c.t.Errorf("HTTP from %s: %s, want %s", from, body, want)
+		c.t.Errorf("%s: %s, want %s", path, body, want)
 	}
 }
 
@@ -290,7 +290,7 @@ func TestColdStreamServesRecentRecordsWithoutBucket(t *testing.T) {
 			scenario.Pass(t, js, scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{FilterSubject: "s.live", DeliverPolicy: jetstream.DeliverNewPolicy}), "s.live")
 			wantRead(t, b, "s.new@-2", "x x")
 			wantRead(t, b, "s.new@2", "x x")
-			c.wantHTTP(b, "0@2", `"offset":2`)
+			c.wantHTTP(b, "/v1/topics/t/records?from=0@2", `"offset":2`)
 			scenario.Ask(t, b, "GET t@earliest 1", "-ERR STORAGE_UNAVAILABLE 'the old records")
 			scenario.Ask(t, b, "BACKUP TOPICS", "-ERR STORAGE_UNAVAILABLE 'the old records")
 		}
@@ -357,7 +357,8 @@ func checkStalledReaders(t *testing.T, c coldCluster, cause string, mend func())
 	}
 	scenario.Ask(t, other, "FETCH t/0@0 wait=0", "PART t/0 1 0 STORAGE_UNAVAILABLE")
 	awaitAll(cause)
-	c.wantHTTP(other, "earliest", cause)
+	c.wantHTTP(other, "/v1/topics/t/records", cause)
+	c.wantHTTP(other, "/topics/t", "These partitions cannot be read now: 0.")
 	if _, err := stream.GetMsg(t.Context(), 1); err == nil || !strings.Contains(err.Error(), cause) {
 		t.Errorf("JetStream's get: %v", err)
 	}
@@ -467,6 +468,53 @@ func TestColdLagDownloadsNothing(t *testing.T) {
 		for _, b := range c.Brokers {
 			scenario.Metrics(t, b)
 			scenario.AwaitAnswer(t, b, "GROUP LAG t:c", `"lag":2`)
+		}
+	})
+}
+
+// successor kills the cluster, and starts an empty one with the same bucket.
+func (c coldCluster) successor() coldCluster {
+	testcluster.Kill(c.Brokers...)
+	c.Cluster = sim.Start(c.t, testcluster.Options{Bucket: c.bucket, Kafka: true})
+	return c
+}
+
+func TestColdStreamIsSearchedInAFreshCluster(t *testing.T) {
+	runCold(t, "partitions=1 replicas=2 subjects=s.>", func(t *testing.T, c coldCluster) {
+		js, _ := streamAt(t, c.Brokers[0])
+		scenario.Publish(t, js, "s.rare", "a", "b")
+		fillSubject(t, c.Brokers[0], 1)
+		c.evict()
+		c = c.successor()
+		scenario.Must(t, c.Brokers[0].Query("TIER ATTACH t", new(any)))
+		for _, b := range c.Brokers {
+			wantRare(t, b, "a", "b")
+		}
+		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t", new(any)))
+		js, _ = streamAt(t, c.Brokers[0])
+		_, err := js.Publish(t.Context(), "s.rare", []byte("c"), jetstream.WithExpectLastSequencePerSubject(2))
+		scenario.Must(t, err)
+		for _, b := range c.Brokers {
+			wantRare(t, b, "a", "b", "c")
+		}
+	})
+}
+
+func TestColdTransactionsNeedNoMarkersAfterATakeover(t *testing.T) {
+	runCold(t, "partitions=1 replicas=1", func(t *testing.T, c coldCluster) {
+		one := newStepwise(t, c.Cluster, "one").send("aborted")
+		two := newStepwise(t, c.Cluster, "two").send("a")
+		<-time.After(5 * time.Second) // the segment is closed
+		scenario.Ask(t, c.leader(), "TOPIC ALTER t segment.time=1h", "+OK")
+		one.end(false)
+		two.end(true)
+		<-time.After(10 * time.Second)
+		c = c.successor()
+		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t", new(any)))
+		newStepwise(t, c.Cluster, "one").send("b").end(true)
+		wantReadable(t, 4, "a b", c.Brokers...)
+		if got, want := kafkaView(t, c.Cluster, 1, 0), "2 records, aborted [0], stable 4 of 4, latest 4"; got != want {
+			t.Errorf("Kafka's view: %s, want %s", got, want)
 		}
 	})
 }
