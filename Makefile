@@ -221,7 +221,8 @@ chaos-bridge: ## kill a bridge and the servers at both of its ends
 
 # Random faults in a cluster with three replicas, and the controls that show that the checker finds loss. As root.
 # METADATA=etcd runs the random faults alone, on three members of etcd.
-chaos-cluster: system-tools ## random faults in a replicated cluster for CHAOSTIME; as root
+chaos-cluster: export PATH := $(PATH):$(CONDA)/bin
+chaos-cluster: system-tools conda-tools ## random faults in a replicated cluster for CHAOSTIME; as root
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/release/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) \
 		-metadata $(METADATA) $(if $(filter etcd,$(METADATA)),-run RandomFaults,-sound)
 

@@ -30,6 +30,8 @@ func parseHistory(text string) *history {
 		switch verb {
 		case "poll", "group":
 			h.addPoll(poll{consumer: verb, inGroup: verb == "group", records: records})
+		case "reread":
+			h.addSighted(0, records)
 		case "final":
 			h.setFinal(0, records)
 		case "watermark", "commit", "position":
@@ -57,6 +59,7 @@ func TestCheckerFindsExactlyTheAnomalies(t *testing.T) {
 		"refuse a, final a0":                   {abortedRead},
 		"refuse a, poll a0":                    {abortedRead},
 		"final a0":                             {phantom},
+		"poll a0, reread b0":                   {inconsistentOffsets},
 		"poll a0, group b0":                    {inconsistentOffsets},
 		"ack a1, final a0 a1":                  {duplicate},
 		"poll a0 b1, poll b1":                  {nonmonotonicPoll},

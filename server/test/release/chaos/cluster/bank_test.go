@@ -52,7 +52,7 @@ func startBank(t *testing.T, c *testcluster.Cluster) *bank {
 		sizes[one.topic]++
 	}
 	for name, size := range sizes {
-		c.CreateTopic(name, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", size))
+		c.CreateTopic(name, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB %s", size, tieredTopics[name]))
 	}
 	client, err := trunkline.Dial(t.Context(), c.URL(), trunkline.WithBackoff(20*time.Millisecond, 500*time.Millisecond))
 	if err != nil {
@@ -88,7 +88,7 @@ func (b *bank) finish(c *testcluster.Cluster, length time.Duration) {
 		b.readAll(broker, "the statement", book{topic: statement})
 	}
 	for _, one := range books {
-		if err := testcluster.Retry(func() error { return c.CompareCopies(one.topic, one.partition) }); err != nil {
+		if err := testcluster.Retry(func() error { return compareCopies(c, one.topic, one.partition) }); err != nil {
 			b.t.Errorf("the copies have diverged: %v", err)
 		}
 	}
@@ -126,7 +126,11 @@ func (b *bank) checkEnded() error {
 			return err
 		}
 		_, stored := broker.Copy(one.topic, one.partition)
-		if stable := offsets.Partitions[0].Stable; len(stored) == 0 || stable <= stored[len(stored)-1].Offset {
+		stable := offsets.Partitions[0].Stable
+		if len(stored) == 0 && stable > 0 && one.topic != untiered {
+			continue // only decided records are evicted
+		}
+		if len(stored) == 0 || stable <= stored[len(stored)-1].Offset {
 			return fmt.Errorf("%s has %d records, and its readers stop at %d", one, len(stored), stable)
 		}
 	}

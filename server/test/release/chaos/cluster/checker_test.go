@@ -91,6 +91,9 @@ func (f findings) checkValues(h *history) {
 	for _, p := range h.polls {
 		observe(p.partition, p.records, false)
 	}
+	for at := range h.sighted {
+		isFinal[at] = false
+	}
 	for partition, records := range h.final {
 		observe(partition, records, true)
 	}

@@ -22,6 +22,7 @@ type history struct {
 	positions                    []reading                    // answers to COMMITTED
 	kafkaCommits, kafkaPositions []reading                    // the same for the group of Kafka's protocol
 	final                        map[int][]testcluster.Record // the partitions after the last fault
+	sighted                      map[placement]bool           // records that were read again, or found in files
 	reached                      map[cursor]int64             // highest offset that a consumer has passed
 	lastAcked                    map[int]time.Time            // begin of the newest acknowledged send, by partition
 }
@@ -67,7 +68,7 @@ type reading struct {
 }
 
 func newHistory() *history {
-	return &history{final: map[int][]testcluster.Record{}, reached: map[cursor]int64{}, lastAcked: map[int]time.Time{}}
+	return &history{final: map[int][]testcluster.Record{}, sighted: map[placement]bool{}, reached: map[cursor]int64{}, lastAcked: map[int]time.Time{}}
 }
 
 func (h *history) beginSend(producer string, partition int) send {
@@ -104,6 +105,27 @@ func (h *history) addPoll(p poll) {
 		h.polls, next = append(h.polls, p), p.records[n-1].Offset+1
 	}
 	h.reached[at] = max(h.reached[at], next)
+}
+
+// addSighted records reads that have no order.
+func (h *history) addSighted(partition int, records []testcluster.Record) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, r := range records {
+		h.sighted[placement{address{partition, r.Offset}, r.Value}] = true
+	}
+}
+
+func (h *history) hasSighted() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.sighted) > 0
+}
+
+func (h *history) reachedBy(at cursor) int64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.reached[at]
 }
 
 // addReading adds a reading that ends now to one of the history's lists.

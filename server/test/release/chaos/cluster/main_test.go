@@ -47,7 +47,7 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 	}
 	t.Logf("repeat the faults with -seed %d", seed)
 	selected, err := regexp.Compile(*faultsFlag)
-	kinds, onEtcd := faults(), *storeFlag == "etcd"
+	kinds, onEtcd := append(faults(), tierFaults()...), *storeFlag == "etcd"
 	if onEtcd {
 		kinds = append(kinds, etcdFaults()...)
 	} else if *storeFlag != "zookeeper" {
@@ -57,12 +57,14 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 	if len(kinds) == 0 {
 		t.Fatalf("-faults %q selects no fault", *faultsFlag)
 	}
-	c := testcluster.Start(t, testcluster.Options{Kafka: true, Etcd: onEtcd, Ensemble: true, DiskBytes: diskBytes})
-	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", partitions))
+	objects := startObjectStore(t)
+	c := testcluster.Start(t, testcluster.Options{Kafka: true, Etcd: onEtcd, Ensemble: true, DiskBytes: diskBytes, Env: objects.env()})
+	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB %s", partitions, tieredTopics[topic]))
 	h := newHistory()
 	w := startWorkload(t, c, h)
+	w.isTiered = true
 	money := startBank(t, c)
-	n := &nemesis{Cluster: c, t: t, history: h, ledger: money.ledger, random: rand.New(rand.NewPCG(seed, 0)), counts: map[string]int{}}
+	n := &nemesis{Cluster: c, t: t, history: h, ledger: money.ledger, objects: objects, random: rand.New(rand.NewPCG(seed, 0)), counts: map[string]int{}}
 	defer func() { // also reports a run that has ended early
 		for _, f := range kinds {
 			t.Logf("%5d  %s", n.counts[f.name], f.name)
@@ -74,9 +76,12 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 		failOn(t, h.check())
 	}()
 	n.run(kinds, *timeFlag)
+	n.compareTiered()
+	awaitEvicted(t, c) // so the final reads use the bucket
 	money.tellers.stop()
 	w.finish(c)
 	money.finish(c, *timeFlag)
+	awaitEvicted(t, c)
 }
 
 // failOn fails the test with the first examples of each anomaly.

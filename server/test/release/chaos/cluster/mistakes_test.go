@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -17,7 +16,7 @@ func (n *nemesis) harmFiles(harm func(file string) error) {
 	partition := n.random.IntN(partitions)
 	logs := []string{n.either.Dir(topic, partition), n.either.Dir(topic, partition), n.either.Dir(table, 0), n.either.Dir(queue, 0), n.either.Dir("__groups", 0)}
 	postings := books[n.random.IntN(len(books))]
-	logs = append(logs, n.either.Dir(postings.topic, postings.partition))
+	logs = append(logs, n.either.Dir(postings.topic, postings.partition), n.either.Dir(untiered, 0))
 	log := logs[n.random.IntN(len(logs))]
 	files, _ := filepath.Glob(filepath.Join(log, "*.log"))
 	if len(files) == 0 {
@@ -31,24 +30,9 @@ func (n *nemesis) harmFiles(harm func(file string) error) {
 	}
 	n.hold(1.2, 2) // until the broker has looked at its files
 	n.WaitReplicated()
-	testcluster.Await(n.t, "the segments are back", func() error { return n.hasClosedSegments(n.either, partition) })
-}
-
-// hasClosedSegments returns an error unless b has as many bytes of a partition as the others had in closed segments.
-func (n *nemesis) hasClosedSegments(b *testcluster.Broker, partition int) error {
-	closed := func(b *testcluster.Broker, leaveOut int) (bytes int64) {
-		files, _ := filepath.Glob(filepath.Join(b.Dir(topic, partition), "*.log"))
-		for _, file := range files[:max(0, len(files)-leaveOut)] {
-			if info, err := os.Stat(file); err == nil {
-				bytes += info.Size()
-			}
-		}
-		return bytes
-	}
-	if want, got := closed(n.Others(b)[0], 1), closed(b, 0); got < want {
-		return fmt.Errorf("broker %d has %d bytes of %d", b.ID, got, want)
-	}
-	return nil
+	testcluster.Await(n.t, "the segments are back", func() error {
+		return errors.Join(checkLocalPart(n.either, topic, partition), checkLocalPart(n.either, untiered, 0))
+	})
 }
 
 // restoreDirectory starts a broker on a snapshot of its directory, sometimes as the first of all brokers.

@@ -19,6 +19,7 @@ type nemesis struct {
 	t       *testing.T
 	history *history
 	ledger  *ledger
+	objects objectStore
 	random  *rand.Rand
 	counts  map[string]int // completed faults by name
 
@@ -119,7 +120,8 @@ func (n *nemesis) cause(f fault) {
 	healed := time.Now()
 	n.awaitProgress()
 	if n.random.IntN(3) > 0 { // otherwise the next fault may begin while a replica catches up
-		n.WaitInSync(topic)
+		n.compareTiered()
+		n.awaitUploads()
 		testcluster.Await(n.t, "a transfer is committed", func() error { return n.ledger.committedSince(healed) })
 		n.hold(0, 0.5)
 	}

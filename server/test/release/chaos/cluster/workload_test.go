@@ -19,11 +19,12 @@ const goProducer = "go"
 
 // workload consists of the clients of a run. Together they publish about 400 records a second.
 type workload struct {
-	t       *testing.T
-	history *history
-	jobs    *jobs
-	buckets *buckets
-	table   state
+	t        *testing.T
+	history  *history
+	jobs     *jobs
+	buckets  *buckets
+	table    state
+	isTiered bool
 	// Both functions wait for the clients, and may be called more than once.
 	stopProducers, stop func()
 }
@@ -47,6 +48,7 @@ func startWorkload(t *testing.T, c *testcluster.Cluster, h *history) *workload {
 			readers.Go(func() { w.consumeRaw(reading, b, p) })
 		}
 		readers.Go(func() { w.watchPositions(reading, b) })
+		readers.Go(func() { w.reread(reading, b) })
 	}
 	producers.Go(func() { w.produce(producing, client) })
 	producers.Go(func() { w.table.write(producing, t, client) })
@@ -130,7 +132,7 @@ func (w *workload) consumeRaw(ctx context.Context, b *testcluster.Broker, partit
 			next = records[n-1].Offset + 1
 		}
 		if err != nil {
-			if text := err.Error(); strings.Contains(text, "-ERR OFFSET_OUT_OF_RANGE") || strings.Contains(text, "-ERR CORRUPT") {
+			if isLoss(err) {
 				w.t.Errorf("%s %s at offset %d: %v", clock(time.Now()), name, next, err)
 			}
 			return false
@@ -255,24 +257,31 @@ func (w *workload) finish(c *testcluster.Cluster) {
 	t, h := w.t, w.history
 	w.stopProducers()
 	all := c.WaitInSync(topic)
+	hasReread := h.hasSighted()
 	for p := range partitions {
 		// All records with an unknown outcome are committed or gone once a later one is acknowledged.
 		testcluster.Await(t, "a last record is acknowledged", func() error { return h.sendOne(c.Brokers[0], p, "all") })
-		if err := testcluster.Retry(func() error { return c.CompareCopies(topic, p) }); err != nil {
+		if err := testcluster.Retry(func() error { return compareCopies(c, topic, p) }); err != nil {
 			t.Errorf("the copies have diverged: %v", err)
 		}
 		for _, b := range c.Brokers {
 			h.addPoll(poll{consumer: fmt.Sprint("final-", b.ID), partition: p, records: b.ReadAll(topic, p)})
 		}
-		_, records := c.Broker(all[p].Leader).Copy(topic, p)
-		h.setFinal(p, records)
+		leader := c.Broker(all[p].Leader)
+		_, local := leader.Copy(topic, p)
+		h.addSighted(p, local)
+		if w.isTiered {
+			h.setFinal(p, leader.ReadAll(topic, p))
+		} else {
+			h.setFinal(p, local)
+		}
 	}
 	_ = testcluster.Retry(h.drained) // the checker reports the consumers that are stuck
 	failOn(t, w.jobs.check(t))
 	failOn(t, w.buckets.check(t))
 	failOn(t, w.table.check(t, c))
 	w.stop()
-	if len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 || len(h.kafkaCommits) == 0 {
+	if !hasReread || len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 || len(h.kafkaCommits) == 0 {
 		t.Error("a part of the workload has recorded nothing")
 	}
 }
