@@ -25,6 +25,9 @@ func (c *Client) Doctor(ctx context.Context) []answer.Finding {
 	return all
 }
 
+// TierSum adds up tiered partitions as doctor does.
+type TierSum = doctor.TierSum
+
 // doctorSource carries out the requests of the checks with the permissions of a client.
 type doctorSource struct{ client *Client }
 

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/bucket"
-	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -57,7 +56,7 @@ func (t topicRow) IsCleaned() bool { return len(t.Partitions) > 0 && t.Partition
 func (t topicRow) IsTiered() bool { return t.setting("tier") == "on" || t.Tier().Partitions > 0 }
 
 // Tier returns the sums of the partitions whose leaders have described their tiers.
-func (t topicRow) Tier() (sum doctor.TierSum) {
+func (t topicRow) Tier() (sum service.TierSum) {
 	sum.Add(&t.Topic)
 	return sum
 }
