@@ -46,7 +46,7 @@ func (b *Broker) newTiering() *Tiering {
 	}
 	tg := &Tiering{opt: o, meter: meter, topics: b.topics, peers: b.peers, metadata: b.metadata, log: b.log}
 	tg.bucket = tier.NewBucket(tier.Options{
-		Store: o.Store, CacheBytes: o.CacheBytes, Budget: b.opt.Budget, DeleteDelay: o.DeleteDelay,
+		Store: o.Store, Budget: b.opt.Budget, DeleteDelay: o.DeleteDelay,
 		Owns:    func(ctx context.Context, owner string, fresh bool) error { return tg.owner.Owns(ctx, owner, fresh) },
 		KeepAll: b.peers.RetentionPaused, Disk: b.Data().LogDisk, Logger: b.log,
 	})

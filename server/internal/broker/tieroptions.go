@@ -11,6 +11,5 @@ type TierOptions struct {
 	// Store is nil without tier.url. While its plugin restarts, calls wait until their context ends.
 	Store       objects.Store
 	URL         string        // without secrets, for messages
-	CacheBytes  int64         // memory for cold reads
 	DeleteDelay time.Duration // how long expired and deleted objects stay in the store
 }

@@ -21,8 +21,7 @@ import (
 
 // Options configure a Bucket.
 type Options struct {
-	Store       objects.Store // nil: none is configured, and all requests fail
-	CacheBytes  int64
+	Store       objects.Store  // nil: none is configured, and all requests fail
 	Budget      *budget.Budget // counts the cache, and limits it to a quarter; may be nil
 	DeleteDelay time.Duration  // how long expired objects stay
 	// Owns returns an error unless this cluster may change the bucket as an owner. If fresh is false, a recent answer is
@@ -60,7 +59,7 @@ var ErrNoStore = errors.New("this broker has no tier.url")
 func NewBucket(o Options) *Bucket {
 	return &Bucket{
 		opt:      o,
-		cache:    newCache(o.CacheBytes, o.Budget),
+		cache:    newCache(o.Budget),
 		rebuilds: semaphore.NewWeighted(1),
 		uploads:  semaphore.NewWeighted(uploadsMax),
 		requests: semaphore.NewWeighted(requestsMax),

@@ -109,11 +109,10 @@ func (q *queue) oldest() *piece {
 // cache limits the memory of all cold reads. When it is full, pieces that were read to their end leave first. Blocks are
 // read ahead only while half of it is enough, so many readers do not displace each other's blocks.
 type cache struct {
-	bytesMax int64
-	budget   *budget.Budget
-	tasks    taskset.Set
-	ctx      context.Context // of the tasks
-	cancel   context.CancelFunc
+	budget *budget.Budget
+	tasks  taskset.Set
+	ctx    context.Context // of the tasks
+	cancel context.CancelFunc
 
 	mu       sync.Mutex
 	pieces   map[pieceKey]*piece
@@ -137,8 +136,8 @@ type admission struct {
 // loadsMax limits the concurrent downloads.
 const loadsMax = 32
 
-func newCache(bytesMax int64, b *budget.Budget) *cache {
-	c := &cache{bytesMax: bytesMax, budget: b, pieces: make(map[pieceKey]*piece), share: budget.Share{Of: b}}
+func newCache(b *budget.Budget) *cache {
+	c := &cache{budget: b, pieces: make(map[pieceKey]*piece), share: budget.Share{Of: b}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
 }
@@ -148,7 +147,7 @@ func (c *cache) close() {
 	c.tasks.Close()
 }
 
-func (c *cache) capacity() int64 { return min(c.bytesMax, c.budget.Max()/4) }
+func (c *cache) capacity() int64 { return c.budget.Max() / 4 }
 
 func (c *cache) size() int64 {
 	c.mu.Lock()

@@ -44,7 +44,7 @@ func defaults() Config {
 		TLS:     TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},
 		Auth:    Auth{OpenHTTP: "false", Timeout: 20 * time.Second},
 		Topics:  Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
-		Tier:    Tier{CacheBytes: 128 << 20, DeleteDelay: time.Hour},
+		Tier:    Tier{DeleteDelay: time.Hour},
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20, PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
 			PingInterval: 2 * time.Minute, LameDuck: LameDuck{Grace: 10 * time.Second, Spread: 2 * time.Minute}},
 		Storage: Storage{SyncParallel: 64, Journal: 12 << 10, Reserve: -1, Memory: 256 << 20, CleanerMemory: 128 << 20, CleanerRate: 100 << 20},
@@ -172,7 +172,7 @@ subjects: {live: ["live.>", "a.*"]}
 limits: {connections: 10, control_line: 8KiB, payload: 64KiB, pending: 1MiB, pending_total: 64MiB, write_deadline: 500ms, publish_timeout: 1m, subscriptions: 7, ping_interval: 1s, lame_duck_grace: 2s, lame_duck_spread: 3s}
 storage: {sync_parallel: 2, journal: 4KiB, open_files: 4096, reserve: 1MiB, memory: 1GiB}
 cleaner: {memory: 2MiB, rate: 3MiB}
-tier: {url: "s3://logs/p", endpoint: "https://s3.example/", region: r, access_key: a, secret_key_file: /sk, ca_file: /sa, cache: 16MiB, delete_delay: 3s}
+tier: {url: "s3://logs/p", endpoint: "https://s3.example/", region: r, access_key: a, secret_key_file: /sk, ca_file: /sa, delete_delay: 3s}
 plugins: {dir: /p, breaker_crashes: 5, breaker_window: 30s}
 bridges: [{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]
 log: {level: debug, format: json}
@@ -192,7 +192,7 @@ log: {level: debug, format: json}
 		Bridges: []bridge.Config{{Name: "b", NATS: "nats://n", Import: []bridge.Import{{Stream: "S", To: "t"}}}},
 		Log:     Log{Level: slog.LevelDebug, Format: "json"},
 		Tier: Tier{URL: "s3://logs/p", Plugin: "s3", Bucket: "logs", Path: "p", Endpoint: "https://s3.example", Region: "r",
-			AccessKey: "a", SecretKeyFile: "/sk", CAFile: "/sa", CacheBytes: 16 << 20, DeleteDelay: 3 * time.Second},
+			AccessKey: "a", SecretKeyFile: "/sk", CAFile: "/sa", DeleteDelay: 3 * time.Second},
 	}
 	ignore := cmp.FilterPath(func(p cmp.Path) bool { return p.String() == "Invocation.File" }, cmp.Ignore())
 	got, err := load(t, file, nil, nil)

@@ -51,13 +51,9 @@ func (l *loader) scaleBudgets() {
 	if limit == 0 || limit >= fullMemory {
 		return
 	}
-	budgets := map[string]int64{"limits.pending_total": limit / 8, "storage.memory": limit / 8, "cleaner.memory": limit / 16}
-	if l.values.GetString(tierURLKey) != "" {
-		budgets["tier.cache"] = max(limit/16, tierCacheMin)
-	}
-	for name, bytes := range budgets {
+	for name, divisor := range map[string]int64{"limits.pending_total": 8, "storage.memory": 8, "cleaner.memory": 16} {
 		if l.origin[name] == "" {
-			mebibytes := max(bytes>>20, 1)
+			mebibytes := max((limit/divisor)>>20, 1)
 			l.values.SetDefault(name, address.FormatBytes(mebibytes<<20))
 			l.origin[name] = "default for a memory limit of " + address.FormatBytes(limit)
 		}
@@ -67,11 +63,8 @@ func (l *loader) scaleBudgets() {
 // warnOfMemory warns if full budgets, with the garbage of the clients' one, exceed the memory limit.
 func (l *loader) warnOfMemory(c *Config) {
 	need := baseMemory + 2*int64(c.Limits.Budget()) + c.Storage.Memory + c.Storage.CleanerMemory
-	if c.Tier.URL != "" {
-		need += c.Tier.CacheBytes
-	}
 	if limit := c.Limits.Memory; limit > 0 && need > limit {
 		l.warnings = append(l.warnings, fmt.Sprintf("the server may need %s, and be killed at its memory limit of %s; "+
-			"raise the limit, or lower limits.pending_total, limits.pending, storage.memory, tier.cache or cleaner.memory", address.FormatBytes(need), address.FormatBytes(limit)))
+			"raise the limit, or lower limits.pending_total, limits.pending, storage.memory or cleaner.memory", address.FormatBytes(need), address.FormatBytes(limit)))
 	}
 }

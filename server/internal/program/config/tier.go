@@ -25,7 +25,6 @@ type Tier struct {
 	CAFile                       string // the same
 	MachineCredentials           bool
 
-	CacheBytes  int64
 	DeleteDelay time.Duration
 }
 
@@ -38,7 +37,6 @@ const (
 const (
 	tierURLKey   = "tier.url"
 	tierURLForms = "s3://BUCKET[/PREFIX], file:///DIRECTORY or plugin://NAME"
-	tierCacheMin = 16 << 20
 )
 
 func tierKeys() []key {
@@ -57,8 +55,6 @@ func tierKeys() []key {
 			boolean(func(c *Config) *bool { return &c.Tier.MachineCredentials })},
 		{"tier.ca_file", "", "", "PEM file with the authorities of the certificate of tier.endpoint. Empty: those of the system.",
 			file(func(c *Config) *string { return &c.Tier.CAFile })},
-		{"tier.cache", "128MiB", "", "Memory for records that are read from the object store. Below a memory limit of 2GiB, the default is a sixteenth of it.",
-			size(func(c *Config) *int64 { return &c.Tier.CacheBytes }, tierCacheMin, 1<<40)},
 		{"tier.delete_delay", "1h", "", "How long expired and deleted objects stay in the object store. The token that marks this cluster as their owner changes six times in this time. Use the same for all brokers.",
 			span(func(c *Config) *time.Duration { return &c.Tier.DeleteDelay }, 3*time.Second, 365*24*time.Hour)},
 	}

@@ -48,12 +48,3 @@ func TestTierFaultsNameTheCureAndNoSecret(t *testing.T) {
 		}
 	}
 }
-
-func TestTierCacheFollowsTheMemoryLimit(t *testing.T) {
-	for limit, want := range map[string]int64{"200MiB": 16 << 20, "1GiB": 64 << 20, "4GiB": 128 << 20} {
-		c, err := open(nil, []string{"TRUNKLINE_TIER_URL=file:///t", "TRUNKLINE_LIMITS_MEMORY=" + limit})
-		if err != nil || c.Tier.CacheBytes != want || len(c.Warnings) > 0 {
-			t.Errorf("%s: %d, %q, %v", limit, c.Tier.CacheBytes, c.Warnings, err)
-		}
-	}
-}

@@ -30,7 +30,7 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 	memory.SetMax(int64(cfg.Limits.Budget()))
 	o := broker.Options{
 		Budget: memory,
-		Tier:   broker.TierOptions{URL: cfg.Tier.URL, CacheBytes: cfg.Tier.CacheBytes, DeleteDelay: cfg.Tier.DeleteDelay},
+		Tier:   broker.TierOptions{URL: cfg.Tier.URL, DeleteDelay: cfg.Tier.DeleteDelay},
 		Plugins: pluginpool.Options{
 			Data: data, Launcher: s.launcher, Metadata: s.opt.Metadata,
 			ThirdParty: thirdParty(cfg), Breaker: pluginpool.Breaker{Crashes: cfg.Plugins.BreakerCrashes, Window: cfg.Plugins.BreakerWindow},
