@@ -65,6 +65,9 @@
 //   - a replica's log, after a move (replication/move.go): its removal in the assignment, and in the broker's copy of
 //     the metadata
 //   - the logs of a topic (delete.go): a tombstone with the topic's id in the metadata
+//   - local segments of a tiered topic (log/tier/evict.go): a manifest that lists their objects
+//   - single objects (log/tier/sweep.go): a start after them in the manifest, or a commit that refuses their upload
+//   - a log that lacks uploaded records (replication/tier.go): an unclean election, or a takeover
 //   - the objects of a tiered topic (tiered/deletion.go): a deletion with its tier id in the metadata, and the present
 //     token of its owner; not while a recovery is unconfirmed
 //   - the logs of an unfinished creation or growth (create.go, provision.go, grow.go): the topic's state in the

@@ -38,6 +38,11 @@
 // The leader shows the hidden offsets, then the stable offset, then the high watermark, and reports all three together
 // to other brokers (stable.go). Fetches copy only around aborted batches (aborted.go).
 //
+// # Tiered partitions
+//
+// Each leadership has a tieredLog, which readers get instead of the local log (tieredlog.go), and a goroutine that makes
+// the steps of package tier (tiering.go).
+//
 // # Large batches are not copied
 //
 // Batches of 512 KiB or more are written from the memory of their requests (parts.go). They are copied if the

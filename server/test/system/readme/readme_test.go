@@ -100,6 +100,9 @@ var exportLine = regexp.MustCompile(`^export (TRUNKLINE_CONTEXT)=(\w+)$`)
 // serverLine is a command that runs as long as the server does: what it starts is running.
 var serverLine = regexp.MustCompile(`^(make run|bin/trunkline-server)\b`)
 
+// tierLine starts a server with a bucket and a new data directory.
+var tierLine = regexp.MustCompile(`^(TRUNKLINE_TIER_URL=\S+) (bin/trunkline-server) --data \w+$`)
+
 // clusterLine is in the blocks that need a cluster. Package system/cluster runs them.
 var clusterLine = regexp.MustCompile(`(?m)^\$ (bin/trunkline cluster (up|drain)|kill )`)
 
@@ -228,6 +231,13 @@ func playPage(t *testing.T, page string) {
 			continue
 		}
 		for _, step := range harness.Steps(t, b.text) {
+			if m := tierLine.FindStringSubmatch(step.Command); m != nil {
+				s.Term()
+				s = harness.StartIn(t, []string{strings.ReplaceAll(m[1], "$PWD", console.Dir)})
+				console.Set("TRUNKLINE_URL", s.Client)
+				here = s.Ports()
+				step.Command = m[2]
+			}
 			if serverLine.MatchString(step.Command) && strings.Contains(step.Want, "ready client=") {
 				started = true
 				if want, got := here.Replace(step.Want), s.Stderr(); !harness.Matches(want, got) {
