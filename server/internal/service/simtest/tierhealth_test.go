@@ -154,6 +154,7 @@ func TestTierHealthReportsChangesOfTheBucket(t *testing.T) {
 
 		b.Stop()
 		c.Options.Bucket = nil
+		b.Setenv("TRUNKLINE_TIER_URL=", "TRUNKLINE_TIER_ENDPOINT=", "TRUNKLINE_TIER_ACCESS_KEY=", "TRUNKLINE_TIER_SECRET_KEY=")
 		b.Start()
 		awaitOnlyFinding(t, b, "topic t is tiered, but this broker has no tier.url")
 	})
