@@ -41,6 +41,7 @@ func TestPluginS3(t *testing.T) {
 		}
 	})
 	t.Run("names wrong settings", func(t *testing.T) { testWrongSettings(t, weed) })
+	t.Run("lets doctor name a wrong key", func(t *testing.T) { testDoctorWithoutTopics(t, weed) })
 	t.Run("lists in pages", func(t *testing.T) { testPages(t, weed) })
 	t.Run("outlasts faults", func(t *testing.T) { testFaultsOfTheBucket(t, weed) })
 }
@@ -67,6 +68,15 @@ func testWrongSettings(t *testing.T, weed *seaweed.Server) {
 			t.Errorf("%s: get: %v; list: %v", want, getErr, listErr)
 		}
 	}
+}
+
+func testDoctorWithoutTopics(t *testing.T, weed *seaweed.Server) {
+	s := harness.StartIn(t, append(weed.Env("doctor"), "TRUNKLINE_TIER_SECRET_KEY=other"))
+	console := harness.NewConsole(t, s.Client)
+	harness.Eventually(t, "doctor names the key once", func() bool {
+		out, _ := console.Run(t, "trunkline doctor")
+		return strings.Count(out, "tier.secret_key") == 1
+	})
 }
 
 func testPages(t *testing.T, weed *seaweed.Server) {
