@@ -219,7 +219,7 @@ log: {level: debug, format: json}
 		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
 	env = append(env, "TRUNKLINE_CLUSTER_NO_ADVERTISE=false")
 	for _, entry := range strings.Fields("URL=s3://logs/p ENDPOINT=https://s3.example REGION=r ACCESS_KEY=a ACCESS_KEY_FILE= SECRET_KEY= " +
-		"SECRET_KEY_FILE=/sk MACHINE_CREDENTIALS=false CA_FILE=/sa CACHE=16MiB DELETE_DELAY=3s") {
+		"SECRET_KEY_FILE=/sk MACHINE_CREDENTIALS=false CA_FILE=/sa DELETE_DELAY=3s") {
 		env = append(env, "TRUNKLINE_TIER_"+entry)
 	}
 	for _, k := range topicDefaultKeys() { // they have tests of their own

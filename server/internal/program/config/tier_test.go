@@ -36,7 +36,6 @@ func TestTierFaultsNameTheCureAndNoSecret(t *testing.T) {
 		"endpoint: 'https://a:hunter2@h'":   "https://HOST",
 		"endpoint: 'https://h/logs'":        "belongs in tier.url",
 		"region: EU (Frankfurt)":            "no region",
-		"cache: 15MiB":                      "16MiB",
 		"delete_delay: 2s":                  "3s",
 		login + "machine_credentials: true": "choose one",
 
