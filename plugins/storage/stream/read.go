@@ -218,8 +218,9 @@ func (r *Reader) Idle() {
 
 // Extent is a sequence of whole batches in memory.
 type Extent struct {
-	base  record.Offset
-	bytes []byte
+	base    record.Offset
+	bytes   []byte
+	release func() // may be nil
 }
 
 // Extent returns a sequence of batches, see ReadExtent.
@@ -278,7 +279,12 @@ func ReadExtent(ctx context.Context, s Source, in Bounds) (*Extent, error) {
 }
 
 // ExtentOf returns the extent of one or more whole batches.
-func ExtentOf(batches []byte) *Extent { return &Extent{record.Batch(batches).BaseOffset(), batches} }
+func ExtentOf(batches []byte) *Extent { return BorrowedExtent(batches, nil) }
+
+// BorrowedExtent is ExtentOf for memory that has an owner. The first Release calls release.
+func BorrowedExtent(batches []byte, release func()) *Extent {
+	return &Extent{record.Batch(batches).BaseOffset(), batches, release}
+}
 
 // Place returns the offset of the first record and the size in bytes.
 func (e *Extent) Place() (record.Offset, int64) { return e.base, int64(len(e.bytes)) }
@@ -291,8 +297,13 @@ func (e *Extent) End() (end record.Offset) {
 	return end
 }
 
-// Release does nothing; the garbage collector frees the memory.
-func (e *Extent) Release() {}
+// Release ends the use of the memory.
+func (e *Extent) Release() {
+	if e.release != nil {
+		e.release()
+		e.release = nil
+	}
+}
 
 // Reader reads the extent.
 func (e *Extent) Reader() io.Reader { return bytes.NewReader(e.bytes) }

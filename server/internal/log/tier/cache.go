@@ -43,6 +43,7 @@ const (
 )
 
 // piece is a block, a trailer or an index. Its content is immutable, so readers can use it after it has left the cache.
+// Only a block must be held for that.
 type piece struct {
 	key   pieceKey
 	begun time.Time
@@ -56,6 +57,7 @@ type piece struct {
 
 	// Guarded by cache.mu.
 	bytes   int64
+	holders int // the cache, and the readers of a block
 	used    time.Time
 	queue   *queue // nil: it is being downloaded, or has left the cache
 	element *list.Element
@@ -175,7 +177,7 @@ func (c *cache) findLocked(key pieceKey) *piece {
 
 // planLocked adds a piece. The caller downloads it.
 func (c *cache) planLocked(key pieceKey, bytes, ahead int64) *piece {
-	p := &piece{key: key, begun: time.Now(), ahead: ahead, done: make(chan struct{}), bytes: bytes}
+	p := &piece{key: key, begun: time.Now(), ahead: ahead, done: make(chan struct{}), bytes: bytes, holders: 1}
 	c.pieces[key] = p
 	c.planned += bytes
 	if !c.isAging {
@@ -217,7 +219,7 @@ func (c *cache) complete(p *piece) {
 	defer c.mu.Unlock()
 	c.planned -= p.bytes
 	c.loading -= p.bytes
-	p.bytes = int64(len(p.batches))
+	p.bytes = int64(cap(p.batches))
 	if p.trailer != nil {
 		p.bytes = p.trailer.Memory()
 	}
@@ -285,6 +287,33 @@ func (p *piece) dequeueLocked() {
 func (c *cache) dropLocked(p *piece) {
 	p.dequeueLocked()
 	delete(c.pieces, p.key)
+	p.releaseLocked()
+}
+
+// release ends a reader's use of a block.
+func (c *cache) release(p *piece) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p.releaseLocked()
+}
+
+func (p *piece) releaseLocked() {
+	p.holders--
+	if p.holders == 0 && cap(p.batches) == manifest.BlockBytes {
+		blockBuffers.Put((*blockBuffer)(p.batches[:manifest.BlockBytes]))
+	}
+}
+
+type blockBuffer [manifest.BlockBytes]byte
+
+// blockBuffers saves the clearing of new memory, and keeps garbage from doubling the cache.
+var blockBuffers = sync.Pool{New: func() any { return new(blockBuffer) }}
+
+func newBuffer(bytes int64) []byte {
+	if bytes < manifest.BlockBytes*3/4 || bytes > manifest.BlockBytes {
+		return make([]byte, bytes)
+	}
+	return blockBuffers.Get().(*blockBuffer)[:bytes]
 }
 
 // age removes unused pieces until the cache is empty.

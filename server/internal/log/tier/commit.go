@@ -133,11 +133,12 @@ func (l *Log) checkUploaded(ctx context.Context, m *manifest.Manifest, end recor
 	if err != nil {
 		return err
 	}
-	batch, _, err := l.coldBatches(ctx, end-1, end, 1)
+	n, err := l.borrow(ctx, end-1, end, 1)
 	if err != nil {
 		return err
 	}
-	if uploaded := manifest.MarkOf(batch); uploaded.Next != local.Next || uploaded.CRC != local.CRC {
+	defer n.release()
+	if uploaded := manifest.MarkOf(n.batches); uploaded.Next != local.Next || uploaded.CRC != local.CRC {
 		return fmt.Errorf("%w at offset %d", manifest.ErrDiverged, end-1)
 	}
 	return nil

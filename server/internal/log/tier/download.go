@@ -78,7 +78,7 @@ func (l *Log) inherited(v *view) record.Offset {
 	return v.Inherited
 }
 
-// blockPiece returns a block, and starts its download if necessary.
+// blockPiece returns a block, and starts its download if necessary. The caller releases it.
 func (l *Log) blockPiece(at place) *piece {
 	c := l.bucket.cache
 	c.mu.Lock()
@@ -88,6 +88,7 @@ func (l *Log) blockPiece(at place) *piece {
 		p = c.planLocked(at.key, at.trailer.Blocks[at.key.block].Bytes, aheadLeast)
 		l.start(&download{at.object, at.trailer.Blocks, []*piece{p}})
 	}
+	p.holders++
 	return p
 }
 
@@ -183,7 +184,7 @@ func (l *Log) fetch(ctx context.Context, d *download) error {
 	}
 	for ; len(d.pieces) > 0; d.pieces = d.pieces[1:] {
 		p := d.pieces[0]
-		content := make([]byte, p.bytes) // only complete changes the field
+		content := newBuffer(p.bytes) // only complete changes the field
 		if _, err := io.ReadFull(body, content); err != nil {
 			return err
 		}

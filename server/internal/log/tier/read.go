@@ -47,7 +47,7 @@ func (l *Log) coldEnd() record.Offset {
 // overtake it.
 func (l *Log) IsCold(off record.Offset) bool { return off < l.coldEnd() }
 
-var errHole = fmt.Errorf("%w: the records were lost before their upload", objects.ErrMissing)
+var errHole = fmt.Errorf("%w: the manifest lists none; it may be an older copy, or a disk has lost the records", objects.ErrMissing)
 
 // unavailable returns the error for a cold read that may succeed later.
 func (l *Log) unavailable(err error) error {
@@ -126,18 +126,34 @@ func (l *Log) Prefetch(off record.Offset) (isPending bool) {
 	if p.isPending() {
 		return true
 	}
-	return p.isDone() && p.err == nil && l.blockPiece(l.placeOf(v, o, p.trailer, off)).isPending()
+	if !p.isDone() || p.err != nil {
+		return false
+	}
+	block := l.blockPiece(l.placeOf(v, o, p.trailer, off))
+	defer l.bucket.cache.release(block)
+	return block.isPending()
 }
 
-// coldBatches returns batches of one block, as logdir.Log.Extent does. The caller must not change them.
-func (l *Log) coldBatches(ctx context.Context, off, end record.Offset, limit int64) ([]byte, *manifest.Trailer, error) {
+// loan has batches in the memory of a block. They must not be changed, and are valid until release.
+type loan struct {
+	batches []byte
+	trailer *manifest.Trailer
+	cache   *cache
+	block   *piece
+}
+
+func (n loan) release() { n.cache.release(n.block) }
+
+// borrow returns batches of one block, as logdir.Log.Extent does.
+func (l *Log) borrow(ctx context.Context, off, end record.Offset, limit int64) (loan, error) {
 	v, at, err := l.locate(ctx, off)
 	if err != nil {
-		return nil, nil, err
+		return loan{}, err
 	}
 	p := l.blockPiece(at)
 	if err := l.await(ctx, p, at.object, off); err != nil {
-		return nil, nil, err
+		l.bucket.cache.release(p)
+		return loan{}, err
 	}
 	next := at.trailer.Blocks[at.key.block].Next
 	if d := l.damage.Load(); d != nil && off <= d.from && d.from < next { // the object was restored
@@ -157,7 +173,7 @@ func (l *Log) coldBatches(ctx context.Context, off, end record.Offset, limit int
 			l.readAhead(v, next, p.ahead)
 		}
 	}
-	return rest[:size:size], at.trailer, nil
+	return loan{rest[:size:size], at.trailer, l.bucket.cache, p}, nil
 }
 
 // appendCommitted appends batches, of which the aborted ones lose their records.
@@ -180,16 +196,18 @@ func (l *Log) Extent(ctx context.Context, in stream.Bounds, withAborted bool) (*
 	if in.Offset >= in.End {
 		return nil, logio.ErrEnd
 	}
-	batches, t, err := l.coldBatches(ctx, in.Offset, in.End, in.Limit)
+	n, err := l.borrow(ctx, in.Offset, in.End, in.Limit)
 	switch {
 	case err != nil:
 		return nil, err
-	case !withAborted && len(t.Aborted) > 0:
-		batches = appendCommitted(make([]byte, 0, len(batches)), batches, t)
-	case len(batches) < manifest.BlockBytes/2: // a slow client would keep the whole block in memory
-		batches = slices.Clone(batches)
+	case !withAborted && len(n.trailer.Aborted) > 0:
+		defer n.release()
+		return stream.ExtentOf(appendCommitted(make([]byte, 0, len(n.batches)), n.batches, n.trailer)), nil
+	case len(n.batches) < cap(n.block.batches)/2: // a slow client would keep the whole block in memory
+		defer n.release()
+		return stream.ExtentOf(slices.Clone(n.batches)), nil
 	}
-	return stream.ExtentOf(batches), nil
+	return stream.BorrowedExtent(n.batches, n.release), nil
 }
 
 // AbortedIn returns the aborted transactions that overlap [from, end), where from is cold. It returns logio.ErrMoved if

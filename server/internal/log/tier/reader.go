@@ -119,15 +119,18 @@ func (s coldSource) Fetch(ctx context.Context, off record.Offset, limit int64, i
 	if off >= end {
 		return nil, errLocal
 	}
-	batches, t, err := s.reader.log.coldBatches(ctx, off, end, limit)
-	if err == nil && len(batches) > cap(into) && s.reader.admit != nil {
-		err = s.reader.admit(len(batches))
-	}
+	n, err := s.reader.log.borrow(ctx, off, end, limit)
 	if err != nil {
 		return nil, err
 	}
-	if s.reader.keepsAborted {
-		return append(into[:0], batches...), nil
+	defer n.release()
+	if len(n.batches) > cap(into) && s.reader.admit != nil {
+		if err := s.reader.admit(len(n.batches)); err != nil {
+			return nil, err
+		}
 	}
-	return appendCommitted(into[:0], batches, t), nil
+	if s.reader.keepsAborted {
+		return append(into[:0], n.batches...), nil
+	}
+	return appendCommitted(into[:0], n.batches, n.trailer), nil
 }

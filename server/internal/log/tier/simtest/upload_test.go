@@ -1,8 +1,10 @@
 package simtest
 
 import (
+	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -10,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
@@ -214,4 +217,51 @@ func TestScanDownloadsEachByteOnceInFewRequests(t *testing.T) {
 			t.Errorf("%d records have taken %d requests for %d bytes", got, gets, bytes)
 		}
 	})
+}
+
+func TestReadersOfASmallCacheGetTheirOwnRecords(t *testing.T) {
+	o := alone
+	o.Env = []string{"TRUNKLINE_LIMITS_PENDING_TOTAL=24MiB", "TRUNKLINE_LIMITS_PENDING=8MiB"}
+	run(t, o, "tier=on", func(t *testing.T, c *tiered) {
+		const records, readers = 24, 8
+		b := c.Brokers[0]
+		scenario.Ask(t, b, "TOPIC ALTER t segment.bytes=32MiB local.time=1s", "+OK")
+		for i := range int64(records) {
+			b.Ask(testcluster.Produce("t/0", testcluster.Batch(strings.Repeat(valueAt(i), 90))))
+		}
+		pause(time.Minute)
+		var all sync.WaitGroup
+		for reader := range readers {
+			conn, err := b.Connect()
+			scenario.Must(t, err)
+			defer conn.Close()
+			all.Go(func() {
+				r := bufio.NewReader(conn)
+				_, _ = r.ReadString('\n') // INFO
+				for n := range records {
+					offset := (n + 3*reader) % records
+					fmt.Fprintf(conn, "FETCH t/0@%d\n", offset)
+					pause(time.Duration(reader*reader) * time.Millisecond) // others displace the block before it is sent
+					if err := readBatchAt(r, offset); err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		all.Wait()
+	})
+}
+
+func readBatchAt(r *bufio.Reader, offset int) error {
+	var ignored, size int
+	line, _ := r.ReadString('\n')
+	if _, err := fmt.Sscanf(line, "BATCH t/0@%d %d %d %d", &ignored, &ignored, &ignored, &size); err != nil {
+		return fmt.Errorf("offset %d: %q", offset, line)
+	}
+	batch := make(record.Batch, size+len("\r\n+OK\r\n"))
+	if _, err := io.ReadFull(r, batch); err != nil || int(batch.BaseOffset()) != offset {
+		return fmt.Errorf("offset %d: got %d, %v", offset, batch.BaseOffset(), err)
+	}
+	return batch[:size].Check()
 }
