@@ -62,6 +62,7 @@ type lossJSON struct {
 	LogStart string `json:"log_start,omitempty"` // the first record that would be left
 	Records  int64  `json:"records"`
 	Bytes    *int64 `json:"bytes,omitempty"`
+	Unknown  int    `json:"unknown_partitions,omitempty"` // their records are not counted
 }
 
 func (cs *commands) trimTopic(ctx context.Context, c *trunkline.Client, addr address.Address, f shell.DestroyFlags) error {
@@ -158,17 +159,23 @@ func (cs *commands) dryDelete(ctx context.Context, c *trunkline.Client, name str
 		return err
 	}
 	records, bytes := held(t)
+	unknown := 0
 	for _, p := range t.Partitions {
 		if p.Log != nil {
 			records += p.Delayed
+		} else {
+			unknown++
 		}
 	}
 	cs.noteDelayed(t)
-	loss := lossJSON{DryRun: true, Topic: name, Records: records, Bytes: &bytes}
+	loss := lossJSON{DryRun: true, Topic: name, Records: records, Bytes: &bytes, Unknown: unknown}
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)
 	}
 	_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; partitions: %d, records that would be lost: %d, %s\n",
 		name, len(t.Partitions), loss.Records, humanize.IBytes(uint64(bytes)))
+	if err == nil && unknown > 0 {
+		_, err = fmt.Fprintf(cs.shell.Out, "offline partitions, whose records would be lost too: %d\n", unknown)
+	}
 	return err
 }
