@@ -194,6 +194,9 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 	b.serveCalled(&next)
 	errs := []error{b.opener.replicate(&next)}
 	b.topics.put(&next)
+	if next.IsAttached() && !t.IsAttached() { // a missing log can begin empty now
+		b.queue.retryNow(meta.Store())
+	}
 	for p := range next.open() {
 		errs = append(errs, next.applyTo(p))
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -162,6 +163,9 @@ func (at *Attachments) catchUp(ctx context.Context, t *Topic, a *attachment) err
 // errMismatch is the cause of an error about a local log that does not continue the bucket.
 var errMismatch = errors.New("the log does not match the bucket")
 
+// errUnsynced is the cause of an error about a partition whose leader has not compared its log.
+var errUnsynced = errors.New("the log was not compared with the bucket")
+
 var syncPauses = backoff.Backoff{Min: 20 * time.Millisecond, Max: time.Second, Jitter: 0.2}
 
 // syncTime limits one attempt, because its leader may be cut off.
@@ -182,8 +186,8 @@ func (at *Attachments) syncAll(ctx context.Context, t *Topic) error {
 			case err == nil:
 				return nil
 			case syncPauses.Wait(ctx, try) != nil:
-				return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the leader of %s has not read the bucket: %v", address, err),
-					"repeat the request; trunkline doctor shows the state of the brokers")
+				return errcode.Wrap(errcode.StorageUnavailable, errUnsynced, fmt.Sprintf("the leader of %s has not read the bucket: %v", address, err),
+					"see trunkline doctor, and repeat the request; if its replicas are lost for good, take it over with --discard-local")
 			}
 		}
 	})
@@ -213,6 +217,9 @@ func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (mismatch str
 	}
 	p, fault := t.Partition(args.Partition)
 	if fault != nil {
+		if isLost := errors.Is(fault, storage.ErrDataMissing) || errors.Is(fault, storage.ErrQuarantined); isLost && !t.IsAttached() {
+			return fault.What, nil
+		}
 		return "", fault
 	}
 	switch cold := p.Tier(); {

@@ -57,7 +57,7 @@ func (tg *Tiering) examine(f *findings) {
 	report(problemTierUnset, true, "give it the keys tier.* with which the topic was uploaded, and restart it")
 	report(problemTierOwner, true, "check tier.url; "+takeover)
 	report(problemTierConflict, true, takeover+"; otherwise delete the topic here")
-	report(problemTierDamage, true, "check tier.url and the bucket's lifecycle rules; restore the object, or give its records up with trunkline topic trim")
+	report(problemTierDamage, true, "check tier.url and the bucket's lifecycle rules; restore the object, or give its records up with trunkline topic trim; a manifest can only be restored")
 	report(problemTierBacklog, false, "it is retried by itself, and the local log grows meanwhile; check the broker's log, and its bandwidth to the bucket")
 	report(problemTierUpkeep, false, "it is retried by itself; check the metadata store, the permissions in the bucket, and the broker's log")
 	report(problemTierObjects, false, "raise local.bytes, local.time, segment.bytes or segment.time for larger objects, or lower the retention")

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -108,7 +109,7 @@ func (lz *lazyOpener) attempt(ctx context.Context, p *lazyPartition) error {
 		return lz.retry(ctx, p)
 	}
 	var part *commitlog.Partition
-	var set setting.Topic
+	var set applied
 	err := lz.prepareFirst(ctx, p)
 	if err == nil {
 		part, set, err = lz.open(ctx, p)
@@ -123,8 +124,8 @@ func (lz *lazyOpener) attempt(ctx context.Context, p *lazyPartition) error {
 	}
 	p.resolve(part, nil)
 	// The topic may have been altered meanwhile. Later changes reach the partition like any other.
-	for t := p.topic.newest.Load(); t.Set != set; t = t.Current() {
-		set = t.Set
+	for t := p.topic.newest.Load(); t.applied() != set; t = t.Current() {
+		set = t.applied()
 		if err := settingsError(t.applyTo(part)); err != nil {
 			lz.log.Error("new settings could not be applied to a partition", "partition", p.name.Address(), "err", err)
 		}
@@ -166,7 +167,7 @@ func (lz *lazyOpener) retry(ctx context.Context, p *lazyPartition) error {
 		return err
 	}
 	err = lz.changeTopicOf(ctx, p, func(t *Topic) error {
-		if t.Set != set { // the topic was altered meanwhile
+		if t.applied() != set { // the topic was altered meanwhile
 			if err := t.applyTo(part); err != nil {
 				return err
 			}
@@ -182,40 +183,49 @@ func (lz *lazyOpener) retry(ctx context.Context, p *lazyPartition) error {
 	return nil
 }
 
+// applied has the parts of a topic whose changes an open partition must get.
+type applied struct {
+	set  setting.Topic
+	tier catalog.Tier
+}
+
+func (t *Topic) applied() applied { return applied{t.Set, t.Meta.Tier} }
+
 // open returns the open partition, and the settings with which it was opened.
-func (lz *lazyOpener) open(ctx context.Context, p *lazyPartition) (*commitlog.Partition, setting.Topic, error) {
+func (lz *lazyOpener) open(ctx context.Context, p *lazyPartition) (*commitlog.Partition, applied, error) {
 	t := p.topic.newest.Load()
 	e, err := lz.pool.RunningEngine(t.Meta.Store())
 	if err != nil {
-		return nil, t.Set, err
+		return nil, t.applied(), err
 	}
 	a, _ := t.Assignment(int(p.name.ID))
 	if a.IsInDoubt() {
-		return nil, t.Set, errInDoubt(p.name)
+		return nil, t.applied(), errInDoubt(p.name)
 	}
 	o := opening{epoch: max(p.epoch, t.Meta.Epochs[p.name.ID], a.Epoch), wait: reopenWait}
 	o.replace = lz.peers.inCluster() && t.Meta.IsInMemory() // an empty directory may have replaced that of the broker
+	o.replace = o.replace || t.IsAttached()                 // its records are in the bucket
 	if (p.unsynced || t.mayLoseRecords(e.Description())) && !p.advanced {
 		o.epoch, err = lz.metadata.advanceEpoch(ctx, p.name)
 		if err != nil {
-			return nil, t.Set, err
+			return nil, t.applied(), err
 		}
 		p.epoch = o.epoch
 		p.advanced = true
 	}
 	part, cut, err := lz.opener.openAs(ctx, e, t, p.name, o)
 	if err != nil || cut == nil || !cut.Dirty {
-		return part, t.Set, err
+		return part, t.applied(), err
 	}
 	// The log may have lost acknowledged records, so it continues under a new leader epoch.
 	lz.opener.discard(part)
 	o.epoch, err = lz.metadata.advanceEpoch(ctx, p.name)
 	if err != nil {
-		return nil, t.Set, err
+		return nil, t.applied(), err
 	}
 	p.epoch = o.epoch
 	part, _, err = lz.opener.openAs(ctx, e, t, p.name, o)
-	return part, t.Set, err
+	return part, t.applied(), err
 }
 
 var errGone = errors.New("topic was deleted meanwhile")

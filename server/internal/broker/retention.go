@@ -233,7 +233,7 @@ func Trim(ctx context.Context, p *commitlog.Partition, off record.Offset) (recor
 	}
 	if err != nil && (p.IsReplicated() || p.IsTiered()) {
 		what := fmt.Sprintf("the trim of %s is not confirmed: %s", p.Address(), errcode.From(err, errcode.StorageUnknown).What)
-		return 0, errcode.Wrap(errcode.StorageUnknown, err, what, "the records may be deleted or not; try again")
+		return 0, errcode.Wrap(errcode.StorageUnknown, err, what, "the records may be deleted or not; try again, or see trunkline doctor")
 	}
 	if err != nil {
 		return 0, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s could not be trimmed", p.Address()), "see the server's log, then try again")

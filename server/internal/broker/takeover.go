@@ -29,7 +29,7 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, discardLocal
 	}
 	t := at.topics.Lookup([]byte(a.name))
 	if t != nil && t.Meta.Tier == owned {
-		if err := at.syncAll(ctx, t); !errors.Is(err, errMismatch) { // a repetition must not interrupt the publishers
+		if err := at.syncAll(ctx, t); !errors.Is(err, errMismatch) && !mayDiscard(err, discardLocal) { // a repetition must not interrupt the publishers
 			return t, err
 		}
 	}
@@ -59,6 +59,11 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, discardLocal
 	return t, at.alterAttached(ctx, t, last)
 }
 
+// mayDiscard reports whether a takeover replaces the local topic after an error of syncAll.
+func mayDiscard(err error, discardLocal bool) bool {
+	return discardLocal && (errors.Is(err, errMismatch) || errors.Is(err, errUnsynced))
+}
+
 // serveInstead is serve for a name that may have a topic t which is not attached.
 func (at *Attachments) serveInstead(ctx context.Context, t *Topic, a *attachment, discardLocal bool) (*Topic, error) {
 	if t != nil && !t.IsAttached() {
@@ -67,7 +72,7 @@ func (at *Attachments) serveInstead(ctx context.Context, t *Topic, a *attachment
 		}
 	}
 	t, err := at.serve(ctx, a)
-	if !errors.Is(err, errMismatch) || !discardLocal {
+	if !mayDiscard(err, discardLocal) {
 		return t, err
 	}
 	at.tiering.log.Warn("a takeover discards the local records of a topic", "topic", a.name, "reason", err)

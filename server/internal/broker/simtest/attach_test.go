@@ -197,3 +197,34 @@ func TestFormerOwnerTakesItsTopicBackWithAnOpenTransaction(t *testing.T) {
 		wantValues(t, first, "t", 1, "d")
 	})
 }
+
+func TestTakeoverContinuesALostLogAndKeepsTheOthers(t *testing.T) {
+	withHistory(t, func(t *testing.T, _ *membucket.Bucket, _ *testcluster.Cluster, b *testcluster.Broker) {
+		expect(t, b, "TOPIC ALTER t segment.time=1h", "+OK", "SEND t/1 local", "+OK")
+		b.Stop()
+		scenario.Must(t, b.Files().RemoveAll(b.Dir("t", 0)))
+		b.Start()
+		<-time.After(2 * time.Minute) // the pauses between attempts to open it grow
+		expect(t, b, "SEND t/0 c", "STORAGE_UNAVAILABLE", "TIER TAKEOVER t", "owned", "SEND t/0 c", "+OK t/0@2")
+		wantValues(t, b, "t", 0, "a b c")
+		wantValues(t, b, "t", 1, "local")
+	})
+}
+
+func TestTakeoverDiscardsAReplicaWhoseBrokerIsGone(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c, b := start(t, membucket.New(), 4)
+		expect(t, b, "TOPIC CREATE t partitions=1 replicas=1"+eager, "+OK")
+		upload(t, b, "t/0", "a", "b")
+		gone := c.Broker(c.WaitInSync("t")[0].Leader)
+		gone.Kill()
+		b = c.Others(gone)[0]
+		conn, err := b.Connect()
+		scenario.Must(t, err)
+		defer conn.Close()
+		fmt.Fprint(conn, "TIER TAKEOVER t discard_local=true\n")
+		<-time.After(90 * time.Second)
+		expect(t, b, "SEND t/0 c", "+OK t/0@2")
+		wantValues(t, b, "t", 0, "a b c")
+	})
+}
