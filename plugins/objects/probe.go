@@ -21,14 +21,21 @@ func NewUpload(key string, data []byte, condition Condition) Upload {
 	return Upload{Key: key, Body: bytes.NewReader(data), Size: int64(len(data)), MD5: md5.Sum(data), If: condition}
 }
 
-// Probe checks in six requests that a store honours both conditions, and removes its object again. The key begins with
+// Probe checks in seven requests that a store honours both conditions, and removes its object again. The key begins with
 // ProbePrefix, and no concurrent Probe may use it. An error that wraps neither ErrDenied nor ErrUnconditional may be
 // temporary.
 func Probe(ctx context.Context, store Store, key string) error {
 	if !strings.HasPrefix(key, ProbePrefix) {
 		return fmt.Errorf("the key %q of a probe must begin with %s", key, ProbePrefix)
 	}
-	err := probeConditions(ctx, store, key)
+	body, _, err := store.Get(ctx, key, 0, 1) // first, because a write makes some stores create a misspelt bucket
+	if err == nil {
+		err = body.Close()
+	}
+	if err != nil && !errors.Is(err, ErrMissing) {
+		return fmt.Errorf("read %s: %w", key, err)
+	}
+	err = probeConditions(ctx, store, key)
 	return cmp.Or(err, probeDelete(ctx, store, key))
 }
 

@@ -26,7 +26,7 @@ const (
 	ReadOnlyKey = "reader"
 	SecretKey   = "secret-of-the-tests"
 
-	adminKey = "admin" // not for brokers: its writes create missing buckets
+	AdminKey = "admin" // its writes create missing buckets
 )
 
 const identities = `{"identities": [
@@ -53,7 +53,7 @@ func (e Endpoint) Env(prefix string) []string {
 // Client returns a plain client with all permissions.
 func (e Endpoint) Client(t testing.TB) *minio.Client {
 	t.Helper()
-	client, err := minio.New(e.Address, &minio.Options{Creds: credentials.NewStaticV4(adminKey, SecretKey, ""), Region: "us-east-1", MaxRetries: 1})
+	client, err := minio.New(e.Address, &minio.Options{Creds: credentials.NewStaticV4(AdminKey, SecretKey, ""), Region: "us-east-1", MaxRetries: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,3 +27,8 @@ func TestFreshServerFindsAndTakesOverTopicsInS3(t *testing.T) {
 	scenario.Ask(t, fresh, "TIER TAKEOVER a", "DATA")
 	scenario.Ask(t, fresh, "SEND a/109 y", "+OK a/109@1")
 }
+
+func TestMisspeltBucketIsRefusedAlthoughTheKeyCouldCreateIt(t *testing.T) {
+	env := append(seaweed.Start(t).Env("typo"), "TRUNKLINE_TIER_URL=s3://misspelt", "TRUNKLINE_TIER_ACCESS_KEY="+seaweed.AdminKey)
+	scenario.Ask(t, harness.StartIn(t, env), "TOPIC CREATE t tier=on", "-ERR BAD_SETTING")
+}

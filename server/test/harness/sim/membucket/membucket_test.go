@@ -8,12 +8,12 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/objects/objectstest"
 )
 
-func TestProbeMakesSixRequestsAndLeavesNothing(t *testing.T) {
+func TestProbeMakesSevenRequestsAndLeavesNothing(t *testing.T) {
 	b := New()
 	if err := objects.Probe(t.Context(), b, "probes/1"); err != nil {
 		t.Fatal(err)
 	}
-	if want := (Counts{Puts: 4, Gets: 1, Deletes: 1, PutBytes: 10}); b.Counts() != want || b.Keys("") != nil {
+	if want := (Counts{Puts: 4, Gets: 2, Deletes: 1, PutBytes: 10}); b.Counts() != want || b.Keys("") != nil {
 		t.Errorf("counts %+v, keys %v", b.Counts(), b.Keys(""))
 	}
 }
