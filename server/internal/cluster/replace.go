@@ -39,6 +39,7 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	case len(only) > 0:
 		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current copy of %s; restore that directory, "+
 			"or give up the records: delete the topic, or run trunkline cluster elect --unclean if it has other replicas; "+
+			"a tiered topic keeps its uploads with trunkline tier takeover --discard-local; "+
 			"to join as an additional broker, choose a free --broker-id", ErrRefused, id, listSome(only))
 	}
 	if err := n.checkDead(ctx, s, id); err != nil {

@@ -139,7 +139,7 @@ func (l *Log) checkUploaded(ctx context.Context, m *manifest.Manifest, end recor
 	}
 	defer n.release()
 	if uploaded := manifest.MarkOf(n.batches); uploaded.Next != local.Next || uploaded.CRC != local.CRC {
-		return fmt.Errorf("%w at offset %d", manifest.ErrDiverged, end-1)
+		return fmt.Errorf("%w, from offset %d or an earlier one on", manifest.ErrDiverged, end-1)
 	}
 	return nil
 }

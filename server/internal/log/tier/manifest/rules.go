@@ -30,7 +30,7 @@ func (m *Manifest) Compare(l Log) error {
 	case l.End < m.End:
 		return fmt.Errorf("%w: it ends at %d, and the bucket at %d", ErrBehind, l.End, m.End)
 	case l.Last != Mark{} && m.Last != Mark{} && l.Last != m.Last:
-		return fmt.Errorf("%w at offset %d", ErrDiverged, m.End-1)
+		return fmt.Errorf("%w, from offset %d or an earlier one on", ErrDiverged, m.End-1)
 	}
 	return nil
 }
