@@ -123,11 +123,12 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 		return nil, err
 	}
 	r, l := p.readersRoute()
+	evicted := p.EvictedBelow()
 	reader, err := l.Reader(ctx, off)
 	if err != nil {
 		return nil, p.route.readFailed(ctx, r, err)
 	}
-	return &routedReader{Reader: reader, part: p, route: r}, nil
+	return &routedReader{Reader: reader, part: p, route: r, evicted: evicted}, nil
 }
 
 // Extent works like Log.Extent, without the removed records. After damage it returns logio.ErrMoved, if another
@@ -176,6 +177,14 @@ type routedReader struct {
 	Reader
 	part  *Partition
 	route *route
+
+	evicted record.Offset // Partition.EvictedBelow at its creation
+	hasRead bool          // so the next batch may come from a buffer
+}
+
+// isOutdated reports whether a buffered batch of a transaction was evicted. Only the bucket is sure to have its outcome.
+func (r *routedReader) isOutdated(b record.Batch) bool {
+	return r.hasRead && b.Transactional() && b.LastOffset() >= r.evicted && b.LastOffset() < r.part.EvictedBelow()
 }
 
 // Next implements Reader.
@@ -183,6 +192,10 @@ func (r *routedReader) Next(ctx context.Context, end record.Offset) (record.Batc
 	var begin time.Time
 	for r.part.route.Load() == r.route {
 		b, err := r.Reader.Next(ctx, end)
+		if err == nil && r.isOutdated(b) {
+			break
+		}
+		r.hasRead = r.hasRead || err == nil
 		if err == nil || !r.route.isReplicated() {
 			return b, err
 		}

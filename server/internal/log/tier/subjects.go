@@ -112,7 +112,7 @@ func (l *Log) Subjects(ctx context.Context, off record.Offset, ahead int) (Subje
 // indexPiece returns the index of an object, and starts its download if necessary. It returns nil if there is no room to
 // read ahead.
 func (l *Log) indexPiece(o *manifest.Object, isAhead bool) *piece {
-	key := pieceKey{object: o.Name, block: plainIndexBlock}
+	key := pieceKey{object: o.Name + l.name.Topic, block: plainIndexBlock} // a history can be attached under several names
 	if l.leader.RecordsSubjects() {
 		key.block = indexBlock
 	}
@@ -171,16 +171,24 @@ func (l *Log) trailerForIndex(ctx context.Context, o *manifest.Object) (*manifes
 	return manifest.DecodeTrailer(o, packed)
 }
 
+// beginRebuild acquires Bucket.rebuilds.
+func (l *Log) beginRebuild(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, readWait)
+	defer cancel()
+	if l.bucket.rebuilds.Acquire(ctx, 1) != nil {
+		return errors.New("other indexes of subjects are being rebuilt")
+	}
+	return nil
+}
+
 // rebuildIndex bypasses the cache, because its caller holds memory for which other downloads may wait.
 func (l *Log) rebuildIndex(ctx context.Context, o *manifest.Object) (subjectlist.Packed, error) {
 	t, err := l.trailerForIndex(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	waiting, cancel := context.WithTimeout(ctx, readWait)
-	defer cancel()
-	if l.bucket.rebuilds.Acquire(waiting, 1) != nil {
-		return nil, errors.New("other indexes of subjects are being rebuilt")
+	if err := l.beginRebuild(ctx); err != nil {
+		return nil, err
 	}
 	defer l.bucket.rebuilds.Release(1)
 	index := l.newIndex(o.Base)
@@ -205,6 +213,10 @@ func (l *Log) plainIndex(ctx context.Context, o *manifest.Object) (subjectlist.P
 	if err != nil {
 		return nil, err
 	}
+	if err := l.beginRebuild(ctx); err != nil {
+		return nil, err
+	}
+	defer l.bucket.rebuilds.Release(1)
 	index := l.newIndex(o.Base)
 	hidden := t.Hidden
 	for off := o.Base; off < o.Next; off++ {

@@ -211,3 +211,19 @@ func TestProducersAreBounded(t *testing.T) {
 		t.Errorf("one more transaction: %v", err)
 	}
 }
+
+func TestHiddenOffsetsFarBeforeTheLocalLogAreForgotten(t *testing.T) {
+	const deleted, old, recent = 5, 10, ColdOffsets + 10
+	s := newState(0)
+	s.hidden.Add(Ranges{{From: old, To: old + 1}, {From: recent, To: recent + 1}}, nil)
+	s.trim(2*ColdOffsets, deleted)
+	s, err := decode(s.encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for off, want := range map[record.Offset]bool{deleted - 1: true, deleted: false, old: false, recent: true, recent + 1: false} {
+		if s.hidden.Has(off) != want {
+			t.Errorf("offset %d is hidden: %v", off, !want)
+		}
+	}
+}

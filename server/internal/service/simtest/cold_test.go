@@ -516,5 +516,6 @@ func TestColdTransactionsNeedNoMarkersAfterATakeover(t *testing.T) {
 		if got, want := kafkaView(t, c.Cluster, 1, 0), "2 records, aborted [0], stable 4 of 4, latest 4"; got != want {
 			t.Errorf("Kafka's view: %s, want %s", got, want)
 		}
+		c.wantCopies(4, "a b")
 	})
 }
