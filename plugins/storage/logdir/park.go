@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
@@ -21,6 +22,7 @@ type activeUse struct {
 	appended   int64        // bytes of all appends so far
 	syncMu     iolock.Mutex // held during a sync; see Log.syncActive
 	rewriteMu  iolock.Mutex // held during Replace and Mend
+	trims      atomic.Int32 // calls of Trim and Expire in progress
 	pluginEnds int          // number of plugin processes in a row that ended while they opened this log
 
 	loweredAt record.Offset // the end of the log when its size limit was lowered on a full disk

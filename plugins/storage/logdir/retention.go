@@ -15,6 +15,8 @@ import (
 // Expire deletes old segments by their age and by the size of the log. The plugin proposes which ones. Records at or
 // above the high watermark, the parameter limit, are kept. Expire returns the log start.
 func (l *Log) Expire(ctx context.Context, age time.Duration, bytes int64, limit record.Offset) (record.Offset, error) {
+	l.use.trims.Add(1)
+	defer l.use.trims.Add(-1)
 	if l.opt.IsKept() {
 		return l.LogStart(), nil
 	}
@@ -34,6 +36,9 @@ func (l *Log) Expire(ctx context.Context, age time.Duration, bytes int64, limit 
 	}
 	return start, nil
 }
+
+// IsTrimming reports whether a call of Trim or Expire is in progress.
+func (l *Log) IsTrimming() bool { return l.use.trims.Load() > 0 }
 
 // IsKept reports whether retention is paused.
 func (o *OpenOptions) IsKept() bool { return o.KeepAll != nil && o.KeepAll() }
@@ -138,6 +143,8 @@ func (l *Log) holdsTrimmed() bool {
 // which may be higher. On return, the new start is durable, and all segments below it are deleted, except after a
 // failed roll. Readers below the new start get an error.
 func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error) {
+	l.use.trims.Add(1)
+	defer l.use.trims.Add(-1)
 	if to > l.End() {
 		return 0, fmt.Errorf("trim %s to %d, beyond its end: %w", l.part, to, storage.ErrOffsetOutOfRange)
 	}

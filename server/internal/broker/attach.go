@@ -24,6 +24,7 @@ type Attachments struct {
 	tiering     *Tiering
 	topics      *Table
 	peers       *Peers
+	levels      *Levels
 	metadata    *topicStore
 	plugins     *Plugins
 	provisioner *provisioner

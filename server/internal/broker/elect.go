@@ -40,6 +40,8 @@ func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID
 			return err
 		})
 		return e, err
+	} else if !a.IsReplicated() && t.Set.Tier.IsOn {
+		return b.opener.giveUpOnlyCopy(ctx, t, int(id), dryRun)
 	}
 	e, err := t.state.replicas.ElectUnclean(ctx, catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)}, dryRun)
 	if err != nil {

@@ -98,7 +98,7 @@ func admit(name string, set *setting.Topic, stream json.RawMessage, need func(le
 		if err := checkTierable(name, stream); err != nil {
 			return err
 		}
-		return need(Level7, "tiered storage")
+		return need(Level7, tierFeature)
 	case setting.ParseStream(stream).Config.Atomic:
 		return need(Level7, "allow_atomic")
 	case setting.ParseStream(stream).Config.Schedules:

@@ -313,6 +313,7 @@ func (op *opener) replicate(t *Topic) error {
 }
 
 // endOfClosedLog returns the end of a log that is not served. A missing log ends at 0, and is created if create is true.
+// A tiered one ends at least where its uploaded records do.
 func (op *opener) endOfClosedLog(ctx context.Context, t *Topic, id int, epoch record.Epoch, create bool) (record.Offset, error) {
 	engine, err := op.pool.Engine(ctx, t.Meta.Store())
 	if err != nil {
@@ -320,10 +321,16 @@ func (op *opener) endOfClosedLog(ctx context.Context, t *Topic, id int, epoch re
 	}
 	l, cut, err := engine.OpenLog(ctx, t.name(id), logdir.OpenOptions{Create: create, Epoch: epoch, Settings: logSettings(t)})
 	if errors.Is(err, storage.ErrDataMissing) && !create {
-		return 0, nil
+		return op.uploadedEnd(ctx, t, id)
 	} else if err != nil {
 		return 0, err
 	}
 	op.logCut(t.name(id), cut)
-	return l.End(), l.Close(ctx)
+	var uploaded record.Offset
+	if create {
+		err = op.matchBucket(ctx, t, id, l)
+	} else {
+		uploaded, err = op.uploadedEnd(ctx, t, id)
+	}
+	return max(l.End(), uploaded), errors.Join(err, l.Close(ctx))
 }

@@ -154,7 +154,10 @@ func (b *Broker) Restores() *Restores {
 
 // Attachments returns the part that serves topics from the bucket.
 func (b *Broker) Attachments() *Attachments {
-	return &Attachments{tiering: b.tiering, topics: b.topics, peers: b.peers, metadata: b.metadata, plugins: b.plugins, provisioner: b.provisioner, changer: b}
+	return &Attachments{
+		tiering: b.tiering, topics: b.topics, peers: b.peers, levels: b.levels, metadata: b.metadata, plugins: b.plugins,
+		provisioner: b.provisioner, changer: b,
+	}
 }
 
 // Seals returns the part that seals topics for dead letters.

@@ -16,6 +16,9 @@ import (
 // the former owner can still upload. It updates a.source.
 func (at *Attachments) takeOver(ctx context.Context, a *attachment, discardLocal bool) (*Topic, error) {
 	tg := at.tiering
+	if err := at.levels.Prepare(Level7, tierFeature); err != nil { // before an owner is stored
+		return nil, err
+	}
 	if err := at.checkUnowned(ctx, a); err != nil {
 		return nil, err
 	}
@@ -76,6 +79,7 @@ func (at *Attachments) serveInstead(ctx context.Context, t *Topic, a *attachment
 		return t, err
 	}
 	at.tiering.log.Warn("a takeover discards the local records of a topic", "topic", a.name, "reason", err)
+	raiseRetention(&a.set, &t.Current().Set)
 	if err := at.changer.detach(ctx, t); err != nil {
 		return nil, err
 	}
@@ -84,13 +88,17 @@ func (at *Attachments) serveInstead(ctx context.Context, t *Topic, a *attachment
 
 // keepRetention raises the limits to those of the former owner. Outdated ones would delete records that it has kept.
 func (a *attachment) keepRetention(set *setting.Topic) *errcode.Error {
-	if theirs := a.set.RetentionTime; set.RetentionTime != 0 && (theirs == 0 || theirs > set.RetentionTime) {
+	raiseRetention(set, &a.set)
+	return nil
+}
+
+func raiseRetention(set, other *setting.Topic) {
+	if theirs := other.RetentionTime; set.RetentionTime != 0 && (theirs == 0 || theirs > set.RetentionTime) {
 		set.RetentionTime = theirs
 	}
-	if theirs := a.set.RetentionBytes; set.RetentionBytes >= 0 && (theirs < 0 || theirs > set.RetentionBytes) {
+	if theirs := other.RetentionBytes; set.RetentionBytes >= 0 && (theirs < 0 || theirs > set.RetentionBytes) {
 		set.RetentionBytes = theirs
 	}
-	return nil
 }
 
 // checkUnowned refuses a history that another topic of this cluster continues.

@@ -14,6 +14,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
+// tierFeature is the name of the feature in refusals below Level7.
+const tierFeature = "tiered storage"
+
 const (
 	tieredSegmentBytesMax = 256 << 20
 	// A segment of a tiered topic takes at most this part of its disk, because only closed ones can leave it.

@@ -38,8 +38,8 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 		return -1, err
 	case len(only) > 0:
 		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current copy of %s; restore that directory, "+
-			"or give up the records: delete the topic, or run trunkline cluster elect --unclean if it has other replicas; "+
-			"a tiered topic keeps its uploads with trunkline tier takeover --discard-local; "+
+			"or give up the records: delete the topic, or run trunkline cluster elect --unclean if it has other replicas or is tiered; "+
+			"a tiered topic keeps its uploads with that, or with trunkline tier takeover --discard-local; "+
 			"to join as an additional broker, choose a free --broker-id", ErrRefused, id, listSome(only))
 	}
 	if err := n.checkDead(ctx, s, id); err != nil {
@@ -71,7 +71,8 @@ func countReplicas(ctx context.Context, s metadata.Store, id int32, brokers []ca
 	}
 	for _, t := range contents.Topics {
 		for i, a := range parts[t.ID] {
-			if (a.IsReplicated() || t.IsInMemory()) && slices.Contains(a.Replicas, id) {
+			isReplaceable := a.IsReplicated() || t.IsInMemory() || t.Tier.ID != ""
+			if isReplaceable && slices.Contains(a.Replicas, id) {
 				n++
 			}
 			if !t.IsInMemory() && i < int(t.Partitions) && slices.Contains(a.InSyncBrokers(), id) && !slices.ContainsFunc(a.ISR, hasRecords) {

@@ -35,6 +35,9 @@ func (p *part) matchBucket(a *assignment, restart func(start record.Offset) erro
 		return nil
 	}
 	l := p.local.log
+	if l.LogStart() > a.stored.UncleanEnd { // such a record was evicted
+		return nil
+	}
 	if epochs, _ := l.Epochs(p.work); len(epochs) > 0 && epochs[len(epochs)-1].Epoch >= a.Unclean {
 		return nil
 	}

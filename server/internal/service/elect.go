@@ -22,7 +22,7 @@ func (c *Client) elect(ctx context.Context, r request.Elect) (answer.Election, *
 	if fault != nil {
 		return answer.Election{}, fault
 	}
-	if a, _ := t.Assignment(int(r.Partition)); !a.IsReplicated() && !a.IsInDoubt() {
+	if a, _ := t.Assignment(int(r.Partition)); !a.IsReplicated() && !a.IsInDoubt() && !t.Set.Tier.IsOn {
 		return answer.Election{}, r.SingleReplica()
 	}
 	e, err := c.broker.ElectUnclean(ctx, r.Topic, r.Partition, r.DryRun)

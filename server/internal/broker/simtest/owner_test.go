@@ -52,6 +52,7 @@ func TestTakeoverDiscardsOtherRecordsOnlyOnRequest(t *testing.T) {
 		expect(t, restored, "TIER TAKEOVER t", "--discard-local")
 		wantValues(t, restored, "t", 0, "a b other")
 		expect(t, owner, "TIER LIST", "owned")
+		expect(t, owner, "TOPIC ALTER t retention.time=1m", "+OK") // the higher limit of the copy stays
 		expect(t, restored, "TIER TAKEOVER t discard_local=true", "owned", "SEND t/0 e", "+OK")
 		<-time.After(2 * delay)
 		wantValues(t, restored, "t", 0, "a b c d e")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
@@ -246,14 +247,27 @@ func (p *Partition) ReadManifest(ctx context.Context) (*tier.Stored, error) {
 	return p.cfg.Bucket.ReadManifest(ctx, tier.FolderOf(set.ID, p.Name.ID))
 }
 
-// ClaimUnclean works like tier.Bucket.ClaimUnclean. A log continues if the history is not this cluster's.
+// ClaimUnclean stores an UncleanClaim for this partition.
 func (p *Partition) ClaimUnclean(ctx context.Context, l ReplicaLog, epoch record.Epoch) (end record.Offset, continues bool, err error) {
-	set := p.cfg.settings().Tier
+	return UncleanClaim{p.cfg.Bucket, p.cfg.settings().Tier, p.Name.ID, epoch}.Store(ctx, l)
+}
+
+// UncleanClaim is the claim of a manifest for the winner of an unclean election.
+type UncleanClaim struct {
+	Bucket    *tier.Bucket
+	Set       *tier.Settings // nil: the topic is not tiered
+	Partition partition.ID
+	Epoch     record.Epoch
+}
+
+// Store works like tier.Bucket.ClaimUnclean. A log continues if the history is not this cluster's.
+func (c UncleanClaim) Store(ctx context.Context, l ReplicaLog) (end record.Offset, continues bool, err error) {
+	set := c.Set
 	files, hasFiles := l.(lent)
 	if set == nil || set.IsAttached || !hasFiles {
 		return 0, true, nil
 	}
-	end, continues, err = p.cfg.Bucket.ClaimUnclean(ctx, tier.FolderOf(set.ID, p.Name.ID), manifest.Leader{Owner: set.Owner, Epoch: epoch}, files.Log)
+	end, continues, err = c.Bucket.ClaimUnclean(ctx, tier.FolderOf(set.ID, c.Partition), manifest.Leader{Owner: set.Owner, Epoch: c.Epoch}, files.Log)
 	if errors.Is(err, manifest.ErrForeign) || errors.Is(err, manifest.ErrDeleted) {
 		return 0, true, nil
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -179,10 +180,18 @@ func (l *Log) commit(ctx context.Context, rule Rule) (*Stored, error) {
 	return stored, nil
 }
 
+// trimPause is the pause between two looks at a trim of the local log.
+const trimPause = 10 * time.Millisecond
+
 // claim makes the first commit of a leadership, and reads the bucket's clock from it.
 func (l *Log) claim(ctx context.Context) error {
 	if l.clock.Load() != nil && l.files.LogStart() <= l.Manifest().End {
 		return nil
+	}
+	for l.files.IsTrimming() { // one from before tier=on would look like an eviction, or like a loss
+		if err := backoff.Sleep(ctx, trimPause); err != nil {
+			return err
+		}
 	}
 	_, err := l.commit(ctx, func(m manifest.Manifest) (manifest.Manifest, error) { return m, nil })
 	if err != nil {
