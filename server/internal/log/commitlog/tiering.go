@@ -167,9 +167,8 @@ func (p *Partition) admitTiered(g *writeGroup) *errcode.Error {
 		return ErrAttached(p.Name.Topic)
 	case g.isUrgent(): // readers wait for markers
 		return nil
-	case !p.IsReplicated(): // nothing else has checked whether this log is an old copy
-		t.awaitManifest(context.Background())
 	}
+	t.awaitManifest(context.Background()) // only the manifest shows that all replicas are old copies
 	if err := t.cold.Conflict(); err != nil {
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s takes no records, because %v", p.Address(), err),
 			"nothing was written; if this cluster is to continue the topic, run trunkline tier takeover "+p.Name.Topic)
