@@ -116,8 +116,8 @@ func (p *Partition) awaitRemoved(ctx context.Context) error {
 	return p.txns.awaitState(ctx)
 }
 
-// Records returns a reader of the log that starts with the batch that contains off. When the leader has changed, it
-// returns logio.ErrMoved.
+// Records returns a reader of the log that starts with the batch that contains off. When the leader or its tieredLog has
+// changed, it returns logio.ErrMoved.
 func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, error) {
 	if err := p.awaitRemoved(ctx); err != nil {
 		return nil, err
@@ -128,7 +128,8 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 	if err != nil {
 		return nil, p.route.readFailed(ctx, r, err)
 	}
-	return &routedReader{Reader: reader, part: p, route: r, evicted: evicted}, nil
+	tiered, _ := l.(*tieredLog)
+	return &routedReader{Reader: reader, part: p, route: r, tiered: tiered, evicted: evicted}, nil
 }
 
 // Extent works like Log.Extent, without the removed records. After damage it returns logio.ErrMoved, if another
@@ -137,8 +138,8 @@ func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit in
 	if err := p.awaitRemoved(ctx); err != nil {
 		return nil, err
 	}
-	if p.IsCold(off) { // aborted batches from the bucket are empty
-		return p.storedExtent(ctx, off, end, limit)
+	if t := p.coldAt(off); t != nil { // aborted batches from the bucket are empty
+		return t.Extent(ctx, off, end, limit)
 	}
 	if p.UsesTransactions() {
 		return p.committedExtent(ctx, off, end, limit)
@@ -175,11 +176,17 @@ func (p *Partition) storedExtent(ctx context.Context, off, end record.Offset, li
 // routedReader reads only as long as its route is valid. The log of a former leader can differ from the new leader's.
 type routedReader struct {
 	Reader
-	part  *Partition
-	route *route
+	part   *Partition
+	route  *route
+	tiered *tieredLog // may be nil
 
 	evicted record.Offset // Partition.EvictedBelow at its creation
 	hasRead bool          // so the next batch may come from a buffer
+}
+
+// isCurrent reports whether readers still get the same log. A replaced tieredLog keeps its last manifest forever.
+func (r *routedReader) isCurrent() bool {
+	return r.part.route.Load() == r.route && r.part.tiering.current.Load() == r.tiered
 }
 
 // isOutdated reports whether a buffered batch of a transaction was evicted. Only the bucket is sure to have its outcome.
@@ -190,7 +197,7 @@ func (r *routedReader) isOutdated(b record.Batch) bool {
 // Next implements Reader.
 func (r *routedReader) Next(ctx context.Context, end record.Offset) (record.Batch, error) {
 	var begin time.Time
-	for r.part.route.Load() == r.route {
+	for r.isCurrent() {
 		b, err := r.Reader.Next(ctx, end)
 		if err == nil && r.isOutdated(b) {
 			break

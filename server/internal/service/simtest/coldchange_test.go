@@ -1,0 +1,56 @@
+package simtest
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+)
+
+// wantNext reads one record.
+func wantNext(t *testing.T, cur *cursor.Cursor, want string) {
+	t.Helper()
+	var r record.Record
+	if _, _, err := cur.Record(t.Context(), cur.Partition().ReadBound(), &r); err != nil || string(r.Value) != want {
+		t.Fatalf("the reader gets %q, %v; want %q", r.Value, err, want)
+	}
+}
+
+func TestColdReaderContinuesAfterATakeover(t *testing.T) {
+	runCold(t, "partitions=1 replicas=1", func(t *testing.T, c coldCluster) {
+		scenario.Ask(t, c.leader(), "SEND t a", "+OK")
+		c.evict()
+		c = c.successor()
+		scenario.Must(t, c.Brokers[0].Query("TIER ATTACH t", new(any)))
+		slow := cursor.New(c.partitionAt(c.leader()), 0)
+		defer slow.Release()
+		wantNext(t, &slow, "a")
+
+		scenario.Must(t, c.Brokers[0].Query("TIER TAKEOVER t", new(any)))
+		scenario.Ask(t, c.leader(), "SEND t b", "+OK")
+		c.evict()
+		wantNext(t, &slow, "b")
+	})
+}
+
+func TestColdReaderFindsItsRecordsDeletedAfterTierOff(t *testing.T) {
+	runCold(t, "partitions=1 replicas=1", func(t *testing.T, c coldCluster) {
+		b := c.leader()
+		for _, value := range []string{"a", "b"} {
+			scenario.Ask(t, b, "SEND t "+value, "+OK")
+			c.evict()
+		}
+		slow := cursor.New(c.partitionAt(b), 0)
+		defer slow.Release()
+		wantNext(t, &slow, "a")
+
+		scenario.Ask(t, b, "TOPIC ALTER t tier=off accept_delete=true", "+OK")
+		var r record.Record
+		if _, _, err := slow.Record(t.Context(), 2, &r); !errors.Is(err, storage.ErrOffsetOutOfRange) {
+			t.Errorf("the reader gets %q, %v", r.Value, err)
+		}
+	})
+}
