@@ -245,7 +245,10 @@ func (l *Log) FirstSince(ctx context.Context, ms int64) record.Offset {
 		return start
 	}
 	i := slices.IndexFunc(v.Objects, func(o manifest.Object) bool { return o.MaxTimestamp >= ms })
-	if i < 0 || v.Objects[i].Base >= coldEnd {
+	switch {
+	case i < 0 && v.End < coldEnd: // the manifest lacks evicted records
+		return v.End
+	case i < 0 || v.Objects[i].Base >= coldEnd:
 		return local
 	}
 	found := max(v.Objects[i].Base, start)

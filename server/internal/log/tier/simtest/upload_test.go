@@ -190,6 +190,28 @@ func TestOlderManifestIsAnErrorAndDeletesNothing(t *testing.T) {
 	})
 }
 
+func TestSearchByTimeFailsAtRecordsThatTheManifestLacks(t *testing.T) {
+	run(t, alone, evicting, func(t *testing.T, c *tiered) {
+		b := c.Brokers[0]
+		c.publish(b, 10)
+		c.awaitEvicted(b)
+		older, _ := c.bucket.Read(c.manifestKey())
+		pause(time.Second)
+		search := "GET t/0@" + time.Now().UTC().Format("2006-01-02T15:04:05.000Z") + " 1"
+		c.publish(b, 10)
+		c.awaitEvicted(b)
+		c.bucket.Intercept(func(_ context.Context, call membucket.Call, apply func() error) error {
+			if call.Op == membucket.Put { // so the leader cannot note a hole
+				return errAway
+			}
+			return apply()
+		})
+		c.bucket.Write(c.manifestKey(), older)
+		pause(deleteDelay)
+		scenario.Ask(t, b, search, "-ERR STORAGE_UNAVAILABLE")
+	})
+}
+
 func TestScanDownloadsEachByteOnceInFewRequests(t *testing.T) {
 	run(t, alone, "tier=on", func(t *testing.T, c *tiered) {
 		const records, size = 96, 500_000
