@@ -6,7 +6,8 @@ import (
 )
 
 // In a tiered log, the files and the tail have only the records from the floor on. So indexing never needs the bucket. The
-// floor rises before records are left out. A search reads it after the tail, and starts again if it has changed.
+// floor rises before records are left out. A search reads it after the tail, and starts again if it has changed. Only
+// dropLostFloor lowers it.
 
 // floorSubject stores the floor in a file that lacks evicted records, because a later leader can have a longer local log.
 // It is the subject of the offset before the floor. No true subject has a blank.
@@ -24,6 +25,29 @@ func (x *Index) raiseFloor(to record.Offset) {
 	for old := x.evicted.Load(); old < int64(to); old = x.evicted.Load() {
 		x.evicted.CompareAndSwap(old, int64(to))
 	}
+}
+
+// isFloorLost reports whether the log has records below the floor, but no bucket. That follows tier=off at a leader with a
+// longer local log, or with a shorter one after an unclean election.
+func (x *Index) isFloorLost() bool {
+	floor := record.Offset(x.evicted.Load())
+	return floor > 0 && !x.part.IsTiered() && floor > max(x.start(), x.part.EvictedBelow())
+}
+
+// dropLostFloor discards the whole index if isFloorLost. The caller holds updateMu.
+func (x *Index) dropLostFloor() error {
+	if !x.isFloorLost() {
+		return nil
+	}
+	bases, err := x.files()
+	if err != nil {
+		return err
+	}
+	x.tail.Store(nil)
+	x.cuts++
+	x.removeWrong(bases...)
+	x.evicted.Store(0)
+	return nil
 }
 
 // indexedStart returns the first offset for which searches use the files and the tail.

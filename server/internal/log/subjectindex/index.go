@@ -97,6 +97,9 @@ func (x *Index) look(ctx context.Context) error {
 		return err
 	}
 	defer x.unlock()
+	if err := x.dropLostFloor(); err != nil {
+		return err
+	}
 	x.raiseFloor(x.rangeOf(x.part.EvictedBelow()).base)
 	x.trim(x.indexedStart())
 	if x.idle < idleTicks {
@@ -153,9 +156,12 @@ func (x *Index) path(base record.Offset) string {
 
 func (x *Index) file(base record.Offset) indexFile { return indexFile{x.set.fs, x.path(base)} }
 
-// newest returns the tail, or nil if the index is not open. complete reports whether the index has all records below
+// newest returns the tail, or nil if the index must be opened. complete reports whether the index has all records below
 // the high watermark.
 func (x *Index) newest() (t *tail, complete bool) {
+	if x.isFloorLost() {
+		return nil, false
+	}
 	truncations, cleaned := x.truncations.Load(), x.cleaned.Load() // before tail, because refresh stores them after tail
 	t = x.tail.Load()
 	return t, t != nil && truncations == x.part.Truncations() && cleaned == x.cleanedNow() && t.read() >= x.part.ReadBound()
@@ -229,6 +235,9 @@ func (x *Index) advance(ctx context.Context) error {
 	defer x.unlock()
 	if _, complete := x.newest(); complete { // another caller was faster
 		return nil
+	}
+	if err := x.dropLostFloor(); err != nil {
+		return err
 	}
 	t, err := x.refresh(ctx)
 	if err != nil {

@@ -169,6 +169,7 @@ func (r *Reader) use(t *tail) {
 		if t.cuts != r.cuts {
 			clear(r.counts)
 			r.here, r.live = span{}, liveCount{}
+			r.uploaded = uploadedSearch{}
 		}
 		start := r.index.start()
 		maps.DeleteFunc(r.counts, func(base record.Offset, _ int) bool { return base+r.index.records <= start })

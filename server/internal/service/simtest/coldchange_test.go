@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // wantNext reads one record.
@@ -52,5 +53,30 @@ func TestColdReaderFindsItsRecordsDeletedAfterTierOff(t *testing.T) {
 		if _, _, err := slow.Record(t.Context(), 2, &r); !errors.Is(err, storage.ErrOffsetOutOfRange) {
 			t.Errorf("the reader gets %q, %v", r.Value, err)
 		}
+	})
+}
+
+func TestColdSearchWorksAfterAnElectionThatGivesUpTheBucket(t *testing.T) {
+	runCold(t, "partitions=1 replicas=2 min.insync=1 subjects=s.>", func(t *testing.T, c coldCluster) {
+		leader := c.leader()
+		replicas := c.WaitInSync("t")[0].Replicas
+		winner := c.Broker(replicas[0] + replicas[1] - leader.ID)
+		third := c.Broker(1 + 2 + 3 - leader.ID - winner.ID)
+		js, _ := streamAt(t, third)
+		scenario.Ask(t, third, "TOPIC ALTER t segment.time=1h", "+OK")
+		scenario.Publish(t, js, "s.rare", "a")
+		winner.Kill()
+		third.WaitFor("t", "one replica is in sync", func(p testcluster.Partition) bool { return len(p.ISR) == 1 })
+		fillSubject(t, third, 1)
+		scenario.Ask(t, third, "TOPIC ALTER t segment.time=1s", "+OK")
+		scenario.AwaitAnswer(t, third, "TOPIC INFO t", `"local_start":1001`)
+		wantRead(t, third, "s.rare@earliest", "a")
+
+		leader.Kill()
+		winner.Start()
+		scenario.AwaitAnswer(t, third, "TOPIC ALTER t tier=off accept_delete=true", "+OK")
+		scenario.AwaitAnswer(t, third, "CLUSTER ELECT t/0 unclean=true", "log_end")
+		scenario.Publish(t, js, "s.rare", "b")
+		wantRead(t, third, "s.rare@earliest", "a b")
 	})
 }
