@@ -22,6 +22,8 @@ type indexBuilder struct {
 	list   subjectlist.Builder
 	batch  codec.Reader
 	record record.Record
+
+	usesTopic bool // a record has no subject of its own
 }
 
 func (l *Log) newIndex(base record.Offset) *indexBuilder {
@@ -53,6 +55,7 @@ func (x *indexBuilder) add(b record.Batch, isAborted bool) {
 		subject := jetstream.Subject(&x.record, "")
 		if !jetstream.IsSubject(subject) {
 			subject = x.topic
+			x.usesTopic = true
 		}
 		if off >= next {
 			x.list.Add(subject, uint32(off-x.base))
@@ -75,6 +78,9 @@ func (x *indexBuilder) finish(o *manifest.Object) subjectlist.Packed {
 	}
 	o.IndexBytes = int64(len(index))
 	o.IndexCRC = index.CRC()
+	if x.usesTopic {
+		o.IndexTopic = string(x.topic)
+	}
 	return index
 }
 
@@ -150,7 +156,8 @@ func (l *Log) readPart(ctx context.Context, o *manifest.Object, from, length int
 }
 
 func (l *Log) loadIndex(ctx context.Context, o *manifest.Object) (subjectlist.Packed, error) {
-	if o.IndexBytes > 0 {
+	isRenamed := o.IndexTopic != "" && o.IndexTopic != l.name.Topic
+	if o.IndexBytes > 0 && !isRenamed {
 		index, err := l.readPart(ctx, o, o.Bytes+o.TrailerBytes, o.IndexBytes)
 		if err != nil || subjectlist.Packed(index).CRC() == o.IndexCRC {
 			return index, err

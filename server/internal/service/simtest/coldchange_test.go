@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
@@ -78,5 +80,20 @@ func TestColdSearchWorksAfterAnElectionThatGivesUpTheBucket(t *testing.T) {
 		scenario.AwaitAnswer(t, third, "CLUSTER ELECT t/0 unclean=true", "log_end")
 		scenario.Publish(t, js, "s.rare", "b")
 		wantRead(t, third, "s.rare@earliest", "a b")
+	})
+}
+
+func TestColdRecordWithoutSubjectHasTheNameUnderWhichItIsAttached(t *testing.T) {
+	runCold(t, "partitions=1 replicas=1 subjects=s.>", func(t *testing.T, c coldCluster) {
+		scenario.Ask(t, c.leader(), "SEND t a", "+OK")
+		c.evict()
+		c = c.successor()
+		scenario.Must(t, c.Brokers[0].Query("TIER ATTACH t as=renamed", new(any)))
+		js, err := jetstream.New(scenario.DialNATS(t, c.Brokers[0]))
+		scenario.Must(t, err)
+		stream, err := js.Stream(t.Context(), "renamed")
+		scenario.Must(t, err)
+		_, err = stream.GetLastMsgForSubject(t.Context(), "renamed")
+		scenario.Must(t, err)
 	})
 }

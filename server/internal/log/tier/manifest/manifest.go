@@ -76,6 +76,7 @@ type Object struct {
 	// These describe the subjectlist.Packed after the trailer. Only a topic that records subjects writes one.
 	IndexBytes int64  `json:"index_bytes,omitempty"`
 	IndexCRC   uint32 `json:"index_crc,omitempty"`
+	IndexTopic string `json:"index_topic,omitempty"` // the name that it gives to records without a subject, if there are any
 }
 
 // IsHole reports whether the records are lost.
