@@ -272,7 +272,7 @@ func (l *Log) isAsParkedLocked(a storage.Opened) bool {
 	n := len(l.segments)
 	return n == len(a.Sealed)+1 && l.segments[0].base == append(a.Sealed, storage.Segment{Base: a.Lease.Base})[0].Base &&
 		active.base == a.Lease.Base && active.size == a.Lease.Position && active.next == a.Lease.Next &&
-		active.inode == inode{a.Lease.Dev, a.Lease.Ino}
+		active.inode == inode{a.Lease.Dev, a.Lease.Ino} && a.LogStart <= l.start.offset
 }
 
 // replaceLocked sets the segments from the answer and returns the old ones.

@@ -347,6 +347,9 @@ func (l *Log) confirmHeld(a storage.Opened, held *storage.Held, p *Plugin) error
 	if a.Lease.Base != held.Base || a.Lease.Epoch <= held.Lease || a.Lease.Dev != held.Dev || a.Lease.Ino != held.Ino {
 		return fmt.Errorf("%w: held segment %d under lease %d, got %d under %d", storage.ErrBadAnswer, held.Base, held.Lease, a.Lease.Base, a.Lease.Epoch)
 	}
+	if err := l.endTrim(a); err != nil {
+		return err
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {

@@ -232,6 +232,19 @@ func (l *Log) applyTrim(done storage.Trimmed) (record.Offset, error) {
 	return start, nil
 }
 
+// endTrim applies a trim that a plugin has stored without an answer. a is the answer of the next plugin.
+func (l *Log) endTrim(a storage.Opened) error {
+	if a.LostStart || a.LogStart <= l.LogStart() {
+		return nil
+	}
+	first := a.Lease.Base
+	if len(a.Sealed) > 0 {
+		first = a.Sealed[0].Base
+	}
+	_, err := l.applyTrim(storage.Trimmed{LogStart: a.LogStart, First: min(first, a.LogStart)})
+	return err
+}
+
 // Aged reports whether the active segment must end even if no new record arrives. Either it has reached its maximum age, or
 // its records may be deleted, which is possible only after it has ended.
 func (l *Log) Aged() bool {

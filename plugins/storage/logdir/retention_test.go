@@ -175,6 +175,52 @@ func TestTrimMovesTheLogStartAndLetsOldSegmentsGo(t *testing.T) {
 	want(t, read(t, l, 20), "more")
 }
 
+// lostTrimAnswer is a store that trims, but whose answer does not arrive.
+type lostTrimAnswer struct{ *filelog.Store }
+
+func (s lostTrimAnswer) Trim(ctx context.Context, r storage.TrimRequest) (storage.Trimmed, error) {
+	_, err := s.Store.Trim(ctx, r)
+	return storage.Trimmed{}, errors.Join(err, storage.ErrNoAnswer)
+}
+
+func TestTrimWithoutAnswerTakesEffectAtTheNextPlugin(t *testing.T) {
+	for name, tt := range map[string]struct {
+		segmentBytes int64
+		isParked     bool
+	}{
+		"one segment":      {segmentBytes: 1 << 20},
+		"several segments": {segmentBytes: 200},
+		"parked":           {segmentBytes: 1 << 20, isParked: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBench(t) // two descriptors
+			logs := b.openMany(3, true, logdir.Settings{SegmentBytes: tt.segmentBytes})
+			l := logs[0]
+			plugin := &logdir.Plugin{Store: lostTrimAnswer{b.freshStore()}, Kill: func(error) {}}
+			if err := b.dir.Attach(t.Context(), plugin); err != nil {
+				t.Fatal(err)
+			}
+			for i := range 10 {
+				mustAdd(t, l, fmt.Sprintf("v%d", i))
+			}
+			if tt.isParked {
+				mustAdd(t, logs[1], "other")
+				mustAdd(t, logs[2], "other")
+			}
+			if _, err := l.Trim(t.Context(), 7); !errors.Is(err, storage.ErrNoAnswer) {
+				t.Fatalf("trim: %v", err)
+			}
+			b.restartStore()
+			mustAdd(t, l, "v10")
+			files, _ := filepath.Glob(filepath.Join(b.data, "logs", "t-0", "*.log"))
+			if s := l.Stats(); s.LogStart != 7 || s.Segments != len(files) {
+				t.Errorf("%+v, with %d files", s, len(files))
+			}
+			want(t, read(t, l, 7), "v7", "v8", "v9", "v10")
+		})
+	}
+}
+
 func TestRetentionByBytesTakesWholeSegments(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1000)
