@@ -152,3 +152,51 @@ func TestDeletionWaitsForTheBucketAndLeavesOnlyMarkers(t *testing.T) {
 		}
 	})
 }
+
+func TestDelayedControllerMarksNothingWithoutTheDecision(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, c *testcluster.Cluster, owner *testcluster.Broker) {
+		id := onlyID(t, owner)
+		resume := make(chan struct{})
+		bucket.Intercept(func(_ context.Context, call membucket.Call, apply func() error) error {
+			if call.Op == membucket.List && call.Key == id+"/" {
+				<-resume
+			}
+			return apply()
+		})
+		expect(t, owner, "TOPIC DELETE t", "+OK")
+		<-time.After(settleTime)
+		all, err := catalog.TierDeletions(t.Context(), sim.Metadata(c))
+		scenario.Must(t, err)
+		// A later controller does this if another cluster owns the topic. A takeover can then bring it back.
+		scenario.Must(t, all[0].Forget(t.Context(), sim.Metadata(c)))
+		expect(t, owner, "TIER TAKEOVER t", "owned")
+		close(resume)
+		upload(t, owner, "t/0", "c")
+		expect(t, owner, "TIER LIST", `"offsets":3`)
+	})
+}
+
+func TestDeletionReplacesDamagedManifests(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		id := onlyID(t, owner)
+		bucket.Write(id+"/0/manifest", []byte("damaged"))
+		bucket.Write(id+"/1/manifest", nil)
+		expect(t, owner, "TOPIC DELETE t", "+OK")
+		<-time.After(2 * delay)
+		wantObjects(t, bucket, id, false)
+	})
+}
+
+func TestFormerOwnerDeletesNothingWhenTheManifestsAreLost(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, former *testcluster.Broker) {
+		id := onlyID(t, former)
+		_, b := start(t, bucket, 1)
+		expect(t, b, "TIER TAKEOVER t", "owned")
+		b.Stop()
+		bucket.Remove(id + "/0/manifest")
+		bucket.Remove(id + "/1/manifest")
+		expect(t, former, "TOPIC DELETE t", "+OK")
+		<-time.After(2 * delay)
+		wantObjects(t, bucket, id+"/0/", true)
+	})
+}

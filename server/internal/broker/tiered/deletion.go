@@ -1,8 +1,11 @@
 package tiered
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -21,6 +24,12 @@ func (w *Owner) Deletions(ctx context.Context) (all []catalog.TierDeletion, err 
 		return err
 	})
 	return all, err
+}
+
+// IsDeleting reports whether the metadata have the decision to delete a history under its owner.
+func (w *Owner) IsDeleting(ctx context.Context, t catalog.Tier) (bool, error) {
+	all, err := w.Deletions(ctx)
+	return slices.ContainsFunc(all, func(d catalog.TierDeletion) bool { return d.ID == t.ID && d.Owner == t.Owner }), err
 }
 
 // IsNotOwned reports whether an error means that only a takeover lets this cluster change a topic again.
@@ -49,24 +58,48 @@ func (w *Owner) Delete(ctx context.Context, d catalog.TierDeletion) error {
 
 // contents has the objects of a topic.
 type contents struct {
-	folders  []tier.Folder // those with a manifest; that of partition 0 comes first
+	folders  []tier.Folder // that of partition 0, and then the others with a manifest; nil if there are no objects
 	modified time.Time     // of the newest manifest
 	others   []string
 }
 
-func contentsOf(listed []objects.Info) (c contents) {
+func contentsOf(id string, listed []objects.Info) (c contents) {
+	first := tier.FolderOf(id, 0)
+	if len(listed) > 0 {
+		c.folders = []tier.Folder{first}
+	}
 	for _, info := range listed {
 		folder := tier.Folder(info.Key[:strings.LastIndexByte(info.Key, '/')+1])
 		if info.Key != folder.ManifestKey() {
 			c.others = append(c.others, info.Key)
 			continue
 		}
-		c.folders = append(c.folders, folder)
+		if folder != first {
+			c.folders = append(c.folders, folder)
+		}
 		if info.Modified.After(c.modified) {
 			c.modified = info.Modified
 		}
 	}
 	return c
+}
+
+// readToDelete reads a manifest. For a lost or damaged one, it returns an empty one with the owner of the description.
+func (w *Owner) readToDelete(ctx context.Context, id string, f tier.Folder) (*tier.Stored, error) {
+	content, info, err := w.opt.Bucket.Read(ctx, f.ManifestKey())
+	stored := &tier.Stored{Version: info.Version}
+	if err == nil {
+		stored.Manifest, err = manifest.Decode(content)
+	}
+	if !IsDamage(err) {
+		return stored, err
+	}
+	d, err := ReadDescription(ctx, w.opt.Bucket, id)
+	if err != nil {
+		return nil, fmt.Errorf("the owner is unknown, because %s is lost or damaged too: %w", f.ManifestKey(), err)
+	}
+	stored.Manifest = manifest.New(d.Owner)
+	return stored, nil
 }
 
 // survey lists a topic, and reports whether all its manifests are markers. It fails unless this cluster may delete all.
@@ -75,29 +108,27 @@ func (w *Owner) survey(ctx context.Context, d catalog.TierDeletion) (c contents,
 	if err != nil {
 		return c, false, err
 	}
-	c = contentsOf(listed)
+	c = contentsOf(d.ID, listed)
 	var hasLive atomic.Bool
 	err = ForEach(ctx, len(c.folders), func(ctx context.Context, i int) error {
-		m, err := w.opt.Bucket.ReadManifest(ctx, c.folders[i])
+		m, err := w.readToDelete(ctx, d.ID, c.folders[i])
 		if err != nil {
 			return err
 		}
 		if !m.Deleted {
 			hasLive.Store(true)
 		}
-		_, err = markRule(d.Owner, i == 0)(m.Manifest)
+		_, err = toMarker(m.Manifest, d.Owner, i == 0)
 		return err
 	})
 	return c, !hasLive.Load(), err
 }
 
-func markRule(owner string, isFirst bool) tier.Rule {
-	return func(m manifest.Manifest) (manifest.Manifest, error) {
-		if m.IsNew() && !isFirst { // an earlier owner has failed to add this partition
-			m.Owner = owner
-		}
-		return m.Delete(owner)
+func toMarker(m manifest.Manifest, owner string, isFirst bool) (manifest.Manifest, error) {
+	if m.IsNew() && !isFirst { // an earlier owner has failed to add this partition
+		m.Owner = owner
 	}
+	return m.Delete(owner)
 }
 
 func (w *Owner) mark(ctx context.Context, d catalog.TierDeletion) error {
@@ -109,14 +140,32 @@ func (w *Owner) mark(ctx context.Context, d catalog.TierDeletion) error {
 		return err
 	}
 	err = forFirstThenEach(ctx, len(c.folders), func(ctx context.Context, i int) error {
-		_, err := w.opt.Bucket.ChangeManifest(ctx, c.folders[i], nil, markRule(d.Owner, i == 0))
-		return err
+		return w.markFolder(ctx, d, c.folders[i], i == 0)
 	})
 	if err != nil {
 		return err
 	}
 	d.Marked = time.Now().UTC()
 	return w.withMetadata(ctx, d.Write)
+}
+
+// markFolder checks the decision between the read and the write of the first manifest. A later controller may have given it
+// up, and a takeover may then have brought the topic back under the same owner.
+func (w *Owner) markFolder(ctx context.Context, d catalog.TierDeletion, f tier.Folder, isFirst bool) error {
+	known, err := w.readToDelete(ctx, d.ID, f)
+	if err != nil {
+		return err
+	}
+	_, err = w.opt.Bucket.ChangeManifest(ctx, f, known, func(m manifest.Manifest) (manifest.Manifest, error) {
+		if isFirst {
+			isDecided, err := w.IsDeleting(ctx, catalog.Tier{ID: d.ID, Owner: d.Owner})
+			if !isDecided {
+				return m, cmp.Or(err, errors.New("another broker has given this deletion up"))
+			}
+		}
+		return toMarker(m, d.Owner, isFirst)
+	})
+	return err
 }
 
 // remove deletes all but the markers, if the bucket's clock also shows their age.
