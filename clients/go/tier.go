@@ -36,7 +36,7 @@ func (c *Client) AttachTopic(ctx context.Context, source, as string) (*TieredTop
 // TakeoverOptions configure TakeOverTopic.
 type TakeoverOptions struct {
 	As           string // the topic's name in this cluster; empty: the same
-	DiscardLocal bool   // if a local log differs from the bucket, delete the local records of all partitions
+	DiscardLocal bool   // if a log differs from the bucket or has no leader, delete the local records of all partitions
 }
 
 // TakeOverTopic attaches a topic, and lets this cluster write to it. Its former owner can upload no more. After an error,

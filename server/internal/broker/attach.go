@@ -164,45 +164,62 @@ func (at *Attachments) catchUp(ctx context.Context, t *Topic, a *attachment) err
 // errMismatch is the cause of an error about a local log that does not continue the bucket.
 var errMismatch = errors.New("the log does not match the bucket")
 
-// errUnsynced is the cause of an error about a partition whose leader has not compared its log.
-var errUnsynced = errors.New("the log was not compared with the bucket")
+// errNoLeader is the cause of an error about a partition that has had no working leader during a whole wait.
+var errNoLeader = errors.New("the partition has no working leader")
 
 var syncPauses = backoff.Backoff{Min: 20 * time.Millisecond, Max: time.Second, Jitter: 0.2}
 
-// syncTime limits one attempt, because its leader may be cut off.
+// syncTime limits one attempt of a leader.
 const syncTime = 10 * time.Second
 
-// syncAll calls syncOwn at the leader of each partition, and waits through elections.
-func (at *Attachments) syncAll(ctx context.Context, t *Topic) error {
-	return tiered.ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error {
-		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-		defer cancel()
-		address := t.name(id).Address()
-		for try := 1; ; try++ {
-			mismatch, err := at.askLeader(ctx, t, id)
-			switch {
-			case mismatch != "":
-				return errcode.Wrap(errcode.NotSupported, errMismatch, fmt.Sprintf("%s stays read-only, because %s", address, mismatch),
-					"copy the local records out with trunkline get, then run trunkline tier takeover "+t.Meta.Name+" --discard-local")
-			case err == nil:
-				return nil
-			case syncPauses.Wait(ctx, try) != nil:
-				return errcode.Wrap(errcode.StorageUnavailable, errUnsynced, fmt.Sprintf("the leader of %s has not read the bucket: %v", address, err),
-					"see trunkline doctor, and repeat the request; if its replicas are lost for good, take it over with --discard-local")
-			}
-		}
-	})
+// syncResult is the answer of a working leader. It is zero if its log continues the bucket.
+type syncResult struct {
+	Mismatch string `json:"mismatch,omitempty"` // why the log cannot continue the bucket
+	Failure  string `json:"failure,omitempty"`  // why they could not be compared
 }
 
-func (at *Attachments) askLeader(ctx context.Context, t *Topic, id int) (mismatch string, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, syncTime)
+// syncAll calls syncOwn at the leader of each partition.
+func (at *Attachments) syncAll(ctx context.Context, t *Topic) error {
+	return tiered.ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error { return at.syncPartition(ctx, t, id) })
+}
+
+// syncPartition waits through elections and failures of the bucket.
+func (at *Attachments) syncPartition(ctx context.Context, t *Topic, id int) error {
+	wait, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	address := t.name(id).Address()
+	var failure string // the last one of a working leader
+	for try := 1; ; try++ {
+		result, err := at.askLeader(wait, t, id)
+		failure = cmp.Or(result.Failure, failure)
+		switch {
+		case result.Mismatch != "":
+			return errcode.Wrap(errcode.NotSupported, errMismatch, fmt.Sprintf("%s stays read-only, because %s", address, result.Mismatch),
+				"copy the local records out with trunkline get, then run trunkline tier takeover "+t.Meta.Name+" --discard-local")
+		case err == nil && result.Failure == "":
+			return nil
+		case syncPauses.Wait(wait, try) == nil:
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case failure != "":
+			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the leader of %s has not read the bucket: %s", address, failure),
+				"see trunkline doctor, and repeat the request")
+		default:
+			return errcode.Wrap(errcode.StorageUnavailable, errNoLeader, fmt.Sprintf("no leader of %s has answered: %v", address, err),
+				"see trunkline doctor, and repeat the request; if its replicas are lost for good, take it over with --discard-local")
+		}
+	}
+}
+
+func (at *Attachments) askLeader(ctx context.Context, t *Topic, id int) (syncResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, syncTime+askTime) // so a leader can report its own timeout
 	defer cancel()
 	args := syncArgs{TopicID: t.Meta.ID, Partition: partition.ID(id), Tier: t.Meta.Tier}
 	switch leader, inCluster := t.Leader(id); {
 	case !inCluster, leader == at.peers.id():
 		return at.syncOwn(ctx, args)
 	case leader == catalog.NoBroker:
-		return "", errors.New("the partition has no leader")
+		return syncResult{}, errors.New("the partition has no leader")
 	default:
 		return callSyncTier.Ask(ctx, at.peers.cluster, leader, args)
 	}
@@ -210,34 +227,40 @@ func (at *Attachments) askLeader(ctx context.Context, t *Topic, id int) (mismatc
 
 var errNotLed = errors.New("this broker does not lead the present version of the partition")
 
-// syncOwn reads the manifest of a partition that this broker leads. It returns why the log cannot continue it, or "".
-func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (mismatch string, err error) {
+// syncOwn compares a log with its manifest. It returns an error unless this broker is a working leader of the partition.
+func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, syncTime)
+	defer cancel()
 	t := at.topics.ByID(args.TopicID)
 	if t == nil || t.Meta.Tier != args.Tier {
-		return "", errNotLed
+		return syncResult{}, errNotLed
 	}
 	p, fault := t.Partition(args.Partition)
 	if fault != nil {
 		if isLost := errors.Is(fault, storage.ErrDataMissing) || errors.Is(fault, storage.ErrQuarantined); isLost && !t.IsAttached() {
-			return fault.What, nil
+			return syncResult{Mismatch: fault.What}, nil
 		}
-		return "", fault
+		return syncResult{}, fault
 	}
+	var err error
 	switch cold := p.Tier(); {
 	case cold == nil:
-		return "", errNotLed
+		return syncResult{}, errNotLed
 	case t.IsAttached():
 		err = p.SyncTier(ctx)
 	case errors.Is(cold.Problem(), manifest.ErrStale):
-		return manifest.ErrStale.Error(), nil
+		return syncResult{Mismatch: manifest.ErrStale.Error()}, nil
 	default:
 		err = cold.Reload(ctx)
 		if conflict := cold.Conflict(); conflict != nil {
-			return conflict.Error(), nil
+			return syncResult{Mismatch: conflict.Error()}, nil
 		}
 	}
-	if errors.Is(err, manifest.ErrDiverged) {
-		return err.Error(), nil
+	switch {
+	case errors.Is(err, manifest.ErrDiverged):
+		return syncResult{Mismatch: err.Error()}, nil
+	case err != nil:
+		return syncResult{Failure: causeText(err)}, nil
 	}
-	return "", err
+	return syncResult{}, nil
 }

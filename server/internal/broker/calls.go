@@ -40,7 +40,7 @@ var (
 	// callSeeToken returns why the broker's configuration keeps it from reading the token of an owner, or "".
 	callSeeToken = call.New[ownerArgs, string](call.Broker, "see_token")
 	// callSyncTier is Attachments.syncOwn.
-	callSyncTier = call.New[syncArgs, string](call.Broker, "sync_tier")
+	callSyncTier = call.New[syncArgs, syncResult](call.Broker, "sync_tier")
 
 	callHealth  = call.New[call.NoArgs, Health](call.Broker, "health")
 	callUsage   = call.New[call.NoArgs, Usage](call.Broker, "usage")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -31,8 +30,9 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, discardLocal
 		return nil, err
 	}
 	t := at.topics.Lookup([]byte(a.name))
-	if t != nil && t.Meta.Tier == owned {
-		if err := at.syncAll(ctx, t); !errors.Is(err, errMismatch) && !mayDiscard(err, discardLocal) { // a repetition must not interrupt the publishers
+	if t != nil && t.Meta.Tier == owned { // a repetition must not interrupt the publishers
+		err := at.syncAll(ctx, t)
+		if !errors.Is(err, errMismatch) && !mayDiscard(err, discardLocal) {
 			return t, err
 		}
 	}
@@ -64,7 +64,7 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, discardLocal
 
 // mayDiscard reports whether a takeover replaces the local topic after an error of syncAll.
 func mayDiscard(err error, discardLocal bool) bool {
-	return discardLocal && (errors.Is(err, errMismatch) || errors.Is(err, errUnsynced))
+	return discardLocal && (errors.Is(err, errMismatch) || errors.Is(err, errNoLeader))
 }
 
 // serveInstead is serve for a name that may have a topic t which is not attached.
@@ -127,11 +127,11 @@ func (at *Attachments) awaitNoDeletion(ctx context.Context, owned catalog.Tier) 
 	ctx, cancel := context.WithTimeout(ctx, syncTime)
 	defer cancel()
 	for try := 1; ; try++ {
-		all, err := at.tiering.owner.Deletions(ctx)
+		isDeleting, err := at.tiering.owner.IsDeleting(ctx, owned)
 		if err != nil {
 			return errcode.From(err, errcode.MetadataUnavailable)
 		}
-		if !slices.ContainsFunc(all, func(d catalog.TierDeletion) bool { return d.ID == owned.ID && d.Owner == owned.Owner }) {
+		if !isDeleting {
 			return nil
 		}
 		if syncPauses.Wait(ctx, try) != nil {

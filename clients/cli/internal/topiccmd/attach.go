@@ -62,7 +62,7 @@ func (cs *commands) takeoverCommand() *cobra.Command {
 		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 			question := "Take " + args[0] + " away from its present owner"
 			if o.DiscardLocal {
-				question += ", and delete its local records if they differ"
+				question += ", and delete its local records if they differ or have no leader"
 			}
 			if err := cs.shell.Confirm(ctx, yes, question+"?"); err != nil {
 				return err
@@ -75,7 +75,7 @@ func (cs *commands) takeoverCommand() *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&o.As, "as", "", asHelp)
-	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false, "if a log differs from the bucket, delete all local records and group positions of the topic")
+	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false, "if a log differs from the bucket or has no leader, delete the topic's local records and group positions")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
 	return cmd
 }

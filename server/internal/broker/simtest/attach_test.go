@@ -1,7 +1,9 @@
 package simtest
 
 import (
+	"context"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -226,5 +228,62 @@ func TestTakeoverDiscardsAReplicaWhoseBrokerIsGone(t *testing.T) {
 		<-time.After(90 * time.Second)
 		expect(t, b, "SEND t/0 c", "+OK t/0@2")
 		wantValues(t, b, "t", 0, "a b c")
+	})
+}
+
+// withLocalRecord runs a test with a cluster whose topic t has one replica, and a record that is not uploaded.
+func withLocalRecord(t *testing.T, test func(t *testing.T, bucket *membucket.Bucket, leader, other *testcluster.Broker)) {
+	sim.Run(t, func(t *testing.T) {
+		bucket := membucket.New()
+		c, b := start(t, bucket, 3)
+		expect(t, b, "TOPIC CREATE t partitions=1 replicas=1 tier=on", "+OK", "SEND t/0 local", "+OK")
+		<-time.After(settleTime)
+		leader := c.Broker(c.WaitInSync("t")[0].Leader)
+		other := c.Others(leader)[0]
+		test(t, bucket, leader, other)
+		bucket.Intercept(nil)
+		<-time.After(time.Minute)
+		wantValues(t, other, "t", 0, "local")
+		expect(t, other, "SEND t/0 next", "+OK")
+	})
+}
+
+// tryDiscarding requests a takeover of t with discard_local, and disconnects after a time.
+func tryDiscarding(t *testing.T, b *testcluster.Broker, patience time.Duration) {
+	client := b.HTTPClient()
+	client.Timeout = patience
+	if response, err := client.Post("http://"+b.HTTP+"/v1/tier/t/takeover?discard_local", "", nil); err == nil {
+		response.Body.Close()
+		if response.StatusCode != http.StatusServiceUnavailable {
+			t.Error(response.Status)
+		}
+	}
+}
+
+func TestTakeoverDiscardsNothingWhileTheBucketFailsForALeader(t *testing.T) {
+	for name, hangs := range map[string]bool{"error": false, "timeout": true} {
+		t.Run(name, func(t *testing.T) {
+			withLocalRecord(t, func(t *testing.T, bucket *membucket.Bucket, leader, other *testcluster.Broker) {
+				bucket.Intercept(func(ctx context.Context, call membucket.Call, apply func() error) error {
+					if call.Broker != leader.ID {
+						return apply()
+					}
+					if hangs {
+						<-ctx.Done()
+					}
+					return errAway
+				})
+				tryDiscarding(t, other, 2*time.Minute)
+			})
+		})
+	}
+}
+
+func TestCancelledTakeoverDiscardsNothing(t *testing.T) {
+	withLocalRecord(t, func(t *testing.T, _ *membucket.Bucket, leader, other *testcluster.Broker) {
+		leader.Kill()
+		tryDiscarding(t, other, 5*time.Second)
+		<-time.After(5 * time.Second)
+		leader.Start()
 	})
 }
