@@ -144,3 +144,16 @@ func TestRestoreUploadsAtOnceOrGoesWithoutABucket(t *testing.T) {
 		wantValues(t, without, "t", 0, "a")
 	})
 }
+
+func TestTieredStreamCannotDiscardNewMessages(t *testing.T) {
+	withHistory(t, func(t *testing.T, _ *membucket.Bucket, _ *testcluster.Cluster, b *testcluster.Broker) {
+		config := jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}}
+		js, _ := scenario.CreateStream(t, b, config)
+		expect(t, b, "TOPIC ALTER S tier=on retention.bytes=1MiB", "+OK")
+		config.MaxBytes = 1 << 20
+		config.Discard = jetstream.DiscardNew
+		if _, err := js.UpdateStream(t.Context(), config); !strings.Contains(fmt.Sprint(err), "tiered") {
+			t.Error(err)
+		}
+	})
+}

@@ -22,6 +22,9 @@ func (s *Service) wantsExact(c *StreamConfig) bool {
 
 // staysInexact reports whether an update has no limits but the present retention, for a topic that cannot become exact.
 func staysInexact(t *broker.Topic, c StreamConfig) bool {
+	if c.needsExact() { // such as discard new with the present max_bytes
+		return false
+	}
 	now := configOf(t)
 	if c.MaxAge == now.MaxAge {
 		c.MaxAge = 0
