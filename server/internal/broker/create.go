@@ -214,6 +214,11 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	meta.Plan = first.Plan
 	meta.Reference = first.reference
 	meta.Seal = b.Seals().firstSeal(&n)
+	if n.Set.Tier.IsOn { // nothing deletes the manifests of a refused topic, and publishers may retry for ever
+		if err := catalog.CheckCollision(ctx, store, name); err != nil {
+			return nil, createFailed(name, err)
+		}
+	}
 	meta.Tier, err = b.tiering.nextTier(ctx, &meta, n.Set.Tier.IsOn, meta.Partitions)
 	if err != nil {
 		return nil, err

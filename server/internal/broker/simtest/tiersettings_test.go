@@ -157,3 +157,16 @@ func TestTieredStreamCannotDiscardNewMessages(t *testing.T) {
 		}
 	})
 }
+
+func TestCollidingNameLeavesNothingInTheBucket(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		bucket := membucket.New()
+		_, b := start(t, bucket, 1, "TRUNKLINE_TOPICS_DEFAULTS_TIER=on")
+		expect(t, b, "TOPIC CREATE a.b", "+OK")
+		before := bucket.Keys("")
+		expect(t, b, "TOPIC CREATE a_b", "NAME_COLLISION", "SEND a_b x", "NAME_COLLISION")
+		if now := bucket.Keys(""); len(now) != len(before) {
+			t.Errorf("the bucket has %q", now)
+		}
+	})
+}
