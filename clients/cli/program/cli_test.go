@@ -97,6 +97,8 @@ func causeOf(code errcode.Code) string {
 const (
 	topicJSON = `{"name":"one","id":"00ff","settings":{"partitions":2,"sync":"batch"},"plan":{"version":1,"kind":"murmur2","partitions":2},"partitions":[{"partition":0,"leader":1,"epoch":0,"replicas":[1],"isr":[1],"log_start":0,"high_watermark":3,"log_end":3,"bytes":99,"segments":1},{"partition":1,"leader":1,"epoch":0,"replicas":[1],"isr":[1],"log_start":4,"high_watermark":5,"log_end":5,"bytes":9,"segments":1}]}`
 	emptyJSON = `{"name":"one","partitions":[{"partition":0,"leader":1,"epoch":0,"replicas":[1],"isr":[1],"log_start":0,"high_watermark":0,"log_end":0,"bytes":0,"segments":1}]}`
+
+	attachedJSON = `{"name":"one","partitions":[{"partition":0,"log_start":0,"high_watermark":3,"log_end":3,"bytes":99,"tier":{"uploaded_end":2,"attached":true}}]}`
 )
 
 // taught is a server's error as it is printed: what happened, how it comes about, and what to do, which is the hint, or
@@ -234,6 +236,10 @@ func TestReadCommands(t *testing.T) {
 		{"trim dry to the end", "topic trim one/0@latest --dry-run --json", "", []string{"> TOPIC INFO one\n" + data(topicJSON), "> GET one/0@latest 1\n< +OK one/0@3"},
 			outcome{0, `{"dry_run":true,"topic":"one","log_start":"one/0@3","records":3}` + "\n", ""}},
 		{"rm dry", "topic rm one --dry-run", "", []string{"> TOPIC INFO one\n" + data(topicJSON)}, outcome{0, "one would be deleted; partitions: 2, records that would be lost: 4, 108 B\n", ""}},
+		{"rm dry attached", "topic rm one --dry-run", "", []string{"> TOPIC INFO one\n" + data(attachedJSON)},
+			outcome{0, "one would be detached; its uploaded records stay in the bucket; local records that would be lost: 1\n", ""}},
+		{"rm dry attached json", "topic rm one --dry-run --json", "", []string{"> TOPIC INFO one\n" + data(attachedJSON)},
+			outcome{0, `{"dry_run":true,"topic":"one","records":1,"attached":true}` + "\n", ""}},
 		{"rm dry json", "topic rm one --dry-run --json", "", []string{"> TOPIC INFO one\n" + data(topicJSON)},
 			outcome{0, `{"dry_run":true,"topic":"one","records":4,"bytes":108}` + "\n", ""}},
 

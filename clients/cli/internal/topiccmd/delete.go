@@ -3,6 +3,7 @@ package topiccmd
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -63,6 +64,7 @@ type lossJSON struct {
 	Records  int64  `json:"records"`
 	Bytes    *int64 `json:"bytes,omitempty"`
 	Unknown  int    `json:"unknown_partitions,omitempty"` // their records are not counted
+	Attached bool   `json:"attached,omitempty"`           // the uploaded records stay, and are not counted
 }
 
 func (cs *commands) trimTopic(ctx context.Context, c *trunkline.Client, addr address.Address, f shell.DestroyFlags) error {
@@ -158,6 +160,9 @@ func (cs *commands) dryDelete(ctx context.Context, c *trunkline.Client, name str
 	if err != nil {
 		return err
 	}
+	if slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Tier != nil && p.Tier.Attached }) {
+		return cs.dryDetach(t)
+	}
 	records, bytes := held(t)
 	unknown := 0
 	for _, p := range t.Partitions {
@@ -177,5 +182,20 @@ func (cs *commands) dryDelete(ctx context.Context, c *trunkline.Client, name str
 	if err == nil && unknown > 0 {
 		_, err = fmt.Fprintf(cs.shell.Out, "offline partitions, whose records would be lost too: %d\n", unknown)
 	}
+	return err
+}
+
+// dryDetach is dryDelete for an attached topic. That has records of its own only after a failed takeover.
+func (cs *commands) dryDetach(t *trunkline.Topic) error {
+	loss := lossJSON{DryRun: true, Topic: t.Name, Attached: true}
+	for _, p := range t.Partitions {
+		if p.Log != nil && p.Tier != nil {
+			loss.Records += int64(max(p.End-max(p.Tier.UploadedEnd, p.Tier.LocalStart), 0))
+		}
+	}
+	if cs.shell.JSON {
+		return cs.shell.PrintJSON(loss)
+	}
+	_, err := fmt.Fprintf(cs.shell.Out, "%s would be detached; its uploaded records stay in the bucket; local records that would be lost: %d\n", t.Name, loss.Records)
 	return err
 }
