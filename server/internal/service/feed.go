@@ -236,6 +236,7 @@ const offlinePause = time.Second
 // the next call of Deliver then retries.
 func (s *Subscription) Skip(ctx context.Context, failed *handle.Cursor, err error) bool {
 	cur := (*cursor.Cursor)(failed)
+	s.turns.Note(err)
 	if fault := cursor.ReadFailed(cur.Partition(), err); fault.Code != errcode.StorageUnavailable || s.stalls.note(cur, err) {
 		s.to.Report(fault)
 	}

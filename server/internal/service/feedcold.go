@@ -6,7 +6,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
-	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
@@ -16,7 +15,7 @@ func (s *Subscription) ReadContext(ctx context.Context, cur *handle.Cursor) cont
 	if !(*cursor.Cursor)(cur).Partition().IsTiered() || isClosed(s.draining) {
 		return ctx
 	}
-	return tier.WithPatience(ctx, tier.TurnTime)
+	return s.turns.Context(ctx)
 }
 
 // stalls has the tiered partitions at which a subscription has had errors. It is safe for concurrent use.

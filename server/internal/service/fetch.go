@@ -35,6 +35,7 @@ type Fetch struct {
 	led       bool   // see FetchLed
 	copiedMax int64  // see FetchLed
 	access    uint64 // the changes of the rules that Parts reflect
+	turns     tier.Turns
 }
 
 // Part is the result for one partition. It has batches, a fault, or neither.
@@ -317,9 +318,10 @@ func (p *Part) read(ctx context.Context, f *Fetch, limit int64, first bool) (int
 		e, err = p.readLed(ctx, end, limit, f.Uncommitted)
 	} else {
 		if p.log.IsTiered() && p.log.IsRemote() {
-			ctx = tier.WithPatience(ctx, tier.TurnTime)
+			ctx = f.turns.Context(ctx)
 		}
 		e, err = p.log.Extent(ctx, p.off, end, limit)
+		f.turns.Note(err)
 		_, p.InMemory = e.(*stream.Extent)
 	}
 	var damage *logio.CorruptError

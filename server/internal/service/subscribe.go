@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Subscriber is a front end's side of a subscription.
@@ -63,6 +64,7 @@ type Subscription struct {
 	feeds map[string]*feed // the newest of each topic, by its name
 
 	stalls stalls
+	turns  tier.Turns
 }
 
 // Subscribe checks a request and returns a subscription that has no effect yet. r must not change afterwards.

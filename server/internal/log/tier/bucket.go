@@ -40,7 +40,7 @@ type Bucket struct {
 	cache    *cache
 	rebuilds *semaphore.Weighted // of indexes; each can need as much memory as its object
 	uploads  *semaphore.Weighted
-	requests *semaphore.Weighted // all that are neither uploads nor for readers
+	requests *semaphore.Weighted // all except the uploads of objects and the downloads of download.go
 }
 
 const (

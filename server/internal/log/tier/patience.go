@@ -3,6 +3,7 @@ package tier
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 )
 
@@ -11,6 +12,27 @@ var ErrPending = errors.New("their download has not ended")
 
 // TurnTime is the patience of a reader that also serves other partitions, and its pause after ErrPending.
 const TurnTime = 100 * time.Millisecond
+
+// Turns gives the patience to a reader of several partitions. After one has used it up, the next ones only start their
+// downloads, so the waits do not add up. The zero value is ready. It is safe for concurrent use.
+type Turns struct {
+	pendingAt atomic.Pointer[time.Time] // of the last ErrPending
+}
+
+// Context returns the context for the reads of one partition.
+func (t *Turns) Context(ctx context.Context) context.Context {
+	if at := t.pendingAt.Load(); at != nil && time.Since(*at) < TurnTime {
+		return WithPatience(ctx, time.Millisecond)
+	}
+	return WithPatience(ctx, TurnTime)
+}
+
+// Note takes the result of such a read.
+func (t *Turns) Note(err error) {
+	if errors.Is(err, ErrPending) {
+		t.pendingAt.Store(new(time.Now()))
+	}
+}
 
 type patienceKey struct{}
 

@@ -2,7 +2,10 @@ package simtest
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -95,5 +98,31 @@ func TestColdRecordWithoutSubjectHasTheNameUnderWhichItIsAttached(t *testing.T) 
 		scenario.Must(t, err)
 		_, err = stream.GetLastMsgForSubject(t.Context(), "renamed")
 		scenario.Must(t, err)
+	})
+}
+
+func TestColdPartitionsDoNotAddUpTheirDelays(t *testing.T) {
+	const cold = 30
+	runCold(t, fmt.Sprintf("partitions=%d replicas=1", cold+1), func(t *testing.T, c coldCluster) {
+		b := c.Brokers[0]
+		fetch := "FETCH"
+		for id := range cold {
+			scenario.Ask(t, b, fmt.Sprintf("SEND t/%d old", id), "+OK")
+			fetch += fmt.Sprintf(" t/%d@0", id)
+		}
+		<-time.After(10 * time.Second) // they are evicted
+		c.hang()
+		scenario.Ask(t, b, fmt.Sprintf("SEND t/%d new", cold), "+OK")
+		for _, request := range []string{fmt.Sprintf("%s t/%d@0", fetch, cold), "SUB t@earliest 1"} {
+			l := b.Line()
+			begin := time.Now()
+			for line := l.Ask(request); !strings.Contains(line, fmt.Sprint(" t/", cold)); {
+				line = l.Read()
+			}
+			if took := time.Since(begin); took > time.Second { // of the fake clock
+				t.Errorf("%.5s has taken %v", request, took)
+			}
+			<-time.After(time.Minute) // the downloads fail
+		}
 	})
 }
