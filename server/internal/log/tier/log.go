@@ -197,10 +197,11 @@ func (l *Log) local() *manifest.Local {
 	segments := l.files.Segments()
 	var local manifest.Local
 	for i, s := range segments {
+		segment := manifest.Segment{Base: s.Base, Next: s.Next, Bytes: s.Bytes, Written: s.Last.UnixMilli()}
 		if i < len(segments)-1 && s.Next <= decided {
-			local.Closed = append(local.Closed, manifest.Segment{Base: s.Base, Next: s.Next, Bytes: s.Bytes, Written: s.Last.UnixMilli()})
+			local.Closed = append(local.Closed, segment)
 		} else {
-			local.Pending += s.Bytes
+			local.Pending = append(local.Pending, segment)
 		}
 	}
 	return &local

@@ -33,7 +33,7 @@ type Limit interface {
 // Local describes the local log at one moment.
 type Local struct {
 	Closed  []Segment // those that have only committed and decided records
-	Pending int64     // bytes after them
+	Pending []Segment // the later ones
 }
 
 // Backlog returns the closed segments with records from an offset on.
@@ -45,10 +45,12 @@ func (l *Local) Backlog(from record.Offset) []Segment {
 	return rest
 }
 
-// BytesFrom estimates the size of the records from an offset on, which must not be after the closed segments.
-func (l *Local) BytesFrom(off record.Offset) int64 {
-	sum := l.Pending
+// BytesFrom estimates the size of the records from an offset on.
+func (l *Local) BytesFrom(off record.Offset) (sum int64) {
 	for _, s := range l.Closed {
+		sum += s.BytesFrom(off)
+	}
+	for _, s := range l.Pending {
 		sum += s.BytesFrom(off)
 	}
 	return sum

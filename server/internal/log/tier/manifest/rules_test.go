@@ -24,7 +24,7 @@ func three() Manifest {
 
 func TestLimitsCountEachRecordOnceAndEvictOnlyUploads(t *testing.T) {
 	m := three()
-	local := &Local{Closed: []Segment{{20, 30, mib, 3000}, {30, 40, mib, 4000}}, Pending: mib}
+	local := &Local{Closed: []Segment{{20, 30, mib, 3000}, {30, 40, mib, 4000}}, Pending: []Segment{{40, 50, mib, 5000}}}
 	for _, row := range []struct {
 		name           string
 		limit          logdir.Retention
@@ -41,6 +41,14 @@ func TestLimitsCountEachRecordOnceAndEvictOnlyUploads(t *testing.T) {
 		if start != row.start || evicted != row.evicted {
 			t.Errorf("%s: start %d and local start %d, want %d and %d", row.name, start, evicted, row.start, row.evicted)
 		}
+	}
+}
+
+func TestRetentionCountsUploadedRecordsOfAnOpenSegmentOnce(t *testing.T) {
+	m := three()
+	local := &Local{Pending: []Segment{{20, 40, 2 * mib, 4000}}} // a follower has missed the end of the segment at 30
+	if start := m.RetainedFrom(local, logdir.Retention{Bytes: 4 * mib}, 5000); start != 0 {
+		t.Errorf("the log starts at %d", start)
 	}
 }
 
