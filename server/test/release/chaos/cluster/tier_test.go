@@ -40,7 +40,7 @@ func startObjectStore(t *testing.T) objectStore {
 }
 
 func (s objectStore) env() []string {
-	return append(s.proxy.Env("chaos"), "TRUNKLINE_TIER_DELETE_DELAY=18s", "TRUNKLINE_TIER_CACHE=16MiB")
+	return append(s.proxy.Env("chaos"), "TRUNKLINE_TIER_DELETE_DELAY=18s")
 }
 
 func tierFaults() []fault {
