@@ -6,9 +6,9 @@
 //
 // # The leader's work
 //
-// Log.Step loads and claims the manifest (commit.go), uploads closed segments (upload.go), applies retention and evicts
-// local segments (evict.go), and deletes objects (sweep.go). An eviction is an ordinary trim of the local log. Followers
-// copy it, and a new replica begins after it. They never use the bucket.
+// Log.Step loads and claims the manifest (commit.go, relist.go), uploads closed segments (upload.go), applies retention and
+// evicts local segments (evict.go), and deletes objects (sweep.go). An eviction is an ordinary trim of the local log.
+// Followers copy it, and a new replica begins after it. They never use the bucket.
 //
 // # Reads
 //

@@ -47,7 +47,7 @@ func (l *Log) coldEnd() record.Offset {
 // overtake it.
 func (l *Log) IsCold(off record.Offset) bool { return off < l.coldEnd() }
 
-var errHole = fmt.Errorf("%w: the manifest lists none; it may be an older copy, or a disk has lost the records", objects.ErrMissing)
+var errHole = fmt.Errorf("%w: the manifest lists none; a disk has lost the records before their upload, or the bucket afterwards", objects.ErrMissing)
 
 // unavailable returns the error for a cold read that may succeed later.
 func (l *Log) unavailable(err error) error {

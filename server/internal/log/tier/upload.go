@@ -122,6 +122,10 @@ func (l *Log) putSegment(ctx context.Context, s manifest.Segment) (uploads []man
 // the store verifies the second pass.
 func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _ error) {
 	sweeps := l.Manifest().Sweeps
+	epoch, err := l.leader.Confirm(ctx)
+	if err != nil {
+		return u, err
+	}
 	aborts, err := l.leader.Aborts(s.Base, s.Next)
 	if err != nil {
 		return u, err
@@ -149,10 +153,12 @@ func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _
 	}
 	u, trailer := builder.Finish(aborts.Transactions)
 	trailer = append(trailer, index.finish(&u.Object)...)
-	sum.Write(trailer)
 	u.Name = manifest.ObjectName(s.Base, rand.Uint64())
 	u.Written = s.Written
 	u.Sweeps = sweeps
+	footer := manifest.Footer{Upload: u, Leader: manifest.Leader{Owner: l.identity.Owner, Epoch: epoch}}
+	trailer = footer.Append(trailer)
+	sum.Write(trailer)
 
 	ctx, watch := watchProgress(ctx, limit)
 	defer watch.stop()

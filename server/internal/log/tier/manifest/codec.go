@@ -14,7 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Manifests and trailers are JSON in gzip, whose checksum covers them:
+// Manifests, trailers and footers are JSON in gzip, whose checksum covers them:
 //
 //	{"format": 1, "content": {…}}
 const format = 1
@@ -78,8 +78,7 @@ func Decode(packed []byte) (m Manifest, _ error) {
 	next := m.Start
 	for i, o := range m.Objects {
 		continues := o.Base == next || i == 0 && o.Base < next
-		hasSizes := min(o.Bytes, o.TrailerBytes, o.IndexBytes) >= 0 && max(o.TrailerBytes, o.IndexBytes) <= BytesMax
-		if !continues || o.Next <= next || !hasSizes {
+		if !continues || o.Next <= next || !o.hasValidSizes() {
 			return m, fmt.Errorf("%w: its entry for offset %d is impossible", ErrDamaged, next)
 		}
 		next = o.Next
@@ -88,6 +87,10 @@ func Decode(packed []byte) (m Manifest, _ error) {
 		return m, fmt.Errorf("%w: its objects end at %d, and not at %d", ErrDamaged, next, m.End)
 	}
 	return m, nil
+}
+
+func (o *Object) hasValidSizes() bool {
+	return min(o.Bytes, o.TrailerBytes, o.IndexBytes) >= 0 && max(o.TrailerBytes, o.IndexBytes) <= BytesMax
 }
 
 // ObjectName returns the name of a new object. With the random part, a late upload cannot replace another one.

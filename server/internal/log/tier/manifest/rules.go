@@ -37,8 +37,8 @@ func (m *Manifest) Compare(l Log) error {
 
 // Leader is a broker that leads the partition, or did so.
 type Leader struct {
-	Owner string
-	Epoch record.Epoch
+	Owner string       `json:"owner"`
+	Epoch record.Epoch `json:"epoch"`
 }
 
 // Check returns why the leader may not change a manifest, or nil.
@@ -56,7 +56,7 @@ func (l Leader) Check(m *Manifest) error {
 
 // Claim fences earlier leaders. It precedes each other rule of a leader, in the same write. start is that of the local log.
 //
-// Eviction never passes End. So if the local log starts later, it has lost records, and they become a hole.
+// Eviction never passes End. So if the local log starts later even after Relist, records are lost, and become a hole.
 func (l Leader) Claim(m Manifest, start record.Offset, now int64) (Manifest, error) {
 	if err := l.Check(&m); err != nil {
 		return m, err
@@ -78,10 +78,10 @@ func (l Leader) Claim(m Manifest, start record.Offset, now int64) (Manifest, err
 // Upload is an object that the store has confirmed.
 type Upload struct {
 	Object
-	Last   Mark
-	Epochs []EpochStart
+	Last   Mark         `json:"last,omitzero"`
+	Epochs []EpochStart `json:"epochs,omitempty"`
 	// Sweeps is that of a manifest from before the upload. After a later sweep, the object may be deleted at any time.
-	Sweeps int64
+	Sweeps int64 `json:"-"`
 }
 
 // Add lists an object. It must begin at End, or replace one with the same offsets.
@@ -99,6 +99,11 @@ func (m Manifest) Add(u *Upload) (Manifest, error) {
 		m.Objects[len(m.Objects)-len(rest)] = u.Object
 		return m, nil
 	}
+	return m.extend(u), nil
+}
+
+// extend lists an object after all others.
+func (m Manifest) extend(u *Upload) Manifest {
 	m.Objects = append(slices.Clip(m.Objects), u.Object)
 	m.End = u.Next
 	m.Last = u.Last
@@ -107,7 +112,7 @@ func (m Manifest) Add(u *Upload) (Manifest, error) {
 			m.Epochs = append(slices.Clip(m.Epochs), e)
 		}
 	}
-	return m, nil
+	return m
 }
 
 // Trim raises the start. It precedes the deletion of local records that are not uploaded.

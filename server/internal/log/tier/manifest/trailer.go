@@ -13,9 +13,9 @@ import (
 // An object has the batches of one segment, or of a part of it. Empty batches fill its gaps. The manifest has the size and
 // the CRC-32C of the trailer, and the trailer has those of each block.
 //
-//	+---------+---------+-----+---------+---------------------------+
-//	| block 0 | block 1 | ... | trailer | index of subjects, if any |
-//	+---------+---------+-----+---------+---------------------------+
+//	+---------+---------+-----+---------+---------------------------+--------+----------+
+//	| block 0 | block 1 | ... | trailer | index of subjects, if any | footer | its size |
+//	+---------+---------+-----+---------+---------------------------+--------+----------+
 const (
 	// BlockBytes limits a block, unless it has only one batch.
 	BlockBytes = 1 << 20

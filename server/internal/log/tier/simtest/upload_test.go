@@ -154,7 +154,7 @@ func TestMissingAndDamagedObjectsAreErrorsUntilTheyAreRestored(t *testing.T) {
 			changed[at] ^= 1
 			return changed
 		}
-		for _, content := range [][]byte{nil, flip(len(whole) - 1), whole[:100], other, flip(7)} {
+		for _, content := range [][]byte{nil, flip(int(c.manifest().Objects[1].Bytes)), whole[:100], other, flip(7)} {
 			c.bucket.Remove(keys[1])
 			if content != nil {
 				c.bucket.Write(keys[1], content)
@@ -172,15 +172,38 @@ func TestMissingAndDamagedObjectsAreErrorsUntilTheyAreRestored(t *testing.T) {
 	})
 }
 
-func TestOlderManifestIsAnErrorAndDeletesNothing(t *testing.T) {
+func TestOlderManifestListsTheLaterObjectsAgain(t *testing.T) {
+	run(t, testcluster.Options{}, evicting, func(t *testing.T, c *tiered) {
+		var copies [][]byte
+		for range 3 {
+			content, _ := c.bucket.Read(c.manifestKey())
+			copies = append(copies, content)
+			c.publish(c.leader(), 10)
+			c.awaitEvicted(c.Brokers...)
+			c.leader().Kill()
+			c.StartAll()
+		}
+		for _, older := range copies {
+			c.bucket.Write(c.manifestKey(), older)
+			c.publish(c.leader(), 10)
+			pause(3 * deleteDelay)
+			c.awaitEvicted(c.Brokers...)
+			c.wantFrom(0)
+		}
+	})
+}
+
+func TestOlderManifestWithALostObjectIsAnErrorAndDeletesNothing(t *testing.T) {
 	run(t, alone, evicting, func(t *testing.T, c *tiered) {
 		b := c.Brokers[0]
 		c.publish(b, 10)
 		c.awaitEvicted(b)
 		older, _ := c.bucket.Read(c.manifestKey())
-		c.publish(b, 10)
+		listed := len(c.objects())
+		c.publish(b, 20)
 		c.awaitEvicted(b)
 		before := c.objects()
+		c.bucket.Write(before[listed], []byte("lost"))
 		c.bucket.Write(c.manifestKey(), older)
 		pause(2 * deleteDelay)
 		c.wantUnreadable(b, 0, "read from offset")

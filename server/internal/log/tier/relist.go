@@ -1,0 +1,75 @@
+package tier
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trunkline-mq/trunkline/plugins/objects"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+)
+
+// claim applies manifest.Leader.Claim. If the manifest ends before the local log starts, it may be an older copy. Then the
+// objects that it lacks are listed again first.
+func (b *Bucket) claim(ctx context.Context, f Folder, m manifest.Manifest, by claimant) (manifest.Manifest, error) {
+	if by.start > m.End && by.Check(&m) == nil {
+		footers, err := b.readFooters(ctx, f, &m, by.start)
+		if err != nil {
+			return m, err
+		}
+		m = m.Relist(footers)
+	}
+	return by.Claim(m, by.start, time.Now().UnixMilli())
+}
+
+// claimant is a leader, and the start of its local log.
+type claimant struct {
+	manifest.Leader
+	start record.Offset
+}
+
+// readFooters returns the intact footers of the objects that a manifest may lack.
+func (b *Bucket) readFooters(ctx context.Context, f Folder, m *manifest.Manifest, start record.Offset) ([]*manifest.Footer, error) {
+	listed, err := b.List(ctx, string(f))
+	if err != nil {
+		return nil, err
+	}
+	footers := make([]*manifest.Footer, len(listed))
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(verifyAtOnce)
+	for i, info := range listed {
+		name := strings.TrimPrefix(info.Key, string(f))
+		if !m.MayLack(name, start) {
+			continue
+		}
+		reads.Go(func() (err error) {
+			footers[i], err = b.readFooter(ctx, name, info)
+			if isDamage(err) {
+				return nil // its records become a hole
+			}
+			return err
+		})
+	}
+	err = reads.Wait()
+	return slices.DeleteFunc(footers, func(f *manifest.Footer) bool { return f == nil }), err
+}
+
+func (b *Bucket) readFooter(ctx context.Context, name string, info objects.Info) (*manifest.Footer, error) {
+	end, _, err := b.readRange(ctx, info.Key, max(info.Size-manifest.FooterSizeBytes, 0), manifest.FooterSizeBytes)
+	if err != nil {
+		return nil, err
+	}
+	from, bytes, err := manifest.FooterSpan(info.Size, end)
+	if err != nil {
+		return nil, err
+	}
+	packed, _, err := b.readRange(ctx, info.Key, from, bytes)
+	if err != nil {
+		return nil, err
+	}
+	return manifest.DecodeFooter(name, packed)
+}
