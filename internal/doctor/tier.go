@@ -52,9 +52,13 @@ func (d *Report) tiers(s TierSum) {
 		backlog = fmt.Sprintf("a backlog of %s for %v", humanize.IBytes(uint64(s.BacklogBytes)), time.Duration(s.BacklogSeconds)*time.Second)
 	}
 	sizes := fmt.Sprintf("%s local, %s in the bucket, %s", humanize.IBytes(uint64(s.LocalBytes)), remote, backlog)
-	if s.Failing > 0 {
-		d.Note("tier", "trunkline topic info NAME shows each partition", "%s; partitions with an error: %d", sizes, s.Failing)
-	} else {
+	const details = "trunkline topic info NAME shows each partition"
+	switch {
+	case s.Failing > 0:
+		d.Note("tier", details, "%s; partitions with an error: %d", sizes, s.Failing)
+	case s.IsPartial:
+		d.Note("tier", details, "%s; some partitions wait for a leader or for the bucket's first answer", sizes)
+	default:
 		d.OK("tier", "%s", sizes)
 	}
 }

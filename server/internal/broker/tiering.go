@@ -124,11 +124,11 @@ func (tg *Tiering) explain(err error) error {
 	case tiered.IsNotOwned(err):
 		return errcode.Wrap(errcode.NotSupported, err, what, "if this cluster is to continue the topic, run trunkline tier takeover")
 	case tiered.IsDamage(err):
-		return errcode.Wrap(errcode.NotSupported, err, what, "put that object back from a copy of the bucket, or use the version that has written it")
+		return errcode.Wrap(errcode.StorageUnavailable, err, what, "put that object back from a copy of the bucket, or use the version that has written it")
 	case errors.Is(err, manifest.ErrDeleted):
 		return errcode.Wrap(errcode.UnknownTopic, err, what, "trunkline tier ls shows the topics there")
 	}
-	return errcode.Wrap(errcode.StorageUnavailable, err, what, "try again")
+	return errcode.Wrap(errcode.StorageUnavailable, err, what, "try again; if the error stays, check the object store and tier.endpoint")
 }
 
 const probeTime = 20 * time.Second

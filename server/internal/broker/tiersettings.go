@@ -81,7 +81,8 @@ func checkTierable(name string, stream json.RawMessage) *errcode.Error {
 		return nil
 	}
 	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s cannot be both tiered and %s", name, kind),
-		"tier a topic or a stream without limits; it can be purged up to a sequence, and TOPIC ALTER sets its retention.time and retention.bytes")
+		"only a topic can be tiered, or a plain stream that has never had a limit such as max_age; to limit such a stream, "+
+			"set retention.time or retention.bytes with TOPIC ALTER")
 }
 
 // checkAlteration refuses the changes that the present Tier of a topic excludes.

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 )
 
@@ -47,8 +48,7 @@ func (cs *commands) showOffsets(ctx context.Context, c *trunkline.Client, addr a
 	}
 	for _, at := range list {
 		if at.Error != "" && err == nil {
-			err = &trunkline.ServerError{Code: at.Error, Text: fmt.Sprintf("%s/%d%s stands for no offset: the partition has the offsets %d to %d",
-				addr.Topic, at.Partition, addr.Position, at.LogStart, at.HighWatermark)}
+			err = offsetError(fmt.Sprintf("%s/%d%s", addr.Topic, at.Partition, addr.Position), at)
 		}
 	}
 	if cs.shell.JSON {
@@ -69,4 +69,13 @@ func (cs *commands) showOffsets(ctx context.Context, c *trunkline.Client, addr a
 		w.Row(strconv.Itoa(int(at.Partition)), offset, when, number(at.LogStart), number(at.HighWatermark))
 	}
 	return errors.Join(w.Flush(), err)
+}
+
+// offsetError describes the error of one partition, for which the answer has only a code.
+func offsetError(place string, at trunkline.PartitionOffset) error {
+	text := fmt.Sprintf("%s cannot be looked up; trunkline get %s shows the cause", place, place)
+	if at.Error == errcode.OffsetOutOfRange {
+		text = fmt.Sprintf("%s stands for no offset: the partition has the offsets %d to %d", place, at.LogStart, at.HighWatermark)
+	}
+	return &trunkline.ServerError{Code: at.Error, Text: text}
 }

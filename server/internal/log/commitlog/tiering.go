@@ -212,7 +212,11 @@ func (p *Partition) trimTier(ctx context.Context, to record.Offset) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.PublishTimeout)
 	defer cancel()
-	if err := t.cold.Trim(ctx, to); err != nil {
+	switch err := t.cold.Trim(ctx, to); {
+	case errors.Is(err, tier.ErrNotTrimmed):
+		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("trim of %s: %v", p.Address(), err),
+			"trunkline doctor shows the state of the bucket, and whether this cluster needs trunkline tier takeover")
+	case err != nil:
 		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("the bucket has not confirmed the new start of %s: %v", p.Address(), err),
 			"the records may be deleted or not; try again")
 	}

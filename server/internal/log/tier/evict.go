@@ -3,6 +3,7 @@ package tier
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -13,13 +14,16 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
 
+// ErrNotTrimmed is the cause of an error of Trim after which the start is certainly unchanged.
+var ErrNotTrimmed = errors.New("nothing was deleted")
+
 // Trim stores a new start of the whole log in the bucket. Only then may the caller trim the local log.
 func (l *Log) Trim(ctx context.Context, to record.Offset) error {
 	if err := l.bucket.opt.Owns(ctx, l.identity.Owner, true); err != nil {
-		return err
+		return fmt.Errorf("%w, because %w", ErrNotTrimmed, err)
 	}
 	if err := l.claim(ctx); err != nil {
-		return err
+		return fmt.Errorf("%w, because %w", ErrNotTrimmed, err)
 	}
 	_, err := l.commit(ctx, func(m manifest.Manifest) (manifest.Manifest, error) {
 		_, now := l.clock.Load().now()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
@@ -186,7 +188,8 @@ func (l *Log) loaded() (*view, error) {
 	case v == nil:
 		return nil, l.unavailable(cmp.Or(l.Problem(), errNotLoaded))
 	case v.Deleted:
-		return nil, l.unavailable(manifest.ErrDeleted)
+		return nil, errcode.Wrap(errcode.StorageUnavailable, manifest.ErrDeleted,
+			fmt.Sprintf("the old records of %s cannot be read: %v", l.name.Address(), manifest.ErrDeleted), "delete the topic in this cluster too")
 	}
 	return v, nil
 }
