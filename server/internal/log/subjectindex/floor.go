@@ -13,7 +13,7 @@ import (
 // It is the subject of the offset before the floor. No true subject has a blank.
 const floorSubject = " "
 
-// floor returns 0 unless the log is tiered.
+// floor returns 0 unless the log is or was tiered.
 func (x *Index) floor() record.Offset {
 	if x.part.UsesTransactions() { // Partition.Removed may lack the aborted records in the bucket
 		x.raiseFloor(x.part.EvictedBelow())
@@ -66,11 +66,9 @@ func (x *Index) skipEvicted(t *tail) {
 	t.skip(floor)
 }
 
-// restoreFloor raises the floor to that of a file. It returns false if the file cannot be used.
+// restoreFloor raises the floor to that of a file. It returns false if the file cannot be used. A log that is not
+// tiered can have such a file from before tier=off.
 func (x *Index) restoreFloor(h header) bool {
-	if !x.part.IsTiered() {
-		return true
-	}
 	err := x.file(h.base).find(h.span, subjectlist.NewFilter([]string{floorSubject}), func(subject []byte, records []uint32) {
 		if string(subject) == floorSubject {
 			x.raiseFloor(h.base + record.Offset(records[0]) + 1)

@@ -126,3 +126,35 @@ func TestColdPartitionsDoNotAddUpTheirDelays(t *testing.T) {
 		}
 	})
 }
+
+func TestColdSearchWorksAtABrokerThatWasStoppedWhileTheBucketWasGivenUp(t *testing.T) {
+	runCold(t, "partitions=1 replicas=2 min.insync=1 subjects=s.>", func(t *testing.T, c coldCluster) {
+		leader := c.leader()
+		replicas := c.WaitInSync("t")[0].Replicas
+		winner := c.Broker(replicas[0] + replicas[1] - leader.ID)
+		third := c.Broker(1 + 2 + 3 - leader.ID - winner.ID)
+		js, _ := streamAt(t, leader)
+		scenario.Ask(t, leader, "TOPIC ALTER t local.bytes=1GiB", "+OK")
+		scenario.Publish(t, js, "s.rare", "a")
+		<-time.After(5 * time.Second) // it is uploaded
+		scenario.Ask(t, leader, "TOPIC ALTER t segment.time=1h", "+OK")
+		scenario.Publish(t, js, "s.rare", "b")
+		winner.Stop()
+		scenario.Ask(t, leader, "TOPIC ALTER t local.bytes=0", "+OK")
+		scenario.AwaitAnswer(t, leader, "TOPIC INFO t", `"local_start":1`)
+		third.Stop()
+		third.Start()
+		scenario.AwaitAnswer(t, third, "OFFSETS t", `"high_watermark":2`)
+		wantRead(t, third, "s.rare@earliest", "a b")
+		<-time.After(6 * time.Minute) // it saves its idle index, which lacks the evicted record
+		third.Stop()
+
+		leader.Kill()
+		winner.Start()
+		scenario.AwaitAnswer(t, winner, "TOPIC ALTER t tier=off accept_delete=true", "+OK")
+		scenario.AwaitAnswer(t, winner, "CLUSTER ELECT t/0 unclean=true", "log_end")
+		third.Start()
+		scenario.AwaitAnswer(t, third, "OFFSETS t", `"log_start":0,`)
+		wantRead(t, third, "s.rare@earliest", "a b")
+	})
+}
