@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
@@ -30,9 +31,10 @@ const (
 
 // pieceKey names a block, a trailer or an index.
 type pieceKey struct {
-	object      string // its name, whose random part distinguishes partitions
-	block       int    // or one of the constants below
-	isInherited bool   // see manifest.Manifest.Inherited
+	object      string        // its name, whose random part distinguishes partitions
+	base        record.Offset // of an index
+	block       int           // or one of the constants below
+	isInherited bool          // see manifest.Manifest.Inherited
 }
 
 // The pieces that are no blocks.

@@ -67,7 +67,7 @@ type place struct {
 }
 
 func (l *Log) placeOf(v *view, o *manifest.Object, t *manifest.Trailer, off record.Offset) place {
-	return place{o, t, pieceKey{o.Name, t.Find(off), o.Base < l.inherited(v)}}
+	return place{o, t, pieceKey{object: o.Name, block: t.Find(off), isInherited: o.Base < l.inherited(v)}}
 }
 
 // inherited returns the end of the records whose leader epochs may be those of another cluster.

@@ -3,6 +3,7 @@ package simtest
 import (
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
@@ -157,4 +159,49 @@ func TestColdSearchWorksAtABrokerThatWasStoppedWhileTheBucketWasGivenUp(t *testi
 		scenario.AwaitAnswer(t, third, "OFFSETS t", `"log_start":0,`)
 		wantRead(t, third, "s.rare@earliest", "a b")
 	})
+}
+
+func TestColdObjectWithoutAnIndexIsSearchedInParts(t *testing.T) {
+	const thousands, partMax = 300, 1 << 18
+	for subject, settings := range map[string]string{"t": "", "s.bulk": " subjects=s.>"} {
+		runCold(t, "partitions=1 replicas=1"+settings, func(t *testing.T, c coldCluster) {
+			b := c.leader()
+			scenario.Ask(t, b, "TOPIC ALTER t segment.time=1h", "+OK")
+			fillSubject(t, b, thousands)
+			scenario.Ask(t, b, "TOPIC ALTER t segment.time=1s", "+OK")
+			c.evict()
+			key := path.Dir(c.objects()[0]) + "/manifest"
+			content, _ := c.bucket.Read(key)
+			m, err := manifest.Decode(content)
+			scenario.Must(t, err)
+			m.Objects[0].IndexBytes = 0 // as for an object that has replaced a hole
+			c.bucket.Write(key, m.Encode())
+			c.restart(b)
+
+			for next := record.Offset(0); next < thousands*1000; {
+				found, err := c.partitionAt(b).UploadedSubjects(t.Context(), next, nil, 0)
+				scenario.Must(t, err)
+				if found.Base != next || found.Next-found.Base > partMax {
+					t.Fatalf("the index for offset %d has the offsets %d to %d", next, found.Base, found.Next-1)
+				}
+				scenario.Must(t, found.List.Find(nil, func(got []byte, records []uint32) {
+					for _, distance := range records {
+						if string(got) != subject || found.Base+record.Offset(distance) != next {
+							t.Fatalf("the index has %s at %d+%d, want %s at %d", got, found.Base, distance, subject, next)
+						}
+						next++
+					}
+				}))
+				if next != found.Next {
+					t.Fatalf("the records of an index end at %d, want %d", next, found.Next)
+				}
+			}
+			_, stream := streamAt(t, c.Others(b)[0])
+			info, err := stream.Info(t.Context(), jetstream.WithSubjectFilter(subject))
+			scenario.Must(t, err)
+			if n := info.State.Subjects[subject]; n != thousands*1000 {
+				t.Errorf("%s has %d messages", subject, n)
+			}
+		})
+	}
 }
