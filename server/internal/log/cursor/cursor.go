@@ -7,6 +7,7 @@
 package cursor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -347,14 +348,14 @@ func Seek(ctx context.Context, p *commitlog.Partition, pos address.Position, non
 
 // SeekBelow resolves a position as it was when the partition ended at end.
 func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position, end record.Offset, nowMS int64) (record.Offset, *errcode.Error) {
-	stats := p.Log().Stats()
+	stats, startErr := withKnownStart(p, func() logio.Stats { return p.Log().Stats() })
 	if stats.Down != nil {
 		return 0, errcode.Wrap(errcode.StorageUnavailable, stats.Down, fmt.Sprintf("%s cannot be read now", p.Address()), "try again")
 	}
 	switch pos.Kind {
 	case address.Earliest:
-		if err := p.CheckStart(); err != nil && pos != AnyStart {
-			return 0, ReadFailed(p, err)
+		if startErr != nil && pos != AnyStart {
+			return 0, ReadFailed(p, startErr)
 		}
 		if p.UsesTransactions() { // hidden offsets are not deleted, and Kafka's clients read them
 			return stats.LogStart, nil
@@ -379,12 +380,20 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	}
 }
 
+// withKnownStart returns a result that depends on the start of the log, and an error if that may have been too low. It
+// checks twice, because the manifest can arrive in between, and so can a leader that lacks it.
+func withKnownStart[T any](p *commitlog.Partition, look func() T) (T, error) {
+	before := p.CheckStart()
+	result := look()
+	return result, cmp.Or(before, p.CheckStart())
+}
+
 // seekTime returns the offset of FirstSince, or end. It also searches the records that an open transaction delays,
 // because a reader at end would get them later, whatever their time.
 func seekTime(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, *errcode.Error) {
 	off, _, err := FirstSince(ctx, p, ms, end)
 	if committed := p.HighWatermark(); err == nil && off < 0 && p.UsesTransactions() && committed > end {
-		off, _, err = firstSince(ctx, WithRemoved(p, max(end, p.Log().FirstSince(ctx, ms))), ms, committed)
+		off, _, err = firstSince(ctx, WithRemoved(p, end), ms, committed)
 		end = committed
 	}
 	if err == nil && off < 0 {
@@ -396,15 +405,22 @@ func seekTime(ctx context.Context, p *commitlog.Partition, ms int64, end record.
 // FirstSince returns the offset and the time of the first record below end that is not older than ms, or twice -1. An
 // index returns an offset near it, and the records from there are read.
 func FirstSince(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
-	return firstSince(ctx, New(p, p.Log().FirstSince(ctx, ms)), ms, end)
+	return firstSince(ctx, New(p, 0), ms, end)
 }
 
 // FirstStoredSince is FirstSince with the aborted and undecided records.
 func FirstStoredSince(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
-	return firstSince(ctx, WithRemoved(p, p.Log().FirstSince(ctx, ms)), ms, end)
+	return firstSince(ctx, WithRemoved(p, 0), ms, end)
 }
 
+// firstSince searches from the offset of an unused cursor on.
 func firstSince(ctx context.Context, cur Cursor, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
+	p := cur.part
+	near, err := withKnownStart(p, func() record.Offset { return p.Log().FirstSince(ctx, ms) })
+	if err != nil {
+		return -1, -1, ReadFailed(p, err)
+	}
+	cur.next = max(cur.next, near)
 	cur.Meter()
 	defer cur.Release()
 	var r record.Record
@@ -415,7 +431,7 @@ func firstSince(ctx context.Context, cur Cursor, ms int64, end record.Offset) (r
 		case errors.As(err, &damage):
 			cur.Skip(ctx)
 		case err != nil:
-			return -1, -1, ReadFailed(cur.part, err)
+			return -1, -1, ReadFailed(p, err)
 		case !ok:
 			return -1, -1, nil
 		case r.Timestamp >= ms:
