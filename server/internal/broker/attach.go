@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -131,7 +133,20 @@ func (at *Attachments) createLocked(ctx context.Context, a *attachment) (*Topic,
 		return nil, err
 	}
 	s := &a.source.Description
-	return at.changer.createLocked(ctx, a.name, NewTopic{Partitions: s.Partitions, Partitioner: s.Plan.By(), Set: set, Stream: s.Stream, attached: s})
+	stream := renameStream(s.Stream, address.Fold(a.name))
+	return at.changer.createLocked(ctx, a.name, NewTopic{Partitions: s.Partitions, Partitioner: s.Plan.By(), Set: set, Stream: stream, attached: s})
+}
+
+// renameStream returns a catalog.Topic.Stream with another name in its configuration, if it has one.
+func renameStream(stored json.RawMessage, name string) json.RawMessage {
+	var stream, config map[string]json.RawMessage
+	if json.Unmarshal(stored, &stream) != nil || json.Unmarshal(stream["config"], &config) != nil || config == nil {
+		return stored
+	}
+	config["name"], _ = json.Marshal(name) // strings and parsed JSON cannot fail
+	stream["config"], _ = json.Marshal(config)
+	renamed, _ := json.Marshal(stream)
+	return renamed
 }
 
 // alterAttached fails unless the topic is still attached.

@@ -287,3 +287,24 @@ func TestCancelledTakeoverDiscardsNothing(t *testing.T) {
 		leader.Start()
 	})
 }
+
+func TestStreamThatIsTakenOverUnderAnotherNameCanBeCreatedAgain(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		bucket := membucket.New()
+		_, owner := start(t, bucket, 1)
+		config := jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Description: "kept"}
+		scenario.CreateStream(t, owner, config)
+		expect(t, owner, "TOPIC ALTER S"+eager, "+OK")
+		<-time.After(settleTime)
+		owner.Kill()
+		_, b := start(t, bucket, 1)
+		config.Name = "R"
+		for _, request := range []string{"TIER ATTACH S as=R", "TIER TAKEOVER S as=R"} {
+			expect(t, b, request, `"state"`)
+			_, s := scenario.CreateStream(t, b, config)
+			if got := s.CachedInfo().Config; got.Name != "R" || got.Description != "kept" {
+				t.Errorf("after %s: %+v", request, got)
+			}
+		}
+	})
+}
