@@ -308,3 +308,24 @@ func TestStreamThatIsTakenOverUnderAnotherNameCanBeCreatedAgain(t *testing.T) {
 		}
 	})
 }
+
+func TestAttachIgnoresThePartitionsOfAFailedGrowth(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		bucket.Intercept(func(_ context.Context, call membucket.Call, apply func() error) error {
+			if strings.HasSuffix(call.Key, "/5/manifest") {
+				<-time.After(100 * time.Millisecond) // the other manifests are created
+				return errAway
+			}
+			return apply()
+		})
+		expect(t, owner, "TOPIC ALTER t partitions=6 accept_reorder=true", errAway.Error())
+		fail(bucket, errAway, func(c membucket.Call) bool { return c.Op == membucket.Put && strings.HasSuffix(c.Key, ".json") })
+		_, b := start(t, bucket, 1)
+		expect(t, b, "TIER ATTACH t", `"partitions":2`)
+		expect(t, owner, "TOPIC ALTER t partitions=4 accept_reorder=true", "+OK")
+		upload(t, owner, "t/2", "c")
+		owner.Kill()
+		bucket.Intercept(nil)
+		expect(t, b, "TIER TAKEOVER t", `"partitions":4`, "TOPIC ALTER t partitions=6 accept_reorder=true", "+OK")
+	})
+}

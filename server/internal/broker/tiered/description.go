@@ -137,7 +137,6 @@ func Inspect(ctx context.Context, b *tier.Bucket, d Description) (Topic, error) 
 	if err != nil {
 		return t, err
 	}
-	hasGrown := false
 	for len(parts) < partition.CountMax {
 		next, err := summarize(ctx, b, d.ID, len(parts))
 		if errors.Is(err, objects.ErrMissing) {
@@ -146,12 +145,12 @@ func Inspect(ctx context.Context, b *tier.Bucket, d Description) (Topic, error) 
 		if err != nil {
 			return t, err
 		}
-		hasGrown = hasGrown || !next.isNew
 		parts = append(parts, next)
+		if !next.isNew {
+			t.Partitions = max(t.Partitions, int32(len(parts)), next.partitions)
+		}
 	}
-	if hasGrown {
-		t.Partitions = int32(len(parts))
-	}
+	t.Partitions = min(t.Partitions, int32(len(parts)))
 	t.Owner = parts[0].owner
 	for _, p := range parts[:t.Partitions] {
 		t.Offsets += p.offsets
@@ -167,6 +166,7 @@ func Inspect(ctx context.Context, b *tier.Bucket, d Description) (Topic, error) 
 type summary struct {
 	owner                   string
 	offsets, bytes, written int64
+	partitions              int32
 	isNew, hasHidden        bool
 }
 
@@ -178,7 +178,7 @@ func summarize(ctx context.Context, b *tier.Bucket, id string, part int) (summar
 	if m.Deleted {
 		return summary{}, manifest.ErrDeleted
 	}
-	s := summary{owner: m.Owner, offsets: int64(m.End - m.Start), bytes: m.Bytes(), isNew: m.IsNew()}
+	s := summary{owner: m.Owner, offsets: int64(m.End - m.Start), bytes: m.Bytes(), partitions: m.Partitions, isNew: m.IsNew()}
 	for i := range m.Objects {
 		s.written = max(s.written, m.Objects[i].Written)
 		s.hasHidden = s.hasHidden || m.Objects[i].Hidden > 0

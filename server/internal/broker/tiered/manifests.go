@@ -40,13 +40,16 @@ func CreateManifests(ctx context.Context, b *tier.Bucket, t catalog.Tier, first,
 		ctx, cancel := context.WithTimeout(ctx, Patience)
 		defer cancel()
 		folder := tier.FolderOf(t.ID, partition.ID(int(first)+i))
-		_, err := b.WriteManifest(ctx, folder, manifest.New(t.Owner), "")
+		fresh := manifest.New(t.Owner)
+		fresh.Partitions = count
+		_, err := b.WriteManifest(ctx, folder, fresh, "")
 		if !errors.Is(err, objects.ErrConflict) {
 			return err
 		}
 		_, err = b.ChangeManifest(ctx, folder, nil, func(m manifest.Manifest) (manifest.Manifest, error) {
-			if m.IsNew() { // an earlier owner may have left it
+			if m.IsNew() { // an earlier owner may have left it, or a failed growth
 				m.Owner = t.Owner
+				m.Partitions = count
 			}
 			return m, checkOwner(&m, t.Owner)
 		})

@@ -27,6 +27,8 @@ type Manifest struct {
 	// Deleted marks what remains of a deleted partition. Some stores accept a conditional write for a missing key, so
 	// without the marker a stale leader could revive it.
 	Deleted bool `json:"deleted,omitempty"`
+	// Partitions is the number that the topic has got together with this one. A failed growth can leave further manifests.
+	Partitions int32 `json:"partitions,omitempty"`
 
 	Start record.Offset `json:"start"`         // of the whole log
 	End   record.Offset `json:"end"`           // the next upload begins here
