@@ -30,12 +30,15 @@ func (p *sharedPartition) nextLocked() (from *source.Source, at record.Offset, o
 }
 
 // deliver sends records of one partition while members have room, up to a limit.
-func (s *sender) deliver(ctx context.Context, p *sharedPartition) {
+func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Turns) {
 	g := s.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	defer p.pauseSourcesLocked(nil)
 	p.releaseTrimmedLocked()
+	if p.log != nil && p.log.IsTiered() {
+		ctx = turns.Context(ctx)
+	}
 	now := time.Now()
 	for range roundRecords {
 		from, at, ok := s.nextLocked(p)
@@ -58,6 +61,7 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition) {
 			case from.Loaded:
 				p.watch.misses = 0
 			case errors.Is(err, tier.ErrPending):
+				turns.Note(err)
 				p.pausedUntil = time.Now().Add(tier.TurnTime)
 				return
 			case s.passLocked(p, from, at, err):

@@ -163,6 +163,7 @@ const (
 // run delivers records until the group has no members, or the term has ended.
 func (s *sender) run() {
 	ctx := tier.WithPatience(s.group.env.ctx, tier.TurnTime)
+	var turns tier.Turns
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for ctx.Err() == nil {
@@ -171,7 +172,7 @@ func (s *sender) run() {
 			return
 		}
 		for _, p := range work {
-			s.deliver(ctx, p)
+			s.deliver(ctx, p, &turns)
 		}
 		if len(work) > 0 {
 			continue

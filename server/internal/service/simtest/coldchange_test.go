@@ -112,18 +112,20 @@ func TestColdPartitionsDoNotAddUpTheirDelays(t *testing.T) {
 			scenario.Ask(t, b, fmt.Sprintf("SEND t/%d old", id), "+OK")
 			fetch += fmt.Sprintf(" t/%d@0", id)
 		}
+		scenario.Ask(t, b, "GROUP CREATE t:workers share=records start=earliest", "+OK")
 		<-time.After(10 * time.Second) // they are evicted
 		c.hang()
 		scenario.Ask(t, b, fmt.Sprintf("SEND t/%d new", cold), "+OK")
-		for _, request := range []string{fmt.Sprintf("%s t/%d@0", fetch, cold), "SUB t@earliest 1"} {
+		for _, request := range []string{fmt.Sprintf("%s t/%d@0", fetch, cold), "SUB t@earliest 1", "SUB t workers 1"} {
 			l := b.Line()
 			begin := time.Now()
-			for line := l.Ask(request); !strings.Contains(line, fmt.Sprint(" t/", cold)); {
+			for line := l.Ask(request); line != "new" && !strings.Contains(line, fmt.Sprint(" t/", cold)); {
 				line = l.Read()
 			}
 			if took := time.Since(begin); took > time.Second { // of the fake clock
-				t.Errorf("%.5s has taken %v", request, took)
+				t.Errorf("%.25s has taken %v", request, took)
 			}
+			_ = l.Conn().Close()
 			<-time.After(time.Minute) // the downloads fail
 		}
 	})
