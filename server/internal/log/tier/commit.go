@@ -164,7 +164,7 @@ func (l *Log) commit(ctx context.Context, rule Rule) (*Stored, error) {
 		if err != nil {
 			return m, err
 		}
-		claimed, err := l.bucket.claim(ctx, l.folder, m, claimant{manifest.Leader{Owner: l.identity.Owner, Epoch: epoch}, start, l.files.LostStart()})
+		claimed, err := l.bucket.claim(ctx, l.folder, m, claimant{manifest.Leader{Owner: l.identity.Owner, Epoch: epoch}, start})
 		if err != nil {
 			return m, err
 		}
@@ -226,7 +226,7 @@ func (b *Bucket) ClaimUnclean(ctx context.Context, f Folder, leader manifest.Lea
 		return 0, false, err
 	}
 	stored, err := b.ChangeManifest(ctx, f, nil, func(m manifest.Manifest) (manifest.Manifest, error) {
-		return b.claim(ctx, f, m, claimant{leader, files.LogStart(), files.LostStart()})
+		return b.claim(ctx, f, m, claimant{leader, files.LogStart()})
 	})
 	if err != nil {
 		return 0, false, err

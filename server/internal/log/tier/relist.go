@@ -15,25 +15,13 @@ import (
 
 // claim applies manifest.Leader.Claim. If the manifest ends before the local log starts, it may be an older copy. Then the
 // objects that it lacks are listed again first.
-//
-// Before the first upload, a later leader can instead have a trim that the earlier one has missed. Its start then counts.
 func (b *Bucket) claim(ctx context.Context, f Folder, m manifest.Manifest, by claimant) (manifest.Manifest, error) {
 	if by.start > m.End && by.Check(&m) == nil {
-		listed, err := b.List(ctx, string(f))
-		if err != nil {
-			return m, err
-		}
-		footers, err := b.readFooters(ctx, f, listed, func(name string) bool { return m.MayLack(name, by.start) })
+		footers, err := b.readFooters(ctx, f, &m, by.start)
 		if err != nil {
 			return m, err
 		}
 		m = m.Relist(footers)
-		hasUploads := len(m.Objects) > 0 || slices.ContainsFunc(listed, func(info objects.Info) bool { return info.Key != f.ManifestKey() })
-		if !hasUploads && !m.IsNew() && by.Epoch > m.Epoch && !by.hasLostStart {
-			b.opt.Logger.Warn("the log starts later than that of an earlier leader, which has uploaded nothing", "manifest", f.ManifestKey(),
-				"from", int64(m.Start), "to", int64(by.start))
-			m = m.Trim(by.start, time.Now().UnixMilli())
-		}
 	}
 	return by.Claim(m, by.start, time.Now().UnixMilli())
 }
@@ -41,18 +29,21 @@ func (b *Bucket) claim(ctx context.Context, f Folder, m manifest.Manifest, by cl
 // claimant is a leader, and the start of its local log.
 type claimant struct {
 	manifest.Leader
-	start        record.Offset
-	hasLostStart bool // see logdir.Log.LostStart
+	start record.Offset
 }
 
-// readFooters returns the intact footers of the objects whose names are wanted.
-func (b *Bucket) readFooters(ctx context.Context, f Folder, listed []objects.Info, isWanted func(name string) bool) ([]*manifest.Footer, error) {
+// readFooters returns the intact footers of the objects that a manifest may lack.
+func (b *Bucket) readFooters(ctx context.Context, f Folder, m *manifest.Manifest, start record.Offset) ([]*manifest.Footer, error) {
+	listed, err := b.List(ctx, string(f))
+	if err != nil {
+		return nil, err
+	}
 	footers := make([]*manifest.Footer, len(listed))
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(verifyAtOnce)
 	for i, info := range listed {
 		name := strings.TrimPrefix(info.Key, string(f))
-		if !isWanted(name) {
+		if !m.MayLack(name, start) {
 			continue
 		}
 		reads.Go(func() (err error) {
@@ -63,7 +54,7 @@ func (b *Bucket) readFooters(ctx context.Context, f Folder, listed []objects.Inf
 			return err
 		})
 	}
-	err := reads.Wait()
+	err = reads.Wait()
 	return slices.DeleteFunc(footers, func(f *manifest.Footer) bool { return f == nil }), err
 }
 

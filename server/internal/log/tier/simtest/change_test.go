@@ -1,7 +1,6 @@
 package simtest
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -11,7 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
-	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -221,42 +219,5 @@ func TestHistoryStartsInsideABatchThatExceedsABlock(t *testing.T) {
 		scenario.Ask(t, b, "TOPIC TRIM t/0@140", "+OK")
 		pause(2 * deleteDelay)
 		c.wantFrom(140)
-	})
-}
-
-func TestLeaderWithAHigherStartBeforeTheFirstUploadLeavesNoHole(t *testing.T) {
-	run(t, testcluster.Options{Brokers: 2}, "tier=on replicas=2 min.insync=1", func(t *testing.T, c *tiered) {
-		shorter := c.leader()
-		longer := c.Others(shorter)[0]
-		c.publish(shorter, 10)
-		pause(5 * time.Second)
-		longer.Stop()
-		scenario.AwaitAnswer(t, shorter, "TOPIC ALTER t local.bytes=0", "+OK")
-		c.awaitEvicted(shorter)
-		start := int64(c.manifest().End)
-		shorter.Kill()
-		pause(5 * time.Second)
-		longer.Start()
-		scenario.AwaitAnswer(t, longer, "TOPIC ALTER t tier=off accept_delete=true", "+OK")
-		scenario.AwaitAnswer(t, longer, "CLUSTER ELECT t/0 unclean=true", "log_end")
-		c.bucket.Intercept(func(_ context.Context, call membucket.Call, apply func() error) error {
-			if call.Op == membucket.Put && isObject(call.Key) {
-				return errAway
-			}
-			return apply()
-		})
-		scenario.AwaitAnswer(t, longer, "TOPIC ALTER t "+evicting, "+OK")
-		pause(5 * time.Second)
-		shorter.Start()
-		c.WaitInSync("t")
-
-		longer.Stop()
-		awaitOtherLeader(c, longer)
-		pause(5 * time.Second)
-		c.bucket.Intercept(nil)
-		longer.Start()
-		c.publish(c.leader(), 20)
-		c.awaitEvicted(c.Brokers...)
-		c.wantFrom(start)
 	})
 }
