@@ -56,6 +56,20 @@ func growAndCommit(t *testing.T, b *testcluster.Broker) {
 	upload(t, b, "t/2", "d")
 }
 
+func TestTakeoverKeepsTheObjectsThatAnOlderManifestLacks(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		key := onlyID(t, owner) + "/0/manifest"
+		older, _ := bucket.Read(key)
+		upload(t, owner, "t/0", "c", "d")
+		owner.Stop()
+		bucket.Write(key, older)
+		_, b := start(t, bucket, 1)
+		expect(t, b, "TIER TAKEOVER t", `"offsets":4`, "SEND t/0 e", "t/0@4")
+		<-time.After(3 * delay)
+		wantValues(t, b, "t", 0, "a b c d e")
+	})
+}
+
 func TestTakeoverFindsWhatTheDescriptionLacks(t *testing.T) {
 	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
 		fail(bucket, errAway, func(c membucket.Call) bool { return c.Op == membucket.Put && strings.HasSuffix(c.Key, ".json") })

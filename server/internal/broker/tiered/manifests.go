@@ -76,10 +76,7 @@ func (w *Owner) CheckTopic(ctx context.Context, t catalog.Tier) error {
 // TakeOver gives the partitions of a topic to t.Owner.
 func TakeOver(ctx context.Context, b *tier.Bucket, t catalog.Tier, partitions int32) error {
 	return forFirstThenEach(ctx, int(partitions), func(ctx context.Context, i int) error {
-		_, err := b.ChangeManifest(ctx, tier.FolderOf(t.ID, partition.ID(i)), nil, func(m manifest.Manifest) (manifest.Manifest, error) {
-			return m.TakeOver(t.Owner)
-		})
-		return err
+		return b.TakeOver(ctx, tier.FolderOf(t.ID, partition.ID(i)), t.Owner)
 	})
 }
 

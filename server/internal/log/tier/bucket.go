@@ -138,8 +138,12 @@ func (b *Bucket) ListPage(ctx context.Context, prefix, after string, limit int) 
 }
 
 // List returns all objects with a prefix.
-func (b *Bucket) List(ctx context.Context, prefix string) (all []objects.Info, _ error) {
-	for after := ""; ; after = all[len(all)-1].Key {
+func (b *Bucket) List(ctx context.Context, prefix string) ([]objects.Info, error) {
+	return b.listAfter(ctx, prefix, "")
+}
+
+func (b *Bucket) listAfter(ctx context.Context, prefix, after string) (all []objects.Info, _ error) {
+	for ; ; after = all[len(all)-1].Key {
 		page, err := b.ListPage(ctx, prefix, after, objects.ListMax)
 		if err != nil {
 			return nil, err

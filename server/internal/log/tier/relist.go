@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -26,6 +27,18 @@ func (b *Bucket) claim(ctx context.Context, f Folder, m manifest.Manifest, by cl
 	return by.Claim(m, by.start, time.Now().UnixMilli())
 }
 
+// TakeOver gives a partition to an owner. It first lists the objects that the manifest lacks, which a sweep would delete.
+func (b *Bucket) TakeOver(ctx context.Context, f Folder, owner string) error {
+	_, err := b.ChangeManifest(ctx, f, nil, func(m manifest.Manifest) (manifest.Manifest, error) {
+		footers, err := b.readFooters(ctx, f, &m, math.MaxInt64)
+		if err != nil {
+			return m, err
+		}
+		return m.Relist(footers).TakeOver(owner)
+	})
+	return err
+}
+
 // claimant is a leader, and the start of its local log.
 type claimant struct {
 	manifest.Leader
@@ -34,7 +47,7 @@ type claimant struct {
 
 // readFooters returns the intact footers of the objects that a manifest may lack.
 func (b *Bucket) readFooters(ctx context.Context, f Folder, m *manifest.Manifest, start record.Offset) ([]*manifest.Footer, error) {
-	listed, err := b.List(ctx, string(f))
+	listed, err := b.listAfter(ctx, string(f), f.Key(manifest.NamePrefix(m.End)))
 	if err != nil {
 		return nil, err
 	}

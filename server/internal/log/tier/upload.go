@@ -121,8 +121,7 @@ func (l *Log) putSegment(ctx context.Context, s manifest.Segment) (uploads []man
 // put uploads one object from the start of s. A first pass checks the batches, and computes the trailer and the sum by which
 // the store verifies the second pass.
 func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _ error) {
-	sweeps := l.Manifest().Sweeps
-	epoch, err := l.leader.Confirm(ctx)
+	footer, err := l.beginFooter(ctx, s.Base)
 	if err != nil {
 		return u, err
 	}
@@ -155,8 +154,8 @@ func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _
 	trailer = append(trailer, index.finish(&u.Object)...)
 	u.Name = manifest.ObjectName(s.Base, rand.Uint64())
 	u.Written = s.Written
-	u.Sweeps = sweeps
-	footer := manifest.Footer{Upload: u, Leader: manifest.Leader{Owner: l.identity.Owner, Epoch: epoch}}
+	u.Sweeps = footer.Sweeps
+	footer.Upload = u
 	trailer = footer.Append(trailer)
 	sum.Write(trailer)
 
@@ -171,6 +170,17 @@ func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _
 		return u, cmp.Or(context.Cause(ctx), err)
 	}
 	return u, nil
+}
+
+// beginFooter returns what a footer says about the time before its upload.
+func (l *Log) beginFooter(ctx context.Context, base record.Offset) (f manifest.Footer, err error) {
+	f.Sweeps = l.Manifest().Sweeps
+	f.Leader.Owner = l.identity.Owner
+	f.Leader.Epoch, err = l.leader.Confirm(ctx)
+	if err == nil {
+		f.Previous, err = markBefore(ctx, l.files, base)
+	}
+	return f, err
 }
 
 // localBatches reads the local records [next, end) as an object has them.

@@ -95,8 +95,11 @@ func (o *Object) hasValidSizes() bool {
 
 // ObjectName returns the name of a new object. With the random part, a late upload cannot replace another one.
 func ObjectName(base record.Offset, random uint64) string {
-	return fmt.Sprintf("%020d-%016x", base, random)
+	return fmt.Sprintf("%s-%016x", NamePrefix(base), random)
 }
+
+// NamePrefix returns how the names of the objects with a base begin. Names are sorted like their bases.
+func NamePrefix(base record.Offset) string { return fmt.Sprintf("%020d", base) }
 
 // baseOf returns the offset in a result of ObjectName, and false for other names.
 func baseOf(name string) (record.Offset, bool) {

@@ -3,6 +3,7 @@ package manifest
 import (
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -12,7 +13,8 @@ import (
 // an older copy. Its size follows it, in FooterSizeBytes bytes, big-endian.
 type Footer struct {
 	Upload
-	Leader Leader `json:"leader"` // the uploader
+	Leader   Leader `json:"leader"`            // the uploader
+	Previous Mark   `json:"previous,omitzero"` // of its batch before the object; zero: unknown
 }
 
 // FooterSizeBytes is the length of the number at the end of an object.
@@ -56,28 +58,36 @@ func (m *Manifest) MayLack(name string, start record.Offset) bool {
 }
 
 // Relist lists the objects that continue the manifest. found has the footers of those that it MayLack.
-//
-// An object that was never committed can have records that an unclean election has replaced since. That election has
-// claimed the manifest in a later epoch. So no epoch before the manifest's counts, and of two objects the later one does.
 func (m Manifest) Relist(found []*Footer) Manifest {
-	latest := make(map[record.Offset]*Footer)
-	var bases []record.Offset
+	byBase := make(map[record.Offset][]*Footer)
 	for _, f := range found {
-		if f.Leader.Owner != m.Owner || f.Leader.Epoch < m.Epoch {
-			continue
-		}
-		if other := latest[f.Base]; other == nil || f.Leader.Epoch > other.Leader.Epoch {
-			latest[f.Base] = f
-			bases = append(bases, f.Base)
+		if f.Leader.Owner == m.Owner {
+			byBase[f.Base] = append(byBase[f.Base], f)
 		}
 	}
-	if m.IsNew() && len(bases) > 0 {
-		m.Start = slices.Min(bases)
+	if m.IsNew() && len(byBase) > 0 {
+		m.Start = slices.Min(slices.Collect(maps.Keys(byBase)))
 		m.End = m.Start
 	}
-	for f := latest[m.End]; f != nil && f.Leader.Epoch >= m.Epoch; f = latest[m.End] {
+	for f := m.successor(byBase[m.End]); f != nil; f = m.successor(byBase[m.End]) {
 		m = m.extend(&f.Upload)
 		m.Epoch = f.Leader.Epoch
+		m.Sweeps = f.Sweeps
 	}
 	return m
+}
+
+// successor chooses one of the objects that begin at End, or returns nil.
+//
+// Some were never committed. A sweep may be deleting those, and an unclean election or a restored copy may have other
+// records at their offsets. So an object counts only if its leader could have committed it, and the latest leader wins.
+func (m *Manifest) successor(candidates []*Footer) (latest *Footer) {
+	for _, f := range candidates {
+		isCurrent := f.Leader.Epoch >= m.Epoch && f.Sweeps >= m.Sweeps
+		continues := m.Compare(Log{End: f.Next, Last: f.Previous}) == nil
+		if isCurrent && continues && (latest == nil || f.Leader.Epoch > latest.Leader.Epoch) {
+			latest = f
+		}
+	}
+	return latest
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func footerOf(name string, base, next record.Offset, by Leader) *Footer {
-	return &Footer{Upload{Object: Object{Name: name, Base: base, Next: next}}, by}
+	return &Footer{Upload: Upload{Object: Object{Name: name, Base: base, Next: next}}, Leader: by}
 }
 
 func TestRelistTakesOnlyObjectsThatCanBeCommitted(t *testing.T) {

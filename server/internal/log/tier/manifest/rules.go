@@ -81,7 +81,7 @@ type Upload struct {
 	Last   Mark         `json:"last,omitzero"`
 	Epochs []EpochStart `json:"epochs,omitempty"`
 	// Sweeps is that of a manifest from before the upload. After a later sweep, the object may be deleted at any time.
-	Sweeps int64 `json:"-"`
+	Sweeps int64 `json:"sweeps,omitempty"`
 }
 
 // Add lists an object. It must begin at End, or replace one with the same offsets.

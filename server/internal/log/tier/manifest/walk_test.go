@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -22,6 +23,7 @@ const (
 	ignoresEpochs   mistake = "a leader ignores later epochs"
 	ignoresOwner    mistake = "a leader ignores the owner"
 	ignoresConflict mistake = "a copy uploads without comparing its log"
+	relistsAll      mistake = "a takeover lists an object from before a sweep"
 )
 
 const walkDelay = 60 // steps for which an expired object stays
@@ -48,6 +50,7 @@ type world struct {
 type upload struct {
 	base, next record.Offset
 	log        *walker
+	footer     *Footer
 }
 
 // walker is a leader. From fork on, its log has other records than all others, as a restored copy has.
@@ -174,7 +177,11 @@ func (l *walker) upload() {
 		return
 	}
 	u := Upload{Object: Object{Name: ObjectName(base, l.random.Uint64()), Base: base, Next: next}, Last: l.mark(next), Sweeps: l.known.Sweeps}
-	l.request(func() { l.objects[u.Name] = upload{base, next, l} }, func() {
+	footer := &Footer{Upload: u, Leader: l.Leader, Previous: l.mark(base)}
+	if l.mistake == relistsAll {
+		footer.Sweeps = math.MaxInt32
+	}
+	l.request(func() { l.objects[u.Name] = upload{base, next, l, footer} }, func() {
 		if l.mistake == evictsEarly {
 			l.start = next
 		}
@@ -226,17 +233,16 @@ func (w *world) delete(names []string) {
 
 // addLeader elects or restarts a leader, starts a restored copy, or lets another cluster take over.
 func (w *world) addLeader() {
+	kind := w.random.IntN(6)
+	if kind == 0 {
+		w.takeOver()
+	}
 	l := &walker{world: w, fork: 1 << 40, start: w.stored.End, end: w.stored.End}
 	if n := len(w.stored.Objects); n > 0 {
 		source := w.objects[w.stored.Objects[n-1].Name].log
 		l.fork, l.branch = source.fork, source.branch
 	}
-	switch w.random.IntN(6) {
-	case 0:
-		w.owner += "+"
-		w.epoch = 0
-		w.stored, _ = w.stored.TakeOver(w.owner)
-		w.version++
+	switch kind {
 	case 1:
 		l.fork, l.branch = w.stored.End, w.random.Uint32()
 	case 2, 3:
@@ -245,6 +251,19 @@ func (w *world) addLeader() {
 	l.Leader = Leader{w.owner, w.epoch}
 	l.known, l.version = w.stored, w.version
 	w.leaders = append(w.leaders[max(0, len(w.leaders)-2):], l)
+}
+
+func (w *world) takeOver() {
+	var found []*Footer
+	for _, name := range slices.Sorted(maps.Keys(w.objects)) {
+		if w.stored.MayLack(name, math.MaxInt64) {
+			found = append(found, w.objects[name].footer)
+		}
+	}
+	w.owner += "+"
+	w.epoch = 0
+	w.stored, _ = w.stored.Relist(found).TakeOver(w.owner)
+	w.version++
 }
 
 func (w *world) check() {
@@ -313,7 +332,7 @@ func TestWalksWithLateWritesAndStaleLeadersLoseNothing(t *testing.T) {
 }
 
 func TestWalksFindEachBrokenRule(t *testing.T) {
-	for _, broken := range []mistake{unconditional, ignoresSweeps, listsLate, evictsEarly, ignoresEpochs, ignoresOwner, ignoresConflict} {
+	for _, broken := range []mistake{unconditional, ignoresSweeps, listsLate, evictsEarly, ignoresEpochs, ignoresOwner, ignoresConflict, relistsAll} {
 		found := false
 		for seed := uint64(0); seed < walks && !found; seed++ {
 			found = walk(seed, broken).err != nil
