@@ -73,12 +73,7 @@ func startBank(t *testing.T, c *testcluster.Cluster) *bank {
 // finish reads the books again, and checks all readers. The tellers have stopped, after faults of the given length.
 func (b *bank) finish(c *testcluster.Cluster, length time.Duration) {
 	b.startKafkaReader("a final read_committed", exactlyOnce)
-	_ = testcluster.Retry(func() error { // the last check reports the readers that are stuck
-		if len(b.check()[missedPosting]) > 0 {
-			return errors.New("postings are missing")
-		}
-		return nil
-	})
+	b.awaitReaders()
 	b.stage.stop()
 	if err := testcluster.Retry(b.checkEnded); err != nil {
 		b.t.Errorf("%s: %v", openTransaction, err)
@@ -95,6 +90,26 @@ func (b *bank) finish(c *testcluster.Cluster, length time.Duration) {
 	b.readers.stop()
 	b.report(b.t, length)
 	failOn(b.t, b.check())
+}
+
+// awaitReaders waits until no posting is missing, or the readers are stuck. A fixed time would not do: a long run leaves
+// hundreds of objects, each of which takes one poll, and each check blocks the readers.
+func (b *bank) awaitReaders() {
+	countMissing := func() int { return len(b.check()[missedPosting]) }
+	for missing := countMissing(); missing > 0; {
+		before := missing
+		err := testcluster.Retry(func() error {
+			<-time.After(time.Second)
+			missing = countMissing()
+			if missing >= before {
+				return errors.New("no reader gets a missing posting")
+			}
+			return nil
+		})
+		if err != nil {
+			return // the last check reports them
+		}
+	}
 }
 
 func (b *bank) readAll(broker *testcluster.Broker, what string, from ...book) {
