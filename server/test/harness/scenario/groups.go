@@ -64,7 +64,13 @@ func CreateElsewhere(t *testing.T, s harness.Endpoint, other string) (name strin
 	harness.Eventually(t, "a new group runs at another broker", func() bool {
 		n++
 		name = fmt.Sprint("elsewhere", n)
-		Ask(t, s, "GROUP CREATE "+name, "+OK")
+		got := Query(s, "GROUP CREATE "+name)
+		if strings.HasPrefix(got, "-ERR STORAGE_UNAVAILABLE") { // its coordinator is moving to a new broker
+			return false
+		}
+		if !strings.HasPrefix(got, "+OK") {
+			t.Fatalf("GROUP CREATE %s: %s", name, got)
+		}
 		return *GroupAt(t, s, name).Broker != *GroupAt(t, s, other).Broker
 	})
 	return name
