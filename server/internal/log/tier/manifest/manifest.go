@@ -27,7 +27,7 @@ type Manifest struct {
 	// Deleted marks what remains of a deleted partition. Some stores accept a conditional write for a missing key, so
 	// without the marker a stale leader could revive it.
 	Deleted bool `json:"deleted,omitempty"`
-	// Partitions is the number that the topic has got together with this one. A failed growth can leave further manifests.
+	// Partitions is the topic's partition count when this one was added. A failed growth can leave further manifests.
 	Partitions int32 `json:"partitions,omitempty"`
 
 	Start record.Offset `json:"start"`         // of the whole log
