@@ -158,10 +158,11 @@ test-system: system-tools test-programs ## of the second tier: real processes, d
 test-combined: ## of the second tier: a minute of random scenarios that combine all features
 	$(call go-test,bin/test,./$(COMBINED) -time 1m)
 
-# A process with the race detector waits a second before it ends, unless GORACE says otherwise.
+# A process with the race detector waits a second before it ends, unless GORACE says otherwise. -cpu 1: the timers of a
+# synctest bubble share one context of the detector, which crashes if two threads run timers at once (Go issue 78156).
 test-race: TEST_ENV := GORACE=atexit_sleep_ms=0
 test-race: race-programs ## of the second tier: the folders in RACED with the race detector; needs gcc
-	$(call go-test,bin/test-race,-race -parallel 2 $(call packages,$(RACED)))
+	$(call go-test,bin/test-race,-race -cpu 1 -parallel 2 $(call packages,$(RACED)))
 
 test-release: export PATH := $(PATH):$(CONDA)/bin
 test-release: test-tools test-programs ## the third tier: real Kafka, Chromium, packaging, seeded bugs, random faults
