@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -68,6 +69,36 @@ func TestTakeoverKeepsTheObjectsThatAnOlderManifestLacks(t *testing.T) {
 		<-time.After(3 * delay)
 		wantValues(t, b, "t", 0, "a b c d e")
 	})
+}
+
+func TestTakeoverWithAnOlderManifestAndADamagedObjectDeletesNothing(t *testing.T) {
+	for name, row := range map[string]struct {
+		damaged int // the offset of the object
+		dialog  []string
+	}{
+		"in the middle": {2, []string{"TIER TAKEOVER t", `"offsets":4`, "GET t/0@2 1", "STORAGE_UNAVAILABLE", "GET t/0@3 1", "t/0@3"}},
+		"at the end":    {3, []string{"TIER TAKEOVER t", `"offsets":3`, "GET t/0@2 1", "t/0@2"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+				folder := onlyID(t, owner) + "/0/"
+				older, _ := bucket.Read(folder + "manifest")
+				upload(t, owner, "t/0", "c")
+				upload(t, owner, "t/0", "d")
+				owner.Stop()
+				before := bucket.Keys(folder)
+				bucket.Write(folder+"manifest", older)
+				bucket.Write(bucket.Keys(fmt.Sprintf("%s%020d", folder, row.damaged))[0], []byte("damaged"))
+				_, b := start(t, bucket, 1)
+				expect(t, b, row.dialog...)
+				<-time.After(3 * delay)
+				if after := bucket.Keys(folder); !slices.Equal(before, after) {
+					t.Errorf("the bucket had %v, and has %v", before, after)
+				}
+				expect(t, b, "TOPIC TRIM t/0@3", "+OK", "SEND t/0 e", "+OK")
+			})
+		})
+	}
 }
 
 func TestTakeoverFindsWhatTheDescriptionLacks(t *testing.T) {

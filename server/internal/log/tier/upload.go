@@ -174,7 +174,9 @@ func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _
 
 // beginFooter returns what a footer says about the time before its upload.
 func (l *Log) beginFooter(ctx context.Context, base record.Offset) (f manifest.Footer, err error) {
-	f.Sweeps = l.Manifest().Sweeps
+	m := l.Manifest()
+	f.Sweeps = m.Sweeps
+	f.Listed = m.End
 	f.Leader.Owner = l.identity.Owner
 	f.Leader.Epoch, err = l.leader.Confirm(ctx)
 	if err == nil {

@@ -15,6 +15,8 @@ type Footer struct {
 	Upload
 	Leader   Leader `json:"leader"`            // the uploader
 	Previous Mark   `json:"previous,omitzero"` // of its batch before the object; zero: unknown
+	// Listed is the End of the manifest before the upload. A manifest that ends earlier is an older copy.
+	Listed record.Offset `json:"listed,omitempty"`
 }
 
 // FooterSizeBytes is the length of the number at the end of an object.
@@ -57,22 +59,29 @@ func (m *Manifest) MayLack(name string, start record.Offset) bool {
 	return isUpload && m.End <= base && base < start
 }
 
-// Relist lists the objects that continue the manifest. found has the footers of those that it MayLack.
-func (m Manifest) Relist(found []*Footer) Manifest {
+// Relist lists the objects that continue the manifest. found has the footers of those that it MayLack. The caller knows
+// that the records before committed were in the bucket.
+//
+// An object that is missing among committed ones becomes a hole. After those, a gap ends the list, because concurrent
+// uploads leave gaps when they are interrupted.
+func (m Manifest) Relist(found []*Footer, committed record.Offset, now int64) Manifest {
 	byBase := make(map[record.Offset][]*Footer)
 	for _, f := range found {
 		if f.Leader.Owner == m.Owner {
 			byBase[f.Base] = append(byBase[f.Base], f)
+			committed = max(committed, f.Listed)
 		}
 	}
-	if m.IsNew() && len(byBase) > 0 {
-		m.Start = slices.Min(slices.Collect(maps.Keys(byBase)))
-		m.End = m.Start
-	}
-	for f := m.successor(byBase[m.End]); f != nil; f = m.successor(byBase[m.End]) {
-		m = m.extend(&f.Upload)
-		m.Epoch = f.Leader.Epoch
-		m.Sweeps = f.Sweeps
+	for _, base := range slices.Sorted(maps.Keys(byBase)) {
+		if base < m.End || base > max(m.End, committed) && !m.IsNew() {
+			continue
+		}
+		before := m.skipTo(base, now)
+		if f := before.successor(byBase[base]); f != nil {
+			m = before.extend(&f.Upload)
+			m.Epoch = f.Leader.Epoch
+			m.Sweeps = f.Sweeps
+		}
 	}
 	return m
 }

@@ -15,6 +15,11 @@ func footerOf(name string, base, next record.Offset, by Leader) *Footer {
 
 func TestRelistTakesOnlyObjectsThatCanBeCommitted(t *testing.T) {
 	earlier, same, later := Leader{"a", 1}, Leader{"a", 2}, Leader{"a", 3}
+	afterCommit := func(listed record.Offset, f *Footer) *Footer {
+		f.Listed = listed
+		return f
+	}
+	const hole = ""
 	for _, row := range []struct {
 		name  string
 		found []*Footer
@@ -22,6 +27,10 @@ func TestRelistTakesOnlyObjectsThatCanBeCommitted(t *testing.T) {
 	}{
 		{"a chain", []*Footer{footerOf("y", 40, 50, later), footerOf("x", 30, 40, same)}, []string{"x", "y"}},
 		{"a gap", []*Footer{footerOf("x", 30, 40, same), footerOf("z", 50, 60, same)}, []string{"x"}},
+		{"a gap in an upload", []*Footer{afterCommit(30, footerOf("y", 40, 50, same))}, nil},
+		{"a gap before a commit", []*Footer{footerOf("y", 40, 50, same), afterCommit(50, footerOf("z", 50, 60, same))}, []string{hole, "y", "z"}},
+		{"a gap of each kind", []*Footer{afterCommit(40, footerOf("y", 40, 50, same)), afterCommit(50, footerOf("z", 60, 70, same))}, []string{hole, "y"}},
+		{"a commit of another owner", []*Footer{footerOf("y", 40, 50, same), afterCommit(50, footerOf("z", 50, 60, Leader{"b", 9}))}, nil},
 		{"an earlier leader", []*Footer{footerOf("x", 30, 40, earlier)}, nil},
 		{"another owner", []*Footer{footerOf("x", 30, 40, Leader{"b", 9})}, nil},
 		{"a replaced object", []*Footer{footerOf("x", 30, 45, later), footerOf("old", 30, 40, same)}, []string{"x"}},
@@ -29,7 +38,7 @@ func TestRelistTakesOnlyObjectsThatCanBeCommitted(t *testing.T) {
 	} {
 		m := three()
 		m.Epoch = same.Epoch
-		m = m.Relist(row.found)
+		m = m.Relist(row.found, 0, 0)
 		var got []string
 		for _, o := range m.From(30) {
 			got = append(got, o.Name)
@@ -41,9 +50,26 @@ func TestRelistTakesOnlyObjectsThatCanBeCommitted(t *testing.T) {
 }
 
 func TestRelistStartsANewManifestAtTheFirstObject(t *testing.T) {
-	m := New("a").Relist([]*Footer{footerOf("y", 40, 50, Leader{"a", 0}), footerOf("x", 30, 40, Leader{"a", 0})})
+	m := New("a").Relist([]*Footer{footerOf("y", 40, 50, Leader{"a", 0}), footerOf("x", 30, 40, Leader{"a", 0})}, 0, 0)
 	if m.Start != 30 || m.End != 50 || m.IsNew() {
 		t.Errorf("%+v", m)
+	}
+}
+
+func TestStraysStayAsLongAsTheInheritedRecords(t *testing.T) {
+	replaced, stray := ObjectName(20, 99), ObjectName(40, 99)
+	names := []string{replaced, stray}
+	m := three()
+	for _, owner := range []string{"b", "c"} {
+		m, _ = m.TakeOver(owner, names)
+	}
+	m = m.Trim(29, 0)
+	if garbage := m.Garbage(names); len(m.Strays) != 1 || !slices.Equal(garbage, []string{replaced}) {
+		t.Errorf("the strays are %v, and the garbage is %v", m.Strays, garbage)
+	}
+	m = m.Trim(30, 0)
+	if garbage := m.Garbage(names); !slices.Equal(garbage, names) {
+		t.Errorf("after the last trim, the garbage is %v", garbage)
 	}
 }
 

@@ -41,6 +41,9 @@ type Manifest struct {
 	Objects []Object  `json:"objects,omitempty"` // they cover [Start, End) and do not overlap
 	Expired []Expired `json:"expired,omitempty"`
 	Sweeps  int64     `json:"sweeps,omitempty"` // see Upload
+	// Strays are the objects that a takeover has found after End. Usually an interrupted upload has left them, but an older
+	// copy of the manifest can look the same. So they stay as long as the inherited records.
+	Strays []string `json:"strays,omitempty"`
 }
 
 // Mark identifies a batch with records.

@@ -3,6 +3,7 @@ package manifest
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -61,18 +62,25 @@ func (l Leader) Claim(m Manifest, start record.Offset, now int64) (Manifest, err
 	if err := l.Check(&m); err != nil {
 		return m, err
 	}
-	if m.IsNew() {
-		m.Start = start
-		m.End = start
-	}
-	if start > m.End {
-		hole := Object{Base: m.End, Next: start, MaxTimestamp: now, Written: now}
-		m.Objects = append(slices.Clip(m.Objects), hole)
-		m.End = start
-		m.Last = Mark{}
-	}
+	m = m.skipTo(start, now)
 	m.Epoch = l.Epoch
 	return m, nil
+}
+
+// skipTo raises End. A new manifest starts there, and another one gets a hole.
+func (m Manifest) skipTo(end record.Offset, now int64) Manifest {
+	switch {
+	case end <= m.End:
+		return m
+	case m.IsNew():
+		m.Start = end
+	default:
+		hole := Object{Base: m.End, Next: end, MaxTimestamp: now, Written: now}
+		m.Objects = append(slices.Clip(m.Objects), hole)
+	}
+	m.End = end
+	m.Last = Mark{}
+	return m
 }
 
 // Upload is an object that the store has confirmed.
@@ -132,6 +140,9 @@ func (m Manifest) Trim(start record.Offset, now int64) Manifest {
 	for len(m.Epochs) > 1 && m.Epochs[1].Start <= m.Start {
 		m.Epochs = m.Epochs[1:]
 	}
+	if m.Start >= m.Inherited {
+		m.Strays = nil
+	}
 	return m
 }
 
@@ -143,28 +154,38 @@ func (m Manifest) Sweep(before int64) Manifest {
 	return m
 }
 
-// Garbage returns the names of objects that the manifest lacks. It spares the names that no upload has, and the objects
-// in a hole, which can be the last copy of its records.
+// Garbage returns the names of objects that the manifest lacks. It spares the names that no upload has. It also spares
+// strays and the objects in a hole, which can be the last copy of their records.
 func (m *Manifest) Garbage(names []string) (garbage []string) {
-	expired := make(map[string]bool, len(m.Expired))
+	spared := make(map[string]bool, len(m.Expired)+len(m.Strays))
 	for _, e := range m.Expired {
-		expired[e.Name] = true
+		spared[e.Name] = true
+	}
+	for _, name := range m.Strays {
+		spared[name] = true
 	}
 	for _, name := range names {
 		base, isUpload := baseOf(name)
 		rest := m.From(base)
 		isNeeded := len(rest) > 0 && (rest[0].Name == name || rest[0].IsHole() && rest[0].Base <= base)
-		if isUpload && !isNeeded && !expired[name] {
+		if isUpload && !isNeeded && !spared[name] {
 			garbage = append(garbage, name)
 		}
 	}
 	return garbage
 }
 
-// TakeOver gives the partition to an owner whose leader epochs begin at 0.
-func (m Manifest) TakeOver(owner string) (Manifest, error) {
+// TakeOver gives the partition to an owner whose leader epochs begin at 0. Of the names in the bucket, those after
+// End become strays.
+func (m Manifest) TakeOver(owner string, names []string) (Manifest, error) {
 	if m.Deleted {
 		return m, ErrDeleted
+	}
+	m.Strays = slices.Clip(m.Strays)
+	for _, name := range names {
+		if m.MayLack(name, math.MaxInt64) && !slices.Contains(m.Strays, name) {
+			m.Strays = append(m.Strays, name)
+		}
 	}
 	m.Owner = owner
 	m.Epoch = Unclaimed

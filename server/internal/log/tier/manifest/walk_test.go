@@ -177,7 +177,7 @@ func (l *walker) upload() {
 		return
 	}
 	u := Upload{Object: Object{Name: ObjectName(base, l.random.Uint64()), Base: base, Next: next}, Last: l.mark(next), Sweeps: l.known.Sweeps}
-	footer := &Footer{Upload: u, Leader: l.Leader, Previous: l.mark(base)}
+	footer := &Footer{Upload: u, Leader: l.Leader, Previous: l.mark(base), Listed: l.known.End}
 	if l.mistake == relistsAll {
 		footer.Sweeps = math.MaxInt32
 	}
@@ -255,14 +255,15 @@ func (w *world) addLeader() {
 
 func (w *world) takeOver() {
 	var found []*Footer
-	for _, name := range slices.Sorted(maps.Keys(w.objects)) {
+	names := slices.Sorted(maps.Keys(w.objects))
+	for _, name := range names {
 		if w.stored.MayLack(name, math.MaxInt64) {
 			found = append(found, w.objects[name].footer)
 		}
 	}
 	w.owner += "+"
 	w.epoch = 0
-	w.stored, _ = w.stored.Relist(found).TakeOver(w.owner)
+	w.stored, _ = w.stored.Relist(found, 0, w.now).TakeOver(w.owner, names)
 	w.version++
 }
 

@@ -210,6 +210,8 @@ func TestOlderManifestWithALostObjectIsAnErrorAndDeletesNothing(t *testing.T) {
 		if after := c.objects(); !slices.Equal(before, after) {
 			t.Errorf("the bucket had %v, and has %v", before, after)
 		}
+		scenario.Ask(t, b, "TOPIC TRIM t/0@20", "+OK")
+		c.wantFrom(20)
 	})
 }
 
