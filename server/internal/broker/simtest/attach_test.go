@@ -3,6 +3,7 @@ package simtest
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -15,6 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -99,6 +102,29 @@ func TestTakeoverWithAnOlderManifestAndADamagedObjectDeletesNothing(t *testing.T
 			})
 		})
 	}
+}
+
+func TestRepeatedTakeoverListsNoStray(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		folder := onlyID(t, owner) + "/1/"
+		upload(t, owner, "t/1", "c")
+		key := folder + "manifest"
+		content, _ := bucket.Read(key)
+		m, err := manifest.Decode(content)
+		scenario.Must(t, err)
+		owner.Stop()
+		fenced := manifest.Manifest{Owner: m.Owner, Epoch: m.Epoch + 1} // as if the upload had come too late
+		bucket.Write(key, fenced.Encode())
+		access := tier.NewBucket(tier.Options{Store: bucket.Connect(9, nil), Logger: slog.New(slog.DiscardHandler)})
+		defer access.Close()
+		for range 2 {
+			scenario.Must(t, access.TakeOver(t.Context(), tier.Folder(folder), m.Owner))
+		}
+		stored, err := access.ReadManifest(t.Context(), tier.Folder(folder))
+		if err != nil || stored.End != 0 || len(stored.Strays) != 1 {
+			t.Errorf("%+v, %v", stored, err)
+		}
+	})
 }
 
 func TestTakeoverFindsWhatTheDescriptionLacks(t *testing.T) {

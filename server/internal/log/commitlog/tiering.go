@@ -241,13 +241,26 @@ func (p *Partition) SyncTier(ctx context.Context) error {
 	return r.driver.AwaitStart(ctx, t.lent.LogStart())
 }
 
-// ReadManifest reads the manifest at any broker. It returns nil if the partition is not tiered.
-func (p *Partition) ReadManifest(ctx context.Context) (*tier.Stored, error) {
+// ReadManifest reads the manifest at any broker, with the objects that ClaimUnclean would add. It returns nil if the
+// partition is not tiered.
+func (p *Partition) ReadManifest(ctx context.Context) (*manifest.Manifest, error) {
 	set := p.cfg.settings().Tier
 	if set == nil {
 		return nil, nil
 	}
-	return p.cfg.Bucket.ReadManifest(ctx, tier.FolderOf(set.ID, p.Name.ID))
+	folder := tier.FolderOf(set.ID, p.Name.ID)
+	stored, err := p.cfg.Bucket.ReadManifest(ctx, folder)
+	if err != nil {
+		return nil, err
+	}
+	if set.IsAttached || stored.Owner != set.Owner {
+		return &stored.Manifest, nil
+	}
+	complete, err := p.cfg.Bucket.Complete(ctx, folder, stored.Manifest)
+	if err != nil {
+		return nil, err
+	}
+	return &complete, nil
 }
 
 // ClaimUnclean stores an UncleanClaim for this partition.

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -174,6 +175,8 @@ func FolderOf(tierID string, id partition.ID) Folder {
 
 // Key returns the key of an object in the folder.
 func (f Folder) Key(name string) string { return string(f) + name }
+
+func (f Folder) name(object objects.Info) string { return strings.TrimPrefix(object.Key, string(f)) }
 
 // ManifestKey returns the key of the manifest.
 func (f Folder) ManifestKey() string { return f.Key("manifest") }

@@ -225,7 +225,7 @@ func (b *Bucket) ClaimUnclean(ctx context.Context, f Folder, leader manifest.Lea
 	if err := b.opt.Owns(ctx, leader.Owner, false); err != nil {
 		return 0, false, err
 	}
-	stored, err := b.ChangeManifest(ctx, f, nil, func(m manifest.Manifest) (manifest.Manifest, error) {
+	stored, err := b.restart(ctx, f, func(m manifest.Manifest) (manifest.Manifest, error) {
 		return b.claim(ctx, f, m, claimant{leader, files.LogStart()})
 	})
 	if err != nil {

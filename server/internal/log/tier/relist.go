@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,32 +16,14 @@ import (
 // claim applies manifest.Leader.Claim. If the manifest ends before the local log starts, it may be an older copy. Then the
 // objects that it lacks are listed again first.
 func (b *Bucket) claim(ctx context.Context, f Folder, m manifest.Manifest, by claimant) (manifest.Manifest, error) {
-	now := time.Now().UnixMilli()
 	if by.start > m.End && by.Check(&m) == nil {
-		_, footers, err := b.findUnlisted(ctx, f, &m, by.start)
+		found, err := b.findUnlisted(ctx, f, m.End, func(name string) bool { return m.MayLack(name, by.start) })
 		if err != nil {
 			return m, err
 		}
-		m = m.Relist(footers, by.start, now)
+		m = m.Relist(found, by.start)
 	}
-	return by.Claim(m, by.start, now)
-}
-
-// TakeOver gives a partition to an owner. It first lists the objects that the manifest lacks, which a sweep would delete.
-func (b *Bucket) TakeOver(ctx context.Context, f Folder, owner string) error {
-	stored, err := b.ChangeManifest(ctx, f, nil, func(m manifest.Manifest) (manifest.Manifest, error) {
-		names, footers, err := b.findUnlisted(ctx, f, &m, math.MaxInt64)
-		if err != nil {
-			return m, err
-		}
-		m = m.Relist(footers, m.End, time.Now().UnixMilli())
-		return m.TakeOver(owner, names)
-	})
-	if err == nil && len(stored.Strays) > 0 {
-		b.opt.Logger.Warn("a takeover keeps objects that do not continue the log; an interrupted upload leaves such ones",
-			"folder", f, "end", stored.End, "objects", len(stored.Strays), "first", stored.Strays[0])
-	}
-	return err
+	return by.Claim(m, by.start, time.Now().UnixMilli())
 }
 
 // claimant is a leader, and the start of its local log.
@@ -51,32 +32,68 @@ type claimant struct {
 	start record.Offset
 }
 
-// findUnlisted returns the names of the objects that a manifest may lack, and those of their footers that are intact.
-func (b *Bucket) findUnlisted(ctx context.Context, f Folder, m *manifest.Manifest, start record.Offset) ([]string, []*manifest.Footer, error) {
-	listed, err := b.listAfter(ctx, string(f), f.Key(manifest.NamePrefix(m.End)))
+// Complete applies Manifest.Complete. It must precede a log that restarts, whose sweeps would delete the objects that
+// an older copy of the manifest lacks.
+func (b *Bucket) Complete(ctx context.Context, f Folder, m manifest.Manifest) (manifest.Manifest, error) {
+	found, err := b.findUnlisted(ctx, f, m.End, func(name string) bool {
+		return m.MayLack(name, math.MaxInt64) && !slices.Contains(m.Strays, name)
+	})
 	if err != nil {
-		return nil, nil, err
+		return m, err
 	}
-	var names []string
+	return m.Complete(found, time.Now().UnixMilli()), nil
+}
+
+// restart applies a rule after which the log restarts at the end of the manifest.
+func (b *Bucket) restart(ctx context.Context, f Folder, rule Rule) (*Stored, error) {
+	var strays []string
+	stored, err := b.ChangeManifest(ctx, f, nil, func(m manifest.Manifest) (manifest.Manifest, error) {
+		complete, err := b.Complete(ctx, f, m)
+		if err != nil {
+			return m, err
+		}
+		strays = complete.Strays[len(m.Strays):]
+		return rule(complete)
+	})
+	if err == nil && len(strays) > 0 {
+		b.opt.Logger.Warn("the bucket has objects that do not continue the log; an interrupted upload leaves such ones",
+			"folder", f, "end", stored.End, "objects", len(strays), "first", strays[0])
+	}
+	return stored, err
+}
+
+// TakeOver gives a partition to an owner.
+func (b *Bucket) TakeOver(ctx context.Context, f Folder, owner string) error {
+	_, err := b.restart(ctx, f, func(m manifest.Manifest) (manifest.Manifest, error) { return m.TakeOver(owner) })
+	return err
+}
+
+// findUnlisted reads the footers of the wanted objects from an offset on.
+func (b *Bucket) findUnlisted(ctx context.Context, f Folder, from record.Offset, wants func(name string) bool) (found manifest.Unlisted, _ error) {
+	listed, err := b.listAfter(ctx, string(f), f.Key(manifest.NamePrefix(from)))
+	if err != nil {
+		return found, err
+	}
 	footers := make([]*manifest.Footer, len(listed))
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(verifyAtOnce)
 	for i, info := range listed {
-		name := strings.TrimPrefix(info.Key, string(f))
-		if !m.MayLack(name, start) {
+		name := f.name(info)
+		if !wants(name) {
 			continue
 		}
-		names = append(names, name)
+		found.Names = append(found.Names, name)
 		reads.Go(func() (err error) {
 			footers[i], err = b.readFooter(ctx, name, info)
 			if isDamage(err) {
-				return nil // its records become a hole
+				return nil // it becomes a hole or a stray
 			}
 			return err
 		})
 	}
 	err = reads.Wait()
-	return names, slices.DeleteFunc(footers, func(f *manifest.Footer) bool { return f == nil }), err
+	found.Footers = slices.DeleteFunc(footers, func(f *manifest.Footer) bool { return f == nil })
+	return found, err
 }
 
 func (b *Bucket) readFooter(ctx context.Context, name string, info objects.Info) (*manifest.Footer, error) {

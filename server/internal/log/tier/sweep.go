@@ -2,11 +2,13 @@ package tier
 
 import (
 	"context"
-	"strings"
+	"maps"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
 
@@ -45,37 +47,44 @@ func (l *Log) sweepIfDue(ctx context.Context) error {
 
 // sweep deletes the objects that have expired before a time, or were uploaded before it and never committed.
 func (l *Log) sweep(ctx context.Context, before int64, hasExpired bool) error {
-	old, young, err := l.listNames(ctx, before)
+	old, young, err := l.listByAge(ctx, before)
 	if err != nil {
 		return err
 	}
-	if hasExpired || len(l.Manifest().Garbage(old)) > 0 {
+	if hasExpired || len(old.garbage(l.Manifest())) > 0 {
 		if err := l.deleteGarbage(ctx, old, before); err != nil {
 			return err
 		}
 	}
 	l.sweepAt = time.Now().Add(idleDelays * l.bucket.opt.DeleteDelay)
-	if len(l.Manifest().Garbage(young)) > 0 {
+	if len(young.garbage(l.Manifest())) > 0 {
 		l.sweepSoon()
 	}
 	return nil
 }
 
-// listNames divides the partition's objects by the time of their upload.
-func (l *Log) listNames(ctx context.Context, before int64) (old, young []string, _ error) {
+// listing has objects of a partition by their names.
+type listing map[string]objects.Info
+
+func (all listing) garbage(m *manifest.Manifest) []string {
+	return m.Garbage(slices.Sorted(maps.Keys(all)))
+}
+
+// listByAge divides the partition's objects by the time of their upload.
+func (l *Log) listByAge(ctx context.Context, before int64) (old, young listing, _ error) {
 	listed, err := l.bucket.List(ctx, string(l.folder))
+	old, young = listing{}, listing{}
 	for _, info := range listed {
-		name := strings.TrimPrefix(info.Key, string(l.folder))
 		if info.Modified.UnixMilli() <= before {
-			old = append(old, name)
+			old[l.folder.name(info)] = info
 		} else {
-			young = append(young, name)
+			young[l.folder.name(info)] = info
 		}
 	}
 	return old, young, err
 }
 
-func (l *Log) deleteGarbage(ctx context.Context, listed []string, before int64) error {
+func (l *Log) deleteGarbage(ctx context.Context, listed listing, before int64) error {
 	if err := l.bucket.opt.Owns(ctx, l.identity.Owner, true); err != nil {
 		return err
 	}
@@ -84,10 +93,39 @@ func (l *Log) deleteGarbage(ctx context.Context, listed []string, before int64) 
 		return err
 	}
 	var keys []string
-	for _, name := range swept.Garbage(listed) {
+	for _, name := range listed.garbage(&swept.Manifest) {
+		err := l.verifyInsteadOf(ctx, &swept.Manifest, listed[name])
+		if isDamage(err) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
 		keys = append(keys, l.folder.Key(name))
 	}
 	return l.bucket.DeleteAll(ctx, keys)
+}
+
+// verifyInsteadOf verifies the listed objects with the offsets of an unlisted one, which may be the last good copy.
+func (l *Log) verifyInsteadOf(ctx context.Context, m *manifest.Manifest, unlisted objects.Info) error {
+	name := l.folder.name(unlisted)
+	base, _ := manifest.BaseOf(name)
+	if len(m.Objects) == 0 || base < m.Objects[0].Base && !m.Objects[0].IsHole() { // expired objects cost no request
+		return nil
+	}
+	next := base + 1
+	footer, err := l.bucket.readFooter(ctx, name, unlisted)
+	if err == nil {
+		next = footer.Next
+	} else if !isDamage(err) {
+		return err
+	}
+	for _, o := range m.Between(base, next) {
+		if err := l.verifyObject(ctx, &o); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // deleteAtOnce limits the concurrent requests of DeleteAll.

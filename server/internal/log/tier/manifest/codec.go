@@ -101,8 +101,8 @@ func ObjectName(base record.Offset, random uint64) string {
 // NamePrefix returns how the names of the objects with a base begin. Names are sorted like their bases.
 func NamePrefix(base record.Offset) string { return fmt.Sprintf("%020d", base) }
 
-// baseOf returns the offset in a result of ObjectName, and false for other names.
-func baseOf(name string) (record.Offset, bool) {
+// BaseOf returns the offset in a result of ObjectName, and false for other names.
+func BaseOf(name string) (record.Offset, bool) {
 	first, second, _ := strings.Cut(name, "-")
 	base, _ := strconv.ParseInt(first, 10, 64)
 	random, _ := strconv.ParseUint(second, 16, 64)

@@ -3,8 +3,6 @@ package manifest
 import (
 	"encoding/binary"
 	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -51,52 +49,4 @@ func DecodeFooter(name string, packed []byte) (*Footer, error) {
 		return nil, fmt.Errorf("%w: its footer is impossible", ErrDamaged)
 	}
 	return f, nil
-}
-
-// MayLack reports whether a name is that of an object after the listed ones, which begins before the start of the local log.
-func (m *Manifest) MayLack(name string, start record.Offset) bool {
-	base, isUpload := baseOf(name)
-	return isUpload && m.End <= base && base < start
-}
-
-// Relist lists the objects that continue the manifest. found has the footers of those that it MayLack. The caller knows
-// that the records before committed were in the bucket.
-//
-// An object that is missing among committed ones becomes a hole. After those, a gap ends the list, because concurrent
-// uploads leave gaps when they are interrupted.
-func (m Manifest) Relist(found []*Footer, committed record.Offset, now int64) Manifest {
-	byBase := make(map[record.Offset][]*Footer)
-	for _, f := range found {
-		if f.Leader.Owner == m.Owner {
-			byBase[f.Base] = append(byBase[f.Base], f)
-			committed = max(committed, f.Listed)
-		}
-	}
-	for _, base := range slices.Sorted(maps.Keys(byBase)) {
-		if base < m.End || base > max(m.End, committed) && !m.IsNew() {
-			continue
-		}
-		before := m.skipTo(base, now)
-		if f := before.successor(byBase[base]); f != nil {
-			m = before.extend(&f.Upload)
-			m.Epoch = f.Leader.Epoch
-			m.Sweeps = f.Sweeps
-		}
-	}
-	return m
-}
-
-// successor chooses one of the objects that begin at End, or returns nil.
-//
-// Some were never committed. A sweep may be deleting those, and an unclean election or a restored copy may have other
-// records at their offsets. So an object counts only if its leader could have committed it, and the latest leader wins.
-func (m *Manifest) successor(candidates []*Footer) (latest *Footer) {
-	for _, f := range candidates {
-		isCurrent := f.Leader.Epoch >= m.Epoch && f.Sweeps >= m.Sweeps
-		continues := m.Compare(Log{End: f.Next, Last: f.Previous}) == nil
-		if isCurrent && continues && (latest == nil || f.Leader.Epoch > latest.Leader.Epoch) {
-			latest = f
-		}
-	}
-	return latest
 }

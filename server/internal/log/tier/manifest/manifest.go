@@ -41,9 +41,11 @@ type Manifest struct {
 	Objects []Object  `json:"objects,omitempty"` // they cover [Start, End) and do not overlap
 	Expired []Expired `json:"expired,omitempty"`
 	Sweeps  int64     `json:"sweeps,omitempty"` // see Upload
-	// Strays are the objects that a takeover has found after End. Usually an interrupted upload has left them, but an older
-	// copy of the manifest can look the same. So they stay as long as the inherited records.
-	Strays []string `json:"strays,omitempty"`
+
+	// Strays are objects that did not continue the log when it restarted. Usually an interrupted upload has left them, but
+	// with an older copy of the manifest they can be the last copy of their records. They expire with the first later record.
+	Strays      []string      `json:"strays,omitempty"`
+	StraysAfter record.Offset `json:"strays_after,omitempty"` // the offset of that record
 }
 
 // Mark identifies a batch with records.
@@ -102,6 +104,12 @@ func (m *Manifest) IsNew() bool { return m.Epoch == Unclaimed && m.End == 0 }
 // From returns the objects that end after an offset.
 func (m *Manifest) From(off record.Offset) []Object {
 	return m.Objects[sort.Search(len(m.Objects), func(i int) bool { return m.Objects[i].Next > off }):]
+}
+
+// Between returns the objects with any of the offsets [base, next).
+func (m *Manifest) Between(base, next record.Offset) []Object {
+	rest := m.From(base)
+	return rest[:sort.Search(len(rest), func(i int) bool { return rest[i].Base >= next })]
 }
 
 // Bytes returns the size of the batches in all objects.

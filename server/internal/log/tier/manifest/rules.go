@@ -3,7 +3,6 @@ package manifest
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -68,14 +67,14 @@ func (l Leader) Claim(m Manifest, start record.Offset, now int64) (Manifest, err
 }
 
 // skipTo raises End. A new manifest starts there, and another one gets a hole.
-func (m Manifest) skipTo(end record.Offset, now int64) Manifest {
+func (m Manifest) skipTo(end record.Offset, written int64) Manifest {
 	switch {
 	case end <= m.End:
 		return m
 	case m.IsNew():
 		m.Start = end
 	default:
-		hole := Object{Base: m.End, Next: end, MaxTimestamp: now, Written: now}
+		hole := Object{Base: m.End, Next: end, MaxTimestamp: written, Written: written}
 		m.Objects = append(slices.Clip(m.Objects), hole)
 	}
 	m.End = end
@@ -140,7 +139,11 @@ func (m Manifest) Trim(start record.Offset, now int64) Manifest {
 	for len(m.Epochs) > 1 && m.Epochs[1].Start <= m.Start {
 		m.Epochs = m.Epochs[1:]
 	}
-	if m.Start >= m.Inherited {
+	if m.Start > m.StraysAfter {
+		for _, name := range m.Strays {
+			m.Expired = append(m.Expired, Expired{name, now})
+		}
+		m.StraysAfter = 0
 		m.Strays = nil
 	}
 	return m
@@ -165,7 +168,7 @@ func (m *Manifest) Garbage(names []string) (garbage []string) {
 		spared[name] = true
 	}
 	for _, name := range names {
-		base, isUpload := baseOf(name)
+		base, isUpload := BaseOf(name)
 		rest := m.From(base)
 		isNeeded := len(rest) > 0 && (rest[0].Name == name || rest[0].IsHole() && rest[0].Base <= base)
 		if isUpload && !isNeeded && !spared[name] {
@@ -175,17 +178,10 @@ func (m *Manifest) Garbage(names []string) (garbage []string) {
 	return garbage
 }
 
-// TakeOver gives the partition to an owner whose leader epochs begin at 0. Of the names in the bucket, those after
-// End become strays.
-func (m Manifest) TakeOver(owner string, names []string) (Manifest, error) {
+// TakeOver gives the partition to an owner whose leader epochs begin at 0.
+func (m Manifest) TakeOver(owner string) (Manifest, error) {
 	if m.Deleted {
 		return m, ErrDeleted
-	}
-	m.Strays = slices.Clip(m.Strays)
-	for _, name := range names {
-		if m.MayLack(name, math.MaxInt64) && !slices.Contains(m.Strays, name) {
-			m.Strays = append(m.Strays, name)
-		}
 	}
 	m.Owner = owner
 	m.Epoch = Unclaimed

@@ -77,7 +77,7 @@ func TestOnlyTheOwnerDeletesAndNobodyRevives(t *testing.T) {
 	}
 	marker, _ := three().Delete("a")
 	_, claimErr := Leader{"a", 9}.Claim(marker, 0, 0)
-	_, takeErr := marker.TakeOver("b", nil)
+	_, takeErr := marker.TakeOver("b")
 	if !errors.Is(claimErr, ErrDeleted) || !errors.Is(takeErr, ErrDeleted) {
 		t.Errorf("claim: %v; takeover: %v", claimErr, takeErr)
 	}

@@ -163,7 +163,10 @@ func (w *world) store(by Leader, next Manifest) {
 		w.failf("[%d, %d) follows [%d, %d)", next.Start, next.End, w.stored.Start, w.stored.End)
 	}
 	for _, e := range next.Expired {
-		w.expired[e.Name] = e.Since
+		wasListed := slices.ContainsFunc(w.stored.Objects, func(o Object) bool { return o.Name == e.Name })
+		if wasListed { // an earlier sweep may be deleting a stray
+			w.expired[e.Name] = e.Since
+		}
 	}
 	w.stored = next
 	w.version++
@@ -254,16 +257,16 @@ func (w *world) addLeader() {
 }
 
 func (w *world) takeOver() {
-	var found []*Footer
-	names := slices.Sorted(maps.Keys(w.objects))
-	for _, name := range names {
+	var found Unlisted
+	for _, name := range slices.Sorted(maps.Keys(w.objects)) {
 		if w.stored.MayLack(name, math.MaxInt64) {
-			found = append(found, w.objects[name].footer)
+			found.Names = append(found.Names, name)
+			found.Footers = append(found.Footers, w.objects[name].footer)
 		}
 	}
 	w.owner += "+"
 	w.epoch = 0
-	w.stored, _ = w.stored.Relist(found, 0, w.now).TakeOver(w.owner, names)
+	w.stored, _ = w.stored.Complete(found, w.now).TakeOver(w.owner)
 	w.version++
 }
 

@@ -1,0 +1,98 @@
+package manifest
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Unlisted describes the objects in the bucket that a manifest MayLack.
+type Unlisted struct {
+	Names   []string  // ascending
+	Footers []*Footer // the intact ones
+}
+
+// MayLack reports whether a name is that of an object after the listed ones, which begins before the start of the local log.
+func (m *Manifest) MayLack(name string, start record.Offset) bool {
+	base, isUpload := BaseOf(name)
+	return isUpload && m.End <= base && base < start
+}
+
+// committedEnd returns the highest End that the footers prove for an owner's manifest.
+func (u Unlisted) committedEnd(owner string) (end record.Offset) {
+	for _, f := range u.Footers {
+		if f.Leader.Owner == owner {
+			end = max(end, f.Listed)
+		}
+	}
+	return end
+}
+
+// Complete is Relist for a log that restarts at End. The objects after End become strays.
+func (m Manifest) Complete(found Unlisted, now int64) Manifest {
+	m = m.Relist(found, 0)
+	m = m.skipTo(found.committedEnd(m.Owner), now)
+	m.Strays = slices.Clip(m.Strays)
+	for _, name := range found.Names {
+		if base, _ := BaseOf(name); base >= m.End {
+			m.Strays = append(m.Strays, name)
+			m.StraysAfter = m.End
+		}
+	}
+	return m
+}
+
+// Relist lists the objects that continue the manifest. The records before evicted were in the bucket.
+//
+// An object that is missing among committed ones becomes a hole. After those, a gap ends the list, because concurrent
+// uploads leave gaps when they are interrupted.
+func (m Manifest) Relist(found Unlisted, evicted record.Offset) Manifest {
+	if m.IsNew() && len(found.Names) > 0 {
+		m.Start, _ = BaseOf(found.Names[0])
+		m.End = m.Start
+		m.Epoch = 0
+	}
+	byBase := make(map[record.Offset][]*Footer)
+	for _, f := range found.Footers {
+		if f.Leader.Owner == m.Owner {
+			byBase[f.Base] = append(byBase[f.Base], f)
+		}
+	}
+	committed := max(evicted, found.committedEnd(m.Owner))
+	for _, base := range slices.Sorted(maps.Keys(byBase)) {
+		if base < m.End || base > max(m.End, committed) {
+			continue
+		}
+		f := m.successor(byBase[base])
+		if f == nil {
+			continue
+		}
+		m = m.skipTo(base, f.Written).extend(&f.Upload)
+		if isRepair := f.Listed > f.Base; !isRepair { // a repair is younger than the objects after it
+			m.Epoch = f.Leader.Epoch
+			m.Sweeps = f.Sweeps
+		}
+	}
+	return m
+}
+
+// successor chooses one of the objects with the same base, or returns nil.
+//
+// Some were never committed. A sweep may be deleting those, and an unclean election or a restored copy may have other
+// records at their offsets. So an object counts only if its leader could have committed it, and the latest upload wins.
+func (m *Manifest) successor(candidates []*Footer) (latest *Footer) {
+	for _, f := range candidates {
+		isCurrent := f.Leader.Epoch >= m.Epoch && f.Sweeps >= m.Sweeps
+		diverges := f.Base == m.End && m.Compare(Log{End: f.Next, Last: f.Previous}) != nil
+		if isCurrent && !diverges && (latest == nil || f.isLaterThan(latest)) {
+			latest = f
+		}
+	}
+	return latest
+}
+
+func (f *Footer) isLaterThan(other *Footer) bool {
+	return cmp.Or(cmp.Compare(f.Leader.Epoch, other.Leader.Epoch), cmp.Compare(f.Listed, other.Listed)) > 0
+}

@@ -1,0 +1,120 @@
+package simtest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+func TestOlderManifestListsTheLaterObjectsAgain(t *testing.T) {
+	run(t, testcluster.Options{}, evicting, func(t *testing.T, c *tiered) {
+		var copies [][]byte
+		for range 3 {
+			content, _ := c.bucket.Read(c.manifestKey())
+			copies = append(copies, content)
+			c.publish(c.leader(), 10)
+			c.awaitEvicted(c.Brokers...)
+			c.leader().Kill()
+			c.StartAll()
+		}
+		for _, older := range copies {
+			c.bucket.Write(c.manifestKey(), older)
+			c.publish(c.leader(), 10)
+			pause(3 * deleteDelay)
+			c.awaitEvicted(c.Brokers...)
+			c.wantFrom(0)
+		}
+	})
+}
+
+func TestOlderManifestWithALostObjectIsAnErrorAndDeletesNothing(t *testing.T) {
+	run(t, alone, evicting, func(t *testing.T, c *tiered) {
+		b := c.Brokers[0]
+		c.publish(b, 10)
+		c.awaitEvicted(b)
+		older, _ := c.bucket.Read(c.manifestKey())
+		listed := len(c.objects())
+		c.publish(b, 20)
+		c.awaitEvicted(b)
+		before := c.objects()
+		c.bucket.Write(before[listed], []byte("lost"))
+		c.bucket.Write(c.manifestKey(), older)
+		pause(2 * deleteDelay)
+		c.wantUnreadable(b, 0, "read from offset")
+		if after := c.objects(); !slices.Equal(before, after) {
+			t.Errorf("the bucket had %v, and has %v", before, after)
+		}
+		scenario.Ask(t, b, "TOPIC TRIM t/0@20", "+OK")
+		c.wantFrom(20)
+	})
+}
+
+func TestSearchByTimeFailsAtRecordsThatTheManifestLacks(t *testing.T) {
+	run(t, alone, evicting, func(t *testing.T, c *tiered) {
+		b := c.Brokers[0]
+		c.publish(b, 10)
+		c.awaitEvicted(b)
+		older, _ := c.bucket.Read(c.manifestKey())
+		pause(time.Second)
+		search := "GET t/0@" + time.Now().UTC().Format("2006-01-02T15:04:05.000Z") + " 1"
+		c.publish(b, 10)
+		c.awaitEvicted(b)
+		c.bucket.Intercept(func(_ context.Context, call membucket.Call, apply func() error) error {
+			if call.Op == membucket.Put { // so the leader cannot note a hole
+				return errAway
+			}
+			return apply()
+		})
+		c.bucket.Write(c.manifestKey(), older)
+		pause(deleteDelay)
+		scenario.Ask(t, b, search, "-ERR STORAGE_UNAVAILABLE")
+	})
+}
+
+func TestUncleanElectionKeepsTheObjectsThatAnOlderManifestLacks(t *testing.T) {
+	run(t, testcluster.Options{}, evicting, func(t *testing.T, c *tiered) {
+		winner := c.leader()
+		c.publish(winner, 10)
+		c.awaitEvicted(c.Brokers...)
+		older, _ := c.bucket.Read(c.manifestKey())
+		winner.Kill()
+		c.publish(awaitOtherLeader(c, winner), 30)
+		c.awaitEvicted(c.Others(winner)...)
+		testcluster.Kill(c.Others(winner)...)
+		c.end = int64(c.manifest().End)
+		c.bucket.Write(c.manifestKey(), older)
+
+		winner.Start()
+		scenario.AwaitAnswer(t, winner, "CLUSTER ELECT t/0 unclean=true", fmt.Sprint(":", c.end))
+		c.StartAll()
+		c.publish(c.leader(), 10)
+		pause(3 * deleteDelay)
+		c.wantFrom(0)
+	})
+}
+
+func TestSweepSparesTheOnlyGoodCopyOfAListedObject(t *testing.T) {
+	run(t, alone, "tier=on", func(t *testing.T, c *tiered) {
+		b := c.Brokers[0]
+		c.publish(b, 30)
+		pause(2 * time.Second)
+		older, _ := c.bucket.Read(c.manifestKey())
+		c.bucket.Remove(c.objects()[0])
+		scenario.Ask(t, b, "TOPIC ALTER t local.bytes=0", "+OK")
+		c.awaitEvicted(b)
+		b.Stop()
+		before := c.objects()
+		c.bucket.Write(c.manifestKey(), older)
+		b.Start()
+		pause(30 * deleteDelay)
+		if after := c.objects(); !slices.Equal(before, after) {
+			t.Errorf("the bucket had %v, and has %v", before, after)
+		}
+	})
+}
