@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 
@@ -48,13 +47,10 @@ func (op *opener) giveUpOnlyCopy(ctx context.Context, t *Topic, id int, dryRun b
 
 // uploadedEnd returns 0 unless the topic is tiered.
 func (op *opener) uploadedEnd(ctx context.Context, t *Topic, id int) (record.Offset, error) {
-	if t.Meta.Tier.ID == "" {
-		return 0, nil
-	}
 	ctx, cancel := context.WithTimeout(ctx, tiered.Patience)
 	defer cancel()
-	m, err := op.common.Bucket.ReadManifest(ctx, tier.FolderOf(t.Meta.Tier.ID, partition.ID(id)))
-	if err != nil {
+	m, err := commitlog.UncleanClaim{Bucket: op.common.Bucket, Set: tierSettings(t), Partition: partition.ID(id)}.Preview(ctx)
+	if m == nil {
 		return 0, err
 	}
 	return m.End, nil

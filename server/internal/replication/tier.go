@@ -73,7 +73,7 @@ func (d *driver) matchBucket(a *assignment) error {
 func (p *part) withUploaded(ctx context.Context, l description) (description, error) {
 	ctx, cancel := context.WithTimeout(ctx, bucketTime)
 	defer cancel()
-	m, err := p.served.ReadManifest(ctx)
+	m, err := p.served.PreviewUnclean(ctx)
 	if m == nil {
 		return l, err
 	}

@@ -241,26 +241,9 @@ func (p *Partition) SyncTier(ctx context.Context) error {
 	return r.driver.AwaitStart(ctx, t.lent.LogStart())
 }
 
-// ReadManifest reads the manifest at any broker, with the objects that ClaimUnclean would add. It returns nil if the
-// partition is not tiered.
-func (p *Partition) ReadManifest(ctx context.Context) (*manifest.Manifest, error) {
-	set := p.cfg.settings().Tier
-	if set == nil {
-		return nil, nil
-	}
-	folder := tier.FolderOf(set.ID, p.Name.ID)
-	stored, err := p.cfg.Bucket.ReadManifest(ctx, folder)
-	if err != nil {
-		return nil, err
-	}
-	if set.IsAttached || stored.Owner != set.Owner {
-		return &stored.Manifest, nil
-	}
-	complete, err := p.cfg.Bucket.Complete(ctx, folder, stored.Manifest)
-	if err != nil {
-		return nil, err
-	}
-	return &complete, nil
+// PreviewUnclean returns UncleanClaim.Preview for this partition.
+func (p *Partition) PreviewUnclean(ctx context.Context) (*manifest.Manifest, error) {
+	return UncleanClaim{Bucket: p.cfg.Bucket, Set: p.cfg.settings().Tier, Partition: p.Name.ID}.Preview(ctx)
 }
 
 // ClaimUnclean stores an UncleanClaim for this partition.
@@ -274,6 +257,26 @@ type UncleanClaim struct {
 	Set       *tier.Settings // nil: the topic is not tiered
 	Partition partition.ID
 	Epoch     record.Epoch
+}
+
+// Preview returns the manifest with the objects that Store would add, or nil if the topic is not tiered.
+func (c UncleanClaim) Preview(ctx context.Context) (*manifest.Manifest, error) {
+	if c.Set == nil {
+		return nil, nil
+	}
+	folder := tier.FolderOf(c.Set.ID, c.Partition)
+	stored, err := c.Bucket.ReadManifest(ctx, folder)
+	if err != nil {
+		return nil, err
+	}
+	if c.Set.IsAttached || stored.Owner != c.Set.Owner {
+		return &stored.Manifest, nil
+	}
+	complete, err := c.Bucket.Complete(ctx, folder, stored.Manifest)
+	if err != nil {
+		return nil, err
+	}
+	return &complete, nil
 }
 
 // Store works like tier.Bucket.ClaimUnclean. A log continues if the history is not this cluster's.

@@ -226,6 +226,7 @@ func (b *Bucket) ClaimUnclean(ctx context.Context, f Folder, leader manifest.Lea
 		return 0, false, err
 	}
 	stored, err := b.restart(ctx, f, func(m manifest.Manifest) (manifest.Manifest, error) {
+		m.StraysAfter = max(m.StraysAfter, files.End()) // the log may continue
 		return b.claim(ctx, f, m, claimant{leader, files.LogStart()})
 	})
 	if err != nil {

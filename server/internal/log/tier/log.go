@@ -78,6 +78,8 @@ type Log struct {
 	sweepAt  time.Time
 	sweptAt  time.Time // of the last attempt
 	sweepErr error     // its result
+
+	listingFailed bool // the last commit of uploads has failed
 }
 
 // view is the newest known manifest. It is immutable.

@@ -17,7 +17,7 @@ import (
 // objects that it lacks are listed again first.
 func (b *Bucket) claim(ctx context.Context, f Folder, m manifest.Manifest, by claimant) (manifest.Manifest, error) {
 	if by.start > m.End && by.Check(&m) == nil {
-		found, err := b.findUnlisted(ctx, f, m.End, func(name string) bool { return m.MayLack(name, by.start) })
+		found, err := b.findUnlisted(ctx, f, m.UnlistedFrom(), func(name string) bool { return m.MayLack(name, by.start) })
 		if err != nil {
 			return m, err
 		}
@@ -35,7 +35,7 @@ type claimant struct {
 // Complete applies Manifest.Complete. It must precede a log that restarts, whose sweeps would delete the objects that
 // an older copy of the manifest lacks.
 func (b *Bucket) Complete(ctx context.Context, f Folder, m manifest.Manifest) (manifest.Manifest, error) {
-	found, err := b.findUnlisted(ctx, f, m.End, func(name string) bool {
+	found, err := b.findUnlisted(ctx, f, m.UnlistedFrom(), func(name string) bool {
 		return m.MayLack(name, math.MaxInt64) && !slices.Contains(m.Strays, name)
 	})
 	if err != nil {
@@ -76,7 +76,7 @@ func (b *Bucket) findUnlisted(ctx context.Context, f Folder, from record.Offset,
 	}
 	footers := make([]*manifest.Footer, len(listed))
 	reads, ctx := errgroup.WithContext(ctx)
-	reads.SetLimit(verifyAtOnce)
+	reads.SetLimit(requestsMax)
 	for i, info := range listed {
 		name := f.name(info)
 		if !wants(name) {

@@ -55,20 +55,31 @@ func (l *Log) upload(ctx context.Context, segments []manifest.Segment) error {
 	if err := l.bucket.opt.Owns(ctx, l.identity.Owner, false); err != nil {
 		return err
 	}
+	if l.listingFailed { // while the manifest cannot be written, each attempt would leave an object behind
+		if err := l.list(ctx, nil); err != nil {
+			return err
+		}
+	}
 	uploads, failure := l.putAll(ctx, segments)
 	if len(uploads) > 0 {
-		_, err := l.commit(ctx, func(m manifest.Manifest) (_ manifest.Manifest, err error) {
-			for i := 0; i < len(uploads) && err == nil; i++ {
-				m, err = m.Add(&uploads[i])
-			}
-			return m, err
-		})
-		failure = cmp.Or(failure, err)
+		failure = cmp.Or(failure, l.list(ctx, uploads))
 	}
 	if failure != nil {
 		l.sweepSoon()
 	}
 	return failure
+}
+
+// list commits uploads.
+func (l *Log) list(ctx context.Context, uploads []manifest.Upload) error {
+	_, err := l.commit(ctx, func(m manifest.Manifest) (_ manifest.Manifest, err error) {
+		for i := 0; i < len(uploads) && err == nil; i++ {
+			m, err = m.Add(&uploads[i])
+		}
+		return m, err
+	})
+	l.listingFailed = err != nil
+	return err
 }
 
 // putAll returns the objects before the first failure.

@@ -14,10 +14,19 @@ type Unlisted struct {
 	Footers []*Footer // the intact ones
 }
 
+// UnlistedFrom returns the lowest base of an object that can continue the manifest. A trim can have entered its upload.
+func (m *Manifest) UnlistedFrom() record.Offset {
+	if len(m.Objects) == 0 {
+		return 0
+	}
+	return m.End
+}
+
 // MayLack reports whether a name is that of an object after the listed ones, which begins before the start of the local log.
 func (m *Manifest) MayLack(name string, start record.Offset) bool {
 	base, isUpload := BaseOf(name)
-	return isUpload && m.End <= base && base < start
+	isInRange := isUpload && m.UnlistedFrom() <= base && base < start
+	return isInRange && !slices.ContainsFunc(m.Expired, func(e Expired) bool { return e.Name == name })
 }
 
 // committedEnd returns the highest End that the footers prove for an owner's manifest.
@@ -38,7 +47,7 @@ func (m Manifest) Complete(found Unlisted, now int64) Manifest {
 	for _, name := range found.Names {
 		if base, _ := BaseOf(name); base >= m.End {
 			m.Strays = append(m.Strays, name)
-			m.StraysAfter = m.End
+			m.StraysAfter = max(m.StraysAfter, m.End)
 		}
 	}
 	return m
@@ -56,8 +65,9 @@ func (m Manifest) Relist(found Unlisted, evicted record.Offset) Manifest {
 	}
 	byBase := make(map[record.Offset][]*Footer)
 	for _, f := range found.Footers {
-		if f.Leader.Owner == m.Owner {
-			byBase[f.Base] = append(byBase[f.Base], f)
+		if f.Leader.Owner == m.Owner && f.Next > m.End {
+			base := max(f.Base, m.End)
+			byBase[base] = append(byBase[base], f)
 		}
 	}
 	committed := max(evicted, found.committedEnd(m.Owner))

@@ -85,6 +85,19 @@ func TestRelistStartsANewManifestAtTheFirstObject(t *testing.T) {
 	}
 }
 
+func TestRelistTakesAnObjectThatATrimHasEntered(t *testing.T) {
+	by := Leader{"a", 0}
+	m := three().Trim(35, 0)
+	found := find(unlisted{30, 33, by, 30}, unlisted{33, 40, by, 30}, unlisted{40, 50, by, 30})
+	if !m.MayLack(found.Names[1], 50) || m.MayLack(m.Expired[0].Name, 50) {
+		t.Error("only the expired objects are known")
+	}
+	m = m.Complete(found, 0)
+	if _, err := Decode(m.Encode()); err != nil || describe(&m, 0) != "33-40 40-50" {
+		t.Errorf("%q, %v", describe(&m, 0), err)
+	}
+}
+
 func TestStraysExpireWithTheFirstLaterRecord(t *testing.T) {
 	found := find(unlisted{40, 50, Leader{"a", 0}, 30})
 	m := three().Complete(found, 0).Trim(30, 1).Sweep(1)

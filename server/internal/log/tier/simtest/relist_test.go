@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -116,5 +117,40 @@ func TestSweepSparesTheOnlyGoodCopyOfAListedObject(t *testing.T) {
 		if after := c.objects(); !slices.Equal(before, after) {
 			t.Errorf("the bucket had %v, and has %v", before, after)
 		}
+	})
+}
+
+func TestManifestThatCannotBeWrittenLeavesOneUploadWhichAnElectionLists(t *testing.T) {
+	run(t, testcluster.Options{}, evicting+" replicas=1", func(t *testing.T, c *tiered) {
+		b := c.leader()
+		c.publish(b, 10)
+		c.awaitEvicted(b)
+		c.bucket.Intercept(func(_ context.Context, call membucket.Call, apply func() error) error {
+			if call.Op == membucket.Put && isManifest(call.Key) {
+				return errAway
+			}
+			return apply()
+		})
+		c.publish(b, 10)
+		pause(2 * time.Second)
+		before := c.objects()
+		pause(time.Minute)
+		if after := c.objects(); len(after) != len(before) || len(after) == len(c.manifest().Objects) {
+			t.Fatalf("the bucket had %v, and has %v", before, after)
+		}
+		other := c.Others(b)[0]
+		b.Wipe()
+		c.bucket.Intercept(nil)
+		scenario.AwaitAnswer(t, other, "CLUSTER ELECT t/0 unclean=true", "log_end")
+		b.Start()
+		pause(5 * time.Second)
+		preview := scenario.Query(b, "CLUSTER ELECT t/0 unclean=true dry_run=true")
+		scenario.AwaitAnswer(t, b, "CLUSTER ELECT t/0 unclean=true", "log_end")
+		m := c.manifest()
+		if len(m.Objects) != len(before) || !strings.Contains(preview, fmt.Sprint(`"log_end":`, m.End)) {
+			t.Errorf("the preview is %s, and the manifest %+v", preview, m)
+		}
+		c.end = int64(m.End)
+		c.wantFrom(0)
 	})
 }
