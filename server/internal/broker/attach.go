@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
-	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -251,10 +250,13 @@ func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, 
 		return syncResult{}, errNotLed
 	}
 	p, fault := t.Partition(args.Partition)
-	if fault != nil {
-		if isLost := errors.Is(fault, storage.ErrDataMissing) || errors.Is(fault, storage.ErrQuarantined); isLost && !t.IsAttached() {
-			return syncResult{Mismatch: fault.What}, nil
-		}
+	switch {
+	case fault == nil:
+	case isLogLost(fault) && !t.IsAttached():
+		return syncResult{Mismatch: fault.What}, nil
+	case errors.Is(fault, errEndUnknown):
+		return syncResult{Failure: fault.What}, nil
+	default:
 		return syncResult{}, fault
 	}
 	var err error

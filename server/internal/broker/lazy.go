@@ -204,7 +204,6 @@ func (lz *lazyOpener) open(ctx context.Context, p *lazyPartition) (*commitlog.Pa
 	}
 	o := opening{epoch: max(p.epoch, t.Meta.Epochs[p.name.ID], a.Epoch), wait: reopenWait}
 	o.replace = lz.peers.inCluster() && t.Meta.IsInMemory() // an empty directory may have replaced that of the broker
-	o.replace = o.replace || t.IsAttached()                 // its records are in the bucket
 	if (p.unsynced || t.mayLoseRecords(e.Description())) && !p.advanced {
 		o.epoch, err = lz.metadata.advanceEpoch(ctx, p.name)
 		if err != nil {
@@ -214,6 +213,13 @@ func (lz *lazyOpener) open(ctx context.Context, p *lazyPartition) (*commitlog.Pa
 		p.advanced = true
 	}
 	part, cut, err := lz.opener.openAs(ctx, e, t, p.name, o)
+	if isLogLost(err) && t.IsAttached() {
+		if err := lz.replaceLost(ctx, e, t, p); err != nil {
+			return nil, t.applied(), err
+		}
+		o.epoch = p.epoch
+		part, cut, err = lz.opener.openAs(ctx, e, t, p.name, o)
+	}
 	if err != nil || cut == nil || !cut.Dirty {
 		return part, t.applied(), err
 	}

@@ -49,10 +49,11 @@ func (ps *positionSet) restoreLocked(s *entry.State) {
 	}
 }
 
-// mayLoseRecords reports whether a log can be shorter than in an earlier term.
+// mayLoseRecords reports whether a log can be shorter than in an earlier term. A takeover continues a lost tiered log
+// after its uploaded records.
 func (ps *positionSet) mayLoseRecords(at group.Partition) bool {
 	t := ps.group.env.broker.Topics().Lookup([]byte(at.Topic))
-	return t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || ps.ends[at] > 0
+	return t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || t.Set.Tier.IsOn || ps.ends[at] > 0
 }
 
 // forgetEarlierTermLocked undoes restoreLocked for a partition that gets a new position.
