@@ -24,8 +24,13 @@ func (l *Log) Reload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	next := view{Stored: stored}
+	next.isOlder, err = l.predatesEvictions(ctx, &stored.Manifest)
+	if err != nil {
+		return err
+	}
 	if l.identity.IsAttached {
-		l.show(stored, nil)
+		l.show(next)
 		return l.follow(ctx, &stored.Manifest)
 	}
 	err = manifest.Leader{Owner: l.identity.Owner, Epoch: stored.Epoch}.Check(&stored.Manifest)
@@ -33,10 +38,9 @@ func (l *Log) Reload(ctx context.Context) error {
 		err = compare(ctx, l.files, &stored.Manifest)
 	}
 	if isMismatch(err) || errors.Is(err, manifest.ErrForeign) {
-		l.show(stored, err)
-	} else {
-		l.show(stored, nil)
+		next.conflict = err
 	}
+	l.show(next)
 	return err
 }
 
@@ -51,9 +55,10 @@ func (l *Log) readIfChanged(ctx context.Context) (*Stored, error) {
 }
 
 // show passes a manifest to the readers.
-func (l *Log) show(stored *Stored, conflict error) {
-	before := l.view.Swap(&view{stored, stored.Bytes(), conflict})
-	if before == nil || before.Start != stored.Start {
+func (l *Log) show(next view) {
+	next.bytes = next.Bytes()
+	before := l.view.Swap(&next)
+	if before == nil || before.Start != next.Start {
 		l.leader.Wake()
 	}
 }
@@ -176,7 +181,7 @@ func (l *Log) commit(ctx context.Context, rule Rule) (*Stored, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.show(stored, nil)
+	l.show(view{Stored: stored})
 	return stored, nil
 }
 

@@ -87,7 +87,11 @@ type view struct {
 	*Stored
 	bytes    int64 // of its objects
 	conflict error // why the local log must get no more records, or nil
+	isOlder  bool  // the manifest looks new, but the bucket has evicted records
 }
+
+// IsNew replaces the method of the manifest. If it returns true, the local log is the whole one.
+func (v *view) IsNew() bool { return v.Stored.IsNew() && !v.isOlder }
 
 // Open returns the Log for a leadership. It makes no request.
 func (b *Bucket) Open(name storage.Partition, id Identity, files *logdir.Log, leader Leader) *Log {

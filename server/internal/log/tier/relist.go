@@ -26,6 +26,16 @@ func (b *Bucket) claim(ctx context.Context, f Folder, m manifest.Manifest, by cl
 	return by.Claim(m, by.start, time.Now().UnixMilli())
 }
 
+// predatesEvictions reports whether a manifest looks new only because it is an older copy.
+func (l *Log) predatesEvictions(ctx context.Context, m *manifest.Manifest) (bool, error) {
+	start := l.files.LogStart()
+	if !m.IsNew() || start == 0 {
+		return false, nil
+	}
+	first, err := l.bucket.ListPage(ctx, string(l.folder), "", objects.ListMax)
+	return slices.ContainsFunc(first, func(info objects.Info) bool { return m.MayLack(l.folder.name(info), start) }), err
+}
+
 // claimant is a leader, and the start of its local log.
 type claimant struct {
 	manifest.Leader

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
@@ -31,6 +32,27 @@ func TestOlderManifestListsTheLaterObjectsAgain(t *testing.T) {
 			c.awaitEvicted(c.Brokers...)
 			c.wantFrom(0)
 		}
+	})
+}
+
+func TestManifestFromBeforeTheFirstClaimDoesNotRaiseTheStart(t *testing.T) {
+	run(t, alone, evicting, func(t *testing.T, c *tiered) {
+		b := c.Brokers[0]
+		c.publish(b, 10)
+		c.awaitEvicted(b)
+		c.bucket.Intercept(func(_ context.Context, call membucket.Call, apply func() error) error {
+			if call.Op == membucket.Put { // prolongs the time until the next claim
+				return errAway
+			}
+			return apply()
+		})
+		first := manifest.New(c.manifest().Owner)
+		c.bucket.Write(c.manifestKey(), first.Encode())
+		pause(deleteDelay)
+		scenario.RequestLines(t, b.Line(), "JOIN g t", "+OK…", "ASSIGN g 1 t/0@0")
+		c.bucket.Intercept(nil)
+		pause(deleteDelay)
+		c.wantFrom(0)
 	})
 }
 
