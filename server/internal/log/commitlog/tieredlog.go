@@ -101,7 +101,7 @@ func (t *tieredLog) Extent(ctx context.Context, off, end record.Offset, limit in
 func (t *tieredLog) extent(ctx context.Context, in stream.Bounds, withAborted bool) (Extent, error) {
 	if !t.cold.IsCold(in.Offset) {
 		e, err := t.lent.Extent(ctx, in.Offset, in.End, in.Limit)
-		if err == nil || !t.cold.IsCold(in.Offset) {
+		if err == nil || !t.cold.FallsBack(in.Offset, err) {
 			return e, err
 		}
 	}

@@ -52,7 +52,7 @@ func (l *Log) trimLocal(ctx context.Context, to record.Offset) error {
 	}
 	ctx, cancel := localContext(ctx)
 	defer cancel()
-	l.evicted.Store(max(l.evicted.Load(), int64(to)))
+	l.raiseColdEnd(to)
 	return l.leader.TrimLocal(ctx, to)
 }
 

@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -40,12 +41,45 @@ func (l *Log) CheckStart() error {
 
 // coldEnd returns the offset from which on readers get the local log.
 func (l *Log) coldEnd() record.Offset {
-	return max(l.files.LogStart(), record.Offset(l.evicted.Load()))
+	return max(l.files.LogStart(), record.Offset(l.coldBelow.Load()))
 }
 
-// IsCold reports whether an offset is before the local log. Ask again after a failed local read, because an eviction can
-// overtake it.
+// IsCold reports whether readers get an offset from the bucket.
 func (l *Log) IsCold(off record.Offset) bool { return off < l.coldEnd() }
+
+// raiseColdEnd sends the readers below an offset to the bucket.
+func (l *Log) raiseColdEnd(to record.Offset) {
+	for {
+		old := l.coldBelow.Load()
+		if old >= int64(to) || l.coldBelow.CompareAndSwap(old, int64(to)) {
+			return
+		}
+	}
+}
+
+// FallsBack reports whether a failed local read at an offset must be repeated in the bucket. Either an eviction has
+// overtaken it, or it has met damage in uploaded records.
+func (l *Log) FallsBack(off record.Offset, err error) bool {
+	if damage, isDamage := errors.AsType[*logio.CorruptError](err); isDamage && !l.IsCold(off) {
+		l.bypass(damage)
+	}
+	return l.IsCold(off)
+}
+
+// bypass makes damaged records cold if the bucket has them. Readers of an only replica would otherwise skip them.
+func (l *Log) bypass(damage *logio.CorruptError) {
+	v := l.view.Load()
+	if v == nil || v.conflict != nil || l.identity.IsAttached { // the bucket may have other records
+		return
+	}
+	rest := v.From(damage.Offset)
+	if len(rest) == 0 || rest[0].IsHole() {
+		return
+	}
+	l.bucket.opt.Logger.Error("local records are damaged; reading them from the bucket", "partition", l.name.Address(), "err", damage)
+	l.raiseColdEnd(rest[0].Next)
+	l.leader.ReadFailed(damage)
+}
 
 var errHole = fmt.Errorf("%w: the manifest lists none; a disk has lost the records before their upload, or the bucket afterwards", objects.ErrMissing)
 

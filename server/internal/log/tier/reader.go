@@ -39,7 +39,7 @@ func (r *Reader) seek(ctx context.Context, off record.Offset) error {
 			r.local = local
 			r.cold = nil
 		}
-		if err == nil || !l.IsCold(off) {
+		if err == nil || !l.FallsBack(off, err) {
 			return err
 		}
 	}
@@ -67,7 +67,7 @@ func (r *Reader) Next(ctx context.Context, end record.Offset) (record.Batch, err
 	for {
 		if r.local != nil {
 			b, err := r.local.Next(ctx, end)
-			if err == nil || errors.Is(err, logio.ErrEnd) || !r.log.IsCold(r.Offset()) {
+			if err == nil || errors.Is(err, logio.ErrEnd) || !r.log.FallsBack(r.Offset(), err) {
 				return b, err
 			}
 		} else if b, err := r.cold.Next(ctx, end); !errors.Is(err, errLocal) {

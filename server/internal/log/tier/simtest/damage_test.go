@@ -1,0 +1,44 @@
+package simtest
+
+import (
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+func TestReadersGetDamagedLocalRecordsFromTheBucket(t *testing.T) {
+	for name, o := range map[string]testcluster.Options{"alone": alone, "replicated": {}} {
+		t.Run(name, func(t *testing.T) {
+			run(t, o, "tier=on", func(t *testing.T, c *tiered) {
+				b := c.Brokers[0]
+				if !o.Alone {
+					b = c.leader()
+				}
+				c.publish(b, 30)
+				pause(5 * time.Second)
+				isWhole := scenario.FlipByte(t, b, scenario.SegmentsOf(b, "t")[1], 2*valueBytes)
+				c.wantFrom(0)
+				pause(time.Minute)
+				if !o.Alone && !isWhole() {
+					t.Error("the other replicas have not mended the segment")
+				}
+			})
+		})
+	}
+}
+
+func TestReadersGetADeletedLocalSegmentFromTheBucket(t *testing.T) {
+	run(t, alone, "tier=on", func(t *testing.T, c *tiered) {
+		b := c.Brokers[0]
+		c.publish(b, 30)
+		pause(5 * time.Second)
+		b.Stop() // closes the files
+		b.Start()
+		scenario.Must(t, b.Files().Remove(scenario.SegmentsOf(b, "t")[1]))
+		pause(10 * time.Second)
+		scenario.AwaitAnswer(t, b, "FETCH t/0@8", "BATCH t/0@8")
+		c.wantFrom(0)
+	})
+}
