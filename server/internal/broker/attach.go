@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -190,6 +191,8 @@ const syncTime = 10 * time.Second
 type syncResult struct {
 	Mismatch string `json:"mismatch,omitempty"` // why the log cannot continue the bucket
 	Failure  string `json:"failure,omitempty"`  // why they could not be compared
+
+	IsRepairable bool `json:"repairable,omitempty"` // Mismatch names the command that repairs the log
 }
 
 // syncAll calls syncOwn at the leader of each partition.
@@ -207,6 +210,9 @@ func (at *Attachments) syncPartition(ctx context.Context, t *Topic, id int) erro
 		result, err := at.askLeader(wait, t, id)
 		failure = cmp.Or(result.Failure, failure)
 		switch {
+		case result.IsRepairable:
+			return errcode.Wrap(errcode.StorageUnavailable, errMismatch, result.Mismatch,
+				"repair it and repeat the request, or give up all local records with --discard-local; until then the topic is read-only")
 		case result.Mismatch != "":
 			return errcode.Wrap(errcode.NotSupported, errMismatch, fmt.Sprintf("%s stays read-only, because %s", address, result.Mismatch),
 				"copy the local records out with trunkline get, then run trunkline tier takeover "+t.Meta.Name+" --discard-local")
@@ -220,7 +226,8 @@ func (at *Attachments) syncPartition(ctx context.Context, t *Topic, id int) erro
 				"see trunkline doctor, and repeat the request")
 		default:
 			return errcode.Wrap(errcode.StorageUnavailable, errNoLeader, fmt.Sprintf("no leader of %s has answered: %v", address, err),
-				"see trunkline doctor, and repeat the request; if its replicas are lost for good, take it over with --discard-local")
+				"see trunkline doctor, and repeat the request; if its replicas are lost for good, run trunkline cluster elect --unclean first, "+
+					"or give up the local records of all partitions with --discard-local")
 		}
 	}
 }
@@ -251,8 +258,12 @@ func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, 
 	}
 	p, fault := t.Partition(args.Partition)
 	switch {
+	case t.lacksLastCopy(args.Partition) && !t.IsAttached():
+		return syncResult{Mismatch: "its last copy is missing"}, nil
 	case fault == nil:
-	case isLogLost(fault) && !t.IsAttached():
+	case errors.Is(fault, storage.ErrQuarantined): // it can have records that were never uploaded
+		return syncResult{Mismatch: fault.What, IsRepairable: true}, nil
+	case errors.Is(fault, storage.ErrDataMissing) && !t.IsAttached():
 		return syncResult{Mismatch: fault.What}, nil
 	case errors.Is(fault, errEndUnknown):
 		return syncResult{Failure: fault.What}, nil

@@ -213,11 +213,13 @@ func (lz *lazyOpener) open(ctx context.Context, p *lazyPartition) (*commitlog.Pa
 		p.advanced = true
 	}
 	part, cut, err := lz.opener.openAs(ctx, e, t, p.name, o)
-	if isLogLost(err) && t.IsAttached() {
-		if err := lz.replaceLost(ctx, e, t, p); err != nil {
+	if errors.Is(err, storage.ErrDataMissing) && t.IsAttached() {
+		o.epoch, err = lz.storeLoss(ctx, t, p.name) // first, because the new log hides the loss
+		if err != nil {
 			return nil, t.applied(), err
 		}
-		o.epoch = p.epoch
+		p.epoch = o.epoch
+		o.replace = true
 		part, cut, err = lz.opener.openAs(ctx, e, t, p.name, o)
 	}
 	if err != nil || cut == nil || !cut.Dirty {

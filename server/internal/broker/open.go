@@ -102,6 +102,9 @@ func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic
 		return nil, nil, err
 	}
 	op.logCut(name, cut)
+	if err := op.continueLost(ctx, t, name, l); err != nil {
+		return nil, nil, errors.Join(err, l.Close(ctx))
+	}
 	p := o.served
 	if p != nil {
 		p.TakeOver(l)

@@ -6,45 +6,57 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
-
-// isLogLost reports whether an error means that the files of a log are missing or unusable.
-func isLogLost(err error) bool {
-	return errors.Is(err, storage.ErrDataMissing) || errors.Is(err, storage.ErrQuarantined)
-}
 
 // errEndUnknown is the cause of an error about a lost log whose replacement waits for the bucket.
 var errEndUnknown = errors.New("its log is lost, and the end of its uploaded records is unknown")
 
-// replaceLost gives an attached partition an empty log after its uploaded records, and sets p.epoch. It leaves the log
-// closed, because readers return to the end with which a log is opened.
-func (lz *lazyOpener) replaceLost(ctx context.Context, e pluginpool.Engine, t *Topic, p *lazyPartition) error {
-	end, err := lz.opener.uploadedEnd(ctx, t, int(p.name.ID))
-	if err != nil {
-		return fmt.Errorf("%w: %w", errEndUnknown, err)
-	}
-	epoch, err := lz.storeLoss(ctx, t, p.name, end) // first, because the new log hides the loss
-	if err != nil {
-		return err
-	}
-	p.epoch = epoch
-	part, _, err := lz.opener.openAs(ctx, e, t, p.name, opening{replace: true, epoch: epoch, wait: reopenWait})
-	if err != nil {
-		return err
-	}
-	defer lz.opener.discard(part)
-	if err := part.SyncTier(ctx); err != nil {
-		return fmt.Errorf("%w: %w", errEndUnknown, err)
-	}
-	return nil
+// lacksLastCopy is for a partition that has, or has had, several replicas.
+func (t *Topic) lacksLastCopy(id partition.ID) bool {
+	return t.state.replicas != nil && t.state.replicas.LacksLastCopy(catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)})
 }
 
-// storeLoss returns a new leader epoch for an only replica that has lost its records from end on. A cluster stores it as an
-// unclean election, which the groups at all brokers follow.
-func (lz *lazyOpener) storeLoss(ctx context.Context, t *Topic, name storage.Partition, end record.Offset) (record.Epoch, error) {
+// endOfLost returns the offset at which an attached partition continues without its log.
+func (op *opener) endOfLost(ctx context.Context, t *Topic, name storage.Partition) (record.Offset, error) {
+	end, err := op.uploadedEnd(ctx, t, int(name.ID))
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", errEndUnknown, err)
+	}
+	return end, nil
+}
+
+// continueLost moves the replacement of a lost log to the uploaded end before it is served, because groups return to the
+// end with which a log is opened. Every open calls it, since a crash can follow the creation of the empty log.
+func (op *opener) continueLost(ctx context.Context, t *Topic, name storage.Partition, l commitlog.Log) error {
+	files, hasFiles := l.(commitlog.ReplicaLog)
+	if !hasFiles || !t.IsAttached() || l.End() > 0 {
+		return nil
+	}
+	epoch := files.Epoch()
+	if epoch == 0 { // storeLoss would have raised it
+		return nil
+	}
+	end, err := op.endOfLost(ctx, t, name)
+	if err != nil {
+		return err
+	}
+	if err := files.Restart(ctx, end); err != nil {
+		return err
+	}
+	return files.BeginEpoch(ctx, epoch)
+}
+
+// storeLoss returns a new leader epoch for an only replica that has lost its log. A cluster stores it as an unclean
+// election, which the groups at all brokers follow.
+func (lz *lazyOpener) storeLoss(ctx context.Context, t *Topic, name storage.Partition) (record.Epoch, error) {
+	end, err := lz.opener.endOfLost(ctx, t, name)
+	if err != nil {
+		return 0, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
 	defer cancel()
 	a, inCluster := t.Assignment(int(name.ID))

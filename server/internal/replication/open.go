@@ -121,7 +121,9 @@ func (p *part) ensureOpen() error {
 	if !isUnusable(cause) {
 		return cause
 	}
-	if err := p.withdraw(0, false); err != nil {
+	// A takeover accepts the loss of the last copy. The unclean election that follows needs an open log.
+	acceptsLoss := p.served.IsAttached() && errors.Is(cause, storage.ErrDataMissing)
+	if err := p.withdraw(0, acceptsLoss); err != nil {
 		return fmt.Errorf("%w; %w", cause, err)
 	}
 	if slices.Contains(p.assignment.Load().Adding, p.m.opt.Broker) {

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -23,6 +25,16 @@ func (d *driver) startFor(f *fetch) record.Offset {
 		return 0
 	}
 	return start
+}
+
+// LacksLastCopy reports whether this broker's replica is offline because it is the last in sync, and its files are missing.
+func (m *Manager) LacksLastCopy(id catalog.PartID) bool {
+	p := m.part(id)
+	if p == nil {
+		return false
+	}
+	err := p.failing.Load()
+	return err != nil && errors.Is(*err, errLastInSync) && errors.Is(*err, storage.ErrDataMissing)
 }
 
 // bucketTime limits a look at the bucket during an election.

@@ -27,6 +27,12 @@ type tiering struct {
 // IsTiered reports whether the topic has old records in a bucket, or will have them.
 func (p *Partition) IsTiered() bool { return p.cfg.settings().Tier != nil }
 
+// IsAttached reports whether the topic is only read from the bucket, as during a takeover.
+func (p *Partition) IsAttached() bool {
+	set := p.cfg.settings().Tier
+	return set != nil && set.IsAttached
+}
+
 // Tier returns the uploaded part of the log, or nil unless this broker leads a tiered partition.
 func (p *Partition) Tier() *tier.Log {
 	if t := p.tiered(); t != nil {
