@@ -135,11 +135,14 @@ func (l *Log) Roll(ctx context.Context) error {
 
 // RollAged rolls the active segment if it is Aged. Only the log's writer may call it. If there is no plugin, or another
 // call about the log does not end soon, it returns nil, and the next call of RollAged tries again.
-func (l *Log) RollAged(ctx context.Context) error {
+func (l *Log) RollAged(ctx context.Context) error { return l.RollIf(ctx, l.Aged) }
+
+// RollIf is RollAged with another condition.
+func (l *Log) RollIf(ctx context.Context, isDue func() bool) error {
 	wait, cancel := context.WithTimeout(ctx, briefWait)
 	defer cancel()
 	for range 2 { // for a parked log, the first roll only unparks it
-		if !l.Aged() || l.dir.isPlugin(nil) {
+		if !isDue() || l.dir.isPlugin(nil) {
 			return nil
 		}
 		if err := l.roll(ctx, wait); err != nil && !errors.Is(err, ErrNoStore) {
@@ -147,4 +150,14 @@ func (l *Log) RollAged(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// ActiveBytes returns the size of the active segment, and the size at which appends end it. Both are 0 for an offline log.
+func (l *Log) ActiveBytes() (size, limit int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.refusalLocked() != nil || len(l.segments) == 0 {
+		return 0, 0
+	}
+	return l.activeLocked().size, l.set.SegmentBytes
 }

@@ -109,7 +109,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	if err != nil {
 		p.dedup.forget(g, ids)
 		p.showRecovered() // the store may have the write group in spite of the error
-		p.inFlight.resolve(g, Outcome{Err: appendError(p.Address(), p.route.Load(), err)})
+		p.inFlight.resolve(g, Outcome{Err: appendError(&p.cfg, p.route.Load(), err)})
 		return
 	}
 	g.reportOffsets(base)

@@ -59,7 +59,7 @@ func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Con
 	if subject != nil {
 		c.bySubject = true
 		if err := p.limiter.requireSubjects(); err != nil {
-			return appendError(p.Address(), p.route.Load(), err)
+			return appendError(&p.cfg, p.route.Load(), err)
 		}
 		c.last = p.findLastOf(subject)
 	}

@@ -103,7 +103,7 @@ func (f *inFlight) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode.
 	if r.role == roleLeading {
 		f.replica.wakeLocked()
 		if err := f.replica.machine.CanPublish(now, g.acks()); err != nil {
-			return false, appendError(f.cfg.address, f.route.Load(), err)
+			return false, appendError(f.cfg, f.route.Load(), err)
 		}
 	}
 	return f.mayContinueLocked(g, r), nil

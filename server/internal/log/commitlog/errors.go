@@ -10,7 +10,8 @@ import (
 )
 
 // appendError converts the error of an append for its publishers.
-func appendError(address string, r *route, err error) *errcode.Error {
+func appendError(cfg *config, r *route, err error) *errcode.Error {
+	address := cfg.address
 	var full *logio.FullError
 	var limit limitError
 	switch {
@@ -19,6 +20,9 @@ func appendError(address string, r *route, err error) *errcode.Error {
 	case errors.As(err, &full) && r.isReplicated(): // a trim would also empty the replicas that have room
 		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s on its leader", address),
 			"nothing was written; try again, because another replica takes over; trunkline doctor names the full disks")
+	case errors.As(err, &full) && cfg.settings().Tier != nil: // a trim would also delete the uploaded records
+		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s", address),
+			"nothing was written; try again, because uploads free space; trunkline doctor shows the state of the disk and the bucket")
 	case errors.As(err, &full):
 		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s", address),
 			fmt.Sprintf("nothing was written; free space, or delete records: `trunkline topic trim %s@latest` deletes all of this partition, "+

@@ -155,7 +155,7 @@ func (dd *Deduplicator) resolveRepetitions(g *writeGroup, l Log, repeated []repe
 			continue
 		}
 		r.link.Break()
-		r.completion.Resolved(Outcome{N: r.N, Err: appendError(dd.cfg.address, dd.route.Load(), err)})
+		r.completion.Resolved(Outcome{N: r.N, Err: appendError(dd.cfg, dd.route.Load(), err)})
 	}
 }
 

@@ -242,7 +242,7 @@ func (f *inFlight) canCommit() error {
 	case errors.Is(err, replica.ErrNotLeader), errors.Is(err, replica.ErrClosed):
 		return ErrNotLeader
 	case err != nil:
-		return appendError(f.cfg.address, f.route.Load(), err)
+		return appendError(f.cfg, f.route.Load(), err)
 	}
 	return nil
 }

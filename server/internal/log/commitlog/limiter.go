@@ -73,7 +73,7 @@ func (lim *limiter) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) {
 	case errors.Is(err, syscall.ENOSPC):
 		return nil, errcode.Wrap(errcode.StorageFull, err, "there is no room for "+lim.cfg.address, "nothing was written; free space, or purge the stream")
 	}
-	return nil, appendError(lim.cfg.address, lim.route.Load(), err)
+	return nil, appendError(lim.cfg, lim.route.Load(), err)
 }
 
 // afterAppend adds the records that the writer has appended to the inventory, before they can be committed.

@@ -56,6 +56,14 @@ func (p *Partition) readersRoute() (*route, Log) {
 
 func (t *tieredLog) LogStart() record.Offset { return t.cold.Start() }
 
+// Aged is also true for a segment that is too large to wait for the next append, such as one from before tier=on.
+func (t *tieredLog) Aged() bool {
+	size, limit := t.ActiveBytes()
+	return size > limit || t.lent.Aged() || t.cold.CrowdsDisk()
+}
+
+func (t *tieredLog) RollAged(ctx context.Context) error { return t.RollIf(ctx, t.Aged) }
+
 // Stats counts the objects before the local log as segments.
 func (t *tieredLog) Stats() logio.Stats {
 	s := t.lent.Stats()

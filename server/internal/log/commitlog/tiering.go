@@ -179,6 +179,9 @@ func (p *Partition) admitTiered(g *writeGroup) *errcode.Error {
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s takes no records, because %v", p.Address(), err),
 			"nothing was written; if this cluster is to continue the topic, run trunkline tier takeover "+p.Name.Topic)
 	}
+	if t.cold.CrowdsDisk() { // a fast publisher would fill a small disk before the next tick
+		p.rollAged()
+	}
 	return t.awaitSpace()
 }
 

@@ -56,30 +56,6 @@ func (l *Log) trimLocal(ctx context.Context, to record.Offset) error {
 	return l.leader.TrimLocal(ctx, to)
 }
 
-// Space says how full the disk with the logs is.
-type Space int
-
-// The disk is tight with less than a quarter and less than tightBytes free, and scarce with half of that.
-const (
-	SpaceAmple  Space = iota
-	SpaceTight        // all uploaded segments are evicted
-	SpaceScarce       // also, publishers wait for the uploads
-
-	tightBytes = 2 << 30
-)
-
-// Space measures the disk.
-func (b *Bucket) Space() Space {
-	free, size := b.opt.Disk()
-	switch tight := min(size/4, tightBytes); {
-	case free < tight/2:
-		return SpaceScarce
-	case free < tight:
-		return SpaceTight
-	}
-	return SpaceAmple
-}
-
 // evict deletes the uploaded segments that exceed the local limit. It looks at the bucket first, because the upload can be
 // days ago.
 func (l *Log) evict(ctx context.Context, limit logdir.Retention) error {

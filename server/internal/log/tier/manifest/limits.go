@@ -64,30 +64,35 @@ type trimmer struct {
 	start record.Offset
 }
 
-// drop moves the start past the next part if the limit says so, and reports that.
-func (t *trimmer) drop(s Segment) bool {
+// exceeds reports whether the next part is beyond the limit.
+func (t *trimmer) exceeds(s Segment) bool {
 	isOld := t.limit.Expired(0, 0, time.Duration(t.now-s.Written)*time.Millisecond)
 	isSurplus := t.limit.Expired(t.total, s.Bytes, 0) && !t.limit.Keeps(t.total-s.Bytes)
-	if isOld || isSurplus {
-		t.total -= s.Bytes
-		t.start = s.Next
-	}
 	return isOld || isSurplus
+}
+
+// drop moves the start past the next part.
+func (t *trimmer) drop(s Segment) {
+	t.total -= s.Bytes
+	t.start = s.Next
 }
 
 // RetainedFrom returns the start that retention gives the whole log.
 func (m *Manifest) RetainedFrom(l *Local, limit Limit, now int64) record.Offset {
 	t := trimmer{limit: limit, now: now, total: m.Bytes() + l.BytesFrom(m.End), start: m.Start}
 	for _, o := range m.Objects {
-		if !t.drop(Segment{o.Base, o.Next, o.Bytes, o.Written}) {
+		s := Segment{o.Base, o.Next, o.Bytes, o.Written}
+		if !t.exceeds(s) {
 			return t.start
 		}
+		t.drop(s)
 	}
 	for _, s := range l.Backlog(m.End) {
 		s.Bytes = s.BytesFrom(m.End)
-		if !t.drop(s) {
+		if !t.exceeds(s) {
 			break
 		}
+		t.drop(s)
 	}
 	return t.start
 }
@@ -96,9 +101,11 @@ func (m *Manifest) RetainedFrom(l *Local, limit Limit, now int64) record.Offset 
 func (m *Manifest) LocalFrom(l *Local, limit Limit, now int64) record.Offset {
 	t := trimmer{limit: limit, now: now, total: l.BytesFrom(0)}
 	for _, s := range l.Closed {
-		if s.Next > m.End || !t.drop(s) {
+		isTooLarge := limit.Expired(s.Bytes, s.Bytes, 0) // by itself, as one that was written before the limit
+		if s.Next > m.End || !t.exceeds(s) && !isTooLarge {
 			break
 		}
+		t.drop(s)
 	}
 	return t.start
 }
