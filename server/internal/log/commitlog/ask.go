@@ -27,6 +27,7 @@ type Question struct {
 	Finished  bool              `json:"finished,omitempty"`  // a queue removes the messages by itself
 
 	Search *Search `json:"search,omitempty"`
+	Count  int64   `json:"count,omitempty"` // with AskNthLast
 }
 
 // Action is what a Question asks for.
@@ -46,6 +47,7 @@ const (
 	AskCancel    Action = "cancel"    // like AskRemove, for the schedule of the subject
 	AskSchedules Action = "schedules" // from the first offset on
 	AskSubjects  Action = "subjects"  // of an object of a tiered topic; see Search
+	AskNthLast   Action = "nth_last"  // below the first offset, in a tiered topic; see Partition.NthLast
 )
 
 // Reply is the leader's answer to a Question.
@@ -94,6 +96,9 @@ func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
 func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	if q.Action == AskSubjects && q.Search != nil {
 		return p.answerSearch(ctx, q.Search)
+	}
+	if q.Action == AskNthLast && len(q.Offsets) == 1 {
+		return p.answerNthLast(ctx, q.Offsets[0], q.Count)
 	}
 	if q.Action == AskPositions {
 		return p.answerPositions(ctx)

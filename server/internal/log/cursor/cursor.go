@@ -364,7 +364,7 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	case address.Latest:
 		return end, nil
 	case address.LastN:
-		return p.Removed().Last(stats.LogStart, max(stats.LogStart, end), pos.N), nil
+		return p.NthLast(ctx, stats.LogStart, max(stats.LogStart, end), pos.N)
 	case address.Offset:
 		if p.UsesTransactions() { // a reader can wait at a record that an open transaction delays
 			end = p.HighWatermark()

@@ -180,9 +180,11 @@ func (r PurgeRequest) dependsOnDelayed(p extent, delayed int64) bool {
 
 // purgeStart trims a partition, which also works on a full disk.
 func (s *Service) purgeStart(ctx context.Context, p extent, ask PurgeRequest) (int64, *Fault) {
-	removed := p.log.Removed()
-	to := removed.Last(p.start, max(p.start, p.end), int64(min(ask.Keep, uint64(p.end))))
-	n := removed.Live(p.start, to)
+	to, fault := p.log.NthLast(ctx, p.start, max(p.start, p.end), int64(min(ask.Keep, uint64(p.end))))
+	if fault != nil {
+		return 0, faultOf(fault)
+	}
+	n := p.log.Removed().Live(p.start, to)
 	if to <= p.start {
 		to = 0 // the followers may still lack that start
 	}

@@ -1,0 +1,60 @@
+package simtest
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
+)
+
+// beforeDownloads calls before ahead of each request for the present objects of t/0. Its error is that of the request.
+func (c coldCluster) beforeDownloads(before func() error) {
+	keys := c.objects()
+	c.bucket.Intercept(func(_ context.Context, call membucket.Call, apply func() error) error {
+		if slices.Contains(keys, call.Key) {
+			if err := before(); err != nil {
+				return err
+			}
+		}
+		return apply()
+	})
+}
+
+func (c coldCluster) failDownloads() {
+	c.beforeDownloads(func() error { return errors.New("service unavailable") })
+}
+
+func TestColdTrimByCountKeepsThatManyRecords(t *testing.T) {
+	runCold(t, "partitions=1 replicas=1", func(t *testing.T, c coldCluster) {
+		w := newStepwise(t, c.Cluster, "one")
+		for _, pair := range []string{"ab", "cd", "ef"} {
+			w.send(pair[:1]).send(pair[1:]).end(true)
+			w.send("aborted").end(false)
+			c.evict()
+		}
+		c.failDownloads()
+		c.move() // the new leader cannot read which offsets are hidden
+		other := c.Others(c.leader())[0]
+		wantFrom := func(position, want string) {
+			if got := strings.Join(scenario.Read(t, other, "t/0@"+position, 99), " "); got != want {
+				t.Errorf("from %s: %q, want %q", position, got, want)
+			}
+		}
+		scenario.Ask(t, other, "TOPIC TRIM t/0@-5", "-ERR STORAGE_UNAVAILABLE")
+		c.bucket.Intercept(nil)
+		<-time.After(2 * time.Second)
+		scenario.Ask(t, other, "TOPIC TRIM t/0@-5", "+OK")
+		wantFrom("-9", "b c d e f")
+		_, stream := streamAt(t, c.leader())
+		scenario.Must(t, stream.Purge(t.Context(), jetstream.WithPurgeKeep(4)))
+		wantFrom("earliest", "c d e f")
+		wantFrom("-1", "f")
+	})
+}
