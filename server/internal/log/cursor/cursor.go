@@ -76,6 +76,27 @@ func (c *Cursor) SeekNewest(ctx context.Context, n int64) *errcode.Error {
 	return nil
 }
 
+// SeekNewestBelow is SeekNewest as it was when the partition ended at end. The cursor returns all later records too.
+func (c *Cursor) SeekNewestBelow(ctx context.Context, n int64, end record.Offset) *errcode.Error {
+	if c.filter == nil {
+		return nil
+	}
+	bound := c.part.ReadBound()
+	for from := end; from < bound && n < int64(bound); n++ {
+		off, ok, err := c.filter.Next(ctx, from)
+		if err != nil {
+			return ReadFailed(c.part, err)
+		}
+		if !ok {
+			break
+		}
+		from = off + 1
+	}
+	fault := c.SeekNewest(ctx, n)
+	c.next = min(c.next, end) // more records may have arrived
+	return fault
+}
+
 // Partition returns the cursor's partition.
 func (c *Cursor) Partition() *commitlog.Partition { return c.part }
 

@@ -58,3 +58,27 @@ func TestColdTrimByCountKeepsThatManyRecords(t *testing.T) {
 		wantFrom("-1", "f")
 	})
 }
+
+func TestColdSubscriptionToLastRecordsSkipsNoneWhileItWaits(t *testing.T) {
+	runCold(t, "partitions=1 replicas=1 subjects=s.>", func(t *testing.T, c coldCluster) {
+		js, _ := streamAt(t, c.Brokers[0])
+		scenario.Publish(t, js, "s.rare", "a", "b", "c")
+		c.evict()
+		c.move()
+		c.failDownloads()
+		l := c.leader().Line()
+		l.Send("SUB s.*@-2 1\n")
+		<-time.After(3 * time.Second)
+		scenario.Publish(t, js, "s.rare", "d", "e", "f")
+		c.bucket.Intercept(nil)
+		var got string
+		for !strings.HasSuffix(got, "f") {
+			if line := l.Read(); len(line) == 1 {
+				got += line
+			}
+		}
+		if got != "bcdef" {
+			t.Errorf("the subscriber gets %q", got)
+		}
+	})
+}

@@ -107,7 +107,7 @@ func (c *Cursor) addCursor(ctx context.Context, p *commitlog.Partition, a offlin
 	}
 	cur := c.newCursor(p, off)
 	if c.pos.Kind == address.LastN {
-		err = cur.SeekNewest(ctx, c.pos.N)
+		err = cur.SeekNewestBelow(ctx, c.pos.N, end)
 	}
 	if err == nil {
 		c.Cursors = append(c.Cursors, cur)
