@@ -82,3 +82,34 @@ func TestColdSubscriptionToLastRecordsSkipsNoneWhileItWaits(t *testing.T) {
 		}
 	})
 }
+
+func (c coldCluster) delayDownloads(d time.Duration) {
+	c.beforeDownloads(func() error {
+		<-time.After(d)
+		return nil
+	})
+}
+
+func TestColdConsumerDeliversNothingBeforeItsStartTime(t *testing.T) {
+	runCold(t, "partitions=1 replicas=1 subjects=s.>", func(t *testing.T, c coldCluster) {
+		js, stream := streamAt(t, c.Brokers[0])
+		_, other := streamAt(t, c.Brokers[1])
+		scenario.Publish(t, js, "s.early", "early")
+		c.evict()
+		config := jetstream.ConsumerConfig{Durable: "c", DeliverPolicy: jetstream.DeliverByStartTimePolicy, OptStartTime: new(time.Now().Add(-time.Second))}
+		scenario.Publish(t, js, "s.rare", "wanted")
+		c.evict()
+		wantRead(t, c.leader(), "s.early@earliest", "early") // it is in memory now
+		c.delayDownloads(400 * time.Millisecond)
+		created := make(chan error, 1)
+		go func() {
+			_, err := other.CreateOrUpdateConsumer(t.Context(), config)
+			created <- err
+		}()
+		<-time.After(100 * time.Millisecond) // a second instance of the application starts
+		if m := scenario.PullOne(t, scenario.CreateConsumer(t, stream, config)); string(m.Data()) != "wanted" {
+			t.Errorf("the first message is %q", m.Data())
+		}
+		scenario.Must(t, <-created)
+	})
+}

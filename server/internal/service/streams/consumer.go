@@ -204,6 +204,13 @@ func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *ConsumerConfi
 					at = address.Position{Kind: address.Offset, N: int64(off)}
 				}
 			}
+		case p.IsTiered() && (c.DeliverPolicy == deliverTime || c.DeliverPolicy == deliverLast):
+			// Downloads must precede the creation, because other clients could use the consumer without its position.
+			off, err := cursor.Seek(ctx, p, at, address.Earliest, 0)
+			if err != nil {
+				return nil, faultOf(err)
+			}
+			at = address.Position{Kind: address.Offset, N: int64(off)}
 		}
 		all = append(all, address.Address{Topic: []byte(t.Meta.Name), Partition: id, Position: at})
 	}
