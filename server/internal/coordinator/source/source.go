@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Source reads the records of one partition. One goroutine uses it. The zero value is ready.
@@ -27,6 +28,10 @@ type Source struct {
 	Selected *subjectindex.Reader // finds the records that the filter selects; nil: all are selected
 	Pending  int64                // later records in the partition
 	counted  counted
+
+	// After a read from stalledAt that must wait for the bucket, Cursor has passed only records that are not delivered.
+	isStalled bool
+	stalledAt record.Offset
 }
 
 // counted is what Pending was last counted from.
@@ -59,7 +64,8 @@ func (s *Source) IsTrimmed(log *commitlog.Partition) bool {
 
 // Read reads the record at an offset or, from the log's new records, the next one that the filter selects.
 func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.Offset, f Filter) error {
-	if s.Cursor.Partition() != log || s.Cursor.Offset() != at || s.Filter != f.Text {
+	continues := s.Cursor.Offset() == at || s.isStalled && s.stalledAt == at
+	if s.Cursor.Partition() != log || !continues || s.Filter != f.Text {
 		s.Release()
 		s.Cursor = cursor.New(log, at)
 		s.Cursor.Meter()
@@ -73,6 +79,8 @@ func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.O
 	end := log.ReadBound()
 	var err error
 	s.Offset, s.Loaded, err = s.Cursor.Record(ctx, end, &s.Record)
+	s.isStalled = errors.Is(err, tier.ErrPending)
+	s.stalledAt = at
 	if s.Loaded && s.Selected != nil {
 		s.Pending, err = CountSelected(ctx, log, s.Selected, s.Offset+1)
 	} else if s.Loaded {
