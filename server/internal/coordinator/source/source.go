@@ -99,6 +99,7 @@ func (s *Source) ReadBuffered(log *commitlog.Partition, at record.Offset, f Filt
 	if ok {
 		s.Offset = off
 		s.Loaded = true
+		s.isStalled = false
 		s.Allowed = false
 		s.count(log, end)
 	}
