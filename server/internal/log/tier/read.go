@@ -102,13 +102,14 @@ func (l *Log) unreadable(o *manifest.Object, err error) error {
 func (l *Log) await(ctx context.Context, p *piece, o *manifest.Object, off record.Offset) error {
 	err := p.await(ctx)
 	if err == nil {
+		l.recheck(o)
 		return nil
 	}
 	if off < l.Start() {
 		return l.outOfRange(off)
 	}
 	err = l.unreadable(o, err)
-	if isDamage(err) && l.damage.Swap(&readDamage{off, o.Next, err}) == nil {
+	if isDamage(err) && l.damage.Swap(&readDamage{off, o.Next, &pieceError{error: err, key: p.key}}) == nil {
 		l.bucket.opt.Logger.Error("records in the bucket cannot be read", "partition", l.name.Address(), "err", err)
 	}
 	return err
@@ -190,9 +191,6 @@ func (l *Log) borrow(ctx context.Context, off, end record.Offset, limit int64) (
 		return loan{}, err
 	}
 	next := at.trailer.Blocks[at.key.block].Next
-	if d := l.damage.Load(); d != nil && off <= d.from && d.from < next { // the object was restored
-		l.damage.CompareAndSwap(d, nil)
-	}
 	rest := record.Batch(p.batches)
 	for rest.NextOffset() <= off {
 		rest = rest[rest.Size():]

@@ -159,3 +159,44 @@ func TestTierHealthReportsChangesOfTheBucket(t *testing.T) {
 		awaitOnlyFinding(t, b, "topic t is tiered, but this broker has no tier.url")
 	})
 }
+
+func TestTierDamageEndsWithAnyReadOfTheRestoredObject(t *testing.T) {
+	const first, last, search = "t/0@0", "t/0@60000", "s.rare@earliest"
+	for name, row := range map[string]struct {
+		isMissing    bool // otherwise the first block is damaged
+		fails, works string
+	}{
+		"missing, then another block": {true, first, last},
+		"missing, then a search":      {true, first, search},
+		"missing in a search":         {true, search, last},
+		"damaged, then another block": {false, first, last},
+		"damaged, then a search":      {false, first, search},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCold(t, "partitions=1 replicas=1 subjects=s.>", func(t *testing.T, c coldCluster) {
+				b := c.leader()
+				fillSubject(t, b, 60) // two blocks
+				js, _ := streamAt(t, b)
+				scenario.Publish(t, js, "s.rare", "a")
+				c.evict()
+				c.crash()
+				key := c.objects()[0]
+				content, _ := c.bucket.Read(key)
+				c.bucket.Remove(key)
+				if !row.isMissing {
+					c.bucket.Write(key, append([]byte{1}, content[1:]...))
+				}
+				scenario.Ask(t, b, "GET "+row.fails+" 1", "-ERR STORAGE_UNAVAILABLE 'offsets 0 to 60000")
+				<-time.After(2 * time.Second)
+				if !row.isMissing {
+					wantRead(t, b, row.works, "a")
+				}
+				<-time.After(10 * time.Second)
+				awaitOnlyFinding(t, b, key)
+				c.bucket.Write(key, content)
+				wantRead(t, b, row.works, "a")
+				awaitOnlyFinding(t, b, "")
+			})
+		})
+	}
+}
