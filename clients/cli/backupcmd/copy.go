@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -239,9 +240,12 @@ func (b *backingUp) copySome(ctx context.Context, some []*copying, syncs *errgro
 	defer from.Close()
 	for len(open) > 0 {
 		c, err := b.poll(ctx, from, open, syncs)
-		if errors.Is(err, io.EOF) {
+		switch {
+		case errors.Is(err, io.EOF):
 			return b.endOfLogs(ctx, from, open)
-		} else if err != nil {
+		case errors.Is(err, context.DeadlineExceeded):
+			return cmp.Or(b.stallCause(ctx, from, open), readFailed(err))
+		case err != nil:
 			return readFailed(err)
 		}
 		if c != nil && (c.paused || c.isDone()) {
@@ -306,6 +310,33 @@ func (b *backingUp) endOfLogs(ctx context.Context, from *trunkline.Consumer, ope
 		}
 		if !c.isDone() {
 			return fmt.Errorf("%s has no records from offset %d on: %w", c.address(), c.next, errChanged)
+		}
+	}
+	return nil
+}
+
+// stallCauseTime limits the time that stallCause adds to --wait.
+const stallCauseTime = 2 * time.Second
+
+// stallCause returns why the server cannot read an open partition, or nil. A consumer reports that only after some
+// seconds, which can exceed --wait.
+func (b *backingUp) stallCause(ctx context.Context, from *trunkline.Consumer, open map[place]*copying) error {
+	ctx, cancel := context.WithTimeout(ctx, stallCauseTime)
+	defer cancel()
+	for _, at := range from.Partitions() {
+		c := open[place{at.Topic, int(at.Partition)}]
+		if c == nil {
+			continue
+		}
+		reading, err := b.client.Get(ctx, fmt.Sprintf("%s@%d", c.address(), at.Position), 1)
+		if err != nil {
+			return nil
+		}
+		defer reading.Close()
+		for _, err := range reading.Messages(ctx) {
+			if errors.Is(err, errcode.Of(errcode.StorageUnavailable)) {
+				return err
+			}
 		}
 	}
 	return nil

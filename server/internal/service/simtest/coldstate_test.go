@@ -192,6 +192,17 @@ func (c coldCluster) wantCopies(end int, want string) {
 	scenario.Must(t, err)
 	scenario.WantMessages(t, b, "copy", want)
 
+	dir := t.TempDir()
+	scenario.Must(t, runBackupCommand(t, b, "backup", dir))
+	scenario.Ask(t, b, "TOPIC DELETE t", "+OK")
+	scenario.Must(t, runBackupCommand(t, b, "restore", dir, "--topic", "t"))
+	wantReadable(t, end, want, c.Brokers...)
+}
+
+func runBackupCommand(t *testing.T, b *testcluster.Broker, args ...string) error {
+	client, err := trunkline.Dial(t.Context(), b.Address, trunkline.WithDialer(b.DialContext))
+	scenario.Must(t, err)
+	defer func() { _ = client.Close() }()
 	shell := backupcmd.Shell{
 		JSON: new(true), Args: cobra.RangeArgs, Usage: fmt.Errorf, PrintJSON: func(any) error { return nil },
 		Dial: func(ctx context.Context) (*trunkline.Client, error) {
@@ -201,15 +212,30 @@ func (c coldCluster) wantCopies(end int, want string) {
 			return func(cmd *cobra.Command, args []string) error { return run(cmd.Context(), client, args) }
 		},
 	}
-	run := func(args ...string) {
-		program := new(cobra.Command)
-		program.AddCommand(shell.Commands()...)
-		program.SetArgs(args)
-		scenario.Must(t, program.ExecuteContext(t.Context()))
+	program := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
+	program.AddCommand(shell.Commands()...)
+	program.SetArgs(args)
+	return program.ExecuteContext(t.Context())
+}
+
+func TestColdBackupNamesAMissingObject(t *testing.T) {
+	for _, requests := range []string{"SEND t/0 a", "BEGIN\nSEND t/0 a\nCOMMIT"} {
+		runCold(t, "partitions=2", func(t *testing.T, c coldCluster) {
+			b := c.Brokers[0]
+			for range 2 {
+				l := b.Line()
+				for request := range strings.SplitSeq(requests, "\n") {
+					scenario.Request(t, l, request, "+OK…")
+				}
+				c.evict()
+			}
+			key := c.objects()[1]
+			c.bucket.Remove(key)
+			for _, wait := range []string{"3s", "20s"} {
+				if err := runBackupCommand(t, b, "backup", t.TempDir(), "--wait", wait); !strings.Contains(fmt.Sprint(err), key) {
+					t.Errorf("%q, --wait %s: %v", requests, wait, err)
+				}
+			}
+		})
 	}
-	dir := t.TempDir()
-	run("backup", dir)
-	scenario.Ask(t, b, "TOPIC DELETE t", "+OK")
-	run("restore", dir, "--topic", "t")
-	wantReadable(t, end, want, c.Brokers...)
 }
