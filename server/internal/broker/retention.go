@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 const (
@@ -228,7 +229,8 @@ func Trim(ctx context.Context, p *commitlog.Partition, off record.Offset) (recor
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
 	start, err := p.Trim(ctx, off)
-	if errors.Is(err, errcode.Of(errcode.NotSupported)) { // the topic is attached
+	isAttached := errors.Is(err, errcode.Of(errcode.NotSupported))
+	if isAttached || errors.Is(err, tier.ErrNotTrimmed) {
 		return 0, err
 	}
 	if err != nil && (p.IsReplicated() || p.IsTiered()) {

@@ -200,3 +200,20 @@ func TestFormerOwnerDeletesNothingWhenTheManifestsAreLost(t *testing.T) {
 		wantObjects(t, bucket, id+"/0/", true)
 	})
 }
+
+func TestTrimOfAFrozenTopicIsRefusedAtEachBroker(t *testing.T) {
+	for _, brokers := range []int{1, 3} {
+		sim.Run(t, func(t *testing.T) {
+			bucket := membucket.New()
+			c, b := start(t, bucket, brokers)
+			c.CreateTopic("t", "partitions=1"+eager)
+			upload(t, b, "t/0", "a", "b")
+			bucket.Write(bucket.Keys("clusters/")[0], []byte(`{"token":"of a copy"}`))
+			<-time.After(delay)
+			for _, b := range c.Brokers {
+				expect(t, b, "TOPIC TRIM t/0@1", "STORAGE_UNAVAILABLE", "TOPIC TRIM t/0@1", "tier takeover")
+				wantValues(t, b, "t", 0, "a b")
+			}
+		})
+	}
+}

@@ -239,6 +239,8 @@ type fault struct {
 	// Resume is the first offset after the damage, for CORRUPT.
 	Resume  record.Offset `json:"resume,omitempty"`
 	Pending bool          `json:"pending,omitempty"` // see tier.ErrPending
+
+	NotTrimmed bool `json:"not_trimmed,omitempty"` // see tier.ErrNotTrimmed
 }
 
 // whatMax limits the text of a fault, so that it fits into an outcome.
@@ -246,7 +248,10 @@ const whatMax = 4 << 10
 
 func appendFault(dst []byte, e *errcode.Error) []byte {
 	what := e.What[:min(len(e.What), whatMax)]
-	f := fault{e.Code, what, e.Hint, jetstream.Number(e), errors.Is(e, commitlog.ErrNotLeader), resumeOf(e), errors.Is(e, tier.ErrPending)}
+	f := fault{
+		Code: e.Code, What: what, Hint: e.Hint, JetStream: jetstream.Number(e), Resume: resumeOf(e),
+		NotLeader: errors.Is(e, commitlog.ErrNotLeader), Pending: errors.Is(e, tier.ErrPending), NotTrimmed: errors.Is(e, tier.ErrNotTrimmed),
+	}
 	text, _ := json.Marshal(f) // texts and a number: this cannot fail
 	return append(dst, text...)
 }
@@ -264,6 +269,9 @@ func parseFault(b []byte) (*errcode.Error, error) {
 	}
 	if f.NotLeader {
 		return errcode.Wrap(f.Code, commitlog.ErrNotLeader, f.What, f.Hint), nil
+	}
+	if f.NotTrimmed {
+		return errcode.Wrap(f.Code, tier.ErrNotTrimmed, f.What, f.Hint), nil
 	}
 	return jetstream.WithNumber(errcode.New(f.Code, f.What, f.Hint), f.JetStream), nil
 }

@@ -9,11 +9,13 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Trim deletes the records below an offset, and returns the start of the log. All in-sync replicas have stored that start
 // then. The offset 0 only waits for this, which an earlier call with an unknown outcome may have left undone.
 func (p *Partition) Trim(ctx context.Context, to record.Offset) (start record.Offset, err error) {
+	var uncertain error // of an attempt that may have stored the start
 	for begin := time.Now(); ; {
 		r := p.route.Load()
 		if r.role == roleLeading {
@@ -21,8 +23,14 @@ func (p *Partition) Trim(ctx context.Context, to record.Offset) (start record.Of
 		} else {
 			start, err = r.remote.Trim(ctx, to)
 		}
+		if uncertain != nil && errors.Is(err, tier.ErrNotTrimmed) {
+			return 0, uncertain
+		}
 		if !isLeaderGone(err) || !r.isReplicated() || !p.route.awaitRetry(ctx, r, begin) {
 			return start, err
+		}
+		if !errors.Is(err, ErrAway) {
+			uncertain = err
 		}
 	}
 }
