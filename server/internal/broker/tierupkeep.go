@@ -139,6 +139,11 @@ func (d *describer) visit(ctx context.Context, t *Topic) (pause time.Duration, _
 		return tg.opt.DeleteDelay, tg.owner.Describe(ctx, t.Meta.Name, t.Meta.Tier)
 	}
 	source, err := tiered.ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
+	if errors.Is(err, objects.ErrMissing) { // a deletion leaves only the manifests
+		if m, err := tg.bucket.ReadManifest(ctx, tier.FolderOf(t.Meta.Tier.ID, 0)); err == nil && m.Deleted {
+			return tg.opt.DeleteDelay, manifest.ErrDeleted
+		}
+	}
 	if err != nil {
 		return 0, err
 	}

@@ -54,6 +54,20 @@ func TestAttachOnlyReadsAndFollowsTheOwner(t *testing.T) {
 	})
 }
 
+func TestAttachedTopicNeedsNoDescriptionAfterItsDeletion(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
+		_, b := start(t, bucket, 1)
+		expect(t, b, "TIER ATTACH t", "attached")
+		bucket.Remove(onlyID(t, b) + "/topic.json")
+		scenario.AwaitAnswer(t, b, "CLUSTER INFO", "tier_upkeep")
+		expect(t, owner, "TOPIC DELETE t", "+OK")
+		<-time.After(3 * delay)
+		if got := scenario.Query(b, "CLUSTER INFO"); !strings.Contains(got, "tier_conflict") || strings.Contains(got, "tier_upkeep") {
+			t.Error(got)
+		}
+	})
+}
+
 func growAndCommit(t *testing.T, b *testcluster.Broker) {
 	expect(t, b, "TOPIC ALTER t partitions=3 accept_reorder=true", "+OK")
 	scenario.RequestLines(t, b.Line(), "BEGIN\nSEND t/2 c\nSEND t/1 c\nCOMMIT", "+OK", "+OK…", "+OK…", "+OK…")
