@@ -76,7 +76,7 @@ func explain(err error) failure {
 	f.Text = strings.Replace(f.Text, server.Error(), server.What(), 1)
 	f.Fix = Fix(server)
 	f.Retriable = server.Retriable()
-	namesCause := errors.Is(err, trunkline.ErrInvalid) || errors.Is(err, trunkline.ErrExists) || server.Hint() == setting.FixDefaultReplicas
+	namesCause := errors.Is(err, trunkline.ErrInvalid) || errors.Is(err, trunkline.ErrExists) || isSpecialCase(server)
 	if !namesCause {
 		f.Cause = server.Cause()
 	}
@@ -124,13 +124,19 @@ func Fix(e *trunkline.ServerError) string {
 		return FixActive
 	}
 	hint := e.Hint()
-	if hint == setting.FixDefaultReplicas {
+	if isSpecialCase(e) {
 		return hint
 	}
 	if hint == "" || inVerbs(e.Code) && e.Fix() != "" {
 		return e.Fix()
 	}
 	return hint
+}
+
+// isSpecialCase reports whether the usual cause and advice for an error's code would mislead.
+func isSpecialCase(e *trunkline.ServerError) bool {
+	isAboutBucket := e.Code == errcode.UnknownTopic && strings.HasPrefix(e.Hint(), "trunkline tier ")
+	return isAboutBucket || e.Hint() == setting.FixDefaultReplicas
 }
 
 // FixActive is the advice for a group that has members, in the words of this program.

@@ -68,8 +68,11 @@ func TestTieringIsRefusedByNameAndItsDefaultGivesWay(t *testing.T) {
 		scenario.Must(t, err)
 		config.MaxMsgs = 1
 		_, err = js.UpdateStream(t.Context(), config)
-		for _, err := range []error{err, s.DeleteMsg(t.Context(), 2), s.Purge(t.Context(), jetstream.WithPurgeSubject("s.b"))} {
-			if !strings.Contains(fmt.Sprint(err), "tiered") {
+		if !strings.Contains(fmt.Sprint(err), "tiered") {
+			t.Error(err)
+		}
+		for _, err := range []error{s.DeleteMsg(t.Context(), 2), s.Purge(t.Context(), jetstream.WithPurgeSubject("s.b"))} {
+			if !strings.Contains(fmt.Sprint(err), "from a tiered stream") {
 				t.Error(err)
 			}
 		}

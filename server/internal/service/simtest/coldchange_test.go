@@ -207,3 +207,12 @@ func TestColdObjectWithoutAnIndexIsSearchedInParts(t *testing.T) {
 		})
 	}
 }
+
+func TestColdStreamCannotBeAttachedWithOtherSubjects(t *testing.T) {
+	runCold(t, "partitions=1 subjects=s.>", func(t *testing.T, c coldCluster) {
+		b := c.Brokers[0]
+		if got := scenario.Query(b, "TIER ATTACH t as=twin"); !strings.Contains(got, "keeps its subjects") {
+			t.Error(got)
+		}
+	})
+}

@@ -43,6 +43,9 @@ func (s *Service) makeExact(ctx context.Context, t *broker.Topic) *Fault {
 	if len(t.Meta.Stream) == 0 {
 		return Refused("removing single messages from a topic that was not created as a stream is", "purge up to a sequence, or use trunkline topic trim")
 	}
+	if t.Set.Tier.IsOn {
+		return Refused("removing single messages or subjects from a tiered stream is", "purge up to a sequence without a subject, or use trunkline topic trim")
+	}
 	if err := s.broker.Levels().Check(broker.RemovalLevel, "removing single messages"); err != nil {
 		return faultOf(err)
 	}
