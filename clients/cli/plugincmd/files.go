@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
+	"github.com/trunkline-mq/trunkline/clients/cli/skeleton"
 )
 
 // serverProgram is the program that knows plugins.
@@ -24,7 +25,7 @@ func (s *Shell) fileCommands() []*cobra.Command {
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("verify"),
 	}, {
 		Use: "test FILE [--kind KIND] [--name NAME] [--config JSON]", Short: "Run the conformance suite on an executable",
-		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("test"),
+		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("test"), ValidArgsFunction: completeKind,
 	}, {
 		Use: "install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON]", Short: "Copy an executable into the plugin directory",
 		Long: "Copy FILE to trunkline-plugin-KIND-NAME in the plugin directory DIR (plugins.dir in the server's configuration),\n" +
@@ -33,8 +34,16 @@ func (s *Shell) fileCommands() []*cobra.Command {
 			"--write-config enters the hashes, and the value of --config, into the server's configuration file YAML instead.\n" +
 			"Its plugins.dir is then the default of DIR. Its other keys and its comments stay; empty lines may not.",
 		Example:            "  trunkline plugin install trunkline-plugin-partitioner-mine --write-config trunkline.yaml",
-		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("install"),
+		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("install"), ValidArgsFunction: completeKind,
 	}}
+}
+
+// completeKind completes the value of --kind, and otherwise files. Cobra completes only flags that it parses.
+func completeKind(_ *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	if strings.HasPrefix(begun, "--kind=") || len(args) > 0 && args[len(args)-1] == "--kind" {
+		return skeleton.Kinds(), cobra.ShellCompDirectiveNoFileComp
+	}
+	return nil, cobra.ShellCompDirectiveDefault
 }
 
 // byServer hands the rest of the command line over to the server's program, which takes the place of this process.
