@@ -109,7 +109,7 @@ func (l *Log) await(ctx context.Context, p *piece, o *manifest.Object, off recor
 		return l.outOfRange(off)
 	}
 	err = l.unreadable(o, err)
-	if isDamage(err) && l.damage.Swap(&readDamage{off, o.Next, &pieceError{error: err, key: p.key}}) == nil {
+	if isDamage(err) && l.damage.Swap(&readDamage{from: off, next: o.Next, piece: p.key, err: err}) == nil {
 		l.bucket.opt.Logger.Error("records in the bucket cannot be read", "partition", l.name.Address(), "err", err)
 	}
 	return err

@@ -2,21 +2,19 @@ package tier
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
 
-// pieceError is the error of a readDamage.
-type pieceError struct {
-	error
-	key          pieceKey
+// readDamage is a failed read of the records [from, next).
+type readDamage struct {
+	from, next   record.Offset
+	piece        pieceKey
+	err          error
 	isRechecking atomic.Bool
 }
-
-func (e *pieceError) Unwrap() error { return e.error }
 
 // recheck follows each successful read of an object. If the object counts as damaged, it may have been restored, or only
 // that part is intact or cached. So recheck repeats the failed read in the background. failureTime limits the downloads.
@@ -25,14 +23,13 @@ func (l *Log) recheck(o *manifest.Object) {
 	if d == nil || d.from < o.Base || d.from >= o.Next {
 		return
 	}
-	failed, ok := errors.AsType[*pieceError](d.err)
-	if !ok || failed.isRechecking.Swap(true) {
+	if d.isRechecking.Swap(true) {
 		return
 	}
 	c := l.bucket.cache
 	c.tasks.Go(func() {
-		defer failed.isRechecking.Store(false)
-		if l.reread(c.ctx, o, d.from, failed.key) == nil {
+		defer d.isRechecking.Store(false)
+		if l.reread(c.ctx, o, d.from, d.piece) == nil {
 			l.damage.CompareAndSwap(d, nil)
 		}
 	})

@@ -47,12 +47,6 @@ func (l *Log) Status() Status {
 	return s
 }
 
-// readDamage is a failed read of the records [from, next).
-type readDamage struct {
-	from, next record.Offset
-	err        error
-}
-
 func isDamage(err error) bool {
 	return errors.Is(err, objects.ErrMissing) || errors.Is(err, manifest.ErrDamaged)
 }
