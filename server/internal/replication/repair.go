@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -221,6 +222,7 @@ func (d *driver) readLeader(read func(l commitlog.Log, end record.Offset) error)
 
 // readBatches returns the first batches of [from, end), at least one. It fills the gaps of the leader's log.
 func (d *driver) readBatches(ctx context.Context, l commitlog.Log, from, end record.Offset) (batches []byte, _ error) {
+	ctx = tier.WithAborted(ctx) // a shorter batch would shift all later ones in the segment
 	r, err := l.Reader(ctx, from)
 	if err != nil {
 		return nil, err

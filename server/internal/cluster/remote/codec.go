@@ -116,8 +116,8 @@ const flagStable = 1 << 31
 const flagTiered = 1 << 30
 
 // patienceShift is the place of tier.PatienceOf, in milliseconds, in the limit of a KindRead for a tiered partition.
-// flagSparse there stands for tier.WithoutReadAhead.
-const patienceShift, flagSparse = 40, 1 << 39
+// flagSparse there stands for tier.WithoutReadAhead, and flagAborted for tier.WithAborted.
+const patienceShift, flagSparse, flagAborted = 40, 1 << 39, 1 << 38
 
 func (s *state) append(dst []byte) []byte {
 	for _, n := range []uint64{s.run, s.truncations, uint64(s.fell), uint64(s.opened), uint64(s.start), uint64(s.end), uint64(s.bytes), uint64(s.age)} {

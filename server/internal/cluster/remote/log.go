@@ -454,6 +454,9 @@ func (l *Log) Fetch(ctx context.Context, off record.Offset, limit int64, into []
 		if !tier.ReadsAhead(ctx) {
 			limits |= flagSparse
 		}
+		if tier.KeepsAborted(ctx) {
+			limits |= flagAborted
+		}
 	}
 	ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(off)), uint64(limits))
 	err := l.call(ctx, peer.KindRead, func(data []byte) error {

@@ -164,12 +164,15 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 		return nil, nil
 	case peer.KindRead:
 		limit := at(1)
-		if limit >= flagSparse {
+		if limit >= flagAborted {
 			ctx = tier.WithPatience(ctx, time.Duration(limit>>patienceShift)*time.Millisecond)
 			if limit&flagSparse != 0 {
 				ctx = tier.WithoutReadAhead(ctx)
 			}
-			limit &= flagSparse - 1
+			if limit&flagAborted != 0 {
+				ctx = tier.WithAborted(ctx)
+			}
+			limit &= flagAborted - 1
 		}
 		return read(ctx, p, record.Offset(at(0)), limit)
 	case peer.KindSince:

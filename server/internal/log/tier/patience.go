@@ -48,6 +48,16 @@ func PatienceOf(ctx context.Context) time.Duration {
 	return d
 }
 
+type abortedKey struct{}
+
+// WithAborted works like Reader.KeepAborted, also for a read at another broker.
+func WithAborted(ctx context.Context) context.Context {
+	return context.WithValue(ctx, abortedKey{}, true)
+}
+
+// KeepsAborted returns true after WithAborted.
+func KeepsAborted(ctx context.Context) bool { return ctx.Value(abortedKey{}) != nil }
+
 type sparseKey struct{}
 
 // WithoutReadAhead is for reads that probably skip the next records.

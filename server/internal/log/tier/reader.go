@@ -129,7 +129,7 @@ func (s coldSource) Fetch(ctx context.Context, off record.Offset, limit int64, i
 			return nil, err
 		}
 	}
-	if s.reader.keepsAborted {
+	if s.reader.keepsAborted || KeepsAborted(ctx) {
 		return append(into[:0], n.batches...), nil
 	}
 	return appendCommitted(into[:0], n.batches, n.trailer), nil
