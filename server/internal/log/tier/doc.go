@@ -12,7 +12,8 @@
 //
 // # Reads
 //
-// Offsets below the local log are cold (read.go). All readers share one cache of trailers and blocks (cache.go).
+// Offsets below the local log are cold, and so are uploaded ones with local damage (read.go).
+// All readers share one cache of trailers and blocks (cache.go).
 // Downloads outlive their requests, and run ahead of readers that reach the end of a block (download.go).
 // Searches by subject download only the indexes at the ends of the objects (subjects.go).
 //

@@ -96,7 +96,7 @@ func (l *Log) blockPiece(at place) *piece {
 // call finds them.
 func (l *Log) readAhead(v *view, from record.Offset, bytes int64) {
 	ahead := min(4*bytes, aheadMost)
-	coldEnd := l.coldEnd()
+	coldEnd := l.coldEnd(from)
 	all := v.From(from)
 	for i := 0; i < min(len(all), aheadObjects) && max(from, all[i].Base) < coldEnd && !all[i].IsHole(); i++ {
 		o := &all[i]

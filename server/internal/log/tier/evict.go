@@ -52,7 +52,7 @@ func (l *Log) trimLocal(ctx context.Context, to record.Offset) error {
 	}
 	ctx, cancel := localContext(ctx)
 	defer cancel()
-	l.raiseColdEnd(to)
+	l.cold.evicted.Store(max(l.cold.evicted.Load(), int64(to)))
 	return l.leader.TrimLocal(ctx, to)
 }
 

@@ -62,10 +62,10 @@ type Log struct {
 	files    *logdir.Log
 	leader   Leader
 
-	changing  *semaphore.Weighted // held while the manifest is read or written
-	view      atomic.Pointer[view]
-	clock     atomic.Pointer[bucketClock] // nil before the claim
-	coldBelow atomic.Int64                // local records below it may be gone or damaged
+	changing *semaphore.Weighted // held while the manifest is read or written
+	view     atomic.Pointer[view]
+	clock    atomic.Pointer[bucketClock] // nil before the claim
+	cold     coldOffsets
 
 	isStuck atomic.Bool
 	problem atomic.Pointer[error]      // of the last Step

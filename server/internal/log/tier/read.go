@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
@@ -39,19 +40,37 @@ func (l *Log) CheckStart() error {
 	return err
 }
 
-// coldEnd returns the offset from which on readers get the local log.
-func (l *Log) coldEnd() record.Offset {
-	return max(l.files.LogStart(), record.Offset(l.coldBelow.Load()))
+// coldOffsets are the offsets in the local log that readers get from the bucket.
+type coldOffsets struct {
+	evicted  atomic.Int64         // local records below it may be gone
+	bypassed atomic.Pointer[span] // covers the uploaded records with known local damage; nil: none
+}
+
+// evictedEnd returns the offset below which local records may be gone.
+func (l *Log) evictedEnd() record.Offset {
+	return max(l.files.LogStart(), record.Offset(l.cold.evicted.Load()))
+}
+
+// coldEnd returns the offset at which a reader from off on gets the local log. It is at most off if that is not cold.
+func (l *Log) coldEnd(off record.Offset) record.Offset {
+	end := l.evictedEnd()
+	if s := l.cold.bypassed.Load(); s != nil && off >= s.base {
+		return max(end, s.next)
+	}
+	return end
 }
 
 // IsCold reports whether readers get an offset from the bucket.
-func (l *Log) IsCold(off record.Offset) bool { return off < l.coldEnd() }
+func (l *Log) IsCold(off record.Offset) bool { return off < l.coldEnd(off) }
 
-// raiseColdEnd sends the readers below an offset to the bucket.
-func (l *Log) raiseColdEnd(to record.Offset) {
+// extendBypassed sends the readers of more offsets to the bucket.
+func (l *Log) extendBypassed(s span) {
 	for {
-		old := l.coldBelow.Load()
-		if old >= int64(to) || l.coldBelow.CompareAndSwap(old, int64(to)) {
+		old := l.cold.bypassed.Load()
+		if old != nil && old.next > l.evictedEnd() {
+			s = span{min(s.base, old.base), max(s.next, old.next)}
+		}
+		if l.cold.bypassed.CompareAndSwap(old, &s) {
 			return
 		}
 	}
@@ -61,13 +80,13 @@ func (l *Log) raiseColdEnd(to record.Offset) {
 // overtaken it, or it has met damage in uploaded records.
 func (l *Log) FallsBack(off record.Offset, err error) bool {
 	if damage, isDamage := errors.AsType[*logio.CorruptError](err); isDamage && !l.IsCold(off) {
-		l.bypass(damage)
+		l.bypass(off, damage)
 	}
 	return l.IsCold(off)
 }
 
 // bypass makes damaged records cold if the bucket has them. Readers of an only replica would otherwise skip them.
-func (l *Log) bypass(damage *logio.CorruptError) {
+func (l *Log) bypass(off record.Offset, damage *logio.CorruptError) {
 	v := l.view.Load()
 	if v == nil || v.conflict != nil || l.identity.IsAttached { // the bucket may have other records
 		return
@@ -77,7 +96,7 @@ func (l *Log) bypass(damage *logio.CorruptError) {
 		return
 	}
 	l.bucket.opt.Logger.Error("local records are damaged; reading them from the bucket", "partition", l.name.Address(), "err", damage)
-	l.raiseColdEnd(rest[0].Next)
+	l.extendBypassed(span{min(off, rest[0].Base), rest[0].Next})
 	l.leader.ReadFailed(damage)
 }
 
@@ -267,7 +286,7 @@ func (l *Log) HiddenAt(ctx context.Context, off record.Offset) (txnstate.Ranges,
 // FirstSince works like logdir.Log.FirstSince. After an error it returns an earlier offset, at which a reader gets the error.
 func (l *Log) FirstSince(ctx context.Context, ms int64) record.Offset {
 	local := l.files.FirstSince(ctx, ms) // first, because an eviction can overtake it
-	coldEnd := l.coldEnd()
+	coldEnd := l.evictedEnd()
 	start := l.Start()
 	if start >= coldEnd {
 		return local

@@ -111,11 +111,11 @@ var errLocal = errors.New("the reader has reached the local log")
 type coldSource struct{ reader *Reader }
 
 func (s coldSource) Partition() storage.Partition { return s.reader.log.name }
-func (s coldSource) End() record.Offset           { return s.reader.log.coldEnd() }
+func (s coldSource) End() record.Offset           { return s.reader.log.coldEnd(s.reader.Offset()) }
 func (s coldSource) HasGaps() bool                { return false }
 
 func (s coldSource) Fetch(ctx context.Context, off record.Offset, limit int64, into []byte) ([]byte, error) {
-	end := s.End()
+	end := s.reader.log.coldEnd(off)
 	if off >= end {
 		return nil, errLocal
 	}

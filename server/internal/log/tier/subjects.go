@@ -18,7 +18,7 @@ const indexMemoryMax = 8 << 20
 // partOffsets limits the memory of a search in an object without an index, which can have many millions of records.
 const partOffsets = 1 << 18
 
-// span is the offsets [base, next) of an index.
+// span is the offsets [base, next).
 type span struct{ base, next record.Offset }
 
 // indexSpan returns the part of an object that shares an index with an offset.

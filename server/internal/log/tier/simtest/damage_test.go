@@ -42,3 +42,17 @@ func TestReadersGetADeletedLocalSegmentFromTheBucket(t *testing.T) {
 		c.wantFrom(0)
 	})
 }
+
+func TestIntactLocalRecordsBeforeDamageNeedNoBucket(t *testing.T) {
+	run(t, alone, "tier=on", func(t *testing.T, c *tiered) {
+		b := c.Brokers[0]
+		c.publish(b, 30)
+		pause(5 * time.Second)
+		scenario.FlipByte(t, b, scenario.SegmentsOf(b, "t")[1], 2*valueBytes)
+		c.bucket.Intercept(refuse)
+		c.wantUnreadable(b, 0, errAway.Error())
+		scenario.Ask(t, b, "FETCH t/0@0", "BATCH t/0@0")
+		c.bucket.Intercept(nil)
+		c.wantFrom(0)
+	})
+}
