@@ -103,7 +103,9 @@ func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic
 	}
 	op.logCut(name, cut)
 	if err := op.continueLost(ctx, t, name, l); err != nil {
-		return nil, nil, errors.Join(err, l.Close(ctx))
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout) // the lease must be returned
+		defer cancel()
+		return nil, nil, errors.Join(err, l.Close(closing))
 	}
 	p := o.served
 	if p != nil {

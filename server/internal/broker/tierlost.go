@@ -13,9 +13,9 @@ import (
 )
 
 // errEndUnknown is the cause of an error about a lost log whose replacement waits for the bucket.
-var errEndUnknown = errors.New("its log is lost, and the end of its uploaded records is unknown")
+var errEndUnknown = errors.New("it has no local records, and the end of its uploaded records is unknown")
 
-// lacksLastCopy is for a partition that has, or has had, several replicas.
+// lacksLastCopy reports whether this broker has lost the last copy of a partition that has, or has had, other replicas.
 func (t *Topic) lacksLastCopy(id partition.ID) bool {
 	return t.state.replicas != nil && t.state.replicas.LacksLastCopy(catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)})
 }
