@@ -354,13 +354,7 @@ func TestPrefetchIsBounded(t *testing.T) {
 	fill(t, c, "t", 1, span{0, 20_000})
 	r := consumer(t, c, []string{"t@earliest"}, WithPrefetchBytes(10_000), WithFetchBytes(4000))
 	take(t, r, 1)
-	deadline := time.Now().Add(patience)
-	for r.Buffered() < 6000 { // it reads ahead
-		if time.Now().After(deadline) {
-			t.Fatalf("%d bytes are buffered", r.Buffered())
-		}
-		take(t, r, 1)
-	}
+	eventually(t, "the consumer reads ahead", func() bool { return r.Buffered() >= 6000 })
 	for range 50 {
 		take(t, r, 100)
 		if n := r.Buffered(); n > 10_000+2048 { // and a batch, of which the first comes whatever its size
