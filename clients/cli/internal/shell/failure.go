@@ -76,7 +76,7 @@ func explain(err error) failure {
 	f.Text = strings.Replace(f.Text, server.Error(), server.What(), 1)
 	f.Fix = Fix(server)
 	f.Retriable = server.Retriable()
-	namesCause := errors.Is(err, trunkline.ErrInvalid) || errors.Is(err, trunkline.ErrExists) || isSpecialCase(server)
+	namesCause := errors.Is(err, trunkline.ErrInvalid) || errors.Is(err, trunkline.ErrExists) || hasOwnAdvice(server)
 	if !namesCause {
 		f.Cause = server.Cause()
 	}
@@ -124,7 +124,7 @@ func Fix(e *trunkline.ServerError) string {
 		return FixActive
 	}
 	hint := e.Hint()
-	if isSpecialCase(e) {
+	if hasOwnAdvice(e) {
 		return hint
 	}
 	if hint == "" || inVerbs(e.Code) && e.Fix() != "" {
@@ -133,8 +133,8 @@ func Fix(e *trunkline.ServerError) string {
 	return hint
 }
 
-// isSpecialCase reports whether the usual cause and advice for an error's code would mislead.
-func isSpecialCase(e *trunkline.ServerError) bool {
+// hasOwnAdvice reports whether the usual cause and advice for an error's code would mislead.
+func hasOwnAdvice(e *trunkline.ServerError) bool {
 	isAboutBucket := e.Code == errcode.UnknownTopic && strings.HasPrefix(e.Hint(), "trunkline tier ")
 	return isAboutBucket || e.Hint() == setting.FixDefaultReplicas
 }

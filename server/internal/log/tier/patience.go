@@ -50,7 +50,8 @@ func PatienceOf(ctx context.Context) time.Duration {
 
 type abortedKey struct{}
 
-// WithAborted works like Reader.KeepAborted, also for a read at another broker.
+// WithAborted works like Reader.KeepAborted, also for a read at another broker. It is for repairs, which need the stored
+// bytes. Cursors do not use it, because only the leader is sure to have the outcomes of evicted transactions.
 func WithAborted(ctx context.Context) context.Context {
 	return context.WithValue(ctx, abortedKey{}, true)
 }

@@ -101,7 +101,7 @@ func (m *Manifest) RetainedFrom(l *Local, limit Limit, now int64) record.Offset 
 func (m *Manifest) LocalFrom(l *Local, limit Limit, now int64) record.Offset {
 	t := trimmer{limit: limit, now: now, total: l.BytesFrom(0)}
 	for _, s := range l.Closed {
-		isTooLarge := limit.Expired(s.Bytes, s.Bytes, 0) // by itself, as one that was written before the limit
+		isTooLarge := limit.Expired(s.Bytes, s.Bytes, 0) // the segment alone exceeds the limit
 		if s.Next > m.End || !t.exceeds(s) && !isTooLarge {
 			break
 		}
