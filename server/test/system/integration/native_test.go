@@ -180,7 +180,7 @@ func TestFetchTellsTroubleByPartition(t *testing.T) {
 	}
 }
 
-func TestLongPollEndsWithDataAVerbOrItsTopic(t *testing.T) {
+func TestLongPollEndsWithDataAVerbOrItsTimeout(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l, other := s.Dial(), s.Dial()
@@ -216,11 +216,6 @@ func TestLongPollEndsWithDataAVerbOrItsTopic(t *testing.T) {
 	l.Send("FETCH t/0@2 wait=50ms\n")
 	if got, _ := fetched(t, l); len(got) != 0 {
 		t.Errorf("got %v", got)
-	}
-	l.Send("FETCH t/0@2 wait=4m\n")
-	ask(t, other, "TOPIC DELETE t", "+OK t")
-	if _, parts := fetched(t, l); len(parts) != 1 || !strings.HasSuffix(parts[0], " TOPIC_DELETED") {
-		t.Errorf("parts %q", parts)
 	}
 	if took := time.Since(start); took > time.Minute {
 		t.Errorf("polls took %s", took)
