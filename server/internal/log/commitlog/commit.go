@@ -69,11 +69,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
 	}
-	if fault := p.txns.prepareWrite(g); fault != nil {
-		p.inFlight.resolve(g, Outcome{Err: fault})
-		return
-	}
-	inv, fault := p.limiter.beforeAppend(g) // takes writeMu
+	base, inv, fault := p.lockForWrite(g, l)
 	if fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
@@ -83,7 +79,6 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
 	}
-	base := l.End()
 	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
 		p.dedup.reset()
 		p.txns.reset(l)
@@ -117,6 +112,31 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.limiter.afterAppend(inv, g)
 	}
 	r.reportSynced(g)
+}
+
+// lockForWrite takes writeMu, unless it returns an error. It returns the end of the log, and the inventory if g needs one.
+//
+// A recovered log accepts appends before it calls Reopened. So the writer must report a shorter log itself: otherwise g
+// could restore the old end, and readers there would skip its records.
+func (p *Partition) lockForWrite(g *writeGroup, l Log) (record.Offset, *inventory, *errcode.Error) {
+	for {
+		truncations := p.Truncations()
+		if fault := p.txns.prepareWrite(g); fault != nil {
+			return 0, nil, fault
+		}
+		inv, fault := p.limiter.beforeAppend(g) // takes writeMu
+		if fault != nil {
+			return 0, nil, fault
+		}
+		end := l.End()
+		if end < p.HighWatermark() {
+			p.Reopened()
+		}
+		if p.Truncations() == truncations {
+			return end, inv, nil
+		}
+		p.writeMu.Unlock() // the inventory and the transactions include lost records
+	}
 }
 
 // reserveOffsets passes g to the state machine. It returns the replica that writes it, and the leader epoch.

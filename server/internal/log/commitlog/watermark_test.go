@@ -98,3 +98,26 @@ func TestRecordOfUnknownOutcomeIsVisibleAfterRecovery(t *testing.T) {
 		p.Close(errcode.New(errcode.ShuttingDown, "", ""))
 	}
 }
+
+// A recovered log accepts appends before it calls Reopened. The new record then hides that the log was shorter.
+func TestWriteBeforeReopenedReportsTheTruncation(t *testing.T) {
+	l := &memoryLog{}
+	p := openOn(t, l, 0)
+	p.publish("kept")
+	p.wantOutcomes("0")
+	p.publish("lost")
+	p.wantOutcomes("1")
+	l.mu.Lock()
+	l.batches = l.batches[:1]
+	l.mu.Unlock()
+
+	p.publish("new")
+	p.wantOutcomes("1")
+	p.part.Reopened()
+	if end, fell := p.part.TruncatedSince(0); !fell || end != 1 {
+		t.Errorf("TruncatedSince returns %d, %t, want 1", end, fell)
+	}
+	if p.part.Truncations() != 1 || p.part.HighWatermark() != 2 {
+		t.Errorf("%d truncations and high watermark %d, want 1 and 2", p.part.Truncations(), p.part.HighWatermark())
+	}
+}
