@@ -186,8 +186,9 @@ func (s *sender) openLogLocked(t *broker.Topic, p *sharedPartition) {
 // truncateLocked continues after records at the end of the log were lost, because a disk failed before they were
 // synced.
 func (s *sender) truncateLocked(p *sharedPartition) {
+	truncations := p.log.Truncations() // first, so that the next call handles a later truncation
 	end, ok := p.log.TruncatedSince(p.truncations)
-	p.truncations = p.log.Truncations()
+	p.truncations = truncations
 	if ok {
 		s.cutLocked(p, end)
 	}

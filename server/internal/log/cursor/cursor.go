@@ -103,6 +103,11 @@ func (c *Cursor) Partition() *commitlog.Partition { return c.part }
 // Offset returns the offset at which the next read starts.
 func (c *Cursor) Offset() record.Offset { return c.next }
 
+// IsBehind reports whether Record has records to read or a truncation to handle.
+func (c *Cursor) IsBehind() bool {
+	return c.next < c.part.ReadBound() || c.part.IsAfterEnd(c.next) || c.part.Truncations() != c.truncations
+}
+
 // Record returns the next selected record below the offset end, and false if there is none yet. end must not be above
 // the read bound. The record aliases the cursor's buffer until the next call. If the log was truncated below the
 // cursor's position, Record returns a *commitlog.TruncatedError once and continues at the end of the log.

@@ -168,7 +168,7 @@ func (c *Cursor) IsTiered() bool { return len(c.Cursors) > 0 && c.Cursors[0].Par
 // Behind reports whether there are records to read, or a log was truncated.
 func (c *Cursor) Behind() bool {
 	for i := range c.Cursors {
-		if one := &c.Cursors[i]; one.Offset() < one.Partition().ReadBound() || one.Partition().IsAfterEnd(one.Offset()) {
+		if c.Cursors[i].IsBehind() {
 			return true
 		}
 	}
