@@ -73,10 +73,7 @@ func TestExportPublishesToCoreSubjects(t *testing.T) {
 	t.Parallel()
 	h := start(t, `export:
   - {topic: invoices, subject: "invoices.{header.Country}", start: earliest}`)
-	sub, err := h.nats.Connect().SubscribeSync("invoices.>")
-	if err != nil {
-		t.Fatal(err)
-	}
+	sub := h.subscribe("invoices.>")
 	c := h.dial()
 	produce(t, c, "invoices", 0, 100)
 	for i := range 100 {

@@ -291,6 +291,7 @@ func TestStalledSubscriberIsCutOffAndToldWhy(t *testing.T) {
 		nc := stalled(t, s, connect, "$flood")
 		healthy, mouth := s.Dial(), s.Dial()
 		scenario.RequestLines(t, healthy, "SUB $flood 1", "+OK")
+		scenario.RequestLines(t, healthy, "SUB $end 2", "+OK")
 		mouth.Send("CONNECT {\"verbose\":false}\n")
 		body := strings.Repeat("x", 1000)
 		flood := []byte(strings.Repeat("PUB $flood 1000\r\n"+body+"\r\n", 100))
@@ -308,7 +309,6 @@ func TestStalledSubscriberIsCutOffAndToldWhy(t *testing.T) {
 			}
 			heard <- n
 		}()
-		healthy.Send("SUB $end 2\n")
 		sent := 0
 		cuts := func() int { return strings.Count(s.Stderr(), "slow subscriber disconnected") }
 		before := cuts()
