@@ -129,6 +129,7 @@ func play(t *testing.T, addr string, s script) []outcome {
 		results = append(results, o)
 	}
 	for _, c := range all {
+		c.unsubscribeAll(t) // a server may notice the close only during the next script
 		_ = c.nc.Close()
 	}
 	return results
@@ -181,6 +182,17 @@ func (c *client) send(t *testing.T, text string) {
 	if _, err := c.nc.Write([]byte(text)); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// unsubscribeAll returns when the server has removed every subscription that a script can have made.
+func (c *client) unsubscribeAll(t *testing.T) {
+	t.Helper()
+	var text strings.Builder
+	for sid := 1; sid <= commands; sid++ {
+		fmt.Fprintf(&text, "UNSUB %d\r\n", sid)
+	}
+	c.send(t, text.String()+"PING\r\n")
+	c.until(t, 1)
 }
 
 // until reads whole frames up to the PONG that is awaited.
