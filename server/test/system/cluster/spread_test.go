@@ -36,6 +36,9 @@ func TestDeathOfABrokerInterruptsOnlyItsShare(t *testing.T) {
 		pulls[id], err = nc.SubscribeSync(nats.NewInbox())
 		scenario.Must(t, err)
 		scenario.Must(t, nc.PublishRequest("$JS.API.CONSUMER.MSG.NEXT."+name+".c", pulls[id].Subject, nil))
+		pulled, err := js.Consumer(t.Context(), name, "c")
+		scenario.Must(t, err)
+		harness.Eventually(t, "the request waits", func() bool { return scenario.ConsumerInfo(t, pulled).NumWaiting == 1 })
 	}
 	scenario.Ask(t, at, "TOPIC CREATE orders", "+OK")
 	scenario.Ask(t, at, "SEND orders x", "+OK")
