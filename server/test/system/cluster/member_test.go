@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -185,7 +186,7 @@ func TestPausedBrokerReturns(t *testing.T) {
 	paused, awake := brokers[others], brokers[1-others]
 	signal := func(s syscall.Signal) {
 		for _, pid := range append(slices.Collect(maps.Values(paused.Server.Plugins())), paused.Server.PID()) {
-			if err := syscall.Kill(pid, s); err != nil {
+			if err := testenv.Signal(pid, s); err != nil {
 				t.Error(err)
 			}
 		}
