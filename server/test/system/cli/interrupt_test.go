@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 // process is a command that runs.
@@ -296,6 +297,7 @@ func TestPublishedLinesOutliveTheServer(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+			scenario.AwaitAnswer(t, s, "CLUSTER CLIENTS", `"name":"trunkline-cli"`) // the first connection has a time limit
 			restart()
 			write("a\nb\n")
 			l := s.Dial()
