@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/publish"
@@ -360,12 +361,23 @@ func TestDialErrors(t *testing.T) {
 }
 
 func TestDialEndsWithItsContext(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
-	defer cancel()
-	_, err := Dial(ctx, scripted.Start(t, ""))
-	if !errors.Is(err, ErrConnect) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("a server that says nothing: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) { // the deadline passes only when the client waits for the greeting
+		client, server := net.Pipe()
+		var serving sync.WaitGroup
+		defer serving.Wait()
+		serving.Go(func() {
+			defer server.Close()
+			if err := scripted.Play(server, ""); err != nil {
+				t.Error(err)
+			}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
+		defer cancel()
+		_, err := Dial(ctx, "x", WithDialer(func(context.Context, string, string) (net.Conn, error) { return client, nil }))
+		if !errors.Is(err, ErrConnect) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("a server that says nothing: %v", err)
+		}
+	})
 }
 
 func TestURLs(t *testing.T) {

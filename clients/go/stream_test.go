@@ -95,7 +95,6 @@ func TestSubscribeErrors(t *testing.T) {
 	c := dial(t, scripted.Start(t, hello,
 		hello+"> SUB a#k 1\n< -ERR BAD_ADDRESS 'a key; leave it out'",
 		hello+"> SUB a 1\ncut",
-		hello+"> SUB a 1",
 	))
 	if _, err := c.Subscribe(testContext(t), "a#k"); !errors.Is(err, ErrInvalid) {
 		t.Errorf("refused: %v", err)
@@ -104,14 +103,38 @@ func TestSubscribeErrors(t *testing.T) {
 	if _, err := c.Subscribe(testContext(t), "a"); !errors.As(err, &cut) {
 		t.Errorf("cut: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
-	defer cancel()
-	if _, err := c.Subscribe(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("no answer: %v", err)
-	}
 	if _, err := c.Subscribe(testContext(t), "a b"); !errors.Is(err, ErrInvalid) {
 		t.Errorf("blank: %v", err)
 	}
+}
+
+// TestSubscribeEndsWithItsContext uses a fake clock, so that the deadline passes only after the server has read the SUB.
+func TestSubscribeEndsWithItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var servers sync.WaitGroup
+		t.Cleanup(servers.Wait)
+		scripts := []string{hello, hello + "> SUB a 1"}
+		c := dial(t, "x", WithDialer(func(context.Context, string, string) (net.Conn, error) {
+			client, server := net.Pipe()
+			script := scripts[0]
+			scripts = scripts[1:]
+			servers.Go(func() {
+				defer server.Close()
+				if err := scripted.Play(server, script); err != nil {
+					t.Error(err)
+				}
+			})
+			return client, nil
+		}))
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
+		defer cancel()
+		if _, err := c.Subscribe(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("no answer: %v", err)
+		}
+		if len(scripts) > 0 {
+			t.Error("the subscription has not connected")
+		}
+	})
 }
 
 func TestStopEndsAnIteration(t *testing.T) {

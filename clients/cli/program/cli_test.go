@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
@@ -437,12 +439,13 @@ func TestInterruptEndsACommand(t *testing.T) {
 		}
 		defer r.Close()
 		defer w.Close()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		if _, err := w.WriteString("a\nb"); err != nil {
 			t.Fatal(err)
 		}
-		got := runWith(t, ctx, r, "pub", "one", "--lines", "-s", scripted.Start(t, named+noTopic+"> PUB one 1\n> a\n< +OK one/0@0 disk\n"+noTopic+"> PING\n< PONG"))
+		at := interruptBetween(t, named+noTopic+"> PUB one 1\n> a\n< +OK one/0@0 disk\n"+noTopic, cancel, "> PING\n< PONG")
+		got := runWith(t, ctx, r, "pub", "one", "--lines", "-s", at)
 		if got.code != 130 || !strings.HasPrefix(got.err, "1 of 1 records acknowledged (disk)") {
 			t.Errorf("%+v", got)
 		}
@@ -454,6 +457,37 @@ func TestInterruptEndsACommand(t *testing.T) {
 			t.Errorf("%+v", got)
 		}
 	})
+}
+
+// interruptBetween plays two scripts on one connection, and calls interrupt between them. It returns the server's address.
+func interruptBetween(t *testing.T, before string, interrupt func(), after string) string {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var serving sync.WaitGroup
+	t.Cleanup(func() {
+		_ = listener.Close()
+		serving.Wait()
+	})
+	serving.Go(func() {
+		conn, err := listener.Accept()
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer conn.Close()
+		err = scripted.Play(conn, before+"cut") // Play leaves the connection open
+		interrupt()
+		if err == nil {
+			err = scripted.Play(conn, after)
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	return listener.Addr().String()
 }
 
 type writerFunc func([]byte) (int, error)
