@@ -3,6 +3,7 @@ package simtest
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -82,5 +83,39 @@ func TestFailingDeletionsDoNotSlowTheUploads(t *testing.T) {
 		c.bucket.Intercept(nil)
 		pause(2 * deleteDelay)
 		c.wantNoGarbage()
+	})
+}
+
+func TestTrimThatTheNextLeaderRefusesStaysUnknown(t *testing.T) {
+	run(t, testcluster.Options{}, evicting, func(t *testing.T, c *tiered) {
+		first := c.leader()
+		c.publish(first, 30)
+		c.awaitEvicted(first)
+		stored := make(chan struct{})
+		c.bucket.Intercept(func(ctx context.Context, call membucket.Call, apply func() error) error {
+			if call.Broker != first.ID {
+				return errAway
+			}
+			err := apply()
+			if call.Op != membucket.Put || !isManifest(call.Key) || c.manifest().Start == 0 {
+				return err
+			}
+			close(stored)
+			return hang(ctx, call, apply)
+		})
+		var crash sync.WaitGroup
+		crash.Go(func() {
+			<-stored
+			first.Kill()
+		})
+		asked := c.Others(first)[0]
+		scenario.Ask(t, asked, "TOPIC TRIM t/0@20", "-ERR STORAGE_UNKNOWN")
+		crash.Wait()
+		for _, b := range c.Others(first) { // these requests reach only the next leader
+			scenario.Ask(t, b, "TOPIC TRIM t/0@25", "-ERR STORAGE_UNAVAILABLE 'trim of t/0: nothing was deleted")
+		}
+		c.bucket.Intercept(nil)
+		first.Start()
+		c.wantFrom(20)
 	})
 }
