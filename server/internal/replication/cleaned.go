@@ -11,13 +11,14 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Each replica cleans its own log, so their files differ. commitlog/progress.go has the rules for that.
 
 var (
 	errNewerValuesLost = errors.New("an unclean election has lost the records that replaced cleaned ones")
-	errCleaned         = errors.New("the batches of cleaned logs differ")
+	errBatchesDiffer   = errors.New("the batches of cleaned or tiered logs differ")
 )
 
 // refetch ends the replica, whose log is then fetched again.
@@ -64,7 +65,7 @@ func (d *driver) pollCleaned() {
 	}
 }
 
-// rewrite repairs a segment of a cleaned log. It keeps the valid batches, because the leader may be damaged there.
+// rewrite repairs a segment of a cleaned or tiered log. It keeps the valid batches, because the leader may be damaged there.
 func (d *driver) rewrite(damage *logio.CorruptError) error {
 	own, err := d.part.served.LocalReplica()
 	if err != nil {
@@ -84,7 +85,7 @@ func (d *driver) rewrite(damage *logio.CorruptError) error {
 				if end > committed {
 					return errors.New("the damaged records are not committed yet")
 				}
-				return copyBatches(d.ctx, w, leader, from, end)
+				return copyBatches(tier.WithAborted(d.ctx), w, leader, from, end)
 			})
 		})
 	})

@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -175,19 +174,20 @@ func (d *driver) repair(damage *logio.CorruptError) error {
 		return errors.New("the damaged records are not committed, so those of the leader may be others")
 	}
 	err := d.log.Mend(d.part.work, damage, func(_ context.Context, from record.Offset) (batches []byte, _ error) {
-		if d.replica.Progress().Reach > damage.Segment {
-			return nil, errCleaned
+		// A batch can be empty in the bucket and whole on a disk, or the reverse. In place, it would shift all later ones.
+		if d.part.served.IsTiered() || d.replica.Progress().Reach > damage.Segment {
+			return nil, errBatchesDiffer
 		}
 		origin, err := d.readLeader(func(l commitlog.Log, end record.Offset) (err error) {
 			batches, err = d.readBatches(d.ctx, l, from, end)
 			return err
 		})
 		if err == nil && origin.Reach > from {
-			return nil, errCleaned
+			return nil, errBatchesDiffer
 		}
 		return batches, err
 	})
-	if errors.Is(err, errCleaned) { // Mend has restored a missing file, and written only batches that fit
+	if errors.Is(err, errBatchesDiffer) { // Mend has restored a missing file, and written only batches that fit
 		return d.rewrite(damage)
 	}
 	return err
@@ -222,7 +222,6 @@ func (d *driver) readLeader(read func(l commitlog.Log, end record.Offset) error)
 
 // readBatches returns the first batches of [from, end), at least one. It fills the gaps of the leader's log.
 func (d *driver) readBatches(ctx context.Context, l commitlog.Log, from, end record.Offset) (batches []byte, _ error) {
-	ctx = tier.WithAborted(ctx) // a shorter batch would shift all later ones in the segment
 	r, err := l.Reader(ctx, from)
 	if err != nil {
 		return nil, err

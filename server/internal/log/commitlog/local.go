@@ -165,7 +165,8 @@ func (o *LocalReplica) Replace(ctx context.Context, base, next record.Offset, wr
 		}
 		return write(w)
 	})
-	if err == nil && rewritten != nil && o.check() == nil {
+	hidesDropped := rewritten != nil && !o.part.IsTiered() // a tiered segment drops its evicted records, which readers still get
+	if err == nil && hidesDropped && o.check() == nil {
 		rewritten.skipTo(next)
 		o.part.txns.tracker.Hide(rewritten.dropped)
 		o.part.txns.show()

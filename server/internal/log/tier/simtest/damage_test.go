@@ -56,3 +56,34 @@ func TestIntactLocalRecordsBeforeDamageNeedNoBucket(t *testing.T) {
 		c.wantFrom(0)
 	})
 }
+
+func TestFollowerRepairsMissingAndTrimmedSegments(t *testing.T) {
+	run(t, testcluster.Options{}, "tier=on", func(t *testing.T, c *tiered) {
+		leader := c.leader()
+		c.publish(leader, 30)
+		scenario.Ask(t, leader, "TOPIC TRIM t/0@2", "+OK")
+		b := c.Others(leader)[0]
+		segments := scenario.SegmentsOf(b, "t")
+		scenario.FlipByte(t, b, segments[0], 4*valueBytes)
+		scenario.Must(t, b.Files().Remove(segments[2]))
+		pause(time.Minute)
+		_, records := b.Copy("t", 0)
+		if len(records) != 28 {
+			t.Errorf("the follower has %d records", len(records))
+		}
+	})
+}
+
+func TestLeaderRepairsItsActiveSegment(t *testing.T) {
+	run(t, testcluster.Options{}, "tier=on", func(t *testing.T, c *tiered) {
+		b := c.leader()
+		c.publish(b, 4)
+		scenario.FlipByte(t, b, scenario.SegmentsOf(b, "t")[0], 2*valueBytes)
+		c.wantFrom(0)
+		testcluster.Await(t, "the segment is repaired", func() error { return c.CompareCopies("t", 0) })
+		c.publish(b, 20)
+		scenario.Ask(t, b, "TOPIC ALTER t local.bytes=0", "+OK")
+		c.awaitEvicted(c.Brokers...)
+		c.wantFrom(0)
+	})
+}
