@@ -105,17 +105,38 @@ func (l *Log) verify(ctx context.Context, to record.Offset) error {
 		return err
 	}
 	for i, o := range all {
-		base := max(o.Base, m.Start)
-		if errs[i] == nil || base < start {
+		if errs[i] == nil {
 			continue
 		}
-		l.bucket.opt.Logger.Error("an object is unusable; uploading its records again", "partition", l.name.Address(), "err", errs[i])
-		l.sweepSoon()
-		if err := l.upload(ctx, []manifest.Segment{{Base: base, Next: o.Next, Bytes: o.Bytes, Written: o.Written}}); err != nil {
-			return err
+		for _, s := range l.replacementsOf(&o, max(o.Base, m.Start)) {
+			l.bucket.opt.Logger.Error("an object is unusable; uploading its records again", "partition", l.name.Address(), "err", errs[i])
+			l.sweepSoon()
+			if err := l.upload(ctx, []manifest.Segment{s}); err != nil {
+				return err
+			}
 		}
 	}
 	return cmp.Or(errs...)
+}
+
+// replacementsOf returns the local records that can replace an entry from an offset on. A hole takes any part. An object is
+// only replaced as a whole, because it may still be restored.
+func (l *Log) replacementsOf(o *manifest.Object, from record.Offset) (parts []manifest.Segment) {
+	start := l.files.LogStart()
+	if !o.IsHole() {
+		if from < start {
+			return nil
+		}
+		return []manifest.Segment{{Base: from, Next: o.Next, Bytes: o.Bytes, Written: o.Written}}
+	}
+	for _, s := range l.local().Closed {
+		s.Base = max(s.Base, from, start)
+		s.Next = min(s.Next, o.Next)
+		if s.Base < s.Next {
+			parts = append(parts, s)
+		}
+	}
+	return parts
 }
 
 func (l *Log) verifyObject(ctx context.Context, o *manifest.Object) error {

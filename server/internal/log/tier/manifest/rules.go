@@ -91,22 +91,37 @@ type Upload struct {
 	Sweeps int64 `json:"sweeps,omitempty"`
 }
 
-// Add lists an object. It must begin at End, or replace one with the same offsets.
+// Add lists an object. It must begin at End, replace one with the same offsets, or lie in a hole.
 func (m Manifest) Add(u *Upload) (Manifest, error) {
 	rest := m.From(u.Base)
 	replaces := len(rest) > 0 && rest[0].Next == u.Next && u.Base == max(rest[0].Base, m.Start)
+	fills := len(rest) > 0 && rest[0].IsHole() && rest[0].Base <= u.Base && u.Next <= rest[0].Next
 	continues := u.Base == m.End || len(m.Objects) == 0 && u.Base < m.End // a trim has entered it
 	switch {
 	case u.Next <= m.Start, len(rest) > 0 && rest[0].Name == u.Name:
 		return m, nil
-	case u.Sweeps != m.Sweeps, !replaces && !continues:
+	case u.Sweeps != m.Sweeps, !replaces && !fills && !continues:
 		return m, ErrOvertaken
-	case replaces:
-		m.Objects = slices.Clone(m.Objects)
-		m.Objects[len(m.Objects)-len(rest)] = u.Object
-		return m, nil
+	case replaces, fills:
+		return m.replace(len(m.Objects)-len(rest), u.Object), nil
 	}
 	return m.extend(u), nil
+}
+
+// replace lists an object in the place of the entry i. The other offsets of a hole remain holes.
+func (m Manifest) replace(i int, o Object) Manifest {
+	var entries []Object
+	if before := m.Objects[i]; max(before.Base, m.Start) < o.Base {
+		before.Next = o.Base
+		entries = append(entries, before)
+	}
+	entries = append(entries, o)
+	if after := m.Objects[i]; o.Next < after.Next {
+		after.Base = o.Next
+		entries = append(entries, after)
+	}
+	m.Objects = slices.Concat(m.Objects[:i], entries, m.Objects[i+1:])
+	return m
 }
 
 // extend lists an object after all others.

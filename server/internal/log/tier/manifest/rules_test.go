@@ -64,6 +64,33 @@ func TestClaimKeepsLostRecordsAsAHoleWhoseObjectsStay(t *testing.T) {
 	}
 }
 
+func TestAddFillsAPartOfAHoleButNotOfAnObject(t *testing.T) {
+	for _, row := range []struct {
+		start, base, next record.Offset
+		want              string // empty: it is refused
+	}{
+		{0, 30, 60, "30-60"},
+		{0, 30, 40, "30-40 hole 40-60"},
+		{0, 40, 50, "hole 30-40 40-50 hole 50-60"},
+		{0, 50, 60, "hole 30-50 50-60"},
+		{35, 35, 40, "35-40 hole 40-60"},
+		{35, 30, 40, "30-40 hole 40-60"},
+		{0, 50, 70, ""},
+		{0, 20, 25, ""},
+	} {
+		u := Upload{Object: Object{Name: ObjectName(row.base, 2), Base: row.base, Next: row.next}}
+		m, err := three().skipTo(60, 0).Trim(row.start, 0).Add(&u)
+		if row.want == "" && errors.Is(err, ErrOvertaken) {
+			continue
+		}
+		m, repeatErr := m.Add(&u)
+		_, decodeErr := Decode(m.Encode())
+		if err := errors.Join(err, repeatErr, decodeErr); err != nil || describe(&m, 30) != row.want {
+			t.Errorf("%+v: %q, %v", row, describe(&m, 30), err)
+		}
+	}
+}
+
 func TestFirstClaimTakesTheStartOfTheLog(t *testing.T) {
 	m, err := Leader{"a", 0}.Claim(New("a"), 50, 0)
 	if err != nil || m.Start != 50 || m.End != 50 || len(m.Objects) != 0 {
