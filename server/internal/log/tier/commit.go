@@ -51,7 +51,12 @@ func (l *Log) readIfChanged(ctx context.Context) (*Stored, error) {
 			return v.Stored, err
 		}
 	}
-	return l.bucket.ReadManifest(ctx, l.folder)
+	stored, err := l.bucket.ReadManifest(ctx, l.folder)
+	if err != nil {
+		return nil, err
+	}
+	stored.Manifest = l.withKnownStart(stored.Manifest)
+	return stored, nil
 }
 
 // show passes a manifest to the readers.
@@ -169,7 +174,7 @@ func (l *Log) commit(ctx context.Context, rule Rule) (*Stored, error) {
 		if err != nil {
 			return m, err
 		}
-		claimed, err := l.bucket.claim(ctx, l.folder, m, claimant{manifest.Leader{Owner: l.identity.Owner, Epoch: epoch}, start})
+		claimed, err := l.bucket.claim(ctx, l.folder, l.withKnownStart(m), claimant{manifest.Leader{Owner: l.identity.Owner, Epoch: epoch}, start})
 		if err != nil {
 			return m, err
 		}

@@ -26,6 +26,14 @@ func (b *Bucket) claim(ctx context.Context, f Folder, m manifest.Manifest, by cl
 	return by.Claim(m, by.start, time.Now().UnixMilli())
 }
 
+// withKnownStart applies Manifest.RestoreStart if this leader has seen a claimed manifest.
+func (l *Log) withKnownStart(m manifest.Manifest) manifest.Manifest {
+	if known := l.Manifest(); known != nil && !known.IsNew() {
+		return m.RestoreStart(known.Start)
+	}
+	return m
+}
+
 // predatesEvictions reports whether a manifest looks new only because it is an older copy.
 func (l *Log) predatesEvictions(ctx context.Context, m *manifest.Manifest) (bool, error) {
 	start := l.files.LogStart()

@@ -188,6 +188,7 @@ func (l *Log) beginFooter(ctx context.Context, base record.Offset) (f manifest.F
 	m := l.Manifest()
 	f.Sweeps = m.Sweeps
 	f.Listed = m.End
+	f.Start = m.Start
 	f.Leader.Owner = l.identity.Owner
 	f.Leader.Epoch, err = l.leader.Confirm(ctx)
 	if err == nil {

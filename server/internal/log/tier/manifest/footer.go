@@ -15,6 +15,8 @@ type Footer struct {
 	Previous Mark   `json:"previous,omitzero"` // of its batch before the object; zero: unknown
 	// Listed is the End of the manifest before the upload. A manifest that ends earlier is an older copy.
 	Listed record.Offset `json:"listed,omitempty"`
+	// Start is that of the same manifest. A copy from before the first claim has none.
+	Start record.Offset `json:"start,omitempty"`
 }
 
 // FooterSizeBytes is the length of the number at the end of an object.

@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Unclaimed is the epoch of a manifest that no leader of its owner has written.
+// Unclaimed is the epoch of a manifest that no leader has written.
 const Unclaimed record.Epoch = -1
 
 // Manifest describes the uploaded part of a partition. Its slices are never changed in place.

@@ -39,6 +39,27 @@ func (u Unlisted) committedEnd(owner string) (end record.Offset) {
 	return end
 }
 
+// start returns the base of the first object, or an earlier offset if the footers show that the log began there.
+func (u Unlisted) start() record.Offset {
+	first, _ := BaseOf(u.Names[0])
+	if len(u.Footers) == 0 {
+		return first
+	}
+	latest := slices.MaxFunc(u.Footers, func(a, b *Footer) int { return cmp.Compare(a.Start, b.Start) })
+	return min(first, latest.Start)
+}
+
+// RestoreStart gives a start to a copy from before the first claim, and leaves other manifests unchanged. The next claim
+// would otherwise take evicted records for deleted ones.
+func (m Manifest) RestoreStart(start record.Offset) Manifest {
+	if m.IsNew() {
+		m.Start = start
+		m.End = start
+		m.Epoch = 0
+	}
+	return m
+}
+
 // Complete is Relist for a log that restarts at End. The objects after End become strays.
 func (m Manifest) Complete(found Unlisted, now int64) Manifest {
 	m = m.Relist(found, 0)
@@ -58,10 +79,8 @@ func (m Manifest) Complete(found Unlisted, now int64) Manifest {
 // An object that is missing among committed ones becomes a hole. After those, a gap ends the list, because concurrent
 // uploads leave gaps when they are interrupted.
 func (m Manifest) Relist(found Unlisted, evicted record.Offset) Manifest {
-	if m.IsNew() && len(found.Names) > 0 {
-		m.Start, _ = BaseOf(found.Names[0])
-		m.End = m.Start
-		m.Epoch = 0
+	if len(found.Names) > 0 {
+		m = m.RestoreStart(found.start())
 	}
 	byBase := make(map[record.Offset][]*Footer)
 	for _, f := range found.Footers {

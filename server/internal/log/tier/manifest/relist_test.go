@@ -72,15 +72,23 @@ func TestCompleteListsOnlyObjectsThatCanBeCommitted(t *testing.T) {
 	}
 }
 
-func TestRelistStartsANewManifestAtTheFirstObject(t *testing.T) {
+func TestRelistStartsANewManifestWhereTheLogBegan(t *testing.T) {
 	by := Leader{"a", 0}
-	for want, found := range map[string][]unlisted{
-		"30-40 40-50":     {{30, 40, by, 30}, {40, 50, by, 40}},
-		"hole 0-40 40-50": {{0, 40, Leader{}, 0}, {40, 50, by, 40}},
+	for _, row := range []struct {
+		first unlisted
+		start record.Offset // in the last footer
+		want  string
+	}{
+		{unlisted{30, 40, by, 30}, 30, "30-40 40-50"},
+		{unlisted{30, 40, by, 30}, 35, "30-40 40-50"},
+		{unlisted{30, 40, by, 30}, 10, "hole 10-30 30-40 40-50"},
+		{unlisted{0, 40, Leader{}, 0}, 0, "hole 0-40 40-50"},
 	} {
-		m := New("a").Relist(find(found...), 0)
-		if got := describe(&m, 0); got != want || m.Start != found[0].base {
-			t.Errorf("%q from %d, want %q", got, m.Start, want)
+		found := find(row.first, unlisted{40, 50, by, 40})
+		found.Footers[len(found.Footers)-1].Start = row.start
+		m := New("a").Relist(found, 0)
+		if got := describe(&m, 0); got != row.want || m.Start != m.Objects[0].Base {
+			t.Errorf("%q from %d, want %q", got, m.Start, row.want)
 		}
 	}
 }

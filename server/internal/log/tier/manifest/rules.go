@@ -199,7 +199,7 @@ func (m Manifest) TakeOver(owner string) (Manifest, error) {
 		return m, ErrDeleted
 	}
 	m.Owner = owner
-	m.Epoch = Unclaimed
+	m.Epoch = min(m.Epoch, 0) // a claimed manifest must not look new, or it would lose its start
 	m.Inherited = m.End
 	m.Epochs = []EpochStart{{Start: m.Start}}
 	return m, nil

@@ -176,3 +176,67 @@ func TestManifestThatCannotBeWrittenLeavesOneUploadWhichAnElectionLists(t *testi
 		c.wantFrom(0)
 	})
 }
+
+func TestOlderManifestWithoutTheFirstOrLastObjectsIsAnError(t *testing.T) {
+	const running, restart, takeover = "running", "restart", "takeover"
+	for _, row := range []struct {
+		isClaimed bool
+		lost      string
+		events    []string
+	}{
+		{true, "first", []string{restart, takeover}},
+		{true, "last", []string{restart, takeover}},
+		{true, "all", []string{restart, takeover}},
+		{false, "first", []string{running, restart, takeover}},
+		{false, "last", []string{restart, takeover}},
+		{false, "all", []string{running}}, // a later leader finds the same state as after tier=on for a trimmed topic
+	} {
+		for _, event := range row.events {
+			t.Run(fmt.Sprint("claimed=", row.isClaimed, " ", row.lost, " ", event), func(t *testing.T) {
+				run(t, alone, evicting, func(t *testing.T, c *tiered) {
+					b := c.Brokers[0]
+					pause(2 * time.Second)
+					older := c.manifest()
+					if !row.isClaimed {
+						older.Epoch = manifest.Unclaimed
+					}
+					c.publish(b, 30)
+					c.awaitEvicted(b)
+					if event != running {
+						b.Stop()
+					}
+					all := c.objects()
+					for _, key := range map[string][]string{"first": all[:1], "last": all[len(all)-1:], "all": all}[row.lost] {
+						c.bucket.Remove(key)
+					}
+					if event == takeover { // the leader cannot claim it before the takeover
+						older.Owner = strings.Repeat("0", len(older.Owner))
+					}
+					c.bucket.Write(c.manifestKey(), older.Encode())
+					c.StartAll()
+					if event == takeover {
+						scenario.AwaitAnswer(t, b, "TIER TAKEOVER t", "owned")
+					}
+					pause(deleteDelay)
+					c.wantUnreadable(b, 0, "lists none")
+					c.publish(b, 1)
+				})
+			})
+		}
+	}
+}
+
+func TestManifestFromBeforeTheFirstClaimKeepsTheStartOfATrimmedTopic(t *testing.T) {
+	run(t, alone, "", func(t *testing.T, c *tiered) {
+		b := c.Brokers[0]
+		c.publish(b, 30)
+		scenario.Ask(t, b, "TOPIC TRIM t/0@10", "+OK")
+		scenario.Ask(t, b, "TOPIC ALTER t "+evicting, "+OK")
+		c.awaitEvicted(b)
+		b.Stop()
+		first := manifest.New(c.manifest().Owner)
+		c.bucket.Write(c.manifestKey(), first.Encode())
+		b.Start()
+		c.wantFrom(10)
+	})
+}
