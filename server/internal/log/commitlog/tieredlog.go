@@ -29,8 +29,8 @@ type tieredLog struct {
 	due    chan struct{} // one element: there is a backlog
 	cancel context.CancelFunc
 
-	completed atomic.Pointer[removal.Feed] // the tracker's set for which hideCold has succeeded
-	hideAt    atomic.Int64                 // the time of its next attempt, in nanoseconds after began
+	completed atomic.Pointer[hidePass] // the last for which hideCold has succeeded
+	hideAt    atomic.Int64             // the time of its next attempt, in nanoseconds after began
 }
 
 func newTieredLog(p *Partition, term tierTerm, cancel context.CancelFunc) *tieredLog {
@@ -91,9 +91,7 @@ func (t *tieredLog) AgeOf(off record.Offset) storage.Age {
 }
 
 func (t *tieredLog) Reader(ctx context.Context, from record.Offset) (Reader, error) {
-	if t.cold.IsCold(from) {
-		t.awaitManifest(ctx)
-	}
+	t.awaitManifest(ctx) // it can also make local offsets cold
 	r, err := t.cold.NewReader(ctx, from)
 	if err != nil {
 		return nil, err
@@ -107,13 +105,13 @@ func (t *tieredLog) Extent(ctx context.Context, off, end record.Offset, limit in
 
 // extent is Extent. withAborted applies to the batches from the bucket.
 func (t *tieredLog) extent(ctx context.Context, in stream.Bounds, withAborted bool) (Extent, error) {
+	t.awaitManifest(ctx)
 	if !t.cold.IsCold(in.Offset) {
 		e, err := t.lent.Extent(ctx, in.Offset, in.End, in.Limit)
 		if err == nil || !t.cold.FallsBack(in.Offset, err) {
 			return e, err
 		}
 	}
-	t.awaitManifest(ctx)
 	e, err := t.cold.Extent(ctx, in, withAborted)
 	if err != nil {
 		return nil, err
@@ -184,10 +182,25 @@ func (p *Partition) deletedBelow(local record.Offset) record.Offset {
 	return 0
 }
 
+// revealShrunk keeps Partition.Removed from hiding the uploaded records that log repair has emptied.
+func (t *tieredLog) revealShrunk() {
+	base, next := t.cold.Shrunk()
+	if tx := &t.part.txns; next > 0 && tx.tracker.Reveal(removal.Range{From: base, To: next}) {
+		tx.show()
+	}
+}
+
+// hidePass has the values whose change makes hideCold compare again.
+type hidePass struct {
+	hidden     *removal.Feed // the tracker's set
+	localStart record.Offset
+}
+
 // hideCold works for hideTime at once, and pauses for hidePause after an error.
 const hideTime, hidePause = time.Second, 10 * time.Second
 
 // hideCold completes Partition.Removed for the records that this replica never had, newest first. Only counts need that.
+// It also shows the evicted records that this replica has hidden because it has lost them or their marker.
 func (t *tieredLog) hideCold(ctx context.Context) {
 	tx := &t.part.txns
 	m := t.cold.Manifest()
@@ -200,15 +213,19 @@ func (t *tieredLog) hideCold(ctx context.Context) {
 		return
 	}
 	hidden := tx.source.Load()
-	if hidden == t.completed.Load() {
+	start := t.lent.LogStart()
+	pass := hidePass{hidden, start}
+	if last := t.completed.Load(); last != nil && *last == pass {
 		return
 	}
 	defer tx.show()
 	var failure error
-	for _, o := range slices.Backward(m.From(t.lent.LogStart() - txnstate.ColdOffsets)) {
+	for _, o := range slices.Backward(m.From(start - txnstate.ColdOffsets)) {
 		base := max(o.Base, m.Start)
 		known := int64(o.Next-base) - hidden.Live(base, o.Next)
-		if known >= o.Hidden || !t.cold.IsCold(base) {
+		hidesTooFew := known < o.Hidden && t.cold.IsCold(base)
+		hidesTooMany := known > o.Hidden && o.Next <= start && !o.IsHole()
+		if !hidesTooFew && !hidesTooMany {
 			continue
 		}
 		ranges, err := t.cold.HiddenAt(ctx, o.Next-1)
@@ -216,11 +233,15 @@ func (t *tieredLog) hideCold(ctx context.Context) {
 			return
 		}
 		failure = cmp.Or(failure, err)
-		tx.tracker.Hide(ranges)
+		if hidesTooMany && err == nil {
+			tx.tracker.ReplaceHidden(removal.Range{From: base, To: o.Next}, ranges)
+		} else {
+			tx.tracker.Hide(ranges)
+		}
 	}
 	if failure != nil {
 		t.hideAt.Store(int64(time.Since(t.began) + hidePause))
 		return
 	}
-	t.completed.Store(hidden)
+	t.completed.Store(&pass)
 }

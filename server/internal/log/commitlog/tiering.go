@@ -110,6 +110,7 @@ func (t *tieredLog) run(ctx context.Context) {
 			return
 		}
 		more, err := t.cold.Step(ctx, set)
+		t.revealShrunk()
 		t.hideCold(ctx)
 		tried()
 		if err != nil {

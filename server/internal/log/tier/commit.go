@@ -41,6 +41,9 @@ func (l *Log) Reload(ctx context.Context) error {
 		next.conflict = err
 	}
 	l.show(next)
+	if err == nil {
+		l.bypassShrunk(&stored.Manifest)
+	}
 	return err
 }
 

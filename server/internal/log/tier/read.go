@@ -44,6 +44,7 @@ func (l *Log) CheckStart() error {
 type coldOffsets struct {
 	evicted  atomic.Int64         // local records below it may be gone
 	bypassed atomic.Pointer[span] // covers the uploaded records with known local damage; nil: none
+	shrunk   atomic.Pointer[span] // the part of it that bypassShrunk has found; nil: none
 }
 
 // evictedEnd returns the offset below which local records may be gone.
@@ -98,6 +99,26 @@ func (l *Log) bypass(off record.Offset, damage *logio.CorruptError) {
 	l.bucket.opt.Logger.Error("local records are damaged; reading them from the bucket", "partition", l.name.Address(), "err", damage)
 	l.extendBypassed(span{min(off, rest[0].Base), rest[0].Next})
 	l.leader.ReadFailed(damage)
+}
+
+// bypassShrunk makes the uploaded segments cold in which log repair has emptied batches. No local read fails there.
+func (l *Log) bypassShrunk(m *manifest.Manifest) {
+	local := l.local()
+	base, next := m.Shrunk(slices.Concat(local.Closed, local.Pending), l.files.GapsBelow())
+	if knownBase, knownNext := l.Shrunk(); next > 0 && (base < knownBase || next > knownNext) {
+		l.bucket.opt.Logger.Warn("local segments lack uploaded records; reading them from the bucket", "partition", l.name.Address(),
+			"from", int64(base), "to", int64(next))
+		l.extendBypassed(span{base, next})
+		l.cold.shrunk.Store(&span{base, next})
+	}
+}
+
+// Shrunk returns the offsets [base, next) that are cold because of log repair. They may be evicted by now.
+func (l *Log) Shrunk() (base, next record.Offset) {
+	if s := l.cold.shrunk.Load(); s != nil {
+		return s.base, s.next
+	}
+	return 0, 0
 }
 
 var errHole = fmt.Errorf("%w: the manifest lists none; a disk has lost the records before their upload, or the bucket afterwards", objects.ErrMissing)

@@ -65,16 +65,19 @@ func (r *Reader) KeepAborted() { r.keepsAborted = true }
 // Next returns the next batch below end.
 func (r *Reader) Next(ctx context.Context, end record.Offset) (record.Batch, error) {
 	for {
+		off := r.Offset()
 		if r.local != nil {
 			b, err := r.local.Next(ctx, end)
-			if err == nil || errors.Is(err, logio.ErrEnd) || !r.log.FallsBack(r.Offset(), err) {
+			isLost := err == nil && b.Count() == 0 && r.log.IsCold(off)
+			hasFailed := err != nil && !errors.Is(err, logio.ErrEnd)
+			if needsBucket := isLost || hasFailed && r.log.FallsBack(off, err); !needsBucket {
 				return b, err
 			}
 		} else if b, err := r.cold.Next(ctx, end); !errors.Is(err, errLocal) {
 			return b, err
 		}
 		r.Idle()
-		if err := r.seek(ctx, r.Offset()); err != nil {
+		if err := r.seek(ctx, off); err != nil {
 			return nil, err
 		}
 	}

@@ -22,6 +22,10 @@ func (t *Tracker) Failure() error {
 func (t *Tracker) Commit(highWatermark record.Offset) (stable record.Offset, hidden *removal.Feed, err error) {
 	err = t.inspect(func(s *state) {
 		stable = s.stable(highWatermark)
+		if s.revealed != t.revealed && highWatermark >= t.revealed.To {
+			s.revealed = t.revealed
+			s.replaceHidden(s.revealed, s.Aborted)
+		}
 		hidden = s.hidden
 	})
 	return stable, hidden, err
@@ -33,6 +37,26 @@ func (t *Tracker) Hide(dropped Ranges) {
 	_ = t.inspect(func(s *state) {
 		s.hidden.Add(dropped, nil)
 		s.hidden.LimitRecent(RecentRanges)
+	})
+}
+
+// Reveal names local offsets that readers get from the bucket, which may have the records of empty batches. Each state
+// drops the hidden offsets there before Commit returns them. Aborted records stay hidden, because a later leader may read
+// them from the disk. Reveal reports whether the range has changed.
+func (t *Tracker) Reveal(r removal.Range) (isNew bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	isNew = r != t.revealed
+	t.revealed = r
+	return isNew
+}
+
+// ReplaceHidden sets the hidden offsets among evicted records. It has no effect if some of them are deleted.
+func (t *Tracker) ReplaceHidden(evicted removal.Range, hidden Ranges) {
+	_ = t.inspect(func(s *state) {
+		if evicted.From >= s.Deleted {
+			s.replaceHidden(evicted, hidden)
+		}
 	})
 }
 

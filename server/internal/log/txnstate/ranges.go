@@ -29,6 +29,12 @@ func (r Ranges) next(off record.Offset) removal.Range {
 	return removal.Range{From: math.MaxInt64, To: math.MaxInt64}
 }
 
+// overlapping returns the ranges with any offset of another one.
+func (r Ranges) overlapping(other removal.Range) Ranges {
+	rest := r.from(other.From)
+	return rest[:sort.Search(len(rest), func(i int) bool { return rest[i].From >= other.To })]
+}
+
 // with adds ranges, as append does.
 func (r Ranges) with(more Ranges) Ranges {
 	if len(more) == 0 {

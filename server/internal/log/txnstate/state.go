@@ -88,6 +88,8 @@ type state struct {
 
 	hidden *removal.Feed      // markers, aborted records, empty batches, and all offsets below Deleted
 	trial  map[int64]producer // the producers of the current write group, as they will be after its write
+
+	revealed removal.Range // the last range of Tracker.Reveal that was applied
 }
 
 func newState(from record.Offset) *state {
@@ -201,6 +203,17 @@ func (s *state) commit(highWatermark record.Offset) {
 		s.Pending[0] = change{}
 		s.Pending = s.Pending[1:]
 	}
+}
+
+// replaceHidden shows the offsets of a range, except for deleted ones and those in hidden.
+func (s *state) replaceHidden(r removal.Range, hidden Ranges) {
+	r.From = max(r.From, s.Deleted)
+	if r.From >= r.To {
+		return
+	}
+	s.hidden = s.hidden.ForkWithout(r)
+	s.hidden.Add(hidden.overlapping(r), nil)
+	s.hidden.LimitRecent(RecentRanges)
 }
 
 // stable returns the start of the oldest transaction without a committed marker, or else the high watermark.

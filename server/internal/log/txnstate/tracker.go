@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // Log is the log of a replica, including the records above the high watermark.
@@ -59,6 +60,7 @@ type Tracker struct {
 	failure  error  // of the last attempt to rebuild it
 	cancel   context.CancelFunc
 	expireAt time.Time
+	revealed removal.Range // see Reveal
 }
 
 type phase uint8
