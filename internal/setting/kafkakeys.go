@@ -93,7 +93,7 @@ var kafkaKeys = []kafkaKey{
 	{name: "index.interval.bytes", broker: "log.index.interval.bytes", kind: KafkaInt, initial: "4096"},
 	{name: "min.cleanable.dirty.ratio", broker: "log.cleaner.min.cleanable.ratio", kind: KafkaDouble, initial: "0.5"},
 	{name: "preallocate", broker: "log.preallocate", kind: KafkaBoolean, initial: "false"},
-	{name: "remote.log.copy.disable", kind: KafkaBoolean, initial: "false"},
+	{name: keyNoUploads, kind: KafkaBoolean, initial: "false"},
 	{name: keyAcceptDelete, kind: KafkaBoolean, initial: "false"},
 	{name: "segment.index.bytes", broker: "log.index.size.max.bytes", kind: KafkaInt, min: 4, initial: "10485760"},
 	{name: "segment.jitter.ms", kind: KafkaLong, initial: "0"},

@@ -29,7 +29,7 @@ func (p Preset) MinInSync(replicas int) int { return min(int(number(p["min.insyn
 // contradicts the given settings. It also leaves out replicas and min.insync, which depend on the cluster.
 func (p Preset) Fill(t Topic, given []string) Topic {
 	open := p.Without(given...).Without("replicas", "min.insync").Without(elsewhere...)
-	if open["tier"] == "on" && !t.UsesCompaction { // first, because it decides about other defaults
+	if open["tier"] == "on" && !t.UsesCompaction && !t.forbidsUploads() { // first, because it decides about other defaults
 		t.Tier.IsOn = true
 	}
 	for _, key := range slices.Sorted(maps.Keys(open.Without("tier"))) { // cleanup comes before the retention that it resets

@@ -23,10 +23,11 @@ func Untiered() Tier { return Tier{LocalTime: -1, LocalBytes: -1} }
 // tieredSegmentTime is the default of segment.time with tier=on, because only closed segments are uploaded.
 const tieredSegmentTime = time.Hour
 
-// Kafka's configurations for tier, and for the confirmation of tier=off.
+// Kafka's configurations for tier, for the confirmation of tier=off, and for a pause of uploads.
 const (
 	keyTier         = "remote.storage.enable"
 	keyAcceptDelete = "remote.log.delete.on.disable"
+	keyNoUploads    = "remote.log.copy.disable"
 )
 
 func readTier(t *Topic, value string) bool {
@@ -92,9 +93,14 @@ func (t *Topic) CheckTier() *errcode.Error {
 	case t.Tier.IsOn && t.UsesCompaction:
 		return errcode.New(errcode.BadSetting, "a topic that was compacted, or has had compact.lag or compact.tombstones, cannot be tiered",
 			"use a topic without these settings")
+	case t.Tier.IsOn && t.forbidsUploads():
+		return errcode.New(errcode.BadSetting, "a tiered topic cannot have "+keyNoUploads+"=true, because its uploads cannot be paused",
+			"leave that configuration out, or set it to false with Kafka's tools")
 	}
 	return nil
 }
+
+func (t *Topic) forbidsUploads() bool { return t.kafkaStored()[keyNoUploads] == "true" }
 
 // CompleteTier gives a topic that has just got tier=on the defaults that depend on it, except for the given keys. Limits
 // that Kafka's clients have stored before take effect.

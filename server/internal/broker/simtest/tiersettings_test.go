@@ -173,3 +173,19 @@ func TestCollidingNameLeavesNothingInTheBucket(t *testing.T) {
 		}
 	})
 }
+
+func TestTieredTopicRefusesToDisableUploads(t *testing.T) {
+	const disable, enable, tiered = "remote.log.copy.disable=true", "remote.log.copy.disable=false", "remote.storage.enable=true"
+	sim.Run(t, func(t *testing.T) {
+		_, b := start(t, membucket.New(), 1, "TRUNKLINE_TOPICS_DEFAULTS_TIER=on")
+		askKafka(t, b, kafkaconn.CreateTopic("t", 1, 1, tiered, disable), kerr.InvalidConfig)
+		askKafka(t, b, kafkaconn.CreateTopic("t", 1, 1, tiered, enable), nil)
+		askKafka(t, b, kafkaconn.AlterConfigs("t", disable), kerr.InvalidConfig)
+
+		askKafka(t, b, kafkaconn.CreateTopic("plain", 1, 1, disable), nil) // the default gives way
+		b.Stop()
+		b.Start()
+		expect(t, b, "TOPIC ALTER plain retention.time=1d", "+OK", "TOPIC ALTER plain tier=on", disable)
+		askKafka(t, b, kafkaconn.AlterConfigs("plain", tiered, enable), nil)
+	})
+}
