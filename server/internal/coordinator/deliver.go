@@ -62,18 +62,26 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 				p.watch.misses = 0
 			case errors.Is(err, tier.ErrPending):
 				turns.Note(err)
-				p.pausedUntil = time.Now().Add(tier.TurnTime)
+				p.extendPauseLocked(time.Now().Add(tier.TurnTime))
 				return
 			case s.passLocked(p, from, at, err):
 				continue
 			default:
-				p.pausedUntil = now.Add(offlineRetry)
+				p.extendPauseLocked(now.Add(offlineRetry))
 				return
 			}
 		}
-		if now.Before(s.api.pauseEnd) || !s.sendLocked(p, from, now) {
+		isPaused := now.Before(s.api.pauseEnd) || now.Before(p.pausedUntil) // a pause can begin while the group is unlocked
+		if isPaused || !s.sendLocked(p, from, now) {
 			return
 		}
+	}
+}
+
+// extendPauseLocked keeps a longer pause, which a -NAK may have begun during a read.
+func (p *sharedPartition) extendPauseLocked(until time.Time) {
+	if until.After(p.pausedUntil) {
+		p.pausedUntil = until
 	}
 }
 
