@@ -48,6 +48,7 @@ const (
 	AskSchedules Action = "schedules" // from the first offset on
 	AskSubjects  Action = "subjects"  // of an object of a tiered topic; see Search
 	AskNthLast   Action = "nth_last"  // below the first offset, in a tiered topic; see Partition.NthLast
+	AskCount     Action = "count"     // between two offsets, in a tiered topic; see Partition.Count
 )
 
 // Reply is the leader's answer to a Question.
@@ -63,6 +64,7 @@ type Reply struct {
 	Cancelled bool              `json:"cancelled,omitempty"`
 
 	Subjects tier.Subjects `json:"subjects,omitzero"`
+	Count    int64         `json:"count,omitempty"`
 }
 
 // Ask passes a question to the leader. The reply includes everything that was acknowledged before the call, at any broker.
@@ -99,6 +101,9 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	}
 	if q.Action == AskNthLast && len(q.Offsets) == 1 {
 		return p.answerNthLast(ctx, q.Offsets[0], q.Count)
+	}
+	if q.Action == AskCount && len(q.Offsets) == 2 {
+		return p.answerCount(ctx, q.Offsets[0], q.Offsets[1])
 	}
 	if q.Action == AskPositions {
 		return p.answerPositions(ctx)

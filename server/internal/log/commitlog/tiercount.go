@@ -31,3 +31,23 @@ func (p *Partition) answerNthLast(ctx context.Context, end record.Offset, n int6
 	off, err := t.cold.NthLast(ctx, evicted, n-local)
 	return Reply{Offset: off}, err
 }
+
+// Count returns the number of records that readers get in [from, end). Like NthLast, it counts evicted ones in the bucket.
+func (p *Partition) Count(ctx context.Context, from, end record.Offset) (int64, *errcode.Error) {
+	if !p.UsesTransactions() || from >= min(p.EvictedBelow(), end) {
+		return p.Removed().Live(from, end), nil
+	}
+	reply, fault := p.Ask(ctx, Question{Action: AskCount, Offsets: []record.Offset{from, end}})
+	return reply.Count, fault
+}
+
+func (p *Partition) answerCount(ctx context.Context, from, end record.Offset) (Reply, error) {
+	t := p.tiered()
+	if t == nil {
+		return Reply{}, notLeader(p.Address())
+	}
+	evicted := min(max(t.LocalStart(), from), end)
+	local := p.Removed().Live(evicted, end)
+	cold, err := t.cold.Count(ctx, from, evicted)
+	return Reply{Count: cold + local}, err
+}

@@ -42,3 +42,31 @@ func countBack(hidden txnstate.Ranges, end record.Offset, n int64) record.Offset
 	}
 	return off
 }
+
+// Count returns the number of uploaded records in [from, end) that are not hidden. It needs at most two trailers.
+func (l *Log) Count(ctx context.Context, from, end record.Offset) (n int64, _ error) {
+	v, err := l.loaded()
+	if err != nil {
+		return 0, err
+	}
+	from = max(from, v.Start)
+	for _, o := range v.From(from) {
+		base, next := max(o.Base, from), min(o.Next, end)
+		if base >= next {
+			break
+		}
+		n += int64(next - base)
+		if isWhole := base == o.Base && next == o.Next; isWhole || o.Hidden == 0 {
+			n -= o.Hidden
+			continue
+		}
+		hidden, err := l.HiddenAt(ctx, next-1)
+		if err != nil {
+			return 0, err
+		}
+		for _, r := range hidden {
+			n -= int64(max(min(r.To, next)-max(r.From, base), 0))
+		}
+	}
+	return n, nil
+}

@@ -187,7 +187,10 @@ func (s *Service) purgeStart(ctx context.Context, p extent, ask PurgeRequest) (i
 	if fault != nil {
 		return 0, faultOf(fault)
 	}
-	n := p.log.Removed().Live(p.start, to)
+	n, fault := p.log.Count(ctx, p.start, to)
+	if fault != nil {
+		return 0, faultOf(fault)
+	}
 	if to <= p.start {
 		to = 0 // the followers may still lack that start
 	}
