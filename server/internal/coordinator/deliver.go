@@ -190,7 +190,7 @@ func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.O
 		p.records.Skip(at)
 	case err != nil:
 		log.Warn("consumer group cannot read a partition; will retry", "group", s.group.meta.Name, "partition", p.log.Address(), "err", err)
-		if at < p.log.EvictedBelow() {
+		if at < p.log.EvictedBelow() || isTieredFailure(p.log, err) {
 			s.reportStallLocked(p, cursor.ReadFailed(p.log, err))
 		}
 		return false
@@ -208,6 +208,12 @@ func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.O
 	}
 	s.changedLocked(p, time.Now())
 	return true
+}
+
+// isTieredFailure reports whether err is the answer of a tiered partition's leader that cannot read records. Their offset
+// does not show if they need the bucket, because it also replaces damaged local records.
+func isTieredFailure(log *commitlog.Partition, err error) bool {
+	return log.IsTiered() && errors.Is(err, errcode.Of(errcode.StorageUnavailable)) && !errors.Is(err, commitlog.ErrNotLeader)
 }
 
 // Reporter is a Receiver whose client can get an error without losing its subscription.
