@@ -113,11 +113,12 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 	wake := make(chan struct{}, 1)
 	leaders, endLeaders := context.WithTimeout(ctx, leaderWait)
 	defer endLeaders()
+	searches := tier.WithSharedWait(ctx)
 	for i := range f.Parts {
 		if p := &f.Parts[i]; f.led && p.topic != nil {
 			p.locateLed(leaders, f.client, &f.Items[i])
 		} else {
-			p.locate(ctx, &f.Items[i], f.nowMS)
+			p.locate(searches, &f.Items[i], f.nowMS)
 		}
 		if p := f.Parts[i].log; p != nil {
 			p.Watch(wake)

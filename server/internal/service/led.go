@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
@@ -165,6 +166,9 @@ func (l Led) End(uncommitted bool) record.Offset {
 	}
 	return l.log.ReadBound()
 }
+
+// WithSharedWait returns the context for all searches by time in one request. See tier.WithSharedWait.
+func WithSharedWait(ctx context.Context) context.Context { return tier.WithSharedWait(ctx) }
 
 // FirstSince returns the offset and the time of the first record below end that is not older than ms, or twice -1.
 func (l Led) FirstSince(ctx context.Context, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {

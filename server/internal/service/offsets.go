@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/service/topiccursor"
 )
 
@@ -36,6 +37,7 @@ func (c *Client) offsets(ctx context.Context, r request.Offsets) (answer.Offsets
 			fmt.Sprintf("add a position, such as %s@latest", request.Clip(addr.Topic)))
 	}
 	all := answer.Offsets{Topic: t.Meta.Name}
+	ctx = tier.WithSharedWait(ctx)
 	var peeker cursor.Peeker
 	for id, last := topiccursor.PartitionRange(t, addr); id <= last; id++ {
 		p, err := t.Partition(id)

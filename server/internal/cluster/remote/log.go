@@ -425,13 +425,17 @@ func (l *Log) Stats() logio.Stats {
 // it is the start of the log.
 func (l *Log) FirstSince(ctx context.Context, ms int64) record.Offset {
 	found := l.LogStart()
+	ask := binary.BigEndian.AppendUint64(nil, uint64(ms))
+	if patience := tier.PatienceOf(ctx); patience > 0 && l.bound.IsTiered() { // versions without tiering refuse it
+		ask = binary.BigEndian.AppendUint64(ask, uint64(patience.Milliseconds()))
+	}
 	_ = l.call(ctx, peer.KindSince, func(data []byte) error {
 		if len(data) != 8 {
 			return fmt.Errorf("%w: an offset of %d bytes", errCodec, len(data))
 		}
 		found = record.Offset(binary.BigEndian.Uint64(data))
 		return nil
-	}, binary.BigEndian.AppendUint64(nil, uint64(ms)))
+	}, ask)
 	return found
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -91,7 +92,7 @@ func (s *Server) Wait() { s.tasks.Wait() }
 func (s *Server) Serve(r *peer.Request) {
 	c := s.client(r.From)
 	h, rest, err := parseHead(r.Body)
-	if n, fixed := argBytes[r.Kind]; err == nil && fixed && len(rest) != n {
+	if sizes, fixed := argBytes[r.Kind]; err == nil && fixed && !slices.Contains(sizes, len(rest)) {
 		err = fmt.Errorf("%w: a request of kind %d with %d bytes", errCodec, r.Kind, len(rest))
 	}
 	if err != nil {
@@ -113,8 +114,9 @@ func (s *Server) Serve(r *peer.Request) {
 	}
 }
 
-// argBytes has the sizes of what follows the head in requests.
-var argBytes = map[peer.Kind]int{peer.KindState: 0, peer.KindRead: 16, peer.KindSince: 8, peer.KindTrim: 8, peer.KindFollow: 1}
+// argBytes has the possible sizes of what follows the head in requests. The time in a KindSince may be followed by
+// tier.PatienceOf, in milliseconds.
+var argBytes = map[peer.Kind][]int{peer.KindState: {0}, peer.KindRead: {16}, peer.KindSince: {8, 16}, peer.KindTrim: {8}, peer.KindFollow: {1}}
 
 func refusal(e *errcode.Error) []byte { return appendFault([]byte{outcomeUnknown}, e) }
 
@@ -176,6 +178,9 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 		}
 		return read(ctx, p, record.Offset(at(0)), limit)
 	case peer.KindSince:
+		if len(args) > 8 {
+			ctx = tier.WithPatience(ctx, time.Duration(at(1))*time.Millisecond)
+		}
 		return binary.BigEndian.AppendUint64(nil, uint64(p.Log().FirstSince(ctx, at(0)))), nil
 	case peer.KindTrim:
 		_, err := p.TrimLeader(ctx, record.Offset(at(0)))

@@ -37,6 +37,7 @@ func (c *conn) listOffsets(ctx context.Context, r *kmsg.ListOffsetsRequest) kmsg
 			asked[service.At{Topic: t.Topic, Partition: partition.ID(p.Partition)}]++
 		}
 	}
+	ctx = service.WithSharedWait(ctx)
 	var lookups errgroup.Group
 	lookups.SetLimit(lookupsAtOnce)
 	for i, t := range r.Topics {

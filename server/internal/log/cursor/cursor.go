@@ -442,6 +442,7 @@ func FirstStoredSince(ctx context.Context, p *commitlog.Partition, ms int64, end
 // firstSince searches from the offset of an unused cursor on.
 func firstSince(ctx context.Context, cur Cursor, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
 	p := cur.part
+	ctx, noteFailure := tier.BeginSearch(ctx)
 	near, err := withKnownStart(p, func() record.Offset { return p.Log().FirstSince(ctx, ms) })
 	if err != nil {
 		return -1, -1, ReadFailed(p, err)
@@ -457,6 +458,7 @@ func firstSince(ctx context.Context, cur Cursor, ms int64, end record.Offset) (r
 		case errors.As(err, &damage):
 			cur.Skip(ctx)
 		case err != nil:
+			noteFailure()
 			return -1, -1, ReadFailed(p, err)
 		case !ok:
 			return -1, -1, nil

@@ -48,6 +48,28 @@ func PatienceOf(ctx context.Context) time.Duration {
 	return d
 }
 
+type sharedWaitKey struct{}
+
+// WithSharedWait is for a request that searches several partitions, and continues after an error. Its failed searches
+// together take about as long as one read of a bucket that hangs. Successful ones do not count, so the bucket may be slow.
+func WithSharedWait(ctx context.Context) context.Context {
+	return context.WithValue(ctx, sharedWaitKey{}, new(atomic.Int64))
+}
+
+// BeginSearch returns the context for one such search, and a function to call if that fails. Searches may be concurrent.
+func BeginSearch(ctx context.Context) (_ context.Context, noteFailure func()) {
+	total, isShared := ctx.Value(sharedWaitKey{}).(*atomic.Int64) // nanoseconds in failed searches
+	if !isShared {
+		return ctx, func() {}
+	}
+	begin := time.Now()
+	spent := time.Duration(total.Load())
+	if spent > 0 {
+		ctx = WithPatience(ctx, max(readWait-spent, time.Millisecond))
+	}
+	return ctx, func() { total.Store(int64(spent + time.Since(begin))) } // Add would count concurrent waits repeatedly
+}
+
 type abortedKey struct{}
 
 // WithAborted works like Reader.KeepAborted, also for a read at another broker. It is for repairs, which need the stored

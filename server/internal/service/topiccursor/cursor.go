@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // Cursor holds the cursors of one topic.
@@ -62,6 +63,7 @@ func Find(ctx context.Context, t *broker.Topic, s Start) (*Cursor, *errcode.Erro
 	if c.pos.Kind == address.None {
 		c.pos.Kind = s.Default
 	}
+	ctx = tier.WithSharedWait(ctx)
 	for id, last := PartitionRange(t, s.Address); id <= last; id++ {
 		a := offlinePartition{id: id, end: -1}
 		p, err := t.Partition(id)
@@ -203,6 +205,7 @@ func (c *Cursor) HasOffline() bool { return len(c.offline) > 0 }
 // RetryOffline adds partitions that have become readable. An error that a retry cannot cure is reported, and its
 // partition dropped.
 func (c *Cursor) RetryOffline(ctx context.Context, report func(*errcode.Error)) {
+	ctx = tier.WithSharedWait(ctx)
 	still := c.offline[:0]
 	for _, a := range c.offline {
 		p, _ := c.topic.Partition(a.id) // asks the leader if no request has reached it yet
