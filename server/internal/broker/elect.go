@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
@@ -75,14 +77,22 @@ func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dry
 	}
 	a.ISR = []catalog.InSync{{Broker: a.Leader, Incarnation: b.peers.cluster.Self().Incarnation}}
 	a.Epoch = e.Epoch
-	a.Unclean = e.Epoch
-	a.UncleanEnd = end
-	change := []catalog.PartChange{{ID: catalog.PartID{TopicID: t.Meta.ID, Partition: id}, Next: a}}
-	if err := catalog.ChangeParts(ctx, store, change); err != nil {
+	if err := t.storeUnclean(ctx, store, id, a, end); err != nil {
 		return e, errcode.Wrap(errcode.MetadataUnavailable, err, "the election was not confirmed"+because(err), "look with TOPIC INFO, then try again")
 	}
-	t.state.replicas.Note(change[0].ID, change[0].Next)
 	b.log.Warn("unclean election: records beyond the only copy are lost", "partition", t.name(id).Address(), "log_end", int64(end))
 	b.queue.retryNow(t.Meta.Store())
 	return e, nil
+}
+
+// storeUnclean stores an assignment whose epoch begins with an unclean election of a log with this end.
+func (t *Topic) storeUnclean(ctx context.Context, store metadata.Store, id int, a catalog.Assignment, end record.Offset) error {
+	a.Unclean = a.Epoch
+	a.UncleanEnd = end
+	change := []catalog.PartChange{{ID: catalog.PartID{TopicID: t.Meta.ID, Partition: id}, Next: a}}
+	if err := catalog.ChangeParts(ctx, store, change); err != nil {
+		return err
+	}
+	t.state.replicas.Note(change[0].ID, change[0].Next)
+	return nil
 }

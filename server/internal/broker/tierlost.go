@@ -68,12 +68,8 @@ func (lz *lazyOpener) storeLoss(ctx context.Context, t *Topic, name storage.Part
 		return 0, err
 	}
 	a.Epoch++
-	a.Unclean = a.Epoch
-	a.UncleanEnd = end
-	change := []catalog.PartChange{{ID: catalog.PartID{TopicID: name.TopicID, Partition: int(name.ID)}, Next: a}}
-	if err := catalog.ChangeParts(ctx, store, change); err != nil {
+	if err := t.storeUnclean(ctx, store, int(name.ID), a, end); err != nil {
 		return 0, fmt.Errorf("store the loss of its log: %w", err)
 	}
-	t.state.replicas.Note(change[0].ID, change[0].Next)
 	return a.Epoch, nil
 }
