@@ -36,10 +36,12 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 	defer g.mu.Unlock()
 	defer p.pauseSourcesLocked(nil)
 	p.releaseTrimmedLocked()
-	if p.log != nil && p.log.IsTiered() {
+	isTiered := p.log != nil && p.log.IsTiered()
+	if isTiered {
 		ctx = turns.Context(ctx)
 	}
-	now := time.Now()
+	begin := time.Now()
+	now := begin
 	for range roundRecords {
 		from, at, ok := s.nextLocked(p)
 		if !ok || p.removed || ctx.Err() != nil {
@@ -48,6 +50,9 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 		if !from.Loaded || from.Offset != at {
 			p.pauseSourcesLocked(from)
 			err := s.readLocked(ctx, p, from, at)
+			if isTiered { // downloads must not count against the ack wait
+				now = time.Now()
+			}
 			from.Loaded = from.Loaded && (from == &p.fresh || from.Offset == at) // otherwise the record has left the log
 			if !from.Loaded {
 				s.skipDamageLocked(ctx, from, err)
@@ -71,7 +76,7 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 				return
 			}
 		}
-		isPaused := now.Before(s.api.pauseEnd) || now.Before(p.pausedUntil) // a pause can begin while the group is unlocked
+		isPaused := begin.Before(s.api.pauseEnd) || begin.Before(p.pausedUntil) // a pause can begin while the group is unlocked
 		if isPaused || !s.sendLocked(p, from, now) {
 			return
 		}
