@@ -14,7 +14,10 @@ import (
 
 func TestDeletionOnAFullDiskIsNotConfirmedAndLaterOutlastsAPowerLoss(t *testing.T) {
 	d := harness.NewDisk(t, "ext4")
-	s := harness.StartOn(t, filepath.Join(d.At, "data"))
+	s := harness.Prepare(t, filepath.Join(d.At, "data"))
+	s.Setenv("TRUNKLINE_STORAGE_RESERVE=0") // the store could release it at any time, and so make room
+	s.Restart()
+	t.Cleanup(s.Kill)
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {
