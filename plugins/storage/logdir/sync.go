@@ -182,7 +182,11 @@ func (l *Log) Alter(s Settings) error {
 		}
 		return nil
 	}
-	return l.Sync()
+	err := l.Sync()
+	if errors.Is(err, ErrTruncating) { // a truncation syncs the log first
+		return nil
+	}
+	return err
 }
 
 // durability tracks how far the records of a log have come on their way to the disk. Guarded by Log.mu.

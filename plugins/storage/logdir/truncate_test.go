@@ -2,6 +2,7 @@ package logdir_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -169,4 +170,27 @@ func TestTruncateTakesTheEndAndItsReadersKeepTheirs(t *testing.T) {
 	b.restartStore()
 	mustAdd(t, l, "more")
 	want(t, read(t, l, 10), "v10", "other", "more")
+}
+
+func TestAlterSucceedsDuringATruncation(t *testing.T) {
+	b := newBench(t)
+	l := b.open(true, 1<<20)
+	mustAdd(t, l, "a")
+	mustAdd(t, l, "b")
+	altered := errors.New("the store got no truncation")
+	store := cutter{Store: b.freshStore(), truncate: func() error {
+		altered = l.Alter(logdir.Settings{SegmentBytes: 1 << 20, Sync: logdir.Sync{Mode: logdir.SyncBatch}})
+		return nil
+	}}
+	if err := b.dir.Attach(t.Context(), &logdir.Plugin{Store: store, Kill: func(error) {}}); err != nil {
+		t.Fatal(err)
+	}
+	if err := l.Truncate(t.Context(), 1, 3); err != nil {
+		t.Fatal(err)
+	}
+	if altered != nil {
+		t.Errorf("Alter: %v", altered)
+	}
+	mustAdd(t, l, "c")
+	want(t, read(t, l, 0), "a", "c")
 }

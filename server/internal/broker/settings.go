@@ -80,7 +80,7 @@ func (t *Topic) applyTo(p *commitlog.Partition) error {
 	}
 	err := p.Log().Alter(logSettings(t))
 	p.Alter(partitionSettings(t))
-	if err != nil && !errors.Is(err, logdir.ErrTruncating) { // the log of an attached topic restarts, which syncs it first
+	if err != nil {
 		return fmt.Errorf("alter %s: %w", p.Name, err)
 	}
 	return nil
