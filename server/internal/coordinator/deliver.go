@@ -216,7 +216,7 @@ func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.O
 }
 
 // isTieredFailure reports whether err is the answer of a tiered partition's leader that cannot read records. Their offset
-// does not show if they need the bucket, because it also replaces damaged local records.
+// does not show if they need the bucket, because the bucket also replaces damaged local records.
 func isTieredFailure(log *commitlog.Partition, err error) bool {
 	return log.IsTiered() && errors.Is(err, errcode.Of(errcode.StorageUnavailable)) && !errors.Is(err, commitlog.ErrNotLeader)
 }

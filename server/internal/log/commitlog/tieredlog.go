@@ -91,7 +91,7 @@ func (t *tieredLog) AgeOf(off record.Offset) storage.Age {
 }
 
 func (t *tieredLog) Reader(ctx context.Context, from record.Offset) (Reader, error) {
-	t.awaitManifest(ctx) // it can also make local offsets cold
+	t.awaitManifest(ctx) // the manifest may show that a local segment lacks records
 	r, err := t.cold.NewReader(ctx, from)
 	if err != nil {
 		return nil, err
@@ -185,7 +185,12 @@ func (p *Partition) deletedBelow(local record.Offset) record.Offset {
 // revealShrunk keeps Partition.Removed from hiding the uploaded records that log repair has emptied.
 func (t *tieredLog) revealShrunk() {
 	base, next := t.cold.Shrunk()
-	if tx := &t.part.txns; next > 0 && tx.tracker.Reveal(removal.Range{From: base, To: next}) {
+	if next == 0 {
+		return
+	}
+	tx := &t.part.txns
+	hasChanged := tx.tracker.Reveal(removal.Range{From: base, To: next})
+	if hasChanged {
 		tx.show()
 	}
 }

@@ -15,7 +15,7 @@ type Footer struct {
 	Previous Mark   `json:"previous,omitzero"` // of its batch before the object; zero: unknown
 	// Listed is the End of the manifest before the upload. A manifest that ends earlier is an older copy.
 	Listed record.Offset `json:"listed,omitempty"`
-	// Start is that of the same manifest. A copy from before the first claim has none.
+	// Start is the start of the log before the upload. It completes a manifest from before the first claim.
 	Start record.Offset `json:"start,omitempty"`
 }
 
