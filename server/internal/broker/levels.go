@@ -23,6 +23,7 @@ const (
 	RemovalLevel  = datadir.FormatRemovals // records leave the middle of a log
 	KafkaLevel    = datadir.FormatKafka    // the state that only Kafka's clients cause
 	Level7        = datadir.Format7        // the state that docs/backup-upgrade.md lists
+	Level8        = datadir.Format8        // likewise
 )
 
 // Levels refuses features that an earlier version, here or at another broker, would handle wrongly.

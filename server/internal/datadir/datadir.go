@@ -32,8 +32,8 @@ import (
 // versions would admit everybody. Earlier versions have set FormatJournal while their journal was in use.
 // It becomes FormatRemovals for good before records leave the middle of a log, because earlier versions would show them.
 // It becomes FormatKafka for good before state is stored that only Kafka's clients cause, which earlier versions would lose.
-// Format7 is the same for the state that docs/backup-upgrade.md lists. The directory also has it while the journal may
-// have records that the segments lack.
+// Format7 and Format8 are the same for the state that docs/backup-upgrade.md lists. The directory has at least Format7
+// while the journal may have records that the segments lack.
 const (
 	FormatAlone    = 1
 	FormatCluster  = 2
@@ -42,6 +42,7 @@ const (
 	FormatRemovals = 5
 	FormatKafka    = 6
 	Format7        = 7
+	Format8        = 8
 )
 
 // AnyBroker stands for the number that the directory has. A new directory gets the number 1.
@@ -278,9 +279,9 @@ func (d *Dir) identify() error {
 	case err != nil:
 		return fmt.Errorf("%s is damaged: it names no format; restore it from a backup, or choose another data directory with --data", path)
 	}
-	if format > Format7 {
+	if format > Format8 {
 		return fmt.Errorf("data directory %s has format %d, this server reads up to %d: start a newer version, or choose another with --data",
-			d.Path, format, Format7)
+			d.Path, format, Format8)
 	}
 	id, err := strconv.Atoi(props["broker.id"])
 	if err != nil || props["cluster.id"] == "" {
@@ -362,7 +363,7 @@ func (d *Dir) writeIdentity(hasUsers bool) error {
 		format = FormatUsers
 	}
 	if d.hasJournal {
-		format = Format7
+		format = max(Format7, d.lasting)
 		id += fmt.Sprintf("users=%t\njournal=true\nlasting.format=%d\n", hasUsers, d.lasting)
 	} else if d.lasting != 0 {
 		format = d.lasting
@@ -416,7 +417,7 @@ func (d *Dir) HasJournal() bool {
 	return d.hasJournal
 }
 
-// MarkJournal changes the format to Format7, or back.
+// MarkJournal raises the format to Format7, or lowers it again.
 func (d *Dir) MarkJournal(inUse bool) error {
 	d.marking.Lock()
 	defer d.marking.Unlock()

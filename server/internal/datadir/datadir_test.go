@@ -121,6 +121,7 @@ func TestJournalRaisesTheFormatOnlyWhileItIsInUse(t *testing.T) {
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=5", true, false},
 		{func(d *Dir) error { return d.Raise(FormatKafka) }, "format=6", true, false},
 		{func(d *Dir) error { return d.Raise(FormatRemovals) }, "format=6", true, false},
+		{func(d *Dir) error { return errors.Join(d.Raise(Format8), d.MarkJournal(true)) }, "format=8", true, true},
 	} {
 		for _, change := range []func(d *Dir) error{step.change, func(*Dir) error { return nil }} {
 			d, err := Open(context.Background(), vfs.OS(), dir, 1, func(string) {})

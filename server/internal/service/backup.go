@@ -132,7 +132,7 @@ func (c *Client) checkRestore(ctx context.Context, r *request.Restore) (any, *er
 	if err := c.checkPlan(ctx, &plan); err != nil || plan.Level == 0 {
 		return "", err
 	}
-	return backup.RestoreCheck{Level: broker.Level7}, c.broker.Levels().Check(plan.Level, "this backup")
+	return backup.RestoreCheck{Level: broker.Level8}, c.broker.Levels().Check(plan.Level, "this backup")
 }
 
 func (c *Client) checkPlan(ctx context.Context, plan *backup.RestorePlan) *errcode.Error {
