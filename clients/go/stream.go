@@ -217,6 +217,9 @@ func (s *stream) message(f *line.Frame) error {
 	if err != nil {
 		return err
 	}
+	if s.resumer != nil && at.Position.N >= 0 {
+		s.resumer.tracker.NoteTimestamp(out.Timestamp)
+	}
 	g.next.records = append(g.next.records, out)
 	if !s.seen {
 		s.seen = true

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 const (
@@ -107,6 +108,8 @@ type fetchJSON struct {
 		TopicID   string       `json:"topic_id"`
 		Partition partition.ID `json:"partition"`
 		Offset    int64        `json:"offset"`
+
+		TruncationEpoch *record.Epoch `json:"truncation_epoch"`
 	} `json:"partitions"`
 }
 
@@ -130,7 +133,10 @@ func readFetchJSON(f *request.Fetch, text []byte) *errcode.Error {
 		return errcode.New(errcode.BadJSON, "wait of FETCH is no time", `send "500ms", or a number of milliseconds`)
 	}
 	for _, p := range ask.Partitions {
-		f.Items = append(f.Items, request.FetchItem{Topic: p.Topic, TopicID: p.TopicID, Partition: p.Partition, Position: address.Position{Kind: address.Offset, N: p.Offset}})
+		f.Items = append(f.Items, request.FetchItem{
+			Topic: p.Topic, TopicID: p.TopicID, Partition: p.Partition, Position: address.Position{Kind: address.Offset, N: p.Offset},
+			TruncationEpoch: p.TruncationEpoch,
+		})
 	}
 	return nil
 }

@@ -175,28 +175,54 @@ func (e Seek) apply(g *Group, _ time.Time) error {
 	if len(g.members) > 0 && !e.Force {
 		return ErrActive
 	}
+	var moved []Partition
 	for _, p := range e.Positions {
 		g.positions[p.Partition] = position{next: p.Next, topicID: e.TopicIDs[p.Topic], order: g.order}
 		if m := g.kafka[g.Owner(p.Partition)]; m != nil {
 			m.kafka.IsFenced = true
-		} else if o := g.partitions[p.Partition]; o != nil && o.owner != "" {
-			// A commit with an earlier generation would undo the change.
-			o.since = g.generation + 1
+		}
+		moved = append(moved, p.Partition)
+	}
+	g.effects = append(g.effects, Save{Positions: e.Positions, Members: true})
+	g.reassign(moved)
+	return nil
+}
+
+// Reassign makes the owners of partitions continue at the committed offsets, because the logs were truncated. Kafka's
+// clients detect a truncation themselves, by the leader epoch.
+type Reassign struct{ Partitions []Partition }
+
+func (e Reassign) apply(g *Group, _ time.Time) error {
+	owned := slices.DeleteFunc(slices.Clone(e.Partitions), func(p Partition) bool { return !g.hasNativeOwner(p) })
+	if len(owned) > 0 {
+		g.effects = append(g.effects, Save{Members: true})
+		g.reassign(owned)
+	}
+	return nil
+}
+
+func (g *Group) hasNativeOwner(p Partition) bool {
+	return g.Owner(p) != "" && g.kafka[g.Owner(p)] == nil
+}
+
+// reassign begins a generation in which the owners get these partitions again.
+func (g *Group) reassign(partitions []Partition) {
+	g.generation++
+	for _, p := range partitions {
+		if g.hasNativeOwner(p) {
+			g.partitions[p].since = g.generation // a commit with an earlier generation would undo the change
 		}
 	}
-	g.generation++
-	g.effects = append(g.effects, Save{Positions: e.Positions, Members: true})
 	for _, id := range slices.Sorted(maps.Keys(g.members)) {
 		m := g.members[id]
 		var moved []Partition
-		for _, p := range e.Positions {
-			if m.owned[p.Partition] && g.partitions[p.Partition].revoked == 0 {
-				moved = append(moved, p.Partition)
+		for _, p := range partitions {
+			if m.owned[p] && g.partitions[p].revoked == 0 {
+				moved = append(moved, p)
 			}
 		}
 		g.assign(m, moved)
 	}
-	return nil
 }
 
 // Trim reports that the records below an offset were deleted. A position below it moves up.

@@ -24,6 +24,8 @@ type FetchItem struct {
 	TopicID   string // that the topic must have; empty: any
 	Partition partition.ID
 	Position  address.Position
+	// TruncationEpoch is the newest truncation that Position accounts for, or -1. It holds for the connection. nil: no change.
+	TruncationEpoch *record.Epoch
 
 	// Only for requests that must reach the leader.
 	Epoch record.Epoch // of the leader; -1: any

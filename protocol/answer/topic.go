@@ -124,6 +124,8 @@ type Offset struct {
 	Error         errcode.Code     `json:"error,omitempty"`
 	// Hidden counts the transaction markers and aborted records from LogStart up to Offset, as far as HighWatermark.
 	Hidden int64 `json:"hidden,omitempty"`
+	// Truncations is nil unless offsets of the partition may have been reused.
+	Truncations *Truncations `json:"truncations,omitempty"`
 }
 
 // Located has the partitions of the keys of a LOCATE, in their order.

@@ -136,6 +136,8 @@ var advice = map[Code]Advice{
 		"If the batch was never sent before, send it in the next epoch with sequence 0. Otherwise read the log to find out, or accept a possible duplicate."},
 	ProducerFenced: {"The partition has a batch with the same producer id and a higher epoch. The request was delayed, or another program has taken over the id.",
 		"Stop the producer if it was replaced. Otherwise get a new id with PRODUCERID."},
+	TruncationEpoch: {"The reader has named truncation_epoch -1, or the log may have lost its newest records since the epoch that it has named.",
+		"Continue at the offset in the PART line, and name the epoch in that line."},
 	BrokerAway: {"The request is about the plugins of another broker, which is down or cannot be reached. A reload may still have happened.",
 		"trunkline cluster info shows the brokers. A broker reads its plugins when it starts."},
 	NotAuthenticated: {"The server has users. The client has sent no credentials or wrong ones, or its user or credential was removed.",

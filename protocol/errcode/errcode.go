@@ -70,6 +70,7 @@ const (
 	TransactionState       Code = "TRANSACTION_STATE"
 	UnknownTransaction     Code = "UNKNOWN_TRANSACTION"
 	UnknownKey             Code = "UNKNOWN_KEY"
+	TruncationEpoch        Code = "TRUNCATION_EPOCH"
 )
 
 // Outcome says whether a failed publish has written its record.
@@ -151,6 +152,7 @@ var Table = []Info{
 	{Code: TransactionState, Text: "the request does not fit the state of the transaction", HTTP: 409, JetStream: 10003},
 	{Code: UnknownTransaction, Text: "there is no such transactional id", HTTP: 404, JetStream: 10003},
 	{Code: UnknownKey, Text: "the bucket has no such key or file", HTTP: 404, JetStream: 10003},
+	{Code: TruncationEpoch, Text: "a FETCH does not name the newest truncation of the partition", Retriable: true, HTTP: 409, JetStream: 10008},
 }
 
 // Lookup returns the row of c, and false for a code this version does not know.

@@ -87,8 +87,7 @@ func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dry
 
 // storeUnclean stores an assignment whose epoch begins with an unclean election of a log with this end.
 func (t *Topic) storeUnclean(ctx context.Context, store metadata.Store, id int, a catalog.Assignment, end record.Offset) error {
-	a.Unclean = a.Epoch
-	a.UncleanEnd = end
+	a.SetUnclean(end, a.Truncations())
 	change := []catalog.PartChange{{ID: catalog.PartID{TopicID: t.Meta.ID, Partition: id}, Next: a}}
 	if err := catalog.ChangeParts(ctx, store, change); err != nil {
 		return err

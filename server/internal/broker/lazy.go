@@ -31,9 +31,10 @@ type lazyPartition struct {
 	fault *errcode.Error
 
 	// Used only by the running attempt.
-	epoch    record.Epoch // the newest leader epoch that an attempt has requested
-	advanced bool         // it has the new epoch that unsynced records require
-	reason   string       // of the last failure that was logged
+	epoch        record.Epoch // the newest leader epoch that an attempt has requested
+	advanced     bool         // it has the new epoch that unsynced records require
+	mayBeShorter bool         // the log may have lost records, and that truncation is not stored yet
+	reason       string       // of the last failure that was logged
 }
 
 func newLazyPartition(q *openQueue, t *Topic, id int) *lazyPartition {
@@ -136,6 +137,8 @@ func (lz *lazyOpener) attempt(ctx context.Context, p *lazyPartition) error {
 // prepareFirst waits for the store, and gives the partition its share of the topic's new epochs if it needs one.
 func (lz *lazyOpener) prepareFirst(ctx context.Context, p *lazyPartition) error {
 	t := p.topic.newest.Load()
+	hasCrashed := t.state.replicas != nil && !t.state.replicas.StoppedInOrder() // a single server needs only the new epoch
+	p.mayBeShorter = hasCrashed && p.unsynced && !t.Meta.IsInMemory()
 	e, err := lz.pool.Engine(ctx, t.Meta.Store())
 	if err != nil {
 		return err
@@ -222,15 +225,20 @@ func (lz *lazyOpener) open(ctx context.Context, p *lazyPartition) (*commitlog.Pa
 		o.replace = true
 		part, cut, err = lz.opener.openAs(ctx, e, t, p.name, o)
 	}
-	if err != nil || cut == nil || !cut.Dirty {
+	if errors.Is(err, storage.ErrQuarantined) || cut != nil && cut.Dirty { // a repair can drop the last records
+		p.mayBeShorter = true
+	}
+	if err != nil || !p.mayBeShorter {
 		return part, t.applied(), err
 	}
 	// The log may have lost acknowledged records, so it continues under a new leader epoch.
+	end := part.LocalLog().End()
 	lz.opener.discard(part)
-	o.epoch, err = lz.metadata.advanceEpoch(ctx, p.name)
+	o.epoch, err = lz.metadata.storeTruncation(ctx, t, p.name, end)
 	if err != nil {
 		return nil, t.applied(), err
 	}
+	p.mayBeShorter = false
 	p.epoch = o.epoch
 	part, _, err = lz.opener.openAs(ctx, e, t, p.name, o)
 	return part, t.applied(), err

@@ -50,26 +50,11 @@ func (op *opener) continueLost(ctx context.Context, t *Topic, name storage.Parti
 	return files.BeginEpoch(ctx, epoch)
 }
 
-// storeLoss returns a new leader epoch for an only replica that has lost its log. A cluster stores it as an unclean
-// election, which the groups at all brokers follow.
+// storeLoss returns a new leader epoch for an only replica that has lost its log.
 func (lz *lazyOpener) storeLoss(ctx context.Context, t *Topic, name storage.Partition) (record.Epoch, error) {
 	end, err := lz.opener.endOfLost(ctx, t, name)
 	if err != nil {
 		return 0, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
-	defer cancel()
-	a, inCluster := t.Assignment(int(name.ID))
-	if !inCluster {
-		return lz.metadata.advanceEpoch(ctx, name)
-	}
-	store, err := lz.metadata.connect(ctx)
-	if err != nil {
-		return 0, err
-	}
-	a.Epoch++
-	if err := t.storeUnclean(ctx, store, int(name.ID), a, end); err != nil {
-		return 0, fmt.Errorf("store the loss of its log: %w", err)
-	}
-	return a.Epoch, nil
+	return lz.metadata.storeTruncation(ctx, t, name, end)
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -34,6 +35,8 @@ type Assignment struct {
 	Unclean     record.Epoch  `json:"unclean,omitempty"`     // the last epoch that began with an unclean election
 	UncleanEnd  record.Offset `json:"unclean_end,omitempty"` // where the log ended then
 	Early       int64         `json:"early,omitempty"`       // see replica.Assignment; Unix time in milliseconds
+	// EarlierUnclean has the unclean elections before the last one, for readers that were absent during several.
+	EarlierUnclean answer.Truncations `json:"earlier_unclean,omitempty"`
 	// Recovering means that the metadata were rebuilt. The brokers in ISR compare their logs, and the best one leads.
 	Recovering bool `json:"recovering,omitempty"`
 
@@ -57,6 +60,29 @@ type InSync struct {
 // Alone returns the assignment of a partition with a single replica.
 func Alone(leader int32, epoch record.Epoch, incarnation int64) Assignment {
 	return Assignment{V: 1, Leader: leader, Incarnation: incarnation, Epoch: epoch, ISR: []InSync{{leader, incarnation}}, Replicas: []int32{leader}}
+}
+
+// Truncations returns the unclean elections.
+func (a *Assignment) Truncations() answer.Truncations {
+	if a.Unclean == 0 {
+		return nil
+	}
+	return append(slices.Clip(a.EarlierUnclean), answer.Truncation{Epoch: a.Unclean, End: a.UncleanEnd})
+}
+
+// earlierUncleanMax limits the size of an assignment.
+const earlierUncleanMax = 16
+
+// SetUnclean notes that a's epoch begins with an unclean election of a log with this end. earlier is the result of
+// Truncations before the election.
+func (a *Assignment) SetUnclean(end record.Offset, earlier answer.Truncations) {
+	if len(earlier) > earlierUncleanMax { // after merging the oldest two, a reader may repeat records, but skips none
+		earlier[1].End = min(earlier[0].End, earlier[1].End)
+		earlier = earlier[1:]
+	}
+	a.EarlierUnclean = earlier
+	a.Unclean = a.Epoch
+	a.UncleanEnd = end
 }
 
 // text returns the JSON of an assignment, with the fields of later versions.
@@ -131,6 +157,15 @@ func PutParts(ctx context.Context, s metadata.Store, topic *Topic, first int, al
 		t = metadata.Txn{Guards: []metadata.Guard{unchanged}}
 	}
 	return nil
+}
+
+// Part reads the assignment of one partition.
+func Part(ctx context.Context, s metadata.Store, id PartID) (Assignment, error) {
+	e, err := s.Get(ctx, partKey(id.TopicID, id.Partition))
+	if err != nil {
+		return Assignment{}, err
+	}
+	return decodeAssignment(e)
 }
 
 // Parts reads the assignments of one topic. They are in the order of their partitions, and end before the first one

@@ -174,6 +174,7 @@ func (n *Node) Self() catalog.BrokerIncarnation {
 // of its clients, which are still to come.
 func (n *Node) Start(b *broker.Broker, clients Clients, subjects *live.Router) {
 	n.broker = b
+	n.replicas.OnTruncation(b.Topics().NoteTruncation)
 	n.clients = clients
 	n.subjects = interest.New(subjects, n.mesh.Links, n.Self().Incarnation, n.log)
 	ctx, cancel := context.WithCancel(context.Background())

@@ -44,8 +44,9 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	state := recode[backup.State](e)
 	for i, p := range e.Positions {
 		if t := c.env.broker.Topics().Lookup([]byte(p.Topic)); t != nil && t.Meta.ID == p.TopicID {
-			if a, _ := t.Assignment(int(p.Partition)); p.Epoch < a.Unclean { // the group has not followed that election yet
-				state.Positions[i].Cut(a.UncleanEnd)
+			a, _ := t.Assignment(int(p.Partition))
+			if end, isCut := a.Truncations().EndAfter(p.Epoch); isCut { // the group has not followed that election yet
+				state.Positions[i].Cut(end)
 			}
 		}
 	}

@@ -144,9 +144,7 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 		done(group.ErrGone(m.group.meta.Name))
 		return
 	}
-	for _, p := range positions {
-		g.positions.followElectionLocked(p.Partition)
-	}
+	g.correctBeforeCommitLocked(positions)
 	for _, start := range ends { // counts the records that were deleted before the group read them
 		g.positions.trimLocked(start)
 	}

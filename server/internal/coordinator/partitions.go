@@ -111,7 +111,7 @@ func (s *sender) removeLocked(p *sharedPartition) {
 func (s *sender) openLocked(p *sharedPartition, log *commitlog.Partition) {
 	p.log = log
 	p.truncations = log.Truncations()
-	s.followElectionLocked(p)
+	s.followTruncationLocked(p)
 	if s.positions.restored[p.name] {
 		s.checkRestoredLocked(p)
 	}
@@ -227,17 +227,17 @@ func (s *sender) followsLocked(at group.Partition) bool {
 	return p != nil && p.log != nil && !s.positions.restored[at] && p.truncations == p.log.Truncations()
 }
 
-// followElectionLocked handles an unclean election that truncateLocked cannot see, because this broker did not know the
+// followTruncationLocked handles a truncation that truncateLocked cannot see, because this broker did not know the
 // lost records.
-func (s *sender) followElectionLocked(p *sharedPartition) {
-	if end, cut := s.positions.takeElectionLocked(p.name); cut {
+func (s *sender) followTruncationLocked(p *sharedPartition) {
+	if end, cut := s.positions.takeTruncationLocked(p.name); cut {
 		s.cutLocked(p, end)
 	}
 }
 
 // checkRestoredLocked works like the method of positionSet, for the records of a partition whose log is open.
 func (s *sender) checkRestoredLocked(p *sharedPartition) bool {
-	s.followElectionLocked(p)
+	s.followTruncationLocked(p)
 	end, certain := s.group.env.logs.endBefore(p.log)
 	if !certain && p.exceeds(end) {
 		return false

@@ -142,7 +142,7 @@ func (env *environment) lostSince(c *entry.Change) (end record.Offset, isCut boo
 		return 0, false
 	}
 	a, _ := t.Assignment(int(c.Partition))
-	return a.UncleanEnd, c.Epoch < a.Unclean
+	return a.Truncations().EndAfter(c.Epoch)
 }
 
 // PendingPartitions returns the partitions whose positions a transaction may still move. Call it before the positions

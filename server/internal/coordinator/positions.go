@@ -9,7 +9,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -24,11 +23,12 @@ type positionSet struct {
 	unstored bool      // start positions could not be stored
 	commits  []*commit // on their way to the state log, in their order; limited like its queue
 
-	restored map[group.Partition]bool          // positions of an earlier term, which may be after the end of a log that has lost records
-	ends     map[group.Partition]record.Offset // of logs in memory, in that term
-	epochs   map[entry.LogID]record.Epoch      // leader epochs of the positions, see epochLocked; nil without a cluster
-	hidden   map[entry.LogID]group.Range       // see noteHiddenLocked
-	staged   *pendingSet
+	restored  map[group.Partition]bool          // positions of an earlier term, which may be after the end of a log that has lost records
+	ends      map[group.Partition]record.Offset // of logs in memory, in that term
+	epochs    map[entry.LogID]record.Epoch      // leader epochs of the positions, see epochLocked
+	truncated map[group.Partition]bool          // their owners must return to the committed offsets, see reassignLocked
+	hidden    map[entry.LogID]group.Range       // see noteHiddenLocked
+	staged    *pendingSet
 
 	changed         bool // positions have moved since the last checkpoint
 	checkpointParts int  // keys of that checkpoint in the metadata store
@@ -42,8 +42,11 @@ func (ps *positionSet) restoreLocked(s *entry.State) {
 	if ps.group.env.broker.InCluster() {
 		ps.epochs = s.Epochs
 	}
+	// On a single server, only this comparison shows that a repair or a recovery has shortened a log. Kafka's clients may
+	// commit beyond the end, and check the leader epoch themselves.
+	checksAll := !ps.group.env.broker.InCluster() && (len(s.Topics) > 0 || ps.group.sharesRecords())
 	for _, p := range s.Positions {
-		if ps.mayLoseRecords(p.Partition) {
+		if checksAll || ps.mayLoseRecords(p.Partition) {
 			ps.restored[p.Partition] = true
 		}
 	}
@@ -106,7 +109,7 @@ func (ps *positionSet) entryLocked(p group.StoredPosition, isFollowed bool) entr
 // machine fails before the last records are synced, and after an unclean election. It returns false if the log must be
 // refreshed first.
 func (ps *positionSet) checkRestoredLocked(at group.Partition, log *commitlog.Partition) bool {
-	ps.followElectionLocked(at)
+	ps.followTruncationLocked(at)
 	end, certain := ps.group.env.logs.endBefore(log)
 	if next, _ := ps.group.state.Next(at); next > end && !certain {
 		return false
@@ -130,54 +133,7 @@ func (ps *positionSet) moveBackLocked(at group.Partition, end record.Offset) {
 		ps.group.env.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", ps.group.meta.Name,
 			"partition", fmt.Sprintf("%s/%d", at.Topic, at.ID), "from", int64(next), "to", int64(end))
 		ps.group.stepLocked(time.Now(), group.Truncate{Position: group.Position{Partition: at, Next: end}})
-	}
-}
-
-// takeElectionLocked reports whether a partition has had an unclean election that its position does not account for,
-// and where the log ended then. The caller corrects the position. Comparing it with the present end is not enough,
-// because new records get the offsets of the lost ones.
-func (ps *positionSet) takeElectionLocked(at group.Partition) (end record.Offset, cut bool) {
-	if ps.epochs == nil {
-		return 0, false
-	}
-	t := ps.group.env.broker.Topics().Lookup([]byte(at.Topic))
-	if t == nil {
-		return 0, false
-	}
-	a, _ := t.Assignment(int(at.ID))
-	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
-	if seen, known := ps.epochs[key]; !known || seen >= a.Unclean {
-		return 0, false
-	}
-	ps.epochs[key] = a.Epoch
-	return a.UncleanEnd, true
-}
-
-// epochLocked returns the leader epoch to store with a position. It stays below that of an unclean election until the
-// position is corrected.
-func (ps *positionSet) epochLocked(t *broker.Topic, at group.Partition, isFollowed bool) record.Epoch {
-	a, ok := t.Assignment(int(at.ID))
-	if !ok {
-		return t.Meta.Epochs[at.ID]
-	}
-	if ps.epochs == nil {
-		ps.epochs = make(map[entry.LogID]record.Epoch)
-	}
-	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
-	if seen, known := ps.epochs[key]; !known || seen >= a.Unclean || isFollowed {
-		ps.epochs[key] = max(seen, a.Epoch)
-	}
-	return ps.epochs[key]
-}
-
-// followElectionLocked moves a position back after an unclean election. Call it before the position is used or changed.
-// With share=records, the method of sender does this.
-func (ps *positionSet) followElectionLocked(at group.Partition) {
-	if ps.group.sharesRecords() {
-		return
-	}
-	if end, cut := ps.takeElectionLocked(at); cut {
-		ps.moveBackLocked(at, end)
+		ps.noteTruncatedLocked(at)
 	}
 }
 
@@ -196,7 +152,7 @@ func (ps *positionSet) unusedOffsets(at group.Partition, log *commitlog.Partitio
 
 // resumeLocked corrects a position whose records were lost, when its log is open.
 func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
-	g.positions.followElectionLocked(at)
+	g.positions.followTruncationLocked(at)
 	if !g.positions.restored[at] {
 		return
 	}
@@ -209,7 +165,7 @@ func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
 
 // correctLocked works like resumeLocked for a log that may not be open.
 func (g *Group) correctLocked(at group.Partition, topicID string) {
-	g.positions.followElectionLocked(at)
+	g.positions.followTruncationLocked(at)
 	if log := g.env.openLog(at, topicID); log != nil {
 		g.resumeLocked(at, log)
 	}
@@ -261,6 +217,7 @@ func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position
 		g.resumeLocked(p.Partition, part)
 		if next, ok := g.state.Next(p.Partition); ok {
 			positions[i].Next = next
+			delete(g.positions.truncated, p.Partition)
 		}
 		if start := part.Log().Stats().LogStart; positions[i].Next < start {
 			positions[i].Next = start

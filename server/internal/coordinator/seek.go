@@ -42,7 +42,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	}
 	g.mu.Lock()
 	for _, p := range to {
-		g.positions.followElectionLocked(p.Partition)
+		g.positions.followTruncationLocked(p.Partition)
 		from, ok := g.state.Next(p.Partition)
 		if !ok {
 			from = -1
@@ -116,7 +116,7 @@ func (s *sender) seekLocked(to []group.Position) {
 		delete(s.delays, entry.LogID{TopicID: s.group.state.Stored(at.Partition).TopicID, ID: at.ID})
 		switch {
 		case s.group.sharesRecords():
-			s.positions.takeElectionLocked(at.Partition) // the new position refers to the present log
+			s.positions.takeTruncationLocked(at.Partition) // the new position refers to the present log
 			s.moveLocked(at.Partition)
 		case p != nil: // its owner gets an Assign, unless it must release the partition anyway
 			s.removeLocked(p)

@@ -69,9 +69,9 @@ func (c *Coordinator) StagePositions(ctx context.Context, in InTransaction, user
 		if member == nil || isSubscription || owner != "" && user != "" && owner != user {
 			return group.ErrGone(r.Group)
 		}
+		g.correctBeforeCommitLocked(r.Positions)
 		changes := make([]entry.Change, len(r.Positions))
 		for i, p := range r.Positions {
-			g.positions.followElectionLocked(p.Partition)
 			changes[i] = g.newChangeLocked(entry.Advance, p, g.state.Stored(p.Partition).TopicID)
 		}
 		commit := group.Commit{Member: r.Member, Generation: r.Generation, Positions: r.Positions}

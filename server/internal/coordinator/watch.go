@@ -1,17 +1,20 @@
 package coordinator
 
 import (
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/group"
 )
 
 // topicWatcher passes changes of topics on to the groups. One goroutine uses it.
 type topicWatcher struct {
-	env     *environment
-	groups  *registry
-	missing map[topicRef]bool // topics with positions that may be deleted
+	env       *environment
+	groups    *registry
+	missing   map[topicRef]bool // topics with positions that may be deleted
+	unchecked map[*Group]bool   // groups with positions in logs that are not open yet
 
 	// The arguments for the next calls of Changed and Altered of broker.Table.
 	changes, alterations uint64
@@ -36,6 +39,7 @@ func (w *topicWatcher) run() {
 	w.findMissing(nil)
 	concerned := w.groups.all()
 	for {
+		w.followTruncations(concerned)
 		fault := deleteOrphans(w.env.ctx, concerned)
 		w.forgetDeleted()
 		for _, g := range concerned {
@@ -45,19 +49,50 @@ func (w *topicWatcher) run() {
 		if len(w.missing) > 0 || fault != nil {
 			retry = time.After(forgetRetry)
 		}
-		select {
-		case <-changed:
-		case <-retry:
+		hasChanged := w.await(changed, retry)
+		if w.env.ctx.Err() != nil {
+			return
+		}
+		if !hasChanged {
 			concerned = w.groups.all()
 			continue
-		case <-w.env.ctx.Done():
-			return
 		}
 		concerned, changed = w.passChangesOn()
 		if fault != nil { // orphans of earlier changes remain
 			concerned = w.groups.all()
 		}
 	}
+}
+
+// openPauses separate the checks of groups whose logs are not open yet.
+var openPauses = backoff.Backoff{Min: 10 * time.Millisecond, Max: time.Second}
+
+// await returns true when topics have changed, and false when a retry is due or the term has ended.
+func (w *topicWatcher) await(changed <-chan struct{}, retry <-chan time.Time) bool {
+	for try := 1; ; try++ {
+		var check <-chan time.Time
+		if len(w.unchecked) > 0 {
+			check = time.After(openPauses.Pause(try))
+		}
+		select {
+		case <-check:
+			w.followTruncations(nil)
+		case <-changed:
+			return true
+		case <-retry:
+			return false
+		case <-w.env.ctx.Done():
+			return false
+		}
+	}
+}
+
+// followTruncations corrects the positions of these groups, and of those that an earlier call could not check.
+func (w *topicWatcher) followTruncations(groups []*Group) {
+	for _, g := range groups {
+		put(&w.unchecked, g, true)
+	}
+	maps.DeleteFunc(w.unchecked, func(g *Group, _ bool) bool { return g.followTruncations() })
 }
 
 // passChangesOn reports the new changes to the groups that they concern. It returns these, and a channel that the next

@@ -32,12 +32,13 @@ type assignments struct {
 	log     *slog.Logger
 	due     signal
 
-	mu      sync.Mutex
-	all     map[catalog.PartID]noted
-	changes uint64    // number of the newest change
-	noticed time.Time // when that change has arrived
-	led     changeCount
-	queue   []proposal // a few per partition at most, because each proposer waits for its last one
+	mu        sync.Mutex
+	all       map[catalog.PartID]noted
+	changes   uint64    // number of the newest change
+	noticed   time.Time // when that change has arrived
+	led       changeCount
+	truncated func(topicID string) // see Manager.OnTruncation; may be nil
+	queue     []proposal           // a few per partition at most, because each proposer waits for its last one
 }
 
 // noted is an assignment, and the number of the change that has brought it to this process.
@@ -86,6 +87,7 @@ func (s *assignments) changedAfter(number uint64) map[catalog.PartID]noted {
 func (s *assignments) note(id catalog.PartID, a catalog.Assignment) {
 	s.mu.Lock()
 	before := s.all[id]
+	truncated := s.truncated
 	isNew := a.Revision > before.Revision
 	if isNew {
 		s.led.add(&before.Assignment, &a)
@@ -96,6 +98,10 @@ func (s *assignments) note(id catalog.PartID, a catalog.Assignment) {
 	s.mu.Unlock()
 	if isNew {
 		s.changed(id)
+	}
+	isElection := isNew && before.Revision > 0 && a.Unclean != before.Unclean
+	if isElection && truncated != nil {
+		truncated(id.TopicID)
 	}
 }
 

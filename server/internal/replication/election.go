@@ -171,7 +171,7 @@ func (p *part) elect(ctx context.Context, a *assignment, logs []description) *er
 	defer cancel()
 	leader := replica.Incarnation{Broker: winner.Broker, Number: winner.Incarnation}
 	c := p.change(a, a.WithUncleanLeader(leader), leader)
-	c.Next.UncleanEnd = winner.End
+	c.Next.SetUnclean(winner.End, a.stored.Truncations())
 	p.m.assignments.commit(ctx, c)
 	if p.assignment.Load().Unclean != c.Next.Unclean {
 		return errcode.New(errcode.MetadataUnavailable, "the election for "+p.served.Address()+" was not confirmed", "look with TOPIC INFO, then try again")

@@ -297,6 +297,16 @@ func (m *Manager) Assignment(id catalog.PartID) (catalog.Assignment, bool) {
 	return m.assignments.get(id)
 }
 
+// OnTruncation sets the function that is called after each unclean election. It must not block.
+func (m *Manager) OnTruncation(call func(topicID string)) {
+	m.assignments.mu.Lock()
+	defer m.assignments.mu.Unlock()
+	m.assignments.truncated = call
+}
+
+// StoppedInOrder reports whether the previous process of this broker synced all its logs when it stopped.
+func (m *Manager) StoppedInOrder() bool { return m.checkpoint.wasClean }
+
 // Note makes an assignment known that this broker has just stored.
 func (m *Manager) Note(id catalog.PartID, a catalog.Assignment) { m.assignments.note(id, a) }
 

@@ -88,8 +88,10 @@ const leaderGrace = 3 * time.Second
 // assignLocked redirects requests at once. The replica follows in its own goroutine, which may wait for a disk.
 func (p *part) assignLocked(a catalog.Assignment) {
 	before := p.assignment.Load()
-	if before != nil && before.Unclean != a.Unclean {
-		p.served.Fell(a.UncleanEnd)
+	if before != nil {
+		if end, isCut := a.Truncations().EndAfter(before.Unclean); isCut {
+			p.served.Fell(end)
+		}
 	}
 	if before == nil || before.Epoch != a.Epoch {
 		l := commitlog.Leader{Broker: a.Leader, Epoch: a.Epoch, Here: a.Leader == p.m.opt.Broker, Grace: leaderGrace}

@@ -23,13 +23,14 @@ type Client struct {
 	local      string                 // see SetLocalAddress
 	hooks      Hooks                  // may be nil
 
-	dialect  Dialect
-	routes   routeCache
-	placed   placement
-	acks     pendingAcks
-	enlisted enlisted
-	topicIDs map[string]string // by name: the ids that fetches have named for existing topics
-	held     []byte            // the beginning of the next RESTORE or PRODUCE
+	dialect     Dialect
+	routes      routeCache
+	placed      placement
+	acks        pendingAcks
+	enlisted    enlisted
+	topicIDs    map[string]string // by name: the ids that fetches have named for existing topics
+	truncations namedTruncations
+	held        []byte // the beginning of the next RESTORE or PRODUCE
 }
 
 // Hooks are the calls to a front end while its client publishes.

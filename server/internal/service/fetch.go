@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -42,19 +43,21 @@ type Fetch struct {
 type Part struct {
 	Batches                 commitlog.Extent // nil: there are no new ones, or they did not fit; the caller releases them
 	Fault                   errcode.Code
-	Err                     *errcode.Error   // the reason for Fault
-	InMemory                bool             // Batches were copied from the log
-	HighWatermark, LogStart record.Offset    // with Batches or Fault; -1: unknown
-	ReadBound               record.Offset    // set with HighWatermark
-	Aborted                 []handle.Aborted // the transactions that the client of a FetchLed must leave out
+	Err                     *errcode.Error    // the reason for Fault
+	InMemory                bool              // Batches were copied from the log
+	HighWatermark, LogStart record.Offset     // with Batches or Fault; -1: unknown
+	ReadBound               record.Offset     // set with HighWatermark
+	Aborted                 []handle.Aborted  // the transactions that the client of a FetchLed must leave out
+	Truncation              answer.Truncation // with the Fault TruncationEpoch: the new epoch, and the offset to continue at
 
 	topic       *broker.Topic
 	log         *commitlog.Partition // nil unless locate has found it
 	off         record.Offset
-	truncations uint64 // of the partition when off was resolved
-	isCut       bool   // the last read has left records out
-	isDeferred  bool   // its records are not downloaded yet
-	isPending   bool   // the same at another broker, as of the last read
+	truncations uint64        // of the partition when off was resolved
+	knownEpoch  *record.Epoch // see request.FetchItem.TruncationEpoch
+	isCut       bool          // the last read has left records out
+	isDeferred  bool          // its records are not downloaded yet
+	isPending   bool          // the same at another broker, as of the last read
 }
 
 // copiedBytesMax limits the batches of a Fetch that cannot be sent from a file, such as those of another broker.
@@ -69,7 +72,9 @@ func (c *Client) Fetch(r request.Fetch, nowMS int64) *Fetch {
 		f.Parts[i].topic, code = c.fetchFrom(&r.Items[i])
 		if code != "" {
 			f.Parts[i].fail(errcode.New(code, "", ""))
+			continue
 		}
+		f.Parts[i].knownEpoch = c.truncations.epochOf(f.Parts[i].topic, &r.Items[i])
 	}
 	return f
 }
@@ -286,6 +291,7 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 				room -= n
 			}
 		}
+		p.checkTruncation(&f.Items[i])
 		if p.Fault != "" {
 			after = gatherAnswer
 		}

@@ -60,6 +60,9 @@ func (s source) resolve(ctx context.Context, peeker *cursor.Peeker, p *commitlog
 		o.Error = err.Code
 		return o
 	}
+	if all, _ := s.topic.Truncations(p.Name.ID); len(all) > 0 {
+		o.Truncations = &all
+	}
 	o.Offset = cur.Offset()
 	o.Hidden = p.Hidden(o.LogStart, min(o.Offset, o.HighWatermark))
 	cur.Meter()

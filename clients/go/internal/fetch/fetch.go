@@ -125,15 +125,16 @@ type partitionState struct {
 	epoch    atomic.Int64 // incremented when fetched records are discarded
 
 	// Guarded by Fetcher.mu.
-	next     record.Offset // offset of the next record to fetch
-	end      record.Offset // with UntilLatest: offset at which reading ends; otherwise -1
-	topicID  string        // of the topic that next belongs to; empty: an assigned partition waits for METADATA
-	outdated time.Time     // since when an assigned partition has the id of a deleted topic
-	paused   bool
-	damaged  bool       // waits for a Seek past damage with an unknown end
-	failures int        // number of failures in a row
-	retryAt  time.Time  // time from which the partition may be fetched again
-	leader   *requester // nil: the leader is not known, or there is only one broker
+	next       record.Offset // offset of the next record to fetch
+	end        record.Offset // with UntilLatest: offset at which reading ends; otherwise -1
+	topicID    string        // of the topic that next belongs to; empty: an assigned partition waits for METADATA
+	truncation record.Epoch  // the newest one that next accounts for, or unknownTruncation
+	outdated   time.Time     // since when an assigned partition has the id of a deleted topic
+	paused     bool
+	damaged    bool       // waits for a Seek past damage with an unknown end
+	failures   int        // number of failures in a row
+	retryAt    time.Time  // time from which the partition may be fetched again
+	leader     *requester // nil: the leader is not known, or there is only one broker
 
 	leadership   link.Leadership // guarded by Fetcher.mu
 	stall        stall           // guarded by Fetcher.mu
@@ -233,6 +234,7 @@ func (f *Fetcher) addPartitionLocked(at key, from record.Offset) *partitionState
 		f.partitions = append(f.partitions, p)
 	}
 	p.end = -1
+	p.truncation = unknownTruncation
 	f.moveLocked(p, from)
 	return p
 }
@@ -311,6 +313,7 @@ func (f *Fetcher) Seek(topic string, to map[partition.ID]record.Offset) {
 	for _, p := range f.selectLocked(topic, partition.None) {
 		if o, ok := to[p.id]; ok {
 			p.verification = verification{}
+			p.truncation = unknownTruncation
 			f.moveLocked(p, o)
 		}
 	}
@@ -324,7 +327,7 @@ func (f *Fetcher) Pause(topic string, id partition.ID, pause bool) {
 	for _, p := range f.selectLocked(topic, id) {
 		if p.paused != pause {
 			p.paused = pause
-			f.moveLocked(p, record.Offset(p.position.Load()))
+			f.moveLocked(p, min(record.Offset(p.position.Load()), f.truncatedAtLocked(p)))
 		}
 	}
 	f.mu.Unlock()

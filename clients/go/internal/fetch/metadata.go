@@ -104,6 +104,7 @@ func (f *Fetcher) identifyLocked(topics []Topic) (changed bool) {
 		case id == noTopicID && p.topicID != "":
 		case p.topicID == "", p.topicID == noTopicID, p.next == 0, !p.outdated.IsZero() && time.Since(p.outdated) > reassignTime:
 			p.topicID, p.outdated, changed = id, time.Time{}, true
+			p.truncation = unknownTruncation
 		case p.outdated.IsZero():
 			if p.outdated = time.Now(); f.opt.Outdated != nil {
 				f.opt.Outdated(p.tag)

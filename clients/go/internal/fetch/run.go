@@ -41,18 +41,19 @@ type requester struct {
 
 	isExplaining bool // guarded by Fetcher.mu; explainStall runs
 
-	dialer    link.Dialer
-	refreshed time.Time // time of the last METADATA; zero: request it again
-	rotate    int       // index of the first partition in the next request
-	requested []requested
-	found     int // index in requested at which the next call of find starts
-	text      []byte
-	named     map[string]string // by topic: the ids that the server checks on this connection
-	frame     line.Frame
-	conn      net.Conn
-	parser    *line.FrameParser
-	limit     int64    // limit for the bytes of one request
-	ballast   *ballast // held while there is much to read
+	dialer      link.Dialer
+	refreshed   time.Time // time of the last METADATA; zero: request it again
+	rotate      int       // index of the first partition in the next request
+	requested   []requested
+	found       int // index in requested at which the next call of find starts
+	text        []byte
+	named       map[string]string    // by topic: the ids that the server checks on this connection
+	truncations map[key]record.Epoch // likewise, the truncation epochs
+	frame       line.Frame
+	conn        net.Conn
+	parser      *line.FrameParser
+	limit       int64    // limit for the bytes of one request
+	ballast     *ballast // held while there is much to read
 }
 
 func newRequester(f *Fetcher) *requester {
@@ -63,11 +64,12 @@ const purpose = "consumer" // for logs and hooks
 
 // requested is a partition in a FETCH.
 type requested struct {
-	partition *partitionState
-	epoch     int64
-	from      record.Offset
-	end       record.Offset
-	topicID   string
+	partition  *partitionState
+	epoch      int64
+	from       record.Offset
+	end        record.Offset
+	topicID    string
+	truncation record.Epoch
 }
 
 // isCurrentLocked reports whether the partition still waits for the requested records. Another requester may have
@@ -122,6 +124,7 @@ func (f *Fetcher) isFinal(err error) bool {
 // use fetches over a connection until it ends, and closes it. worked means that at least one FETCH was answered.
 func (r *requester) use(ctx context.Context, conn net.Conn, parser *line.FrameParser) (worked bool, _ error) {
 	r.conn, r.parser, r.named = conn, parser, make(map[string]string)
+	r.truncations = make(map[key]record.Epoch)
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	defer r.setBallast(false)
@@ -177,7 +180,7 @@ func (r *requester) choose() (room int64, pause time.Duration) {
 		case p.retryAt.After(now):
 			pause = min(pause, p.retryAt.Sub(now))
 		default:
-			r.requested = append(r.requested, requested{p, p.epoch.Load(), p.next, p.end, p.topicID})
+			r.requested = append(r.requested, requested{p, p.epoch.Load(), p.next, p.end, p.topicID, p.truncation})
 			if p.leadership.IsReplicated() {
 				wait = r.opt.ReplicatedWait
 			}
@@ -297,7 +300,7 @@ const requestBytesMost = 4000
 const namingBytesMax = 256 << 10
 
 // encode encodes a FETCH for the chosen partitions. It uses JSON if their addresses do not fit on one line, or if
-// the server needs the id of a topic.
+// the server needs the id of a topic or a truncation epoch.
 func (r *requester) encode(room int64, wait time.Duration) {
 	ms := max(wait.Milliseconds(), 1)
 	b := append(r.text[:0], "FETCH"...)
@@ -305,7 +308,8 @@ func (r *requester) encode(room int64, wait time.Duration) {
 	for i := range r.requested {
 		a := &r.requested[i]
 		b = address.AppendAddress(append(b, ' '), a.partition.topic, a.partition.id, a.from)
-		if fits = len(b) <= requestBytesMost && r.named[a.partition.topic] == a.topicID; !fits {
+		fits = len(b) <= requestBytesMost && r.named[a.partition.topic] == a.topicID && r.hasNamedTruncation(a)
+		if !fits {
 			break
 		}
 	}
@@ -327,6 +331,10 @@ func (r *requester) encode(room int64, wait time.Duration) {
 			r.named[a.partition.topic] = a.topicID
 			id, _ := json.Marshal(a.topicID)
 			body = fmt.Appendf(body, `,"topic_id":%s`, id)
+		}
+		if !r.hasNamedTruncation(a) && len(body) < namingBytesMax {
+			r.truncations[a.partition.key] = a.truncation
+			body = fmt.Appendf(body, `,"truncation_epoch":%d`, a.truncation)
 		}
 		body = append(body, '}')
 	}
@@ -458,6 +466,9 @@ func (r *requester) handlePart() error {
 	}
 	code, low, high := errcode.Code(r.frame.Code), record.Offset(r.frame.LogStart), record.Offset(r.frame.HighWatermark)
 	switch code {
+	case errcode.TruncationEpoch:
+		r.followTruncation(a, record.Epoch(low), high)
+		return nil
 	case errcode.OffsetOutOfRange:
 		if low >= 0 && high >= 0 {
 			r.skipGap(a, low, high)
@@ -470,6 +481,7 @@ func (r *requester) handlePart() error {
 		delete(r.named, a.partition.topic)
 		r.expireMetadata()
 	}
+	delete(r.truncations, a.partition.key) // the server may not have kept the epoch
 	r.postpone(a, code)
 	if code == errcode.StorageUnavailable && a.from < high {
 		r.noteStall(*a, high)

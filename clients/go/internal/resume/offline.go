@@ -44,7 +44,7 @@ func (t *Tracker) startOf(end *partitionEnd) *position {
 	a, _ := address.Parse([]byte(t.first)) // setStart has parsed it, too
 	switch {
 	case !end.isOffline():
-		return &position{next: max(end.Offset, 0)}
+		return &position{next: max(end.Offset, 0), truncation: new(end.Truncations.LastEpoch())}
 	case a.Position.Kind == address.Offset:
 		return &position{next: record.Offset(a.Position.N)}
 	case (a.Position.Kind == address.None || a.Position.Kind == address.Latest) && end.HighWatermark >= 0:

@@ -1,6 +1,8 @@
 package resume
 
 import (
+	"time"
+
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -58,6 +60,9 @@ type position struct {
 	state state
 	next  record.Offset // the offset after the last delivered record
 	epoch int           // Tracker.epoch when that record arrived
+	time  time.Time     // timestamp of that record; zero: none was delivered since truncation was set
+	// truncation is the newest truncation epoch that next certainly accounts for; nil: not known.
+	truncation *record.Epoch
 
 	// The partition was offline when the subscription began, and next is unknown until its start position is resolved.
 	unresolved bool

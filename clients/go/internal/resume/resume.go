@@ -16,9 +16,11 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 )
 
 // MainSID is the id of the subscription that the caller asked for.
@@ -68,6 +70,7 @@ type Tracker struct {
 
 	lastName string // the last topic that find returned
 	last     *topic
+	accepted *position // of the last record that Accept has accepted
 }
 
 // New returns a Tracker for a subscription to an address.
@@ -145,6 +148,7 @@ func (t *Tracker) Accept(name string, id partition.ID, o record.Offset, sid []by
 		return false
 	}
 	p.epoch = t.epoch
+	t.accepted = p
 	if p.state == catchingUp {
 		t.endCatchUp(p)
 	}
@@ -420,7 +424,7 @@ func (t *Tracker) compareEnd(name string, at *topic, end *partitionEnd) {
 	}
 	switch {
 	case p.state == waiting:
-		t.catchUp(name, end, p)
+		t.followTruncations(name, end, p)
 	case p.state == catchingUp && p.target == endless && t.refusal == nil:
 		p.target = end.HighWatermark
 		t.endCatchUp(p)
@@ -463,11 +467,13 @@ func (t *Tracker) catchUp(name string, end *partitionEnd, p *position) {
 
 // partitionEnd is a partition in the answer of OFFSETS.
 type partitionEnd struct {
-	Partition     partition.ID  `json:"partition"`
-	Offset        record.Offset `json:"offset"`
-	LogStart      record.Offset `json:"log_start"`
-	HighWatermark record.Offset `json:"high_watermark"`
-	Error         errcode.Code  `json:"error"`
+	Partition     partition.ID       `json:"partition"`
+	Offset        record.Offset      `json:"offset"`
+	LogStart      record.Offset      `json:"log_start"`
+	HighWatermark record.Offset      `json:"high_watermark"`
+	Timestamp     *timestamp.Milli   `json:"timestamp"`
+	Truncations   answer.Truncations `json:"truncations"`
+	Error         errcode.Code       `json:"error"`
 }
 
 // readEnds reads the answer of OFFSETS. For a recorded subject, topic is the one that has the records.

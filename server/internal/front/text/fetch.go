@@ -6,6 +6,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -60,6 +61,8 @@ func encodeParts(f *service.Fetch) (pieces []outbox.Piece) {
 				head = strconv.AppendInt(append(head, ' '), n, 10)
 			}
 			pieces = append(pieces, outbox.Piece{Head: line.AppendEnd(head), Extent: p.Batches, InMemory: p.InMemory})
+		case p.Fault == errcode.TruncationEpoch:
+			pieces = append(pieces, outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.Truncation.End, p.Truncation.Epoch, p.Fault)})
 		case p.Fault != "":
 			pieces = append(pieces, outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.ReadBound, p.LogStart, p.Fault)})
 		}

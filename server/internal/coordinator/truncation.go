@@ -1,0 +1,117 @@
+package coordinator
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+)
+
+// This file moves groups and their running members back when a log has lost records. Comparing a position with the present
+// end of the log is not enough, because new records get the offsets of the lost ones.
+
+// takeTruncationLocked reports whether a partition has had a truncation that its position does not account for, and where
+// the log ended then. The caller corrects the position.
+func (ps *positionSet) takeTruncationLocked(at group.Partition) (end record.Offset, cut bool) {
+	t := ps.group.env.broker.Topics().Lookup([]byte(at.Topic))
+	if t == nil || !hasPartition(t, t.Meta.ID, at.ID) {
+		return 0, false
+	}
+	seen := ps.epochLocked(t, at, false)
+	newest, _ := t.TruncationEpoch(at.ID)
+	if seen >= newest {
+		return 0, false
+	}
+	all, ok := t.Truncations(at.ID)
+	if ok {
+		put(&ps.epochs, entry.LogID{TopicID: t.Meta.ID, ID: at.ID}, max(newest, all.LastEpoch()))
+	}
+	return all.EndAfter(seen)
+}
+
+// epochLocked returns the leader epoch to store with a position. It stays below the epoch of a truncation until the
+// position is corrected.
+func (ps *positionSet) epochLocked(t *broker.Topic, at group.Partition, isFollowed bool) record.Epoch {
+	a, _ := t.Assignment(int(at.ID)) // first, so that it is not newer than a truncation that this call misses
+	newest, ok := t.TruncationEpoch(at.ID)
+	if !ok {
+		return t.Meta.Epochs[at.ID]
+	}
+	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
+	if seen, known := ps.epochs[key]; !known || seen >= newest || isFollowed {
+		put(&ps.epochs, key, max(seen, newest, a.Epoch))
+	}
+	return ps.epochs[key]
+}
+
+// followTruncationLocked moves a position back after a truncation. Call it before the position is used or changed.
+// With share=records, the method of sender does this.
+func (ps *positionSet) followTruncationLocked(at group.Partition) {
+	if ps.group.sharesRecords() {
+		return
+	}
+	if end, cut := ps.takeTruncationLocked(at); cut {
+		ps.moveBackLocked(at, end)
+		ps.noteTruncatedLocked(at) // the owner may have read further than it has committed
+	}
+}
+
+func (ps *positionSet) noteTruncatedLocked(at group.Partition) {
+	if ps.group.state.Owner(at) != "" {
+		put(&ps.truncated, at, true)
+		ps.group.scheduleLocked(0)
+	}
+}
+
+// reassignLocked sends the corrected positions to their owners. Commits from before that are refused.
+func (ps *positionSet) reassignLocked() {
+	if len(ps.truncated) == 0 {
+		return
+	}
+	partitions := slices.Collect(maps.Keys(ps.truncated))
+	ps.truncated = nil
+	ps.group.stepLocked(time.Now(), group.Reassign{Partitions: partitions})
+}
+
+// correctBeforeCommitLocked makes a member's commit fail if its offsets may be those of lost records.
+func (g *Group) correctBeforeCommitLocked(positions []group.Position) {
+	for _, p := range positions {
+		g.correctLocked(p.Partition, g.state.Stored(p.Partition).TopicID)
+	}
+	g.positions.reassignLocked()
+}
+
+// followTruncations corrects the positions without waiting for their next use. Running members need that, and so does a
+// single server, which compares positions only with the end at which it has opened a log. It returns false if such a log is
+// not open yet.
+func (g *Group) followTruncations() (isDone bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	hasUnchecked := len(g.positions.restored) > 0 && !g.env.broker.InCluster()
+	if g.deleted || !hasUnchecked && len(g.native.members) == 0 {
+		return true
+	}
+	isDone = true
+	for _, p := range g.state.Positions() {
+		g.positions.followTruncationLocked(p.Partition)
+		t := g.env.broker.Topics().Lookup([]byte(p.Topic))
+		if !hasUnchecked || !g.positions.restored[p.Partition] || !hasPartition(t, p.TopicID, p.ID) {
+			continue
+		}
+		log, _ := t.Open(p.ID)
+		if log == nil {
+			isDone = false
+			continue
+		}
+		g.resumeLocked(p.Partition, log)
+		if shared := g.sharedLocked(t, p.Partition); shared != nil && shared.changed {
+			g.sender.saveLocked(nil)
+		}
+	}
+	g.positions.reassignLocked()
+	return isDone
+}
