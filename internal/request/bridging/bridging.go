@@ -59,6 +59,14 @@ type Export struct {
 	Ends []record.Offset `json:"ends,omitempty"` // of the partitions when this state was stored
 	// EarlierEnd limits the records that an earlier version may have published: they are below it, and below Ends.
 	EarlierEnd record.Offset `json:"earlier_end,omitempty"`
+	// Digests is set when the message ids have a digest of their record, so that a reused offset gets a new id.
+	Digests *Digests `json:"digests,omitempty"`
+}
+
+// Digests describes the records that an earlier version may have published with ids that lack the digest.
+type Digests struct {
+	Ends  []record.Offset `json:"ends,omitempty"` // of the partitions when digests were turned on
+	Milli int64           `json:"ms,omitempty"`   // the Unix time of that moment
 }
 
 // Change is the argument of BRIDGE STORE.
@@ -76,6 +84,8 @@ type State struct {
 	Positions []sequence.Position `json:"positions,omitempty"` // of an import, by partition; they are committed
 	// Others are the imports of other users with the same name and stream.
 	Others []Progress `json:"others,omitempty"`
+	// Schedules reports that the topic is a stream with allow_msg_schedules.
+	Schedules bool `json:"schedules,omitempty"`
 }
 
 // Progress is how far an import has copied its stream.
@@ -94,6 +104,8 @@ func (s *State) Progress() Progress {
 // Restored is the result of BRIDGE RESTORED.
 type Restored struct {
 	Topics []string `json:"topics"`
+	// Digests reports that the server stores Export.Digests.
+	Digests bool `json:"digests,omitempty"`
 }
 
 // Find returns a flow and its index, or the zero Flow and -1.

@@ -295,6 +295,9 @@ func (s *exportSession) convert(ctx context.Context, r *trunkline.Record) (strin
 	if err != nil {
 		return "", err
 	}
+	if isSchedule, err := s.isSchedule(ctx, t, r); isSchedule || err != nil {
+		return "", err
+	}
 	path := t.pathOf(r)
 	if path != "" && slices.ContainsFunc(t.aliases, func(name string) bool { return hasPassed(path, name) }) {
 		s.flow.looped.Add(1)
@@ -427,7 +430,7 @@ func (s *exportSession) watchLag(ctx context.Context) {
 	tick := time.NewTicker(lagPause)
 	defer tick.Stop()
 	for {
-		if !s.states.offered && s.states.hasChanged(ctx) {
+		if !s.states.digests && s.states.hasChanged(ctx) {
 			s.fail(errChanged)
 		}
 		lag, err := s.lag(ctx)

@@ -21,9 +21,10 @@ const idBytes = 8
 // exported is a topic that a session exports.
 type exported struct {
 	// prefix begins its message ids. It contains the topic's id, because another topic of that name has the same offsets.
-	prefix  string
-	state   *bridging.Export // nil: the server keeps none
-	aliases []string         // of the bridge in the topic's records
+	prefix       string
+	state        *bridging.Export // nil: the server keeps none
+	aliases      []string         // of the bridge in the topic's records
+	hasSchedules bool             // see isSchedule
 }
 
 // isEarly reports whether an earlier version of the bridge may have imported or exported a record.
@@ -61,7 +62,25 @@ func (s *exportSession) formatID(t *exported, r *trunkline.Record, earlier bool)
 	}
 	s.buf = strconv.AppendInt(append(s.buf, '/'), int64(r.Partition), 10)
 	s.buf = strconv.AppendInt(append(s.buf, '@'), int64(r.Offset), 10)
+	if !earlier && t.hasDigest(r) {
+		s.buf = strconv.AppendUint(append(s.buf, '-'), digestOf(r), 36)
+	}
 	return string(s.buf)
+}
+
+// hasDigest reports whether the id of a record has its digest. The time distinguishes a later record at an earlier offset.
+func (t *exported) hasDigest(r *trunkline.Record) bool {
+	d := t.state.Digests
+	return d != nil && (int(r.Partition) >= len(d.Ends) || r.Offset >= d.Ends[r.Partition] || r.Timestamp.UnixMilli() > d.Milli)
+}
+
+// digestOf distinguishes a record from a lost one with the same offset.
+func digestOf(r *trunkline.Record) uint64 {
+	sum := crc32.Update(crc32.ChecksumIEEE(r.Key), crc32.IEEETable, r.Value)
+	for i := range r.Headers {
+		sum = crc32.Update(sum, crc32.IEEETable, r.Headers[i].Value)
+	}
+	return uint64(r.Timestamp.UnixMilli())<<32 | uint64(sum)
 }
 
 // prepareTopics stores the state of the export in the topics that lack it. This precedes the join, so only an earlier
@@ -106,13 +125,18 @@ func (s *exportSession) prepareTopics(ctx context.Context) (err error) {
 
 func (s *exportSession) ensureState(ctx context.Context, topic string, earlierEnd trunkline.Offset) (bridging.State, error) {
 	state, err := s.states.load(ctx, topic)
-	if err != nil || state.Export != nil {
+	isComplete := state.Export != nil && (state.Export.Digests != nil || !s.states.digests)
+	if err != nil || isComplete {
 		return state, err
 	}
 	if len(state.Clusters) > 0 { // a restored topic has another id
 		earlierEnd = 0
 	}
-	return s.states.store(ctx, topic, &state, bridging.Flow{Export: &bridging.Export{EarlierEnd: earlierEnd}})
+	next := &bridging.Export{EarlierEnd: earlierEnd}
+	if s.states.digests {
+		next.Digests = new(bridging.Digests)
+	}
+	return s.states.store(ctx, topic, &state, bridging.Flow{Export: next})
 }
 
 // topic describes a topic, unless that was done since the last assignment.
@@ -147,6 +171,20 @@ func (s *exportSession) topic(ctx context.Context, name string) (*exported, erro
 	t.aliases = s.bridge.aliases(s.self, state.Clusters)
 	s.topics[name] = t
 	return t, nil
+}
+
+// isSchedule reports whether a record is a schedule. Only its due messages are exported, which are records of their own.
+func (s *exportSession) isSchedule(ctx context.Context, t *exported, r *trunkline.Record) (bool, error) {
+	isStamped := len(r.Headers) > 0 && r.Headers[0].Name == "Nats-Schedule-Author"
+	if !isStamped || !s.states.offered || headerOf(r, "Nats-Schedule") == "" {
+		return false, nil
+	}
+	if t.hasSchedules {
+		return true, nil
+	}
+	state, err := s.states.load(ctx, r.Topic) // in other topics the headers are data, and a stream can allow schedules at any time
+	t.hasSchedules = state.Schedules
+	return t.hasSchedules, err
 }
 
 // pathOf returns the path of a record, or "" if a client has copied it from another one.

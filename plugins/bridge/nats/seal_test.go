@@ -42,6 +42,21 @@ func TestSealFitsOnlyItsRecord(t *testing.T) {
 	}
 }
 
+func TestExportGivesAReusedOffsetANewID(t *testing.T) {
+	s := &exportSession{export: &export{}, states: &states{name: "house-1"}}
+	topic := &exported{prefix: "t-ab", state: &bridging.Export{Digests: &bridging.Digests{Ends: []trunkline.Offset{5}, Milli: 10}}}
+	idOf := func(milli int64, value string) string {
+		return s.idOf(topic, &trunkline.Record{Offset: 4, Timestamp: time.UnixMilli(milli), Value: []byte(value)})
+	}
+	if got := idOf(10, "a"); got != "t-ab-house-1/0@4" {
+		t.Errorf("a record from before the upgrade has the id %s", got)
+	}
+	ids := map[string]bool{idOf(10, "a"): true, idOf(11, "a"): true, idOf(11, "a"): true, idOf(11, "b"): true, idOf(12, "a"): true}
+	if len(ids) != 4 {
+		t.Errorf("four different records have the ids %v", ids)
+	}
+}
+
 func TestExportKeepsTheIDsThatAnEarlierVersionMayHaveUsed(t *testing.T) {
 	s := &exportSession{export: &export{}, states: &states{name: "house-1"}}
 	for _, c := range []struct {

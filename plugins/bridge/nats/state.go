@@ -21,32 +21,34 @@ type states struct {
 	client  *trunkline.Client
 	name    string // of the flow
 	offered bool   // the server keeps such state; false below level 7
+	digests bool   // see bridging.Restored
 }
 
 // openStates also returns the topics that the flow has to complete after a restore.
 func (b *Bridge) openStates(ctx context.Context, c *trunkline.Client, identity ...string) (_ *states, restored []string, err error) {
 	sum := sha256.Sum256([]byte(strings.Join(identity, "\n")))
 	s := &states{client: c, name: fmt.Sprintf("%s-%x", b.config.Name, sum[:8])}
-	restored, err = s.restored(ctx)
+	list, err := s.restored(ctx)
 	if errors.Is(err, trunkline.ErrNotSupported) || errors.Is(err, errcode.Of(errcode.BadArgs)) {
 		return s, nil, nil
 	}
 	s.offered = true
-	return s, restored, err
+	s.digests = list.Digests
+	return s, list.Topics, err
 }
 
-func (s *states) restored(ctx context.Context) ([]string, error) {
+func (s *states) restored(ctx context.Context) (bridging.Restored, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var list bridging.Restored
 	err := ask(ctx, s.client, "BRIDGE RESTORED "+s.name, nil, &list)
-	return list.Topics, err
+	return list, err
 }
 
-// hasChanged reports whether a topic was restored, or the cluster has reached level 7.
+// hasChanged reports whether a topic was restored, or the cluster has reached a level that changes the state.
 func (s *states) hasChanged(ctx context.Context) bool {
-	restored, err := s.restored(ctx)
-	return err == nil && (len(restored) > 0 || !s.offered)
+	list, err := s.restored(ctx)
+	return err == nil && (len(list.Topics) > 0 || !s.offered || list.Digests && !s.digests)
 }
 
 func (s *states) load(ctx context.Context, topic string) (state bridging.State, err error) {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -66,6 +67,9 @@ func changedFlows(meta *catalog.Topic, c *bridging.Change) ([]bridging.Flow, err
 	}
 	next := c.Flow
 	switch {
+	case old.Export != nil && old.Export.Digests == nil && c.Export != nil && c.Export.Digests != nil:
+		next.Export = new(*old.Export)
+		next.Export.Digests = &bridging.Digests{Ends: c.Export.Ends, Milli: time.Now().UnixMilli()}
 	case old.Export != nil:
 		return flows, nil
 	case next.Import == nil:

@@ -36,7 +36,7 @@ func (c *Client) flowState(ctx context.Context, r request.FlowState) (bridging.S
 	if fault != nil {
 		return bridging.State{}, fault
 	}
-	state := bridging.State{TopicID: t.Meta.ID, Clusters: t.Meta.Bridging.Clusters}
+	state := bridging.State{TopicID: t.Meta.ID, Clusters: t.Meta.Bridging.Clusters, Schedules: t.Set.Stream.Config.Schedules}
 	state.Flow, _ = t.Meta.Bridging.Find(c.flowOwner(), r.Name)
 	if state.Import == nil {
 		return state, nil
@@ -85,7 +85,7 @@ func (c *Client) storeFlow(ctx context.Context, r request.StoreFlow) (bridging.S
 
 // restoredTopics returns the topics that an import of the client's user has to complete after a restore.
 func (c *Client) restoredTopics(_ context.Context, r request.RestoredTopics) (bridging.Restored, *errcode.Error) {
-	list := bridging.Restored{Topics: []string{}}
+	list := bridging.Restored{Topics: []string{}, Digests: c.broker.Levels().Check(broker.Level8, "") == nil}
 	owner := c.flowOwner()
 	for _, t := range c.broker.Topics().All() {
 		f, _ := t.Meta.Bridging.Find(owner, r.Name)

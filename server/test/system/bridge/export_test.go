@@ -175,3 +175,14 @@ func TestExportPassesATTLOnWhereTheStreamAllowsIt(t *testing.T) {
 		}
 	}
 }
+
+func TestExportCopiesOnlyTheDueMessagesOfSchedules(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", "export: [{topic: JOBS, subject: out, jetstream: true}]")
+	out := h.stream("OUT", "out")
+	h.run()
+	h.cli(t, "schedule enable JOBS jobs.mail")
+	h.cli(t, "pub jobs.mail tomorrow --after 1d")
+	h.cli(t, "pub jobs.mail soon --after 1s")
+	wantStream(t, out, "soon")
+}
