@@ -18,6 +18,8 @@ var (
 	ErrMissing  = errors.New("no such object") // not for a missing bucket
 	ErrConflict = errors.New("the condition of the write does not hold")
 	ErrDenied   = errors.New("the object store refuses the request") // wrong credentials, permissions or bucket
+	ErrFull     = errors.New("the object store is full")             // only for Put; Delete must still work
+	ErrArchived = errors.New("the object is archived")               // only for Get, until an operator restores the object
 )
 
 // ToEnd as the length of a Get selects the rest of the object.

@@ -50,6 +50,10 @@ class Conflict(Exception):
     """The condition of a write does not hold."""
 
 
+class Full(Exception):
+    """There is no space for a write, and nothing has changed."""
+
+
 class Denied(Exception):
     """The credentials, permissions or bucket are wrong, and nothing has changed."""
 
@@ -197,7 +201,7 @@ class Service:
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "too many calls are in progress")
         try:
             yield
-        except (Missing, Conflict, Denied) as error:
+        except (Missing, Conflict, Full, Denied) as error:
             code = grpc.StatusCode.FAILED_PRECONDITION
             reason = type(error).__name__.upper()
             info = encode(pb["ErrorInfo"](reason=reason, domain="trunkline.objects"))

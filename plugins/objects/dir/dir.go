@@ -62,6 +62,8 @@ func (s *Store) explain(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("%w: %w; give the server's user access to the directory of tier.url (with systemd, also in ReadWritePaths)", objects.ErrDenied, err)
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		return fmt.Errorf("%w: %w", objects.ErrFull, err)
 	case isAbsent(err):
 		return cmp.Or(s.checkRoot(), err)
 	}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/plugins/objects"
@@ -111,5 +112,13 @@ func TestListSortsFoldersAsTheirKeys(t *testing.T) {
 			t.Errorf("after %q: %v, %v", after, page, err)
 		}
 		after = want
+	}
+}
+
+func TestLackOfSpaceIsReportedAsFull(t *testing.T) {
+	for _, cause := range []error{syscall.ENOSPC, syscall.EDQUOT} {
+		if err := new(Store).explain(&os.PathError{Op: "write", Err: cause}); !errors.Is(err, objects.ErrFull) {
+			t.Error(err)
+		}
 	}
 }

@@ -36,6 +36,7 @@ func (s *Store) Put(ctx context.Context, upload objects.Upload) (objects.Version
 		s.sweep()
 	}
 	version, err := s.write(ctx, name, upload)
+	err = s.explain(err)
 	if err == nil {
 		err = s.commit(ctx, name, upload)
 	}
@@ -64,7 +65,7 @@ func (s *Store) sweep() {
 func (s *Store) write(ctx context.Context, name string, upload objects.Upload) (_ objects.Version, err error) {
 	file, err := os.OpenFile(s.path(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o660)
 	if err != nil {
-		return "", s.explain(err)
+		return "", err
 	}
 	defer func() { err = cmp.Or(err, file.Close()) }()
 	sum := md5.New()

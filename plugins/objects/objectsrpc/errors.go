@@ -26,6 +26,8 @@ var contract = rpcerror.Contract{Domain: "trunkline.objects", Sentinels: []rpcer
 	{Err: objects.ErrConflict, Reason: "CONFLICT", Code: codes.FailedPrecondition},
 	{Err: objects.ErrDenied, Reason: "DENIED", Code: codes.PermissionDenied},
 	{Err: objects.ErrUnconditional, Reason: "UNCONDITIONAL", Code: codes.Unimplemented},
+	{Err: objects.ErrFull, Reason: "FULL", Code: codes.ResourceExhausted},
+	{Err: objects.ErrArchived, Reason: "ARCHIVED", Code: codes.FailedPrecondition},
 }}
 
 var failures = rpcerror.Failures{Kind: "objects", Deadline: ErrDeadline, Unavailable: ErrUnavailable, Other: ErrPlugin}

@@ -32,10 +32,29 @@ func (s *Store) explain(ctx context.Context, permission string, err error) error
 	if !hasDocument(answer) && answer.StatusCode != 0 {
 		text = fmt.Sprintf("%s answers %d %s", s.endpoint, answer.StatusCode, http.StatusText(answer.StatusCode))
 	}
+	if answer.Code == "InvalidObjectState" {
+		return fmt.Errorf("%w: %s; move it back to a storage class with direct reads, and correct the bucket's lifecycle rules", objects.ErrArchived, text)
+	}
+	if permission == putPermission && isFull(answer) {
+		return fmt.Errorf("%w: %s", objects.ErrFull, text)
+	}
 	if advice := s.advise(answer, permission); advice != "" {
 		return fmt.Errorf("%w: %s; %s", objects.ErrDenied, text, advice)
 	}
 	return errors.New(text)
+}
+
+const putPermission = "s3:PutObject"
+
+// isFull recognises full disks and exceeded storage quotas. S3 has no code for them, so each service has its own.
+func isFull(answer minio.ErrorResponse) bool {
+	switch answer.StatusCode {
+	case http.StatusInsufficientStorage:
+		return true
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable: // such a quota limits the rate
+		return false
+	}
+	return strings.Contains(answer.Code, "Quota")
 }
 
 // advise returns what to do about a refusal, or "" if the answer is none.
@@ -53,6 +72,8 @@ func (s *Store) advise(answer minio.ErrorResponse, permission string) string {
 		return fmt.Sprintf("create the bucket %s, or correct tier.url", s.bucket)
 	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken":
 		return "check " + s.login
+	case "PathStyleDomainForbidden":
+		return "set tier.addressing to virtual"
 	case "RequestTimeTooSkewed":
 		return "correct the clock of this machine"
 	case "AuthorizationHeaderMalformed", "InvalidRegion", "PermanentRedirect", "IllegalLocationConstraintException":
@@ -60,6 +81,9 @@ func (s *Store) advise(answer minio.ErrorResponse, permission string) string {
 			return fmt.Sprintf("set tier.region to %.64s", answer.Region)
 		}
 		return fmt.Sprintf("check tier.region, which is %s, and tier.endpoint", s.region)
+	}
+	if answer.StatusCode == http.StatusForbidden && strings.Contains(answer.Message, "kms:") {
+		return fmt.Sprintf("check that %s allow kms:GenerateDataKey and kms:Decrypt for the bucket's KMS key", s.login)
 	}
 	if answer.StatusCode == http.StatusForbidden || answer.StatusCode == http.StatusUnauthorized {
 		return fmt.Sprintf("check that the bucket %s of tier.url exists, and that %s allow %s there", s.bucket, s.login, permission)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -21,6 +22,8 @@ type Options struct {
 	Endpoint string `json:"endpoint,omitempty"` // http(s)://HOST[:PORT]; empty: Amazon's
 	Region   string `json:"region,omitempty"`   // empty: the one in Amazon's host name, or us-east-1
 	CAFile   string `json:"ca_file,omitempty"`  // empty: the authorities of the system
+	// Addressing puts the bucket into the "path", or with "virtual" into the host name. Otherwise the endpoint decides.
+	Addressing string `json:"addressing,omitempty"`
 
 	AccessKey     string `json:"access_key,omitempty"`
 	AccessKeyFile string `json:"access_key_file,omitempty"`
@@ -31,6 +34,8 @@ type Options struct {
 }
 
 const (
+	amazonHost = "s3.amazonaws.com"
+
 	connectTimeout = 10 * time.Second
 	// idleTimeout is short, because a Put fails on a connection that the other side is closing.
 	idleTimeout        = 15 * time.Second
@@ -42,7 +47,7 @@ func New(o Options) (*Store, error) {
 	if err := s3utils.CheckValidBucketName(o.Bucket); err != nil {
 		return nil, fmt.Errorf("tier.url: bucket %q: %w", o.Bucket, err)
 	}
-	endpoint, err := url.Parse(cmp.Or(o.Endpoint, "https://s3.amazonaws.com"))
+	endpoint, err := url.Parse(cmp.Or(o.Endpoint, "https://"+amazonHost))
 	if err != nil {
 		return nil, fmt.Errorf("tier.endpoint: %w", err)
 	}
@@ -58,7 +63,7 @@ func New(o Options) (*Store, error) {
 		bucket: o.Bucket, endpoint: endpoint.Redacted(), login: "tier.access_key and tier.secret_key",
 		region: cmp.Or(o.Region, s3utils.GetRegionFromURL(*endpoint), "us-east-1"), // with one, the library does not ask for it
 		transport: &http.Transport{
-			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext,
+			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: connectTimeout, Control: limitUnsent}).DialContext,
 			TLSClientConfig: secure, TLSHandshakeTimeout: connectTimeout,
 			MaxIdleConnsPerHost: idleConnectionsMax, IdleConnTimeout: idleTimeout, DisableCompression: true,
 		},
@@ -70,11 +75,29 @@ func New(o Options) (*Store, error) {
 		s.prefix = o.Prefix + "/"
 	}
 	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{
-		Creds: login, Secure: endpoint.Scheme != "http", Region: s.region, Transport: s.transport,
-		MaxRetries: 1, // a repeated Put could conflict with its own first attempt
+		Creds: login, Secure: endpoint.Scheme != "http", Region: s.region, Transport: conflictCloser{s.transport},
+		BucketLookup: bucketLookups[o.Addressing],
+		MaxRetries:   1, // a repeated Put could conflict with its own first attempt
 	})
 	if err != nil {
 		return nil, fmt.Errorf("tier.endpoint: %w", err)
 	}
+	s.keepAmazonHost(*endpoint)
 	return s, nil
+}
+
+var bucketLookups = map[string]minio.BucketLookupType{"path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}
+
+// keepAmazonHost keeps the library from replacing Amazon's host by a dual-stack host, or by that of us-east-1 for a region
+// that it lacks. Its option for acceleration is the only way to set the host, and refuses bucket names with dots.
+func (s *Store) keepAmazonHost(endpoint url.URL) {
+	s.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, "dualstack"))
+	hasUsualDomain := strings.Count(s.region, "-") == 2 && !strings.HasPrefix(s.region, "cn-")
+	switch {
+	case strings.Contains(s.bucket, "."), s3utils.IsS3ExpressBucket(s.bucket):
+	case s3utils.GetRegionFromURL(endpoint) == s.region:
+		s.client.SetS3TransferAccelerate(endpoint.Host)
+	case endpoint.Host == amazonHost && hasUsualDomain:
+		s.client.SetS3TransferAccelerate("s3." + s.region + ".amazonaws.com")
+	}
 }

@@ -1,8 +1,9 @@
-// Package s3 is an object store in a bucket of S3, or of a compatible service with conditional writes. A call is one
-// request, and is never repeated. Bodies are streamed, and the signature covers their MD5 sum instead of their bytes.
+// Package s3 is an object store in a bucket of S3, or of a compatible service with conditional writes. The caller
+// retries failed calls. Bodies are streamed, and the signature covers their MD5 sum instead of their bytes.
 package s3
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/base64"
@@ -13,6 +14,7 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"sync/atomic"
 
 	"github.com/minio/minio-go/v7"
 
@@ -32,6 +34,8 @@ type Store struct {
 	prefix    string // empty, or ends with a slash
 
 	endpoint, region, login string // for messages
+
+	etagForm atomic.Pointer[etagForm] // nil until a write with If-Match has succeeded
 }
 
 // Close closes the idle connections.
@@ -45,11 +49,70 @@ func (s *Store) Put(ctx context.Context, upload objects.Upload) (objects.Version
 	if err := upload.Check(); err != nil {
 		return "", err
 	}
+	form := s.etagForm.Load()
+	switch {
+	case upload.If.Version == "":
+		return s.put(ctx, upload, quotedETag)
+	case form == nil:
+		return s.putInEitherForm(ctx, upload)
+	}
+	return s.put(ctx, upload, *form)
+}
+
+// etagForm is the spelling of an ETag in If-Match. HTTP requires quotes, but Ceph's gateway only matches without them.
+type etagForm int
+
+const (
+	quotedETag etagForm = iota
+	bareETag
+)
+
+// putInEitherForm finds the service's etagForm. It keeps the body in memory, because only small objects are replaced.
+func (s *Store) putInEitherForm(ctx context.Context, upload objects.Upload) (objects.Version, error) {
+	var sent bytes.Buffer
+	source := upload.Body
+	upload.Body = io.TeeReader(source, &sent)
+	form := quotedETag
+	version, err := s.put(ctx, upload, form)
+	if errors.Is(err, objects.ErrConflict) {
+		// A service could ignore the bare form, so a real conflict must not lead to a second write.
+		if err := s.checkVersion(ctx, upload.Key, upload.If.Version); err != nil {
+			return "", err
+		}
+		form = bareETag
+		upload.Body = io.MultiReader(&sent, source)
+		version, err = s.put(ctx, upload, form)
+	}
+	if err == nil {
+		s.etagForm.Store(&form)
+	}
+	return version, err
+}
+
+// checkVersion returns objects.ErrConflict unless an object has a version.
+func (s *Store) checkVersion(ctx context.Context, key string, version objects.Version) error {
+	content, current, err := s.Get(ctx, key, 0, 1)
+	if err == nil {
+		_ = content.Close() // only read
+	} else if !errors.Is(err, objects.ErrMissing) {
+		return err
+	}
+	if current.Version != version {
+		return objects.ErrConflict
+	}
+	return nil
+}
+
+// put makes one request.
+func (s *Store) put(ctx context.Context, upload objects.Upload, form etagForm) (objects.Version, error) {
 	options := minio.PutObjectOptions{DisableContentSha256: true}
 	if upload.If.Absent {
 		options.SetMatchETagExcept("*")
 	} else if upload.If.Version != "" {
 		options.SetMatchETag(string(upload.If.Version))
+		if form == bareETag { // the library always adds quotes, but Header shares this slice with the options
+			options.Header()["If-Match"][0] = string(upload.If.Version)
+		}
 	}
 	content := &revocable{source: body.NewReader(ctx, upload.Body, upload.Size)}
 	defer content.revoke()
@@ -61,7 +124,7 @@ func (s *Store) Put(ctx context.Context, upload objects.Upload) (objects.Version
 	case status == http.StatusNotImplemented && upload.If != objects.Condition{}:
 		return "", fmt.Errorf("%w: %s (tier.endpoint) does not implement If-Match or If-None-Match; use another store", objects.ErrUnconditional, s.endpoint)
 	case err != nil: // also 409 for concurrent writes, after which the condition may still hold
-		return "", s.explain(ctx, "s3:PutObject", err)
+		return "", s.explain(ctx, putPermission, err)
 	case stored.ETag == "":
 		return "", fmt.Errorf("%s answers without an ETag; check that tier.endpoint is a service for S3", s.endpoint)
 	}

@@ -7,9 +7,11 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -44,7 +46,7 @@ func writeFile(t *testing.T, content []byte) string {
 
 func expect(t *testing.T, err, sentinel error, text string) {
 	t.Helper()
-	for _, one := range []error{objects.ErrMissing, objects.ErrConflict, objects.ErrDenied, objects.ErrUnconditional} {
+	for _, one := range []error{objects.ErrMissing, objects.ErrConflict, objects.ErrDenied, objects.ErrUnconditional, objects.ErrFull, objects.ErrArchived} {
 		if err == nil || !strings.Contains(err.Error(), text) || errors.Is(err, one) != errors.Is(sentinel, one) {
 			t.Errorf("%v, want %v with %q", err, sentinel, text)
 			return
@@ -68,6 +70,12 @@ func TestPutNamesTheCauseAfterOneRequest(t *testing.T) {
 		{404, "NoSuchKey", "", objects.ErrConflict},
 		{501, "NotImplemented", "If-Match", objects.ErrUnconditional},
 		{409, "ConditionalRequestConflict", "ConditionalRequestConflict", nil},
+		{403, "QuotaExceeded", "QuotaExceeded", objects.ErrFull},
+		{400, "XMinioAdminBucketQuotaExceeded", "Quota", objects.ErrFull},
+		{507, "XMinioStorageFull", "StorageFull", objects.ErrFull},
+		{429, "QuotaExceeded", "QuotaExceeded", nil},
+		{403, "InvalidObjectState", "lifecycle", objects.ErrArchived},
+		{403, "PathStyleDomainForbidden", "tier.addressing", objects.ErrDenied},
 		{503, "SlowDown", "SlowDown", nil},
 		{200, "", "tier.endpoint", nil},
 	} {
@@ -78,11 +86,75 @@ func TestPutNamesTheCauseAfterOneRequest(t *testing.T) {
 			w.WriteHeader(row.status)
 			_, _ = fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", row.code)
 		})
+		s.etagForm.Store(new(quotedETag))
 		_, err := s.Put(t.Context(), objects.NewUpload("a", []byte("x"), objects.Condition{Version: "v"}))
 		expect(t, err, row.want, row.text)
 		if requests.Load() != 1 {
 			t.Errorf("%s: %d requests", row.code, requests.Load())
 		}
+	}
+}
+
+func TestPutFindsTheFormOfTheETag(t *testing.T) {
+	for matching, wantWrites := range map[string]int32{`"v"`: 3, "v": 4} {
+		var writes atomic.Int32
+		s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("ETag", `"v"`)
+			w.Header().Set("Last-Modified", "Mon, 02 Jan 2006 15:04:05 GMT")
+			if r.Method != http.MethodPut {
+				return
+			}
+			writes.Add(1)
+			if content, _ := io.ReadAll(r.Body); string(content) != "x" || r.Header.Get("If-Match") != matching {
+				w.WriteHeader(http.StatusPreconditionFailed)
+			}
+		})
+		replace := func(version objects.Version) error {
+			_, err := s.Put(t.Context(), objects.NewUpload("a", []byte("x"), objects.Condition{Version: version}))
+			return err
+		}
+		expect(t, replace("outdated"), objects.ErrConflict, "")
+		if err := errors.Join(replace("v"), replace("v")); err != nil || writes.Load() != wantWrites {
+			t.Errorf("If-Match: %s: %d writes, %v", matching, writes.Load(), err)
+		}
+	}
+}
+
+func TestConnectionIsNotReusedAfterAConflict(t *testing.T) {
+	var clients sync.Map
+	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if _, isReused := clients.LoadOrStore(r.RemoteAddr, true); isReused {
+			panic(http.ErrAbortHandler)
+		}
+		http.Error(w, "refused", http.StatusPreconditionFailed)
+	})
+	for range 2 {
+		_, err := s.Put(t.Context(), objects.NewUpload("a", []byte("x"), objects.Condition{Absent: true}))
+		expect(t, err, objects.ErrConflict, "")
+	}
+}
+
+func TestRequestsNameTheConfiguredHost(t *testing.T) {
+	for want, o := range map[string]Options{
+		"logs.s3.eu-west-1.amazonaws.com/a":           {Region: "eu-west-1"},
+		"logs.s3.xx-new-1.amazonaws.com/a":            {Region: "xx-new-1"},
+		"logs.s3.xx-new-2.amazonaws.com/a":            {Endpoint: "https://s3.xx-new-2.amazonaws.com"},
+		"logs.s3.cn-north-1.amazonaws.com.cn/a":       {Region: "cn-north-1"},
+		"logs.s3.dualstack.eu-west-1.amazonaws.com/a": {Endpoint: "https://s3.dualstack.eu-west-1.amazonaws.com"},
+		"s3.us-east-1.amazonaws.com/logs/a":           {Addressing: "path"},
+		"store.example/logs/a":                        {Endpoint: "https://store.example"},
+		"logs.store.example/a":                        {Endpoint: "https://store.example", Addressing: "virtual"},
+	} {
+		o.Bucket = "logs"
+		o.AccessKey = "a"
+		o.SecretKey = "b"
+		s, err := New(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		// This error ends each request before its host is resolved, so none leaves the process.
+		s.transport.Proxy = func(r *http.Request) (*url.URL, error) { return nil, errors.New(r.URL.String()) }
+		expect(t, s.Delete(t.Context(), "a"), nil, "https://"+want)
 	}
 }
 

@@ -29,7 +29,7 @@ func (c s3Config) open() (*s3.Store, error) {
 
 func s3Options(t config.Tier) s3.Options {
 	return s3.Options{
-		Bucket: t.Bucket, Prefix: t.Path, Endpoint: t.Endpoint, Region: t.Region, CAFile: t.CAFile,
+		Bucket: t.Bucket, Prefix: t.Path, Endpoint: t.Endpoint, Region: t.Region, CAFile: t.CAFile, Addressing: t.Addressing,
 		AccessKey: t.AccessKey, AccessKeyFile: t.AccessKeyFile, SecretKey: t.SecretKey, SecretKeyFile: t.SecretKeyFile,
 		MachineCredentials: t.MachineCredentials,
 	}

@@ -19,7 +19,7 @@ type Tier struct {
 	Bucket string
 	Path   string // the absolute directory, or the prefix in the bucket without a slash at its ends
 
-	Endpoint, Region             string
+	Endpoint, Region, Addressing string
 	AccessKey, SecretKey         string
 	AccessKeyFile, SecretKeyFile string // absolute or empty; the plugin reads them at each start
 	CAFile                       string // the same
@@ -47,6 +47,8 @@ func tierKeys() []key {
 			parsed("http(s)://HOST[:PORT] or empty", setTierEndpoint)},
 		{"tier.region", "", "", "Region of the bucket. Empty: us-east-1, unless tier.endpoint is Amazon's for another region.",
 			parsed("a name or empty", setTierRegion)},
+		{"tier.addressing", "auto", "", "Where requests name the bucket: path, or virtual for the host name. auto: virtual at Amazon, Google and Alibaba, and path elsewhere.",
+			parsed("auto, path or virtual", setTierAddressing)},
 		{"tier.access_key", "", "", "Id of the access key for the bucket.", tierLogin(func(c *Config) *string { return &c.Tier.AccessKey })},
 		{"tier.access_key_file", "", "", "File whose first line is tier.access_key.", file(func(c *Config) *string { return &c.Tier.AccessKeyFile })},
 		{"tier.secret_key", "", "", "Secret of tier.access_key.", tierLogin(func(c *Config) *string { return &c.Tier.SecretKey })},
@@ -107,6 +109,17 @@ func setTierRegion(c *Config, text string) error {
 	return nil
 }
 
+func setTierAddressing(c *Config, text string) error {
+	switch text {
+	case "auto":
+	case "path", "virtual":
+		c.Tier.Addressing = text
+	default:
+		return fmt.Errorf("%.64q is not auto, path or virtual", text)
+	}
+	return nil
+}
+
 // tierLogin removes white space at the ends, which is never part of a key.
 func tierLogin(at func(*Config) *string) kind {
 	return parsed("a text or empty", func(c *Config, text string) error {
@@ -128,8 +141,8 @@ func (l *loader) applyTier(t *Tier) {
 	case strings.HasPrefix(t.URL, "plugin:") && !isConfigured:
 		l.faultOf(tierURLKey, "names a plugin, and no plugins.objects.%s is configured; trunkline plugin install shows what to write", t.Plugin)
 	case t.Plugin != TierS3:
-		if hasAccess || hasSecret || t.MachineCredentials || t.Endpoint+t.Region+t.CAFile != "" {
-			l.warnings = append(l.warnings, "tier.endpoint, tier.region, tier.ca_file and the credentials have no effect unless tier.url begins with s3://")
+		if hasAccess || hasSecret || t.MachineCredentials || t.Endpoint+t.Region+t.Addressing+t.CAFile != "" {
+			l.warnings = append(l.warnings, "tier.endpoint, tier.region, tier.addressing, tier.ca_file and the credentials have no effect unless tier.url begins with s3://")
 		}
 	case t.MachineCredentials && (hasAccess || hasSecret):
 		l.faultOf("tier.machine_credentials", "excludes tier.access_key and tier.secret_key; choose one way to log in")
