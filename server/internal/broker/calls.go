@@ -33,6 +33,8 @@ var (
 	callCompact = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "compact")
 	// callTierStatus describes the tiered partitions of a topic that the broker leads.
 	callTierStatus = call.New[topicArgs, map[int]answer.Tier](call.Broker, "tier_status")
+	// callTightDisk is Tiering.noteTightDisk.
+	callTightDisk = call.New[diskArgs, call.NoResult](call.Broker, "tight_disk")
 	// callProgress returns what a backup needs from the leader of a partition.
 	callProgress = call.New[partitionArgs, backup.CleanedLog](call.Broker, "progress")
 	// callSaveToken makes the asked broker read the tokens of tiered storage, and save its copy of the metadata.
@@ -109,6 +111,10 @@ func (b *Broker) registerCalls() {
 		}),
 		callTierStatus.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Tier, error) {
 			return b.tiering.ownStatus(b.topics.Lookup([]byte(a.Topic))), nil
+		}),
+		callTightDisk.Handler(func(_ context.Context, a diskArgs) (call.NoResult, error) {
+			b.tiering.noteTightDisk(a)
+			return nil, nil
 		}),
 		callProgress.Handler(func(_ context.Context, a partitionArgs) (backup.CleanedLog, error) {
 			return b.Backups().leaderProgress(a.Topic, a.Partition)

@@ -18,6 +18,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callCleaning, topicArgs{"t"}, `{"name":"cleaning","topic":"t"}`)
 	calltest.Command(t, callTierStatus, topicArgs{"t"}, `{"name":"tier_status","topic":"t"}`)
 	calltest.Command(t, callCompact, topicArgs{"t"}, `{"name":"compact","topic":"t"}`)
+	calltest.Command(t, callTightDisk, diskArgs{1, 2, 3}, `{"name":"tight_disk","topic":"","follower":1,"free":2,"size":3}`)
 	calltest.Command(t, callProgress, partitionArgs{Topic: "t"}, `{"name":"progress","topic":"t"}`)
 	calltest.Command(t, callSaveToken, call.NoArgs{}, `{"name":"save_token","topic":""}`)
 	calltest.Command(t, callSeeToken, ownerArgs{"o"}, `{"name":"see_token","topic":"","owner":"o"}`)

@@ -67,6 +67,9 @@ func fixBucket(failure error) string {
 	if errors.Is(failure, objects.ErrDenied) {
 		return "correct the bucket or its permissions; or correct the keys tier.*, and restart the broker"
 	}
+	if errors.Is(failure, objects.ErrFull) {
+		return "add space or raise the bucket's quota; trims, retention and deleted topics also free space, after tier.delete_delay"
+	}
 	return "check the object store and the network to it; requests are retried, and tiered topics grow on the disks meanwhile"
 }
 
@@ -102,7 +105,7 @@ func (c tierCases) addPartition(topic string, id int, s tier.Status, bucketFails
 		c.add(problemTierConflict, "%s/%d does not match the bucket: %v", topic, id, s.Problem)
 	case isAny(tiered.ErrLost, tiered.ErrNoToken):
 		c.addLostOwner(topic, s.Problem)
-	case isAny(objects.ErrMissing, manifest.ErrDamaged):
+	case isAny(objects.ErrMissing, objects.ErrArchived, manifest.ErrDamaged):
 		c.add(problemTierDamage, "%s/%d: %s", topic, id, causeText(s.Problem))
 	case bucketFails: // one finding covers all partitions
 	case s.Problem != nil:

@@ -22,20 +22,22 @@ import (
 
 // Tiering connects topics with the bucket of tiered storage. It is safe for concurrent use.
 type Tiering struct {
-	opt      TierOptions
-	bucket   *tier.Bucket
-	owner    *tiered.Owner
-	meter    *tiered.Meter // it is opt.Store, unless that is nil
-	topics   *Table
-	peers    *Peers
-	metadata *topicStore
-	log      *slog.Logger
+	opt       TierOptions
+	bucket    *tier.Bucket
+	owner     *tiered.Owner
+	starts    *tiered.Starts
+	leftovers tiered.Leftovers
+	meter     *tiered.Meter // it is opt.Store, unless that is nil
+	topics    *Table
+	peers     *Peers
+	metadata  *topicStore
+	log       *slog.Logger
 
 	isProbed atomic.Bool
 	timedOut atomic.Pointer[time.Time] // when a change of a topic has last waited in vain
 
-	tokenJob, descriptionJob, deletionJob tierJob
-	deletions                             atomic.Int64 // that are pending
+	tokenJob, descriptionJob, deletionJob, startJob tierJob
+	deletions                                       atomic.Int64 // that are pending
 }
 
 func (b *Broker) newTiering() *Tiering {
@@ -45,14 +47,22 @@ func (b *Broker) newTiering() *Tiering {
 		o.Store = meter
 	}
 	tg := &Tiering{opt: o, meter: meter, topics: b.topics, peers: b.peers, metadata: b.metadata, log: b.log}
+	tg.leftovers = tiered.NewLeftovers()
+	tg.starts = &tiered.Starts{Prepare: func() error {
+		if fault := b.levels.Prepare(Level8, "a trim in a full bucket"); fault != nil {
+			return fault
+		}
+		return nil
+	}}
 	tg.bucket = tier.NewBucket(tier.Options{
-		Store: o.Store, Budget: b.opt.Budget, DeleteDelay: o.DeleteDelay,
+		Store: o.Store, Budget: b.opt.Budget, DeleteDelay: o.DeleteDelay, Starts: tg.starts,
 		Owns:    func(ctx context.Context, owner string, fresh bool) error { return tg.owner.Owns(ctx, owner, fresh) },
 		KeepAll: b.peers.RetentionPaused, Disk: b.Data().LogDisk, Logger: b.log,
 	})
 	tg.owner = tiered.NewOwner(tiered.OwnerOptions{
 		Bucket: tg.bucket, Metadata: b.metadata.connect, DeleteDelay: o.DeleteDelay, SaveCopies: tg.saveCopies, CheckBrokers: tg.checkBrokers,
 	})
+	tg.starts.Owner = tg.owner
 	return tg
 }
 
@@ -121,6 +131,8 @@ func (tg *Tiering) explain(err error) error {
 	switch {
 	case isMisconfigured(err):
 		return errcode.Wrap(errcode.BadSetting, err, what, "check tier.url and its credentials at every broker")
+	case errors.Is(err, objects.ErrFull):
+		return errcode.Wrap(errcode.StorageUnavailable, err, what, fixBucket(err))
 	case tiered.IsNotOwned(err):
 		return errcode.Wrap(errcode.NotSupported, err, what, "if this cluster is to continue the topic, run trunkline tier takeover")
 	case tiered.IsDamage(err):
@@ -139,12 +151,16 @@ func (tg *Tiering) probe(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	err := objects.Probe(ctx, tg.opt.Store, objects.ProbePrefix+datadir.RandomID())
-	if err == nil {
-		tg.isProbed.Store(true)
-		tg.timedOut.Store(nil)
+	key := objects.ProbePrefix + datadir.RandomID()
+	if err := tg.bucket.Probe(ctx, key); err != nil {
+		if !errors.Is(err, objects.ErrDenied) {
+			tg.leftovers.Add(key)
+		}
+		return err
 	}
-	return err
+	tg.isProbed.Store(true)
+	tg.timedOut.Store(nil)
+	return nil
 }
 
 // changeWithBucket is changes.run. If the bucket was too slow, it waits for that without the lock, and tries once more.
@@ -181,7 +197,8 @@ func (tg *Tiering) provide(ctx context.Context, t catalog.Tier, first, count int
 	}
 	short, cancel := context.WithTimeout(ctx, tiered.Patience)
 	defer cancel()
-	if t.ID == "" {
+	isNew := t.ID == ""
+	if isNew {
 		t.ID = datadir.RandomID()
 		t.Owner, err = tg.prepareOwner(short, tg.hasTopicsOf)
 	} else {
@@ -189,6 +206,9 @@ func (tg *Tiering) provide(ctx context.Context, t catalog.Tier, first, count int
 	}
 	if err == nil {
 		err = tiered.CreateManifests(ctx, tg.bucket, t, first, count)
+		if err != nil && isNew {
+			tg.leftovers.Add(t.ID + "/")
+		}
 	}
 	if err != nil && short.Err() != nil {
 		now := time.Now()

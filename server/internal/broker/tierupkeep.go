@@ -60,6 +60,9 @@ func (b *Broker) tendTiers(ctx context.Context) error {
 	jobs.Go(func() { tg.repeat(ctx, &tg.tokenJob, "token", tokens.round) })
 	jobs.Go(func() { tg.repeat(ctx, &tg.descriptionJob, "descriptions", descriptions.round) })
 	jobs.Go(func() { tg.repeat(ctx, &tg.deletionJob, "deletions", tg.deleteDue) })
+	jobs.Go(func() { tg.repeat(ctx, &tg.startJob, "starts", tg.tendStarts) })
+	jobs.Go(func() { tg.repeat(ctx, new(tierJob), "leftovers", tg.deleteLeftovers) })
+	jobs.Go(func() { tg.reportTightDisk(ctx, b.Data().LogDisk) })
 	jobs.Wait()
 	return nil
 }
@@ -207,7 +210,7 @@ type TierStatus struct {
 func (tg *Tiering) Status() TierStatus {
 	s := TierStatus{
 		URL: tg.opt.URL, Token: tg.tokenJob.problem(), Description: tg.descriptionJob.problem(),
-		Deletions: int(tg.deletions.Load()), Deletion: tg.deletionJob.problem(),
+		Deletions: int(tg.deletions.Load()), Deletion: cmp.Or(tg.deletionJob.problem(), tg.startJob.problem()),
 	}
 	present := tg.owner.ID()
 	isLost := errors.Is(s.Token, tiered.ErrLost)

@@ -79,7 +79,8 @@ type TierDeletion struct {
 	Name    string           `json:"name"`
 	ID      string           `json:"id"`
 	Owner   string           `json:"owner"`
-	Marked  time.Time        `json:"marked,omitzero"` // since when all its manifests are markers
+	Marked  time.Time        `json:"marked,omitzero"`  // since when all its manifests are markers
+	Refused time.Time        `json:"refused,omitzero"` // when a full bucket has first refused a marker
 	Version metadata.Version `json:"-"`
 }
 

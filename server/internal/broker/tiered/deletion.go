@@ -41,11 +41,12 @@ func IsNotOwned(err error) bool {
 // given up, and the objects stay.
 func (w *Owner) Delete(ctx context.Context, d catalog.TierDeletion) error {
 	err := w.Owns(ctx, d.Owner, false)
+	last := w.last.Load().token
 	switch {
 	case err != nil:
 	case d.Marked.IsZero():
 		err = w.mark(ctx, d)
-	case w.last.Load().token.Changed.Sub(d.Marked) >= w.opt.DeleteDelay:
+	case last.Changed.Sub(d.Marked) >= w.opt.DeleteDelay, time.Since(d.Marked) >= w.opt.DeleteDelay && w.isBlocked(ctx, last):
 		err = w.remove(ctx, d)
 	}
 	if IsNotOwned(err) {
@@ -142,11 +143,28 @@ func (w *Owner) mark(ctx context.Context, d catalog.TierDeletion) error {
 	err = forFirstThenEach(ctx, len(c.folders), func(ctx context.Context, i int) error {
 		return w.markFolder(ctx, d, c.folders[i], i == 0)
 	})
+	if errors.Is(err, objects.ErrFull) {
+		return w.removeUnmarked(ctx, d, c)
+	}
 	if err != nil {
 		return err
 	}
 	d.Marked = time.Now().UTC()
 	return w.withMetadata(ctx, d.Write)
+}
+
+// removeUnmarked deletes the records of a topic after the delay, although a full bucket refuses its markers. Such a bucket
+// also refuses the uploads and takeovers that the markers would fence.
+func (w *Owner) removeUnmarked(ctx context.Context, d catalog.TierDeletion, c contents) error {
+	if d.Refused.IsZero() || d.Refused.After(time.Now()) { // the clock may have been corrected
+		d.Refused = time.Now().UTC()
+		return w.withMetadata(ctx, d.Write)
+	}
+	if time.Since(d.Refused) < w.opt.DeleteDelay {
+		return nil
+	}
+	isDescription := func(key string) bool { return key == descriptionKey(d.ID) } // readToDelete may need it
+	return w.opt.Bucket.DeleteAll(ctx, slices.DeleteFunc(c.others, isDescription))
 }
 
 // markFolder checks the decision between the read and the write of the first manifest. A later controller may have given it
@@ -168,7 +186,7 @@ func (w *Owner) markFolder(ctx context.Context, d catalog.TierDeletion, f tier.F
 	return err
 }
 
-// remove deletes all but the markers, if the bucket's clock also shows their age.
+// remove deletes all but the markers, if the bucket's clock also shows their age. A full bucket shows no time.
 func (w *Owner) remove(ctx context.Context, d catalog.TierDeletion) error {
 	c, isMarked, err := w.survey(ctx, d)
 	if err != nil {
@@ -178,7 +196,7 @@ func (w *Owner) remove(ctx context.Context, d catalog.TierDeletion) error {
 		return w.mark(ctx, d)
 	}
 	t, err := w.freshToken(ctx, d.Owner)
-	if err != nil || t.info.Modified.Sub(c.modified) < w.opt.DeleteDelay {
+	if err != nil || t.info.Modified.Sub(c.modified) < w.opt.DeleteDelay && !w.isBlocked(ctx, t) {
 		return err
 	}
 	if len(c.others) > 0 { // the next step looks for uploads that have arrived meanwhile

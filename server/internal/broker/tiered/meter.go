@@ -28,7 +28,7 @@ var kindNames = [kindCount]string{"get", "put", "list", "delete"}
 type Traffic struct {
 	Kind     string
 	Requests int64
-	Errors   int64 // a missing object and an unmet condition are none
+	Errors   int64 // a missing or archived object and an unmet condition are none
 	Bytes    int64 // of objects
 }
 
@@ -112,7 +112,7 @@ func (m *Meter) begin(ctx context.Context, kind requestKind) (end func(error)) {
 	began := time.Now()
 	return func(err error) {
 		switch {
-		case err == nil, errors.Is(err, objects.ErrMissing), errors.Is(err, objects.ErrConflict):
+		case err == nil, errors.Is(err, objects.ErrMissing), errors.Is(err, objects.ErrConflict), errors.Is(err, objects.ErrArchived):
 			m.noteSuccess(kind)
 		case ctx.Err() == nil:
 			m.noteFailure(kind, err)

@@ -77,12 +77,10 @@ func NewOwner(o OwnerOptions) *Owner {
 // Period returns the time between two changes of the token.
 func (w *Owner) Period() time.Duration { return w.opt.DeleteDelay / changesPerDelay }
 
-func tokenKey(owner string) string { return "clusters/" + owner }
-
 func (w *Owner) readToken(ctx context.Context, owner string) (token, error) {
-	text, info, err := w.opt.Bucket.Read(ctx, tokenKey(owner))
+	text, info, err := w.opt.Bucket.Read(ctx, tier.TokenKey(owner))
 	if errors.Is(err, objects.ErrMissing) {
-		err = fmt.Errorf("%w (%s)", ErrNoToken, tokenKey(owner))
+		err = fmt.Errorf("%w (%s)", ErrNoToken, tier.TokenKey(owner))
 	}
 	t := token{info: info}
 	_ = json.Unmarshal(text, &t) // a damaged token is an unknown one
@@ -91,7 +89,7 @@ func (w *Owner) readToken(ctx context.Context, owner string) (token, error) {
 
 func (w *Owner) writeToken(ctx context.Context, owner, value string, replaced objects.Version) (objects.Version, error) {
 	text, _ := json.Marshal(token{Value: value, Changed: time.Now().UTC()}) // a text and the present time: this cannot fail
-	return w.opt.Bucket.Write(ctx, tokenKey(owner), text, objects.Condition{Absent: replaced == "", Version: replaced})
+	return w.opt.Bucket.Write(ctx, tier.TokenKey(owner), text, objects.Condition{Absent: replaced == "", Version: replaced})
 }
 
 // CheckVisible returns an error unless this broker can read the token of an owner.
@@ -140,13 +138,19 @@ func (w *Owner) Owns(ctx context.Context, owner string, fresh bool) error {
 	return err
 }
 
-// freshToken precedes a deletion. Copies of the cluster that are older than the delay do not know this token.
+// freshToken precedes a deletion. Copies of the cluster that are older than the delay do not know this token, unless the
+// bucket has been full since.
 func (w *Owner) freshToken(ctx context.Context, owner string) (token, error) {
 	t, err := w.check(ctx, owner)
-	if err == nil && time.Since(t.Changed) > w.opt.DeleteDelay {
+	if err == nil && time.Since(t.Changed) > w.opt.DeleteDelay && !w.isBlocked(ctx, t) {
 		err = fmt.Errorf("nothing is deleted from the bucket, because the cluster's token has not changed since %s", t.Changed.Format(time.RFC3339))
 	}
 	return t, err
+}
+
+// isBlocked reports whether a token is overdue because the bucket is full. Deletions must not wait for the next one then.
+func (w *Owner) isBlocked(ctx context.Context, t token) bool {
+	return time.Since(t.Changed) > 2*w.Period() && w.opt.Bucket.IsFull(ctx)
 }
 
 // check returns the result of a comparison that has begun after the call.
@@ -273,7 +277,7 @@ func (w *Owner) create(ctx context.Context, replaced metadata.Version) (string, 
 			return next.ID, err
 		}
 	}
-	_ = w.opt.Bucket.Delete(ctx, tokenKey(next.ID)) // an unused token does no harm
+	_ = w.opt.Bucket.Delete(ctx, tier.TokenKey(next.ID)) // an unused token does no harm
 	return "", err
 }
 

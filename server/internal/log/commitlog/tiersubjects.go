@@ -68,7 +68,7 @@ type lastOfSubject struct {
 	err       error
 }
 
-// expectationWait limits how long a publish waits for the bucket, because later ones wait meanwhile. The downloads continue.
+// expectationWait limits how long a publish waits for each download, because later publishes wait meanwhile.
 const expectationWait = 2 * time.Second
 
 // findLastOf returns nil unless this broker leads a tiered partition.
@@ -79,8 +79,6 @@ func (p *Partition) findLastOf(subject []byte) *lastOfSubject {
 		return nil
 	}
 	last := &lastOfSubject{inventory: inv, offset: -1}
-	ctx := &Deadline{Parent: p.limiter.ctx, Limit: expectationWait}
-	defer ctx.Cancel()
 	for { // again, because records can be evicted during a search
 		searched := last.end
 		inv.mu.RLock()
@@ -90,7 +88,7 @@ func (p *Partition) findLastOf(subject []byte) *lastOfSubject {
 		inv.mu.RUnlock()
 		needsBucket := found < 0 && searched < start && !address.HasWildcard(subject)
 		if needsBucket {
-			found, last.err = t.lastUploaded(tier.WithPatience(ctx, expectationWait), string(subject), searched, start)
+			found, last.err = t.lastUploaded(tier.WithPatience(p.limiter.ctx, expectationWait), string(subject), searched, start)
 		}
 		last.offset = max(last.offset, found)
 		if !needsBucket || last.err != nil {

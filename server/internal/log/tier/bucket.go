@@ -3,7 +3,6 @@ package tier
 import (
 	"bytes"
 	"context"
-	"crypto/md5"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -30,6 +29,7 @@ type Options struct {
 	Owns func(ctx context.Context, owner string, fresh bool) error
 	// KeepAll reports whether retention is paused.
 	KeepAll func() bool
+	Starts  Starts
 	// Disk describes the disk with the logs. A size of 0 means unknown.
 	Disk   func() (free, size int64)
 	Logger *slog.Logger
@@ -39,6 +39,7 @@ type Options struct {
 type Bucket struct {
 	opt      Options
 	cache    *cache
+	retries  retrier
 	rebuilds *semaphore.Weighted // of indexes; each can need as much memory as its object
 	uploads  *semaphore.Weighted
 	requests *semaphore.Weighted // all except the uploads of objects and the downloads of download.go
@@ -48,9 +49,8 @@ const (
 	uploadsMax  = 4
 	requestsMax = 32
 
-	requestTime = 15 * time.Second
-	// slowestRate is the rate in bytes per second below which a transfer counts as failed.
-	slowestRate = 256 << 10
+	// queueTime limits the wait for one of requestsMax.
+	queueTime = 15 * time.Second
 )
 
 // ErrNoStore is the result of all requests without Options.Store.
@@ -58,6 +58,9 @@ var ErrNoStore = errors.New("this broker has no tier.url")
 
 // NewBucket returns a Bucket. It makes no request.
 func NewBucket(o Options) *Bucket {
+	if o.Starts == nil {
+		o.Starts = noStarts{}
+	}
 	return &Bucket{
 		opt:      o,
 		cache:    newCache(o.Budget),
@@ -73,22 +76,18 @@ func (b *Bucket) Close() { b.cache.close() }
 // CachedBytes returns the memory that cold reads use.
 func (b *Bucket) CachedBytes() int64 { return b.cache.size() }
 
-func transferTime(bytes int64) time.Duration {
-	return requestTime + time.Duration(bytes/slowestRate)*time.Second
-}
-
-// request makes a call that transfers about so many bytes, with a deadline.
-func (b *Bucket) request(ctx context.Context, bytes int64, call func(ctx context.Context) error) error {
+// request makes a small request, with retries.
+func (b *Bucket) request(ctx context.Context, try attempt) error {
 	if b.opt.Store == nil {
 		return ErrNoStore
 	}
-	ctx, cancel := context.WithTimeout(ctx, transferTime(bytes))
+	queued, cancel := context.WithTimeoutCause(ctx, queueTime, errSlow)
 	defer cancel()
-	if err := b.requests.Acquire(ctx, 1); err != nil {
-		return err
+	if b.requests.Acquire(queued, 1) != nil {
+		return context.Cause(queued)
 	}
 	defer b.requests.Release(1)
-	return call(ctx)
+	return b.retries.run(ctx, try)
 }
 
 // Read returns a small object.
@@ -97,14 +96,14 @@ func (b *Bucket) Read(ctx context.Context, key string) ([]byte, objects.Info, er
 }
 
 func (b *Bucket) readRange(ctx context.Context, key string, from, length int64) (content []byte, info objects.Info, err error) {
-	err = b.request(ctx, length, func(ctx context.Context) error {
+	err = b.request(ctx, func(ctx context.Context, watch progressWatch) error {
 		body, found, err := b.opt.Store.Get(ctx, key, from, length)
 		if err != nil {
 			return err
 		}
 		defer body.Close()
 		info = found
-		content, err = io.ReadAll(io.LimitReader(body, manifest.BytesMax))
+		content, err = io.ReadAll(io.LimitReader(watch.receiving(body), manifest.BytesMax))
 		return err
 	})
 	if err != nil {
@@ -113,22 +112,38 @@ func (b *Bucket) readRange(ctx context.Context, key string, from, length int64) 
 	return content, info, nil
 }
 
-// Write stores a small object.
+// Write stores a small object. After objects.ErrConflict, an earlier attempt may have been stored and then replaced.
 func (b *Bucket) Write(ctx context.Context, key string, content []byte, c objects.Condition) (version objects.Version, err error) {
-	upload := objects.Upload{Key: key, Body: bytes.NewReader(content), Size: int64(len(content)), MD5: md5.Sum(content), If: c}
-	err = b.request(ctx, upload.Size, func(ctx context.Context) (err error) {
+	attempts := 0
+	err = b.request(ctx, func(ctx context.Context, watch progressWatch) (err error) {
+		attempts++
+		upload := objects.NewUpload(key, content, c)
+		upload.Body = watch.sending(upload.Body)
 		version, err = b.opt.Store.Put(ctx, upload)
 		return err
 	})
+	if attempts > 1 && errors.Is(err, objects.ErrConflict) {
+		version, err = b.versionWith(ctx, key, content)
+	}
 	if err != nil {
 		return "", fmt.Errorf("write %s to the bucket: %w", key, err)
 	}
 	return version, nil
 }
 
+// versionWith recognises a write that has conflicted with its own earlier attempt. It returns objects.ErrConflict unless an
+// object has this content.
+func (b *Bucket) versionWith(ctx context.Context, key string, content []byte) (objects.Version, error) {
+	stored, info, err := b.Read(ctx, key)
+	if errors.Is(err, objects.ErrMissing) || err == nil && !bytes.Equal(stored, content) {
+		return "", objects.ErrConflict
+	}
+	return info.Version, err
+}
+
 // ListPage works like objects.Store.List.
 func (b *Bucket) ListPage(ctx context.Context, prefix, after string, limit int) (page []objects.Info, err error) {
-	err = b.request(ctx, 0, func(ctx context.Context) (err error) {
+	err = b.request(ctx, func(ctx context.Context, _ progressWatch) (err error) {
 		page, err = b.opt.Store.List(ctx, prefix, after, limit)
 		return err
 	})
@@ -158,12 +173,15 @@ func (b *Bucket) listAfter(ctx context.Context, prefix, after string) (all []obj
 
 // Delete deletes an object.
 func (b *Bucket) Delete(ctx context.Context, key string) error {
-	err := b.request(ctx, 0, func(ctx context.Context) error { return b.opt.Store.Delete(ctx, key) })
+	err := b.request(ctx, func(ctx context.Context, _ progressWatch) error { return b.opt.Store.Delete(ctx, key) })
 	if err != nil {
 		return fmt.Errorf("delete %s from the bucket: %w", key, err)
 	}
 	return nil
 }
+
+// TokenKey returns the key of an owner's token.
+func TokenKey(owner string) string { return "clusters/" + owner }
 
 // Folder is the prefix of the keys of one partition.
 type Folder string
@@ -186,6 +204,8 @@ type Stored struct {
 	manifest.Manifest
 	Version  objects.Version
 	Modified time.Time // by the bucket's clock; zero in a result of WriteManifest
+	// IsAmended is true if the start is from Options.Starts, and the bucket still has an earlier one.
+	IsAmended bool
 }
 
 // ReadManifest reads the manifest of a partition.
@@ -198,7 +218,7 @@ func (b *Bucket) ReadManifest(ctx context.Context, f Folder) (*Stored, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s from the bucket: %w", f.ManifestKey(), err)
 	}
-	return &Stored{m, info.Version, info.Modified}, nil
+	return b.amend(f, &Stored{Manifest: m, Version: info.Version, Modified: info.Modified}), nil
 }
 
 // WriteManifest replaces a version of a manifest. With the empty version, it creates the manifest.

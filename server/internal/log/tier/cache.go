@@ -194,7 +194,7 @@ func (c *cache) hasRoomAheadLocked(bytes int64) bool {
 	return c.wanted.bytes+c.planned+bytes <= c.capacity()/2
 }
 
-// admit waits until a download may allocate its bytes. The wait ends, because all downloads have deadlines. The caller
+// admit waits until a download may allocate its bytes. The wait ends, because stalled downloads fail. The caller
 // then passes each piece to complete, and calls leave.
 func (c *cache) admit(bytes int64) {
 	a := &admission{bytes, make(chan struct{})}

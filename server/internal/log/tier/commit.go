@@ -51,8 +51,10 @@ func (l *Log) readIfChanged(ctx context.Context) (*Stored, error) {
 	if v := l.view.Load(); v != nil {
 		_, info, err := l.bucket.readRange(ctx, l.folder.ManifestKey(), 0, 1)
 		if err != nil || info.Version == v.Version {
-			return v.Stored, err
+			return l.bucket.amend(l.folder, v.Stored), err
 		}
+	} else {
+		l.bucket.loadStarts(ctx)
 	}
 	stored, err := l.bucket.ReadManifest(ctx, l.folder)
 	if err != nil {
@@ -196,9 +198,11 @@ func (l *Log) commit(ctx context.Context, rule Rule) (*Stored, error) {
 // trimPause is the pause between two looks at a trim of the local log.
 const trimPause = 10 * time.Millisecond
 
-// claim makes the first commit of a leadership, and reads the bucket's clock from it.
+// claim makes the first commit of a leadership, and reads the bucket's clock from it. It also stores an amended start.
 func (l *Log) claim(ctx context.Context) error {
-	if l.clock.Load() != nil && l.files.LogStart() <= l.Manifest().End {
+	clock := l.clock.Load()
+	isClaimed := clock != nil && !clock.isEstimate
+	if isClaimed && !l.view.Load().IsAmended && l.files.LogStart() <= l.Manifest().End {
 		return nil
 	}
 	for l.files.IsTrimming() { // one from before tier=on would look like an eviction, or like a loss
@@ -214,8 +218,12 @@ func (l *Log) claim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	l.clock.Store(&bucketClock{info.Modified, time.Now()})
+	l.clock.Store(l.clockShowing(info.Modified))
 	return nil
+}
+
+func (l *Log) clockShowing(shown time.Time) *bucketClock {
+	return &bucketClock{shown: shown, read: time.Now()}
 }
 
 // bucketClock is a reading of the bucket's clock. An age counts only if both clocks show it, so one wrong clock deletes
@@ -223,6 +231,8 @@ func (l *Log) claim(ctx context.Context) error {
 type bucketClock struct {
 	shown time.Time
 	read  time.Time // by the broker's clock
+
+	isEstimate bool // see estimateClock
 }
 
 // now returns the earlier and the later time of both clocks, in milliseconds since 1970.

@@ -10,6 +10,12 @@
 // evicts local segments (evict.go), and deletes objects (sweep.go). An eviction is an ordinary trim of the local log.
 // Followers copy it, and a new replica begins after it. They never use the bucket.
 //
+// While the store is full, new starts go to the metadata, and expired objects are deleted without a write (full.go).
+//
+// # Requests
+//
+// All requests share one retry policy (retry.go). Their timeouts limit only the time without progress (progress.go).
+//
 // # Reads
 //
 // Offsets below the local log are cold, and so are uploaded ones with local damage (read.go).

@@ -1,15 +1,10 @@
 package tier
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
@@ -22,11 +17,7 @@ const (
 	aheadObjects = 16
 	// runBytes is the size of a request for several blocks.
 	runBytes = 8 << 20
-	// downloadTries hides the single errors that object stores give under load.
-	downloadTries = 3
 )
-
-var downloadPauses = backoff.Backoff{Min: 50 * time.Millisecond, Max: time.Second, Jitter: 0.5}
 
 // download is a request for the trailer of an object, or for adjacent blocks.
 type download struct {
@@ -147,23 +138,14 @@ func (l *Log) start(d *download) {
 	c := l.bucket.cache
 	c.tasks.Go(func() {
 		_, bytes := d.span()
-		ctx, cancel := context.WithTimeoutCause(c.ctx, transferTime(bytes), errSlow)
-		defer cancel()
 		c.admit(bytes)
 		defer c.leave()
-		err := l.fetch(ctx, d)
-		for try := 1; try < downloadTries && isTransient(err) && downloadPauses.Wait(ctx, try) == nil; try++ {
-			err = l.fetch(ctx, d)
-		}
+		err := l.bucket.retries.run(c.ctx, func(ctx context.Context, watch progressWatch) error { return l.fetch(ctx, watch, d) })
 		for _, p := range d.pieces {
-			p.err = cmp.Or(context.Cause(ctx), err)
+			p.err = err
 			l.complete(p)
 		}
 	})
-}
-
-func isTransient(err error) bool {
-	return err != nil && !isDamage(err) && !errors.Is(err, objects.ErrDenied)
 }
 
 func (l *Log) complete(p *piece) {
@@ -172,7 +154,7 @@ func (l *Log) complete(p *piece) {
 }
 
 // fetch makes one request for the missing pieces, and completes those that arrive.
-func (l *Log) fetch(ctx context.Context, d *download) error {
+func (l *Log) fetch(ctx context.Context, watch progressWatch, d *download) error {
 	from, bytes := d.span()
 	body, info, err := l.bucket.opt.Store.Get(ctx, l.folder.Key(d.object.Name), from, bytes)
 	if err != nil {
@@ -185,7 +167,7 @@ func (l *Log) fetch(ctx context.Context, d *download) error {
 	for ; len(d.pieces) > 0; d.pieces = d.pieces[1:] {
 		p := d.pieces[0]
 		content := newBuffer(p.bytes) // only complete changes the field
-		if _, err := io.ReadFull(body, content); err != nil {
+		if _, err := io.ReadFull(watch.receiving(body), content); err != nil {
 			return err
 		}
 		p.err = d.decode(p, content)

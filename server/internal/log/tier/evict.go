@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
@@ -22,13 +23,18 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) error {
 	if err := l.bucket.opt.Owns(ctx, l.identity.Owner, true); err != nil {
 		return fmt.Errorf("%w, because %w", ErrNotTrimmed, err)
 	}
-	if err := l.claim(ctx); err != nil {
+	err := l.claim(ctx)
+	if err == nil {
+		_, err = l.commit(ctx, func(m manifest.Manifest) (manifest.Manifest, error) {
+			_, now := l.clock.Load().now()
+			return m.Trim(to, now), nil
+		})
+	} else if !errors.Is(err, objects.ErrFull) {
 		return fmt.Errorf("%w, because %w", ErrNotTrimmed, err)
 	}
-	_, err := l.commit(ctx, func(m manifest.Manifest) (manifest.Manifest, error) {
-		_, now := l.clock.Load().now()
-		return m.Trim(to, now), nil
-	})
+	if errors.Is(err, objects.ErrFull) {
+		return l.trimInFullStore(ctx, to)
+	}
 	return err
 }
 
@@ -60,7 +66,7 @@ func (l *Log) trimLocal(ctx context.Context, to record.Offset) error {
 // days ago.
 func (l *Log) evict(ctx context.Context, limit logdir.Retention) error {
 	local := l.local()
-	if len(local.Closed) > 0 && l.bucket.Space() != SpaceAmple {
+	if len(local.Closed) > 0 && spaceOf(l.tightestDisk()) != SpaceAmple {
 		limit.Time = time.Nanosecond
 	}
 	evictable := func() record.Offset { return l.Manifest().LocalFrom(local, limit, time.Now().UnixMilli()) }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -66,6 +67,7 @@ type Log struct {
 	view     atomic.Pointer[view]
 	clock    atomic.Pointer[bucketClock] // nil before the claim
 	cold     coldOffsets
+	follower atomic.Pointer[diskReport] // of the follower with the tightest disk
 
 	isStuck atomic.Bool
 	problem atomic.Pointer[error]      // of the last Step
@@ -75,9 +77,7 @@ type Log struct {
 
 	// Only for Step.
 	reloadAt time.Time
-	sweepAt  time.Time
-	sweptAt  time.Time // of the last attempt
-	sweepErr error     // its result
+	sweeps   sweepState
 
 	listingFailed bool // the last commit of uploads has failed
 }
@@ -97,7 +97,7 @@ func (v *view) IsNew() bool { return v.Stored.IsNew() && !v.isOlder }
 func (b *Bucket) Open(name storage.Partition, id Identity, files *logdir.Log, leader Leader) *Log {
 	return &Log{
 		bucket: b, name: name, identity: id, folder: FolderOf(id.ID, name.ID), files: files, leader: leader,
-		changing: semaphore.NewWeighted(1), opened: time.Now(), sweepAt: time.Now().Add(b.opt.DeleteDelay),
+		changing: semaphore.NewWeighted(1), opened: time.Now(), sweeps: sweepState{due: time.Now().Add(b.opt.DeleteDelay)},
 	}
 }
 
@@ -130,9 +130,13 @@ func (l *Log) Step(ctx context.Context, s *Settings) (more bool, err error) {
 		}
 		lesser = cmp.Or(lesser, l.sweepIfDue(ctx)) // also after a failure, because the bucket may be full
 	}
+	problem := cmp.Or(err, lesser)
+	if errors.Is(problem, objects.ErrFull) {
+		problem = cmp.Or(l.stepInFullStore(ctx, s), problem)
+	}
 	l.isStuck.Store(err != nil)
 	if ctx.Err() == nil {
-		l.noteProblem(cmp.Or(err, lesser))
+		l.noteProblem(problem)
 	}
 	return more || isFirst, err
 }
@@ -147,7 +151,7 @@ const followPause = 5 * time.Second
 const checksPerDelay = 6
 
 func (l *Log) reloadIfDue(ctx context.Context) error {
-	if l.Problem() == nil && time.Now().Before(l.reloadAt) {
+	if l.Problem() == nil && time.Now().Before(l.reloadAt) && !l.bucket.lacksStart(l.folder, l.Manifest()) {
 		return nil
 	}
 	pause := l.bucket.opt.DeleteDelay / checksPerDelay

@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -64,6 +65,9 @@ func (b *Bucket) Complete(ctx context.Context, f Folder, m manifest.Manifest) (m
 
 // restart applies a rule after which the log restarts at the end of the manifest.
 func (b *Bucket) restart(ctx context.Context, f Folder, rule Rule) (*Stored, error) {
+	if err := b.opt.Starts.Load(ctx); err != nil { // a later start would delete the records that reuse its offsets
+		return nil, err
+	}
 	var strays []string
 	stored, err := b.ChangeManifest(ctx, f, nil, func(m manifest.Manifest) (manifest.Manifest, error) {
 		complete, err := b.Complete(ctx, f, m)
@@ -103,7 +107,7 @@ func (b *Bucket) findUnlisted(ctx context.Context, f Folder, from record.Offset,
 		found.Names = append(found.Names, name)
 		reads.Go(func() (err error) {
 			footers[i], err = b.readFooter(ctx, name, info)
-			if isDamage(err) {
+			if isDamage(err) && !errors.Is(err, objects.ErrArchived) {
 				return nil // it becomes a hole or a stray
 			}
 			return err

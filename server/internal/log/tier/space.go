@@ -1,5 +1,7 @@
 package tier
 
+import "time"
+
 // Space says how full the disk with the logs is.
 type Space int
 
@@ -40,6 +42,34 @@ func (l *Log) CrowdsDisk() bool {
 	if bytes < earlyBytesMin || l.identity.IsAttached || l.HasBacklog() {
 		return false
 	}
-	free, size := l.bucket.opt.Disk()
+	free, size := l.tightestDisk()
 	return spaceOf(free, size) != SpaceAmple && bytes > free/segmentsPerFreeSpace
+}
+
+// diskReport describes the tight disk of a follower.
+type diskReport struct {
+	free, size int64
+	received   time.Time
+}
+
+// DiskReportPause is the time between two reports of a broker whose disk is tight.
+const DiskReportPause = time.Second
+
+func (r *diskReport) isRecent() bool { return r != nil && time.Since(r.received) < 10*DiskReportPause }
+
+// NoteTightFollower makes the leader treat a follower's disk like its own, because followers only copy its evictions.
+func (l *Log) NoteTightFollower(free, size int64) {
+	known := l.follower.Load()
+	if known == nil || free <= known.free || time.Since(known.received) > 2*DiskReportPause {
+		l.follower.Store(&diskReport{free, size, time.Now()})
+	}
+}
+
+// tightestDisk describes the disk of the replica that needs evictions most.
+func (l *Log) tightestDisk() (free, size int64) {
+	free, size = l.bucket.opt.Disk()
+	if r := l.follower.Load(); r.isRecent() && (spaceOf(free, size) == SpaceAmple || r.free < free) {
+		return r.free, r.size
+	}
+	return free, size
 }

@@ -47,8 +47,9 @@ func (l *Log) Status() Status {
 	return s
 }
 
+// isDamage reports whether an object stays unreadable until an operator restores it.
 func isDamage(err error) bool {
-	return errors.Is(err, objects.ErrMissing) || errors.Is(err, manifest.ErrDamaged)
+	return errors.Is(err, objects.ErrMissing) || errors.Is(err, manifest.ErrDamaged) || errors.Is(err, objects.ErrArchived)
 }
 
 func (l *Log) damageIn(v *view) error {

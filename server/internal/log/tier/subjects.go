@@ -165,14 +165,8 @@ func (l *Log) indexPiece(o *manifest.Object, s span, isAhead bool) *piece {
 
 // readPart reads some bytes of an object. It returns fewer if the object is too short.
 func (l *Log) readPart(ctx context.Context, o *manifest.Object, from, length int64) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, transferTime(length))
-	defer cancel()
-	for try := 1; ; try++ {
-		content, _, err := l.bucket.readRange(ctx, l.folder.Key(o.Name), from, length)
-		if try == downloadTries || !isTransient(err) || downloadPauses.Wait(ctx, try) != nil {
-			return content, err
-		}
-	}
+	content, _, err := l.bucket.readRange(ctx, l.folder.Key(o.Name), from, length)
+	return content, err
 }
 
 func (l *Log) loadIndex(ctx context.Context, o *manifest.Object, s span) (subjectlist.Packed, error) {

@@ -16,10 +16,16 @@ import (
 // of earlier leaders.
 const idleDelays = 24
 
+type sweepState struct {
+	due  time.Time
+	last time.Time // of the last attempt
+	err  error     // its result
+}
+
 // sweepSoon plans a sweep for an object that the manifest may lack.
 func (l *Log) sweepSoon() {
-	if due := time.Now().Add(l.bucket.opt.DeleteDelay); due.Before(l.sweepAt) {
-		l.sweepAt = due
+	if due := time.Now().Add(l.bucket.opt.DeleteDelay); due.Before(l.sweeps.due) {
+		l.sweeps.due = due
 	}
 }
 
@@ -33,16 +39,16 @@ func (l *Log) sweepIfDue(ctx context.Context) error {
 	before := now - delay.Milliseconds()
 	expired := l.Manifest().Expired
 	hasExpired := len(expired) > 0 && expired[0].Since <= before
-	isDue := hasExpired && time.Since(l.sweptAt) >= delay/checksPerDelay || !time.Now().Before(l.sweepAt)
+	isDue := hasExpired && time.Since(l.sweeps.last) >= delay/checksPerDelay || !time.Now().Before(l.sweeps.due)
 	if !isDue || l.bucket.opt.KeepAll() {
-		return l.sweepErr
+		return l.sweeps.err
 	}
-	l.sweepErr = l.sweep(ctx, before, hasExpired)
-	l.sweptAt = time.Now()
-	if l.sweepErr != nil {
-		l.sweepAt = l.sweptAt.Add(min(sweepRetry, delay))
+	l.sweeps.err = l.sweep(ctx, before, hasExpired)
+	l.sweeps.last = time.Now()
+	if l.sweeps.err != nil {
+		l.sweeps.due = l.sweeps.last.Add(min(sweepRetry, delay))
 	}
-	return l.sweepErr
+	return l.sweeps.err
 }
 
 // sweep deletes the objects that have expired before a time, or were uploaded before it and never committed.
@@ -56,7 +62,7 @@ func (l *Log) sweep(ctx context.Context, before int64, hasExpired bool) error {
 			return err
 		}
 	}
-	l.sweepAt = time.Now().Add(idleDelays * l.bucket.opt.DeleteDelay)
+	l.sweeps.due = time.Now().Add(idleDelays * l.bucket.opt.DeleteDelay)
 	if len(young.garbage(l.Manifest())) > 0 {
 		l.sweepSoon()
 	}

@@ -129,6 +129,9 @@ func (l *Log) putSegment(ctx context.Context, s manifest.Segment) (uploads []man
 	return uploads, nil
 }
 
+// slowestDiskRate gives the first pass over a segment its deadline. It is in bytes per second.
+const slowestDiskRate = 128 << 10
+
 // put uploads one object from the start of s. A first pass checks the batches, and computes the trailer and the sum by which
 // the store verifies the second pass.
 func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _ error) {
@@ -140,13 +143,12 @@ func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _
 	if err != nil {
 		return u, err
 	}
-	limit := transferTime(s.Bytes)
-	reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*limit) // see localContext
+	limit := localTime + time.Duration(s.Bytes/slowestDiskRate)*time.Second
+	reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit) // see localContext
 	defer cancel()
 	first := localBatches{files: l.files, next: s.Base, end: s.Next, unmarked: aborts.Unmarked}
 	second := first
 	defer first.close()
-	defer second.close()
 
 	builder := manifest.NewBuilder(s.Base)
 	index := l.indexForUpload(s.Base)
@@ -170,17 +172,17 @@ func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _
 	trailer = footer.Append(trailer)
 	sum.Write(trailer)
 
-	ctx, watch := watchProgress(ctx, limit)
-	defer watch.stop()
-	batches := &batchStream{next: func() (record.Batch, error) { return second.read(reading) }}
-	body := io.MultiReader(io.LimitReader(batches, u.Bytes), bytes.NewReader(trailer))
-	_, err = l.bucket.opt.Store.Put(ctx, objects.Upload{
-		Key: l.folder.Key(u.Name), Body: watch.reader(body), Size: u.Bytes + int64(len(trailer)), MD5: [md5.Size]byte(sum.Sum(nil)),
+	upload := objects.Upload{Key: l.folder.Key(u.Name), Size: u.Bytes + int64(len(trailer)), MD5: [md5.Size]byte(sum.Sum(nil))}
+	return u, l.bucket.retries.run(ctx, func(ctx context.Context, watch progressWatch) error {
+		batches := &batchStream{source: second}
+		defer batches.source.close()
+		upload.Body = watch.sending(io.MultiReader(io.LimitReader(batches, u.Bytes), bytes.NewReader(trailer)))
+		_, err := l.bucket.opt.Store.Put(ctx, upload)
+		if err != nil && batches.err != nil {
+			return fmt.Errorf("%w: %w", errLocalRead, batches.err)
+		}
+		return err
 	})
-	if err != nil {
-		return u, cmp.Or(context.Cause(ctx), err)
-	}
-	return u, nil
 }
 
 // beginFooter returns what a footer says about the time before its upload.
@@ -259,18 +261,21 @@ func (lb *localBatches) close() {
 
 // batchStream is an io.Reader for a sequence of batches.
 type batchStream struct {
-	next func() (record.Batch, error)
-	rest []byte
+	source localBatches
+	rest   []byte
+	err    error
 }
 
-func (s *batchStream) Read(p []byte) (n int, err error) {
-	for n < len(p) && err == nil {
+func (s *batchStream) Read(p []byte) (n int, _ error) {
+	ctx, cancel := localContext(context.Background())
+	defer cancel()
+	for n < len(p) && s.err == nil {
 		if len(s.rest) == 0 {
-			s.rest, err = s.next()
+			s.rest, s.err = s.source.read(ctx)
 		}
 		copied := copy(p[n:], s.rest)
 		s.rest = s.rest[copied:]
 		n += copied
 	}
-	return n, err
+	return n, s.err
 }

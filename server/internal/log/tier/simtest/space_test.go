@@ -70,3 +70,20 @@ func TestFullDiskSuggestsNoTrimOfATieredTopic(t *testing.T) {
 		}
 	})
 }
+
+func TestLeaderEvictsForAFollowerWithATightDisk(t *testing.T) {
+	for _, segment := range []string{"64KiB", "1GiB"} {
+		run(t, testcluster.Options{}, "tier=on", func(t *testing.T, c *tiered) {
+			leader := c.leader()
+			scenario.Ask(t, leader, "TOPIC ALTER t segment.bytes="+segment, "+OK")
+			c.Others(leader)[0].FillDisk(2 << 20)
+			for range 20 {
+				c.publish(leader, 20)
+				pause(time.Second)
+			}
+			c.awaitEvicted(c.Brokers...)
+			c.WaitInSync("t")
+			c.wantFrom(0)
+		})
+	}
+}
