@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 type requestKind int
@@ -111,12 +112,17 @@ func (m *Meter) begin(ctx context.Context, kind requestKind) (end func(error)) {
 	m.counts[kind].requests.Add(1)
 	began := time.Now()
 	return func(err error) {
+		took := time.Since(began)
+		isAbandoned := ctx.Err() != nil && (took < fairTime || errors.Is(context.Cause(ctx), context.Canceled))
 		switch {
 		case err == nil, errors.Is(err, objects.ErrMissing), errors.Is(err, objects.ErrConflict), errors.Is(err, objects.ErrArchived):
 			m.noteSuccess(kind)
+		case isAbandoned:
+		case took < checkTime && tier.IsRoutineFailure(ctx, err):
+			m.counts[kind].errors.Add(1)
 		case ctx.Err() == nil:
 			m.noteFailure(kind, err)
-		case time.Since(began) >= fairTime && !errors.Is(context.Cause(ctx), context.Canceled):
+		default:
 			m.noteFailure(kind, errNoAnswer)
 		}
 	}

@@ -29,7 +29,7 @@ type Options struct {
 	Owns func(ctx context.Context, owner string, fresh bool) error
 	// KeepAll reports whether retention is paused.
 	KeepAll func() bool
-	Starts  Starts
+	Starts  Starts // nil: trims fail in a full store
 	// Disk describes the disk with the logs. A size of 0 means unknown.
 	Disk   func() (free, size int64)
 	Logger *slog.Logger

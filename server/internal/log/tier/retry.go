@@ -47,7 +47,8 @@ func (r *retrier) run(ctx context.Context, try attempt) error {
 	hasStalled := false
 	for n := 1; ; n++ {
 		began := time.Now()
-		err := watchProgress(ctx, factor, try)
+		isEarly := n < attemptsInOutage && !hasStalled
+		err := watchProgress(context.WithValue(ctx, earlyKey{}, isEarly), factor, try)
 		if !isTransient(err) {
 			r.isFailing.Store(false)
 			if factor == slowFactor && time.Since(began) >= quietTime {
@@ -68,6 +69,15 @@ func (r *retrier) run(ctx context.Context, try attempt) error {
 			return err
 		}
 	}
+}
+
+type earlyKey struct{}
+
+// IsRoutineFailure reports whether a call to the store has failed in one of its first attempts, and is retried. Healthy
+// stores have such failures.
+func IsRoutineFailure(ctx context.Context, err error) bool {
+	isEarly, _ := ctx.Value(earlyKey{}).(bool)
+	return isEarly && isTransient(err)
 }
 
 var errLocalRead = errors.New("read the local log")
