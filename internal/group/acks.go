@@ -86,8 +86,8 @@ func (r *Records) Extend(now time.Time, off record.Offset, attempt int) bool {
 	o.due = r.expect(now.Add(r.rules.wait(attempt)))
 	r.open.set(off, o)
 	if l := r.members.load(o.consumer); l != nil {
-		l.activeAt = now.UnixNano()
-		l.holdUntil = max(l.holdUntil, now.Add(l.hold).UnixNano())
+		l.activeAt = r.members.timeline.nanos(now)
+		l.holdUntil = max(l.holdUntil, r.members.timeline.nanos(now.Add(l.hold)))
 	}
 	return true
 }
@@ -135,8 +135,8 @@ func (r *Records) Tick(now time.Time) {
 		o, _ := r.open.get(off)
 		switch {
 		case o.state == Available || o.due == 0:
-		case now.UnixNano() < o.due:
-			r.expect(time.Unix(0, o.due))
+		case r.members.timeline.nanos(now) < o.due:
+			r.expect(r.members.timeline.timeAt(o.due))
 		case o.state == Delayed:
 			o.state = Available
 			o.due = 0
@@ -212,5 +212,5 @@ func (r *Records) expect(t time.Time) int64 {
 	if r.due.IsZero() || t.Before(r.due) {
 		r.due = t
 	}
-	return t.UnixNano()
+	return r.members.timeline.nanos(t)
 }

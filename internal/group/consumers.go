@@ -17,6 +17,7 @@ type Consumers struct {
 	// Isolating is set while suspects wait. Paced members then get no other records, so that they become free for them.
 	Isolating bool
 
+	timeline   timeline
 	now        int64 // time of the last Tick, in nanoseconds since the epoch
 	stalled    int   // members, see isolation
 	deliveries uint64

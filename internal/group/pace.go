@@ -63,7 +63,7 @@ func (c *Consumers) Deliveries() uint64 { return c.deliveries }
 // FinishedAt returns when a member last finished a record, or the zero time.
 func (c *Consumers) FinishedAt(id Consumer) time.Time {
 	if l := c.load(id); l != nil && l.finishedAt != 0 {
-		return time.Unix(0, l.finishedAt)
+		return c.timeline.timeAt(l.finishedAt)
 	}
 	return time.Time{}
 }
@@ -97,7 +97,7 @@ func (r *Records) Reach(now time.Time, off record.Offset, attempt int) {
 	if l == nil {
 		return
 	}
-	l.activeAt = now.UnixNano()
+	l.activeAt = r.members.timeline.nanos(now)
 	if o.sequence > l.reached {
 		l.reached = o.sequence
 		l.finishedAt = l.activeAt
@@ -112,7 +112,7 @@ func (r *Records) Reach(now time.Time, off record.Offset, attempt int) {
 
 // Tick adapts the limits of paced members to their speed. Call it about once a second.
 func (c *Consumers) Tick(at time.Time) {
-	now := at.UnixNano()
+	now := c.timeline.nanos(at)
 	c.now = now
 	for i := range c.all {
 		switch l := &c.all[i]; {

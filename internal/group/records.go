@@ -248,7 +248,7 @@ func (r *Records) Deliver(now time.Time, off record.Offset, to Consumer) (attemp
 	o.consumer = to
 	o.doubtful = false
 	o.attempts++
-	r.members.noteDelivery(now.UnixNano(), &o, r.holdFor(&o))
+	r.members.noteDelivery(r.members.timeline.nanos(now), &o, r.holdFor(&o))
 	o.first = cmp.Or(o.first, o.number)
 	if r.stopping {
 		r.retried = append(r.retried, off)

@@ -39,7 +39,7 @@ func (r *Records) Retried(all bool) map[record.Offset]Retry {
 		one := Retry{Attempts: o.attempts, Suspicion: o.suspicion}
 		switch {
 		case o.state == Delayed:
-			one.Until = time.Unix(0, o.due)
+			one.Until = r.members.timeline.timeAt(o.due)
 		case o.state == InFlight && !r.stopping:
 			one.Attempts--
 		}

@@ -133,8 +133,8 @@ func (r *Records) expire(now time.Time, off record.Offset, o openRecord) {
 	case l == nil || !l.paced:
 	case o.sequence < l.reached: // the member has skipped it
 		o.suspicion = Unsuspected
-	case l.finishedAt+int64(r.rules.wait(o.attempts)) > now.UnixNano(): // it was waiting for an earlier record
-		o.due = r.expect(time.Unix(0, l.finishedAt).Add(r.rules.wait(o.attempts)))
+	case l.finishedAt+int64(r.rules.wait(o.attempts)) > r.members.timeline.nanos(now): // it was waiting for an earlier record
+		o.due = r.expect(r.members.timeline.timeAt(l.finishedAt).Add(r.rules.wait(o.attempts)))
 		r.open.set(off, o)
 		return
 	default:
@@ -143,7 +143,7 @@ func (r *Records) expire(now time.Time, off record.Offset, o openRecord) {
 			o.doubtful = true
 			o.suspicion = max(o.suspicion, Suspect)
 		} else if r.rules.DeliverMax > 0 && o.attempts >= r.rules.DeliverMax && l.graceUntil == 0 {
-			l.graceUntil = now.Add(min(graceWaits*r.rules.wait(o.attempts), graceMax)).UnixNano()
+			l.graceUntil = r.members.timeline.nanos(now.Add(min(graceWaits*r.rules.wait(o.attempts), graceMax)))
 		}
 		l.doubted = l.sent
 		r.members.setStalled(l, true)

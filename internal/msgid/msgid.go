@@ -87,6 +87,15 @@ func (x *Index) Forget(id ID) {
 	}
 }
 
+// Rewind lowers the times after now, which a clock that was ahead has stored. They would also keep all later ids.
+func (x *Index) Rewind(now time.Time) {
+	for i := range x.parts {
+		if p := &x.parts[i]; p.last.After(now) {
+			p.first, p.last = now, now
+		}
+	}
+}
+
 // Expire forgets the ids that are older than Window. If these are all, it frees their memory.
 func (x *Index) Expire(now time.Time) {
 	n := 0

@@ -178,3 +178,16 @@ func BenchmarkIndex(b *testing.B) {
 	}
 	b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/float64(full), "B/id")
 }
+
+func TestRewindEndsTheWindowOfIDsFromTheFuture(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	id := Of([]byte("a"))
+	x := Index{Window: time.Minute}
+	x.Add(id, 0, now.AddDate(1, 0, 0))
+	x.Rewind(now)
+	_, within := x.Find(id, now.Add(time.Second))
+	_, after := x.Find(id, now.Add(time.Minute))
+	if !within || after {
+		t.Errorf("found within the window: %t; after it: %t", within, after)
+	}
+}

@@ -27,11 +27,11 @@ type system struct{ start time.Time }
 func (c system) Wall() time.Time        { return time.Now() }
 func (c system) Elapsed() time.Duration { return time.Since(c.start) }
 
-// The clock follows the time of day at once over a gap of gapMax and less: a restart, a small correction. After a larger
-// one it waits until the gap has been there for gapWait.
+// The clock follows the time of day at once over a gap of GapMax and less: a restart, a small correction. After a larger
+// one it waits until the gap has been there for GapWait.
 const (
-	gapMax  = time.Hour
-	gapWait = 24 * time.Hour
+	GapMax  = time.Hour
+	GapWait = 24 * time.Hour
 )
 
 // Clock never goes back. It does not run before Begin or Resume.
@@ -41,7 +41,7 @@ type Clock struct {
 	mu    sync.Mutex
 	time  time.Duration // since the Unix epoch
 	seen  time.Duration // source.Elapsed at the last look
-	apart time.Duration // how long the time of day has been further ahead than gapMax
+	apart time.Duration // how long the time of day has been further ahead than GapMax
 }
 
 // New returns a clock without hands.
@@ -84,13 +84,13 @@ func (c *Clock) lookLocked() {
 	passed := max(0, elapsed-c.seen)
 	c.seen = elapsed
 	switch gap := wall - c.time - passed; {
-	case gap > gapMax:
+	case gap > GapMax:
 		c.time += passed
 		c.apart += passed
-		if c.apart >= gapWait {
+		if c.apart >= GapWait {
 			c.time, c.apart = wall, 0
 		}
-	case gap < -gapMax: // it is this clock that is ahead, and that it stays: only differences count
+	case gap < -GapMax: // it is this clock that is ahead, and that it stays: only differences count
 		c.time += passed
 		c.apart = 0
 	default:

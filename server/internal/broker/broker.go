@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -32,6 +33,7 @@ type Options struct {
 	Cleaner        *cleaner.Cleaner   // nil: one with a small limit of memory
 	Progress       cleaner.Dir        // of the cleaner
 	Budget         *budget.Budget     // for the memory that clients cause; may be nil
+	Clock          *ageclock.Clock    // the broker runs it; may be nil
 	Tier           TierOptions
 	PublishTimeout time.Duration
 	Logger         *slog.Logger
@@ -112,7 +114,7 @@ func (b *Broker) Start(ctx context.Context) error {
 func (b *Broker) run() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	b.cancel = cancel
-	tasks := []func(context.Context) error{b.newRetention().run, b.Cleaning().run, b.reconcileLoop, b.called.Run, b.tendTiers}
+	tasks := []func(context.Context) error{b.newRetention().run, b.Cleaning().run, b.reconcileLoop, b.called.Run, b.tendTiers, b.opt.Clock.Run}
 	if b.InCluster() {
 		tasks = append(tasks, b.follow)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
@@ -19,6 +20,7 @@ type Cleaning struct {
 	peers   *Peers
 	data    *datadir.Dir
 	cleaner *cleaner.Cleaner
+	clock   *ageclock.Clock
 }
 
 // Cleaner returns the cleaner of this broker's replicas.
@@ -57,6 +59,7 @@ func (cl *Cleaning) run(ctx context.Context) error {
 	}, func(p *commitlog.Partition) (cleaner.Job, bool) {
 		if t := cl.topics.lookup([]byte(p.Name.Topic)); t != nil && t.Meta.ID == p.Name.TopicID && !cl.peers.RetentionPaused() {
 			job, ok := cleaningJob(t, p)
+			job.Clock = cl.clock
 			if t.diskBytes > 0 {
 				job.Disk = cl.data
 			}

@@ -61,7 +61,7 @@ func (b *Broker) addParts() {
 			PublishTimeout: b.opt.PublishTimeout, Logger: b.log,
 			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
 			Removals: b.opt.Removals, KeepLimits: b.peers.RetentionPaused, Budget: b.opt.Budget,
-			AuthorizeDue: b.users.authorizeDue, Bucket: b.tiering.bucket,
+			AuthorizeDue: b.users.authorizeDue, Bucket: b.tiering.bucket, Clock: b.opt.Clock,
 		},
 		log: b.log,
 	}
@@ -167,7 +167,7 @@ func (b *Broker) Seals() *Seals {
 
 // Cleaning returns the part that controls the cleaner.
 func (b *Broker) Cleaning() *Cleaning {
-	return &Cleaning{topics: b.topics, peers: b.peers, data: b.Data(), cleaner: b.opt.Cleaner}
+	return &Cleaning{clock: b.opt.Clock, topics: b.topics, peers: b.peers, data: b.Data(), cleaner: b.opt.Cleaner}
 }
 
 // secret returns the key for the digests of configurations. Those of a lone server do not leave its data directory.

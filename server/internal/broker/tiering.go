@@ -57,7 +57,7 @@ func (b *Broker) newTiering() *Tiering {
 	tg.bucket = tier.NewBucket(tier.Options{
 		Store: o.Store, Budget: b.opt.Budget, DeleteDelay: o.DeleteDelay, Starts: tg.starts,
 		Owns:    func(ctx context.Context, owner string, fresh bool) error { return tg.owner.Owns(ctx, owner, fresh) },
-		KeepAll: b.peers.RetentionPaused, Disk: b.Data().LogDisk, Logger: b.log,
+		KeepAll: b.peers.RetentionPaused, Disk: b.Data().LogDisk, Clock: b.opt.Clock, Logger: b.log,
 	})
 	tg.owner = tiered.NewOwner(tiered.OwnerOptions{
 		Bucket: tg.bucket, Metadata: b.metadata.connect, DeleteDelay: o.DeleteDelay, SaveCopies: tg.saveCopies, CheckBrokers: tg.checkBrokers,

@@ -196,7 +196,7 @@ func (s *sender) restore(positions []group.StoredPosition, from *entry.State) {
 func (s *sender) entryLocked(p group.StoredPosition) entry.Position {
 	e := s.positions.entryLocked(p, s.followsLocked(p.Partition))
 	if until, ok := s.delays[entry.LogID{TopicID: p.TopicID, ID: p.ID}]; ok && time.Until(until) > 0 {
-		e.Delay = until.UnixMilli()
+		e.Delay = entry.DelayMilli(until)
 	}
 	return e
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -112,29 +113,30 @@ func (m *groupsMachine) replay(log *statelog.Log) (map[string]*entry.State, erro
 }
 
 // Apply implements statelog.Machine.
-func (m *groupsMachine) Apply(offset record.Offset, key, value []byte) error {
-	if !txnrun.IsKey(key) {
-		return m.applyToGroup(offset, key, value)
+func (m *groupsMachine) Apply(offset record.Offset, r *record.Record) error {
+	if !txnrun.IsKey(r.Key) {
+		return m.applyToGroup(offset, r)
 	}
-	if err := m.ids.Apply(key, value); err != nil {
+	if err := m.ids.Apply(r.Key, r.Value); err != nil {
 		return fmt.Errorf("%w: record %d is no state of a transaction: %w", errUnreadable, offset, err)
 	}
 	return nil
 }
 
-func (m *groupsMachine) applyToGroup(offset record.Offset, groupID, value []byte) error {
+func (m *groupsMachine) applyToGroup(offset record.Offset, r *record.Record) error {
 	var e entry.Entry
-	if err := json.Unmarshal(value, &e); err != nil || e.Version < 1 {
+	if err := json.Unmarshal(r.Value, &e); err != nil || e.Version < 1 {
 		return fmt.Errorf("%w: record %d is no entry: %w", errUnreadable, offset, err)
 	}
 	if e.Version > entry.Version {
 		return fmt.Errorf("read %s: record %d has version %d, and this server knows %d; start a newer server", topicName, offset, e.Version, entry.Version)
 	}
-	s := m.states[string(groupID)]
+	s := m.states[string(r.Key)]
 	if s == nil {
 		s = &entry.State{}
-		m.states[string(groupID)] = s
+		m.states[string(r.Key)] = s
 	}
+	e.ShortenDelays(time.Until(time.UnixMilli(r.Timestamp)))
 	s.Apply(e)
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -61,10 +62,21 @@ var faults = []*fault{
 	}},
 	{name: "full disk", outage: oneBroker | noSpace, disk: true, inject: func(w *world, b *broker) { w.repairWith(b.FillDisk(0)) }},
 	{name: "frozen disk", outage: oneBroker, disk: true, inject: func(w *world, b *broker) { w.repairWith(b.FreezeDisk()) }},
+	{name: "clock ahead", outage: anyOutage, inject: settingClock(year)},
+	{name: "clock behind", outage: anyOutage, inject: settingClock(-year)},
 	{name: "metadata away", outage: metadata, cluster: true, inject: func(w *world, _ *broker) {
 		w.cluster.Stores[0].Kill()
 		w.repairWith(w.cluster.Stores[0].Restart)
 	}},
+}
+
+const year = 365 * 24 * time.Hour
+
+func settingClock(offset time.Duration) func(*world, *broker) {
+	return func(w *world, b *broker) {
+		sim.SetClock(w.cluster, b, offset)
+		w.repairWith(func() { sim.SetClock(w.cluster, b, 0) })
+	}
 }
 
 // moment is when a fault strikes, relative to the requests of its step.

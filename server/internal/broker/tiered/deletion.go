@@ -44,7 +44,7 @@ func (w *Owner) Delete(ctx context.Context, d catalog.TierDeletion) error {
 	last := w.last.Load().token
 	switch {
 	case err != nil:
-	case d.Marked.IsZero():
+	case d.Marked.IsZero(), time.Until(d.Marked) > w.opt.DeleteDelay: // the latter follows a clock that was ahead
 		err = w.mark(ctx, d)
 	case last.Changed.Sub(d.Marked) >= w.opt.DeleteDelay, time.Since(d.Marked) >= w.opt.DeleteDelay && w.isBlocked(ctx, last):
 		err = w.remove(ctx, d)
@@ -196,7 +196,8 @@ func (w *Owner) remove(ctx context.Context, d catalog.TierDeletion) error {
 		return w.mark(ctx, d)
 	}
 	t, err := w.freshToken(ctx, d.Owner)
-	if err != nil || t.info.Modified.Sub(c.modified) < w.opt.DeleteDelay && !w.isBlocked(ctx, t) {
+	age := t.info.Modified.Sub(c.modified).Abs() // a clock that was ahead may have dated the markers
+	if err != nil || age < w.opt.DeleteDelay && !w.isBlocked(ctx, t) {
 		return err
 	}
 	if len(c.others) > 0 { // the next step looks for uploads that have arrived meanwhile

@@ -4,7 +4,6 @@ package entry
 import (
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -95,7 +94,7 @@ type Retry [4]int64
 func (e Retry) retry() group.Retry {
 	r := group.Retry{Attempts: int(e[1]), Suspicion: group.Suspicion(e[3])}
 	if e[2] != 0 {
-		r.Until = time.UnixMilli(e[2])
+		r.Until = delayEnd(e[2])
 	}
 	return r
 }
@@ -117,7 +116,7 @@ func RetriesOf(retries map[record.Offset]group.Retry) []Retry {
 		r := retries[off]
 		one := Retry{int64(off), int64(r.Attempts), 0, int64(r.Suspicion)}
 		if !r.Until.IsZero() {
-			one[2] = r.Until.UnixMilli()
+			one[2] = DelayMilli(r.Until)
 		}
 		all = append(all, one)
 	}

@@ -133,7 +133,7 @@ func (s *State) change(e Entry) {
 		if p.End == 0 {
 			delete(s.Ends, at)
 		}
-		s.Delays[log] = time.UnixMilli(p.Delay)
+		s.Delays[log] = delayEnd(p.Delay)
 		if p.Delay == 0 {
 			delete(s.Delays, log)
 		}

@@ -2,6 +2,7 @@ package entry
 
 import (
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -31,5 +32,14 @@ func TestIncompleteSnapshotIsIgnored(t *testing.T) {
 	s.Apply(Entry{Part: 2, Parts: 2, Positions: at(1, 11)})
 	if next(0) != 10 || next(1) != 11 {
 		t.Errorf("after a complete snapshot: %v", s.Positions)
+	}
+}
+
+func TestShortenDelaysKeepsTheirLengths(t *testing.T) {
+	e := Entry{Positions: []Position{{Delay: 9000, Tried: []Retry{{1, 1, 8000}, {2, 1, 0}}}}}
+	e.ShortenDelays(-time.Hour)
+	e.ShortenDelays(5 * time.Second)
+	if p := e.Positions[0]; p.Delay != 4000 || p.Tried[0][2] != 3000 || p.Tried[1][2] != 0 {
+		t.Errorf("got %+v", p)
 	}
 }

@@ -34,7 +34,7 @@ import (
 // Machine is the state that a Log stores.
 type Machine interface {
 	// Apply applies a stored entry during Replay. Key and value are valid during the call.
-	Apply(offset record.Offset, key, value []byte) error
+	Apply(offset record.Offset, r *record.Record) error
 	// Damaged reports entries that Replay skips, because they cannot be read.
 	Damaged(offset record.Offset, err error)
 	// Snapshot appends entries that replace all earlier ones, and returns when they are stored. Other entries may be
@@ -159,7 +159,7 @@ func (l *Log) Replay() error {
 			return nil
 		}
 		l.written.Add(int64(len(r.Value)))
-		if err := l.opt.Machine.Apply(offset, r.Key, r.Value); err != nil {
+		if err := l.opt.Machine.Apply(offset, &r); err != nil {
 			return err
 		}
 	}

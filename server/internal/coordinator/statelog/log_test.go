@@ -40,7 +40,8 @@ func (r *registers) set(key, value string) *errcode.Error {
 	return <-stored
 }
 
-func (r *registers) Apply(_ record.Offset, key, value []byte) error {
+func (r *registers) Apply(_ record.Offset, entry *record.Record) error {
+	key, value := entry.Key, entry.Value
 	if len(key) > 0 {
 		r.values[string(key)] = string(value)
 	}

@@ -33,6 +33,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
 	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
@@ -48,8 +49,9 @@ type Limits struct {
 type Job struct {
 	Partition *commitlog.Partition
 	Rules     compact.Rules
-	Disk      *datadir.Dir  // on whose disk the log is; nil: that is unknown
-	IDWindow  time.Duration // records with message ids stay this long, because a restart reads the ids from them
+	Clock     *ageclock.Clock // for the age of tombstones; may be nil
+	Disk      *datadir.Dir    // on whose disk the log is; nil: that is unknown
+	IDWindow  time.Duration   // records with message ids stay this long, because a restart reads the ids from them
 }
 
 // Totals describe the work since the start.

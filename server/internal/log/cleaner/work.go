@@ -69,7 +69,7 @@ func (w *work) run(ctx context.Context, force bool) (more bool, _ error) {
 	}
 	begin := time.Now()
 	more, err = w.task.planner.Run(ctx, &compact.Pass{
-		LogState: *state, Log: w, Producers: producers, Thorough: plan.Thorough || !plan.Run, Clock: time.Now,
+		LogState: *state, Log: w, Producers: producers, Thorough: plan.Thorough || !plan.Run, Clock: w.Clock.Late,
 		Room:      func() int64 { return w.spaceNow().Room() },
 		KeysMax:   max(1, int(w.cleaner.memory.Load()/compact.KeyBytes)),
 		IsAborted: isAborted,
@@ -103,6 +103,7 @@ func (w *work) look(force bool) (plan compact.Plan, _ *compact.LogState, err err
 		Rules: w.Rules, Space: w.space, Now: time.Now(), Start: o.Log().LogStart(),
 		Limit: o.Limit, PurgeLimit: o.PurgeLimit, Cleaned: o.Progress.Cleaned, Reach: o.Progress.Reach,
 	}
+	v.ClockLag = v.Now.Sub(w.Clock.Early())
 	for _, s := range o.Segments() {
 		v.Segments = append(v.Segments, compact.Segment(s))
 	}

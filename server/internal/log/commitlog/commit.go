@@ -29,6 +29,9 @@ func (p *Partition) commitAll() {
 		case jobTick:
 			p.rollAged()
 			p.expireIDs()
+			if p.limiter.currentInventory().wasClockSet() {
+				p.limiter.wake()
+			}
 		case jobShowRecovered:
 			p.showRecovered()
 		case jobSendAgain:

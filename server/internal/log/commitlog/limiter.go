@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -78,7 +77,7 @@ func (lim *limiter) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) {
 
 // afterAppend adds the records that the writer has appended to the inventory, before they can be committed.
 func (lim *limiter) afterAppend(inv *inventory, g *writeGroup) {
-	now := time.Now().UnixMilli()
+	now := inv.clock.now()
 	inv.mu.Lock()
 	err := inv.eachRecord(g, func(off record.Offset, r *record.Record) bool {
 		inv.Add(off, r, now)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -95,7 +94,7 @@ func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error)
 	}
 	missed := record.Offset(-1) // the last offset at which the log had no record
 	for fresh := false; err == nil; fresh = true {
-		now := time.Now().UnixMilli()
+		now := inv.clock.now()
 		inv.mu.RLock()
 		end := inv.End()
 		damage := inv.damage
@@ -199,7 +198,7 @@ func (lim *limiter) remove(ctx context.Context, q *Question) error {
 	inv.mu.Unlock()
 	err = lim.scan(ctx, inv, unread, removal.Range{To: inv.End()}, inv.Remove)
 	lim.show(inv) // first, because the inventory reads no removed record again
-	err = cmp.Or(err, lim.enforce(ctx, inv, time.Now().UnixMilli()))
+	err = cmp.Or(err, lim.enforce(ctx, inv, inv.clock.now()))
 	if err == nil {
 		err = lim.store(ctx, inv)
 	}

@@ -2,7 +2,6 @@ package commitlog
 
 import (
 	"slices"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -14,11 +13,12 @@ func (lim *limiter) noteArrival(inv *inventory, g *writeGroup) {
 	if !inv.exact {
 		return
 	}
-	now := time.Now().UnixMilli()
+	now := inv.arrivalTime()
 	times := g.times
 	switch {
 	case lim.cfg.settings().AppendTime:
 		times = limits.NoTimes
+		times.Add(inv.clock.now())
 	case g.whole && !inv.CoversArrival(now):
 		_ = inv.eachRecord(g, func(_ record.Offset, r *record.Record) bool { // the batches were checked
 			times.Add(r.Timestamp)
@@ -35,9 +35,9 @@ const segmentArrivalsMax = 256
 
 // beginArrivals completes a note whose records were written without arrivals, by the times of the segments. Any
 // timestamp may be that of a client, so a record counts from the last write to its segment.
-func beginArrivals(note *limits.Note, l Log, isNew bool) {
+func (lim *limiter) beginArrivals(note *limits.Note, l Log, isNew bool) {
 	end := l.End()
-	note.Noted = limits.Arrival{From: end, Time: time.Now().UnixMilli()}
+	note.Noted = limits.Arrival{From: end, Time: lim.cfg.Clock.Late().UnixMilli()}
 	files, hasFiles := l.(rewritable)
 	hasExpired := !isNew && note.Rules.MaxAge > 0 // then an earlier version has noted the arrivals
 	if !hasFiles || hasExpired || l.LogStart() == end {
@@ -47,7 +47,7 @@ func beginArrivals(note *limits.Note, l Log, isNew bool) {
 	note.StampedTTLs = end
 	segments := slices.DeleteFunc(files.Segments(), func(s logdir.SegmentInfo) bool { return s.Base >= end })
 	for run := range slices.Chunk(segments, 1+len(segments)/segmentArrivalsMax) {
-		last := run[len(run)-1].Last.UnixMilli()
+		last := lim.cfg.Clock.LateAt(run[len(run)-1].Last).UnixMilli()
 		note.Arrivals = append(note.Arrivals, limits.Arrival{From: run[0].Base, Since: last, Time: last})
 	}
 	note.Arrivals = append(note.Arrivals, limits.Arrival{From: end})

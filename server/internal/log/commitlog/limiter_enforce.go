@@ -31,7 +31,11 @@ func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
 	inv.mu.Unlock()
 	lacksSubjects := !inv.bySubject && (rules.BySubject() || lim.bySubject.Load())
 	lacksSizes := rules.MaxBytes > 0 && note.Estimated > start
-	if !ok || lacksSubjects || lacksSizes {
+	wasClockSet := inv.wasClockSet()
+	if wasClockSet && lim.removals.shown.Position() != lim.removals.stored.Position() { // expired messages must not return
+		inv.mustStore = true
+	}
+	if !ok || lacksSubjects || lacksSizes || wasClockSet {
 		if ok && inv.mustStore && lim.inventory.Load() == inv { // the next inventory would lack these removals
 			if err := lim.store(ctx, inv); err != nil {
 				return err
@@ -45,7 +49,7 @@ func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
 			return err
 		}
 	}
-	now := time.Now().UnixMilli()
+	now := inv.clock.now()
 	if changed { // messages that the former rules have removed must not return
 		until := now
 		if lim.inventory.Load() != inv {
@@ -58,7 +62,7 @@ func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
 		}
 		inv.mu.Lock()
 		if inv.Rules().Restoring {
-			inv.EndRestore(now)
+			inv.EndRestore(inv.clock.Late().UnixMilli())
 		}
 		inv.SetRules(rules)
 		inv.mu.Unlock()
@@ -81,6 +85,7 @@ func (lim *limiter) enforce(ctx context.Context, inv *inventory, now int64) erro
 	for {
 		inv.mu.Lock()
 		inv.Limit()
+		inv.SetClockLag(now - inv.clock.Early().UnixMilli())
 		inv.due = inv.Expire(now)
 		lapsed := inv.Lapsed()
 		from, wants := inv.Wants()
@@ -135,7 +140,7 @@ func (lim *limiter) store(ctx context.Context, inv *inventory) error {
 	}
 	lim.show(inv)
 	n := inv.Note()
-	n.Stored = time.Now().UnixMilli()
+	n.Stored = inv.clock.now()
 	n.Markers = inv.markers.forNote()
 	note, _ := json.Marshal(n) // numbers: this cannot fail
 	shown, stored := &lim.removals.shown, &lim.removals.stored

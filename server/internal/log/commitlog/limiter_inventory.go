@@ -26,11 +26,10 @@ type inventory struct {
 	damage *logio.CorruptError // the last damage that a scan has found
 
 	// Immutable.
-	exact       bool // false: it only finds the last messages of subjects, and removes nothing
-	bySubject   bool
-	log         Log
-	since       record.Epoch
-	truncations uint64
+	exact     bool // false: it only finds the last messages of subjects, and removes nothing
+	bySubject bool
+	clock     inventoryClock
+	inventorySource
 
 	points  point.Index
 	pending pendingRemovals
@@ -45,6 +44,13 @@ type inventory struct {
 	mustStore bool // the removals must be stored before the next record
 	storedEnd record.Offset
 	storedAt  time.Time
+}
+
+// inventorySource identifies the records of an inventory.
+type inventorySource struct {
+	log         Log
+	since       record.Epoch // of the leadership
+	truncations uint64
 }
 
 // errOutdated means that the inventory must be built again, or that the leadership has ended.
@@ -99,7 +105,7 @@ func (lim *limiter) loadInventory(l Log, exact bool) (*limits.Inventory, *remova
 		}
 		note.Noted.From = min(note.Noted.From, end) // an unclean election reuses offsets
 		if note.Noted.Time == 0 && !note.Rules.Restoring {
-			beginArrivals(&note, l, len(lim.removals.stored.Note()) == 0)
+			lim.beginArrivals(&note, l, len(lim.removals.stored.Note()) == 0)
 		}
 		if len(lim.removals.stored.Note()) == 0 && !lim.cfg.settings().HasStoredRemovals { // the records are older than all rules
 			note.RollupsFrom = end
@@ -131,7 +137,8 @@ func (lim *limiter) loadInventory(l Log, exact bool) (*limits.Inventory, *remova
 
 // buildInventory reads the log, and makes the result the inventory of the partition. Writers and readers wait meanwhile.
 func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
-	inv := &inventory{log: r.log, since: r.since, truncations: lim.watermark.truncations.Load(), exact: lim.cfg.settings().Limits != nil, start: r.log.LogStart()}
+	source := inventorySource{log: r.log, since: r.since, truncations: lim.watermark.truncations.Load()}
+	inv := &inventory{inventorySource: source, exact: lim.cfg.settings().Limits != nil, start: r.log.LogStart()}
 	if down := r.log.Stats().Down; down != nil {
 		return down
 	}
@@ -141,6 +148,8 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 	if err != nil {
 		return err
 	}
+	inv.clock = inventoryClock{lim.cfg.Clock, lim.cfg.Clock.Wall(), time.Now()}
+	inv.SetFound(r.log.End(), inv.clock.now())
 	inv.bySubject = inv.BySubject()
 	inv.markers.add(inv.Note().Markers...)
 	var removed []removal.Range
@@ -170,6 +179,7 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 		err = lim.catchUp(ctx, inv)
 	}
 	if err == nil {
+		inv.RewindSchedules(inv.clock.expected())
 		lim.inventory.Store(inv)
 		lim.show(inv)
 	}
@@ -178,7 +188,7 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 
 // replay adds the records of the log below end to an inventory.
 func (lim *limiter) replay(ctx context.Context, inv *inventory, known *removal.Set, end record.Offset) error {
-	now := time.Now().UnixMilli()
+	now := inv.clock.now()
 	err := lim.scan(ctx, inv, known, removal.Range{From: inv.End(), To: end}, func(off record.Offset, r *record.Record) bool {
 		inv.Add(off, r, now)
 		return true

@@ -116,7 +116,7 @@ func (lim *limiter) runRound(ctx context.Context, r *route) (time.Duration, erro
 		cancel()
 		first = min(lim.removals.shown.Next(inv.start), lim.watermark.load()) // also after an error, because this makes room on a full disk
 	}
-	wait := min(lim.storeDue(inv), time.Duration(min(inv.due-time.Now().UnixMilli(), time.Hour.Milliseconds()))*time.Millisecond)
+	wait := min(lim.storeDue(inv), time.Duration(min(inv.due-inv.clock.now(), time.Hour.Milliseconds()))*time.Millisecond)
 	ttl := inv.Rules().MarkerTTL
 	lim.writeMu.Unlock()
 	if err != nil && inv.markers.needLog() {

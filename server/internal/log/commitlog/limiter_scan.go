@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -119,7 +118,7 @@ func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in
 			inv.mu.Lock()
 			inv.damage = damage
 			for next < end {
-				if !pass(next, standIn(next)) { // pass advances next
+				if !pass(next, standIn(next, inv.arrivalTime())) { // pass advances next
 					break
 				}
 			}
@@ -132,8 +131,8 @@ func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in
 
 // standIn returns the record that the inventory gets in place of a damaged one. Its subject is unique. So a limit per
 // subject does not remove the damaged record, which a repair may still restore.
-func standIn(off record.Offset) *record.Record {
-	r := &record.Record{Timestamp: time.Now().UnixMilli()}
+func standIn(off record.Offset, now int64) *record.Record {
+	r := &record.Record{Timestamp: now}
 	jetstream.SetSubject(r, fmt.Appendf(nil, " %d", off))
 	return r
 }

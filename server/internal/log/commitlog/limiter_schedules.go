@@ -19,7 +19,7 @@ import (
 const (
 	// turnsMax limits the due messages of one round, and the schedules in one answer.
 	turnsMax = 1000
-	// clockCheck is the longest wait for a schedule. Timers do not notice when the system's clock is set.
+	// clockCheck is the longest wait for a schedule. Timers do not notice small steps of the wall clock.
 	clockCheck = time.Minute
 )
 
@@ -43,7 +43,7 @@ func (a *attempt) Resolved(o Outcome) {
 	}
 	failure := unique.Make(o.Err.Text()).Value() // many schedules fail for the same reason
 	a.inventory.mu.Lock()
-	a.inventory.RetryTurn(a.turn, failure, time.Now().UnixMilli())
+	a.inventory.RetryTurn(a.turn, failure, a.inventory.clock.now())
 	a.inventory.mu.Unlock()
 	a.limiter.wake()
 }
@@ -55,16 +55,16 @@ func (lim *limiter) sendDue(ctx context.Context, inv *inventory) time.Duration {
 	limited := &Deadline{Parent: ctx, Limit: lim.cfg.PublishTimeout}
 	defer limited.Cancel()
 	for n, bytes := 0, 0; n < turnsMax && bytes < groupBytesMax && lim.isCurrent(inv); n++ {
-		now := time.Now()
+		now := inv.clock.now()
 		inv.mu.Lock()
-		turn, isDue := inv.TakeTurn(now.UnixMilli())
+		turn, isDue := inv.TakeTurn(now)
 		next := inv.NextTurn()
 		inv.mu.Unlock()
 		switch {
 		case !isDue && next == math.MaxInt64:
 			return math.MaxInt64
 		case !isDue:
-			return min(time.UnixMilli(next).Sub(now), clockCheck)
+			return min(time.UnixMilli(next).Sub(time.UnixMilli(now)), clockCheck)
 		}
 		a := &attempt{lim, inv, turn}
 		r, err := lim.dueMessage(limited, inv, turn)
@@ -104,7 +104,7 @@ func (lim *limiter) dueMessage(ctx context.Context, inv *inventory, turn limits.
 	if err != nil {
 		return none, err
 	}
-	return h.Message(subject, content, time.UnixMilli(turn.Due), time.Now())
+	return h.Message(subject, content, time.UnixMilli(turn.Due), time.UnixMilli(inv.clock.now()))
 }
 
 // readSchedule returns the headers of a schedule, with the author whose rights apply.

@@ -239,5 +239,5 @@ func (p *Partition) Down() *errcode.Error {
 
 // NeedsTick reports whether Tick has something to do.
 func (p *Partition) NeedsTick() bool {
-	return p.Log().Aged() || p.dedup.tracker.IsDue() || p.txns.tracker.IsDue()
+	return p.Log().Aged() || p.dedup.tracker.IsDue() || p.txns.tracker.IsDue() || p.limiter.currentInventory().wasClockSet()
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -27,9 +28,10 @@ type Options struct {
 	Snapshots      dedup.Dir     // of producers and message ids
 	Progress       ProgressStore // of cleaning; nil: it is kept only in memory
 	Removals       removal.Dir
-	KeepLimits     func() bool    // reports that Settings.Limits may be old ones; nil: they never are
-	Budget         *budget.Budget // of the broker; may be nil
-	Bucket         *tier.Bucket   // only tiered topics need it
+	KeepLimits     func() bool     // reports that Settings.Limits may be old ones; nil: they never are
+	Budget         *budget.Budget  // of the broker; may be nil
+	Bucket         *tier.Bucket    // only tiered topics need it
+	Clock          *ageclock.Clock // for limits and schedules; may be nil
 	Logger         *slog.Logger
 	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
 	// AuthorizeDue returns why the author of a schedule may not store its message, or nil. Only such streams need it.

@@ -55,6 +55,9 @@ type LogState struct {
 	Cleaned    record.Offset // no record is replaced by a later one below it
 	Reach      record.Offset // no pass has changed a segment from there on
 	Marks      []Mark        // in ascending order
+	ClockLag   time.Duration // the age of a mark counts only up to this long before Now
+
+	aged record.Offset // the marks up to it are old enough, whatever their times; set by Plan
 }
 
 // Planner decides about the passes over one log. It only remembers what saves work, so the zero value is always valid.
@@ -63,6 +66,10 @@ type Planner struct {
 	stored map[record.Offset]count // the records in sealed segments, by their base; only with Rules.Removed
 	// uncounted is the end of the segments that may have lost records before the first look. It is set with stored.
 	uncounted record.Offset
+
+	// The age of one mark is measured by the elapsed time, because its own time may be from a clock that was ahead.
+	watched      Mark
+	watchedSince time.Time
 }
 
 type count struct {
@@ -95,6 +102,7 @@ func (p *Planner) Plan(state *LogState, force bool) (plan Plan) {
 	if len(state.Segments) == 0 {
 		return plan
 	}
+	p.watchMarks(state)
 	candidates, active := state.ripe(), state.Segments[len(state.Segments)-1]
 	// A segment is sealed long before it is ripe. Sealing it at every look would leave very many small ones.
 	isOldEnough := state.Lag == 0 || state.Now.Sub(active.First) >= state.Lag/4
@@ -122,6 +130,19 @@ func (p *Planner) Plan(state *LogState, force bool) (plan Plan) {
 	}
 	plan.Roll = plan.Roll && mayRoll
 	return plan
+}
+
+func (p *Planner) watchMarks(state *LogState) {
+	if len(state.Marks) == 0 {
+		return
+	}
+	if !slices.Contains(state.Marks, p.watched) {
+		p.watched = state.Marks[len(state.Marks)-1]
+		p.watchedSince = state.Now
+	}
+	if state.Now.Sub(p.watchedSince) >= state.Tombstones {
+		state.aged = p.watched.Cleaned
+	}
 }
 
 // isOverdue reports whether a segment that was not compared yet has a record of the age LagMax.
@@ -276,7 +297,8 @@ func (state *LogState) expireTogether(a, b Segment) bool {
 // purgeBelow returns the offset below which tombstones may be removed, or 0.
 func (state *LogState) purgeBelow() (below record.Offset) {
 	for _, m := range state.Marks {
-		if m.Cleaned > state.PurgeLimit || state.Now.Sub(m.Time) < state.Tombstones {
+		isOld := m.Cleaned <= state.aged || state.Now.Sub(m.Time)-state.ClockLag >= state.Tombstones
+		if m.Cleaned > state.PurgeLimit || !isOld {
 			break
 		}
 		below = m.Cleaned

@@ -165,6 +165,7 @@ func (t *Tracker) readOnce(ctx context.Context, l Log) (*State, error) {
 			s.IDs.Add(e.id, e.offset, e.timeAtMost(now))
 		}
 	}
+	s.IDs.Rewind(time.Now())
 	s.unread = t.readTrimmed(s.end, l.End())
 	s.Producers.Pinned = t.isPinned
 	if err := s.catchUp(ctx, l); err != nil {

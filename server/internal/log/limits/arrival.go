@@ -63,7 +63,8 @@ func (n *Note) lastArrival() Arrival {
 // CoversArrival reports whether Arrive has nothing to do now, whatever the timestamps are.
 func (inv *Inventory) CoversArrival(now int64) bool {
 	last := inv.note.lastArrival()
-	return inv.note.Rules.Restoring || last.Since > 0 && last.From <= inv.note.End && now <= last.Time
+	isCurrent := last.Since > 0 && last.Since <= now && now <= last.Time
+	return inv.note.Rules.Restoring || isCurrent && last.From <= inv.note.End
 }
 
 // Arrive notes that records with some timestamps are about to be added. It returns true if the Note must be stored first.
@@ -78,7 +79,7 @@ func (inv *Inventory) Arrive(t Times, now int64) bool {
 	case t.Oldest < now-tolerance || t.Newest > now+tolerance:
 		next.Since = now
 		next.Time = now + tolerance
-	case last.Since == 0 && last.From <= n.End:
+	case last.Since == 0 && last.From <= n.End && last.Time <= now+tolerance:
 		return false
 	}
 	n.Arrivals = n.Arrivals[:n.arrivalOf(n.End-1)+1] // later ones are those of records that the log does not have

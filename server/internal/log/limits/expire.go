@@ -42,7 +42,8 @@ func (e *entry) reaches(age time.Duration) int64 {
 	return min(e.written, math.MaxInt64-age.Milliseconds()) + age.Milliseconds()
 }
 
-func (inv *Inventory) addDeadline(e *entry, ttl time.Duration) {
+func (inv *Inventory) addDeadline(e entry, ttl time.Duration, now int64) {
+	e.written = min(e.written, now+inv.note.Rules.tolerance()) // a clock that was ahead may have dated it
 	if len(inv.deadlines) > 2*int(inv.window.live)+64 {
 		inv.deadlines = slices.DeleteFunc(inv.deadlines, func(d deadline) bool {
 			_, live := inv.window.find(d.offset)
@@ -50,7 +51,7 @@ func (inv *Inventory) addDeadline(e *entry, ttl time.Duration) {
 		})
 		heap.Init(&inv.deadlines)
 	}
-	inv.deadlines = append(inv.deadlines, deadline{inv.deadlineOf(e, ttl), e.offset})
+	inv.deadlines = append(inv.deadlines, deadline{inv.deadlineOf(&e, ttl), e.offset})
 	heap.Push(&inv.deadlines, nil)
 }
 
@@ -72,11 +73,40 @@ func (inv *Inventory) expire(i int32) {
 	}
 }
 
+// protectedAgeMin is the shortest MaxAge that is protected against a wrong clock. Shorter ones serve locks and jobs,
+// which must expire on time also after a long outage.
+const protectedAgeMin = 24 * time.Hour
+
+// FollowsWallClock reports whether MaxAge is too short for that protection.
+func (r *Rules) FollowsWallClock() bool { return 0 < r.MaxAge && r.MaxAge < protectedAgeMin }
+
+// SetFound notes that the records below end were written by now, whatever their times say. It is not stored, because
+// the present clock may be the wrong one.
+func (inv *Inventory) SetFound(end record.Offset, now int64) {
+	inv.found = Arrival{From: end, Time: now}
+}
+
+// SetClockLag sets by how many milliseconds the time of Expire may be ahead.
+func (inv *Inventory) SetClockLag(lag int64) { inv.clockLag = max(lag, 0) }
+
+// agedAt returns when a message exceeds MaxAge.
+func (inv *Inventory) agedAt(e *entry) int64 {
+	rules := &inv.note.Rules
+	due := e.reaches(rules.MaxAge)
+	if !rules.FollowsWallClock() {
+		due += min(inv.clockLag, math.MaxInt64-max(due, 0))
+	}
+	if e.offset < inv.found.From {
+		return min(due, inv.found.Time+rules.MaxAge.Milliseconds())
+	}
+	return due
+}
+
 // ageDue returns when the oldest message exceeds MaxAge.
 func (inv *Inventory) ageDue() int64 {
-	if age := inv.note.Rules.MaxAge; age > 0 {
+	if inv.note.Rules.MaxAge > 0 {
 		if e := inv.window.aging(); e != nil {
-			return e.reaches(age)
+			return inv.agedAt(e)
 		}
 	}
 	return math.MaxInt64
@@ -108,5 +138,5 @@ func (inv *Inventory) Lapsed() []record.Offset {
 func (inv *Inventory) HasExpired(off record.Offset, r *record.Record, now int64) bool {
 	e, m := inv.describe(off, r)
 	age := inv.note.Rules.MaxAge
-	return age > 0 && !e.lasting && e.reaches(age) <= now || m.TTL > 0 && inv.deadlineOf(&e, m.TTL) <= now
+	return age > 0 && !e.lasting && inv.agedAt(&e) <= now || m.TTL > 0 && inv.deadlineOf(&e, m.TTL) <= now
 }

@@ -23,6 +23,9 @@ type Inventory struct {
 	covered record.Offset
 	window  window
 
+	found    Arrival // see SetFound
+	clockLag int64   // see SetClockLag
+
 	timetable timetable
 	authors   map[string]bool // of the schedules so far
 	deadlines deadlines
@@ -115,10 +118,7 @@ func (inv *Inventory) describe(off record.Offset, r *record.Record) (entry, jets
 
 func (inv *Inventory) hasRoom() bool { return inv.BySubject() || inv.window.live < windowMax }
 
-func (inv *Inventory) push(e entry, m *jetstream.Stored) *entry {
-	if m.TTL > 0 && inv.BySubject() {
-		inv.addDeadline(&e, m.TTL)
-	}
+func (inv *Inventory) push(e entry) *entry {
 	inv.covered = e.offset + 1
 	return inv.window.push(e)
 }
@@ -154,7 +154,10 @@ func (inv *Inventory) Add(off record.Offset, r *record.Record, now int64) {
 	inv.note.LastTime = r.Timestamp
 	inv.note.End = off + 1
 	if inv.covered == off && inv.hasRoom() {
-		newest := inv.push(e, &m)
+		if m.TTL > 0 && inv.BySubject() {
+			inv.addDeadline(e, m.TTL, now)
+		}
+		newest := inv.push(e)
 		most := inv.note.Rules.PerSubject
 		if m.Rollup == jetstream.RollupSubject || e.waiting {
 			most = 1
@@ -232,8 +235,8 @@ func (inv *Inventory) Fill(off record.Offset, r *record.Record) (more bool) {
 	}
 	inv.covered = off
 	if r != nil {
-		e, m := inv.describe(off, r)
-		inv.push(e, &m)
+		e, _ := inv.describe(off, r)
+		inv.push(e)
 		return inv.hasRoom()
 	}
 	inv.note.Bytes = 0

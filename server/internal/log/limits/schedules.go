@@ -33,7 +33,8 @@ func (inv *Inventory) applySchedules(e *entry, r *record.Record) {
 		return
 	}
 	s := &timer{subject: e.subject, offset: e.offset, repeats: h.Repeats(), due: r.Timestamp}
-	if pattern, err := h.ParsePattern(); err == nil { // otherwise the first attempt reports the error
+	pattern, err := h.ParsePattern()
+	if err == nil { // otherwise the first attempt reports the error
 		first, _ := pattern.First(time.UnixMilli(r.Timestamp))
 		s.due = roundUp(first)
 	}
@@ -43,7 +44,7 @@ func (inv *Inventory) applySchedules(e *entry, r *record.Record) {
 		s.due = noted[i].Due
 	}
 	e.waiting = true
-	t.add(s)
+	t.add(s, pattern)
 	if inv.authors == nil {
 		inv.authors = make(map[string]bool)
 	}
@@ -64,6 +65,16 @@ func (inv *Inventory) continueSchedule(off record.Offset, h *schedule.Headers) {
 			s.due = roundUp(next)
 			delete(t.failures, s)
 			t.requeue(s, s.due)
+		}
+	}
+}
+
+// RewindSchedules advances the next turn of the repeating schedules that a clock ahead of this one has dated. Their
+// stored times stay until that turn, because the present clock may be the wrong one.
+func (inv *Inventory) RewindSchedules(now time.Time) {
+	for s, pattern := range inv.timetable.repeating {
+		if next, ok := pattern.Rewind(time.UnixMilli(s.due), now); ok {
+			inv.timetable.requeue(s, roundUp(next))
 		}
 	}
 }
@@ -182,11 +193,12 @@ type Turn struct {
 	Due     int64
 	Failure string // of the last attempt to store its message
 
-	timer *timer
+	timer  *timer
+	stored int64 // the timer's due time; it differs from Due after RewindSchedules
 }
 
 func (t *timetable) turnOf(s *timer) Turn {
-	return Turn{Offset: s.offset, Due: s.due, Failure: t.failures[s], timer: s}
+	return Turn{Offset: s.offset, Due: min(s.due, s.attempt), Failure: t.failures[s], timer: s, stored: s.due}
 }
 
 // NextTurn returns when TakeTurn has a result, or math.MaxInt64.

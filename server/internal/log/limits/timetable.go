@@ -5,6 +5,7 @@ import (
 	"container/heap"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/schedule"
 )
 
 // timer is a schedule without its record. Times are in milliseconds.
@@ -52,21 +53,21 @@ func (q *timerQueue) Pop() any {
 // timetable has the schedules of an inventory.
 type timetable struct {
 	all       map[subjectID]*timer
-	repeating map[*timer]struct{}
+	repeating map[*timer]schedule.Pattern
 	failures  map[*timer]string // why the last attempt has failed
 	queue     timerQueue
 	dropped   int64 // not counted in the note yet
 }
 
-func (t *timetable) add(s *timer) {
+func (t *timetable) add(s *timer, pattern schedule.Pattern) {
 	if t.all == nil {
 		t.all = make(map[subjectID]*timer)
-		t.repeating = make(map[*timer]struct{})
+		t.repeating = make(map[*timer]schedule.Pattern)
 		t.failures = make(map[*timer]string)
 	}
 	t.all[s.subject] = s
 	if s.repeats {
-		t.repeating[s] = struct{}{}
+		t.repeating[s] = pattern
 	}
 	s.attempt = s.due
 	heap.Push(&t.queue, s)
@@ -95,5 +96,5 @@ func (t *timetable) remove(s *timer) {
 }
 
 func (t *timetable) isOpen(turn Turn) bool {
-	return t.all[turn.timer.subject] == turn.timer && turn.timer.due == turn.Due
+	return t.all[turn.timer.subject] == turn.timer && turn.timer.due == turn.stored
 }

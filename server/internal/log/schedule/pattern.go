@@ -128,3 +128,17 @@ func (p Pattern) Next(due, now time.Time) (time.Time, bool) {
 	}
 	return next, ok
 }
+
+// skewMax is the largest difference between the clocks of two leaders for which Rewind repeats no turn.
+const skewMax = time.Minute
+
+// Rewind returns the first time after now, if only a clock that was ahead explains a time as late as due.
+func (p Pattern) Rewind(due, now time.Time) (time.Time, bool) {
+	first, ok := p.Next(now, now)
+	if !ok {
+		return first, false
+	}
+	second, _ := p.First(first)
+	skewed, _ := p.First(now.Add(skewMax))
+	return first, due.After(second) || due.After(skewed)
+}

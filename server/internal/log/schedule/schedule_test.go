@@ -82,3 +82,26 @@ func TestMessageKeepsDataAndDropsInstructions(t *testing.T) {
 		t.Error(got, err)
 	}
 }
+
+func TestCronSkipsAndRepeatsAnHourForDaylightSavingTime(t *testing.T) {
+	p, _ := parsePattern("0 30 2 * * *", loadZone("Europe/Berlin"))
+	for after, want := range map[string]string{
+		"2027-03-27T02:30:00+01:00": "2027-03-29T02:30:00+02:00",
+		"2027-10-31T02:30:00+02:00": "2027-10-31T02:30:00+01:00",
+	} {
+		at, _ := time.Parse(time.RFC3339, after)
+		if next, _ := p.First(at); next.Format(time.RFC3339) != want {
+			t.Errorf("after %s: got %s, want %s", after, next, want)
+		}
+	}
+}
+
+func TestRewindRepeatsNoTurnAtALeaderThatIsSecondsBehind(t *testing.T) {
+	p, _ := parsePattern("@daily", nil)
+	midnight := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	for behind, want := range map[time.Duration]bool{5 * time.Second: false, time.Hour: true} {
+		if _, got := p.Rewind(midnight.AddDate(0, 0, 1), midnight.Add(-behind)); got != want {
+			t.Errorf("%s behind: got %t", behind, got)
+		}
+	}
+}

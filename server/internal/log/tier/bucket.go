@@ -16,14 +16,16 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
 
 // Options configure a Bucket.
 type Options struct {
-	Store       objects.Store  // nil: none is configured, and all requests fail
-	Budget      *budget.Budget // counts the cache, and limits it to a quarter; may be nil
-	DeleteDelay time.Duration  // how long expired objects stay
+	Store       objects.Store   // nil: none is configured, and all requests fail
+	Budget      *budget.Budget  // counts the cache, and limits it to a quarter; may be nil
+	Clock       *ageclock.Clock // for retention; may be nil
+	DeleteDelay time.Duration   // how long expired objects stay
 	// Owns returns an error unless this cluster may change the bucket as an owner. If fresh is false, a recent answer is
 	// enough.
 	Owns func(ctx context.Context, owner string, fresh bool) error

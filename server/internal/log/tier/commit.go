@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
 
@@ -223,21 +224,23 @@ func (l *Log) claim(ctx context.Context) error {
 }
 
 func (l *Log) clockShowing(shown time.Time) *bucketClock {
-	return &bucketClock{shown: shown, read: time.Now()}
+	return &bucketClock{shown: shown, read: time.Now(), broker: l.bucket.opt.Clock}
 }
 
 // bucketClock is a reading of the bucket's clock. An age counts only if both clocks show it, so one wrong clock deletes
 // nothing early.
 type bucketClock struct {
-	shown time.Time
-	read  time.Time // by the broker's clock
+	shown  time.Time
+	read   time.Time // by the broker's clock
+	broker *ageclock.Clock
+	watch  ageWatch // only for Step
 
 	isEstimate bool // see estimateClock
 }
 
 // now returns the earlier and the later time of both clocks, in milliseconds since 1970.
 func (c *bucketClock) now() (early, late int64) {
-	broker := time.Now().UnixMilli()
+	broker := c.broker.Wall().UnixMilli()
 	bucket := c.shown.Add(time.Since(c.read)).UnixMilli()
 	return min(broker, bucket), max(broker, bucket)
 }

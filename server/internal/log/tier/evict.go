@@ -41,9 +41,8 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) error {
 // expire applies retention. It also completes a trim that has reached only the bucket.
 func (l *Log) expire(ctx context.Context, limit logdir.Retention) error {
 	m := l.Manifest()
-	now, _ := l.clock.Load().now()
 	decided := l.leader.Decided()
-	if start := min(m.RetainedFrom(l.local(), limit, now), decided); start > m.Start && !l.bucket.opt.KeepAll() {
+	if start := min(l.retainedFrom(m, limit), decided); start > m.Start && !l.bucket.opt.KeepAll() {
 		if err := l.Trim(ctx, start); err != nil {
 			return err
 		}
@@ -69,7 +68,9 @@ func (l *Log) evict(ctx context.Context, limit logdir.Retention) error {
 	if len(local.Closed) > 0 && spaceOf(l.tightestDisk()) != SpaceAmple {
 		limit.Time = time.Nanosecond
 	}
-	evictable := func() record.Offset { return l.Manifest().LocalFrom(local, limit, time.Now().UnixMilli()) }
+	evictable := func() record.Offset {
+		return l.Manifest().LocalFrom(local, limit, l.bucket.opt.Clock.Late().UnixMilli())
+	}
 	if evictable() <= l.files.LogStart() {
 		return nil
 	}

@@ -210,7 +210,7 @@ func (l *Log) local() *manifest.Local {
 	segments := l.files.Segments()
 	var local manifest.Local
 	for i, s := range segments {
-		segment := manifest.Segment{Base: s.Base, Next: s.Next, Bytes: s.Bytes, Written: s.Last.UnixMilli()}
+		segment := manifest.Segment{Base: s.Base, Next: s.Next, Bytes: s.Bytes, Written: l.bucket.opt.Clock.LateAt(s.Last).UnixMilli()}
 		if i < len(segments)-1 && s.Next <= decided {
 			local.Closed = append(local.Closed, segment)
 		} else {

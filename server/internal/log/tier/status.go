@@ -40,7 +40,7 @@ func (l *Log) Status() Status {
 	}
 	for _, segment := range l.local().Backlog(s.Uploaded) {
 		s.BacklogBytes += segment.BytesFrom(s.Uploaded)
-		s.BacklogAge = max(s.BacklogAge, time.Since(time.UnixMilli(segment.Written)))
+		s.BacklogAge = max(s.BacklogAge, l.bucket.opt.Clock.Late().Sub(time.UnixMilli(segment.Written)))
 	}
 	// A segment can be closed long after its last record.
 	s.BacklogAge = min(s.BacklogAge, time.Since(l.opened)-time.Duration(l.drained.Load()))

@@ -34,6 +34,9 @@ const sweepRetry = 10 * time.Second
 
 // sweepIfDue returns the result of the last sweep.
 func (l *Log) sweepIfDue(ctx context.Context) error {
+	if err := l.redateExpired(ctx); err != nil {
+		return err
+	}
 	delay := l.bucket.opt.DeleteDelay
 	now, _ := l.clock.Load().now()
 	before := now - delay.Milliseconds()

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -40,6 +41,7 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 			MayJournal: func() bool { return node == nil || !node.Joined() || node.ClusterState().Level >= broker.Level7 },
 			Waiting:    func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) },
 		},
+		Clock:     ageclock.Open(ageclock.Options{Source: s.opt.Clock, FS: data.FS, Path: filepath.Join(data.Path, "age-clock"), Logger: s.log}),
 		Cleaner:   cleaner.New(s.log, cleanerLimits(cfg)),
 		Progress:  cleaner.Dir{FS: data.FS, Path: filepath.Join(data.Path, "cleaner"), Logger: s.log},
 		Removals:  removal.Dir{FS: data.FS, Path: filepath.Join(data.Path, "removed")},

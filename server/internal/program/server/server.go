@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/retention"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -29,7 +30,8 @@ type Options struct {
 	Config    config.Config
 	Listeners Listeners // the server closes them
 	Dialer    transport.Dialer
-	FS        vfs.FS // has the data directory
+	FS        vfs.FS           // has the data directory
+	Clock     retention.Source // for ages and schedules; nil: the machine's
 	// Launcher is called once, when the data directory is locked. The server closes the result.
 	Launcher func(data *datadir.Dir) (launch.Launcher, error)
 	Metadata pluginpool.Metadata

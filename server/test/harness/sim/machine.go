@@ -28,6 +28,7 @@ type machine struct {
 	world       *world
 	broker      *testcluster.Broker
 	disk        *crashfs.Disk
+	clock       wallClock
 	args, flags []string
 	env         []string
 	process     atomic.Pointer[process] // the newest one
@@ -102,6 +103,7 @@ func (p *process) newServer(cfg config.Config) *server.Server {
 		Listeners: ports,
 		Dialer:    p.sockets,
 		FS:        p.files,
+		Clock:     &p.machine.clock,
 		Launcher:  func(data *datadir.Dir) (launch.Launcher, error) { return &launcher{p, data, cfg}, nil },
 		Metadata:  pluginpool.Metadata{Name: cfg.Metadata},
 		Version:   "dev",

@@ -80,8 +80,11 @@ func (t *trimmer) drop(s Segment) {
 // RetainedFrom returns the start that retention gives the whole log.
 func (m *Manifest) RetainedFrom(l *Local, limit Limit, now int64) record.Offset {
 	t := trimmer{limit: limit, now: now, total: m.Bytes() + l.BytesFrom(m.End), start: m.Start}
-	for _, o := range m.Objects {
+	for i, o := range m.Objects {
 		s := Segment{o.Base, o.Next, o.Bytes, o.Written}
+		if !t.exceeds(s) {
+			s.Written = writtenBy(m.Objects[i:], now)
+		}
 		if !t.exceeds(s) {
 			return t.start
 		}
@@ -95,6 +98,17 @@ func (m *Manifest) RetainedFrom(l *Local, limit Limit, now int64) record.Offset 
 		t.drop(s)
 	}
 	return t.start
+}
+
+// writtenBy returns the first time of some objects that is not in the future, or now. So an object that a wrong clock
+// has dated expires with its successor.
+func writtenBy(objects []Object, now int64) int64 {
+	for i := range objects {
+		if objects[i].Written <= now {
+			return objects[i].Written
+		}
+	}
+	return now
 }
 
 // LocalFrom returns the offset below which the local limit evicts records. It is never after End.
