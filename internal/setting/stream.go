@@ -18,12 +18,15 @@ const (
 
 // Stream has the parts of a stream's stored configuration that its partitions apply.
 type Stream struct {
-	Exact  Exactness `json:"exact"`
-	Config struct {
+	Exact Exactness `json:"exact"`
+	// ByDeletion is set if only deletions have made the stream exact, and it has had no new limit since then.
+	ByDeletion bool `json:"by_deletion"`
+	Config     struct {
 		Retention     string        `json:"retention"`
 		Discard       string        `json:"discard"`
 		Storage       string        `json:"storage"`
 		MaxMsgs       int64         `json:"max_msgs"`
+		MaxBytes      int64         `json:"max_bytes"`
 		PerSubject    int64         `json:"max_msgs_per_subject"`
 		MaxAge        time.Duration `json:"max_age"`
 		MarkerTTL     time.Duration `json:"subject_delete_marker_ttl"`
@@ -46,6 +49,13 @@ func ParseStream(stored json.RawMessage) (s Stream) {
 
 // IsExact reports whether records can leave the middle of the log.
 func (t *Topic) IsExact() bool { return t.Stream.Exact != "" }
+
+// HasLimits reports whether the stream removes or refuses single messages by itself.
+func (s *Stream) HasLimits() bool {
+	c := &s.Config
+	hasRetention := s.Exact != "" && !s.ByDeletion && (c.MaxAge > 0 || c.MaxBytes > 0)
+	return hasRetention || c.MaxMsgs > 0 || c.PerSubject > 0 || c.Rollups || c.TTLs || c.Sealed
+}
 
 // MaxAge returns RetentionTime, or the age of a stream that is below its minimum.
 func (t *Topic) MaxAge() time.Duration {

@@ -100,7 +100,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		return err
 	}
 	set.Stream = setting.ParseStream(stream) // a.Settings may have replaced all settings
-	if err := a.checkTransactions(t, &set.Stream); err != nil {
+	if err := a.checkTransactions(t, &set.Stream, need); err != nil {
 		return err
 	}
 	if err := cmp.Or(set.CheckStreamChange(&t.Set, a.Partitions > t.Meta.Partitions), b.levels.prepareStream(set.Stream, max(a.Partitions, t.Meta.Partitions))); err != nil {

@@ -258,7 +258,7 @@ func (bk *Backups) Read(ctx context.Context, topicID string, id partition.ID, fr
 }
 
 func appendUnlessAborted(all []byte, p *commitlog.Partition, b record.Batch) []byte {
-	if b.Transactional() && !b.Control() && p.Hidden(b.LastOffset(), b.NextOffset()) > 0 {
+	if b.Transactional() && !b.Control() && p.Hidden(b.BaseOffset(), b.NextOffset()) > int64(b.LastDelta()) {
 		return b.AppendEmpty(all)
 	}
 	return append(all, b...)

@@ -170,6 +170,11 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 			return nil, fault
 		}
 	}
+	if r.UsesTransactions() && setting.ParseStream(r.Stream).Exact != "" {
+		if fault := rs.levels.Prepare(Level8, exactTransactions); fault != nil {
+			return nil, fault
+		}
+	}
 	if r.UsesTransactions() {
 		if fault := rs.levels.Prepare(Level7, transactionalTopic); fault != nil {
 			return nil, fault
@@ -271,7 +276,7 @@ func (rs *Restores) Write(ctx context.Context, w *request.RestoredBatches) *errc
 // hideMarkers flags a topic whose backup has markers, but does not declare transactions. As in an adopted log, markers
 // count as records if the level or the stream excludes that.
 func (rs *Restores) hideMarkers(ctx context.Context, t *Topic, p *commitlog.Partition) *errcode.Error {
-	if t.UsesTransactions() || t.CheckTransactions() != nil || rs.levels.Check(Level7, transactionalTopic) != nil {
+	if t.UsesTransactions() || t.Set.IsExact() || t.CheckTransactions() != nil || rs.levels.Check(Level7, transactionalTopic) != nil {
 		return nil
 	}
 	if fault := rs.levels.Prepare(Level7, transactionalTopic); fault != nil {

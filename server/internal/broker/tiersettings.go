@@ -77,6 +77,8 @@ func checkTierable(name string, stream json.RawMessage) *errcode.Error {
 		kind = "a stream with schedules"
 	case len(stream) > 0 && strings.HasPrefix(name, "KV_"):
 		kind = "a key-value bucket"
+	case kind == "" && s.Exact != "":
+		kind = "a stream with limits or deleted messages"
 	case kind == "":
 		return nil
 	}

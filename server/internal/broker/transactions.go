@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -37,7 +38,7 @@ func (t *Topic) MayHaveLostMarkers(id partition.ID) bool {
 	return a.Unclean > 0 || t.Set.Sync != setting.SyncBatch
 }
 
-// kindWithoutTransactions names a stream that removes records before their transaction could be decided, or returns "".
+// kindWithoutTransactions names a stream whose rules an open transaction would suspend, or returns "".
 func kindWithoutTransactions(name string, s *setting.Stream) string {
 	retention := catalog.Retention(s.Config.Retention)
 	switch {
@@ -51,18 +52,20 @@ func kindWithoutTransactions(name string, s *setting.Stream) string {
 		return "a key-value bucket"
 	case strings.HasPrefix(name, "OBJ_"):
 		return "an object store"
+	case s.HasLimits():
+		return "a stream with limits"
 	}
-	return "a stream with limits or deleted messages"
+	return ""
 }
 
-// UseTransactions must succeed before a topic gets a transactional batch or a marker. The first call stores that.
+// UseTransactions must succeed before a topic gets a transactional batch. The first call stores that.
 func (b *Broker) UseTransactions(ctx context.Context, t *Topic) *errcode.Error {
 	t = t.Current()
-	if t.UsesTransactions() && !t.IsAttached() {
-		return nil
-	}
 	if err := t.CheckTransactions(); err != nil {
 		return err
+	}
+	if t.UsesTransactions() {
+		return nil
 	}
 	if err := b.levels.Prepare(Level7, "a transaction"); err != nil {
 		return err
@@ -73,14 +76,33 @@ func (b *Broker) UseTransactions(ctx context.Context, t *Topic) *errcode.Error {
 	return nil
 }
 
-// checkTransactions refuses an alteration after which t would both use transactions and have a stream that excludes them.
-func (a *Alteration) checkTransactions(t *Topic, next *setting.Stream) *errcode.Error {
+// exactTransactions names the feature in errors about its level.
+const exactTransactions = "a stream with both transactions and limits or deleted messages"
+
+// checkTransactions checks an alteration after which t has a stream. need is as in admit.
+func (a *Alteration) checkTransactions(t *Topic, next *setting.Stream, need func(level int, feature string) *errcode.Error) *errcode.Error {
 	if a.transactions && !a.needsAttached {
-		return t.CheckTransactions()
+		if err := t.CheckTransactions(); err != nil {
+			return err
+		}
 	}
-	if kind := kindWithoutTransactions(t.Meta.Name, next); kind != "" && t.UsesTransactions() {
-		return errcode.New(errcode.NotSupported, fmt.Sprintf("%s uses transactions, so it cannot become %s", t.Meta.Name, kind),
-			"purge up to a sequence, set retention.time or retention.bytes with TOPIC ALTER, or use another stream")
+	if next.Exact != "" && (a.transactions || t.UsesTransactions()) {
+		return need(Level8, exactTransactions)
 	}
 	return nil
+}
+
+// noteEndedTransactions reports the streams that have had transactions, and refuse them now.
+func (hc *HealthCheck) noteEndedTransactions(f *findings) {
+	var all []string
+	for _, t := range hc.topics.All() {
+		if t.UsesTransactions() && t.Set.Stream.HasLimits() {
+			all = append(all, fmt.Sprintf("stream %s has had transactions, and refuses them now because it has limits", t.Meta.Name))
+		}
+	}
+	slices.Sort(all)
+	notes := findings{broker: f.broker}
+	notes.add(problemNoTransactions, false, all, "if its producers still need transactions, remove the limits from the stream, "+
+		"and set retention.time or retention.bytes with trunkline topic alter")
+	f.health.Notes = append(f.health.Notes, notes.health.Problems...)
 }

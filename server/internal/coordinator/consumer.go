@@ -117,7 +117,7 @@ func (s *sender) trimLocked(p *sharedPartition) {
 	if p.log == nil || s.positions.restored[p.name] {
 		return
 	}
-	if p.log.UsesTransactions() { // it hides no record that was read
+	if p.log.UsesTransactions() && !p.log.HasRemovals() { // it hides no record that was read
 		if s.api.name != "" {
 			s.trimRecordsLocked(p, p.log.Log().LogStart())
 		}

@@ -172,7 +172,7 @@ func WithSharedWait(ctx context.Context) context.Context { return tier.WithShare
 
 // FirstSince returns the offset and the time of the first record below end that is not older than ms, or twice -1.
 func (l Led) FirstSince(ctx context.Context, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
-	if l.log.UsesTransactions() {
+	if l.log.UsesTransactions() && !l.log.HasRemovals() {
 		return cursor.FirstStoredSince(ctx, l.log, ms, end)
 	}
 	return cursor.FirstSince(ctx, l.log, ms, end)

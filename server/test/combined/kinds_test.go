@@ -66,7 +66,8 @@ type topic struct {
 	exported map[string][]model.Record // read at NATS so far, by bridge
 	backup   *model.Topic              // nil before the first backup
 
-	mayTransact, mayBeExact bool // see makeExact
+	mayTransact   bool
+	mayHaveLimits bool // an update may have given the stream a max_age, so it refuses transactions
 }
 
 // parts are what a topic gets at its creation, because steps need them.

@@ -37,7 +37,8 @@ func alter(c *call) (err error) {
 	if canBeExact(t.kind) {
 		config := t.streamConfig()
 		config["max_age"] = time.Duration(days) * 24 * time.Hour
-		err = t.makeExact(c.api("STREAM.UPDATE."+t.name, config, nil))
+		t.mayHaveLimits = true
+		err = c.api("STREAM.UPDATE."+t.name, config, nil)
 	} else {
 		err = c.command("TOPIC ALTER %s retention.time=%dd", t.name, days)
 	}
@@ -95,12 +96,12 @@ func purge(c *call, r *model.Removal) error {
 
 func purgeSubject(c *call, r *model.Removal) error {
 	r.Subject = c.topic.prefix + c.key
-	return c.topic.makeExact(purge(c, r))
+	return purge(c, r)
 }
 
 func deleteMessage(c *call, r *model.Removal) error {
 	r.From = r.To - 1
-	err := c.topic.makeExact(c.api("STREAM.MSG.DELETE."+c.topic.name, object{"seq": r.From + 1}, nil))
+	err := c.api("STREAM.MSG.DELETE."+c.topic.name, object{"seq": r.From + 1}, nil)
 	mayBeDeleted := hasCode(err, storeFailed)
 	if isRefusal(err) && c.isAllowed() && !mayBeDeleted {
 		return errors.Join(err, c.refreshModel()) // the message may be lost

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -27,7 +26,7 @@ type transaction struct {
 func transacting(w writer, a action) *action {
 	run := a.run
 	a.run = func(c *call) error {
-		if c.topic.mayBeExact {
+		if c.topic.mayHaveLimits {
 			return errNothingToDo
 		}
 		return run(c)
@@ -37,15 +36,6 @@ func transacting(w writer, a action) *action {
 	a.needs |= mayProduce
 	a.survives = oneBroker
 	return &a
-}
-
-// makeExact takes the result of a request that a stream with transactions refuses, and after which it refuses those.
-func (t *topic) makeExact(err error) error {
-	if t.mayTransact && err != nil && strings.Contains(err.Error(), "uses transactions") {
-		return errNothingToDo
-	}
-	t.mayBeExact = true
-	return err
 }
 
 // transactionID is one of a few, so that steps fence each other.
@@ -60,7 +50,7 @@ func (c *call) newTransaction(id string) *transaction {
 // writeAll sends some records to each of the step's topics. send returns their first offset, or model.NoOffset.
 func (c *call) writeAll(x *transaction, send func([]*draft) (int64, error)) error {
 	err := c.writePart(x, send)
-	if err != nil || !allowsTransactions(c.other.kind) || c.other.mayBeExact || !c.may(mayProduce) {
+	if err != nil || !allowsTransactions(c.other.kind) || c.other.mayHaveLimits || !c.may(mayProduce) {
 		return err
 	}
 	first := c.step

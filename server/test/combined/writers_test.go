@@ -43,6 +43,8 @@ var writers = []*action{
 		name: "schedule", run: write, fits: hasSchedules, needs: mayProduce, survives: oneBroker | metadata,
 		writer: &writer{send: publishSchedule, success: model.Queued},
 	},
+	expecting("conditional publish", 0, model.Acked),
+	expecting("conditional publish that fails", 1_000_000, model.Refused),
 	batching("atomic batch", publishAtomically, model.Acked),
 	batching("atomic batch with a gap", publishWithGap, model.Refused),
 	transacting(staging, action{name: "text commit", run: commitInText}),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -20,7 +21,6 @@ const directBytesMin = 64 << 10
 
 // committedExtent is Extent for a log with transactions. Clients skip markers, so only aborted batches need a copy.
 func (p *Partition) committedExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	end = min(end, p.ReadBound())
 	if off >= end || p.Removed().Live(off, end) == int64(end-off) || seeded.Has("unfiltered-reader") {
 		return p.storedExtent(ctx, off, end, limit)
 	}
@@ -67,8 +67,12 @@ func (p *Partition) markedExtent(ctx context.Context, off *record.Offset, end re
 	if !p.UsesTransactions() {
 		return p.Extent(ctx, *off, end, limit)
 	}
-	if err := p.txns.awaitState(ctx); err != nil {
+	hasRemovals := p.HasRemovals()
+	if err := p.awaitRemoved(ctx); err != nil {
 		return nil, err
+	}
+	if hasRemovals {
+		return p.liveExtent(ctx, *off, end, limit)
 	}
 	for {
 		unmarked, err := p.txns.tracker.NextUnmarked(*off)
@@ -99,6 +103,9 @@ func (p *Partition) AbortedIn(ctx context.Context, from, end record.Offset) ([]t
 	if !p.UsesTransactions() {
 		return nil, nil
 	}
+	if p.HasRemovals() && end <= p.ReadBound() { // the extent has no aborted records, and may lack their markers
+		return nil, nil
+	}
 	all, err := p.txns.tracker.AbortedIn(from, end)
 	if p.IsCold(from) { // the tracker may have forgotten them
 		return nil, logio.ErrMoved
@@ -115,6 +122,9 @@ func (p *Partition) AbortedIn(ctx context.Context, from, end record.Offset) ([]t
 // PurgedMarkers returns the offset below which the cleaner may have purged markers. If it changes between DenseExtent
 // and AbortedIn, the extent may be from a replaced segment whose aborted transactions are forgotten.
 func (p *Partition) PurgedMarkers() record.Offset {
+	if p.HasRemovals() {
+		return math.MaxInt64
+	}
 	if progress := p.cleaning.progress.Load(); progress != nil && p.UsesTransactions() {
 		return progress.Purged
 	}

@@ -168,7 +168,7 @@ func (p *Partition) reserveOffsets(g *writeGroup, l Log, base record.Offset) (*R
 // append gives g the offsets from base on, and appends it, unless the stream or the state machine refuses it. It returns
 // the replica that has written g.
 func (p *Partition) append(g *writeGroup, l Log, base record.Offset, inv *inventory) (*Replica, error) {
-	if err := admitBatches(inv, g); err != nil {
+	if err := p.limiter.admitBatches(inv, g); err != nil {
 		return nil, err
 	}
 	r, epoch, err := p.reserveOffsets(g, l, base)

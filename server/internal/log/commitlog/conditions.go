@@ -47,8 +47,10 @@ func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditio
 // stays free for records without conditions.
 func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Conditions) *errcode.Error {
 	subject, _ := jetstream.ExpectedOfSubject(r, p.Name.Topic)
-	if expects := subject != nil || c.Next >= 0 || c.LastID != (msgid.ID{}); expects && p.UsesTransactions() {
-		return noExpectations(p.Name.Topic)
+	if expects := subject != nil || c.Next >= 0 || c.LastID != (msgid.ID{}); expects {
+		if err := p.txns.awaitState(context.Background()); err != nil {
+			return unavailable(p.Address(), err, "nothing was written; try again")
+		}
 	}
 	needsIDs := c.ID != (msgid.ID{}) && p.cfg.settings().DuplicateWindow > 0
 	if to := p.route.Load(); needsIDs && to.role == roleLeading && !p.dedup.tracker.IsReady() {
@@ -203,9 +205,31 @@ func (k *checker) check(c *conditional, off record.Offset) (_ *Outcome, waits bo
 	return o, o.Err == why && off > 0
 }
 
+// lastEnd returns the end of the last record before off, apart from markers and aborted records. A client may expect the
+// sequence of that record, which it has read, or a later one, which the state of the stream has shown.
+func (k *checker) lastEnd(c *conditional, off record.Offset) (record.Offset, *errcode.Error) {
+	expects := c.Next >= 0 || c.LastID != (msgid.ID{})
+	if !expects || !k.dedup.watermark.hasStable.Load() {
+		return off, nil
+	}
+	hidden := k.dedup.txns.Settled()
+	if hidden == nil {
+		return 0, undecided(k.dedup.cfg.address)
+	}
+	start := min(k.dedup.wholeLog().LogStart(), off)
+	if hidden.Live(start, off) == 0 {
+		return start, nil
+	}
+	return hidden.Last(start, off, 1) + 1, nil
+}
+
 // checkLast checks the conditions on the last records of the log.
 func (k *checker) checkLast(c *conditional, off record.Offset) *Outcome {
-	if c.Next >= 0 && c.Next != off {
+	lastEnd, fault := k.lastEnd(c, off)
+	if fault != nil {
+		return &Outcome{N: 1, Err: fault}
+	}
+	if c.Next >= 0 && (c.Next < lastEnd || c.Next > off) {
 		return k.refuse(jetstream.WrongLastSequence(off))
 	}
 	if c.ID != (msgid.ID{}) && k.idsErr != nil {
@@ -222,7 +246,7 @@ func (k *checker) checkLast(c *conditional, off record.Offset) *Outcome {
 	if k.prior.next != off {
 		ctx, cancel := context.WithTimeout(context.Background(), k.dedup.cfg.PublishTimeout)
 		defer cancel()
-		id, err := lastID(tier.WithPatience(ctx, expectationWait), k.dedup.wholeLog(), off)
+		id, err := lastID(tier.WithPatience(ctx, expectationWait), k.dedup.wholeLog(), lastEnd)
 		if err != nil {
 			return &Outcome{N: 1, Err: k.dedup.idsUnknown(k.log, err)}
 		}

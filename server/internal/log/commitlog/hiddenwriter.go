@@ -24,7 +24,7 @@ type hiddenWriter struct {
 // newHiddenWriter returns nil if the log needs none.
 func (o *LocalReplica) newHiddenWriter(out io.Writer, base record.Offset) *hiddenWriter {
 	isTiered := o.part.IsTiered()
-	if !o.part.UsesTransactions() || !isTiered && o.part.cleaning.progress.Load().Reach <= base {
+	if !o.part.UsesTransactions() || o.part.HasRemovals() || !isTiered && o.part.cleaning.progress.Load().Reach <= base {
 		return nil
 	}
 	_, hidden, err := o.part.txns.tracker.Commit(o.Committed)

@@ -24,6 +24,7 @@ type limiter struct {
 	watermark *watermark
 	watchers  *watchers
 	disk      *diskWatch
+	txns      *transactions
 	removals  *Removals    // gets the results
 	queue     *writeQueue  // gets the markers of expired messages, and the messages of schedules
 	canCommit func() error // returns why no record could be committed now
@@ -78,7 +79,21 @@ func (lim *limiter) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) {
 // afterAppend adds the records that the writer has appended to the inventory, before they can be committed.
 func (lim *limiter) afterAppend(inv *inventory, g *writeGroup) {
 	now := inv.clock.now()
+	ctx := &Deadline{Parent: context.Background(), Limit: lim.cfg.PublishTimeout}
+	defer ctx.Cancel()
+	end, aborted, err := lim.decided(inv)
+	if err == nil && inv.End() == g.base && end == g.next && len(aborted) == 0 {
+		inv.addGroup(g, now)
+	} else {
+		_ = lim.addDecided(ctx, inv) // the loop repeats this, and reports a failure
+	}
+	_ = lim.enforce(ctx, inv, now) // the same
+	lim.wake()
+}
+
+func (inv *inventory) addGroup(g *writeGroup, now int64) {
 	inv.mu.Lock()
+	defer inv.mu.Unlock()
 	err := inv.eachRecord(g, func(off record.Offset, r *record.Record) bool {
 		inv.Add(off, r, now)
 		return true
@@ -86,30 +101,31 @@ func (lim *limiter) afterAppend(inv *inventory, g *writeGroup) {
 	if err == nil {
 		inv.Skip(g.next)
 	}
-	inv.mu.Unlock()
-	ctx := &Deadline{Parent: context.Background(), Limit: lim.cfg.PublishTimeout}
-	defer ctx.Cancel()
-	_ = lim.enforce(ctx, inv, now) // the loop repeats this, and reports a failure
-	lim.wake()
 }
 
 // pendingRemovals wait until the records that have caused them are committed. Guarded by watermark.mu.
 type pendingRemovals struct {
 	ranges []removal.Range
-	causes []cause // ascending
+	causes []cause       // ascending
+	seen   record.Offset // the end of the inventory at the last call of show
 }
 
 // cause says that the next ranges follow from the records below end.
 type cause struct {
+	from   record.Offset // the markers and aborted records below it are in earlier ranges
 	end    record.Offset
 	ranges int
 }
 
-// commitLocked sets the high watermark, and shows the removals that follow from the records below it.
+// commitLocked sets the high watermark and the stable offset, and shows the removals that follow from the records below it.
 func (lim *limiter) commitLocked(next record.Offset) (removed bool) {
+	advance := func() {
+		lim.txns.commitLocked(next)
+		lim.watermark.setLocked(next)
+	}
 	inv := lim.currentInventory()
 	if inv == nil || len(inv.pending.causes) == 0 || inv.pending.causes[0].end > next {
-		lim.watermark.setLocked(next)
+		advance()
 		return false
 	}
 	q := &inv.pending
@@ -118,8 +134,8 @@ func (lim *limiter) commitLocked(next record.Offset) (removed bool) {
 	for ; causes < len(q.causes) && q.causes[causes].end <= next; causes++ {
 		ranges += q.causes[causes].ranges
 	}
-	lim.removals.shown.Add(q.ranges[:ranges], func() { lim.watermark.setLocked(next) })
 	q.causes = append(q.causes[:0], q.causes[causes:]...)
+	lim.removals.shown.Add(q.ranges[:ranges], advance)
 	q.ranges = append(q.ranges[:0], q.ranges[ranges:]...)
 	if len(q.ranges) == 0 && cap(q.ranges) > removal.RecentMax {
 		q.ranges = nil
@@ -130,6 +146,8 @@ func (lim *limiter) commitLocked(next record.Offset) (removed bool) {
 // show passes the newest removals of an inventory to readers, as soon as all its records are committed. The caller
 // holds writeMu.
 func (lim *limiter) show(inv *inventory) {
+	end := lim.causesEnd(inv)
+	readersWait := lim.txns.lacksState()
 	lim.watermark.mu.Lock()
 	q := &inv.pending
 	before := len(q.ranges)
@@ -137,11 +155,12 @@ func (lim *limiter) show(inv *inventory) {
 	if !inv.exact {
 		q.ranges = q.ranges[:0]
 	} else if len(q.ranges) > before {
-		q.causes = append(q.causes, cause{inv.End(), len(q.ranges) - before})
+		q.causes = append(q.causes, cause{q.seen, end, len(q.ranges) - before})
 	}
+	q.seen = inv.End()
 	removed := lim.commitLocked(lim.watermark.load())
 	lim.watermark.mu.Unlock()
-	if removed {
+	if removed || readersWait {
 		lim.watchers.wake()
 	}
 }

@@ -23,14 +23,18 @@ func (inv *inventory) eachRecord(g *writeGroup, visit func(record.Offset, *recor
 }
 
 // admitBatches returns why a stream refuses the whole batches of g, or nil. It takes all of them or none.
-func admitBatches(inv *inventory, g *writeGroup) error {
+func (lim *limiter) admitBatches(inv *inventory, g *writeGroup) error {
 	if inv == nil || !g.whole || !inv.Rules().Refuses() {
 		return nil
 	}
 	var refusal *errcode.Error
+	isBehind := inv.isBehind()
 	inv.trial.Begin(inv.Inventory)
 	_ = inv.eachRecord(g, func(_ record.Offset, r *record.Record) bool { // the batches were checked
 		refusal = inv.trial.Check(r)
+		if refusal == nil && isBehind { // markers pass, because they have no records
+			refusal = undecided(lim.cfg.address)
+		}
 		inv.trial.Add(inv.End(), r)
 		return refusal == nil
 	})
@@ -48,6 +52,7 @@ func (e limitError) Error() string { return e.refusal.Text() }
 // admission passes the single records of a write group to the trial of an inventory, in step with their conditions.
 type admission struct {
 	inventory *inventory // nil: no record depends on it
+	isBehind  bool       // see inventory.isBehind
 	records   record.Iterator
 	number    int32 // of the next record
 }
@@ -57,7 +62,7 @@ func newAdmission(inv *inventory, g *writeGroup) admission {
 		return admission{}
 	}
 	inv.trial.Begin(inv.Inventory)
-	return admission{inventory: inv, records: record.NewIterator(g.batch.Finish(0, 0))}
+	return admission{inventory: inv, isBehind: inv.isBehind(), records: record.NewIterator(g.batch.Finish(0, 0))}
 }
 
 // seek moves to the record of a condition, which would get an offset. The records without conditions before it are
@@ -73,6 +78,9 @@ func (a *admission) seek(c *conditional, off record.Offset) {
 
 // checkSubject returns why the record's expectation about a subject does not hold, or nil.
 func (a *admission) checkSubject(c *conditional, dd *Deduplicator) *errcode.Error {
+	if a.isBehind && (c.bySubject || c.isLeadersOwn() || a.inventory.Rules().Refuses()) {
+		return undecided(dd.cfg.address)
+	}
 	if c.turn != nil && !a.inventory.trial.IsOpen(*c.turn) {
 		return errScheduleChanged
 	}

@@ -172,7 +172,7 @@ func (lim *limiter) remove(ctx context.Context, q *Question) error {
 	}
 	err = lim.canCommit()
 	if err == nil {
-		err = lim.awaitCommitted(ctx, inv, inv.End())
+		err = lim.awaitCommitted(ctx, inv, lim.causesEnd(inv))
 	}
 	if off, ok := inv.ScheduleOf(q.Subject); ok && q.Action == AskCancel {
 		q.Offsets = []record.Offset{off}

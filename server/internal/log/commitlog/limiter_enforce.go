@@ -44,10 +44,8 @@ func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
 		lim.inventory.Store(nil)
 		return errOutdated
 	}
-	if inv.End() < end {
-		if err := lim.replay(ctx, inv, lim.removals.visible(), end); err != nil {
-			return err
-		}
+	if err := lim.addDecided(ctx, inv); err != nil {
+		return err
 	}
 	now := inv.clock.now()
 	if changed { // messages that the former rules have removed must not return
@@ -64,7 +62,7 @@ func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
 		if inv.Rules().Restoring {
 			inv.EndRestore(inv.clock.Late().UnixMilli())
 		}
-		inv.SetRules(rules)
+		inv.SetRules(rules, end)
 		inv.mu.Unlock()
 		inv.mustStore = inv.exact
 	}
@@ -129,7 +127,7 @@ func (lim *limiter) noteMarkers(ctx context.Context, inv *inventory, lapsed []re
 // so no record is written while store waits until all are committed.
 func (lim *limiter) store(ctx context.Context, inv *inventory) error {
 	inv.storedAt = time.Now()
-	if err := lim.awaitCommitted(ctx, inv, inv.End()); err != nil {
+	if err := lim.awaitCommitted(ctx, inv, lim.causesEnd(inv)); err != nil {
 		return err
 	}
 	if files, ok := inv.log.(ReplicaLog); ok && files.Durable() < inv.End() { // otherwise a crash could leave neither the old value nor the new

@@ -51,6 +51,9 @@ type inventorySource struct {
 	log         Log
 	since       record.Epoch // of the leadership
 	truncations uint64
+	// Below storedOutcomes, the stored removals say which records are aborted. The log may not, because gaps that the cleaner
+	// has left look like lost markers.
+	storedOutcomes record.Offset
 }
 
 // errOutdated means that the inventory must be built again, or that the leadership has ended.
@@ -87,20 +90,21 @@ func (lim *limiter) rulesFor(before *limits.Rules) limits.Rules {
 // countedBytesMax is the size of the largest log that is read only to count the bytes of its messages.
 const countedBytesMax = 256 << 20
 
-// loadInventory returns an inventory of the stored removals, and their set.
-func (lim *limiter) loadInventory(l Log, exact bool) (*limits.Inventory, *removal.Feed, error) {
+// loadInventory fills an inventory from the stored removals, and returns their set.
+func (lim *limiter) loadInventory(inv *inventory, txns *outcomes) (*removal.Feed, error) {
+	l := inv.log
 	start, end := l.LogStart(), l.End()
 	note := limits.Note{Rules: lim.rulesFor(nil)}
 	known := new(removal.Feed)
-	if exact {
+	if inv.exact {
 		if err := lim.removals.Check(l); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		known = lim.removals.stored.Fork(end)
 		if text := lim.removals.stored.Note(); len(text) > 0 {
 			note = (limits.Note{})
 			if json.Unmarshal(text, &note) != nil {
-				return nil, nil, fmt.Errorf("%w: its note is no JSON", removal.ErrDamaged)
+				return nil, fmt.Errorf("%w: its note is no JSON", removal.ErrDamaged)
 			}
 		}
 		note.Noted.From = min(note.Noted.From, end) // an unclean election reuses offsets
@@ -117,22 +121,25 @@ func (lim *limiter) loadInventory(l Log, exact bool) (*limits.Inventory, *remova
 		}
 		note.TTLsFrom = max(note.TTLsFrom, lim.cfg.settings().TTLsFrom[lim.cfg.name.ID])
 	}
+	inv.storedOutcomes = min(note.End, txns.decided)
 	next := lim.rulesFor(&note.Rules)
 	bySubject := note.Rules.BySubject() || next.BySubject() || lim.bySubject.Load()
 	mustCount := bySubject || next.MaxBytes > 0 && note.Estimated > known.Next(start)
-	if mustCount || note.End > end || known.Next(0) < start || note.End == 0 {
+	known.Add(txns.hiddenFrom(max(start, inv.storedOutcomes)), nil)
+	if mustCount || note.End > txns.decided || known.Next(0) < start || note.End == 0 {
 		note.End = start
 		note.Bytes = 0
 		note.Estimated = 0
-		if size := l.Stats().Bytes; !mustCount && next.MaxBytes == 0 && size > countedBytesMax && start < end {
-			note.End = end
-			note.Estimated = end
+		if size := l.Stats().Bytes; !mustCount && next.MaxBytes == 0 && size > countedBytesMax && start < txns.unreadEnd() {
+			note.End = txns.unreadEnd()
+			note.Estimated = note.End
 			note.SizeEach = size / int64(end-start)
-			note.Bytes = note.SizeEach * known.Live(start, end)
+			note.Bytes = note.SizeEach * known.Live(start, note.End)
 		}
 	}
 	known.Add([]removal.Range{{To: start}}, nil)
-	return limits.New(lim.cfg.name.Topic, note, &known.Set, bySubject), known, nil
+	inv.Inventory = limits.New(lim.cfg.name.Topic, note, &known.Set, bySubject)
+	return known, nil
 }
 
 // buildInventory reads the log, and makes the result the inventory of the partition. Writers and readers wait meanwhile.
@@ -142,9 +149,11 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 	if down := r.log.Stats().Down; down != nil {
 		return down
 	}
-	var known *removal.Feed
-	var err error
-	inv.Inventory, known, err = lim.loadInventory(r.log, inv.exact)
+	txns, err := lim.awaitOutcomes(ctx, inv)
+	if err != nil {
+		return err
+	}
+	known, err := lim.loadInventory(inv, &txns)
 	if err != nil {
 		return err
 	}
@@ -153,8 +162,8 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 	inv.bySubject = inv.BySubject()
 	inv.markers.add(inv.Note().Markers...)
 	var removed []removal.Range
-	for committed := lim.watermark.load(); inv.End() < committed; {
-		if err := lim.replay(ctx, inv, &known.Set, min(committed, known.Next(inv.End())+removal.RecentMax)); err != nil {
+	for inv.End() < txns.stable {
+		if err := lim.replay(ctx, inv, &known.Set, min(txns.stable, known.Next(inv.End())+removal.RecentMax)); err != nil {
 			return err
 		}
 		removed = inv.Take(removed[:0])
@@ -171,6 +180,7 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 	} else if inv.exact {
 		err = lim.removals.shown.Apply(whole)
 		inv.Rebind(&lim.removals.shown.Set)
+		inv.pending.seen = inv.End()
 		inv.mustStore = true
 		inv.requested.Store(1)
 	}
@@ -187,9 +197,9 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 }
 
 // replay adds the records of the log below end to an inventory.
-func (lim *limiter) replay(ctx context.Context, inv *inventory, known *removal.Set, end record.Offset) error {
+func (lim *limiter) replay(ctx context.Context, inv *inventory, want selection, end record.Offset) error {
 	now := inv.clock.now()
-	err := lim.scan(ctx, inv, known, removal.Range{From: inv.End(), To: end}, func(off record.Offset, r *record.Record) bool {
+	err := lim.scan(ctx, inv, want, removal.Range{From: inv.End(), To: end}, func(off record.Offset, r *record.Record) bool {
 		inv.Add(off, r, now)
 		return true
 	})

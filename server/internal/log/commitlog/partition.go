@@ -73,7 +73,7 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	}
 	p.limiter = limiter{
 		cfg: cfg, route: &p.route, writeMu: &p.writeMu, watermark: &p.watermark, watchers: &p.watchers, disk: &p.disk,
-		removals: &p.removals, queue: &p.queue, canCommit: p.inFlight.canCommit,
+		txns: &p.txns, removals: &p.removals, queue: &p.queue, canCommit: p.inFlight.canCommit,
 		due: make(chan struct{}, 1), ctx: ctx, cancel: cancel,
 	}
 	p.Alter(o.Set)

@@ -142,8 +142,16 @@ func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit in
 		return t.Extent(ctx, off, end, limit)
 	}
 	if p.UsesTransactions() {
+		end = min(end, p.ReadBound())
+	}
+	if p.UsesTransactions() && !p.HasRemovals() {
 		return p.committedExtent(ctx, off, end, limit)
 	}
+	return p.liveExtent(ctx, off, end, limit)
+}
+
+// liveExtent is Extent for a log whose removals, if there are any, are those of a stream.
+func (p *Partition) liveExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
 	r := p.route.Load()
 	if removed := p.Removed(); off < min(end, removed.End()) && off >= r.log.LogStart() && removed.Live(off, end) < int64(end-off) {
 		return p.thinExtent(ctx, off, end, limit)

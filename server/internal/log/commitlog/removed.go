@@ -38,7 +38,7 @@ func (p *Partition) Removed() *removal.Set {
 	return p.removals.visible()
 }
 
-// HasRemovals reports whether the partition is that of an exact stream. It then has no transactions.
+// HasRemovals reports whether the partition is that of an exact stream. Its markers and aborted records are removals too.
 func (p *Partition) HasRemovals() bool { return p.removals.inUse.Load() }
 
 func (rm *Removals) visible() *removal.Set {

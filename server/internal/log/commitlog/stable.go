@@ -15,13 +15,14 @@ import (
 
 // transactions keeps readers away from undecided and aborted records. It sets the stable offset of the watermark, and
 // the hidden offsets in Removals.shown: from this broker's replica while that leads, and otherwise from the leader's
-// reports. Invariant: the set has all hidden offsets below the stable offset.
+// reports. Invariant: the set has all hidden offsets below the stable offset. In an exact stream, the limiter adds them.
 type transactions struct {
 	cfg       *config
 	route     *router
 	watermark *watermark
 	watchers  *watchers
 	shown     *removal.Feed
+	shownEnd  func() (record.Offset, bool) // see limiter.shownEndLocked
 
 	tracker *txnstate.Tracker
 	source  atomic.Pointer[removal.Feed] // the tracker's set that shown has last copied
@@ -69,7 +70,7 @@ func (p *Partition) OpenedBound() record.Offset {
 func (p *Partition) initTransactions() {
 	o := txnstate.Options{
 		Name: p.Name, Dir: p.cfg.snapshotDir(), Logger: p.cfg.Logger, IsUnused: !p.cfg.Set.Transactions,
-		Writer: &p.writeMu, Watch: p.disk.write, Rebuilt: p.transactionsRebuilt, Deleted: p.deletedBelow,
+		Writer: &p.writeMu, Watch: p.disk.write, Rebuilt: p.transactionsRebuilt, Deleted: p.deletedBelow, HasRemovals: p.HasRemovals,
 		Evicted: func() ([]byte, error) { return p.dedup.tracker.EvictedMarkers() },
 		Committed: func() record.Offset {
 			_, committed := p.ownLog(new(LocalReplica))
@@ -78,7 +79,7 @@ func (p *Partition) initTransactions() {
 	}
 	p.txns = transactions{
 		cfg: &p.cfg, route: &p.route, watermark: &p.watermark, watchers: &p.watchers, shown: &p.removals.shown,
-		tracker: txnstate.New(o),
+		tracker: txnstate.New(o), shownEnd: p.limiter.shownEndLocked,
 	}
 	p.txns.isKnown.Store(o.IsUnused)
 	p.txns.reportedOpened.Store(math.MaxInt64)
@@ -97,6 +98,9 @@ func (p *Partition) transactionsRebuilt(err error) {
 		}
 	}
 	p.txns.show()
+	if p.HasRemovals() {
+		p.limiter.wake()
+	}
 }
 
 // UsesTransactions reports whether the log may have transactions. It can be true before the topic's flag arrives.
@@ -160,7 +164,14 @@ func (tx *transactions) commitLocked(highWatermark record.Offset) {
 		return
 	}
 	tx.watermark.lowerStableLocked(stable) // a truncation may have removed a marker
-	if tx.showLocked(stable, hidden.Since(nil, tx.shown.Position())) == nil {
+	var update []byte
+	if tx.cfg.settings().Limits == nil {
+		update = hidden.Since(nil, tx.shown.Position())
+	} else if end, isKnown := tx.shownEnd(); !isKnown || end < stable {
+		tx.source.Store(nil) // requests wait until the inventory has caught up
+		return
+	}
+	if tx.showLocked(stable, update) == nil {
 		tx.source.Store(hidden)
 	}
 }
@@ -216,7 +227,7 @@ func (p *Partition) Delayed() (from record.Offset, count int64) {
 	return from, int64(max(committed-from, 0))
 }
 
-// Hidden returns how many offsets in [lo, hi) are hidden because of transactions.
+// Hidden returns how many offsets in [lo, hi) are hidden in a log with transactions, including deleted messages.
 func (p *Partition) Hidden(lo, hi record.Offset) int64 {
 	if !p.UsesTransactions() || lo >= hi {
 		return 0

@@ -150,9 +150,3 @@ func (tx *transactions) describe(known map[int64]sequence.Description) (all []Pr
 	}
 	return all
 }
-
-// noExpectations refuses an expectation about the last record, which may be undecided or a marker.
-func noExpectations(topic string) *errcode.Error {
-	return errcode.New(errcode.NotSupported, "topic "+topic+" uses transactions, so it cannot check an expected last sequence or id",
-		"leave the Nats-Expected-Last headers out, or use a stream without transactions")
-}

@@ -136,6 +136,5 @@ func (p *Partition) raiseHighWatermark(l Log, next record.Offset) {
 	p.watermark.mu.Lock()
 	defer p.watermark.mu.Unlock()
 	next = max(p.HighWatermark(), min(next, l.End()))
-	p.txns.commitLocked(next)
 	p.limiter.commitLocked(next)
 }

@@ -144,7 +144,7 @@ func (c *Cursor) inBatch(end record.Offset, r *record.Record) (record.Offset, bo
 			return off, false
 		case off >= c.next:
 			c.next = off + 1
-			if c.whole || !c.part.Removed().Has(off) {
+			if c.all || c.whole && !c.part.HasRemovals() || !c.part.Removed().Has(off) {
 				return off, true
 			}
 		}
@@ -256,7 +256,7 @@ func (c *Cursor) skipRemoved(end record.Offset) record.Offset {
 	}
 	switch live := min(c.part.Removed().Next(c.next), end); {
 	case live <= c.next:
-	case transactions && c.next < c.part.Log().LogStart():
+	case transactions && !c.part.HasRemovals() && c.next < c.part.Log().LogStart():
 		c.Release() // the next read reports the deleted records
 	default:
 		c.jump(live)
@@ -317,8 +317,8 @@ func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 		c.next = max(c.next, b.NextOffset())
 		return nil
 	}
-	c.whole = c.all || c.part.UsesTransactions() // a transaction hides only whole batches
-	if c.whole && !c.all && c.part.Removed().Has(b.LastOffset()) {
+	c.whole = c.part.UsesTransactions() // a transaction hides only whole batches, unlike a stream
+	if c.whole && !c.all && c.part.Removed().Has(b.LastOffset()) && !c.part.HasRemovals() {
 		if c.next >= c.part.Log().LogStart() { // otherwise skipRemoved has the deletion reported
 			c.next = max(c.next, b.NextOffset())
 		}
@@ -383,7 +383,7 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 		if startErr != nil && pos != AnyStart {
 			return 0, ReadFailed(p, startErr)
 		}
-		if p.UsesTransactions() { // hidden offsets are not deleted, and Kafka's clients read them
+		if p.UsesTransactions() && !p.HasRemovals() { // hidden offsets are not deleted, and Kafka's clients read them
 			return stats.LogStart, nil
 		}
 		return max(stats.LogStart, min(p.Removed().Next(stats.LogStart), end)), nil

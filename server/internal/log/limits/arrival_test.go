@@ -18,7 +18,7 @@ func TestMessagesExpireFromTheirArrival(t *testing.T) {
 		if l.Arrive(times, now) == (timestamp == now) || l.Arrive(times, now+1) {
 			t.Fatalf("timestamp %d: only the first wrong one needs a note", timestamp)
 		}
-		l.SetRules(Rules{MaxAge: time.Minute})
+		l.SetRules(Rules{MaxAge: time.Minute}, l.End())
 		l.store()
 		for at, want := range map[int64]int64{now + minute - 1: 1, now + minute + 1000: 0} {
 			l.restart([]record.Record{message("s", 1, timestamp)}, at)

@@ -197,16 +197,16 @@ func (inv *Inventory) forget(off record.Offset, bytes uint32) {
 	inv.removed = removal.Append(inv.removed, removal.Range{From: off, To: off + 1})
 }
 
-// SetRules applies other rules to the present messages.
-func (inv *Inventory) SetRules(r Rules) {
+// SetRules applies other rules to the present messages. Headers that they newly allow count from logEnd on.
+func (inv *Inventory) SetRules(r Rules, logEnd record.Offset) {
 	if r.Rollups && !inv.note.Rules.Rollups {
-		inv.note.RollupsFrom = inv.note.End
+		inv.note.RollupsFrom = logEnd
 	}
 	if r.TTLs && !inv.note.Rules.TTLs {
-		inv.note.TTLsFrom = inv.note.End
+		inv.note.TTLsFrom = logEnd
 	}
 	if r.Schedules != inv.note.Rules.Schedules {
-		inv.resetSchedules()
+		inv.resetSchedules(logEnd)
 	}
 	inv.note.Rules = r
 	if !r.TTLs {

@@ -147,7 +147,7 @@ func TestInventoryEqualsTheModelAcrossRestarts(t *testing.T) {
 				m.rules = newRules()
 				m.limit()
 				m.expire(now)
-				l.SetRules(m.rules)
+				l.SetRules(m.rules, l.End())
 				l.settle(m.log, now)
 				l.store()
 			case n < 15 && len(m.log) > 0:
@@ -220,7 +220,7 @@ func TestTrialSeesTheEarlierRecordsOfItsGroup(t *testing.T) {
 			t.Errorf("%+v: %q, last %d", step, refusal, last)
 		}
 	}
-	if l.SetRules(Rules{MaxBytes: 1, DiscardNew: true}); l.Usage().Messages != 1 {
+	if l.SetRules(Rules{MaxBytes: 1, DiscardNew: true}, l.End()); l.Usage().Messages != 1 {
 		t.Errorf("the trial or a lower limit has changed the inventory: %+v", l.Usage())
 	}
 }

@@ -100,12 +100,12 @@ func (inv *Inventory) endSchedule(e *entry) {
 }
 
 // resetSchedules makes the headers of all records so far data, when a stream begins to allow schedules or is sealed.
-func (inv *Inventory) resetSchedules() {
+func (inv *Inventory) resetSchedules(logEnd record.Offset) {
 	for i := inv.window.head; i < inv.window.size; i++ {
 		inv.countDrop(i)
 		inv.endSchedule(inv.window.at(i))
 	}
-	inv.note.Schedules = backup.Schedules{From: inv.note.End}
+	inv.note.Schedules = backup.Schedules{From: logEnd}
 }
 
 // scheduleState returns the present value of Note.Schedules.

@@ -83,7 +83,7 @@ func TestNoteKeepsTheNextTimeWithoutTheLastMessage(t *testing.T) {
 func TestOnlyUnrequestedRemovalsCountAsDropped(t *testing.T) {
 	with := func(r Rules) func(*Inventory) {
 		r.Allowed = scheduling.Allowed
-		return func(inv *Inventory) { inv.SetRules(r) }
+		return func(inv *Inventory) { inv.SetRules(r, inv.End()) }
 	}
 	for name, row := range map[string]struct {
 		remove  func(*Inventory)
@@ -91,7 +91,7 @@ func TestOnlyUnrequestedRemovalsCountAsDropped(t *testing.T) {
 	}{
 		"size":     {with(Rules{MaxBytes: 1}), 1},
 		"age":      {with(Rules{MaxAge: time.Second}), 1},
-		"seal":     {func(inv *Inventory) { inv.SetRules(Rules{Sealed: true}) }, 1},
+		"seal":     {func(inv *Inventory) { inv.SetRules(Rules{Sealed: true}, inv.End()) }, 1},
 		"deletion": {func(inv *Inventory) { inv.Remove(0, nil) }, 0},
 		"purge":    {func(inv *Inventory) { inv.Trim(1) }, 0},
 	} {

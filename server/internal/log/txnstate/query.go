@@ -77,6 +77,26 @@ func (t *Tracker) Open() (all []Open) {
 	return all
 }
 
+// Decided returns the start of the oldest transaction without a marker, or else the end of the log. It also returns the
+// aborted records between an offset and that one.
+func (t *Tracker) Decided(from record.Offset) (end record.Offset, aborted Ranges, err error) {
+	err = t.inspect(func(s *state) {
+		end = s.firstOpen()
+		aborted = slices.Clone(s.Aborted.overlapping(removal.Range{From: from, To: end}))
+	})
+	return end, aborted, err
+}
+
+// Settled returns the hidden offsets if each transaction in the log has a committed marker, and otherwise nil.
+func (t *Tracker) Settled() (hidden *removal.Set) {
+	_ = t.inspect(func(s *state) {
+		if len(s.Open)+len(s.Pending) == 0 {
+			hidden = &s.hidden.Set
+		}
+	})
+	return hidden
+}
+
 // OpenOf returns the open transaction of a producer.
 func (t *Tracker) OpenOf(producerID int64) (open Open, ok bool) {
 	_ = t.inspect(func(s *state) {

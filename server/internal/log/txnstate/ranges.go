@@ -16,6 +16,14 @@ type Ranges []removal.Range
 // Has reports whether a range contains an offset.
 func (r Ranges) Has(off record.Offset) bool { return r.next(off).From <= off }
 
+// Skip returns the end of the range that contains an offset, or else the offset.
+func (r Ranges) Skip(off record.Offset) record.Offset {
+	if next := r.next(off); next.From <= off {
+		return next.To
+	}
+	return off
+}
+
 // from returns the ranges that end after an offset.
 func (r Ranges) from(off record.Offset) Ranges {
 	return r[sort.Search(len(r), func(i int) bool { return r[i].To > off }):]

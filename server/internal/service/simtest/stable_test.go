@@ -264,7 +264,7 @@ func TestRetentionWaitsForOpenTransaction(t *testing.T) {
 	})
 }
 
-func TestStreamWithTransactionsHidesRecordsAndRefusesRemovals(t *testing.T) {
+func TestStreamWithTransactionsHidesRecords(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Alone: true, Kafka: true})
 		b := c.Brokers[0]
@@ -288,14 +288,6 @@ func TestStreamWithTransactionsHidesRecordsAndRefusesRemovals(t *testing.T) {
 		info, err := stream.Info(t.Context(), jetstream.WithSubjectFilter(">"))
 		if err != nil || string(last.Data) != "a" || info.State.Subjects["t"] != 1 || !info.State.LastTime.Equal(last.Time) {
 			t.Errorf("last message %+v, %+v, %v", last, info, err)
-		}
-		config.MaxMsgs = 5
-		_, limit := js.UpdateStream(t.Context(), config)
-		_, expectation := js.Publish(t.Context(), "s.a", nil, jetstream.WithExpectLastSequence(6))
-		for _, err := range []error{limit, expectation, stream.DeleteMsg(t.Context(), 2)} {
-			if err == nil || !strings.Contains(err.Error(), "uses transactions") {
-				t.Errorf("got %v", err)
-			}
 		}
 		b.Stop()
 		b.Start()

@@ -20,8 +20,8 @@ func (s *Service) wantsExact(c *StreamConfig) bool {
 	return c.removes() && s.broker.Levels().Check(broker.RemovalLevel, "") == nil
 }
 
-// staysInexact reports whether an update has no limits but the present retention, for a topic that cannot become exact.
-func staysInexact(t *broker.Topic, c StreamConfig) bool {
+// addsNoLimit reports whether an update has no limits but the present retention.
+func addsNoLimit(t *broker.Topic, c StreamConfig) bool {
 	if c.needsExact() { // such as discard new with the present max_bytes
 		return false
 	}
@@ -32,7 +32,7 @@ func staysInexact(t *broker.Topic, c StreamConfig) bool {
 	if c.MaxBytes == now.MaxBytes {
 		c.MaxBytes = -1
 	}
-	return (t.UsesTransactions() || t.Set.Tier.IsOn) && !c.removes()
+	return !c.removes()
 }
 
 // makeExact lets records leave the middle of a stream's log.
@@ -75,6 +75,9 @@ func (s *Service) advanceLocked(ctx context.Context, t *broker.Topic, from, to s
 		return nil
 	}
 	next.Exact = to
+	if from == "" {
+		next.ByDeletion = t.Current().UsesTransactions() || !next.Config.removes()
+	}
 	if err := s.broker.AlterTopic(ctx, t.Meta.Name, broker.Alteration{Stream: next.encode()}); err != nil {
 		return faultOf(errcode.From(err, errcode.MetadataUnavailable))
 	}
@@ -119,12 +122,29 @@ func (s *Service) DeleteMessage(ctx context.Context, c *service.Client, stream s
 // notDeleted returns the error for a message that does not exist. An earlier attempt with an unknown outcome may have removed it,
 // so that is made certain first.
 func (s *Service) notDeleted(ctx context.Context, t *broker.Topic, seq uint64) *Fault {
-	if p, _ := t.Partition(jetstream.PartitionOf(seq)); p != nil && t.Set.IsExact() {
+	p, _ := t.Partition(jetstream.PartitionOf(seq))
+	if p != nil && p.UsesTransactions() {
+		if err := p.Refresh(ctx); err != nil {
+			return faultOf(err)
+		}
+		off := jetstream.OffsetOf(seq)
+		isStored := off >= p.Log().LogStart() && off < p.HighWatermark() && !p.Removed().Has(off)
+		if isStored {
+			return delayedFault(p.Address())
+		}
+	}
+	if p != nil && t.Set.IsExact() {
 		if fault := removalFault(p.Remove(ctx, nil)); fault != nil {
 			return fault
 		}
 	}
 	return newFault(400, codeNoSequence, fmt.Sprintf("sequence %d not found", seq))
+}
+
+// delayedFault is the retriable error for a deletion of messages that cannot be read yet.
+func delayedFault(address string) *Fault {
+	return faultOf(errcode.New(errcode.StorageUnavailable, "the messages of "+address+" that wait for an open transaction cannot be deleted yet",
+		"try again when it has ended; trunkline transaction ls shows it"))
 }
 
 // PurgeRequest selects the messages to delete; the zero value selects all.
@@ -138,6 +158,7 @@ type PurgeRequest struct {
 func (s *Service) Purge(ctx context.Context, c *service.Client, stream string, ask PurgeRequest) (purged int64, _ *Fault) {
 	t, fault := s.openSwept(ctx, c, service.Delete, stream)
 	purge := s.purgeStart
+	bySubject := ask.Filter != "" && ask.Filter != ">"
 	switch {
 	case fault != nil:
 	case ask.Seq > 0 && ask.Keep > 0, ask.Filter != "" && !address.ValidSubject(ask.Filter):
@@ -148,7 +169,7 @@ func (s *Service) Purge(ctx context.Context, c *service.Client, stream string, a
 		fault = newFault(500, 10110, "message purge not permitted")
 	case t.Meta.Partitions > 1 && (ask.Seq > 0 || ask.Keep > 0):
 		fault = Refused("seq and keep for a stream with several partitions are", "use trunkline topic trim")
-	case ask.Filter != "" && ask.Filter != ">":
+	case bySubject:
 		purge, fault = s.purgeSubjects, s.makeExact(ctx, t)
 	}
 	if fault != nil {
@@ -163,6 +184,9 @@ func (s *Service) Purge(ctx context.Context, c *service.Client, stream string, a
 		}
 		if delayed > 0 && ask.dependsOnDelayed(all[i], delayed) {
 			stopped = faultOf(broker.TrimStopped(all[i].log, all[i].end))
+			if bySubject {
+				stopped = delayedFault(all[i].log.Address())
+			}
 		}
 		if ask.Seq > 0 {
 			all[i].end = record.Offset(min(ask.Seq-1, uint64(all[i].end)))

@@ -142,7 +142,8 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 	case t != nil && !c.describes(t):
 		return info, false, newFault(400, codeStreamExists, "stream name already in use with a different configuration")
 	case t != nil:
-		if s.wantsExact(&c) && t.Set.Stream.Exact != setting.Exact && client.May(service.Alter, service.Topic(t.Meta.Name)) {
+		lacksExact := s.wantsExact(&c) && t.Set.Stream.Exact != setting.Exact && !t.UsesTransactions()
+		if lacksExact && client.May(service.Alter, service.Topic(t.Meta.Name)) {
 			_ = s.makeExact(ctx, t) // an earlier version has created it; it works as before meanwhile
 		}
 		return s.describe(ctx, t.Current()), false, nil
@@ -185,7 +186,9 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	t = t.Current()
 	next := stored(t)
 	next.Config = c
-	if next.Exact == "" && s.wantsExact(&c) && !staysInexact(t, c) {
+	next.ByDeletion = next.ByDeletion && addsNoLimit(t, c)
+	staysInexact := (t.UsesTransactions() || t.Set.Tier.IsOn) && addsNoLimit(t, c)
+	if next.Exact == "" && s.wantsExact(&c) && !staysInexact {
 		next.Exact = setting.ExactStarting
 	}
 	switch now := configOf(t); {

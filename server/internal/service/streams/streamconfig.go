@@ -189,9 +189,10 @@ func (c *StreamConfig) settings() []string {
 
 // storedStream is what a topic's metadata holds for this package.
 type storedStream struct {
-	Created time.Time         `json:"created"`
-	Config  StreamConfig      `json:"config"`
-	Exact   setting.Exactness `json:"exact,omitempty"`
+	Created    time.Time         `json:"created"`
+	Config     StreamConfig      `json:"config"`
+	Exact      setting.Exactness `json:"exact,omitempty"`
+	ByDeletion bool              `json:"by_deletion,omitempty"` // see setting.Stream
 	// Uncounted has for each partition an offset below which records do not count for the limits, see ReadersChange.
 	Uncounted map[partition.ID]record.Offset `json:"uncounted,omitempty"`
 }
