@@ -184,7 +184,7 @@ var layers = map[string][]string{
 	"server/test/harness/natsd":        {"server/test/harness"},
 	"server/test/harness/trouble":      {"server/test/harness", "server/internal/broker"},
 
-	"server/test/harness/seaweed":       {},
+	"server/test/harness/s3server":      {},
 	"server/test/harness/sim/membucket": {"plugins/objects"},
 }
 
@@ -249,7 +249,7 @@ var asThirdParty = []string{"plugins/metadata/etcd"}
 // * an end.
 var knows = map[string][]string{
 	"github.com/KimMachineGun/automemlimit": {"server/internal/program/config"},
-	"github.com/minio/minio-go":             {"plugins/objects/s3", "server/test/harness/seaweed"},
+	"github.com/minio/minio-go":             {"plugins/objects/s3", "server/test/harness/s3server"},
 	"github.com/robfig/cron":                {"server/internal/log/schedule"},
 	"github.com/spf13/viper":                {"server/internal/program/config"},
 	"github.com/hashicorp/go-plugin":        {"plugins/host", "plugins/sdk", "plugins/internal/handshake"},

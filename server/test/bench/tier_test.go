@@ -19,7 +19,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/seaweed"
+	"github.com/trunkline-mq/trunkline/server/test/harness/s3server"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -100,7 +100,7 @@ func awaitLocal(tb testing.TB, s *harness.Server, topic string, bytes int64) {
 // BenchmarkTierPublish offers half of the rate of an untiered topic to a tiered one. SeaweedFS shares the machine.
 func BenchmarkTierPublish(b *testing.B) {
 	describe()
-	s := harness.StartIn(b, seaweed.Start(b).Env("bench"))
+	s := harness.StartIn(b, s3server.StartSeaweedFS(b).Env("bench"))
 	var kept []float64
 	for range tierRounds {
 		askOK(b, s, "TOPIC CREATE plain")
@@ -146,10 +146,10 @@ func scanBatches(s *harness.Server, first, count int) (bytes int64, _ error) {
 }
 
 // downloadAll gets one object after the other, each with one request, and returns the rate.
-func downloadAll(b *testing.B, from seaweed.Endpoint) float64 {
+func downloadAll(b *testing.B, from s3server.Endpoint) float64 {
 	client := from.Client(b)
 	var keys []string
-	for o := range client.ListObjects(b.Context(), seaweed.Bucket, minio.ListObjectsOptions{Recursive: true}) {
+	for o := range client.ListObjects(b.Context(), s3server.Bucket, minio.ListObjectsOptions{Recursive: true}) {
 		must(b, o.Err)
 		if o.Size > 1<<20 {
 			keys = append(keys, o.Key)
@@ -159,7 +159,7 @@ func downloadAll(b *testing.B, from seaweed.Endpoint) float64 {
 	var bytes int64
 	start := time.Now()
 	for _, key := range keys {
-		body, _, _, err := minio.Core{Client: client}.GetObject(b.Context(), seaweed.Bucket, key, minio.GetObjectOptions{})
+		body, _, _, err := minio.Core{Client: client}.GetObject(b.Context(), s3server.Bucket, key, minio.GetObjectOptions{})
 		must(b, err)
 		n, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, body, buffer)
 		must(b, errors.Join(err, body.Close()))
@@ -183,23 +183,23 @@ func peakMiB(tb testing.TB, pid int) float64 {
 // round has a new process, and so an empty cache.
 func BenchmarkTierRead(b *testing.B) {
 	describe()
-	store := seaweed.Start(b)
+	store := s3server.StartSeaweedFS(b)
 	slow := store.Proxy(b)
-	slow.Set(seaweed.Faults{Delay: requestLatency})
+	slow.Set(s3server.Faults{Delay: requestLatency})
 	s := harness.StartIn(b, store.Env("bench"))
 	askOK(b, s, "TOPIC CREATE t "+evictedAtOnce)
 	publishNoise(b, s, "t", *tierMiB, 0)
 	askOK(b, s, "TOPIC ALTER t segment.time=1s local.time=1s")
 	awaitLocal(b, s, "t", 0)
 	batches := *tierMiB * batchesPerMiB
-	restartWith := func(e seaweed.Endpoint) {
+	restartWith := func(e s3server.Endpoint) {
 		s.Term()
 		s.Setenv(e.Env("bench")...)
 		s.Restart()
 		_, err := scanBatches(s, batches-1, 1) // waits for the plugin
 		must(b, err)
 	}
-	for name, endpoint := range map[string]seaweed.Endpoint{"direct": store.Endpoint, "30ms": slow.Endpoint} {
+	for name, endpoint := range map[string]s3server.Endpoint{"direct": store.Endpoint, "30ms": slow.Endpoint} {
 		var all []float64
 		for range tierRounds {
 			restartWith(endpoint)
@@ -236,7 +236,7 @@ func BenchmarkTierRead(b *testing.B) {
 // BenchmarkTierMove moves two replicas with the same local part, one of which has ten times the history.
 func BenchmarkTierMove(b *testing.B) {
 	describe()
-	env := append(seaweed.Start(b).Env("bench"), "TRUNKLINE_CLUSTER_BALANCE=off")
+	env := append(s3server.StartSeaweedFS(b).Env("bench"), "TRUNKLINE_CLUSTER_BALANCE=off")
 	c := testcluster.Start(b, testcluster.Options{Direct: true, Session: 10 * time.Second, LagMax: 10 * time.Second, Env: env})
 	for topic, mib := range map[string]int{"short": 100, "long": 1000} {
 		c.CreateTopic(topic, "partitions=1 replicas=1 tier=on local.bytes=64MiB segment.bytes=4MiB")

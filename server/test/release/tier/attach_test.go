@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/s3server"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
-	"github.com/trunkline-mq/trunkline/server/test/harness/seaweed"
 )
 
 // Each topic has more objects than a page of the listing, which then skips to a key that does not exist.
 func TestFreshServerFindsAndTakesOverTopicsInS3(t *testing.T) {
-	env := seaweed.Start(t).Env("attach")
+	env := s3server.StartSeaweedFS(t).Env("attach")
 	owner := harness.StartIn(t, env)
 	for _, name := range []string{"a", "b"} {
 		scenario.AwaitAnswer(t, owner, "TOPIC CREATE "+name+" partitions=110 tier=on segment.time=1s", "+OK")
@@ -29,6 +29,6 @@ func TestFreshServerFindsAndTakesOverTopicsInS3(t *testing.T) {
 }
 
 func TestMisspeltBucketIsRefusedAlthoughTheKeyCouldCreateIt(t *testing.T) {
-	env := append(seaweed.Start(t).Env("typo"), "TRUNKLINE_TIER_URL=s3://misspelt", "TRUNKLINE_TIER_ACCESS_KEY="+seaweed.AdminKey)
+	env := append(s3server.StartSeaweedFS(t).Env("typo"), "TRUNKLINE_TIER_URL=s3://misspelt", "TRUNKLINE_TIER_ACCESS_KEY="+s3server.AdminKey)
 	scenario.Ask(t, harness.StartIn(t, env), "TOPIC CREATE t tier=on", "-ERR BAD_SETTING")
 }

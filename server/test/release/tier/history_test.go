@@ -18,8 +18,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/s3server"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
-	"github.com/trunkline-mq/trunkline/server/test/harness/seaweed"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -56,7 +56,7 @@ func (h history) verify(t *testing.T, read func(ctx context.Context, check func(
 
 func TestTopicHoldsTenTimesItsDisk(t *testing.T) {
 	disk := harness.NewDiskOfSize(t, "ext4", smallDiskBytes)
-	env := seaweed.Start(t).Env("history")
+	env := s3server.StartSeaweedFS(t).Env("history")
 	kafka := harness.FreeAddress(t)
 	s := harness.Prepare(t, filepath.Join(disk.At, "data"))
 	s.Setenv(env...)

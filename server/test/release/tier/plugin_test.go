@@ -15,11 +15,11 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/plugins/objects/s3"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/seaweed"
+	"github.com/trunkline-mq/trunkline/server/test/harness/s3server"
 )
 
-func s3Options(at seaweed.Endpoint) s3.Options {
-	return s3.Options{Endpoint: at.URL(), Bucket: seaweed.Bucket, Prefix: "a/b", AccessKey: seaweed.AccessKey, SecretKey: seaweed.SecretKey}
+func s3Options(at s3server.Endpoint) s3.Options {
+	return s3.Options{Endpoint: at.URL(), Bucket: s3server.Bucket, Prefix: "a/b", AccessKey: s3server.AccessKey, SecretKey: s3server.SecretKey}
 }
 
 func openS3(t testing.TB, o s3.Options) *s3.Store {
@@ -32,7 +32,7 @@ func openS3(t testing.TB, o s3.Options) *s3.Store {
 }
 
 func TestPluginS3(t *testing.T) {
-	weed := seaweed.Start(t)
+	weed := s3server.StartSeaweedFS(t)
 	t.Run("passes its suite", func(t *testing.T) {
 		config, _ := json.Marshal(map[string]s3.Options{"s3": s3Options(weed.Endpoint)})
 		out, err := exec.Command(harness.Binary("trunkline"), "plugin", "test", "s3", "--kind", "objects", "--config", string(config)).CombinedOutput()
@@ -46,12 +46,12 @@ func TestPluginS3(t *testing.T) {
 	t.Run("outlasts faults", func(t *testing.T) { testFaultsOfTheBucket(t, weed) })
 }
 
-func testWrongSettings(t *testing.T, weed *seaweed.Server) {
+func testWrongSettings(t *testing.T, weed *s3server.Server) {
 	for want, spoil := range map[string]func(*s3.Options){
 		"tier.url":        func(o *s3.Options) { o.Bucket = "other" },
 		"tier.access_key": func(o *s3.Options) { o.AccessKey = "other" },
 		"tier.secret_key": func(o *s3.Options) { o.SecretKey = "other" },
-		"s3:PutObject":    func(o *s3.Options) { o.AccessKey = seaweed.ReadOnlyKey },
+		"s3:PutObject":    func(o *s3.Options) { o.AccessKey = s3server.ReadOnlyKey },
 	} {
 		o := s3Options(weed.Endpoint)
 		spoil(&o)
@@ -63,14 +63,14 @@ func testWrongSettings(t *testing.T, weed *seaweed.Server) {
 		}
 		_, _, getErr := store.Get(t.Context(), "none", 0, 1)
 		_, listErr := store.List(t.Context(), "", "", 1)
-		isDenied := o.AccessKey != seaweed.ReadOnlyKey
+		isDenied := o.AccessKey != s3server.ReadOnlyKey
 		if errors.Is(getErr, objects.ErrDenied) != isDenied || errors.Is(listErr, objects.ErrDenied) != isDenied {
 			t.Errorf("%s: get: %v; list: %v", want, getErr, listErr)
 		}
 	}
 }
 
-func testDoctorWithoutTopics(t *testing.T, weed *seaweed.Server) {
+func testDoctorWithoutTopics(t *testing.T, weed *s3server.Server) {
 	s := harness.StartIn(t, append(weed.Env("doctor"), "TRUNKLINE_TIER_SECRET_KEY=other"))
 	console := harness.NewConsole(t, s.Client)
 	harness.Eventually(t, "doctor names the key once", func() bool {
@@ -79,7 +79,7 @@ func testDoctorWithoutTopics(t *testing.T, weed *seaweed.Server) {
 	})
 }
 
-func testPages(t *testing.T, weed *seaweed.Server) {
+func testPages(t *testing.T, weed *s3server.Server) {
 	store := openS3(t, s3Options(weed.Endpoint))
 	want := []string{"id/topic.json"}
 	for _, partition := range []int{0, 1, 10, 11, 2} {
@@ -103,14 +103,14 @@ func testPages(t *testing.T, weed *seaweed.Server) {
 	}
 }
 
-func testFaultsOfTheBucket(t *testing.T, weed *seaweed.Server) {
+func testFaultsOfTheBucket(t *testing.T, weed *s3server.Server) {
 	proxy := weed.Proxy(t)
 	store := openS3(t, s3Options(proxy.Endpoint))
-	proxy.Set(seaweed.Faults{StripConditions: true})
+	proxy.Set(s3server.Faults{StripConditions: true})
 	if err := objects.Probe(t.Context(), store, "probes/1"); !errors.Is(err, objects.ErrUnconditional) {
 		t.Errorf("without conditions: %v", err)
 	}
-	for _, faults := range []seaweed.Faults{{Hang: true}, {Refuse: true}, {Delay: time.Hour}} {
+	for _, faults := range []s3server.Faults{{Hang: true}, {Refuse: true}, {Delay: time.Hour}} {
 		proxy.Set(faults)
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		if _, err := store.List(ctx, "", "", 1); err == nil || errors.Is(err, objects.ErrDenied) {
@@ -118,7 +118,7 @@ func testFaultsOfTheBucket(t *testing.T, weed *seaweed.Server) {
 		}
 		cancel()
 	}
-	proxy.Set(seaweed.Faults{Delay: time.Millisecond})
+	proxy.Set(s3server.Faults{Delay: time.Millisecond})
 	if _, err := store.Put(t.Context(), objects.NewUpload("kept", []byte("content"), objects.Condition{})); err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/test/harness/seaweed"
+	"github.com/trunkline-mq/trunkline/server/test/harness/s3server"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -30,12 +30,12 @@ const untiered = "savings"
 
 // objectStore is the bucket of the tiered topics.
 type objectStore struct {
-	*seaweed.Server
-	proxy *seaweed.Proxy
+	*s3server.Server
+	proxy *s3server.Proxy
 }
 
 func startObjectStore(t *testing.T) objectStore {
-	s := seaweed.Start(t)
+	s := s3server.StartSeaweedFS(t)
 	return objectStore{s, s.Proxy(t)}
 }
 
@@ -50,8 +50,8 @@ func tierFaults() []fault {
 	}
 	for _, o := range []outage{
 		{"bucket killed", objectStore.Kill, objectStore.Restart},
-		proxyOutage("bucket hangs", seaweed.Faults{Hang: true}), // the writes of a killed leader can arrive late
-		proxyOutage("bucket refuses", seaweed.Faults{Refuse: true}),
+		proxyOutage("bucket hangs", s3server.Faults{Hang: true}), // the writes of a killed leader can arrive late
+		proxyOutage("bucket refuses", s3server.Faults{Refuse: true}),
 	} {
 		all = append(all,
 			fault{o.name, func(n *nemesis) { n.withoutBucket(o, func() { n.hold(0, 5) }) }},
@@ -66,8 +66,8 @@ type outage struct {
 	begin, end func(objectStore)
 }
 
-func proxyOutage(name string, faults seaweed.Faults) outage {
-	return outage{name, func(s objectStore) { s.proxy.Set(faults) }, func(s objectStore) { s.proxy.Set(seaweed.Faults{}) }}
+func proxyOutage(name string, faults s3server.Faults) outage {
+	return outage{name, func(s objectStore) { s.proxy.Set(faults) }, func(s objectStore) { s.proxy.Set(s3server.Faults{}) }}
 }
 
 // withoutBucket requires that publishes go on during an outage, and uploads after it.

@@ -1,5 +1,5 @@
-// Package seaweed runs a real SeaweedFS on the loopback interface, as an S3 for tests.
-package seaweed
+// Package s3server runs a real SeaweedFS on the loopback interface, as an S3 for tests.
+package s3server
 
 import (
 	"context"
@@ -71,8 +71,8 @@ type Server struct {
 	process *exec.Cmd // nil after Kill
 }
 
-// Start returns when the empty bucket accepts writes.
-func Start(t testing.TB) *Server {
+// StartSeaweedFS returns when the empty bucket accepts writes.
+func StartSeaweedFS(t testing.TB) *Server {
 	t.Helper()
 	s := &Server{t: t, dir: t.TempDir()}
 	logins := filepath.Join(s.dir, "logins.json")

@@ -1,4 +1,4 @@
-package seaweed
+package s3server
 
 import (
 	"io"
