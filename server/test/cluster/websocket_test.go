@@ -1,13 +1,17 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/coder/websocket"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -54,6 +58,8 @@ func TestWebSocketChecksOriginAndHost(t *testing.T) {
 		for _, origin := range []string{"http://shop.example", "https://shop.example:8443", "https://shop.example.org", "http://localhost:3000", "null"} {
 			expect("localhost", origin, foreign)
 		}
+		expect("localhost", "null", "serve the page")
+		expect("localhost", "file://", "serve the page")
 		expect("rebound.example", "http://rebound.example", "has no users")
 
 		scenario.Ask(t, c.Brokers[0], "USER ADD root admin=true password=secret", "DATA")
@@ -116,5 +122,56 @@ func TestWebSocketKeepsASlowReaderAndCutsAStalledOne(t *testing.T) {
 			t.Fatal("the slow reader was cut off")
 		}
 		harness.Eventually(t, "the stalled reader is cut off", func() bool { return !isConnected() })
+	})
+}
+
+// dialFrames returns a WebSocket whose control frames the test can use.
+func dialFrames(t *testing.T, b *testcluster.Broker, o websocket.DialOptions) *websocket.Conn {
+	o.HTTPClient = &http.Client{Transport: &http.Transport{DialContext: b.DialContext}}
+	o.Host = "localhost"
+	frames, _, err := websocket.Dial(t.Context(), "ws://"+b.WebSocket, &o)
+	scenario.Must(t, err)
+	t.Cleanup(func() { _ = frames.CloseNow() })
+	return frames
+}
+
+func TestWebSocketAnswersThePingOfASlowReader(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, testcluster.Options{Alone: true, WebSocket: true, Config: "limits: {write_deadline: 1m}"}).Brokers[0]
+		scenario.Ask(t, b, "TOPIC CREATE orders", "+OK orders")
+		scenario.FillTo(t, b, "orders/0", 16<<20)
+		frames := dialFrames(t, b, websocket.DialOptions{})
+		stream := websocket.NetConn(t.Context(), frames, websocket.MessageBinary)
+		_, err := io.WriteString(stream, "SUB orders@earliest 1\r\n")
+		scenario.Must(t, err)
+		var reader sync.WaitGroup
+		defer reader.Wait()
+		reader.Go(func() {
+			<-time.After(20 * time.Second)
+			if _, err := io.CopyN(io.Discard, stream, 15<<20); err != nil {
+				t.Error(err)
+			}
+		})
+		<-time.After(time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		scenario.Must(t, frames.Ping(ctx))
+	})
+}
+
+func TestIdleWebSocketGetsPings(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.Start(t, testcluster.Options{Alone: true, WebSocket: true}).Brokers[0]
+		pings := 0
+		frames := dialFrames(t, b, websocket.DialOptions{OnPingReceived: func(context.Context, []byte) bool {
+			pings++
+			return true
+		}})
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Second)
+		defer cancel()
+		_, err := io.Copy(io.Discard, websocket.NetConn(ctx, frames, websocket.MessageBinary))
+		if pings != 3 {
+			t.Errorf("%d pings until %v", pings, err)
+		}
 	})
 }

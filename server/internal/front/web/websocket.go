@@ -96,7 +96,11 @@ func (ws *WebSockets) admit(r *http.Request) *errcode.Error {
 	if isOwn && (ws.opt.Users.NeedsLogin() || LoopbackHost.includes(r)) {
 		return nil
 	}
-	return errcode.New(errcode.NotAllowed, fmt.Sprintf("pages of the origin %q may not connect", request.Clip(origin)), "add it to websocket.origins")
+	hint := "add it to websocket.origins"
+	if _, originHost, _ := strings.Cut(origin, "://"); originHost == "" {
+		hint = "local files and sandboxed pages have no origin that can be listed; serve the page over HTTP, and list that origin in websocket.origins"
+	}
+	return errcode.New(errcode.NotAllowed, fmt.Sprintf("pages of the origin %q may not connect", request.Clip(origin)), hint)
 }
 
 // Accept implements net.Listener.
