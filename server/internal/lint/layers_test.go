@@ -166,7 +166,8 @@ var layers = map[string][]string{
 	"clients/cli/internal/groupcmd":  {"protocol", "clients/go", "clients/cli/bridgecmd", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/platform"},
 	"clients/cli/internal/recordcmd": {"protocol", "clients/go", "clients/cli/bulk", "clients/cli/exact", "clients/cli/format", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/lines", "clients/cli/measure", "clients/cli/platform", "clients/cli/together"},
 
-	"packaging/internal/image": {},
+	"packaging/internal/image":   {},
+	"packaging/internal/notices": {},
 
 	"server":                           {"server/internal/program"},
 	"server/trunkline-server":          {"server/internal/program"},

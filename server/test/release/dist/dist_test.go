@@ -5,6 +5,7 @@ package dist
 import (
 	"bytes"
 	"context"
+	"debug/buildinfo"
 	"fmt"
 	"os"
 	"os/exec"
@@ -92,6 +93,7 @@ func TestArchiveRunsWhereItIsUnpacked(t *testing.T) {
 		}
 	}
 	checkPages(t, dir)
+	checkNotices(t, dir, filepath.Join(dir, "bin"))
 	for command, want := range map[string]string{
 		"trunkline version": "trunkline " + version + " ", "trunkline-server --version": "trunkline-server " + version,
 	} {
@@ -115,6 +117,26 @@ func checkPages(t *testing.T, dir string) {
 	}
 }
 
+// checkNotices compares the notices in a directory with the modules that the built programs name.
+func checkNotices(t *testing.T, dir, programs string) {
+	t.Helper()
+	notices, err := os.ReadFile(filepath.Join(dir, "THIRD-PARTY-NOTICES"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"trunkline", "trunkline-server"} {
+		info, err := buildinfo.ReadFile(filepath.Join(programs, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, module := range info.Deps {
+			if !bytes.Contains(notices, []byte(module.Path+" "+module.Version+":")) {
+				t.Errorf("%s links %s, which has no notice", name, module.Path)
+			}
+		}
+	}
+}
+
 // docDir is where the Debian package and the container image have the pages.
 const docDir = "usr/share/doc/trunkline"
 
@@ -122,6 +144,7 @@ func TestPackageHasTheManual(t *testing.T) {
 	dir := t.TempDir()
 	output(t, "dpkg-deb", "--extract", built(t, checkouts[0], "*.deb"), dir)
 	checkPages(t, filepath.Join(dir, docDir))
+	checkNotices(t, filepath.Join(dir, docDir), filepath.Join(dir, "usr/bin"))
 }
 
 func TestPackageInstallsServesAndIsRemoved(t *testing.T) {

@@ -98,6 +98,7 @@ func (c *container) checkRecords(t *testing.T, url string) {
 func TestImageHasTheManualAndAuthorities(t *testing.T) {
 	c := unpackImage(t)
 	checkPages(t, filepath.Join(c.root, docDir))
+	checkNotices(t, filepath.Join(c.root, docDir), filepath.Join(c.root, "usr/bin"))
 	text, err := os.ReadFile(filepath.Join(c.root, "etc/ssl/certs/ca-certificates.crt"))
 	if err != nil || !x509.NewCertPool().AppendCertsFromPEM(text) {
 		t.Errorf("no authorities: %v", err)
