@@ -67,7 +67,7 @@ tier:
 
 # The chart's own ZooKeeper.
 ensemble:
-  image: zookeeper:3.9
+  image: zookeeper:3.9 # CRI-O may need the full name, with the registry
   replicas: 3 # cannot change later
   heapMiB: 512
   persistence:
@@ -81,8 +81,8 @@ monitoring:
   enabled: false # a ServiceMonitor for the Prometheus Operator
   tokenSecret: "" # a Secret whose key token is the login of Prometheus; empty: NAME-metrics
   labels: {} # those by which your Prometheus selects monitors and rules
-  rules: "" # a PrometheusRule: --set-file monitoring.rules=conf/prometheus-alerts.yaml
-  dashboard: "" # a ConfigMap for Grafana: --set-file monitoring.dashboard=conf/grafana-dashboard.json
+  rules: "" # true: a PrometheusRule with the included alerts; or the text of your own rules
+  dashboard: "" # true: a ConfigMap for Grafana with the included dashboard; or the text of your own
 
 # required: two brokers never share a node, nor do two members of the ensemble. preferred also fits a single node.
 spread: preferred

@@ -77,8 +77,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Replicas fill their volumes together, and clients still need a broker to read and to free space.
           readinessProbe:
-            httpGet: {path: "/readyz?caught_up=true", port: http}
+            httpGet: {path: "/readyz?caught_up=true&allow_full=true", port: http}
             initialDelaySeconds: {{ .Values.readinessDelaySeconds }}
             periodSeconds: 2
             timeoutSeconds: 5

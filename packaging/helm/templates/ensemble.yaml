@@ -33,9 +33,9 @@ spec:
   selector:
     {{- $labels | nindent 4 }}
   ports:
-    - {name: client, port: 2181}
-    - {name: quorum, port: 2888}
-    - {name: election, port: 3888}
+    - {name: client, port: 2181, appProtocol: tcp}
+    - {name: quorum, port: 2888, appProtocol: tcp}
+    - {name: election, port: 3888, appProtocol: tcp}
 ---
 apiVersion: apps/v1
 kind: StatefulSet

@@ -37,7 +37,7 @@ kind: PrometheusRule
 metadata:
   {{- toYaml $metadata | nindent 2 }}
 spec:
-  {{- . | nindent 2 }}
+  {{- kindIs "bool" . | ternary ($.Files.Get "files/prometheus-alerts.yaml") . | nindent 2 }}
 {{- end }}
 {{- with .Values.monitoring.dashboard }}
 ---
@@ -47,5 +47,5 @@ metadata:
   {{- include "trunkline.metadata" (list $ "monitoring" "-dashboard") | nindent 2 }}
     grafana_dashboard: "1"
 data:
-  trunkline.json: {{ toJson . }}
+  trunkline.json: {{ kindIs "bool" . | ternary ($.Files.Get "files/grafana-dashboard.json") . | toJson }}
 {{- end }}

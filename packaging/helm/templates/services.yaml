@@ -1,4 +1,6 @@
-# The first address for clients.
+{{- $http := ternary "http" "https" (empty .Values.tls.secretName) -}}
+# The first address for clients. Without appProtocol, a service mesh waits for the client's first bytes, while a NATS
+# client waits for the server's.
 apiVersion: v1
 kind: Service
 metadata:
@@ -8,10 +10,10 @@ spec:
     {{- include "trunkline.labels" (list $ "broker") | nindent 4 }}
   sessionAffinity: ClientIP # a login of the console is valid at one broker
   ports:
-    - {name: client, port: 8765}
-    - {name: http, port: 8766}
+    - {name: client, port: 8765, appProtocol: tcp}
+    - {name: http, port: 8766, appProtocol: {{ $http }} }
     {{- if .Values.kafka.enabled }}
-    - {name: kafka, port: 9092}
+    - {name: kafka, port: 9092, appProtocol: tcp}
     {{- end }}
 ---
 # The name of each broker. The others must reach a broker before it is ready.
@@ -25,10 +27,10 @@ spec:
   selector:
     {{- include "trunkline.labels" (list $ "broker") | nindent 4 }}
   ports:
-    - {name: client, port: 8765}
-    - {name: http, port: 8766}
+    - {name: client, port: 8765, appProtocol: tcp}
+    - {name: http, port: 8766, appProtocol: {{ $http }} }
     {{- if .Values.kafka.enabled }}
-    - {name: kafka, port: 9092}
+    - {name: kafka, port: 9092, appProtocol: tcp}
     {{- end }}
 {{- if .Values.external.enabled }}
 {{- range until (int .Values.replicas) }}
@@ -52,9 +54,9 @@ spec:
   selector:
     statefulset.kubernetes.io/pod-name: {{ $pod }}
   ports:
-    - {name: client, port: 8765}
+    - {name: client, port: 8765, appProtocol: tcp}
     {{- if $.Values.kafka.enabled }}
-    - {name: kafka, port: 9094}
+    - {name: kafka, port: 9094, appProtocol: tcp}
     {{- end }}
 {{- end }}
 {{- end }}

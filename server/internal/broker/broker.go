@@ -169,7 +169,7 @@ func (b *Broker) Ready() error {
 	if errors.Is(state.Unreachable, ErrUnresolved) { // Kubernetes may publish the name only when the broker is ready
 		return b.pool.Healthy()
 	}
-	return cmp.Or(b.pool.Healthy(), state.Unreachable)
+	return cmp.Or(state.Unreachable, b.pool.Healthy()) // in this order, because a probe may allow a full disk
 }
 
 // CheckRoom returns an error unless the default store has its reserve, and room for records.

@@ -226,7 +226,21 @@ func TestBrokerThatStartsOnAFullDiskHasNotCaughtUp(t *testing.T) {
 		b.Start()
 		<-time.After(10 * time.Second)
 		awaitPage(t, b, caughtUp, 503, "storage.reserve")
+		awaitPage(t, b, caughtUp+"&allow_full=true", 503, "storage.reserve")
 		free()
 		awaitPage(t, b, caughtUp, 200, "ok")
+	})
+}
+
+func TestProbeCanAllowADiskThatHasFilledUp(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{})
+		c.CreateTopic("orders", "partitions=1 replicas=1")
+		b := c.Broker(c.WaitInSync("orders")[0].Leader)
+		awaitPage(t, b, caughtUp, 200, "ok")
+		b.FillDisk(0)
+		scenario.AwaitAnswer(t, b, "SEND orders "+strings.Repeat("x", 10_000), "STORAGE_FULL")
+		awaitPage(t, b, caughtUp, 503, "STORAGE_FULL")
+		awaitPage(t, b, caughtUp+"&allow_full=true", 200, "warning")
 	})
 }

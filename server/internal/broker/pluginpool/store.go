@@ -251,6 +251,9 @@ func (p *Pool) engines() map[string]Engine {
 	return all
 }
 
+// ErrFull is the cause of the error of Healthy for a full disk.
+var ErrFull = errors.New(string(errcode.StorageFull))
+
 // Healthy returns the error of the first store that accepts no records, or nil.
 //
 // A broker whose disk is full or frozen, or whose log directory is fenced is not ready, because it cannot accept records; etcd and
@@ -266,7 +269,7 @@ func (p *Pool) Healthy() error {
 		var full *logio.FullError
 		switch {
 		case errors.As(err, &full):
-			return fmt.Errorf("%s: the disk of the store %s is full: publishing is refused until there is room, reading goes on (%w)", errcode.StorageFull, name, full.Err)
+			return fmt.Errorf("%w: the disk of the store %s is full: publishing is refused until there is room, reading goes on (%w)", ErrFull, name, full.Err)
 		case err != nil:
 			return fmt.Errorf("%s: the store %s takes no records: %w", errcode.StorageUnavailable, name, err)
 		}

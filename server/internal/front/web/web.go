@@ -37,18 +37,28 @@ const timeout = 5 * time.Second
 // headerBytesMax limits the URL and the headers of a request. It has room for the positions of all partitions of a topic.
 const headerBytesMax = 64 << 10
 
-// Readiness returns why the broker does not serve, or nil. With caughtUp, it must also have caught up since its start.
-type Readiness func(caughtUp bool) error
+// Probe has the parameters of /readyz.
+type Probe struct {
+	CaughtUp  bool // the broker must also have caught up since its start
+	AllowFull bool // a full disk is only a warning
+}
+
+// Readiness returns why the broker does not serve, or nil.
+type Readiness func(Probe) error
 
 func (ready Readiness) serve(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
-	caughtUp, err := strconv.ParseBool(query.Get("caught_up"))
-	if err != nil && query.Has("caught_up") {
-		protect(w.Header())
-		http.Error(w, "caught_up must be true or false", http.StatusBadRequest)
-		return
+	var probe Probe
+	for name, field := range map[string]*bool{"caught_up": &probe.CaughtUp, "allow_full": &probe.AllowFull} {
+		value, err := strconv.ParseBool(query.Get(name))
+		if err != nil && query.Has(name) {
+			protect(w.Header())
+			http.Error(w, name+" must be true or false", http.StatusBadRequest)
+			return
+		}
+		*field = value
 	}
-	answerProbe(w, ready(caughtUp))
+	answerProbe(w, ready(probe))
 }
 
 // New returns a server.

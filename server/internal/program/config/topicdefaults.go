@@ -38,6 +38,9 @@ func topicDefault(s topicsetting.Setting) kind {
 		if value == "" {
 			return nil
 		}
+		if s.Key == "tier" { // Helm and other readers of YAML 1.1 turn on and off into booleans
+			value = cmp.Or(map[string]string{"true": "on", "false": "off"}[value], value)
+		}
 		if _, err := request.ParseCreateTopic("any", []string{s.Key + "=" + value}); err != nil {
 			return fmt.Errorf("is not allowed: %w", plain(err))
 		}

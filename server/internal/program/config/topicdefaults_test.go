@@ -47,3 +47,12 @@ func TestTopicDefaultsRefuseWhatNoTopicCouldHave(t *testing.T) {
 		}
 	}
 }
+
+func TestDefaultOfTierMayBeABoolean(t *testing.T) {
+	for value, want := range map[string]string{"true": "on", "false": "off"} {
+		c, err := load(t, "tier: {url: 'file:///srv'}\ntopics: {defaults: {tier: "+value+"}}", nil, nil)
+		if err != nil || c.Topics.Defaults["tier"] != want {
+			t.Errorf("%s: %v, %v", value, c.Topics.Defaults, err)
+		}
+	}
+}

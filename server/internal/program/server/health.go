@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 )
@@ -22,11 +23,11 @@ type health struct {
 func (h *health) is(ready web.Readiness) { h.ready.Store(&ready) }
 
 // isNot says why the server does not serve.
-func (h *health) isNot(why string) { h.is(func(bool) error { return errors.New(why) }) }
+func (h *health) isNot(why string) { h.is(func(web.Probe) error { return errors.New(why) }) }
 
 // now leaves the reasons out once there are users, because they have names and addresses, and a probe needs no login.
-func (h *health) now(caughtUp bool) error {
-	err := (*h.ready.Load())(caughtUp)
+func (h *health) now(probe web.Probe) error {
+	err := (*h.ready.Load())(probe)
 	if data := h.data.Load(); err == nil || data == nil || !data.HasUsers() {
 		return err
 	}
@@ -37,11 +38,13 @@ func (h *health) now(caughtUp bool) error {
 }
 
 // readiness returns the result of /readyz for a broker that has started.
-func readiness(b *broker.Broker, caughtUp bool) error {
-	if err := b.Ready(); err != nil {
+func readiness(b *broker.Broker, probe web.Probe) error {
+	err := b.Ready()
+	isAllowed := probe.AllowFull && errors.Is(err, pluginpool.ErrFull)
+	if err != nil && !isAllowed {
 		return err
 	}
-	if state, _ := b.Peers().State(); caughtUp && state.CatchingUp != nil {
+	if state, _ := b.Peers().State(); probe.CaughtUp && state.CatchingUp != nil {
 		return fmt.Errorf("catching up: %w", state.CatchingUp)
 	}
 	var warnings web.Warnings

@@ -55,7 +55,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.bridges.apply(s.cfg.Bridges)
 	s.watchProblems()
 	s.addConsoleAndAPI()
-	s.health.is(func(caughtUp bool) error { return readiness(s.broker, caughtUp) })
+	s.health.is(func(probe web.Probe) error { return readiness(s.broker, probe) })
 	return nil
 }
 

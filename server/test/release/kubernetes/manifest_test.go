@@ -31,6 +31,8 @@ type object struct {
 		ServiceName              string
 		PodManagementPolicy      string
 		PublishNotReadyAddresses bool
+		Ports                    []struct{ Name, AppProtocol string }
+		Groups                   []struct{ Name string }
 		Template                 struct{ Spec podSpec }
 	}
 }

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -22,7 +23,7 @@ var variants = map[string][]string{
 	},
 	"tier": {
 		"--set", "config.tier.url=s3://logs/shop,config.tier.endpoint=https://127.0.0.1:9000",
-		"--set", "tier.credentialsSecret=login,tier.tlsSecret=certificate",
+		"--set", "tier.credentialsSecret=login,tier.tlsSecret=certificate,config.topics.defaults.tier=true",
 	},
 	"everything": {"--values", "testdata/everything.yaml",
 		"--set-file", "monitoring.rules=" + repository + "/conf/prometheus-alerts.yaml",
@@ -78,5 +79,38 @@ func TestChartRefusesANameThatNoServiceCanHave(t *testing.T) {
 	out, err := exec.Command(testenv.Program(t, "helm"), "template", "1a.b", chart).CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "must begin with a letter") {
 		t.Errorf("%v, %.300s", err, out)
+	}
+}
+
+func TestServicesNameTheirProtocols(t *testing.T) {
+	for secret, web := range map[string]string{"": "http", "certificate": "https"} {
+		for name, o := range render(t, "--set", "external.enabled=true,external.domain=example.com,tls.secretName="+secret) {
+			for _, port := range o.Spec.Ports {
+				want := "tcp"
+				if port.Name == "http" {
+					want = web
+				}
+				if port.AppProtocol != want {
+					t.Errorf("%s: %+v", name, port)
+				}
+			}
+		}
+	}
+}
+
+func TestChartIncludesRulesAndDashboard(t *testing.T) {
+	m := render(t, "--set", "monitoring.rules=true,monitoring.dashboard=true")
+	if len(m["PrometheusRule/trunkline"].Spec.Groups) == 0 {
+		t.Error("there are no rules")
+	}
+	if got := m["ConfigMap/trunkline-dashboard"].Data["trunkline.json"]; got != readFile(t, repository+"/conf/grafana-dashboard.json") {
+		t.Errorf("the dashboard is %.100q", got)
+	}
+}
+
+func TestNullRemovesTheFixedIDs(t *testing.T) {
+	const values = "podSecurityContext.runAsUser=null,podSecurityContext.runAsGroup=null,podSecurityContext.fsGroup=null"
+	if id := regexp.MustCompile(`(runAsUser|runAsGroup|fsGroup):.*`).FindString(output(t, helmTemplate(t, "--set", values))); id != "" {
+		t.Error(id)
 	}
 }

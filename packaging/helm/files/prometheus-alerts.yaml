@@ -1,0 +1,187 @@
+# Alert rules for Prometheus. Name this file in rule_files, and call the scrape job "trunkline".
+groups:
+  - name: trunkline
+    rules:
+      - alert: TrunklineBrokerDown
+        expr: up{job="trunkline"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
+          description: Start the broker, or check its HTTP port and the login of Prometheus.
+      - alert: TrunklineNotReady
+        expr: trunkline_ready == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve"
+          description: Run trunkline doctor; /readyz has the reason too.
+      - alert: TrunklineBrokerUnreachable
+        expr: trunkline_broker_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach broker {{ $labels.broker }}"
+          description: Run trunkline cluster info.
+      - alert: TrunklineMetadataAway
+        expr: trunkline_metadata_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach the metadata store"
+          description: Check ZooKeeper or etcd. Until it is back, no dead leader is replaced.
+      - alert: TrunklinePartitionsOffline
+        expr: trunkline_partitions{state="offline"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.instance }} are offline"
+          description: Run trunkline doctor.
+      - alert: TrunklinePartitionsLeaderless
+        expr: max by (job) (trunkline_leaderless_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader"
+          description: Start the brokers that are down; trunkline cluster info names them.
+      - alert: TrunklinePublishesRefused
+        expr: max by (job) (trunkline_below_min_insync_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have too few in-sync replicas for publishes"
+          description: Start the brokers that are down; trunkline cluster info names them.
+      - alert: TrunklineUnderReplicated
+        expr: max by (job) (trunkline_under_replicated_partitions) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions lack a replica"
+          description: Run trunkline cluster info. trunkline_replica_lag_records shows whether a broker catches up.
+      - alert: TrunklineReplicasFlapping
+        expr: sum by (job) (changes(trunkline_isr_shrinks_total[30m])) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "Replicas keep dropping out of sync"
+          description: Look for a slow disk or network.
+      - alert: TrunklineUncleanElection
+        expr: increase(trunkline_unclean_elections_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An unclean election on {{ $labels.instance }} may have lost records"
+          description: The log of that broker names the partition.
+      - alert: TrunklineDamagedReplicas
+        expr: trunkline_damaged_replicas > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damage that could not be repaired"
+          description: Check its disk, and run trunkline doctor.
+      - alert: TrunklineProblem
+        expr: trunkline_problems > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the problem {{ $labels.kind }}"
+          description: Run trunkline doctor, which says what to do.
+      - alert: TrunklineWriteErrors
+        expr: increase(trunkline_write_errors_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes fail on {{ $labels.instance }}"
+          description: Check its disk and its log.
+      - alert: TrunklineSlowDisk
+        expr: histogram_quantile(0.99, rate(trunkline_sync_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }}"
+          description: Check what else uses that disk.
+      - alert: TrunklineDiskLow
+        expr: trunkline_disk_free_bytes / trunkline_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} are free"
+          description: Add space, add a broker, or lower the retention of the largest topics.
+      - alert: TrunklineDiskFilling
+        expr: >-
+          predict_linear(trunkline_disk_free_bytes[1h], 4 * 3600) < 0 and
+          trunkline_disk_free_bytes / trunkline_disk_size_bytes < 0.4
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within four hours"
+          description: Add space, or lower the retention of the topics that grow.
+      - alert: TrunklineTierBucketFailing
+        expr: count by (job) (trunkline_tier_up == 0) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The bucket of tiered storage fails for {{ $value }} brokers"
+          description: Run trunkline doctor, which has the cause. Meanwhile the disks fill, and old records may be unreadable.
+      - alert: TrunklineTierBacklog
+        expr: max by (job, topic) (trunkline_tier_backlog_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for their upload"
+          description: Run trunkline doctor. If the bucket works, check the bandwidth to it.
+      - alert: TrunklineTierBroken
+        expr: sum by (job, kind) (trunkline_problems{kind=~"tier_(conflict|owner|damage|unconfigured)"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Tiered storage has the problem {{ $labels.kind }}, which does not end by itself"
+          description: Run trunkline doctor, which says what to do.
+      - alert: TrunklineGroupBehind
+        # Positions do not expire, so a group without members for a day counts as abandoned.
+        expr: >-
+          max by (job, group) (trunkline_group_lag_seconds) > 300 unless
+          max by (job, group) (max_over_time(trunkline_group_members[1d])) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records have waited {{ $value | humanizeDuration }} for group {{ $labels.group }}"
+          description: trunkline group info shows the hosts of its members, and when they last committed.
+      - alert: TrunklineRecordsGivenUp
+        expr: >-
+          max by (job, group) (trunkline_group_given_up_records_total) >
+          (max by (job, group) (max_over_time(trunkline_group_given_up_records_total[1h] offset 1h)) or
+          0 * max by (job, group) (trunkline_group_given_up_records_total))
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} has given up records"
+          description: Read its dead letters before they expire, correct the cause, and run trunkline group redrive.
+      - alert: TrunklineRecordsSkipped
+        expr: max by (job, group) (trunkline_group_skipped_records_total) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Records were deleted before group {{ $labels.group }} read them"
+          description: Keep records longer, or start more members. A seek resets the count.
+      - alert: TrunklineTransactionOpen
+        expr: max by (job) (trunkline_transaction_oldest_seconds) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: A transaction has delayed the readers of its partitions for more than five minutes
+          description: Run trunkline doctor, which names it. trunkline transaction abort ends it.
+      - alert: TrunklinePluginDown
+        expr: trunkline_plugin_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Plugin {{ $labels.kind }}/{{ $labels.name }} does not run on {{ $labels.instance }}"
+          description: Run trunkline plugin info.
+      - alert: TrunklineBridgeDown
+        expr: trunkline_bridge_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Bridge {{ $labels.bridge }} does not copy {{ $labels.from }}"
+          description: Run trunkline bridge info.
+      - alert: TrunklineCertificateExpires
+        expr: trunkline_certificate_renewal_timestamp_seconds < time()
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.key }} of {{ $labels.instance }} expires soon"
+          description: Replace the file.
