@@ -54,6 +54,7 @@ CONDA_PACKAGES := $(strip \
 	$(call unless-installed,helm,kubernetes-helm=4.2.0) \
 	$(call unless-installed,kube-apiserver,kubernetes-server=1.34.3) \
 	$(call unless-installed,weed,seaweedfs=4.18) \
+	$(call unless-installed,minio,minio-server=2025.01.20.14.49.07) \
 	$(call unless-installed,docker-compose,docker-compose=5.5.1))
 
 # The folder of a test decides its tier. The first tier has all folders that these three lists do not name.
@@ -188,11 +189,11 @@ system-tools: python-tools ## install what the second tier needs; as root
 test-tools: system-tools conda-tools ## install what all tiers need; as root
 	$(call apt-install,$(RELEASE_PACKAGES))
 
-conda-tools: ## install helm, kube-apiserver, weed and docker-compose below bin, unless they are on the PATH; needs micromamba
+conda-tools: ## install helm, kube-apiserver, weed, minio and docker-compose below bin, unless they are on the PATH; needs micromamba
 	@[ -z '$(CONDA_PACKAGES)' ] || [ "$$(cat '$(CONDA)/pins' 2>/dev/null)" = '$(CONDA_PACKAGES)' ] || { \
 		rm -rf '$(CONDA)' && micromamba create -q -y -p '$(CONDA)' --override-channels -c conda-forge $(CONDA_PACKAGES) && \
 		echo '$(CONDA_PACKAGES)' >'$(CONDA)/pins'; } || \
-		{ echo 'make $@: put helm, kube-apiserver, weed and docker-compose on the PATH, or micromamba, which installs $(CONDA_PACKAGES)' >&2; exit 1; }
+		{ echo 'make $@: put helm, kube-apiserver, weed, minio and docker-compose on the PATH, or micromamba, which installs $(CONDA_PACKAGES)' >&2; exit 1; }
 
 python-tools: ## install the pinned Python linters and libraries below bin; needs python3 with venv
 	$(call apt-install,$(VENV_PACKAGES))

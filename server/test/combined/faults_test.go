@@ -29,6 +29,7 @@ type fault struct {
 	cluster bool // a lone server cannot have it
 	bridges bool // it needs a bridge
 	tiers   bool // it concerns the object store
+	hidden  bool // retries hide it, so requests for old records must succeed too
 	kills   bool // the broker's process ends
 	disk    bool // it concerns only the disk
 }
@@ -57,6 +58,10 @@ var faults = []*fault{
 	{name: "cut from NATS", outage: anyOutage, bridges: true, inject: func(w *world, _ *broker) { w.repairWith(w.nats.cut()) }},
 	{name: "object store away", outage: anyOutage, tiers: true, inject: func(w *world, _ *broker) { w.intercept(refuseObjects) }},
 	{name: "unsteady object store", outage: anyOutage, tiers: true, inject: func(w *world, _ *broker) { w.intercept(unsteadyObjects()) }},
+	{name: "full object store", outage: anyOutage, tiers: true, inject: func(w *world, _ *broker) { w.intercept(refuseWrites) }},
+	{name: "unreliable object store", outage: anyOutage, tiers: true, hidden: true, inject: func(w *world, _ *broker) {
+		w.intercept(unreliableObjects())
+	}},
 	{name: "cut from the object store", outage: anyOutage, tiers: true, inject: func(w *world, b *broker) {
 		w.cluster.Cut(b.ID, testcluster.Bucket)
 	}},
@@ -259,7 +264,7 @@ func (w *world) mustProgress(a *action, t *topic) bool {
 		survived &^= metadata // a change of the leader may be half done
 	}
 	for _, i := range w.recent {
-		if i.tiers && t.kind.tiered && a.writer == nil { // it may need old records
+		if i.tiers && !i.hidden && t.kind.tiered && a.writer == nil { // it may need old records
 			return false
 		}
 		survived &= i.outage

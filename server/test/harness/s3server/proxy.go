@@ -49,6 +49,7 @@ func (s *Server) Proxy(t testing.TB) *Proxy {
 			r.Out.URL.Host = s.Address
 		},
 	}}
+	p.Key = s.Key
 	p.Set(Faults{})
 	server := httptest.NewServer(http.HandlerFunc(p.serve))
 	p.Address = strings.TrimPrefix(server.URL, "http://")
@@ -85,7 +86,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	if state.StripConditions {
 		r.Header.Del("If-Match")
 		r.Header.Del("If-None-Match")
-		r = signer.SignV4(*r, AccessKey, SecretKey, "", "us-east-1") // the old signature covers them
+		r = signer.SignV4(*r, p.Key, SecretKey, "", "us-east-1") // the old signature covers them
 	}
 	p.forward.ServeHTTP(w, r)
 }

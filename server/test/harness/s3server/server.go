@@ -1,8 +1,9 @@
-// Package s3server runs a real SeaweedFS on the loopback interface, as an S3 for tests.
+// Package s3server runs a real SeaweedFS or MinIO on the loopback interface, as an S3 for tests.
 package s3server
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
 	"os/exec"
@@ -19,14 +20,14 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
-// The bucket and its logins, which share the secret.
+// The bucket and its logins, which share the secret. MinIO has only AdminKey.
 const (
 	Bucket      = "trunkline"
 	AccessKey   = "writer"
 	ReadOnlyKey = "reader"
 	SecretKey   = "secret-of-the-tests"
 
-	AdminKey = "admin" // its writes create missing buckets
+	AdminKey = "admin" // at SeaweedFS, its writes create missing buckets
 )
 
 const identities = `{"identities": [
@@ -37,7 +38,10 @@ const identities = `{"identities": [
 const startTimeout = 2 * time.Minute
 
 // Endpoint is the address of a Server or a Proxy.
-type Endpoint struct{ Address string }
+type Endpoint struct {
+	Address string
+	Key     string // the access key for brokers
+}
 
 // URL returns the value for tier.endpoint.
 func (e Endpoint) URL() string { return "http://" + e.Address }
@@ -46,7 +50,7 @@ func (e Endpoint) URL() string { return "http://" + e.Address }
 func (e Endpoint) Env(prefix string) []string {
 	return []string{
 		"TRUNKLINE_TIER_URL=s3://" + Bucket + "/" + prefix, "TRUNKLINE_TIER_ENDPOINT=" + e.URL(),
-		"TRUNKLINE_TIER_ACCESS_KEY=" + AccessKey, "TRUNKLINE_TIER_SECRET_KEY=" + SecretKey,
+		"TRUNKLINE_TIER_ACCESS_KEY=" + e.Key, "TRUNKLINE_TIER_SECRET_KEY=" + SecretKey,
 	}
 }
 
@@ -60,13 +64,14 @@ func (e Endpoint) Client(t testing.TB) *minio.Client {
 	return client
 }
 
-// Server is a SeaweedFS that ends with the test. Only one goroutine at a time may kill or restart it.
+// Server is a service that ends with the test. Only one goroutine at a time may kill or restart it.
 type Server struct {
 	Endpoint
 
 	t       testing.TB
 	dir     string
 	command []string
+	env     []string
 	ports   []string
 	process *exec.Cmd // nil after Kill
 }
@@ -75,6 +80,8 @@ type Server struct {
 func StartSeaweedFS(t testing.TB) *Server {
 	t.Helper()
 	s := &Server{t: t, dir: t.TempDir()}
+	s.Key = AccessKey
+	s.env = []string{"WEED_MASTER_VOLUME_GROWTH_COPY_1=1"} // a new server delays writes for 13 s before its second volume
 	logins := filepath.Join(s.dir, "logins.json")
 	if err := os.WriteFile(logins, []byte(strings.ReplaceAll(identities, "SECRET", SecretKey)), 0o600); err != nil {
 		t.Fatal(err)
@@ -93,6 +100,26 @@ func StartSeaweedFS(t testing.TB) *Server {
 	t.Cleanup(s.Kill)
 	s.Restart()
 	return s
+}
+
+// StartMinIO returns when the empty bucket accepts writes.
+func StartMinIO(t testing.TB) *Server {
+	t.Helper()
+	s := &Server{Endpoint: Endpoint{testenv.ReserveAddress(t), AdminKey}, t: t, dir: t.TempDir()}
+	s.command = []string{testenv.Program(t, "minio"), "server", "--quiet", "--address", s.Address, filepath.Join(s.dir, "data")}
+	s.env = []string{
+		"MINIO_ROOT_USER=" + AdminKey, "MINIO_ROOT_PASSWORD=" + SecretKey,
+		"MINIO_UPDATE=off", "MINIO_CALLHOME_ENABLE=off", "MINIO_BROWSER=off",
+	}
+	t.Cleanup(s.Kill)
+	s.Restart()
+	return s
+}
+
+// WithEach runs a test with a new server of each service.
+func WithEach(t *testing.T, test func(*testing.T, *Server)) {
+	t.Run("SeaweedFS", func(t *testing.T) { test(t, StartSeaweedFS(t)) })
+	t.Run("MinIO", func(t *testing.T) { test(t, StartMinIO(t)) })
 }
 
 // Kill ends the server at once.
@@ -123,7 +150,7 @@ func (s *Server) Restart() {
 	cmd := exec.Command(s.command[0], s.command[1:]...)
 	cmd.Dir = s.dir
 	cmd.Env = []string{"HOME=" + s.dir, "TMPDIR=" + s.dir, "AWS_EC2_METADATA_DISABLED=true"}
-	cmd.Env = append(cmd.Env, "WEED_MASTER_VOLUME_GROWTH_COPY_1=1") // a new server delays writes for 13 s before its second volume
+	cmd.Env = append(cmd.Env, s.env...)
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
@@ -132,7 +159,7 @@ func (s *Server) Restart() {
 	s.process = cmd
 	if err := s.awaitWrite(); err != nil {
 		text, _ := os.ReadFile(log.Name())
-		s.t.Fatalf("SeaweedFS is not ready: %v\n%s", err, text[max(0, len(text)-4000):])
+		s.t.Fatalf("%s is not ready: %v\n%s", s.command[0], err, text[max(0, len(text)-4000):])
 	}
 }
 
@@ -145,6 +172,9 @@ func (s *Server) awaitWrite() error {
 		_, err := client.PutObject(ctx, Bucket, key, strings.NewReader("x"), 1, minio.PutObjectOptions{})
 		if err == nil {
 			return client.RemoveObject(ctx, Bucket, key, minio.RemoveObjectOptions{})
+		}
+		if minio.ToErrorResponse(err).Code == minio.NoSuchBucket {
+			err = errors.Join(err, client.MakeBucket(ctx, Bucket, minio.MakeBucketOptions{}))
 		}
 		if backoff.Sleep(ctx, 100*time.Millisecond) != nil {
 			return err

@@ -10,8 +10,10 @@ import (
 )
 
 // Each topic has more objects than a page of the listing, which then skips to a key that does not exist.
-func TestFreshServerFindsAndTakesOverTopicsInS3(t *testing.T) {
-	env := s3server.StartSeaweedFS(t).Env("attach")
+func TestFreshServerFindsAndTakesOverTopicsInS3(t *testing.T) { s3server.WithEach(t, testTakeover) }
+
+func testTakeover(t *testing.T, service *s3server.Server) {
+	env := service.Env("attach")
 	owner := harness.StartIn(t, env)
 	for _, name := range []string{"a", "b"} {
 		scenario.AwaitAnswer(t, owner, "TOPIC CREATE "+name+" partitions=110 tier=on segment.time=1s", "+OK")

@@ -54,9 +54,11 @@ func (h history) verify(t *testing.T, read func(ctx context.Context, check func(
 	}
 }
 
-func TestTopicHoldsTenTimesItsDisk(t *testing.T) {
+func TestTopicHoldsTenTimesItsDisk(t *testing.T) { s3server.WithEach(t, testLongHistory) }
+
+func testLongHistory(t *testing.T, service *s3server.Server) {
 	disk := harness.NewDiskOfSize(t, "ext4", smallDiskBytes)
-	env := s3server.StartSeaweedFS(t).Env("history")
+	env := service.Env("history")
 	kafka := harness.FreeAddress(t)
 	s := harness.Prepare(t, filepath.Join(disk.At, "data"))
 	s.Setenv(env...)

@@ -19,7 +19,7 @@ import (
 )
 
 func s3Options(at s3server.Endpoint) s3.Options {
-	return s3.Options{Endpoint: at.URL(), Bucket: s3server.Bucket, Prefix: "a/b", AccessKey: s3server.AccessKey, SecretKey: s3server.SecretKey}
+	return s3.Options{Endpoint: at.URL(), Bucket: s3server.Bucket, Prefix: "a/b", AccessKey: at.Key, SecretKey: s3server.SecretKey}
 }
 
 func openS3(t testing.TB, o s3.Options) *s3.Store {
@@ -31,30 +31,34 @@ func openS3(t testing.TB, o s3.Options) *s3.Store {
 	return store
 }
 
-func TestPluginS3(t *testing.T) {
-	weed := s3server.StartSeaweedFS(t)
+func TestPluginS3(t *testing.T) { s3server.WithEach(t, testPlugin) }
+
+func testPlugin(t *testing.T, service *s3server.Server) {
 	t.Run("passes its suite", func(t *testing.T) {
-		config, _ := json.Marshal(map[string]s3.Options{"s3": s3Options(weed.Endpoint)})
+		config, _ := json.Marshal(map[string]s3.Options{"s3": s3Options(service.Endpoint)})
 		out, err := exec.Command(harness.Binary("trunkline"), "plugin", "test", "s3", "--kind", "objects", "--config", string(config)).CombinedOutput()
 		if err != nil {
 			t.Errorf("%v\n%s", err, out)
 		}
 	})
-	t.Run("names wrong settings", func(t *testing.T) { testWrongSettings(t, weed) })
-	t.Run("lets doctor name a wrong key", func(t *testing.T) { testDoctorWithoutTopics(t, weed) })
-	t.Run("lists in pages", func(t *testing.T) { testPages(t, weed) })
-	t.Run("outlasts faults", func(t *testing.T) { testFaultsOfTheBucket(t, weed) })
+	t.Run("names wrong settings", func(t *testing.T) { testWrongSettings(t, service) })
+	t.Run("lets doctor name a wrong key", func(t *testing.T) { testDoctorWithoutTopics(t, service) })
+	t.Run("lists in pages", func(t *testing.T) { testPages(t, service) })
+	t.Run("outlasts faults", func(t *testing.T) { testFaultsOfTheBucket(t, service) })
 }
 
-func testWrongSettings(t *testing.T, weed *s3server.Server) {
+func testWrongSettings(t *testing.T, service *s3server.Server) {
 	for want, spoil := range map[string]func(*s3.Options){
 		"tier.url":        func(o *s3.Options) { o.Bucket = "other" },
 		"tier.access_key": func(o *s3.Options) { o.AccessKey = "other" },
 		"tier.secret_key": func(o *s3.Options) { o.SecretKey = "other" },
 		"s3:PutObject":    func(o *s3.Options) { o.AccessKey = s3server.ReadOnlyKey },
 	} {
-		o := s3Options(weed.Endpoint)
+		o := s3Options(service.Endpoint)
 		spoil(&o)
+		if o.AccessKey == s3server.ReadOnlyKey && service.Key == s3server.AdminKey { // the service has no other keys
+			continue
+		}
 		store := openS3(t, o)
 		err := objects.Probe(t.Context(), store, "probes/1")
 		t.Log(err)
@@ -70,8 +74,8 @@ func testWrongSettings(t *testing.T, weed *s3server.Server) {
 	}
 }
 
-func testDoctorWithoutTopics(t *testing.T, weed *s3server.Server) {
-	s := harness.StartIn(t, append(weed.Env("doctor"), "TRUNKLINE_TIER_SECRET_KEY=other"))
+func testDoctorWithoutTopics(t *testing.T, service *s3server.Server) {
+	s := harness.StartIn(t, append(service.Env("doctor"), "TRUNKLINE_TIER_SECRET_KEY=other"))
 	console := harness.NewConsole(t, s.Client)
 	harness.Eventually(t, "doctor names the key once", func() bool {
 		out, _ := console.Run(t, "trunkline doctor")
@@ -79,8 +83,8 @@ func testDoctorWithoutTopics(t *testing.T, weed *s3server.Server) {
 	})
 }
 
-func testPages(t *testing.T, weed *s3server.Server) {
-	store := openS3(t, s3Options(weed.Endpoint))
+func testPages(t *testing.T, service *s3server.Server) {
+	store := openS3(t, s3Options(service.Endpoint))
 	want := []string{"id/topic.json"}
 	for _, partition := range []int{0, 1, 10, 11, 2} {
 		for _, name := range []string{"00-a", "00-a.index", "10-b", "manifest"} {
@@ -103,8 +107,8 @@ func testPages(t *testing.T, weed *s3server.Server) {
 	}
 }
 
-func testFaultsOfTheBucket(t *testing.T, weed *s3server.Server) {
-	proxy := weed.Proxy(t)
+func testFaultsOfTheBucket(t *testing.T, service *s3server.Server) {
+	proxy := service.Proxy(t)
 	store := openS3(t, s3Options(proxy.Endpoint))
 	proxy.Set(s3server.Faults{StripConditions: true})
 	if err := objects.Probe(t.Context(), store, "probes/1"); !errors.Is(err, objects.ErrUnconditional) {
@@ -122,7 +126,7 @@ func testFaultsOfTheBucket(t *testing.T, weed *s3server.Server) {
 	if _, err := store.Put(t.Context(), objects.NewUpload("kept", []byte("content"), objects.Condition{})); err != nil {
 		t.Fatal(err)
 	}
-	weed.Restart()
+	service.Restart()
 	before := proxy.Requests.Load()
 	body, _, err := store.Get(t.Context(), "kept", 3, 3)
 	if err != nil {
