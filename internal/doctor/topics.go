@@ -92,6 +92,13 @@ func ExamineTopics(brokers int, topics []answer.Topic) (all []Fault) {
 	if len(low) > 0 {
 		all = append(all, lowMinInSync(low[0].Name, others(low)))
 	}
+	pairs := slices.DeleteFunc(slices.Clone(topics), func(t answer.Topic) bool {
+		return numberOf(&t, "replicas") != 2 || numberOf(&t, "min.insync") > 1
+	})
+	if brokers >= ReplicasAdvised && len(pairs) > 0 {
+		all = append(all, Fault{false, pairs[0].Name + " has two replicas and min.insync=1, so an acknowledged record may be on a single disk" + others(pairs),
+			fmt.Sprintf("trunkline topic alter %s --replicas %d --set min.insync=2; give MirrorMaker replication.factor = -1", pairs[0].Name, ReplicasAdvised)})
+	}
 	return all
 }
 
