@@ -45,14 +45,15 @@ func (b *Broker) AlterTopic(ctx context.Context, name string, a Alteration) erro
 }
 
 func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name string, a Alteration) error {
-	err := b.changeWithBucket(ctx, func(ctx context.Context) error {
+	change := func(ctx context.Context) error {
 		for try := 1; ; try++ {
 			err := b.alterLocked(ctx, lookup([]byte(name)), name, a)
 			if !errors.Is(err, errOvertaken) || try == advanceTries {
 				return err
 			}
 		}
-	})
+	}
+	err := b.tiering.retrySlow(ctx, func() error { return b.changes.run(ctx, change) })
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
 	}

@@ -19,6 +19,8 @@ var (
 	callMake = call.New[topicArgs, call.NoResult](call.Broker, "make")
 	// callApply makes the asked broker serve the topic as the metadata describe it.
 	callApply = call.New[topicArgs, call.NoResult](call.Broker, "apply")
+	// callReserved reports whether a request at the asked broker is about to create the topic.
+	callReserved = call.New[topicArgs, bool](call.Broker, "reserved")
 	// callElect makes the asked broker serve its only replica of a partition again.
 	callElect = call.New[partitionArgs, Election](call.Broker, "elect")
 	// callRecent returns the recent keys of a topic.
@@ -87,6 +89,9 @@ func (b *Broker) registerCalls() {
 		callApply.Handler(func(ctx context.Context, a topicArgs) (call.NoResult, error) {
 			defer func() { _ = b.peers.cluster.Copies().Save(ctx) }() // it is retried
 			return nil, b.applyStored(ctx, a.Topic)
+		}),
+		callReserved.Handler(func(_ context.Context, a topicArgs) (bool, error) {
+			return b.changes.reserved.has(a.Topic), nil
 		}),
 		callElect.Handler(func(ctx context.Context, a partitionArgs) (Election, error) {
 			return b.ElectUnclean(ctx, a.Topic, a.Partition, a.DryRun)

@@ -5,19 +5,24 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-// changes runs changes of topics one at a time until it is closed.
-//
-// Changes are rare and take milliseconds. One lock per topic was rejected, because reconcile would have to take all of
-// them. Lookups never wait for a change.
+// changes orders the changes of topics until it is closed. A change runs alone, unless it depends on no other topic: then
+// it runs beside such changes of other names. Lookups never wait for a change.
 type changes struct {
-	token chan struct{}                           // holds one element while a change is running
-	end   atomic.Pointer[context.CancelCauseFunc] // cancels the newest change
-	over  chan struct{}                           // closed by close
-	once  iolock.Once                             // for close
+	room     *semaphore.Weighted // has changesRoom units; a change that runs alone takes all
+	running  nameSet             // of the changes that run beside each other
+	reserved nameSet             // see Reservations
+	bucket   iolock.Mutex        // held while a creation prepares the bucket
+
+	over               <-chan struct{} // closed by close
+	waits, work        context.Context // close ends the first at once, and the second after closeTimeout
+	endWaits, stopWork context.CancelFunc
+	once               iolock.Once // for close
 
 	// reconcileDue holds a token after a change with an unknown outcome or a restart of a plugin, until topics were
 	// compared with the metadata store.
@@ -25,48 +30,68 @@ type changes struct {
 	incomplete   atomic.Bool // some changes are not applied yet; reconcileLoop retries
 }
 
-// EndChanges waits for the running change and cancels it if it takes long. No other change starts afterwards. Close
+// changesRoom limits the partitions that are created or deleted at the same time, so that each change meets its deadline.
+const changesRoom = 256
+
+func newChanges() *changes {
+	c := &changes{room: semaphore.NewWeighted(changesRoom), reconcileDue: make(chan struct{}, 1)}
+	c.waits, c.endWaits = context.WithCancel(context.Background())
+	c.work, c.stopWork = context.WithCancel(context.Background())
+	c.over = c.waits.Done()
+	return c
+}
+
+// EndChanges waits for the running changes and cancels them if they take long. No other change starts afterwards. Close
 // calls it too.
 func (b *Broker) EndChanges() { b.changes.once.Do(b.changes.close) }
+
+var errChanging = errcode.New(errcode.MetadataUnavailable, "another change of topics is still under way", "try again")
 
 // alone runs f when no other change is running. After close it returns an error; close also cancels f's context if f
 // takes long.
 func (c *changes) alone(ctx context.Context, f func(ctx context.Context) error) error {
-	select {
-	case c.token <- struct{}{}:
-	case <-c.over:
-		return errShuttingDown
-	case <-ctx.Done():
-		return errcode.New(errcode.MetadataUnavailable, "another change of topics is still under way", "try again")
+	return c.withRoom(ctx, changesRoom, f)
+}
+
+func (c *changes) withRoom(ctx context.Context, units int64, f func(ctx context.Context) error) error {
+	waiting, endWait := context.WithCancel(ctx)
+	defer endWait()
+	defer context.AfterFunc(c.waits, endWait)()
+	err := c.room.Acquire(waiting, units)
+	if err == nil {
+		defer c.room.Release(units)
 	}
-	defer func() { <-c.token }()
+	switch {
+	case c.waits.Err() != nil:
+		return errShuttingDown
+	case err != nil:
+		return errChanging
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	c.end.Store(&cancel)
-	select {
-	case <-c.over: // checked after end was set, so that close can cancel every change
-		return errShuttingDown
-	default:
-	}
+	defer context.AfterFunc(c.work, func() { cancel(errShuttingDown) })()
 	return f(ctx)
 }
 
-// close waits for the running change and cancels it if it takes long. No other change starts afterwards.
+// close waits for the running changes and cancels them if they take long. No other change starts afterwards.
 //
 // Reconcile has no deadline, because opening a log may take long. So close cancels its context after closeTimeout.
 func (c *changes) close() {
-	close(c.over)
-	patience := time.NewTimer(closeTimeout)
+	c.endWaits()
+	patience := time.AfterFunc(closeTimeout, c.stopWork)
 	defer patience.Stop()
-	select {
-	case c.token <- struct{}{}:
-		return
-	case <-patience.C:
+	_ = c.room.Acquire(context.Background(), changesRoom) // only the end of its context would fail it
+}
+
+// runBeside works like run for a change that depends on no other topic, and creates or deletes so many partitions.
+func (c *changes) runBeside(ctx context.Context, name string, partitions int32, f func(ctx context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
+	defer cancel()
+	if !c.running.addAlone(ctx, name) {
+		return errChanging
 	}
-	if end := c.end.Load(); end != nil {
-		(*end)(errShuttingDown)
-	}
-	c.token <- struct{}{}
+	defer c.running.remove(name)
+	return c.withRoom(ctx, int64(min(max(partitions, 1), changesRoom)), f)
 }
 
 // run runs f when no other change of topics is running, for at most changeTimeout.

@@ -83,14 +83,20 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 	if err := address.ValidTopic(name); err != nil {
 		return nil, err
 	}
+	defer b.Reservations().Reserve(name)()
 	if fault := b.DropIfDeleted(ctx, name); fault != nil {
 		return nil, fault
 	}
 	var t *Topic
-	err := b.changeWithBucket(ctx, func(ctx context.Context) error {
-		var err error
+	create := func(ctx context.Context) (err error) {
 		t, err = b.createLocked(ctx, name, n)
 		return err
+	}
+	err := b.tiering.retrySlow(ctx, func() error {
+		if n.Set.Subjects != "" || n.Adopt { // its subjects or its id may be those of another topic
+			return b.changes.run(ctx, create)
+		}
+		return b.changes.runBeside(ctx, name, cmp.Or(n.Partitions, b.Creation().Partitions), create)
 	})
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
@@ -122,6 +128,9 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 	if count := b.Creation().Partitions; id >= partition.ID(count) {
 		return nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s does not exist, and a publish would make it with %d partitions", name, count),
 			"create it with TOPIC CREATE "+name+" partitions=N")
+	}
+	if err := b.Reservations().await(ctx, name); err != nil {
+		return nil, err
 	}
 	t, err := b.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
 		limit := b.Creation().Max
@@ -219,7 +228,9 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 			return nil, createFailed(name, err)
 		}
 	}
+	b.changes.bucket.Lock()
 	meta.Tier, err = b.tiering.nextTier(ctx, &meta, n.Set.Tier.IsOn, meta.Partitions)
+	b.changes.bucket.Unlock()
 	if err != nil {
 		return nil, err
 	}
@@ -232,6 +243,7 @@ func (b *Broker) storeNewLocked(ctx context.Context, store metadata.Store, meta 
 	if b.InCluster() {
 		meta.State = catalog.Creating
 		meta.Creator = b.peers.creator()
+		defer b.provisioner.unserved.forget(meta.ID)
 		if err := b.provisioner.assign(ctx, store, &meta); err != nil {
 			b.metadata.unassign(ctx, store, meta, err)
 			if errors.Is(err, catalog.ErrUnknown) && !meta.Adopt { // another broker was faster

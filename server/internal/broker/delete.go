@@ -21,7 +21,11 @@ import (
 // a deleted topic would use the old number of partitions for a new topic of the same name. A time as the version was
 // rejected, because it repeats when a clock is set back.
 func (b *Broker) DeleteTopic(ctx context.Context, name, id string) error {
-	err := b.changes.run(ctx, func(ctx context.Context) error {
+	var partitions int32
+	if t := b.topics.LookupStored([]byte(name)); t != nil {
+		partitions = t.Meta.Partitions
+	}
+	err := b.changes.runBeside(ctx, name, partitions, func(ctx context.Context) error {
 		if t := b.topics.LookupStored([]byte(name)); t != nil && (id == "" || t.Meta.ID == id) {
 			return b.deleteLocked(ctx, t)
 		} else if id == "" && b.giveUpAdoptionLocked(ctx, name) {

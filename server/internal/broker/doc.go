@@ -2,7 +2,7 @@
 // to publish and to read.
 //
 // Start starts everything and Close stops it in reverse order. Changes to topics (create, delete, alter, reconcile)
-// happen one at a time; look-ups never wait for them.
+// happen one at a time, except that different topics are created and deleted concurrently. Look-ups never wait for them.
 //
 // # Parts
 //
@@ -77,6 +77,7 @@
 // # Lock order
 //
 //   - Broker.changes, held during a change of topics → Table.mu or openQueue.mu, never both
+//   - Broker.changes → unserved.mu → replication.Manager.mu
 //
 // # Terms
 //

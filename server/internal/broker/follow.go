@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -53,7 +54,7 @@ func (b *Broker) applyEvents(ctx context.Context, events []metadata.Event) error
 
 // applyStored makes the served topic of a name equal to its metadata.
 func (b *Broker) applyStored(ctx context.Context, name string) error {
-	return b.changes.run(ctx, func(ctx context.Context) error {
+	return b.changes.runBeside(ctx, name, 1, func(ctx context.Context) error {
 		store, err := b.Metadata(ctx)
 		if err != nil {
 			return err
@@ -74,7 +75,8 @@ func (b *Broker) applyStored(ctx context.Context, name string) error {
 			if err != nil {
 				return err
 			}
-			b.buryLocked(ctx, store, graves)
+			isOther := func(grave catalog.Tombstone) bool { return grave.Name != name }
+			b.buryLocked(ctx, store, slices.DeleteFunc(graves, isOther))
 		}
 		if !gone && meta.State == catalog.Live { // otherwise its creator completes it
 			b.serveAllLocked(ctx, store, []catalog.Topic{meta})

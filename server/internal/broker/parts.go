@@ -14,7 +14,7 @@ func New(o Options) (*Broker, error) {
 	}
 	b := &Broker{opt: settings{Options: o}, log: o.Logger, ready: make(chan struct{})}
 	b.Tune(o.Creation)
-	b.changes = &changes{token: make(chan struct{}, 1), over: make(chan struct{}), reconcileDue: make(chan struct{}, 1)}
+	b.changes = newChanges()
 	b.topics = newTable(b.changes.over)
 	b.peers = &Peers{cluster: o.Cluster, log: b.log}
 	host := &calledHost{topics: b.topics, peers: b.peers, data: b.Data()} // completed below, because the pool needs b.called
@@ -126,6 +126,9 @@ func (b *Broker) Health() *HealthCheck { return b.health }
 
 // Groups returns the part that maintains GroupsTopic.
 func (b *Broker) Groups() *Groups { return b.groups }
+
+// Reservations returns the names that requests are about to create.
+func (b *Broker) Reservations() Reservations { return Reservations{&b.changes.reserved, b.peers} }
 
 // Meter returns the part that measures logs.
 func (b *Broker) Meter() *Meter {

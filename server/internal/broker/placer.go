@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -71,7 +72,6 @@ func (pv *provisioner) newPlacer(ctx context.Context, store metadata.Store, meta
 		}
 		p.brokers = append(p.brokers, next)
 	}
-	p.existing = pv.peers.cluster.Replicas().Partitions(meta.ID)
 	if meta.Adopt { // also on a broker that is being drained
 		p.brokers = []placement.Broker{{ID: self.Broker}}
 		p.active = []int32{self.Broker}
@@ -83,6 +83,35 @@ func (pv *provisioner) newPlacer(ctx context.Context, store metadata.Store, meta
 		return nil, errcode.New(errcode.StorageUnavailable, "all brokers that run are being drained", "start another broker, or use trunkline cluster undrain")
 	}
 	return p, nil
+}
+
+// unserved counts the partitions of the topics that this broker is creating. Otherwise concurrent creations would all
+// choose the same brokers.
+type unserved struct {
+	mu     sync.Mutex
+	census placement.Census
+}
+
+func (u *unserved) forget(topicID string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.census.Remove(topicID)
+}
+
+// place calls placer.place with all partitions that exist or are being created.
+func (pv *provisioner) place(p *placer, meta *catalog.Topic, parts []catalog.Assignment) (placed []int) {
+	u := &pv.unserved
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.census.Remove(meta.ID) // an earlier attempt
+	p.existing = append(pv.peers.cluster.Replicas().Partitions(meta.ID), u.census.Fixed(meta.ID)...)
+	placed = p.place(meta.ID, parts)
+	if meta.State == catalog.Creating {
+		for i, a := range parts {
+			u.census.Set(meta.ID, i, a.Replicas)
+		}
+	}
+	return placed
 }
 
 // accepts reports whether an assignment from an earlier attempt can stay.

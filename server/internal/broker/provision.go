@@ -38,6 +38,8 @@ type provisioner struct {
 	plugins  *Plugins
 	pool     *pluginpool.Pool
 	log      *slog.Logger
+
+	unserved unserved
 }
 
 // assign chooses brokers for the partitions that a topic is getting. An earlier attempt may have chosen some, and stays
@@ -59,7 +61,7 @@ func (pv *provisioner) assign(ctx context.Context, store metadata.Store, meta *c
 	for len(parts) < end {
 		parts = append(parts, catalog.Assignment{Leader: catalog.NoBroker})
 	}
-	for _, i := range placer.place(meta.ID, parts[first:]) {
+	for _, i := range pv.place(placer, meta, parts[first:]) {
 		if id := first + i; id < len(meta.Epochs) {
 			parts[id].Epoch = meta.Epochs[id]
 		}

@@ -163,11 +163,11 @@ func (tg *Tiering) probe(ctx context.Context) error {
 	return nil
 }
 
-// changeWithBucket is changes.run. If the bucket was too slow, it waits for that without the lock, and tries once more.
-func (b *Broker) changeWithBucket(ctx context.Context, change func(context.Context) error) error {
-	err := b.changes.run(ctx, change)
-	if errors.Is(err, errBucketSilent) && b.tiering.probe(ctx) == nil {
-		return b.changes.run(ctx, change)
+// retrySlow makes a change of a topic. If the bucket was too slow, it waits for the bucket, and tries once more.
+func (tg *Tiering) retrySlow(ctx context.Context, change func() error) error {
+	err := change()
+	if errors.Is(err, errBucketSilent) && tg.probe(ctx) == nil {
+		return change()
 	}
 	return err
 }

@@ -50,6 +50,14 @@ func (c *Client) AwaitFormed(ctx context.Context, limit time.Duration) bool {
 	return c.broker.Peers().AwaitFormed(ctx, limit)
 }
 
+// ReserveTopic keeps automatic creation at all brokers away from a topic that the client may create, until release.
+func (c *Client) ReserveTopic(name string) (release func()) {
+	if !c.May(Create, Topic(name)) {
+		return func() {}
+	}
+	return c.broker.Reservations().Reserve(name)
+}
+
 func newCreations() *creations {
 	return &creations{queue: make(chan *creation, creationsMax), pending: make(map[string]*creation)}
 }

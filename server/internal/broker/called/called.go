@@ -79,7 +79,7 @@ func New(h Host, data *datadir.Dir, log *slog.Logger) *Set {
 	}
 }
 
-// Serve returns the Topic for a version of a topic, or nil if its plan is stated. Calls must not overlap.
+// Serve returns the Topic for a version of a topic, or nil if its plan is stated. Calls for one topic must not overlap.
 func (s *Set) Serve(meta *catalog.Topic) *Topic {
 	if meta.Plan.Kind != partition.KindCalled {
 		s.Drop(meta.ID)

@@ -6,10 +6,12 @@ import (
 	"encoding/hex"
 	"fmt"
 	"iter"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -66,11 +68,49 @@ const auditedChangesMax = 50
 // formingWait limits the wait of CreateTopics for the brokers of a new cluster. Some clients retry only a few times.
 const formingWait = 15 * time.Second
 
+// topicsAtOnce is the number of topics that one request creates or deletes at the same time.
+const topicsAtOnce = 128
+
+// together calls change concurrently for the results of once, and returns its answers in their order. The time of the
+// request begins again after each success, so that a request with many topics is completed.
+func together[T, A any, K comparable](ctx context.Context, all []T, key func(*T) K, change func(context.Context, *T, *errcode.Error) (_ A, ok bool)) []A {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	deadline := time.AfterFunc(requestTime, cancel)
+	defer deadline.Stop()
+	var tasks errgroup.Group
+	tasks.SetLimit(topicsAtOnce)
+	answers := make([]A, len(all))
+	count := 0
+	for item, refusal := range once(ctx, all, key) {
+		i := count
+		count++
+		tasks.Go(func() error {
+			answer, ok := change(ctx, item, cmp.Or(refusal, overdue(ctx)))
+			answers[i] = answer
+			if ok {
+				deadline.Reset(requestTime)
+			}
+			return nil
+		})
+	}
+	_ = tasks.Wait() // the answers have the errors
+	return answers[:count]
+}
+
 func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) kmsg.Response {
-	res := kmsg.NewPtrCreateTopicsResponse()
+	releases := make(map[string]func())
+	for _, t := range r.Topics {
+		if releases[t.Topic] == nil && !r.ValidateOnly {
+			releases[t.Topic] = c.client.ReserveTopic(t.Topic)
+		}
+	}
 	c.client.AwaitFormed(ctx, min(time.Duration(r.TimeoutMillis)*time.Millisecond/2, formingWait))
-	described := 0
-	for t, err := range once(ctx, r.Topics, func(t *kmsg.CreateTopicsRequestTopic) string { return t.Topic }) {
+	var described atomic.Int32
+	create := func(ctx context.Context, t *kmsg.CreateTopicsRequestTopic, err *errcode.Error) (kmsg.CreateTopicsResponseTopic, bool) {
+		if !r.ValidateOnly {
+			defer releases[t.Topic]()
+		}
 		var made service.CreatedTopic
 		ask, invalid := newTopic(t)
 		ask.DryRun = r.ValidateOnly
@@ -83,22 +123,27 @@ func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) km
 		one.ErrorCode = code(err)
 		one.ErrorMessage = message(err)
 		if err == nil {
-			one.TopicID = topicID(made.ID)
-			one.NumPartitions = made.Partitions
-			one.ReplicationFactor = int16(made.Set.Replicas)
-			described++
-			switch {
-			case !c.client.May(service.DescribeSettings, service.Topic(t.Topic)):
-				one.ConfigErrorCode = kerr.TopicAuthorizationFailed.Code
-			case described > describedMax:
-				one.ConfigErrorCode = kerr.PolicyViolation.Code
-			default:
-				one.Configs = c.createdConfigs(&made.Set)
-			}
+			c.describeCreated(&one, &made, described.Add(1))
 		}
-		res.Topics = append(res.Topics, one)
+		return one, err == nil
 	}
-	return res
+	name := func(t *kmsg.CreateTopicsRequestTopic) string { return t.Topic }
+	return &kmsg.CreateTopicsResponse{Topics: together(c.ctx, r.Topics, name, create)}
+}
+
+// describeCreated completes the answer for the nth new topic of a request.
+func (c *conn) describeCreated(one *kmsg.CreateTopicsResponseTopic, made *service.CreatedTopic, n int32) {
+	one.TopicID = topicID(made.ID)
+	one.NumPartitions = made.Partitions
+	one.ReplicationFactor = int16(made.Set.Replicas)
+	switch {
+	case !c.client.May(service.DescribeSettings, service.Topic(one.Topic)):
+		one.ConfigErrorCode = kerr.TopicAuthorizationFailed.Code
+	case n > describedMax:
+		one.ConfigErrorCode = kerr.PolicyViolation.Code
+	default:
+		one.Configs = c.createdConfigs(&made.Set)
+	}
 }
 
 // describedMax limits the new topics whose configurations a response has. They are 100 times the size of their request.
@@ -136,7 +181,7 @@ func newTopic(t *kmsg.CreateTopicsRequestTopic) (service.CreateKafkaTopic, *errc
 	return ask, nil
 }
 
-func (c *conn) deleteTopics(ctx context.Context, r *kmsg.DeleteTopicsRequest) kmsg.Response {
+func (c *conn) deleteTopics(_ context.Context, r *kmsg.DeleteTopicsRequest) kmsg.Response {
 	for _, name := range r.TopicNames {
 		r.Topics = append(r.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
 	}
@@ -144,8 +189,8 @@ func (c *conn) deleteTopics(ctx context.Context, r *kmsg.DeleteTopicsRequest) km
 		name string
 		id   [16]byte
 	}
-	res := kmsg.NewPtrDeleteTopicsResponse()
-	for t, err := range once(ctx, r.Topics, func(t *kmsg.DeleteTopicsRequestTopic) key { return key{*cmp.Or(t.Topic, new("")), t.TopicID} }) {
+	keyOf := func(t *kmsg.DeleteTopicsRequestTopic) key { return key{*cmp.Or(t.Topic, new("")), t.TopicID} }
+	remove := func(ctx context.Context, t *kmsg.DeleteTopicsRequestTopic, err *errcode.Error) (kmsg.DeleteTopicsResponseTopic, bool) {
 		one := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 		hasID := t.TopicID != [16]byte{}
 		switch {
@@ -168,9 +213,9 @@ func (c *conn) deleteTopics(ctx context.Context, r *kmsg.DeleteTopicsRequest) km
 		if hasID && one.ErrorCode == kerr.UnknownTopicOrPartition.Code {
 			one.ErrorCode = kerr.UnknownTopicID.Code
 		}
-		res.Topics = append(res.Topics, one)
+		return one, err == nil
 	}
-	return res
+	return &kmsg.DeleteTopicsResponse{Topics: together(c.ctx, r.Topics, keyOf, remove)}
 }
 
 func (c *conn) deleteTopic(ctx context.Context, name, id string) *errcode.Error {

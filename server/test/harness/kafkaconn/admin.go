@@ -24,6 +24,15 @@ func CreateTopic(topic string, partitions int32, replicas int16, configs ...stri
 	return &kmsg.CreateTopicsRequest{Version: 7, TimeoutMillis: 30_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}
 }
 
+// CreateTopics returns a request for topics with the default number of replicas. See CreateTopic.
+func CreateTopics(topics []string, partitions int32, configs ...string) *kmsg.CreateTopicsRequest {
+	r := CreateTopic(topics[0], partitions, -1, configs...)
+	for _, name := range topics[1:] {
+		r.Topics = append(r.Topics, CreateTopic(name, partitions, -1, configs...).Topics...)
+	}
+	return r
+}
+
 // DeleteTopics returns a request that names topics.
 func DeleteTopics(topics ...string) *kmsg.DeleteTopicsRequest {
 	return &kmsg.DeleteTopicsRequest{Version: 5, TimeoutMillis: 30_000, TopicNames: topics}
