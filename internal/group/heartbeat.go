@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -36,12 +37,14 @@ type Heartbeat struct {
 	Member  string
 	User    string // empty: the server has no users
 	Epoch   Generation
+	Session time.Duration // 0: KafkaSession
 	Profile KafkaProfile
 	Topics  []string               // the names that the profile selects, in order
 	Owned   map[PartitionByID]bool // what the client reads; nil: not reported
 }
 
 func (e Heartbeat) apply(g *Group, now time.Time) error {
+	e.Session = cmp.Or(e.Session, KafkaSession)
 	if e.Epoch == JoinEpoch {
 		return e.join(g, now)
 	}
@@ -54,12 +57,13 @@ func (e Heartbeat) apply(g *Group, now time.Time) error {
 	case e.Epoch == LeaveEpoch:
 		return Leave{m.id}.apply(g, now)
 	case e.Epoch == AwayEpoch:
+		m.session = e.Session
 		g.effects = append(g.effects, Save{Members: true})
 		return Disconnect{m.id}.apply(g, now)
 	case !m.isReading() || !m.kafka.accepts(e.Epoch):
 		return ErrFencedEpoch
 	}
-	m.expires = now.Add(m.session)
+	m.expires = now.Add(e.Session)
 	if e.Epoch < m.kafka.confirmed { // a later heartbeat has overtaken it
 		return nil
 	}
@@ -68,10 +72,28 @@ func (e Heartbeat) apply(g *Group, now time.Time) error {
 	hasNewProfile := e.subscribe(g, m)
 	hasNewAnswer := e.reconcile(g, m)
 	m.kafka.answered = g.generation
-	if hasNewTopics || hasNewProfile || hasNewAnswer {
+	hasNewSession := m.session != e.Session
+	m.session = e.Session
+	if hasNewTopics || hasNewProfile || hasNewAnswer || hasNewSession {
 		g.effects = append(g.effects, Save{Members: true})
 	}
 	return nil
+}
+
+// Reselect replaces the topics of a Kafka member between its heartbeats. It has no effects: the member is stored before
+// it gets another answer.
+type Reselect struct {
+	Member string
+	Topics []string // as in Heartbeat
+}
+
+func (e Reselect) apply(g *Group, _ time.Time) error {
+	m, err := g.findKafka(e.Member, "")
+	if err == nil {
+		m.patterns = e.Topics
+		g.stale = true
+	}
+	return err
 }
 
 // IsForeign reports whether a member exists for which a user may not send heartbeats.
@@ -113,7 +135,7 @@ func (e Heartbeat) join(g *Group, now time.Time) error {
 	g.generation++ // commits of the earlier client are outdated
 	m := &member{
 		id: e.Member, user: e.User, static: e.Profile.Instance != "", patterns: e.Topics, connected: true,
-		session: KafkaSession, expires: now.Add(KafkaSession), owned: make(map[Partition]bool),
+		session: e.Session, expires: now.Add(e.Session), owned: make(map[Partition]bool),
 		kafka: &kafkaMember{KafkaState: KafkaState{KafkaProfile: e.Profile, Epoch: g.generation, Previous: g.generation}},
 	}
 	if old != nil {

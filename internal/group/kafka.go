@@ -16,9 +16,6 @@ import (
 //   - It continues to read while the coordinator changes, so it is stored with all its partitions.
 //   - It chooses its own start, so it also gets partitions without a position.
 
-// KafkaSession is how long a Kafka member stays without a heartbeat. It is Kafka's default.
-const KafkaSession = 45 * time.Second
-
 // KafkaProfile is what the client of a Kafka member chooses. Do not modify its slice: copies share it.
 type KafkaProfile struct {
 	Instance  string   `json:"instance,omitempty"` // of a static member

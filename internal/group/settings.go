@@ -18,6 +18,7 @@ type Settings struct {
 	Start    StartPosition
 	Inactive time.Duration // how long the group exists without members; 0: for ever
 	Records  RecordSettings
+	Kafka    KafkaSettings
 }
 
 // Share says how members share the work.
@@ -74,6 +75,8 @@ var settingTexts = map[string]string{
 	"share":              "partitions or records",
 	"start":              "earliest or latest",
 	"inactive_threshold": "-1 (for ever), or a time of at least 1s such as 7d",
+	SessionSetting:       "default, or a time from 1s to 1h",
+	HeartbeatSetting:     "default, or a time from 100ms to 1m",
 	"ack":                "none or explicit",
 	"ack_wait":           "a time from 10ms to 24h, such as 30s",
 	"backoff":            "none, or up to 100 times from 10ms to 24h, joined by commas",
@@ -108,6 +111,10 @@ func (s *Settings) Set(key, value string) *errcode.Error {
 		if valid {
 			s.Inactive = d
 		}
+	case SessionSetting:
+		s.Kafka.Session, valid = parseOptional(value, time.Second, time.Hour)
+	case HeartbeatSetting:
+		s.Kafka.Heartbeat, valid = parseOptional(value, 100*time.Millisecond, time.Minute)
 	case "ack":
 		valid = value == "none" || value == "explicit"
 		s.Records.Explicit = value == "explicit"
@@ -223,7 +230,7 @@ func (s *Settings) Check() *errcode.Error {
 			return errcode.New(errcode.BadSetting, key+" needs ack=explicit", "add ack=explicit, or leave it out")
 		}
 	}
-	return nil
+	return s.Kafka.check(s.Share)
 }
 
 // CheckFor returns an error if settings contradict each other, or if a group of this name cannot have them.
@@ -265,6 +272,7 @@ func (s Settings) Text() map[string]string {
 		inactive = address.FormatDuration(s.Inactive)
 	}
 	all := map[string]string{"share": string(s.Share), "start": string(s.Start), "inactive_threshold": inactive}
+	s.Kafka.addTexts(all)
 	switch texts := s.recordTexts(); {
 	case s.Share == ShareRecords:
 		maps.Copy(all, texts)

@@ -89,8 +89,8 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 		fault = g.checkAlterLocked(&set)
 	}
 	g.mu.Unlock()
-	if fault == nil && set.Records.DeadLetter != "" {
-		fault = c.env.broker.Seals().PrepareLetters()
+	if fault == nil {
+		fault = c.env.prepareSettings(set.Text())
 	}
 	if fault != nil {
 		return fault

@@ -30,17 +30,18 @@ type Heartbeat struct {
 type HeartbeatAnswer struct {
 	Member     string
 	Epoch      group.Generation
+	Interval   time.Duration           // until the next heartbeat
 	Assignment []group.TopicPartitions // all that the member may read
 }
 
 // Selection names the versions of the topics and of the rules with which a subscription was resolved. It is not zero.
 type Selection struct{ Topics, Rules uint64 }
 
-// Subscriber is the client that sends a Heartbeat.
+// Subscriber resolves subscriptions.
 type Subscriber interface {
 	Selection() Selection
-	// SelectTopics returns the topics of a subscription, in order.
-	SelectTopics(names []string, regex string) ([]string, *errcode.Error)
+	// SelectTopics returns the topics of a subscription, in order. user is as in Heartbeat.
+	SelectTopics(user string, names []string, regex string) ([]string, *errcode.Error)
 }
 
 const consumerProtocol = "group.protocol=consumer"
@@ -57,9 +58,10 @@ func (c *Coordinator) ConsumerHeartbeat(ctx context.Context, name string, r Hear
 	if err != nil {
 		return HeartbeatAnswer{}, err
 	}
+	g.reselect(from)
 	g.mu.Lock()
 	change, err := g.heartbeatLocked(event, selection)
-	answer := HeartbeatAnswer{Member: r.Member, Epoch: r.Epoch}
+	answer := HeartbeatAnswer{Member: r.Member, Epoch: r.Epoch, Interval: g.set.Kafka.InEffect().Heartbeat}
 	if m, ok := g.state.Kafka(r.Member); ok && !m.IsAway {
 		answer.Epoch = m.Epoch
 		answer.Assignment = g.state.Assignment(r.Member)
@@ -83,7 +85,7 @@ func (c *Coordinator) prepareHeartbeat(ctx context.Context, name string, r *Hear
 	if r.Epoch == group.JoinEpoch {
 		event := r.after(group.KafkaMember{})
 		var err *errcode.Error
-		event.Topics, err = from.SelectTopics(event.Profile.Names, event.Profile.Regex)
+		event.Topics, err = from.SelectTopics(r.User, event.Profile.Names, event.Profile.Regex)
 		if err == nil {
 			err = c.env.broker.Levels().Prepare(broker.Level7, consumerProtocol)
 		}
@@ -106,7 +108,7 @@ func (c *Coordinator) prepareHeartbeat(ctx context.Context, name string, r *Hear
 	event := r.after(old)
 	isResolved = isResolved && event.Profile.Regex == old.Regex && slices.Equal(event.Profile.Names, old.Names)
 	if isMember && !isResolved && r.Epoch > 0 {
-		event.Topics, err = from.SelectTopics(event.Profile.Names, event.Profile.Regex)
+		event.Topics, err = from.SelectTopics(r.User, event.Profile.Names, event.Profile.Regex)
 	}
 	return g, event, err
 }
@@ -136,7 +138,7 @@ func (g *Group) admitKafkaLocked(e *group.Heartbeat) *errcode.Error {
 	if g.state.HasMember(e.Member) || g.state.MemberOfInstance(e.Profile.Instance) != "" {
 		return nil
 	}
-	return g.admitLocked("join again")
+	return cmp.Or(g.replaceClassicLocked(e), g.admitLocked("join again"))
 }
 
 // heartbeatLocked applies a heartbeat. It returns the change that must be stored before the answer, or 0.
@@ -146,6 +148,7 @@ func (g *Group) heartbeatLocked(e group.Heartbeat, selection Selection) (change 
 	}
 	k := &g.native.kafka
 	now := time.Now()
+	e.Session = g.set.Kafka.InEffect().Session
 	session := cmp.Or(k.sessions[e.Member], &kafkaSession{joined: now})
 	oldBytes := session.bytes
 	if err := k.resizeLocked(session, memberBytes(e.Member, &e.Profile, e.Topics)); err != nil {
@@ -158,6 +161,7 @@ func (g *Group) heartbeatLocked(e group.Heartbeat, selection Selection) (change 
 		return 0, heartbeatRefusal(g.meta.Name, &e, err)
 	}
 	put(&k.sessions, e.Member, session)
+	session.renewed = now
 	k.used = true
 	if m, _ := g.state.Kafka(e.Member); slices.Equal(m.Topics, e.Topics) { // else the heartbeat was outdated
 		session.selection = selection
@@ -187,7 +191,7 @@ func heartbeatRefusal(name string, e *group.Heartbeat, err error) *errcode.Error
 	case errors.Is(err, group.ErrForeignMember):
 		return errcode.Wrap(errcode.NotAllowed, err, what, "choose another id")
 	case errors.Is(err, group.ErrInstanceInUse), errors.Is(err, group.ErrFencedInstance):
-		advice := fmt.Sprintf("give each consumer its own group.instance.id; after a crash, the id is free within %v", group.KafkaSession)
+		advice := fmt.Sprintf("give each consumer its own group.instance.id; after a crash, the id is free within %v", e.Session)
 		return errcode.Wrap(errcode.GroupActive, err, what, advice)
 	}
 	return errcode.Wrap(errcode.StaleGeneration, err, what, "join again")

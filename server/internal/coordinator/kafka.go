@@ -80,6 +80,9 @@ func (c *Coordinator) JoinKafka(ctx context.Context, name string, j classic.Join
 		return classic.Answer{Code: code}, nil
 	}
 	g, err := c.openKafka(ctx, name, j.ID == "")
+	if err == nil {
+		err = g.replaceConsumer(&j)
+	}
 	if err != nil {
 		return classic.Answer{}, err
 	}

@@ -24,6 +24,9 @@ type kafkaMembers struct {
 	isConsumerType bool // see entry.Entry
 	used           bool // see memberStatus
 
+	selection Selection    // with which Group.reselect has last run; guarded by selecting
+	selecting iolock.Mutex // held during Group.reselect, without the group's lock
+
 	changes   uint64       // counts the requests that have changed a member
 	stored    uint64       // the changes up to this one are durable
 	storing   iolock.Mutex // held while the members are stored, without the group's lock
@@ -35,6 +38,7 @@ type kafkaSession struct {
 	change            uint64    // the member's last one
 	selection         Selection // from which its topics result; zero: unknown
 	joined, committed time.Time // zero if that was not in this term
+	renewed           time.Time // by its last heartbeat, or by the beginning of the term
 	bytes             int       // see memberBytes
 	borrowed          int       // from the budget; less than bytes if the member was loaded without room
 }
@@ -43,7 +47,7 @@ func (k *kafkaMembers) restoreLocked(s *entry.State) {
 	k.isConsumerType = s.IsConsumerType
 	for _, m := range s.Members {
 		if m.Kafka != nil {
-			session := &kafkaSession{bytes: memberBytes(m.ID, &m.Kafka.KafkaProfile, m.Patterns)}
+			session := &kafkaSession{renewed: time.Now(), bytes: memberBytes(m.ID, &m.Kafka.KafkaProfile, m.Patterns)}
 			k.bytes += session.bytes
 			put(&k.sessions, m.ID, session)
 		}

@@ -187,8 +187,8 @@ func (r *registry) register(ctx context.Context, meta catalog.Group) (catalog.Gr
 	if fault == nil && (meta.Transient || group.IsExtended(meta.Name)) {
 		fault = r.env.broker.Levels().Prepare(broker.KafkaLevel, "group "+meta.Name)
 	}
-	if fault == nil && meta.Settings["dead_letter"] != "" {
-		fault = r.env.broker.Seals().PrepareLetters()
+	if fault == nil {
+		fault = r.env.prepareSettings(meta.Settings)
 	}
 	if fault == nil && group.IsLong(meta.Name) {
 		fault = r.env.broker.Levels().Prepare(broker.Level7, "a group with such a long name")

@@ -53,7 +53,15 @@ func (c *Client) ConsumerHeartbeat(ctx context.Context, name string, r Heartbeat
 	p.Names = slices.DeleteFunc(p.Names, func(topic string) bool { return address.ValidTopic(topic) != nil }) // Metadata reports these
 	slices.Sort(p.Names)
 	p.Names = slices.Clone(slices.Compact(p.Names)) // the member must not keep the larger array
-	return at.ConsumerHeartbeat(ctx, name, r, subscriber{c})
+	for _, topic := range p.Names {
+		if r.Epoch < group.JoinEpoch || c.May(Describe, Topic(topic)) {
+			continue
+		}
+		if err := c.Authorize(Consume, Topic(topic)); err != nil {
+			return HeartbeatAnswer{}, errcode.Wrap(err.Code, ErrTopicDenied, err.What, err.Hint)
+		}
+	}
+	return at.ConsumerHeartbeat(ctx, name, r, subscriber{c.svc})
 }
 
 func checkHeartbeat(r *Heartbeat) *errcode.Error {
@@ -71,20 +79,24 @@ func checkHeartbeat(r *Heartbeat) *errcode.Error {
 }
 
 // subscriber implements coordinator.Subscriber.
-type subscriber struct{ client *Client }
+type subscriber struct{ svc *Service }
 
 func (s subscriber) Selection() coordinator.Selection {
-	return coordinator.Selection{Topics: s.client.broker.Topics().Version(), Rules: 1 + s.client.svc.changes.count.Load()}
+	return coordinator.Selection{Topics: s.svc.opt.Broker.Topics().Version(), Rules: 1 + s.svc.changes.count.Load()}
 }
 
-// SelectTopics needs consume, because a member keeps partitions from the others, and records in streams.
-func (s subscriber) SelectTopics(names []string, regex string) ([]string, *errcode.Error) {
-	c := s.client
-	for _, name := range names {
-		if err := c.Authorize(Consume, Topic(name)); err != nil {
-			return nil, errcode.Wrap(err.Code, ErrTopicDenied, err.What, err.Hint)
+// SelectTopics keeps a named topic that the user may only describe, as Kafka does, so that Fetch reports the missing
+// permission. A queue needs consume, because a subscription keeps its records.
+func (s subscriber) SelectTopics(user string, names []string, regex string) ([]string, *errcode.Error) {
+	c := s.svc.NewClient(s.svc.ActingUser(user), nil)
+	topics := c.broker.Topics()
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		if c.May(Consume, Topic(name)) {
+			return false
 		}
-	}
+		t := topics.Lookup([]byte(name))
+		return t == nil || t.Meta.IsQueue() || !c.May(Describe, Topic(name))
+	})
 	if regex == "" {
 		return names, nil
 	}
@@ -92,14 +104,13 @@ func (s subscriber) SelectTopics(names []string, regex string) ([]string, *errco
 	if err != nil {
 		return nil, errcode.Wrap(errcode.BadArgs, ErrRegex, err.Error(), "use a short expression with the syntax of RE2")
 	}
-	all := slices.Clone(names)
-	for _, t := range c.broker.Topics().All() {
+	for _, t := range topics.All() {
 		if name := t.Meta.Name; pattern.FindString(name) == name && c.May(Consume, Topic(name)) {
-			all = append(all, name)
+			names = append(names, name)
 		}
 	}
-	slices.Sort(all)
-	return slices.Compact(all), nil
+	slices.Sort(names)
+	return slices.Compact(names), nil
 }
 
 // compileRegex returns an expression that prefers the longest match.

@@ -27,6 +27,9 @@ type KafkaGroup = coordinator.KafkaGroup
 // ErrLoading is the cause of errors while this broker loads the groups.
 var ErrLoading = coordinator.ErrLoading
 
+// ErrOtherProtocol is the cause of errors while a group switches between Kafka's protocols.
+var ErrOtherProtocol = coordinator.ErrOtherProtocol
+
 // FindCoordinator returns the broker that runs a group, which need not exist.
 func (c *Client) FindCoordinator(ctx context.Context, name string) (int32, *errcode.Error) {
 	if err := c.Authorize(Describe, Group(name)); err != nil {

@@ -41,6 +41,10 @@ type (
 		request.Returns[[]setting.KafkaConfig]
 		Name string
 	}
+	// AlterGroupConfigs is AlterConfigs for a group, which need not exist.
+	AlterGroupConfigs AlterConfigs
+	// GroupConfigs is TopicConfigs for a group, which need not exist.
+	GroupConfigs TopicConfigs
 	// DeleteRecords deletes the records of a partition below an offset. The answer is the start of the log.
 	DeleteRecords struct {
 		request.Returns[record.Offset]

@@ -207,6 +207,10 @@ func (c *Client) kafkaOperation(r request.Admin) *operation {
 		return change(r, named(r.Name, c.alterConfigs), permission{access.KafkaAlterConfigs, Topic(r.Name)}).unlessDryRun(r.DryRun)
 	case TopicConfigs:
 		return query(r, c.topicConfigs, permission{access.KafkaDescribeConfigs, Topic(r.Name)})
+	case AlterGroupConfigs:
+		return change(r, named(r.Name, c.svc.alterGroupConfigs), permission{access.KafkaAlterConfigs, Group(r.Name)}).unlessDryRun(r.DryRun)
+	case GroupConfigs:
+		return query(r, c.svc.groupConfigs, permission{access.KafkaDescribeConfigs, Group(r.Name)})
 	case DeleteRecords:
 		return change(r, c.deleteRecords, permission{Delete, Topic(r.Name)})
 	case BrokerConfigs:

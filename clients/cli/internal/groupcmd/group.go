@@ -71,6 +71,9 @@ const groupSettingsHelp = `  share               How members share the work: par
   start               Where the group begins in topics that exist when it first reads them: earliest or latest.
                       Default: earliest.
   inactive_threshold  Time without members after which the group is deleted, such as 7d. Default: -1, never.
+  session_timeout     Time without a heartbeat after which a Kafka consumer with group.protocol=consumer loses its
+                      partitions. Default: 45s.
+  heartbeat_interval  Time between the heartbeats of such a consumer. Default: 1s.
 
 With share=records:
 

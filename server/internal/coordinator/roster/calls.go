@@ -48,6 +48,7 @@ func (r *Roster) registerCalls() {
 		callExport.handler(r),
 		callImport.handler(r),
 		callLinks.handler(r),
+		callConfigure.handler(r),
 	)
 }
 

@@ -293,7 +293,7 @@ func TestKafkaMembersAreRefusedWithTheReason(t *testing.T) {
 			change func(*kafkaconn.Member)
 			want   *kerr.Error
 		}{
-			"classic protocol":        {func(m *kafkaconn.Member) { m.Group = "old" }, kerr.InvalidRequest},
+			"classic protocol":        {func(m *kafkaconn.Member) { m.Group = "old" }, kerr.CoordinatorLoadInProgress},
 			"share=records":           {func(m *kafkaconn.Member) { m.Group = "orders:workers" }, kerr.InvalidRequest},
 			"printable":               {func(m *kafkaconn.Member) { m.ID = "a\n" }, kerr.InvalidRequest},
 			"must have topics":        {func(m *kafkaconn.Member) { m.Topics = nil }, kerr.InvalidRequest},
@@ -312,7 +312,7 @@ func TestKafkaMembersAreRefusedWithTheReason(t *testing.T) {
 		anna := kafkaMember("anna")
 		g.beat(2, anna)
 		join.Group = "billing"
-		g.expect(join, kerr.InconsistentGroupProtocol)
+		g.expect(join, kerr.CoordinatorLoadInProgress)
 		g.expect(anna.Leave(), nil)
 		g.expect(join, nil)
 		g.expect(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"billing"}}, kerr.GroupIDNotFound)
@@ -360,4 +360,83 @@ func TestKafkaSubscriptionsCountAgainstTheBudget(t *testing.T) {
 		g.command("GROUP DELETE billing force=true")
 		fill()
 	}, "limits: {pending: 2MiB, pending_total: 5MiB}")
+}
+
+func TestStaticKafkaMemberSwitchesItsProtocolInBothDirections(t *testing.T) {
+	runKafkaGroup(t, 1, func(g *kafkaGroup) {
+		join := &kmsg.JoinGroupRequest{
+			Version: 5, Group: "billing", InstanceID: new("pod"), SessionTimeoutMillis: 600_000, RebalanceTimeoutMillis: 600_000,
+			ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}},
+		}
+		g.expect(join, nil)
+		for _, crashes := range []bool{false, true} {
+			anna, bert := kafkaMember("anna"), kafkaMember("bert")
+			anna.Instance = join.InstanceID
+			g.expect(bert.Heartbeat(), kerr.CoordinatorLoadInProgress)
+			g.beat(1, anna, bert)
+			g.expect(bert.Leave(), nil)
+			g.expect(join, kerr.CoordinatorLoadInProgress)
+			g.beat(2, anna)
+			if crashes {
+				<-time.After(5 * time.Second)
+			} else {
+				g.expect(anna.Leave(), nil)
+			}
+			g.expect(join, nil)
+		}
+	})
+}
+
+func TestNewTopicTakesNoPartitionFromMembersWithPatterns(t *testing.T) {
+	runKafkaGroup(t, 1, func(g *kafkaGroup) {
+		anna := &kafkaconn.Member{Group: "billing", ID: "anna", Regex: new("orders.*")}
+		bert := &kafkaconn.Member{Group: "billing", ID: "bert", Regex: new("ord.*")}
+		g.beat(1, anna, bert)
+		before := anna.Owned[0]
+		g.command("TOPIC CREATE orders2 partitions=4")
+		g.beat(3, anna)
+		g.beat(3, bert)
+		if !reflect.DeepEqual(anna.Owned[0], before) {
+			g.Errorf("%v has become %v", before, anna.Owned)
+		}
+	})
+}
+
+func TestGroupConfigurationSetsTheSessionOfKafkaMembers(t *testing.T) {
+	const session, set = "consumer.session.timeout.ms", kmsg.IncrementalAlterConfigOpSet
+	runKafkaGroup(t, 3, func(g *kafkaGroup) {
+		wantSession := func(group, want string) {
+			g.Helper()
+			res := g.expect(kafkaconn.DescribeConfigs(kmsg.ConfigResourceTypeGroupConfig, group, session), nil)
+			if got := *res.(*kmsg.DescribeConfigsResponse).Resources[0].Configs[0].Value; got != want {
+				g.Errorf("%s has the session %s, want %s", group, got, want)
+			}
+		}
+		anna, bert := kafkaMember("anna"), kafkaMember("bert")
+		g.beat(1, anna, bert)
+		coordinator := g.broker
+		g.broker = g.cluster.Others(coordinator)[0]
+		for _, name := range []string{"billing", "not yet"} {
+			for _, bad := range []string{session + "=0", session + "=1m", session + "=1000", "share.isolation.level=1"} {
+				g.expect(kafkaconn.ChangeGroupConfigs(name, set, bad), kerr.InvalidConfig)
+			}
+			change := kafkaconn.ChangeGroupConfigs(name, set, session+"=60000", "consumer.heartbeat.interval.ms=5000")
+			change.ValidateOnly = true
+			g.expect(change, nil)
+			wantSession(name, "45000")
+			change.ValidateOnly = false
+			g.expect(change, nil)
+			wantSession(name, "60000")
+		}
+		g.broker = coordinator
+		if got := g.expect(bert.Heartbeat(), nil).(*kmsg.ConsumerGroupHeartbeatResponse).HeartbeatIntervalMillis; got != 5000 {
+			g.Errorf("the interval is %d ms", got)
+		}
+		for range 12 {
+			g.beat(1, anna)
+		}
+		g.beat(2, anna)
+		g.expect(kafkaconn.ChangeGroupConfigs("billing", kmsg.IncrementalAlterConfigOpDelete, session), nil)
+		wantSession("billing", "45000")
+	})
 }

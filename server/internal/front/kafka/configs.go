@@ -11,22 +11,36 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-var errOfCluster = errors.New("not allowed for the cluster")
+var (
+	errOfCluster = errors.New("not allowed for the cluster")
+	errOfGroup   = errors.New("not allowed for the group")
+)
 
 // ofCluster marks the refusal of an action on the cluster, for which Kafka has its own code. Other errors and nil stay.
-func ofCluster(err *errcode.Error) *errcode.Error {
+func ofCluster(err *errcode.Error) *errcode.Error { return markRefusal(err, errOfCluster) }
+
+func markRefusal(err *errcode.Error, cause error) *errcode.Error {
 	if err == nil || err.Code != errcode.NotAllowed && err.Code != errcode.NotAuthenticated {
 		return err
 	}
-	return errcode.Wrap(err.Code, errOfCluster, err.What, err.Hint)
+	return errcode.Wrap(err.Code, cause, err.What, err.Hint)
 }
 
-// configResource names a topic or a broker in a request about configurations.
+// groupConfigError keeps the error of a request about a group's configurations from getting the code of a topic.
+func groupConfigError(err *errcode.Error) *errcode.Error {
+	if err != nil && err.Code == errcode.BadName {
+		return errcode.New(errcode.BadArgs, err.What, err.Hint)
+	}
+	return markRefusal(err, errOfGroup)
+}
+
+// configResource names a topic, a group or a broker in a request about configurations.
 type configResource struct {
 	kind kmsg.ConfigResourceType
 	name string
@@ -57,8 +71,12 @@ func (c *conn) configsOf(ctx context.Context, resource configResource) ([]settin
 	if resource.kind == kmsg.ConfigResourceTypeTopic {
 		return service.Do(ctx, c.client, service.TopicConfigs{Name: resource.name})
 	}
+	if resource.kind == kmsg.ConfigResourceTypeGroupConfig {
+		all, err := service.Do(ctx, c.client, service.GroupConfigs{Name: group.FromKafka(resource.name)})
+		return all, groupConfigError(err)
+	}
 	if resource.kind != kmsg.ConfigResourceTypeBroker {
-		return nil, errcode.New(errcode.NotSupported, "only topics and brokers have configurations here", "")
+		return nil, errcode.New(errcode.NotSupported, "only topics, groups and brokers have configurations here", "")
 	}
 	all, err := service.Do(ctx, c.client, service.BrokerConfigs{})
 	switch self := fmt.Sprint(c.srv.opt.Service.BrokerID()); {
@@ -76,21 +94,23 @@ func sourceOf(k setting.KafkaConfig, kind kmsg.ConfigResourceType) kmsg.ConfigSo
 		return kmsg.ConfigSourceDefaultConfig
 	case kind == kmsg.ConfigResourceTypeBroker:
 		return kmsg.ConfigSourceStaticBrokerConfig
+	case kind == kmsg.ConfigResourceTypeGroupConfig:
+		return kmsg.ConfigSourceGroupConfig
 	}
 	return kmsg.ConfigSourceDynamicTopicConfig
 }
 
 func describeConfig(r *kmsg.DescribeConfigsRequest, k setting.KafkaConfig, kind kmsg.ConfigResourceType) kmsg.DescribeConfigsResponseResourceConfig {
 	type synonym = kmsg.DescribeConfigsResponseResourceConfigConfigSynonym
-	isTopic := kind == kmsg.ConfigResourceTypeTopic
-	d := kmsg.DescribeConfigsResponseResourceConfig{Name: k.Name, Value: &k.Value, ReadOnly: !isTopic, Source: sourceOf(k, kind), ConfigType: kmsg.ConfigType(k.Type)}
-	if r.IncludeSynonyms && (k.IsSet || !isTopic) {
+	isBroker := kind == kmsg.ConfigResourceTypeBroker
+	d := kmsg.DescribeConfigsResponseResourceConfig{Name: k.Name, Value: &k.Value, ReadOnly: isBroker, Source: sourceOf(k, kind), ConfigType: kmsg.ConfigType(k.Type)}
+	if r.IncludeSynonyms && (k.IsSet || isBroker) {
 		d.ConfigSynonyms = append(d.ConfigSynonyms, synonym{Name: k.Name, Value: &k.Value, Source: d.Source})
 	}
 	if r.IncludeSynonyms && k.BrokerName != "" {
 		d.ConfigSynonyms = append(d.ConfigSynonyms, synonym{Name: k.BrokerName, Value: &k.Default, Source: kmsg.ConfigSourceDefaultConfig})
 	}
-	if r.IncludeDocumentation && isTopic {
+	if r.IncludeDocumentation && !isBroker {
 		d.Documentation = new("It has no effect in Trunkline.")
 		if k.Setting != "" {
 			d.Documentation = new("It stands for Trunkline's setting " + k.Setting + ".")
@@ -138,8 +158,9 @@ func (c *conn) alter(ctx context.Context, resource *kmsg.IncrementalAlterConfigs
 	if onlyClearsThrottles(resource) {
 		return ofCluster(c.client.Authorize(access.KafkaAlterConfigs, service.Cluster()))
 	}
-	if resource.ResourceType != kmsg.ConfigResourceTypeTopic {
-		return errcode.New(errcode.NotSupported, "only the configurations of topics can be changed here", "change those of a broker in its file")
+	isGroup := resource.ResourceType == kmsg.ConfigResourceTypeGroupConfig
+	if resource.ResourceType != kmsg.ConfigResourceTypeTopic && !isGroup {
+		return errcode.New(errcode.NotSupported, "only the configurations of topics and groups can be changed here", "change those of a broker in its file")
 	}
 	seen := make(map[string]bool)
 	for _, k := range resource.Configs {
@@ -154,6 +175,11 @@ func (c *conn) alter(ctx context.Context, resource *kmsg.IncrementalAlterConfigs
 	verb := "IncrementalAlterConfigs"
 	if ask.Replace {
 		verb = "AlterConfigs"
+	}
+	if isGroup {
+		ask.Name = group.FromKafka(ask.Name)
+		_, err := service.DoAs(ctx, c.client, auditText(verb, "group:"+ask.Name, ask.Changes), service.AlterGroupConfigs(ask))
+		return groupConfigError(err)
 	}
 	_, err := service.DoAs(ctx, c.client, auditText(verb, ask.Name, ask.Changes), ask)
 	return err

@@ -17,11 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// The pauses between heartbeats. A moved partition waits for one of its old owner and one of the next.
-const (
-	heartbeatMS      = 1000
-	firstHeartbeatMS = 200 // the answer to a join precedes the assignment
-)
+// firstHeartbeatMS is the pause after a join, whose answer precedes the assignment.
+const firstHeartbeatMS = 200
 
 var heartbeatCauses = map[error]*kerr.Error{
 	group.ErrUnknownMember:  kerr.UnknownMemberID,
@@ -96,7 +93,7 @@ func (c *conn) consumerGroupHeartbeat(ctx context.Context, r *kmsg.ConsumerGroup
 	if a.Epoch < 0 {
 		return res
 	}
-	res.HeartbeatIntervalMillis = heartbeatMS
+	res.HeartbeatIntervalMillis = int32(a.Interval.Milliseconds())
 	if beat.Epoch == group.JoinEpoch {
 		res.HeartbeatIntervalMillis = firstHeartbeatMS
 	}

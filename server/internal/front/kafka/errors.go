@@ -39,6 +39,7 @@ var causes = []struct {
 	{errCredential, kerr.UnacceptableCredential},
 	{errDuplicate, kerr.DuplicateResource},
 	{errOfCluster, kerr.ClusterAuthorizationFailed},
+	{errOfGroup, kerr.GroupAuthorizationFailed},
 	{setting.ErrTimestamp, kerr.InvalidTimestamp},
 	{record.ErrCRC, kerr.CorruptMessage},
 	{codec.ErrTooLarge, kerr.MessageTooLarge},

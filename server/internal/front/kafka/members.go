@@ -36,6 +36,9 @@ func (c *conn) groupCode(outcome classic.Code, err *errcode.Error, unknown *kerr
 		return unknown.Code
 	case errors.Is(err, service.ErrMoved):
 		return kerr.NotCoordinator.Code
+	case errors.Is(err, service.ErrOtherProtocol): // all clients retry after this code, at the same broker
+		c.logGroupFailure(err)
+		return kerr.CoordinatorLoadInProgress.Code
 	case errors.Is(err, service.ErrLoading):
 		return kerr.CoordinatorLoadInProgress.Code
 	}

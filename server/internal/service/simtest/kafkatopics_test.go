@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -66,5 +68,40 @@ func TestTopicsOfOneRequestAreSpreadAndDeleted(t *testing.T) {
 		wantKafkaAnswer(t, admin, kafkaconn.CreateTopics([]string{"a.b", "a_b"}, 1), kerr.InvalidTopicException)
 		wantKafkaAnswer(t, admin, kafkaconn.CreateTopics([]string{"t0", "t0"}, 1), kerr.InvalidRequest)
 		scenario.Ask(t, c.Brokers[1], "SEND t0 x", "+OK") // the refusal has ended the reservation
+	})
+}
+
+func TestUnreadableTopicStopsNoOtherTopicOfAKafkaMember(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Kafka: true, Alone: true})
+		b := c.Brokers[0]
+		c.CreateTopic("orders", "partitions=1")
+		c.CreateTopic("audit", "partitions=1")
+		scenario.CreateStream(t, b, jetstream.StreamConfig{Name: "jobs", Retention: jetstream.InterestPolicy})
+		scenario.Ask(t, b, "USER ADD root admin=true password=hush", "DATA")
+		loggedIn(t, b, "root hush").Ask("USER ADD shop password=hush")
+		root := loggedIn(t, b, "root hush")
+		for _, rule := range []string{"describe topic:>", "consume topic:orders", "consume group:g"} {
+			scenario.ExpectOK(t, root, "ACL ADD shop "+rule)
+		}
+		k := kafkaAt(t, c, b)
+		k.LogIn("shop", "hush")
+		m := &kafkaconn.Member{Group: "g", ID: "m", Topics: []string{"audit", "jobs", "orders"}}
+		beat := func(partitions int) {
+			t.Helper()
+			for range 3 {
+				m.Follow(k.Ask(m.Heartbeat()))
+				m.Topics = nil // clients send only changes
+				<-time.After(time.Second)
+			}
+			if m.Partitions() != partitions {
+				t.Fatalf("the member has %v, want %d partitions", m.Owned, partitions)
+			}
+		}
+		beat(2)
+		wantKafkaAnswer(t, k, kafkaconn.Fetch("orders", 0, 0), nil)
+		wantKafkaAnswer(t, k, kafkaconn.Fetch("audit", 0, 0), kerr.TopicAuthorizationFailed)
+		scenario.ExpectOK(t, root, "ACL DELETE shop describe topic:>")
+		beat(1)
 	})
 }

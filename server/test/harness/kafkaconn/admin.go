@@ -81,6 +81,13 @@ func ChangeConfigs(topic string, op kmsg.IncrementalAlterConfigOp, configs ...st
 	return &kmsg.IncrementalAlterConfigsRequest{Version: 1, Resources: []kmsg.IncrementalAlterConfigsRequestResource{of}}
 }
 
+// ChangeGroupConfigs is ChangeConfigs for a group.
+func ChangeGroupConfigs(group string, op kmsg.IncrementalAlterConfigOp, configs ...string) *kmsg.IncrementalAlterConfigsRequest {
+	r := ChangeConfigs(group, op, configs...)
+	r.Resources[0].ResourceType = kmsg.ConfigResourceTypeGroupConfig
+	return r
+}
+
 // Reassign returns a request with the brokers of the first partitions of a topic. nil cancels a move.
 func Reassign(topic string, targets ...[]int32) *kmsg.AlterPartitionAssignmentsRequest {
 	t := kmsg.AlterPartitionAssignmentsRequestTopic{Topic: topic}
