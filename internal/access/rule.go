@@ -152,15 +152,15 @@ func (s *Set) Decide(user string, action Action, on Resource) Decision {
 		return decideReserved(action.own(), on.Name)
 	}
 	n := needOf(action, on.Kind)
-	d := u.decide(n, on)
+	d := s.decide(u, n, on)
 	if d.Rule == nil && n.onCluster != "" {
-		if wide := u.decide(need{operation: n.onCluster}, Cluster()); wide.Allowed {
+		if wide := s.decide(u, need{operation: n.onCluster}, Cluster()); wide.Allowed {
 			return wide
 		}
 	}
 	if n.own == Describe && d.Rule == nil {
 		for _, other := range [...]Action{Produce, Consume, Create, Alter, Delete} {
-			if included := u.decide(need{own: other}, on); included.Allowed {
+			if included := s.decide(u, need{own: other}, on); included.Allowed {
 				return included
 			}
 		}
@@ -198,7 +198,7 @@ func (s *Set) ConsumesSome(user, pattern string) bool {
 	}
 	some := false
 	n := needOf(Consume, on.Kind)
-	for _, r := range u.Rules {
+	for _, r := range slices.Concat(u.Rules, s.SharedRules()) {
 		switch {
 		case r.On.Kind != on.Kind || !n.isDecidedBy(&r):
 		case r.Deny && r.On.covers(on):

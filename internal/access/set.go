@@ -23,6 +23,7 @@ type Set struct {
 	byName       *tree
 	byCredential *tree // by Credential.key
 	withPassword *tree // by name
+	everybody    *User // has the rules of Everybody, and is in no tree; may be nil
 	admins       int   // those that can log in
 }
 
@@ -41,6 +42,10 @@ func (s *Set) With(name string, u *User) *Set {
 	var next Set
 	if s != nil {
 		next = *s
+	}
+	if name == Everybody {
+		next.everybody = u
+		return &next
 	}
 	if old := next.byName.get(name); old != nil {
 		next.unindex(old)
@@ -85,7 +90,7 @@ type Change struct {
 
 // Since compares a set with an earlier one. If With has led from that to s, it visits only the changed users.
 func (s *Set) Since(earlier *Set) Change {
-	if s.IsEmpty() || earlier.IsEmpty() {
+	if s.IsEmpty() || earlier.IsEmpty() || !slices.Equal(s.SharedRules(), earlier.SharedRules()) {
 		return Change{Everybody: true}
 	}
 	names := appendDifferences(nil, earlier.byName, s.byName)

@@ -30,6 +30,9 @@ type Quota struct {
 	Connections int64 `json:"connections,omitempty"`
 }
 
+// RateMin is the lowest quota in bytes per second. Below it, a client could not even keep its connection alive.
+const RateMin = 1 << 10
+
 var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
 
 // CheckName refuses a name that no user can have.
@@ -78,6 +81,8 @@ func (s *Set) CheckChange(name string, u *User) *errcode.Error {
 		return errcode.New(errcode.BadArgs, name+" is the last administrator who can log in", "add another one first")
 	case u == nil:
 		return nil
+	case name == Everybody && (u.Admin || len(u.Credentials()) > 0):
+		return CheckName(name)
 	case u.ruleBytes() > RulesMax*resourceBytesMax:
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("the names in the rules of user %s would be too long", name), "use patterns, such as group:shop->")
 	case len(u.Rules) > RulesMax:

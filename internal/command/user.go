@@ -75,7 +75,7 @@ func setUserOption(r *request.PutUser, option string) (hint string) {
 	case complete && rates[key] != nil:
 		n, err := address.ParseBytes(value)
 		*rates[key] = &n
-		valid = err == nil && (n == 0 || n >= rateMin)
+		valid = err == nil && (n == 0 || n >= access.RateMin)
 		hint = key + " is a size per second of at least 1KiB, or 0 for no limit"
 	case complete && key == "connections":
 		n, err := strconv.ParseUint(value, 10, 31)
@@ -94,9 +94,6 @@ func setUserOption(r *request.PutUser, option string) (hint string) {
 	}
 	return hint
 }
-
-// rateMin is the lowest quota in bytes per second. Below it, a client could not even keep its connection alive.
-const rateMin = 1 << 10
 
 func (c subcommand) parseACL() (request.Admin, *errcode.Error) {
 	usage := "<user> <action>[,<action>…] <resource> [deny=true]"

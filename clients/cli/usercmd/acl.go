@@ -19,7 +19,8 @@ import (
 const RulesHelp = "Actions: produce, consume, describe, create, alter, delete. Kafka's ACLs have actions such as kafka:read.\n" +
 	"Resources: topic:NAME, topic:PATTERN with * or >, group:NAME, transaction:ID, cluster. A > at the end stands for\n" +
 	"any rest, as in topic:shop->, group:> and transaction:billing->. Quote * and > for the shell.\n" +
-	"A rule that denies wins, and what no rule allows is denied. Administrators need no rules."
+	"A rule that denies wins, and what no rule allows is denied. Administrators need no rules.\n" +
+	"The rules of the user '*' apply to all other users, also to later ones."
 
 // ACLCommands returns the commands of trunkline acl.
 func (s *Shell) ACLCommands() []*cobra.Command {

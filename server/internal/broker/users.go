@@ -157,10 +157,16 @@ func (us *Users) Change(ctx context.Context, name string, change func(*access.Se
 		if feature := u.Level7Feature(); refusal == nil && feature != "" {
 			refusal = us.levels.Prepare(Level7, feature)
 		}
+		if refusal == nil && name == access.Everybody {
+			refusal = us.levels.Prepare(Level8, "a rule for all users")
+		}
 		if refusal != nil {
 			return refusal
 		}
-		if u == nil && users.User(name) == nil {
+		if name == access.Everybody && u != nil && len(u.Rules) == 0 {
+			u = nil
+		}
+		if u == nil && users.Holder(name) == nil {
 			return nil
 		}
 		if !us.peers.inCluster() { // first, because earlier versions would open the directory and admit everybody

@@ -19,12 +19,12 @@ const (
 	// usersKey has usersFormat. Each change of a user guards and writes it, so that rules about all users hold.
 	usersKey    = UsersPrefix + "_format"
 	usersFormat = "1"
-	// encodedUsersPrefix precedes a name with @ in hexadecimal, because no key may have that character.
+	// encodedUsersPrefix precedes a name with @ or * in hexadecimal, because no key may have these characters.
 	encodedUsersPrefix = UsersPrefix + "_x"
 )
 
 func userKey(name string) string {
-	if strings.Contains(name, "@") {
+	if strings.ContainsAny(name, "@*") {
 		return encodedUsersPrefix + hex.EncodeToString([]byte(name))
 	}
 	return UsersPrefix + name

@@ -79,7 +79,7 @@ func (c *Client) backupList(ctx context.Context) (backup.List, error) {
 	if err != nil {
 		return list, err
 	}
-	for _, u := range users.Users() {
+	for _, u := range users.Holders() {
 		text, _ := json.Marshal(u) // texts and numbers: this cannot fail
 		if u.Level7Feature() != "" {
 			text = backup.WrapUser(text)
@@ -226,7 +226,7 @@ func (c *Client) restoredUsers(texts []json.RawMessage) (all []*access.User, _ *
 		if json.Unmarshal(backup.UnwrapUser(text), u) != nil {
 			return nil, errcode.New(errcode.BadJSON, "a user of the backup cannot be read", "restore it with a newer server, or with --no-users")
 		}
-		if err := access.CheckName(u.Name); err != nil {
+		if err := access.CheckHolder(u.Name); err != nil {
 			return nil, err
 		}
 		if u.Admin && len(u.Credentials()) > 0 {
@@ -272,7 +272,7 @@ func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result b
 			if err := c.needAdmin(newest, ""); err != nil && (result.Added == 0 || !result.First) { // another client has added the first user
 				return nil, err
 			}
-			existing = newest.User(u.Name)
+			existing = newest.Holder(u.Name)
 			if existing != nil {
 				return nil, errcode.New(errcode.UserExists, "it exists", "")
 			}

@@ -64,6 +64,7 @@ type (
 	ReadUsers struct {
 		request.Returns[*access.Set]
 		MayBeStale bool // without the metadata store, the answer has the users that are in effect
+		OnlyACLs   bool // the client gets nothing else, and need not be an administrator
 	}
 	// ChangeACLs adds ACLs to a user, or deletes the rules that these stand for. It makes all changes, or none.
 	ChangeACLs struct {
@@ -77,6 +78,12 @@ type (
 		request.Returns[request.Name]
 		User      string
 		Verifiers map[string]access.Verifier // by mechanism; an empty one removes the password
+	}
+	// SetRates changes the quotas of a user.
+	SetRates struct {
+		request.Returns[request.Name]
+		User              string
+		BytesIn, BytesOut *int64 // as in access.Quota; nil: no change
 	}
 	// ListReassignments asks for the partitions that move.
 	ListReassignments struct {

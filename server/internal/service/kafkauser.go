@@ -35,7 +35,11 @@ func (c *Client) AuthorizeUsers() *errcode.Error {
 const staleUsersWait = 2 * time.Second
 
 func (c *Client) readUsers(ctx context.Context, r ReadUsers) (*access.Set, *errcode.Error) {
-	if err := c.AuthorizeUsers(); err != nil {
+	if r.OnlyACLs && !c.svc.users.Load().IsEmpty() {
+		if err := c.Authorize(access.KafkaDescribe, Cluster()); err != nil {
+			return nil, err
+		}
+	} else if err := c.AuthorizeUsers(); err != nil {
 		return nil, err
 	}
 	if r.MayBeStale {
@@ -50,25 +54,26 @@ func (c *Client) readUsers(ctx context.Context, r ReadUsers) (*access.Set, *errc
 	return c.svc.users.Load(), nil
 }
 
-// changeKafkaUser changes a user that need not exist. As in Kafka, it begins with its first password or ACL. It stays
+// changeKafkaUser changes a user that need not exist. As in Kafka, it begins with its first password, ACL or quota. It stays
 // after its last, because tools replace these by deleting them first, and stored state refers to the user's id.
-func (c *Client) changeKafkaUser(ctx context.Context, name string, change func(*access.User) *errcode.Error) *errcode.Error {
-	if err := cmp.Or(c.AuthorizeUsers(), access.CheckName(name)); err != nil {
+func (c *Client) changeKafkaUser(ctx context.Context, name string, change func(*access.Set, *access.User) *errcode.Error) *errcode.Error {
+	if err := cmp.Or(c.AuthorizeUsers(), access.CheckHolder(name)); err != nil {
 		return err
 	}
 	return c.changeUser(ctx, name, "", func(users *access.Set) (u *access.User, err *errcode.Error) {
-		if users.User(name) == nil {
+		isNew := users.User(name) == nil && name != access.Everybody
+		if isNew {
 			u, err = c.newUser(users, name)
 		} else {
-			u, err = users.Copy(name)
+			u, err = users.CopyHolder(name)
 		}
 		if err == nil {
-			err = change(u)
+			err = change(users, u)
 		}
 		if err != nil {
 			return nil, err
 		}
-		if users.User(name) == nil && u.Password == nil && len(u.Rules) == 0 { // a deletion adds no user
+		if isNew && u.Password == nil && len(u.Rules) == 0 && u.Quota == (access.Quota{}) { // a deletion adds no user
 			return nil, nil
 		}
 		return u, nil
@@ -81,11 +86,11 @@ const kafkaAnonymous = "ANONYMOUS"
 // changeACLs audits each rule in a line of its own, because the length of a line is limited.
 func (c *Client) changeACLs(ctx context.Context, r ChangeACLs) *errcode.Error {
 	var changed []access.Rule
-	err := c.changeKafkaUser(ctx, r.User, func(u *access.User) *errcode.Error {
+	err := c.changeKafkaUser(ctx, r.User, func(users *access.Set, u *access.User) *errcode.Error {
 		if r.Delete {
 			changed = deleteACLs(u, r.Rules)
 			for _, rule := range changed {
-				if err := u.CheckLifted(rule); err != nil {
+				if err := users.CheckLifted(u, rule); err != nil {
 					return err
 				}
 			}
@@ -127,13 +132,21 @@ func deleteACLs(u *access.User, rules []access.Rule) (deleted []access.Rule) {
 }
 
 func (c *Client) setVerifiers(ctx context.Context, r SetVerifiers) *errcode.Error {
-	return c.changeKafkaUser(ctx, r.User, func(u *access.User) *errcode.Error {
+	return c.changeKafkaUser(ctx, r.User, func(_ *access.Set, u *access.User) *errcode.Error {
 		for mechanism, v := range r.Verifiers {
 			if v.IsEmpty() && u.Iterations(mechanism) == 0 {
 				return errcode.Wrap(errcode.BadArgs, ErrNoPassword, fmt.Sprintf("user %s has no password for %s", r.User, mechanism), "nothing was changed; describe the user to see its mechanisms")
 			}
 			u.Password = u.Password.With(mechanism, v)
 		}
+		return nil
+	})
+}
+
+func (c *Client) setRates(ctx context.Context, r SetRates) *errcode.Error {
+	return c.changeKafkaUser(ctx, r.User, func(_ *access.Set, u *access.User) *errcode.Error {
+		setIfGiven(&u.Quota.BytesIn, r.BytesIn)
+		setIfGiven(&u.Quota.BytesOut, r.BytesOut)
 		return nil
 	})
 }

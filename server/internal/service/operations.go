@@ -223,6 +223,8 @@ func (c *Client) kafkaOperation(r request.Admin) *operation {
 		return change(r, named(r.User, c.changeACLs), checkedByHandler)
 	case SetVerifiers:
 		return change(r, named(r.User, c.setVerifiers), checkedByHandler)
+	case SetRates:
+		return change(r, named(r.User, c.setRates), checkedByHandler)
 	case ListReassignments:
 		return query(r, c.listReassignments, permission{access.KafkaDescribe, Cluster()})
 	case Reassign:

@@ -216,7 +216,7 @@ func (s *Service) AddFirstAdmin(ctx context.Context, name, password string) *err
 // error, because the access that it should end would remain.
 func (c *Client) changeRules(ctx context.Context, r request.ChangeRules) *errcode.Error {
 	return c.changeUser(ctx, r.User, "", func(users *access.Set) (*access.User, *errcode.Error) {
-		u, err := users.Copy(r.User)
+		u, err := users.CopyHolder(r.User)
 		if err != nil {
 			return nil, err
 		}
@@ -269,16 +269,20 @@ func (c *Client) listRules(_ context.Context, r request.ListRules) ([]answer.Rul
 	return all, nil
 }
 
-// visibleUsers works like visibleUser, but an empty name means all users.
+// visibleUsers returns the holders of the rules that apply to a user, as visibleUser does. An empty name means all users.
 func (c *Client) visibleUsers(users *access.Set, name string) ([]*access.User, *errcode.Error) {
-	if name != "" {
-		u, err := c.visibleUser(users, name)
-		return []*access.User{u}, err
-	}
-	if err := c.needAdmin(users, ""); err != nil {
+	if err := c.needAdmin(users, name); err != nil {
 		return nil, err
 	}
-	return users.Users(), nil
+	shared, _ := users.CopyHolder(access.Everybody) // it always exists
+	switch name {
+	case "":
+		return users.Holders(), nil
+	case access.Everybody:
+		return []*access.User{shared}, nil
+	}
+	u, err := users.Copy(name)
+	return []*access.User{shared, u}, err
 }
 
 func describeRule(user string, r access.Rule) answer.Rule {
@@ -298,6 +302,9 @@ func (c *Client) testRule(_ context.Context, r request.TestRule) (answer.Decisio
 	result := answer.Decision{Allowed: d.Allowed, Reason: d.Reason}
 	if d.Rule != nil {
 		result.Rule = new(describeRule(r.User, *d.Rule))
+		if slices.Contains(users.SharedRules(), *d.Rule) {
+			result.Rule.User = access.Everybody
+		}
 	}
 	return result, nil
 }

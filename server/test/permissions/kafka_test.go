@@ -39,7 +39,8 @@ func kafkaRows() []kafkaRow {
 
 		// Users, their rules, and moves.
 		{request: kafkaconn.CreateACLs("kw@acl ALLOW READ TOPIC LITERAL kw"), isAdmins: true},
-		{request: kafkaconn.DescribeACLs(kafkaconn.AllACLs), isAdmins: true},
+		{request: kafkaconn.DescribeACLs(kafkaconn.AllACLs), rules: []string{"describe cluster"}},
+		{request: kafkaconn.SetQuota("user", "kw@acl", "producer_byte_rate", 1e6), isAdmins: true},
 		{request: kafkaconn.DeleteACLs("kw@acl ANY ANY ANY ANY ANY"), isAdmins: true},
 		{request: kafkaconn.SetPassword("kw@acl", "x", 4096), isAdmins: true},
 		{request: kafkaconn.DescribePasswords(), isAdmins: true},

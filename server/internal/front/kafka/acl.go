@@ -20,7 +20,7 @@ func (c *conn) describeACLs(ctx context.Context, r *kmsg.DescribeACLsRequest) km
 		ResourceType: r.ResourceType, ResourceName: r.ResourceName, ResourcePatternType: r.ResourcePatternType,
 		Principal: r.Principal, Host: r.Host, Operation: r.Operation, PermissionType: r.PermissionType,
 	}
-	users, err := service.Do(ctx, c.client, service.ReadUsers{MayBeStale: true})
+	users, err := service.Do(ctx, c.client, service.ReadUsers{MayBeStale: true, OnlyACLs: true})
 	err = cmp.Or(err, filter.check())
 	res := &kmsg.DescribeACLsResponse{ErrorCode: code(ofCluster(err)), ErrorMessage: message(err)}
 	if err != nil {
@@ -44,34 +44,63 @@ func (c *conn) describeACLs(ctx context.Context, r *kmsg.DescribeACLsRequest) km
 var errDenialRefused = errcode.New(errcode.BadArgs, "the ACL could allow too much, because a denial for its principal in this request is refused",
 	"correct that denial, or leave it out")
 
+// creationStep orders the ACLs of a request, so that each denial is stored no later than the permissions that it limits.
+func creationStep(acl *kmsg.CreateACLsRequestCreation) int {
+	switch {
+	case acl.Principal != anyPrincipal:
+		return 1
+	case acl.PermissionType == kmsg.ACLPermissionTypeDeny:
+		return 0
+	}
+	return 2
+}
+
+const creationSteps = 3
+
 func (c *conn) createACLs(ctx context.Context, r *kmsg.CreateACLsRequest) kmsg.Response {
 	refusal := c.client.AuthorizeUsers()
 	errs := make([]*errcode.Error, len(r.Creations))
 	rules := make([]access.Rule, len(r.Creations))
-	lacksDenial := make(map[string]bool) // by principal
 	for i, acl := range r.Creations {
 		rules[i], errs[i] = ruleOf(&acl)
-		if errs[i] != nil && acl.PermissionType == kmsg.ACLPermissionTypeDeny {
-			lacksDenial[acl.Principal] = true
+	}
+	for step := 0; step < creationSteps && refusal == nil; step++ {
+		lacksDenial := refusedDenials(r, errs)
+		accepted := make(map[string][]access.Rule)
+		for i, acl := range r.Creations {
+			isUnlimited := lacksDenial[acl.Principal] || lacksDenial[anyPrincipal] || acl.Principal == anyPrincipal && len(lacksDenial) > 0
+			switch {
+			case errs[i] != nil || creationStep(&acl) != step:
+			case !rules[i].Deny && isUnlimited:
+				errs[i] = errDenialRefused
+			default:
+				accepted[acl.Principal] = append(accepted[acl.Principal], rules[i])
+			}
+		}
+		failed := c.changeACLs(ctx, kmsg.CreateACLs, accepted)
+		for i, acl := range r.Creations {
+			if creationStep(&acl) == step {
+				errs[i] = cmp.Or(errs[i], failed[acl.Principal])
+			}
 		}
 	}
-	accepted := make(map[string][]access.Rule)
-	for i, acl := range r.Creations {
-		switch {
-		case refusal != nil || errs[i] != nil:
-		case !rules[i].Deny && (lacksDenial[acl.Principal] || lacksDenial[anyPrincipal]):
-			errs[i] = errDenialRefused
-		default:
-			accepted[acl.Principal] = append(accepted[acl.Principal], rules[i])
-		}
-	}
-	failed := c.changeACLs(ctx, kmsg.CreateACLs, accepted)
 	res := kmsg.NewPtrCreateACLsResponse()
-	for i, acl := range r.Creations {
-		err := cmp.Or(refusal, errs[i], failed[acl.Principal])
+	for _, err := range errs {
+		err = cmp.Or(refusal, err)
 		res.Results = append(res.Results, kmsg.CreateACLsResponseResult{ErrorCode: code(ofCluster(err)), ErrorMessage: message(err)})
 	}
 	return res
+}
+
+// refusedDenials returns the principals of the denials that have an error.
+func refusedDenials(r *kmsg.CreateACLsRequest, errs []*errcode.Error) map[string]bool {
+	principals := make(map[string]bool)
+	for i, acl := range r.Creations {
+		if errs[i] != nil && acl.PermissionType == kmsg.ACLPermissionTypeDeny {
+			principals[acl.Principal] = true
+		}
+	}
+	return principals
 }
 
 // changeACLs makes one change for each principal, and returns their errors.

@@ -77,6 +77,7 @@ var handlers = map[kmsg.Key]handler{
 	kmsg.DescribeUserSCRAMCredentials: serve((*conn).describeCredentials),
 	kmsg.AlterUserSCRAMCredentials:    serve((*conn).alterCredentials),
 	kmsg.DescribeClientQuotas:         serve((*conn).describeQuotas),
+	kmsg.AlterClientQuotas:            serve((*conn).alterQuotas),
 	kmsg.DescribeACLs:                 serve((*conn).describeACLs),
 	kmsg.CreateACLs:                   serve((*conn).createACLs),
 	kmsg.DeleteACLs:                   serve((*conn).deleteACLs),

@@ -44,7 +44,7 @@ func inverse[K, V comparable](m map[K]V) map[V]K {
 
 const (
 	userPrincipal = "User:" // the name follows
-	anyPrincipal  = userPrincipal + "*"
+	anyPrincipal  = userPrincipal + access.Everybody
 	anyHost       = "*"
 )
 
@@ -57,7 +57,7 @@ type binding struct {
 // bindingsOf returns the rules that Kafka can express, each once.
 func bindingsOf(users *access.Set) (all []binding) {
 	seen := make(map[access.ACL]bool)
-	for _, u := range users.Users() {
+	for _, u := range users.Holders() {
 		clear(seen)
 		principal := userPrincipal + u.Name
 		for _, rule := range u.Rules {
@@ -108,8 +108,8 @@ func ruleOf(r *kmsg.CreateACLsRequestCreation) (access.Rule, *errcode.Error) {
 		return refuse("operation", r.Operation, "leave it out, because no request here needs it")
 	case r.Host != anyHost:
 		return refuse("host", r.Host, "use *, and limit addresses with a firewall")
-	case !isUser || access.CheckName(user) != nil:
-		return refuse("principal", r.Principal, "name each user, as in User:shop; trunkline user add --certificate gives a certificate a user")
+	case !isUser || access.CheckHolder(user) != nil:
+		return refuse("principal", r.Principal, "name a user, as in User:shop, or all with User:*; trunkline user add --certificate gives a certificate a user")
 	}
 	return b.Rule()
 }

@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"fmt"
+	"math"
 	"net/http"
 	"regexp"
 	"slices"
@@ -115,7 +116,7 @@ func TestRefusedACLsAndPasswordsChangeNothing(t *testing.T) {
 			many = append(many, fmt.Sprint(valid, i))
 		}
 		for _, acls := range [][]string{
-			{valid, "* DENY READ TOPIC LITERAL t"}, {"root DENY READ TOPIC LITERAL t"}, {"ANONYMOUS DENY READ TOPIC LITERAL t"}, {"a ALLOW READ TOPIC LITERAL t.*"},
+			{valid, "* DENY READ TOPIC LITERAL t*"}, {"* ALLOW READ TOPIC LITERAL t", "root DENY READ TOPIC LITERAL t"}, {"root DENY READ TOPIC LITERAL t"}, {"ANONYMOUS DENY READ TOPIC LITERAL t"}, {"a ALLOW READ TOPIC LITERAL t.*"},
 			{"a ALLOW CLUSTER_ACTION CLUSTER LITERAL kafka-cluster"}, {"a ALLOW ALL CLUSTER LITERAL other"}, {"a ALLOW ALL DELEGATION_TOKEN LITERAL t"},
 			{"a ALLOW WRITE GROUP LITERAL g"}, {"a ALLOW READ GROUP PREFIXED "}, {"a ANY READ TOPIC LITERAL t"}, {"a ALLOW READ TOPIC MATCH t"}, many,
 		} {
@@ -257,6 +258,59 @@ func TestReassignmentsAreMoves(t *testing.T) {
 		wantPlaces("[2] [2]")
 		if got := scenario.Read(t, b, "t/0@earliest", records); len(got) != records {
 			t.Errorf("%d of %d records are left", len(got), records)
+		}
+	})
+}
+
+func TestRulesForAllUsersApplyToLaterUsersAndRunningReaders(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c, as := startWithRoot(t)
+		root := as("root", 1)
+		wantKafkaAnswer(t, root, kafkaconn.CreateTopics([]string{"public", "closed"}, 1), nil)
+		acls := []string{"* ALLOW ALL TOPIC LITERAL public", "* ALLOW DESCRIBE CLUSTER LITERAL kafka-cluster", "* DENY ALL TOPIC LITERAL closed", "shop ALLOW WRITE TOPIC LITERAL closed"}
+		wantKafkaAnswer(t, root, kafkaconn.CreateACLs(acls...), nil)
+		wantKafkaAnswer(t, root, kafkaconn.SetPassword("shop", "hush", 4096), nil)
+		wantKafkaAnswer(t, root, kafkaconn.SetPassword("*", "hush", 4096), kerr.UnacceptableCredential)
+		c.Broker(2).Kill()
+		c.Broker(2).Start()
+		shop := as("shop", 2)
+		wantACLs(t, shop, kafkaconn.AllACLs, acls...)
+		wantKafkaAnswer(t, shop, kafkaconn.DeleteACLs(kafkaconn.AllACLs), kerr.ClusterAuthorizationFailed)
+		wantKafkaAnswer(t, shop, kafkaconn.Metadata("public", false), nil)
+		wantKafkaAnswer(t, shop, kafkaconn.Metadata("closed", false), kerr.TopicAuthorizationFailed)
+
+		admin, reader := loggedIn(t, c.Broker(1), "root hush"), loggedIn(t, c.Broker(2), "shop hush")
+		wantAnswer(t, admin, "ACL TEST shop produce topic:closed", `"user":"*"`)
+		wantAnswer(t, reader, "ACL LIST shop", `"user":"*"`)
+		wantAnswer(t, admin, "USER DELETE *", "-ERR")
+		wantAnswer(t, admin, "BACKUP LIST", `"name":"*"`)
+		wantAnswer(t, reader, "SUB public 1", "+OK")
+		wantAnswer(t, admin, "ACL DELETE * kafka:all topic:public", "+OK")
+		scenario.Expect(t, reader, "-ERR …NOT_ALLOWED…")
+		wantKafkaAnswer(t, root, kafkaconn.DeleteACLs("* ANY ANY ANY ANY ANY"), nil)
+		wantACLs(t, root, kafkaconn.AllACLs, acls[3])
+	})
+}
+
+func TestKafkasRequestSetsOnlyTheByteRatesOfNamedUsers(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		const in, out = "producer_byte_rate", "consumer_byte_rate"
+		_, as := startWithRoot(t)
+		root := as("root", 1)
+		dryRun := kafkaconn.SetQuota("user", "other", in, 2048)
+		dryRun.ValidateOnly = true
+		for _, r := range []kmsg.Request{dryRun, kafkaconn.SetQuota("user", "shop", in, 2048), kafkaconn.SetQuota("user", "shop", out, 4096), kafkaconn.SetQuota("user", "shop", in, 0)} {
+			wantKafkaAnswer(t, root, r, nil)
+		}
+		for _, r := range []kmsg.Request{
+			kafkaconn.SetQuota("client-id", "shop", in, 2048), kafkaconn.SetQuota("user", "*", in, 2048), kafkaconn.SetQuota("user", "shop", "request_percentage", 2048),
+			kafkaconn.SetQuota("user", "shop", in, 1), kafkaconn.SetQuota("user", "shop", in, 2048.5), kafkaconn.SetQuota("user", "shop", in, math.NaN()),
+		} {
+			wantKafkaAnswer(t, root, r, kerr.InvalidRequest)
+		}
+		got := as("root", 2).Ask(&kmsg.DescribeClientQuotasRequest{Version: 1}).(*kmsg.DescribeClientQuotasResponse).Entries
+		if len(got) != 1 || len(got[0].Values) != 1 || got[0].Values[0].Key != out || got[0].Values[0].Value != 4096 {
+			t.Errorf("the quotas are %+v", got)
 		}
 	})
 }

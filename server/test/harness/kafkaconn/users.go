@@ -91,3 +91,11 @@ func DescribePasswords(users ...string) *kmsg.DescribeUserSCRAMCredentialsReques
 	}
 	return r
 }
+
+// SetQuota returns a request for one quota of an entity. The value 0 removes it.
+func SetQuota(kind, name, key string, value float64) *kmsg.AlterClientQuotasRequest {
+	return &kmsg.AlterClientQuotasRequest{Version: 1, Entries: []kmsg.AlterClientQuotasRequestEntry{{
+		Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: kind, Name: &name}},
+		Ops:    []kmsg.AlterClientQuotasRequestEntryOp{{Key: key, Value: value, Remove: value == 0}},
+	}}}
+}

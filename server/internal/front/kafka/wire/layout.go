@@ -70,6 +70,7 @@ var layouts = map[kmsg.Key]layout{
 	kmsg.AlterPartitionAssignments:    {0, 1, "4 1:1- [ s [ 4 ( 4 ) ] ]"},
 	kmsg.ListPartitionReassignments:   {0, 0, "4 [ s ( 4 ) ]"},
 	kmsg.DescribeClientQuotas:         {0, 1, "[ s 1 s ] 1"},
+	kmsg.AlterClientQuotas:            {0, 1, "[ [ s s ] [ s 8 1 ] ] 1"},
 	kmsg.DescribeUserSCRAMCredentials: {0, 0, "[ s ]"},
 	kmsg.AlterUserSCRAMCredentials:    {0, 0, "[ s 1 ] [ s 1 4 b b ]"},
 	kmsg.ListConfigResources:          {0, 1, "(:1- 1 )"},
