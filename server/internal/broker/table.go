@@ -123,6 +123,16 @@ func (tt *Table) Lookup(name []byte) *Topic {
 	return nil
 }
 
+// LookupID is Lookup for the id of a topic.
+func (tt *Table) LookupID(topicID string) *Topic {
+	if known := tt.ByID(topicID); known != nil {
+		if t := tt.Lookup([]byte(known.Meta.Name)); t != nil && t.Meta.ID == topicID {
+			return t
+		}
+	}
+	return nil
+}
+
 // LookupFolded is Lookup that also accepts the result of address.Fold for a name.
 func (tt *Table) LookupFolded(name string) *Topic {
 	if t := tt.Lookup([]byte(name)); t != nil {

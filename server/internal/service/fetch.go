@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -89,8 +90,17 @@ func (c *Client) FetchLed(r request.Fetch, copiedMax int64) *Fetch {
 }
 
 // fetchFrom returns the topic of an item. It refuses one that was deleted and created again, because the offset belongs
-// to the earlier one. An id also holds for later requests, so that these need not repeat it.
+// to the earlier one. An id beside a name also holds for later requests, so that these need not repeat it. An item with
+// only an id gets the name.
 func (c *Client) fetchFrom(it *request.FetchItem) (*broker.Topic, errcode.Code) {
+	isByID := it.Topic == "" && it.TopicID != ""
+	if isByID {
+		t := c.broker.Topics().LookupID(it.TopicID)
+		if t == nil {
+			return nil, errcode.UnknownTopic
+		}
+		it.Topic = t.Meta.Name
+	}
 	if err := c.Authorize(Consume, Topic(it.Topic)); err != nil {
 		return nil, err.Code
 	}
@@ -98,13 +108,13 @@ func (c *Client) fetchFrom(it *request.FetchItem) (*broker.Topic, errcode.Code) 
 	if t == nil {
 		return nil, errcode.UnknownTopic
 	}
-	if it.TopicID != "" {
+	if it.TopicID != "" && !isByID {
 		if c.topicIDs == nil {
 			c.topicIDs = make(map[string]string)
 		}
 		c.topicIDs[it.Topic] = strings.Clone(request.Clip(it.TopicID))
 	}
-	if want := c.topicIDs[it.Topic]; want != "" && want != t.Meta.ID {
+	if want := cmp.Or(it.TopicID, c.topicIDs[it.Topic]); want != "" && want != t.Meta.ID {
 		return nil, errcode.TopicDeleted
 	}
 	return t, ""

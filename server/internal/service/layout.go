@@ -93,7 +93,7 @@ func (s *Service) placementOf(t *broker.Topic, id partition.ID) Placement {
 
 // TopicName returns the name of the topic with an id. One that the client may not describe is unknown.
 func (c *Client) TopicName(id string) (string, *errcode.Error) {
-	if t := c.broker.Topics().ByID(id); t != nil && c.broker.Topics().Lookup([]byte(t.Meta.Name)) != nil && !c.isHidden(t.Meta.Name) {
+	if t := c.broker.Topics().LookupID(id); t != nil && !c.isHidden(t.Meta.Name) {
 		return t.Meta.Name, nil
 	}
 	return "", errcode.New(errcode.UnknownTopic, "no topic has the id "+id, "")

@@ -166,6 +166,9 @@ func (f *Fetch) review() {
 	}
 	f.access = count
 	for i := range f.Parts {
+		if f.Items[i].Topic == "" { // its id is unknown
+			continue
+		}
 		if err := f.client.refusal(Consume, Topic(f.Items[i].Topic)); err != nil {
 			f.Parts[i] = Part{Fault: err.Code, Err: err, ReadBound: -1, HighWatermark: -1, LogStart: -1}
 		}

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"cmp"
+	"encoding/hex"
 	"io"
 	"slices"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/kafka/wire"
@@ -33,6 +35,9 @@ const (
 // readUncommitted is the isolation level of a client that also reads undecided and aborted transactions.
 const readUncommitted = 0
 
+// fetchByID is the first version of Fetch that names topics by their ids.
+const fetchByID = 13
+
 // fetch answers a Fetch. It has no sessions, so each request names all its partitions.
 func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 	if r.SessionEpoch > 0 && r.Version >= 7 {
@@ -45,13 +50,20 @@ func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 	ask.Min = min(int64(r.MinBytes), ask.Max)
 	seen := make(map[service.At]bool, k.Elements)
 	for _, t := range r.Topics {
+		id := ""
+		if r.Version >= fetchByID {
+			id = hex.EncodeToString(t.TopicID[:])
+		}
 		for _, p := range t.Partitions {
-			if at := (service.At{Topic: t.Topic, Partition: partition.ID(p.Partition)}); !seen[at] {
-				seen[at], ask.Items = true, append(ask.Items, request.FetchItem{
-					Topic: at.Topic, Partition: at.Partition, Position: address.Position{Kind: address.Offset, N: p.FetchOffset},
-					Epoch: record.Epoch(p.CurrentLeaderEpoch), Max: int64(p.PartitionMaxBytes),
-				})
+			at := service.At{Topic: cmp.Or(id, t.Topic), Partition: partition.ID(p.Partition)}
+			if seen[at] {
+				continue
 			}
+			seen[at] = true
+			ask.Items = append(ask.Items, request.FetchItem{
+				Topic: t.Topic, TopicID: id, Partition: at.Partition, Position: address.Position{Kind: address.Offset, N: p.FetchOffset},
+				Epoch: record.Epoch(p.CurrentLeaderEpoch), Max: int64(p.PartitionMaxBytes),
+			})
 		}
 	}
 	if len(ask.Items) == 0 {
@@ -72,7 +84,7 @@ func (c *conn) sendFetched(k *call, f *service.Fetch) {
 	}
 	var topics []int // where each begins in f.Items
 	for i := range f.Items {
-		if i == 0 || f.Items[i].Topic != f.Items[i-1].Topic {
+		if i == 0 || f.Items[i].Topic != f.Items[i-1].Topic || f.Items[i].TopicID != f.Items[i-1].TopicID {
 			topics = append(topics, i)
 		}
 	}
@@ -80,7 +92,7 @@ func (c *conn) sendFetched(k *call, f *service.Fetch) {
 	topics = append(topics, len(f.Items))
 	places, total, copied := make([]int, len(f.Items)), int64(0), 0 // where the batches of each belong in e.bytes
 	for t, from := range topics[:len(topics)-1] {
-		e.topic(f.Items[from].Topic)
+		e.topic(&f.Items[from])
 		e.length(topics[t+1] - from)
 		for i := from; i < topics[t+1]; i++ {
 			size := e.partition(f.Items[i].Partition, &f.Parts[i])
@@ -138,12 +150,23 @@ func (e *encoder) length(n int) {
 	}
 }
 
-func (e *encoder) topic(name string) {
-	if e.isFlexible() {
-		e.bytes = kbin.AppendCompactString(e.bytes, name)
-	} else {
-		e.bytes = kbin.AppendString(e.bytes, name)
+func (e *encoder) topic(of *request.FetchItem) {
+	switch {
+	case e.version >= fetchByID:
+		e.bytes = kbin.AppendUuid(e.bytes, topicID(of.TopicID))
+	case e.isFlexible():
+		e.bytes = kbin.AppendCompactString(e.bytes, of.Topic)
+	default:
+		e.bytes = kbin.AppendString(e.bytes, of.Topic)
 	}
+}
+
+func (e *encoder) code(err *errcode.Error) int16 {
+	isUnknown := err != nil && (err.Code == errcode.UnknownTopic || err.Code == errcode.TopicDeleted)
+	if isUnknown && e.version >= fetchByID {
+		return kerr.UnknownTopicID.Code
+	}
+	return readCode(err)
 }
 
 // end ends a structure, which has no tagged fields.
@@ -159,7 +182,7 @@ func (e *encoder) partition(id partition.ID, p *service.Part) (size int64) {
 	if p.Err != nil {
 		end, stable, start = -1, -1, -1
 	}
-	e.bytes = kbin.AppendInt16(kbin.AppendInt32(e.bytes, int32(id)), readCode(p.Err))
+	e.bytes = kbin.AppendInt16(kbin.AppendInt32(e.bytes, int32(id)), e.code(p.Err))
 	e.bytes = kbin.AppendInt64(kbin.AppendInt64(e.bytes, end), stable)
 	if e.version >= 5 {
 		e.bytes = kbin.AppendInt64(e.bytes, start)

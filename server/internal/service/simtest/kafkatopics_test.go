@@ -100,8 +100,35 @@ func TestUnreadableTopicStopsNoOtherTopicOfAKafkaMember(t *testing.T) {
 		}
 		beat(2)
 		wantKafkaAnswer(t, k, kafkaconn.Fetch("orders", 0, 0), nil)
-		wantKafkaAnswer(t, k, kafkaconn.Fetch("audit", 0, 0), kerr.TopicAuthorizationFailed)
+		wantKafkaAnswer(t, k, kafkaconn.FetchByID(m.Owned[0].TopicID, 0, 0), kerr.TopicAuthorizationFailed)
 		scenario.ExpectOK(t, root, "ACL DELETE shop describe topic:>")
 		beat(1)
+	})
+}
+
+func TestFetchByIDRefusesARecreatedTopic(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Kafka: true, Alone: true})
+		k := kafkaAt(t, c, c.Brokers[0])
+		create := func() [16]byte {
+			id := k.Ask(kafkaconn.CreateTopic("t", 1, 1)).(*kmsg.CreateTopicsResponse).Topics[0].TopicID
+			wantKafkaAnswer(t, k, kafkaconn.Produce("t", 0, kafkaconn.Batch("x")), nil)
+			return id
+		}
+		old := create()
+		wantKafkaAnswer(t, k, kafkaconn.FetchByID(old, 0, 0), nil)
+		wantKafkaAnswer(t, k, kafkaconn.FetchByID(old, 1, 0), kerr.UnknownTopicOrPartition)
+		wantKafkaAnswer(t, k, kafkaconn.DeleteTopics("t"), nil)
+		r := kafkaconn.FetchByID(create(), 0, 0)
+		wantKafkaAnswer(t, k, kafkaconn.Fetch("t", 0, 0), nil)
+		r.Topics = append(r.Topics, kafkaconn.FetchByID(old, 0, 0).Topics[0], kafkaconn.FetchByID([16]byte{}, 0, 0).Topics[0])
+		got := k.Ask(r).(*kmsg.FetchResponse).Topics
+		for i, want := range []*kerr.Error{nil, kerr.UnknownTopicID, kerr.UnknownTopicID} {
+			p := got[i].Partitions[0]
+			hasRecords := len(p.RecordBatches) > 0
+			if got[i].TopicID != r.Topics[i].TopicID || kerr.TypedErrorForCode(p.ErrorCode) != want || hasRecords != (want == nil) {
+				t.Errorf("topic %d has the answer %+v", i, got[i])
+			}
+		}
 	})
 }

@@ -128,6 +128,14 @@ func Fetch(topic string, partition int32, offset int64) *kmsg.FetchRequest {
 	return r
 }
 
+// FetchByID is Fetch in the version that names a topic by its id.
+func FetchByID(topicID [16]byte, partition int32, offset int64) *kmsg.FetchRequest {
+	r := Fetch("", partition, offset)
+	r.Version = 13
+	r.Topics[0].TopicID = topicID
+	return r
+}
+
 // ListOffsets returns a request for one partition.
 func ListOffsets(topic string, partition int32, ms int64) *kmsg.ListOffsetsRequest {
 	return &kmsg.ListOffsetsRequest{Version: 7, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{

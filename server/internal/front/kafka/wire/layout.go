@@ -22,11 +22,11 @@ type layout struct {
 	fields   string
 }
 
-// layouts ends before the versions of Produce, Fetch and offsets that name topics by id. The minimums are low, because
+// layouts ends before the versions of Produce and offsets that name topics by id. The minimums are low, because
 // librdkafka concludes from them which codecs and group requests a broker has.
 var layouts = map[kmsg.Key]layout{
 	kmsg.Produce:                 {0, 12, "s:3- 2 4 [ s [ 4 b ] ]"},
-	kmsg.Fetch:                   {4, 12, "4 4 4 4 1 8:7- [ s [ 4 4:9- 8 4:12- 8:5- 4 ] ] [:7- s ( 4 ) ] s:11-"},
+	kmsg.Fetch:                   {4, 13, "4 4 4 4 1 8:7- [ s:0-12 16:13- [ 4 4:9- 8 4:12- 8:5- 4 ] ] [:7- s:0-12 16:13- ( 4 ) ] s:11-"},
 	kmsg.ListOffsets:             {1, 11, "4 1:2- [ s [ 4 4:4- 8 ] ] 4:10-"},
 	kmsg.Metadata:                {0, 12, "[ 16:10- s ] 1:4- 1:8-10 1:8-"},
 	kmsg.OffsetCommit:            {2, 9, "s 4 s s:7- 8:2-4 [ s [ 4 8 4:6- s ] ]"},

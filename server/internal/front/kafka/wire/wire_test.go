@@ -77,7 +77,7 @@ func TestDecodeRefusesCountsThatKmsgWouldTrust(t *testing.T) {
 		"endless tags":   {header(kmsg.ApiVersions, 3, 0, 1, 1, 0xff, 0xff, 0xff, 0xff, 0x0f), ErrMalformed},
 		"many elements":  {append(header(kmsg.DeleteGroups, 0, 0, 0x10, 0, 0), make([]byte, 2<<20)...), ErrTooMany},
 		"a long string":  {append(header(kmsg.ApiVersions, 3, 0, 0xff, 0xff, 0x03), make([]byte, 1<<20)...), ErrMalformed},
-		"a late version": {header(kmsg.Fetch, 13), ErrVersion},
+		"a late version": {header(kmsg.Fetch, 14), ErrVersion},
 		"markers":        {header(kmsg.WriteTxnMarkers, 0), ErrVersion},
 	} {
 		if _, err := Decode(row.frame); err != row.want {
