@@ -95,6 +95,9 @@ func (b *Broker) Start(ctx context.Context) error {
 	if b.InCluster() && !b.peers.cluster.Joined() {
 		b.peers.cluster = nil
 	}
+	if err == nil {
+		err = b.metadata.unstored.load(b.Data())
+	}
 	b.run()
 	if err == nil {
 		err = b.pool.RetryStart(ctx, b.reconcile)
@@ -116,7 +119,7 @@ func (b *Broker) run() {
 	b.cancel = cancel
 	tasks := []func(context.Context) error{b.newRetention().run, b.Cleaning().run, b.reconcileLoop, b.called.Run, b.tendTiers, b.opt.Clock.Run}
 	if b.InCluster() {
-		tasks = append(tasks, b.follow)
+		tasks = append(tasks, b.follow, b.storeFlags)
 	}
 	if b.opt.Tier.Store != nil {
 		tasks = append(tasks, b.tiering.meter.Check)

@@ -93,6 +93,9 @@ func (b *Broker) registerCalls() {
 		callReserved.Handler(func(_ context.Context, a topicArgs) (bool, error) {
 			return b.changes.reserved.has(a.Topic), nil
 		}),
+		callFlag.Handler(func(ctx context.Context, a flagArgs) (call.NoResult, error) {
+			return nil, b.flagOwn(ctx, a.TopicID)
+		}),
 		callElect.Handler(func(ctx context.Context, a partitionArgs) (Election, error) {
 			return b.ElectUnclean(ctx, a.Topic, a.Partition, a.DryRun)
 		}),

@@ -18,6 +18,8 @@ type topicStore struct {
 	peers *Peers
 	pool  *pluginpool.Pool
 	log   *slog.Logger
+
+	unstored unstoredFlags
 }
 
 // connect returns the metadata store. It waits a few seconds for its plugin.
@@ -37,6 +39,7 @@ func (ts *topicStore) read(ctx context.Context, store metadata.Store, name strin
 	if err != nil || !ts.peers.inCluster() {
 		return meta, err
 	}
+	ts.unstored.addTo(&meta)
 	parts, err := catalog.Parts(ctx, store, meta.ID)
 	if err == nil {
 		err = addLeaders(&meta, parts)
@@ -77,6 +80,7 @@ func (ts *topicStore) readAll(ctx context.Context, store metadata.Store) (catalo
 			ts.log.Error("topic is offline", "topic", meta.Name, "err", err)
 			continue
 		}
+		ts.unstored.addTo(&meta)
 		topics = append(topics, meta)
 	}
 	contents.Topics = topics

@@ -70,7 +70,13 @@ func (b *Broker) UseTransactions(ctx context.Context, t *Topic) *errcode.Error {
 	if err := b.levels.Prepare(Level7, "a transaction"); err != nil {
 		return err
 	}
-	if err := b.alter(ctx, b.topics.lookupSame(t), t.Meta.Name, Alteration{transactions: true}); err != nil {
+	var err error
+	if b.peers.IsMetadataAway() && b.levels.Check(Level8, "") == nil {
+		err = b.flagEverywhere(ctx, t.Meta.ID)
+	} else {
+		err = b.alter(ctx, b.topics.lookupSame(t), t.Meta.Name, Alteration{transactions: true})
+	}
+	if err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
 	return nil

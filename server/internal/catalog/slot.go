@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -49,11 +50,46 @@ func TransactionGroup(id string) string {
 
 func transactionGroup(n uint32) string { return "transactions " + strconv.Itoa(int(n)) }
 
+// TransactionSlots returns the slots of all transactional ids. The caller must not change the slice.
+var TransactionSlots = sync.OnceValue(func() (all []Slot) {
+	for n := range uint32(transactionSlots) {
+		all = append(all, SlotOf(transactionGroup(n)))
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+})
+
+// ClaimTransactionSlots spreads the TransactionSlots without a coordinator partition over some partitions.
+func ClaimTransactionSlots(ctx context.Context, s metadata.Store, partitions []partition.ID) error {
+	limit, err := ReadLimit(ctx, s)
+	if err != nil {
+		return err
+	}
+	for {
+		stored, _, err := ReadSlots(ctx, s)
+		if err != nil {
+			return err
+		}
+		var txn metadata.Txn
+		for i, slot := range TransactionSlots() {
+			if _, has := stored[slot]; !has && limit.hasRoom(txn, 2) {
+				slot.claim(&txn, partitions[i%len(partitions)])
+			}
+		}
+		if len(txn.Puts) == 0 {
+			return nil
+		}
+		if _, err := s.Commit(ctx, txn); err != nil && !isConflict(err) {
+			return fmt.Errorf("store the coordinator partitions of transactional ids: %w", err)
+		}
+	}
+}
+
 // HasTransactionSlots reports whether a coordinator partition may have transactional ids.
 func HasTransactionSlots(ctx context.Context, s metadata.Store, id partition.ID) (bool, error) {
 	all, _, err := ReadSlots(ctx, s)
-	for n := range uint32(transactionSlots) {
-		if home, ok := all[SlotOf(transactionGroup(n))]; ok && home == id {
+	for _, slot := range TransactionSlots() {
+		if home, ok := all[slot]; ok && home == id {
 			return true, nil
 		}
 	}

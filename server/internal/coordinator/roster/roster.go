@@ -65,6 +65,7 @@ func New(o coordinator.Options) *Roster {
 		r.registerCalls()
 		r.tasks.Go(r.followLeaders)
 		r.tasks.Go(r.followSlots)
+		r.tasks.Go(r.completeTransactionSlots)
 		r.tasks.Go(r.followLinks)
 	}
 	return r

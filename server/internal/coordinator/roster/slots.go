@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -19,7 +21,7 @@ type slots struct {
 	last       atomic.Int32                // the highest partition that may have groups; written with mu held
 
 	mu   sync.Mutex
-	used map[partition.ID]int // slots of each partition, including those that this broker is storing
+	used map[partition.ID]int // slots of groups in each partition, including those that this broker is storing
 }
 
 func (s *slots) get(slot catalog.Slot) (_ partition.ID, known bool) {
@@ -27,11 +29,13 @@ func (s *slots) get(slot catalog.Slot) (_ partition.ID, known bool) {
 	return partition.ID(max(n-1, 0)), n > 0
 }
 
+func (s *slots) has(slot catalog.Slot) bool { return s.partitions[slot].Load() > 0 }
+
 func (s *slots) put(slot catalog.Slot, id partition.ID) {
 	s.widen(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.partitions[slot].CompareAndSwap(0, int32(id)+1) {
+	if s.partitions[slot].CompareAndSwap(0, int32(id)+1) && !slices.Contains(catalog.TransactionSlots(), slot) {
 		s.countLocked(id, 1)
 	}
 }
@@ -105,15 +109,7 @@ func (r *Roster) findPartition(ctx context.Context, slot catalog.Slot, create bo
 	ctx, cancel := context.WithTimeout(ctx, findTime)
 	defer cancel()
 	if create {
-		var running []partition.ID
-		for _, cp := range r.Partitions() {
-			if leader, _ := cp.Leader(); leader == r.broker.ID() { // among equal partitions, these need no relay for this client
-				running = slices.Insert(running, 0, cp.id)
-			} else if r.broker.Peers().Reaches(leader) {
-				running = append(running, cp.id)
-			}
-		}
-		best, release := r.slots.reserve(running)
+		best, release := r.slots.reserve(r.runningPartitions())
 		defer release()
 		_, err := r.claim(ctx, slot, best)
 		return err
@@ -129,6 +125,49 @@ func (r *Roster) findPartition(ctx context.Context, slot catalog.Slot, create bo
 		return nil
 	}
 	return err
+}
+
+// runningPartitions returns the partitions whose leaders can be reached. Those of this broker come first, because they
+// need no relay for its clients.
+func (r *Roster) runningPartitions() (running []partition.ID) {
+	for _, cp := range r.Partitions() {
+		if leader, _ := cp.Leader(); leader == r.broker.ID() {
+			running = slices.Insert(running, 0, cp.id)
+		} else if r.broker.Peers().Reaches(leader) {
+			running = append(running, cp.id)
+		}
+	}
+	return running
+}
+
+// claimTransactionSlots gives all transactional ids their partitions, so that a new id needs no metadata store. After a
+// failure, single ids claim their slots until the next attempt.
+func (r *Roster) claimTransactionSlots(ctx context.Context) {
+	isMissing := func(slot catalog.Slot) bool { return !r.slots.has(slot) }
+	if !slices.ContainsFunc(catalog.TransactionSlots(), isMissing) || r.broker.Peers().IsMetadataAway() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, findTime)
+	defer cancel()
+	store, err := r.broker.Metadata(ctx)
+	if running := r.runningPartitions(); err == nil && len(running) > 0 {
+		err = catalog.ClaimTransactionSlots(ctx, store, running)
+	}
+	if err == nil {
+		_, err = r.slots.load(ctx, store)
+	}
+	if err != nil {
+		r.log.Debug("some transactional ids have no coordinator partition; will retry", "err", err)
+	}
+}
+
+// completeTransactionSlots claims the slots that a failure or an earlier version has left out, until Close.
+func (r *Roster) completeTransactionSlots() {
+	for backoff.AwaitTick(r.ctx, unendedCheck) {
+		if slices.ContainsFunc(catalog.TransactionSlots(), r.slots.has) {
+			r.claimTransactionSlots(r.ctx)
+		}
+	}
 }
 
 // claim stores the partition of a slot unless it has one, and returns the one that it has then.

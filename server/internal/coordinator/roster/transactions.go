@@ -157,5 +157,9 @@ func (cp *Partition) ClaimTransaction(ctx context.Context, name string) *errcode
 	if fault := cp.roster.broker.Levels().Prepare(broker.Level7, transactionFeature); fault != nil {
 		return fault
 	}
-	return cp.claim(ctx, catalog.SlotOf(catalog.TransactionGroup(name)))
+	if fault := cp.claim(ctx, catalog.SlotOf(catalog.TransactionGroup(name))); fault != nil {
+		return fault
+	}
+	cp.roster.claimTransactionSlots(ctx)
+	return nil
 }
