@@ -57,6 +57,7 @@ const (
 	problemStuck          = "stuck_schedules"
 	problemDropped        = "dropped_schedules"
 	problemNoTransactions = "refused_transactions"
+	problemOpenLimit      = "transaction_limit"
 	problemForming        = "awaited_brokers"
 	problemEarly          = "early_topics"
 	problemDefaults       = "default_replicas"
@@ -78,7 +79,7 @@ func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits,
-		problemStuck, problemDropped, problemForming, problemEarly, problemDefaults, ProblemAccess,
+		problemStuck, problemDropped, problemOpenLimit, problemForming, problemEarly, problemDefaults, ProblemAccess,
 		problemTierBucket, problemTierUnset, problemTierOwner, problemTierConflict, problemTierDamage, problemTierBacklog, problemTierObjects, problemTierUpkeep}
 }
 
@@ -168,6 +169,7 @@ func (hc *HealthCheck) Own() Health {
 	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/compaction.md")
 	f.add(problemLimits, true, hc.failedLimits(), "it is retried by itself; check the disk")
 	hc.addSchedules(f)
+	hc.examineTransactions(f)
 	hc.noteEndedTransactions(f)
 	hc.tiering.examine(f)
 	missing, disagreeing := hc.called.Problems()

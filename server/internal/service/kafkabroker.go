@@ -48,6 +48,7 @@ func (c *Client) brokerConfigs(_ context.Context, _ BrokerConfigs) (all []settin
 	add("log.dirs", setting.KafkaString, c.logDir(), true)
 	add("num.partitions", setting.KafkaInt, c.broker.Creation().Partitions, true)
 	add("auto.create.topics.enable", setting.KafkaBoolean, c.svc.tuned.Load().AutoCreate, true)
+	add("transaction.max.timeout.ms", setting.KafkaInt, c.svc.tuned.Load().TransactionTimeoutMax.Milliseconds(), true)
 	if rack != "" {
 		add("broker.rack", setting.KafkaString, rack, true)
 	}

@@ -62,6 +62,9 @@ func (c *Client) transacting(ctx context.Context, action Action, name string) (*
 
 func (c *Client) transactHere(ctx context.Context, by KafkaTransaction, q txnrun.Request) (txn.Producer, *errcode.Error) {
 	ids, err := c.transacting(ctx, Produce, by.Name)
+	if err == nil && q.Init != nil {
+		err = c.svc.checkTransactionTimeout(q.Init.Timeout, errcode.BadSetting)
+	}
 	if err != nil {
 		return txn.Producer{}, err
 	}

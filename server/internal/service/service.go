@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
@@ -52,6 +53,8 @@ type Tuning struct {
 	AutoCreate    bool   // a publish without reply-to creates a missing topic
 	AutoCreateOwn bool   // exception: publishes by NATS libraries create no topics
 	Anonymous     string // the user of clients without a login; may be empty
+
+	TransactionTimeoutMax time.Duration // 0: txn.TimeoutMax
 }
 
 // Service is what the clients of one broker share. It is safe for concurrent use.

@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -73,8 +72,8 @@ func (c *Client) Begin(ctx context.Context, h *Holder, r request.Begin, bytesMax
 	if err := c.authorizeHolder(h); err != nil {
 		return nil, err
 	}
-	if r.Timeout > txn.TimeoutMax {
-		return nil, errcode.New(errcode.BadArgs, "the timeout is too long", "choose one of up to "+address.FormatDuration(txn.TimeoutMax))
+	if err := c.svc.checkTransactionTimeout(r.Timeout, errcode.BadArgs); err != nil {
+		return nil, err
 	}
 	if err := c.broker.Levels().Check(broker.Level7, "a transaction"); err != nil {
 		return nil, err

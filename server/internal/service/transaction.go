@@ -1,12 +1,16 @@
 package service
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
+	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
 
 // This file has the rules for transactional ids that all protocols share. Their names have the form of those of groups.
@@ -31,3 +35,10 @@ func checkTransactionName(name string) *errcode.Error {
 }
 
 func (c *Client) transactions() roster.Transactions { return c.svc.opt.Groups.Transactions() }
+
+func (s *Service) checkTransactionTimeout(timeout time.Duration, refusal errcode.Code) *errcode.Error {
+	if limit := cmp.Or(s.tuned.Load().TransactionTimeoutMax, txn.TimeoutMax); timeout > limit {
+		return errcode.New(refusal, "the timeout is too long", "choose one of up to "+address.FormatDuration(limit)+", or raise limits.transaction_timeout")
+	}
+	return nil
+}

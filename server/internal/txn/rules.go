@@ -228,6 +228,17 @@ func (s *State) Abort(env Env, r Abort) *errcode.Error {
 	return nil
 }
 
+// CorrectTime lets a transaction begin now if a wrong clock has put its beginning into the future. So it stays open for
+// at most its timeout. CorrectTime reports whether it has changed the state.
+func (s *State) CorrectTime(env Env) bool {
+	if !s.Began.After(env.Now) {
+		return false
+	}
+	s.Began = env.Now
+	s.touch(env)
+	return true
+}
+
 // Expire aborts a transaction that has passed its deadline.
 func (s *State) Expire(env Env) {
 	if s.Phase == Open && !env.Now.Before(s.Deadline()) {

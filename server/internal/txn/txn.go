@@ -26,8 +26,8 @@ import (
 
 // The limits of a transactional id.
 const (
-	// TimeoutMax is the longest that a transaction may stay open. It is Flink's default.
-	TimeoutMax = time.Hour
+	// TimeoutMax is the longest that any configuration lets a transaction stay open.
+	TimeoutMax = Lifetime
 	// ParticipantsMax limits the partitions and groups of one transaction.
 	ParticipantsMax = 10_000
 	// Lifetime is how long an id is remembered after its last change.

@@ -47,9 +47,9 @@ func (r *Runner) Run() {
 // advanceActive reports whether active ids remain. A completion is stored only here, because the next transaction of a
 // busy producer includes it.
 func (r *Runner) advanceActive() bool {
-	env := newEnv()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	env := newEnv()
 	for t := range r.active {
 		r.advanceLocked(t, env)
 		if t.state.Phase == txn.Idle {
@@ -62,6 +62,9 @@ func (r *Runner) advanceActive() bool {
 
 // advanceLocked applies the timeout, and continues the decision of an earlier term.
 func (r *Runner) advanceLocked(t *tracked, env txn.Env) {
+	if t.state.CorrectTime(env) {
+		r.changedLocked(t)
+	}
 	revision := t.state.Revision
 	t.state.Expire(env)
 	if t.state.Revision == revision {

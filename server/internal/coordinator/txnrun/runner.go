@@ -182,9 +182,9 @@ type stepResult struct {
 }
 
 func (r *Runner) step(q Request) stepResult {
-	env := newEnv()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	env := newEnv() // with the lock, so that no state has a later time
 	t := r.ids[q.Name]
 	if t == nil {
 		t = &tracked{name: q.Name}

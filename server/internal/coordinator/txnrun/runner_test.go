@@ -236,3 +236,20 @@ func TestLimitDisplacesPrivateIDsFirst(t *testing.T) {
 		w.do(addOf(p), "")
 	})
 }
+
+func TestTransactionFromTheFutureEndsOneTimeoutAfterTheCorrection(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.open()
+		w.stop()
+		state := w.stored["a"]
+		state.Began = state.Began.Add(2 * time.Hour)
+		w.stored["a"] = state
+		w.nextTerm()
+		w.wantMarkers(50 * time.Second)
+		w.nextTerm()
+		if age := time.Since(w.List(0)[0].Began); age != 50*time.Second {
+			t.Errorf("its age is %v", age)
+		}
+		w.wantMarkers(11*time.Second, false)
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
@@ -50,7 +51,11 @@ func (r *Runner) Load(stored Stored) {
 	r.ids = make(map[string]*tracked, len(stored))
 	r.active = make(map[*tracked]struct{})
 	r.usage = make(map[string]*usage)
+	now := time.Now()
 	for name, state := range stored {
+		if state.Updated.After(now) { // the clock was wrong, and the id would outlast txn.Lifetime
+			state.Updated = now
+		}
 		t := &tracked{name: name, state: state}
 		if state.Phase == txn.Open {
 			t.opened.Store(int64(state.Serial))

@@ -2,6 +2,7 @@ package txnstate
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -17,6 +18,9 @@ var ErrEnded = errcode.New(errcode.TransactionState, "the transaction has ended 
 
 var errEarlierOpen = errcode.New(errcode.TransactionBusy, "an earlier transaction of the producer is still open in this partition",
 	"try again; its leader asks the coordinator for the outcome")
+
+var errTooManyOpen = errcode.New(errcode.TransactionBusy, fmt.Sprintf("a partition can have at most %d open transactions", OpenMax),
+	"try again, or use fewer producers")
 
 // producer is what the writer's checks need of a producer.
 type producer struct {
@@ -56,7 +60,7 @@ func (s *state) checkRecords(b record.Batch) *errcode.Error {
 	case p.isOpen && (epoch != p.epoch || p.serial != 0 && serialOf(b) != p.serial):
 		return errEarlierOpen
 	case !p.isOpen && len(s.Open)+len(s.trial) >= OpenMax:
-		return errcode.New(errcode.TransactionBusy, fmt.Sprintf("a partition can have at most %d open transactions", OpenMax), "try again, or use fewer producers")
+		return errTooManyOpen
 	}
 	return nil
 }
@@ -97,13 +101,16 @@ func (s *state) admit(b record.Batch, base record.Offset) {
 
 // Group checks the numbered batches and the markers of one write group. Only the write has a lasting effect. The holder
 // of Options.Writer uses it. The zero Group admits everything.
-type Group struct{ state *state } // only that holder changes the fields that the checks read
+type Group struct {
+	tracker *Tracker
+	state   *state // only that holder changes the fields that the checks read
+}
 
 // BeginGroup begins a write group.
 func (t *Tracker) BeginGroup() (g Group, _ error) {
 	err := t.inspect(func(s *state) {
 		clear(s.trial)
-		g.state = s
+		g = Group{t, s}
 	})
 	return g, err
 }
@@ -116,7 +123,12 @@ func (g Group) Check(b record.Batch, only *Open) sequence.Verdict {
 	case b.Control():
 		return g.state.checkMarker(b, only)
 	}
-	return sequence.Verdict{Err: g.state.checkRecords(b)}
+	err := g.state.checkRecords(b)
+	if t := g.tracker; err == errTooManyOpen && time.Since(t.warned) >= time.Minute {
+		t.warned = time.Now()
+		t.opt.Logger.Warn("partition has reached its limit of open transactions, and refuses new ones", "partition", t.opt.Name.Address(), "limit", OpenMax)
+	}
+	return sequence.Verdict{Err: err}
 }
 
 // Admit notes that a checked batch will be written at base.

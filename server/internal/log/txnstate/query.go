@@ -3,6 +3,7 @@ package txnstate
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -69,7 +70,11 @@ func (t *Tracker) IsCurrent(hidden *removal.Feed) (is bool) {
 // Open returns the open transactions, oldest first.
 func (t *Tracker) Open() (all []Open) {
 	_ = t.inspect(func(s *state) {
+		now := time.Now()
 		for _, one := range s.Open {
+			if one.Since.After(now) { // a checkpoint has the time of a wrong clock
+				one.Since = now
+			}
 			all = append(all, one.Open)
 		}
 	})

@@ -54,6 +54,7 @@ type Tracker struct {
 	floor    atomic.Int64 // no transaction begins below this offset
 	rebuilds sync.WaitGroup
 	files    checkpoints // guarded by opt.Writer
+	warned   time.Time   // of OpenMax; guarded by opt.Writer
 
 	mu       sync.Mutex // only the lock of a removal.Set is taken under it
 	phase    phase

@@ -124,7 +124,8 @@ type Limits struct {
 	Memory         int64 // of the server with its plugins; 0: no limit
 	WriteDeadline  time.Duration
 	PublishTimeout time.Duration
-	Subscriptions  int // of one connection; 0: any number
+	Transaction    time.Duration // its longest timeout
+	Subscriptions  int           // of one connection; 0: any number
 	PingInterval   time.Duration
 	LameDuck       LameDuck
 }

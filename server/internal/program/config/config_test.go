@@ -46,6 +46,7 @@ func defaults() Config {
 		Topics:  Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
 		Tier:    Tier{DeleteDelay: time.Hour},
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20, PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
+			Transaction:  time.Hour,
 			PingInterval: 2 * time.Minute, LameDuck: LameDuck{Grace: 10 * time.Second, Spread: 2 * time.Minute}},
 		Storage: Storage{SyncParallel: 64, Journal: 12 << 10, Reserve: -1, Memory: 256 << 20, CleanerMemory: 128 << 20, CleanerRate: 100 << 20},
 		Plugins: Plugins{BreakerWindow: time.Minute},
@@ -169,7 +170,7 @@ auth: {admin: root, admin_password: pw, anonymous_user: old, open_http: true, ti
 replica: {lag: {max: 7s}}
 topics: {auto_create: false, auto_create_max: 5, defaults: {partitions: 6}}
 subjects: {live: ["live.>", "a.*"]}
-limits: {connections: 10, control_line: 8KiB, payload: 64KiB, pending: 1MiB, pending_total: 64MiB, write_deadline: 500ms, publish_timeout: 1m, subscriptions: 7, ping_interval: 1s, lame_duck_grace: 2s, lame_duck_spread: 3s}
+limits: {connections: 10, control_line: 8KiB, payload: 64KiB, pending: 1MiB, pending_total: 64MiB, write_deadline: 500ms, publish_timeout: 1m, transaction_timeout: 2h, subscriptions: 7, ping_interval: 1s, lame_duck_grace: 2s, lame_duck_spread: 3s}
 storage: {sync_parallel: 2, journal: 4KiB, open_files: 4096, reserve: 1MiB, memory: 1GiB}
 cleaner: {memory: 2MiB, rate: 3MiB}
 tier: {url: "s3://logs/p", endpoint: "https://s3.example/", region: r, addressing: path, access_key: a, secret_key_file: /sk, ca_file: /sa, delete_delay: 3s}
@@ -187,6 +188,7 @@ log: {level: debug, format: json}
 		Auth:      Auth{Admin: "root", AdminPassword: "pw", AnonymousUser: "old", OpenHTTP: "true", Timeout: 3 * time.Second},
 		Topics:    Topics{AutoCreateMax: 5, Partitions: 6, LiveSubjects: []string{"live.>", "a.*"}},
 		Limits: Limits{Connections: 10, ControlLine: 8 << 10, Payload: 64 << 10, Pending: 1 << 20, PendingTotal: 64 << 20, WriteDeadline: 500 * time.Millisecond, PublishTimeout: time.Minute,
+			Transaction:   2 * time.Hour,
 			Subscriptions: 7, PingInterval: time.Second, LameDuck: LameDuck{Grace: 2 * time.Second, Spread: 3 * time.Second}},
 		Storage: Storage{SyncParallel: 2, Journal: 4 << 10, OpenFiles: 4096, Reserve: 1 << 20, Memory: 1 << 30, CleanerMemory: 2 << 20, CleanerRate: 3 << 20}, Plugins: Plugins{Dir: "/p", BreakerCrashes: 5, BreakerWindow: 30 * time.Second},
 		Bridges: []bridge.Config{{Name: "b", NATS: "nats://n", Import: []bridge.Import{{Stream: "S", To: "t"}}}},
@@ -212,7 +214,8 @@ log: {level: debug, format: json}
 		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_SIZE=3", "TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",
 		"TRUNKLINE_ZOOKEEPER_DIGEST=user:pass:word", "TRUNKLINE_CLUSTER_SECRET_FILE=/s", "TRUNKLINE_TOPICS_AUTO_CREATE=false", "TRUNKLINE_TOPICS_AUTO_CREATE_MAX=5", "TRUNKLINE_TOPICS_DEFAULTS_PARTITIONS=6",
 		"TRUNKLINE_SUBJECTS_LIVE=live.>, a.*", "TRUNKLINE_LIMITS_CONNECTIONS=10", "TRUNKLINE_LIMITS_CONTROL_LINE=8KiB", "TRUNKLINE_LIMITS_PAYLOAD=64KiB",
-		"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_PENDING_TOTAL=64MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=500ms", "TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=1m", "TRUNKLINE_LIMITS_SUBSCRIPTIONS=7",
+		"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_PENDING_TOTAL=64MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=500ms", "TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=1m",
+		"TRUNKLINE_LIMITS_TRANSACTION_TIMEOUT=2h", "TRUNKLINE_LIMITS_SUBSCRIPTIONS=7",
 		"TRUNKLINE_LIMITS_PING_INTERVAL=1s", "TRUNKLINE_LIMITS_LAME_DUCK_GRACE=2s", "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=3s", "TRUNKLINE_STORAGE_SYNC_PARALLEL=2", "TRUNKLINE_STORAGE_JOURNAL=4KiB",
 		"TRUNKLINE_STORAGE_OPEN_FILES=4096", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_STORAGE_MEMORY=1GiB", "TRUNKLINE_PLUGINS_DIR=/p", "TRUNKLINE_PLUGINS_BREAKER_CRASHES=5", "TRUNKLINE_PLUGINS_BREAKER_WINDOW=30s",
 		"TRUNKLINE_WEBSOCKET_LISTEN=0.0.0.0:8767", "TRUNKLINE_WEBSOCKET_ADVERTISE=broker.example:443", "TRUNKLINE_WEBSOCKET_ORIGINS=https://shop.example",

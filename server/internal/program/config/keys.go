@@ -101,6 +101,8 @@ func keys() []key {
 			span(func(c *Config) *time.Duration { return &c.Limits.WriteDeadline }, 100*time.Millisecond, time.Hour)},
 		{"limits.publish_timeout", "10s", "", "Time after which a publish without an outcome is answered with TIMEOUT.",
 			span(func(c *Config) *time.Duration { return &c.Limits.PublishTimeout }, 10*time.Millisecond, time.Hour)},
+		{"limits.transaction_timeout", "1h", "", "Longest timeout that a client may choose for a transaction. Readers may wait that long for an abandoned one.",
+			span(func(c *Config) *time.Duration { return &c.Limits.Transaction }, time.Minute, 7*24*time.Hour)},
 		{"limits.ping_interval", "2m", "", "Idle time after which a client is sent a PING. After two unanswered PINGs it is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Limits.PingInterval }, 50*time.Millisecond, 24*time.Hour)},
 		{"limits.lame_duck_grace", "10s", "", "Time that clients have to reconnect elsewhere after signal USR2.",

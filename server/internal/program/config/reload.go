@@ -11,7 +11,7 @@ func reloadable() []string {
 		"tls.cert_file", "tls.key_file", "tls.ca_file", "cluster.ca_file",
 		"cluster.balance", "cluster.replace_after", "cluster.move_rate", "cleaner.memory", "cleaner.rate",
 		"topics.auto_create", "topics.auto_create_max", "topics.defaults.partitions",
-		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline",
+		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline", "limits.transaction_timeout",
 		"limits.lame_duck_grace", "limits.lame_duck_spread", bridgesKey, "log.level", "auth.anonymous_user", "auth.timeout",
 	}
 	for _, k := range topicDefaultKeys() {

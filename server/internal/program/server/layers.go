@@ -74,7 +74,10 @@ func (l *layers) tune(cfg config.Config, log *slog.Logger) {
 		l.balancer.Tune(balance.Settings{Automatic: c.Balance, ReplaceAfter: c.ReplaceAfter, Rate: c.MoveRate})
 	}
 	limits := cfg.Limits
-	l.service.Tune(service.Tuning{AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn, Anonymous: cfg.Auth.AnonymousUser})
+	l.service.Tune(service.Tuning{
+		AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn, Anonymous: cfg.Auth.AnonymousUser,
+		TransactionTimeoutMax: cfg.Limits.Transaction,
+	})
 	total := limits.Budget()
 	l.budget.SetMax(int64(total))
 	l.kafka.Tune(kafka.Tuning{Pending: limits.Pending, PendingTotal: total, WriteDeadline: limits.WriteDeadline, LoginTimeout: cfg.Auth.Timeout})
