@@ -151,3 +151,6 @@ func (c call) next(ctx context.Context) (any, *streams.Fault) {
 		return c.status("409 " + fault.Description)
 	}
 }
+
+// EndPulls ends the waiting requests for messages, before the server closes its connections.
+func (s *API) EndPulls() { s.streams.EndPulls() }

@@ -68,6 +68,11 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 			return err
 		}
 	}
+	if isTraceOnly(cmd) {
+		c.pub.run = nil
+		c.ok()
+		return nil
+	}
 	if !isSend && (jetstream.IsAck(addr.Topic) || jsapi.IsAPI(addr.Topic)) {
 		if taken, err := c.publishJetStream(cmd, addr.Topic); taken {
 			return err
@@ -133,6 +138,9 @@ func (c *conn) readMessage(cmd *line.Command, route service.Route, addr *address
 
 // publishRecord queues a record at its partition or refuses it.
 func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *address.Address) *jetstream.Refusal {
+	if isFastBatch(cmd) {
+		return service.Refusal(errFastBatch)
+	}
 	if err := c.readMessage(cmd, route, addr); err != nil {
 		return service.Refusal(err)
 	}

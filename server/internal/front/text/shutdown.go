@@ -12,6 +12,9 @@ func (s *Server) Shutdown(ctx context.Context) {
 	s.mu.Lock()
 	s.closing = true
 	s.mu.Unlock()
+	if s.opt.JetStream != nil {
+		s.opt.JetStream.EndPulls()
+	}
 	all := s.openConns()
 	for _, c := range all {
 		c.shutdown()

@@ -31,6 +31,8 @@ func (c *conn) stagePublish(cmd *line.Command) *errcode.Error {
 	case err != nil:
 	case command.ReplyTo(cmd) != nil:
 		err = service.NotInTransaction("a message with a reply subject", "leave it out, because COMMIT reports the outcome")
+	case isTraceOnly(cmd):
+		err = service.NotInTransaction("a message with Nats-Trace-Only", "leave it out")
 	case jetstream.IsAck(addr.Topic):
 		err = t.staged.AddAck(addr.Topic, cmd.Payload)
 	default:

@@ -3,6 +3,8 @@ package streams
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/internal/live"
@@ -83,6 +85,23 @@ func (s *Service) Pull(ctx context.Context, client *service.Client, stream, name
 			return ErrMoved
 		case fault != nil || c.request(client, q):
 			return fault
+		}
+	}
+}
+
+// EndPulls ends the waiting requests of all consumers, because the server stops.
+func (r *Role) EndPulls() {
+	for _, coordPartition := range r.opt.Groups.Partitions() {
+		s := r.at(coordPartition)
+		s.mu.Lock()
+		couriers := slices.Collect(maps.Values(s.couriers))
+		s.mu.Unlock()
+		for _, c := range couriers {
+			c.mu.Lock()
+			for len(c.pulls) > 0 {
+				c.endLocked(len(c.pulls)-1, Status("409 Server Shutdown"))
+			}
+			c.mu.Unlock()
 		}
 	}
 }

@@ -50,6 +50,7 @@ type streamFlags struct {
 	AllowRollup    bool `json:"allow_rollup_hdrs"`
 	AllowTTL       bool `json:"allow_msg_ttl,omitempty"`
 	AllowAtomic    bool `json:"allow_atomic,omitempty"`
+	AllowBatched   bool `json:"allow_batched,omitempty"` // nats bench always sets it; such batches are refused
 	AllowSchedules bool `json:"allow_msg_schedules,omitempty"`
 	DiscardNewPer  bool `json:"discard_new_per_subject,omitempty"`
 }
