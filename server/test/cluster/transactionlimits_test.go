@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -44,4 +46,36 @@ func TestLimitOfOpenTransactionsIsLoggedAndReported(t *testing.T) {
 			t.Error("the log does not name the limit")
 		}
 	})
+}
+
+func TestNewIDsAndFirstTransactionsNeedNoMetadataStore(t *testing.T) {
+	for _, newEpochs := range []bool{false, true} {
+		sim.Run(t, func(t *testing.T) {
+			p := startTransactor(t, testcluster.Options{}, newEpochs)
+			c := p.cluster
+			c.CreateTopic("a", "partitions=1")
+			c.WaitReplicated()
+			<-time.After(time.Second)
+			c.Stores[0].Kill()
+			<-time.After(20 * time.Second)
+			for i := range 8 {
+				p.ID = fmt.Sprint("job-", i)
+				p.do(&kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: p.ID, CoordinatorType: 1}, nil)
+				p.do(p.Init(time.Minute), nil)
+				p.write("a", fmt.Sprint(i))
+				p.do(p.End(i%4 == 3), nil)
+			}
+			for _, b := range c.Brokers {
+				awaitVisible(t, b, "a", "3", "7")
+			}
+			testcluster.PowerLoss(c.Brokers...)
+			c.Stores[0].Restart()
+			c.StartAll()
+			awaitVisible(t, c.Brokers[0], "a", "3", "7")
+			harness.Eventually(t, "the metadata store has the flag", func() bool {
+				e, _ := sim.Metadata(c).Get(t.Context(), "/topics/a")
+				return strings.Contains(string(e.Value), `"transactions":true`)
+			})
+		})
+	}
 }

@@ -145,7 +145,7 @@ func TestAdminGetsAnAnswerOrARefusalForEveryCall(t *testing.T) {
 		"deleteStreamsGroups":            "GroupIdNotFoundException",
 	}
 	for name := range strings.FieldsSeq(`abortTransaction addRaftVoter removeRaftVoter describeMetadataQuorum unregisterBroker updateFeatures electLeaders
-		alterClientQuotas alterReplicaLogDirs createDelegationToken renewDelegationToken expireDelegationToken describeDelegationToken
+		alterReplicaLogDirs createDelegationToken renewDelegationToken expireDelegationToken describeDelegationToken
 		describeShareGroups alterShareGroupOffsets listShareGroupOffsets deleteShareGroupOffsets describeStreamsGroups`) {
 		want[name] = "UnsupportedVersionException"
 	}

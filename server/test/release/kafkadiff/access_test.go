@@ -87,6 +87,10 @@ func passwords(s *script) {
 	for _, match := range []*string{new("app"), nil} {
 		s.ask("a user", &kmsg.DescribeClientQuotasRequest{Version: 1, Components: []kmsg.DescribeClientQuotasRequestComponent{{EntityType: "user", Match: match}}})
 	}
+	for _, rate := range []float64{1e9, 2048.5, -1, 0} {
+		s.ask(fmt.Sprint("the rate ", rate), kafkaconn.SetQuota("user", "app", "producer_byte_rate", rate))
+	}
+	s.ask("an unknown quota", kafkaconn.SetQuota("user", "app", "other", 1e9))
 }
 
 func reassign(s *script) {
@@ -160,12 +164,15 @@ func filterACLs(s *script) {
 	}
 	s.ask("overlapping filters", kafkaconn.DeleteACLs("ANY ANY ANY TOPIC MATCH a.b", "b ANY READ ANY ANY ANY", "c ANY ANY ANY ANY ANY"))
 	s.ask("bad names", kafkaconn.CreateACLs("b ALLOW READ TOPIC LITERAL ", "b ALLOW ALTER CLUSTER LITERAL other"))
-	s.ask("without an equal", kafkaconn.CreateACLs("* ALLOW READ TOPIC LITERAL a", "b ALLOW CLUSTER_ACTION CLUSTER LITERAL kafka-cluster"))
+	s.ask("all users", kafkaconn.CreateACLs("* ALLOW READ TOPIC LITERAL a"))
+	s.ask("all users", kafkaconn.DeleteACLs("* ANY ANY ANY ANY ANY"))
+	s.ask("without an equal", kafkaconn.CreateACLs("b ALLOW CLUSTER_ACTION CLUSTER LITERAL kafka-cluster"))
 	s.conn = s.logIn("app")
 	s.ask("without a permission", kafkaconn.DescribePasswords("app"), "Results") // Kafka repeats the error without a name
 	for _, r := range []kmsg.Request{
 		kafkaconn.CreateACLs("app ALLOW READ TOPIC LITERAL a"), kafkaconn.DescribeACLs(kafkaconn.AllACLs), kafkaconn.DeleteACLs(kafkaconn.AllACLs),
 		kafkaconn.SetPassword("app", "y", 4096), kafkaconn.Reassign("a-1", nil), &kmsg.DescribeClientQuotasRequest{Version: 1},
+		kafkaconn.SetQuota("user", "app", "producer_byte_rate", 1e9), kafkaconn.DescribeConfigs(kmsg.ConfigResourceTypeGroupConfig, "g"),
 	} {
 		s.ask("without a permission", r)
 	}

@@ -87,3 +87,16 @@ func heartbeat(s *script) {
 	s.ask("the server chooses the id", with(in(0, consumerOf("old").Heartbeat()), func(r *beatRequest) { r.MemberID = "" }),
 		"MemberID", "MemberEpoch", "HeartbeatIntervalMillis", "Assignment")
 }
+
+func configureGroup(s *script) {
+	const session = "consumer.session.timeout.ms"
+	describe := kafkaconn.DescribeConfigs(kmsg.ConfigResourceTypeGroupConfig, "later", session)
+	s.ask("a group's default", describe)
+	for _, config := range []string{session + "=1", session + "=x", "other=1", session + "=50000"} {
+		s.ask("a group's "+config, kafkaconn.ChangeGroupConfigs("later", kmsg.IncrementalAlterConfigOpSet, config))
+	}
+	harness.Eventually(s.T, "the group has its session", func() bool {
+		return *s.conn.Ask(describe).(*kmsg.DescribeConfigsResponse).Resources[0].Configs[0].Value == "50000"
+	})
+	s.ask("a group's session", describe)
+}

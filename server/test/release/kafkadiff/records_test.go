@@ -155,3 +155,10 @@ func offsets(s *script) {
 	s.ask("before the start", kafkaconn.Fetch("a", 0, 3))
 	s.ask("at the start", kafkaconn.Fetch("a", 0, 4))
 }
+
+func fetchByID(s *script) {
+	id := s.conn.Ask(kafkaconn.Metadata("a", false)).(*kmsg.MetadataResponse).Topics[0].TopicID
+	s.ask("by id", kafkaconn.FetchByID(id, 0, 0))
+	s.ask("by id, an unknown partition", kafkaconn.FetchByID(id, 99, 0))
+	s.ask("an unknown id", kafkaconn.FetchByID([16]byte{7}, 0, 0))
+}
