@@ -63,7 +63,11 @@ func TestTopicsOfOneRequestAreSpreadAndDeleted(t *testing.T) {
 		}
 		wantKafkaAnswer(t, admin, kafkaconn.DeleteTopics(names...), nil)
 		for _, name := range names {
-			scenario.AwaitHolders(t, c.Brokers, name)
+			for _, b := range c.Brokers {
+				if left := scenario.SegmentsOf(b, name); len(left) > 0 {
+					t.Errorf("%v remain", left)
+				}
+			}
 		}
 		wantKafkaAnswer(t, admin, kafkaconn.CreateTopics([]string{"a.b", "a_b"}, 1), kerr.InvalidTopicException)
 		wantKafkaAnswer(t, admin, kafkaconn.CreateTopics([]string{"t0", "t0"}, 1), kerr.InvalidRequest)
