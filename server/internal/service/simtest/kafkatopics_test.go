@@ -86,7 +86,7 @@ func TestUnreadableTopicStopsNoOtherTopicOfAKafkaMember(t *testing.T) {
 		loggedIn(t, b, "root hush").Ask("USER ADD shop password=hush")
 		root := loggedIn(t, b, "root hush")
 		for _, rule := range []string{"describe topic:>", "consume topic:orders", "consume group:g"} {
-			scenario.ExpectOK(t, root, "ACL ADD shop "+rule)
+			wantAnswer(t, root, "ACL ADD shop "+rule, "+OK")
 		}
 		k := kafkaAt(t, c, b)
 		k.LogIn("shop", "hush")
@@ -105,7 +105,7 @@ func TestUnreadableTopicStopsNoOtherTopicOfAKafkaMember(t *testing.T) {
 		beat(2)
 		wantKafkaAnswer(t, k, kafkaconn.Fetch("orders", 0, 0), nil)
 		wantKafkaAnswer(t, k, kafkaconn.FetchByID(m.Owned[0].TopicID, 0, 0), kerr.TopicAuthorizationFailed)
-		scenario.ExpectOK(t, root, "ACL DELETE shop describe topic:>")
+		wantAnswer(t, root, "ACL DELETE shop describe topic:>", "+OK")
 		beat(1)
 	})
 }
