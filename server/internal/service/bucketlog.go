@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 // bucketLookupsMax is the number of names that one page examines. Deleted ones count.
@@ -172,11 +173,12 @@ func (l *bucketLog) page(ctx context.Context, p request.BucketPage, add func(str
 
 // names returns the first names of a page in order, and one more than it examines.
 func (l *bucketLog) names(ctx context.Context, p request.BucketPage) ([]indexedName, *errcode.Error) {
-	pattern := bucket.SubjectPrefix(l.Bucket)
-	if words := p.Prefix[:strings.LastIndexByte(p.Prefix, '.')+1]; l.Kind == answer.BucketKeys && isLiteral(words+"x") {
-		pattern += words
-	}
 	const wanted = bucketLookupsMax + 1
+	prefix := bucket.SubjectPrefix(l.Bucket)
+	filter := subjectlist.NewPage(prefix+p.Prefix, prefix+p.After+"\x00", wanted)
+	if l.Kind == answer.BucketFiles { // their encoded names have another order
+		filter = subjectlist.NewFilter([]string{prefix + ">"})
+	}
 	var names []indexedName
 	var last string // later names are not among the first; empty: there are too few so far
 	keepFirst := func() {
@@ -189,7 +191,7 @@ func (l *bucketLog) names(ctx context.Context, p request.BucketPage) ([]indexedN
 			last = names[wanted-1].name
 		}
 	}
-	err := l.index.EachSubject(ctx, pattern+">", func(subject []byte, at record.Offset) {
+	err := l.index.EachSubject(ctx, filter, func(subject []byte, at record.Offset) {
 		name := bucket.NameOf(l.Bucket, string(subject))
 		if name > p.After && strings.HasPrefix(name, p.Prefix) && (last == "" || name <= last) {
 			names = append(names, indexedName{name, at})

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectlist"
 )
 
 // world is a log with an index, and the subjects that the log should have.
@@ -244,5 +245,30 @@ func TestReadersFollowAWriter(t *testing.T) {
 	}
 	if err := readers.Wait(); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestPageVisitsTheFirstSubjectsAndFewOthers(t *testing.T) {
+	const subjects, most = 20_000, 10
+	name := func(i int) string { return fmt.Sprintf("k.%05d.%040d", i, i) }
+	part := openPartition(t, &memoryLog{})
+	set := NewSet(vfs.OS(), t.TempDir(), quiet)
+	set.records = 8192
+	var all []string
+	for numbers := range slices.Chunk(rand.New(rand.NewPCG(1, 1)).Perm(subjects), 2500) {
+		for _, i := range numbers {
+			all = append(all, name(i))
+		}
+		publish(t, part, all[len(all)-len(numbers):]...)
+		slices.Sort(all)
+		want := all[len(all)/2:][:most]
+		var got []string
+		err := set.Of(part).EachSubject(t.Context(), subjectlist.NewPage("k.", want[0], most), func(subject []byte, _ record.Offset) {
+			got = append(got, string(subject))
+		})
+		slices.Sort(got)
+		if err != nil || len(got) < most || len(got) > 1000 || !slices.Equal(got[:most], want) {
+			t.Fatalf("of %d subjects, %d were visited: %v", len(all), len(got), err)
+		}
 	}
 }

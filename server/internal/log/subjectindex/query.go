@@ -75,10 +75,9 @@ func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[st
 	}
 }
 
-// EachSubject calls visit at least once for each subject that matches a pattern and has a record, and perhaps for
+// EachSubject calls visit at least once for each subject that f selects and that has a record, and perhaps for
 // some that had one. The highest offset is that of its newest record, which may be removed. visit must not block.
-func (x *Index) EachSubject(ctx context.Context, pattern string, visit func(subject []byte, at record.Offset)) error {
-	f := subjectlist.NewFilter([]string{pattern})
+func (x *Index) EachSubject(ctx context.Context, f subjectlist.Filter, visit func(subject []byte, at record.Offset)) error {
 	for {
 		// Removed records count, because their replacements may not be indexed yet.
 		err := x.each(ctx, f, nil, func(s span, subject []byte, records []uint32) bool {

@@ -2,6 +2,7 @@ package subjectindex
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -27,6 +28,7 @@ type tail struct {
 	subjects []tailSubject // by number
 	last     int32         // subject of the newest record
 	records  []tailRecord  // by offset - base
+	sorted   []int32       // the first subjects in the order of their names; only pages need it
 }
 
 type tailSubject struct {
@@ -107,9 +109,47 @@ func (t *tail) find(f subjectlist.Filter, visit subjectlist.Visitor) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var records []uint32
-	for _, n := range t.appendSelectedLocked(nil, f, 0) {
+	for _, n := range t.selectLocked(f) {
 		records = t.appendRecords(records[:0], n, 0)
 		visit([]byte(t.subjects[n].name), records)
+	}
+}
+
+// selectLocked returns the numbers of the subjects that f selects.
+func (t *tail) selectLocked(f subjectlist.Filter) []int32 {
+	from, most := f.Page()
+	if most == 0 {
+		return t.appendSelectedLocked(nil, f, 0)
+	}
+	t.sortLocked()
+	page := t.sorted[t.placeOf(t.sorted, from):]
+	n := 0
+	for n < min(len(page), most) && subjectlist.Matches(f, t.subjects[page[n]].name) {
+		n++
+	}
+	return page[:n]
+}
+
+// placeOf returns how many of some sorted subjects precede a name.
+func (t *tail) placeOf(sorted []int32, name string) int {
+	i, _ := slices.BinarySearchFunc(sorted, name, func(n int32, name string) int { return strings.Compare(t.subjects[n].name, name) })
+	return i
+}
+
+// sortLocked merges the new subjects into sorted.
+func (t *tail) sortLocked() {
+	var added []int32
+	for n := len(t.sorted); n < len(t.subjects); n++ {
+		added = append(added, int32(n))
+	}
+	slices.SortFunc(added, func(a, b int32) int { return strings.Compare(t.subjects[a].name, t.subjects[b].name) })
+	unmoved := len(t.sorted)
+	t.sorted = append(t.sorted, added...)
+	for i, n := range slices.Backward(added) {
+		at := t.placeOf(t.sorted[:unmoved], t.subjects[n].name)
+		copy(t.sorted[at+i+1:], t.sorted[at:unmoved])
+		t.sorted[at+i] = n
+		unmoved = at
 	}
 }
 

@@ -89,7 +89,9 @@ type Visitor func(subject []byte, records []uint32)
 func ReadBlocks(file io.ReaderAt, at int64, directory []byte, f Filter) (blocks [][]byte, err error) {
 	d := decoder{rest: directory}
 	first := string(d.bytes())
-	for len(d.rest) > 0 {
+	_, most := f.Page()
+	found := 0 // may include Damaged
+	for len(d.rest) > 0 && found <= most {
 		size, end := int64(d.number()), ""
 		if len(d.rest) > 0 {
 			end = string(d.bytes())
@@ -107,6 +109,9 @@ func ReadBlocks(file io.ReaderAt, at int64, directory []byte, f Filter) (blocks 
 				return nil, errors.New("a block fails its checksum")
 			}
 			blocks = append(blocks, b)
+			if most > 0 {
+				VisitBlock(b, f, func([]byte, []uint32) { found++ }) // the caller's visit reports an invalid block
+			}
 		}
 		at, first = at+size, end
 	}

@@ -14,6 +14,10 @@ type pattern struct {
 	text   string
 	prefix string // text up to the first wildcard
 	wild   bool   // text has a wildcard
+
+	// Only for NewPage.
+	from string
+	most int
 }
 
 // Damaged is the subject of records that cannot be read. Every filter selects it, so that a reader finds the damage
@@ -40,6 +44,20 @@ func NewFilter(patterns []string) Filter {
 	return f
 }
 
+// NewPage returns a filter for the subjects with a prefix that are not less than from. A search may end after the first
+// most of them in each list.
+func NewPage(prefix, from string, most int) Filter {
+	return Filter{{text: ">", prefix: prefix, wild: true, from: max(prefix, from), most: most}}
+}
+
+// Page returns the bounds of a result of NewPage. For other filters, most is 0.
+func (f Filter) Page() (from string, most int) {
+	if len(f) != 1 {
+		return "", 0
+	}
+	return f[0].from, f[0].most
+}
+
 // IsWild reports whether f may select subjects that it does not name.
 func (f Filter) IsWild() bool {
 	return f == nil || slices.ContainsFunc(f, func(p pattern) bool { return p.wild })
@@ -53,7 +71,7 @@ func Matches[S string | []byte](f Filter, subject S) bool {
 	for i := range f {
 		p := &f[i]
 		n := len(p.prefix)
-		if len(subject) < n || string(subject[:n]) != p.prefix {
+		if len(subject) < n || string(subject[:n]) != p.prefix || string(subject) < p.from {
 			continue
 		}
 		if len(subject) == len(p.text) && !p.wild || p.wild && address.Match(p.text, subject) {
@@ -70,7 +88,7 @@ func (f Filter) mayMatch(first, end string) bool {
 	}
 	for i := range f {
 		p := &f[i]
-		if (end == "" || p.prefix < end) && (first <= p.prefix || p.wild && strings.HasPrefix(first, p.prefix)) {
+		if (end == "" || max(p.prefix, p.from) < end) && (first <= p.prefix || p.wild && strings.HasPrefix(first, p.prefix)) {
 			return true
 		}
 	}
