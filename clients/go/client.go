@@ -82,6 +82,8 @@ type ServerInfo struct {
 		Cluster  string          `json:"cluster"`
 		HTTP     string          `json:"http"` // HOST:PORT of the health endpoints; empty if there are none or the server does not report it
 	} `json:"trunkline"`
+	// MaxPending is the server's limits.pending in bytes, which also limits a transaction. It is 0 for older servers.
+	MaxPending int `json:"max_pending,omitempty"`
 }
 
 // Client publishes records, and opens producers, consumers and subscriptions. It has a connection of its own.

@@ -28,6 +28,7 @@ type Info struct {
 	Nonce        string    `json:"nonce,omitempty"` // for a login by nkey
 	TLSRequired  bool      `json:"tls_required,omitempty"`
 	TLSAvailable bool      `json:"tls_available,omitempty"` // clients may use TLS, and need not
+	MaxPending   int       `json:"max_pending,omitempty"`   // limits.pending
 	Trunkline    Extension `json:"trunkline"`
 }
 

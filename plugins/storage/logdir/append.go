@@ -103,6 +103,7 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 	if err != nil {
 		return appendSlot{}, err
 	}
+	mayExceed := false // the size of a segment
 	for {
 		health := l.dir.Healthy()
 		usesReserve := needsReserve(g, health) // then it takes no more space than its own
@@ -145,7 +146,8 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 			defer l.mu.Unlock()
 			return appendSlot{}, &TooManyError{Records: n, Max: most}
 		}
-		if active.size == 0 || active.size+size <= l.set.SegmentBytes && int64(g.Next-active.base) <= most {
+		fits := active.size+size <= l.set.SegmentBytes || mayExceed
+		if active.size == 0 || fits && int64(g.Next-active.base) <= most {
 			l.use.count++
 			l.dir.files.touch(active)
 			w := appendSlot{file: l.file, pos: active.size, length: max(active.size, l.preallocated.length), sync: l.set.Sync.Mode == SyncBatch}
@@ -160,7 +162,12 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 			return w, nil
 		}
 		l.mu.Unlock()
-		if err := l.roll(ctx, ctx); err != nil {
+		err := l.roll(ctx, ctx)
+		if pinned && !mayExceed && needsReserve(g, err) { // memory has no reserve, and only the end of a transaction frees it
+			mayExceed = true
+			continue
+		}
+		if err != nil {
 			return appendSlot{}, err
 		}
 		l.expireRolled(ctx)

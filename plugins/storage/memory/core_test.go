@@ -170,3 +170,12 @@ func TestFullMemoryIsFreed(t *testing.T) {
 		})
 	}
 }
+
+func TestUrgentWriteGroupFitsIntoFullMemory(t *testing.T) {
+	l := openLog(t, core(t, start(t, t.TempDir(), 64<<10)), logdir.Settings{SegmentBytes: 40_000})
+	put(t, l, string(make([]byte, 40_000)))
+	base := l.End()
+	if err := l.Append(t.Context(), logdir.Group{Bytes: storagetest.Batch(base, 1, 1, "marker"), Base: base, Next: base + 1, Urgent: true}); err != nil {
+		t.Error(err)
+	}
+}

@@ -34,6 +34,9 @@ func (s *Store) Roll(_ context.Context, r storage.RollRequest) (storage.Lease, e
 	case info.Size != r.Position:
 		return storage.Lease{}, fmt.Errorf("%w: segment %d has %d bytes, not %d", storage.ErrHeldMismatch, a.base, info.Size, r.Position)
 	}
+	if err := s.checkBacklog(p); err != nil {
+		return storage.Lease{}, err
+	}
 	counted := a.counted
 	_ = s.charge(a, r.Position, true)
 	if r.Position > a.size {
@@ -47,6 +50,22 @@ func (s *Store) Roll(_ context.Context, r storage.RollRequest) (storage.Lease, e
 	p.lease++
 	p.rolled = rolled{request: r, lease: p.lease}
 	return p.lend()
+}
+
+// checkBacklog limits a partition whose old segments retention cannot delete, as during an open transaction. It may use
+// only the lower half of the cap, so that the other partitions can still roll.
+func (s *Store) checkBacklog(p *part) error {
+	var sealed int64
+	for i := 1; i < len(p.segments)-1; i++ { // the core can keep an oversized first segment until later ones replace it
+		sealed += p.segments[i].size
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if p.rule == nil || sealed <= p.rule.BytesMax() || s.used+p.size <= s.cap/2 {
+		return nil
+	}
+	return fmt.Errorf("%w: the partition exceeds retention.bytes, probably because of an open transaction, and half of the cap of %d bytes is in use",
+		storage.ErrFull, s.cap)
 }
 
 // frees reports whether the segment that r seals will be deleted next. Then the roll must succeed although the memory

@@ -79,7 +79,7 @@ func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits,
-		problemStuck, problemDropped, problemOpenLimit, problemForming, problemEarly, problemDefaults, ProblemAccess,
+		problemStuck, problemDropped, problemOpenLimit, problemForming, problemEarly, problemDefaults, problemMemory, ProblemAccess,
 		problemTierBucket, problemTierUnset, problemTierOwner, problemTierConflict, problemTierDamage, problemTierBacklog, problemTierObjects, problemTierUpkeep}
 }
 
@@ -97,7 +97,8 @@ type Reported struct {
 	Metadata                []metadata.Warning
 	Access                  []metadata.Warning // about logins
 	OpenStore               metadata.Warning   // zero: the metadata store needs credentials
-	OpenStoreIsNote         bool               // it endangers no users yet
+	Memory                  Memory
+	OpenStoreIsNote         bool // it endangers no users yet
 }
 
 // HealthCheck finds the problems that need an operator.
@@ -165,6 +166,7 @@ func (hc *HealthCheck) Own() Health {
 	hc.examineDisk(f)
 	if r := hc.reported.Load(); r != nil {
 		f.addReported(r)
+		hc.examineMemory(f, r.Memory)
 	}
 	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/compaction.md")
 	f.add(problemLimits, true, hc.failedLimits(), "it is retried by itself; check the disk")

@@ -55,6 +55,9 @@ func (b *Budget) Max() int64 {
 // Exceeded reports whether more than the maximum is used.
 func (b *Budget) Exceeded() bool { return b.used.Load() > b.max.Load() }
 
+// IsNearlyExceeded reports whether a connection that can refuse more memory should do so, so that none is closed.
+func (b *Budget) IsNearlyExceeded() bool { return b != nil && b.used.Load() > b.max.Load()/4*3 }
+
 // Over gets an element when the maximum is exceeded.
 func (b *Budget) Over() <-chan struct{} { return b.over }
 

@@ -10,5 +10,6 @@ type exception struct {
 // exceptions is the whole list. An entry needs a reason: a limit is for finding a seam, not for merging unrelated files.
 var exceptions = []exception{
 	{ruleInterface, "internal/vfs/vfs.go:FS", 12, "it is the file system: each method is one call that a test has to be able to fail"},
+	{ruleStruct, "protocol/answer/info.go:Info", 21, "it has one field for each key of the greeting"},
 	{ruleStruct, "server/internal/program/config/config.go:Config", 22, "it has one field for each section of the configuration file"},
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // committedJSON is the output of pub --atomic --json.
@@ -29,7 +30,7 @@ func (cs *commands) publishAtomic(ctx context.Context, c *trunkline.Client, to s
 	var size uint64
 	start := time.Now()
 	err := c.Transact(ctx, func(tx *trunkline.Tx) (err error) {
-		size, err = addLines(tx, to, source)
+		size, err = addLines(tx, to, source, c.Info().MaxPending)
 		limit = time.AfterFunc(bulk.Patience, func() { cancel(context.DeadlineExceeded) })
 		return err
 	})
@@ -49,8 +50,19 @@ func (cs *commands) publishAtomic(ctx context.Context, c *trunkline.Client, to s
 	return nil
 }
 
-// addLines returns the size of the values.
-func addLines(tx *trunkline.Tx, to string, source *lineSource) (size uint64, _ error) {
+// leastBytes returns a lower bound of what a message counts against the limit of a transaction.
+func leastBytes(m *trunkline.Message) int {
+	const recordOverheadMin = 7
+	n := recordOverheadMin + len(m.Key) + len(m.Value)
+	for _, h := range m.Headers {
+		n += len(h.Value)
+	}
+	return n
+}
+
+// addLines returns the size of the values. It stops reading when the server's limit is exceeded, unless that is 0.
+func addLines(tx *trunkline.Tx, to string, source *lineSource, limit int) (size uint64, _ error) {
+	staged := 0
 	for {
 		m, number, err := source.next()
 		if err == io.EOF {
@@ -68,5 +80,10 @@ func addLines(tx *trunkline.Tx, to string, source *lineSource) (size uint64, _ e
 			return 0, fmt.Errorf("line %d: %w", number, err)
 		}
 		size += uint64(len(m.Value))
+		staged += leastBytes(m)
+		if limit > 0 && staged > limit {
+			text := fmt.Sprintf("the transaction exceeds limits.pending of %d bytes; split it, or raise that limit", limit)
+			return 0, &trunkline.ServerError{Code: errcode.TooLarge, Text: text}
+		}
 	}
 }

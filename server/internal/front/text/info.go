@@ -77,7 +77,7 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 		ServerID: id.ServerID, ServerName: id.Name, Host: host, Port: number, MaxPayload: c.srv.opt.Limits.Payload, JetStream: true,
 		ClientID: c.seen.id, ClientIP: peer, URLs: urls, Connected: reason == connected, LameDuck: reason == leaving,
 		TLSRequired: offersTLS && requiresTLS, TLSAvailable: offersTLS && !requiresTLS,
-		AuthRequired: c.needsLogin(), Nonce: c.login.nonce,
+		AuthRequired: c.needsLogin(), Nonce: c.login.nonce, MaxPending: c.srv.tuned.Load().Pending,
 		Trunkline: answer.Extension{Version: id.Version, Broker: id.Broker, Cluster: id.Cluster, HTTP: id.HTTP},
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -41,7 +42,9 @@ func (c *conn) stagePublish(cmd *line.Command) *errcode.Error {
 	if err != nil {
 		return err
 	}
-	c.box.SetStaged(t.staged.Bytes())
+	if err := c.countStaged(t.staged); err != nil {
+		return err
+	}
 	if report := c.reportFor(cmd); report != outbox.ReportAll && report != outbox.ReportAllNATS {
 		c.ok()
 		return nil
@@ -92,8 +95,22 @@ func (c *conn) stagePositions(cmd *line.Command) *errcode.Error {
 	}
 	name := string(cmd.Args[0])
 	err = t.staged.AddPositions(service.MemberCommit{Group: name, Member: c.memberID(name), Generation: generation, Positions: positions})
-	c.box.SetStaged(t.staged.Bytes())
-	return err
+	if err != nil {
+		return err
+	}
+	return c.countStaged(t.staged)
+}
+
+var errNoRoomToStage = errcode.New(errcode.LimitExceeded, "the server has no memory for the transaction, because limits.pending_total is nearly reached",
+	"nothing was stored; run the transaction again later, or split it")
+
+// countStaged counts a transaction against the budget. Small ones always fit.
+func (c *conn) countStaged(s *service.Staged) *errcode.Error {
+	if s.Bytes() >= budget.Step && c.srv.opt.Budget.IsNearlyExceeded() {
+		return errNoRoomToStage
+	}
+	c.box.SetStaged(s.Bytes())
+	return nil
 }
 
 // memberID returns the connection's id in a group at any broker, or "".

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"runtime/metrics"
 	"slices"
 	"time"
 
@@ -54,8 +55,16 @@ func (s *Server) reportProblems(ctx context.Context) {
 		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b), Access: s.accessWarnings(b.Users().Current())}
 		found.Expiring, found.Expired = s.certs.problems(time.Now())
 		found.OpenStore, found.OpenStoreIsNote = store.Warning, store.isNote(s.service.Gate().HasUsers())
+		found.Memory = broker.Memory{Used: processBytes(), Limit: s.opt.Config.Limits.Memory}
 		b.Health().Report(found)
 	}
+}
+
+// processBytes returns the memory that the Go runtime holds, without mapped files.
+func processBytes() int64 {
+	samples := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	metrics.Read(samples)
+	return int64(samples[0].Value.Uint64() - samples[1].Value.Uint64())
 }
 
 // metadataWarnings returns what the metadata plugin of a cluster has found in its backend.
