@@ -20,6 +20,7 @@ type Schedule struct {
 	Due     string        `json:"due"` // in RFC 3339
 	Author  string        `json:"author"`
 	Error   string        `json:"error,omitempty"` // why the due message is not stored yet
+	Ends    string        `json:"ends,omitempty"`  // when the stream removes a repeating schedule, in RFC 3339
 }
 
 // Cancellation is the answer to SCHEDULE CANCEL.

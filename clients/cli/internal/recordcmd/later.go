@@ -146,24 +146,14 @@ func (cs *commands) publishLater(ctx context.Context, c *trunkline.Client, next 
 	if address.Match(pattern, f.later.target) {
 		cs.shell.Note("readers of %s also get the schedule itself, now; trunkline schedule enable adds separate subjects for schedules", pattern)
 	}
-	if name := interestStream(ctx, c, topics, f.later.target); name != "" {
+	name, config := streamOf(ctx, c, topics, f.later.target)
+	if config != nil {
+		cs.noteEarlyConsumers(ctx, c, name, map[string]string{pattern: f.later.target})
+	}
+	if config["retention"] == "interest" {
 		cs.shell.Note("%s is an interest stream, and drops the schedule unless a consumer selects %s and acknowledges nothing", name, pattern)
 	}
 	return nil
-}
-
-// interestStream returns the stream of a target if it is known to keep messages only for consumers, or else "".
-func interestStream(ctx context.Context, c *trunkline.Client, topics []trunkline.Topic, target string) string {
-	i := slices.IndexFunc(topics, func(t trunkline.Topic) bool { return address.RecordsSome(subjectsOf(&t), target) })
-	if i < 0 {
-		return ""
-	}
-	stream := address.Fold(topics[i].Name)
-	config, err := askStream(ctx, c, "INFO."+stream, map[string]any{})
-	if err != nil || config["retention"] != "interest" { // the schedule is stored, so the command must not fail
-		return ""
-	}
-	return stream
 }
 
 func (cs *commands) publishSchedule(ctx context.Context, c *trunkline.Client, pattern string, m trunkline.Message, f *laterFlags) error {

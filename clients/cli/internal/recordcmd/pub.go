@@ -154,7 +154,11 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	if f.later.isSet {
 		return cs.publishLater(ctx, c, next, f)
 	}
-	return cs.publish(ctx, by, args[0], next, f.count)
+	if err := cs.publish(ctx, by, args[0], next, f.count); err != nil {
+		return err
+	}
+	cs.noteSchedule(ctx, c, args[0], &f.common)
+	return nil
 }
 
 // publisher returns the sender for BODY and the function that closes it. PUB has no acks option, so with --acks records

@@ -94,6 +94,9 @@ func (cs *commands) listSchedules(ctx context.Context, c *trunkline.Client, args
 		if strings.HasPrefix(repeats, "@at ") {
 			repeats = "no"
 		}
+		if s.Ends != "" {
+			repeats += ", ends " + s.Ends
+		}
 		state := "waiting"
 		if s.Error != "" {
 			state = "stuck: " + s.Error
@@ -152,10 +155,20 @@ func (cs *commands) enableSchedules(ctx context.Context, c *trunkline.Client, ar
 	config["subjects"] = subjects
 	config["allow_msg_schedules"] = true
 	config, err = askStream(ctx, c, verb+"."+stream, config)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case cs.shell.JSON:
+	}
+	cs.noteMaxAge(stream, config)
+	if verb == "UPDATE" {
+		targets := make(map[string]string)
+		for _, s := range subjects {
+			if target, isLater := strings.CutPrefix(s, laterPrefix); isLater {
+				targets[s] = target
+			}
+		}
+		cs.noteEarlyConsumers(ctx, c, stream, targets)
+	}
+	if cs.shell.JSON {
 		return cs.shell.PrintJSON(config)
 	}
 	_, err = fmt.Fprintf(cs.shell.Out, "stream %s allows schedules, and records %s\n", stream, strings.Join(subjects, " "))
@@ -196,10 +209,18 @@ const streamRequestTime = 30 * time.Second
 
 // askStream makes a request of JetStream's API about a stream, and returns the configuration in its answer.
 func askStream(ctx context.Context, c *trunkline.Client, request string, body map[string]any) (map[string]any, error) {
+	text, err := askAPI(ctx, c, "STREAM."+request, body)
+	if err != nil {
+		return nil, err
+	}
+	return parseStream(text)
+}
+
+func askAPI(ctx context.Context, c *trunkline.Client, request string, body map[string]any) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, streamRequestTime)
 	defer cancel()
 	text, _ := json.Marshal(body) // its values come from JSON
-	replies, err := c.Request(ctx, "$JS.API.STREAM."+request, &trunkline.Message{Value: text})
+	replies, err := c.Request(ctx, "$JS.API."+request, &trunkline.Message{Value: text})
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +229,7 @@ func askStream(ctx context.Context, c *trunkline.Client, request string, body ma
 		if err != nil {
 			return nil, err
 		}
-		return parseStream(reply.Value)
+		return bytes.Clone(reply.Value), nil
 	}
 	return nil, errors.New("the server has not answered; try again")
 }

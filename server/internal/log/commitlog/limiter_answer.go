@@ -114,7 +114,7 @@ func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error)
 			return reply, err
 		case reply.Record != nil && expiring:
 			inv.mu.RLock()
-			expired := inv.HasExpired(reply.Offset, reply.Record, now)
+			expired := inv.ExpiresAt(reply.Offset, reply.Record) <= now
 			inv.mu.RUnlock()
 			if expired && fresh {
 				return Reply{Offset: -1}, nil

@@ -227,11 +227,24 @@ func (lim *limiter) listSchedules(ctx context.Context, from record.Offset) (list
 			one.Pattern = string(h.Pattern)
 			one.Target = string(h.Target)
 			one.Author = string(h.Author)
+			if h.Repeats() {
+				one.Ends = inv.describeEnd(turn.Offset, r)
+			}
 		}
 		bytes += len(one.Subject) + len(one.Pattern) + len(one.Target) + len(one.Error)
 		list.Schedules = append(list.Schedules, one)
 	}
 	return list, lim.awaitCommitted(ctx, inv, end)
+}
+
+// describeEnd returns when a message expires, or "" if it does not.
+func (inv *inventory) describeEnd(off record.Offset, r *record.Record) string {
+	inv.mu.RLock()
+	defer inv.mu.RUnlock()
+	if at := inv.ExpiresAt(off, r); at < math.MaxInt64 {
+		return time.UnixMilli(at).UTC().Format(time.RFC3339)
+	}
+	return ""
 }
 
 // ScheduleCounts counts the schedules of a stream that this broker leads. damage may hide further ones.

@@ -134,9 +134,15 @@ func (inv *Inventory) Lapsed() []record.Offset {
 	return all
 }
 
-// HasExpired reports whether the time of a message is over.
-func (inv *Inventory) HasExpired(off record.Offset, r *record.Record, now int64) bool {
+// ExpiresAt returns when the time of a message is over, or math.MaxInt64.
+func (inv *Inventory) ExpiresAt(off record.Offset, r *record.Record) int64 {
 	e, m := inv.describe(off, r)
-	age := inv.note.Rules.MaxAge
-	return age > 0 && !e.lasting && inv.agedAt(&e) <= now || m.TTL > 0 && inv.deadlineOf(&e, m.TTL) <= now
+	at := int64(math.MaxInt64)
+	if inv.note.Rules.MaxAge > 0 && !e.lasting {
+		at = inv.agedAt(&e)
+	}
+	if m.TTL > 0 {
+		at = min(at, inv.deadlineOf(&e, m.TTL))
+	}
+	return at
 }

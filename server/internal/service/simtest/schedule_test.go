@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -318,4 +319,29 @@ func TestSchedulesNeedLevel7(t *testing.T) {
 			})
 		}
 	})
+}
+
+func TestEnablingSchedulesKeepsOtherSettingsAndListsTheEnd(t *testing.T) {
+	for _, window := range []string{"1d", "0"} {
+		sim.Run(t, func(t *testing.T) {
+			s := sim.StartServer(t)
+			scenario.Ask(t, s, "TOPIC CREATE S subjects=due,later.* message.bytes=8MiB sync=never duplicate.window="+window, "+OK")
+			var before, after answer.Topic
+			scenario.Must(t, s.Query("TOPIC INFO S", &before))
+			js, err := scenario.NewJetStream(scenario.DialNATS(t, s))
+			scenario.Must(t, err)
+			stream, err := js.Stream(t.Context(), "S")
+			scenario.Must(t, err)
+			config := stream.CachedInfo().Config
+			config.AllowMsgSchedules = true
+			_, err = js.UpdateStream(t.Context(), config)
+			scenario.Must(t, err)
+			scenario.Must(t, s.Query("TOPIC INFO S", &after))
+			if !maps.Equal(before.Settings, after.Settings) {
+				t.Errorf("got %v, want %v", after.Settings, before.Settings)
+			}
+			publishSchedule(t, js, "a", "@daily")
+			scenario.AwaitAnswer(t, s, "SCHEDULE LIST S", `"ends":"`+time.Now().UTC().AddDate(0, 0, 7).Format(time.DateOnly))
+		})
+	}
 }

@@ -174,6 +174,7 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 
 // UpdateStream changes the configuration of a stream.
 func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c StreamConfig) (info StreamInfo, _ *Fault) {
+	namesWindow := c.Duplicates != 0
 	t, fault := s.open(client, service.Alter, c.Name)
 	if fault == nil {
 		fault = s.checkStream(&c)
@@ -211,7 +212,10 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	case c.partitions() != int64(t.Meta.Partitions):
 		return info, newFault(500, codeInvalidConfig, "the number of partitions is changed with trunkline topic alter")
 	}
-	r, err := request.ParseAlterTopic(t.Meta.Name, c.settings())
+	if !namesWindow && t.Set.DuplicateWindow == 0 { // the client has sent back what it has read
+		c.Duplicates = 0
+	}
+	r, err := request.ParseAlterTopic(t.Meta.Name, c.changedSettings())
 	if now := configOf(t); err == nil && (service.IsLower(c.MaxMsgs, now.MaxMsgs) || service.IsLower(c.MaxMsgsPer, now.MaxMsgsPer) ||
 		service.IsLower(c.MaxAge, now.MaxAge) || c.AllowRollup && !now.AllowRollup) { // AlterTopic checks the other limits
 		err = client.Authorize(service.Delete, service.Topic(t.Meta.Name))

@@ -188,6 +188,14 @@ func (c *StreamConfig) settings() []string {
 	return append(all, "message.bytes="+size)
 }
 
+// changedSettings returns the settings for an update. It leaves sync as it is, because the storage type cannot change, and
+// also a duplicate window that is off.
+func (c *StreamConfig) changedSettings() []string {
+	return slices.DeleteFunc(c.settings(), func(s string) bool {
+		return strings.HasPrefix(s, "sync=") || c.Duplicates == 0 && strings.HasPrefix(s, "duplicate.window=")
+	})
+}
+
 // storedStream is what a topic's metadata holds for this package.
 type storedStream struct {
 	Created    time.Time         `json:"created"`
@@ -226,7 +234,8 @@ func configOf(t *broker.Topic) StreamConfig {
 	if c.MaxBytes > 0 {
 		c.MaxBytes *= int64(t.Meta.Partitions)
 	}
-	if c.MaxMsgSize > 0 {
+	c.Duplicates = int64(t.Set.DuplicateWindow)
+	if c.MaxMsgSize > 0 || t.Set.MessageBytes != setting.Defaults().MessageBytes {
 		c.MaxMsgSize = int64(t.Set.MessageBytes)
 	}
 	if t.Meta.Partitions > 1 {

@@ -1,0 +1,96 @@
+package recordcmd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+)
+
+// The notes of this file follow a successful request, so a failed lookup only omits them.
+
+// streamOf returns the name and the configuration of the stream that records a subject. The latter is nil if unknown.
+func streamOf(ctx context.Context, c *trunkline.Client, topics []trunkline.Topic, subject string) (string, map[string]any) {
+	i := slices.IndexFunc(topics, func(t trunkline.Topic) bool { return address.RecordsSome(subjectsOf(&t), subject) })
+	if i < 0 {
+		return "", nil
+	}
+	stream := address.Fold(topics[i].Name)
+	config, _ := askStream(ctx, c, "INFO."+stream, map[string]any{})
+	return stream, config
+}
+
+// noteMaxAge warns that a stream removes its schedules at some age.
+func (cs *commands) noteMaxAge(stream string, config map[string]any) {
+	number, _ := config["max_age"].(json.Number)
+	if age, _ := number.Int64(); age > 0 {
+		cs.shell.Note("a repeating schedule ends after %s, which is the retention of %s; trunkline topic alter %[2]s --set retention.time=-1 lifts that limit",
+			address.FormatDuration(time.Duration(age)), stream)
+	}
+}
+
+// noteEarlyConsumers names the consumers that get both a schedule and its due message. targets has the target for each
+// subject of schedules; both may be patterns.
+func (cs *commands) noteEarlyConsumers(ctx context.Context, c *trunkline.Client, stream string, targets map[string]string) {
+	var list struct {
+		Consumers []struct {
+			Name   string
+			Config struct {
+				Filter  string   `json:"filter_subject"`
+				Filters []string `json:"filter_subjects"`
+			}
+		}
+	}
+	text, err := askAPI(ctx, c, "CONSUMER.LIST."+stream, map[string]any{})
+	if err != nil || json.Unmarshal(text, &list) != nil {
+		return
+	}
+	var names []string
+	for _, consumer := range list.Consumers {
+		filters := consumer.Config.Filters
+		if len(filters) == 0 {
+			filters = []string{cmp.Or(consumer.Config.Filter, ">")}
+		}
+		selects := func(pattern string) bool {
+			return slices.ContainsFunc(filters, func(filter string) bool { return address.Match(filter, withID(pattern, "id")) })
+		}
+		for subject, target := range targets {
+			if selects(subject) && selects(target) {
+				names = append(names, consumer.Name)
+				break
+			}
+		}
+	}
+	if len(names) > 0 {
+		cs.shell.Note("these consumers of %s get each schedule at once, so a job runs early, and a work queue then drops its schedule: %s; "+
+			"give them a filter that selects only the targets", stream, words.Some(names))
+	}
+}
+
+// noteSchedule prints the notes for a message whose own headers make it a schedule.
+func (cs *commands) noteSchedule(ctx context.Context, c *trunkline.Client, subject string, m *trunkline.Message) {
+	headers := make(map[string]string)
+	for _, h := range slices.Backward(m.Headers) { // the first of a name counts
+		headers[h.Name] = string(h.Value)
+	}
+	pattern := headers[jetstream.ScheduleHeader]
+	if pattern == "" {
+		return
+	}
+	topics, _ := c.Topics(ctx)
+	stream, config := streamOf(ctx, c, topics, subject)
+	if config["allow_msg_schedules"] != true {
+		return
+	}
+	if !strings.HasPrefix(pattern, "@at ") && headers[jetstream.TTLHeader] != "never" {
+		cs.noteMaxAge(stream, config)
+	}
+	cs.noteEarlyConsumers(ctx, c, stream, map[string]string{subject: headers[jetstream.ScheduleTargetHeader]})
+}
