@@ -195,6 +195,10 @@ func durationHint(s string) string {
 	if _, f := parseDuration(example); f != fine {
 		example = "7d or 1h30m"
 	}
+	number, isAmbiguous := strings.CutSuffix(strings.ReplaceAll(s, " ", ""), "M")
+	if n, err := strconv.ParseUint(number, 10, 16); isAmbiguous && err == nil {
+		example = fmt.Sprintf("%dm for minutes, or %dd for months", n, 30*n)
+	}
 	return "write whole numbers with d, h, m, s or ms, such as " + example
 }
 

@@ -55,6 +55,7 @@ func TestAnErrorShowsWhatWasProbablyMeant(t *testing.T) {
 func TestASettingsErrorTellsAUnitFromARange(t *testing.T) {
 	for in, want := range map[string]string{
 		"retention.time=7days":     "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 7d: choose BOUNDS",
+		"retention.time=6M":        "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 6m for minutes, or 180d for months: choose BOUNDS",
 		"retention.time=7":         "has no unit; write whole numbers with d, h, m, s or ms, such as 7d or 1h30m: choose BOUNDS",
 		"sync=interval:5sec":       "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 5s: choose BOUNDS",
 		"retention.bytes=1G":       "has a unit that is not known; write a whole number with B, KiB, MiB, GiB or TiB, such as 1GiB: choose BOUNDS",
