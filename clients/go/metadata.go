@@ -148,6 +148,8 @@ type PartitionOffset struct {
 	Error         errcode.Code `json:"error,omitempty"`
 	// Hidden counts the transaction markers and aborted records from LogStart up to Offset, as far as HighWatermark.
 	Hidden int64 `json:"hidden,omitempty"`
+	// Delayed counts the offsets from HighWatermark on that wait for an open transaction.
+	Delayed int64 `json:"delayed,omitempty"`
 }
 
 // UnmarshalJSON reads the protocol's JSON. That may contain times that time.Time cannot parse.

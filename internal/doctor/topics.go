@@ -29,6 +29,11 @@ func (d *Report) topics(ctx context.Context) {
 	for _, f := range ExamineTopics(d.brokers, examined) {
 		d.Warn("topics", f.Fix, "%s", f.What)
 	}
+	for _, t := range topics {
+		for _, f := range ExamineLocalRetention(t.Name, t.Settings) {
+			d.Warn("tier", f.Fix, "%s", f.What)
+		}
+	}
 	d.ignoredConfigs(topics)
 	partitions := 0
 	offline := 0

@@ -108,8 +108,9 @@ type PartitionLag struct {
 	HighWatermark record.Offset `json:"high_watermark"`
 	Lag           int64         `json:"lag"`
 	LagSeconds    float64       `json:"lag_seconds"`
-	Skipped       int64         `json:"skipped"`        // records that were deleted before the group read them
-	Done          int64         `json:"done,omitempty"` // records above Offset that are acknowledged, if members share records
+	Skipped       int64         `json:"skipped"`           // records that were deleted before the group read them
+	Done          int64         `json:"done,omitempty"`    // records above Offset that are acknowledged, if members share records
+	Delayed       int64         `json:"delayed,omitempty"` // offsets from HighWatermark on that wait for an open transaction; not in Lag
 	Error         errcode.Code  `json:"error,omitempty"`
 }
 

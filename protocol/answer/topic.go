@@ -124,6 +124,8 @@ type Offset struct {
 	Error         errcode.Code     `json:"error,omitempty"`
 	// Hidden counts the transaction markers and aborted records from LogStart up to Offset, as far as HighWatermark.
 	Hidden int64 `json:"hidden,omitempty"`
+	// Delayed counts the offsets from HighWatermark on that wait for an open transaction.
+	Delayed int64 `json:"delayed,omitempty"`
 	// Truncations is nil unless offsets of the partition may have been reused.
 	Truncations *Truncations `json:"truncations,omitempty"`
 }

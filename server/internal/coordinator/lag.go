@@ -135,7 +135,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		return lag, nil
 	}
 	lag.LogStart = part.Log().Stats().LogStart
-	lag.HighWatermark = part.ReadBound()
+	lag.HighWatermark, lag.Delayed = part.Delayed()
 	if lag.Offset == answer.Unknown {
 		if lag.LogStart < lag.HighWatermark { // the client decides where it begins
 			lag.Lag = answer.Unknown

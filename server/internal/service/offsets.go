@@ -55,7 +55,8 @@ func (c *Client) offsets(ctx context.Context, r request.Offsets) (answer.Offsets
 
 func (s source) resolve(ctx context.Context, peeker *cursor.Peeker, p *commitlog.Partition, pos address.Position, nowMS int64) answer.Offset {
 	cur, err := s.cursor(ctx, p, pos, address.Latest, nowMS)
-	o := answer.Offset{Partition: p.Name.ID, Offset: -1, LogStart: p.Log().Stats().LogStart, HighWatermark: p.ReadBound()}
+	o := answer.Offset{Partition: p.Name.ID, Offset: -1, LogStart: p.Log().Stats().LogStart}
+	o.HighWatermark, o.Delayed = p.Delayed()
 	if err != nil {
 		o.Error = err.Code
 		return o

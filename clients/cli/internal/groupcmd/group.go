@@ -185,7 +185,7 @@ func (cs *commands) describeGroup(ctx context.Context, c *trunkline.Client, args
 	}
 	oldest := ""
 	if lag, err := c.GroupLag(ctx, g.Name); err == nil { // the rest is useful without it
-		oldest = oldestOf(lag)
+		oldest = oldestOf(lag) + delayedOf(lag)
 	}
 	fmt.Fprintf(cs.shell.Out, "members: %d, partitions: %d, lag: %s%s%s\n", g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions), oldest, state)
 	if r := g.Records; r != nil {

@@ -69,6 +69,8 @@ func (cs *commands) showLag(ctx context.Context, c *trunkline.Client, args []str
 	if err != nil {
 		return err
 	}
+	delays, _ := words.GroupDelays(lag.Partitions)
+	defer cs.shell.NoteDelays(ctx, c, delays)
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(lag)
 	}
@@ -118,7 +120,16 @@ func (cs *commands) refreshLag(lag *trunkline.GroupLag, redraw bool) error {
 
 // summary describes the lag of a group in one line.
 func summary(lag *trunkline.GroupLag) string {
-	return group.Display(lag.Name) + ": lag " + partialLag(words.Records, lag.Lag, lag.UnknownPartitions) + oldestOf(lag)
+	return group.Display(lag.Name) + ": lag " + partialLag(words.Records, lag.Lag, lag.UnknownPartitions) + oldestOf(lag) + delayedOf(lag)
+}
+
+// delayedOf returns a clause with the records that wait for an open transaction, if there are any.
+func delayedOf(lag *trunkline.GroupLag) string {
+	_, offsets := words.GroupDelays(lag.Partitions)
+	if offsets == 0 {
+		return ""
+	}
+	return "; an open transaction delays up to " + words.Records(offsets)
 }
 
 // partialLag formats a lag that may lack some partitions.

@@ -46,6 +46,9 @@ func (cs *commands) getCommand() *cobra.Command {
 		if err == nil {
 			err = p.flush()
 		}
+		if err == nil && p.left > 0 {
+			cs.shell.NoteDelays(ctx, c, findDelays(ctx, c, all))
+		}
 		if err == nil {
 			cs.shell.Note("next %s", strings.Join(next, " "))
 			return nil

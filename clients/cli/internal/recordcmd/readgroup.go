@@ -17,6 +17,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -85,7 +86,7 @@ func existingName(ctx context.Context, c *trunkline.Client, typed string) string
 	return name
 }
 
-func (cs *commands) subGroup(cmd *cobra.Command, g groupReading) error {
+func (cs *commands) subGroup(cmd *cobra.Command, g groupReading, all []address.Address) error {
 	g.group = group.FromScript(g.group)
 	read := func(ctx context.Context, c *trunkline.Client, _ []string) error {
 		g.group = existingName(ctx, c, g.group)
@@ -99,6 +100,7 @@ func (cs *commands) subGroup(cmd *cobra.Command, g groupReading) error {
 			if err := g.warnOffline(ctx, c); err != nil {
 				return err
 			}
+			defer g.watchDelays(ctx, c, all)()
 		}
 		if isQueue(g.group) {
 			explicit, shared, err := g.checkQueue(ctx, c)
@@ -401,5 +403,7 @@ func (g *groupReading) isRead(ctx context.Context, c *trunkline.Client, lag []tr
 			return false, nil
 		}
 	}
+	delays, _ := words.GroupDelays(lag)
+	g.shell.NoteDelays(ctx, c, delays)
 	return true, offlineError(ctx, c, unread, nil)
 }

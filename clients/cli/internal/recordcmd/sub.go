@@ -77,7 +77,7 @@ func (cs *commands) subCommand() *cobra.Command {
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if group != "" {
-			return cs.subGroup(cmd, groupReading{p, group, args, f.exit, ack})
+			return cs.subGroup(cmd, groupReading{p, group, args, f.exit, ack}, all)
 		}
 		if !f.exit && !p.endsInThePast() { // for long: it outlives the server's restarts
 			return cs.shell.Dialled(func(ctx context.Context, c *trunkline.Client, _ []string) error {
@@ -269,6 +269,7 @@ func (p *printer) follow(ctx, limit context.Context, c *trunkline.Client, all []
 	if p.isOver() {
 		return nil
 	}
+	defer p.watchDelays(ctx, c, all)()
 	var damage, last error
 	for r, err := range subs.Messages(limit) {
 		last = err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -72,7 +73,7 @@ func recordedTopic(ctx context.Context, c *trunkline.Client, subject string) (*t
 	for _, at := range list {
 		p := trunkline.Partition{Partition: at.Partition, Error: at.Error}
 		if at.Error == "" {
-			p.Log = &trunkline.Log{Start: at.LogStart, HighWatermark: at.HighWatermark}
+			p.Log = &trunkline.Log{Start: at.LogStart, HighWatermark: at.HighWatermark, Delayed: at.Delayed}
 		}
 		topic.Partitions = append(topic.Partitions, p)
 	}
@@ -140,6 +141,10 @@ func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr a
 			return more, err
 		}
 	}
+	p.shell.NoteDelays(ctx, c, slices.DeleteFunc(lookup.Delays(topic), func(d words.Delay) bool {
+		end, hasEnd := ends[d.Partition]
+		return d.Partition < first || d.Partition > last || hasEnd && end < d.From
+	}))
 	return true, nil
 }
 

@@ -172,7 +172,7 @@ func (cs *commands) dryDelete(ctx context.Context, c *trunkline.Client, name str
 			unknown++
 		}
 	}
-	cs.noteDelayed(t)
+	cs.shell.NoteDelays(ctx, c, lookup.Delays(t))
 	loss := lossJSON{DryRun: true, Topic: name, Records: records, Bytes: &bytes, Unknown: unknown}
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -51,6 +52,7 @@ func (cs *commands) showOffsets(ctx context.Context, c *trunkline.Client, addr a
 			err = offsetError(fmt.Sprintf("%s/%d%s", addr.Topic, at.Partition, addr.Position), at)
 		}
 	}
+	defer cs.shell.NoteDelays(ctx, c, lookup.OffsetDelays(string(addr.Topic), list))
 	if cs.shell.JSON {
 		return errors.Join(cs.shell.PrintJSON(offsetsJSON{string(addr.Topic), list}), err)
 	}

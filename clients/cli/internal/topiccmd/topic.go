@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/lookup"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
 )
@@ -150,6 +151,7 @@ func (cs *commands) createTopic(ctx context.Context, c *trunkline.Client, name s
 	if err != nil {
 		return err
 	}
+	defer cs.noteLocalRetention(t)
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(t)
 	}
@@ -223,6 +225,7 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 	if err != nil {
 		return err
 	}
+	defer cs.noteLocalRetention(t)
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(t)
 	}
@@ -267,7 +270,7 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 		return err
 	}
 	err = cs.describeTiers(t)
-	cs.noteDelayed(t)
+	cs.shell.NoteDelays(ctx, c, lookup.Delays(t))
 	if failure := cleaningFailure(t); failure != nil {
 		cs.shell.Note("%v", failure)
 	}
@@ -277,15 +280,8 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 	return err
 }
 
-// noteDelayed reports the records that wait for an open transaction.
-func (cs *commands) noteDelayed(t *trunkline.Topic) {
-	var from []string
-	for _, p := range t.Partitions {
-		if p.Log != nil && p.Error == "" && p.Delayed > 0 {
-			from = append(from, fmt.Sprintf("%s/%d@%d", t.Name, p.Partition, p.HighWatermark))
-		}
-	}
-	if len(from) > 0 {
-		cs.shell.Note("the records from %s on wait for an open transaction; trunkline transaction ls shows it", words.Some(from))
+func (cs *commands) noteLocalRetention(t *trunkline.Topic) {
+	for _, f := range doctor.ExamineLocalRetention(t.Name, t.Settings) {
+		cs.shell.Note("%s; %s", f.What, f.Fix)
 	}
 }

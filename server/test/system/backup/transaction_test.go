@@ -135,3 +135,20 @@ func TestCommandsReportOpenTransaction(t *testing.T) {
 	s.run("trunkline sub --exit "+late+" && trunkline group create h && trunkline group seek h "+late+" && trunkline sub t --group h --exit", 0)
 	s.run("! trunkline topic trim --yes "+late, 0, "only up to offset 2")
 }
+
+func TestReadingCommandsNameTheTransactionThatDelaysThem(t *testing.T) {
+	t.Parallel()
+	source := harness.Start(t, "--kafka", "127.0.0.1:0")
+	from := connect(t, source.Client)
+	from.run("trunkline topic create t --set 'subjects=s.*' && trunkline pub s.a first", 0)
+	kafkaconn.NewTransactor(t, source.Kafka, "till").Write("t", "undecided")
+	const note = "the records from t/0@1 on wait for an open transaction: till, which began"
+	for _, command := range []string{
+		"get t", "get s.a", "get t --until latest", "sub t@earliest --exit --json", "sub s.a@earliest --exit", "sub t --group g --exit",
+		"sub t --group t:q --exit", "group lag g", "topic offsets t", "topic info t",
+	} {
+		from.run("trunkline "+command+" 2>&1 > /dev/null", 0, note)
+	}
+	const whileRunning = `cd %s; touch err; trunkline sub t 2> err & until grep till err; do sleep 0.1; done; kill $!`
+	from.run(fmt.Sprintf(whileRunning, t.TempDir()), 0, note)
+}

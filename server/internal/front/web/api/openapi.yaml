@@ -600,6 +600,7 @@ components:
         pattern: {type: string}
         target: {type: string}
         due: {type: string}
+        ends: {type: string, description: When the stream removes a repeating schedule.}
         author: {type: string}
         error: {type: string, description: Why the due message is not stored yet.}
     Cancellation:
@@ -986,6 +987,7 @@ components:
         log_start: {type: integer, format: int64}
         high_watermark: {type: integer, format: int64}
         hidden: {type: integer, format: int64, description: Transaction markers and aborted records below offset and high_watermark.}
+        delayed: {type: integer, format: int64, description: Offsets from the high watermark on that wait for an open transaction.}
         error: {type: string}
     Summary:
       type: object
@@ -1040,6 +1042,7 @@ components:
         lag_seconds: {type: number}
         skipped: {type: integer, format: int64}
         done: {type: integer, format: int64}
+        delayed: {type: integer, format: int64, description: Offsets from the high watermark on that wait for an open transaction.}
         error: {type: string}
     Move:
       type: object

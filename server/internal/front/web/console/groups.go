@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -128,6 +129,8 @@ func (v *visit) group(g answer.GroupInfo) *errcode.Error {
 		return err
 	}
 	sortDown(lag.Partitions, func(p answer.PartitionLag) int64 { return p.Lag })
+	delays, offsets := words.GroupDelays(lag.Partitions)
+	v.set(data{"Delayed": v.describeDelays(delays), "DelayedOffsets": offsets})
 	drawn := v.charts(service.Group(g.Name), lagSeries)
 	return v.show(data{
 		"State": groupState(g.Members, g.UnknownPartitions, lag.LagSeconds), "Lag": lag, "Members": members(g, lag), "Charts": drawn, "Trend": trend(drawn.points),

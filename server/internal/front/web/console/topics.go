@@ -2,14 +2,17 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/bucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -61,19 +64,25 @@ func (t topicRow) Tier() (sum service.TierSum) {
 	return sum
 }
 
-// DelayedFrom returns the addresses from which records wait for an open transaction, or "".
-func (t topicRow) DelayedFrom() string {
-	var from []string
+// Delays returns the positions from which records wait for an open transaction.
+func (t topicRow) Delays() (all []words.Delay) {
 	for _, p := range t.Partitions {
 		if p.Extent != nil && p.State != answer.StateDown && p.Delayed > 0 {
-			from = append(from, fmt.Sprintf("%s/%d@%d", t.Name, p.Partition, p.HighWatermark))
+			all = append(all, words.Delay{Topic: t.Name, Partition: partition.ID(p.Partition), From: p.HighWatermark})
 		}
 	}
-	const shown = 5
-	if len(from) > shown {
-		from = append(from[:shown], "…")
+	return all
+}
+
+// describeDelays returns the text of words.Delayed, or "" without delays.
+func (v *visit) describeDelays(delays []words.Delay) string {
+	if len(delays) == 0 {
+		return ""
 	}
-	return strings.Join(from, ", ")
+	ctx, cancel := context.WithTimeout(v.r.Context(), agesTime)
+	defer cancel()
+	open, _ := service.Do(ctx, v.client, request.ListTransactions{}) // the text is useful without an id
+	return words.Delayed(delays, open.Transactions)
 }
 
 // Stored returns the number of records, including the offsets that wait for an open transaction.
@@ -148,7 +157,7 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 			}
 		}
 		v.set(data{
-			"Title": t.Name, "Topic": t, "Unread": unread,
+			"Title": t.Name, "Topic": t, "Unread": unread, "Delayed": v.describeDelays(t.Delays()),
 			"MayProduce": v.client.May(service.Produce, on) && !t.Tier().IsAttached, "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(service.Delete, on),
 		})
 		if b, ok := bucket.Of(t.Name, t.setting("subjects")); ok {
