@@ -128,7 +128,8 @@ func (s *Service) notDeleted(ctx context.Context, t *broker.Topic, seq uint64) *
 			return faultOf(err)
 		}
 		off := jetstream.OffsetOf(seq)
-		isStored := off >= p.Log().LogStart() && off < p.HighWatermark() && !p.Removed().Has(off)
+		stable, delayed := p.Delayed()
+		isStored := off >= p.Log().LogStart() && off < stable+record.Offset(delayed) && !p.Removed().Has(off)
 		if isStored {
 			return delayedFault(p.Address())
 		}
