@@ -51,8 +51,7 @@ type inventorySource struct {
 	log         Log
 	since       record.Epoch // of the leadership
 	truncations uint64
-	// Below storedOutcomes, the stored removals say which records are aborted. The log may not, because gaps that the cleaner
-	// has left look like lost markers.
+	// Below storedOutcomes, the stored removals say which records are aborted. The log may have lost markers in a repair.
 	storedOutcomes record.Offset
 }
 

@@ -70,7 +70,7 @@ func (p *Partition) OpenedBound() record.Offset {
 func (p *Partition) initTransactions() {
 	o := txnstate.Options{
 		Name: p.Name, Dir: p.cfg.snapshotDir(), Logger: p.cfg.Logger, IsUnused: !p.cfg.Set.Transactions,
-		Writer: &p.writeMu, Watch: p.disk.write, Rebuilt: p.transactionsRebuilt, Deleted: p.deletedBelow, HasRemovals: p.HasRemovals,
+		Writer: &p.writeMu, Watch: p.disk.write, Rebuilt: p.transactionsRebuilt, Deleted: p.deletedBelow,
 		Evicted: func() ([]byte, error) { return p.dedup.tracker.EvictedMarkers() },
 		Committed: func() record.Offset {
 			_, committed := p.ownLog(new(LocalReplica))

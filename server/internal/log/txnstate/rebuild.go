@@ -86,8 +86,7 @@ func (t *Tracker) build(ctx context.Context, l Log, d *draft) error {
 	if err != nil {
 		return err
 	}
-	hasRemovals := t.opt.HasRemovals != nil && t.opt.HasRemovals()
-	if n := len(d.Unmarked); n > 0 && !hasRemovals {
+	if n := len(d.Unmarked); n > 0 {
 		t.opt.Logger.Error("records count as aborted, because the markers of their transactions may be lost", "partition", t.opt.Name.Address(),
 			"from", int64(d.Unmarked[0].From), "to", int64(d.Unmarked[n-1].To), "ranges", n)
 	}

@@ -39,8 +39,6 @@ type Options struct {
 	Deleted func(start record.Offset) record.Offset
 	// Evicted returns the saved result of LastMarkers, or nil. May be nil.
 	Evicted func() ([]byte, error)
-	// HasRemovals reports whether the outcomes are stored with the removals of a stream, whose gaps look like losses. May be nil.
-	HasRemovals func() bool
 	// Watch runs the write of a checkpoint, and returns its error.
 	Watch func(write func() error) error
 	// Rebuilt is called without locks after each attempt to rebuild the state.
