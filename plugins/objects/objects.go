@@ -32,6 +32,9 @@ const ListMax = 1000
 type Version string
 
 // Condition says when a Put may take effect. The zero value allows it always. At most one field is set.
+//
+// A store may ignore Version if the key has no object, as MinIO does. The server therefore replaces the manifest of a
+// deleted partition by a marker.
 type Condition struct {
 	Absent  bool    // only if the key has no object
 	Version Version // only if the key's object has this version

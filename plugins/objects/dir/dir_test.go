@@ -122,3 +122,10 @@ func TestLackOfSpaceIsReportedAsFull(t *testing.T) {
 		}
 	}
 }
+
+func TestVersionOfAMissingObjectConflicts(t *testing.T) {
+	s := &Store{root: t.TempDir()}
+	if _, err := s.Put(t.Context(), objects.NewUpload("a", nil, objects.Condition{Version: "v"})); !errors.Is(err, objects.ErrConflict) {
+		t.Error(err)
+	}
+}

@@ -85,7 +85,13 @@ func testConditions(ctx context.Context, t *trial) {
 	if err := t.store.Delete(ctx, t.key); err != nil {
 		t.Fatalf("%v", err)
 	}
-	refuse("with the version of a deleted object", objects.Condition{Version: second})
+	_, err := t.store.Put(ctx, objects.NewUpload(t.key, data, objects.Condition{Version: second}))
+	if err == nil { // see objects.Condition
+		return
+	}
+	if !errors.Is(err, objects.ErrConflict) {
+		t.Fatalf("Put with the version of a deleted object must return ErrConflict; got %v", err)
+	}
 	t.expectMissing(ctx)
 	t.put(ctx, t.key, data, absent)
 }
