@@ -122,7 +122,7 @@ func (b *Broker) run() {
 		tasks = append(tasks, b.follow, b.storeFlags)
 	}
 	if b.opt.Tier.Store != nil {
-		tasks = append(tasks, b.tiering.meter.Check)
+		tasks = append(tasks, func(ctx context.Context) error { return b.tiering.meter.Check(ctx, b.tiering.bucket) })
 	}
 	for _, task := range tasks {
 		b.tasks.Go(func() error { return task(ctx) })

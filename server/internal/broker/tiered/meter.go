@@ -86,14 +86,12 @@ func (m *Meter) Failure() error {
 	return m.outage.err
 }
 
-// Check reads from the bucket whenever it is idle or failing, until ctx ends.
-func (m *Meter) Check(ctx context.Context) error {
+// Check reads from the bucket whenever it is idle or failing, until ctx ends. The bucket's store is m.
+func (m *Meter) Check(ctx context.Context, bucket *tier.Bucket) error {
 	for ctx.Err() == nil {
 		if m.Failure() != nil || m.isIdle() {
 			short, cancel := context.WithTimeout(ctx, checkTime)
-			if body, _, err := m.Get(short, checkKey, 0, 1); err == nil {
-				_ = body.Close() // only the answer counts
-			}
+			_, _, _ = bucket.Read(short, checkKey) // Get notes the result
 			cancel()
 		}
 		_ = backoff.Sleep(ctx, checkPause)

@@ -131,7 +131,7 @@ func (l *Log) Step(ctx context.Context, s *Settings) (more bool, err error) {
 		lesser = cmp.Or(lesser, l.sweepIfDue(ctx)) // also after a failure, because the bucket may be full
 	}
 	problem := cmp.Or(err, lesser)
-	if errors.Is(problem, objects.ErrFull) {
+	if errors.Is(problem, objects.ErrFull) || errors.Is(lesser, objects.ErrFull) { // a large upload may only see a closed connection
 		problem = cmp.Or(l.stepInFullStore(ctx, s), problem)
 	}
 	l.isStuck.Store(err != nil)

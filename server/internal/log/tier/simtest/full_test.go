@@ -128,3 +128,19 @@ func TestFormerOwnerDeletesNothingInAFullBucket(t *testing.T) {
 		c.wantNoGarbage()
 	})
 }
+
+func TestFullBucketIsFreedAlthoughItBreaksUploadsOff(t *testing.T) {
+	run(t, alone, evicting, func(t *testing.T, c *tiered) {
+		c.publish(c.Brokers[0], 20)
+		c.awaitEvicted(c.Brokers...)
+		scenario.Ask(t, c.Brokers[0], "TOPIC TRIM t/0@20", "+OK")
+		c.bucket.Intercept(func(ctx context.Context, call membucket.Call, apply func() error) error {
+			if call.Op == membucket.Put && isObject(call.Key) {
+				return errAway
+			}
+			return refuseWrites(ctx, call, apply)
+		})
+		c.publish(c.Brokers[0], 20)
+		c.wantEmptyOnlyAfterTheDelay()
+	})
+}

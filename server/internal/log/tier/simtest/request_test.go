@@ -130,3 +130,15 @@ func TestExpectationWaitsForEachIndexSeparately(t *testing.T) {
 		}
 	})
 }
+
+func TestRetriedErrorsAreNoProblemForDoctor(t *testing.T) {
+	run(t, alone, "", func(t *testing.T, c *tiered) {
+		c.bucket.Intercept(disturbFirst(refuse))
+		for range 90 {
+			pause(time.Second)
+			if got := scenario.Query(c.Brokers[0], "CLUSTER INFO"); strings.Contains(got, "tier_bucket") {
+				t.Fatal(got)
+			}
+		}
+	})
+}
