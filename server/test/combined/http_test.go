@@ -63,7 +63,7 @@ func postHTTP(c *call, drafts []*draft) (int64, error) {
 func postLines(c *call, drafts []*draft) (int64, error) {
 	d := drafts[0]
 	var headers []object
-	for name, value := range d.Headers {
+	for name, value := range d.sentHeaders() {
 		headers = append(headers, object{"name": name, "value_base64": []byte(value)})
 	}
 	line, err := json.Marshal(object{"key": d.Key, "value_base64": d.Value, "header_list": headers})

@@ -171,6 +171,9 @@ func (p *kafkaProducer) repeatLate(x *transaction) error {
 	if p.requests.NewEpochs || p.isCalm() { // a new coordinator does not know the age of connections
 		_, _ = older.ask(late)
 	}
+	if p.topic.kind.tiered && !p.isCalm() { // a writer must succeed without the object store, which a reader needs
+		return p.abort(next)
+	}
 	reader := p.asAdmin(p.topic)
 	reader.entry = p.entry
 	defer reader.close()
