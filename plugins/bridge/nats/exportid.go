@@ -175,7 +175,7 @@ func (s *exportSession) topic(ctx context.Context, name string) (*exported, erro
 
 // isSchedule reports whether a record is a schedule. Only its due messages are exported, which are records of their own.
 func (s *exportSession) isSchedule(ctx context.Context, t *exported, r *trunkline.Record) (bool, error) {
-	isStamped := len(r.Headers) > 0 && r.Headers[0].Name == "Nats-Schedule-Author"
+	isStamped := headerOf(r, "Nats-Schedule-Author") != ""
 	if !isStamped || !s.states.offered || headerOf(r, "Nats-Schedule") == "" {
 		return false, nil
 	}
