@@ -106,6 +106,15 @@ func (p *part) heldBy(instance string) bool {
 	return p.state.held && p.state.instance == instance
 }
 
+// resetIf works like reset, unless the state belongs to another topic of the same name.
+func (p *part) resetIf(which storage.Partition) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.state.which == which {
+		p.state = state{}
+	}
+}
+
 func (p *part) reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -150,6 +150,7 @@ func (s *Store) Delete(ctx context.Context, which storage.Partition) error {
 	id, err := s.topicID(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
+		p.resetIf(which)               // the directory of an open log may have been moved or deleted
 		s.recoveryPoints.forget(which) // the partition may be in quarantine
 		s.logStarts.forget(which)
 		return nil
