@@ -191,12 +191,12 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 func (c *Copy) checkEmpty(there *trunkline.Topic, partitions int) error {
 	for _, p := range there.Partitions {
 		if p.Log == nil || p.End > 0 {
-			return fmt.Errorf("%w: topic %s exists; choose another name, or delete it with trunkline topic rm %s", ErrNotEmpty, c.Destination, c.Destination)
+			return fmt.Errorf("%w: topic %s exists; choose another name", ErrNotEmpty, c.Destination)
 		}
 	}
 	if len(there.Partitions) != partitions {
-		return fmt.Errorf("%w: topic %s exists and has %d partitions, %s has %d; delete it with trunkline topic rm %s, and the copy makes it anew",
-			trunkline.ErrExists, c.Destination, len(there.Partitions), c.Source, partitions, c.Destination)
+		return fmt.Errorf("%w: topic %s exists and has %d partitions, %s has %d; choose another name, or delete this empty topic at %s",
+			trunkline.ErrExists, c.Destination, len(there.Partitions), c.Source, partitions, c.To.Address())
 	}
 	return nil
 }

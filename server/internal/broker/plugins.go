@@ -196,7 +196,7 @@ const startWait = 6 * time.Second
 func (pl *Plugins) CheckMovable(ctx context.Context, store string) error {
 	d, err := pl.describeStore(ctx, store)
 	if err == nil && !d.Replicated {
-		err = fmt.Errorf("its store, %s, cannot copy records to other brokers; use trunkline topic copy, and delete the topic", store)
+		err = fmt.Errorf("its store, %s, cannot copy records to other brokers; stop its publishers, use trunkline topic copy, and only then delete the topic", store)
 	}
 	return err
 }

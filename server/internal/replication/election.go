@@ -156,7 +156,7 @@ func (p *part) winnerOf(ctx context.Context, a *assignment, logs []description) 
 	winner, err := p.withUploaded(ctx, mostComplete(a.Assignment, logs))
 	if err != nil {
 		what := fmt.Sprintf("the election for %s needs the bucket, which may have more records than the replicas: %v", p.served.Address(), err)
-		return winner, errcode.Wrap(errcode.StorageUnavailable, err, what, "try again when the bucket answers, or give its records up with tier=off")
+		return winner, errcode.Wrap(errcode.StorageUnavailable, err, what, "try again when the bucket answers; trunkline doctor shows its state")
 	}
 	return winner, nil
 }

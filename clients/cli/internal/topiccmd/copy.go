@@ -50,6 +50,7 @@ func (cs *commands) copyCommand() *cobra.Command {
 	}
 	cmd.RunE = cs.shell.Dialled(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		there := c
+		server := cs.shell.Server.Text() // without it, the advice could delete a topic of the default server
 		if to+toContext != "" {
 			other, err := cs.shell.Server.Second(to, toContext, cs.shell.Env, cs.shell.Prompt(ctx))
 			if err != nil {
@@ -60,8 +61,9 @@ func (cs *commands) copyCommand() *cobra.Command {
 				return fmt.Errorf("server of %s: %w", args[1], err)
 			}
 			defer there.Close()
+			server = (&target.Flags{Server: to, Context: toContext}).Text()
 		}
-		return cs.copyTopic(ctx, &topiccopy.Copy{From: c, To: there, Source: args[0], Destination: args[1]}, (&target.Flags{Server: to, Context: toContext}).Text())
+		return cs.copyTopic(ctx, &topiccopy.Copy{From: c, To: there, Source: args[0], Destination: args[1]}, server)
 	})
 	return cmd
 }

@@ -257,7 +257,8 @@ func (s *snapshot) remove(id int32) error {
 		return !s.mayRestart(p) && slices.Contains(p.Replicas, id) && len(s.current(p)) == 0 && (slices.Contains(inSync, id) || len(inSync) == 0)
 	}); names != "" {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d may have the last copy of %s", id, names),
-			"nothing was changed; start it and drain it, or start another broker with a copy in sync; to give the records up, delete the topic or elect another replica; "+
+			"nothing was changed; start it and drain it, or start another broker with a copy in sync; to give the records up, elect another replica; "+
+				"without one, save the other partitions and delete the topic, as docs/troubleshoot.md shows; "+
 				"a tiered topic keeps its uploads with trunkline tier takeover --discard-local")
 	}
 	if names := s.list(func(p *part) bool { return holds(p) && p.topic != broker.GroupsTopic && s.wanted(p) < p.minInSync }); names != "" {
