@@ -3,6 +3,7 @@ package trunkline
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
@@ -36,7 +37,7 @@ func (c *Client) AttachTopic(ctx context.Context, source, as string) (*TieredTop
 // TakeoverOptions configure TakeOverTopic.
 type TakeoverOptions struct {
 	As           string // the topic's name in this cluster; empty: the same
-	DiscardLocal bool   // if a log differs from the bucket or has no leader, delete the local records of all partitions
+	DiscardLocal bool   // if a log differs from the bucket or has no leader, set the local logs of all partitions aside
 }
 
 // TakeOverTopic attaches a topic, and lets this cluster write to it. Its former owner can upload no more. After an error,
@@ -49,11 +50,30 @@ func (c *Client) TakeOverTopic(ctx context.Context, source string, o TakeoverOpt
 	return t, nil
 }
 
-func (c *Client) attach(ctx context.Context, word, source string, o TakeoverOptions) (*TieredTopic, error) {
+// PreviewTakeover changes nothing. The Warning of its result says what TakeOverTopic would lose or change.
+func (c *Client) PreviewTakeover(ctx context.Context, source string, o TakeoverOptions) (*TieredTopic, error) {
+	t, err := c.attach(ctx, "TAKEOVER", source, o, "dry_run=true")
+	if err != nil {
+		return nil, fmt.Errorf("take over %s: %w", source, err)
+	}
+	return t, nil
+}
+
+// ReleaseTopic ends the writes to a tiered topic and uploads all its records, so that another cluster can take it over
+// without a loss. The topic stays attached. After an error, repeat the call, or cancel the release with TakeOverTopic.
+func (c *Client) ReleaseTopic(ctx context.Context, name string) (*TieredTopic, error) {
+	t, err := c.attach(ctx, "RELEASE", name, TakeoverOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("release %s: %w", name, err)
+	}
+	return t, nil
+}
+
+func (c *Client) attach(ctx context.Context, word, source string, o TakeoverOptions, options ...string) (*TieredTopic, error) {
 	if err := checkField("topic name", source); err != nil {
 		return nil, err
 	}
-	text := "TIER " + word + " " + source
+	text := strings.Join(append([]string{"TIER", word, source}, options...), " ")
 	if o.As != "" {
 		if err := checkField("topic name", o.As); err != nil {
 			return nil, err

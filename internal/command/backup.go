@@ -2,6 +2,7 @@ package command
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -27,7 +28,8 @@ func ParseBackup(cmd *line.Command) (r request.Backup, err *errcode.Error) {
 	case "LIST":
 		err = c.noArgs()
 	case "TOPICS":
-		r.Cleaned = len(c.args) == 1 && c.args[0] == "cleaned"
+		r.Tiered = slices.Equal(c.args, []string{"cleaned", "tiered"})
+		r.Cleaned = r.Tiered || slices.Equal(c.args, []string{"cleaned"})
 		if !r.Cleaned {
 			err = c.noArgs()
 		}

@@ -35,7 +35,7 @@ var helpTexts = []struct {
 	{line.Group, "creates, shows, changes and deletes groups, and moves their positions.\n  GROUP LIST\n  GROUP LAG billing\n  GROUP SEEK billing orders@1h dry_run=true\n  GROUP REDRIVE mails:senders\n  GROUP DELETE billing"},
 	{line.Bucket, "shows the buckets of NATS clients, as keys or as files.\n  BUCKET LIST\n  BUCKET KEYS config prefix=shop.\n  BUCKET GET config shop.colour\n  BUCKET HISTORY config shop.colour\n  BUCKET FILES pictures\n  BUCKET READ pictures logo.png"},
 	{line.Txn, "shows and aborts transactions. With a serial, INFO and ABORT report the outcome of that one.\n  TXN LIST\n  TXN INFO billing-1 7\n  TXN ABORT billing-1"},
-	{line.Tier, "lists the tiered topics in the bucket of tier.url, and serves those of other clusters.\n  TIER LIST\n  TIER ATTACH orders as=old      (read-only)\n  TIER TAKEOVER orders           (its former owner can upload no more)"},
+	{line.Tier, "lists the tiered topics in the bucket of tier.url, and serves those of other clusters.\n  TIER LIST\n  TIER ATTACH orders as=old      (read-only)\n  TIER RELEASE orders            (ends the writes, and uploads all records)\n  TIER TAKEOVER orders           (its former owner can upload no more)"},
 	{line.Schedule, "lists and cancels the messages that wait for their time, in a stream with allow_msg_schedules.\n  SCHEDULE LIST JOBS\n  SCHEDULE CANCEL JOBS later.1.jobs.mail"},
 	{line.Produce, "writes Kafka record batches to one partition; for programs.\n  PRODUCE orders/0 acks=all 73"},
 	{line.Locate, "returns the partitions of keys, and the version of the plan. Each key follows its length and a colon.\n  LOCATE orders 12\n  5:alice3:bob"},

@@ -9,6 +9,9 @@ func (c subcommand) parseTier() (request.Admin, *errcode.Error) {
 	switch c.word {
 	case "LIST":
 		return request.ListTiered{}, c.noArgs()
+	case "RELEASE":
+		name, err := c.name()
+		return request.Release{Topic: name}, err
 	case "ATTACH", "TAKEOVER":
 		if len(c.args) == 0 {
 			return nil, c.miscounted("<name|id> [as=<name>]")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
@@ -13,6 +14,7 @@ import (
 type TierSum struct {
 	Partitions, Failing                   int
 	LocalBytes, RemoteBytes, BacklogBytes int64
+	OnlyLocal                             int64 // offsets that are not uploaded, also those of the active segments
 	BacklogSeconds                        int64 // the highest
 	IsAttached                            bool  // at least one is
 	IsPartial                             bool  // RemoteBytes lacks some
@@ -32,6 +34,9 @@ func (s *TierSum) Add(t *answer.Topic) {
 		s.BacklogSeconds = max(s.BacklogSeconds, p.Tier.BacklogSeconds)
 		s.IsAttached = s.IsAttached || p.Tier.Attached
 		s.IsPartial = s.IsPartial || p.Tier.UploadedEnd < 0
+		if p.Extent != nil && p.Tier.UploadedEnd >= 0 {
+			s.OnlyLocal += int64(max(p.HighWatermark-p.Tier.UploadedEnd, 0))
+		}
 		if p.Tier.Error != "" {
 			s.Failing++
 		}
@@ -52,6 +57,9 @@ func (d *Report) tiers(s TierSum) {
 		backlog = fmt.Sprintf("a backlog of %s for %v", humanize.IBytes(uint64(s.BacklogBytes)), time.Duration(s.BacklogSeconds)*time.Second)
 	}
 	sizes := fmt.Sprintf("%s local, %s in the bucket, %s", humanize.IBytes(uint64(s.LocalBytes)), remote, backlog)
+	if s.OnlyLocal > 0 {
+		sizes += fmt.Sprintf("; not uploaded yet: %s (trunkline tier release uploads all before a move)", words.Records(s.OnlyLocal))
+	}
 	const details = "trunkline topic info NAME shows each partition"
 	switch {
 	case s.Failing > 0:

@@ -18,6 +18,8 @@ type Backup struct {
 	Group string
 	// Cleaned is true if the client of TOPICS can copy logs with backup.Log.Cleaned.
 	Cleaned bool
+	// Tiered is true if it also knows backup.Topic.Attached and backup.Log.Unreadable.
+	Tiered bool
 
 	// The log of LOG and READ, and the offset of READ.
 	TopicID   string

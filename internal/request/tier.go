@@ -19,7 +19,14 @@ type Attach struct {
 	Source       string // a name or a tier id
 	As           string // its name in this cluster; empty: the same
 	TakesOver    bool   // this cluster becomes its owner; otherwise it only reads
-	DiscardLocal bool   // a takeover may delete local logs that differ from the bucket
+	DiscardLocal bool   // a takeover may replace local logs that differ from the bucket
+	DryRun       bool   // a takeover only reports its effects
+}
+
+// Release ends the writes to a tiered topic and uploads all its records, so that another cluster can take it over.
+type Release struct {
+	Returns[answer.TieredTopic]
+	Topic string
 }
 
 // ParseAttach parses the options of TIER ATTACH or TIER TAKEOVER. Each is written as key=value.
@@ -36,8 +43,10 @@ func ParseAttach(source string, takesOver bool, options []string) (Attach, *errc
 			}
 		case key == "discard_local" && takesOver:
 			r.DiscardLocal, err = parseFlag(key, value)
+		case key == "dry_run" && takesOver:
+			r.DryRun, err = parseFlag(key, value)
 		default:
-			err = errcode.New(errcode.BadArgs, fmt.Sprintf("option %q is unknown", Clip(key)), "there is as=<name>, and for a takeover discard_local=true")
+			err = errcode.New(errcode.BadArgs, fmt.Sprintf("option %q is unknown", Clip(key)), "there is as=<name>, and for a takeover discard_local=true and dry_run=true")
 		}
 		if err != nil {
 			return r, err
@@ -52,5 +61,6 @@ func (r *Attach) words() []string {
 		words[1] = "TAKEOVER"
 	}
 	words = appendIf(words, r.As != "", "as="+r.As)
+	words = appendIf(words, r.DryRun, "dry_run=true")
 	return appendIf(words, r.DiscardLocal, "discard_local=true")
 }

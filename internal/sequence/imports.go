@@ -57,6 +57,9 @@ func ProducerOf(b record.Batch) int64 {
 	return b.ProducerID()
 }
 
+// PositionOf returns the position after the batch of an import.
+func PositionOf(b record.Batch) Position { return spanOf(b).position() }
+
 // SetPosition makes b the batch that moves an import from one position to a later one.
 func SetPosition(b record.Batch, id int64, from, to Position) {
 	s := spanAt(to)

@@ -15,8 +15,11 @@ type TieredTopic struct {
 	Bytes      int64  `json:"bytes"`
 	Written    string `json:"written,omitempty"` // about when the newest record was written, in RFC 3339
 	State      string `json:"state"`
-	Topic      string `json:"topic,omitempty"` // its name in this cluster
-	Error      string `json:"error,omitempty"` // why the description is incomplete
+	Topic      string `json:"topic,omitempty"`    // its name in this cluster
+	Error      string `json:"error,omitempty"`    // why the description is incomplete
+	Released   bool   `json:"released,omitempty"` // the owner has uploaded all records, and accepts no more
+	CopyOf     string `json:"copy_of,omitempty"`  // the tier id of the topic from whose backup it was restored
+	Warning    string `json:"warning,omitempty"`  // what a takeover loses or changes, with one line for each effect
 }
 
 // The states of a TieredTopic in this cluster.

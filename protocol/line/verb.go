@@ -107,7 +107,7 @@ var verbs = [verbCount]struct {
 	Group:      {"GROUP", fields, 0, 0, "GROUP CREATE|LIST|INFO|LAG|ALTER|SEEK|REDRIVE|DELETE|RESTORE …", true},
 	Txn:        {"TXN", fields, 0, 0, "TXN LIST|INFO|ABORT …", true},
 	Schedule:   {"SCHEDULE", fields, 0, 0, "SCHEDULE LIST|CANCEL …", true},
-	Tier:       {"TIER", fields, 0, 0, "TIER LIST|ATTACH|TAKEOVER …", true},
+	Tier:       {"TIER", fields, 0, 0, "TIER LIST|ATTACH|RELEASE|TAKEOVER …", true},
 	Bucket:     {"BUCKET", fields, 0, 0, "BUCKET LIST|KEYS|GET|HISTORY|FILES|READ …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},

@@ -27,6 +27,9 @@ type backingUp struct {
 	previous *run                     // the newest complete run; empty if there is none
 	checked  map[string]file          // by path: files that this process has written or read completely
 	starts   map[string]record.Offset // by topic id and partition: where the logs began at the first attempt
+
+	hasTiered  bool             // the server has tiered topics
+	unreadable map[string]error // by topic id; nil until the run goes on without such topics
 }
 
 func (b *backingUp) run(ctx context.Context, c *trunkline.Client) error {
@@ -37,11 +40,16 @@ func (b *backingUp) run(ctx context.Context, c *trunkline.Client) error {
 		}
 	}()
 	var r *run
-	err := b.retry(ctx, func() (_ bool, err error) {
+	attempt := func() (_ bool, err error) {
 		before := b.summary.Bytes
 		r, err = b.attempt(ctx)
 		return b.summary.Bytes > before, err
-	})
+	}
+	err := b.retry(ctx, attempt)
+	if b.hasTiered && ctx.Err() == nil && isTransient(err) { // a failing bucket must not stop the backup of everything else
+		b.unreadable = make(map[string]error)
+		_, err = attempt()
+	}
 	if err == nil {
 		err = b.dir.commit(r, b.keep)
 	}
@@ -58,7 +66,7 @@ func (b *backingUp) run(ctx context.Context, c *trunkline.Client) error {
 	if err := b.dir.sweep(b.keep > 0); err != nil {
 		return fmt.Errorf("run %d is complete, but files that are not needed remain: %w", r.Number, err)
 	}
-	return nil
+	return b.errUnreadable(r)
 }
 
 // attempt copies the present state. It reads the groups before the ends of the logs, so that no position is ahead of its
@@ -88,22 +96,25 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 			return nil, fmt.Errorf("the server gives topic %s the id %q", t.Name, t.ID)
 		}
 		for id, l := range t.Logs {
-			if _, known := b.starts[logKey(t.ID, id)]; !known {
+			if _, known := b.starts[logKey(t.ID, id)]; !known && l.Unreadable == "" {
 				b.starts[logKey(t.ID, id)] = l.Start
 			}
 		}
 		r.Topics = append(r.Topics, topic{Topic: t, Files: make([][]file, len(t.Logs))})
 	}
-	if err := b.copyRecords(ctx, r); err != nil {
+	if err := b.copyReadable(ctx, r); err != nil {
 		return nil, err
 	}
 	return r, b.confirm(ctx, r)
 }
 
 func (b *backingUp) topics(ctx context.Context) (all backup.Topics, _ error) {
-	err := b.ask(ctx, b.client, "BACKUP TOPICS cleaned", nil, &all)
-	if errors.Is(err, errcode.Of(errcode.BadArgs)) { // the server has no cleaner
-		err = b.ask(ctx, b.client, "BACKUP TOPICS", nil, &all)
+	var err error
+	for _, request := range []string{"BACKUP TOPICS cleaned tiered", "BACKUP TOPICS cleaned", "BACKUP TOPICS"} {
+		err = b.ask(ctx, b.client, request, nil, &all)
+		if !errors.Is(err, errcode.Of(errcode.BadArgs)) { // earlier servers know fewer words
+			break
+		}
 	}
 	return all, err
 }
@@ -185,6 +196,9 @@ func (b *backingUp) confirm(ctx context.Context, r *run) error {
 	logs := make(map[string][]backup.Log)
 	for _, t := range r.Topics {
 		logs[t.ID] = t.Logs
+		if !t.CopiedAt.IsZero() {
+			continue
+		}
 		imports := t.Bridging.Imports()
 		for id, l := range t.Logs {
 			if id >= len(now[t.ID]) || now[t.ID][id].Epoch != l.Epoch {

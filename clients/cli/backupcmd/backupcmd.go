@@ -108,7 +108,10 @@ func (s *Shell) restoreCommand() *cobra.Command {
 another one, with any number of brokers. If it has users, the command needs an administrator.
 
 Nothing is overwritten: an existing topic is an error, and existing groups and users are kept. Clients see the topics
-when all are complete. After an interruption, run the same command again.`,
+when all are complete. After an interruption, run the same command again.
+
+A tiered topic that trunkline tier takeover has brought here is no error. It gets the backup's groups, and the records
+that were never uploaded. A restore itself never takes a topic away from its owner.`,
 		Example: "  trunkline restore /mnt/backup/trunkline\n  trunkline restore /mnt/backup/trunkline --topic orders --run 3",
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			for _, pair := range r.settings {

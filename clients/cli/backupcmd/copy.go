@@ -77,16 +77,18 @@ func (c *copying) skipTo(start record.Offset) {
 	c.next = max(c.next, start)
 }
 
-// copyRecords gives the topics of a run their files, which are durable on return.
-func (b *backingUp) copyRecords(ctx context.Context, r *run) error {
+// copyRecords gives some topics of a run their files, which are durable on return.
+func (b *backingUp) copyRecords(ctx context.Context, r *run, topics []topic) error {
 	before := make(map[string]*topic)
 	for i, t := range b.previous.Topics {
-		before[t.ID] = &b.previous.Topics[i]
+		if !t.Attached {
+			before[t.ID] = &b.previous.Topics[i]
+		}
 	}
 	var all []*copying
 	b.done, b.total = 0, 0
-	for i := range r.Topics {
-		t := &r.Topics[i]
+	for i := range topics {
+		t := &topics[i]
 		for id := range t.Logs {
 			c := &copying{run: r, topic: t, id: id, log: &t.Logs[id], dir: b.dir.topicPath(t.ID)}
 			if err := b.awaitStable(ctx, c); err != nil {

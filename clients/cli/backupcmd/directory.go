@@ -24,6 +24,7 @@ const (
 	format         = 1
 	formatRemovals = 2
 	formatLevel7   = 3
+	formatLevel8   = 4
 )
 
 // Names in a backup directory.
@@ -62,6 +63,8 @@ type run struct {
 
 func (r *run) format() int {
 	switch {
+	case slices.ContainsFunc(r.Topics, func(t topic) bool { return t.Attached }):
+		return formatLevel8
 	case slices.ContainsFunc(r.Users, backup.UserNeedsLevel7),
 		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel7() }),
 		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel7() }):
@@ -73,6 +76,7 @@ func (r *run) format() int {
 }
 
 type topic struct {
+	CopiedAt time.Time `json:"copied_at,omitzero"` // set if the run could not read the topic, and has it from an earlier run
 	backup.Topic
 	Files [][]file `json:"files"` // by partition, in the order of their offsets
 }
@@ -304,8 +308,8 @@ func readJSON(path string, into any) error {
 	}
 	var e envelope
 	switch err = json.Unmarshal(text, &e); {
-	case e.Format > formatLevel7:
-		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, formatLevel7)
+	case e.Format > formatLevel8:
+		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, formatLevel8)
 	case err == nil && (e.Format < 1 || crc32.Checksum(e.Content, castagnoli) != e.CRC):
 		err = errors.New("it fails its checksum")
 	case err == nil:

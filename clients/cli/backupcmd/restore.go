@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -53,7 +54,7 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 		return err
 	}
 	if err := r.restoreTopics(ctx, from); err != nil {
-		r.note("The restore is incomplete. The same command continues it; trunkline topic rm gives up a topic.")
+		r.note("The restore is incomplete. The same command continues it. trunkline doctor names the unfinished topics, which trunkline topic rm gives up.")
 		return err
 	}
 	return r.restoreUsers(ctx, from.Users)
@@ -62,19 +63,29 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 // check finds what would stop the restore, before anything is changed.
 func (r *restoring) check(ctx context.Context, from *run) error {
 	plan := backup.RestorePlan{Users: from.Users}
+	part := r.level7Part(from)
+	if part != "" {
+		plan.Level = backup.Level7
+	}
 	for _, t := range r.targets {
 		plan.Topics = append(plan.Topics, t.RestoreTopic)
+		plan.Warn = plan.Warn || t.TierID != "" || t.Settings["tier"] == "on"
+		if t.Attached {
+			part = "topic " + t.Name
+			plan.Level = backup.Level8
+		}
 	}
-	part := r.level7Part(from)
-	if part == "" {
-		return r.step(ctx, "CHECK", plan, nil)
+	var result backup.RestoreCheck
+	if err := r.step(ctx, "CHECK", plan, &result); err != nil && !errors.Is(err, errNoData) {
+		return err
 	}
-	plan.Level = backup.Level7
-	err := r.step(ctx, "CHECK", plan, new(backup.RestoreCheck))
-	if errors.Is(err, errNoData) {
+	if result.Level < plan.Level {
 		return fmt.Errorf("the server at %s is too old for %s of this backup; upgrade it, or restore only a part with --topic", r.client.Address(), part)
 	}
-	return err
+	for _, text := range result.Warnings {
+		r.announce(text)
+	}
+	return nil
 }
 
 // level7Part names a selected part of a run that needs backup.Level7, or returns "".
@@ -129,7 +140,10 @@ func (r *restoring) choose() (*run, error) {
 				return nil, unusable(t.Name, err)
 			}
 		}
-		one := &target{RestoreTopic: backup.RestoreTopic{Topic: t.Topic, Origin: t.ID + "@" + from.Began.Format(time.RFC3339Nano)}, files: t.Files}
+		if !t.CopiedAt.IsZero() {
+			r.announce(fmt.Sprintf("Topic %s lacks the records after %s, because later backups could not read it.", t.Name, t.CopiedAt.Format(time.RFC3339)))
+		}
+		one := &target{RestoreTopic: backup.RestoreTopic{Topic: t.Topic, Origin: t.ID + "@" + cmp.Or(t.CopiedAt, from.Began).Format(time.RFC3339Nano)}, files: t.Files}
 		one.Settings, one.Logs = maps.Clone(t.Settings), slices.Clone(t.Logs)
 		one.Bridging.Clusters = append(slices.Clip(t.Bridging.Clusters), r.dir.Cluster)
 		for i := range one.Logs { // the server does not need them
@@ -191,7 +205,10 @@ func (r *restoring) restoreTopics(ctx context.Context, from *run) error {
 		if err := r.step(ctx, "BEGIN", t.RestoreTopic, &t.state); err != nil {
 			return fmt.Errorf("create topic %s: %w", t.Name, err)
 		}
-		if t.Target = t.state.ID; t.state.Served {
+		t.Target = t.state.ID
+		if t.state.ID == "" {
+			delete(r.byID, t.ID)
+		} else if t.state.Served {
 			r.note("topic %s was restored from this run before, and stays as it is", t.Name)
 		} else if len(t.state.Ends) != len(t.Logs) {
 			return fmt.Errorf("the server reports %d partitions of topic %s, which has %d", len(t.state.Ends), t.Name, len(t.Logs))
@@ -240,8 +257,12 @@ func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
 	all := g.State
 	g.State.Positions, g.State.Redriven = nil, nil
 	for _, p := range all.Positions {
-		if t := r.translate(&p.Place); t == nil || t.state.Served {
+		t := r.translate(&p.Place)
+		if t == nil || t.state.Served {
 			continue
+		}
+		if int(p.Partition) < len(t.state.Merged) {
+			p.Cut(t.state.Merged[p.Partition])
 		}
 		copies := p.Copies
 		p.Copies = nil

@@ -47,10 +47,11 @@ func (s *Shell) Commands() []*cobra.Command {
 		Example:    "  trunkline cluster info\n  trunkline cluster info --json -s 127.0.0.1:8767",
 		SuggestFor: []string{"describe", "show", "ls", "list", "status"}, ValidArgsFunction: cobra.NoFileCompletions,
 	}, s.electCommand(), {
-		Use: "confirm", Short: "Let retention continue after a recovery without some brokers", Args: s.Args(0, 0), RunE: s.Connected(s.confirm),
+		Use: "confirm", Short: "Let retention continue after a recovery or a takeover", Args: s.Args(0, 0), RunE: s.Connected(s.confirm),
 		Long: "After trunkline-server --recover-metadata --lost-brokers, the topics may have older settings than the lost brokers\n" +
 			"knew, such as a shorter retention. So no limit of age or size deletes records. Check the settings with trunkline\n" +
-			"topic info, correct them, and then run this command.",
+			"topic info, correct them, and then run this command. trunkline tier takeover pauses the retention of its topic\n" +
+			"in the same way, also on a single server.",
 		Example: "  trunkline cluster confirm", ValidArgsFunction: cobra.NoFileCompletions,
 	}, s.restartCommand(), s.upCommand()}...)
 }

@@ -40,6 +40,8 @@ type Topic struct {
 	Stream   json.RawMessage   `json:"stream,omitempty"`
 	Logs     []Log             `json:"logs"` // by partition
 	Bridging bridging.Topic    `json:"bridging,omitzero"`
+	TierID   string            `json:"tier_id,omitempty"`  // names its history in the bucket
+	Attached bool              `json:"attached,omitempty"` // its logs are empty here, because the bucket has the records
 }
 
 // TTLsFrom returns the values of Log.TTLsFrom that are not 0.
@@ -84,6 +86,8 @@ type Log struct {
 	Arrivals []Arrival `json:"arrivals,omitempty"`
 	// Schedules is set only by BACKUP LOG.
 	Schedules Schedules `json:"schedules,omitzero"`
+	// Unreadable replaces the other fields if a tiered log cannot be described without its bucket. No run stores it.
+	Unreadable string `json:"unreadable,omitempty"`
 }
 
 // Arrival says when the messages of a stream from an offset on were written, in milliseconds: between Since and Time, or
@@ -193,12 +197,18 @@ func (r *RestoreTopic) ArrivalsOf(id partition.ID, now time.Time) []Arrival {
 	if len(r.Logs[id].Arrivals) > 0 {
 		return r.Logs[id].Arrivals
 	}
-	_, run, _ := strings.Cut(r.Origin, "@")
-	began, err := time.Parse(time.RFC3339Nano, run)
-	if err != nil || began.After(now) {
+	began := TimeOf(r.Origin)
+	if began.IsZero() || began.After(now) {
 		began = now
 	}
 	return []Arrival{{Time: began.UnixMilli()}}
+}
+
+// TimeOf returns the time of the run that an origin names, or the zero time.
+func TimeOf(origin string) time.Time {
+	_, run, _ := strings.Cut(origin, "@")
+	began, _ := time.Parse(time.RFC3339Nano, run)
+	return began
 }
 
 // RestorePlan is the body of RESTORE CHECK and RESTORE USERS.
@@ -206,6 +216,7 @@ type RestorePlan struct {
 	Topics []RestoreTopic    `json:"topics,omitempty"`
 	Users  []json.RawMessage `json:"users,omitempty"`
 	Level  int               `json:"level,omitempty"` // that the topics, groups and users need; 0: below Level7
+	Warn   bool              `json:"warn,omitempty"`  // the result of CHECK is a RestoreCheck with warnings
 }
 
 // RestoreWrite is the first line in the body of RESTORE WRITE. Batches follow it.
@@ -216,9 +227,11 @@ type RestoreWrite struct {
 
 // RestoreProgress is the state of a topic after RESTORE BEGIN or RESTORE END.
 type RestoreProgress struct {
-	ID     string          `json:"id"`
+	ID     string          `json:"id"`             // empty: the topic is left out
 	Served bool            `json:"served"`         // the restore is complete
 	Ends   []record.Offset `json:"ends,omitempty"` // by partition, unless Served
+	// Merged is set if the topic continues the history in the bucket. By partition, only the offsets below it are the backup's.
+	Merged []record.Offset `json:"merged,omitempty"`
 	// One write should have at most WriteBytes, or one batch. It must have at most WriteOffsets.
 	WriteBytes   int64    `json:"write_bytes,omitempty"`
 	WriteOffsets int64    `json:"write_offsets,omitempty"`

@@ -12,9 +12,13 @@ import (
 // Level7 is the level of the cluster, or the format of a single server, that follows the third release.
 const Level7 = 7
 
+// Level8 follows the fourth release.
+const Level8 = 8
+
 // RestoreCheck is the result of RESTORE CHECK for a plan with a level. Versions before Level7 return none.
 type RestoreCheck struct {
-	Level int `json:"level"`
+	Level    int      `json:"level"`
+	Warnings []string `json:"warnings,omitempty"` // about records that the restored topics will lack
 }
 
 // WrapUser puts a user that needs Level7 into an array, which earlier servers refuse to restore. They would drop its

@@ -12,7 +12,7 @@ import (
 // Topic is the state of all imports and exports of a topic. Its slices are replaced, and never changed.
 type Topic struct {
 	Flows []Flow `json:"flows,omitempty"`
-	// Clusters are those from whose backups the topic was restored, the oldest first.
+	// Clusters are those from which the topic was restored or taken over.
 	Clusters []string `json:"clusters,omitempty"`
 }
 

@@ -34,8 +34,10 @@ type Alteration struct {
 	marks        func([]group.Mark) []group.Mark // see StoreMarks; nil: no change
 	transactions bool                            // see UseTransactions; nothing else changes
 
-	tier          catalog.Tier // replaces one with the same id; zero: no change
-	needsAttached bool         // the change is for an attached topic, and may add partitions to it
+	tier          catalog.Tier         // replaces one with the same id; zero: no change
+	state         func(*catalog.Topic) // changes the state of a release, a takeover or a restore; nil: no change
+	needsClosed   bool                 // the change completes a release, unless a takeover has cancelled it
+	needsAttached bool                 // the change is for an attached topic, and may add partitions to it
 }
 
 // AlterTopic changes a topic. On return the change is durable and applies to all later publishes; pending publishes do
@@ -143,6 +145,10 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		}
 		m.Stream = stream
 		m.Tier = cmp.Or(a.tier, tier)
+		m.RetentionPaused = m.RetentionPaused && set.Tier.IsOn && !choosesRetention(&t.Set, &set)
+		if a.state != nil {
+			a.state(m)
+		}
 	})
 	if err != nil {
 		return err

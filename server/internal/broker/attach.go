@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -18,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
 
@@ -44,9 +46,10 @@ type AttachCheck func(name string, set *setting.Topic) *errcode.Error
 
 // attachment is a topic of the bucket, and the name under which it is to be served.
 type attachment struct {
-	name   string
-	source tiered.Topic
-	set    setting.Topic // those of source
+	name     string
+	source   tiered.Topic
+	set      setting.Topic // those of source
+	warnings []string      // about the effects of a takeover
 }
 
 // Attach carries out a request, which can be repeated after an error. Only a takeover writes to the bucket.
@@ -66,17 +69,22 @@ func (at *Attachments) Attach(ctx context.Context, r *request.Attach, check Atta
 	}
 	t := at.topics.Lookup([]byte(a.name))
 	switch {
-	case t != nil && (t.Meta.Tier.ID != a.source.ID || !t.IsAttached() && !r.TakesOver):
+	case r.TakesOver && (t == nil || t.Meta.Tier.ID == a.source.ID || t.isCopyOf(a.source.ID)):
+		t, err = at.takeOver(ctx, a, r)
+	case t != nil && t.Meta.Tier != attachedTo(a.source.ID):
 		err = errOtherTopic(a.name)
-	case r.TakesOver:
-		t, err = at.takeOver(ctx, a, r.DiscardLocal)
 	default:
 		t, err = at.serve(ctx, a)
 	}
 	if err != nil {
 		return shown, tg.explain(err)
 	}
-	return tg.show(ctx, &a.source, t.Current()), nil
+	if t != nil {
+		t = t.Current()
+	}
+	shown = tg.show(ctx, &a.source, t)
+	shown.Warning = strings.Join(a.warnings, "\n")
+	return shown, nil
 }
 
 func errOtherTopic(name string) error {
@@ -92,7 +100,7 @@ func (at *Attachments) resolve(ctx context.Context, r *request.Attach) (*attachm
 	named := at.topics.Lookup([]byte(r.Source))
 	switch served := at.tiering.byTierID()[source.ID]; {
 	case r.As != "":
-	case named != nil && named.Meta.Tier.ID == source.ID:
+	case named != nil && (named.Meta.Tier.ID == source.ID || named.isCopyOf(source.ID)):
 		a.name = r.Source
 	case served != nil && r.TakesOver:
 		a.name = served.Meta.Name
@@ -149,10 +157,15 @@ func renameStream(stored json.RawMessage, name string) json.RawMessage {
 	return renamed
 }
 
+// alter fails if the name belongs to another topic now.
+func (at *Attachments) alter(ctx context.Context, t *Topic, change Alteration) error {
+	return at.changer.alter(ctx, at.topics.lookupSame(t), t.Meta.Name, change)
+}
+
 // alterAttached fails unless the topic is still attached.
 func (at *Attachments) alterAttached(ctx context.Context, t *Topic, change Alteration) error {
 	change.needsAttached = true
-	return at.changer.alter(ctx, at.topics.lookupSame(t), t.Meta.Name, change)
+	return at.alter(ctx, t, change)
 }
 
 // follow gives an attached topic the partitions and the flag for transactions that it has in the bucket.
@@ -207,15 +220,16 @@ func (at *Attachments) syncPartition(ctx context.Context, t *Topic, id int) erro
 	address := t.name(id).Address()
 	var failure string // the last one of a working leader
 	for try := 1; ; try++ {
-		result, err := at.askLeader(wait, t, id)
+		result, err := at.askLeader(wait, t, id, false)
 		failure = cmp.Or(result.Failure, failure)
 		switch {
 		case result.IsRepairable:
 			return errcode.Wrap(errcode.StorageUnavailable, errMismatch, result.Mismatch,
-				"repair it and repeat the request, or give up all local records with --discard-local; until then the topic is read-only")
+				"repair it and repeat the request, or set the local logs of all partitions aside with --discard-local; until then the topic is read-only")
 		case result.Mismatch != "":
 			return errcode.Wrap(errcode.NotSupported, errMismatch, fmt.Sprintf("%s stays read-only, because %s", address, result.Mismatch),
-				"copy the local records out with trunkline get, then run trunkline tier takeover "+t.Meta.Name+" --discard-local")
+				fmt.Sprintf("save the local records with trunkline get %[1]s --until latest --json, then run trunkline tier takeover %[1]s --discard-local, "+
+					"which moves the local logs to the folder discarded", t.Meta.Name))
 		case err == nil && result.Failure == "":
 			return nil
 		case syncPauses.Wait(wait, try) == nil:
@@ -227,15 +241,15 @@ func (at *Attachments) syncPartition(ctx context.Context, t *Topic, id int) erro
 		default:
 			return errcode.Wrap(errcode.StorageUnavailable, errNoLeader, fmt.Sprintf("no leader of %s has answered: %v", address, err),
 				"see trunkline doctor, and repeat the request; if its replicas are lost for good, run trunkline cluster elect --unclean first, "+
-					"or give up the local records of all partitions with --discard-local")
+					"or set the local logs of all partitions aside with --discard-local")
 		}
 	}
 }
 
-func (at *Attachments) askLeader(ctx context.Context, t *Topic, id int) (syncResult, error) {
+func (at *Attachments) askLeader(ctx context.Context, t *Topic, id int, release bool) (syncResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, syncTime+askTime) // so a leader can report its own timeout
 	defer cancel()
-	args := syncArgs{TopicID: t.Meta.ID, Partition: partition.ID(id), Tier: t.Meta.Tier}
+	args := syncArgs{TopicID: t.Meta.ID, Partition: partition.ID(id), Tier: t.Meta.Tier, Release: release}
 	switch leader, inCluster := t.Leader(id); {
 	case !inCluster, leader == at.peers.id():
 		return at.syncOwn(ctx, args)
@@ -274,6 +288,8 @@ func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, 
 	switch cold := p.Tier(); {
 	case cold == nil:
 		return syncResult{}, errNotLed
+	case args.Release:
+		err = commitlog.Release(ctx, p)
 	case t.IsAttached():
 		err = p.SyncTier(ctx)
 	case errors.Is(cold.Problem(), manifest.ErrStale):

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -30,9 +31,9 @@ type Backups struct {
 }
 
 // Topics describes all topics for a backup. It takes their names from the metadata store, and fails if a topic or
-// a partition is offline, so nothing is left out silently. Without cleaned, it refuses logs whose copy by FETCH could
+// a partition is offline, so nothing is left out silently. Without r.Cleaned, it refuses logs whose copy by FETCH could
 // bring removed records back.
-func (bk *Backups) Topics(ctx context.Context, cleaned bool) (all backup.Topics, _ error) {
+func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Topics, _ error) {
 	store, err := bk.metadata.connect(ctx)
 	if err != nil {
 		return all, err
@@ -52,7 +53,12 @@ func (bk *Backups) Topics(ctx context.Context, cleaned bool) (all backup.Topics,
 			all.Restoring = append(all.Restoring, meta.Name)
 		default:
 			topics = append(topics, t)
-			all.Topics = append(all.Topics, bk.describe(ctx, t))
+			d := bk.describe(ctx, t)
+			if r.Tiered && t.IsAttached() { // its owner has the records and the state of the bridges
+				d.Attached = true
+				d.Bridging = bridging.Topic{}
+			}
+			all.Topics = append(all.Topics, d)
 		}
 	}
 	tasks, ctx := errgroup.WithContext(ctx)
@@ -61,9 +67,9 @@ func (bk *Backups) Topics(ctx context.Context, cleaned bool) (all backup.Topics,
 		for id := range partition.ID(t.Meta.Partitions) {
 			tasks.Go(func() (err error) {
 				if err = ctx.Err(); err == nil {
-					all.Topics[i].Logs[id], err = t.backupLog(ctx, id)
+					all.Topics[i].Logs[id], err = t.listedLog(ctx, id, r.Tiered)
 				}
-				if err == nil && !cleaned && t.hasHoles(id) {
+				if err == nil && !r.Cleaned && t.hasHoles(id) {
 					err = errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is compacted or has removed messages, which this client cannot back up", t.Meta.Name),
 						"use the program trunkline of the server's version")
 				}
@@ -78,7 +84,7 @@ func (bk *Backups) describe(ctx context.Context, t *Topic) backup.Topic {
 	d := backup.Topic{
 		Name: t.Meta.Name, ID: t.Meta.ID, Storage: t.Meta.Store(), Settings: t.Set.Text(), Plan: t.Meta.Plan, Stream: t.Meta.Stream,
 		Logs: make([]backup.Log, t.Meta.Partitions), Bridging: t.Meta.Bridging,
-		Seal: t.Meta.Seal,
+		Seal: t.Meta.Seal, TierID: t.Meta.Tier.ID,
 	}
 	if bk.peers.inCluster() {
 		d.Settings["replicas"] = strconv.Itoa(t.Set.Replicas)
@@ -114,6 +120,25 @@ func (bk *Backups) samplePlacement(ctx context.Context, t *Topic) (sample []back
 		sample = append(sample, backup.PlacedKey{Key: key, Partition: to[i]})
 	}
 	return sample
+}
+
+// listedLog is backupLog. For a client that knows tiered topics, an attached log is empty, and a failing bucket is no error.
+func (t *Topic) listedLog(ctx context.Context, id partition.ID, knowsTiers bool) (backup.Log, error) {
+	if !knowsTiers || !t.Set.Tier.IsOn {
+		return t.backupLog(ctx, id)
+	}
+	p, fault := t.present(ctx, id)
+	if fault != nil {
+		return backup.Log{}, fault
+	}
+	if t.IsAttached() {
+		end := p.HighWatermark()
+		return backup.Log{Start: end, End: end}, nil
+	}
+	if err := p.CheckStart(); err != nil {
+		return backup.Log{Unreadable: causeText(err)}, nil
+	}
+	return t.backupLog(ctx, id)
 }
 
 func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _ error) {

@@ -177,15 +177,23 @@ func restoredBridging(from *backup.Topic) bridging.Topic {
 			f.Export = &bridging.Export{Ends: f.Export.Ends}
 		}
 		if f.Import != nil {
-			f.Import = new(*f.Import)
-			f.Import.Restored = true
-			f.Import.Initial = make([]sequence.Position, len(from.Logs))
+			positions := make([]sequence.Position, len(from.Logs))
 			for id, l := range from.Logs {
-				f.Import.Initial[id] = l.Imports[f.Import.Producer]
+				positions[id] = l.Imports[f.Import.Producer]
 			}
-			f.Import.Producer = newImportID(slices.Concat(from.Bridging.Flows, state.Flows)) // this fences the sessions from before the restore
+			f = restartedImport(f, positions, slices.Concat(from.Bridging.Flows, state.Flows))
 		}
 		state.Flows = append(state.Flows, f)
 	}
 	return state
+}
+
+// restartedImport returns an import that fetches the messages after these positions. Its producer id differs from those of
+// the other flows, which fences earlier sessions.
+func restartedImport(f bridging.Flow, positions []sequence.Position, others []bridging.Flow) bridging.Flow {
+	f.Import = new(*f.Import)
+	f.Import.Restored = true
+	f.Import.Initial = positions
+	f.Import.Producer = newImportID(others)
+	return f
 }

@@ -70,7 +70,8 @@ type ownerArgs struct {
 type syncArgs struct {
 	TopicID   string       `json:"topic_id"`
 	Partition partition.ID `json:"partition"`
-	Tier      catalog.Tier `json:"tier"` // that the topic must have
+	Tier      catalog.Tier `json:"tier"`              // that the topic must have
+	Release   bool         `json:"release,omitempty"` // the leader completes a release instead; from level 8
 }
 
 type pluginArgs struct {

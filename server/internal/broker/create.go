@@ -214,7 +214,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err == nil && n.restored != nil {
 		meta.Transactions = n.restored.UsesTransactions()
 		meta.Bridging = restoredBridging(&n.restored.Topic)
-		meta.Restored = catalog.Restored{Origin: n.restored.Origin, TTLsFrom: n.restored.TTLsFrom()}
+		meta.Restored = restoredState(n.restored, n.Set.Tier.IsOn)
 		err = checkPlacement(ctx, &n.restored.Topic, first)
 	}
 	if err != nil {

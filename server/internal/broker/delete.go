@@ -135,6 +135,11 @@ func (b *Broker) finishDeletionLocked(ctx context.Context, store metadata.Store,
 	}
 	for i := range grave.Partitions {
 		part := storage.Partition{Topic: grave.Name, TopicID: grave.ID, ID: partition.ID(i)}
+		if grave.KeepsLogs {
+			if err := b.Data().Discard(part.String(), grave.ID); err != nil {
+				return err
+			}
+		}
 		if err := engine.Delete(ctx, part); err != nil {
 			return err
 		}

@@ -64,6 +64,9 @@ const (
 	problemTierBucket     = "tier_bucket"
 	problemTierUnset      = "tier_unconfigured"
 	problemTierOwner      = "tier_owner"
+	problemTierRelease    = "tier_release"
+	problemTierLocal      = "tier_local_damage"
+	problemDiscarded      = "discarded_logs"
 	problemTierConflict   = "tier_conflict"
 	problemTierDamage     = "tier_damage"
 	problemTierBacklog    = "tier_backlog"
@@ -80,7 +83,8 @@ func ProblemKinds() []string {
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits,
 		problemStuck, problemDropped, problemOpenLimit, problemForming, problemEarly, problemDefaults, problemMemory, ProblemAccess,
-		problemTierBucket, problemTierUnset, problemTierOwner, problemTierConflict, problemTierDamage, problemTierBacklog, problemTierObjects, problemTierUpkeep}
+		problemTierBucket, problemTierUnset, problemTierOwner, problemTierConflict, problemTierDamage, problemTierBacklog, problemTierObjects, problemTierUpkeep,
+		problemTierRelease, problemTierLocal, problemDiscarded}
 }
 
 // Health is what only a broker itself can see.
@@ -202,6 +206,8 @@ func (hc *HealthCheck) examineDisk(f *findings) {
 		f.add(problemMissingFiles, true, hc.missingFiles(), "stop the server and put the files back; for the ways without them, see docs/troubleshoot.md")
 		f.add(problemQuarantine, false, describe(hc.data.Quarantined(), "%s in the data directory is a log that was set aside"),
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
+		f.add(problemDiscarded, false, describe(hc.data.Discarded(), "%s in the data directory has logs that a takeover has replaced"),
+			"they may be the last copy of their records; save these with trunkline log dump before you delete the folder")
 		f.add(problemOutdated, false, hc.pool.Outdated(), "run trunkline plugin reload with --all, or undo the change; the next start of the broker takes it")
 		withoutTopic, movedAway := hc.strayLogs()
 		f.add(problemMovedAway, false, describe(movedAway, "%s in the data directory is an old copy of a partition that is on other brokers"),

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
@@ -41,6 +42,9 @@ func (tg *Tiering) examine(f *findings) {
 		if errors.Is(upkeep.Token, tiered.ErrNoToken) && !t.IsAttached() {
 			cases.addLostOwner(t.Meta.Name, upkeep.Token)
 		}
+		if tg.peers.isController() {
+			cases.addHandover(t)
+		}
 		for id, s := range tg.led(t) {
 			cases.addPartition(t.Meta.Name, id, s, failure != nil)
 		}
@@ -56,8 +60,14 @@ func (tg *Tiering) examine(f *findings) {
 	takeover := "if this cluster is to continue the topic, stop any other that writes it, and run trunkline tier takeover NAME" + tg.peers.serverFlag()
 	report(problemTierUnset, true, "give it the keys tier.* with which the topic was uploaded, and restart it")
 	report(problemTierOwner, true, "check tier.url; "+takeover)
-	report(problemTierConflict, true, takeover+"; otherwise, or if its history was deleted, delete the topic here")
-	report(problemTierDamage, true, "check tier.url and the bucket's lifecycle rules; restore the object, or give its records up with trunkline topic trim; for a manifest, restore any earlier copy")
+	report(problemTierConflict, true, "save the records that are only here with the named command; "+takeover+
+		"; if another cluster owns it or has deleted it, you can then delete the topic here")
+	report(problemTierRelease, false, "repeat trunkline tier release NAME, or run trunkline tier takeover NAME to accept records again")
+	report(problemUnconfirmed, false, "check retention.time and retention.bytes with trunkline topic info NAME, then run trunkline cluster confirm")
+	report(problemTierLocal, true, "another replica mends it by itself; without one, stop the server and replace the log by the result of "+
+		"trunkline log repair, which loses only the damaged batch; see docs/troubleshoot.md")
+	report(problemTierDamage, true, "check tier.url and the bucket's lifecycle rules; restore the object, or for a manifest any earlier copy; "+
+		"a reader can continue after a lost object, whereas trunkline topic trim also deletes all earlier records")
 	report(problemTierBacklog, false, "it is retried by itself, and the local log grows meanwhile; check the broker's log, and its bandwidth to the bucket")
 	report(problemTierUpkeep, false, "it is retried by itself; check the metadata store, the permissions in the bucket, and the broker's log")
 	report(problemTierObjects, false, "raise local.bytes, local.time, segment.bytes or segment.time for larger objects, or lower the retention")
@@ -100,13 +110,15 @@ func (c tierCases) addPartition(topic string, id int, s tier.Status, bucketFails
 	}
 	switch {
 	case s.Conflict != nil:
-		c.add(problemTierConflict, "%s/%d takes no records: %v", topic, id, s.Conflict)
+		c.add(problemTierConflict, "%s/%d takes no records: %v%s", topic, id, s.Conflict, describeStranded(topic, id, s))
 	case isAny(manifest.ErrDeleted, manifest.ErrForeign, manifest.ErrDiverged, manifest.ErrBehind, manifest.ErrStale):
-		c.add(problemTierConflict, "%s/%d does not match the bucket: %v", topic, id, s.Problem)
+		c.add(problemTierConflict, "%s/%d does not match the bucket: %v%s", topic, id, s.Problem, describeStranded(topic, id, s))
 	case isAny(tiered.ErrLost, tiered.ErrNoToken):
 		c.addLostOwner(topic, s.Problem)
 	case isAny(objects.ErrMissing, objects.ErrArchived, manifest.ErrDamaged):
 		c.add(problemTierDamage, "%s/%d: %s", topic, id, causeText(s.Problem))
+	case errors.As(s.Problem, new(*logio.CorruptError)):
+		c.add(problemTierLocal, "%s/%d uploads nothing, because its local log is damaged: %v", topic, id, s.Problem)
 	case bucketFails: // one finding covers all partitions
 	case s.Problem != nil:
 		c.add(problemTierBacklog, "tiering of %s/%d has failed: %s", topic, id, causeText(s.Problem))
@@ -119,6 +131,27 @@ func (c tierCases) addPartition(topic string, id int, s tier.Status, bucketFails
 	if s.Objects > objectsAdvised {
 		c.add(problemTierObjects, "%s/%d has %d objects in the bucket, and each upload rewrites their list", topic, id, s.Objects)
 	}
+}
+
+func (c tierCases) addHandover(t *Topic) {
+	if t.Meta.Closed {
+		c.add(problemTierRelease, "topic %s is read-only, because its release or takeover is incomplete", t.Meta.Name)
+	}
+	if t.Meta.RetentionPaused && !t.IsAttached() {
+		c.add(problemUnconfirmed, "the retention of topic %s is paused since its takeover", t.Meta.Name)
+	}
+}
+
+// describeStranded names the local records that the bucket may lack, and the command that saves them.
+func describeStranded(topic string, id int, s tier.Status) string {
+	from := s.StrandedFrom
+	if errors.Is(cmp.Or(s.Conflict, s.Problem), manifest.ErrDiverged) {
+		from = s.LocalStart
+	}
+	if from >= s.LocalEnd {
+		return ""
+	}
+	return fmt.Sprintf("; the %d records from offset %d on may be only in this cluster (trunkline get %s/%d@%d --until latest --json)", s.LocalEnd-from, from, topic, id, from)
 }
 
 // causeText returns the text of an error without the code and the hint for clients.

@@ -188,11 +188,11 @@ func (lz *lazyOpener) retry(ctx context.Context, p *lazyPartition) error {
 
 // applied has the parts of a topic whose changes an open partition must get.
 type applied struct {
-	set  setting.Topic
-	tier catalog.Tier
+	set     setting.Topic
+	history catalog.History
 }
 
-func (t *Topic) applied() applied { return applied{t.Set, t.Meta.Tier} }
+func (t *Topic) applied() applied { return applied{t.Set, t.Meta.History} }
 
 // open returns the open partition, and the settings with which it was opened.
 func (lz *lazyOpener) open(ctx context.Context, p *lazyPartition) (*commitlog.Partition, applied, error) {

@@ -150,6 +150,7 @@ func (b *Broker) Restores() *Restores {
 		plugins:        b.plugins,
 		provisioner:    b.provisioner,
 		tiering:        b.tiering,
+		attachments:    b.Attachments(),
 		publishTimeout: b.opt.PublishTimeout,
 		changer:        b,
 	}

@@ -36,6 +36,7 @@ type Restores struct {
 	plugins        *Plugins
 	provisioner    *provisioner
 	tiering        *Tiering
+	attachments    *Attachments
 	publishTimeout time.Duration
 	changer        restoreChanger
 }
@@ -70,6 +71,9 @@ func (rs *Restores) Check(ctx context.Context, r *backup.RestoreTopic, set setti
 	if n := len(r.Logs); r.Origin == "" || n < 1 || n > partition.CountMax {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("topic %s has no origin, or %d partitions", r.Name, n), "use trunkline restore")
 	}
+	if (r.TierID != "" || r.Attached) && !catalog.IsTierID(r.TierID) {
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("topic %s has no valid tier id", r.Name), "use trunkline restore")
+	}
 	if t := rs.topics.lookup([]byte(r.Name)); t != nil {
 		return checkOrigin(t, r)
 	}
@@ -85,12 +89,16 @@ func (rs *Restores) Check(ctx context.Context, r *backup.RestoreTopic, set setti
 
 func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
 	switch {
-	case t.Meta.Origin == r.Origin && (!t.Set.Restoring || int(t.Meta.Partitions) == len(r.Logs)):
+	case t.continues(r), t.Meta.Origin == r.Origin && (!t.Set.Restoring || int(t.Meta.Partitions) == len(r.Logs)):
 		return nil
 	case t.Set.Restoring:
 		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is being restored from another backup or run", r.Name), "complete that restore, or delete the topic")
+	case t.IsAttached() && t.Meta.Tier.ID == r.TierID && t.Meta.ID != r.ID:
+		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and is read-only", r.Name),
+			"to add the backup's groups to it, first run trunkline tier takeover "+r.Name)
 	}
-	return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and a restore overwrites nothing", r.Name), "delete it, or choose other topics with --topic")
+	return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and a restore overwrites nothing", r.Name),
+		"choose other topics with --topic; deleting it would lose the records that it has got since the backup, so back it up first")
 }
 
 // restoreWriteBytes is the size of a group of records in the log.
@@ -105,6 +113,12 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 		if fault := rs.CheckTarget(r.Name, r.Target); fault != nil {
 			return s, fault
 		}
+	}
+	if t := rs.topics.lookup([]byte(r.Name)); t != nil && t.continues(r) {
+		return rs.beginMerge(ctx, t, r)
+	}
+	if r.Attached {
+		return rs.beginAttachment(ctx, r, set)
 	}
 	t, err := rs.changer.ensure(ctx, r.Name, func(ctx context.Context) (*Topic, error) { return rs.createHiddenLocked(ctx, r, set) })
 	if err == nil {
@@ -231,13 +245,17 @@ func (rs *Restores) restoring(name, id string) (*Topic, *errcode.Error) {
 	case t == nil || t.Meta.ID != id:
 		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s was deleted during its restore, or this broker does not have it yet", request.Clip(name)), "try again")
 	case !t.Set.Restoring:
-		return nil, errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is served, and a restore overwrites nothing", name), "delete it first")
+		return nil, errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is served, and a restore overwrites nothing", name), "run trunkline restore again")
 	}
 	return t, nil
 }
 
-// CheckTarget returns an error unless the topic with this name and id is being restored.
+// CheckTarget returns an error unless the topic with this name and id is being restored, or is tiered. A topic from the
+// bucket stays served while it gets the groups of a backup.
 func (rs *Restores) CheckTarget(name, id string) *errcode.Error {
+	if t := rs.topics.Lookup([]byte(name)); t != nil && t.Meta.ID == id && t.Set.Tier.IsOn {
+		return nil
+	}
 	_, fault := rs.restoring(name, id)
 	return fault
 }
@@ -263,7 +281,7 @@ func (rs *Restores) Write(ctx context.Context, w *request.RestoredBatches) *errc
 	}
 	select {
 	case o := <-done:
-		if o.Err != nil {
+		if o.Err != nil || t.Meta.IsMerging() { // the history in the bucket keeps its start
 			return o.Err
 		}
 		return trimRestored(ctx, p, min(w.Start, o.Base+record.Offset(o.N)))
@@ -298,6 +316,10 @@ func trimRestored(ctx context.Context, p *commitlog.Partition, start record.Offs
 	return nil
 }
 
+func errOtherEnd(p *commitlog.Partition, want record.Offset) *errcode.Error {
+	return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, and in the backup at %d", p.Address(), p.HighWatermark(), want), "continue the restore")
+}
+
 // End gives a topic its settings and serves it, if its logs end where those of the backup do.
 func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
 	t := rs.topics.LookupStored([]byte(r.Name))
@@ -306,13 +328,16 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 	}
 	s.ID = t.Meta.ID
 	s.Served = true
+	if t.continues(r) {
+		return s, rs.finishMerge(ctx, t, r.Origin)
+	}
 	if err := checkOrigin(t, r); err != nil || !t.Set.Restoring {
 		return s, err
 	}
 	for id, want := range r.Logs {
 		p, fault := t.present(ctx, partition.ID(id))
 		if fault == nil && p.HighWatermark() != want.End {
-			fault = errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, and in the backup at %d", p.Address(), p.HighWatermark(), want.End), "continue the restore")
+			fault = errOtherEnd(p, want.End)
 		}
 		if fault == nil {
 			fault = trimRestored(ctx, p, want.Start)

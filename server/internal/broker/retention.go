@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -192,10 +193,25 @@ func (rt *retention) expire(ctx context.Context, t *Topic, p *commitlog.Partitio
 	return err == nil
 }
 
-// Confirm accepts the settings of a recovery, so that retention continues. It reports whether it was paused.
+// choosesRetention reports whether a change of settings replaces the limit that a takeover has paused.
+func choosesRetention(before, next *setting.Topic) bool {
+	return next.RetentionTime != before.RetentionTime || next.RetentionTime == 0 && next.RetentionBytes != before.RetentionBytes
+}
+
+// Confirm accepts the settings after a recovery or a takeover, so that retention continues. It reports whether it was paused.
 func (b *Broker) Confirm(ctx context.Context) (wasPaused bool, _ error) {
+	for _, t := range b.topics.All() {
+		if !t.Meta.RetentionPaused {
+			continue
+		}
+		wasPaused = true
+		resume := Alteration{state: func(m *catalog.Topic) { m.RetentionPaused = false }}
+		if err := b.alter(ctx, b.topics.lookupSame(t), t.Meta.Name, resume); err != nil {
+			return true, err
+		}
+	}
 	if !b.peers.RetentionPaused() {
-		return false, nil
+		return wasPaused, nil
 	}
 	store, err := b.Metadata(ctx)
 	if err != nil {

@@ -4,21 +4,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // takeOver makes this cluster the owner of a topic. Until the last step the topic is attached, so it takes no record while
-// the former owner can still upload. It updates a.source.
-func (at *Attachments) takeOver(ctx context.Context, a *attachment, discardLocal bool) (*Topic, error) {
+// the former owner can still upload. It updates a. The result of a dry run may be nil.
+func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.Attach) (*Topic, error) {
 	tg := at.tiering
-	if err := at.levels.Prepare(Level7, tierFeature); err != nil { // before an owner is stored
-		return nil, err
+	t := at.topics.Lookup([]byte(a.name))
+	plan, err := at.planTakeover(ctx, t, a, r.DiscardLocal)
+	if err != nil || r.DryRun {
+		return t, err
 	}
-	if err := at.checkUnowned(ctx, a); err != nil {
+	if err := at.levels.Prepare(plan.level, takeoverFeature); err != nil { // before an owner is stored
 		return nil, err
 	}
 	owner, err := tg.prepareOwner(ctx, func(string) bool { return false }) // the topic shows that this is the right bucket
@@ -29,21 +34,24 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, discardLocal
 	if err := at.awaitNoDeletion(ctx, owned); err != nil {
 		return nil, err
 	}
-	t := at.topics.Lookup([]byte(a.name))
-	if t != nil && t.Meta.Tier == owned { // a repetition must not interrupt the publishers
+	isReleased := slices.ContainsFunc(a.source.Parts, func(p tiered.Part) bool { return p.Released })
+	if t != nil && t.Meta.Tier == owned && !t.Meta.Closed && !isReleased { // a repetition must not interrupt the publishers
 		err := at.syncAll(ctx, t)
-		if !errors.Is(err, errMismatch) && !mayDiscard(err, discardLocal) {
+		if !errors.Is(err, errMismatch) && !mayDiscard(err, r.DiscardLocal) {
+			a.warnings = nil
 			return t, err
 		}
 	}
-	t, err = at.serveInstead(ctx, t, a, discardLocal)
+	t, err = at.serveInstead(ctx, t, a, r.DiscardLocal)
 	if err != nil {
 		return nil, err
 	}
-	if err := tiered.TakeOver(ctx, tg.bucket, owned, t.Current().Meta.Partitions); err != nil {
+	t = t.Current()
+	a.source.Partitions = t.Meta.Partitions
+	if err := tiered.TakeOver(ctx, tg.bucket, &a.source, owner, t.Meta.IsMerging()); err != nil {
 		return nil, err
 	}
-	a.source, err = tg.inspect(ctx, t.Current())
+	a.source, err = tg.inspect(ctx, t)
 	if err != nil {
 		return nil, err
 	}
@@ -54,12 +62,40 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, discardLocal
 		return nil, err
 	}
 	a.source.Name = a.name
-	last := Alteration{tier: owned, Settings: a.keepRetention}
-	if by := a.source.Plan.By(); by != t.Current().Meta.Plan.By() { // keys stay where the former owner has put them last
+	return t, at.own(ctx, t.Current(), a, plan)
+}
+
+// own ends a takeover: the topic gets the state of its former owner, and accepts records.
+func (at *Attachments) own(ctx context.Context, t *Topic, a *attachment, plan takeoverPlan) error {
+	inherits := a.source.Cluster != "" && (plan.isForeign || t.Meta.ID != plan.topicID || t.Meta.IsMerging())
+	state, err := takenBridging(ctx, t, &a.source, inherits)
+	if err != nil {
+		return err
+	}
+	last := Alteration{tier: catalog.Tier{ID: a.source.ID, Owner: a.source.Owner}}
+	last.Settings = func(set *setting.Topic) *errcode.Error {
+		*set = a.takenSettings(*set, plan.isForeign)
+		return nil
+	}
+	last.state = func(m *catalog.Topic) {
+		m.Bridging = state
+		m.Closed = false
+		m.RetentionPaused = m.RetentionPaused || plan.pausesRetention
+		if m.IsMerging() {
+			endMerge(m)
+		}
+		if inherits {
+			m.Seal = a.source.Seal
+		}
+	}
+	if plan.isForeign {
+		last.Stream = renameStream(a.source.Stream, address.Fold(a.name))
+	}
+	if by := a.source.Plan.By(); by != t.Meta.Plan.By() { // keys stay where the former owner has put them last
 		last.Partitioner = by
 		last.AcceptReorder = true
 	}
-	return t, at.alterAttached(ctx, t, last)
+	return at.alterAttached(ctx, t, last)
 }
 
 // mayDiscard reports whether a takeover replaces the local topic after an error of syncAll.
@@ -69,8 +105,13 @@ func mayDiscard(err error, discardLocal bool) bool {
 
 // serveInstead is serve for a name that may have a topic t which is not attached.
 func (at *Attachments) serveInstead(ctx context.Context, t *Topic, a *attachment, discardLocal bool) (*Topic, error) {
+	if t != nil && t.isCopyOf(a.source.ID) {
+		if err := at.closeCopy(ctx, t, &a.source); err != nil {
+			return nil, err
+		}
+	}
 	if t != nil && !t.IsAttached() {
-		if err := at.changer.alter(ctx, at.topics.lookupSame(t), a.name, Alteration{tier: attachedTo(a.source.ID)}); err != nil {
+		if err := at.alter(ctx, t, Alteration{tier: attachedTo(a.source.ID), state: setClosed(false)}); err != nil {
 			return nil, err
 		}
 	}
@@ -80,16 +121,31 @@ func (at *Attachments) serveInstead(ctx context.Context, t *Topic, a *attachment
 	}
 	at.tiering.log.Warn("a takeover discards the local records of a topic", "topic", a.name, "reason", err)
 	raiseRetention(&a.set, &t.Current().Set)
+	if err := at.alterAttached(ctx, t, Alteration{state: setClosed(true)}); err != nil { // so the deletion keeps the logs
+		return nil, err
+	}
 	if err := at.changer.detach(ctx, t); err != nil {
 		return nil, err
 	}
 	return at.serve(ctx, a)
 }
 
-// keepRetention raises the limits to those of the former owner. Outdated ones would delete records that it has kept.
-func (a *attachment) keepRetention(set *setting.Topic) *errcode.Error {
-	raiseRetention(set, &a.set)
-	return nil
+// takenSettings returns the settings of a topic after its takeover. The higher limits of retention apply, because outdated
+// ones would delete records that the other side has kept. The settings for replicas and disks belong to this cluster.
+func (a *attachment) takenSettings(local setting.Topic, isForeign bool) setting.Topic {
+	raiseRetention(&local, &a.set)
+	if !isForeign {
+		return local
+	}
+	set := a.set
+	set.RetentionTime = local.RetentionTime
+	set.RetentionBytes = local.RetentionBytes
+	set.Replicas = local.Replicas
+	set.MinInSync = local.MinInSync
+	set.Tier = local.Tier
+	set.SegmentBytes = local.SegmentBytes
+	set.SegmentTime = local.SegmentTime
+	return set
 }
 
 func raiseRetention(set, other *setting.Topic) {

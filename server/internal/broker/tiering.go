@@ -61,6 +61,7 @@ func (b *Broker) newTiering() *Tiering {
 	})
 	tg.owner = tiered.NewOwner(tiered.OwnerOptions{
 		Bucket: tg.bucket, Metadata: b.metadata.connect, DeleteDelay: o.DeleteDelay, SaveCopies: tg.saveCopies, CheckBrokers: tg.checkBrokers,
+		Cluster: func() string { return b.Data().ClusterID },
 	})
 	tg.starts.Owner = tg.owner
 	return tg

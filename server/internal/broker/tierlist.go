@@ -65,13 +65,17 @@ func (tg *Tiering) byTierID() map[string]*Topic {
 // show describes a topic of the bucket. served may be nil.
 func (tg *Tiering) show(ctx context.Context, t *tiered.Topic, served *Topic) answer.TieredTopic {
 	shown := answer.TieredTopic{Name: t.Name, ID: t.ID, Partitions: t.Partitions, Offsets: t.Offsets, Bytes: t.Bytes, State: answer.TierDetached}
+	shown.Released = t.IsReleased
+	if t.CopyOf != t.ID {
+		shown.CopyOf = t.CopyOf
+	}
 	if t.Written > 0 {
 		shown.Written = time.UnixMilli(t.Written).UTC().Format(time.RFC3339)
 	}
 	if t.Damage != nil {
 		shown.Error = t.Damage.Error()
 	}
-	if served == nil {
+	if served == nil || served.Meta.Tier.ID != t.ID {
 		return shown
 	}
 	shown.Topic = served.Meta.Name
@@ -95,11 +99,16 @@ func (tg *Tiering) find(ctx context.Context, r *request.Attach) (tiered.Topic, e
 	target := tg.topics.Lookup([]byte(cmp.Or(r.As, r.Source)))
 	var ids []string
 	for _, t := range all {
-		wasChosen := target != nil && target.IsAttached() && target.Meta.Tier.ID == t.ID
+		isOwn := target != nil && target.Meta.Tier.ID == t.ID
+		wasChosen := isOwn && (target.IsAttached() || target.Meta.Closed && target.Meta.OriginTier == "") || r.TakesOver && target != nil && target.isCopyOf(t.ID)
 		if len(all) == 1 || wasChosen {
 			return t, t.Damage
 		}
-		ids = append(ids, t.ID)
+		id := t.ID
+		if t.CopyOf != "" {
+			id += " (a restored copy)"
+		}
+		ids = append(ids, id)
 	}
 	if len(ids) > 0 {
 		what := fmt.Sprintf("the bucket has %d topics named %s, with the ids %.400s", len(ids), r.Source, strings.Join(ids, ", "))

@@ -36,11 +36,19 @@ func tierSettings(t *Topic) *tier.Settings {
 	if t.Set.Tier.LocalTime == 0 || t.Set.Tier.LocalBytes == 0 {
 		local.Time = time.Nanosecond
 	}
-	return &tier.Settings{
-		Identity:  tier.Identity{ID: id.ID, Owner: id.Owner, IsAttached: id.Attached},
+	set := &tier.Settings{
+		Identity:  tier.Identity{ID: id.ID, Owner: id.Owner, IsAttached: id.Attached, IsCopy: id.Attached && t.Meta.IsMerging()},
 		Retention: logdir.Retention{Time: t.Set.StoreAge(), Bytes: t.Set.RetentionBytes},
 		Local:     local,
+		IsClosed:  t.Meta.Closed,
 	}
+	if t.Meta.RetentionPaused {
+		set.Retention = logdir.Retention{Bytes: -1}
+	}
+	if t.Meta.Closed && t.Meta.OriginTier != "" { // a takeover needs the local end of a restored log
+		set.Local = logdir.Retention{Bytes: -1}
+	}
+	return set
 }
 
 // localRule has the local limits above 0. A limit of 0 would make each object as small as a segment can be.
@@ -91,11 +99,15 @@ func checkTierable(name string, stream json.RawMessage) *errcode.Error {
 func (tg *Tiering) checkAlteration(t *Topic, next *setting.Topic, a *Alteration) *errcode.Error {
 	turnsOff := t.Set.Tier.IsOn && !next.Tier.IsOn
 	switch {
-	case a.needsAttached && !t.IsAttached(), a.tier.ID != "" && a.tier.ID != t.Meta.Tier.ID:
+	case a.needsAttached && !t.IsAttached(), a.tier.ID != "" && a.tier.ID != t.Meta.Tier.ID && a.tier.ID != t.Meta.OriginTier:
+		return errOvertaken
+	case a.needsClosed && !t.Meta.Closed:
 		return errOvertaken
 	case a.needsAttached:
 	case t.IsAttached() && (turnsOff || a.transactions || a.Partitions > t.Meta.Partitions):
 		return commitlog.ErrAttached(t.Meta.Name)
+	case t.Meta.Closed && (turnsOff || a.Partitions > t.Meta.Partitions):
+		return commitlog.ErrReleased(t.Meta.Name)
 	case turnsOff && !a.AcceptDelete && !next.KafkaAcceptsDelete():
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("tier=off deletes all records of %s that are only in the bucket", t.Meta.Name),
 			"add accept_delete=true, or with Kafka's tools remote.log.delete.on.disable=true")

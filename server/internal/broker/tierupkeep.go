@@ -63,6 +63,8 @@ func (b *Broker) tendTiers(ctx context.Context) error {
 	jobs.Go(func() { tg.repeat(ctx, &tg.startJob, "starts", tg.tendStarts) })
 	jobs.Go(func() { tg.repeat(ctx, new(tierJob), "leftovers", tg.deleteLeftovers) })
 	jobs.Go(func() { tg.reportTightDisk(ctx, b.Data().LogDisk) })
+	takeovers := &takeoverWatch{tiering: tg}
+	jobs.Go(func() { tg.repeat(ctx, new(tierJob), "takeovers", takeovers.round) })
 	jobs.Wait()
 	return nil
 }

@@ -95,6 +95,11 @@ type History struct {
 	// Transactions is set, for good, before a log of the topic gets its first transaction.
 	Transactions bool `json:"transactions,omitempty"`
 	Tier         Tier `json:"tier,omitzero"`
+	// Closed means that a tiered topic accepts no records, because it is changing its owner or its history. If it is
+	// attached, its deletion keeps the local logs.
+	Closed bool `json:"closed,omitempty"`
+	// RetentionPaused is set by a takeover, until an operator confirms or changes the retention.
+	RetentionPaused bool `json:"retention_paused,omitempty"`
 }
 
 // Restored is the part of a Topic that only a restore sets.
@@ -103,6 +108,10 @@ type Restored struct {
 	Origin string `json:"origin,omitempty"`
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition.
 	TTLsFrom map[partition.ID]record.Offset `json:"ttls_from,omitempty"`
+	// OriginTier is the tier id that the topic had in the backup, until the restored records have become a part of that history.
+	OriginTier string `json:"origin_tier,omitempty"`
+	// OriginEnds has the ends of the restored records by partition, while there is an OriginTier.
+	OriginEnds []record.Offset `json:"origin_ends,omitempty"`
 }
 
 // Digests identify the file and the configuration of a plugin.
@@ -128,7 +137,8 @@ type Tombstone struct {
 	Name       string `json:"name"`
 	ID         string `json:"id"`
 	Partitions int32  `json:"partitions"`
-	Storage    string `json:"storage,omitempty"` // name of its store; see Store for empty
+	Storage    string `json:"storage,omitempty"`    // name of its store; see Store for empty
+	KeepsLogs  bool   `json:"keeps_logs,omitempty"` // the brokers move the directories aside
 	// Brokers are those that may still have directories. Only clusters store them.
 	Brokers []int32          `json:"brokers,omitempty"`
 	Version metadata.Version `json:"-"`
@@ -320,7 +330,7 @@ func Delete(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 }
 
 func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
-	grave := Tombstone{Name: t.Name, ID: t.ID, Partitions: t.Partitions, Storage: t.Storage}
+	grave := Tombstone{Name: t.Name, ID: t.ID, Partitions: t.Partitions, Storage: t.Storage, KeepsLogs: t.Tier.Attached && t.Closed}
 	if t.Grow != nil {
 		grave.Partitions = t.Grow.Partitions
 	}
@@ -344,7 +354,11 @@ func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 		Puts:    []metadata.Put{{Key: tombstonesPrefix + t.ID, Value: value}},
 		Deletes: []string{TopicsPrefix + t.Name, namesPrefix + address.Fold(t.Name)},
 	}
-	addTierChange(&txn, t.Name, t.Tier, Tier{})
+	var next Tier
+	if t.IsMerging() { // giving up a restore must not delete the history
+		next = Tier{ID: t.Tier.ID, Attached: true}
+	}
+	addTierChange(&txn, t.Name, t.Tier, next)
 	if t.Plan.Version > floor {
 		txn.Puts = append(txn.Puts, metadata.Put{Key: floorKey, Value: strconv.AppendInt(nil, t.Plan.Version, 10)})
 	}

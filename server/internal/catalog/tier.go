@@ -24,6 +24,9 @@ type Tier struct {
 	Attached bool   `json:"attached,omitempty"`
 }
 
+// IsMerging reports whether a restore or a takeover is joining the records of a backup with their original history.
+func (t *Topic) IsMerging() bool { return t.OriginTier != "" && t.OriginTier == t.Tier.ID }
+
 // IsTierID reports whether a text has the form of a tier id or an owner.
 func IsTierID(text string) bool {
 	return len(text) == 32 && strings.Trim(text, "0123456789abcdef") == ""
@@ -38,7 +41,7 @@ func addTierChange(txn *metadata.Txn, topic string, before, next Tier) {
 		txn.Puts = append(txn.Puts, metadata.Put{Key: takeover, Value: []byte(topic)})
 	case before.Owner != "" && next.Owner == "":
 		txn.Deletes = append(txn.Deletes, takeover)
-		if !next.Attached {
+		if next.ID != before.ID {
 			txn.Puts = append(txn.Puts, TierDeletion{Name: topic, ID: before.ID, Owner: before.Owner}.put())
 		}
 	}

@@ -99,7 +99,7 @@ func (g *Group) exportLocked(stored group.StoredPosition) entry.Position {
 }
 
 // Import creates a group of a backup unless it exists, and gives it the positions that it lacks. These must be in
-// topics that are being restored, so no member has read there. They are stored on return.
+// topics that are being restored, or that are from the bucket. They are stored on return.
 func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result backup.RestoreGroup, _ *errcode.Error) {
 	set, err := group.ParseSettings(from.Settings)
 	if err != nil {
@@ -154,7 +154,7 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 	state.Apply(e)
 	var positions []group.StoredPosition
 	for at, p := range state.Positions {
-		if g.state.HasPosition(at, p.TopicID) {
+		if g.state.HasPosition(at, p.TopicID) && !g.hasOnlyBegunLocked(p) {
 			continue
 		}
 		if fault := g.env.broker.Restores().CheckTarget(at.Topic, p.TopicID); fault != nil {
@@ -175,6 +175,15 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 	}
 	g.sender.importLocked(positions, &state)
 	return nil
+}
+
+// hasOnlyBegunLocked reports whether an idle group is at the start of a served log, before a position of a backup. A group
+// gets such a position by itself when a topic that it has read returns from the bucket.
+func (g *Group) hasOnlyBegunLocked(restored group.StoredPosition) bool {
+	next, _ := g.state.Next(restored.Partition)
+	log := g.env.openLog(restored.Partition, restored.TopicID)
+	isAtStart := next == 0 || log != nil && next <= log.Log().LogStart()
+	return isAtStart && next < restored.Next && g.kinds.statusLocked().total == 0
 }
 
 // importLocked adds the progress of a backup in the partitions of positions.

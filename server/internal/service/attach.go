@@ -26,6 +26,9 @@ func (c *Client) attach(ctx context.Context, r request.Attach) (answer.TieredTop
 	}
 	c.AwaitFormed(ctx, MetadataWait)
 	t, err := c.broker.Attachments().Attach(ctx, &r, func(name string, set *setting.Topic) *errcode.Error {
+		if t := c.broker.Topics().Lookup([]byte(name)); r.TakesOver && t != nil && t.Meta.OriginTier != "" { // the history of the copy is deleted
+			needs = append(needs, access.DeleteTopic)
+		}
 		for _, action := range needs {
 			if err := c.Authorize(action, Topic(name)); err != nil {
 				return err
@@ -39,4 +42,13 @@ func (c *Client) attach(ctx context.Context, r request.Attach) (answer.TieredTop
 			"or use another cluster (--as helps only if the name collides)")
 	}
 	return t, fault
+}
+
+func (c *Client) releaseTopic(ctx context.Context, r request.Release) (answer.TieredTopic, *errcode.Error) {
+	t, fault := c.topic(Alter, r.Topic)
+	if fault != nil {
+		return answer.TieredTopic{}, fault
+	}
+	released, err := c.broker.Attachments().Release(ctx, t)
+	return released, metadataError(err)
 }

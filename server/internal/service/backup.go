@@ -42,7 +42,7 @@ func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Er
 	case "GROUP":
 		return c.exportGroup(ctx, r.Group)
 	case "TOPICS":
-		all, err := c.broker.Backups().Topics(ctx, r.Cleaned)
+		all, err := c.broker.Backups().Topics(ctx, r)
 		for i := range all.Topics {
 			translateFlowOwners(&all.Topics[i].Bridging, c.svc.users.Load().Export)
 		}
@@ -129,10 +129,16 @@ func (c *Client) checkRestore(ctx context.Context, r *request.Restore) (any, *er
 	if err := r.Decode(&plan); err != nil {
 		return nil, err
 	}
-	if err := c.checkPlan(ctx, &plan); err != nil || plan.Level == 0 {
+	if err := c.checkPlan(ctx, &plan); err != nil || plan.Level == 0 && !plan.Warn {
 		return "", err
 	}
-	return backup.RestoreCheck{Level: broker.Level8}, c.broker.Levels().Check(plan.Level, "this backup")
+	result := backup.RestoreCheck{Level: broker.Level8}
+	for i := range plan.Topics {
+		if set, _ := c.restoredSettings(&plan.Topics[i]); plan.Warn { // checkPlan has accepted the settings
+			result.Warnings = append(result.Warnings, c.broker.Restores().Warnings(ctx, &plan.Topics[i], &set)...)
+		}
+	}
+	return result, c.broker.Levels().Check(plan.Level, "this backup")
 }
 
 func (c *Client) checkPlan(ctx context.Context, plan *backup.RestorePlan) *errcode.Error {

@@ -173,6 +173,8 @@ func (c *Client) clusterOperation(r request.Admin) *operation {
 		return change(r, c.move, permission{Alter, Cluster()})
 	case request.ListTiered: // the rules of this cluster do not cover the topics of others
 		return query(r, c.listTiered, permission{Alter, Cluster()})
+	case request.Release:
+		return change(r, c.releaseTopic, permission{Alter, Cluster()})
 	case request.Attach:
 		return change(r, c.attach, permission{Alter, Cluster()})
 	case request.ListPlugins:

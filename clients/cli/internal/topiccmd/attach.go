@@ -3,6 +3,7 @@ package topiccmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/dustin/go-humanize"
@@ -10,15 +11,16 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // TierCommand returns trunkline tier with its subcommands.
 func TierCommand(sh *shell.Shell) *cobra.Command {
 	cs := &commands{shell: sh}
 	tier := shell.Parent("tier", "List, attach and take over the topics in tiered storage")
-	tier.Long = "List, attach and take over the topics in the bucket of the server's tier.url. To upload a topic there, run\n" +
+	tier.Long = "List, attach, release and take over the topics in the bucket of the server's tier.url. To upload a topic there, run\n" +
 		"trunkline topic alter NAME --set tier=on."
-	tier.AddCommand(cs.attachCommand(), cs.takeoverCommand(), &cobra.Command{
+	tier.AddCommand(cs.attachCommand(), cs.releaseCommand(), cs.takeoverCommand(), &cobra.Command{
 		Use: "ls", Short: "List the topics that any cluster has in the bucket",
 		Long: "List the topics that any cluster has in the bucket, with their uploaded records. Their state in this cluster is\n" +
 			"owned, attached (read-only), detached (not served), or frozen: it was owned, and needs a takeover to upload again.",
@@ -49,35 +51,80 @@ func (cs *commands) attachCommand() *cobra.Command {
 	return cmd
 }
 
-func (cs *commands) takeoverCommand() *cobra.Command {
-	var o trunkline.TakeoverOptions
+func (cs *commands) releaseCommand() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "takeover NAME|ID [--as NAME] [--discard-local] [--yes]", Short: "Continue a topic from the bucket in this cluster", DisableFlagsInUseLine: true,
-		Long: "Make this cluster the owner of a topic in the bucket. New records follow the uploaded ones, and retention applies.\n" +
-			"Stop the former owner first: it can upload no more, and records that it has not uploaded are missing here.\n" +
-			"The command asks for confirmation on a terminal. After an interruption the topic is read-only; run it again.",
-		Example: "  trunkline tier takeover orders",
-		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.completeTiered,
+		Use: "release NAME [--yes]", Short: "Stop the writes to a topic and upload all its records, for a move", DisableFlagsInUseLine: true,
+		Long: "Prepare the move of a tiered topic to another cluster. The command stops the writes, waits for open transactions,\n" +
+			"and uploads the remaining records. The topic stays readable here, as an attached topic. Then run trunkline tier\n" +
+			"takeover in the other cluster, or in this cluster to undo the release. After an interruption, run the command again.",
+		Example: "  trunkline tier release orders",
+		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteTopics,
 		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
-			question := "Take " + args[0] + " away from its present owner"
-			if o.DiscardLocal {
-				question += ", and delete its local records if they differ or have no leader"
-			}
-			if err := cs.shell.Confirm(ctx, yes, question+"?"); err != nil {
+			cs.shell.Note("%s will refuse publishes in this cluster. No acknowledged record is lost, but the next owner does not detect\n"+
+				"retries of earlier publishes. Consumer groups and users move with trunkline backup and trunkline restore.", args[0])
+			if err := cs.shell.Confirm(ctx, yes, "Release "+args[0]+"?"); err != nil {
 				return err
 			}
-			t, err := c.TakeOverTopic(ctx, args[0], o)
+			t, err := c.ReleaseTopic(ctx, args[0])
 			if err != nil {
 				return err
 			}
-			return cs.printAttached("took over", t)
+			return cs.printAttached("released", t)
+		}),
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	return cmd
+}
+
+func (cs *commands) takeoverCommand() *cobra.Command {
+	var o trunkline.TakeoverOptions
+	var f shell.DestroyFlags
+	cmd := &cobra.Command{
+		Use: "takeover NAME|ID [--as NAME] [--discard-local] [--dry-run] [--yes]", Short: "Continue a topic from the bucket in this cluster", DisableFlagsInUseLine: true,
+		Long: "Make this cluster the owner of a topic in the bucket. New records follow the uploaded ones. First run trunkline tier\n" +
+			"release at the former owner if you can: otherwise the records that it has not uploaded are missing here. The command\n" +
+			"says what will be lost, and asks for confirmation on a terminal. After an interruption the topic is read-only; run\n" +
+			"it again. trunkline restore then adds the groups and users of a backup.",
+		Example: "  trunkline tier takeover orders",
+		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.completeTiered,
+		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			return cs.takeOver(ctx, c, args[0], o, f)
 		}),
 	}
 	cmd.Flags().StringVar(&o.As, "as", "", asHelp)
-	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false, "if a log differs from the bucket or has no leader, delete the topic's local records and group positions")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false, "if a log differs from the bucket or has no leader, set the local logs aside and drop the committed offsets")
+	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "only say what would be lost")
+	cmd.Flags().BoolVar(&f.Yes, "yes", false, "do not ask")
 	return cmd
+}
+
+func (cs *commands) takeOver(ctx context.Context, c *trunkline.Client, source string, o trunkline.TakeoverOptions, f shell.DestroyFlags) error {
+	t, err := c.PreviewTakeover(ctx, source, o)
+	switch {
+	case errors.Is(err, errcode.Of(errcode.BadArgs)) && !f.DryRun: // an earlier server has no preview; the takeover repeats other errors
+		cs.shell.Note("Records that the owner of %s has not uploaded will be missing.", source)
+	case err != nil:
+		return err
+	case t.Warning != "":
+		cs.shell.Note("%s", t.Warning)
+	}
+	if f.DryRun {
+		t.Topic = cmp.Or(t.Topic, o.As, t.Name)
+		return cs.printAttached("would take over", t)
+	}
+	question := "Take " + source + " away from its present owner"
+	if o.DiscardLocal {
+		question += ", and discard its local records if they differ or have no leader"
+	}
+	if err := cs.shell.Confirm(ctx, f.Yes, question+"?"); err != nil {
+		return err
+	}
+	t, err = c.TakeOverTopic(ctx, source, o)
+	if err != nil {
+		return err
+	}
+	return cs.printAttached("took over", t)
 }
 
 func (cs *commands) printAttached(done string, t *trunkline.TieredTopic) error {
@@ -121,6 +168,12 @@ func (cs *commands) listTiered(ctx context.Context, c *trunkline.Client, _ []str
 		state := t.State
 		if t.Topic != "" && t.Topic != t.Name {
 			state += " as " + t.Topic
+		}
+		if t.Released {
+			state += ", released"
+		}
+		if t.CopyOf != "" {
+			state += ", a restored copy of " + t.CopyOf
 		}
 		if t.Error != "" {
 			state += "; " + t.Error

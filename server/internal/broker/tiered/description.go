@@ -2,16 +2,22 @@ package tiered
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
@@ -35,13 +41,19 @@ type Description struct {
 	Settings     map[string]string `json:"settings"`
 	Stream       json.RawMessage   `json:"stream,omitempty"`
 	Transactions bool              `json:"transactions,omitempty"`
+
+	// Earlier versions write none of these.
+	Cluster  string         `json:"cluster,omitempty"`
+	Bridging bridging.Topic `json:"bridging,omitzero"`
+	Seal     group.Seal     `json:"seal,omitzero"`
+	CopyOf   string         `json:"copy_of,omitempty"` // see catalog.Restored.OriginTier
 }
 
 // DescriptionOf describes a tiered topic.
 func DescriptionOf(t *catalog.Topic) Description {
 	return Description{
 		ID: t.Tier.ID, Format: descriptionFormat, Name: t.Name, Owner: t.Tier.Owner, Partitions: t.Partitions, Plan: t.Plan,
-		Settings: t.Settings, Stream: t.Stream, Transactions: t.Transactions,
+		Settings: t.Settings, Stream: t.Stream, Transactions: t.Transactions, Bridging: t.Bridging, Seal: t.Seal, CopyOf: t.OriginTier,
 	}
 }
 
@@ -62,7 +74,9 @@ func (w *Owner) Describe(ctx context.Context, name string, t catalog.Tier) error
 	if err != nil || meta.Tier != t {
 		return err
 	}
-	text, err := json.Marshal(DescriptionOf(&meta))
+	d := DescriptionOf(&meta)
+	d.Cluster = w.opt.Cluster()
+	text, err := json.Marshal(d)
 	if err != nil || bytes.Equal(text, before) {
 		return err
 	}
@@ -120,6 +134,9 @@ func listIDs(ctx context.Context, b *tier.Bucket) (ids []string, _ error) {
 // Topic is a Description that is completed from the manifests.
 type Topic struct {
 	Description
+	Parts          []Part
+	Describer      string // the owner that has written the description
+	IsReleased     bool   // all partitions are
 	Offsets, Bytes int64
 	Written        int64 // as in manifest.Object; 0: there is none
 	IsShared       bool  // a takeover has reached only some partitions
@@ -128,8 +145,8 @@ type Topic struct {
 
 // Inspect reads the manifests of a topic. They also show partitions and transactions that the description lacks.
 func Inspect(ctx context.Context, b *tier.Bucket, d Description) (Topic, error) {
-	t := Topic{Description: d}
-	parts := make([]summary, d.Partitions)
+	t := Topic{Description: d, Describer: d.Owner}
+	parts := make([]Part, d.Partitions)
 	err := forFirstThenEach(ctx, len(parts), func(ctx context.Context, i int) (err error) {
 		parts[i], err = summarize(ctx, b, d.ID, i)
 		return err
@@ -152,7 +169,10 @@ func Inspect(ctx context.Context, b *tier.Bucket, d Description) (Topic, error) 
 	}
 	t.Partitions = min(t.Partitions, int32(len(parts)))
 	t.Owner = parts[0].owner
-	for _, p := range parts[:t.Partitions] {
+	t.Parts = parts[:t.Partitions]
+	t.IsReleased = true
+	for _, p := range t.Parts {
+		t.IsReleased = t.IsReleased && p.Released
 		t.Offsets += p.offsets
 		t.Bytes += p.bytes
 		t.Written = max(t.Written, p.written)
@@ -162,28 +182,41 @@ func Inspect(ctx context.Context, b *tier.Bucket, d Description) (Topic, error) 
 	return t, nil
 }
 
-// summary is what Inspect keeps of a manifest.
-type summary struct {
+// Part is what Inspect keeps of a manifest.
+type Part struct {
+	manifest.Handover
+	End, Inherited record.Offset
+
+	oldest                  int64 // Written of the first object; 0: there is none
 	owner                   string
 	offsets, bytes, written int64
 	partitions              int32
 	isNew, hasHidden        bool
 }
 
-func summarize(ctx context.Context, b *tier.Bucket, id string, part int) (summary, error) {
+func summarize(ctx context.Context, b *tier.Bucket, id string, part int) (Part, error) {
 	m, err := b.ReadManifest(ctx, tier.FolderOf(id, partition.ID(part)))
 	if err != nil {
-		return summary{}, err
+		return Part{}, err
 	}
 	if m.Deleted {
-		return summary{}, manifest.ErrDeleted
+		return Part{}, manifest.ErrDeleted
 	}
-	s := summary{owner: m.Owner, offsets: int64(m.End - m.Start), bytes: m.Bytes(), partitions: m.Partitions, isNew: m.IsNew()}
+	s := Part{
+		Handover: m.Handover, End: m.End, Inherited: m.Inherited,
+		owner: m.Owner, offsets: int64(m.End - m.Start), bytes: m.Bytes(), partitions: m.Partitions, isNew: m.IsNew(),
+	}
 	for i := range m.Objects {
+		s.oldest = cmp.Or(s.oldest, m.Objects[i].Written)
 		s.written = max(s.written, m.Objects[i].Written)
 		s.hasHidden = s.hasHidden || m.Objects[i].Hidden > 0
 	}
 	return s, nil
+}
+
+// HasRecordsBefore reports whether an object was written before a time.
+func (t *Topic) HasRecordsBefore(limit time.Time) bool {
+	return slices.ContainsFunc(t.Parts, func(p Part) bool { return p.oldest != 0 && p.oldest < limit.UnixMilli() })
 }
 
 // IsDamage reports whether an error of ReadDescription or Inspect stays until the bucket is repaired.

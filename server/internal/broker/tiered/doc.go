@@ -1,6 +1,7 @@
 // Package tiered manages whole topics in the bucket of tiered storage. Package log/tier does the work of each partition.
 //
 //	clusters/<owner>       the token of an owner
+//	takeover               changes with each takeover, so that owners need not poll their manifests
 //	<tier id>/topic.json   what another cluster needs to serve the topic
 //
 // # Owners

@@ -1,6 +1,7 @@
 package tiered
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
@@ -73,11 +75,28 @@ func (w *Owner) CheckTopic(ctx context.Context, t catalog.Tier) error {
 	return checkOwner(&m.Manifest, t.Owner)
 }
 
-// TakeOver gives the partitions of a topic to t.Owner.
-func TakeOver(ctx context.Context, b *tier.Bucket, t catalog.Tier, partitions int32) error {
-	return forFirstThenEach(ctx, int(partitions), func(ctx context.Context, i int) error {
-		return b.TakeOver(ctx, tier.FolderOf(t.ID, partition.ID(i)), t.Owner)
+// TakeOver gives the partitions of a topic to an owner, and notifies the former one. It skips the partitions that an
+// interrupted takeover has reached. For isCopy, see tier.Identity.
+func TakeOver(ctx context.Context, b *tier.Bucket, t *Topic, owner string, isCopy bool) error {
+	err := forFirstThenEach(ctx, int(t.Partitions), func(ctx context.Context, i int) error {
+		if t.IsShared && t.Describer != owner && i < len(t.Parts) && t.Parts[i].owner == owner {
+			return nil
+		}
+		return b.TakeOver(ctx, tier.FolderOf(t.ID, partition.ID(i)), owner, isCopy)
 	})
+	_, unannounced := b.Write(ctx, takeoverKey, []byte(datadir.RandomID()), objects.Condition{}) // also after a failure, which may be partial
+	return cmp.Or(err, unannounced)
+}
+
+const takeoverKey = "takeover"
+
+// LastTakeover returns a text that each takeover in the bucket changes, or "" if there was none.
+func LastTakeover(ctx context.Context, b *tier.Bucket) (string, error) {
+	text, _, err := b.Read(ctx, takeoverKey)
+	if errors.Is(err, objects.ErrMissing) {
+		return "", nil
+	}
+	return string(text), err
 }
 
 // forFirstThenEach is ForEach, but the other calls wait for the success of the first.

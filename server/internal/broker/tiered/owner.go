@@ -29,6 +29,7 @@ type OwnerOptions struct {
 	Bucket      *tier.Bucket
 	Metadata    func(ctx context.Context) (metadata.Store, error)
 	DeleteDelay time.Duration
+	Cluster     func() string // returns the id of this cluster
 	// SaveCopies returns nil when the copies of the metadata have all changes.
 	SaveCopies func(ctx context.Context) error
 	// CheckBrokers returns an error if another broker cannot read the token of an owner.

@@ -66,6 +66,11 @@ func writeMarker(ctx context.Context, t *broker.Topic, id partition.ID, m txn.Ma
 	if err != nil {
 		return err
 	}
+	if p.IsAttached() && p.Refresh(ctx) == nil { // it accepts no marker, and needs none without an open transaction
+		if _, delayed := p.Delayed(); delayed == 0 {
+			return nil
+		}
+	}
 	if seeded.Has("lost-marker") && m.Serial%3 == 0 {
 		return nil
 	}

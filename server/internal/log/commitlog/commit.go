@@ -78,7 +78,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		return
 	}
 	defer p.writeMu.Unlock()
-	if fault := cmp.Or(p.limiter.checkSchedules(inv, g), p.limiter.checkRollup(inv, g)); fault != nil {
+	if fault := cmp.Or(p.tiered().checkOpenLocked(g), p.limiter.checkSchedules(inv, g), p.limiter.checkRollup(inv, g)); fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
 	}

@@ -19,6 +19,8 @@ import (
 // tieredLog is the Log that readers get from the leader of a tiered partition. The writer, replication and the trackers
 // keep the local log.
 type tieredLog struct {
+	isSealed bool // a release has ended all writes, also those of markers; guarded by Partition.writeMu
+
 	lent
 	cold *tier.Log
 	part *Partition

@@ -161,7 +161,7 @@ func (t *tieredLog) awaitManifest(ctx context.Context) {
 // ErrAttached returns the refusal of a change to an attached topic.
 func ErrAttached(topic string) *errcode.Error {
 	return errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is attached from the bucket, and is read-only", topic),
-		"to write to it, stop its former owner and run trunkline tier takeover "+topic)
+		"to write to it, run trunkline tier release at its owner, if it has one, and then here trunkline tier takeover "+topic)
 }
 
 // admitTiered returns why a tiered partition refuses a write group, or nil.
@@ -172,10 +172,12 @@ func (p *Partition) admitTiered(g *writeGroup) *errcode.Error {
 		return nil
 	case t.term.identity.IsAttached:
 		return ErrAttached(p.Name.Topic)
-	case g.isUrgent(): // readers wait for markers
-		return nil
 	}
 	t.awaitManifest(context.Background()) // only the manifest shows that all replicas are old copies
+	// Readers wait for markers. But an old copy must not decide a transaction whose outcome the bucket has.
+	if g.isUrgent() && t.lent.End() >= t.cold.OwnUploadedEnd() {
+		return nil
+	}
 	if err := t.cold.Conflict(); err != nil {
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s takes no records, because %v", p.Address(), err),
 			"nothing was written; if this cluster is to continue the topic, run trunkline tier takeover "+p.Name.Topic)

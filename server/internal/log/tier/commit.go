@@ -127,11 +127,14 @@ func (l *Log) follow(ctx context.Context, m *manifest.Manifest) error {
 	if m.Deleted {
 		return manifest.ErrDeleted
 	}
+	if l.identity.IsCopy && l.files.End() >= m.End {
+		return nil
+	}
 	if err := compare(ctx, l.files, m); !errors.Is(err, manifest.ErrBehind) {
 		return err
 	}
 	end := l.files.End()
-	if end > l.files.LogStart() {
+	if end > l.files.LogStart() && !l.identity.IsCopy {
 		if err := l.checkUploaded(ctx, m, end); err != nil {
 			return err
 		}
@@ -253,6 +256,11 @@ func (b *Bucket) ClaimUnclean(ctx context.Context, f Folder, leader manifest.Lea
 	}
 	stored, err := b.restart(ctx, f, func(m manifest.Manifest) (manifest.Manifest, error) {
 		m.StraysAfter = max(m.StraysAfter, files.End()) // the log may continue
+		restart := manifest.Restart{End: m.End, Milli: time.Now().UnixMilli()}
+		if compare(ctx, files, &m) == nil {
+			restart.End = files.End()
+		}
+		m = m.WithRestart(restart)
 		return b.claim(ctx, f, m, claimant{leader, files.LogStart()})
 	})
 	if err != nil {

@@ -24,6 +24,8 @@ type Identity struct {
 	ID         string // the tier id
 	Owner      string // under which this cluster changes it
 	IsAttached bool
+	// IsCopy means that the local log of an attached topic is from a backup. Its batches have other epochs and checksums.
+	IsCopy bool
 }
 
 // Settings are those of a tiered topic.
@@ -31,6 +33,7 @@ type Settings struct {
 	Identity
 	Retention logdir.Retention // of both tiers together
 	Local     logdir.Retention // of the local records that are uploaded
+	IsClosed  bool             // the topic accepts only the markers of open transactions, because it changes its owner
 }
 
 // Leader is what a Log needs of its partition.
@@ -199,7 +202,7 @@ func (l *Log) loaded() (*view, error) {
 		return nil, l.unavailable(cmp.Or(l.Problem(), errNotLoaded))
 	case v.Deleted:
 		return nil, errcode.Wrap(errcode.StorageUnavailable, manifest.ErrDeleted,
-			fmt.Sprintf("the old records of %s cannot be read: %v", l.name.Address(), manifest.ErrDeleted), "delete the topic in this cluster too")
+			fmt.Sprintf("the old records of %s cannot be read: %v", l.name.Address(), manifest.ErrDeleted), "its owner has deleted it; trunkline doctor says how to save the local records")
 	}
 	return v, nil
 }

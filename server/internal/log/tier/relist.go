@@ -84,9 +84,14 @@ func (b *Bucket) restart(ctx context.Context, f Folder, rule Rule) (*Stored, err
 	return stored, err
 }
 
-// TakeOver gives a partition to an owner.
-func (b *Bucket) TakeOver(ctx context.Context, f Folder, owner string) error {
-	_, err := b.restart(ctx, f, func(m manifest.Manifest) (manifest.Manifest, error) { return m.TakeOver(owner) })
+// TakeOver gives a partition to an owner. isCopy is Identity.IsCopy of its local log.
+func (b *Bucket) TakeOver(ctx context.Context, f Folder, owner string, isCopy bool) error {
+	_, err := b.restart(ctx, f, func(m manifest.Manifest) (manifest.Manifest, error) {
+		if isCopy {
+			m.Last = manifest.Mark{}
+		}
+		return m.WithRestart(manifest.Restart{End: m.End, Milli: time.Now().UnixMilli()}).TakeOver(owner)
+	})
 	return err
 }
 

@@ -19,6 +19,9 @@ type Status struct {
 	RemoteBytes int64
 	Objects     int
 
+	// After a conflict, the bucket lacks the local records [StrandedFrom, LocalEnd).
+	StrandedFrom, LocalEnd record.Offset
+
 	BacklogBytes int64
 	BacklogAge   time.Duration // how long its oldest segment has waited in this leadership
 
@@ -31,6 +34,8 @@ type Status struct {
 func (l *Log) Status() Status {
 	files := l.files.Stats()
 	s := Status{LocalStart: files.LogStart, LocalBytes: files.Bytes, Problem: l.Problem(), Conflict: l.Conflict()}
+	s.LocalEnd = files.Confirmed
+	s.StrandedFrom = max(l.OwnUploadedEnd(), files.LogStart)
 	if v := l.view.Load(); v != nil {
 		s.IsLoaded = true
 		s.Uploaded = v.End

@@ -236,3 +236,29 @@ func TestRestoreRepeatsNoDeadLetterFromBeforeTheBackup(t *testing.T) {
 		t.Errorf("the letters have %v bytes", sizes)
 	}
 }
+
+func TestBridgesContinueAfterATakeover(t *testing.T) {
+	t.Parallel()
+	const flows = "import: [{stream: S, to: t}]\nexport: [{topic: t, subject: out, jetstream: true}]"
+	h := prepare(t, "", flows)
+	h.stream("S", "in")
+	out := h.stream("OUT", "out")
+	env := []string{"TRUNKLINE_TIER_URL=file://" + t.TempDir(), "TRUNKLINE_TOPICS_DEFAULTS_TIER=on"}
+	h.trunkline = harness.StartIn(t, env, "-c", h.file)
+	h.publish("in", 0, 3)
+	h.wantNumbers(h.dial(), "t", 0, 3)
+	t.Log(h.cli(t, "tier release t"))
+	h.trunkline.Term()
+	h.publish("in", 3, 5)
+
+	h.configure("import: [{subject: unused, to: unused}]")
+	h.trunkline = harness.StartIn(t, env, "-c", h.file)
+	t.Log(h.cli(t, "tier takeover t"))
+	h.trunkline.Term()
+	h.configure(flows)
+	h.trunkline.Restart()
+	c := h.dial()
+	h.wantNumbers(c, "t", 0, 5)
+	store(t, c, "t", keyed("k", "own"))
+	wantStream(t, out, "own")
+}

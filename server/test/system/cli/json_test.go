@@ -107,6 +107,7 @@ func jsonCases() []jsonCase {
 		{"schedule cancel", "schedule cancel JOBS later.1.mail"},
 		{"tier ls", `topic create old --set tier=on -s "$TIERED" > /dev/null; until trunkline tier ls -s "$TIERED" | grep -q old; do :; done; trunkline tier ls -s "$TIERED"`},
 		{"tier attach", `tier attach old --as older -s "$TIERED"`},
+		{"tier release", `tier release old -s "$TIERED" 2> /dev/null`},
 		{"tier takeover", `tier takeover old -s "$TIERED"`},
 		{"errors", "errors STORAGE_FULL --json; trunkline errors"},
 		{"version", "version"},

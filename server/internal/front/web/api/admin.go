@@ -90,6 +90,10 @@ func cancelSchedule(c *call) *errcode.Error {
 	return c.run(request.CancelSchedule{Stream: c.topic(), Subject: c.r.PathValue("subject")})
 }
 
+func releaseTopic(c *call) *errcode.Error {
+	return c.run(request.Release{Topic: c.r.PathValue("source")})
+}
+
 func attach(takesOver bool) func(*call) *errcode.Error {
 	return func(c *call) *errcode.Error {
 		var options []string
@@ -101,6 +105,7 @@ func attach(takesOver bool) func(*call) *errcode.Error {
 			return err
 		}
 		r.DiscardLocal = c.flag("discard_local")
+		r.DryRun = c.flag("dry_run")
 		return c.run(r)
 	}
 }

@@ -348,6 +348,15 @@ paths:
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopic"}}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/tier/{source}/release:
+    parameters: [{name: source, in: path, required: true, schema: {type: string}, description: A topic of this cluster.}]
+    post:
+      operationId: releaseTopic
+      tags: [tier]
+      summary: End the writes to a tiered topic, and upload all its records
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopic"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/tier/{source}/takeover:
     parameters: [{name: source, in: path, required: true, schema: {type: string}, description: A name or a tier id.}]
     post:
@@ -356,7 +365,8 @@ paths:
       summary: Make this cluster the owner of a topic in that bucket
       parameters:
         - {name: as, in: query, schema: {type: string}, description: The name of the topic in this cluster.}
-        - {name: discard_local, in: query, schema: {type: boolean}, description: Delete local logs that differ from the bucket.}
+        - {name: discard_local, in: query, schema: {type: boolean}, description: Set the local logs aside if they differ from the bucket.}
+        - {name: dry_run, in: query, schema: {type: boolean}, description: Only report the effects.}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopic"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -871,6 +881,9 @@ components:
         written: {type: string, format: date-time}
         state: {type: string, enum: [owned, attached, frozen, detached]}
         topic: {type: string, description: Its name in this cluster.}
+        released: {type: boolean, description: The owner has uploaded all records.}
+        copy_of: {type: string, description: The tier id of the topic from whose backup it was restored.}
+        warning: {type: string, description: What a takeover loses or changes.}
         error: {type: string}
     Redriven:
       type: object

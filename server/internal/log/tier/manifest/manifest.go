@@ -46,6 +46,8 @@ type Manifest struct {
 	// with an older copy of the manifest they can be the last copy of their records. They expire with the first later record.
 	Strays      []string      `json:"strays,omitempty"`
 	StraysAfter record.Offset `json:"strays_after,omitempty"` // the offset of that record
+
+	Handover
 }
 
 // Mark identifies a batch with records.
@@ -96,7 +98,9 @@ type Expired struct {
 }
 
 // New returns the manifest of a partition without uploads.
-func New(owner string) Manifest { return Manifest{Owner: owner, Epoch: Unclaimed} }
+func New(owner string) Manifest {
+	return Manifest{Owner: owner, Epoch: Unclaimed, Handover: Handover{HasAllImports: true}}
+}
 
 // IsNew reports whether no leader has stored the start of its log.
 func (m *Manifest) IsNew() bool { return m.Epoch == Unclaimed && m.End == 0 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -78,6 +79,7 @@ func (m Manifest) skipTo(end record.Offset, written int64) Manifest {
 		m.Objects = append(slices.Clip(m.Objects), hole)
 	}
 	m.End = end
+	m.HasAllImports = false
 	m.Last = Mark{}
 	return m
 }
@@ -85,8 +87,9 @@ func (m Manifest) skipTo(end record.Offset, written int64) Manifest {
 // Upload is an object that the store has confirmed.
 type Upload struct {
 	Object
-	Last   Mark         `json:"last,omitzero"`
-	Epochs []EpochStart `json:"epochs,omitempty"`
+	Last    Mark                        `json:"last,omitzero"`
+	Epochs  []EpochStart                `json:"epochs,omitempty"`
+	Imports map[int64]sequence.Position `json:"imports,omitempty"` // those that its batches change
 	// Sweeps is that of a manifest from before the upload. After a later sweep, the object may be deleted at any time.
 	Sweeps int64 `json:"sweeps,omitempty"`
 }
@@ -129,6 +132,7 @@ func (m Manifest) extend(u *Upload) Manifest {
 	m.Objects = append(slices.Clip(m.Objects), u.Object)
 	m.End = u.Next
 	m.Last = u.Last
+	m.Handover = m.after(u)
 	for _, e := range u.Epochs {
 		if e.Epoch > m.LastEpoch() {
 			m.Epochs = append(slices.Clip(m.Epochs), e)
@@ -142,6 +146,7 @@ func (m Manifest) Trim(start record.Offset, now int64) Manifest {
 	m.Start = max(m.Start, start)
 	if m.Start > m.End {
 		m.End = m.Start
+		m.HasAllImports = false
 		m.Last = Mark{}
 	}
 	m.Expired = slices.Clip(m.Expired)
@@ -201,6 +206,7 @@ func (m Manifest) TakeOver(owner string) (Manifest, error) {
 	m.Owner = owner
 	m.Epoch = min(m.Epoch, 0) // a claimed manifest must not look new, or it would lose its start
 	m.Inherited = m.End
+	m.Released = false
 	m.Epochs = []EpochStart{{Start: m.Start}}
 	return m, nil
 }

@@ -138,6 +138,7 @@ func (bd *Builder) Add(b record.Batch, isAborted bool) {
 	u.Bytes += int64(len(b))
 	u.MaxTimestamp = max(u.MaxTimestamp, b.MaxTimestamp())
 	u.Last = MarkOf(b)
+	u.noteImport(b)
 
 	block := bd.blockFor(int64(len(b)))
 	block.Next = b.NextOffset()

@@ -1,0 +1,263 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/objects"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
+)
+
+// This file merges a backup with the history that its topic has in the bucket. Either may have the newer records.
+//
+// A restore after the takeover adds only the records that the bucket lacks, and the groups. A restore before the takeover
+// creates a copy with a history of its own, which the takeover replaces. A restore never changes the owner of a history.
+
+const mergeFeature = "a restore into a topic that was taken over"
+
+// isCopyOf reports whether the topic was restored from a backup of a history, and has another history now.
+func (t *Topic) isCopyOf(tierID string) bool {
+	return t.Meta.OriginTier == tierID && t.Meta.Tier.Owner != "" && !t.Meta.IsMerging()
+}
+
+// continues reports whether the topic has the history of a topic in a backup, and so needs no copy of it.
+func (t *Topic) continues(r *backup.RestoreTopic) bool {
+	isOtherRestore := t.Set.Restoring && t.Meta.Origin != r.Origin
+	hasHistory := r.TierID != "" && t.Meta.Tier.ID == r.TierID && int(t.Meta.Partitions) >= len(r.Logs)
+	return hasHistory && t.Meta.ID != r.ID && !isOtherRestore && (r.Attached || !t.IsAttached())
+}
+
+// restoredState returns the state of a topic that a restore creates.
+func restoredState(r *backup.RestoreTopic, isTiered bool) catalog.Restored {
+	state := catalog.Restored{Origin: r.Origin, TTLsFrom: r.TTLsFrom()}
+	if isTiered && r.TierID != "" {
+		state.OriginTier = r.TierID
+		for _, l := range r.Logs {
+			state.OriginEnds = append(state.OriginEnds, l.End)
+		}
+	}
+	return state
+}
+
+func endMerge(m *catalog.Topic) {
+	m.OriginTier = ""
+	m.OriginEnds = nil
+}
+
+// checkCopy returns an error unless a restored topic can continue with its original history without losing a record.
+func checkCopy(ctx context.Context, t *Topic, source *tiered.Topic) error {
+	hasChanged := errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s has got new records or partitions since its restore", t.Meta.Name),
+		fmt.Sprintf("take the original history over under another name: trunkline tier takeover %s --as NAME", source.ID))
+	if int(t.Meta.Partitions) != len(t.Meta.OriginEnds) || t.Meta.Partitions > source.Partitions {
+		return hasChanged
+	}
+	canSwitch := true
+	for id, end := range t.Meta.OriginEnds {
+		p, fault := t.present(ctx, partition.ID(id))
+		if fault != nil {
+			return errcode.Wrap(fault.Code, fault, fault.What, "try again; to continue the restored copy instead, name its id "+t.Meta.Tier.ID)
+		}
+		if p.HighWatermark() != end {
+			return hasChanged
+		}
+		uploaded := source.Parts[id]
+		shared := uploaded.SharedEnd(end, backup.TimeOf(t.Meta.Origin).UnixMilli())
+		canSwitch = canSwitch && shared >= min(end, uploaded.End) && max(p.EvictedBelow(), p.Log().LogStart()) <= uploaded.End
+	}
+	if !canSwitch {
+		return errcode.New(errcode.NotSupported, fmt.Sprintf("the local logs of the restored topic %s do not continue its original history", t.Meta.Name),
+			fmt.Sprintf("the backup has all its records, so run trunkline topic rm %s, then trunkline tier takeover %s, and then the restore again", t.Meta.Name, source.ID))
+	}
+	return nil
+}
+
+// closeCopy ends the writes to a restored topic, and repeats checkCopy.
+func (at *Attachments) closeCopy(ctx context.Context, t *Topic, source *tiered.Topic) error {
+	if err := at.alter(ctx, t, Alteration{state: setClosed(true)}); err != nil {
+		return err
+	}
+	if refusal := checkCopy(ctx, t.Current(), source); refusal != nil {
+		return cmp.Or(at.alter(ctx, t, Alteration{state: setClosed(false)}), refusal)
+	}
+	return nil
+}
+
+// inspect reads the history that a topic of a backup had.
+func (rs *Restores) inspect(ctx context.Context, r *backup.RestoreTopic) (tiered.Topic, error) {
+	if err := rs.tiering.checkStore(); err != nil {
+		return tiered.Topic{}, tier.ErrNoStore
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	d, err := tiered.ReadDescription(ctx, rs.tiering.bucket, r.TierID)
+	if err != nil {
+		return tiered.Topic{}, err
+	}
+	return tiered.Inspect(ctx, rs.tiering.bucket, d)
+}
+
+// Warnings says which records a tiered topic will lack after its restore.
+func (rs *Restores) Warnings(ctx context.Context, r *backup.RestoreTopic, set *setting.Topic) (all []string) {
+	t := rs.topics.lookup([]byte(r.Name))
+	switch {
+	case r.TierID == "" && !set.Tier.IsOn, t != nil && t.Meta.Origin == r.Origin, t == nil && r.Attached:
+		return nil
+	case t != nil:
+		ends, _, _ := rs.mergedEnds(ctx, t, r) // Begin reports an error
+		for id, end := range ends {
+			if end < r.Logs[id].End {
+				all = append(all, fmt.Sprintf("%s/%d will lack the backup's offsets %d to %d, because the log has continued without them.", r.Name, id, end, r.Logs[id].End-1))
+			}
+		}
+		return all
+	}
+	what := fmt.Sprintf("Topic %s is restored as a copy, and lacks the records that were uploaded after the backup", r.Name)
+	if r.TierID == "" || !set.Tier.IsOn || rs.tiering.checkStore() != nil {
+		return []string{what + "."}
+	}
+	return []string{fmt.Sprintf("%s. To add them and become the owner, run trunkline tier takeover %s before clients publish.", what, r.TierID)}
+}
+
+// mergedEnds returns up to which offsets a topic has, or can get, the records of a backup, and where its logs end now.
+func (rs *Restores) mergedEnds(ctx context.Context, t *Topic, r *backup.RestoreTopic) (merged, present []record.Offset, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	source, err := rs.tiering.inspect(ctx, t)
+	if err != nil {
+		return nil, nil, rs.tiering.explain(err)
+	}
+	if len(source.Parts) < len(r.Logs) {
+		return nil, nil, errOvertaken
+	}
+	for id, l := range r.Logs {
+		p, fault := t.present(ctx, partition.ID(id))
+		if fault != nil {
+			return nil, nil, fault
+		}
+		end := p.HighWatermark()
+		shared := min(source.Parts[id].SharedEnd(l.End, backup.TimeOf(r.Origin).UnixMilli()), end)
+		if !r.Attached {
+			shared = min(shared, source.Parts[id].Inherited) // this takeover counts whatever the clocks show
+		}
+		if shared == end && !r.Attached {
+			shared = l.End
+		}
+		merged = append(merged, shared)
+		present = append(present, end)
+	}
+	return merged, present, nil
+}
+
+// beginMerge is Begin for a topic that continues the backup's history. It hides the topic only if it has to add records.
+func (rs *Restores) beginMerge(ctx context.Context, t *Topic, r *backup.RestoreTopic) (s backup.RestoreProgress, _ error) {
+	s.ID = t.Meta.ID
+	s.Served = t.Meta.Origin == r.Origin && !t.Set.Restoring
+	if s.Served {
+		return s, nil
+	}
+	merged, present, err := rs.mergedEnds(ctx, t, r)
+	if err != nil {
+		return s, err
+	}
+	if t.Set.Restoring && t.Meta.OriginEnds != nil { // the logs may have a part of the backup's records
+		merged = t.Meta.OriginEnds
+	}
+	lacksRecords := func(id int) bool { return id < len(merged) && present[id] < merged[id] }
+	for id, l := range r.Logs {
+		s.Ends = append(s.Ends, l.End)
+		if !lacksRecords(id) {
+			continue
+		}
+		s.Ends[id] = present[id]
+		if !t.Set.Restoring {
+			if err := rs.hide(ctx, t, r); err != nil {
+				return s, err
+			}
+			return rs.beginMerge(ctx, t.Current(), r) // records may have arrived meanwhile
+		}
+	}
+	s.Merged = merged
+	s.WriteBytes = min(logSettings(t).SegmentBytes, restoreWriteBytes)
+	s.WriteOffsets = math.MaxInt32
+	if !t.Set.Restoring || t.Meta.OriginEnds != nil {
+		return s, nil
+	}
+	state, err := t.bridgingAtEnd(ctx)
+	if err != nil {
+		return s, err
+	}
+	state = mergeBridging(state, restoredBridging(&r.Topic), lacksRecords)
+	return s, rs.attachments.alter(ctx, t, Alteration{state: func(m *catalog.Topic) {
+		m.OriginEnds = merged
+		m.Bridging = state
+	}})
+}
+
+func setRestoring(isRestoring bool) func(*setting.Topic) *errcode.Error {
+	return func(set *setting.Topic) *errcode.Error {
+		set.Restoring = isRestoring
+		return nil
+	}
+}
+
+func (rs *Restores) hide(ctx context.Context, t *Topic, r *backup.RestoreTopic) error {
+	if t.Meta.Closed {
+		return commitlog.ErrReleased(r.Name)
+	}
+	if err := rs.levels.Prepare(Level8, mergeFeature); err != nil {
+		return err
+	}
+	return rs.attachments.alter(ctx, t, Alteration{Settings: setRestoring(true), state: func(m *catalog.Topic) {
+		m.Restored = catalog.Restored{Origin: r.Origin, OriginTier: r.TierID}
+		m.Transactions = m.Transactions || r.UsesTransactions()
+	}})
+}
+
+// finishMerge is End for such a topic.
+func (rs *Restores) finishMerge(ctx context.Context, t *Topic, origin string) error {
+	if !t.Set.Restoring { // with the origin, a repeated restore changes nothing
+		return rs.attachments.alter(ctx, t, Alteration{state: func(m *catalog.Topic) { m.Origin = origin }})
+	}
+	for id, want := range t.Meta.OriginEnds {
+		p, fault := t.present(ctx, partition.ID(id))
+		if fault != nil {
+			return fault
+		}
+		if p.HighWatermark() < want {
+			return errOtherEnd(p, want)
+		}
+	}
+	return rs.attachments.alter(ctx, t, Alteration{Settings: setRestoring(false), state: endMerge})
+}
+
+// beginAttachment is Begin for a topic that was attached. It leaves the topic out if the bucket lacks its history.
+func (rs *Restores) beginAttachment(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
+	source, err := rs.inspect(ctx, r)
+	if !set.Tier.IsOn {
+		err = errors.New("an attachment needs tier=on")
+	}
+	if !set.Tier.IsOn || errors.Is(err, tier.ErrNoStore) || errors.Is(err, manifest.ErrDeleted) || errors.Is(err, objects.ErrMissing) {
+		note := fmt.Sprintf("topic %s is left out, because it was only attached, and its records are not in the backup: %v", r.Name, err)
+		return backup.RestoreProgress{Served: true, Notes: []string{note}}, nil
+	}
+	if err != nil {
+		return s, rs.tiering.explain(err)
+	}
+	t, err := rs.attachments.serve(ctx, &attachment{name: r.Name, source: source, set: set})
+	if err != nil {
+		return s, rs.tiering.explain(err)
+	}
+	return rs.beginMerge(ctx, t.Current(), r)
+}

@@ -1,0 +1,107 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+)
+
+const takeoverFeature = "this takeover"
+
+// takeoverPlan has the decisions that precede the first change of a takeover.
+type takeoverPlan struct {
+	topicID         string // of the local topic; empty: there is none
+	level           int
+	isForeign       bool // the last owner is not this cluster as it is now, so the bucket has the newer settings
+	pausesRetention bool
+}
+
+// planTakeover refuses a takeover, or adds its effects to a.warnings. It changes nothing. t may be nil.
+func (at *Attachments) planTakeover(ctx context.Context, t *Topic, a *attachment, discardLocal bool) (takeoverPlan, error) {
+	plan := takeoverPlan{level: Level7, isForeign: at.tiering.owner.Owns(ctx, a.source.Describer, false) != nil}
+	if err := at.levels.Check(Level7, tierFeature); err != nil {
+		return plan, err
+	}
+	if err := at.checkUnowned(ctx, a); err != nil {
+		return plan, err
+	}
+	set := a.set
+	if t != nil {
+		plan.topicID = t.Meta.ID
+		set = a.takenSettings(t.Set, plan.isForeign)
+	}
+	if t != nil && set.Subjects != t.Set.Subjects {
+		if err := at.topics.checkSubjects(a.name, set); err != nil {
+			return plan, err
+		}
+	}
+	a.warnOfMissing(t, plan.isForeign)
+	if t != nil && t.isCopyOf(a.source.ID) {
+		if err := checkCopy(ctx, t, &a.source); err != nil {
+			return plan, err
+		}
+		plan.level = Level8
+		a.warn("The restored topic %s returns to its original history. Records that were deleted there stay only in the backup.", a.name)
+	}
+	if t != nil && discardLocal {
+		a.warnOfDiscard(at.levels.Check(Level8, "") == nil)
+	}
+	if t != nil {
+		a.warnOfChanges(t.Set.Text(), set.Text())
+	}
+	hasExpired := set.RetentionTime > 0 && a.source.HasRecordsBefore(time.Now().Add(-set.RetentionTime))
+	hasLimit := set.RetentionTime > 0 || set.RetentionBytes >= 0
+	mayBeOutdated := plan.isForeign && !a.source.IsReleased && at.levels.Check(Level8, "") == nil
+	plan.pausesRetention = hasExpired || hasLimit && mayBeOutdated
+	if plan.pausesRetention {
+		plan.level = Level8
+		a.warn("The retention of %s pauses, because it could delete old records at once. Check its limits, then run trunkline cluster confirm.", a.name)
+	}
+	return plan, nil
+}
+
+func (a *attachment) warn(format string, args ...any) {
+	a.warnings = append(a.warnings, fmt.Sprintf(format, args...))
+}
+
+func (a *attachment) warnOfMissing(t *Topic, isForeign bool) {
+	newest := "the bucket has none"
+	if a.source.Written > 0 {
+		newest = "the bucket ends at about " + time.UnixMilli(a.source.Written).UTC().Format(time.RFC3339)
+	}
+	switch {
+	case a.source.IsReleased:
+	case isForeign:
+		a.warn("The owner has not released %s, so its newest records may be missing (%s), and new records reuse their offsets. "+
+			"If it can still run, trunkline tier release there prevents this loss.", a.name, newest)
+		a.warn("A running owner stops accepting records within 30 s. One that cannot reach the bucket, or has an earlier version, keeps acknowledging them.")
+	default:
+		a.warn("Records of %s that are neither uploaded nor in a local log stay missing (%s), and new records reuse their offsets.", a.name, newest)
+	}
+	if t == nil {
+		a.warn("The bucket has no consumer groups and users. trunkline restore adds those of a backup; run it before clients connect.")
+	}
+}
+
+func (a *attachment) warnOfDiscard(allKeepLogs bool) {
+	a.warn("If a local log differs from the bucket or has no leader, %s loses the local records of all partitions and the committed offsets "+
+		"of its groups. The logs move to the folder %s in the data directories.", a.name, datadir.DiscardedName)
+	if !allKeepLogs {
+		a.warn("Brokers with an earlier version delete these logs instead.")
+	}
+}
+
+func (a *attachment) warnOfChanges(before, next map[string]string) {
+	keys := maps.Clone(before)
+	maps.Copy(keys, next)
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		if before[key] != next[key] {
+			a.warn("%s gets a setting of its last owner: %s=%s instead of %s.", a.name, key, cmp.Or(next[key], "default"), cmp.Or(before[key], "the default"))
+		}
+	}
+}
