@@ -26,6 +26,11 @@ func backUp(c *call) error {
 		c.settle() // the backup would have the earlier positions
 	}
 	if err := c.runCLI("backup", c.backupDir); err != nil {
+		for _, t := range c.topics {
+			if c.hasTiers() { // the run may be stored without the tiered topics
+				t.backup = nil
+			}
+		}
 		return err
 	}
 	for _, t := range c.topics {
@@ -69,8 +74,15 @@ func restoreElsewhere(c *call) error {
 	if c.nats != nil {
 		c.stopBridges(c.topics...)
 	}
+	c.replaceCluster(func() {})
+	return nil
+}
+
+// replaceCluster starts a new cluster, calls prepare, and restores the last backup.
+func (c *call) replaceCluster(prepare func()) {
 	testcluster.Kill(c.cluster.Brokers...)
 	c.startCluster()
+	prepare()
 	c.insist(c.topic, "restore all topics", func(c *call) error { return c.runCLI("restore", c.backupDir) })
 	for _, t := range c.topics {
 		t.Delete(c.action.name)
@@ -86,7 +98,6 @@ func restoreElsewhere(c *call) error {
 	for _, t := range c.topics {
 		c.equip(t)
 	}
-	return nil
 }
 
 // runCLI runs the command backup or restore of the command line program.

@@ -63,6 +63,7 @@ type topic struct {
 	name     string
 	prefix   string // of its keys and subjects
 	parts    parts
+	tierID   string                    // see findTierID
 	exported map[string][]model.Record // read at NATS so far, by bridge
 	backup   *model.Topic              // nil before the first backup
 

@@ -1,0 +1,143 @@
+package combined
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/combined/model"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+func isTiered(k *kind) bool { return k.tiered }
+
+func release(c *call) error { return c.command("TIER RELEASE %s", c.topic.name) }
+
+// takeOver names the history by its id, because earlier restores have left others with the same name.
+func takeOver(c *call) error {
+	if err := c.command("TIER TAKEOVER %s", c.topic.tierID); err != nil {
+		return err
+	}
+	return c.command("CLUSTER CONFIRM")
+}
+
+func findTierID(c *call) error {
+	var list struct{ Topics []struct{ ID, Topic string } }
+	err := c.query("TIER LIST", &list)
+	for _, t := range list.Topics {
+		if t.Topic == c.topic.name {
+			c.topic.tierID = t.ID
+			return nil
+		}
+	}
+	return cmp.Or(err, errors.New("the bucket does not list the topic"))
+}
+
+// releaseAndTakeBack may be interrupted by faults and open transactions.
+func releaseAndTakeBack(c *call) error {
+	if release(c) != nil {
+		c.doubtful = true
+		c.settle()
+		c.insist(c.topic, "complete the release", release)
+		pause(2 * time.Second) // for the first request, which may still run
+	}
+	c.insist(c.topic, "find the history", findTierID)
+	c.insist(c.topic, "take the topic back", takeOver)
+	c.settle()
+	return nil
+}
+
+// takeOverElsewhere replaces the cluster by a new one, from a backup and the bucket. The topics are released or not.
+func takeOverElsewhere(c *call) error {
+	c.settle()
+	if c.nats != nil {
+		c.stopBridges(c.topics...)
+	}
+	forTiered := func(what string, request func(*call) error) {
+		for _, t := range filter(c.topics, func(t *topic) bool { return t.kind.tiered }) {
+			c.insist(t, what, request)
+		}
+	}
+	forTiered("find the history", findTierID)
+	if c.number%2 == 0 {
+		c.notef("released")
+		forTiered("release the topic", release)
+	}
+	c.insist(c.topic, "back up", backUp)
+	c.replaceCluster(func() { forTiered("take the topic over", takeOver) })
+	return nil
+}
+
+// reuseOffsets lets the group commit a record that lose removes again. It must then return to that record's offset. The
+// model never learns of the record, so topics whose limits or bridges would notice it get none.
+func (c *call) reuseOffsets(lose func()) {
+	t := c.topic
+	end := int64(model.NoOffset)
+	if t.kind.limits == (model.Limits{}) && !t.has(withBridges) {
+		c.insist(t, "write a record that will be lost", func(c *call) error {
+			var offsets struct{ Partitions [1]struct{ Offset int64 } }
+			if err := c.query("OFFSETS "+t.name+"/0@latest", &offsets); err != nil {
+				return err
+			}
+			if end == model.NoOffset {
+				end = offsets.Partitions[0].Offset
+			}
+			subject := t.name
+			if t.kind.subjects {
+				subject = t.prefix + "lost"
+			}
+			return errors.Join(c.command("SEND %s lost", subject), ignore(c.command("GROUP CREATE %s", t.group()), "GROUP_EXISTS"),
+				c.command("GROUP SEEK %s %s/0@latest force=true", t.group(), t.name))
+		})
+		t.Position.Set(end, model.Acked)
+	}
+	lose()
+	c.settle()
+}
+
+// takeOverLostLog deletes the log of a single server, when the bucket has all records of the model.
+func takeOverLostLog(c *call) error {
+	if c.brokers > 1 {
+		return errNothingToDo
+	}
+	c.settle()
+	c.insist(c.topic, "find the history", findTierID)
+	c.insist(c.topic, "upload all records", release)
+	c.insist(c.topic, "take the topic back", takeOver)
+	c.settle()
+	c.intercept(refuseObjects)
+	c.reuseOffsets(func() {
+		b := c.broker()
+		b.Stop()
+		c.allowLossOfMemory(&strike{fault: &fault{kills: true}})
+		c.repair()
+		c.insist(c.topic, "delete the log", func(*call) error { return b.Files().RemoveAll(b.Dir(c.topic.name, 0)) })
+		b.Start()
+		c.insist(c.topic, "take the lost log over", takeOver)
+	})
+	return nil
+}
+
+// electUnclean elects a replica that has all records of the model, but was stopped since.
+func electUnclean(c *call) error {
+	if c.brokers != 3 {
+		return errNothingToDo
+	}
+	c.settle()
+	stale := c.cluster.Brokers[1+c.number%2] // the administrator uses the first broker
+	stale.Stop()
+	c.allowLossOfMemory(&strike{fault: &fault{kills: true}})
+	if c.topic.kind.tiered { // an upload would save the record
+		c.intercept(refuseObjects)
+	}
+	c.reuseOffsets(func() {
+		testcluster.Kill(c.cluster.Others(stale)...)
+		c.repair()
+		stale.Start()
+		c.insist(c.topic, "elect the stale replica", func(c *call) error {
+			return c.command("CLUSTER ELECT %s/0 unclean=true", c.topic.name)
+		})
+		c.cluster.StartAll()
+	})
+	return nil
+}
