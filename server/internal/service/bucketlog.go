@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/bucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -30,6 +31,9 @@ type bucketLog struct {
 	index  *subjectindex.Index
 	cursor cursor.Cursor
 	record record.Record
+
+	isSelective bool // the cursor has a filter
+	asksLeader  bool // this broker leads, and its reads of single records have not failed
 }
 
 // openBucket returns a log that has all acknowledged writes.
@@ -52,7 +56,8 @@ func (c *Client) openBucket(ctx context.Context, b answer.Bucket) (*bucketLog, *
 	if err != nil {
 		return nil, err
 	}
-	return &bucketLog{Bucket: b, log: p, index: c.svc.opt.Subjects.Of(p), cursor: cursor.New(p, 0)}, p.Refresh(ctx)
+	l := &bucketLog{Bucket: b, log: p, index: c.svc.opt.Subjects.Of(p), cursor: cursor.New(p, 0), asksLeader: t.Set.IsExact() && !p.IsRemote()}
+	return l, p.Refresh(ctx)
 }
 
 func (l *bucketLog) close() { l.cursor.Release() }
@@ -69,6 +74,7 @@ func isLiteral(subject string) bool {
 func (l *bucketLog) seek(ctx context.Context, from record.Offset) {
 	l.cursor.Release()
 	l.cursor = cursor.New(l.log, from)
+	l.isSelective = false
 	if memory := budget.FromContext(ctx); memory != nil {
 		l.cursor.MeterWith(memory, 0)
 	} else {
@@ -81,6 +87,7 @@ func (l *bucketLog) next(ctx context.Context, subject string, from record.Offset
 	for isLiteral(subject) && from < l.log.ReadBound() {
 		from = max(from, l.log.Log().LogStart())
 		l.seek(ctx, from)
+		l.isSelective = true
 		l.cursor.Select(l.index.NewReader([]string{subject}))
 		end := l.log.ReadBound()
 		at, ok, err := l.cursor.Record(ctx, end, &l.record)
@@ -134,9 +141,33 @@ type indexedName struct {
 	offset record.Offset
 }
 
+// pointReadTime limits a read that can wait for followers, which a cursor does not need.
+const pointReadTime = time.Second
+
+// readAtLeader returns a record without decoding its whole batch, or nil.
+func (l *bucketLog) readAtLeader(ctx context.Context, off record.Offset) *record.Record {
+	if !l.asksLeader {
+		return nil
+	}
+	limited := &commitlog.Deadline{Parent: ctx, Limit: pointReadTime}
+	defer limited.Cancel()
+	reply, err := l.log.Answer(limited, commitlog.Question{Action: commitlog.AskRecord, Offsets: []record.Offset{off}})
+	if err != nil {
+		l.asksLeader = false
+		return nil
+	}
+	return reply.Record
+}
+
 // read works like newest, and searches the index only if the record is gone.
 func (l *bucketLog) read(ctx context.Context, n indexedName) (record.Offset, *record.Record, *errcode.Error) {
-	l.seek(ctx, n.offset)
+	if r := l.readAtLeader(ctx, n.offset); r != nil {
+		return n.offset, r, nil
+	}
+	continues := !l.asksLeader && !l.isSelective && l.cursor.IsInBatch() && l.cursor.Offset() == n.offset
+	if !continues {
+		l.seek(ctx, n.offset)
+	}
 	if at, ok, _ := l.cursor.Record(ctx, min(n.offset+1, l.log.ReadBound()), &l.record); ok { // newest reports read errors
 		return at, &l.record, nil
 	}
