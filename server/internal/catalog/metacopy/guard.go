@@ -17,7 +17,7 @@ func (sv *Saver) Guard(s metadata.Store) metadata.Store {
 	sv.mu.Lock()
 	defer sv.mu.Unlock()
 	sv.store = s
-	return guarded{s, sv}
+	return guarded{&sharing{Store: s}, sv}
 }
 
 // Away returns why the store counts as away although it answers, or nil.
