@@ -18,6 +18,7 @@ type Info struct {
 	Port         int       `json:"port"`
 	Headers      bool      `json:"headers"`
 	MaxPayload   int       `json:"max_payload"`
+	MaxPending   int       `json:"max_pending,omitempty"` // limits.pending; NATS does not send it
 	JetStream    bool      `json:"jetstream,omitempty"`
 	ClientID     uint64    `json:"client_id"`
 	ClientIP     string    `json:"client_ip"`
@@ -28,7 +29,6 @@ type Info struct {
 	Nonce        string    `json:"nonce,omitempty"` // for a login by nkey
 	TLSRequired  bool      `json:"tls_required,omitempty"`
 	TLSAvailable bool      `json:"tls_available,omitempty"` // clients may use TLS, and need not
-	MaxPending   int       `json:"max_pending,omitempty"`   // limits.pending
 	Trunkline    Extension `json:"trunkline"`
 }
 
