@@ -70,7 +70,7 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 	for _, t := range r.targets {
 		plan.Topics = append(plan.Topics, t.RestoreTopic)
 		plan.Warn = plan.Warn || t.TierID != "" || t.Settings["tier"] == "on"
-		if t.Attached {
+		if t.NeedsLevel8() {
 			part = "topic " + t.Name
 			plan.Level = backup.Level8
 		}

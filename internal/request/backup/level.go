@@ -39,6 +39,11 @@ func (t *Topic) NeedsLevel7() bool {
 	return config.Schedules || config.Atomic || t.UsesTransactions()
 }
 
+// NeedsLevel8 is NeedsLevel7 for the next level.
+func (t *Topic) NeedsLevel8() bool {
+	return t.Attached || t.UsesTransactions() && setting.ParseStream(t.Stream).Exact != ""
+}
+
 // NeedsLevel7 reports whether earlier versions would misread the state of a group, or take its owner's id for a name.
 func (g *Group) NeedsLevel7() bool {
 	var consumer struct {

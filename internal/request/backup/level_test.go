@@ -20,3 +20,13 @@ func TestOwnerWithAnIDNeedsLevel7(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnExactStreamWithTransactionsNeedsLevel8(t *testing.T) {
+	for stream, want := range map[string]bool{`{}`: false, `{"exact":"on"}`: true} {
+		topic := Topic{Logs: []Log{{Transactions: true}}}
+		topic.Stream = []byte(stream)
+		if got := topic.NeedsLevel8(); got != want {
+			t.Errorf("%s: got %t", stream, got)
+		}
+	}
+}
