@@ -178,9 +178,6 @@ func (e Seek) apply(g *Group, _ time.Time) error {
 	var moved []Partition
 	for _, p := range e.Positions {
 		g.positions[p.Partition] = position{next: p.Next, topicID: e.TopicIDs[p.Topic], order: g.order}
-		if m := g.kafka[g.Owner(p.Partition)]; m != nil {
-			m.kafka.IsFenced = true
-		}
 		moved = append(moved, p.Partition)
 	}
 	g.effects = append(g.effects, Save{Positions: e.Positions, Members: true})
@@ -188,12 +185,11 @@ func (e Seek) apply(g *Group, _ time.Time) error {
 	return nil
 }
 
-// Reassign makes the owners of partitions continue at the committed offsets, because the logs were truncated. Kafka's
-// clients detect a truncation themselves, by the leader epoch.
+// Reassign makes the owners of partitions continue at the committed offsets, because the logs were truncated.
 type Reassign struct{ Partitions []Partition }
 
 func (e Reassign) apply(g *Group, _ time.Time) error {
-	owned := slices.DeleteFunc(slices.Clone(e.Partitions), func(p Partition) bool { return !g.hasNativeOwner(p) })
+	owned := slices.DeleteFunc(slices.Clone(e.Partitions), func(p Partition) bool { return g.Owner(p) == "" })
 	if len(owned) > 0 {
 		g.effects = append(g.effects, Save{Members: true})
 		g.reassign(owned)
@@ -201,15 +197,13 @@ func (e Reassign) apply(g *Group, _ time.Time) error {
 	return nil
 }
 
-func (g *Group) hasNativeOwner(p Partition) bool {
-	return g.Owner(p) != "" && g.kafka[g.Owner(p)] == nil
-}
-
 // reassign begins a generation in which the owners get these partitions again.
 func (g *Group) reassign(partitions []Partition) {
 	g.generation++
 	for _, p := range partitions {
-		if g.hasNativeOwner(p) {
+		if m := g.kafka[g.Owner(p)]; m != nil {
+			m.kafka.IsFenced = true
+		} else if g.Owner(p) != "" {
 			g.partitions[p].since = g.generation // a commit with an earlier generation would undo the change
 		}
 	}

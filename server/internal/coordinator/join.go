@@ -144,7 +144,9 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 		done(group.ErrGone(m.group.meta.Name))
 		return
 	}
-	g.correctBeforeCommitLocked(positions)
+	for _, p := range positions {
+		g.correctBeforeCommitLocked(p.Partition)
+	}
 	for _, start := range ends { // counts the records that were deleted before the group read them
 		g.positions.trimLocked(start)
 	}

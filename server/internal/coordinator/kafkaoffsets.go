@@ -26,6 +26,9 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 	}
 	stored := make(chan *errcode.Error, 1)
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
+		for _, p := range r.Positions {
+			g.correctBeforeCommitLocked(p.Partition)
+		}
 		code = g.mayCommitLocked(k, now, &r)
 		if code != classic.OK {
 			return

@@ -25,6 +25,9 @@ func (c *Coordinator) StageKafka(ctx context.Context, name string, in InTransact
 	stored := make(chan *errcode.Error, 1)
 	var refusal *errcode.Error
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
+		for _, p := range r.Positions {
+			g.correctBeforeCommitLocked(p.Partition)
+		}
 		code = g.mayStageLocked(k, now, &r)
 		if code != classic.OK {
 			return
@@ -69,9 +72,9 @@ func (c *Coordinator) StagePositions(ctx context.Context, in InTransaction, user
 		if member == nil || isSubscription || owner != "" && user != "" && owner != user {
 			return group.ErrGone(r.Group)
 		}
-		g.correctBeforeCommitLocked(r.Positions)
 		changes := make([]entry.Change, len(r.Positions))
 		for i, p := range r.Positions {
+			g.correctBeforeCommitLocked(p.Partition)
 			changes[i] = g.newChangeLocked(entry.Advance, p, g.state.Stored(p.Partition).TopicID)
 		}
 		commit := group.Commit{Member: r.Member, Generation: r.Generation, Positions: r.Positions}

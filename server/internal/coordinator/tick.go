@@ -56,7 +56,7 @@ func (g *Group) tick() {
 	if g.topics.hasChangesLocked() {
 		g.followTopicsLocked(now)
 	}
-	g.positions.reassignLocked()
+	g.reassignLocked()
 	if g.positions.unstored && g.positions.storing == 0 {
 		g.positions.unstored = false
 		g.snapshotLocked(g.positions.holdLocked())

@@ -61,28 +61,30 @@ func (ps *positionSet) followTruncationLocked(at group.Partition) {
 }
 
 func (ps *positionSet) noteTruncatedLocked(at group.Partition) {
-	if ps.group.state.Owner(at) != "" {
-		put(&ps.truncated, at, true)
-		ps.group.scheduleLocked(0)
-	}
+	put(&ps.truncated, at, true)
+	ps.group.scheduleLocked(0)
 }
 
-// reassignLocked sends the corrected positions to their owners. Commits from before that are refused.
-func (ps *positionSet) reassignLocked() {
-	if len(ps.truncated) == 0 {
+// reassignLocked sends the corrected positions to their owners. Commits from before that are refused. Kafka's members have
+// to join again, because not all clients detect a truncation by the leader epoch.
+func (g *Group) reassignLocked() {
+	if len(g.positions.truncated) == 0 {
 		return
 	}
-	partitions := slices.Collect(maps.Keys(ps.truncated))
-	ps.truncated = nil
-	ps.group.stepLocked(time.Now(), group.Reassign{Partitions: partitions})
+	partitions := slices.Collect(maps.Keys(g.positions.truncated))
+	g.positions.truncated = nil
+	g.stepLocked(time.Now(), group.Reassign{Partitions: partitions})
+	if g.kinds.statusLocked().total > 0 {
+		g.kinds.endLocked(ending{cause: positionsMoved})
+	}
 }
 
-// correctBeforeCommitLocked makes a member's commit fail if its offsets may be those of lost records.
-func (g *Group) correctBeforeCommitLocked(positions []group.Position) {
-	for _, p := range positions {
-		g.correctLocked(p.Partition, g.state.Stored(p.Partition).TopicID)
+// correctBeforeCommitLocked makes a member's commit fail if its offset may be that of a lost record.
+func (g *Group) correctBeforeCommitLocked(at group.Partition) {
+	if topicID := g.state.Stored(at).TopicID; topicID != "" {
+		g.correctLocked(at, topicID)
+		g.reassignLocked()
 	}
-	g.positions.reassignLocked()
 }
 
 // followTruncations corrects the positions without waiting for their next use. Running members need that, and so does a
@@ -92,7 +94,7 @@ func (g *Group) followTruncations() (isDone bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	hasUnchecked := len(g.positions.restored) > 0 && !g.env.broker.InCluster()
-	if g.deleted || !hasUnchecked && len(g.native.members) == 0 {
+	if g.deleted {
 		return true
 	}
 	isDone = true
@@ -102,7 +104,11 @@ func (g *Group) followTruncations() (isDone bool) {
 		if !hasUnchecked || !g.positions.restored[p.Partition] || !hasPartition(t, p.TopicID, p.ID) {
 			continue
 		}
-		log, _ := t.Open(p.ID)
+		log, fault := t.Open(p.ID)
+		key := entry.LogID{TopicID: p.TopicID, ID: p.ID}
+		if _, known := g.positions.epochs[key]; fault != nil && !known { // so that members notice a takeover or a repair of this log
+			put(&g.positions.epochs, key, t.Meta.Epochs[p.ID])
+		}
 		if log == nil {
 			isDone = false
 			continue
@@ -112,6 +118,6 @@ func (g *Group) followTruncations() (isDone bool) {
 			g.sender.saveLocked(nil)
 		}
 	}
-	g.positions.reassignLocked()
+	g.reassignLocked()
 	return isDone
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
@@ -163,4 +164,20 @@ func TestMemberGetsItsPartitionAgainAfterATruncation(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestKafkaMemberCannotCommitOffsetsFromBeforeATruncation(t *testing.T) {
+	losses["takeover alone"].run(t, func(t *testing.T, _ *testcluster.Cluster, b *testcluster.Broker, strike func()) {
+		member := &kafkaconn.Member{Group: "billing", ID: "m", Topics: []string{"orders"}}
+		for conn := dialKafka(t, b); member.Partitions() == 0; <-time.After(time.Second) {
+			member.Follow(conn.Ask(member.Heartbeat()))
+		}
+		askKafka(t, b, member.Commit("orders", 0, 1), nil) // it has read further
+		strike()
+		publishAgain(t, b)
+		if code := kafkaconn.Code(dialKafka(t, b).Ask(member.Commit("orders", 0, 5))); code == 0 {
+			t.Error("the commit was accepted")
+		}
+		expect(t, b, "COMMITTED billing", `"offset":1`)
+	})
 }
