@@ -292,6 +292,8 @@ func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, 
 		err = commitlog.Release(ctx, p)
 	case t.IsAttached():
 		err = p.SyncTier(ctx)
+	case t.Meta.Closed:
+		err = commitlog.CheckDrained(ctx, p)
 	case errors.Is(cold.Problem(), manifest.ErrStale):
 		return syncResult{Mismatch: manifest.ErrStale.Error()}, nil
 	default:

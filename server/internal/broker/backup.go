@@ -28,6 +28,7 @@ type Backups struct {
 	topics   *Table
 	peers    *Peers
 	metadata *topicStore
+	tiering  *Tiering
 }
 
 // Topics describes all topics for a backup. It takes their names from the metadata store, and fails if a topic or
@@ -54,7 +55,7 @@ func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Top
 		default:
 			topics = append(topics, t)
 			d := bk.describe(ctx, t)
-			if r.Tiered && t.IsAttached() { // its owner has the records and the state of the bridges
+			if r.Tiered && t.IsAttached() && !bk.hasOwnRecords(ctx, t) { // its owner has the records and the state of the bridges
 				d.Attached = true
 				d.Bridging = bridging.Topic{}
 			}
@@ -67,7 +68,7 @@ func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Top
 		for id := range partition.ID(t.Meta.Partitions) {
 			tasks.Go(func() (err error) {
 				if err = ctx.Err(); err == nil {
-					all.Topics[i].Logs[id], err = t.listedLog(ctx, id, r.Tiered)
+					all.Topics[i].Logs[id], err = t.listedLog(ctx, id, r.Tiered, all.Topics[i].Attached)
 				}
 				if err == nil && !r.Cleaned && t.hasHoles(id) {
 					err = errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is compacted or has removed messages, which this client cannot back up", t.Meta.Name),
@@ -122,8 +123,21 @@ func (bk *Backups) samplePlacement(ctx context.Context, t *Topic) (sample []back
 	return sample
 }
 
+// hasOwnRecords reports whether an attached topic may have local records that the bucket lacks, as after a failed takeover.
+func (bk *Backups) hasOwnRecords(ctx context.Context, t *Topic) bool {
+	logs := t.successors(ctx)
+	states := bk.tiering.Partitions(ctx, t)
+	for id, local := range logs {
+		s, hasAnswered := states[id]
+		if !hasAnswered || s.LocalBytes > 0 && (s.Error != "" || local.End > s.UploadedEnd) {
+			return true
+		}
+	}
+	return false
+}
+
 // listedLog is backupLog. For a client that knows tiered topics, an attached log is empty, and a failing bucket is no error.
-func (t *Topic) listedLog(ctx context.Context, id partition.ID, knowsTiers bool) (backup.Log, error) {
+func (t *Topic) listedLog(ctx context.Context, id partition.ID, knowsTiers, isAttachment bool) (backup.Log, error) {
 	if !knowsTiers || !t.Set.Tier.IsOn {
 		return t.backupLog(ctx, id)
 	}
@@ -131,7 +145,7 @@ func (t *Topic) listedLog(ctx context.Context, id partition.ID, knowsTiers bool)
 	if fault != nil {
 		return backup.Log{}, fault
 	}
-	if t.IsAttached() {
+	if isAttachment {
 		end := p.HighWatermark()
 		return backup.Log{Start: end, End: end}, nil
 	}

@@ -137,7 +137,7 @@ func (b *Broker) Meter() *Meter {
 
 // Backups returns the part that reads topics for backups.
 func (b *Broker) Backups() *Backups {
-	return &Backups{topics: b.topics, peers: b.peers, metadata: b.metadata}
+	return &Backups{tiering: b.tiering, topics: b.topics, peers: b.peers, metadata: b.metadata}
 }
 
 // Restores returns the part that creates topics from backups.

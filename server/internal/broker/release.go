@@ -51,7 +51,11 @@ func (at *Attachments) release(ctx context.Context, t *Topic) error {
 	if err := at.levels.Prepare(Level8, releaseFeature); err != nil {
 		return err
 	}
-	if err := at.alter(ctx, t, Alteration{state: setClosed(true)}); err != nil {
+	closing := func(m *catalog.Topic) {
+		m.Closed = true
+		forgetOrigin(m) // so the takeover that cancels the release of a restored copy means that copy
+	}
+	if err := at.alter(ctx, t, Alteration{state: closing}); err != nil {
 		return err
 	}
 	t = t.Current()

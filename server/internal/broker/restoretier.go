@@ -51,7 +51,7 @@ func restoredState(r *backup.RestoreTopic, isTiered bool) catalog.Restored {
 	return state
 }
 
-func endMerge(m *catalog.Topic) {
+func forgetOrigin(m *catalog.Topic) {
 	m.OriginTier = ""
 	m.OriginEnds = nil
 }
@@ -59,7 +59,7 @@ func endMerge(m *catalog.Topic) {
 // checkCopy returns an error unless a restored topic can continue with its original history without losing a record.
 func checkCopy(ctx context.Context, t *Topic, source *tiered.Topic) error {
 	hasChanged := errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s has got new records or partitions since its restore", t.Meta.Name),
-		fmt.Sprintf("take the original history over under another name: trunkline tier takeover %s --as NAME", source.ID))
+		fmt.Sprintf("read the original history with trunkline tier attach %s --as NAME; the restored copy has the id %s", source.ID, t.Meta.Tier.ID))
 	if int(t.Meta.Partitions) != len(t.Meta.OriginEnds) || t.Meta.Partitions > source.Partitions {
 		return hasChanged
 	}
@@ -88,7 +88,8 @@ func (at *Attachments) closeCopy(ctx context.Context, t *Topic, source *tiered.T
 	if err := at.alter(ctx, t, Alteration{state: setClosed(true)}); err != nil {
 		return err
 	}
-	if refusal := checkCopy(ctx, t.Current(), source); refusal != nil {
+	err := at.syncAll(ctx, t.Current()) // it waits for the writes in flight
+	if refusal := cmp.Or(err, checkCopy(ctx, t.Current(), source)); refusal != nil {
 		return cmp.Or(at.alter(ctx, t, Alteration{state: setClosed(false)}), refusal)
 	}
 	return nil
@@ -127,7 +128,7 @@ func (rs *Restores) Warnings(ctx context.Context, r *backup.RestoreTopic, set *s
 	if r.TierID == "" || !set.Tier.IsOn || rs.tiering.checkStore() != nil {
 		return []string{what + "."}
 	}
-	return []string{fmt.Sprintf("%s. To add them and become the owner, run trunkline tier takeover %s before clients publish.", what, r.TierID)}
+	return []string{fmt.Sprintf("%s. If its owner is lost, and never in a drill, add them with trunkline tier takeover %s before clients publish.", what, r.TierID)}
 }
 
 // mergedEnds returns up to which offsets a topic has, or can get, the records of a backup, and where its logs end now.
@@ -148,8 +149,10 @@ func (rs *Restores) mergedEnds(ctx context.Context, t *Topic, r *backup.RestoreT
 		}
 		end := p.HighWatermark()
 		shared := min(source.Parts[id].SharedEnd(l.End, backup.TimeOf(r.Origin).UnixMilli()), end)
-		if !r.Attached {
-			shared = min(shared, source.Parts[id].Inherited) // this takeover counts whatever the clocks show
+		if restarts := source.Parts[id].Restarts; len(restarts) > 0 && !r.Attached { // the takeover counts whatever the clocks show
+			shared = min(shared, restarts[len(restarts)-1].End)
+		} else if !r.Attached { // an earlier version has made it
+			shared = min(shared, source.Parts[id].Inherited)
 		}
 		if shared == end && !r.Attached {
 			shared = l.End
@@ -239,7 +242,7 @@ func (rs *Restores) finishMerge(ctx context.Context, t *Topic, origin string) er
 			return errOtherEnd(p, want)
 		}
 	}
-	return rs.attachments.alter(ctx, t, Alteration{Settings: setRestoring(false), state: endMerge})
+	return rs.attachments.alter(ctx, t, Alteration{Settings: setRestoring(false), state: forgetOrigin})
 }
 
 // beginAttachment is Begin for a topic that was attached. It leaves the topic out if the bucket lacks its history.

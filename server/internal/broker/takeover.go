@@ -10,8 +10,10 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // takeOver makes this cluster the owner of a topic. Until the last step the topic is attached, so it takes no record while
@@ -47,8 +49,7 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 		return nil, err
 	}
 	t = t.Current()
-	a.source.Partitions = t.Meta.Partitions
-	if err := tiered.TakeOver(ctx, tg.bucket, &a.source, owner, t.Meta.IsMerging()); err != nil {
+	if err := tiered.TakeOver(ctx, tg.bucket, &a.source, owner, t.successors(ctx)); err != nil {
 		return nil, err
 	}
 	a.source, err = tg.inspect(ctx, t)
@@ -63,6 +64,18 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 	}
 	a.source.Name = a.name
 	return t, at.own(ctx, t.Current(), a, plan)
+}
+
+// successors describes the local logs of an attached topic. The end of an offline log is 0.
+func (t *Topic) successors(ctx context.Context) []tier.Successor {
+	t.RefreshAll(ctx)
+	all := slices.Repeat([]tier.Successor{{IsCopy: t.Meta.IsMerging()}}, int(t.Meta.Partitions))
+	for id := range all {
+		if p, _ := t.Open(partition.ID(id)); p != nil {
+			all[id].End = p.HighWatermark()
+		}
+	}
+	return all
 }
 
 // own ends a takeover: the topic gets the state of its former owner, and accepts records.
@@ -82,7 +95,7 @@ func (at *Attachments) own(ctx context.Context, t *Topic, a *attachment, plan ta
 		m.Closed = false
 		m.RetentionPaused = m.RetentionPaused || plan.pausesRetention
 		if m.IsMerging() {
-			endMerge(m)
+			forgetOrigin(m)
 		}
 		if inherits {
 			m.Seal = a.source.Seal

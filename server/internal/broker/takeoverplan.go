@@ -30,6 +30,7 @@ func (at *Attachments) planTakeover(ctx context.Context, t *Topic, a *attachment
 	if err := at.checkUnowned(ctx, a); err != nil {
 		return plan, err
 	}
+	hasLevel8 := at.levels.Check(Level8, "") == nil
 	set := a.set
 	if t != nil {
 		plan.topicID = t.Meta.ID
@@ -49,18 +50,24 @@ func (at *Attachments) planTakeover(ctx context.Context, t *Topic, a *attachment
 		a.warn("The restored topic %s returns to its original history. Records that were deleted there stay only in the backup.", a.name)
 	}
 	if t != nil && discardLocal {
-		a.warnOfDiscard(at.levels.Check(Level8, "") == nil)
+		a.warnOfDiscard(hasLevel8)
 	}
 	if t != nil {
 		a.warnOfChanges(t.Set.Text(), set.Text())
 	}
 	hasExpired := set.RetentionTime > 0 && a.source.HasRecordsBefore(time.Now().Add(-set.RetentionTime))
 	hasLimit := set.RetentionTime > 0 || set.RetentionBytes >= 0
-	mayBeOutdated := plan.isForeign && !a.source.IsReleased && at.levels.Check(Level8, "") == nil
-	plan.pausesRetention = hasExpired || hasLimit && mayBeOutdated
+	mayBeOutdated := plan.isForeign && !a.source.IsReleased
+	plan.pausesRetention = hasLevel8 && (hasExpired || hasLimit && mayBeOutdated)
 	if plan.pausesRetention {
 		plan.level = Level8
 		a.warn("The retention of %s pauses, because it could delete old records at once. Check its limits, then run trunkline cluster confirm.", a.name)
+	} else if hasExpired {
+		a.warn("Retention will delete old records of %s at once. It can pause only when all brokers are upgraded. "+
+			"To keep the records, attach the topic and raise retention.time first.", a.name)
+	}
+	if err := at.levels.Check(plan.level, takeoverFeature); err != nil {
+		return plan, err
 	}
 	return plan, nil
 }

@@ -100,8 +100,10 @@ func (tg *Tiering) find(ctx context.Context, r *request.Attach) (tiered.Topic, e
 	var ids []string
 	for _, t := range all {
 		isOwn := target != nil && target.Meta.Tier.ID == t.ID
-		wasChosen := isOwn && (target.IsAttached() || target.Meta.Closed && target.Meta.OriginTier == "") || r.TakesOver && target != nil && target.isCopyOf(t.ID)
-		if len(all) == 1 || wasChosen {
+		wasChosen := isOwn && (target.IsAttached() || target.Meta.Closed && target.Meta.OriginTier == "")
+		// If a restored copy needs a takeover itself, the name is ambiguous.
+		isOriginal := r.TakesOver && target != nil && target.isCopyOf(t.ID) && tg.owner.CheckTopic(ctx, target.Meta.Tier) == nil
+		if len(all) == 1 || wasChosen || isOriginal {
 			return t, t.Damage
 		}
 		id := t.ID

@@ -132,7 +132,7 @@ func TestRepeatedTakeoverListsNoStray(t *testing.T) {
 		access := tier.NewBucket(tier.Options{Store: bucket.Connect(9, nil), Logger: slog.New(slog.DiscardHandler)})
 		defer access.Close()
 		for range 2 {
-			scenario.Must(t, access.TakeOver(t.Context(), tier.Folder(folder), m.Owner, false))
+			scenario.Must(t, access.TakeOver(t.Context(), tier.Folder(folder), m.Owner, tier.Successor{}))
 		}
 		stored, err := access.ReadManifest(t.Context(), tier.Folder(folder))
 		if err != nil || stored.End != 0 || len(stored.Strays) != 1 {

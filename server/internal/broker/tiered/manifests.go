@@ -76,13 +76,13 @@ func (w *Owner) CheckTopic(ctx context.Context, t catalog.Tier) error {
 }
 
 // TakeOver gives the partitions of a topic to an owner, and notifies the former one. It skips the partitions that an
-// interrupted takeover has reached. For isCopy, see tier.Identity.
-func TakeOver(ctx context.Context, b *tier.Bucket, t *Topic, owner string, isCopy bool) error {
-	err := forFirstThenEach(ctx, int(t.Partitions), func(ctx context.Context, i int) error {
+// interrupted takeover has reached. logs has an element for each partition.
+func TakeOver(ctx context.Context, b *tier.Bucket, t *Topic, owner string, logs []tier.Successor) error {
+	err := forFirstThenEach(ctx, len(logs), func(ctx context.Context, i int) error {
 		if t.IsShared && t.Describer != owner && i < len(t.Parts) && t.Parts[i].owner == owner {
 			return nil
 		}
-		return b.TakeOver(ctx, tier.FolderOf(t.ID, partition.ID(i)), owner, isCopy)
+		return b.TakeOver(ctx, tier.FolderOf(t.ID, partition.ID(i)), owner, logs[i])
 	})
 	_, unannounced := b.Write(ctx, takeoverKey, []byte(datadir.RandomID()), objects.Condition{}) // also after a failure, which may be partial
 	return cmp.Or(err, unannounced)

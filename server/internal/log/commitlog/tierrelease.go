@@ -46,11 +46,16 @@ func (g *writeGroup) isRestored() bool {
 // Release makes one attempt to complete the upload of a partition with tier.Settings.IsClosed, at its leader. The error says
 // what it waits for.
 func Release(ctx context.Context, p *Partition) error {
-	t := p.tiered()
-	if set := p.cfg.settings().Tier; t == nil || set == nil || !set.IsClosed {
-		return notLeader(p.Address())
+	t, err := lockDrained(ctx, p)
+	if err != nil {
+		return err
 	}
-	if err := t.seal(ctx); err != nil {
+	t.isSealed = true
+	rolling, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.PublishTimeout) // a cancelled call would end the plugin
+	defer cancel()
+	err = p.disk.write(func() error { return t.lent.Roll(rolling) })
+	p.writeMu.Unlock()
+	if err != nil {
 		return err
 	}
 	reply, fault := p.Ask(ctx, Question{Action: AskPositions})
@@ -60,23 +65,33 @@ func Release(ctx context.Context, p *Partition) error {
 	return t.cold.Release(ctx, reply.Positions)
 }
 
-// seal ends the writes and closes the active segment, once all records are committed and decided.
-func (t *tieredLog) seal(ctx context.Context) error {
-	p := t.part
+// CheckDrained returns nil at the leader of a closed partition whose records are all committed and decided.
+func CheckDrained(ctx context.Context, p *Partition) error {
+	_, err := lockDrained(ctx, p)
+	if err == nil {
+		p.writeMu.Unlock()
+	}
+	return err
+}
+
+// lockDrained works like CheckDrained, and holds writeMu unless it returns an error.
+func lockDrained(ctx context.Context, p *Partition) (t *tieredLog, err error) {
 	select {
 	case p.writeMu.held <- struct{}{}:
-		defer p.writeMu.Unlock()
 	case <-ctx.Done():
-		return errDiskBusy
+		return nil, errDiskBusy
 	}
-	if from, delayed := p.Delayed(); delayed > 0 {
-		return fmt.Errorf("a transaction is open at offset %d, see trunkline transaction ls", from)
+	t = p.tiered()
+	switch set := p.cfg.settings().Tier; {
+	case t == nil || set == nil || !set.IsClosed:
+		err = notLeader(p.Address())
+	case p.HighWatermark() < t.lent.End():
+		err = errors.New("the followers have not confirmed its last records")
+	case p.ReadBound() < t.lent.End():
+		err = fmt.Errorf("a transaction is open at offset %d, see trunkline transaction ls", p.ReadBound())
+	default:
+		return t, nil
 	}
-	if p.tiered() != t || p.HighWatermark() < t.lent.End() {
-		return errors.New("the followers have not confirmed its last records")
-	}
-	t.isSealed = true
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.PublishTimeout) // a cancelled call would end the plugin
-	defer cancel()
-	return p.disk.write(func() error { return t.lent.Roll(ctx) })
+	p.writeMu.Unlock()
+	return nil, err
 }

@@ -84,13 +84,19 @@ func (b *Bucket) restart(ctx context.Context, f Folder, rule Rule) (*Stored, err
 	return stored, err
 }
 
-// TakeOver gives a partition to an owner. isCopy is Identity.IsCopy of its local log.
-func (b *Bucket) TakeOver(ctx context.Context, f Folder, owner string, isCopy bool) error {
+// Successor describes the local log with which a new owner continues a partition.
+type Successor struct {
+	End    record.Offset
+	IsCopy bool // see Identity
+}
+
+// TakeOver gives a partition to an owner.
+func (b *Bucket) TakeOver(ctx context.Context, f Folder, owner string, local Successor) error {
 	_, err := b.restart(ctx, f, func(m manifest.Manifest) (manifest.Manifest, error) {
-		if isCopy {
+		if local.IsCopy {
 			m.Last = manifest.Mark{}
 		}
-		return m.WithRestart(manifest.Restart{End: m.End, Milli: time.Now().UnixMilli()}).TakeOver(owner)
+		return m.WithRestart(manifest.Restart{End: max(m.End, local.End), Milli: time.Now().UnixMilli()}).TakeOver(owner)
 	})
 	return err
 }

@@ -175,6 +175,7 @@ func TestTakingATopicBackByTheManualKeepsTheRecordsOfBothOwners(t *testing.T) {
 	s.run("test $("+command+" | wc -l) = 50", 0)
 	command = saving.FindString(s.run("! trunkline tier takeover orders", 0))
 	s.run("test $("+command+" | wc -l) = 60", 0)
+	s.run("trunkline backup b", 0, "Copied 60 records")
 	s.follow("takeover.md", "Take a topic back", ".")
 	s.wantNumbers("orders@earliest", 1, 10, 101, 101)
 	s.wantNumbers("orders-saved@earliest", 1, 60)
