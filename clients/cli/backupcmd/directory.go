@@ -63,7 +63,9 @@ type run struct {
 
 func (r *run) format() int {
 	switch {
-	case slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel8() }):
+	case slices.ContainsFunc(r.Users, userNeedsLevel8),
+		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel8() }),
+		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel8() }):
 		return formatLevel8
 	case slices.ContainsFunc(r.Users, backup.UserNeedsLevel7),
 		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel7() }),

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -62,18 +63,11 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 
 // check finds what would stop the restore, before anything is changed.
 func (r *restoring) check(ctx context.Context, from *run) error {
-	plan := backup.RestorePlan{Users: from.Users}
-	part := r.level7Part(from)
-	if part != "" {
-		plan.Level = backup.Level7
-	}
+	level, part := r.neededLevel(from)
+	plan := backup.RestorePlan{Users: from.Users, Level: level}
 	for _, t := range r.targets {
 		plan.Topics = append(plan.Topics, t.RestoreTopic)
 		plan.Warn = plan.Warn || t.TierID != "" || t.Settings["tier"] == "on"
-		if t.NeedsLevel8() {
-			part = "topic " + t.Name
-			plan.Level = backup.Level8
-		}
 	}
 	var result backup.RestoreCheck
 	if err := r.step(ctx, "CHECK", plan, &result); err != nil && !errors.Is(err, errNoData) {
@@ -88,20 +82,38 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 	return nil
 }
 
-// level7Part names a selected part of a run that needs backup.Level7, or returns "".
-func (r *restoring) level7Part(from *run) string {
+// neededLevel returns the highest level that a selected part of a run needs, and names that part. It may be 0.
+func (r *restoring) neededLevel(from *run) (level int, part string) {
+	if part := r.findPart(from, (*target).NeedsLevel8, (*backup.Group).NeedsLevel8, userNeedsLevel8); part != "" {
+		return backup.Level8, part
+	}
+	if part := r.findPart(from, (*target).NeedsLevel7, (*backup.Group).NeedsLevel7, backup.UserNeedsLevel7); part != "" {
+		return backup.Level7, part
+	}
+	return 0, ""
+}
+
+// userNeedsLevel8 reports whether a user is access.Everybody.
+func userNeedsLevel8(text json.RawMessage) bool {
+	var u access.User
+	_ = json.Unmarshal(backup.UnwrapUser(text), &u) // the server refuses an unreadable user
+	return u.Name == access.Everybody
+}
+
+// findPart names a selected part of a run for which its function is true, or returns "".
+func (r *restoring) findPart(from *run, topicNeeds func(*target) bool, groupNeeds func(*backup.Group) bool, userNeeds func(json.RawMessage) bool) string {
 	for _, t := range r.targets {
-		if t.NeedsLevel7() {
+		if topicNeeds(t) {
 			return "topic " + t.Name
 		}
 	}
 	isSelected := func(p backup.Position) bool { return r.byID[p.TopicID] != nil }
 	for _, g := range from.Groups {
-		if g.NeedsLevel7() && (len(r.patterns) == 0 || r.isScopedToTarget(g.Name) || slices.ContainsFunc(g.State.Positions, isSelected)) {
+		if groupNeeds(&g) && (len(r.patterns) == 0 || r.isScopedToTarget(g.Name) || slices.ContainsFunc(g.State.Positions, isSelected)) {
 			return "group " + g.Name
 		}
 	}
-	if slices.ContainsFunc(from.Users, backup.UserNeedsLevel7) {
+	if slices.ContainsFunc(from.Users, userNeeds) {
 		return "the users"
 	}
 	return ""
@@ -311,6 +323,10 @@ func (r *restoring) restoreUsers(ctx context.Context, users []json.RawMessage) e
 	}
 	r.summary.Users = result.Added
 	for _, name := range result.Kept {
+		if name == access.Everybody {
+			r.note("the backup's rules for all users differ from those here, and are not restored; trunkline acl add '*' adds one")
+			continue
+		}
 		r.note("user %s exists, and keeps the logins and rules that it has here", name)
 	}
 	if result.First {

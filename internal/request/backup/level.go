@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 )
 
@@ -51,6 +52,11 @@ func (g *Group) NeedsLevel7() bool {
 	}
 	_ = json.Unmarshal(g.Consumer, &consumer) // most groups have none
 	return g.State.NeedsLevel7() || strings.Contains(g.Owner+consumer.Owner, "#")
+}
+
+// NeedsLevel8 reports whether earlier versions refuse the settings of a group.
+func (g *Group) NeedsLevel8() bool {
+	return g.Settings[group.SessionSetting] != "" || g.Settings[group.HeartbeatSetting] != ""
 }
 
 // VoidUnknownSchedules turns the schedules of a run from an earlier CLI into plain messages, and reports whether there

@@ -251,7 +251,32 @@ func (c *Client) restoredUsers(texts []json.RawMessage) (all []*access.User, _ *
 	if err := c.checkFirstUser(c.svc.users.Load(), first); err != nil {
 		return nil, errcode.New(err.Code, "the backup has users, and "+err.What, err.Hint+"; --no-users leaves the users out")
 	}
-	return all, nil
+	return all, checkSharedDenials(c.svc.users.Load(), all)
+}
+
+// keptHolder returns what a restore must not replace, or nil. The rules for all users are part of each user's rights, so
+// they stay as they are once a user depends on them, even if there are none.
+func keptHolder(users *access.Set, name string) *access.User {
+	if name == access.Everybody && slices.ContainsFunc(users.Users(), func(u *access.User) bool { return !u.Admin }) {
+		return &access.User{Name: name, Rules: users.SharedRules()}
+	}
+	return users.Holder(name)
+}
+
+// checkSharedDenials refuses to add users without the denials for all users that limit them in the backup.
+func checkSharedDenials(users *access.Set, restored []*access.User) *errcode.Error {
+	kept := keptHolder(users, access.Everybody)
+	isAdded := func(u *access.User) bool { return !u.Admin && keptHolder(users, u.Name) == nil }
+	if kept == nil || !slices.ContainsFunc(restored, isAdded) {
+		return nil
+	}
+	for _, rule := range access.NewSet(restored...).SharedRules() {
+		if rule.Deny && !slices.Contains(kept.Rules, rule) {
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("the backup limits all its users with the rule to %.256s, and this server lacks it", rule),
+				"add that rule for the user * with trunkline acl add, or leave the users out with --no-users")
+		}
+	}
+	return nil
 }
 
 // restoreUsers adds the users that do not exist. It is one request, because the first user ends a session without a login.
@@ -278,7 +303,7 @@ func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result b
 			if err := c.needAdmin(newest, ""); err != nil && (result.Added == 0 || !result.First) { // another client has added the first user
 				return nil, err
 			}
-			existing = newest.Holder(u.Name)
+			existing = keptHolder(newest, u.Name)
 			if existing != nil {
 				return nil, errcode.New(errcode.UserExists, "it exists", "")
 			}
