@@ -45,11 +45,11 @@ var errDenialRefused = errcode.New(errcode.BadArgs, "the ACL could allow too muc
 	"correct that denial, or leave it out")
 
 // creationStep orders the ACLs of a request, so that each denial is stored no later than the permissions that it limits.
-func creationStep(acl *kmsg.CreateACLsRequestCreation) int {
+func creationStep(principal string, permission kmsg.ACLPermissionType) int {
 	switch {
-	case acl.Principal != anyPrincipal:
+	case principal != anyPrincipal:
 		return 1
-	case acl.PermissionType == kmsg.ACLPermissionTypeDeny:
+	case permission == kmsg.ACLPermissionTypeDeny:
 		return 0
 	}
 	return 2
@@ -70,7 +70,7 @@ func (c *conn) createACLs(ctx context.Context, r *kmsg.CreateACLsRequest) kmsg.R
 		for i, acl := range r.Creations {
 			isUnlimited := lacksDenial[acl.Principal] || lacksDenial[anyPrincipal] || acl.Principal == anyPrincipal && len(lacksDenial) > 0
 			switch {
-			case errs[i] != nil || creationStep(&acl) != step:
+			case errs[i] != nil || creationStep(acl.Principal, acl.PermissionType) != step:
 			case !rules[i].Deny && isUnlimited:
 				errs[i] = errDenialRefused
 			default:
@@ -79,7 +79,7 @@ func (c *conn) createACLs(ctx context.Context, r *kmsg.CreateACLsRequest) kmsg.R
 		}
 		failed := c.changeACLs(ctx, kmsg.CreateACLs, accepted)
 		for i, acl := range r.Creations {
-			if creationStep(&acl) == step {
+			if creationStep(acl.Principal, acl.PermissionType) == step {
 				errs[i] = cmp.Or(errs[i], failed[acl.Principal])
 			}
 		}
@@ -127,7 +127,6 @@ func (c *conn) deleteACLs(ctx context.Context, r *kmsg.DeleteACLsRequest) kmsg.R
 	all := bindingsOf(users)
 	res := kmsg.NewPtrDeleteACLsResponse()
 	matched := make([][]*binding, len(r.Filters))
-	rules := make(map[string][]access.Rule)
 	room := deletedACLsMax
 	for i := range r.Filters {
 		filter := aclFilter(r.Filters[i])
@@ -140,16 +139,12 @@ func (c *conn) deleteACLs(ctx context.Context, r *kmsg.DeleteACLsRequest) kmsg.R
 			err = errTooManyACLs
 		}
 		room -= len(matched[i])
-		for _, b := range matched[i] {
-			rule, _ := b.Rule() // bindingsOf has checked it
-			rules[b.principal] = append(rules[b.principal], rule)
-		}
 		res.Results = append(res.Results, kmsg.DeleteACLsResponseResult{ErrorCode: code(ofCluster(err)), ErrorMessage: message(err)})
 	}
-	failed := c.changeACLs(ctx, kmsg.DeleteACLs, rules)
+	failed := c.deleteBindings(ctx, slices.Concat(matched...))
 	for i := range matched {
 		for _, b := range matched[i] {
-			err := failed[b.principal]
+			err := failed[b]
 			res.Results[i].MatchingACLs = append(res.Results[i].MatchingACLs, kmsg.DeleteACLsResponseResultMatchingACL{
 				ErrorCode: code(ofCluster(err)), ErrorMessage: message(err),
 				ResourceType: resourceTypes[b.Kind], ResourceName: b.Name, ResourcePatternType: b.pattern(),
@@ -158,4 +153,29 @@ func (c *conn) deleteACLs(ctx context.Context, r *kmsg.DeleteACLsRequest) kmsg.R
 		}
 	}
 	return res
+}
+
+// deleteBindings reverses the order of creationStep, so that no permission outlasts the denial that limits it. The error
+// of a step also applies to the later steps.
+func (c *conn) deleteBindings(ctx context.Context, all []*binding) map[*binding]*errcode.Error {
+	errs := make(map[*binding]*errcode.Error)
+	var earlier *errcode.Error
+	for step := creationSteps - 1; step >= 0; step-- {
+		due := slices.DeleteFunc(slices.Clone(all), func(b *binding) bool { return creationStep(b.principal, b.permission()) != step })
+		rules := make(map[string][]access.Rule)
+		for _, b := range due {
+			rule, _ := b.Rule() // bindingsOf has checked it
+			rules[b.principal] = append(rules[b.principal], rule)
+			errs[b] = earlier
+		}
+		if earlier != nil {
+			continue
+		}
+		failed := c.changeACLs(ctx, kmsg.DeleteACLs, rules)
+		for _, b := range due {
+			errs[b] = failed[b.principal]
+			earlier = cmp.Or(earlier, errs[b])
+		}
+	}
+	return errs
 }

@@ -314,3 +314,18 @@ func TestKafkasRequestSetsOnlyTheByteRatesOfNamedUsers(t *testing.T) {
 		}
 	})
 }
+
+func TestDenialForAllUsersStaysIfAPermissionIsNotDeleted(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c, as := startWithRoot(t)
+		root, admin := as("root", 1), loggedIn(t, c.Broker(1), "root hush")
+		acls := []string{"* DENY READ TOPIC LITERAL t", "a ALLOW READ TOPIC LITERAL t", "a DENY READ TOPIC LITERAL x.eu"}
+		wantKafkaAnswer(t, root, kafkaconn.CreateACLs(acls...), nil)
+		wantAnswer(t, admin, "ACL ADD a consume topic:*.eu", "+OK") // Kafka's tools do not see it, so they may not lift its denial
+		root.Ask(kafkaconn.DeleteACLs(kafkaconn.AllACLs))
+		wantACLs(t, root, kafkaconn.AllACLs, acls...)
+		wantAnswer(t, admin, "ACL DELETE a consume topic:*.eu", "+OK")
+		wantKafkaAnswer(t, root, kafkaconn.DeleteACLs(kafkaconn.AllACLs), nil)
+		wantACLs(t, root, kafkaconn.AllACLs)
+	})
+}
