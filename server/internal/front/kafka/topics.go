@@ -6,12 +6,13 @@ import (
 	"encoding/hex"
 	"fmt"
 	"iter"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -68,33 +69,41 @@ const auditedChangesMax = 50
 // formingWait limits the wait of CreateTopics for the brokers of a new cluster. Some clients retry only a few times.
 const formingWait = 15 * time.Second
 
-// topicsAtOnce is the number of topics that one request creates or deletes at the same time.
-const topicsAtOnce = 128
+// The limits of what one request changes at the same time. More would use up their deadlines in the broker's queue.
+const (
+	topicsAtOnce     = 128
+	partitionsAtOnce = 512
+)
 
 // together calls change concurrently for the results of once, and returns its answers in their order. The time of the
-// request begins again after each success, so that a request with many topics is completed.
-func together[T, A any, K comparable](ctx context.Context, all []T, key func(*T) K, change func(context.Context, *T, *errcode.Error) (_ A, ok bool)) []A {
+// request begins again after each success, so that a request with many topics is completed. partitions is below 1 if the
+// request does not have the number.
+func together[T, A any, K comparable](ctx context.Context, all []T, key func(*T) K, partitions func(*T) int32,
+	change func(context.Context, *T, *errcode.Error) (_ A, ok bool),
+) []A {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	deadline := time.AfterFunc(requestTime, cancel)
 	defer deadline.Stop()
-	var tasks errgroup.Group
-	tasks.SetLimit(topicsAtOnce)
+	var tasks sync.WaitGroup
+	room := semaphore.NewWeighted(partitionsAtOnce)
 	answers := make([]A, len(all))
 	count := 0
 	for item, refusal := range once(ctx, all, key) {
 		i := count
 		count++
-		tasks.Go(func() error {
+		units := int64(min(max(partitions(item), partitionsAtOnce/topicsAtOnce), partitionsAtOnce))
+		_ = room.Acquire(context.WithoutCancel(ctx), units) // each change has a deadline
+		tasks.Go(func() {
+			defer room.Release(units)
 			answer, ok := change(ctx, item, cmp.Or(refusal, overdue(ctx)))
 			answers[i] = answer
 			if ok {
 				deadline.Reset(requestTime)
 			}
-			return nil
 		})
 	}
-	_ = tasks.Wait() // the answers have the errors
+	tasks.Wait()
 	return answers[:count]
 }
 
@@ -128,7 +137,10 @@ func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) km
 		return one, err == nil
 	}
 	name := func(t *kmsg.CreateTopicsRequestTopic) string { return t.Topic }
-	return &kmsg.CreateTopicsResponse{Topics: together(c.ctx, r.Topics, name, create)}
+	partitions := func(t *kmsg.CreateTopicsRequestTopic) int32 {
+		return max(t.NumPartitions, int32(len(t.ReplicaAssignment)))
+	}
+	return &kmsg.CreateTopicsResponse{Topics: together(c.ctx, r.Topics, name, partitions, create)}
 }
 
 // describeCreated completes the answer for the nth new topic of a request.
@@ -215,7 +227,8 @@ func (c *conn) deleteTopics(_ context.Context, r *kmsg.DeleteTopicsRequest) kmsg
 		}
 		return one, err == nil
 	}
-	return &kmsg.DeleteTopicsResponse{Topics: together(c.ctx, r.Topics, keyOf, remove)}
+	unknown := func(*kmsg.DeleteTopicsRequestTopic) int32 { return 0 }
+	return &kmsg.DeleteTopicsResponse{Topics: together(c.ctx, r.Topics, keyOf, unknown, remove)}
 }
 
 func (c *conn) deleteTopic(ctx context.Context, name, id string) *errcode.Error {
