@@ -10,6 +10,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
+// traceDisabled is the destination with which NATS marks an ordinary message that it must not trace.
+const traceDisabled = "trace disabled"
+
 // isTraceOnly reports whether a publish is the dry run of nats trace. Such a message must have no effect. This server
 // reports no traces.
 func isTraceOnly(cmd *line.Command) bool {
@@ -24,7 +27,7 @@ func isTraceOnly(cmd *line.Command) bool {
 		case only:
 			isOn = slices.Contains([]string{"1", "true", "on"}, strings.ToLower(strings.TrimSpace(value)))
 		case destination:
-			hasDestination = true
+			hasDestination = !slices.Contains([]string{"", traceDisabled}, strings.TrimSpace(value))
 		}
 	}
 	return isOn && hasDestination

@@ -19,16 +19,16 @@ func TestTraceOnlyMessageIsNeitherStoredNorDelivered(t *testing.T) {
 		nc := js.Conn()
 		sub, err := nc.SubscribeSync("_INBOX.live")
 		scenario.Must(t, err)
-		for _, only := range []string{"true", "ON", "false"} {
+		for destination, only := range map[string]string{"a": "true", "b": "ON", "c": "false", "": "true", "trace disabled": "true"} {
 			for _, subject := range []string{"jobs.pay", sub.Subject} {
-				header := nats.Header{"Nats-Trace-Dest": {"_INBOX.trace"}, "Nats-Trace-Only": {only}}
+				header := nats.Header{"Nats-Trace-Dest": {destination}, "Nats-Trace-Only": {only}}
 				scenario.Must(t, nc.PublishMsg(&nats.Msg{Subject: subject, Header: header}))
 			}
 		}
 		<-time.After(time.Second)
 		delivered, _, _ := sub.Pending()
-		if stored := scenario.StreamState(t, stream).Msgs; stored != 1 || delivered != 1 {
-			t.Errorf("%d messages are stored and %d delivered, want one of each", stored, delivered)
+		if stored := scenario.StreamState(t, stream).Msgs; stored != 3 || delivered != 3 {
+			t.Errorf("%d messages are stored and %d delivered, want three of each", stored, delivered)
 		}
 	})
 }
