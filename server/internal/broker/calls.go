@@ -95,7 +95,7 @@ func (b *Broker) registerCalls() {
 			return b.changes.reserved.has(a.Topic), nil
 		}),
 		callFlag.Handler(func(ctx context.Context, a flagArgs) (call.NoResult, error) {
-			return nil, b.flagOwn(ctx, a.TopicID)
+			return nil, b.flagOwn(ctx, a)
 		}),
 		callElect.Handler(func(ctx context.Context, a partitionArgs) (Election, error) {
 			return b.ElectUnclean(ctx, a.Topic, a.Partition, a.DryRun)

@@ -72,7 +72,7 @@ func (b *Broker) UseTransactions(ctx context.Context, t *Topic) *errcode.Error {
 	}
 	var err error
 	if b.peers.IsMetadataAway() && b.levels.Check(Level8, "") == nil {
-		err = b.flagEverywhere(ctx, t.Meta.ID)
+		err = b.flagWithoutStore(ctx, t.Meta.ID)
 	} else {
 		err = b.alter(ctx, b.topics.lookupSame(t), t.Meta.Name, Alteration{transactions: true})
 	}

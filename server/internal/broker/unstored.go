@@ -58,11 +58,20 @@ func (u *unstoredFlags) replace(data *datadir.Dir, ids []string) error {
 var callFlag = call.New[flagArgs, call.NoResult](call.Broker, "flag_transactions")
 
 type flagArgs struct {
-	TopicID string `json:"topic_id"`
+	TopicID  string `json:"topic_id"`
+	OnlyDisk bool   `json:"only_disk,omitempty"`
+}
+
+// flagWithoutStore writes the flag to all disks first, because a broker accepts transactions once it is in its memory.
+func (b *Broker) flagWithoutStore(ctx context.Context, topicID string) error {
+	if err := b.flagEverywhere(ctx, flagArgs{TopicID: topicID, OnlyDisk: true}); err != nil {
+		return err
+	}
+	return b.flagEverywhere(ctx, flagArgs{TopicID: topicID})
 }
 
 // flagEverywhere calls flagOwn at all registered brokers. This one comes last, so that it repeats a failed attempt.
-func (b *Broker) flagEverywhere(ctx context.Context, topicID string) error {
+func (b *Broker) flagEverywhere(ctx context.Context, a flagArgs) error {
 	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
 	defer cancel()
 	state, _ := b.peers.State()
@@ -70,18 +79,18 @@ func (b *Broker) flagEverywhere(ctx context.Context, topicID string) error {
 		if !m.Registered || m.ID == b.ID() {
 			continue
 		}
-		if _, err := callFlag.Ask(ctx, b.peers.cluster, m.ID, flagArgs{topicID}); err != nil {
+		if _, err := callFlag.Ask(ctx, b.peers.cluster, m.ID, a); err != nil {
 			what := fmt.Sprintf("the first transaction of a topic needs the metadata store or all brokers, and broker %d has failed: %v", m.ID, err)
 			return errcode.New(errcode.MetadataUnavailable, what, "try again")
 		}
 	}
-	return b.flagOwn(ctx, topicID)
+	return b.flagOwn(ctx, a)
 }
 
-// flagOwn sets the flag of a topic on this broker's disk and in its memory.
-func (b *Broker) flagOwn(ctx context.Context, topicID string) error {
+// flagOwn sets the flag of a topic on this broker's disk and, unless a.OnlyDisk is set, in its memory.
+func (b *Broker) flagOwn(ctx context.Context, a flagArgs) error {
 	return b.changes.alone(ctx, func(context.Context) error {
-		t := b.topics.LookupID(topicID)
+		t := b.topics.LookupID(a.TopicID)
 		if t == nil {
 			return errOvertaken
 		}
@@ -91,9 +100,13 @@ func (b *Broker) flagOwn(ctx context.Context, topicID string) error {
 		if t.UsesTransactions() {
 			return nil
 		}
-		flags := &b.metadata.unstored
-		if err := flags.replace(b.Data(), append(slices.Clone(flags.list()), topicID)); err != nil {
-			return err
+		if flags := &b.metadata.unstored; !slices.Contains(flags.list(), a.TopicID) {
+			if err := flags.replace(b.Data(), append(slices.Clone(flags.list()), a.TopicID)); err != nil {
+				return err
+			}
+		}
+		if a.OnlyDisk {
+			return nil
 		}
 		meta := t.Meta
 		meta.Transactions = true

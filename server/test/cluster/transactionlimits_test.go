@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -76,6 +78,53 @@ func TestNewIDsAndFirstTransactionsNeedNoMetadataStore(t *testing.T) {
 				e, _ := sim.Metadata(c).Get(t.Context(), "/topics/a")
 				return strings.Contains(string(e.Value), `"transactions":true`)
 			})
+		})
+	}
+}
+
+func TestFirstTransactionInAnOutageNeedsLevel8AndAllBrokers(t *testing.T) {
+	for _, isOld := range []bool{false, true} {
+		sim.Run(t, func(t *testing.T) {
+			p := startTransactor(t, testcluster.Options{}, false)
+			c := p.cluster
+			c.CreateTopic("a", "partitions=1")
+			c.WaitReplicated()
+			running := c.Brokers[:2]
+			if isOld {
+				for _, b := range slices.Backward(c.Brokers) {
+					b.Stop()
+				}
+				_, err := sim.Metadata(c).Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/cluster/level", Value: []byte("7")}}})
+				scenario.Must(t, err)
+				for _, b := range running { // the level does not rise without the third
+					b.Start()
+				}
+			}
+			<-time.After(20 * time.Second)
+			if isOld {
+				scenario.AwaitAnswer(t, running[0], "CLUSTER INFO", `"level":7`)
+			}
+			var requests []kmsg.Request
+			for i := range 8 {
+				p.ID = fmt.Sprint("job-", i)
+				p.do(p.Init(time.Hour), nil)
+				requests = append(requests, p.AddPartition("a", 0))
+			}
+			c.Stores[0].Kill()
+			<-time.After(20 * time.Second)
+			if !isOld {
+				c.Brokers[2].Kill()
+			}
+			for _, b := range running {
+				nc, err := c.DialContext(t.Context(), "tcp", b.Kafka)
+				scenario.Must(t, err)
+				k := kafkaconn.New(t, nc)
+				for _, r := range requests {
+					if err := kerr.ErrorForCode(kafkaconn.Code(k.Ask(r))); !kerr.IsRetriable(err) && err != kerr.ConcurrentTransactions {
+						t.Errorf("below level 8: %t: got %v, want a retriable error", isOld, err)
+					}
+				}
+			}
 		})
 	}
 }
