@@ -9,6 +9,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -84,7 +85,10 @@ func (b *backingUp) describe(ctx context.Context, c *copying) (l backup.CleanedL
 	if l.Epoch != c.log.Epoch || l.End < c.log.End {
 		return l, fmt.Errorf("%s may have lost records: %w", c.address(), errChanged)
 	}
-	if l.Transactions && max(l.Start, l.Reach) <= c.log.End { // a later end would need a wait for later transactions
+	stream := setting.ParseStream(c.topic.Stream)
+	// A later end would need a wait for later transactions. A stream with limits has none, and needs the later records,
+	// because they may have replaced earlier ones.
+	if l.Transactions && !stream.HasLimits() && max(l.Start, l.Reach) <= c.log.End {
 		l.End = c.log.End
 		l.Imports = c.log.Imports
 	}

@@ -152,3 +152,27 @@ func TestReadingCommandsNameTheTransactionThatDelaysThem(t *testing.T) {
 	const whileRunning = `cd %s; touch err; trunkline sub t 2> err & until grep till err; do sleep 0.1; done; kill $!`
 	from.run(fmt.Sprintf(whileRunning, t.TempDir()), 0, note)
 }
+
+func TestStreamWithTransactionsAndRemovalsMayChangeDuringABackup(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct{ before, during, want string }{
+		"limit":    {`UPDATE.t' '{"name":"t","subjects":["t","u"],"max_msgs_per_subject":1}'`, "trunkline pub t c", ": kept c :"},
+		"deletion": {`MSG.DELETE.t' '{"seq":2,"no_erase":true}'`, "echo c | trunkline pub t --lines --atomic && trunkline get t", ": kept b :"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			source := harness.Start(t, "--kafka", "127.0.0.1:0")
+			from, to, dir := connect(t, source.Client), connect(t, harness.Start(t).Client), t.TempDir()
+			const request = "trunkline request '$JS.API.STREAM."
+			from.run(request+`CREATE.t' '{"name":"t","subjects":["t","u"]}' && trunkline pub u kept`, 0)
+			kafkaconn.NewTransactor(t, source.Kafka, "w").Write("t", "a", "b").Commit().Write("t", "aborted").Abort()
+			from.run(request+row.before, 0)
+			from.run("trunkline backup "+dir+" -s "+intercept(t, source.Client, "BACKUP LOG", func() bool {
+				from.run(row.during, 0)
+				return false
+			}), 0)
+			to.run("trunkline restore "+dir, 0)
+			to.run("echo : $(trunkline sub t@earliest --exit) :", 0, row.want)
+		})
+	}
+}
