@@ -83,6 +83,10 @@ func (a *Shell) exportLog(ctx context.Context, from, to string, compacted bool) 
 	if n := x.outcomes.Unmarked(); n > 0 {
 		a.Warn(fmt.Errorf("batches that count as aborted, because their markers may be lost: %d", n))
 	}
+	if d.hasRemovals() {
+		a.Warn(errors.New("the export has the deleted messages of this stream that are still in its files; " +
+			"to leave them out, export a topic that trunkline topic copy has filled"))
+	}
 	if err := x.make(ctx, to, x.fill); err != nil {
 		return fmt.Errorf("export to %s: %w", to, err)
 	}
@@ -93,6 +97,17 @@ func (a *Shell) exportLog(ctx context.Context, from, to string, compacted bool) 
 	_, err = fmt.Fprintf(a.Out, "exported to %s: segments %d, batches %d, bytes %d, offsets %d to %d\n",
 		to, done.Segments, done.Batches, done.Bytes, done.First, done.Next-1)
 	return err
+}
+
+// hasRemovals reports whether the data directory around the log lists deleted messages for it.
+func (d *logDir) hasRemovals() bool {
+	text, _ := os.ReadFile(d.file(kafkalog.PartitionMetadataName))
+	topicID, err := kafkalog.ParsePartitionMetadata(text)
+	if err != nil {
+		return false
+	}
+	_, err = os.Stat(filepath.Join(d.path, "..", "..", "removed", topicID, fmt.Sprintf("%d.removed-1", d.partition)))
+	return err == nil
 }
 
 // copyTo gives a command the flag that names where it copies a log to.

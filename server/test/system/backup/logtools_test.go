@@ -73,3 +73,26 @@ func TestRepairThatLosesAMarkerShowsNoAbortedRecord(t *testing.T) {
 		t.Errorf("Kafka's consumers get %+v", got)
 	}
 }
+
+func TestExportOfAStreamOmitsAbortedMessagesAndWarnsOfDeletedOnes(t *testing.T) {
+	t.Parallel()
+	server := harness.Start(t, "--kafka", "127.0.0.1:0")
+	s := connect(t, server.Client)
+	s.run(`trunkline request '$JS.API.STREAM.CREATE.t' '{"name":"t"}'`, 0)
+	w := kafkaconn.NewTransactor(t, server.Kafka, "w")
+	w.Write("t", "=first", "=cleaned").Commit().Write("t", "=aborted").Abort()
+	s.run(`trunkline request '$JS.API.STREAM.MSG.DELETE.t' '{"seq":2,"no_erase":true}'`, 0, `"success":true`)
+	s.run("trunkline topic compact t", 0)
+	w.Write("t", "=aborted").Abort().Write("t", "=deleted", "=last").Commit()
+	harness.Eventually(t, "the commit has ended", func() bool { return len(s.read("t")[0]) == 3 })
+	s.run(`trunkline request '$JS.API.STREAM.MSG.DELETE.t' '{"seq":8,"no_erase":true}'`, 0, `"success":true`)
+	s.run("trunkline topic create copy && trunkline topic copy t copy", 0)
+	server.Term()
+	export := func(topic string) string {
+		to := t.TempDir() + "/t-0"
+		return "trunkline log export " + server.Data + "/logs/" + topic + "-0 --to " + to +
+			" && echo : $(grep -aohE '=(first|cleaned|aborted|deleted|last)' " + to + "/*.log | uniq) :"
+	}
+	s.run(export("t"), 0, ": =first =deleted =last :", "trunkline topic copy")
+	s.run(export("copy"), 0, ": =first =last :")
+}
