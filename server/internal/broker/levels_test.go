@@ -69,3 +69,20 @@ func TestAtomicBatchesNeedLevel7(t *testing.T) {
 		}
 	}
 }
+
+func TestStreamWithTransactionsAndRemovalsNeedsLevel8(t *testing.T) {
+	for _, level := range []int{Level7, Level8} {
+		levels := Levels{peers: &Peers{cluster: clusterOfLevel{level: level}}}
+		for name, isFirstTransaction := range map[string]bool{"first transaction": true, "first deletion": false} {
+			var topic Topic
+			topic.Meta.Transactions = !isFirstTransaction
+			a := Alteration{transactions: isFirstTransaction}
+			for _, exact := range []setting.Exactness{"", setting.ExactStarting, setting.Exact} {
+				err := a.checkTransactions(&topic, &setting.Stream{Exact: exact}, levels.Check)
+				if (err == nil) != (level == Level8 || exact == "") {
+					t.Errorf("%s with the exactness %q at level %d: %v", name, exact, level, err)
+				}
+			}
+		}
+	}
+}
