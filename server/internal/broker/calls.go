@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
@@ -46,6 +47,7 @@ var (
 	// callSyncTier is Attachments.syncOwn.
 	callSyncTier = call.New[syncArgs, syncResult](call.Broker, "sync_tier")
 
+	callClock   = call.New[call.NoArgs, ageclock.Reading](call.Broker, "clock")
 	callHealth  = call.New[call.NoArgs, Health](call.Broker, "health")
 	callUsage   = call.New[call.NoArgs, Usage](call.Broker, "usage")
 	callKeys    = call.New[keysArgs, called.Answer](call.Broker, "keys")
@@ -135,6 +137,9 @@ func (b *Broker) registerCalls() {
 			return b.tiering.seeToken(ctx, a.Owner), nil
 		}),
 		callSyncTier.Handler(b.Attachments().syncOwn),
+		callClock.Handler(func(context.Context, call.NoArgs) (ageclock.Reading, error) {
+			return b.opt.Clock.Reading(), nil
+		}),
 		callHealth.Handler(func(context.Context, call.NoArgs) (Health, error) {
 			return b.health.Own(), nil
 		}),

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -20,10 +21,11 @@ import (
 
 // Options configure a Clock.
 type Options struct {
-	Source retention.Source // nil: the machine's clock
-	FS     vfs.FS
-	Path   string
-	Logger *slog.Logger
+	Source    retention.Source // nil: the machine's clock
+	FS        vfs.FS
+	Path      string
+	StorePath string // the clock of the filelog store, which is only read; may be empty
+	Logger    *slog.Logger
 }
 
 // Clock is safe for concurrent use. A nil Clock shows the wall clock, without protection.
@@ -31,6 +33,7 @@ type Clock struct {
 	opt    Options
 	steady *retention.Clock
 	behind time.Duration // for how long the wall clock has been far behind; only for Run
+	isNew  atomic.Bool   // nothing has confirmed the wall clock yet, so no stored time counts as old
 }
 
 // state is the content of the file. Durations are in nanoseconds.
@@ -39,6 +42,7 @@ type state struct {
 	Time    time.Duration `json:"time"`
 	Ahead   time.Duration `json:"ahead"`
 	Behind  time.Duration `json:"behind"`
+	IsNew   bool          `json:"new,omitempty"`
 }
 
 const (
@@ -46,7 +50,8 @@ const (
 	saveEvery = time.Minute
 )
 
-// Open continues the clock of the previous process. Without a usable file, it begins at the wall clock.
+// Open continues the clock of the previous process. Without a usable file, it continues the clock of the store, or
+// else the clock is new.
 func Open(o Options) *Clock {
 	if o.Source == nil {
 		o.Source = retention.System()
@@ -60,12 +65,19 @@ func Open(o Options) *Clock {
 	if err == nil && saved.Version == version {
 		c.steady.Resume(retention.Hands{Time: saved.Time, Apart: saved.Ahead})
 		c.behind = saved.Behind
+		c.isNew.Store(saved.IsNew)
 		return c
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		o.Logger.Warn("the saved time is unusable, so retention accepts the wall clock", "file", o.Path, "err", err)
+		o.Logger.Warn("the saved time is unusable, and is replaced", "file", o.Path, "err", err)
+	}
+	if hands, ok := readStoreClock(o.FS, o.StorePath); ok {
+		c.steady.Resume(hands)
+		return c
 	}
 	c.steady.Begin()
+	c.isNew.Store(true)
+	c.save() // before the store saves the same unconfirmed time
 	return c
 }
 
@@ -78,7 +90,12 @@ func (c *Clock) Wall() time.Time {
 }
 
 // Early returns the time up to which an age counts.
-func (c *Clock) Early() time.Time { return time.Unix(0, min(c.steadyNanos(), c.Wall().UnixNano())) }
+func (c *Clock) Early() time.Time {
+	if c != nil && c.isNew.Load() {
+		return time.Unix(0, 0)
+	}
+	return time.Unix(0, min(c.steadyNanos(), c.Wall().UnixNano()))
+}
 
 // Late returns the time to store for something that happens now.
 func (c *Clock) Late() time.Time { return time.Unix(0, max(c.steadyNanos(), c.Wall().UnixNano())) }
@@ -96,9 +113,9 @@ func (c *Clock) steadyNanos() int64 {
 	return int64(c.steady.Hands().Time)
 }
 
-// Run saves the clock until ctx ends.
-func (c *Clock) Run(ctx context.Context) error {
-	if c == nil {
+// Run confirms a new clock, and then saves the clock until ctx ends.
+func (c *Clock) Run(ctx context.Context, survey Survey) error {
+	if c == nil || !c.confirm(ctx, survey) {
 		return nil
 	}
 	if gap := c.Late().Sub(c.Early()); gap > retention.GapMax {
@@ -127,7 +144,7 @@ func (c *Clock) followBack() {
 
 func (c *Clock) save() {
 	hands := c.steady.Hands()
-	text, _ := json.Marshal(state{version, hands.Time, hands.Apart, c.behind}) // numbers: this cannot fail
+	text, _ := json.Marshal(state{version, hands.Time, hands.Apart, c.behind, c.isNew.Load()}) // numbers: this cannot fail
 	err := vfs.ReplaceFile(c.opt.FS, c.opt.Path, text, vfs.ReplaceOptions{Mode: vfs.Synced, SyncDirs: 1, Incomplete: c.opt.Path + vfs.NewSuffix})
 	if err != nil { // an older time only delays retention after the next start
 		c.opt.Logger.Debug("the time was not saved; will retry", "file", c.opt.Path, "err", err)

@@ -1,9 +1,11 @@
 package ageclock
 
 import (
+	"context"
 	"log/slog"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
@@ -22,7 +24,9 @@ func TestClockAcceptsAnotherTimeAfterADayOfSeveralProcesses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		Open(o).save()
+		first := Open(o)
+		first.confirm(t.Context(), func(context.Context) ([]Reading, bool) { return nil, true })
+		first.save()
 		source.offset = offset
 		for _, want := range []time.Duration{offset.Abs(), 0} {
 			c := Open(o)
@@ -36,4 +40,22 @@ func TestClockAcceptsAnotherTimeAfterADayOfSeveralProcesses(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestNewClockWaitsADayForABrokerWithATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := Options{FS: vfs.OS(), Path: filepath.Join(t.TempDir(), "clock"), Logger: slog.New(slog.DiscardHandler)}
+		Open(o)
+		c := Open(o) // a restart confirms nothing
+		began := time.Now()
+		c.confirm(t.Context(), func(context.Context) ([]Reading, bool) {
+			if c.Early().Unix() != 0 {
+				t.Fatalf("ages count up to %s", c.Early())
+			}
+			return []Reading{c.Reading()}, false
+		})
+		if took := time.Since(began); took.Round(time.Hour) != 24*time.Hour || !c.Early().Equal(time.Now()) {
+			t.Errorf("after %s, ages count up to %s", took, c.Early())
+		}
+	})
 }

@@ -41,7 +41,10 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 			MayJournal: func() bool { return node == nil || !node.Joined() || node.ClusterState().Level >= broker.Level7 },
 			Waiting:    func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) },
 		},
-		Clock:     ageclock.Open(ageclock.Options{Source: s.opt.Clock, FS: data.FS, Path: filepath.Join(data.Path, "age-clock"), Logger: s.log}),
+		Clock: ageclock.Open(ageclock.Options{
+			Source: s.opt.Clock, FS: data.FS, Logger: s.log,
+			Path: filepath.Join(data.Path, "age-clock"), StorePath: filepath.Join(data.Path, "logs", "retention-clock"),
+		}),
 		Cleaner:   cleaner.New(s.log, cleanerLimits(cfg)),
 		Progress:  cleaner.Dir{FS: data.FS, Path: filepath.Join(data.Path, "cleaner"), Logger: s.log},
 		Removals:  removal.Dir{FS: data.FS, Path: filepath.Join(data.Path, "removed")},

@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -111,4 +112,28 @@ func TestTombstoneStaysForItsTimeUnderAWrongClock(t *testing.T) {
 			wantAfterPass(1)
 		})
 	}
+}
+
+func TestReplacedBrokerWithAWrongClockKeepsTheMessages(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{})
+		js, _ := scenario.CreateStream(t, c.Brokers[0], jetstream.StreamConfig{Name: "t", MaxAge: clockDay, Replicas: 3})
+		scenario.Publish(t, js, "t", "a")
+		b := c.Broker(c.WaitInSync("t")[0].Leader)
+		<-time.After(5 * time.Second)
+		b.Stop()
+		b.Wipe()
+		sim.SetClock(c, b, clockYear)
+		b.Start()
+		for c.WaitInSync("t")[0].Leader != b.ID {
+			leader := c.Broker(c.WaitInSync("t")[0].Leader)
+			leader.Stop()
+			leader.Start()
+		}
+		<-time.After(10 * time.Second)
+		scenario.WantMessages(t, b, "t", "a")
+		if !strings.Contains(b.Log(), "far from the saved time") {
+			t.Error("the broker has not taken the time of the others")
+		}
+	})
 }
