@@ -10,7 +10,7 @@ import (
 )
 
 func TestRequestsFromWebPages(t *testing.T) {
-	s := New(func(bool) error { return errors.New("a disk is full") })
+	s := New(func(Probe) error { return errors.New("a disk is full") })
 	tests := []struct {
 		name, method, site string
 		want               int

@@ -21,8 +21,8 @@ func TestProbeHasNoNamesOnceThereAreUsers(t *testing.T) {
 			t.Fatal("the directory was not marked")
 		}
 		for reason, serves := range map[error]bool{errors.New("payroll is offline"): false, errors.Join(web.Warnings{"payroll lags"}): true} {
-			h.is(func(bool) error { return reason })
-			got := h.now(false)
+			h.is(func(web.Probe) error { return reason })
+			got := h.now(web.Probe{})
 			if _, warns := errors.AsType[web.Warnings](got); warns != serves || strings.Contains(got.Error(), "payroll") == hasUsers {
 				t.Errorf("with users %v, %q becomes %q", hasUsers, reason, got)
 			}
