@@ -161,6 +161,10 @@ func (r *restoring) choose() (*run, error) {
 		for i := range one.Logs { // the server does not need them
 			one.removed, one.Logs[i].Removed = append(one.removed, one.Logs[i].Removed), nil
 		}
+		if slices.Contains(r.settings, "tier=off") { // only tiered topics may have these
+			delete(one.Settings, "local.time")
+			delete(one.Settings, "local.bytes")
+		}
 		for _, pair := range r.settings {
 			key, value, _ := strings.Cut(pair, "=")
 			one.Settings[key] = value

@@ -36,7 +36,7 @@ type Alteration struct {
 
 	tier          catalog.Tier         // replaces one with the same id; zero: no change
 	state         func(*catalog.Topic) // changes the state of a release, a takeover or a restore; nil: no change
-	needsClosed   bool                 // the change completes a release, unless a takeover has cancelled it
+	needsClosed   bool                 // the change ends a release, unless another request has done so
 	needsAttached bool                 // the change is for an attached topic, and may add partitions to it
 }
 

@@ -206,7 +206,7 @@ func (hc *HealthCheck) examineDisk(f *findings) {
 		f.add(problemMissingFiles, true, hc.missingFiles(), "stop the server and put the files back; for the ways without them, see docs/troubleshoot.md")
 		f.add(problemQuarantine, false, describe(hc.data.Quarantined(), "%s in the data directory is a log that was set aside"),
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
-		f.add(problemDiscarded, false, describe(hc.data.Discarded(), "%s in the data directory has logs that a takeover has replaced"),
+		f.add(problemDiscarded, false, describe(hc.data.Discarded(), "%s in the data directory has logs that a takeover or release has set aside"),
 			"they may be the last copy of their records; save these with trunkline log dump before you delete the folder")
 		f.add(problemOutdated, false, hc.pool.Outdated(), "run trunkline plugin reload with --all, or undo the change; the next start of the broker takes it")
 		withoutTopic, movedAway := hc.strayLogs()

@@ -68,7 +68,7 @@ func (tg *Tiering) examine(f *findings) {
 		"trunkline log repair, which loses only the damaged batch; see docs/troubleshoot.md")
 	report(problemTierDamage, true, "check tier.url and the bucket's lifecycle rules; restore the object, or for a manifest any earlier copy; "+
 		"a reader can continue after a lost object, whereas trunkline topic trim also deletes all earlier records")
-	report(problemTierBacklog, false, "it is retried by itself, and the local log grows meanwhile; check the broker's log, and its bandwidth to the bucket")
+	report(problemTierBacklog, false, "it is retried by itself, and the local log grows meanwhile; check the broker's log, the free space in the bucket, and the bandwidth to it")
 	report(problemTierUpkeep, false, "it is retried by itself; check the metadata store, the permissions in the bucket, and the broker's log")
 	report(problemTierObjects, false, "raise local.bytes, local.time, segment.bytes or segment.time for larger objects, or lower the retention")
 }

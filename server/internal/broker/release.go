@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -12,6 +13,9 @@ import (
 )
 
 const releaseFeature = "the release of a topic"
+
+// releaseTime is below the silence after which clients give their connection up.
+const releaseTime = time.Minute
 
 func setClosed(isClosed bool) func(*catalog.Topic) {
 	return func(m *catalog.Topic) { m.Closed = isClosed }
@@ -25,7 +29,7 @@ func (at *Attachments) Release(ctx context.Context, t *Topic) (shown answer.Tier
 		return shown, errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s is not tiered", t.Meta.Name),
 			"set tier=on first, or move it with trunkline backup and trunkline restore")
 	}
-	ctx, cancel := context.WithTimeout(ctx, tierRequestTime)
+	ctx, cancel := context.WithTimeout(ctx, releaseTime)
 	defer cancel()
 	wasAttached := t.IsAttached()
 	if !wasAttached {
@@ -45,7 +49,10 @@ func (at *Attachments) Release(ctx context.Context, t *Topic) (shown answer.Tier
 
 func (at *Attachments) release(ctx context.Context, t *Topic) error {
 	owner := at.tiering.owner
-	if err := owner.CheckTopic(ctx, t.Meta.Tier); err != nil { // without the bucket, the publishers would stop in vain
+	if err := owner.CheckTopic(ctx, t.Meta.Tier); err != nil {
+		return err
+	}
+	if err := at.tiering.probe(ctx); err != nil { // with a full or failing bucket, the publishers would stop in vain
 		return err
 	}
 	if err := at.levels.Prepare(Level8, releaseFeature); err != nil {

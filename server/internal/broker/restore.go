@@ -93,6 +93,9 @@ func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
 		return nil
 	case t.Set.Restoring:
 		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is being restored from another backup or run", r.Name), "complete that restore, or delete the topic")
+	case t.Meta.Tier.ID != "" && r.TierID != "" && t.Meta.Tier.ID != r.TierID && t.Meta.Origin == "":
+		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and the backup has another tiered topic of that name", r.Name),
+			"choose other topics with --topic, or rename it: trunkline tier release, then topic rm, then tier takeover with --as")
 	case t.IsAttached() && t.Meta.Tier.ID == r.TierID && t.Meta.ID != r.ID:
 		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and is read-only", r.Name),
 			"to add the backup's groups to it, first run trunkline tier takeover "+r.Name)

@@ -25,6 +25,12 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 	if err != nil || r.DryRun {
 		return t, err
 	}
+	isReleased := slices.ContainsFunc(a.source.Parts, func(p tiered.Part) bool { return p.Released })
+	isOwned := t != nil && !plan.isForeign && t.Meta.Tier == catalog.Tier{ID: a.source.ID, Owner: a.source.Owner}
+	if isOwned && t.Meta.Closed && !isReleased { // this cancels a release without a write to the bucket, which may be full
+		a.warnings = nil
+		return t, at.alter(ctx, t, Alteration{state: setClosed(false), needsClosed: true})
+	}
 	if err := at.levels.Prepare(plan.level, takeoverFeature); err != nil { // before an owner is stored
 		return nil, err
 	}
@@ -36,8 +42,7 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 	if err := at.awaitNoDeletion(ctx, owned); err != nil {
 		return nil, err
 	}
-	isReleased := slices.ContainsFunc(a.source.Parts, func(p tiered.Part) bool { return p.Released })
-	if t != nil && t.Meta.Tier == owned && !t.Meta.Closed && !isReleased { // a repetition must not interrupt the publishers
+	if t != nil && t.Meta.Tier == owned && !isReleased { // a repetition must not interrupt the publishers
 		err := at.syncAll(ctx, t)
 		if !errors.Is(err, errMismatch) && !mayDiscard(err, r.DiscardLocal) {
 			a.warnings = nil
@@ -124,7 +129,7 @@ func (at *Attachments) serveInstead(ctx context.Context, t *Topic, a *attachment
 		}
 	}
 	if t != nil && !t.IsAttached() {
-		if err := at.alter(ctx, t, Alteration{tier: attachedTo(a.source.ID), state: setClosed(false)}); err != nil {
+		if err := at.alter(ctx, t, Alteration{tier: attachedTo(a.source.ID), state: setClosed(true)}); err != nil {
 			return nil, err
 		}
 	}

@@ -96,8 +96,8 @@ func (a *attachment) warnOfMissing(t *Topic, isForeign bool) {
 }
 
 func (a *attachment) warnOfDiscard(allKeepLogs bool) {
-	a.warn("If a local log differs from the bucket or has no leader, %s loses the local records of all partitions and the committed offsets "+
-		"of its groups. The logs move to the folder %s in the data directories.", a.name, datadir.DiscardedName)
+	a.warn("If a local log differs from the bucket or has no leader, %s loses the local records of all partitions, its JetStream consumers, "+
+		"and the committed offsets of its groups. Kafka's consumers then follow auto.offset.reset. The logs move to the folder %s in the data directories.", a.name, datadir.DiscardedName)
 	if !allKeepLogs {
 		a.warn("Brokers with an earlier version delete these logs instead.")
 	}

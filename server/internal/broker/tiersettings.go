@@ -101,7 +101,7 @@ func (tg *Tiering) checkAlteration(t *Topic, next *setting.Topic, a *Alteration)
 	switch {
 	case a.needsAttached && !t.IsAttached(), a.tier.ID != "" && a.tier.ID != t.Meta.Tier.ID && a.tier.ID != t.Meta.OriginTier:
 		return errOvertaken
-	case a.needsClosed && !t.Meta.Closed:
+	case a.needsClosed && (!t.Meta.Closed || t.IsAttached()):
 		return errOvertaken
 	case a.needsAttached:
 	case t.IsAttached() && (turnsOff || a.transactions || a.Partitions > t.Meta.Partitions):

@@ -95,8 +95,8 @@ type History struct {
 	// Transactions is set, for good, before a log of the topic gets its first transaction.
 	Transactions bool `json:"transactions,omitempty"`
 	Tier         Tier `json:"tier,omitzero"`
-	// Closed means that a tiered topic accepts no records, because it is changing its owner or its history. If it is
-	// attached, its deletion keeps the local logs.
+	// Closed means that a tiered topic accepts no records, because it is changing its owner or its history. Its deletion
+	// keeps that history and the local logs.
 	Closed bool `json:"closed,omitempty"`
 	// RetentionPaused is set by a takeover, until an operator confirms or changes the retention.
 	RetentionPaused bool `json:"retention_paused,omitempty"`
@@ -330,7 +330,7 @@ func Delete(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 }
 
 func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
-	grave := Tombstone{Name: t.Name, ID: t.ID, Partitions: t.Partitions, Storage: t.Storage, KeepsLogs: t.Tier.Attached && t.Closed}
+	grave := Tombstone{Name: t.Name, ID: t.ID, Partitions: t.Partitions, Storage: t.Storage, KeepsLogs: t.Closed}
 	if t.Grow != nil {
 		grave.Partitions = t.Grow.Partitions
 	}
@@ -355,7 +355,7 @@ func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 		Deletes: []string{TopicsPrefix + t.Name, namesPrefix + address.Fold(t.Name)},
 	}
 	var next Tier
-	if t.IsMerging() { // giving up a restore must not delete the history
+	if t.IsMerging() || t.Closed { // giving up a restore or a release must not delete the history
 		next = Tier{ID: t.Tier.ID, Attached: true}
 	}
 	addTierChange(&txn, t.Name, t.Tier, next)

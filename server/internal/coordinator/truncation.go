@@ -121,3 +121,21 @@ func (g *Group) followTruncations() (isDone bool) {
 	g.reassignLocked()
 	return isDone
 }
+
+// rejoinReaders makes Kafka's classic members join again when a tiered topic that they read is created. A takeover that
+// discards the local logs replaces its topic so quickly that these clients would keep their offsets.
+func (w *topicWatcher) rejoinReaders(created []string) {
+	for _, name := range created {
+		t := w.env.broker.Topics().Lookup([]byte(name))
+		if t == nil || !t.Set.Tier.IsOn {
+			continue
+		}
+		for _, g := range w.groups.all() {
+			g.mu.Lock()
+			if !g.deleted && g.kinds.currentLocked().subscribesLocked(name) {
+				g.kinds.endLocked(ending{cause: positionsMoved})
+			}
+			g.mu.Unlock()
+		}
+	}
+}

@@ -112,6 +112,7 @@ func (w *topicWatcher) passChangesOn() (concerned []*Group, _ <-chan struct{}) {
 	for _, g := range concerned {
 		g.topicsChanged(names, !isComplete || len(altered) > 0)
 	}
+	w.rejoinReaders(names)
 	if !hasNames || len(names) > 0 {
 		w.findMissing(names)
 	}

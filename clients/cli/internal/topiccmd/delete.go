@@ -141,7 +141,12 @@ func (cs *commands) deleteTopic(ctx context.Context, c *trunkline.Client, name s
 	if f.DryRun {
 		return cs.dryDelete(ctx, c, name)
 	}
-	if err := cs.shell.Confirm(ctx, f.Yes, "Delete the topic "+name+" and all its records?"); err != nil {
+	question := "Delete the topic " + name + " and all its records?"
+	if !cs.shell.JSON && isAttached(ctx, c, name) {
+		cs.shell.Note("%s is attached, so its uploaded records stay in the bucket.", name)
+		question = "Detach the topic " + name + "?"
+	}
+	if err := cs.shell.Confirm(ctx, f.Yes, question); err != nil {
 		return err
 	}
 	if err := c.DeleteTopic(ctx, name); err != nil {
@@ -152,6 +157,16 @@ func (cs *commands) deleteTopic(ctx context.Context, c *trunkline.Client, name s
 	}
 	_, err := fmt.Fprintf(cs.shell.Out, "deleted %s\n", name)
 	return err
+}
+
+// isAttached returns false if that is not known. It asks only the leaders of tiered topics, which may be offline.
+func isAttached(ctx context.Context, c *trunkline.Client, name string) bool {
+	m, err := c.Metadata(ctx, name)
+	if err != nil || m.Topics[0].Settings["tier"] != "on" {
+		return false
+	}
+	t, err := c.TopicInfo(ctx, name)
+	return err == nil && slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Tier != nil && p.Tier.Attached })
 }
 
 // dryDelete prints the content of a topic without deleting it.

@@ -7,6 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/server/internal/classic"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -159,5 +163,34 @@ func TestOldCopyLeavesItsOpenTransactionToTheBucket(t *testing.T) {
 		<-time.After(2 * time.Minute)
 		expect(t, snapshot, "TIER TAKEOVER t", "owned")
 		wantValues(t, snapshot, "t", 0, "a b open c")
+	})
+}
+
+func TestDeletionDuringAReleaseKeepsAllRecords(t *testing.T) {
+	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, b *testcluster.Broker) {
+		expect(t, b, "TOPIC ALTER t segment.time=1h", "+OK", "SEND t/0 c", "+OK")
+		fail(bucket, errAway, func(call membucket.Call) bool { return strings.Contains(call.Key, "/0/0") })
+		line := b.Line()
+		line.Send("TIER RELEASE t\n")
+		<-time.After(time.Minute)
+		scenario.Expect(t, line, "-ERR STORAGE_UNAVAILABLE 'the release of t/0 is incomplete…")
+		expect(t, b, "TOPIC DELETE t", "+OK", "CLUSTER INFO", "discarded_logs")
+		bucket.Intercept(nil)
+		<-time.After(3 * delay)
+		expect(t, b, "TIER ATTACH t", "attached")
+		wantValues(t, b, "t", 0, "a b")
+	})
+}
+
+func TestClassicMemberJoinsAgainWhenItsTopicIsReplacedFromTheBucket(t *testing.T) {
+	withHistory(t, func(t *testing.T, _ *membucket.Bucket, _ *testcluster.Cluster, b *testcluster.Broker) {
+		expect(t, b, "TIER RELEASE t", "released")
+		joined := dialKafka(t, b).Ask(&kmsg.JoinGroupRequest{
+			Version: 2, Group: "g", SessionTimeoutMillis: 30_000, RebalanceTimeoutMillis: 30_000, ProtocolType: "consumer",
+			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: classic.EncodeSubscription([]string{"t"})}},
+		}).(*kmsg.JoinGroupResponse)
+		askKafka(t, b, &kmsg.SyncGroupRequest{Group: "g", Generation: joined.Generation, MemberID: joined.MemberID}, nil)
+		expect(t, b, "TOPIC DELETE t", "+OK", "TIER TAKEOVER t", "owned")
+		askKafka(t, b, &kmsg.HeartbeatRequest{Group: "g", Generation: joined.Generation, MemberID: joined.MemberID}, kerr.UnknownMemberID)
 	})
 }

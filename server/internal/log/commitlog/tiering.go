@@ -161,7 +161,7 @@ func (t *tieredLog) awaitManifest(ctx context.Context) {
 // ErrAttached returns the refusal of a change to an attached topic.
 func ErrAttached(topic string) *errcode.Error {
 	return errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is attached from the bucket, and is read-only", topic),
-		"to write to it, run trunkline tier release at its owner, if it has one, and then here trunkline tier takeover "+topic)
+		"write to it in the cluster that owns it; only if this cluster is to own it, run trunkline tier takeover "+topic)
 }
 
 // admitTiered returns why a tiered partition refuses a write group, or nil.

@@ -23,6 +23,7 @@ func (t *tieredLog) checkOpenLocked(g *writeGroup) *errcode.Error {
 	set := t.part.cfg.settings()
 	m := t.cold.Manifest()
 	isClosed := set.Tier != nil && set.Tier.IsClosed
+	t.isSealed = t.isSealed && isClosed // a release can be cancelled
 	switch {
 	case t.term.identity.IsAttached:
 		return ErrAttached(t.part.Name.Topic)
