@@ -92,7 +92,7 @@ func (at *Attachments) releasePartition(ctx context.Context, t *Topic, id int) e
 		}
 		if result.Mismatch != "" || syncPauses.Wait(ctx, try) != nil {
 			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the release of %s is incomplete: %s", t.name(id).Address(), reason),
-				"the topic stays read-only; repeat the request, or cancel the release with trunkline tier takeover "+t.Meta.Name)
+				"the topic is read-only until you repeat the request, or cancel the release with trunkline tier takeover "+t.Meta.Name)
 		}
 	}
 }

@@ -101,7 +101,7 @@ func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
 			"to add the backup's groups to it, first run trunkline tier takeover "+r.Name)
 	}
 	return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and a restore overwrites nothing", r.Name),
-		"choose other topics with --topic; deleting it would lose the records that it has got since the backup, so back it up first")
+		"choose other topics with --topic, or delete it, which loses its records that the backup lacks")
 }
 
 // restoreWriteBytes is the size of a group of records in the log.

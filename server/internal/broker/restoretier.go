@@ -59,7 +59,7 @@ func forgetOrigin(m *catalog.Topic) {
 // checkCopy returns an error unless a restored topic can continue with its original history without losing a record.
 func checkCopy(ctx context.Context, t *Topic, source *tiered.Topic) error {
 	hasChanged := errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s has got new records or partitions since its restore", t.Meta.Name),
-		fmt.Sprintf("read the original history with trunkline tier attach %s --as NAME; the restored copy has the id %s", source.ID, t.Meta.Tier.ID))
+		fmt.Sprintf("read the original history with trunkline tier attach %s --as NAME (the restored copy has the id %s)", source.ID, t.Meta.Tier.ID))
 	if int(t.Meta.Partitions) != len(t.Meta.OriginEnds) || t.Meta.Partitions > source.Partitions {
 		return hasChanged
 	}

@@ -263,8 +263,9 @@ func (w *world) mustProgress(a *action, t *topic) bool {
 	if w.moving {
 		survived &^= metadata // a change of the leader may be half done
 	}
+	reads := a.writer == nil || a.needs&mayConsume != 0
 	for _, i := range w.recent {
-		if i.tiers && !i.hidden && t.kind.tiered && a.writer == nil { // it may need old records
+		if i.tiers && !i.hidden && t.kind.tiered && reads { // it may need old records
 			return false
 		}
 		survived &= i.outage
