@@ -133,6 +133,9 @@ func (w *writer) writeAll(ctx context.Context) error {
 					return err
 				}
 			}
+			if b.BaseOffset() < from && w.topic.state.Merged != nil { // after a trim, the bucket can end inside a batch
+				return w.addRest(ctx, b)
+			}
 			if err := w.fill(ctx, b.BaseOffset()); err != nil {
 				return err
 			}
@@ -146,6 +149,29 @@ func (w *writer) writeAll(ctx context.Context) error {
 		return err
 	}
 	return w.flush(ctx)
+}
+
+// addRest adds the records of a batch that the log lacks, each in a batch of its own.
+func (w *writer) addRest(ctx context.Context, b record.Batch) error {
+	var reader codec.Reader
+	reader.Reset(b, int(codec.BatchLimit(len(b))))
+	defer reader.Close()
+	var builder record.Builder
+	var r record.Record
+	for off, ok := reader.Next(&r); ok; off, ok = reader.Next(&r) {
+		if off < w.next {
+			continue
+		}
+		if err := w.fill(ctx, off); err != nil {
+			return err
+		}
+		builder.Reset(nil)
+		builder.Append(&r)
+		if err := w.add(ctx, builder.Finish(off, 0)); err != nil {
+			return err
+		}
+	}
+	return reader.Err()
 }
 
 // fill adds empty batches up to an offset. They stand for the time before the start of the log, and for its gaps.

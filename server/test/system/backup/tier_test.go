@@ -136,6 +136,14 @@ func TestRestoredGroupGetsTheRecordsThatHaveReusedItsOffsets(t *testing.T) {
 	s.next.wantNumbers("orders --group g", 101, 110)
 }
 
+func TestRestoreContinuesABucketThatEndsInsideABatch(t *testing.T) {
+	s := startTiered(t)
+	s.publish(11, 15)
+	s.run("trunkline topic trim orders/0@12 && trunkline backup nightly", 0)
+	s.follow("takeover.md", "Recover after a disaster", ".")
+	s.next.wantNumbers("orders@earliest", 13, 15)
+}
+
 func TestDrillLeavesTheOwnerAlone(t *testing.T) {
 	s := startTiered(t)
 	s.run("trunkline backup nightly && trunkline restore nightly -s $NEW", 0)
