@@ -169,11 +169,11 @@ func TestRestoreAttachAndTakeOverATieredTopic(t *testing.T) {
 	scenario.AwaitAnswer(t, owner.server, "TIER LIST", `"offsets":20000`)
 	harness.Eventually(t, "the deleted topic is marked", func() bool { return strings.Count(scenario.Query(u.server, "TIER LIST"), `"id"`) == 1 })
 	u.expect(
-		"GET /tier", `200 {"url":"file://…"state":"detached"}]}`,
+		"GET /tier", `200 {"url":"file://…"state":"detached","copy_of":"…"}]}`,
 		"POST /tier/t/attach?as=", refusal(400, "BAD_NAME"),
-		"POST /tier/t/attach?as=old", `200 …"state":"attached","topic":"old"}`,
+		"POST /tier/t/attach?as=old", `200 …"state":"attached","topic":"old",…}`,
 		"GET /topics/old/records?limit=1", `200 …"value":"10001"…`,
-		"POST /tier/t/takeover?discard_local", `200 …"state":"owned","topic":"old"}`,
+		"POST /tier/t/takeover?discard_local", `200 …"state":"owned","topic":"old",…may be missing…}`,
 		"POST /topics/old/records x", `200 …"offset":30000,…`,
 	)
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
@@ -105,6 +106,8 @@ func TestSettingsListTheDefaultsOfGroups(t *testing.T) {
 	}
 	// A group shows only the settings that apply to it, so the one with the most comes first.
 	console, defaults := harness.NewConsole(t, harness.Start(t).Client), map[string]string{"filter": ""}
+	defaults["session_timeout"] = group.KafkaSession.String() // a group shows these two only when they are set
+	defaults[group.HeartbeatSetting] = group.KafkaHeartbeat.String()
 	for _, group := range [][2]string{{"t:a", "--set share=records --set ack=explicit"}, {"t:b", "--set share=records"}, {"c", ""}} {
 		out, _ := console.Run(t, fmt.Sprintf("trunkline group create %[1]s %[2]s >/dev/null && trunkline group info %[1]s --json", group[0], group[1]))
 		var info struct{ Settings map[string]string }
