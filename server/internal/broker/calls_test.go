@@ -13,7 +13,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callApply, topicArgs{"t"}, `{"name":"apply","topic":"t"}`)
 	calltest.Command(t, callElect, partitionArgs{Topic: "t"}, `{"name":"elect","topic":"t"}`)
 	calltest.Command(t, callReserved, topicArgs{"t"}, `{"name":"reserved","topic":"t"}`)
-	calltest.Command(t, callFlag, flagArgs{"t"}, `{"name":"flag_transactions","topic":"","topic_id":"t"}`)
+	calltest.Command(t, callFlag, flagArgs{TopicID: "t"}, `{"name":"flag_transactions","topic":"","topic_id":"t"}`)
 	calltest.Command(t, callRecent, topicArgs{"t"}, `{"name":"recent","topic":"t"}`)
 	calltest.Command(t, callStart, pluginArgs{request.Plugin{Kind: "k", Name: "n"}}, `{"name":"start","topic":"","plugin":{"Kind":"k","Name":"n"}}`)
 	calltest.Command(t, callRestores, call.NoArgs{}, `{"name":"restores","topic":""}`)
