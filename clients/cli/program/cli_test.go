@@ -170,9 +170,9 @@ func TestTopicCommands(t *testing.T) {
 			outcome{5, "", taught("trunkline: topic no: UNKNOWN_TOPIC: no no", "")}},
 		{"info misspelt", "topic info ordres", "", []string{"> TOPIC INFO ordres\n< -ERR UNKNOWN_TOPIC 'no ordres; make it'\n" + topics("one", "orders")},
 			outcome{5, "", taught("trunkline: topic ordres: UNKNOWN_TOPIC: no ordres; did you mean orders?", "make it")}},
-		{"rm", "topic rm one", "", []string{notStored, "> TOPIC DELETE one\n< +OK one"}, outcome{0, "deleted one\n", ""}},
+		{"rm", "topic rm one", "", []string{notStored + "> TOPIC DELETE one\n< +OK one"}, outcome{0, "deleted one\n", ""}},
 		{"rm json", "topic rm one --json", "", []string{"> TOPIC DELETE one\n< +OK one"}, outcome{0, "{\"name\":\"one\"}\n", ""}},
-		{"not allowed", "topic rm one", "", []string{notStored, "> TOPIC DELETE one\n< -ERR NOT_ALLOWED 'no; ask'"},
+		{"not allowed", "topic rm one", "", []string{notStored + "> TOPIC DELETE one\n< -ERR NOT_ALLOWED 'no; ask'"},
 			outcome{4, "", taught("trunkline: delete topic one: NOT_ALLOWED: no", "ask")}},
 	})
 }
