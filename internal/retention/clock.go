@@ -1,4 +1,4 @@
-// Package retention decides which records are deleted and measures their age. The time of day can be wrong, and deleted
+// Package retention measures the age of records, for stores and the server. The time of day can be wrong, and deleted
 // records do not return when it is corrected. Therefore the clock measures elapsed time and follows the time of day at
 // once only over small differences.
 //

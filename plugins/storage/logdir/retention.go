@@ -7,7 +7,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/retention"
+	"github.com/trunkline-mq/trunkline/plugins/internal/retention"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )

@@ -44,6 +44,7 @@ var layers = map[string][]string{
 	"plugins/internal/failpoint": {},
 	"plugins/internal/fixture":   {},
 	"plugins/internal/rpcerror":  {},
+	"plugins/internal/retention": {},
 	"plugins/storage":            {"protocol"},
 	"plugins/partitioner":        {"protocol"},
 	"plugins/metadata":           {"protocol"},
@@ -65,9 +66,9 @@ var layers = map[string][]string{
 	"plugins/objects/s3":            {"plugins/objects"},
 
 	// What ships is written as a third party's plugin is: contract, protocol, and a file system.
-	"plugins/storage/filelog":    {"plugins/storage", "protocol", "plugins/internal/failpoint"},
-	"plugins/storage/archive":    {"plugins/storage", "protocol"},
-	"plugins/storage/memory":     {"plugins/storage", "protocol"},
+	"plugins/storage/filelog":    {"plugins/storage", "plugins/internal/retention", "protocol", "plugins/internal/failpoint"},
+	"plugins/storage/archive":    {"plugins/storage", "plugins/internal/retention", "protocol"},
+	"plugins/storage/memory":     {"plugins/storage", "plugins/internal/retention", "protocol"},
 	"plugins/partitioner/jump":   {"plugins/partitioner", "protocol"},
 	"plugins/partitioner/stated": {"plugins/partitioner", "protocol"},
 	"plugins/metadata/embedded":  {"plugins/metadata", "protocol"},
@@ -81,7 +82,7 @@ var layers = map[string][]string{
 	"plugins/metadata/zookeeper/zookeepertest": {},
 	"plugins/metadata/etcd/etcdtest":           {},
 
-	"plugins/storage/logdir": {"plugins/storage", "plugins/internal/failpoint", "protocol"},
+	"plugins/storage/logdir": {"plugins/storage", "plugins/internal/retention", "plugins/internal/failpoint", "protocol"},
 	// It has the options of logdir, so that both kinds of logs are opened in the same way.
 	"plugins/storage/stream":       {"plugins/storage", "plugins/storage/logdir", "protocol"},
 	"plugins/host":                 {"plugins/internal/handshake"},

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/retention"
+	"github.com/trunkline-mq/trunkline/plugins/internal/retention"
 )
 
 func TestExpired(t *testing.T) {

@@ -1,3 +1,4 @@
+// Package retention decides which records a store deletes.
 package retention
 
 import (
