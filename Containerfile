@@ -1,4 +1,4 @@
-# The container image; docs/containers.md shows how to run it. "make image" prepares the files and builds it without an
+# The container image; docs/guides/containers.md shows how to run it. "make image" prepares the files and builds it without an
 # engine, so only the forms that packaging/internal/image knows may stand here. After that, an engine can build it too:
 #
 #   podman build --format docker -t trunkline .

@@ -253,12 +253,16 @@ lint-go: ## check formatting, go vet, staticcheck and the house rules
 	$(TOOL_GC) GOMEMLIMIT=3GiB $(GO) run -exec 'env $(TESTEXEC)' $(STATICCHECK) ./...
 	$(GO) test -vet=off -count=1 ./server/internal/lint
 
+# example prints the block of a guide that has the kind and the name $(1), without the indentation of its step.
+example = awk -v title="$(1)" '/^ *```/ { at = index($$0, "`"); shown = substr($$0, at + 3) == title; next } \
+	shown { print substr($$0, at) }' docs/guides/*.md
+
 # The examples of the manual are checked as files. Tests need no types.
 PYTHON_FILES = $(shell find clients internal packaging plugins protocol server -name '*.py' -not -path '*/node_modules/*') $(PYTHON_EXAMPLES:%=bin/tools/%)
 PYTHON_EXAMPLES := worker.py receipts.py
 lint-python: python-tools ## check the Python code with ruff and mypy
 	@for name in $(PYTHON_EXAMPLES); do \
-		sed -n '/^```python '$$name'$$/,/^```$$/{/^```/!p;}' docs/*.md >bin/tools/$$name && [ -s bin/tools/$$name ] || exit 1; done
+		$(call example,python $$name) >bin/tools/$$name && [ -s bin/tools/$$name ] || exit 1; done
 	$(VENV)/bin/ruff check -q $(PYTHON_FILES)
 	$(VENV)/bin/ruff format -q --diff $(PYTHON_FILES)
 	$(VENV)/bin/python3 -m mypy --strict --cache-dir bin/tools/mypy-cache $(filter-out server/test/%,$(PYTHON_FILES))
@@ -283,10 +287,10 @@ bench-peers: PEERS := true
 bench-peers: ROUND := 2s
 bench-peers: export CGO_ENABLED := 0
 bench-peers: export TRUNKLINE_TEST_REQUIRE := 1
-bench-peers: ## measure beside Kafka and JetStream, and rewrite docs/benchmarks.md; as root on Debian it installs what it needs
+bench-peers: ## measure beside Kafka and JetStream, and rewrite docs/reference/benchmarks.md; as root on Debian it installs what it needs
 	$(call apt-install,$(BENCH_PACKAGES))
 	$(GO) test -run '^$$' -bench 'Peers$$' -benchtime 1x -timeout 0 ./server/test/bench \
-		-rows '$(ROWS)' -rounds $(ROUNDS) -round $(ROUND) -peers=$(PEERS) -other '$(abspath $(OTHER))' -page '$(CURDIR)/docs/benchmarks.md'
+		-rows '$(ROWS)' -rounds $(ROUNDS) -round $(ROUND) -peers=$(PEERS) -other '$(abspath $(OTHER))' -page '$(CURDIR)/docs/reference/benchmarks.md'
 
 # Each fuzz target for FUZZTIME; go test takes one at a time. FUZZTIME=10s is a quick look.
 fuzz: ## run each fuzz target for FUZZTIME

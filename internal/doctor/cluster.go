@@ -86,7 +86,7 @@ func ExamineDamage(ctx context.Context, network Network, c *answer.Cluster) []Fa
 	return []Fault{{true, fmt.Sprintf("%s/%d@%d is damaged on broker %d and could not be repaired%s", d.Topic, d.Partition, d.Offset, d.Broker, others(all)),
 		"check the disk, and start the brokers that are down; if all replicas have the damage, these records are lost: " +
 			"readers get CORRUPT, and no replica can be added or replaced until trunkline topic trim has deleted them; " +
-			"a trim also deletes all earlier records, so save those first, as docs/troubleshoot.md shows"}}
+			"a trim also deletes all earlier records, so save those first, as docs/guides/troubleshoot.md shows"}}
 }
 
 func damageAt(ctx context.Context, broker Source, cluster string) []answer.DamagedReplica {

@@ -94,7 +94,7 @@ func (d *Report) ignoredConfigs(topics []answer.Topic) {
 		if more := len(names[config]) - 1; more > 0 {
 			where += fmt.Sprintf(" and %d more", more)
 		}
-		d.Note("topics", "docs/settings.md lists those with an effect; remove it with kafka-configs --delete-config",
+		d.Note("topics", "docs/reference/settings.md lists those with an effect; remove it with kafka-configs --delete-config",
 			"Kafka's configuration %s is ignored in topic %s", config, where)
 	}
 }

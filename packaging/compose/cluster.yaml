@@ -1,4 +1,4 @@
-# Three brokers and one ZooKeeper; see docs/containers.md. There are no users, so ports are published only on loopback.
+# Three brokers and one ZooKeeper; see docs/guides/containers.md. There are no users, so ports are published only on loopback.
 #
 #   make image && docker compose -f packaging/compose/cluster.yaml up -d --wait
 name: trunkline-cluster

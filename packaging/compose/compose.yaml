@@ -1,4 +1,4 @@
-# One server; see docs/containers.md. It has no users, so its ports are published only on loopback.
+# One server; see docs/guides/containers.md. It has no users, so its ports are published only on loopback.
 #
 #   make image && docker compose -f packaging/compose/compose.yaml up -d --wait
 name: trunkline

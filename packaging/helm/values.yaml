@@ -1,4 +1,4 @@
-# docs/kubernetes.md has the steps to install, update, grow and shrink a cluster.
+# docs/guides/kubernetes.md has the steps to install, update, grow and shrink a cluster.
 
 # No image is published. Build it with "make image", and push it to your registry.
 image:

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-const page = "../../docs/settings.md"
+const page = "../../docs/reference/settings.md"
 
 func TestPageHasTheTableOfToday(t *testing.T) {
 	text, err := os.ReadFile(page)

@@ -131,7 +131,7 @@ func (d *checkup) login(ctx context.Context, c *trunkline.Client) {
 	defer cancel()
 	switch u, err := c.UserInfo(ctx, ""); {
 	case !c.Info().AuthRequired && (err != nil || u.Name == ""): // earlier versions do not know the request
-		d.Warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/security.md", "the server has no users, so it ignores the login and admits everybody")
+		d.Warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/guides/security.md", "the server has no users, so it ignores the login and admits everybody")
 	case err != nil:
 		d.Fail("login", "try again; if it stays, the server's log says more", "%v", err)
 	case u.Admin:

@@ -150,7 +150,7 @@ func (f *findings) addError(kind string, failed bool, err error, fix string) {
 func (f *findings) addReported(r *Reported) {
 	f.add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
 	f.add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
-	f.add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file; see docs/tls.md")
+	f.add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file; see docs/guides/tls.md")
 	if w := r.OpenStore; r.OpenStoreIsNote {
 		f.health.Notes = append(f.health.Notes, Problem{Kind: problemOpenStore, Broker: f.broker, Count: 1, What: w.What, Fix: w.Fix})
 	} else if w.What != "" {
@@ -172,7 +172,7 @@ func (hc *HealthCheck) Own() Health {
 		f.addReported(r)
 		hc.examineMemory(f, r.Memory)
 	}
-	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/compaction.md")
+	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/guides/compaction.md")
 	f.add(problemLimits, true, hc.failedLimits(), "it is retried by itself; check the disk")
 	hc.addSchedules(f)
 	hc.examineTransactions(f)
@@ -203,7 +203,7 @@ func (hc *HealthCheck) examineDisk(f *findings) {
 		f.addError(problemDiskFailed, true, disk, "check the disk; the broker's log says more")
 	}
 	if !errors.Is(disk, logdir.ErrFrozen) { // otherwise reading may block
-		f.add(problemMissingFiles, true, hc.missingFiles(), "stop the server and put the files back; for the ways without them, see docs/troubleshoot.md")
+		f.add(problemMissingFiles, true, hc.missingFiles(), "stop the server and put the files back; for the ways without them, see docs/guides/troubleshoot.md")
 		f.add(problemQuarantine, false, describe(hc.data.Quarantined(), "%s in the data directory is a log that was set aside"),
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
 		f.add(problemDiscarded, false, describe(hc.data.Discarded(), "%s in the data directory has logs that a takeover or release has set aside"),

@@ -65,7 +65,7 @@ func (tg *Tiering) examine(f *findings) {
 	report(problemTierRelease, false, "repeat trunkline tier release NAME, or run trunkline tier takeover NAME to accept records again")
 	report(problemUnconfirmed, false, "check retention.time and retention.bytes with trunkline topic info NAME, then run trunkline cluster confirm")
 	report(problemTierLocal, true, "another replica mends it by itself; without one, stop the server and replace the log by the result of "+
-		"trunkline log repair, which loses only the damaged batch; see docs/troubleshoot.md")
+		"trunkline log repair, which loses only the damaged batch; see docs/guides/troubleshoot.md")
 	report(problemTierDamage, true, "check tier.url and the bucket's lifecycle rules; restore the object, or for a manifest any earlier copy; "+
 		"a reader can continue after a lost object, whereas trunkline topic trim also deletes all earlier records")
 	report(problemTierBacklog, false, "it is retried by itself, and the local log grows meanwhile; check the broker's log, the free space in the bucket, and the bandwidth to it")

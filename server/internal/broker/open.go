@@ -189,7 +189,7 @@ func notServed(name storage.Partition, err error) *errcode.Error {
 	if errors.Is(err, storage.ErrQuarantined) {
 		fix = "on the server's machine, do what the message says"
 	} else if errors.Is(err, storage.ErrDataMissing) {
-		fix = "put its files back; for the ways without them, see docs/troubleshoot.md"
+		fix = "put its files back; for the ways without them, see docs/guides/troubleshoot.md"
 	}
 	return errcode.Wrap(code, err, fmt.Sprintf("partition %s/%d is offline: %v", name.Topic, name.ID, err), fix)
 }

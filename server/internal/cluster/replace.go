@@ -39,7 +39,7 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	case len(only) > 0:
 		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current copy of %s; restore that directory, "+
 			"or run trunkline cluster elect --unclean if the partition has other replicas or is tiered, which keeps their records; "+
-			"otherwise save the other partitions and delete the topic, as docs/troubleshoot.md shows; "+
+			"otherwise save the other partitions and delete the topic, as docs/guides/troubleshoot.md shows; "+
 			"to join as an additional broker, choose a free --broker-id", ErrRefused, id, listSome(only))
 	}
 	if err := n.checkDead(ctx, s, id); err != nil {

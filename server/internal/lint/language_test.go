@@ -121,7 +121,7 @@ func prose(pages map[string]string) []finding {
 	for name, text := range pages {
 		n, example := 0, false
 		for line := range strings.Lines(text) {
-			if strings.HasPrefix(line, "```") {
+			if strings.HasPrefix(strings.TrimSpace(line), "```") {
 				example = !example
 			}
 			if !example && !strings.HasPrefix(line, "|") && utf8.RuneCountInString(strings.TrimRight(line, "\n")) > 120 {

@@ -18,7 +18,7 @@ func (c *Client) move(ctx context.Context, r request.Move) (answer.ReplicaMoves,
 	if r.Action == request.ListMoves {
 		return answer.ReplicaMoves{Balance: "off", Moves: []answer.ReplicaMove{}, Stuck: []answer.Obstacle{}}, nil
 	}
-	return answer.ReplicaMoves{}, errcode.New(errcode.NotSupported, "this server has no cluster, so there is no other broker to move replicas to", "see docs/cluster.md")
+	return answer.ReplicaMoves{}, errcode.New(errcode.NotSupported, "this server has no cluster, so there is no other broker to move replicas to", "see docs/guides/cluster.md")
 }
 
 // restartCheck says whether a broker may stop now. request.AnyBroker stands for this one.

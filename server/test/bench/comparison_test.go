@@ -22,7 +22,7 @@ type comparison struct {
 	results map[string]result // by id; a row that failed has none
 }
 
-// BenchmarkPeers is make bench-peers. docs/benchmarks.md describes the method.
+// BenchmarkPeers is make bench-peers. docs/reference/benchmarks.md describes the method.
 func BenchmarkPeers(b *testing.B) {
 	describe()
 	chosen := selectRows(*rowList)

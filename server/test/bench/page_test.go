@@ -192,7 +192,7 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 		r := selectRows(id)[0]
 		return result{row: r, beside: r.withServers(r.peer()), ours: one(ours), theirs: one(theirs), other: one(ours / 2), bare: []float64{bare}}
 	}
-	old, err := os.ReadFile("../../../docs/benchmarks.md")
+	old, err := os.ReadFile("../../../docs/reference/benchmarks.md")
 	must(t, err)
 	path := filepath.Join(t.TempDir(), "page.md")
 	must(t, os.WriteFile(path, old, 0o644))

@@ -57,7 +57,7 @@ func sessions(t *testing.T) map[string]string {
 	}
 	pages := map[string]string{"SPEC.md": spec(t)}
 	for _, page := range manual.Pages(os.DirFS(root)) {
-		pages[page] = read(t, filepath.Join(root, page))
+		pages[page] = manual.Read(t, filepath.Join(root, page))
 	}
 	for page, text := range pages {
 		for _, m := range fence.FindAllStringSubmatchIndex(text, -1) {

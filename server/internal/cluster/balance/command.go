@@ -258,7 +258,7 @@ func (s *snapshot) remove(id int32) error {
 	}); names != "" {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d may have the last copy of %s", id, names),
 			"nothing was changed; start it and drain it, or start another broker with a copy in sync; to give the records up, elect another replica; "+
-				"without one, save the other partitions and delete the topic, as docs/troubleshoot.md shows; "+
+				"without one, save the other partitions and delete the topic, as docs/guides/troubleshoot.md shows; "+
 				"a tiered topic keeps its uploads with trunkline tier takeover --discard-local")
 	}
 	if names := s.list(func(p *part) bool { return holds(p) && p.topic != broker.GroupsTopic && s.wanted(p) < p.minInSync }); names != "" {

@@ -80,7 +80,7 @@ func (ws *WebSockets) upgrade(w http.ResponseWriter, r *http.Request) {
 
 var errRemoteWebSocket = errcode.New(errcode.NotAllowed,
 	"this server has no users, so it accepts only WebSockets from its own machine to localhost or 127.0.0.1",
-	"add a user (docs/security.md), or set auth.open_http: true to open this port and the console to everybody")
+	"add a user (docs/guides/security.md), or set auth.open_http: true to open this port and the console to everybody")
 
 func (ws *WebSockets) admit(r *http.Request) *errcode.Error {
 	if !ws.opt.Users.HasUsers() && !ws.opt.Audience.includes(r) {

@@ -19,7 +19,7 @@ const bridgesKey = "bridges"
 
 // bridges reads a list. A text, as in the environment, contains the list in YAML.
 func bridges() kind {
-	return kind{"a list; the page docs/bridges.md has an example", func(c *Config, value any) error {
+	return kind{"a list; the page docs/guides/bridges.md has an example", func(c *Config, value any) error {
 		if text, ok := value.(string); ok {
 			value = []any{}
 			if err := yaml.Unmarshal([]byte(text), &value); err != nil {

@@ -58,12 +58,12 @@ func keys() []key {
 		{"cluster.secret_file", "", "", "File with a secret of at least 16 bytes, the same for all brokers of a cluster, which they prove to each other. Empty: they use one that is in the metadata store, so that everybody who can read the keys there can pass for a broker.",
 			parsed("a file or empty", func(c *Config, s string) error { c.Cluster.SecretFile = s; return nil })},
 		{"cluster.secret", "", "", "The secret itself, in place of cluster.secret_file.", secret(func(c *Config) *string { return &c.Cluster.Secret })},
-		{"cluster.old_secret_file", "", "", "File with the secret that is being replaced, which is accepted too. metadata: the one in the metadata store. See docs/tls.md.",
+		{"cluster.old_secret_file", "", "", "File with the secret that is being replaced, which is accepted too. metadata: the one in the metadata store. See docs/guides/tls.md.",
 			parsed("a file, "+SecretInMetadata+" or empty", func(c *Config, s string) error { c.Cluster.OldSecretFile = s; return nil })},
 		{"cluster.old_secret", "", "", "The old secret itself, in place of cluster.old_secret_file.", secret(func(c *Config) *string { return &c.Cluster.OldSecret })},
 		{"cluster.ca_file", "", "", "PEM file with the authorities of the certificates of other brokers. Empty: tls.ca_file, or without it the authorities of the system.",
 			file(func(c *Config) *string { return &c.Cluster.CAFile })},
-		{"cluster.no_advertise", false, "", "Whether NATS libraries get no addresses of brokers, so that they reconnect only to those that they were given. See docs/addresses.md.",
+		{"cluster.no_advertise", false, "", "Whether NATS libraries get no addresses of brokers, so that they reconnect only to those that they were given. See docs/guides/addresses.md.",
 			boolean(func(c *Config) *bool { return &c.Cluster.NoAdvertise })},
 		{"cluster.balance", "on", "", "Whether the cluster evens out its brokers, and replaces the replicas of dead ones, without a command. The value of the controller counts, so use the same for all brokers.",
 			onOff(func(c *Config) *bool { return &c.Cluster.Balance })},
@@ -126,7 +126,7 @@ func keys() []key {
 		{"cleaner.rate", "100MiB", "", "Maximum bytes per second that the cleaner reads and writes together. 0: no limit.",
 			rate(func(c *Config) *int64 { return &c.Storage.CleanerRate })},
 	}, tierKeys(), pluginKeys(), []key{
-		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each copies streams and subjects into topics, and topics to subjects. See docs/bridges.md.", bridges()},
+		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each copies streams and subjects into topics, and topics to subjects. See docs/guides/bridges.md.", bridges()},
 
 		{"log.level", "info", "", "Minimum level of log messages.", level()},
 		{"log.format", "auto", "", "Log format. auto: console on a terminal, json elsewhere.",

@@ -23,7 +23,7 @@ type TLS struct {
 
 func tlsKeys() []key {
 	return []key{
-		{"tls.cert_file", "", "", "PEM file with the server's certificate, followed by its intermediate ones. With it, clients, HTTP and other brokers use TLS. Turning TLS on or off needs a restart. See docs/tls.md.",
+		{"tls.cert_file", "", "", "PEM file with the server's certificate, followed by its intermediate ones. With it, clients, HTTP and other brokers use TLS. Turning TLS on or off needs a restart. See docs/guides/tls.md.",
 			file(func(c *Config) *string { return &c.TLS.CertFile })},
 		{"tls.key_file", "", "", "PEM file with the key of tls.cert_file.", file(func(c *Config) *string { return &c.TLS.KeyFile })},
 		{"tls.key", "", "", "The key itself, in place of tls.key_file.", privateKey(func(c *Config) *string { return &c.TLS.Key })},

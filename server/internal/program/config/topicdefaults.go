@@ -27,7 +27,7 @@ func topicDefaultKeys() (all []key) {
 		if s.Key == "partitions" || noDefault[s.Key] != "" {
 			continue
 		}
-		effect := fmt.Sprintf("The setting %s of a new topic that names none. Empty: %s.", s.Key, cmp.Or(s.Default, "see docs/settings.md"))
+		effect := fmt.Sprintf("The setting %s of a new topic that names none. Empty: %s.", s.Key, cmp.Or(s.Default, "see docs/reference/settings.md"))
 		all = append(all, key{defaultsPrefix + s.Key, "", "", effect, topicDefault(s)})
 	}
 	return all

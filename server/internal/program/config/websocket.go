@@ -17,7 +17,7 @@ const webSocketListenKey = "websocket.listen"
 
 func webSocketKeys() []key {
 	return []key{
-		{webSocketListenKey, "", "websocket", "Address for the text protocol over WebSocket, such as 127.0.0.1:8767. Empty: there is none. See docs/websocket.md.",
+		{webSocketListenKey, "", "websocket", "Address for the text protocol over WebSocket, such as 127.0.0.1:8767. Empty: there is none. See docs/guides/websocket.md.",
 			parsed("HOST:PORT or empty", func(c *Config, address string) error {
 				if address == "" || address == "-" {
 					return nil

@@ -78,10 +78,10 @@ func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
 	switch anonymous := s.service.Gate().Anonymous(); {
 	case users.IsEmpty() && !at.IP.IsLoopback():
 		return []metadata.Warning{{What: fmt.Sprintf("there are no users, so everybody who reaches %s may read and delete everything", at),
-			Fix: "add an administrator with trunkline user add NAME --admin; see docs/security.md"}}
+			Fix: "add an administrator with trunkline user add NAME --admin; see docs/guides/security.md"}}
 	case users.IsEmpty() && s.http != nil && s.opt.Config.Auth.OpenHTTP != "false":
 		return []metadata.Warning{{What: fmt.Sprintf("there are no users and auth.open_http is on, so everybody that reaches %s may read and delete everything", s.opt.Listeners.HTTPAddress()),
-			Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting; see docs/http.md"}}
+			Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting; see docs/guides/http.md"}}
 	case users.IsEmpty():
 		return nil
 	case users == access.OnlyLocal:
@@ -104,7 +104,7 @@ func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
 	if t := s.certs.tls; t != nil && !t.IsRequired() {
 		all = append(all, metadata.Warning{What: "tls.allow_plain is on, so clients may send passwords and tokens without TLS", Fix: "remove it when all clients use TLS"})
 	} else if t == nil && !at.IP.IsLoopback() {
-		all = append(all, metadata.Warning{What: fmt.Sprintf("clients at %s send passwords and tokens without TLS", at), Fix: "see docs/tls.md"})
+		all = append(all, metadata.Warning{What: fmt.Sprintf("clients at %s send passwords and tokens without TLS", at), Fix: "see docs/guides/tls.md"})
 	}
 	if t := s.certs.tls; t == nil || t.ForClients().ClientCAs == nil {
 		for _, u := range users.Users() {

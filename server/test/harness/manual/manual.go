@@ -4,15 +4,33 @@ package manual
 import (
 	"fmt"
 	"io/fs"
+	"os"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
+	"testing"
 )
 
 // Pages returns the paths of the pages for users in the repository.
 func Pages(repository fs.FS) []string {
-	pages, _ := fs.Glob(repository, "docs/*.md") // the pattern is valid
-	return append([]string{"README.md"}, pages...)
+	overviews, _ := fs.Glob(repository, "docs/*.md") // the patterns are valid
+	inFolders, _ := fs.Glob(repository, "docs/*/*.md")
+	return slices.Concat([]string{"README.md"}, overviews, inFolders)
+}
+
+// Read returns the text of a page. Examples inside numbered steps lose their indentation, as they do when a reader
+// copies them from the rendered page.
+func Read(t testing.TB, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fenced.ReplaceAllStringFunc(string(text), func(block string) string {
+		indentation, _, _ := strings.Cut(block, "```")
+		return strings.ReplaceAll(block[len(indentation):], "\n"+indentation, "\n")
+	})
 }
 
 var (

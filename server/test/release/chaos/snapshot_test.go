@@ -8,7 +8,7 @@ import (
 )
 
 // TestSnapshotOfRunningServerHasAcknowledgedRecords starts a second server on a snapshot of a file system that was taken
-// under load, as docs/backup-upgrade.md recommends it for backups.
+// under load, as docs/guides/backup.md recommends it for backups.
 func TestSnapshotOfRunningServerHasAcknowledgedRecords(t *testing.T) {
 	d := harness.NewDisk(t, "ext4")
 	s := harness.StartOn(t, filepath.Join(d.At, "data"))

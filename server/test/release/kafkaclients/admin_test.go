@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkad"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
@@ -106,9 +107,8 @@ func TestScriptOfTheManualSetsUpAUser(t *testing.T) {
 		install := exec.CommandContext(t.Context(), "install", fileWith(t, launcher), filepath.Join(dir, name)) // a file written here could be busy after a fork
 		scenario.Must(t, install.Run())
 	}
-	manual, err := os.ReadFile("../../../../docs/kafka-admin.md")
-	scenario.Must(t, err)
-	_, script, _ := strings.Cut(string(manual), "```sh add-user.sh\n")
+	page := manual.Read(t, "../../../../docs/guides/kafka-admin.md")
+	_, script, _ := strings.Cut(page, "```sh add-user.sh\n")
 	script, _, _ = strings.Cut(script, "```")
 	script = strings.NewReplacer("127.0.0.1:9092", s.Kafka, "root.properties", loginFile(t, "root")).Replace(script)
 	if !strings.Contains(script, s.Kafka) {

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
 const token = "test-token"
@@ -159,7 +160,7 @@ func (s *apiServer) testUpgrades(t *testing.T) {
 func (s *apiServer) testManual(t *testing.T) {
 	dir := t.TempDir()
 	shell(t, "cp -r %[1]s/packaging %[1]s/conf '%s'", repository, dir)
-	blocks := regexp.MustCompile("(?ms)^```(?:console|yaml (\\S+))\n(.*?)^```$").FindAllStringSubmatch(readFile(t, repository+"/docs/kubernetes.md"), -1)
+	blocks := regexp.MustCompile("(?ms)^```(?:console|yaml (\\S+))\n(.*?)^```$").FindAllStringSubmatch(manual.Read(t, repository+"/docs/guides/kubernetes.md"), -1)
 	if len(blocks) == 0 {
 		t.Fatal("the page has no examples")
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/go-rod/rod/lib/launcher"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
@@ -57,9 +58,8 @@ func TestBrowserAndPythonShareABucketAcrossAFailover(t *testing.T) {
 func buildSite(t *testing.T, site, address string) {
 	t.Helper()
 	node, modules := tools(t)
-	manual, err := os.ReadFile("../../../../docs/websocket.md")
-	scenario.Must(t, err)
-	script := regexp.MustCompile("(?s)```js main.js\n(.*?)```").FindStringSubmatch(string(manual))[1]
+	page := manual.Read(t, "../../../../docs/guides/websocket.md")
+	script := regexp.MustCompile("(?s)```js main.js\n(.*?)```").FindStringSubmatch(page)[1]
 	ctx, cancel := context.WithTimeout(t.Context(), runPatience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, node, "esbuild-wasm/bin/esbuild", "--bundle", "--format=esm", "--outfile="+filepath.Join(site, "main.js"))

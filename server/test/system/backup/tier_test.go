@@ -70,7 +70,7 @@ var numberedCommand = regexp.MustCompile("(?m)^\\d\\. [^`\n]*`((?:trunkline|mv) 
 // follow runs the commands in the numbered steps of a section of the manual, in a directory.
 func (s *site) follow(page, heading, dir string) {
 	s.t.Helper()
-	text, err := os.ReadFile("../../../../docs/" + page)
+	text, err := os.ReadFile("../../../../docs/guides/" + page)
 	must(s.t, err)
 	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n#")

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
@@ -125,10 +126,10 @@ func TestRestartCheckWaitsForTheOtherCopies(t *testing.T) {
 
 func TestManualAddsAFourthBroker(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/moves.md")
-	block := regexp.MustCompile("(?s)```console\n(.*?)```").FindSubmatch(page)
+	page := manual.Read(t, "../../../../docs/guides/moves.md")
+	block := regexp.MustCompile("(?s)```console\n(.*?)```").FindStringSubmatch(page)
 	if block == nil {
-		t.Fatal("the page has no example", err)
+		t.Fatal("the page has no example")
 	}
 	l := up(t, t.TempDir(), "--json")
 	defer l.end(syscall.SIGTERM)
@@ -137,7 +138,7 @@ func TestManualAddsAFourthBroker(t *testing.T) {
 	here := strings.NewReplacer("8771", strconv.Itoa(port+6), "8772", strconv.Itoa(port+7), "2>broker-4.log &", ">broker-4.log 2>&1 & echo $! >pid")
 	console := harness.NewConsole(t, fmt.Sprint("127.0.0.1:", port))
 	defer console.Run(t, "grep -q 'was removed' broker-4.log || kill $(cat pid)")
-	console.Play(t, harness.Steps(t, string(block[1])), here)
+	console.Play(t, harness.Steps(t, block[1]), here)
 }
 
 func TestDrainNamesAnOfflinePartition(t *testing.T) {

@@ -10,28 +10,26 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 const confDir = "../../../../conf/cluster"
 
-// shell matches a block of commands on a page. It may be part of a list.
-var shell = regexp.MustCompile("(?ms)^ *```console\n(.*?)^ *```$")
+// shell matches a block of commands on a page.
+var shell = regexp.MustCompile("(?ms)^```console\n(.*?)^```$")
 
-// TestShippedConfigurationRunsThreeBrokers follows docs/cluster.md. Only addresses, directories, the ensemble
+// TestShippedConfigurationRunsThreeBrokers follows docs/guides/cluster.md. Only addresses, directories, the ensemble
 // and the owner of the secret are other ones.
 func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 	t.Parallel()
 	zk := zookeepertest.Start(t)
-	page, err := os.ReadFile("../../../../docs/cluster.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	page := manual.Read(t, "../../../../docs/guides/cluster.md")
 	config, err := os.ReadFile(filepath.Join(confDir, "trunkline.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	blocks := shell.FindAllStringSubmatch(string(page), -1)
+	blocks := shell.FindAllStringSubmatch(page, -1)
 	if len(blocks) != 2 {
 		t.Fatalf("the page has %d blocks of commands, not one before the start and one after it", len(blocks))
 	}
@@ -39,7 +37,7 @@ func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 	console := harness.NewConsole(t, "127.0.0.1:1")
 	play := func(block string) {
 		t.Helper()
-		steps := harness.Steps(t, strings.ReplaceAll(block, "\n   ", "\n")[3:])
+		steps := harness.Steps(t, block)
 		console.Play(t, steps, strings.NewReplacer("/etc/trunkline", etc, "chown trunkline", "chown $(id -u)"))
 	}
 	play(blocks[0][1])

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -10,18 +9,16 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
-// TestManualSwapsInAPythonPartitioner runs all console blocks of docs/plugins.md.
+// TestManualSwapsInAPythonPartitioner runs all console blocks of docs/guides/plugins.md.
 func TestManualSwapsInAPythonPartitioner(t *testing.T) {
 	t.Parallel()
 	harness.RequirePython(t, harness.Python)
-	page, err := os.ReadFile("../../../../docs/plugins.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	page := manual.Read(t, "../../../../docs/guides/plugins.md")
 	var steps []harness.Step
-	for _, block := range regexp.MustCompile("(?s)```console\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+	for _, block := range regexp.MustCompile("(?s)```console\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		steps = append(steps, harness.Steps(t, block[1])...)
 	}
 	console := harness.NewConsole(t, "")

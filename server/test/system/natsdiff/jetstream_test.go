@@ -47,7 +47,7 @@ var untested = []string{"limits of queues", "erasing", "stored bytes", "restarts
 // readDifferences returns the first column of the manual's table.
 func readDifferences(t *testing.T) map[string]bool {
 	t.Helper()
-	text, err := os.ReadFile("../../../../docs/from-nats.md")
+	text, err := os.ReadFile("../../../../docs/guides/from-nats.md")
 	if err != nil {
 		t.Fatal(err)
 	}

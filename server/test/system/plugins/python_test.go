@@ -27,7 +27,7 @@ func play(t *testing.T, console *harness.Console, session string) {
 	console.Play(t, harness.Steps(t, session), strings.NewReplacer())
 }
 
-// The tour of docs/plugins.md runs the suite with Debian's modules.
+// The tour of docs/guides/plugins.md runs the suite with Debian's modules.
 func TestPythonPartitionerPassesWithModulesOfPyPI(t *testing.T) {
 	t.Parallel()
 	python, err := filepath.Abs(root + "/bin/tools/python/bin/python3")

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -38,7 +37,8 @@ func TestIndexLinksToEveryPage(t *testing.T) {
 	const index = "docs/README.md"
 	links := manual.Links(read(t, index))
 	for _, page := range pages {
-		if path.Dir(page) == "docs" && page != index && !slices.Contains(links, path.Base(page)) {
+		name, inManual := strings.CutPrefix(page, "docs/")
+		if inManual && page != index && !slices.Contains(links, name) {
 			t.Errorf("%s has no link to %s", index, page)
 		}
 	}
@@ -99,7 +99,7 @@ func TestConceptsListEveryVerb(t *testing.T) {
 
 func TestSettingsListTheDefaultsOfGroups(t *testing.T) {
 	t.Parallel()
-	_, tables, _ := strings.Cut(read(t, "docs/settings.md"), "\n## Groups\n")
+	_, tables, _ := strings.Cut(read(t, "docs/reference/settings.md"), "\n## Groups\n")
 	listed := map[string]string{}
 	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\| `?([^`|]*)`? \\|").FindAllStringSubmatch(tables, -1) {
 		listed[m[1]] = m[2]

@@ -39,18 +39,14 @@ var fence = regexp.MustCompile("(?ms)^```(\\w*) ?(\\S*)\n(.*?)^```$")
 
 func read(t *testing.T, name string) string {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join(root, name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(b)
+	return manual.Read(t, filepath.Join(root, name))
 }
 
 // pages are the pages whose examples are run.
 var pages = manual.Pages(os.DirFS(root))
 
 // goPage has the Go programs.
-const goPage = "docs/go.md"
+const goPage = "docs/guides/go.md"
 
 // blocks returns the blocks of a page in order.
 func blocks(t *testing.T, page string) []block {
@@ -74,14 +70,11 @@ func TestEveryBlockIsOfAKindThatIsRun(t *testing.T) {
 			switch {
 			case b.kind == "console", b.file != "":
 			case b.kind == "nc": // package transcript replays it
+			case b.kind == "mermaid": // a diagram
 			case b.kind == "go" && page == goPage:
 			default:
 				t.Errorf("%s: no test runs this block of kind %q:\n%s", page, b.kind, b.text)
 			}
-		}
-		// Package system/cluster runs the steps of docs/cluster.md.
-		if strings.Contains(read(t, page), " ```") && page != "docs/cluster.md" {
-			t.Errorf("%s: no test runs an indented block", page)
 		}
 	}
 	for _, kind := range []string{"console", "nc", "go", "python"} {
@@ -123,7 +116,7 @@ func lacksKcat(b block) bool {
 }
 
 // runElsewhere are the pages of the packages system/cluster and release/kubernetes.
-var runElsewhere = []string{"docs/plugins.md", "docs/kubernetes.md"}
+var runElsewhere = []string{"docs/guides/cluster.md", "docs/guides/plugins.md", "docs/guides/kubernetes.md"}
 
 func TestCommands(t *testing.T) {
 	t.Parallel()
@@ -227,7 +220,7 @@ func playPage(t *testing.T, page string) {
 				t.Fatal(err)
 			}
 		}
-		if b.kind != "console" || lacksKcat(b) || (page == "README.md" || page == "docs/moves.md") && clusterLine.MatchString(b.text) {
+		if b.kind != "console" || lacksKcat(b) || (page == "README.md" || page == "docs/guides/moves.md") && clusterLine.MatchString(b.text) {
 			continue
 		}
 		for _, step := range harness.Steps(t, b.text) {
@@ -307,7 +300,7 @@ func TestTheGoProgramRuns(t *testing.T) {
 
 func TestTheProgramWithTransactionsIsTheExample(t *testing.T) {
 	asProgram := strings.NewReplacer("package trunkline_test\n", "package main\n", "func ExampleClient_Transact() {\n", "func main() {\n")
-	if !strings.Contains(read(t, "docs/transactions.md"), asProgram.Replace(read(t, "clients/go/transact_example_test.go"))) {
+	if !strings.Contains(read(t, "docs/guides/transactions.md"), asProgram.Replace(read(t, "clients/go/transact_example_test.go"))) {
 		t.Error("it differs from clients/go/transact_example_test.go")
 	}
 }

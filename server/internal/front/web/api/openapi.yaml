@@ -4,7 +4,7 @@ info:
   version: "1"
   description: |
     Publishes and reads records, and manages topics, consumer groups and the cluster. Every broker answers for the
-    whole cluster. docs/http.md has examples and the limits, and protocol/ADMIN.md explains the fields of the answers.
+    whole cluster. docs/guides/http.md has examples and the limits, and protocol/ADMIN.md explains the fields of the answers.
     Later versions may add fields to answers. Unknown parameters and fields in requests are refused.
 servers: [{url: /}]
 security: [{password: []}, {token: []}, {}]
@@ -759,7 +759,7 @@ components:
         warnings: {type: array, items: {$ref: "#/components/schemas/Fault"}, description: Damaged or deleted records that were skipped.}
     Settings:
       type: object
-      description: Settings of docs/settings.md.
+      description: Settings of docs/reference/settings.md.
       additionalProperties:
         anyOf: [{type: string}, {type: number}, {type: boolean}, {type: array, items: {type: string}}]
     Creation:
