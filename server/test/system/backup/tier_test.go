@@ -231,7 +231,7 @@ func TestRepairByTheManualLosesOnlyTheDamagedRecord(t *testing.T) {
 	s.run("f=$(grep -l 777777 "+s.server.Data+"/logs/orders-0/*.log); printf x | dd of=$f bs=1 conv=notrunc seek=$(grep -abo 777777 $f | cut -d: -f1)", 0)
 	s.run("trunkline topic alter orders --set segment.time=1s; until trunkline doctor | grep -q 'log repair'; do sleep 0.2; done", 0)
 	s.server.Term()
-	s.follow("troubleshoot.md", "A partition is damaged", s.server.Data)
+	s.follow("troubleshoot.md", "Repair a partition that is still online", s.server.Data)
 	s.server.Restart()
 	repaired := connect(t, s.server.Client)
 	repaired.evict()
