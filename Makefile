@@ -2,7 +2,10 @@
 
 GO      ?= go
 MODULE  := github.com/trunkline-mq/trunkline
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+# A build in a clone adds its commit to the version number. Git tags have no effect.
+NUMBER  := $(shell cat internal/buildinfo/VERSION)
+COMMIT  := $(shell [ -e .git ] && git describe --always --exclude '*' --abbrev=12 --dirty=.dirty 2>/dev/null)
+VERSION ?= $(NUMBER)$(addprefix +,$(COMMIT))
 
 # Development tools, pinned here and not in go.mod: what builds the product does not depend on them.
 STATICCHECK            := honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -100,7 +103,7 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build help dist dist-test image run test test-cluster test-system test-combined test-race test-release test-all test-programs race-programs system-tools conda-tools test-tools chaos chaos-combined chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-go lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
+.PHONY: build chart help dist dist-test image run test test-cluster test-system test-combined test-race test-release test-all test-programs race-programs system-tools conda-tools test-tools chaos chaos-combined chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-go lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
@@ -119,6 +122,11 @@ dist: ## build a static tar.gz and a Debian package in bin/dist
 IMAGE := trunkline:latest
 image: ## build the container image in bin/dist, and load it into docker, podman or buildah
 	@GO='$(GO)' VERSION='$(VERSION)' GOARCH="$$($(GO) env GOARCH)" IMAGE='$(IMAGE)' ENGINE='$(ENGINE)' packaging/image
+
+# A chart can read only its own folder. A test fails if these copies are outdated.
+chart: ## copy the version number, the alert rules and the dashboard into the Helm chart
+	sed -i -e 's/^version: .*/version: $(NUMBER)/' -e 's/^appVersion: .*/appVersion: "$(NUMBER)"/' packaging/helm/Chart.yaml
+	cp conf/prometheus-alerts.yaml conf/grafana-dashboard.json packaging/helm/files/
 
 # Installs the package in a new Debian 12, runs the server there and removes the package. As root; takes two minutes.
 dist-test: dist ## install and run the package in a new Debian 12; as root

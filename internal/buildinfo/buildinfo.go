@@ -3,13 +3,19 @@
 package buildinfo
 
 import (
+	_ "embed"
 	"regexp"
 	"runtime/debug"
 	"strings"
 )
 
-// Version returns the version that the linker has set. Without one, it returns the module's version, as set by "go
-// install …@latest"; in a checkout, the tag or the commit; and otherwise "dev".
+// number is the version of these sources. The Makefile reads the same file for the packages and the Helm chart.
+//
+//go:embed VERSION
+var number string
+
+// Version returns the version that the linker has set, or that of a module installed with "go install …@latest".
+// Otherwise it returns the number in the file VERSION, followed by the commit if Go has recorded it: 1.2.3+822e956abcde.
 func Version(linked string) string {
 	info, _ := debug.ReadBuildInfo()
 	return version(linked, info)
@@ -44,17 +50,18 @@ func version(linked string, info *debug.BuildInfo) string {
 	if linked != "" {
 		return linked
 	}
-	rev, changed := commit(info)
-	switch {
-	case info != nil && info.Main.Version != "" && info.Main.Version != "(devel)" &&
-		(setting(info, "vcs.revision") == "" || !strings.Contains(info.Main.Version, rev)):
-		return info.Main.Version
-	case changed: // of a checkout without a tag, the commit alone is what git understands
-		return rev + "-dirty"
-	case rev != "":
-		return rev
+	if installed := module(info); installed != "" && !pseudo.MatchString(installed) {
+		return installed
 	}
-	return "dev"
+	text := strings.TrimSpace(number)
+	rev, changed := commit(info)
+	if rev != "" {
+		text += "+" + rev
+	}
+	if changed {
+		text += ".dirty"
+	}
+	return text
 }
 
 // pseudo matches the version that Go gives a commit without a tag: a time in UTC and the commit's first 12 digits.

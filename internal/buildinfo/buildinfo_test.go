@@ -7,6 +7,7 @@ import (
 )
 
 func TestVersion(t *testing.T) {
+	own := strings.TrimSpace(number)
 	const rev = "822e956abcde0123456789abcdef0123456789ab"
 	for _, test := range []struct {
 		name, linked, module, revision, modified string
@@ -14,14 +15,14 @@ func TestVersion(t *testing.T) {
 	}{
 		{"linker", "v1.2.3-5-g822e956", "v1.2.4-0.20261218183747-822e956abcde", rev, "true", "v1.2.3-5-g822e956"},
 		{"go install of a release", "", "v1.2.3", "", "", "v1.2.3"},
-		{"go install of a commit", "", "v0.0.0-20261218183747-822e956abcde", "", "", "v0.0.0-20261218183747-822e956abcde"},
-		{"checkout", "", "v0.0.0-20261218183747-822e956abcde", rev, "false", "822e956abcde"},
-		{"checkout behind a tag", "", "v1.2.4-0.20261218183747-822e956abcde", rev, "false", "822e956abcde"},
-		{"checkout with changes", "", "v0.0.0-20261218183747-822e956abcde+dirty", rev, "true", "822e956abcde-dirty"},
-		{"checkout of a tag", "", "v1.2.3", rev, "false", "v1.2.3"},
-		{"checkout, no version derived", "", "(devel)", rev, "false", "822e956abcde"},
-		{"sources without Git's files", "", "(devel)", "", "", "dev"},
-		{"nothing recorded", "", "", "", "", "dev"},
+		{"go install of a commit", "", "v0.0.0-20261218183747-822e956abcde", "", "", own + "+822e956abcde"},
+		{"checkout", "", "v0.0.0-20261218183747-822e956abcde", rev, "false", own + "+822e956abcde"},
+		{"checkout behind a tag", "", "v1.2.4-0.20261218183747-822e956abcde", rev, "false", own + "+822e956abcde"},
+		{"checkout with changes", "", "v0.0.0-20261218183747-822e956abcde+dirty", rev, "true", own + "+822e956abcde.dirty"},
+		{"checkout of a tag", "", "v1.2.3", rev, "false", own + "+822e956abcde"},
+		{"checkout, no version derived", "", "(devel)", rev, "false", own + "+822e956abcde"},
+		{"sources without Git's files", "", "(devel)", "", "", own},
+		{"nothing recorded", "", "", "", "", own},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			info := &debug.BuildInfo{Main: debug.Module{Version: test.module}}
@@ -39,7 +40,7 @@ func TestVersion(t *testing.T) {
 	if got := module(nil); got != "" {
 		t.Errorf("without build information: module %q", got)
 	}
-	if got := version("", nil); got != "dev" {
+	if got := version("", nil); got != own {
 		t.Errorf("without build information: %q", got)
 	}
 }

@@ -1,6 +1,8 @@
 apiVersion: v2
 name: trunkline
-description: A durable, partitioned, replicated log server for the clients of NATS and Kafka
+description: A durable, partitioned, replicated log server for NATS and Kafka clients
 type: application
-version: 0.1.0
+# make chart writes these two from internal/buildinfo/VERSION.
+version: 0.5.0
+appVersion: "0.5.0"
 kubeVersion: ">=1.25.0-0"

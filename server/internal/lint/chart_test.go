@@ -3,6 +3,7 @@ package lint
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -17,7 +18,19 @@ func TestChartHasCurrentCopiesOfTheMonitoringFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(original, copied) {
-			t.Errorf("run: cp conf/%s packaging/helm/files/", name)
+			t.Errorf("the chart has an outdated %s; run make chart", name)
 		}
+	}
+}
+
+func TestChartHasTheVersionNumber(t *testing.T) {
+	number, numberErr := os.ReadFile(filepath.Join(root, "internal/buildinfo/VERSION"))
+	chart, chartErr := os.ReadFile(filepath.Join(root, "packaging/helm/Chart.yaml"))
+	if err := errors.Join(numberErr, chartErr); err != nil {
+		t.Fatal(err)
+	}
+	want := fmt.Appendf(nil, "\nversion: %s\nappVersion: %[1]q\n", bytes.TrimSpace(number))
+	if !bytes.Contains(chart, want) {
+		t.Errorf("Chart.yaml lacks %q; run make chart", want)
 	}
 }
