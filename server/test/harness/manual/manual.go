@@ -65,7 +65,7 @@ func BrokenLinks(tree fs.FS) (broken []string, _ error) {
 		}
 		page, err := fs.ReadFile(tree, name)
 		for _, target := range Links(string(page)) {
-			if !resolves(tree, name, target) {
+			if !Resolves(tree, name, target) {
 				broken = append(broken, fmt.Sprintf("%s: %s", name, target))
 			}
 		}
@@ -74,7 +74,8 @@ func BrokenLinks(tree fs.FS) (broken []string, _ error) {
 	return broken, err
 }
 
-func resolves(tree fs.FS, from, target string) bool {
+// Resolves reports whether the file and the heading of a link on the page from exist.
+func Resolves(tree fs.FS, from, target string) bool {
 	file, anchor, _ := strings.Cut(target, "#")
 	if file != "" {
 		from = path.Join(path.Dir(from), file)
@@ -94,4 +95,23 @@ func resolves(tree fs.FS, from, target string) bool {
 // Anchor returns the name by which links refer to a heading.
 func Anchor(heading string) string {
 	return strings.ReplaceAll(notInID.ReplaceAllString(strings.ToLower(heading), ""), " ", "-")
+}
+
+// Block is a fenced example of a page.
+type Block struct {
+	Kind string // such as console or yaml
+	File string // the name after the kind, under which the reader saves the text
+	Text string
+}
+
+var example = regexp.MustCompile("(?ms)^```(\\w*) ?(\\S*)\n(.*?)^```$")
+
+// Blocks returns the examples of a page in order.
+func Blocks(t testing.TB, file string) []Block {
+	t.Helper()
+	var all []Block
+	for _, m := range example.FindAllStringSubmatch(Read(t, file), -1) {
+		all = append(all, Block{Kind: m[1], File: m[2], Text: m[3]})
+	}
+	return all
 }

@@ -2,7 +2,7 @@
 //
 // In a console block a line of "$ " is a command, and the lines after it are what it prints, standard output and
 // standard error together; "…" stands for anything. The server's default ports are replaced by those of the test's. A block
-// with a name after its kind is a file for the commands after it, and a YAML block is trunkline.yaml.
+// with a name after its kind is a file for the commands after it, and a YAML block without a name is trunkline.yaml.
 package readme
 
 import (
@@ -32,9 +32,6 @@ const root = "../../../.."
 // quickExit is for programs built with the race detector, which otherwise wait a second before they end.
 const quickExit = "GORACE=atexit_sleep_ms=0"
 
-// block is a fenced piece of a page.
-type block struct{ kind, file, text string }
-
 var fence = regexp.MustCompile("(?ms)^```(\\w*) ?(\\S*)\n(.*?)^```$")
 
 func read(t *testing.T, name string) string {
@@ -49,15 +46,13 @@ var pages = manual.Pages(os.DirFS(root))
 const goPage = "docs/guides/go.md"
 
 // blocks returns the blocks of a page in order.
-func blocks(t *testing.T, page string) []block {
+func blocks(t *testing.T, page string) []manual.Block {
 	t.Helper()
-	var all []block
-	for _, m := range fence.FindAllStringSubmatch(read(t, page), -1) {
-		b := block{kind: m[1], file: m[2], text: m[3]}
-		if b.kind == "yaml" {
-			b.file = "trunkline.yaml"
+	all := manual.Blocks(t, filepath.Join(root, page))
+	for i, b := range all {
+		if b.Kind == "yaml" && b.File == "" {
+			all[i].File = "trunkline.yaml"
 		}
-		all = append(all, b)
 	}
 	return all
 }
@@ -66,14 +61,14 @@ func TestEveryBlockIsOfAKindThatIsRun(t *testing.T) {
 	count := map[string]int{}
 	for _, page := range pages {
 		for _, b := range blocks(t, page) {
-			count[b.kind]++
+			count[b.Kind]++
 			switch {
-			case b.kind == "console", b.file != "":
-			case b.kind == "nc": // package transcript replays it
-			case b.kind == "mermaid": // a diagram
-			case b.kind == "go" && page == goPage:
+			case b.Kind == "console", b.File != "":
+			case b.Kind == "nc": // package transcript replays it
+			case b.Kind == "mermaid": // a diagram
+			case b.Kind == "go" && page == goPage:
 			default:
-				t.Errorf("%s: no test runs this block of kind %q:\n%s", page, b.kind, b.text)
+				t.Errorf("%s: no test runs this block of kind %q:\n%s", page, b.Kind, b.Text)
 			}
 		}
 	}
@@ -103,26 +98,33 @@ var clusterLine = regexp.MustCompile(`(?m)^\$ (bin/trunkline cluster (up|drain)|
 var downloadLine = regexp.MustCompile(`(?m)^\$ (go mod tidy|\S*pip install)`)
 
 // usesKafka reports whether a block needs the port for Kafka's clients.
-func usesKafka(b block) bool {
-	return b.kind == "console" && (strings.Contains(b.text, "kcat -b ") || strings.Contains(b.text, ".py 127.0.0.1:9092"))
+func usesKafka(b manual.Block) bool {
+	return b.Kind == "console" && (strings.Contains(b.Text, "kcat -b ") || strings.Contains(b.Text, ".py 127.0.0.1:9092"))
 }
 
 // lacksKcat reports whether a block is left out because kcat or nc is not installed. Later blocks must not depend
 // on such a block.
-func lacksKcat(b block) bool {
+func lacksKcat(b manual.Block) bool {
 	_, noKcat := exec.LookPath("kcat")
 	_, noNC := exec.LookPath("nc")
 	return usesKafka(b) && (noKcat != nil || noNC != nil) && !testenv.Required()
 }
 
-// runElsewhere are the pages of the packages system/cluster and release/kubernetes.
-var runElsewhere = []string{"docs/guides/cluster.md", "docs/guides/plugins.md", "docs/guides/kubernetes.md"}
+// runElsewhere names the packages that run the pages which need a cluster or further tools.
+var runElsewhere = map[string]string{
+	"docs/guides/cluster.md":    "system/cluster",
+	"docs/guides/plugins.md":    "system/cluster",
+	"docs/guides/containers.md": "release/dist",
+	"docs/guides/kubernetes.md": "release/kubernetes",
+	"docs/guides/java.md":       "release/guides",
+	"docs/guides/javascript.md": "release/guides",
+}
 
 func TestCommands(t *testing.T) {
 	t.Parallel()
 	for _, page := range pages {
 		text := read(t, page)
-		if !strings.Contains(text, "\n```console\n") || slices.Contains(runElsewhere, page) {
+		if !strings.Contains(text, "\n```console\n") || runElsewhere[page] != "" {
 			continue
 		}
 		t.Run(page, func(t *testing.T) {
@@ -140,8 +142,12 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// besideNATS starts the NATS server for the example of a bridge, and returns the path of the example's configuration.
-func besideNATS(t *testing.T, config string) string {
+// shownNATS is the address of the NATS server on the pages.
+const shownNATS = "nats://127.0.0.1:4222"
+
+// besideNATS starts the NATS server for the example of a bridge, and returns its URL and the path of the example's
+// configuration.
+func besideNATS(t *testing.T, config string) (url, file string) {
 	t.Helper()
 	nats := natsd.Start(t)
 	js, err := jetstream.New(nats.Connect())
@@ -156,11 +162,11 @@ func besideNATS(t *testing.T, config string) string {
 	if _, err := js.Publish(t.Context(), "orders.eu", []byte("three teas")); err != nil {
 		t.Fatal(err)
 	}
-	file := filepath.Join(t.TempDir(), "trunkline.yaml")
-	if err := os.WriteFile(file, []byte(strings.ReplaceAll(config, "nats://127.0.0.1:4222", nats.URL)), 0o600); err != nil {
+	file = filepath.Join(t.TempDir(), "trunkline.yaml")
+	if err := os.WriteFile(file, []byte(strings.ReplaceAll(config, shownNATS, nats.URL)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return file
+	return nats.URL, file
 }
 
 // prepare starts the server that a page assumes, with its data below home, and returns a console for it.
@@ -168,9 +174,11 @@ func prepare(t *testing.T, page, home string) (*harness.Server, *harness.Console
 	t.Helper()
 	all := blocks(t, page)
 	var args []string
-	bridge := slices.IndexFunc(all, func(b block) bool { return strings.HasPrefix(b.text, "bridges:") })
+	var natsURL, config string
+	bridge := slices.IndexFunc(all, func(b manual.Block) bool { return strings.HasPrefix(b.Text, "bridges:") })
 	if bridge >= 0 {
-		args = []string{"-c", besideNATS(t, all[bridge].text)}
+		natsURL, config = besideNATS(t, all[bridge].Text)
+		args = []string{"-c", config}
 	}
 	if slices.ContainsFunc(all, usesKafka) {
 		args = append(args, "--kafka", harness.FreeAddress(t))
@@ -178,9 +186,11 @@ func prepare(t *testing.T, page, home string) (*harness.Server, *harness.Console
 	s := harness.StartOn(t, filepath.Join(home, "trunkline"), args...)
 	console := newConsole(t, s.Client)
 	if bridge >= 0 {
+		console.Set("NATS", natsURL)
 		harness.Eventually(t, "the bridge of the example runs", func() bool {
 			out, _ := console.Run(t, "trunkline bridge ls")
-			return strings.Count(out, "running") == 3 && strings.Contains(out, "running  1 ")
+			hasImported := !strings.Contains(out, "ORDERS") || strings.Contains(out, "running  1 ")
+			return hasImported && strings.Count(out, "running") == strings.Count(all[bridge].Text, "- {")
 		})
 	}
 	if strings.Contains(read(t, page), "$ systemctl stop") { // the page backs up a server that is in use
@@ -215,15 +225,15 @@ func playPage(t *testing.T, page string) {
 	s, console := prepare(t, page, home)
 	here, started := s.Ports(), false
 	for _, b := range blocks(t, page) {
-		if b.file != "" {
-			if err := os.WriteFile(filepath.Join(console.Dir, b.file), []byte(strings.ReplaceAll(b.text, "/etc/trunkline", console.Dir)), 0o600); err != nil {
+		if b.File != "" {
+			if err := os.WriteFile(filepath.Join(console.Dir, b.File), []byte(strings.ReplaceAll(b.Text, "/etc/trunkline", console.Dir)), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if b.kind != "console" || lacksKcat(b) || (page == "README.md" || page == "docs/guides/moves.md") && clusterLine.MatchString(b.text) {
+		if b.Kind != "console" || lacksKcat(b) || (page == "README.md" || page == "docs/guides/moves.md") && clusterLine.MatchString(b.Text) {
 			continue
 		}
-		for _, step := range harness.Steps(t, b.text) {
+		for _, step := range harness.Steps(t, b.Text) {
 			if m := tierLine.FindStringSubmatch(step.Command); m != nil {
 				s.Term()
 				s = harness.StartIn(t, []string{strings.ReplaceAll(m[1], "$PWD", console.Dir)})
@@ -261,7 +271,7 @@ func playPage(t *testing.T, page string) {
 			if downloadLine.MatchString("$ " + step.Command) { // its output depends on caches
 				step.Want, step.Code = "…", "0"
 			}
-			step.Command = strings.NewReplacer("/var/lib", home, "go run github.com/", `go -C "$TRUNKLINE" run github.com/`).Replace(step.Command)
+			step.Command = strings.NewReplacer("/var/lib", home, shownNATS, `"$NATS"`, "go run github.com/", `go -C "$TRUNKLINE" run github.com/`).Replace(step.Command)
 			console.Play(t, []harness.Step{step}, here)
 		}
 	}
@@ -281,16 +291,16 @@ func exampleAsProgram(t *testing.T) string {
 func TestTheGoProgramRuns(t *testing.T) {
 	t.Parallel()
 	all := blocks(t, goPage)
-	at := slices.IndexFunc(all, func(b block) bool { return b.file == "main.go" })
-	if at < 0 || at+1 >= len(all) || !strings.Contains(all[at+1].text, "$ go run .\n") {
+	at := slices.IndexFunc(all, func(b manual.Block) bool { return b.File == "main.go" })
+	if at < 0 || at+1 >= len(all) || !strings.Contains(all[at+1].Text, "$ go run .\n") {
 		t.Fatal("the page has no Go program with its output after it")
 	}
-	_, want, _ := strings.Cut(all[at+1].text, "$ go run .\n")
-	if all[at].text != exampleAsProgram(t) {
+	_, want, _ := strings.Cut(all[at+1].Text, "$ go run .\n")
+	if all[at].Text != exampleAsProgram(t) {
 		t.Error("it is not the example in clients/go/example_test.go")
 	}
 	s := harness.Start(t)
-	cmd := exec.CommandContext(t.Context(), build(t, all[at].text))
+	cmd := exec.CommandContext(t.Context(), build(t, all[at].Text))
 	cmd.Env = append(os.Environ(), "TRUNKLINE_URL="+s.Client, quickExit)
 	out, err := cmd.CombinedOutput()
 	if err != nil || string(out) != want {
@@ -310,8 +320,8 @@ func TestTheProgramWithTransactionsIsTheExample(t *testing.T) {
 func TestOtherGoCodeIsFromAnExample(t *testing.T) {
 	examples := strings.ReplaceAll(read(t, "clients/go/examples_test.go"), "\n\t", "\n")
 	for _, b := range blocks(t, goPage) {
-		if b.kind == "go" && !strings.HasPrefix(b.text, "package ") && !strings.Contains(examples, b.text) {
-			t.Errorf("it is not in clients/go/examples_test.go:\n%s", b.text)
+		if b.Kind == "go" && !strings.HasPrefix(b.Text, "package ") && !strings.Contains(examples, b.Text) {
+			t.Errorf("it is not in clients/go/examples_test.go:\n%s", b.Text)
 		}
 	}
 }
