@@ -278,12 +278,13 @@ lint-python: python-tools ## check the Python code with ruff and mypy
 # The tools are installed below bin, and check a copy of the script there. The go.mod hides the Go files of npm packages.
 CONSOLE  := server/internal/front/web/console
 JS_TOOLS := bin/tools/javascript
-lint-javascript: ## check the console's JavaScript with eslint and tsc; needs npm
+lint-javascript: ## check the JavaScript of the console and the manual with eslint and tsc; needs npm
 	$(call apt-install,$(if $(shell command -v npm 2>/dev/null),,npm))
 	@mkdir -p $(JS_TOOLS) && echo 'module tools' >$(JS_TOOLS)/go.mod && cp $(CONSOLE)/lint/* $(CONSOLE)/static/*.js $(JS_TOOLS)
+	@$(call example,js shop.mjs) >$(JS_TOOLS)/shop.mjs && [ -s $(JS_TOOLS)/shop.mjs ]
 	@cd $(JS_TOOLS) && { cmp -s package-lock.json node_modules/pins || \
 		{ npm ci --loglevel=error --ignore-scripts --no-audit --no-fund && cp package-lock.json node_modules/pins; }; }
-	cd $(JS_TOOLS) && node_modules/.bin/eslint --max-warnings 0 console.js && node_modules/.bin/tsc
+	cd $(JS_TOOLS) && node_modules/.bin/eslint --max-warnings 0 console.js shop.mjs && node_modules/.bin/tsc
 
 bench: ## run the benchmarks that match BENCH
 	$(GO) test -run '^$$' -bench '$(BENCH)' ./...
