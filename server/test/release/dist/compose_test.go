@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
 // composeService is a service as docker-compose config prints it.
@@ -93,4 +95,38 @@ func TestComposeServerServesRecordsAndTheConsole(t *testing.T) {
 		}
 	}
 	c.checkRecords(t, "127.0.0.1:8765")
+}
+
+// TestContainerGuideBacksUpAndRestores does what Docker would do for each command of the guide.
+func TestContainerGuideBacksUpAndRestores(t *testing.T) {
+	server, client := unpackImage(t), unpackImage(t)
+	server.Env = append(server.Env, readCompose(t, "compose.yaml")["trunkline"].env()...)
+	var steps []harness.Step
+	for _, block := range manual.Blocks(t, filepath.Join(checkouts[0], "docs/guides/containers.md")) {
+		steps = append(steps, harness.Steps(t, block.Text)...)
+	}
+	for _, step := range steps {
+		var cmd *exec.Cmd
+		inServer, isExec := strings.CutPrefix(step.Command, "docker exec trunkline-trunkline-1 ")
+		_, inClient, isRun := strings.Cut(step.Command, "--entrypoint trunkline trunkline:latest ")
+		switch {
+		case strings.HasSuffix(step.Command, "compose.yaml up -d --wait"):
+			server.start(t)
+			continue
+		case step.Command == "mkdir backups":
+			cmd = exec.Command("install", "-d", "-o", "1000", filepath.Join(client.root, "backups"))
+		case isExec:
+			cmd = server.command(strings.Fields(inServer)...)
+		case isRun:
+			network := fmt.Sprintf("--net=/proc/%d/ns/net", server.server.Process.Pid)
+			enter := []string{network, "--root=" + client.root, "--setuid=1000", "--setgid=1000", "trunkline"}
+			cmd = exec.Command("nsenter", append(enter, strings.Fields(inClient)...)...)
+			cmd.Env = client.Env
+		default:
+			t.Fatalf("no test runs %q", step.Command)
+		}
+		if out, err := cmd.CombinedOutput(); err != nil || !harness.Matches(strings.TrimSpace(step.Want), strings.TrimSpace(string(out))) {
+			t.Fatalf("%s: %v\n%swant\n%s", step.Command, err, out, step.Want)
+		}
+	}
 }

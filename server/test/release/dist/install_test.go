@@ -13,8 +13,8 @@ import (
 
 const module = "github.com/trunkline-mq/trunkline"
 
-func TestGoInstallOfTheReadmeWorksInAClone(t *testing.T) {
-	page, err := os.ReadFile(filepath.Join(checkouts[0], "README.md"))
+func TestGoInstallOfTheManualWorksInAClone(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join(checkouts[0], "docs/guides/install.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

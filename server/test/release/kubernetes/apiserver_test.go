@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -160,17 +159,19 @@ func (s *apiServer) testUpgrades(t *testing.T) {
 func (s *apiServer) testManual(t *testing.T) {
 	dir := t.TempDir()
 	shell(t, "cp -r %[1]s/packaging %[1]s/conf '%s'", repository, dir)
-	blocks := regexp.MustCompile("(?ms)^```(?:console|yaml (\\S+))\n(.*?)^```$").FindAllStringSubmatch(manual.Read(t, repository+"/docs/guides/kubernetes.md"), -1)
+	blocks := manual.Blocks(t, repository+"/docs/guides/kubernetes.md")
 	if len(blocks) == 0 {
 		t.Fatal("the page has no examples")
 	}
 	for _, block := range blocks {
-		file, text := block[1], block[2]
-		if file != "" {
-			writeFile(t, filepath.Join(dir, file), text, 0o600)
+		if block.File == "backup.yaml" {
+			s.create(t, "/apis/batch/v1/namespaces/mq/cronjobs?fieldValidation=Strict", "%s", block.Text)
+		}
+		if block.File != "" {
+			writeFile(t, filepath.Join(dir, block.File), block.Text, 0o600)
 			continue
 		}
-		for _, step := range harness.Steps(t, text) {
+		for _, step := range harness.Steps(t, block.Text) {
 			cmd := s.command("sh", "-c", step.Command)
 			cmd.Dir = dir
 			if got := output(t, cmd); !harness.Matches(step.Want, got) {
