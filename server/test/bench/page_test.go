@@ -75,7 +75,7 @@ func tableLine(cells ...string) string { return "| " + strings.Join(cells, " | "
 
 // tableHead returns the head of a table of results, with the columns that only this table has.
 func tableHead(own ...string) string {
-	columns := slices.Concat([]string{"row", "load", "beside"}, own, []string{"CPU, µs", "memory, MiB", "disk, B per B"})
+	columns := slices.Concat([]string{"Row", "Load", "Compared with"}, own, []string{"CPU, µs", "Memory, MiB", "Write amplification"})
 	return tableLine(columns...) + strings.Repeat("|---", len(columns)) + "|\n"
 }
 
@@ -91,10 +91,10 @@ func tables(results []result) string {
 	}
 	var parts []string
 	if speeds != "" {
-		parts = append(parts, tableHead("Trunkline", "peer", "ratio")+speeds)
+		parts = append(parts, tableHead("Trunkline", "Other system", "Ratio")+speeds)
 	}
 	if tails != "" {
-		parts = append(parts, "Latency at a fixed rate, Trunkline / peer:\n", tableHead("p50, ms", "p99, ms", "p99.9, ms", "ratio at p99")+tails)
+		parts = append(parts, "Latency at a fixed rate, Trunkline / other system:\n", tableHead("p50, ms", "p99, ms", "p99.9, ms", "Ratio at p99")+tails)
 	}
 	if limits := diskLimits(results); limits != nil {
 		parts = append(parts, "The disk alone: "+strings.Join(limits, ", and ")+".\n")
@@ -113,10 +113,10 @@ func diskLimits(results []result) (limits []string) {
 		}
 	}
 	if syncs != nil {
-		limits = append(limits, fmt.Sprintf("one small sync takes %s ms", figure(median(syncs))))
+		limits = append(limits, fmt.Sprintf("one small fsync takes %s ms", figure(median(syncs))))
 	}
 	if files != nil {
-		limits = append(limits, fmt.Sprintf("a file that is synced after each MiB takes %.0f MB/s", median(files)))
+		limits = append(limits, fmt.Sprintf("writing a file with fsync after each MiB reaches %.0f MB/s", median(files)))
 	}
 	return limits
 }
@@ -161,8 +161,8 @@ func chart(results []result) string {
 	add := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	add(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12" fill="#1f2328">`, width, bottom+28)
 	add(`<rect width="%d" height="%d" rx="6" fill="#f6f8fa"/>`, width, bottom+28)
-	add(`<text x="12" y="22" font-size="14" font-weight="bold">Speed of Trunkline, divided by that of its peer</text>`)
-	add(`<text x="12" y="39">Trunkline syncs every copy, and the peers do not unless noted. An orange bar means that Trunkline is slower.</text>`)
+	add(`<text x="12" y="22" font-size="14" font-weight="bold">Speed of Trunkline, divided by that of the other system</text>`)
+	add(`<text x="12" y="39">Trunkline waits for fsync on every replica, and the others do not unless noted. An orange bar means that Trunkline is slower.</text>`)
 	for ratio := 0.25; ratio <= 8; ratio *= 2 {
 		add(`<path d="M%.0f %dV%d" stroke="#c5ccd3"/><text x="%.0[1]f" y="%[4]d" text-anchor="middle">%v</text>`, x(ratio), top, bottom, bottom+16, ratio)
 	}

@@ -152,7 +152,7 @@ func (r row) compare(tb testing.TB, all []contender, count int, length time.Dura
 	}
 	beside := r.withServers(r.peer())
 	if r.peerSyncs {
-		beside += " with syncs"
+		beside += " with fsync"
 	}
 	return result{row: r, beside: beside, ours: byName[thisName], theirs: byName[r.peer()], other: byName[otherName], bare: bare}
 }

@@ -25,7 +25,8 @@ var fakeSessions = []string{
 	"SPEC.md/Start of a connection a", "SPEC.md/Start of a connection b", "SPEC.md/TOPIC a",
 	"SPEC.md/The line protocol a", "SPEC.md/Topic settings a", "SPEC.md/UNSUB a",
 
-	"README.md/Try it a", "concepts.md/The protocol by hand a", "from-nats.md/By hand a",
+	"README.md/Type the protocol a", "netcat.md/Publish and read a", "netcat.md/Publish and read b",
+	"netcat.md/Publish and read c", "netcat.md/Check the result a", "from-nats.md/By hand a",
 }
 
 // TestTheFakeServerPassesTheSameSessions replays what the real one is held to.
