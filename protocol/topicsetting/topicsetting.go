@@ -7,6 +7,8 @@ import (
 	"strings"
 )
 
+const fixedNote = " Can be set only when the topic is created."
+
 // Setting is one setting.
 type Setting struct {
 	Key     string
@@ -20,51 +22,51 @@ type Setting struct {
 func All() []Setting {
 	return []Setting{
 		{Key: "partitions", Range: "1 to 2048",
-			Effect: "Number of partitions. TOPIC ALTER can only add some. The default is the server's topics.defaults.partitions."},
+			Effect: "The number of partitions. You can add partitions later, but not remove them. The default is the configuration option topics.defaults.partitions."},
 		{Key: "replicas", Range: "1 to 7, and at most the number of brokers",
-			Effect: "Copies of each partition; more than one need storage=filelog. TOPIC ALTER adds or removes some. The default is 3 from three brokers on, else 1."},
+			Effect: "The replication factor, which you can raise or lower later. Values above 1 require storage=filelog. The default is 3 with three or more brokers, and 1 otherwise."},
 		{Key: "min.insync", Range: "1 to the topic's replicas",
-			Effect: "Fewest copies with which a record is acknowledged (acks=all) and can be read. The default is 2 from three replicas on, else 1."},
+			Effect: "The minimum number of replicas that must store a record before it is acknowledged (acks=all) and can be read. The default is 2 with three or more replicas, and 1 otherwise."},
 		{Key: "partitioner", Default: "murmur2", Range: "murmur2, crc32, fnv1a, jump, roundrobin, sticky, or a plugin's name",
-			Effect: "How a record's key chooses its partition: as in Kafka, librdkafka or NATS, by jump hash, or regardless of the key."},
+			Effect: "How record keys map to partitions. murmur2 matches Kafka, crc32 matches librdkafka, fnv1a matches NATS, and jump is a consistent hash. roundrobin and sticky ignore the key."},
 		{Key: "storage", Default: "filelog", Range: "filelog, memory, archive, or a plugin's name", Fixed: true,
-			Effect: "Where records are stored: in segment files, in memory until the server ends, or as objects in a directory."},
+			Effect: "Where records are stored: in segment files (filelog), in memory until the server stops (memory), or as separate files in a directory (archive)."},
 		{Key: "sync", Default: "batch", Range: "batch, interval:<time> from 50ms, or never",
-			Effect: "When records are synced to disk: before they are acknowledged, at this interval, or when the operating system decides."},
+			Effect: "When records are flushed to disk: with fsync before they are acknowledged (batch), with fsync at a fixed interval (interval), or when the operating system decides (never)."},
 		{Key: "retention.time", Default: "7d", Range: "a time from 1s, or -1 for ever",
-			Effect: "Records are deleted this long after the server wrote them, at most a quarter of that time (or a minute) later."},
+			Effect: "How long records are kept after the server writes them. Deletion can be late by a quarter of this time or by one minute, whichever is longer."},
 		{Key: "retention.bytes", Default: "-1", Range: "a size, or -1 for no limit",
-			Effect: "Maximum size of a partition; the oldest records are deleted beyond it. A partition may exceed it by a quarter, or hold 64 KiB."},
+			Effect: "The partition size above which the oldest records are deleted. A partition can grow to 1.25 times this size or to 64 KiB, whichever is larger."},
 		{Key: "tier", Default: "off", Range: "on or off",
-			Effect: "Whether closed segments are uploaded to the bucket of the server's tier.url. Retention then covers both places. Turning it off deletes the uploaded records, and needs accept_delete=true."},
+			Effect: "Whether closed segments are uploaded to the object storage at the server's tier.url. Retention then covers both local and uploaded records. Turning tiering off deletes the uploaded records, and requires accept_delete=true."},
 		{Key: "local.time", Default: "-1", Range: "a time, 0, or -1 for no limit",
-			Effect: "With tier=on, uploaded records leave the disks this long after the server wrote them, or earlier if space is short."},
+			Effect: "With tier=on, uploaded records are removed from local disks this long after the server wrote them, or earlier if disk space is low."},
 		{Key: "local.bytes", Default: "-1", Range: "a size, 0, or -1 for no limit",
-			Effect: "With tier=on, uploaded records leave the disks when a partition has more than this there."},
+			Effect: "With tier=on, uploaded records are removed from local disks when the local size of a partition exceeds this value."},
 		{Key: "cleanup", Default: "delete", Range: "delete, compact, or compact,delete",
-			Effect: "Whether records are deleted by retention, when a later one has the same key, or both. compact turns retention off. With compaction, each record needs a key."},
+			Effect: "Whether old records are removed by retention (delete), by compaction (compact), or by both. Compaction keeps the newest record of each key, so every record needs a key. The value compact turns retention off."},
 		{Key: "compact.lag", Default: "0", Range: "a time, or 0",
-			Effect: "Records stay at least this long after the server wrote them, even if a later one has the same key."},
+			Effect: "The minimum time after a record is written before compaction can remove it."},
 		{Key: "compact.lag.max", Default: "-1", Range: "a time from 1s and from compact.lag, or -1 for no limit",
-			Effect: "A record of this age starts compaction, however little there is to do."},
+			Effect: "Compaction starts when a record reaches this age, even if there is little to compact."},
 		{Key: "compact.tombstones", Default: "1d", Range: "a time, or 0",
-			Effect: "How long a record with a null value stays after compaction has removed the older records of its key."},
+			Effect: "How long a tombstone (a record with a null value) is kept after compaction has removed the older records of its key."},
 		{Key: "segment.bytes", Default: "1GiB", Range: "64KiB to 2147483647",
-			Effect: "Maximum size of a segment file, unless a single batch is larger. Retention may end a segment earlier."},
+			Effect: "The maximum size of a segment file, unless a single batch is larger. The server may start a new segment earlier to meet the retention limits."},
 		{Key: "segment.time", Default: "7d", Range: "a time from 1s",
-			Effect: "Maximum age of a segment file. With tier=on, the default is 1h."},
+			Effect: "The age at which a segment file is closed and a new segment starts. With tier=on, the default is 1h."},
 		{Key: "message.bytes", Default: "1MiB", Range: "1 byte to 2147483647",
-			Effect: "Maximum size of a record (key, value and headers), or of a batch that a client sends."},
+			Effect: "The maximum size of a record (key, value and headers), or of a batch that a client sends."},
 		{Key: "timestamps", Default: "create", Range: "create or append",
-			Effect: "Whether a record keeps the client's time, or gets the time at which the server wrote it."},
+			Effect: "Whether a record keeps the client's timestamp (create), or gets the time when the server wrote it (append)."},
 		{Key: "duplicate.window", Default: "2m", Range: "a time from 100ms, or 0 for off",
-			Effect: "How long a record is not stored again if it is published with the same Nats-Msg-Id. Off for topics of earlier versions."},
+			Effect: "The deduplication window. Records with the same Nats-Msg-Id are stored only once within this time."},
 		{Key: "subjects", Range: "up to 100 subjects or patterns that do not overlap, joined by commas, such as sensors.>",
-			Effect: "The topic records what is published to these subjects, which stay live as in NATS. Each record keeps its subject."},
+			Effect: "The topic stores the messages that are published to these subjects, like a JetStream stream. Core NATS subscribers still receive the messages. Each record keeps its subject."},
 		{Key: "kafka", Range: "name=value pairs joined by &, in at most 2000 bytes",
-			Effect: "The configurations that Kafka's clients have set, which are shown to them again. It changes no other setting."},
+			Effect: "The topic configurations that Kafka clients have set, saved so that they can read the same values back. Changing this setting does not change any other setting."},
 		{Key: "adopt", Default: "false", Range: "true or false", Fixed: true,
-			Effect: "Whether the topic is made from directories below adopt in the data directory, such as those of a Kafka broker."},
+			Effect: "Whether the topic is created from existing log directories, such as those of a Kafka broker. Put them under adopt/ in the data directory."},
 	}
 }
 
@@ -88,7 +90,7 @@ func Help(width int) string {
 			text += " Default: " + s.Default + "."
 		}
 		if s.Fixed {
-			text += " Only for create."
+			text += fixedNote
 		}
 		fmt.Fprintf(&b, "  %-*s", indent-2, s.Key)
 		column := indent
@@ -112,17 +114,18 @@ func Help(width int) string {
 // Markdown is the table of the documentation.
 func Markdown() string {
 	var b strings.Builder
-	b.WriteString("| setting | default | values | effect |\n|---|---|---|---|\n")
+	b.WriteString("| Setting | Default | Values | Effect |\n|---|---|---|---|\n")
 	for _, s := range All() {
 		value := "`" + s.Default + "`"
 		if s.Default == "" {
 			value = ""
 		}
-		effect := strings.TrimSuffix(s.Effect, " Off for topics of earlier versions.") // the manual has that among the upgrade steps
+		effect := s.Effect
 		if s.Fixed {
-			effect += " Only for `TOPIC CREATE`."
+			effect += fixedNote
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", s.Key, value, s.Range, effect)
+		values := strings.ReplaceAll(s.Range, "<", "&lt;") // a browser would hide <time> as an HTML tag
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", s.Key, value, values, effect)
 	}
 	return b.String()
 }
