@@ -29,33 +29,35 @@ const steps = 80
 // The differences that the manual lists. The steps avoid the first ones, or the comparison leaves them out.
 const (
 	removedMessages = "removed messages"
-	changedFilter   = "changed filter"
+	changedFilter   = "filter changes"
 	failedMessages  = "failed messages"
 	redeliveryOrder = "order of redeliveries"
-	lateReports     = "late reports"
-	positions       = "positions"
+	lateReports     = "late acknowledgements"
+	positions       = "consumer progress"
 	noWait          = "requests that do not wait"
 	pendingLimit    = "limit of pending messages"
 	purgeBeyond     = "purge beyond the end"
 	directGets      = "direct gets"
-	otherAdvisories = "other advisories"
+	otherAdvisories = "advisories"
 )
 
 // untested are the differences in what the steps never ask for.
-var untested = []string{"limits of queues", "erasing", "stored bytes", "restarts", "times", "own headers", "refused updates", "atomic batches", "schedules"}
+var untested = []string{"limits of queues", "secure erasure", "stored bytes", "restarts", "timestamps", "reserved headers", "retention policy changes", "atomic batches", "schedules"}
 
-// readDifferences returns the first column of the manual's table.
+// readDifferences returns the headings of the manual's list of differences, in lowercase.
 func readDifferences(t *testing.T) map[string]bool {
 	t.Helper()
-	text, err := os.ReadFile("../../../../docs/guides/from-nats.md")
+	text, err := os.ReadFile("../../../../docs/reference/nats-compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, table, _ := strings.Cut(string(text), "| difference | in Trunkline |\n|---|---|\n")
-	table, _, _ = strings.Cut(table, "\n\n")
+	_, section, _ := strings.Cut(string(text), "\n## Differences from JetStream\n")
+	section, _, _ = strings.Cut(section, "\n## ")
 	listed := make(map[string]bool)
-	for row := range strings.Lines(table) {
-		listed[strings.TrimSpace(strings.Split(row, "|")[1])] = true
+	for line := range strings.Lines(section) {
+		if heading, ok := strings.CutPrefix(line, "### "); ok {
+			listed[strings.ToLower(strings.TrimSpace(heading))] = true
+		}
 	}
 	return listed
 }
