@@ -107,10 +107,12 @@ func TestScriptOfTheManualSetsUpAUser(t *testing.T) {
 		install := exec.CommandContext(t.Context(), "install", fileWith(t, launcher), filepath.Join(dir, name)) // a file written here could be busy after a fork
 		scenario.Must(t, install.Run())
 	}
-	page := manual.Read(t, "../../../../docs/guides/kafka-admin.md")
-	_, script, _ := strings.Cut(page, "```sh add-user.sh\n")
-	script, _, _ = strings.Cut(script, "```")
-	script = strings.NewReplacer("127.0.0.1:9092", s.Kafka, "root.properties", loginFile(t, "root")).Replace(script)
+	files := map[string]string{}
+	for _, block := range manual.Blocks(t, "../../../../docs/guides/kafka-admin.md") {
+		files[block.File] = block.Text
+	}
+	credentials := fileWith(t, strings.ReplaceAll(files["root.properties"], "PASSWORD", "hush"))
+	script := strings.NewReplacer("127.0.0.1:9092", s.Kafka, "root.properties", credentials).Replace(files["add-user.sh"])
 	if !strings.Contains(script, s.Kafka) {
 		t.Fatalf("the script does not name the server:\n%s", script)
 	}

@@ -7,13 +7,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/go-rod/rod"
 	"github.com/go-rod/rod/lib/launcher"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -54,21 +54,25 @@ func TestBrowserAndPythonShareABucketAcrossAFailover(t *testing.T) {
 	scenario.Must(t, err)
 }
 
-// buildSite writes a page with the script of the manual.
+// buildSite saves the files of the manual's guide, runs its build script, and copies the result to site.
 func buildSite(t *testing.T, site, address string) {
 	t.Helper()
-	node, modules := tools(t)
-	page := manual.Read(t, "../../../../docs/guides/websocket.md")
-	script := regexp.MustCompile("(?s)```js main.js\n(.*?)```").FindStringSubmatch(page)[1]
+	testenv.Program(t, "npm")
+	dir := t.TempDir()
+	for _, block := range manual.Blocks(t, "../../../../docs/guides/websocket.md") {
+		if block.File != "" {
+			text := strings.ReplaceAll(block.Text, "127.0.0.1:8767", address)
+			scenario.Must(t, os.WriteFile(filepath.Join(dir, block.File), []byte(text), 0o600))
+		}
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), runPatience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, node, "esbuild-wasm/bin/esbuild", "--bundle", "--format=esm", "--outfile="+filepath.Join(site, "main.js"))
-	cmd.Dir = modules
-	cmd.Stdin = strings.NewReader(strings.ReplaceAll(script, "127.0.0.1:8767", address))
+	cmd := exec.CommandContext(ctx, "sh", "-e", "build.sh")
+	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	scenario.Must(t, os.WriteFile(filepath.Join(site, "index.html"), []byte(`<script type="module" src="main.js"></script>`), 0o600))
+	scenario.Must(t, os.CopyFS(site, os.DirFS(filepath.Join(dir, "site"))))
 }
 
 func startChromium(t *testing.T) *rod.Browser {
