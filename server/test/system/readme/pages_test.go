@@ -78,8 +78,8 @@ func TestMakeHasTheTargetsThatPagesName(t *testing.T) {
 	}
 }
 
-func TestConceptsListEveryVerb(t *testing.T) {
-	list := regexp.MustCompile("(?m)^The verbs are `([^`]+)`").FindStringSubmatch(read(t, "docs/concepts.md"))
+func TestNetcatGuideListsEveryVerb(t *testing.T) {
+	list := regexp.MustCompile("(?m)^The verbs are `([^`]+)`").FindStringSubmatch(read(t, "docs/guides/netcat.md"))
 	if list == nil {
 		t.Fatal("the page lists no verbs")
 	}
