@@ -15,7 +15,7 @@ var everywhere = flag.Bool("everywhere", false, "replay every session at each of
 // single are the sessions that show that a server is alone.
 var single = map[string]string{
 	"SPEC.md/CLUSTER a":           "its answer names one broker",
-	"SPEC.md/The line protocol a": "its greeting names broker 1",
+	"SPEC.md/The text protocol a": "its greeting names broker 1",
 	"topiclife.txt":               "it names the leader",
 	"refused.txt":                 "PEER is refused without a cluster only",
 	"SPEC.md/Moves a":             "it has no cluster",

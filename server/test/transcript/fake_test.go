@@ -15,7 +15,7 @@ var fakeSessions = []string{
 	"quiet.txt", "refused.txt", "resting.txt", "send.txt", "subjects.txt", "topiclife.txt", "unacked.txt",
 	"unsublast.txt", "unsubmax.txt", "waiting.txt", "years.txt",
 
-	"SPEC.md/Answers and their order a", "SPEC.md/BRIDGE a", "SPEC.md/CLUSTER a", "SPEC.md/CLUSTER b",
+	"SPEC.md/Responses and their order a", "SPEC.md/BRIDGE a", "SPEC.md/CLUSTER a", "SPEC.md/CLUSTER b",
 	"SPEC.md/Consumer groups a", "SPEC.md/Duplicates a", "SPEC.md/Expectations a", "SPEC.md/FETCH a",
 	"SPEC.md/Framing a", "SPEC.md/GET a", "SPEC.md/GROUP a", "SPEC.md/HELP a", "SPEC.md/HPUB a",
 	"SPEC.md/Live subjects a", "SPEC.md/METADATA a", "SPEC.md/Names and addresses a", "SPEC.md/Not supported yet a",
@@ -23,7 +23,7 @@ var fakeSessions = []string{
 	"SPEC.md/Queue groups b", "SPEC.md/Queue subscriptions that own partitions a", "SPEC.md/Recorded subjects a",
 	"SPEC.md/Recorded subjects b", "SPEC.md/Records and headers a", "SPEC.md/SEND a", "SPEC.md/SUB a",
 	"SPEC.md/Start of a connection a", "SPEC.md/Start of a connection b", "SPEC.md/TOPIC a",
-	"SPEC.md/The line protocol a", "SPEC.md/Topic settings a", "SPEC.md/UNSUB a",
+	"SPEC.md/The text protocol a", "SPEC.md/Topic settings a", "SPEC.md/UNSUB a",
 
 	"README.md/Type the protocol a", "netcat.md/Publish and read a", "netcat.md/Publish and read b",
 	"netcat.md/Publish and read c", "netcat.md/Check the result a", "nats-compatibility.md/Typing the protocol a",
