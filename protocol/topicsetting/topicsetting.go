@@ -26,7 +26,7 @@ func All() []Setting {
 		{Key: "replicas", Range: "1 to 7, and at most the number of brokers",
 			Effect: "The replication factor, which you can raise or lower later. Values above 1 require storage=filelog. The default is 3 with three or more brokers, and 1 otherwise."},
 		{Key: "min.insync", Range: "1 to the topic's replicas",
-			Effect: "The minimum number of replicas that must store a record before it is acknowledged (acks=all) and can be read. The default is 2 with three or more replicas, and 1 otherwise."},
+			Effect: "The minimum number of in-sync replicas required for a record to be acknowledged (acks=all) and become readable. The default is 2 with three or more replicas, and 1 otherwise."},
 		{Key: "partitioner", Default: "murmur2", Range: "murmur2, crc32, fnv1a, jump, roundrobin, sticky, or a plugin's name",
 			Effect: "How record keys map to partitions. murmur2 matches Kafka, crc32 matches librdkafka, fnv1a matches NATS, and jump is a consistent hash. roundrobin and sticky ignore the key."},
 		{Key: "storage", Default: "filelog", Range: "filelog, memory, archive, or a plugin's name", Fixed: true,
@@ -64,7 +64,7 @@ func All() []Setting {
 		{Key: "subjects", Range: "up to 100 subjects or patterns that do not overlap, joined by commas, such as sensors.>",
 			Effect: "The topic stores the messages that are published to these subjects, like a JetStream stream. Core NATS subscribers still receive the messages. Each record keeps its subject."},
 		{Key: "kafka", Range: "name=value pairs joined by &, in at most 2000 bytes",
-			Effect: "The topic configurations that Kafka clients have set, saved so that they can read the same values back. Changing this setting does not change any other setting."},
+			Effect: "Stores the topic configurations that Kafka clients have set, so that the clients can read the same values back. Changing this setting does not change any other setting."},
 		{Key: "adopt", Default: "false", Range: "true or false", Fixed: true,
 			Effect: "Whether the topic is created from existing log directories, such as those of a Kafka broker. Put them under adopt/ in the data directory."},
 	}
