@@ -17,9 +17,9 @@ services:
       TRUNKLINE_KAFKA_LISTEN: 0.0.0.0:29092,0.0.0.0:9092
       TRUNKLINE_KAFKA_ADVERTISE: trunkline:29092,127.0.0.1:9092
     ports:
-      - 127.0.0.1:8765:8765 # Trunkline's and NATS clients
+      - 127.0.0.1:8765:8765 # Trunkline and NATS clients
       - 127.0.0.1:8766:8766 # the console, the HTTP API and metrics
-      - 127.0.0.1:9092:9092 # Kafka's clients
+      - 127.0.0.1:9092:9092 # Kafka clients
     volumes:
       - data:/var/lib/trunkline
 

@@ -3,34 +3,34 @@
 # No image is published. Build it with "make image", and push it to your registry.
 image:
   repository: trunkline
-  tag: latest # give each build its own, or an upgrade changes nothing
+  tag: latest # use a new tag for each build, or an upgrade changes nothing
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Number of brokers. Topics get three copies from three brokers on. Drain a broker before you lower the number.
+# Number of brokers. With three or more, topics get three replicas. Drain a broker before you scale down.
 replicas: 3
 
-# The volume of each broker. Kubernetes refuses later changes here; enlarge the claims themselves instead.
+# The volume of each broker. Kubernetes rejects later changes here, so resize the PersistentVolumeClaims instead.
 persistence:
   size: 20Gi
   storageClass: "" # empty: the default class
 
-# The server's budgets follow the memory limit. The page cache counts against it too.
+# The server sizes its buffers from the memory limit. The page cache also counts against that limit.
 resources:
   requests: {cpu: 500m, memory: 2Gi}
   limits: {memory: 2Gi}
 
-# More keys of the server, as in conf/trunkline-full.yaml. A change restarts the brokers in turn.
+# Additional configuration options, as in conf/trunkline-full.yaml. A change causes a rolling restart.
 config: {}
 
 # The first administrator. Without one, every client may read and delete everything.
 admin:
   enabled: true
   name: admin
-  password: "" # empty: a random one; only the first installation uses it
+  password: "" # generated if empty; used only by the first installation
 
 # A Secret with the keys cluster-secret, admin-password and, for the chart's own ensemble, zookeeper-digest.
-# Empty: the chart generates one. Set it if you deploy the output of "helm template", as Argo CD does.
+# If empty, the chart generates the Secret. Set it if you deploy the output of "helm template", as Argo CD does.
 existingSecret: ""
 
 tls:
@@ -39,7 +39,7 @@ tls:
 kafka:
   enabled: true # port 9092
 
-# One load balancer for each broker, for clients outside Kubernetes. Kafka's clients use its port 9094.
+# One load balancer for each broker, for clients outside Kubernetes. Kafka clients use its port 9094.
 # Most clouds make them public, unless annotations or sourceRanges restrict them.
 external:
   enabled: false
@@ -47,12 +47,12 @@ external:
   annotations: {}
   sourceRanges: []
 
-# The metadata store. Without servers in one of these two, the chart starts the ensemble below.
+# The metadata store. If you list no ZooKeeper or etcd servers, the chart starts its own ZooKeeper ensemble.
 zookeeper:
   servers: [] # HOST:PORT each
   digestSecret: "" # a Secret whose key digest is USER:PASSWORD
   tlsSecret: "" # a Secret with ca.crt
-  clientCertificate: false # whether it also has tls.crt and tls.key
+  clientCertificate: false # whether tlsSecret also has tls.crt and tls.key
 etcd:
   servers: []
   user: ""
@@ -60,10 +60,11 @@ etcd:
   tlsSecret: ""
   clientCertificate: false
 
-# The Secrets for the bucket of config.tier.url. For the role of serviceAccountName, set config.tier.machine_credentials.
+# Secrets for the S3 bucket in config.tier.url. To use the role of serviceAccountName instead,
+# set config.tier.machine_credentials.
 tier:
   credentialsSecret: "" # a Secret with the keys access-key and secret-key
-  tlsSecret: "" # a Secret with ca.crt; empty: the public authorities
+  tlsSecret: "" # a Secret with ca.crt; if empty, the public CA certificates are used
 
 # The chart's own ZooKeeper.
 ensemble:
@@ -79,12 +80,13 @@ ensemble:
 
 monitoring:
   enabled: false # a ServiceMonitor for the Prometheus Operator
-  tokenSecret: "" # a Secret whose key token is the login of Prometheus; empty: NAME-metrics
-  labels: {} # those by which your Prometheus selects monitors and rules
+  tokenSecret: "" # a Secret whose key token authenticates Prometheus; defaults to NAME-metrics
+  labels: {} # the labels by which your Prometheus selects monitors and rules
   rules: "" # true: a PrometheusRule with the included alerts; or the text of your own rules
-  dashboard: "" # true: a ConfigMap for Grafana with the included dashboard; or the text of your own
+  dashboard: "" # true: a ConfigMap for Grafana with the included dashboard; or the JSON of your own dashboard
 
-# required: two brokers never share a node, nor do two members of the ensemble. preferred also fits a single node.
+# Pod anti-affinity. With required, two brokers never share a node, nor do two ZooKeeper servers.
+# With preferred, the chart also runs on a single node.
 spread: preferred
 nodeSelector: {}
 tolerations: []
@@ -103,7 +105,7 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 
-# Additions to the pods of the brokers.
+# Additional settings for the broker pods.
 podAnnotations: {}
 podLabels: {}
 serviceAccountName: ""

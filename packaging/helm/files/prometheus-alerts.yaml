@@ -8,13 +8,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
-          description: Start the broker, or check its HTTP port and the login of Prometheus.
+          description: Start the broker, or check its HTTP port and the credentials that Prometheus uses.
       - alert: TrunklineNotReady
         expr: trunkline_ready == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot serve"
+          summary: "{{ $labels.instance }} is not ready"
           description: Run trunkline doctor; /readyz has the reason too.
       - alert: TrunklineBrokerUnreachable
         expr: trunkline_broker_up == 0
@@ -29,7 +29,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot reach the metadata store"
-          description: Check ZooKeeper or etcd. Until it is back, no dead leader is replaced.
+          description: Check ZooKeeper or etcd. Leader elections are not possible until it is available again.
       - alert: TrunklinePartitionsOffline
         expr: trunkline_partitions{state="offline"} > 0
         for: 1m
@@ -56,7 +56,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions lack a replica"
+          summary: "{{ $value }} partitions are under-replicated"
           description: Run trunkline cluster info. trunkline_replica_lag_records shows whether a broker catches up.
       - alert: TrunklineReplicasFlapping
         expr: sum by (job) (changes(trunkline_isr_shrinks_total[30m])) > 10
@@ -75,7 +75,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has damage that could not be repaired"
+          summary: "{{ $labels.instance }} has corrupt data that could not be repaired"
           description: Check its disk, and run trunkline doctor.
       - alert: TrunklineProblem
         expr: trunkline_problems > 0
@@ -95,14 +95,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }}"
+          summary: "Calls to fsync on {{ $labels.instance }} take {{ $value | humanizeDuration }}"
           description: Check what else uses that disk.
       - alert: TrunklineDiskLow
         expr: trunkline_disk_free_bytes / trunkline_disk_size_bytes < 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} are free"
+          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free"
           description: Add space, add a broker, or lower the retention of the largest topics.
       - alert: TrunklineDiskFilling
         expr: >-
@@ -118,24 +118,24 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "The bucket of tiered storage fails for {{ $value }} brokers"
-          description: Run trunkline doctor, which has the cause. Meanwhile the disks fill, and old records may be unreadable.
+          summary: "Requests to object storage are failing on {{ $value }} brokers"
+          description: Run trunkline doctor, which shows the cause. Meanwhile the disks fill, and old records may be unreadable.
       - alert: TrunklineTierBacklog
         expr: max by (job, topic) (trunkline_tier_backlog_seconds) > 600
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Records of {{ $labels.topic }} have waited {{ $value | humanizeDuration }} for their upload"
-          description: Run trunkline doctor. If the bucket works, check the bandwidth to it.
+          description: Run trunkline doctor. If object storage is available, check the bandwidth to it.
       - alert: TrunklineTierBroken
         expr: sum by (job, kind) (trunkline_problems{kind=~"tier_(conflict|owner|damage|unconfigured)"}) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Tiered storage has the problem {{ $labels.kind }}, which does not end by itself"
+          summary: "Tiered storage has the problem {{ $labels.kind }}, which needs an operator"
           description: Run trunkline doctor, which says what to do.
       - alert: TrunklineGroupBehind
-        # Positions do not expire, so a group without members for a day counts as abandoned.
+        # Committed offsets do not expire, so a group without members for a day counts as abandoned.
         expr: >-
           max by (job, group) (trunkline_group_lag_seconds) > 300 unless
           max by (job, group) (max_over_time(trunkline_group_members[1d])) == 0
@@ -151,37 +151,37 @@ groups:
           0 * max by (job, group) (trunkline_group_given_up_records_total))
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.group }} has given up records"
+          summary: "Group {{ $labels.group }} has given up on records"
           description: Read its dead letters before they expire, correct the cause, and run trunkline group redrive.
       - alert: TrunklineRecordsSkipped
         expr: max by (job, group) (trunkline_group_skipped_records_total) > 0
         labels: {severity: warning}
         annotations:
           summary: "Records were deleted before group {{ $labels.group }} read them"
-          description: Keep records longer, or start more members. A seek resets the count.
+          description: Raise the topic's retention, or start more members. A seek resets the count.
       - alert: TrunklineTransactionOpen
         expr: max by (job) (trunkline_transaction_oldest_seconds) > 300
         labels: {severity: warning}
         annotations:
           summary: A transaction has delayed the readers of its partitions for more than five minutes
-          description: Run trunkline doctor, which names it. trunkline transaction abort ends it.
+          description: Run trunkline doctor, which names the transaction. You can abort it with trunkline transaction abort.
       - alert: TrunklinePluginDown
         expr: trunkline_plugin_up == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Plugin {{ $labels.kind }}/{{ $labels.name }} does not run on {{ $labels.instance }}"
+          summary: "Plugin {{ $labels.kind }}/{{ $labels.name }} is not running on {{ $labels.instance }}"
           description: Run trunkline plugin info.
       - alert: TrunklineBridgeDown
         expr: trunkline_bridge_up == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Bridge {{ $labels.bridge }} does not copy {{ $labels.from }}"
+          summary: "Bridge {{ $labels.bridge }} is not copying {{ $labels.from }}"
           description: Run trunkline bridge info.
       - alert: TrunklineCertificateExpires
         expr: trunkline_certificate_renewal_timestamp_seconds < time()
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.key }} of {{ $labels.instance }} expires soon"
-          description: Replace the file.
+          description: Renew the certificate, and replace the file.

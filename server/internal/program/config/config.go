@@ -211,10 +211,10 @@ func loadAll(args, env []string) (Config, *loader, error) {
 	case err == nil && *opt.version:
 		return Config{}, l, ErrVersion
 	case err != nil:
-		return Config{}, l, &Error{Faults: []string{err.Error() + l.nearestFlag(flags, err) + "; --help shows what there is"}}
+		return Config{}, l, &Error{Faults: []string{err.Error() + l.nearestFlag(flags, err) + "; --help lists the flags"}}
 	}
 	for _, arg := range flags.Args() {
-		l.fault("unexpected argument %q; --help shows what there is", arg)
+		l.fault("unexpected argument %q; --help lists the flags", arg)
 	}
 	if *opt.nats {
 		for name, value := range natsDefaults() {

@@ -107,7 +107,7 @@ func fullYAML() string {
 			about += " Flag: --" + k.flag + "."
 		}
 		if slices.Contains(reloadable(), k.name) {
-			about += " HUP changes it."
+			about += " Reloaded on SIGHUP."
 		} else {
 			about += " Needs a restart."
 		}
@@ -118,8 +118,8 @@ func fullYAML() string {
 	if err != nil {
 		panic(err)
 	}
-	return "# Every key with its effect, range and default, and whether kill -HUP applies a change. A file needs only the keys that\n" +
-		"# it changes. In the environment, the name of a key is TRUNKLINE_ and the key in capitals, with _ for each dot:\n" +
+	return "# All configuration options, with their ranges and defaults. Your own file needs only the options that you change.\n" +
+		"# The environment variable for an option is TRUNKLINE_ plus its name in uppercase, with _ for each dot:\n" +
 		"# TRUNKLINE_LIMITS_PAYLOAD. Sizes and times have units: 64KiB, 500ms.\n\n" + text
 }
 
@@ -248,12 +248,12 @@ func TestFaults(t *testing.T) {
 		args, env  []string
 		want       string
 	}{
-		{"unknown key", "limits:\n  paylod: 1MiB\n", nil, nil, "unknown key limits.paylod; did you mean limits.payload?"},
-		{"unknown key far from all", "xyzzyplugh: 1\n", nil, nil, "unknown key xyzzyplugh"},
+		{"unknown option", "limits:\n  paylod: 1MiB\n", nil, nil, "unknown option limits.paylod; did you mean limits.payload?"},
+		{"unknown option far from all", "xyzzyplugh: 1\n", nil, nil, "unknown option xyzzyplugh"},
 		{"a key with a dash", "broker-id: 1\n", nil, nil, "did you mean broker_id?"},
-		{"a group as a value", "limits: 5\n", nil, nil, "limits is a group of keys"},
+		{"a group as a value", "limits: 5\n", nil, nil, "limits is a group of options"},
 		{"a value as a group", "data:\n  dir: /x\n", nil, nil, "data is not one text"},
-		{"a key that is not built", "zookeeper: {tls: true}\n", nil, nil, "unknown key zookeeper.tls"},
+		{"a key that is not built", "zookeeper: {tls: true}\n", nil, nil, "unknown option zookeeper.tls"},
 		{"a certificate without a key", "tls: {cert_file: /c}\n", nil, nil, "need each other"},
 		{"authorities without a certificate", "tls: {ca_file: /c}\n", nil, nil, "does nothing without tls.cert_file"},
 		{"no boolean", "tls: {allow_plain: maybe}\n", nil, nil, "neither true nor false"},
@@ -267,11 +267,11 @@ func TestFaults(t *testing.T) {
 		{"a pattern without quotes", "subjects:\n  live: [*]\n", nil, nil, ":2: not valid YAML: a value that begins with * "},
 		{"a file in Windows-1252", "# f\xfcr alle\ndata: /\xe4\n", nil, nil, ":1: the file is not UTF-8"},
 		{"every address as a star", "", []string{"--listen", "*:9000"}, nil, "write 0.0.0.0:9000 for every IPv4 address"},
-		{"a URL as an address", "", []string{"--http", "http://localhost:80"}, nil, "is no address"},
+		{"a URL as an address", "", []string{"--http", "http://localhost:80"}, nil, "is not an address"},
 		{"a home that is not known", "", []string{"--data", "~/x"}, nil, "HOME is not set"},
 		{"a key twice", "listen: a:1\nlisten: a:2\n", nil, nil, ":2: listen is set twice, first in line 1"},
-		{"a group twice", "log: {level: info}\nlimits: {payload: 2MiB}\nlog: {format: json}\n", nil, nil, ":3: log is there twice, first in line 1"},
-		{"a list as the file", "- listen\n", nil, nil, "no group of keys"},
+		{"a group twice", "log: {level: info}\nlimits: {payload: 2MiB}\nlog: {format: json}\n", nil, nil, ":3: log appears twice, first in line 1"},
+		{"a list as the file", "- listen\n", nil, nil, "not a YAML mapping"},
 		{"a fraction", "limits: {connections: 1.50}\n", nil, nil, `"1.50" is not a whole number`},
 		{"a time where a number belongs", "broker_id: 2026-11-22\n", nil, nil, `"2026-11-22" is not`},
 		{"a size without unit", "limits: {payload: 1048576}\n", nil, nil, `size "1048576" has no unit; write`},
@@ -284,9 +284,9 @@ func TestFaults(t *testing.T) {
 		{"no whole number", "limits: {connections: 1.5}\n", nil, nil, "not a whole number"},
 		{"no truth", "topics: {auto_create: maybe}\n", nil, nil, "neither true nor false"},
 		{"a list as a value", "data: [a, b]\n", nil, nil, "is not one text"},
-		{"a value as a list", "subjects: {live: 5}\n", nil, nil, "is no list"},
+		{"a value as a list", "subjects: {live: 5}\n", nil, nil, "is not a list"},
 		{"a number as a subject", "subjects: {live: [5]}\n", nil, nil, "not a subject"},
-		{"no subject", "subjects: {live: [\"a..b\"]}\n", nil, nil, "is no subject"},
+		{"no subject", "subjects: {live: [\"a..b\"]}\n", nil, nil, "is not a subject"},
 		{"no level", "log: {level: loud}\n", nil, nil, "not one of debug, info, warn, error"},
 		{"no format", "log: {format: xml}\n", nil, nil, "not one of auto, console, json, text"},
 		{"pending below payload", "limits: {pending: 512KiB}\n", nil, nil, "less than limits.payload"},
@@ -295,15 +295,15 @@ func TestFaults(t *testing.T) {
 		{"unknown flag", "", []string{"--lisen", "x"}, nil, "unknown flag: --lisen; did you mean --listen?"},
 		{"a flag without its value", "", []string{"--listen"}, nil, "needs an argument"},
 		{"an argument", "", []string{"start"}, nil, `unexpected argument "start"`},
-		{"no port", "", []string{"--listen", "localhost"}, nil, "is no address"},
-		{"port by name", "", []string{"--listen", "localhost:http"}, nil, "is no address"},
-		{"port too large", "", []string{"--http", ":65536"}, nil, "is no address"},
+		{"no port", "", []string{"--listen", "localhost"}, nil, "is not an address"},
+		{"port by name", "", []string{"--listen", "localhost:http"}, nil, "is not an address"},
+		{"port too large", "", []string{"--http", ":65536"}, nil, "is not an address"},
 		{"one port for two", "", []string{"--http", "127.0.0.1:8765"}, nil, "the same address"},
-		{"no listener", "", []string{"--listen", "-"}, nil, "is no address"},
+		{"no listener", "", []string{"--listen", "-"}, nil, "is not an address"},
 		{"advertised without host", "", []string{"--advertise", ":8765"}, nil, "names no host"},
 		{"advertised port 0", "", []string{"--advertise", "h:0"}, nil, "from 1 to 65535"},
 		{"broker number", "", []string{"--broker-id", "-1"}, nil, "not a whole number"},
-		{"no data directory", "", []string{"--data", ""}, nil, "no directory"},
+		{"no data directory", "", []string{"--data", ""}, nil, "not a directory name"},
 		{"zookeeper nowhere", "", []string{"--metadata", "zookeeper"}, nil, "write --zookeeper HOST:PORT"},
 		{"zookeeper for nothing", "", []string{"--metadata", "embedded", "--zookeeper", "zk1:2181"}, nil, "leave one of them out"},
 		{"other metadata", "", []string{"--metadata", "consul"}, nil, `"consul" is not one of embedded, zookeeper, etcd`},
@@ -311,20 +311,20 @@ func TestFaults(t *testing.T) {
 		{"etcd for nothing", "", []string{"--metadata", "zookeeper", "--etcd", "e:1"}, nil, "etcd.servers (from --etcd) names some"},
 		{"two stores", "", []string{"--zookeeper", "z:1", "--etcd", "e:1"}, nil, "a cluster has one metadata store"},
 		{"etcd as a URL", "", []string{"--etcd", "http://e:1"}, nil, "as in etcd1:2379"},
-		{"a prefix without slash", "etcd: {prefix: trunkline}\n", nil, nil, "is no path"},
+		{"a prefix without slash", "etcd: {prefix: trunkline}\n", nil, nil, "is not a path"},
 		{"no age for compaction", "etcd: {compact_after: never}\n", nil, nil, "or write off"},
 		{"a user without password", "etcd: {servers: [e:1], user: me}\n", nil, nil, "set both or neither"},
 		{"a certificate without key", "etcd: {servers: [e:1], cert_file: /c}\n", nil, nil, "set both or neither"},
 		{"two session timeouts", "cluster: {session: 3s}\nzookeeper: {session: 4s}\n", nil, nil, "two names of one setting"},
-		{"a server without port", "", []string{"--zookeeper", "zk1:2181,zk2"}, nil, `"zk2" is no server`},
-		{"a server at port 0", "", []string{"--zookeeper", "zk1:0"}, nil, "is no address"},
-		{"a server without host", "", []string{"--zookeeper", ":2181"}, nil, `":2181" is no server`},
-		{"a chroot without slash", "zookeeper: {chroot: trunkline}\n", nil, nil, "is no path"},
-		{"a chroot with a slash too many", "zookeeper: {chroot: /trunkline/}\n", nil, nil, "is no path"},
-		{"a chroot that leads up", "zookeeper: {chroot: /a/..}\n", nil, nil, "is no path"},
+		{"a server without port", "", []string{"--zookeeper", "zk1:2181,zk2"}, nil, `"zk2" is not a server`},
+		{"a server at port 0", "", []string{"--zookeeper", "zk1:0"}, nil, "is not an address"},
+		{"a server without host", "", []string{"--zookeeper", ":2181"}, nil, `":2181" is not a server`},
+		{"a chroot without slash", "zookeeper: {chroot: trunkline}\n", nil, nil, "is not a path"},
+		{"a chroot with a slash too many", "zookeeper: {chroot: /trunkline/}\n", nil, nil, "is not a path"},
+		{"a chroot that leads up", "zookeeper: {chroot: /a/..}\n", nil, nil, "is not a path"},
 		{"a digest without password", "zookeeper: {digest: user}\n", nil, nil, "not USER:PASSWORD"},
-		{"bridges by name", "bridges: {house: {nats: n}}\n", nil, nil, ":1: bridges is no list"},
-		{"a bridge with an unknown key", "bridges:\n  - {name: b, nats: n, import: [{strem: S, to: t}]}\n", nil, nil, "bridges b: import 1: unknown key strem; did you mean stream?"},
+		{"bridges by name", "bridges: {house: {nats: n}}\n", nil, nil, ":1: bridges is not a list"},
+		{"a bridge with an unknown option", "bridges:\n  - {name: b, nats: n, import: [{strem: S, to: t}]}\n", nil, nil, "bridges b: import 1: unknown option strem; did you mean stream?"},
 		{"a bridge to nowhere", "bridges: [{name: b, import: [{stream: S, to: t}]}]\n", nil, nil, "nats is missing"},
 		{"the line of a key of a bridge", "bridges:\n  - name: b\n    nats: n\n    password: 007123\n", nil, nil, ":4: bridges b: password is not a text"},
 		{"the line of a key of an import", "bridges:\n  - name: b\n    nats: n\n    import:\n      - stream: S\n        to: a b\n", nil, nil, ":6: bridges b: import 1: to: "},
@@ -401,7 +401,7 @@ func TestAllFaultsAreReportedAtOnceWithTheirLines(t *testing.T) {
 	if !ok {
 		t.Fatal(err)
 	}
-	want := []string{`unexpected argument "extra"`, "t.conf:1: unknown key listn; did you mean listen?", "t.conf:11: unknown key foo.bar", "http (from TRUNKLINE_HTTP): ",
+	want := []string{`unexpected argument "extra"`, "t.conf:1: unknown option listn; did you mean listen?", "t.conf:11: unknown option foo.bar", "http (from TRUNKLINE_HTTP): ",
 		"broker_id (from --broker-id): ", "t.conf:10: subjects.live ", "t.conf:8: limits.connections ", "t.conf:2: log.level ", "limits.pending (from "}
 	for i, fault := range e.Faults {
 		if i >= len(want) || !strings.Contains(fault, want[i]) {

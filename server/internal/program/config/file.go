@@ -88,7 +88,7 @@ func (l *loader) readText(path string, text []byte) {
 		r.group("", root)
 	case root.Kind == yaml.ScalarNode && root.Tag == "!!null":
 	default:
-		r.faultAt(root.Line, "the file is no group of keys; write key: value, one a line")
+		r.faultAt(root.Line, "the file is not a YAML mapping; write key: value, one per line")
 	}
 }
 
@@ -131,14 +131,14 @@ func (r *fileReader) group(prefix string, n *yaml.Node) {
 		name, value := prefix+keyName(n.Content[i]), resolved(n.Content[i+1])
 		line := n.Content[i].Line
 		if secret != "" && !r.known(name) && !r.isGroup(name) {
-			r.faultAt(line, "an unknown key follows %s; if it is a part of the value, put the value in quotes", secret)
+			r.faultAt(line, "an unknown option follows %s; if it is a part of the value, put the value in quotes", secret)
 			return
 		}
 		if n.Style&yaml.FlowStyle != 0 && isSecretKey(name) {
 			secret = name
 		}
 		if first, twice := r.line[name]; twice && !r.known(name) && r.isGroup(name) {
-			r.faultAt(line, "%s is there twice, first in line %d; put its keys together", name, first)
+			r.faultAt(line, "%s appears twice, first in line %d; put its options together", name, first)
 			continue
 		} else if twice {
 			r.faultAt(line, "%s is set twice, first in line %d; leave one of them out", name, first)
@@ -173,7 +173,7 @@ func (r *fileReader) key(name string, line int, value *yaml.Node) {
 	case name == bridgesKey && mapping, isKafkaList(name) && value.Kind == yaml.SequenceNode:
 		r.value(name, line, value)
 	case r.known(name) && null:
-		r.faultAt(line, "%s has no value; write one, or leave the key out", name)
+		r.faultAt(line, "%s has no value; write one, or leave the option out", name)
 	case whyNoDefault(name) != "":
 		r.faultAt(line, "%s", whyNoDefault(name))
 	case r.takesText(name) && !(mapping && r.isGroup(name)):
@@ -182,9 +182,9 @@ func (r *fileReader) key(name string, line int, value *yaml.Node) {
 		r.group(name+".", value)
 	case r.isGroup(name) && (null || mapping): // all its keys are commented out
 	case r.isGroup(name):
-		r.faultAt(line, "%s is a group of keys, not a value; write the keys below it, indented", name)
+		r.faultAt(line, "%s is a group of options, not a value; write the options below it, indented", name)
 	case !r.known(name):
-		r.faultAt(line, "unknown key %s%s", name, r.didYouMean(name))
+		r.faultAt(line, "unknown option %s%s", name, r.didYouMean(name))
 	default:
 		r.value(name, line, value)
 	}

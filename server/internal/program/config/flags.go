@@ -27,12 +27,12 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 	opt := options{
 		file: f.StringP("config", "c", "", "read this configuration `FILE`"),
 		test: f.BoolP("test", "t", false, "check the configuration and exit"),
-		nats: f.Bool("nats", false, "take the place of a nats-server: the default ports are 4222 and 8222, and topics.auto_create is own"),
+		nats: f.Bool("nats", false, "replace a nats-server: the default ports are 4222 and 8222, and topics.auto_create is own"),
 
 		version: f.Bool("version", false, "print the version and exit"),
 	}
-	opt.recover = f.Bool("recover-metadata", false, "if the metadata store is new, has lost the cluster's data or has older ones, rebuild them from the data directories; start all brokers with it")
-	opt.lost = f.Int32Slice("lost-brokers", nil, "with --recover-metadata: do not wait for the brokers with these `IDS`, and refuse their directories from then on")
+	opt.recover = f.Bool("recover-metadata", false, "rebuild a new, empty or outdated metadata store from the data directories; start all brokers with this flag")
+	opt.lost = f.Int32Slice("lost-brokers", nil, "with --recover-metadata: do not wait for the brokers with these `IDS`, and reject their directories from then on")
 	f.Lookup("lost-brokers").DefValue = ""
 	for _, k := range l.keys {
 		if k.flag != "" {
@@ -67,15 +67,16 @@ func Usage() string {
 	return `trunkline-server runs a broker.
 
 Usage:
-  trunkline-server [flags]                          serves
-  trunkline-server config show [--origin] [flags]   prints the configuration it would have
+  trunkline-server [flags]                          runs the server
+  trunkline-server config show [--origin] [flags]   prints the effective configuration
   trunkline-server bridge [flags]                   runs only the bridges to NATS servers
   trunkline-server health [flags]                   exits with 0 if the server with this configuration is ready
 
 Flags:
 ` + f.FlagUsagesWrapped(110) + `
-Flags go before TRUNKLINE_… variables, these before the file, and this before the defaults. A key's variable is its
-name in capitals with _ for each dot: TRUNKLINE_LIMITS_PAYLOAD=2MiB. Without -c the file is $TRUNKLINE_CONFIG, or the
-first of ./trunkline.yaml, $XDG_CONFIG_HOME/trunkline/trunkline.yaml and /etc/trunkline/trunkline.yaml. HUP reads it again.
+Flags override environment variables, which override the configuration file. The environment variable for an option is
+TRUNKLINE_ plus its name in uppercase, with _ for each dot: TRUNKLINE_LIMITS_PAYLOAD=2MiB. Without -c, the server reads
+$TRUNKLINE_CONFIG, or the first of ./trunkline.yaml, $XDG_CONFIG_HOME/trunkline/trunkline.yaml and
+/etc/trunkline/trunkline.yaml. SIGHUP reloads the file.
 `
 }

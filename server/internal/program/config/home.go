@@ -57,7 +57,7 @@ func unexpanded(path string) string {
 	case first == '$', first == '%':
 		return "begins with a variable, which is not replaced here"
 	case first == ' ', first == '\t':
-		return "begins with a blank, which is taken as a part of the name"
+		return "begins with a space, which is taken as a part of the name"
 	case strings.HasPrefix(path, "file:"):
 		return "is a URL, not a path"
 	}

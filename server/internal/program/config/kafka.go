@@ -23,9 +23,10 @@ const (
 
 func kafkaKeys() []key {
 	return []key{
-		{kafkaListenKey, "", "kafka", "Addresses for Kafka's clients, such as 127.0.0.1:9092, one for each network. Empty: there is none. In a cluster, every broker needs as many, in the same order.",
+		{kafkaListenKey, "", "kafka", "Listen addresses for Kafka clients, such as 127.0.0.1:9092, one for each network. If empty, the Kafka port is " +
+			"disabled. In a cluster, every broker needs the same number of addresses, in the same order.",
 			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Listen }, checkListen)},
-		{kafkaAdvertiseKey, "", "", "For each address of kafka.listen, the one to which its clients are sent for this broker. Empty: the port of kafka.listen, at the host of advertise if it listens on all addresses.",
+		{kafkaAdvertiseKey, "", "", "Addresses that this broker advertises to Kafka clients, one for each address in kafka.listen. If empty, the broker advertises kafka.listen, with the host from advertise if it listens on all interfaces.",
 			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Advertise }, checkAdvertise)},
 	}
 }

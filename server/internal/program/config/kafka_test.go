@@ -31,7 +31,7 @@ func TestKafkaRefusesBadLists(t *testing.T) {
 		"listen: 'IN://:1,OUT://:2'":            "such as :1,:2",
 		"advertise: ['IN://a:1', 'OUT://b:2']":  "such as a:1,b:2",
 		"listen: ':1,:1'":                       "the same address",
-		"listen: ':1,'":                         "is no address",
+		"listen: ':1,'":                         "is not an address",
 		"listen: [9092]":                        "not a HOST:PORT",
 		"listen: ':1,:2,:3,:4,:5,:6,:7,:8,:9'":  "at most 8",
 	} {

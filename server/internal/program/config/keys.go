@@ -40,46 +40,46 @@ func keys() []key {
 	return slices.Concat([]key{
 		{"data", "./trunkline-data", "data", "Directory for all data. Only one server can use it at a time.",
 			path(func(c *Config) *string { return &c.Data })},
-		{"listen", "127.0.0.1:8765", "listen", "Address for clients. Port 0 picks a free port.",
+		{"listen", "127.0.0.1:8765", "listen", "Listen address for Trunkline and NATS clients. Port 0 picks a free port.",
 			socket(func(c *Config) *string { return &c.Listen }, false)},
 		{"http", "127.0.0.1:8766", "http", "Address for the console, the HTTP API, metrics and health checks. \"-\" turns HTTP off; port 0 picks a free port.",
 			socket(func(c *Config) *string { return &c.HTTP }, true)},
-		{"advertise", "", "advertise", "Address that clients are given for reconnecting, and other brokers for connecting. Empty: the address they used, and for brokers one of the machine.", advertised()},
-		{"broker_id", auto, "broker-id", "Number of this broker. auto: a data directory keeps its number. A new one gets 1, or the next free number of its cluster.",
+		{"advertise", "", "advertise", "Address that this broker advertises to clients and other brokers. If empty, clients get the address that they connected to, and brokers get one of this machine's addresses.", advertised()},
+		{"broker_id", auto, "broker-id", "ID of this broker. With auto, an existing data directory keeps its ID, and a new directory gets 1 or the next free ID in its cluster.",
 			brokerID()},
-		{"rack", "", "rack", "Rack or zone of this broker. The copies of a partition are spread over racks. Empty: the broker is a rack of its own.", rack()},
-		{"metadata", MetadataEmbedded, "metadata", "Store for topics and their settings: embedded is a file in the data directory. zookeeper is the default if zookeeper.servers is set, and etcd if etcd.servers is.",
+		{"rack", "", "rack", "Rack or zone of this broker. The replicas of a partition are spread over racks. If empty, the broker counts as a separate rack.", rack()},
+		{"metadata", MetadataEmbedded, "metadata", "Metadata store, which holds the topics and their settings. embedded is a file in the data directory. The default changes to zookeeper if you set zookeeper.servers, and to etcd if you set etcd.servers.",
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
 	}, kafkaKeys(), webSocketKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), []key{
-		{"cluster.size", 0, "", "Number of brokers that a new cluster expects. No topic is created until that many have joined once; after that it has no effect. Use the same for all brokers. 0: a cluster that this broker founds does not wait.",
+		{"cluster.size", 0, "", "Number of brokers that a new cluster expects. No topic is created until that many have joined once; after that, the option has no effect. Use the same value on all brokers. With 0, a cluster that this broker founds does not wait.",
 			count(func(c *Config) *int { return &c.Cluster.Size }, 0, 1000)},
-		{sessionKey, sessionDefault.String(), "", "Time after which a silent broker counts as dead, and its partitions get other leaders. The metadata store may enforce other limits. A third party's plugin needs the same time in its own configuration.",
+		{sessionKey, sessionDefault.String(), "", "Session timeout, after which an unresponsive broker is considered dead and its partitions fail over. The metadata store may enforce its own limits. A third-party metadata plugin needs the same timeout in its own configuration.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.Session }, time.Second, time.Minute)},
-		{"cluster.secret_file", "", "", "File with a secret of at least 16 bytes, the same for all brokers of a cluster, which they prove to each other. Empty: they use one that is in the metadata store, so that everybody who can read the keys there can pass for a broker.",
+		{"cluster.secret_file", "", "", "File with a shared secret of at least 16 bytes, which the brokers of a cluster use to authenticate each other. If empty, they use a secret in the metadata store, so anyone who can read the metadata store can impersonate a broker.",
 			parsed("a file or empty", func(c *Config, s string) error { c.Cluster.SecretFile = s; return nil })},
 		{"cluster.secret", "", "", "The secret itself, in place of cluster.secret_file.", secret(func(c *Config) *string { return &c.Cluster.Secret })},
-		{"cluster.old_secret_file", "", "", "File with the secret that is being replaced, which is accepted too. metadata: the one in the metadata store. See docs/guides/tls.md.",
+		{"cluster.old_secret_file", "", "", "File with the previous secret, which is still accepted while you rotate the secret. The value metadata selects the secret in the metadata store. See docs/guides/tls.md.",
 			parsed("a file, "+SecretInMetadata+" or empty", func(c *Config, s string) error { c.Cluster.OldSecretFile = s; return nil })},
 		{"cluster.old_secret", "", "", "The old secret itself, in place of cluster.old_secret_file.", secret(func(c *Config) *string { return &c.Cluster.OldSecret })},
-		{"cluster.ca_file", "", "", "PEM file with the authorities of the certificates of other brokers. Empty: tls.ca_file, or without it the authorities of the system.",
+		{"cluster.ca_file", "", "", "PEM file with the CA certificates for verifying other brokers. If empty, the broker uses tls.ca_file, or else the system's CA certificates.",
 			file(func(c *Config) *string { return &c.Cluster.CAFile })},
-		{"cluster.no_advertise", false, "", "Whether NATS libraries get no addresses of brokers, so that they reconnect only to those that they were given. See docs/guides/addresses.md.",
+		{"cluster.no_advertise", false, "", "Whether to hide broker addresses from NATS clients, so that they reconnect only to their configured addresses. See docs/guides/addresses.md.",
 			boolean(func(c *Config) *bool { return &c.Cluster.NoAdvertise })},
-		{"cluster.balance", "on", "", "Whether the cluster evens out its brokers, and replaces the replicas of dead ones, without a command. The value of the controller counts, so use the same for all brokers.",
+		{"cluster.balance", "on", "", "Whether the cluster automatically balances its brokers and replaces the replicas of dead brokers. The controller's value applies, so use the same value on all brokers.",
 			onOff(func(c *Config) *bool { return &c.Cluster.Balance })},
-		{"cluster.replace_after", "30m", "", "Time after which the replicas of a dead broker are rebuilt on others.",
+		{"cluster.replace_after", "30m", "", "Time after which the replicas of a dead broker are rebuilt on other brokers.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.ReplaceAfter }, time.Second, 365*24*time.Hour)},
-		{"cluster.move_rate", "50MiB", "", "Maximum bytes per second that this broker sends, and receives, for replicas that move or are added. 0: no limit.",
+		{"cluster.move_rate", "50MiB", "", "Maximum bytes per second that this broker sends, and receives, for replicas that move or are added. 0 means no limit.",
 			rate(func(c *Config) *int64 { return &c.Cluster.MoveRate })},
 
-		{"replica.lag.max", "4s", "", "How long a follower may be behind before the leader goes on without it. Keep it below limits.publish_timeout.",
+		{"replica.lag.max", "4s", "", "How long a follower may lag before the leader removes it from the in-sync replicas (ISR). Keep it below limits.publish_timeout.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.ReplicaLagMax }, 100*time.Millisecond, 10*time.Minute)},
 
-		{"topics.auto_create", true, "", "Whether publishing to a topic that does not exist creates it. own: only for people and Trunkline's clients, not for NATS libraries. A publish with a reply subject never does.",
+		{"topics.auto_create", true, "", "Whether publishing to a topic that does not exist creates it. With own, only hand-typed sessions and Trunkline clients create topics, and NATS libraries do not. A publish with a reply subject never creates a topic.",
 			autoCreate()},
-		{"topics.auto_create_max", 10000, "", "Number of topics above which publishing creates no more.",
+		{"topics.auto_create_max", 10000, "", "Number of topics at which the server stops creating topics automatically.",
 			count(func(c *Config) *int { return &c.Topics.AutoCreateMax }, 0, 1_000_000)},
-		{"topics.defaults.partitions", 1, "", "Number of partitions of a new topic that names none.",
+		{"topics.defaults.partitions", 1, "", "Default number of partitions for a new topic.",
 			count(func(c *Config) *int32 { return &c.Topics.Partitions }, 1, partition.CountMax)},
 	}, topicDefaultKeys(), []key{
 		{"subjects.live", []string{}, "", "Patterns of subjects that never become topics, such as [\"live.>\"].", subjects()},
@@ -92,44 +92,46 @@ func keys() []key {
 			size(func(c *Config) *int { return &c.Limits.ControlLine }, 1<<10, 1<<20)},
 		{"limits.payload", "1MiB", "", "Maximum size of a payload with its headers. A topic's own limit is its setting message.bytes, 1MiB by default.",
 			size(func(c *Config) *int { return &c.Limits.Payload }, 1<<10, 64<<20)},
-		{"limits.pending", "8MiB", "", "Maximum bytes queued for one client, or from it for stalled partitions or between BEGIN and COMMIT. Topic subscriptions pause there; live subscribers are disconnected. At least limits.payload.",
+		{"limits.pending", "8MiB", "", "Maximum bytes queued for one client. At this limit, topic subscriptions pause and live subscribers are " +
+			"disconnected. The limit also applies to what a client sends to stalled partitions, or between BEGIN and COMMIT. Must be at least limits.payload.",
 			size(func(c *Config) *int { return &c.Limits.Pending }, 64<<10, 1<<30)},
-		{"limits.pending_total", "256MiB", "", "Memory for the requests, reads and unsent messages of all clients together. Beyond it they wait, or the one with the most is disconnected. Values below twice limits.pending count as that.",
+		{"limits.pending_total", "256MiB", "", "Memory for the requests, reads and unsent messages of all clients together. At this limit, clients wait, or the client that uses the most memory is disconnected. The effective value is at least twice limits.pending.",
 			size(func(c *Config) *int { return &c.Limits.PendingTotal }, 1<<20, 1<<40)},
-		{memoryKey, auto, "", "Memory that the server has. The garbage collector follows it. Below 2GiB, so do the defaults of limits.pending_total, storage.memory and cleaner.memory. auto: the limit of the cgroup, as in a container.", memoryLimit()},
+		{memoryKey, auto, "", "Memory available to the server, which tunes the garbage collector. Below 2GiB, it also lowers the defaults of limits.pending_total, storage.memory and cleaner.memory. With auto, the server uses its cgroup limit, for example in a container.", memoryLimit()},
 		{"limits.write_deadline", "10s", "", "Time after which a client that accepts no data is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Limits.WriteDeadline }, 100*time.Millisecond, time.Hour)},
-		{"limits.publish_timeout", "10s", "", "Time after which a publish without an outcome is answered with TIMEOUT.",
+		{"limits.publish_timeout", "10s", "", "Time after which a publish that has not completed fails with TIMEOUT.",
 			span(func(c *Config) *time.Duration { return &c.Limits.PublishTimeout }, 10*time.Millisecond, time.Hour)},
-		{"limits.transaction_timeout", "1h", "", "Longest timeout that a client may choose for a transaction. Readers may wait that long for an abandoned one.",
+		{"limits.transaction_timeout", "1h", "", "Longest timeout that a client may choose for a transaction. Readers may wait that long for an abandoned transaction.",
 			span(func(c *Config) *time.Duration { return &c.Limits.Transaction }, time.Minute, 7*24*time.Hour)},
 		{"limits.ping_interval", "2m", "", "Idle time after which a client is sent a PING. After two unanswered PINGs it is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Limits.PingInterval }, 50*time.Millisecond, 24*time.Hour)},
-		{"limits.lame_duck_grace", "10s", "", "Time that clients have to reconnect elsewhere after signal USR2.",
+		{"limits.lame_duck_grace", "10s", "", "Time that clients have to reconnect elsewhere after the server receives SIGUSR2.",
 			span(func(c *Config) *time.Duration { return &c.Limits.LameDuck.Grace }, time.Millisecond, time.Hour)},
 		{"limits.lame_duck_spread", "2m", "", "Time over which the remaining clients are then disconnected, one by one.",
 			span(func(c *Config) *time.Duration { return &c.Limits.LameDuck.Spread }, time.Millisecond, 24*time.Hour)},
 
-		{"storage.sync_parallel", 64, "", "Maximum number of partitions that are synced at the same time.",
+		{"storage.sync_parallel", 64, "", "Maximum number of partitions that run fsync at the same time.",
 			count(func(c *Config) *int { return &c.Storage.SyncParallel }, 1, 1024)},
-		{"storage.journal", "12KiB", "", "Largest write that shares one sync with other partitions, through the file logs/journal. It is written twice. Above the default, that costs more bandwidth than a sync of its own. 0: no journal. All values are equally durable.",
+		{"storage.journal", "12KiB", "", "Largest write that goes through the journal (logs/journal), where several partitions share one fsync. Such data is " +
+			"written twice, so above the default size the journal costs more bandwidth than a separate fsync. 0 disables the journal. All values are equally durable.",
 			size(func(c *Config) *int64 { return &c.Storage.Journal }, 0, 1<<20)},
-		{"storage.open_files", 0, "", "Maximum number of open segment files. Above it, files of idle partitions are closed. 0: what limits.connections leaves of the process's limit, but at most half of that limit.",
+		{"storage.open_files", 0, "", "Maximum number of open segment files. Above it, files of idle partitions are closed. With 0, the maximum is the part of the process's open-file limit that limits.connections leaves free, up to half of that limit.",
 			count(func(c *Config) *int { return &c.Storage.OpenFiles }, 0, 10_000_000)},
-		{"storage.reserve", "auto", "", "Disk space reserved for the store's own files, so that records can be deleted when the disk is full. auto: 64MiB, or 1/16 of the file system if that is less.",
+		{"storage.reserve", "auto", "", "Disk space reserved for the storage plugin's own files, so that records can be deleted when the disk is full. With auto, the reserve is 64MiB, or 1/16 of the file system if that is less.",
 			reserve()},
 		{"storage.memory", "256MiB", "", "Maximum memory for all topics with storage=memory. Publishing beyond it fails with STORAGE_FULL.",
 			size(func(c *Config) *int64 { return &c.Storage.Memory }, 1<<20, 1<<40)},
 
-		{"cleaner.memory", "128MiB", "", "Maximum memory for the keys of a pass of compaction, at 64 bytes per key. With more keys, the cleaner needs several passes.",
+		{"cleaner.memory", "128MiB", "", "Maximum memory for the record keys in one compaction pass, at 64 bytes per key. With more keys, the cleaner needs several passes.",
 			size(func(c *Config) *int64 { return &c.Storage.CleanerMemory }, 64<<10, 1<<40)},
-		{"cleaner.rate", "100MiB", "", "Maximum bytes per second that the cleaner reads and writes together. 0: no limit.",
+		{"cleaner.rate", "100MiB", "", "Maximum bytes per second that the cleaner reads and writes together. 0 means no limit.",
 			rate(func(c *Config) *int64 { return &c.Storage.CleanerRate })},
 	}, tierKeys(), pluginKeys(), []key{
-		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each copies streams and subjects into topics, and topics to subjects. See docs/guides/bridges.md.", bridges()},
+		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each bridge copies streams and subjects into topics, and topics to subjects. See docs/guides/bridges.md.", bridges()},
 
 		{"log.level", "info", "", "Minimum level of log messages.", level()},
-		{"log.format", "auto", "", "Log format. auto: console on a terminal, json elsewhere.",
+		{"log.format", "auto", "", "Log format. With auto, the format is console on a terminal and json elsewhere.",
 			word(func(c *Config) *string { return &c.Log.Format }, "auto", "console", "json", "text")},
 	})
 }
@@ -158,7 +160,7 @@ func parsed(bounds string, parse func(c *Config, s string) error) kind {
 func path(at func(*Config) *string) kind {
 	return parsed("a directory", func(c *Config, s string) error {
 		if s == "" || strings.ContainsRune(s, 0) {
-			return errors.New("is no directory's name; name one")
+			return errors.New("is not a directory name; specify a directory")
 		}
 		*at(c) = s
 		return nil
@@ -173,7 +175,7 @@ func splitAddress(s string, portMin int) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%q is no address; write HOST:PORT with a port from %d to 65535, such as 127.0.0.1:8765", s, portMin)
+	return fmt.Errorf("%q is not an address; write HOST:PORT with a port from %d to 65535, such as 127.0.0.1:8765", s, portMin)
 }
 
 func socket(at func(*Config) *string, mayBeOff bool) kind {
@@ -198,10 +200,10 @@ func socket(at func(*Config) *string, mayBeOff bool) kind {
 func listenable(s string) error {
 	host, port, _ := net.SplitHostPort(s) // it was split before
 	if host == "*" {
-		return fmt.Errorf("%q is no address; write 0.0.0.0:%s for every IPv4 address of the machine, or [::]:%s for all addresses", s, port, port)
+		return fmt.Errorf("%q is not an address; write 0.0.0.0:%s for every IPv4 address of the machine, or [::]:%s for all addresses", s, port, port)
 	}
 	if i := strings.IndexFunc(host, func(c rune) bool { return c <= ' ' || strings.ContainsRune("*/@?#,\"'\\", c) }); i >= 0 {
-		return fmt.Errorf("%q is no address: a host has no %q; write HOST:PORT, such as 127.0.0.1:8765", s, host[i:i+1])
+		return fmt.Errorf("%q is not an address: a host has no %q; write HOST:PORT, such as 127.0.0.1:8765", s, host[i:i+1])
 	}
 	return nil
 }
@@ -230,7 +232,7 @@ func servers(at func(*Config) *[]string, example, second string) kind {
 		for _, s := range all {
 			host, _, err := net.SplitHostPort(s)
 			if err != nil || host == "" {
-				return fmt.Errorf("%q is no server; write HOST:PORT, as in %s", s, example)
+				return fmt.Errorf("%q is not a server; write HOST:PORT, as in %s", s, example)
 			}
 			if err := splitAddress(s, 1); err != nil {
 				return err
@@ -251,7 +253,7 @@ func chroot(at func(*Config) *string) kind {
 			return nil
 		}
 		if !chrootPattern().MatchString(s) || len(s) > chrootBytesMax {
-			return fmt.Errorf("%q is no path of at most %d bytes; write one like /trunkline", s, chrootBytesMax)
+			return fmt.Errorf("%q is not a path of at most %d bytes; write one like /trunkline", s, chrootBytesMax)
 		}
 		return nil
 	})
@@ -339,7 +341,7 @@ func rate(at func(*Config) *int64) kind {
 func rack() kind {
 	return parsed("a word of at most 64 characters, or empty", func(c *Config, s string) error {
 		if c.Cluster.Rack = s; len(s) > 64 || strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' }) {
-			return fmt.Errorf("%.80q is no word of at most 64 characters", s)
+			return fmt.Errorf("%.80q is not a word of at most 64 characters", s)
 		}
 		return nil
 	})
@@ -440,7 +442,7 @@ func list(value any, what, example string) ([]string, error) {
 			all = append(all, s)
 		}
 	default:
-		return nil, fmt.Errorf("is no list; write %s", example)
+		return nil, fmt.Errorf("is not a list; write %s", example)
 	}
 	trimmed := make([]string, len(all))
 	for i, s := range all {
@@ -458,7 +460,7 @@ func subjects() kind {
 		c.Topics.LiveSubjects = nil
 		for _, s := range all {
 			if !address.ValidSubject(s) {
-				return fmt.Errorf("%q is no subject; write tokens joined by dots, * for one token, > at the end for the rest", s)
+				return fmt.Errorf("%q is not a subject; write tokens joined by dots, * for one token, > at the end for the rest", s)
 			}
 			c.Topics.LiveSubjects = append(c.Topics.LiveSubjects, s)
 		}

@@ -27,18 +27,18 @@ const (
 
 func zookeeperKeys() []key {
 	return []key{
-		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits until they answer.",
+		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At startup, the broker waits until they respond.",
 			servers(func(c *Config) *[]string { return &c.Zookeeper.Servers }, "zk1:2181", "zk2:2181")},
-		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},
+		{"zookeeper.chroot", "/trunkline", "", "ZooKeeper path under which all metadata is stored. It is created if it does not exist.", chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},
 		{zookeeperSessionKey, sessionDefault.String(), "", "Another name for cluster.session.",
 			span(func(c *Config) *time.Duration { return &c.Zookeeper.Session }, time.Second, time.Minute)},
-		{"zookeeper.digest", "", "", "User and password that protect the keys in ZooKeeper. Empty: everybody who can connect may read and change them.", digest()},
+		{"zookeeper.digest", "", "", "User and password that protect the metadata in ZooKeeper. If empty, anyone who can connect may read and change the metadata.", digest()},
 		{"zookeeper.digest_file", "", "", "File whose first line is zookeeper.digest.", file(func(c *Config) *string { return &c.Zookeeper.DigestFile })},
-		{"zookeeper.ca_file", "", "", "PEM file with the authorities of ZooKeeper's certificates. With it or zookeeper.cert_file, the broker uses TLS.",
+		{"zookeeper.ca_file", "", "", "PEM file with the CA certificates for verifying ZooKeeper. If you set this option or zookeeper.cert_file, the broker uses TLS.",
 			file(func(c *Config) *string { return &c.Zookeeper.CAFile })},
 		{"zookeeper.cert_file", "", "", "PEM file with the broker's certificate, for a ZooKeeper that requires one.", file(func(c *Config) *string { return &c.Zookeeper.CertFile })},
-		{"zookeeper.key_file", "", "", "PEM file with the key of zookeeper.cert_file.", file(func(c *Config) *string { return &c.Zookeeper.KeyFile })},
-		{"zookeeper.key", "", "", "The key itself, in place of zookeeper.key_file.", privateKey(func(c *Config) *string { return &c.Zookeeper.Key })},
+		{"zookeeper.key_file", "", "", "PEM file with the private key for zookeeper.cert_file.", file(func(c *Config) *string { return &c.Zookeeper.KeyFile })},
+		{"zookeeper.key", "", "", "The private key itself, in place of zookeeper.key_file.", privateKey(func(c *Config) *string { return &c.Zookeeper.Key })},
 	}
 }
 
@@ -47,22 +47,22 @@ func etcdKeys() []key {
 		return parsed(bounds, func(c *Config, s string) error { *at(&c.Etcd) = s; return nil })
 	}
 	return []key{
-		{"etcd.servers", []string{}, "etcd", "Members of the etcd cluster, version 3.4 or later. At its start the broker waits until they answer.",
+		{"etcd.servers", []string{}, "etcd", "Members of the etcd cluster, version 3.4 or later. At startup, the broker waits until they respond.",
 			servers(func(c *Config) *[]string { return &c.Etcd.Servers }, "etcd1:2379", "etcd2:2379")},
-		{"etcd.prefix", "/trunkline", "", "Beginning of all keys in etcd.", chroot(func(c *Config) *string { return &c.Etcd.Prefix })},
-		{"etcd.compact_after", "1h", "", "Age at which the brokers compact etcd's history, also that of other prefixes. off: for a shared etcd that is compacted otherwise. Without compaction, etcd fills up.",
+		{"etcd.prefix", "/trunkline", "", "Prefix of all keys in etcd.", chroot(func(c *Config) *string { return &c.Etcd.Prefix })},
+		{"etcd.compact_after", "1h", "", "Age at which the brokers compact etcd's history, including the history of other prefixes. Use off for a shared etcd that something else compacts. Without compaction, etcd fills up.",
 			compactAfter()},
-		{"etcd.max_txn_ops", 128, "", "Operations that etcd takes in one transaction: its --max-txn-ops. Draining and removing need two for each broker of the cluster.",
+		{"etcd.max_txn_ops", 128, "", "Maximum number of operations in one etcd transaction. Set it to etcd's --max-txn-ops. Draining or removing a broker needs two operations for each broker in the cluster.",
 			count(func(c *Config) *int { return &c.Etcd.OperationsMax }, 64, 1_000_000)},
 		{"etcd.user", "", "", "User for an etcd with authentication.", field("a name or empty", func(e *Etcd) *string { return &e.User })},
 		{"etcd.password", "", "", "Password of etcd.user.", field("a password or empty", func(e *Etcd) *string { return &e.Password })},
 		{"etcd.password_file", "", "", "File whose first line is etcd.password.", file(func(c *Config) *string { return &c.Etcd.PasswordFile })},
-		{"etcd.ca_file", "", "", "PEM file with the authorities of etcd's certificates. With it or etcd.cert_file, the broker uses TLS.",
+		{"etcd.ca_file", "", "", "PEM file with the CA certificates for verifying etcd. If you set this option or etcd.cert_file, the broker uses TLS.",
 			file(func(c *Config) *string { return &c.Etcd.CAFile })},
 		{"etcd.cert_file", "", "", "PEM file with the broker's certificate, for an etcd that requires one.",
 			file(func(c *Config) *string { return &c.Etcd.CertFile })},
-		{"etcd.key_file", "", "", "PEM file with the key of etcd.cert_file.", file(func(c *Config) *string { return &c.Etcd.KeyFile })},
-		{"etcd.key", "", "", "The key itself, in place of etcd.key_file.", privateKey(func(c *Config) *string { return &c.Etcd.Key })},
+		{"etcd.key_file", "", "", "PEM file with the private key for etcd.cert_file.", file(func(c *Config) *string { return &c.Etcd.KeyFile })},
+		{"etcd.key", "", "", "The private key itself, in place of etcd.key_file.", privateKey(func(c *Config) *string { return &c.Etcd.Key })},
 	}
 }
 
@@ -150,6 +150,6 @@ func (l *loader) applySession(c *Config) {
 
 func (l *loader) warnOfSize(c *Config) {
 	if c.Cluster.Size > 1 && c.Metadata == MetadataEmbedded {
-		l.warnings = append(l.warnings, "cluster.size"+l.from("cluster.size")+" has no effect, because this server runs alone; set zookeeper.servers or etcd.servers")
+		l.warnings = append(l.warnings, "cluster.size"+l.from("cluster.size")+" has no effect, because this is a standalone server; set zookeeper.servers or etcd.servers")
 	}
 }

@@ -17,7 +17,7 @@ func ReadPlugins(path string) (Plugins, error) {
 	if info, err := os.Stat(path); err != nil {
 		return Plugins{}, err
 	} else if !info.Mode().IsRegular() {
-		return Plugins{}, fmt.Errorf("%s is no regular file", path)
+		return Plugins{}, fmt.Errorf("%s is not a regular file", path)
 	}
 	l := newLoader()
 	if l.readFile(path); len(l.faults) > 0 {

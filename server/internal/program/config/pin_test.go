@@ -25,7 +25,7 @@ func TestEnterChangesOnlyOnePlugin(t *testing.T) {
 		{name: "alias with a new configuration", text: "plugins:\n  storage: &a\n    mine: {sha256: NEW}\n  partitioner: *a\n", config: `{"a":1}`, fails: "by hand"},
 		{name: "kind with a dot", text: "plugins.partitioner:\n  other: {sha256: OLD}\n", fails: "by hand"},
 		{name: "two documents", text: "log: {level: warn}\n---\nlog: {level: info}\n", fails: "second YAML document"},
-		{name: "faulty file", text: "plugin: 1\n", fails: "unknown key plugin"},
+		{name: "faulty file", text: "plugin: 1\n", fails: "unknown option plugin"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "trunkline.yaml")

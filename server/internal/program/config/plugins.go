@@ -45,11 +45,11 @@ func pluginKeys() []key {
 			parsed("a directory or empty", func(c *Config, s string) error {
 				c.Plugins.Dir = s
 				if strings.ContainsRune(s, 0) {
-					return errors.New("is no directory's name")
+					return errors.New("is not a directory name")
 				}
 				return nil
 			})},
-		{"plugins.breaker_crashes", 0, "", "Number of crashes within plugins.breaker_window after which a plugin stays stopped until it is reloaded. 0: it is always restarted, with growing pauses.",
+		{"plugins.breaker_crashes", 0, "", "Number of crashes within plugins.breaker_window after which a plugin stays stopped until it is reloaded. With 0, the plugin is always restarted, with increasing backoff.",
 			count(func(c *Config) *int { return &c.Plugins.BreakerCrashes }, 0, 1000)},
 		{"plugins.breaker_window", "1m", "", "Time in which crashes are counted for plugins.breaker_crashes.",
 			span(func(c *Config) *time.Duration { return &c.Plugins.BreakerWindow }, time.Second, 24*time.Hour)},
@@ -61,7 +61,7 @@ func pluginKeys() []key {
 func (r *fileReader) readPlugins(kind string, group *yaml.Node) {
 	var named map[string]yaml.Node
 	if err := group.Decode(&named); err != nil {
-		r.faultAt(group.Line, "plugins.%s is to be a group of plugins by name", kind)
+		r.faultAt(group.Line, "plugins.%s must be a mapping of plugins by name", kind)
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(named)) {
@@ -82,7 +82,7 @@ func clipped(s string) string { return fmt.Sprintf("%.64s", s) }
 func readPlugin(name string, node yaml.Node) (Plugin, error) {
 	var p Plugin
 	if !pluginName().MatchString(name) {
-		return p, errors.New("a plugin's name has 1 to 24 small letters, digits, - and _, and does not begin with one of the latter two")
+		return p, errors.New("a plugin's name has 1 to 24 lowercase letters, digits, - and _, and begins with a letter or digit")
 	}
 	raw, err := yaml.Marshal(&node)
 	if err != nil {
@@ -97,7 +97,7 @@ func readPlugin(name string, node yaml.Node) (Plugin, error) {
 	dec := yaml.NewDecoder(bytes.NewReader(raw))
 	dec.KnownFields(true)
 	if err := dec.Decode(&said); err != nil && !errors.Is(err, io.EOF) {
-		return p, errors.New("it has sha256, a text or a list of texts, and config, a group, and nothing else but config_file and config_variable")
+		return p, errors.New("it accepts only sha256 (a string or a list of strings), config (a mapping), config_file and config_variable")
 	}
 	if p.SHA256, err = readPins(said.SHA256); err != nil {
 		return p, err
@@ -108,13 +108,13 @@ func readPlugin(name string, node yaml.Node) (Plugin, error) {
 			return p, fmt.Errorf("config_file: %w", err)
 		}
 		if yaml.Unmarshal(text, &said.Config) != nil { // its error may repeat a secret
-			return p, fmt.Errorf("config_file %s is no group of keys in YAML or JSON", said.ConfigFile)
+			return p, fmt.Errorf("config_file %s is not a mapping in YAML or JSON", said.ConfigFile)
 		}
 	}
 	if said.ConfigVariable != "" {
 		text := os.Getenv(said.ConfigVariable)
 		if text == "" || yaml.Unmarshal([]byte(text), &said.Config) != nil {
-			return p, errors.New("config_variable must name a variable with a group of keys in YAML or JSON")
+			return p, errors.New("config_variable must name an environment variable with a mapping in YAML or JSON")
 		}
 	}
 	if said.Config != nil {
@@ -151,7 +151,7 @@ func (l *loader) applyPlugins(c *Config) {
 	}
 	c.Plugins.Named = l.plugins
 	if c.Plugins.Dir == "" {
-		l.fault("plugins of third parties are configured, and plugins.dir does not say where they lie")
+		l.fault("third-party plugins are configured, but plugins.dir is not set")
 	}
 }
 
@@ -166,7 +166,7 @@ func (c Config) Reread() (Plugins, error) {
 	l.readFile(c.File)
 	p.Named = l.plugins
 	if len(p.Named) > 0 && p.Dir == "" {
-		l.fault("plugins of third parties are configured, and plugins.dir did not say where they lie when the server was started")
+		l.fault("third-party plugins are configured, but plugins.dir was not set when the server was started")
 	}
 	if len(l.faults) > 0 {
 		return Plugins{}, &Error{Faults: l.faults}

@@ -45,19 +45,19 @@ plugins:
 func TestFaultsOfNamedPluginsAreAllTold(t *testing.T) {
 	pin := strings.Repeat("0", 64)
 	for name, test := range map[string]struct{ file, says string }{
-		"no directory":         {"plugins: {partitioner: {a: {sha256: " + pin + "}}}", "plugins.dir does not say where"},
+		"no directory":         {"plugins: {partitioner: {a: {sha256: " + pin + "}}}", "plugins.dir is not set"},
 		"no hash":              {"plugins: {dir: /p, partitioner: {a: {config: {x: 1}}}}", "plugins.partitioner.a: sha256 is missing"},
 		"nothing at all":       {"plugins: {dir: /p, partitioner: {a: }}", "sha256 is missing"},
 		"a hash too short":     {"plugins: {dir: /p, partitioner: {a: {sha256: abc}}}", "not 64 hexadecimal digits"},
 		"a hash of other type": {"plugins: {dir: /p, partitioner: {a: {sha256: {x: y}}}}", "neither a text nor a list"},
 		"an empty list":        {"plugins: {dir: /p, partitioner: {a: {sha256: []}}}", "neither a text nor a list"},
-		"another key":          {"plugins: {dir: /p, partitioner: {a: {sha256: " + pin + ", path: /x}}}", "and nothing else"},
-		"config no group":      {"plugins: {dir: /p, partitioner: {a: {sha256: " + pin + ", config: yes}}}", "a group, and nothing else"},
+		"another key":          {"plugins: {dir: /p, partitioner: {a: {sha256: " + pin + ", path: /x}}}", "accepts only"},
+		"config no group":      {"plugins: {dir: /p, partitioner: {a: {sha256: " + pin + ", config: yes}}}", "config (a mapping)"},
 		"a name with a path":   {"plugins: {dir: /p, partitioner: {../../x: {sha256: " + pin + "}}}", "a plugin's name has"},
 		"a name too long":      {"plugins: {dir: /p, partitioner: {" + strings.Repeat("x", 25) + ": {sha256: " + pin + "}}}", "a plugin's name has"},
-		"a kind misspelt":      {"plugins: {dir: /p, partitoner: {a: {sha256: " + pin + "}}}", "unknown key plugins.partitoner"},
-		"a kind of no plugins": {"plugins: {dir: /p, partitioner: mine}", "group"},
-		"in one line":          {"plugins.partitioner.a: {sha256: " + pin + "}", "unknown key plugins.partitioner.a"},
+		"a kind misspelt":      {"plugins: {dir: /p, partitoner: {a: {sha256: " + pin + "}}}", "unknown option plugins.partitoner"},
+		"a kind of no plugins": {"plugins: {dir: /p, partitioner: mine}", "must be a mapping"},
+		"in one line":          {"plugins.partitioner.a: {sha256: " + pin + "}", "unknown option plugins.partitioner.a"},
 		"in capitals":          {"Plugins: {Partitioner: {a: {sha256: abc}}}", "plugins.partitioner.a: sha256 abc is not"},
 		"metadata not there":   {"metadata: raft", "no plugins.metadata.raft is configured"},
 	} {

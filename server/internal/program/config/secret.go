@@ -23,7 +23,7 @@ func secret(at func(*Config) *string) kind {
 func (l *loader) checkSecrets(c *Config) {
 	exclusive := func(name, text, file string) {
 		if text != "" && file != "" {
-			l.fault("%s%s and %[1]s_file%[3]s exclude each other; leave one of them out, or make it empty", name, l.from(name), l.from(name+"_file"))
+			l.fault("%s%s and %[1]s_file%[3]s are mutually exclusive; leave one of them out, or make it empty", name, l.from(name), l.from(name+"_file"))
 		}
 	}
 	exclusive("zookeeper.digest", c.Zookeeper.Digest, c.Zookeeper.DigestFile)

@@ -124,7 +124,7 @@ func TestLikelyMistakesGiveAWarning(t *testing.T) {
 	const bridge = "TRUNKLINE_BRIDGES=[{name: b, nats: 'nats://h:1', import: [{subject: x, to: t}], %s}]"
 	for want, variable := range map[string]string{
 		"ends with a line end": "TRUNKLINE_ZOOKEEPER_DIGEST=me:secret\r\n",
-		"runs alone":           "TRUNKLINE_CLUSTER_SIZE=3",
+		"standalone server":    "TRUNKLINE_CLUSTER_SIZE=3",
 		"token_file: open":     fmt.Sprintf(bridge, "token_file: /missing"),
 		"in its first line":    fmt.Sprintf(bridge, "server_file: "+secretFile(t, "")),
 	} {

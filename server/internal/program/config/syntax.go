@@ -27,7 +27,7 @@ func syntaxFault(path string, text []byte, err error) string {
 	}
 	for theirs, ours := range map[string]string{
 		"mapping values are not allowed": "a key is indented too far, or a value with a colon needs quotes",
-		"could not find expected ':'":    "a key has no colon and value behind it",
+		"could not find expected ':'":    "a key has no colon and value after it",
 		"did not find expected key":      "the line does not fit those above; indent the keys of a group alike",
 		"did not find expected '-'":      "the line does not fit the list above",
 		"found unexpected end of stream": "a quote or bracket that is opened here is not closed",

@@ -41,23 +41,24 @@ const (
 
 func tierKeys() []key {
 	return []key{
-		{tierURLKey, "", "", "Object store for the old records of topics with tier=on, the same for all brokers. The bucket or directory must exist. plugin://NAME selects plugins.objects.NAME. Empty: there is none.",
+		{tierURLKey, "", "", "Object storage for the old records of topics with tier=on, the same for all brokers. The S3 bucket or directory must exist. plugin://NAME selects plugins.objects.NAME. If empty, tiered storage is disabled.",
 			parsed("empty, "+tierURLForms, setTierURL)},
-		{"tier.endpoint", "", "", "Address of a service that is compatible with S3, such as https://s3.example.com:9000. Empty: Amazon's S3.",
+		{"tier.endpoint", "", "", "Address of an S3-compatible service, such as https://s3.example.com:9000. If empty, the server uses Amazon S3.",
 			parsed("http(s)://HOST[:PORT] or empty", setTierEndpoint)},
-		{"tier.region", "", "", "Region of the bucket. Empty: us-east-1, unless tier.endpoint is Amazon's for another region.",
+		{"tier.region", "", "", "Region of the S3 bucket. If empty, the region is us-east-1, unless tier.endpoint is an Amazon endpoint in another region.",
 			parsed("a name or empty", setTierRegion)},
-		{"tier.addressing", "auto", "", "Where requests name the bucket: path, or virtual for the host name. auto: virtual at Amazon, Google and Alibaba, and path elsewhere.",
+		{"tier.addressing", "auto", "", "S3 addressing style: path puts the bucket name in the URL path, and virtual puts it in the host name. auto selects " +
+			"virtual for Amazon, Google and Alibaba, and path otherwise.",
 			parsed("auto, path or virtual", setTierAddressing)},
-		{"tier.access_key", "", "", "Id of the access key for the bucket.", tierLogin(func(c *Config) *string { return &c.Tier.AccessKey })},
+		{"tier.access_key", "", "", "Access key ID for the S3 bucket.", tierLogin(func(c *Config) *string { return &c.Tier.AccessKey })},
 		{"tier.access_key_file", "", "", "File whose first line is tier.access_key.", file(func(c *Config) *string { return &c.Tier.AccessKeyFile })},
-		{"tier.secret_key", "", "", "Secret of tier.access_key.", tierLogin(func(c *Config) *string { return &c.Tier.SecretKey })},
+		{"tier.secret_key", "", "", "Secret access key for tier.access_key.", tierLogin(func(c *Config) *string { return &c.Tier.SecretKey })},
 		{"tier.secret_key_file", "", "", "File whose first line is tier.secret_key.", file(func(c *Config) *string { return &c.Tier.SecretKeyFile })},
-		{"tier.machine_credentials", false, "", "Whether the credentials come from the machine instead: from the variables AWS_*, the role of the pod or container, ~/.aws/credentials, or the role of the instance.",
+		{"tier.machine_credentials", false, "", "Whether the S3 credentials come from the machine instead: from the AWS_* environment variables, the role of the pod or container, ~/.aws/credentials, or the role of the instance.",
 			boolean(func(c *Config) *bool { return &c.Tier.MachineCredentials })},
-		{"tier.ca_file", "", "", "PEM file with the authorities of the certificate of tier.endpoint. Empty: those of the system.",
+		{"tier.ca_file", "", "", "PEM file with the CA certificates for verifying tier.endpoint. If empty, the server uses the system's CA certificates.",
 			file(func(c *Config) *string { return &c.Tier.CAFile })},
-		{"tier.delete_delay", "1h", "", "How long expired and deleted objects stay in the object store. The token that marks this cluster as their owner changes six times in this time. Use the same for all brokers.",
+		{"tier.delete_delay", "1h", "", "How long expired and deleted objects stay in object storage. The token that marks this cluster as their owner is rotated six times during this period. Use the same value on all brokers.",
 			span(func(c *Config) *time.Duration { return &c.Tier.DeleteDelay }, 3*time.Second, 365*24*time.Hour)},
 	}
 }
@@ -77,14 +78,14 @@ func setTierURL(c *Config, text string) error {
 	case scheme == "s3":
 		rest = strings.TrimSuffix(rest, "/")
 		if objects.CheckKey(rest) != nil {
-			return errors.New("is not s3://BUCKET[/PREFIX] with names of letters, digits, . _ and -; the address belongs in tier.endpoint, and the login in tier.access_key and tier.secret_key")
+			return errors.New("is not s3://BUCKET[/PREFIX] with names of letters, digits, . _ and -; the address belongs in tier.endpoint, and the credentials in tier.access_key and tier.secret_key")
 		}
 		t.Plugin = TierS3
 		t.Bucket, t.Path, _ = strings.Cut(rest, "/")
 	case scheme == "plugin" && pluginName().MatchString(rest) && rest != TierS3 && rest != TierDir:
 		t.Plugin = rest
 	default:
-		return errors.New("is not " + tierURLForms + ", with the name of a third party's plugin")
+		return errors.New("is not " + tierURLForms + ", with the name of a third-party plugin")
 	}
 	return nil
 }
@@ -96,7 +97,7 @@ func setTierEndpoint(c *Config, text string) error {
 	c.Tier.Endpoint = strings.TrimSuffix(text, "/")
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || c.Tier.Endpoint != "https://"+u.Host && c.Tier.Endpoint != "http://"+u.Host {
-		return errors.New("is not https://HOST[:PORT] or http://HOST[:PORT]; the bucket belongs in tier.url, and the login in tier.access_key and tier.secret_key")
+		return errors.New("is not https://HOST[:PORT] or http://HOST[:PORT]; the bucket belongs in tier.url, and the credentials in tier.access_key and tier.secret_key")
 	}
 	return nil
 }
@@ -104,7 +105,7 @@ func setTierEndpoint(c *Config, text string) error {
 func setTierRegion(c *Config, text string) error {
 	c.Tier.Region = text
 	if !regexp.MustCompile(`^[\w.-]*$`).MatchString(text) {
-		return fmt.Errorf("%.64q is no region; write one like eu-central-1", text)
+		return fmt.Errorf("%.64q is not a region; write one like eu-central-1", text)
 	}
 	return nil
 }
@@ -145,7 +146,7 @@ func (l *loader) applyTier(t *Tier) {
 			l.warnings = append(l.warnings, "tier.endpoint, tier.region, tier.addressing, tier.ca_file and the credentials have no effect unless tier.url begins with s3://")
 		}
 	case t.MachineCredentials && (hasAccess || hasSecret):
-		l.faultOf("tier.machine_credentials", "excludes tier.access_key and tier.secret_key; choose one way to log in")
+		l.faultOf("tier.machine_credentials", "excludes tier.access_key and tier.secret_key; choose one source of credentials")
 	case !t.MachineCredentials && (!hasAccess || !hasSecret):
 		l.faultOf(tierURLKey, "needs credentials; set both tier.access_key and tier.secret_key, or their files, or else tier.machine_credentials")
 	case t.CAFile != "" && strings.HasPrefix(t.Endpoint, "http:"):

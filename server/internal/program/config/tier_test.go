@@ -31,11 +31,11 @@ func TestTierFaultsNameTheCureAndNoSecret(t *testing.T) {
 		"url: 's3://logs/../a'":             "s3://BUCKET",
 		"url: 's3://logs', access_key: a":   "needs credentials",
 		"url: 'plugin://mine'":              "plugins.objects.mine",
-		"url: 'plugin://dir'":               "third party",
+		"url: 'plugin://dir'":               "third-party",
 		"endpoint: 'host:9000'":             "https://HOST",
 		"endpoint: 'https://a:hunter2@h'":   "https://HOST",
 		"endpoint: 'https://h/logs'":        "belongs in tier.url",
-		"region: EU (Frankfurt)":            "no region",
+		"region: EU (Frankfurt)":            "not a region",
 		"delete_delay: 2s":                  "3s",
 		login + "machine_credentials: true": "choose one",
 

@@ -18,7 +18,7 @@ const defaultsPrefix = "topics.defaults."
 var noDefault = map[string]string{
 	"subjects": "two topics cannot record the same subject",
 	"adopt":    "it needs the directories of one topic",
-	"kafka":    "it only stores what Kafka's clients have set",
+	"kafka":    "it only stores what Kafka clients have set",
 }
 
 // topicDefaultKeys returns the keys for Topics.Defaults.
@@ -27,7 +27,7 @@ func topicDefaultKeys() (all []key) {
 		if s.Key == "partitions" || noDefault[s.Key] != "" {
 			continue
 		}
-		effect := fmt.Sprintf("The setting %s of a new topic that names none. Empty: %s.", s.Key, cmp.Or(s.Default, "see docs/reference/settings.md"))
+		effect := fmt.Sprintf("Default value of the topic setting %s for new topics. If empty: %s.", s.Key, cmp.Or(s.Default, "see docs/reference/settings.md"))
 		all = append(all, key{defaultsPrefix + s.Key, "", "", effect, topicDefault(s)})
 	}
 	return all
@@ -82,7 +82,7 @@ func (l *loader) checkTopicDefaults(c *Config) {
 	}
 	l.checkDefaultStore(p)
 	if p["tier"] == "on" && c.Tier.URL == "" {
-		l.faultOf(defaultsPrefix+"tier", "on needs a bucket; set tier.url")
+		l.faultOf(defaultsPrefix+"tier", "on needs object storage; set tier.url")
 	}
 	if p.Replicas() > 1 && c.Metadata == MetadataEmbedded {
 		const name = defaultsPrefix + "replicas"

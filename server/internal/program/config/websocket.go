@@ -17,7 +17,7 @@ const webSocketListenKey = "websocket.listen"
 
 func webSocketKeys() []key {
 	return []key{
-		{webSocketListenKey, "", "websocket", "Address for the text protocol over WebSocket, such as 127.0.0.1:8767. Empty: there is none. See docs/guides/websocket.md.",
+		{webSocketListenKey, "", "websocket", "Address for the text protocol over WebSocket, such as 127.0.0.1:8767. If empty, the WebSocket port is disabled. See docs/guides/websocket.md.",
 			parsed("HOST:PORT or empty", func(c *Config, address string) error {
 				if address == "" || address == "-" {
 					return nil
@@ -25,12 +25,12 @@ func webSocketKeys() []key {
 				c.WebSocket.Listen = address
 				return checkListen(address)
 			})},
-		{"websocket.advertise", "", "", "Address that the WebSocket clients of a cluster are given for reconnecting. Empty: the port of websocket.listen, at the host of advertise if it listens on all addresses.",
+		{"websocket.advertise", "", "", "Address that this broker advertises to WebSocket clients for reconnecting. If empty, the broker advertises websocket.listen, with the host from advertise if it listens on all interfaces.",
 			parsed("HOST:PORT or empty", func(c *Config, address string) error {
 				c.WebSocket.Advertise = address
 				return checkAdvertise(address)
 			})},
-		{"websocket.origins", []string{}, "", "Origins of the web pages that may connect, such as https://shop.example.com. \"*\" admits every page.",
+		{"websocket.origins", []string{}, "", "Origins of the web pages that may connect, such as https://shop.example.com. \"*\" allows every page.",
 			kind{"a list of SCHEME://HOST[:PORT]", setOrigins}},
 	}
 }
@@ -59,7 +59,7 @@ func parseOrigin(text string) (string, error) {
 	u, err := url.Parse(origin)
 	isNeverSent := func(r rune) bool { return r == '*' || r > '~' }
 	if err != nil || u.Hostname() == "" || origin != u.Scheme+"://"+u.Host || strings.ContainsFunc(origin, isNeverSent) {
-		return "", fmt.Errorf("%q is no origin; write SCHEME://HOST[:PORT] in ASCII, without a path or a wildcard, such as https://shop.example.com", text)
+		return "", fmt.Errorf("%q is not an origin; write SCHEME://HOST[:PORT] in ASCII, without a path or a wildcard, such as https://shop.example.com", text)
 	}
 	defaultPorts := map[string]string{"http": ":80", "https": ":443"}
 	return strings.TrimSuffix(origin, defaultPorts[u.Scheme]), nil
