@@ -83,7 +83,7 @@ type CorruptError struct {
 // Error describes the damage and its position.
 func (e *CorruptError) Error() string {
 	if e.To < 0 {
-		return fmt.Sprintf("%s/%d@%d: what is stored there is damaged, and so is where it ends; seek past it: %v", e.Topic, e.Partition, e.From, e.Err)
+		return fmt.Sprintf("%s/%d@%d: the stored batch is damaged, and its end is unknown; seek past it: %v", e.Topic, e.Partition, e.From, e.Err)
 	}
 	return fmt.Sprintf("%s/%d: records %d to %d are damaged: %v", e.Topic, e.Partition, e.From, e.To-1, e.Err)
 }

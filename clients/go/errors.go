@@ -174,9 +174,9 @@ type LinkError struct {
 // Error says why the link ended and whether the outcome is known.
 func (e *LinkError) Error() string {
 	if e.Sent {
-		return fmt.Sprintf("link ended before the answer, outcome unknown: %v", e.Err)
+		return fmt.Sprintf("connection closed before the response, outcome unknown: %v", e.Err)
 	}
-	return fmt.Sprintf("link ended before the request was sent: %v", e.Err)
+	return fmt.Sprintf("connection closed before the request was sent: %v", e.Err)
 }
 
 // Unwrap returns the reason for which the link ended.

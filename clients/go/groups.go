@@ -111,7 +111,7 @@ func (c *Client) DeleteGroupPositions(ctx context.Context, name, topic string) e
 	}
 	_, repeated, err := c.ask(ctx, "GROUP DELETE "+name+" topic="+topic)
 	if err != nil && !(repeated && fault.HasCode(err, errcode.UnknownTopic)) {
-		return fmt.Errorf("delete positions of group %s: %w", name, err)
+		return fmt.Errorf("delete committed offsets of group %s: %w", name, err)
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func (l *login) isAnonymous() bool {
 func WithPassword(user, password string) Option {
 	return func(o *options) {
 		if user == "" || password == "" {
-			o.err = invalid("a login with a password needs both a user and a password")
+			o.err = invalid("password authentication needs both a user and a password")
 		}
 		o.login.credentials = func(string) (credentials, error) { return credentials{User: user, Password: password}, nil }
 	}

@@ -71,7 +71,7 @@ func TestDialRefusesInvalidLoginWithoutShowingIt(t *testing.T) {
 		opt       Option
 	}{
 		{url: "al:s3cret@h:x", want: "the port"}, {url: "http://al:s3cret@h", want: "the scheme"}, {url: "al:s3cret://x@h/y", want: "more than"},
-		{url: "al:s3cret,x@h", want: "%2C"}, {url: "s3cret,x@h", want: "%2C"}, {url: "al:s3cret@h,bo:s3cret@i", want: "differs"},
+		{url: "al:s3cret,x@h", want: "%2C"}, {url: "s3cret,x@h", want: "%2C"}, {url: "al:s3cret@h,bo:s3cret@i", want: "credentials that differ"},
 		{url: "al:s3cret%@h", want: "%25"}, {url: ":s3cret@h", want: "both"}, {url: "al:@h", want: "both"},
 		{opt: WithToken(""), want: "empty"}, {opt: WithNKey("SUs3cret"), want: "begins with SU"}, {opt: WithNKey(string(seed)), want: "begins with SU"},
 		{opt: WithCAFile(cert.KeyFile), want: "has no certificate"}, {opt: WithCAFile(cert.KeyFile + "x"), want: "CA file"},
@@ -214,7 +214,7 @@ func TestDialExplainsFailureOfTLS(t *testing.T) {
 		}
 	}
 	_, err := Dial(testContext(t), "tls://s3cret@"+scripted.Start(t, infoWith(""))) // the script fails if it receives a line
-	if _, ok := errors.AsType[*TLSError](err); !ok || !strings.Contains(err.Error(), "does not offer TLS") {
+	if _, ok := errors.AsType[*TLSError](err); !ok || !strings.Contains(err.Error(), "does not support TLS") {
 		t.Errorf("a server without TLS: %v", err)
 	}
 }

@@ -45,7 +45,7 @@ func (c *Client) Metadata(ctx context.Context, topics ...string) (*Metadata, err
 		return nil, fmt.Errorf("metadata: %w", err)
 	}
 	if len(topics) > 0 && len(m.Topics) != len(topics) {
-		return nil, violation("asked for %d topics, told of %d", len(topics), len(m.Topics))
+		return nil, violation("asked for %d topics, received %d", len(topics), len(m.Topics))
 	}
 	if c.opt.Local {
 		return m, nil

@@ -33,7 +33,7 @@ func checkField(what, s string) error {
 	}
 	for i := range len(s) {
 		if s[i] <= ' ' || s[i] == 0x7f {
-			return invalid("%s %.80q has a blank or control byte in it", what, s)
+			return invalid("%s %.80q has a space or control byte in it", what, s)
 		}
 	}
 	return nil

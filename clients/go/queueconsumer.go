@@ -92,7 +92,7 @@ func (c *Client) NewQueueConsumer(ctx context.Context, name string) (*QueueConsu
 	}
 	topic, queue, _ := strings.Cut(name, ":")
 	if topic == "" || queue == "" {
-		return nil, invalid("%q is no queue group; write TOPIC:QUEUE, or use NewGroupConsumer", name)
+		return nil, invalid("%q is not a queue group; write TOPIC:QUEUE, or use NewGroupConsumer", name)
 	}
 	queue = group.UnescapeQueue(queue)
 	if err := checkField("queue name", queue); err != nil {

@@ -113,7 +113,7 @@ func (r *resumer) Gap(topic string, id PartitionID, from, to Offset) {
 // Deleted reports a topic that was deleted while there was no connection.
 func (r *resumer) Deleted(topic string) {
 	r.stream.report(&ServerError{Code: errcode.TopicDeleted, Async: true, Text: "SUB " + r.tracker.Subject() + ": topic " + topic +
-		" was deleted meanwhile; the subscription goes on with the next one of that name"})
+		" was deleted meanwhile; the subscription continues with the next one of that name"})
 }
 
 // isRevoked reports whether a NOT_ALLOWED ends the subscription. One with wildcards may lose only a topic. The error has no

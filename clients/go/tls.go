@@ -185,7 +185,7 @@ func (e *TLSError) Is(target error) bool { return target == ErrConnect || target
 func explainTLS(address string, err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return &TLSError{address, fmt.Sprintf("the server refuses the TLS handshake (%v)", op.Err),
-			"a client certificate must be current, allow client authentication, and be signed by an authority in the server's tls.ca_file", err}
+			"a client certificate must be current, allow client authentication, and be signed by a CA in the server's tls.ca_file", err}
 	}
 	failure, ok := errors.AsType[*tls.CertificateVerificationError](err)
 	if !ok {
@@ -195,7 +195,7 @@ func explainTLS(address string, err error) error {
 	switch cause := failure.Err.(type) {
 	case x509.UnknownAuthorityError, x509.SystemRootsError:
 		e.What = fmt.Sprintf("the server's certificate is signed by %q, which this client does not trust", failure.UnverifiedCertificates[0].Issuer)
-		e.Fix = "name the certificate of that authority with WithCAFile"
+		e.Fix = "name the certificate of that CA with WithCAFile"
 	case x509.HostnameError:
 		names := slices.Clone(cause.Certificate.DNSNames)
 		for _, ip := range cause.Certificate.IPAddresses {

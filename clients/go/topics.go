@@ -182,7 +182,7 @@ func (c *Client) TopicInfo(ctx context.Context, name string) (*Topic, error) {
 		return nil, fmt.Errorf("topic %s: %w", name, err)
 	}
 	if t.Name != name {
-		return nil, violation("asked for topic %s, told of %.80q", name, t.Name)
+		return nil, violation("asked for topic %s, received %.80q", name, t.Name)
 	}
 	return t, nil
 }

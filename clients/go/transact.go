@@ -191,7 +191,7 @@ func (tx *Tx) Publish(address string, m *Message) error {
 func (tx *Tx) Positions(of *GroupConsumer) error {
 	return tx.change(func() (err error) {
 		if tx.consumer != nil {
-			return invalid("a transaction takes the positions of one consumer, once")
+			return invalid("a transaction takes the offsets of one consumer, once")
 		}
 		tx.positions, err = of.member.Begin()
 		if err != nil {
@@ -227,7 +227,7 @@ func (tx *Tx) Ack(r *QueueRecord) error {
 }
 
 // errRejoin ends the connection of a consumer.
-var errRejoin = errors.New("a transaction has failed, so the consumer needs its positions from the server")
+var errRejoin = errors.New("a transaction has failed, so the consumer needs its committed offsets from the server")
 
 // end passes the result on to the consumers.
 func (tx *Tx) end(isCommitted bool) {

@@ -50,7 +50,7 @@ func (tx *Tx) classify(err error) error {
 		fault.HasCode(err, errcode.TransactionAborted) || fault.HasCode(err, errcode.UnknownTransaction) ||
 		fault.HasCode(err, errcode.ProducerFenced) && tx.opt.id == ""
 	if cut, ok := errors.AsType[*LinkError](err); ok {
-		err = fmt.Errorf("link ended: %w", cut.Err)
+		err = fmt.Errorf("connection closed: %w", cut.Err)
 	}
 	if fault.IsUnknown(err) {
 		err = fmt.Errorf("%w: the commit was not stored in time", ErrUnavailable)

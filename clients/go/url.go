@@ -35,7 +35,7 @@ func (o *options) readURL(url string) error {
 	_, first, _ := splitURL(strings.Split(url, ",")[0])
 	for one := range strings.SplitSeq(url, ",") {
 		if _, userinfo, _ := splitURL(one); userinfo != "" && userinfo != first { // perhaps the parts of a password with a comma
-			return invalid("the URL has a login that differs from that of its first server; name one login before the first host, and write a comma in it as %%2C")
+			return invalid("the URL has credentials that differ from those of its first server; put the credentials before the first host, and write a comma in them as %%2C")
 		}
 	}
 	for one := range strings.SplitSeq(url, ",") {
@@ -56,7 +56,7 @@ func (o *options) readURL(url string) error {
 	password, passwordErr := neturl.PathUnescape(password)
 	switch {
 	case userErr != nil || passwordErr != nil:
-		return invalid("the login in the URL has a %% without two hexadecimal digits; write it as %%25")
+		return invalid("the credentials in the URL have a %% without two hexadecimal digits; write it as %%25")
 	case both:
 		WithPassword(user, password)(o)
 	default:

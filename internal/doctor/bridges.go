@@ -102,14 +102,14 @@ func surveyBridges(ctx context.Context, network Network, own []answer.Bridge, br
 
 func examineFlows(name string, b *answer.Bridge) []Fault {
 	if len(b.Flows) == 0 && b.Error != "" {
-		return []Fault{{false, name + " does not run: " + b.Error, "the server's log says more"}}
+		return []Fault{{false, name + " does not run: " + b.Error, "the server's log has details"}}
 	}
 	var all []Fault
 	for _, f := range b.Flows {
 		what := fmt.Sprintf("%s %s → %s", f.Direction, f.From, f.To)
 		if f.State == "waiting" {
 			all = append(all, Fault{false, name + " waits, " + what + ": " + f.LastError,
-				"it retries until the cause is removed; look at the NATS server, the topic and the bridge's configuration"})
+				"it retries until the cause is removed; check the NATS server, the topic and the bridge's configuration"})
 		}
 		if f.Dropped > 0 {
 			all = append(all, Fault{false, fmt.Sprintf("%s has lost %s messages, %s: %s", name, humanize.Comma(f.Dropped), what, cmp.Or(f.LastError, "they did not fit in memory")),
@@ -129,6 +129,6 @@ func deadLetters(ctx context.Context, source Source, b *answer.Bridge) *Fault {
 	if p.Extent == nil || p.HighWatermark == p.Start {
 		return nil
 	}
-	return &Fault{false, fmt.Sprintf("%s has given up messages that it cannot copy; dead letters in %s: %s", b.Name, t.Name, humanize.Comma(int64(p.HighWatermark-p.Start))),
+	return &Fault{false, fmt.Sprintf("%s has given up on messages that it cannot copy; dead letters in %s: %s", b.Name, t.Name, humanize.Comma(int64(p.HighWatermark-p.Start))),
 		fmt.Sprintf("trunkline sub %s@earliest --exit --json shows them with the cause", t.Name)}
 }

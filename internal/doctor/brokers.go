@@ -82,10 +82,10 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 			}
 			fix := fixDown(b.Reason)
 			if b.Registered && c.MetadataError == "" && !strings.Contains(b.Reason, "secret") {
-				fix += "; it is still registered, so if it runs, check that " + BrokerAddress(b.Broker) + " in its advertise is its address"
+				fix += "; it is still registered, so if it runs, check that " + BrokerAddress(b.Broker) + " in its advertise option is its address"
 			}
 			if !b.Registered {
-				fix += fmt.Sprintf("; if it is gone for good, run trunkline cluster rm %d", b.ID)
+				fix += fmt.Sprintf("; if it is gone permanently, run trunkline cluster rm %d", b.ID)
 			}
 			fail(fix, "%s", what)
 		} else if b.Draining && b.Replicas == 0 {
@@ -113,7 +113,7 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 	for _, b := range local {
 		if remote {
 			fail("set advertise in the configuration of that broker to an address that the other machines reach, and restart it",
-				"broker %d is on another machine than others, and its address %s can only be reached on its own", b.ID, BrokerAddress(b.Broker))
+				"broker %d is not on the same machine as the other brokers, but its address %s can only be reached from its own machine", b.ID, BrokerAddress(b.Broker))
 		}
 	}
 	if c.MetadataError != "" && !slices.ContainsFunc(c.Problems, func(p answer.Problem) bool { return p.Kind == "metadata_lost" }) {
@@ -129,7 +129,7 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 		for _, v := range slices.Sorted(maps.Keys(versions)) {
 			list = append(list, fmt.Sprintf("%s (%s)", v, strings.Join(versions[v], ", ")))
 		}
-		all = append(all, Fault{What: "the brokers have different versions: " + strings.Join(list, "; "), Fix: "finish the upgrade: install the newest version on all"})
+		all = append(all, Fault{What: "the brokers have different versions: " + strings.Join(list, "; "), Fix: "finish the upgrade: install the newest version on all brokers"})
 	}
 	if c.GroupsMinInSync == 1 {
 		all = append(all, lowMinInSync(groupsTopic, ""))
@@ -153,9 +153,9 @@ func fixDown(reason string) string {
 	case has("timeout", "deadline", "no route", "unreachable"):
 		return "start its machine, or look for a firewall between the brokers"
 	case has("connection refused", "not running", "EOF", "reset"):
-		return "start it; its log says why it has ended"
+		return "start it; its log shows why it stopped"
 	}
-	return "look at its log, and start it if it does not run"
+	return "check its log, and start it if it is not running"
 }
 
 // isLoopback reports whether a host is the machine itself, for everybody.

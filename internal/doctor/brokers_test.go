@@ -39,7 +39,7 @@ func TestExamineFindsWhatIsWrongWithACluster(t *testing.T) {
 		{"offline although the leader runs", 1, []answer.ClusterBroker{member(1, "a", answer.StateRunning)}, []answer.OfflinePartition{offline(0, 1), offline(1, 1)},
 			[]string{"t/0 is offline, although its leader, broker 1, runs: gone; 1 more are offline"}},
 		{"an address for one machine", 1, []answer.ClusterBroker{member(1, "127.0.0.1", answer.StateRunning), member(2, "b", answer.StateRunning)}, nil,
-			[]string{"broker 1 is on another machine than others, and its address 127.0.0.1:8765 can only be reached on its own"}},
+			[]string{"broker 1 is not on the same machine as the other brokers, but its address 127.0.0.1:8765 can only be reached from its own machine"}},
 		{"versions", 1, []answer.ClusterBroker{member(1, "a", answer.StateRunning), newer, member(3, "c", answer.StateRunning)}, nil,
 			[]string{"the brokers have different versions: v1 (1, 3); v2 (2)"}},
 	} {

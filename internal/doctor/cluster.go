@@ -52,9 +52,9 @@ func (d *Report) cluster(whole context.Context) {
 	d.kafka(whole, info.Brokers)
 	if info.Level > 0 && len(found) == 0 {
 		if len(info.Brokers) == 1 {
-			d.OK("cluster", "1 broker runs")
+			d.OK("cluster", "1 broker is running")
 		} else {
-			d.OK("cluster", "%d brokers run", len(info.Brokers))
+			d.OK("cluster", "%d brokers are running", len(info.Brokers))
 		}
 	}
 }

@@ -97,7 +97,7 @@ func (d *Report) isForbidden(check string, err error) bool {
 }
 
 // fixRetry is the advice after a failed request.
-const fixRetry = "try again; if it stays, the server's log says more"
+const fixRetry = "try again; if it persists, the server's log has details"
 
 // FixFull is replaced by the result of freeing after all topics were checked.
 const FixFull = "full"
@@ -105,14 +105,15 @@ const FixFull = "full"
 // freeing returns the advice for a full disk.
 func (d *Report) freeing() string {
 	if d.brokers > 1 { // a trim would also empty the replicas that have room
-		return "add space, or delete other files on that disk; the broker continues by itself within seconds"
+		return "add space, or delete other files on that disk; the broker continues automatically within seconds"
 	}
 	if d.largest.address == "" {
 		advice, _ := errcode.StorageFull.Advice()
 		return advice.Fix
 	}
 	topic, _, _ := strings.Cut(d.largest.address, "/")
-	return fmt.Sprintf("free or add space, or delete records: trunkline topic trim %s@latest deletes all of the largest partition, %s; "+
-		"trunkline topic alter %s --set retention.bytes=SIZE its oldest ones, in whole segments; publishing goes on by itself within seconds",
+	return fmt.Sprintf("free or add space, or delete records: trunkline topic trim %s@latest deletes all records of the largest partition, "+
+		"%s; trunkline topic alter %s --set retention.bytes=SIZE deletes its oldest records, in whole segments; publishing "+
+		"continues automatically within seconds",
 		d.largest.address, humanize.IBytes(uint64(d.largest.bytes)), topic)
 }

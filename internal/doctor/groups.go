@@ -107,7 +107,7 @@ func (d *Report) groups(ctx context.Context) {
 // losses reports the records that a group has not processed and does not deliver again.
 func (d *Report) losses(ctx context.Context, g *answer.Group) {
 	if g.Skipped > 0 && (g.Members > 0 || !d.expires(ctx, d.group)) {
-		d.Warn("groups", "trunkline group lag "+g.Name+" shows where; keep records longer there, or start more members. A seek resets the count",
+		d.Warn("groups", "trunkline group lag "+g.Name+" shows where; raise the retention of that topic, or start more members. A seek resets the count",
 			"%s has skipped %s, deleted before it read them", g.Name, words.Records(g.Skipped))
 	}
 	if g.LettersExpireEarly {
@@ -136,13 +136,13 @@ func (d *Report) losses(ctx context.Context, g *answer.Group) {
 		if time.Since(info.Records.LastGivenUp) > givenUpWarning {
 			report = d.Note
 		}
-		report("groups", "the server's log has their offsets; to keep later ones: trunkline group alter "+g.Name+" --set dead_letter=TOPIC",
-			"%s has given up %s, and stores no dead letters", g.Name, words.Records(g.GivenUp))
+		report("groups", "the server's log has their offsets; to keep future failed records: trunkline group alter "+g.Name+" --set dead_letter=TOPIC",
+			"%s has given up on %s, and stores no dead letters", g.Name, words.Records(g.GivenUp))
 	default:
 		left, err := ask(ctx, d.source, request.Redrive{Name: d.group, DryRun: true})
 		if !d.isForbidden("groups", err) && (err != nil || left.Records+left.Deleted > 0) {
 			d.Warn("groups", "read them with trunkline sub "+topic+"@earliest --exit; correct the cause; then trunkline group redrive "+g.Name,
-				"%s has given up %s; dead letters wait in %s", g.Name, words.Records(g.GivenUp), topic)
+				"%s has given up on %s; dead letters wait in %s", g.Name, words.Records(g.GivenUp), topic)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func (d *Report) unknownLag(ctx context.Context, lag *answer.Lag) {
 			report = d.Warn
 		}
 		who, _ := describeMember(m.ID, info)
-		report("groups", "see whether that program is stuck; it may also have begun at the end, or keep its positions elsewhere",
+		report("groups", "see whether that program is stuck; it may also have begun at the end, or keep its offsets elsewhere",
 			"member %s of %s has no commit yet in %s/%d, which has records; its lag is unknown", who, name, lag.Partitions[i].Topic, lag.Partitions[i].Partition)
 	}
 }
@@ -228,7 +228,7 @@ func (d *Report) compareLag(before, now *answer.Lag, info *answer.GroupInfo) {
 	}
 	for _, m := range now.MemberList {
 		if who, idle := describeMember(m.ID, info); m.Address != "" && m.InFlight > 0 && m.IdleSeconds > lagSecondsMax {
-			d.Warn("groups", "see whether that program is stuck; if it ends, other members get its records",
+			d.Warn("groups", "see whether that program is stuck; if it exits, other members get its records",
 				"member %s of %s has acknowledged nothing%s, and has %s in flight", who, now.Name, idle, words.Records(int64(m.InFlight)))
 		}
 	}
@@ -253,7 +253,7 @@ func (d *Report) compareLag(before, now *answer.Lag, info *answer.GroupInfo) {
 			where += fmt.Sprintf(" and %d more", n-1)
 		}
 		who, since := describeMember(member, info)
-		d.Warn("groups", "see whether that program is stuck; if it ends, other members get its partitions",
+		d.Warn("groups", "see whether that program is stuck; if it exits, other members get its partitions",
 			"member %s of %s has committed nothing%s, although records wait in %s", who, now.Name, since, where)
 	}
 	if len(d.findings) == found && now.Lag > before.Lag {

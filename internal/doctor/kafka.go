@@ -31,7 +31,7 @@ func (d *Report) kafka(ctx context.Context, brokers []answer.ClusterBroker) {
 				continue
 			}
 			d.Warn("kafka", "correct its kafka.advertise, unless the clients reach that address from their machines",
-				"broker %d sends Kafka's clients to %s, which this machine cannot reach: %v", a.broker, a.address, a.failure)
+				"broker %d sends Kafka clients to %s, which this machine cannot reach: %v", a.broker, a.address, a.failure)
 		}
 		if isForOthers {
 			d.Note("kafka", "run trunkline doctor in the network of these clients too",
@@ -94,8 +94,8 @@ func (d *Report) ignoredConfigs(topics []answer.Topic) {
 		if more := len(names[config]) - 1; more > 0 {
 			where += fmt.Sprintf(" and %d more", more)
 		}
-		d.Note("topics", "docs/reference/settings.md lists those with an effect; remove it with kafka-configs --delete-config",
-			"Kafka's configuration %s is ignored in topic %s", config, where)
+		d.Note("topics", "docs/reference/settings.md lists the supported configurations; remove it with kafka-configs --delete-config",
+			"the Kafka configuration %s is ignored in topic %s", config, where)
 	}
 }
 
@@ -117,14 +117,14 @@ func ExamineKafka(c *answer.Cluster) (all []Fault) {
 		case b.State != answer.StateRunning:
 			continue
 		case b.Kafka == "":
-			all = append(all, Fault{true, fmt.Sprintf("broker %d has no port for Kafka's clients, so they cannot use its partitions and groups", b.ID), "set its kafka.listen, and restart it"})
+			all = append(all, Fault{true, fmt.Sprintf("broker %d has no Kafka port, so they cannot use its partitions and groups", b.ID), "set its kafka.listen, and restart it"})
 		case len(addresses) < ports:
-			all = append(all, Fault{true, fmt.Sprintf("broker %d has only %d of %d ports for Kafka's clients, so those of the other ports cannot use its partitions and groups", b.ID, len(addresses), ports),
-				"give kafka.listen as many addresses on every broker, in the same order"})
+			all = append(all, Fault{true, fmt.Sprintf("broker %d has only %d of %d Kafka ports, so clients of the other ports cannot use its partitions and groups", b.ID, len(addresses), ports),
+				"give kafka.listen the same number of addresses on every broker, in the same order"})
 		case shared >= 0:
-			all = append(all, Fault{true, fmt.Sprintf("brokers %d and %d both send Kafka's clients to %s", owners[addresses[shared]], b.ID, addresses[shared]), "give each its own kafka.advertise"})
+			all = append(all, Fault{true, fmt.Sprintf("brokers %d and %d both send Kafka clients to %s", owners[addresses[shared]], b.ID, addresses[shared]), "give each its own kafka.advertise"})
 		case ports == 1 && isLoopback(host) && b.Host != "" && !isLoopback(b.Host):
-			all = append(all, Fault{false, fmt.Sprintf("broker %d sends Kafka's clients to %s, which only its own machine reaches", b.ID, b.Kafka), "set its kafka.listen and kafka.advertise"})
+			all = append(all, Fault{false, fmt.Sprintf("broker %d sends Kafka clients to %s, which only its own machine reaches", b.ID, b.Kafka), "set its kafka.listen and kafka.advertise"})
 		}
 		for _, address := range addresses {
 			owners[address] = b.ID

@@ -35,7 +35,7 @@ func TestKafkaWarnsOfAnAddressThatCannotBeReached(t *testing.T) {
 }
 
 func TestExamineKafkaComparesEveryPort(t *testing.T) {
-	for second, want := range map[string]string{"localhost:2": "[]", "": "only 1 of 2 ports", "localhost:1": "both send Kafka's clients to localhost:1"} {
+	for second, want := range map[string]string{"localhost:2": "[]", "": "only 1 of 2 Kafka ports", "localhost:1": "both send Kafka clients to localhost:1"} {
 		faults := ExamineKafka(&answer.Cluster{Brokers: []answer.ClusterBroker{
 			{Broker: answer.Broker{ID: 1, Host: "a"}, State: answer.StateRunning, Kafka: "a:9092", KafkaMore: "localhost:1"},
 			{Broker: answer.Broker{ID: 2, Host: "b"}, State: answer.StateRunning, Kafka: "b:9092", KafkaMore: second},

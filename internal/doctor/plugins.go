@@ -42,13 +42,13 @@ func (d *Report) plugins(ctx context.Context) {
 			d.Warn("plugins", "the server's log says when and why; trunkline plugin info "+name, "%s is ready, restarts: %d%s", name, p.Restarts-p.Reloads, why)
 		case p.State == "ready" && p.Reloads > 0:
 			ready++
-			d.add(answer.FindingOK, "plugins", "nothing; they were requested", fmt.Sprintf("%s is ready, reloads: %d", name, p.Reloads))
+			d.add(answer.FindingOK, "plugins", "nothing; the reloads were requested", fmt.Sprintf("%s is ready, reloads: %d", name, p.Reloads))
 		case p.State == "ready":
 			ready++
 		case p.State == "stopped" && p.LastError == "": // not needed yet
 			idle++
 		default:
-			d.Fail("plugins", "the server's log says more; trunkline plugin reload "+name+" tries again", "%s is %s%s", name, p.State, why)
+			d.Fail("plugins", "the server's log has details; trunkline plugin reload "+name+" tries again", "%s is %s%s", name, p.State, why)
 		}
 	}
 	d.OK("plugins", "%d running, %d not needed now", ready, idle)
@@ -76,7 +76,7 @@ func (d *Report) comparePlugins(ctx context.Context) {
 	}
 	for _, diff := range Differences(answered) {
 		if diff.Running && diff.In != "presence" {
-			d.Warn("plugins", "give all brokers the same, then run trunkline plugin reload "+diff.Plugin+" --all", "%s", diff)
+			d.Warn("plugins", "give all brokers the same plugin file and configuration, then run trunkline plugin reload "+diff.Plugin+" --all", "%s", diff)
 		}
 	}
 }

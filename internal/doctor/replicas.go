@@ -56,19 +56,19 @@ func examineReplicas(c *answer.Cluster) (all []Fault) {
 			fix = fmt.Sprintf("look at the log of %s %s, and put missing files back", noun, words.Brokers(brokers))
 		}
 		all = append(all, Fault{true, fmt.Sprintf("%s/%d has no leader, because none of its in-sync replicas %s%s", p.Topic, p.Partition, because, others(orphans)),
-			fmt.Sprintf("%s; if %s data are lost, see trunkline cluster elect --unclean %s/%d --dry-run", fix, whose, p.Topic, p.Partition)})
+			fmt.Sprintf("%s; if %s data is lost, see trunkline cluster elect --unclean %s/%d --dry-run", fix, whose, p.Topic, p.Partition)})
 	}
 	if len(refusing) > 0 {
 		p := refusing[0]
 		effect := "publishes are refused"
 		fix := "start the brokers that are down"
 		if !isAnyDown(c, p.Replicas) {
-			fix = "all its brokers run: look at their disks and logs, and at the network between them"
+			fix = "all its brokers are running: check their disks and logs, and the network between them"
 		}
 		if p.Topic == groupsTopic {
 			effect = "consumer groups wait"
 		}
-		fix += "; or accept fewer copies with trunkline topic alter " + p.Topic + " --set min.insync=" + strconv.Itoa(max(len(p.Running), 1))
+		fix += "; or accept fewer replicas with trunkline topic alter " + p.Topic + " --set min.insync=" + strconv.Itoa(max(len(p.Running), 1))
 		all = append(all, Fault{true, fmt.Sprintf("%s/%d has %d of the %d in-sync replicas that it needs, so %s%s",
 			p.Topic, p.Partition, len(p.Running), p.MinInSync, effect, others(refusing)), fix})
 	}
@@ -91,11 +91,11 @@ func fixShort(c *answer.Cluster, p answer.PartitionReplicas) string {
 	lacksBrokers := p.Missing > 0 && len(staying) < len(p.Replicas)+p.Missing
 	switch {
 	case !lacksBrokers || len(p.Running) < len(p.Replicas):
-		return "start the brokers that are down; a running one catches up by itself, or its log says why not"
+		return "start the brokers that are down; a running broker catches up automatically, or its log says why not"
 	case p.Topic == groupsTopic:
 		return "add a broker"
 	}
-	return fmt.Sprintf("add a broker, or accept fewer copies with trunkline topic alter %s --replicas %d", p.Topic, len(p.Replicas))
+	return fmt.Sprintf("add a broker, or accept fewer replicas with trunkline topic alter %s --replicas %d", p.Topic, len(p.Replicas))
 }
 
 // isAnyDown reports whether one of some brokers is not known to run.

@@ -56,7 +56,7 @@ func (d *Report) tiers(s TierSum) {
 	if s.BacklogBytes > 0 {
 		backlog = fmt.Sprintf("a backlog of %s for %v", humanize.IBytes(uint64(s.BacklogBytes)), time.Duration(s.BacklogSeconds)*time.Second)
 	}
-	sizes := fmt.Sprintf("%s local, %s in the bucket, %s", humanize.IBytes(uint64(s.LocalBytes)), remote, backlog)
+	sizes := fmt.Sprintf("%s local, %s in object storage, %s", humanize.IBytes(uint64(s.LocalBytes)), remote, backlog)
 	if s.OnlyLocal > 0 {
 		sizes += fmt.Sprintf("; not uploaded yet: %s (trunkline tier release uploads all before a move)", words.Records(s.OnlyLocal))
 	}
@@ -65,7 +65,7 @@ func (d *Report) tiers(s TierSum) {
 	case s.Failing > 0:
 		d.Note("tier", details, "%s; partitions with an error: %d", sizes, s.Failing)
 	case s.IsPartial:
-		d.Note("tier", details, "%s; some partitions wait for a leader or for the bucket's first answer", sizes)
+		d.Note("tier", details, "%s; some partitions wait for a leader or for the first response from object storage", sizes)
 	default:
 		d.OK("tier", "%s", sizes)
 	}

@@ -7,13 +7,13 @@ import (
 )
 
 func TestTierSizesSayWhenTheyAreIncomplete(t *testing.T) {
-	const incomplete = "1.0 KiB local, at least 2.0 KiB in the bucket, no backlog; some partitions wait for a leader or for the bucket's first answer"
+	const incomplete = "1.0 KiB local, at least 2.0 KiB in object storage, no backlog; some partitions wait for a leader or for the first response from object storage"
 	for _, row := range []struct {
 		name   string
 		second *answer.Tier
 		want   string
 	}{
-		{"all known", &answer.Tier{}, "1.0 KiB local, 2.0 KiB in the bucket, no backlog"},
+		{"all known", &answer.Tier{}, "1.0 KiB local, 2.0 KiB in object storage, no backlog"},
 		{"no leader", nil, incomplete},
 		{"no manifest", &answer.Tier{UploadedEnd: -1}, incomplete},
 	} {

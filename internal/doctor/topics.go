@@ -40,7 +40,7 @@ func (d *Report) topics(ctx context.Context) {
 	var tiered TierSum
 	for i, t := range topics {
 		if i == topicsExamined {
-			d.Warn("topics", "trunkline topic info NAME looks at one", "only the first %d of %d topics were looked at", i, len(topics))
+			d.Warn("topics", "trunkline topic info NAME checks a single topic", "only the first %d of %d topics were checked", i, len(topics))
 			break
 		}
 		whole, err := ask(ctx, d.source, request.TopicInfo{Name: t.Name})
@@ -89,7 +89,7 @@ func ExamineTopics(brokers int, topics []answer.Topic) (all []Fault) {
 	})
 	if brokers >= ReplicasAdvised && len(single) > 0 {
 		all = append(all, Fault{false, fmt.Sprintf("%s has one replica, so a dead disk loses its records%s", single[0].Name, others(single)),
-			fmt.Sprintf("trunkline topic alter %s --replicas %d adds copies", single[0].Name, ReplicasAdvised)})
+			fmt.Sprintf("trunkline topic alter %s --replicas %d adds replicas", single[0].Name, ReplicasAdvised)})
 	}
 	low := slices.DeleteFunc(slices.Clone(topics), func(t answer.Topic) bool {
 		return numberOf(&t, "replicas") < ReplicasAdvised || numberOf(&t, "min.insync") != 1

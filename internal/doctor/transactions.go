@@ -37,11 +37,11 @@ func (d *Report) transactions(ctx context.Context) {
 		oldest.DelayedGroups = info.DelayedGroups
 	}
 	what := fmt.Sprintf("%d open; the oldest, %s, began %s ago%s", len(list.Transactions), oldest.ID, words.Age(oldest.AgeSeconds), delayClause(oldest))
-	fix := fmt.Sprintf("see whether its program is stuck; it times out in %s, and trunkline transaction abort %s ends it now",
+	fix := fmt.Sprintf("see whether its program is stuck; it times out in %s, and trunkline transaction abort %s aborts it now",
 		words.Age(max(oldest.TimeoutSeconds-oldest.AgeSeconds, 0)), oldest.ID)
 	if oldest.State != answer.TransactionOpen {
 		what += "; it is " + oldest.State
-		fix = "it ends by itself as soon as its partitions and __groups take writes; the other findings show what is missing"
+		fix = "it completes automatically as soon as its partitions and __groups accept writes; the other findings show what is missing"
 	}
 	switch {
 	case oldest.Error != "":

@@ -9,7 +9,7 @@ import (
 )
 
 func TestExamineWebSocketFindsBrokersThatClientsCannotReach(t *testing.T) {
-	for second, want := range map[string]string{"b:1": "", "": "broker 2 has no port", "127.0.0.1:1": "only its own machine"} {
+	for second, want := range map[string]string{"b:1": "", "": "broker 2 has no WebSocket port", "127.0.0.1:1": "only its own machine"} {
 		got := examineWebSocket(&answer.Cluster{Brokers: []answer.ClusterBroker{
 			{Broker: answer.Broker{ID: 1, Host: "a"}, State: answer.StateRunning, WebSocket: "a:1"},
 			{Broker: answer.Broker{ID: 2, Host: "b"}, State: answer.StateRunning, WebSocket: second},

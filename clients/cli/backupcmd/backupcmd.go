@@ -65,11 +65,11 @@ func (s *Shell) backupCommand() *cobra.Command {
 	})
 	cmd := &cobra.Command{
 		Use: "backup DIR", Short: "Back up a running server or cluster", Args: s.Args(1, 1), ValidArgsFunction: completeDir,
-		Long: `Copy topics, records, groups, streams and users to a directory. The backup has everything that was
-acknowledged when the command began. If there are users, it needs an administrator.
+		Long: `Copy topics, records, groups, streams and users to a directory. The backup contains everything that was acknowledged
+when the command started. If the server has users, you must run the command as an administrator.
 
-Each further run copies only what is new, and an interrupted one continues. Earlier runs can still be restored, so the
-directory grows until --keep deletes them.`,
+Backups are incremental: each later run copies only new data, and an interrupted run resumes. Earlier runs can still
+be restored, so the directory grows until you delete them with --keep.`,
 		Example: "  trunkline backup /mnt/backup/trunkline\n  trunkline backup /mnt/backup/trunkline --keep 7 --verify\n  trunkline backup /mnt/backup/trunkline --list",
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			if notDirectory.MatchString(args[0]) {
@@ -93,9 +93,9 @@ directory grows until --keep deletes them.`,
 			return backUp(cmd, args)
 		},
 	}
-	cmd.Flags().BoolVar(&list, "list", false, "list the runs in DIR instead, without a server; with --verify, read all their files")
+	cmd.Flags().BoolVar(&list, "list", false, "list the runs in DIR without contacting a server; with --verify, also check their files")
 	cmd.Flags().IntVar(&b.keep, "keep", 0, "afterwards, delete all but the newest `N` runs (default: keep all)")
-	cmd.Flags().BoolVar(&b.verify, "verify", false, "also read the files of earlier runs that this one needs, and copy damaged ones again")
+	cmd.Flags().BoolVar(&b.verify, "verify", false, "also check the files that this run reuses from earlier runs, and copy corrupt files again")
 	b.declareWait(cmd)
 	return cmd
 }
@@ -104,14 +104,15 @@ func (s *Shell) restoreCommand() *cobra.Command {
 	r := &restoring{}
 	cmd := &cobra.Command{
 		Use: "restore DIR", Short: "Restore a backup into a running server or cluster", Args: s.Args(1, 1), ValidArgsFunction: completeDir,
-		Long: `Create the topics, groups, streams and users of a backup. Records keep their offsets and times. The server may be
-another one, with any number of brokers. If it has users, the command needs an administrator.
+		Long: `Create the topics, groups, streams and users in a backup. Records keep their offsets and timestamps. You can restore
+into a different server or cluster, with any number of brokers. If the server has users, you must run the command as
+an administrator.
 
 Nothing is overwritten: an existing topic is an error, and existing groups and users are kept. Clients see the topics
-when all are complete. After an interruption, run the same command again.
+when all of them are complete. After an interruption, run the same command again.
 
-A tiered topic that trunkline tier takeover has brought here is no error. It gets the backup's groups, and the records
-that were never uploaded. A restore itself never takes a topic away from its owner.`,
+A tiered topic may already exist if you took it over with trunkline tier takeover. The restore then adds the backup's
+groups and the records that were never uploaded. A restore never takes a topic over from the cluster that owns it.`,
 		Example: "  trunkline restore /mnt/backup/trunkline\n  trunkline restore /mnt/backup/trunkline --topic orders --run 3",
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			for _, pair := range r.settings {
@@ -133,8 +134,8 @@ that were never uploaded. A restore itself never takes a topic away from its own
 	}
 	cmd.Flags().StringArrayVar(&r.patterns, "topic", nil, "restore only the topics that match `NAME`, with their groups and without users; repeatable")
 	cmd.Flags().IntVar(&r.number, "run", 0, "restore the run with the number `N`, as trunkline backup --list shows it (default: the newest)")
-	cmd.Flags().StringArrayVar(&r.settings, "set", nil, "give the topics another setting, `KEY=VALUE`, such as replicas=3; repeatable")
-	cmd.Flags().BoolVar(&r.noUsers, "no-users", false, "leave the users out")
+	cmd.Flags().StringArrayVar(&r.settings, "set", nil, "override a topic setting, `KEY=VALUE`, such as replicas=3; repeatable")
+	cmd.Flags().BoolVar(&r.noUsers, "no-users", false, "do not restore users")
 	r.declareWait(cmd)
 	_ = cmd.RegisterFlagCompletionFunc("topic", completeTopic) // fails only for a flag that does not exist
 	_ = cmd.RegisterFlagCompletionFunc("run", completeRun)

@@ -192,7 +192,7 @@ func (d *directory) acquire(flag int) (err error) {
 	}
 	if err := platform.Lock(d.lock); err != nil {
 		d.close()
-		return fmt.Errorf("another backup or restore uses %s; wait for its end (%w)", d.path, err)
+		return fmt.Errorf("another backup or restore uses %s; wait for it to finish (%w)", d.path, err)
 	}
 	return nil
 }

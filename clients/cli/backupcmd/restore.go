@@ -55,7 +55,7 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 		return err
 	}
 	if err := r.restoreTopics(ctx, from); err != nil {
-		r.note("The restore is incomplete. The same command continues it. trunkline doctor names the unfinished topics, which trunkline topic rm gives up.")
+		r.note("The restore is incomplete. The same command continues it. trunkline doctor names the unfinished topics, which trunkline topic rm deletes.")
 		return err
 	}
 	return r.restoreUsers(ctx, from.Users)
@@ -193,7 +193,7 @@ func (r *restoring) findTopic(pattern string) string {
 
 // unusable returns the error for a file that is missing or damaged.
 func unusable(topic string, err error) error {
-	return fmt.Errorf("topic %s: %w; replace the file by a sound copy, or choose other topics with --topic or another run with --run", topic, err)
+	return fmt.Errorf("topic %s: %w; replace the file by an intact copy, or choose other topics with --topic or another run with --run", topic, err)
 }
 
 // step sends a request with JSON, and repeats it after transient errors.
@@ -305,10 +305,10 @@ func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
 	}
 	switch {
 	case result.Refused:
-		r.note("group %s exists and shares in another way; it stays as it is, without the positions of the backup", g.Name)
+		r.note("group %s exists and has a different share setting; it stays as it is, without the committed offsets of the backup", g.Name)
 		return nil
 	case result.Differs:
-		r.note("group %s exists and keeps its other settings; it has got only the positions in restored topics", g.Name)
+		r.note("group %s exists and keeps its other settings; it received only the committed offsets in restored topics", g.Name)
 	}
 	r.summary.Groups++
 	return nil
@@ -321,7 +321,7 @@ func (r *restoring) restoreUsers(ctx context.Context, users []json.RawMessage) e
 	var result backup.RestoreUsers
 	if err := r.step(ctx, "USERS", backup.RestorePlan{Users: users}, &result); err != nil {
 		if errors.Is(err, trunkline.ErrNotAuthenticated) || errors.Is(err, trunkline.ErrNotAllowed) {
-			r.note("Run the command again with the login of an administrator, such as one from the backup.")
+			r.note("Run the command again with the credentials of an administrator, such as one from the backup.")
 		}
 		return fmt.Errorf("topics and groups are restored, but not all users: %w", err)
 	}
@@ -331,7 +331,7 @@ func (r *restoring) restoreUsers(ctx context.Context, users []json.RawMessage) e
 			r.note("the backup's rules for all users differ from those here, and are not restored; trunkline acl add '*' adds one")
 			continue
 		}
-		r.note("user %s exists, and keeps the logins and rules that it has here", name)
+		r.note("user %s exists, and keeps the credentials and rules that it has here", name)
 	}
 	if result.First {
 		r.note("The server has users now, so clients must log in.")

@@ -50,7 +50,7 @@ func (s *Shell) listRuns(path string, verify bool) error {
 		return err
 	}
 	if slices.ContainsFunc(all, func(r listedRun) bool { return r.Error != "" }) {
-		return fmt.Errorf("%s has damaged runs; trunkline backup --verify makes a whole one", path)
+		return fmt.Errorf("%s has damaged runs; trunkline backup --verify creates an intact run", path)
 	}
 	return nil
 }

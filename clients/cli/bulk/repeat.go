@@ -52,7 +52,7 @@ func NewRepeater(m trunkline.Message, templates bool, refuse func(error) error) 
 		}
 		t, err := template.New(what).Option("missingkey=error").Funcs(template.FuncMap{"random": randomText}).Parse(string(*field))
 		if err != nil {
-			return fmt.Errorf("%s is no template: %w; --template=false leaves it as it is", what, err)
+			return fmt.Errorf("%s is not a template: %w; --template=false leaves it as it is", what, err)
 		}
 		fields = append(fields, func(data repeated) error {
 			var b bytes.Buffer

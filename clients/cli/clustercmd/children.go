@@ -150,8 +150,8 @@ func (r repeats) isNew(line string, now time.Time) bool {
 // endings maps the beginning of a warning to the message that says that its cause is over. People see that message only
 // after the warning.
 var endings = map[string]string{
-	"ZooKeeper is away":         "connected to ZooKeeper",
-	"etcd is away":              "connected to etcd",
+	"ZooKeeper is unavailable":  "connected to ZooKeeper",
+	"etcd is unavailable":       "connected to etcd",
 	"broker has left":           "broker has joined",
 	"no connection to a broker": "connected to broker",
 }

@@ -41,17 +41,17 @@ type Shell struct {
 // Commands returns the commands.
 func (s *Shell) Commands() []*cobra.Command {
 	return append(s.moveCommands(), []*cobra.Command{{
-		Use: "info", Short: "Show the brokers, and what is offline or lacks replicas", Args: s.Args(0, 0), RunE: s.Connected(s.info),
-		Long: "Show the brokers of the cluster and the partitions that are offline or lack replicas, as the connected broker sees\n" +
-			"them. The exit code is 0 even if something is offline; trunkline doctor has 10 for that.",
+		Use: "info", Short: "Show the brokers, and offline or under-replicated partitions", Args: s.Args(0, 0), RunE: s.Connected(s.info),
+		Long: "Show the brokers of the cluster and its offline or under-replicated partitions, as the connected broker sees them. The\n" +
+			"exit code is 0 even if something is offline. For a health check, use trunkline doctor, which then exits with code 10.",
 		Example:    "  trunkline cluster info\n  trunkline cluster info --json -s 127.0.0.1:8767",
 		SuggestFor: []string{"describe", "show", "ls", "list", "status"}, ValidArgsFunction: cobra.NoFileCompletions,
 	}, s.electCommand(), {
-		Use: "confirm", Short: "Let retention continue after a recovery or a takeover", Args: s.Args(0, 0), RunE: s.Connected(s.confirm),
-		Long: "After trunkline-server --recover-metadata --lost-brokers, the topics may have older settings than the lost brokers\n" +
-			"knew, such as a shorter retention. So no limit of age or size deletes records. Check the settings with trunkline\n" +
-			"topic info, correct them, and then run this command. trunkline tier takeover pauses the retention of its topic\n" +
-			"in the same way, also on a single server.",
+		Use: "confirm", Short: "Resume retention after a recovery or a takeover", Args: s.Args(0, 0), RunE: s.Connected(s.confirm),
+		Long: "After trunkline-server --recover-metadata --lost-brokers, topics may have outdated settings, such as a shorter\n" +
+			"retention. Retention is therefore paused, and no records are deleted by age or size. Check the settings with trunkline\n" +
+			"topic info, correct them, and then run this command to resume retention.\n\n" +
+			"trunkline tier takeover pauses the retention of its topic in the same way, even on a standalone server.",
 		Example: "  trunkline cluster confirm", ValidArgsFunction: cobra.NoFileCompletions,
 	}, s.restartCommand(), s.upCommand()}...)
 }

@@ -12,12 +12,15 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
-const electHelp = `Give a partition a leader although none of its in-sync replicas runs. The running replica with the longest log
-becomes the leader. The records that it lacks are lost permanently, also if they were acknowledged, and new records get
-their offsets. If one of the in-sync brokers can be started, do that instead: then nothing is lost.
+const electHelp = `Run an unclean leader election for a partition whose in-sync replicas are all down. The running replica with the
+longest log becomes the leader. Records that this replica lacks are lost permanently, even if they were acknowledged,
+and new records reuse their offsets. If you can start a broker with an in-sync replica, do that instead, because it
+loses nothing.
 
-The command does not ask for confirmation; --dry-run shows the effect. A partition with a working leader is refused.
-trunkline cluster info lists those without one. The partitions of ` + GroupsTopic + ` hold the positions of consumer groups.`
+The command does not ask for confirmation, so preview the effect with --dry-run. It fails if the partition has a
+working leader. trunkline cluster info lists the partitions without a leader.
+
+The partitions of ` + GroupsTopic + ` hold the committed offsets of consumer groups.`
 
 // GroupsTopic is the server's internal topic for consumer groups.
 const GroupsTopic = "__groups"
@@ -27,7 +30,7 @@ func (s *Shell) electCommand() *cobra.Command {
 	var topic string
 	var id trunkline.PartitionID
 	cmd := &cobra.Command{
-		Use: "elect --unclean TOPIC/PARTITION [--dry-run]", Short: "Give a partition a leader that may lack records", Long: electHelp,
+		Use: "elect --unclean TOPIC/PARTITION [--dry-run]", Short: "Run an unclean leader election, which can lose records", Long: electHelp,
 		Example: "  trunkline cluster elect --unclean orders/2 --dry-run\n  trunkline cluster elect --unclean orders/2",
 		Args:    s.Args(1, 1), DisableFlagsInUseLine: true,
 	}
@@ -42,7 +45,7 @@ func (s *Shell) electCommand() *cobra.Command {
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		var ok bool
 		if topic, id, ok = address.CutPartition(args[0]); !ok {
-			return s.Usage("%q is no partition; write TOPIC/PARTITION, such as orders/0", args[0])
+			return s.Usage("%q is not a partition; write TOPIC/PARTITION, such as orders/0", args[0])
 		}
 		if !unclean {
 			return s.Usage("this election can lose acknowledged records; add --unclean to accept that, and --dry-run to see the effect first")
@@ -96,7 +99,7 @@ func describeElection(e *trunkline.Election) string {
 		fmt.Fprintf(&b, "at offsets %d to %d, broker %d may have other records than those that were acknowledged\n", e.CertainEnd, e.LogEnd-1, e.Leader)
 	}
 	if e.Topic == GroupsTopic {
-		b.WriteString("consumer groups may continue at earlier positions\n")
+		b.WriteString("consumer groups may continue from earlier offsets\n")
 	}
 	return b.String()
 }

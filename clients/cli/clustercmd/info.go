@@ -40,7 +40,7 @@ func describe(c *answer.Cluster) string {
 	var b strings.Builder
 	switch {
 	case c.Level == 0:
-		fmt.Fprintf(&b, "one server without a cluster, id %s\n", c.ID)
+		fmt.Fprintf(&b, "standalone server, id %s\n", c.ID)
 	case c.Controller == nil:
 		fmt.Fprintf(&b, "cluster %s, no controller now\n", c.ID)
 	default:

@@ -30,7 +30,7 @@ func TestDescribeShowsBrokersAndWhatIsOffline(t *testing.T) {
 		want string
 	}{
 		{"one server", answer.Cluster{ID: "c", Brokers: []answer.ClusterBroker{member(1, "127.0.0.1", "running")}},
-			"one server without a cluster, id c\n" +
+			"standalone server, id c\n" +
 				"BROKER  ADDRESS         STATE    PARTITIONS  VERSION\n" +
 				"1       127.0.0.1:8765  running  2           v1\n"},
 		{"no controller", answer.Cluster{ID: "c", Level: 1, Brokers: []answer.ClusterBroker{member(1, "a", "running")}},

@@ -10,7 +10,7 @@ import (
 )
 
 func TestExamineKafkaFindsBrokersThatClientsCannotReach(t *testing.T) {
-	for second, want := range map[string]string{"b:9092": "", "": "has no port", "a:9092": "both send", "127.0.0.1:9092": "only its own machine"} {
+	for second, want := range map[string]string{"b:9092": "", "": "has no Kafka port", "a:9092": "both send", "127.0.0.1:9092": "only its own machine"} {
 		c := &answer.Cluster{Brokers: []answer.ClusterBroker{
 			{Broker: answer.Broker{ID: 1, Host: "a"}, State: stateRunning, Kafka: "a:9092"},
 			{Broker: answer.Broker{ID: 2, Host: "b"}, State: stateRunning, Kafka: second},

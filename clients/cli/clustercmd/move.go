@@ -19,7 +19,8 @@ import (
 
 const movesHelp = `
 
-The command prints its plan, asks for confirmation on a terminal, and waits for the moves. They continue if it ends.`
+The command prints its plan, asks for confirmation on a terminal, and waits for the moves. The moves continue even if
+you interrupt the command.`
 
 const cannotMove = "partitions that cannot move"
 
@@ -49,19 +50,20 @@ func (s *Shell) moveCommands() []*cobra.Command {
 	var plan *trunkline.Moves
 	drain := s.moveCommand(mover{
 		use: "drain ID", short: "Move all replicas away from a broker", example: "drain 3", question: "Drain broker %s?",
-		long: "Move all replicas away from a broker, which then gets no others until undrain. A drain that leaves too few brokers or\n" +
-			"racks is refused. If a partition cannot move, the others do; the command names it and fails.",
+		long: "Move all replicas off a broker. The broker gets no new replicas until you run trunkline cluster undrain. The drain is\n" +
+			"rejected if it would leave too few brokers or racks. If a partition cannot move, the command moves the other\n" +
+			"partitions, reports that partition, and fails.",
 		ask: func(ctx context.Context, c *trunkline.Client, of subject, o trunkline.MoveOptions) (*trunkline.Moves, error) {
 			o.FewerRacks = fewerRacks
 			return c.DrainBroker(ctx, of.broker, o)
 		},
 		result: s.drained,
 	})
-	drain.Flags().BoolVar(&fewerRacks, "fewer-racks", false, "accept that the copies of a partition are in fewer racks afterwards")
+	drain.Flags().BoolVar(&fewerRacks, "fewer-racks", false, "allow the replicas of a partition to end up in fewer racks")
 	move := s.moveCommand(mover{
-		use: "move TOPIC/PARTITION --to IDS", short: "Move one partition to other brokers", example: "move orders/0 --to 4,2,1",
-		long: "Move the replicas of a partition to the named brokers. The first one leads. Automatic balancing then pauses until a\n" +
-			"broker joins or leaves, or until rebalance.",
+		use: "move TOPIC/PARTITION --to IDS", short: "Reassign one partition to other brokers", example: "move orders/0 --to 4,2,1",
+		long: "Move the replicas of a partition to the given brokers. The first broker becomes the leader. Automatic balancing then\n" +
+			"pauses until a broker joins or leaves, or until you run trunkline cluster rebalance.",
 		ask: func(ctx context.Context, c *trunkline.Client, of subject, o trunkline.MoveOptions) (*trunkline.Moves, error) {
 			return c.MovePartition(ctx, of.topic, of.partition, to, o)
 		},
@@ -80,9 +82,10 @@ func (s *Shell) moveCommands() []*cobra.Command {
 		return parse(cmd, args)
 	}
 	return []*cobra.Command{s.moveCommand(mover{
-		use: "rebalance", short: "Even out the replicas and leaders of the brokers", example: "rebalance",
-		long: "Even out the replicas and leaders of the brokers, and spread copies over racks. The cluster does this by itself, unless\n" +
-			"cluster.balance is off, or move or cancel has paused it. This command ends such a pause.",
+		use: "rebalance", short: "Balance replicas and leaders across the brokers", example: "rebalance",
+		long: "Balance replicas and leaders across the brokers, and spread replicas over racks. The cluster does this automatically,\n" +
+			"unless cluster.balance is off or the move or cancel command has paused balancing. This command also resumes paused\n" +
+			"balancing.",
 		ask: func(ctx context.Context, c *trunkline.Client, _ subject, o trunkline.MoveOptions) (_ *trunkline.Moves, err error) {
 			plan, err = c.Rebalance(ctx, o)
 			return plan, err
@@ -92,24 +95,27 @@ func (s *Shell) moveCommands() []*cobra.Command {
 		},
 	}), drain, s.moveCommand(mover{
 		use: "undrain ID", short: "Let a drained broker have replicas again", example: "undrain 3", question: "Undrain broker %s?",
-		long: "Let a broker have replicas again. Moves of its drain are taken back, and it gets its share unless cluster.balance is off.",
+		long: "Allow a drained broker to hold replicas again. Pending moves of its drain are cancelled, and the broker gets its share\n" +
+			"of replicas unless cluster.balance is off.",
 		ask: func(ctx context.Context, c *trunkline.Client, of subject, o trunkline.MoveOptions) (*trunkline.Moves, error) {
 			return c.UndrainBroker(ctx, of.broker, o)
 		},
 		result: fixedResult("broker %s may have replicas"),
 	}), move, s.moveCommand(mover{
-		use: "rm ID", aliases: []string{"remove"}, short: "Remove a drained or dead broker for good", example: "rm 3",
-		long: "Remove a drained or dead broker. It stops if it runs, and its data directory and its number are refused from then on.\n" +
-			"The replicas of a dead broker are rebuilt on others. A broker that may have the last copy of a partition is refused.",
-		question: "Remove broker %s for good?", result: fixedResult("broker %s is removed; its data directory can be deleted"),
+		use: "rm ID", aliases: []string{"remove"}, short: "Remove a drained or dead broker permanently", example: "rm 3",
+		long: "Remove a drained or dead broker. If the broker is running, it stops. Its data directory and broker ID can never join\n" +
+			"the cluster again. The replicas of a dead broker are rebuilt on other brokers. You cannot remove a broker that may\n" +
+			"hold the last replica of a partition.",
+		question: "Remove broker %s permanently?", result: fixedResult("broker %s is removed; its data directory can be deleted"),
 		stuck: "broker %s is removed, but there are " + cannotMove,
 		ask: func(ctx context.Context, c *trunkline.Client, of subject, o trunkline.MoveOptions) (*trunkline.Moves, error) {
 			return c.RemoveBroker(ctx, of.broker, o)
 		},
 	}), s.movesCommand(), s.moveCommand(mover{
-		use: "cancel [ID | TOPIC/PARTITION]", short: "Take pending moves back", example: "cancel",
-		long: "Take back all pending moves, those of a broker, or that of a partition, and end the drains that they belong to. Finished\n" +
-			"moves stay. Automatic balancing then pauses until a broker joins or leaves, or until rebalance.",
+		use: "cancel [ID | TOPIC/PARTITION]", short: "Cancel pending replica moves", example: "cancel",
+		long: "Cancel all pending replica moves, or only the moves of one broker or partition, and stop the drains that they belong\n" +
+			"to. Completed moves are not undone. Automatic balancing then pauses until a broker joins or leaves, or until you run\n" +
+			"trunkline cluster rebalance.",
 		question: "Cancel the moves?%.0s", stuck: "moves that were not cancelled%.0s", takesBack: true,
 		result: func(_ context.Context, _ *trunkline.Client, of subject) (string, error) {
 			return strings.TrimSuffix("no move is pending for "+of.text, " for "), nil
@@ -129,8 +135,8 @@ func (s *Shell) moveCommand(m mover) *cobra.Command {
 	}
 	s.takeSubject(cmd, &of)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the plan without changing anything")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask on a terminal")
-	cmd.Flags().BoolVar(&noWait, "no-wait", false, "end when the moves have begun")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&noWait, "no-wait", false, "exit as soon as the moves have started")
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
 		plan, err := m.ask(ctx, c, of, trunkline.MoveOptions{DryRun: true})
 		if err == nil && (dryRun || !*s.JSON) {
@@ -194,7 +200,7 @@ func isUndone(earlier, now *trunkline.Moves) bool {
 
 func (s *Shell) balanced(ctx context.Context, c *trunkline.Client, plan *trunkline.Moves) (string, error) {
 	var left *trunkline.Moves
-	err := s.awaitTrue(ctx, c, errors.New("moves were taken back, by another command or for lack of room"), func(c *trunkline.Client) (_ bool, err error) {
+	err := s.awaitTrue(ctx, c, errors.New("moves were cancelled, by another command or for lack of disk space"), func(c *trunkline.Client) (_ bool, err error) {
 		left, err = c.Rebalance(ctx, trunkline.MoveOptions{DryRun: true})
 		return err == nil && !isUndone(plan, left), err
 	})
@@ -224,7 +230,7 @@ func (s *Shell) drained(ctx context.Context, c *trunkline.Client, of subject) (s
 }
 
 func (s *Shell) moved(ctx context.Context, c *trunkline.Client, of subject, to []int32) (string, error) {
-	undone := fmt.Errorf("the move of %s was taken back, by another command or for lack of room", of.text)
+	undone := fmt.Errorf("the move of %s was cancelled, by another command or for lack of disk space", of.text)
 	return fmt.Sprintf("%s is on the brokers %s", of.text, words.Brokers(to)), s.awaitTrue(ctx, c, undone, func(c *trunkline.Client) (bool, error) {
 		again, err := c.MovePartition(ctx, of.topic, of.partition, to, trunkline.MoveOptions{DryRun: true})
 		return err == nil && !slices.ContainsFunc(again.Moves, func(m trunkline.Move) bool { return m.State == "planned" && !slices.Equal(m.From, m.To) }), err
@@ -266,9 +272,9 @@ func (s *Shell) takeSubject(cmd *cobra.Command, of *subject) {
 			of.broker = int32(id)
 			return nil
 		} else if isBroker {
-			return s.Usage("%q is no broker; write its number, as trunkline cluster info shows it", of.text)
+			return s.Usage("%q is not a broker; write its ID, as trunkline cluster info shows it", of.text)
 		}
-		return s.Usage("%q is no partition; write TOPIC/PARTITION, such as orders/0", of.text)
+		return s.Usage("%q is not a partition; write TOPIC/PARTITION, such as orders/0", of.text)
 	}
 }
 

@@ -31,12 +31,13 @@ func (s *Shell) movesCommand() *cobra.Command {
 	var of subject
 	var wait bool
 	cmd := &cobra.Command{
-		Use: "moves [ID | TOPIC/PARTITION]", Short: "Show the replicas that move",
-		Long:    "Show all pending moves, those of a broker, or that of a partition, and the partitions that should move and cannot.",
+		Use: "moves [ID | TOPIC/PARTITION]", Short: "Show pending replica moves",
+		Long: "Show all pending replica moves, or only the moves of one broker or partition. The output also lists partitions that\n" +
+			"should move but cannot.",
 		Example: "  trunkline cluster moves\n  trunkline cluster moves 4 --wait",
 	}
 	s.takeSubject(cmd, &of)
-	cmd.Flags().BoolVar(&wait, "wait", false, "wait until they have ended")
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the moves have finished")
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
 		moves, err := c.Moves(ctx, of.text)
 		if err == nil {
@@ -163,7 +164,7 @@ func (s *Shell) awaitMoves(ctx context.Context, c *trunkline.Client, of string, 
 		fmt.Fprintln(terminal)
 	}
 	if err != nil {
-		s.Note("the moves continue; trunkline cluster moves shows them, and trunkline cluster cancel takes them back")
+		s.Note("the moves continue; trunkline cluster moves shows them, and trunkline cluster cancel cancels them")
 	}
 	return last, err
 }

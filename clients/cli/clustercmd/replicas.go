@@ -34,7 +34,7 @@ func ReplicaNotes(ctx context.Context, c *trunkline.Client, t *trunkline.Topic) 
 		return nil
 	}
 	if slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return len(p.Replicas) < wanted }) {
-		notes = append(notes, "more replicas are added in the background, as far as brokers run")
+		notes = append(notes, "more replicas are added in the background, if enough brokers are running")
 	}
 	info, err := c.ClusterInfo(ctx)
 	if err != nil {

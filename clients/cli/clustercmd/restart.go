@@ -10,23 +10,23 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-const restartHelp = `Say whether a broker may stop now: every partition that it has must keep min.insync copies in sync without it, and
-the metadata store must work. The exit code is 0 if it may, and 1 if not.
+const restartHelp = `Check whether it is safe to stop a broker now. It is safe if the metadata store is available and each of the broker's
+partitions keeps at least min.insync in-sync replicas without it. The exit code is 0 if it is safe, and 1 otherwise.
 
-A partition with as many replicas as min.insync never has a copy to spare. --wait does not wait for it, and
---allow-offline accepts that it refuses publishes during the stop. /restartz on the broker's HTTP port answers the same
-question.`
+A partition whose replication factor equals min.insync can never pass this check, so --wait does not wait for it. Use
+--allow-offline to accept that such partitions reject publishes while the broker is stopped. The /restartz endpoint on
+the broker's HTTP port runs the same check.`
 
 func (s *Shell) restartCommand() *cobra.Command {
 	var of subject
 	var wait, allowOffline bool
 	cmd := &cobra.Command{
-		Use: "restart-check ID", Short: "Say whether a broker may stop now", Long: restartHelp,
+		Use: "restart-check ID", Short: "Check whether it is safe to stop a broker", Long: restartHelp,
 		Example: "  trunkline cluster restart-check 2\n  trunkline cluster restart-check 2 --wait && systemctl restart trunkline",
 	}
 	s.takeSubject(cmd, &of)
-	cmd.Flags().BoolVar(&wait, "wait", false, "wait until it may")
-	cmd.Flags().BoolVar(&allowOffline, "allow-offline", false, "accept that partitions without a copy to spare refuse publishes")
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until it is safe to stop the broker")
+	cmd.Flags().BoolVar(&allowOffline, "allow-offline", false, "accept that partitions without a spare replica will reject publishes")
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
 		check, err := c.CheckRestart(ctx, of.broker, allowOffline)
 		if err == nil && wait && !check.Safe && !check.Lasting {

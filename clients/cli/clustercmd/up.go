@@ -33,22 +33,24 @@ const (
 	exampleTopic  = "orders"
 )
 
-const upHelp = `Start a metadata store and several brokers on this machine, to try out a cluster. They listen on 127.0.0.1 only, and
-end with this command. It prints what to type next, and then one line for each warning or error of the brokers.
+const upHelp = `Start a metadata store and several brokers on this machine, to try out a cluster. They listen only on 127.0.0.1, and
+stop when this command exits. The command suggests what to type next, and then prints the brokers' warnings and
+errors.
 
-With three or more brokers, topics have three replicas: if you kill a broker, the others take over within seconds.
-A broker that has ended starts again after some time, and catches up. The data are deleted at the end. With --data they
-are kept, and the next start with the same directory continues. The directory also has the complete logs.
+With three or more brokers, topics have three replicas: if you kill a broker, the others take over within seconds. A
+broker that exits is restarted after a delay, and catches up. All data is deleted when the command exits, unless you
+use --data. In that case, the next start with the same directory resumes the cluster. The directory also contains the
+complete server logs.
 
-All brokers read the configuration file trunkline.yaml in that directory, and find plugins in its folder plugins. The
-command prints both paths, and keeps your changes. TRUNKLINE_CONFIG names another file.
+All brokers read the configuration file trunkline.yaml in that directory, and load plugins from its plugins folder.
+The command prints both paths, and keeps your changes. Set TRUNKLINE_CONFIG to use another file.
 
-Ports: broker 1 has PORT for clients and the next one for HTTP, then the other brokers follow, and then the store.
-With --kafka, Kafka's clients connect to 9092 and the next ports; with another PORT, to those after the store.
+Broker 1 uses PORT for clients and PORT+1 for HTTP. The other brokers and the metadata store use the following ports.
+With --kafka, the Kafka ports start at 9092, or after the ports of the metadata store if you change PORT.
 
-The command needs Java and ZooKeeper (Debian: openjdk-17-jre-headless libzookeeper-java). With --metadata etcd it
-needs etcd instead (Debian: etcd-server). With --zookeeper or --etcd it uses servers that run already, where it leaves
-its keys. Variables such as TRUNKLINE_LIMITS_PAYLOAD=4MiB configure all brokers.`
+The command needs Java and ZooKeeper (Debian: openjdk-17-jre-headless libzookeeper-java). With --metadata etcd, it
+needs etcd instead (Debian: etcd-server). With --zookeeper or --etcd, it uses an existing metadata store, and does not
+remove its keys afterwards. Environment variables such as TRUNKLINE_LIMITS_PAYLOAD=4MiB apply to all brokers.`
 
 // upOptions are the flags of cluster up.
 type upOptions struct {
@@ -71,14 +73,14 @@ func (s *Shell) upCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.IntVarP(&o.brokers, "brokers", "n", 3, "number `N` of brokers, 1 to 9")
-	f.IntVar(&o.port, "port", portDefault, "first `PORT`; the next ones are used, too")
+	f.IntVar(&o.port, "port", portDefault, "first `PORT` of the range that the cluster uses")
 	f.StringVar(&o.data, "data", "", "keep the data in `DIR`; default is a temporary directory")
-	f.BoolVar(&o.kafka, "kafka", false, "give each broker a port for Kafka's clients")
+	f.BoolVar(&o.kafka, "kafka", false, "give each broker a Kafka port")
 	f.StringVar(&o.metadata, "metadata", "", "`NAME` of the metadata store: zookeeper, the default, or etcd")
 	f.StringVar(&o.etcd, "etcd", "", "use the etcd at `HOST:PORT` instead of starting one")
 	f.StringVar(&o.zookeeper, "zookeeper", "", "use the ZooKeeper at `HOST:PORT` instead of starting one")
 	f.StringVar(&o.server, "server", "", "`PATH` of trunkline-server; default is the one beside this program, or in PATH")
-	f.StringVar(&o.restart, "restart", "15s", "`TIME` after which a broker that has ended starts again")
+	f.StringVar(&o.restart, "restart", "15s", "`TIME` to wait before restarting a broker that has exited")
 	o.given = f.Changed
 	_ = cmd.MarkFlagDirname("data") // these fail only for a flag that does not exist
 	_ = cmd.MarkFlagFilename("server")
@@ -98,7 +100,7 @@ func (s *Shell) upCommand() *cobra.Command {
 func (o *upOptions) plan() (*plan, error) {
 	var err error
 	if o.pause, err = address.ParseDuration(o.restart); err != nil || o.pause <= 0 {
-		return nil, o.wrong("--restart %q is no time; write one like 15s", o.restart)
+		return nil, o.wrong("--restart %q is not a time; write one like 15s", o.restart)
 	}
 	if o.brokers < 1 || o.brokers > brokersMax {
 		return nil, o.wrong("a cluster of %d brokers cannot be started; -n takes 1 to %d", o.brokers, brokersMax)
@@ -272,7 +274,7 @@ func (p *plan) prepare() (release func() error, err error) {
 		return nil, err
 	}
 	if err := platform.Lock(lock); err != nil {
-		return nil, errors.Join(fmt.Errorf("another trunkline cluster up uses %s; end it first", p.dir), lock.Close())
+		return nil, errors.Join(fmt.Errorf("another trunkline cluster up uses %s; stop it first", p.dir), lock.Close())
 	}
 	if err := p.save(); err != nil {
 		return nil, errors.Join(err, lock.Close())
@@ -319,15 +321,15 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 		}
 		_, err = fmt.Fprint(s.Out, invite(out, commandName(), !hasTopic(ctx, c.inside(c.running()...), exampleTopic)), console, c.places())
 	}
-	end := "Ctrl-C ends the cluster and deletes its data."
+	end := "Ctrl-C stops the cluster and deletes its data."
 	if o.data != "" {
-		end = "Ctrl-C ends the cluster; its data stay in " + o.data + "."
+		end = "Ctrl-C stops the cluster; its data stays in " + o.data + "."
 	}
 	effect := "failure"
 	if c.Brokers >= doctor.ReplicasAdvised {
 		effect = "failover"
 	}
-	s.Note("To see a %s, run kill -9 %d: it ends broker %d, which starts again after %s.\n%s", effect, c.pids[last], last, o.restart, end)
+	s.Note("To see a %s, run kill -9 %d: it kills broker %d, which starts again after %s.\n%s", effect, c.pids[last], last, o.restart, end)
 	for _, e := range c.held {
 		s.tell(e, o.restart, c.shown)
 	}
@@ -374,6 +376,6 @@ func (s *Shell) tell(e event, restart string, shown repeats) {
 		if e.of.broker == 0 {
 			restart = storePause.String()
 		}
-		s.Note("%v has ended (%s); it starts again after %s", e.of, e.text, restart)
+		s.Note("%v has exited (%s); it starts again after %s", e.of, e.text, restart)
 	}
 }

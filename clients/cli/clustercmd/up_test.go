@@ -178,7 +178,7 @@ func TestWarningsEndOnce(t *testing.T) {
 	}{
 		{"10:00:00.000 INFO  broker has joined  broker=3  address=127.0.0.1:1", false},
 		{"10:00:01.000 WARN  broker has left  broker=3", false},
-		{"10:00:01.000 WARN  ZooKeeper is away  server=127.0.0.1:2", false},
+		{"10:00:01.000 WARN  ZooKeeper is unavailable  server=127.0.0.1:2", false},
 		{"10:00:02.000 INFO  broker has joined  broker=2  address=127.0.0.1:1", false},
 		{"10:00:03.000 INFO  broker has joined  broker=3  address=127.0.0.1:1", true},
 		{"10:00:04.000 INFO  broker has joined  broker=3  address=127.0.0.1:1", false},

@@ -36,7 +36,7 @@ func Inside(ctx context.Context, dial func() (net.Conn, error)) []answer.Finding
 	c, err := trunkline.Dial(limit, "localhost", trunkline.WithoutRetry(), trunkline.WithName("doctor"),
 		trunkline.WithDialer(func(context.Context, string, string) (net.Conn, error) { return dial() }))
 	if err != nil {
-		d.Fail("connection", "try again; if it stays, the server's log says more", "%v", err)
+		d.Fail("connection", "try again; if it persists, the server's log has details", "%v", err)
 		return d.Findings()
 	}
 	defer c.Close()

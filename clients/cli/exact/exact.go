@@ -48,7 +48,7 @@ func NewReader(c *trunkline.Client) *Reader {
 }
 
 // errOther means that another record is at this offset, because the topic was created again.
-var errOther = errors.New("the topic was made anew")
+var errOther = errors.New("the topic was recreated")
 
 // Record returns the stored record for r. Records of a partition are asked for in the order of their offsets. It is valid until the
 // next call.

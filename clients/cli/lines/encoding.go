@@ -46,7 +46,7 @@ func decode(in *bufio.Reader, json bool) *bufio.Reader {
 }
 
 // errUTF16 is the error for input that is marked as UTF-16 and is not.
-var errUTF16 = errors.New("the input begins as UTF-16 and goes on as something else; save it as UTF-8")
+var errUTF16 = errors.New("the input begins as UTF-16 and continues in another encoding; save it as UTF-8")
 
 // utf16Reader reads UTF-16 as UTF-8.
 type utf16Reader struct {

@@ -75,7 +75,7 @@ func (r *Reader) Next() ([]byte, error) {
 			if err := r.skip(ended, err); err != nil {
 				return nil, err
 			}
-			return nil, &Error{fmt.Errorf("%w: the line is longer than the %d bytes the server takes", trunkline.ErrTooLarge, r.limit)}
+			return nil, &Error{fmt.Errorf("%w: the line is longer than the %d bytes the server accepts", trunkline.ErrTooLarge, r.limit)}
 		}
 		switch {
 		case ended && len(r.long) == 0:

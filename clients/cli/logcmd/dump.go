@@ -26,7 +26,7 @@ func (a *Shell) logDumpCommand() *cobra.Command {
 		Use:   "dump DIR [--records]",
 		Short: "Print the batches of a partition's directory",
 		Long: "Print each batch of a partition's directory, and with --records each record. With --json every line is an\n" +
-			"object. If a batch is damaged, it is printed as such and the exit code is 1.",
+			"object. If a batch is corrupt, it is printed as such and the exit code is 1.",
 		Args: a.Args(1, 1), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().BoolVar(&records, "records", false, "print the records too")
@@ -60,7 +60,7 @@ func (p *dumper) dump(ctx context.Context) error {
 		}
 	}
 	if p.damaged > 0 {
-		return fmt.Errorf("%s: damaged batches: %d; trunkline log verify tells all faults", p.dir.path, p.damaged)
+		return fmt.Errorf("%s: damaged batches: %d; trunkline log verify lists all errors", p.dir.path, p.damaged)
 	}
 	return nil
 }

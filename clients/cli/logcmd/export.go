@@ -25,12 +25,10 @@ func (a *Shell) logExportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export DIR --to DIR [--compacted]",
 		Short: "Copy a partition's directory for a Kafka broker",
-		Long: "Copy a partition's log to a new directory for a Kafka broker, with indexes and epoch checkpoint. Stop the\n" +
-			"broker, and put the files into the directory of the same partition, which may contain nothing else but its own\n" +
-			"partition.metadata. A damaged log is refused, and so is one with an open transaction. Aborted records are left out.\n" +
-			"\n" +
-			"" +
-			"The topic in Kafka must have one replica; add others afterwards. With more, the broker copies the log of the\n" +
+		Long: "Copy a partition's log to a new directory for a Kafka broker, with indexes and epoch checkpoint. Stop the Kafka\n" +
+			"broker, and put the files into the directory of the same partition, which must contain nothing but its own\n" +
+			"partition.metadata. A corrupt log is rejected, and so is one with an open transaction. Aborted records are left out.\n\n" +
+			"The topic in Kafka must have one replica; add others afterwards. With more replicas, the broker copies the log of the\n" +
 			"partition's leader a second after its start, and the exported records are gone.",
 		Args: a.Args(1, 1), DisableFlagsInUseLine: true,
 	}
@@ -73,8 +71,8 @@ func (a *Shell) exportLog(ctx context.Context, from, to string, compacted bool) 
 		return err
 	}
 	if n := v.Findings(); n > 0 {
-		return fmt.Errorf("%s is damaged, faults: %d; nothing was exported. Start the server on it, which cuts a torn end, stop it and export "+
-			"again; or export what trunkline log repair makes of it, or a replica", from, n)
+		return fmt.Errorf("%s is damaged, errors: %d; nothing was exported. Start the server on it, which truncates an incomplete last write, "+
+			"stop it and export again; or export the output of trunkline log repair, or a replica", from, n)
 	}
 	x := &exporter{dir: d, next: v.Next(), gaps: gaps}
 	if err := x.readOutcomes(ctx); err != nil {
@@ -112,7 +110,7 @@ func (d *logDir) hasRemovals() bool {
 
 // copyTo gives a command the flag that names where it copies a log to.
 func copyTo(cmd *cobra.Command, to *string) {
-	cmd.Flags().StringVar(to, "to", "", "the new `DIR`, which is empty or not there")
+	cmd.Flags().StringVar(to, "to", "", "destination `DIR`, which must be empty or not exist")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if *to == "" {
 			return fmt.Errorf("name the directory to copy to with --to")
@@ -131,7 +129,7 @@ func (a *Shell) copyFrom(from, to string) (d *logDir, target string, err error) 
 		return nil, "", err
 	}
 	if to == d.path || strings.HasPrefix(to, d.path+string(filepath.Separator)) {
-		return nil, "", a.Usage("%s lies in the log that is copied; name another directory", to)
+		return nil, "", a.Usage("%s is inside the log that is copied; name another directory", to)
 	}
 	entries, err := os.ReadDir(to)
 	switch {
@@ -194,7 +192,7 @@ func (x *logCopy) make(ctx context.Context, target string, fill func(context.Con
 	}
 	if err != nil {
 		if removed := os.RemoveAll(x.target); removed != nil {
-			return fmt.Errorf("%w; and what was begun is left: %w", err, removed)
+			return fmt.Errorf("%w; the incomplete copy remains: %w", err, removed)
 		}
 		return fmt.Errorf("%w; nothing was left there", err)
 	}

@@ -164,9 +164,9 @@ func (a *Shell) logVerifyCommand() *cobra.Command {
 	var compacted bool
 	cmd := &cobra.Command{
 		Use:   "verify DIR [--compacted]",
-		Short: "Find the damage in a partition's directory",
+		Short: "Check a partition's directory for corruption",
 		Long: "Check every batch (format, length, checksum, offset, leader epoch) and every index entry of a partition's\n" +
-			"directory. Each fault is a line with file, position and offset. Exit code 0: no faults.",
+			"directory. Each error is printed with its file, byte position and offset. The exit code is 0 if there are no errors.",
 		Args: a.Args(1, 1), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().BoolVar(&compacted, "compacted", false, compactedHelp)
@@ -226,12 +226,12 @@ func (a *Shell) verifyLog(ctx context.Context, path string, compacted bool) erro
 		}
 	}
 	if n > 0 {
-		return fmt.Errorf("%s is damaged, faults: %d; trunkline log repair copies all that is sound", path, n)
+		return fmt.Errorf("%s is damaged, errors: %d; trunkline log repair copies the valid records", path, n)
 	}
 	if *a.JSON {
 		return nil
 	}
-	a.Note("%s is sound: segments %d, batches %d, offsets %d to %d", path, len(d.segments), v.Batches(), d.segments[0].base, v.Next()-1)
+	a.Note("%s is intact: segments %d, batches %d, offsets %d to %d", path, len(d.segments), v.Batches(), d.segments[0].base, v.Next()-1)
 	return nil
 }
 

@@ -22,11 +22,10 @@ func (a *Shell) logRepairCommand() *cobra.Command {
 	var compacted bool
 	cmd := &cobra.Command{
 		Use:   "repair DIR --to DIR [--compacted]",
-		Short: "Copy a damaged partition's directory without the damage",
+		Short: "Copy the valid records of a corrupt partition to a new directory",
 		Long: "Copy all valid records of a partition's directory to a new one, with their offsets. Ranges of offsets whose\n" +
-			"records are lost stay empty and are printed. The damaged directory is not changed.\n" +
-			"\n" +
-			"A server moves a damaged partition to quarantine/ in its data directory. If you repair it to\n" +
+			"records are lost stay empty and are printed. The corrupt directory is not changed.\n\n" +
+			"A server moves a corrupt partition to quarantine/ in its data directory. If you repair it to\n" +
 			"logs/<topic>-<partition> there, the running server uses it within half a minute.",
 		Example: "  cd trunkline-data && trunkline log repair quarantine/orders-0.5f4c… --to logs/orders-0",
 		Args:    a.Args(1, 1), DisableFlagsInUseLine: true,
@@ -103,9 +102,9 @@ type lostFrom struct {
 
 func (l lostFrom) String() string {
 	if l.To == l.From {
-		return fmt.Sprintf("left out is what has no offset that is known: %v", l.Err)
+		return fmt.Sprintf("skipped data with unknown offsets: %v", l.Err)
 	}
-	return fmt.Sprintf("lost are offsets %d to %d: %v", l.From, l.To-1, l.Err)
+	return fmt.Sprintf("lost offsets %d to %d: %v", l.From, l.To-1, l.Err)
 }
 
 // repairer copies the valid batches of a log. It replaces damaged ones by batches without records, so that no offset is

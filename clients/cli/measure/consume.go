@@ -29,7 +29,7 @@ func Consume(ctx context.Context, c *trunkline.Client, from string, o Options) (
 		}
 		where := place{rec.Topic, rec.Partition}
 		if want, known := next[where]; known && rec.Offset != want {
-			err = fmt.Errorf("%s/%d@%d came behind %d: records are missing", rec.Topic, rec.Partition, rec.Offset, want-1)
+			err = fmt.Errorf("%s/%d@%d came after %d: records are missing", rec.Topic, rec.Partition, rec.Offset, want-1)
 			break
 		}
 		next[where] = rec.Offset + 1

@@ -144,7 +144,7 @@ func Payload(size int) []byte {
 const StampBytes = 16
 
 // ErrTooSmall means that values have no room for their identification.
-var ErrTooSmall = fmt.Errorf("a value needs %d bytes for what it is known by", StampBytes)
+var ErrTooSmall = fmt.Errorf("a value needs %d bytes for its identifier", StampBytes)
 
 // stamp writes which run and which record a value is of.
 func stamp(value []byte, run uint64, number int) {

@@ -198,7 +198,7 @@ func (m *meter) complete(w *waiter, ack trunkline.Ack, err error) {
 	}
 	where := place{ack.Topic, ack.Partition}
 	if want, known := m.next[where]; known && ack.Offset != want {
-		m.failLocked(fmt.Errorf("record %d was acknowledged as %s/%d@%d, behind %d: somebody else publishes there, or records are missing",
+		m.failLocked(fmt.Errorf("record %d was acknowledged as %s/%d@%d, after %d: somebody else publishes there, or records are missing",
 			number, ack.Topic, ack.Partition, ack.Offset, want-1))
 	}
 	m.next[where] = ack.Offset + 1

@@ -53,7 +53,7 @@ func Survey(ctx context.Context, c *trunkline.Client, of []trunkline.ClusterBrok
 		asks.Go(func() {
 			b.Plugins, b.Err = c.PluginsAt(ctx, m.ID)
 			if errors.Is(b.Err, trunkline.ErrNotSupported) || errors.Is(b.Err, trunkline.ErrInvalid) {
-				b.Err = errors.New("it or the asked broker has an earlier version")
+				b.Err = errors.New("it or the connected broker has an earlier version")
 			}
 		})
 	}

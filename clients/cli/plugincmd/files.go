@@ -30,9 +30,9 @@ func (s *Shell) fileCommands() []*cobra.Command {
 		Use: "install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON]", Short: "Copy an executable into the plugin directory",
 		Long: "Copy FILE to trunkline-plugin-KIND-NAME in the plugin directory DIR (plugins.dir in the server's configuration),\n" +
 			"and print the lines for the configuration. Before that, check the permissions, start the copy, and compare its\n" +
-			"kind and name. An existing file is replaced in one step; both hashes are printed.\n\n" +
-			"--write-config enters the hashes, and the value of --config, into the server's configuration file YAML instead.\n" +
-			"Its plugins.dir is then the default of DIR. Its other keys and its comments stay; empty lines may not.",
+			"kind and name. An existing file is replaced atomically; both hashes are printed.\n\n" +
+			"--write-config writes the hashes, and the value of --config, into the server's configuration file YAML instead.\n" +
+			"DIR then defaults to plugins.dir in that file. Other options and comments are preserved, but empty lines may be removed.",
 		Example:            "  trunkline plugin install trunkline-plugin-partitioner-mine --write-config trunkline.yaml",
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("install"), ValidArgsFunction: completeKind,
 	}}
@@ -106,7 +106,7 @@ func FindServer() (string, error) {
 	}
 	program, err := exec.LookPath(serverProgram)
 	if err != nil {
-		return "", errors.Join(fmt.Errorf("%s does not lie beside this program, and not in PATH: it is what tests plugins", serverProgram), err)
+		return "", errors.Join(fmt.Errorf("%s is needed to test plugins, but is neither beside this program nor in PATH", serverProgram), err)
 	}
 	return program, nil
 }

@@ -20,9 +20,9 @@ const newHelp = `Create a plugin of KIND (partitioner, storage, metadata or obje
 
 In Go, it is a module in a new directory. Its README.md explains how to build, test and install it.
 
-With --lang python, it is a partitioner or an object store in one executable file. It needs grpcio and
-protobuf (Debian: python3-grpcio python3-protobuf). Its first line names python3 in PATH, or /usr/bin/python3 if only
-that one has them.`
+With --lang python, it is a partitioner or an object store in one executable file. It needs grpcio and protobuf
+(Debian: python3-grpcio python3-protobuf). Its first line names python3 in PATH, or /usr/bin/python3 if only that
+interpreter has these packages.`
 
 // newCommand writes files by itself and needs no server.
 func (s *Shell) newCommand() *cobra.Command {
@@ -56,7 +56,7 @@ func (s *Shell) create(ctx context.Context, p *skeleton.Plugin, dir string) erro
 			return err
 		}
 		if _, err := os.Stat(filepath.Join(whole, "plugins", "sdk")); err != nil {
-			return fmt.Errorf("--checkout %s is no source of Trunkline: %w", p.Checkout, err)
+			return fmt.Errorf("--checkout %s is not a Trunkline source tree: %w", p.Checkout, err)
 		}
 		p.Checkout = whole
 	}

@@ -21,9 +21,10 @@ func (s *Shell) runningCommands() []*cobra.Command {
 	var all bool
 	reload := &cobra.Command{
 		Use: "reload KIND/NAME", Short: "Restart a plugin", Args: s.pluginArg, ValidArgsFunction: s.completePlugin,
-		Long: "Read the configuration of third-party plugins again, and replace the plugin's process on the connected broker. A\n" +
-			"partitioner that would move keys is refused, and its old process goes on. With --all, do that on one broker after\n" +
-			"the other, and stop at the first failure. A broker that is down is passed over; it reads its plugins when it starts.",
+		Long: "Reload the configuration of third-party plugins, and replace the plugin's process on the connected broker. If a new\n" +
+			"partitioner would move record keys to other partitions, it is rejected and the old process keeps running. With --all,\n" +
+			"the command reloads one broker at a time, and stops at the first failure. It skips brokers that are down, because they\n" +
+			"load their plugins when they start.",
 		Example: "  trunkline plugin reload partitioner/prefix --all",
 		RunE: s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 			return s.reload(ctx, c, args[0], all)

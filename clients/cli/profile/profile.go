@@ -93,7 +93,7 @@ func Open(env func(string) string) (Store, error) {
 // CheckName returns an error for an invalid name.
 func CheckName(name string) error {
 	if !regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}$`).MatchString(name) {
-		return fmt.Errorf("%q is no name of a context; use letters, digits, _ . and -", name)
+		return fmt.Errorf("%q is not a valid context name; use letters, digits, _ . and -", name)
 	}
 	return nil
 }
@@ -138,10 +138,10 @@ func (s Store) Get(name string) (Context, error) {
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	d.KnownFields(true)
 	if err := d.Decode(&c); err != nil {
-		return Context{}, fmt.Errorf("context file %s cannot be read: %s; mend it, or make the context again", s.file(name), plain(err))
+		return Context{}, fmt.Errorf("context file %s cannot be read: %s; fix it, or make the context again", s.file(name), plain(err))
 	}
 	if c.URL == "" {
-		return Context{}, fmt.Errorf("context file %s has no url; mend it, or make the context again", s.file(name))
+		return Context{}, fmt.Errorf("context file %s has no url; fix it, or make the context again", s.file(name))
 	}
 	if info, err := os.Stat(s.file(name)); err == nil && info.Mode()&0o077 != 0 && c != c.Redacted() && runtime.GOOS != "windows" {
 		return Context{}, fmt.Errorf("context file %s has a secret, and other users have access to it; run chmod 600 on it", s.file(name))

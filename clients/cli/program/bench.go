@@ -60,22 +60,23 @@ type benchKind struct {
 }
 
 func (a *app) benchCommand() *cobra.Command {
-	cmd := shell.Parent("bench", "Measure a server")
-	cmd.Long = "Measure a server over one connection of this client. With --rate, records are due at fixed times, and latency\n" +
-		"counts from then. Records stay in the topic. Results go to standard output as text, --json or --csv."
+	cmd := shell.Parent("bench", "Benchmark a server")
+	cmd.Long = "Benchmark a server over one connection of this client. With --rate, records are sent on a fixed schedule, and latency\n" +
+		"is measured from the scheduled time. Records stay in the topic. Results go to standard output as text, --json or\n" +
+		"--csv."
 	for _, kind := range []benchKind{
 		{"produce", "Publish records as fast as they are acknowledged",
-			"Publish N records in batches, without waiting for each answer. Check that all are acknowledged and that offsets\n" +
+			"Publish N records in batches, without waiting for each acknowledgement. Check that all are acknowledged and that offsets\n" +
 				"have no gaps; nobody else may publish to the topic meanwhile. If the topic exists and has several replicas,\n" +
-				"unconfirmed batches are sent again for up to two minutes.", 100_000, a.benchProduce},
+				"unacknowledged batches are retried for up to two minutes.", 100_000, a.benchProduce},
 		{"consume", "Read existing records as fast as possible",
 			"Read N records from ADDRESS, from the earliest unless it has a position. Without --count, read to the current end\n" +
 				"of the log. Check that offsets have no gaps.", 0, a.benchConsume},
 		{"pubsub", "Publish and receive the same records at the same time",
-			"Publish N records and receive them over a second connection. Measure the time to the answer and to the delivery.\n" +
-				"With --live, ADDRESS may be a live subject.", 100_000, a.benchPubSub},
+			"Publish N records and receive them over a second connection. Measure the acknowledgement latency and the end-to-end\n" +
+				"latency. With --live, ADDRESS may be a live subject.", 100_000, a.benchPubSub},
 		{"latency", "Publish one record at a time",
-			"Publish N records, each after the previous one was answered and delivered, and measure the time.", 1_000, a.benchLatency},
+			"Publish N records, each after the previous one was acknowledged and delivered, and measure the latency.", 1_000, a.benchLatency},
 	} {
 		cmd.AddCommand(a.benchKindCommand(kind))
 	}
@@ -98,7 +99,7 @@ func (a *app) benchKindCommand(kind benchKind) *cobra.Command {
 			return err
 		}
 		if f.csv && a.shell.JSON {
-			return errors.New("--csv and --json are two forms; leave one of them out")
+			return errors.New("--csv and --json cannot be combined; leave one of them out")
 		}
 		forUse := (*address.Address).ForPublish
 		if !kind.produces() {
@@ -129,22 +130,22 @@ func (k benchKind) produces() bool { return k.name != "consume" }
 func (f *benchFlags) declare(cmd *cobra.Command, kind benchKind) {
 	flags := cmd.Flags()
 	flags.IntVar(&f.Count, "count", kind.count, "`N` records")
-	flags.BoolVar(&f.csv, "csv", false, "print the result as CSV, with a line of names")
+	flags.BoolVar(&f.csv, "csv", false, "print the result as CSV, with a header line")
 	if kind.produces() {
 		flags.IntVar(&f.Size, "size", 100, "`BYTES` of a record's value")
 		flags.Float64Var(&f.Rate, "rate", 0, "publish `R` records a second; default is as fast as possible")
-		flags.IntVar(&f.partitions, "partitions", 0, "make the topic first, with `N` partitions")
+		flags.IntVar(&f.partitions, "partitions", 0, "create the topic first, with `N` partitions")
 		flags.BoolVar(&f.live, "live", false, shell.LiveHelp)
 	}
 	if kind.name == "produce" || kind.name == "pubsub" {
-		flags.IntVar(&f.Window, "window", 0, "have at most `N` records without an answer; default is what the client takes")
+		flags.IntVar(&f.Window, "window", 0, "keep at most `N` records in flight; default is the client's limit")
 	}
 	f.acks = "all"
 	f.compression = "none"
 	if kind.name == "produce" {
-		flags.StringVar(&f.acks, "acks", f.acks, "`WHAT` is waited for: 0, nothing; 1, the leader; all")
+		flags.StringVar(&f.acks, "acks", f.acks, "`WHAT` to wait for: 0 (nothing), 1 (the leader) or all")
 		flags.StringVar(&f.compression, "compression", f.compression, "compress batches with `CODEC`: none, gzip, snappy, lz4 or zstd")
-		flags.BoolVar(&f.pub, "pub", false, "publish by PUB, each record by itself, instead of in batches")
+		flags.BoolVar(&f.pub, "pub", false, "publish each record separately with PUB, instead of in batches")
 	}
 }
 
@@ -161,7 +162,7 @@ func (f *benchFlags) check(cmd *cobra.Command, kind benchKind) error {
 	case !known:
 		return fmt.Errorf("--compression %q is not none, gzip, snappy, lz4 or zstd", f.compression)
 	case f.pub && (cmd.Flags().Changed("acks") || cmd.Flags().Changed("compression")):
-		return errors.New("--acks and --compression are of batches; leave --pub out")
+		return errors.New("--acks and --compression apply only to batches; leave --pub out")
 	case cmd.Flags().Changed("rate") && !(f.Rate > 0 && f.Rate <= 1e9):
 		return fmt.Errorf("--rate %v is not above 0", f.Rate)
 	case (kind.name == "pubsub" || kind.name == "latency") && f.Size < measure.StampBytes:
@@ -312,7 +313,7 @@ func (a *app) printMeasured(r measure.Result, asCSV bool) error {
 		*measure.Latency
 	}{{"answered", r.Answered}, {"delivered", r.Delivered}} {
 		if l.Latency != nil {
-			fmt.Fprintf(a.shell.Out, "%s within (ms): half %.3f, 90 %% %.3f, 99 %% %.3f, 99.9 %% %.3f, all %.3f\n", l.what, l.P50, l.P90, l.P99, l.P999, l.Max)
+			fmt.Fprintf(a.shell.Out, "%s within (ms): p50 %.3f, p90 %.3f, p99 %.3f, p99.9 %.3f, max %.3f\n", l.what, l.P50, l.P90, l.P99, l.P999, l.Max)
 		}
 	}
 	return a.shell.Out.Flush()

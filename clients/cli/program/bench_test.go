@@ -26,7 +26,7 @@ func pubs(count int) string {
 func TestBenchProduceChecksEveryAnswer(t *testing.T) {
 	const ok = `^3 of 3 records acknowledged \(disk\), partitions: 2, 2 B each, in \d+\.\d\d s
 [\d,]+ records/s, \d+\.\d MB/s
-answered within \(ms\): half \d+\.\d{3}, 90 % \d+\.\d{3}, 99 % \d+\.\d{3}, 99\.9 % \d+\.\d{3}, all \d+\.\d{3}
+answered within \(ms\): p50 \d+\.\d{3}, p90 \d+\.\d{3}, p99 \d+\.\d{3}, p99\.9 \d+\.\d{3}, max \d+\.\d{3}
 $`
 	for name, c := range map[string]struct {
 		answers  string
@@ -34,8 +34,8 @@ $`
 		out, err string // patterns
 	}{
 		"each partition from anywhere on": {"< +OK one/1@7 disk\n< +OK one/0@0 disk\n< +OK one/1@8 disk", 0, ok, `^$`},
-		"an offset is left out":           {"< +OK one/0@0 disk\n< +OK one/0@2 disk\n< +OK one/0@3 disk", 1, `^3 of 3 `, `^trunkline: record 1 was acknowledged as one/0@2, behind 0: `},
-		"an offset comes twice":           {"< +OK one/0@0 disk\n< +OK one/0@0 disk\n< +OK one/0@1 disk", 1, `^3 of 3 `, `^trunkline: record 1 was acknowledged as one/0@0, behind 0: `},
+		"an offset is left out":           {"< +OK one/0@0 disk\n< +OK one/0@2 disk\n< +OK one/0@3 disk", 1, `^3 of 3 `, `^trunkline: record 1 was acknowledged as one/0@2, after 0: `},
+		"an offset comes twice":           {"< +OK one/0@0 disk\n< +OK one/0@0 disk\n< +OK one/0@1 disk", 1, `^3 of 3 `, `^trunkline: record 1 was acknowledged as one/0@0, after 0: `},
 		"a record is refused":             {"< +OK one/0@0 disk\n< -ERR STORAGE_FULL 'full; clean'\n< +OK one/0@1 page", 1, `^2 of 3 records acknowledged \(disk, page\), `, `^trunkline: record 1: STORAGE_FULL: full\ncause: The data disk .*\nfix: clean\n$`},
 		"nothing is taken":                {strings.Repeat("< -ERR STORAGE_FULL 'full; clean'\n", 3), 1, `^0 of 3 records acknowledged, partitions: 0`, `^trunkline: record 0: STORAGE_FULL`},
 	} {
@@ -65,7 +65,7 @@ func TestBenchProduceAsJSON(t *testing.T) {
 func TestBenchProduceReportsWhatTheLinkTook(t *testing.T) {
 	script := named + pubs(2) + "< +OK one/0@0 disk\ncut"
 	got := runWith(t, t.Context(), nil, "bench", "produce", "one", "--pub", "--count", "2", "--size", "2", "-s", scripted.Start(t, script))
-	if got.code != 1 || !strings.HasPrefix(got.out, "1 of 2 records acknowledged (disk)") || !strings.HasPrefix(got.err, "trunkline: record 1: link ended before the answer, outcome unknown") {
+	if got.code != 1 || !strings.HasPrefix(got.out, "1 of 2 records acknowledged (disk)") || !strings.HasPrefix(got.err, "trunkline: record 1: connection closed before the response, outcome unknown") {
 		t.Errorf("%+v", got)
 	}
 }

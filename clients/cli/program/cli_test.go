@@ -166,7 +166,7 @@ func TestTopicCommands(t *testing.T) {
 		{"info json", "topic info one --json", "", []string{"> TOPIC INFO one\n" + data(topicJSON)}, outcome{0, topicJSON + "\n", ""}},
 		{"info missing", "topic info no", "", []string{"> TOPIC INFO no\n< -ERR UNKNOWN_TOPIC 'no no; make it'\n" + topics("one")},
 			outcome{5, "", taught("trunkline: topic no: UNKNOWN_TOPIC: no no", "make it")}},
-		{"advice in the words of the command line", "topic info no", "", []string{"> TOPIC INFO no\n< -ERR UNKNOWN_TOPIC 'no no; create it with TOPIC CREATE no partitions=N, or look with TOPIC LIST'\n" + topics()},
+		{"advice in the words of the command line", "topic info no", "", []string{"> TOPIC INFO no\n< -ERR UNKNOWN_TOPIC 'no no; create it with TOPIC CREATE no partitions=N, or check with TOPIC LIST'\n" + topics()},
 			outcome{5, "", taught("trunkline: topic no: UNKNOWN_TOPIC: no no", "")}},
 		{"info misspelt", "topic info ordres", "", []string{"> TOPIC INFO ordres\n< -ERR UNKNOWN_TOPIC 'no ordres; make it'\n" + topics("one", "orders")},
 			outcome{5, "", taught("trunkline: topic ordres: UNKNOWN_TOPIC: no ordres; did you mean orders?", "make it")}},
@@ -183,7 +183,7 @@ func TestPubCommands(t *testing.T) {
 		{"pub json", "pub one hello --json", "", []string{"> PUB one 5\n> hello\n< +OK one/1@17 disk"},
 			outcome{0, `{"topic":"one","partition":1,"offset":17,"durability":"disk"}` + "\n", ""}},
 		{"pub stdin", "pub one/1", "a\r\n", []string{"> PUB one/1 3\n> a\n>\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},
-		{"pub to no topic", "pub one x --count 2", "", []string{"> PUB one 1\n> x\n> PUB one 1\n> x\n< +OK\n< +OK"}, outcome{0, "live\nlive\n", "that is a live subject, and no topic: who listens now has it, and it is stored nowhere\n"}},
+		{"pub to no topic", "pub one x --count 2", "", []string{"> PUB one 1\n> x\n> PUB one 1\n> x\n< +OK\n< +OK"}, outcome{0, "live\nlive\n", "that is a live subject, not a topic: the message went to its current subscribers, and is not stored\n"}},
 		{"pub to what is no topic's name", "pub $one x", "", []string{"> PUB $one 1\n> x\n< +OK"}, outcome{0, "live\n", ""}},
 		{"pub nothing", "pub one", "", []string{"> PUB one 0\n>\n< +OK one/1@0 disk"}, outcome{0, "one/1@0 disk\n", ""}},
 		{"pub with key and headers", "pub one x --key k -H A:1 -H B:", "", []string{"> HPUB one 31 32\n> NATS/1.0\n> Key: k\n> A: 1\n> B: \n>\n> x\n< +OK one/1@0 disk"},
@@ -195,7 +195,7 @@ func TestPubCommands(t *testing.T) {
 		{"pub to no partition", "pub one/9 x", "", []string{"> PUB one/9 1\n> x\n< -ERR UNKNOWN_PARTITION 'no; yes'"},
 			outcome{5, "", taught("trunkline: UNKNOWN_PARTITION: no", "yes")}},
 		{"pub too much", "pub one", strings.Repeat("x", 101), []string{""},
-			outcome{1, "", "trunkline: record too large: the input is longer than the 100 bytes the server takes; --lines makes records of its lines\n"}},
+			outcome{1, "", "trunkline: record too large: the input is longer than the 100 bytes the server accepts; --lines publishes each line as a record\n"}},
 	})
 }
 
@@ -209,7 +209,7 @@ func TestErrorsInJSON(t *testing.T) {
 		{"of the server", "--json pub one x", "", []string{"> PUB one 1\n> x\n< -ERR TIMEOUT 'late; look'"},
 			outcome{1, "", fmt.Sprintf(`{"error":{"code":"TIMEOUT","text":"late","cause":%q,"fix":"look","retriable":true,"outcome":"unknown","exit":1}}`+"\n", late.Cause)}},
 		{"of the link", "pub one x --json", "", []string{"> PUB one 1\n> x\ncut"},
-			outcome{1, "", `{"error":{"text":"link ended before the answer, outcome unknown: server closed the connection","outcome":"unknown","exit":1}}` + "\n"}},
+			outcome{1, "", `{"error":{"text":"connection closed before the response, outcome unknown: server closed the connection","outcome":"unknown","exit":1}}` + "\n"}},
 		{"over damage", "sub one -c 1 --json", "", []string{stands("one") + notStored, follow("one") + "< +OK\n< -ERR ASYNC CORRUPT 'SUB one/0@1: bad'\n" + delivered("one/0@2", "b")},
 			outcome{1, `{"topic":"one","partition":0,"offset":2,"timestamp":"1970-01-01T00:00:00.000Z","key":null,"value":"b","headers":{}}` + "\n",
 				damage("") + asDelivered("one/0@2") + "next one/0@3 one/1@4\n" + damage(`,"exit":1`)}},
@@ -239,7 +239,7 @@ func TestReadCommands(t *testing.T) {
 			outcome{0, `{"dry_run":true,"topic":"one","log_start":"one/0@3","records":3}` + "\n", ""}},
 		{"rm dry", "topic rm one --dry-run", "", []string{"> TOPIC INFO one\n" + data(topicJSON)}, outcome{0, "one would be deleted; partitions: 2, records that would be lost: 4, 108 B\n", ""}},
 		{"rm dry attached", "topic rm one --dry-run", "", []string{"> TOPIC INFO one\n" + data(attachedJSON)},
-			outcome{0, "one would be detached; its uploaded records stay in the bucket; local records that would be lost: 1\n", ""}},
+			outcome{0, "one would be detached; its uploaded records stay in object storage; local records that would be lost: 1\n", ""}},
 		{"rm dry attached json", "topic rm one --dry-run --json", "", []string{"> TOPIC INFO one\n" + data(attachedJSON)},
 			outcome{0, `{"dry_run":true,"topic":"one","records":1,"attached":true}` + "\n", ""}},
 		{"rm dry json", "topic rm one --dry-run --json", "", []string{"> TOPIC INFO one\n" + data(topicJSON)},
@@ -319,7 +319,7 @@ func TestPublishLines(t *testing.T) {
 	}
 	cut := script + "cut"
 	got = runWith(t, t.Context(), strings.NewReader("a\r\n\nb"), "pub", "one", "--lines", "-s", scripted.Start(t, cut))
-	if got.code != 1 || !strings.Contains(got.err, "\n1 of 3 records") || !strings.Contains(got.err, "\ntrunkline: line 2: link ended before the answer, outcome unknown") {
+	if got.code != 1 || !strings.Contains(got.err, "\n1 of 3 records") || !strings.Contains(got.err, "\ntrunkline: line 2: connection closed before the response, outcome unknown") {
 		t.Errorf("%+v", got)
 	}
 }

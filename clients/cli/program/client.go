@@ -34,7 +34,7 @@ func (a *app) clientCommand() *cobra.Command {
 	ls := &cobra.Command{
 		Use: "ls [TEXT] [--sort KEY]", Short: "List the connections of all brokers", Args: shell.ArgCount(0, 1), SuggestFor: []string{"list"}, DisableFlagsInUseLine: true,
 		Long: "List the connections of all brokers, or those whose address, user or name contains TEXT. IN and OUT count bytes\n" +
-			"from and to the client, and PENDING those that wait to be sent to it. It needs the permission describe on the\n" +
+			"from and to the client, and PENDING counts bytes queued for the client. You need the describe permission on the\n" +
 			"cluster.",
 		Example: "  trunkline client ls\n  trunkline client ls 10.0.3. --sort pending",
 	}
@@ -49,7 +49,7 @@ func (a *app) clientCommand() *cobra.Command {
 	ls.RunE = a.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		all, err := c.Connections(ctx)
 		if errors.Is(err, trunkline.ErrInvalid) {
-			return fmt.Errorf("the server has version %s, which cannot list its clients; update it, or read /connz at its HTTP port", c.Info().Trunkline.Version)
+			return fmt.Errorf("the server has version %s, which cannot list its clients; upgrade it, or read /connz at its HTTP port", c.Info().Trunkline.Version)
 		} else if err != nil {
 			return err
 		}

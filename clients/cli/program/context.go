@@ -13,16 +13,18 @@ import (
 )
 
 func (a *app) contextCommand() *cobra.Command {
-	cmd := shell.Parent("context", "Save servers under names, and select one")
-	cmd.Long = "Save servers under names. A command uses the first of: -s, --context, TRUNKLINE_URL, TRUNKLINE_CONTEXT, the\n" +
-		"selected context, 127.0.0.1:8765. Contexts are stored in $XDG_CONFIG_HOME/trunkline/context or\n" +
+	cmd := shell.Parent("context", "Manage saved server connections")
+	cmd.Long = "A context is a saved server connection with a name. A command uses the first of: -s, --context, TRUNKLINE_URL,\n" +
+		"TRUNKLINE_CONTEXT, the selected context, 127.0.0.1:8765. Contexts are stored in $XDG_CONFIG_HOME/trunkline/context or\n" +
 		"~/.config/trunkline/context, readable only by you.\n\n" +
-		"A context also has the flags for a login and for TLS that add was given; trunkline help login lists them."
+		"A context also stores the authentication and TLS flags that you pass to trunkline context add; trunkline help login\n" +
+		"lists them."
 	var description string
 	add := &cobra.Command{
 		Use: "add NAME URL [--description TEXT]", Short: "Save a server under a name", Args: shell.ArgCount(2, 2), DisableFlagsInUseLine: true,
-		Long: "Save a server under a name, with the flags for a login and for TLS. Files are stored by their paths. A password or\n" +
-			"token file - is read from standard input, and the secret itself is stored.",
+		Long: "Save a server's URL under a name, together with the authentication and TLS flags. For files, the context stores only\n" +
+			"the path. If you give - as the password or token file, the secret is read from standard input and stored in the\n" +
+			"context.",
 		Example: "  trunkline context add test 10.0.0.7\n  trunkline context add prod tls://mq.example.com --ca-file ca.pem --user alice\n" +
 			"  trunkline user add shop --token | trunkline context add shop 10.0.0.7 --token-file -",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -34,10 +36,10 @@ func (a *app) contextCommand() *cobra.Command {
 	rm := &cobra.Command{
 		Use: "rm NAME [--yes]", Short: "Delete a context", Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true, ValidArgsFunction: a.shell.CompleteContexts,
 	}
-	rm.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	rm.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	rm.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.withContexts(func(s profile.Store, args []string) error {
-			if err := a.shell.Confirm(cmd.Context(), yes, "Forget the context "+args[0]+"?"); err != nil {
+			if err := a.shell.Confirm(cmd.Context(), yes, "Delete the context "+args[0]+"?"); err != nil {
 				return err
 			}
 			return a.removeContext(s, args[0])
@@ -121,7 +123,7 @@ func (a *app) removeContext(s profile.Store, name string) error {
 	if a.shell.JSON {
 		return a.shell.PrintJSON(map[string]any{"name": name, "selected": selected})
 	}
-	fmt.Fprintf(a.shell.Out, "context %s is forgotten\n", name)
+	fmt.Fprintf(a.shell.Out, "context %s is deleted\n", name)
 	if selected {
 		a.shell.Note("it was the selected one; none is selected now")
 	}

@@ -43,18 +43,17 @@ func (a *app) doctorCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor [--http HOST:PORT] [--data DIR]",
 		Short: "Check a server and suggest fixes",
-		Long: "Check the connection, login, version, health, plugins, cluster, topics, groups and bridges of a server. On the\n" +
-			"server's own machine, also check its data directory: free space, permissions, and the limit on open files. Exit\n" +
-			"code 0: no errors, perhaps warnings. Exit code 10: errors.\n" +
-			"\n" +
-			"Groups whose oldest record has waited for more than 10 s are looked at twice within 3 s. It warns of members that\n" +
-			"have committed nothing in between, and of a lag that grows. A group with lag and without members is only a note.\n" +
-			"It also warns of records that a group has given up, or that were deleted before it read them.\n" +
-			"\n" +
-			"A check for which the user lacks the permission is a note.",
+		Long: "Check the connection, authentication, version, health, plugins, cluster, topics, groups and bridges of a server. On\n" +
+			"the server's own machine, also check its data directory: free space, permissions, and the limit on open files. The\n" +
+			"exit code is 10 if there are errors, and otherwise 0, even with warnings.\n\n" +
+			"If a group's oldest unprocessed record is more than 10 seconds old, the command samples the group twice within 3\n" +
+			"seconds. It warns if a member has committed nothing in between, or if the lag grows. A group with lag but no members\n" +
+			"produces only a note. The command also warns about records that a group has given up on, or that were deleted before\n" +
+			"the group read them.\n\n" +
+			"If you lack the permission for a check, the command skips the check and prints a note.",
 		Args: shell.ArgCount(0, 0), DisableFlagsInUseLine: true,
 	}
-	cmd.Flags().StringVar(&d.http, "http", "", "the `HOST:PORT` where the server answers HTTP; default is what the server says; - does not ask")
+	cmd.Flags().StringVar(&d.http, "http", "", "the server's HTTP address, `HOST:PORT`; default is the address that the server reports; - skips the check")
 	cmd.Flags().StringVar(&d.data, "data", "", "the server's data `DIR`, on this machine; default is ./trunkline-data where it exists")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		err = a.shell.Resolve(cmd.Context())
@@ -115,9 +114,9 @@ func (d *checkup) connect(ctx context.Context) *trunkline.Client {
 	case errors.Is(err, trunkline.ErrProtocol):
 		d.Fail("connection", "name the port of a Trunkline server with -s; its ready line says which it is", "%v", err)
 	case errors.Is(err, trunkline.ErrConnect):
-		d.Fail("connection", "start the server, look whether it listens there and no firewall is between, or name another with -s"+shell.SilentAdvice(err), "%v", err)
+		d.Fail("connection", "start the server, check that it listens there and that no firewall blocks it, or name another with -s"+shell.SilentAdvice(err), "%v", err)
 	default:
-		d.Fail("connection", "the server says why it refuses", "%v", err)
+		d.Fail("connection", "see the server's reason in the message", "%v", err)
 	}
 	return nil
 }
@@ -131,13 +130,13 @@ func (d *checkup) login(ctx context.Context, c *trunkline.Client) {
 	defer cancel()
 	switch u, err := c.UserInfo(ctx, ""); {
 	case !c.Info().AuthRequired && (err != nil || u.Name == ""): // earlier versions do not know the request
-		d.Warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/guides/security.md", "the server has no users, so it ignores the login and admits everybody")
+		d.Warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/guides/security.md", "the server has no users, so it ignores the credentials and accepts every client")
 	case err != nil:
-		d.Fail("login", "try again; if it stays, the server's log says more", "%v", err)
+		d.Fail("login", "try again; if it persists, the server's log has details", "%v", err)
 	case u.Admin:
 		d.OK("login", "%s, an administrator", u.Name)
 	default:
-		d.Note("login", "log in as an administrator to check everything", "%s is no administrator, so only the topics and groups that it may see are checked", u.Name)
+		d.Note("login", "log in as an administrator to check everything", "%s is not an administrator, so only the topics and groups that it may see are checked", u.Name)
 	}
 }
 
@@ -145,7 +144,7 @@ func (d *checkup) versions(c *trunkline.Client) {
 	info := c.Info().Trunkline
 	switch {
 	case info.Protocol != trunkline.ProtocolVersion:
-		d.Warn("version", "use the client that came with the server: what is new in it this one does not know",
+		d.Warn("version", "use the client that came with the server, because this client lacks its newer features",
 			"the server speaks protocol %d, this client %d", info.Protocol, trunkline.ProtocolVersion)
 	default:
 		d.OK("version", "server %s, client %s, protocol %d", info.Version, version, info.Protocol)
@@ -153,7 +152,7 @@ func (d *checkup) versions(c *trunkline.Client) {
 }
 
 // sayHTTP is the advice if the server's HTTP address is unknown.
-const sayHTTP = "say with --http where the server answers HTTP, as its ready line does, or --http - where it does not"
+const sayHTTP = "give the HTTP address from the server's ready line with --http, or skip this check with --http -"
 
 // httpOf returns the server's HTTP address as reachable from here, or "". It reports if HTTP cannot be checked, unless
 // the user asked for that.
@@ -182,7 +181,7 @@ func (d *checkup) httpOf(c *trunkline.Client) string {
 	case ip.IsUnspecified():
 		host = dialledHost
 	case ip.IsLoopback() && !here.IsLoopback() && info.ClientIP != info.Host:
-		d.Warn("health", "run doctor on the server's machine, or "+sayHTTP, "not checked: the server answers HTTP to its own machine only, at %s", info.Trunkline.HTTP)
+		d.Warn("health", "run doctor on the server's machine, or "+sayHTTP, "not checked: the server accepts HTTP from its own machine only, at %s", info.Trunkline.HTTP)
 		return ""
 	}
 	return net.JoinHostPort(host, port)
@@ -204,14 +203,14 @@ func (d *checkup) health(ctx context.Context, at string) {
 	defer answer.Body.Close()
 	text, _ := io.ReadAll(io.LimitReader(answer.Body, 4<<10)) // the received part is shown
 	if answer.StatusCode != http.StatusOK {
-		fix := "the server's log says more; plugins are restarted by themselves"
+		fix := "the server's log has details; plugins are restarted automatically"
 		if strings.HasPrefix(string(text), string(errcode.StorageFull)+":") {
 			fix = doctor.FixFull
 		}
 		d.Fail("health", fix, "/readyz says %d: %s", answer.StatusCode, strings.TrimSpace(string(text)))
 		return
 	}
-	d.OK("health", "http://%s/readyz says it serves", at)
+	d.OK("health", "http://%s/readyz reports ready", at)
 }
 
 // directory looks at the data directory of a server on this machine: of the one that info is of, or, without it, of
@@ -228,7 +227,7 @@ func (d *checkup) directory(info *trunkline.ServerInfo) {
 	if err != nil {
 		what := fmt.Sprintf("%s cannot be read: %v", path, err)
 		if errors.Is(err, fs.ErrNotExist) {
-			what = path + " is no data directory: it has no meta.properties"
+			what = path + " is not a data directory: it has no meta.properties"
 		}
 		d.Fail("data", "name the server's data directory with --data; its ready line says which it is", "%s", what)
 		return
@@ -272,7 +271,7 @@ const (
 func (d *checkup) room(path string) {
 	disk, err := platform.DiskOf(path)
 	if err != nil {
-		d.Fail("disk", "look at the mount", "%s: %v", path, err)
+		d.Fail("disk", "check the mount", "%s: %v", path, err)
 		return
 	}
 	free := disk.Free
@@ -296,7 +295,7 @@ func (d *checkup) holder(path string) {
 	text, err := os.ReadFile(filepath.Join(path, "LOCK"))
 	pid, convErr := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil || convErr != nil || !platform.IsRunning(pid) {
-		d.Warn("process", "start the server, or name the directory of the one that runs", "no server has %s now", path)
+		d.Warn("process", "start the server, or name the directory of the running server", "no server uses %s now", path)
 		return
 	}
 	limit, err := openFiles(pid)

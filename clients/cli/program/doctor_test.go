@@ -29,14 +29,14 @@ func TestDoctorAsksWhereTheServerAnswersHTTP(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	says := "ok    health      http://" + at + "/readyz says it serves\n"
+	says := "ok    health      http://" + at + "/readyz reports ready\n"
 	for name, tc := range map[string]struct{ peers, http, want string }{
 		"its address":                     {`"host":"127.0.0.1","client_ip":"127.0.0.1"`, at, says},
 		"all addresses":                   {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, "[::]:" + port, says},
 		"a forwarded port":                {`"host":"b2","port":1,"client_ip":"10.0.0.2"`, "[::]:" + port, "note  health      not checked: the server's port 1 is "},
 		"all addresses of one kind":       {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, "0.0.0.0:" + port, says},
 		"its own machine, which is ours":  {`"host":"10.0.0.1","client_ip":"10.0.0.1"`, at, says},
-		"its own machine, which is not":   {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, at, "warn  health      not checked: the server answers HTTP to its own machine only, at " + at + "\n"},
+		"its own machine, which is not":   {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, at, "warn  health      not checked: the server accepts HTTP from its own machine only, at " + at + "\n"},
 		"nowhere, or it does not say":     {`"host":"127.0.0.1","client_ip":"127.0.0.1"`, "", "warn  health      not checked: the server names no address for HTTP\n"},
 		"something that cannot be looked": {`"host":"127.0.0.1","client_ip":"127.0.0.1"`, "soon", "warn  health      not checked: the server names no address for HTTP\n"},
 	} {

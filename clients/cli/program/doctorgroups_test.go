@@ -17,7 +17,7 @@ func TestDoctorWarnsOfGivenUpRecordsForOneDay(t *testing.T) {
 			"> GROUP INFO t:g\n" + data(`{"name":"t:g","records":{"given_up":2,"last_given_up":"`+at+`"}}`) +
 			noTransactionsOrBridges
 		got := runWith(t, t.Context(), nil, "doctor", "-s", scripted.Start(t, script))
-		if !regexp.MustCompile(want + " +groups +t:g has given up 2 records").MatchString(got.out) {
+		if !regexp.MustCompile(want + " +groups +t:g has given up on 2 records").MatchString(got.out) {
 			t.Errorf("after %v: %+v, want %s", ago, got, want)
 		}
 	}

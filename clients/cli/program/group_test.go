@@ -37,7 +37,7 @@ func TestSubOfAQueueGroupContinuesOnAnotherConnection(t *testing.T) {
 	server.Disconnect()
 	run("pub", "t", "two")
 	reading.Wait()
-	if got.code != 0 || got.out != "one\ntwo\n" || !strings.Contains(got.err, "again, going on with the records that are not done") {
+	if got.code != 0 || got.out != "one\ntwo\n" || !strings.Contains(got.err, "again, resuming with the unprocessed records") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -53,7 +53,7 @@ func TestGroupSeekFailsAfterFirstRequest(t *testing.T) {
 		"> GROUP LAG g\n" + data(`{"name":"g","partitions":[{"topic":"t","partition":0,"log_start":8}]}`)
 	at := scripted.Start(t, named+script)
 	got := runWith(t, t.Context(), nil, append([]string{"group", "seek", "g", "-s", at}, all...)...)
-	want := outcome{5, "PARTITION  POSITION  NEW POSITION\nt/0        7         1\n",
+	want := outcome{5, "PARTITION  COMMITTED  NEW OFFSET\nt/0        7          1\n",
 		"undo: trunkline group seek g t/0@8 -s " + at + "\n" + taught("trunkline: seek group g: UNKNOWN_PARTITION: there is none", "")}
 	if got != want {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -200,7 +200,7 @@ func TestLogDumpShowsDamageAndGoesOn(t *testing.T) {
 
 func TestLogVerify(t *testing.T) {
 	dir, _ := logOnDisk(t)
-	if got := log(t, "verify", dir); got != (outcome{0, "", dir + " is sound: segments 3, batches 12, offsets 10 to 45\n"}) {
+	if got := log(t, "verify", dir); got != (outcome{0, "", dir + " is intact: segments 3, batches 12, offsets 10 to 45\n"}) {
 		t.Errorf("%+v", got)
 	}
 	t.Chdir(filepath.Dir(dir))
@@ -278,7 +278,7 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 			if test.offset < 0 || !strings.HasSuffix(test.file, ".log") || test.file == kafkalog.SegmentName(46) {
 				want = test.file + " position "
 			}
-			if got.code != 1 || !strings.HasPrefix(got.out, want) || !strings.Contains(got.out, ": "+string(test.fault)+": ") || !strings.HasPrefix(got.err, "trunkline: "+dir+" is damaged, faults: ") {
+			if got.code != 1 || !strings.HasPrefix(got.out, want) || !strings.Contains(got.out, ": "+string(test.fault)+": ") || !strings.HasPrefix(got.err, "trunkline: "+dir+" is damaged, errors: ") {
 				t.Errorf("%d\n%s%s\nwant %s", got.code, got.out, got.err, want)
 			}
 			var f logcmd.FindingJSON

@@ -109,27 +109,27 @@ func TestLogRepair(t *testing.T) {
 			spoil(t, dir, kafkalog.SegmentName(10), func(b []byte) []byte {
 				return slices.Concat(b[:starts[13]], []byte(strings.Repeat("junk", 1000)), b[starts[13]:])
 			})
-		}, 12, 46, "left out is what has no offset that is known: "},
+		}, 12, 46, "skipped data with unknown offsets: "},
 		"a segment that ends early": {func(t *testing.T, dir string, starts map[record.Offset]int64) {
 			spoil(t, dir, kafkalog.SegmentName(10), func(b []byte) []byte { return b[:starts[22]+9] })
-		}, 10, 46, "lost are offsets 22 to 27: "},
+		}, 10, 46, "lost offsets 22 to 27: "},
 		"a segment that is gone": {func(t *testing.T, dir string, _ map[record.Offset]int64) {
 			if err := os.Remove(filepath.Join(dir, kafkalog.SegmentName(28))); err != nil {
 				t.Fatal(err)
 			}
-		}, 6, 46, "lost are offsets 28 to 45: no batch has these offsets"},
+		}, 6, 46, "lost offsets 28 to 45: no batch has these offsets"},
 		"zeros at the end": {func(t *testing.T, dir string, starts map[record.Offset]int64) {
 			if err := os.Remove(filepath.Join(dir, kafkalog.SegmentName(46))); err != nil {
 				t.Fatal(err)
 			}
 			spoil(t, dir, kafkalog.SegmentName(28), func(b []byte) []byte { clear(b[starts[40]:]); return b })
-		}, 10, 40, "left out is what has no offset that is known: "},
+		}, 10, 40, "skipped data with unknown offsets: "},
 		"a last batch that says how much it held": {func(t *testing.T, dir string, starts map[record.Offset]int64) {
 			if err := os.Remove(filepath.Join(dir, kafkalog.SegmentName(46))); err != nil {
 				t.Fatal(err)
 			}
 			spoil(t, dir, kafkalog.SegmentName(28), func(b []byte) []byte { b[starts[43]+100]++; return b })
-		}, 11, 46, "lost are offsets 43 to 45: "},
+		}, 11, 46, "lost offsets 43 to 45: "},
 		"one base offset, and none behind it": {func(t *testing.T, dir string, starts map[record.Offset]int64) {
 			if err := os.Remove(filepath.Join(dir, kafkalog.SegmentName(46))); err != nil {
 				t.Fatal(err)
@@ -146,18 +146,18 @@ func TestLogRepair(t *testing.T) {
 				}
 				return b
 			})
-		}, 9, 46, "lost are offsets 37 to 45: "},
+		}, 9, 46, "lost offsets 37 to 45: "},
 		"a batch of a later epoch than there is": {func(t *testing.T, dir string, starts map[record.Offset]int64) {
 			write(t, dir, kafkalog.EpochCheckpointName, []byte("0\n1\n9 10\n"))
 			spoil(t, dir, kafkalog.SegmentName(10), func(b []byte) []byte { b[starts[13]+14]++; return b })
 		}, 12, 46, "of which 0 are lost"},
 		"zeros at the beginning": {func(t *testing.T, dir string, starts map[record.Offset]int64) {
 			spoil(t, dir, kafkalog.SegmentName(10), func(b []byte) []byte { return append(make([]byte, 8<<20), b...) })
-		}, 12, 46, "left out is what has no offset that is known: "},
+		}, 12, 46, "skipped data with unknown offsets: "},
 		"no leader epochs": {func(t *testing.T, dir string, starts map[record.Offset]int64) {
 			write(t, dir, kafkalog.EpochCheckpointName, []byte("junk"))
 			spoil(t, dir, kafkalog.SegmentName(28), func(b []byte) []byte { b[starts[31]+100]++; return b })
-		}, 11, 46, "lost are offsets 31 to 33: "},
+		}, 11, 46, "lost offsets 31 to 33: "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, starts := logOnDisk(t)
@@ -247,7 +247,7 @@ func TestLogRepairAgain(t *testing.T) {
 	logs := t.TempDir()
 	write(t, logs, kafkalog.RecoveryPointCheckpointName, []byte("0\n1\nor-ders 3 46\n"))
 	to := filepath.Join(logs, "or-ders-3")
-	if got := log(t, "repair", aside, "--to", to); got.code != 0 || !strings.Contains(got.out, "lost are offsets 40 to 45: ") {
+	if got := log(t, "repair", aside, "--to", to); got.code != 0 || !strings.Contains(got.out, "lost offsets 40 to 45: ") {
 		t.Errorf("%+v", got)
 	}
 	if id, err := kafkalog.ParsePartitionMetadata(readFile(t, to, kafkalog.PartitionMetadataName)); err != nil || id != strings.Repeat("0a", 16) {
@@ -267,7 +267,7 @@ func TestLogRepairLeavesGapsThatNoIndexCanTell(t *testing.T) {
 		t.Fatal(err)
 	}
 	to := filepath.Join(t.TempDir(), "or-ders-3")
-	if got := log(t, "repair", dir, "--to", to); got.code != 0 || !strings.Contains(got.out, "lost are offsets 46 to 2999999999: ") {
+	if got := log(t, "repair", dir, "--to", to); got.code != 0 || !strings.Contains(got.out, "lost offsets 46 to 2999999999: ") {
 		t.Errorf("%+v", got)
 	}
 	if got := log(t, "verify", to); got.code != 0 || !strings.Contains(got.err, "offsets 10 to 3000000000") {
@@ -299,7 +299,7 @@ func TestLogRepairRefuses(t *testing.T) {
 	write(t, there, "x", nil)
 	for want, args := range map[string][]string{
 		"name the directory to copy to":         {dir},
-		"lies in the log that is copied":        {dir, "--to", filepath.Join(dir, "x")},
+		"is inside the log that is copied":      {dir, "--to", filepath.Join(dir, "x")},
 		"is not empty":                          {dir, "--to", there},
 		fmt.Sprintf("%s has no segment", there): {there, "--to", filepath.Join(there, "y")},
 	} {

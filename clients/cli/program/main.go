@@ -66,7 +66,7 @@ func (a *app) printVersion() error {
 func (a *app) logCommand() *cobra.Command {
 	cmd := shell.Parent("log", "Inspect, check, export and repair a partition's files")
 	cmd.Long = "Work on a partition's directory, <topic>-<partition>, without a server. Stop the server first: the end of a log\n" +
-		"that is being written looks damaged."
+		"that is being written looks corrupt."
 	family := &logcmd.Shell{
 		Out: a.shell.Out, JSON: &a.shell.JSON, Begin: a.shell.Begin, Args: shell.ArgCount, Usage: shell.Usage, PrintJSON: a.shell.PrintJSON, Note: a.shell.Note, Warn: a.shell.Warn,
 	}
@@ -96,7 +96,7 @@ func (a *app) bridgeCommand() *cobra.Command {
 
 // clusterCommand groups the commands for clusters.
 func (a *app) clusterCommand() *cobra.Command {
-	cmd := shell.Parent("cluster", "Show a cluster, elect a leader, or run a cluster on this machine")
+	cmd := shell.Parent("cluster", "Manage a cluster, or run one on this machine")
 	family := &clustercmd.Shell{
 		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Begin: a.shell.Begin,
 		Note: a.shell.Note, FindServer: plugincmd.FindServer, Env: a.shell.Env, Complete: a.shell.CompleteNames, Confirm: a.shell.Confirm,
@@ -121,7 +121,7 @@ func (a *app) backupCommands() []*cobra.Command {
 	}
 	commands := family.Commands()
 	for _, cmd := range commands {
-		cmd.Flags().StringVar(&a.shell.Server.Data, "data", "", "work without a login, through the running server that has the data directory `DIR`")
+		cmd.Flags().StringVar(&a.shell.Server.Data, "data", "", "connect without credentials to the local server that uses the data directory `DIR`")
 		_ = cmd.MarkFlagDirname("data") // fails only for a flag that does not exist
 	}
 	return commands

@@ -45,7 +45,7 @@ func (a *app) command() *cobra.Command {
 		}
 		return named(cmd, args)
 	}
-	root.PersistentFlags().BoolVar(&a.shell.JSON, "json", false, "print JSON, one object a line for streams; errors too, on standard error")
+	root.PersistentFlags().BoolVar(&a.shell.JSON, "json", false, "print JSON (one object per line for streaming output); errors are JSON too, on standard error")
 	root.AddCommand(topiccmd.Command(a.shell), groupcmd.Command(a.shell), a.benchCommand(), a.logCommand(),
 		a.contextCommand(), a.pluginCommand(), a.bridgeCommand(), a.clusterCommand(), a.doctorCommand(), a.errorsCommand(), a.completionCommand(), a.versionCommand())
 	root.AddCommand(a.clientCommand(), txncmd.Command(a.shell), topiccmd.TierCommand(a.shell))

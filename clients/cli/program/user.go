@@ -17,14 +17,14 @@ func (a *app) accessCommands() []*cobra.Command {
 		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Note: a.shell.Note, Complete: a.shell.CompleteNames,
 		Confirm: a.shell.Confirm, Prompt: a.shell.AskSecret, In: func(ctx context.Context) io.Reader { return shell.Interruptible(ctx, a.shell.Stdin) }, Denied: shell.ErrUnhealthy,
 	}
-	user := shell.Parent("user", "Manage users and their logins")
-	acl := shell.Parent("acl", "Manage what users may do")
+	user := shell.Parent("user", "Manage users and their credentials")
+	acl := shell.Parent("acl", "Manage permissions (ACLs)")
 	user.AddCommand(family.UserCommands()...)
 	acl.AddCommand(family.ACLCommands()...)
-	acl.Long = "Manage what users may do.\n\n" + usercmd.RulesHelp
+	acl.Long = "Manage the permissions of users with ACL rules.\n\n" + usercmd.RulesHelp
 	for _, cmd := range []*cobra.Command{user, acl} {
-		cmd.PersistentFlags().StringVar(&a.shell.Server.Data, "data", "", "work without a login, through the running server that has the data directory `DIR`")
+		cmd.PersistentFlags().StringVar(&a.shell.Server.Data, "data", "", "connect without credentials to the local server that uses the data directory `DIR`")
 		_ = cmd.MarkPersistentFlagDirname("data") // fails only for a flag that does not exist
 	}
-	return []*cobra.Command{user, acl, {Use: "login", Short: "How commands log in and use TLS", Long: target.Help}}
+	return []*cobra.Command{user, acl, {Use: "login", Short: "How commands authenticate and use TLS", Long: target.Help}}
 }

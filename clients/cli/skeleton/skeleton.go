@@ -41,7 +41,7 @@ var (
 	// ErrKind is the error for a kind without a skeleton.
 	ErrKind = errors.New("there is a skeleton of a partitioner, of storage, of metadata and of objects")
 	// ErrName is the error for a name that a plugin cannot have.
-	ErrName = errors.New("a plugin's name has 1 to 24 small letters, digits, - and _, and does not begin with one of the latter two")
+	ErrName = errors.New("a plugin's name has 1 to 24 lowercase letters, digits, - and _, and begins with a letter or digit")
 	// ErrNotEmpty is the error for a directory that has files in it.
 	ErrNotEmpty = errors.New("the directory is not empty; name a new one with --dir")
 	// ErrLang is the error for a language that has no skeleton of the kind.
@@ -154,7 +154,7 @@ func (p *Plugin) use() string {
 	if p.Kind == "metadata" {
 		return fmt.Sprintf("A server whose configuration says `metadata: %s` keeps its topics there. Choose it before there are any: none are carried over.", p.Name)
 	}
-	return fmt.Sprintf("A topic uses it that is made with `%s=%s`.", p.Kind, p.Name)
+	return fmt.Sprintf("To use it, create a topic with `%s=%s`.", p.Kind, p.Name)
 }
 
 // modPath is a path as go.mod takes it.

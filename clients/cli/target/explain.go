@@ -30,7 +30,7 @@ func (t *Target) Dial(ctx context.Context, opts ...trunkline.Option) (*trunkline
 	if refusal, ok := errors.AsType[*trunkline.ServerError](err); ok && errors.Is(err, trunkline.ErrNotAuthenticated) {
 		fix := "log in with --user NAME, TRUNKLINE_TOKEN or a context, as trunkline help login explains"
 		if strings.HasPrefix(t.origin, "the certificate") {
-			fix = "check " + t.origin + ": a user must have its name, and the server must have its authority in tls.ca_file"
+			fix = "check " + t.origin + ": a user must have its name, and the server must have its CA certificate in tls.ca_file"
 		} else if t.origin != "" {
 			fix = "check " + t.origin + ", or ask an administrator. On the server's machine, trunkline user passwd NAME --data DIR sets a new password"
 		}
@@ -45,9 +45,9 @@ func (t *Target) Dial(ctx context.Context, opts ...trunkline.Option) (*trunkline
 	_, plain := errors.AsType[tls.RecordHeaderError](err)
 	switch {
 	case unknown && t.caFile != "":
-		failure.Fix = "that authority is not in " + t.caFile + ", so name its certificate with --ca-file"
+		failure.Fix = "that CA is not in " + t.caFile + ", so name its certificate with --ca-file"
 	case unknown, noRoots:
-		failure.Fix = "name the certificate of that authority with --ca-file or TRUNKLINE_CA_FILE"
+		failure.Fix = "name the certificate of that CA with --ca-file or TRUNKLINE_CA_FILE"
 	case plain:
 		failure.Fix = "leave out --tls-first and TRUNKLINE_TLS_FIRST"
 	}

@@ -15,21 +15,22 @@ import (
 )
 
 // Help is the text of trunkline help login.
-const Help = `Every command logs in with the first of: its flags, the server that -s or --context names, the environment,
-TRUNKLINE_URL, the selected context. No flag takes a secret, because other users of the machine can read flags.
+const Help = `Every command takes its credentials from the first of these sources: its flags, the server that -s or --context names,
+the environment, TRUNKLINE_URL, the selected context. No flag takes a secret, because other users of the machine can
+read flags.
 
-  flag                         variable
+  flag                         environment variable
   --user NAME                  TRUNKLINE_USER            without a password, a terminal asks for it
   --login-password-file FILE   TRUNKLINE_PASSWORD_FILE   or the password itself in TRUNKLINE_PASSWORD
   --token-file FILE            TRUNKLINE_TOKEN_FILE      or the token itself in TRUNKLINE_TOKEN
   --nkey-file FILE             TRUNKLINE_NKEY_FILE       the seed, which begins with SU
-  --cert-file FILE             TRUNKLINE_CERT_FILE       a client certificate; it logs in unless a secret comes with it
-  --key-file FILE              TRUNKLINE_KEY_FILE        its key, unless that is in the same file
-  --ca-file FILE               TRUNKLINE_CA_FILE         the authorities to trust instead of the system's
+  --cert-file FILE             TRUNKLINE_CERT_FILE       a client certificate; identifies you if no secret is given
+  --key-file FILE              TRUNKLINE_KEY_FILE        its private key, unless that is in the same file
+  --ca-file FILE               TRUNKLINE_CA_FILE         CA certificates to trust instead of the system's
   --tls-first                  TRUNKLINE_TLS_FIRST       for a server that begins with the TLS handshake
 
-A URL may have a login, percent-encoded: USER:PASSWORD@HOST or TOKEN@HOST. With tls://HOST or one of the last four
-settings, a server without TLS is refused. trunkline context add stores the URL and these flags under a name.
+A URL may contain credentials, percent-encoded: USER:PASSWORD@HOST or TOKEN@HOST. With tls://HOST or one of the last
+four settings, a server without TLS is rejected. trunkline context add stores the URL and these flags under a name.
 
 Examples:
   trunkline topic ls --user alice

@@ -51,7 +51,7 @@ var looksSecret = regexp.MustCompile(`^(tl_|SU)[A-Z2-7]{50,}$`)
 func readText(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil && looksSecret.MatchString(path) {
-		return "", errors.New("a token or seed stands where the name of its file belongs; save it in a file, and name that")
+		return "", errors.New("a token or seed was given instead of a file name; save it in a file, and name that file")
 	} else if err != nil {
 		return "", err
 	}

@@ -35,11 +35,11 @@ type textFlag struct {
 func fileFlags(l *profile.Login) []textFlag {
 	return []textFlag{
 		{"login-password-file", "TRUNKLINE_PASSWORD_FILE", "read the password of --user from `FILE`", &l.PasswordFile},
-		{"token-file", "TRUNKLINE_TOKEN_FILE", "log in with the token in `FILE`", &l.TokenFile},
-		{"nkey-file", "TRUNKLINE_NKEY_FILE", "log in with the nkey seed in `FILE`", &l.NKeyFile},
-		{"ca-file", "TRUNKLINE_CA_FILE", "use TLS, and trust the authorities in `FILE`", &l.CAFile},
+		{"token-file", "TRUNKLINE_TOKEN_FILE", "authenticate with the token in `FILE`", &l.TokenFile},
+		{"nkey-file", "TRUNKLINE_NKEY_FILE", "authenticate with the nkey seed in `FILE`", &l.NKeyFile},
+		{"ca-file", "TRUNKLINE_CA_FILE", "use TLS, and trust the CA certificates in `FILE`", &l.CAFile},
 		{"cert-file", "TRUNKLINE_CERT_FILE", "use TLS with the client certificate in `FILE`", &l.CertFile},
-		{"key-file", "TRUNKLINE_KEY_FILE", "read the key of --cert-file from `FILE`", &l.KeyFile},
+		{"key-file", "TRUNKLINE_KEY_FILE", "read the private key of --cert-file from `FILE`", &l.KeyFile},
 	}
 }
 
@@ -48,7 +48,7 @@ func (f *Flags) Declare(cmd *cobra.Command) {
 	flags := cmd.PersistentFlags()
 	flags.StringVarP(&f.Server, "server", "s", "", "server's `URL`, HOST[:PORT]; default $TRUNKLINE_URL, the selected context, or 127.0.0.1:8765")
 	flags.StringVar(&f.Context, "context", "", "use the server of the context `NAME`; default $TRUNKLINE_CONTEXT")
-	flags.StringVar(&f.Login.User, "user", "", "log in as `NAME` with a password; see trunkline help login")
+	flags.StringVar(&f.Login.User, "user", "", "authenticate as `NAME` with a password; see trunkline help login")
 	flags.BoolVar(&f.Login.TLSFirst, "tls-first", false, "use TLS, with the handshake before the server's greeting")
 	for _, file := range fileFlags(&f.Login) {
 		flags.StringVar(file.value, file.name, "", file.help)

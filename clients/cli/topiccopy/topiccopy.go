@@ -65,7 +65,7 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 	records := int64(0)
 	for _, p := range source.Partitions {
 		if p.Log == nil || p.Error != "" { // the extent of a partition that is offline can be old
-			return r, &trunkline.ServerError{Code: p.Error, Text: fmt.Sprintf("%s/%d is offline, so its records cannot be copied; retry when it has returned", c.Source, p.Partition)}
+			return r, &trunkline.ServerError{Code: p.Error, Text: fmt.Sprintf("%s/%d is offline, so its records cannot be copied; retry when it is back online", c.Source, p.Partition)}
 		}
 		records += int64(p.HighWatermark-p.Start) - p.Hidden
 	}
@@ -218,7 +218,7 @@ func (c *Copy) move(ctx context.Context, w *writer) error {
 		case errors.As(err, &gap) && gap.From < gap.To: // retention has removed them meanwhile
 			continue
 		case errors.Is(err, trunkline.ErrCorrupt):
-			return fmt.Errorf("%w; trunkline log repair makes a copy of what is sound", err)
+			return fmt.Errorf("%w; trunkline log repair copies the valid records", err)
 		case err != nil:
 			return err
 		}

@@ -16,11 +16,11 @@ import (
 )
 
 // RulesHelp explains the arguments of trunkline acl.
-const RulesHelp = "Actions: produce, consume, describe, create, alter, delete. Kafka's ACLs have actions such as kafka:read.\n" +
-	"Resources: topic:NAME, topic:PATTERN with * or >, group:NAME, transaction:ID, cluster. A > at the end stands for\n" +
-	"any rest, as in topic:shop->, group:> and transaction:billing->. Quote * and > for the shell.\n" +
-	"A rule that denies wins, and what no rule allows is denied. Administrators need no rules.\n" +
-	"The rules of the user '*' apply to all other users, also to later ones."
+const RulesHelp = "Actions: produce, consume, describe, create, alter, delete. Kafka ACLs have actions such as kafka:read.\n" +
+	"Resources: topic:NAME, topic:PATTERN with * or >, group:NAME, transaction:ID, cluster. A > at the end matches any\n" +
+	"suffix, as in topic:shop->, group:> and transaction:billing->. Quote * and > for the shell.\n" +
+	"Deny rules take precedence, and anything that no rule allows is denied. Administrators need no rules.\n" +
+	"The rules of the user '*' apply to all other users, including users that you add later."
 
 // ACLCommands returns the commands of trunkline acl.
 func (s *Shell) ACLCommands() []*cobra.Command {
@@ -32,7 +32,7 @@ func (s *Shell) ACLCommands() []*cobra.Command {
 	rm.Short, rm.SuggestFor = "Delete rules of a user", []string{"delete", "remove", "revoke"}
 	rm.Example = "  trunkline acl rm shop produce topic:orders\n  trunkline acl rm billing consume topic:orders.secret --deny"
 	return []*cobra.Command{add, rm, {
-		Use: "ls [USER]", Short: "List the rules of a user, or of all", Args: s.Args(0, 1), RunE: s.Connected(s.listRules),
+		Use: "ls [USER]", Short: "List the rules of a user, or of all users", Args: s.Args(0, 1), RunE: s.Connected(s.listRules),
 		Example: "  trunkline acl ls\n  trunkline acl ls shop", SuggestFor: []string{"list", "show"}, ValidArgsFunction: s.completeUser,
 	}, {
 		Use: "test USER ACTION RESOURCE", Short: "Show whether a user may do something, and the deciding rule", Args: s.Args(3, 3), RunE: s.Connected(s.test),
@@ -46,7 +46,7 @@ func (s *Shell) ruleCommand(name, done string, change func(*trunkline.Client, co
 		Use: name + " USER ACTION[,ACTION…] RESOURCE [--deny]", Args: s.Args(3, 3), DisableFlagsInUseLine: true, ValidArgsFunction: s.completeRule,
 		Long: "Change the rules of a user. The change also applies to open connections.\n\n" + RulesHelp,
 	}
-	deny := cmd.Flags().Bool("deny", false, "the rule denies the actions")
+	deny := cmd.Flags().Bool("deny", false, "deny the actions instead of allowing them")
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		if strings.HasSuffix(args[2], ".") || strings.HasSuffix(args[2], ":") {
 			return s.Usage("%s is not complete; if it ends with >, quote it, as in '%[1]s>'", args[2])

@@ -31,9 +31,9 @@ const passwordFileHelp = "read the new password from `FILE`; - is standard input
 func (s *Shell) declare(cmd *cobra.Command) *properties {
 	f := cmd.Flags()
 	p := &properties{flags: f}
-	f.BoolVar(&p.admin, "admin", false, "allow everything, also managing users")
+	f.BoolVar(&p.admin, "admin", false, "allow everything, including user management")
 	f.StringVar(&p.passwordFile, "password-file", "", passwordFileHelp)
-	f.BoolVar(&p.token, "token", false, "create a token, and print it this one time")
+	f.BoolVar(&p.token, "token", false, "create a token, which is printed only once")
 	f.StringVar(&p.nkey, "nkey", "", "accept the nkey with the `PUBLIC` key, which begins with U")
 	f.StringVar(&p.certificate, "certificate", "", "accept client certificates with the common or alternative `NAME`")
 	f.StringVar(&p.bytesIn, "bytes-in", "", "let each broker receive at most `SIZE` a second from the user, such as 10MiB")

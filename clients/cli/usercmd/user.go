@@ -20,7 +20,7 @@ func (s *Shell) UserCommands() []*cobra.Command {
 		Use: "ls", Short: "List the users", Args: s.Args(0, 0), RunE: s.Connected(s.list),
 		Example: "  trunkline user ls\n  trunkline user ls --data /var/lib/trunkline", SuggestFor: []string{"list", "info", "show"}, ValidArgsFunction: cobra.NoFileCompletions,
 	}, {
-		Use: "whoami", Short: "Show the user that this program logs in as", Args: s.Args(0, 0), RunE: s.Connected(s.whoami),
+		Use: "whoami", Short: "Show the user that you are authenticated as", Args: s.Args(0, 0), RunE: s.Connected(s.whoami),
 		Example: "  trunkline user whoami\n  trunkline user whoami --token-file token.txt", ValidArgsFunction: cobra.NoFileCompletions,
 	}}
 }
@@ -28,10 +28,9 @@ func (s *Shell) UserCommands() []*cobra.Command {
 func (s *Shell) addCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "add NAME [flags]", Short: "Add a user", Args: s.Args(1, 1), SuggestFor: []string{"create", "new"}, ValidArgsFunction: cobra.NoFileCompletions,
-		Long: "Add a user. Unless a flag names a credential, the user gets a password, from the terminal or from standard input.\n" +
-			"A user that is no administrator may do nothing until trunkline acl add allows it.\n" +
-			"\n" +
-			"The first user must be an administrator, and be added on the server's machine. From then on, clients need a login.",
+		Long: "Add a user. Unless a flag sets another credential, the command reads a password from the terminal or from standard\n" +
+			"input. A user that is not an administrator has no permissions until you grant them with trunkline acl add.\n\n" +
+			"The first user must be an administrator, and be added on the server's machine. From then on, clients must authenticate.",
 		Example: "  trunkline user add root --admin\n  trunkline user add alice --password-file alice.txt\n" +
 			"  trunkline user add shop --token --bytes-in 10MiB > token.txt\n  trunkline user add billing --certificate billing.example.com",
 	}
@@ -44,10 +43,10 @@ func (s *Shell) addCommand() *cobra.Command {
 		case err != nil || *s.JSON:
 		case before != nil && before.Name == "":
 			if now, _ := c.UserInfo(ctx, ""); now == nil || now.Name != u.Name { // otherwise auth.anonymous_user names it
-				s.Note("from now on, clients need a login; trunkline help login shows how to give it")
+				s.Note("from now on, clients must authenticate; trunkline help login shows how")
 			}
 		case !u.Admin:
-			s.Note("it may do nothing yet; allow it with: trunkline acl add %s ACTION RESOURCE", u.Name)
+			s.Note("the user has no permissions yet; grant them with: trunkline acl add %s ACTION RESOURCE", u.Name)
 		}
 		return err
 	})
@@ -57,7 +56,7 @@ func (s *Shell) addCommand() *cobra.Command {
 func (s *Shell) alterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "alter NAME [flags]", Short: "Change the credentials, limits or role of a user", Args: s.Args(1, 1), ValidArgsFunction: s.completeUser,
-		Long: "Change what the flags name, and keep the rest. Connections that have logged in with a changed credential end.\n" +
+		Long: "Change only the properties that you give as flags. Connections that authenticated with a changed credential are closed.\n" +
 			"--no-password, --token=false, --nkey '' and --certificate '' remove a credential, and 0 removes a limit.",
 		Example:    "  trunkline user alter alice --admin=false\n  trunkline user alter shop --token > token.txt\n  trunkline user alter shop --bytes-in 0 --connections 50",
 		SuggestFor: []string{"edit", "update", "set"},
@@ -81,8 +80,9 @@ func (s *Shell) alterCommand() *cobra.Command {
 func (s *Shell) passwdCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "passwd [NAME] [--password-file FILE]", Short: "Set the password of a user, or your own", Args: s.Args(0, 1), DisableFlagsInUseLine: true,
-		Long: "Set a password, from the terminal, from standard input or from a file. Connections that have logged in with the old\n" +
-			"one end. With --data it needs no login, so it also helps if the administrator's password is lost.",
+		Long: "Set a password, from the terminal, from standard input or from a file. Connections that authenticated with the old\n" +
+			"password are closed. With --data, the command needs no credentials, so you can use it to reset a lost administrator\n" +
+			"password.",
 		Example:    "  trunkline user passwd --user alice\n  trunkline user passwd alice --password-file new.txt\n  trunkline user passwd root --data /var/lib/trunkline",
 		SuggestFor: []string{"password"}, ValidArgsFunction: s.completeUser,
 	}
@@ -94,7 +94,7 @@ func (s *Shell) passwdCommand() *cobra.Command {
 			return err
 		}
 		if u.Name == "" || len(args) == 0 && cmd.Flags().Changed("data") {
-			return s.Usage("this connection has no login; name the user, as in trunkline user passwd NAME")
+			return s.Usage("this connection is not authenticated; name the user, as in trunkline user passwd NAME")
 		}
 		p.askPassword = p.passwordFile == ""
 		_, err = s.apply(ctx, p, u.Name, "changed the password of", c.AlterUser)
@@ -105,10 +105,10 @@ func (s *Shell) passwdCommand() *cobra.Command {
 
 func (s *Shell) removeCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "rm NAME [--yes]", Short: "Delete a user and its rules, and end its connections", Args: s.Args(1, 1), DisableFlagsInUseLine: true,
+		Use: "rm NAME [--yes]", Short: "Delete a user and its rules, and close its connections", Args: s.Args(1, 1), DisableFlagsInUseLine: true,
 		Example: "  trunkline user rm alice", SuggestFor: []string{"delete", "remove"}, ValidArgsFunction: s.completeUser,
 	}
-	yes := cmd.Flags().Bool("yes", false, "do not ask")
+	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		if err := s.Confirm(ctx, *yes, "Delete the user "+args[0]+" and its rules?"); err != nil {
 			return err

@@ -69,7 +69,7 @@ func (c *conn) carryOut(r any) (any, *errcode.Error) {
 	case request.Committed:
 		return c.committed(r)
 	case request.RestoreGroups: // nothing can damage these groups
-		return nil, errcode.New(errcode.BadArgs, "the consumer groups are in service; there is nothing to restore", "use GROUP SEEK to move positions")
+		return nil, errcode.New(errcode.BadArgs, "the consumer groups are in service; there is nothing to restore", "use GROUP SEEK to reset offsets")
 	case request.ClusterInfo:
 		return c.clusterInfo(), nil
 	case request.Elect:
@@ -77,11 +77,11 @@ func (c *conn) carryOut(r any) (any, *errcode.Error) {
 	case request.ListBridges:
 		return answer.Bridges{Bridges: []answer.Bridge{}}, nil
 	case request.BridgeInfo:
-		return nil, errcode.New(errcode.UnknownBridge, "there is no bridge "+request.Clip(r.Name), "BRIDGE LIST shows what there is")
+		return nil, errcode.New(errcode.UnknownBridge, "there is no bridge "+request.Clip(r.Name), "BRIDGE LIST shows the bridges")
 	}
 	return nil, notOffered("this request")
 }
 
 func notOffered(what string) *errcode.Error {
-	return errcode.New(errcode.NotSupported, "this server does not offer "+what, "it is a fake one, for tests")
+	return errcode.New(errcode.NotSupported, "this server does not support "+what, "it is a fake one, for tests")
 }

@@ -177,7 +177,7 @@ func (g *consumers) fence(id, reason string) {
 // drop removes a member's connection from the group and reports the reason to the client.
 func (g *consumers) drop(id, reason string) {
 	if s := g.queue.subs[id]; s != nil {
-		s.async(errcode.New(errcode.UnknownGroup, "this subscription is no member of group "+g.name+" any more: "+reason, "subscribe again"))
+		s.async(errcode.New(errcode.UnknownGroup, "this subscription is not a member of group "+g.name+" any more: "+reason, "subscribe again"))
 		s.leaveQueue(false) // its records go to other members
 		s.conn.endSub(string(s.sid))
 	} else if c := g.members[id]; c != nil {
@@ -288,7 +288,7 @@ func (c *conn) membership(name []byte) (*consumers, string, *errcode.Error) {
 	if g := c.server.groups[string(name)]; g != nil && id != "" && g.members[id] == c {
 		return g, id, nil
 	}
-	return nil, "", errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is no member of group %s", request.Clip(name)), "send JOIN first")
+	return nil, "", errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", request.Clip(name)), "send JOIN first")
 }
 
 // leave handles LEAVE.
@@ -341,7 +341,7 @@ func (c *conn) commit(cmd *line.Command) (string, *errcode.Error) {
 	for _, p := range all {
 		if t := c.server.topics[p.Topic]; t != nil && int(p.ID) < len(t.parts) && p.Next > t.parts[p.ID].next {
 			l := t.parts[p.ID]
-			return "", errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", l, l.next, p.Next), "commit the offset behind the last record that was read")
+			return "", errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", l, l.next, p.Next), "commit the offset after the last record that was read")
 		}
 	}
 	if err := g.step(group.Commit{Member: id, Generation: generation, Positions: all}); err != nil {

@@ -16,7 +16,7 @@ func (c *conn) findGroup(name string) (*consumers, *errcode.Error) {
 	if g := c.server.groups[name]; g != nil {
 		return g, nil
 	}
-	return nil, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %.64s does not exist", name), "GROUP LIST shows what there is; JOIN creates a group")
+	return nil, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %.64s does not exist", name), "GROUP LIST shows the groups; JOIN creates a group")
 }
 
 func (c *conn) committed(r request.Committed) (any, *errcode.Error) {

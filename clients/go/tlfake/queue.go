@@ -274,7 +274,7 @@ func (c *conn) acknowledgeRecord(cmd *line.Command) bool {
 	}
 	kind, delay, _, ok := jetstream.ParseAck(cmd.Payload)
 	if !ok {
-		c.fail(cmd, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no acknowledgement", request.Clip(cmd.Payload)), `send +ACK, -NAK {"delay":<ns>}, +WPI or +TERM`))
+		c.fail(cmd, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an acknowledgement", request.Clip(cmd.Payload)), `send +ACK, -NAK {"delay":<ns>}, +WPI or +TERM`))
 		return true
 	}
 	g, err := c.findGroup(d.Group)

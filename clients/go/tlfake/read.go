@@ -312,7 +312,7 @@ func (c *conn) endSub(sid string) {
 func (c *conn) unsubscribe(cmd *line.Command) {
 	r, err := command.ParseUnsub(cmd)
 	if err == nil && r.Seen != nil { // after this error, clients end the connection, which releases their records
-		err = errcode.New(errcode.BadArgs, "this server does not offer seen=", "it is a fake one, for tests")
+		err = errcode.New(errcode.BadArgs, "this server does not support seen=", "it is a fake one, for tests")
 	}
 	if err != nil {
 		c.fail(cmd, err)

@@ -72,7 +72,7 @@ func (s *Server) ensureLocked(name string, id partition.ID) (*topic, *errcode.Er
 		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "create it with TOPIC CREATE "+name)
 	}
 	if id >= partition.ID(s.opt.partitions) {
-		return nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s does not exist, and a publish would make it with %d partitions", name, s.opt.partitions),
+		return nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s does not exist, and a publish would create it with %d partitions", name, s.opt.partitions),
 			"create it with TOPIC CREATE "+name+" partitions=N")
 	}
 	return s.createLocked(request.CreateTopic{Name: name, Set: setting.Defaults()})
@@ -119,7 +119,7 @@ func (s *Server) lookupLocked(name string) (*topic, *errcode.Error) {
 	if t := s.topics[name]; t != nil {
 		return t, nil
 	}
-	return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", request.Clip(name)), "TOPIC LIST shows what does")
+	return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", request.Clip(name)), "TOPIC LIST lists the topics")
 }
 
 // logLocked returns a partition, and an error if it is offline.

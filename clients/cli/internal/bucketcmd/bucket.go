@@ -30,8 +30,9 @@ type action = func(context.Context, *trunkline.Client, []string) error
 // Command returns trunkline bucket with its subcommands.
 func Command(sh *shell.Shell) *cobra.Command {
 	cs := &commands{shell: sh}
-	cmd := shell.Parent("bucket", "Show the keys and files in buckets")
-	cmd.Long = "Show the key-value buckets and object stores of NATS clients. Reading one needs the permission consume on its topic."
+	cmd := shell.Parent("bucket", "Read key-value stores and JetStream object stores")
+	cmd.Long = "Read the key-value stores and JetStream object stores (buckets) that NATS clients have created. To read a bucket, you\n" +
+		"need the consume permission on its topic."
 	cmd.SuggestFor = []string{"kv", "object", "obj"}
 	add := func(use, short, kind string, args int, do action) *cobra.Command {
 		sub := &cobra.Command{Use: use, Short: short, Args: shell.ArgCount(args, args), RunE: sh.Connected(withAdvice(do)), ValidArgsFunction: cs.complete(kind, args)}
@@ -39,10 +40,10 @@ func Command(sh *shell.Shell) *cobra.Command {
 		return sub
 	}
 	add("ls", "List buckets", "", 0, cs.list)
-	add("keys BUCKET", "List keys with the beginnings of their values", answer.BucketKeys, 1, cs.keys).
+	add("keys BUCKET", "List keys with a preview of their values", answer.BucketKeys, 1, cs.keys).
 		Flags().StringVar(&cs.prefix, "prefix", "", "list only the keys that begin with `TEXT`")
 	add("get BUCKET KEY", "Print the value of a key", answer.BucketKeys, 2, cs.get).
-		Flags().Uint64Var(&cs.revision, "revision", 0, "print the revision `N` (default: the present value)")
+		Flags().Uint64Var(&cs.revision, "revision", 0, "print the revision `N` (default: the current value)")
 	add("history BUCKET KEY", "List the revisions of a key, the oldest first", answer.BucketKeys, 2, cs.history)
 	add("files BUCKET", "List the files of an object store", answer.BucketFiles, 1, cs.files).
 		Flags().StringVar(&cs.prefix, "prefix", "", "list only the files that begin with `TEXT`")

@@ -19,13 +19,13 @@ func (cs *commands) removeGroupCommand() *cobra.Command {
 	var force bool
 	var topic string
 	cmd := &cobra.Command{
-		Use: "rm NAME [--topic TOPIC] [--dry-run] [--force] [--yes]", Short: "Delete a group and its positions", Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteGroups,
+		Use: "rm NAME [--topic TOPIC] [--dry-run] [--force] [--yes]", Short: "Delete a group and its committed offsets", Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteGroups,
 		SuggestFor: []string{"delete", "remove"}, Example: "  trunkline group rm billing --dry-run",
 	}
 	f.Declare(cmd)
-	cmd.Flags().BoolVar(&force, "force", false, "delete the group although it has members or a bridge uses it")
-	cmd.Flags().StringVar(&topic, "topic", "", "delete only the positions in a `TOPIC` that the group does not read any more")
-	cmd.Long = "Delete a group and its positions, permanently. No records are deleted. " + shell.AsksHelp
+	cmd.Flags().BoolVar(&force, "force", false, "delete the group even if it has members or a bridge uses it")
+	cmd.Flags().StringVar(&topic, "topic", "", "delete only the committed offsets in a `TOPIC` that the group does not read any more")
+	cmd.Long = "Delete a group and its committed offsets, permanently. No records are deleted. " + shell.AsksHelp
 	cmd.RunE = cs.withGroup(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		if err := cs.checkBridgeGroup(ctx, c, args[0], force || f.DryRun); err != nil {
 			return err
@@ -36,7 +36,7 @@ func (cs *commands) removeGroupCommand() *cobra.Command {
 		if f.DryRun {
 			return cs.dryDeleteGroup(ctx, c, args[0], force)
 		}
-		if err := cs.shell.Confirm(ctx, f.Yes, "Delete the group "+args[0]+" and its positions?"); err != nil {
+		if err := cs.shell.Confirm(ctx, f.Yes, "Delete the group "+args[0]+" and its committed offsets?"); err != nil {
 			return err
 		}
 		if err := c.DeleteGroup(ctx, args[0], force); err != nil {
@@ -57,10 +57,10 @@ func (cs *commands) checkBridgeGroup(ctx context.Context, c *trunkline.Client, n
 	bridges, _ := c.Bridges(ctx) // without them, the warning remains
 	i := slices.IndexFunc(bridges, func(b trunkline.Bridge) bool { return usesGroup(&b, name) })
 	if i >= 0 && !force {
-		return fmt.Errorf("group %s has the position of bridge %s: %s; trunkline group seek moves it, and --force deletes it", name, bridges[i].Name, loss)
+		return fmt.Errorf("group %s holds the committed offsets of bridge %s: %s; trunkline group seek resets them, and --force deletes them", name, bridges[i].Name, loss)
 	}
 	if i >= 0 || strings.HasPrefix(name, bridgecmd.GroupPrefix) {
-		cs.shell.Note("trunkline: warning: a bridge may keep its position in %s: %s", name, loss)
+		cs.shell.Note("trunkline: warning: a bridge may keep its committed offsets in %s: %s", name, loss)
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (cs *commands) deletePositions(ctx context.Context, c *trunkline.Client, na
 	}
 	text := "would be deleted"
 	if !f.DryRun {
-		if err := cs.shell.Confirm(ctx, f.Yes, "Delete the positions of "+name+" in "+topic+"?"); err != nil {
+		if err := cs.shell.Confirm(ctx, f.Yes, "Delete the committed offsets of "+name+" in "+topic+"?"); err != nil {
 			return err
 		}
 		if err := c.DeleteGroupPositions(ctx, name, topic); err != nil {
@@ -96,7 +96,7 @@ func (cs *commands) deletePositions(ctx context.Context, c *trunkline.Client, na
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)
 	}
-	_, err = fmt.Fprintf(cs.shell.Out, "the positions of %s in %s %s; partitions: %d, lag: %s\n", name, topic, text, loss.Partitions, words.Records(loss.Lag))
+	_, err = fmt.Fprintf(cs.shell.Out, "the committed offsets of %s in %s %s; partitions: %d, lag: %s\n", name, topic, text, loss.Partitions, words.Records(loss.Lag))
 	return err
 }
 
@@ -118,7 +118,7 @@ func (cs *commands) dryDeleteGroup(ctx context.Context, c *trunkline.Client, nam
 	if cs.shell.JSON {
 		err = cs.shell.PrintJSON(groupLossJSON{true, g.Name, g.Members, g.Partitions, g.Lag})
 	} else {
-		_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; members: %d, positions that would be lost: %d, lag: %s\n", name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions))
+		_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; members: %d, committed offsets that would be lost: %d, lag: %s\n", name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions))
 	}
 	cs.noteActive(g, force)
 	return err

@@ -30,8 +30,9 @@ type commands struct{ shell *shell.Shell }
 func Command(sh *shell.Shell) *cobra.Command {
 	cs := &commands{shell: sh}
 	cmd := shell.Parent("group", "Manage consumer groups")
-	cmd.Long = "Manage consumer groups. The members of a group share the records of topics, and the group remembers how far it has\n" +
-		"read. trunkline sub TOPIC --group NAME joins a group. SUB TOPIC QUEUE joins the group TOPIC:QUEUE."
+	cmd.Long = "Manage consumer groups. The members of a group share the records of topics, and the group stores its progress as\n" +
+		"committed offsets. trunkline sub TOPIC --group NAME joins a group. In the text protocol, SUB TOPIC QUEUE joins the\n" +
+		"group TOPIC:QUEUE."
 	cmd.AddCommand(cs.createGroupCommand(), &cobra.Command{
 		Use: "ls", Short: "List groups", Args: shell.ArgCount(0, 0), RunE: cs.shell.Connected(cs.listGroups),
 	}, &cobra.Command{
@@ -66,8 +67,8 @@ func meantGroup(ctx context.Context, c *trunkline.Client, name string, err error
 	return err
 }
 
-const groupSettingsHelp = `  share               How members share the work: partitions, each of which belongs to one member, or records, each of
-                      which goes to any queue subscription. Cannot be altered. Default: partitions.
+const groupSettingsHelp = `  share               How members share the work. With partitions, each partition belongs to one member. With records,
+                      each record goes to any one queue subscriber. Cannot be altered. Default: partitions.
   start               Where the group begins in topics that exist when it first reads them: earliest or latest.
                       Default: earliest.
   inactive_threshold  Time without members after which the group is deleted, such as 7d. Default: -1, never.
@@ -77,17 +78,18 @@ const groupSettingsHelp = `  share               How members share the work: par
 
 With share=records:
 
-  ack                 A record is done when it was sent: none; or when a member acknowledges it: explicit. Default: none.
-  max_ack_pending     Records that may be in flight. Default: 1000.
+  ack                 With none, a record counts as processed when it is sent. With explicit, a member must
+                      acknowledge it. Default: none.
+  max_ack_pending     Maximum number of records in flight. Default: 1000.
   filter              Subjects or patterns, such as sensors.*.temp,lights. Only their records are delivered, from a topic
                       that records subjects. Default: all.
 
 With ack=explicit:
 
-  ack_wait            Time for the acknowledgement, after which the record is delivered again. Default: 30s.
-  backoff             Times that replace ack_wait, such as 1s,10s,1m. Default: none.
-  max_deliver         A record that fails after so many deliveries is given up. Default: -1, without limit.
-  dead_letter         Topic for records that are given up. Default: none.
+  ack_wait            Time to wait for an acknowledgement before the record is redelivered. Default: 30s.
+  backoff             Redelivery delays that replace ack_wait, such as 1s,10s,1m. Default: none.
+  max_deliver         Maximum number of deliveries before the group gives up on a record. Default: -1, no limit.
+  dead_letter         Dead-letter topic for the records that the group gives up on. Default: none.
   order               With key, the records of each key keep their order. Default: none.
 `
 
@@ -96,7 +98,7 @@ func (cs *commands) createGroupCommand() *cobra.Command {
 	var settings map[string]string
 	create := &cobra.Command{
 		Use: "create NAME [--set key=value]…", Short: "Create a group", Args: shell.OnlyName, DisableFlagsInUseLine: true,
-		Long: "Create a group. This is only necessary for other settings than the defaults. --set accepts these settings:\n\n" + groupSettingsHelp,
+		Long: "Create a group. You only need this command for settings that differ from the defaults. --set accepts these settings:\n\n" + groupSettingsHelp,
 		Example: "  trunkline group create audit --set start=latest\n" +
 			"  trunkline group create orders:workers --set share=records --set ack=explicit",
 		PreRunE: func(*cobra.Command, []string) (err error) {
@@ -114,7 +116,7 @@ func (cs *commands) createGroupCommand() *cobra.Command {
 			return err
 		}),
 	}
-	create.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`, as listed above; may repeat")
+	create.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`, as listed above; repeatable")
 	return create
 }
 
@@ -139,7 +141,7 @@ func (cs *commands) alterGroupCommand() *cobra.Command {
 			return cs.describeGroup(ctx, c, args)
 		}),
 	}
-	alter.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`, as listed above; may repeat")
+	alter.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`, as listed above; repeatable")
 	return alter
 }
 
@@ -198,7 +200,7 @@ func (cs *commands) describeGroup(ctx context.Context, c *trunkline.Client, args
 		}
 	}
 	if k := g.Kafka; k != nil {
-		fmt.Fprintf(cs.shell.Out, "Kafka's protocol: %s, type %s, assignor %s\n", k.State, words.Name(k.ProtocolType), words.Name(k.Protocol))
+		fmt.Fprintf(cs.shell.Out, "Kafka protocol: %s, type %s, assignor %s\n", k.State, words.Name(k.ProtocolType), words.Name(k.Protocol))
 	}
 	return cs.printMembers(g.MemberList)
 }
@@ -228,13 +230,13 @@ func (cs *commands) printMembers(all []trunkline.GroupMember) error {
 func (cs *commands) redriveCommand() *cobra.Command {
 	var dryRun bool
 	cmd := &cobra.Command{
-		Use: "redrive NAME [--dry-run]", Short: "Deliver failed records again", Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteGroups,
+		Use: "redrive NAME [--dry-run]", Short: "Redeliver the dead letters of a group", Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteGroups,
 		SuggestFor: []string{"retry"}, Example: "  trunkline group redrive mails:senders --dry-run",
 	}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the effect without changing anything")
 	cmd.DisableFlagsInUseLine = true
-	cmd.Long = "Deliver the records again that the group has given up and stored as dead letters. Only this group receives them. Each dead\n" +
-		"letter counts once."
+	cmd.Long = "Redeliver the records that the group has stored in its dead-letter topic. Only this group receives them, and each dead\n" +
+		"letter is redriven only once."
 	cmd.RunE = cs.withGroup(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		done, err := c.RedriveGroup(ctx, args[0], dryRun)
 		if err != nil {
@@ -249,8 +251,8 @@ func (cs *commands) redriveCommand() *cobra.Command {
 		}
 		fmt.Fprintf(cs.shell.Out, text, done.Group, words.Records(int64(done.Records)))
 		if done.Deleted > 0 {
-			cs.shell.Note("trunkline: records whose topic was deleted: %d; their dead letters wait until it exists again, "+
-				"and both you and the group's owner may consume the topic with the letters", done.Deleted)
+			cs.shell.Note("trunkline: records whose topic was deleted: %d; their dead letters wait until it exists again, and both you and the "+
+				"group's owner may consume the dead-letter topic", done.Deleted)
 		}
 		return nil
 	})
@@ -267,15 +269,15 @@ func (cs *commands) noteActive(g *trunkline.GroupInfo, force bool) {
 func (cs *commands) restoreGroupsCommand() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "restore [--yes]", Short: "Restore all groups after their log was damaged", Args: shell.ArgCount(0, 0), SuggestFor: []string{"recover"},
+		Use: "restore [--yes]", Short: "Recover consumer groups whose internal log is corrupt", Args: shell.ArgCount(0, 0), SuggestFor: []string{"recover"},
 		Example: "  trunkline group restore",
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
-	cmd.Long = "Give up the partitions of the internal topic __groups that the server cannot read. Their groups continue at positions\n" +
-		"of up to half a minute before the damage, so members process the last records again. If all groups are in service, this\n" +
-		"is refused."
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Long = "Discard the partitions of the internal topic __groups that the server cannot read. The affected groups resume from\n" +
+		"offsets that were committed up to 30 seconds before the failure, so their members process the latest records again.\n" +
+		"The command fails if all groups are working."
 	cmd.RunE = cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
-		if err := cs.shell.Confirm(ctx, yes, "Give up the unreadable logs of groups and continue at older positions?"); err != nil {
+		if err := cs.shell.Confirm(ctx, yes, "Discard the unreadable logs of groups and continue from older committed offsets?"); err != nil {
 			return err
 		}
 		groups, err := c.RestoreGroups(ctx)

@@ -31,15 +31,15 @@ const lagIntervalMin = 100 * time.Millisecond
 func (cs *commands) lagCommand() *cobra.Command {
 	var f lagFlags
 	cmd := &cobra.Command{
-		Use: "lag NAME [--watch] [--interval TIME]", Short: "Show how far a group is behind, by partition", Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
-		Long: "Show for each partition the position of the group, the end of the log, how many records lie between them, and the\n" +
-			"age of the oldest of them. Skipped records were deleted before the group read them. --watch refreshes the table on\n" +
-			"a terminal, and otherwise prints a line per interval.",
+		Use: "lag NAME [--watch] [--interval TIME]", Short: "Show the lag of a group in each partition", Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
+		Long: "For each partition, show the group's committed offset, the end of the log, the number of records between them (the\n" +
+			"lag), and the age of the oldest unprocessed record. Skipped records were deleted before the group read them. With\n" +
+			"--watch, the command refreshes the table on a terminal, and otherwise prints one line per interval.",
 		Example:           "  trunkline group lag billing\n  trunkline group lag billing --watch --interval 10s",
 		ValidArgsFunction: cs.shell.CompleteGroups,
 	}
-	cmd.Flags().BoolVar(&f.watch, "watch", false, "go on until it is interrupted")
-	interval := cmd.Flags().String("interval", "2s", "`TIME` between two lines or tables")
+	cmd.Flags().BoolVar(&f.watch, "watch", false, "keep refreshing until interrupted")
+	interval := cmd.Flags().String("interval", "2s", "`TIME` between refreshes")
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if cmd.Flags().Changed("interval") && !f.watch {
 			return errors.New("--interval needs --watch")
@@ -157,7 +157,7 @@ func (cs *commands) printLag(lag *trunkline.GroupLag) error {
 		return nil
 	}
 	w := cs.shell.Table()
-	w.Row("PARTITION", "MEMBER", "POSITION", "END", "LAG", "OLDEST", "SKIPPED")
+	w.Row("PARTITION", "MEMBER", "COMMITTED", "END", "LAG", "OLDEST", "SKIPPED")
 	for _, p := range lag.Partitions {
 		at := fmt.Sprintf("%s/%d", p.Topic, p.Partition)
 		member := p.Member

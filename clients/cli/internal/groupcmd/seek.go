@@ -17,20 +17,19 @@ import (
 func (cs *commands) seekCommand() *cobra.Command {
 	var to trunkline.GroupSeek
 	cmd := &cobra.Command{
-		Use: "seek NAME TOPIC[/PARTITION]@POSITION… [--from GROUP] [--dry-run] [--force]", Short: "Move the positions of a group", Args: shell.ArgCount(1, shell.AddressesMax+1),
-		Long: "Move the positions of a group, backwards or forwards, in all partitions of a topic or in one. Positions are an offset,\n" +
-			"earliest, latest, -N for the last N records, a time, or 1h for an hour ago. Standard error has a command that\n" +
-			"restores the old positions.\n" +
-			"\n" +
-			"A group with members is refused. With --force, they continue at the new positions at once.",
+		Use: "seek NAME TOPIC[/PARTITION]@POSITION… [--from GROUP] [--dry-run] [--force]", Short: "Reset the committed offsets of a group", Args: shell.ArgCount(1, shell.AddressesMax+1),
+		Long: "Reset the committed offsets of a group, backwards or forwards, in one partition or in all partitions of a topic.\n" +
+			"POSITION is an offset, earliest, latest, -N for the last N records, a timestamp, or a duration such as 1h for an hour\n" +
+			"ago. A command that restores the old offsets is printed to standard error.\n\n" +
+			"The command fails if the group has members. With --force, the members continue from the new offsets immediately.",
 		Example: "  trunkline group seek billing orders@1h --dry-run\n" +
 			"  trunkline group seek billing orders/0@17 orders/1@12\n" +
 			"  trunkline group seek billing-2 --from billing",
 		ValidArgsFunction: cs.shell.CompleteGroupAndTopics, DisableFlagsInUseLine: true,
 	}
-	cmd.Flags().StringVar(&to.From, "from", "", "take the positions of another `GROUP`")
+	cmd.Flags().StringVar(&to.From, "from", "", "copy the committed offsets of another `GROUP`")
 	cmd.Flags().BoolVar(&to.DryRun, "dry-run", false, "show the effect without changing anything")
-	cmd.Flags().BoolVar(&to.Force, "force", false, "move the positions although the group has members")
+	cmd.Flags().BoolVar(&to.Force, "force", false, "reset the offsets even if the group has members")
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
 		switch {
 		case to.From == "" && len(args) == 1:
@@ -114,11 +113,11 @@ func (cs *commands) printMoves(moves *trunkline.GroupMoves) error {
 		return cs.shell.PrintJSON(moves)
 	}
 	w := cs.shell.Table()
-	to := "NEW POSITION"
+	to := "NEW OFFSET"
 	if moves.DryRun {
 		to = "WOULD BE"
 	}
-	w.Row("PARTITION", "POSITION", to)
+	w.Row("PARTITION", "COMMITTED", to)
 	for _, m := range moves.Moves {
 		from := strconv.FormatInt(int64(m.From), 10)
 		if m.From < 0 {

@@ -16,12 +16,10 @@ func (cs *commands) getCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "get ADDRESS… [-c N] [--until POSITION] [--format PATTERN]",
 		Short: "Print existing records",
-		Long: "Print up to N records of ADDRESS, topic[/partition][@position], one per line. Without a position it begins with\n" +
-			"the earliest. Standard error has the positions for the next get. A subject that a topic records can be read like a\n" +
-			"topic: sensors.attic@-1 is its newest record, and 'sensors.*' are several subjects.\n" +
-			"\n" +
-			"" + formatHelp + "\n\n" + untilHelp +
-			"All these records are printed unless -c is given.",
+		Long: "Print up to N records of ADDRESS, topic[/partition][@position], one per line. Without a start position, the command\n" +
+			"begins at the earliest record. It prints the offsets for the next get to standard error. A subject that a topic\n" +
+			"records can be read like a topic: sensors.attic@-1 is its newest record, and 'sensors.*' selects several subjects.\n\n" + formatHelp + "\n\n" + untilHelp +
+			"With --until, the number of records is not limited unless you also use -c.",
 		Args: shell.ArgCount(1, shell.AddressesMax), ValidArgsFunction: cs.shell.CompleteSources,
 	}
 	f.declare(cmd, 10, "print up to `N` records")

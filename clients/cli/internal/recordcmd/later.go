@@ -50,9 +50,9 @@ func (f *laterFlags) parse(cmd *cobra.Command, to *address.Address) (err error) 
 	case !f.isSet:
 		return nil
 	case changed("after") && changed("at"):
-		return errors.New("--after and --at are both the time; leave one of them out")
+		return errors.New("--after and --at both set the time; leave one of them out")
 	case slices.ContainsFunc([]string{"lines", "records", "acks"}, changed):
-		return errors.New("--after and --at do not go together with --lines, --records and --acks")
+		return errors.New("--after and --at cannot be combined with --lines, --records and --acks")
 	case changed("schedule") && changed("count"):
 		return errors.New("a subject has one schedule; leave --schedule or --count out")
 	case to.HasKey || to.Partition != partition.None:
@@ -63,7 +63,7 @@ func (f *laterFlags) parse(cmd *cobra.Command, to *address.Address) (err error) 
 	}
 	f.delay, err = address.ParseDuration(f.after)
 	if err != nil || f.delay < 0 {
-		return fmt.Errorf("--after %q is no duration; write 90s, 1h30m or 2d", f.after)
+		return fmt.Errorf("--after %q is not a duration; write 90s, 1h30m or 2d", f.after)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func parseTime(text string) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("--at %q is no time; write 2030-01-31T09:00+01:00, or in UTC '2030-01-31 08:00'", text)
+	return time.Time{}, fmt.Errorf("--at %q is not a time; write 2030-01-31T09:00+01:00, or in UTC '2030-01-31 08:00'", text)
 }
 
 func subjectsOf(t *trunkline.Topic) []string {

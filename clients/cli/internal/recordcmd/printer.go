@@ -28,9 +28,9 @@ type readFlags struct {
 	until  string
 }
 
-const formatHelp = "The --format pattern has %t topic, %p partition, %o offset, %v value, %k key, %h headers, %d time, %T time in\n" +
-	"milliseconds, %S and %K for the lengths of value and key (-1: null), %% for %, and " +
-	`\n \t \0 \xNN. No newline is added.` + "\nOn a terminal, the control characters of records are escaped."
+const formatHelp = "The --format pattern supports %t topic, %p partition, %o offset, %v value, %k key, %h headers, %d time, %T time in\n" +
+	"milliseconds, %S and %K for the lengths of value and key (-1: null), %% for %, and \\n \\t \\0 \\xNN. No newline is added.\n" +
+	"On a terminal, the control characters of records are escaped."
 
 func (f *readFlags) declare(cmd *cobra.Command, count int, what string) {
 	cmd.Flags().IntVarP(&f.count, "count", "c", count, what)
@@ -50,7 +50,7 @@ func (f *readFlags) printer(sh *shell.Shell, cmd *cobra.Command) (*printer, erro
 	p := &printer{shell: sh, positions: newPositions(), onTerminal: sh.IsTerminal(sh.Stdout)}
 	if cmd.Flags().Changed("format") {
 		if sh.JSON {
-			return nil, errors.New("--format and --json are two forms; leave one of them out")
+			return nil, errors.New("--format and --json cannot be combined; leave one of them out")
 		}
 		var err error
 		p.format, err = format.Parse(f.format)

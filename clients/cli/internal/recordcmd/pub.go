@@ -41,27 +41,22 @@ func (cs *commands) pubCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "pub ADDRESS [BODY] [--key K] [-H name:value]… [--acks 0|1|all] [--count N] | pub ADDRESS --lines [--file FILE]",
 		Short: "Publish a record, or each line of a file", SuggestFor: []string{"publish", "send", "produce"},
-		Long: "Publish BODY, a file, or standard input as one record, and print its address. Empty input makes an empty record.\n" +
-			"\n" +
-			"With --lines each line is a record. Lines end at LF; a CR is data unless --crlf is given. With --records each\n" +
-			"line is a record in the JSON that sub and get print with --json; its topic, partition and offset are ignored.\n" +
-			"Both read UTF-8, and UTF-16 with a byte-order mark. For up to two minutes they reconnect, and send unconfirmed\n" +
-			"records again. If some may be stored twice, standard error has their number. Without these flags nothing is\n" +
-			"sent again.\n" +
-			"\n" +
+		Long: "Publish BODY, a file, or standard input as one record, and print its address. Empty input makes an empty record.\n\n" +
+			"With --lines each line is a record. Lines end at LF; a CR is data unless --crlf is given. With --records each line is\n" +
+			"a record in the JSON that sub and get print with --json; its topic, partition and offset are ignored. Both modes\n" +
+			"accept UTF-8, and UTF-16 with a byte-order mark. After a connection failure, they reconnect and retry unacknowledged\n" +
+			"records for up to two minutes. The number of possible duplicates is printed to standard error. Without these flags,\n" +
+			"the command does not retry.\n\n" +
 			"With --atomic the lines are one transaction: all are stored, or none. They must fit into the server's limits.pending,\n" +
-			"8 MiB by default. Exit code 6 means that the outcome is unknown, and the error says how to find it out.\n" +
-			"\n" +
+			"8 MiB by default. Exit code 6 means that the outcome is unknown, and the error says how to find it out.\n\n" +
 			"With --count, BODY, key and headers are templates: {{.Count}} is the record's number from 1, {{.Time}} the time,\n" +
-			"{{.Unix}} the time in seconds, {{random 8}} a random text of 8 letters and digits.\n" +
-			"\n" +
-			"A record with a header Nats-Msg-Id can be published again after a failure: the topic stores it once within its\n" +
-			"duplicate.window, and the same address is printed. This works without --lines, --records and --acks.\n" +
-			"\n" +
-			"With --after or --at, the server stores the message at that time. ADDRESS must be a subject of a stream that allows\n" +
-			"schedules; see trunkline schedule --help. The output names the schedule, by which it can be cancelled.\n" +
-			"\n" +
-			"The acknowledgement ends in a word for its durability, such as disk. With --acks 0 the server acknowledges a record\n" +
+			"{{.Unix}} the time in seconds, {{random 8}} a random text of 8 letters and digits.\n\n" +
+			"You can safely retry a record that has a Nats-Msg-Id header: the topic stores it once within its\n" +
+			"duplicate.window, and the same address is printed. This deduplication does not work with --lines, --records or --acks.\n\n" +
+			"With --after or --at, the message is scheduled, and the server stores it when it is due. ADDRESS must be a subject of\n" +
+			"a stream that allows schedules; see trunkline schedule --help. The output names the schedule, so that you can cancel\n" +
+			"it.\n\n" +
+			"The acknowledgement ends with the record's durability, such as disk. With --acks 0 the server acknowledges a record\n" +
 			"when it has received it, and does not report a failure to store it.",
 		Example: "  trunkline pub orders 'two coffees' --key anna -H colour:green\n" +
 			"  trunkline pub orders 'one tea' -H Nats-Msg-Id:order-17\n" +
@@ -75,18 +70,18 @@ func (cs *commands) pubCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&f.key, "key", "", "the record's `KEY`")
 	cmd.Flags().StringVar(&f.keyBase64, "key-base64", "", "the record's key, any bytes, in `BASE64`")
-	cmd.Flags().StringArrayVarP(&f.headers, "header", "H", nil, "a header, `name:value`; may repeat")
+	cmd.Flags().StringArrayVarP(&f.headers, "header", "H", nil, "a header, `name:value`; repeatable")
 	cmd.Flags().BoolVar(&f.null, "null", false, "publish a null value, like a tombstone in Kafka")
 	cmd.Flags().StringVar(&f.file, "file", "", "read `FILE` instead of standard input")
 	cmd.Flags().BoolVar(&f.lines, "lines", false, "publish each line of the input")
 	cmd.Flags().BoolVar(&f.crlf, "crlf", false, "with --lines: lines end at CR LF or LF, as in files from Windows")
 	cmd.Flags().BoolVar(&f.records, "records", false, "publish each line of the input, which is JSON")
 	cmd.Flags().StringVar(&f.delimiter, "key-delimiter", "", "with --lines: the key is the part of a line before the first `TEXT`")
-	cmd.Flags().BoolVar(&f.keepGoing, "keep-going", false, "with --lines or --records: continue after a refused line; the exit code is then 1")
+	cmd.Flags().BoolVar(&f.keepGoing, "keep-going", false, "with --lines or --records: continue after a rejected line; the exit code is then 1")
 	cmd.Flags().BoolVar(&f.atomic, "atomic", false, "with --lines or --records: store all lines or none")
 	cmd.Flags().IntVar(&f.count, "count", 1, "publish the record `N` times")
-	cmd.Flags().StringVar(&f.acks, "acks", "all", "wait for: `0|1|all`, which is receipt, the leader, or the topic's setting")
-	cmd.Flags().BoolVar(&f.template, "template", false, "BODY, key and headers are templates; default where --count is given")
+	cmd.Flags().StringVar(&f.acks, "acks", "all", "wait for `0|1|all`: receipt by the server, the leader's write, or the topic's full durability")
+	cmd.Flags().BoolVar(&f.template, "template", false, "treat BODY, key and headers as templates; on by default with --count")
 	cmd.Flags().BoolVar(&f.live, "live", false, shell.LiveHelp)
 	f.later.declare(cmd)
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -181,23 +176,23 @@ func (f *pubFlags) check(cmd *cobra.Command, args int) error {
 	changed := cmd.Flags().Changed
 	switch {
 	case f.lines && f.records:
-		return errors.New("--lines and --records do not go together: a line is a value or a record in JSON")
+		return errors.New("--lines and --records cannot be combined: a line is a value or a record in JSON")
 	case many && args > 1:
 		return errors.New("--lines and --records read standard input or a file; leave BODY out")
 	case many && changed("count"):
-		return errors.New("--lines and --records do not go together with --count")
+		return errors.New("--lines and --records cannot be combined with --count")
 	case many && f.template:
 		return errors.New("--template is for one record that is published --count times, not for lines")
 	case f.records && (changed("key") || changed("key-base64") || len(f.headers) > 0 || f.null):
-		return errors.New("with --records, key, headers and null stand in the lines")
+		return errors.New("with --records, key, headers and null are taken from the lines")
 	case f.null && (f.lines || args > 1 || f.file != ""):
 		return errors.New("--null is a record without a value; leave the value out")
 	case f.file != "" && args > 1:
-		return errors.New("--file and BODY are both the value; leave one of them out")
+		return errors.New("--file and BODY both set the value; leave one of them out")
 	case changed("key") && changed("key-base64"):
-		return errors.New("--key and --key-base64 are both the key; leave one of them out")
+		return errors.New("--key and --key-base64 both set the key; leave one of them out")
 	case changed("key-delimiter") && (!f.lines || f.delimiter == ""):
-		return errors.New("--key-delimiter cuts the lines of --lines, and is not empty")
+		return errors.New("--key-delimiter needs --lines, and must not be empty")
 	case changed("key-delimiter") && (changed("key") || changed("key-base64")):
 		return errors.New("--key-delimiter takes the key from the line; leave --key out")
 	case f.crlf && !f.lines:
@@ -222,7 +217,7 @@ func (f *pubFlags) message(cmd *cobra.Command) (m trunkline.Message, err error) 
 	if cmd.Flags().Changed("key-base64") {
 		m.Key, err = base64.StdEncoding.DecodeString(f.keyBase64)
 		if err != nil {
-			return m, fmt.Errorf("--key-base64 %q is no base64", f.keyBase64)
+			return m, fmt.Errorf("--key-base64 %q is not valid base64", f.keyBase64)
 		}
 	}
 	m.Headers, err = readHeaders(f.headers)
@@ -256,7 +251,7 @@ func readBody(in io.Reader, limit int) ([]byte, error) {
 		return nil, fmt.Errorf("read the input: %w", err)
 	}
 	if len(body) > limit {
-		return nil, fmt.Errorf("%w: the input is longer than the %d bytes the server takes; --lines makes records of its lines",
+		return nil, fmt.Errorf("%w: the input is longer than the %d bytes the server accepts; --lines publishes each line as a record",
 			trunkline.ErrTooLarge, limit)
 	}
 	return body, nil
@@ -346,7 +341,7 @@ func (cs *commands) printResults(ctx context.Context, by measure.Publisher, resu
 }
 
 // storedNowhere is printed for messages on live subjects, because a misspelt topic name would lose them silently.
-const storedNowhere = "that is a live subject, and no topic: who listens now has it, and it is stored nowhere"
+const storedNowhere = "that is a live subject, not a topic: the message went to its current subscribers, and is not stored"
 
 func (cs *commands) printAck(ack trunkline.Ack) error {
 	if cs.shell.JSON {

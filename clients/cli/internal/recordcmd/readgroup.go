@@ -29,12 +29,12 @@ func checkGroupReading(group string, topics []address.Address, other bool) error
 		return shell.Usage("--group needs a name, such as billing")
 	}
 	if other {
-		return shell.Usage("--group reads records of topics from where the group has got to; leave out --until and --live")
+		return shell.Usage("--group reads records of topics from the group's committed offsets; leave out --until and --live")
 	}
 	for i := range topics {
 		addr := &topics[i]
 		if shell.IsLive(string(addr.Topic)) {
-			return shell.Usage("%s is a live subject, of which nothing is stored; a group reads topics", addr.Topic)
+			return shell.Usage("%s is a live subject, whose messages are not stored; a group reads topics", addr.Topic)
 		}
 		if addr.Partition != partition.None || addr.Position.Kind != address.None {
 			return shell.Usage("%s has a partition or position, which a group assigns itself; write %s, and move the group with trunkline group seek", addr, addr.Topic)
@@ -45,7 +45,7 @@ func checkGroupReading(group string, topics []address.Address, other bool) error
 	case !scoped:
 		return nil
 	case topic == "" || queue == "":
-		return shell.Usage("%q is no queue group; write TOPIC:QUEUE, such as orders:workers", group)
+		return shell.Usage("%q is not a queue group; write TOPIC:QUEUE, such as orders:workers", group)
 	}
 	return nil
 }
@@ -125,9 +125,9 @@ func (cs *commands) subGroup(cmd *cobra.Command, g groupReading, all []address.A
 	if g.exit {
 		return cs.shell.Connected(read)(cmd, g.topics)
 	}
-	where := "at the committed positions"
+	where := "at the committed offsets"
 	if isQueue(g.group) {
-		where = "with the records that are not done"
+		where = "with the unprocessed records"
 	}
 	return cs.shell.Dialled(read, trunkline.WithHooks(cs.shell.ConnectionHooks("group", where)))(cmd, g.topics)
 }
@@ -264,7 +264,7 @@ func (g *groupReading) checkQueue(ctx context.Context, c *trunkline.Client) (exp
 	err = nil
 	switch {
 	case explicit && !g.ack:
-		err = shell.Usage("group %s has ack=explicit, so its records come again until they are acknowledged; add --ack", g.group)
+		err = shell.Usage("group %s has ack=explicit, so its records are redelivered until they are acknowledged; add --ack", g.group)
 	case missing && g.ack:
 		err = shell.Usage("group %s does not exist; create it with trunkline group create %s --set share=records --set ack=explicit", g.group, g.group)
 	case !explicit && g.ack:

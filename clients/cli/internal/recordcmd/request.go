@@ -34,7 +34,7 @@ func (cs *commands) requestCommand() *cobra.Command {
 		Example: "  trunkline request prices.get 'green tea'\n  trunkline request '$SRV.PING' '' --replies 0 --timeout 1s",
 		Args:    shell.ArgCount(1, 2), DisableFlagsInUseLine: true,
 	}
-	cmd.Flags().StringArrayVarP(&f.headers, "header", "H", nil, "a header, `name:value`; may repeat")
+	cmd.Flags().StringArrayVarP(&f.headers, "header", "H", nil, "a header, `name:value`; repeatable")
 	cmd.Flags().StringVar(&f.file, "file", "", "read `FILE` instead of standard input")
 	cmd.Flags().DurationVar(&f.timeout, "timeout", 5*time.Second, "wait at most this `TIME` for the replies")
 	cmd.Flags().IntVar(&f.replies, "replies", 1, "wait for `N` replies; 0: for all that arrive in time")

@@ -22,9 +22,9 @@ import (
 
 func (cs *commands) scheduleCommand() *cobra.Command {
 	sh := cs.shell
-	cmd := shell.Parent("schedule", "Allow, list and cancel messages for later")
-	cmd.Long = "Allow, list and cancel messages for later. trunkline pub --after or --at publishes a schedule: a message with a\n" +
-		"subject of its own, which the server copies to its target when it is due."
+	cmd := shell.Parent("schedule", "Enable, list and cancel scheduled messages")
+	cmd.Long = "Enable, list and cancel scheduled messages. trunkline pub --after or --at publishes a schedule, which is a message on\n" +
+		"a separate subject. When the schedule is due, the server copies it to its target subject."
 	cmd.SuggestFor = []string{"delay", "later", "cron"}
 	cmd.AddCommand(&cobra.Command{
 		Use: "enable STREAM [SUBJECT…]", Short: "Create or change a stream so that it allows schedules", SuggestFor: []string{"create", "add"},
@@ -37,8 +37,9 @@ func (cs *commands) scheduleCommand() *cobra.Command {
 		Args: shell.ArgCount(1, 1), ValidArgsFunction: sh.CompleteTopics, RunE: sh.Connected(cs.listSchedules),
 	}, &cobra.Command{
 		Use: "cancel STREAM SCHEDULE", Short: "Cancel a schedule", SuggestFor: []string{"rm", "delete"},
-		Long: "Cancel a schedule, which is named by its subject. The command fails if there is none, as after its message was stored.\n" +
-			"It needs the permission produce on that subject, or delete on the stream.",
+		Long: "Cancel a schedule, identified by its subject. The command fails if the schedule does not exist, for example because\n" +
+			"its message was already stored. You need the produce permission on that subject, or the delete permission on the\n" +
+			"stream.",
 		Example: "  trunkline schedule cancel JOBS later.anna.jobs.mail",
 		Args:    shell.ArgCount(2, 2), ValidArgsFunction: cs.completeSchedules, RunE: sh.Connected(cs.cancelSchedule),
 	})

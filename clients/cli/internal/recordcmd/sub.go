@@ -23,20 +23,18 @@ func (cs *commands) subCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sub ADDRESS… [--group NAME [--ack]] [-c N] [--exit] [--until POSITION] [--format PATTERN]",
 		Short: "Print new records of topics or live subjects",
-		Long: "Print the records of ADDRESS, topic[/partition][@position], one per line, and wait for more. Without a position\n" +
-			"it begins with new records. Positions are an offset, earliest, latest, -N for the last N, a time, or 1h for an hour\n" +
-			"ago. In topic names * stands for one token and > for the rest. With --exit it stops at the current end of the log.\n" +
-			"When it is interrupted or stops at -c, standard error has the positions for the next sub.\n" +
-			"\n" +
-			"A subject that a topic records is live. With a position, such as sensors.attic@earliest, it is read like a topic.\n" +
-			"\n" +
-			"With --group it joins a consumer group, which is created if necessary. The members of a group share the partitions\n" +
-			"of the topics. The group remembers which records standard output has accepted, and continues behind them.\n" +
-			"\n" +
-			"A name with a colon is a queue group: the members of orders:workers share the records of orders, each of which goes\n" +
-			"to any one of them. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n" +
-			"\n" +
-			"" + formatHelp + "\n\n" + untilHelp +
+		Long: "Print the records of ADDRESS, topic[/partition][@position], one per line, and wait for more. Without a start position,\n" +
+			"the command prints only new records. A start position is an offset, earliest, latest, -N for the last N records, a\n" +
+			"timestamp, or a duration such as 1h for an hour ago. In topic names * stands for one token and > for the rest. With\n" +
+			"--exit the command stops at the current end of the log. When it is interrupted or stops at -c, it prints the offsets\n" +
+			"for the next sub to standard error.\n\n" +
+			"If ADDRESS is a subject that a topic records, you receive its live messages. To read its stored records, add a start\n" +
+			"position, as in sensors.attic@earliest.\n\n" +
+			"With --group, the command joins a consumer group, which is created if necessary. The members of a group share the\n" +
+			"partitions of the topics. Offsets are committed after the records are written to standard output, and the group\n" +
+			"resumes from these offsets.\n\n" +
+			"A group name with a colon is a queue group: the members of orders:workers share the records of orders, and each record\n" +
+			"goes to one member. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n\n" + formatHelp + "\n\n" + untilHelp +
 			"Without --exit it waits if that position is in the future.",
 		Example: "  trunkline sub orders@earliest\n" +
 			"  trunkline sub 'orders.>@-10' --format '%t/%p@%o %k %v\\n'\n" +
@@ -71,7 +69,7 @@ func (cs *commands) subCommand() *cobra.Command {
 			err = checkGroupReading(group, all, live || p.end != nil)
 		}
 		if err == nil && ack && !isQueue(group) {
-			err = shell.Usage("--ack needs a queue group, such as --group orders:workers; other groups remember what was printed without it")
+			err = shell.Usage("--ack needs a queue group, such as --group orders:workers; other groups commit what was printed without it")
 		}
 		return err
 	}
@@ -307,4 +305,4 @@ func (p *printer) follow(ctx, limit context.Context, c *trunkline.Client, all []
 }
 
 // behindLast is where commands continue that know their last record.
-const behindLast = "behind the last record"
+const behindLast = "after the last record"

@@ -192,7 +192,7 @@ func (p *printer) until(ctx context.Context, c *trunkline.Client, from address.A
 		}
 		after, err := address.Parse([]byte(strings.Join(addresses, " ")))
 		if err != nil || after.Position.Kind != address.Offset || after.Partition != from.Partition {
-			return false, fmt.Errorf("%w: GET %s goes on at %q", trunkline.ErrProtocol, from, addresses)
+			return false, fmt.Errorf("%w: GET %s continues at %q", trunkline.ErrProtocol, from, addresses)
 		}
 		reached := trunkline.Offset(after.Position.N)
 		if from.Position.Kind == address.Offset && reached <= next && reached < log.HighWatermark {
@@ -274,7 +274,7 @@ func offlineError(ctx context.Context, c *trunkline.Client, all []place, cause e
 	if failed, ok := errors.AsType[*trunkline.ServerError](cause); ok && reason == "" {
 		return &trunkline.ServerError{Code: failed.Code, Text: "not read to the end: " + what + ": " + failed.Text}
 	}
-	return &trunkline.ServerError{Code: errcode.StorageUnavailable, Text: "not read, because offline: " + what + reason + "; read them when they have returned"}
+	return &trunkline.ServerError{Code: errcode.StorageUnavailable, Text: "not read, because offline: " + what + reason + "; read them when they are back online"}
 }
 
 // isUnavailable reports whether a partition could not be read because it is offline.

@@ -27,7 +27,7 @@ func Parent(name, short string) *cobra.Command {
 			if s := cmd.SuggestionsFor(args[0]); len(s) > 0 {
 				near = fmt.Sprintf("; did you mean %s?", s[0])
 			}
-			return Usage("unknown command %q%s; %s --help lists what there is", args[0], near, cmd.CommandPath())
+			return Usage("unknown command %q%s; %s --help lists the commands", args[0], near, cmd.CommandPath())
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var names []string
@@ -49,7 +49,7 @@ func CheckAddress(text string, forUse func(*address.Address) error) (address.Add
 		err = forUse(&addr)
 	}
 	if err == nil && strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
-		err = fmt.Errorf("address %q has a blank or control byte in it", text)
+		err = fmt.Errorf("address %q has a space or control byte in it", text)
 	}
 	if err != nil {
 		return addr, AsUsage(err)
@@ -139,7 +139,7 @@ type DestroyFlags struct{ DryRun, Yes bool }
 // Declare adds the flags to a command.
 func (f *DestroyFlags) Declare(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "show the effect without changing anything")
-	cmd.Flags().BoolVar(&f.Yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&f.Yes, "yes", false, "do not ask for confirmation")
 	cmd.DisableFlagsInUseLine = true
 }
 

@@ -65,7 +65,7 @@ func SilentAdvice(err error) string {
 	if _, unreached := errors.AsType[*net.OpError](err); unreached || !errors.Is(err, context.DeadlineExceeded) {
 		return ""
 	}
-	return "; a server with tls.handshake_first needs --tls-first, and the port for Kafka's clients or for WebSocket does not serve this program"
+	return "; a server with tls.handshake_first needs --tls-first, and this program cannot use the Kafka port or the WebSocket port"
 }
 
 // Dial tries for ConnectPatience: the server may be starting, or busy with logins.
@@ -127,7 +127,7 @@ func (sh *Shell) ConnectionHooks(word, where string) trunkline.Hooks {
 		},
 		Connected: func(c trunkline.Connected) {
 			if strings.HasPrefix(c.Purpose, word) && lost.CompareAndSwap(true, false) {
-				fmt.Fprintf(sh.Stderr, "trunkline: connected to %s again, going on %s\n", c.Address, where)
+				fmt.Fprintf(sh.Stderr, "trunkline: connected to %s again, resuming %s\n", c.Address, where)
 			}
 		},
 	}
@@ -161,5 +161,5 @@ func HTTPPort(ctx context.Context, to *target.Target) string {
 // ClientPort is the advice if the HTTP port was given instead of the client port.
 func ClientPort(at string) string {
 	host, _, _ := net.SplitHostPort(at) // it was connected to
-	return "name the one for clients with -s, " + net.JoinHostPort(host, strconv.Itoa(trunkline.DefaultPort)) + " unless its ready line says otherwise"
+	return "name the client port with -s, " + net.JoinHostPort(host, strconv.Itoa(trunkline.DefaultPort)) + " unless its ready line says otherwise"
 }

@@ -118,7 +118,7 @@ func ShowSetting(key string, value any) string {
 	if text := fmt.Sprint(value); text != "-1" {
 		return text
 	}
-	return "-1 (no bound)"
+	return "-1 (no limit)"
 }
 
 // DurabilityClause lists the durabilities of acknowledged records as " (disk)", or returns "".

@@ -18,25 +18,26 @@ import (
 func TierCommand(sh *shell.Shell) *cobra.Command {
 	cs := &commands{shell: sh}
 	tier := shell.Parent("tier", "List, attach and take over the topics in tiered storage")
-	tier.Long = "List, attach, release and take over the topics in the bucket of the server's tier.url. To upload a topic there, run\n" +
-		"trunkline topic alter NAME --set tier=on."
+	tier.Long = "List, attach, release and take over the topics in the object storage that the server's tier.url points to. To upload a\n" +
+		"topic there, run trunkline topic alter NAME --set tier=on."
 	tier.AddCommand(cs.attachCommand(), cs.releaseCommand(), cs.takeoverCommand(), &cobra.Command{
-		Use: "ls", Short: "List the topics that any cluster has in the bucket",
-		Long: "List the topics that any cluster has in the bucket, with their uploaded records. Their state in this cluster is\n" +
-			"owned, attached (read-only), detached (not served), or frozen: it was owned, and needs a takeover to upload again.",
+		Use: "ls", Short: "List the topics of all clusters in object storage",
+		Long: "List the topics that any cluster has uploaded to object storage. In this cluster, a topic is owned, attached\n" +
+			"(read-only), detached (not served) or frozen. A frozen topic used to be owned by this cluster, and needs a takeover\n" +
+			"before it can upload again.",
 		Args: shell.ArgCount(0, 0), ValidArgsFunction: cobra.NoFileCompletions, RunE: sh.Connected(cs.listTiered),
 	})
 	return tier
 }
 
-const asHelp = "the topic's `NAME` in this cluster; default is that in the bucket"
+const asHelp = "the topic's `NAME` in this cluster; default is its name in object storage"
 
 func (cs *commands) attachCommand() *cobra.Command {
 	var as string
 	cmd := &cobra.Command{
-		Use: "attach NAME|ID [--as NAME]", Short: "Serve a topic from the bucket, read-only", DisableFlagsInUseLine: true,
+		Use: "attach NAME|ID [--as NAME]", Short: "Serve a topic from object storage, read-only", DisableFlagsInUseLine: true,
 		Long: "Serve the uploaded records of a topic, without copying them. The topic is read-only, and follows the uploads of its\n" +
-			"owner. Nothing is written to the bucket. trunkline topic rm detaches the topic, and leaves its records there.",
+			"owner. Nothing is written to object storage. trunkline topic rm detaches the topic, and leaves its records there.",
 		Example: "  trunkline tier attach orders --as orders-history",
 		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.completeTiered,
 		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -54,7 +55,7 @@ func (cs *commands) attachCommand() *cobra.Command {
 func (cs *commands) releaseCommand() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "release NAME [--yes]", Short: "Stop the writes to a topic and upload all its records, for a move", DisableFlagsInUseLine: true,
+		Use: "release NAME [--yes]", Short: "Stop writes to a topic and upload all its records, so that another cluster can take over", DisableFlagsInUseLine: true,
 		Long: "Prepare the move of a tiered topic to another cluster. The command stops the writes, waits for open transactions,\n" +
 			"and uploads the remaining records. The topic stays readable here, as an attached topic. Then run trunkline tier\n" +
 			"takeover in the other cluster, or in this cluster to undo the release. After an interruption, run the command again.",
@@ -73,7 +74,7 @@ func (cs *commands) releaseCommand() *cobra.Command {
 			return cs.printAttached("released", t)
 		}),
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -81,11 +82,11 @@ func (cs *commands) takeoverCommand() *cobra.Command {
 	var o trunkline.TakeoverOptions
 	var f shell.DestroyFlags
 	cmd := &cobra.Command{
-		Use: "takeover NAME|ID [--as NAME] [--discard-local] [--dry-run] [--yes]", Short: "Continue a topic from the bucket in this cluster", DisableFlagsInUseLine: true,
-		Long: "Make this cluster the owner of a topic in the bucket. New records follow the uploaded ones. First run trunkline tier\n" +
-			"release at the former owner if you can: otherwise the records that it has not uploaded are missing here. The command\n" +
-			"says what will be lost, and asks for confirmation on a terminal. After an interruption the topic is read-only; run\n" +
-			"it again. trunkline restore then adds the groups and users of a backup.",
+		Use: "takeover NAME|ID [--as NAME] [--discard-local] [--dry-run] [--yes]", Short: "Make this cluster the owner of a topic in object storage", DisableFlagsInUseLine: true,
+		Long: "Make this cluster the owner of a topic in object storage. New records follow the uploaded ones. First run trunkline\n" +
+			"tier release at the former owner if you can: otherwise the records that it has not uploaded are missing here. The\n" +
+			"command shows what will be lost, and asks for confirmation on a terminal. After an interruption the topic is\n" +
+			"read-only; run the command again. trunkline restore then adds the groups and users of a backup.",
 		Example: "  trunkline tier takeover orders",
 		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.completeTiered,
 		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -93,9 +94,9 @@ func (cs *commands) takeoverCommand() *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&o.As, "as", "", asHelp)
-	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false, "if a log differs from the bucket or has no leader, set the local logs aside and drop the committed offsets")
-	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "only say what would be lost")
-	cmd.Flags().BoolVar(&f.Yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false, "if a log differs from object storage or has no leader, set the local logs aside and drop the committed offsets")
+	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "show what would be lost without changing anything")
+	cmd.Flags().BoolVar(&f.Yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -131,7 +132,7 @@ func (cs *commands) printAttached(done string, t *trunkline.TieredTopic) error {
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(t)
 	}
-	_, err := fmt.Fprintf(cs.shell.Out, "%s %s, partitions: %d, offsets in the bucket: %d\n", done, t.Topic, t.Partitions, t.Offsets)
+	_, err := fmt.Fprintf(cs.shell.Out, "%s %s, partitions: %d, offsets in object storage: %d\n", done, t.Topic, t.Partitions, t.Offsets)
 	return err
 }
 

@@ -17,9 +17,10 @@ import (
 func (cs *commands) compactCommand() *cobra.Command {
 	var noWait bool
 	cmd := &cobra.Command{
-		Use: "compact NAME [--no-wait]", Short: "Run the cleaner for a topic now", DisableFlagsInUseLine: true,
+		Use: "compact NAME [--no-wait]", Short: "Run log compaction for a topic now", DisableFlagsInUseLine: true,
 		Long: "Free the space of replaced records in a topic with cleanup=compact, or of removed messages in a stream. The server\n" +
-			"also does this by itself. The command waits for all replicas whose brokers run; an interrupt does not stop them.",
+			"also does this automatically. The command waits for all replicas on running brokers. If you interrupt the command,\n" +
+			"compaction continues.",
 		Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteTopics,
 		RunE: cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 			return cs.compactTopic(ctx, c, args[0], !noWait)

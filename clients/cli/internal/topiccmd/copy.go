@@ -20,10 +20,10 @@ func (cs *commands) copyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "copy SRC DST [--to URL | --to-context NAME]", Short: "Copy a topic to a new name, or to another server", DisableFlagsInUseLine: true,
 		Long: "Create the topic DST with the settings and partitions of SRC, and copy the existing records in order, with key,\n" +
-			"headers, timestamp and value. With --to, DST is on another server. Offsets begin at 0 and have no gaps.\n" +
-			"In another cluster, DST has that cluster's defaults for replicas and min.insync; to choose them, create DST first.\n" +
-			"The other server gets the login of its URL, or else that of the flags and variables. A context has its own.\n" +
-			"\n" +
+			"headers, timestamp and value. With --to, DST is on another server. Offsets begin at 0 and have no gaps. In another\n" +
+			"cluster, DST has that cluster's defaults for replicas and min.insync; to choose them, create DST first. For the other\n" +
+			"server, the command uses the credentials in its URL or context. If the URL has none, it uses the credentials from the\n" +
+			"flags and environment variables.\n\n" +
 			"DST must be empty or not exist, and nobody may publish to it meanwhile. If a server restarts, the copy waits for up\n" +
 			"to two minutes; no record is lost or duplicated. An interrupted copy cannot be resumed: delete DST and copy again.",
 		Example: "  trunkline topic copy orders orders-2026\n  trunkline topic copy orders orders -s old:8765 --to new:8765",

@@ -71,7 +71,7 @@ func (cs *commands) trimTopic(ctx context.Context, c *trunkline.Client, addr add
 	if f.DryRun {
 		return cs.dryTrim(ctx, c, addr)
 	}
-	if err := cs.shell.Confirm(ctx, f.Yes, fmt.Sprintf("Remove the records below %s for good?", addr)); err != nil {
+	if err := cs.shell.Confirm(ctx, f.Yes, fmt.Sprintf("Remove the records below %s permanently?", addr)); err != nil {
 		return err
 	}
 	start, err := c.TrimTopic(ctx, addr.String())
@@ -143,7 +143,7 @@ func (cs *commands) deleteTopic(ctx context.Context, c *trunkline.Client, name s
 	}
 	question := "Delete the topic " + name + " and all its records?"
 	if !cs.shell.JSON && isAttached(ctx, c, name) {
-		cs.shell.Note("%s is attached, so its uploaded records stay in the bucket.", name)
+		cs.shell.Note("%s is attached, so its uploaded records stay in object storage.", name)
 		question = "Detach the topic " + name + "?"
 	}
 	if err := cs.shell.Confirm(ctx, f.Yes, question); err != nil {
@@ -211,6 +211,6 @@ func (cs *commands) dryDetach(t *trunkline.Topic) error {
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)
 	}
-	_, err := fmt.Fprintf(cs.shell.Out, "%s would be detached; its uploaded records stay in the bucket; local records that would be lost: %d\n", t.Name, loss.Records)
+	_, err := fmt.Fprintf(cs.shell.Out, "%s would be detached; its uploaded records stay in object storage; local records that would be lost: %d\n", t.Name, loss.Records)
 	return err
 }

@@ -19,8 +19,8 @@ import (
 func (cs *commands) offsetsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "offsets TOPIC[/PARTITION][@POSITION]", Short: "Print the offsets for a time or another position",
-		Long: "Print the offset for a position in each partition, and the time of the record there. For a time it is the first\n" +
-			"record that is not older. Without a position it is the end of the log.",
+		Long: "Print the offset that a start position refers to in each partition, and the timestamp of the record at that offset. A\n" +
+			"time refers to the first record at or after that time. Without a position, the command prints the end of the log.",
 		Example: "  trunkline topic offsets orders@2026-12-01\n  trunkline topic offsets orders/0@1h",
 		Args:    shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteTopics, SuggestFor: []string{"offset"},
 	}

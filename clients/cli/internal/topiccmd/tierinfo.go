@@ -31,7 +31,7 @@ func (cs *commands) describeTiers(t *trunkline.Topic) error {
 	}
 	err := w.Flush()
 	if tiered[0].Tier.Attached {
-		cs.shell.Note("%s is attached from the bucket, and is read-only; trunkline tier takeover permits writes", t.Name)
+		cs.shell.Note("%s is attached from object storage, and is read-only; trunkline tier takeover permits writes", t.Name)
 	}
 	if len(failures) > 1 {
 		failures[0] += fmt.Sprintf(" (and %d more)", len(failures)-1)

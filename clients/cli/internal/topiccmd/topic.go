@@ -56,9 +56,9 @@ func Command(sh *shell.Shell) *cobra.Command {
 		}),
 	}
 	create.Flags().IntVar(&config.Partitions, "partitions", 0, "number of partitions, `N`; default is the server's")
-	create.Flags().IntVar(&replicas, "replicas", 0, "`N` copies of each partition; default is 3 with three or more brokers, otherwise 1")
-	create.Flags().StringVar(&store, "storage", "", "the store `NAME`: filelog, memory or archive; cannot be changed later; default is filelog")
-	create.Flags().StringArrayVar(&settings, "set", nil, "a setting, `key=value`, as listed above; may repeat")
+	create.Flags().IntVar(&replicas, "replicas", 0, "replication factor `N`; default is 3 with three or more brokers, otherwise 1")
+	create.Flags().StringVar(&store, "storage", "", "storage plugin `NAME`: filelog, memory or archive; cannot be changed later; default is filelog")
+	create.Flags().StringArrayVar(&settings, "set", nil, "a setting, `key=value`, as listed above; repeatable")
 	completeSetFlag(create, true)
 	create.DisableFlagsInUseLine = true
 	topic.AddCommand(create, cs.alterCommand(), cs.trimCommand(), cs.compactCommand(), cs.removeCommand(), cs.offsetsCommand(), cs.copyCommand(), cs.groupsCommand(), &cobra.Command{
@@ -104,8 +104,8 @@ func (cs *commands) alterCommand() *cobra.Command {
 		}),
 	}
 	alter.Flags().IntVar(&partitions, "partitions", 0, "grow the topic to `N` partitions")
-	alter.Flags().IntVar(&replicas, "replicas", 0, "grow the topic to `N` copies of each partition")
-	alter.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`; may repeat")
+	alter.Flags().IntVar(&replicas, "replicas", 0, "change the replication factor to `N`")
+	alter.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`; repeatable")
 	completeSetFlag(alter, false)
 	alter.DisableFlagsInUseLine = true
 	return alter

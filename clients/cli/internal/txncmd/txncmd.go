@@ -30,22 +30,24 @@ func Command(sh *shell.Shell) *cobra.Command {
 	}
 	list.Flags().BoolVar(&cs.all, "all", false, "also list the ids without an open transaction")
 	info := &cobra.Command{
-		Use: "info ID [SERIAL]", Short: "Show a transaction, whom it delays, and its outcome", Args: shell.ArgCount(1, 2),
+		Use: "info ID [SERIAL]", Short: "Show a transaction, what it blocks, and its outcome", Args: shell.ArgCount(1, 2),
 		RunE: cs.withTransaction(cs.describe), ValidArgsFunction: cs.completeID(true), SuggestFor: []string{"describe", "show"},
 		Example: "  trunkline transaction info billing-1\n  trunkline transaction info billing-1 17",
 	}
 	abort := &cobra.Command{
 		Use: "abort ID [SERIAL] [--dry-run] [--yes]", Short: "Abort a transaction", Args: shell.ArgCount(1, 2),
 		RunE: cs.withTransaction(cs.abort), ValidArgsFunction: cs.completeID(false), SuggestFor: []string{"rm", "cancel", "kill"},
-		Long: "Abort the open transaction of an id, or the one with a serial. Its records are never delivered, and its program gets\n" +
-			"an error. The command fails if the transaction is committed already. It needs the permission produce on the id.\n" +
-			"Between BEGIN and COMMIT, a transaction delays nobody and is not listed; only its serial stops it.\n\n" + shell.AsksHelp,
+		Long: "Abort the open transaction of a transactional ID, or the transaction with the given serial number. Its records are\n" +
+			"never delivered, and its producer gets an error. The command fails if the transaction is already committed. You need\n" +
+			"the produce permission on the transactional ID.\n\n" +
+			"A text-protocol transaction that has not reached COMMIT blocks no readers and is not listed. To abort such a\n" +
+			"transaction, you must give its serial number.\n\n" + shell.AsksHelp,
 		Example: "  trunkline transaction abort billing-1",
 	}
 	cs.destroy.Declare(abort)
 	cmd := shell.Parent("transaction", "Show and abort transactions")
-	cmd.Long = "Show and abort transactions. An open transaction delays all later records of its partitions. Each belongs to a\n" +
-		"transactional id, and the serial counts the transactions of that id."
+	cmd.Long = "Show and abort transactions. An open transaction holds back all later records in its partitions from readers. Each\n" +
+		"transaction belongs to a transactional ID, and has a serial number that counts the transactions of that ID."
 	cmd.SuggestFor = []string{"txn", "tx"}
 	cmd.AddCommand(list, info, abort)
 	return cmd
@@ -73,7 +75,7 @@ func (cs *commands) withTransaction(do func(context.Context, *trunkline.Client, 
 		if len(args) > 1 {
 			serial, err = strconv.ParseInt(args[1], 10, 32)
 			if err != nil || serial < 1 {
-				return shell.Usage("%q is no serial; use a number from 1 on, or leave it out", args[1])
+				return shell.Usage("%q is not a serial; use a number from 1 on, or leave it out", args[1])
 			}
 		}
 		return cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {

@@ -50,7 +50,7 @@ func Violation(format string, args ...any) error {
 
 // TooLarge returns the error for a payload of n bytes.
 func TooLarge(n, limit int) error {
-	return fmt.Errorf("%w: %d bytes with headers, the server takes %d", ErrTooLarge, n, limit)
+	return fmt.Errorf("%w: %d bytes with headers, the server accepts %d", ErrTooLarge, n, limit)
 }
 
 // IsServer reports whether err is an error of the server.

@@ -475,7 +475,7 @@ func (r *requester) handlePart() error {
 			return nil
 		}
 	case errcode.Corrupt:
-		r.reportDamage(a, r.link.Errors.Server(code, "the server says so", true))
+		r.reportDamage(a, r.link.Errors.Server(code, "reported by the server", true))
 		return nil
 	case errcode.UnknownTopic, errcode.TopicDeleted, errcode.UnknownPartition:
 		delete(r.named, a.partition.topic)

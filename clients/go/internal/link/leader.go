@@ -242,7 +242,7 @@ func (l *Leader) failLocked() {
 	l.retryAt = time.Now().Add(l.set.opt.Backoff.Pause(l.failures))
 }
 
-var errIdle = errors.New("the link was idle")
+var errIdle = errors.New("the connection was idle")
 
 // removedSilenceMax is how long a broker that has left the cluster may be silent while requests wait for it. Its machine
 // is probably dead, and without this limit the requests would reach the new leader only after two unanswered PINGs.

@@ -96,7 +96,7 @@ func (m *Member) commitRegularly(s *session) {
 		}
 		ctx, cancel := s.within(m.opt.Session)
 		if err := m.store(ctx, nil); err != nil && !s.link.HasEnded() {
-			m.link.Log.Warn("positions were not committed; will retry", "component", purpose, "group", m.opt.Group, "err", err)
+			m.link.Log.Warn("offsets were not committed; will retry", "component", purpose, "group", m.opt.Group, "err", err)
 		}
 		cancel()
 	}

@@ -253,7 +253,7 @@ func (s *session) giveUp(m mark, err error) {
 	if fault.HasCode(err, errcode.OffsetOutOfRange) {
 		// Records were deleted or truncated, so the position is outside of the log. It is marked as committed, so that
 		// it is not sent again.
-		s.member.link.Log.Warn("position is outside of the log", "component", purpose, "group", s.member.opt.Group,
+		s.member.link.Log.Warn("committed offset is outside the log", "component", purpose, "group", s.member.opt.Group,
 			"topic", m.of.Topic, "partition", m.of.Partition, "offset", m.next, "err", err)
 		s.member.tracker.commit([]mark{m})
 		return

@@ -423,7 +423,7 @@ func (q *queue) evaluateRecords(d *delivery) bool {
 	for n, i := range d.left {
 		c, o := &d.completions[i], &outcomes[n]
 		if o.err == nil && o.ack.Offset < 0 {
-			o.err = t.producer.link.Errors.Server(errcode.UnknownTopic, "topic "+t.name+" does not exist, and publishes do not make it; create it", false)
+			o.err = t.producer.link.Errors.Server(errcode.UnknownTopic, "topic "+t.name+" does not exist, and publishes do not create it; create it", false)
 		}
 		if o.err == nil {
 			d.acknowledged++

@@ -101,7 +101,7 @@ func (q *queue) identify(ctx context.Context) (*identity, error) {
 }
 
 func (p *Producer) noIdentity() *identity {
-	p.link.Log.Debug("the server offers no idempotence; retries can store records twice", "component", "producer")
+	p.link.Log.Debug("the server does not support idempotent producers; retries can store records twice", "component", "producer")
 	return &identity{id: -1, retryAt: time.Now().Add(p.opt.MetadataAge)}
 }
 

@@ -184,7 +184,7 @@ func TestInterruptedLargeLineHasNoKnownOutcome(t *testing.T) {
 	harness.Eventually(t, "both lines are there", func() bool { return strings.HasPrefix(l.Ask("GET t/0@latest"), "+OK t/0@2") })
 	out, code := p.interrupt(t)
 	said := p.err.String()
-	if code != 130 || out != "" || !strings.HasPrefix(said, "1 of 2 records acknowledged (disk), ") || !strings.Contains(said, "\ntrunkline: interrupted: line 2: link ended before the answer, outcome unknown") {
+	if code != 130 || out != "" || !strings.HasPrefix(said, "1 of 2 records acknowledged (disk), ") || !strings.Contains(said, "\ntrunkline: interrupted: line 2: connection closed before the response, outcome unknown") {
 		t.Errorf("exit code %d, %q, it says %q", code, out, said)
 	}
 }

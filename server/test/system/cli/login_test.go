@@ -25,10 +25,10 @@ func TestCommandsUseTLS(t *testing.T) {
 		console.Set(name, value)
 	}
 	console.Play(t, harness.Steps(t, `$ trunkline topic ls
-trunkline: cannot connect to 127.0.0.1:8765: the server's certificate is signed by "CN=test authority …", which this client does not trust; name the certificate of that authority with --ca-file or TRUNKLINE_CA_FILE
+trunkline: cannot connect to 127.0.0.1:8765: the server's certificate is signed by "CN=test authority …", which this client does not trust; name the certificate of that CA with --ca-file or TRUNKLINE_CA_FILE
 [3]
 $ trunkline topic ls --ca-file "$OTHER_CERT"
-trunkline: … that authority is not in …, so name its certificate with --ca-file
+trunkline: … that CA is not in …, so name its certificate with --ca-file
 [3]
 $ trunkline topic ls --ca-file "$KEY"
 trunkline: invalid request: CA file … has no certificate; …

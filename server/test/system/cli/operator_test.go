@@ -89,14 +89,14 @@ func TestHUPTakesAllOrNothingOver(t *testing.T) {
 	harness.Eventually(t, "debug is logged", func() bool { return strings.Contains(s.Stderr(), `"level":"DEBUG"`) })
 
 	reload("topics: {auto_create: true, auto_crate_max: 3}\nlog: {level: loud}\n", refused)
-	for _, want := range []string{"t.yaml:1: unknown key topics.auto_crate_max; did you mean topics.auto_create_max?", "t.yaml:2: log.level "} {
+	for _, want := range []string{"t.yaml:1: unknown option topics.auto_crate_max; did you mean topics.auto_create_max?", "t.yaml:2: log.level "} {
 		harness.Eventually(t, "the log has "+want, func() bool { return strings.Contains(s.Stderr(), want) })
 	}
 	if got := l.Ask("SEND other x"); !strings.HasPrefix(got, "-ERR UNKNOWN_TOPIC") {
 		t.Errorf("half of a faulty file was taken over: %q", got)
 	}
 
-	reload("topics: {auto_create: true}\nlimits: {payload: 2MiB}\n", "configuration not reloaded, because these keys need a restart; nothing was changed")
+	reload("topics: {auto_create: true}\nlimits: {payload: 2MiB}\n", "configuration not reloaded, because these options need a restart; nothing was changed")
 	if !strings.Contains(s.Stderr(), `"keys":"limits.payload"`) {
 		t.Errorf("the log does not name the key:\n%s", s.Stderr())
 	}
@@ -226,7 +226,7 @@ func TestSecondServerSaysThatItTakesOver(t *testing.T) {
 		_ = second.Wait()
 	}()
 	lines := bufio.NewScanner(out)
-	for _, want := range []string{`"msg":"another server uses the data directory; this one will take over when it ends"`, `"msg":"the other server has ended; this one uses the data directory now"`} {
+	for _, want := range []string{`"msg":"another server uses the data directory; this one will take over when that server exits"`, `"msg":"the other server has exited; this one uses the data directory now"`} {
 		if !lines.Scan() || !strings.Contains(lines.Text(), want) {
 			t.Fatalf("it says %q, %v; want %s", lines.Text(), lines.Err(), want)
 		}
@@ -252,7 +252,7 @@ func TestALameDuckIsNotReady(t *testing.T) {
 		}
 		text, err := io.ReadAll(answer.Body)
 		_ = answer.Body.Close()
-		return err == nil && answer.StatusCode == 503 && string(text) == "going down: clients are told to go elsewhere\n"
+		return err == nil && answer.StatusCode == 503 && string(text) == "shutting down: clients are asked to reconnect elsewhere\n"
 	})
 	if code := s.Term(); code != 0 {
 		t.Errorf("it ends with %d", code)
@@ -309,7 +309,7 @@ func TestADamagedPartitionIsRepairedByWhatItsErrorSays(t *testing.T) {
 	if code == "0" || !ok {
 		t.Fatalf("%s [%s]", out, code)
 	}
-	if out, code := console.Run(t, "cd "+s.Data+" && "+command); code != "0" || !strings.Contains(out, "lost are offsets 1 to 1: ") {
+	if out, code := console.Run(t, "cd "+s.Data+" && "+command); code != "0" || !strings.Contains(out, "lost offsets 1 to 1: ") {
 		t.Fatalf("$ %s\n%s [%s]", command, out, code)
 	}
 	harness.Eventually(t, "it is served again, without a restart", func() bool {

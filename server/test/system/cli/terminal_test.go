@@ -171,7 +171,7 @@ func TestWatchedLagIsRedrawnOnTerminalsOnly(t *testing.T) {
 	l := s.Dial()
 	l.Ask("SEND t x")
 	l.Ask("GROUP CREATE g")
-	const table, clear = "t/0        none    0         1", "\x1b[H\x1b[J"
+	const table, clear = "t/0        none    0          1", "\x1b[H\x1b[J"
 	term := onTerminal(t, s, nil, "group", "lag", "g", "--watch", "--interval", "100ms")
 	term.waitFor(t, "g: lag 0 records")
 	if got, code := harness.NewConsole(t, s.Client).Run(t, "trunkline group seek g t@earliest"); code != "0" {
