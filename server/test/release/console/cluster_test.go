@@ -30,7 +30,7 @@ func TestAnyBrokerShowsTheCluster(t *testing.T) {
 		b = newTab(t, s)
 		b.open("/topics/orders", "40 records, newest first")
 		b.open("/groups/billing/seek?to=latest")
-		b.follow("Move the position", "Lag 0 records")
+		b.follow("Reset offsets", "Lag 0 records")
 		b.open("/connections", "till")
 		b.open("/plugins", "Broker 1", "Broker 2")
 		b.open("/brokers", "2 of 2", "controller", first.Client, second.Client)

@@ -58,7 +58,7 @@ func TestAddUsersAndRules(t *testing.T) {
 	s := harness.Start(t)
 	b := newTab(t, s)
 	b.open("/users")
-	b.follow("Add user", "turns logins on")
+	b.follow("Add user", "enables authentication")
 	b.looksWhole("new-user")
 	b.fill("name", "root")
 	b.fill("password", "tea time")

@@ -231,11 +231,11 @@ func seek(b *tab, s shop) {
 	b.fill("to", "latest")
 	b.follow("Preview", "skips", "Nothing has changed yet")
 	s.admin.order("payments", 30, 2) // the preview has not skipped these
-	b.follow("Move the position", "The position was moved", "Lag 2 records")
+	b.follow("Reset offsets", "The offsets were reset", "Lag 2 records")
 
 	b.open("/groups/billing/seek?to=latest")
 	b.press("Interrupt the group's 1 member")
-	b.follow("Move the position", "Lag 0 records")
+	b.follow("Reset offsets", "Lag 0 records")
 }
 
 func redrive(b *tab, s shop) {

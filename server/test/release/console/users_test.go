@@ -51,7 +51,7 @@ func TestUserWithFewPermissions(t *testing.T) {
 		b.lacks("secret", "two euros")
 	}
 	b.looksWhole("forbidden")
-	b.open("/topics/orders/settings", "you need the permission alter")
+	b.open("/topics/orders/settings", "you need the alter permission")
 	b.open("/topics/orders/alter?set.sync=never")
 	b.follow("Apply changes", "Not allowed")
 	b.open("/topics/orders/publish")

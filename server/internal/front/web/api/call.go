@@ -144,7 +144,7 @@ type settings []string
 func (s *settings) UnmarshalJSON(text []byte) error {
 	in := json.NewDecoder(bytes.NewReader(text))
 	if first, _ := in.Token(); first != json.Delim('{') {
-		return errors.New("settings is no object")
+		return errors.New("settings is not an object")
 	}
 	for in.More() {
 		key, err := in.Token()
@@ -163,7 +163,7 @@ func (s *settings) UnmarshalJSON(text []byte) error {
 			value = strings.Join(list, ",")
 		}
 		if err != nil || raw[0] == '{' || raw[0] == 'n' {
-			return fmt.Errorf("the setting %.64q is no text, number, boolean or list of texts", key)
+			return fmt.Errorf("the setting %.64q is not a text, number, boolean or list of texts", key)
 		}
 		*s = append(*s, fmt.Sprint(key, "=", value))
 	}

@@ -3,9 +3,9 @@ info:
   title: Trunkline HTTP API
   version: "1"
   description: |
-    Publishes and reads records, and manages topics, consumer groups and the cluster. Every broker answers for the
-    whole cluster. docs/guides/http.md has examples and the limits, and protocol/ADMIN.md explains the fields of the answers.
-    Later versions may add fields to answers. Unknown parameters and fields in requests are refused.
+    Publishes and reads records, and manages topics, consumer groups and the cluster. Every broker serves the
+    whole cluster. docs/guides/http.md has examples and the limits, and protocol/ADMIN.md explains the response fields.
+    Later versions may add fields to responses. Unknown parameters and fields in requests are rejected.
 servers: [{url: /}]
 security: [{password: []}, {token: []}, {}]
 paths:
@@ -22,14 +22,14 @@ paths:
     post:
       operationId: publish
       tags: [records]
-      summary: Publish the body as one record or as one for each line, and wait until it is stored. Creates a missing topic
+      summary: Publish the body as one record or as one record per line, and wait until it is stored. Creates a missing topic
       parameters:
         - {name: key, in: query, schema: {type: string}, description: "The key of the record."}
-        - {name: partition, in: query, schema: {type: integer, minimum: 0}, description: "Without it, the key or the server chooses."}
-        - {name: id, in: query, schema: {type: string}, description: "A message id. A record with the id of a recent one is not stored again."}
+        - {name: partition, in: query, schema: {type: integer, minimum: 0}, description: "The partition. If omitted, the record key or the server determines it."}
+        - {name: id, in: query, schema: {type: string}, description: "A message ID for deduplication. A record with the same ID as a recent record is not stored again."}
         - {name: header, in: query, schema: {type: array, items: {type: string}}, description: "A header of the record, as 'Name: value'. May be repeated."}
-        - {name: lines, in: query, schema: {type: boolean}, description: "Each line of the body is the value of a record. The answer is Receipts."}
-        - {name: records, in: query, schema: {type: boolean}, description: "Each line is a Record, of which only the value is required. The answer is Receipts."}
+        - {name: lines, in: query, schema: {type: boolean}, description: "Each line of the body is the value of a record. The response is Receipts."}
+        - {name: records, in: query, schema: {type: boolean}, description: "Each line is a Record, of which only the value is required. The response is Receipts."}
       requestBody:
         description: The value, whatever the content type is. With the headers it has at most limits.payload bytes. Lines may have 8 MiB together.
         content: {application/octet-stream: {schema: {type: string, format: binary}}}
@@ -41,12 +41,12 @@ paths:
       tags: [records]
       summary: Read, search or follow records
       parameters:
-        - {name: from, in: query, schema: {type: string}, description: "Where to begin in each partition: earliest, latest, an offset such as 17, -10 for the last ten, a span such as 1h, or a time in RFC 3339. Also the next of a page. The default is earliest, and for a stream latest."}
+        - {name: from, in: query, schema: {type: string}, description: "Where to begin in each partition: earliest, latest, an offset such as 17, -10 for the last ten, a duration such as 1h, or a time in RFC 3339. You can also pass the next field of the previous page. The default is earliest, and for a stream latest."}
         - {$ref: "#/components/parameters/partition"}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1}, description: "Records at most. For a page the default is 100 and the maximum 10000. A stream has no default."}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1}, description: "Maximum number of records. For a page the default is 100 and the maximum 10000. A stream has no default."}
         - {name: key, in: query, schema: {type: string}, description: "Only records with this key."}
-        - {name: text, in: query, schema: {type: string}, description: "Only records with this text in their key, their value or the value of a header. Case matters."}
-        - {name: follow, in: query, schema: {type: boolean}, description: "Answer with server-sent events, as with 'Accept: text/event-stream'."}
+        - {name: text, in: query, schema: {type: string}, description: "Only records with this text in their key, their value or the value of a header. The search is case-sensitive."}
+        - {name: follow, in: query, schema: {type: boolean}, description: "Respond with server-sent events, as with 'Accept: text/event-stream'."}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: "Resumes a stream, in place of from."}
       responses:
         "200":
@@ -105,7 +105,7 @@ paths:
       summary: Find the offsets of a position
       parameters:
         - {$ref: "#/components/parameters/partition"}
-        - {name: at, in: query, schema: {type: string}, description: "A position: earliest, latest, an offset such as 17, -10 for the last ten, a span such as 1h, or a time in RFC 3339. The default is latest."}
+        - {name: at, in: query, schema: {type: string}, description: "A position: earliest, latest, an offset such as 17, -10 for the last ten, a duration such as 1h, or a time in RFC 3339. The default is latest."}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Offsets"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -123,9 +123,9 @@ paths:
     get:
       operationId: listSchedules
       tags: [topics]
-      summary: List the messages of a stream that wait for their time
+      summary: List the scheduled messages of a stream
       parameters:
-        - {name: from, in: query, schema: {type: integer, format: int64}, description: The next of the previous page.}
+        - {name: from, in: query, schema: {type: integer, format: int64}, description: The next field of the previous page.}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Schedules"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -146,7 +146,7 @@ paths:
       summary: Delete the records of a partition before a position
       parameters:
         - {name: partition, in: query, required: true, schema: {type: integer, minimum: 0}, description: "The partition."}
-        - {name: before, in: query, required: true, schema: {type: string}, description: "A position: earliest, latest, an offset such as 17, -10 for the last ten, a span such as 1h, or a time in RFC 3339."}
+        - {name: before, in: query, required: true, schema: {type: string}, description: "A position: earliest, latest, an offset such as 17, -10 for the last ten, a duration such as 1h, or a time in RFC 3339."}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Trimmed"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -195,7 +195,7 @@ paths:
     delete:
       operationId: deleteGroup
       tags: [groups]
-      summary: Delete a group and its positions
+      summary: Delete a group and its committed offsets
       parameters:
         - {$ref: "#/components/parameters/force"}
       responses:
@@ -206,7 +206,7 @@ paths:
     get:
       operationId: getLag
       tags: [groups]
-      summary: Show the positions of a group, and how far it is behind
+      summary: Show the committed offsets and the lag of a group
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Lag"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -215,7 +215,7 @@ paths:
     post:
       operationId: seekGroup
       tags: [groups]
-      summary: Move positions of a group
+      summary: Reset the committed offsets of a group
       parameters:
         - {$ref: "#/components/parameters/dry_run"}
         - {$ref: "#/components/parameters/force"}
@@ -228,7 +228,7 @@ paths:
     post:
       operationId: redriveGroup
       tags: [groups]
-      summary: Make a group receive its dead letters again
+      summary: Redeliver the dead letters of a group
       parameters:
         - {$ref: "#/components/parameters/dry_run"}
       responses:
@@ -260,7 +260,7 @@ paths:
     post:
       operationId: abortTransaction
       tags: [transactions]
-      summary: Abort a transaction unless it is decided
+      summary: Abort a transaction unless it is already committed or aborted
       parameters:
         - {$ref: "#/components/parameters/serial"}
       responses:
@@ -270,7 +270,7 @@ paths:
     get:
       operationId: listBuckets
       tags: [buckets]
-      summary: List the buckets that the user may describe
+      summary: List the key-value stores and JetStream object stores that the user may describe
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Buckets"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -279,7 +279,7 @@ paths:
     get:
       operationId: listKeys
       tags: [buckets]
-      summary: List keys with the beginnings of their values
+      summary: List keys with a preview of their values
       parameters:
         - {$ref: "#/components/parameters/prefix"}
         - {$ref: "#/components/parameters/after"}
@@ -294,7 +294,7 @@ paths:
       tags: [buckets]
       summary: Show the whole value of a key
       parameters:
-        - {name: revision, in: query, schema: {type: integer, format: int64}, description: The default is the present value.}
+        - {name: revision, in: query, schema: {type: integer, format: int64}, description: The default is the current value.}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Entry"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -312,7 +312,7 @@ paths:
     get:
       operationId: listFiles
       tags: [buckets]
-      summary: List the objects of a bucket
+      summary: List the objects in a JetStream object store
       parameters:
         - {$ref: "#/components/parameters/prefix"}
         - {$ref: "#/components/parameters/after"}
@@ -333,7 +333,7 @@ paths:
     get:
       operationId: listTieredTopics
       tags: [tier]
-      summary: List the topics in the bucket of tiered storage
+      summary: List the topics in object storage
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopics"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -342,7 +342,7 @@ paths:
     post:
       operationId: attachTopic
       tags: [tier]
-      summary: Serve a topic from that bucket for readers
+      summary: Attach a topic from object storage as read-only
       parameters:
         - {name: as, in: query, schema: {type: string}, description: The name of the topic in this cluster.}
       responses:
@@ -353,7 +353,7 @@ paths:
     post:
       operationId: releaseTopic
       tags: [tier]
-      summary: End the writes to a tiered topic, and upload all its records
+      summary: Stop writes to a tiered topic, and upload all its records
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopic"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -362,10 +362,10 @@ paths:
     post:
       operationId: takeOverTopic
       tags: [tier]
-      summary: Make this cluster the owner of a topic in that bucket
+      summary: Make this cluster the owner of a topic in object storage
       parameters:
         - {name: as, in: query, schema: {type: string}, description: The name of the topic in this cluster.}
-        - {name: discard_local, in: query, schema: {type: boolean}, description: Set the local logs aside if they differ from the bucket.}
+        - {name: discard_local, in: query, schema: {type: boolean}, description: Set the local logs aside if they differ from object storage.}
         - {name: dry_run, in: query, schema: {type: boolean}, description: Only report the effects.}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopic"}}}}
@@ -398,7 +398,7 @@ paths:
     patch:
       operationId: alterUser
       tags: [users]
-      summary: Change the logins or quotas of a user
+      summary: Change the credentials or quotas of a user
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/UserChange"}}}}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/User"}}}}
@@ -442,7 +442,7 @@ paths:
     get:
       operationId: getCluster
       tags: [cluster]
-      summary: Show the brokers, their problems, and the partitions that lack replicas
+      summary: Show the brokers, their problems, and the under-replicated partitions
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Cluster"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -450,7 +450,7 @@ paths:
     get:
       operationId: listMoves
       tags: [cluster]
-      summary: List the pending moves of replicas
+      summary: List the pending replica moves
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/ReplicaMoves"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -481,7 +481,7 @@ paths:
       summary: Move all replicas away from a broker
       parameters:
         - {$ref: "#/components/parameters/dry_run"}
-        - {name: fewer_racks, in: query, schema: {type: boolean}, description: "The copies of a partition may end up in fewer racks."}
+        - {name: fewer_racks, in: query, schema: {type: boolean}, description: "The replicas of a partition may end up in fewer racks."}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/ReplicaMoves"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -502,7 +502,7 @@ paths:
       tags: [cluster]
       summary: List the plugins of a broker
       parameters:
-        - {name: broker, in: query, schema: {type: integer, minimum: 0}, description: "The default is the broker that answers."}
+        - {name: broker, in: query, schema: {type: integer, minimum: 0}, description: "The default is the broker that handles the request."}
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Plugins"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -510,7 +510,7 @@ paths:
     get:
       operationId: listBridges
       tags: [cluster]
-      summary: List the bridges of the broker that answers
+      summary: List the bridges of the broker that handles the request
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Bridges"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -533,15 +533,15 @@ components:
     key: {name: key, in: path, required: true, schema: {type: string}}
     file: {name: file, in: path, required: true, schema: {type: string}}
     user: {name: user, in: path, required: true, schema: {type: string}}
-    prefix: {name: prefix, in: query, schema: {type: string}, description: Only names with this beginning.}
-    after: {name: after, in: query, schema: {type: string}, description: The next of the previous page.}
+    prefix: {name: prefix, in: query, schema: {type: string}, description: Only names with this prefix.}
+    after: {name: after, in: query, schema: {type: string}, description: The next field of the previous page.}
     names: {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000}, description: Names at most.}
     transaction: {name: id, in: path, required: true, schema: {type: string}}
     serial: {name: serial, in: query, schema: {type: integer, minimum: 1}, description: The default is the newest transaction.}
     broker: {name: broker, in: path, required: true, schema: {type: integer, minimum: 0}}
     partition: {name: partition, in: query, schema: {type: integer, minimum: 0}, description: The default is all partitions.}
     dry_run: {name: dry_run, in: query, schema: {type: boolean}, description: Show the result and change nothing.}
-    force: {name: force, in: query, schema: {type: boolean}, description: Also if the group has members.}
+    force: {name: force, in: query, schema: {type: boolean}, description: Proceed even if the group has members.}
   responses:
     Error:
       description: A failure. Its status follows from its code.
@@ -557,7 +557,7 @@ components:
         message: {type: string}
         hint: {type: string, description: What to do. May be empty.}
         retriable: {type: boolean, description: The same request may succeed later.}
-        outcome: {type: string, enum: [definite, unknown], description: "After unknown, the request may have had its effect."}
+        outcome: {type: string, enum: [definite, unknown], description: "If unknown, the request may have taken effect."}
     Receipt:
       type: object
       required: [topic, partition, offset, durability, duplicate]
@@ -677,7 +677,7 @@ components:
         users: {type: array, items: {$ref: "#/components/schemas/User"}}
     User:
       type: object
-      description: Only the answer that creates a token has new_token.
+      description: Only the response that creates a token has new_token.
       required: [name, admin, logins, rules]
       properties:
         name: {type: string}
@@ -692,7 +692,7 @@ components:
         new_token: {type: string}
     UserChange:
       type: object
-      description: Only a new user has a name here. An empty text removes a login.
+      description: Only a new user has a name here. An empty string removes a credential.
       properties:
         name: {type: string}
         admin: {type: boolean}
@@ -753,10 +753,10 @@ components:
       required: [records, next, scanned, remaining]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}, description: "By partition, and then by offset."}
-        next: {type: string, description: The value of from that continues., example: "0@17,1@5"}
-        scanned: {type: integer, format: int64, description: Records that were looked at.}
+        next: {type: string, description: Pass this value as from to read the next page., example: "0@17,1@5"}
+        scanned: {type: integer, format: int64, description: Records that were scanned.}
         remaining: {type: integer, format: int64, description: Offsets between next and the end. 0 means that everything was read.}
-        warnings: {type: array, items: {$ref: "#/components/schemas/Fault"}, description: Damaged or deleted records that were skipped.}
+        warnings: {type: array, items: {$ref: "#/components/schemas/Fault"}, description: Corrupt or deleted records that were skipped.}
     Settings:
       type: object
       description: Settings of docs/reference/settings.md.
@@ -781,7 +781,7 @@ components:
       additionalProperties: false
       properties:
         to: {type: array, items: {type: string}, description: Addresses with positions., example: [orders@earliest, refunds/0@17]}
-        from: {type: string, description: A group whose positions are copied.}
+        from: {type: string, description: A group whose committed offsets are copied.}
     Named:
       type: object
       required: [name]
@@ -839,7 +839,7 @@ components:
         settled: {type: boolean}
         kafka:
           type: object
-          description: Only while members use Kafka's protocol.
+          description: Only while members use the Kafka protocol.
           properties:
             state: {type: string}
             protocol_type: {type: string}
@@ -970,12 +970,12 @@ components:
         hidden: {type: integer, format: int64, description: Transaction markers and aborted records below high_watermark.}
         tier:
           type: object
-          description: Where the records of a tiered partition are. Only for a single topic, and if the leader answers.
+          description: Where the records of a tiered partition are. Only for a single topic, and if the leader responds.
           required: [local_start, local_bytes, uploaded_end, remote_bytes, objects, backlog_bytes, backlog_seconds]
           properties:
             local_start: {type: integer, format: int64}
             local_bytes: {type: integer, format: int64}
-            uploaded_end: {type: integer, format: int64, description: It is -1 until the leader has read the bucket.}
+            uploaded_end: {type: integer, format: int64, description: It is -1 until the leader has read the manifest from object storage.}
             remote_bytes: {type: integer, format: int64}
             objects: {type: integer}
             backlog_bytes: {type: integer, format: int64}

@@ -100,7 +100,7 @@ var routes = []route{
 	{"/buckets/{name}/files", "files", "/buckets", "Bucket", false, (*visit).files},
 	{"/buckets/{name}/file", "", "/buckets", "File", false, (*visit).file},
 	{"/brokers", "brokers", "/brokers", "Brokers", false, (*visit).brokers},
-	{"/moves", "moves", "/moves", "Moves of replicas", false, (*visit).moves},
+	{"/moves", "moves", "/moves", "Replica moves", false, (*visit).moves},
 	{"/plugins", "plugins", "/plugins", "Plugins", false, (*visit).plugins},
 	{"/bridges", "bridges", "/bridges", "Bridges", false, (*visit).bridges},
 	{"/connections", "connections", "/connections", "Connections", false, (*visit).connections},
@@ -113,7 +113,7 @@ var routes = []route{
 var results = map[string]string{
 	"create": "The topic was created.", "alter": "The settings were changed.", "delete": "The topic was deleted.",
 	"publish": "The record was stored.", "duplicate": "The topic has a record with this id already, so nothing was stored.",
-	"seek": "The position was moved.", "redrive": "The group receives its dead letters again.",
+	"seek": "The offsets were reset.", "redrive": "The group receives its dead letters again.",
 	"rules": "The rules were changed.",
 }
 

@@ -208,7 +208,7 @@ func (v *visit) seek(g answer.GroupInfo) *errcode.Error {
 func (v *visit) move(group string, addresses []string) *errcode.Error {
 	const hint = "open the preview again"
 	if len(addresses) == 0 {
-		return errcode.New(errcode.BadArgs, "the form has no positions", hint)
+		return errcode.New(errcode.BadArgs, "the form has no offsets", hint)
 	}
 	r := request.Seek{Name: group, Force: v.r.PostForm.Has("force")}
 	if err := r.AddAddresses(addresses, hint); err != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestHintsNameCommandsAndPaths(t *testing.T) {
-	for want, err := range map[string]*errcode.Error{"look with trunkline topic ls": request.UnknownTopic("a"), "begin with /v1": errNoPage} {
+	for want, err := range map[string]*errcode.Error{"check with trunkline topic ls": request.UnknownTopic("a"), "begin with /v1": errNoPage} {
 		page := httptest.NewRecorder()
 		new(console).refuse(page, httptest.NewRequest("GET", "/", nil), err)
 		if !strings.Contains(page.Body.String(), want) {

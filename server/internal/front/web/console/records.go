@@ -21,7 +21,7 @@ func parsePartition(text string) (*partition.ID, *errcode.Error) {
 	}
 	id, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no partition", request.Clip(text)), "partitions are numbered from 0")
+		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a partition", request.Clip(text)), "partitions are numbered from 0")
 	}
 	return new(partition.ID(id)), nil
 }

@@ -112,10 +112,10 @@ func (s *stream) tail() (update, *errcode.Error) {
 			pause = max(pause, min(tailRest*time.Since(begin), tailPauseMax))
 		}
 		if backoff.Sleep(s.r.Context(), pause) != nil {
-			return update{End: "The login has ended, or the server is going down."}, nil
+			return update{End: "Your session has ended, or the server is shutting down."}, nil
 		}
 	}
-	return update{End: "The login has ended."}, nil
+	return update{End: "Your session has ended."}, nil
 }
 
 func tailStatus(arrived, skipped int64, w window) string {

@@ -101,7 +101,7 @@ func (t topicRow) Retention() string {
 	if kept := t.setting("retention.time"); kept != "-1" {
 		return kept
 	}
-	return "for ever"
+	return "forever"
 }
 
 func (t topicRow) setting(key string) string { return fmt.Sprint(cmp.Or(t.Settings[key], "")) }

@@ -33,11 +33,11 @@ type Writes struct {
 func NewWrites() *Writes {
 	return &Writes{
 		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "trunkline_write_seconds", Help: "Time to write and sync a group of records of one partition.",
+			Name: "trunkline_write_seconds", Help: "Time to write and fsync a group of records in one partition.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16), // 0.1 ms to 3 s
 		}),
 		syncs: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "trunkline_sync_seconds", Help: "Time of one sync of a log to the disk.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
+			Name: "trunkline_sync_seconds", Help: "Duration of one fsync of a log.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 		}),
 		bytes:   prometheus.NewCounter(prometheus.CounterOpts{Name: "trunkline_written_bytes_total", Help: "Bytes of record batches written to logs."}),
 		records: prometheus.NewCounter(prometheus.CounterOpts{Name: "trunkline_written_records_total", Help: "Records written to logs."}),
@@ -69,16 +69,16 @@ var bridgeLabels = []string{"bridge", "direction", "from", "to"}
 
 // The metrics. None has a label for partitions or clients, because there can be too many.
 var (
-	buildInfo       = desc("build_info", "1, with the version of the server.", "version")
-	up              = desc("ready", "1 if the broker serves, as in /readyz.")
+	buildInfo       = desc("build_info", "Always 1. The label contains the server version.", "version")
+	up              = desc("ready", "1 if the broker is ready, as reported by /readyz.")
 	connections     = desc("connections", "Open client connections.")
 	connectionsAll  = desc("connections_total", "Client connections since the start.")
 	subscriptions   = desc("subscriptions", "Subscriptions of all clients.")
 	pendingBytes    = desc("pending_bytes", "Bytes that wait to be sent to clients.")
 	slowConsumers   = desc("slow_consumers_total", "Clients that were disconnected because they did not read live messages.")
-	kafkaRequests   = desc("kafka_requests_total", "Requests of Kafka's protocol. Only with kafka.listen.", "request")
-	kafkaClosed     = desc("kafka_refused_connections_total", "Connections of Kafka's clients that the server has closed, because of their input or a limit. Only with kafka.listen.")
-	failedLogins    = desc("failed_logins_total", "Logins that have failed.")
+	kafkaRequests   = desc("kafka_requests_total", "Kafka protocol requests. Only with kafka.listen.", "request")
+	kafkaClosed     = desc("kafka_refused_connections_total", "Connections of Kafka clients that the server has closed, because of their input or a limit. Only with kafka.listen.")
+	failedLogins    = desc("failed_logins_total", "Failed authentication attempts.")
 	refusals        = desc("refused_requests_total", "Requests that lacked a permission, and connections above the quota of their user.")
 	quotaWaits      = desc("quota_wait_seconds_total", "Time that the connections of a user have waited for its quota.", "user")
 	messagesIn      = desc("received_messages_total", "Records and messages that clients have published one by one.")
@@ -88,32 +88,32 @@ var (
 	topics          = desc("topics", "Topics.")
 	partitions      = desc("partitions", "Partitions that this broker leads by state: online, offline, or opening after a start.", "state")
 	storedBytes     = desc("stored_bytes", "Size of all logs that are open.")
-	cleanerPasses   = desc("cleaner_passes_total", "Passes of the cleaner that have ended without an error.")
-	cleanerFailures = desc("cleaner_failures_total", "Passes of the cleaner that have failed.")
+	cleanerPasses   = desc("cleaner_passes_total", "Compaction passes that have succeeded.")
+	cleanerFailures = desc("cleaner_failures_total", "Compaction passes that have failed.")
 	cleanerRead     = desc("cleaner_read_bytes_total", "Bytes that the cleaner has read from logs.")
 	cleanerFreed    = desc("cleaner_freed_bytes_total", "Disk space that the cleaner has freed.")
 	cleanerDirty    = desc("cleaner_dirty_bytes", "Bytes of compacted topics that wait for the cleaner, and the estimated size of removed messages.")
-	brokerUp        = desc("broker_up", "1 if this broker can reach the other one. Only in a cluster.", "broker")
+	brokerUp        = desc("broker_up", "1 if this broker can reach the other broker. Only in a cluster.", "broker")
 	metadataUp      = desc("metadata_up", "1 if topics can be created and changed. Only in a cluster.")
 	underReplicated = desc("under_replicated_partitions", "Partitions of the cluster with a replica that is down or not in sync. Only in a cluster.")
 	belowMinInSync  = desc("below_min_insync_partitions", "Partitions of the cluster with fewer running in-sync replicas than min.insync. Only in a cluster.")
 	moving          = desc("moving_partitions", "Partitions of the cluster whose replicas move to other brokers. Only in a cluster.")
 	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a running leader. Only in a cluster.")
-	damaged         = desc("damaged_replicas", "Replicas of this broker with damage that could not be repaired. Only in a cluster.")
+	damaged         = desc("damaged_replicas", "Replicas of this broker with corruption that could not be repaired. Only in a cluster.")
 	problems        = desc("problems", "Problems of this broker that need an operator, or the logs that have them; see CLUSTER INFO.", "kind")
-	certificateDue  = desc("certificate_renewal_timestamp_seconds", "When the renewal of the file of this configuration key is overdue.", "key")
-	certificateEnd  = desc("certificate_expiry_timestamp_seconds", "When the first certificate expires in the file of this configuration key.", "key")
+	certificateDue  = desc("certificate_renewal_timestamp_seconds", "Time at which the certificate file in this configuration option becomes overdue for renewal.", "key")
+	certificateEnd  = desc("certificate_expiry_timestamp_seconds", "Earliest expiry time of the certificates in the file that this configuration option names.", "key")
 	pluginUp        = desc("plugin_up", "1 if the plugin is ready.", "kind", "name")
-	pluginRestarts  = desc("plugin_restarts_total", "Starts of the plugin after the first one.", "kind", "name")
+	pluginRestarts  = desc("plugin_restarts_total", "Restarts of the plugin.", "kind", "name")
 	groupMembers    = desc("group_members", "Connected members of the consumer group.", "group")
-	groupGivenUp    = desc("group_given_up_records_total", "Records that the consumer group has given up, because they have failed.", "group")
+	groupGivenUp    = desc("group_given_up_records_total", "Records that the consumer group has given up on, because they have failed.", "group")
 	groupSkipped    = desc("group_skipped_records_total", "Records that were deleted before the consumer group read them.", "group")
 	groupLag        = desc("group_lag_records", "Records that the consumer group has not processed.", "group")
 	bridgeUp        = desc("bridge_up", "1 if the import or export copies messages. Absent while it is on standby.", bridgeLabels...)
 	bridgeStandby   = desc("bridge_standby", "1 if another process runs the import or export.", bridgeLabels...)
 	bridgeGivenUp   = desc("bridge_given_up_total", "Messages that can never be copied, and were stored as dead letters.", bridgeLabels...)
 	bridgeMessages  = desc("bridge_messages_total", "Messages that were copied and acknowledged.", bridgeLabels...)
-	bridgeBytes     = desc("bridge_bytes_total", "Size of the payloads of these messages.", bridgeLabels...)
+	bridgeBytes     = desc("bridge_bytes_total", "Payload bytes of the messages that were copied and acknowledged.", bridgeLabels...)
 	bridgeLag       = desc("bridge_lag_messages", "Messages that wait to be copied.", bridgeLabels...)
 	bridgeLooped    = desc("bridge_looped_total", "Messages that were not copied, because they had passed the bridge before.", bridgeLabels...)
 	bridgeDropped   = desc("bridge_dropped_total", "Messages of core subjects that were lost.", bridgeLabels...)

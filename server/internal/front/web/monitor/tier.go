@@ -3,20 +3,20 @@ package monitor
 import "github.com/trunkline-mq/trunkline/server/internal/service"
 
 var (
-	tierUp        = desc("tier_up", "0 if requests to the bucket of tiered storage fail. Only with tier.url.")
-	tierRequests  = desc("tier_requests_total", "Requests to the bucket: get, put, list or delete.", "kind")
-	tierErrors    = desc("tier_errors_total", "Requests to the bucket that have failed or timed out.", "kind")
-	tierBytes     = desc("tier_transferred_bytes_total", "Bytes of objects that were read from the bucket or sent to it.", "kind")
-	tierCache     = desc("tier_cache_bytes", "Memory for records that were read from the bucket.")
+	tierUp        = desc("tier_up", "0 if requests to object storage fail. Only with tier.url.")
+	tierRequests  = desc("tier_requests_total", "Requests to object storage: get, put, list or delete.", "kind")
+	tierErrors    = desc("tier_errors_total", "Requests to object storage that have failed or timed out.", "kind")
+	tierBytes     = desc("tier_transferred_bytes_total", "Bytes of objects that were read from object storage or sent to it.", "kind")
+	tierCache     = desc("tier_cache_bytes", "Memory for records that were read from object storage.")
 	tierDeletions = desc("tier_pending_deletions", "Deleted topics whose objects are still in the bucket. Only the controller counts them.")
 
 	tierLocal      = desc("tier_local_bytes", "Size on disk of the partitions of the tiered topic that this broker leads.", "topic")
-	tierRemote     = desc("tier_remote_bytes", "Size of these partitions in the bucket. Absent while it is unknown.", "topic")
-	tierObjects    = desc("tier_objects", "Objects with the records of these partitions. Absent while it is unknown.", "topic")
-	tierBacklog    = desc("tier_backlog_bytes", "Size of the closed segments of these partitions that wait for their upload.", "topic")
-	tierBacklogAge = desc("tier_backlog_seconds", "How long the oldest of these segments has waited at this leader.", "topic")
-	tierFailing    = desc("tier_failing_partitions", "Those of these partitions for which TOPIC INFO shows an error of tiering.", "topic")
-	tierAttached   = desc("tier_attached", "1 if the tiered topic is only read from the bucket.", "topic")
+	tierRemote     = desc("tier_remote_bytes", "Size in object storage of the topic's partitions that this broker leads. Absent while it is unknown.", "topic")
+	tierObjects    = desc("tier_objects", "Objects that hold the records of the topic's partitions that this broker leads. Absent while it is unknown.", "topic")
+	tierBacklog    = desc("tier_backlog_bytes", "Size of the topic's closed segments that this broker has yet to upload.", "topic")
+	tierBacklogAge = desc("tier_backlog_seconds", "How long the topic's oldest segment has been waiting for upload at this leader.", "topic")
+	tierFailing    = desc("tier_failing_partitions", "Partitions of the topic that this broker leads and for which TOPIC INFO shows a tiering error.", "topic")
+	tierAttached   = desc("tier_attached", "1 if the tiered topic is attached read-only from object storage.", "topic")
 )
 
 // tier adds the metrics of tiered storage.

@@ -187,12 +187,12 @@ func (l *Log) prepare(m Message) (address.Address, *service.Message, *errcode.Er
 func addressOf(topic string, id *partition.ID) (address.Address, *errcode.Error) {
 	addr := address.ParseLiteral([]byte(topic))
 	if !address.ValidSubject(topic) && address.ValidTopic(topic) != nil || len(topic) > address.TopicBytesMax {
-		return addr, errcode.New(errcode.BadName, fmt.Sprintf("%q is no name of a topic or subject", request.Clip(topic)),
-			fmt.Sprintf("join words with single dots, without blanks, in at most %d bytes", address.TopicBytesMax))
+		return addr, errcode.New(errcode.BadName, fmt.Sprintf("%q is not a valid topic or subject name", request.Clip(topic)),
+			fmt.Sprintf("join words with single dots, without spaces, in at most %d bytes", address.TopicBytesMax))
 	}
 	if id != nil {
 		if addr.Partition = *id; *id < 0 {
-			return addr, errcode.New(errcode.BadAddress, fmt.Sprintf("%d is no partition", *id), "partitions are numbered from 0")
+			return addr, errcode.New(errcode.BadAddress, fmt.Sprintf("%d is not a partition", *id), "partitions are numbered from 0")
 		}
 	}
 	return addr, nil
