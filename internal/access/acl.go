@@ -123,7 +123,7 @@ func (u *User) CheckLifted(deleted Rule) *errcode.Error {
 			continue
 		}
 		if _, isVisible := r.ACL(); !isVisible || !deleted.Action.isKafkas() {
-			return errcode.New(errcode.BadArgs, fmt.Sprintf("the rule to %.256s may limit the one to %.256s, and Kafka's ACLs cannot express both", deleted, r),
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("the rule to %.256s may limit the one to %.256s, and Kafka ACLs cannot express both", deleted, r),
 				fmt.Sprintf("no rule of user %s was deleted; first delete one of these with trunkline acl rm", u.Name))
 		}
 	}

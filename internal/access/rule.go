@@ -36,7 +36,7 @@ func ParseActions(list string) (all []Action, _ *errcode.Error) {
 			if meant := typo.Nearest(name, ActionNames, 2); meant != "" {
 				hint = "did you mean " + meant + "?"
 			}
-			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is no action", name), hint)
+			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is not an action", name), hint)
 		}
 		all = append(all, Action(name))
 	}
@@ -108,7 +108,7 @@ func ParseResource(text string) (Resource, *errcode.Error) {
 	case kind == "topic" && address.ValidSubject(name), isNamedLikeGroup(kind) && isGroupPattern(name):
 		return Resource{Kind: kind, Name: name}, nil
 	}
-	return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is no resource", text),
+	return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is not a resource", text),
 		"use topic:orders, topic:orders.>, group:NAME, group:orders:>, group:>, transaction:NAME or cluster")
 }
 

@@ -16,7 +16,7 @@ var local = &User{Name: Local, Admin: true}
 var OnlyLocal = NewSet(local)
 
 // ErrNoLogin refuses a request of a client that has not logged in.
-var ErrNoLogin = errcode.New(errcode.NotAuthenticated, "this server needs a login", "send AUTH <user> <password> first, or credentials in CONNECT")
+var ErrNoLogin = errcode.New(errcode.NotAuthenticated, "this server requires authentication", "send AUTH <user> <password> first, or credentials in CONNECT")
 
 // Set is an immutable snapshot of all users. nil is a set without users.
 type Set struct {

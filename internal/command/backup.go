@@ -56,7 +56,7 @@ func parseBackupLog(r *request.Backup, c subcommand) *errcode.Error {
 	id, badID := strconv.ParseUint(args[1], 10, 31)
 	from, badOffset := strconv.ParseUint(args[2], 10, 63)
 	if badID != nil || badOffset != nil {
-		return errcode.New(errcode.BadArgs, "a partition or an offset is no number", "use BACKUP "+r.Word+" "+usage)
+		return errcode.New(errcode.BadArgs, "a partition or an offset is not a number", "use BACKUP "+r.Word+" "+usage)
 	}
 	r.TopicID = args[0]
 	r.Partition = partition.ID(id)
@@ -69,7 +69,7 @@ func ParseRestore(cmd *line.Command) (request.Restore, *errcode.Error) {
 	r := request.Restore{Word: strings.ToUpper(request.Clip(string(cmd.Args[0]))), Body: cmd.Payload}
 	held, err := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
 	if err != nil {
-		return r, badArgs(cmd.Verb, "%q is no number of bytes", request.Clip(string(cmd.Args[1])))
+		return r, badArgs(cmd.Verb, "%q is not a number of bytes", request.Clip(string(cmd.Args[1])))
 	}
 	r.Held = int(held)
 	if r.Held > request.RestoreBytesMax-len(r.Body) {

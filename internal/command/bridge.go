@@ -18,7 +18,7 @@ func (c subcommand) parseFlowState() (request.FlowState, *errcode.Error) {
 
 func (c subcommand) parseStoreFlow() (r request.StoreFlow, _ *errcode.Error) {
 	if len(c.args) != 2 {
-		return r, c.miscounted("<topic> <JSON without blanks>")
+		return r, c.miscounted("<topic> <JSON without spaces>")
 	}
 	r.Topic = c.args[0]
 	err := json.Unmarshal([]byte(c.args[1]), &r.Change)

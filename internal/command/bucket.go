@@ -63,7 +63,7 @@ func (c subcommand) bucketArgs(usage string) (namedArgs, *errcode.Error) {
 		}
 		text, err := url.PathUnescape(value)
 		if err != nil {
-			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q has a wrong escape", request.Clip(arg)), "write %20 for a blank and %25 for %")
+			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q has a wrong escape", request.Clip(arg)), "write %20 for a space and %25 for %")
 		}
 		all[name] = text
 	}

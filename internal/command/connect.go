@@ -51,7 +51,7 @@ func ParseConnect(args [][]byte) (ask Connect, _ *errcode.Error) {
 	}
 	switch {
 	case ask.Protocol < 0 || ask.Protocol > 1:
-		return ask, errcode.New(errcode.BadArgs, "protocol "+strconv.Itoa(ask.Protocol)+" is not spoken here", "send 0 or 1")
+		return ask, errcode.New(errcode.BadArgs, "protocol "+strconv.Itoa(ask.Protocol)+" is not supported", "send 0 or 1")
 	case ask.NoReply && ask.Headers != nil && !*ask.Headers:
 		return ask, errcode.New(errcode.BadArgs, "no_responders needs headers", "send \"headers\":true, or leave no_responders out")
 	}

@@ -85,7 +85,7 @@ func setFetchOption(f *request.Fetch, key, value string) *errcode.Error {
 		err = errors.New("unknown")
 	}
 	if err != nil {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no option of FETCH", request.Clip(key+"="+value)), "use "+line.Fetch.Usage())
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an option of FETCH", request.Clip(key+"="+value)), "use "+line.Fetch.Usage())
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func readFetchJSON(f *request.Fetch, text []byte) *errcode.Error {
 		f.Min = *ask.Min
 	}
 	if err := readFetchWait(f, ask.Wait); err != nil {
-		return errcode.New(errcode.BadJSON, "wait of FETCH is no time", `send "500ms", or a number of milliseconds`)
+		return errcode.New(errcode.BadJSON, "wait of FETCH is not a time", `send "500ms", or a number of milliseconds`)
 	}
 	for _, p := range ask.Partitions {
 		f.Items = append(f.Items, request.FetchItem{

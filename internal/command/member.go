@@ -31,11 +31,11 @@ func ParseJoin(cmd *line.Command) (r request.Join, _ *errcode.Error) {
 		case key == "session":
 			d, err := address.ParseDuration(value)
 			if err != nil || d <= 0 {
-				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("session %q is no time", request.Clip(value)), "write a number and a unit, such as session=10s")
+				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("session %q is not a time", request.Clip(value)), "write a number and a unit, such as session=10s")
 			}
 			r.Session = d
 		default:
-			return r, badArgs(line.Join, "%q is no option of JOIN", request.Clip(arg))
+			return r, badArgs(line.Join, "%q is not an option of JOIN", request.Clip(arg))
 		}
 	}
 	return r, nil

@@ -71,7 +71,7 @@ func setUserOption(r *request.PutUser, option string) (hint string) {
 		text, err := url.PathUnescape(value)
 		*texts[key] = &text
 		valid = err == nil && len(text) <= access.PasswordBytesMax
-		hint = fmt.Sprintf("a %s has at most %d bytes; write %%20 for a blank and %%25 for %%", key, access.PasswordBytesMax)
+		hint = fmt.Sprintf("a %s has at most %d bytes; write %%20 for a space and %%25 for %%", key, access.PasswordBytesMax)
 	case complete && rates[key] != nil:
 		n, err := address.ParseBytes(value)
 		*rates[key] = &n

@@ -43,11 +43,11 @@ func TestWrongUserRequestsAreRefusedWithoutTheirSecrets(t *testing.T) {
 		"USER ADD $local":                                          "is not allowed",
 		"USER ADD _format":                                         "is not allowed",
 		"USER ALTER a":                                             "has 1 arguments",
-		"ACL ADD a produce orders":                                 "no resource",
+		"ACL ADD a produce orders":                                 "not a resource",
 		"ACL ADD a produce topic:orders deny":                      "has 4 arguments",
-		"ACL ADD a produce, topic:orders":                          "no action",
+		"ACL ADD a produce, topic:orders":                          "not an action",
 		"ACL TEST a produce,consume cluster":                       "one action",
-		"ACL ADD a consume topic:" + strings.Repeat("hunter", 100): "no resource",
+		"ACL ADD a consume topic:" + strings.Repeat("hunter", 100): "not a resource",
 	} {
 		commands(input+"\n", func(cmd *line.Command) {
 			if _, err := ParseAdmin(cmd); err == nil || !strings.Contains(err.Text(), want) || strings.Contains(err.Text(), "hunter2") {

@@ -41,7 +41,7 @@ func (g *Group) fenceSlow(now time.Time) {
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(slow)) {
-		g.effects = append(g.effects, Fence{id, "it did not release its partitions within its session"})
+		g.effects = append(g.effects, Fence{id, "it did not release its partitions within its session timeout"})
 		g.remove(g.members[id])
 	}
 }

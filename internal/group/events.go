@@ -377,7 +377,7 @@ func sortPositions(all []Position) {
 
 // ErrGone returns the error for a client whose membership in a group has ended.
 func ErrGone(name string) *errcode.Error {
-	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is no member of group %s any more", name), "join again")
+	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s any more", name), "join again")
 }
 
 // Refusal returns the client's error for a member's event that Step has refused. name is that of the group.
@@ -389,7 +389,7 @@ func (g *Group) Refusal(name string, err error) *errcode.Error {
 	addr := address.AppendAddress(nil, at.Position.Topic, at.Position.ID, at.Position.Next)
 	if errors.Is(err, ErrBackwards) {
 		next, _ := g.Next(at.Position.Partition)
-		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s is before the position %d of group %s", addr, next, name), "commit higher offsets; GROUP SEEK moves back")
+		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s is before the committed offset %d of group %s", addr, next, name), "commit higher offsets; GROUP SEEK moves back")
 	}
 	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("%s is not owned by this member of group %s in that generation", addr, name),
 		"commit only partitions that were assigned and not revoked, with the generation of the newest event")

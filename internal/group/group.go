@@ -71,7 +71,7 @@ type Note struct {
 var (
 	ErrUnknownMember = errors.New("not a member of the group")
 	ErrStale         = errors.New("the partition belongs to another member, or the generation is outdated")
-	ErrBackwards     = errors.New("the offset is below the committed position")
+	ErrBackwards     = errors.New("the offset is below the committed offset")
 	ErrActive        = errors.New("the group has members")
 )
 

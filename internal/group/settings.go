@@ -74,7 +74,7 @@ func QueueSettings() Settings {
 var settingTexts = map[string]string{
 	"share":              "partitions or records",
 	"start":              "earliest or latest",
-	"inactive_threshold": "-1 (for ever), or a time of at least 1s such as 7d",
+	"inactive_threshold": "-1 (forever), or a time of at least 1s such as 7d",
 	SessionSetting:       "default, or a time from 1s to 1h",
 	HeartbeatSetting:     "default, or a time from 100ms to 1m",
 	"ack":                "none or explicit",
@@ -244,7 +244,7 @@ func (s *Settings) CheckFor(name string) *errcode.Error {
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s cannot have ack=explicit: no SUB could join it, and JOIN uses COMMIT", name),
 			"name it <topic>:<queue>, such as orders:workers, or leave ack out")
 	case letters != "" && pattern == letters:
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s reads the topic %s itself", name, letters), "choose another topic for dead letters")
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s reads the topic %s itself", name, letters), "choose another dead-letter topic")
 	}
 	return s.Check()
 }

@@ -98,10 +98,10 @@ func Decode(text []byte, milli int64) (m record.Record, err error) {
 		return m, fmt.Errorf("%w: %v", ErrNoRecord, explain(err))
 	}
 	if rest := text[d.InputOffset():]; len(bytes.TrimSpace(rest)) > 0 {
-		return m, fmt.Errorf("%w: there is more behind it", ErrNoRecord)
+		return m, fmt.Errorf("%w: more data follows the object", ErrNoRecord)
 	}
 	if hasLoneSurrogate(text) {
-		return m, fmt.Errorf(`%w: it has half of a surrogate pair, \uD800 to \uDFFF, which is no character`, ErrNoRecord)
+		return m, fmt.Errorf(`%w: it has half of a surrogate pair, \uD800 to \uDFFF, which is not a character`, ErrNoRecord)
 	}
 	if !l.Value.present && !l.ValueBase64.present {
 		return m, fmt.Errorf(`%w: it has no value; write "value":null for a record whose value is null`, ErrNoRecord)
@@ -206,7 +206,7 @@ func fieldBytes(name string, text, base optional[string]) ([]byte, error) {
 	}
 	b, err := base64.StdEncoding.DecodeString(*base.value)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s_base64 is no base64", ErrNoRecord, name)
+		return nil, fmt.Errorf("%w: %s_base64 is not valid base64", ErrNoRecord, name)
 	}
 	return b, nil
 }

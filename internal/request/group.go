@@ -92,7 +92,7 @@ func ParseAlterGroup(name string, settings []string) (AlterGroup, *errcode.Error
 	for _, text := range settings {
 		key, value, ok := strings.Cut(text, "=")
 		if !ok {
-			return r, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no setting", Clip(text)), "write key=value, such as start=latest")
+			return r, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a setting", Clip(text)), "write key=value, such as start=latest")
 		}
 		r.Settings = append(r.Settings, Setting{key, value})
 	}

@@ -17,7 +17,7 @@ func Clip[T string | []byte](s T) T { return s[:min(len(s), 64)] }
 // UnknownTopic returns the error for a topic that does not exist.
 func UnknownTopic[T string | []byte](name T) *errcode.Error {
 	return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", Clip(name)),
-		"create it with TOPIC CREATE, or look with TOPIC LIST")
+		"create it with TOPIC CREATE, or check with TOPIC LIST")
 }
 
 // ReadAddress parses an address to read from. If literal is true, the field is only a name.
@@ -43,7 +43,7 @@ func JSONFault(err error) string {
 	case errors.As(err, &kind) && kind.Field != "":
 		return fmt.Sprintf("the value of %q is of the wrong kind: %s", Clip(kind.Field), Clip(kind.Value))
 	case errors.As(err, &kind):
-		return "an object is wanted, not this: " + kind.Value
+		return "expected an object, but got: " + kind.Value
 	case errors.As(err, &syntax):
 		return fmt.Sprintf("%v, at byte %d", syntax, syntax.Offset)
 	}

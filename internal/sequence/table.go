@@ -104,7 +104,7 @@ func checkOrder(id int64, last, s span) *errcode.Error {
 	}
 	switch {
 	case s.epoch < last.epoch:
-		return errcode.New(errcode.ProducerFenced, fmt.Sprintf("producer %d has written with epoch %d, so epoch %d has ended", id, last.epoch, s.epoch),
+		return errcode.New(errcode.ProducerFenced, fmt.Sprintf("producer %d has written with epoch %d, so epoch %d is fenced", id, last.epoch, s.epoch),
 			"stop this producer, or get a new id with PRODUCERID")
 	case s.first == next:
 		return nil

@@ -44,7 +44,7 @@ func (t *Topic) CheckCleanup() *errcode.Error {
 		return errcode.New(errcode.BadSetting, "compact.lag.max is less than compact.lag", "raise it, or lower compact.lag")
 	}
 	if t.Cleanup == CleanupCompact && (t.RetentionTime != 0 || t.RetentionBytes >= 0) {
-		return errcode.New(errcode.BadSetting, "a topic with cleanup=compact keeps the newest record of each key for ever",
+		return errcode.New(errcode.BadSetting, "a topic with cleanup=compact keeps the newest record of each key forever",
 			"choose cleanup=compact,delete, or -1 for retention.time and retention.bytes")
 	}
 	return nil

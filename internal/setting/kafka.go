@@ -251,7 +251,7 @@ func (c KafkaChange) apply(t *Topic, configs map[string]string, p Preset) (err *
 	case err != nil:
 		return err
 	case c.Op != KafkaSet && k.kind != KafkaList:
-		return errcode.New(errcode.BadSetting, k.name+" is no list, so it has no items to append or subtract", "set it")
+		return errcode.New(errcode.BadSetting, k.name+" is not a list, so it has no items to append or subtract", "set it")
 	case c.Op == KafkaAppend:
 		c.Value = cmp.Or(configs[k.name], k.defaultFor(t, p)) + "," + c.Value
 	case c.Op == KafkaSubtract:

@@ -89,7 +89,7 @@ func (t *Topic) CheckStreamChange(before *Topic, grows bool) *errcode.Error {
 		return errcode.New(errcode.MetadataUnavailable, "another broker changes the stream at the same time", "try again")
 	case grows && t.IsExact() && s.Config.MaxMsgs > 0:
 		return errcode.New(errcode.BadSetting, "max_msgs is divided among the partitions, so more of them would remove messages",
-			"lift max_msgs, add the partitions, then set a limit whose share is enough for each")
+			"remove max_msgs, add the partitions, then set a limit whose share is enough for each")
 	case before.Stream.Config.Sealed && !before.Restoring && (t.RetentionTime != before.RetentionTime || t.RetentionBytes != before.RetentionBytes):
 		return errcode.New(errcode.StreamSealed, "the stream is sealed, so limits do not apply to it", "trim or delete the topic to free its space")
 	}

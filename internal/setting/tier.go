@@ -95,7 +95,7 @@ func (t *Topic) CheckTier() *errcode.Error {
 			"use a topic without these settings")
 	case t.Tier.IsOn && t.forbidsUploads():
 		return errcode.New(errcode.BadSetting, "a tiered topic cannot have "+keyNoUploads+"=true, because its uploads cannot be paused",
-			"leave that configuration out, or set it to false with Kafka's tools")
+			"leave that configuration out, or set it to false with Kafka tools")
 	}
 	return nil
 }

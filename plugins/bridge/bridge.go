@@ -88,7 +88,7 @@ func namePattern() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_
 // Check returns the first fault of a configuration.
 func (c *Config) Check() error {
 	if !namePattern().MatchString(c.Name) {
-		return fmt.Errorf("name %.64q: a name has 1 to 24 small letters, digits, - and _, and begins with a letter or digit", c.Name)
+		return fmt.Errorf("name %.64q: a name has 1 to 24 lowercase letters, digits, - and _, and begins with a letter or digit", c.Name)
 	}
 	if err := c.checkConnection(); err != nil {
 		return err
@@ -106,7 +106,7 @@ func (c *Config) Check() error {
 			return flowFault("import", i, err)
 		}
 		if in.To == c.DeadLetterTopic() {
-			return flowFault("import", i, fmt.Errorf("to is the topic for dead letters; name another dead_letter"))
+			return flowFault("import", i, fmt.Errorf("to is the dead-letter topic; name another dead_letter"))
 		}
 		reader, flow := in.From()+" "+c.ConsumerName(in, ""), in.From()+" "+in.To
 		if readers[reader] || flows[flow] {
@@ -121,7 +121,7 @@ func (c *Config) Check() error {
 			return flowFault("export", i, err)
 		}
 		if out.Topic == c.DeadLetterTopic() {
-			return flowFault("export", i, fmt.Errorf("topic is the bridge's own topic for dead letters; export it with another bridge"))
+			return flowFault("export", i, fmt.Errorf("topic is the bridge's own dead-letter topic; export it with another bridge"))
 		}
 		reader, flow := c.GroupName(out), out.Topic+" "+out.Subject
 		if readers[reader] || flows[flow] {
@@ -166,9 +166,9 @@ func (c *Config) checkConnection() error {
 	}
 	switch {
 	case strings.ContainsAny(c.Domain, ".*> \t"):
-		return fmt.Errorf("domain %.64q is no name of a JetStream domain; write the name alone, such as hub", c.Domain)
+		return fmt.Errorf("domain %.64q is not a valid JetStream domain name; write the name alone, such as hub", c.Domain)
 	case ways > 1:
-		return fmt.Errorf("user, token, nkey and creds exclude each other; keep one of them")
+		return fmt.Errorf("user, token, nkey and creds are mutually exclusive; keep one of them")
 	case (c.User == "") != (c.Password == "" && c.PasswordFile == ""):
 		return fmt.Errorf("user and password belong together; add the missing one")
 	case c.TLS != nil && (c.TLS.Cert == "") != (c.TLS.Key == "" && c.TLS.KeyText == ""):
@@ -182,13 +182,13 @@ func (in *Import) check() error {
 	case in.Stream == "" && in.Subject == "":
 		return fmt.Errorf("it has neither stream nor subject; name what to import")
 	case strings.ContainsAny(in.Stream, ".*> \t/\\"):
-		return fmt.Errorf("stream %.64q is no name of a stream; write subjects as subject", in.Stream)
+		return fmt.Errorf("stream %.64q is not a valid stream name; write subjects as subject", in.Stream)
 	case in.Subject != "" && !address.ValidSubject(in.Subject):
-		return fmt.Errorf("subject %.64q is no subject; write tokens joined by dots, * for one token, > at the end for the rest", in.Subject)
+		return fmt.Errorf("subject %.64q is not a subject; write tokens joined by dots, * for one token, > at the end for the rest", in.Subject)
 	case in.To == "":
 		return fmt.Errorf("to is missing; name the topic")
 	case in.Start != "" && in.Stream == "":
-		return fmt.Errorf("start needs a stream, because core subjects have no past; leave it out")
+		return fmt.Errorf("start needs a stream, because core subjects have no history; leave it out")
 	case strings.ContainsAny(in.Consumer, ".*> \t/\\"):
 		return fmt.Errorf("consumer %.64q has a character that NATS does not allow; use letters, digits, - and _", in.Consumer)
 	}
@@ -214,18 +214,18 @@ func (out *Export) check() error {
 	case !address.HasWildcard(out.Topic) && address.ValidPlainTopic(out.Topic) != nil:
 		return fmt.Errorf("topic: %w", plain(address.ValidPlainTopic(out.Topic)))
 	case !address.ValidSubject(out.Topic):
-		return fmt.Errorf("topic %.64q is no pattern; write tokens joined by dots, * for one token, > at the end for the rest", out.Topic)
+		return fmt.Errorf("topic %.64q is not a pattern; write tokens joined by dots, * for one token, > at the end for the rest", out.Topic)
 	case out.Subject == "":
 		return fmt.Errorf("subject is missing; name where the records go")
 	case strings.ContainsAny(out.Group, " \t"):
-		return fmt.Errorf("group %.64q has a blank; leave it out", out.Group)
+		return fmt.Errorf("group %.64q has a space; leave it out", out.Group)
 	}
 	subject, err := out.SubjectTemplate()
 	if err != nil {
 		return fmt.Errorf("subject: %w", err)
 	}
 	if example := string(subject.Expand(nil, Values{})); !address.ValidSubject(example) || address.HasWildcard(example) {
-		return fmt.Errorf("subject %.64q is no subject to publish to; write tokens joined by dots", out.Subject)
+		return fmt.Errorf("subject %.64q is not a subject to publish to; write tokens joined by dots", out.Subject)
 	}
 	return checkStart(out.Start)
 }

@@ -39,7 +39,7 @@ func within(err error, name string, steps ...string) error {
 func Parse(value any) ([]Config, error) {
 	items, ok := value.([]any)
 	if !ok {
-		return nil, fmt.Errorf("is no list; begin each bridge with \"- name: …\"")
+		return nil, fmt.Errorf("is not a list; begin each bridge with \"- name: …\"")
 	}
 	all := make([]Config, len(items))
 	names := map[string]bool{}
@@ -77,7 +77,7 @@ func decode(value any, into reflect.Value) error {
 	case reflect.Slice:
 		items, ok := value.([]any)
 		if !ok {
-			return fmt.Errorf("is no list; write [{…}], or begin each entry with \"- \"")
+			return fmt.Errorf("is not a list; write [{…}], or begin each entry with \"- \"")
 		}
 		into.Set(reflect.MakeSlice(into.Type(), len(items), len(items)))
 		for i, item := range items {
@@ -96,7 +96,7 @@ func decode(value any, into reflect.Value) error {
 		case string:
 			into.SetString(v)
 		case nil:
-			return fmt.Errorf("has no text behind it")
+			return fmt.Errorf("has no value")
 		default: // the value may be a password, so it is not repeated
 			return fmt.Errorf("is not a text in YAML; write it in quotes")
 		}
@@ -107,7 +107,7 @@ func decode(value any, into reflect.Value) error {
 func decodeGroup(value any, into reflect.Value) error {
 	group, ok := value.(map[string]any)
 	if !ok {
-		return fmt.Errorf("is no group of keys")
+		return fmt.Errorf("is not a mapping of options")
 	}
 	fields := map[string]int{}
 	for i := range into.NumField() {
@@ -119,14 +119,14 @@ func decodeGroup(value any, into reflect.Value) error {
 		i, ok := fields[strings.ToLower(key)]
 		name, _, _ := strings.Cut(strings.ToLower(key), ":")
 		if !ok && group[key] == nil && !slices.Contains(known, name) { // it may be the rest of a password
-			return &PathError{[]string{key}, errors.New("unknown key without a value; remove it, or write a text with a comma in quotes")}
+			return &PathError{[]string{key}, errors.New("unknown option without a value; remove it, or write a text with a comma in quotes")}
 		}
 		if !ok {
 			hint := "there are " + strings.Join(known, ", ")
 			if near := typo.Nearest(strings.ToLower(key), known, max(len(key)/3, 1)); near != "" {
 				hint = "did you mean " + near + "?"
 			}
-			return &PathError{[]string{key}, fmt.Errorf("unknown key %.64s; %s", shownKey(key), hint)}
+			return &PathError{[]string{key}, fmt.Errorf("unknown option %.64s; %s", shownKey(key), hint)}
 		}
 		if err := decode(group[key], into.Field(i)); err != nil {
 			return within(err, strings.ToLower(key), key)

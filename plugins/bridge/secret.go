@@ -40,7 +40,7 @@ func (c *Config) checkSources() error {
 		{"tls: key_text and key", t.KeyText, t.Key},
 	} {
 		if s.text != "" && s.file != "" {
-			return fmt.Errorf("%s exclude each other; keep one of them", s.keys)
+			return fmt.Errorf("%s are mutually exclusive; keep one of them", s.keys)
 		}
 	}
 	if strings.Contains(c.ServerFile, "://") { // the error from opening it would repeat the login

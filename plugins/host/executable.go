@@ -24,7 +24,7 @@ var (
 	// ErrChecksum means that the file's hash differs from the configured ones.
 	ErrChecksum = errors.New("its sha256 is not the one it is pinned to")
 	// ErrNoChecksum means that no hash is configured for the file.
-	ErrNoChecksum = errors.New("it is pinned to no sha256")
+	ErrNoChecksum = errors.New("no sha256 is configured for it")
 )
 
 // ExecutablePrefix begins the file names of plugins of third parties: trunkline-plugin-<kind>-<name>.
@@ -99,7 +99,7 @@ func OpenExecutable(path string) (*Executable, error) {
 func unopened(path, at string, err error) error {
 	switch {
 	case errors.Is(err, unix.ENOENT):
-		return &ExecutableError{path, ErrNoExecutable, fmt.Sprintf("put it there, or mend the name (%s does not exist)", at)}
+		return &ExecutableError{path, ErrNoExecutable, fmt.Sprintf("put it there, or fix the name (%s does not exist)", at)}
 	case errors.Is(err, unix.ELOOP), errors.Is(err, unix.ENOTDIR):
 		return &ExecutableError{path, ErrInsecure, fmt.Sprintf("%s is a symbolic link, or no directory; put the file itself there", at)}
 	}
@@ -113,7 +113,7 @@ func (e *Executable) inspect() error {
 		return &ExecutableError{e.Path, err, ""}
 	}
 	if st.Mode&unix.S_IFMT != unix.S_IFREG || st.Mode&0o111 == 0 {
-		return &ExecutableError{e.Path, ErrNoExecutable, "it is no regular file with the right to be executed (chmod 0755)"}
+		return &ExecutableError{e.Path, ErrNoExecutable, "it is not a regular file with execute permission (chmod 0755)"}
 	}
 	if err := guarded(int(e.file.Fd()), e.Path, "it"); err != nil {
 		return err
@@ -140,7 +140,7 @@ func guarded(fd int, path, what string) error {
 		return &ExecutableError{path, ErrInsecure, fmt.Sprintf("%s belongs to user %d; give it to root or to user %d", what, st.Uid, uid)}
 	}
 	if st.Mode&0o022 != 0 {
-		return &ExecutableError{path, ErrInsecure, fmt.Sprintf("%s has mode %04o; take the right to write from group and others (chmod go-w)", what, st.Mode&0o7777)}
+		return &ExecutableError{path, ErrInsecure, fmt.Sprintf("%s has mode %04o; remove write permission from group and others (chmod go-w)", what, st.Mode&0o7777)}
 	}
 	return nil
 }
@@ -167,7 +167,7 @@ func (e *Executable) findInterpreter() error {
 		program = program[:i]
 	}
 	if _, err := os.Stat(program); errors.Is(err, fs.ErrNotExist) {
-		return &ExecutableError{e.Path, ErrNoExecutable, fmt.Sprintf("its interpreter %s does not exist; install it, or mend the first line", clean(program, interpreterBytesMax))}
+		return &ExecutableError{e.Path, ErrNoExecutable, fmt.Sprintf("its interpreter %s does not exist; install it, or fix the first line", clean(program, interpreterBytesMax))}
 	}
 	return nil
 }
@@ -182,5 +182,5 @@ func (e *Executable) Matches(pins []string) error {
 			return nil
 		}
 	}
-	return &ExecutableError{e.Path, ErrChecksum, fmt.Sprintf("it is %s, pinned is %s; put the right file there, or configure the other hash", e.SHA256, strings.Join(pins, ", "))}
+	return &ExecutableError{e.Path, ErrChecksum, fmt.Sprintf("it is %s, but the configured hash is %s; put the right file there, or configure the other hash", e.SHA256, strings.Join(pins, ", "))}
 }

@@ -90,7 +90,7 @@ func TestAnExecutableIsLookedAt(t *testing.T) {
 		"a relative path":         {"probe", ErrSpec, "absolute"},
 		"a symbolic link":         {link, ErrInsecure, "symbolic link"},
 		"a linked directory":      {filepath.Join(linked, filepath.Base(good)), ErrInsecure, "symbolic link"},
-		"a directory":             {chmod(filepath.Join(dir, "open"), 0o770), ErrNoExecutable, "no regular file"},
+		"a directory":             {chmod(filepath.Join(dir, "open"), 0o770), ErrNoExecutable, "not a regular file"},
 		"not executable":          {chmod(place(t, filepath.Join(dir, "data"), "x"), 0o644), ErrNoExecutable, "chmod 0755"},
 		"writable by the group":   {chmod(place(t, filepath.Join(dir, "group"), "x"), 0o775), ErrInsecure, "mode 0775"},
 		"writable by everybody":   {chmod(place(t, filepath.Join(dir, "world"), "x"), 0o757), ErrInsecure, "mode 0757"},

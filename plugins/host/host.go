@@ -103,9 +103,9 @@ var (
 	// ErrHandshake means that the plugin's first output was not a handshake.
 	ErrHandshake = errors.New("handshake is wrong")
 	// ErrProtocol means that host and plugin support no common version of the plugin protocol.
-	ErrProtocol = errors.New("plugin protocol does not fit")
+	ErrProtocol = errors.New("plugin protocol is incompatible")
 	// ErrExited means that the process ended without being stopped by the host.
-	ErrExited = errors.New("plugin process ended")
+	ErrExited = errors.New("plugin process exited")
 	// ErrHung means that heartbeats were missed.
 	ErrHung = errors.New("plugin does not answer its heartbeat")
 	// ErrWrongPlugin means that the process is a different plugin than expected.
@@ -131,7 +131,7 @@ type StartError struct {
 func (e *StartError) Error() string {
 	s := fmt.Sprintf("%s plugin %s did not start: %v", e.Kind, e.Name, e.Err)
 	if e.Said != "" {
-		s += fmt.Sprintf(" (its last words: %s)", e.Said)
+		s += fmt.Sprintf(" (its last output: %s)", e.Said)
 	}
 	return s
 }

@@ -59,14 +59,14 @@ func TestStartTellsWhyNot(t *testing.T) {
 		is         error
 		says       string
 	}{
-		{"crashes at once", "crash", Options{}, ErrExited, "exit status 3 (its last words: the flux capacitor is missing)"},
+		{"crashes at once", "crash", Options{}, ErrExited, "exit status 3 (its last output: the flux capacitor is missing)"},
 		{"panics", "panic", Options{}, ErrExited, "panic: flux overflow"},
 		{"has no implementation", "empty", Options{}, ErrExited, "exactly one implementation"},
 		{"prints garbage", "garbage", Options{}, ErrHandshake, `printed "Hello, I am a ?[31mplugin" first`},
 		{"prints without an end", "flood", Options{}, ErrHandshake, "must print nothing before"},
 		{"hangs", "hang", quick, ErrStartTimeout, "no working connection in time"},
 		{"does not answer", "deaf", quick, ErrStartTimeout, "no working connection in time"},
-		{"ends after its handshake", "faint", Options{}, ErrExited, "exit status 4 (its last words: all too much)"},
+		{"ends after its handshake", "faint", Options{}, ErrExited, "exit status 4 (its last output: all too much)"},
 		{"has another version", "version", Options{}, ErrProtocol, "the plugin speaks version 99, this host speaks 1;"},
 		{"listens elsewhere", "elsewhere", Options{}, ErrHandshake, "not in its socket directory"},
 		{"is another plugin", "other", Options{}, ErrWrongPlugin, "partitioner other"},

@@ -176,7 +176,7 @@ func (i *Instance) shutdown(timeout time.Duration) {
 	select {
 	case <-i.Done():
 	case <-ctx.Done():
-		i.Kill(fmt.Errorf("%w: still there %v after it was asked to end", ErrHung, timeout))
+		i.Kill(fmt.Errorf("%w: still running %v after it was asked to stop", ErrHung, timeout))
 		<-i.Done()
 	}
 }

@@ -323,7 +323,7 @@ func (s *Supervisor) prepareRunDir() (string, error) {
 		return "", fmt.Errorf("%w: look at run directory %s: %w", ErrSpec, s.spec.RunDir, err)
 	}
 	if st.Mode&0o022 != 0 && st.Mode&unix.S_ISVTX == 0 {
-		return "", fmt.Errorf("%w: run directory %s can be written by others; take that right away", ErrSpec, s.spec.RunDir)
+		return "", fmt.Errorf("%w: run directory %s can be written by others; remove that permission", ErrSpec, s.spec.RunDir)
 	}
 	// An existing directory may belong to another user and must not get our sockets. MkdirAll would accept it.
 	if err := os.Mkdir(dir, 0o700); err != nil && !(errors.Is(err, fs.ErrExist) && isOwnDir(dir)) {

@@ -328,7 +328,7 @@ func (s *Supervisor) overlap(ctx context.Context) error {
 	next, err := s.raise(ctx, func(*Instance) {})
 	if err != nil {
 		s.second, s.unfit = !s.second, "" // if the old instance ends, the next start reports the reason again
-		s.log.Warn("plugin is not replaced; the one before goes on", "kind", s.spec.Kind, "name", s.spec.Name, "err", err)
+		s.log.Warn("plugin is not replaced; the previous process keeps running", "kind", s.spec.Kind, "name", s.spec.Name, "err", err)
 		s.update(func(st *Status) { st.blame(err) })
 		return err
 	}
@@ -377,7 +377,7 @@ func (s *Supervisor) Blame(err error) {
 	}
 	s.mu.Unlock()
 	if tell {
-		s.log.Warn("plugin is at fault, and goes on", "kind", s.spec.Kind, "name", s.spec.Name, "err", err)
+		s.log.Warn("plugin has failed, but keeps running", "kind", s.spec.Kind, "name", s.spec.Name, "err", err)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 func CheckKey(key string) error {
 	for name := range strings.SplitSeq(key, "/") {
 		if name == "" || name[0] == '.' || strings.ContainsFunc(name, isForeign) {
-			return fmt.Errorf("%.200q is no key: use names of letters, digits, '.', '_' and '-', joined by '/', and begin none with '.'", key)
+			return fmt.Errorf("%.200q is not a key: use names of letters, digits, '.', '_' and '-', joined by '/', and begin none with '.'", key)
 		}
 	}
 	return nil

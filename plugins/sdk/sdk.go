@@ -185,7 +185,7 @@ func (o offered) GRPCServer(_ *plugin.GRPCBroker, s *grpc.Server) error {
 
 // GRPCClient is the host's side.
 func (o offered) GRPCClient(context.Context, *plugin.GRPCBroker, *grpc.ClientConn) (any, error) {
-	return nil, errors.New("a plugin is no host")
+	return nil, errors.New("a plugin is not a host")
 }
 
 // Config reads the plugin's configuration, a JSON object, into v, a pointer to a struct that holds the defaults.

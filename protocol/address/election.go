@@ -31,7 +31,7 @@ func ParseElection(args []string) (e Election, _ *errcode.Error) {
 	}
 	var ok, unclean bool
 	if e.Topic, e.Partition, ok = CutPartition(args[0]); !ok {
-		return e, errcode.New(errcode.BadAddress, fmt.Sprintf("%.64q is no partition", args[0]), usage)
+		return e, errcode.New(errcode.BadAddress, fmt.Sprintf("%.64q is not a partition", args[0]), usage)
 	}
 	for _, arg := range args[1:] {
 		switch arg {

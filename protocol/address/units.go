@@ -42,7 +42,7 @@ func (o outcome) describe(text string) string {
 	case o == unknownUnit && strings.ContainsAny(text, ".,"):
 		return "has a fraction"
 	case o == unknownUnit && strings.ContainsAny(text, " \t"):
-		return "has a blank"
+		return "has a space"
 	}
 	return o.String()
 }

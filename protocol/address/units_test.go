@@ -16,7 +16,7 @@ func TestParseBytes(t *testing.T) {
 			t.Errorf("%q reads as %d, %v", s, got, err)
 		}
 	}
-	for s, why := range map[string]string{"": "number", "B": "number", "-1": "number", " 1B": "number", "1": "no unit", "4096": "no unit", "1 KiB": "blank", "1K": "not known", "1KB": "not known",
+	for s, why := range map[string]string{"": "number", "B": "number", "-1": "number", " 1B": "number", "1": "no unit", "4096": "no unit", "1 KiB": "a space", "1K": "not known", "1KB": "not known",
 		"1kib": "not known", "1.5GiB": "fraction", "8388608TiB": "too large", "9223372036854775808B": "too large", "1KiBx": "not known", "1KiB1B": "not known"} {
 		if got, err := ParseBytes(s); !errors.Is(err, errcode.Of(errcode.BadSetting)) || !strings.Contains(err.Error(), why) {
 			t.Errorf("%q reads as %d, %v", s, got, err)
@@ -31,7 +31,7 @@ func TestParseDuration(t *testing.T) {
 			t.Errorf("%q reads as %v, %v", s, got, err)
 		}
 	}
-	for s, why := range map[string]string{"": "number", "h": "number", "-1h": "number", "10": "no unit", "00": "no unit", "1h30": "no unit", "1w": "not known", "1 h": "blank", "1H": "not known", "1.5h": "fraction",
+	for s, why := range map[string]string{"": "number", "h": "number", "-1h": "number", "10": "no unit", "00": "no unit", "1h30": "no unit", "1w": "not known", "1 h": "a space", "1H": "not known", "1.5h": "fraction",
 		"106752d": "too large", "106751d24h": "too large", "9223372036854775808ns": "too large", "1hm": "not known"} {
 		if got, err := ParseDuration(s); !errors.Is(err, errcode.Of(errcode.BadSetting)) || !strings.Contains(err.Error(), why) {
 			t.Errorf("%q reads as %v, %v", s, got, err)

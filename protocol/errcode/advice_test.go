@@ -28,15 +28,16 @@ func errorsPage() string {
 	var b strings.Builder
 	b.WriteString(`# Errors
 
-An error is ` + "`-ERR CODE 'what happened; what to do'`" + `. Codes never change; texts may.
-` + "`trunkline errors CODE`" + ` shows the advice below.
+The server reports an error as ` + "`-ERR CODE 'what happened; what to do'`" + `. Error codes are stable, but the texts
+may change between versions.
+` + "`trunkline errors CODE`" + ` prints the same advice as this page.
 
 - **Retry**: the same request may succeed later.
-- **Record**: whether the record of a failed publish is in the log. If that is unknown, read the log, or accept a
-  duplicate.
+- **Record**: whether the record of a failed publish is in the log. If the outcome is unknown, read the log to find
+  out, or retry and accept a possible duplicate.
 - **Closes**: the server closes the connection after the error.
 
-| code | meaning | retry | record | closes |
+| Code | Meaning | Retry | Record | Closes |
 |---|---|---|---|---|
 `)
 	yes := map[bool]string{true: "yes"}

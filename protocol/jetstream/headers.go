@@ -59,12 +59,12 @@ var asking = []struct {
 	what    string
 }{
 	{subjectSequenceHeader + "*", codeBadRequest, "an expectation about a subject needs a topic that records subjects"},
-	{expectationHeaders, codeBadRequest, "this expectation of what was published before is not offered yet"},
+	{expectationHeaders, codeBadRequest, "this Nats-Expected header is not supported yet"},
 	{TTLHeader, codeTTLDisabled, "a time to live for each record needs a stream that allows it"},
 	{RollupHeader, codeBadRequest, "rollup needs a stream that allows it"},
 	{batchHeaders, codeBatchDisabled, "an atomic batch needs a NATS library, and a subject of a stream with allow_atomic"},
 	{scheduleHeaders, codeScheduleDisabled, "a schedule needs a subject of a stream with allow_msg_schedules"},
-	{"Nats-Incr", codeCounterDisabled, "counters are not offered yet"},
+	{"Nats-Incr", codeCounterDisabled, "counters are not supported yet"},
 }
 
 // Conditions are the conditions under which a record is stored. They are headers of the record. A header without a
@@ -192,12 +192,12 @@ func (c *Conditions) CheckStream(topic string, partitions int) *errcode.Error {
 // Next returns the offset that the record must get according to LastSequence. It returns -1 if any offset will do.
 func (c *Conditions) Next() (record.Offset, *errcode.Error) {
 	if _, ok := parseSequence(c.LastOfSubject); !ok && len(c.LastOfSubject) > 0 {
-		return 0, errcode.New(errcode.BadHeaders, fmt.Sprintf("%.64q in %s is no sequence number", c.LastOfSubject, subjectSequenceHeader),
+		return 0, errcode.New(errcode.BadHeaders, fmt.Sprintf("%.64q in %s is not a sequence number", c.LastOfSubject, subjectSequenceHeader),
 			"send the seq of the subject's last message, or 0 if it has none")
 	}
 	for token := range bytes.SplitSeq(c.Subject, []byte{'.'}) {
 		if t := string(token); t == "*" || t == ">" {
-			return 0, errcode.New(errcode.NotSupported, "a wildcard in "+expectedSubjectHeader+" is not offered by this server", "name one subject")
+			return 0, errcode.New(errcode.NotSupported, "a wildcard in "+expectedSubjectHeader+" is not supported by this server", "name one subject")
 		}
 	}
 	if len(c.LastSequence) == 0 {
@@ -205,7 +205,7 @@ func (c *Conditions) Next() (record.Offset, *errcode.Error) {
 	}
 	n, err := strconv.ParseInt(string(c.LastSequence), 10, 64)
 	if err != nil || n < 0 {
-		return 0, errcode.New(errcode.BadHeaders, fmt.Sprintf("%.64q in %s is no sequence number", c.LastSequence, lastSequenceHeader),
+		return 0, errcode.New(errcode.BadHeaders, fmt.Sprintf("%.64q in %s is not a sequence number", c.LastSequence, lastSequenceHeader),
 			"send the seq of the last acknowledgement, or 0 for an empty stream")
 	}
 	return record.Offset(n), nil // the first record has offset 0 and sequence number 1

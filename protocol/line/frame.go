@@ -210,7 +210,7 @@ func (p *FrameParser) takeMessage(f *Frame, after []byte, end, sizes int) (bool,
 func (p *FrameParser) takeData(f *Frame, after []byte, end int) (bool, error) {
 	total := parseSize(bytes.Trim(after, " \t"))
 	if total < 0 {
-		return false, fmt.Errorf("%w: %q is no size of DATA", ErrFrame, echo(after))
+		return false, fmt.Errorf("%w: %q is not a size of DATA", ErrFrame, echo(after))
 	}
 	return p.takeBody(f, end, 0, total)
 }

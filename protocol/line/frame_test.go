@@ -109,7 +109,7 @@ func TestFrameParserRefusesWhatIsNoFrame(t *testing.T) {
 	cases := map[string]string{
 		"unknown verb":         "HELLO\r\n",
 		"no size":              "MSG a 1\r\n",
-		"size is no number":    "MSG a 1 x\r\n",
+		"size is not a number": "MSG a 1 x\r\n",
 		"negative size":        "MSG a 1 -1\r\n",
 		"ten digits":           "DATA 0000000001\r\n",
 		"size above the limit": "DATA 1048577\r\n",

@@ -11,7 +11,7 @@ import (
 // ErrHTTP is wrapped by a NOT_SUPPORTED error if the peer sent an HTTP request. Any web page can make a browser send
 // one to a server it can reach, so nothing after the request's first line is handled as a command. Answer it with
 // AppendHTTPErr.
-var ErrHTTP = errors.New("HTTP request on the port of the line protocol")
+var ErrHTTP = errors.New("HTTP request on the text protocol port")
 
 // httpVersion ends the first line of a request, with the digits of its version for 0.
 const httpVersion = "HTTP/0.0"

@@ -57,7 +57,7 @@ var bodies = sync.Pool{New: func() any { return new([]byte) }}
 var ErrPlain = errors.New("the client does not use TLS")
 
 // ErrKafka is the cause of the refusal of input that begins like the first request of Kafka's clients.
-var ErrKafka = errors.New("the client uses Kafka's protocol")
+var ErrKafka = errors.New("the client uses the Kafka protocol")
 
 // A TLS client starts with these two bytes, and no verb does. It gets an error at once, because its greeting may
 // contain no line end, and then both sides would wait for each other.
@@ -229,7 +229,7 @@ func (p *Parser) Next(c *Command) (bool, error) {
 			return false, errcode.New(errcode.NotSupported, "this looks like TLS, which this server does not speak", "connect without it")
 		}
 		if pending[0] == 0 && isKafka(pending) {
-			return false, errcode.Wrap(errcode.NotSupported, ErrKafka, "this looks like Kafka's protocol, which has its own port",
+			return false, errcode.Wrap(errcode.NotSupported, ErrKafka, "this looks like the Kafka protocol, which has its own port",
 				"give the client the address of kafka.listen, which --kafka sets")
 		}
 		lf := bytes.IndexByte(pending[p.seen:], '\n')
@@ -420,7 +420,7 @@ func (p *Parser) textTooLarge() error {
 
 func (c *Command) refuseUnoffered() {
 	if c.Err == nil && !verbs[c.Verb].offered {
-		c.Err = errcode.New(errcode.NotSupported, "this server does not offer "+c.Verb.String()+" yet", "HELP lists what it offers")
+		c.Err = errcode.New(errcode.NotSupported, "this server does not support "+c.Verb.String()+" yet", "HELP lists the supported verbs")
 	}
 }
 

@@ -66,7 +66,7 @@ func TestParserTakesCommandsApart(t *testing.T) {
 		{"pub without size stays in step", "PUB a\nPING\n", "PUB [a] !BAD_ARGS\nPING"},
 		{"pub without anything", "PUB\nPING\n", "PUB !BAD_ARGS\nPING"},
 		{"too many arguments take their payload along", "PUB a b c 4\nPING\nPING\n", "PUB [a] [b] [c] p=\"PING\" !BAD_ARGS\nPING"},
-		{"size is no number", "PUB a five\nhello\n", "closed BAD_SIZE"},
+		{"size is not a number", "PUB a five\nhello\n", "closed BAD_SIZE"},
 		{"size is negative", "PUB a -1\n", "closed BAD_SIZE"},
 		{"size has a sign", "PUB a +1\nx\n", "closed BAD_SIZE"},
 		{"size has ten digits", "PUB a 0000000001\nx\n", "closed BAD_SIZE"},

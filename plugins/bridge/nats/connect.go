@@ -161,7 +161,7 @@ func tlsOption(t *bridge.TLS) natsgo.Option {
 	}
 }
 
-var errOddLogin = errors.New("the login in its URL may have a character such as , / ? # or %; use the keys user and password, or token")
+var errOddLogin = errors.New("the credentials in its URL may have a character such as , / ? # or %; use the options user and password, or token")
 
 // hasOddLogin reports whether nats.go would take a part of a login for an address, and so repeat it in an error.
 func hasOddLogin(urls string) bool {

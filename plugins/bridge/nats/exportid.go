@@ -99,7 +99,7 @@ func (s *exportSession) prepareTopics(ctx context.Context) (err error) {
 	}
 	err = ask(ctx, s.client, "COMMITTED "+group, nil, &committed)
 	if err != nil && !errors.Is(err, trunkline.ErrNotFound) {
-		return fmt.Errorf("read the positions of group %s: %w", group, err)
+		return fmt.Errorf("read the committed offsets of group %s: %w", group, err)
 	}
 	earlierEnds := make(map[string]trunkline.Offset)
 	for _, p := range committed.Partitions {

@@ -23,7 +23,7 @@ const (
 
 var (
 	errNoStream = errors.New("no stream of the NATS server has this subject")
-	errNoAck    = errors.New("the reply is no acknowledgement of a stream")
+	errNoAck    = errors.New("the reply is not an acknowledgement of a stream")
 	// errSuspect is the outcome of a record that was in flight when the NATS server refused one.
 	errSuspect = errors.New("the record may have been refused")
 	// errGivenUp is the outcome of a record that is a dead letter already.

@@ -52,7 +52,7 @@ var (
 	// ErrDenied means that etcd refuses the user or denies access to the keys.
 	ErrDenied = errors.New("etcd denies access")
 	// ErrOptions means that the options are wrong.
-	ErrOptions = errors.New("etcd is not set up right")
+	ErrOptions = errors.New("etcd is misconfigured")
 	// ErrClosed means that the store or watch was closed.
 	ErrClosed = errors.New("metadata store or watch is closed")
 )
@@ -89,7 +89,7 @@ func (o *Options) check() error {
 	o.Prefix, o.OperationsMax = strings.TrimSuffix(o.Prefix, "/"), cmp.Or(o.OperationsMax, operationsDefault)
 	switch {
 	case metadata.CheckPrefix(o.Prefix+"/") != nil || len(o.Prefix) > prefixBytesMax:
-		return fmt.Errorf("%q is no prefix of at most %d bytes, such as /trunkline", o.Prefix, prefixBytesMax)
+		return fmt.Errorf("%q is not a prefix of at most %d bytes, such as /trunkline", o.Prefix, prefixBytesMax)
 	case o.Session < time.Second:
 		return fmt.Errorf("a session of %s; at least 1s", o.Session)
 	case o.OperationsMax < metadata.OperationsMin:

@@ -124,14 +124,14 @@ func briefly(t *testing.T) context.Context {
 func TestOpenRefusesWrongOptions(t *testing.T) {
 	address := testenv.ReserveAddress(t)
 	for says, change := range map[string]func(*Options){
-		"no server":      func(o *Options) { o.Servers = nil },
-		"not HOST:PORT":  func(o *Options) { o.Servers = []string{"http://" + address} },
-		"is no prefix":   func(o *Options) { o.Prefix = "test" },
-		"at least 1s":    func(o *Options) { o.Session = 0 },
-		"at least 64":    func(o *Options) { o.OperationsMax = 10 },
-		"no such file":   func(o *Options) { o.CAFile = t.TempDir() + "/missing" },
-		"no certificate": func(o *Options) { o.CAFile = os.DevNull },
-		"etcd.key_file":  func(o *Options) { o.CertFile, o.KeyFile = os.DevNull, os.DevNull },
+		"no server":       func(o *Options) { o.Servers = nil },
+		"not HOST:PORT":   func(o *Options) { o.Servers = []string{"http://" + address} },
+		"is not a prefix": func(o *Options) { o.Prefix = "test" },
+		"at least 1s":     func(o *Options) { o.Session = 0 },
+		"at least 64":     func(o *Options) { o.OperationsMax = 10 },
+		"no such file":    func(o *Options) { o.CAFile = t.TempDir() + "/missing" },
+		"no certificate":  func(o *Options) { o.CAFile = os.DevNull },
+		"etcd.key_file":   func(o *Options) { o.CertFile, o.KeyFile = os.DevNull, os.DevNull },
 	} {
 		opt := Options{Servers: []string{address}, Prefix: "/test", Session: time.Second}
 		change(&opt)

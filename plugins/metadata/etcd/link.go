@@ -64,7 +64,7 @@ func (l *link) keep(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 		case err != nil && !away:
-			l.opt.Logger.Warn("etcd is away", "err", err)
+			l.opt.Logger.Warn("etcd is unavailable", "err", err)
 		case err == nil && next != m:
 			l.opt.Logger.Info("connected to etcd", "server", next.address)
 		}

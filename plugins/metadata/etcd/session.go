@@ -36,7 +36,7 @@ func (s *Store) Session(ctx context.Context) (metadata.Session, error) {
 			return err
 		}
 		if n.lease = resp.ID; s.granted.Swap(resp.TTL) != resp.TTL && resp.TTL != asked {
-			s.opt.Logger.Warn("etcd grants another session timeout than cluster.session; a dead broker is noticed after the granted time",
+			s.opt.Logger.Warn("etcd grants a different session timeout than cluster.session; a dead broker is noticed after the granted time",
 				"granted", (time.Duration(resp.TTL) * time.Second).String(), "configured", s.opt.Session.String())
 		}
 		_, err = m.kv.Put(ctx, n.key(), "", clientv3.WithLease(clientv3.LeaseID(n.lease)))

@@ -39,7 +39,7 @@ func (s *Store) follow() {
 			return
 		case err == nil:
 		case errors.Is(err, errGap):
-			s.log.Warn("metadata is read anew: ZooKeeper does not have the last changes that this store has read")
+			s.log.Warn("metadata is read again: ZooKeeper does not have the last changes that this store has read")
 			s.mirror.unload()
 		case errors.Is(err, metadata.ErrUnavailable): // the link says so itself
 		case errors.Is(err, ErrFormat), errors.Is(err, ErrDenied):

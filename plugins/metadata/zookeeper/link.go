@@ -125,7 +125,7 @@ func (l *link) grant(session time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.anew && session != l.granted && session != l.opt.Session.Truncate(time.Millisecond) {
-		l.log.Warn("ZooKeeper grants another session timeout than cluster.session; a dead broker is noticed after the granted time",
+		l.log.Warn("ZooKeeper grants a different session timeout than cluster.session; a dead broker is noticed after the granted time",
 			"granted", session.String(), "configured", l.opt.Session.String())
 	}
 	l.granted = session
@@ -164,7 +164,7 @@ func (l *link) turnLocked(connected bool, server string) {
 	if connected {
 		l.log.Info("connected to ZooKeeper", "server", server, "after", time.Since(l.since).Round(time.Millisecond).String())
 	} else {
-		l.log.Warn("ZooKeeper is away", "server", server)
+		l.log.Warn("ZooKeeper is unavailable", "server", server)
 	}
 	l.since = time.Now()
 	l.wakeLocked()

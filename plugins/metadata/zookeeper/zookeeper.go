@@ -57,7 +57,7 @@ var (
 	// ErrDenied means that ZooKeeper denies access to the nodes.
 	ErrDenied = errors.New("ZooKeeper denies access")
 	// ErrOptions says that the store was set up wrongly.
-	ErrOptions = errors.New("ZooKeeper is not set up right")
+	ErrOptions = errors.New("ZooKeeper is misconfigured")
 	// ErrClosed says that the store or watch was closed.
 	ErrClosed = history.ErrClosed
 )
@@ -90,7 +90,7 @@ func (o *Options) check() error {
 	}
 	if o.Chroot = strings.TrimSuffix(o.Chroot, "/"); o.Chroot != "" {
 		if err := metadata.CheckKey(o.Chroot); err != nil || len(o.Chroot) > rootBytesMax {
-			return fmt.Errorf("%w: %q is no chroot of at most %d bytes", ErrOptions, o.Chroot, rootBytesMax)
+			return fmt.Errorf("%w: %q is not a chroot of at most %d bytes", ErrOptions, o.Chroot, rootBytesMax)
 		}
 	}
 	if user, password, ok := strings.Cut(o.Digest, ":"); o.Digest != "" && (!ok || user == "" || password == "") || len(o.Digest) > digestBytesMax {

@@ -37,7 +37,7 @@ type Store struct {
 // is not mounted.
 func New(root string) (*Store, error) {
 	if !filepath.IsAbs(root) {
-		return nil, fmt.Errorf("the directory %q is no absolute path", root)
+		return nil, fmt.Errorf("the directory %q is not an absolute path", root)
 	}
 	return &Store{root: root}, nil
 }

@@ -63,7 +63,7 @@ func (s *Store) advise(answer minio.ErrorResponse, permission string) string {
 		switch answer.StatusCode {
 		case http.StatusMovedPermanently, http.StatusFound, http.StatusPermanentRedirect, http.StatusBadRequest,
 			http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusMethodNotAllowed:
-			return "that is no answer of S3, so check the scheme, host and port of tier.endpoint"
+			return "that is not an S3 response, so check the scheme, host and port of tier.endpoint"
 		}
 		return ""
 	}

@@ -121,7 +121,7 @@ func New(o Options) (*Store, error) {
 		s.generation, err = s.nextGeneration(o.Clock.Wall())
 	}
 	if vfs.IsUnsupported(err) {
-		err = fmt.Errorf("the file system does not offer what the store needs; use a local one, such as ext4 or XFS: %w", err)
+		err = fmt.Errorf("the file system does not support what the store needs; use a local one, such as ext4 or XFS: %w", err)
 	}
 	if errors.Is(withFull(err), storage.ErrFull) {
 		err = fmt.Errorf("%w; no reserve is left for the start: add space, or delete files outside the data directory", err)

@@ -483,7 +483,7 @@ func (s *Store) withOpeningMark(ctx context.Context, which storage.Partition, v 
 		return err
 	}
 	if ends >= pluginEndsMax {
-		return s.setAside(which, fmt.Sprintf("the storage process ended %d times while it opened this partition from offset %d on", ends, v.content.segments[0].base))
+		return s.setAside(which, fmt.Sprintf("the storage process exited %d times while it opened this partition from offset %d on", ends, v.content.segments[0].base))
 	}
 	if ends > 0 {
 		release, err := s.waitUntilAlone(ctx)

@@ -22,7 +22,7 @@ func (s *Store) Mend(ctx context.Context, r storage.MendRequest) (storage.File, 
 	defer s.leave(p)
 	f, err := s.lendDamaged(p, r)
 	if err != nil {
-		return nil, fmt.Errorf("mend segment %d of %s: %w", r.Segment.Base, p.name, withFull(err))
+		return nil, fmt.Errorf("repair segment %d of %s: %w", r.Segment.Base, p.name, withFull(err))
 	}
 	return f, nil
 }

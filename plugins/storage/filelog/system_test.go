@@ -31,7 +31,7 @@ func TestNewRefusesFileSystemsThatLackACall(t *testing.T) {
 			if err == nil {
 				_ = s.Stop()
 			}
-			if err == nil || !strings.Contains(err.Error(), "file system does not offer") {
+			if err == nil || !strings.Contains(err.Error(), "file system does not support") {
 				t.Errorf("without %s: %v", op, err)
 			}
 		}

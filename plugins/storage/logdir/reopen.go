@@ -415,7 +415,7 @@ func (l *Log) recoverAt(ctx context.Context, p *Plugin, req storage.OpenRequest,
 		return storage.Opened{}, err
 	}
 	if a.Cut != nil {
-		l.dir.log.Warn("recovery cut the end of a partition", "partition", l.part.Address(), "offset", int64(a.Cut.Offset),
+		l.dir.log.Warn("recovery truncated the end of a partition", "partition", l.part.Address(), "offset", int64(a.Cut.Offset),
 			"bytes", a.Cut.Bytes, "reason", a.Cut.Reason, "saved", a.Cut.SavedAs)
 	}
 	return a, nil

@@ -26,7 +26,7 @@ func (l *Log) Mend(ctx context.Context, damage *CorruptError, fetch func(ctx con
 	defer l.use.rewriteMu.Unlock()
 	m := repairer{log: l, damage: damage, fetch: fetch}
 	if err := m.run(ctx); err != nil {
-		return fmt.Errorf("mend segment %d of %s: %w", damage.Segment, l.part, err)
+		return fmt.Errorf("repair segment %d of %s: %w", damage.Segment, l.part, err)
 	}
 	return nil
 }

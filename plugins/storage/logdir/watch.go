@@ -72,7 +72,7 @@ func (d *Dir) watchDisk(ctx context.Context) {
 		case frozen:
 			d.log.Error("the disk is frozen", "for", frozenAfter.String())
 		default:
-			d.log.Info("the disk continues")
+			d.log.Info("the disk is responding again")
 		}
 	})
 }

@@ -146,7 +146,7 @@ func (l *Log) reopen(ctx context.Context, up *instance) error {
 		return err
 	}
 	if o.Cut != nil {
-		l.dir.log.Warn("recovery cut the end of a partition", "partition", l.part.Address(), "offset", int64(o.Cut.Offset),
+		l.dir.log.Warn("recovery truncated the end of a partition", "partition", l.part.Address(), "offset", int64(o.Cut.Offset),
 			"bytes", o.Cut.Bytes, "reason", o.Cut.Reason)
 	}
 	l.mu.Lock()

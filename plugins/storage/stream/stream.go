@@ -32,7 +32,7 @@ var (
 	// ErrBroken means that a channel or its deadline ended before the answer. The outcome is unknown.
 	ErrBroken = errors.New("channel to the store is broken")
 	// ErrBadAnswer means that a store's answer is impossible. No part of the answer was used.
-	ErrBadAnswer = errors.New("store gave an answer that cannot be right")
+	ErrBadAnswer = errors.New("store returned an invalid response")
 	// ErrFailed means that the store reported a failure that is not part of the contract. The outcome is unknown.
 	ErrFailed = errors.New("store failed")
 )
@@ -77,11 +77,11 @@ func dial(f storage.File) (*channel, error) {
 	file := os.NewFile(uintptr(fd), "channel of a store")
 	kind, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE)
 	if err != nil || kind != unix.SOCK_STREAM {
-		return nil, errors.Join(fmt.Errorf("%w: what was lent is no stream socket", ErrBadAnswer), file.Close())
+		return nil, errors.Join(fmt.Errorf("%w: what was lent is not a stream socket", ErrBadAnswer), file.Close())
 	}
 	conn, err := net.FileConn(file)
 	if err := errors.Join(err, file.Close()); err != nil {
-		return nil, fmt.Errorf("%w: what was lent is no channel: %w", ErrBadAnswer, err)
+		return nil, fmt.Errorf("%w: what was lent is not a channel: %w", ErrBadAnswer, err)
 	}
 	return &channel{conn: conn}, nil
 }

@@ -41,10 +41,10 @@ func ParseHeaders(block []byte, r *record.Record) (HeaderFields, error) {
 func parseHeaders(block []byte, r *record.Record, set HeaderFields, library bool) (HeaderFields, error) {
 	line, rest, ok := cutLine(block)
 	if !ok || !bytes.HasPrefix(line, []byte(headerVersion)) {
-		return set, badHeaders("the header block does not begin with the line NATS/1.0", "begin it so")
+		return set, badHeaders("the header block does not begin with the line NATS/1.0", "add that line")
 	}
 	if len(bytes.Trim(line[len(headerVersion):], " \t")) > 0 {
-		return set, badHeaders(fmt.Sprintf("the header block begins with %q", echo(line)), "a status is a server's to send; leave it out")
+		return set, badHeaders(fmt.Sprintf("the header block begins with %q", echo(line)), "only the server may send a status; leave it out")
 	}
 	for {
 		line, rest, ok = cutLine(rest)
@@ -67,7 +67,7 @@ func parseHeaders(block []byte, r *record.Record, set HeaderFields, library bool
 		}
 	}
 	if len(rest) > 0 {
-		return set, badHeaders("the header block goes on after its empty line", "check the header size")
+		return set, badHeaders("the header block continues after its empty line", "check the header size")
 	}
 	if set.NullValue {
 		if len(r.Value) > 0 {
@@ -118,7 +118,7 @@ func (f *HeaderFields) take(name, value []byte, r *record.Record) error {
 	case headerTimestamp:
 		at, ok := timestamp.Parse(value)
 		if !ok || f.Timestamp {
-			return badHeaders(fmt.Sprintf("Timestamp %q is not the one time in RFC 3339", echo(value)), "send one like 2026-11-22T08:00:00.000Z")
+			return badHeaders(fmt.Sprintf("Timestamp %q is not a single time in RFC 3339", echo(value)), "send one like 2026-11-22T08:00:00.000Z")
 		}
 		f.Timestamp = true
 		r.Timestamp = int64(at)

@@ -175,7 +175,7 @@ func TestReaderRefuses(t *testing.T) {
 		good int
 		want error
 	}{
-		{"bytes behind the last record", append(slices.Clone(body), 0), 4000, 3, record.ErrRecord},
+		{"bytes after the last record", append(slices.Clone(body), 0), 4000, 3, record.ErrRecord},
 		{"the end within a record", body[:len(body)-1], 4000, 2, ErrUnpack},
 		{"the end between records", body[:size], 4000, 1, ErrUnpack},
 		{"nothing", nil, 4000, 0, ErrUnpack},

@@ -67,7 +67,7 @@ func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name str
 
 func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alteration) error {
 	if t == nil {
-		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST shows what does")
+		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST lists the topics")
 	}
 	store, err := b.Metadata(ctx)
 	if err != nil {

@@ -190,7 +190,7 @@ func (at *Attachments) catchUp(ctx context.Context, t *Topic, a *attachment) err
 }
 
 // errMismatch is the cause of an error about a local log that does not continue the bucket.
-var errMismatch = errors.New("the log does not match the bucket")
+var errMismatch = errors.New("the log does not match object storage")
 
 // errNoLeader is the cause of an error about a partition that has had no working leader during a whole wait.
 var errNoLeader = errors.New("the partition has no working leader")
@@ -236,12 +236,12 @@ func (at *Attachments) syncPartition(ctx context.Context, t *Topic, id int) erro
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case failure != "":
-			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the leader of %s has not read the bucket: %s", address, failure),
+			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the leader of %s has not read object storage: %s", address, failure),
 				"see trunkline doctor, and repeat the request")
 		default:
 			return errcode.Wrap(errcode.StorageUnavailable, errNoLeader, fmt.Sprintf("no leader of %s has answered: %v", address, err),
-				"see trunkline doctor, and repeat the request; if its replicas are lost for good, run trunkline cluster elect --unclean first, "+
-					"or set the local logs of all partitions aside with --discard-local")
+				"see trunkline doctor, and repeat the request; if its replicas are lost permanently, run trunkline cluster elect "+
+					"--unclean first, or set the local logs of all partitions aside with --discard-local")
 		}
 	}
 }
@@ -273,7 +273,7 @@ func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, 
 	p, fault := t.Partition(args.Partition)
 	switch {
 	case t.lacksLastCopy(args.Partition) && !t.IsAttached():
-		return syncResult{Mismatch: "its last copy is missing"}, nil
+		return syncResult{Mismatch: "its last replica is missing"}, nil
 	case fault == nil:
 	case errors.Is(fault, storage.ErrQuarantined): // it can have records that were never uploaded
 		return syncResult{Mismatch: fault.What, IsRepairable: true}, nil

@@ -126,7 +126,7 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "create it with TOPIC CREATE "+name)
 	}
 	if count := b.Creation().Partitions; id >= partition.ID(count) {
-		return nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s does not exist, and a publish would make it with %d partitions", name, count),
+		return nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s does not exist, and a publish would create it with %d partitions", name, count),
 			"create it with TOPIC CREATE "+name+" partitions=N")
 	}
 	if err := b.Reservations().await(ctx, name); err != nil {
@@ -313,7 +313,7 @@ func createFailed(name string, err error) error {
 	case errors.Is(err, catalog.ErrCollision):
 		return errcode.New(errcode.NameCollision, fmt.Sprintf("topic %s: %v", name, err), "names may not differ only in . against _")
 	}
-	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be written to metadata%s", name, because(err)), "look with TOPIC LIST, then try again")
+	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be written to metadata%s", name, because(err)), "check with TOPIC LIST, then try again")
 }
 
 // checkNew returns the errors of a creation that the served topics decide.

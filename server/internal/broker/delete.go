@@ -31,7 +31,7 @@ func (b *Broker) DeleteTopic(ctx context.Context, name, id string) error {
 		} else if id == "" && b.giveUpAdoptionLocked(ctx, name) {
 			return nil
 		}
-		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST shows what does")
+		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST lists the topics")
 	})
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
@@ -87,7 +87,7 @@ func (b *Broker) deleteLocked(ctx context.Context, t *Topic) error {
 			continue
 		}
 		return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be deleted from metadata%s", name, because(err)),
-			"look with TOPIC LIST, then try again")
+			"check with TOPIC LIST, then try again")
 	}
 	b.dropLocked(t)
 	if err := b.finishDeletionLocked(ctx, store, grave); err != nil {

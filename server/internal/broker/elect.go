@@ -21,7 +21,7 @@ func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID
 	t := b.topics.lookup([]byte(topic))
 	switch {
 	case t == nil:
-		return e, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", topic), "TOPIC LIST shows what does")
+		return e, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", topic), "TOPIC LIST lists the topics")
 	case id < 0 || int(id) >= len(t.partitions):
 		_, unknown := t.Partition(id)
 		return e, unknown
@@ -54,7 +54,7 @@ func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID
 
 // errInDoubt is the reason why the only replica of a partition is not opened.
 func errInDoubt(name storage.Partition) error {
-	return fmt.Errorf("its only copy is from an older or replaced data directory, and may lack records; see trunkline cluster elect --unclean %s --dry-run", name.Address())
+	return fmt.Errorf("its only replica is from an older or replaced data directory, and may lack records; see trunkline cluster elect --unclean %s --dry-run", name.Address())
 }
 
 // acceptOnlyCopyLocked makes this broker's log of a partition valid again, as it is. A missing log begins empty.
@@ -78,9 +78,9 @@ func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dry
 	a.ISR = []catalog.InSync{{Broker: a.Leader, Incarnation: b.peers.cluster.Self().Incarnation}}
 	a.Epoch = e.Epoch
 	if err := t.storeUnclean(ctx, store, id, a, end); err != nil {
-		return e, errcode.Wrap(errcode.MetadataUnavailable, err, "the election was not confirmed"+because(err), "look with TOPIC INFO, then try again")
+		return e, errcode.Wrap(errcode.MetadataUnavailable, err, "the election was not confirmed"+because(err), "check with TOPIC INFO, then try again")
 	}
-	b.log.Warn("unclean election: records beyond the only copy are lost", "partition", t.name(id).Address(), "log_end", int64(end))
+	b.log.Warn("unclean election: records beyond the only replica are lost", "partition", t.name(id).Address(), "log_end", int64(end))
 	b.queue.retryNow(t.Meta.Store())
 	return e, nil
 }

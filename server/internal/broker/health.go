@@ -148,7 +148,7 @@ func (f *findings) addError(kind string, failed bool, err error, fix string) {
 }
 
 func (f *findings) addReported(r *Reported) {
-	f.add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
+	f.add(problemBridge, true, r.StalledBridges, "it is retried automatically; trunkline bridge info says more")
 	f.add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
 	f.add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file; see docs/guides/tls.md")
 	if w := r.OpenStore; r.OpenStoreIsNote {
@@ -172,8 +172,8 @@ func (hc *HealthCheck) Own() Health {
 		f.addReported(r)
 		hc.examineMemory(f, r.Memory)
 	}
-	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/guides/compaction.md")
-	f.add(problemLimits, true, hc.failedLimits(), "it is retried by itself; check the disk")
+	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried automatically, and the log grows meanwhile; see docs/guides/compaction.md")
+	f.add(problemLimits, true, hc.failedLimits(), "it is retried automatically; check the disk")
 	hc.addSchedules(f)
 	hc.examineTransactions(f)
 	hc.noteEndedTransactions(f)
@@ -198,19 +198,19 @@ func (hc *HealthCheck) examineDisk(f *findings) {
 	case full:
 		f.addError(problemDiskFull, true, disk, "add space, or delete other files on that disk")
 	case errors.Is(disk, logdir.ErrFrozen):
-		f.addError(problemDiskFrozen, true, disk, "thaw or repair the disk, or stop the broker")
+		f.addError(problemDiskFrozen, true, disk, "unfreeze or repair the disk, or stop the broker")
 	default:
-		f.addError(problemDiskFailed, true, disk, "check the disk; the broker's log says more")
+		f.addError(problemDiskFailed, true, disk, "check the disk; the broker's log has details")
 	}
 	if !errors.Is(disk, logdir.ErrFrozen) { // otherwise reading may block
-		f.add(problemMissingFiles, true, hc.missingFiles(), "stop the server and put the files back; for the ways without them, see docs/guides/troubleshoot.md")
+		f.add(problemMissingFiles, true, hc.missingFiles(), "stop the server and put the files back; if they are lost, see docs/guides/troubleshoot.md")
 		f.add(problemQuarantine, false, describe(hc.data.Quarantined(), "%s in the data directory is a log that was set aside"),
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
 		f.add(problemDiscarded, false, describe(hc.data.Discarded(), "%s in the data directory has logs that a takeover or release has set aside"),
 			"they may be the last copy of their records; save these with trunkline log dump before you delete the folder")
-		f.add(problemOutdated, false, hc.pool.Outdated(), "run trunkline plugin reload with --all, or undo the change; the next start of the broker takes it")
+		f.add(problemOutdated, false, hc.pool.Outdated(), "run trunkline plugin reload with --all, or undo the change; otherwise it takes effect when the broker restarts")
 		withoutTopic, movedAway := hc.strayLogs()
-		f.add(problemMovedAway, false, describe(movedAway, "%s in the data directory is an old copy of a partition that is on other brokers"),
+		f.add(problemMovedAway, false, describe(movedAway, "%s in the data directory is an old replica of a partition that is on other brokers"),
 			"delete it if the partition works and has its records")
 		f.add(problemNoTopic, false, describe(withoutTopic, "%s in the data directory has records, but no topic"),
 			"to use them, move the topic's directories to adopt, and run trunkline topic create NAME --set adopt=true, "+
@@ -219,11 +219,11 @@ func (hc *HealthCheck) examineDisk(f *findings) {
 }
 
 func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
-	f.add(problemStore, false, hc.missingStores(), "install and configure it there and run trunkline plugin reload; until then the broker gets no partitions on that store")
+	f.add(problemStore, false, hc.missingStores(), "install and configure it there and run trunkline plugin reload; until then the broker gets no partitions that use that storage plugin")
 	replicas := hc.peers.cluster.Replicas().Trouble()
 	f.health.Lagging = replicas.Lagging
 	f.add(problemRefusing, true, replicas.Refusing, "start the brokers that are down, and look at the disks and logs of the others")
-	f.add(problemReplica, false, replicas.Offline, "it is retried by itself; if this stays, check the disk and the broker's log")
+	f.add(problemReplica, false, replicas.Offline, "it is retried automatically; if this persists, check the disk and the broker's log")
 	f.add(problemInDoubt, true, hc.inDoubt(), "put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
 	f.add(problemMoves, false, state.Stalled, "trunkline cluster moves lists them")
 	f.addError(problemUnreachable, true, state.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
@@ -233,13 +233,13 @@ func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
 	hc.examineEarly(f, state)
 	hc.examineDefaults(f, state)
 	if state.Lost {
-		f.addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
+		f.addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading continue; a broker that stops cannot start again until the metadata store is back")
 	}
 	if err := hc.peers.cluster.Copies().Unsaved(); err != nil {
 		f.add(problemCopy, false, []string{"its copy of the metadata is out of date: " + err.Error()}, "check the disk")
 	}
 	if hc.peers.RetentionPaused() {
-		f.add(problemUnconfirmed, false, []string{"retention is paused, because the metadata were recovered without the changes of some brokers, and may have old settings"},
+		f.add(problemUnconfirmed, false, []string{"retention is paused, because the metadata was recovered without the changes of some brokers, and may have old settings"},
 			"check the settings of all topics, then run trunkline cluster confirm")
 	}
 }

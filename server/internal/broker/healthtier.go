@@ -51,36 +51,36 @@ func (tg *Tiering) examine(f *findings) {
 	}
 	cases.addUpkeep(upkeep, failure != nil)
 	if failure != nil {
-		f.add(problemTierBucket, len(topics) > 0, []string{fmt.Sprintf("the bucket %s fails: %v", tg.opt.URL, failure)}, fixBucket(failure))
+		f.add(problemTierBucket, len(topics) > 0, []string{fmt.Sprintf("object storage %s is failing: %v", tg.opt.URL, failure)}, fixBucket(failure))
 	}
 	report := func(kind string, failed bool, fix string) {
 		slices.Sort(cases[kind])
 		f.add(kind, failed, slices.Compact(cases[kind]), fix)
 	}
 	takeover := "if this cluster is to continue the topic, stop any other that writes it, and run trunkline tier takeover NAME" + tg.peers.serverFlag()
-	report(problemTierUnset, true, "give it the keys tier.* with which the topic was uploaded, and restart it")
+	report(problemTierUnset, true, "give it the tier.* options with which the topic was uploaded, and restart it")
 	report(problemTierOwner, true, "check tier.url; "+takeover)
 	report(problemTierConflict, true, "save the records that are only here with the named command; "+takeover+
 		"; if another cluster owns it or has deleted it, you can then delete the topic here")
 	report(problemTierRelease, false, "repeat trunkline tier release NAME, or run trunkline tier takeover NAME to accept records again")
 	report(problemUnconfirmed, false, "check retention.time and retention.bytes with trunkline topic info NAME, then run trunkline cluster confirm")
-	report(problemTierLocal, true, "another replica mends it by itself; without one, stop the server and replace the log by the result of "+
+	report(problemTierLocal, true, "another replica repairs it automatically; without one, stop the server and replace the log by the result of "+
 		"trunkline log repair, which loses only the damaged batch; see docs/guides/troubleshoot.md")
-	report(problemTierDamage, true, "check tier.url and the bucket's lifecycle rules; restore the object, or for a manifest any earlier copy; "+
-		"a reader can continue after a lost object, whereas trunkline topic trim also deletes all earlier records")
-	report(problemTierBacklog, false, "it is retried by itself, and the local log grows meanwhile; check the broker's log, the free space in the bucket, and the bandwidth to it")
-	report(problemTierUpkeep, false, "it is retried by itself; check the metadata store, the permissions in the bucket, and the broker's log")
+	report(problemTierDamage, true, "check tier.url and the S3 bucket's lifecycle rules; restore the object, or for a manifest any earlier copy; a "+
+		"reader can continue after a lost object, whereas trunkline topic trim also deletes all earlier records")
+	report(problemTierBacklog, false, "it is retried automatically, and the local log grows meanwhile; check the broker's log, the free space in object storage, and the bandwidth to it")
+	report(problemTierUpkeep, false, "it is retried automatically; check the metadata store, the permissions in object storage, and the broker's log")
 	report(problemTierObjects, false, "raise local.bytes, local.time, segment.bytes or segment.time for larger objects, or lower the retention")
 }
 
 func fixBucket(failure error) string {
 	if errors.Is(failure, objects.ErrDenied) {
-		return "correct the bucket or its permissions; or correct the keys tier.*, and restart the broker"
+		return "correct the S3 bucket or its permissions; or correct the tier.* options, and restart the broker"
 	}
 	if errors.Is(failure, objects.ErrFull) {
-		return "add space or raise the bucket's quota; trims, retention and deleted topics also free space, after tier.delete_delay"
+		return "add space or raise the S3 bucket's quota; trims, retention and deleted topics also free space, after tier.delete_delay"
 	}
-	return "check the object store and the network to it; requests are retried, and tiered topics grow on the disks meanwhile"
+	return "check object storage and the network to it; requests are retried, and tiered topics grow on the disks meanwhile"
 }
 
 func (c tierCases) addLostOwner(topic string, err error) {
@@ -100,7 +100,7 @@ func (c tierCases) addUpkeep(s TierStatus, bucketFails bool) {
 		s.Token = nil
 	}
 	if err := cmp.Or(s.Token, s.Deletion, s.Description); err != nil && !isExplained {
-		c.add(problemTierUpkeep, "the upkeep of the bucket %s has failed: %v", s.URL, err)
+		c.add(problemTierUpkeep, "maintenance of object storage %s has failed: %v", s.URL, err)
 	}
 }
 
@@ -110,9 +110,9 @@ func (c tierCases) addPartition(topic string, id int, s tier.Status, bucketFails
 	}
 	switch {
 	case s.Conflict != nil:
-		c.add(problemTierConflict, "%s/%d takes no records: %v%s", topic, id, s.Conflict, describeStranded(topic, id, s))
+		c.add(problemTierConflict, "%s/%d accepts no records: %v%s", topic, id, s.Conflict, describeStranded(topic, id, s))
 	case isAny(manifest.ErrDeleted, manifest.ErrForeign, manifest.ErrDiverged, manifest.ErrBehind, manifest.ErrStale):
-		c.add(problemTierConflict, "%s/%d does not match the bucket: %v%s", topic, id, s.Problem, describeStranded(topic, id, s))
+		c.add(problemTierConflict, "%s/%d does not match object storage: %v%s", topic, id, s.Problem, describeStranded(topic, id, s))
 	case isAny(tiered.ErrLost, tiered.ErrNoToken):
 		c.addLostOwner(topic, s.Problem)
 	case isAny(objects.ErrMissing, objects.ErrArchived, manifest.ErrDamaged):
@@ -129,7 +129,7 @@ func (c tierCases) addPartition(topic string, id int, s tier.Status, bucketFails
 		c.add(problemTierDamage, "%s", causeText(s.Damage))
 	}
 	if s.Objects > objectsAdvised {
-		c.add(problemTierObjects, "%s/%d has %d objects in the bucket, and each upload rewrites their list", topic, id, s.Objects)
+		c.add(problemTierObjects, "%s/%d has %d objects in object storage, and each upload rewrites their list", topic, id, s.Objects)
 	}
 }
 

@@ -26,6 +26,20 @@ const (
 	Level8        = datadir.Format8        // likewise
 )
 
+// firstVersion returns the first release that supports a level. Errors name it, because operators install versions.
+func firstVersion(level int) string {
+	switch {
+	case level <= ReplicasLevel:
+		return "0.2.0"
+	case level <= KafkaLevel:
+		return "0.3.0"
+	case level == Level7:
+		return "0.4.0"
+	default:
+		return "0.5.0"
+	}
+}
+
 // Levels refuses features that an earlier version, here or at another broker, would handle wrongly.
 type Levels struct {
 	peers *Peers
@@ -37,7 +51,7 @@ type Levels struct {
 // Check refuses a feature while a broker may lack its level.
 func (lv *Levels) Check(level int, feature string) *errcode.Error {
 	if v, joined := lv.peers.State(); joined && v.Level < level {
-		return errcode.New(errcode.NotSupported, fmt.Sprintf("%s needs cluster level %d, and the cluster has level %d", feature, level, v.Level),
+		return errcode.New(errcode.NotSupported, fmt.Sprintf("%s needs version %s or later on all brokers", feature, firstVersion(level)),
 			"upgrade and start all brokers; trunkline cluster info shows them")
 	}
 	return nil
@@ -68,8 +82,8 @@ func (lv *Levels) CheckIdempotence() *errcode.Error {
 		return nil
 	}
 	if v, joined := lv.peers.State(); joined && v.Level < ReplicasLevel {
-		return errcode.New(errcode.NotSupported, fmt.Sprintf("idempotent producers need a cluster of level %d, and this one has level %d", ReplicasLevel, v.Level),
-			"update all brokers, or send batches with producer id -1")
+		return errcode.New(errcode.NotSupported, fmt.Sprintf("idempotent producers need version %s or later on all brokers", firstVersion(ReplicasLevel)),
+			"upgrade all brokers, or send batches with producer id -1")
 	}
 	lv.idempotent.Store(true)
 	return nil
@@ -82,7 +96,7 @@ func (lv *Levels) checkFirstUser(ctx context.Context, store metadata.Store) erro
 	}
 	c, err := catalog.ReadCluster(ctx, store)
 	if err == nil && c.Level < SecurityLevel {
-		return errcode.New(errcode.NotSupported, fmt.Sprintf("users need cluster level %d, and the cluster has level %d", SecurityLevel, c.Level),
+		return errcode.New(errcode.NotSupported, fmt.Sprintf("users need version %s or later on all brokers", firstVersion(SecurityLevel)),
 			"upgrade and start all brokers; trunkline cluster info shows them")
 	}
 	return err
@@ -109,7 +123,7 @@ func admit(name string, set *setting.Topic, stream json.RawMessage, need func(le
 	case !address.IsPlain(name) && !isInternal(name): // earlier versions hide such topics, or cannot open them
 		return need(KafkaLevel, "a topic whose name begins with __ or has an empty token")
 	case set.Kafka.Query != "":
-		return need(KafkaLevel, "a configuration under Kafka's name")
+		return need(KafkaLevel, "a Kafka topic configuration")
 	case set.CompactLagMax != 0:
 		return need(KafkaLevel, "compact.lag.max")
 	case set.UsesCompaction:

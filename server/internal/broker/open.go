@@ -131,7 +131,7 @@ func (op *opener) logCut(name storage.Partition, cut *storage.Cut) {
 	if cut.Dirty {
 		level = op.log.Error
 	}
-	level("recovery cut the end of a partition", "partition", name.Address(), "offset", int64(cut.Offset), "bytes", cut.Bytes,
+	level("recovery truncated the end of a partition", "partition", name.Address(), "offset", int64(cut.Offset), "bytes", cut.Bytes,
 		"reason", cut.Reason, "saved", cut.SavedAs, "acknowledged records may be missing", cut.Dirty)
 }
 
@@ -189,7 +189,7 @@ func notServed(name storage.Partition, err error) *errcode.Error {
 	if errors.Is(err, storage.ErrQuarantined) {
 		fix = "on the server's machine, do what the message says"
 	} else if errors.Is(err, storage.ErrDataMissing) {
-		fix = "put its files back; for the ways without them, see docs/guides/troubleshoot.md"
+		fix = "put its files back; if they are lost, see docs/guides/troubleshoot.md"
 	}
 	return errcode.Wrap(code, err, fmt.Sprintf("partition %s/%d is offline: %v", name.Topic, name.ID, err), fix)
 }

@@ -171,7 +171,7 @@ func (b *Broker) makeLocked(ctx context.Context, store metadata.Store, t *Topic)
 	t.Meta.Creator = nil
 	if err := catalog.Update(ctx, store, &t.Meta); err != nil {
 		return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be written to metadata%s", t.Meta.Name, because(err)),
-			"look with TOPIC LIST, then try again")
+			"check with TOPIC LIST, then try again")
 	}
 	return nil
 }

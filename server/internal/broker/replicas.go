@@ -34,7 +34,7 @@ func (pv *provisioner) replicasMax(ctx context.Context, store metadata.Store, d 
 	case !d.Replicated:
 		return 1, errcode.New(errcode.BadSetting, "the store "+d.Name+" supports only one replica", "leave replicas out, or choose storage=filelog"), nil
 	case state.Level < ReplicasLevel:
-		return 1, errcode.New(errcode.BadSetting, "a broker of the cluster does not support replicas", "update and start all brokers"), nil
+		return 1, errcode.New(errcode.BadSetting, "a broker of the cluster does not support replicas", "upgrade and start all brokers"), nil
 	}
 	brokers, err := catalog.ReadRoster(ctx, store)
 	brokers = slices.DeleteFunc(brokers, catalog.Broker.IsLeaving)
@@ -99,7 +99,7 @@ func (pv *provisioner) checkReplicaChange(ctx context.Context, store metadata.St
 		}
 	}
 	if state, _ := pv.peers.State(); set.Replicas < t.Set.Replicas && state.Level < GrowthLevel {
-		return errcode.New(errcode.BadSetting, "a broker of the cluster does not support lowering replicas", "update and start all brokers")
+		return errcode.New(errcode.BadSetting, "a broker of the cluster does not support lowering replicas", "upgrade and start all brokers")
 	}
 	return set.CheckReplicas()
 }

@@ -23,7 +23,7 @@ import (
 
 func errRestoring(name string) *errcode.Error {
 	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is being restored from a backup", name),
-		"wait for trunkline restore, or run it again if it was interrupted; trunkline topic rm gives the topic up")
+		"wait for trunkline restore, or run it again if it was interrupted; trunkline topic rm deletes the incomplete topic")
 }
 
 // Restores creates topics from a backup. Until End, Table.Lookup and Table.All hide such a topic. For replication,

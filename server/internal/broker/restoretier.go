@@ -128,7 +128,7 @@ func (rs *Restores) Warnings(ctx context.Context, r *backup.RestoreTopic, set *s
 	if r.TierID == "" || !set.Tier.IsOn || rs.tiering.checkStore() != nil {
 		return []string{what + "."}
 	}
-	return []string{fmt.Sprintf("%s. If its owner is lost, and never in a drill, add them with trunkline tier takeover %s before clients publish.", what, r.TierID)}
+	return []string{fmt.Sprintf("%s. Only if its owner is really lost (never in a restore test), add them with trunkline tier takeover %s before clients publish.", what, r.TierID)}
 }
 
 // mergedEnds returns up to which offsets a topic has, or can get, the records of a backup, and where its logs end now.

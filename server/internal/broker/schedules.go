@@ -25,7 +25,7 @@ func (us *Users) authorizeDue(topic string, h *schedule.Headers) *errcode.Error 
 	users := us.Current()
 	author := users.Resolve(string(h.Author))
 	if users.User(author) == nil {
-		return errcode.New(errcode.NotAllowed, fmt.Sprintf("the author %.64q is no user", author), "cancel the schedule, or publish it again")
+		return errcode.New(errcode.NotAllowed, fmt.Sprintf("the author %.64q is not a user", author), "cancel the schedule, or publish it again")
 	}
 	return ScheduleRefusal(users, author, topic, h)
 }
@@ -55,6 +55,6 @@ func (hc *HealthCheck) addSchedules(f *findings) {
 	}
 	slices.Sort(stuck)
 	slices.Sort(dropped)
-	f.add(problemStuck, false, stuck, "they are retried; trunkline schedule ls STREAM shows the reasons, and trunkline schedule cancel ends one")
+	f.add(problemStuck, false, stuck, "they are retried; trunkline schedule ls STREAM shows the reasons, and trunkline schedule cancel cancels a schedule")
 	f.add(problemDropped, false, dropped, "raise the limits of the stream, and let no worker acknowledge schedules; see docs/guides/schedules.md")
 }

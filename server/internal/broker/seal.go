@@ -130,7 +130,7 @@ func (sl *Seals) StoreMarks(ctx context.Context, t *Topic, marks []group.Mark) e
 		starts = readLogStarts(ctx, t)
 	}
 	if !fitsSeal(change(t.Meta.Seal.Marks)) {
-		return errcode.New(errcode.LimitExceeded, "the group's topic for dead letters stores the progress of too many deleted groups",
+		return errcode.New(errcode.LimitExceeded, "the group's dead-letter topic stores the progress of too many deleted groups",
 			"remove its old letters with TOPIC TRIM, then try again")
 	}
 	return sl.changer.AlterTopic(ctx, t.Meta.Name, Alteration{marks: change})

@@ -77,27 +77,28 @@ func (a *attachment) warn(format string, args ...any) {
 }
 
 func (a *attachment) warnOfMissing(t *Topic, isForeign bool) {
-	newest := "the bucket has none"
+	newest := "object storage has none"
 	if a.source.Written > 0 {
-		newest = "the bucket ends at about " + time.UnixMilli(a.source.Written).UTC().Format(time.RFC3339)
+		newest = "object storage ends at about " + time.UnixMilli(a.source.Written).UTC().Format(time.RFC3339)
 	}
 	switch {
 	case a.source.IsReleased:
 	case isForeign:
 		a.warn("The owner has not released %s, so its newest records may be missing (%s), and new records reuse their offsets. "+
 			"If it can still run, trunkline tier release there prevents this loss.", a.name, newest)
-		a.warn("A running owner stops accepting records within 30 s. One that cannot reach the bucket, or has an earlier version, keeps acknowledging them.")
+		a.warn("A running owner stops accepting records within 30 s. An owner that cannot reach object storage, or has an earlier version, keeps acknowledging them.")
 	default:
 		a.warn("Records of %s that are neither uploaded nor in a local log stay missing (%s), and new records reuse their offsets.", a.name, newest)
 	}
 	if t == nil {
-		a.warn("The bucket has no consumer groups and users. trunkline restore adds those of a backup; run it before clients connect.")
+		a.warn("Object storage has no consumer groups and users. trunkline restore adds those of a backup; run it before clients connect.")
 	}
 }
 
 func (a *attachment) warnOfDiscard(allKeepLogs bool) {
-	a.warn("If a local log differs from the bucket or has no leader, %s loses the local records of all partitions, its JetStream consumers, "+
-		"and the committed offsets of its groups. Kafka's consumers then follow auto.offset.reset. The logs move to the folder %s in the data directories.", a.name, datadir.DiscardedName)
+	a.warn("If a local log differs from object storage or has no leader, %s loses the local records of all partitions, its "+
+		"JetStream consumers, and the committed offsets of its groups. Kafka consumers then follow auto.offset.reset. The "+
+		"logs move to the folder %s in the data directories.", a.name, datadir.DiscardedName)
 	if !allKeepLogs {
 		a.warn("Brokers with an earlier version delete these logs instead.")
 	}

@@ -49,7 +49,7 @@ func (b *Broker) newTiering() *Tiering {
 	tg := &Tiering{opt: o, meter: meter, topics: b.topics, peers: b.peers, metadata: b.metadata, log: b.log}
 	tg.leftovers = tiered.NewLeftovers()
 	tg.starts = &tiered.Starts{Prepare: func() error {
-		if fault := b.levels.Prepare(Level8, "a trim in a full bucket"); fault != nil {
+		if fault := b.levels.Prepare(Level8, "a trim while object storage is full"); fault != nil {
 			return fault
 		}
 		return nil
@@ -75,7 +75,7 @@ func (tg *Tiering) checkStore() *errcode.Error {
 	if tg.opt.Store != nil {
 		return nil
 	}
-	return errcode.New(errcode.BadSetting, "tiered storage needs a bucket, and "+tier.ErrNoStore.Error(),
+	return errcode.New(errcode.BadSetting, "tiered storage needs object storage, and "+tier.ErrNoStore.Error(),
 		"set it in the configuration of every broker, as s3://bucket/prefix or file:///path")
 }
 
@@ -128,7 +128,7 @@ func (tg *Tiering) explain(err error) error {
 	if _, hasCode := errors.AsType[*errcode.Error](err); hasCode || err == nil {
 		return err
 	}
-	what := fmt.Sprintf("the bucket %s: %v", tg.opt.URL, err)
+	what := fmt.Sprintf("object storage %s: %v", tg.opt.URL, err)
 	switch {
 	case isMisconfigured(err):
 		return errcode.Wrap(errcode.BadSetting, err, what, "check tier.url and its credentials at every broker")
@@ -137,11 +137,11 @@ func (tg *Tiering) explain(err error) error {
 	case tiered.IsNotOwned(err):
 		return errcode.Wrap(errcode.NotSupported, err, what, "if this cluster is to continue the topic, run trunkline tier takeover")
 	case tiered.IsDamage(err):
-		return errcode.Wrap(errcode.StorageUnavailable, err, what, "put that object back from a copy of the bucket, or use the version that has written it")
+		return errcode.Wrap(errcode.StorageUnavailable, err, what, "put that object back from a copy of object storage, or use the version that has written it")
 	case errors.Is(err, manifest.ErrDeleted):
 		return errcode.Wrap(errcode.UnknownTopic, err, what, "trunkline tier ls shows the topics there")
 	}
-	return errcode.Wrap(errcode.StorageUnavailable, err, what, "try again; if the error stays, check the object store and tier.endpoint")
+	return errcode.Wrap(errcode.StorageUnavailable, err, what, "try again; if the error persists, check object storage and tier.endpoint")
 }
 
 const probeTime = 20 * time.Second

@@ -113,13 +113,13 @@ func (tg *Tiering) find(ctx context.Context, r *request.Attach) (tiered.Topic, e
 		ids = append(ids, id)
 	}
 	if len(ids) > 0 {
-		what := fmt.Sprintf("the bucket has %d topics named %s, with the ids %.400s", len(ids), r.Source, strings.Join(ids, ", "))
+		what := fmt.Sprintf("object storage has %d topics named %s, with the ids %.400s", len(ids), r.Source, strings.Join(ids, ", "))
 		return tiered.Topic{}, errcode.New(errcode.BadArgs, what, "name one by its id; trunkline tier ls describes them")
 	}
 	if t := tg.topics.Lookup([]byte(r.Source)); t != nil && t.Meta.Tier.ID != "" { // it has another name there
 		return tg.inspect(ctx, t)
 	}
-	return tiered.Topic{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("the bucket %s has no topic %s", tg.opt.URL, request.Clip(r.Source)),
+	return tiered.Topic{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("object storage %s has no topic %s", tg.opt.URL, request.Clip(r.Source)),
 		"trunkline tier ls shows its topics")
 }
 

@@ -84,15 +84,15 @@ func checkTierable(name string, stream json.RawMessage) *errcode.Error {
 	case s.Config.Schedules:
 		kind = "a stream with schedules"
 	case len(stream) > 0 && strings.HasPrefix(name, "KV_"):
-		kind = "a key-value bucket"
+		kind = "a key-value store"
 	case kind == "" && s.Exact != "":
 		kind = "a stream with limits or deleted messages"
 	case kind == "":
 		return nil
 	}
 	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s cannot be both tiered and %s", name, kind),
-		"only a topic can be tiered, or a plain stream that has never had a limit such as max_age; to limit such a stream, "+
-			"set retention.time or retention.bytes with TOPIC ALTER")
+		"tiering works only for a topic, or for a plain stream that has never had a limit such as max_age; to limit such a "+
+			"stream, set retention.time or retention.bytes with TOPIC ALTER")
 }
 
 // checkAlteration refuses the changes that the present Tier of a topic excludes.
@@ -109,8 +109,8 @@ func (tg *Tiering) checkAlteration(t *Topic, next *setting.Topic, a *Alteration)
 	case t.Meta.Closed && (turnsOff || a.Partitions > t.Meta.Partitions):
 		return commitlog.ErrReleased(t.Meta.Name)
 	case turnsOff && !a.AcceptDelete && !next.KafkaAcceptsDelete():
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("tier=off deletes all records of %s that are only in the bucket", t.Meta.Name),
-			"add accept_delete=true, or with Kafka's tools remote.log.delete.on.disable=true")
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("tier=off deletes all records of %s that are only in object storage", t.Meta.Name),
+			"add accept_delete=true, or with Kafka tools remote.log.delete.on.disable=true")
 	case next.Tier.IsOn && !t.Set.Tier.IsOn:
 		return tg.checkStore()
 	}

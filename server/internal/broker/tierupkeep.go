@@ -38,7 +38,7 @@ func (tg *Tiering) repeat(ctx context.Context, j *tierJob, name string, round fu
 		if err == nil {
 			j.failure.Store(nil)
 		} else if ctx.Err() == nil && j.failure.Swap(&err) == nil {
-			tg.log.Warn("the upkeep of the bucket has failed; will retry", "job", name, "err", err)
+			tg.log.Warn("maintenance of object storage has failed; will retry", "job", name, "err", err)
 		}
 		_ = backoff.Sleep(ctx, min(tierTick, tg.owner.Period()))
 	}
@@ -188,7 +188,7 @@ func (tg *Tiering) deleteDue(ctx context.Context) error {
 		}
 		err := tg.owner.Delete(ctx, d)
 		if tiered.IsNotOwned(err) {
-			tg.log.Warn("the history of a deleted topic stays in the bucket", "topic", d.Name, "tier_id", d.ID, "reason", err)
+			tg.log.Warn("the history of a deleted topic stays in object storage", "topic", d.Name, "tier_id", d.ID, "reason", err)
 		} else if err != nil {
 			failure = cmp.Or(failure, fmt.Errorf("delete the history of %s (%s): %w", d.Name, d.ID, err))
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 
-var errShuttingDown = errcode.New(errcode.ShuttingDown, "the server is going down", "connect again later")
+var errShuttingDown = errcode.New(errcode.ShuttingDown, "the server is shutting down", "connect again later")
 
 // changeTimeout is the time limit for a change of topics, and metadataTimeout for its calls to the metadata plugin,
 // including the wait for a restart.

@@ -54,11 +54,11 @@ func (ts *topicStore) reread(ctx context.Context, store metadata.Store, t *Topic
 		err = catalog.ErrUnknown
 	}
 	if errors.Is(err, catalog.ErrUnknown) && ts.peers.inCluster() {
-		return meta, errcode.Wrap(errcode.UnknownTopic, err, fmt.Sprintf("topic %s was deleted at another broker", t.Meta.Name), "TOPIC LIST shows what exists")
+		return meta, errcode.Wrap(errcode.UnknownTopic, err, fmt.Sprintf("topic %s was deleted at another broker", t.Meta.Name), "TOPIC LIST shows the topics")
 	}
 	if err != nil {
 		return meta, errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be read from metadata%s", t.Meta.Name, because(err)),
-			"nothing was changed; look with TOPIC LIST, then try again")
+			"nothing was changed; check with TOPIC LIST, then try again")
 	}
 	return meta, nil
 }
@@ -106,7 +106,7 @@ func (ts *topicStore) rewrite(ctx context.Context, store metadata.Store, t *Topi
 		}
 		if !errors.Is(err, catalog.ErrUnknown) || try == advanceTries {
 			return meta, errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be written to metadata%s", t.Meta.Name, because(err)),
-				"look with TOPIC INFO, then try again")
+				"check with TOPIC INFO, then try again")
 		}
 	}
 }

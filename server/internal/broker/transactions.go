@@ -49,9 +49,9 @@ func kindWithoutTransactions(name string, s *setting.Stream) string {
 	case s.Exact == "" && s.Config.MaxMsgs <= 0:
 		return ""
 	case strings.HasPrefix(name, "KV_"):
-		return "a key-value bucket"
+		return "a key-value store"
 	case strings.HasPrefix(name, "OBJ_"):
-		return "an object store"
+		return "a JetStream object store"
 	case s.HasLimits():
 		return "a stream with limits"
 	}

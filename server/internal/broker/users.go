@@ -195,5 +195,5 @@ func usersUnavailable(err error) *errcode.Error {
 	if refusal, ok := errors.AsType[*errcode.Error](err); ok {
 		return refusal
 	}
-	return errcode.New(errcode.MetadataUnavailable, "the change may not be stored: "+err.Error(), "look with USER LIST or ACL LIST, then try again")
+	return errcode.New(errcode.MetadataUnavailable, "the change may not be stored: "+err.Error(), "check with USER LIST or ACL LIST, then try again")
 }

@@ -103,7 +103,7 @@ func TierDeletions(ctx context.Context, s metadata.Store) (all []TierDeletion, _
 	for _, e := range snap.Entries {
 		d := TierDeletion{Version: e.Version}
 		if json.Unmarshal(e.Value, &d) != nil || e.Key != d.key() || !IsTierID(d.ID) {
-			return nil, fmt.Errorf("read %s: %.200q is no deletion of this tier id", e.Key, e.Value)
+			return nil, fmt.Errorf("read %s: %.200q is not a deletion of this tier id", e.Key, e.Value)
 		}
 		all = append(all, d)
 	}

@@ -34,7 +34,7 @@ func TierStarts(ctx context.Context, s metadata.Store) (map[string]TierStart, er
 	for _, e := range snap.Entries {
 		t := TierStart{Version: e.Version}
 		if json.Unmarshal(e.Value, &t) != nil || e.Key != t.key() {
-			return nil, fmt.Errorf("read %s: %.200q is no start of this partition", e.Key, e.Value)
+			return nil, fmt.Errorf("read %s: %.200q is not a start of this partition", e.Key, e.Value)
 		}
 		all[t.Folder] = t
 	}

@@ -94,7 +94,7 @@ func (users Users) with(e metadata.Event) (Users, error) {
 	case e.Deleted:
 		users.Set = users.With(name, nil)
 	case json.Unmarshal(e.Value, u) != nil || u.Name != name:
-		return Users{}, fmt.Errorf("%s in the metadata store is no user: restore or delete that key", e.Key)
+		return Users{}, fmt.Errorf("%s in the metadata store is not a user: restore or delete that key", e.Key)
 	default:
 		users.Set = users.With(name, u)
 	}

@@ -163,6 +163,6 @@ func (n *Node) raiseLevel(ctx context.Context, s metadata.Store) error {
 	if to <= c.Level {
 		return nil
 	}
-	n.log.Info("the level of the cluster rises", "from", c.Level, "to", to)
+	n.log.Info("all brokers are upgraded; raising the cluster level", "from", c.Level, "to", to)
 	return catalog.RaiseLevel(ctx, s, c.Level, to)
 }

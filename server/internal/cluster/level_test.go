@@ -39,7 +39,7 @@ func TestBrokersOfAnotherLevelAreRefused(t *testing.T) {
 	for level, want := range map[int]string{
 		Level:     "",
 		Level + 1: "start a newer version",
-		0:         "update that broker first", // a released version has the store for itself
+		0:         "upgrade that broker first", // a released version has the store for itself
 	} {
 		s, err := embedded.Open(embedded.Options{Path: filepath.Join(t.TempDir(), "meta.db"), Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {

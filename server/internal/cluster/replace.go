@@ -37,10 +37,10 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	case err != nil || replicas == 0 && !brokers[at].IsLost():
 		return -1, err
 	case len(only) > 0:
-		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current copy of %s; restore that directory, "+
-			"or run trunkline cluster elect --unclean if the partition has other replicas or is tiered, which keeps their records; "+
-			"otherwise save the other partitions and delete the topic, as docs/guides/troubleshoot.md shows; "+
-			"to join as an additional broker, choose a free --broker-id", ErrRefused, id, listSome(only))
+		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current replica of %s; restore that "+
+			"directory, or run trunkline cluster elect --unclean if the partition has other replicas or is tiered, which keeps "+
+			"their records; otherwise save the other partitions and delete the topic, as docs/guides/troubleshoot.md shows; to "+
+			"join as an additional broker, choose a free --broker-id", ErrRefused, id, listSome(only))
 	}
 	if err := n.checkDead(ctx, s, id); err != nil {
 		return -1, err

@@ -80,17 +80,17 @@ func (n *Node) recover(ctx context.Context, s metadata.Store, c catalog.Cluster,
 	case needed:
 		err = n.recovery.Step(ctx, s, c)
 		if _, conflict := errors.AsType[*metadata.ConflictError](err); err == nil || conflict { // the next attempt reads the result
-			return catalog.WaitError("the metadata are being recovered")
+			return catalog.WaitError("the metadata is being recovered")
 		}
 		return err
 	case n.recovery.Close():
-		n.log.Info("the metadata are recovered; remove --recover-metadata before the next start")
+		n.log.Info("the metadata is recovered; remove --recover-metadata before the next start")
 		return n.opt.Data.WriteFile(recoveredName, "")
 	}
 	if n.opt.Data.ID != "" && time.Since(n.recovery.Began) < objectionTime {
-		return catalog.WaitError("the metadata seem intact; waiting a moment for other brokers with --recover-metadata")
+		return catalog.WaitError("the metadata seems intact; waiting a moment for other brokers with --recover-metadata")
 	}
-	n.log.Info("the metadata are intact, so --recover-metadata has no effect")
+	n.log.Info("the metadata is intact, so --recover-metadata has no effect")
 	return nil
 }
 
@@ -155,7 +155,7 @@ func (n *Node) greet(ctx context.Context, broker int32, address string) error {
 
 // withdrawAll stores that none of this broker's logs counts as in sync, because its directory is an older copy.
 func (n *Node) withdrawAll(ctx context.Context, s metadata.Store, me int32) error {
-	n.log.Warn("this data directory is from a backup, or has lost " + metacopy.FileName + "; its replicas count again when they have fetched the newer records, and only copies stay offline")
+	n.log.Warn("this data directory is from a backup, or has lost " + metacopy.FileName + "; its replicas count again when they have fetched the newer records, and partitions without another replica stay offline")
 	limit, err := catalog.ReadLimit(ctx, s)
 	if err != nil {
 		return err

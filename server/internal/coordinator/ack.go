@@ -39,7 +39,7 @@ func (c *Coordinator) Acknowledge(ctx context.Context, a *Ack) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.sender == nil {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("group %s has no queue subscriptions", a.Of.Group), "commit positions with COMMIT")
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("group %s has no queue subscriptions", a.Of.Group), "commit offsets with COMMIT")
 	}
 	if a.Accepted != nil {
 		a.Accepted()

@@ -69,7 +69,7 @@ func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.E
 			_, certain = g.reading(t, log)
 		}
 		if !certain {
-			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the position in %s/%d cannot be compared with its log now", p.Topic, p.ID),
+			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the committed offset in %s/%d cannot be compared with its log now", p.Topic, p.ID),
 				"try again; trunkline doctor shows what is offline")
 		}
 	}

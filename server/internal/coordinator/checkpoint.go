@@ -42,7 +42,7 @@ func (cp *checkpointer) run() {
 			continue
 		}
 		if err := cp.checkpoint(cp.env.ctx); err != nil && cp.env.ctx.Err() == nil {
-			cp.env.log.Warn("positions of consumer groups were not copied to the metadata store; will retry", "err", err)
+			cp.env.log.Warn("committed offsets of consumer groups were not copied to the metadata store; will retry", "err", err)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func (cp *checkpointer) lastCheckpoint() {
 	ctx, cancel := context.WithTimeout(context.Background(), lastCheckpointTime)
 	defer cancel()
 	if err := cp.checkpoint(ctx); err != nil {
-		cp.env.log.Warn("positions of some consumer groups were not copied to the metadata store; they remain in "+topicName, "err", err)
+		cp.env.log.Warn("committed offsets of some consumer groups were not copied to the metadata store; they remain in "+topicName, "err", err)
 	}
 }
 

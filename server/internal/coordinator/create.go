@@ -47,7 +47,7 @@ func (c *Coordinator) beginNow(ctx context.Context, name string) {
 	}
 	if len(r.To) > 0 {
 		if _, err := c.seek(ctx, r, time.Now().UnixMilli(), true); err != nil {
-			c.env.log.Warn("a new consumer group has no positions yet; its first member sets them", "group", name, "err", err)
+			c.env.log.Warn("a new consumer group has no committed offsets yet; its first member sets them", "group", name, "err", err)
 		}
 	}
 }
@@ -142,5 +142,5 @@ func (g *Group) checkAlterLocked(set *group.Settings) *errcode.Error {
 }
 
 func metadataFailed(name, what string, err error) *errcode.Error {
-	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("group %s could not be %s: %v", name, what, err), "look with GROUP INFO, then try again")
+	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("group %s could not be %s: %v", name, what, err), "check with GROUP INFO, then try again")
 }

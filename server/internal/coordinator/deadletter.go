@@ -59,7 +59,7 @@ type report struct {
 // flight until they are stored there.
 func (s *sender) giveUpLocked(p *sharedPartition, now time.Time) {
 	for _, f := range p.records.TakeFailures() {
-		s.group.env.log.Warn("consumer group gives a record up", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(f.Offset),
+		s.group.env.log.Warn("consumer group gives up on a record", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(f.Offset),
 			"attempts", f.Attempts, "cause", f.Cause, "dead_letter", s.group.set.Records.DeadLetter)
 		s.reportFailureLocked(p, f)
 		if s.group.set.Records.DeadLetter == "" {

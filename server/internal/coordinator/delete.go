@@ -62,7 +62,7 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 	}
 	if err == nil && !meta.Volatile {
 		if err := catalog.SaveCheckpoints(ctx, store, &positions); err != nil {
-			g.env.log.Warn("the positions of a deleted consumer group remain in the metadata store", "group", meta.Name, "err", err)
+			g.env.log.Warn("the committed offsets of a deleted consumer group remain in the metadata store", "group", meta.Name, "err", err)
 		}
 	}
 	g.afterDelete(err)
@@ -99,7 +99,7 @@ func (g *Group) errActive() *errcode.Error {
 			ids = append(ids, fmt.Sprintf("%.64q", t.ID))
 		}
 		return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s takes part in the open transaction %s", g.meta.Name, slices.Min(ids)),
-			"wait for its end, end it with trunkline transaction abort, or add force=true")
+			"wait for it to finish, end it with trunkline transaction abort, or add force=true")
 	}
 	return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s has %d members", g.meta.Name, n), "stop them, or add force=true")
 }

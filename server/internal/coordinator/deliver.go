@@ -185,7 +185,7 @@ func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.O
 	case start > at && !copied:
 		s.trimRecordsLocked(p, start)
 	case errors.As(err, &damage):
-		log.Error("consumer group passes over damaged records", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(at), "err", err)
+		log.Error("consumer group skips damaged records", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(at), "err", err)
 		if from == &p.again {
 			p.records.Skip(at)
 		} else {

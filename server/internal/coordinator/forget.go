@@ -26,9 +26,9 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 	i := slices.IndexFunc(positions, func(p group.StoredPosition) bool { return p.Topic == topic })
 	switch {
 	case i < 0:
-		fault = errcode.New(errcode.UnknownTopic, fmt.Sprintf("group %s has no position in topic %.64s", name, topic), "GROUP LAG shows its topics")
+		fault = errcode.New(errcode.UnknownTopic, fmt.Sprintf("group %s has no committed offset in topic %.64s", name, topic), "GROUP LAG shows its topics")
 	case g.sharesRecords():
-		fault = errcode.New(errcode.BadArgs, fmt.Sprintf("all members of group %s read topic %s", name, topic), "GROUP SEEK moves its positions")
+		fault = errcode.New(errcode.BadArgs, fmt.Sprintf("all members of group %s read topic %s", name, topic), "GROUP SEEK resets its offsets")
 	case g.kinds.currentLocked().subscribesLocked(topic):
 		fault = errcode.New(errcode.GroupActive, fmt.Sprintf("a member of group %s reads topic %s", name, topic), "stop it first")
 	}

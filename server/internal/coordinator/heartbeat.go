@@ -133,7 +133,7 @@ func (g *Group) admitKafkaLocked(e *group.Heartbeat) *errcode.Error {
 		return err
 	}
 	if g.sharesRecords() {
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has share=records, so Kafka's consumers cannot join it", g.meta.Name), "use another group")
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has share=records, so Kafka consumers cannot join it", g.meta.Name), "use another group")
 	}
 	if g.state.HasMember(e.Member) || g.state.MemberOfInstance(e.Profile.Instance) != "" {
 		return nil

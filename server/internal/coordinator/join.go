@@ -57,7 +57,7 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 		return nil, 0, errcode.New(errcode.NotAllowed, fmt.Sprintf("member %s of group %s belongs to another user", r.Member, name), "choose another member id")
 	}
 	if _, isKafka := g.state.Kafka(r.Member); isKafka {
-		return nil, 0, errcode.New(errcode.NotAllowed, fmt.Sprintf("member %s of group %s uses Kafka's protocol", r.Member, name), "choose another member id")
+		return nil, 0, errcode.New(errcode.NotAllowed, fmt.Sprintf("member %s of group %s uses the Kafka protocol", r.Member, name), "choose another member id")
 	}
 	static := r.Member != ""
 	if !static {
@@ -184,7 +184,7 @@ func (ps *positionSet) checkEnds(positions []group.Position) (starts []group.Pos
 		}
 		if p.Next > part.HighWatermark() {
 			return nil, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", part.Address(), part.HighWatermark(), p.Next),
-				"commit the offset behind the last record that was read")
+				"commit the offset after the last record that was read")
 		}
 	}
 	return starts, nil

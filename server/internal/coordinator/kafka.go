@@ -16,7 +16,7 @@ import (
 func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (*Group, *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
 	if err == nil {
-		return g, c.env.broker.Levels().Prepare(broker.KafkaLevel, "a group of Kafka's clients")
+		return g, c.env.broker.Levels().Prepare(broker.KafkaLevel, "a group of Kafka clients")
 	}
 	if err.Code != errcode.UnknownGroup || !create {
 		return nil, err

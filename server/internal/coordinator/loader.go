@@ -55,7 +55,7 @@ func (l *loader) keepLoading() bool {
 		case errors.Is(err, errUnreadable):
 			damaged.Do(func() {
 				l.env.log.Error("consumer groups cannot be loaded; will retry", "err", err,
-					"do", "correct the cause or repair the partition "+l.env.address()+"; only if its log is lost for good, give it up with trunkline group restore")
+					"do", "correct the cause or repair the partition "+l.env.address()+"; only if its log is lost permanently, discard it with trunkline group restore")
 			})
 		default:
 			other.Do(func() {
@@ -154,7 +154,7 @@ func (l *loader) acceptEarlierLetters() {
 }
 
 // ErrInService is the error of Restore if the groups are loaded.
-var ErrInService = errcode.New(errcode.BadArgs, "the consumer groups are in service; there is nothing to restore", "use GROUP SEEK to move positions")
+var ErrInService = errcode.New(errcode.BadArgs, "the consumer groups are in service; there is nothing to restore", "use GROUP SEEK to reset offsets")
 
 // Restore replaces the log with the state of the groups, which cannot be read, by an empty one. The groups continue at
 // the positions that were copied to the metadata store, up to half a minute before the log was lost.
@@ -223,7 +223,7 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 	if err := catalog.EndRestore(ctx, store, l.env.partition.ID()); err != nil {
 		return done, errcode.From(err, errcode.MetadataUnavailable)
 	}
-	l.env.log.Warn("consumer groups continue at the positions in the metadata store", "groups", len(done))
+	l.env.log.Warn("consumer groups continue at the committed offsets in the metadata store", "groups", len(done))
 	l.env.stateLog.Serve()
 	return done, nil
 }

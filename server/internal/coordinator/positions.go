@@ -130,7 +130,7 @@ func (ps *positionSet) checkRestoredLocked(at group.Partition, log *commitlog.Pa
 func (ps *positionSet) moveBackLocked(at group.Partition, end record.Offset) {
 	ps.cutHiddenLocked(at, end)
 	if next, _ := ps.group.state.Next(at); next > end {
-		ps.group.env.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", ps.group.meta.Name,
+		ps.group.env.log.Warn("consumer group continues at an earlier offset, because records at the end of the log were lost", "group", ps.group.meta.Name,
 			"partition", fmt.Sprintf("%s/%d", at.Topic, at.ID), "from", int64(next), "to", int64(end))
 		ps.group.stepLocked(time.Now(), group.Truncate{Position: group.Position{Partition: at, Next: end}})
 		ps.noteTruncatedLocked(at)

@@ -14,7 +14,7 @@ import (
 // have left. A static member does not leave when it stops, so its successor removes it.
 
 // ErrOtherProtocol is the cause of the error for a member that must retry for that reason.
-var ErrOtherProtocol = errors.New("the group has members with Kafka's other protocol")
+var ErrOtherProtocol = errors.New("the group has members with the other Kafka group protocol")
 
 func (g *Group) errOtherProtocol(protocol string) *errcode.Error {
 	return errcode.Wrap(errcode.GroupActive, ErrOtherProtocol, fmt.Sprintf("group %s still has members that use %s", g.meta.Name, protocol),

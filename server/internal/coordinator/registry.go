@@ -110,7 +110,7 @@ func (r *registry) findStored(ctx context.Context, name string) (*Group, *errcod
 }
 
 func errUnknown(name string) *errcode.Error {
-	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %.64s does not exist", name), "GROUP LIST shows what there is; JOIN creates a group")
+	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %.64s does not exist", name), "GROUP LIST shows the groups; JOIN creates a group")
 }
 
 func (r *registry) nameOf(d *jetstream.Delivery) string {

@@ -81,12 +81,12 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	g.mu.Unlock()
 	fault = <-stored
 	if fault != nil && !isNew {
-		fault = errcode.Wrap(errcode.StorageUnknown, fault, "the positions were moved, but a restart may undo that: "+fault.What, "try again")
+		fault = errcode.Wrap(errcode.StorageUnknown, fault, "the offsets were reset, but a restart may undo that: "+fault.What, "try again")
 	}
 	if fault != nil {
 		return moves, fault
 	}
-	c.env.log.Info("positions of a consumer group were moved", "group", name, "partitions", len(to))
+	c.env.log.Info("offsets of a consumer group were reset", "group", name, "partitions", len(to))
 	return moves, nil
 }
 
@@ -163,7 +163,7 @@ func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, 
 		addr := &r.To[i]
 		t := c.env.broker.Topics().Lookup(addr.Topic)
 		if t == nil {
-			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %.64s does not exist", addr.Topic), "TOPIC LIST shows what there is")
+			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %.64s does not exist", addr.Topic), "TOPIC LIST shows the topics")
 		}
 		ids[t.Meta.Name] = t.Meta.ID
 		first := addr.Partition
@@ -219,7 +219,7 @@ func (c *Coordinator) PositionsToCopy(ctx context.Context, name string) ([]group
 			end, certain = c.env.logs.endBefore(log)
 		}
 		if p.Next > end && !certain {
-			what := fmt.Sprintf("the position of group %s cannot be checked, because %s/%d is offline", name, p.Topic, p.ID)
+			what := fmt.Sprintf("the committed offset of group %s cannot be checked, because %s/%d is offline", name, p.Topic, p.ID)
 			return nil, errcode.New(errcode.StorageUnavailable, what, "try again")
 		}
 		all[i].Next = min(p.Next, end)

@@ -113,7 +113,7 @@ func (p *sharedPartition) earlierLocked(acked []record.Offset, holder group.Hold
 	return earlier, nil
 }
 
-const reasonMoved = "the group, its position or the partition has moved since the delivery"
+const reasonMoved = "the group, its committed offset or the partition has moved since the delivery"
 
 // whyNotCurrentLocked returns "" if a holder may acknowledge a delivery. p may be nil.
 func (s *sender) whyNotCurrentLocked(p *sharedPartition, d *jetstream.Delivery, holder group.Holder) string {

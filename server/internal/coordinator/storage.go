@@ -118,7 +118,7 @@ func (m *groupsMachine) Apply(offset record.Offset, r *record.Record) error {
 		return m.applyToGroup(offset, r)
 	}
 	if err := m.ids.Apply(r.Key, r.Value); err != nil {
-		return fmt.Errorf("%w: record %d is no state of a transaction: %w", errUnreadable, offset, err)
+		return fmt.Errorf("%w: record %d is not a state of a transaction: %w", errUnreadable, offset, err)
 	}
 	return nil
 }
@@ -126,7 +126,7 @@ func (m *groupsMachine) Apply(offset record.Offset, r *record.Record) error {
 func (m *groupsMachine) applyToGroup(offset record.Offset, r *record.Record) error {
 	var e entry.Entry
 	if err := json.Unmarshal(r.Value, &e); err != nil || e.Version < 1 {
-		return fmt.Errorf("%w: record %d is no entry: %w", errUnreadable, offset, err)
+		return fmt.Errorf("%w: record %d is not an entry: %w", errUnreadable, offset, err)
 	}
 	if e.Version > entry.Version {
 		return fmt.Errorf("read %s: record %d has version %d, and this server knows %d; start a newer server", topicName, offset, e.Version, entry.Version)
@@ -143,7 +143,7 @@ func (m *groupsMachine) applyToGroup(offset record.Offset, r *record.Record) err
 
 // Damaged implements statelog.Machine.
 func (m *groupsMachine) Damaged(offset record.Offset, err error) {
-	m.log.Error("the state of consumer groups is damaged; groups may continue at an earlier position, and unfinished transactions may be aborted", "offset", int64(offset), "err", err)
+	m.log.Error("the state of consumer groups is damaged; groups may continue at an earlier offset, and unfinished transactions may be aborted", "offset", int64(offset), "err", err)
 }
 
 // Snapshot implements statelog.Machine.

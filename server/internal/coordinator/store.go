@@ -43,7 +43,7 @@ func (g *Group) saveLocked(s group.Save, done func(*errcode.Error)) {
 	case done == nil:
 		done = func(err *errcode.Error) {
 			if err != nil && g.env.stateLog.Ended() != ErrMoved {
-				g.env.log.Error("the state of a consumer group was not stored; after a restart it continues at an earlier position",
+				g.env.log.Error("the state of a consumer group was not stored; after a restart it continues at an earlier offset",
 					"group", g.meta.Name, "err", err)
 			}
 		}

@@ -237,7 +237,7 @@ func (m *Consumer) Fence(name, reason string) {
 	if m.confirming {
 		return
 	}
-	m.receiver.End(errcode.New(errcode.UnknownGroup, "this subscription is no member of group "+name+" any more: "+reason, "subscribe again"))
+	m.receiver.End(errcode.New(errcode.UnknownGroup, "this subscription is not a member of group "+name+" any more: "+reason, "subscribe again"))
 }
 
 // Moved implements Member.

@@ -12,7 +12,7 @@ import (
 var ErrMoved = errcode.New(errcode.StorageUnavailable, "the consumer groups are moving to another broker, or wait for replicas of "+topicName, "try again")
 
 var (
-	errShuttingDown = errcode.New(errcode.ShuttingDown, "the server is going down", "try again when it is back")
+	errShuttingDown = errcode.New(errcode.ShuttingDown, "the server is shutting down", "try again when it is back")
 	errUnconfirmed  = errcode.New(errcode.StorageUnknown, "the replicas of "+topicName+" have not confirmed the change", "it may or may not be stored; try again")
 )
 

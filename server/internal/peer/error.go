@@ -59,7 +59,7 @@ var (
 	errReplaced = errors.New("it has connected again")
 	errClosed   = errors.New("the connection was closed")
 	errSilent   = errors.New("it does not respond")
-	errLate     = errors.New("the time limit of the request is over")
+	errLate     = errors.New("the request has timed out")
 )
 
 // reasonOf returns the part of a connection's error that is of use to clients. The rest, such as addresses, is logged.

@@ -133,9 +133,9 @@ func TestHandshake(t *testing.T) {
 		"one has seen the level rise": {meeting: meeting{dialer: upgrading, listener: plain}},
 		"released":                    {meeting: meeting{dialer: upgrading, listener: upgrading, edit: asReleased}},
 		"released, another secret":    {meeting{dialer: upgrading, listener: Trust{Secrets: trusting("a").Secrets, Released: upgrading.Released}, edit: asReleased}, false, "another secret"},
-		"released dialer, too late":   {meeting{dialer: upgrading, listener: plain, edit: asReleased}, false, "earlier versions"},
-		"released listener, too late": {meeting{dialer: plain, listener: upgrading, edit: asReleased}, false, "earlier versions"},
-		"released relay":              {meeting{dialer: upgrading, listener: upgrading, relay: true, edit: asReleased}, false, "earlier versions"},
+		"released dialer, too late":   {meeting{dialer: upgrading, listener: plain, edit: asReleased}, false, "versions before 0.3.0"},
+		"released listener, too late": {meeting{dialer: plain, listener: upgrading, edit: asReleased}, false, "versions before 0.3.0"},
+		"released relay":              {meeting{dialer: upgrading, listener: upgrading, relay: true, edit: asReleased}, false, "versions before 0.3.0"},
 		"relay to a released broker":  {meeting{dialer: upgrading, listener: upgrading, relay: true, edit: strings.NewReplacer(`"version":2,`, "", `,"relay":true`, "")}, false, "earlier version"},
 	} {
 		t.Run(name, func(t *testing.T) {

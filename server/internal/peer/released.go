@@ -16,7 +16,7 @@ import (
 // Its second line lets a stranger test guesses of the secret. So it is used only with a broker that knows no other, and
 // only while the level of the cluster allows such brokers.
 
-const tooOld = "the level of the cluster excludes the handshake of earlier versions; upgrade the broker"
+const tooOld = "the cluster no longer accepts the handshake of versions before 0.3.0; upgrade the broker"
 
 func (h *handshake) allowsReleased() bool { return h.Released != nil && h.Released() }
 

@@ -19,8 +19,8 @@ import (
 
 const bridgeUsage = `usage: trunkline-server bridge [-c FILE] [--listen HOST:PORT] [-t]
 
-Runs the bridges of a configuration without a server. Each connects to the Trunkline server in its key server, or else
-to the address in listen. The keys and the other flags are those of trunkline-server.
+Runs the bridges of a configuration without a server. Each bridge connects to the Trunkline server in its server
+option, or else to the listen address. The configuration options and other flags are the same as for trunkline-server.
 `
 
 // runBridges is trunkline-server bridge. It runs bridges in this process until a signal ends it.

@@ -19,9 +19,9 @@ import (
 
 const healthUsage = `usage: trunkline-server health [flags of the server]
 
-Exits with 0 if the server with this configuration is ready, and otherwise with 1. It asks /readyz, and needs no login
-and no certificate. If HTTP is off, it only checks that the port for clients is open. Without flags, it uses those of
-the server that is the container's command.
+Exits with 0 if the server with this configuration is ready, and otherwise with 1. This readiness check requests
+/readyz, and needs no credentials or certificate. If HTTP is off, it only checks that the client port is open.
+In a container, it uses the flags of the container's server process unless you give flags.
 `
 
 const (

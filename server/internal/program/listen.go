@@ -27,7 +27,7 @@ func (p *program) openPorts(ctx context.Context) (ports server.Listeners, err er
 		return server.Listeners{}, errors.Join(err, ports.Close())
 	}
 	for _, address := range p.cfg.Kafka.Listen {
-		l, err := p.listenAfter(ctx, "Kafka's clients", "kafka", address)
+		l, err := p.listenAfter(ctx, "Kafka clients", "kafka", address)
 		if err != nil {
 			return server.Listeners{}, errors.Join(err, ports.Close())
 		}
@@ -51,7 +51,7 @@ func (p *program) listenAfter(ctx context.Context, what, key, addr string) (net.
 			return listen(what, key, addr) // the earlier server may have ended just now
 		}
 		if attempt == 0 {
-			p.log.Warn("the address is in use, and another server uses the data directory; this one will take over when it ends",
+			p.log.Warn("the address is in use, and another server uses the data directory; this one will take over when that server exits",
 				"address", addr, "data", p.cfg.Data, "holder", holder, "gives_up_after", datadir.LockWait.String())
 		}
 		select {

@@ -29,16 +29,16 @@ import (
 
 const pluginUsage = `usage:
   trunkline-server plugin test FILE [--kind KIND] [--name NAME] [--config JSON] [--match TEXT] [--verbose] [--json]
-      runs the conformance suite of KIND (storage, partitioner, metadata, objects) on an executable, in processes of its own;
-      FILE may be the name of a shipped plugin. Kind and name are read from a file's name, trunkline-plugin-KIND-NAME.
-      --match runs the cases whose names contain the text. In JSON, ${CASE} becomes a word of its own for each case, and ${DATA} the directory it may use.
+      runs the conformance suite of KIND (storage, partitioner, metadata, objects) on an executable, in separate processes;
+      FILE may be the name of a built-in plugin. Kind and name are read from a file's name, trunkline-plugin-KIND-NAME.
+      --match runs the cases whose names contain the text. In JSON, ${CASE} becomes a unique word for each case, and ${DATA} the directory it may use.
   trunkline-server plugin verify FILE [--json]
       checks who may change the file, and shows what to write into the configuration
   trunkline-server plugin install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON] [--json]
-      copies an executable into the plugin directory under its name, if it starts as that plugin, in one step, and shows
+      checks that an executable starts as that plugin, copies it atomically into the plugin directory, and shows
       what to write into the configuration. --write-config writes it into that file, whose plugins.dir is the default of --dir
   trunkline-server plugin KIND NAME
-      is a shipped plugin; started by the server, not by hand
+      runs a built-in plugin; only the server uses this command
 `
 
 // pluginCommand is trunkline-server plugin.
@@ -92,7 +92,7 @@ func parsePlugin(command string, args []string, stderr io.Writer) (f pluginFlags
 	}
 	err := set.Parse(args)
 	if err == nil && set.NArg() != 1 {
-		err = fmt.Errorf("%d files are named, and not one", set.NArg())
+		err = fmt.Errorf("expected one file, but got %d", set.NArg())
 	}
 	f.command, f.stderr = command, stderr
 	if err != nil && !errors.Is(err, pflag.ErrHelp) {
@@ -152,7 +152,7 @@ func testPlugin(args []string, stdout, stderr io.Writer) int {
 		return f.fail(exitUsage, "%s does not say kind and name; add --kind and --name", f.file)
 	}
 	if f.config != "" && !json.Valid([]byte(f.config)) {
-		return f.fail(exitUsage, "--config is no JSON")
+		return f.fail(exitUsage, "--config is not valid JSON")
 	}
 	o.Config = f.configure
 	if refusal := insecure(o.File); refusal != nil { // the place of a source file does not matter, because install copies it

@@ -33,11 +33,11 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 	case f.kind == "" || f.name == "":
 		why = f.file + " does not say kind and name; add --kind and --name"
 	case !pluginName().MatchString(f.name):
-		why = fmt.Sprintf("%q: a plugin's name has 1 to 24 small letters, digits, - and _, and does not begin with one of the latter two", f.name)
+		why = fmt.Sprintf("%q: a plugin's name has 1 to 24 lowercase letters, digits, - and _, and begins with a letter or digit", f.name)
 	case f.dir == "" && f.target == "":
 		why = "name the server's configuration file with --write-config, or its plugins.dir with --dir"
 	case f.config != "" && !json.Valid([]byte(f.config)):
-		why = "--config is no JSON"
+		why = "--config is not valid JSON"
 	}
 	if why != "" {
 		return f.fail(exitUsage, "%s", why)
@@ -130,7 +130,7 @@ func copyInto(dir, file string) (path string, err error) {
 	}
 	defer func() { _ = from.Close() }() // only read
 	if info, err := from.Stat(); err == nil && !info.Mode().IsRegular() {
-		return "", fmt.Errorf("%s is no regular file", file)
+		return "", fmt.Errorf("%s is not a regular file", file)
 	}
 	to, err := os.CreateTemp(dir, ".install-*")
 	if err != nil {

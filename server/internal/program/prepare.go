@@ -39,7 +39,7 @@ func prepare(cfg *config.Config, stderr io.Writer) error {
 		if cfg.Cluster.OldSecret != "" {
 			key = "cluster.old_secret"
 		}
-		cfg.Warnings = append(cfg.Warnings, "the secret of "+key+" is still accepted; remove that key when all brokers run with the new secret")
+		cfg.Warnings = append(cfg.Warnings, "the secret of "+key+" is still accepted; remove that option when all brokers run with the new secret")
 	}
 	if cfg.TLS.AllowPlain && cfg.TLS.CertFile != "" {
 		cfg.Warnings = append(cfg.Warnings, "connections without TLS are still accepted; remove tls.allow_plain when all clients and brokers use TLS")

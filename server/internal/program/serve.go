@@ -123,7 +123,7 @@ func (p *program) readAgain() (_ config.Reading, ok bool) {
 	if faulty, ok := errors.AsType[*config.Error](err); ok {
 		p.log.Error("configuration not reloaded, because it has errors; nothing was changed", "faults", len(faulty.Faults))
 		for _, fault := range faulty.Faults {
-			p.log.Error("configuration fault", "fault", fault)
+			p.log.Error("configuration error", "fault", fault)
 		}
 		return next, false
 	}
@@ -134,7 +134,7 @@ func (p *program) readAgain() (_ config.Reading, ok bool) {
 		}
 	}
 	if len(fixed) > 0 {
-		p.log.Error("configuration not reloaded, because these keys need a restart; nothing was changed", "keys", strings.Join(fixed, " "))
+		p.log.Error("configuration not reloaded, because these options need a restart; nothing was changed", "keys", strings.Join(fixed, " "))
 		return next, false
 	}
 	for _, w := range next.Config.Warnings {

@@ -155,8 +155,8 @@ var ErrSingleReplica = errcode.New(errcode.BadArgs, "the partition has a single 
 func (p *part) winnerOf(ctx context.Context, a *assignment, logs []description) (description, *errcode.Error) {
 	winner, err := p.withUploaded(ctx, mostComplete(a.Assignment, logs))
 	if err != nil {
-		what := fmt.Sprintf("the election for %s needs the bucket, which may have more records than the replicas: %v", p.served.Address(), err)
-		return winner, errcode.Wrap(errcode.StorageUnavailable, err, what, "try again when the bucket answers; trunkline doctor shows its state")
+		what := fmt.Sprintf("the election for %s needs object storage, which may have more records than the replicas: %v", p.served.Address(), err)
+		return winner, errcode.Wrap(errcode.StorageUnavailable, err, what, "try again when object storage answers; trunkline doctor shows its state")
 	}
 	return winner, nil
 }
@@ -174,7 +174,7 @@ func (p *part) elect(ctx context.Context, a *assignment, logs []description) *er
 	c.Next.SetUnclean(winner.End, a.stored.Truncations())
 	p.m.assignments.commit(ctx, c)
 	if p.assignment.Load().Unclean != c.Next.Unclean {
-		return errcode.New(errcode.MetadataUnavailable, "the election for "+p.served.Address()+" was not confirmed", "look with TOPIC INFO, then try again")
+		return errcode.New(errcode.MetadataUnavailable, "the election for "+p.served.Address()+" was not confirmed", "check with TOPIC INFO, then try again")
 	}
 	if a.stored.Recovering && len(logs) >= len(a.InSync) {
 		p.log.Info("partition continues after the recovery of the metadata", "leader", winner.Broker, "epoch", int(c.Next.Epoch), "log_end", int64(winner.End))

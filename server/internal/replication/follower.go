@@ -268,7 +268,7 @@ func (d *driver) cut(next record.Offset) error {
 	if d.log.LogStart() < next && next < min(d.replica.Progress().Reach, d.log.End()) {
 		return d.refetch(errNewerValuesLost)
 	}
-	d.part.log.Info("replica is cut to match its leader", "from", int64(d.log.End()), "to", int64(next))
+	d.part.log.Info("replica is truncated to match its leader", "from", int64(d.log.End()), "to", int64(next))
 	if err := d.part.lowerCommitted(next); err != nil {
 		return err
 	}

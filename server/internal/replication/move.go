@@ -178,7 +178,7 @@ func (p *part) deleteCopy() error {
 	ctx, cancel := context.WithTimeout(p.work, pluginTime)
 	defer cancel()
 	if err := p.topic.Load().DeleteLog(ctx, p.served.Name); err != nil {
-		return fmt.Errorf("delete the copy after a move: %w", err)
+		return fmt.Errorf("delete the replica after a move: %w", err)
 	}
 	if err := errors.Join(p.served.ForgetProgress(), p.served.Removals().Stored().Delete()); err != nil {
 		return err
@@ -187,7 +187,7 @@ func (p *part) deleteCopy() error {
 	l.end, l.epoch, l.compared, l.lost, l.unverified, l.refetch = 0, -1, 0, false, false, false
 	l.lostStart.Store(false)
 	p.failing.Store(nil)
-	p.log.Info("the partition has moved away, and this broker's copy is deleted")
+	p.log.Info("the partition has moved away, and this broker's replica is deleted")
 	for p.isRemoved() {
 		a := p.assignment.Load()
 		if p.m.assignments.commit(p.ctx, p.change(a, a.Deleted(p.m.opt.Broker))); p.isRemoved() && !sleep(p.ctx, storePause) {

@@ -70,8 +70,8 @@ func (p *part) attach() (*driver, error) {
 	}
 	s, a := p.m.session.Load(), p.assignment.Load()
 	if epochs, _ := l.log.Epochs(p.work); len(epochs) > 0 && epochs[len(epochs)-1].Epoch > a.Epoch { // Attach reports the error
-		return nil, fmt.Errorf("the log has records of leader epoch %d, and the metadata end with epoch %d: they are older than the log; "+
-			"start all brokers with an empty metadata store and --recover-metadata", epochs[len(epochs)-1].Epoch, a.Epoch)
+		return nil, fmt.Errorf("the log has records of leader epoch %d, and the metadata ends with epoch %d: it is older than the log; start all "+
+			"brokers with an empty metadata store and --recover-metadata", epochs[len(epochs)-1].Epoch, a.Epoch)
 	}
 	if a.Leader == s.self {
 		if err := p.matchBucket(a, func(start record.Offset) error { return l.log.Restart(p.work, start) }); err != nil {

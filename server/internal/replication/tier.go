@@ -57,7 +57,7 @@ func (p *part) matchBucket(a *assignment, restart func(start record.Offset) erro
 	defer cancel()
 	end, continues, err := p.served.ClaimUnclean(ctx, l, a.Epoch)
 	if err != nil {
-		return fmt.Errorf("compare the log with the bucket after an unclean election: %w", err)
+		return fmt.Errorf("compare the log with object storage after an unclean election: %w", err)
 	}
 	if continues {
 		return nil

@@ -29,7 +29,7 @@ func (c *Client) mayBackUp() *errcode.Error {
 	case name == "":
 		return c.refuse(access.ErrNoLogin)
 	default:
-		return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is no administrator, and may not make or restore backups", name), "ask an administrator"))
+		return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is not an administrator, and may not make or restore backups", name), "ask an administrator"))
 	}
 }
 

@@ -32,7 +32,7 @@ func (c *Client) bridgeInfo(ctx context.Context, r request.BridgeInfo) (answer.B
 			return b, nil
 		}
 	}
-	return answer.Bridge{}, cmp.Or(err, errcode.New(errcode.UnknownBridge, fmt.Sprintf("there is no bridge %s", request.Clip(r.Name)), "BRIDGE LIST shows what there is"))
+	return answer.Bridge{}, cmp.Or(err, errcode.New(errcode.UnknownBridge, fmt.Sprintf("there is no bridge %s", request.Clip(r.Name)), "BRIDGE LIST shows the bridges"))
 }
 
 func describeBridge(b bridge.Status) answer.Bridge {

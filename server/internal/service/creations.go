@@ -40,7 +40,7 @@ type creation struct {
 const MetadataWait = 3 * time.Second
 
 // errMetadataAway refuses a request that would only wait for a timeout, and hold up its connection meanwhile.
-var errMetadataAway = errcode.New(errcode.MetadataUnavailable, "nothing can be created while the metadata store is away", "try again when it is back")
+var errMetadataAway = errcode.New(errcode.MetadataUnavailable, "nothing can be created while the metadata store is unavailable", "try again when it is back")
 
 // ErrForming is the cause of the refusal to create a topic while a new cluster waits for its brokers.
 var ErrForming = broker.ErrForming

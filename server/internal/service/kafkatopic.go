@@ -133,7 +133,7 @@ func (c *Client) deleteRecords(ctx context.Context, r DeleteRecords) (record.Off
 	case err != nil:
 		return 0, err
 	case below < 0:
-		return 0, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%d is no offset", below), "use -1 for the end")
+		return 0, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%d is not an offset", below), "use -1 for the end")
 	case below <= start:
 		below = 0 // the followers may still lack that start
 	}

@@ -97,7 +97,7 @@ func (c *Client) changeACLs(ctx context.Context, r ChangeACLs) *errcode.Error {
 			return nil
 		}
 		if r.User == kafkaAnonymous && c.svc.gate.Anonymous() != kafkaAnonymous {
-			return errcode.New(errcode.BadArgs, "an ACL for User:ANONYMOUS would not apply to clients without a login", "name the user in auth.anonymous_user")
+			return errcode.New(errcode.BadArgs, "an ACL for User:ANONYMOUS would not apply to unauthenticated clients", "name the user in auth.anonymous_user")
 		}
 		before := len(u.Rules)
 		err := addRules(u, r.Rules)

@@ -53,7 +53,7 @@ func (c *Client) CheckPositions(r MemberCommit) *errcode.Error {
 		return err
 	}
 	if r.Member == "" {
-		return errcode.New(errcode.StaleGeneration, "this connection is no member of group "+request.Clip(r.Group), "send JOIN first")
+		return errcode.New(errcode.StaleGeneration, "this connection is not a member of group "+request.Clip(r.Group), "send JOIN first")
 	}
 	for _, p := range r.Positions {
 		if _, err := c.consumable(p.Partition); err != nil {

@@ -44,7 +44,7 @@ func (c *Client) needAdmin(users *access.Set, self string) *errcode.Error {
 	case name == "":
 		return c.refuse(access.ErrNoLogin)
 	default:
-		return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is no administrator, and may not see or change users and rules", name), "ask an administrator"))
+		return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is not an administrator, and may not see or change users and rules", name), "ask an administrator"))
 	}
 }
 
@@ -152,7 +152,7 @@ func (c *Client) checkFirstUser(users *access.Set, name string) *errcode.Error {
 		return c.refuse(errcode.New(errcode.NotAllowed, "the first user is added on a broker's machine", "connect there over loopback, or name the data directory with --data, or set auth.admin"))
 	}
 	if anonymous := c.svc.gate.Anonymous(); anonymous != "" && anonymous != name {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so clients without a login would be locked out", anonymous),
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so unauthenticated clients would be locked out", anonymous),
 			fmt.Sprintf("first add the user %s with --admin", anonymous))
 	}
 	return nil
@@ -244,7 +244,7 @@ func addRules(u *access.User, rules []access.Rule) *errcode.Error {
 			return err
 		}
 		if rule.Deny && u.Admin {
-			return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s is an administrator, whom no rule denies anything", u.Name), "change that first with trunkline user alter")
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s is an administrator, so deny rules do not apply", u.Name), "change that first with trunkline user alter")
 		}
 		if len(u.Rules) <= access.RulesMax && !slices.Contains(u.Rules, rule) { // one more is enough for the refusal
 			u.Rules = append(u.Rules, rule)

@@ -68,7 +68,7 @@ func TestWebSocketChecksOriginAndHost(t *testing.T) {
 		port := webSocketPort{t: t, broker: c.Brokers[0], host: "broker.example"}
 		scenario.Ask(t, port, "SEND a x", "-ERR NOT_AUTHENTICATED")
 		scenario.Ask(t, port, "AUTH root secret", "+OK root")
-		scenario.Expect(t, port.Line(), "-ERR NOT_AUTHENTICATED 'no login has arrived…")
+		scenario.Expect(t, port.Line(), "-ERR NOT_AUTHENTICATED 'the client did not authenticate…")
 
 		sim.Reload(c, config+"auth: {anonymous_user: root}")
 		expect("rebound.example", "http://rebound.example", foreign)

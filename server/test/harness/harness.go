@@ -130,7 +130,7 @@ func StartOn(t testing.TB, data string, args ...string) *Server {
 	return s
 }
 
-var kafkaLine = regexp.MustCompile(`Kafka's clients is ready.*address[=":]+([^"\s]+)`)
+var kafkaLine = regexp.MustCompile(`(?:Kafka port|Kafka's clients) is ready.*address[=":]+([^"\s]+)`)
 
 var readyLine = regexp.MustCompile(`(?m)^ready client=(\S+) http=(\S+) data=(\S+)$`)
 

@@ -63,7 +63,7 @@ func TestGroupChangesItsProtocolAndKeepsItsPositions(t *testing.T) {
 	shell(t, s, "trunkline group ls | tr -s ' '", name+" 1 2 2")
 	shell(t, s, "trunkline group info "+name+" | tr -s ' '", "Stable, type consumer, assignor cooperative-sticky…biller-… connected 2 orders 127.0.0.1:… biller")
 	shell(t, s, "trunkline group lag "+name, "biller-")
-	shell(t, s, "trunkline sub orders --exit --group "+name, "BAD_SETTING…members that use Kafka")
+	shell(t, s, "trunkline sub orders --exit --group "+name, "BAD_SETTING…members that use the Kafka")
 	shell(t, s, "trunkline group seek "+name+" orders@earliest", "GROUP_ACTIVE")
 	shell(t, s, "trunkline group rm "+name+" --yes", "GROUP_ACTIVE")
 	for path, want := range map[string]string{"/metrics": `group="` + name, "/groups/" + url.PathEscape(name): "consumer, cooperative-sticky"} {

@@ -70,5 +70,5 @@ func dueMessages(w *world) {
 	await(`"stuck":0`)
 	w.do("USER DELETE ticker")
 	w.add("ticker", "produce topic:ticks.own", target)
-	await("is no user")
+	await("is not a user")
 }

@@ -87,7 +87,7 @@ func (p *Pool) RetryStart(ctx context.Context, step func(context.Context) error)
 		switch {
 		case waits:
 			if why == nil || why.Error() != err.Error() {
-				p.log.Warn("the start waits", "reason", err)
+				p.log.Warn("startup is waiting", "reason", err)
 			}
 		case err == nil || !Temporary(err) && !conflict:
 			return err

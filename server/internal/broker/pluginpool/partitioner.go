@@ -273,7 +273,7 @@ func (p *Pool) Plan(ctx context.Context, topic, by string, partitions int32) (pl
 	}
 	if err != nil {
 		return plan, nil, errcode.Wrap(errcode.PartitionerUnavailable, err,
-			fmt.Sprintf("partitioner %s lent no plan for %s: %v", by, topic, err), advice(err, KindPartitioner, by, "nothing was changed; try again"))
+			fmt.Sprintf("partitioner %s returned no plan for %s: %v", by, topic, err), advice(err, KindPartitioner, by, "nothing was changed; try again"))
 	}
 	if plan.Kind != by {
 		plan.Partitioner = by

@@ -71,7 +71,7 @@ func (p *Pool) Plugins() []Plugin {
 
 // Unknown returns the error for a plugin that Plugins does not list.
 func Unknown(kind, name string) *errcode.Error {
-	return errcode.New(errcode.UnknownPlugin, fmt.Sprintf("there is no plugin %.16s/%.64s", kind, name), "PLUGIN LIST shows what there is")
+	return errcode.New(errcode.UnknownPlugin, fmt.Sprintf("there is no plugin %.16s/%.64s", kind, name), "PLUGIN LIST shows the plugins")
 }
 
 func (p *Pool) state(kind, name string) Plugin {
@@ -219,7 +219,7 @@ const reloadTimeout = 30 * time.Second
 // after the new executable was checked. An objects plugin starts first too, but its calls in progress fail.
 func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 	if err := p.thirdParty.refresh(); err != nil {
-		return errcode.Wrap(errcode.BadSetting, err, fmt.Sprintf("the configuration has faults: %v", err), "nothing was changed; mend it, then try again")
+		return errcode.Wrap(errcode.BadSetting, err, fmt.Sprintf("the configuration has errors: %v", err), "nothing was changed; fix it, then try again")
 	}
 	if !slices.ContainsFunc(p.Plugins(), func(one Plugin) bool { return one.Kind == kind && one.Name == name }) {
 		return Unknown(kind, name)
@@ -231,7 +231,7 @@ func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 		if refusal, ok := errors.AsType[*errcode.Error](err); ok && refusal.Code == errcode.PluginNotReplaced { // of Vet
 			return refusal
 		}
-		return errcode.Wrap(errcode.PluginNotReplaced, err, fmt.Sprintf("plugin %s/%s was not replaced: %v", kind, name, err), "PLUGIN INFO tells how it is now")
+		return errcode.Wrap(errcode.PluginNotReplaced, err, fmt.Sprintf("plugin %s/%s was not replaced: %v", kind, name, err), "PLUGIN INFO shows its current state")
 	}
 	p.log.Info("plugin is replaced", "kind", kind, "name", name)
 	return nil

@@ -178,9 +178,9 @@ func (p *Pool) Outdated() (all []string) {
 	next, err := t.read()
 	for id, r := range running {
 		if hash, _ := t.inspect(id); hash != r.inst.Executable.SHA256 {
-			all = append(all, fmt.Sprintf("%s/%s runs another file than the one in its directory", id.kind, id.name))
+			all = append(all, fmt.Sprintf("%s/%s runs a different file than the one in its directory", id.kind, id.name))
 		} else if now, ok := next.Named[id.kind][id.name]; err == nil && (!ok || !bytes.Equal(now.Config, r.config.Config)) {
-			all = append(all, fmt.Sprintf("%s/%s runs with another configuration than the one in the broker's file", id.kind, id.name))
+			all = append(all, fmt.Sprintf("%s/%s runs with a different configuration than the one in the broker's file", id.kind, id.name))
 		}
 	}
 	slices.Sort(all)

@@ -49,10 +49,10 @@ func TestTieringIsRefusedByNameAndItsDefaultGivesWay(t *testing.T) {
 		askKafka(t, b, kafkaconn.CreateTopic("l", 1, 1, "local.retention.ms=-2", "local.retention.bytes=0"), nil)
 		expect(t, b, "TOPIC INFO l", `"local.bytes":0,"local.time":"-1"`)
 		for kind, config := range map[string]jetstream.StreamConfig{
-			"key-value bucket": {Name: "KV_b", MaxMsgsPerSubject: 1},
-			"work queue":       {Name: "Q", Retention: jetstream.WorkQueuePolicy},
-			"with limits":      {Name: "L", MaxAge: time.Hour},
-			"with schedules":   {Name: "D", AllowMsgSchedules: true},
+			"key-value store": {Name: "KV_b", MaxMsgsPerSubject: 1},
+			"work queue":      {Name: "Q", Retention: jetstream.WorkQueuePolicy},
+			"with limits":     {Name: "L", MaxAge: time.Hour},
+			"with schedules":  {Name: "D", AllowMsgSchedules: true},
 		} {
 			scenario.CreateStream(t, b, config)
 			expect(t, b, "TOPIC ALTER "+config.Name+" tier=on", kind)

@@ -20,8 +20,8 @@ import (
 
 // The reasons for which a cluster may not act as an owner.
 var (
-	ErrLost    = errors.New("this cluster has lost its ownership in the bucket, as a restored or copied data directory does")
-	ErrNoToken = errors.New("the bucket lacks the token of this cluster, so tier.url may name another bucket than before or than at other brokers")
+	ErrLost    = errors.New("this cluster has lost its ownership in object storage, as a restored or copied data directory does")
+	ErrNoToken = errors.New("object storage lacks the token of this cluster, so tier.url may name a different location than before or than at other brokers")
 )
 
 // OwnerOptions configure an Owner.
@@ -144,7 +144,7 @@ func (w *Owner) Owns(ctx context.Context, owner string, fresh bool) error {
 func (w *Owner) freshToken(ctx context.Context, owner string) (token, error) {
 	t, err := w.check(ctx, owner)
 	if err == nil && time.Since(t.Changed) > w.opt.DeleteDelay && !w.isBlocked(ctx, t) {
-		err = fmt.Errorf("nothing is deleted from the bucket, because the cluster's token has not changed since %s", t.Changed.Format(time.RFC3339))
+		err = fmt.Errorf("nothing is deleted from object storage, because the cluster's token has not changed since %s", t.Changed.Format(time.RFC3339))
 	}
 	return t, err
 }

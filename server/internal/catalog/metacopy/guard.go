@@ -39,7 +39,7 @@ func (sv *Saver) setLost(why error) {
 	case why == nil && before != nil:
 		sv.opt.Logger.Info("the metadata store has the cluster's data again")
 	case why != nil && (before == nil || before.Error() != why.Error()):
-		sv.opt.Logger.Error("the metadata store counts as away", "err", why)
+		sv.opt.Logger.Error("the metadata store is treated as unavailable", "err", why)
 		raise(sv.changed)
 	}
 }

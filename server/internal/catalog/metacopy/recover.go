@@ -84,16 +84,16 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	}
 	own := r.saver.saved
 	if own == nil {
-		return catalog.WaitError("this broker has no copy of the metadata, and waits until the others have recovered them; if none has one, restore " + FileName)
+		return catalog.WaitError("this broker has no copy of the metadata, and waits until the others have recovered it; if none has one, restore " + FileName)
 	}
 	plan, missing, err := planRecovery(own, all)
 	switch {
 	case err != nil:
 		return err
 	case len(missing) > 0:
-		return catalog.WaitError(fmt.Sprintf("the recovery waits for the brokers %v: start or restart them with --recover-metadata; if their data is gone for good, add --lost-brokers", missing))
+		return catalog.WaitError(fmt.Sprintf("the recovery waits for the brokers %v: start or restart them with --recover-metadata; if their data is gone permanently, add --lost-brokers", missing))
 	case all[0].Directory != r.saver.opt.Data.ID:
-		return catalog.WaitError(fmt.Sprintf("broker %d has the newest copy of the metadata, and recovers them", all[0].Broker))
+		return catalog.WaitError(fmt.Sprintf("broker %d has the newest copy of the metadata, and recovers it", all[0].Broker))
 	}
 	brokers, _ := catalog.BrokersIn(own.Keys) // the plan has read them
 	for _, b := range brokers {
@@ -105,7 +105,7 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	if err := plan.Write(ctx, s, c); err != nil {
 		return err
 	}
-	r.saver.opt.Logger.Warn("the metadata were recovered from this broker's copy", "keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost,
+	r.saver.opt.Logger.Warn("the metadata was recovered from this broker's copy", "keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost,
 		"copies_have_diverged", plan.Diverged)
 	return nil
 }

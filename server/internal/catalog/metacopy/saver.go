@@ -234,7 +234,7 @@ func (sv *Saver) watch(ctx context.Context) {
 		},
 		Apply: sv.noteChanges,
 		Failed: func(err error) {
-			sv.opt.Logger.Debug("the metadata are watched again for their copy", "err", err)
+			sv.opt.Logger.Debug("the metadata watch for the local copy is restarted", "err", err)
 			sv.abandonFeed()
 			raise(sv.changed)
 		},

@@ -178,7 +178,7 @@ func (b *Balancer) review(ctx context.Context, even bool) (busy bool, _ error) {
 
 // errOvertaken means that the metadata have changed since the snapshot.
 var errOvertaken = errcode.New(errcode.MetadataUnavailable, "brokers or partitions have changed at the same time, or the metadata store does not answer",
-	"some moves may have begun; look with CLUSTER MOVES, then try again")
+	"some moves may have begun; check with CLUSTER MOVES, then try again")
 
 // storeTargets stores the targets that a snapshot has changed.
 func (b *Balancer) storeTargets(ctx context.Context, s *snapshot) (err error) {

@@ -47,7 +47,7 @@ func (b *Balancer) command(ctx context.Context, r request.Move, decide func(*sna
 func (b *Balancer) try(ctx context.Context, r request.Move, decide func(*snapshot) error, repeated bool) (moves answer.ReplicaMoves, _ error) {
 	changes := r.Action != request.ListMoves
 	if changes && b.broker.Peers().RetentionPaused() {
-		return moves, errcode.New(errcode.BadArgs, "moves are paused, because the metadata were recovered without some brokers", "check the settings of all topics, then use CLUSTER CONFIRM")
+		return moves, errcode.New(errcode.BadArgs, "moves are paused, because the metadata was recovered without some brokers", "check the settings of all topics, then use CLUSTER CONFIRM")
 	}
 	s, err := b.freshSnapshot(ctx, changes)
 	if err != nil {
@@ -120,13 +120,13 @@ func (s *snapshot) checkLevel(r request.Move) error {
 	for _, m := range s.members {
 		switch {
 		case m.Registered && m.Level < broker.GrowthLevel && (r.Action != request.Remove || m.ID != r.Broker):
-			return errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d has a version that cannot move replicas", m.ID), "update all brokers")
+			return errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d has a version that cannot move replicas", m.ID), "upgrade all brokers")
 		case !m.Registered && r.Action != request.Remove:
-			return errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d is down, and may have a version that cannot move replicas", m.ID), "update and start it, or remove it")
+			return errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d is down, and may have a version that cannot move replicas", m.ID), "upgrade and start it, or remove it")
 		}
 	}
 	if r.Action != request.Remove {
-		return errcode.New(errcode.MetadataUnavailable, "the level of the cluster is about to rise", "try again")
+		return errcode.New(errcode.MetadataUnavailable, "the cluster is still completing its upgrade", "try again")
 	}
 	return nil
 }
@@ -145,7 +145,7 @@ func (s *snapshot) decide(r request.Move) error {
 	at := slices.IndexFunc(s.parts, func(p part) bool { return concerns(r, &p) })
 	if r.Topic != "" && at < 0 {
 		if !slices.ContainsFunc(s.parts, func(p part) bool { return p.topic == r.Topic }) {
-			return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", request.Clip(r.Topic)), "TOPIC LIST shows what does")
+			return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", request.Clip(r.Topic)), "TOPIC LIST lists the topics")
 		}
 		return errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s has no partition %d", r.Topic, r.Partition), "TOPIC INFO shows its partitions")
 	}
@@ -207,8 +207,8 @@ func (s *snapshot) drain(r request.Move) error {
 			"nothing was changed; add or start a broker that has their store, or lower replicas")
 	}
 	if names := lacks(placement.ErrTooFewRacks); names != "" && !r.FewerRacks {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, the copies of %s would be in fewer racks", r.Broker, names),
-			"nothing was changed; add a broker in a rack without these copies, or accept that with --fewer-racks (fewer_racks=true)")
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, the replicas of %s would be in fewer racks", r.Broker, names),
+			"nothing was changed; add a broker in a rack without these replicas, or accept that with --fewer-racks (fewer_racks=true)")
 	}
 	s.acceptRacks()
 	return nil
@@ -256,10 +256,10 @@ func (s *snapshot) remove(id int32) error {
 		inSync := p.InSyncBrokers()
 		return !s.mayRestart(p) && slices.Contains(p.Replicas, id) && len(s.current(p)) == 0 && (slices.Contains(inSync, id) || len(inSync) == 0)
 	}); names != "" {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d may have the last copy of %s", id, names),
-			"nothing was changed; start it and drain it, or start another broker with a copy in sync; to give the records up, elect another replica; "+
-				"without one, save the other partitions and delete the topic, as docs/guides/troubleshoot.md shows; "+
-				"a tiered topic keeps its uploads with trunkline tier takeover --discard-local")
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d may have the last replica of %s", id, names),
+			"nothing was changed; start it and drain it, or start another broker with an in-sync replica; to give the records "+
+				"up, elect another replica; without one, save the other partitions and delete the topic, as "+
+				"docs/guides/troubleshoot.md shows; a tiered topic keeps its uploads with trunkline tier takeover --discard-local")
 	}
 	if names := s.list(func(p *part) bool { return holds(p) && p.topic != broker.GroupsTopic && s.wanted(p) < p.minInSync }); names != "" {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, fewer brokers remain than min.insync of %s", id, names), "nothing was changed; add a broker, or lower min.insync")
@@ -278,7 +278,7 @@ func (s *snapshot) move(p *part, to []int32, room map[int32]int64, redirect bool
 	case why != nil:
 		return refuse("nothing was changed", "%s cannot move: %v", p, why)
 	case len(to) != s.wanted(p):
-		return refuse("name as many, or change replicas with TOPIC ALTER", "%s has %d replicas, and %d brokers are named", p, s.wanted(p), len(to))
+		return refuse("name one broker for each replica, or change replicas with TOPIC ALTER", "%s has %d replicas, and %d brokers are named", p, s.wanted(p), len(to))
 	case p.Target != nil && !slices.Equal(p.Target, to) && !redirect:
 		return refuse("wait for that move, or cancel it", "%s is moving to the brokers %v", p, p.Target)
 	}

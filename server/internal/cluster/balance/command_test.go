@@ -44,8 +44,8 @@ func TestCommandsAreRefusedWithTheirReason(t *testing.T) {
 		{"a dead broker is removed below the level", 2, kill(3), request.Remove, ""},
 		{"removal waits for the living", 2, func(s *snapshot) { kill(3)(s); s.member(2).Level = 2 }, request.Remove, "broker 2 has a version that cannot"},
 		{"it is only out of reach", 3, func(s *snapshot) { s.member(3).Down = errors.New("timeout") }, request.Remove, "runs and is not drained"},
-		{"the other copies are down", 3, kill(1, 2, 3), request.Remove, "may have the last copy of t/0"},
-		{"the other copies are behind", 3, func(s *snapshot) { kill(3)(s); s.parts[0].ISR = s.parts[0].ISR[2:] }, request.Remove, "may have the last copy of t/0"},
+		{"the other copies are down", 3, kill(1, 2, 3), request.Remove, "may have the last replica of t/0"},
+		{"the other copies are behind", 3, func(s *snapshot) { kill(3)(s); s.parts[0].ISR = s.parts[0].ISR[2:] }, request.Remove, "may have the last replica of t/0"},
 		{"fewer than min.insync remain", 3, func(s *snapshot) { kill(3)(s); s.parts[0].minInSync = 3 }, request.Remove, "than min.insync of t/0"},
 		{"the others are drained", 3, func(s *snapshot) { s.member(1).Draining, s.member(2).Draining = true, true }, request.Drain, "is the last one"},
 	} {

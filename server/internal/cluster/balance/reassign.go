@@ -34,7 +34,7 @@ func (b *Balancer) Reassign(ctx context.Context, r Reassignment) (refused map[pa
 func (s *snapshot) reassign(r Reassignment) map[partition.ID]error {
 	refused := make(map[partition.ID]error)
 	for id := range r.Targets { // until the partition is found
-		refused[id] = errcode.New(errcode.UnknownTopic, "the topic was deleted", "TOPIC LIST shows what exists")
+		refused[id] = errcode.New(errcode.UnknownTopic, "the topic was deleted", "TOPIC LIST shows the topics")
 	}
 	room := s.room()
 	cancelled := make(map[*part][]int32)

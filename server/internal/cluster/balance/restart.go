@@ -44,13 +44,13 @@ func (s *snapshot) restartCheck(r request.RestartCheck, lagging map[catalog.Part
 		if (!slices.Contains(p.Replicas, r.Broker) || len(others) >= need) && (!noSpare || p.Target == nil || r.AllowOffline) {
 			continue
 		}
-		reason := fmt.Sprintf("it needs %d of its other copies in sync, and has %d", need, len(others))
+		reason := fmt.Sprintf("it needs %d of its other replicas in sync, and has %d", need, len(others))
 		if noSpare {
 			if r.AllowOffline && len(others) >= len(p.to)-1 {
 				continue
 			}
 			check.Lasting = check.Lasting || !r.AllowOffline
-			reason = fmt.Sprintf("it has no copy to spare, with replicas=%d and min.insync=%d", len(p.to), p.minInSync)
+			reason = fmt.Sprintf("it has no replica to spare, with replicas=%d and min.insync=%d", len(p.to), p.minInSync)
 		}
 		if check.Count++; len(check.Partitions) < listedMax {
 			check.Partitions = append(check.Partitions, answer.Obstacle{Topic: p.topic, Partition: partition.ID(p.id.Partition), Reason: reason})

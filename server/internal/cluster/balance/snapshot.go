@@ -67,7 +67,7 @@ func (b *Balancer) snapshot(ctx context.Context) (*snapshot, error) {
 	s := &snapshot{self: replica.Incarnation{Broker: self.Broker, Number: self.Incarnation}, level: state.Level, settings: *b.settings.Load()}
 	s.deadAfter = s.settings.deadAfter()
 	if state.Away != nil {
-		return nil, errcode.Wrap(errcode.MetadataUnavailable, state.Away, "the metadata store is away: "+errcode.Clean(state.Away.Error()), "nothing was changed; try again when it is back")
+		return nil, errcode.Wrap(errcode.MetadataUnavailable, state.Away, "the metadata store is unavailable: "+errcode.Clean(state.Away.Error()), "nothing was changed; try again when it is back")
 	}
 	var err error
 	if s.store, err = b.broker.Metadata(ctx); err == nil {
@@ -184,7 +184,7 @@ func (s *snapshot) whyFixed(p *part) error {
 	case len(s.current(p)) > 0:
 		return nil
 	case len(p.InSyncBrokers()) == 0:
-		return errors.New("no copy is in sync; see trunkline cluster elect --help")
+		return errors.New("no replica is in sync; see trunkline cluster elect --help")
 	}
 	return fmt.Errorf("no broker with all its records runs; start one of %v", p.InSyncBrokers())
 }

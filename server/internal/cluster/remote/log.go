@@ -167,7 +167,7 @@ func (e *linkError) Unwrap() []error { return []error{e.kind, e.err} }
 // open notes the state in an answer and returns the data after it, or the leader's error.
 func (l *Log) open(answer []byte) ([]byte, error) {
 	if len(answer) == 0 { // see peer.Options.Serve
-		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d does not know the request", l.Leader()), "update all brokers to the same version")
+		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d does not know the request", l.Leader()), "upgrade all brokers to the same version")
 	}
 	outcome, rest := answer[0], answer[1:]
 	if outcome != outcomeUnknown {

@@ -91,7 +91,7 @@ func TestRefreshEndsWithItsDeadline(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	want := "t/0 cannot be read now: broker 2 has not answered: the time limit of the request is over; try again"
+	want := "t/0 cannot be read now: broker 2 has not answered: the request has timed out; try again"
 	if err := to.user.Refresh(ctx); err == nil || err.Text() != want || !errors.Is(err, commitlog.ErrCut) {
 		t.Errorf("got %v", err)
 	}

@@ -196,7 +196,7 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 		}
 		return json.Marshal(reply)
 	}
-	return nil, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "update both brokers to the same version")
+	return nil, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "upgrade both brokers to the same version")
 }
 
 // readBytesMax limits the answer to a read, unless a single batch is larger.

@@ -42,7 +42,7 @@ func Open(ctx context.Context, b *broker.Broker, at group.Copy) (*commitlog.Part
 // Errors of CheckCopy.
 var (
 	ErrReplaced = errors.New("a later dead letter has the offset of a lost one")
-	errNoLetter = errors.New("the record is no dead letter of the group")
+	errNoLetter = errors.New("the record is not a dead letter of the group")
 )
 
 // CheckCopy returns an error unless the record at a letter's place is that letter. A log that has lost its tail may have

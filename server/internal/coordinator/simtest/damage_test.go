@@ -20,7 +20,7 @@ func TestQueueGroupContinuesAfterADamagedRecord(t *testing.T) {
 		member := b.Line()
 		scenario.ExpectOK(t, member, "SUB t workers 1")
 		scenario.ExpectLines(t, member, "MSG t/0@0 1 5", "first", "MSG t/0@2 1 5", "third")
-		if !strings.Contains(b.Log(), "passes over damaged records") {
+		if !strings.Contains(b.Log(), "skips damaged records") {
 			t.Error("the damage is not logged")
 		}
 	})

@@ -162,7 +162,7 @@ func TestPositionsOfDeletedTopicsAreRemoved(t *testing.T) {
 		l := s.Line()
 		none := func(group string) {
 			t.Helper()
-			harness.Eventually(t, "group "+group+" has no position", func() bool {
+			harness.Eventually(t, "group "+group+" has no committed offset", func() bool {
 				l.Send("GROUP LAG " + group + "\n")
 				l.Read()
 				return strings.Contains(l.Read(), `"partitions":[]`)

@@ -333,7 +333,7 @@ func TestKafkaMembersNeedLevel7(t *testing.T) {
 		last.Start()
 		g.broker = scenario.Coordinator(g.T, g.cluster.Others(old), "billing")
 		res := g.expect(kafkaMember("anna").Heartbeat(), kerr.UnsupportedVersion).(*kmsg.ConsumerGroupHeartbeatResponse)
-		if !strings.Contains(*res.ErrorMessage, "group.protocol=consumer needs cluster level 7") {
+		if !strings.Contains(*res.ErrorMessage, "group.protocol=consumer needs version 0.4.0") {
 			g.Error(*res.ErrorMessage)
 		}
 	})

@@ -101,7 +101,7 @@ type Request struct {
 
 // ErrLateEnd is the cause of the error for an End that may belong to an earlier transaction, because its holder has used a
 // younger connection since. A holder that still waits for the answer repeats the request on a new connection.
-var ErrLateEnd = errors.New("a younger connection has used the transactional id, so the request may be that of an earlier transaction")
+var ErrLateEnd = errors.New("a newer connection has used the transactional id, so the request may be that of an earlier transaction")
 
 const (
 	// busyWait is how long a request waits for the markers of the previous transaction.
@@ -218,7 +218,7 @@ func (q Request) apply(s *txn.State, env txn.Env) *errcode.Error {
 	case q.Abort != nil:
 		return s.Abort(env, *q.Abort)
 	}
-	return errcode.New(errcode.NotSupported, "this broker does not know the request about a transaction", "update all brokers to the same version")
+	return errcode.New(errcode.NotSupported, "this broker does not know the request about a transaction", "upgrade all brokers to the same version")
 }
 
 // admitLocked refuses a change for a reason that the rules cannot see.

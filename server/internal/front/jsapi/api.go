@@ -84,7 +84,7 @@ func (s *API) Handle(ctx context.Context, r *Request) {
 	}
 	text, err := json.Marshal(answer)
 	if err != nil {
-		s.log.Error("an answer of JetStream's API cannot be written", "subject", r.Subject, "err", err)
+		s.log.Error("an answer of the JetStream API cannot be written", "subject", r.Subject, "err", err)
 		return
 	}
 	s.reply(r, nil, text)

@@ -12,7 +12,7 @@ func TestParseStreamRefusesUnknownFieldsByName(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"name":"S"}`: "",
 		`{"name":"S","sealed":false,"mirror":null,"sources":[],"republish":{"src":"","dest":""},"placement":{},"persist_mode":"default","a_later_field":0}`: "",
-		`{"name":"S","a_later_field":1}`:                       `"a_later_field" is not offered`,
+		`{"name":"S","a_later_field":1}`:                       `"a_later_field" is not supported`,
 		`{"name":"S","no_ack":true}`:                           "publish without a reply subject",
 		`{"name":"S","consumer_limits":{"max_ack_pending":1}}`: "consumer_limits",
 		`{"name":"T"}`: "does not match",

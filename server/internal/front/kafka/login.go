@@ -71,14 +71,14 @@ func (c *conn) admit() error {
 		return nil
 	}
 	if c.login.mechanism != "" {
-		return errors.New("the client has sent a request before the end of its login")
+		return errors.New("the client has sent a request before completing authentication")
 	}
 	var p access.Proof
 	if chains := c.nc.ConnectionState().VerifiedChains; len(chains) > 0 {
 		p.Certificate = chains[0][0]
 	}
 	if err := c.enter(c.ctx, p); err != nil {
-		return fmt.Errorf("%s; Kafka's clients log in with SASL or a certificate", err.What)
+		return fmt.Errorf("%s; Kafka clients log in with SASL or a certificate", err.What)
 	}
 	return nil
 }

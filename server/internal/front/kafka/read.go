@@ -105,7 +105,7 @@ func (c *conn) awaitRequest() (int, error) {
 		return 0, errors.New("the client uses TLS, but this server has no certificate; set tls.cert_file, or the client's security.protocol to PLAINTEXT or SASL_PLAINTEXT")
 	}
 	if size < 2 || size > produceBytesMax {
-		return 0, fmt.Errorf("the input begins with %q, which is no request of Kafka's protocol with at most %d bytes; is the client meant for another port?", head, produceBytesMax)
+		return 0, fmt.Errorf("the input begins with %q, which is not a Kafka request with at most %d bytes; is the client meant for another port?", head, produceBytesMax)
 	}
 	head, err = c.in.from.Peek(6)
 	if err != nil {
@@ -115,7 +115,7 @@ func (c *conn) awaitRequest() (int, error) {
 	limit := c.tuned.Pending
 	setting := "limits.pending"
 	if !c.login.isIn() && (c.login.raw || precedesLogin(key)) {
-		limit, setting = loginBytesMax, "the limit before a login"
+		limit, setting = loginBytesMax, "the limit before authentication"
 	} else if err := c.admit(); err != nil {
 		return 0, err
 	} else if key == kmsg.Produce {
@@ -193,7 +193,7 @@ func (c source) Read(p []byte) (int, error) {
 	late := "the client has paused within a request for limits.write_deadline"
 	if c.IsStranger() {
 		deadline = c.seen.start.Add(c.tuned.LoginTimeout)
-		late = "no login has arrived within auth.timeout"
+		late = "the client did not authenticate within auth.timeout"
 	} else if c.in.inside {
 		deadline = time.Now().Add(c.tuned.WriteDeadline)
 	}

@@ -204,7 +204,7 @@ func (c *conn) sendReason(reason error) {
 		c.box.Answer(func(dst []byte) []byte { return line.AppendErr(dst, e) })
 	case c.down.Load() && !c.opt.Library:
 		c.box.Answer(func(dst []byte) []byte {
-			return line.AppendAsyncErr(dst, errcode.New(errcode.ShuttingDown, "the server is going down", "connect again later"), "")
+			return line.AppendAsyncErr(dst, errcode.New(errcode.ShuttingDown, "the server is shutting down", "connect again later"), "")
 		})
 	}
 }

@@ -80,7 +80,7 @@ func (c *conn) membership(cmd *line.Command, least, most int) (*service.Membersh
 	if m := c.groups.joined[string(name)]; m != nil {
 		return m, nil
 	}
-	return nil, errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is no member of group %s", request.Clip(name)), "send JOIN first")
+	return nil, errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member of group %s", request.Clip(name)), "send JOIN first")
 }
 
 // handleLeave handles LEAVE <group>.

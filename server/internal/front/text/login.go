@@ -93,7 +93,7 @@ func (c *conn) awaitLogin() error {
 		case c.proof(new(line.Command)).Certificate != nil || !c.needsLogin():
 			return c.logIn(new(line.Command))
 		default:
-			return errcode.New(errcode.NotAuthenticated, "no login has arrived within auth.timeout", access.ErrNoLogin.Hint)
+			return errcode.New(errcode.NotAuthenticated, "the client did not authenticate within auth.timeout", access.ErrNoLogin.Hint)
 		}
 	}
 }
@@ -172,7 +172,7 @@ func (c *conn) checkSameUser(cmd *line.Command) *errcode.Error {
 func (c *conn) handleAuth(cmd *line.Command) {
 	err := c.checkSameUser(cmd)
 	if !c.srv.gate.HasUsers() {
-		err = errcode.New(errcode.NotSupported, "this server has no users, and needs no login", "go on without AUTH")
+		err = errcode.New(errcode.NotSupported, "this server has no users, and needs no authentication", "continue without AUTH")
 	}
 	c.reply(cmd, c.client.User(), err)
 }

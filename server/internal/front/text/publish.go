@@ -36,7 +36,7 @@ type publisher struct {
 	holder      *service.Holder // nil before the first transaction
 }
 
-var errNoHeaders = errcode.New(errcode.BadHeaders, "this connection does not speak headers, by its CONNECT", "publish with PUB, or send CONNECT with \"headers\":true")
+var errNoHeaders = errcode.New(errcode.BadHeaders, "this connection has disabled headers in CONNECT", "publish with PUB, or send CONNECT with \"headers\":true")
 
 // handlePublish publishes one record. It returns when the record is queued at its partition or refused.
 func (c *conn) handlePublish(cmd *line.Command) {

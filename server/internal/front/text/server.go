@@ -155,7 +155,7 @@ func (s *Server) add(c *conn) *errcode.Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closing {
-		return errcode.New(errcode.ShuttingDown, "the server is going down", "connect again later")
+		return errcode.New(errcode.ShuttingDown, "the server is shutting down", "connect again later")
 	}
 	if err := s.opt.Registry.Add(c, c.seen.id, c.isLocal()); err != nil {
 		return err

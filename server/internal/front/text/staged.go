@@ -61,7 +61,7 @@ func (c *conn) stagePublish(cmd *line.Command) *errcode.Error {
 
 func (c *conn) stageMessage(cmd *line.Command, addr *address.Address) (*handle.Partition, *errcode.Error) {
 	if jsapi.IsAPI(addr.Topic) {
-		return nil, service.NotInTransaction("a request for JetStream's API", "send it before BEGIN or after COMMIT")
+		return nil, service.NotInTransaction("a request for the JetStream API", "send it before BEGIN or after COMMIT")
 	}
 	route, err := c.client.Resolve(addr.Topic)
 	isLive := false

@@ -39,4 +39,4 @@ func isFastBatch(cmd *line.Command) bool {
 	return bytes.HasSuffix(command.ReplyTo(cmd), []byte(".$FI"))
 }
 
-var errFastBatch = errcode.New(errcode.NotSupported, "the fast batches of allow_batched are not offered", "publish asynchronously, or in atomic batches")
+var errFastBatch = errcode.New(errcode.NotSupported, "the fast batches of allow_batched are not supported", "publish asynchronously, or in atomic batches")

@@ -22,11 +22,11 @@ func appendError(cfg *config, r *route, err error) *errcode.Error {
 			"nothing was written; try again, because another replica takes over; trunkline doctor names the full disks")
 	case errors.As(err, &full) && cfg.settings().Tier != nil: // a trim would also delete the uploaded records
 		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s", address),
-			"nothing was written; try again, because uploads free space; trunkline doctor shows the state of the disk and the bucket")
+			"nothing was written; try again, because uploads free space; trunkline doctor shows the state of the disk and object storage")
 	case errors.As(err, &full):
 		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s", address),
-			fmt.Sprintf("nothing was written; free space, or delete records: `trunkline topic trim %s@latest` deletes all of this partition, "+
-				"a lower retention.bytes or retention.time the oldest", address))
+			fmt.Sprintf("nothing was written; free space, or delete records: `trunkline topic trim %s@latest` deletes all records of this "+
+				"partition, and a lower retention.bytes or retention.time deletes the oldest", address))
 	case errors.Is(err, logio.ErrUnknown):
 		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("writing to %s failed on the way to the disk", address),
 			"the record may or may not appear; read the log before sending it again")

@@ -45,7 +45,7 @@ func (lim *limiter) answer(ctx context.Context, q Question) (Reply, error) {
 	case q.Action == AskLast, q.Action == AskRecord && len(q.Offsets) == 1:
 		return lim.get(ctx, &q)
 	}
-	return Reply{}, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "update both brokers to the same version")
+	return Reply{}, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "upgrade both brokers to the same version")
 }
 
 // awaitCertain waits until no crash or failover can take back the removals so far, or the records below end.

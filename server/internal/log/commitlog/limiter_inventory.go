@@ -103,7 +103,7 @@ func (lim *limiter) loadInventory(inv *inventory, txns *outcomes) (*removal.Feed
 		if text := lim.removals.stored.Note(); len(text) > 0 {
 			note = (limits.Note{})
 			if json.Unmarshal(text, &note) != nil {
-				return nil, fmt.Errorf("%w: its note is no JSON", removal.ErrDamaged)
+				return nil, fmt.Errorf("%w: its note is not valid JSON", removal.ErrDamaged)
 			}
 		}
 		note.Noted.From = min(note.Noted.From, end) // an unclean election reuses offsets

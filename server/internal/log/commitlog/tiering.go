@@ -160,7 +160,7 @@ func (t *tieredLog) awaitManifest(ctx context.Context) {
 
 // ErrAttached returns the refusal of a change to an attached topic.
 func ErrAttached(topic string) *errcode.Error {
-	return errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is attached from the bucket, and is read-only", topic),
+	return errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is attached from object storage, and is read-only", topic),
 		"write to it in the cluster that owns it; only if this cluster is to own it, run trunkline tier takeover "+topic)
 }
 
@@ -205,7 +205,7 @@ func (t *tieredLog) awaitSpace() *errcode.Error {
 		t.EndTurn()
 		if t.cold.IsStuck() || waited >= p.cfg.PublishTimeout/2 || backoff.Sleep(p.limiter.ctx, spacePause) != nil {
 			return errcode.New(errcode.StorageFull, fmt.Sprintf("the disk is nearly full, and old records of %s wait for their upload", p.Address()),
-				"nothing was written; try again; trunkline doctor shows the state of the bucket")
+				"nothing was written; try again; trunkline doctor shows the state of object storage")
 		}
 	}
 	return nil
@@ -227,9 +227,9 @@ func (p *Partition) trimTier(ctx context.Context, to record.Offset) error {
 	switch err := t.cold.Trim(ctx, to); {
 	case errors.Is(err, tier.ErrNotTrimmed):
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("trim of %s: %v", p.Address(), err),
-			"trunkline doctor shows the state of the bucket, and whether this cluster needs trunkline tier takeover")
+			"trunkline doctor shows the state of object storage, and whether this cluster needs trunkline tier takeover")
 	case err != nil:
-		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("the bucket has not confirmed the new start of %s: %v", p.Address(), err),
+		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("object storage has not confirmed the new start of %s: %v", p.Address(), err),
 			"the records may be deleted or not; try again")
 	}
 	return nil

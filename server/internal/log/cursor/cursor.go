@@ -479,7 +479,7 @@ func ReadFailed(p *commitlog.Partition, err error) *errcode.Error {
 		end := address.AppendAddress(nil, p.Name.Topic, p.Name.ID, truncated.End)
 		return errcode.Wrap(errcode.OffsetOutOfRange, err,
 			fmt.Sprintf("%s ends there since its disk failed; offsets %d to %d were not synced and are gone", end, truncated.End, truncated.Stood-1),
-			fmt.Sprintf("go on at %s", end))
+			fmt.Sprintf("continue at %s", end))
 	case errors.As(err, &damage):
 		return errcode.Wrap(errcode.Corrupt, err,
 			fmt.Sprintf("%s is damaged", address.AppendAddress(nil, p.Name.Topic, p.Name.ID, damage.Offset)),

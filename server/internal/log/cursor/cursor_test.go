@@ -33,7 +33,7 @@ func (l *changingLog) LogStart() (start record.Offset) {
 
 func (l *changingLog) CheckStart() error {
 	if !l.isLoaded {
-		return errors.New("the bucket has not answered yet")
+		return errors.New("object storage has not answered yet")
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ var cronParser = cron.NewParser(cron.Second | cron.Minute | cron.Hour | cron.Dom
 
 func parseCron(text string, zone *time.Location) (*cron.SpecSchedule, error) {
 	if strings.Contains(text, "=") { // the library would read TZ=, and panics on some such texts
-		return nil, errors.New("a time zone belongs into " + zoneHeader)
+		return nil, errors.New("a time zone belongs in " + zoneHeader)
 	}
 	parsed, err := cronParser.Parse(text)
 	if err != nil {

@@ -109,7 +109,7 @@ func (b *Bucket) readRange(ctx context.Context, key string, from, length int64) 
 		return err
 	})
 	if err != nil {
-		return nil, info, fmt.Errorf("read %s from the bucket: %w", key, err)
+		return nil, info, fmt.Errorf("read %s from object storage: %w", key, err)
 	}
 	return content, info, nil
 }
@@ -128,7 +128,7 @@ func (b *Bucket) Write(ctx context.Context, key string, content []byte, c object
 		version, err = b.versionWith(ctx, key, content)
 	}
 	if err != nil {
-		return "", fmt.Errorf("write %s to the bucket: %w", key, err)
+		return "", fmt.Errorf("write %s to object storage: %w", key, err)
 	}
 	return version, nil
 }
@@ -150,7 +150,7 @@ func (b *Bucket) ListPage(ctx context.Context, prefix, after string, limit int) 
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("list %s* in the bucket: %w", prefix, err)
+		return nil, fmt.Errorf("list %s* in object storage: %w", prefix, err)
 	}
 	return page, nil
 }
@@ -177,7 +177,7 @@ func (b *Bucket) listAfter(ctx context.Context, prefix, after string) (all []obj
 func (b *Bucket) Delete(ctx context.Context, key string) error {
 	err := b.request(ctx, func(ctx context.Context, _ progressWatch) error { return b.opt.Store.Delete(ctx, key) })
 	if err != nil {
-		return fmt.Errorf("delete %s from the bucket: %w", key, err)
+		return fmt.Errorf("delete %s from object storage: %w", key, err)
 	}
 	return nil
 }
@@ -218,7 +218,7 @@ func (b *Bucket) ReadManifest(ctx context.Context, f Folder) (*Stored, error) {
 	}
 	m, err := manifest.Decode(content)
 	if err != nil {
-		return nil, fmt.Errorf("read %s from the bucket: %w", f.ManifestKey(), err)
+		return nil, fmt.Errorf("read %s from object storage: %w", f.ManifestKey(), err)
 	}
 	return b.amend(f, &Stored{Manifest: m, Version: info.Version, Modified: info.Modified}), nil
 }

@@ -77,7 +77,7 @@ func (p *piece) isDone() bool {
 // isPending reports whether await would wait.
 func (p *piece) isPending() bool { return !p.isDone() && time.Since(p.begun) < readWait }
 
-var errSlow = errors.New("the bucket is slow or does not answer")
+var errSlow = errors.New("object storage is slow or does not answer")
 
 // await returns the result of the download.
 func (p *piece) await(ctx context.Context) error {

@@ -147,7 +147,7 @@ func (l *Log) follow(ctx context.Context, m *manifest.Manifest) error {
 // checkUploaded returns nil if the bucket has the local batch that ends at an offset.
 func (l *Log) checkUploaded(ctx context.Context, m *manifest.Manifest, end record.Offset) error {
 	if end <= m.Start {
-		return fmt.Errorf("%w: the local log ends at %d, and the bucket starts at %d", manifest.ErrDiverged, end, m.Start)
+		return fmt.Errorf("%w: the local log ends at %d, and object storage starts at %d", manifest.ErrDiverged, end, m.Start)
 	}
 	local, err := markBefore(ctx, l.files, end)
 	if err != nil {

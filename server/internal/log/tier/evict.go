@@ -156,7 +156,7 @@ func (l *Log) verifyObject(ctx context.Context, o *manifest.Object) error {
 		return err
 	}
 	if _, err := manifest.DecodeTrailer(o, packed); err != nil {
-		return fmt.Errorf("read %s from the bucket: %w", key, err)
+		return fmt.Errorf("read %s from object storage: %w", key, err)
 	}
 	return nil
 }

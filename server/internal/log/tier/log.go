@@ -192,7 +192,7 @@ func (l *Log) Conflict() error {
 	return nil
 }
 
-var errNotLoaded = errors.New("the bucket has not answered yet")
+var errNotLoaded = errors.New("object storage has not answered yet")
 
 // loaded returns the view, or why there is none.
 func (l *Log) loaded() (*view, error) {

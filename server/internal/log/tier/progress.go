@@ -18,7 +18,7 @@ const (
 	drainTimeMax  = time.Minute
 )
 
-var errStalled = errors.New("the bucket does not answer")
+var errStalled = errors.New("object storage does not answer")
 
 // progressWatch ends an attempt that makes no progress. It does not limit the total time.
 type progressWatch struct {

@@ -96,7 +96,7 @@ func (l *Log) bypass(off record.Offset, damage *logio.CorruptError) {
 	if len(rest) == 0 || rest[0].IsHole() {
 		return
 	}
-	l.bucket.opt.Logger.Error("local records are damaged; reading them from the bucket", "partition", l.name.Address(), "err", damage)
+	l.bucket.opt.Logger.Error("local records are damaged; reading them from object storage", "partition", l.name.Address(), "err", damage)
 	l.extendBypassed(span{min(off, rest[0].Base), rest[0].Next})
 	l.leader.ReadFailed(damage)
 }
@@ -106,7 +106,7 @@ func (l *Log) bypassShrunk(m *manifest.Manifest) {
 	local := l.local()
 	base, next := m.Shrunk(slices.Concat(local.Closed, local.Pending), l.files.GapsBelow())
 	if knownBase, knownNext := l.Shrunk(); next > 0 && (base < knownBase || next > knownNext) {
-		l.bucket.opt.Logger.Warn("local segments lack uploaded records; reading them from the bucket", "partition", l.name.Address(),
+		l.bucket.opt.Logger.Warn("local segments lack uploaded records; reading them from object storage", "partition", l.name.Address(),
 			"from", int64(base), "to", int64(next))
 		l.extendBypassed(span{base, next})
 		l.cold.shrunk.Store(&span{base, next})
@@ -121,12 +121,12 @@ func (l *Log) Shrunk() (base, next record.Offset) {
 	return 0, 0
 }
 
-var errHole = fmt.Errorf("%w: the manifest lists none; a disk has lost the records before their upload, or the bucket afterwards", objects.ErrMissing)
+var errHole = fmt.Errorf("%w: the manifest lists none; a disk has lost the records before their upload, or object storage afterwards", objects.ErrMissing)
 
 // unavailable returns the error for a cold read that may succeed later.
 func (l *Log) unavailable(err error) error {
 	return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the old records of %s cannot be read now: %v", l.name.Address(), err),
-		"try again; trunkline doctor shows the state of the bucket")
+		"try again; trunkline doctor shows the state of object storage")
 }
 
 // unreadable returns the error for a failed read of an object.
@@ -134,7 +134,7 @@ func (l *Log) unreadable(o *manifest.Object, err error) error {
 	if !isDamage(err) {
 		return l.unavailable(err)
 	}
-	what := fmt.Sprintf("offsets %d to %d of %s cannot be read from %s in the bucket: %v", o.Base, o.Next-1, l.name.Address(), l.folder.Key(o.Name), err)
+	what := fmt.Sprintf("offsets %d to %d of %s cannot be read from %s in object storage: %v", o.Base, o.Next-1, l.name.Address(), l.folder.Key(o.Name), err)
 	return errcode.Wrap(errcode.StorageUnavailable, err, what, fmt.Sprintf("restore the object, or read from offset %d", o.Next))
 }
 
@@ -150,7 +150,7 @@ func (l *Log) await(ctx context.Context, p *piece, o *manifest.Object, off recor
 	}
 	err = l.unreadable(o, err)
 	if isDamage(err) && l.damage.Swap(&readDamage{from: off, next: o.Next, piece: p.key, err: err}) == nil {
-		l.bucket.opt.Logger.Error("records in the bucket cannot be read", "partition", l.name.Address(), "err", err)
+		l.bucket.opt.Logger.Error("records in object storage cannot be read", "partition", l.name.Address(), "err", err)
 	}
 	return err
 }

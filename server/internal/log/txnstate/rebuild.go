@@ -28,7 +28,7 @@ func (t *Tracker) rebuild(ctx context.Context, l Log) {
 	for failures := 1; ; failures++ {
 		err := t.build(ctx, l, &d)
 		if _, isDamage := errors.AsType[*logio.CorruptError](err); isDamage { // the next attempt continues there
-			err = fmt.Errorf("%w, so the outcomes of transactions are unknown; unless another replica mends it, run trunkline log repair", err)
+			err = fmt.Errorf("%w, so the outcomes of transactions are unknown; unless another replica repairs it, run trunkline log repair", err)
 		} else {
 			d = draft{}
 		}

@@ -36,7 +36,7 @@ func AdminWarnings(a config.Auth) []string {
 	case config.NamesVariable(password):
 		return []string{errVariable.Error() + "; if the user has that text as its password, run trunkline user passwd"}
 	case password != strings.TrimSpace(password):
-		return []string{"auth.admin_password or its file has a blank or other white space at an end, which is part of the password"}
+		return []string{"auth.admin_password or its file has a space or other white space at an end, which is part of the password"}
 	}
 	return nil
 }
@@ -59,7 +59,7 @@ func (s *Server) addFirstAdmin(ctx context.Context, a config.Auth, users *access
 			return nil
 		}
 		if fault.Code != errcode.MetadataUnavailable || s.node == nil {
-			return fmt.Errorf("auth.admin cannot be added: %s; or start without that key", fault.Text())
+			return fmt.Errorf("auth.admin cannot be added: %s; or start without that option", fault.Text())
 		}
 		s.log.Warn("auth.admin is not added yet; will retry", "err", fault.What) // an ensemble that starts may change its leader
 		if backoff.Sleep(ctx, time.Second) != nil {
@@ -85,19 +85,19 @@ func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
 	case users.IsEmpty():
 		return nil
 	case users == access.OnlyLocal:
-		return []metadata.Warning{{What: "the metadata have lost their users, so nobody is admitted",
+		return []metadata.Warning{{What: "the metadata has lost its users, so nobody is admitted",
 			Fix: "restore the metadata, or add an administrator with trunkline user add NAME --admin --data DIR"}}
 	case anonymous != "" && users.User(anonymous) == nil:
-		all = append(all, metadata.Warning{What: fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so clients without a login are refused", anonymous),
+		all = append(all, metadata.Warning{What: fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so unauthenticated clients are refused", anonymous),
 			Fix: "add that user, or remove the setting"})
 	case anonymous != "":
-		all = append(all, metadata.Warning{What: "clients without a login have the rights of user " + anonymous,
+		all = append(all, metadata.Warning{What: "unauthenticated clients have the permissions of user " + anonymous,
 			Fix: "remove auth.anonymous_user when all clients log in; /connz shows their users"})
 	}
 	for _, u := range users.Users() {
 		if len(u.Rules) > 0 && len(u.Credentials()) == 0 && u.Name != s.service.Gate().Anonymous() {
 			all = append(all, metadata.Warning{What: fmt.Sprintf("user %s has rules and cannot log in; an ACL with a mistyped name causes that", u.Name),
-				Fix: "give it a password with trunkline user passwd, or remove it; trunkline user ls shows the logins of all users"})
+				Fix: "give it a password with trunkline user passwd, or remove it; trunkline user ls shows the credentials of all users"})
 			break
 		}
 	}

@@ -71,8 +71,10 @@ func checkOwnMetadata(data *datadir.Dir) error {
 	if err != nil || len(logs) == 0 || data.HasMetadata() {
 		return err
 	}
-	return fmt.Errorf("data directory %s has logs, such as %s, but no %s with their topics: restore that file, or name the ZooKeeper that has the topics with --zookeeper, or the etcd with --etcd; "+
-		"if both are lost, move the logs to the directory adopt, and run trunkline topic create NAME --set adopt=true for each topic before clients publish; the positions of groups in __groups-0 are lost", data.Path, logs[0].Path, data.MetadataPath())
+	return fmt.Errorf("data directory %s has logs, such as %s, but no %s with their topics: restore that file, or name the ZooKeeper that "+
+		"has the topics with --zookeeper, or the etcd with --etcd; if both are lost, move the logs to the directory adopt, "+
+		"and run trunkline topic create NAME --set adopt=true for each topic before clients publish; the committed offsets "+
+		"of groups in __groups-0 are lost", data.Path, logs[0].Path, data.MetadataPath())
 }
 
 // local returns what the data directory has from the time before it joined a cluster.

@@ -50,7 +50,7 @@ func (s *Server) reportProblems(ctx context.Context) {
 		}
 		givenUp := recent.update(counts, time.Now())
 		for i, name := range givenUp {
-			givenUp[i] = fmt.Sprintf("%s has given up records, %d so far", name, counts[name])
+			givenUp[i] = fmt.Sprintf("%s has given up on records, %d so far", name, counts[name])
 		}
 		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b), Access: s.accessWarnings(b.Users().Current())}
 		found.Expiring, found.Expired = s.certs.problems(time.Now())

@@ -146,7 +146,7 @@ func (s *Server) Reload(next config.Reading) {
 // Retire hands the partitions over, closes the client port, and asks the clients to go to other servers in their own
 // time. It returns when they have left or ctx has ended. The caller then calls Close.
 func (s *Server) Retire(ctx context.Context) error {
-	s.health.isNot("going down: clients are told to go elsewhere")
+	s.health.isNot("shutting down: clients are asked to reconnect elsewhere")
 	s.handOver(ctx)
 	err := closeListener(s.opt.Listeners.Clients)
 	times := s.cfg.Limits.LameDuck
@@ -158,7 +158,7 @@ func (s *Server) Retire(ctx context.Context) error {
 // Close hands the partitions over, sends the pending answers, and stops all parts. The end of ctx ends the waits for
 // other brokers and for clients.
 func (s *Server) Close(ctx context.Context) error {
-	s.health.isNot("going down")
+	s.health.isNot("shutting down")
 	s.handOver(ctx)
 	s.bridges.close() // they are clients
 	err := s.drain(ctx)

@@ -65,14 +65,14 @@ func (s *Server) openData(ctx context.Context) (err error) {
 	s.data, err = datadir.Open(ctx, s.opt.FS, s.cfg.Data, int(s.cfg.BrokerID), func(holder string) {
 		waited = true
 		s.health.isNot(fmt.Sprintf("waiting for the data directory %s: another server has it (%s)", s.cfg.Data, holder))
-		s.log.Warn("another server uses the data directory; this one will take over when it ends", "data", s.cfg.Data, "holder", holder,
+		s.log.Warn("another server uses the data directory; this one will take over when that server exits", "data", s.cfg.Data, "holder", holder,
 			"http", s.opt.Listeners.HTTPAddress(), "gives_up_after", datadir.LockWait.String(), "do", "stop one of them, or name another directory with --data")
 	})
 	if err != nil {
 		return err
 	}
 	if waited {
-		s.log.Warn("the other server has ended; this one uses the data directory now", "data", s.data.Path)
+		s.log.Warn("the other server has exited; this one uses the data directory now", "data", s.data.Path)
 	}
 	s.closeLater(s.data.Close)
 	s.health.data.Store(s.data)
@@ -153,7 +153,7 @@ func (s *Server) serveClients() {
 			port.Advertise = address
 		}
 		s.accepting.Go(func() { s.end(s.kafka.Serve(l, port)) })
-		s.log.Info("the port for Kafka's clients is ready", "address", l.Addr().String())
+		s.log.Info("the Kafka port is ready", "address", l.Addr().String())
 	}
 	others := []net.Listener{s.local}
 	if ports.WebSocket != nil {

@@ -46,6 +46,6 @@ func (s *Server) logPluginChanges() {
 		if c.What == "removed" {
 			do = "restart the server"
 		}
-		s.log.Warn("the configuration of a plugin has changed; HUP does not restart plugins", "kind", c.Kind, "name", c.Name, "change", c.What, "do", do)
+		s.log.Warn("the configuration of a plugin has changed; SIGHUP does not restart plugins", "kind", c.Kind, "name", c.Name, "change", c.What, "do", do)
 	}
 }

@@ -23,7 +23,7 @@ func (s *Server) serveWebSocket() net.Listener {
 			s.end(err)
 		}
 	})
-	s.log.Info("the port for WebSocket is ready", "address", l.Addr().String())
+	s.log.Info("the WebSocket port is ready", "address", l.Addr().String())
 	return l
 }
 

@@ -135,13 +135,13 @@ func (st *state) nameOf(l Login) string {
 
 func (l Login) revoked() *errcode.Error {
 	if l.User == "" {
-		return errcode.Wrap(errcode.NotAuthenticated, errcode.ErrRevoked, "the server needs a login from now on", "connect again, and log in")
+		return errcode.Wrap(errcode.NotAuthenticated, errcode.ErrRevoked, "the server requires authentication from now on", "connect again, and log in")
 	}
 	return errcode.Wrap(errcode.NotAuthenticated, errcode.ErrRevoked, fmt.Sprintf("user %s was removed, or its credential was changed", l.User), "connect again with valid credentials")
 }
 
 // errWrong has no reason, because that would show which users exist.
-var errWrong = errcode.New(errcode.NotAuthenticated, "the login has failed", "check the user and the password, token, nkey or certificate")
+var errWrong = errcode.New(errcode.NotAuthenticated, "authentication failed", "check the user and the password, token, nkey or certificate")
 
 // LogIn checks the credentials of a client at an address. Without users everybody is anonymous.
 func (g *Gate) LogIn(ctx context.Context, address string, p access.Proof) (Login, *errcode.Error) {
@@ -159,7 +159,7 @@ func (g *Gate) LogIn(ctx context.Context, address string, p access.Proof) (Login
 		verify()
 	} else if err := g.checks.run(ctx, address, verify); err != nil {
 		g.record(g.logins, "", address, "reason", "too many logins")
-		return Login{}, errcode.New(errcode.LimitExceeded, "too many logins are waiting, or have failed from this address", "try again later")
+		return Login{}, errcode.New(errcode.LimitExceeded, "too many authentication attempts are waiting, or have failed from this address", "try again later")
 	}
 	switch {
 	case why == nil:

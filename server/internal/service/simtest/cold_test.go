@@ -280,7 +280,7 @@ func TestColdStreamServesRecentRecordsWithoutBucket(t *testing.T) {
 		others[0].WaitFor("t", "another broker leads", func(p testcluster.Partition) bool { return p.Leader > 0 && p.Leader != leader.ID })
 		<-time.After(5 * time.Second)
 		scenario.Must(t, expect("s.new", 3))
-		if err := expect("s.old", 0); err == nil || !strings.Contains(err.Error(), "bucket") {
+		if err := expect("s.old", 0); err == nil || !strings.Contains(err.Error(), "object storage") {
 			t.Errorf("expectation about an evicted subject: %v", err)
 		}
 		for _, b := range others {

@@ -201,7 +201,7 @@ func TestACLsPrefixesAndSCRAMNeedLevel7(t *testing.T) {
 			"USER ADD a@b password=hush", "ACL ADD a consume topic:shop-> deny=true", "ACL ADD a consume group:shop>", "ACL ADD a kafka:read topic:t",
 			"RESTORE CHECK 0 11\r\n{\"level\":7}",
 		} {
-			wantAnswer(t, admin, request, "needs cluster level 7")
+			wantAnswer(t, admin, request, "needs version 0.4.0")
 		}
 		for _, r := range []kmsg.Request{kafkaconn.CreateACLs("a DENY READ TOPIC LITERAL t"), kafkaconn.SetPassword("b", "x", 4096), kafkaconn.DeletePassword("a")} {
 			wantKafkaAnswer(t, root, r, kerr.InvalidRequest)

@@ -25,7 +25,7 @@ func TestSharedRulesAndKafkaSettingsNeedLevel8(t *testing.T) {
 		for _, request := range []string{
 			"ACL ADD * consume topic:t", "GROUP CREATE h session_timeout=1m", "GROUP ALTER g heartbeat_interval=2s", "RESTORE CHECK 0 11\r\n{\"level\":8}",
 		} {
-			wantAnswer(t, admin, request, "needs cluster level 8")
+			wantAnswer(t, admin, request, "needs version 0.5.0")
 		}
 		wantKafkaAnswer(t, root, kafkaconn.ChangeGroupConfigs("g", kmsg.IncrementalAlterConfigOpSet, "consumer.session.timeout.ms=60000"), kerr.InvalidRequest)
 		wantKafkaAnswer(t, root, kafkaconn.CreateACLs("* DENY READ TOPIC LITERAL t", "a ALLOW READ TOPIC LITERAL t"), kerr.InvalidRequest)

@@ -312,7 +312,7 @@ func TestSchedulesNeedLevel7(t *testing.T) {
 		for _, cfg := range []jetstream.StreamConfig{scheduling, {Name: "NEW", AllowMsgSchedules: true}} {
 			testcluster.Await(t, "the refusal of "+cfg.Name, func() error {
 				_, err := js.CreateOrUpdateStream(t.Context(), cfg)
-				if strings.Contains(fmt.Sprint(err), "allow_msg_schedules needs cluster level 7") {
+				if strings.Contains(fmt.Sprint(err), "allow_msg_schedules needs version 0.4.0") {
 					return nil
 				}
 				return fmt.Errorf("got %w", err)

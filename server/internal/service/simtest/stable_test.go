@@ -310,7 +310,7 @@ func TestStreamsThatRemoveMessagesRefuseTransactionsByName(t *testing.T) {
 		scenario.Must(t, err)
 		k := kafkaconn.New(t, nc)
 		for want, config := range map[string]jetstream.StreamConfig{
-			"key-value bucket":   {Name: "KV_a", MaxMsgsPerSubject: 1},
+			"key-value store":    {Name: "KV_a", MaxMsgsPerSubject: 1},
 			"object store":       {Name: "OBJ_a", AllowRollup: true},
 			"work queue":         {Name: "work", Retention: jetstream.WorkQueuePolicy},
 			"interest stream":    {Name: "interest", Retention: jetstream.InterestPolicy},

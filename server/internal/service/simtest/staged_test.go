@@ -63,7 +63,7 @@ func TestStagedTransactionFailsWithAnyRefusal(t *testing.T) {
 			{"PUB $live 1\nx", "NOT_SUPPORTED …live subject"},
 			{"PUB t _INBOX.a 1\nx", "NOT_SUPPORTED …reply subject"},
 			{"PUB $JS.API.INFO 0\n", "NOT_SUPPORTED …API"},
-			{"PUB $KV.b.k 1\nx", "NOT_SUPPORTED …bucket"},
+			{"PUB $KV.b.k 1\nx", "NOT_SUPPORTED …key-value store"},
 			{"RESTORE CHECK 0 2\n{}", "NOT_SUPPORTED …RESTORE"},
 			{testcluster.Produce("t/0", testcluster.Batch("x")), "NOT_SUPPORTED …PRODUCE"},
 			{withHeader("t", "Nats-Msg-Id: 1"), "NOT_SUPPORTED …Nats-Msg-Id"},

@@ -147,7 +147,7 @@ func TestReadsOfSubjectsAreRefusedWithAdvice(t *testing.T) {
 			{"TOPIC CREATE b subjects=x.b.*", "+OK b"},
 			{"GET x.*.1", "-ERR NOT_SUPPORTED 'x.*.1 matches subjects of the topics a and b; name subjects of one topic'"},
 			{"GET x.c.*", "-ERR NOT_SUPPORTED 'no topic records subjects that match x.c.*; name one topic'"},
-			{"GET x.c.1", "-ERR UNKNOWN_TOPIC 'topic x.c.1 does not exist; create it with TOPIC CREATE, or look with TOPIC LIST'"},
+			{"GET x.c.1", "-ERR UNKNOWN_TOPIC 'topic x.c.1 does not exist; create it with TOPIC CREATE, or check with TOPIC LIST'"},
 			{"GET $x", `-ERR NOT_SUPPORTED '"$x" is a live subject: nothing of it is stored; SUB it before it is published to, or name a topic'`},
 			{"GET x.a.1/3", "-ERR UNKNOWN_PARTITION 'topic a has partitions 0 to 0, not 3; name one of these, or none'"},
 			{"GET x.a.1/0@9", "-ERR OFFSET_OUT_OF_RANGE 'a/0 can be read from offsets 0 to 0, not 9; read from one of these, or from @earliest or @latest'"},

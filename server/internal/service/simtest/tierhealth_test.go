@@ -121,7 +121,7 @@ func TestTierHealthReportsAFailingBucketOnce(t *testing.T) {
 			`tier_transferred_bytes_total{kind="get"} 0`, `tier_remote_bytes{topic="t"} 0`)
 
 		c.Cut(b.ID, testcluster.ZooKeeper)
-		awaitOnlyFinding(t, b, "the upkeep of the bucket")
+		awaitOnlyFinding(t, b, "maintenance of object storage")
 	})
 }
 

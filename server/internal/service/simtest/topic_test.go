@@ -124,7 +124,7 @@ func TestSeekCopiesNoPositionWhoseLogIsOfflineSinceARestart(t *testing.T) {
 		b.Stop()
 		scenario.Must(t, b.Files().RemoveAll(filepath.Dir(scenario.SegmentsOf(b, "t")[0])))
 		b.Start()
-		scenario.Ask(t, b, "GROUP SEEK new from=old", "-ERR STORAGE_UNAVAILABLE 'the position of group old cannot be checked")
+		scenario.Ask(t, b, "GROUP SEEK new from=old", "-ERR STORAGE_UNAVAILABLE 'the committed offset of group old cannot be checked")
 	})
 }
 

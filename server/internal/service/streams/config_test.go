@@ -22,7 +22,7 @@ func decode[T any](t *testing.T, text string) (c T) {
 func TestStreamConfigRefusesWhatTopicsCannotDo(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"name":"S","max_age":1}`:                             "max age",
-		`{"name":"S","metadata":{"trunkline.partitions":"x"}}`: "is no number",
+		`{"name":"S","metadata":{"trunkline.partitions":"x"}}`: "is not a number",
 	} {
 		c := decode[StreamConfig](t, text)
 		c.setDefaults()

@@ -161,7 +161,7 @@ func (c *ConsumerConfig) checkFilters() *Fault {
 		case f == "":
 			return badConsumer(10139, "consumer filter in FilterSubjects cannot be empty")
 		case !address.ValidSubject(f) || strings.Contains(f, ","):
-			return newFault(500, codeInvalidConfig, fmt.Sprintf("the filter %q is no valid subject", f))
+			return newFault(500, codeInvalidConfig, fmt.Sprintf("the filter %q is not a valid subject", f))
 		case slices.ContainsFunc(c.Filters[:min(i, len(c.Filters))], func(other string) bool { return address.Overlap(f, other) }):
 			return badConsumer(10138, "consumer subject filters cannot overlap")
 		}

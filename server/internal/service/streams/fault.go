@@ -25,7 +25,7 @@ func newFault(code, errCode int, description string) *Fault {
 
 // Refused returns the error for a feature that topics and groups do not have.
 func Refused(what, hint string) *Fault {
-	return newFault(400, codeInvalidConfig, what+" not offered by this server; "+hint)
+	return newFault(400, codeInvalidConfig, what+" not supported by this server; "+hint)
 }
 
 // faultOf returns nil for nil.

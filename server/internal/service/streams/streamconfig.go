@@ -139,7 +139,7 @@ func (c *StreamConfig) check() *Fault {
 	}
 	if text := c.Metadata[partitionsKey]; text != "" {
 		if _, err := strconv.ParseUint(text, 10, 16); err != nil {
-			return newFault(500, codeInvalidConfig, fmt.Sprintf("the metadata %s=%q is no number", partitionsKey, text))
+			return newFault(500, codeInvalidConfig, fmt.Sprintf("the metadata %s=%q is not a number", partitionsKey, text))
 		}
 	}
 	return nil

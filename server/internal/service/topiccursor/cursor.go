@@ -146,7 +146,7 @@ func (c *Cursor) TakeFault() *errcode.Error {
 	if more := len(c.offline) - 1; more > 0 {
 		what = fmt.Sprintf("%s (and %d more of its topic)", what, more)
 	}
-	return errcode.Wrap(fault.Code, fault.Err, what, "the subscription takes it up when it is served again")
+	return errcode.Wrap(fault.Code, fault.Err, what, "the subscription resumes when it is served again")
 }
 
 // Topic returns the topic as of the last Find or Grow.

@@ -86,7 +86,7 @@ func testLongHistory(t *testing.T, service *s3server.Server) {
 	})
 	runCLI(t, s, "topic info history", "UPLOADED END")
 	runCLI(t, s, "topic info history --json", fmt.Sprint(`"uploaded_end":`, historyRecords))
-	runCLI(t, s, "doctor", "in the bucket, no backlog")
+	runCLI(t, s, "doctor", "in object storage, no backlog")
 
 	s.Kill()
 	t.Run("fresh server", func(t *testing.T) {

@@ -60,7 +60,7 @@ func TestRepairThatLosesAMarkerShowsNoAbortedRecord(t *testing.T) {
 	aside := t.TempDir()
 	log := filepath.Dir(segment)
 	s.run("ls "+server.Data+"/dedup/*/0.transactions.* && trunkline log verify "+log, 1, "damaged")
-	s.run("mv "+log+" "+aside+" && trunkline log repair "+aside+"/t-0 --to "+log, 0, "lost are offsets 1 to 1")
+	s.run("mv "+log+" "+aside+" && trunkline log repair "+aside+"/t-0 --to "+log, 0, "lost offsets 1 to 1")
 	s.run("trunkline log export "+log+" --to "+aside+"/out; grep -rh aborted "+aside+"/out", 1, "markers may be lost: 1")
 
 	server.Restart()

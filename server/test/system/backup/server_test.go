@@ -264,14 +264,14 @@ func TestUsersAreRestoredLastAndNeverReplaced(t *testing.T) {
 	must(t, err)
 	asRoot, asShop := "export TRUNKLINE_TOKEN="+root+"; ", "export TRUNKLINE_TOKEN="+shop+"; "
 	from.run(asRoot+"trunkline acl add a-shop consume,describe 'topic:>'", 0)
-	from.run(asShop+"trunkline backup "+dir, 4, "no administrator")
+	from.run(asShop+"trunkline backup "+dir, 4, "not an administrator")
 	from.run(asRoot+"trunkline backup "+dir, 0, "2 users")
 
 	to.run("trunkline restore --no-users "+dir+" && trunkline topic ls", 0, "0 users")
 	to.run("trunkline restore "+dir, 0, "2 users", "clients must log in")
 	to.run("trunkline topic ls", 4)
 	to.run(asShop+"trunkline get a", 0, "x")
-	to.run(asShop+"trunkline restore "+dir, 4, "no administrator")
+	to.run(asShop+"trunkline restore "+dir, 4, "not an administrator")
 	to.run(asRoot+"trunkline acl rm a-shop consume 'topic:>' && trunkline restore "+dir, 0, "user a-shop exists")
 	to.run(asShop+"trunkline get a", 4)
 }

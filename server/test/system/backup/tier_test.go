@@ -197,7 +197,7 @@ func TestBackupSavesAnAttachmentWithoutItsRecords(t *testing.T) {
 	s := startTiered(t)
 	s.next.run("trunkline tier attach orders && trunkline pub own 1", 0)
 	s.next.wantNumbers("orders --group g", 1, 10)
-	s.next.run("trunkline backup b && trunkline topic rm orders && trunkline restore b --topic orders", 0, "saved as an attachment", "stay in the bucket")
+	s.next.run("trunkline backup b && trunkline topic rm orders && trunkline restore b --topic orders", 0, "saved as an attachment", "stay in object storage")
 	s.next.run("! trunkline pub orders x", 0, "read-only")
 	s.next.wantNumbers("orders@earliest", 1, 10)
 	s.next.wantNumbers("orders --group g")

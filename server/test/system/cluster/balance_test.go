@@ -77,7 +77,7 @@ func TestDeadBrokerIsReplacedAndRemoved(t *testing.T) {
 	awaitCounts(t, brokers[0], 4, 4, 4, 1)
 	scenario.AwaitInSync(t, brokers[0], "orders", 3)
 	scenario.AwaitAnswer(t, brokers[0], "CLUSTER MOVES", `"balance":"on"`) // the move has paused it until now
-	run("trunkline cluster rm 4", false, "…broker 4 may have the last copy of only/0…nothing was changed…")
+	run("trunkline cluster rm 4", false, "…broker 4 may have the last replica of only/0…nothing was changed…")
 	scenario.AwaitAnswer(t, brokers[1], "CLUSTER INFO", "only/0 should move and cannot: no broker with all its records runs")
 	run("trunkline topic rm only && trunkline cluster rm 4", true, "…broker 4 is removed; …")
 	awaitCounts(t, brokers[2], 4, 4, 4)
@@ -100,7 +100,7 @@ func TestDrainKeepsRacksAndNamesWhatCannotMove(t *testing.T) {
 	run("trunkline topic create t --partitions 4 --replicas 2", true, "…")
 	awaitCounts(t, brokers[0], 2, 2, 4)
 	scenario.Ask(t, brokers[0], "GROUP CREATE g", "+OK")
-	run("trunkline cluster drain 3", false, "…without broker 3, the copies of t/0, t/1, t/2, t/3… would be in fewer racks…--fewer-racks…")
+	run("trunkline cluster drain 3", false, "…without broker 3, the replicas of t/0, t/1, t/2, t/3… would be in fewer racks…--fewer-racks…")
 	run("trunkline cluster drain 3 --fewer-racks && trunkline cluster info", true, "…RACK\n…broker 3 is being drained, or is drained; replicas left: 0\n…")
 	harness.Eventually(t, "the groups need only two replicas", func() bool { return !strings.Contains(scenario.Query(brokers[0], "CLUSTER INFO"), "under_replicated") })
 	run("trunkline topic create m --partitions 2 --set storage=memory --set retention.bytes=8MiB && trunkline cluster undrain 3", true, "…")
@@ -116,11 +116,11 @@ func TestRestartCheckWaitsForTheOtherCopies(t *testing.T) {
 	run("trunkline topic create t --partitions 2 && trunkline cluster restart-check 1 --wait && "+probe, true, "…broker 1 may stop now\nok\n200")
 	brokers[2].Stop()
 	scenario.AwaitAnswer(t, brokers[0], "CLUSTER RESTART-CHECK 1", `"safe":false`)
-	run("trunkline cluster restart-check 2", false, "PARTITION  REASON\nt/0 …needs 2 of its other copies in sync, and has 1\n…broker 2 must not stop now…")
+	run("trunkline cluster restart-check 2", false, "PARTITION  REASON\nt/0 …needs 2 of its other replicas in sync, and has 1\n…broker 2 must not stop now…")
 	run(probe, true, "t/0 would refuse publishes…\n503")
 	brokers[2].Start()
 	run("trunkline cluster restart-check 2 --wait --json", true, `…{"broker":2,"safe":true,…`)
-	run("trunkline topic create one --replicas 1 --partitions 3 && trunkline cluster restart-check 2 --wait", false, "…no copy to spare…--allow-offline…")
+	run("trunkline topic create one --replicas 1 --partitions 3 && trunkline cluster restart-check 2 --wait", false, "…no replica to spare…--allow-offline…")
 	run("trunkline cluster restart-check 2 --allow-offline", true, "broker 2 may stop now\n")
 }
 

@@ -19,7 +19,7 @@ func TestCommandsThatConflictSayWhatRemains(t *testing.T) {
 	scenario.FillTo(t, brokers[0], "t/1", 1_000_000)
 
 	var command sync.WaitGroup
-	command.Go(func() { shellAt(t, brokers[1])("trunkline cluster rebalance", false, "…moves were taken back…") })
+	command.Go(func() { shellAt(t, brokers[1])("trunkline cluster rebalance", false, "…moves were cancelled…") })
 	scenario.AwaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"copying"`)
 	run("trunkline cluster cancel", true, "…no move is pending\n")
 	command.Wait()
@@ -31,7 +31,7 @@ func TestCommandsThatConflictSayWhatRemains(t *testing.T) {
 
 	run("trunkline cluster move t/0 --to 2 --no-wait && trunkline cluster undrain 1 --no-wait", true, "…")
 	scenario.AwaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"copying"`)
-	run("trunkline cluster restart-check 2", false, "…t/0 …no copy to spare…")
+	run("trunkline cluster restart-check 2", false, "…t/0 …no replica to spare…")
 	brokers[1].Kill()
 	scenario.AwaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"stalled","reason":"broker 2 is down`)
 	run("trunkline cluster cancel t/0", true, "…no move is pending for t/0\n")

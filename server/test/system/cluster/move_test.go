@@ -52,7 +52,7 @@ func TestSingleReplicaMovesUnderLoadAndReturns(t *testing.T) {
 	if err := os.Rename(old, filepath.Join(brokers[0].Data, "logs", "t-0")); err != nil {
 		t.Fatal(err)
 	}
-	scenario.AwaitAnswer(t, brokers[1], "CLUSTER INFO", "logs/t-0 in the data directory is an old copy")
+	scenario.AwaitAnswer(t, brokers[1], "CLUSTER INFO", "logs/t-0 in the data directory is an old replica")
 	scenario.Ask(t, brokers[0], "TOPIC ALTER t replicas=3", "+OK")
 	scenario.AwaitInSync(t, brokers[0], "t", 3)
 	scenario.Ask(t, brokers[0], "TOPIC ALTER t replicas=1", "+OK")
@@ -100,8 +100,8 @@ func TestTroubleDuringAMove(t *testing.T) {
 	scenario.AwaitHolders(t, brokers, "grown", 2)
 	for command, want := range map[string]string{
 		"move t/0 --to 9": "there is no broker 9", "move t/0 --to 1,2": "t/0 has 1 replicas, and 2 brokers are named", "move t/7 --to 1": "no partition 7",
-		"move u/0 --to 1": "topic u does not exist", "move t --to 1": "is no partition", "move t/0 --to 1,1": "needs the ids of different brokers",
-		"drain two": "is no broker", "drain 9": "there is no broker 9", "rm 2": "broker 2 runs and is not drained",
+		"move u/0 --to 1": "topic u does not exist", "move t --to 1": "is not a partition", "move t/0 --to 1,1": "needs the ids of different brokers",
+		"drain two": "is not a broker", "drain 9": "there is no broker 9", "rm 2": "broker 2 runs and is not drained",
 	} {
 		run("trunkline cluster "+command, false, "…"+want+"…")
 	}

@@ -70,7 +70,7 @@ func TestUncleanElectionByTheCommandLine(t *testing.T) {
 	run("trunkline cluster elect --unclean orders/0 --dry-run --json", true, `{"topic":"orders","partition":0,"dry_run":true,"leader":3,…"log_end":1,…`)
 	run("trunkline cluster elect --unclean orders/0", true, "broker 3 leads orders/0, in epoch …from offset 1 on are lost…when they return: 1,2\n")
 	run("trunkline sub orders@earliest --exit", true, "kept\n")
-	run("trunkline cluster elect --unclean __groups/0 --dry-run", true, "broker 3 would lead __groups/0…earlier positions\n")
+	run("trunkline cluster elect --unclean __groups/0 --dry-run", true, "broker 3 would lead __groups/0…earlier offsets\n")
 	run("trunkline topic alter orders --set min.insync=1", true, "…")
 	scenario.AwaitAnswer(t, behind, "SEND orders new", "+OK orders/0@1 ") // the log is as long as before
 	first.Start()                                                         // with the positions behind the lost record

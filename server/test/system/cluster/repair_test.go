@@ -23,7 +23,7 @@ func TestEmptyDirectoryReplacesDeadBroker(t *testing.T) {
 	h := scenario.Fill(t, b[0], "t", 1000)
 	b[1].Wipe()
 	b[1].SetFlags("--broker-id", "auto") // only its address identifies it
-	if err := b[1].TryStart(); err == nil || !strings.Contains(b[1].Log(), "the only current copy of single/1, single/4") {
+	if err := b[1].TryStart(); err == nil || !strings.Contains(b[1].Log(), "the only current replica of single/1, single/4") {
 		t.Fatalf("%v: %s", err, b[1].Log())
 	}
 	scenario.Ask(t, b[0], "TOPIC DELETE single", "+OK")

@@ -178,7 +178,7 @@ func TestClusterUpStartsAKilledBrokerAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	harness.Eventually(t, "broker 2 runs again", func() bool { return strings.Contains(l.stderr(), "\nbroker 2 runs again, with pid ") })
-	if said := l.stderr(); !strings.Contains(said, "\nbroker 2 has ended (signal: killed); it starts again after 1s\n") || !strings.Contains(said, " WARN  no connection to a broker") {
+	if said := l.stderr(); !strings.Contains(said, "\nbroker 2 has exited (signal: killed); it starts again after 1s\n") || !strings.Contains(said, " WARN  no connection to a broker") {
 		t.Errorf("it said\n%s", said)
 	}
 	harness.Eventually(t, "all brokers are connected", func() bool {
@@ -186,7 +186,7 @@ func TestClusterUpStartsAKilledBrokerAgain(t *testing.T) {
 		return strings.Count(out, "  running  1 ") == 3 && !strings.Contains(out, "OFFLINE")
 	})
 	run("for p in 0 1 2; do trunkline pub orders/$p after; done", "orders/0@1 disk\norders/1@1 disk\norders/2@1 disk\n")
-	run("trunkline doctor | grep cluster", "ok    cluster     3 brokers run\n")
+	run("trunkline doctor | grep cluster", "ok    cluster     3 brokers are running\n")
 	all := descendants(t, l.cmd.Process.Pid)
 	if code := l.end(syscall.SIGTERM); code != 0 {
 		t.Errorf("it ended with %d\n%s", code, l.stderr())

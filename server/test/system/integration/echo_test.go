@@ -111,7 +111,7 @@ func TestWhoReadsNoHeadersSendsNone(t *testing.T) {
 	scenario.RequestLines(t, s.Dial(), "TOPIC CREATE t", "+OK t")
 	const hpub = " 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\nhi"
 	for connect, want := range map[string]string{
-		`CONNECT {"headers":false}`:                              "-ERR BAD_HEADERS 'this connection does not speak headers…",
+		`CONNECT {"headers":false}`:                              "-ERR BAD_HEADERS 'this connection has disabled headers…",
 		`CONNECT {"verbose":false,"headers":false}`:              "-ERR ASYNC BAD_HEADERS 'HPUB …",
 		`CONNECT {"verbose":false,"lang":"go","version":"1.0"}`:  "-ERR 'Permissions Violation for Publish to …",
 		`CONNECT {"verbose":false,"lang":"go","headers":false} `: "-ERR 'Permissions Violation for Publish to …",

@@ -54,7 +54,7 @@ func TestGivenUpAndSkippedRecordsAreReported(t *testing.T) {
 	scenario.AwaitJobsInfo(t, s, `"given_up":2`, `"lag":0`)
 	nc.Close()
 	scenario.Request(t, l, "TOPIC TRIM jobs/0@3", "+OK …")
-	prints(t, s, "doctor", "warn.* jobs:workers has given up 2 records", "trunkline group redrive jobs:workers", "warn.* jobs:late has skipped 3 records")
+	prints(t, s, "doctor", "warn.* jobs:workers has given up on 2 records", "trunkline group redrive jobs:workers", "warn.* jobs:late has skipped 3 records")
 	if !harness.InCluster() {
 		text := page(t, s, "/metrics")
 		for _, want := range []string{`given_up_records_total{group="jobs:workers"} 2`, `skipped_records_total{group="jobs:late"} 3`, `caf\\xe9:workers`} {
@@ -105,7 +105,7 @@ func TestPositionsInOneTopicCanBeDeleted(t *testing.T) {
 	scenario.Request(t, l, "LEAVE g", "+OK")
 	prints(t, s, "group rm g --topic b --dry-run", "would be deleted; partitions: 1, lag: 1 record")
 	prints(t, s, "group rm g --topic b", "are deleted")
-	prints(t, s, "group rm g --topic b", "no position in topic b")
+	prints(t, s, "group rm g --topic b", "no committed offset in topic b")
 	s.Kill()
 	s.Restart()
 	prints(t, s, "group info g", "partitions: 1, lag: 1 record")
@@ -115,7 +115,7 @@ func TestDeletingTheGroupOfABridgeWarns(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	succeeds(t, s, nil, "group", "create", "bridge-house-orders")
-	prints(t, s, "group rm bridge-house-orders", "warning: a bridge may keep its position")
+	prints(t, s, "group rm bridge-house-orders", "warning: a bridge may keep its committed offsets")
 }
 
 func TestTimeOfTheLastGivenUpRecordSurvivesARestart(t *testing.T) {
@@ -129,5 +129,5 @@ func TestTimeOfTheLastGivenUpRecordSurvivesARestart(t *testing.T) {
 	nc.Close()
 	s.Term()
 	s.Restart()
-	prints(t, s, "doctor", "warn.* jobs:workers has given up 2 records, and stores no dead letters")
+	prints(t, s, "doctor", "warn.* jobs:workers has given up on 2 records, and stores no dead letters")
 }

@@ -87,7 +87,7 @@ func TestNothingButHelpIsAnsweredBeforeTheLogin(t *testing.T) {
 
 func TestStrangersDoNotKeepTheirPlaces(t *testing.T) {
 	t.Parallel()
-	endsWith(t, startWithRoot(t, "TRUNKLINE_AUTH_TIMEOUT=100ms").Dial(), "-ERR NOT_AUTHENTICATED 'no login has arrived…")
+	endsWith(t, startWithRoot(t, "TRUNKLINE_AUTH_TIMEOUT=100ms").Dial(), "-ERR NOT_AUTHENTICATED 'the client did not authenticate…")
 
 	s := startWithRoot(t, "TRUNKLINE_LIMITS_CONNECTIONS=3")
 	root, oldest, _ := asRoot(t, s), s.Dial(), s.Dial()
@@ -122,8 +122,8 @@ func TestLoginEndsWithItsCredential(t *testing.T) {
 	before, first := s.Dial(), s.Dial()
 	scenario.RequestLines(t, before, `CONNECT {"user":"ignored","pass":"ignored"}`, "+OK")
 	putUser(t, first, "ADD root admin=true password=root's%20hunter2")
-	endsWith(t, first, "-ERR NOT_AUTHENTICATED 'the server needs a login from now on…")
-	endsWith(t, before, "-ERR NOT_AUTHENTICATED 'the server needs a login from now on…")
+	endsWith(t, first, "-ERR NOT_AUTHENTICATED 'the server requires authentication from now on…")
+	endsWith(t, before, "-ERR NOT_AUTHENTICATED 'the server requires authentication from now on…")
 
 	root := asRoot(t, s)
 	token := putUser(t, root, "ADD shop password=hunter2 token=true").NewToken
@@ -185,7 +185,7 @@ func TestUsersOutlastRestartsAndTheirLossAdmitsNoOne(t *testing.T) {
 	}
 	s.Setenv("TRUNKLINE_AUTH_ADMIN=", "TRUNKLINE_AUTH_ADMIN_PASSWORD=")
 	s.Restart()
-	wantPart(t, s.Stderr(), "the metadata have lost their users")
+	wantPart(t, s.Stderr(), "the metadata has lost its users")
 	scenario.RequestLines(t, s.Dial(), "USER ADD thief admin=true password=x", "-ERR NOT_AUTHENTICATED …")
 	console := harness.NewConsole(t, s.Client)
 	if out, code := console.Run(t, "echo y | trunkline user add again --admin --password-file - --data "+s.Data); code != "0" {

@@ -134,6 +134,6 @@ func TestReadinessWarnsOfGivenUpRecords(t *testing.T) {
 	ask(t, l, "GROUP CREATE jobs:workers share=records ack=explicit start=earliest max_deliver=1 ack_wait=100ms", "+OK jobs:workers")
 	ask(t, l, "SUB jobs workers 1", "+OK")
 	harness.Eventually(t, "/readyz warns", func() bool {
-		return strings.Contains(page(t, s, "/readyz"), "warning: group jobs:workers has given up records, 1 so far")
+		return strings.Contains(page(t, s, "/readyz"), "warning: group jobs:workers has given up on records, 1 so far")
 	})
 }

@@ -27,7 +27,7 @@ func TestALibraryIsToldTheSameByBoth(t *testing.T) {
 			}{
 				{"a publish to a pattern, pedantic", true, "nats: Invalid Publish Subject", func(nc *nats.Conn) error { return nc.Publish("foo.*", nil) }},
 				{"a publish to a pattern", false, "", func(nc *nats.Conn) error { return nc.Publish("foo.*", nil) }},
-				{"a subscription to what is no subject", false, "nats: Invalid Subject", func(nc *nats.Conn) error {
+				{"a subscription to what is not a subject", false, "nats: Invalid Subject", func(nc *nats.Conn) error {
 					_, err := nc.SubscribeSync("foo.>.bar")
 					return err
 				}},

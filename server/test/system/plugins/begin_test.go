@@ -97,7 +97,7 @@ func TestANewPluginIsTheExample(t *testing.T) {
 
 func TestWhatCannotBeBegunIsRefused(t *testing.T) {
 	for args, want := range map[string]string{
-		"bridge mine": "there is a skeleton of a partitioner, of storage, of metadata and of objects, not of", "partitioner Mine": "small letters", "partitioner ../mine": "small letters",
+		"bridge mine": "there is a skeleton of a partitioner, of storage, of metadata and of objects, not of", "partitioner Mine": "lowercase letters", "partitioner ../mine": "lowercase letters",
 		"partitioner -mine": "--help", "storage": "an argument is missing",
 	} {
 		dir := t.TempDir()
@@ -106,7 +106,7 @@ func TestWhatCannotBeBegunIsRefused(t *testing.T) {
 			t.Errorf("%s: [%d] %s, and %d files, %v", args, code, out, len(entries), err)
 		}
 	}
-	if out, code := client(t, t.TempDir(), "plugin", "new", "storage", "mine", "--checkout", "."); code != 1 || !strings.Contains(out, "is no source of Trunkline") {
+	if out, code := client(t, t.TempDir(), "plugin", "new", "storage", "mine", "--checkout", "."); code != 1 || !strings.Contains(out, "is not a Trunkline source tree") {
 		t.Errorf("[%d] %s", code, out)
 	}
 }
@@ -189,14 +189,14 @@ func TestWhatIsNoPluginIsNotInstalled(t *testing.T) {
 		"another name":                  {append(sound, "--name", "other", "--dir", good), 1, "does not start as this plugin"},
 		"another kind":                  {[]string{built("prefix"), "--kind", "storage", "--name", "prefix", "--dir", good}, 1, "does not start as this plugin"},
 		"a bad configuration":           {append(sound, "--name", "prefix", "--dir", good, "--config", `{"separator":"two"}`), 1, "is not one byte long"},
-		"a configuration that is none":  {append(sound, "--name", "prefix", "--dir", good, "--config", `{`), 2, "is no JSON"},
+		"a configuration that is none":  {append(sound, "--name", "prefix", "--dir", good, "--config", `{`), 2, "is not valid JSON"},
 		"no kind there is":              {append(sound[:1:1], "--kind", "bridge", "--name", "prefix", "--dir", good), 2, "storage, partitioner or metadata"},
 		"a directory others may change": {append(sound, "--name", "prefix", "--dir", open), 1, "mode 0777"},
 		"no directory":                  {append(sound, "--name", "prefix", "--dir", filepath.Join(dir, "nowhere")), 1, "no such file or directory"},
 		"no directory named":            {append(sound, "--name", "prefix"), 2, "--dir"},
 		"no name":                       {append(sound, "--dir", good), 2, "--name"},
 		"no file":                       {[]string{filepath.Join(dir, "trunkline-plugin-partitioner-none"), "--dir", good}, 1, "no such file"},
-		"a directory for a file":        {[]string{good, "--kind", "partitioner", "--name", "prefix", "--dir", good}, 1, "no regular file"},
+		"a directory for a file":        {[]string{good, "--kind", "partitioner", "--name", "prefix", "--dir", good}, 1, "not a regular file"},
 	} {
 		out, code := client(t, dir, append([]string{"plugin", "install"}, c.args...)...)
 		if code != c.code || !strings.Contains(out, c.want) {

@@ -86,9 +86,9 @@ func TestExecutablesThatAreNotStarted(t *testing.T) {
 	sound := func(name string) *entry { return shelf.put("partitioner", name, built("prefix"), "") }
 	says := map[string]string{
 		"absent": "there is no such executable", "group": "others could change it: it has mode 0775", "link": "symbolic link",
-		"plain": "right to be executed", "changed": "its sha256 is not the one it is pinned to", "alias": "process is another plugin: it is partitioner prefix",
+		"plain": "execute permission", "changed": "its sha256 is not the one it is pinned to", "alias": "process is another plugin: it is partitioner prefix",
 		"config": `separator "xx" is not one byte long`, "typo": "unknown field", "garbage": `the plugin printed "hello, world" first`,
-		"version": "the plugin speaks version 99, this host speaks 1", "crash": "exit status 7 (its last words: the flux capacitor is missing)",
+		"version": "the plugin speaks version 99, this host speaks 1", "crash": "exit status 7 (its last output: the flux capacitor is missing)",
 		"hang": "no working connection in time", "elsewhere": "not in its socket directory", "nothing": "exec format error",
 	}
 	if err := os.Remove(sound("absent").path); err != nil {
@@ -216,7 +216,7 @@ func TestLiesAreFound(t *testing.T) {
 				if p := info(t, l, "partitioner/liar"); p.State != "ready" || !strings.Contains(p.LastError, "topic t: ") || !strings.Contains(p.LastError, says) {
 					t.Errorf("the operator is told %+v", p)
 				}
-				if log := s.Stderr(); strings.Count(log, "plugin is at fault") != 1 || !strings.Contains(log, says) {
+				if log := s.Stderr(); strings.Count(log, "plugin has failed") != 1 || !strings.Contains(log, says) {
 					t.Errorf("the log says\n%s", log)
 				}
 			}

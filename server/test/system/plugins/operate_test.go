@@ -157,7 +157,7 @@ func TestAnswersThatChangeWithAReloadAreRefused(t *testing.T) {
 	if now := info(t, l, "partitioner/prefix"); now.PID != before.PID || where(send(t, l, "SEND t#a/1 x")) != at {
 		t.Errorf("%+v became %+v, or the key has moved", before, now)
 	}
-	wantDoctor(t, s, "partitioner/prefix runs with another configuration")
+	wantDoctor(t, s, "partitioner/prefix runs with a different configuration")
 	if err := syscall.Kill(before.PID, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func TestAnswersThatChangeWithAReloadAreRefused(t *testing.T) {
 	shelf.save()
 	wantRefusal(t, l.Ask("TOPIC CREATE u partitioner=liar"), "BAD_SETTING", "plugin reload partitioner/liar")
 	e.write(t, "#!/bin/sh\n")
-	wantDoctor(t, s, "partitioner/prefix runs another file")
+	wantDoctor(t, s, "partitioner/prefix runs a different file")
 }
 
 func TestTheBreakerOpensAndReloadClosesIt(t *testing.T) {
@@ -274,7 +274,7 @@ func TestPluginsFromTheCommandLine(t *testing.T) {
 		{[]string{"plugin", "verify"}, "no file is named", 2},
 		{[]string{"plugin", "test", e.path, "--match", "describes"}, "all 2 cases passed", 0},
 		{[]string{"plugin", "test", e.path, "--config", `{"separator":"xx"}`}, "is not one byte long", 1},
-		{[]string{"plugin", "test", e.path, "--config", `{`}, "is no JSON", 2},
+		{[]string{"plugin", "test", e.path, "--config", `{`}, "is not valid JSON", 2},
 		{[]string{"plugin", "test", e.path, "--kind", "nothing"}, "a plugin is of kind", 2},
 		{[]string{"plugin", "test", "--nothing", e.path}, "unknown flag", 2},
 		{[]string{"plugin", "test", built("prefix")}, "add --kind and --name", 2},

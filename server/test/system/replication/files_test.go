@@ -120,7 +120,7 @@ func TestEveryBrokerShowsAPartitionThatRefusesPublishes(t *testing.T) {
 	for _, b := range c.Brokers {
 		c.AwaitPage(b, "/metrics", 200, "trunkline_below_min_insync_partitions 1")
 	}
-	c.awaitOutput(c.Third, "trunkline doctor", "10", "t/0 has 1 of the 2 in-sync replicas", "all its brokers run")
+	c.awaitOutput(c.Third, "trunkline doctor", "10", "t/0 has 1 of the 2 in-sync replicas", "all its brokers are running")
 	c.AwaitPage(c.Leader, "/readyz", 200, "warning: t/0 refuses publishes")
 	for _, b := range c.Others(c.Leader) {
 		limitFiles(t, b.Server.PID(), unix.RLIM_INFINITY)

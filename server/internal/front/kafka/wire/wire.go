@@ -26,7 +26,7 @@ const stringBytesMax = math.MaxInt16
 var (
 	ErrMalformed = errors.New("the request is malformed")
 	ErrTooMany   = fmt.Errorf("the request has more than %d elements", ElementsMax)
-	ErrVersion   = errors.New("the request or its version is not offered")
+	ErrVersion   = errors.New("the request or its version is not supported")
 )
 
 // Request is a decoded request.

@@ -106,7 +106,7 @@ func (s *Session) Do(ctx context.Context, at Target, cmd *line.Command) (isRefus
 		s.Box.Answer(func(dst []byte) []byte { return append(dst, frame...) })
 	})
 	if fault != nil && cmd.Verb == line.Commit {
-		return false, errcode.Wrap(errcode.StorageUnknown, fault.Err, fault.What, "the positions may or may not be stored; join again")
+		return false, errcode.Wrap(errcode.StorageUnknown, fault.Err, fault.What, "the offsets may or may not be stored; join again")
 	}
 	return refused.Load(), fault
 }
@@ -352,7 +352,7 @@ func (s *Session) Ended(reason error) {
 		return
 	}
 	for group := range joined {
-		e := errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is no member any more, because the broker that runs the consumer groups has gone: %v", reason), "send LEAVE, then JOIN again")
+		e := errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member any more, because the broker that runs the consumer groups has gone: %v", reason), "send LEAVE, then JOIN again")
 		s.Box.Send(func(dst []byte) []byte { return line.AppendAsyncErr(dst, e, "JOIN "+group) })
 	}
 	for _, sub := range subs {

@@ -11,11 +11,11 @@ import (
 
 // The reasons for which a rule refuses a change.
 var (
-	ErrDeleted   = errors.New("its history was deleted from the bucket")
-	ErrForeign   = errors.New("another cluster owns its history in the bucket")
-	ErrStale     = errors.New("a later leader has claimed its history in the bucket")
-	ErrBehind    = errors.New("the bucket has records that the local log lacks")
-	ErrDiverged  = errors.New("the local log and the bucket have different records")
+	ErrDeleted   = errors.New("its history was deleted from object storage")
+	ErrForeign   = errors.New("another cluster owns its history in object storage")
+	ErrStale     = errors.New("a later leader has claimed its history in object storage")
+	ErrBehind    = errors.New("object storage has records that the local log lacks")
+	ErrDiverged  = errors.New("the local log and object storage have different records")
 	ErrOvertaken = errors.New("the manifest has changed during the upload")
 )
 
@@ -29,7 +29,7 @@ type Log struct {
 func (m *Manifest) Compare(l Log) error {
 	switch {
 	case l.End < m.End:
-		return fmt.Errorf("%w: it ends at %d, and the bucket at %d", ErrBehind, l.End, m.End)
+		return fmt.Errorf("%w: it ends at %d, and object storage at %d", ErrBehind, l.End, m.End)
 	case l.Last != Mark{} && m.Last != Mark{} && l.Last != m.Last:
 		return fmt.Errorf("%w, from offset %d or an earlier one on", ErrDiverged, m.End-1)
 	}

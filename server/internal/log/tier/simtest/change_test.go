@@ -72,7 +72,7 @@ func TestTieringNeedsLevel7(t *testing.T) {
 		sim.Start(t, testcluster.Options{Alone: true, Bucket: c.bucket}).CreateTopic("theirs", "tier=on")
 		before := len(c.bucket.Keys(""))
 		for _, request := range []string{"TOPIC ALTER t tier=on", "TOPIC CREATE new tier=on replicas=1", "TIER ATTACH theirs", "TIER TAKEOVER theirs"} {
-			scenario.AwaitAnswer(t, b, request, "needs cluster level 7")
+			scenario.AwaitAnswer(t, b, request, "needs version 0.4.0")
 		}
 		if keys := c.bucket.Keys(""); len(keys) != before {
 			t.Errorf("the bucket has %q", keys)

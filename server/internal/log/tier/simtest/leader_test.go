@@ -35,7 +35,7 @@ func TestPublishesRecentReadsAndFailoversGoOnWithoutTheBucket(t *testing.T) {
 				c.WaitInSync("t")
 				for _, b := range c.Brokers {
 					scenario.Must(t, c.read(b, 20))
-					c.wantUnreadable(b, 0, "bucket")
+					c.wantUnreadable(b, 0, "object storage")
 					scenario.Ask(t, b, "GET t/0@earliest", "-ERR STORAGE_UNAVAILABLE")
 				}
 				scenario.Ask(t, second, "TOPIC TRIM t/0@30", "-ERR STORAGE_UN")
@@ -125,7 +125,7 @@ func TestUncleanElectionKeepsTheUploadedRecords(t *testing.T) {
 
 				c.bucket.Intercept(refuse)
 				winner.Start()
-				scenario.AwaitAnswer(t, winner, "CLUSTER ELECT t/0 unclean=true", "needs the bucket")
+				scenario.AwaitAnswer(t, winner, "CLUSTER ELECT t/0 unclean=true", "needs object storage")
 				c.bucket.Intercept(nil)
 				if got := scenario.Query(winner, "CLUSTER ELECT t/0 unclean=true"); !strings.Contains(got, fmt.Sprint(":", c.end)) {
 					t.Errorf("the election does not name the end %d: %s", c.end, got)
