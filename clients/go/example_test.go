@@ -48,5 +48,5 @@ func Example() {
 			break
 		}
 	}
-	fmt.Println("continue at", consumer.Positions())
+	fmt.Println("go on at", consumer.Positions())
 }
