@@ -53,5 +53,5 @@
 {{- fail (printf "ensemble.replicas cannot change; set it to %d" $before) }}
 {{- end }}
 {{- if and $before (not $members) (not (has "--recover-metadata" .Values.extraArgs)) }}
-{{- fail "the chart's ensemble has the metadata of this cluster; see docs/guides/kubernetes.md for the move to another store" }}
+{{- fail "the chart's ensemble has the metadata of this cluster; see docs/reference/containers.md for the move to another store" }}
 {{- end }}

@@ -168,7 +168,7 @@ func warnings(found map[string]status, unexamined, uncompacted error) (all []met
 			add(makeRoom+"; see docs/guides/etcd.md", "etcd's database has more than %d%% of its quota of %d MiB, at which it refuses changes", quotaPercent, st.quota>>20)
 		}
 		if st.open {
-			add("run etcdctl auth enable; see docs/guides/tls.md", "etcd ignores etcd.user, because its authentication is off; its other clients can change the metadata")
+			add("run etcdctl auth enable; see docs/reference/security.md", "etcd ignores etcd.user, because its authentication is off; its other clients can change the metadata")
 		}
 		if revokesRenewedLeases(st.version) {
 			add("upgrade etcd to 3.4.31, 3.5.13 or later",

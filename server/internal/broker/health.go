@@ -172,7 +172,7 @@ func (hc *HealthCheck) Own() Health {
 		f.addReported(r)
 		hc.examineMemory(f, r.Memory)
 	}
-	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried automatically, and the log grows meanwhile; see docs/guides/compaction.md")
+	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried automatically, and the log grows meanwhile; see docs/reference/compaction.md")
 	f.add(problemLimits, true, hc.failedLimits(), "it is retried automatically; check the disk")
 	hc.addSchedules(f)
 	hc.examineTransactions(f)

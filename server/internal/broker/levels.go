@@ -22,7 +22,7 @@ const (
 	SecurityLevel = 4                      // users; brokers trust only each other
 	RemovalLevel  = datadir.FormatRemovals // records leave the middle of a log
 	KafkaLevel    = datadir.FormatKafka    // the state that only Kafka's clients cause
-	Level7        = datadir.Format7        // the state that docs/guides/backup.md lists
+	Level7        = datadir.Format7        // the state that docs/guides/upgrade.md lists
 	Level8        = datadir.Format8        // likewise
 )
 

@@ -56,5 +56,5 @@ func (hc *HealthCheck) addSchedules(f *findings) {
 	slices.Sort(stuck)
 	slices.Sort(dropped)
 	f.add(problemStuck, false, stuck, "they are retried; trunkline schedule ls STREAM shows the reasons, and trunkline schedule cancel cancels a schedule")
-	f.add(problemDropped, false, dropped, "raise the limits of the stream, and let no worker acknowledge schedules; see docs/guides/schedules.md")
+	f.add(problemDropped, false, dropped, "raise the limits of the stream, and let no worker acknowledge schedules; see docs/reference/schedules.md")
 }

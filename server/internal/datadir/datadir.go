@@ -32,7 +32,7 @@ import (
 // versions would admit everybody. Earlier versions have set FormatJournal while their journal was in use.
 // It becomes FormatRemovals for good before records leave the middle of a log, because earlier versions would show them.
 // It becomes FormatKafka for good before state is stored that only Kafka's clients cause, which earlier versions would lose.
-// Format7 and Format8 are the same for the state that docs/guides/backup.md lists. The directory has at least Format7
+// Format7 and Format8 are the same for the state that docs/guides/upgrade.md lists. The directory has at least Format7
 // while the journal may have records that the segments lack.
 const (
 	FormatAlone    = 1

@@ -23,7 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/program/termlog"
 )
 
-// Exit codes of the server. docs/guides/configure.md lists them.
+// Exit codes of the server. docs/reference/configuration.md lists them.
 const (
 	exitOK     = 0
 	exitFailed = 1 // port, lock, permissions, disk format

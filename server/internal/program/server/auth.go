@@ -81,7 +81,7 @@ func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
 			Fix: "add an administrator with trunkline user add NAME --admin; see docs/guides/security.md"}}
 	case users.IsEmpty() && s.http != nil && s.opt.Config.Auth.OpenHTTP != "false":
 		return []metadata.Warning{{What: fmt.Sprintf("there are no users and auth.open_http is on, so everybody that reaches %s may read and delete everything", s.opt.Listeners.HTTPAddress()),
-			Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting; see docs/guides/http.md"}}
+			Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting; see docs/reference/http-api.md"}}
 	case users.IsEmpty():
 		return nil
 	case users == access.OnlyLocal:

@@ -92,7 +92,7 @@ type exposure struct {
 func exposureOf(cfg config.Config) exposure {
 	const effect = " can be changed by everybody who reaches it, including users, permissions and leaders"
 	at := func(servers []string, what, fix string) exposure {
-		return exposure{metadata.Warning{What: what + effect, Fix: fix + "; see docs/guides/tls.md"}, !slices.ContainsFunc(servers, isRemote)}
+		return exposure{metadata.Warning{What: what + effect, Fix: fix + "; see docs/reference/security.md"}, !slices.ContainsFunc(servers, isRemote)}
 	}
 	switch z, e := cfg.Zookeeper, cfg.Etcd; {
 	case len(z.Servers) > 0 && z.Digest == "":

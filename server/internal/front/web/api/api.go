@@ -1,5 +1,5 @@
 // Package api is the HTTP API below /v1. A route translates its request for service.Client.Administer, or calls
-// package records, so it has no rules of its own. openapi.yaml describes the routes, and docs/guides/http.md explains them.
+// package records, so it has no rules of its own. openapi.yaml describes the routes, and docs/reference/http-api.md explains them.
 package api
 
 import (

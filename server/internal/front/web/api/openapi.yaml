@@ -4,7 +4,7 @@ info:
   version: "1"
   description: |
     Publishes and reads records, and manages topics, consumer groups and the cluster. Every broker serves the
-    whole cluster. docs/guides/http.md has examples and the limits, and protocol/ADMIN.md explains the response fields.
+    whole cluster. docs/reference/http-api.md has examples and the limits, and protocol/ADMIN.md explains the response fields.
     Later versions may add fields to responses. Unknown parameters and fields in requests are rejected.
 servers: [{url: /}]
 security: [{password: []}, {token: []}, {}]
