@@ -25,7 +25,7 @@ var (
 	// ErrNotAllowed means that this client lacks the permission, or a valid login.
 	ErrNotAllowed = fault.ErrNotAllowed
 	// ErrNotAuthenticated means that the login is missing, wrong or revoked. Such an error also matches ErrNotAllowed.
-	ErrNotAuthenticated = errors.New("not logged in")
+	ErrNotAuthenticated = errors.New("not authenticated")
 	// ErrTooLarge is the error for a record above a limit.
 	ErrTooLarge = fault.ErrTooLarge
 	// ErrOffsetOutOfRange is the error for an offset that is not in the log.

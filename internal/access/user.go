@@ -136,7 +136,7 @@ func (u *User) Level7Feature() string {
 	case u.Password.isSplit():
 		return "a password for one mechanism of SCRAM"
 	case slices.ContainsFunc(u.Rules, Rule.needsLevel7):
-		return "a rule with such a prefix, or with one of Kafka's operations,"
+		return "a rule with such a prefix, or with a Kafka operation,"
 	}
 	return ""
 }

@@ -117,7 +117,7 @@ func ExamineKafka(c *answer.Cluster) (all []Fault) {
 		case b.State != answer.StateRunning:
 			continue
 		case b.Kafka == "":
-			all = append(all, Fault{true, fmt.Sprintf("broker %d has no Kafka port, so they cannot use its partitions and groups", b.ID), "set its kafka.listen, and restart it"})
+			all = append(all, Fault{true, fmt.Sprintf("broker %d has no Kafka port, so Kafka clients cannot use its partitions and groups", b.ID), "set its kafka.listen, and restart it"})
 		case len(addresses) < ports:
 			all = append(all, Fault{true, fmt.Sprintf("broker %d has only %d of %d Kafka ports, so clients of the other ports cannot use its partitions and groups", b.ID, len(addresses), ports),
 				"give kafka.listen the same number of addresses on every broker, in the same order"})

@@ -266,7 +266,7 @@ func findKafkaKey(name string) (*kafkaKey, *errcode.Error) {
 	if i := slices.IndexFunc(kafkaKeys, func(k kafkaKey) bool { return k.name == name }); i >= 0 {
 		return &kafkaKeys[i], nil
 	}
-	return nil, errcode.New(errcode.BadSetting, fmt.Sprintf("the configuration %q is unknown", clip(name)), "use a configuration of Apache Kafka's topics")
+	return nil, errcode.New(errcode.BadSetting, fmt.Sprintf("the configuration %q is unknown", clip(name)), "use a topic configuration that Apache Kafka supports")
 }
 
 // items splits a list, and leaves out empty and repeated items. It stops when they cannot be stored any more.

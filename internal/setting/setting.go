@@ -136,7 +136,7 @@ func (t *Topic) Set(key, value string) *errcode.Error {
 	sort.Strings(keys)
 	fix := "there are " + strings.Join(keys, ", ")
 	if k, err := findKafkaKey(key); err == nil && k.setting != "" {
-		fix = "that is Kafka's name; use " + k.setting
+		fix = "that is the Kafka name; use " + k.setting
 	}
 	return errcode.New(errcode.BadSetting, fmt.Sprintf("setting %q is unknown", clip(key)), fix)
 }

@@ -55,7 +55,7 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 		return err
 	}
 	if err := r.restoreTopics(ctx, from); err != nil {
-		r.note("The restore is incomplete. The same command continues it. trunkline doctor names the unfinished topics, which trunkline topic rm deletes.")
+		r.note("The restore is incomplete. The same command continues it. trunkline doctor names the unfinished topics. To abandon the restore, delete them with trunkline topic rm.")
 		return err
 	}
 	return r.restoreUsers(ctx, from.Users)

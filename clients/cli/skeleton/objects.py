@@ -308,7 +308,7 @@ class LogFormatter(logging.Formatter):
 def read_config() -> Config:
     given = json.loads(os.environ.get("TRUNKLINE_PLUGIN_CONFIG") or "{}")
     if not isinstance(given, dict):
-        raise ValueError("it is no JSON object")
+        raise ValueError("it is not a JSON object")
     types: dict[str, Any] = {field.name: field.type for field in dataclasses.fields(Config)}
     for name, value in given.items():
         if name not in types:

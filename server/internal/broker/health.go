@@ -233,7 +233,7 @@ func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
 	hc.examineEarly(f, state)
 	hc.examineDefaults(f, state)
 	if state.Lost {
-		f.addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading continue; a broker that stops cannot start again until the metadata store is back")
+		f.addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading continue; a broker that stops cannot start again until the metadata is recovered")
 	}
 	if err := hc.peers.cluster.Copies().Unsaved(); err != nil {
 		f.add(problemCopy, false, []string{"its copy of the metadata is out of date: " + err.Error()}, "check the disk")

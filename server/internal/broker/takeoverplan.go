@@ -77,9 +77,9 @@ func (a *attachment) warn(format string, args ...any) {
 }
 
 func (a *attachment) warnOfMissing(t *Topic, isForeign bool) {
-	newest := "object storage has none"
+	newest := "no records were uploaded"
 	if a.source.Written > 0 {
-		newest = "object storage ends at about " + time.UnixMilli(a.source.Written).UTC().Format(time.RFC3339)
+		newest = "the uploaded records end at about " + time.UnixMilli(a.source.Written).UTC().Format(time.RFC3339)
 	}
 	switch {
 	case a.source.IsReleased:
@@ -91,7 +91,7 @@ func (a *attachment) warnOfMissing(t *Topic, isForeign bool) {
 		a.warn("Records of %s that are neither uploaded nor in a local log stay missing (%s), and new records reuse their offsets.", a.name, newest)
 	}
 	if t == nil {
-		a.warn("Object storage has no consumer groups and users. trunkline restore adds those of a backup; run it before clients connect.")
+		a.warn("Object storage has no consumer groups or users. trunkline restore adds those of a backup; run it before clients connect.")
 	}
 }
 

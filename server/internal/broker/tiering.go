@@ -137,7 +137,7 @@ func (tg *Tiering) explain(err error) error {
 	case tiered.IsNotOwned(err):
 		return errcode.Wrap(errcode.NotSupported, err, what, "if this cluster is to continue the topic, run trunkline tier takeover")
 	case tiered.IsDamage(err):
-		return errcode.Wrap(errcode.StorageUnavailable, err, what, "put that object back from a copy of object storage, or use the version that has written it")
+		return errcode.Wrap(errcode.StorageUnavailable, err, what, "restore that object from a backup, or use the version that has written it")
 	case errors.Is(err, manifest.ErrDeleted):
 		return errcode.Wrap(errcode.UnknownTopic, err, what, "trunkline tier ls shows the topics there")
 	}

@@ -243,7 +243,7 @@ func SaveCheckpoints(ctx context.Context, s metadata.Store, all ...*Checkpoint) 
 			}
 			value, err := json.Marshal(rest[:n])
 			if err != nil {
-				return fmt.Errorf("encode positions: %w", err)
+				return fmt.Errorf("encode committed offsets: %w", err)
 			}
 			txn.Puts = append(txn.Puts, metadata.Put{Key: c.key(parts[i]), Value: value})
 			rest = rest[n:]

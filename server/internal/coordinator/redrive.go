@@ -51,7 +51,7 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 	}
 	g.mu.Unlock()
 	if had {
-		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has no dead-letter topic now, but has given up records", name),
+		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has no dead-letter topic now, but has given up on records", name),
 			"if it had a topic then, set dead_letter=<that topic> with GROUP ALTER, and try again; otherwise move back to them with GROUP SEEK")
 	}
 	if topic == "" {

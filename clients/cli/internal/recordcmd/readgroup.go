@@ -37,7 +37,7 @@ func checkGroupReading(group string, topics []address.Address, other bool) error
 			return shell.Usage("%s is a live subject, whose messages are not stored; a group reads topics", addr.Topic)
 		}
 		if addr.Partition != partition.None || addr.Position.Kind != address.None {
-			return shell.Usage("%s has a partition or position, which a group assigns itself; write %s, and move the group with trunkline group seek", addr, addr.Topic)
+			return shell.Usage("%s has a partition or position, which a group assigns itself; write %s, and reset the offsets with trunkline group seek", addr, addr.Topic)
 		}
 	}
 	topic, queue, scoped := strings.Cut(group, ":")

@@ -23,7 +23,7 @@ var (
 	ErrProtocol       = errors.New("protocol violation")
 
 	// ErrLink is matched by every error of Maker.Link.
-	ErrLink = errors.New("link ended")
+	ErrLink = errors.New("connection closed")
 	// ErrTLS is matched by failures of TLS that remain until a certificate or a setting is changed.
 	ErrTLS = errors.New("TLS failed")
 )

@@ -233,7 +233,7 @@ func (t *Tracker) ExportPositions() ([]byte, error) {
 func (t *Tracker) ImportPositions(positions []byte) error {
 	marks := decodeMarks(positions)
 	if len(marks)*markBytes != len(positions) {
-		return fmt.Errorf("%d bytes are no positions of imports", len(positions))
+		return fmt.Errorf("%d bytes are not valid import positions", len(positions))
 	}
 	t.positions.mu.Lock()
 	defer t.positions.mu.Unlock()

@@ -78,7 +78,7 @@ func (b *Bucket) restart(ctx context.Context, f Folder, rule Rule) (*Stored, err
 		return rule(complete)
 	})
 	if err == nil && len(strays) > 0 {
-		b.opt.Logger.Warn("object storage has objects that do not continue the log; an interrupted upload leaves such ones",
+		b.opt.Logger.Warn("object storage has objects that do not continue the log; an interrupted upload can leave such objects",
 			"folder", f, "end", stored.End, "objects", len(strays), "first", strays[0])
 	}
 	return stored, err

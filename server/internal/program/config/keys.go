@@ -97,7 +97,7 @@ func keys() []key {
 			size(func(c *Config) *int { return &c.Limits.Pending }, 64<<10, 1<<30)},
 		{"limits.pending_total", "256MiB", "", "Memory for the requests, reads and unsent messages of all clients together. At this limit, clients wait, or the client that uses the most memory is disconnected. The effective value is at least twice limits.pending.",
 			size(func(c *Config) *int { return &c.Limits.PendingTotal }, 1<<20, 1<<40)},
-		{memoryKey, auto, "", "Memory available to the server, which tunes the garbage collector. Below 2GiB, it also lowers the defaults of limits.pending_total, storage.memory and cleaner.memory. With auto, the server uses its cgroup limit, for example in a container.", memoryLimit()},
+		{memoryKey, auto, "", "Memory available to the server, used to tune the garbage collector. Below 2GiB, it also lowers the defaults of limits.pending_total, storage.memory and cleaner.memory. With auto, the server uses its cgroup limit, for example in a container.", memoryLimit()},
 		{"limits.write_deadline", "10s", "", "Time after which a client that accepts no data is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Limits.WriteDeadline }, 100*time.Millisecond, time.Hour)},
 		{"limits.publish_timeout", "10s", "", "Time after which a publish that has not completed fails with TIMEOUT.",

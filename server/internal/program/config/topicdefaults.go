@@ -61,7 +61,7 @@ func whyNoDefault(name string) string {
 	}
 	theirs, isDefault := strings.CutPrefix(name, defaultsPrefix)
 	if ours := (setting.KafkaChange{Name: theirs}).Setting(); isDefault && ours != "" && ours != theirs {
-		return fmt.Sprintf("%s has Kafka's name for a setting; use %s%s", name, defaultsPrefix, ours)
+		return fmt.Sprintf("%s has the Kafka name of a topic setting; use %s%s", name, defaultsPrefix, ours)
 	}
 	return ""
 }

@@ -8,7 +8,7 @@ var (
 	tierErrors    = desc("tier_errors_total", "Requests to object storage that have failed or timed out.", "kind")
 	tierBytes     = desc("tier_transferred_bytes_total", "Bytes of objects that were read from object storage or sent to it.", "kind")
 	tierCache     = desc("tier_cache_bytes", "Memory for records that were read from object storage.")
-	tierDeletions = desc("tier_pending_deletions", "Deleted topics whose objects are still in the bucket. Only the controller counts them.")
+	tierDeletions = desc("tier_pending_deletions", "Deleted topics whose objects are still in object storage. Only the controller counts them.")
 
 	tierLocal      = desc("tier_local_bytes", "Size on disk of the partitions of the tiered topic that this broker leads.", "topic")
 	tierRemote     = desc("tier_remote_bytes", "Size in object storage of the topic's partitions that this broker leads. Absent while it is unknown.", "topic")

@@ -125,7 +125,7 @@ func open(ctx context.Context, client *service.Client, q *Query, fallback string
 	}
 	for id := range at {
 		if q.Partition == nil && int(id) >= len(all) {
-			return nil, nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("%s has no partition %d", q.Topic, id), "continue only with the positions of the same topic")
+			return nil, nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("%s has no partition %d", q.Topic, id), "continue only with offsets from the same topic")
 		}
 	}
 	deleted := record.Offset(0)
