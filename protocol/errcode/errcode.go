@@ -127,7 +127,7 @@ var Table = []Info{
 	{Code: ShuttingDown, Text: "the server is shutting down", Retriable: true, HTTP: 503, JetStream: 10008},
 	{Code: UnknownPlugin, Text: "there is no such plugin", HTTP: 404, JetStream: 10003},
 	{Code: PluginNotReplaced, Text: "a plugin's new process did not become ready", HTTP: 500, JetStream: 10003},
-	{Code: ChainBroken, Text: "an earlier request of its chain was not written", Retriable: true, HTTP: 409, JetStream: 10008},
+	{Code: ChainBroken, Text: "an earlier request in the same PRODUCE chain was not written", Retriable: true, HTTP: 409, JetStream: 10008},
 	{Code: UnknownGroup, Text: "there is no such consumer group", HTTP: 404, JetStream: 10014},
 	{Code: GroupExists, Text: "a consumer group of this name exists", HTTP: 400, JetStream: 10148},
 	{Code: GroupActive, Text: "the consumer group has members", Retriable: true, HTTP: 409, JetStream: 10013},
@@ -152,7 +152,7 @@ var Table = []Info{
 	{Code: TransactionState, Text: "the request does not fit the state of the transaction", HTTP: 409, JetStream: 10003},
 	{Code: UnknownTransaction, Text: "there is no such transactional id", HTTP: 404, JetStream: 10003},
 	{Code: UnknownKey, Text: "the bucket has no such key or file", HTTP: 404, JetStream: 10003},
-	{Code: TruncationEpoch, Text: "a FETCH does not name the newest truncation of the partition", Retriable: true, HTTP: 409, JetStream: 10008},
+	{Code: TruncationEpoch, Text: "a FETCH does not specify the partition's latest truncation epoch", Retriable: true, HTTP: 409, JetStream: 10008},
 }
 
 // Lookup returns the row of c, and false for a code this version does not know.
