@@ -78,7 +78,7 @@ func (a Allowed) check(h *record.Header) *errcode.Error {
 		if !a.TTLs {
 			return errcode.Wrap(errcode.NotSupported, number(codeTTLDisabled), "per-message TTL is disabled", "set allow_msg_ttl in the stream, or publish without "+TTLHeader)
 		} else if _, ok := parseTTL(h.Value); !ok {
-			return errcode.Wrap(errcode.BadHeaders, number(codeTTLInvalid), fmt.Sprintf("invalid per-message TTL %.64q", h.Value), "send a time from 1s, or never")
+			return errcode.Wrap(errcode.BadHeaders, number(codeTTLInvalid), fmt.Sprintf("invalid per-message TTL %.64q", h.Value), "send at least 1s, or never")
 		}
 	}
 	return nil

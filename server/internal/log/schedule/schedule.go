@@ -142,7 +142,7 @@ func (h *Headers) checkSchedule(subject []byte, stream Stream, now time.Time) *e
 	case !comes:
 		return invalid(codePattern, fmt.Sprintf("the schedule %.64q is not due within five years", h.Pattern), "correct its day and month")
 	case !jetstream.IsTTL(h.ttl):
-		return invalid(codeTTL, fmt.Sprintf("%.64q in %s is not a time to live", h.ttl, ttlHeader), "send a time from 1s, or never")
+		return invalid(codeTTL, fmt.Sprintf("%.64q in %s is not a time to live", h.ttl, ttlHeader), "send at least 1s, or never")
 	case len(h.rollup) > 0 && string(h.rollup) != string(jetstream.RollupSubject):
 		return invalid(codeRollup, fmt.Sprintf("%s cannot be %.64q", rollupHeader, h.rollup), "send sub, or leave it out")
 	case len(h.ttl) > 0 && !stream.AllowsTTLs:

@@ -28,7 +28,7 @@ func TestTopicDefaultsAreReadInEveryForm(t *testing.T) {
 
 func TestTopicDefaultsRefuseWhatNoTopicCouldHave(t *testing.T) {
 	for defaults, want := range map[string]string{
-		"retention.time: soon":                 "choose a time from 1s",
+		"retention.time: soon":                 "choose at least 1s",
 		"retention.time: 1000":                 "has no unit",
 		"retention.time: 1ms":                  "1s",
 		"retention.bytes: 1GB":                 "GiB",

@@ -130,7 +130,7 @@ func TestSettingsThatContradictAreRefused(t *testing.T) {
 	t.Parallel()
 	l := open(t, harness.Start(t)).server.Dial()
 	for _, c := range [][2]string{
-		{"TOPIC CREATE a cleanup=squeeze", "delete, compact, or compact,delete"},
+		{"TOPIC CREATE a cleanup=squeeze", "delete, compact, or both (compact,delete)"},
 		{"TOPIC CREATE a compact.lag=-1", "BAD_SETTING"},
 		{"TOPIC CREATE a cleanup=compact storage=archive", "the store archive does not support compaction"},
 		{"TOPIC ALTER t retention.time=1h", "choose cleanup=compact,delete"},
