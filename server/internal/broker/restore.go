@@ -99,6 +99,9 @@ func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
 	case t.IsAttached() && t.Meta.Tier.ID == r.TierID && t.Meta.ID != r.ID:
 		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and is read-only", r.Name),
 			"to add the backup's groups to it, first run trunkline tier takeover "+r.Name)
+	case t.Meta.Tier.ID != "" && !t.IsAttached():
+		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and a restore overwrites nothing", r.Name),
+			"choose other topics with --topic, because deleting this topic would also delete its records in object storage")
 	}
 	return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and a restore overwrites nothing", r.Name),
 		"choose other topics with --topic, or delete it, which loses its records that the backup lacks")

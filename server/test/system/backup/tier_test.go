@@ -83,6 +83,13 @@ func (s *site) follow(page, heading, dir string) {
 	}
 }
 
+func TestRestoreDoesNotAdviseDeletingATieredTopic(t *testing.T) {
+	s := startTiered(t)
+	s.next.publish(1, 1)
+	s.run("trunkline backup other -s $NEW", 0)
+	s.run("! trunkline restore other", 0, "would also delete its records in object storage")
+}
+
 func TestPlannedMoveByTheManualLosesNothing(t *testing.T) {
 	s := startTiered(t)
 	s.publish(11, 15)
