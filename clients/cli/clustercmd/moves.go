@@ -67,7 +67,7 @@ func describeMoves(all *trunkline.Moves, dryRun bool) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	if all.Count == 0 {
-		b.WriteString("no partition moves\n")
+		b.WriteString("no replicas need to move\n")
 	} else {
 		fmt.Fprintln(t, "PARTITION\tFROM\tTO\tTO COPY\tSTATE")
 		for _, m := range all.Moves[:min(len(all.Moves), partitionsShown)] {

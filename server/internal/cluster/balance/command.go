@@ -204,7 +204,7 @@ func (s *snapshot) drain(r request.Move) error {
 	}
 	if names := lacks(placement.ErrTooFewBrokers); names != "" {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, too few brokers run for the replicas of %s", r.Broker, names),
-			"nothing was changed; add or start a broker that has their store, or lower replicas")
+			"nothing was changed; add or start a broker that has their storage plugin, or lower replicas")
 	}
 	if names := lacks(placement.ErrTooFewRacks); names != "" && !r.FewerRacks {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, the replicas of %s would be in fewer racks", r.Broker, names),

@@ -27,7 +27,7 @@ func TestCommandsThatConflictSayWhatRemains(t *testing.T) {
 	run("trunkline cluster drain 1 --no-wait && trunkline cluster rebalance --no-wait", true, "…")
 	run("trunkline cluster rm 1", false, "…broker 1 still has replicas of t/0, t/1…")
 	run("trunkline cluster cancel t/0", false, "…moves that were not cancelled: 1; t/0: its move continues…")
-	run("trunkline cluster cancel 1 && trunkline cluster moves --wait", true, "…no move is pending for 1\nno partition moves\n")
+	run("trunkline cluster cancel 1 && trunkline cluster moves --wait", true, "…no move is pending for 1\nno replicas need to move\n")
 
 	run("trunkline cluster move t/0 --to 2 --no-wait && trunkline cluster undrain 1 --no-wait", true, "…")
 	scenario.AwaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"copying"`)
