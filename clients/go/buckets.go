@@ -6,7 +6,7 @@ import (
 	"io"
 	"net/url"
 
-	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
@@ -64,7 +64,7 @@ func (c *Client) DownloadFile(ctx context.Context, store, name string, w io.Writ
 		err = c.askBucket(ctx, &part, "READ", store, name, fmt.Sprint("from=", from))
 		return part, err
 	}
-	err = bucket.Download(read, func(part answer.FilePart) error {
+	err = natsbucket.Download(read, func(part answer.FilePart) error {
 		f = part.File
 		_, err := w.Write(part.Data)
 		return err

@@ -17,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
@@ -47,7 +47,7 @@ type AttachCheck func(name string, set *setting.Topic) *errcode.Error
 // attachment is a topic of the bucket, and the name under which it is to be served.
 type attachment struct {
 	name     string
-	source   tiered.Topic
+	source   tiercatalog.Topic
 	set      setting.Topic // those of source
 	warnings []string      // about the effects of a takeover
 }
@@ -169,7 +169,7 @@ func (at *Attachments) alterAttached(ctx context.Context, t *Topic, change Alter
 }
 
 // follow gives an attached topic the partitions and the flag for transactions that it has in the bucket.
-func (at *Attachments) follow(ctx context.Context, t *Topic, source *tiered.Description) error {
+func (at *Attachments) follow(ctx context.Context, t *Topic, source *tiercatalog.Description) error {
 	t = t.Current()
 	if source.Transactions && !t.UsesTransactions() {
 		if err := at.alterAttached(ctx, t, Alteration{transactions: true}); err != nil {
@@ -210,7 +210,7 @@ type syncResult struct {
 
 // syncAll calls syncOwn at the leader of each partition.
 func (at *Attachments) syncAll(ctx context.Context, t *Topic) error {
-	return tiered.ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error { return at.syncPartition(ctx, t, id) })
+	return tiercatalog.ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error { return at.syncPartition(ctx, t, id) })
 }
 
 // syncPartition waits through elections and failures of the bucket.

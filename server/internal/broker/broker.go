@@ -13,7 +13,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -73,7 +73,7 @@ type Broker struct {
 	opener      *opener
 	queue       *openQueue
 	pool        *pluginpool.Pool
-	called      *called.Set
+	called      *keyplacement.Set
 
 	peers   *Peers
 	levels  *Levels

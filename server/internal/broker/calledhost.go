@@ -10,14 +10,14 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
-// calledHost implements called.Host.
+// calledHost implements keyplacement.Host.
 type calledHost struct {
 	topics   *Table
 	peers    *Peers
@@ -39,7 +39,7 @@ func (h *calledHost) Metadata(ctx context.Context) (metadata.Store, error) {
 	return h.metadata.connect(ctx)
 }
 
-func (h *calledHost) Partitioner(name string) (called.Plugin, bool) {
+func (h *calledHost) Partitioner(name string) (keyplacement.Plugin, bool) {
 	p, fault := h.pool.Partitioner(name)
 	return p, fault == nil
 }
@@ -60,7 +60,7 @@ func (h *calledHost) Others() map[int32]int64 {
 	return others
 }
 
-func (h *calledHost) Ask(ctx context.Context, broker int32, q called.Question) (a called.Answer, err error) {
+func (h *calledHost) Ask(ctx context.Context, broker int32, q keyplacement.Question) (a keyplacement.Answer, err error) {
 	a, err = callKeys.Ask(ctx, h.peers.cluster, broker, keysArgs{q})
 	if errors.Is(err, errcode.Of(errcode.NotSupported)) { // an earlier version has no sample, and no digests
 		return a, nil
@@ -71,7 +71,7 @@ func (h *calledHost) Ask(ctx context.Context, broker int32, q called.Question) (
 // storedPerPartition is the number of records at the end of each log whose keys StoredKeys takes.
 const storedPerPartition = 32
 
-func (h *calledHost) StoredKeys(ctx context.Context, topic string) (keys []called.Entry, ok bool) {
+func (h *calledHost) StoredKeys(ctx context.Context, topic string) (keys []keyplacement.Entry, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	t := h.topics.Lookup([]byte(topic))
@@ -90,7 +90,7 @@ func (h *calledHost) StoredKeys(ctx context.Context, topic string) (keys []calle
 				break
 			}
 			if r.Key != nil {
-				keys = append(keys, called.Entry{Key: bytes.Clone(r.Key), Partition: partition.ID(id)})
+				keys = append(keys, keyplacement.Entry{Key: bytes.Clone(r.Key), Partition: partition.ID(id)})
 			}
 		}
 		from.Release()

@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
@@ -50,7 +50,7 @@ var (
 	callClock   = call.New[call.NoArgs, ageclock.Reading](call.Broker, "clock")
 	callHealth  = call.New[call.NoArgs, Health](call.Broker, "health")
 	callUsage   = call.New[call.NoArgs, Usage](call.Broker, "usage")
-	callKeys    = call.New[keysArgs, called.Answer](call.Broker, "keys")
+	callKeys    = call.New[keysArgs, keyplacement.Answer](call.Broker, "keys")
 	callPlugins = call.New[call.NoArgs, []answer.Plugin](call.Broker, "plugins")
 	callReload  = call.New[pluginArgs, call.NoResult](call.Broker, "reload")
 )
@@ -81,7 +81,7 @@ type pluginArgs struct {
 }
 
 type keysArgs struct {
-	Question called.Question `json:"keys"`
+	Question keyplacement.Question `json:"keys"`
 }
 
 func (b *Broker) registerCalls() {
@@ -146,7 +146,7 @@ func (b *Broker) registerCalls() {
 		callUsage.Handler(func(context.Context, call.NoArgs) (Usage, error) {
 			return b.Meter().usage(), nil
 		}),
-		callKeys.Handler(func(ctx context.Context, a keysArgs) (called.Answer, error) {
+		callKeys.Handler(func(ctx context.Context, a keysArgs) (keyplacement.Answer, error) {
 			return b.called.Answer(ctx, a.Question)
 		}),
 		callPlugins.Handler(func(context.Context, call.NoArgs) ([]answer.Plugin, error) {

@@ -78,7 +78,7 @@ func (t *Topic) Next() partition.ID {
 // HasRemotePartitioner reports whether a plugin must be called for keys, so that it pays to collect many for ChooseAll.
 func (t *Topic) HasRemotePartitioner() bool { return t.remote != nil }
 
-// assigner places the keys of a called partitioner. A called.Topic is one.
+// assigner places the keys of a called partitioner. A keyplacement.Topic is one.
 type assigner interface {
 	Assign(ctx context.Context, until time.Time, keys *partition.Keys, to []partition.ID) *errcode.Error
 	Agrees(ctx context.Context, p *pluginpool.Process) bool

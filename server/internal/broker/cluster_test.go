@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -101,7 +101,7 @@ func (l *remoteLog) Close(context.Context) error {
 func TestDeletedTopicClosesItsLogsAtOtherBrokers(t *testing.T) {
 	b, _ := brokerAmong(t, &others{})
 	b.queue = newOpenQueue(nil, nil)
-	b.called = called.New(&calledHost{}, nil, nil)
+	b.called = keyplacement.New(&calledHost{}, nil, nil)
 	l, state := &remoteLog{}, newTopicState()
 	topic := &Topic{Meta: catalog.Topic{Name: "orders"}, state: state, partitions: []*commitlog.Partition{commitlog.OpenRemote(storage.Partition{}, l, commitlog.Options{})}}
 	state.newest.Store(topic)

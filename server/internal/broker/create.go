@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -71,10 +71,10 @@ type NewTopic struct {
 	Adopt       bool            // the topic is adopted: its directories are moved here from the adopt directory
 	Stream      json.RawMessage // see catalog.Topic
 
-	restored *backup.RestoreTopic // nil: it is not from a backup
-	attached *tiered.Description  // nil: it is not from the bucket
-	isEarly  bool                 // see catalog.Topic
-	defaults setting.Preset       // set by applyDefaults
+	restored *backup.RestoreTopic     // nil: it is not from a backup
+	attached *tiercatalog.Description // nil: it is not from the bucket
+	isEarly  bool                     // see catalog.Topic
+	defaults setting.Preset           // set by applyDefaults
 }
 
 // CreateTopic creates a topic and serves it. On return it is durable. It returns TOPIC_EXISTS, NAME_COLLISION,

@@ -14,7 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
@@ -111,7 +111,7 @@ type HealthCheck struct {
 	peers    *Peers
 	plugins  *Plugins
 	pool     *pluginpool.Pool
-	called   *called.Set
+	called   *keyplacement.Set
 	data     *datadir.Dir
 	cleaner  *cleaner.Cleaner
 	creation func() Creation

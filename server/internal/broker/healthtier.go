@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
@@ -39,7 +39,7 @@ func (tg *Tiering) examine(f *findings) {
 			cases.add(problemTierUnset, "topic %s is tiered, but %v", t.Meta.Name, tier.ErrNoStore)
 			continue
 		}
-		if errors.Is(upkeep.Token, tiered.ErrNoToken) && !t.IsAttached() {
+		if errors.Is(upkeep.Token, tiercatalog.ErrNoToken) && !t.IsAttached() {
 			cases.addLostOwner(t.Meta.Name, upkeep.Token)
 		}
 		if tg.peers.isController() {
@@ -84,19 +84,19 @@ func fixBucket(failure error) string {
 }
 
 func (c tierCases) addLostOwner(topic string, err error) {
-	cause := tiered.ErrLost
-	if errors.Is(err, tiered.ErrNoToken) {
-		cause = tiered.ErrNoToken
+	cause := tiercatalog.ErrLost
+	if errors.Is(err, tiercatalog.ErrNoToken) {
+		cause = tiercatalog.ErrNoToken
 	}
 	c.add(problemTierOwner, "topic %s uploads and evicts nothing: %v", topic, cause)
 }
 
 func (c tierCases) addUpkeep(s TierStatus, bucketFails bool) {
 	for _, topic := range s.Frozen {
-		c.addLostOwner(topic, tiered.ErrLost)
+		c.addLostOwner(topic, tiercatalog.ErrLost)
 	}
 	isExplained := bucketFails || len(c[problemTierUnset]) > 0 || len(c[problemTierOwner]) > 0
-	if errors.Is(s.Token, tiered.ErrNoToken) { // without topics, the next one gets a new token
+	if errors.Is(s.Token, tiercatalog.ErrNoToken) { // without topics, the next one gets a new token
 		s.Token = nil
 	}
 	if err := cmp.Or(s.Token, s.Deletion, s.Description); err != nil && !isExplained {
@@ -113,7 +113,7 @@ func (c tierCases) addPartition(topic string, id int, s tier.Status, bucketFails
 		c.add(problemTierConflict, "%s/%d accepts no records: %v%s", topic, id, s.Conflict, describeStranded(topic, id, s))
 	case isAny(manifest.ErrDeleted, manifest.ErrForeign, manifest.ErrDiverged, manifest.ErrBehind, manifest.ErrStale):
 		c.add(problemTierConflict, "%s/%d does not match object storage: %v%s", topic, id, s.Problem, describeStranded(topic, id, s))
-	case isAny(tiered.ErrLost, tiered.ErrNoToken):
+	case isAny(tiercatalog.ErrLost, tiercatalog.ErrNoToken):
 		c.addLostOwner(topic, s.Problem)
 	case isAny(objects.ErrMissing, objects.ErrArchived, manifest.ErrDamaged):
 		c.add(problemTierDamage, "%s/%d: %s", topic, id, causeText(s.Problem))

@@ -1,7 +1,7 @@
 package broker
 
 import (
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -18,7 +18,7 @@ func New(o Options) (*Broker, error) {
 	b.topics = newTable(b.changes.over)
 	b.peers = &Peers{cluster: o.Cluster, log: b.log}
 	host := &calledHost{topics: b.topics, peers: b.peers, data: b.Data()} // completed below, because the pool needs b.called
-	b.called = called.New(host, b.Data(), b.log)
+	b.called = keyplacement.New(host, b.Data(), b.log)
 	var err error
 	b.pool, err = pluginpool.New(b.poolOptions())
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -24,7 +24,7 @@ type Plugins struct {
 	peers    *Peers
 	metadata *topicStore
 	pool     *pluginpool.Pool
-	called   *called.Set
+	called   *keyplacement.Set
 	data     *datadir.Dir
 }
 

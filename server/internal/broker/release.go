@@ -8,7 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -72,7 +72,7 @@ func (at *Attachments) release(ctx context.Context, t *Topic) error {
 	if err := owner.Describe(ctx, t.Meta.Name, t.Meta.Tier); err != nil {
 		return err
 	}
-	err := tiered.ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error { return at.releasePartition(ctx, t, id) })
+	err := tiercatalog.ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error { return at.releasePartition(ctx, t, id) })
 	if err != nil {
 		return err
 	}

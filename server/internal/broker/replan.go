@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
@@ -122,7 +122,7 @@ func moved(ctx context.Context, t *Topic, next nextPlan, keys *partition.Keys) (
 	stated, err := partition.NewEvaluator(next.Plan)
 	if err == nil && next.Kind != partition.KindCalled {
 		_ = (&Topic{Plan: stated}).partitionsOf(ctx, until, keys, to) // only a call can fail
-		return called.CountMoved(from, to), nil
+		return keyplacement.CountMoved(from, to), nil
 	}
 	fault := inCalls(keys, to, func(keys *partition.Keys, to []partition.ID) *errcode.Error {
 		if err := next.process.Assign(ctx, until, partitioner.AssignRequest{Topic: t.Meta.Name, Partitions: next.Partitions, Keys: keys}, to); err != nil {
@@ -130,7 +130,7 @@ func moved(ctx context.Context, t *Topic, next nextPlan, keys *partition.Keys) (
 		}
 		return nil
 	})
-	return called.CountMoved(from, to), fault
+	return keyplacement.CountMoved(from, to), fault
 }
 
 // requireEverywhere starts a partitioner on all running brokers, and returns an error if some lack it. Brokers of

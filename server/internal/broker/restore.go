@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
@@ -238,7 +238,7 @@ func checkPlacement(ctx context.Context, source *backup.Topic, next nextPlan) er
 	if err := next.process.Assign(ctx, time.Now().Add(metadataTimeout), ask, now); err != nil {
 		return errcode.From(err, errcode.PartitionerUnavailable)
 	}
-	if called.CountMoved(before, now) > 0 {
+	if keyplacement.CountMoved(before, now) > 0 {
 		return differs
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
@@ -57,7 +57,7 @@ func forgetOrigin(m *catalog.Topic) {
 }
 
 // checkCopy returns an error unless a restored topic can continue with its original history without losing a record.
-func checkCopy(ctx context.Context, t *Topic, source *tiered.Topic) error {
+func checkCopy(ctx context.Context, t *Topic, source *tiercatalog.Topic) error {
 	hasChanged := errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s has got new records or partitions since its restore", t.Meta.Name),
 		fmt.Sprintf("read the original history with trunkline tier attach %s --as NAME (the restored copy has the id %s)", source.ID, t.Meta.Tier.ID))
 	if int(t.Meta.Partitions) != len(t.Meta.OriginEnds) || t.Meta.Partitions > source.Partitions {
@@ -84,7 +84,7 @@ func checkCopy(ctx context.Context, t *Topic, source *tiered.Topic) error {
 }
 
 // closeCopy ends the writes to a restored topic, and repeats checkCopy.
-func (at *Attachments) closeCopy(ctx context.Context, t *Topic, source *tiered.Topic) error {
+func (at *Attachments) closeCopy(ctx context.Context, t *Topic, source *tiercatalog.Topic) error {
 	if err := at.alter(ctx, t, Alteration{state: setClosed(true)}); err != nil {
 		return err
 	}
@@ -96,17 +96,17 @@ func (at *Attachments) closeCopy(ctx context.Context, t *Topic, source *tiered.T
 }
 
 // inspect reads the history that a topic of a backup had.
-func (rs *Restores) inspect(ctx context.Context, r *backup.RestoreTopic) (tiered.Topic, error) {
+func (rs *Restores) inspect(ctx context.Context, r *backup.RestoreTopic) (tiercatalog.Topic, error) {
 	if err := rs.tiering.checkStore(); err != nil {
-		return tiered.Topic{}, tier.ErrNoStore
+		return tiercatalog.Topic{}, tier.ErrNoStore
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	d, err := tiered.ReadDescription(ctx, rs.tiering.bucket, r.TierID)
+	d, err := tiercatalog.ReadDescription(ctx, rs.tiering.bucket, r.TierID)
 	if err != nil {
-		return tiered.Topic{}, err
+		return tiercatalog.Topic{}, err
 	}
-	return tiered.Inspect(ctx, rs.tiering.bucket, d)
+	return tiercatalog.Inspect(ctx, rs.tiering.bucket, d)
 }
 
 // Warnings says which records a tiered topic will lack after its restore.

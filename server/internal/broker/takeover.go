@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
@@ -25,7 +25,7 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 	if err != nil || r.DryRun {
 		return t, err
 	}
-	isReleased := slices.ContainsFunc(a.source.Parts, func(p tiered.Part) bool { return p.Released })
+	isReleased := slices.ContainsFunc(a.source.Parts, func(p tiercatalog.Part) bool { return p.Released })
 	isOwned := t != nil && !plan.isForeign && t.Meta.Tier == catalog.Tier{ID: a.source.ID, Owner: a.source.Owner}
 	if isOwned && t.Meta.Closed && !isReleased { // this cancels a release without a write to the bucket, which may be full
 		a.warnings = nil
@@ -54,7 +54,7 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 		return nil, err
 	}
 	t = t.Current()
-	if err := tiered.TakeOver(ctx, tg.bucket, &a.source, owner, t.successors(ctx)); err != nil {
+	if err := tiercatalog.TakeOver(ctx, tg.bucket, &a.source, owner, t.successors(ctx)); err != nil {
 		return nil, err
 	}
 	a.source, err = tg.inspect(ctx, t)

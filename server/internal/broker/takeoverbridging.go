@@ -7,12 +7,12 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 )
 
 // takenBridging returns the state of a topic's bridges after a takeover. Imports continue after the records that the topic
 // has now, as after a restore. inherits means that the flows in the bucket are newer than the local ones.
-func takenBridging(ctx context.Context, t *Topic, source *tiered.Topic, inherits bool) (bridging.Topic, error) {
+func takenBridging(ctx context.Context, t *Topic, source *tiercatalog.Topic, inherits bool) (bridging.Topic, error) {
 	local, err := t.bridgingAtEnd(ctx)
 	if err != nil {
 		return local, err
@@ -33,7 +33,7 @@ func takenBridging(ctx context.Context, t *Topic, source *tiered.Topic, inherits
 
 // uploadedImports returns the imports with their positions at the uploaded ends. It leaves out an import whose positions an
 // earlier version has not stored. Its bridge then searches the records.
-func uploadedImports(flows []bridging.Flow, parts []tiered.Part) (all []bridging.Flow) {
+func uploadedImports(flows []bridging.Flow, parts []tiercatalog.Part) (all []bridging.Flow) {
 	for _, f := range flows {
 		if f.Import == nil {
 			continue

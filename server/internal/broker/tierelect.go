@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
@@ -47,7 +47,7 @@ func (op *opener) giveUpOnlyCopy(ctx context.Context, t *Topic, id int, dryRun b
 
 // uploadedEnd returns 0 unless the topic is tiered.
 func (op *opener) uploadedEnd(ctx context.Context, t *Topic, id int) (record.Offset, error) {
-	ctx, cancel := context.WithTimeout(ctx, tiered.Patience)
+	ctx, cancel := context.WithTimeout(ctx, tiercatalog.Patience)
 	defer cancel()
 	m, err := commitlog.UncleanClaim{Bucket: op.common.Bucket, Set: tierSettings(t), Partition: partition.ID(id)}.Preview(ctx)
 	if m == nil {
@@ -62,13 +62,13 @@ func (op *opener) matchBucket(ctx context.Context, t *Topic, id int, l commitlog
 	if !hasFiles {
 		return nil
 	}
-	short, cancel := context.WithTimeout(ctx, tiered.Patience)
+	short, cancel := context.WithTimeout(ctx, tiercatalog.Patience)
 	defer cancel()
 	a, _ := t.Assignment(id)
 	claim := commitlog.UncleanClaim{Bucket: op.common.Bucket, Set: tierSettings(t), Partition: partition.ID(id), Epoch: a.Epoch + 1}
 	end, continues, err := claim.Store(short, files)
 	switch {
-	case errors.Is(err, tiered.ErrLost): // a takeover compares them
+	case errors.Is(err, tiercatalog.ErrLost): // a takeover compares them
 		return nil
 	case err != nil, continues:
 		return err

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
@@ -16,7 +16,7 @@ const takeoverPause = 10 * time.Second
 // which they could never upload.
 type takeoverWatch struct {
 	tiering *Tiering
-	seen    string // the result of tiered.LastTakeover that all leaders have followed
+	seen    string // the result of tiercatalog.LastTakeover that all leaders have followed
 	due     time.Time
 }
 
@@ -28,13 +28,13 @@ func (w *takeoverWatch) round(ctx context.Context) error {
 	if len(w.ownedLogs()) == 0 {
 		return nil
 	}
-	last, err := tiered.LastTakeover(ctx, w.tiering.bucket)
+	last, err := tiercatalog.LastTakeover(ctx, w.tiering.bucket)
 	if err != nil || last == w.seen {
 		return err
 	}
 	logs := w.ownedLogs() // after the read, because later leaders load their manifests anyway
 	var isIncomplete atomic.Bool
-	err = tiered.ForEach(ctx, len(logs), func(ctx context.Context, i int) error {
+	err = tiercatalog.ForEach(ctx, len(logs), func(ctx context.Context, i int) error {
 		err := logs[i].Reload(ctx)
 		if err != nil && logs[i].Conflict() == nil && logs[i].Problem() == nil { // after a problem, the leader retries by itself
 			isIncomplete.Store(true)

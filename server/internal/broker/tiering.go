@@ -12,7 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
@@ -24,10 +24,10 @@ import (
 type Tiering struct {
 	opt       TierOptions
 	bucket    *tier.Bucket
-	owner     *tiered.Owner
-	starts    *tiered.Starts
-	leftovers tiered.Leftovers
-	meter     *tiered.Meter // it is opt.Store, unless that is nil
+	owner     *tiercatalog.Owner
+	starts    *tiercatalog.Starts
+	leftovers tiercatalog.Leftovers
+	meter     *tiercatalog.Meter // it is opt.Store, unless that is nil
 	topics    *Table
 	peers     *Peers
 	metadata  *topicStore
@@ -42,13 +42,13 @@ type Tiering struct {
 
 func (b *Broker) newTiering() *Tiering {
 	o := b.opt.Tier
-	meter := tiered.NewMeter(o.Store)
+	meter := tiercatalog.NewMeter(o.Store)
 	if o.Store != nil {
 		o.Store = meter
 	}
 	tg := &Tiering{opt: o, meter: meter, topics: b.topics, peers: b.peers, metadata: b.metadata, log: b.log}
-	tg.leftovers = tiered.NewLeftovers()
-	tg.starts = &tiered.Starts{Prepare: func() error {
+	tg.leftovers = tiercatalog.NewLeftovers()
+	tg.starts = &tiercatalog.Starts{Prepare: func() error {
 		if fault := b.levels.Prepare(Level8, "a trim while object storage is full"); fault != nil {
 			return fault
 		}
@@ -59,7 +59,7 @@ func (b *Broker) newTiering() *Tiering {
 		Owns:    func(ctx context.Context, owner string, fresh bool) error { return tg.owner.Owns(ctx, owner, fresh) },
 		KeepAll: b.peers.RetentionPaused, Disk: b.Data().LogDisk, Clock: b.opt.Clock, Logger: b.log,
 	})
-	tg.owner = tiered.NewOwner(tiered.OwnerOptions{
+	tg.owner = tiercatalog.NewOwner(tiercatalog.OwnerOptions{
 		Bucket: tg.bucket, Metadata: b.metadata.connect, DeleteDelay: o.DeleteDelay, SaveCopies: tg.saveCopies, CheckBrokers: tg.checkBrokers,
 		Cluster: func() string { return b.Data().ClusterID },
 	})
@@ -119,7 +119,7 @@ func (tg *Tiering) seeToken(ctx context.Context, owner string) string {
 }
 
 func isMisconfigured(err error) bool {
-	causes := []error{tier.ErrNoStore, tiered.ErrNoToken, objects.ErrDenied, objects.ErrUnconditional, errOtherBroker}
+	causes := []error{tier.ErrNoStore, tiercatalog.ErrNoToken, objects.ErrDenied, objects.ErrUnconditional, errOtherBroker}
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 
@@ -134,9 +134,9 @@ func (tg *Tiering) explain(err error) error {
 		return errcode.Wrap(errcode.BadSetting, err, what, "check tier.url and its credentials at every broker")
 	case errors.Is(err, objects.ErrFull):
 		return errcode.Wrap(errcode.StorageUnavailable, err, what, fixBucket(err))
-	case tiered.IsNotOwned(err):
+	case tiercatalog.IsNotOwned(err):
 		return errcode.Wrap(errcode.NotSupported, err, what, "if this cluster is to continue the topic, run trunkline tier takeover")
-	case tiered.IsDamage(err):
+	case tiercatalog.IsDamage(err):
 		return errcode.Wrap(errcode.StorageUnavailable, err, what, "restore that object from a backup, or use the version that has written it")
 	case errors.Is(err, manifest.ErrDeleted):
 		return errcode.Wrap(errcode.UnknownTopic, err, what, "trunkline tier ls shows the topics there")
@@ -173,7 +173,7 @@ func (tg *Tiering) retrySlow(ctx context.Context, change func() error) error {
 	return err
 }
 
-// prepareOwner checks the store once, and then works like tiered.Owner.Ensure.
+// prepareOwner checks the store once, and then works like tiercatalog.Owner.Ensure.
 func (tg *Tiering) prepareOwner(ctx context.Context, isNeeded func(owner string) bool) (string, error) {
 	if !tg.isProbed.Load() {
 		if err := tg.probe(ctx); err != nil {
@@ -193,10 +193,10 @@ var errBucketSilent = errors.New("it does not answer in time")
 //
 // The caller delays all other changes of topics. So after a timeout, the next calls fail at once.
 func (tg *Tiering) provide(ctx context.Context, t catalog.Tier, first, count int32) (_ catalog.Tier, err error) {
-	if at := tg.timedOut.Load(); at != nil && time.Since(*at) < 2*tiered.Patience {
+	if at := tg.timedOut.Load(); at != nil && time.Since(*at) < 2*tiercatalog.Patience {
 		return t, tg.explain(errBucketSilent)
 	}
-	short, cancel := context.WithTimeout(ctx, tiered.Patience)
+	short, cancel := context.WithTimeout(ctx, tiercatalog.Patience)
 	defer cancel()
 	isNew := t.ID == ""
 	if isNew {
@@ -206,7 +206,7 @@ func (tg *Tiering) provide(ctx context.Context, t catalog.Tier, first, count int
 		err = tg.owner.CheckTopic(short, t)
 	}
 	if err == nil {
-		err = tiered.CreateManifests(ctx, tg.bucket, t, first, count)
+		err = tiercatalog.CreateManifests(ctx, tg.bucket, t, first, count)
 		if err != nil && isNew {
 			tg.leftovers.Add(t.ID + "/")
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -38,14 +38,14 @@ func (tg *Tiering) List(ctx context.Context) (answer.TieredTopics, error) {
 	return list, nil
 }
 
-// search is tiered.List without the topics that this cluster is about to mark as deleted.
-func (tg *Tiering) search(ctx context.Context, wanted string) ([]tiered.Topic, error) {
+// search is tiercatalog.List without the topics that this cluster is about to mark as deleted.
+func (tg *Tiering) search(ctx context.Context, wanted string) ([]tiercatalog.Topic, error) {
 	deletions, err := tg.owner.Deletions(ctx)
 	if err != nil {
 		return nil, errcode.From(err, errcode.MetadataUnavailable)
 	}
-	all, err := tiered.List(ctx, tg.bucket, wanted)
-	return slices.DeleteFunc(all, func(t tiered.Topic) bool {
+	all, err := tiercatalog.List(ctx, tg.bucket, wanted)
+	return slices.DeleteFunc(all, func(t tiercatalog.Topic) bool {
 		isDecided := slices.ContainsFunc(deletions, func(d catalog.TierDeletion) bool { return d.ID == t.ID && d.Owner == t.Owner })
 		return isDecided && tg.owner.Owns(ctx, t.Owner, false) == nil
 	}), err
@@ -63,7 +63,7 @@ func (tg *Tiering) byTierID() map[string]*Topic {
 }
 
 // show describes a topic of the bucket. served may be nil.
-func (tg *Tiering) show(ctx context.Context, t *tiered.Topic, served *Topic) answer.TieredTopic {
+func (tg *Tiering) show(ctx context.Context, t *tiercatalog.Topic, served *Topic) answer.TieredTopic {
 	shown := answer.TieredTopic{Name: t.Name, ID: t.ID, Partitions: t.Partitions, Offsets: t.Offsets, Bytes: t.Bytes, State: answer.TierDetached}
 	shown.Released = t.IsReleased
 	if t.CopyOf != t.ID {
@@ -82,7 +82,7 @@ func (tg *Tiering) show(ctx context.Context, t *tiered.Topic, served *Topic) ans
 	switch owner := served.Meta.Tier.Owner; {
 	case served.IsAttached():
 		shown.State = answer.TierAttached
-	case t.IsShared, cmp.Or(t.Owner, owner) != owner, tiered.IsNotOwned(tg.owner.Owns(ctx, owner, false)):
+	case t.IsShared, cmp.Or(t.Owner, owner) != owner, tiercatalog.IsNotOwned(tg.owner.Owns(ctx, owner, false)):
 		shown.State = answer.TierFrozen
 	default:
 		shown.State = answer.TierOwned
@@ -91,10 +91,10 @@ func (tg *Tiering) show(ctx context.Context, t *tiered.Topic, served *Topic) ans
 }
 
 // find returns the topic of the bucket that a request means.
-func (tg *Tiering) find(ctx context.Context, r *request.Attach) (tiered.Topic, error) {
+func (tg *Tiering) find(ctx context.Context, r *request.Attach) (tiercatalog.Topic, error) {
 	all, err := tg.search(ctx, r.Source)
 	if err != nil {
-		return tiered.Topic{}, err
+		return tiercatalog.Topic{}, err
 	}
 	target := tg.topics.Lookup([]byte(cmp.Or(r.As, r.Source)))
 	var ids []string
@@ -114,22 +114,22 @@ func (tg *Tiering) find(ctx context.Context, r *request.Attach) (tiered.Topic, e
 	}
 	if len(ids) > 0 {
 		what := fmt.Sprintf("object storage has %d topics named %s, with the ids %.400s", len(ids), r.Source, strings.Join(ids, ", "))
-		return tiered.Topic{}, errcode.New(errcode.BadArgs, what, "name one by its id; trunkline tier ls describes them")
+		return tiercatalog.Topic{}, errcode.New(errcode.BadArgs, what, "name one by its id; trunkline tier ls describes them")
 	}
 	if t := tg.topics.Lookup([]byte(r.Source)); t != nil && t.Meta.Tier.ID != "" { // it has another name there
 		return tg.inspect(ctx, t)
 	}
-	return tiered.Topic{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("object storage %s has no topic %s", tg.opt.URL, request.Clip(r.Source)),
+	return tiercatalog.Topic{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("object storage %s has no topic %s", tg.opt.URL, request.Clip(r.Source)),
 		"trunkline tier ls shows its topics")
 }
 
 // inspect reads the state of a served topic from the bucket. Its metadata replace a lost description.
-func (tg *Tiering) inspect(ctx context.Context, t *Topic) (tiered.Topic, error) {
-	d, err := tiered.ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
-	if tiered.IsDamage(err) {
-		d = tiered.DescriptionOf(&t.Meta)
+func (tg *Tiering) inspect(ctx context.Context, t *Topic) (tiercatalog.Topic, error) {
+	d, err := tiercatalog.ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
+	if tiercatalog.IsDamage(err) {
+		d = tiercatalog.DescriptionOf(&t.Meta)
 	} else if err != nil {
-		return tiered.Topic{}, err
+		return tiercatalog.Topic{}, err
 	}
-	return tiered.Inspect(ctx, tg.bucket, d)
+	return tiercatalog.Inspect(ctx, tg.bucket, d)
 }

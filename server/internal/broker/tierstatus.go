@@ -8,7 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
@@ -66,7 +66,7 @@ func (tg *Tiering) Partitions(ctx context.Context, t *Topic) map[int]answer.Tier
 
 // TierUsage describes how one broker uses the bucket.
 type TierUsage struct {
-	Traffic     []tiered.Traffic // nil without tier.url
+	Traffic     []tiercatalog.Traffic // nil without tier.url
 	IsFailing   bool
 	CachedBytes int64
 	Deletions   int // see TierStatus

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiered"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
@@ -84,7 +84,7 @@ func (k *tokenKeeper) round(ctx context.Context) error {
 	}
 	err = cmp.Or(tg.owner.Owns(ctx, owner, false), err)
 	switch {
-	case errors.Is(err, tiered.ErrLost) && !tg.hasTopicsOf(owner):
+	case errors.Is(err, tiercatalog.ErrLost) && !tg.hasTopicsOf(owner):
 		return nil
 	case err != nil, !tg.peers.isController(), time.Now().Before(k.due):
 		return err
@@ -127,7 +127,7 @@ func (d *describer) round(ctx context.Context) (failure error) {
 			switch {
 			case errors.Is(err, objects.ErrConflict):
 				continue
-			case err == nil, tiered.IsNotOwned(err), errors.Is(err, manifest.ErrDeleted): // the partitions report these
+			case err == nil, tiercatalog.IsNotOwned(err), errors.Is(err, manifest.ErrDeleted): // the partitions report these
 				visit = descriptionVisit{t.Meta.Version, time.Now().Add(pause)}
 			default:
 				failure = cmp.Or(failure, fmt.Errorf("topic %s: %w", t.Meta.Name, err))
@@ -143,7 +143,7 @@ func (d *describer) visit(ctx context.Context, t *Topic) (pause time.Duration, _
 	if !t.IsAttached() {
 		return tg.opt.DeleteDelay, tg.owner.Describe(ctx, t.Meta.Name, t.Meta.Tier)
 	}
-	source, err := tiered.ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
+	source, err := tiercatalog.ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
 	if errors.Is(err, objects.ErrMissing) { // a deletion leaves only the manifests
 		if m, err := tg.bucket.ReadManifest(ctx, tier.FolderOf(t.Meta.Tier.ID, 0)); err == nil && m.Deleted {
 			return tg.opt.DeleteDelay, manifest.ErrDeleted
@@ -187,7 +187,7 @@ func (tg *Tiering) deleteDue(ctx context.Context) error {
 			break
 		}
 		err := tg.owner.Delete(ctx, d)
-		if tiered.IsNotOwned(err) {
+		if tiercatalog.IsNotOwned(err) {
 			tg.log.Warn("the history of a deleted topic stays in object storage", "topic", d.Name, "tier_id", d.ID, "reason", err)
 		} else if err != nil {
 			failure = cmp.Or(failure, fmt.Errorf("delete the history of %s (%s): %w", d.Name, d.ID, err))
@@ -215,7 +215,7 @@ func (tg *Tiering) Status() TierStatus {
 		Deletions: int(tg.deletions.Load()), Deletion: cmp.Or(tg.deletionJob.problem(), tg.startJob.problem()),
 	}
 	present := tg.owner.ID()
-	isLost := errors.Is(s.Token, tiered.ErrLost)
+	isLost := errors.Is(s.Token, tiercatalog.ErrLost)
 	if isLost {
 		s.Token = nil
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
@@ -16,13 +16,13 @@ import (
 // group's lock guards it.
 type classicMembers struct {
 	group     *groupCore
-	state     *classic.Group
-	saved     *classic.Record            // the last one in the state log; may be nil
+	state     *classicgroup.Group
+	saved     *classicgroup.Record       // the last one in the state log; may be nil
 	owners    map[group.Partition]string // according to saved
 	committed map[string]time.Time       // by member: its last commit
-	tickets   classic.Ticket
-	waiting   map[classic.Ticket]chan classic.Answer // each has one slot
-	used      bool                                   // a client has changed something in this term
+	tickets   classicgroup.Ticket
+	waiting   map[classicgroup.Ticket]chan classicgroup.Answer // each has one slot
+	used      bool                                             // a client has changed something in this term
 }
 
 // classicLocked returns the members with Kafka's classic protocol, and adds that kind to the group if necessary.
@@ -33,14 +33,14 @@ func (g *Group) classicLocked() *classicMembers {
 			return k
 		}
 	}
-	k := &classicMembers{group: &g.groupCore, state: classic.New(time.Now(), classic.Record{}), waiting: make(map[classic.Ticket]chan classic.Answer)}
+	k := &classicMembers{group: &g.groupCore, state: classicgroup.New(time.Now(), classicgroup.Record{}), waiting: make(map[classicgroup.Ticket]chan classicgroup.Answer)}
 	g.kinds = append(g.kinds, k)
 	return k
 }
 
 // restoreLocked takes the members of an earlier term.
-func (k *classicMembers) restoreLocked(saved *classic.Record) {
-	k.state = classic.New(time.Now(), *saved)
+func (k *classicMembers) restoreLocked(saved *classicgroup.Record) {
+	k.state = classicgroup.New(time.Now(), *saved)
 	k.save(saved)
 	k.runLocked()
 }
@@ -63,7 +63,7 @@ func (k *classicMembers) describeLocked(info *answer.GroupInfo) {
 	r := k.state.Record()
 	state := k.state.State()
 	info.Kafka = &answer.KafkaInfo{State: string(state), ProtocolType: r.Type, Protocol: r.Protocol}
-	info.Settled = state == classic.Stable
+	info.Settled = state == classicgroup.Stable
 	if !info.Settled {
 		info.Kafka.RebalanceSeconds = time.Since(k.state.Began()).Round(time.Millisecond).Seconds()
 	}
@@ -101,9 +101,9 @@ func (k *classicMembers) endLocked(e ending) {
 	case termEnded: // the members are stored, and continue at the next coordinator
 		return
 	case rightsChanged:
-		k.state.Expel(time.Now(), func(m *classic.Member) bool { return e.refused(m.User) })
+		k.state.Expel(time.Now(), func(m *classicgroup.Member) bool { return e.refused(m.User) })
 	case groupDeleted, positionsMoved: // clients read positions only after they have joined
-		k.state.Expel(time.Now(), func(*classic.Member) bool { return true })
+		k.state.Expel(time.Now(), func(*classicgroup.Member) bool { return true })
 	}
 	k.runLocked()
 }
@@ -147,15 +147,15 @@ func (k *classicMembers) noteStored(serial uint64, err *errcode.Error) {
 	k.runLocked()
 }
 
-func (k *classicMembers) save(r *classic.Record) {
+func (k *classicMembers) save(r *classicgroup.Record) {
 	before := k.committed
 	k.saved = r
 	k.owners = make(map[group.Partition]string)
 	k.committed = make(map[string]time.Time)
 	for _, m := range r.Members {
 		k.committed[m.ID] = before[m.ID]
-		if r.Type == classic.Consumer {
-			for _, p := range classic.Assigned(m.Assignment) {
+		if r.Type == classicgroup.Consumer {
+			for _, p := range classicgroup.Assigned(m.Assignment) {
 				k.owners[p] = m.ID
 			}
 		}

@@ -31,7 +31,7 @@
 // # Kinds of members
 //
 // There are two implementations of memberKind (membership.go). The kinds share the positions, but exclude each other.
-// Kafka's classic members assign the partitions themselves, so classicMembers runs a second state machine, package classic,
+// Kafka's classic members assign the partitions themselves, so classicMembers runs a second state machine, package classicgroup,
 // and stores the assignments before it answers. Their requests are in kafka.go and kafkaoffsets.go. These memberships
 // outlive connections, so service/kafkagroup.go authorises each request. Nothing is relayed: clients find the broker.
 //

@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -74,7 +74,7 @@ func (c *Coordinator) ConsumerHeartbeat(ctx context.Context, name string, r Hear
 	if err != nil && isAnonymous { // the client's next attempt is another member
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.native.kafka.removeLocked([]classic.Identity{{ID: r.Member}})
+		g.native.kafka.removeLocked([]classicgroup.Identity{{ID: r.Member}})
 	}
 	return answer, err
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
 // openKafka returns a group for a request that may change it. Only that waits for the metadata store, or for the disk.
@@ -49,11 +49,11 @@ func (g *Group) takeOverLocked(now time.Time) {
 }
 
 // await runs a request that gets an Answer, and waits for that.
-func (g *Group) await(ctx context.Context, refusal classic.Code, step func(k *classicMembers, now time.Time, t classic.Ticket)) (classic.Answer, *errcode.Error) {
-	got := make(chan classic.Answer, 1)
+func (g *Group) await(ctx context.Context, refusal classicgroup.Code, step func(k *classicMembers, now time.Time, t classicgroup.Ticket)) (classicgroup.Answer, *errcode.Error) {
+	got := make(chan classicgroup.Answer, 1)
 	err := g.withClassic(func(k *classicMembers, now time.Time) {
 		if g.excludesLocked(k) {
-			got <- classic.Answer{Code: refusal}
+			got <- classicgroup.Answer{Code: refusal}
 			return
 		}
 		k.tickets++
@@ -62,31 +62,31 @@ func (g *Group) await(ctx context.Context, refusal classic.Code, step func(k *cl
 		k.runLocked()
 	})
 	if err != nil {
-		return classic.Answer{}, err
+		return classicgroup.Answer{}, err
 	}
 	select {
 	case a := <-got:
 		return a, nil
 	case <-g.env.ctx.Done():
-		return classic.Answer{}, g.env.stateLog.Ended()
+		return classicgroup.Answer{}, g.env.stateLog.Ended()
 	case <-ctx.Done():
-		return classic.Answer{}, errShuttingDown // or the client has gone
+		return classicgroup.Answer{}, errShuttingDown // or the client has gone
 	}
 }
 
 // JoinKafka handles JoinGroup, and creates the group if necessary. It waits for the other members.
-func (c *Coordinator) JoinKafka(ctx context.Context, name string, j classic.Join) (classic.Answer, *errcode.Error) {
-	if code := j.Check(); code != classic.OK {
-		return classic.Answer{Code: code}, nil
+func (c *Coordinator) JoinKafka(ctx context.Context, name string, j classicgroup.Join) (classicgroup.Answer, *errcode.Error) {
+	if code := j.Check(); code != classicgroup.OK {
+		return classicgroup.Answer{Code: code}, nil
 	}
 	g, err := c.openKafka(ctx, name, j.ID == "")
 	if err == nil {
 		err = g.replaceConsumer(&j)
 	}
 	if err != nil {
-		return classic.Answer{}, err
+		return classicgroup.Answer{}, err
 	}
-	return g.await(ctx, classic.InconsistentProtocol, func(k *classicMembers, now time.Time, t classic.Ticket) {
+	return g.await(ctx, classicgroup.InconsistentProtocol, func(k *classicMembers, now time.Time, t classicgroup.Ticket) {
 		k.used = true
 		g.native.kafka.isConsumerType = false
 		g.takeOverLocked(now)
@@ -95,16 +95,16 @@ func (c *Coordinator) JoinKafka(ctx context.Context, name string, j classic.Join
 }
 
 // SyncKafka handles SyncGroup. It waits for the leader, and until the assignments are stored.
-func (c *Coordinator) SyncKafka(ctx context.Context, name string, s classic.Sync) (classic.Answer, *errcode.Error) {
+func (c *Coordinator) SyncKafka(ctx context.Context, name string, s classicgroup.Sync) (classicgroup.Answer, *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
 	if err != nil {
-		return classic.Answer{}, err
+		return classicgroup.Answer{}, err
 	}
-	return g.await(ctx, classic.UnknownMember, func(k *classicMembers, now time.Time, t classic.Ticket) { k.state.Sync(now, t, s) })
+	return g.await(ctx, classicgroup.UnknownMember, func(k *classicMembers, now time.Time, t classicgroup.Ticket) { k.state.Sync(now, t, s) })
 }
 
 // HeartbeatKafka handles Heartbeat.
-func (c *Coordinator) HeartbeatKafka(ctx context.Context, name string, who classic.Identity, generation int32) (code classic.Code, _ *errcode.Error) {
+func (c *Coordinator) HeartbeatKafka(ctx context.Context, name string, who classicgroup.Identity, generation int32) (code classicgroup.Code, _ *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
 	if err == nil {
 		err = g.withClassic(func(k *classicMembers, now time.Time) { code = k.state.Heartbeat(now, who, generation) })
@@ -113,7 +113,7 @@ func (c *Coordinator) HeartbeatKafka(ctx context.Context, name string, who class
 }
 
 // LeaveKafka handles LeaveGroup. Administrators also send it for members with the consumer protocol.
-func (c *Coordinator) LeaveKafka(ctx context.Context, name string, all []classic.Identity) (codes []classic.Code, _ *errcode.Error) {
+func (c *Coordinator) LeaveKafka(ctx context.Context, name string, all []classicgroup.Identity) (codes []classicgroup.Code, _ *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
 	if err != nil {
 		return nil, err
@@ -134,8 +134,8 @@ func (c *Coordinator) LeaveKafka(ctx context.Context, name string, all []classic
 // KafkaGroup is a group as Kafka's tools see it.
 type KafkaGroup struct {
 	Name  string
-	State classic.State
-	classic.Record
+	State classicgroup.State
+	classicgroup.Record
 	ConsumerState string // empty unless it is also a ConsumerGroup
 }
 
@@ -162,7 +162,7 @@ func (c *Coordinator) DescribeKafka(ctx context.Context, name string) (KafkaGrou
 func (g *Group) describeKafka(withMembers bool) KafkaGroup {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	d := KafkaGroup{Name: g.meta.Name, State: classic.Empty}
+	d := KafkaGroup{Name: g.meta.Name, State: classicgroup.Empty}
 	current := g.kinds.currentLocked()
 	for _, kind := range g.kinds {
 		if kind == current || current.statusLocked().total == 0 { // an empty group shows what its last members left
@@ -170,10 +170,10 @@ func (g *Group) describeKafka(withMembers bool) KafkaGroup {
 		}
 	}
 	if d.Type == "" && !g.meta.Transient {
-		d.Type = classic.Consumer
+		d.Type = classicgroup.Consumer
 	}
 	if g.native.kafka.isConsumerType {
-		d.Type = classic.Consumer
+		d.Type = classicgroup.Consumer
 		d.ConsumerState = g.native.consumerStateLocked()
 	}
 	return d

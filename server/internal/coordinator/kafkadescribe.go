@@ -6,7 +6,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
 // ConsumerGroup is a group with Kafka's consumer protocol, as Kafka's tools see it.
@@ -57,9 +57,9 @@ func (c *Coordinator) DescribeConsumerGroup(ctx context.Context, name string) (C
 func (n *nativeMembers) consumerStateLocked() string {
 	switch {
 	case n.statusLocked().total == 0:
-		return string(classic.Empty)
+		return string(classicgroup.Empty)
 	case n.group.state.Settled() && !n.topics.hasChangesLocked():
-		return string(classic.Stable)
+		return string(classicgroup.Stable)
 	}
 	return "Reconciling"
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
@@ -70,8 +70,8 @@ func memberBytes(id string, p *group.KafkaProfile, topics []string) int {
 func (k *kafkaMembers) resizeLocked(s *kafkaSession, bytes int) *errcode.Error {
 	memory := k.group.env.broker.Budget()
 	switch {
-	case bytes > s.bytes && k.bytes+bytes-s.bytes > classic.MetadataBytesMax:
-		what := fmt.Sprintf("the subscriptions in group %s would have more than %d bytes", k.group.meta.Name, classic.MetadataBytesMax)
+	case bytes > s.bytes && k.bytes+bytes-s.bytes > classicgroup.MetadataBytesMax:
+		what := fmt.Sprintf("the subscriptions in group %s would have more than %d bytes", k.group.meta.Name, classicgroup.MetadataBytesMax)
 		return errcode.New(errcode.LimitExceeded, what, "use fewer members or topics")
 	case bytes == s.borrowed:
 	case bytes < s.borrowed:
@@ -114,10 +114,10 @@ func (k *kafkaMembers) endLocked(e ending) {
 	case groupDeleted, termEnded: // after a term, the members continue at the next coordinator
 		k.releaseLocked()
 	case rightsChanged:
-		var refused []classic.Identity
+		var refused []classicgroup.Identity
 		for id := range k.sessions {
 			if e.refused(k.group.state.UserOf(id)) {
-				refused = append(refused, classic.Identity{ID: id})
+				refused = append(refused, classicgroup.Identity{ID: id})
 			}
 		}
 		k.removeLocked(refused)
@@ -126,7 +126,7 @@ func (k *kafkaMembers) endLocked(e ending) {
 }
 
 // removeLocked removes members, and returns an outcome for each. A static member can be named by its instance alone.
-func (k *kafkaMembers) removeLocked(all []classic.Identity) (codes []classic.Code) {
+func (k *kafkaMembers) removeLocked(all []classicgroup.Identity) (codes []classicgroup.Code) {
 	state := k.group.state
 	before := state.Members()
 	for _, who := range all {
@@ -143,14 +143,14 @@ func (k *kafkaMembers) removeLocked(all []classic.Identity) (codes []classic.Cod
 }
 
 // kafkaCode returns the outcome for the state machine's check of a member.
-func kafkaCode(err error) classic.Code {
+func kafkaCode(err error) classicgroup.Code {
 	switch {
 	case err == nil:
-		return classic.OK
+		return classicgroup.OK
 	case errors.Is(err, group.ErrStale):
-		return classic.StaleEpoch
+		return classicgroup.StaleEpoch
 	case errors.Is(err, group.ErrFencedInstance):
-		return classic.FencedInstance
+		return classicgroup.FencedInstance
 	}
-	return classic.UnknownMember
+	return classicgroup.UnknownMember
 }

@@ -8,18 +8,18 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
 // KafkaCommit is an OffsetCommit whose positions are in topics that exist.
 type KafkaCommit struct {
-	classic.Identity
+	classicgroup.Identity
 	Generation int32                  // negative: the client is no member
 	Positions  []group.StoredPosition // a negative offset removes the position
 }
 
 // CommitKafka sets positions, and creates the group if necessary. They are stored on return.
-func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommit) (code classic.Code, _ *errcode.Error) {
+func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommit) (code classicgroup.Code, _ *errcode.Error) {
 	g, err := c.openKafka(ctx, name, r.Generation < 0)
 	if err != nil {
 		return code, err
@@ -30,58 +30,58 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 			g.correctBeforeCommitLocked(p.Partition)
 		}
 		code = g.mayCommitLocked(k, now, &r)
-		if code != classic.OK {
+		if code != classicgroup.OK {
 			return
 		}
 		g.noteKafkaCommitLocked(k, now, r.ID)
 		g.putLocked(r.ID, r.Positions, stored)
 	})
-	if err != nil || code != classic.OK {
+	if err != nil || code != classicgroup.OK {
 		return code, err
 	}
 	return code, awaitStored(ctx, stored)
 }
 
 // mayCommitLocked checks the sender of an OffsetCommit.
-func (g *Group) mayCommitLocked(k *classicMembers, now time.Time, r *KafkaCommit) classic.Code {
+func (g *Group) mayCommitLocked(k *classicMembers, now time.Time, r *KafkaCommit) classicgroup.Code {
 	if g.state.ReadsDeletedTopic(r.ID, r.Positions) {
-		return classic.UnknownTopic // after StaleEpoch, Java's client would retry instead of releasing the topic
+		return classicgroup.UnknownTopic // after StaleEpoch, Java's client would retry instead of releasing the topic
 	}
 	if g.state.HasKafkaMembers() {
 		return kafkaCode(g.state.CheckKafkaCommit(r.ID, group.Generation(r.Generation), r.Positions))
 	}
-	if code := g.refuseKafkaLocked(k); code != classic.OK {
+	if code := g.refuseKafkaLocked(k); code != classicgroup.OK {
 		return code
 	}
 	return k.state.MayCommit(now, r.Identity, r.Generation)
 }
 
 // mayStageLocked checks the sender of a TxnOffsetCommit, which need not name a member.
-func (g *Group) mayStageLocked(k *classicMembers, now time.Time, r *KafkaCommit) classic.Code {
+func (g *Group) mayStageLocked(k *classicMembers, now time.Time, r *KafkaCommit) classicgroup.Code {
 	switch {
 	case !g.state.HasKafkaMembers():
 		return cmp.Or(g.refuseKafkaLocked(k), k.state.MayStage(r.Identity, r.Generation))
 	case g.state.ReadsDeletedTopic(r.ID, r.Positions):
-		return classic.StaleEpoch // producers retry after UnknownTopic, but must abort
-	case r.Generation < 0 && r.Identity == classic.Identity{}:
+		return classicgroup.StaleEpoch // producers retry after UnknownTopic, but must abort
+	case r.Generation < 0 && r.Identity == classicgroup.Identity{}:
 		return kafkaCode(g.state.CheckKafkaPositions(r.Positions))
 	}
 	return g.mayCommitLocked(k, now, r)
 }
 
 // CheckKafkaMember checks the member that an OffsetFetch names. Only groups with the consumer protocol do that.
-func (c *Coordinator) CheckKafkaMember(ctx context.Context, name, member string, epoch int32) (classic.Code, *errcode.Error) {
+func (c *Coordinator) CheckKafkaMember(ctx context.Context, name, member string, epoch int32) (classicgroup.Code, *errcode.Error) {
 	if err := c.Wait(ctx); err != nil {
-		return classic.OK, err
+		return classicgroup.OK, err
 	}
 	g := c.groups.get(name)
 	if g == nil {
-		return classic.OK, nil
+		return classicgroup.OK, nil
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.native.kafka.isConsumerType {
-		return classic.OK, nil
+		return classicgroup.OK, nil
 	}
 	return kafkaCode(g.state.CheckKafkaFetch(member, group.Generation(epoch))), nil
 }
@@ -101,14 +101,14 @@ func (g *Group) noteKafkaCommitLocked(k *classicMembers, now time.Time, member s
 }
 
 // refuseKafkaLocked returns OK unless the group takes no commits from Kafka's clients now.
-func (g *Group) refuseKafkaLocked(k *classicMembers) classic.Code {
+func (g *Group) refuseKafkaLocked(k *classicMembers) classicgroup.Code {
 	switch {
 	case g.sharesRecords():
-		return classic.InconsistentProtocol
+		return classicgroup.InconsistentProtocol
 	case g.excludesLocked(k):
-		return classic.UnknownMember
+		return classicgroup.UnknownMember
 	}
-	return classic.OK
+	return classicgroup.OK
 }
 
 func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Error {
@@ -145,7 +145,7 @@ func (g *Group) putLocked(member string, all []group.StoredPosition, stored chan
 
 // DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to
 // them.
-func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all []group.Partition) (kept map[string]bool, code classic.Code, _ *errcode.Error) {
+func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all []group.Partition) (kept map[string]bool, code classicgroup.Code, _ *errcode.Error) {
 	g, err := c.groups.find(ctx, name)
 	if err == nil {
 		err = c.env.readersChange(ctx, nil, g.topicsRead()...)
@@ -156,9 +156,9 @@ func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all
 	kept = make(map[string]bool)
 	stored := make(chan *errcode.Error, 1)
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
-		hasUnknownTopics := k.state.Members() > 0 && k.state.Head().Type != classic.Consumer
+		hasUnknownTopics := k.state.Members() > 0 && k.state.Head().Type != classicgroup.Consumer
 		if g.excludesLocked(k) && !g.state.HasKafkaMembers() || hasUnknownTopics {
-			code = classic.NotEmpty
+			code = classicgroup.NotEmpty
 			return
 		}
 		k.used = true
@@ -174,7 +174,7 @@ func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all
 		}
 		g.putLocked("", removed, stored)
 	})
-	if err != nil || code != classic.OK {
+	if err != nil || code != classicgroup.OK {
 		return nil, code, err
 	}
 	return kept, code, awaitStored(ctx, stored)

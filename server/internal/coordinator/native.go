@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
@@ -130,7 +130,7 @@ func (n *nativeMembers) describeLocked(info *answer.GroupInfo) {
 	info.MemberList = n.listLocked()
 	if state := n.group.state; state.HasKafkaMembers() {
 		info.Kafka = &answer.KafkaInfo{
-			State: n.consumerStateLocked(), ProtocolType: classic.Consumer, Protocol: string(state.Assignor()),
+			State: n.consumerStateLocked(), ProtocolType: classicgroup.Consumer, Protocol: string(state.Assignor()),
 			RebalanceSeconds: state.LongestRelease(time.Now()).Round(time.Millisecond).Seconds(),
 		}
 	}
@@ -141,16 +141,16 @@ func (n *nativeMembers) describeKafkaLocked(d *KafkaGroup, withMembers bool) {
 	if n.statusLocked().total == 0 {
 		return
 	}
-	d.State = classic.Stable
-	d.Record = classic.Record{Type: classic.Consumer, Protocol: ownProtocol}
+	d.State = classicgroup.Stable
+	d.Record = classicgroup.Record{Type: classicgroup.Consumer, Protocol: ownProtocol}
 	if !withMembers {
 		return
 	}
 	for _, m := range n.listLocked() {
 		kafka, _ := n.group.state.Kafka(m.ID)
-		d.Members = append(d.Members, classic.Member{
-			Identity: classic.Identity{ID: m.ID, Instance: kafka.Instance}, Client: m.ClientName, Address: m.Address,
-			Protocols: []classic.Protocol{{Name: ownProtocol, Metadata: classic.EncodeSubscription(m.Topics)}}, Assignment: classic.EncodeAssignment(n.group.state.Owned(m.ID)),
+		d.Members = append(d.Members, classicgroup.Member{
+			Identity: classicgroup.Identity{ID: m.ID, Instance: kafka.Instance}, Client: m.ClientName, Address: m.Address,
+			Protocols: []classicgroup.Protocol{{Name: ownProtocol, Metadata: classicgroup.EncodeSubscription(m.Topics)}}, Assignment: classicgroup.EncodeAssignment(n.group.state.Owned(m.ID)),
 		})
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
 // A group never has members of both of Kafka's protocols. In a rolling update, the new members retry until the old ones
@@ -27,11 +27,11 @@ func isSameUser(user, owner string) bool { return owner == "" || owner == user }
 // replaceClassicLocked precedes a join with the consumer protocol.
 func (g *Group) replaceClassicLocked(e *group.Heartbeat) *errcode.Error {
 	k, ok := g.kinds.otherLocked(&g.native).(*classicMembers)
-	if !ok || k.state.Head().Type != classic.Consumer {
+	if !ok || k.state.Head().Type != classicgroup.Consumer {
 		return nil
 	}
 	if instance := e.Profile.Instance; instance != "" {
-		k.state.Expel(time.Now(), func(m *classic.Member) bool { return m.Instance == instance && isSameUser(e.User, m.User) })
+		k.state.Expel(time.Now(), func(m *classicgroup.Member) bool { return m.Instance == instance && isSameUser(e.User, m.User) })
 		k.runLocked()
 	}
 	if status := k.statusLocked(); status.total > 0 {
@@ -45,10 +45,10 @@ func (g *Group) replaceClassicLocked(e *group.Heartbeat) *errcode.Error {
 const missedHeartbeatsMax = 5
 
 // replaceConsumer precedes a join with the classic protocol.
-func (g *Group) replaceConsumer(j *classic.Join) *errcode.Error {
+func (g *Group) replaceConsumer(j *classicgroup.Join) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if err := g.checkUsableLocked(); err != nil || j.Type != classic.Consumer {
+	if err := g.checkUsableLocked(); err != nil || j.Type != classicgroup.Consumer {
 		return err
 	}
 	k := &g.native.kafka
@@ -56,7 +56,7 @@ func (g *Group) replaceConsumer(j *classic.Join) *errcode.Error {
 	if m, ok := g.state.Kafka(id); ok && isSameUser(j.User, m.User) {
 		isSilent := time.Since(k.sessions[id].renewed) > missedHeartbeatsMax*g.set.Kafka.InEffect().Heartbeat
 		if m.IsAway || isSilent {
-			k.removeLocked([]classic.Identity{{ID: id}})
+			k.removeLocked([]classicgroup.Identity{{ID: id}})
 		}
 	}
 	if g.state.HasKafkaMembers() {

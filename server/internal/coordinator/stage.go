@@ -9,12 +9,12 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
 // StageKafka works like CommitKafka, but the positions are pending until the end of a transaction.
-func (c *Coordinator) StageKafka(ctx context.Context, name string, in InTransaction, r KafkaCommit) (code classic.Code, _ *errcode.Error) {
+func (c *Coordinator) StageKafka(ctx context.Context, name string, in InTransaction, r KafkaCommit) (code classicgroup.Code, _ *errcode.Error) {
 	g, err := c.openKafka(ctx, name, r.Generation < 0)
 	if err == nil {
 		err = g.verify(ctx, in)
@@ -29,7 +29,7 @@ func (c *Coordinator) StageKafka(ctx context.Context, name string, in InTransact
 			g.correctBeforeCommitLocked(p.Partition)
 		}
 		code = g.mayStageLocked(k, now, &r)
-		if code != classic.OK {
+		if code != classicgroup.OK {
 			return
 		}
 		g.noteKafkaCommitLocked(k, now, r.ID)
@@ -40,7 +40,7 @@ func (c *Coordinator) StageKafka(ctx context.Context, name string, in InTransact
 		}
 		refusal = g.stageLocked(in, changes, stored)
 	})
-	if err := cmp.Or(err, refusal); err != nil || code != classic.OK {
+	if err := cmp.Or(err, refusal); err != nil || code != classicgroup.OK {
 		return code, err
 	}
 	return code, awaitStored(ctx, stored)

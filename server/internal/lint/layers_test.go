@@ -97,7 +97,7 @@ var layers = map[string][]string{
 	// Packages outside of internal may import these without an entry in their row; see also frontMayShared and knows.
 	"internal/access":           {"protocol", "internal/group", "internal/typo"},
 	"internal/backoff":          {},
-	"internal/bucket":           {"protocol"},
+	"internal/natsbucket":       {"protocol"},
 	"internal/buildinfo":        {},
 	"internal/command":          {"protocol", "internal/access", "internal/group", "internal/request"},
 	"internal/doctor":           {"protocol", "internal/backoff", "internal/group", "internal/request", "internal/words"},
@@ -193,12 +193,12 @@ var layers = map[string][]string{
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
-	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classic", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
+	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
 }
 
-// frontMay is what front ends may import of the server. They see the log only through service/handle. Package classic has
+// frontMay is what front ends may import of the server. They see the log only through service/handle. Package classicgroup has
 // the messages of Kafka's groups.
-var frontMay = []string{"front", "service", "live", "classic", "txn", "transport", "budget"}
+var frontMay = []string{"front", "service", "live", "classicgroup", "txn", "transport", "budget"}
 
 // rowOf returns what a package may import.
 func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -24,7 +24,7 @@ const (
 func (c *Client) listBuckets(_ context.Context, _ request.ListBuckets) (answer.Buckets, *errcode.Error) {
 	all := []answer.Bucket{}
 	for _, t := range c.visibleTopics() {
-		if b, ok := bucket.Of(t.Meta.Name, t.Set.Subjects); ok {
+		if b, ok := natsbucket.Of(t.Meta.Name, t.Set.Subjects); ok {
 			if !c.HidesSettings(b.Topic) {
 				b.History = max(t.Set.Stream.Config.PerSubject, 0)
 			}
@@ -36,13 +36,13 @@ func (c *Client) listBuckets(_ context.Context, _ request.ListBuckets) (answer.B
 
 func (c *Client) listKeys(ctx context.Context, r request.ListKeys) (answer.Entries, *errcode.Error) {
 	all := answer.Entries{Entries: []answer.Entry{}}
-	log, err := c.openBucket(ctx, bucket.Keys(r.Bucket))
+	log, err := c.openBucket(ctx, natsbucket.Keys(r.Bucket))
 	if err != nil {
 		return all, err
 	}
 	defer log.close()
 	all.Next, err = log.page(ctx, r.BucketPage, func(key string, at record.Offset, newest *record.Record) int {
-		e := bucket.EntryOf(key, at, newest, listedValueBytes)
+		e := natsbucket.EntryOf(key, at, newest, listedValueBytes)
 		if e.Operation != answer.OperationPut {
 			return 0
 		}
@@ -53,33 +53,33 @@ func (c *Client) listKeys(ctx context.Context, r request.ListKeys) (answer.Entri
 }
 
 func (c *Client) getKey(ctx context.Context, r request.GetKey) (answer.Entry, *errcode.Error) {
-	log, err := c.openBucket(ctx, bucket.Keys(r.Bucket))
+	log, err := c.openBucket(ctx, natsbucket.Keys(r.Bucket))
 	if err != nil {
 		return answer.Entry{}, err
 	}
 	defer log.close()
 	if r.Revision == 0 {
 		at, found, err := log.newest(ctx, r.Key)
-		if found == nil || bucket.Operation(found) != answer.OperationPut {
+		if found == nil || natsbucket.Operation(found) != answer.OperationPut {
 			return answer.Entry{}, log.missing(err, "key", r.Key)
 		}
-		return bucket.EntryOf(r.Key, at, found, math.MaxInt), nil
+		return natsbucket.EntryOf(r.Key, at, found, math.MaxInt), nil
 	}
 	wanted := record.Offset(r.Revision - 1)
-	at, found, err := log.next(ctx, bucket.SubjectPrefix(log.Bucket)+r.Key, wanted)
+	at, found, err := log.next(ctx, natsbucket.SubjectPrefix(log.Bucket)+r.Key, wanted)
 	if found == nil || at != wanted {
 		return answer.Entry{}, log.missing(err, fmt.Sprintf("revision %d of the key", r.Revision), r.Key)
 	}
-	return bucket.EntryOf(r.Key, at, found, math.MaxInt), nil
+	return natsbucket.EntryOf(r.Key, at, found, math.MaxInt), nil
 }
 
 func (c *Client) keyHistory(ctx context.Context, r request.KeyHistory) (all answer.Entries, _ *errcode.Error) {
-	log, err := c.openBucket(ctx, bucket.Keys(r.Bucket))
+	log, err := c.openBucket(ctx, natsbucket.Keys(r.Bucket))
 	if err != nil {
 		return all, err
 	}
 	defer log.close()
-	subject := bucket.SubjectPrefix(log.Bucket) + r.Key
+	subject := natsbucket.SubjectPrefix(log.Bucket) + r.Key
 	from, err := log.nthLast(ctx, subject, historyMax)
 	if err != nil {
 		return all, err
@@ -92,7 +92,7 @@ func (c *Client) keyHistory(ctx context.Context, r request.KeyHistory) (all answ
 		if found == nil {
 			return all, err
 		}
-		all.Entries = append(all.Entries, bucket.EntryOf(r.Key, at, found, listedValueBytes))
+		all.Entries = append(all.Entries, natsbucket.EntryOf(r.Key, at, found, listedValueBytes))
 		from = at + 1
 	}
 	return all, nil
@@ -100,13 +100,13 @@ func (c *Client) keyHistory(ctx context.Context, r request.KeyHistory) (all answ
 
 func (c *Client) listFiles(ctx context.Context, r request.ListFiles) (answer.Files, *errcode.Error) {
 	all := answer.Files{Files: []answer.File{}}
-	log, err := c.openBucket(ctx, bucket.Files(r.Bucket))
+	log, err := c.openBucket(ctx, natsbucket.Files(r.Bucket))
 	if err != nil {
 		return all, err
 	}
 	defer log.close()
 	all.Next, err = log.page(ctx, r.BucketPage, func(name string, _ record.Offset, newest *record.Record) int {
-		f, exists := bucket.FileOf(name, newest)
+		f, exists := natsbucket.FileOf(name, newest)
 		if !exists {
 			return 0
 		}
@@ -118,7 +118,7 @@ func (c *Client) listFiles(ctx context.Context, r request.ListFiles) (answer.Fil
 
 func (c *Client) readFile(ctx context.Context, r request.ReadFile) (answer.FilePart, *errcode.Error) {
 	part := answer.FilePart{Next: r.From}
-	log, err := c.openBucket(ctx, bucket.Files(r.Bucket))
+	log, err := c.openBucket(ctx, natsbucket.Files(r.Bucket))
 	if err != nil {
 		return part, err
 	}
@@ -128,7 +128,7 @@ func (c *Client) readFile(ctx context.Context, r request.ReadFile) (answer.FileP
 		return part, err
 	}
 	for len(part.Data) < bucketAnswerBytes {
-		at, chunk, err := log.next(ctx, bucket.ContentSubject(log.Bucket, part.File), record.Offset(part.Next))
+		at, chunk, err := log.next(ctx, natsbucket.ContentSubject(log.Bucket, part.File), record.Offset(part.Next))
 		if chunk == nil {
 			return part, err
 		}
@@ -144,7 +144,7 @@ func (l *bucketLog) file(ctx context.Context, name string) (answer.File, *errcod
 	if description == nil {
 		return answer.File{}, l.missing(err, "file", name)
 	}
-	f, exists := bucket.FileOf(name, description)
+	f, exists := natsbucket.FileOf(name, description)
 	switch {
 	case !exists:
 		return f, l.missing(nil, "file", name)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -44,7 +44,7 @@ func (c *Client) openBucket(ctx context.Context, b answer.Bucket) (*bucketLog, *
 	t := c.broker.Topics().Lookup([]byte(b.Topic))
 	exists := false
 	if t != nil {
-		_, exists = bucket.Of(b.Topic, t.Set.Subjects)
+		_, exists = natsbucket.Of(b.Topic, t.Set.Subjects)
 	}
 	if !exists {
 		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("there is no bucket %q with %s", request.Clip(b.Name), b.Kind), "BUCKET LIST shows the buckets and their kinds")
@@ -119,7 +119,7 @@ func (l *bucketLog) nthLast(ctx context.Context, subject string, n int64) (recor
 func (l *bucketLog) newest(ctx context.Context, name string) (record.Offset, *record.Record, *errcode.Error) {
 	var newest string
 	var from record.Offset
-	for _, subject := range bucket.Subjects(l.Bucket, name) {
+	for _, subject := range natsbucket.Subjects(l.Bucket, name) {
 		if !isLiteral(subject) {
 			continue
 		}
@@ -205,7 +205,7 @@ func (l *bucketLog) page(ctx context.Context, p request.BucketPage, add func(str
 // names returns the first names of a page in order, and one more than it examines.
 func (l *bucketLog) names(ctx context.Context, p request.BucketPage) ([]indexedName, *errcode.Error) {
 	const wanted = bucketLookupsMax + 1
-	prefix := bucket.SubjectPrefix(l.Bucket)
+	prefix := natsbucket.SubjectPrefix(l.Bucket)
 	filter := subjectlist.NewPage(prefix+p.Prefix, prefix+p.After+"\x00", wanted)
 	if l.Kind == answer.BucketFiles { // their encoded names have another order
 		filter = subjectlist.NewFilter([]string{prefix + ">"})
@@ -223,7 +223,7 @@ func (l *bucketLog) names(ctx context.Context, p request.BucketPage) ([]indexedN
 		}
 	}
 	err := l.index.EachSubject(ctx, filter, func(subject []byte, at record.Offset) {
-		name := bucket.NameOf(l.Bucket, string(subject))
+		name := natsbucket.NameOf(l.Bucket, string(subject))
 		if name > p.After && strings.HasPrefix(name, p.Prefix) && (last == "" || name <= last) {
 			names = append(names, indexedName{name, at})
 		}

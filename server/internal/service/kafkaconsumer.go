@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
 
@@ -68,7 +68,7 @@ func checkHeartbeat(r *Heartbeat) *errcode.Error {
 	for _, id := range []string{r.Member, r.Profile.Instance} {
 		if printable(id) != id {
 			return errcode.New(errcode.BadArgs, fmt.Sprintf("the member or instance id %.64q is not allowed", id),
-				fmt.Sprintf("use at most %d bytes of printable characters", classic.NameBytesMax))
+				fmt.Sprintf("use at most %d bytes of printable characters", classicgroup.NameBytesMax))
 		}
 	}
 	switch r.Profile.Assignor {
@@ -148,10 +148,10 @@ func expandedSize(re *syntax.Regexp) int {
 }
 
 // CheckMember checks the member that an OffsetFetch names.
-func (c *Client) CheckMember(ctx context.Context, name, member string, epoch int32) (classic.Code, *errcode.Error) {
+func (c *Client) CheckMember(ctx context.Context, name, member string, epoch int32) (classicgroup.Code, *errcode.Error) {
 	at, err := c.coordinating(ctx, Describe, name)
 	if err != nil {
-		return classic.OK, err
+		return classicgroup.OK, err
 	}
 	return at.CheckKafkaMember(ctx, name, member, epoch)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -84,23 +84,23 @@ func printable(text string) string {
 			return '_'
 		}
 		return r
-	}, text[:min(len(text), classic.NameBytesMax)])
+	}, text[:min(len(text), classicgroup.NameBytesMax)])
 }
 
 // JoinGroup adds a member or lets it take part in a rebalance. It waits for the other members until ctx ends.
-func (c *Client) JoinGroup(ctx context.Context, name string, j classic.Join) (classic.Answer, *errcode.Error) {
+func (c *Client) JoinGroup(ctx context.Context, name string, j classicgroup.Join) (classicgroup.Answer, *errcode.Error) {
 	at, err := c.coordinating(ctx, Consume, name)
 	if err != nil {
-		return classic.Answer{}, err
+		return classicgroup.Answer{}, err
 	}
 	j.User = c.Reference()
 	j.Address = c.Address()
 	j.Client = printable(j.Client)
 	id := datadir.RandomID()
 	j.FreshID = fmt.Sprintf("%s-%s-%s-%s-%s-%s", printable(cmp.Or(j.Instance, j.Client)), id[:8], id[8:12], id[12:16], id[16:20], id[20:])
-	if j.Type == classic.Consumer && len(j.Protocols) > 0 {
+	if j.Type == classicgroup.Consumer && len(j.Protocols) > 0 {
 		// A subscription keeps records in streams, so it needs the permission.
-		j.Topics = slices.DeleteFunc(classic.Subscription(j.Protocols[0].Metadata), func(topic string) bool {
+		j.Topics = slices.DeleteFunc(classicgroup.Subscription(j.Protocols[0].Metadata), func(topic string) bool {
 			return address.ValidTopic(topic) != nil || !c.May(Consume, Topic(topic))
 		})
 	}
@@ -109,25 +109,25 @@ func (c *Client) JoinGroup(ctx context.Context, name string, j classic.Join) (cl
 }
 
 // SyncGroup returns a member's assignment. It waits for the leader until ctx ends.
-func (c *Client) SyncGroup(ctx context.Context, name string, s classic.Sync) (classic.Answer, *errcode.Error) {
+func (c *Client) SyncGroup(ctx context.Context, name string, s classicgroup.Sync) (classicgroup.Answer, *errcode.Error) {
 	at, err := c.coordinating(ctx, Consume, name)
 	if err != nil {
-		return classic.Answer{}, err
+		return classicgroup.Answer{}, err
 	}
 	return at.SyncKafka(ctx, name, s)
 }
 
 // Heartbeat renews a member's session.
-func (c *Client) Heartbeat(ctx context.Context, name string, who classic.Identity, generation int32) (classic.Code, *errcode.Error) {
+func (c *Client) Heartbeat(ctx context.Context, name string, who classicgroup.Identity, generation int32) (classicgroup.Code, *errcode.Error) {
 	at, err := c.coordinating(ctx, Consume, name)
 	if err != nil {
-		return classic.OK, err
+		return classicgroup.OK, err
 	}
 	return at.HeartbeatKafka(ctx, name, who, generation)
 }
 
 // LeaveGroup removes members.
-func (c *Client) LeaveGroup(ctx context.Context, name string, all []classic.Identity) ([]classic.Code, *errcode.Error) {
+func (c *Client) LeaveGroup(ctx context.Context, name string, all []classicgroup.Identity) ([]classicgroup.Code, *errcode.Error) {
 	at, err := c.coordinating(ctx, Consume, name)
 	if err != nil {
 		return nil, err
@@ -158,14 +158,14 @@ func (c *Client) consumable(p group.Partition) (*broker.Topic, *errcode.Error) {
 }
 
 // CommitOffsets stores the offsets that it does not give an Err. The results apply to all of those.
-func (c *Client) CommitOffsets(ctx context.Context, name string, by classic.Identity, generation int32, all []Offset) (classic.Code, *errcode.Error) {
+func (c *Client) CommitOffsets(ctx context.Context, name string, by classicgroup.Identity, generation int32, all []Offset) (classicgroup.Code, *errcode.Error) {
 	at, err := c.coordinating(ctx, Consume, name)
 	if err != nil {
-		return classic.OK, err
+		return classicgroup.OK, err
 	}
 	commit := coordinator.KafkaCommit{Identity: by, Generation: generation, Positions: c.committable(ctx, all)}
 	if len(commit.Positions) == 0 {
-		return classic.OK, nil
+		return classicgroup.OK, nil
 	}
 	return at.CommitKafka(ctx, name, commit)
 }
@@ -263,11 +263,11 @@ func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Pa
 }
 
 // deleteOffsets removes the positions that it does not give an Err. GROUP_ACTIVE means that members read the topic.
-func (c *Client) deleteOffsets(ctx context.Context, r DeleteOffsets) (classic.Code, *errcode.Error) {
+func (c *Client) deleteOffsets(ctx context.Context, r DeleteOffsets) (classicgroup.Code, *errcode.Error) {
 	all := r.Offsets
 	at, err := c.coordinating(ctx, DeletePositions, r.Name)
 	if err != nil {
-		return classic.OK, err
+		return classicgroup.OK, err
 	}
 	var parts []group.Partition
 	for i := range all {
@@ -306,15 +306,15 @@ func (c *Client) DescribeKafkaGroup(ctx context.Context, name string) (KafkaGrou
 		return KafkaGroup{}, err
 	}
 	v, err := at.DescribeKafka(ctx, name)
-	for i := 0; i < len(v.Members) && v.Type == classic.Consumer; i++ {
+	for i := 0; i < len(v.Members) && v.Type == classicgroup.Consumer; i++ {
 		m := &v.Members[i]
 		metadata, _ := m.Metadata(v.Protocol)
-		topics := classic.Subscription(metadata)
-		parts := classic.Assigned(m.Assignment)
+		topics := classicgroup.Subscription(metadata)
+		parts := classicgroup.Assigned(m.Assignment)
 		hidden := func(p group.Partition) bool { return c.isHidden(p.Topic) }
 		if slices.ContainsFunc(topics, c.isHidden) || slices.ContainsFunc(parts, hidden) {
-			m.Protocols = []classic.Protocol{{Name: v.Protocol, Metadata: classic.EncodeSubscription(slices.DeleteFunc(topics, c.isHidden))}}
-			m.Assignment = classic.EncodeAssignment(slices.DeleteFunc(parts, hidden))
+			m.Protocols = []classicgroup.Protocol{{Name: v.Protocol, Metadata: classicgroup.EncodeSubscription(slices.DeleteFunc(topics, c.isHidden))}}
+			m.Assignment = classicgroup.EncodeAssignment(slices.DeleteFunc(parts, hidden))
 		}
 	}
 	return v, err

@@ -6,7 +6,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
 // The administrative requests that only Kafka's protocol has. A dry run only checks the request.
@@ -103,7 +103,7 @@ type (
 	}
 	// DeleteOffsets removes positions of a group that this broker runs.
 	DeleteOffsets struct {
-		request.Returns[classic.Code]
+		request.Returns[classicgroup.Code]
 		Name    string
 		Offsets []Offset // each one that stays gets an Err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
@@ -131,15 +131,15 @@ func (c *Client) AddGroupToTransaction(ctx context.Context, by KafkaTransaction,
 
 // CommitOffsetsInTransaction calls StageOffsets when the coordinator of the transaction has confirmed the group. With
 // verifyOnly, the client must have added it.
-func (c *Client) CommitOffsetsInTransaction(ctx context.Context, by KafkaTransaction, r OffsetCommit, verifyOnly bool) (classic.Code, *errcode.Error) {
+func (c *Client) CommitOffsetsInTransaction(ctx context.Context, by KafkaTransaction, r OffsetCommit, verifyOnly bool) (classicgroup.Code, *errcode.Error) {
 	add, err := c.addOfGroup(by, r.Group)
 	if err != nil {
-		return classic.OK, err
+		return classicgroup.OK, err
 	}
 	add.VerifyOnly = verifyOnly
 	serial, err := c.serialFor(ctx, by.Name, add)
 	if err != nil {
-		return classic.OK, err
+		return classicgroup.OK, err
 	}
 	return c.StageOffsets(ctx, InTransaction{ID: by.Name, Producer: by.Producer, Serial: serial}, r)
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -77,15 +77,15 @@ func (c *Client) bucketOperation(r request.Admin) *operation {
 	case request.ListBuckets:
 		return query(r, c.listBuckets, checkedByHandler)
 	case request.ListKeys:
-		return query(r, c.listKeys, reads(bucket.Keys(r.Bucket)))
+		return query(r, c.listKeys, reads(natsbucket.Keys(r.Bucket)))
 	case request.GetKey:
-		return query(r, c.getKey, reads(bucket.Keys(r.Bucket)))
+		return query(r, c.getKey, reads(natsbucket.Keys(r.Bucket)))
 	case request.KeyHistory:
-		return query(r, c.keyHistory, reads(bucket.Keys(r.Bucket)))
+		return query(r, c.keyHistory, reads(natsbucket.Keys(r.Bucket)))
 	case request.ListFiles:
-		return query(r, c.listFiles, reads(bucket.Files(r.Bucket)))
+		return query(r, c.listFiles, reads(natsbucket.Files(r.Bucket)))
 	case request.ReadFile:
-		return query(r, c.readFile, reads(bucket.Files(r.Bucket)))
+		return query(r, c.readFile, reads(natsbucket.Files(r.Bucket)))
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
 
@@ -29,20 +29,20 @@ type (
 // OffsetCommit is a TxnOffsetCommit.
 type OffsetCommit struct {
 	Group      string
-	By         classic.Identity
+	By         classicgroup.Identity
 	Generation int32 // negative: the client names no member
 	Offsets    []Offset
 }
 
 // StageOffsets works like CommitOffsets in a transaction.
-func (c *Client) StageOffsets(ctx context.Context, in InTransaction, r OffsetCommit) (classic.Code, *errcode.Error) {
+func (c *Client) StageOffsets(ctx context.Context, in InTransaction, r OffsetCommit) (classicgroup.Code, *errcode.Error) {
 	at, err := c.coordinating(ctx, Consume, r.Group)
 	if err != nil {
-		return classic.OK, err
+		return classicgroup.OK, err
 	}
 	commit := coordinator.KafkaCommit{Identity: r.By, Generation: r.Generation, Positions: c.committable(ctx, r.Offsets)}
 	if len(commit.Positions) == 0 {
-		return classic.OK, nil
+		return classicgroup.OK, nil
 	}
 	return at.StageKafka(ctx, r.Group, in, commit)
 }

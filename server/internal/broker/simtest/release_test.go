@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -187,7 +187,7 @@ func TestClassicMemberJoinsAgainWhenItsTopicIsReplacedFromTheBucket(t *testing.T
 		expect(t, b, "TIER RELEASE t", "released")
 		joined := dialKafka(t, b).Ask(&kmsg.JoinGroupRequest{
 			Version: 2, Group: "g", SessionTimeoutMillis: 30_000, RebalanceTimeoutMillis: 30_000, ProtocolType: "consumer",
-			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: classic.EncodeSubscription([]string{"t"})}},
+			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: classicgroup.EncodeSubscription([]string{"t"})}},
 		}).(*kmsg.JoinGroupResponse)
 		askKafka(t, b, &kmsg.SyncGroupRequest{Group: "g", Generation: joined.Generation, MemberID: joined.MemberID}, nil)
 		expect(t, b, "TOPIC DELETE t", "+OK", "TIER TAKEOVER t", "owned")

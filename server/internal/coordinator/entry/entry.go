@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 
@@ -31,8 +31,8 @@ type Entry struct {
 	Redriven   deadletter.Ends `json:"redriven,omitempty"`    // empty: as before
 	// Undecided has partitions that were offline when the group began to read them. Empty: as before. Those with a
 	// position do not count.
-	Undecided []Place         `json:"undecided,omitempty"`
-	Classic   *classic.Record `json:"classic,omitempty"` // the members with Kafka's protocol; nil: as before
+	Undecided []Place              `json:"undecided,omitempty"`
+	Classic   *classicgroup.Record `json:"classic,omitempty"` // the members with Kafka's protocol; nil: as before
 	// IsConsumerType is set with Members if the last of Kafka's clients to join has used the consumer protocol.
 	IsConsumerType bool `json:"consumer_type,omitempty"`
 

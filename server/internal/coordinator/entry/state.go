@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 
@@ -42,7 +42,7 @@ type State struct {
 	Undecided     []Place
 	Lost, GivenUp int64
 	GivenUpAt     int64
-	Classic       *classic.Record
+	Classic       *classicgroup.Record
 	Pending       map[TransactionKey]Pending
 
 	snapshot *partialSnapshot

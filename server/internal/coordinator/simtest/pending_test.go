@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
@@ -187,20 +187,20 @@ func TestPendingPositionsAreLimited(t *testing.T) {
 func TestStagedOffsetsCheckTheMemberDuringARebalance(t *testing.T) {
 	runStage(t, 1, func(s *stage) {
 		c := s.client(s.broker)
-		member := classic.Member{Identity: classic.Identity{Instance: "i"}, SessionMS: 30000, RebalanceMS: 30000, Protocols: []classic.Protocol{{Name: "range"}}}
-		joined, err := c.JoinGroup(s.Context(), "g", classic.Join{Member: member, Type: classic.Consumer})
+		member := classicgroup.Member{Identity: classicgroup.Identity{Instance: "i"}, SessionMS: 30000, RebalanceMS: 30000, Protocols: []classicgroup.Protocol{{Name: "range"}}}
+		joined, err := c.JoinGroup(s.Context(), "g", classicgroup.Join{Member: member, Type: classicgroup.Consumer})
 		s.want(err, "")
 		tx := s.begin("a", "g")
 		for name, row := range map[string]struct {
-			by         classic.Identity
+			by         classicgroup.Identity
 			generation int32
-			want       classic.Code
+			want       classicgroup.Code
 		}{
-			"member":            {classic.Identity{ID: joined.MemberID}, joined.Generation, classic.OK},
-			"no member":         {classic.Identity{}, -1, classic.OK},
-			"old generation":    {classic.Identity{ID: joined.MemberID}, joined.Generation - 1, classic.IllegalGeneration},
-			"unknown member":    {classic.Identity{ID: "x"}, joined.Generation, classic.UnknownMember},
-			"replaced instance": {classic.Identity{ID: "x", Instance: "i"}, joined.Generation, classic.FencedInstance},
+			"member":            {classicgroup.Identity{ID: joined.MemberID}, joined.Generation, classicgroup.OK},
+			"no member":         {classicgroup.Identity{}, -1, classicgroup.OK},
+			"old generation":    {classicgroup.Identity{ID: joined.MemberID}, joined.Generation - 1, classicgroup.IllegalGeneration},
+			"unknown member":    {classicgroup.Identity{ID: "x"}, joined.Generation, classicgroup.UnknownMember},
+			"replaced instance": {classicgroup.Identity{ID: "x", Instance: "i"}, joined.Generation, classicgroup.FencedInstance},
 		} {
 			r := service.OffsetCommit{Group: "g", By: row.by, Generation: row.generation, Offsets: []service.Offset{{Position: inJobs(0)}}}
 			if code, err := c.StageOffsets(s.Context(), tx.in, r); code != row.want || err != nil {

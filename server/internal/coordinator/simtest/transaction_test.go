@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
@@ -148,7 +148,7 @@ func (tx transaction) offset(next record.Offset) *errcode.Error {
 	tx.Helper()
 	r := service.OffsetCommit{Group: tx.group, Generation: -1, Offsets: []service.Offset{{Position: inJobs(next)}}}
 	code, err := tx.client(tx.broker).StageOffsets(tx.Context(), tx.in, r)
-	if code != classic.OK {
+	if code != classicgroup.OK {
 		tx.Fatal(code)
 	}
 	return cmp.Or(err, r.Offsets[0].Err)
@@ -172,7 +172,7 @@ func (tx transaction) ack(replies ...string) *errcode.Error {
 
 // commitOffset commits a position of the group g outside a transaction.
 func (s *stage) commitOffset(next record.Offset) *errcode.Error {
-	_, err := s.client(s.broker).CommitOffsets(s.Context(), "g", classic.Identity{}, -1, []service.Offset{{Position: inJobs(next)}})
+	_, err := s.client(s.broker).CommitOffsets(s.Context(), "g", classicgroup.Identity{}, -1, []service.Offset{{Position: inJobs(next)}})
 	return err
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -43,7 +43,7 @@ func (c *conn) heartbeatCode(err *errcode.Error) int16 {
 	case errcode.LimitExceeded, errcode.TooLarge:
 		return kerr.GroupMaxSizeReached.Code
 	}
-	return c.groupCode(classic.OK, err, kerr.UnknownMemberID) // the member of a deleted group joins again
+	return c.groupCode(classicgroup.OK, err, kerr.UnknownMemberID) // the member of a deleted group joins again
 }
 
 // heartbeatFlaw returns the rule of the protocol that a request breaks, or "".
@@ -116,7 +116,7 @@ func (c *conn) consumerGroupDescribe(ctx context.Context, r *kmsg.ConsumerGroupD
 		d, err := c.client.DescribeConsumerGroup(ctx, name)
 		g := describedGroup(&d)
 		g.Group = id
-		g.ErrorCode = c.groupCode(classic.OK, err, kerr.GroupIDNotFound)
+		g.ErrorCode = c.groupCode(classicgroup.OK, err, kerr.GroupIDNotFound)
 		g.ErrorMessage = message(err)
 		if r.IncludeAuthorizedOperations && err == nil {
 			g.AuthorizedOperations = c.groupOperations(name)
@@ -152,9 +152,9 @@ func describedAssignment(all []group.TopicPartitions) (a kmsg.Assignment) {
 }
 
 // withoutEpochs returns the outcome for a request whose version has no STALE_MEMBER_EPOCH.
-func withoutEpochs(outcome classic.Code) classic.Code {
-	if outcome == classic.StaleEpoch {
-		return classic.IllegalGeneration
+func withoutEpochs(outcome classicgroup.Code) classicgroup.Code {
+	if outcome == classicgroup.StaleEpoch {
+		return classicgroup.IllegalGeneration
 	}
 	return outcome
 }

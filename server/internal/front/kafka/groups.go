@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -24,7 +24,7 @@ func (c *conn) listGroups(ctx context.Context, r *kmsg.ListGroupsRequest) kmsg.R
 		return len(filter) == 0 || slices.ContainsFunc(filter, func(one string) bool { return strings.EqualFold(strings.TrimSpace(one), value) })
 	}
 	all, err := c.client.ListKafkaGroups(ctx)
-	res := &kmsg.ListGroupsResponse{ErrorCode: c.groupCode(classic.OK, err, kerr.GroupIDNotFound)}
+	res := &kmsg.ListGroupsResponse{ErrorCode: c.groupCode(classicgroup.OK, err, kerr.GroupIDNotFound)}
 	if res.ErrorCode == kerr.NotCoordinator.Code { // clients repeat this request only after the other codes
 		res.ErrorCode = kerr.CoordinatorLoadInProgress.Code
 	}
@@ -53,17 +53,17 @@ func (c *conn) describeGroups(ctx context.Context, r *kmsg.DescribeGroupsRequest
 		if err != nil && (err.Code == errcode.UnknownGroup || err.Code == errcode.BadName) {
 			v.State, err = "Dead", nil
 		}
-		g.Group, g.ErrorCode, g.State, g.ProtocolType = id, c.groupCode(classic.OK, err, kerr.GroupIDNotFound), string(v.State), v.Type
+		g.Group, g.ErrorCode, g.State, g.ProtocolType = id, c.groupCode(classicgroup.OK, err, kerr.GroupIDNotFound), string(v.State), v.Type
 		if r.IncludeAuthorizedOperations && err == nil {
 			g.AuthorizedOperations = c.groupOperations(name)
 		}
-		if v.State == classic.Stable {
+		if v.State == classicgroup.Stable {
 			g.Protocol = v.Protocol
 		}
 		for _, m := range v.Members {
 			host, _, _ := net.SplitHostPort(m.Address) // empty without an address
 			one := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.ID, InstanceID: nullable(m.Instance), ClientID: m.Client, ClientHost: "/" + host}
-			if v.State == classic.Stable {
+			if v.State == classicgroup.Stable {
 				one.ProtocolMetadata, _ = m.Metadata(v.Protocol)
 				one.MemberAssignment = m.Assignment
 			}
@@ -79,7 +79,7 @@ func (c *conn) deleteGroups(ctx context.Context, r *kmsg.DeleteGroupsRequest) km
 	for _, id := range r.Groups {
 		name := group.FromKafka(id)
 		_, err := service.DoAs(ctx, c.client, "GROUP DELETE "+request.Clip(name), service.DeleteKafkaGroup{Name: name})
-		res.Groups = append(res.Groups, kmsg.DeleteGroupsResponseGroup{Group: id, ErrorCode: c.groupCode(classic.OK, err, kerr.GroupIDNotFound)})
+		res.Groups = append(res.Groups, kmsg.DeleteGroupsResponseGroup{Group: id, ErrorCode: c.groupCode(classicgroup.OK, err, kerr.GroupIDNotFound)})
 	}
 	return res
 }

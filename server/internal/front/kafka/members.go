@@ -13,7 +13,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -28,7 +28,7 @@ var groupCodes = map[errcode.Code]*kerr.Error{
 }
 
 // groupCode returns Kafka's code for the outcome of a request about a group. unknown is that for a group that does not exist.
-func (c *conn) groupCode(outcome classic.Code, err *errcode.Error, unknown *kerr.Error) int16 {
+func (c *conn) groupCode(outcome classicgroup.Code, err *errcode.Error, unknown *kerr.Error) int16 {
 	switch {
 	case err == nil:
 		return int16(outcome)
@@ -83,7 +83,7 @@ func (c *conn) coordinatorOf(ctx context.Context, kind int8, key string) kmsg.Fi
 	case ofGroup:
 		id, err = c.client.FindCoordinator(ctx, group.FromKafka(key))
 		if err != nil {
-			return refuse(c.groupCode(classic.OK, err, kerr.CoordinatorNotAvailable), withNeeded(err, "a consumer needs consume"))
+			return refuse(c.groupCode(classicgroup.OK, err, kerr.CoordinatorNotAvailable), withNeeded(err, "a consumer needs consume"))
 		}
 	case ofTransaction:
 		id, err = c.client.FindTransactionCoordinator(ctx, group.FromKafka(key))
@@ -109,20 +109,20 @@ func withNeeded(err *errcode.Error, needed string) string {
 	return err.Text() + "; " + needed + " instead, which includes describe"
 }
 
-func identity(id string, instance *string) classic.Identity {
-	return classic.Identity{ID: id, Instance: *cmp.Or(instance, new(""))}
+func identity(id string, instance *string) classicgroup.Identity {
+	return classicgroup.Identity{ID: id, Instance: *cmp.Or(instance, new(""))}
 }
 
 // joinGroup waits without the usual deadline, because the members choose how long a rebalance may take.
 func (c *conn) joinGroup(_ context.Context, r *kmsg.JoinGroupRequest) kmsg.Response {
-	j := classic.Join{Type: r.ProtocolType, RequireID: r.Version >= 4, CanSkip: r.Version >= 9, Member: classic.Member{
+	j := classicgroup.Join{Type: r.ProtocolType, RequireID: r.Version >= 4, CanSkip: r.Version >= 9, Member: classicgroup.Member{
 		Identity: identity(r.MemberID, r.InstanceID), Client: c.clientID(), SessionMS: r.SessionTimeoutMillis, RebalanceMS: r.RebalanceTimeoutMillis,
 	}}
 	if r.Version == 0 {
 		j.RebalanceMS = j.SessionMS
 	}
 	for _, p := range r.Protocols {
-		j.Protocols = append(j.Protocols, classic.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
+		j.Protocols = append(j.Protocols, classicgroup.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
 	}
 	a, err := c.client.JoinGroup(c.in.ctx, group.FromKafka(r.Group), j)
 	res := kmsg.NewPtrJoinGroupResponse()
@@ -140,7 +140,7 @@ func (c *conn) joinGroup(_ context.Context, r *kmsg.JoinGroupRequest) kmsg.Respo
 
 // syncGroup waits like joinGroup.
 func (c *conn) syncGroup(_ context.Context, r *kmsg.SyncGroupRequest) kmsg.Response {
-	s := classic.Sync{
+	s := classicgroup.Sync{
 		Identity: identity(r.MemberID, r.InstanceID), Generation: r.Generation, Type: r.ProtocolType, Protocol: r.Protocol, Assignments: make(map[string][]byte),
 	}
 	if r.Version >= 5 && (s.Type == nil || s.Protocol == nil) {
@@ -166,15 +166,15 @@ func (c *conn) leaveGroup(ctx context.Context, r *kmsg.LeaveGroupRequest) kmsg.R
 	if r.Version < 3 {
 		r.Members = []kmsg.LeaveGroupRequestMember{{MemberID: r.MemberID}}
 	}
-	var all []classic.Identity
+	var all []classicgroup.Identity
 	for _, m := range r.Members {
 		all = append(all, identity(m.MemberID, m.InstanceID))
 	}
 	outcomes, err := c.client.LeaveGroup(ctx, group.FromKafka(r.Group), all)
 	if err != nil && err.Code == errcode.UnknownGroup {
-		outcomes, err = slices.Repeat([]classic.Code{classic.UnknownMember}, len(all)), nil
+		outcomes, err = slices.Repeat([]classicgroup.Code{classicgroup.UnknownMember}, len(all)), nil
 	}
-	res := &kmsg.LeaveGroupResponse{ErrorCode: c.groupCode(classic.OK, err, kerr.UnknownMemberID)}
+	res := &kmsg.LeaveGroupResponse{ErrorCode: c.groupCode(classicgroup.OK, err, kerr.UnknownMemberID)}
 	for i, outcome := range outcomes {
 		res.Members = append(res.Members, kmsg.LeaveGroupResponseMember{MemberID: all[i].ID, InstanceID: r.Members[i].InstanceID, ErrorCode: int16(outcome)})
 		if r.Version < 3 {

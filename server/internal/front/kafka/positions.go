@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -128,7 +128,7 @@ func appendPlaces(all []group.Partition, topic string, ids []int32) []group.Part
 
 func (c *conn) fetchOffsets(ctx context.Context, id string, asked []group.Partition, requireStable bool) kmsg.OffsetFetchResponseGroup {
 	all, err := c.client.FetchOffsets(ctx, group.FromKafka(id), asked)
-	g := kmsg.OffsetFetchResponseGroup{Group: id, ErrorCode: c.groupCode(classic.OK, err, kerr.GroupIDNotFound)}
+	g := kmsg.OffsetFetchResponseGroup{Group: id, ErrorCode: c.groupCode(classicgroup.OK, err, kerr.GroupIDNotFound)}
 	for _, o := range all {
 		if o.IsPending && requireStable {
 			appendOffset(&g, service.Offset{Position: group.Position{Partition: o.Partition, Next: service.NoOffset}}, kerr.UnstableOffsetCommit.Code)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
@@ -140,7 +140,7 @@ func (c *conn) txnOffsetCommit(ctx context.Context, r *kmsg.TxnOffsetCommitReque
 }
 
 // txnOffsetCode works like groupCode. The refusals of the transaction's coordinator have the codes of Produce.
-func (c *conn) txnOffsetCode(outcome classic.Code, err *errcode.Error, version int16) int16 {
+func (c *conn) txnOffsetCode(outcome classicgroup.Code, err *errcode.Error, version int16) int16 {
 	switch {
 	case err == nil:
 	case err.Code == errcode.TransactionState && version >= offsetsAbortable:

@@ -6,7 +6,7 @@ import (
 	"path"
 	"strconv"
 
-	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -25,7 +25,7 @@ func SendFile(w http.ResponseWriter, r *http.Request, client *service.Client, wa
 		return part, nil
 	}
 	hasBegun := false
-	err := bucket.Download(read, func(part answer.FilePart) error {
+	err := natsbucket.Download(read, func(part answer.FilePart) error {
 		if !hasBegun {
 			hasBegun = true
 			w.Header().Set("Content-Type", "application/octet-stream")

@@ -48,7 +48,7 @@
 //	      ├── logdir.Dir.Run, stream.Dir.Run: periodic syncs, checkpoints of the journal, notes, retries, checks of files
 //	      ├── broker.openQueue: one per attempt to open a partition
 //	      ├── broker.retention.run, cleaner.Cleaner.Run
-//	      ├── called.Set.Run: judges new partitioner processes and exchanges samples; one more goroutine saves them
+//	      ├── keyplacement.Set.Run: judges new partitioner processes and exchanges samples; one more goroutine saves them
 //	      ├── broker.follow: applies changes of topics that other brokers make
 //	      ├── dedup.Tracker: one per partition, only while its producers and ids are rebuilt
 //	      ├── txnstate.Tracker: the same for its transactions

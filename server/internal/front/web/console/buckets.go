@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -33,12 +33,12 @@ func (v *visit) keys() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	return v.show(data{"Title": page.Bucket, "Bucket": bucket.Keys(page.Bucket), "Rows": found.Entries, "Next": found.Next})
+	return v.show(data{"Title": page.Bucket, "Bucket": natsbucket.Keys(page.Bucket), "Rows": found.Entries, "Next": found.Next})
 }
 
 // key shows the history of a key, and the value of one revision.
 func (v *visit) key() *errcode.Error {
-	b := bucket.Keys(v.r.PathValue("name"))
+	b := natsbucket.Keys(v.r.PathValue("name"))
 	key := v.r.Form.Get("key")
 	revision, err := request.ParseOptionalNumber("revision", v.r.Form.Get("revision"))
 	if err != nil {
@@ -63,7 +63,7 @@ func (v *visit) files() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	return v.show(data{"Title": page.Bucket, "Bucket": bucket.Files(page.Bucket), "Rows": found.Files, "Next": found.Next})
+	return v.show(data{"Title": page.Bucket, "Bucket": natsbucket.Files(page.Bucket), "Rows": found.Files, "Next": found.Next})
 }
 
 func (v *visit) file() *errcode.Error {

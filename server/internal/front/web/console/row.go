@@ -10,7 +10,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -55,7 +55,7 @@ func (w row) fill(r *record.Record, bytesMax int) row {
 	w.Time = time.UnixMilli(r.Timestamp).UTC().Format("2006-01-02 15:04:05.000")
 	w.Key, w.Value = contentOf(r.Key, bytesMax), contentOf(r.Value, bytesMax)
 	w.Bytes, w.IsCut = len(r.Key)+len(r.Value), len(r.Value) > bytesMax
-	w.Removal = removals[bucket.Operation(r)]
+	w.Removal = removals[natsbucket.Operation(r)]
 	room := bytesMax
 	for _, h := range r.Headers {
 		w.Bytes += len(h.Key) + len(h.Value)

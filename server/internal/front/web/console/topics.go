@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/internal/bucket"
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -160,7 +160,7 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 			"Title": t.Name, "Topic": t, "Unread": unread, "Delayed": v.describeDelays(t.Delays()),
 			"MayProduce": v.client.May(service.Produce, on) && !t.Tier().IsAttached, "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(service.Delete, on),
 		})
-		if b, ok := bucket.Of(t.Name, t.setting("subjects")); ok {
+		if b, ok := natsbucket.Of(t.Name, t.setting("subjects")); ok {
 			v.set(data{"Bucket": b})
 		}
 		groups, err := v.client.GroupsOf(v.r.Context(), t.Name)

@@ -1,4 +1,4 @@
-// Package called places the keys of topics with a called partitioner, so that a key's partition depends neither on the
+// Package keyplacement places the keys of topics with a called partitioner, so that a key's partition depends neither on the
 // broker nor on a restart.
 //
 // A topic stores the digests of a file and a configuration: its reference. Each broker keeps a sample of placed keys
@@ -8,7 +8,7 @@
 // # A partitioner is called
 //
 // broker/keybatch.go collects the keys of a read, and pluginpool/partitioner.go waits for a process and repeats the
-// call at its successor. called.Topic lets a process place keys only if it has matched the topic's sample
+// call at its successor. keyplacement.Topic lets a process place keys only if it has matched the topic's sample
 // (judge.go). If its digests are not those of the topic's reference, a broker that has these checks each answer,
 // and only checked answers enter the sample. The sample holds the keys with the lowest hashes, so brokers merge theirs
 // in any order (sample.go). The Go producer gets partitions with LOCATE, and then numbers its batches as for any
@@ -24,4 +24,4 @@
 //   - reference: the digests of the file and the configuration of a called partitioner, as a topic stores them
 //   - sample: some keys of a topic with their partitions, which every process of its called partitioner must confirm
 //   - lineage: the plans of a topic between two changes that may move keys; a sample belongs to one
-package called
+package keyplacement

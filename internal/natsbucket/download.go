@@ -1,4 +1,4 @@
-package bucket
+package natsbucket
 
 import (
 	"crypto/sha256"

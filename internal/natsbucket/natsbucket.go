@@ -1,5 +1,5 @@
-// Package bucket reads the records in which NATS clients keep keys and objects. It does no I/O of its own.
-package bucket
+// Package natsbucket reads the records in which NATS clients keep keys and objects. It does no I/O of its own.
+package natsbucket
 
 import (
 	"bytes"

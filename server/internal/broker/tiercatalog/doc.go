@@ -1,4 +1,4 @@
-// Package tiered manages whole topics in the bucket of tiered storage. Package log/tier does the work of each partition.
+// Package tiercatalog manages whole topics in the bucket of tiered storage. Package log/tier does the work of each partition.
 //
 //	clusters/<owner>       the token of an owner
 //	takeover               changes with each takeover, so that owners need not poll their manifests
@@ -14,4 +14,4 @@
 //
 // Both change the manifest of partition 0 first, so that one names the owner of the topic. A deletion needs its decision in
 // the metadata. It turns the manifests into markers, and removes the other objects after the delay (deletion.go).
-package tiered
+package tiercatalog

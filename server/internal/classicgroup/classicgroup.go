@@ -1,11 +1,11 @@
-// Package classic is Kafka's classic group protocol, as a state machine without clock and I/O.
+// Package classicgroup is Kafka's classic group protocol, as a state machine without clock and I/O.
 //
 // Unlike in package group, the clients assign the work. In a rebalance all members join again, and one of them becomes
 // the leader. It gets the metadata of all members and sends their assignments. Both are opaque bytes.
 //
 //	Empty ──join──▶ Preparing ──all have joined──▶ Completing ──assignments are stored──▶ Stable
 //	                    ▲──────────── a member joins, changes, leaves or expires ───────────┘
-package classic
+package classicgroup
 
 import (
 	"maps"

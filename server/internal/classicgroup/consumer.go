@@ -1,4 +1,4 @@
-package classic
+package classicgroup
 
 import (
 	"encoding/binary"

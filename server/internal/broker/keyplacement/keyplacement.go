@@ -1,4 +1,4 @@
-package called
+package keyplacement
 
 import (
 	"context"

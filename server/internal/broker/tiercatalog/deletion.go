@@ -1,4 +1,4 @@
-package tiered
+package tiercatalog
 
 import (
 	"cmp"
