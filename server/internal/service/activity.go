@@ -50,13 +50,13 @@ func (s *Service) activity() answer.Activity {
 }
 
 // OwnActivity works like Activity for this broker alone. It waits for no other process.
-func (c *Client) OwnActivity() answer.Activity { return c.describableActivity(c.svc.activity()) }
+func (m Monitor) OwnActivity() answer.Activity { return m.describableActivity(m.svc.activity()) }
 
 // Activity describes the topics that the client may describe, and the brokers if it may describe the cluster. Topics
 // that are not open may be missing. With an error it returns what the other brokers have answered.
-func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error) {
-	others, unanswered := broker.Survey(ctx, c.broker.Peers(), callActivity, call.NoArgs{})
-	all := c.svc.activity()
+func (m Monitor) Activity(ctx context.Context) (answer.Activity, *errcode.Error) {
+	others, unanswered := broker.Survey(ctx, m.broker.Peers(), callActivity, call.NoArgs{})
+	all := m.svc.activity()
 	for _, a := range others {
 		all.Brokers = append(all.Brokers, a.Brokers...)
 		all.Replicas = append(all.Replicas, a.Replicas...)
@@ -70,15 +70,15 @@ func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error)
 	slices.SortFunc(all.Replicas, func(a, b answer.ReplicaLag) int { return cmp.Compare(b.Lag, a.Lag) })
 	var err *errcode.Error
 	if len(unanswered) > 0 {
-		err = c.svc.errUnanswered(unanswered)
+		err = m.svc.errUnanswered(unanswered)
 	}
-	return c.describableActivity(all), err
+	return m.describableActivity(all), err
 }
 
-func (c *Client) describableActivity(a answer.Activity) answer.Activity {
-	seesCluster := c.May(Describe, Cluster())
-	maps.DeleteFunc(a.Topics, func(name string, _ answer.TopicActivity) bool { return c.isHidden(name) })
-	a.Replicas = slices.DeleteFunc(a.Replicas, func(r answer.ReplicaLag) bool { return !seesCluster && c.isHidden(r.Topic) })
+func (m Monitor) describableActivity(a answer.Activity) answer.Activity {
+	seesCluster := m.May(Describe, Cluster())
+	maps.DeleteFunc(a.Topics, func(name string, _ answer.TopicActivity) bool { return m.isHidden(name) })
+	a.Replicas = slices.DeleteFunc(a.Replicas, func(r answer.ReplicaLag) bool { return !seesCluster && m.isHidden(r.Topic) })
 	if !seesCluster {
 		a.Brokers = nil
 	}
@@ -86,22 +86,22 @@ func (c *Client) describableActivity(a answer.Activity) answer.Activity {
 }
 
 // listClients lists the clients of all brokers.
-func (c *Client) listClients(ctx context.Context, _ request.ListClients) (answer.Connections, *errcode.Error) {
-	lists, unanswered := broker.Survey(ctx, c.broker.Peers(), callConnections, call.NoArgs{})
-	all := append(c.svc.opt.Connections(), slices.Concat(lists...)...)
-	slices.SortFunc(all, func(a, b answer.Connection) int {
-		return cmp.Or(cmp.Compare(a.Broker, b.Broker), cmp.Compare(a.ID, b.ID))
+func (a clusterAdmin) listClients(ctx context.Context, _ request.ListClients) (answer.Connections, *errcode.Error) {
+	lists, unanswered := broker.Survey(ctx, a.broker.Peers(), callConnections, call.NoArgs{})
+	all := append(a.svc.opt.Connections(), slices.Concat(lists...)...)
+	slices.SortFunc(all, func(x, y answer.Connection) int {
+		return cmp.Or(cmp.Compare(x.Broker, y.Broker), cmp.Compare(x.ID, y.ID))
 	})
 	return answer.Connections{Connections: all, Unanswered: unanswered}, nil
 }
 
 // History returns the last hour of the cluster, a topic or a group, summed over all brokers.
-func (c *Client) History(ctx context.Context, on Resource) (answer.History, *errcode.Error) {
-	if err := c.Authorize(Describe, on); err != nil {
+func (m Monitor) History(ctx context.Context, on Resource) (answer.History, *errcode.Error) {
+	if err := m.Authorize(Describe, on); err != nil {
 		return answer.History{}, err
 	}
-	others, unanswered := broker.Survey(ctx, c.broker.Peers(), callHistory, historyArgs{Series: seriesOf(on)})
-	h := history.Sum(c.svc.history.Get(seriesOf(on)), others)
+	others, unanswered := broker.Survey(ctx, m.broker.Peers(), callHistory, historyArgs{Series: seriesOf(on)})
+	h := history.Sum(m.svc.history.Get(seriesOf(on)), others)
 	h.Incomplete = h.Incomplete || len(unanswered) > 0
 	return h, nil
 }

@@ -11,6 +11,21 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
+// Admin carries out administrative requests for a caller. It needs no connection.
+type Admin struct{ *Caller }
+
+// Each area of administration has a type for its handlers. A handler relies on the permission that operations.go names
+// for it, so requests reach it only through Admin.
+type (
+	topicAdmin       struct{ *Caller }
+	bucketAdmin      struct{ *Caller } // key-value and object stores
+	groupAdmin       struct{ *Caller }
+	transactionAdmin struct{ *Caller }
+	userAdmin        struct{ *Caller }
+	clusterAdmin     struct{ *Caller } // brokers and their plugins
+	bridgeAdmin      struct{ *Caller }
+)
+
 // Call is an administrative request with what its front end adds.
 type Call struct {
 	Request request.Admin
@@ -26,25 +41,30 @@ type Call struct {
 // broker that runs the group. That broker authorises the request, carries it out, and audits a change.
 //
 // The answer has the type that the request declares, unless a Forwarder has returned it. operations.go lists the requests.
-func (c *Client) Administer(ctx context.Context, call Call) (any, *errcode.Error) {
-	op := c.operationOf(call.Request)
+func (a Admin) Administer(ctx context.Context, call Call) (any, *errcode.Error) {
+	op := a.operationOf(call.Request)
 	if call.Text == "" {
 		words := request.Words(call.Request)
-		if err := c.svc.CheckWords(words...); err != nil {
+		if err := a.svc.CheckWords(words...); err != nil {
 			return nil, err
 		}
 		call.Text = strings.Join(words, " ")
 	}
 	if op.route != nil {
-		if remote := c.forward(ctx, call, op); remote != nil {
+		if remote := a.forward(ctx, call, op); remote != nil {
 			return remote.Answer, remote.Err
 		}
 	}
-	result, err := c.run(ctx, op)
+	result, err := a.run(ctx, op)
 	if op.isChange {
-		c.audit(cmp.Or(call.Text, fmt.Sprintf("%T", call.Request)), err)
+		a.audit(cmp.Or(call.Text, fmt.Sprintf("%T", call.Request)), err)
 	}
 	return result, err
+}
+
+// Administer calls Admin.Administer as the client's user.
+func (c *Client) Administer(ctx context.Context, call Call) (any, *errcode.Error) {
+	return Admin{&c.Caller}.Administer(ctx, call)
 }
 
 // Do calls Administer, and returns the answer with its type.
@@ -60,12 +80,13 @@ func DoAs[A any](ctx context.Context, c *Client, text string, r request.Answered
 // DoStep authorises a request and carries it out on this broker. It is for a step of a larger request, which is routed
 // and audited as a whole.
 func DoStep[A any](ctx context.Context, c *Client, r request.Answered[A]) (A, *errcode.Error) {
-	return typed[A](c.run(ctx, c.operationOf(r)))
+	a := Admin{&c.Caller}
+	return typed[A](a.run(ctx, a.operationOf(r)))
 }
 
-func (c *Client) run(ctx context.Context, op operation) (any, *errcode.Error) {
+func (a Admin) run(ctx context.Context, op operation) (any, *errcode.Error) {
 	if op.needs != checkedByHandler {
-		if err := c.Authorize(op.needs.action, op.needs.resource); err != nil {
+		if err := a.Authorize(op.needs.action, op.needs.resource); err != nil {
 			return nil, err
 		}
 	}
@@ -98,13 +119,13 @@ func (s *Service) CheckWords(words ...string) *errcode.Error {
 }
 
 // audit calls Audit with the code of err, which may be nil.
-func (c *Client) audit(text string, err *errcode.Error) {
+func (c *Caller) audit(text string, err *errcode.Error) {
 	c.Audit(text, cmp.Or(err, &errcode.Error{}).Code)
 }
 
 // Audit records an administrative request, once there are users. The text must have no secret. failure is empty after a
 // success.
-func (c *Client) Audit(request string, failure errcode.Code) {
+func (c *Caller) Audit(request string, failure errcode.Code) {
 	if c.svc.gate.HasUsers() && failure != errcode.NotAllowed { // that is recorded as a refusal
 		c.svc.gate.Changed(c.User(), c.Address(), request, failure)
 	}

@@ -11,12 +11,12 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-func (c *Client) listTiered(ctx context.Context, _ request.ListTiered) (answer.TieredTopics, *errcode.Error) {
-	list, err := c.broker.Tiering().List(ctx)
+func (a topicAdmin) listTiered(ctx context.Context, _ request.ListTiered) (answer.TieredTopics, *errcode.Error) {
+	list, err := a.broker.Tiering().List(ctx)
 	return list, metadataError(err)
 }
 
-func (c *Client) attach(ctx context.Context, r request.Attach) (answer.TieredTopic, *errcode.Error) {
+func (a topicAdmin) attach(ctx context.Context, r request.Attach) (answer.TieredTopic, *errcode.Error) {
 	needs := []Action{Create}
 	if r.TakesOver {
 		needs = append(needs, Alter)
@@ -24,19 +24,19 @@ func (c *Client) attach(ctx context.Context, r request.Attach) (answer.TieredTop
 	if r.DiscardLocal {
 		needs = append(needs, access.DeleteTopic)
 	}
-	c.AwaitFormed(ctx, MetadataWait)
-	t, err := c.broker.Attachments().Attach(ctx, &r, func(name string, set *setting.Topic) *errcode.Error {
-		if t := c.broker.Topics().Lookup([]byte(name)); r.TakesOver && t != nil && t.Meta.OriginTier != "" { // the history of the copy is deleted
+	a.AwaitFormed(ctx, MetadataWait)
+	t, err := a.broker.Attachments().Attach(ctx, &r, func(name string, set *setting.Topic) *errcode.Error {
+		if t := a.broker.Topics().Lookup([]byte(name)); r.TakesOver && t != nil && t.Meta.OriginTier != "" { // the history of the copy is deleted
 			needs = append(needs, access.DeleteTopic)
 		}
 		for _, action := range needs {
-			if err := c.Authorize(action, Topic(name)); err != nil {
+			if err := a.Authorize(action, Topic(name)); err != nil {
 				return err
 			}
 		}
-		return cmp.Or(c.checkNewName(name), c.check(set, nil))
+		return cmp.Or(a.checkNewName(name), a.checkSubjects(set, nil))
 	})
-	fault := c.concealCollision(metadataError(err), cmp.Or(r.As, r.Source))
+	fault := a.concealCollision(metadataError(err), cmp.Or(r.As, r.Source))
 	if fault != nil && fault.Code == errcode.NameCollision {
 		return t, errcode.New(fault.Code, fault.What, "a topic from object storage keeps its subjects, so change those of the other topic or use another cluster (--as "+
 			"helps only if the name collides)")
@@ -44,11 +44,11 @@ func (c *Client) attach(ctx context.Context, r request.Attach) (answer.TieredTop
 	return t, fault
 }
 
-func (c *Client) releaseTopic(ctx context.Context, r request.Release) (answer.TieredTopic, *errcode.Error) {
-	t, fault := c.topic(Alter, r.Topic)
+func (a topicAdmin) releaseTopic(ctx context.Context, r request.Release) (answer.TieredTopic, *errcode.Error) {
+	t, fault := a.topic(Alter, r.Topic)
 	if fault != nil {
 		return answer.TieredTopic{}, fault
 	}
-	released, err := c.broker.Attachments().Release(ctx, t)
+	released, err := a.broker.Attachments().Release(ctx, t)
 	return released, metadataError(err)
 }

@@ -48,7 +48,7 @@ func Cluster() Resource { return access.Cluster() }
 
 // Authorize is the check that refuses a request. A method calls it before it reads or changes anything, and before it
 // reports that a name is unknown. It allows a pattern only if it allows all names that match.
-func (c *Client) Authorize(action Action, on ...Resource) *errcode.Error {
+func (c *Caller) Authorize(action Action, on ...Resource) *errcode.Error {
 	if err := c.svc.Refusal(c.User(), action, on...); err != nil {
 		return c.refuse(err)
 	}
@@ -56,12 +56,12 @@ func (c *Client) Authorize(action Action, on ...Resource) *errcode.Error {
 }
 
 // May is the check for lists and guesses, which refuse no request.
-func (c *Client) May(action Action, on Resource) bool {
+func (c *Caller) May(action Action, on Resource) bool {
 	return c.svc.users.Load().Decide(c.User(), action, c.svc.deciding(action, on)).Allowed
 }
 
 // IsDenied reports whether a rule denies an action.
-func (c *Client) IsDenied(action Action, on Resource) bool {
+func (c *Caller) IsDenied(action Action, on Resource) bool {
 	d := c.svc.users.Load().Decide(c.User(), action, on)
 	return !d.Allowed && d.Rule != nil
 }
@@ -99,11 +99,11 @@ func (s *Service) StreamTopic(stream string) *broker.Topic {
 
 // AuthorizeFound checks an action on the topic that was found for another name: a stream, or a subject that it records.
 // The refusal names the topic only if the client may describe it.
-func (c *Client) AuthorizeFound(action Action, asked string, t *broker.Topic) *errcode.Error {
+func (c *Caller) AuthorizeFound(action Action, asked string, t *broker.Topic) *errcode.Error {
 	return c.conceal(c.Authorize(action, Topic(t.Meta.Name)), action, asked, t)
 }
 
-func (c *Client) conceal(err *errcode.Error, action Action, asked string, t *broker.Topic) *errcode.Error {
+func (c *Caller) conceal(err *errcode.Error, action Action, asked string, t *broker.Topic) *errcode.Error {
 	if err == nil || c.May(Describe, Topic(t.Meta.Name)) {
 		return err
 	}
@@ -112,7 +112,7 @@ func (c *Client) conceal(err *errcode.Error, action Action, asked string, t *bro
 }
 
 // mention returns the name of a topic for an error about another name.
-func (c *Client) mention(t *broker.Topic) string {
+func (c *Caller) mention(t *broker.Topic) string {
 	if c.May(Describe, Topic(t.Meta.Name)) {
 		return t.Meta.Name
 	}
@@ -120,15 +120,15 @@ func (c *Client) mention(t *broker.Topic) string {
 }
 
 // HidesSettings reports whether the client may describe a topic, but not its settings. Only Kafka's ACLs separate these.
-func (c *Client) HidesSettings(topic string) bool {
+func (c *Caller) HidesSettings(topic string) bool {
 	return !c.May(DescribeSettings, Topic(topic)) && c.May(Describe, Topic(topic))
 }
 
 // layoutSettings are the settings that clients need to write and read a topic.
 var layoutSettings = []string{"partitions", "partitioner", "replicas", "storage", "subjects", "cleanup", "message.bytes"}
 
-func (c *Client) concealSettings(d answer.Topic) answer.Topic {
-	if c.HidesSettings(d.Name) {
+func (a topicAdmin) concealSettings(d answer.Topic) answer.Topic {
+	if a.HidesSettings(d.Name) {
 		d.Ignored = nil
 		maps.DeleteFunc(d.Settings, func(key string, _ any) bool { return !slices.Contains(layoutSettings, key) })
 	}
@@ -139,7 +139,7 @@ func (c *Client) concealSettings(d answer.Topic) answer.Topic {
 const hiddenName = "(hidden)"
 
 // concealCollision removes the other topic from a NAME_COLLISION, unless the client may describe all topics.
-func (c *Client) concealCollision(err *errcode.Error, name string) *errcode.Error {
+func (c *Caller) concealCollision(err *errcode.Error, name string) *errcode.Error {
 	if err == nil || err.Code != errcode.NameCollision || c.May(Describe, Topic(">")) {
 		return err
 	}
@@ -175,7 +175,7 @@ func memberNeeds(name string, isQueue bool) []Resource {
 
 // authorizeQueue checks the topic in the name of a group, if a queue or consumer of that topic uses the group. With
 // reserved, it also does for a group that does not exist: in our own protocol, such names are those of queues.
-func (c *Client) authorizeQueue(ctx context.Context, name string, reserved bool) *errcode.Error {
+func (c *Caller) authorizeQueue(ctx context.Context, name string, reserved bool) *errcode.Error {
 	pattern, _, scoped := strings.Cut(name, ":")
 	if !scoped || c.May(Consume, Topic(pattern)) {
 		return nil

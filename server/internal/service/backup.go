@@ -20,51 +20,58 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
+// backupAdmin makes and restores backups. Its requests do not pass Admin, so it authorises and audits them itself.
+type backupAdmin struct{ *Caller }
+
 // mayBackUp refuses a client that is no administrator. A backup has the users' verifiers, and must never lack what a
 // rule hides. A restore sets owners and rules.
-func (c *Client) mayBackUp() *errcode.Error {
-	switch name := c.User(); {
-	case c.svc.users.Load().IsAdmin(name):
+func (a backupAdmin) mayBackUp() *errcode.Error {
+	switch name := a.User(); {
+	case a.svc.users.Load().IsAdmin(name):
 		return nil
 	case name == "":
-		return c.refuse(access.ErrNoLogin)
+		return a.refuse(access.ErrNoLogin)
 	default:
-		return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is not an administrator, and may not make or restore backups", name), "ask an administrator"))
+		return a.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is not an administrator, and may not make or restore backups", name), "ask an administrator"))
 	}
 }
 
 // Backup returns a part of a backup.
 func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Error) {
-	if err := c.mayBackUp(); err != nil {
+	return backupAdmin{&c.Caller}.backUp(ctx, r)
+}
+
+func (a backupAdmin) backUp(ctx context.Context, r request.Backup) (any, *errcode.Error) {
+	if err := a.mayBackUp(); err != nil {
 		return nil, err
 	}
 	switch r.Word {
 	case "GROUP":
-		return c.exportGroup(ctx, r.Group)
+		return a.exportGroup(ctx, r.Group)
 	case "TOPICS":
-		all, err := c.broker.Backups().Topics(ctx, r)
+		all, err := a.broker.Backups().Topics(ctx, r)
 		for i := range all.Topics {
-			translateFlowOwners(&all.Topics[i].Bridging, c.svc.users.Load().Export)
+			translateFlowOwners(&all.Topics[i].Bridging, a.svc.users.Load().Export)
 		}
 		return all, metadataError(err)
 	case "LOG":
-		l, err := c.broker.Backups().Log(ctx, r.TopicID, r.Partition)
-		if t := c.broker.Topics().ByID(r.TopicID); t != nil && t.Set.Stream.Config.Schedules {
-			c.svc.exportAuthors(&l.Schedules)
+		l, err := a.broker.Backups().Log(ctx, r.TopicID, r.Partition)
+		if t := a.broker.Topics().ByID(r.TopicID); t != nil && t.Set.Stream.Config.Schedules {
+			a.svc.exportAuthors(&l.Schedules)
 		}
 		return l, err
 	case "READ":
-		return c.broker.Backups().Read(ctx, r.TopicID, r.Partition, r.From)
+		return a.broker.Backups().Read(ctx, r.TopicID, r.Partition, r.From)
 	}
-	list, err := c.backupList(ctx)
-	c.audit("BACKUP LIST", metadataError(err))
+	list, err := a.backupList(ctx)
+	a.audit("BACKUP LIST", metadataError(err))
 	return list, metadataError(err)
 }
 
 // backupList reads the metadata store, because a broker's own view may lag or lack a group that it cannot serve.
-func (c *Client) backupList(ctx context.Context) (backup.List, error) {
-	list := backup.List{Cluster: c.svc.opt.Cluster, Groups: []string{}, Users: []json.RawMessage{}}
-	store, err := c.broker.Metadata(ctx)
+func (a backupAdmin) backupList(ctx context.Context) (backup.List, error) {
+	list := backup.List{Cluster: a.svc.opt.Cluster, Groups: []string{}, Users: []json.RawMessage{}}
+	store, err := a.broker.Metadata(ctx)
 	if err != nil {
 		return list, err
 	}
@@ -91,7 +98,8 @@ func (c *Client) backupList(ctx context.Context) (backup.List, error) {
 
 // Restore carries out a step of a restore. Each may be repeated after an unknown outcome.
 func (c *Client) Restore(ctx context.Context, r request.Restore) (any, *errcode.Error) {
-	if err := c.mayBackUp(); err != nil {
+	a := backupAdmin{&c.Caller}
+	if err := a.mayBackUp(); err != nil {
 		return nil, err
 	}
 	if r.Held > 0 || r.Word == "PART" || c.held != nil {
@@ -101,64 +109,70 @@ func (c *Client) Restore(ctx context.Context, r request.Restore) (any, *errcode.
 			return nil, err
 		}
 	}
-	switch r.Word {
-	case "PART":
+	if r.Word == "PART" {
 		c.held = r.Body
 		return "", nil
+	}
+	return a.restore(ctx, r)
+}
+
+// restore carries out a step whose body is complete. mayBackUp must have allowed it.
+func (a backupAdmin) restore(ctx context.Context, r request.Restore) (any, *errcode.Error) {
+	switch r.Word {
 	case "WRITE":
 		w, err := r.Batches()
 		if err != nil {
 			return nil, err
 		}
-		return "", c.broker.Restores().Write(ctx, &w)
+		return "", a.broker.Restores().Write(ctx, &w)
 	case "CHECK":
-		return c.checkRestore(ctx, &r)
+		return a.checkRestore(ctx, &r)
 	case "BEGIN", "END":
-		return c.restoreTopic(ctx, &r)
+		return a.restoreTopic(ctx, &r)
 	case "GROUP":
-		return c.restoreGroup(ctx, &r)
+		return a.restoreGroup(ctx, &r)
 	case "USERS":
-		return c.restoreUsers(ctx, &r)
+		return a.restoreUsers(ctx, &r)
 	}
 	return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("RESTORE %q is not known", r.Word), "HELP RESTORE lists the steps")
 }
 
 // checkRestore finds what would stop a restore, before anything is changed.
-func (c *Client) checkRestore(ctx context.Context, r *request.Restore) (any, *errcode.Error) {
+func (a backupAdmin) checkRestore(ctx context.Context, r *request.Restore) (any, *errcode.Error) {
 	var plan backup.RestorePlan
 	if err := r.Decode(&plan); err != nil {
 		return nil, err
 	}
-	if err := c.checkPlan(ctx, &plan); err != nil || plan.Level == 0 && !plan.Warn {
+	if err := a.checkPlan(ctx, &plan); err != nil || plan.Level == 0 && !plan.Warn {
 		return "", err
 	}
 	result := backup.RestoreCheck{Level: broker.Level8}
 	for i := range plan.Topics {
-		if set, _ := c.restoredSettings(&plan.Topics[i]); plan.Warn { // checkPlan has accepted the settings
-			result.Warnings = append(result.Warnings, c.broker.Restores().Warnings(ctx, &plan.Topics[i], &set)...)
+		if set, _ := a.restoredSettings(&plan.Topics[i]); plan.Warn { // checkPlan has accepted the settings
+			result.Warnings = append(result.Warnings, a.broker.Restores().Warnings(ctx, &plan.Topics[i], &set)...)
 		}
 	}
-	return result, c.broker.Levels().Check(plan.Level, "this backup")
+	return result, a.broker.Levels().Check(plan.Level, "this backup")
 }
 
-func (c *Client) checkPlan(ctx context.Context, plan *backup.RestorePlan) *errcode.Error {
+func (a backupAdmin) checkPlan(ctx context.Context, plan *backup.RestorePlan) *errcode.Error {
 	for i := range plan.Topics {
-		set, err := c.restoredSettings(&plan.Topics[i])
+		set, err := a.restoredSettings(&plan.Topics[i])
 		if err == nil {
-			err = metadataError(c.broker.Restores().Check(ctx, &plan.Topics[i], set))
+			err = metadataError(a.broker.Restores().Check(ctx, &plan.Topics[i], set))
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if _, err := c.restoredUsers(plan.Users); err != nil {
+	if _, err := a.restoredUsers(plan.Users); err != nil {
 		return err
 	}
-	return metadataError(c.broker.Restores().CheckBrokers(ctx))
+	return metadataError(a.broker.Restores().CheckBrokers(ctx))
 }
 
 // restoredSettings returns the settings of a topic in a backup, if this server accepts them.
-func (c *Client) restoredSettings(t *backup.RestoreTopic) (setting.Topic, *errcode.Error) {
+func (a backupAdmin) restoredSettings(t *backup.RestoreTopic) (setting.Topic, *errcode.Error) {
 	if err := address.ValidTopic(t.Name); err != nil {
 		return setting.Topic{}, errcode.From(err, errcode.BadName)
 	}
@@ -169,7 +183,7 @@ func (c *Client) restoredSettings(t *backup.RestoreTopic) (setting.Topic, *errco
 	set.Restoring = false
 	fault := metadataError(err)
 	if fault == nil {
-		fault = cmp.Or(c.checkStored(t.Name), c.check(&set, nil))
+		fault = cmp.Or(a.checkStored(t.Name), a.checkSubjects(&set, nil))
 	}
 	if fault != nil {
 		return set, errcode.New(fault.Code, fmt.Sprintf("topic %s: %s", request.Clip(t.Name), fault.What), fault.Hint)
@@ -177,25 +191,25 @@ func (c *Client) restoredSettings(t *backup.RestoreTopic) (setting.Topic, *errco
 	return set, nil
 }
 
-func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup.RestoreProgress, fault *errcode.Error) {
+func (a backupAdmin) restoreTopic(ctx context.Context, r *request.Restore) (s backup.RestoreProgress, fault *errcode.Error) {
 	var t backup.RestoreTopic
 	fault = r.Decode(&t)
 	if fault != nil {
 		return s, fault
 	}
-	defer func() { c.auditRestore(r, t.Name, fault) }()
-	set, fault := c.restoredSettings(&t)
+	defer func() { a.auditRestore(r, t.Name, fault) }()
+	set, fault := a.restoredSettings(&t)
 	if fault != nil {
 		return s, fault
 	}
-	translateFlowOwners(&t.Bridging, c.svc.users.Load().Adopt) // without its position, an import would leave a gap
+	translateFlowOwners(&t.Bridging, a.svc.users.Load().Adopt) // without its position, an import would leave a gap
 	losesSchedules := t.VoidUnknownSchedules()
 	for i := range t.Logs {
-		c.svc.adoptAuthors(&t.Logs[i].Schedules)
+		a.svc.adoptAuthors(&t.Logs[i].Schedules)
 	}
-	step := c.broker.Restores().Begin
+	step := a.broker.Restores().Begin
 	if r.Word == "END" {
-		step = c.broker.Restores().End
+		step = a.broker.Restores().End
 	}
 	s, err := step(ctx, &t, set)
 	if losesSchedules && r.Word == "END" {
@@ -204,29 +218,29 @@ func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup
 	return s, metadataError(err)
 }
 
-func (c *Client) restoreGroup(ctx context.Context, r *request.Restore) (result backup.RestoreGroup, fault *errcode.Error) {
+func (a backupAdmin) restoreGroup(ctx context.Context, r *request.Restore) (result backup.RestoreGroup, fault *errcode.Error) {
 	var g backup.Group
 	fault = r.Decode(&g)
 	if fault == nil {
 		fault = group.CheckName(g.Name)
 	}
 	if fault == nil {
-		if g.Cluster != c.svc.ClusterID() {
-			translateOwners(&g, c.svc.users.Load().Adopt)
+		if g.Cluster != a.svc.ClusterID() {
+			translateOwners(&g, a.svc.users.Load().Adopt)
 		}
-		result, fault = c.svc.opt.Groups.Import(ctx, &g)
-		c.auditRestore(r, g.Name, fault)
+		result, fault = a.svc.opt.Groups.Import(ctx, &g)
+		a.auditRestore(r, g.Name, fault)
 	}
 	return result, fault
 }
 
-func (c *Client) auditRestore(r *request.Restore, what string, fault *errcode.Error) {
-	c.audit("RESTORE "+r.Word+" "+request.Clip(what), fault)
+func (a backupAdmin) auditRestore(r *request.Restore, what string, fault *errcode.Error) {
+	a.audit("RESTORE "+r.Word+" "+request.Clip(what), fault)
 }
 
 // restoredUsers parses the users of a backup, and applies the rules for a first user. Administrators with a login come
 // first.
-func (c *Client) restoredUsers(texts []json.RawMessage) (all []*access.User, _ *errcode.Error) {
+func (a backupAdmin) restoredUsers(texts []json.RawMessage) (all []*access.User, _ *errcode.Error) {
 	for _, text := range texts {
 		u := new(access.User)
 		if json.Unmarshal(backup.UnwrapUser(text), u) != nil {
@@ -245,13 +259,13 @@ func (c *Client) restoredUsers(texts []json.RawMessage) (all []*access.User, _ *
 		return nil, nil
 	}
 	first := all[0].Name
-	if anonymous := c.svc.gate.Anonymous(); slices.ContainsFunc(all, func(u *access.User) bool { return u.Name == anonymous }) {
+	if anonymous := a.svc.gate.Anonymous(); slices.ContainsFunc(all, func(u *access.User) bool { return u.Name == anonymous }) {
 		first = anonymous
 	}
-	if err := c.checkFirstUser(c.svc.users.Load(), first); err != nil {
+	if err := a.checkFirstUser(a.svc.users.Load(), first); err != nil {
 		return nil, errcode.New(err.Code, "the backup has users, and "+err.What, err.Hint+"; --no-users leaves the users out")
 	}
-	return all, checkSharedDenials(c.svc.users.Load(), all)
+	return all, checkSharedDenials(a.svc.users.Load(), all)
 }
 
 // keptHolder returns what a restore must not replace, or nil. The rules for all users are part of each user's rights, so
@@ -280,27 +294,27 @@ func checkSharedDenials(users *access.Set, restored []*access.User) *errcode.Err
 }
 
 // restoreUsers adds the users that do not exist. It is one request, because the first user ends a session without a login.
-func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result backup.RestoreUsers, fault *errcode.Error) {
+func (a backupAdmin) restoreUsers(ctx context.Context, r *request.Restore) (result backup.RestoreUsers, fault *errcode.Error) {
 	var plan backup.RestorePlan
 	fault = r.Decode(&plan)
 	if fault != nil {
 		return result, fault
 	}
-	all, fault := c.restoredUsers(plan.Users)
+	all, fault := a.restoredUsers(plan.Users)
 	if fault != nil {
 		return result, fault
 	}
-	defer func() { c.auditRestore(r, strconv.Itoa(result.Added), fault) }()
-	defer c.svc.applyUsers()
-	result.First = c.svc.users.Load().IsEmpty()
+	defer func() { a.auditRestore(r, strconv.Itoa(result.Added), fault) }()
+	defer a.svc.applyUsers()
+	result.First = a.svc.users.Load().IsEmpty()
 	if result.First {
-		c.svc.applying.Lock() // the session must last until it has its answer
-		defer c.svc.applying.Unlock()
+		a.svc.applying.Lock() // the session must last until it has its answer
+		defer a.svc.applying.Unlock()
 	}
 	for _, u := range all {
 		var existing *access.User
-		err := c.broker.Users().Change(ctx, u.Name, func(newest *access.Set) (*access.User, *errcode.Error) {
-			if err := c.needAdmin(newest, ""); err != nil && (result.Added == 0 || !result.First) { // another client has added the first user
+		err := a.broker.Users().Change(ctx, u.Name, func(newest *access.Set) (*access.User, *errcode.Error) {
+			if err := a.needAdmin(newest, ""); err != nil && (result.Added == 0 || !result.First) { // another client has added the first user
 				return nil, err
 			}
 			existing = keptHolder(newest, u.Name)
@@ -308,7 +322,7 @@ func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result b
 				return nil, errcode.New(errcode.UserExists, "it exists", "")
 			}
 			if u.ID != "" {
-				return u, c.broker.Levels().Prepare(broker.Level7, userIDFeature)
+				return u, a.broker.Levels().Prepare(broker.Level7, userIDFeature)
 			}
 			return u, nil
 		})

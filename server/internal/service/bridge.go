@@ -14,19 +14,19 @@ import (
 )
 
 // listBridges returns all bridges in the order of the configuration.
-func (c *Client) listBridges(ctx context.Context, _ request.ListBridges) (answer.Bridges, *errcode.Error) {
+func (a bridgeAdmin) listBridges(ctx context.Context, _ request.ListBridges) (answer.Bridges, *errcode.Error) {
 	list := answer.Bridges{Bridges: []answer.Bridge{}}
-	if c.svc.opt.Bridges == nil {
+	if a.svc.opt.Bridges == nil {
 		return list, nil
 	}
-	for _, b := range c.svc.opt.Bridges(ctx) {
+	for _, b := range a.svc.opt.Bridges(ctx) {
 		list.Bridges = append(list.Bridges, describeBridge(b))
 	}
 	return list, nil
 }
 
-func (c *Client) bridgeInfo(ctx context.Context, r request.BridgeInfo) (answer.Bridge, *errcode.Error) {
-	list, err := c.listBridges(ctx, request.ListBridges{})
+func (a bridgeAdmin) bridgeInfo(ctx context.Context, r request.BridgeInfo) (answer.Bridge, *errcode.Error) {
+	list, err := a.listBridges(ctx, request.ListBridges{})
 	for _, b := range list.Bridges {
 		if b.Name == r.Name {
 			return b, nil

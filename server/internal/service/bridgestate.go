@@ -14,7 +14,7 @@ import (
 )
 
 // flowOwner returns the owner of the imports and exports that the client can see and change.
-func (c *Client) flowOwner() string {
+func (c *Caller) flowOwner() string {
 	user := c.User()
 	if user == access.Local || c.svc.users.Load().IsAdmin(user) {
 		return ""
@@ -31,13 +31,13 @@ func translateFlowOwners(t *bridging.Topic, translate func(reference string) str
 }
 
 // flowState returns what a topic keeps for an import or export of the client's user.
-func (c *Client) flowState(ctx context.Context, r request.FlowState) (bridging.State, *errcode.Error) {
-	t, fault := c.topic(Describe, r.Topic)
+func (a bridgeAdmin) flowState(ctx context.Context, r request.FlowState) (bridging.State, *errcode.Error) {
+	t, fault := a.topic(Describe, r.Topic)
 	if fault != nil {
 		return bridging.State{}, fault
 	}
 	state := bridging.State{TopicID: t.Meta.ID, Clusters: t.Meta.Bridging.Clusters, Schedules: t.Set.Stream.Config.Schedules}
-	state.Flow, _ = t.Meta.Bridging.Find(c.flowOwner(), r.Name)
+	state.Flow, _ = t.Meta.Bridging.Find(a.flowOwner(), r.Name)
 	if state.Import == nil {
 		return state, nil
 	}
@@ -66,34 +66,34 @@ func progressOfOthers(ctx context.Context, t *broker.Topic, own bridging.Flow) (
 }
 
 // storeFlow changes that state, and returns the new one.
-func (c *Client) storeFlow(ctx context.Context, r request.StoreFlow) (bridging.State, *errcode.Error) {
+func (a bridgeAdmin) storeFlow(ctx context.Context, r request.StoreFlow) (bridging.State, *errcode.Error) {
 	action := Produce
 	if r.Export != nil {
 		action = Consume
 	}
-	t, fault := c.topic(action, r.Topic)
+	t, fault := a.topic(action, r.Topic)
 	if fault != nil {
 		return bridging.State{}, fault
 	}
-	r.Owner = c.flowOwner()
-	err := c.broker.StoreFlow(ctx, t, r.Change)
+	r.Owner = a.flowOwner()
+	err := a.broker.StoreFlow(ctx, t, r.Change)
 	if err != nil {
 		return bridging.State{}, metadataError(err)
 	}
-	return c.flowState(ctx, request.FlowState{Topic: r.Topic, Name: r.Name})
+	return a.flowState(ctx, request.FlowState{Topic: r.Topic, Name: r.Name})
 }
 
 // restoredTopics returns the topics that an import of the client's user has to complete after a restore.
-func (c *Client) restoredTopics(_ context.Context, r request.RestoredTopics) (bridging.Restored, *errcode.Error) {
-	list := bridging.Restored{Topics: []string{}, Digests: c.broker.Levels().Check(broker.Level8, "") == nil}
-	owner := c.flowOwner()
-	for _, t := range c.broker.Topics().All() {
+func (a bridgeAdmin) restoredTopics(_ context.Context, r request.RestoredTopics) (bridging.Restored, *errcode.Error) {
+	list := bridging.Restored{Topics: []string{}, Digests: a.broker.Levels().Check(broker.Level8, "") == nil}
+	owner := a.flowOwner()
+	for _, t := range a.broker.Topics().All() {
 		f, _ := t.Meta.Bridging.Find(owner, r.Name)
-		if f.Import != nil && f.Import.Restored && c.May(Describe, Topic(t.Meta.Name)) {
+		if f.Import != nil && f.Import.Restored && a.May(Describe, Topic(t.Meta.Name)) {
 			list.Topics = append(list.Topics, t.Meta.Name)
 		}
 	}
-	return list, c.broker.Levels().Check(broker.Level7, broker.BridgeState)
+	return list, a.broker.Levels().Check(broker.Level7, broker.BridgeState)
 }
 
 // checkImport refuses the producer id of another user's import. With it, a client could move that import's position.

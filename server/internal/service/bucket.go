@@ -21,11 +21,11 @@ const (
 	bucketAnswerBytes = 128 << 10
 )
 
-func (c *Client) listBuckets(_ context.Context, _ request.ListBuckets) (answer.Buckets, *errcode.Error) {
+func (a bucketAdmin) listBuckets(_ context.Context, _ request.ListBuckets) (answer.Buckets, *errcode.Error) {
 	all := []answer.Bucket{}
-	for _, t := range c.visibleTopics() {
+	for _, t := range a.visibleTopics() {
 		if b, ok := natsbucket.Of(t.Meta.Name, t.Set.Subjects); ok {
-			if !c.HidesSettings(b.Topic) {
+			if !a.HidesSettings(b.Topic) {
 				b.History = max(t.Set.Stream.Config.PerSubject, 0)
 			}
 			all = append(all, b)
@@ -34,9 +34,9 @@ func (c *Client) listBuckets(_ context.Context, _ request.ListBuckets) (answer.B
 	return answer.Buckets{Buckets: all}, nil
 }
 
-func (c *Client) listKeys(ctx context.Context, r request.ListKeys) (answer.Entries, *errcode.Error) {
+func (a bucketAdmin) listKeys(ctx context.Context, r request.ListKeys) (answer.Entries, *errcode.Error) {
 	all := answer.Entries{Entries: []answer.Entry{}}
-	log, err := c.openBucket(ctx, natsbucket.Keys(r.Bucket))
+	log, err := a.openBucket(ctx, natsbucket.Keys(r.Bucket))
 	if err != nil {
 		return all, err
 	}
@@ -52,8 +52,8 @@ func (c *Client) listKeys(ctx context.Context, r request.ListKeys) (answer.Entri
 	return all, err
 }
 
-func (c *Client) getKey(ctx context.Context, r request.GetKey) (answer.Entry, *errcode.Error) {
-	log, err := c.openBucket(ctx, natsbucket.Keys(r.Bucket))
+func (a bucketAdmin) getKey(ctx context.Context, r request.GetKey) (answer.Entry, *errcode.Error) {
+	log, err := a.openBucket(ctx, natsbucket.Keys(r.Bucket))
 	if err != nil {
 		return answer.Entry{}, err
 	}
@@ -73,8 +73,8 @@ func (c *Client) getKey(ctx context.Context, r request.GetKey) (answer.Entry, *e
 	return natsbucket.EntryOf(r.Key, at, found, math.MaxInt), nil
 }
 
-func (c *Client) keyHistory(ctx context.Context, r request.KeyHistory) (all answer.Entries, _ *errcode.Error) {
-	log, err := c.openBucket(ctx, natsbucket.Keys(r.Bucket))
+func (a bucketAdmin) keyHistory(ctx context.Context, r request.KeyHistory) (all answer.Entries, _ *errcode.Error) {
+	log, err := a.openBucket(ctx, natsbucket.Keys(r.Bucket))
 	if err != nil {
 		return all, err
 	}
@@ -98,9 +98,9 @@ func (c *Client) keyHistory(ctx context.Context, r request.KeyHistory) (all answ
 	return all, nil
 }
 
-func (c *Client) listFiles(ctx context.Context, r request.ListFiles) (answer.Files, *errcode.Error) {
+func (a bucketAdmin) listFiles(ctx context.Context, r request.ListFiles) (answer.Files, *errcode.Error) {
 	all := answer.Files{Files: []answer.File{}}
-	log, err := c.openBucket(ctx, natsbucket.Files(r.Bucket))
+	log, err := a.openBucket(ctx, natsbucket.Files(r.Bucket))
 	if err != nil {
 		return all, err
 	}
@@ -116,9 +116,9 @@ func (c *Client) listFiles(ctx context.Context, r request.ListFiles) (answer.Fil
 	return all, err
 }
 
-func (c *Client) readFile(ctx context.Context, r request.ReadFile) (answer.FilePart, *errcode.Error) {
+func (a bucketAdmin) readFile(ctx context.Context, r request.ReadFile) (answer.FilePart, *errcode.Error) {
 	part := answer.FilePart{Next: r.From}
-	log, err := c.openBucket(ctx, natsbucket.Files(r.Bucket))
+	log, err := a.openBucket(ctx, natsbucket.Files(r.Bucket))
 	if err != nil {
 		return part, err
 	}

@@ -37,11 +37,11 @@ type bucketLog struct {
 }
 
 // openBucket returns a log that has all acknowledged writes.
-func (c *Client) openBucket(ctx context.Context, b answer.Bucket) (*bucketLog, *errcode.Error) {
-	if err := c.broker.Topics().CheckRestoring(b.Topic); err != nil {
+func (a bucketAdmin) openBucket(ctx context.Context, b answer.Bucket) (*bucketLog, *errcode.Error) {
+	if err := a.broker.Topics().CheckRestoring(b.Topic); err != nil {
 		return nil, err
 	}
-	t := c.broker.Topics().Lookup([]byte(b.Topic))
+	t := a.broker.Topics().Lookup([]byte(b.Topic))
 	exists := false
 	if t != nil {
 		_, exists = natsbucket.Of(b.Topic, t.Set.Subjects)
@@ -56,7 +56,7 @@ func (c *Client) openBucket(ctx context.Context, b answer.Bucket) (*bucketLog, *
 	if err != nil {
 		return nil, err
 	}
-	l := &bucketLog{Bucket: b, log: p, index: c.svc.opt.Subjects.Of(p), cursor: cursor.New(p, 0), asksLeader: t.Set.IsExact() && !p.IsRemote()}
+	l := &bucketLog{Bucket: b, log: p, index: a.svc.opt.Subjects.Of(p), cursor: cursor.New(p, 0), asksLeader: t.Set.IsExact() && !p.IsRemote()}
 	return l, p.Refresh(ctx)
 }
 

@@ -12,16 +12,29 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
 
-// Client is one connection or HTTP request. One goroutine at a time may publish, batch acknowledgements, fetch, subscribe
-// or set the dialect. The other methods are safe for concurrent use.
-type Client struct {
+// Caller is the user and the address from which requests come. It checks permissions, looks up what the user may see,
+// and writes the audit log. It has no routes, buffers or other state of a connection, and is safe for concurrent use.
+type Caller struct {
 	svc        *Service
 	broker     *broker.Broker
 	user       atomic.Pointer[string] // empty: anonymous
 	address    atomic.Pointer[string] // for the audit log; may be nil
 	byPassword atomic.Bool            // it has logged in with the user's password
 	local      string                 // see SetLocalAddress
-	hooks      Hooks                  // may be nil
+}
+
+// NewCaller returns a caller without a connection. An empty user is anonymous.
+func (s *Service) NewCaller(user string) *Caller {
+	c := &Caller{svc: s, broker: s.opt.Broker}
+	c.user.Store(&user)
+	return c
+}
+
+// Client is one connection or HTTP request. One goroutine at a time may publish, batch acknowledgements, fetch, subscribe
+// or set the dialect. The other methods are safe for concurrent use.
+type Client struct {
+	Caller
+	hooks Hooks // may be nil
 
 	dialect     Dialect
 	routes      routeCache
@@ -53,28 +66,28 @@ type Dialect struct {
 
 // NewClient returns a client, which needs no closing. An empty user is anonymous, and hooks may be nil.
 func (s *Service) NewClient(user string, hooks Hooks) *Client {
-	c := &Client{svc: s, broker: s.opt.Broker, hooks: hooks}
+	c := &Client{Caller: Caller{svc: s, broker: s.opt.Broker}, hooks: hooks}
 	c.user.Store(&user)
 	return c
 }
 
 // User returns the name of the client's user, which is empty if it is anonymous and no setting names a user for that.
-func (c *Client) User() string { return cmp.Or(c.login(), c.svc.gate.Anonymous()) }
+func (c *Caller) User() string { return cmp.Or(c.login(), c.svc.gate.Anonymous()) }
 
 // login returns the user as which the client has logged in, or "".
-func (c *Client) login() string { return *c.user.Load() }
+func (c *Caller) login() string { return *c.user.Load() }
 
 // Address returns where the client is, or "".
-func (c *Client) Address() string { return *cmp.Or(c.address.Load(), new("")) }
+func (c *Caller) Address() string { return *cmp.Or(c.address.Load(), new("")) }
 
 // SetAddress says where the client is.
-func (c *Client) SetAddress(address string) { c.address.Store(&address) }
+func (c *Caller) SetAddress(address string) { c.address.Store(&address) }
 
 // SetLocalAddress says where the client reaches this broker's port for clients. Call it before the first request.
-func (c *Client) SetLocalAddress(address string) { c.local = address }
+func (c *Caller) SetLocalAddress(address string) { c.local = address }
 
 // BrokerAddress returns the address of this broker to report to the client.
-func (c *Client) BrokerAddress() (host string, port int) {
+func (c *Caller) BrokerAddress() (host string, port int) {
 	host, digits, _ := net.SplitHostPort(cmp.Or(c.svc.opt.Advertise, c.local)) // of a listener, or checked with the configuration
 	port, _ = strconv.Atoi(digits)
 	return host, port
@@ -94,6 +107,6 @@ func (c *Client) SetDialect(d Dialect) {
 }
 
 // coordinatorOf returns this broker's coordinator for a group, for one request or membership.
-func (c *Client) coordinatorOf(group string) *coordinator.Coordinator {
+func (c *Caller) coordinatorOf(group string) *coordinator.Coordinator {
 	return c.svc.opt.Groups.Known(group).Current()
 }

@@ -38,9 +38,9 @@ func splitAddress(address string) (host string, port int) {
 // listedMax limits each list of partitions.
 const listedMax = 1000
 
-func (c *Client) clusterInfo(ctx context.Context, _ request.ClusterInfo) (answer.Cluster, *errcode.Error) {
-	host, port := c.BrokerAddress()
-	return c.svc.describeCluster(ctx, host, port), nil
+func (a clusterAdmin) clusterInfo(ctx context.Context, _ request.ClusterInfo) (answer.Cluster, *errcode.Error) {
+	host, port := a.BrokerAddress()
+	return a.svc.describeCluster(ctx, host, port), nil
 }
 
 func (s *Service) describeCluster(ctx context.Context, host string, port int) answer.Cluster {

@@ -46,7 +46,7 @@ var errMetadataAway = errcode.New(errcode.MetadataUnavailable, "nothing can be c
 var ErrForming = broker.ErrForming
 
 // AwaitFormed waits at most for limit until ErrForming has ended, and reports whether it has.
-func (c *Client) AwaitFormed(ctx context.Context, limit time.Duration) bool {
+func (c *Caller) AwaitFormed(ctx context.Context, limit time.Duration) bool {
 	return c.broker.Peers().AwaitFormed(ctx, limit)
 }
 

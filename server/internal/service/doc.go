@@ -2,9 +2,18 @@
 // groups and brokers. It serves every protocol. A front end parses a request, calls a method of Client, and encodes the
 // result or the *errcode.Error.
 //
-// Administration has one entry, Client.Administer. Each other method of Client passes the names in its request to
-// Authorize. Methods for records return a handle, such as a Route, a cursor or a membership, so that no check runs per
-// record. Package streams has the rules of JetStream.
+// Administration has one entry, Admin.Administer. Each other request passes its names to Authorize. Methods for records
+// return a handle, such as a Route, a cursor or a membership, so that no check runs per record. Package streams has
+// the rules of JetStream.
+//
+// # Types
+//
+// A Caller is a user with an address, and has the permission checks and the audit log. These types act for a Caller:
+//
+//   - Client adds the state of a connection, with which it publishes, reads and joins groups.
+//   - Admin routes, authorises and audits administrative requests. topicAdmin, groupAdmin and others have the handlers.
+//   - Monitor reports numbers and findings.
+//   - Staged is a transaction in memory, which Holder.Begin starts. GroupStager passes its changes to groups.
 //
 // # From the log to a reader
 //

@@ -10,11 +10,11 @@ import (
 )
 
 // elect gives a partition a leader that is not in sync.
-func (c *Client) elect(ctx context.Context, r request.Elect) (answer.Election, *errcode.Error) {
-	t := c.broker.Groups().Topic()
+func (a clusterAdmin) elect(ctx context.Context, r request.Elect) (answer.Election, *errcode.Error) {
+	t := a.broker.Groups().Topic()
 	fault := (*errcode.Error)(nil)
 	if t == nil || r.Topic != broker.GroupsTopic {
-		t, fault = c.topic(Alter, r.Topic)
+		t, fault = a.topic(Alter, r.Topic)
 	}
 	if fault == nil && int32(r.Partition) >= t.Meta.Partitions {
 		_, fault = t.Partition(r.Partition)
@@ -22,10 +22,10 @@ func (c *Client) elect(ctx context.Context, r request.Elect) (answer.Election, *
 	if fault != nil {
 		return answer.Election{}, fault
 	}
-	if a, _ := t.Assignment(int(r.Partition)); !a.IsReplicated() && !a.IsInDoubt() && !t.Set.Tier.IsOn {
+	if assigned, _ := t.Assignment(int(r.Partition)); !assigned.IsReplicated() && !assigned.IsInDoubt() && !t.Set.Tier.IsOn {
 		return answer.Election{}, r.SingleReplica()
 	}
-	e, err := c.broker.ElectUnclean(ctx, r.Topic, r.Partition, r.DryRun)
+	e, err := a.broker.ElectUnclean(ctx, r.Topic, r.Partition, r.DryRun)
 	if err != nil {
 		return answer.Election{}, errcode.From(err, errcode.MetadataUnavailable)
 	}
@@ -36,7 +36,7 @@ func (c *Client) elect(ctx context.Context, r request.Elect) (answer.Election, *
 }
 
 // confirm lets retention continue after a recovery of the metadata.
-func (c *Client) confirm(ctx context.Context, _ request.Confirm) (answer.Confirmation, *errcode.Error) {
-	wasPaused, err := c.broker.Confirm(ctx)
+func (a clusterAdmin) confirm(ctx context.Context, _ request.Confirm) (answer.Confirmation, *errcode.Error) {
+	wasPaused, err := a.broker.Confirm(ctx)
 	return answer.Confirmation{WasPaused: wasPaused}, metadataError(err)
 }

@@ -121,6 +121,12 @@ func (w *world) allow(rules ...string) (*service.Client, *access.User) {
 	return w.svc.NewClient(alice.Name, nil), alice
 }
 
+// allowCaller works like allow, and returns a caller without a connection.
+func (w *world) allowCaller(rules ...string) *service.Caller {
+	_, alice := w.allow(rules...)
+	return w.svc.NewCaller(alice.Name)
+}
+
 // must ends the test at an error.
 func (w *world) must(err *errcode.Error) {
 	if w.Helper(); err != nil {

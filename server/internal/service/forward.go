@@ -12,7 +12,7 @@ import (
 
 // Forwarder sends a request about a group to the broker that runs the group, as the same user.
 type Forwarder interface {
-	Forward(ctx context.Context, c *Client, to *GroupBroker, r request.Admin) Forwarded
+	Forward(ctx context.Context, c *Caller, to *GroupBroker, r request.Admin) Forwarded
 }
 
 // Forwarded is the result of a Forwarder.
@@ -46,7 +46,7 @@ type GroupRoute struct {
 }
 
 // FindGroupBroker returns nil if this broker answers.
-func (c *Client) FindGroupBroker(ctx context.Context, route GroupRoute) (*GroupBroker, *errcode.Error) {
+func (c *Caller) FindGroupBroker(ctx context.Context, route GroupRoute) (*GroupBroker, *errcode.Error) {
 	coordPartition, err := c.Locate(ctx, route.Group, route.Creates && group.CheckName(route.Group) == nil)
 	if coordPartition == nil {
 		return nil, err
@@ -65,12 +65,12 @@ func (c *Client) FindGroupBroker(ctx context.Context, route GroupRoute) (*GroupB
 const forwardAttempts = 3
 
 // forward returns nil if this broker carries the request out.
-func (c *Client) forward(ctx context.Context, call Call, op operation) *Forwarded {
+func (a Admin) forward(ctx context.Context, call Call, op operation) *Forwarded {
 	route := *op.route
 	route.Creates = route.Creates && !call.IsForwarded // the client's own broker places a new group
-	forwarder := cmp.Or(call.Forwarder, c.svc.opt.Forwarder)
+	forwarder := cmp.Or(call.Forwarder, a.svc.opt.Forwarder)
 	for attempt := 1; ; attempt++ {
-		to, err := c.FindGroupBroker(ctx, route)
+		to, err := a.FindGroupBroker(ctx, route)
 		switch {
 		case err != nil:
 			return &Forwarded{Err: err}
@@ -79,7 +79,7 @@ func (c *Client) forward(ctx context.Context, call Call, op operation) *Forwarde
 		case call.IsForwarded:
 			return &Forwarded{Err: ErrMoved}
 		}
-		result := forwarder.Forward(ctx, c, to, call.Request)
+		result := forwarder.Forward(ctx, a.Caller, to, call.Request)
 		if result.Progress == Unanswered && op.isChange {
 			result.Err = errcode.Wrap(errcode.StorageUnknown, result.Err.Err, result.Err.What, "the change may or may not have been made; look at the group")
 			return &result

@@ -16,24 +16,24 @@ import (
 )
 
 // listGroups returns the groups that the client may describe.
-func (c *Client) listGroups(ctx context.Context, _ request.ListGroups) (answer.Groups, *errcode.Error) {
-	return c.describable(c.svc.opt.Groups.List(ctx))
+func (a groupAdmin) listGroups(ctx context.Context, _ request.ListGroups) (answer.Groups, *errcode.Error) {
+	return a.describable(a.svc.opt.Groups.List(ctx))
 }
 
 // OwnGroups returns the groups that this broker runs and the client may describe.
-func (c *Client) OwnGroups(ctx context.Context) (answer.Groups, *errcode.Error) {
-	return c.describable(c.svc.opt.Groups.ListOwn(ctx))
+func (m Monitor) OwnGroups(ctx context.Context) (answer.Groups, *errcode.Error) {
+	return m.describable(m.svc.opt.Groups.ListOwn(ctx))
 }
 
-func (c *Client) describable(all []answer.Group, err *errcode.Error) (answer.Groups, *errcode.Error) {
+func (c *Caller) describable(all []answer.Group, err *errcode.Error) (answer.Groups, *errcode.Error) {
 	return answer.Groups{Groups: slices.DeleteFunc(all, func(g answer.Group) bool { return !c.May(Describe, Group(g.Name)) })}, err
 }
 
 // groupInfo returns the settings and members of a group.
-func (c *Client) groupInfo(ctx context.Context, r request.GroupInfo) (answer.GroupInfo, *errcode.Error) {
-	info, err := c.coordinatorOf(r.Name).Info(ctx, r.Name)
-	c.concealTopics(info.MemberList)
-	if topic := info.Settings[deadLetterKey]; topic != "" && c.isHidden(topic) {
+func (a groupAdmin) groupInfo(ctx context.Context, r request.GroupInfo) (answer.GroupInfo, *errcode.Error) {
+	info, err := a.coordinatorOf(r.Name).Info(ctx, r.Name)
+	a.concealTopics(info.MemberList)
+	if topic := info.Settings[deadLetterKey]; topic != "" && a.isHidden(topic) {
 		info.Settings[deadLetterKey] = hiddenName
 		if info.Records != nil && info.Records.DeadLetterError != "" {
 			info.Records.DeadLetterError = hiddenName
@@ -42,42 +42,42 @@ func (c *Client) groupInfo(ctx context.Context, r request.GroupInfo) (answer.Gro
 	return info, err
 }
 
-func (c *Client) isHidden(topic string) bool { return !c.May(Describe, Topic(topic)) }
+func (c *Caller) isHidden(topic string) bool { return !c.May(Describe, Topic(topic)) }
 
 // concealTopics removes the topics of members that the client may not describe.
-func (c *Client) concealTopics(members []answer.MemberInfo) {
+func (a groupAdmin) concealTopics(members []answer.MemberInfo) {
 	for i := range members {
-		members[i].Topics = slices.DeleteFunc(slices.Clone(members[i].Topics), c.isHidden)
+		members[i].Topics = slices.DeleteFunc(slices.Clone(members[i].Topics), a.isHidden)
 	}
 }
 
 // groupLag returns how far a group is behind.
-func (c *Client) groupLag(ctx context.Context, r request.GroupLag) (answer.Lag, *errcode.Error) {
-	lag, err := c.coordinatorOf(r.Name).Lag(ctx, r.Name)
-	c.concealTopics(lag.MemberList)
-	lag.Partitions = slices.DeleteFunc(lag.Partitions, func(p answer.PartitionLag) bool { return c.isHidden(p.Topic) })
+func (a groupAdmin) groupLag(ctx context.Context, r request.GroupLag) (answer.Lag, *errcode.Error) {
+	lag, err := a.coordinatorOf(r.Name).Lag(ctx, r.Name)
+	a.concealTopics(lag.MemberList)
+	lag.Partitions = slices.DeleteFunc(lag.Partitions, func(p answer.PartitionLag) bool { return a.isHidden(p.Topic) })
 	return lag, err
 }
 
 // committed returns the positions of a group.
-func (c *Client) committed(ctx context.Context, r request.Committed) (answer.Positions, *errcode.Error) {
-	all, err := c.coordinatorOf(r.Name).Positions(ctx, r.Name, r.Topic)
-	all.Partitions = slices.DeleteFunc(all.Partitions, func(p answer.PartitionPosition) bool { return c.isHidden(p.Topic) })
+func (a groupAdmin) committed(ctx context.Context, r request.Committed) (answer.Positions, *errcode.Error) {
+	all, err := a.coordinatorOf(r.Name).Positions(ctx, r.Name, r.Topic)
+	all.Partitions = slices.DeleteFunc(all.Partitions, func(p answer.PartitionPosition) bool { return a.isHidden(p.Topic) })
 	return all, err
 }
 
-func (c *Client) createGroup(ctx context.Context, r request.CreateGroup) *errcode.Error {
-	if err := cmp.Or(c.authorizeReading(r.Name), c.AuthorizeNewLetters(r.Name, r.Set.Records.DeadLetter)); err != nil {
+func (a groupAdmin) createGroup(ctx context.Context, r request.CreateGroup) *errcode.Error {
+	if err := cmp.Or(a.authorizeReading(r.Name), a.AuthorizeNewLetters(r.Name, r.Set.Records.DeadLetter)); err != nil {
 		return err
 	}
-	return c.coordinatorOf(r.Name).Create(ctx, r.Name, c.Reference(), r.Set)
+	return a.coordinatorOf(r.Name).Create(ctx, r.Name, a.Reference(), r.Set)
 }
 
 // authorizeReading checks the topics in the name of a queue's group. The positions of such a group decide which records
 // a work queue deletes.
-func (c *Client) authorizeReading(name string) *errcode.Error {
+func (a groupAdmin) authorizeReading(name string) *errcode.Error {
 	if pattern, _, scoped := strings.Cut(name, ":"); scoped {
-		return c.Authorize(Consume, Topic(pattern))
+		return a.Authorize(Consume, Topic(pattern))
 	}
 	return nil
 }
@@ -85,12 +85,12 @@ func (c *Client) authorizeReading(name string) *errcode.Error {
 const deadLetterKey = "dead_letter"
 
 // AuthorizeLetters checks the topic for the dead letters of a group, which may be empty.
-func (c *Client) AuthorizeLetters(group, topic string) *errcode.Error {
+func (c *Caller) AuthorizeLetters(group, topic string) *errcode.Error {
 	return c.svc.checkLetters(c.Authorize, group, topic)
 }
 
 // AuthorizeNewLetters works like AuthorizeLetters for a new setting, which may raise the retention of the topic.
-func (c *Client) AuthorizeNewLetters(group, topic string) *errcode.Error {
+func (c *Caller) AuthorizeNewLetters(group, topic string) *errcode.Error {
 	if err := c.AuthorizeLetters(group, topic); err != nil || topic == "" {
 		return err
 	}
@@ -110,7 +110,7 @@ func (c *Client) AuthorizeNewLetters(group, topic string) *errcode.Error {
 
 // letterRefusal implements roster.LetterCheck.
 func (s *Service) letterRefusal(owner, group, topic string, alters bool) *errcode.Error {
-	check := s.NewClient(s.ActingUser(owner), nil).refusal
+	check := s.NewCaller(s.ActingUser(owner)).refusal
 	if err := s.checkLetters(check, group, topic); err != nil || !alters {
 		return err
 	}
@@ -133,37 +133,37 @@ func (s *Service) checkLetters(check func(Action, ...Resource) *errcode.Error, g
 	return err
 }
 
-func (c *Client) alterGroup(ctx context.Context, r request.AlterGroup) *errcode.Error {
+func (a groupAdmin) alterGroup(ctx context.Context, r request.AlterGroup) *errcode.Error {
 	owner := "" // as before
-	err := cmp.Or(c.authorizeQueue(ctx, r.Name, true), r.Settings.Apply(func(key, value string) *errcode.Error {
+	err := cmp.Or(a.authorizeQueue(ctx, r.Name, true), r.Settings.Apply(func(key, value string) *errcode.Error {
 		if key == "max_deliver" && value != "0" {
-			value = c.impliedLetters(ctx, r.Name)
+			value = a.impliedLetters(ctx, r.Name)
 			if value == "" {
 				return nil
 			}
 		} else if key != deadLetterKey {
 			return nil
 		}
-		owner = c.Reference()
-		if err := c.AuthorizeNewLetters(r.Name, value); err != nil {
+		owner = a.Reference()
+		if err := a.AuthorizeNewLetters(r.Name, value); err != nil {
 			return err
 		}
-		return c.checkWaitingLetters(ctx, r.Name, value)
+		return a.checkWaitingLetters(ctx, r.Name, value)
 	}))
 	if err != nil {
 		return err
 	}
-	return c.coordinatorOf(r.Name).Alter(ctx, r.Name, owner, func(s *group.Settings) *errcode.Error { return r.Settings.Apply(s.Set) })
+	return a.coordinatorOf(r.Name).Alter(ctx, r.Name, owner, func(s *group.Settings) *errcode.Error { return r.Settings.Apply(s.Set) })
 }
 
 // impliedLetters returns the topic for dead letters that a group without one gets with max_deliver, or "".
-func (c *Client) impliedLetters(ctx context.Context, name string) string {
-	at := c.coordinatorOf(name)
+func (a groupAdmin) impliedLetters(ctx context.Context, name string) string {
+	at := a.coordinatorOf(name)
 	var limited group.Settings
 	limited.Records.Explicit = true
 	limited.Records.DeliverMax = 1
 	topic := at.DeadLetterTopic(name, limited)
-	if topic == "" || c.Owner() == "" {
+	if topic == "" || a.Owner() == "" {
 		return ""
 	}
 	if info, _ := at.Info(ctx, name); info.Settings[deadLetterKey] != "" { // the change reports a failure
@@ -172,31 +172,31 @@ func (c *Client) impliedLetters(ctx context.Context, name string) string {
 	return topic
 }
 
-func (c *Client) seek(ctx context.Context, r request.Seek) (answer.Moves, *errcode.Error) {
+func (a groupAdmin) seek(ctx context.Context, r request.Seek) (answer.Moves, *errcode.Error) {
 	nowMS := time.Now().UnixMilli()
 	for _, to := range r.To { // a work queue deletes the records that are skipped
-		if err := c.Authorize(Consume, Topic(string(to.Topic))); err != nil {
+		if err := a.Authorize(Consume, Topic(string(to.Topic))); err != nil {
 			return answer.Moves{}, err
 		}
 	}
 	if r.From != "" {
-		if err := c.authorizeCopy(ctx, r, nowMS); err != nil {
+		if err := a.authorizeCopy(ctx, r, nowMS); err != nil {
 			return answer.Moves{}, err
 		}
 	}
-	return c.coordinatorOf(r.Name).Seek(ctx, r, nowMS)
+	return a.coordinatorOf(r.Name).Seek(ctx, r, nowMS)
 }
 
 // authorizeCopy checks the group from which a seek copies positions, and their topics.
-func (c *Client) authorizeCopy(ctx context.Context, r request.Seek, nowMS int64) *errcode.Error {
-	if err := c.Authorize(Describe, Group(r.From)); err != nil || c.May(Consume, Topic(">")) {
+func (a groupAdmin) authorizeCopy(ctx context.Context, r request.Seek, nowMS int64) *errcode.Error {
+	if err := a.Authorize(Describe, Group(r.From)); err != nil || a.May(Consume, Topic(">")) {
 		return err
 	}
 	r.DryRun = true
-	planned, err := c.coordinatorOf(r.Name).Seek(ctx, r, nowMS)
+	planned, err := a.coordinatorOf(r.Name).Seek(ctx, r, nowMS)
 	for _, m := range planned.Moves {
-		if refusal := c.Authorize(Consume, Topic(m.Topic)); refusal != nil && c.isHidden(m.Topic) {
-			return errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s lacks the permission consume on a topic of group %s", c.User(), r.From), "ask an administrator for it")
+		if refusal := a.Authorize(Consume, Topic(m.Topic)); refusal != nil && a.isHidden(m.Topic) {
+			return errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s lacks the permission consume on a topic of group %s", a.User(), r.From), "ask an administrator for it")
 		} else if refusal != nil {
 			return refusal
 		}
@@ -205,26 +205,26 @@ func (c *Client) authorizeCopy(ctx context.Context, r request.Seek, nowMS int64)
 }
 
 // redrive makes a group receive its dead letters again.
-func (c *Client) redrive(ctx context.Context, r request.Redrive) (answer.Redriven, *errcode.Error) {
-	if err := c.authorizeReading(r.Name); err != nil {
+func (a groupAdmin) redrive(ctx context.Context, r request.Redrive) (answer.Redriven, *errcode.Error) {
+	if err := a.authorizeReading(r.Name); err != nil {
 		return answer.Redriven{}, err
 	}
-	return c.coordinatorOf(r.Name).Redrive(ctx, r.Name, r.DryRun, c.mayReadLetters)
+	return a.coordinatorOf(r.Name).Redrive(ctx, r.Name, r.DryRun, a.mayReadLetters)
 }
 
 // mayReadLetters reports whether both the client and the owner of a group may read a topic.
-func (c *Client) mayReadLetters(owner, topic string) bool {
-	return c.May(Consume, Topic(topic)) && c.svc.Refusal(c.svc.ActingUser(owner), Consume, Topic(topic)) == nil
+func (a groupAdmin) mayReadLetters(owner, topic string) bool {
+	return a.May(Consume, Topic(topic)) && a.svc.Refusal(a.svc.ActingUser(owner), Consume, Topic(topic)) == nil
 }
 
 // checkWaitingLetters refuses another topic for dead letters while some wait, because a redrive reads only one topic.
 // A topic that cannot be read may be replaced.
-func (c *Client) checkWaitingLetters(ctx context.Context, name, topic string) *errcode.Error {
-	at := c.coordinatorOf(name)
+func (a groupAdmin) checkWaitingLetters(ctx context.Context, name, topic string) *errcode.Error {
+	at := a.coordinatorOf(name)
 	if info, _ := at.Info(ctx, name); topic == "" || topic == info.Settings[deadLetterKey] { // the change reports a failure
 		return nil
 	}
-	left, err := at.Redrive(ctx, name, true, c.mayReadLetters)
+	left, err := at.Redrive(ctx, name, true, a.mayReadLetters)
 	if err != nil || left.Records+left.Deleted == 0 {
 		return nil
 	}
@@ -232,20 +232,20 @@ func (c *Client) checkWaitingLetters(ctx context.Context, name, topic string) *e
 		"deliver them first with GROUP REDRIVE, or leave them there by first setting dead_letter= and max_deliver=-1")
 }
 
-func (c *Client) deleteGroup(ctx context.Context, r request.DeleteGroup) *errcode.Error {
-	return c.coordinatorOf(r.Name).Delete(ctx, r.Name, r.Force)
+func (a groupAdmin) deleteGroup(ctx context.Context, r request.DeleteGroup) *errcode.Error {
+	return a.coordinatorOf(r.Name).Delete(ctx, r.Name, r.Force)
 }
 
 // deletePositions deletes the positions of a group in one topic.
-func (c *Client) deletePositions(ctx context.Context, r request.DeletePositions) *errcode.Error {
-	if err := c.Authorize(Consume, Topic(r.Topic)); err != nil {
+func (a groupAdmin) deletePositions(ctx context.Context, r request.DeletePositions) *errcode.Error {
+	if err := a.Authorize(Consume, Topic(r.Topic)); err != nil {
 		return err
 	}
-	return c.coordinatorOf(r.Name).DeletePositions(ctx, r.Name, r.Topic)
+	return a.coordinatorOf(r.Name).DeletePositions(ctx, r.Name, r.Topic)
 }
 
 // restoreGroups replaces the unreadable state of groups by its copy in the metadata.
-func (c *Client) restoreGroups(ctx context.Context, _ request.RestoreGroups) (answer.Restored, *errcode.Error) {
-	all, err := c.svc.opt.Groups.Restore(ctx)
+func (a groupAdmin) restoreGroups(ctx context.Context, _ request.RestoreGroups) (answer.Restored, *errcode.Error) {
+	all, err := a.svc.opt.Groups.Restore(ctx)
 	return answer.Restored{Groups: all}, err
 }

@@ -18,15 +18,15 @@ import (
 func (s *Service) BrokerID() int32 { return int32(s.opt.BrokerID) }
 
 // brokerConfigs describes this broker under Kafka's names, for tools that look for defaults and features there.
-func (c *Client) brokerConfigs(_ context.Context, _ BrokerConfigs) (all []setting.KafkaConfig, _ *errcode.Error) {
-	state, _ := c.broker.Peers().State()
-	defaults := c.TopicDefaults()
+func (a clusterAdmin) brokerConfigs(_ context.Context, _ BrokerConfigs) (all []setting.KafkaConfig, _ *errcode.Error) {
+	state, _ := a.broker.Peers().State()
+	defaults := a.TopicDefaults()
 	topic := defaults.Without("cleanup").Fill(setting.Defaults(), nil) // Kafka shows a retention also with compaction
 	rack := ""
 	topic.Replicas = broker.DefaultReplicas(len(slices.DeleteFunc(slices.Clone(state.Members), func(m broker.Member) bool { return m.Draining })))
 	topic.Replicas = cmp.Or(defaults.Replicas(), topic.Replicas)
 	for _, m := range state.Members {
-		if m.ID == c.svc.BrokerID() {
+		if m.ID == a.svc.BrokerID() {
 			rack = m.Rack
 		}
 	}
@@ -43,21 +43,21 @@ func (c *Client) brokerConfigs(_ context.Context, _ BrokerConfigs) (all []settin
 	add("delete.topic.enable", setting.KafkaBoolean, true, false)
 	add("default.replication.factor", setting.KafkaInt, topic.Replicas, defaults.Replicas() != 0)
 	add("inter.broker.protocol.version", setting.KafkaString, "3.9", false) // consoles choose their requests by it
-	add("broker.id", setting.KafkaInt, c.svc.BrokerID(), true)
-	add("node.id", setting.KafkaInt, c.svc.BrokerID(), true)
-	add("log.dirs", setting.KafkaString, c.logDir(), true)
-	add("num.partitions", setting.KafkaInt, c.broker.Creation().Partitions, true)
-	add("auto.create.topics.enable", setting.KafkaBoolean, c.svc.tuned.Load().AutoCreate, true)
-	add("transaction.max.timeout.ms", setting.KafkaInt, c.svc.tuned.Load().TransactionTimeoutMax.Milliseconds(), true)
+	add("broker.id", setting.KafkaInt, a.svc.BrokerID(), true)
+	add("node.id", setting.KafkaInt, a.svc.BrokerID(), true)
+	add("log.dirs", setting.KafkaString, a.logDir(), true)
+	add("num.partitions", setting.KafkaInt, a.broker.Creation().Partitions, true)
+	add("auto.create.topics.enable", setting.KafkaBoolean, a.svc.tuned.Load().AutoCreate, true)
+	add("transaction.max.timeout.ms", setting.KafkaInt, a.svc.tuned.Load().TransactionTimeoutMax.Milliseconds(), true)
 	if rack != "" {
 		add("broker.rack", setting.KafkaString, rack, true)
 	}
-	slices.SortFunc(all, func(a, b setting.KafkaConfig) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(all, func(x, y setting.KafkaConfig) int { return strings.Compare(x.Name, y.Name) })
 	return all, nil
 }
 
-func (c *Client) logDir() string {
-	path := filepath.Join(c.broker.Data().Path, "logs")
+func (a clusterAdmin) logDir() string {
+	path := filepath.Join(a.broker.Data().Path, "logs")
 	if absolute, err := filepath.Abs(path); err == nil {
 		return absolute
 	}
@@ -79,12 +79,12 @@ type StoredReplica struct {
 }
 
 // describeLogDir returns this broker's replicas of the topics that the client may describe, ordered by topic and partition.
-func (c *Client) describeLogDir(_ context.Context, _ DescribeLogDir) (LogDir, *errcode.Error) {
-	d := LogDir{Path: c.logDir()}
-	d.Free, d.Size = c.broker.Data().Disk()
-	for _, t := range c.visibleTopics() {
+func (a clusterAdmin) describeLogDir(_ context.Context, _ DescribeLogDir) (LogDir, *errcode.Error) {
+	d := LogDir{Path: a.logDir()}
+	d.Free, d.Size = a.broker.Data().Disk()
+	for _, t := range a.visibleTopics() {
 		for id := range partition.ID(t.Meta.Partitions) {
-			if slices.Contains(c.svc.placementOf(t, id).Replicas, c.svc.BrokerID()) {
+			if slices.Contains(a.svc.placementOf(t, id).Replicas, a.svc.BrokerID()) {
 				d.Replicas = append(d.Replicas, StoredReplica{t.Meta.Name, id, t.StoredBytes(int(id))})
 			}
 		}

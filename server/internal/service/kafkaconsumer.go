@@ -88,7 +88,7 @@ func (s subscriber) Selection() coordinator.Selection {
 // SelectTopics keeps a named topic that the user may only describe, as Kafka does, so that Fetch reports the missing
 // permission. A queue needs consume, because a subscription keeps its records.
 func (s subscriber) SelectTopics(user string, names []string, regex string) ([]string, *errcode.Error) {
-	c := s.svc.NewClient(s.svc.ActingUser(user), nil)
+	c := s.svc.NewCaller(s.svc.ActingUser(user))
 	topics := c.broker.Topics()
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		if c.May(Consume, Topic(name)) {

@@ -55,7 +55,7 @@ func (c *Client) brokerOf(ctx context.Context, coordPartition *CoordinatorPartit
 }
 
 // coordinating authorises a request and returns the coordinator of its group, or ErrMoved if another broker has that.
-func (c *Client) coordinating(ctx context.Context, action Action, name string) (*coordinator.Coordinator, *errcode.Error) {
+func (c *Caller) coordinating(ctx context.Context, action Action, name string) (*coordinator.Coordinator, *errcode.Error) {
 	if err := cmp.Or(c.Authorize(action, Group(name)), group.CheckName(name)); err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (c *Client) coordinating(ctx context.Context, action Action, name string) (
 	return coordPartition.Current(), err
 }
 
-func (c *Client) leads(coordPartition *CoordinatorPartition) bool {
+func (c *Caller) leads(coordPartition *CoordinatorPartition) bool {
 	leader, _ := coordPartition.Leader()
 	return !c.broker.InCluster() || leader == c.broker.ID()
 }
@@ -149,7 +149,7 @@ const OffsetMetadataBytesMax = 4096
 var errMetadataSize = errcode.New(errcode.TooLarge, fmt.Sprintf("the metadata of an offset has more than %d bytes", OffsetMetadataBytesMax), "commit less")
 
 // consumable returns the topic of a partition that exists and that the client may consume.
-func (c *Client) consumable(p group.Partition) (*broker.Topic, *errcode.Error) {
+func (c *Caller) consumable(p group.Partition) (*broker.Topic, *errcode.Error) {
 	t, err := c.topic(Consume, p.Topic)
 	if err == nil && (p.ID < 0 || int32(p.ID) >= t.Meta.Partitions) {
 		err = errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s has no partition %d", p.Topic, p.ID), "TOPIC INFO shows its partitions")
@@ -263,15 +263,15 @@ func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Pa
 }
 
 // deleteOffsets removes the positions that it does not give an Err. GROUP_ACTIVE means that members read the topic.
-func (c *Client) deleteOffsets(ctx context.Context, r DeleteOffsets) (classicgroup.Code, *errcode.Error) {
+func (a groupAdmin) deleteOffsets(ctx context.Context, r DeleteOffsets) (classicgroup.Code, *errcode.Error) {
 	all := r.Offsets
-	at, err := c.coordinating(ctx, DeletePositions, r.Name)
+	at, err := a.coordinating(ctx, DeletePositions, r.Name)
 	if err != nil {
 		return classicgroup.OK, err
 	}
 	var parts []group.Partition
 	for i := range all {
-		_, all[i].Err = c.consumable(all[i].Partition)
+		_, all[i].Err = a.consumable(all[i].Partition)
 		if all[i].Err == nil {
 			parts = append(parts, all[i].Partition)
 		}
@@ -321,8 +321,8 @@ func (c *Client) DescribeKafkaGroup(ctx context.Context, name string) (KafkaGrou
 }
 
 // deleteKafkaGroup deletes a group without members.
-func (c *Client) deleteKafkaGroup(ctx context.Context, r DeleteKafkaGroup) *errcode.Error {
-	at, err := c.coordinating(ctx, Delete, r.Name)
+func (a groupAdmin) deleteKafkaGroup(ctx context.Context, r DeleteKafkaGroup) *errcode.Error {
+	at, err := a.coordinating(ctx, Delete, r.Name)
 	if err != nil {
 		return err
 	}

@@ -26,8 +26,8 @@ var (
 )
 
 // createKafkaTopic translates the request for addTopic.
-func (c *Client) createKafkaTopic(ctx context.Context, r CreateKafkaTopic) (CreatedTopic, *errcode.Error) {
-	err := cmp.Or(c.checkAssignment(r.Assignment), r.checkCounts(), metadataError(address.ValidTopic(r.Name)))
+func (a topicAdmin) createKafkaTopic(ctx context.Context, r CreateKafkaTopic) (CreatedTopic, *errcode.Error) {
+	err := cmp.Or(a.checkAssignment(r.Assignment), r.checkCounts(), metadataError(address.ValidTopic(r.Name)))
 	if err != nil {
 		return CreatedTopic{}, err
 	}
@@ -36,7 +36,7 @@ func (c *Client) createKafkaTopic(ctx context.Context, r CreateKafkaTopic) (Crea
 		topic.Set.Replicas = r.Replicas
 	}
 	// The configurations depend on the number of replicas, which a dry run chooses.
-	planned, err := c.addTopic(ctx, r.Name, topic, true)
+	planned, err := a.addTopic(ctx, r.Name, topic, true)
 	if err != nil {
 		return CreatedTopic{}, withCause(err, ErrReplicaCount)
 	}
@@ -52,7 +52,7 @@ func (c *Client) createKafkaTopic(ctx context.Context, r CreateKafkaTopic) (Crea
 		topic.Given = append(topic.Given, change.Setting())
 	}
 	topic.Set.Replicas = max(r.Replicas, 0) // a default must not look like the client's choice
-	return c.addTopic(ctx, r.Name, topic, r.DryRun)
+	return a.addTopic(ctx, r.Name, topic, r.DryRun)
 }
 
 // withCause adds a cause to a BAD_SETTING. It returns other errors and nil unchanged.
@@ -82,10 +82,10 @@ func checkPartitionCount(n, least int32) *errcode.Error {
 }
 
 // checkAssignment accepts the only assignment that a server without a cluster can have.
-func (c *Client) checkAssignment(brokers [][]int32) *errcode.Error {
-	self := int32(c.svc.opt.BrokerID)
+func (a topicAdmin) checkAssignment(brokers [][]int32) *errcode.Error {
+	self := int32(a.svc.opt.BrokerID)
 	switch {
-	case len(brokers) > 0 && c.broker.InCluster():
+	case len(brokers) > 0 && a.broker.InCluster():
 		return errcode.Wrap(errcode.BadSetting, ErrAssignment, "the cluster chooses the brokers of new partitions",
 			"leave the assignment out; trunkline cluster move changes the brokers afterwards")
 	case slices.ContainsFunc(brokers, func(ids []int32) bool { return len(ids) != 1 || ids[0] != self }):
@@ -94,12 +94,12 @@ func (c *Client) checkAssignment(brokers [][]int32) *errcode.Error {
 	return nil
 }
 
-func (c *Client) addPartitions(ctx context.Context, r AddPartitions) *errcode.Error {
-	t, err := c.existingTopic(r.Name)
+func (a topicAdmin) addPartitions(ctx context.Context, r AddPartitions) *errcode.Error {
+	t, err := a.existingTopic(r.Name)
 	if err != nil {
 		return err
 	}
-	err = cmp.Or(checkPartitionCount(r.Partitions, t.Meta.Partitions+1), c.checkAssignment(r.Assignment))
+	err = cmp.Or(checkPartitionCount(r.Partitions, t.Meta.Partitions+1), a.checkAssignment(r.Assignment))
 	if err != nil {
 		return err
 	}
@@ -107,12 +107,12 @@ func (c *Client) addPartitions(ctx context.Context, r AddPartitions) *errcode.Er
 	if n := len(r.Assignment); n > 0 && n != added {
 		return errcode.Wrap(errcode.BadSetting, ErrAssignment, fmt.Sprintf("the assignment has %d of %d new partitions", n, added), "leave it out")
 	}
-	failure := c.broker.AlterTopic(ctx, r.Name, broker.Alteration{Partitions: r.Partitions, AcceptReorder: true, DryRun: r.DryRun})
+	failure := a.broker.AlterTopic(ctx, r.Name, broker.Alteration{Partitions: r.Partitions, AcceptReorder: true, DryRun: r.DryRun})
 	return withCause(metadataError(failure), ErrPartitionCount)
 }
 
-func (c *Client) deleteRecords(ctx context.Context, r DeleteRecords) (record.Offset, *errcode.Error) {
-	t, err := c.existingTopic(r.Name)
+func (a topicAdmin) deleteRecords(ctx context.Context, r DeleteRecords) (record.Offset, *errcode.Error) {
+	t, err := a.existingTopic(r.Name)
 	if err != nil {
 		return 0, err
 	}
@@ -144,21 +144,21 @@ func (c *Client) deleteRecords(ctx context.Context, r DeleteRecords) (record.Off
 	return start, metadataError(failure)
 }
 
-func (c *Client) topicConfigs(_ context.Context, r TopicConfigs) ([]setting.KafkaConfig, *errcode.Error) {
-	t, err := c.existingTopic(r.Name)
+func (a topicAdmin) topicConfigs(_ context.Context, r TopicConfigs) ([]setting.KafkaConfig, *errcode.Error) {
+	t, err := a.existingTopic(r.Name)
 	if err != nil && err.Code == errcode.UnknownTopic {
 		err = cmp.Or(metadataError(address.ValidTopic(r.Name)), err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return t.Set.KafkaConfigs(c.TopicDefaults()), nil
+	return t.Set.KafkaConfigs(a.TopicDefaults()), nil
 }
 
-func (c *Client) alterConfigs(ctx context.Context, r AlterConfigs) *errcode.Error {
-	if _, err := c.existingTopic(r.Name); err != nil {
+func (a topicAdmin) alterConfigs(ctx context.Context, r AlterConfigs) *errcode.Error {
+	if _, err := a.existingTopic(r.Name); err != nil {
 		return err
 	}
-	change := c.checked(r.Name, nil, func(t *setting.Topic) *errcode.Error { return t.ChangeKafka(r.Changes, r.Replace, c.TopicDefaults()) })
-	return metadataError(c.broker.AlterTopic(ctx, r.Name, broker.Alteration{Settings: change, DryRun: r.DryRun}))
+	change := a.checked(r.Name, nil, func(t *setting.Topic) *errcode.Error { return t.ChangeKafka(r.Changes, r.Replace, a.TopicDefaults()) })
+	return metadataError(a.broker.AlterTopic(ctx, r.Name, broker.Alteration{Settings: change, DryRun: r.DryRun}))
 }

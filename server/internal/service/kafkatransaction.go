@@ -175,7 +175,7 @@ func (c *Client) ListKafkaTransactions(ctx context.Context) ([]TransactionInfo, 
 }
 
 // PartitionsOf returns the partitions of a transaction that has not ended, by the names that the client may describe.
-func (c *Client) PartitionsOf(info *TransactionInfo) map[string][]partition.ID {
+func (c *Caller) PartitionsOf(info *TransactionInfo) map[string][]partition.ID {
 	all := make(map[string][]partition.ID)
 	for topicID, ids := range info.Waiting().Partitions {
 		if t := c.broker.Topics().ByID(topicID); t != nil && c.May(Describe, Topic(t.Meta.Name)) {

@@ -23,7 +23,7 @@ var errNoUsers = errcode.Wrap(errcode.NotSupported, ErrNoUsers, "this server has
 	"first add an administrator with trunkline user add NAME --admin, and log in as that user")
 
 // AuthorizeUsers refuses a client that may not see or change users with Kafka's requests.
-func (c *Client) AuthorizeUsers() *errcode.Error {
+func (c *Caller) AuthorizeUsers() *errcode.Error {
 	users := c.svc.users.Load()
 	if users.IsEmpty() {
 		return errNoUsers
@@ -34,12 +34,12 @@ func (c *Client) AuthorizeUsers() *errcode.Error {
 // staleUsersWait is how long a list waits for the metadata store.
 const staleUsersWait = 2 * time.Second
 
-func (c *Client) readUsers(ctx context.Context, r ReadUsers) (*access.Set, *errcode.Error) {
-	if r.OnlyACLs && !c.svc.users.Load().IsEmpty() {
-		if err := c.Authorize(access.KafkaDescribe, Cluster()); err != nil {
+func (a userAdmin) readUsers(ctx context.Context, r ReadUsers) (*access.Set, *errcode.Error) {
+	if r.OnlyACLs && !a.svc.users.Load().IsEmpty() {
+		if err := a.Authorize(access.KafkaDescribe, Cluster()); err != nil {
 			return nil, err
 		}
-	} else if err := c.AuthorizeUsers(); err != nil {
+	} else if err := a.AuthorizeUsers(); err != nil {
 		return nil, err
 	}
 	if r.MayBeStale {
@@ -47,23 +47,23 @@ func (c *Client) readUsers(ctx context.Context, r ReadUsers) (*access.Set, *errc
 		ctx, cancel = context.WithTimeout(ctx, staleUsersWait)
 		defer cancel()
 	}
-	if err := c.broker.Users().Refresh(ctx); err != nil && !r.MayBeStale {
+	if err := a.broker.Users().Refresh(ctx); err != nil && !r.MayBeStale {
 		return nil, metadataError(err)
 	}
-	c.svc.applyUsers()
-	return c.svc.users.Load(), nil
+	a.svc.applyUsers()
+	return a.svc.users.Load(), nil
 }
 
 // changeKafkaUser changes a user that need not exist. As in Kafka, it begins with its first password, ACL or quota. It stays
 // after its last, because tools replace these by deleting them first, and stored state refers to the user's id.
-func (c *Client) changeKafkaUser(ctx context.Context, name string, change func(*access.Set, *access.User) *errcode.Error) *errcode.Error {
-	if err := cmp.Or(c.AuthorizeUsers(), access.CheckHolder(name)); err != nil {
+func (a userAdmin) changeKafkaUser(ctx context.Context, name string, change func(*access.Set, *access.User) *errcode.Error) *errcode.Error {
+	if err := cmp.Or(a.AuthorizeUsers(), access.CheckHolder(name)); err != nil {
 		return err
 	}
-	return c.changeUser(ctx, name, "", func(users *access.Set) (u *access.User, err *errcode.Error) {
+	return a.changeUser(ctx, name, "", func(users *access.Set) (u *access.User, err *errcode.Error) {
 		isNew := users.User(name) == nil && name != access.Everybody
 		if isNew {
-			u, err = c.newUser(users, name)
+			u, err = a.newUser(users, name)
 		} else {
 			u, err = users.CopyHolder(name)
 		}
@@ -84,9 +84,9 @@ func (c *Client) changeKafkaUser(ctx context.Context, name string, change func(*
 const kafkaAnonymous = "ANONYMOUS"
 
 // changeACLs audits each rule in a line of its own, because the length of a line is limited.
-func (c *Client) changeACLs(ctx context.Context, r ChangeACLs) *errcode.Error {
+func (a userAdmin) changeACLs(ctx context.Context, r ChangeACLs) *errcode.Error {
 	var changed []access.Rule
-	err := c.changeKafkaUser(ctx, r.User, func(users *access.Set, u *access.User) *errcode.Error {
+	err := a.changeKafkaUser(ctx, r.User, func(users *access.Set, u *access.User) *errcode.Error {
 		if r.Delete {
 			changed = deleteACLs(u, r.Rules)
 			for _, rule := range changed {
@@ -96,7 +96,7 @@ func (c *Client) changeACLs(ctx context.Context, r ChangeACLs) *errcode.Error {
 			}
 			return nil
 		}
-		if r.User == kafkaAnonymous && c.svc.gate.Anonymous() != kafkaAnonymous {
+		if r.User == kafkaAnonymous && a.svc.gate.Anonymous() != kafkaAnonymous {
 			return errcode.New(errcode.BadArgs, "an ACL for User:ANONYMOUS would not apply to unauthenticated clients", "name the user in auth.anonymous_user")
 		}
 		before := len(u.Rules)
@@ -109,7 +109,7 @@ func (c *Client) changeACLs(ctx context.Context, r ChangeACLs) *errcode.Error {
 		verb = "DELETE"
 	}
 	for _, rule := range changed {
-		c.audit(fmt.Sprintf("ACL %s %s %s %s deny=%t", verb, r.User, rule.Action, rule.On, rule.Deny), err)
+		a.audit(fmt.Sprintf("ACL %s %s %s %s deny=%t", verb, r.User, rule.Action, rule.On, rule.Deny), err)
 	}
 	return err
 }
@@ -131,8 +131,8 @@ func deleteACLs(u *access.User, rules []access.Rule) (deleted []access.Rule) {
 	return deleted
 }
 
-func (c *Client) setVerifiers(ctx context.Context, r SetVerifiers) *errcode.Error {
-	return c.changeKafkaUser(ctx, r.User, func(_ *access.Set, u *access.User) *errcode.Error {
+func (a userAdmin) setVerifiers(ctx context.Context, r SetVerifiers) *errcode.Error {
+	return a.changeKafkaUser(ctx, r.User, func(_ *access.Set, u *access.User) *errcode.Error {
 		for mechanism, v := range r.Verifiers {
 			if v.IsEmpty() && u.Iterations(mechanism) == 0 {
 				return errcode.Wrap(errcode.BadArgs, ErrNoPassword, fmt.Sprintf("user %s has no password for %s", r.User, mechanism), "nothing was changed; describe the user to see its mechanisms")
@@ -143,8 +143,8 @@ func (c *Client) setVerifiers(ctx context.Context, r SetVerifiers) *errcode.Erro
 	})
 }
 
-func (c *Client) setRates(ctx context.Context, r SetRates) *errcode.Error {
-	return c.changeKafkaUser(ctx, r.User, func(_ *access.Set, u *access.User) *errcode.Error {
+func (a userAdmin) setRates(ctx context.Context, r SetRates) *errcode.Error {
+	return a.changeKafkaUser(ctx, r.User, func(_ *access.Set, u *access.User) *errcode.Error {
 		setIfGiven(&u.Quota.BytesIn, r.BytesIn)
 		setIfGiven(&u.Quota.BytesOut, r.BytesOut)
 		return nil

@@ -10,9 +10,9 @@ import (
 )
 
 // move shows or changes the moves of replicas.
-func (c *Client) move(ctx context.Context, r request.Move) (answer.ReplicaMoves, *errcode.Error) {
-	if c.svc.opt.Balancer != nil {
-		moves, err := c.svc.opt.Balancer.Do(ctx, r)
+func (a clusterAdmin) move(ctx context.Context, r request.Move) (answer.ReplicaMoves, *errcode.Error) {
+	if a.svc.opt.Balancer != nil {
+		moves, err := a.svc.opt.Balancer.Do(ctx, r)
 		return moves, metadataError(err)
 	}
 	if r.Action == request.ListMoves {
@@ -22,13 +22,13 @@ func (c *Client) move(ctx context.Context, r request.Move) (answer.ReplicaMoves,
 }
 
 // restartCheck says whether a broker may stop now. request.AnyBroker stands for this one.
-func (c *Client) restartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, *errcode.Error) {
-	self := int32(c.svc.opt.BrokerID)
+func (a clusterAdmin) restartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, *errcode.Error) {
+	self := int32(a.svc.opt.BrokerID)
 	if r.Broker == request.AnyBroker {
 		r.Broker = self
 	}
-	if c.svc.opt.Balancer != nil {
-		check, err := c.svc.opt.Balancer.RestartCheck(ctx, r)
+	if a.svc.opt.Balancer != nil {
+		check, err := a.svc.opt.Balancer.RestartCheck(ctx, r)
 		return check, metadataError(err)
 	}
 	if r.Broker != self {

@@ -23,10 +23,10 @@ import (
 )
 
 // offsets resolves a position in one partition or in all. For a recorded subject, they are offsets in its topic.
-func (c *Client) offsets(ctx context.Context, r request.Offsets) (answer.Offsets, *errcode.Error) {
+func (a topicAdmin) offsets(ctx context.Context, r request.Offsets) (answer.Offsets, *errcode.Error) {
 	addr := &r.At
 	nowMS := time.Now().UnixMilli()
-	source, err := c.source(Describe, addr.Topic)
+	source, err := a.source(Describe, addr.Topic)
 	if err != nil {
 		return answer.Offsets{}, err
 	}
@@ -84,8 +84,8 @@ func (s source) resolve(ctx context.Context, peeker *cursor.Peeker, p *commitlog
 }
 
 // trimTopic returns the new start of the log.
-func (c *Client) trimTopic(ctx context.Context, r request.TrimTopic) (address.Address, *errcode.Error) {
-	t, fault := c.existingTopic(string(r.To.Topic))
+func (a topicAdmin) trimTopic(ctx context.Context, r request.TrimTopic) (address.Address, *errcode.Error) {
+	t, fault := a.existingTopic(string(r.To.Topic))
 	if fault != nil {
 		return address.Address{}, fault
 	}

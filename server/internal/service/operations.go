@@ -14,7 +14,7 @@ import (
 )
 
 // operation is what Administer needs to carry out one request. To add a request, declare its type in package request,
-// write its handler as a method of Client, and add a case below.
+// write its handler as a method of the type for its area, such as topicAdmin, and add a case below.
 type operation struct {
 	handle   func(context.Context) (any, *errcode.Error)
 	needs    permission  // the handler checks further ones that depend on the data
@@ -30,211 +30,226 @@ type permission struct {
 // checkedByHandler marks a request that no single permission decides, such as a filtered list or a change of users.
 var checkedByHandler permission
 
-func (c *Client) operationOf(r request.Admin) operation {
-	op := cmp.Or(c.topicOperation(r), c.bucketOperation(r), c.groupOperation(r), c.transactionOperation(r), c.userOperation(r), c.clusterOperation(r), c.kafkaOperation(r))
+func (a Admin) operationOf(r request.Admin) operation {
+	op := cmp.Or(
+		topicAdmin(a).operationOf(r),
+		bucketAdmin(a).operationOf(r),
+		groupAdmin(a).operationOf(r),
+		transactionAdmin(a).operationOf(r),
+		userAdmin(a).operationOf(r),
+		clusterAdmin(a).operationOf(r),
+		bridgeAdmin(a).operationOf(r),
+		a.kafkaOperation(r),
+	)
 	if op == nil {
 		panic(fmt.Sprintf("request %T has no operation", r))
 	}
 	return *op
 }
 
-func (c *Client) topicOperation(r request.Admin) *operation {
+func (a topicAdmin) operationOf(r request.Admin) *operation {
 	switch r := r.(type) {
 	case request.ListTopics:
-		return query(r, c.listTopics, checkedByHandler)
+		return query(r, a.listTopics, checkedByHandler)
 	case request.TopicInfo:
-		return query(r, c.topicInfo, permission{Describe, Topic(r.Name)})
+		return query(r, a.topicInfo, permission{Describe, Topic(r.Name)})
 	case request.TopicGroups:
-		return query(r, c.topicGroups, permission{Describe, Topic(r.Name)})
+		return query(r, a.topicGroups, permission{Describe, Topic(r.Name)})
 	case request.Metadata:
-		return query(r, c.metadata, checkedByHandler)
+		return query(r, a.metadata, checkedByHandler)
 	case request.Offsets:
-		return query(r, c.offsets, checkedByHandler)
+		return query(r, a.offsets, checkedByHandler)
 	case request.CreateTopic:
-		return change(r, named(r.Name, c.createTopic), permission{Create, Topic(r.Name)})
+		return change(r, named(r.Name, a.createTopic), permission{Create, Topic(r.Name)})
 	case request.AlterTopic:
 		if r.Name == broker.GroupsTopic {
-			return change(r, named(r.Name, c.alterGroupsTopic), permission{Alter, Cluster()})
+			return change(r, named(r.Name, a.alterGroupsTopic), permission{Alter, Cluster()})
 		}
-		return change(r, named(r.Name, c.alterTopic), permission{Alter, Topic(r.Name)})
+		return change(r, named(r.Name, a.alterTopic), permission{Alter, Topic(r.Name)})
 	case request.TrimTopic:
-		return change(r, c.trimTopic, permission{Delete, Topic(string(r.To.Topic))})
+		return change(r, a.trimTopic, permission{Delete, Topic(string(r.To.Topic))})
 	case request.CompactTopic:
-		return change(r, named(r.Name, c.compactTopic), permission{Alter, Topic(r.Name)})
+		return change(r, named(r.Name, a.compactTopic), permission{Alter, Topic(r.Name)})
 	case request.ListSchedules:
-		return query(r, c.listSchedules, checkedByHandler)
+		return query(r, a.listSchedules, checkedByHandler)
 	case request.CancelSchedule:
-		return change(r, c.cancelSchedule, checkedByHandler)
+		return change(r, a.cancelSchedule, checkedByHandler)
 	case request.DeleteTopic:
-		return change(r, named(r.Name, c.deleteTopic), permission{access.DeleteTopic, Topic(r.Name)})
+		return change(r, named(r.Name, a.deleteTopic), permission{access.DeleteTopic, Topic(r.Name)})
+	case request.ListTiered: // the rules of this cluster do not cover the topics of others
+		return query(r, a.listTiered, permission{Alter, Cluster()})
+	case request.Release:
+		return change(r, a.releaseTopic, permission{Alter, Cluster()})
+	case request.Attach:
+		return change(r, a.attach, permission{Alter, Cluster()})
 	}
 	return nil
 }
 
-func (c *Client) bucketOperation(r request.Admin) *operation {
+func (a bucketAdmin) operationOf(r request.Admin) *operation {
 	reads := func(b answer.Bucket) permission { return permission{Consume, Topic(b.Topic)} }
 	switch r := r.(type) {
 	case request.ListBuckets:
-		return query(r, c.listBuckets, checkedByHandler)
+		return query(r, a.listBuckets, checkedByHandler)
 	case request.ListKeys:
-		return query(r, c.listKeys, reads(natsbucket.Keys(r.Bucket)))
+		return query(r, a.listKeys, reads(natsbucket.Keys(r.Bucket)))
 	case request.GetKey:
-		return query(r, c.getKey, reads(natsbucket.Keys(r.Bucket)))
+		return query(r, a.getKey, reads(natsbucket.Keys(r.Bucket)))
 	case request.KeyHistory:
-		return query(r, c.keyHistory, reads(natsbucket.Keys(r.Bucket)))
+		return query(r, a.keyHistory, reads(natsbucket.Keys(r.Bucket)))
 	case request.ListFiles:
-		return query(r, c.listFiles, reads(natsbucket.Files(r.Bucket)))
+		return query(r, a.listFiles, reads(natsbucket.Files(r.Bucket)))
 	case request.ReadFile:
-		return query(r, c.readFile, reads(natsbucket.Files(r.Bucket)))
+		return query(r, a.readFile, reads(natsbucket.Files(r.Bucket)))
 	}
 	return nil
 }
 
-func (c *Client) groupOperation(r request.Admin) *operation {
+func (a groupAdmin) operationOf(r request.Admin) *operation {
 	switch r := r.(type) {
 	case request.ListGroups:
-		return query(r, c.listGroups, checkedByHandler).routed(GroupRoute{})
+		return query(r, a.listGroups, checkedByHandler).routed(GroupRoute{})
 	case request.GroupInfo:
-		return query(r, c.groupInfo, permission{Describe, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
+		return query(r, a.groupInfo, permission{Describe, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.GroupLag:
-		return query(r, c.groupLag, permission{Describe, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
+		return query(r, a.groupLag, permission{Describe, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.Committed:
-		return query(r, c.committed, permission{Describe, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
+		return query(r, a.committed, permission{Describe, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.CreateGroup:
-		return change(r, named(r.Name, c.createGroup), permission{Create, Group(r.Name)}).routed(GroupRoute{Group: r.Name, Creates: true})
+		return change(r, named(r.Name, a.createGroup), permission{Create, Group(r.Name)}).routed(GroupRoute{Group: r.Name, Creates: true})
 	case request.AlterGroup:
-		return change(r, named(r.Name, c.alterGroup), permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
+		return change(r, named(r.Name, a.alterGroup), permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.Seek:
-		return change(r, c.seek, permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
+		return change(r, a.seek, permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.Redrive:
-		return change(r, c.redrive, permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
+		return change(r, a.redrive, permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.DeleteGroup:
 		action := Delete
 		if r.Force {
 			action = access.DeleteActive
 		}
-		return change(r, named(r.Name, c.deleteGroup), permission{action, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
+		return change(r, named(r.Name, a.deleteGroup), permission{action, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.DeletePositions:
-		return change(r, named(r.Name, c.deletePositions), permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
+		return change(r, named(r.Name, a.deletePositions), permission{Alter, Group(r.Name)}).routed(GroupRoute{Group: r.Name})
 	case request.RestoreGroups:
-		return change(r, c.restoreGroups, permission{Alter, Cluster()}).routed(GroupRoute{})
+		return change(r, a.restoreGroups, permission{Alter, Cluster()}).routed(GroupRoute{})
 	}
 	return nil
 }
 
-func (c *Client) transactionOperation(r request.Admin) *operation {
+func (a transactionAdmin) operationOf(r request.Admin) *operation {
 	switch r := r.(type) {
 	case request.ListTransactions:
-		return query(r, c.listTransactions, checkedByHandler)
+		return query(r, a.listTransactions, checkedByHandler)
 	case request.TransactionInfo:
-		return query(r, c.transactionInfo, checkedByHandler)
+		return query(r, a.transactionInfo, checkedByHandler)
 	case request.AbortTransaction:
-		return change(r, c.abortTransaction, checkedByHandler)
+		return change(r, a.abortTransaction, checkedByHandler)
 	}
 	return nil
 }
 
-func (c *Client) userOperation(r request.Admin) *operation {
+func (a userAdmin) operationOf(r request.Admin) *operation {
 	switch r := r.(type) {
 	case request.ListUsers:
-		return query(r, c.listUsers, checkedByHandler)
+		return query(r, a.listUsers, checkedByHandler)
 	case request.UserInfo:
-		return query(r, c.userInfo, checkedByHandler)
+		return query(r, a.userInfo, checkedByHandler)
 	case request.PutUser:
-		return change(r, c.putUser, checkedByHandler)
+		return change(r, a.putUser, checkedByHandler)
 	case request.DeleteUser:
-		return change(r, named(r.Name, c.deleteUser), checkedByHandler)
+		return change(r, named(r.Name, a.deleteUser), checkedByHandler)
 	case request.ListRules:
-		return query(r, c.listRules, checkedByHandler)
+		return query(r, a.listRules, checkedByHandler)
 	case request.TestRule:
-		return query(r, c.testRule, checkedByHandler)
+		return query(r, a.testRule, checkedByHandler)
 	case request.ChangeRules:
-		return change(r, named(r.User, c.changeRules), checkedByHandler)
+		return change(r, named(r.User, a.changeRules), checkedByHandler)
 	}
 	return nil
 }
 
-func (c *Client) clusterOperation(r request.Admin) *operation {
+func (a clusterAdmin) operationOf(r request.Admin) *operation {
 	switch r := r.(type) {
 	case request.ClusterInfo:
-		return query(r, c.clusterInfo, permission{Describe, Cluster()})
+		return query(r, a.clusterInfo, permission{Describe, Cluster()})
 	case request.ListClients:
-		return query(r, c.listClients, permission{Describe, Cluster()})
+		return query(r, a.listClients, permission{Describe, Cluster()})
 	case request.RestartCheck:
-		return query(r, c.restartCheck, permission{Describe, Cluster()})
+		return query(r, a.restartCheck, permission{Describe, Cluster()})
 	case request.Elect:
-		return change(r, c.elect, permission{Alter, Cluster()})
+		return change(r, a.elect, permission{Alter, Cluster()})
 	case request.Confirm:
-		return change(r, c.confirm, permission{Alter, Cluster()})
+		return change(r, a.confirm, permission{Alter, Cluster()})
 	case request.Move:
 		if r.Action == request.ListMoves {
-			return query(r, c.move, permission{Describe, Cluster()})
+			return query(r, a.move, permission{Describe, Cluster()})
 		}
-		return change(r, c.move, permission{Alter, Cluster()})
-	case request.ListTiered: // the rules of this cluster do not cover the topics of others
-		return query(r, c.listTiered, permission{Alter, Cluster()})
-	case request.Release:
-		return change(r, c.releaseTopic, permission{Alter, Cluster()})
-	case request.Attach:
-		return change(r, c.attach, permission{Alter, Cluster()})
+		return change(r, a.move, permission{Alter, Cluster()})
 	case request.ListPlugins:
-		return query(r, c.listPlugins, permission{Describe, Cluster()})
+		return query(r, a.listPlugins, permission{Describe, Cluster()})
 	case request.PluginInfo:
-		return query(r, c.pluginInfo, permission{Describe, Cluster()})
+		return query(r, a.pluginInfo, permission{Describe, Cluster()})
 	case request.ReloadPlugin:
-		return change(r, named(r.String(), c.reloadPlugin), permission{Alter, Cluster()})
+		return change(r, named(r.String(), a.reloadPlugin), permission{Alter, Cluster()})
+	}
+	return nil
+}
+
+func (a bridgeAdmin) operationOf(r request.Admin) *operation {
+	switch r := r.(type) {
 	case request.ListBridges:
-		return query(r, c.listBridges, permission{Describe, Cluster()})
+		return query(r, a.listBridges, permission{Describe, Cluster()})
 	case request.BridgeInfo:
-		return query(r, c.bridgeInfo, permission{Describe, Cluster()})
+		return query(r, a.bridgeInfo, permission{Describe, Cluster()})
 	case request.FlowState:
-		return query(r, c.flowState, checkedByHandler)
+		return query(r, a.flowState, checkedByHandler)
 	case request.StoreFlow:
-		return change(r, c.storeFlow, checkedByHandler)
+		return change(r, a.storeFlow, checkedByHandler)
 	case request.RestoredTopics:
-		return query(r, c.restoredTopics, checkedByHandler)
+		return query(r, a.restoredTopics, checkedByHandler)
 	}
 	return nil
 }
 
 // kafkaOperation has the requests whose checks and errors only Kafka's protocol has. Its clients find the broker of a
 // group themselves.
-func (c *Client) kafkaOperation(r request.Admin) *operation {
+func (a Admin) kafkaOperation(r request.Admin) *operation {
 	switch r := r.(type) {
 	case CreateKafkaTopic:
-		return change(r, c.createKafkaTopic, permission{Create, Topic(r.Name)}).unlessDryRun(r.DryRun)
+		return change(r, topicAdmin(a).createKafkaTopic, permission{Create, Topic(r.Name)}).unlessDryRun(r.DryRun)
 	case AddPartitions:
-		return change(r, named(r.Name, c.addPartitions), permission{access.KafkaAlter, Topic(r.Name)}).unlessDryRun(r.DryRun)
+		return change(r, named(r.Name, topicAdmin(a).addPartitions), permission{access.KafkaAlter, Topic(r.Name)}).unlessDryRun(r.DryRun)
 	case AlterConfigs:
-		return change(r, named(r.Name, c.alterConfigs), permission{access.KafkaAlterConfigs, Topic(r.Name)}).unlessDryRun(r.DryRun)
+		return change(r, named(r.Name, topicAdmin(a).alterConfigs), permission{access.KafkaAlterConfigs, Topic(r.Name)}).unlessDryRun(r.DryRun)
 	case TopicConfigs:
-		return query(r, c.topicConfigs, permission{access.KafkaDescribeConfigs, Topic(r.Name)})
+		return query(r, topicAdmin(a).topicConfigs, permission{access.KafkaDescribeConfigs, Topic(r.Name)})
 	case AlterGroupConfigs:
-		return change(r, named(r.Name, c.svc.alterGroupConfigs), permission{access.KafkaAlterConfigs, Group(r.Name)}).unlessDryRun(r.DryRun)
+		return change(r, named(r.Name, a.svc.alterGroupConfigs), permission{access.KafkaAlterConfigs, Group(r.Name)}).unlessDryRun(r.DryRun)
 	case GroupConfigs:
-		return query(r, c.svc.groupConfigs, permission{access.KafkaDescribeConfigs, Group(r.Name)})
+		return query(r, a.svc.groupConfigs, permission{access.KafkaDescribeConfigs, Group(r.Name)})
 	case DeleteRecords:
-		return change(r, c.deleteRecords, permission{Delete, Topic(r.Name)})
+		return change(r, topicAdmin(a).deleteRecords, permission{Delete, Topic(r.Name)})
 	case BrokerConfigs:
-		return query(r, c.brokerConfigs, permission{access.KafkaDescribeConfigs, Cluster()})
+		return query(r, clusterAdmin(a).brokerConfigs, permission{access.KafkaDescribeConfigs, Cluster()})
 	case DescribeLogDir:
-		return query(r, c.describeLogDir, permission{access.KafkaDescribe, Cluster()})
+		return query(r, clusterAdmin(a).describeLogDir, permission{access.KafkaDescribe, Cluster()})
 	case ReadUsers:
-		return query(r, c.readUsers, checkedByHandler)
+		return query(r, userAdmin(a).readUsers, checkedByHandler)
 	case ChangeACLs:
-		return change(r, named(r.User, c.changeACLs), checkedByHandler)
+		return change(r, named(r.User, userAdmin(a).changeACLs), checkedByHandler)
 	case SetVerifiers:
-		return change(r, named(r.User, c.setVerifiers), checkedByHandler)
+		return change(r, named(r.User, userAdmin(a).setVerifiers), checkedByHandler)
 	case SetRates:
-		return change(r, named(r.User, c.setRates), checkedByHandler)
+		return change(r, named(r.User, userAdmin(a).setRates), checkedByHandler)
 	case ListReassignments:
-		return query(r, c.listReassignments, permission{access.KafkaDescribe, Cluster()})
+		return query(r, topicAdmin(a).listReassignments, permission{access.KafkaDescribe, Cluster()})
 	case Reassign:
-		return change(r, c.reassign, permission{access.KafkaAlter, Cluster()})
+		return change(r, topicAdmin(a).reassign, permission{access.KafkaAlter, Cluster()})
 	case DeleteKafkaGroup:
-		return change(r, named(r.Name, c.deleteKafkaGroup), checkedByHandler)
+		return change(r, named(r.Name, groupAdmin(a).deleteKafkaGroup), checkedByHandler)
 	case DeleteOffsets:
-		return change(r, c.deleteOffsets, checkedByHandler)
+		return change(r, groupAdmin(a).deleteOffsets, checkedByHandler)
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // Owner returns the user whose rights apply at other brokers. It is empty while there are no users.
-func (c *Client) Owner() string {
+func (c *Caller) Owner() string {
 	if c.svc.users.Load().IsEmpty() {
 		return ""
 	}
@@ -21,7 +21,7 @@ func (c *Client) Owner() string {
 }
 
 // Reference works like Owner for state that outlives the request. A later user of the same name has another one.
-func (c *Client) Reference() string { return c.svc.users.Load().Reference(c.Owner()) }
+func (c *Caller) Reference() string { return c.svc.users.Load().Reference(c.Owner()) }
 
 // ActingUser returns the user whose rights apply to state with a Reference. What is older than the first user has no
 // owner, and continues without limits.
@@ -32,20 +32,20 @@ func (s *Service) ActingUser(reference string) string {
 const userIDFeature = "a user with an id"
 
 // newUser returns a user that is about to be added. It gets no id while a broker of the cluster would drop that.
-func (c *Client) newUser(users *access.Set, name string) (*access.User, *errcode.Error) {
+func (a userAdmin) newUser(users *access.Set, name string) (*access.User, *errcode.Error) {
 	u := &access.User{Name: name}
-	if users.IsEmpty() || c.broker.Levels().Check(broker.Level7, userIDFeature) != nil {
-		return u, c.checkFirstUser(users, name)
+	if users.IsEmpty() || a.broker.Levels().Check(broker.Level7, userIDFeature) != nil {
+		return u, a.checkFirstUser(users, name)
 	}
 	u.ID = access.NewID(name, datadir.RandomID())
-	return u, c.broker.Levels().Prepare(broker.Level7, userIDFeature)
+	return u, a.broker.Levels().Prepare(broker.Level7, userIDFeature)
 }
 
 // exportGroup returns a group for a backup.
-func (c *Client) exportGroup(ctx context.Context, name string) (backup.Group, *errcode.Error) {
-	g, err := c.svc.opt.Groups.Export(ctx, name)
-	g.Cluster = c.svc.ClusterID()
-	translateOwners(&g, c.svc.users.Load().Export)
+func (a backupAdmin) exportGroup(ctx context.Context, name string) (backup.Group, *errcode.Error) {
+	g, err := a.svc.opt.Groups.Export(ctx, name)
+	g.Cluster = a.svc.ClusterID()
+	translateOwners(&g, a.svc.users.Load().Export)
 	return g, err
 }
 

@@ -47,16 +47,19 @@ func (c *Client) StageOffsets(ctx context.Context, in InTransaction, r OffsetCom
 	return at.StageKafka(ctx, r.Group, in, commit)
 }
 
+// GroupStager passes the positions and acknowledgements of a Staged transaction to their groups, at any broker.
+type GroupStager struct{ *Caller }
+
 // CheckPositions has the checks of StagePositions that need no coordinator.
-func (c *Client) CheckPositions(r MemberCommit) *errcode.Error {
-	if err := cmp.Or(c.Authorize(Consume, Group(r.Group)), group.CheckName(r.Group)); err != nil {
+func (g GroupStager) CheckPositions(r MemberCommit) *errcode.Error {
+	if err := cmp.Or(g.Authorize(Consume, Group(r.Group)), group.CheckName(r.Group)); err != nil {
 		return err
 	}
 	if r.Member == "" {
 		return errcode.New(errcode.StaleGeneration, "this connection is not a member of group "+request.Clip(r.Group), "send JOIN first")
 	}
 	for _, p := range r.Positions {
-		if _, err := c.consumable(p.Partition); err != nil {
+		if _, err := g.consumable(p.Partition); err != nil {
 			return err
 		}
 	}
@@ -64,15 +67,15 @@ func (c *Client) CheckPositions(r MemberCommit) *errcode.Error {
 }
 
 // StagePositions works like Membership.Commit in a transaction, at any broker.
-func (c *Client) StagePositions(ctx context.Context, in InTransaction, r MemberCommit) *errcode.Error {
-	if err := c.CheckPositions(r); err != nil {
+func (g GroupStager) StagePositions(ctx context.Context, in InTransaction, r MemberCommit) *errcode.Error {
+	if err := g.CheckPositions(r); err != nil {
 		return err
 	}
-	return c.svc.opt.Groups.StagePositions(ctx, in, c.Reference(), r)
+	return g.svc.opt.Groups.StagePositions(ctx, in, g.Reference(), r)
 }
 
 // CheckAck parses and authorises an acknowledgement for StageAcks. The result has the full name of its group.
-func (c *Client) CheckAck(subject, payload []byte) (jetstream.Delivery, *errcode.Error) {
+func (g GroupStager) CheckAck(subject, payload []byte) (jetstream.Delivery, *errcode.Error) {
 	d, ok := jetstream.ParseDelivery(subject)
 	if !ok {
 		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not the reply subject of a record", request.Clip(subject)), "send it as it was received")
@@ -82,21 +85,21 @@ func (c *Client) CheckAck(subject, payload []byte) (jetstream.Delivery, *errcode
 		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q cannot be part of a transaction", request.Clip(payload)), "send +ACK, or send this outside the transaction")
 	}
 	topic := d.Stream
-	if t := c.svc.StreamTopic(d.Stream); t != nil && c.May(Describe, Topic(t.Meta.Name)) {
+	if t := g.svc.StreamTopic(d.Stream); t != nil && g.May(Describe, Topic(t.Meta.Name)) {
 		topic = t.Meta.Name
 	}
 	pattern, _, isScoped := strings.Cut(d.Group, ":")
 	if isFullName := isScoped && address.ValidSubject(pattern) && address.Match(pattern, topic); !isFullName {
 		d.Group = group.QueueName(topic, d.Group)
 	}
-	return d, cmp.Or(c.Authorize(Consume, groupAndTopics(d.Group)...), group.CheckName(d.Group))
+	return d, cmp.Or(g.Authorize(Consume, groupAndTopics(d.Group)...), group.CheckName(d.Group))
 }
 
 // StageAcks acknowledges deliveries of one group in a transaction, at any broker. Their records are not delivered again
 // unless it is aborted. STALE_GENERATION means that a delivery is not current.
-func (c *Client) StageAcks(ctx context.Context, in InTransaction, name string, all []jetstream.Delivery) *errcode.Error {
-	if err := c.Authorize(Consume, groupAndTopics(name)...); err != nil {
+func (g GroupStager) StageAcks(ctx context.Context, in InTransaction, name string, all []jetstream.Delivery) *errcode.Error {
+	if err := g.Authorize(Consume, groupAndTopics(name)...); err != nil {
 		return err
 	}
-	return c.svc.opt.Groups.StageAcks(ctx, name, in, all)
+	return g.svc.opt.Groups.StageAcks(ctx, name, in, all)
 }

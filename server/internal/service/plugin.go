@@ -11,8 +11,8 @@ import (
 )
 
 // listPlugins returns all plugins of a broker.
-func (c *Client) listPlugins(ctx context.Context, r request.ListPlugins) (answer.Plugins, *errcode.Error) {
-	all, err := c.broker.Plugins().List(ctx, r.Broker)
+func (a clusterAdmin) listPlugins(ctx context.Context, r request.ListPlugins) (answer.Plugins, *errcode.Error) {
+	all, err := a.broker.Plugins().List(ctx, r.Broker)
 	if err != nil {
 		return answer.Plugins{}, errcode.From(err, errcode.BrokerAway)
 	}
@@ -20,15 +20,15 @@ func (c *Client) listPlugins(ctx context.Context, r request.ListPlugins) (answer
 }
 
 // PluginStates returns the plugins of this broker without reading their programs.
-func (c *Client) PluginStates() ([]pluginpool.Plugin, *errcode.Error) {
-	if err := c.Authorize(Describe, Cluster()); err != nil {
+func (m Monitor) PluginStates() ([]pluginpool.Plugin, *errcode.Error) {
+	if err := m.Authorize(Describe, Cluster()); err != nil {
 		return nil, err
 	}
-	return c.broker.Plugins().States(), nil
+	return m.broker.Plugins().States(), nil
 }
 
-func (c *Client) pluginInfo(ctx context.Context, r request.PluginInfo) (answer.Plugin, *errcode.Error) {
-	list, err := c.listPlugins(ctx, request.ListPlugins{Broker: r.Broker})
+func (a clusterAdmin) pluginInfo(ctx context.Context, r request.PluginInfo) (answer.Plugin, *errcode.Error) {
+	list, err := a.listPlugins(ctx, request.ListPlugins{Broker: r.Broker})
 	if err != nil {
 		return answer.Plugin{}, err
 	}
@@ -39,8 +39,8 @@ func (c *Client) pluginInfo(ctx context.Context, r request.PluginInfo) (answer.P
 }
 
 // reloadPlugin replaces the process of a plugin. It returns when the new one is ready.
-func (c *Client) reloadPlugin(ctx context.Context, r request.ReloadPlugin) *errcode.Error {
-	if err := c.broker.Plugins().Reload(ctx, r.Broker, r.Plugin); err != nil {
+func (a clusterAdmin) reloadPlugin(ctx context.Context, r request.ReloadPlugin) *errcode.Error {
+	if err := a.broker.Plugins().Reload(ctx, r.Broker, r.Plugin); err != nil {
 		return errcode.From(err, errcode.PluginNotReplaced)
 	}
 	return nil

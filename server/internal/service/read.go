@@ -48,7 +48,7 @@ type source struct {
 }
 
 // source finds the records of a name. It returns UNKNOWN_TOPIC for a subject that no topic records.
-func (c *Client) source(action Action, name []byte) (source, *errcode.Error) {
+func (c *Caller) source(action Action, name []byte) (source, *errcode.Error) {
 	if err := c.Authorize(action, Topic(string(name))); err != nil {
 		return source{}, err
 	}

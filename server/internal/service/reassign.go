@@ -33,12 +33,12 @@ type Reassignment struct {
 type Refusals map[partition.ID]*errcode.Error
 
 // listReassignments returns the pending moves, ordered by topic and partition.
-func (c *Client) listReassignments(_ context.Context, _ ListReassignments) (all []Reassignment, _ *errcode.Error) {
-	for _, t := range slices.SortedFunc(slices.Values(c.broker.Topics().All()), compareNames) {
+func (a topicAdmin) listReassignments(_ context.Context, _ ListReassignments) (all []Reassignment, _ *errcode.Error) {
+	for _, t := range slices.SortedFunc(slices.Values(a.broker.Topics().All()), compareNames) {
 		for id := range partition.ID(t.Meta.Partitions) {
-			if a, _ := t.Assignment(int(id)); a.Target != nil {
-				removing := withoutBrokers(a.Replicas, a.Target)
-				all = append(all, Reassignment{t.Meta.Name, id, slices.Concat(a.Target, removing), withoutBrokers(a.Target, a.Origin), removing})
+			if assigned, _ := t.Assignment(int(id)); assigned.Target != nil {
+				removing := withoutBrokers(assigned.Replicas, assigned.Target)
+				all = append(all, Reassignment{t.Meta.Name, id, slices.Concat(assigned.Target, removing), withoutBrokers(assigned.Target, assigned.Origin), removing})
 			}
 		}
 	}
@@ -50,8 +50,8 @@ func withoutBrokers(all, some []int32) []int32 {
 }
 
 // reassign audits each partition in a line of its own, because their outcomes differ.
-func (c *Client) reassign(ctx context.Context, r Reassign) (Refusals, *errcode.Error) {
-	t, err := c.existingTopic(r.Topic)
+func (a topicAdmin) reassign(ctx context.Context, r Reassign) (Refusals, *errcode.Error) {
+	t, err := a.existingTopic(r.Topic)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +59,7 @@ func (c *Client) reassign(ctx context.Context, r Reassign) (Refusals, *errcode.E
 	count := r.newCount(t)
 	refused := make(Refusals)
 	for id, to := range r.Targets {
-		err := c.checkTarget(t, id, to, count)
+		err := a.checkTarget(t, id, to, count)
 		if err != nil && count != 0 {
 			return nil, err
 		}
@@ -69,17 +69,17 @@ func (c *Client) reassign(ctx context.Context, r Reassign) (Refusals, *errcode.E
 		}
 	}
 	if count != 0 {
-		if err := c.setReplicas(ctx, r.Topic, plan, count); err != nil {
+		if err := a.setReplicas(ctx, r.Topic, plan, count); err != nil {
 			return nil, err
 		}
 	}
-	err = c.planMoves(ctx, plan, refused)
+	err = a.planMoves(ctx, plan, refused)
 	for _, id := range slices.Sorted(maps.Keys(plan.Targets)) {
 		move := request.Move{Action: request.MoveOne, Broker: request.AnyBroker, Topic: r.Topic, Partition: id, To: plan.Targets[id]}
 		if move.To == nil {
 			move.Action = request.CancelMoves
 		}
-		c.audit(strings.Join(request.Words(move), " "), cmp.Or(err, refused[id]))
+		a.audit(strings.Join(request.Words(move), " "), cmp.Or(err, refused[id]))
 	}
 	return refused, err
 }
@@ -99,11 +99,11 @@ func (r *Reassign) newCount(t *broker.Topic) int {
 }
 
 // checkTarget makes the checks that need no plan. newCount is the result of Reassign.newCount.
-func (c *Client) checkTarget(t *broker.Topic, id partition.ID, to []int32, newCount int) *errcode.Error {
+func (a topicAdmin) checkTarget(t *broker.Topic, id partition.ID, to []int32, newCount int) *errcode.Error {
 	if id < 0 || int32(id) >= t.Meta.Partitions {
 		return errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s has no partition %d", t.Meta.Name, id), "TOPIC INFO shows its partitions")
 	}
-	a, inCluster := t.Assignment(int(id))
+	assigned, inCluster := t.Assignment(int(id))
 	switch {
 	case to == nil && !inCluster:
 		return moveRefusal(ErrNotMoving)
@@ -112,8 +112,8 @@ func (c *Client) checkTarget(t *broker.Topic, id partition.ID, to []int32, newCo
 	case len(to) == 0 || len(slices.Compact(slices.Sorted(slices.Values(to)))) < len(to):
 		return errcode.Wrap(errcode.BadSetting, ErrAssignment, "the replicas of a partition are empty, or repeat a broker", "name each broker once")
 	case !inCluster:
-		return c.checkAssignment([][]int32{to})
-	case newCount == 0 && len(to) != t.Set.Replicas && len(to) != len(a.Goal()):
+		return a.checkAssignment([][]int32{to})
+	case newCount == 0 && len(to) != t.Set.Replicas && len(to) != len(assigned.Goal()):
 		return errcode.Wrap(errcode.BadSetting, ErrReplicaCount, fmt.Sprintf("each partition of %s has %d replicas, and %d brokers are named", t.Meta.Name, t.Set.Replicas, len(to)),
 			"to change that number, name as many brokers for all its partitions in one request that allows the change")
 	}
@@ -121,29 +121,29 @@ func (c *Client) checkTarget(t *broker.Topic, id partition.ID, to []int32, newCo
 }
 
 // setReplicas changes the number of a topic's replicas, if all moves of a plan are possible afterwards.
-func (c *Client) setReplicas(ctx context.Context, topic string, plan balance.Reassignment, count int) *errcode.Error {
-	if err := c.Authorize(access.SetReplicas, Topic(topic)); err != nil {
+func (a topicAdmin) setReplicas(ctx context.Context, topic string, plan balance.Reassignment, count int) *errcode.Error {
+	if err := a.Authorize(access.SetReplicas, Topic(topic)); err != nil {
 		return err
 	}
 	plan.Replicas = count
 	plan.DryRun = true
 	refused := make(Refusals)
-	if err := c.planMoves(ctx, plan, refused); err != nil {
+	if err := a.planMoves(ctx, plan, refused); err != nil {
 		return err
 	}
 	if len(refused) > 0 {
 		return refused[slices.Min(slices.Collect(maps.Keys(refused)))]
 	}
 	change := request.AlterTopic{Name: topic, Settings: request.Settings{{Key: "replicas", Value: strconv.Itoa(count)}}}
-	return withCause(c.alterTopic(ctx, change), ErrReplicaCount)
+	return withCause(a.alterTopic(ctx, change), ErrReplicaCount)
 }
 
 // planMoves passes checked moves to the balancer, and adds its refusals to refused. Without a cluster they change nothing.
-func (c *Client) planMoves(ctx context.Context, plan balance.Reassignment, refused Refusals) *errcode.Error {
-	if c.svc.opt.Balancer == nil || len(plan.Targets) == 0 {
+func (a topicAdmin) planMoves(ctx context.Context, plan balance.Reassignment, refused Refusals) *errcode.Error {
+	if a.svc.opt.Balancer == nil || len(plan.Targets) == 0 {
 		return nil
 	}
-	reasons, err := c.svc.opt.Balancer.Reassign(ctx, plan)
+	reasons, err := a.svc.opt.Balancer.Reassign(ctx, plan)
 	for id, reason := range reasons {
 		refused[id] = moveRefusal(reason)
 	}

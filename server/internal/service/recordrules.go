@@ -24,7 +24,7 @@ import (
 // permission check of its own only if it can remove or schedule the records of other subjects.
 
 // checkRecord refuses a record that its topic does not accept, or whose effect the client may not cause.
-func (c *Client) checkRecord(t *broker.Topic, r *record.Record, nowMS int64) *errcode.Error {
+func (c *Caller) checkRecord(t *broker.Topic, r *record.Record, nowMS int64) *errcode.Error {
 	if r.Key == nil && t.Set.IsCompacted() {
 		return setting.KeyRequired(t.Meta.Name)
 	}

@@ -89,7 +89,7 @@ func (s *Subscription) refusal(check func(Action, ...Resource) *errcode.Error) *
 }
 
 // refusal works like Authorize outside a request.
-func (c *Client) refusal(action Action, on ...Resource) *errcode.Error {
+func (c *Caller) refusal(action Action, on ...Resource) *errcode.Error {
 	return c.svc.Refusal(c.User(), action, on...)
 }
 

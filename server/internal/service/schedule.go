@@ -28,7 +28,7 @@ func concernsSchedules(t *broker.Topic, r *record.Record) bool {
 }
 
 // checkSchedule checks such a record, whose subject must be set. A client may cancel a schedule if it could replace it.
-func (c *Client) checkSchedule(t *broker.Topic, r *record.Record, nowMS int64) *errcode.Error {
+func (c *Caller) checkSchedule(t *broker.Topic, r *record.Record, nowMS int64) *errcode.Error {
 	h := schedule.Read(r)
 	stream := schedule.Stream{AllowsTTLs: t.Set.Stream.Config.TTLs, Records: func(subject []byte) bool { return recordsSubject(t, subject) }}
 	if jetstream.ReadStored(r, nil, jetstream.Allowed{TTLs: stream.AllowsTTLs}).TTL != jetstream.Never {
@@ -105,36 +105,36 @@ func (s *Service) adoptAuthors(state *backup.Schedules) {
 	}
 }
 
-func (c *Client) listSchedules(ctx context.Context, r request.ListSchedules) (none answer.Schedules, _ *errcode.Error) {
-	t := c.svc.StreamTopic(r.Stream)
+func (a topicAdmin) listSchedules(ctx context.Context, r request.ListSchedules) (none answer.Schedules, _ *errcode.Error) {
+	t := a.svc.StreamTopic(r.Stream)
 	if t == nil {
-		return none, cmp.Or(c.Authorize(Consume, Topic(r.Stream)), request.UnknownTopic(r.Stream))
+		return none, cmp.Or(a.Authorize(Consume, Topic(r.Stream)), request.UnknownTopic(r.Stream))
 	}
-	if err := c.AuthorizeFound(Consume, r.Stream, t); err != nil {
+	if err := a.AuthorizeFound(Consume, r.Stream, t); err != nil {
 		return none, err
 	}
 	reply, err := askSchedules(ctx, t, commitlog.Question{Action: commitlog.AskSchedules, Offsets: []record.Offset{r.From}})
 	if err != nil || reply.Schedules == nil {
 		return none, cmp.Or(err, errcode.New(errcode.NotSupported, "the leader has sent no schedules", "run the same version on all brokers"))
 	}
-	users := c.svc.users.Load()
+	users := a.svc.users.Load()
 	for i, s := range reply.Schedules.Schedules {
 		reply.Schedules.Schedules[i].Author = users.Resolve(s.Author)
 	}
 	return *reply.Schedules, nil
 }
 
-func (c *Client) cancelSchedule(ctx context.Context, r request.CancelSchedule) (none answer.Cancellation, _ *errcode.Error) {
-	if !c.May(Delete, Topic(c.svc.topicName(r.Stream))) || c.IsDenied(Produce, Topic(r.Subject)) {
-		if err := c.Authorize(Produce, Topic(r.Subject)); err != nil {
+func (a topicAdmin) cancelSchedule(ctx context.Context, r request.CancelSchedule) (none answer.Cancellation, _ *errcode.Error) {
+	if !a.May(Delete, Topic(a.svc.topicName(r.Stream))) || a.IsDenied(Produce, Topic(r.Subject)) {
+		if err := a.Authorize(Produce, Topic(r.Subject)); err != nil {
 			return none, err
 		}
 	}
-	t := c.svc.StreamTopic(r.Stream)
+	t := a.svc.StreamTopic(r.Stream)
 	switch {
 	case address.HasWildcard(r.Subject):
 		return none, errcode.New(errcode.BadArgs, "a schedule has a subject without wildcards", "cancel each by itself, or purge the pattern from the stream")
-	case t == nil, !recordsSubject(t, []byte(r.Subject)) && !c.May(Describe, Topic(t.Meta.Name)):
+	case t == nil, !recordsSubject(t, []byte(r.Subject)) && !a.May(Describe, Topic(t.Meta.Name)):
 		return none, request.UnknownTopic(r.Stream)
 	}
 	reply, err := askSchedules(ctx, t, commitlog.Question{Action: commitlog.AskCancel, Subject: []byte(r.Subject)})

@@ -167,11 +167,11 @@ func (s *Service) Groups() Groups { return s.opt.Groups }
 // Locate returns the coordinator partition of a group, or of StreamGroups; see roster.Roster. A new one gets a
 // coordinator partition only from a client that may create or use it. For any other, the request is refused where it
 // arrives.
-func (c *Client) Locate(ctx context.Context, group string, create bool) (*CoordinatorPartition, *errcode.Error) {
+func (c *Caller) Locate(ctx context.Context, group string, create bool) (*CoordinatorPartition, *errcode.Error) {
 	return c.svc.opt.Groups.Locate(ctx, group, create && c.mayPlace(group))
 }
 
-func (c *Client) mayPlace(group string) bool {
+func (c *Caller) mayPlace(group string) bool {
 	on := Group(group)
 	if stream, ok := strings.CutSuffix(group, StreamGroups("")); ok {
 		on = Topic(c.svc.topicName(stream))

@@ -19,7 +19,8 @@ import (
 // Staged is a transaction that is only in the memory of its client's broker until Commit. So it delays no reader, and
 // needs no closing. The goroutine that publishes uses it, and drops it after any error.
 type Staged struct {
-	client   *Client
+	caller   *Caller
+	groups   GroupStager
 	holder   *Holder
 	isNamed  bool   // the client has the id and the serial
 	rules    uint64 // version of the permissions at the beginning
@@ -116,7 +117,7 @@ func (s *Staged) addPartition(t *stagedTopic, id partition.ID) *stagedPartition 
 
 // AddPositions stages the positions of a member.
 func (s *Staged) AddPositions(r MemberCommit) *errcode.Error {
-	if err := s.client.CheckPositions(r); err != nil {
+	if err := s.groups.CheckPositions(r); err != nil {
 		return err
 	}
 	key := groupGeneration{r.Group, r.Generation}
@@ -130,7 +131,7 @@ func (s *Staged) AddPositions(r MemberCommit) *errcode.Error {
 
 // AddAck stages a message to the reply subject of a delivery.
 func (s *Staged) AddAck(subject, payload []byte) *errcode.Error {
-	d, err := s.client.CheckAck(subject, payload)
+	d, err := s.groups.CheckAck(subject, payload)
 	if err != nil {
 		return err
 	}
@@ -139,8 +140,8 @@ func (s *Staged) AddAck(subject, payload []byte) *errcode.Error {
 }
 
 // recheck applies the present permissions and settings to the records. The groups check their own changes.
-func (s *Staged) recheck() *errcode.Error {
-	c := s.client
+func (s *Staged) recheck(routes Resolver) *errcode.Error {
+	c := s.caller
 	hasNewRules := c.svc.changes.count.Load() != s.rules
 	for _, staged := range s.topics {
 		t := c.broker.Topics().ByID(staged.first.Meta.ID)
@@ -157,7 +158,7 @@ func (s *Staged) recheck() *errcode.Error {
 	}
 	for m := range s.recorded.all() {
 		if hasNewRules || m.topic.first.Current() != m.topic.first {
-			if err := s.recheckSubject(&m); err != nil {
+			if err := s.recheckSubject(routes, &m); err != nil {
 				return err
 			}
 		}
@@ -167,7 +168,7 @@ func (s *Staged) recheck() *errcode.Error {
 
 func (s *Staged) recheckTopic(staged *stagedTopic, t *broker.Topic) *errcode.Error {
 	if staged.usesName {
-		if err := s.client.Authorize(Produce, written(t.Meta.Name, t)...); err != nil {
+		if err := s.caller.Authorize(Produce, written(t.Meta.Name, t)...); err != nil {
 			return err
 		}
 	}
@@ -176,7 +177,7 @@ func (s *Staged) recheckTopic(staged *stagedTopic, t *broker.Topic) *errcode.Err
 		for _, b := range p.batches {
 			records := record.NewIterator(b)
 			for _, ok := records.Next(&r); ok; _, ok = records.Next(&r) {
-				if err := s.client.checkRecord(t, &r, r.Timestamp); err != nil { // the time was checked on arrival
+				if err := s.caller.checkRecord(t, &r, r.Timestamp); err != nil { // the time was checked on arrival
 					return err
 				}
 			}
@@ -185,13 +186,13 @@ func (s *Staged) recheckTopic(staged *stagedTopic, t *broker.Topic) *errcode.Err
 	return nil
 }
 
-func (s *Staged) recheckSubject(m *RecordedMessage) *errcode.Error {
-	r, err := s.client.Resolve(m.Subject)
+func (s *Staged) recheckSubject(routes Resolver, m *RecordedMessage) *errcode.Error {
+	r, err := routes.Resolve(m.Subject)
 	if err != nil {
 		return err
 	}
 	if !r.recorded || r.topic.Meta.ID != m.topic.first.Meta.ID {
-		return errcode.New(errcode.TransactionAborted, fmt.Sprintf("topic %s does not record %s any more", s.client.mention(m.topic.first), request.Clip(m.Subject)), runAgain)
+		return errcode.New(errcode.TransactionAborted, fmt.Sprintf("topic %s does not record %s any more", s.caller.mention(m.topic.first), request.Clip(m.Subject)), runAgain)
 	}
-	return s.client.authorizeKey(r.topic, m.key, m.Subject)
+	return r.client.authorizeKey(r.topic, m.key, m.Subject)
 }

@@ -58,8 +58,8 @@ func (h *Holder) choose(user string, r request.Begin) {
 	}
 }
 
-// authorizeHolder checks the id. Whether a private one belongs to the user, only its coordinator can decide.
-func (c *Client) authorizeHolder(h *Holder) *errcode.Error {
+// authorize checks the id. Only the coordinator of a private id can decide whether it belongs to the user.
+func (h *Holder) authorize(c *Caller) *errcode.Error {
 	if c.mayUseOnlyOwn(Produce, h.id) {
 		return checkTransactionName(h.id)
 	}
@@ -67,9 +67,9 @@ func (c *Client) authorizeHolder(h *Holder) *errcode.Error {
 }
 
 // Begin starts a transaction of up to bytesMax. If the request names an id, its earlier holders are fenced.
-func (c *Client) Begin(ctx context.Context, h *Holder, r request.Begin, bytesMax int) (*Staged, *errcode.Error) {
+func (h *Holder) Begin(ctx context.Context, c *Caller, r request.Begin, bytesMax int) (*Staged, *errcode.Error) {
 	h.choose(c.Reference(), r)
-	if err := c.authorizeHolder(h); err != nil {
+	if err := h.authorize(c); err != nil {
 		return nil, err
 	}
 	if err := c.svc.checkTransactionTimeout(r.Timeout, errcode.BadArgs); err != nil {
@@ -79,7 +79,7 @@ func (c *Client) Begin(ctx context.Context, h *Holder, r request.Begin, bytesMax
 		return nil, err
 	}
 	s := &Staged{
-		client: c, holder: h, isNamed: r.ID != "", rules: c.svc.changes.count.Load(), bytesMax: bytesMax,
+		caller: c, groups: GroupStager{c}, holder: h, isNamed: r.ID != "", rules: c.svc.changes.count.Load(), bytesMax: bytesMax,
 		topics:    make(map[string]*stagedTopic),
 		positions: make(map[groupGeneration][]group.Position),
 		acks:      make(map[string][]jetstream.Delivery),
@@ -119,7 +119,7 @@ func (s *Staged) ask(ctx context.Context, q txnrun.Request) (granted txnrun.Hold
 	q.Name = s.holder.id
 	var busy *errcode.Error
 	err = retryFailover(ctx, func() *errcode.Error {
-		granted, err = s.client.transactions().Do(ctx, q)
+		granted, err = s.caller.transactions().Do(ctx, q)
 		if err != nil && err.Code == errcode.TransactionBusy {
 			busy = err
 			if s.holder.isPrivate() {

@@ -20,6 +20,12 @@ type Committer struct {
 	// MemberID returns its present id in a group, or "".
 	MemberID func(group string) string
 	Own      OwnRecords // may be nil
+	Routes   Resolver   // checks recorded subjects again after topics or permissions have changed
+}
+
+// Resolver finds the present route of a subject.
+type Resolver interface {
+	Resolve(subject []byte) (Route, *errcode.Error)
 }
 
 // FirstRecord is the first record of a committed transaction in one partition.
@@ -49,7 +55,7 @@ func (s *Staged) Commit(ctx context.Context, by Committer) ([]FirstRecord, *errc
 	h := s.holder
 	timed, cancel := context.WithTimeout(ctx, h.timeout)
 	defer cancel()
-	if err := s.prepare(timed); err != nil {
+	if err := s.prepare(timed, by.Routes); err != nil {
 		return nil, definite(isAborted, err)
 	}
 	err := s.open(timed)
@@ -83,12 +89,12 @@ func definite(result string, cause *errcode.Error) *errcode.Error {
 }
 
 // prepare has the steps that need no abort.
-func (s *Staged) prepare(ctx context.Context) *errcode.Error {
-	c := s.client
+func (s *Staged) prepare(ctx context.Context, routes Resolver) *errcode.Error {
+	c := s.caller
 	for _, p := range s.partitions {
 		p.finishBatch()
 	}
-	if err := cmp.Or(c.authorizeHolder(s.holder), s.recheck()); err != nil {
+	if err := cmp.Or(s.holder.authorize(c), s.recheck(routes)); err != nil {
 		return err
 	}
 	for _, t := range s.topics {
@@ -133,12 +139,12 @@ func (s *Staged) write(ctx context.Context, by Committer) *errcode.Error {
 	for key, positions := range s.positions {
 		r := MemberCommit{Group: key.group, Member: by.MemberID(key.group), Generation: key.generation, Positions: positions}
 		first = append(first, func(ctx context.Context) *errcode.Error {
-			return retryFailover(ctx, func() *errcode.Error { return s.client.StagePositions(ctx, in, r) })
+			return retryFailover(ctx, func() *errcode.Error { return s.groups.StagePositions(ctx, in, r) })
 		})
 	}
 	for name, deliveries := range s.acks {
 		second = append(second, func(ctx context.Context) *errcode.Error {
-			return retryFailover(ctx, func() *errcode.Error { return s.client.StageAcks(ctx, in, name, deliveries) })
+			return retryFailover(ctx, func() *errcode.Error { return s.groups.StageAcks(ctx, in, name, deliveries) })
 		})
 	}
 	if err := runSteps(ctx, first); err != nil {
@@ -190,7 +196,7 @@ func (s *Staged) resolve(ctx context.Context, cause *errcode.Error) *errcode.Err
 	h := s.holder
 	serial := h.granted.Serial
 	_, _ = s.ask(ctx, txnrun.Request{Abort: &txn.Abort{Serial: serial}}) // makes the outcome final; Describe shows whether it has
-	info, err := s.client.transactions().Describe(ctx, h.id)
+	info, err := s.caller.transactions().Describe(ctx, h.id)
 	isSameID := info.Producer.ID == h.granted.Producer.ID || info.RetiredID == h.granted.Producer.ID
 	if err == nil && isSameID {
 		switch info.Outcome(serial) {

@@ -53,9 +53,10 @@ func (r *recordedMessages) all() iter.Seq[RecordedMessage] {
 	}
 }
 
-// Broadcast delivers the messages for recorded subjects to their current subscribers. Call it after a successful Commit.
-func (s *Staged) Broadcast(prepare func(RecordedMessage) *live.Message) {
+// BroadcastStaged delivers the messages for recorded subjects to their current subscribers. Call it after a successful
+// Commit.
+func (c *Client) BroadcastStaged(s *Staged, prepare func(RecordedMessage) *live.Message) {
 	for m := range s.recorded.all() {
-		Route{client: s.client}.Broadcast(prepare(m))
+		Route{client: c}.Broadcast(prepare(m))
 	}
 }

@@ -10,6 +10,12 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 )
 
+// Monitor reports numbers and findings for metrics and the console. Each method checks the caller's permissions.
+type Monitor struct{ *Caller }
+
+// Monitor returns the reports for the client's user.
+func (c *Client) Monitor() Monitor { return Monitor{&c.Caller} }
+
 // Status counts what one broker has.
 type Status struct {
 	Topics      int
@@ -25,31 +31,31 @@ type Status struct {
 type TierUsage = broker.TierUsage
 
 // Status returns the numbers of this broker. It waits for no other process.
-func (c *Client) Status() (Status, *errcode.Error) {
-	if err := c.Authorize(Describe, Cluster()); err != nil {
+func (m Monitor) Status() (Status, *errcode.Error) {
+	if err := m.Authorize(Describe, Cluster()); err != nil {
 		return Status{}, err
 	}
-	all := c.broker.Topics().All()
-	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: c.broker.InCluster(), Cleaner: c.broker.Cleaning().Cleaner().Totals()}
-	s.Partitions, s.StoredBytes = c.countPartitions(all)
-	s.Tier = c.broker.Tiering().Usage()
-	s.Tier.Topics = slices.DeleteFunc(s.Tier.Topics, func(t broker.TierTotals) bool { return c.isHidden(t.Topic) })
+	all := m.broker.Topics().All()
+	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: m.broker.InCluster(), Cleaner: m.broker.Cleaning().Cleaner().Totals()}
+	s.Partitions, s.StoredBytes = m.countPartitions(all)
+	s.Tier = m.broker.Tiering().Usage()
+	s.Tier.Topics = slices.DeleteFunc(s.Tier.Topics, func(t broker.TierTotals) bool { return m.isHidden(t.Topic) })
 	slices.SortFunc(s.Tier.Topics, func(a, b broker.TierTotals) int {
 		return cmp.Or(cmp.Compare(b.BacklogAge, a.BacklogAge), cmp.Compare(a.Topic, b.Topic))
 	})
 	for _, kind := range broker.ProblemKinds() {
 		s.Problems[kind] = 0
 	}
-	for _, p := range c.broker.Health().Own().Problems {
+	for _, p := range m.broker.Health().Own().Problems {
 		s.Problems[p.Kind] += p.Count
 	}
 	return s, nil
 }
 
 // countPartitions counts the partitions that this broker leads.
-func (c *Client) countPartitions(all []*broker.Topic) (states map[string]int, bytes int64) {
+func (m Monitor) countPartitions(all []*broker.Topic) (states map[string]int, bytes int64) {
 	states = map[string]int{"online": 0, "offline": 0, "opening": 0}
-	self := c.broker.ID()
+	self := m.broker.ID()
 	for _, t := range all {
 		for id := range partition.ID(t.Meta.Partitions) {
 			if leader, ok := t.Leader(int(id)); ok && leader != self {

@@ -22,8 +22,8 @@ import (
 const listWait = 5 * time.Second
 
 // listTopics returns the topics that the client may describe.
-func (c *Client) listTopics(_ context.Context, _ request.ListTopics) (answer.Topics, *errcode.Error) {
-	topics := c.visibleTopics()
+func (a topicAdmin) listTopics(_ context.Context, _ request.ListTopics) (answer.Topics, *errcode.Error) {
+	topics := a.visibleTopics()
 	list := answer.Topics{Topics: make([]answer.Topic, 0, len(topics))}
 	failed := refresh(topics...)
 	deadline := time.Now().Add(listWait)
@@ -32,7 +32,7 @@ func (c *Client) listTopics(_ context.Context, _ request.ListTopics) (answer.Top
 		if time.Now().After(deadline) {
 			look = t.Open
 		}
-		list.Topics = append(list.Topics, c.concealSettings(c.svc.describe(t, failed, look)))
+		list.Topics = append(list.Topics, a.concealSettings(a.svc.describe(t, failed, look)))
 	}
 	return list, nil
 }
@@ -45,32 +45,32 @@ func (c *Client) TopicNames() (names []string) {
 	return names
 }
 
-func (c *Client) topicInfo(_ context.Context, r request.TopicInfo) (answer.Topic, *errcode.Error) {
-	t, err := c.existingTopic(r.Name)
+func (a topicAdmin) topicInfo(_ context.Context, r request.TopicInfo) (answer.Topic, *errcode.Error) {
+	t, err := a.existingTopic(r.Name)
 	if err != nil {
 		return answer.Topic{}, err
 	}
-	states := c.broker.Cleaning().Status(context.Background(), t) // first, so that the sizes include a pass that has ended; it has a time limit
-	d := c.concealSettings(c.svc.describe(t, refresh(t), t.Partition))
+	states := a.broker.Cleaning().Status(context.Background(), t) // first, so that the sizes include a pass that has ended; it has a time limit
+	d := a.concealSettings(a.svc.describe(t, refresh(t), t.Partition))
 	for i := range states {
 		d.Partitions[i].Cleaning = &states[i]
 	}
-	for id, tier := range c.broker.Tiering().Partitions(context.Background(), t) { // it has a time limit
+	for id, tier := range a.broker.Tiering().Partitions(context.Background(), t) { // it has a time limit
 		d.Partitions[id].Tier = &tier
 	}
 	return d, nil
 }
 
-func (c *Client) metadata(_ context.Context, r request.Metadata) (answer.Metadata, *errcode.Error) {
-	m := answer.Metadata{Cluster: c.svc.opt.Cluster, Brokers: c.svc.brokers(c.BrokerAddress()), Topics: []any{}}
+func (a topicAdmin) metadata(_ context.Context, r request.Metadata) (answer.Metadata, *errcode.Error) {
+	m := answer.Metadata{Cluster: a.svc.opt.Cluster, Brokers: a.svc.brokers(a.BrokerAddress()), Topics: []any{}}
 	if len(r.Topics) == 0 {
-		for _, t := range c.visibleTopics() {
-			m.Topics = append(m.Topics, c.concealSettings(c.svc.describe(t, nil, t.Open)))
+		for _, t := range a.visibleTopics() {
+			m.Topics = append(m.Topics, a.concealSettings(a.svc.describe(t, nil, t.Open)))
 		}
 	}
 	for _, name := range r.Topics {
-		if t, err := c.topic(Describe, name); err == nil {
-			m.Topics = append(m.Topics, c.concealSettings(c.svc.describe(t, nil, t.Open)))
+		if t, err := a.topic(Describe, name); err == nil {
+			m.Topics = append(m.Topics, a.concealSettings(a.svc.describe(t, nil, t.Open)))
 		} else {
 			m.Topics = append(m.Topics, answer.MissingTopic{Name: name, Error: err.Code})
 		}
@@ -79,7 +79,7 @@ func (c *Client) metadata(_ context.Context, r request.Metadata) (answer.Metadat
 }
 
 // topic returns a topic on which the client may act.
-func (c *Client) topic(action Action, name string) (*broker.Topic, *errcode.Error) {
+func (c *Caller) topic(action Action, name string) (*broker.Topic, *errcode.Error) {
 	if err := c.Authorize(action, Topic(name)); err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (c *Client) topic(action Action, name string) (*broker.Topic, *errcode.Erro
 }
 
 // existingTopic returns a topic whose name is authorised already.
-func (c *Client) existingTopic(name string) (*broker.Topic, *errcode.Error) {
+func (c *Caller) existingTopic(name string) (*broker.Topic, *errcode.Error) {
 	if t := c.broker.Topics().Lookup([]byte(name)); t != nil {
 		return t, nil
 	}
@@ -102,7 +102,7 @@ func (c *Client) existingTopic(name string) (*broker.Topic, *errcode.Error) {
 }
 
 // visibleTopics returns the topics that the client may describe, ordered by name.
-func (c *Client) visibleTopics() []*broker.Topic {
+func (c *Caller) visibleTopics() []*broker.Topic {
 	all := slices.DeleteFunc(c.broker.Topics().All(), func(t *broker.Topic) bool { return !c.May(Describe, Topic(t.Meta.Name)) })
 	slices.SortFunc(all, compareNames)
 	return all

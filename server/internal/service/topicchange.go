@@ -15,19 +15,19 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
 
-func (c *Client) createTopic(ctx context.Context, r request.CreateTopic) *errcode.Error {
+func (a topicAdmin) createTopic(ctx context.Context, r request.CreateTopic) *errcode.Error {
 	if r.Adopt { // the directories may be those of any topic
-		if err := c.Authorize(Alter, Cluster()); err != nil {
+		if err := a.Authorize(Alter, Cluster()); err != nil {
 			return err
 		}
 	}
 	topic := broker.NewTopic{Partitions: r.Partitions, Partitioner: r.Partitioner, Storage: r.Storage, Set: r.Set, Given: r.Given, Adopt: r.Adopt, Stream: r.Stream}
-	_, err := c.addTopic(ctx, r.Name, topic, false)
+	_, err := a.addTopic(ctx, r.Name, topic, false)
 	return err
 }
 
 // TopicDefaults returns this broker's defaults for new topics.
-func (c *Client) TopicDefaults() setting.Preset { return c.broker.Creation().Defaults }
+func (c *Caller) TopicDefaults() setting.Preset { return c.broker.Creation().Defaults }
 
 // CreatedTopic describes a new topic.
 type CreatedTopic struct {
@@ -37,28 +37,28 @@ type CreatedTopic struct {
 }
 
 // addTopic checks and creates a topic, for the requests of all protocols. A dry run also chooses its defaults.
-func (c *Client) addTopic(ctx context.Context, name string, topic broker.NewTopic, dryRun bool) (CreatedTopic, *errcode.Error) {
-	if err := c.checkNewName(name); err != nil {
+func (a topicAdmin) addTopic(ctx context.Context, name string, topic broker.NewTopic, dryRun bool) (CreatedTopic, *errcode.Error) {
+	if err := a.checkNewName(name); err != nil {
 		return CreatedTopic{}, err
 	}
-	if err := c.check(&topic.Set, nil); err != nil {
+	if err := a.checkSubjects(&topic.Set, nil); err != nil {
 		return CreatedTopic{}, err
 	}
 	if dryRun {
-		err := c.broker.CheckTopic(ctx, name, &topic)
-		return CreatedTopic{Partitions: topic.Partitions, Set: topic.Set}, c.concealCollision(metadataError(err), name)
+		err := a.broker.CheckTopic(ctx, name, &topic)
+		return CreatedTopic{Partitions: topic.Partitions, Set: topic.Set}, a.concealCollision(metadataError(err), name)
 	}
-	c.AwaitFormed(ctx, MetadataWait)
-	t, err := c.broker.CreateTopic(ctx, name, topic)
+	a.AwaitFormed(ctx, MetadataWait)
+	t, err := a.broker.CreateTopic(ctx, name, topic)
 	if err != nil {
-		return CreatedTopic{}, c.concealCollision(errcode.From(err, errcode.StorageUnavailable), name)
+		return CreatedTopic{}, a.concealCollision(errcode.From(err, errcode.StorageUnavailable), name)
 	}
 	return CreatedTopic{t.Meta.ID, t.Meta.Partitions, t.Set}, nil
 }
 
-// check refuses settings that this server's configuration contradicts. The client must be allowed to consume the
+// checkSubjects refuses settings that this server's configuration contradicts. The client must be allowed to consume the
 // subjects, except for those that the topic has recorded before.
-func (c *Client) check(t *setting.Topic, recorded []string) *errcode.Error {
+func (c *Caller) checkSubjects(t *setting.Topic, recorded []string) *errcode.Error {
 	s := c.svc
 	for _, p := range t.Patterns() {
 		if !slices.Contains(recorded, p) {
@@ -80,7 +80,7 @@ func (c *Client) check(t *setting.Topic, recorded []string) *errcode.Error {
 	return nil
 }
 
-func (c *Client) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
+func (a topicAdmin) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
 	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, AcceptDelete: r.AcceptDelete, Stream: r.Stream}
 	var given []string
 	for _, s := range r.Settings {
@@ -88,22 +88,22 @@ func (c *Client) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.
 	}
 	change.ChoosesReplicas = slices.Contains(given, "replicas")
 	if len(r.Settings) > 0 {
-		change.Settings = c.checked(r.Name, given, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
+		change.Settings = a.checked(r.Name, given, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
 	}
-	return c.concealCollision(metadataError(c.broker.AlterTopic(ctx, r.Name, change)), r.Name)
+	return a.concealCollision(metadataError(a.broker.AlterTopic(ctx, r.Name, change)), r.Name)
 }
 
 // checked adds the checks of their result to a change of a topic's settings. No default replaces the given keys.
-func (c *Client) checked(name string, given []string, change func(*setting.Topic) *errcode.Error) func(*setting.Topic) *errcode.Error {
+func (a topicAdmin) checked(name string, given []string, change func(*setting.Topic) *errcode.Error) func(*setting.Topic) *errcode.Error {
 	return func(t *setting.Topic) *errcode.Error {
 		before := *t
-		err := cmp.Or(change(t), c.check(t, before.Patterns()))
+		err := cmp.Or(change(t), a.checkSubjects(t, before.Patterns()))
 		if t.Tier.IsOn && !before.Tier.IsOn {
-			t.CompleteTier(c.TopicDefaults(), given)
+			t.CompleteTier(a.TopicDefaults(), given)
 		}
 		keepsLess := IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1)
 		if err == nil && (keepsLess || t.CompactsMore(&before) || before.Tier.IsOn && !t.Tier.IsOn) {
-			err = c.Authorize(Delete, Topic(name))
+			err = a.Authorize(Delete, Topic(name))
 		}
 		return err
 	}
@@ -113,26 +113,26 @@ func (c *Client) checked(name string, given []string, change func(*setting.Topic
 func IsLower[T ~int64](limit, before T) bool { return limit > 0 && (before <= 0 || limit < before) }
 
 // alterGroupsTopic changes min.insync, so that consumer groups can continue after brokers are lost.
-func (c *Client) alterGroupsTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
+func (a topicAdmin) alterGroupsTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
 	isOther := func(s request.Setting) bool { return s.Key != "min.insync" }
 	if r.Partitions != 0 || r.Partitioner != "" || r.AcceptReorder || len(r.Settings) == 0 || slices.ContainsFunc(r.Settings, isOther) {
 		return errcode.New(errcode.BadSetting, "only min.insync can be set for "+broker.GroupsTopic, "leave the other settings out")
 	}
 	change := broker.Alteration{Settings: func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) }}
-	return metadataError(c.broker.Groups().Alter(ctx, change))
+	return metadataError(a.broker.Groups().Alter(ctx, change))
 }
 
 // compactTopic starts a pass of the cleaner over all replicas of a topic. It removes only what the settings allow.
-func (c *Client) compactTopic(ctx context.Context, r request.CompactTopic) *errcode.Error {
-	t, err := c.existingTopic(r.Name)
+func (a topicAdmin) compactTopic(ctx context.Context, r request.CompactTopic) *errcode.Error {
+	t, err := a.existingTopic(r.Name)
 	if err != nil {
 		return err
 	}
-	return c.broker.Cleaning().Compact(ctx, t)
+	return a.broker.Cleaning().Compact(ctx, t)
 }
 
-func (c *Client) deleteTopic(ctx context.Context, r request.DeleteTopic) *errcode.Error {
-	return metadataError(c.broker.DeleteTopic(ctx, r.Name, r.ID))
+func (a topicAdmin) deleteTopic(ctx context.Context, r request.DeleteTopic) *errcode.Error {
+	return metadataError(a.broker.DeleteTopic(ctx, r.Name, r.ID))
 }
 
 // metadataError returns the error for a change of the metadata, or nil for nil.
@@ -144,7 +144,7 @@ func metadataError(err error) *errcode.Error {
 }
 
 // checkNewName refuses a name that a client cannot give to a new topic. A backup may have Kafka's internal ones.
-func (c *Client) checkNewName(name string) *errcode.Error {
+func (c *Caller) checkNewName(name string) *errcode.Error {
 	isKafkas := name == "__consumer_offsets" || name == "__transaction_state"
 	if isKafkas && c.broker.Topics().Lookup([]byte(name)) == nil {
 		return errcode.New(errcode.BadName, name+" is an internal topic of Kafka, and would stay empty here",
@@ -154,7 +154,7 @@ func (c *Client) checkNewName(name string) *errcode.Error {
 }
 
 // checkStored refuses the name of a new topic if it is a live subject.
-func (c *Client) checkStored(name string) *errcode.Error {
+func (c *Caller) checkStored(name string) *errcode.Error {
 	if address.IsLive([]byte(name), c.svc.opt.LiveSubjects) {
 		return errcode.New(errcode.BadName, fmt.Sprintf("%s is a live subject by subjects.live", name), "choose another name, or change subjects.live")
 	}

@@ -12,26 +12,26 @@ import (
 const topicGroupsMax = 200
 
 // GroupsOf returns the sorted names of the groups that read a topic, and that the client may describe.
-func (c *Client) GroupsOf(ctx context.Context, topic string) ([]string, *errcode.Error) {
-	if err := c.Authorize(Describe, Topic(topic)); err != nil {
+func (m Monitor) GroupsOf(ctx context.Context, topic string) ([]string, *errcode.Error) {
+	if err := m.Authorize(Describe, Topic(topic)); err != nil {
 		return nil, err
 	}
-	t, err := c.existingTopic(topic)
+	t, err := m.existingTopic(topic)
 	if err != nil {
 		return nil, err
 	}
-	names, err := c.svc.opt.Groups.ReaderNames(ctx, []string{t.Meta.ID})
-	return c.describableGroups(names), err
+	names, err := m.svc.opt.Groups.ReaderNames(ctx, []string{t.Meta.ID})
+	return m.describableGroups(names), err
 }
 
-func (c *Client) topicGroups(ctx context.Context, r request.TopicGroups) (answer.TopicGroups, *errcode.Error) {
-	names, err := c.GroupsOf(ctx, r.Name)
+func (a topicAdmin) topicGroups(ctx context.Context, r request.TopicGroups) (answer.TopicGroups, *errcode.Error) {
+	names, err := Monitor(a).GroupsOf(ctx, r.Name)
 	all := answer.TopicGroups{Groups: []answer.TopicGroup{}, More: max(len(names)-topicGroupsMax, 0)}
 	if err != nil {
 		return all, err
 	}
 	for _, name := range names[:len(names)-all.More] {
-		lag, err := Do(ctx, c, request.GroupLag{Name: name})
+		lag, err := typed[answer.Lag](Admin(a).Administer(ctx, Call{Request: request.GroupLag{Name: name}}))
 		if err == nil {
 			all.Groups = append(all.Groups, shareOf(r.Name, lag))
 		} else if err.Code != errcode.UnknownGroup {

@@ -19,7 +19,7 @@ import (
 var ErrTransactionDenied = errors.New("the user may not use the transactional id")
 
 // authorizeTransaction checks the name of a transactional id, and the permission for it.
-func (c *Client) authorizeTransaction(action Action, name string) *errcode.Error {
+func (c *Caller) authorizeTransaction(action Action, name string) *errcode.Error {
 	if err := c.Authorize(action, Transaction(name)); err != nil {
 		return errcode.Wrap(err.Code, ErrTransactionDenied, err.What, err.Hint)
 	}
@@ -34,7 +34,7 @@ func checkTransactionName(name string) *errcode.Error {
 		"use 1 to 1024 of A-Z a-z 0-9 _ - and dots, such as billing-1, and %20 for a space")
 }
 
-func (c *Client) transactions() roster.Transactions { return c.svc.opt.Groups.Transactions() }
+func (c *Caller) transactions() roster.Transactions { return c.svc.opt.Groups.Transactions() }
 
 func (s *Service) checkTransactionTimeout(timeout time.Duration, refusal errcode.Code) *errcode.Error {
 	if limit := cmp.Or(s.tuned.Load().TransactionTimeoutMax, txn.TimeoutMax); timeout > limit {

@@ -21,7 +21,7 @@ const idleListedMax = 10_000
 
 // mayUseOnlyOwn reports whether the client may act on a private id only if that belongs to its user.
 // That is the case if no rule allows or denies the action.
-func (c *Client) mayUseOnlyOwn(action Action, name string) bool {
+func (c *Caller) mayUseOnlyOwn(action Action, name string) bool {
 	isUser := c.svc.users.Load().User(c.User()) != nil
 	if !isUser || !strings.HasPrefix(name, access.PrivateTransactionPrefix) {
 		return false
@@ -29,73 +29,73 @@ func (c *Client) mayUseOnlyOwn(action Action, name string) bool {
 	return !c.May(action, Transaction(name)) && !c.IsDenied(action, Transaction(name))
 }
 
-func (c *Client) mayDescribeTransaction(info *TransactionInfo) bool {
-	return c.May(Describe, Transaction(info.Name)) || c.mayUseOnlyOwn(Describe, info.Name) && info.User == c.Reference()
+func (a transactionAdmin) mayDescribeTransaction(info *TransactionInfo) bool {
+	return a.May(Describe, Transaction(info.Name)) || a.mayUseOnlyOwn(Describe, info.Name) && info.User == a.Reference()
 }
 
-func (c *Client) listTransactions(ctx context.Context, r request.ListTransactions) (answer.Transactions, *errcode.Error) {
+func (a transactionAdmin) listTransactions(ctx context.Context, r request.ListTransactions) (answer.Transactions, *errcode.Error) {
 	idleMax := 0
 	if r.All {
 		idleMax = idleListedMax
 	}
-	all, err := c.transactions().List(ctx, idleMax)
+	all, err := a.transactions().List(ctx, idleMax)
 	unended := []answer.Transaction{}
 	var idle []answer.Transaction
 	for i := range all {
 		switch info := &all[i]; {
-		case !c.mayDescribeTransaction(info):
+		case !a.mayDescribeTransaction(info):
 		case info.Phase == txn.Idle:
-			idle = append(idle, c.describeTransaction(info, 0))
+			idle = append(idle, a.describeTransaction(info, 0))
 		default:
-			unended = append(unended, c.describeTransaction(info, 0))
+			unended = append(unended, a.describeTransaction(info, 0))
 		}
 	}
-	slices.SortStableFunc(unended, func(a, b answer.Transaction) int { return cmp.Compare(b.AgeSeconds, a.AgeSeconds) })
+	slices.SortStableFunc(unended, func(x, y answer.Transaction) int { return cmp.Compare(y.AgeSeconds, x.AgeSeconds) })
 	return answer.Transactions{Transactions: append(unended, idle...)}, err
 }
 
-func (c *Client) transactionInfo(ctx context.Context, r request.TransactionInfo) (answer.Transaction, *errcode.Error) {
-	if !c.mayUseOnlyOwn(Describe, r.Name) {
-		if err := c.authorizeTransaction(Describe, r.Name); err != nil {
+func (a transactionAdmin) transactionInfo(ctx context.Context, r request.TransactionInfo) (answer.Transaction, *errcode.Error) {
+	if !a.mayUseOnlyOwn(Describe, r.Name) {
+		if err := a.authorizeTransaction(Describe, r.Name); err != nil {
 			return answer.Transaction{}, err
 		}
 	}
-	info, err := c.transactions().Describe(ctx, r.Name)
-	if err == nil && !c.mayDescribeTransaction(&info) {
-		err = c.authorizeTransaction(Describe, r.Name)
+	info, err := a.transactions().Describe(ctx, r.Name)
+	if err == nil && !a.mayDescribeTransaction(&info) {
+		err = a.authorizeTransaction(Describe, r.Name)
 	}
 	if err != nil {
 		return answer.Transaction{}, err
 	}
-	described := c.describeTransaction(&info, txn.Serial(r.Serial))
+	described := a.describeTransaction(&info, txn.Serial(r.Serial))
 	if topics := info.Waiting().Partitions; len(topics) > 0 {
-		readers, _ := c.svc.opt.Groups.ReaderNames(ctx, slices.Collect(maps.Keys(topics))) // the outcome matters more
-		described.DelayedGroups = c.describableGroups(readers)
+		readers, _ := a.svc.opt.Groups.ReaderNames(ctx, slices.Collect(maps.Keys(topics))) // the outcome matters more
+		described.DelayedGroups = a.describableGroups(readers)
 	}
 	return described, nil
 }
 
 // abortTransaction needs the permission of a holder, which could abort the transaction by fencing it.
-func (c *Client) abortTransaction(ctx context.Context, r request.AbortTransaction) (answer.Transaction, *errcode.Error) {
-	abort := txn.Abort{User: c.Reference(), OwnOnly: c.mayUseOnlyOwn(Produce, r.Name), Serial: txn.Serial(r.Serial)}
+func (a transactionAdmin) abortTransaction(ctx context.Context, r request.AbortTransaction) (answer.Transaction, *errcode.Error) {
+	abort := txn.Abort{User: a.Reference(), OwnOnly: a.mayUseOnlyOwn(Produce, r.Name), Serial: txn.Serial(r.Serial)}
 	if !abort.OwnOnly {
-		if err := c.authorizeTransaction(Produce, r.Name); err != nil {
+		if err := a.authorizeTransaction(Produce, r.Name); err != nil {
 			return answer.Transaction{}, err
 		}
 	}
-	next, err := c.transactions().Do(ctx, txnrun.Request{Name: r.Name, Abort: &abort})
+	next, err := a.transactions().Do(ctx, txnrun.Request{Name: r.Name, Abort: &abort})
 	if err != nil {
 		return answer.Transaction{}, err
 	}
-	info, err := c.transactions().Describe(ctx, r.Name)
-	return c.describeTransaction(&info, cmp.Or(abort.Serial, next.Serial-1)), err
+	info, err := a.transactions().Describe(ctx, r.Name)
+	return a.describeTransaction(&info, cmp.Or(abort.Serial, next.Serial-1)), err
 }
 
 // describeTransaction leaves out the names that the client may not describe. serial may be 0.
-func (c *Client) describeTransaction(info *TransactionInfo, serial txn.Serial) answer.Transaction {
+func (a transactionAdmin) describeTransaction(info *TransactionInfo, serial txn.Serial) answer.Transaction {
 	t := answer.Transaction{
-		ID: info.Name, User: c.svc.users.Load().Resolve(info.User), TimeoutSeconds: info.Timeout.Seconds(),
-		ProducerID: info.Producer.ID, ProducerEpoch: info.Producer.Epoch, Groups: c.describableGroups(info.Waiting().Groups),
+		ID: info.Name, User: a.svc.users.Load().Resolve(info.User), TimeoutSeconds: info.Timeout.Seconds(),
+		ProducerID: info.Producer.ID, ProducerEpoch: info.Producer.Epoch, Groups: a.describableGroups(info.Waiting().Groups),
 	}
 	since := info.Began
 	switch {
@@ -119,28 +119,28 @@ func (c *Client) describeTransaction(info *TransactionInfo, serial txn.Serial) a
 	if serial == info.Last.Marker.Serial {
 		t.DecidedBy = string(info.Last.Cause)
 	}
-	partitions := c.PartitionsOf(info)
+	partitions := a.PartitionsOf(info)
 	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
 		t.Topics = append(t.Topics, answer.TransactionTopic{Topic: topic, Partitions: partitions[topic]})
 	}
-	if c.May(Describe, Cluster()) {
+	if a.May(Describe, Cluster()) {
 		t.Error = info.Delay
 	}
 	return t
 }
 
-func (c *Client) describableGroups(names []string) []string {
+func (c *Caller) describableGroups(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !c.May(Describe, Group(name)) })
 }
 
 // OwnTransactions returns how many transactions of this broker's coordinators have not ended. It also returns the age of
 // the oldest one among these, and among those in the partitions that it leads.
-func (c *Client) OwnTransactions(ctx context.Context) (count int, oldest time.Duration) {
-	if !c.May(Describe, Cluster()) {
+func (m Monitor) OwnTransactions(ctx context.Context) (count int, oldest time.Duration) {
+	if !m.May(Describe, Cluster()) {
 		return 0, 0
 	}
-	all, _ := c.transactions().ListOwn(ctx, 0) // the partitions show those of a coordinator that is not loaded
-	oldest = c.transactions().LongestOpen()
+	all, _ := m.transactions().ListOwn(ctx, 0) // the partitions show those of a coordinator that is not loaded
+	oldest = m.transactions().LongestOpen()
 	for i := range all {
 		oldest = max(oldest, time.Since(all[i].Began))
 	}

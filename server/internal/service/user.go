@@ -31,13 +31,13 @@ func (s *Service) applyUsers() {
 }
 
 // refuse records a refusal, and returns it.
-func (c *Client) refuse(err *errcode.Error) *errcode.Error {
+func (c *Caller) refuse(err *errcode.Error) *errcode.Error {
 	c.svc.gate.Refused(c.User(), c.Address(), err)
 	return err
 }
 
 // needAdmin refuses a client that is neither an administrator among users, nor the user self.
-func (c *Client) needAdmin(users *access.Set, self string) *errcode.Error {
+func (c *Caller) needAdmin(users *access.Set, self string) *errcode.Error {
 	switch name := c.User(); {
 	case users.IsAdmin(name), name != "" && name == self:
 		return nil
@@ -49,10 +49,10 @@ func (c *Client) needAdmin(users *access.Set, self string) *errcode.Error {
 }
 
 // listUsers lists the users.
-func (c *Client) listUsers(_ context.Context, _ request.ListUsers) ([]answer.User, *errcode.Error) {
-	users := c.svc.users.Load()
+func (a userAdmin) listUsers(_ context.Context, _ request.ListUsers) ([]answer.User, *errcode.Error) {
+	users := a.svc.users.Load()
 	all := []answer.User{}
-	if err := c.needAdmin(users, ""); err != nil {
+	if err := a.needAdmin(users, ""); err != nil {
 		return nil, err
 	}
 	for _, u := range users.Users() {
@@ -62,16 +62,16 @@ func (c *Client) listUsers(_ context.Context, _ request.ListUsers) ([]answer.Use
 }
 
 // userInfo describes a user, by default the client's own.
-func (c *Client) userInfo(_ context.Context, r request.UserInfo) (answer.User, *errcode.Error) {
+func (a userAdmin) userInfo(_ context.Context, r request.UserInfo) (answer.User, *errcode.Error) {
 	name := r.Name
-	users := c.svc.users.Load()
+	users := a.svc.users.Load()
 	switch {
 	case name == "" && users.IsEmpty():
 		return describeUser(&access.User{Admin: true}), nil
-	case name == "" && c.User() == access.Local:
+	case name == "" && a.User() == access.Local:
 		return describeUser(users.User(access.Local)), nil
 	}
-	u, err := c.visibleUser(users, cmp.Or(name, c.User()))
+	u, err := a.visibleUser(users, cmp.Or(name, a.User()))
 	if err != nil {
 		return answer.User{}, err
 	}
@@ -79,8 +79,8 @@ func (c *Client) userInfo(_ context.Context, r request.UserInfo) (answer.User, *
 }
 
 // visibleUser returns a user to itself, or to an administrator.
-func (c *Client) visibleUser(users *access.Set, name string) (*access.User, *errcode.Error) {
-	if err := c.needAdmin(users, name); err != nil {
+func (a userAdmin) visibleUser(users *access.Set, name string) (*access.User, *errcode.Error) {
+	if err := a.needAdmin(users, name); err != nil {
 		return nil, err
 	}
 	return users.Copy(name)
@@ -99,13 +99,13 @@ func describeUser(u *access.User) answer.User {
 }
 
 // changeUser stores what change returns, if the client is an administrator or the user self.
-func (c *Client) changeUser(ctx context.Context, name, self string, change func(*access.Set) (*access.User, *errcode.Error)) *errcode.Error {
-	if err := c.needAdmin(c.svc.users.Load(), self); err != nil {
+func (a userAdmin) changeUser(ctx context.Context, name, self string, change func(*access.Set) (*access.User, *errcode.Error)) *errcode.Error {
+	if err := a.needAdmin(a.svc.users.Load(), self); err != nil {
 		return err
 	}
-	defer c.svc.applyUsers()
-	return c.broker.Users().Change(ctx, name, func(newest *access.Set) (*access.User, *errcode.Error) {
-		if err := c.needAdmin(newest, self); err != nil { // such as the second of two clients that add the first user
+	defer a.svc.applyUsers()
+	return a.broker.Users().Change(ctx, name, func(newest *access.Set) (*access.User, *errcode.Error) {
+		if err := a.needAdmin(newest, self); err != nil { // such as the second of two clients that add the first user
 			return nil, err
 		}
 		return change(newest)
@@ -114,13 +114,13 @@ func (c *Client) changeUser(ctx context.Context, name, self string, change func(
 
 // putUser adds or changes a user. A user that has logged in with its password may replace it; a stolen token must not
 // lead to one.
-func (c *Client) putUser(ctx context.Context, r request.PutUser) (d answer.ChangedUser, _ *errcode.Error) {
+func (a userAdmin) putUser(ctx context.Context, r request.PutUser) (d answer.ChangedUser, _ *errcode.Error) {
 	self := ""
-	if r == (request.PutUser{Name: c.User(), Password: r.Password}) && c.byPassword.Load() && r.Password != nil && *r.Password != "" {
+	if r == (request.PutUser{Name: a.User(), Password: r.Password}) && a.byPassword.Load() && r.Password != nil && *r.Password != "" {
 		self = r.Name
 	}
-	err := c.changeUser(ctx, r.Name, self, func(users *access.Set) (*access.User, *errcode.Error) {
-		u, err := c.userToPut(users, r)
+	err := a.changeUser(ctx, r.Name, self, func(users *access.Set) (*access.User, *errcode.Error) {
+		u, err := a.userToPut(users, r)
 		if err != nil {
 			return nil, err
 		}
@@ -133,18 +133,18 @@ func (c *Client) putUser(ctx context.Context, r request.PutUser) (d answer.Chang
 }
 
 // userToPut returns the new user of a request, or a copy of the one that it changes.
-func (c *Client) userToPut(users *access.Set, r request.PutUser) (*access.User, *errcode.Error) {
+func (a userAdmin) userToPut(users *access.Set, r request.PutUser) (*access.User, *errcode.Error) {
 	switch {
 	case !r.Add:
 		return users.Copy(r.Name)
 	case users.User(r.Name) != nil:
 		return nil, errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name), "change it with trunkline user passwd or alter, where --token makes a new token")
 	}
-	return c.newUser(users, r.Name)
+	return a.newUser(users, r.Name)
 }
 
 // checkFirstUser refuses a first user that a stranger adds, or that would lock out the clients of a migration.
-func (c *Client) checkFirstUser(users *access.Set, name string) *errcode.Error {
+func (c *Caller) checkFirstUser(users *access.Set, name string) *errcode.Error {
 	if !users.IsEmpty() || c.User() == access.Local {
 		return nil
 	}
@@ -188,8 +188,8 @@ func setIfGiven[T any](field, value *T) {
 }
 
 // deleteUser deletes a user and its rules.
-func (c *Client) deleteUser(ctx context.Context, r request.DeleteUser) *errcode.Error {
-	return c.changeUser(ctx, r.Name, "", func(users *access.Set) (*access.User, *errcode.Error) {
+func (a userAdmin) deleteUser(ctx context.Context, r request.DeleteUser) *errcode.Error {
+	return a.changeUser(ctx, r.Name, "", func(users *access.Set) (*access.User, *errcode.Error) {
 		_, err := users.Copy(r.Name)
 		return nil, err
 	})
@@ -214,8 +214,8 @@ func (s *Service) AddFirstAdmin(ctx context.Context, name, password string) *err
 
 // changeRules adds or deletes rules. Adding a rule twice changes nothing, but deleting one that does not exist is an
 // error, because the access that it should end would remain.
-func (c *Client) changeRules(ctx context.Context, r request.ChangeRules) *errcode.Error {
-	return c.changeUser(ctx, r.User, "", func(users *access.Set) (*access.User, *errcode.Error) {
+func (a userAdmin) changeRules(ctx context.Context, r request.ChangeRules) *errcode.Error {
+	return a.changeUser(ctx, r.User, "", func(users *access.Set) (*access.User, *errcode.Error) {
 		u, err := users.CopyHolder(r.User)
 		if err != nil {
 			return nil, err
@@ -254,10 +254,10 @@ func addRules(u *access.User, rules []access.Rule) *errcode.Error {
 }
 
 // listRules lists the rules of a user, or of all if the name is empty.
-func (c *Client) listRules(_ context.Context, r request.ListRules) ([]answer.Rule, *errcode.Error) {
-	users := c.svc.users.Load()
+func (a userAdmin) listRules(_ context.Context, r request.ListRules) ([]answer.Rule, *errcode.Error) {
+	users := a.svc.users.Load()
 	all := []answer.Rule{}
-	listed, err := c.visibleUsers(users, r.User)
+	listed, err := a.visibleUsers(users, r.User)
 	if err != nil {
 		return nil, err
 	}
@@ -270,8 +270,8 @@ func (c *Client) listRules(_ context.Context, r request.ListRules) ([]answer.Rul
 }
 
 // visibleUsers returns the holders of the rules that apply to a user, as visibleUser does. An empty name means all users.
-func (c *Client) visibleUsers(users *access.Set, name string) ([]*access.User, *errcode.Error) {
-	if err := c.needAdmin(users, name); err != nil {
+func (a userAdmin) visibleUsers(users *access.Set, name string) ([]*access.User, *errcode.Error) {
+	if err := a.needAdmin(users, name); err != nil {
 		return nil, err
 	}
 	shared, _ := users.CopyHolder(access.Everybody) // it always exists
@@ -290,9 +290,9 @@ func describeRule(user string, r access.Rule) answer.Rule {
 }
 
 // testRule says whether a user may do something, and why.
-func (c *Client) testRule(_ context.Context, r request.TestRule) (answer.Decision, *errcode.Error) {
-	users := c.svc.users.Load()
-	if _, err := c.visibleUser(users, r.User); err != nil {
+func (a userAdmin) testRule(_ context.Context, r request.TestRule) (answer.Decision, *errcode.Error) {
+	users := a.svc.users.Load()
+	if _, err := a.visibleUser(users, r.User); err != nil {
 		return answer.Decision{}, err
 	}
 	if r.On.IsPrefix {

@@ -154,20 +154,24 @@ func (tx transaction) offset(next record.Offset) *errcode.Error {
 	return cmp.Or(err, r.Offsets[0].Err)
 }
 
+func (tx transaction) groups() service.GroupStager {
+	return service.GroupStager{Caller: &tx.client(tx.broker).Caller}
+}
+
 func (tx transaction) position(member string, generation group.Generation, next record.Offset) *errcode.Error {
 	r := service.MemberCommit{Group: tx.group, Member: member, Generation: generation, Positions: []group.Position{inJobs(next)}}
-	return tx.client(tx.broker).StagePositions(tx.Context(), tx.in, r)
+	return tx.groups().StagePositions(tx.Context(), tx.in, r)
 }
 
 func (tx transaction) ack(replies ...string) *errcode.Error {
-	c := tx.client(tx.broker)
+	groups := tx.groups()
 	var all []jetstream.Delivery
 	for _, reply := range replies {
-		d, err := c.CheckAck([]byte(reply), []byte("+ACK"))
+		d, err := groups.CheckAck([]byte(reply), []byte("+ACK"))
 		tx.want(err, "")
 		all = append(all, d)
 	}
-	return c.StageAcks(tx.Context(), tx.in, all[0].Group, all)
+	return groups.StageAcks(tx.Context(), tx.in, all[0].Group, all)
 }
 
 // commitOffset commits a position of the group g outside a transaction.

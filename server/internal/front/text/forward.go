@@ -22,7 +22,7 @@ type sessionForwarder struct {
 // answeredByRelay means that the answer is in the outbox already.
 type answeredByRelay struct{}
 
-func (f sessionForwarder) Forward(_ context.Context, _ *service.Client, to *service.GroupBroker, _ request.Admin) service.Forwarded {
+func (f sessionForwarder) Forward(_ context.Context, _ *service.Caller, to *service.GroupBroker, _ request.Admin) service.Forwarded {
 	if err := f.conn.relayTo(to, f.cmd); err != nil {
 		return service.Forwarded{Err: err}
 	}
@@ -34,12 +34,12 @@ func (f sessionForwarder) Forward(_ context.Context, _ *service.Client, to *serv
 type Forwarder struct{ Peers Peers }
 
 // Forward implements service.Forwarder.
-func (f Forwarder) Forward(ctx context.Context, client *service.Client, to *service.GroupBroker, r request.Admin) service.Forwarded {
+func (f Forwarder) Forward(ctx context.Context, caller *service.Caller, to *service.GroupBroker, r request.Admin) service.Forwarded {
 	words := request.Words(r)
 	if err := request.CheckWords(words...); err != nil {
 		return service.Forwarded{Err: err}
 	}
-	reply, sent, err := relay.Call(ctx, relay.Target(to.Remote), visitor{f.Peers, client}, words)
+	reply, sent, err := relay.Call(ctx, relay.Target(to.Remote), visitor{f.Peers, caller}, words)
 	switch {
 	case err == nil:
 		return service.Forwarded{Answer: reply.Result, Err: reply.Refusal}
@@ -52,7 +52,7 @@ func (f Forwarder) Forward(ctx context.Context, client *service.Client, to *serv
 // visitor is the relay.Dialer of a client without a connection.
 type visitor struct {
 	peers  Peers
-	client *service.Client
+	caller *service.Caller
 }
 
 func (v visitor) Dial(ctx context.Context, to relay.Target) (net.Conn, error) {
@@ -60,6 +60,6 @@ func (v visitor) Dial(ctx context.Context, to relay.Target) (net.Conn, error) {
 }
 
 func (v visitor) Connect() []byte {
-	text, _ := json.Marshal(command.Connect{Relay: true, Address: v.client.Address(), RelayUser: v.client.User()}) // texts and numbers: this cannot fail
+	text, _ := json.Marshal(command.Connect{Relay: true, Address: v.caller.Address(), RelayUser: v.caller.User()}) // texts and numbers: this cannot fail
 	return text
 }

@@ -58,7 +58,7 @@ func (c *conn) handleBegin(cmd *line.Command) {
 	r, err := command.ParseBegin(cmd)
 	if err == nil {
 		c.awaitCoordinator(func(ctx context.Context) {
-			t.staged, err = c.client.Begin(ctx, c.pub.holder, r, c.srv.tuned.Load().Pending)
+			t.staged, err = c.pub.holder.Begin(ctx, &c.client.Caller, r, c.srv.tuned.Load().Pending)
 		})
 	}
 	serial := ""
@@ -89,7 +89,7 @@ func (c *conn) commitTransaction(cmd *line.Command) {
 		return
 	}
 	defer c.endTransaction()
-	by := service.Committer{MemberID: c.memberID}
+	by := service.Committer{Routes: c.client, MemberID: c.memberID}
 	if !c.opt.Echo {
 		by.Own = c.subs.echo.Hide
 	}
@@ -130,7 +130,7 @@ const pacedBytes = 64 << 10
 
 func (c *conn) broadcastStaged(s *service.Staged) {
 	bytes := 0
-	s.Broadcast(func(m service.RecordedMessage) *live.Message {
+	c.client.BroadcastStaged(s, func(m service.RecordedMessage) *live.Message {
 		if bytes >= pacedBytes {
 			bytes = 0
 			c.live.flush()

@@ -18,7 +18,7 @@ func (v *visit) buckets() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	activity, err := v.client.Activity(v.r.Context())
+	activity, err := v.client.Monitor().Activity(v.r.Context())
 	l := paginate(v.r.Form, all.Buckets, func(b answer.Bucket) string { return b.Name }, nil)
 	return v.show(data{"List": l, "Activity": activity.Topics, "ActivityErr": err})
 }

@@ -58,7 +58,7 @@ type charts struct {
 }
 
 func (v *visit) charts(of service.Resource, all ...series) charts {
-	history, err := v.client.History(v.r.Context(), of)
+	history, err := v.client.Monitor().History(v.r.Context(), of)
 	if err != nil {
 		return charts{Err: err}
 	}

@@ -39,7 +39,7 @@ func (v *visit) brokers() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	activity, err := v.client.Activity(v.r.Context())
+	activity, err := v.client.Monitor().Activity(v.r.Context())
 	var rows []brokerRow
 	for _, b := range cluster.Brokers {
 		row := brokerRow{ClusterBroker: b, IsController: cluster.Level > 0 && cluster.Controller != nil && *cluster.Controller == b.ID}

@@ -47,7 +47,7 @@ var checkPages = map[string]string{"cluster": "/brokers", "plugins": "/plugins",
 // findings shows the worst first. The parameter problems limits them to those for the overview.
 func (v *visit) findings() *errcode.Error {
 	var all []finding
-	for _, f := range v.client.Doctor(v.r.Context()) {
+	for _, f := range v.client.Monitor().Doctor(v.r.Context()) {
 		switch {
 		case f.State == answer.FindingOK && v.r.Form.Has("problems"):
 		case f.State == answer.FindingOK:

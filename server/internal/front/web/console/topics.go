@@ -108,7 +108,7 @@ func (t topicRow) setting(key string) string { return fmt.Sprint(cmp.Or(t.Settin
 
 // topicRows returns the names and numbers of all topics, without their descriptions. An error concerns only the numbers.
 func (v *visit) topicRows() ([]topicRow, *errcode.Error) {
-	activity, err := v.client.Activity(v.r.Context())
+	activity, err := v.client.Monitor().Activity(v.r.Context())
 	names := v.client.TopicNames()
 	rows := make([]topicRow, len(names))
 	for i, name := range names {
@@ -163,7 +163,7 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 		if b, ok := natsbucket.Of(t.Name, t.setting("subjects")); ok {
 			v.set(data{"Bucket": b})
 		}
-		groups, err := v.client.GroupsOf(v.r.Context(), t.Name)
+		groups, err := v.client.Monitor().GroupsOf(v.r.Context(), t.Name)
 		shown := min(len(groups), namedGroupsMax)
 		v.set(data{"Readers": groups[:shown], "MoreReaders": len(groups) - shown, "ReadersErr": err})
 		return page(v, t)

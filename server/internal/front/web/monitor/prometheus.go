@@ -175,7 +175,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	counter(bytesOut, s.Sum.BytesOut)
 
 	// guard has authorised the page, so the service refuses none of these calls.
-	status, _ := c.client.Status()
+	status, _ := c.client.Monitor().Status()
 	gauge(topics, float64(status.Topics))
 	for state, n := range status.Partitions {
 		gauge(partitions, float64(n), state)
@@ -204,8 +204,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			gauge(brokerUp, number(b.State == answer.StateRunning), strconv.Itoa(int(b.ID)))
 		}
 	}
-	samples(out).activity(c.client.OwnActivity(), brokers)
-	plugins, _ := c.client.PluginStates()
+	samples(out).activity(c.client.Monitor().OwnActivity(), brokers)
+	plugins, _ := c.client.Monitor().PluginStates()
 	for _, p := range plugins {
 		if p.State == host.StateStopped && p.LastError == "" {
 			continue // it was never needed
@@ -247,10 +247,10 @@ func validLabels(labels []string) []string {
 func (c collector) collectCoordinators(gauge func(*prometheus.Desc, float64, ...string), counter func(*prometheus.Desc, int64, ...string)) {
 	ctx, cancel := context.WithTimeout(context.Background(), groupsTime)
 	defer cancel()
-	open, oldest := c.client.OwnTransactions(ctx)
+	open, oldest := c.client.Monitor().OwnTransactions(ctx)
 	gauge(transactionsOpen, float64(open))
 	gauge(transactionAge, oldest.Seconds())
-	list, err := c.client.OwnGroups(ctx)
+	list, err := c.client.Monitor().OwnGroups(ctx)
 	if err != nil {
 		c.Logger.Warn("metrics of consumer groups are missing", "err", err)
 		return
