@@ -38,7 +38,7 @@ func (c *Coordinator) Acknowledge(ctx context.Context, a *Ack) *errcode.Error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.sender == nil {
+	if !g.hasSenderLocked() {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("group %s has no queue subscriptions", a.Of.Group), "commit offsets with COMMIT")
 	}
 	if a.Accepted != nil {
@@ -135,7 +135,7 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 			s.changedLocked(p, now)
 		}
 	}
-	mayGiveUp := known && s.group.sharesRecords() && (a.Kind == jetstream.Terminated || a.Kind == jetstream.Refused)
+	mayGiveUp := known && !p.isOrdered() && (a.Kind == jetstream.Terminated || a.Kind == jetstream.Refused)
 	if mayGiveUp {
 		s.giveUpLocked(p, now)
 	}
@@ -156,7 +156,7 @@ func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 	if !s.saving.due.IsZero() || s.api.name != "" && a.Kind != jetstream.Acked {
 		s.startLocked() // members may have left
 	}
-	alwaysWakes := a.Kind != jetstream.Acked || a.Stored != nil || !s.group.sharesRecords()
+	alwaysWakes := a.Kind != jetstream.Acked || a.Stored != nil || p != nil && p.isOrdered()
 	if alwaysWakes || s.openingsLocked(p) != before {
 		s.signal()
 	}
@@ -278,7 +278,7 @@ func (s *sender) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if a.Kind != jetstream.InProgress && a.Of.Run == s.group.env.run {
 		p.records.Reach(now, off, attempt)
 	}
-	if !s.group.sharesRecords() {
+	if p.isOrdered() {
 		return s.applyInOrderLocked(p, a, now)
 	}
 	if s.api.name != "" { // in JetStream, a report about an earlier delivery counts, too

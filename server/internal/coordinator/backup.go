@@ -35,9 +35,7 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	e := entry.Entry{Topics: g.topics.patternsLocked()}
-	if g.sender != nil {
-		g.sender.snapshotLocked(&e)
-	}
+	g.delivered.snapshotLocked(&e)
 	for _, p := range g.positions.confirmedLocked() {
 		e.Positions = append(e.Positions, g.exportLocked(p))
 	}
@@ -78,23 +76,10 @@ func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.E
 
 // exportLocked returns a position with the acknowledgements that are about to be stored.
 func (g *Group) exportLocked(stored group.StoredPosition) entry.Position {
-	e := g.entryPosition(stored)
-	if g.sender == nil {
-		return e
+	e := g.delivered.entryLocked(stored)
+	if p := g.deliveredLocked(stored.Partition, e.TopicID); p != nil {
+		return g.progress.exportLocked(p, e)
 	}
-	p := g.sender.parts.byName[stored.Partition]
-	if p == nil || p.topicID != e.TopicID {
-		return e
-	}
-	next, done := p.reportedLocked()
-	if !g.sharesRecords() {
-		e.Next = min(e.Next, next)
-		return e
-	}
-	e.Next = next
-	e.Done = entry.AppendRanges(nil, done, next)
-	e.Copies = entry.CopiesOf(p.reportedCopiesLocked())
-	e.Tried = entry.RetriesOf(p.records.Retries())
 	return e
 }
 
@@ -167,13 +152,7 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 	}
 	g.state.Restore(time.Now(), g.state.Generation(), positions, nil)
 	g.positions.changed = true
-	if !g.sharesRecords() {
-		if len(g.topics.patterns) == 0 && len(e.Topics) > 0 {
-			g.topics.patterns = map[string][]string{"": e.Topics}
-		}
-		return nil
-	}
-	g.sender.importLocked(positions, &state)
+	g.progress.importLocked(positions, &state, e.Topics)
 	return nil
 }
 
@@ -187,7 +166,8 @@ func (g *Group) hasOnlyBegunLocked(restored group.StoredPosition) bool {
 }
 
 // importLocked adds the progress of a backup in the partitions of positions.
-func (s *sender) importLocked(positions []group.StoredPosition, state *entry.State) {
+func (rp recordProgress) importLocked(positions []group.StoredPosition, state *entry.State, _ []string) {
+	s := rp.sender
 	for _, p := range positions {
 		if old := s.parts.byName[p.Partition]; old != nil { // of a deleted topic
 			s.removeWithTopicLocked(old)

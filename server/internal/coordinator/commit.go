@@ -133,11 +133,11 @@ func (ps *positionSet) confirmedLocked() []group.StoredPosition {
 
 // withoutPendingAcksLocked lowers positions to the stored acknowledgements. Others are not taken back, but retried.
 func (g *Group) withoutPendingAcksLocked(all []group.StoredPosition) []group.StoredPosition {
-	if g.sender == nil || g.meta.Volatile {
+	if g.meta.Volatile {
 		return all
 	}
 	for i, stored := range all {
-		if p := g.sender.parts.byName[stored.Partition]; p != nil {
+		if p := g.delivered.partitionLocked(stored.Partition); p != nil {
 			all[i].Next = min(stored.Next, p.stored.position())
 		}
 	}
@@ -148,8 +148,7 @@ func (g *Group) withoutPendingAcksLocked(all []group.StoredPosition) []group.Sto
 // assigned before the outcome is known.
 func (g *Group) awaitsCommitLocked() bool {
 	g.positions.finishCommitsLocked()
-	hasMembers := len(g.native.members) > 0 || g.state.HasKafkaMembers()
-	return hasMembers && slices.ContainsFunc(g.positions.commits, func(c *commit) bool {
+	return g.native.hasMembersLocked() && slices.ContainsFunc(g.positions.commits, func(c *commit) bool {
 		if c.origin == nil {
 			return !g.state.HasMember(c.kafkaMember)
 		}

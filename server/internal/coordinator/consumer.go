@@ -127,7 +127,7 @@ func (s *sender) trimLocked(p *sharedPartition) {
 		p.records.Trim(source.First(p.log))
 	}
 	// With share=partitions, the acknowledgement of a removed record still counts for the earlier ones.
-	if removed := p.log.Removed(); removed.Version() != p.removals && s.group.sharesRecords() {
+	if removed := p.log.Removed(); removed.Version() != p.removals && !p.isOrdered() {
 		p.removals = removed.Version()
 		p.records.RemoveOpen(removed.Has)
 	}

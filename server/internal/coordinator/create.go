@@ -95,7 +95,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	if fault != nil {
 		return fault
 	}
-	resume, fault := g.prepareFilter(ctx, set.Records.Patterns())
+	resume, fault := g.progress.prepareFilter(ctx, set.Records.Patterns())
 	defer resume()
 	if fault != nil {
 		return fault
@@ -124,9 +124,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	g.set = set
 	g.meta.TopicID = meta.TopicID
 	g.meta.Transient = false // the settings are worth keeping
-	if g.sender != nil {
-		g.sender.alterLocked(before)
-	}
+	g.delivery.alterLocked(before)
 	g.scheduleLocked(0)
 	return nil
 }

@@ -53,7 +53,7 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 	meta := g.meta
 	positions := catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.positions.checkpointParts}
 	g.mu.Unlock()
-	if err := g.storeMarks(ctx); err != nil {
+	if err := g.progress.storeRedriven(ctx); err != nil {
 		g.afterDelete(err)
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
@@ -81,8 +81,8 @@ func (g *Group) afterDelete(err error) {
 	if err != nil {
 		g.deleted = false
 		g.scheduleLocked(0)
-		if g.sender != nil && len(g.native.members) > 0 {
-			g.sender.startLocked()
+		if len(g.native.members) > 0 {
+			g.delivery.startLocked()
 		}
 		return
 	}
@@ -141,7 +141,7 @@ func (g *Group) expireLocked(now time.Time) {
 	if _, expires := g.lifeLeftLocked(now); !expires {
 		return
 	}
-	if g.sender != nil && g.sender.isBusyLocked(now) {
+	if g.delivered.isBusyLocked(now) {
 		g.idleFrom = now
 	}
 	env := g.env

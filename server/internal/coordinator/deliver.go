@@ -231,7 +231,7 @@ type Reporter interface {
 func (s *sender) reportStallLocked(p *sharedPartition, fault *errcode.Error) {
 	for _, m := range s.consumers {
 		to, canReport := m.receiver.(Reporter)
-		waits := m.started && !m.left && (s.group.sharesRecords() || p.owner == m)
+		waits := m.started && !m.left && (p.owner == nil || p.owner == m)
 		if canReport && waits && m.stall.Note(0, fault) { // one report stands for all partitions
 			to.Report(fault)
 		}
@@ -275,7 +275,7 @@ func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Ti
 		return true
 	}
 	for {
-		id, ok := s.chooseLocked(p, from.Offset)
+		id, ok := s.group.dispatch.chooseLocked(s, p, from.Offset)
 		if !ok {
 			return false
 		}
@@ -284,7 +284,7 @@ func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Ti
 		s.out.Number = s.replies.delivered + 1
 		s.out.Explicit = s.group.set.Records.Explicit
 		sent := m.receiver.Send(&s.out)
-		if sent == Ended && s.isPacedLocked(m) { // Leave or Disconnect follows, which has the reason for the end
+		if sent == Ended && s.group.dispatch.isPacedLocked(s, m) { // Leave or Disconnect follows, which has the reason for the end
 			sent = Full
 		}
 		switch sent {

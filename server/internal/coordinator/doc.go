@@ -18,7 +18,8 @@
 //	           ├── topicSet       the topics that members read, and where the group begins
 //	           ├── memberKind     nativeMembers with its kafkaMembers, or classicMembers
 //	           ├── pendingSet     positions and acknowledgements of open transactions
-//	           └── sender         delivers records to queue subscriptions
+//	           ├── progress       offsetProgress or recordProgress
+//	           └── sender         delivers records to queue subscriptions, by the rules of a dispatcher
 //	                └── deadLetters
 //
 // # Consumer groups
@@ -37,6 +38,12 @@
 //
 // Members with Kafka's consumer protocol belong to nativeMembers. heartbeat.go passes their requests to the group's state
 // machine, and stores each change before the answer. Their partitions get no start position (topics.go).
+//
+// # Kinds of progress
+//
+// The setting share never changes, so Group.chooseProgress selects a progress (tracking.go) and a dispatcher (dispatch.go)
+// once. A group that shares partitions gets its sender with the first queue subscription. Until then noDeliveries takes
+// the sender's place (deliveries.go).
 //
 // # Groups that share records
 //

@@ -21,21 +21,23 @@ func (g *Group) patterns() []string {
 // prepareFilter makes the jobs of work queues available that the group has passed over and that new patterns select.
 // Otherwise they would count as acknowledged. They are stored first, and the group reads nothing until resume is
 // called.
-func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume func(), _ *errcode.Error) {
+func (rp recordProgress) prepareFilter(ctx context.Context, patterns []string) (resume func(), _ *errcode.Error) {
+	s := rp.sender
+	g := s.group
 	g.mu.Lock()
 	before := g.set.Records.Patterns()
-	if !g.sharesRecords() || slices.Equal(before, patterns) {
+	if slices.Equal(before, patterns) {
 		g.mu.Unlock()
 		return func() {}, nil
 	}
-	g.positions.storing++
-	parts := slices.Clone(g.sender.parts.list)
+	s.positions.storing++
+	parts := slices.Clone(s.parts.list)
 	g.mu.Unlock()
 	resume = func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.positions.storing--
-		g.sender.signal()
+		s.positions.storing--
+		s.signal()
 		g.scheduleLocked(0)
 	}
 	var either []string // nil: all subjects
@@ -51,7 +53,7 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 	passed := make([][]record.Offset, len(parts))
 	for i, p := range parts {
 		var err *errcode.Error
-		passed[i], err = g.sender.findPassed(ctx, p, before, patterns)
+		passed[i], err = s.findPassed(ctx, p, before, patterns)
 		if err != nil {
 			return resume, err
 		}
@@ -66,7 +68,7 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 			}
 		}
 	}
-	g.sender.saveLocked(func(err *errcode.Error) { stored <- err })
+	s.saveLocked(func(err *errcode.Error) { stored <- err })
 	g.mu.Unlock()
 	return resume, <-stored
 }

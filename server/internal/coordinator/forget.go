@@ -65,9 +65,7 @@ func (g *Group) forget(ref topicRef) {
 		return
 	}
 	maps.DeleteFunc(g.positions.hidden, func(log entry.LogID, _ group.Range) bool { return log.TopicID == ref.id })
-	if g.sender != nil {
-		g.sender.forgetLocked(ref)
-	}
+	g.delivery.forgetLocked(ref)
 	g.positions.changed = true
 	g.runLocked(effects)
 	if g.meta.Transient {

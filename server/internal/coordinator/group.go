@@ -22,8 +22,12 @@ type Group struct {
 	topics    topicSet
 	native    nativeMembers
 	pending   pendingSet
-	sender    *sender     // nil: members share partitions, and none was a queue subscription
 	kinds     memberKinds // native, and each other kind that has used the group
+
+	progress  progress       // does not change
+	sender    *sender        // nil until ensureSenderLocked; it exists if delivered or progress returns a partition
+	delivered deliveryState  // the sender, or noDeliveries
+	delivery  deliveryEvents // the sender, or noDeliveries
 
 	admin    iolock.Mutex // held during changes of the metadata, without mu
 	registry *registry
@@ -31,9 +35,10 @@ type Group struct {
 
 // groupCore is what all parts of a group need: its lock, identity, settings, state machine and timer.
 type groupCore struct {
-	env     *environment
-	effects groupEffects
-	share   group.Share // set.Share, which does not change
+	env      *environment
+	effects  groupEffects
+	share    group.Share // set.Share, which does not change
+	dispatch dispatcher  // follows from share
 
 	mu        sync.Mutex
 	meta      catalog.Group // its name and id do not change
@@ -52,6 +57,7 @@ type groupEffects interface {
 	entryLocked(positions []group.Position, members bool) entry.Entry
 	snapshotLocked(done func(*errcode.Error))
 	markUnindexedLocked()
+	ensureSenderLocked() *sender
 	tick()
 }
 
@@ -70,14 +76,38 @@ func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
 	g.native = nativeMembers{group: &g.groupCore, topics: &g.topics}
 	g.native.kafka = kafkaMembers{group: &g.groupCore, topics: &g.topics}
 	g.kinds = memberKinds{&g.native}
-	if set.Share == group.ShareRecords {
-		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)
-		if pattern, _, scoped := strings.Cut(meta.Name, ":"); scoped {
-			g.topics.patterns = map[string][]string{"": {pattern}} // topics that are created before the first member comes are read, too
-		}
-	}
+	g.chooseProgress()
 	return g, nil
 }
+
+// chooseProgress decides how a new group tracks its progress and dispatches its records.
+func (g *Group) chooseProgress() {
+	if !g.sharesRecords() {
+		g.progress = offsetProgress{&g.topics}
+		g.dispatch = toOwner{}
+		g.delivered = noDeliveries{&g.positions}
+		g.delivery = noDeliveries{&g.positions}
+		return
+	}
+	g.progress = recordProgress{g.ensureSenderLocked()}
+	g.dispatch = toAnyMember{}
+	if pattern, _, scoped := strings.Cut(g.meta.Name, ":"); scoped {
+		g.topics.patterns = map[string][]string{"": {pattern}} // topics that are created before the first member comes are read, too
+	}
+}
+
+// ensureSenderLocked returns the sender, and creates it if necessary. Most groups that share partitions never need it.
+func (g *Group) ensureSenderLocked() *sender {
+	if !g.hasSenderLocked() {
+		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)
+		g.delivered = g.sender
+		g.delivery = g.sender
+	}
+	return g.sender
+}
+
+// hasSenderLocked reports whether the group shares records, or has had a queue subscription.
+func (g *Group) hasSenderLocked() bool { return g.sender != nil }
 
 // sharesRecords reports whether each record goes to any member. Otherwise each partition belongs to one member.
 func (g *groupCore) sharesRecords() bool { return g.share == group.ShareRecords }
@@ -86,7 +116,7 @@ func (g *groupCore) sharesRecords() bool { return g.share == group.ShareRecords 
 func (g *Group) begin() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.inherited && g.sender != nil && g.sender.isPulled() { // clients may work on records of the last term
+	if g.inherited && g.delivered.statusLocked().isPulled { // clients may work on records of the last term
 		g.idleFrom = g.idleFrom.Add(g.set.Records.AckWait)
 	}
 	if g.set.Inactive > 0 {

@@ -13,8 +13,8 @@ func (c *Coordinator) GivenUp() map[string]int64 {
 	counts := make(map[string]int64)
 	for _, g := range c.groups.all() {
 		g.mu.Lock()
-		if g.sender != nil && g.sender.counts.givenUp > 0 {
-			counts[g.meta.Name] = g.sender.counts.givenUp
+		if n := g.delivered.statusLocked().givenUp; n > 0 {
+			counts[g.meta.Name] = n
 		}
 		g.mu.Unlock()
 	}
@@ -45,7 +45,7 @@ func (g *Group) summary(ctx context.Context) answer.Group {
 // filterLag corrects the lag in the summary of a group that gets only some subjects.
 func (g *Group) filterLag(ctx context.Context, s *answer.Group) {
 	g.mu.Lock()
-	filtered := g.sender != nil && g.sender.filter.Text != ""
+	filtered := g.delivered.statusLocked().isFiltered
 	g.mu.Unlock()
 	if filtered && s.Lag > 0 {
 		if lag, err := g.lag(ctx); err == nil {
@@ -73,9 +73,7 @@ func (g *Group) summaryLocked() answer.Group {
 		s.Lag += max(lag.Lag, 0)
 		s.Skipped += lag.Skipped
 	}
-	if g.sender != nil {
-		s.GivenUp = g.sender.counts.givenUp
-	}
+	s.GivenUp = g.delivered.statusLocked().givenUp
 	if g.set.Records.DeadLetter != "" {
 		box := g.sender.letters.boxLocked()
 		s.LettersExpireEarly = box.ExpiresEarly() && box.Check(true) != nil
@@ -93,9 +91,7 @@ func (c *Coordinator) Info(ctx context.Context, name string) (answer.GroupInfo, 
 	g.mu.Lock()
 	info := answer.GroupInfo{Group: g.summaryLocked(), Settings: g.set.Text()}
 	g.kinds.currentLocked().describeLocked(&info)
-	if g.sender != nil {
-		info.Records = g.sender.infoLocked()
-	}
+	info.Records = g.delivered.infoLocked()
 	g.mu.Unlock()
 	g.filterLag(ctx, &info.Group)
 	return info, nil

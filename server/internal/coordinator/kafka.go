@@ -120,13 +120,8 @@ func (c *Coordinator) LeaveKafka(ctx context.Context, name string, all []classic
 	}
 	var change uint64
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
-		if g.state.HasKafkaMembers() {
-			codes = g.native.kafka.removeLocked(all)
-			change = g.native.kafka.changes
-			return
-		}
-		codes = k.state.Leave(now, all)
-		k.runLocked()
+		protocol, _ := g.kafkaProtocolLocked(k)
+		codes, change = protocol.leaveLocked(now, all)
 	})
 	return codes, cmp.Or(err, g.storeKafkaMembers(ctx, change))
 }

@@ -47,26 +47,17 @@ func (g *Group) mayCommitLocked(k *classicMembers, now time.Time, r *KafkaCommit
 	if g.state.ReadsDeletedTopic(r.ID, r.Positions) {
 		return classicgroup.UnknownTopic // after StaleEpoch, Java's client would retry instead of releasing the topic
 	}
-	if g.state.HasKafkaMembers() {
-		return kafkaCode(g.state.CheckKafkaCommit(r.ID, group.Generation(r.Generation), r.Positions))
+	protocol, refusal := g.kafkaProtocolLocked(k)
+	if refusal != classicgroup.OK {
+		return refusal
 	}
-	if code := g.refuseKafkaLocked(k); code != classicgroup.OK {
-		return code
-	}
-	return k.state.MayCommit(now, r.Identity, r.Generation)
+	return protocol.mayCommitLocked(now, *r)
 }
 
-// mayStageLocked checks the sender of a TxnOffsetCommit, which need not name a member.
+// mayStageLocked checks the sender of a TxnOffsetCommit.
 func (g *Group) mayStageLocked(k *classicMembers, now time.Time, r *KafkaCommit) classicgroup.Code {
-	switch {
-	case !g.state.HasKafkaMembers():
-		return cmp.Or(g.refuseKafkaLocked(k), k.state.MayStage(r.Identity, r.Generation))
-	case g.state.ReadsDeletedTopic(r.ID, r.Positions):
-		return classicgroup.StaleEpoch // producers retry after UnknownTopic, but must abort
-	case r.Generation < 0 && r.Identity == classicgroup.Identity{}:
-		return kafkaCode(g.state.CheckKafkaPositions(r.Positions))
-	}
-	return g.mayCommitLocked(k, now, r)
+	protocol, refusal := g.kafkaProtocolLocked(k)
+	return cmp.Or(refusal, protocol.mayStageLocked(now, *r))
 }
 
 // CheckKafkaMember checks the member that an OffsetFetch names. Only groups with the consumer protocol do that.
@@ -98,17 +89,6 @@ func (g *Group) noteKafkaCommitLocked(k *classicMembers, now time.Time, member s
 	if k.state.Has(member) && k.saved != nil {
 		k.committed[member] = now
 	}
-}
-
-// refuseKafkaLocked returns OK unless the group takes no commits from Kafka's clients now.
-func (g *Group) refuseKafkaLocked(k *classicMembers) classicgroup.Code {
-	switch {
-	case g.sharesRecords():
-		return classicgroup.InconsistentProtocol
-	case g.excludesLocked(k):
-		return classicgroup.UnknownMember
-	}
-	return classicgroup.OK
 }
 
 func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Error {
@@ -157,7 +137,7 @@ func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all
 	stored := make(chan *errcode.Error, 1)
 	err = g.withClassic(func(k *classicMembers, now time.Time) {
 		hasUnknownTopics := k.state.Members() > 0 && k.state.Head().Type != classicgroup.Consumer
-		if g.excludesLocked(k) && !g.state.HasKafkaMembers() || hasUnknownTopics {
+		if _, refusal := g.kafkaProtocolLocked(k); refusal != classicgroup.OK || hasUnknownTopics {
 			code = classicgroup.NotEmpty
 			return
 		}

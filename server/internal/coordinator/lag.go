@@ -67,8 +67,7 @@ func (g *Group) lag(ctx context.Context) (answer.Lag, *errcode.Error) {
 func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log *commitlog.Partition) (oldest record.Offset, err error) {
 	oldest = max(lag.Offset, lag.LogStart)
 	g.mu.Lock()
-	isUnfiltered := g.sender == nil || g.sender.filter.Text == ""
-	if isUnfiltered || log == nil || lag.Lag == 0 {
+	if !g.delivered.statusLocked().isFiltered || log == nil || lag.Lag == 0 {
 		g.mu.Unlock()
 		return oldest, nil
 	}
@@ -117,8 +116,9 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	lag := answer.PartitionLag{
 		Topic: p.Topic, Partition: p.ID, Member: g.kinds.currentLocked().ownerLocked(p.Partition), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
 	}
-	if g.sender != nil {
-		g.sender.lagLocked(&lag)
+	delivered := g.delivered.partitionLocked(p.Partition)
+	if delivered != nil {
+		delivered.lagLocked(&lag)
 	}
 	if !hasPartition(t, p.TopicID, p.ID) {
 		lag.Error = errcode.UnknownTopic
@@ -146,8 +146,8 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	removed := part.Removed()
 	from := max(lag.Offset, lag.LogStart)
 	left := removed.Live(from, lag.HighWatermark)
-	if g.sender != nil && g.sender.parts.byName[p.Partition] != nil {
-		_, done := g.sender.parts.byName[p.Partition].reportedLocked()
+	if delivered != nil {
+		_, done := delivered.reportedLocked()
 		for _, r := range done {
 			left -= removed.Live(max(r.From, from), r.To)
 		}
@@ -156,15 +156,13 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	return lag, part
 }
 
-// lagLocked sets the progress in one partition as it is now, which may not be stored yet.
-func (s *sender) lagLocked(lag *answer.PartitionLag) {
-	if p := s.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
-		next, done := p.reportedLocked()
-		lag.Offset = next
-		lag.Done = done.Count()
-		lag.Skipped = p.skipped + p.records.Skipped()
-		lag.Lag = p.revivedLocked()
-	}
+// lagLocked sets the progress in the partition as it is now, which may not be stored yet.
+func (p *sharedPartition) lagLocked(lag *answer.PartitionLag) {
+	next, done := p.reportedLocked()
+	lag.Offset = next
+	lag.Done = done.Count()
+	lag.Skipped = p.skipped + p.records.Skipped()
+	lag.Lag = p.revivedLocked()
 }
 
 // reportedLocked returns the positions, and one with an unknown offset for each partition that is assigned and has

@@ -204,9 +204,7 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 			positions = append(positions, group.StoredPosition{Position: at, TopicID: p.TopicID})
 		}
 		g.state.Restore(time.Now(), 0, positions, nil)
-		if g.sharesRecords() {
-			g.sender.restore(positions, &entry.State{})
-		}
+		g.progress.restoreLocked(positions, &entry.State{})
 		g.snapshotLocked(func(err *errcode.Error) { stored <- err })
 		s := g.summaryLocked()
 		g.mu.Unlock()

@@ -157,13 +157,13 @@ func (g *Group) storeEndLocked(t *pendingTransaction, done func(*errcode.Error))
 		if p := g.deliveredLocked(c.At(), c.TopicID); p != nil {
 			g.sender.takeProgressLocked(p)
 		}
-		e.Positions = append(e.Positions, g.completePosition(g.state.Stored(c.At())))
+		e.Positions = append(e.Positions, g.delivered.completeEntryLocked(g.state.Stored(c.At())))
 	}
-	if s := g.sender; s != nil {
-		s.storeLocked(e, func(err *errcode.Error) { s.answerAcks([]func(*errcode.Error){done}, err) })
-		return
-	}
-	g.store(e, done)
+	g.delivered.storeCommitLocked(e, done)
+}
+
+func (s *sender) storeCommitLocked(e entry.Entry, done func(*errcode.Error)) {
+	s.storeLocked(e, func(err *errcode.Error) { s.answerAcks([]func(*errcode.Error){done}, err) })
 }
 
 // releaseTransaction frees the records and partitions of a transaction whose end is stored.

@@ -158,5 +158,5 @@ func (c *Coordinator) IsQueue(ctx context.Context, name string) (bool, *errcode.
 func (g *Group) isQueueLocked() bool {
 	pattern, _, scoped := strings.Cut(g.meta.Name, ":")
 	isOfPattern := func(p group.StoredPosition) bool { return address.Match(pattern, p.Topic) }
-	return scoped && (g.sender != nil || g.set.Records.Explicit || slices.ContainsFunc(g.state.Positions(), isOfPattern))
+	return scoped && (g.hasSenderLocked() || g.set.Records.Explicit || slices.ContainsFunc(g.state.Positions(), isOfPattern))
 }

@@ -47,6 +47,11 @@ type session struct {
 	refusal           func(isQueue bool) *errcode.Error // see Joiner; nil for a queue subscription
 }
 
+// hasMembersLocked reports whether a member is connected, or uses Kafka's consumer protocol.
+func (n *nativeMembers) hasMembersLocked() bool {
+	return len(n.members) > 0 || n.group.state.HasKafkaMembers()
+}
+
 func (n *nativeMembers) addLocked(id string, m Member, s *session, patterns []string) {
 	n.forgetPatternsLocked()
 	put(&n.members, id, m)
@@ -58,7 +63,7 @@ func (n *nativeMembers) addLocked(id string, m Member, s *session, patterns []st
 func (n *nativeMembers) removeLocked(id string) {
 	delete(n.members, id)
 	delete(n.sessions, id)
-	if len(n.members) == 0 && !n.group.state.HasKafkaMembers() {
+	if !n.hasMembersLocked() {
 		n.group.idleFrom = time.Now() // the patterns stay, see topicsChanged
 	} else if !n.group.state.HasMember(id) {
 		delete(n.topics.patterns, id)

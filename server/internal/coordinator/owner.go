@@ -9,8 +9,31 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// With share=partitions, a queue subscription owns partitions like a member that has sent JOIN. The server reads them
-// for it, sends the records in order, and moves the position.
+// toOwner is the dispatcher for share=partitions. A queue subscription owns partitions like a member that has sent JOIN.
+// The server reads them for it, sends the records in order, and moves the position.
+type toOwner struct{}
+
+func (toOwner) isPacedLocked(*sender, *Consumer) bool { return false }
+
+func (toOwner) startLocked(s *sender, m *Consumer) {
+	if !m.owns {
+		s.joinLocked(m)
+	}
+}
+
+func (toOwner) addPartitionLocked(*sender, group.Partition) *sharedPartition { return nil }
+
+func (toOwner) seekLocked(s *sender, at group.Partition) {
+	if p := s.parts.byName[at]; p != nil { // its owner gets an Assign, unless it must release the partition anyway
+		s.removeLocked(p)
+	}
+}
+
+func (toOwner) isFullLocked(*sender) bool { return false }
+
+func (toOwner) chooseLocked(s *sender, p *sharedPartition, _ record.Offset) (group.Consumer, bool) {
+	return p.owner.id, s.ownerHasRoomLocked(p)
+}
 
 // releaseTime is how long a partition stays with its owner because records are in flight. Then the next owner gets them
 // again.
@@ -73,11 +96,7 @@ func (s *sender) holdsLocked(m *Consumer) bool {
 	return false
 }
 
-// releaseOwnedLocked releases the partitions that subscriptions must give up. It returns when it must be called again.
-func (s *sender) releaseOwnedLocked(now time.Time) (next time.Time) {
-	if s.group.sharesRecords() {
-		return next
-	}
+func (toOwner) releaseLocked(s *sender, now time.Time) (next time.Time) {
 	for _, m := range s.consumers {
 		switch {
 		case !m.owns || m.revoked == 0 && !m.left:
@@ -99,10 +118,10 @@ func (s *sender) releaseOwnedLocked(now time.Time) (next time.Time) {
 	return next
 }
 
-// checkOwnershipLocked takes all partitions from a subscription that shows no sign of life, until it does.
-func (s *sender) checkOwnershipLocked(m *Consumer) {
+// followSilenceLocked takes all partitions from a subscription that shows no sign of life, until it does.
+func (toOwner) followSilenceLocked(s *sender, m *Consumer) {
 	switch {
-	case s.group.sharesRecords() || m.left:
+	case m.left:
 	case m.silent && m.owns:
 		s.endOwnershipLocked(m)
 	case !m.silent && !m.owns:
@@ -133,17 +152,6 @@ func (s *sender) releasePartitionsLocked(which func(*sharedPartition) bool) {
 // ownerHasRoomLocked reports whether the owner of a partition can get a record. Without an owner, any member may.
 func (s *sender) ownerHasRoomLocked(p *sharedPartition) bool {
 	return p.owner == nil || !p.removed && !p.revoked && !p.owner.left && s.members.CanReceive(p.owner.id)
-}
-
-// chooseLocked returns the member that gets a record of a partition.
-func (s *sender) chooseLocked(p *sharedPartition, off record.Offset) (group.Consumer, bool) {
-	switch {
-	case !s.group.sharesRecords():
-		return p.owner.id, s.ownerHasRoomLocked(p)
-	case p.records.IsSuspect(off):
-		return s.members.ChooseAlone()
-	}
-	return s.members.Choose()
 }
 
 // applyInOrderLocked applies an acknowledgement by the owner of the partition. It counts for all earlier records, too.

@@ -39,6 +39,9 @@ type sharedPartition struct {
 
 func (p *sharedPartition) logID() entry.LogID { return entry.LogID{TopicID: p.topicID, ID: p.name.ID} }
 
+// isOrdered reports whether one member gets all records in order, so that an acknowledgement covers the earlier records.
+func (p *sharedPartition) isOrdered() bool { return p.owner != nil }
+
 // openLog returns the log of the partition, also if no member has used it. It returns nil if the log is offline.
 func (p *sharedPartition) openLog(env *environment) *commitlog.Partition {
 	if p.log != nil {
@@ -136,10 +139,15 @@ func (s *sender) renewLocked(p *sharedPartition, position record.Offset, done gr
 	s.changedLocked(p, time.Now())
 }
 
-// removeDeletedLocked drops the partitions of deleted topics, as far as which selects them by name.
-func (s *sender) removeDeletedLocked(which func(topic string) bool) {
+func (s *sender) followTopicsLocked(found []*broker.Topic, changed map[string]bool) {
+	s.removeDeletedLocked(changed)
+	s.openTopicsLocked(found)
+}
+
+// removeDeletedLocked drops the partitions of the deleted topics among changed. With nil, it checks all topics.
+func (s *sender) removeDeletedLocked(changed map[string]bool) {
 	for _, p := range slices.Clone(s.parts.list) {
-		if !which(p.name.Topic) {
+		if changed != nil && !changed[p.name.Topic] {
 			continue
 		}
 		if t := s.group.env.broker.Topics().LookupStored([]byte(p.name.Topic)); t == nil || t.Meta.ID != p.topicID {
@@ -159,8 +167,8 @@ func (s *sender) openTopicsLocked(topics []*broker.Topic) {
 				continue
 			}
 			p := s.parts.byName[at]
-			if p == nil && g.sharesRecords() {
-				p = s.moveLocked(at)
+			if p == nil {
+				p = g.dispatch.addPartitionLocked(s, at)
 			}
 			if p != nil {
 				s.openLogLocked(t, p)

@@ -126,10 +126,7 @@ func overrides(p group.StoredPosition, c *entry.Change) bool { return p.Order >=
 
 // deliveredLocked returns a partition if the group delivers its records, or nil.
 func (g *Group) deliveredLocked(at group.Partition, topicID string) *sharedPartition {
-	if g.sender == nil {
-		return nil
-	}
-	if p := g.sender.parts.byName[at]; p != nil && p.topicID == topicID {
+	if p := g.delivered.partitionLocked(at); p != nil && p.topicID == topicID {
 		return p
 	}
 	return nil

@@ -153,13 +153,8 @@ func (ps *positionSet) unusedOffsets(at group.Partition, log *commitlog.Partitio
 // resumeLocked corrects a position whose records were lost, when its log is open.
 func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
 	g.positions.followTruncationLocked(at)
-	if !g.positions.restored[at] {
-		return
-	}
-	if !g.sharesRecords() {
-		g.positions.checkRestoredLocked(at, log)
-	} else if p := g.sender.parts.byName[at]; p != nil && p.log == nil {
-		g.sender.openLocked(p, log)
+	if g.positions.restored[at] {
+		g.progress.resumeLocked(at, log)
 	}
 }
 

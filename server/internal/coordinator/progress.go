@@ -138,9 +138,8 @@ func (c *Coordinator) SaveDeliveries() {
 	pending := 0
 	for _, g := range all {
 		g.mu.Lock()
-		if g.sharesRecords() && g.sender.countInFlightLocked() {
+		if g.progress.saveInFlightLocked(stored) {
 			pending++
-			g.sender.saveLocked(func(err *errcode.Error) { stored <- err })
 		}
 		g.mu.Unlock()
 	}
@@ -161,6 +160,12 @@ func (s *sender) countInFlightLocked() (changed bool) {
 		changed = changed || p.changed
 	}
 	return changed
+}
+
+func (s *sender) completeEntryLocked(p group.StoredPosition) entry.Position {
+	e := s.entryLocked(p)
+	s.completeLocked(&e)
+	return e
 }
 
 // completeLocked makes an entry replace everything that was stored about the partition.

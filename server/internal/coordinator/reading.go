@@ -110,10 +110,8 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 
 // sharedLocked returns the state of a partition's records, or nil if the group does not share them.
 func (g *Group) sharedLocked(t *broker.Topic, at group.Partition) *sharedPartition {
-	if g.sharesRecords() {
-		if p := g.sender.parts.byName[at]; p != nil && p.topicID == t.Meta.ID {
-			return p
-		}
+	if p := g.progress.recordsLocked(at); p != nil && p.topicID == t.Meta.ID {
+		return p
 	}
 	return nil
 }
@@ -161,7 +159,7 @@ func (c *Coordinator) ReadersChange(ctx context.Context, topic string, patterns 
 }
 
 // topicsRead returns the topics in which the group has positions.
-func (g *Group) topicsRead() (all []string) {
+func (g *groupCore) topicsRead() (all []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.hasLostStreamLocked() {

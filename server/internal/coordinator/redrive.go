@@ -41,7 +41,7 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 	g.mu.Lock()
 	topic := g.set.Records.DeadLetter
 	owner := g.meta.Owner
-	had := topic == "" && g.sender != nil && g.sender.counts.givenUp > 0
+	had := topic == "" && g.delivered.statusLocked().givenUp > 0
 	if topic != "" {
 		if g.state.HasBegun() { // a topic may have been created again just now
 			g.updateTopicsLocked(time.Now())
@@ -217,17 +217,13 @@ func (s *sender) removeWithTopicLocked(p *sharedPartition) {
 	}
 }
 
-// storeMarks keeps a new group of this name from redriving the letters that this one has finished.
-func (g *Group) storeMarks(ctx context.Context) error {
-	g.mu.Lock()
-	if !g.sharesRecords() {
-		g.mu.Unlock()
-		return nil
-	}
-	box := g.sender.letters.boxLocked()
-	for _, p := range g.sender.parts.list {
+func (rp recordProgress) storeRedriven(ctx context.Context) error {
+	s := rp.sender
+	s.group.mu.Lock()
+	box := s.letters.boxLocked()
+	for _, p := range s.parts.list {
 		box.Ends = box.Ends.WithWaiting(slices.Collect(maps.Values(p.records.Copies())))
 	}
-	g.mu.Unlock()
+	s.group.mu.Unlock()
 	return box.StoreMarks(ctx)
 }

@@ -67,9 +67,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 		g.positions.forgetEarlierTermLocked(p.Partition)
 	}
 	g.kinds.endLocked(ending{cause: positionsMoved})
-	if g.sender != nil {
-		g.sender.seekLocked(to)
-	}
+	g.delivery.seekLocked(to)
 	stored := make(chan *errcode.Error, 1)
 	for _, e := range effects {
 		if s, ok := e.(group.Save); ok {
@@ -95,10 +93,10 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 func (g *Group) storeAheadLocked(to []group.Position, topicIDs map[string]string) *errcode.Error {
 	var e entry.Entry
 	for _, p := range to {
-		one := g.entryPosition(group.StoredPosition{Position: p, TopicID: topicIDs[p.Topic], Order: g.state.Order()})
+		one := g.delivered.entryLocked(group.StoredPosition{Position: p, TopicID: topicIDs[p.Topic], Order: g.state.Order()})
 		one.Reset = true
-		if g.sharesRecords() && g.sender.parts.byName[p.Partition] != nil {
-			one.Moves = g.sender.parts.byName[p.Partition].moves + 1
+		if shared := g.progress.recordsLocked(p.Partition); shared != nil {
+			one.Moves = shared.moves + 1
 		}
 		e.Positions = append(e.Positions, one)
 	}
@@ -112,15 +110,8 @@ func (g *Group) storeAheadLocked(to []group.Position, topicIDs map[string]string
 // seekLocked makes the deliveries continue at new positions.
 func (s *sender) seekLocked(to []group.Position) {
 	for _, at := range to {
-		p := s.parts.byName[at.Partition]
 		delete(s.delays, entry.LogID{TopicID: s.group.state.Stored(at.Partition).TopicID, ID: at.ID})
-		switch {
-		case s.group.sharesRecords():
-			s.positions.takeTruncationLocked(at.Partition) // the new position refers to the present log
-			s.moveLocked(at.Partition)
-		case p != nil: // its owner gets an Assign, unless it must release the partition anyway
-			s.removeLocked(p)
-		}
+		s.group.dispatch.seekLocked(s, at.Partition)
 	}
 }
 

@@ -237,14 +237,14 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 		}
 	}
 	earlier(s.saving.due)
-	earlier(s.releaseOwnedLocked(now))
+	earlier(s.group.dispatch.releaseLocked(s, now))
 	earlier(s.updateLocked(now))
 	s.members.Isolating = slices.ContainsFunc(s.parts.list, func(p *sharedPartition) bool {
 		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
 	})
 	ready := s.positions.isStartStoredLocked() // the start is stored before the first delivery
 	idle := ready
-	room := !g.sharesRecords() || s.members.HasRoom()
+	room := !g.dispatch.isFullLocked(s)
 	for _, p := range s.parts.list {
 		if p.log == nil {
 			continue
@@ -306,7 +306,7 @@ func (s *sender) checkLocked(now time.Time) {
 		if silent := m.receiver.Silent(now); silent != m.silent {
 			m.silent = silent
 			s.members.Block(m.id, silent)
-			s.checkOwnershipLocked(m)
+			s.group.dispatch.followSilenceLocked(s, m)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func (g *Group) stageAcksLocked(in InTransaction, all []jetstream.Delivery, stor
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("group %s takes no acknowledgements", g.meta.Name), "use a group with ack=explicit")
 	case len(all) == 0:
 		return errcode.New(errcode.BadArgs, "there is nothing to acknowledge", "name at least one delivery")
-	case g.sender == nil:
+	case !g.hasSenderLocked():
 		return g.errNotCurrent(&all[0], reasonMoved)
 	}
 	s := g.sender
@@ -41,7 +41,7 @@ func (g *Group) stageAcksLocked(in InTransaction, all []jetstream.Delivery, stor
 	var changes []entry.Change
 	for p, offsets := range covered {
 		c := g.newChangeLocked(entry.Finish, group.Position{Partition: p.name}, p.topicID)
-		if g.sharesRecords() {
+		if !p.isOrdered() {
 			c.Acks = offsets
 		} else { // the state of single records ends with their owner
 			c.Kind = entry.Advance
@@ -77,7 +77,7 @@ func (s *sender) coveredLocked(all []jetstream.Delivery, holder group.Holder) (m
 		covered[p] = append(covered[p], d.Offset)
 	}
 	for p, offsets := range covered {
-		if s.api.acksAll || !s.group.sharesRecords() {
+		if s.api.acksAll || p.isOrdered() {
 			earlier, err := p.earlierLocked(offsets, holder)
 			if err != nil {
 				return nil, err
@@ -129,7 +129,7 @@ func (s *sender) whyNotCurrentLocked(p *sharedPartition, d *jetstream.Delivery, 
 		return "it is finished"
 	case d.Run != s.group.env.run:
 		return reasonMoved
-	case !p.records.IsNewest(d.Offset, d.Attempt), !s.group.sharesRecords() && !p.records.IsInFlight(d.Offset, d.Attempt):
+	case !p.records.IsNewest(d.Offset, d.Attempt), p.isOrdered() && !p.records.IsInFlight(d.Offset, d.Attempt):
 		return "it is delivered again"
 	}
 	return ""
@@ -154,7 +154,7 @@ func (s *sender) releaseReservedLocked(p *sharedPartition, holder group.Holder) 
 	for _, off := range offsets {
 		p.records.Release(off)
 	}
-	if len(offsets) > 0 && !s.group.sharesRecords() { // keeps the order
+	if len(offsets) > 0 && p.isOrdered() { // keeps the order
 		p.records.Rewind(time.Now(), offsets[0])
 	}
 	s.signal()

@@ -54,27 +54,10 @@ func (g *Group) saveLocked(s group.Save, done func(*errcode.Error)) {
 func (g *Group) entryLocked(positions []group.Position, members bool) entry.Entry {
 	e := entry.Entry{}
 	for _, p := range positions {
-		e.Positions = append(e.Positions, g.completePosition(g.state.Stored(p.Partition)))
+		e.Positions = append(e.Positions, g.delivered.completeEntryLocked(g.state.Stored(p.Partition)))
 	}
 	if members {
 		g.native.snapshotLocked(&e)
-	}
-	return e
-}
-
-// entryPosition returns the stored form of a position, without the state of single records.
-func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
-	if g.sender != nil {
-		return g.sender.entryLocked(p)
-	}
-	return g.positions.entryLocked(p, false)
-}
-
-// completePosition returns an entry that replaces earlier ones about its partition.
-func (g *Group) completePosition(p group.StoredPosition) entry.Position {
-	e := g.entryPosition(p)
-	if g.sender != nil {
-		g.sender.completeLocked(&e)
 	}
 	return e
 }
@@ -92,7 +75,7 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 			weight = 0
 		}
 		weight += 1 + len(p.Metadata)/positionBytes
-		chunks[len(chunks)-1] = append(chunks[len(chunks)-1], g.completePosition(p))
+		chunks[len(chunks)-1] = append(chunks[len(chunks)-1], g.delivered.completeEntryLocked(p))
 	}
 	parts := len(chunks)
 	first := entry.Entry{Snapshot: true, Undecided: g.topics.undecidedLocked()}
@@ -100,9 +83,7 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 	for _, kind := range g.kinds {
 		kind.snapshotLocked(&first)
 	}
-	if g.sender != nil {
-		g.sender.snapshotLocked(&first)
-	}
+	g.delivered.snapshotLocked(&first)
 	remaining := parts
 	var mu sync.Mutex
 	var failed *errcode.Error
@@ -146,13 +127,7 @@ func (g *Group) restore(s *entry.State) {
 		g.classicLocked().restoreLocked(s.Classic)
 	}
 	g.positions.restoreLocked(s)
-	if g.sharesRecords() {
-		g.sender.restore(positions, s)
-	} else if s.Lost > 0 || len(s.Delays) > 0 {
-		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)
-		g.sender.counts.lost = s.Lost
-		g.sender.delays = s.Delays
-	}
+	g.progress.restoreLocked(positions, s)
 	g.topics.restoreLocked(s)
 	g.restorePendingLocked(s)
 }

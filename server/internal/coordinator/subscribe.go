@@ -108,11 +108,10 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	}
 	g.markUnindexedLocked() // before the topics are read
 	created := g.topics.noteCreatedSinceLocked(r)
-	if g.sender == nil {
-		g.sender = newSender(&g.groupCore, &g.positions, &g.topics, &g.native)
+	if !g.hasSenderLocked() {
 		g.topics.stale = true
 	}
-	m := g.sender.addLocked(to)
+	m := g.ensureSenderLocked().addLocked(to)
 	first := len(g.native.members) == 0
 	m.session = session{client: r.Client, timeout: request.SessionDefault, joined: time.Now()}
 	g.native.addLocked(m.memberID, m, &m.session, []string{r.Pattern})

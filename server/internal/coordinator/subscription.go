@@ -58,7 +58,7 @@ func (m *Consumer) Start() {
 		return
 	}
 	m.started = true
-	if s.isPacedLocked(m) {
+	if s.group.dispatch.isPacedLocked(s, m) {
 		s.members.AddPaced(m.id)
 	} else {
 		s.members.Add(m.id)
@@ -68,16 +68,9 @@ func (m *Consumer) Start() {
 			p.records.Adopt(m.id)
 		}
 	}
-	if !s.group.sharesRecords() && !m.owns {
-		s.joinLocked(m)
-	}
+	s.group.dispatch.startLocked(s, m)
 	s.startLocked()
 	s.signal()
-}
-
-// isPacedLocked reports whether the group chooses a member's window. JetStream's clients do that themselves.
-func (s *sender) isPacedLocked(m *Consumer) bool {
-	return s.group.sharesRecords() && s.group.set.Records.Explicit && m.waiter == nil
 }
 
 // Progress reports that the socket has accepted this number of records, in their order, or that there is room again.
@@ -146,7 +139,7 @@ func (s *sender) leaveLocked(m *Consumer) {
 		s.group.scheduleLocked(0)
 		s.signal()
 	}
-	s.releaseOwnedLocked(time.Now())
+	s.group.dispatch.releaseLocked(s, time.Now())
 	s.dropLocked(m)
 }
 

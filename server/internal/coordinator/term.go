@@ -37,9 +37,7 @@ func (c *Coordinator) Retire() {
 	for _, g := range c.groups.all() {
 		g.mu.Lock()
 		g.kinds.endLocked(ending{cause: termEnded})
-		if g.sender != nil {
-			g.sender.retireLocked()
-		}
+		g.delivery.retireLocked()
 		g.mu.Unlock()
 	}
 }

@@ -68,9 +68,7 @@ func (g *Group) tick() {
 		g.scheduleLocked(0)
 		return
 	}
-	if g.sender != nil {
-		g.sender.tickLocked()
-	}
+	g.delivery.tickLocked()
 	before := g.state.Generation()
 	effects, _ := g.state.Step(now, group.Tick{}) // cannot fail
 	g.runLocked(effects)

@@ -34,16 +34,18 @@ type topicSet struct {
 	undecided map[group.Partition]bool // partitions that were offline when the group began to read their topic
 }
 
-// restoreLocked takes the patterns and the undecided partitions of an earlier term.
-func (ts *topicSet) restoreLocked(s *entry.State) {
-	if len(s.Topics) > 0 && !ts.group.sharesRecords() {
-		ts.patterns = map[string][]string{"": s.Topics}
-		for _, t := range ts.group.env.broker.Topics().All() { // created while the groups were not loaded
-			if _, ok := ts.group.state.Next(group.Partition{Topic: t.Meta.Name}); !ok && ts.group.set.Start == group.Latest && ts.readsLocked(t.Meta.Name) {
-				ts.noteCreatedLocked(t.Meta.ID)
-			}
+// restorePatternsLocked takes the patterns that the members of an earlier term have read.
+func (ts *topicSet) restorePatternsLocked(patterns []string) {
+	ts.patterns = map[string][]string{"": patterns}
+	for _, t := range ts.group.env.broker.Topics().All() { // created while the groups were not loaded
+		if _, ok := ts.group.state.Next(group.Partition{Topic: t.Meta.Name}); !ok && ts.group.set.Start == group.Latest && ts.readsLocked(t.Meta.Name) {
+			ts.noteCreatedLocked(t.Meta.ID)
 		}
 	}
+}
+
+// restoreLocked takes the undecided partitions of an earlier term, and the patterns of the members that may return.
+func (ts *topicSet) restoreLocked(s *entry.State) {
 	for _, p := range s.Undecided {
 		if at := (group.Partition{Topic: p.Topic, ID: p.Partition}); s.Positions[at].TopicID == "" {
 			put(&ts.undecided, at, true)
@@ -284,7 +286,7 @@ func (g *Group) topicsChanged(names []string, others bool) {
 	if len(g.topics.patterns) == 0 && !g.state.HasKafkaMembers() {
 		return
 	}
-	if others && (len(g.native.members) > 0 || g.state.HasKafkaMembers()) {
+	if others && g.native.hasMembersLocked() {
 		g.topics.stale = true
 		g.scheduleLocked(0)
 	}
@@ -302,10 +304,7 @@ func (g *Group) topicsChanged(names []string, others bool) {
 // updateTopicsLocked finds all topics that the members read, and where each partition begins.
 func (g *Group) updateTopicsLocked(now time.Time) {
 	found := g.topics.updateAllLocked(now)
-	if g.sender != nil {
-		g.sender.removeDeletedLocked(func(string) bool { return true })
-		g.sender.openTopicsLocked(found)
-	}
+	g.delivery.followTopicsLocked(found, nil)
 }
 
 // followTopicsLocked works like updateTopicsLocked, but looks only at the changed topics if that is enough.
@@ -315,8 +314,5 @@ func (g *Group) followTopicsLocked(now time.Time) {
 		return
 	}
 	found, changed := g.topics.updateChangedLocked(now)
-	if g.sender != nil {
-		g.sender.removeDeletedLocked(func(name string) bool { return changed[name] })
-		g.sender.openTopicsLocked(found)
-	}
+	g.delivery.followTopicsLocked(found, changed)
 }
