@@ -117,16 +117,3 @@ func (s *Service) CheckWords(words ...string) *errcode.Error {
 	}
 	return nil
 }
-
-// audit calls Audit with the code of err, which may be nil.
-func (c *Caller) audit(text string, err *errcode.Error) {
-	c.Audit(text, cmp.Or(err, &errcode.Error{}).Code)
-}
-
-// Audit records an administrative request, once there are users. The text must have no secret. failure is empty after a
-// success.
-func (c *Caller) Audit(request string, failure errcode.Code) {
-	if c.svc.gate.HasUsers() && failure != errcode.NotAllowed { // that is recorded as a refusal
-		c.svc.gate.Changed(c.User(), c.Address(), request, failure)
-	}
-}

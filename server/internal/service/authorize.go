@@ -190,3 +190,16 @@ func (c *Caller) authorizeQueue(ctx context.Context, name string, reserved bool)
 	}
 	return c.Authorize(Consume, Topic(pattern))
 }
+
+// refuse records a refusal, and returns it.
+func (c *Caller) refuse(err *errcode.Error) *errcode.Error {
+	c.svc.gate.Refused(c.User(), c.Address(), err)
+	return err
+}
+
+// refusal works like Authorize outside a request.
+func (c *Caller) refusal(action Action, on ...Resource) *errcode.Error {
+	return c.svc.Refusal(c.User(), action, on...)
+}
+
+func (c *Caller) isHidden(topic string) bool { return !c.May(Describe, Topic(topic)) }

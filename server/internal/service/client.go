@@ -1,34 +1,9 @@
 package service
 
 import (
-	"cmp"
-	"net"
-	"strconv"
-	"sync/atomic"
-
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
-
-// Caller is the user and the address from which requests come. It checks permissions, looks up what the user may see,
-// and writes the audit log. It has no routes, buffers or other state of a connection, and is safe for concurrent use.
-type Caller struct {
-	svc        *Service
-	broker     *broker.Broker
-	user       atomic.Pointer[string] // empty: anonymous
-	address    atomic.Pointer[string] // for the audit log; may be nil
-	byPassword atomic.Bool            // it has logged in with the user's password
-	local      string                 // see SetLocalAddress
-}
-
-// NewCaller returns a caller without a connection. An empty user is anonymous.
-func (s *Service) NewCaller(user string) *Caller {
-	c := &Caller{svc: s, broker: s.opt.Broker}
-	c.user.Store(&user)
-	return c
-}
 
 // Client is one connection or HTTP request. One goroutine at a time may publish, batch acknowledgements, fetch, subscribe
 // or set the dialect. The other methods are safe for concurrent use.
@@ -71,28 +46,6 @@ func (s *Service) NewClient(user string, hooks Hooks) *Client {
 	return c
 }
 
-// User returns the name of the client's user, which is empty if it is anonymous and no setting names a user for that.
-func (c *Caller) User() string { return cmp.Or(c.login(), c.svc.gate.Anonymous()) }
-
-// login returns the user as which the client has logged in, or "".
-func (c *Caller) login() string { return *c.user.Load() }
-
-// Address returns where the client is, or "".
-func (c *Caller) Address() string { return *cmp.Or(c.address.Load(), new("")) }
-
-// SetAddress says where the client is.
-func (c *Caller) SetAddress(address string) { c.address.Store(&address) }
-
-// SetLocalAddress says where the client reaches this broker's port for clients. Call it before the first request.
-func (c *Caller) SetLocalAddress(address string) { c.local = address }
-
-// BrokerAddress returns the address of this broker to report to the client.
-func (c *Caller) BrokerAddress() (host string, port int) {
-	host, digits, _ := net.SplitHostPort(cmp.Or(c.svc.opt.Advertise, c.local)) // of a listener, or checked with the configuration
-	port, _ = strconv.Atoi(digits)
-	return host, port
-}
-
 // SetLogin makes later requests those of a user. The client must have no subscriptions yet.
 func (c *Client) SetLogin(as gate.Login) {
 	c.user.Store(&as.User)
@@ -104,9 +57,4 @@ func (c *Client) SetLogin(as gate.Login) {
 func (c *Client) SetDialect(d Dialect) {
 	c.dialect = d
 	c.routes.reset()
-}
-
-// coordinatorOf returns this broker's coordinator for a group, for one request or membership.
-func (c *Caller) coordinatorOf(group string) *coordinator.Coordinator {
-	return c.svc.opt.Groups.Known(group).Current()
 }

@@ -42,8 +42,6 @@ func (a groupAdmin) groupInfo(ctx context.Context, r request.GroupInfo) (answer.
 	return info, err
 }
 
-func (c *Caller) isHidden(topic string) bool { return !c.May(Describe, Topic(topic)) }
-
 // concealTopics removes the topics of members that the client may not describe.
 func (a groupAdmin) concealTopics(members []answer.MemberInfo) {
 	for i := range members {

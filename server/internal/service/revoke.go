@@ -88,11 +88,6 @@ func (s *Subscription) refusal(check func(Action, ...Resource) *errcode.Error) *
 	return check(Consume, Topic(s.name))
 }
 
-// refusal works like Authorize outside a request.
-func (c *Caller) refusal(action Action, on ...Resource) *errcode.Error {
-	return c.svc.Refusal(c.User(), action, on...)
-}
-
 // isWhole reports whether the client may consume every name that the subscription's pattern matches.
 func (s *Subscription) isWhole() bool { return s.client.May(Consume, Topic(s.name)) }
 

@@ -30,12 +30,6 @@ func (s *Service) applyUsers() {
 	s.SetAccess(users, change)
 }
 
-// refuse records a refusal, and returns it.
-func (c *Caller) refuse(err *errcode.Error) *errcode.Error {
-	c.svc.gate.Refused(c.User(), c.Address(), err)
-	return err
-}
-
 // needAdmin refuses a client that is neither an administrator among users, nor the user self.
 func (c *Caller) needAdmin(users *access.Set, self string) *errcode.Error {
 	switch name := c.User(); {
