@@ -49,11 +49,12 @@ type Seal struct {
 	Key string `json:"key"` // secret; empty: all records with the headers count as letters
 	// From has the end of each partition when an existing topic got the seal. Earlier letters need no signature.
 	From  map[partition.ID]record.Offset `json:"from,omitempty"`
-	Marks []Mark                         `json:"marks,omitempty"`
+	Marks []RedrivePosition              `json:"marks,omitempty"`
 }
 
-// Mark is how far a deleted group had redriven the letters of a partition. A new group of its name continues there.
-type Mark struct {
+// RedrivePosition is how far a deleted group had redriven the letters of a partition. A new group of its name
+// continues there.
+type RedrivePosition struct {
 	Group     string        `json:"group"` // hash of the name
 	Partition partition.ID  `json:"partition"`
 	Next      record.Offset `json:"next"`

@@ -30,9 +30,9 @@ type Alteration struct {
 	DryRun          bool            // the change is only checked
 	ChoosesReplicas bool            // Settings names their number, so the topic is not catalog.Topic.Early any more
 
-	flow         *bridging.Change                // see StoreFlow; nil: no change
-	marks        func([]group.Mark) []group.Mark // see StoreMarks; nil: no change
-	transactions bool                            // see UseTransactions; nothing else changes
+	flow         *bridging.Change                                      // see StoreFlow; nil: no change
+	marks        func([]group.RedrivePosition) []group.RedrivePosition // see StoreMarks; nil: no change
+	transactions bool                                                  // see UseTransactions; nothing else changes
 
 	tier          catalog.Tier         // replaces one with the same id; zero: no change
 	state         func(*catalog.Topic) // changes the state of a release, a takeover or a restore; nil: no change

@@ -114,7 +114,7 @@ const marksBytesMax = 256 << 10
 
 // StoreMarks replaces the marks of one group in a topic's seal. It does nothing below Level7. If the seal is full, it
 // drops the marks whose letters are deleted. It returns LIMIT_EXCEEDED if that is not enough.
-func (sl *Seals) StoreMarks(ctx context.Context, t *Topic, marks []group.Mark) error {
+func (sl *Seals) StoreMarks(ctx context.Context, t *Topic, marks []group.RedrivePosition) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	t, err := sl.Seal(ctx, t)
@@ -122,9 +122,9 @@ func (sl *Seals) StoreMarks(ctx context.Context, t *Topic, marks []group.Mark) e
 		return err
 	}
 	var starts map[partition.ID]record.Offset
-	change := func(all []group.Mark) []group.Mark {
-		all = slices.DeleteFunc(slices.Clone(all), func(m group.Mark) bool { return m.Group == marks[0].Group })
-		return slices.DeleteFunc(append(all, marks...), func(m group.Mark) bool { return m.Next <= starts[m.Partition] })
+	change := func(all []group.RedrivePosition) []group.RedrivePosition {
+		all = slices.DeleteFunc(slices.Clone(all), func(m group.RedrivePosition) bool { return m.Group == marks[0].Group })
+		return slices.DeleteFunc(append(all, marks...), func(m group.RedrivePosition) bool { return m.Next <= starts[m.Partition] })
 	}
 	if !fitsSeal(change(t.Meta.Seal.Marks)) {
 		starts = readLogStarts(ctx, t)
@@ -136,7 +136,7 @@ func (sl *Seals) StoreMarks(ctx context.Context, t *Topic, marks []group.Mark) e
 	return sl.changer.AlterTopic(ctx, t.Meta.Name, Alteration{marks: change})
 }
 
-func fitsSeal(marks []group.Mark) bool {
+func fitsSeal(marks []group.RedrivePosition) bool {
 	text, _ := json.Marshal(marks) // texts and numbers: this cannot fail
 	return len(text) <= marksBytesMax
 }

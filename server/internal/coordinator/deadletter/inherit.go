@@ -52,11 +52,11 @@ func (b Box) EndsIn(t *broker.Topic) Ends {
 // StoreMarks stores Ends with their topics, before the group is deleted.
 func (b Box) StoreMarks(ctx context.Context) error {
 	type topic struct{ name, id string }
-	marks := make(map[topic][]group.Mark)
+	marks := make(map[topic][]group.RedrivePosition)
 	for _, e := range b.Ends {
 		if e.Next > 0 {
 			key := topic{e.Topic, e.TopicID}
-			marks[key] = append(marks[key], group.Mark{Group: b.groupHash(), Partition: e.Partition, Next: e.Next, Waiting: e.Waiting})
+			marks[key] = append(marks[key], group.RedrivePosition{Group: b.groupHash(), Partition: e.Partition, Next: e.Next, Waiting: e.Waiting})
 		}
 	}
 	for key, all := range marks {

@@ -44,7 +44,7 @@ func TestGroupIsDeletedOnlyWithItsMarks(t *testing.T) {
 		}
 		changeSeal(t, c, "dead", func(s *group.Seal) {
 			for i := range 5000 {
-				s.Marks = append(s.Marks, group.Mark{Group: fmt.Sprintf("%024d", i), Next: 1})
+				s.Marks = append(s.Marks, group.RedrivePosition{Group: fmt.Sprintf("%024d", i), Next: 1})
 			}
 		})
 		expectAnswer(t, l, "GROUP DELETE jobs:workers force=true", "LIMIT_EXCEEDED")
