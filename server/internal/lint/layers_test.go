@@ -220,7 +220,7 @@ func rowAllows(row []string, pkg, imported string) bool {
 }
 
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
-var frontMayShared = []string{"access", "backoff", "bucket", "command", "group", "iolock", "recordjson", "request", "sequence", "setting", "tlsconf", "words"}
+var frontMayShared = []string{"access", "backoff", "command", "group", "iolock", "natsbucket", "recordjson", "request", "sequence", "setting", "tlsconf", "words"}
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.
 func bypassesService(pkg, imported string) bool {
