@@ -13,10 +13,11 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-// Shell is what the commands need from the program.
+// Shell adapts a program to these commands. It exists because it is released; new packages use shell.Shell directly.
 type Shell struct {
 	Out  io.Writer
 	JSON *bool
@@ -30,6 +31,25 @@ type Shell struct {
 	Warn      func(error)                            // prints an error after which the command continues
 	Terminal  func() io.Writer                       // returns standard error if it is a terminal, or nil
 	Begin     func()                                 // marks the end of the errors of the command line, as Connected does; may be nil
+}
+
+// Adapt returns a Shell that delegates to the shell of the trunkline program.
+func Adapt(sh *shell.Shell) *Shell {
+	return &Shell{
+		Out:       sh.Out,
+		JSON:      &sh.JSON,
+		Args:      shell.ArgCount,
+		PrintJSON: sh.PrintJSON,
+		Usage:     shell.Usage,
+		Note:      sh.Note,
+		Warn:      sh.Warn,
+		Terminal:  sh.ProgressStream,
+		Connected: func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
+			return sh.Dialled(do)
+		},
+		Dial:  func(ctx context.Context) (*trunkline.Client, error) { return shell.Dial(ctx, sh.Target) },
+		Begin: sh.Begin,
+	}
 }
 
 // Commands returns backup and restore.

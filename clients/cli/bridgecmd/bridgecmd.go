@@ -10,6 +10,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -18,7 +19,7 @@ import (
 // GroupPrefix begins the names of the groups in which bridges store how far they have exported.
 const GroupPrefix = doctor.BridgeGroupPrefix
 
-// Shell is what the commands need from the program.
+// Shell adapts a program to these commands. It exists because it is released; new packages use shell.Shell directly.
 type Shell struct {
 	Out  io.Writer
 	JSON *bool
@@ -28,6 +29,18 @@ type Shell struct {
 	PrintJSON func(any) error
 	// Complete completes one of the names that list returns.
 	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error), begun string) ([]cobra.Completion, cobra.ShellCompDirective)
+}
+
+// Adapt returns a Shell that delegates to the shell of the trunkline program.
+func Adapt(sh *shell.Shell) *Shell {
+	return &Shell{
+		Out:       sh.Out,
+		JSON:      &sh.JSON,
+		Args:      shell.ArgCount,
+		Connected: sh.Connected,
+		PrintJSON: sh.PrintJSON,
+		Complete:  sh.CompleteNames,
+	}
 }
 
 // Commands returns the commands.

@@ -12,10 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-// Shell is what the commands need from the program.
+// Shell adapts a program to these commands. It exists because it is released; new packages use shell.Shell directly.
 type Shell struct {
 	Out  io.Writer
 	JSON *bool
@@ -36,6 +37,28 @@ type Shell struct {
 	// FindServer returns the path of trunkline-server.
 	FindServer func() (string, error)
 	Env        func(string) string
+}
+
+// Adapt returns a Shell that delegates to the shell of the trunkline program.
+func Adapt(sh *shell.Shell, findServer func() (string, error)) *Shell {
+	return &Shell{
+		Out:        sh.Out,
+		JSON:       &sh.JSON,
+		Args:       shell.ArgCount,
+		Connected:  sh.Connected,
+		PrintJSON:  sh.PrintJSON,
+		Usage:      shell.Usage,
+		Begin:      sh.Begin,
+		Note:       sh.Note,
+		FindServer: findServer,
+		Env:        sh.Env,
+		Complete:   sh.CompleteNames,
+		Confirm:    sh.Confirm,
+		Dial: func(ctx context.Context) (*trunkline.Client, error) {
+			return shell.Dial(ctx, sh.Target, trunkline.WithoutRetry())
+		},
+		Terminal: sh.ProgressStream,
+	}
 }
 
 // Commands returns the commands.

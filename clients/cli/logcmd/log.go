@@ -15,13 +15,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Shell is what the commands need of the program that they belong to.
+// Shell adapts a program to these commands. It exists because it is released; new packages use shell.Shell directly.
 type Shell struct {
 	Out       *bufio.Writer
 	JSON      *bool                                      // output is JSON; set when the flags are parsed
@@ -31,6 +32,20 @@ type Shell struct {
 	PrintJSON func(v any) error
 	Note      func(format string, args ...any) // prints to standard error
 	Warn      func(err error)                  // prints an error after which the command continues
+}
+
+// Adapt returns a Shell that delegates to the shell of the trunkline program.
+func Adapt(sh *shell.Shell) *Shell {
+	return &Shell{
+		Out:       sh.Out,
+		JSON:      &sh.JSON,
+		Begin:     sh.Begin,
+		Args:      shell.ArgCount,
+		Usage:     shell.Usage,
+		PrintJSON: sh.PrintJSON,
+		Note:      sh.Note,
+		Warn:      sh.Warn,
+	}
 }
 
 // Commands returns the commands dump, verify, export and repair.

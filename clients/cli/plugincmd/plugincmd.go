@@ -6,18 +6,16 @@ package plugincmd
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"slices"
-	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-// Shell is what the commands need from the program.
+// Shell adapts a program to these commands. It exists because it is released; new packages use shell.Shell directly.
 type Shell struct {
 	Out  io.Writer
 	JSON *bool
@@ -35,16 +33,24 @@ type Shell struct {
 	AsksJSON func(args []string) bool
 }
 
+// Adapt returns a Shell that delegates to the shell of the trunkline program.
+func Adapt(sh *shell.Shell) *Shell {
+	return &Shell{
+		Out:       sh.Out,
+		JSON:      &sh.JSON,
+		Args:      shell.ArgCount,
+		Connected: sh.Connected,
+		PrintJSON: sh.PrintJSON,
+		Usage:     shell.Usage,
+		Begin:     sh.Begin,
+		Note:      sh.Note,
+		Warn:      sh.Warn,
+		Complete:  sh.CompleteNames,
+		AsksJSON:  shell.AsksJSON,
+	}
+}
+
 // Commands returns the commands.
 func (s *Shell) Commands() []*cobra.Command {
 	return slices.Concat(s.runningCommands(), s.fileCommands(), []*cobra.Command{s.newCommand()})
 }
-
-// table prints columns for people.
-type table struct{ w *tabwriter.Writer }
-
-func (s *Shell) table() table { return table{tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)} }
-
-func (t table) row(cells ...string) { fmt.Fprintln(t.w, strings.Join(cells, "\t")) }
-
-func (t table) flush() error { return t.w.Flush() }

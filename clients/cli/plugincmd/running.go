@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/doctor"
 	"github.com/trunkline-mq/trunkline/internal/words"
@@ -78,17 +79,17 @@ func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error
 		}{plugins, found})
 	}
 	defer s.printComparison(found)
-	t := s.table()
-	t.row("PLUGIN", "VERSION", "STATE", "PID", "RESTARTS", "MEMORY", "")
+	t := shell.NewTable(s.Out)
+	t.Row("PLUGIN", "VERSION", "STATE", "PID", "RESTARTS", "MEMORY", "")
 	for _, p := range plugins {
 		origin := ""
 		if !p.Shipped {
 			origin = "third party"
 		}
-		t.row(p.Kind+"/"+p.Name, p.Version, p.State, orNothing(int64(p.PID), strconv.Itoa(p.PID)), strconv.Itoa(p.Restarts),
+		t.Row(p.Kind+"/"+p.Name, p.Version, p.State, orNothing(int64(p.PID), strconv.Itoa(p.PID)), strconv.Itoa(p.Restarts),
 			orNothing(p.RSS, address.FormatBytes(p.RSS>>10<<10)), origin)
 	}
-	return t.flush()
+	return t.Flush()
 }
 
 // orNothing returns "" if n is 0.
@@ -133,27 +134,27 @@ func (s *Shell) info(ctx context.Context, c *trunkline.Client, args []string) er
 		return err
 	}
 	defer s.printComparison(found)
-	t := s.table()
-	t.row("BROKER", "STATE", "VERSION", "RESTARTS", "FILE", "CONFIGURATION", "LAST ERROR")
+	t := shell.NewTable(s.Out)
+	t.Row("BROKER", "STATE", "VERSION", "RESTARTS", "FILE", "CONFIGURATION", "LAST ERROR")
 	for _, p := range all {
-		t.row(strconv.Itoa(int(p.Broker)), p.State, p.Version, strconv.Itoa(p.Restarts), fmt.Sprintf("%.12s", doctor.PluginFile(p.Plugin)), fmt.Sprintf("%.12s", p.ConfigDigest), p.LastError)
+		t.Row(strconv.Itoa(int(p.Broker)), p.State, p.Version, strconv.Itoa(p.Restarts), fmt.Sprintf("%.12s", doctor.PluginFile(p.Plugin)), fmt.Sprintf("%.12s", p.ConfigDigest), p.LastError)
 	}
-	return t.flush()
+	return t.Flush()
 }
 
 func (s *Shell) describe(p *trunkline.Plugin) error {
 	fmt.Fprintf(s.Out, "plugin %s/%s\n", p.Kind, p.Name)
-	t := s.table()
+	t := shell.NewTable(s.Out)
 	for _, row := range [][2]string{
 		{"version", p.Version}, {"protocol", orNothing(int64(p.Protocol), strconv.Itoa(p.Protocol))}, {"state", p.State}, {"since", p.Since},
 		{"pid", orNothing(int64(p.PID), strconv.Itoa(p.PID))}, {"restarts", strconv.Itoa(p.Restarts)}, {"memory", orNothing(p.RSS, address.FormatBytes(p.RSS>>10<<10))},
 		{"last error", p.LastError}, {"last error at", p.LastErrorAt}, {"file", p.Path}, {"sha256", p.SHA256}, {"interpreter, not verified", p.Interpreter},
 	} {
 		if row[1] != "" {
-			t.row("  "+row[0], row[1])
+			t.Row("  "+row[0], row[1])
 		}
 	}
-	return t.flush()
+	return t.Flush()
 }
 
 // reloaded is the result of a reload in a cluster.

@@ -67,9 +67,7 @@ func (a *app) logCommand() *cobra.Command {
 	cmd := shell.Parent("log", "Inspect, check, export and repair a partition's files")
 	cmd.Long = "Work on a partition's directory, <topic>-<partition>, without a server. Stop the server first: the end of a log\n" +
 		"that is being written looks corrupt."
-	family := &logcmd.Shell{
-		Out: a.shell.Out, JSON: &a.shell.JSON, Begin: a.shell.Begin, Args: shell.ArgCount, Usage: shell.Usage, PrintJSON: a.shell.PrintJSON, Note: a.shell.Note, Warn: a.shell.Warn,
-	}
+	family := logcmd.Adapt(a.shell)
 	cmd.AddCommand(family.Commands()...)
 	return cmd
 }
@@ -77,10 +75,7 @@ func (a *app) logCommand() *cobra.Command {
 // pluginCommand groups the commands for plugins.
 func (a *app) pluginCommand() *cobra.Command {
 	cmd := shell.Parent("plugin", "List, restart, create, test and install plugins")
-	family := &plugincmd.Shell{
-		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Begin: a.shell.Begin,
-		Note: a.shell.Note, Warn: a.shell.Warn, Complete: a.shell.CompleteNames, AsksJSON: shell.AsksJSON,
-	}
+	family := plugincmd.Adapt(a.shell)
 	cmd.AddCommand(family.Commands()...)
 	return cmd
 }
@@ -89,7 +84,7 @@ func (a *app) pluginCommand() *cobra.Command {
 func (a *app) bridgeCommand() *cobra.Command {
 	cmd := shell.Parent("bridge", "Show the bridges to NATS servers")
 	cmd.Long = "Show the bridges to NATS servers. The server's configuration lists them under bridges."
-	family := &bridgecmd.Shell{Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Complete: a.shell.CompleteNames}
+	family := bridgecmd.Adapt(a.shell)
 	cmd.AddCommand(family.Commands()...)
 	return cmd
 }
@@ -97,28 +92,14 @@ func (a *app) bridgeCommand() *cobra.Command {
 // clusterCommand groups the commands for clusters.
 func (a *app) clusterCommand() *cobra.Command {
 	cmd := shell.Parent("cluster", "Manage a cluster, or run one on this machine")
-	family := &clustercmd.Shell{
-		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Begin: a.shell.Begin,
-		Note: a.shell.Note, FindServer: plugincmd.FindServer, Env: a.shell.Env, Complete: a.shell.CompleteNames, Confirm: a.shell.Confirm,
-		Dial: func(ctx context.Context) (*trunkline.Client, error) {
-			return shell.Dial(ctx, a.shell.Target, trunkline.WithoutRetry())
-		},
-		Terminal: a.shell.ProgressStream,
-	}
+	family := clustercmd.Adapt(a.shell, plugincmd.FindServer)
 	cmd.AddCommand(family.Commands()...)
 	return cmd
 }
 
 // backupCommands returns the commands that make and restore backups.
 func (a *app) backupCommands() []*cobra.Command {
-	family := &backupcmd.Shell{
-		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Note: a.shell.Note, Warn: a.shell.Warn, Terminal: a.shell.ProgressStream,
-		Connected: func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
-			return a.shell.Dialled(do)
-		},
-		Dial:  func(ctx context.Context) (*trunkline.Client, error) { return shell.Dial(ctx, a.shell.Target) },
-		Begin: a.shell.Begin,
-	}
+	family := backupcmd.Adapt(a.shell)
 	commands := family.Commands()
 	for _, cmd := range commands {
 		cmd.Flags().StringVar(&a.shell.Server.Data, "data", "", "connect without credentials to the local server that uses the data directory `DIR`")

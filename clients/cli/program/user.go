@@ -1,9 +1,6 @@
 package program
 
 import (
-	"context"
-	"io"
-
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
@@ -13,10 +10,7 @@ import (
 
 // accessCommands returns the commands for users and rules, and the help on logins.
 func (a *app) accessCommands() []*cobra.Command {
-	family := &usercmd.Shell{
-		Out: a.shell.Out, JSON: &a.shell.JSON, Args: shell.ArgCount, Connected: a.shell.Connected, PrintJSON: a.shell.PrintJSON, Usage: shell.Usage, Note: a.shell.Note, Complete: a.shell.CompleteNames,
-		Confirm: a.shell.Confirm, Prompt: a.shell.AskSecret, In: func(ctx context.Context) io.Reader { return shell.Interruptible(ctx, a.shell.Stdin) }, Denied: shell.ErrUnhealthy,
-	}
+	family := usercmd.Adapt(a.shell)
 	user := shell.Parent("user", "Manage users and their credentials")
 	acl := shell.Parent("acl", "Manage permissions (ACLs)")
 	user.AddCommand(family.UserCommands()...)

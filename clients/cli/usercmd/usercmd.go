@@ -7,10 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-// Shell is what the commands need from the program.
+// Shell adapts a program to these commands. It exists because it is released; new packages use shell.Shell directly.
 type Shell struct {
 	Out  io.Writer
 	JSON *bool
@@ -28,6 +29,24 @@ type Shell struct {
 	Prompt func(ctx context.Context, question string) (password string, ok bool, err error)
 	In     func(context.Context) io.Reader // returns standard input
 	Denied error                           // ends the program with the exit code for a negative result, and without a message
+}
+
+// Adapt returns a Shell that delegates to the shell of the trunkline program.
+func Adapt(sh *shell.Shell) *Shell {
+	return &Shell{
+		Out:       sh.Out,
+		JSON:      &sh.JSON,
+		Args:      shell.ArgCount,
+		Connected: sh.Connected,
+		PrintJSON: sh.PrintJSON,
+		Usage:     shell.Usage,
+		Note:      sh.Note,
+		Complete:  sh.CompleteNames,
+		Confirm:   sh.Confirm,
+		Prompt:    sh.AskSecret,
+		In:        func(ctx context.Context) io.Reader { return shell.Interruptible(ctx, sh.Stdin) },
+		Denied:    shell.ErrUnhealthy,
+	}
 }
 
 // completeUser completes a user's name as the first argument.

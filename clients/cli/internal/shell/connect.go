@@ -25,7 +25,7 @@ func (sh *Shell) Connected(do func(ctx context.Context, c *trunkline.Client, arg
 	return sh.Dialled(do, trunkline.WithoutRetry())
 }
 
-// Dialled is connected with options of the client's.
+// Dialled works like Connected, with the given client options.
 func (sh *Shell) Dialled(do func(ctx context.Context, c *trunkline.Client, args []string) error, opts ...trunkline.Option) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		if err := sh.Resolve(cmd.Context()); err != nil {

@@ -69,7 +69,10 @@ func (sh *Shell) Warn(err error) {
 type Table struct{ w *tabwriter.Writer }
 
 // Table begins a table on standard output.
-func (sh *Shell) Table() Table { return Table{tabwriter.NewWriter(sh.Out, 0, 0, 2, ' ', 0)} }
+func (sh *Shell) Table() Table { return NewTable(sh.Out) }
+
+// NewTable begins a table on w.
+func NewTable(w io.Writer) Table { return Table{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)} }
 
 // Row adds a row.
 func (t Table) Row(cells ...string) { fmt.Fprintln(t.w, strings.Join(cells, "\t")) }
