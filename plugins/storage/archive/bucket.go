@@ -11,7 +11,10 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
-// Bucket is all that the store asks of where it keeps its objects. Keys are <directory>/<name>.
+// Bucket holds the objects of the store. Keys are <directory>/<name>.
+//
+// This contract is frozen: it stays because it is released, and gets no new methods. New object stores implement the
+// contract of package plugins/objects.
 type Bucket interface {
 	// Put creates or replaces an object. When it returns nil, the object is durable. An incomplete object is never
 	// visible. After an error the object may exist, unless the error is about missing space.
