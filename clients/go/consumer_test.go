@@ -249,35 +249,37 @@ func TestADeletedTopicIsToldAndComesBack(t *testing.T) {
 func TestATopicThatWasMadeAnewUnseenIsReadFromItsStart(t *testing.T) {
 	for name, now := range map[string]int{"shorter": 3, "longer": 20} {
 		t.Run(name, func(t *testing.T) {
-			s, c := fake(t, nil, WithMetadataAge(time.Hour))
-			ctx := longContext(t)
-			fill(t, c, "t", 1, span{0, 10})
-			r := consumer(t, c, []string{"t@earliest"})
-			take(t, r, 10)
-			if err := r.Pause("t"); err != nil {
-				t.Fatal(err)
-			}
-			<-time.After(50 * time.Millisecond) // the FETCH that waits has ended; where it has not, it is told
-			if err := c.DeleteTopic(ctx, "t"); err != nil {
-				t.Fatal(err)
-			}
-			fill(t, c, "t", 1, span{0, now})
-			if now > 10 {
-				s.Disconnect()
-			}
-			if err := r.Resume("t"); err != nil {
-				t.Fatal(err)
-			}
-			told := false
-			for rec, err := range r.Records(ctx) {
-				if err == nil {
-					if !told || rec.Offset != 0 {
-						t.Errorf("told %v, then record %d", told, rec.Offset)
-					}
-					return
+			withFakeClock(t, func(t *testing.T) {
+				s, c := fake(t, nil, WithMetadataAge(time.Hour))
+				ctx := longContext(t)
+				fill(t, c, "t", 1, span{0, 10})
+				r := consumer(t, c, []string{"t@earliest"})
+				take(t, r, 10)
+				if err := r.Pause("t"); err != nil {
+					t.Fatal(err)
 				}
-				told = told || fault.HasCode(err, errcode.TopicDeleted)
-			}
+				<-time.After(time.Second) // the pending FETCH ends
+				if err := c.DeleteTopic(ctx, "t"); err != nil {
+					t.Fatal(err)
+				}
+				fill(t, c, "t", 1, span{0, now})
+				if now > 10 {
+					s.Disconnect()
+				}
+				if err := r.Resume("t"); err != nil {
+					t.Fatal(err)
+				}
+				told := false
+				for rec, err := range r.Records(ctx) {
+					if err == nil {
+						if !told || rec.Offset != 0 {
+							t.Errorf("told %v, then record %d", told, rec.Offset)
+						}
+						return
+					}
+					told = told || fault.HasCode(err, errcode.TopicDeleted)
+				}
+			})
 		})
 	}
 }

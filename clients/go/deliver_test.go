@@ -38,8 +38,7 @@ func behindGate(t *testing.T) (*gate, *tlfake.Server, *Client) {
 	t.Helper()
 	g := newGate()
 	s, c := fake(t, nil, WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		var d net.Dialer
-		nc, err := d.DialContext(ctx, network, address)
+		nc, err := dialFake(ctx, network, address)
 		return &gatedConn{Conn: nc, gate: g, gone: make(chan struct{})}, err
 	}))
 	t.Cleanup(g.release)

@@ -336,35 +336,37 @@ func TestRevokedPartitionsWaitForTheRecordInHand(t *testing.T) {
 }
 
 func TestSlowRecordDelaysARebalanceButDoesNotEndTheMembership(t *testing.T) {
-	_, c := fake(t, nil)
-	ctx := longContext(t)
-	fill(t, c, "t", 2, span{0, 4})
-	a, err := c.NewGroupConsumer(ctx, "g", []string{"t"}, WithSession(time.Second),
-		OnLost(func(_ context.Context, _ *GroupConsumer, all []GroupPartition) { t.Errorf("lost %v", all) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer a.Close()
-	var inHand []Record
-	for len(inHand) == 0 || inHand[0].Partition != 0 { // the partition that the second member gets
-		if inHand, err = a.Poll(ctx, 1); err != nil {
+	withFakeClock(t, func(t *testing.T) {
+		_, c := fake(t, nil)
+		ctx := longContext(t)
+		fill(t, c, "t", 2, span{0, 4})
+		a, err := c.NewGroupConsumer(ctx, "g", []string{"t"}, WithSession(time.Second),
+			OnLost(func(_ context.Context, _ *GroupConsumer, all []GroupPartition) { t.Errorf("lost %v", all) }))
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	b, err := c.NewGroupConsumer(ctx, "g", []string{"t"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer b.Close()
-	if r, err := b.Poll(ctx, 1); err != nil || r[0].Offset != inHand[0].Offset { // a is still busy with it
-		t.Errorf("got %v, %v", r, err)
-	}
-	if err := a.Commit(ctx, &inHand[0]); !errors.Is(err, ErrNotOwner) {
-		t.Errorf("commit of a record that another member has: %v", err)
-	}
-	if all := a.Partitions(); len(all) != 1 || all[0].Partition != 1 {
-		t.Errorf("a owns %v", all)
-	}
+		defer a.Close()
+		var inHand []Record
+		for len(inHand) == 0 || inHand[0].Partition != 0 { // the partition that the second member gets
+			if inHand, err = a.Poll(ctx, 1); err != nil {
+				t.Fatal(err)
+			}
+		}
+		b, err := c.NewGroupConsumer(ctx, "g", []string{"t"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		if r, err := b.Poll(ctx, 1); err != nil || r[0].Offset != inHand[0].Offset { // a is still busy with it
+			t.Errorf("got %v, %v", r, err)
+		}
+		if err := a.Commit(ctx, &inHand[0]); !errors.Is(err, ErrNotOwner) {
+			t.Errorf("commit of a record that another member has: %v", err)
+		}
+		if all := a.Partitions(); len(all) != 1 || all[0].Partition != 1 {
+			t.Errorf("a owns %v", all)
+		}
+	})
 }
 
 func TestGroupConsumerJoinsAgainAfterItsSessionHasEnded(t *testing.T) {
@@ -424,30 +426,32 @@ func TestGroupConsumerSurvivesRestartsOfTheServer(t *testing.T) {
 // TestGroupConsumerStopsWhenItsSessionCannotBeKnown holds everything that the server sends. The consumer still has records,
 // but other members may have its partitions.
 func TestGroupConsumerStopsWhenItsSessionCannotBeKnown(t *testing.T) {
-	g, c, direct := gated(t)
-	ctx := longContext(t)
-	fill(t, direct, "u", 1, span{0, 10})
-	lost := make(chan struct{})
-	a, err := c.NewGroupConsumer(ctx, "g", []string{"u"}, WithSession(time.Second),
-		OnLost(func(context.Context, *GroupConsumer, []GroupPartition) { close(lost) }))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer a.Close()
-	if r, err := a.Poll(ctx, 1); err != nil || r[0].Offset != 0 {
-		t.Fatal(r, err)
-	}
-	g.hold()
-	<-lost
-	if all := a.Partitions(); len(all) != 0 {
-		t.Errorf("it still owns %v", all)
-	}
-	short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
-	defer cancel()
-	if r, err := a.Poll(short, 1); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v, %v", r, err)
-	}
-	g.release()
+	withFakeClock(t, func(t *testing.T) {
+		g, c, direct := gated(t)
+		ctx := longContext(t)
+		fill(t, direct, "u", 1, span{0, 10})
+		lost := make(chan struct{})
+		a, err := c.NewGroupConsumer(ctx, "g", []string{"u"}, WithSession(time.Second),
+			OnLost(func(context.Context, *GroupConsumer, []GroupPartition) { close(lost) }))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer a.Close()
+		if r, err := a.Poll(ctx, 1); err != nil || r[0].Offset != 0 {
+			t.Fatal(r, err)
+		}
+		g.hold()
+		<-lost
+		if all := a.Partitions(); len(all) != 0 {
+			t.Errorf("it still owns %v", all)
+		}
+		short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+		defer cancel()
+		if r, err := a.Poll(short, 1); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, %v", r, err)
+		}
+		g.release()
+	})
 }
 
 func TestDeletedTopicEndsOnlyItsOwnPartitions(t *testing.T) {

@@ -238,28 +238,26 @@ func TestProducerGetsPlacementFromTheLastBroker(t *testing.T) {
 }
 
 func TestIdleLinksToLeadersEnd(t *testing.T) {
-	s, c := fake(t, []tlfake.Option{tlfake.WithBrokers(2)}, WithPingInterval(200*time.Millisecond))
-	ctx := longContext(t)
-	if err := c.CreateTopic(ctx, "t", TopicConfig{Partitions: 2}); err != nil {
-		t.Fatal(err)
-	}
-	p := newTestProducer(t, c)
-	for range 3 {
-		for _, to := range []string{"t/0", "t/1"} {
-			if _, err := p.ProduceSync(ctx, to, &Message{Value: []byte("x")}); err != nil {
-				t.Fatal(err)
-			}
+	withFakeClock(t, func(t *testing.T) {
+		s, c := fake(t, []tlfake.Option{tlfake.WithBrokers(2)}, WithPingInterval(200*time.Millisecond))
+		ctx := longContext(t)
+		if err := c.CreateTopic(ctx, "t", TopicConfig{Partitions: 2}); err != nil {
+			t.Fatal(err)
 		}
-		// On a busy machine the client's own connection can miss its PONGs. The next request opens it again.
-		eventually(t, "only the client's own connection is left", func() bool {
-			_, err := c.Topics(ctx)
-			return err == nil && s.Connections() == 1
-		})
-	}
-	if err := p.Close(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if n := s.Forwarded(); n > 0 {
-		t.Errorf("%d requests were forwarded", n)
-	}
+		p := newTestProducer(t, c)
+		for range 3 {
+			for _, to := range []string{"t/0", "t/1"} {
+				if _, err := p.ProduceSync(ctx, to, &Message{Value: []byte("x")}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			eventually(t, "only the client's own connection is left", func() bool { return s.Connections() == 1 })
+		}
+		if err := p.Close(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if n := s.Forwarded(); n > 0 {
+			t.Errorf("%d requests were forwarded", n)
+		}
+	})
 }

@@ -63,47 +63,48 @@ func (c *heldConn) Write(b []byte) (int, error) {
 
 // TestABatchThatWasGivenUpIsNotWrittenOver while the link still writes it from where it lies: its memory goes to no other batch.
 func TestABatchThatWasGivenUpIsNotWrittenOver(t *testing.T) {
-	g := newWriteGate()
-	var d net.Dialer
-	_, c := fake(t, nil, WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := d.DialContext(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		return &heldConn{conn, g}, nil
-	}))
-	ctx := longContext(t)
-	if err := c.CreateTopic(ctx, "t", TopicConfig{Partitions: 2}); err != nil {
-		t.Fatal(err)
-	}
-	p := newTestProducer(t, c, WithRecordTimeout(200*time.Millisecond))
-	value := func(i int) []byte { return bytes.Repeat([]byte(fmt.Sprintf("%04d", i)), 100_000) }
-	g.shut()
-	failed := make(chan error, 1)
-	if err := p.Produce(ctx, "t/0", &Message{Value: value(0)}, func(_ Ack, err error) { failed <- err }); err != nil {
-		t.Fatal(err)
-	}
-	<-g.held
-	if err := <-failed; !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatal(err)
-	}
-	for i := 1; i <= 8; i++ { // they are given up, too, and take what memory is free
-		_ = p.Produce(ctx, "t/1", &Message{Value: value(i)}, func(_ Ack, err error) { failed <- err })
-		if err := <-failed; !errors.Is(err, context.DeadlineExceeded) {
+	withFakeClock(t, func(t *testing.T) {
+		g := newWriteGate()
+		_, c := fake(t, nil, WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := dialFake(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return &heldConn{conn, g}, nil
+		}))
+		ctx := longContext(t)
+		if err := c.CreateTopic(ctx, "t", TopicConfig{Partitions: 2}); err != nil {
 			t.Fatal(err)
 		}
-	}
-	g.release()
-	r := consumer(t, c, []string{"t/0@earliest"})
-	for rec, err := range r.Records(ctx) { // it arrives after all, as what it was
-		if err != nil {
+		p := newTestProducer(t, c, WithRecordTimeout(200*time.Millisecond))
+		value := func(i int) []byte { return bytes.Repeat([]byte(fmt.Sprintf("%04d", i)), 100_000) }
+		g.shut()
+		failed := make(chan error, 1)
+		if err := p.Produce(ctx, "t/0", &Message{Value: value(0)}, func(_ Ack, err error) { failed <- err }); err != nil {
 			t.Fatal(err)
 		}
-		if !bytes.Equal(rec.Value, value(0)) {
-			t.Errorf("it came as %.20q…", rec.Value)
+		<-g.held
+		if err := <-failed; !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatal(err)
 		}
-		break
-	}
+		for i := 1; i <= 8; i++ { // they are given up, too, and take what memory is free
+			_ = p.Produce(ctx, "t/1", &Message{Value: value(i)}, func(_ Ack, err error) { failed <- err })
+			if err := <-failed; !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatal(err)
+			}
+		}
+		g.release()
+		r := consumer(t, c, []string{"t/0@earliest"})
+		for rec, err := range r.Records(ctx) { // it arrives after all, as what it was
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !bytes.Equal(rec.Value, value(0)) {
+				t.Errorf("it came as %.20q…", rec.Value)
+			}
+			break
+		}
+	})
 }
 
 // TestTheNextBatchGoesBeforeTheCallbacksOfTheOneThatWasAcknowledged: the server need not wait for what callers do with an outcome.

@@ -36,7 +36,7 @@ func fake(t testing.TB, opts []tlfake.Option, more ...Option) (*tlfake.Server, *
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
-	c, err := Dial(longContext(t), s.Address(), append([]Option{WithBackoff(time.Millisecond, 20*time.Millisecond)}, more...)...)
+	c, err := Dial(longContext(t), s.Address(), append([]Option{WithDialer(dialFake), WithBackoff(time.Millisecond, 20*time.Millisecond)}, more...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -513,27 +513,29 @@ func TestCloseGivesEveryRecordItsOutcome(t *testing.T) {
 }
 
 func TestTheCallersContextEndsTheWaitingOnly(t *testing.T) {
-	s, c := fake(t, nil)
-	ctx := longContext(t)
-	if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {
-		t.Fatal(err)
-	}
-	p := newTestProducer(t, c)
-	if _, err := p.ProduceSync(ctx, "t", &Message{}); err != nil {
-		t.Fatal(err)
-	}
-	s.Fail(errcode.StorageUnavailable, 50)
-	short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
-	defer cancel()
-	if _, err := p.ProduceSync(short, "t", &Message{Value: []byte("x")}); !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("%v", err)
-	}
-	if err := p.Close(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if all := readAll(t, c, "t@earliest"); len(all) != 2 {
-		t.Errorf("%d records; the one that nobody waited for is to be there", len(all))
-	}
+	withFakeClock(t, func(t *testing.T) {
+		s, c := fake(t, nil)
+		ctx := longContext(t)
+		if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {
+			t.Fatal(err)
+		}
+		p := newTestProducer(t, c)
+		if _, err := p.ProduceSync(ctx, "t", &Message{}); err != nil {
+			t.Fatal(err)
+		}
+		s.Fail(errcode.StorageUnavailable, 50)
+		short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+		defer cancel()
+		if _, err := p.ProduceSync(short, "t", &Message{Value: []byte("x")}); !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%v", err)
+		}
+		if err := p.Close(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if all := readAll(t, c, "t@earliest"); len(all) != 2 {
+			t.Errorf("%d records; the one that nobody waited for is to be there", len(all))
+		}
+	})
 }
 
 func TestAcksNoneHasNoOffset(t *testing.T) {

@@ -275,15 +275,27 @@ func TestProtocolViolationsEndTheLink(t *testing.T) {
 }
 
 func TestSilentServerIsGivenUp(t *testing.T) {
-	ended := make(chan error, 1)
-	c := dial(t, scripted.Start(t, hello+"> PING\n> PING"), WithPingInterval(10*time.Millisecond),
-		WithErrorHandler(func(err error) { ended <- err }))
-	if err := <-ended; !errors.Is(err, ErrUnavailable) {
-		t.Fatal(err)
-	}
-	if err := c.Flush(testContext(t)); err == nil {
-		t.Fatal("a dead link flushes")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ended := make(chan error, 1)
+		client, server := net.Pipe()
+		var script sync.WaitGroup
+		t.Cleanup(script.Wait)
+		script.Go(func() {
+			defer server.Close()
+			if err := scripted.Play(server, hello+"> PING\n> PING"); err != nil {
+				t.Error(err)
+			}
+		})
+		c := dial(t, "x", WithPingInterval(time.Second),
+			WithDialer(func(context.Context, string, string) (net.Conn, error) { return client, nil }),
+			WithErrorHandler(func(err error) { ended <- err }))
+		if err := <-ended; !errors.Is(err, ErrUnavailable) {
+			t.Fatal(err)
+		}
+		if err := c.Flush(testContext(t)); err == nil {
+			t.Fatal("a dead link flushes")
+		}
+	})
 }
 
 func TestClosingErrorAnswersItsRequest(t *testing.T) {

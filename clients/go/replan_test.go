@@ -14,76 +14,82 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
-// shortly is how long a record is tried where that is to be waited for: on a busy machine, too, enough for one that is not refused.
+// shortly is the record timeout of the tests that wait for it under the fake clock.
 const shortly = 2 * time.Second
 
 func TestARecordIsTriedUntilItsTime(t *testing.T) {
-	s, c := fake(t, nil)
-	ctx := longContext(t)
-	p := newTestProducer(t, c, WithRecordTimeout(shortly))
-	if _, err := p.ProduceSync(ctx, "t", &Message{}); err != nil {
-		t.Fatal(err)
-	}
-	s.Fail(errcode.StorageUnavailable, 1_000_000)
-	_, err := p.ProduceSync(ctx, "t", &Message{})
-	// Refused before, it is certainly not there; unless the time was up between a request and its answer.
-	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrUnavailable) == errors.Is(err, ErrOutcomeUnknown) {
-		t.Errorf("%v; want the deadline, and what failed last", err)
-	}
+	withFakeClock(t, func(t *testing.T) {
+		s, c := fake(t, nil)
+		ctx := longContext(t)
+		p := newTestProducer(t, c, WithRecordTimeout(shortly))
+		if _, err := p.ProduceSync(ctx, "t", &Message{}); err != nil {
+			t.Fatal(err)
+		}
+		s.Fail(errcode.StorageUnavailable, 1_000_000)
+		_, err := p.ProduceSync(ctx, "t", &Message{})
+		// Refused before, it is certainly not there; unless the time was up between a request and its answer.
+		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrUnavailable) == errors.Is(err, ErrOutcomeUnknown) {
+			t.Errorf("%v; want the deadline, and what failed last", err)
+		}
+	})
 }
 
 // TestARecordThatWaitedTooLongIsNotSent: the one before it in its partition took all of its time.
 func TestARecordThatWaitedTooLongIsNotSent(t *testing.T) {
-	s, c := fake(t, nil)
-	ctx := longContext(t)
-	if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {
-		t.Fatal(err)
-	}
-	const patience = 50 * time.Millisecond
-	p := newTestProducer(t, c, WithRecordTimeout(patience))
-	s.Fail(errcode.StorageUnavailable, 1_000_000)
-	failing, over := make(chan struct{}), make(chan struct{})
-	if err := p.Produce(ctx, "t/0", &Message{}, func(Ack, error) { close(failing); <-over }); err != nil {
-		t.Fatal(err)
-	}
-	<-failing
-	var last results
-	if err := p.Produce(ctx, "t/0", &Message{}, last.take); err != nil {
-		t.Fatal(err)
-	}
-	time.AfterFunc(patience, func() { close(over) })
-	if err := p.Flush(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if len(last.errs) != 1 || !errors.Is(last.errs[0], context.DeadlineExceeded) || errors.Is(last.errs[0], ErrOutcomeUnknown) {
-		t.Errorf("%v; want a deadline, and certainly not written", last.errs)
-	}
+	withFakeClock(t, func(t *testing.T) {
+		s, c := fake(t, nil)
+		ctx := longContext(t)
+		if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {
+			t.Fatal(err)
+		}
+		const patience = 50 * time.Millisecond
+		p := newTestProducer(t, c, WithRecordTimeout(patience))
+		s.Fail(errcode.StorageUnavailable, 1_000_000)
+		failing, over := make(chan struct{}), make(chan struct{})
+		if err := p.Produce(ctx, "t/0", &Message{}, func(Ack, error) { close(failing); <-over }); err != nil {
+			t.Fatal(err)
+		}
+		<-failing
+		var last results
+		if err := p.Produce(ctx, "t/0", &Message{}, last.take); err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(2*patience, func() { close(over) })
+		if err := p.Flush(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if len(last.errs) != 1 || !errors.Is(last.errs[0], context.DeadlineExceeded) || errors.Is(last.errs[0], ErrOutcomeUnknown) {
+			t.Errorf("%v; want a deadline, and certainly not written", last.errs)
+		}
+	})
 }
 
 // TestARecordThatWaitsForAPlanIsTriedUntilItsTime, where the plan cannot be had.
 func TestARecordThatWaitsForAPlanIsTriedUntilItsTime(t *testing.T) {
-	s, c := fake(t, nil)
-	ctx := longContext(t)
-	if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {
-		t.Fatal(err)
-	}
-	p := newTestProducer(t, c, WithRecordTimeout(shortly))
-	if _, err := p.ProduceSync(ctx, "t#k", &Message{}); err != nil {
-		t.Fatal(err)
-	}
-	s.Fail(errcode.MetadataUnavailable, 1_000_000, line.Metadata)
-	s.Fail(errcode.PlanStale, 1)
-	for range 2 {
-		if _, err := p.ProduceSync(ctx, "t#k", &Message{}); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) || ctx.Err() != nil {
+	withFakeClock(t, func(t *testing.T) {
+		s, c := fake(t, nil)
+		ctx := longContext(t)
+		if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {
 			t.Fatal(err)
 		}
-		s.Mend()
+		p := newTestProducer(t, c, WithRecordTimeout(shortly))
 		if _, err := p.ProduceSync(ctx, "t#k", &Message{}); err != nil {
 			t.Fatal(err)
 		}
 		s.Fail(errcode.MetadataUnavailable, 1_000_000, line.Metadata)
 		s.Fail(errcode.PlanStale, 1)
-	}
+		for range 2 {
+			if _, err := p.ProduceSync(ctx, "t#k", &Message{}); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) || ctx.Err() != nil {
+				t.Fatal(err)
+			}
+			s.Mend()
+			if _, err := p.ProduceSync(ctx, "t#k", &Message{}); err != nil {
+				t.Fatal(err)
+			}
+			s.Fail(errcode.MetadataUnavailable, 1_000_000, line.Metadata)
+			s.Fail(errcode.PlanStale, 1)
+		}
+	})
 }
 
 // keyOf is a key whose partition is id among n.
@@ -193,54 +199,56 @@ func TestBatchesBecomeSmallerWhereTheTopicTakesLess(t *testing.T) {
 
 // TestATopicThatIsGoneKeepsTheOrder of what waits for it and what is produced when its end was heard of.
 func TestATopicThatIsGoneKeepsTheOrder(t *testing.T) {
-	g, s, c := behindGate(t)
-	ctx := longContext(t)
-	_, opts := oneABatch(0)
-	p := newTestProducer(t, c, opts...)
-	var got results
-	heard := make(chan struct{})
-	produce := func(i int) {
-		value, _ := oneABatch(i)
-		if err := p.Produce(ctx, "t#k", &Message{Value: value}, func(ack Ack, err error) {
-			if got.take(ack, err); i == 1 {
-				close(heard)
-				<-time.After(50 * time.Millisecond) // for the record that is produced meanwhile
+	withFakeClock(t, func(t *testing.T) {
+		g, s, c := behindGate(t)
+		ctx := longContext(t)
+		_, opts := oneABatch(0)
+		p := newTestProducer(t, c, opts...)
+		var got results
+		heard := make(chan struct{})
+		produce := func(i int) {
+			value, _ := oneABatch(i)
+			if err := p.Produce(ctx, "t#k", &Message{Value: value}, func(ack Ack, err error) {
+				if got.take(ack, err); i == 1 {
+					close(heard)
+					<-time.After(50 * time.Millisecond) // for the record that is produced meanwhile
+				}
+			}); err != nil {
+				t.Error(err)
 			}
-		}); err != nil {
-			t.Error(err)
 		}
-	}
-	produce(0)
-	if err := p.Flush(ctx); err != nil {
-		t.Fatal(err)
-	}
-	g.hold()
-	s.Fail(errcode.TopicDeleted, 1)
-	const last = 20
-	for i := 1; i < last; i++ {
-		produce(i)
-	}
-	free, err := Dial(ctx, s.Address())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer free.Close()
-	if err := free.DeleteTopic(ctx, "t"); err != nil {
-		t.Fatal(err)
-	}
-	g.release()
-	<-heard
-	produce(last)
-	if err := p.Close(ctx); err != nil {
-		t.Fatal(err)
-	}
-	all := readAll(t, c, "t@earliest")
-	if len(all) != last-1 {
-		t.Errorf("%d records, %v", len(all), got.errs)
-	}
-	for n, r := range all {
-		if i := number(t, r.Value); i != n+2 {
-			t.Fatalf("record %d is at %d", i, n)
+		produce(0)
+		if err := p.Flush(ctx); err != nil {
+			t.Fatal(err)
 		}
-	}
+		g.hold()
+		s.Fail(errcode.TopicDeleted, 1)
+		const last = 20
+		for i := 1; i < last; i++ {
+			produce(i)
+		}
+		free, err := Dial(ctx, s.Address(), WithDialer(dialFake))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer free.Close()
+		if err := free.DeleteTopic(ctx, "t"); err != nil {
+			t.Fatal(err)
+		}
+		g.release()
+		<-heard
+		produce(last)
+		if err := p.Close(ctx); err != nil {
+			t.Fatal(err)
+		}
+		all := readAll(t, c, "t@earliest")
+		if len(all) != last-1 {
+			t.Errorf("%d records, %v", len(all), got.errs)
+		}
+		for n, r := range all {
+			if i := number(t, r.Value); i != n+2 {
+				t.Fatalf("record %d is at %d", i, n)
+			}
+		}
+	})
 }

@@ -313,29 +313,31 @@ func (w *lockedWriter) Write(p []byte) (int, error) {
 }
 
 func TestPublishWaitsForAConnectionAndRepeatsNothing(t *testing.T) {
-	s, c := fake(t, nil)
-	ctx := longContext(t)
-	if _, err := c.PublishSync(ctx, "t", &Message{Value: []byte("0")}); err != nil {
-		t.Fatal(err)
-	}
-	s.CutAfter(1)
-	if _, err := c.PublishSync(ctx, "t", &Message{Value: []byte("1")}); !errors.Is(err, ErrOutcomeUnknown) {
-		t.Errorf("cut: %v", err)
-	}
-	if ack, err := c.PublishSync(ctx, "t", &Message{Value: []byte("2")}); err != nil || ack.Offset != 2 {
-		t.Errorf("after that: %v, %v", ack, err)
-	}
-	s.Refuse(true)
-	s.Disconnect()
-	short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
-	defer cancel()
-	var last error
-	for short.Err() == nil { // the first may be on their way before the end is noticed
-		_, last = c.PublishSync(short, "t", &Message{})
-	}
-	if !errors.Is(last, context.DeadlineExceeded) {
-		t.Errorf("no server: %v", last)
-	}
+	withFakeClock(t, func(t *testing.T) {
+		s, c := fake(t, nil)
+		ctx := longContext(t)
+		if _, err := c.PublishSync(ctx, "t", &Message{Value: []byte("0")}); err != nil {
+			t.Fatal(err)
+		}
+		s.CutAfter(1)
+		if _, err := c.PublishSync(ctx, "t", &Message{Value: []byte("1")}); !errors.Is(err, ErrOutcomeUnknown) {
+			t.Errorf("cut: %v", err)
+		}
+		if ack, err := c.PublishSync(ctx, "t", &Message{Value: []byte("2")}); err != nil || ack.Offset != 2 {
+			t.Errorf("after that: %v, %v", ack, err)
+		}
+		s.Refuse(true)
+		s.Disconnect()
+		short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+		defer cancel()
+		var last error
+		for short.Err() == nil { // the first may be on their way before the end is noticed
+			_, last = c.PublishSync(short, "t", &Message{})
+		}
+		if !errors.Is(last, context.DeadlineExceeded) {
+			t.Errorf("no server: %v", last)
+		}
+	})
 }
 
 func TestMetadataAndOffsets(t *testing.T) {

@@ -81,8 +81,7 @@ func gated(t *testing.T) (*gate, *Client, *Client) {
 	g := newGate()
 	s, free := fake(t, nil)
 	c, err := Dial(longContext(t), s.Address(), WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		var d net.Dialer
-		nc, err := d.DialContext(ctx, network, address)
+		nc, err := dialFake(ctx, network, address)
 		return &gatedConn{Conn: nc, gate: g, gone: make(chan struct{})}, err
 	}))
 	if err != nil {
@@ -103,7 +102,8 @@ func makeCalled(t *testing.T, c *Client) {
 // eventually waits for a condition.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); {
+	tick := time.Tick(time.Millisecond)
+	for deadline := time.Now().Add(patience); !ok(); <-tick {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s: not after %v", what, patience)
 		}
@@ -264,35 +264,37 @@ func TestRecordsForTheServerToPlaceAreThere(t *testing.T) {
 }
 
 func TestARecordForTheServerToPlaceIsTriedUntilItsTime(t *testing.T) {
-	s, c := fake(t, nil)
-	ctx := longContext(t)
-	makeCalled(t, c)
-	p := newTestProducer(t, c, WithRecordTimeout(shortly))
-	if _, err := p.ProduceSync(ctx, "t#k", &Message{}); err != nil {
-		t.Fatal(err)
-	}
-	s.Fail(errcode.PartitionerUnavailable, 1_000_000)
-	var got results
-	for range 100 {
-		if err := p.Produce(ctx, "t#k", &Message{}, got.take); err != nil {
+	withFakeClock(t, func(t *testing.T) {
+		s, c := fake(t, nil)
+		ctx := longContext(t)
+		makeCalled(t, c)
+		p := newTestProducer(t, c, WithRecordTimeout(shortly))
+		if _, err := p.ProduceSync(ctx, "t#k", &Message{}); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if err := p.Flush(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if acks, errs := got.count(); acks != 0 || errs != 100 {
-		t.Fatalf("%d acknowledged, %d failed", acks, errs)
-	}
-	for _, err := range got.errs {
-		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v; want the deadline", err)
+		s.Fail(errcode.PartitionerUnavailable, 1_000_000)
+		var got results
+		for range 100 {
+			if err := p.Produce(ctx, "t#k", &Message{}, got.take); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	s.Mend()
-	if _, err := p.ProduceSync(ctx, "t#k", &Message{}); err != nil {
-		t.Error(err)
-	}
+		if err := p.Flush(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if acks, errs := got.count(); acks != 0 || errs != 100 {
+			t.Fatalf("%d acknowledged, %d failed", acks, errs)
+		}
+		for _, err := range got.errs {
+			if !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%v; want the deadline", err)
+			}
+		}
+		s.Mend()
+		if _, err := p.ProduceSync(ctx, "t#k", &Message{}); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // TestARecordThatCannotBeSentFailsAlone, and what was produced behind it stays in order.

@@ -6,6 +6,7 @@ import (
 	"net"
 	"strconv"
 
+	"github.com/trunkline-mq/trunkline/clients/go/internal/loopback"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -72,7 +73,7 @@ func (s *Server) SetMetadataError(text string) {
 
 // StartBroker starts a stopped broker, with another address.
 func (s *Server) StartBroker(id int) error {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := loopback.Listen()
 	if err != nil {
 		return fmt.Errorf("fake server: %w", err)
 	}
