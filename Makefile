@@ -79,6 +79,7 @@ TESTEXEC  ?=
 # The compiler, the linker and the linters are faster if they collect garbage less often. Tests run without this setting.
 TOOL_GC   := GOGC=400
 
+PAUSEGAP  ?= 400ms
 FUZZTIME  ?= 10m
 BENCH     ?= .
 ROUNDS    ?= 1000
@@ -103,7 +104,7 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build chart help dist dist-test image run test test-cluster test-system test-combined test-race test-release test-all test-programs race-programs system-tools conda-tools test-tools chaos chaos-combined chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-go lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
+.PHONY: build chart help dist dist-test image run test test-paused test-cluster test-system test-combined test-race test-release test-all test-programs race-programs system-tools conda-tools test-tools chaos chaos-combined chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-go lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
@@ -158,6 +159,11 @@ race-programs:
 
 test: test-programs ## the first tier: unit tests, clusters inside the tests, a few real servers; needs only Go, make and git
 	$(call go-test,bin/test,-parallel 4 $(call packages,.,$(SYSTEM) $(COMBINED) $(RELEASE)) ./$(COMBINED)/model)
+
+# PAUSEGAP is the mean time between two pauses. To examine one test: PAUSEGAP=5ms TESTFLAGS='-run Name -count 20'.
+test-paused: ## the first tier, while its processes are repeatedly stopped for 400 ms; needs Linux
+	CGO_ENABLED=0 $(GO) build -trimpath -o bin/tools/paused ./server/test/harness/paused
+	$(MAKE) --no-print-directory test TESTEXEC='$(TESTEXEC) $(CURDIR)/bin/tools/paused -gap $(PAUSEGAP)'
 
 # With more packages at a time, brokers on two cores miss their own time limits.
 test-system test-cluster test-release test-race: TESTJOBS := 3

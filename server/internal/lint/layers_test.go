@@ -178,6 +178,7 @@ var layers = map[string][]string{
 	"server/test/harness/testcluster":  {"server/test/harness", "clients/go", "plugins/metadata/zookeeper/zookeepertest", "plugins/metadata/etcd/etcdtest", "protocol"},
 	"server/test/harness/kafkaconn":    {"server/test/harness", "protocol"},
 	"server/test/harness/cputime":      {},
+	"server/test/harness/paused":       {},
 	"server/test/harness/sim":          {"server/test/harness", "server/internal", "plugins", "protocol"},
 	"server/test/harness/sim/memnet":   {},
 	"server/test/harness/sim/memstore": {"plugins/metadata"},
