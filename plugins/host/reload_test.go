@@ -7,11 +7,8 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
-
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 func TestReloadReplacesTheProcess(t *testing.T) {
@@ -97,13 +94,21 @@ func TestReloadStartsWhatWaitsAtOnce(t *testing.T) {
 }
 
 func TestReloadEndsWithItsContextAndWithTheSupervisor(t *testing.T) {
-	r := start(t, specOf("probe", shortDir(t)), Options{})
-	if err := testenv.Signal(r.latest().PID(), syscall.SIGSTOP); err != nil { // its end takes longer than the caller waits
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	if err := r.Reload(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	returned := make(chan struct{})
+	spec := specOf("probe", shortDir(t))
+	spec.OnUp = func(_ context.Context, inst *Instance) error {
+		if inst.Number() == 2 { // the caller gives up before the successor is ready
+			cancel()
+			<-returned
+		}
+		return nil
+	}
+	r := start(t, spec, Options{})
+	err := r.Reload(ctx)
+	close(returned)
+	if !errors.Is(err, context.Canceled) {
 		t.Fatalf("reload says %v", err)
 	}
 	r.ready(t, 2) // the work goes on

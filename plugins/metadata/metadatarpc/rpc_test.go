@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -206,24 +207,26 @@ func each(t *testing.T, ctx context.Context, c *Client, check func(name string, 
 }
 
 func TestEveryCallHasADeadline(t *testing.T) {
-	c := lying(t, &liar{hang: true})
-	c.timeout = 30 * time.Millisecond
-	each(t, t.Context(), c, func(name string, err error) {
-		if !errors.Is(err, ErrDeadline) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%s: %v", name, err)
+	synctest.Test(t, func(t *testing.T) {
+		c := lying(t, &liar{hang: true})
+		c.timeout = 30 * time.Millisecond
+		each(t, t.Context(), c, func(name string, err error) {
+			if !errors.Is(err, ErrDeadline) || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+		c.timeout = time.Hour
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
+		defer cancel()
+		if _, err := c.Get(ctx, "/k"); !errors.Is(err, ErrDeadline) {
+			t.Errorf("get with the caller's deadline: %v", err)
+		}
+		ctx, cancel = context.WithCancel(t.Context())
+		time.AfterFunc(30*time.Millisecond, cancel)
+		if _, err := c.Watch(ctx, "/", 0); !errors.Is(err, context.Canceled) || errors.Is(err, ErrDeadline) {
+			t.Errorf("watch that was given up: %v", err)
 		}
 	})
-	c.timeout = time.Hour
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
-	defer cancel()
-	if _, err := c.Get(ctx, "/k"); !errors.Is(err, ErrDeadline) {
-		t.Errorf("get with the caller's deadline: %v", err)
-	}
-	ctx, cancel = context.WithCancel(t.Context())
-	time.AfterFunc(30*time.Millisecond, cancel)
-	if _, err := c.Watch(ctx, "/", 0); !errors.Is(err, context.Canceled) || errors.Is(err, ErrDeadline) {
-		t.Errorf("watch that was given up: %v", err)
-	}
 }
 
 func TestGonePluginIsUnavailable(t *testing.T) {
@@ -346,22 +349,24 @@ func TestSessionEndsWithItsPlugin(t *testing.T) {
 }
 
 func TestTransactionsWithoutAnswerAreUnknown(t *testing.T) {
-	txn := metadata.Txn{Puts: []metadata.Put{{Key: "/k"}}}
-	c, stop := connect(t, func(s *grpc.Server) { metadatapb.RegisterMetadataServer(s, &liar{hang: true}) })
-	c.timeout = 30 * time.Millisecond
-	if _, err := c.Commit(t.Context(), txn); !errors.Is(err, metadata.ErrUnknown) || !errors.Is(err, ErrDeadline) {
-		t.Errorf("no answer in time: %v", err)
-	}
-	stop()
-	if _, err := c.Commit(t.Context(), txn); !errors.Is(err, metadata.ErrUnknown) || !errors.Is(err, ErrUnavailable) {
-		t.Errorf("no plugin: %v", err)
-	}
-	if _, err := lying(t, &liar{commit: &metadatapb.CommitResponse{}}).Commit(t.Context(), txn); !errors.Is(err, metadata.ErrUnknown) {
-		t.Errorf("a bad answer: %v", err)
-	}
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := c.Commit(ended, txn); !errors.Is(err, context.Canceled) || errors.Is(err, metadata.ErrUnknown) {
-		t.Errorf("never sent: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		txn := metadata.Txn{Puts: []metadata.Put{{Key: "/k"}}}
+		c, stop := connect(t, func(s *grpc.Server) { metadatapb.RegisterMetadataServer(s, &liar{hang: true}) })
+		c.timeout = 30 * time.Millisecond
+		if _, err := c.Commit(t.Context(), txn); !errors.Is(err, metadata.ErrUnknown) || !errors.Is(err, ErrDeadline) {
+			t.Errorf("no answer in time: %v", err)
+		}
+		stop()
+		if _, err := c.Commit(t.Context(), txn); !errors.Is(err, metadata.ErrUnknown) || !errors.Is(err, ErrUnavailable) {
+			t.Errorf("no plugin: %v", err)
+		}
+		if _, err := lying(t, &liar{commit: &metadatapb.CommitResponse{}}).Commit(t.Context(), txn); !errors.Is(err, metadata.ErrUnknown) {
+			t.Errorf("a bad answer: %v", err)
+		}
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := c.Commit(ended, txn); !errors.Is(err, context.Canceled) || errors.Is(err, metadata.ErrUnknown) {
+			t.Errorf("never sent: %v", err)
+		}
+	})
 }

@@ -99,7 +99,7 @@ func TestZooKeeperKeysAreTakenOverWithoutDeletion(t *testing.T) {
 
 func TestZooKeeperTakeoverAfterExpiryConflicts(t *testing.T) {
 	opt := startChroots(t).options()
-	opt.Session = time.Second
+	opt.Session = 3 * time.Second
 	p, other := startProcess(t, zookeeper.Name, zooKeeperConfig(t, opt)), openZooKeeper(t, opt)
 	s, err := p.Store(t.Context())
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -130,8 +131,7 @@ func TestExpiredSessionIsToldOnceAndLosesItsKeys(t *testing.T) {
 		t.Error("a session that cannot ask is told that it is over")
 	default:
 	}
-	short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
+	short := timeLeft{t.Context(), 100 * time.Millisecond}
 	if _, err := n.Renew(short); !errors.Is(err, metadata.ErrUnavailable) {
 		t.Errorf("renew without ZooKeeper: %v", err)
 	}
@@ -165,16 +165,12 @@ func TestPausedServerIsUnavailableAndHeals(t *testing.T) {
 		"watch":   func(ctx context.Context) error { _, err := s.Watch(ctx, "/", 1); return err },
 		"session": func(ctx context.Context) error { _, err := s.Session(ctx); return err },
 	} {
-		began := time.Now()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // it gives up a little before
-		err := call(ctx)
-		if !errors.Is(err, metadata.ErrUnavailable) || ctx.Err() != nil || !strings.Contains(err.Error(), server.Address) {
-			t.Errorf("%s: %v after %s", name, err, time.Since(began))
+		err := call(timeLeft{t.Context(), 300 * time.Millisecond})
+		if !errors.Is(err, metadata.ErrUnavailable) || !strings.Contains(err.Error(), server.Address) {
+			t.Errorf("%s: %v", name, err)
 		}
-		cancel()
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
+	ctx := timeLeft{t.Context(), 300 * time.Millisecond}
 	_, err := s.Commit(ctx, metadata.Txn{Guards: []metadata.Guard{{Key: "/k", Version: 1}}, Puts: []metadata.Put{{Key: "/k", Value: []byte("1")}}})
 	if !errors.Is(err, metadata.ErrUnknown) && !errors.Is(err, metadata.ErrUnavailable) {
 		t.Fatalf("commit: %v", err)
@@ -220,9 +216,19 @@ func TestCommitWhoseAnswerIsLostHappensOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	proxy.Cut(zookeepertest.ToClient)
-	short, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	if _, err := s.Commit(short, put("/k", "6")); !errors.Is(err, metadata.ErrUnknown) {
+	outcome := make(chan error, 1)
+	go func() {
+		_, err := s.Commit(ctx, put("/k", "6"))
+		outcome <- err
+	}()
+	zookeepertest.Eventually(t, "the server has the last commit", func() bool {
+		e, err := beside.Get(t.Context(), "/k")
+		return err == nil && string(e.Value) == "6"
+	})
+	cancel()
+	if err := <-outcome; !errors.Is(err, metadata.ErrUnknown) {
 		t.Errorf("a commit that nobody knows about: %v", err)
 	}
 	proxy.Drop()
@@ -299,8 +305,7 @@ func TestStoreThatOpensBeforeItsServer(t *testing.T) {
 	server := zookeepertest.Start(t)
 	server.Kill()
 	s := open(t, options(server.Address))
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
+	ctx := timeLeft{t.Context(), 300 * time.Millisecond}
 	if _, err := s.Commit(ctx, put("/k", "v")); !errors.Is(err, metadata.ErrUnavailable) || errors.Is(err, metadata.ErrUnknown) {
 		t.Errorf("commit: %v", err)
 	}
@@ -355,4 +360,26 @@ func TestStoreThatFellBehindReadsAnew(t *testing.T) {
 	w = watchFrom(t, behind)
 	mustCommit(t, beside, put("/k", "0"))
 	follow(t, w, 0, 1)
+}
+
+// timeLeft is a context whose deadline is always equally far away. The store derives its own time limit from that
+// deadline, so the store's limit ends first however slow the machine is.
+type timeLeft struct {
+	context.Context
+	left time.Duration
+}
+
+func (c timeLeft) Deadline() (time.Time, bool) { return time.Now().Add(c.left), true }
+
+func TestCallEndsBeforeTheDeadlineOfItsCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		caller, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		call, cancel := bound(caller)
+		defer cancel()
+		<-call.Done()
+		if caller.Err() != nil {
+			t.Error("the call has used all the time of its caller")
+		}
+	})
 }

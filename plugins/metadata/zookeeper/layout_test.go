@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-zookeeper/zk"
@@ -335,33 +336,35 @@ func TestRingTriesEveryServerBeforeItPauses(t *testing.T) {
 }
 
 func TestWireGivesUpOnASilentServer(t *testing.T) {
-	near, far := net.Pipe()
-	defer far.Close()
-	var granted time.Duration
-	w := &wire{Conn: near, patience: 20 * time.Millisecond, granted: func(d time.Duration) { granted = d }}
-	defer w.Close()
-	if err := w.SetReadDeadline(time.Now().Add(time.Hour)); err != nil {
-		t.Fatal(err)
-	}
-	if err := w.SetReadDeadline(time.Time{}); err != nil { // as the library does between reads
-		t.Fatal(err)
-	}
-	var timeout net.Error
-	if _, err := w.Read(make([]byte, 4)); !errors.As(err, &timeout) || !timeout.Timeout() {
-		t.Fatalf("read: %v", err)
-	}
-	if err := w.SetReadDeadline(time.Now().Add(time.Hour)); err != nil {
-		t.Fatal(err)
-	}
-	var writer sync.WaitGroup
-	writer.Go(func() { _, _ = far.Write([]byte{0, 0, 0, 36, 0, 0, 0, 0, 0, 0, 0x0f, 0xa0, 9, 9}) })
-	for _, n := range []int{4, 10} { // in pieces, as the library reads
-		if _, err := io.ReadFull(w, make([]byte, n)); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		defer far.Close()
+		var granted time.Duration
+		w := &wire{Conn: near, patience: 20 * time.Millisecond, granted: func(d time.Duration) { granted = d }}
+		defer w.Close()
+		if err := w.SetReadDeadline(time.Now().Add(time.Hour)); err != nil {
 			t.Fatal(err)
 		}
-	}
-	writer.Wait()
-	if granted != 4*time.Second {
-		t.Errorf("granted %s", granted)
-	}
+		if err := w.SetReadDeadline(time.Time{}); err != nil { // as the library does between reads
+			t.Fatal(err)
+		}
+		var timeout net.Error
+		if _, err := w.Read(make([]byte, 4)); !errors.As(err, &timeout) || !timeout.Timeout() {
+			t.Fatalf("read: %v", err)
+		}
+		if err := w.SetReadDeadline(time.Now().Add(time.Hour)); err != nil {
+			t.Fatal(err)
+		}
+		var writer sync.WaitGroup
+		writer.Go(func() { _, _ = far.Write([]byte{0, 0, 0, 36, 0, 0, 0, 0, 0, 0, 0x0f, 0xa0, 9, 9}) })
+		for _, n := range []int{4, 10} { // in pieces, as the library reads
+			if _, err := io.ReadFull(w, make([]byte, n)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		writer.Wait()
+		if granted != 4*time.Second {
+			t.Errorf("granted %s", granted)
+		}
+	})
 }

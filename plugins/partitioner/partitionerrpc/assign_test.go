@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -160,60 +161,64 @@ func TestAnswersOfAnotherLengthOrNumberAreFound(t *testing.T) {
 }
 
 func TestALateCallLeavesTheOthersAlone(t *testing.T) {
-	c, _ := connectRaw(t, rawServer{assign: func(stream grpc.BidiStreamingServer[partitionerpb.AssignRequest, partitionerpb.AssignResponse]) error {
-		late := uint64(0) // the first request is answered after the second
-		for {
-			req, err := stream.Recv()
-			if err != nil {
-				return err
-			}
-			if late == 0 {
-				late = req.GetId()
-				continue
-			}
-			for _, id := range []uint64{req.GetId(), late} {
-				if err := stream.Send(&partitionerpb.AssignResponse{Id: id, Partitions: []uint32{2}}); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := connectRaw(t, rawServer{assign: func(stream grpc.BidiStreamingServer[partitionerpb.AssignRequest, partitionerpb.AssignResponse]) error {
+			late := uint64(0) // the first request is answered after the second
+			for {
+				req, err := stream.Recv()
+				if err != nil {
 					return err
 				}
+				if late == 0 {
+					late = req.GetId()
+					continue
+				}
+				for _, id := range []uint64{req.GetId(), late} {
+					if err := stream.Send(&partitionerpb.AssignResponse{Id: id, Partitions: []uint32{2}}); err != nil {
+						return err
+					}
+				}
+			}
+		}})
+		if _, err := ask(t.Context(), c, "a"); !errors.Is(err, ErrDeadline) {
+			t.Fatalf("first: %v", err)
+		}
+		c.assign.timeout = 20 * time.Second
+		for range 3 {
+			if to, err := ask(t.Context(), c, "a"); err != nil || to[0] != 2 {
+				t.Fatalf("then: %v, %v", to, err)
 			}
 		}
-	}})
-	if _, err := ask(t.Context(), c, "a"); !errors.Is(err, ErrDeadline) {
-		t.Fatalf("first: %v", err)
-	}
-	c.assign.timeout = 20 * time.Second
-	for range 3 {
-		if to, err := ask(t.Context(), c, "a"); err != nil || to[0] != 2 {
-			t.Fatalf("then: %v, %v", to, err)
-		}
-	}
+	})
 }
 
 func TestAHangingPluginIsAskedAgain(t *testing.T) {
-	release := make(chan struct{})
-	c, _ := connect(t, called{assign: func(ctx context.Context, r partitioner.AssignRequest, to []partition.ID) error {
-		select {
-		case <-release:
-			return byLength(ctx, r, to)
-		case <-ctx.Done():
-			return ctx.Err()
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		c, _ := connect(t, called{assign: func(ctx context.Context, r partitioner.AssignRequest, to []partition.ID) error {
+			select {
+			case <-release:
+				return byLength(ctx, r, to)
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}})
+		start := time.Now()
+		if _, err := ask(t.Context(), c, "a"); !errors.Is(err, ErrDeadline) {
+			t.Errorf("got %v", err)
 		}
-	}})
-	start := time.Now()
-	if _, err := ask(t.Context(), c, "a"); !errors.Is(err, ErrDeadline) {
-		t.Errorf("got %v", err)
-	}
-	if took := time.Since(start); took < assignTimeout/2 {
-		t.Errorf("took %s", took)
-	}
-	c.assign.timeout = 20 * time.Second // now the plugin's own clock ends it
-	if _, err := ask(t.Context(), c, "a"); !errors.Is(err, ErrDeadline) {
-		t.Errorf("got %v", err)
-	}
-	close(release)
-	if to, err := ask(t.Context(), c, "a"); err != nil || to[0] != 1 {
-		t.Errorf("then: %v, %v", to, err)
-	}
+		if took := time.Since(start); took < assignTimeout/2 {
+			t.Errorf("took %s", took)
+		}
+		c.assign.timeout = 20 * time.Second // now the plugin's own clock ends it
+		if _, err := ask(t.Context(), c, "a"); !errors.Is(err, ErrDeadline) {
+			t.Errorf("got %v", err)
+		}
+		close(release)
+		if to, err := ask(t.Context(), c, "a"); err != nil || to[0] != 1 {
+			t.Errorf("then: %v, %v", to, err)
+		}
+	})
 }
 
 func TestAPluginThatDoesNotReadEndsTheStream(t *testing.T) {
@@ -262,15 +267,17 @@ func TestRequestsThatDoNotAddUpAreRefused(t *testing.T) {
 }
 
 func TestAServerThatIsGoneIsUnavailable(t *testing.T) {
-	c, stop := connect(t, called{assign: byLength})
-	patient(c)
-	if _, err := ask(t.Context(), c, "a"); err != nil {
-		t.Fatal(err)
-	}
-	stop()
-	if _, err := ask(t.Context(), c, "a"); !errors.Is(err, ErrUnavailable) {
-		t.Errorf("got %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, stop := connect(t, called{assign: byLength})
+		patient(c)
+		if _, err := ask(t.Context(), c, "a"); err != nil {
+			t.Fatal(err)
+		}
+		stop()
+		if _, err := ask(t.Context(), c, "a"); !errors.Is(err, ErrUnavailable) {
+			t.Errorf("got %v", err)
+		}
+	})
 }
 
 func TestCloseEndsCallsUnderWay(t *testing.T) {
@@ -300,34 +307,36 @@ func TestCloseEndsCallsUnderWay(t *testing.T) {
 }
 
 func TestCallsThatFallWithAStuckOneAreLateAndNotUnavailable(t *testing.T) {
-	asked := make(chan struct{}, 1)
-	c, _ := connectRaw(t, rawServer{assign: func(stream grpc.BidiStreamingServer[partitionerpb.AssignRequest, partitionerpb.AssignResponse]) error {
-		if _, err := stream.Recv(); err != nil { // the first one is read, and nothing after it
-			return err
+	synctest.Test(t, func(t *testing.T) {
+		asked := make(chan struct{}, 1)
+		c, _ := connectRaw(t, rawServer{assign: func(stream grpc.BidiStreamingServer[partitionerpb.AssignRequest, partitionerpb.AssignResponse]) error {
+			if _, err := stream.Recv(); err != nil { // the first one is read, and nothing after it
+				return err
+			}
+			asked <- struct{}{}
+			<-stream.Context().Done()
+			return stream.Context().Err()
+		}})
+		patient := make(chan error, 1)
+		c.assign.timeout = 20 * time.Second
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			_, err := ask(t.Context(), c, "a")
+			patient <- err
+		})
+		<-asked
+		big := keysOf(strings.Repeat("x", assignBytesMax/8))
+		for range 2 { // gRPC takes one message beyond its window: the next one is stuck
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			err := c.Assign(ctx, partitioner.AssignRequest{Topic: "t", Partitions: 1, Keys: big}, make([]partition.ID, 1))
+			cancel()
+			if !errors.Is(err, ErrDeadline) {
+				t.Errorf("the stuck one: %v", err)
+			}
 		}
-		asked <- struct{}{}
-		<-stream.Context().Done()
-		return stream.Context().Err()
-	}})
-	patient := make(chan error, 1)
-	c.assign.timeout = 20 * time.Second
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		_, err := ask(t.Context(), c, "a")
-		patient <- err
+		wg.Wait()
+		if err := <-patient; !errors.Is(err, ErrDeadline) {
+			t.Errorf("the one beside it: %v", err)
+		}
 	})
-	<-asked
-	big := keysOf(strings.Repeat("x", assignBytesMax/8))
-	for range 2 { // gRPC takes one message beyond its window: the next one is stuck
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		err := c.Assign(ctx, partitioner.AssignRequest{Topic: "t", Partitions: 1, Keys: big}, make([]partition.ID, 1))
-		cancel()
-		if !errors.Is(err, ErrDeadline) {
-			t.Errorf("the stuck one: %v", err)
-		}
-	}
-	wg.Wait()
-	if err := <-patient; !errors.Is(err, ErrDeadline) {
-		t.Errorf("the one beside it: %v", err)
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -68,7 +69,8 @@ const patience = 2 * time.Minute
 // eventually waits until ok.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); <-time.After(2 * time.Millisecond) {
+	tick := time.Tick(2 * time.Millisecond)
+	for end := time.Now().Add(patience); !ok(); <-tick {
 		if time.Now().After(end) {
 			t.Fatalf("not in time: %s", what)
 		}
@@ -227,33 +229,35 @@ func TestOpenedLogReadsWhatAnotherCoreWrote(t *testing.T) {
 }
 
 func TestAppendsGoOnWithoutAStoreUntilTheLogRolls(t *testing.T) {
-	b := newBench(t)
-	l := b.open(true, 300)
-	mustAdd(t, l, "a")
-	b.stopStore()
-	b.dir.Detach()
-	mustAdd(t, l, "b")
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
-	defer cancel()
-	for {
-		err := l.Append(ctx, group(l, "c"))
-		if err == nil {
-			continue
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		l := b.open(true, 300)
+		mustAdd(t, l, "a")
+		b.stopStore()
+		b.dir.Detach()
+		mustAdd(t, l, "b")
+		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
+		defer cancel()
+		for {
+			err := l.Append(ctx, group(l, "c"))
+			if err == nil {
+				continue
+			}
+			if !errors.Is(err, logdir.ErrNoStore) {
+				t.Fatal(err)
+			}
+			break
 		}
-		if !errors.Is(err, logdir.ErrNoStore) {
+		end := l.End()
+		done := make(chan error, 1)
+		go func() { done <- add(l, "waits for the store") }()
+		b.restartStore()
+		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
-		break
-	}
-	end := l.End()
-	done := make(chan error, 1)
-	go func() { done <- add(l, "waits for the store") }()
-	b.restartStore()
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
-	want(t, read(t, l, end), "waits for the store")
-	want(t, read(t, l, 0)[:2], "a", "b")
+		want(t, read(t, l, end), "waits for the store")
+		want(t, read(t, l, 0)[:2], "a", "b")
+	})
 }
 
 func TestFullDiskIsADefiniteFailure(t *testing.T) {
@@ -448,36 +452,40 @@ func TestSyncIsASetting(t *testing.T) {
 		}
 	})
 	t.Run("interval", func(t *testing.T) {
-		b := newBench(t)
-		l := b.openLazy(logdir.Sync{Mode: logdir.SyncInterval, Interval: 60 * time.Millisecond})
-		before := syncs(b)
-		mustAdd(t, l, "a")
-		if n := syncs(b) - before; n != 0 {
-			t.Errorf("%d syncs at once", n)
-		}
-		eventually(t, "a sync", func() bool { return syncs(b)-before == 1 })
+		synctest.Test(t, func(t *testing.T) {
+			b := newBench(t)
+			l := b.openLazy(logdir.Sync{Mode: logdir.SyncInterval, Interval: 60 * time.Millisecond})
+			before := syncs(b)
+			mustAdd(t, l, "a")
+			if n := syncs(b) - before; n != 0 {
+				t.Errorf("%d syncs at once", n)
+			}
+			eventually(t, "a sync", func() bool { return syncs(b)-before == 1 })
+		})
 	})
 }
 
 func TestFailedBackgroundSyncFencesAndRecoveryTakesANewEpoch(t *testing.T) {
-	b := newBench(t)
-	l := b.openLazy(logdir.Sync{Mode: logdir.SyncInterval, Interval: 50 * time.Millisecond})
-	fenced := b.dir.Fenced()
-	b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*.log"), Err: syscall.EIO})
-	mustAdd(t, l, "a")
-	<-fenced
-	if err := add(l, "b"); !errors.Is(err, logdir.ErrFenced) {
-		t.Errorf("got %v", err)
-	}
-	b.restartStore()
-	if l.Epoch() != 1 {
-		t.Errorf("epoch %d", l.Epoch())
-	}
-	mustAdd(t, l, "c")
-	got := read(t, l, 0)
-	if len(got) == 0 || got[len(got)-1] != "c" {
-		t.Errorf("read %q", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		l := b.openLazy(logdir.Sync{Mode: logdir.SyncInterval, Interval: 50 * time.Millisecond})
+		fenced := b.dir.Fenced()
+		b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*.log"), Err: syscall.EIO})
+		mustAdd(t, l, "a")
+		<-fenced
+		if err := add(l, "b"); !errors.Is(err, logdir.ErrFenced) {
+			t.Errorf("got %v", err)
+		}
+		b.restartStore()
+		if l.Epoch() != 1 {
+			t.Errorf("epoch %d", l.Epoch())
+		}
+		mustAdd(t, l, "c")
+		got := read(t, l, 0)
+		if len(got) == 0 || got[len(got)-1] != "c" {
+			t.Errorf("read %q", got)
+		}
+	})
 }
 
 func TestAgedSegmentIsRolledAndAnEmptyOneNever(t *testing.T) {

@@ -527,8 +527,9 @@ func TestWrongMessagesOnTheSocket(t *testing.T) {
 				_ = f.Close()
 			}
 			after := openDescriptors(t)
+			tick := time.Tick(time.Millisecond)
 			for end := time.Now().Add(time.Minute); after > before && time.Now().Before(end); after = openDescriptors(t) {
-				<-time.After(time.Millisecond) // both ends close what they do not keep in goroutines of their own
+				<-tick // both ends close what they do not keep in goroutines of their own
 			}
 			if after > before {
 				t.Errorf("%d descriptors, %d before", after, before)

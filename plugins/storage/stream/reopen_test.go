@@ -52,7 +52,8 @@ func (m *machine) refuse(why error) (*refusing, <-chan error) {
 
 func soon(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(2 * time.Minute); !ok(); <-time.After(2 * time.Millisecond) {
+	tick := time.Tick(2 * time.Millisecond)
+	for end := time.Now().Add(2 * time.Minute); !ok(); <-tick {
 		if time.Now().After(end) {
 			t.Fatalf("not in time: %s", what)
 		}

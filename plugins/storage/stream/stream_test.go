@@ -68,7 +68,12 @@ func TestAnOutcomeThatNobodyCanTellIsUnknownAndSettledLater(t *testing.T) {
 			l := m.open(0)
 			put(t, l, "one")
 			m.down.Store(true) // there will be no successor
-			fail := func(storage.AppendRequest) error { return errStore }
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			fail := func(storage.AppendRequest) error {
+				cancel() // the caller gives up once the store has the request
+				return errStore
+			}
 			k.mu.Lock()
 			if stored {
 				k.after = fail
@@ -76,8 +81,6 @@ func TestAnOutcomeThatNobodyCanTellIsUnknownAndSettledLater(t *testing.T) {
 				k.before = fail
 			}
 			k.mu.Unlock()
-			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-			defer cancel()
 			if err := l.Append(ctx, group(l, "two")); !errors.Is(err, logdir.ErrUnknown) {
 				t.Fatalf("append: %v", err)
 			}
@@ -388,7 +391,10 @@ func TestAcknowledgementsThatCannotBeRight(t *testing.T) {
 				}
 			}}
 			client := NewClient(p)
-			client.appendsWait = 500 * time.Millisecond
+			client.appendsWait = patience
+			if name == "none in time" {
+				client.appendsWait = 50 * time.Millisecond
+			}
 			defer p.tasks.Wait()
 			defer client.Hangup()
 			o, err := client.Open(t.Context(), storage.OpenRequest{Partition: part(0)})

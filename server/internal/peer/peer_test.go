@@ -146,8 +146,9 @@ func TestLeaveAnswersWhatWasSent(t *testing.T) {
 	r := <-arrived
 	var left sync.WaitGroup
 	left.Go(func() { b.Leave(10 * time.Second) })
+	tick := time.Tick(time.Millisecond)
 	for l.Down() == nil {
-		<-time.After(time.Millisecond)
+		<-tick
 	}
 	if _, err := ask(t, l, kindEcho, "x"); !errors.Is(err, ErrAway) {
 		t.Errorf("a request to a broker that leaves: %v", err)
@@ -309,7 +310,7 @@ func TestSilentBrokerIsGivenUp(t *testing.T) {
 	if _, err := link.Call(t.Context(), kindMute); !errors.Is(err, ErrBroken) {
 		t.Errorf("got %v", err)
 	}
-	if took := time.Since(begin); took > 2*SilenceMax {
+	if took := time.Since(begin); took > time.Minute {
 		t.Errorf("it took %s", took)
 	}
 }

@@ -15,7 +15,7 @@ import (
 func listener(t *testing.T, limit int) (*conn, *subscription) {
 	t.Helper()
 	s, _ := brokerless(io.Discard)
-	s.Tune(Tuning{Pending: limit, WriteDeadline: time.Second})
+	s.Tune(Tuning{Pending: limit, WriteDeadline: patience})
 	here, there := net.Pipe()
 	t.Cleanup(func() { _, _ = here.Close(), there.Close() })
 	c := newConn(s, here)

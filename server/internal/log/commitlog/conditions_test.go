@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
@@ -446,24 +447,24 @@ func TestWindowMayChange(t *testing.T) {
 }
 
 func TestTickFreesOldIDs(t *testing.T) {
-	p := openOn(t, &memoryLog{}, 20*time.Millisecond)
-	if p.part.NeedsTick() {
-		t.Error("a new partition needs a tick")
-	}
-	p.publish("a:1")
-	p.outcomes()
-	for deadline := time.Now().Add(10 * time.Second); !p.part.NeedsTick(); {
-		if time.Now().After(deadline) {
+	synctest.Test(t, func(t *testing.T) {
+		p := openOn(t, &memoryLog{}, 20*time.Millisecond)
+		if p.part.NeedsTick() {
+			t.Error("a new partition needs a tick")
+		}
+		p.publish("a:1")
+		p.outcomes()
+		<-time.After(time.Minute)
+		if !p.part.NeedsTick() {
 			t.Fatal("no tick is due")
 		}
-	}
-	p.part.Tick()
-	for deadline := time.Now().Add(10 * time.Second); p.part.NeedsTick(); {
-		if time.Now().After(deadline) {
+		p.part.Tick()
+		synctest.Wait()
+		if p.part.NeedsTick() {
 			t.Fatal("the tick freed nothing")
 		}
-	}
-	if p.publish("b:1"); p.outcomes() != "1" {
-		t.Error("the id is remembered after its window")
-	}
+		if p.publish("b:1"); p.outcomes() != "1" {
+			t.Error("the id is remembered after its window")
+		}
+	})
 }

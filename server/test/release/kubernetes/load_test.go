@@ -51,9 +51,10 @@ func startLoad(t *testing.T, brokers []*pod, ca *testcert.CA, password string) *
 	ctx, cancel := context.WithCancel(t.Context())
 	var sender sync.WaitGroup
 	sender.Go(func() {
+		tick := time.Tick(10 * time.Millisecond)
 		for ctx.Err() == nil {
 			l.send()
-			<-time.After(10 * time.Millisecond)
+			<-tick
 		}
 	})
 	l.stop = func() {

@@ -90,10 +90,11 @@ func start(t *testing.T, name string, cmd *exec.Cmd) {
 func await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(3 * harness.Patience)
+	tick := time.Tick(250 * time.Millisecond)
 	for !ok() {
 		if time.Now().After(deadline) {
 			t.Fatalf("not in time: %s", what)
 		}
-		<-time.After(250 * time.Millisecond)
+		<-tick
 	}
 }

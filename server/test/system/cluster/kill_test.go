@@ -42,11 +42,12 @@ type load struct {
 func (l *load) run() {
 	var nc net.Conn
 	var in *bufio.Reader
+	tick := time.Tick(20 * time.Millisecond)
 	for n := 0; !l.stop.Load(); n++ {
 		if nc == nil {
 			var err error
 			if nc, err = net.Dial("tcp", l.at); err != nil { // it is down
-				<-time.After(20 * time.Millisecond)
+				<-tick
 				continue
 			}
 			in = bufio.NewReader(nc)

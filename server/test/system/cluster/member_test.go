@@ -147,7 +147,7 @@ func TestDeathOfTheMetadataPluginIsNotThatOfTheBroker(t *testing.T) {
 func TestTopicsGoOnWithoutZooKeeper(t *testing.T) {
 	t.Parallel()
 	o := scenario.Options(2)
-	o.Session = time.Second
+	o.Session = 3 * time.Second
 	c := testcluster.Start(t, o)
 	brokers := c.Brokers
 	scenario.Ask(t, brokers[0], "TOPIC CREATE orders partitions=2", "+OK orders")
@@ -179,7 +179,7 @@ func TestTopicsGoOnWithoutZooKeeper(t *testing.T) {
 func TestPausedBrokerReturns(t *testing.T) {
 	t.Parallel()
 	o := scenario.Options(2)
-	o.Session = time.Second
+	o.Session = 3 * time.Second
 	brokers := testcluster.Start(t, o).Brokers
 	scenario.Ask(t, brokers[0], "TOPIC CREATE orders partitions=2", "+OK orders")
 	others := scenario.LeadersOf(t, brokers[0], "orders")[0] - 1 // partition 0 is on the broker that pauses

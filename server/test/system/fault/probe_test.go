@@ -90,7 +90,8 @@ func mount(t *testing.T, kind string) string {
 	}
 	t.Cleanup(func() {
 		// Files that the test closes in its own cleanup are closed by now.
-		for end := time.Now().Add(10 * time.Second); syscall.Unmount(at, 0) != nil; <-time.After(10 * time.Millisecond) {
+		tick := time.Tick(10 * time.Millisecond)
+		for end := time.Now().Add(10 * time.Second); syscall.Unmount(at, 0) != nil; <-tick {
 			if time.Now().After(end) {
 				t.Fatalf("%s stays in use", at)
 			}

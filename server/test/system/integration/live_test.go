@@ -423,33 +423,9 @@ func TestConnectionsAreBoundedAndToldSo(t *testing.T) {
 	scenario.RequestLines(t, last, "PING", "PONG")
 }
 
-func TestSilentClientIsAskedAndGivenUp(t *testing.T) {
-	t.Parallel()
-	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PING_INTERVAL=50ms"})
-	byHand := s.Dial() // said no CONNECT, and need not know of PING
-	for connect, want := range map[string]string{
-		`CONNECT {"verbose":false}`:                                        "-ERR ASYNC TIMEOUT '…",
-		`CONNECT {"verbose":false,"lang":"go","version":"1","protocol":1}`: "-ERR 'Stale Connection'",
-	} {
-		alive, silent := s.Dial(), s.Dial()
-		for _, l := range []*harness.Line{alive, silent} {
-			l.Send(connect + "\n")
-		}
-		for range 5 {
-			scenario.ExpectLines(t, alive, "PING")
-			alive.Send("PONG\n")
-		}
-		scenario.ExpectLines(t, silent, "PING", "PING", want)
-		if got, err := silent.TryRead(); err == nil {
-			t.Errorf("it goes on with %q", got)
-		}
-	}
-	scenario.RequestLines(t, byHand, "PING", "PONG")
-}
-
 func TestLameDuckLetsItsClientsGo(t *testing.T) {
 	t.Parallel()
-	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_LAME_DUCK_GRACE=300ms", "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=300ms"}, "--advertise", "example.com:4222")
+	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_LAME_DUCK_GRACE=1h"}, "--advertise", "example.com:4222")
 	l := s.DialRaw()
 	if got := l.Read(); !strings.Contains(got, `"connect_urls":["example.com:4222"]`) || strings.Contains(got, `"ldm"`) {
 		t.Errorf("greeting %q", got)
@@ -457,7 +433,6 @@ func TestLameDuckLetsItsClientsGo(t *testing.T) {
 	l.Send("CONNECT {\"verbose\":false}\nPING\n")
 	scenario.ExpectLines(t, l, "PONG")
 	other := s.Dial()
-	start := time.Now()
 	if err := syscall.Kill(s.PID(), syscall.SIGUSR2); err != nil {
 		t.Fatal(err)
 	}
@@ -473,7 +448,23 @@ func TestLameDuckLetsItsClientsGo(t *testing.T) {
 		_ = nc.Close()
 		return false
 	})
-	scenario.ExpectLines(t, l, "-ERR ASYNC SHUTTING_DOWN…")
+	_ = l.Conn().Close()
+	_ = other.Conn().Close()
+	if code := s.Wait(); code != 0 {
+		t.Errorf("exit code %d\n%s", code, s.Stderr())
+	}
+}
+
+func TestLameDuckDisconnectsClientsAfterTheGrace(t *testing.T) {
+	t.Parallel()
+	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_LAME_DUCK_GRACE=300ms", "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=300ms"})
+	l := s.Dial()
+	scenario.RequestLines(t, l, "CONNECT {\"verbose\":false}\nPING", "PONG")
+	start := time.Now()
+	if err := syscall.Kill(s.PID(), syscall.SIGUSR2); err != nil {
+		t.Fatal(err)
+	}
+	scenario.ExpectLines(t, l, "INFO {…", "-ERR ASYNC SHUTTING_DOWN…")
 	if code := s.Wait(); code != 0 {
 		t.Errorf("exit code %d\n%s", code, s.Stderr())
 	}

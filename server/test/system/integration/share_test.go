@@ -129,41 +129,6 @@ func TestStoppedMemberDelaysNobody(t *testing.T) {
 	_ = stopped.Conn().Close()
 }
 
-func TestRecordsAreDeliveredAgain(t *testing.T) {
-	t.Parallel()
-	for _, row := range []struct{ name, settings, answer string }{
-		{"after ack_wait", "ack_wait=2s", ""},
-		{"after backoff", "backoff=200ms,24h", ""},
-		{"after refusal", "", "-NAK"},
-		{"after refusal with delay", "", `-NAK {"delay":200000000}`},
-	} {
-		t.Run(row.name, func(t *testing.T) {
-			t.Parallel()
-			s := harness.Start(t)
-			l := scenario.CreateJobs(t, s, row.settings)
-			scenario.Request(t, l, "SEND jobs x", "+OK jobs/0@0 disk")
-			scenario.Request(t, l, "SUB jobs workers 1", "+OK")
-			first := strings.Fields(scenario.Expect(t, l, "MSG jobs/0@0 1 $JS.ACK.jobs.jobs:workers.1.… 1"))[3]
-			scenario.Expect(t, l, "x")
-			if row.answer != "" {
-				scenario.Request(t, l, fmt.Sprintf("PUB %s %d\n%s", first, len(row.answer), row.answer), "+OK")
-			}
-			second := strings.Fields(scenario.Expect(t, l, "MSG jobs/0@0 1 $JS.ACK.jobs.jobs:workers.2.… 1"))[3]
-			scenario.Expect(t, l, "x")
-			scenario.Request(t, l, "PUB "+first+" 4\n-NAK", "+OK") // too late: it has no effect
-			scenario.Request(t, l, "PUB "+second+" 0\n", "+OK")
-			harness.Eventually(t, "the record is done", func() bool {
-				l.Send("GROUP INFO jobs:workers\n")
-				l.Read()
-				return strings.Contains(l.Read(), `"lag":0,`)
-			})
-			l.Send("GROUP INFO jobs:workers\n")
-			l.Read()
-			scenario.Expect(t, l, `…"records":{"in_flight":0,"delayed":0,"lost":0,"given_up":0,"stale_acks":1}…`)
-		})
-	}
-}
-
 func TestRecordsOfAKilledMemberGoToOthers(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

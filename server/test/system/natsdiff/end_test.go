@@ -69,26 +69,32 @@ func TestSilentClientsAreGivenUpAlike(t *testing.T) {
 	theirs := startNATSWith(t, &natsd.Options{PingInterval: 50 * time.Millisecond, MaxPingsOut: 2})
 	ours := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PING_INTERVAL=50ms"}).Client
 	for name, addr := range map[string]string{"nats-server": theirs, "trunkline": ours} {
-		got := lastWords(t, addr, "")
-		last := got[len(got)-1]
-		slices.Sort(got)
-		if want := []string{"-ERR 'Stale Connection'", "PING", "PING", "PONG"}; !slices.Equal(got, want) || last != want[0] {
-			t.Errorf("%s says %q, and last %q", name, got, last)
+		// The client's own PING gets no answer if it arrives after the server has given up.
+		got := slices.DeleteFunc(lastWords(t, addr, ""), func(frame string) bool { return frame == "PONG" })
+		if !slices.Equal(got, []string{"PING", "PING", "-ERR 'Stale Connection'"}) {
+			t.Errorf("%s sends %q", name, got)
 		}
 	}
 }
 
-// TestLameDucksLeaveAlike: a server that is to go says so to who is connected, goes on serving, takes nobody else, and
-// ends the connection without a word that would keep a library from connecting elsewhere.
-func TestLameDucksLeaveAlike(t *testing.T) {
-	const grace, spread = 300 * time.Millisecond, 200 * time.Millisecond
+// A server in lame duck mode notifies its clients, and continues to serve them.
+func TestLameDucksServeAlike(t *testing.T) {
+	compareLameDucks(t, time.Hour, "PUB foo 2\r\nhi\r\nPING\r\n")
+}
+
+// After the grace period, it closes a connection without an error that would keep a library from connecting elsewhere.
+func TestLameDucksLeaveAlike(t *testing.T) { compareLameDucks(t, 100*time.Millisecond, "") }
+
+func compareLameDucks(t *testing.T, grace time.Duration, requests string) {
+	const spread = 200 * time.Millisecond
 	theirs := startServer(t, &natsd.Options{LameDuckGracePeriod: grace, LameDuckDuration: grace + spread})
 	ours := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE=false",
 		"TRUNKLINE_LIMITS_LAME_DUCK_GRACE=" + grace.String(), "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=" + spread.String()})
 	var retiring sync.WaitGroup
 	defer retiring.Wait()
-	want := leave(t, theirs.Addr().String(), func() { retiring.Go(theirs.LameDuckShutdown) })
-	got := leave(t, ours.Client, func() {
+	defer theirs.Shutdown()
+	want := leave(t, theirs.Addr().String(), requests, func() { retiring.Go(theirs.LameDuckShutdown) })
+	got := leave(t, ours.Client, requests, func() {
 		if err := syscall.Kill(ours.PID(), syscall.SIGUSR2); err != nil {
 			t.Fatal(err)
 		}
@@ -98,8 +104,9 @@ func TestLameDucksLeaveAlike(t *testing.T) {
 	}
 }
 
-// leave returns what a client is told of a server that is made to go: of INFO the fields that say where else to go.
-func leave(t *testing.T, addr string, retire func()) (told []string) {
+// leave returns what a client receives from a server that retires, with only the relevant fields of INFO. The client
+// sends the requests after the notification, and reads until the next PONG or the end of the connection.
+func leave(t *testing.T, addr, requests string, retire func()) (told []string) {
 	t.Helper()
 	nc, err := net.DialTimeout("tcp", addr, harness.Patience)
 	if err != nil {
@@ -127,12 +134,16 @@ func leave(t *testing.T, addr string, retire func()) (told []string) {
 			}
 			if line = fmt.Sprintf("INFO ldm=%t connect_urls=%q", info.LameDuck, info.URLs); info.LameDuck && !gone {
 				gone = true
-				if _, err := io.WriteString(nc, "PUB foo 2\r\nhi\r\nPING\r\n"); err != nil {
+				if _, err := io.WriteString(nc, requests); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
-		if told = append(told, line); line == "PONG" && !gone {
+		told = append(told, line)
+		if line == "PONG" {
+			if gone {
+				return told
+			}
 			retire()
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 // sick is a server with a topic on a store that opens partitions as it is told.
@@ -23,15 +24,8 @@ type sick struct {
 // newSick starts one with the topic "t" of two partitions and a record in each, and "other" on another store.
 func newSick(t *testing.T) *sick {
 	t.Helper()
-	return newSickWith(t, "")
-}
-
-// newSickWith is newSick with more lines in the configuration file.
-func newSickWith(t *testing.T, config string) *sick {
-	t.Helper()
 	k := &sick{t: t, mood: filepath.Join(t.TempDir(), "mood")}
 	shelf := newShelf(t)
-	shelf.rest = config
 	k.e = shelf.put("storage", "moody", built("moody"), fmt.Sprintf("{mood: %q}", k.mood))
 	k.s = shelf.serve()
 	l := k.s.Dial()
@@ -164,14 +158,19 @@ func TestAPartitionThatWasRefusedIsOpenedAgain(t *testing.T) {
 
 func TestStartServesWhileAPartitionIsStillBeingOpened(t *testing.T) {
 	t.Parallel()
-	k := newSickWith(t, "limits: {publish_timeout: 300ms}\n")
+	k := newSick(t)
 	if code := k.s.Term(); code != 0 {
 		t.Fatal(code)
 	}
 	k.is("hang")
+	k.s.Setenv("TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=300ms")
 	k.s.Restart()
 	l := k.s.Dial()
-	ask(t, l, "SEND other x", "+OK other/0@0 disk")
+	publish := func(partition string) { // any attempt can exceed the short timeout
+		t.Helper()
+		harness.Eventually(t, partition+" is served", func() bool { return strings.HasPrefix(l.Ask("SEND "+partition+" x"), "+OK "+partition+"@") })
+	}
+	publish("other/0")
 	if got := stateOf(t, l, "METADATA t")[0]; got != (partitionState{}) {
 		t.Errorf("METADATA, which does not open partitions: %+v", got)
 	}
@@ -193,8 +192,16 @@ func TestStartServesWhileAPartitionIsStillBeingOpened(t *testing.T) {
 			return line == "zero" || line == "one"
 		})
 	}
-	back(t, k.s, "t", 0, "zero")
-	back(t, k.s, "t", 1, "one")
+	if got := scenario.Read(t, k.s, "t/0", 2); len(got) != 1 {
+		t.Errorf("t/0 has %q, although the early publish was refused", got)
+	}
+	publish("t/0")
+	publish("t/1")
+	for _, got := range stateOf(t, l, "TOPIC INFO t") {
+		if got != (partitionState{}) {
+			t.Errorf("TOPIC INFO: %+v", got)
+		}
+	}
 }
 
 func TestAStoreThatComesLateServes(t *testing.T) {

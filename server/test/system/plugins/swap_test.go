@@ -71,6 +71,7 @@ func (l *ledger) produce(t *testing.T, id int, s *harness.Server) {
 		}
 	}})))
 	l.tasks.Go(func() {
+		tick := time.Tick(10 * time.Millisecond)
 		for n := 0; !l.stop.Load(); n++ {
 			value := fmt.Sprint("producer ", id, " ", n)
 			err := p.Produce(t.Context(), fmt.Sprintf("t#u%d:%d", n%97, n%5), &trunkline.Message{Value: []byte(value)}, func(_ trunkline.Ack, err error) {
@@ -84,7 +85,7 @@ func (l *ledger) produce(t *testing.T, id int, s *harness.Server) {
 				return
 			}
 			if n%8 == 0 {
-				<-time.After(10 * time.Millisecond)
+				<-tick
 			}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
@@ -105,6 +106,7 @@ func (l *ledger) send(t *testing.T, id int, s *harness.Server) {
 		defer func() { _ = nc.Close() }()
 		in := bufio.NewReader(nc)
 		_, err := in.ReadString('\n')
+		tick := time.Tick(5 * time.Millisecond)
 		for n := 0; err == nil && !l.stop.Load(); n++ {
 			value, answer := fmt.Sprint("by hand ", id, " ", n), ""
 			_ = nc.SetDeadline(time.Now().Add(harness.Patience))
@@ -115,7 +117,7 @@ func (l *ledger) send(t *testing.T, id int, s *harness.Server) {
 			if l.note(value, acked); err == nil && !acked && !strings.HasPrefix(answer, "-ERR STORAGE_UN") && !strings.HasPrefix(answer, "-ERR TIMEOUT") {
 				err = errors.New(answer)
 			}
-			<-time.After(5 * time.Millisecond)
+			<-tick
 		}
 		if err != nil {
 			t.Errorf("publishing by hand at broker %d: %v", id, err)
