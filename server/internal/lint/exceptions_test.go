@@ -12,4 +12,9 @@ var exceptions = []exception{
 	{ruleInterface, "internal/vfs/vfs.go:FS", 12, "it is the file system: each method is one call that a test has to be able to fail"},
 	{ruleStruct, "protocol/answer/info.go:Info", 21, "it has one field for each key of the greeting"},
 	{ruleStruct, "server/internal/program/config/config.go:Config", 22, "it has one field for each section of the configuration file"},
+	{ruleClock, "plugins/storage/storagetest/liar_test.go", 1, "a child process has to answer after a real deadline"},
+	{ruleClock, "server/test/combined/world_test.go", 1, "the scenarios run in the simulation, which the walk by names does not recognise"},
+	{ruleClock, "server/test/system/bridge/kill_test.go", 1, "a random delay chooses the moment of a kill"},
+	{ruleClock, "server/test/system/cluster/kill_test.go", 2, "a flag sets the time between kills"},
+	{ruleClock, "server/test/system/replication/starved_test.go", 1, "the fault has to outlast a real session"},
 }
