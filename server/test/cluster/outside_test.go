@@ -107,7 +107,13 @@ func failOverOutside(t *testing.T, url, advertised string) {
 	network.failed.Store(int32(frozen.ID))
 	frozen.Pause()
 	defer frozen.Resume()
-	passWithin(40 * time.Second) // before the PINGs would end a connection
+	limit := 40 * time.Second // before the PINGs would end a connection
+	if strings.HasPrefix(url, "balancer") {
+		// The client leaves the frozen broker early only if it reaches the leader. Its connections share the turns of the
+		// balancer, so each of its quick attempts can get another broker. Then it has to wait for the PINGs.
+		limit = 2 * time.Minute
+	}
+	passWithin(limit)
 	if network.leaked.Load() > 0 {
 		t.Error("the client has written to a server of another cluster")
 	}
