@@ -83,7 +83,8 @@ func (m *model) store(b record.Batch) {
 }
 
 func (m *model) step() error {
-	if m.steps--; m.steps == -1 {
+	m.steps--
+	if m.steps == -1 {
 		return errCrash
 	}
 	return nil
@@ -153,7 +154,8 @@ func (m *model) clean(force bool) bool {
 			p.IsAborted = m.outcomes().Aborted
 		}
 		var err error
-		if more, err = m.planner.Run(m.t.Context(), p); err != nil {
+		more, err = m.planner.Run(m.t.Context(), p)
+		if err != nil {
 			m.planner = Planner{}
 		}
 	}
@@ -175,7 +177,8 @@ func (m *model) replay() (state map[string]string, offsets []record.Offset, tabl
 		}
 		records.Reset(b, 1<<20)
 		for o, ok := records.Next(&r); ok; o, ok = records.Next(&r) {
-			if offsets = append(offsets, o); r.Value == nil {
+			offsets = append(offsets, o)
+			if r.Value == nil {
 				delete(state, string(r.Key))
 			} else if r.Key != nil {
 				state[string(r.Key)] = string(r.Value)
@@ -293,10 +296,12 @@ func TestWritesStayInProportionToNewRecords(t *testing.T) {
 	m, added := newModel(t, Rules{SegmentBytes: 4 << 10, Tombstones: time.Hour}), int64(0)
 	for i := range 5000 {
 		m.add(0, -1, fmt.Sprint(i%500), "0123456789")
-		if added += 80; m.active().Bytes > m.SegmentBytes {
+		added += 80
+		if m.active().Bytes > m.SegmentBytes {
 			m.roll()
 		}
-		if m.clean(false); sizeOf(m.Segments) > 2*500*82 {
+		m.clean(false)
+		if sizeOf(m.Segments) > 2*500*82 {
 			t.Fatalf("the log has %d bytes", sizeOf(m.Segments))
 		}
 	}
@@ -342,12 +347,14 @@ func TestStreamLosesExactlyItsRemovedRecords(t *testing.T) {
 				want = append(want, o)
 			}
 		}
-		if m.expect(want...); m.Reach != m.Limit {
+		m.expect(want...)
+		if m.Reach != m.Limit {
 			t.Fatalf("seed %d: the log may be cut at %d", seed, m.Reach)
 		}
 		before := m.written
 		m.planner = Planner{} // a restart
-		if m.clean(true); m.written != before || m.clean(true) {
+		m.clean(true)
+		if m.written != before || m.clean(true) {
 			t.Fatalf("seed %d: a clean log is rewritten", seed)
 		}
 	}
@@ -359,12 +366,14 @@ func TestTrimmedStartOfAStreamIsSealedAtOnceAndFreedLater(t *testing.T) {
 		m.add(0, -1, "k", "v")
 	}
 	m.Start = 18
-	if m.clean(false); len(m.Segments) != 2 || m.written > 0 || m.clean(false) {
+	m.clean(false)
+	if len(m.Segments) != 2 || m.written > 0 || m.clean(false) {
 		t.Fatalf("there are %d segments, and %d bytes were written", len(m.Segments), m.written)
 	}
 	m.Now = m.Now.Add(time.Hour)
 	m.clean(false)
-	if m.expect(18, 19); m.clean(true) {
+	m.expect(18, 19)
+	if m.clean(true) {
 		t.Error("another pass is due")
 	}
 }

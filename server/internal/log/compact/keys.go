@@ -56,7 +56,8 @@ func (t *keyTable) add(entries []keySlot) int {
 			if t.used == t.max {
 				return i
 			}
-			if t.used++; 2*t.used > len(t.slots) && t.grow() {
+			t.used++
+			if 2*t.used > len(t.slots) && t.grow() {
 				s = t.find(e.hash)
 			}
 		}

@@ -164,10 +164,12 @@ func (p *Pass) readKeys(ctx context.Context, end record.Offset) (reach record.Of
 		}
 		records.Reset(b, record.BatchBytesMax)
 		for o, ok := records.Next(&r); ok; o, ok = records.Next(&r) {
-			if p.keyless = p.keyless || r.Key == nil; r.Key == nil || o < p.Cleaned {
+			p.keyless = p.keyless || r.Key == nil
+			if r.Key == nil || o < p.Cleaned {
 				continue
 			}
-			if entries = append(entries, p.keys.entry(r.Key, o)); len(entries) == cap(entries) && flush() != nil {
+			entries = append(entries, p.keys.entry(r.Key, o))
+			if len(entries) == cap(entries) && flush() != nil {
 				return errFull
 			}
 		}
@@ -293,8 +295,11 @@ func (p *Pass) copyKept(ctx context.Context, g []Segment, keep rule, w io.Writer
 		if p.isAborted(b) || keep.dropsAll(b) {
 			empty = b.AppendEmpty(empty[:0])
 			b = empty
-		} else if b, err = p.thinner.Thin(b, keep.keeps); err != nil {
-			return err
+		} else {
+			b, err = p.thinner.Thin(b, keep.keeps)
+			if err != nil {
+				return err
+			}
 		}
 		if b.Count() == 0 && !isNeeded {
 			return nil

@@ -182,8 +182,10 @@ func (p *Planner) planRemovals(state *LogState, candidates []Segment) (plan Plan
 	p.begin(state)
 	for _, g := range state.groups(candidates) {
 		garbage := p.garbage(state, g...)
-		if plan.DirtyBytes += garbage; state.isWorthwhile(garbage, sizeOf(g)-p.trimmed(state, g[0])) {
-			plan.Run, plan.Roll = true, g[len(g)-1].Base == state.Segments[len(state.Segments)-1].Base
+		plan.DirtyBytes += garbage
+		if state.isWorthwhile(garbage, sizeOf(g)-p.trimmed(state, g[0])) {
+			plan.Run = true
+			plan.Roll = g[len(g)-1].Base == state.Segments[len(state.Segments)-1].Base
 		}
 	}
 	if state.Space.IsLow() && slices.ContainsFunc(state.ripe(), func(s Segment) bool { return p.needsCount(state, s) }) {
@@ -278,12 +280,14 @@ func (state *LogState) groups(segments []Segment) (all [][]Segment) {
 		n, bytes := 1, segments[0].Bytes
 		for ; n < len(segments); n++ {
 			s := segments[n]
-			if bytes += s.Bytes; bytes > min(state.SegmentBytes, groupBytesMax, state.Space.Room()) || s.Next-segments[0].Base > math.MaxInt32 ||
-				s.Base != segments[n-1].Next || !state.expireTogether(segments[0], s) {
+			bytes += s.Bytes
+			isTooLarge := bytes > min(state.SegmentBytes, groupBytesMax, state.Space.Room()) || s.Next-segments[0].Base > math.MaxInt32
+			if isTooLarge || s.Base != segments[n-1].Next || !state.expireTogether(segments[0], s) {
 				break
 			}
 		}
-		all, segments = append(all, segments[:n]), segments[n:]
+		all = append(all, segments[:n])
+		segments = segments[n:]
 	}
 	return all
 }
