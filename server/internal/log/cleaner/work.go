@@ -111,10 +111,10 @@ func (w *work) look(force bool) (plan compact.Plan, _ *compact.LogState, err err
 		return plan, nil, commitlog.ErrNoReplica
 	}
 	for _, p := range o.Progress.Passes {
-		v.Marks = append(v.Marks, compact.Mark(p))
+		v.Horizons = append(v.Horizons, compact.TombstoneHorizon(p))
 	}
 	if v.Cleaned > v.Segments[len(v.Segments)-1].Base { // an operator has replaced the files
-		v.Cleaned, v.Marks = 0, nil
+		v.Cleaned, v.Horizons = 0, nil
 	}
 	if o.HoldsIDs() && !w.savesIDs() {
 		v.Lag = max(v.Lag, w.IDWindow)
@@ -255,9 +255,9 @@ func (w paidWriter) Write(b []byte) (int, error) {
 }
 
 // Finish implements compact.Log.
-func (w *work) Finish(cleaned record.Offset, marks []compact.Mark) error {
+func (w *work) Finish(cleaned record.Offset, horizons []compact.TombstoneHorizon) error {
 	var passes []commitlog.Pass
-	for _, m := range marks {
+	for _, m := range horizons {
 		passes = append(passes, commitlog.Pass(m))
 	}
 	return w.own.Finish(cleaned, passes)

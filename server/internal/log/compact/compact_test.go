@@ -130,11 +130,11 @@ func (m *model) Replace(_ context.Context, base, next record.Offset, write func(
 	return nil
 }
 
-func (m *model) Finish(cleaned record.Offset, marks []Mark) error {
+func (m *model) Finish(cleaned record.Offset, horizons []TombstoneHorizon) error {
 	if err := m.step(); err != nil {
 		return err
 	}
-	m.Cleaned, m.Marks = cleaned, marks
+	m.Cleaned, m.Horizons = cleaned, horizons
 	return nil
 }
 
@@ -226,8 +226,8 @@ func TestPassesKeepStateAndProducersThroughCrashes(t *testing.T) {
 			m.Now, m.PurgeLimit = m.Now.Add(time.Hour), m.Cleaned
 			m.clean(false)
 		}
-		if _, offsets, _ := m.replay(); len(offsets) != len(m.want) || len(m.Marks) > 0 || m.clean(true) {
-			t.Fatalf("seed %d: %d records remain for %d keys, and the marks %v", seed, len(offsets), len(m.want), m.Marks)
+		if _, offsets, _ := m.replay(); len(offsets) != len(m.want) || len(m.Horizons) > 0 || m.clean(true) {
+			t.Fatalf("seed %d: %d records remain for %d keys, and the horizons %v", seed, len(offsets), len(m.want), m.Horizons)
 		}
 	}
 }

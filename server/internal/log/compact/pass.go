@@ -22,8 +22,8 @@ type Log interface {
 	Begin(reach, purged record.Offset) error
 	// Replace replaces the segments with the offsets [base, next) by the written batches.
 	Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error
-	// Finish stores the new LogState.Cleaned and LogState.Marks.
-	Finish(cleaned record.Offset, marks []Mark) error
+	// Finish stores the new LogState.Cleaned and LogState.Horizons.
+	Finish(cleaned record.Offset, horizons []TombstoneHorizon) error
 }
 
 // Producers are the idempotent producers that a log remembers.
@@ -138,7 +138,7 @@ func (p *Pass) dropReplaced(ctx context.Context) (more bool, _ error) {
 	if skipped != nil {
 		return false, skipped
 	}
-	return reach < end, p.Log.Finish(reach, p.nextMarks(purge, tombstonesEnd))
+	return reach < end, p.Log.Finish(reach, p.nextHorizons(purge, tombstonesEnd))
 }
 
 var errFull = errors.New("there is no room for another key")
@@ -184,21 +184,21 @@ func (p *Pass) readKeys(ctx context.Context, end record.Offset) (reach record.Of
 	return end, err
 }
 
-// marksPerPeriod bounds the marks. Tombstones may stay longer by this part of Rules.Tombstones.
-const marksPerPeriod = 16
+// horizonsPerPeriod bounds the horizons. Tombstones may stay longer by this part of Rules.Tombstones.
+const horizonsPerPeriod = 16
 
-// nextMarks returns the marks after a pass that has left tombstones or markers in [purged, end).
-func (p *Pass) nextMarks(purged, end record.Offset) []Mark {
-	marks := slices.DeleteFunc(slices.Clone(p.Marks), func(m Mark) bool { return m.Cleaned <= purged })
-	n, now := len(marks), p.Clock()
-	if end == 0 || n > 0 && end <= marks[n-1].Cleaned {
-		return marks
+// nextHorizons returns the horizons after a pass that has left tombstones or markers in [purged, end).
+func (p *Pass) nextHorizons(purged, end record.Offset) []TombstoneHorizon {
+	horizons := slices.DeleteFunc(slices.Clone(p.Horizons), func(m TombstoneHorizon) bool { return m.Cleaned <= purged })
+	n, now := len(horizons), p.Clock()
+	if end == 0 || n > 0 && end <= horizons[n-1].Cleaned {
+		return horizons
 	}
-	// While another replica is away, no mark is used up. Then only the newest one moves.
-	if period := p.Tombstones / marksPerPeriod; n > 2*marksPerPeriod || n > 0 && marks[n-1].Time.Truncate(period).Equal(now.Truncate(period)) {
-		marks = marks[:n-1]
+	// While another replica is away, no horizon is used up. Then only the newest one moves.
+	if period := p.Tombstones / horizonsPerPeriod; n > 2*horizonsPerPeriod || n > 0 && horizons[n-1].Time.Truncate(period).Equal(now.Truncate(period)) {
+		horizons = horizons[:n-1]
 	}
-	return append(marks, Mark{end, now})
+	return append(horizons, TombstoneHorizon{end, now})
 }
 
 // dropRemoved rewrites the segments in which enough records are removed.

@@ -19,9 +19,9 @@ type Segment struct {
 	First, Last time.Time // when its first and its last record were written, or later
 }
 
-// Mark says that the tombstones below Cleaned have been the only records of their keys since Time. No batch
-// has needed the markers below it since then.
-type Mark struct {
+// TombstoneHorizon says that the tombstones below Cleaned have been the only records of their keys since Time.
+// No batch has needed the markers below it since then.
+type TombstoneHorizon struct {
 	Cleaned record.Offset
 	Time    time.Time
 }
@@ -50,14 +50,14 @@ type LogState struct {
 	Now        time.Time
 	Segments   []Segment // the last is the active one
 	Start      record.Offset
-	Limit      record.Offset // the end of the committed and decided records
-	PurgeLimit record.Offset // tombstones and markers from there on stay
-	Cleaned    record.Offset // no record is replaced by a later one below it
-	Reach      record.Offset // no pass has changed a segment from there on
-	Marks      []Mark        // in ascending order
-	ClockLag   time.Duration // the age of a mark counts only up to this long before Now
+	Limit      record.Offset      // the end of the committed and decided records
+	PurgeLimit record.Offset      // tombstones and markers from there on stay
+	Cleaned    record.Offset      // no record is replaced by a later one below it
+	Reach      record.Offset      // no pass has changed a segment from there on
+	Horizons   []TombstoneHorizon // in ascending order
+	ClockLag   time.Duration      // the age of a horizon counts only up to this long before Now
 
-	aged record.Offset // the marks up to it are old enough, whatever their times; set by Plan
+	aged record.Offset // the horizons up to it are old enough, whatever their times; set by Plan
 }
 
 // Planner decides about the passes over one log. It only remembers what saves work, so the zero value is always valid.
@@ -67,8 +67,8 @@ type Planner struct {
 	// uncounted is the end of the segments that may have lost records before the first look. It is set with stored.
 	uncounted record.Offset
 
-	// The age of one mark is measured by the elapsed time, because its own time may be from a clock that was ahead.
-	watched      Mark
+	// The age of one horizon is measured by the elapsed time, because its own time may be from a clock that was ahead.
+	watched      TombstoneHorizon
 	watchedSince time.Time
 }
 
@@ -102,7 +102,7 @@ func (p *Planner) Plan(state *LogState, force bool) (plan Plan) {
 	if len(state.Segments) == 0 {
 		return plan
 	}
-	p.watchMarks(state)
+	p.watchHorizons(state)
 	candidates, active := state.ripe(), state.Segments[len(state.Segments)-1]
 	// A segment is sealed long before it is ripe. Sealing it at every look would leave very many small ones.
 	isOldEnough := state.Lag == 0 || state.Now.Sub(active.First) >= state.Lag/4
@@ -132,12 +132,12 @@ func (p *Planner) Plan(state *LogState, force bool) (plan Plan) {
 	return plan
 }
 
-func (p *Planner) watchMarks(state *LogState) {
-	if len(state.Marks) == 0 {
+func (p *Planner) watchHorizons(state *LogState) {
+	if len(state.Horizons) == 0 {
 		return
 	}
-	if !slices.Contains(state.Marks, p.watched) {
-		p.watched = state.Marks[len(state.Marks)-1]
+	if !slices.Contains(state.Horizons, p.watched) {
+		p.watched = state.Horizons[len(state.Horizons)-1]
 		p.watchedSince = state.Now
 	}
 	if state.Now.Sub(p.watchedSince) >= state.Tombstones {
@@ -300,7 +300,7 @@ func (state *LogState) expireTogether(a, b Segment) bool {
 
 // purgeBelow returns the offset below which tombstones may be removed, or 0.
 func (state *LogState) purgeBelow() (below record.Offset) {
-	for _, m := range state.Marks {
+	for _, m := range state.Horizons {
 		isOld := m.Cleaned <= state.aged || state.Now.Sub(m.Time)-state.ClockLag >= state.Tombstones
 		if m.Cleaned > state.PurgeLimit || !isOld {
 			break

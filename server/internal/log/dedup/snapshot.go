@@ -101,7 +101,7 @@ func decode(b []byte) (*State, error) {
 		return nil, err
 	}
 	be := binary.BigEndian
-	last := Mark{record.Offset(be.Uint64(b[8:])), record.Epoch(be.Uint32(b[16:])), be.Uint32(b[20:])}
+	last := BatchID{record.Offset(be.Uint64(b[8:])), record.Epoch(be.Uint32(b[16:])), be.Uint32(b[20:])}
 	s := &State{end: last.Next, last: last, saved: int64(len(b))}
 	return s, errors.Join(s.Producers.Decode(table), s.IDs.Decode(ids))
 }

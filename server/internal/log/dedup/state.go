@@ -39,30 +39,30 @@ type State struct {
 
 	unread  []entry // saved ids from end on
 	end     record.Offset
-	last    Mark  // the newest batch
-	unsaved int64 // bytes of the log since the newest snapshot
-	saved   int64 // size of that snapshot
-	slot    int   // the file for the next snapshot
-	adopted bool  // the Tracker's owner has used the state
+	last    BatchID // the newest batch
+	unsaved int64   // bytes of the log since the newest snapshot
+	saved   int64   // size of that snapshot
+	slot    int     // the file for the next snapshot
+	adopted bool    // the Tracker's owner has used the state
 
 	// For trims, which do not run on the owner's goroutine.
 	marks    atomic.Pointer[[]sequence.Mark] // of Producers
 	marksEnd atomic.Int64                    // marks describes the log at least up to this offset
 }
 
-// Mark identifies a batch, and with it the log up to there: a leader writes each offset once in its epoch.
-type Mark struct {
+// BatchID identifies a batch, and with it the log up to there: a leader writes each offset once in its epoch.
+type BatchID struct {
 	Next  record.Offset
 	Epoch record.Epoch
 	CRC   uint32
 }
 
-// MarkOf returns the mark of a batch.
-func MarkOf(b record.Batch) Mark { return Mark{b.NextOffset(), b.Epoch(), b.CRC()} }
+// BatchIDOf returns the id of a batch.
+func BatchIDOf(b record.Batch) BatchID { return BatchID{b.NextOffset(), b.Epoch(), b.CRC()} }
 
 // Matches reports whether b, which contains the offset before Next, is the batch or what the cleaner has left of it.
-func (m Mark) Matches(b record.Batch) bool {
-	return MarkOf(b) == m || b.Epoch() == m.Epoch && b.Count() <= b.LastDelta()
+func (m BatchID) Matches(b record.Batch) bool {
+	return BatchIDOf(b) == m || b.Epoch() == m.Epoch && b.Count() <= b.LastDelta()
 }
 
 // Origin is the source of batches. It determines the times of their ids.
@@ -81,7 +81,7 @@ var idHeader = []byte(jetstream.IDHeader)
 
 // apply adds the next batch of the log. Numbered and compressed batches come from PRODUCE, which ignores ids.
 func (s *State) apply(b record.Batch, from Origin, now time.Time) {
-	s.end, s.last = b.NextOffset(), MarkOf(b)
+	s.end, s.last = b.NextOffset(), BatchIDOf(b)
 	s.unsaved += int64(len(b))
 	defer s.marksEnd.Store(int64(s.end))
 	if b.Control() {

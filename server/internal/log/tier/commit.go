@@ -84,7 +84,7 @@ func compare(ctx context.Context, files *logdir.Log, m *manifest.Manifest) error
 	if stats.Down != nil {
 		return stats.Down
 	}
-	last, err := markBefore(ctx, files, m.End)
+	last, err := batchIDBefore(ctx, files, m.End)
 	if err != nil {
 		return err
 	}
@@ -99,10 +99,10 @@ func localContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), localTime)
 }
 
-// markBefore returns the mark of the local batch with the offset before end. It is zero if that is missing or damaged.
-func markBefore(ctx context.Context, files *logdir.Log, end record.Offset) (manifest.Mark, error) {
+// batchIDBefore returns the id of the local batch with the offset before end. It is zero if that is missing or damaged.
+func batchIDBefore(ctx context.Context, files *logdir.Log, end record.Offset) (manifest.BatchID, error) {
 	if end > files.End() {
-		return manifest.Mark{}, nil
+		return manifest.BatchID{}, nil
 	}
 	ctx, cancel := localContext(ctx)
 	defer cancel()
@@ -115,11 +115,11 @@ func markBefore(ctx context.Context, files *logdir.Log, end record.Offset) (mani
 	_, isDamaged := errors.AsType[*logio.CorruptError](err)
 	switch {
 	case isDamaged, errors.Is(err, logio.ErrEnd), errors.Is(err, storage.ErrOffsetOutOfRange):
-		return manifest.Mark{}, nil
+		return manifest.BatchID{}, nil
 	case err != nil:
-		return manifest.Mark{}, err
+		return manifest.BatchID{}, err
 	}
-	return manifest.MarkOf(b), nil
+	return manifest.BatchIDOf(b), nil
 }
 
 // follow makes the local log of an attached topic begin at the end of the manifest, unless it has other records.
@@ -149,7 +149,7 @@ func (l *Log) checkUploaded(ctx context.Context, m *manifest.Manifest, end recor
 	if end <= m.Start {
 		return fmt.Errorf("%w: the local log ends at %d, and object storage starts at %d", manifest.ErrDiverged, end, m.Start)
 	}
-	local, err := markBefore(ctx, l.files, end)
+	local, err := batchIDBefore(ctx, l.files, end)
 	if err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (l *Log) checkUploaded(ctx context.Context, m *manifest.Manifest, end recor
 		return err
 	}
 	defer n.release()
-	if uploaded := manifest.MarkOf(n.batches); uploaded.Next != local.Next || uploaded.CRC != local.CRC {
+	if uploaded := manifest.BatchIDOf(n.batches); uploaded.Next != local.Next || uploaded.CRC != local.CRC {
 		return fmt.Errorf("%w, from offset %d or an earlier one on", manifest.ErrDiverged, end-1)
 	}
 	return nil

@@ -94,7 +94,7 @@ type Successor struct {
 func (b *Bucket) TakeOver(ctx context.Context, f Folder, owner string, local Successor) error {
 	_, err := b.restart(ctx, f, func(m manifest.Manifest) (manifest.Manifest, error) {
 		if local.IsCopy {
-			m.Last = manifest.Mark{}
+			m.Last = manifest.BatchID{}
 		}
 		return m.WithRestart(manifest.Restart{End: max(m.End, local.End), Milli: time.Now().UnixMilli()}).TakeOver(owner)
 	})

@@ -194,7 +194,7 @@ func (l *Log) beginFooter(ctx context.Context, base record.Offset) (f manifest.F
 	f.Leader.Owner = l.identity.Owner
 	f.Leader.Epoch, err = l.leader.Confirm(ctx)
 	if err == nil {
-		f.Previous, err = markBefore(ctx, l.files, base)
+		f.Previous, err = batchIDBefore(ctx, l.files, base)
 	}
 	return f, err
 }

@@ -106,7 +106,7 @@ func (t *Tracker) restore(ctx context.Context, l Log) (newest draft) {
 	}
 	if newest.state == nil {
 		end := l.End()                                      // first, because Expect precedes the append
-		from := min(end, record.Offset(t.floor.Load())) - 1 // a checkpoint needs a batch for its mark
+		from := min(end, record.Offset(t.floor.Load())) - 1 // a checkpoint needs the id of its last batch
 		newest.state = newState(max(from, l.Stats().LogStart))
 	}
 	return newest

@@ -78,7 +78,7 @@ type state struct {
 	Start, End record.Offset
 	Deleted    record.Offset // the start of the whole log; below Start only in a tiered one
 	Forgotten  record.Offset // the hidden offsets between Deleted and this one are unknown
-	Last       dedup.Mark
+	Last       dedup.BatchID
 	Open       map[int64]*transaction // by producer id
 	Ended      map[int64]ending
 	Pending    []change       // ascending by End
@@ -103,7 +103,7 @@ func newState(from record.Offset) *state {
 func (s *state) apply(b record.Batch, now time.Time) {
 	offsets := removal.Range{From: b.BaseOffset(), To: b.NextOffset()}
 	s.End = offsets.To
-	s.Last = dedup.MarkOf(b)
+	s.Last = dedup.BatchIDOf(b)
 	switch {
 	case b.Count() == 0: // it opens no transaction, because the cleaner may have purged the marker
 		if b.IsEmptied() {

@@ -11,8 +11,8 @@ import (
 // an older copy. Its size follows it, in FooterSizeBytes bytes, big-endian.
 type Footer struct {
 	Upload
-	Leader   Leader `json:"leader"`            // the uploader
-	Previous Mark   `json:"previous,omitzero"` // of its batch before the object; zero: unknown
+	Leader   Leader  `json:"leader"`            // the uploader
+	Previous BatchID `json:"previous,omitzero"` // of its batch before the object; zero: unknown
 	// Listed is the End of the manifest before the upload. A manifest that ends earlier is an older copy.
 	Listed record.Offset `json:"listed,omitempty"`
 	// Start is the start of the log before the upload. It completes a manifest from before the first claim.

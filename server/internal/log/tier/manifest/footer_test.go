@@ -8,7 +8,7 @@ import (
 
 func TestFooterIsFoundFromTheEndOfItsObject(t *testing.T) {
 	want := &Footer{Upload: Upload{Object: Object{Name: "x", Base: 30, Next: 40}}, Leader: Leader{"a", 2}}
-	want.Last = Mark{40, 2, 7}
+	want.Last = BatchID{40, 2, 7}
 	want.Epochs = []EpochStart{{2, 30}}
 	read := func(name string, object []byte) (*Footer, error) {
 		from, bytes, err := FooterSpan(int64(len(object)), object[max(len(object)-FooterSizeBytes, 0):])

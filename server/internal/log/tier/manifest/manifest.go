@@ -32,7 +32,7 @@ type Manifest struct {
 
 	Start record.Offset `json:"start"`         // of the whole log
 	End   record.Offset `json:"end"`           // the next upload begins here
-	Last  Mark          `json:"last,omitzero"` // of the batch that ends at End; zero: unknown
+	Last  BatchID       `json:"last,omitzero"` // of the batch that ends at End; zero: unknown
 	// Inherited is the end of the records of earlier owners. Readers get them with leader epoch 0, because the epochs of
 	// another cluster can be higher than ours.
 	Inherited record.Offset `json:"inherited,omitempty"`
@@ -50,19 +50,19 @@ type Manifest struct {
 	Handover
 }
 
-// Mark identifies a batch with records.
-type Mark struct {
+// BatchID identifies a batch with records.
+type BatchID struct {
 	Next  record.Offset `json:"next"`
 	Epoch record.Epoch  `json:"epoch"`
 	CRC   uint32        `json:"crc"`
 }
 
-// MarkOf returns the zero Mark for an empty batch, because replicas can have different ones.
-func MarkOf(b record.Batch) Mark {
+// BatchIDOf returns the zero BatchID for an empty batch, because replicas can have different ones.
+func BatchIDOf(b record.Batch) BatchID {
 	if b.Count() == 0 {
-		return Mark{}
+		return BatchID{}
 	}
-	return Mark{b.NextOffset(), b.Epoch(), b.CRC()}
+	return BatchID{b.NextOffset(), b.Epoch(), b.CRC()}
 }
 
 // EpochStart is the first offset of a leader epoch.

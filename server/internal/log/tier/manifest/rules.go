@@ -22,7 +22,7 @@ var (
 // Log describes the local log of a leader.
 type Log struct {
 	Start, End record.Offset
-	Last       Mark // of its batch with the offset before Manifest.End; zero: unknown
+	Last       BatchID // of its batch with the offset before Manifest.End; zero: unknown
 }
 
 // Compare returns ErrBehind or ErrDiverged unless the log continues the uploaded records.
@@ -30,7 +30,7 @@ func (m *Manifest) Compare(l Log) error {
 	switch {
 	case l.End < m.End:
 		return fmt.Errorf("%w: it ends at %d, and object storage at %d", ErrBehind, l.End, m.End)
-	case l.Last != Mark{} && m.Last != Mark{} && l.Last != m.Last:
+	case l.Last != BatchID{} && m.Last != BatchID{} && l.Last != m.Last:
 		return fmt.Errorf("%w, from offset %d or an earlier one on", ErrDiverged, m.End-1)
 	}
 	return nil
@@ -80,14 +80,14 @@ func (m Manifest) skipTo(end record.Offset, written int64) Manifest {
 	}
 	m.End = end
 	m.HasAllImports = false
-	m.Last = Mark{}
+	m.Last = BatchID{}
 	return m
 }
 
 // Upload is an object that the store has confirmed.
 type Upload struct {
 	Object
-	Last    Mark                        `json:"last,omitzero"`
+	Last    BatchID                     `json:"last,omitzero"`
 	Epochs  []EpochStart                `json:"epochs,omitempty"`
 	Imports map[int64]sequence.Position `json:"imports,omitempty"` // those that its batches change
 	// Sweeps is that of a manifest from before the upload. After a later sweep, the object may be deleted at any time.
@@ -147,7 +147,7 @@ func (m Manifest) Trim(start record.Offset, now int64) Manifest {
 	if m.Start > m.End {
 		m.End = m.Start
 		m.HasAllImports = false
-		m.Last = Mark{}
+		m.Last = BatchID{}
 	}
 	m.Expired = slices.Clip(m.Expired)
 	for len(m.Objects) > 0 && m.Objects[0].Next <= m.Start {

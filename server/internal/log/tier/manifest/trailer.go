@@ -137,7 +137,7 @@ func (bd *Builder) Add(b record.Batch, isAborted bool) {
 	u.Next = b.NextOffset()
 	u.Bytes += int64(len(b))
 	u.MaxTimestamp = max(u.MaxTimestamp, b.MaxTimestamp())
-	u.Last = MarkOf(b)
+	u.Last = BatchIDOf(b)
 	u.noteImport(b)
 
 	block := bd.blockFor(int64(len(b)))

@@ -71,11 +71,11 @@ func (w *world) failf(format string, args ...any) {
 	}
 }
 
-func (l *walker) mark(next record.Offset) Mark {
+func (l *walker) batchID(next record.Offset) BatchID {
 	if next > l.fork {
-		return Mark{Next: next, CRC: l.branch}
+		return BatchID{Next: next, CRC: l.branch}
 	}
-	return Mark{Next: next}
+	return BatchID{Next: next}
 }
 
 // request runs apply and then done, unless the leader gives up.
@@ -110,7 +110,7 @@ func (l *walker) claim(m Manifest) (Manifest, error) {
 	if l.mistake == ignoresOwner {
 		as.Owner = m.Owner
 	}
-	err := m.Compare(Log{Start: l.start, End: l.end, Last: l.mark(m.End)})
+	err := m.Compare(Log{Start: l.start, End: l.end, Last: l.batchID(m.End)})
 	if err != nil && l.mistake != ignoresConflict {
 		return m, err
 	}
@@ -179,8 +179,8 @@ func (l *walker) upload() {
 		l.rest()
 		return
 	}
-	u := Upload{Object: Object{Name: ObjectName(base, l.random.Uint64()), Base: base, Next: next}, Last: l.mark(next), Sweeps: l.known.Sweeps}
-	footer := &Footer{Upload: u, Leader: l.Leader, Previous: l.mark(base), Listed: l.known.End}
+	u := Upload{Object: Object{Name: ObjectName(base, l.random.Uint64()), Base: base, Next: next}, Last: l.batchID(next), Sweeps: l.known.Sweeps}
+	footer := &Footer{Upload: u, Leader: l.Leader, Previous: l.batchID(base), Listed: l.known.End}
 	if l.mistake == relistsAll {
 		footer.Sweeps = math.MaxInt32
 	}
@@ -279,7 +279,7 @@ func (w *world) check() {
 			w.failf("offset %d is not in the bucket", next)
 			return
 		}
-		if previous != nil && previous.mark(o.Base) != found.log.mark(o.Base) {
+		if previous != nil && previous.batchID(o.Base) != found.log.batchID(o.Base) {
 			w.failf("two different logs meet at offset %d", o.Base)
 		}
 		previous = found.log
