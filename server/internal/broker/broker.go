@@ -19,21 +19,19 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
-	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // Options configure a broker.
 type Options struct {
-	Plugins        pluginpool.Options // New sets the callbacks and the logger
-	Creation       Creation           // can be changed by Tune
-	Cluster        Cluster            // nil: there are no other brokers. Start asks Joined whether that is so
-	Removals       removal.Dir        // of streams
-	Snapshots      dedup.Dir          // of producers and message ids
-	Cleaner        *cleaner.Cleaner   // nil: one with a small limit of memory
-	Progress       cleaner.Dir        // of the cleaner
-	Budget         *budget.Budget     // for the memory that clients cause; may be nil
-	Clock          *ageclock.Clock    // the broker runs it; may be nil
+	Plugins        pluginpool.Options    // New sets the callbacks and the logger
+	Creation       Creation              // can be changed by Tune
+	Cluster        Cluster               // nil: there are no other brokers. Start asks Joined whether that is so
+	Removals       datadir.PartitionDir  // of streams
+	Snapshots      datadir.PartitionDir  // of producers, message ids and transactions
+	Cleaner        *cleaner.Cleaner      // nil: one with a small limit of memory
+	Progress       cleaner.ProgressFiles // of the cleaner
+	Budget         *budget.Budget        // for the memory that clients cause; may be nil
+	Clock          *ageclock.Clock       // the broker runs it; may be nil
 	Tier           TierOptions
 	PublishTimeout time.Duration
 	Logger         *slog.Logger

@@ -13,7 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 )
 
 // stalledStorage never opens its partition, so no entry gets an outcome.
@@ -47,7 +46,7 @@ func emptyBroker(t *testing.T) *broker.Broker {
 		Plugins: pluginpool.Options{
 			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
-		Creation: broker.Creation{Partitions: 1}, Snapshots: dedup.Dir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: time.Minute, Logger: quiet,
+		Creation: broker.Creation{Partitions: 1}, Snapshots: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: time.Minute, Logger: quiet,
 	})
 	if err != nil {
 		t.Fatal(err)

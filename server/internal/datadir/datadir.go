@@ -496,14 +496,6 @@ func (d *Dir) write(name, text string, mode vfs.Mode) error {
 	return nil
 }
 
-// WritePartitionFile durably replaces a file <data directory>/<kind>/<topic id>/<name>, and makes its directories.
-func WritePartitionFile(fsys vfs.FS, path string, content []byte) error {
-	if err := vfs.MakeDirsVolatile(fsys, filepath.Dir(path)); err != nil {
-		return err
-	}
-	return vfs.ReplaceFile(fsys, path, content, vfs.ReplaceOptions{Mode: vfs.Synced, SyncDirs: 3, Incomplete: path + vfs.NewSuffix})
-}
-
 // Inherit returns a copy of the lock's descriptor for a child process: the directory stays locked while the child
 // lives.
 func (d *Dir) Inherit() (*os.File, error) {

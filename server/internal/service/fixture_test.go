@@ -28,7 +28,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/program"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -76,7 +75,7 @@ func startAlone(t *testing.T) *world {
 		Plugins: pluginpool.Options{
 			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
-		Creation: broker.Creation{Auto: true, Max: 100, Partitions: 1}, Snapshots: dedup.Dir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: patience, Logger: quiet,
+		Creation: broker.Creation{Auto: true, Max: 100, Partitions: 1}, Snapshots: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: patience, Logger: quiet,
 	})
 	if err == nil {
 		err = b.Start(t.Context())

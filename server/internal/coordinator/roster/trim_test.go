@@ -18,7 +18,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/program"
 )
 
@@ -45,7 +44,7 @@ func start(t *testing.T) (*roster.Roster, *broker.Topic) {
 		Plugins: pluginpool.Options{
 			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
-		Creation: broker.Creation{Partitions: 1}, Snapshots: dedup.Dir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: time.Minute, Logger: quiet,
+		Creation: broker.Creation{Partitions: 1}, Snapshots: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: time.Minute, Logger: quiet,
 	})
 	if err == nil {
 		err = b.Start(t.Context())

@@ -3,7 +3,6 @@ package cleaner
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"io/fs"
 	"log/slog"
@@ -14,13 +13,11 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 )
 
-// Dir is a commitlog.ProgressStore with a file <topic id>/<partition>.json for each log. The zero Dir stores nothing.
-type Dir struct {
-	FS     vfs.FS
-	Path   string
+// ProgressFiles is a commitlog.ProgressStore with a JSON file for each log. The zero value stores nothing.
+type ProgressFiles struct {
+	datadir.PartitionDir
 	Logger *slog.Logger
 }
 
@@ -33,12 +30,10 @@ type progressFile struct {
 
 const progressVersion = 1
 
-func (d Dir) file(p storage.Partition) string {
-	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.json", p.ID))
-}
+func (d ProgressFiles) file(p storage.Partition) string { return d.File(p, "json") }
 
 // Load implements commitlog.ProgressStore.
-func (d Dir) Load(p storage.Partition) (progress commitlog.Progress, _ error) {
+func (d ProgressFiles) Load(p storage.Partition) (progress commitlog.Progress, _ error) {
 	if d.Path == "" {
 		return progress, nil
 	}
@@ -57,7 +52,7 @@ func (d Dir) Load(p storage.Partition) (progress commitlog.Progress, _ error) {
 }
 
 // Save implements commitlog.ProgressStore.
-func (d Dir) Save(p storage.Partition, progress commitlog.Progress) error {
+func (d ProgressFiles) Save(p storage.Partition, progress commitlog.Progress) error {
 	switch {
 	case d.Path == "":
 		return nil
@@ -75,12 +70,4 @@ func (d Dir) Save(p storage.Partition, progress commitlog.Progress) error {
 	}
 	text, _ := json.Marshal(progressFile{progressVersion, crc32.ChecksumIEEE(inner), inner}) // inner is valid
 	return datadir.WritePartitionFile(d.FS, d.file(p), text)
-}
-
-// Remove deletes the files of a topic whose partitions are closed.
-func (d Dir) Remove(topicID string) error { return dedup.Dir{FS: d.FS, Path: d.Path}.Remove(topicID) }
-
-// Retain deletes the files of all topics except the given ones.
-func (d Dir) Retain(topicIDs map[string]bool) error {
-	return dedup.Dir{FS: d.FS, Path: d.Path}.Retain(topicIDs)
 }

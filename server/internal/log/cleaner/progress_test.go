@@ -10,12 +10,14 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-func TestDirReturnsWhatWasSavedAndNothingAfterDamage(t *testing.T) {
+func TestProgressFilesReturnWhatWasSavedAndNothingAfterDamage(t *testing.T) {
 	var logged bytes.Buffer
-	d, p := Dir{vfs.OS(), t.TempDir(), slog.New(slog.NewTextHandler(&logged, nil))}, storage.Partition{TopicID: "id", ID: 3}
+	d := ProgressFiles{datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, slog.New(slog.NewTextHandler(&logged, nil))}
+	p := storage.Partition{TopicID: "id", ID: 3}
 	expect := func(err error, want commitlog.Progress) {
 		t.Helper()
 		if got, loadErr := d.Load(p); err != nil || loadErr != nil || !reflect.DeepEqual(got, want) {

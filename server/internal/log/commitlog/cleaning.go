@@ -95,9 +95,9 @@ func (c *cleaning) fit(l ReplicaLog, leads bool) error {
 	return c.applyRule(func(progress Progress) (Progress, error) { return progress.fitted(spanOf(l), leads), nil })
 }
 
-// ForgetProgress removes the progress and the transactions of a log that was deleted.
+// ForgetProgress removes the progress and the derived state of a log that was deleted.
 func (p *Partition) ForgetProgress() error {
-	p.txns.tracker.Reset(nil)
+	p.derived.reset(nil)
 	p.cleaning.era.Add(1)
 	p.cleaning.progress.Store(&Progress{})
 	return p.cleaning.change(func(*Progress) (bool, error) { return true, nil })

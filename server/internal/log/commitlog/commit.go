@@ -28,7 +28,7 @@ func (p *Partition) commitAll() {
 			p.dispatch(nil)
 		case jobTick:
 			p.rollAged()
-			p.expireIDs()
+			p.derived.expire(p.txns.show)
 			if p.limiter.currentInventory().wasClockSet() {
 				p.limiter.wake()
 			}
@@ -57,7 +57,7 @@ func (p *Partition) rollAged() {
 	defer p.writeMu.Unlock()
 	err := p.disk.write(func() error {
 		if p.Log().Aged() {
-			p.dedup.tracker.Save()
+			p.derived.beforeRoll()
 		}
 		return p.Log().RollAged(ctx)
 	})
@@ -83,8 +83,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		return
 	}
 	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
-		p.dedup.reset()
-		p.txns.reset(l)
+		p.derived.reset(l)
 	}
 	if g.whole && !g.continues(base) {
 		p.inFlight.resolve(g, Outcome{Err: errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, where the restored batches do not begin", p.Address(), base),
@@ -196,15 +195,4 @@ func (p *Partition) append(g *writeGroup, l Log, base record.Offset, inv *invent
 	p.written.records.Add(int64(out.Next - out.Base))
 	p.written.bytes.Add(int64(out.Size()))
 	return r, nil
-}
-
-// expireIDs frees the memory of old ids, producers and transactions.
-func (p *Partition) expireIDs() {
-	p.writeMu.Lock()
-	defer p.writeMu.Unlock()
-	p.dedup.tracker.Expire()
-	if p.txns.tracker.IsDue() {
-		p.txns.tracker.Expire()
-		p.txns.show()
-	}
 }

@@ -53,8 +53,8 @@ func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Con
 		}
 	}
 	needsIDs := c.ID != (msgid.ID{}) && p.cfg.settings().DuplicateWindow > 0
-	if to := p.route.Load(); needsIDs && to.role == roleLeading && !p.dedup.tracker.IsReady() {
-		if err := p.dedup.tracker.Await(scanner{to.log}, stop); err != nil {
+	if to := p.route.Load(); needsIDs && to.role == roleLeading && !p.derived.producers.IsReady() {
+		if err := p.derived.producers.Await(scanner{to.log}, stop); err != nil {
 			return p.dedup.idsUnknown(to.log, err)
 		}
 	}
@@ -79,9 +79,9 @@ type conditional struct {
 
 // lastRecord is the id of the record before the offset next. The writer keeps it for the next record's conditions.
 type lastRecord struct {
-	next        record.Offset
-	id          msgid.ID
-	truncations uint64 // of the partition at that time
+	next    record.Offset
+	id      msgid.ID
+	changes uint64 // the sum of truncations and resets at that time
 }
 
 // checkConditions removes the records from g that must not be written. Those that are refused, or that repeat a record
@@ -93,14 +93,14 @@ func (dd *Deduplicator) checkConditions(g *writeGroup, l Log, base record.Offset
 	k := checker{dedup: dd, stream: stream, now: time.Now(), log: l, prior: dd.last, isLeader: sync.OnceValue(dd.route.isCertainLeader)}
 	removed := 0
 	if dd.cfg.settings().DuplicateWindow > 0 && slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.ID != (msgid.ID{}) }) {
-		if state, err := dd.tracker.Current(scanner{l}); err != nil {
+		if state, err := dd.derived.producers.Current(scanner{l}); err != nil {
 			k.idsErr = dd.idsUnknown(l, err)
 		} else {
 			k.ids = &state.IDs
 		}
 	}
-	if n := dd.watermark.truncations.Load(); n != k.prior.truncations {
-		k.prior = lastRecord{next: -1, truncations: n}
+	if n := dd.watermark.truncations.Load() + dd.derived.resets.Load(); n != k.prior.changes {
+		k.prior = lastRecord{next: -1, changes: n}
 	}
 	for rest := g.conditions; len(rest) > 0; {
 		unit := rest[:max(rest[0].Atomic, 1)] // all of these records are written, or none
@@ -212,7 +212,7 @@ func (k *checker) lastEnd(c *conditional, off record.Offset) (record.Offset, *er
 	if !expects || !k.dedup.watermark.hasStable.Load() {
 		return off, nil
 	}
-	hidden := k.dedup.txns.Settled()
+	hidden := k.dedup.derived.txns.Settled()
 	if hidden == nil {
 		return 0, undecided(k.dedup.cfg.address)
 	}

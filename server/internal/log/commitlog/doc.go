@@ -22,6 +22,11 @@
 //
 // newPartition shows what each part needs of the others.
 //
+// # Derived state
+//
+// derivedState (derived.go) owns the trackers of producers and transactions. Code that appends to the log, truncates it or
+// evicts records reports that to derivedState, and not to a single tracker.
+//
 // # Duplicates and conditions
 //
 // Before a write, the Deduplicator checks the conditions of records (conditions.go): duplicates by id,
@@ -68,10 +73,10 @@
 //
 //   - writeQueue.mu → watermark.mu → logdir.Log.mu or stream.Log.mu
 //   - Partition.writeMu, held during changes of the log → cleaning.saveMu → inFlight.mu, which guards the state machine →
-//     replication.driver.mu, dedup.Tracker.mu, watermark.mu or watchers.mu
+//     replication.driver.mu, derived.Keeper.mu, watermark.mu or watchers.mu
 //   - logdir.activeUse.rewriteMu → Partition.writeMu → inventory.mu, watermark.mu or removal.Store.fileMu →
 //     removal.Set.mu
-//   - watermark.mu → txnstate.Tracker.mu → removal.Set.mu
+//   - watermark.mu → txnstate.Tracker.mu → derived.Keeper.mu or removal.Set.mu
 //   - watchers.mu → remote.Log.mu → peer.Mesh.mu
 //
 // # Terms

@@ -17,66 +17,23 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
 )
 
-// Deduplicator removes the requests from a write group that repeat stored records, or whose conditions do not hold. It
-// follows all appends to this broker's replica. Only the holder of writeMu may check, track or reset.
+// Deduplicator removes the requests from a write group that repeat stored records, or whose conditions do not hold. Only
+// the holder of writeMu may check.
 type Deduplicator struct {
-	cfg       *config
-	route     *router
-	watermark *watermark
-	inFlight  *inFlight // completes a duplicate when its original is committed
-	closedBy  func() *errcode.Error
-	wholeLog  func() Log
+	*core
+	derived  *derivedState
+	inFlight *inFlight // completes a duplicate when its original is committed
+	wholeLog func() Log
 
-	tracker *dedup.Tracker // recent message ids and batches of producers
-	txns    *txnstate.Tracker
-	last    lastRecord
+	last lastRecord
 }
 
 // Deduplicator returns the part that has the partition's message ids and import positions.
 func (p *Partition) Deduplicator() *Deduplicator { return &p.dedup }
 
-// newTracker returns the tracker of the partition's producers and message ids.
-func newTracker(cfg *config, disk *diskWatch, txns *txnstate.Tracker) *dedup.Tracker {
-	o := dedup.Options{
-		Name: cfg.name, Dir: cfg.snapshotDir(), Timeout: cfg.PublishTimeout, Logger: cfg.Logger,
-		Window:  func() time.Duration { return cfg.settings().DuplicateWindow },
-		Watch:   disk.write,
-		Imports: func() map[int64][]sequence.Position { return cfg.settings().Imports },
-		InTransaction: func(id int64) bool {
-			_, ok := txns.OpenOf(id)
-			return ok
-		},
-	}
-	return dedup.New(o)
-}
-
-// reset drops all state, because the log has other records now. The next check rebuilds it.
-func (dd *Deduplicator) reset() {
-	dd.tracker.Drop()
-	dd.last.next = -1
-}
-
-// track passes the result of an append to the tracker. The caller holds writeMu.
-func (dd *Deduplicator) track(l Log, g logio.WriteGroup, from dedup.Origin, err error) {
-	switch {
-	case err == nil:
-		rolled := false
-		if segmented, ok := l.(ReplicaLog); ok && g.Base > 0 {
-			base, _ := segmented.SegmentOf(g.Base)
-			rolled = base == g.Base
-		}
-		for part := range g.Parts {
-			dd.tracker.Appended(scanner{l}, part, from, rolled)
-			rolled = false
-		}
-	case errors.Is(err, logio.ErrUnknown):
-		dd.tracker.Drop()
-	}
-}
-
 // idsUnknown returns the error for a request that cannot be compared with the last records of l.
 func (dd *Deduplicator) idsUnknown(l Log, cause error) *errcode.Error {
-	if closed := dd.closedBy(); closed != nil {
+	if closed := dd.route.closedBy(); closed != nil {
 		return closed
 	}
 	what := fmt.Sprintf("the ids of the last records in %s are not known yet: %v", dd.cfg.address, cause)
@@ -95,13 +52,13 @@ type repetition struct {
 // checkSequences removes the numbered batches from g that must not be written. g begins at base. The caller passes the
 // result to resolveRepetitions after the write.
 func (dd *Deduplicator) checkSequences(g *writeGroup, l Log, base record.Offset) (repeated []repetition) {
-	state, err := dd.tracker.Current(scanner{l})
+	state, err := dd.derived.producers.Current(scanner{l})
 	if err == nil {
 		state.Producers.BeginGroup()
 	}
 	var txns txnstate.Group
 	if err == nil && g.checksTransactions {
-		txns, err = dd.txns.BeginGroup()
+		txns, err = dd.derived.txns.BeginGroup()
 	}
 	next := base
 	isLeader := sync.OnceValue(dd.route.isCertainLeader)
@@ -155,7 +112,7 @@ func (dd *Deduplicator) resolveRepetitions(g *writeGroup, l Log, repeated []repe
 			continue
 		}
 		r.link.Break()
-		r.completion.Resolved(Outcome{N: r.N, Err: appendError(dd.cfg, dd.route.Load(), err)})
+		r.completion.Resolved(Outcome{N: r.N, Err: appendError(&dd.cfg, dd.route.Load(), err)})
 	}
 }
 
@@ -240,11 +197,11 @@ func lastID(ctx context.Context, l Log, end record.Offset) (msgid.ID, error) {
 
 // KeepIDs saves the ids of the records of l below an offset, which are about to be deleted.
 func (dd *Deduplicator) KeepIDs(ctx context.Context, l Log, to record.Offset) {
-	dd.tracker.KeepIDs(ctx, scanner{l}, to)
+	dd.derived.producers.KeepIDs(ctx, scanner{l}, to)
 }
 
 // TrimmedIDs returns the saved ids of deleted records.
-func (dd *Deduplicator) TrimmedIDs() TrimmedIDs { return dd.tracker }
+func (dd *Deduplicator) TrimmedIDs() TrimmedIDs { return dd.derived.producers }
 
 // TrimmedIDs passes the ids and import positions of deleted records between replicas. Package dedup describes the methods.
 type TrimmedIDs interface {
@@ -252,6 +209,4 @@ type TrimmedIDs interface {
 	Import(ctx context.Context, ids []byte) (next record.Offset, _ error)
 	ExportPositions() ([]byte, error)
 	ImportPositions(positions []byte) error
-	ExportEvicted() ([]byte, error)
-	ImportEvicted(producers []byte) error
 }

@@ -146,7 +146,7 @@ func TestDuplicatesOfBothKindsWaitForTheHighWatermark(t *testing.T) {
 		p.produceNumbered(0, 0, 1) // one group
 		close(l.gate)
 		synctest.Wait()
-		p.part.dedup.tracker.Drop() // the rebuild must read above the high watermark
+		p.part.derived.producers.Drop() // the rebuild must read above the high watermark
 		p.publish("b:1")
 		p.produceNumbered(0, 1)
 		synctest.Wait()
@@ -198,7 +198,7 @@ func TestCutRestoresTheBatchesThatTruncatedOnesDisplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.batches = append(l.batches, record.Emptied(1, 9, 1)) // from the next leader
-	s, err := p.part.dedup.tracker.Current(scanner{l})
+	s, err := p.part.derived.producers.Current(scanner{l})
 	if err != nil {
 		t.Fatal(err)
 	}

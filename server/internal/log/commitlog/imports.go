@@ -52,13 +52,13 @@ func (p *Partition) answerPositions(ctx context.Context) (Reply, error) {
 }
 
 func (p *Partition) positions(ctx context.Context, l Log) (Reply, error) {
-	err := p.dedup.tracker.Await(scanner{l}, ctx.Done()) // first, so that the writer does not wait for it
+	err := p.derived.producers.Await(scanner{l}, ctx.Done()) // first, so that the writer does not wait for it
 	if err != nil {
 		return Reply{}, err
 	}
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
-	state, err := p.dedup.tracker.Current(scanner{l})
+	state, err := p.derived.producers.Current(scanner{l})
 	if err != nil {
 		return Reply{}, err
 	}
@@ -71,5 +71,5 @@ func (p *Partition) positions(ctx context.Context, l Log) (Reply, error) {
 
 // KeepPositions saves the import positions in the records of l below an offset. After an error, these must stay.
 func (dd *Deduplicator) KeepPositions(ctx context.Context, l Log, to record.Offset) error {
-	return dd.tracker.KeepPositions(ctx, scanner{l}, to)
+	return dd.derived.producers.KeepPositions(ctx, scanner{l}, to)
 }

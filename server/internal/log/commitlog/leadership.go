@@ -73,7 +73,7 @@ func (p *Partition) Replicate(open func() Remote, leased func() bool) (own Log) 
 // TakeOver makes l the log of a partition whose only replica was at a broker that is gone. Its readers continue there.
 func (p *Partition) TakeOver(l Log) {
 	_ = p.route.Load().remote.Close(context.Background()) // it returns no error
-	p.txns.reset(l)
+	p.derived.reset(l)
 	p.inFlight.mu.Lock()
 	p.watchers.mu.Lock()
 	p.rerouteLocked(route{role: roleLeading, log: l, began: time.Now(), opened: l.End()})

@@ -12,8 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
-	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // Trim keeps all records, so that only the removals hide them.
@@ -23,12 +23,12 @@ func (*memoryLog) Trim(context.Context, record.Offset) (record.Offset, error) { 
 type limited struct {
 	*publisher
 	log       memoryLog
-	dir       removal.Dir
+	dir       datadir.PartitionDir
 	recovered bool // see Options.KeepLimits
 }
 
 func openLimited(t *testing.T, rules limits.Rules) *limited {
-	s := &limited{publisher: &publisher{t: t}, dir: removal.Dir{FS: vfs.OS(), Path: t.TempDir()}}
+	s := &limited{publisher: &publisher{t: t}, dir: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}}
 	t.Cleanup(s.close)
 	s.open(rules)
 	return s

@@ -51,7 +51,8 @@ type LocalReplica struct {
 // LocalReplica returns the log of this broker's replica as it is now.
 func (p *Partition) LocalReplica() (*LocalReplica, error) {
 	o := &LocalReplica{part: p, era: p.cleaning.era.Load()}
-	l, committed := p.ownLog(o)
+	l, own, committed := p.inFlight.ownLog()
+	o.replica = own
 	if l == nil || p.queue.closedBy() != nil {
 		return nil, ErrNoReplica
 	}
@@ -78,18 +79,23 @@ func (p *Partition) LocalReplica() (*LocalReplica, error) {
 	return o, nil
 }
 
-// ownLog returns the log of this broker, or nil, and its high watermark. It sets o.replica.
-func (p *Partition) ownLog(o *LocalReplica) (Log, record.Offset) {
-	p.inFlight.mu.Lock()
-	defer p.inFlight.mu.Unlock()
-	if r := p.inFlight.replica; r != nil && r.driver != nil && !r.machine.IsClosed() {
-		o.replica = r
-		return r.log, r.machine.HighWatermark()
+// ownLog returns the log of this broker, or nil, and its high watermark. The Replica is nil if there are no other replicas.
+func (f *inFlight) ownLog() (Log, *Replica, record.Offset) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if r := f.replica; r != nil && r.driver != nil && !r.machine.IsClosed() {
+		return r.log, r, r.machine.HighWatermark()
 	}
-	if r := p.route.Load(); r.role == roleLeading && !r.isReplicated() {
-		return r.log, p.HighWatermark()
+	if r := f.route.Load(); r.role == roleLeading && !r.isReplicated() {
+		return r.log, nil, f.watermark.load()
 	}
-	return nil, 0
+	return nil, nil, 0
+}
+
+// ownCommitted returns the high watermark of this broker's log, or 0 if it has none.
+func (f *inFlight) ownCommitted() record.Offset {
+	_, _, committed := f.ownLog()
+	return committed
 }
 
 // Log returns the log for reading. A reader of a replaced segment gets logio.ErrMoved.
@@ -106,14 +112,14 @@ func (o *LocalReplica) Roll(ctx context.Context) error {
 		return err
 	}
 	return o.part.disk.write(func() error {
-		o.part.dedup.tracker.Save()
+		o.part.derived.beforeRoll()
 		return o.log.Roll(ctx)
 	})
 }
 
 // SaveIDs saves the message ids of the records from an offset to Limit, so that these records can be removed.
 func (o *LocalReplica) SaveIDs(ctx context.Context, from record.Offset) error {
-	return o.part.dedup.tracker.SaveIDs(ctx, scanner{o.log}, from, o.Limit)
+	return o.part.derived.producers.SaveIDs(ctx, scanner{o.log}, from, o.Limit)
 }
 
 // BorrowReserve makes the store release the space that it keeps for a full disk.
@@ -200,7 +206,7 @@ func (o *LocalReplica) Repair(ctx context.Context, at record.Offset, write func(
 // Producers returns the batches that the log remembers of each idempotent producer, and its end at that moment.
 func (o *LocalReplica) Producers(ctx context.Context) (map[int64]sequence.Remembered, record.Offset, error) {
 	p := o.part
-	if err := p.dedup.tracker.Await(scanner{o.log}, ctx.Done()); err != nil { // first, so that the writer does not wait for it
+	if err := p.derived.producers.Await(scanner{o.log}, ctx.Done()); err != nil { // first, so that the writer does not wait for it
 		return nil, 0, err
 	}
 	p.writeMu.Lock()
@@ -208,16 +214,16 @@ func (o *LocalReplica) Producers(ctx context.Context) (map[int64]sequence.Rememb
 	if err := o.check(); err != nil {
 		return nil, 0, err
 	}
-	state, err := p.dedup.tracker.Current(scanner{o.log})
+	state, err := p.derived.producers.Current(scanner{o.log})
 	if err != nil {
 		return nil, 0, err
 	}
-	p.dedup.tracker.Expire()
+	p.derived.producers.Expire()
 	return state.Producers.Remembered(), o.log.End(), nil
 }
 
 // HoldsIDs reports whether the log remembers message ids. Before the first call of Producers, it may miss them.
-func (o *LocalReplica) HoldsIDs() bool { return o.part.dedup.tracker.HoldsIDs() }
+func (o *LocalReplica) HoldsIDs() bool { return o.part.derived.producers.HoldsIDs() }
 
 // Continues reports whether the log has only grown since an earlier LocalReplica.
 func (o *LocalReplica) Continues(earlier *LocalReplica) bool {

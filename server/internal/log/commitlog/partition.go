@@ -12,33 +12,27 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
-	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // Partition accepts publishes and serves readers. It connects its parts, and runs the writer. Its methods are safe for
 // concurrent use.
 type Partition struct {
-	Name  storage.Partition
-	cfg   config
-	route router
+	Name storage.Partition
+	*core
 
 	// The stages of a record, in their order.
-	queue     writeQueue
-	dedup     Deduplicator
-	limiter   limiter
-	txns      transactions
-	inFlight  inFlight
-	watermark watermark
-	watchers  watchers
+	queue    writeQueue
+	dedup    Deduplicator
+	limiter  limiter
+	txns     transactions
+	inFlight inFlight
 
 	writer  sync.WaitGroup
-	writeMu writeLock
 	written struct{ records, bytes atomic.Int64 }
 
 	// The state of this broker's replica beside its log.
-	removals Removals
+	derived  *derivedState
 	cleaning cleaning
-	disk     diskWatch
 	tiering  tiering
 }
 
@@ -50,31 +44,21 @@ func Open(name storage.Partition, l Log, o Options) *Partition {
 }
 
 func newPartition(name storage.Partition, r route, o Options) *Partition {
-	p := &Partition{Name: name, cfg: config{Options: o, name: name, address: fmt.Sprintf("%s/%d", name.Topic, name.ID)}}
+	p := &Partition{Name: name}
+	p.core = newCore(name, r, o, p.queue.closedBy)
 	cfg := &p.cfg
-	cfg.current.Store(&o.Set)
-	ctx, cancel := context.WithCancel(context.Background())
-
-	r.changed = make(chan struct{})
-	p.route = router{cfg: cfg, closedBy: p.queue.closedBy}
-	p.route.current.Store(&r)
-	p.watermark.next.Store(int64(r.opened))
-	p.watchers = watchers{route: &p.route, closed: ctx.Done()}
-	p.writeMu = writeLock{route: &p.route, held: make(chan struct{}, 1)}
-	p.disk.route = &p.route
 	p.cleaning = cleaning{cfg: cfg, disk: &p.disk}
-	p.removals = Removals{cfg: cfg, disk: &p.disk, stored: removal.Store{FS: o.Removals.FS, Path: o.Removals.File(name)}}
 	p.queue = writeQueue{cfg: cfg, route: &p.route, work: sync.NewCond(&p.queue.mu)}
 	p.inFlight = inFlight{cfg: cfg, route: &p.route, watermark: &p.watermark, queue: &p.queue, changed: sync.NewCond(&p.inFlight.mu)}
+	p.derived = newDerivedState(p.core, p.inFlight.ownCommitted, p.deletedBelow, p.transactionsRebuilt)
 	p.initTransactions()
 	p.dedup = Deduplicator{
-		cfg: cfg, route: &p.route, watermark: &p.watermark, inFlight: &p.inFlight, closedBy: p.queue.closedBy, wholeLog: p.Log,
-		tracker: newTracker(cfg, &p.disk, p.txns.tracker), txns: p.txns.tracker,
+		core: p.core, inFlight: &p.inFlight, wholeLog: p.Log, derived: p.derived,
 	}
 	p.limiter = limiter{
 		cfg: cfg, route: &p.route, writeMu: &p.writeMu, watermark: &p.watermark, watchers: &p.watchers, disk: &p.disk,
 		txns: &p.txns, removals: &p.removals, queue: &p.queue, canCommit: p.inFlight.canCommit,
-		due: make(chan struct{}, 1), ctx: ctx, cancel: cancel,
+		due: make(chan struct{}, 1), ctx: p.ctx, cancel: p.cancel,
 	}
 	p.Alter(o.Set)
 	return p
@@ -199,7 +183,7 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 		late := time.AfterFunc(remoteCloseTime, func() { _ = remote.Close(context.Background()) }) // it returns no error
 		defer late.Stop()
 	}
-	p.dedup.tracker.Stop()
+	p.derived.interrupt()
 	if discard {
 		p.limiter.cancel()
 	}
@@ -210,11 +194,7 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	p.writer.Wait()
 	p.limiter.stop()
 	p.tiering.tasks.Close()
-	p.txns.tracker.Stop()
-	p.writeMu.Lock()
-	p.dedup.tracker.Save()
-	p.txns.tracker.Save()
-	p.writeMu.Unlock()
+	p.derived.close()
 	p.watchers.wake()
 }
 
@@ -239,5 +219,5 @@ func (p *Partition) Down() *errcode.Error {
 
 // NeedsTick reports whether Tick has something to do.
 func (p *Partition) NeedsTick() bool {
-	return p.Log().Aged() || p.dedup.tracker.IsDue() || p.txns.tracker.IsDue() || p.limiter.currentInventory().wasClockSet()
+	return p.Log().Aged() || p.derived.isDue() || p.limiter.currentInventory().wasClockSet()
 }

@@ -87,8 +87,7 @@ type Attachment struct {
 func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) {
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
-	p.dedup.tracker.Drop() // recovery may have changed the log
-	p.txns.reset(a.Log)
+	p.derived.reset(a.Log) // recovery may have changed the log
 	starts, err := a.Log.Epochs(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the leader epochs: %w", err)
@@ -310,8 +309,7 @@ func (r *Replica) append(ctx context.Context, g logio.WriteGroup, from dedup.Ori
 	}
 	r.part.txns.beforeAppend(&g)
 	err := r.log.Append(ctx, g)
-	r.part.txns.afterAppend(r.log, &g, err)
-	r.part.dedup.track(r.log, g, from, err)
+	r.part.derived.afterAppend(r.log, &g, from, err)
 	return err
 }
 
@@ -366,8 +364,7 @@ func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
 	} else {
 		err = r.files.CutBack(ctx, next)
 	}
-	r.part.dedup.reset()
-	r.part.txns.reset(r.log)
+	r.part.derived.reset(r.log)
 	if end := r.log.End(); err == nil && end != next {
 		err = fmt.Errorf("the log was cut at %d, because %d is inside a batch", end, next)
 	}

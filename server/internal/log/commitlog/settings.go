@@ -12,10 +12,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
-	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/log/schedule"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
@@ -25,9 +24,9 @@ type Options struct {
 	PublishTimeout time.Duration // how long a publish waits for room or for a plugin
 	Durable        string        // word in acknowledgements of synced records: "disk", or one that the store defines
 	Set            Settings
-	Snapshots      dedup.Dir     // of producers and message ids
-	Progress       ProgressStore // of cleaning; nil: it is kept only in memory
-	Removals       removal.Dir
+	Snapshots      datadir.PartitionDir // of producers, message ids and transactions
+	Progress       ProgressStore        // of cleaning; nil: it is kept only in memory
+	Removals       datadir.PartitionDir
 	KeepLimits     func() bool     // reports that Settings.Limits may be old ones; nil: they never are
 	Budget         *budget.Budget  // of the broker; may be nil
 	Bucket         *tier.Bucket    // only tiered topics need it
@@ -48,10 +47,10 @@ type config struct {
 
 func (c *config) settings() *Settings { return c.current.Load() }
 
-// snapshotDir returns the zero Dir for a log that ends with the process.
-func (c *config) snapshotDir() dedup.Dir {
+// snapshotDir returns the zero value for a log that ends with the process.
+func (c *config) snapshotDir() datadir.PartitionDir {
 	if c.Durable != durableDisk {
-		return dedup.Dir{}
+		return datadir.PartitionDir{}
 	}
 	return c.Snapshots
 }

@@ -68,33 +68,19 @@ func (p *Partition) OpenedBound() record.Offset {
 }
 
 func (p *Partition) initTransactions() {
-	o := txnstate.Options{
-		Name: p.Name, Dir: p.cfg.snapshotDir(), Logger: p.cfg.Logger, IsUnused: !p.cfg.Set.Transactions,
-		Writer: &p.writeMu, Watch: p.disk.write, Rebuilt: p.transactionsRebuilt, Deleted: p.deletedBelow,
-		Evicted: func() ([]byte, error) { return p.dedup.tracker.EvictedMarkers() },
-		Committed: func() record.Offset {
-			_, committed := p.ownLog(new(LocalReplica))
-			return committed
-		},
-	}
 	p.txns = transactions{
 		cfg: &p.cfg, route: &p.route, watermark: &p.watermark, watchers: &p.watchers, shown: &p.removals.shown,
-		tracker: txnstate.New(o), shownEnd: p.limiter.shownEndLocked,
+		tracker: p.derived.txns, shownEnd: p.limiter.shownEndLocked,
 	}
-	p.txns.isKnown.Store(o.IsUnused)
+	p.txns.isKnown.Store(!p.cfg.Set.Transactions)
 	p.txns.reportedOpened.Store(math.MaxInt64)
-	if !p.IsRemote() {
-		p.txns.reset(p.LocalLog())
-	}
 }
 
 // transactionsRebuilt shows a new state to readers, or has the damage mended that prevents it.
 func (p *Partition) transactionsRebuilt(err error) {
 	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
-		var own LocalReplica
-		p.ownLog(&own)
-		if own.replica != nil {
-			own.replica.driver.Damaged(damage)
+		if _, r, _ := p.inFlight.ownLog(); r != nil {
+			r.driver.Damaged(damage)
 		}
 	}
 	p.txns.show()
@@ -126,9 +112,6 @@ func (tx *transactions) use() {
 	tx.tracker.Start()
 }
 
-// reset rebuilds the state, because l may have other records now.
-func (tx *transactions) reset(l Log) { tx.tracker.Reset(scanner{l}) }
-
 // beforeAppend notices transactions at a replica that lacks the topic's flag so far. Those of Kafka's producers in an
 // adopted log are all decided, and may be in a cluster with earlier versions.
 func (tx *transactions) beforeAppend(g *logio.WriteGroup) {
@@ -140,17 +123,6 @@ func (tx *transactions) beforeAppend(g *logio.WriteGroup) {
 		if sequence.IsGranted(b.ProducerID()) {
 			tx.use()
 		}
-	}
-}
-
-// afterAppend passes the result of an append to the tracker. The caller holds writeMu.
-func (tx *transactions) afterAppend(l Log, g *logio.WriteGroup, err error) {
-	switch {
-	case !tx.inUse():
-	case err == nil:
-		tx.tracker.Appended(g)
-	case errors.Is(err, logio.ErrUnknown):
-		tx.reset(l)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 	"github.com/trunkline-mq/trunkline/server/internal/taskset"
@@ -304,3 +305,12 @@ func (c UncleanClaim) Store(ctx context.Context, l ReplicaLog) (end record.Offse
 	}
 	return end, continues, err
 }
+
+// KeepProducers calls trim, which deletes the records of this broker's replica below an offset. In a tiered partition, it
+// first saves the last batches and markers of their producers.
+func (p *Partition) KeepProducers(ctx context.Context, l Log, to record.Offset, trim func() error) error {
+	return p.derived.evict(ctx, l, to, trim)
+}
+
+// Evicted returns the producers of evicted records, which a leader passes to a replica that has never had the records.
+func (p *Partition) Evicted() *derived.Evicted { return &p.derived.evicted }

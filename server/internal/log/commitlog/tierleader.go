@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
@@ -100,10 +101,9 @@ func (p *Partition) restartLocked(ctx context.Context, files ReplicaLog, end, st
 	if now := files.End(); now != end {
 		return fmt.Errorf("the log ends at %d now, and not at %d", now, end)
 	}
-	_ = p.dedup.tracker.ImportEvicted(nil) // they may describe other records; nil is always valid
+	p.derived.evicted.Store(derived.Summary{}) // the old summary may describe other records
 	err := files.Restart(ctx, start)
-	p.dedup.reset()
-	p.txns.reset(files)
+	p.derived.reset(files)
 	if err != nil {
 		return err
 	}

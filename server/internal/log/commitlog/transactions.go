@@ -120,7 +120,7 @@ func (p *Partition) DescribeProducers(ctx context.Context) ([]Producer, *errcode
 	if r.role != roleLeading {
 		return nil, notLeader(p.Address())
 	}
-	err := errors.Join(p.txns.awaitState(ctx), p.dedup.tracker.Await(scanner{r.log}, ctx.Done())) // first, so that the writer does not wait
+	err := errors.Join(p.txns.awaitState(ctx), p.derived.producers.Await(scanner{r.log}, ctx.Done())) // first, so that the writer does not wait
 	if err == nil {
 		err = p.writeMu.lockAsLeader(ctx)
 	}
@@ -128,7 +128,7 @@ func (p *Partition) DescribeProducers(ctx context.Context) ([]Producer, *errcode
 		return nil, unavailable(p.Address(), err, "try again")
 	}
 	defer p.writeMu.Unlock()
-	state, err := p.dedup.tracker.Current(scanner{r.log})
+	state, err := p.derived.producers.Current(scanner{r.log})
 	if err != nil {
 		return nil, unavailable(p.Address(), err, "try again")
 	}

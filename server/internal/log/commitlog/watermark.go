@@ -87,8 +87,7 @@ func (p *Partition) Reopened() {
 	p.watermark.mu.Lock()
 	end := p.LocalLog().End()
 	if end < p.HighWatermark() {
-		p.dedup.tracker.Drop()
-		p.txns.reset(p.LocalLog())
+		p.derived.reset(p.LocalLog())
 		p.watermark.fallLocked(end)
 	}
 	p.watermark.mu.Unlock()
@@ -121,7 +120,7 @@ func (w *watermark) fallLocked(end record.Offset) {
 // progress is not known yet.
 func (p *Partition) showRecovered() {
 	if end := p.LocalLog().End(); !p.IsReplicated() && end > p.HighWatermark() {
-		p.txns.reset(p.LocalLog())
+		p.derived.reset(p.LocalLog())
 		p.raiseHighWatermark(p.LocalLog(), end)
 		if p.HasRemovals() {
 			p.limiter.wake()

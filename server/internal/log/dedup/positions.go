@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -14,9 +13,9 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 )
 
 // The position of an import must outlast its batches. So before a trim, the newest deleted batch of each import is noted
@@ -44,9 +43,7 @@ type trimmedMarks struct {
 	reserved atomic.Bool     // the file is known to exist
 }
 
-func (d Dir) positionsFile(p storage.Partition) string {
-	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.positions-1", p.ID))
-}
+func (t *Tracker) positionsFile() string { return t.opt.Path("positions-1") }
 
 func encodeMarks(marks []sequence.Mark) []byte {
 	be := binary.BigEndian
@@ -57,7 +54,7 @@ func encodeMarks(marks []sequence.Mark) []byte {
 		be.PutUint64(b[8:], uint64(m.Producer))
 		be.PutUint64(b[16:], uint64(m.Base))
 		be.PutUint64(b[24:], uint64(m.Position.Milli))
-		be.PutUint32(b, checksum(b))
+		be.PutUint32(b, derived.Checksum(b))
 	}
 	return all
 }
@@ -65,7 +62,7 @@ func encodeMarks(marks []sequence.Mark) []byte {
 // decodeMarks leaves damaged entries out.
 func decodeMarks(b []byte) (marks []sequence.Mark) {
 	for be := binary.BigEndian; len(b) >= markBytes; b = b[markBytes:] {
-		if be.Uint32(b) == checksum(b[:markBytes]) {
+		if be.Uint32(b) == derived.Checksum(b[:markBytes]) {
 			position := sequence.Position{Count: uint64(be.Uint32(b[4:])), Milli: int64(be.Uint64(b[24:]))}
 			marks = append(marks, sequence.Mark{Producer: int64(be.Uint64(b[8:])), Base: record.Offset(be.Uint64(b[16:])), Position: position})
 		}
@@ -87,7 +84,7 @@ func (t *Tracker) loadMarksLocked() error {
 	if t.positions.loaded || t.opt.Dir.Path == "" {
 		return nil
 	}
-	b, err := vfs.ReadFile(t.opt.Dir.FS, t.opt.Dir.positionsFile(t.opt.Name))
+	b, err := vfs.ReadFile(t.opt.Dir.FS, t.positionsFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the positions of imports: %w", err)
 	}
@@ -102,7 +99,7 @@ func (t *Tracker) saveMarksLocked() error {
 	}
 	content := make([]byte, max(len(t.positions.marks), marksMax)*markBytes)
 	copy(content, encodeMarks(t.positions.marks))
-	err := overwrite(t.opt.Dir.FS, t.opt.Dir.positionsFile(t.opt.Name), content)
+	err := overwrite(t.opt.Dir.FS, t.positionsFile(), content)
 	t.positions.unsaved = err != nil
 	if err != nil {
 		return fmt.Errorf("save the positions of imports: %w", err)
@@ -126,7 +123,7 @@ func (t *Tracker) reserveMarks() {
 	}
 	t.positions.mu.Lock()
 	defer t.positions.mu.Unlock()
-	_, err := vfs.ReadFile(t.opt.Dir.FS, t.opt.Dir.positionsFile(t.opt.Name))
+	_, err := vfs.ReadFile(t.opt.Dir.FS, t.positionsFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		err = t.saveMarksLocked()
 	}

@@ -3,7 +3,7 @@
 //
 // The log is the only authority. A snapshot saves reading all of it, and is used only if it matches the log. So
 // snapshots are not synced, and may be deleted at any time. Only the ids and the import positions of trimmed records,
-// and the producers of evicted ones, have files that count.
+// and the producers of evicted ones, have files that count. Package derived has the life cycle of the state.
 package dedup
 
 import (
@@ -13,17 +13,16 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 )
 
 // Log is the log of a replica, including the records above the high watermark.
 type Log interface {
-	End() record.Offset
-	Stats() logio.Stats
+	derived.Log
 	// FirstSince returns an offset at or shortly before the first record whose timestamp is at least ms.
 	FirstSince(ctx context.Context, ms int64) record.Offset
 	// WrittenSince returns an offset below which all records were written before a time.
@@ -39,30 +38,13 @@ type State struct {
 
 	unread  []entry // saved ids from end on
 	end     record.Offset
-	last    BatchID // the newest batch
-	unsaved int64   // bytes of the log since the newest snapshot
-	saved   int64   // size of that snapshot
-	slot    int     // the file for the next snapshot
-	adopted bool    // the Tracker's owner has used the state
+	last    derived.BatchID // the newest batch
+	files   derived.Rotation
+	adopted bool // the Tracker's owner has used the state
 
 	// For trims, which do not run on the owner's goroutine.
 	marks    atomic.Pointer[[]sequence.Mark] // of Producers
 	marksEnd atomic.Int64                    // marks describes the log at least up to this offset
-}
-
-// BatchID identifies a batch, and with it the log up to there: a leader writes each offset once in its epoch.
-type BatchID struct {
-	Next  record.Offset
-	Epoch record.Epoch
-	CRC   uint32
-}
-
-// BatchIDOf returns the id of a batch.
-func BatchIDOf(b record.Batch) BatchID { return BatchID{b.NextOffset(), b.Epoch(), b.CRC()} }
-
-// Matches reports whether b, which contains the offset before Next, is the batch or what the cleaner has left of it.
-func (m BatchID) Matches(b record.Batch) bool {
-	return BatchIDOf(b) == m || b.Epoch() == m.Epoch && b.Count() <= b.LastDelta()
 }
 
 // Origin is the source of batches. It determines the times of their ids.
@@ -81,8 +63,8 @@ var idHeader = []byte(jetstream.IDHeader)
 
 // apply adds the next batch of the log. Numbered and compressed batches come from PRODUCE, which ignores ids.
 func (s *State) apply(b record.Batch, from Origin, now time.Time) {
-	s.end, s.last = b.NextOffset(), BatchIDOf(b)
-	s.unsaved += int64(len(b))
+	s.end, s.last = b.NextOffset(), derived.BatchIDOf(b)
+	s.files.UnsavedBytes += int64(len(b))
 	defer s.marksEnd.Store(int64(s.end))
 	if b.Control() {
 		s.Producers.AddMarker(b, now)
@@ -168,7 +150,8 @@ const tailBytes = 256 << 20
 func withoutSnapshot(ctx context.Context, l Log, window time.Duration) *State {
 	stats := l.Stats()
 	s := &State{end: stats.LogStart}
-	if s.IDs.Window = window; stats.Bytes <= tailBytes {
+	s.IDs.Window = window
+	if stats.Bytes <= tailBytes {
 		return s
 	}
 	s.end += record.Offset(float64(stats.Confirmed-stats.LogStart) * (1 - tailBytes/float64(stats.Bytes)))

@@ -2,26 +2,20 @@ package dedup
 
 import (
 	"context"
-	"errors"
-	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
-	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 )
 
 // Options configure a Tracker.
 type Options struct {
-	Name    storage.Partition
-	Dir     Dir
+	derived.Files
+	Evicted *derived.Evicted     // may be nil
 	Window  func() time.Duration // returns how long ids are remembered; 0: not at all
 	Timeout time.Duration        // longest wait for the state
-	Logger  *slog.Logger
-	// Watch runs a write of a snapshot or of ids, and returns its error. May be nil.
-	Watch func(write func() error) error
 	// Imports returns a map with the producer ids of the topic's imports. May be nil.
 	Imports func() map[int64][]sequence.Position
 	// InTransaction reports whether a producer has an open transaction. May be nil.
@@ -35,40 +29,21 @@ type Options struct {
 // owner: the goroutine that may change the log at that time.
 type Tracker struct {
 	opt       Options
-	state     atomic.Pointer[State] // nil: to be rebuilt; changed with mu held
-	due       atomic.Int64          // when Expire has something to do, in Unix nanoseconds; 0: never
-	noIDs     atomic.Bool           // there is a state, and it has no ids
-	idsFrom   atomic.Int64          // no record below this offset has an id within the window
-	trimMu    chan struct{}         // held while the ids of trimmed records are written or used
-	untracked int64                 // bytes appended without a state; used by the owner
+	state     derived.Keeper[State]
+	due       atomic.Int64  // when Expire has something to do, in Unix nanoseconds; 0: never
+	noIDs     atomic.Bool   // there is a state, and it has no ids
+	idsFrom   atomic.Int64  // no record below this offset has an id within the window
+	trimMu    chan struct{} // held while the ids of trimmed records are written or used
+	untracked int64         // bytes appended without a state; used by the owner
 	positions trimmedMarks
-	evicted   evictedFile
-	rebuilds  sync.WaitGroup
-
-	mu      sync.Mutex
-	rebuild *rebuild // guarded by mu; the newest one since Drop, or nil
-	stopped bool     // guarded by mu
-}
-
-// rebuild is one attempt to rebuild the state.
-type rebuild struct {
-	cancel context.CancelFunc
-	done   chan struct{}
-	err    error // set with Tracker.mu held, before done is closed
 }
 
 // New returns a Tracker without a state.
 func New(o Options) *Tracker {
-	if o.Watch == nil {
-		o.Watch = func(write func() error) error { return write() }
-	}
-	return &Tracker{opt: o, trimMu: make(chan struct{}, 1)}
+	t := &Tracker{opt: o, trimMu: make(chan struct{}, 1)}
+	t.state.Changed = t.stateChanged
+	return t
 }
-
-var (
-	errReading = errors.New("the log is still being read")
-	errStopped = errors.New("the partition is being closed")
-)
 
 // IsReady reports whether there is a state.
 func (t *Tracker) IsReady() bool { return t.state.Load() != nil }
@@ -78,56 +53,11 @@ func (t *Tracker) HoldsIDs() bool { return t.IsReady() && !t.noIDs.Load() }
 
 // Await returns when there is a state. It fails after the timeout, or when stop is closed. The rebuild continues then.
 func (t *Tracker) Await(l Log, stop <-chan struct{}) error {
-	timeout := time.NewTimer(t.opt.Timeout)
-	defer timeout.Stop()
-	for !t.IsReady() {
-		r := t.startRebuild(l, true)
-		if r == nil {
-			return errStopped
-		}
-		select {
-		case <-r.done:
-			if r.err != nil {
-				return r.err
-			}
-		case <-timeout.C:
-			return errReading
-		case <-stop:
-			return errReading
-		}
-	}
-	return nil
+	return t.state.Await(t.builder(l), t.opt.Timeout, stop)
 }
 
-// startRebuild returns the current rebuild, or nil after Stop. It starts one if there is none, or if retry is true and
-// the last one has failed.
-func (t *Tracker) startRebuild(l Log, retry bool) *rebuild {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	switch {
-	case t.stopped:
-		return nil
-	case t.rebuild != nil && (t.rebuild.err == nil || !retry):
-		return t.rebuild
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	r := &rebuild{cancel: cancel, done: make(chan struct{})}
-	t.rebuild = r
-	t.rebuilds.Go(func() {
-		defer close(r.done)
-		defer cancel()
-		s, err := t.read(ctx, l)
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if t.rebuild != r { // the log was cut meanwhile
-			return
-		}
-		if r.err = err; err == nil {
-			t.noteDue(s)
-			t.state.Store(s)
-		}
-	})
-	return r
+func (t *Tracker) builder(l Log) derived.Build[State] {
+	return func(ctx context.Context, report derived.Report[State]) { report(t.read(ctx, l)) }
 }
 
 // read builds a state from the newest snapshot and the log after it.
@@ -188,15 +118,15 @@ func (t *Tracker) isPinned(id int64) bool {
 // Drop discards the state. Call it after the log was cut, or may have been.
 //
 // Removing only the truncated batches was rejected, because they have displaced earlier batches of their producers.
-func (t *Tracker) Drop() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.rebuild != nil {
-		t.rebuild.cancel()
+func (t *Tracker) Drop() { t.state.Drop() }
+
+// stateChanged updates the fields that describe the state to other goroutines. s is nil after Drop.
+func (t *Tracker) stateChanged(s *State) {
+	if s != nil {
+		t.noteDue(s)
+		return
 	}
-	t.rebuild = nil
 	t.positions.reserved.Store(false)
-	t.state.Store(nil)
 	t.noIDs.Store(false)
 	t.idsFrom.Store(0)
 	t.due.Store(0)
@@ -226,7 +156,8 @@ func (t *Tracker) Current(l Log) (*State, error) {
 
 // adopt adds the batches that were appended after the rebuild had read the log.
 func (t *Tracker) adopt(s *State, l Log) error {
-	if s.adopted = true; s.end == l.End() {
+	s.adopted = true
+	if s.end == l.End() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), t.opt.Timeout)
@@ -241,13 +172,9 @@ func (t *Tracker) adopt(s *State, l Log) error {
 	return err
 }
 
-const (
-	// unsavedBytesMax is how much is appended between two snapshots in a large segment. A rebuild reads about as much.
-	unsavedBytesMax = 64 << 20
-	// After a snapshot above smallBytes, the next one waits until the log has grown by growthMin times its size.
-	// Otherwise millions of ids would cost more writes than their records.
-	smallBytes, growthMin = 64 << 10, 8
-)
+// After a snapshot above smallBytes, the next one waits until the log has grown by growthMin times its size.
+// Otherwise millions of ids would cost more writes than their records.
+const smallBytes, growthMin = 64 << 10, 8
 
 // Appended adds the batches that were just appended to l. rolled is true if they begin a new segment.
 func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
@@ -256,8 +183,8 @@ func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
 	switch {
 	case s == nil: // a follower needs the state to take over quickly, and every replica needs it for snapshots
 		t.untracked += int64(len(batches))
-		if due := t.opt.Dir.Path != "" && (rolled || t.untracked >= unsavedBytesMax); due || from != Written {
-			t.startRebuild(l, due)
+		if due := t.opt.Dir.Path != "" && (rolled || t.untracked >= derived.UnsavedBytesMax); due || from != Written {
+			t.state.Start(t.builder(l), due)
 			t.untracked = 0
 		}
 		return
@@ -271,14 +198,13 @@ func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
 		return
 	}
 	t.noteDue(s)
-	if (rolled || s.unsaved >= unsavedBytesMax) && (s.saved <= smallBytes || s.unsaved >= growthMin*s.saved) {
+	if (rolled || s.files.UnsavedBytes >= derived.UnsavedBytesMax) && (s.files.SavedBytes <= smallBytes || s.files.UnsavedBytes >= growthMin*s.files.SavedBytes) {
 		t.save(s)
 	}
 }
 
 // Save writes a snapshot if the log has grown since the last one.
 func (t *Tracker) Save() {
-	t.SaveEvicted()
 	if s := t.state.Load(); s != nil {
 		t.save(s)
 	}
@@ -320,11 +246,4 @@ func (t *Tracker) noteDue(s *State) {
 }
 
 // Stop ends all rebuilds and waits for them. An existing state remains usable.
-func (t *Tracker) Stop() {
-	t.mu.Lock()
-	if t.stopped = true; t.rebuild != nil {
-		t.rebuild.cancel()
-	}
-	t.mu.Unlock()
-	t.rebuilds.Wait()
-}
+func (t *Tracker) Stop() { t.state.Stop() }

@@ -17,6 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 )
 
 // replica is a log in memory with its tracker. Each batch has one record. Those at even offsets are numbered, and the
@@ -35,8 +37,11 @@ type replica struct {
 
 func newReplica(t *testing.T) *replica {
 	r := &replica{t: t, Tracker: New(Options{
-		Name: storage.Partition{TopicID: fmt.Sprintf("%032d", 1)}, Dir: Dir{FS: vfs.OS(), Path: t.TempDir()}, Window: func() time.Duration { return time.Minute },
-		Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler),
+		Files: derived.Files{
+			Name: storage.Partition{TopicID: fmt.Sprintf("%032d", 1)}, Dir: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, Logger: slog.New(slog.DiscardHandler),
+		},
+		Window:  func() time.Duration { return time.Minute },
+		Timeout: time.Minute,
 	})}
 	t.Cleanup(r.Stop)
 	r.current()
@@ -109,7 +114,7 @@ func (r *replica) check() {
 }
 
 func (r *replica) editNewest(edit func([]byte) []byte) {
-	file := r.opt.Dir.file(r.opt.Name, 0)
+	file := r.opt.Path("0")
 	b, err := os.ReadFile(file)
 	if err = errors.Join(err, os.WriteFile(file, edit(b), 0o644)); err != nil {
 		r.t.Fatal(err)
@@ -137,12 +142,12 @@ func TestRebuildBeginsAtNewestMatchingSnapshot(t *testing.T) {
 		{"flipped bit", func(r *replica) { r.editNewest(func(b []byte) []byte { b[50] ^= 1; return b }) }, 104},
 		{"empty file", func(r *replica) { r.editNewest(func([]byte) []byte { return nil }) }, 104},
 		{"other version", func(r *replica) {
-			r.editNewest(func(b []byte) []byte { b[7]++; binary.BigEndian.PutUint32(b, checksum(b)); return b })
+			r.editNewest(func(b []byte) []byte { b[7]++; binary.BigEndian.PutUint32(b, derived.Checksum(b)); return b })
 		}, 104},
 		{"topic created again", func(r *replica) { r.opt.Name.TopicID = "b" }, 304},
 		{"other topics removed", func(r *replica) { _ = r.opt.Dir.Retain(map[string]bool{r.opt.Name.TopicID: true}) }, 4},
 		{"removed", func(r *replica) { _ = r.opt.Dir.Retain(nil) }, 304},
-		{"directory cannot be written", func(r *replica) { r.opt.Dir.Path = r.opt.Dir.file(r.opt.Name, 0); r.grow(400) }, 400},
+		{"directory cannot be written", func(r *replica) { r.opt.Dir.Path = r.opt.Path("0"); r.grow(400) }, 400},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			r := newReplica(t)
@@ -150,7 +155,7 @@ func TestRebuildBeginsAtNewestMatchingSnapshot(t *testing.T) {
 			r.check()
 			row.change(r)
 			r.Drop()
-			if r.check(); r.read < row.read || r.read > row.read+Slots {
+			if r.check(); r.read < row.read || r.read > row.read+derived.Slots {
 				t.Errorf("%d batches were read, want %d", r.read, row.read)
 			}
 		})
@@ -196,7 +201,7 @@ func TestRebuildFollowsChangesOfTheLog(t *testing.T) {
 				r.grow(20)
 				r.Drop()
 				r.gate, r.opt.Timeout = make(chan struct{}), time.Second
-				if err := r.Await(r, nil); !errors.Is(err, errReading) {
+				if err := r.Await(r, nil); !errors.Is(err, derived.ErrReading) {
 					t.Errorf("got %v", err)
 				}
 				synctest.Wait()

@@ -8,13 +8,11 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -53,11 +51,7 @@ func (e entry) timeAtMost(now time.Time) time.Time {
 	return time.UnixMilli(min(max(e.ms, 0), now.UnixMilli()))
 }
 
-func (d Dir) trimmedFile(p storage.Partition) string {
-	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.trimmed-1", p.ID))
-}
-
-func (t *Tracker) trimmedFile() string { return t.opt.Dir.trimmedFile(t.opt.Name) }
+func (t *Tracker) trimmedFile() string { return t.opt.Path("trimmed-1") }
 
 func (t *Tracker) lockTrimmed(ctx context.Context) error {
 	select {

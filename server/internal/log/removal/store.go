@@ -7,37 +7,16 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
-// Dir is the directory with the stores of a broker. With the zero Dir, nothing is saved.
-type Dir struct {
-	FS   vfs.FS
-	Path string
-}
-
-// File returns the file of a partition. Its suffix is the version of the format.
-func (d Dir) File(p storage.Partition) string {
-	if d.Path == "" {
-		return ""
-	}
-	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.removed-1", p.ID))
-}
-
-// Remove deletes the files of a deleted topic.
-func (d Dir) Remove(topicID string) error {
-	if d.Path == "" || topicID == "" {
-		return nil
-	}
-	return d.FS.RemoveAll(filepath.Join(d.Path, topicID))
-}
+// FileSuffix names the file of a Store in a datadir.PartitionDir. Its number is the version of the format.
+const FileSuffix = "removed-1"
 
 // The file is a sequence of frames. Integers are big-endian, and checksums are CRC-32C:
 //

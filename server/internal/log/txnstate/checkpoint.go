@@ -4,13 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io/fs"
 	"math"
 
-	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 )
 
 // A checkpoint has this format. Integers are big-endian. crc is the CRC-32C of everything after it.
@@ -21,7 +18,7 @@ import (
 //	+-----+-------------+------------------+---------------+--------------------------------------+
 //
 // A checkpoint of another version is ignored, so the migration is a rebuild from the log.
-var header = dedup.Header{Version: 1, Bytes: 12}
+var header = derived.Header{Version: 1, Bytes: 12}
 
 func (s *state) encode() []byte {
 	text, _ := json.Marshal(s) // numbers and present times: this cannot fail
@@ -41,32 +38,22 @@ func decode(b []byte) (*state, error) {
 	return s, err
 }
 
-// checkpoints describes the two files of a replica, which are written in turn as those of dedup.Dir are.
-type checkpoints struct {
-	slot    int   // the file for the next checkpoint
-	saved   int64 // size of the newest one; 0: there is none
-	unsaved int64 // bytes of the log after it
+// checkpoints are the files <topic id>/<partition>.transactions.0 and .1.
+var checkpoints = derived.Checkpoints[state]{Title: "checkpoint of transactions", Prefix: "transactions.", Decode: decode}
+
+// A checkpoint is due after derived.UnsavedBytesMax, if the log has also grown by growthMin times the size of the last one.
+const growthMin = 16
+
+func (t *Tracker) isCheckpointDue() bool {
+	return t.files.UnsavedBytes >= max(derived.UnsavedBytesMax, growthMin*t.files.SavedBytes)
 }
-
-// A checkpoint is due after unsavedBytesMax, if the log has also grown by growthMin times the size of the last one.
-const unsavedBytesMax, growthMin = 64 << 20, 16
-
-func (c *checkpoints) isDue() bool { return c.unsaved >= max(unsavedBytesMax, growthMin*c.saved) }
 
 // Save writes a checkpoint if the log has grown since the last one. The caller holds Options.Writer.
 func (t *Tracker) Save() {
-	var b []byte
-	if t.opt.Dir.Path == "" || t.files.unsaved == 0 || t.inspect(func(s *state) { b = s.encode() }) != nil {
-		return
-	}
-	file := t.opt.Dir.TransactionsFile(t.opt.Name, t.files.slot)
-	t.files.unsaved = 0
-	t.files.saved = int64(len(b))
-	if err := t.opt.Watch(func() error { return t.opt.Dir.WriteUnsynced(file, b) }); err != nil {
-		t.opt.Logger.Warn("checkpoint of transactions was not saved; will retry", "partition", t.opt.Name.Address(), "err", err)
-		return
-	}
-	t.files.slot = (t.files.slot + 1) % dedup.Slots
+	checkpoints.Save(&t.opt.Files, &t.files, func() (b []byte) {
+		_ = t.inspect(func(s *state) { b = s.encode() }) // without a state, nothing is saved
+		return b
+	})
 }
 
 // ForgetAborted drops the aborted transactions below an offset, and durably replaces both checkpoints. So no later
@@ -77,33 +64,23 @@ func (t *Tracker) ForgetAborted(below record.Offset) error {
 		s.forgetAborted(below)
 		b = s.encode()
 	})
-	for slot := 0; slot < dedup.Slots && err == nil && t.opt.Dir.Path != ""; slot++ {
-		err = t.opt.Watch(func() error {
-			return datadir.WritePartitionFile(t.opt.Dir.FS, t.opt.Dir.TransactionsFile(t.opt.Name, slot), b)
-		})
+	if err != nil {
+		return err
 	}
-	return err
+	return checkpoints.ReplaceAll(&t.opt.Files, b)
 }
 
 // restore returns the newest checkpoint that matches the log, or an empty state that ends where reading must begin.
 func (t *Tracker) restore(ctx context.Context, l Log) (newest draft) {
-	for slot := 0; slot < dedup.Slots && t.opt.Dir.Path != ""; slot++ {
-		file := t.opt.Dir.TransactionsFile(t.opt.Name, slot)
-		b, err := vfs.ReadFile(t.opt.Dir.FS, file)
-		var s *state
-		if err == nil {
-			s, err = decode(b)
-		}
+	newest.state, newest.files, _ = checkpoints.Restore(&t.opt.Files, func(s, best *state) (derived.Verdict, error) {
 		switch {
-		case errors.Is(err, fs.ErrNotExist):
-		case err != nil:
-			t.opt.Logger.Warn("checkpoint of transactions is unusable; reading the log instead", "file", file, "err", err)
 		case s.End > l.End() && l.Stats().Down == nil: // it could match later, although the new batches are cleaned differently
-			_ = t.opt.Dir.FS.Remove(file) // otherwise one of the next two checkpoints replaces it
-		case (newest.state == nil || s.End > newest.End) && s.matches(ctx, l):
-			newest = draft{s, checkpoints{slot: (slot + 1) % dedup.Slots, saved: int64(len(b))}}
+			return derived.Delete, nil
+		case (best == nil || s.End > best.End) && s.matches(ctx, l):
+			return derived.Use, nil
 		}
-	}
+		return derived.Skip, nil
+	})
 	if newest.state == nil {
 		end := l.End()                                      // first, because Expect precedes the append
 		from := min(end, record.Offset(t.floor.Load())) - 1 // a checkpoint needs the id of its last batch
@@ -114,8 +91,49 @@ func (t *Tracker) restore(ctx context.Context, l Log) (newest draft) {
 
 // matches reports whether the log has the last batch of the state, and no records that the state has forgotten.
 func (s *state) matches(ctx context.Context, l Log) (found bool) {
-	if start := l.Stats().LogStart; s.Start <= start && start < s.End && s.End <= l.End() {
-		_ = l.ScanAll(ctx, s.End-1, s.End, func(b record.Batch) { found = s.Last.Matches(b) }) // the rebuild meets the error again
+	if s.Start <= l.Stats().LogStart {
+		found, _ = s.Last.Precedes(ctx, s.End, l, l.ScanAll) // the rebuild meets the error again
 	}
 	return found
+}
+
+// endedBelow returns the last markers below an offset. It leaves out a producer with two later markers, of which the
+// first is committed.
+func endedBelow(all map[int64]ending, end record.Offset) map[int64]ending {
+	older := make(map[int64]ending)
+	for id, e := range all {
+		switch {
+		case e.Offset < end:
+			older[id] = e
+		case e.Prior.Offset < end && e.Prior != (priorEnding{}):
+			older[id] = ending{Serial: e.Prior.Serial, Epoch: e.Prior.Epoch, Offset: e.Prior.Offset, Milli: e.Milli}
+		}
+	}
+	return older
+}
+
+// LastMarkers encodes the last marker of each producer below an offset. They must outlast an eviction, so that late
+// batches and markers have no effect.
+func (t *Tracker) LastMarkers(end record.Offset) ([]byte, error) {
+	var older map[int64]ending
+	err := t.inspect(func(s *state) { older = endedBelow(s.Ended, end) })
+	if len(older) == 0 {
+		return nil, err
+	}
+	return json.Marshal(older)
+}
+
+// addEvicted gives a state without markers those that precede the local log.
+func (t *Tracker) addEvicted(s *state) error {
+	if len(s.Ended) > 0 {
+		return nil
+	}
+	summary, err := t.opt.Evicted.Load()
+	if len(summary.Markers) == 0 {
+		return err
+	}
+	var saved map[int64]ending
+	err = json.Unmarshal(summary.Markers, &saved)
+	s.Ended = endedBelow(saved, s.End)
+	return err
 }

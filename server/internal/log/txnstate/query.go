@@ -13,11 +13,7 @@ import (
 // The methods of this file return ErrRebuilding or a zero value while there is no state.
 
 // Failure returns why the last attempt to rebuild the state has failed, or nil.
-func (t *Tracker) Failure() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.failure
-}
+func (t *Tracker) Failure() error { return t.state.Failure() }
 
 // Commit notes a high watermark of the replica. It returns the stable offset, and the offsets that readers leave out.
 func (t *Tracker) Commit(highWatermark record.Offset) (stable record.Offset, hidden *removal.Feed, err error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 )
 
 var rebuildPauses = backoff.Backoff{Min: 10 * time.Millisecond, Max: 2 * time.Second}
@@ -19,21 +20,24 @@ const lastScanTime = 10 * time.Second
 // draft is a state that is being rebuilt.
 type draft struct {
 	*state
-	files checkpoints
+	files derived.Rotation
 }
 
 // rebuild tries to build the state until that succeeds or ctx ends.
-func (t *Tracker) rebuild(ctx context.Context, l Log) {
+func (t *Tracker) rebuild(ctx context.Context, l Log, report derived.Report[state]) {
 	var d draft
 	for failures := 1; ; failures++ {
-		err := t.build(ctx, l, &d)
+		err := t.build(ctx, l, &d, report)
 		if _, isDamage := errors.AsType[*logio.CorruptError](err); isDamage { // the next attempt continues there
 			err = fmt.Errorf("%w, so the outcomes of transactions are unknown; unless another replica repairs it, run trunkline log repair", err)
 		} else {
 			d = draft{}
 		}
-		if err != nil {
-			t.noteFailure(ctx, err)
+		if err != nil && ctx.Err() == nil {
+			isCurrent := report(nil, err)
+			if isCurrent && failures == 1 {
+				t.opt.Logger.Warn("transactions of a replica cannot be read; will retry", "partition", t.opt.Name.Address(), "err", err)
+			}
 		}
 		if ctx.Err() == nil {
 			t.opt.Rebuilt(err)
@@ -44,20 +48,8 @@ func (t *Tracker) rebuild(ctx context.Context, l Log) {
 	}
 }
 
-func (t *Tracker) noteFailure(ctx context.Context, err error) {
-	t.mu.Lock()
-	isFirst := ctx.Err() == nil && t.failure == nil
-	if ctx.Err() == nil {
-		t.failure = err
-	}
-	t.mu.Unlock()
-	if isFirst {
-		t.opt.Logger.Warn("transactions of a replica cannot be read; will retry", "partition", t.opt.Name.Address(), "err", err)
-	}
-}
-
 // build completes a draft, and makes it the state.
-func (t *Tracker) build(ctx context.Context, l Log, d *draft) error {
+func (t *Tracker) build(ctx context.Context, l Log, d *draft, report derived.Report[state]) error {
 	if d.state == nil {
 		*d = t.restore(ctx, l)
 		if err := t.addEvicted(d.state); err != nil {
@@ -76,22 +68,16 @@ func (t *Tracker) build(ctx context.Context, l Log, d *draft) error {
 	if err := t.catchUp(short, l, d); err != nil {
 		return err
 	}
-	t.mu.Lock()
-	err := ctx.Err()
-	if err == nil {
-		t.state = d.state
-		t.failure = nil
-	}
-	t.mu.Unlock()
-	if err != nil {
-		return err
+	isCurrent := ctx.Err() == nil && report(d.state, nil)
+	if !isCurrent {
+		return context.Canceled
 	}
 	if n := len(d.Unmarked); n > 0 {
 		t.opt.Logger.Error("records count as aborted, because the markers of their transactions may be lost", "partition", t.opt.Name.Address(),
 			"from", int64(d.Unmarked[0].From), "to", int64(d.Unmarked[n-1].To), "ranges", n)
 	}
 	t.files = d.files
-	if t.files.saved == 0 || t.files.isDue() {
+	if t.files.SavedBytes == 0 || t.isCheckpointDue() {
 		t.Save()
 	}
 	return nil
@@ -113,7 +99,7 @@ func (t *Tracker) catchUp(ctx context.Context, l Log, d *draft) error {
 	err := l.ScanAll(ctx, d.End, end, func(b record.Batch) {
 		d.apply(b, now)
 		d.commit(committed)
-		d.files.unsaved += int64(len(b))
+		d.files.UnsavedBytes += int64(len(b))
 	})
 	if err == nil {
 		d.End = max(d.End, end)

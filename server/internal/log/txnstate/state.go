@@ -2,7 +2,8 @@
 // producer's last marker.
 //
 // The log is the only authority. A checkpoint saves reading all of it, and is used only if it matches the log. Unlike
-// package dedup, this one never skips a part of the log, because that could show aborted records.
+// package dedup, this one never skips a part of the log, because that could show aborted records. Package derived
+// has the life cycle of the state.
 //
 // # Lost markers
 //
@@ -19,7 +20,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
@@ -78,7 +79,7 @@ type state struct {
 	Start, End record.Offset
 	Deleted    record.Offset // the start of the whole log; below Start only in a tiered one
 	Forgotten  record.Offset // the hidden offsets between Deleted and this one are unknown
-	Last       dedup.BatchID
+	Last       derived.BatchID
 	Open       map[int64]*transaction // by producer id
 	Ended      map[int64]ending
 	Pending    []change       // ascending by End
@@ -103,7 +104,7 @@ func newState(from record.Offset) *state {
 func (s *state) apply(b record.Batch, now time.Time) {
 	offsets := removal.Range{From: b.BaseOffset(), To: b.NextOffset()}
 	s.End = offsets.To
-	s.Last = dedup.BatchIDOf(b)
+	s.Last = derived.BatchIDOf(b)
 	switch {
 	case b.Count() == 0: // it opens no transaction, because the cleaner may have purged the marker
 		if b.IsEmptied() {

@@ -3,32 +3,27 @@ package txnstate
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
-	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // Log is the log of a replica, including the records above the high watermark.
 type Log interface {
-	End() record.Offset
-	Stats() logio.Stats
+	derived.Log
 	// ScanAll calls visit for the batches with records in [from, end). It fails at damaged and deleted ones.
 	ScanAll(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error
 }
 
 // Options configure a Tracker.
 type Options struct {
-	Name   storage.Partition
-	Dir    dedup.Dir
-	Logger *slog.Logger
+	derived.Files
 	// IsUnused is set if the log has no transaction so far. Then a rebuild reads none of its present records.
 	IsUnused bool
 	// Writer is held during each change of the log.
@@ -37,10 +32,8 @@ type Options struct {
 	Committed func() record.Offset
 	// Deleted returns the start of the whole log or a lower offset, for this start of the local one. nil: they are the same.
 	Deleted func(start record.Offset) record.Offset
-	// Evicted returns the saved result of LastMarkers, or nil. May be nil.
-	Evicted func() ([]byte, error)
-	// Watch runs the write of a checkpoint, and returns its error.
-	Watch func(write func() error) error
+	// Evicted has the saved result of LastMarkers. It may be nil.
+	Evicted *derived.Evicted
 	// Rebuilt is called without locks after each attempt to rebuild the state.
 	Rebuilt func(err error)
 }
@@ -48,29 +41,18 @@ type Options struct {
 // Tracker keeps the state of one replica up to date. From Start on, it rebuilds a missing state in the background. It is
 // safe for concurrent use.
 type Tracker struct {
-	opt      Options
-	floor    atomic.Int64 // no transaction begins below this offset
-	rebuilds sync.WaitGroup
-	files    checkpoints // guarded by opt.Writer
-	warned   time.Time   // of OpenMax; guarded by opt.Writer
+	opt    Options
+	floor  atomic.Int64     // no transaction begins below this offset
+	files  derived.Rotation // guarded by opt.Writer
+	warned time.Time        // of OpenMax; guarded by opt.Writer
 
-	mu       sync.Mutex // only the lock of a removal.Set is taken under it
-	phase    phase
-	log      Log    // nil: this broker has no replica
-	state    *state // nil: it is being rebuilt
-	failure  error  // of the last attempt to rebuild it
-	cancel   context.CancelFunc
-	expireAt time.Time
-	revealed removal.Range // see Reveal
+	mu        sync.Mutex // only the locks of the Keeper and of a removal.Set are taken under it
+	isStarted bool
+	log       Log                   // nil: this broker has no replica
+	state     derived.Keeper[state] // mu guards the fields of its state
+	expireAt  time.Time
+	revealed  removal.Range // see Reveal
 }
-
-type phase uint8
-
-const (
-	phaseIdle phase = iota
-	phaseStarted
-	phaseStopped
-)
 
 // ErrRebuilding means that the state is not known yet.
 var ErrRebuilding = errors.New("the transactions in its log are still being read")
@@ -80,7 +62,7 @@ func New(o Options) *Tracker {
 	if o.Deleted == nil {
 		o.Deleted = func(start record.Offset) record.Offset { return start }
 	}
-	t := &Tracker{opt: o, cancel: func() {}}
+	t := &Tracker{opt: o}
 	if o.IsUnused {
 		t.floor.Store(math.MaxInt64)
 	}
@@ -91,20 +73,14 @@ func New(o Options) *Tracker {
 func (t *Tracker) Start() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.phase == phaseIdle {
-		t.phase = phaseStarted
+	if !t.isStarted {
+		t.isStarted = true
 		t.resetLocked()
 	}
 }
 
 // Stop ends a rebuild and waits for it. An existing state remains usable.
-func (t *Tracker) Stop() {
-	t.mu.Lock()
-	t.phase = phaseStopped
-	t.cancel()
-	t.mu.Unlock()
-	t.rebuilds.Wait()
-}
+func (t *Tracker) Stop() { t.state.Stop() }
 
 // Reset discards the state, because the replica has another log, or none, or because its log may have been cut.
 func (t *Tracker) Reset(l Log) {
@@ -115,13 +91,9 @@ func (t *Tracker) Reset(l Log) {
 }
 
 func (t *Tracker) resetLocked() {
-	t.cancel()
-	t.state = nil
-	t.failure = nil
-	if l := t.log; l != nil && t.phase == phaseStarted {
-		var ctx context.Context
-		ctx, t.cancel = context.WithCancel(context.Background())
-		t.rebuilds.Go(func() { t.rebuild(ctx, l) })
+	t.state.Drop()
+	if l := t.log; l != nil && t.isStarted {
+		t.state.Start(func(ctx context.Context, report derived.Report[state]) { t.rebuild(ctx, l, report) }, false)
 	}
 }
 
@@ -129,10 +101,11 @@ func (t *Tracker) resetLocked() {
 func (t *Tracker) inspect(look func(*state)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.state == nil {
+	s := t.state.Load()
+	if s == nil {
 		return ErrRebuilding
 	}
-	look(t.state)
+	look(s)
 	return nil
 }
 
@@ -156,8 +129,8 @@ func (t *Tracker) Appended(g *logio.WriteGroup) {
 		}
 		clear(s.trial)
 	})
-	t.files.unsaved += int64(g.Size())
-	if t.files.isDue() {
+	t.files.UnsavedBytes += int64(g.Size())
+	if t.isCheckpointDue() {
 		t.Save()
 	}
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 )
 
 // sliceLog has batches of one offset.
@@ -67,8 +68,8 @@ func track(t *testing.T, l *sliceLog, dir string) *Tracker {
 	t.Helper()
 	done := make(chan error, 1)
 	tracker := New(Options{
-		Dir: dedup.Dir{FS: vfs.OS(), Path: dir}, Logger: slog.New(slog.DiscardHandler), Writer: new(sync.Mutex),
-		Committed: func() record.Offset { return 0 }, Watch: func(write func() error) error { return write() }, Rebuilt: func(err error) { done <- err },
+		Files: derived.Files{Dir: datadir.PartitionDir{FS: vfs.OS(), Path: dir}, Logger: slog.New(slog.DiscardHandler)}, Writer: new(sync.Mutex),
+		Committed: func() record.Offset { return 0 }, Rebuilt: func(err error) { done <- err },
 	})
 	t.Cleanup(tracker.Stop)
 	tracker.Reset(l)
@@ -124,7 +125,7 @@ func TestCheckpointIsUsedOnlyIfItMatchesTheLog(t *testing.T) {
 		dir := t.TempDir()
 		first := track(t, logOf(saved), dir)
 		if row.name == "torn file" {
-			if err := os.Truncate(first.opt.Dir.TransactionsFile(first.opt.Name, 0), 30); err != nil {
+			if err := os.Truncate(first.opt.Path("transactions.0"), 30); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -175,7 +176,7 @@ func TestAbortedInEqualsFullSearch(t *testing.T) {
 	for range 200 {
 		words = append(words, fmt.Sprintf("%c%d", "rrca"[random.IntN(4)], random.IntN(5)))
 	}
-	s := track(t, logOf(strings.Join(words, " ")), "").state
+	s := track(t, logOf(strings.Join(words, " ")), "").state.Load()
 	for from := range s.End {
 		end := from + 1 + record.Offset(random.IntN(20))
 		var want []Aborted

@@ -18,8 +18,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
-	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -46,9 +44,9 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 			Path: filepath.Join(data.Path, "age-clock"), StorePath: filepath.Join(data.Path, "logs", "retention-clock"),
 		}),
 		Cleaner:   cleaner.New(s.log, cleanerLimits(cfg)),
-		Progress:  cleaner.Dir{FS: data.FS, Path: filepath.Join(data.Path, "cleaner"), Logger: s.log},
-		Removals:  removal.Dir{FS: data.FS, Path: filepath.Join(data.Path, "removed")},
-		Snapshots: dedup.Dir{FS: data.FS, Path: filepath.Join(data.Path, "dedup")},
+		Progress:  cleaner.ProgressFiles{PartitionDir: datadir.PartitionDir{FS: data.FS, Path: filepath.Join(data.Path, "cleaner")}, Logger: s.log},
+		Removals:  datadir.PartitionDir{FS: data.FS, Path: filepath.Join(data.Path, "removed")},
+		Snapshots: datadir.PartitionDir{FS: data.FS, Path: filepath.Join(data.Path, "dedup")},
 		Creation:  creation(cfg), PublishTimeout: cfg.Limits.PublishTimeout, ObserveWrite: s.writes.Observe, Logger: s.log,
 	}
 	if cfg.Tier.URL != "" {
