@@ -49,7 +49,7 @@
 //     in memory
 //   - replaced records and old tombstones (log/compact/pass.go): the setting cleanup, and a committed later record with
 //     the key; not while a recovery is unconfirmed
-//   - messages of an exact stream (commitlog/limiter.go, streams/remove.go): its stored rules, or a request that the
+//   - messages of an exact stream (commitlog/streamrules.go, streams/remove.go): its stored rules, or a request that the
 //     replica has stored in removed
 //   - the bytes of removed messages (log/compact/pass.go): the removals that this replica has stored
 //   - old entries of __groups (coordinator/statelog): a committed snapshot of the partition's groups after them
@@ -68,7 +68,7 @@
 //   - local segments of a tiered topic (log/tier/evict.go): a manifest that lists their objects
 //   - single objects (log/tier/sweep.go): a start after them in the manifest, or a commit that refuses their upload
 //   - a log that lacks uploaded records (replication/tier.go): an unclean election, or a takeover
-//   - the objects of a tiered topic (tiered/deletion.go): a deletion with its tier id in the metadata, and the present
+//   - the objects of a tiered topic (tiercatalog/deletion.go): a deletion with its tier id in the metadata, and the present
 //     token of its owner; not while a recovery is unconfirmed
 //   - the logs of an unfinished creation or growth (create.go, provision.go, grow.go): the topic's state in the
 //     metadata, in which they never took a record

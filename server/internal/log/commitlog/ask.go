@@ -114,7 +114,7 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 		}
 		return Reply{}, nil
 	}
-	return p.limiter.answer(ctx, q)
+	return p.rules.answer(ctx, q)
 }
 
 // removeMax limits the offsets in one Question, and so the time for which the writer waits.

@@ -12,9 +12,9 @@ import (
 // DescribeForBackup returns what only the leader knows: the arrivals, from where on a Nats-TTL applies, and how far the
 // cleaner has come in a compacted log.
 func (p *Partition) DescribeForBackup(compacted bool) (l backup.CleanedLog, err error) {
-	err = p.limiter.describeNote(&l.Log)
+	err = p.rules.describeNote(&l.Log)
 	if err == nil {
-		l.Schedules, err = p.limiter.describeSchedules()
+		l.Schedules, err = p.rules.describeSchedules()
 	}
 	if err != nil {
 		return l, err
@@ -41,15 +41,15 @@ func (p *Partition) DescribeForBackup(compacted bool) (l backup.CleanedLog, err 
 }
 
 // describeNote sets the fields that come from the stored note of a stream.
-func (lim *limiter) describeNote(l *backup.Log) error {
-	rules := lim.cfg.settings().Limits
+func (sr *streamRules) describeNote(l *backup.Log) error {
+	rules := sr.cfg.settings().Limits
 	if rules == nil {
 		return nil
 	}
-	end := lim.watermark.load() // first, because new rules are stored before the next record
-	err := lim.removals.Check(lim.route.Load().log)
+	end := sr.watermark.load() // first, because new rules are stored before the next record
+	err := sr.removals.Check(sr.route.Load().log)
 	var note limits.Note
-	_ = json.Unmarshal(lim.removals.stored.Note(), &note) // there may be none yet
+	_ = json.Unmarshal(sr.removals.stored.Note(), &note) // there may be none yet
 	switch {
 	case rules.TTLs && note.Rules.TTLs:
 		l.TTLsFrom = note.TTLsFrom
@@ -69,13 +69,13 @@ func (lim *limiter) describeNote(l *backup.Log) error {
 }
 
 // describeSchedules reads the inventory, because the stored note may be older than the removals that readers see.
-func (lim *limiter) describeSchedules() (state backup.Schedules, _ error) {
-	if rules := lim.cfg.settings().Limits; rules == nil || !rules.Schedules {
+func (sr *streamRules) describeSchedules() (state backup.Schedules, _ error) {
+	if rules := sr.cfg.settings().Limits; rules == nil || !rules.Schedules {
 		return state, nil
 	}
-	ctx, cancel := context.WithTimeout(lim.ctx, lim.cfg.PublishTimeout)
+	ctx, cancel := context.WithTimeout(sr.ctx, sr.cfg.PublishTimeout)
 	defer cancel()
-	_, err := lim.freshInventory(ctx, func(inv *inventory) { state = inv.ExportSchedules() })
+	_, err := sr.freshInventory(ctx, func(inv *inventory) { state = inv.ExportSchedules() })
 	return state, err
 }
 

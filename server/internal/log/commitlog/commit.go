@@ -29,8 +29,8 @@ func (p *Partition) commitAll() {
 		case jobTick:
 			p.rollAged()
 			p.derived.expire(p.txns.show)
-			if p.limiter.currentInventory().wasClockSet() {
-				p.limiter.wake()
+			if p.rules.currentInventory().wasClockSet() {
+				p.rules.wake()
 			}
 		case jobShowRecovered:
 			p.showRecovered()
@@ -78,7 +78,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		return
 	}
 	defer p.writeMu.Unlock()
-	if fault := cmp.Or(p.tiered().checkOpenLocked(g), p.limiter.checkSchedules(inv, g), p.limiter.checkRollup(inv, g)); fault != nil {
+	if fault := cmp.Or(p.tiered().checkOpenLocked(g), p.rules.checkSchedules(inv, g), p.rules.checkRollup(inv, g)); fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
 	}
@@ -111,7 +111,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	}
 	g.reportOffsets(base)
 	if inv != nil {
-		p.limiter.afterAppend(inv, g)
+		p.rules.afterAppend(inv, g)
 	}
 	r.reportSynced(g)
 }
@@ -126,7 +126,7 @@ func (p *Partition) lockForWrite(g *writeGroup, l Log) (record.Offset, *inventor
 		if fault := p.txns.prepareWrite(g); fault != nil {
 			return 0, nil, fault
 		}
-		inv, fault := p.limiter.beforeAppend(g) // takes writeMu
+		inv, fault := p.rules.beforeAppend(g) // takes writeMu
 		if fault != nil {
 			return 0, nil, fault
 		}
@@ -167,7 +167,7 @@ func (p *Partition) reserveOffsets(g *writeGroup, l Log, base record.Offset) (*R
 // append gives g the offsets from base on, and appends it, unless the stream or the state machine refuses it. It returns
 // the replica that has written g.
 func (p *Partition) append(g *writeGroup, l Log, base record.Offset, inv *inventory) (*Replica, error) {
-	if err := p.limiter.admitBatches(inv, g); err != nil {
+	if err := p.rules.admitBatches(inv, g); err != nil {
 		return nil, err
 	}
 	r, epoch, err := p.reserveOffsets(g, l, base)

@@ -60,7 +60,7 @@ func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Con
 	}
 	if subject != nil {
 		c.bySubject = true
-		if err := p.limiter.requireSubjects(); err != nil {
+		if err := p.rules.requireSubjects(); err != nil {
 			return appendError(&p.cfg, p.route.Load(), err)
 		}
 		c.last = p.findLastOf(subject)

@@ -15,7 +15,7 @@
 //  1. Partition.Publish or Produce (gather.go) adds it to the pending write group of the writeQueue (queue.go).
 //  2. The writer (commit.go) takes that write group, and looks at the route (dispatch.go). If another broker leads, it
 //     sends the write group there (forward.go).
-//  3. Partition.write (commit.go) lets the Deduplicator and the limiter remove requests, and appends the others.
+//  3. Partition.write (commit.go) lets the Deduplicator and streamRules remove requests, and appends the others.
 //  4. The Replica (replica.go) passes the append and the fetches of followers to the state machine.
 //  5. When that commits the record, the watermark rises, inFlight reports the outcome (inflight.go), and the watchers
 //     wake readers.
@@ -55,18 +55,18 @@
 //
 // # Records leave the middle of a stream
 //
-// The leader's limiter (limiter.go) gets each written record and decides what the limits remove. Readers see these
+// At the leader, streamRules (streamrules.go) gets each written record and decides what the limits remove. Readers see these
 // offsets in Partition.Removed together with the high watermark (removed.go). Other brokers get a copy with each answer
-// of the leader. Every two seconds the limiter stores the set with the rules and the end of the log (limiter_loop.go),
+// of the leader. Every two seconds streamRules stores the set with the rules and the end of the log (streamrules_loop.go),
 // so a later leader finds the newer removals again by a replay. A deletion or a change of the rules does not follow
 // from the log. It is stored before the next record, and followers store it before their fetches count
 // (replication/removals.go). Gets and refused expectations wait until what they have seen is committed
-// (limiter_answer.go). log/point reads one record with one small read. A record in the log for each removal was
+// (streamrules_answer.go). log/point reads one record with one small read. A record in the log for each removal was
 // rejected, because sequences would differ from JetStream's. The stored note also has the markers that are not written
 // yet, and the times of arrival where timestamps differ from the clock (limits/arrival.go). A batch with message ids
 // and old timestamps has its arrival as its base timestamp, from which a rebuild counts their window.
 //
-// The limiter also writes the due messages of schedules (limiter_schedules.go). Each has the condition that its turn is
+// streamRules also writes the due messages of schedules (streamrules_schedules.go). Each has the condition that its turn is
 // still open, so the writer decides between it and a cancellation. Package schedule has the overview.
 //
 // # Lock order

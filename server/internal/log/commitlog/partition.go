@@ -23,7 +23,7 @@ type Partition struct {
 	// The stages of a record, in their order.
 	queue    writeQueue
 	dedup    Deduplicator
-	limiter  limiter
+	rules    streamRules
 	txns     transactions
 	inFlight inFlight
 
@@ -55,7 +55,7 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.dedup = Deduplicator{
 		core: p.core, inFlight: &p.inFlight, wholeLog: p.Log, derived: p.derived,
 	}
-	p.limiter = limiter{
+	p.rules = streamRules{
 		cfg: cfg, route: &p.route, writeMu: &p.writeMu, watermark: &p.watermark, watchers: &p.watchers, disk: &p.disk,
 		txns: &p.txns, removals: &p.removals, queue: &p.queue, canCommit: p.inFlight.canCommit,
 		due: make(chan struct{}, 1), ctx: p.ctx, cancel: p.cancel,
@@ -128,7 +128,7 @@ func (p *Partition) Alter(s Settings) {
 	}
 	if s.Limits != nil {
 		p.removals.inUse.Store(true)
-		p.limiter.wake()
+		p.rules.wake()
 	}
 	p.tiered()
 }
@@ -185,14 +185,14 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	}
 	p.derived.interrupt()
 	if discard {
-		p.limiter.cancel()
+		p.rules.cancel()
 	}
 	for _, g := range dropped {
 		g.complete(Outcome{Err: reason})
 		p.queue.free(g)
 	}
 	p.writer.Wait()
-	p.limiter.stop()
+	p.rules.stop()
 	p.tiering.tasks.Close()
 	p.derived.close()
 	p.watchers.wake()
@@ -205,7 +205,7 @@ func (p *Partition) Down() *errcode.Error {
 	if down == nil && p.route.outage.Load() != nil {
 		down = r.whyUnreadable()
 	}
-	if failure := p.limiter.buildErr.Load(); down == nil && failure != nil {
+	if failure := p.rules.buildErr.Load(); down == nil && failure != nil {
 		down = *failure
 	}
 	if down == nil {
@@ -219,5 +219,5 @@ func (p *Partition) Down() *errcode.Error {
 
 // NeedsTick reports whether Tick has something to do.
 func (p *Partition) NeedsTick() bool {
-	return p.Log().Aged() || p.derived.isDue() || p.limiter.currentInventory().wasClockSet()
+	return p.Log().Aged() || p.derived.isDue() || p.rules.currentInventory().wasClockSet()
 }

@@ -20,7 +20,7 @@ func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refre
 // NeedsRefresh reports whether the high watermark may lack acknowledged records until Refresh. That includes a leader
 // with followers: it may be new or replaced, or have answered with acks=1.
 func (p *Partition) NeedsRefresh() bool {
-	return p.route.Load().remote != nil || p.limiter.lacksInventory() || p.txns.lacksState() || p.tiered().isLoading()
+	return p.route.Load().remote != nil || p.rules.lacksInventory() || p.txns.lacksState() || p.tiered().isLoading()
 }
 
 // RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
@@ -45,8 +45,8 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 		switch {
 		case r.role == roleForwarding && !forward:
 			return notLeader(p.Address())
-		case err == nil && p.limiter.lacksInventory():
-			err = p.limiter.awaitRemovals(ctx)
+		case err == nil && p.rules.lacksInventory():
+			err = p.rules.awaitRemovals(ctx)
 			if err == nil {
 				continue
 			}
@@ -110,7 +110,7 @@ func (p *Partition) awaitAnswered(ctx context.Context) {
 
 // awaitRemoved waits until a leader on this broker has the offsets that readers leave out.
 func (p *Partition) awaitRemoved(ctx context.Context) error {
-	if err := p.limiter.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+	if err := p.rules.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
 		return err
 	}
 	return p.txns.awaitState(ctx)

@@ -9,7 +9,7 @@ import (
 
 // Removals has the offsets of the records that have left the middle of a partition's log. It is safe for concurrent use.
 //
-// The leader's limiter decides. Readers get its removals when the records that have caused them are committed. Those that
+// At the leader, streamRules decides. Readers get its removals when the records that have caused them are committed. Those that
 // follow from the log are stored every few seconds, because a later leader would find them again. All others are
 // stored before the next record, and followers store them before they get or acknowledge more records.
 type Removals struct {
@@ -90,7 +90,7 @@ func (p *Partition) RemovedPosition() removal.Position {
 // RemovedSince returns the leader's update for the readers at another broker, or nil. It covers the high watermark
 // before the call.
 func (p *Partition) RemovedSince(at removal.Position) []byte {
-	if inv := p.limiter.currentInventory(); inv == nil || !inv.exact {
+	if inv := p.rules.currentInventory(); inv == nil || !inv.exact {
 		return nil
 	}
 	return p.removals.shown.Since(nil, at)

@@ -15,14 +15,14 @@ import (
 
 // transactions keeps readers away from undecided and aborted records. It sets the stable offset of the watermark, and
 // the hidden offsets in Removals.shown: from this broker's replica while that leads, and otherwise from the leader's
-// reports. Invariant: the set has all hidden offsets below the stable offset. In an exact stream, the limiter adds them.
+// reports. Invariant: the set has all hidden offsets below the stable offset. In an exact stream, streamRules adds them.
 type transactions struct {
 	cfg       *config
 	route     *router
 	watermark *watermark
 	watchers  *watchers
 	shown     *removal.Feed
-	shownEnd  func() (record.Offset, bool) // see limiter.shownEndLocked
+	shownEnd  func() (record.Offset, bool) // see streamRules.shownEndLocked
 
 	tracker *txnstate.Tracker
 	source  atomic.Pointer[removal.Feed] // the tracker's set that shown has last copied
@@ -70,7 +70,7 @@ func (p *Partition) OpenedBound() record.Offset {
 func (p *Partition) initTransactions() {
 	p.txns = transactions{
 		cfg: &p.cfg, route: &p.route, watermark: &p.watermark, watchers: &p.watchers, shown: &p.removals.shown,
-		tracker: p.derived.txns, shownEnd: p.limiter.shownEndLocked,
+		tracker: p.derived.txns, shownEnd: p.rules.shownEndLocked,
 	}
 	p.txns.isKnown.Store(!p.cfg.Set.Transactions)
 	p.txns.reportedOpened.Store(math.MaxInt64)
@@ -85,7 +85,7 @@ func (p *Partition) transactionsRebuilt(err error) {
 	}
 	p.txns.show()
 	if p.HasRemovals() {
-		p.limiter.wake()
+		p.rules.wake()
 	}
 }
 

@@ -62,7 +62,7 @@ func (p *Partition) tiered() *tieredLog {
 		p.tiering.current.Store(nil)
 		return nil
 	}
-	ctx, cancel := context.WithCancel(p.limiter.ctx) // that ends with the partition
+	ctx, cancel := context.WithCancel(p.rules.ctx) // that ends with the partition
 	next := newTieredLog(p, term, cancel)
 	p.tiering.current.Store(next)
 	p.tiering.tasks.Go(func() { next.run(ctx) })
@@ -204,7 +204,7 @@ func (t *tieredLog) awaitSpace() *errcode.Error {
 			break
 		}
 		t.EndTurn()
-		if t.cold.IsStuck() || waited >= p.cfg.PublishTimeout/2 || backoff.Sleep(p.limiter.ctx, spacePause) != nil {
+		if t.cold.IsStuck() || waited >= p.cfg.PublishTimeout/2 || backoff.Sleep(p.rules.ctx, spacePause) != nil {
 			return errcode.New(errcode.StorageFull, fmt.Sprintf("the disk is nearly full, and old records of %s wait for their upload", p.Address()),
 				"nothing was written; try again; trunkline doctor shows the state of object storage")
 		}

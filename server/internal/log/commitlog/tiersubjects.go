@@ -74,7 +74,7 @@ const expectationWait = 2 * time.Second
 // findLastOf returns nil unless this broker leads a tiered partition.
 func (p *Partition) findLastOf(subject []byte) *lastOfSubject {
 	t := p.tiered()
-	inv := p.limiter.currentInventory()
+	inv := p.rules.currentInventory()
 	if t == nil || inv == nil {
 		return nil
 	}
@@ -88,7 +88,7 @@ func (p *Partition) findLastOf(subject []byte) *lastOfSubject {
 		inv.mu.RUnlock()
 		needsBucket := found < 0 && searched < start && !address.HasWildcard(subject)
 		if needsBucket {
-			found, last.err = t.lastUploaded(tier.WithPatience(p.limiter.ctx, expectationWait), string(subject), searched, start)
+			found, last.err = t.lastUploaded(tier.WithPatience(p.rules.ctx, expectationWait), string(subject), searched, start)
 		}
 		last.offset = max(last.offset, found)
 		if !needsBucket || last.err != nil {

@@ -46,7 +46,7 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 		return 0, err
 	}
 	if to > 0 {
-		if err := p.limiter.dropSchedules(ctx, to); err != nil {
+		if err := p.rules.dropSchedules(ctx, to); err != nil {
 			return 0, err
 		}
 		if err := p.trimTier(ctx, to); err != nil {

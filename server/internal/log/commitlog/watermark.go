@@ -123,7 +123,7 @@ func (p *Partition) showRecovered() {
 		p.derived.reset(p.LocalLog())
 		p.raiseHighWatermark(p.LocalLog(), end)
 		if p.HasRemovals() {
-			p.limiter.wake()
+			p.rules.wake()
 		}
 		p.watchers.wake()
 	}
@@ -135,5 +135,5 @@ func (p *Partition) raiseHighWatermark(l Log, next record.Offset) {
 	p.watermark.mu.Lock()
 	defer p.watermark.mu.Unlock()
 	next = max(p.HighWatermark(), min(next, l.End()))
-	p.limiter.commitLocked(next)
+	p.rules.commitLocked(next)
 }

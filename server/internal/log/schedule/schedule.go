@@ -6,7 +6,7 @@
 // effects or none, whatever fails.
 //
 // The client's broker checks a schedule and adds its author (service/schedule.go). The leader's inventory has the times
-// (limits/schedules.go), and its limiter writes the due messages (commitlog/limiter_schedules.go). While only one of
+// (limits/schedules.go), and it writes the due messages (commitlog/streamrules_schedules.go). While only one of
 // these two brokers has seen allow_msg_schedules, records with schedule headers are rejected, so that no schedule is
 // stored without a checked author.
 package schedule

@@ -90,7 +90,7 @@ func (m *marking) Resolved(o Outcome) {
 }
 
 // sendMarkers publishes the markers that wait, and reports whether the loop must look at them again.
-func (lim *limiter) sendMarkers(inv *inventory, ttl time.Duration) (pending bool) {
+func (sr *streamRules) sendMarkers(inv *inventory, ttl time.Duration) (pending bool) {
 	all := &inv.markers
 	var due []*marking
 	all.mu.Lock()
@@ -102,7 +102,7 @@ func (lim *limiter) sendMarkers(inv *inventory, ttl time.Duration) (pending bool
 			all.sent = make(map[*marking]struct{})
 		}
 		for _, subject := range all.waiting {
-			m := &marking{lim.cfg, inv, subject}
+			m := &marking{sr.cfg, inv, subject}
 			all.sent[m] = struct{}{}
 			due = append(due, m)
 		}
@@ -112,7 +112,7 @@ func (lim *limiter) sendMarkers(inv *inventory, ttl time.Duration) (pending bool
 	all.mu.Unlock()
 	for _, m := range due {
 		r := jetstream.Marker(m.subject, ttl, time.Now().UnixMilli())
-		err := lim.queue.addRecord(lim.ctx.Done(), &r, &Conditions{Next: -1, marker: true}, m)
+		err := sr.queue.addRecord(sr.ctx.Done(), &r, &Conditions{Next: -1, marker: true}, m)
 		if err != nil {
 			m.Resolved(Outcome{Err: err})
 		}

@@ -18,47 +18,47 @@ import (
 var errOldSettings = errors.New("its leader does not have the new settings yet")
 
 // answer answers a question about the messages of the stream.
-func (lim *limiter) answer(ctx context.Context, q Question) (Reply, error) {
-	if lim.cfg.settings().Limits == nil {
-		return Reply{}, unavailable(lim.cfg.address, errOldSettings, "try again")
+func (sr *streamRules) answer(ctx context.Context, q Question) (Reply, error) {
+	if sr.cfg.settings().Limits == nil {
+		return Reply{}, unavailable(sr.cfg.address, errOldSettings, "try again")
 	}
 	switch {
 	case q.Action == AskRemove:
-		return Reply{}, lim.remove(ctx, &q)
+		return Reply{}, sr.remove(ctx, &q)
 	case q.Action == AskCancel:
-		err := lim.remove(ctx, &q)
+		err := sr.remove(ctx, &q)
 		return Reply{Cancelled: len(q.Offsets) > 0}, err
 	case q.Action == AskSchedules && len(q.Offsets) == 1:
-		list, err := lim.listSchedules(ctx, q.Offsets[0])
+		list, err := sr.listSchedules(ctx, q.Offsets[0])
 		return Reply{Schedules: &list}, err
 	case q.Action == AskUsage:
 		var reply Reply
 		var end record.Offset
-		inv, err := lim.freshInventory(ctx, func(inv *inventory) {
+		inv, err := sr.freshInventory(ctx, func(inv *inventory) {
 			reply.Usage = inv.Usage()
 			end = inv.End()
 		})
 		if err != nil {
 			return Reply{}, err
 		}
-		return reply, lim.awaitCertain(ctx, inv, end)
+		return reply, sr.awaitCertain(ctx, inv, end)
 	case q.Action == AskLast, q.Action == AskRecord && len(q.Offsets) == 1:
-		return lim.get(ctx, &q)
+		return sr.get(ctx, &q)
 	}
 	return Reply{}, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "upgrade both brokers to the same version")
 }
 
 // awaitCertain waits until no crash or failover can take back the removals so far, or the records below end.
-func (lim *limiter) awaitCertain(ctx context.Context, inv *inventory, end record.Offset) error {
-	if err := lim.awaitCommitted(ctx, inv, end); err != nil {
+func (sr *streamRules) awaitCertain(ctx context.Context, inv *inventory, end record.Offset) error {
+	if err := sr.awaitCommitted(ctx, inv, end); err != nil {
 		return err
 	}
 	if n := inv.requested.Load(); n > inv.confirmed.Load() {
-		stored, err := lim.awaitStored(ctx, inv)
+		stored, err := sr.awaitStored(ctx, inv)
 		if err != nil {
 			return err
 		}
-		if d := lim.route.Load().driver; d != nil {
+		if d := sr.route.Load().driver; d != nil {
 			if err := d.AwaitRemovals(ctx); err != nil {
 				return err
 			}
@@ -72,25 +72,25 @@ func (lim *limiter) awaitCertain(ctx context.Context, inv *inventory, end record
 
 // awaitStored waits for a write of the removals, and reports whether they are stored. If the disk hangs, it waits longer
 // only for a deletion that the coming handover takes back.
-func (lim *limiter) awaitStored(ctx context.Context, inv *inventory) (bool, error) {
-	mayReturn := lim.route.Load().isReplicated() && inv.requested.Load() > 1
-	if !mayReturn && !lim.writeMu.awaitUnlock(ctx) {
+func (sr *streamRules) awaitStored(ctx context.Context, inv *inventory) (bool, error) {
+	mayReturn := sr.route.Load().isReplicated() && inv.requested.Load() > 1
+	if !mayReturn && !sr.writeMu.awaitUnlock(ctx) {
 		return false, nil
 	}
-	err := lim.writeMu.lockAsLeader(ctx)
+	err := sr.writeMu.lockAsLeader(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer lim.writeMu.Unlock()
+	defer sr.writeMu.Unlock()
 	return !inv.mustStore, nil
 }
 
 // get reads one message. It waits for the writer only if that message may have expired, or if the inventory is out of
 // date.
-func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error) {
-	inv, err := lim.awaitInventory(ctx)
+func (sr *streamRules) get(ctx context.Context, q *Question) (reply Reply, _ error) {
+	inv, err := sr.awaitInventory(ctx)
 	if err == nil && q.Action == AskLast && !inv.bySubject { // the broker that asks has other settings
-		lim.bySubject.Store(true)
+		sr.bySubject.Store(true)
 	}
 	missed := record.Offset(-1) // the last offset at which the log had no record
 	for fresh := false; err == nil; fresh = true {
@@ -99,15 +99,15 @@ func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error)
 		end := inv.End()
 		damage := inv.damage
 		expiring := inv.due <= now
-		outdated := *inv.Rules() != lim.rulesFor(inv.Rules()) || q.Action == AskLast && !inv.bySubject
-		reply = Reply{Offset: lim.offsetForLocked(inv, q)}
+		outdated := *inv.Rules() != sr.rulesFor(inv.Rules()) || q.Action == AskLast && !inv.bySubject
+		reply = Reply{Offset: sr.offsetForLocked(inv, q)}
 		inv.mu.RUnlock()
 		if reply.Offset >= 0 || q.Action == AskRecord {
 			end = reply.Offset + 1
 		}
-		err = lim.awaitCertain(ctx, inv, end)
+		err = sr.awaitCertain(ctx, inv, end)
 		if err == nil && reply.Offset >= 0 {
-			reply.Record, err = lim.readRecord(ctx, inv, reply.Offset)
+			reply.Record, err = sr.readRecord(ctx, inv, reply.Offset)
 		}
 		switch {
 		case err != nil:
@@ -120,7 +120,7 @@ func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error)
 				return Reply{Offset: -1}, nil
 			}
 			outdated = outdated || expired
-		case reply.Offset < 0 && q.Action == AskLast && damage != nil && lim.removals.visible().Next(0) <= damage.Offset:
+		case reply.Offset < 0 && q.Action == AskLast && damage != nil && sr.removals.visible().Next(0) <= damage.Offset:
 			return reply, errcode.Wrap(errcode.Corrupt, damage, fmt.Sprintf("the subject may have its message in a damaged part of the log: %v", damage),
 				"publish the message again, or run trunkline log repair")
 		case reply.Record == nil && reply.Offset > missed: // it was replaced and cleaned, or trimmed
@@ -131,54 +131,54 @@ func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error)
 		if !outdated || fresh {
 			return reply, nil
 		}
-		inv, err = lim.freshInventory(ctx, func(*inventory) {})
+		inv, err = sr.freshInventory(ctx, func(*inventory) {})
 	}
 	return reply, err
 }
 
 // offsetForLocked returns the offset of the message that q asks for, or -1. The caller holds inv.mu.
-func (lim *limiter) offsetForLocked(inv *inventory, q *Question) record.Offset {
+func (sr *streamRules) offsetForLocked(inv *inventory, q *Question) record.Offset {
 	switch {
 	case q.Action == AskLast && inv.bySubject:
 		return inv.Last(q.Subject)
-	case q.Action == AskRecord && q.Offsets[0] < lim.watermark.readBound() && !lim.removals.visible().Has(q.Offsets[0]):
+	case q.Action == AskRecord && q.Offsets[0] < sr.watermark.readBound() && !sr.removals.visible().Has(q.Offsets[0]):
 		return q.Offsets[0]
 	}
 	return -1
 }
 
 // readRecord returns a copy of the record at an offset of the leader's log, or nil.
-func (lim *limiter) readRecord(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, error) {
+func (sr *streamRules) readRecord(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, error) {
 	r, err := inv.points.Read(ctx, pointLog{inv.log}, off)
 	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
-		if errors.Is(lim.route.readFailed(ctx, lim.route.Load(), err), logio.ErrMoved) {
+		if errors.Is(sr.route.readFailed(ctx, sr.route.Load(), err), logio.ErrMoved) {
 			return nil, errOutdated
 		}
 		return nil, errcode.Wrap(errcode.Corrupt, err, damage.Error(), "publish the message again, or run trunkline log repair")
 	}
-	if !lim.isCurrent(inv) {
+	if !sr.isCurrent(inv) {
 		return nil, errOutdated
 	}
 	return r, err
 }
 
 // remove carries out AskRemove and AskCancel. For the latter, it sets q.Offsets if the subject has a schedule.
-func (lim *limiter) remove(ctx context.Context, q *Question) error {
-	ctx, cancel := context.WithTimeout(ctx, lim.cfg.PublishTimeout)
+func (sr *streamRules) remove(ctx context.Context, q *Question) error {
+	ctx, cancel := context.WithTimeout(ctx, sr.cfg.PublishTimeout)
 	defer cancel()
-	inv, err := lim.lockInventory(ctx, true)
+	inv, err := sr.lockInventory(ctx, true)
 	if err != nil {
 		return err
 	}
-	err = lim.canCommit()
+	err = sr.canCommit()
 	if err == nil {
-		err = lim.awaitCommitted(ctx, inv, lim.causesEnd(inv))
+		err = sr.awaitCommitted(ctx, inv, sr.causesEnd(inv))
 	}
 	if off, ok := inv.ScheduleOf(q.Subject); ok && q.Action == AskCancel {
 		q.Offsets = []record.Offset{off}
 	}
 	if err != nil || len(q.Offsets) > 0 && inv.Rules().Sealed {
-		lim.writeMu.Unlock()
+		sr.writeMu.Unlock()
 		return cmp.Or[error](err, jetstream.Sealed())
 	}
 	inv.requested.Add(1)
@@ -196,19 +196,19 @@ func (lim *limiter) remove(ctx context.Context, q *Question) error {
 		}
 	}
 	inv.mu.Unlock()
-	err = lim.scan(ctx, inv, unread, removal.Range{To: inv.End()}, inv.Remove)
-	lim.show(inv) // first, because the inventory reads no removed record again
-	err = cmp.Or(err, lim.enforce(ctx, inv, inv.clock.now()))
+	err = sr.scan(ctx, inv, unread, removal.Range{To: inv.End()}, inv.Remove)
+	sr.show(inv) // first, because the inventory reads no removed record again
+	err = cmp.Or(err, sr.enforce(ctx, inv, inv.clock.now()))
 	if err == nil {
-		err = lim.store(ctx, inv)
+		err = sr.store(ctx, inv)
 	}
-	lim.writeMu.Unlock()
-	lim.wake()
+	sr.writeMu.Unlock()
+	sr.wake()
 	if err == nil {
-		err = lim.awaitCertain(ctx, inv, 0)
+		err = sr.awaitCertain(ctx, inv, 0)
 	}
 	if err != nil && !isLeaderGone(err) {
-		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("the removal in %s is not stored by all replicas yet: %v", lim.cfg.address, err),
+		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("the removal in %s is not stored by all replicas yet: %v", sr.cfg.address, err),
 			"the messages may return after a restart; try again")
 	}
 	return err

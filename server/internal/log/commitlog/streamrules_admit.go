@@ -23,7 +23,7 @@ func (inv *inventory) eachRecord(g *writeGroup, visit func(record.Offset, *recor
 }
 
 // admitBatches returns why a stream refuses the whole batches of g, or nil. It takes all of them or none.
-func (lim *limiter) admitBatches(inv *inventory, g *writeGroup) error {
+func (sr *streamRules) admitBatches(inv *inventory, g *writeGroup) error {
 	if inv == nil || !g.whole || !inv.Rules().Refuses() {
 		return nil
 	}
@@ -33,7 +33,7 @@ func (lim *limiter) admitBatches(inv *inventory, g *writeGroup) error {
 	_ = inv.eachRecord(g, func(_ record.Offset, r *record.Record) bool { // the batches were checked
 		refusal = inv.trial.Check(r)
 		if refusal == nil && isBehind { // markers pass, because they have no records
-			refusal = undecided(lim.cfg.address)
+			refusal = undecided(sr.cfg.address)
 		}
 		inv.trial.Add(inv.End(), r)
 		return refusal == nil

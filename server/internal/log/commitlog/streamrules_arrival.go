@@ -9,14 +9,14 @@ import (
 )
 
 // noteArrival prepares an inventory for the timestamps of g. The caller holds writeMu.
-func (lim *limiter) noteArrival(inv *inventory, g *writeGroup) {
+func (sr *streamRules) noteArrival(inv *inventory, g *writeGroup) {
 	if !inv.exact {
 		return
 	}
 	now := inv.arrivalTime()
 	times := g.times
 	switch {
-	case lim.cfg.settings().AppendTime:
+	case sr.cfg.settings().AppendTime:
 		times = limits.NoTimes
 		times.Add(inv.clock.now())
 	case g.whole && !inv.CoversArrival(now):
@@ -35,9 +35,9 @@ const segmentArrivalsMax = 256
 
 // beginArrivals completes a note whose records were written without arrivals, by the times of the segments. Any
 // timestamp may be that of a client, so a record counts from the last write to its segment.
-func (lim *limiter) beginArrivals(note *limits.Note, l Log, isNew bool) {
+func (sr *streamRules) beginArrivals(note *limits.Note, l Log, isNew bool) {
 	end := l.End()
-	note.Noted = limits.Arrival{From: end, Time: lim.cfg.Clock.Late().UnixMilli()}
+	note.Noted = limits.Arrival{From: end, Time: sr.cfg.Clock.Late().UnixMilli()}
 	files, hasFiles := l.(rewritable)
 	hasExpired := !isNew && note.Rules.MaxAge > 0 // then an earlier version has noted the arrivals
 	if !hasFiles || hasExpired || l.LogStart() == end {
@@ -47,7 +47,7 @@ func (lim *limiter) beginArrivals(note *limits.Note, l Log, isNew bool) {
 	note.StampedTTLs = end
 	segments := slices.DeleteFunc(files.Segments(), func(s logdir.SegmentInfo) bool { return s.Base >= end })
 	for run := range slices.Chunk(segments, 1+len(segments)/segmentArrivalsMax) {
-		last := lim.cfg.Clock.LateAt(run[len(run)-1].Last).UnixMilli()
+		last := sr.cfg.Clock.LateAt(run[len(run)-1].Last).UnixMilli()
 		note.Arrivals = append(note.Arrivals, limits.Arrival{From: run[0].Base, Since: last, Time: last})
 	}
 	note.Arrivals = append(note.Arrivals, limits.Arrival{From: end})

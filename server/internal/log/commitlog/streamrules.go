@@ -12,12 +12,13 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// limiter applies the limits of a JetStream stream at the leader. It keeps an inventory of the messages, decides which
-// of them are removed, and answers questions about them. Without limits or expectations about subjects, it does nothing.
+// streamRules applies the limits and schedules of a JetStream stream at the leader. It keeps an inventory of the messages,
+// decides which of them are removed, sends the due ones, and answers questions about them. Without limits or expectations
+// about subjects, it does nothing.
 //
 // The path of a record calls it at three places: beforeAppend, afterAppend and commitLocked. Its loop does the work
 // that depends on time. It shares writeMu with the writer, so that the inventory changes in step with the log.
-type limiter struct {
+type streamRules struct {
 	cfg       *config
 	route     *router
 	writeMu   *writeLock
@@ -43,25 +44,25 @@ type limiter struct {
 
 // beforeAppend takes writeMu for the writer, as soon as the inventory is up to date. It returns the inventory, or nil if
 // g needs none. After an error, it does not hold writeMu.
-func (lim *limiter) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) {
+func (sr *streamRules) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) {
 	needed := g.expectsOfSubjects()
-	err := lim.writeMu.lockAsLeader(context.Background())
+	err := sr.writeMu.lockAsLeader(context.Background())
 	if err != nil {
-		return nil, notLeader(lim.cfg.address)
+		return nil, notLeader(sr.cfg.address)
 	}
-	if !needed && lim.cfg.settings().Limits == nil && lim.inventory.Load() == nil {
+	if !needed && sr.cfg.settings().Limits == nil && sr.inventory.Load() == nil {
 		return nil, nil
 	}
-	lim.writeMu.Unlock()
-	ctx := &Deadline{Parent: lim.ctx, Limit: lim.cfg.PublishTimeout * 9 / 10}
+	sr.writeMu.Unlock()
+	ctx := &Deadline{Parent: sr.ctx, Limit: sr.cfg.PublishTimeout * 9 / 10}
 	defer ctx.Cancel()
-	inv, err := lim.lockInventory(ctx, needed)
+	inv, err := sr.lockInventory(ctx, needed)
 	if inv != nil {
-		lim.noteArrival(inv, g)
+		sr.noteArrival(inv, g)
 		if inv.mustStore {
-			err = lim.store(ctx, inv)
+			err = sr.store(ctx, inv)
 			if err != nil {
-				lim.writeMu.Unlock()
+				sr.writeMu.Unlock()
 			}
 		}
 	}
@@ -69,26 +70,26 @@ func (lim *limiter) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) {
 	case err == nil:
 		return inv, nil
 	case errors.Is(err, ErrNotLeader):
-		return nil, notLeader(lim.cfg.address)
+		return nil, notLeader(sr.cfg.address)
 	case errors.Is(err, syscall.ENOSPC):
-		return nil, errcode.Wrap(errcode.StorageFull, err, "there is no room for "+lim.cfg.address, "nothing was written; free space, or purge the stream")
+		return nil, errcode.Wrap(errcode.StorageFull, err, "there is no room for "+sr.cfg.address, "nothing was written; free space, or purge the stream")
 	}
-	return nil, appendError(lim.cfg, lim.route.Load(), err)
+	return nil, appendError(sr.cfg, sr.route.Load(), err)
 }
 
 // afterAppend adds the records that the writer has appended to the inventory, before they can be committed.
-func (lim *limiter) afterAppend(inv *inventory, g *writeGroup) {
+func (sr *streamRules) afterAppend(inv *inventory, g *writeGroup) {
 	now := inv.clock.now()
-	ctx := &Deadline{Parent: context.Background(), Limit: lim.cfg.PublishTimeout}
+	ctx := &Deadline{Parent: context.Background(), Limit: sr.cfg.PublishTimeout}
 	defer ctx.Cancel()
-	end, aborted, err := lim.decided(inv)
+	end, aborted, err := sr.decided(inv)
 	if err == nil && inv.End() == g.base && end == g.next && len(aborted) == 0 {
 		inv.addGroup(g, now)
 	} else {
-		_ = lim.addDecided(ctx, inv) // the loop repeats this, and reports a failure
+		_ = sr.addDecided(ctx, inv) // the loop repeats this, and reports a failure
 	}
-	_ = lim.enforce(ctx, inv, now) // the same
-	lim.wake()
+	_ = sr.enforce(ctx, inv, now) // the same
+	sr.wake()
 }
 
 func (inv *inventory) addGroup(g *writeGroup, now int64) {
@@ -118,12 +119,12 @@ type cause struct {
 }
 
 // commitLocked sets the high watermark and the stable offset, and shows the removals that follow from the records below it.
-func (lim *limiter) commitLocked(next record.Offset) (removed bool) {
+func (sr *streamRules) commitLocked(next record.Offset) (removed bool) {
 	advance := func() {
-		lim.txns.commitLocked(next)
-		lim.watermark.setLocked(next)
+		sr.txns.commitLocked(next)
+		sr.watermark.setLocked(next)
 	}
-	inv := lim.currentInventory()
+	inv := sr.currentInventory()
 	if inv == nil || len(inv.pending.causes) == 0 || inv.pending.causes[0].end > next {
 		advance()
 		return false
@@ -135,7 +136,7 @@ func (lim *limiter) commitLocked(next record.Offset) (removed bool) {
 		ranges += q.causes[causes].ranges
 	}
 	q.causes = append(q.causes[:0], q.causes[causes:]...)
-	lim.removals.shown.Add(q.ranges[:ranges], advance)
+	sr.removals.shown.Add(q.ranges[:ranges], advance)
 	q.ranges = append(q.ranges[:0], q.ranges[ranges:]...)
 	if len(q.ranges) == 0 && cap(q.ranges) > removal.RecentMax {
 		q.ranges = nil
@@ -145,10 +146,10 @@ func (lim *limiter) commitLocked(next record.Offset) (removed bool) {
 
 // show passes the newest removals of an inventory to readers, as soon as all its records are committed. The caller
 // holds writeMu.
-func (lim *limiter) show(inv *inventory) {
-	end := lim.causesEnd(inv)
-	readersWait := lim.txns.lacksState()
-	lim.watermark.mu.Lock()
+func (sr *streamRules) show(inv *inventory) {
+	end := sr.causesEnd(inv)
+	readersWait := sr.txns.lacksState()
+	sr.watermark.mu.Lock()
 	q := &inv.pending
 	before := len(q.ranges)
 	q.ranges = inv.Take(q.ranges)
@@ -158,19 +159,19 @@ func (lim *limiter) show(inv *inventory) {
 		q.causes = append(q.causes, cause{q.seen, end, len(q.ranges) - before})
 	}
 	q.seen = inv.End()
-	removed := lim.commitLocked(lim.watermark.load())
-	lim.watermark.mu.Unlock()
+	removed := sr.commitLocked(sr.watermark.load())
+	sr.watermark.mu.Unlock()
 	if removed || readersWait {
-		lim.watchers.wake()
+		sr.watchers.wake()
 	}
 }
 
 var errRollupsDisputed = errors.New("not all brokers have its setting allow_rollup_hdrs yet")
 
 // checkRollup refuses a header that a broker with older settings has passed as data. inv may be nil.
-func (lim *limiter) checkRollup(inv *inventory, g *writeGroup) *errcode.Error {
+func (sr *streamRules) checkRollup(inv *inventory, g *writeGroup) *errcode.Error {
 	if !g.rollupDenied || inv == nil || !inv.Rules().Rollups {
 		return nil
 	}
-	return unavailable(lim.cfg.address, errRollupsDisputed, "nothing was written; try again")
+	return unavailable(sr.cfg.address, errRollupsDisputed, "nothing was written; try again")
 }

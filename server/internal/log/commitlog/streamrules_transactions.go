@@ -22,27 +22,27 @@ func undecided(address string) *errcode.Error {
 }
 
 // decided returns the end of the records that an inventory may have, and the aborted ones that it has not seen.
-func (lim *limiter) decided(inv *inventory) (end record.Offset, aborted txnstate.Ranges, _ error) {
+func (sr *streamRules) decided(inv *inventory) (end record.Offset, aborted txnstate.Ranges, _ error) {
 	end = inv.log.End() // first, because inUse is set before a transaction is written
-	if !lim.txns.inUse() {
+	if !sr.txns.inUse() {
 		return end, nil, nil
 	}
-	return lim.txns.tracker.Decided(max(inv.End(), inv.storedOutcomes))
+	return sr.txns.tracker.Decided(max(inv.End(), inv.storedOutcomes))
 }
 
 // addDecided adds the decided records that an inventory lacks. The caller holds writeMu.
-func (lim *limiter) addDecided(ctx context.Context, inv *inventory) error {
-	end, aborted, err := lim.decided(inv)
+func (sr *streamRules) addDecided(ctx context.Context, inv *inventory) error {
+	end, aborted, err := sr.decided(inv)
 	if err != nil || end <= inv.End() { // the rebuild of the transactions needs writeMu, and wakes the loop afterwards
 		return nil
 	}
-	return lim.replay(ctx, inv, withoutAborted{lim.removals.visible(), aborted}, end)
+	return sr.replay(ctx, inv, withoutAborted{sr.removals.visible(), aborted}, end)
 }
 
 // causesEnd returns the end of the records from which the removals of an inventory follow. That includes later markers.
 // The caller holds writeMu.
-func (lim *limiter) causesEnd(inv *inventory) record.Offset {
-	if lim.txns.inUse() {
+func (sr *streamRules) causesEnd(inv *inventory) record.Offset {
+	if sr.txns.inUse() {
 		return inv.log.End()
 	}
 	return inv.End()
@@ -59,24 +59,24 @@ type outcomes struct {
 }
 
 // awaitOutcomes waits until the transactions of the leader's log are known.
-func (lim *limiter) awaitOutcomes(ctx context.Context, inv *inventory) (o outcomes, _ error) {
-	err := lim.watchers.await(ctx, func() (bool, error) {
+func (sr *streamRules) awaitOutcomes(ctx context.Context, inv *inventory) (o outcomes, _ error) {
+	err := sr.watchers.await(ctx, func() (bool, error) {
 		o.decided = inv.log.End()
-		lim.watermark.mu.Lock() // so that the stable offset of readers is not after the result
-		defer lim.watermark.mu.Unlock()
-		o.stable = lim.watermark.load()
+		sr.watermark.mu.Lock() // so that the stable offset of readers is not after the result
+		defer sr.watermark.mu.Unlock()
+		o.stable = sr.watermark.load()
 		switch {
-		case !lim.isCurrent(inv):
+		case !sr.isCurrent(inv):
 			return false, errOutdated
-		case !lim.txns.inUse():
+		case !sr.txns.inUse():
 			return true, nil
 		}
 		var err error
-		o.stable, o.hidden, err = lim.txns.tracker.Commit(o.stable)
+		o.stable, o.hidden, err = sr.txns.tracker.Commit(o.stable)
 		if err == nil {
-			o.decided, _, err = lim.txns.tracker.Decided(o.decided)
+			o.decided, _, err = sr.txns.tracker.Decided(o.decided)
 		}
-		return err == nil, lim.txns.tracker.Failure()
+		return err == nil, sr.txns.tracker.Failure()
 	})
 	return o, err
 }
@@ -118,8 +118,8 @@ func (s withoutAborted) Next(from record.Offset) record.Offset {
 }
 
 // shownEndLocked returns the offset below which Removals.shown has all markers and aborted records of an exact stream.
-func (lim *limiter) shownEndLocked() (_ record.Offset, isKnown bool) {
-	switch inv := lim.currentInventory(); {
+func (sr *streamRules) shownEndLocked() (_ record.Offset, isKnown bool) {
+	switch inv := sr.currentInventory(); {
 	case inv == nil:
 		return 0, false
 	case len(inv.pending.causes) > 0:

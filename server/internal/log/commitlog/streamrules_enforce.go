@@ -14,8 +14,8 @@ import (
 
 // catchUp applies the changes that bypass the writer: recovered records, trims, other rules and the time. It returns
 // errOutdated if the inventory was dropped. The caller holds writeMu.
-func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
-	rules := lim.rulesFor(inv.Rules())
+func (sr *streamRules) catchUp(ctx context.Context, inv *inventory) error {
+	rules := sr.rulesFor(inv.Rules())
 	note := limits.Note{}
 	changed := rules != *inv.Rules()
 	if changed {
@@ -29,33 +29,33 @@ func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
 	ok := inv.End() <= end && (inv.start == start || inv.Trim(start))
 	inv.start = start
 	inv.mu.Unlock()
-	lacksSubjects := !inv.bySubject && (rules.BySubject() || lim.bySubject.Load())
+	lacksSubjects := !inv.bySubject && (rules.BySubject() || sr.bySubject.Load())
 	lacksSizes := rules.MaxBytes > 0 && note.Estimated > start
 	wasClockSet := inv.wasClockSet()
-	if wasClockSet && lim.removals.shown.Position() != lim.removals.stored.Position() { // expired messages must not return
+	if wasClockSet && sr.removals.shown.Position() != sr.removals.stored.Position() { // expired messages must not return
 		inv.mustStore = true
 	}
 	if !ok || lacksSubjects || lacksSizes || wasClockSet {
-		if ok && inv.mustStore && lim.inventory.Load() == inv { // the next inventory would lack these removals
-			if err := lim.store(ctx, inv); err != nil {
+		if ok && inv.mustStore && sr.inventory.Load() == inv { // the next inventory would lack these removals
+			if err := sr.store(ctx, inv); err != nil {
 				return err
 			}
 		}
-		lim.inventory.Store(nil)
+		sr.inventory.Store(nil)
 		return errOutdated
 	}
-	if err := lim.addDecided(ctx, inv); err != nil {
+	if err := sr.addDecided(ctx, inv); err != nil {
 		return err
 	}
 	now := inv.clock.now()
 	if changed { // messages that the former rules have removed must not return
 		until := now
-		if lim.inventory.Load() != inv {
+		if sr.inventory.Load() != inv {
 			// The inventory is new, so the former rules may have ended long ago. If they had expired messages after
 			// this time, the last leader would have stored that.
 			until = min(now, note.Stored+2*storeEvery.Milliseconds())
 		}
-		if err := lim.enforce(ctx, inv, until); err != nil {
+		if err := sr.enforce(ctx, inv, until); err != nil {
 			return err
 		}
 		inv.mu.Lock()
@@ -66,15 +66,15 @@ func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
 		inv.mu.Unlock()
 		inv.mustStore = inv.exact
 	}
-	return lim.enforce(ctx, inv, now)
+	return sr.enforce(ctx, inv, now)
 }
 
 // enforce removes what the limits demand at a time in milliseconds, and reads the old records that the inventory needs
 // for that. The caller holds writeMu.
-func (lim *limiter) enforce(ctx context.Context, inv *inventory, now int64) error {
-	defer lim.show(inv)
+func (sr *streamRules) enforce(ctx context.Context, inv *inventory, now int64) error {
+	defer sr.show(inv)
 	if end := inv.RollsUp(); end > 0 {
-		if err := lim.scan(ctx, inv, lim.removals.visible(), removal.Range{From: inv.start, To: end}, inv.RollUp); err != nil {
+		if err := sr.scan(ctx, inv, sr.removals.visible(), removal.Range{From: inv.start, To: end}, inv.RollUp); err != nil {
 			return err
 		}
 		inv.RolledUp()
@@ -89,13 +89,13 @@ func (lim *limiter) enforce(ctx context.Context, inv *inventory, now int64) erro
 		from, wants := inv.Wants()
 		inv.mu.Unlock()
 		if len(lapsed) > 0 {
-			lim.noteMarkers(ctx, inv, lapsed)
+			sr.noteMarkers(ctx, inv, lapsed)
 		}
 		if !wants {
 			return nil
 		}
 		more := true
-		err := lim.scan(ctx, inv, lim.removals.visible(), removal.Range{From: from, To: inv.End()}, func(off record.Offset, r *record.Record) bool {
+		err := sr.scan(ctx, inv, sr.removals.visible(), removal.Range{From: from, To: inv.End()}, func(off record.Offset, r *record.Record) bool {
 			more = inv.Fill(off, r)
 			return more
 		})
@@ -111,64 +111,64 @@ func (lim *limiter) enforce(ctx context.Context, inv *inventory, now int64) erro
 }
 
 // noteMarkers reads the subjects of expired messages, while the log still has them.
-func (lim *limiter) noteMarkers(ctx context.Context, inv *inventory, lapsed []record.Offset) {
+func (sr *streamRules) noteMarkers(ctx context.Context, inv *inventory, lapsed []record.Offset) {
 	slices.Sort(lapsed)
-	err := lim.scan(ctx, inv, offsetList(lapsed), removal.Range{To: inv.End()}, func(_ record.Offset, r *record.Record) bool {
-		inv.markers.add(slices.Clone(jetstream.Subject(r, lim.cfg.name.Topic)))
+	err := sr.scan(ctx, inv, offsetList(lapsed), removal.Range{To: inv.End()}, func(_ record.Offset, r *record.Record) bool {
+		inv.markers.add(slices.Clone(jetstream.Subject(r, sr.cfg.name.Topic)))
 		return true
 	})
 	if err != nil {
-		lim.cfg.Logger.Warn("expired messages get no markers", "partition", lim.cfg.address, "err", err)
+		sr.cfg.Logger.Warn("expired messages get no markers", "partition", sr.cfg.address, "err", err)
 	}
-	lim.wake()
+	sr.wake()
 }
 
 // store saves the removals of an inventory with its note, and makes the followers fetch them. The caller holds writeMu,
 // so no record is written while store waits until all are committed.
-func (lim *limiter) store(ctx context.Context, inv *inventory) error {
+func (sr *streamRules) store(ctx context.Context, inv *inventory) error {
 	inv.storedAt = time.Now()
-	if err := lim.awaitCommitted(ctx, inv, lim.causesEnd(inv)); err != nil {
+	if err := sr.awaitCommitted(ctx, inv, sr.causesEnd(inv)); err != nil {
 		return err
 	}
 	if files, ok := inv.log.(ReplicaLog); ok && files.Durable() < inv.End() { // otherwise a crash could leave neither the old value nor the new
-		err := lim.disk.write(files.Sync)
+		err := sr.disk.write(files.Sync)
 		if err != nil {
 			return err
 		}
 	}
-	lim.show(inv)
+	sr.show(inv)
 	n := inv.Note()
 	n.Stored = inv.clock.now()
 	n.Markers = inv.markers.forNote()
 	note, _ := json.Marshal(n) // numbers: this cannot fail
-	shown, stored := &lim.removals.shown, &lim.removals.stored
-	lim.watermark.mu.Lock()
-	holds := lim.isCurrent(inv)
+	shown, stored := &sr.removals.shown, &sr.removals.stored
+	sr.watermark.mu.Lock()
+	holds := sr.isCurrent(inv)
 	var change []byte
 	if holds {
 		shown.Add([]removal.Range{{}}, nil) // the note needs a position of its own
 		change = shown.Since(removal.Change(note), stored.Position())
 	}
-	lim.watermark.mu.Unlock()
+	sr.watermark.mu.Unlock()
 	if !holds {
 		return errOutdated
 	}
-	err := lim.removals.Save(change)
+	err := sr.removals.Save(change)
 	if err != nil {
 		return err
 	}
 	inv.mustStore = false
 	inv.storedEnd = inv.End()
-	if d := lim.route.Load().driver; d != nil {
+	if d := sr.route.Load().driver; d != nil {
 		d.Written()
 	}
 	return nil
 }
 
 // awaitCommitted waits until the records of an inventory's leadership below end are committed.
-func (lim *limiter) awaitCommitted(ctx context.Context, inv *inventory, end record.Offset) error {
-	return lim.watchers.await(ctx, func() (bool, error) {
-		if done := lim.watermark.load() >= end; lim.isCurrent(inv) { // in this order, because the next leader has another high watermark
+func (sr *streamRules) awaitCommitted(ctx context.Context, inv *inventory, end record.Offset) error {
+	return sr.watchers.await(ctx, func() (bool, error) {
+		if done := sr.watermark.load() >= end; sr.isCurrent(inv) { // in this order, because the next leader has another high watermark
 			return done, nil
 		}
 		return false, errOutdated

@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// inventory is the limiter's state during one leadership. The holder of writeMu changes it, with mu held. Others read
+// inventory is the state of streamRules during one leadership. The holder of writeMu changes it, with mu held. Others read
 // it with mu held. The turns of schedules are taken and retried with only mu held.
 type inventory struct {
 	mu sync.RWMutex
@@ -59,27 +59,27 @@ type inventorySource struct {
 var errOutdated = fmt.Errorf("%w any more, or its log has changed", ErrNotLeader)
 
 // currentInventory returns the inventory if it is that of the present leadership and log, or nil.
-func (lim *limiter) currentInventory() *inventory {
-	if inv := lim.inventory.Load(); inv != nil && lim.isCurrent(inv) {
+func (sr *streamRules) currentInventory() *inventory {
+	if inv := sr.inventory.Load(); inv != nil && sr.isCurrent(inv) {
 		return inv
 	}
 	return nil
 }
 
 // isCurrent reports whether inv belongs to the present leadership, log and kind of stream.
-func (lim *limiter) isCurrent(inv *inventory) bool {
-	r := lim.route.Load()
+func (sr *streamRules) isCurrent(inv *inventory) bool {
+	r := sr.route.Load()
 	sameLeadership := r.role == roleLeading && r.log == inv.log && r.since == inv.since
-	return sameLeadership && lim.watermark.truncations.Load() == inv.truncations && inv.exact == (lim.cfg.settings().Limits != nil)
+	return sameLeadership && sr.watermark.truncations.Load() == inv.truncations && inv.exact == (sr.cfg.settings().Limits != nil)
 }
 
 // rulesFor returns the rules that apply now. before has an inventory's rules so far, and may be nil. These rules stay
 // while the settings may be old, as after a recovery of the metadata.
-func (lim *limiter) rulesFor(before *limits.Rules) limits.Rules {
-	switch rules := lim.cfg.settings().Limits; {
+func (sr *streamRules) rulesFor(before *limits.Rules) limits.Rules {
+	switch rules := sr.cfg.settings().Limits; {
 	case rules == nil:
 		return limits.Rules{PerSubject: 1}
-	case before != nil && *rules != *before && lim.cfg.KeepLimits != nil && lim.cfg.KeepLimits():
+	case before != nil && *rules != *before && sr.cfg.KeepLimits != nil && sr.cfg.KeepLimits():
 		return *before
 	default:
 		return *rules
@@ -90,17 +90,17 @@ func (lim *limiter) rulesFor(before *limits.Rules) limits.Rules {
 const countedBytesMax = 256 << 20
 
 // loadInventory fills an inventory from the stored removals, and returns their set.
-func (lim *limiter) loadInventory(inv *inventory, txns *outcomes) (*removal.Feed, error) {
+func (sr *streamRules) loadInventory(inv *inventory, txns *outcomes) (*removal.Feed, error) {
 	l := inv.log
 	start, end := l.LogStart(), l.End()
-	note := limits.Note{Rules: lim.rulesFor(nil)}
+	note := limits.Note{Rules: sr.rulesFor(nil)}
 	known := new(removal.Feed)
 	if inv.exact {
-		if err := lim.removals.Check(l); err != nil {
+		if err := sr.removals.Check(l); err != nil {
 			return nil, err
 		}
-		known = lim.removals.stored.Fork(end)
-		if text := lim.removals.stored.Note(); len(text) > 0 {
+		known = sr.removals.stored.Fork(end)
+		if text := sr.removals.stored.Note(); len(text) > 0 {
 			note = (limits.Note{})
 			if json.Unmarshal(text, &note) != nil {
 				return nil, fmt.Errorf("%w: its note is not valid JSON", removal.ErrDamaged)
@@ -108,9 +108,9 @@ func (lim *limiter) loadInventory(inv *inventory, txns *outcomes) (*removal.Feed
 		}
 		note.Noted.From = min(note.Noted.From, end) // an unclean election reuses offsets
 		if note.Noted.Time == 0 && !note.Rules.Restoring {
-			lim.beginArrivals(&note, l, len(lim.removals.stored.Note()) == 0)
+			sr.beginArrivals(&note, l, len(sr.removals.stored.Note()) == 0)
 		}
-		if len(lim.removals.stored.Note()) == 0 && !lim.cfg.settings().HasStoredRemovals { // the records are older than all rules
+		if len(sr.removals.stored.Note()) == 0 && !sr.cfg.settings().HasStoredRemovals { // the records are older than all rules
 			note.RollupsFrom = end
 			note.TTLsFrom = end
 			note.Schedules.From = end
@@ -118,11 +118,11 @@ func (lim *limiter) loadInventory(inv *inventory, txns *outcomes) (*removal.Feed
 		if !note.Rules.Restoring {
 			note.Schedules = note.Schedules.Below(end)
 		}
-		note.TTLsFrom = max(note.TTLsFrom, lim.cfg.settings().TTLsFrom[lim.cfg.name.ID])
+		note.TTLsFrom = max(note.TTLsFrom, sr.cfg.settings().TTLsFrom[sr.cfg.name.ID])
 	}
 	inv.storedOutcomes = min(note.End, txns.decided)
-	next := lim.rulesFor(&note.Rules)
-	bySubject := note.Rules.BySubject() || next.BySubject() || lim.bySubject.Load()
+	next := sr.rulesFor(&note.Rules)
+	bySubject := note.Rules.BySubject() || next.BySubject() || sr.bySubject.Load()
 	mustCount := bySubject || next.MaxBytes > 0 && note.Estimated > known.Next(start)
 	known.Add(txns.hiddenFrom(max(start, inv.storedOutcomes)), nil)
 	if mustCount || note.End > txns.decided || known.Next(0) < start || note.End == 0 {
@@ -137,32 +137,32 @@ func (lim *limiter) loadInventory(inv *inventory, txns *outcomes) (*removal.Feed
 		}
 	}
 	known.Add([]removal.Range{{To: start}}, nil)
-	inv.Inventory = limits.New(lim.cfg.name.Topic, note, &known.Set, bySubject)
+	inv.Inventory = limits.New(sr.cfg.name.Topic, note, &known.Set, bySubject)
 	return known, nil
 }
 
 // buildInventory reads the log, and makes the result the inventory of the partition. Writers and readers wait meanwhile.
-func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
-	source := inventorySource{log: r.log, since: r.since, truncations: lim.watermark.truncations.Load()}
-	inv := &inventory{inventorySource: source, exact: lim.cfg.settings().Limits != nil, start: r.log.LogStart()}
+func (sr *streamRules) buildInventory(ctx context.Context, r *route) error {
+	source := inventorySource{log: r.log, since: r.since, truncations: sr.watermark.truncations.Load()}
+	inv := &inventory{inventorySource: source, exact: sr.cfg.settings().Limits != nil, start: r.log.LogStart()}
 	if down := r.log.Stats().Down; down != nil {
 		return down
 	}
-	txns, err := lim.awaitOutcomes(ctx, inv)
+	txns, err := sr.awaitOutcomes(ctx, inv)
 	if err != nil {
 		return err
 	}
-	known, err := lim.loadInventory(inv, &txns)
+	known, err := sr.loadInventory(inv, &txns)
 	if err != nil {
 		return err
 	}
-	inv.clock = inventoryClock{lim.cfg.Clock, lim.cfg.Clock.Wall(), time.Now()}
+	inv.clock = inventoryClock{sr.cfg.Clock, sr.cfg.Clock.Wall(), time.Now()}
 	inv.SetFound(r.log.End(), inv.clock.now())
 	inv.bySubject = inv.BySubject()
 	inv.markers.add(inv.Note().Markers...)
 	var removed []removal.Range
 	for inv.End() < txns.stable {
-		if err := lim.replay(ctx, inv, &known.Set, min(txns.stable, known.Next(inv.End())+removal.RecentMax)); err != nil {
+		if err := sr.replay(ctx, inv, &known.Set, min(txns.stable, known.Next(inv.End())+removal.RecentMax)); err != nil {
 			return err
 		}
 		removed = inv.Take(removed[:0])
@@ -171,34 +171,34 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 		}
 	}
 	whole := known.Whole(nil)
-	lim.writeMu.Lock()
-	defer lim.writeMu.Unlock()
-	lim.watermark.mu.Lock()
-	if !lim.isCurrent(inv) {
+	sr.writeMu.Lock()
+	defer sr.writeMu.Unlock()
+	sr.watermark.mu.Lock()
+	if !sr.isCurrent(inv) {
 		err = errOutdated
 	} else if inv.exact {
-		err = lim.removals.shown.Apply(whole)
-		inv.Rebind(&lim.removals.shown.Set)
+		err = sr.removals.shown.Apply(whole)
+		inv.Rebind(&sr.removals.shown.Set)
 		inv.pending.seen = inv.End()
 		inv.mustStore = true
 		inv.requested.Store(1)
 	}
-	lim.watermark.mu.Unlock()
+	sr.watermark.mu.Unlock()
 	if err == nil {
-		err = lim.catchUp(ctx, inv)
+		err = sr.catchUp(ctx, inv)
 	}
 	if err == nil {
 		inv.RewindSchedules(inv.clock.expected())
-		lim.inventory.Store(inv)
-		lim.show(inv)
+		sr.inventory.Store(inv)
+		sr.show(inv)
 	}
 	return err
 }
 
 // replay adds the records of the log below end to an inventory.
-func (lim *limiter) replay(ctx context.Context, inv *inventory, want selection, end record.Offset) error {
+func (sr *streamRules) replay(ctx context.Context, inv *inventory, want selection, end record.Offset) error {
 	now := inv.clock.now()
-	err := lim.scan(ctx, inv, want, removal.Range{From: inv.End(), To: end}, func(off record.Offset, r *record.Record) bool {
+	err := sr.scan(ctx, inv, want, removal.Range{From: inv.End(), To: end}, func(off record.Offset, r *record.Record) bool {
 		inv.Add(off, r, now)
 		return true
 	})
@@ -211,22 +211,22 @@ func (lim *limiter) replay(ctx context.Context, inv *inventory, want selection, 
 }
 
 // awaitInventory waits until the leader has an inventory, with subjects if the partition needs them.
-func (lim *limiter) awaitInventory(ctx context.Context) (inv *inventory, _ error) {
+func (sr *streamRules) awaitInventory(ctx context.Context) (inv *inventory, _ error) {
 	woken := false
-	err := lim.watchers.await(ctx, func() (bool, error) {
-		inv = lim.currentInventory()
-		if inv != nil && (inv.bySubject || !lim.bySubject.Load()) {
+	err := sr.watchers.await(ctx, func() (bool, error) {
+		inv = sr.currentInventory()
+		if inv != nil && (inv.bySubject || !sr.bySubject.Load()) {
 			return true, nil
 		}
-		if lim.route.isRemote() {
+		if sr.route.isRemote() {
 			return false, ErrNotLeader
 		}
-		if err := lim.buildErr.Load(); err != nil {
+		if err := sr.buildErr.Load(); err != nil {
 			return false, *err
 		}
 		if !woken {
 			woken = true
-			lim.wake()
+			sr.wake()
 		}
 		return false, nil
 	})
@@ -234,85 +234,85 @@ func (lim *limiter) awaitInventory(ctx context.Context) (inv *inventory, _ error
 }
 
 // lacksInventory reports whether readers must wait, because the leader does not know yet which records are removed.
-func (lim *limiter) lacksInventory() bool {
-	return lim.cfg.settings().Limits != nil && !lim.route.isRemote() && lim.currentInventory() == nil
+func (sr *streamRules) lacksInventory() bool {
+	return sr.cfg.settings().Limits != nil && !sr.route.isRemote() && sr.currentInventory() == nil
 }
 
 // lockInventory takes writeMu, and returns the inventory as it is now. That is nil if the partition needs none. After
 // an error, it does not hold writeMu.
-func (lim *limiter) lockInventory(ctx context.Context, needed bool) (*inventory, error) {
+func (sr *streamRules) lockInventory(ctx context.Context, needed bool) (*inventory, error) {
 	for {
-		err := lim.writeMu.lockAsLeader(ctx)
+		err := sr.writeMu.lockAsLeader(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if inv := lim.currentInventory(); inv != nil {
-			err = lim.catchUp(ctx, inv)
+		if inv := sr.currentInventory(); inv != nil {
+			err = sr.catchUp(ctx, inv)
 			if err == nil {
 				return inv, nil
 			} else if !errors.Is(err, errOutdated) {
-				lim.writeMu.Unlock()
+				sr.writeMu.Unlock()
 				return nil, err
 			}
 		}
-		if !needed && lim.cfg.settings().Limits == nil {
+		if !needed && sr.cfg.settings().Limits == nil {
 			return nil, nil
 		}
-		lim.writeMu.Unlock()
-		if _, err := lim.awaitInventory(ctx); err != nil {
+		sr.writeMu.Unlock()
+		if _, err := sr.awaitInventory(ctx); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // awaitRemovals waits until this leader knows which records are removed.
-func (lim *limiter) awaitRemovals(ctx context.Context) error {
-	if !lim.lacksInventory() {
+func (sr *streamRules) awaitRemovals(ctx context.Context) error {
+	if !sr.lacksInventory() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, lim.cfg.PublishTimeout)
+	ctx, cancel := context.WithTimeout(ctx, sr.cfg.PublishTimeout)
 	defer cancel()
-	_, err := lim.awaitInventory(ctx)
+	_, err := sr.awaitInventory(ctx)
 	return err
 }
 
 // freshInventory calls look with the inventory as it is now, and returns it. While the disk hangs, it may still have
 // expired messages.
-func (lim *limiter) freshInventory(ctx context.Context, look func(*inventory)) (*inventory, error) {
-	if !lim.writeMu.awaitUnlock(ctx) {
-		if inv := lim.currentInventory(); inv != nil && lim.lacksOnlyExpiry(inv) {
+func (sr *streamRules) freshInventory(ctx context.Context, look func(*inventory)) (*inventory, error) {
+	if !sr.writeMu.awaitUnlock(ctx) {
+		if inv := sr.currentInventory(); inv != nil && sr.lacksOnlyExpiry(inv) {
 			inv.mu.RLock()
 			defer inv.mu.RUnlock()
 			look(inv)
 			return inv, nil
 		}
 	}
-	inv, err := lim.lockInventory(ctx, true)
+	inv, err := sr.lockInventory(ctx, true)
 	if err == nil {
 		look(inv)
-		lim.writeMu.Unlock()
+		sr.writeMu.Unlock()
 	}
 	return inv, err
 }
 
-func (lim *limiter) lacksOnlyExpiry(inv *inventory) bool {
+func (sr *streamRules) lacksOnlyExpiry(inv *inventory) bool {
 	start := inv.log.LogStart()
 	inv.mu.RLock()
 	defer inv.mu.RUnlock()
-	hasSubjects := inv.bySubject || !lim.bySubject.Load()
-	return hasSubjects && lim.removals.visible().Next(inv.start) >= start && *inv.Rules() == lim.rulesFor(inv.Rules())
+	hasSubjects := inv.bySubject || !sr.bySubject.Load()
+	return hasSubjects && sr.removals.visible().Next(inv.start) >= start && *inv.Rules() == sr.rulesFor(inv.Rules())
 }
 
 // requireSubjects makes the inventory keep the subjects of messages from now on. At the leader it waits for that
 // inventory, so that the writer stays free for other records.
-func (lim *limiter) requireSubjects() error {
-	lim.bySubject.Store(true)
-	if inv := lim.currentInventory(); inv != nil && inv.bySubject || lim.route.isRemote() {
+func (sr *streamRules) requireSubjects() error {
+	sr.bySubject.Store(true)
+	if inv := sr.currentInventory(); inv != nil && inv.bySubject || sr.route.isRemote() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), lim.cfg.PublishTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), sr.cfg.PublishTimeout)
 	defer cancel()
-	_, err := lim.awaitInventory(ctx)
+	_, err := sr.awaitInventory(ctx)
 	if errors.Is(err, ErrNotLeader) {
 		return nil
 	}

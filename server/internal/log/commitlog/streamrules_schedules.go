@@ -25,7 +25,7 @@ const (
 
 // attempt is the completion of a due message.
 type attempt struct {
-	limiter   *limiter
+	rules     *streamRules
 	inventory *inventory
 	turn      limits.Turn
 }
@@ -45,16 +45,16 @@ func (a *attempt) Resolved(o Outcome) {
 	a.inventory.mu.Lock()
 	a.inventory.RetryTurn(a.turn, failure, a.inventory.clock.now())
 	a.inventory.mu.Unlock()
-	a.limiter.wake()
+	a.rules.wake()
 }
 
 var errScheduleChanged = errcode.New(errcode.ExpectationFailed, "the schedule or its source has changed meanwhile", "it is retried")
 
 // sendDue publishes the messages of due schedules, and returns the time until the next one.
-func (lim *limiter) sendDue(ctx context.Context, inv *inventory) time.Duration {
-	limited := &Deadline{Parent: ctx, Limit: lim.cfg.PublishTimeout}
+func (sr *streamRules) sendDue(ctx context.Context, inv *inventory) time.Duration {
+	limited := &Deadline{Parent: ctx, Limit: sr.cfg.PublishTimeout}
 	defer limited.Cancel()
-	for n, bytes := 0, 0; n < turnsMax && bytes < groupBytesMax && lim.isCurrent(inv); n++ {
+	for n, bytes := 0, 0; n < turnsMax && bytes < groupBytesMax && sr.isCurrent(inv); n++ {
 		now := inv.clock.now()
 		inv.mu.Lock()
 		turn, isDue := inv.TakeTurn(now)
@@ -66,14 +66,14 @@ func (lim *limiter) sendDue(ctx context.Context, inv *inventory) time.Duration {
 		case !isDue:
 			return min(time.UnixMilli(next).Sub(time.UnixMilli(now)), clockCheck)
 		}
-		a := &attempt{lim, inv, turn}
-		r, err := lim.dueMessage(limited, inv, turn)
+		a := &attempt{sr, inv, turn}
+		r, err := sr.dueMessage(limited, inv, turn)
 		if err != nil {
 			a.Resolved(Outcome{Err: err})
 			continue
 		}
 		bytes += record.EncodedBound(&r)
-		err = lim.queue.addRecord(ctx.Done(), &r, &Conditions{Next: -1, SchedulesChecked: true, turn: &a.turn}, a)
+		err = sr.queue.addRecord(ctx.Done(), &r, &Conditions{Next: -1, SchedulesChecked: true, turn: &a.turn}, a)
 		if err != nil {
 			a.Resolved(Outcome{Err: err})
 			break // each further one could wait as long
@@ -83,14 +83,14 @@ func (lim *limiter) sendDue(ctx context.Context, inv *inventory) time.Duration {
 }
 
 // dueMessage returns the message of a turn, if its author may store it.
-func (lim *limiter) dueMessage(ctx context.Context, inv *inventory, turn limits.Turn) (none record.Record, _ *errcode.Error) {
-	content, err := lim.readExisting(ctx, inv, turn.Offset)
+func (sr *streamRules) dueMessage(ctx context.Context, inv *inventory, turn limits.Turn) (none record.Record, _ *errcode.Error) {
+	content, err := sr.readExisting(ctx, inv, turn.Offset)
 	if err != nil {
 		return none, err
 	}
-	subject := jetstream.Subject(content, lim.cfg.name.Topic)
+	subject := jetstream.Subject(content, sr.cfg.name.Topic)
 	h := inv.readSchedule(turn.Offset, content)
-	if err := lim.cfg.AuthorizeDue(lim.cfg.name.Topic, &h); err != nil {
+	if err := sr.cfg.AuthorizeDue(sr.cfg.name.Topic, &h); err != nil {
 		return none, err
 	}
 	if len(h.Source) > 0 {
@@ -98,7 +98,7 @@ func (lim *limiter) dueMessage(ctx context.Context, inv *inventory, turn limits.
 		last := inv.Last(h.Source)
 		inv.mu.RUnlock()
 		if last >= 0 {
-			content, err = lim.readExisting(ctx, inv, last)
+			content, err = sr.readExisting(ctx, inv, last)
 		}
 	}
 	if err != nil {
@@ -117,8 +117,8 @@ func (inv *inventory) readSchedule(off record.Offset, r *record.Record) schedule
 }
 
 // readExisting is readRecord for a record that the inventory has just had.
-func (lim *limiter) readExisting(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, *errcode.Error) {
-	r, err := lim.readRecord(ctx, inv, off)
+func (sr *streamRules) readExisting(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, *errcode.Error) {
+	r, err := sr.readRecord(ctx, inv, off)
 	switch {
 	case err != nil:
 		return nil, errcode.From(err, errcode.StorageUnavailable)
@@ -133,7 +133,7 @@ var errSchedulesDisputed = errors.New("not all brokers have its setting allow_ms
 // checkSchedules refuses headers of schedules if the client's broker and the inventory disagree on whether they have an
 // effect. Otherwise a schedule could have any author, or be stored as data. inv may be nil. The caller holds writeMu, so
 // the same rules apply to the write.
-func (lim *limiter) checkSchedules(inv *inventory, g *writeGroup) *errcode.Error {
+func (sr *streamRules) checkSchedules(inv *inventory, g *writeGroup) *errcode.Error {
 	if inv != nil && (inv.Rules().Restoring || inv.Rules().Sealed) {
 		return nil
 	}
@@ -141,7 +141,7 @@ func (lim *limiter) checkSchedules(inv *inventory, g *writeGroup) *errcode.Error
 	if haveEffect == g.schedulesChecked || !g.hasScheduleHeaders() {
 		return nil
 	}
-	return unavailable(lim.cfg.address, errSchedulesDisputed, "nothing was written; try again")
+	return unavailable(sr.cfg.address, errSchedulesDisputed, "nothing was written; try again")
 }
 
 // hasScheduleHeaders also returns true if a batch cannot be read.
@@ -169,35 +169,35 @@ const dropWait = 2 * time.Second
 
 // dropSchedules counts and removes the schedules that the trim of a queue is about to delete. Afterwards, no later leader
 // could find them. Only an inventory that is still being built prevents the trim, because a trim frees a full disk.
-func (lim *limiter) dropSchedules(ctx context.Context, below record.Offset) *errcode.Error {
-	if rules := lim.cfg.settings().Limits; rules == nil || !rules.TrimsDrop {
+func (sr *streamRules) dropSchedules(ctx context.Context, below record.Offset) *errcode.Error {
+	if rules := sr.cfg.settings().Limits; rules == nil || !rules.TrimsDrop {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, dropWait)
 	defer cancel()
-	inv, err := lim.awaitInventory(ctx)
+	inv, err := sr.awaitInventory(ctx)
 	switch {
 	case errors.Is(err, ErrNotLeader):
-		return notLeader(lim.cfg.address)
+		return notLeader(sr.cfg.address)
 	case err != nil && ctx.Err() != nil:
-		return unavailable(lim.cfg.address, errors.New("its leader has not read all schedules yet"), "nothing was deleted; try again")
+		return unavailable(sr.cfg.address, errors.New("its leader has not read all schedules yet"), "nothing was deleted; try again")
 	case err == nil:
 		inv.mu.RLock()
 		offsets := inv.SchedulesBelow(below)
 		inv.mu.RUnlock()
 		if len(offsets) > 0 {
-			err = lim.remove(ctx, &Question{Action: AskRemove, Offsets: offsets, Finished: true})
+			err = sr.remove(ctx, &Question{Action: AskRemove, Offsets: offsets, Finished: true})
 		}
 	}
 	if err != nil {
-		lim.cfg.Logger.Warn("a trim may drop schedules whose number is not stored", "partition", lim.cfg.address, "err", err)
+		sr.cfg.Logger.Warn("a trim may drop schedules whose number is not stored", "partition", sr.cfg.address, "err", err)
 	}
 	return nil
 }
 
 // listSchedules describes some schedules from an offset on. Their authors are references.
-func (lim *limiter) listSchedules(ctx context.Context, from record.Offset) (list answer.Schedules, _ error) {
-	inv, err := lim.freshInventory(ctx, func(*inventory) {})
+func (sr *streamRules) listSchedules(ctx context.Context, from record.Offset) (list answer.Schedules, _ error) {
+	inv, err := sr.freshInventory(ctx, func(*inventory) {})
 	if err != nil {
 		return list, err
 	}
@@ -214,7 +214,7 @@ func (lim *limiter) listSchedules(ctx context.Context, from record.Offset) (list
 			break
 		}
 		one := answer.Schedule{Offset: turn.Offset, Due: time.UnixMilli(turn.Due).UTC().Format(time.RFC3339Nano), Error: turn.Failure}
-		switch r, err := lim.readRecord(ctx, inv, turn.Offset); {
+		switch r, err := sr.readRecord(ctx, inv, turn.Offset); {
 		case errors.Is(err, errcode.Of(errcode.Corrupt)):
 			one.Error = err.Error()
 		case err != nil:
@@ -223,7 +223,7 @@ func (lim *limiter) listSchedules(ctx context.Context, from record.Offset) (list
 			continue
 		default:
 			h := inv.readSchedule(turn.Offset, r)
-			one.Subject = string(jetstream.Subject(r, lim.cfg.name.Topic))
+			one.Subject = string(jetstream.Subject(r, sr.cfg.name.Topic))
 			one.Pattern = string(h.Pattern)
 			one.Target = string(h.Target)
 			one.Author = string(h.Author)
@@ -234,7 +234,7 @@ func (lim *limiter) listSchedules(ctx context.Context, from record.Offset) (list
 		bytes += len(one.Subject) + len(one.Pattern) + len(one.Target) + len(one.Error)
 		list.Schedules = append(list.Schedules, one)
 	}
-	return list, lim.awaitCommitted(ctx, inv, end)
+	return list, sr.awaitCommitted(ctx, inv, end)
 }
 
 // describeEnd returns when a message expires, or "" if it does not.
@@ -249,7 +249,7 @@ func (inv *inventory) describeEnd(off record.Offset, r *record.Record) string {
 
 // ScheduleCounts counts the schedules of a stream that this broker leads. damage may hide further ones.
 func (p *Partition) ScheduleCounts() (_ limits.ScheduleCounts, damage error) {
-	inv := p.limiter.currentInventory()
+	inv := p.rules.currentInventory()
 	if inv == nil {
 		return limits.ScheduleCounts{}, nil
 	}

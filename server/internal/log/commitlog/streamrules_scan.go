@@ -54,7 +54,7 @@ func (s *recordScanner) release() {
 // scan calls visit for the selected records in a range of the leader's log, with the inventory's lock held, until it
 // returns false. A damaged record is passed as its standIn, so that it is not taken for a removed one. The caller holds
 // writeMu, or builds the inventory.
-func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
+func (sr *streamRules) scan(ctx context.Context, inv *inventory, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
 	var r Reader
 	idle := func() {
 		if r != nil {
@@ -78,7 +78,7 @@ func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in
 	for more && next < in.To {
 		var b record.Batch
 		err := ctx.Err()
-		if !lim.isCurrent(inv) {
+		if !sr.isCurrent(inv) {
 			return errOutdated
 		}
 		if err == nil && (r == nil || next > r.Offset()+seekRecords) {
@@ -96,7 +96,7 @@ func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in
 			inv.mu.Unlock()
 			damaged = err != nil
 			if damaged {
-				damage = &logio.CorruptError{Partition: lim.cfg.name, Offset: next, Err: err}
+				damage = &logio.CorruptError{Partition: sr.cfg.name, Offset: next, Err: err}
 			}
 		case errors.Is(err, logio.ErrEnd):
 			return nil
@@ -111,7 +111,7 @@ func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in
 			return err
 		}
 		if damaged {
-			if d := lim.route.Load().driver; d != nil && d.Damaged(damage) {
+			if d := sr.route.Load().driver; d != nil && d.Damaged(damage) {
 				return damage // another replica takes over
 			}
 			end := min(r.Skip(ctx), in.To)
