@@ -19,7 +19,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
 
@@ -285,15 +284,15 @@ func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, 
 		return syncResult{}, fault
 	}
 	var err error
-	switch cold := p.Tier(); {
+	switch cold := p.Tiering().Uploaded(); {
 	case cold == nil:
 		return syncResult{}, errNotLed
 	case args.Release:
-		err = commitlog.Release(ctx, p)
+		err = p.Tiering().Release(ctx)
 	case t.IsAttached():
-		err = p.SyncTier(ctx)
+		err = p.Tiering().Sync(ctx)
 	case t.Meta.Closed:
-		err = commitlog.CheckDrained(ctx, p)
+		err = p.Tiering().CheckDrained(ctx)
 	case errors.Is(cold.Problem(), manifest.ErrStale):
 		return syncResult{Mismatch: manifest.ErrStale.Error()}, nil
 	default:

@@ -149,7 +149,7 @@ func (t *Topic) listedLog(ctx context.Context, id partition.ID, knowsTiers, isAt
 		end := p.HighWatermark()
 		return backup.Log{Start: end, End: end}, nil
 	}
-	if err := p.CheckStart(); err != nil {
+	if err := p.Tiering().CheckStart(); err != nil {
 		return backup.Log{Unreadable: causeText(err)}, nil
 	}
 	return t.backupLog(ctx, id)
@@ -160,7 +160,7 @@ func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _
 	if fault != nil {
 		return l, fault
 	}
-	if err := p.CheckStart(); err != nil {
+	if err := p.Tiering().CheckStart(); err != nil {
 		return l, err
 	}
 	switch a, _ := t.Assignment(int(id)); {
@@ -297,7 +297,7 @@ func (bk *Backups) Read(ctx context.Context, topicID string, id partition.ID, fr
 }
 
 func appendUnlessAborted(all []byte, p *commitlog.Partition, b record.Batch) []byte {
-	if b.Transactional() && !b.Control() && p.Hidden(b.BaseOffset(), b.NextOffset()) > int64(b.LastDelta()) {
+	if b.Transactional() && !b.Control() && p.Transactions().Hidden(b.BaseOffset(), b.NextOffset()) > int64(b.LastDelta()) {
 		return b.AppendEmpty(all)
 	}
 	return append(all, b...)

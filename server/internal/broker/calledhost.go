@@ -83,7 +83,7 @@ func (h *calledHost) StoredKeys(ctx context.Context, topic string) (keys []keypl
 			continue
 		}
 		end := p.ReadBound()
-		from := cursor.New(p, p.Removed().Last(max(p.Log().LogStart(), p.EvictedBelow()), end, storedPerPartition))
+		from := cursor.New(p, p.Removed().Last(max(p.Log().LogStart(), p.Tiering().EvictedBelow()), end, storedPerPartition))
 		for r := (record.Record{}); ; {
 			_, more, err := from.Record(ctx, end, &r)
 			if ok = ok && err == nil; !more {

@@ -12,7 +12,7 @@ func (hc *HealthCheck) examineTransactions(f *findings) {
 	var full []string
 	for _, t := range hc.topics.All() {
 		for p := range t.open() {
-			if len(p.OpenTransactions()) >= txnstate.OpenMax {
+			if len(p.Transactions().Open()) >= txnstate.OpenMax {
 				full = append(full, fmt.Sprintf("%s has reached the limit of %d open transactions, and refuses new ones", p.Address(), txnstate.OpenMax))
 			}
 		}

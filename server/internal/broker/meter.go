@@ -109,7 +109,7 @@ func (mt *Meter) Activity() answer.Activity {
 			own.Stored += stored
 			if !p.IsRemote() {
 				start, end := p.Log().LogStart(), p.ReadBound()
-				sum.Records += max(0, int64(end-start)-p.Hidden(start, end))
+				sum.Records += max(0, int64(end-start)-p.Transactions().Hidden(start, end))
 				sum.Bytes = sum.Bytes + stored
 				leads = true
 			}

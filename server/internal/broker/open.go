@@ -152,7 +152,7 @@ func (r *reopened) checkTrim(ctx context.Context, to record.Offset) error {
 	if p == nil {
 		return nil
 	}
-	if err := p.CheckDecided(to); err != nil && !p.IsReplicated() { // a single log applies retention.bytes by itself
+	if err := p.Transactions().CheckDecided(to); err != nil && !p.IsReplicated() { // a single log applies retention.bytes by itself
 		return err
 	}
 	return p.Deduplicator().KeepPositions(ctx, r.log, to)

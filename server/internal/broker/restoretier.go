@@ -74,7 +74,7 @@ func checkCopy(ctx context.Context, t *Topic, source *tiercatalog.Topic) error {
 		}
 		uploaded := source.Parts[id]
 		shared := uploaded.SharedEnd(end, backup.TimeOf(t.Meta.Origin).UnixMilli())
-		canSwitch = canSwitch && shared >= min(end, uploaded.End) && max(p.EvictedBelow(), p.Log().LogStart()) <= uploaded.End
+		canSwitch = canSwitch && shared >= min(end, uploaded.End) && max(p.Tiering().EvictedBelow(), p.Log().LogStart()) <= uploaded.End
 	}
 	if !canSwitch {
 		return errcode.New(errcode.NotSupported, fmt.Sprintf("the local logs of the restored topic %s do not continue its original history", t.Meta.Name),

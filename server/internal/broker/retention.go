@@ -238,7 +238,7 @@ func Trim(ctx context.Context, p *commitlog.Partition, off record.Offset) (recor
 	if end := p.HighWatermark(); off > end {
 		return 0, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", p.Address(), end, off), "trim to @latest at most")
 	}
-	if err := p.CheckDecided(off); err != nil {
+	if err := p.Transactions().CheckDecided(off); err != nil {
 		return 0, err
 	}
 	// If the client disconnects, the call must complete anyway, because an unanswered call ends the plugin.

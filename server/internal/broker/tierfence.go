@@ -50,7 +50,7 @@ func (w *takeoverWatch) round(ctx context.Context) error {
 func (w *takeoverWatch) ownedLogs() (all []*tier.Log) {
 	for _, t := range w.tiering.tieredTopics() {
 		for p := range t.open() {
-			if l := p.Tier(); l != nil && !t.IsAttached() {
+			if l := p.Tiering().Uploaded(); l != nil && !t.IsAttached() {
 				all = append(all, l)
 			}
 		}

@@ -47,7 +47,7 @@ func (tg *Tiering) noteTightDisk(disk diskArgs) {
 	for _, t := range tg.tieredTopics() {
 		for p := range t.open() {
 			a, isAssigned := t.Assignment(int(p.Name.ID))
-			if l := p.Tier(); l != nil && isAssigned && slices.Contains(a.Replicas, disk.Follower) {
+			if l := p.Tiering().Uploaded(); l != nil && isAssigned && slices.Contains(a.Replicas, disk.Follower) {
 				l.NoteTightFollower(disk.Free, disk.Size)
 			}
 		}

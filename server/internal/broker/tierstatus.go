@@ -19,7 +19,7 @@ func (tg *Tiering) led(t *Topic) iter.Seq2[int, tier.Status] {
 			return
 		}
 		for p := range t.open() {
-			if l := p.Tier(); l != nil && !yield(int(p.Name.ID), l.Status()) {
+			if l := p.Tiering().Uploaded(); l != nil && !yield(int(p.Name.ID), l.Status()) {
 				return
 			}
 		}

@@ -75,9 +75,9 @@ func (s *seenLog) bound(off record.Offset, age time.Duration, now time.Time) (_ 
 func (lt *logTracker) secondsWaited(ctx context.Context, p *commitlog.Partition, at record.Offset, now time.Time) float64 {
 	ctx, cancel := context.WithTimeout(ctx, refreshTime)
 	defer cancel()
-	if at < p.EvictedBelow() { // metrics must not download records
+	if at < p.Tiering().EvictedBelow() { // metrics must not download records
 		reply, _ := p.Ask(ctx, commitlog.Question{Action: commitlog.AskAge, Offsets: []record.Offset{at}})
-		if reply.Age == nil || p.CheckStart() != nil {
+		if reply.Age == nil || p.Tiering().CheckStart() != nil {
 			return answer.Unknown
 		}
 		age, _ := lt.seenOf(p).bound(at, *reply.Age, now)

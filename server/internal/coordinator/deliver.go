@@ -195,7 +195,7 @@ func (s *sender) passLocked(p *sharedPartition, from *source.Source, at record.O
 		p.records.Skip(at)
 	case err != nil:
 		log.Warn("consumer group cannot read a partition; will retry", "group", s.group.meta.Name, "partition", p.log.Address(), "err", err)
-		if at < p.log.EvictedBelow() || isTieredFailure(p.log, err) {
+		if at < p.log.Tiering().EvictedBelow() || isTieredFailure(p.log, err) {
 			s.reportStallLocked(p, cursor.ReadFailed(p.log, err))
 		}
 		return false

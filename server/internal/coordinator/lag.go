@@ -86,7 +86,7 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 	}
 	f := g.sender.filter
 	g.mu.Unlock()
-	evicted := log.EvictedBelow() // all these records count, because metrics must not download indexes
+	evicted := log.Tiering().EvictedBelow() // all these records count, because metrics must not download indexes
 	own := f.Reader(log, oldest)
 	if evicted > lag.LogStart {
 		own = g.env.subjects.Of(log).NewReader(f.Patterns)
@@ -135,7 +135,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		return lag, nil
 	}
 	lag.LogStart = part.Log().Stats().LogStart
-	lag.HighWatermark, lag.Delayed = part.Delayed()
+	lag.HighWatermark, lag.Delayed = part.Transactions().Delayed()
 	if lag.Offset == answer.Unknown {
 		if lag.LogStart < lag.HighWatermark { // the client decides where it begins
 			lag.Lag = answer.Unknown

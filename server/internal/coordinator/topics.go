@@ -243,7 +243,7 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		case wasAdded: // or a Kafka member has had it, and committed only in other partitions
 			start[id] = source.First(p)
 		case ts.undecided[at]: // the group has begun before the partition was opened
-			start[id] = p.OpenedBound()
+			start[id] = p.Transactions().OpenedBound()
 		default:
 			start[id] = p.ReadBound()
 		}

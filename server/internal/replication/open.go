@@ -122,7 +122,7 @@ func (p *part) ensureOpen() error {
 		return cause
 	}
 	// A takeover accepts the loss of the last copy. The unclean election that follows needs an open log.
-	acceptsLoss := p.served.IsAttached() && errors.Is(cause, storage.ErrDataMissing)
+	acceptsLoss := p.served.Tiering().IsAttached() && errors.Is(cause, storage.ErrDataMissing)
 	if err := p.withdraw(0, acceptsLoss); err != nil {
 		return fmt.Errorf("%w; %w", cause, err)
 	}

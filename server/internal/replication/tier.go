@@ -55,7 +55,7 @@ func (p *part) matchBucket(a *assignment, restart func(start record.Offset) erro
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, bucketTime)
 	defer cancel()
-	end, continues, err := p.served.ClaimUnclean(ctx, l, a.Epoch)
+	end, continues, err := p.served.Tiering().ClaimUnclean(ctx, l, a.Epoch)
 	if err != nil {
 		return fmt.Errorf("compare the log with object storage after an unclean election: %w", err)
 	}
@@ -85,7 +85,7 @@ func (d *driver) matchBucket(a *assignment) error {
 func (p *part) withUploaded(ctx context.Context, l description) (description, error) {
 	ctx, cancel := context.WithTimeout(ctx, bucketTime)
 	defer cancel()
-	m, err := p.served.PreviewUnclean(ctx)
+	m, err := p.served.Tiering().PreviewUnclean(ctx)
 	if m == nil {
 		return l, err
 	}

@@ -45,7 +45,7 @@ func (d *driver) fetchTrimmedIDs(end record.Offset) error {
 	if err != nil || !d.part.served.IsTiered() {
 		return err
 	}
-	return d.fetchKept(ctx, trimmedRequest{PartID: d.part.id, Producers: true}, d.part.served.Evicted().Import)
+	return d.fetchKept(ctx, trimmedRequest{PartID: d.part.id, Producers: true}, d.part.served.Tiering().Evicted().Import)
 }
 
 // fetchKept does the same for the positions of imports, or for other producers.
@@ -67,7 +67,7 @@ func (d *driver) fetchKept(ctx context.Context, r trimmedRequest, save func([]by
 
 func (d *driver) exportTrimmed(q *trimmedRequest) ([]byte, error) {
 	if q.Producers {
-		return d.part.served.Evicted().Export()
+		return d.part.served.Tiering().Evicted().Export()
 	}
 	if q.Positions {
 		return d.part.served.Deduplicator().TrimmedIDs().ExportPositions()

@@ -49,7 +49,7 @@ const (
 var ErrNoCoordinator = errors.New("the coordinator of the transaction is not available")
 
 func (e *enlisted) has(l Led) bool {
-	return e.partitions[l.leadership()] && e.serial > l.log.EndedSerial(e.producer.ID)
+	return e.partitions[l.leadership()] && e.serial > l.log.Transactions().EndedSerial(e.producer.ID)
 }
 
 // Enlist prepares the batches of one request for Led.Produce, or sets their Err. It asks the coordinator once about the
@@ -100,7 +100,7 @@ func (c *Client) Enlist(ctx context.Context, name string, verifyOnly bool, all [
 
 func (l Led) addTo(ctx context.Context, add *txn.Add) *errcode.Error {
 	if l.topic.Current().MayHaveLostMarkers(l.log.Name.ID) {
-		inherited, err := l.log.InheritedSerial(ctx, add.Producer)
+		inherited, err := l.log.Transactions().InheritedSerial(ctx, add.Producer)
 		if err != nil {
 			return err
 		}

@@ -291,7 +291,7 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 				return size, gatherAnswer
 			case err != nil:
 				p.fail(errcode.From(err, errcode.StorageUnavailable))
-			case p.isCut && (!f.led || p.InMemory || !p.log.IsInLastSegment(p.off)): // a wait would add nothing to it
+			case p.isCut && (!f.led || p.InMemory || !p.log.Fetcher().IsInLastSegment(p.off)): // a wait would add nothing to it
 				after = gatherAnswer
 			case p.isCut:
 				unused += max(limit-n, 0)
@@ -368,18 +368,18 @@ func (p *Part) read(ctx context.Context, f *Fetch, limit int64, first bool) (int
 
 // readLed returns batches without the empty ones, and sets Aborted.
 func (p *Part) readLed(ctx context.Context, end record.Offset, limit int64, uncommitted bool) (e commitlog.Extent, err error) {
-	purged := p.log.PurgedMarkers()
-	e, p.InMemory, err = p.log.DenseExtent(ctx, &p.off, end, limit)
+	purged := p.log.Fetcher().PurgedMarkers()
+	e, p.InMemory, err = p.log.Fetcher().DenseExtent(ctx, &p.off, end, limit)
 	if err != nil || uncommitted {
 		return e, err
 	}
-	p.Aborted, err = p.log.AbortedIn(ctx, p.off, e.End())
+	p.Aborted, err = p.log.Fetcher().AbortedIn(ctx, p.off, e.End())
 	isMoved := errors.Is(err, logio.ErrMoved)
 	if err != nil && !isMoved {
 		e.Release()
 		return nil, err
 	}
-	if isMoved || p.log.PurgedMarkers() != purged {
+	if isMoved || p.log.Fetcher().PurgedMarkers() != purged {
 		e.Release()
 		p.Aborted = nil
 		return p.readLed(ctx, end, limit, uncommitted)

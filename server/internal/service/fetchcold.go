@@ -64,13 +64,13 @@ func (f *Fetch) prefetch() (found partKinds) {
 		p := &f.Parts[i]
 		p.isDeferred = false
 		switch {
-		case p.Fault != "" || !p.log.IsCold(p.off):
+		case p.Fault != "" || !p.log.Tiering().IsCold(p.off):
 			found.local = found.local || p.Fault != "" || p.off < p.log.ReadBound()
 		case coldParts == coldPartsMax:
 			p.isDeferred = true
 		default:
 			coldParts++
-			p.isDeferred = p.log.Prefetch(p.off)
+			p.isDeferred = p.log.Tiering().Prefetch(p.off)
 			found.pending = found.pending || p.isDeferred
 			found.cold = found.cold || !p.isDeferred
 		}

@@ -124,7 +124,7 @@ func (a topicAdmin) deleteRecords(ctx context.Context, r DeleteRecords) (record.
 		return 0, errcode.Wrap(errcode.BadSetting, ErrCompacted, fmt.Sprintf("topic %s keeps the newest record of each key", r.Name), "add delete to its cleanup.policy")
 	}
 	_, err = cursor.Seek(ctx, p, address.Position{}, address.Latest, 0) // fails for an offline partition
-	end, delayed := p.Delayed()
+	end, delayed := p.Transactions().Delayed()
 	below := r.Below
 	if below == -1 {
 		below = end

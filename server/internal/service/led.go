@@ -139,14 +139,14 @@ func (l Led) Start(ctx context.Context) (record.Offset, *errcode.Error) {
 // LocalStart returns the first offset that needs no bucket.
 func (l Led) LocalStart(ctx context.Context) (record.Offset, *errcode.Error) {
 	if l.log.IsTiered() {
-		return l.log.EvictedBelow(), nil
+		return l.log.Tiering().EvictedBelow(), nil
 	}
 	return l.Start(ctx)
 }
 
 // Uploaded returns the end of the records in the bucket, or -1 if it has none.
 func (l Led) Uploaded() (record.Offset, *errcode.Error) {
-	cold := l.log.Tier()
+	cold := l.log.Tiering().Uploaded()
 	if cold == nil {
 		return -1, nil
 	}

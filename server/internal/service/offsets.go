@@ -56,7 +56,7 @@ func (a topicAdmin) offsets(ctx context.Context, r request.Offsets) (answer.Offs
 func (s source) resolve(ctx context.Context, peeker *cursor.Peeker, p *commitlog.Partition, pos address.Position, nowMS int64) answer.Offset {
 	cur, err := s.cursor(ctx, p, pos, address.Latest, nowMS)
 	o := answer.Offset{Partition: p.Name.ID, Offset: -1, LogStart: p.Log().Stats().LogStart}
-	o.HighWatermark, o.Delayed = p.Delayed()
+	o.HighWatermark, o.Delayed = p.Transactions().Delayed()
 	if err != nil {
 		o.Error = err.Code
 		return o
@@ -65,7 +65,7 @@ func (s source) resolve(ctx context.Context, peeker *cursor.Peeker, p *commitlog
 		o.Truncations = &all
 	}
 	o.Offset = cur.Offset()
-	o.Hidden = p.Hidden(o.LogStart, min(o.Offset, o.HighWatermark))
+	o.Hidden = p.Transactions().Hidden(o.LogStart, min(o.Offset, o.HighWatermark))
 	cur.Meter()
 	defer cur.Release()
 	var r record.Record
@@ -108,7 +108,7 @@ func trimTo(ctx context.Context, p *commitlog.Partition, pos address.Position) (
 	if fault := p.Refresh(ctx); fault != nil {
 		return 0, fault
 	}
-	stable, delayed := p.Delayed()
+	stable, delayed := p.Transactions().Delayed()
 	to, fault := cursor.SeekBelow(ctx, p, pos, stable, time.Now().UnixMilli())
 	if fault != nil {
 		return 0, fault

@@ -172,8 +172,8 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 				Start: stats.LogStart, End: stats.Confirmed,
 				Bytes: stats.Bytes, Segments: stats.Segments,
 			}
-			p.HighWatermark, p.Delayed = served.Delayed()
-			p.Hidden = served.Hidden(p.Start, p.HighWatermark)
+			p.HighWatermark, p.Delayed = served.Transactions().Delayed()
+			p.Hidden = served.Transactions().Hidden(p.Start, p.HighWatermark)
 		}
 		d.Partitions = append(d.Partitions, p)
 	}

@@ -222,7 +222,7 @@ func (l *Log) note(s state) error {
 	report := s.report()
 	s.hidden = ""
 	if len(report.Hidden) > 0 {
-		l.bound.UseTransactions() // before End returns an offset that may be undecided
+		l.bound.Transactions().Use() // before End returns an offset that may be undecided
 	}
 	l.mu.Lock()
 	before := l.known
@@ -395,10 +395,10 @@ func (l *Log) EndAt(t time.Time) record.Offset {
 // LogStart returns the offset of the first record.
 func (l *Log) LogStart() record.Offset { return l.state().start }
 
-// LocalStart returns the leader's result of Partition.EvictedBelow.
+// LocalStart returns the leader's result of commitlog.Tiering.EvictedBelow.
 func (l *Log) LocalStart() record.Offset { return l.state().localStart }
 
-// CheckStart returns the leader's result of Partition.CheckStart.
+// CheckStart returns the leader's result of commitlog.Tiering.CheckStart.
 func (l *Log) CheckStart() error {
 	text := l.state().startFault
 	if text == "" {

@@ -230,7 +230,7 @@ func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit
 			ctx = tier.WithPatience(ctx, time.Nanosecond)
 		}
 		all = append(all, b...)
-		if !tier.ReadsAhead(ctx) && p.IsCold(r.Offset()) {
+		if !tier.ReadsAhead(ctx) && p.Tiering().IsCold(r.Offset()) {
 			return all, nil
 		}
 	}
@@ -276,10 +276,10 @@ func (c *client) stateOf(p *commitlog.Partition, h *head) state {
 	s.stable = report.Stable
 	s.openedBound = report.Opened
 	s.hidden = string(report.Hidden)
-	if err := p.CheckStart(); err != nil { // before the start, which is right once there is no error
+	if err := p.Tiering().CheckStart(); err != nil { // before the start, which is right once there is no error
 		s.startFault = string(appendFault(nil, faultOf(p, err)))
 	}
-	s.localStart = min(p.EvictedBelow(), s.end)
+	s.localStart = min(p.Tiering().EvictedBelow(), s.end)
 	stats := p.Log().Stats()
 	s.start, s.bytes, s.segments = min(stats.LogStart, s.end), stats.Bytes, int32(stats.Segments)
 	if stats.Down != nil && !p.IsRemote() {

@@ -66,8 +66,8 @@ func writeMarker(ctx context.Context, t *broker.Topic, id partition.ID, m txn.Ma
 	if err != nil {
 		return err
 	}
-	if p.IsAttached() && p.Refresh(ctx) == nil { // it accepts no marker, and needs none without an open transaction
-		if _, delayed := p.Delayed(); delayed == 0 {
+	if p.Tiering().IsAttached() && p.Refresh(ctx) == nil { // it accepts no marker, and needs none without an open transaction
+		if _, delayed := p.Transactions().Delayed(); delayed == 0 {
 			return nil
 		}
 	}
@@ -75,7 +75,7 @@ func writeMarker(ctx context.Context, t *broker.Topic, id partition.ID, m txn.Ma
 		return nil
 	}
 	done := make(commitlog.Outcomes, 1)
-	if err := p.WriteMarker(ctx.Done(), m, done); err != nil {
+	if err := p.Transactions().WriteMarker(ctx.Done(), m, done); err != nil {
 		return err
 	}
 	select {

@@ -62,7 +62,7 @@ func (r *Roster) oldTransactions() (all []oldTransaction) {
 			if log == nil {
 				continue
 			}
-			for _, open := range log.OpenTransactions() {
+			for _, open := range log.Transactions().Open() {
 				if time.Since(open.Since) >= unendedCheck {
 					all = append(all, oldTransaction{log, open})
 				}
@@ -95,7 +95,7 @@ func (r *Roster) endUnended(old []oldTransaction) error {
 		if outcomes[i] == txn.Undecided {
 			continue
 		}
-		written, fault := one.log.EndUnended(ctx, one.Open, outcomes[i] == txn.Committed)
+		written, fault := one.log.Transactions().EndUnended(ctx, one.Open, outcomes[i] == txn.Committed)
 		place := []any{"partition", one.log.Address(), "offset", int64(one.First), "producer", one.Producer.ID}
 		switch {
 		case fault != nil:

@@ -53,7 +53,7 @@ func (f *Filter) Count(ctx context.Context, log *commitlog.Partition, from recor
 	if f.Text == "" {
 		return Pending(log, from), nil
 	}
-	if from < log.EvictedBelow() {
+	if from < log.Tiering().EvictedBelow() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, evictedCountTime)
 		defer cancel()

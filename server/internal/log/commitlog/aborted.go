@@ -20,16 +20,16 @@ import (
 const directBytesMin = 64 << 10
 
 // committedExtent is Extent for a log with transactions. Clients skip markers, so only aborted batches need a copy.
-func (p *Partition) committedExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	if off >= end || p.Removed().Live(off, end) == int64(end-off) || seeded.Has("unfiltered-reader") {
-		return p.storedExtent(ctx, off, end, limit)
+func (f *Fetcher) committedExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
+	if off >= end || f.txns.removed().Live(off, end) == int64(end-off) || seeded.Has("unfiltered-reader") {
+		return f.storedExtent(ctx, off, end, limit)
 	}
 	direct := off // no record in [off, direct) is aborted
-	if aborted, err := p.txns.tracker.NextAborted(off); err == nil && !p.IsRemote() {
+	if aborted, err := f.txns.tracker.NextAborted(off); err == nil && !f.route.isRemote() {
 		direct = min(aborted.From, end)
 	}
 	if direct > off {
-		e, err := p.storedExtent(ctx, off, direct, limit)
+		e, err := f.storedExtent(ctx, off, direct, limit)
 		if err == nil {
 			if _, size := e.Place(); direct == end || e.End() < direct || size >= directBytesMin {
 				return e, nil
@@ -39,11 +39,11 @@ func (p *Partition) committedExtent(ctx context.Context, off, end record.Offset,
 			return nil, err
 		}
 	}
-	e, err := p.thinExtent(ctx, off, end, limit)
+	e, err := f.thinExtent(ctx, off, end, limit)
 	if err != nil {
 		return nil, err
 	}
-	if err := p.checkStart(off); err != nil {
+	if err := f.checkStart(off); err != nil {
 		e.Release()
 		return nil, err
 	}
@@ -51,37 +51,37 @@ func (p *Partition) committedExtent(ctx context.Context, off, end record.Offset,
 }
 
 // checkStart follows a look at the transactions from an offset on. These are forgotten below the start of the log.
-func (p *Partition) checkStart(off record.Offset) error {
-	if start := p.Log().LogStart(); off < start {
-		return fmt.Errorf("read %s@%d, the log starts at %d: %w", p.Name, off, start, storage.ErrOffsetOutOfRange)
+func (f *Fetcher) checkStart(off record.Offset) error {
+	if start := f.tiering.wholeLog().LogStart(); off < start {
+		return fmt.Errorf("read %s@%d, the log starts at %d: %w", f.cfg.name, off, start, storage.ErrOffsetOutOfRange)
 	}
 	return nil
 }
 
 // markedExtent is Extent at the leader for a client that filters aborted transactions itself. It advances *off over
 // those whose marker is lost.
-func (p *Partition) markedExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (Extent, error) {
-	if t := p.coldAt(*off); t != nil {
+func (f *Fetcher) markedExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (Extent, error) {
+	if t := f.tiering.coldAt(*off); t != nil {
 		return t.extent(ctx, stream.Bounds{Offset: *off, End: end, Limit: limit}, true)
 	}
-	if !p.UsesTransactions() {
-		return p.Extent(ctx, *off, end, limit)
+	if !f.txns.inUse() {
+		return f.extent(ctx, *off, end, limit)
 	}
-	hasRemovals := p.HasRemovals()
-	if err := p.awaitRemoved(ctx); err != nil {
+	hasRemovals := f.removals.inUse.Load()
+	if err := f.awaitRemoved(ctx); err != nil {
 		return nil, err
 	}
 	if hasRemovals {
-		return p.liveExtent(ctx, *off, end, limit)
+		return f.liveExtent(ctx, *off, end, limit)
 	}
 	for {
-		unmarked, err := p.txns.tracker.NextUnmarked(*off)
+		unmarked, err := f.txns.tracker.NextUnmarked(*off)
 		if err != nil {
 			return nil, err
 		}
 		if unmarked.From > *off {
-			e, err := p.storedExtent(ctx, *off, min(end, unmarked.From), limit)
-			if err == nil && p.IsCold(*off) { // it may be from the bucket, without its aborted records
+			e, err := f.storedExtent(ctx, *off, min(end, unmarked.From), limit)
+			if err == nil && f.tiering.IsCold(*off) { // it may be from the bucket, without its aborted records
 				e.Release()
 				return nil, logio.ErrMoved
 			}
@@ -93,27 +93,27 @@ func (p *Partition) markedExtent(ctx context.Context, off *record.Offset, end re
 
 // AbortedIn returns the aborted transactions that overlap a DenseExtent with the offsets [from, end), which must end at
 // or below the read bound. After logio.ErrMoved, read the extent again.
-func (p *Partition) AbortedIn(ctx context.Context, from, end record.Offset) ([]txnstate.Aborted, error) {
-	if t := p.coldAt(from); t != nil {
+func (f *Fetcher) AbortedIn(ctx context.Context, from, end record.Offset) ([]txnstate.Aborted, error) {
+	if t := f.tiering.coldAt(from); t != nil {
 		return t.cold.AbortedIn(ctx, from, end)
 	}
-	if p.IsTiered() && p.IsRemote() {
-		return nil, notLeader(p.Address())
+	if f.cfg.isTiered() && f.route.isRemote() {
+		return nil, notLeader(f.cfg.address)
 	}
-	if !p.UsesTransactions() {
+	if !f.txns.inUse() {
 		return nil, nil
 	}
-	if p.HasRemovals() && end <= p.ReadBound() { // the extent has no aborted records, and may lack their markers
+	if f.removals.inUse.Load() && end <= f.watermark.readBound() { // the extent has no aborted records, and may lack their markers
 		return nil, nil
 	}
-	all, err := p.txns.tracker.AbortedIn(from, end)
-	if p.IsCold(from) { // the tracker may have forgotten them
+	all, err := f.txns.tracker.AbortedIn(from, end)
+	if f.tiering.IsCold(from) { // the tracker may have forgotten them
 		return nil, logio.ErrMoved
 	}
-	if err != nil || p.IsRemote() || p.txns.lacksState() || end > p.ReadBound() { // the log was cut meanwhile
-		return nil, notLeader(p.Address())
+	if err != nil || f.route.isRemote() || f.txns.lacksState() || end > f.watermark.readBound() { // the log was cut meanwhile
+		return nil, notLeader(f.cfg.address)
 	}
-	if err := p.checkStart(from); err != nil {
+	if err := f.checkStart(from); err != nil {
 		return nil, err
 	}
 	return all, nil
@@ -121,11 +121,11 @@ func (p *Partition) AbortedIn(ctx context.Context, from, end record.Offset) ([]t
 
 // PurgedMarkers returns the offset below which the cleaner may have purged markers. If it changes between DenseExtent
 // and AbortedIn, the extent may be from a replaced segment whose aborted transactions are forgotten.
-func (p *Partition) PurgedMarkers() record.Offset {
-	if p.HasRemovals() {
+func (f *Fetcher) PurgedMarkers() record.Offset {
+	if f.removals.inUse.Load() {
 		return math.MaxInt64
 	}
-	if progress := p.cleaning.progress.Load(); progress != nil && p.UsesTransactions() {
+	if progress := f.cleaning.progress.Load(); progress != nil && f.txns.inUse() {
 		return progress.Purged
 	}
 	return 0

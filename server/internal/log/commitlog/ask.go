@@ -47,8 +47,8 @@ const (
 	AskCancel    Action = "cancel"    // like AskRemove, for the schedule of the subject
 	AskSchedules Action = "schedules" // from the first offset on
 	AskSubjects  Action = "subjects"  // of an object of a tiered topic; see Search
-	AskNthLast   Action = "nth_last"  // below the first offset, in a tiered topic; see Partition.NthLast
-	AskCount     Action = "count"     // between two offsets, in a tiered topic; see Partition.Count
+	AskNthLast   Action = "nth_last"  // below the first offset, in a tiered topic; see Tiering.NthLast
+	AskCount     Action = "count"     // between two offsets, in a tiered topic; see Tiering.Count
 )
 
 // Reply is the leader's answer to a Question.
@@ -97,16 +97,16 @@ func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
 // Answer answers a question at the leader, after RefreshLeader.
 func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	if q.Action == AskSubjects && q.Search != nil {
-		return p.answerSearch(ctx, q.Search)
+		return p.tiering.answerSearch(ctx, q.Search)
 	}
 	if q.Action == AskNthLast && len(q.Offsets) == 1 {
-		return p.answerNthLast(ctx, q.Offsets[0], q.Count)
+		return p.tiering.answerNthLast(ctx, q.Offsets[0], q.Count)
 	}
 	if q.Action == AskCount && len(q.Offsets) == 2 {
-		return p.answerCount(ctx, q.Offsets[0], q.Offsets[1])
+		return p.tiering.answerCount(ctx, q.Offsets[0], q.Offsets[1])
 	}
 	if q.Action == AskPositions {
-		return p.answerPositions(ctx)
+		return p.dedup.answerPositions(ctx)
 	}
 	if q.Action == AskAge && len(q.Offsets) == 1 {
 		if files, ok := p.Log().(Source); ok {

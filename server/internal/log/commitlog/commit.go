@@ -68,7 +68,7 @@ func (p *Partition) rollAged() {
 
 // write writes g to the leader's log and syncs it. Its publishers get the outcome when it is committed.
 func (p *Partition) write(g *writeGroup, l Log) {
-	if fault := p.admitTiered(g); fault != nil {
+	if fault := p.tiering.admit(g); fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
 	}
@@ -78,7 +78,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		return
 	}
 	defer p.writeMu.Unlock()
-	if fault := cmp.Or(p.tiered().checkOpenLocked(g), p.rules.checkSchedules(inv, g), p.rules.checkRollup(inv, g)); fault != nil {
+	if fault := cmp.Or(p.tiering.leaderLog().checkOpenLocked(g), p.rules.checkSchedules(inv, g), p.rules.checkRollup(inv, g)); fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
 	}

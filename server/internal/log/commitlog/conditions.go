@@ -63,7 +63,7 @@ func (p *Partition) prepareChecks(stop <-chan struct{}, r *record.Record, c *Con
 		if err := p.rules.requireSubjects(); err != nil {
 			return appendError(&p.cfg, p.route.Load(), err)
 		}
-		c.last = p.findLastOf(subject)
+		c.last = p.tiering.findLastOf(p.rules.currentInventory(), subject)
 	}
 	return nil
 }

@@ -16,15 +16,15 @@ import (
 // DenseExtent is Extent without the batches that have no record from *off on. Several libraries for Kafka stall or
 // crash on those. It advances *off over them. copied reports that the extent is in memory.
 // It keeps markers and aborted batches; see AbortedIn.
-func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (_ Extent, copied bool, _ error) {
-	memory := p.cfg.Budget.NewReservation(budget.Read)
+func (f *Fetcher) DenseExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (_ Extent, copied bool, _ error) {
+	memory := f.cfg.Budget.NewReservation(budget.Read)
 	defer memory.Release() // the connection counts the result
-	for thinned := p.mayBeThinned(*off); ctx.Err() == nil; thinned = true {
+	for thinned := f.mayBeThinned(*off); ctx.Err() == nil; thinned = true {
 		if thinned {
 			limit = min(limit, thinBytesMax)
 		}
 		memory.Release()
-		e, err := p.markedExtent(ctx, off, end, limit)
+		e, err := f.markedExtent(ctx, off, end, limit)
 		if errors.Is(err, logio.ErrMoved) {
 			continue
 		} else if err != nil {
@@ -46,7 +46,7 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 		}
 		e.Release()
 		if err == nil && thinned {
-			b, err = p.withRecords(ctx, memory, b, off)
+			b, err = f.withRecords(ctx, memory, b, off)
 			if len(b) > 0 {
 				return stream.ExtentOf(b), true, nil
 			}
@@ -60,28 +60,28 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 
 // mayBeThinned reports whether empty batches are to be expected from an offset on. In other logs they are rare, such as
 // after a repair, and an empty batch does harm only at the beginning of an extent.
-func (p *Partition) mayBeThinned(off record.Offset) bool {
-	files, hasFiles := p.Log().(ReplicaLog)
-	cleaned, err := p.Progress()
-	if err != nil || p.cfg.settings().KeyRequired {
+func (f *Fetcher) mayBeThinned(off record.Offset) bool {
+	files, hasFiles := f.tiering.wholeLog().(ReplicaLog)
+	cleaned, err := f.cleaning.load()
+	if err != nil || f.cfg.settings().KeyRequired {
 		return true
 	}
-	return off < max(cleaned.Reach, cleaned.Copied, p.removals.visible().End()) || hasFiles && off < files.GapsBelow()
+	return off < max(cleaned.Reach, cleaned.Copied, f.removals.visible().End()) || hasFiles && off < files.GapsBelow()
 }
 
 // withRecords removes the batches without a record from *off on, in place. Until it keeps one, it advances *off.
-func (p *Partition) withRecords(ctx context.Context, memory *budget.Reservation, batches []byte, off *record.Offset) (kept []byte, _ error) {
+func (f *Fetcher) withRecords(ctx context.Context, memory *budget.Reservation, batches []byte, off *record.Offset) (kept []byte, _ error) {
 	for kept = batches[:0]; len(batches) > 0; {
 		size, err := record.SizeOf(batches)
 		if err != nil || size > len(batches) {
-			return kept, &logio.CorruptError{Partition: p.Name, Offset: *off, Err: cmp.Or(err, record.ErrShort)}
+			return kept, &logio.CorruptError{Partition: f.cfg.name, Offset: *off, Err: cmp.Or(err, record.ErrShort)}
 		}
 		b := record.Batch(batches[:size])
 		batches = batches[size:]
 		keep := b.Count() > 0 && b.BaseOffset() >= *off || b.Count() > b.LastDelta()
 		if !keep {
 			if err := b.Check(); err != nil { // the client checks the others
-				return kept, &logio.CorruptError{Partition: p.Name, Offset: *off, Err: err}
+				return kept, &logio.CorruptError{Partition: f.cfg.name, Offset: *off, Err: err}
 			}
 			found, err := hasRecordFrom(ctx, memory, b, *off)
 			if err == budget.ErrFull {
@@ -119,11 +119,11 @@ func hasRecordFrom(ctx context.Context, memory *budget.Reservation, b record.Bat
 }
 
 // IsInLastSegment reports whether an extent from an offset can reach the end of the log.
-func (p *Partition) IsInLastSegment(off record.Offset) bool {
-	files, ok := p.Log().(ReplicaLog)
+func (f *Fetcher) IsInLastSegment(off record.Offset) bool {
+	files, ok := f.tiering.wholeLog().(ReplicaLog)
 	if !ok {
 		return true
 	}
 	_, next := files.SegmentOf(off)
-	return next >= p.ReadBound()
+	return next >= f.watermark.readBound()
 }

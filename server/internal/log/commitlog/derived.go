@@ -122,7 +122,7 @@ const summaryWait, markersPause = 5 * time.Second, 10 * time.Millisecond
 
 // evict calls trim, which deletes the local records below an offset. In a tiered partition, it first saves their summary.
 func (d *derivedState) evict(ctx context.Context, l Log, to record.Offset, trim func() error) error {
-	if d.cfg.settings().Tier == nil {
+	if !d.cfg.isTiered() {
 		return trim()
 	}
 	short, cancel := context.WithTimeout(ctx, summaryWait)

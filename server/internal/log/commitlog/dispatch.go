@@ -63,7 +63,7 @@ func (p *Partition) dispatch(g *writeGroup) {
 			g.state = groupForwarded
 			g.epoch = r.epoch
 			f.mu.Unlock()
-			p.forward(g, r)
+			p.forwarder.forward(g, r)
 			f.mu.Lock()
 		}
 	}

@@ -20,7 +20,11 @@
 //  5. When that commits the record, the watermark rises, inFlight reports the outcome (inflight.go), and the watchers
 //     wake readers.
 //
-// newPartition shows what each part needs of the others.
+// # Features
+//
+// Transactions, streamRules and Tiering each own their state, and have no pointer to the Partition. They build on the core
+// (core.go), and get everything else as single parts or functions. newPartition shows what each part needs of the others,
+// and features_test.go runs each feature without a Partition. The Fetcher combines the features for readers.
 //
 // # Derived state
 //
@@ -41,7 +45,7 @@
 //
 // Each replica has a txnstate.Tracker, against which the writer checks numbered batches and markers (transactions.go).
 // The leader shows the hidden offsets, then the stable offset, then the high watermark, and reports all three together
-// to other brokers (stable.go). Fetches copy only around aborted batches (aborted.go).
+// to other brokers (stable.go, forward.go). Fetches copy only around aborted batches (aborted.go).
 //
 // # Tiered partitions
 //
@@ -72,9 +76,9 @@
 // # Lock order
 //
 //   - writeQueue.mu → watermark.mu → logdir.Log.mu or stream.Log.mu
-//   - Partition.writeMu, held during changes of the log → cleaning.saveMu → inFlight.mu, which guards the state machine →
+//   - core.writeMu, held during changes of the log → cleaning.saveMu → inFlight.mu, which guards the state machine →
 //     replication.driver.mu, derived.Keeper.mu, watermark.mu or watchers.mu
-//   - logdir.activeUse.rewriteMu → Partition.writeMu → inventory.mu, watermark.mu or removal.Store.fileMu →
+//   - logdir.activeUse.rewriteMu → core.writeMu → inventory.mu, watermark.mu or removal.Store.fileMu →
 //     removal.Set.mu
 //   - watermark.mu → txnstate.Tracker.mu → derived.Keeper.mu or removal.Set.mu
 //   - watchers.mu → remote.Log.mu → peer.Mesh.mu

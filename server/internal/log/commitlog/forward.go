@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // Remote is the Log of a partition that another broker leads. The leader assigns offsets and epochs, and checks
@@ -134,10 +135,18 @@ func (p *Partition) Wake() {
 	p.watchers.wake()
 }
 
+// forwarder sends write groups to the leader on another broker, and passes its answers on.
+type forwarder struct {
+	cfg      *config
+	queue    *writeQueue
+	inFlight *inFlight
+	moved    func(end record.Offset) // reports that the leader has committed the records below end
+}
+
 // forward sends g to the leader.
-func (p *Partition) forward(g *writeGroup, r *route) {
+func (fw *forwarder) forward(g *writeGroup, r *route) {
 	if len(g.conditions) > 0 && !g.conditional { // it was gathered while the only replica was here
-		p.inFlight.resolve(g, Outcome{Err: notLeader(p.Address())})
+		fw.inFlight.resolve(g, Outcome{Err: notLeader(fw.cfg.address)})
 		return
 	}
 	if !g.whole {
@@ -162,17 +171,17 @@ func (p *Partition) forward(g *writeGroup, r *route) {
 		f.Conditions = append(f.Conditions, g.conditions[i].Conditions)
 	}
 	r.remote.Forward(f, func(a Answer) {
-		p.applyEach(g, a.Each)
+		fw.applyEach(g, a.Each)
 		if why := a.refusal(); r.isReplicated() && why != nil {
 			if a.Each != nil {
-				p.inFlight.mu.Lock()
+				fw.inFlight.mu.Lock()
 				g.state = groupReturning
-				p.inFlight.mu.Unlock()
+				fw.inFlight.mu.Unlock()
 				g.removeAnswered(a.Each)
 			}
-			p.sendAgain(g, why)
+			fw.sendAgain(g, why)
 		} else {
-			p.answered(g, a)
+			fw.answered(g, a)
 		}
 	})
 }
@@ -205,15 +214,15 @@ func (a *Answer) refusal() error {
 }
 
 // sendAgain returns a forwarded write group to the writer, for the next leader.
-func (p *Partition) sendAgain(g *writeGroup, why error) {
-	p.inFlight.mu.Lock()
+func (fw *forwarder) sendAgain(g *writeGroup, why error) {
+	fw.inFlight.mu.Lock()
 	g.state = groupWaiting
 	if errors.Is(why, ErrNotLeader) {
 		g.epoch++
 	}
-	p.inFlight.changed.Broadcast()
-	p.inFlight.mu.Unlock()
-	p.queue.request(jobSendAgain)
+	fw.inFlight.changed.Broadcast()
+	fw.inFlight.mu.Unlock()
+	fw.queue.request(jobSendAgain)
 }
 
 // removeAnswered completes and removes the requests that the former leader has still checked.
@@ -269,14 +278,14 @@ func (g *writeGroup) sharesChain(other *writeGroup) bool {
 }
 
 // applyEach moves the high watermark past the written requests of g, and breaks the chains of the failed ones.
-func (p *Partition) applyEach(g *writeGroup, each []Outcome) {
+func (fw *forwarder) applyEach(g *writeGroup, each []Outcome) {
 	for i := range each {
 		o := &each[i]
 		w := &g.waiters[i]
 		o.N = int(w.n)
 		switch {
 		case o.Err == nil && !g.leaderOnly:
-			p.Moved(o.Base + record.Offset(o.N))
+			fw.moved(o.Base + record.Offset(o.N))
 		case o.Err != nil && !errors.Is(o.Err, ErrNotLeader):
 			w.link.Break()
 		}
@@ -284,13 +293,53 @@ func (p *Partition) applyEach(g *writeGroup, each []Outcome) {
 }
 
 // answered passes the leader's answer on to the publishers.
-func (p *Partition) answered(g *writeGroup, a Answer) {
+func (fw *forwarder) answered(g *writeGroup, a Answer) {
 	if a.Err == nil && a.Each == nil && !g.leaderOnly {
-		p.Moved(a.Base + record.Offset(a.N))
+		fw.moved(a.Base + record.Offset(a.N))
 	}
 	g.each = a.Each
 	if a.Err != nil {
-		a.Err = forwardError(p.Address(), a.Err)
+		a.Err = forwardError(fw.cfg.address, a.Err)
 	}
-	p.inFlight.resolve(g, a.Outcome)
+	fw.inFlight.resolve(g, a.Outcome)
+}
+
+// Report is what the readers at another broker need of the leader.
+type Report struct {
+	HighWatermark, Stable record.Offset
+	Opened                record.Offset // see OpenedBound
+	// Hidden is an update of a removal.Feed. It is empty exactly if the leader's log has no transactions.
+	Hidden []byte
+}
+
+// Report returns the report for a broker with a RemovedPosition.
+func (p *Partition) Report(at removal.Position) Report {
+	opened := p.txns.OpenedBound()
+	if end := p.HighWatermark(); !p.UsesTransactions() {
+		return Report{HighWatermark: end, Stable: end, Opened: opened}
+	}
+	p.watermark.mu.Lock()
+	defer p.watermark.mu.Unlock()
+	return Report{HighWatermark: p.HighWatermark(), Stable: p.ReadBound(), Opened: opened, Hidden: p.removals.shown.Update(at)}
+}
+
+// Reported applies a report, which may be late or from a former leader. After removal.ErrGap, ask for another one.
+func (p *Partition) Reported(r Report) (err error) {
+	w := &p.watermark
+	w.mu.Lock()
+	p.txns.reportedOpened.Store(int64(r.Opened))
+	bound := w.readBound()
+	switch {
+	case !p.UsesTransactions() || r.Stable < bound:
+	case p.IsRemote():
+		err = p.txns.showLocked(r.Stable, r.Hidden)
+	case r.Stable > bound: // this broker is about to follow the sender
+		err = removal.ErrGap
+	}
+	moved := p.moveLocked(r.HighWatermark) || w.readBound() > bound
+	w.mu.Unlock()
+	if moved {
+		p.watchers.wake()
+	}
+	return err
 }

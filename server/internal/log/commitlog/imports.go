@@ -31,40 +31,40 @@ func (dd *Deduplicator) initialPosition(byPartition []sequence.Position) sequenc
 }
 
 // answerPositions returns the end of the log with the positions of all imports there, when that end is committed.
-func (p *Partition) answerPositions(ctx context.Context) (Reply, error) {
-	before := p.route.Load()
-	truncations := p.Truncations()
+func (dd *Deduplicator) answerPositions(ctx context.Context) (Reply, error) {
+	before := dd.route.Load()
+	truncations := dd.watermark.truncations.Load()
 	if before.role != roleLeading {
 		return Reply{}, ErrNotLeader
 	}
-	reply, err := p.positions(ctx, before.log)
+	reply, err := dd.positions(ctx, before.log)
 	if err != nil {
-		return Reply{}, p.dedup.idsUnknown(before.log, err)
+		return Reply{}, dd.idsUnknown(before.log, err)
 	}
-	return reply, p.watchers.await(ctx, func() (bool, error) {
-		committed := p.HighWatermark() >= reply.Offset // first, because the next leader has another high watermark
-		now := p.route.Load()
-		if now.role != roleLeading || now.since != before.since || p.Truncations() != truncations {
+	return reply, dd.watchers.await(ctx, func() (bool, error) {
+		committed := dd.watermark.load() >= reply.Offset // first, because the next leader has another high watermark
+		now := dd.route.Load()
+		if now.role != roleLeading || now.since != before.since || dd.watermark.truncations.Load() != truncations {
 			return false, errOutdated
 		}
 		return committed, nil
 	})
 }
 
-func (p *Partition) positions(ctx context.Context, l Log) (Reply, error) {
-	err := p.derived.producers.Await(scanner{l}, ctx.Done()) // first, so that the writer does not wait for it
+func (dd *Deduplicator) positions(ctx context.Context, l Log) (Reply, error) {
+	err := dd.derived.producers.Await(scanner{l}, ctx.Done()) // first, so that the writer does not wait for it
 	if err != nil {
 		return Reply{}, err
 	}
-	p.writeMu.Lock()
-	defer p.writeMu.Unlock()
-	state, err := p.derived.producers.Current(scanner{l})
+	dd.writeMu.Lock()
+	defer dd.writeMu.Unlock()
+	state, err := dd.derived.producers.Current(scanner{l})
 	if err != nil {
 		return Reply{}, err
 	}
 	reply := Reply{Offset: l.End(), Positions: make(map[int64]sequence.Position)}
-	for id, initial := range p.cfg.settings().Imports {
-		reply.Positions[id] = state.Producers.Position(id, p.dedup.initialPosition(initial))
+	for id, initial := range dd.cfg.settings().Imports {
+		reply.Positions[id] = state.Producers.Position(id, dd.initialPosition(initial))
 	}
 	return reply, nil
 }

@@ -17,7 +17,7 @@ func (p *Partition) rerouteLocked(next route) {
 	}
 	next.changed = make(chan struct{})
 	close(p.route.current.Swap(&next).changed)
-	p.tiered()
+	p.tiering.leaderLog()
 	p.inFlight.changed.Broadcast()
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -21,19 +22,21 @@ type Partition struct {
 	*core
 
 	// The stages of a record, in their order.
-	queue    writeQueue
-	dedup    Deduplicator
-	rules    streamRules
-	txns     transactions
-	inFlight inFlight
+	queue     writeQueue
+	forwarder forwarder
+	dedup     Deduplicator
+	inFlight  inFlight
+	fetcher   Fetcher
 
 	writer  sync.WaitGroup
 	written struct{ records, bytes atomic.Int64 }
 
-	// The state of this broker's replica beside its log.
+	// The features.
 	derived  *derivedState
+	txns     *Transactions
+	rules    *streamRules
+	tiering  Tiering
 	cleaning cleaning
-	tiering  tiering
 }
 
 // Open returns a running partition on l, which this broker leads.
@@ -50,19 +53,25 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.cleaning = cleaning{cfg: cfg, disk: &p.disk}
 	p.queue = writeQueue{cfg: cfg, route: &p.route, work: sync.NewCond(&p.queue.mu)}
 	p.inFlight = inFlight{cfg: cfg, route: &p.route, watermark: &p.watermark, queue: &p.queue, changed: sync.NewCond(&p.inFlight.mu)}
-	p.derived = newDerivedState(p.core, p.inFlight.ownCommitted, p.deletedBelow, p.transactionsRebuilt)
-	p.initTransactions()
-	p.dedup = Deduplicator{
-		core: p.core, inFlight: &p.inFlight, wholeLog: p.Log, derived: p.derived,
-	}
-	p.rules = streamRules{
-		cfg: cfg, route: &p.route, writeMu: &p.writeMu, watermark: &p.watermark, watchers: &p.watchers, disk: &p.disk,
-		txns: &p.txns, removals: &p.removals, queue: &p.queue, canCommit: p.inFlight.canCommit,
-		due: make(chan struct{}, 1), ctx: p.ctx, cancel: p.cancel,
-	}
+	p.derived = newDerivedState(p.core, p.inFlight.ownCommitted, p.tiering.deletedBelow, p.transactionsRebuilt)
+	p.txns = newTransactions(p.core, p.derived.txns, &p.queue, func() (record.Offset, bool) { return p.rules.shownEndLocked() })
+	p.rules = newStreamRules(p.core, p.txns, &p.queue, p.inFlight.canCommit)
+	p.tiering = Tiering{core: p.core, txns: p.txns, derived: p.derived, rollAged: p.rollAged, restartSole: p.restartSole, ask: p.Ask}
+	p.forwarder = forwarder{cfg: cfg, queue: &p.queue, inFlight: &p.inFlight, moved: p.Moved}
+	p.dedup = Deduplicator{core: p.core, derived: p.derived, inFlight: &p.inFlight, wholeLog: p.tiering.wholeLog}
+	p.fetcher = Fetcher{core: p.core, txns: p.txns, rules: p.rules, tiering: &p.tiering, cleaning: &p.cleaning}
 	p.Alter(o.Set)
 	return p
 }
+
+// Tiering returns the part that has the records in the bucket.
+func (p *Partition) Tiering() *Tiering { return &p.tiering }
+
+// Transactions returns the part that tracks and ends transactions.
+func (p *Partition) Transactions() *Transactions { return p.txns }
+
+// Fetcher returns the part that reads whole batches as Kafka's clients need them.
+func (p *Partition) Fetcher() *Fetcher { return &p.fetcher }
 
 // ReadBound returns the end of the records that readers may see. It is the high watermark, or the start of the oldest
 // undecided transaction. It falls only after Truncations has increased. Every reader takes its end from here.
@@ -77,14 +86,7 @@ func (p *Partition) HighWatermark() record.Offset { return p.watermark.load() }
 func (p *Partition) IsAfterEnd(off record.Offset) bool { return off > p.HighWatermark() }
 
 // Opened returns the end of the log when its leader began to serve it.
-func (p *Partition) Opened() record.Offset {
-	r := p.route.Load()
-	if r.role != roleLeading {
-		end, _ := r.remote.Opened()
-		return end
-	}
-	return r.opened
-}
+func (p *Partition) Opened() record.Offset { return p.route.opened() }
 
 // EndAt returns where the log ended at a time when the partition could not be read yet.
 func (p *Partition) EndAt(t time.Time) record.Offset {
@@ -92,7 +94,7 @@ func (p *Partition) EndAt(t time.Time) record.Offset {
 	if r.role != roleLeading {
 		return min(r.remote.EndAt(t), p.ReadBound())
 	}
-	return min(p.OpenedBound(), p.ReadBound())
+	return min(p.txns.OpenedBound(), p.ReadBound())
 }
 
 // Written returns how much this broker has appended as the leader since it has opened the partition.
@@ -124,13 +126,13 @@ func (p *Partition) Alter(s Settings) {
 		if s.IsRestoring { // the empty batches of aborted records precede the first marker
 			p.txns.tracker.Expect(0)
 		}
-		p.txns.use()
+		p.txns.Use()
 	}
 	if s.Limits != nil {
 		p.removals.inUse.Store(true)
 		p.rules.wake()
 	}
-	p.tiered()
+	p.tiering.leaderLog()
 }
 
 // Limits returns Settings.Limits.
@@ -143,10 +145,7 @@ func (p *Partition) Tick() { p.queue.request(jobTick) }
 func (p *Partition) Address() string { return p.cfg.address }
 
 // Log returns the leader's log, which readers may read up to ReadBound. Callers do not keep it.
-func (p *Partition) Log() Log {
-	_, l := p.readersRoute()
-	return l
-}
+func (p *Partition) Log() Log { return p.tiering.wholeLog() }
 
 // LocalLog is Log without the records that this broker reads from the bucket.
 func (p *Partition) LocalLog() Log { return p.route.Load().log }
@@ -185,15 +184,16 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	}
 	p.derived.interrupt()
 	if discard {
-		p.rules.cancel()
+		p.cancel()
 	}
 	for _, g := range dropped {
 		g.complete(Outcome{Err: reason})
 		p.queue.free(g)
 	}
 	p.writer.Wait()
+	p.cancel()
 	p.rules.stop()
-	p.tiering.tasks.Close()
+	p.tiering.stop()
 	p.derived.close()
 	p.watchers.wake()
 }
@@ -220,4 +220,33 @@ func (p *Partition) Down() *errcode.Error {
 // NeedsTick reports whether Tick has something to do.
 func (p *Partition) NeedsTick() bool {
 	return p.Log().Aged() || p.derived.isDue() || p.rules.currentInventory().wasClockSet()
+}
+
+// ScheduleCounts counts the schedules of a stream that this broker leads. damage may hide further ones.
+func (p *Partition) ScheduleCounts() (_ limits.ScheduleCounts, damage error) {
+	return p.rules.scheduleCounts()
+}
+
+// LimitsFailed returns why the last round of streamRules has failed, or nil.
+func (p *Partition) LimitsFailed() error {
+	return p.rules.failure()
+}
+
+// IsTiered reports whether the topic has old records in a bucket, or will have them.
+func (p *Partition) IsTiered() bool { return p.cfg.isTiered() }
+
+// UsesTransactions reports whether the log may have transactions. It can be true before the topic's flag arrives.
+func (p *Partition) UsesTransactions() bool { return p.txns.inUse() }
+
+// transactionsRebuilt shows a new state to readers, or has the damage mended that prevents it.
+func (p *Partition) transactionsRebuilt(err error) {
+	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
+		if _, r, _ := p.inFlight.ownLog(); r != nil {
+			r.driver.Damaged(damage)
+		}
+	}
+	p.txns.show()
+	if p.HasRemovals() {
+		p.rules.wake()
+	}
 }

@@ -3,11 +3,9 @@ package commitlog
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
@@ -20,7 +18,7 @@ func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refre
 // NeedsRefresh reports whether the high watermark may lack acknowledged records until Refresh. That includes a leader
 // with followers: it may be new or replaced, or have answered with acks=1.
 func (p *Partition) NeedsRefresh() bool {
-	return p.route.Load().remote != nil || p.rules.lacksInventory() || p.txns.lacksState() || p.tiered().isLoading()
+	return p.route.Load().remote != nil || p.rules.lacksInventory() || p.txns.lacksState() || p.tiering.leaderLog().isLoading()
 }
 
 // RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
@@ -70,7 +68,7 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 			again = isLeaderGone(err)
 		}
 		if err == nil {
-			p.tiered().awaitManifest(ctx)
+			p.tiering.leaderLog().awaitManifest(ctx)
 			return nil
 		}
 		if again && r.isReplicated() && p.route.awaitRetry(ctx, r, begin) {
@@ -108,119 +106,14 @@ func (p *Partition) awaitAnswered(ctx context.Context) {
 	}
 }
 
-// awaitRemoved waits until a leader on this broker has the offsets that readers leave out.
-func (p *Partition) awaitRemoved(ctx context.Context) error {
-	if err := p.rules.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
-		return err
-	}
-	return p.txns.awaitState(ctx)
-}
-
 // Records returns a reader of the log that starts with the batch that contains off. When the leader or its tieredLog has
 // changed, it returns logio.ErrMoved.
 func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, error) {
-	if err := p.awaitRemoved(ctx); err != nil {
-		return nil, err
-	}
-	r, l := p.readersRoute()
-	evicted := p.EvictedBelow()
-	reader, err := l.Reader(ctx, off)
-	if err != nil {
-		return nil, p.route.readFailed(ctx, r, err)
-	}
-	tiered, _ := l.(*tieredLog)
-	return &routedReader{Reader: reader, part: p, route: r, tiered: tiered, evicted: evicted}, nil
+	return p.fetcher.records(ctx, off)
 }
 
 // Extent works like Log.Extent, without the removed records. After damage it returns logio.ErrMoved, if another
 // replica has taken over.
 func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	if err := p.awaitRemoved(ctx); err != nil {
-		return nil, err
-	}
-	if t := p.coldAt(off); t != nil { // aborted batches from the bucket are empty
-		return t.Extent(ctx, off, end, limit)
-	}
-	if p.UsesTransactions() {
-		end = min(end, p.ReadBound())
-	}
-	if p.UsesTransactions() && !p.HasRemovals() {
-		return p.committedExtent(ctx, off, end, limit)
-	}
-	return p.liveExtent(ctx, off, end, limit)
-}
-
-// liveExtent is Extent for a log whose removals, if there are any, are those of a stream.
-func (p *Partition) liveExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	r := p.route.Load()
-	if removed := p.Removed(); off < min(end, removed.End()) && off >= r.log.LogStart() && removed.Live(off, end) < int64(end-off) {
-		return p.thinExtent(ctx, off, end, limit)
-	}
-	e, err := p.storedExtent(ctx, off, end, limit)
-	if err != nil {
-		return nil, err
-	}
-	// The first batch may begin before off, which a client that has asked for @earliest does not know.
-	if base, _ := e.Place(); base < min(off, p.Removed().End()) {
-		base = max(base, r.log.LogStart())
-		if p.Removed().Live(base, off) < int64(off-base) {
-			e.Release()
-			return p.thinExtent(ctx, off, end, limit)
-		}
-	}
-	return e, nil
-}
-
-// storedExtent is Extent with the removed records.
-func (p *Partition) storedExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	r, l := p.readersRoute()
-	e, err := l.Extent(ctx, off, end, limit)
-	if err != nil {
-		return nil, p.route.readFailed(ctx, r, err)
-	}
-	return e, nil
-}
-
-// routedReader reads only as long as its route is valid. The log of a former leader can differ from the new leader's.
-type routedReader struct {
-	Reader
-	part   *Partition
-	route  *route
-	tiered *tieredLog // may be nil
-
-	evicted record.Offset // Partition.EvictedBelow at its creation
-	hasRead bool          // so the next batch may come from a buffer
-}
-
-// isCurrent reports whether readers still get the same log. A replaced tieredLog keeps its last manifest forever.
-func (r *routedReader) isCurrent() bool {
-	return r.part.route.Load() == r.route && r.part.tiering.current.Load() == r.tiered
-}
-
-// isOutdated reports whether a buffered batch of a transaction was evicted. Only the bucket is sure to have its outcome.
-func (r *routedReader) isOutdated(b record.Batch) bool {
-	return r.hasRead && b.Transactional() && b.LastOffset() >= r.evicted && b.LastOffset() < r.part.EvictedBelow()
-}
-
-// Next implements Reader.
-func (r *routedReader) Next(ctx context.Context, end record.Offset) (record.Batch, error) {
-	var begin time.Time
-	for r.isCurrent() {
-		b, err := r.Reader.Next(ctx, end)
-		if err == nil && r.isOutdated(b) {
-			break
-		}
-		r.hasRead = r.hasRead || err == nil
-		if err == nil || !r.route.isReplicated() {
-			return b, err
-		}
-		if begin.IsZero() {
-			begin = time.Now()
-		}
-		if !isLeaderGone(err) || !r.part.route.awaitRetry(ctx, r.route, begin) {
-			return nil, r.part.route.readFailed(ctx, r.route, err)
-		}
-	}
-	r.Idle()
-	return nil, logio.ErrMoved
+	return p.fetcher.extent(ctx, off, end, limit)
 }

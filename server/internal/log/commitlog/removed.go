@@ -31,12 +31,7 @@ func (p *Partition) Removals() *Removals { return &p.removals }
 //
 // It is always the same set. It has all removals that follow from the records below the high watermark, and after Refresh all
 // that were answered before.
-func (p *Partition) Removed() *removal.Set {
-	if p.UsesTransactions() {
-		return &p.removals.shown.Set
-	}
-	return p.removals.visible()
-}
+func (p *Partition) Removed() *removal.Set { return p.txns.removed() }
 
 // HasRemovals reports whether the partition is that of an exact stream. Its markers and aborted records are removals too.
 func (p *Partition) HasRemovals() bool { return p.removals.inUse.Load() }

@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -300,7 +301,7 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 	return true
 }
 
-// append writes a write group for a leader or a follower. The caller holds Partition.writeMu.
+// append writes a write group for a leader or a follower. The caller holds core.writeMu.
 func (r *Replica) append(ctx context.Context, g logio.WriteGroup, from dedup.Origin) error {
 	if r.files != nil {
 		if err := r.files.BeginEpoch(ctx, record.Batch(g.Bytes).Epoch()); err != nil {
@@ -372,4 +373,45 @@ func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
 		return err
 	}
 	return r.part.cleaning.fit(r.files, false)
+}
+
+// Restart empties a log that has this end, because the bucket has the records below start. Only the Driver may call it.
+func (r *Replica) Restart(ctx context.Context, end, start record.Offset) error {
+	r.part.writeMu.Lock()
+	defer r.part.writeMu.Unlock()
+	if err := r.part.restartLocked(ctx, r.files, end, start); err != nil {
+		return err
+	}
+	_, err := r.Step(replica.Restarted{Start: start})
+	return err
+}
+
+// restartLocked empties a log that has this end. It then begins at start. The caller holds writeMu.
+func (p *Partition) restartLocked(ctx context.Context, files ReplicaLog, end, start record.Offset) error {
+	if now := files.End(); now != end {
+		return fmt.Errorf("the log ends at %d now, and not at %d", now, end)
+	}
+	p.derived.evicted.Store(derived.Summary{}) // the old summary may describe other records
+	err := files.Restart(ctx, start)
+	p.derived.reset(files)
+	if err != nil {
+		return err
+	}
+	return p.cleaning.fit(files, false)
+}
+
+// restartSole works like Replica.Restart for a log without other replicas.
+func (p *Partition) restartSole(ctx context.Context, files ReplicaLog, end, start record.Offset) error {
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
+	if p.IsReplicated() {
+		return ErrNotLeader
+	}
+	epoch := files.Epoch()
+	if err := p.restartLocked(ctx, files, end, start); err != nil {
+		return err
+	}
+	p.raiseHighWatermark(files, start)
+	p.watchers.wake()
+	return files.BeginEpoch(ctx, epoch)
 }

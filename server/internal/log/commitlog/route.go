@@ -77,6 +77,16 @@ func (rt *router) Load() *route { return rt.current.Load() }
 
 func (rt *router) isRemote() bool { return rt.Load().role != roleLeading }
 
+// opened returns the end of the log when its leader began to serve it.
+func (rt *router) opened() record.Offset {
+	r := rt.Load()
+	if r.role != roleLeading {
+		end, _ := r.remote.Opened()
+		return end
+	}
+	return r.opened
+}
+
 // leaderDeadline returns until when a request waits for a leader. A failover then only delays it. The wait ends before
 // the publish timeout, so that the outcome is certain. After an outage of that length, requests fail at once.
 func (rt *router) leaderDeadline(begin time.Time) time.Time {

@@ -47,6 +47,8 @@ type config struct {
 
 func (c *config) settings() *Settings { return c.current.Load() }
 
+func (c *config) isTiered() bool { return c.settings().Tier != nil }
+
 // snapshotDir returns the zero value for a log that ends with the process.
 func (c *config) snapshotDir() datadir.PartitionDir {
 	if c.Durable != durableDisk {

@@ -2,7 +2,6 @@ package commitlog
 
 import (
 	"context"
-	"errors"
 	"math"
 	"sync/atomic"
 
@@ -13,16 +12,15 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
 )
 
-// transactions keeps readers away from undecided and aborted records. It sets the stable offset of the watermark, and
+// Transactions keeps readers away from undecided and aborted records. It sets the stable offset of the watermark, and
 // the hidden offsets in Removals.shown: from this broker's replica while that leads, and otherwise from the leader's
 // reports. Invariant: the set has all hidden offsets below the stable offset. In an exact stream, streamRules adds them.
-type transactions struct {
-	cfg       *config
-	route     *router
-	watermark *watermark
-	watchers  *watchers
-	shown     *removal.Feed
-	shownEnd  func() (record.Offset, bool) // see streamRules.shownEndLocked
+//
+// It also writes markers. It is safe for concurrent use.
+type Transactions struct {
+	*core
+	queue    *writeQueue                  // gets the markers
+	shownEnd func() (record.Offset, bool) // see streamRules.shownEndLocked
 
 	tracker *txnstate.Tracker
 	source  atomic.Pointer[removal.Feed] // the tracker's set that shown has last copied
@@ -32,6 +30,13 @@ type transactions struct {
 	reportedOpened atomic.Int64                // Report.Opened of the leader
 }
 
+func newTransactions(c *core, tracker *txnstate.Tracker, queue *writeQueue, shownEnd func() (record.Offset, bool)) *Transactions {
+	tx := &Transactions{core: c, tracker: tracker, queue: queue, shownEnd: shownEnd}
+	tx.isKnown.Store(!c.cfg.Set.Transactions)
+	tx.reportedOpened.Store(math.MaxInt64)
+	return tx
+}
+
 // inheritance is the start of the oldest transaction that a leader has found open, or an offset after all others.
 type inheritance struct {
 	since record.Epoch
@@ -39,7 +44,7 @@ type inheritance struct {
 }
 
 // noteInherited precedes each marker that this leader writes.
-func (tx *transactions) noteInherited() {
+func (tx *Transactions) noteInherited() {
 	since := tx.route.Load().since
 	if known := tx.inherited.Load(); !tx.inUse() || known != nil && known.since == since {
 		return
@@ -51,58 +56,38 @@ func (tx *transactions) noteInherited() {
 	tx.inherited.Store(&found)
 }
 
-// OpenedBound returns the read bound at the time of Opened. A reader that has waited since before then begins there.
-func (p *Partition) OpenedBound() record.Offset {
-	if !p.UsesTransactions() {
-		return p.Opened()
+// OpenedBound returns the read bound at the time of Partition.Opened. A reader that has waited since before then begins there.
+func (tx *Transactions) OpenedBound() record.Offset {
+	if !tx.inUse() {
+		return tx.route.opened()
 	}
-	bound := min(p.Opened(), p.ReadBound()) // first, because noteInherited precedes its rise
-	r := p.route.Load()
+	bound := min(tx.route.opened(), tx.watermark.readBound()) // first, because noteInherited precedes its rise
+	r := tx.route.Load()
 	if r.role != roleLeading {
-		return min(bound, record.Offset(p.txns.reportedOpened.Load()))
+		return min(bound, record.Offset(tx.reportedOpened.Load()))
 	}
-	if known := p.txns.inherited.Load(); known != nil && known.since == r.since {
+	if known := tx.inherited.Load(); known != nil && known.since == r.since {
 		return min(bound, known.first)
 	}
 	return bound
 }
 
-func (p *Partition) initTransactions() {
-	p.txns = transactions{
-		cfg: &p.cfg, route: &p.route, watermark: &p.watermark, watchers: &p.watchers, shown: &p.removals.shown,
-		tracker: p.derived.txns, shownEnd: p.rules.shownEndLocked,
+// removed implements Partition.Removed.
+func (tx *Transactions) removed() *removal.Set {
+	if tx.inUse() {
+		return &tx.removals.shown.Set
 	}
-	p.txns.isKnown.Store(!p.cfg.Set.Transactions)
-	p.txns.reportedOpened.Store(math.MaxInt64)
+	return tx.removals.visible()
 }
 
-// transactionsRebuilt shows a new state to readers, or has the damage mended that prevents it.
-func (p *Partition) transactionsRebuilt(err error) {
-	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
-		if _, r, _ := p.inFlight.ownLog(); r != nil {
-			r.driver.Damaged(damage)
-		}
-	}
-	p.txns.show()
-	if p.HasRemovals() {
-		p.rules.wake()
-	}
-}
+func (tx *Transactions) inUse() bool { return tx.watermark.hasStable.Load() }
 
-// UsesTransactions reports whether the log may have transactions. It can be true before the topic's flag arrives.
-func (p *Partition) UsesTransactions() bool { return p.txns.inUse() }
-
-// UseTransactions must precede a Report with hidden offsets.
-func (p *Partition) UseTransactions() { p.txns.use() }
-
-func (tx *transactions) inUse() bool { return tx.watermark.hasStable.Load() }
-
-// use makes the read bound a stable offset, for good.
-func (tx *transactions) use() {
+// Use permanently makes the read bound a stable offset. It must precede a Report with hidden offsets.
+func (tx *Transactions) Use() {
 	if tx.inUse() {
 		return
 	}
-	w := tx.watermark
+	w := &tx.watermark
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if tx.isKnown.Load() {
@@ -114,20 +99,20 @@ func (tx *transactions) use() {
 
 // beforeAppend notices transactions at a replica that lacks the topic's flag so far. Those of Kafka's producers in an
 // adopted log are all decided, and may be in a cluster with earlier versions.
-func (tx *transactions) beforeAppend(g *logio.WriteGroup) {
+func (tx *Transactions) beforeAppend(g *logio.WriteGroup) {
 	for b := range g.Batches {
 		if !b.Transactional() {
 			continue
 		}
 		tx.tracker.Expect(b.BaseOffset())
 		if sequence.IsGranted(b.ProducerID()) {
-			tx.use()
+			tx.Use()
 		}
 	}
 }
 
 // commitLocked prepares the leader's readers for a high watermark. Without a state, they stay where they are.
-func (tx *transactions) commitLocked(highWatermark record.Offset) {
+func (tx *Transactions) commitLocked(highWatermark record.Offset) {
 	if !tx.inUse() || tx.route.isRemote() {
 		return
 	}
@@ -138,7 +123,7 @@ func (tx *transactions) commitLocked(highWatermark record.Offset) {
 	tx.watermark.lowerStableLocked(stable) // a truncation may have removed a marker
 	var update []byte
 	if tx.cfg.settings().Limits == nil {
-		update = hidden.Since(nil, tx.shown.Position())
+		update = hidden.Since(nil, tx.removals.shown.Position())
 	} else if end, isKnown := tx.shownEnd(); !isKnown || end < stable {
 		tx.source.Store(nil) // requests wait until the inventory has caught up
 		return
@@ -148,12 +133,12 @@ func (tx *transactions) commitLocked(highWatermark record.Offset) {
 	}
 }
 
-func (tx *transactions) showLocked(stable record.Offset, update []byte) error {
+func (tx *Transactions) showLocked(stable record.Offset, update []byte) error {
 	if len(update) > 0 {
-		if err := tx.shown.Apply(update); err != nil {
+		if err := tx.removals.shown.Apply(update); err != nil {
 			return err
 		}
-		tx.shown.LimitRecent(txnstate.RecentRanges)
+		tx.removals.shown.LimitRecent(txnstate.RecentRanges)
 	}
 	tx.watermark.stable.Store(int64(stable))
 	tx.isKnown.Store(true)
@@ -161,7 +146,7 @@ func (tx *transactions) showLocked(stable record.Offset, update []byte) error {
 }
 
 // show passes a change of the state to readers that does not come with a new high watermark.
-func (tx *transactions) show() {
+func (tx *Transactions) show() {
 	tx.watermark.mu.Lock()
 	tx.commitLocked(tx.watermark.load())
 	tx.watermark.mu.Unlock()
@@ -169,12 +154,12 @@ func (tx *transactions) show() {
 }
 
 // lacksState reports whether requests must wait, because this leader is still reading its log.
-func (tx *transactions) lacksState() bool {
+func (tx *Transactions) lacksState() bool {
 	return tx.inUse() && !tx.route.isRemote() && !tx.tracker.IsCurrent(tx.source.Load())
 }
 
 // awaitState waits while lacksState is true.
-func (tx *transactions) awaitState(ctx context.Context) error {
+func (tx *Transactions) awaitState(ctx context.Context) error {
 	if !tx.lacksState() {
 		return nil
 	}
@@ -185,7 +170,7 @@ func (tx *transactions) awaitState(ctx context.Context) error {
 }
 
 // failure returns why this leader cannot read the transactions in its log, or nil.
-func (tx *transactions) failure() error {
+func (tx *Transactions) failure() error {
 	if !tx.lacksState() {
 		return nil
 	}
@@ -193,56 +178,16 @@ func (tx *transactions) failure() error {
 }
 
 // Delayed returns the read bound, and how many committed offsets from there on wait for an open transaction.
-func (p *Partition) Delayed() (from record.Offset, count int64) {
-	committed := p.HighWatermark() // first, so that a concurrent write does not count
-	from = p.ReadBound()
+func (tx *Transactions) Delayed() (from record.Offset, count int64) {
+	committed := tx.watermark.load() // first, so that a concurrent write does not count
+	from = tx.watermark.readBound()
 	return from, int64(max(committed-from, 0))
 }
 
 // Hidden returns how many offsets in [lo, hi) are hidden in a log with transactions, including deleted messages.
-func (p *Partition) Hidden(lo, hi record.Offset) int64 {
-	if !p.UsesTransactions() || lo >= hi {
+func (tx *Transactions) Hidden(lo, hi record.Offset) int64 {
+	if !tx.inUse() || lo >= hi {
 		return 0
 	}
-	return int64(hi-lo) - p.Removed().Live(lo, hi)
-}
-
-// Report is what the readers at another broker need of the leader.
-type Report struct {
-	HighWatermark, Stable record.Offset
-	Opened                record.Offset // see OpenedBound
-	// Hidden is an update of a removal.Feed. It is empty exactly if the leader's log has no transactions.
-	Hidden []byte
-}
-
-// Report returns the report for a broker with a RemovedPosition.
-func (p *Partition) Report(at removal.Position) Report {
-	opened := p.OpenedBound()
-	if end := p.HighWatermark(); !p.UsesTransactions() {
-		return Report{HighWatermark: end, Stable: end, Opened: opened}
-	}
-	p.watermark.mu.Lock()
-	defer p.watermark.mu.Unlock()
-	return Report{HighWatermark: p.HighWatermark(), Stable: p.ReadBound(), Opened: opened, Hidden: p.removals.shown.Update(at)}
-}
-
-// Reported applies a report, which may be late or from a former leader. After removal.ErrGap, ask for another one.
-func (p *Partition) Reported(r Report) (err error) {
-	w := &p.watermark
-	w.mu.Lock()
-	p.txns.reportedOpened.Store(int64(r.Opened))
-	bound := w.readBound()
-	switch {
-	case !p.UsesTransactions() || r.Stable < bound:
-	case p.IsRemote():
-		err = p.txns.showLocked(r.Stable, r.Hidden)
-	case r.Stable > bound: // this broker is about to follow the sender
-		err = removal.ErrGap
-	}
-	moved := p.moveLocked(r.HighWatermark) || w.readBound() > bound
-	w.mu.Unlock()
-	if moved {
-		p.watchers.wake()
-	}
-	return err
+	return int64(hi-lo) - tx.removed().Live(lo, hi)
 }

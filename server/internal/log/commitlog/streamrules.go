@@ -19,14 +19,8 @@ import (
 // The path of a record calls it at three places: beforeAppend, afterAppend and commitLocked. Its loop does the work
 // that depends on time. It shares writeMu with the writer, so that the inventory changes in step with the log.
 type streamRules struct {
-	cfg       *config
-	route     *router
-	writeMu   *writeLock
-	watermark *watermark
-	watchers  *watchers
-	disk      *diskWatch
-	txns      *transactions
-	removals  *Removals    // gets the results
+	*core
+	txns      *Transactions
 	queue     *writeQueue  // gets the markers of expired messages, and the messages of schedules
 	canCommit func() error // returns why no record could be committed now
 
@@ -35,11 +29,13 @@ type streamRules struct {
 	roundErr  atomic.Pointer[error]     // of the loop's last round, or nil
 	bySubject atomic.Bool               // a publisher has had an expectation about a subject
 
-	start  sync.Once       // of the loop
-	due    chan struct{}   // one element: the loop has work
-	ctx    context.Context // ends when the partition is closed
-	cancel context.CancelFunc
-	tasks  sync.WaitGroup
+	start sync.Once     // of the loop
+	due   chan struct{} // one element: the loop has work
+	tasks sync.WaitGroup
+}
+
+func newStreamRules(c *core, txns *Transactions, queue *writeQueue, canCommit func() error) *streamRules {
+	return &streamRules{core: c, txns: txns, queue: queue, canCommit: canCommit, due: make(chan struct{}, 1)}
 }
 
 // beforeAppend takes writeMu for the writer, as soon as the inventory is up to date. It returns the inventory, or nil if
@@ -74,7 +70,7 @@ func (sr *streamRules) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) 
 	case errors.Is(err, syscall.ENOSPC):
 		return nil, errcode.Wrap(errcode.StorageFull, err, "there is no room for "+sr.cfg.address, "nothing was written; free space, or purge the stream")
 	}
-	return nil, appendError(sr.cfg, sr.route.Load(), err)
+	return nil, appendError(&sr.cfg, sr.route.Load(), err)
 }
 
 // afterAppend adds the records that the writer has appended to the inventory, before they can be committed.

@@ -33,9 +33,9 @@ func (sr *streamRules) wake() {
 	}
 }
 
+// stop waits for the loop. The context of the core must have ended.
 func (sr *streamRules) stop() {
 	sr.start.Do(func() {})
-	sr.cancel()
 	sr.tasks.Wait()
 }
 
@@ -75,10 +75,9 @@ func (sr *streamRules) loop(ctx context.Context) {
 	}
 }
 
-// LimitsFailed returns why the last round of streamRules has failed, or nil.
-func (p *Partition) LimitsFailed() error {
-	if err := p.rules.roundErr.Load(); err != nil {
-		return fmt.Errorf("the limits of %s are not applied or not stored: %w", p.Address(), *err)
+func (sr *streamRules) failure() error {
+	if err := sr.roundErr.Load(); err != nil {
+		return fmt.Errorf("the limits of %s are not applied or not stored: %w", sr.cfg.address, *err)
 	}
 	return nil
 }

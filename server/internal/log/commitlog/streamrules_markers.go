@@ -102,7 +102,7 @@ func (sr *streamRules) sendMarkers(inv *inventory, ttl time.Duration) (pending b
 			all.sent = make(map[*marking]struct{})
 		}
 		for _, subject := range all.waiting {
-			m := &marking{sr.cfg, inv, subject}
+			m := &marking{&sr.cfg, inv, subject}
 			all.sent[m] = struct{}{}
 			due = append(due, m)
 		}

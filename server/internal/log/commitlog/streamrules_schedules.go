@@ -247,15 +247,14 @@ func (inv *inventory) describeEnd(off record.Offset, r *record.Record) string {
 	return ""
 }
 
-// ScheduleCounts counts the schedules of a stream that this broker leads. damage may hide further ones.
-func (p *Partition) ScheduleCounts() (_ limits.ScheduleCounts, damage error) {
-	inv := p.rules.currentInventory()
+func (sr *streamRules) scheduleCounts() (_ limits.ScheduleCounts, damage error) {
+	inv := sr.currentInventory()
 	if inv == nil {
 		return limits.ScheduleCounts{}, nil
 	}
 	inv.mu.RLock()
 	defer inv.mu.RUnlock()
-	if inv.damage != nil && p.removals.visible().Next(0) <= inv.damage.Offset {
+	if inv.damage != nil && sr.removals.visible().Next(0) <= inv.damage.Offset {
 		damage = inv.damage
 	}
 	return inv.ScheduleCounts(), damage

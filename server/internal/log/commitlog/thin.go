@@ -16,10 +16,10 @@ const thinBytesMax = 1 << 20
 
 // thinExtent is Extent for a log with removed records. Batches keep their offsets, and an empty one stands for a long run of
 // removed records. So a client advances even if it gets no record.
-func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	removed := p.Removed()
+func (f *Fetcher) thinExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
+	removed := f.txns.removed()
 	next := off
-	memory := p.cfg.Budget.NewReservation(budget.Read)
+	memory := f.cfg.Budget.NewReservation(budget.Read)
 	defer memory.Release()
 	var thinner codec.Thinner
 	defer thinner.Close()
@@ -32,7 +32,7 @@ func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limi
 			if r != nil {
 				r.Idle()
 			}
-			r, err = p.Records(ctx, min(live, end-1))
+			r, err = f.records(ctx, min(live, end-1))
 			if err != nil {
 				break
 			}
@@ -56,7 +56,7 @@ func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limi
 			break
 		}
 		if err != nil {
-			err = &logio.CorruptError{Partition: p.Name, Offset: next, Err: err}
+			err = &logio.CorruptError{Partition: f.cfg.name, Offset: next, Err: err}
 			break
 		}
 		before := len(out)

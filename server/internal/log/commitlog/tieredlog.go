@@ -19,35 +19,44 @@ import (
 // tieredLog is the Log that readers get from the leader of a tiered partition. The writer, replication and the trackers
 // keep the local log.
 type tieredLog struct {
-	isSealed bool // a release has ended all writes, also those of markers; guarded by Partition.writeMu
+	isSealed bool // a release has ended all writes, also those of markers; guarded by core.writeMu
 
 	lent
 	cold *tier.Log
-	part *Partition
+	cfg  *config
+	txns *Transactions
 	term tierTerm
 
-	began  time.Time
-	tried  chan struct{} // closed after the first attempt to load the manifest
-	due    chan struct{} // one element: there is a backlog
-	cancel context.CancelFunc
+	began time.Time
+	tried chan struct{} // closed after the first attempt to load the manifest
+	due   chan struct{} // one element: there is a backlog
+	stop  context.CancelFunc
 
 	completed atomic.Pointer[hidePass] // the last for which hideCold has succeeded
 	hideAt    atomic.Int64             // the time of its next attempt, in nanoseconds after began
 }
 
-func newTieredLog(p *Partition, term tierTerm, cancel context.CancelFunc) *tieredLog {
-	t := &tieredLog{lent: term.files, part: p, term: term, began: time.Now(), tried: make(chan struct{}), due: make(chan struct{}, 1), cancel: cancel}
-	t.cold = p.cfg.Bucket.Open(p.Name, term.identity, term.files.Log, tierLeader{p, term})
-	return t
+func newTieredLog(l tierLeader, stop context.CancelFunc) *tieredLog {
+	return &tieredLog{
+		lent: l.term.files, cold: l.cfg.Bucket.Open(l.cfg.name, l.term.identity, l.term.files.Log, l),
+		cfg: &l.cfg, txns: l.txns, term: l.term,
+		began: time.Now(), tried: make(chan struct{}), due: make(chan struct{}, 1), stop: stop,
+	}
+}
+
+// wholeLog returns the leader's log, including the records in the bucket.
+func (tr *Tiering) wholeLog() Log {
+	_, l := tr.readersRoute()
+	return l
 }
 
 // readersRoute returns the route, and its log for readers.
-func (p *Partition) readersRoute() (*route, Log) {
+func (tr *Tiering) readersRoute() (*route, Log) {
 	for {
-		r := p.route.Load()
-		t := p.tiered()
+		r := tr.route.Load()
+		t := tr.leaderLog()
 		switch {
-		case p.route.Load() != r: // a former leader's local log would seem to be the whole one
+		case tr.route.Load() != r: // a former leader's local log would seem to be the whole one
 		case t != nil:
 			return r, t
 		default:
@@ -122,19 +131,19 @@ func (t *tieredLog) extent(ctx context.Context, in stream.Bounds, withAborted bo
 }
 
 // coldAt returns the log if this broker reads an offset from the bucket, and otherwise nil.
-func (p *Partition) coldAt(off record.Offset) *tieredLog {
-	if t := p.tiered(); t != nil && t.cold.IsCold(off) {
+func (tr *Tiering) coldAt(off record.Offset) *tieredLog {
+	if t := tr.leaderLog(); t != nil && t.cold.IsCold(off) {
 		return t
 	}
 	return nil
 }
 
 // IsCold reports whether this broker reads an offset from the bucket.
-func (p *Partition) IsCold(off record.Offset) bool { return p.coldAt(off) != nil }
+func (tr *Tiering) IsCold(off record.Offset) bool { return tr.coldAt(off) != nil }
 
 // Prefetch starts the download for a cold offset, and reports whether a read would wait for it. Its end wakes the watchers.
-func (p *Partition) Prefetch(off record.Offset) (isPending bool) {
-	t := p.coldAt(off)
+func (tr *Tiering) Prefetch(off record.Offset) (isPending bool) {
+	t := tr.coldAt(off)
 	return t != nil && t.cold.Prefetch(off)
 }
 
@@ -148,16 +157,16 @@ func (t *tieredLog) LocalStart() record.Offset { return t.lent.LogStart() }
 func (t *tieredLog) CheckStart() error         { return t.cold.CheckStart() }
 
 // CheckStart returns an error while the leader reports the start 0, because it has not read the true one from the bucket.
-func (p *Partition) CheckStart() error {
-	if l, ok := p.Log().(splitLog); ok {
+func (tr *Tiering) CheckStart() error {
+	if l, ok := tr.wholeLog().(splitLog); ok {
 		return l.CheckStart()
 	}
 	return nil
 }
 
 // EvictedBelow returns the start of the leader's local log, or 0 if the partition is not tiered. It works at any broker.
-func (p *Partition) EvictedBelow() record.Offset {
-	if l, ok := p.Log().(splitLog); ok {
+func (tr *Tiering) EvictedBelow() record.Offset {
+	if l, ok := tr.wholeLog().(splitLog); ok {
 		return l.LocalStart()
 	}
 	return 0
@@ -174,11 +183,11 @@ func KeepAborted(r Reader) {
 }
 
 // deletedBelow returns an offset below which no reader gets records, for a replica whose local log has this start.
-func (p *Partition) deletedBelow(local record.Offset) record.Offset {
-	if !p.IsTiered() {
+func (tr *Tiering) deletedBelow(local record.Offset) record.Offset {
+	if !tr.cfg.isTiered() {
 		return local
 	}
-	if t := p.tiered(); t != nil {
+	if t := tr.leaderLog(); t != nil {
 		return t.cold.Start()
 	}
 	return 0
@@ -190,7 +199,7 @@ func (t *tieredLog) revealShrunk() {
 	if next == 0 {
 		return
 	}
-	tx := &t.part.txns
+	tx := t.txns
 	hasChanged := tx.tracker.Reveal(removal.Range{From: base, To: next})
 	if hasChanged {
 		tx.show()
@@ -209,7 +218,7 @@ const hideTime, hidePause = time.Second, 10 * time.Second
 // hideCold completes Partition.Removed for the records that this replica never had, newest first. Only counts need that.
 // It also shows the evicted records that this replica has hidden because it has lost them or their marker.
 func (t *tieredLog) hideCold(ctx context.Context) {
-	tx := &t.part.txns
+	tx := t.txns
 	m := t.cold.Manifest()
 	if m == nil || !tx.inUse() || time.Since(t.began) < time.Duration(t.hideAt.Load()) {
 		return

@@ -18,54 +18,65 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/taskset"
 )
 
-// tiering has the tieredLog of the present leadership, and owns the goroutines of all.
-type tiering struct {
+// Tiering connects a partition with its records in the bucket. It has the tieredLog of the present leadership, and owns the
+// goroutines of all leaderships. It is safe for concurrent use, also in a partition that is not tiered.
+type Tiering struct {
+	*core
+	txns        *Transactions
+	derived     *derivedState
+	rollAged    func() // called only on the writer's goroutine
+	restartSole restartFunc
+	ask         func(context.Context, Question) (Reply, *errcode.Error) // passes a question to the leader
+
 	current atomic.Pointer[tieredLog] // changed with mu held
 	mu      sync.Mutex                // no other lock is taken under it
 	tasks   taskset.Set
 }
 
-// IsTiered reports whether the topic has old records in a bucket, or will have them.
-func (p *Partition) IsTiered() bool { return p.cfg.settings().Tier != nil }
+// restartFunc empties a log without other replicas if it has this end. The log then begins at start.
+type restartFunc func(ctx context.Context, files ReplicaLog, end, start record.Offset) error
+
+// stop waits for the goroutines. The context of the core must have ended.
+func (tr *Tiering) stop() { tr.tasks.Close() }
 
 // IsAttached reports whether the topic is only read from the bucket, as during a takeover.
-func (p *Partition) IsAttached() bool {
-	set := p.cfg.settings().Tier
+func (tr *Tiering) IsAttached() bool {
+	set := tr.cfg.settings().Tier
 	return set != nil && set.IsAttached
 }
 
-// Tier returns the uploaded part of the log, or nil unless this broker leads a tiered partition.
-func (p *Partition) Tier() *tier.Log {
-	if t := p.tiered(); t != nil {
+// Uploaded returns the uploaded part of the log, or nil unless this broker leads a tiered partition.
+func (tr *Tiering) Uploaded() *tier.Log {
+	if t := tr.leaderLog(); t != nil {
 		return t.cold
 	}
 	return nil
 }
 
-// tiered returns nil unless this broker leads a tiered partition. It begins and ends the work for a leadership, so it
+// leaderLog returns nil unless this broker leads a tiered partition. It begins and ends the work for a leadership, so it
 // follows each change of the route and of the settings.
-func (p *Partition) tiered() *tieredLog {
-	if t := p.tiering.current.Load(); t.isFor(p.tierTerm()) {
+func (tr *Tiering) leaderLog() *tieredLog {
+	if t := tr.current.Load(); t.isFor(tierTermOf(tr.core)) {
 		return t
 	}
-	p.tiering.mu.Lock()
-	defer p.tiering.mu.Unlock()
-	term := p.tierTerm()
-	t := p.tiering.current.Load()
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	term := tierTermOf(tr.core)
+	t := tr.current.Load()
 	if t.isFor(term) {
 		return t
 	}
 	if t != nil {
-		t.cancel()
+		t.stop()
 	}
 	if term == (tierTerm{}) {
-		p.tiering.current.Store(nil)
+		tr.current.Store(nil)
 		return nil
 	}
-	ctx, cancel := context.WithCancel(p.rules.ctx) // that ends with the partition
-	next := newTieredLog(p, term, cancel)
-	p.tiering.current.Store(next)
-	p.tiering.tasks.Go(func() { next.run(ctx) })
+	ctx, cancel := context.WithCancel(tr.ctx)
+	next := newTieredLog(tierLeader{core: tr.core, term: term, txns: tr.txns, derived: tr.derived, restartSole: tr.restartSole}, cancel)
+	tr.current.Store(next)
+	tr.tasks.Go(func() { next.run(ctx) })
 	return next
 }
 
@@ -76,12 +87,12 @@ type tierTerm struct {
 	since    record.Epoch
 }
 
-func (p *Partition) tierTerm() tierTerm {
-	set := p.cfg.settings().Tier
+func tierTermOf(c *core) tierTerm {
+	set := c.cfg.settings().Tier
 	if set == nil {
 		return tierTerm{}
 	}
-	r := p.route.Load()
+	r := c.route.Load()
 	files, leads := r.log.(lent)
 	if !leads {
 		return tierTerm{}
@@ -106,7 +117,7 @@ func (t *tieredLog) run(ctx context.Context) {
 	tried := sync.OnceFunc(func() { close(t.tried) })
 	defer tried()
 	for failures := 0; ctx.Err() == nil; {
-		set := t.part.cfg.settings().Tier
+		set := t.cfg.settings().Tier
 		if set == nil {
 			return
 		}
@@ -165,14 +176,14 @@ func ErrAttached(topic string) *errcode.Error {
 		"write to it in the cluster that owns it; only if this cluster is to own it, run trunkline tier takeover "+topic)
 }
 
-// admitTiered returns why a tiered partition refuses a write group, or nil.
-func (p *Partition) admitTiered(g *writeGroup) *errcode.Error {
-	t := p.tiered()
+// admit returns why a tiered partition refuses a write group, or nil.
+func (tr *Tiering) admit(g *writeGroup) *errcode.Error {
+	t := tr.leaderLog()
 	switch {
 	case t == nil:
 		return nil
 	case t.term.identity.IsAttached:
-		return ErrAttached(p.Name.Topic)
+		return ErrAttached(tr.cfg.name.Topic)
 	}
 	t.awaitManifest(context.Background()) // only the manifest shows that all replicas are old copies
 	// Readers wait for markers. But an old copy must not decide a transaction whose outcome the bucket has.
@@ -180,69 +191,68 @@ func (p *Partition) admitTiered(g *writeGroup) *errcode.Error {
 		return nil
 	}
 	if err := t.cold.Conflict(); err != nil {
-		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s takes no records, because %v", p.Address(), err),
-			"nothing was written; if this cluster is to continue the topic, run trunkline tier takeover "+p.Name.Topic)
+		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s takes no records, because %v", tr.cfg.address, err),
+			"nothing was written; if this cluster is to continue the topic, run trunkline tier takeover "+tr.cfg.name.Topic)
 	}
 	if t.cold.CrowdsDisk() { // a fast publisher would fill a small disk before the next tick
-		p.rollAged()
+		tr.rollAged()
 	}
-	return t.awaitSpace()
+	return t.awaitSpace(tr.ctx)
 }
 
 // spacePause is the pause before a publisher looks at a scarce disk again.
 const spacePause = 10 * time.Millisecond
 
 // awaitSpace starts the upload of a backlog. On a nearly full disk it waits for that, which leaves room for other topics.
-func (t *tieredLog) awaitSpace() *errcode.Error {
-	p := t.part
+func (t *tieredLog) awaitSpace(ctx context.Context) *errcode.Error {
 	for waited := time.Duration(0); t.cold.HasBacklog(); waited += spacePause {
 		select {
 		case t.due <- struct{}{}:
 		default:
 		}
-		if p.cfg.Bucket.Space() != tier.SpaceScarce {
+		if t.cfg.Bucket.Space() != tier.SpaceScarce {
 			break
 		}
 		t.EndTurn()
-		if t.cold.IsStuck() || waited >= p.cfg.PublishTimeout/2 || backoff.Sleep(p.rules.ctx, spacePause) != nil {
-			return errcode.New(errcode.StorageFull, fmt.Sprintf("the disk is nearly full, and old records of %s wait for their upload", p.Address()),
+		if t.cold.IsStuck() || waited >= t.cfg.PublishTimeout/2 || backoff.Sleep(ctx, spacePause) != nil {
+			return errcode.New(errcode.StorageFull, fmt.Sprintf("the disk is nearly full, and old records of %s wait for their upload", t.cfg.address),
 				"nothing was written; try again; trunkline doctor shows the state of object storage")
 		}
 	}
 	return nil
 }
 
-// trimTier stores a new start in the bucket, if the partition is tiered.
-func (p *Partition) trimTier(ctx context.Context, to record.Offset) error {
-	t := p.tiered()
+// trim stores a new start in the bucket, if the partition is tiered.
+func (tr *Tiering) trim(ctx context.Context, to record.Offset) error {
+	t := tr.leaderLog()
 	switch {
-	case t == nil && p.IsTiered():
-		return notLeader(p.Address())
+	case t == nil && tr.cfg.isTiered():
+		return notLeader(tr.cfg.address)
 	case t == nil:
 		return nil
 	case t.term.identity.IsAttached:
-		return ErrAttached(p.Name.Topic)
+		return ErrAttached(tr.cfg.name.Topic)
 	}
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.PublishTimeout)
+	ctx, cancel := context.WithTimeout(ctx, tr.cfg.PublishTimeout)
 	defer cancel()
 	switch err := t.cold.Trim(ctx, to); {
 	case errors.Is(err, tier.ErrNotTrimmed):
-		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("trim of %s: %v", p.Address(), err),
+		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("trim of %s: %v", tr.cfg.address, err),
 			"trunkline doctor shows the state of object storage, and whether this cluster needs trunkline tier takeover")
 	case err != nil:
-		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("object storage has not confirmed the new start of %s: %v", p.Address(), err),
+		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("object storage has not confirmed the new start of %s: %v", tr.cfg.address, err),
 			"the records may be deleted or not; try again")
 	}
 	return nil
 }
 
-// SyncTier reads the manifest at the leader of an attached topic. When it returns nil, readers get all uploaded records,
+// Sync reads the manifest at the leader of an attached topic. When it returns nil, readers get all uploaded records,
 // and the logs of the in-sync replicas continue them. The error wraps manifest.ErrDiverged if they have other records.
-func (p *Partition) SyncTier(ctx context.Context) error {
-	r := p.route.Load()
-	t := p.tiered()
+func (tr *Tiering) Sync(ctx context.Context) error {
+	r := tr.route.Load()
+	t := tr.leaderLog()
 	if t == nil || !t.term.identity.IsAttached {
-		return notLeader(p.Address())
+		return notLeader(tr.cfg.address)
 	}
 	if err := t.cold.Reload(ctx); err != nil {
 		return err
@@ -255,13 +265,13 @@ func (p *Partition) SyncTier(ctx context.Context) error {
 }
 
 // PreviewUnclean returns UncleanClaim.Preview for this partition.
-func (p *Partition) PreviewUnclean(ctx context.Context) (*manifest.Manifest, error) {
-	return UncleanClaim{Bucket: p.cfg.Bucket, Set: p.cfg.settings().Tier, Partition: p.Name.ID}.Preview(ctx)
+func (tr *Tiering) PreviewUnclean(ctx context.Context) (*manifest.Manifest, error) {
+	return UncleanClaim{Bucket: tr.cfg.Bucket, Set: tr.cfg.settings().Tier, Partition: tr.cfg.name.ID}.Preview(ctx)
 }
 
 // ClaimUnclean stores an UncleanClaim for this partition.
-func (p *Partition) ClaimUnclean(ctx context.Context, l ReplicaLog, epoch record.Epoch) (end record.Offset, continues bool, err error) {
-	return UncleanClaim{p.cfg.Bucket, p.cfg.settings().Tier, p.Name.ID, epoch}.Store(ctx, l)
+func (tr *Tiering) ClaimUnclean(ctx context.Context, l ReplicaLog, epoch record.Epoch) (end record.Offset, continues bool, err error) {
+	return UncleanClaim{tr.cfg.Bucket, tr.cfg.settings().Tier, tr.cfg.name.ID, epoch}.Store(ctx, l)
 }
 
 // UncleanClaim is the claim of a manifest for the winner of an unclean election.
@@ -308,9 +318,9 @@ func (c UncleanClaim) Store(ctx context.Context, l ReplicaLog) (end record.Offse
 
 // KeepProducers calls trim, which deletes the records of this broker's replica below an offset. In a tiered partition, it
 // first saves the last batches and markers of their producers.
-func (p *Partition) KeepProducers(ctx context.Context, l Log, to record.Offset, trim func() error) error {
-	return p.derived.evict(ctx, l, to, trim)
+func (tr *Tiering) KeepProducers(ctx context.Context, l Log, to record.Offset, trim func() error) error {
+	return tr.derived.evict(ctx, l, to, trim)
 }
 
 // Evicted returns the producers of evicted records, which a leader passes to a replica that has never had the records.
-func (p *Partition) Evicted() *derived.Evicted { return &p.derived.evicted }
+func (tr *Tiering) Evicted() *derived.Evicted { return &tr.derived.evicted }

@@ -20,17 +20,17 @@ func (t *tieredLog) checkOpenLocked(g *writeGroup) *errcode.Error {
 	if t == nil {
 		return nil
 	}
-	set := t.part.cfg.settings()
+	set := t.cfg.settings()
 	m := t.cold.Manifest()
 	isClosed := set.Tier != nil && set.Tier.IsClosed
 	t.isSealed = t.isSealed && isClosed // a release can be cancelled
 	switch {
 	case t.term.identity.IsAttached:
-		return ErrAttached(t.part.Name.Topic)
+		return ErrAttached(t.cfg.name.Topic)
 	case m != nil && m.Released, isClosed && (t.isSealed || !g.isUrgent()):
-		return ErrReleased(t.part.Name.Topic)
+		return ErrReleased(t.cfg.name.Topic)
 	case set.IsRestoring && !g.isUrgent() && !g.isRestored(): // a publisher may have had the topic open before
-		return errcode.New(errcode.StorageUnavailable, t.part.Address()+" is being restored from a backup", "nothing was written; try again")
+		return errcode.New(errcode.StorageUnavailable, t.cfg.address+" is being restored from a backup", "nothing was written; try again")
 	}
 	return nil
 }
@@ -46,20 +46,20 @@ func (g *writeGroup) isRestored() bool {
 
 // Release makes one attempt to complete the upload of a partition with tier.Settings.IsClosed, at its leader. The error says
 // what it waits for.
-func Release(ctx context.Context, p *Partition) error {
-	t, err := lockDrained(ctx, p)
+func (tr *Tiering) Release(ctx context.Context) error {
+	t, err := tr.lockDrained(ctx)
 	if err != nil {
 		return err
 	}
 	t.isSealed = true
-	rolling, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.cfg.PublishTimeout) // a cancelled call would end the plugin
+	rolling, cancel := context.WithTimeout(context.WithoutCancel(ctx), tr.cfg.PublishTimeout) // a cancelled call would end the plugin
 	defer cancel()
-	err = p.disk.write(func() error { return t.lent.Roll(rolling) })
-	p.writeMu.Unlock()
+	err = tr.disk.write(func() error { return t.lent.Roll(rolling) })
+	tr.writeMu.Unlock()
 	if err != nil {
 		return err
 	}
-	reply, fault := p.Ask(ctx, Question{Action: AskPositions})
+	reply, fault := tr.ask(ctx, Question{Action: AskPositions})
 	if fault != nil {
 		return fault
 	}
@@ -67,32 +67,32 @@ func Release(ctx context.Context, p *Partition) error {
 }
 
 // CheckDrained returns nil at the leader of a closed partition whose records are all committed and decided.
-func CheckDrained(ctx context.Context, p *Partition) error {
-	_, err := lockDrained(ctx, p)
+func (tr *Tiering) CheckDrained(ctx context.Context) error {
+	_, err := tr.lockDrained(ctx)
 	if err == nil {
-		p.writeMu.Unlock()
+		tr.writeMu.Unlock()
 	}
 	return err
 }
 
 // lockDrained works like CheckDrained, and holds writeMu unless it returns an error.
-func lockDrained(ctx context.Context, p *Partition) (t *tieredLog, err error) {
+func (tr *Tiering) lockDrained(ctx context.Context) (t *tieredLog, err error) {
 	select {
-	case p.writeMu.held <- struct{}{}:
+	case tr.writeMu.held <- struct{}{}:
 	case <-ctx.Done():
 		return nil, errDiskBusy
 	}
-	t = p.tiered()
-	switch set := p.cfg.settings().Tier; {
+	t = tr.leaderLog()
+	switch set := tr.cfg.settings().Tier; {
 	case t == nil || set == nil || !set.IsClosed:
-		err = notLeader(p.Address())
-	case p.HighWatermark() < t.lent.End():
+		err = notLeader(tr.cfg.address)
+	case tr.watermark.load() < t.lent.End():
 		err = errors.New("the followers have not confirmed its last records")
-	case p.ReadBound() < t.lent.End():
-		err = fmt.Errorf("a transaction is open at offset %d, see trunkline transaction ls", p.ReadBound())
+	case tr.watermark.readBound() < t.lent.End():
+		err = fmt.Errorf("a transaction is open at offset %d, see trunkline transaction ls", tr.watermark.readBound())
 	default:
 		return t, nil
 	}
-	p.writeMu.Unlock()
+	tr.writeMu.Unlock()
 	return nil, err
 }

@@ -22,8 +22,8 @@ type Search struct {
 }
 
 // UploadedSubjects works like tier.Log.Subjects at any broker. The result may lack the subjects that f does not select.
-func (p *Partition) UploadedSubjects(ctx context.Context, off record.Offset, f subjectlist.Filter, ahead int) (tier.Subjects, error) {
-	if t := p.tiered(); t != nil {
+func (tr *Tiering) UploadedSubjects(ctx context.Context, off record.Offset, f subjectlist.Filter, ahead int) (tier.Subjects, error) {
+	if t := tr.leaderLog(); t != nil {
 		t.awaitManifest(ctx)
 		return t.cold.Subjects(ctx, off, ahead)
 	}
@@ -31,7 +31,7 @@ func (p *Partition) UploadedSubjects(ctx context.Context, off record.Offset, f s
 	for i := range f {
 		search.Patterns = append(search.Patterns, []byte(f.Name(i)))
 	}
-	reply, fault := p.Ask(ctx, Question{Action: AskSubjects, Search: &search})
+	reply, fault := tr.ask(ctx, Question{Action: AskSubjects, Search: &search})
 	found := reply.Subjects
 	switch {
 	case fault != nil:
@@ -42,10 +42,10 @@ func (p *Partition) UploadedSubjects(ctx context.Context, off record.Offset, f s
 	return found, nil
 }
 
-func (p *Partition) answerSearch(ctx context.Context, s *Search) (Reply, error) {
-	t := p.tiered()
+func (tr *Tiering) answerSearch(ctx context.Context, s *Search) (Reply, error) {
+	t := tr.leaderLog()
 	if t == nil {
-		return Reply{}, notLeader(p.Address())
+		return Reply{}, notLeader(tr.cfg.address)
 	}
 	found, err := t.cold.Subjects(tier.WithPatience(ctx, s.Patience), s.Offset, s.Ahead)
 	if err != nil {
@@ -71,10 +71,9 @@ type lastOfSubject struct {
 // expectationWait limits how long a publish waits for each download, because later publishes wait meanwhile.
 const expectationWait = 2 * time.Second
 
-// findLastOf returns nil unless this broker leads a tiered partition.
-func (p *Partition) findLastOf(subject []byte) *lastOfSubject {
-	t := p.tiered()
-	inv := p.rules.currentInventory()
+// findLastOf returns nil unless this broker leads a tiered partition, and has an inventory.
+func (tr *Tiering) findLastOf(inv *inventory, subject []byte) *lastOfSubject {
+	t := tr.leaderLog()
 	if t == nil || inv == nil {
 		return nil
 	}
@@ -88,7 +87,7 @@ func (p *Partition) findLastOf(subject []byte) *lastOfSubject {
 		inv.mu.RUnlock()
 		needsBucket := found < 0 && searched < start && !address.HasWildcard(subject)
 		if needsBucket {
-			found, last.err = t.lastUploaded(tier.WithPatience(p.rules.ctx, expectationWait), string(subject), searched, start)
+			found, last.err = t.lastUploaded(tier.WithPatience(tr.ctx, expectationWait), string(subject), searched, start)
 		}
 		last.offset = max(last.offset, found)
 		if !needsBucket || last.err != nil {

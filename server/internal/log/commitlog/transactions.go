@@ -3,6 +3,7 @@ package commitlog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -16,9 +17,10 @@ import (
 
 // WriteMarker ends a transaction in this partition. It waits, fails and calls done as Produce does. A marker whose serial
 // has ended is a duplicate. TRANSACTION_BUSY means that an earlier transaction of the producer needs EndUnended first.
-func (p *Partition) WriteMarker(stop <-chan struct{}, m txn.Marker, done Completion) *errcode.Error {
+func (tx *Transactions) WriteMarker(stop <-chan struct{}, m txn.Marker, done Completion) *errcode.Error {
 	marker := record.Marker{ProducerID: m.Producer.ID, ProducerEpoch: m.Producer.Epoch, Commit: m.Commit, CoordinatorEpoch: int32(m.Serial)}
-	return p.Produce(stop, Batches{Bytes: marker.Batch(time.Now().UnixMilli()), Records: 1}, done)
+	_, err := tx.queue.addBatches(stop, &Batches{Bytes: marker.Batch(time.Now().UnixMilli()), Records: 1}, done)
+	return err
 }
 
 // isNumbered reports whether the writer checks a batch against the earlier ones of its producer.
@@ -27,13 +29,13 @@ func isNumbered(b record.Batch) bool {
 }
 
 // prepareWrite waits until the writer can check a numbered write group. The caller does not hold writeMu yet.
-func (tx *transactions) prepareWrite(g *writeGroup) *errcode.Error {
+func (tx *Transactions) prepareWrite(g *writeGroup) *errcode.Error {
 	if !g.numbered {
 		return nil
 	}
 	for b := range g.batches {
 		if b.Transactional() {
-			tx.use()
+			tx.Use()
 		}
 	}
 	g.checksTransactions = tx.inUse()
@@ -45,31 +47,31 @@ func (tx *transactions) prepareWrite(g *writeGroup) *errcode.Error {
 }
 
 // EndedSerial returns the serial of a producer's last marker in this broker's replica, or 0 if none is known.
-func (p *Partition) EndedSerial(producerID int64) txn.Serial {
-	return p.txns.tracker.EndedSerial(producerID)
+func (tx *Transactions) EndedSerial(producerID int64) txn.Serial {
+	return tx.tracker.EndedSerial(producerID)
 }
 
 // InheritedSerial returns txn.Add.Inherited at the leader.
-func (p *Partition) InheritedSerial(ctx context.Context, of txn.Producer) (lowest txn.Serial, _ *errcode.Error) {
-	if !p.UsesTransactions() {
+func (tx *Transactions) InheritedSerial(ctx context.Context, of txn.Producer) (lowest txn.Serial, _ *errcode.Error) {
+	if !tx.inUse() {
 		return 0, nil
 	}
-	err := p.txns.awaitState(ctx)
+	err := tx.awaitState(ctx)
 	if err == nil {
-		lowest, err = p.txns.tracker.Inherited(of)
+		lowest, err = tx.tracker.Inherited(of)
 	}
 	if err != nil {
-		return 0, unavailable(p.Address(), err, "nothing was written; try again")
+		return 0, unavailable(tx.cfg.address, err, "nothing was written; try again")
 	}
 	return lowest, nil
 }
 
-// OpenTransactions returns the transactions without a marker, oldest first. It returns nil unless this broker leads.
-func (p *Partition) OpenTransactions() []txnstate.Open {
-	if !p.UsesTransactions() || p.IsRemote() {
+// Open returns the transactions without a marker, oldest first. It returns nil unless this broker leads.
+func (tx *Transactions) Open() []txnstate.Open {
+	if !tx.inUse() || tx.route.isRemote() {
 		return nil
 	}
-	return p.txns.tracker.Open()
+	return tx.tracker.Open()
 }
 
 // unended is the completion of a marker that is only for one open transaction at this leader.
@@ -90,10 +92,10 @@ func unendedOf(w *waiter) *txnstate.Open {
 	return nil
 }
 
-// EndUnended writes a marker at the leader, if a result of OpenTransactions is still open. It ends no serial and no epoch.
-func (p *Partition) EndUnended(ctx context.Context, open txnstate.Open, commit bool) (written bool, _ *errcode.Error) {
-	done := &unended{Outcomes: make(Outcomes, 1), open: open, since: p.Leadership().Since}
-	if err := p.WriteMarker(ctx.Done(), txn.Marker{Producer: open.Producer, Serial: open.After, Commit: commit}, done); err != nil {
+// EndUnended writes a marker at the leader, if a result of Open is still open. It ends no serial and no epoch.
+func (tx *Transactions) EndUnended(ctx context.Context, open txnstate.Open, commit bool) (written bool, _ *errcode.Error) {
+	done := &unended{Outcomes: make(Outcomes, 1), open: open, since: tx.route.Load().since}
+	if err := tx.WriteMarker(ctx.Done(), txn.Marker{Producer: open.Producer, Serial: open.After, Commit: commit}, done); err != nil {
 		return false, err
 	}
 	select {
@@ -103,7 +105,7 @@ func (p *Partition) EndUnended(ctx context.Context, open txnstate.Open, commit b
 		}
 		return o.Err == nil, nil
 	case <-ctx.Done():
-		return false, errcode.New(errcode.Timeout, "the replicas of "+p.Address()+" have not confirmed the marker yet", "try again")
+		return false, errcode.New(errcode.Timeout, "the replicas of "+tx.cfg.address+" have not confirmed the marker yet", "try again")
 	}
 }
 
@@ -135,7 +137,7 @@ func (p *Partition) DescribeProducers(ctx context.Context) ([]Producer, *errcode
 	return p.txns.describe(state.Producers.Describe()), nil
 }
 
-func (tx *transactions) describe(known map[int64]sequence.Description) (all []Producer) {
+func (tx *Transactions) describe(known map[int64]sequence.Description) (all []Producer) {
 	for _, open := range tx.tracker.Open() {
 		if _, ok := known[open.Producer.ID]; !ok { // its batches precede the part of the log that package dedup has read
 			known[open.Producer.ID] = sequence.Description{ID: open.Producer.ID, Epoch: open.Producer.Epoch, LastSequence: -1, Written: open.Since}
@@ -149,4 +151,13 @@ func (tx *transactions) describe(known map[int64]sequence.Description) (all []Pr
 		all = append(all, one)
 	}
 	return all
+}
+
+// CheckDecided refuses the deletion of the records below an offset if an open transaction precedes it.
+func (tx *Transactions) CheckDecided(to record.Offset) *errcode.Error {
+	if stable := tx.watermark.readBound(); to > stable && tx.inUse() {
+		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s has an undecided transaction at offset %d, before %d", tx.cfg.address, stable, to),
+			"trim to that offset at most, wait for the transaction, or end it with trunkline transaction ls and abort")
+	}
+	return nil
 }

@@ -37,7 +37,7 @@ func (p *publisher) transact(steps ...string) {
 		p.got = append(p.got, done)
 		var err *errcode.Error
 		if len(what) > 1 {
-			err = p.part.WriteMarker(nil, m, done)
+			err = p.part.txns.WriteMarker(nil, m, done)
 		} else {
 			var builder record.Builder
 			builder.Reset(nil)
@@ -120,7 +120,7 @@ func TestMarkerCountsOnlyWhenItIsCommitted(t *testing.T) {
 		synctest.Wait()
 		confirm(1)
 		p.wantView("?")
-		if len(p.got[2]) > 0 || len(p.part.OpenTransactions()) > 0 {
+		if len(p.got[2]) > 0 || len(p.part.txns.Open()) > 0 {
 			t.Error("the repeated marker is answered, or the transaction is open")
 		}
 		confirm(2)
@@ -146,9 +146,9 @@ func TestTruncatedMarkerOpensItsTransactionAgain(t *testing.T) {
 		if _, err := p.part.TrimLeader(t.Context(), 3); !errors.Is(err, errcode.Of(errcode.OffsetOutOfRange)) {
 			t.Errorf("trim: %v", err)
 		}
-		open := p.part.OpenTransactions()[0]
+		open := p.part.txns.Open()[0]
 		for _, want := range []bool{true, false} {
-			if written, err := p.part.EndUnended(t.Context(), open, false); written != want || err != nil {
+			if written, err := p.part.txns.EndUnended(t.Context(), open, false); written != want || err != nil {
 				t.Errorf("written: %v, %v", written, err)
 			}
 			p.transact("1 0 3 2")
@@ -215,7 +215,7 @@ func TestLateReportsAndAnswersShowNoUndecidedOrAbortedRecord(t *testing.T) {
 		p := openOn(t, &memoryLog{}, 0)
 		p.part.Replicate(func() Remote { return otherBrokers{} }, func() bool { return true })
 		p.part.SetLeader(Leader{Broker: 2})
-		p.part.UseTransactions()
+		p.part.Transactions().Use()
 		for _, row := range []struct {
 			report Report
 			err    error
@@ -260,7 +260,7 @@ func TestFetchesCopyOnlyAroundAbortedBatches(t *testing.T) {
 		describe := func(off record.Offset, forKafka bool) string {
 			e, err := p.part.Extent(t.Context(), off, 7, 1<<20)
 			if forKafka {
-				e, _, err = p.part.DenseExtent(t.Context(), &off, 7, 1<<20)
+				e, _, err = p.part.fetcher.DenseExtent(t.Context(), &off, 7, 1<<20)
 			}
 			if err != nil {
 				t.Fatal(err)

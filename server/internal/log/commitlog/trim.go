@@ -3,7 +3,6 @@ package commitlog
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -42,14 +41,14 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 	if r.role != roleLeading || r.isReplicated() && (r.driver == nil || to > p.HighWatermark()) {
 		return 0, notLeader(p.Address())
 	}
-	if err := p.CheckDecided(to); err != nil {
+	if err := p.txns.CheckDecided(to); err != nil {
 		return 0, err
 	}
 	if to > 0 {
 		if err := p.rules.dropSchedules(ctx, to); err != nil {
 			return 0, err
 		}
-		if err := p.trimTier(ctx, to); err != nil {
+		if err := p.tiering.trim(ctx, to); err != nil {
 			return 0, err
 		}
 		if now := p.route.Load(); now.role != roleLeading || now.since != r.since { // it may have changed during these waits
@@ -76,15 +75,6 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 			"the records may return after a failover; try again")
 	}
 	return start, nil
-}
-
-// CheckDecided refuses the deletion of the records below an offset if an open transaction precedes it.
-func (p *Partition) CheckDecided(to record.Offset) *errcode.Error {
-	if stable := p.ReadBound(); to > stable && p.UsesTransactions() {
-		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s has an undecided transaction at offset %d, before %d", p.Address(), stable, to),
-			"trim to that offset at most, wait for the transaction, or end it with trunkline transaction ls and abort")
-	}
-	return nil
 }
 
 // Expire applies retention to the leader's log, and returns its start. The followers get a new start at once.

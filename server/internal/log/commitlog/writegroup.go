@@ -28,7 +28,7 @@ type writeGroup struct {
 	duplicates []duplicate   // of records in this write group
 	each       []Outcome     // of each request, if the leader has checked conditions or sequence numbers
 
-	checksTransactions bool // of a numbered write group; see transactions.prepareWrite
+	checksTransactions bool // of a numbered write group; see Transactions.prepareWrite
 
 	flight
 	readers atomic.Int32 // goroutines that send the parts to followers, and read waiters for that

@@ -41,7 +41,7 @@ func (k *Peeker) Peek(ctx context.Context, c *Cursor, r *record.Record) (bool, e
 		patience = time.Millisecond
 	}
 	_, ok, err := c.Record(tier.WithPatience(ctx, patience), c.part.ReadBound(), r)
-	if err != nil && c.next < c.part.EvictedBelow() {
+	if err != nil && c.next < c.part.Tiering().EvictedBelow() {
 		k.hasFailed = true
 		return false, nil
 	}

@@ -390,7 +390,7 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	case address.Latest:
 		return end, nil
 	case address.LastN:
-		return p.NthLast(ctx, stats.LogStart, max(stats.LogStart, end), pos.N)
+		return p.Tiering().NthLast(ctx, stats.LogStart, max(stats.LogStart, end), pos.N)
 	case address.Offset:
 		if p.UsesTransactions() { // a reader can wait at a record that an open transaction delays
 			end = p.HighWatermark()
@@ -409,9 +409,9 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 // withKnownStart returns a result that depends on the start of the log, and an error if that may have been too low. It
 // checks twice, because the manifest can arrive in between, and so can a leader that lacks it.
 func withKnownStart[T any](p *commitlog.Partition, look func() T) (T, error) {
-	before := p.CheckStart()
+	before := p.Tiering().CheckStart()
 	result := look()
-	return result, cmp.Or(before, p.CheckStart())
+	return result, cmp.Or(before, p.Tiering().CheckStart())
 }
 
 // seekTime returns the offset of FirstSince, or end. It also searches the records that an open transaction delays,

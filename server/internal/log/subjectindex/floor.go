@@ -16,7 +16,7 @@ const floorSubject = " "
 // floor returns 0 unless the log is or was tiered.
 func (x *Index) floor() record.Offset {
 	if x.part.UsesTransactions() { // Partition.Removed may lack the aborted records in the bucket
-		x.raiseFloor(x.part.EvictedBelow())
+		x.raiseFloor(x.part.Tiering().EvictedBelow())
 	}
 	return record.Offset(x.evicted.Load())
 }
@@ -31,7 +31,7 @@ func (x *Index) raiseFloor(to record.Offset) {
 // longer local log, or with a shorter one after an unclean election.
 func (x *Index) isFloorLost() bool {
 	floor := record.Offset(x.evicted.Load())
-	return floor > 0 && !x.part.IsTiered() && floor > max(x.start(), x.part.EvictedBelow())
+	return floor > 0 && !x.part.IsTiered() && floor > max(x.start(), x.part.Tiering().EvictedBelow())
 }
 
 // dropLostFloor discards the whole index if isFloorLost. The caller holds updateMu.
@@ -54,11 +54,13 @@ func (x *Index) dropLostFloor() error {
 func (x *Index) indexedStart() record.Offset { return max(x.start(), x.floor()) }
 
 // localStart returns the first offset that may be read for the index.
-func (x *Index) localStart() record.Offset { return max(x.indexedStart(), x.part.EvictedBelow()) }
+func (x *Index) localStart() record.Offset {
+	return max(x.indexedStart(), x.part.Tiering().EvictedBelow())
+}
 
 // skipEvicted makes an empty tail begin after the evicted records.
 func (x *Index) skipEvicted(t *tail) {
-	x.raiseFloor(x.part.EvictedBelow())
+	x.raiseFloor(x.part.Tiering().EvictedBelow())
 	floor := x.floor()
 	if floor > t.base && floor < t.end {
 		t.add([]byte(floorSubject), floor-1)

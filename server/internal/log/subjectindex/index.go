@@ -100,7 +100,7 @@ func (x *Index) look(ctx context.Context) error {
 	if err := x.dropLostFloor(); err != nil {
 		return err
 	}
-	x.raiseFloor(x.rangeOf(x.part.EvictedBelow()).base)
+	x.raiseFloor(x.rangeOf(x.part.Tiering().EvictedBelow()).base)
 	x.trim(x.indexedStart())
 	if x.idle < idleTicks {
 		return nil
@@ -333,7 +333,7 @@ func (x *Index) read(ctx context.Context, t *tail) error {
 	end := x.part.ReadBound()
 	isTiered := x.part.IsTiered()
 	for !t.full() {
-		if isTiered && !t.log.IsInBatch() && t.read() < x.part.EvictedBelow() {
+		if isTiered && !t.log.IsInBatch() && t.read() < x.part.Tiering().EvictedBelow() {
 			break
 		}
 		off, ok, err := t.log.Record(ctx, end, &r)
@@ -377,7 +377,7 @@ func (x *Index) pass(ctx context.Context, t *tail, err error) (again bool, _ err
 
 // save writes the records that t has read to its file.
 func (x *Index) save(ctx context.Context, t *tail) error {
-	if t.unchanged || t.read() <= max(x.floor(), x.part.EvictedBelow()) {
+	if t.unchanged || t.read() <= max(x.floor(), x.part.Tiering().EvictedBelow()) {
 		return nil
 	}
 	last, err := x.batchBelow(ctx, t.read())
@@ -429,7 +429,7 @@ func (x *Index) open(ctx context.Context) (*tail, error) {
 	if err != nil {
 		return nil, err
 	}
-	x.raiseFloor(x.part.EvictedBelow())
+	x.raiseFloor(x.part.Tiering().EvictedBelow())
 	start, end := x.indexedStart(), x.part.ReadBound()
 	x.oldest = x.rangeOf(start).base
 	var last *header
@@ -517,7 +517,7 @@ func (x *Index) find(ctx context.Context, s span, f subjectlist.Filter, visit su
 		if !errors.Is(err, errUnusable) {
 			return err
 		}
-		x.raiseFloor(x.part.EvictedBelow())
+		x.raiseFloor(x.part.Tiering().EvictedBelow())
 		if s.end <= x.indexedStart() {
 			return nil
 		}

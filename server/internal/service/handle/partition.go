@@ -35,7 +35,7 @@ func (p *Partition) Before(end record.Offset, n int) record.Offset {
 
 // Count returns the number of offsets in [lo, hi) without transaction markers and aborted records.
 func (p *Partition) Count(lo, hi record.Offset) int64 {
-	return int64(max(hi-lo, 0)) - p.log().Hidden(lo, hi)
+	return int64(max(hi-lo, 0)) - p.log().Transactions().Hidden(lo, hi)
 }
 
 // Truncations counts how often the log has lost records that readers may have seen.

@@ -75,7 +75,7 @@ func TestColdLateMarkerDoesNotEndTheNextTransaction(t *testing.T) {
 		for _, change := range []func(){c.crash, c.move} {
 			change()
 			done := make(commitlog.Outcomes, 1)
-			if fault := c.partitionAt(c.leader()).WriteMarker(nil, late, done); fault != nil {
+			if fault := c.partitionAt(c.leader()).Transactions().WriteMarker(nil, late, done); fault != nil {
 				t.Fatal(fault)
 			}
 			if o := <-done; !o.Duplicate {

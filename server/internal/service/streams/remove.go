@@ -128,7 +128,7 @@ func (s *Service) notDeleted(ctx context.Context, t *broker.Topic, seq uint64) *
 			return faultOf(err)
 		}
 		off := jetstream.OffsetOf(seq)
-		stable, delayed := p.Delayed()
+		stable, delayed := p.Transactions().Delayed()
 		isStored := off >= p.Log().LogStart() && off < stable+record.Offset(delayed) && !p.Removed().Has(off)
 		if isStored {
 			return delayedFault(p.Address())
@@ -181,7 +181,7 @@ func (s *Service) Purge(ctx context.Context, c *service.Client, stream string, a
 	for i := 0; fault == nil && i < len(all); i++ {
 		var n, delayed int64
 		if all[i].log.UsesTransactions() {
-			all[i].end, delayed = all[i].log.Delayed()
+			all[i].end, delayed = all[i].log.Transactions().Delayed()
 		}
 		if delayed > 0 && ask.dependsOnDelayed(all[i], delayed) {
 			stopped = faultOf(broker.TrimStopped(all[i].log, all[i].end))
@@ -208,11 +208,11 @@ func (r PurgeRequest) dependsOnDelayed(p extent, delayed int64) bool {
 
 // purgeStart trims a partition, which also works on a full disk.
 func (s *Service) purgeStart(ctx context.Context, p extent, ask PurgeRequest) (int64, *Fault) {
-	to, fault := p.log.NthLast(ctx, p.start, max(p.start, p.end), int64(min(ask.Keep, uint64(p.end))))
+	to, fault := p.log.Tiering().NthLast(ctx, p.start, max(p.start, p.end), int64(min(ask.Keep, uint64(p.end))))
 	if fault != nil {
 		return 0, faultOf(fault)
 	}
-	n, fault := p.log.Count(ctx, p.start, to)
+	n, fault := p.log.Tiering().Count(ctx, p.start, to)
 	if fault != nil {
 		return 0, faultOf(fault)
 	}

@@ -114,7 +114,7 @@ func (all *tallies) count(ctx context.Context, t *broker.Topic, p *extent) (byte
 	if n := p.log.Truncations(); sum.start != p.start || sum.end > p.end || sum.truncations != n {
 		sum = tally{start: p.start, end: p.start, truncations: n}
 	}
-	if sum.end < p.log.EvictedBelow() {
+	if sum.end < p.log.Tiering().EvictedBelow() {
 		return 0, false
 	}
 	from, topic := cursor.New(p.log, sum.end), []byte(t.Meta.Name)
@@ -154,7 +154,7 @@ func (all *tallies) timeAt(ctx context.Context, peeker *cursor.Peeker, p *commit
 	if ok, err := peeker.Peek(ctx, &from, &r); !ok || err != nil {
 		return time.Time{}
 	}
-	if from.Offset() <= p.EvictedBelow() {
+	if from.Offset() <= p.Tiering().EvictedBelow() {
 		all.mu.Lock()
 		defer all.mu.Unlock()
 		if all.evictedTimes == nil || len(all.evictedTimes) >= talliesMax {

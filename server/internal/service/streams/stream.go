@@ -293,7 +293,7 @@ func (s *Service) StreamWithSubjects(ctx context.Context, c *service.Client, str
 // hasEvicted reports whether some messages of a stream are only in the bucket.
 func hasEvicted(t *broker.Topic) bool {
 	for id := range partition.ID(t.Meta.Partitions) {
-		if p, _ := t.Open(id); p != nil && p.EvictedBelow() > p.Log().LogStart() {
+		if p, _ := t.Open(id); p != nil && p.Tiering().EvictedBelow() > p.Log().LogStart() {
 			return true
 		}
 	}
