@@ -182,7 +182,7 @@ func (r *Records) Full() bool { return r.held >= HeldMax }
 // Offsets that were passed over hold no records. key is a hash of the record's key; 0: it has none.
 func (r *Records) Read(off record.Offset, key uint64) (deliver bool) {
 	if next := r.Next(); off > next {
-		r.passOver(Range{next, off})
+		r.passOver(Range{From: next, To: off})
 	}
 	r.next = off + 1
 	if r.isPassed(off) {
@@ -214,7 +214,7 @@ func (r *Records) Reopen(off record.Offset, key uint64) bool {
 		return false
 	}
 	if off < r.position {
-		r.done = r.done.Add(Range{off + 1, r.position})
+		r.done = r.done.Add(Range{From: off + 1, To: r.position})
 		r.position = off
 	} else {
 		r.done = r.done.Remove(off)
@@ -305,7 +305,7 @@ func without(list []record.Offset, off record.Offset) []record.Offset {
 // finish marks a record as done.
 func (r *Records) finish(off record.Offset) {
 	r.close(off)
-	r.finishRange(Range{off, off + 1})
+	r.finishRange(Range{From: off, To: off + 1})
 }
 
 // close removes an open record, and makes the next one with its key available.

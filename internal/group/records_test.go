@@ -11,57 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-func TestRangesAddMerges(t *testing.T) {
-	for _, row := range []struct {
-		name string
-		add  []Range
-		want Ranges
-	}{
-		{"ascending", []Range{{0, 1}, {1, 2}, {2, 5}}, Ranges{{0, 5}}},
-		{"gap", []Range{{0, 1}, {2, 3}}, Ranges{{0, 1}, {2, 3}}},
-		{"fills gap", []Range{{0, 1}, {2, 3}, {1, 2}}, Ranges{{0, 3}}},
-		{"covers all", []Range{{4, 5}, {2, 3}, {0, 9}}, Ranges{{0, 9}}},
-		{"inside", []Range{{0, 9}, {3, 4}}, Ranges{{0, 9}}},
-		{"empty", []Range{{3, 3}}, nil},
-	} {
-		var got Ranges
-		for _, r := range row.add {
-			got = got.Add(r)
-		}
-		if !slices.Equal(got, row.want) {
-			t.Errorf("%s: got %v, want %v", row.name, got, row.want)
-		}
-	}
-}
-
-func TestRangesAgreeWithSet(t *testing.T) {
-	rnd := rand.New(rand.NewPCG(1, 2))
-	for range 200 {
-		var r Ranges
-		set := make(map[record.Offset]bool)
-		for range 30 {
-			from := record.Offset(rnd.IntN(60))
-			to := from + record.Offset(rnd.IntN(6))
-			r = r.Add(Range{from, to})
-			for o := from; o < to; o++ {
-				set[o] = true
-			}
-			below := int64(0)
-			for o := range record.Offset(70) {
-				if r.Contains(o) != set[o] {
-					t.Fatalf("%v contains %d: %v", r, o, !set[o])
-				}
-				if r.CountBelow(o) != below {
-					t.Fatalf("%v has %d below %d, want %d", r, r.CountBelow(o), o, below)
-				}
-				if set[o] {
-					below++
-				}
-			}
-		}
-	}
-}
-
 // walk drives Records as the server does, with random members that acknowledge, refuse, time out and leave.
 type walk struct {
 	*testing.T
@@ -275,7 +224,7 @@ func TestRecordsRandomWalks(t *testing.T) {
 }
 
 func TestNewRecordsSkipsDoneRecords(t *testing.T) {
-	r := NewRecords(Rules{}, &Consumers{}, 3, Ranges{{0, 2}, {3, 5}, {6, 8}})
+	r := NewRecords(Rules{}, &Consumers{}, 3, Ranges{{To: 2}, {From: 3, To: 5}, {From: 6, To: 8}})
 	if r.Position() != 5 || r.Next() != 5 {
 		t.Fatalf("position %d, next %d", r.Position(), r.Next())
 	}

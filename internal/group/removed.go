@@ -18,7 +18,7 @@ func (r *Records) Trim(start record.Offset) {
 			r.close(off)
 		}
 	}
-	r.finishRange(Range{r.position, start})
+	r.finishRange(Range{From: r.position, To: start})
 }
 
 // Pass reports that the log holds no records from Next up to off. damaged says that there were some, which cannot be read.
@@ -31,7 +31,7 @@ func (r *Records) Pass(off record.Offset, damaged bool) {
 		r.skipped += int64(off - next)
 	}
 	r.next = off
-	r.passOver(Range{next, off})
+	r.passOver(Range{From: next, To: off})
 }
 
 // Remove reports that a record has left the middle of the log. It is done, unless it has a Copy.
@@ -40,7 +40,7 @@ func (r *Records) Remove(off record.Offset) {
 		r.close(off)
 	}
 	if !r.isPassed(off) {
-		r.passOver(Range{off, off + 1})
+		r.passOver(Range{From: off, To: off + 1})
 	}
 }
 

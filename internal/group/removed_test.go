@@ -1,7 +1,6 @@
 package group
 
 import (
-	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -59,22 +58,5 @@ func TestAckBelowLeavesWhatWasNotDelivered(t *testing.T) {
 	}
 	if !r.AckBelow(9, true) || r.Position() != 9 || r.Open() != 0 {
 		t.Errorf("position %d with %d open records, want 9", r.Position(), r.Open())
-	}
-}
-
-func TestRangesWithoutAgreesWithContains(t *testing.T) {
-	rnd := rand.New(rand.NewPCG(1, 0))
-	for range 500 {
-		var sets [2]Ranges
-		for i := range 10 {
-			from := record.Offset(rnd.IntN(50))
-			sets[i%2] = sets[i%2].Add(Range{from, from + record.Offset(rnd.IntN(9))})
-		}
-		rest := sets[0].Without(sets[1])
-		for off := range record.Offset(60) {
-			if rest.Contains(off) != (sets[0].Contains(off) && !sets[1].Contains(off)) {
-				t.Fatalf("%v without %v is %v", sets[0], sets[1], rest)
-			}
-		}
 	}
 }

@@ -5,21 +5,23 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
-	"sort"
 
+	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Ranges are half-open intervals of offsets, in ascending order. Their text is base64 of unsigned varints: for each
+// Ranges is an offsetrange.List with a short form in JSON. That text is base64 of unsigned varints: for each
 // bound, its distance from the previous one or from 0. A million scattered offsets need about 3 MB.
-type Ranges [][2]record.Offset
+type Ranges offsetrange.List
 
 // MarshalText implements encoding.TextMarshaler.
 func (r Ranges) MarshalText() ([]byte, error) {
 	var b []byte
 	at := record.Offset(0)
 	for _, one := range r {
-		b, at = binary.AppendUvarint(binary.AppendUvarint(b, uint64(one[0]-at)), uint64(one[1]-one[0])), one[1]
+		b = binary.AppendUvarint(b, uint64(one.From-at))
+		b = binary.AppendUvarint(b, uint64(one.To-one.From))
+		at = one.To
 	}
 	return base64.StdEncoding.AppendEncode(nil, b), nil
 }
@@ -35,40 +37,14 @@ func (r *Ranges) UnmarshalText(text []byte) error {
 			if n <= 0 || distance > uint64(math.MaxInt64-at) {
 				return errors.New("the ranges of offsets cannot be read")
 			}
-			b, at = b[n:], at+record.Offset(distance)
+			b = b[n:]
+			at += record.Offset(distance)
 			one[i] = at
 		}
-		*r = append(*r, one)
+		*r = append(*r, offsetrange.Range{From: one[0], To: one[1]})
 	}
 	return err
 }
 
 // Count returns how many offsets of [lo, hi) are in the ranges.
-func (r Ranges) Count(lo, hi record.Offset) (n int64) {
-	for i := sort.Search(len(r), func(i int) bool { return r[i][1] > lo }); lo < hi && i < len(r) && r[i][0] < hi; i++ {
-		n += int64(min(r[i][1], hi) - max(r[i][0], lo))
-	}
-	return n
-}
-
-// LiveSet is a set of offsets that only shrinks.
-type LiveSet interface {
-	// Next returns the first offset of the set from an offset on.
-	Next(record.Offset) record.Offset
-	// Live returns how many offsets of [lo, hi) are in the set.
-	Live(lo, hi record.Offset) int64
-}
-
-// Missing returns the offsets of [lo, hi) that are not in a set.
-func Missing(set LiveSet, lo, hi record.Offset) (r Ranges) {
-	for step := record.Offset(1); lo < hi; {
-		if next := min(set.Next(lo), hi); next > lo {
-			r, lo, step = append(r, [2]record.Offset{lo, next}), next, 1
-		} else if to := min(lo+step, hi); step == 1 || set.Live(lo, to) == int64(to-lo) {
-			lo, step = to, 2*step
-		} else {
-			step /= 2
-		}
-	}
-	return r
-}
+func (r Ranges) Count(lo, hi record.Offset) int64 { return offsetrange.List(r).CountIn(lo, hi) }

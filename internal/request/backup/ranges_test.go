@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -29,7 +30,7 @@ func TestRangesKeepTheMissingOffsetsThroughJSON(t *testing.T) {
 			live = live != (random.Uint64N(1+seed) == 0)
 			set[i] = live
 		}
-		text, err := json.Marshal(Log{Removed: Missing(set, 10, 490)})
+		text, err := json.Marshal(Log{Removed: Ranges(offsetrange.Missing(set, 10, 490))})
 		var got Log
 		if err != nil || json.Unmarshal(text, &got) != nil {
 			t.Fatalf("seed %d: %s, %v", seed, text, err)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
@@ -208,9 +209,9 @@ func (bk *Backups) Log(ctx context.Context, topicID string, id partition.ID) (l 
 		return l, fault
 	}
 	var err error
-	var removed backup.Ranges
+	var removed offsetrange.List
 	if p.HasRemovals() { // before the end, which then includes the records that have caused the removals
-		removed = backup.Missing(p.Removed(), p.Log().LogStart(), p.HighWatermark())
+		removed = offsetrange.Missing(p.Removed(), p.Log().LogStart(), p.HighWatermark())
 	}
 	if t.Set.UsesCompaction {
 		l, err = bk.askProgress(ctx, t, p)
@@ -228,7 +229,7 @@ func (bk *Backups) Log(ctx context.Context, topicID string, id partition.ID) (l 
 	if err != nil {
 		return l, errcode.From(err, errcode.StorageUnavailable)
 	}
-	l.Removed = removed
+	l.Removed = backup.Ranges(removed)
 	l.Bytes = p.Log().Stats().Bytes
 	return l, nil
 }

@@ -90,7 +90,7 @@ func (w *work) aborted() (func(record.Offset) bool, error) {
 		return nil, nil
 	}
 	all, err := w.own.Aborted()
-	return all.Has, err
+	return all.Contains, err
 }
 
 // look returns the log as it is now, and the plan for it.

@@ -43,7 +43,7 @@ func (w *hiddenWriter) Write(batches []byte) (int, error) {
 		b := record.Batch(rest[:record.Batch(rest).Size()])
 		rest = rest[len(b):]
 		isHidden := b.Transactional() && !b.Control() && w.hidden.Live(b.BaseOffset(), b.NextOffset()) == 0
-		if isHidden && !w.kept.Has(b.LastOffset()) {
+		if isHidden && !w.kept.Contains(b.LastOffset()) {
 			b = b.AppendEmpty(nil)
 		}
 		if b.Count() > 0 {

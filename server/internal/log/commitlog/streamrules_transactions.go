@@ -3,7 +3,7 @@ package commitlog
 import (
 	"context"
 
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -90,14 +90,11 @@ func (o *outcomes) unreadEnd() record.Offset {
 }
 
 // hiddenFrom returns the hidden offsets from an offset to the stable one.
-func (o *outcomes) hiddenFrom(from record.Offset) (all []removal.Range) {
+func (o *outcomes) hiddenFrom(from record.Offset) offsetrange.List {
 	if o.hidden == nil {
 		return nil
 	}
-	for _, r := range backup.Missing(&o.hidden.Set, from, o.stable) {
-		all = append(all, removal.Range{From: r[0], To: r[1]})
-	}
-	return all
+	return offsetrange.Missing(&o.hidden.Set, from, o.stable)
 }
 
 // withoutAborted is the selection of the records that are neither removed nor aborted.

@@ -198,7 +198,7 @@ func parseUpdate(b []byte) (u update, _ error) {
 		if previous = number(from); from < 0 || previous < from {
 			return u, ErrMalformed
 		}
-		u.ranges = append(u.ranges, Range{from, previous})
+		u.ranges = append(u.ranges, Range{From: from, To: previous})
 	}
 	if u.whole {
 		u.end = number(0)

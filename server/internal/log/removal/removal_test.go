@@ -43,13 +43,13 @@ func TestCopiesAndStoresEqualTheModel(t *testing.T) {
 		removed, leader := make([]bool, 200_000), new(Feed).Fork(0)
 		var mirror Feed
 		store := &Store{FS: vfs.OS(), Path: filepath.Join(t.TempDir(), "topic", "0")}
-		leader.Add([]Range{{0, base}}, nil)
+		leader.Add([]Range{{From: 0, To: base}}, nil)
 		for round := range 40 {
 			var ranges []Range
 			for range random.IntN(3000) {
 				from := random.IntN(min(len(removed), 5000*(round+1)))
 				to := min(from+1+random.IntN(2)*random.IntN(1+round*round/10), len(removed))
-				ranges = Append(ranges, Range{base + record.Offset(from), base + record.Offset(to)})
+				ranges = Append(ranges, Range{From: base + record.Offset(from), To: base + record.Offset(to)})
 				copy(removed[from:to], slices.Repeat([]bool{true}, to-from))
 			}
 			leader.Add(append(ranges, Range{}), nil)
@@ -80,9 +80,9 @@ func TestFeedRefusesGapsAndSendsAllToOldCopies(t *testing.T) {
 	if err := copied.Apply(leader.Since(nil, Position{})); err != nil {
 		t.Fatal(err)
 	}
-	leader.Add([]Range{{1, 2}}, nil)
+	leader.Add([]Range{{From: 1, To: 2}}, nil)
 	later := leader.Position()
-	leader.Add([]Range{{3, 4}}, nil)
+	leader.Add([]Range{{From: 3, To: 4}}, nil)
 	if err := copied.Apply(leader.Since(nil, later)); !errors.Is(err, ErrGap) {
 		t.Errorf("got %v", err)
 	}
@@ -102,7 +102,7 @@ func TestLoadDropsATornEndAndRefusesDamage(t *testing.T) {
 	leader, store := new(Feed).Fork(0), &Store{FS: vfs.OS(), Path: filepath.Join(t.TempDir(), "topic", "0")}
 	var ends []int
 	for off := range record.Offset(3) {
-		leader.Add([]Range{{2 * off, 2*off + 1}}, nil)
+		leader.Add([]Range{{From: 2 * off, To: 2*off + 1}}, nil)
 		if err := store.Save(leader.Since(Change(nil), store.Position())); err != nil {
 			t.Fatal(err)
 		}

@@ -9,11 +9,12 @@ import (
 
 	"github.com/RoaringBitmap/roaring/v2"
 
+	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // Range is the offsets [From, To).
-type Range struct{ From, To record.Offset }
+type Range = offsetrange.Range
 
 // Append adds a range to a list, and joins it with the last one if they touch.
 func Append(all []Range, r Range) []Range {

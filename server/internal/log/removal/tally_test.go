@@ -22,7 +22,7 @@ func TestTallyCountsWhatIsNotRemoved(t *testing.T) {
 			}
 			if len(all) > 0 && rnd.IntN(2) == 0 {
 				off := all[rnd.IntN(len(all))]
-				s.removeLocked(Range{off, off + record.Offset(1+rnd.IntN(500))})
+				s.removeLocked(Range{From: off, To: off + record.Offset(1+rnd.IntN(500))})
 				s.version.Add(1)
 			}
 			from, want := first+record.Offset(rnd.Int64N(int64(end-first+2))), int64(0)

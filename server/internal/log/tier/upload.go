@@ -158,7 +158,7 @@ func (l *Log) put(ctx context.Context, s manifest.Segment) (u manifest.Upload, _
 		if err != nil || ctx.Err() != nil {
 			return u, cmp.Or(err, ctx.Err())
 		}
-		isAborted := aborts.Records.Has(b.LastOffset())
+		isAborted := aborts.Records.Contains(b.LastOffset())
 		builder.Add(b, isAborted)
 		index.add(b, isAborted)
 		sum.Write(b)
@@ -237,7 +237,7 @@ func (lb *localBatches) read(ctx context.Context) (_ record.Batch, err error) {
 	lb.pending = nil
 	lb.next = b.NextOffset()
 	lb.epoch = b.Epoch()
-	if lb.unmarked.Has(b.LastOffset()) {
+	if lb.unmarked.Contains(b.LastOffset()) {
 		return record.Gap(b.BaseOffset(), b.NextOffset(), b.Epoch()), nil
 	}
 	return b, nil

@@ -83,7 +83,7 @@ func (t *Tracker) Open() (all []Open) {
 func (t *Tracker) Decided(from record.Offset) (end record.Offset, aborted Ranges, err error) {
 	err = t.inspect(func(s *state) {
 		end = s.firstOpen()
-		aborted = slices.Clone(s.Aborted.overlapping(removal.Range{From: from, To: end}))
+		aborted = slices.Clone(s.Aborted.Overlapping(removal.Range{From: from, To: end}))
 	})
 	return end, aborted, err
 }
@@ -141,7 +141,7 @@ type Aborts struct {
 // Aborts describes the records in [from, end).
 func (t *Tracker) Aborts(from, end record.Offset) (a Aborts, err error) {
 	err = t.inspect(func(s *state) {
-		a = Aborts{s.abortedIn(from, end), slices.Clone(s.Aborted.from(from)), slices.Clone(s.Unmarked.from(from))}
+		a = Aborts{s.abortedIn(from, end), slices.Clone(s.Aborted.EndingAfter(from)), slices.Clone(s.Unmarked.EndingAfter(from))}
 	})
 	return a, err
 }
@@ -154,12 +154,12 @@ func (t *Tracker) Aborted() (all Ranges, err error) {
 
 // NextAborted returns the first range of aborted records that ends after an offset, or a range after all offsets.
 func (t *Tracker) NextAborted(off record.Offset) (r removal.Range, err error) {
-	err = t.inspect(func(s *state) { r = s.Aborted.next(off) })
+	err = t.inspect(func(s *state) { r = s.Aborted.Next(off) })
 	return r, err
 }
 
 // NextUnmarked is NextAborted for the records whose marker is lost. Kafka's clients cannot filter those.
 func (t *Tracker) NextUnmarked(off record.Offset) (r removal.Range, err error) {
-	err = t.inspect(func(s *state) { r = s.Unmarked.next(off) })
+	err = t.inspect(func(s *state) { r = s.Unmarked.Next(off) })
 	return r, err
 }

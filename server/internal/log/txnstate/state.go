@@ -18,12 +18,16 @@ import (
 	"sort"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
+
+// Ranges are the offsets of whole batches.
+type Ranges = offsetrange.List
 
 // Open is a transaction without a marker in the log.
 type Open struct {
@@ -175,13 +179,13 @@ func (s *state) decide(t *transaction, m record.Marker, at record.Offset) {
 		return
 	}
 	s.Entries = append(s.Entries, abortedEntry{Aborted{m.ProducerID, t.First, at}, s.firstOpen()})
-	s.Aborted = s.Aborted.with(t.Ranges)
+	s.Aborted = s.Aborted.Insert(t.Ranges)
 	s.hide(t.First, t.Ranges)
 }
 
 func (s *state) abortUnmarked(ranges Ranges) {
-	s.Aborted = s.Aborted.with(ranges)
-	s.Unmarked = s.Unmarked.with(ranges)
+	s.Aborted = s.Aborted.Insert(ranges)
+	s.Unmarked = s.Unmarked.Insert(ranges)
 	s.hide(ranges[0].From, ranges)
 }
 
@@ -213,7 +217,7 @@ func (s *state) replaceHidden(r removal.Range, hidden Ranges) {
 		return
 	}
 	s.hidden = s.hidden.ForkWithout(r)
-	s.hidden.Add(hidden.overlapping(r), nil)
+	s.hidden.Add(hidden.Overlapping(r), nil)
 	s.hidden.LimitRecent(RecentRanges)
 }
 
@@ -247,8 +251,8 @@ func (s *state) abortedIn(from, end record.Offset) (all []Aborted) {
 // forgetAborted drops the entries below an offset. Their offsets stay hidden.
 func (s *state) forgetAborted(below record.Offset) {
 	s.Entries = slices.Clone(s.entriesFrom(below))
-	s.Aborted = slices.Clone(s.Aborted.from(below))
-	s.Unmarked = slices.Clone(s.Unmarked.from(below))
+	s.Aborted = slices.Clone(s.Aborted.EndingAfter(below))
+	s.Unmarked = slices.Clone(s.Unmarked.EndingAfter(below))
 }
 
 // ColdOffsets is for how many offsets before the local log of a tiered partition the hidden ones are kept, in at most 16 MiB.

@@ -159,7 +159,7 @@ func TestEntriesGoWithTheLogStartAndWithPurgedMarkers(t *testing.T) {
 	tracker := track(t, l, dir)
 	l.start = 2
 	tracker.Expire()
-	if all, _ := tracker.Aborted(); len(all) != 2 || !all.Has(2) || all.Has(3) || tracker.IsDue() {
+	if all, _ := tracker.Aborted(); len(all) != 2 || !all.Contains(2) || all.Contains(3) || tracker.IsDue() {
 		t.Errorf("after a trim: %v", all)
 	}
 	if err := tracker.ForgetAborted(4); err != nil {

@@ -71,7 +71,7 @@ func (t *Trailer) Find(off record.Offset) int {
 
 // IsAborted reports whether a batch of the object has aborted records.
 func (t *Trailer) IsAborted(b record.Batch) bool {
-	return b.Transactional() && !b.Control() && t.Hidden.Has(b.LastOffset())
+	return b.Transactional() && !b.Control() && t.Hidden.Contains(b.LastOffset())
 }
 
 // Memory estimates the bytes that the trailer holds.
