@@ -13,8 +13,8 @@ import (
 // marksPrefix precedes the generation of the cluster and the id of a data directory.
 const marksPrefix = "/marks/"
 
-// Mark counts the copies of the metadata that a data directory has made; see package metacopy.
-type Mark struct {
+// DirectoryMark counts the copies of the metadata that a data directory has made; see package metacopy.
+type DirectoryMark struct {
 	Version metadata.Version `json:"-"`
 	Saved   metadata.Version `json:"saved"`   // the version with which the directory has saved an earlier copy
 	Process string           `json:"process"` // random id of the process that uses the directory
@@ -39,14 +39,14 @@ func IsDecision(key string) bool {
 }
 
 // DecodeMark returns the mark in an entry. A missing or unreadable one is of no process.
-func DecodeMark(e metadata.Entry) Mark {
-	m := Mark{Version: e.Version}
+func DecodeMark(e metadata.Entry) DirectoryMark {
+	m := DirectoryMark{Version: e.Version}
 	_ = json.Unmarshal(e.Value, &m)
 	return m
 }
 
 // ReadMark reads a mark. A missing one has version 0.
-func ReadMark(ctx context.Context, s metadata.Store, key string) (Mark, error) {
+func ReadMark(ctx context.Context, s metadata.Store, key string) (DirectoryMark, error) {
 	e, err := s.Get(ctx, key)
 	if errors.Is(err, metadata.ErrNotFound) {
 		err = nil
@@ -55,7 +55,7 @@ func ReadMark(ctx context.Context, s metadata.Store, key string) (Mark, error) {
 }
 
 // Advance returns the transaction that replaces version m.Version of a mark with m.
-func (m Mark) Advance(key string) metadata.Txn {
+func (m DirectoryMark) Advance(key string) metadata.Txn {
 	text, _ := json.Marshal(m) // a text and a number: this cannot fail
 	return metadata.Txn{Guards: []metadata.Guard{{Key: key, Version: m.Version}}, Puts: []metadata.Put{{Key: key, Value: text}}}
 }

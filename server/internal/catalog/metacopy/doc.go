@@ -2,7 +2,7 @@
 // the metadata store or its own directory has gone back in time, and a cluster rebuilds a store that was lost. The copy
 // is a backup: no decision of a running cluster is read from it.
 //
-// Each directory has a mark in the store, see catalog.Mark. The broker advances it after it has read the store and
+// Each directory has a mark in the store, see catalog.DirectoryMark. The broker advances it after it has read the store and
 // before it saves the copy, which includes the mark's version. So a store with a lower version may lack changes that
 // the copy has. The mark also names the last copy that was saved before. So a directory with an earlier one is itself
 // out of date. Revisions cannot show either, because they mean nothing across a restore.

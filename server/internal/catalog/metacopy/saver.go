@@ -146,7 +146,7 @@ func (sv *Saver) Begin(ctx context.Context, s metadata.Store, c catalog.Cluster)
 	if err != nil {
 		return err
 	}
-	if _, err := s.Commit(ctx, catalog.Mark{Version: mark.Version, Saved: sv.savedMark(c), Process: sv.process}.Advance(sv.key)); err != nil {
+	if _, err := s.Commit(ctx, catalog.DirectoryMark{Version: mark.Version, Saved: sv.savedMark(c), Process: sv.process}.Advance(sv.key)); err != nil {
 		return err
 	}
 	sv.mark = mark.Version + 1

@@ -23,7 +23,7 @@ func (sv *Saver) advanceAfter(ctx context.Context, change metadata.Revision) (me
 	defer sv.commits.Release(math.MaxInt32)
 	sv.mu.Lock()
 	s := sv.store
-	mark := catalog.Mark{Version: sv.mark, Saved: sv.savedMark(sv.cluster), Process: sv.process}
+	mark := catalog.DirectoryMark{Version: sv.mark, Saved: sv.savedMark(sv.cluster), Process: sv.process}
 	isCovered := sv.advanced > change
 	sv.mu.Unlock()
 	if isCovered {
