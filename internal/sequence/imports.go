@@ -78,8 +78,8 @@ func (s span) position() Position {
 	return Position{Count: low >> lowBits, Milli: int64(s.records-1)<<lowBits | int64(uint16(low))}
 }
 
-// Mark is the position of an import after the batch at Base.
-type Mark struct {
+// ImportMark is the position of an import after the batch at Base.
+type ImportMark struct {
 	Producer int64
 	Base     record.Offset
 	Position Position
@@ -110,14 +110,14 @@ func (t *Table) AdmitImport(b record.Batch, initial Position) Verdict {
 }
 
 // Marks returns those of all remembered batches of imports.
-func (t *Table) Marks() (all []Mark) {
+func (t *Table) Marks() (all []ImportMark) {
 	for id, p := range t.producers {
 		if !IsImport(id) {
 			continue
 		}
 		for _, b := range p.batches {
 			if b.records > 0 {
-				all = append(all, Mark{id, b.base, b.position()})
+				all = append(all, ImportMark{id, b.base, b.position()})
 			}
 		}
 	}
@@ -125,7 +125,7 @@ func (t *Table) Marks() (all []Mark) {
 }
 
 // AddMark remembers a batch that has left the log, unless a later one is known.
-func (t *Table) AddMark(m Mark, now time.Time) {
+func (t *Table) AddMark(m ImportMark, now time.Time) {
 	if p := t.producers[m.Producer]; p == nil || p.batches[0].base < m.Base {
 		t.add(m.Producer, batch{spanAt(m.Position), m.Base}, now)
 	}

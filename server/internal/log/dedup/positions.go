@@ -36,16 +36,16 @@ const marksMax = 128
 
 // trimmedMarks is the content of that file.
 type trimmedMarks struct {
-	mu       iolock.Mutex    // held while the file is read or written
-	loaded   bool            // guarded by mu
-	marks    []sequence.Mark // guarded by mu
-	unsaved  bool            // guarded by mu; the last write has failed
-	reserved atomic.Bool     // the file is known to exist
+	mu       iolock.Mutex          // held while the file is read or written
+	loaded   bool                  // guarded by mu
+	marks    []sequence.ImportMark // guarded by mu
+	unsaved  bool                  // guarded by mu; the last write has failed
+	reserved atomic.Bool           // the file is known to exist
 }
 
 func (t *Tracker) positionsFile() string { return t.opt.Path("positions-1") }
 
-func encodeMarks(marks []sequence.Mark) []byte {
+func encodeMarks(marks []sequence.ImportMark) []byte {
 	be := binary.BigEndian
 	all := make([]byte, len(marks)*markBytes)
 	for i, m := range marks {
@@ -60,11 +60,11 @@ func encodeMarks(marks []sequence.Mark) []byte {
 }
 
 // decodeMarks leaves damaged entries out.
-func decodeMarks(b []byte) (marks []sequence.Mark) {
+func decodeMarks(b []byte) (marks []sequence.ImportMark) {
 	for be := binary.BigEndian; len(b) >= markBytes; b = b[markBytes:] {
 		if be.Uint32(b) == derived.Checksum(b[:markBytes]) {
 			position := sequence.Position{Count: uint64(be.Uint32(b[4:])), Milli: int64(be.Uint64(b[24:]))}
-			marks = append(marks, sequence.Mark{Producer: int64(be.Uint64(b[8:])), Base: record.Offset(be.Uint64(b[16:])), Position: position})
+			marks = append(marks, sequence.ImportMark{Producer: int64(be.Uint64(b[8:])), Base: record.Offset(be.Uint64(b[16:])), Position: position})
 		}
 	}
 	return marks
@@ -150,7 +150,7 @@ func (t *Tracker) KeepPositions(ctx context.Context, l Log, to record.Offset) er
 
 // marksBelow returns marks that include the newest one of each import below an offset. It may lack an import with
 // sequence.BatchesMax later batches. Only the last of these can be uncommitted, so the others keep the position.
-func (t *Tracker) marksBelow(ctx context.Context, l Log, to record.Offset) (marks []sequence.Mark, err error) {
+func (t *Tracker) marksBelow(ctx context.Context, l Log, to record.Offset) (marks []sequence.ImportMark, err error) {
 	if t.hasImports() {
 		_ = t.Await(l, ctx.Done()) // without a state, all deleted batches are read
 	}
@@ -170,10 +170,10 @@ func (t *Tracker) marksBelow(ctx context.Context, l Log, to record.Offset) (mark
 		})
 		marks = append(marks, rest.Marks()...)
 	}
-	return slices.DeleteFunc(marks, func(m sequence.Mark) bool { return m.Base >= to }), err
+	return slices.DeleteFunc(marks, func(m sequence.ImportMark) bool { return m.Base >= to }), err
 }
 
-func (t *Tracker) keepMarks(marks []sequence.Mark) error {
+func (t *Tracker) keepMarks(marks []sequence.ImportMark) error {
 	kept := &t.positions
 	kept.mu.Lock()
 	defer kept.mu.Unlock()
@@ -183,12 +183,12 @@ func (t *Tracker) keepMarks(marks []sequence.Mark) error {
 	}
 	changed := kept.unsaved
 	for _, m := range marks {
-		i := slices.IndexFunc(kept.marks, func(k sequence.Mark) bool { return k.Producer == m.Producer })
+		i := slices.IndexFunc(kept.marks, func(k sequence.ImportMark) bool { return k.Producer == m.Producer })
 		if i >= 0 && kept.marks[i].Base >= m.Base {
 			continue
 		}
 		if i < 0 && len(kept.marks) >= marksMax {
-			i = slices.IndexFunc(kept.marks, func(k sequence.Mark) bool { return !t.isImport(k.Producer) })
+			i = slices.IndexFunc(kept.marks, func(k sequence.ImportMark) bool { return !t.isImport(k.Producer) })
 		}
 		if i < 0 {
 			kept.marks = append(kept.marks, m)

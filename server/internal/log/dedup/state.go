@@ -43,8 +43,8 @@ type State struct {
 	adopted bool // the Tracker's owner has used the state
 
 	// For trims, which do not run on the owner's goroutine.
-	marks    atomic.Pointer[[]sequence.Mark] // of Producers
-	marksEnd atomic.Int64                    // marks describes the log at least up to this offset
+	marks    atomic.Pointer[[]sequence.ImportMark] // of Producers
+	marksEnd atomic.Int64                          // marks describes the log at least up to this offset
 }
 
 // Origin is the source of batches. It determines the times of their ids.
