@@ -25,7 +25,7 @@ type local struct {
 	unverified bool         // it was recovered after a crash, and not compared with another replica since
 	lostStart  atomic.Bool  // its first segments are missing, and are fetched when there is a leader
 	compared   record.Epoch // the last epoch in which its start was compared with that of a leader
-	refetch    bool         // it is to be emptied, see errRefetch
+	refetch    bool         // the log must be emptied and fetched again
 
 	restarts chan restartRequest
 }
