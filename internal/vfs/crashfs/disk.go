@@ -18,12 +18,13 @@ type DiskOptions struct {
 type Disk struct {
 	syncTime time.Duration
 
-	mu      sync.Mutex // held during every call of fs, none of which waits
-	fs      *FS        // of the current boot
-	space   space
-	mounts  map[*Mount]bool // the open ones
-	freezes int
-	thawed  chan struct{} // closed when freezes returns to 0
+	mu       sync.Mutex // held during every call of fs, none of which waits
+	fs       *FS        // of the current boot
+	space    space
+	mounts   map[*Mount]bool // the open ones
+	freezes  int
+	thawed   chan struct{} // closed when freezes returns to 0
+	onChange func()        // called under mu before each change or sync; may be nil
 }
 
 // NewDisk returns a disk with nothing but its root.
@@ -76,6 +77,32 @@ func (d *Disk) Fill(left int64) (free func()) {
 func (d *Disk) Freeze() (thaw func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	return d.freezeLocked()
+}
+
+// FreezeAt calls Freeze just before the nth change or sync from now on, and then closes frozen. Thaw also cancels a freeze
+// that has not begun. Only one FreezeAt may be pending.
+func (d *Disk) FreezeAt(n int) (frozen <-chan struct{}, thaw func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	reached := make(chan struct{})
+	undo := func() {}
+	d.onChange = func() {
+		n--
+		if n == 0 {
+			undo = d.freezeLocked()
+			close(reached)
+		}
+	}
+	return reached, func() {
+		d.mu.Lock()
+		d.onChange = nil
+		d.mu.Unlock()
+		undo()
+	}
+}
+
+func (d *Disk) freezeLocked() (thaw func()) {
 	if d.freezes == 0 {
 		d.thawed = make(chan struct{})
 	}

@@ -172,3 +172,19 @@ func TestFileOfSeveralBlocksBehavesLikeASlice(t *testing.T) {
 		}
 	}
 }
+
+func TestFreezeAtBlocksTheChosenChange(t *testing.T) {
+	disk := crashfs.NewDisk(crashfs.DiskOptions{})
+	mount := disk.Mount()
+	frozen, thaw := disk.FreezeAt(2)
+	done := make(chan error)
+	go func() { done <- errors.Join(mount.Mkdir("/first"), mount.Mkdir("/second")) }()
+	<-frozen
+	if entries, err := mount.ReadDir("/"); err != nil || len(entries) != 1 {
+		t.Errorf("the frozen disk has %v, %v", entries, err)
+	}
+	thaw()
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}

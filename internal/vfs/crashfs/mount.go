@@ -54,6 +54,9 @@ func (m *Mount) do(a access, call func() error) error {
 	d := m.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if a == changing && d.onChange != nil {
+		d.onChange()
+	}
 	for d.mounts[m] {
 		if a == reading || d.freezes == 0 {
 			return call()

@@ -48,6 +48,12 @@ func Reload(c *testcluster.Cluster, yaml string) {
 // LoseAllUnsynced makes every later power loss drop all unsynced writes. A test of one missing sync then always fails.
 func LoseAllUnsynced(c *testcluster.Cluster) { c.Platform.(*world).losesAll = true }
 
+// FreezeAt freezes the disk of a broker just before its nth change or sync from now on, and then closes frozen. A test can
+// inject a fault at exactly that point. It must call thaw in any case.
+func FreezeAt(c *testcluster.Cluster, b *testcluster.Broker, n int) (frozen <-chan struct{}, thaw func()) {
+	return machineOf(c, b).disk.FreezeAt(n)
+}
+
 // world is the testcluster.Platform of one cluster.
 type world struct {
 	t        testing.TB
