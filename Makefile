@@ -170,8 +170,8 @@ test-system test-cluster test-release test-race: TESTJOBS := 3
 test-system: system-tools test-programs ## of the second tier: real processes, disks, ZooKeeper and etcd, and the manual
 	$(call go-test,bin/test,-parallel 3 $(call packages,$(SYSTEM)))
 
-test-combined: ## of the second tier: a minute of random scenarios that combine all features
-	$(call go-test,bin/test,./$(COMBINED) -time 1m)
+test-combined: ## of the second tier: a fixed number of random scenarios that combine all features
+	$(call go-test,bin/test,./$(COMBINED) -scenarios 200)
 
 # A process with the race detector waits a second before it ends, unless GORACE says otherwise. -cpu 1: the timers of a
 # synctest bubble share one context of the detector, which crashes if two threads run timers at once (Go issue 78156).

@@ -80,6 +80,7 @@ func restoreElsewhere(c *call) error {
 
 // replaceCluster starts a new cluster, calls prepare, and restores the last backup.
 func (c *call) replaceCluster(prepare func()) {
+	c.finishClients()
 	testcluster.Kill(c.cluster.Brokers...)
 	c.startCluster()
 	prepare()
@@ -88,6 +89,7 @@ func (c *call) replaceCluster(prepare func()) {
 		t.Delete(c.action.name)
 		t.Restore(t.backup, c.action.name)
 		t.backup = nil
+		t.repeatable = nil
 	}
 	c.backupDir = "" // a directory belongs to one cluster
 	if c.nats != nil {

@@ -52,6 +52,13 @@ func ignore(err error, code string) error {
 	return err
 }
 
+func ignoreIdle(err error) error {
+	if errors.Is(err, errNothingToDo) {
+		return nil
+	}
+	return err
+}
+
 // call is the client of one step. It connects on demand, as the step's user. It uses no client libraries, because their
 // retries would hide the outcomes of single requests.
 type call struct {
@@ -59,6 +66,7 @@ type call struct {
 	step
 	notes       []string
 	conns       []net.Conn
+	borrowed    map[poolKey]pooled // those of conns that may return to the pool
 	textConn    *textConn
 	libraryConn *textConn
 	producer    *kmsg.InitProducerIDResponse
@@ -87,6 +95,7 @@ func (c *call) close() {
 		_ = conn.Close()
 	}
 	c.conns = nil
+	c.borrowed = nil
 	c.textConn = nil
 	c.libraryConn = nil
 }
@@ -130,9 +139,11 @@ func (c *call) connect(address string, preamble int) (net.Conn, error) {
 	return conn, nil
 }
 
+const notSentCode = "not sent:"
+
 // notSent marks an error that has occurred before the request.
 func notSent(err error) error {
-	return &answerError{code: "not sent:", text: err.Error(), definite: true}
+	return &answerError{code: notSentCode, text: err.Error(), definite: true}
 }
 
 type fusedConn struct {

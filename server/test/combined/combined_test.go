@@ -22,26 +22,22 @@ import (
 
 var (
 	runTime   = flag.Duration("time", 0, "run scenarios for this real time, and until each row has run")
-	firstSeed = flag.Int64("seed", -1, "seed of the first scenario, which without -time is the only one; 0: random")
+	runCount  = flag.Int("scenarios", 0, "run this number of scenarios, and more until each row has run")
+	firstSeed = flag.Int64("seed", -1, "seed of the first scenario, which without -time and -scenarios is the only one; 0: random")
 	onlyRows  = flag.String("rows", "", "regular expression; each scenario includes one of the rows that match")
 	showSteps = flag.Bool("steps", false, "print all steps")
 	showLogs  = flag.Bool("logs", false, "print the logs of the brokers")
-	showFault = flag.String("fault", "", "report the known fault of this name like a new one")
 )
 
 const (
 	quickScenarios = 15 // without flags
 	// coverageScenarios is the number of scenarios after which a row that has not run is an error. A run continues
-	// beyond its time for a missing row, so the speed of the machine does not decide.
+	// beyond its length for a missing row, so the speed of the machine does not decide.
 	coverageScenarios = 1000
 	hangTimeout       = 5 * time.Minute // real time for one scenario
 )
 
 func TestFeaturesKeepPromisesTogether(t *testing.T) {
-	isShown := func(k *knownFault) bool { return k.name == *showFault }
-	if *showFault != "" && !slices.ContainsFunc(knownFaults, isShown) {
-		t.Fatalf("-fault: known_test.go has no fault %q", *showFault)
-	}
 	if len(wantedRows()) == 0 {
 		t.Fatalf("-rows: %q matches no row", *onlyRows)
 	}
@@ -53,21 +49,20 @@ func TestFeaturesKeepPromisesTogether(t *testing.T) {
 	if *firstSeed == 0 {
 		seed = 1 + rand.Uint64N(1e12)
 	}
-	r := &run{began: time.Now(), firstSeed: seed, counts: map[string]int{}, hits: map[*knownFault][]uint64{}, classes: map[string][]uint64{}}
+	r := &run{began: time.Now(), firstSeed: seed, counts: map[string]int{}, classes: map[string][]uint64{}}
 	for ; r.continues(); seed++ {
 		r.add(t, seed, runScenario(t, seed))
 	}
 	fmt.Print(r)
-	if missing := r.missingRows(); *runTime > 0 && len(missing) > 0 {
+	if missing := r.missingRows(); isLong() && len(missing) > 0 && !t.Failed() {
 		t.Errorf("these rows never took effect: %q", missing)
 	}
 }
 
+func isLong() bool { return *runTime > 0 || *runCount > 0 }
+
 func repeatCommand(seed uint64) string {
 	command := fmt.Sprintf("go test ./server/test/combined -seed %d -count 10 -failfast", seed)
-	if *showFault != "" {
-		command += fmt.Sprintf(" -fault %q", *showFault)
-	}
 	if *onlyRows != "" {
 		command += fmt.Sprintf(" -rows %q", *onlyRows)
 	}
@@ -80,7 +75,7 @@ func runScenario(t *testing.T, seed uint64) *journal {
 		panic("the fake clock stands still; look for a busy loop or a sync.Mutex. Repeat with: " + repeatCommand(seed))
 	})
 	defer watchdog.Stop()
-	j := &journal{counts: map[string]int{}, hits: map[*knownFault]bool{}}
+	j := &journal{counts: map[string]int{}}
 	pprof.Do(t.Context(), pprof.Labels("seed", fmt.Sprint(seed)), func(context.Context) {
 		passed := t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			sim.Run(t, func(t *testing.T) { play(t, newPlan(seed), j) })
@@ -101,14 +96,15 @@ type run struct {
 	firstSeed        uint64
 	scenarios, steps int
 	counts           map[string]int
-	hits             map[*knownFault][]uint64 // seeds
-	classes          map[string][]uint64      // seeds, by the class of their finding
+	classes          map[string][]uint64 // seeds, by the class of their finding
 }
 
 func (r *run) continues() bool {
 	switch {
-	case *runTime > 0:
-		return time.Since(r.began) < *runTime || len(r.missingRows()) > 0 && r.scenarios < coverageScenarios
+	case len(r.classes) > 0 && flag.Lookup("test.failfast").Value.String() == "true":
+		return false
+	case isLong():
+		return time.Since(r.began) < *runTime || r.scenarios < *runCount || len(r.missingRows()) > 0 && r.scenarios < coverageScenarios
 	case *firstSeed >= 0:
 		return r.scenarios == 0
 	}
@@ -120,9 +116,6 @@ func (r *run) add(t *testing.T, seed uint64, j *journal) {
 	r.steps += j.stepCount
 	for row, count := range j.counts {
 		r.counts[row] += count
-	}
-	for known := range j.hits {
-		r.hits[known] = append(r.hits[known], seed)
 	}
 	if j.finding == nil {
 		return
@@ -160,6 +153,8 @@ func tables() []table {
 		tableOf("records", shapes, func(s *shape) string { return s.name }),
 		tableOf("operations", operations, actionName),
 		tableOf("faults", faults, func(f *fault) string { return f.name }),
+		tableOf("concurrent clients", roles, func(r *role) string { return r.name }),
+		tableOf("targets of faults", targets, func(t target) string { return string(t) }),
 		tableOf("moments of faults", moments, func(m moment) string { return string(m) }),
 	}
 }
@@ -204,15 +199,17 @@ func (r *run) String() string {
 		}
 		fmt.Fprintf(&text, "%s: %s\n", t.name, strings.Join(counts, ", "))
 	}
-	text.WriteString("scenarios with each fault, and their first seeds:\n")
-	printSeeds := func(name string, seeds []uint64) {
-		fmt.Fprintf(&text, "%6d  %s %v\n", len(seeds), name, seeds[:min(len(seeds), 3)])
-	}
-	for _, known := range knownFaults {
-		printSeeds("known: "+known.name, r.hits[known])
-	}
 	for class, seeds := range r.classes {
-		printSeeds("NEW: "+class, seeds)
+		fmt.Fprintf(&text, "%6d scenarios fail with %s, first %v\n", len(seeds), class, seeds[:min(len(seeds), 3)])
 	}
 	return text.String()
+}
+
+func TestRowsHaveDifferentNames(t *testing.T) {
+	rows := allRows()
+	for i, row := range rows {
+		if slices.Contains(rows[:i], row) {
+			t.Errorf("two rows have the name %q", row)
+		}
+	}
 }

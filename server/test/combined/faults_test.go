@@ -1,10 +1,13 @@
 package combined
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
@@ -90,16 +93,30 @@ type moment string
 const (
 	before   moment = "before the request"
 	inFlight moment = "in flight"
+	atWrite  moment = "at a write or fsync"
 	after    moment = "after the answer"
 )
 
-var moments = []moment{before, inFlight, after}
+var moments = []moment{before, inFlight, atWrite, after}
+
+// target is the broker that a fault strikes, relative to the topic and the user of its step.
+type target string
+
+const (
+	atLeader       target = "leader"
+	atFollower     target = "follower"
+	atGroups       target = "group coordinator"
+	atTransactions target = "transaction coordinator"
+)
+
+var targets = []target{atLeader, atFollower, atGroups, atTransactions}
 
 // strike is a fault in a plan.
 type strike struct {
 	fault    *fault
 	moment   moment
-	victim   int           // counts brokers from the leader of the step's topic
+	target   target
+	writes   int           // at a write: it strikes instead of the victim's change or fsync with this number
 	requests int32         // in flight: it follows so many requests of the step
 	delay    time.Duration // in flight: the time after the last of them
 }
@@ -167,20 +184,34 @@ func (d *damage) disturbances() (rows []string) {
 func (d *damage) isCalm() bool { return d.fuse == nil && len(d.disturbances()) == 0 }
 
 // arm prepares the fault of a step. It strikes at its moment, and at the latest in awaitFault.
-func (w *world) arm(s *strike, t *topic) {
-	victim := w.cluster.Brokers[(w.leaderIndex(t)+s.victim)%len(w.cluster.Brokers)]
+func (w *world) arm(at step) {
+	s := at.strike
+	victim := w.cluster.Brokers[w.targetIndex(at)%w.brokers]
 	isActive := slices.ContainsFunc(w.active, func(i injury) bool { return i.fault == s.fault })
 	if isActive || w.isDown(victim) || s.fault.bridges && w.nats == nil {
 		return
 	}
 	f := &fuse{injury: injury{s.fault, victim}, lit: make(chan struct{}), due: make(chan struct{}), moment: after}
 	w.fuse = f
+	w.count(string(s.target))
 	switch s.moment {
 	case before:
 		f.moment = before
 		defer w.awaitFault()
 	case inFlight:
 		f.requests.Store(s.requests)
+	case atWrite:
+		frozen, thaw := sim.FreezeAt(w.cluster, victim, s.writes)
+		f.task.Go(func() {
+			defer thaw()
+			select {
+			case <-frozen:
+				f.moment = atWrite
+			case <-f.due:
+			}
+			s.fault.inject(w, victim)
+		})
+		return
 	}
 	f.task.Go(func() {
 		select {
@@ -210,6 +241,7 @@ func (w *world) awaitFault() {
 	}
 	w.active = append(w.active, f.injury)
 	w.recent = append(w.recent, f.injury)
+	maps.DeleteFunc(w.pool, func(key poolKey, _ pooled) bool { return w.isDown(key.broker) })
 	for _, t := range w.topics {
 		t.Disturb(f.injury.name)
 	}
@@ -235,6 +267,29 @@ func (w *world) repair() {
 	w.cluster.Heal()
 	w.repairs = nil
 	w.active = nil
+}
+
+// targetIndex returns the index of the broker at which a step's fault aims.
+func (w *world) targetIndex(s step) int {
+	lookup := &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: s.topic.group()}
+	switch {
+	case s.strike.target == atLeader:
+		return w.leaderIndex(s.topic)
+	case s.strike.target == atFollower:
+		return w.leaderIndex(s.topic) + 1 + s.number%2
+	case s.strike.target == atTransactions:
+		lookup.CoordinatorType = 1
+		lookup.CoordinatorKey = (&call{world: w, step: s}).transactionID()
+	case s.action.parts&withWorkers != 0:
+		lookup.CoordinatorKey = s.topic.workers()
+	}
+	c := w.asAdmin(s.topic)
+	defer c.close()
+	response, err := c.bootstrap(lookup)
+	if err != nil {
+		return 0 // any broker will do as a victim
+	}
+	return int(response.(*kmsg.FindCoordinatorResponse).NodeID) - 1
 }
 
 // leaderIndex returns the index of the broker that leads a topic, or 0 if that is not known.

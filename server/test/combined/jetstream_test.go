@@ -32,11 +32,7 @@ func greetAsLibrary(conn net.Conn, token string) *textConn {
 
 func (c *call) library() *textConn {
 	if c.libraryConn == nil {
-		conn, err := c.connect(c.broker().Address, 1)
-		if err != nil {
-			return &textConn{err: err}
-		}
-		c.libraryConn = greetAsLibrary(conn, c.tokens[c.user])
+		c.libraryConn = c.connectText("library", func(conn net.Conn) *textConn { return greetAsLibrary(conn, c.tokens[c.user]) })
 	}
 	return c.libraryConn
 }

@@ -14,8 +14,7 @@ type journal struct {
 	events    []*event
 	stepCount int
 	counts    map[string]int // steps that took effect, by row
-	hits      map[*knownFault]bool
-	finding   *finding // nil if all findings were known faults
+	finding   *finding       // nil if the scenario has passed
 }
 
 // event is a line in the list of steps.
@@ -24,7 +23,6 @@ type event struct {
 	time         time.Time
 	topic        *topic // nil: it concerns all
 	rows         []string
-	disturbances []string // the faults and moves from which the cluster had not recovered
 	text, result string
 	isIdle       bool // it had nothing to do, or was refused as expected
 }
@@ -62,8 +60,7 @@ func (j *journal) historyOf(t *topic) []*event {
 type finding struct {
 	model.Violation
 	topic   *topic
-	row     string   // the action that has shown it
-	faults  []string // active at that time
+	row     string // the action that has shown it
 	brokers int
 	history []*event
 }

@@ -22,9 +22,31 @@ type kafkaConn struct{ kafkaconn.Conn }
 
 // ask returns the answer, or the first error code in it.
 func (c *kafkaConn) ask(request kmsg.Request) (kmsg.Response, error) {
+	answers, err := c.askAll(request)
+	if err != nil {
+		return nil, err
+	}
+	return answers[0], nil
+}
+
+// askAll sends requests without waiting in between, and returns their answers up to the first error.
+func (c *kafkaConn) askAll(requests ...kmsg.Request) (answers []kmsg.Response, _ error) {
 	timeout := time.AfterFunc(requestTimeout, func() { _ = c.Close() })
 	defer timeout.Stop()
-	c.Send(request)
+	for _, request := range requests {
+		c.Send(request)
+	}
+	for range requests {
+		answer, err := c.receive()
+		if err != nil {
+			return answers, err
+		}
+		answers = append(answers, answer)
+	}
+	return answers, nil
+}
+
+func (c *kafkaConn) receive() (kmsg.Response, error) {
 	answer, err := c.Receive()
 	if err != nil {
 		return nil, err
@@ -32,7 +54,7 @@ func (c *kafkaConn) ask(request kmsg.Request) (kmsg.Response, error) {
 	if code := kafkaconn.Code(answer); code != 0 {
 		return nil, &answerError{
 			code:     kerr.TypedErrorForCode(code).Message,
-			text:     "for " + kmsg.NameForKey(request.Key()),
+			text:     "for " + kmsg.NameForKey(answer.Key()),
 			definite: code != kerr.RequestTimedOut.Code,
 		}
 	}
@@ -62,6 +84,7 @@ func (c *call) bootstrap(request kmsg.Request) (kmsg.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+	defer conn.Close()
 	answer, err := conn.ask(request)
 	if err != nil {
 		return nil, notSent(err)
@@ -69,14 +92,17 @@ func (c *call) bootstrap(request kmsg.Request) (kmsg.Response, error) {
 	return answer, nil
 }
 
-func (c *call) kafkaLeader() (*kafkaConn, error) {
+func (c *call) kafkaLeader() (*kafkaConn, error) { return c.leaderOf(0) }
+
+func (c *call) leaderOf(partition int) (*kafkaConn, error) {
 	answer, err := c.bootstrap(kafkaconn.Metadata(c.topic.name, false))
 	if err != nil {
 		return nil, err
 	}
-	leader := answer.(*kmsg.MetadataResponse).Topics[0].Partitions[0].Leader
+	leader := answer.(*kmsg.MetadataResponse).Topics[0].Partitions[partition].Leader
 	c.notef("leader %d", leader)
-	return c.connectKafka(c.cluster.Broker(int(leader)), 2)
+	b := c.cluster.Broker(int(leader))
+	return reuse(c, b, "Kafka", func() (*kafkaConn, error) { return c.connectKafka(b, 2) })
 }
 
 // findCoordinator connects to the coordinator of a group (0) or a transactional id (1).

@@ -59,13 +59,14 @@ func allowsTransactions(k *kind) bool { return len(k.stream) == 0 }
 // topic is a topic of a scenario.
 type topic struct {
 	*model.Topic
-	kind     *kind
-	name     string
-	prefix   string // of its keys and subjects
-	parts    parts
-	tierID   string                    // see findTierID
-	exported map[string][]model.Record // read at NATS so far, by bridge
-	backup   *model.Topic              // nil before the first backup
+	kind       *kind
+	name       string
+	prefix     string // of its keys and subjects
+	parts      parts
+	tierID     string                    // see findTierID
+	exported   map[string][]model.Record // read at NATS so far, by bridge
+	backup     *model.Topic              // nil before the first backup
+	repeatable *idempotentWrite          // nil if the server need not remember any write
 
 	mayTransact   bool
 	mayHaveLimits bool // an update may have given the stream a max_age, so it refuses transactions

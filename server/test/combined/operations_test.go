@@ -26,11 +26,17 @@ var operations = []*action{
 	{name: "restore elsewhere", run: restoreElsewhere, global: true, rare: true, companion: "back up"},
 	{name: "release and take back", run: releaseAndTakeBack, fits: isTiered},
 	{name: "takeover elsewhere", run: takeOverElsewhere, fits: isTiered, global: true, rare: true},
-	{name: "takeover of a lost log", run: takeOverLostLog, fits: isTiered, global: true},
-	{name: "unclean election", run: electUnclean, fits: isReplicated, global: true, rare: true},
+	{name: "takeover of a lost log", run: takeOverLostLog, fits: isTiered, brokers: 1, global: true},
+	{name: "unclean election", run: electUnclean, fits: isReplicated, brokers: 3, global: true, rare: true},
 	{name: "delete and create", run: recreating(deleteTopic), needs: mayDelete},
 	{name: "delete and create a stream", run: recreating(deleteStream), fits: isStream, needs: mayDelete},
 	{name: "resume a transaction", run: resumeInKafka, fits: allowsTransactions, global: true, companion: "open Kafka transaction"},
+	{name: "repeat a write", run: repeatWrite, fits: isReplicated, companion: "Kafka idempotent"},
+	{name: "clean restart", run: restart, global: true, rare: true},
+	{name: "deleted log", run: damaging(deleteLog), fits: isReplicated, brokers: 3, global: true, rare: true},
+	{name: "shortened segment", run: damaging(shortenSegment), fits: isReplicated, brokers: 3, global: true, rare: true},
+	{name: "corrupt record", run: damaging(corruptRecord), fits: isReplicated, brokers: 3, global: true, rare: true},
+	{name: "corrupt checkpoints", run: damaging(corruptCheckpoints), fits: isReplicated, brokers: 3, global: true, rare: true, companion: "Kafka idempotent"},
 	{name: "change rules", run: changeRules, global: true},
 }
 
@@ -164,6 +170,7 @@ func (c *call) replaceTopic(remove func(*call) error, create func()) {
 		c.settle()
 		c.insist(t, "delete the topic", remove)
 	}
+	t.repeatable = nil
 	t.Delete(c.action.name)
 	t.DeleteWorkers(isStream(t.kind))
 	if isStream(t.kind) && t.has(withWorkers) {

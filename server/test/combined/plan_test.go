@@ -20,6 +20,7 @@ type action struct {
 	parts     parts
 	global    bool   // it concerns all topics
 	rare      bool   // it is costly, so few scenarios have it
+	brokers   int    // the size of the cluster that it needs; 0: any
 	companion string // a scenario with this row also has that one
 
 	writer *writer
@@ -63,6 +64,8 @@ type plan struct {
 	topics  []*topic
 	users   []*user
 	steps   []step
+	roles   []*role // of the concurrent clients
+	variant uint64  // for the choices that belong to no step
 }
 
 func (p *plan) hasTiers() bool {
@@ -105,7 +108,8 @@ func newPlan(seed uint64) plan {
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 10_000 {
 		p := drawPlan(random)
-		if len(filter(p.steps, func(s step) bool { return s.uses(row) })) >= 4 {
+		isRole := slices.ContainsFunc(p.roles, func(r *role) bool { return r.name == row })
+		if isRole || len(filter(p.steps, func(s step) bool { return s.uses(row) })) >= 4 {
 			return p
 		}
 	}
@@ -118,7 +122,7 @@ func (s step) uses(row string) bool {
 		rows = append(rows, s.shape.name)
 	}
 	if s.strike != nil {
-		rows = append(rows, s.strike.fault.name, string(s.strike.moment))
+		rows = append(rows, s.strike.fault.name, string(s.strike.moment), string(s.strike.target))
 	}
 	return slices.Contains(rows, row)
 }
@@ -131,6 +135,11 @@ func drawPlan(random *rand.Rand) plan {
 		p.topics = append(p.topics, newTopic(pick(p, kinds), i+1))
 	}
 	p.users = some(p, users, 1, 3)
+	p.variant = p.Uint64()
+	if p.oneIn(2) {
+		p.roles = some(p, filter(roles, func(r *role) bool { return r.publishes }), 1, 2)
+		p.roles = append(p.roles, some(p, filter(roles, func(r *role) bool { return !r.publishes }), 2, 4)...)
+	}
 	p.enable(writers, 4, 24)
 	p.enable(readers, 3, 12)
 	p.enable(operations, 5, 16)
@@ -168,7 +177,8 @@ func (p *planner) enable(table []*action, most, weight int) {
 }
 
 func (p *planner) canRun(a *action) bool {
-	return len(p.topicsFor(a)) > 0 && (p.bridges || a.parts&withBridges == 0) && (!a.rare || p.oneIn(4))
+	fits := len(p.topicsFor(a)) > 0 && (a.brokers == 0 || a.brokers == p.brokers)
+	return fits && (p.bridges || a.parts&withBridges == 0) && (!a.rare || p.oneIn(4))
 }
 
 func (p *planner) canWrite(s *shape) bool {
@@ -218,8 +228,9 @@ func (p *planner) drawStep() step {
 func (p *planner) drawStrike() *strike {
 	return &strike{
 		fault:    pick(p, p.faults),
-		moment:   pick(p, []moment{before, inFlight, inFlight, after, after}),
-		victim:   pick(p, []int{0, 0, 0, 1, 2}),
+		moment:   pick(p, []moment{before, inFlight, inFlight, atWrite, atWrite, after, after}),
+		target:   pick(p, []target{atLeader, atLeader, atLeader, atFollower, atGroups, atTransactions}),
+		writes:   1 + p.IntN(2<<p.IntN(3)),
 		requests: pick(p, []int32{1, 1, 1, 1, 1, 2, 3, 4 + p.Int32N(8)}),
 		delay:    time.Duration(1+p.IntN(250<<p.IntN(5))) * time.Microsecond,
 	}

@@ -44,8 +44,13 @@ func read(c *call) error {
 
 func getText(c *call) ([]model.Record, error) { return c.get(c.topic.name) }
 
-func (c *call) get(address string) ([]model.Record, error) {
-	answer, err := c.text().ask("GET " + address + " 10000")
+// allRecords is more than any topic of a scenario has.
+const allRecords = 10_000
+
+func (c *call) get(address string) ([]model.Record, error) { return c.getSome(address, allRecords) }
+
+func (c *call) getSome(address string, count int) ([]model.Record, error) {
+	answer, err := c.text().ask(fmt.Sprint("GET ", address, " ", count))
 	var records []model.Record
 	for _, f := range answer.parts {
 		records = append(records, decodeText(offsetIn(f.line), f.header, f.body))

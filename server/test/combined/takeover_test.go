@@ -15,6 +15,7 @@ func release(c *call) error { return c.command("TIER RELEASE %s", c.topic.name) 
 
 // takeOver names the history by its id, because earlier restores have left others with the same name.
 func takeOver(c *call) error {
+	c.topic.repeatable = nil
 	if err := c.command("TIER TAKEOVER %s", c.topic.tierID); err != nil {
 		return err
 	}
@@ -92,14 +93,12 @@ func (c *call) reuseOffsets(lose func()) {
 		t.Position.Set(end, model.Acked)
 	}
 	lose()
+	clear(c.pool)
 	c.settle()
 }
 
 // takeOverLostLog deletes the log of a single server, when the bucket has all records of the model.
 func takeOverLostLog(c *call) error {
-	if c.brokers > 1 {
-		return errNothingToDo
-	}
 	c.settle()
 	c.insist(c.topic, "find the history", findTierID)
 	c.insist(c.topic, "upload all records", release)
@@ -120,9 +119,6 @@ func takeOverLostLog(c *call) error {
 
 // electUnclean elects a replica that has all records of the model, but was stopped since.
 func electUnclean(c *call) error {
-	if c.brokers != 3 {
-		return errNothingToDo
-	}
 	c.settle()
 	stale := c.cluster.Brokers[1+c.number%2] // the administrator uses the first broker
 	stale.Stop()

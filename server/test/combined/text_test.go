@@ -19,11 +19,12 @@ import (
 
 // textConn is a connection in the line protocol, or in that of NATS.
 type textConn struct {
-	conn    net.Conn
-	in      *bufio.Reader
-	err     error  // the first failure of the connection, which all later requests return
-	inbox   string // prefix of its reply subjects
-	replies int
+	conn       net.Conn
+	in         *bufio.Reader
+	err        error  // the first failure of the connection, which all later requests return
+	inbox      string // prefix of its reply subjects
+	replies    int
+	rebalances []frame // the ASSIGN and REVOKE events that no call has awaited
 }
 
 // frame is a line from the server, with its payload.
@@ -71,13 +72,24 @@ func greet(conn net.Conn, commands string) *textConn {
 
 func (c *call) text() *textConn {
 	if c.textConn == nil {
-		conn, err := c.connect(c.broker().Address, 1)
-		if err != nil {
-			return &textConn{err: err}
-		}
-		c.textConn = c.logIn(conn)
+		c.textConn = c.connectText("text", c.logIn)
 	}
 	return c.textConn
+}
+
+// connectText returns a connection that greet has begun. If there is none, all its requests return the reason.
+func (c *call) connectText(protocol string, greet func(net.Conn) *textConn) *textConn {
+	conn, err := reuse(c, c.broker(), protocol, func() (*textConn, error) {
+		socket, err := c.connect(c.broker().Address, 1)
+		if err != nil {
+			return nil, err
+		}
+		return greet(socket), nil
+	})
+	if err != nil {
+		return &textConn{err: err}
+	}
+	return conn
 }
 
 func (c *call) logIn(conn net.Conn) *textConn {
@@ -126,7 +138,9 @@ func (c *textConn) await(verbs ...string) (frame, error) {
 			c.err = fmt.Errorf("%s", f.line)
 		case verb == "-ERR":
 			return frame{}, parseError(f)
-		case verb != "ASSIGN" && verb != "REVOKE":
+		case verb == "ASSIGN" || verb == "REVOKE":
+			c.rebalances = append(c.rebalances, f)
+		default:
 			parts = append(parts, f)
 		}
 	}

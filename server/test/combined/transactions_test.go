@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -134,10 +135,12 @@ func (w *world) endTransactions() {
 
 func checkNoTransaction(c *call) error {
 	var list answer.Transactions
-	if err := c.query("TXN LIST", &list); err != nil || len(list.Transactions) == 0 {
+	err := c.query("TXN LIST", &list)
+	ofSteps := filter(list.Transactions, func(x answer.Transaction) bool { return !strings.HasPrefix(x.ID, concurrentIDPrefix) })
+	if err != nil || len(ofSteps) == 0 {
 		return err
 	}
-	return fmt.Errorf("the coordinators have %+v", list.Transactions)
+	return fmt.Errorf("the coordinators have %+v", ofSteps)
 }
 
 func (x *transaction) lookUp(c *call) error {

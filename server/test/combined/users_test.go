@@ -3,6 +3,8 @@ package combined
 import (
 	"fmt"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 )
 
 // rights are what the manual allows a user with certain rules.
@@ -87,6 +89,10 @@ func changeRules(c *call) error {
 	if c.tokens[operator] == "" {
 		return errNothingToDo
 	}
+	subscriber := &call{world: c.world, step: c.step}
+	subscriber.user = operator
+	defer subscriber.close()
+	isSubscribed := subscriber.command("SUB %s@latest 1", c.topic.name) == nil
 	verb := "DELETE"
 	c.rights[operator] ^= operator.rights
 	if c.rights[operator] != 0 {
@@ -100,5 +106,8 @@ func changeRules(c *call) error {
 		c.settle() // a broker that is cut off keeps its rules, and a request in flight may meet either
 	}
 	pause(time.Second)
+	if isSubscribed && subscriber.command("HELP PING") == nil { // it returns the error that has ended the subscription
+		c.report(c.topic, model.Violation{Symptom: model.Unauthorised, Detail: "a subscription has outlasted its permission"})
+	}
 	return nil
 }

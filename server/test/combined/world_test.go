@@ -32,23 +32,24 @@ type world struct {
 	nats         *natsServer       // nil without bridges
 	tokens       map[*user]string
 	rights       map[*user]rights
-	stalled      map[string]bool // topics with actions that were reported for a lack of progress
-	lastID       int             // of a record
+	pool         map[poolKey]pooled
+	workload     *workload // nil unless concurrent clients run
+	lastID       int       // of a record
 	backupDir    string
 	transactions []*transaction // since the last settle
 	row          string         // the action that runs
 }
 
-// errAbandoned is the panic that ends a scenario after a finding with which it cannot continue.
+// errAbandoned is the panic that ends a scenario after a finding.
 var errAbandoned = errors.New("the scenario is abandoned")
 
 func pause(d time.Duration) { <-time.After(d) }
 
 func newWorld(t *testing.T, p plan, j *journal) *world {
-	return &world{plan: p, journal: j, t: t, tokens: map[*user]string{}, rights: map[*user]rights{}, stalled: map[string]bool{}}
+	return &world{plan: p, journal: j, t: t, tokens: map[*user]string{}, rights: map[*user]rights{}, pool: map[poolKey]pooled{}}
 }
 
-// play runs a scenario in a bubble, up to its first finding that is not a known fault.
+// play runs a scenario in a bubble, up to its first finding.
 func play(t *testing.T, p plan, j *journal) {
 	w := newWorld(t, p, j)
 	defer func() {
@@ -64,8 +65,12 @@ func play(t *testing.T, p plan, j *journal) {
 	}
 	w.endFaults()
 	pause(5 * time.Second) // for retention, expiry and the cleaner
+	w.audit(nil)
+	w.rebuild()
 	w.audit(readers)
+	w.finishClients()
 	w.finish()
+	w.compareReplicas()
 }
 
 func (w *world) startCluster() {
@@ -82,6 +87,7 @@ func (w *world) startCluster() {
 		Bucket: w.objects, Env: []string{"TRUNKLINE_TIER_DELETE_DELAY=12s"},
 	})
 	clear(w.tokens)
+	clear(w.pool)
 	for _, u := range users {
 		if u == admin || slices.Contains(w.users, u) {
 			w.addUser(u)
@@ -99,6 +105,7 @@ func (w *world) setUp() {
 		w.startNATS()
 		w.startBridges()
 	}
+	w.startClients()
 	w.settle()
 }
 
@@ -122,6 +129,7 @@ func (w *world) close() {
 	}
 	w.repair()
 	testcluster.Kill(w.cluster.Brokers...)
+	w.stopClients()
 	if w.nats != nil {
 		w.nats.close()
 	}
@@ -131,7 +139,10 @@ func (w *world) runStep(s step) {
 	w.stepCount++
 	pause(s.idle)
 	if s.strike != nil {
-		w.arm(s.strike, s.topic)
+		w.arm(s)
+	}
+	if s.strike != nil || s.number%3 == 0 {
+		w.wakeClients()
 	}
 	w.allowLossOfMemory(s.strike) // for what the step reads
 	w.perform(s)
@@ -157,13 +168,11 @@ func (w *world) perform(s step) {
 	w.row = s.action.name
 	c := &call{world: w, step: s}
 	err := c.attempt()
-	name := s.topic.name + " " + s.action.name
 	waits := s.patient || len(w.active) == 0
-	if err == nil || !waits || !c.isAllowed() || w.stalled[name] || !w.mustProgress(s.action, s.topic) {
+	if err == nil || !waits || !c.isAllowed() || !w.mustProgress(s.action, s.topic) {
 		return
 	}
 	if err := c.retry((*call).attempt); err != nil {
-		w.stalled[name] = true
 		w.report(s.topic, model.Violation{Symptom: model.Stalled, Detail: err.Error()})
 	}
 }
@@ -179,8 +188,10 @@ func (c *call) attempt() error {
 	}
 	err := c.action.run(c)
 	c.awaitFault()
+	if err == nil {
+		c.keepConnections()
+	}
 	c.close()
-	event.disturbances = c.disturbances()
 	if c.shape != nil {
 		event.rows = append(event.rows, c.shape.name)
 	}
@@ -243,7 +254,6 @@ func (w *world) insist(t *topic, what string, request func(*call) error) {
 	}
 	if err != nil {
 		w.report(t, model.Violation{Symptom: model.Stalled, Detail: what + ": " + err.Error()})
-		panic(errAbandoned)
 	}
 	w.collect(t)
 }
@@ -254,22 +264,8 @@ func (w *world) collect(t *topic) {
 	}
 }
 
-// report notes a finding. It abandons the scenario unless that is a known fault.
+// report notes a finding, and abandons the scenario.
 func (w *world) report(t *topic, v model.Violation) {
-	f := &finding{Violation: v, topic: t, row: w.row, brokers: w.brokers, history: w.historyOf(t)}
-	for _, i := range w.active {
-		f.faults = append(f.faults, i.name)
-	}
-	known := findKnown(f)
-	if known == nil {
-		w.finding = f
-		panic(errAbandoned)
-	}
-	if !w.hits[known] {
-		w.logf(t, "known fault", "(%s): %.160s", known.name, v.Detail)
-	}
-	w.hits[known] = true
-	if known.spreads {
-		panic(errAbandoned)
-	}
+	w.finding = &finding{Violation: v, topic: t, row: w.row, brokers: w.brokers, history: w.historyOf(t)}
+	panic(errAbandoned)
 }

@@ -4,8 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
 )
@@ -85,6 +89,7 @@ func (c *call) newDrafts() []*draft {
 func write(c *call) error {
 	w := c.action.writer
 	drafts := c.newDrafts()
+	began := time.Now()
 	offset, err := w.send(c, drafts)
 	refused := isRefusal(err) // the refusal of a retry would not settle the first attempt
 	for retries := 0; w.idempotent && err != nil && !refused && retries < 2; retries++ {
@@ -123,7 +128,39 @@ func write(c *call) error {
 	if outcome == model.Acked {
 		c.notef("offset %d", offset)
 	}
+	if outcome == model.Acked && w.idempotent && !c.topic.kind.volatile {
+		c.topic.repeatable = &idempotentWrite{step: c.step, producer: c.producer, drafts: drafts, began: began}
+	}
 	return drafts[0].excuse(err)
+}
+
+// idempotentWrite is an acknowledged request that has no effect if it is sent again.
+type idempotentWrite struct {
+	step
+	producer *kmsg.InitProducerIDResponse
+	drafts   []*draft
+	began    time.Time
+}
+
+// repeatWrite sends the topic's last idempotent write again. The next read shows whether it was stored twice.
+func repeatWrite(c *call) error {
+	last := c.topic.repeatable
+	if last == nil || time.Since(last.began) > time.Minute { // well within the window for duplicates
+		return errNothingToDo
+	}
+	// After a restart, a replica may have forgotten the producers of deleted batches. It keeps their message ids.
+	if last.producer != nil && !slices.Contains(c.topic.Required(), last.drafts[0].Offset) {
+		return errNothingToDo
+	}
+	sender := &call{world: c.world, step: last.step, producer: last.producer}
+	defer sender.close()
+	sender.entry = c.entry
+	if !sender.isAllowed() { // only its user may use a producer id
+		return errNothingToDo
+	}
+	c.notef("record %d", last.drafts[0].ID)
+	_, err := last.action.writer.send(sender, last.drafts)
+	return err
 }
 
 // excuse replaces the refusal of a record that would remove those of other users.

@@ -36,6 +36,8 @@ const (
 	Redelivered Symptom = "deletions and positions: delivered after its acknowledgement"
 	WrongValue  Symptom = "deletions and positions: not the acknowledged value"
 
+	TwoOwners Symptom = "groups: a partition has two owners"
+
 	Uncommitted Symptom = "transactions: read although aborted or open"
 	TwoOutcomes Symptom = "transactions: both committed and aborted"
 
