@@ -25,9 +25,9 @@ type core struct {
 	cancel context.CancelFunc
 }
 
-// newCore returns a core with a first route. closedBy returns why the partition refuses requests, or nil.
-func newCore(name storage.Partition, r route, o Options, closedBy func() *errcode.Error) *core {
-	c := &core{cfg: config{Options: o, name: name, address: fmt.Sprintf("%s/%d", name.Topic, name.ID)}}
+// initCore gives the core its first route. closedBy returns why the partition refuses requests, or nil.
+func (c *core) initCore(name storage.Partition, r route, o Options, closedBy func() *errcode.Error) {
+	c.cfg = config{Options: o, name: name, address: fmt.Sprintf("%s/%d", name.Topic, name.ID)}
 	c.cfg.current.Store(&o.Set)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	r.changed = make(chan struct{})
@@ -38,5 +38,4 @@ func newCore(name storage.Partition, r route, o Options, closedBy func() *errcod
 	c.watermark.next.Store(int64(r.opened))
 	c.removals = Removals{cfg: &c.cfg, disk: &c.disk, stored: removal.Store{FS: o.Removals.FS, Path: o.Removals.File(name, removal.FileSuffix)}}
 	c.watchers = watchers{route: &c.route, closed: c.ctx.Done()}
-	return c
 }

@@ -25,7 +25,7 @@ import (
 
 // bareLeader has the parts on which the features build. The test takes the role of the writer.
 type bareLeader struct {
-	*core
+	core
 	log     Log
 	queue   writeQueue
 	derived *derivedState
@@ -36,10 +36,10 @@ func newBareLeader(t *testing.T, l Log, o Options) *bareLeader {
 	o.PublishTimeout = time.Minute
 	o.Logger = slog.New(slog.DiscardHandler)
 	b := &bareLeader{log: l}
-	b.core = newCore(storage.Partition{Topic: "t"}, route{role: roleLeading, log: l, began: time.Now(), opened: l.End()}, o, b.queue.closedBy)
+	b.initCore(storage.Partition{Topic: "t"}, route{role: roleLeading, log: l, began: time.Now(), opened: l.End()}, o, b.queue.closedBy)
 	b.queue = writeQueue{cfg: &b.cfg, route: &b.route, work: sync.NewCond(&b.queue.mu)}
-	b.derived = newDerivedState(b.core, b.watermark.load, nil, func(error) { b.txns.show() })
-	b.txns = newTransactions(b.core, b.derived.txns, &b.queue, nil)
+	b.derived = newDerivedState(&b.core, b.watermark.load, nil, func(error) { b.txns.show() })
+	b.txns = newTransactions(&b.core, b.derived.txns, &b.queue, nil)
 	t.Cleanup(b.derived.close)
 	return b
 }
@@ -132,7 +132,7 @@ func TestStreamRulesRemoveTheOldestAndTheRequestedMessages(t *testing.T) {
 			b.append(t, oneRecord())
 		}
 		b.commit()
-		rules := newStreamRules(b.core, b.txns, &b.queue, func() error { return nil })
+		rules := newStreamRules(&b.core, b.txns, &b.queue, func() error { return nil })
 		defer rules.stop()
 		defer b.cancel()
 		if _, err := rules.answer(t.Context(), Question{Action: AskRemove, Offsets: []record.Offset{2}}); err != nil {
@@ -164,7 +164,7 @@ func TestTieringEvictsUploadedRecordsAndEndsWithTheLeadership(t *testing.T) {
 		if err := files.Roll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		tr := &Tiering{core: b.core, txns: b.txns, derived: b.derived}
+		tr := &Tiering{core: &b.core, txns: b.txns, derived: b.derived}
 		defer b.cancel()
 		whole := tr.wholeLog()
 		<-time.After(time.Minute)

@@ -19,7 +19,7 @@ import (
 // concurrent use.
 type Partition struct {
 	Name storage.Partition
-	*core
+	core
 
 	// The stages of a record, in their order.
 	queue     writeQueue
@@ -48,18 +48,18 @@ func Open(name storage.Partition, l Log, o Options) *Partition {
 
 func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p := &Partition{Name: name}
-	p.core = newCore(name, r, o, p.queue.closedBy)
+	p.initCore(name, r, o, p.queue.closedBy)
 	cfg := &p.cfg
 	p.cleaning = cleaning{cfg: cfg, disk: &p.disk}
 	p.queue = writeQueue{cfg: cfg, route: &p.route, work: sync.NewCond(&p.queue.mu)}
 	p.inFlight = inFlight{cfg: cfg, route: &p.route, watermark: &p.watermark, queue: &p.queue, changed: sync.NewCond(&p.inFlight.mu)}
-	p.derived = newDerivedState(p.core, p.inFlight.ownCommitted, p.tiering.deletedBelow, p.transactionsRebuilt)
-	p.txns = newTransactions(p.core, p.derived.txns, &p.queue, func() (record.Offset, bool) { return p.rules.shownEndLocked() })
-	p.rules = newStreamRules(p.core, p.txns, &p.queue, p.inFlight.canCommit)
-	p.tiering = Tiering{core: p.core, txns: p.txns, derived: p.derived, rollAged: p.rollAged, restartSole: p.restartSole, ask: p.Ask}
+	p.derived = newDerivedState(&p.core, p.inFlight.ownCommitted, p.tiering.deletedBelow, p.transactionsRebuilt)
+	p.txns = newTransactions(&p.core, p.derived.txns, &p.queue, func() (record.Offset, bool) { return p.rules.shownEndLocked() })
+	p.rules = newStreamRules(&p.core, p.txns, &p.queue, p.inFlight.canCommit)
+	p.tiering = Tiering{core: &p.core, txns: p.txns, derived: p.derived, rollAged: p.rollAged, restartSole: p.restartSole, ask: p.Ask}
 	p.forwarder = forwarder{cfg: cfg, queue: &p.queue, inFlight: &p.inFlight, moved: p.Moved}
-	p.dedup = Deduplicator{core: p.core, derived: p.derived, inFlight: &p.inFlight, wholeLog: p.tiering.wholeLog}
-	p.fetcher = Fetcher{core: p.core, txns: p.txns, rules: p.rules, tiering: &p.tiering, cleaning: &p.cleaning}
+	p.dedup = Deduplicator{core: &p.core, derived: p.derived, inFlight: &p.inFlight, wholeLog: p.tiering.wholeLog}
+	p.fetcher = Fetcher{core: &p.core, txns: p.txns, rules: p.rules, tiering: &p.tiering, cleaning: &p.cleaning}
 	p.Alter(o.Set)
 	return p
 }
