@@ -113,7 +113,8 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 			g.snapshotLocked(func(err *errcode.Error) { stored <- err })
 		}
 	}
-	isConsumer := g.meta.Consumer != nil && g.sharesRecords()
+	_, hasPattern := g.progress.fixedPattern()
+	isConsumer := g.meta.Consumer != nil && hasPattern
 	g.mu.Unlock()
 	if result.Refused || fault != nil {
 		return result, fault

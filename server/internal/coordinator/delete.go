@@ -21,7 +21,8 @@ func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errc
 }
 
 func (g *Group) isInUseLocked() bool {
-	return g.kinds.statusLocked().active > 0 || g.state.HasKafkaMembers() || len(g.pending.transactions) > 0
+	members := g.kinds.statusLocked()
+	return members.active > 0 || members.detached || len(g.pending.transactions) > 0
 }
 
 // delete deletes the group unless it is in use. inUse is called with the group locked.

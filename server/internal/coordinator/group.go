@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"strings"
 	"sync"
 	"time"
 
@@ -24,7 +23,6 @@ type Group struct {
 	pending   pendingSet
 	kinds     memberKinds // native, and each other kind that has used the group
 
-	progress  progress       // does not change
 	sender    *sender        // nil until ensureSenderLocked; it exists if delivered or progress returns a partition
 	delivered deliveryState  // the sender, or noDeliveries
 	delivery  deliveryEvents // the sender, or noDeliveries
@@ -38,6 +36,7 @@ type groupCore struct {
 	env      *environment
 	effects  groupEffects
 	share    group.Share // set.Share, which does not change
+	progress progress    // follows from share
 	dispatch dispatcher  // follows from share
 
 	mu        sync.Mutex
@@ -91,7 +90,7 @@ func (g *Group) chooseProgress() {
 	}
 	g.progress = recordProgress{g.ensureSenderLocked()}
 	g.dispatch = toAnyMember{}
-	if pattern, _, scoped := strings.Cut(g.meta.Name, ":"); scoped {
+	if pattern, ok := g.progress.fixedPattern(); ok {
 		g.topics.patterns = map[string][]string{"": {pattern}} // topics that are created before the first member comes are read, too
 	}
 }
@@ -110,6 +109,7 @@ func (g *Group) ensureSenderLocked() *sender {
 func (g *Group) hasSenderLocked() bool { return g.sender != nil }
 
 // sharesRecords reports whether each record goes to any member. Otherwise each partition belongs to one member.
+// Apart from chooseProgress, use it only to refuse a request. Other differences belong in progress or dispatcher.
 func (g *groupCore) sharesRecords() bool { return g.share == group.ShareRecords }
 
 // begin starts the time after which a group without members is deleted. Call it when the coordinator has the group.

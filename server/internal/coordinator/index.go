@@ -32,8 +32,8 @@ type streamIndex struct {
 
 // streamOf returns the topic of a consumer, and false for another group.
 func streamOf(g *Group) (topic string, ok bool) {
-	topic, _, scoped := strings.Cut(g.meta.Name, ":")
-	return topic, scoped && g.sharesRecords() && !address.HasWildcard(topic)
+	topic, ok = g.progress.fixedPattern()
+	return topic, ok && !address.HasWildcard(topic)
 }
 
 func compareNames(a, b *Group) int { return strings.Compare(a.meta.Name, b.meta.Name) }

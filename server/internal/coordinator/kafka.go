@@ -52,7 +52,7 @@ func (g *Group) takeOverLocked(now time.Time) {
 func (g *Group) await(ctx context.Context, refusal classicgroup.Code, step func(k *classicMembers, now time.Time, t classicgroup.Ticket)) (classicgroup.Answer, *errcode.Error) {
 	got := make(chan classicgroup.Answer, 1)
 	err := g.withClassic(func(k *classicMembers, now time.Time) {
-		if g.excludesLocked(k) {
+		if g.admitClassicLocked(k) != classicgroup.OK {
 			got <- classicgroup.Answer{Code: refusal}
 			return
 		}

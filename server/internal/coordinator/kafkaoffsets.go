@@ -78,17 +78,8 @@ func (c *Coordinator) CheckKafkaMember(ctx context.Context, name, member string,
 }
 
 func (g *Group) noteKafkaCommitLocked(k *classicMembers, now time.Time, member string) {
-	if s := g.native.kafka.sessions[member]; s != nil {
-		s.committed = now
-	}
-	if g.state.HasKafkaMembers() {
-		return
-	}
-	k.used = true
-	g.takeOverLocked(now)
-	if k.state.Has(member) && k.saved != nil {
-		k.committed[member] = now
-	}
+	protocol, _ := g.kafkaProtocolLocked(k)
+	protocol.noteCommitLocked(g, now, member)
 }
 
 func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Error {

@@ -33,9 +33,7 @@ func (g *Group) lag(ctx context.Context) (answer.Lag, *errcode.Error) {
 		all.Partitions = append(all.Partitions, lag)
 		parts = append(parts, part)
 	}
-	if g.sharesRecords() {
-		all.MemberList = g.native.listLocked()
-	}
+	all.MemberList = g.progress.lagMembersLocked(&g.native)
 	g.mu.Unlock()
 	now := time.Now()
 	for i := range all.Partitions { // reads from disk

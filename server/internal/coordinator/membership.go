@@ -46,6 +46,7 @@ type memberStatus struct {
 	total      int    // includes those that are away and keep their partitions
 	generation int64
 	used       bool // a client has changed something in this term, which keeps a transient group alive
+	detached   bool // some members are not tied to a connection, as in Kafka's protocols
 	// assigned yields the partitions of the clients that choose their own start, and so may have no position. It may
 	// be nil.
 	assigned iter.Seq[group.Partition]
@@ -120,11 +121,6 @@ func (g *Group) admitLocked(retry string) *errcode.Error {
 		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", g.meta.Name, n), "use another group")
 	}
 	return nil
-}
-
-// excludesLocked reports whether a kind of Kafka's members cannot use the group now.
-func (g *Group) excludesLocked(kind memberKind) bool {
-	return g.sharesRecords() || g.kinds.otherLocked(kind) != nil
 }
 
 // Expel ends the memberships of clients that have lost the permission since their Join. Kafka's members outlive their

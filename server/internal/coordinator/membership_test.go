@@ -6,6 +6,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
 // thirdKind is a kind of members that the package does not have. They read the topic "orders".
@@ -39,11 +40,11 @@ func TestAFurtherKindOfMembersIsCountedAndExcludesTheOthers(t *testing.T) {
 	if err := g.admitLocked(""); err == nil || !strings.Contains(err.What, "2 members that use a third protocol") {
 		t.Errorf("JOIN gets %v", err)
 	}
-	if !g.excludesLocked(g.classicLocked()) {
+	if g.admitClassicLocked(g.classicLocked()) == classicgroup.OK {
 		t.Error("Kafka's classic members may join")
 	}
 	g.kinds.endLocked(ending{cause: positionsMoved})
-	if g.admitLocked("") != nil || g.excludesLocked(g.classicLocked()) {
+	if g.admitLocked("") != nil || g.admitClassicLocked(g.classicLocked()) != classicgroup.OK {
 		t.Error("a kind without members excludes the others")
 	}
 }

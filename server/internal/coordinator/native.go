@@ -118,6 +118,7 @@ func (n *nativeMembers) statusLocked() memberStatus {
 		generation: int64(n.group.state.Generation()),
 	}
 	if n.group.state.HasKafkaMembers() {
+		status.detached = true
 		status.assigned = n.group.state.KafkaPartitions
 	}
 	return status
@@ -130,8 +131,7 @@ func (n *nativeMembers) subscribesLocked(topic string) bool {
 func (n *nativeMembers) ownerLocked(at group.Partition) string { return n.group.state.Owner(at) }
 
 func (n *nativeMembers) describeLocked(info *answer.GroupInfo) {
-	isAssigned := n.group.sharesRecords() || n.group.state.Settled()
-	info.Settled = isAssigned && !n.topics.hasChangesLocked()
+	info.Settled = n.group.progress.isAssignedLocked() && !n.topics.hasChangesLocked()
 	info.MemberList = n.listLocked()
 	if state := n.group.state; state.HasKafkaMembers() {
 		info.Kafka = &answer.KafkaInfo{

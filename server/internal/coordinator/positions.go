@@ -42,9 +42,8 @@ func (ps *positionSet) restoreLocked(s *entry.State) {
 	if ps.group.env.broker.InCluster() {
 		ps.epochs = s.Epochs
 	}
-	// On a single server, only this comparison shows that a repair or a recovery has shortened a log. Kafka's clients may
-	// commit beyond the end, and check the leader epoch themselves.
-	checksAll := !ps.group.env.broker.InCluster() && (len(s.Topics) > 0 || ps.group.sharesRecords())
+	// On a single server, only this comparison shows that a repair or a recovery has shortened a log.
+	checksAll := !ps.group.env.broker.InCluster() && ps.group.progress.staysWithinLogs(s)
 	for _, p := range s.Positions {
 		if checksAll || ps.mayLoseRecords(p.Partition) {
 			ps.restored[p.Partition] = true
@@ -109,7 +108,7 @@ func (ps *positionSet) entryLocked(p group.StoredPosition, isFollowed bool) entr
 // machine fails before the last records are synced, and after an unclean election. It returns false if the log must be
 // refreshed first.
 func (ps *positionSet) checkRestoredLocked(at group.Partition, log *commitlog.Partition) bool {
-	ps.followTruncationLocked(at)
+	ps.group.progress.followTruncationLocked(at)
 	end, certain := ps.group.env.logs.endBefore(log)
 	if next, _ := ps.group.state.Next(at); next > end && !certain {
 		return false
@@ -152,7 +151,7 @@ func (ps *positionSet) unusedOffsets(at group.Partition, log *commitlog.Partitio
 
 // resumeLocked corrects a position whose records were lost, when its log is open.
 func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
-	g.positions.followTruncationLocked(at)
+	g.progress.followTruncationLocked(at)
 	if g.positions.restored[at] {
 		g.progress.resumeLocked(at, log)
 	}
@@ -160,7 +159,7 @@ func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
 
 // correctLocked works like resumeLocked for a log that may not be open.
 func (g *Group) correctLocked(at group.Partition, topicID string) {
-	g.positions.followTruncationLocked(at)
+	g.progress.followTruncationLocked(at)
 	if log := g.env.openLog(at, topicID); log != nil {
 		g.resumeLocked(at, log)
 	}

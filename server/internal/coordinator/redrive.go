@@ -29,14 +29,11 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 		g.admin.Lock() // the settings must stay
 		defer g.admin.Unlock()
 	}
-	if g.sharesRecords() {
-		limited, cancel := context.WithTimeout(ctx, boxWait)
-		defer cancel()
-		if err := g.sender.letters.box.Acquire(limited, 1); err != nil {
-			return result, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the dead letters of group %s are being stored or read", name), "try again")
-		}
-		defer g.sender.letters.box.Release(1)
+	release, err := g.progress.reserveLetters(ctx)
+	if err != nil {
+		return result, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the dead letters of group %s are being stored or read", name), "try again")
 	}
+	defer release()
 	var scan deadletter.Scan
 	g.mu.Lock()
 	topic := g.set.Records.DeadLetter
@@ -226,4 +223,13 @@ func (rp recordProgress) storeRedriven(ctx context.Context) error {
 	}
 	s.group.mu.Unlock()
 	return box.StoreMarks(ctx)
+}
+
+func (rp recordProgress) reserveLetters(ctx context.Context) (release func(), _ error) {
+	ctx, cancel := context.WithTimeout(ctx, boxWait)
+	defer cancel()
+	if err := rp.sender.letters.box.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	return func() { rp.sender.letters.box.Release(1) }, nil
 }

@@ -130,8 +130,8 @@ func (r *registry) nameOf(d *jetstream.Delivery) string {
 		return name
 	}
 	for name, g := range r.byName {
-		topic, queue, scoped := strings.Cut(name, ":")
-		isConsumer := scoped && g.sharesRecords()
+		topic, isConsumer := g.progress.fixedPattern()
+		_, queue, _ := strings.Cut(name, ":")
 		if isConsumer && address.Fold(topic) == d.Stream && group.UnescapeQueue(queue) == d.Group {
 			r.dotted[short] = name
 			return name

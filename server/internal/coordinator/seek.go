@@ -3,7 +3,6 @@ package coordinator
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -42,7 +41,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	}
 	g.mu.Lock()
 	for _, p := range to {
-		g.positions.followTruncationLocked(p.Partition)
+		g.progress.followTruncationLocked(p.Partition)
 		from, ok := g.state.Next(p.Partition)
 		if !ok {
 			from = -1
@@ -118,11 +117,11 @@ func (s *sender) seekLocked(to []group.Position) {
 // checkSeek returns an error if a partition has two positions, or if a queue group does not read its topic. With copied
 // positions it leaves out the topics that the group does not read.
 func (g *Group) checkSeek(to []group.Position, copied bool) ([]group.Position, *errcode.Error) {
-	pattern, _, _ := strings.Cut(g.meta.Name, ":")
+	pattern, isFixed := g.progress.fixedPattern()
 	seen := make(map[group.Partition]bool, len(to))
 	var all []group.Position
 	for _, p := range to {
-		reads := !g.sharesRecords() || address.Match(pattern, p.Topic)
+		reads := !isFixed || address.Match(pattern, p.Topic)
 		switch {
 		case seen[p.Partition]:
 			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s/%d has two positions", p.Topic, p.ID), "name one position for each partition")

@@ -120,7 +120,7 @@ func (g *Group) restore(s *entry.State) {
 	}
 	g.state.Restore(time.Now(), s.Generation, positions, s.Members)
 	g.native.kafka.restoreLocked(s)
-	if g.state.HasKafkaMembers() {
+	if g.kinds.statusLocked().detached {
 		g.registry.joined.add(g)
 	}
 	if s.Classic != nil {

@@ -195,20 +195,16 @@ func (ts *topicSet) startsLocked(found []*broker.Topic) []group.Topic {
 func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 	start := make([]record.Offset, t.Meta.Partitions)
 	hasKafkaReader := ts.group.state.KafkaReads(t.Meta.Name)
-	// All members of a queue group have one pattern. A topic without a position was created after the group had
-	// started.
-	known := ts.group.sharesRecords() && ts.group.state.HasBegun()
+	known := ts.group.progress.hasAllOldTopicsLocked()
 	for id := range start {
 		_, has := ts.group.state.Next(group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)})
 		known = known || has
 	}
 	for id := range start {
 		at := group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)}
-		if ts.positions.restored[at] && !ts.group.sharesRecords() {
-			p, err := t.Open(at.ID)
-			uncertain := p != nil && !ts.positions.checkRestoredLocked(at, p) && !ts.fresh[t.Meta.Name]
-			mustOpen := p == nil && err == nil || uncertain
-			if mustOpen && !hasNoLeader(t, at.ID) {
+		if ts.positions.restored[at] {
+			isChecked := ts.group.progress.checkRestoredLocked(t, at)
+			if !isChecked && !hasNoLeader(t, at.ID) {
 				ts.openTopicLocked(t)
 				return nil, false
 			}
@@ -222,7 +218,7 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 			continue // a position, or a partition that was added: from its first record
 		}
 		p, err := t.Open(at.ID)
-		stale := p != nil && p.NeedsRefresh() && !ts.fresh[t.Meta.Name] && !ts.group.sharesRecords() // Subscribe has refreshed it
+		stale := p != nil && ts.group.progress.needsRefreshLocked(t.Meta.Name, p)
 		mustOpen := p == nil && err == nil || stale
 		if mustOpen && !hasNoLeader(t, at.ID) {
 			ts.openTopicLocked(t)

@@ -2,27 +2,59 @@ package coordinator
 
 import (
 	"context"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // progress is how a group tracks what it has finished: offsetProgress or recordProgress. See Group.chooseProgress.
 type progress interface {
+	positionRules
+	progressAdmin
+	// fixedPattern returns the pattern that all members read. It returns false if each member chooses its topics.
+	fixedPattern() (pattern string, ok bool)
 	// restoreLocked takes the progress of an earlier term, after the state machine has got the positions.
 	restoreLocked(positions []group.StoredPosition, from *entry.State)
 	// resumeLocked compares a restored position with its log, which may have lost records.
 	resumeLocked(at group.Partition, log *commitlog.Partition)
 	// recordsLocked returns a partition whose single records are part of the progress, or nil.
 	recordsLocked(at group.Partition) *sharedPartition
+	// saveInFlightLocked stores the deliveries in flight. If it returns true, stored gets the outcome and must have room.
+	saveInFlightLocked(stored chan<- *errcode.Error) bool
+}
+
+// positionRules is the part of progress that decides where positions begin, and when they are compared with their logs.
+type positionRules interface {
+	// staysWithinLogs reports whether a restored position after the end of its log proves that the log has lost records.
+	staysWithinLogs(from *entry.State) bool
+	// followTruncationLocked moves a position back after a truncation. Call it before the position is used or changed.
+	followTruncationLocked(at group.Partition)
+	// hasAllOldTopicsLocked reports whether each topic without a position was created after the group had started.
+	hasAllOldTopicsLocked() bool
+	// checkRestoredLocked compares a restored position with its log before a member gets the partition. It returns false
+	// if the log must be opened or refreshed first.
+	checkRestoredLocked(t *broker.Topic, at group.Partition) bool
+	// needsRefreshLocked reports whether the known end of a log is too old to start there.
+	needsRefreshLocked(topic string, log *commitlog.Partition) bool
+}
+
+// progressAdmin is the part of progress that serves administrative requests.
+type progressAdmin interface {
+	// isAssignedLocked reports whether no partition waits for its owner.
+	isAssignedLocked() bool
+	// lagMembersLocked returns the members for the answer to GROUP LAG, or nil if its partitions name their owners.
+	lagMembersLocked(members *nativeMembers) []answer.MemberInfo
 	// exportLocked adds the acknowledgements of a partition to its position in a backup.
 	exportLocked(p *sharedPartition, e entry.Position) entry.Position
 	// importLocked takes the progress of a backup, whose members have read patterns.
 	importLocked(positions []group.StoredPosition, from *entry.State, patterns []string)
-	// saveInFlightLocked stores the deliveries in flight. If it returns true, stored gets the outcome and must have room.
-	saveInFlightLocked(stored chan<- *errcode.Error) bool
+	// reserveLetters waits until no dead letters are being stored or read, and keeps others out until release is called.
+	reserveLetters(ctx context.Context) (release func(), _ error)
 	// prepareFilter precedes a change of the group's filter. Call resume afterwards, also after an error.
 	prepareFilter(ctx context.Context, patterns []string) (resume func(), _ *errcode.Error)
 	// storeRedriven precedes the deletion of the group, so that a new group of its name does not redrive finished letters.
@@ -69,6 +101,33 @@ func (offsetProgress) prepareFilter(context.Context, []string) (resume func(), _
 
 func (offsetProgress) storeRedriven(context.Context) error { return nil }
 
+func (offsetProgress) fixedPattern() (pattern string, ok bool) { return "", false }
+
+// Kafka's clients, which store no patterns, may commit beyond the end. They check the leader epoch themselves.
+func (offsetProgress) staysWithinLogs(from *entry.State) bool { return len(from.Topics) > 0 }
+
+func (offsetProgress) hasAllOldTopicsLocked() bool { return false }
+
+func (op offsetProgress) checkRestoredLocked(t *broker.Topic, at group.Partition) bool {
+	log, err := t.Open(at.ID)
+	if log == nil {
+		return err != nil // the group does not wait for an offline partition
+	}
+	return op.topics.positions.checkRestoredLocked(at, log) || op.topics.fresh[at.Topic]
+}
+
+func (op offsetProgress) needsRefreshLocked(topic string, log *commitlog.Partition) bool {
+	return log.NeedsRefresh() && !op.topics.fresh[topic]
+}
+
+func (op offsetProgress) isAssignedLocked() bool { return op.topics.group.state.Settled() }
+
+func (offsetProgress) lagMembersLocked(*nativeMembers) []answer.MemberInfo { return nil }
+
+func (offsetProgress) reserveLetters(context.Context) (release func(), _ error) {
+	return func() {}, nil
+}
+
 // recordProgress is the progress for share=records. It also has the state of each record after the committed offset.
 type recordProgress struct{ sender *sender }
 
@@ -101,4 +160,29 @@ func (rp recordProgress) saveInFlightLocked(stored chan<- *errcode.Error) bool {
 		rp.sender.saveLocked(func(err *errcode.Error) { stored <- err })
 	}
 	return hasChanged
+}
+
+func (rp recordProgress) fixedPattern() (pattern string, ok bool) {
+	pattern, _, ok = strings.Cut(rp.sender.group.meta.Name, ":")
+	return pattern, ok
+}
+
+func (recordProgress) staysWithinLogs(*entry.State) bool { return true }
+
+// The sender follows truncations itself, because it must also correct the state of single records.
+func (recordProgress) followTruncationLocked(group.Partition) {}
+
+// All members have the same pattern, so a new member adds no topics.
+func (rp recordProgress) hasAllOldTopicsLocked() bool { return rp.sender.group.state.HasBegun() }
+
+// The sender compares the position when it opens the log.
+func (recordProgress) checkRestoredLocked(*broker.Topic, group.Partition) bool { return true }
+
+// Subscribe has refreshed the log.
+func (recordProgress) needsRefreshLocked(string, *commitlog.Partition) bool { return false }
+
+func (recordProgress) isAssignedLocked() bool { return true }
+
+func (recordProgress) lagMembersLocked(members *nativeMembers) []answer.MemberInfo {
+	return members.listLocked()
 }

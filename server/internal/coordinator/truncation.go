@@ -48,12 +48,8 @@ func (ps *positionSet) epochLocked(t *broker.Topic, at group.Partition, isFollow
 	return ps.epochs[key]
 }
 
-// followTruncationLocked moves a position back after a truncation. Call it before the position is used or changed.
-// With share=records, the method of sender does this.
-func (ps *positionSet) followTruncationLocked(at group.Partition) {
-	if ps.group.sharesRecords() {
-		return
-	}
+func (op offsetProgress) followTruncationLocked(at group.Partition) {
+	ps := op.topics.positions
 	if end, cut := ps.takeTruncationLocked(at); cut {
 		ps.moveBackLocked(at, end)
 		ps.noteTruncatedLocked(at) // the owner may have read further than it has committed
@@ -99,7 +95,7 @@ func (g *Group) followTruncations() (isDone bool) {
 	}
 	isDone = true
 	for _, p := range g.state.Positions() {
-		g.positions.followTruncationLocked(p.Partition)
+		g.progress.followTruncationLocked(p.Partition)
 		t := g.env.broker.Topics().Lookup([]byte(p.Topic))
 		if !hasUnchecked || !g.positions.restored[p.Partition] || !hasPartition(t, p.TopicID, p.ID) {
 			continue
