@@ -27,6 +27,7 @@ type outsideNetwork struct {
 	advertised string // what any other address does
 	turn       atomic.Int32
 	failed     atomic.Int32 // the broker that the balancer leaves out
+	pinned     atomic.Int32 // the broker that the balancer chooses until it fails; 0 for none
 	leaked     atomic.Int32 // connections on which a foreign server got data, such as a login
 }
 
@@ -36,7 +37,7 @@ func (n *outsideNetwork) dial(ctx context.Context, network, address string) (net
 	switch {
 	case host == "port":
 	case host == "balancer":
-		for id = 0; id == 0 || id == int(n.failed.Load()); {
+		for id = int(n.pinned.Load()); id == 0 || id == int(n.failed.Load()); {
 			id = 1 + int(n.turn.Add(1))%3
 		}
 	case n.advertised == "silent":
@@ -107,16 +108,46 @@ func failOverOutside(t *testing.T, url, advertised string) {
 	network.failed.Store(int32(frozen.ID))
 	frozen.Pause()
 	defer frozen.Resume()
-	limit := 40 * time.Second // before the PINGs would end a connection
-	if strings.HasPrefix(url, "balancer") {
-		// The client leaves the frozen broker early only if it reaches the leader. Its connections share the turns of the
-		// balancer, so each of its quick attempts can get another broker. Then it has to wait for the PINGs.
-		limit = 2 * time.Minute
-	}
-	passWithin(limit)
+	passWithin(40 * time.Second) // before the PINGs would end a connection
 	if network.leaked.Load() > 0 {
 		t.Error("the client has written to a server of another cluster")
 	}
+}
+
+func TestGoClientLeavesAFrozenForwarderAfterALongSearch(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{})
+		c.CreateTopic("t", "partitions=1 replicas=3")
+		forwarder := c.Broker(c.WaitInSync("t")[0].Leader%3 + 1)
+		network := &outsideNetwork{cluster: c, advertised: "silent"}
+		network.pinned.Store(int32(forwarder.ID))
+		client, err := trunkline.Dial(t.Context(), "balancer:1", trunkline.WithDialer(network.dial))
+		scenario.Must(t, err)
+		defer client.Close()
+		producer, err := client.NewProducer()
+		scenario.Must(t, err)
+		defer producer.Close(t.Context())
+		consumer, err := client.NewConsumer(t.Context(), []string{"t@earliest"})
+		scenario.Must(t, err)
+		defer consumer.Close()
+		pass := func() {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second) // before the PINGs would end a connection
+			defer cancel()
+			_, err := producer.ProduceSync(ctx, "t/0", &trunkline.Message{Value: []byte("x")})
+			scenario.Must(t, err)
+			_, err = consumer.Poll(ctx, 1)
+			scenario.Must(t, err)
+		}
+		for range 60 { // the client uses up its quick searches for the leader
+			pass()
+			<-time.After(time.Second)
+		}
+		network.failed.Store(int32(forwarder.ID))
+		forwarder.Pause()
+		defer forwarder.Resume()
+		pass()
+	})
 }
 
 func TestGroupOutsideTheNetworkGetsRecordsOnceAndInOrder(t *testing.T) {

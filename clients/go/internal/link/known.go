@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"slices"
 	"sync/atomic"
+	"time"
 )
 
 // Known holds the addresses of a cluster's running brokers, as servers have reported them. It is safe for concurrent
@@ -14,6 +15,8 @@ type Known struct {
 
 	reached atomic.Bool // an advertised address has led to its broker
 	missed  atomic.Bool // an advertised address has failed, or was silent for seedDelay
+
+	overdue atomic.Pointer[time.Time] // the last call of NoteOverdue; nil before the first
 }
 
 type known struct {

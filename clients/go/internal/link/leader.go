@@ -29,7 +29,7 @@ func (o *Options) DialBroker(ctx context.Context, purpose string, b Broker, fail
 	ctx, cancel := context.WithTimeout(ctx, leaderConnectTime)
 	defer cancel()
 	connect := o.dial
-	if isSearchDue(failures) {
+	if isSearchDue(failures) || o.isSearchUrgent() {
 		connect = o.reach
 	}
 	d := connect(ctx, b)

@@ -19,11 +19,13 @@ import (
 const (
 	// seedDelay is how long an advertised address may be silent before the seeds are tried too.
 	seedDelay = 200 * time.Millisecond
-	// seedRetry is the pause between two attempts at a seed, while an advertised address stays silent.
+	// seedRetry is the pause between two attempts at a seed within one search.
 	seedRetry = 500 * time.Millisecond
 	// After quickSearchesMax failures in a row, probably no seed leads to a broker. Then only one of slowSearchPeriod
 	// attempts tries them, because each search costs the other brokers a connection.
 	quickSearchesMax, slowSearchPeriod = 12, 16
+	// urgentTime is how long searches stay urgent after NoteOverdue.
+	urgentTime = 5 * time.Second
 )
 
 // seeds returns the addresses that the user has named, or nil if the client is known to be in the brokers' network.
@@ -67,6 +69,18 @@ type dialed struct {
 func (o *Options) dial(ctx context.Context, b Broker) dialed {
 	conn, parser, err := o.Connect(ctx, b)
 	return dialed{Opened{conn, parser, b.Address}, err}
+}
+
+// NoteOverdue reports that requests get no answer. The broker that forwards them may hang, and they leave that broker
+// only when their leader is connected. The search for leaders is therefore urgent for a while.
+func (o *Options) NoteOverdue() {
+	now := time.Now()
+	o.Known.overdue.Store(&now)
+}
+
+func (o *Options) isSearchUrgent() bool {
+	noted := o.Known.overdue.Load()
+	return noted != nil && time.Since(*noted) < urgentTime && o.isOutside()
 }
 
 // isSearchDue reports whether an attempt after so many failures in a row also tries the seeds.
@@ -122,15 +136,19 @@ func keepFirst(best dialed, others []dialed) dialed {
 	return best
 }
 
-// enter connects through a seed. It tries once for a certain broker, and for any broker until ctx ends.
+// enter connects through a seed. For any broker, it tries until ctx ends. For a certain broker, it tries again only
+// while the search is urgent, because a load balancer may choose that broker next.
 func (o *Options) enter(ctx context.Context, b Broker) dialed {
+	// Without jitter, concurrent searches could get the same turns of a load balancer each time.
+	pauses := backoff.Backoff{Min: seedRetry, Max: seedRetry, Jitter: o.Backoff.Jitter}
 	for ctx.Err() == nil {
 		o.Known.missed.Store(true)
 		d := o.dial(ctx, b)
-		if d.err == nil || b.ID != AnyBroker || errors.Is(d.err, fault.ErrNotAllowed) {
+		mayRetry := b.ID == AnyBroker || o.isSearchUrgent()
+		if d.err == nil || !mayRetry || errors.Is(d.err, fault.ErrNotAllowed) {
 			return d
 		}
-		_ = backoff.Sleep(ctx, seedRetry)
+		_ = pauses.Wait(ctx, 1)
 	}
 	return dialed{err: ctx.Err()}
 }

@@ -56,6 +56,31 @@ func TestSearchForABrokerWithoutASeedSlowsDown(t *testing.T) {
 	})
 }
 
+func TestSearchIsUrgentOnlyWhileRequestsAreOverdue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var searches atomic.Int32
+		o, leader := outsideLeader(t, func() (net.Conn, error) {
+			searches.Add(1)
+			return nil, errors.New("it is another broker")
+		})
+		attempt := func() int32 {
+			leader.Living()
+			<-time.After(urgentTime)
+			return searches.Swap(0)
+		}
+		for range quickSearchesMax {
+			attempt()
+		}
+		o.NoteOverdue()
+		if got := attempt(); got < 4 || got > 5 {
+			t.Errorf("%d searches with overdue requests, want one every %s for %s", got, seedRetry, leaderConnectTime)
+		}
+		if got := attempt(); got != 0 {
+			t.Errorf("%d searches after the requests were answered", got)
+		}
+	})
+}
+
 func TestEndOfALinkThroughASeedIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()

@@ -44,6 +44,7 @@ func (p *Producer) checkOverdue(ctx context.Context) bool {
 	if len(names) == 0 {
 		return false
 	}
+	p.link.NoteOverdue()
 	p.host.Survey(ctx, names, func(name string, at *Placement) {
 		if t := topics[name]; t != nil {
 			t.mu.RLock()
