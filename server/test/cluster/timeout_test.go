@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
@@ -22,7 +23,10 @@ func TestSilentClientIsAskedAndGivenUp(t *testing.T) {
 		} {
 			alive, silent := s.Line(), s.Line()
 			for _, l := range []*harness.Line{alive, silent} {
-				l.Send(connect + "\n")
+				scenario.RequestLines(t, l, connect+"\nPING", "PONG")
+				if strings.Contains(connect, `"protocol":1`) { // a NATS library gets another INFO after its first PONG
+					scenario.ExpectLines(t, l, "INFO {…")
+				}
 			}
 			for range 5 {
 				scenario.ExpectLines(t, alive, "PING")
@@ -39,13 +43,23 @@ func TestSilentClientIsAskedAndGivenUp(t *testing.T) {
 
 func TestIncompleteKafkaRequestEndsItsConnection(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
-		c := sim.Start(t, testcluster.Options{Alone: true, Kafka: true})
-		nc, err := c.DialContext(t.Context(), "tcp", c.Brokers[0].Kafka)
-		scenario.Must(t, err)
-		conn := kafkaconn.New(t, nc)
-		_, err = conn.Write([]byte("\x05\x00\x00\x00\x00\x00\x00\x09"))
+		c := sim.Start(t, testcluster.Options{Alone: true, Kafka: true, Config: "limits: {write_deadline: 300ms}"})
+		dial := func() *kafkaconn.Conn {
+			nc, err := c.DialContext(t.Context(), "tcp", c.Brokers[0].Kafka)
+			scenario.Must(t, err)
+			return kafkaconn.New(t, nc)
+		}
+		idle := dial()
+		conn := dial()
+		start := time.Now()
+		_, err := conn.Write([]byte("\x05\x00\x00\x00\x00\x00\x00\x09"))
 		scenario.Must(t, err)
 		conn.AwaitEnd()
+		if took := time.Since(start); took < 300*time.Millisecond || took > 400*time.Millisecond {
+			t.Errorf("the connection ended after %s, want limits.write_deadline", took)
+		}
+		<-time.After(time.Second)
+		idle.Ask(kafkaconn.Metadata("t", false)) // the deadline does not apply between requests
 		if !strings.Contains(scenario.Metrics(t, c.Brokers[0]), "trunkline_kafka_refused_connections_total 1\n") {
 			t.Error("the metrics lack the connection")
 		}
