@@ -141,7 +141,9 @@ func (t *Table) add(id int64, b batch, now time.Time) {
 		p = &producer{written: now.UnixMilli()}
 		t.insert(id, p)
 	}
-	p.push(b)
+	if p.batches[0] != b { // a rebuild reads a partly deleted batch again
+		p.push(b)
+	}
 	p.written = max(p.written, now.UnixMilli())
 }
 

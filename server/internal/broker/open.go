@@ -160,7 +160,7 @@ func (r *reopened) checkTrim(ctx context.Context, to record.Offset) error {
 
 func (r *reopened) beforeTrim(ctx context.Context, to record.Offset) {
 	if p := r.part.Load(); p != nil {
-		p.Deduplicator().KeepIDs(ctx, r.log, to)
+		p.Deduplicator().BeforeTrim(ctx, r.log, to)
 	}
 }
 

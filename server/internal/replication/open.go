@@ -150,7 +150,7 @@ func (p *part) openLog(replace bool) error {
 		CheckTrim: func(ctx context.Context, to record.Offset) error {
 			return p.served.Deduplicator().KeepPositions(ctx, l, to)
 		},
-		BeforeTrim: func(ctx context.Context, to record.Offset) { p.served.Deduplicator().KeepIDs(ctx, l, to) },
+		BeforeTrim: func(ctx context.Context, to record.Offset) { p.served.Deduplicator().BeforeTrim(ctx, l, to) },
 	})
 	if err != nil {
 		return err

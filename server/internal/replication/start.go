@@ -68,7 +68,7 @@ func (d *driver) followStart(start record.Offset) error {
 	}
 	ctx, cancel := context.WithTimeout(d.part.work, pluginTime)
 	defer cancel()
-	err := d.part.served.Tiering().KeepProducers(ctx, d.log, start, func() error {
+	err := d.part.served.Tiering().Evict(ctx, d.log, start, func() error {
 		_, err := d.log.Trim(ctx, start)
 		return err
 	})

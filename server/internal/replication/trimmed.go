@@ -20,7 +20,7 @@ type trimmedRequest struct {
 	End  record.Offset `json:"end"`
 	// Positions asks for the positions of imports instead. The range is empty then.
 	Positions bool `json:"positions,omitempty"`
-	// Producers likewise asks for the producers of evicted batches.
+	// Producers likewise asks for the producers of deleted batches.
 	Producers bool `json:"producers,omitempty"`
 }
 
@@ -42,10 +42,10 @@ func (d *driver) fetchTrimmedIDs(end record.Offset) error {
 	}
 	kept := d.part.served.Deduplicator().TrimmedIDs()
 	err := d.fetchKept(ctx, trimmedRequest{PartID: d.part.id, Positions: true}, kept.ImportPositions)
-	if err != nil || !d.part.served.IsTiered() {
+	if err != nil {
 		return err
 	}
-	return d.fetchKept(ctx, trimmedRequest{PartID: d.part.id, Producers: true}, d.part.served.Tiering().Evicted().Import)
+	return d.fetchKept(ctx, trimmedRequest{PartID: d.part.id, Producers: true}, d.part.served.Deduplicator().Evicted().Import)
 }
 
 // fetchKept does the same for the positions of imports, or for other producers.
@@ -67,7 +67,7 @@ func (d *driver) fetchKept(ctx context.Context, r trimmedRequest, save func([]by
 
 func (d *driver) exportTrimmed(q *trimmedRequest) ([]byte, error) {
 	if q.Producers {
-		return d.part.served.Tiering().Evicted().Export()
+		return d.part.served.Deduplicator().Evicted().Export()
 	}
 	if q.Positions {
 		return d.part.served.Deduplicator().TrimmedIDs().ExportPositions()

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -146,10 +145,6 @@ type idempotentWrite struct {
 func repeatWrite(c *call) error {
 	last := c.topic.repeatable
 	if last == nil || time.Since(last.began) > time.Minute { // well within the window for duplicates
-		return errNothingToDo
-	}
-	// After a restart, a replica may have forgotten the producers of deleted batches. It keeps their message ids.
-	if last.producer != nil && !slices.Contains(c.topic.Required(), last.drafts[0].Offset) {
 		return errNothingToDo
 	}
 	sender := &call{world: c.world, step: last.step, producer: last.producer}

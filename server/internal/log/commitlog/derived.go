@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -23,14 +24,25 @@ type derivedState struct {
 	producers *dedup.Tracker // also has the recent message ids
 	txns      *txnstate.Tracker
 	evicted   derived.Evicted
-	resets    atomic.Uint64 // counts the calls of reset, for caches of the log's content
+	resets    atomic.Uint64        // counts the calls of reset, for caches of the log's content
+	committed func() record.Offset // returns the high watermark of this replica
+
+	summaryMu   iolock.Mutex  // held while a summary is made and stored; guards the fields below
+	summaryEnd  record.Offset // the end of the stored summary
+	summaryTerm summaryTerm
+}
+
+// summaryTerm has all that must stay the same for a stored summary to serve further trims.
+type summaryTerm struct {
+	resets   uint64
+	isTiered bool // only then does the summary have the last markers
 }
 
 // newDerivedState returns trackers without a state. txnstate.Options describes the functions.
 func newDerivedState(c *core, committed func() record.Offset, deleted func(record.Offset) record.Offset, rebuilt func(error)) *derivedState {
 	cfg := &c.cfg
 	files := derived.Files{Name: cfg.name, Dir: cfg.snapshotDir(), Logger: cfg.Logger, Watch: c.disk.write}
-	d := &derivedState{core: c, evicted: derived.Evicted{Files: files}}
+	d := &derivedState{core: c, committed: committed, evicted: derived.Evicted{Files: files}}
 	d.txns = txnstate.New(txnstate.Options{
 		Files: files, Evicted: &d.evicted, IsUnused: !cfg.Set.Transactions, Writer: &c.writeMu,
 		Committed: committed, Deleted: deleted, Rebuilt: rebuilt,
@@ -120,45 +132,62 @@ func (d *derivedState) close() {
 // summaryWait limits the wait for trackers that still read the log. markersPause is the pause between two attempts.
 const summaryWait, markersPause = 5 * time.Second, 10 * time.Millisecond
 
-// evict calls trim, which deletes the local records below an offset. In a tiered partition, it first saves their summary.
+// beforeTrim saves the producers and message ids of the records below an offset. It only logs a failure, because a trim
+// must also remove unreadable records. The caller may hold writeMu.
+func (d *derivedState) beforeTrim(ctx context.Context, l Log, to record.Offset) {
+	if err := d.summarize(ctx, l, to); err != nil {
+		d.cfg.Logger.Warn("producers of trimmed records were not saved; after a restart, their retries may be stored again",
+			"partition", d.cfg.address, "err", err)
+	}
+	d.producers.KeepIDs(ctx, scanner{l}, to)
+}
+
+// evict calls trim, which deletes the local records below an offset. A tiered partition keeps these records if it
+// cannot summarize them, because an eviction can wait.
 func (d *derivedState) evict(ctx context.Context, l Log, to record.Offset, trim func() error) error {
-	if !d.cfg.isTiered() {
-		return trim()
+	if d.cfg.isTiered() {
+		if err := d.summarize(ctx, l, to); err != nil {
+			return fmt.Errorf("save the producers of the records below offset %d: %w", to, err)
+		}
 	}
-	short, cancel := context.WithTimeout(ctx, summaryWait)
-	defer cancel()
-	summary, err := d.summarize(short, l, to)
-	if err != nil {
-		return fmt.Errorf("save the producers of the records below offset %d: %w", to, err)
-	}
-	d.evicted.Store(summary)
 	defer d.evicted.Save() // a full disk has room then
 	return trim()
 }
 
-func (d *derivedState) summarize(ctx context.Context, l Log, end record.Offset) (none derived.Summary, _ error) {
-	markers, err := d.markersBelow(ctx, end)
-	if err == nil {
-		err = d.producers.Await(scanner{l}, ctx.Done()) // first, so that the writer does not wait for it
+// summarize stores a summary that includes the records below an offset, unless the stored summary includes them.
+func (d *derivedState) summarize(ctx context.Context, l Log, to record.Offset) error {
+	wait := summaryWait
+	if deadline, ok := ctx.Deadline(); ok { // the trim needs the other half
+		wait = min(wait, time.Until(deadline)/2)
 	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	d.summaryMu.Lock()
+	defer d.summaryMu.Unlock()
+	term := summaryTerm{d.resets.Load(), d.cfg.isTiered()}
+	isStored := term == d.summaryTerm && to <= d.summaryEnd
+	if isStored || to <= l.LogStart() {
+		return nil
+	}
+	if !term.isTiered { // so that a work queue needs one write for its whole backlog
+		to = max(to, d.committed())
+	}
+	markers, err := d.markersBelow(ctx, to)
 	if err != nil {
-		return none, err
+		return err
 	}
-	select {
-	case d.writeMu.held <- struct{}{}:
-		defer d.writeMu.Unlock()
-	case <-ctx.Done():
-		return none, errDiskBusy
-	}
-	state, err := d.producers.Current(scanner{l})
+	producers, err := d.producers.ProducersBelow(ctx, scanner{l}, to)
 	if err != nil {
-		return none, err
+		return err
 	}
-	return derived.Summary{End: end, Producers: state.ProducersBelow(end), Markers: markers}, nil
+	d.evicted.Store(derived.Summary{End: to, Producers: producers, Markers: markers})
+	d.summaryEnd = to
+	d.summaryTerm = term
+	return nil
 }
 
 func (d *derivedState) markersBelow(ctx context.Context, end record.Offset) ([]byte, error) {
-	for d.watermark.hasStable.Load() && d.txns.Failure() == nil { // the eviction may remove the damage
+	for d.cfg.isTiered() && d.watermark.hasStable.Load() && d.txns.Failure() == nil { // the eviction may remove the damage
 		markers, err := d.txns.LastMarkers(end)
 		if err == nil || backoff.Sleep(ctx, markersPause) != nil {
 			return markers, err

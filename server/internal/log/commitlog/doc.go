@@ -80,6 +80,8 @@
 //     replication.driver.mu, derived.Keeper.mu, watermark.mu or watchers.mu
 //   - logdir.activeUse.rewriteMu → core.writeMu → inventory.mu, watermark.mu or removal.Store.fileMu →
 //     removal.Set.mu
+//   - core.writeMu → derivedState.summaryMu → inFlight.mu, derived.Evicted.mu or dedup.State.tableMu →
+//     txnstate.Tracker.mu
 //   - watermark.mu → txnstate.Tracker.mu → derived.Keeper.mu or removal.Set.mu
 //   - watchers.mu → remote.Log.mu → peer.Mesh.mu
 //

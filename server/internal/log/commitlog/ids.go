@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/log/txnstate"
 )
 
@@ -195,10 +196,13 @@ func lastID(ctx context.Context, l Log, end record.Offset) (msgid.ID, error) {
 	}
 }
 
-// KeepIDs saves the ids of the records of l below an offset, which are about to be deleted.
-func (dd *Deduplicator) KeepIDs(ctx context.Context, l Log, to record.Offset) {
-	dd.derived.producers.KeepIDs(ctx, scanner{l}, to)
+// BeforeTrim saves the producers and ids of the records of l below an offset, which are about to be deleted.
+func (dd *Deduplicator) BeforeTrim(ctx context.Context, l Log, to record.Offset) {
+	dd.derived.beforeTrim(ctx, l, to)
 }
+
+// Evicted returns the producers of deleted records, which a leader passes to a replica that has never had the records.
+func (dd *Deduplicator) Evicted() *derived.Evicted { return &dd.derived.evicted }
 
 // TrimmedIDs returns the saved ids of deleted records.
 func (dd *Deduplicator) TrimmedIDs() TrimmedIDs { return dd.derived.producers }

@@ -12,7 +12,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 	"github.com/trunkline-mq/trunkline/server/internal/taskset"
@@ -316,11 +315,8 @@ func (c UncleanClaim) Store(ctx context.Context, l ReplicaLog) (end record.Offse
 	return end, continues, err
 }
 
-// KeepProducers calls trim, which deletes the records of this broker's replica below an offset. In a tiered partition, it
-// first saves the last batches and markers of their producers.
-func (tr *Tiering) KeepProducers(ctx context.Context, l Log, to record.Offset, trim func() error) error {
+// Evict calls trim, which deletes the records of this broker's replica below an offset. In a tiered partition, it fails
+// instead if the last batches and markers of their producers are not known yet.
+func (tr *Tiering) Evict(ctx context.Context, l Log, to record.Offset, trim func() error) error {
 	return tr.derived.evict(ctx, l, to, trim)
 }
-
-// Evicted returns the producers of evicted records, which a leader passes to a replica that has never had the records.
-func (tr *Tiering) Evicted() *derived.Evicted { return &tr.derived.evicted }

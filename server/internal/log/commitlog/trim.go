@@ -58,7 +58,8 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 		if err != nil {
 			return 0, err
 		}
-		p.watchers.wake() // other brokers with readers get the new start
+		p.derived.evicted.Save() // a full disk has room now
+		p.watchers.wake()        // other brokers with readers get the new start
 	}
 	start := p.Log().LogStart()
 	if r.driver == nil {
@@ -88,6 +89,7 @@ func (p *Partition) Expire(ctx context.Context, rule logdir.Retention) (start re
 		start, err = r.log.Expire(ctx, rule.Time, rule.Bytes, p.ReadBound())
 		return err
 	})
+	p.derived.evicted.Save() // this or an earlier deletion may have made room on a full disk
 	if start > before && r.driver != nil {
 		r.driver.Wake()
 		_ = r.driver.AwaitStart(cancelled, start) // without a wait, which would delay other partitions

@@ -206,6 +206,8 @@ func (t *Tracker) keepMarks(marks []sequence.ImportMark) error {
 // addTrimmedMarks completes a state that was read from the log.
 func (t *Tracker) addTrimmedMarks(s *State) error {
 	saved, err := t.ExportPositions()
+	s.tableMu.Lock()
+	defer s.tableMu.Unlock()
 	for _, m := range decodeMarks(saved) {
 		if m.Base < s.end {
 			s.Producers.AddMark(m, time.Now())

@@ -68,13 +68,39 @@ func (t *Tracker) restore(ctx context.Context, l Log) (*State, error) {
 	return s, err
 }
 
-// ProducersBelow returns derived.Summary.Producers for the log below an offset.
-func (s *State) ProducersBelow(end record.Offset) []byte {
-	older := s.Producers.Below(end)
-	return older.Encode(nil)
+// ProducersBelow returns derived.Summary.Producers for the log below an offset. It is safe for concurrent use. It does
+// not wait for the owner, because retention can delete records during an append.
+func (t *Tracker) ProducersBelow(ctx context.Context, l Log, end record.Offset) ([]byte, error) {
+	s := t.state.Load()
+	for ; s == nil; s = t.state.Load() {
+		if err := t.Await(l, ctx.Done()); err != nil {
+			return nil, err
+		}
+	}
+	s.tableMu.Lock()
+	older := State{Producers: s.Producers.Below(end), end: record.Offset(s.marksEnd.Load())}
+	s.tableMu.Unlock()
+	if older.end < end { // the owner has not added the last batches yet
+		if err := t.catchUp(ctx, &older, l); err != nil {
+			return nil, err
+		}
+		older.Producers = older.Producers.Below(end)
+	}
+	return older.Producers.Encode(nil), nil
 }
 
-// addEvicted gives an empty state the producers before its end. It ignores a summary that ends earlier, because outdated
+// catchUp works like State.catchUp, but also adds the producers of batches that were deleted before s got them.
+func (t *Tracker) catchUp(ctx context.Context, s *State, l Log) error {
+	if start := l.Stats().LogStart; s.end < start {
+		s.end = start
+		if err := t.addEvicted(s); err != nil {
+			return err
+		}
+	}
+	return s.catchUp(ctx, l)
+}
+
+// addEvicted gives a state the producers before its end. It ignores a summary that ends earlier, because outdated
 // sequence numbers would refuse correct batches.
 func (t *Tracker) addEvicted(s *State) error {
 	summary, err := t.opt.Evicted.Load()
@@ -83,6 +109,10 @@ func (t *Tracker) addEvicted(s *State) error {
 	}
 	var saved sequence.Table
 	err = saved.Decode(summary.Producers)
+	s.tableMu.Lock()
+	defer s.tableMu.Unlock()
 	s.Producers = saved.Below(s.end)
+	s.Producers.Pinned = t.isPinned
+	s.marksEnd.Store(int64(s.end))
 	return err
 }

@@ -2,13 +2,14 @@
 // producers, and the ids of recent records.
 //
 // The log is the only authority. A snapshot saves reading all of it, and is used only if it matches the log. So
-// snapshots are not synced, and may be deleted at any time. Only the ids and the import positions of trimmed records,
-// and the producers of evicted ones, have files that count. Package derived has the life cycle of the state.
+// snapshots are not synced, and may be deleted at any time. Only the ids, import positions and producers of
+// deleted records have files that count. Package derived has the life cycle of the state.
 package dedup
 
 import (
 	"bytes"
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -43,8 +44,9 @@ type State struct {
 	adopted bool // the Tracker's owner has used the state
 
 	// For trims, which do not run on the owner's goroutine.
+	tableMu  sync.Mutex                            // held while Producers changes, and while a trim reads it
 	marks    atomic.Pointer[[]sequence.ImportMark] // of Producers
-	marksEnd atomic.Int64                          // marks describes the log at least up to this offset
+	marksEnd atomic.Int64                          // marks and Producers describe the log at least up to this offset
 }
 
 // Origin is the source of batches. It determines the times of their ids.
@@ -65,6 +67,10 @@ var idHeader = []byte(jetstream.IDHeader)
 func (s *State) apply(b record.Batch, from Origin, now time.Time) {
 	s.end, s.last = b.NextOffset(), derived.BatchIDOf(b)
 	s.files.UnsavedBytes += int64(len(b))
+	if b.Control() || sequence.IsNumbered(b) {
+		s.tableMu.Lock()
+		defer s.tableMu.Unlock()
+	}
 	defer s.marksEnd.Store(int64(s.end))
 	if b.Control() {
 		s.Producers.AddMarker(b, now)

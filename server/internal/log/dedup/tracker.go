@@ -68,7 +68,7 @@ func (t *Tracker) read(ctx context.Context, l Log) (*State, error) {
 	defer t.unlockTrimmed()
 	for { // only the trims that were past KeepIDs can move the start
 		start := l.Stats().LogStart
-		if s, err := t.readOnce(ctx, l); err != nil || t.opt.Window() == 0 || l.Stats().LogStart == start {
+		if s, err := t.readOnce(ctx, l); err != nil || l.Stats().LogStart == start {
 			return s, err
 		}
 	}
@@ -162,7 +162,7 @@ func (t *Tracker) adopt(s *State, l Log) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), t.opt.Timeout)
 	defer cancel()
-	err := s.catchUp(ctx, l)
+	err := t.catchUp(ctx, s, l)
 	if err == nil { // some may be trimmed already
 		err = t.addTrimmedMarks(s)
 	}
@@ -225,7 +225,9 @@ func (t *Tracker) Expire() {
 	}
 	s.setWindow(t.opt.Window()) // usable handles a failure
 	s.IDs.Expire(now)
+	s.tableMu.Lock()
 	s.Producers.Expire(now)
+	s.tableMu.Unlock()
 	t.noteDue(s)
 }
 

@@ -5,5 +5,5 @@
 //   - Checkpoint: two files are written in turn, so that one remains after a crash, and usually after a truncation. The
 //     log is the only authority, so a checkpoint is used only if the log still has its last batch.
 //   - Truncation: the Keeper drops the state, and ignores the result of a rebuild that began earlier.
-//   - Eviction: before a tiered log deletes local records, Evicted saves what later rebuilds need of them.
+//   - Eviction: before a trim, retention or tiering deletes local records, Evicted saves what later rebuilds need.
 package derived

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// A tiered log can evict a batch within a second, while its producer still retries. So before each eviction, the file
+// A work queue or a tiered log can delete a batch while its producer still retries. So before a deletion, the file
 // <topic id>/<partition>.evicted is replaced. It describes the log below end. Header has the details.
 //
 //	0     4             8     16                    20
@@ -26,7 +26,7 @@ var evictedHeader = Header{Version: 1, Bytes: 20}
 
 const evictedSuffix = "evicted"
 
-// Summary is what a replica keeps of the records below End when it evicts them.
+// Summary is what a replica keeps of the records below End when it deletes them. The log may still have some of them.
 type Summary struct {
 	End       record.Offset
 	Producers []byte // encoded by package dedup
