@@ -288,7 +288,7 @@ func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, 
 	case cold == nil:
 		return syncResult{}, errNotLed
 	case args.Release:
-		err = p.Tiering().Release(ctx)
+		err = p.Tiering().Release(ctx, p)
 	case t.IsAttached():
 		err = p.Tiering().Sync(ctx)
 	case t.Meta.Closed:

@@ -67,6 +67,11 @@ type Reply struct {
 	Count    int64         `json:"count,omitempty"`
 }
 
+// Asker passes questions to the leader of a partition. Partition implements it.
+type Asker interface {
+	Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
+}
+
 // Ask passes a question to the leader. The reply includes everything that was acknowledged before the call, at any broker.
 func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error) {
 	limited := &Deadline{Parent: ctx, Limit: p.cfg.PublishTimeout}

@@ -27,7 +27,7 @@ func (p *Partition) commitAll() {
 			}
 			p.dispatch(nil)
 		case jobTick:
-			p.rollAged()
+			p.segments.rollAged(p.Log)
 			p.derived.expire(p.txns.show)
 			if p.rules.currentInventory().wasClockSet() {
 				p.rules.wake()
@@ -47,23 +47,6 @@ func (p *Partition) dispatchOldest(bytes int) {
 		defer files.EndTurn()
 	}
 	p.dispatch(p.queue.dequeue())
-}
-
-// rollAged rolls the active segment if it is old enough. Only the writer may call it.
-func (p *Partition) rollAged() {
-	ctx, cancel := context.WithTimeout(context.Background(), p.cfg.PublishTimeout)
-	defer cancel()
-	p.writeMu.Lock()
-	defer p.writeMu.Unlock()
-	err := p.disk.write(func() error {
-		if p.Log().Aged() {
-			p.derived.beforeRoll()
-		}
-		return p.Log().RollAged(ctx)
-	})
-	if err != nil {
-		p.cfg.Logger.Warn("aged segment was not ended; will retry", "partition", p.Name.Address(), "err", err)
-	}
 }
 
 // write writes g to the leader's log and syncs it. Its publishers get the outcome when it is committed.

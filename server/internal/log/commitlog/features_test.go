@@ -39,7 +39,7 @@ func newBareLeader(t *testing.T, l Log, o Options) *bareLeader {
 	b.initCore(storage.Partition{Topic: "t"}, route{role: roleLeading, log: l, began: time.Now(), opened: l.End()}, o, b.queue.closedBy)
 	b.queue = writeQueue{cfg: &b.cfg, route: &b.route, work: sync.NewCond(&b.queue.mu)}
 	b.derived = newDerivedState(&b.core, b.watermark.load, nil, func(error) { b.txns.show() })
-	b.txns = newTransactions(&b.core, b.derived.txns, &b.queue, nil)
+	b.txns = newTransactions(&b.core, b.derived.txns, &b.queue)
 	t.Cleanup(b.derived.close)
 	return b
 }

@@ -78,7 +78,7 @@ func (p *Partition) TakeOver(l Log) {
 	p.watchers.mu.Lock()
 	p.rerouteLocked(route{role: roleLeading, log: l, began: time.Now(), opened: l.End()})
 	p.watchers.mu.Unlock()
-	p.raiseHighWatermark(l, l.End())
+	p.rules.raiseHighWatermark(l, l.End())
 	p.inFlight.mu.Unlock()
 	p.watchers.wake()
 }

@@ -37,6 +37,7 @@ type Partition struct {
 	rules    *streamRules
 	tiering  Tiering
 	cleaning cleaning
+	segments segmentKeeper
 }
 
 // Open returns a running partition on l, which this broker leads.
@@ -54,9 +55,11 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.queue = writeQueue{cfg: cfg, route: &p.route, work: sync.NewCond(&p.queue.mu)}
 	p.inFlight = inFlight{cfg: cfg, route: &p.route, watermark: &p.watermark, queue: &p.queue, changed: sync.NewCond(&p.inFlight.mu)}
 	p.derived = newDerivedState(&p.core, p.inFlight.ownCommitted, p.tiering.deletedBelow, p.transactionsRebuilt)
-	p.txns = newTransactions(&p.core, p.derived.txns, &p.queue, func() (record.Offset, bool) { return p.rules.shownEndLocked() })
+	p.txns = newTransactions(&p.core, p.derived.txns, &p.queue)
 	p.rules = newStreamRules(&p.core, p.txns, &p.queue, p.inFlight.canCommit)
-	p.tiering = Tiering{core: &p.core, txns: p.txns, derived: p.derived, rollAged: p.rollAged, restartSole: p.restartSole, ask: p.Ask}
+	p.txns.shownEnd = p.rules.shownEndLocked
+	p.segments = segmentKeeper{core: &p.core, derived: p.derived, rules: p.rules, cleaning: &p.cleaning}
+	p.tiering = Tiering{core: &p.core, txns: p.txns, derived: p.derived, segments: &p.segments}
 	p.forwarder = forwarder{cfg: cfg, queue: &p.queue, inFlight: &p.inFlight, moved: p.Moved}
 	p.dedup = Deduplicator{core: &p.core, derived: p.derived, inFlight: &p.inFlight, wholeLog: p.tiering.wholeLog}
 	p.fetcher = Fetcher{core: &p.core, txns: p.txns, rules: p.rules, tiering: &p.tiering, cleaning: &p.cleaning}

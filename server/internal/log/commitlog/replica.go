@@ -10,7 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
-	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -157,7 +156,7 @@ func (r *Replica) stepLocked(event replica.Event) (answer replica.Effect, _ erro
 			next = replica.EpochStored{Epoch: e.Epoch}
 		case replica.MoveHighWatermark:
 			if r.machine.IsLeader() {
-				r.part.raiseHighWatermark(r.log, e.Next)
+				r.part.rules.raiseHighWatermark(r.log, e.Next)
 			}
 		case replica.Answer:
 			r.part.inFlight.answerLocked(r.log, e)
@@ -204,7 +203,7 @@ func (r *Replica) applyRoleLocked() {
 		p.rerouteLocked(next)
 	}
 	if next.role == roleLeading && next.began.IsZero() && m.ServesReaders() {
-		p.raiseHighWatermark(r.log, m.HighWatermark())
+		p.rules.raiseHighWatermark(r.log, m.HighWatermark())
 		next.began = time.Now()
 		next.opened = m.HighWatermark()
 		p.rerouteLocked(next)
@@ -379,39 +378,9 @@ func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
 func (r *Replica) Restart(ctx context.Context, end, start record.Offset) error {
 	r.part.writeMu.Lock()
 	defer r.part.writeMu.Unlock()
-	if err := r.part.restartLocked(ctx, r.files, end, start); err != nil {
+	if err := r.part.segments.restartLocked(ctx, r.files, end, start); err != nil {
 		return err
 	}
 	_, err := r.Step(replica.Restarted{Start: start})
 	return err
-}
-
-// restartLocked empties a log that has this end. It then begins at start. The caller holds writeMu.
-func (p *Partition) restartLocked(ctx context.Context, files ReplicaLog, end, start record.Offset) error {
-	if now := files.End(); now != end {
-		return fmt.Errorf("the log ends at %d now, and not at %d", now, end)
-	}
-	p.derived.evicted.Store(derived.Summary{}) // the old summary may describe other records
-	err := files.Restart(ctx, start)
-	p.derived.reset(files)
-	if err != nil {
-		return err
-	}
-	return p.cleaning.fit(files, false)
-}
-
-// restartSole works like Replica.Restart for a log without other replicas.
-func (p *Partition) restartSole(ctx context.Context, files ReplicaLog, end, start record.Offset) error {
-	p.writeMu.Lock()
-	defer p.writeMu.Unlock()
-	if p.IsReplicated() {
-		return ErrNotLeader
-	}
-	epoch := files.Epoch()
-	if err := p.restartLocked(ctx, files, end, start); err != nil {
-		return err
-	}
-	p.raiseHighWatermark(files, start)
-	p.watchers.wake()
-	return files.BeginEpoch(ctx, epoch)
 }

@@ -30,8 +30,8 @@ type Transactions struct {
 	reportedOpened atomic.Int64                // Report.Opened of the leader
 }
 
-func newTransactions(c *core, tracker *txnstate.Tracker, queue *writeQueue, shownEnd func() (record.Offset, bool)) *Transactions {
-	tx := &Transactions{core: c, tracker: tracker, queue: queue, shownEnd: shownEnd}
+func newTransactions(c *core, tracker *txnstate.Tracker, queue *writeQueue) *Transactions {
+	tx := &Transactions{core: c, tracker: tracker, queue: queue}
 	tx.isKnown.Store(!c.cfg.Set.Transactions)
 	tx.reportedOpened.Store(math.MaxInt64)
 	return tx

@@ -114,6 +114,15 @@ type cause struct {
 	ranges int
 }
 
+// raiseHighWatermark moves the high watermark to next, the end of the committed records. If the log was cut in the
+// meantime, it moves only to the end of the log.
+func (sr *streamRules) raiseHighWatermark(l Log, next record.Offset) {
+	sr.watermark.mu.Lock()
+	defer sr.watermark.mu.Unlock()
+	next = max(sr.watermark.load(), min(next, l.End()))
+	sr.commitLocked(next)
+}
+
 // commitLocked sets the high watermark and the stable offset, and shows the removals that follow from the records below it.
 func (sr *streamRules) commitLocked(next record.Offset) (removed bool) {
 	advance := func() {

@@ -9,12 +9,12 @@ import (
 
 // NthLast works like removal.Set.Last for the records that readers get. It counts evicted ones in the bucket, because
 // Removed may lack their markers and aborted batches.
-func (tr *Tiering) NthLast(ctx context.Context, start, end record.Offset, n int64) (record.Offset, *errcode.Error) {
+func (tr *Tiering) NthLast(ctx context.Context, leader Asker, start, end record.Offset, n int64) (record.Offset, *errcode.Error) {
 	off := tr.txns.removed().Last(start, end, n)
 	if !tr.txns.inUse() || off == start || off >= min(tr.EvictedBelow(), end) {
 		return off, nil
 	}
-	reply, fault := tr.ask(ctx, Question{Action: AskNthLast, Offsets: []record.Offset{end}, Count: n})
+	reply, fault := leader.Ask(ctx, Question{Action: AskNthLast, Offsets: []record.Offset{end}, Count: n})
 	return min(max(reply.Offset, start), end), fault
 }
 
@@ -33,11 +33,11 @@ func (tr *Tiering) answerNthLast(ctx context.Context, end record.Offset, n int64
 }
 
 // Count returns the number of records that readers get in [from, end). Like NthLast, it counts evicted ones in the bucket.
-func (tr *Tiering) Count(ctx context.Context, from, end record.Offset) (int64, *errcode.Error) {
+func (tr *Tiering) Count(ctx context.Context, leader Asker, from, end record.Offset) (int64, *errcode.Error) {
 	if !tr.txns.inUse() || from >= min(tr.EvictedBelow(), end) {
 		return tr.txns.removed().Live(from, end), nil
 	}
-	reply, fault := tr.ask(ctx, Question{Action: AskCount, Offsets: []record.Offset{from, end}})
+	reply, fault := leader.Ask(ctx, Question{Action: AskCount, Offsets: []record.Offset{from, end}})
 	return reply.Count, fault
 }
 

@@ -21,19 +21,14 @@ import (
 // goroutines of all leaderships. It is safe for concurrent use, also in a partition that is not tiered.
 type Tiering struct {
 	*core
-	txns        *Transactions
-	derived     *derivedState
-	rollAged    func() // called only on the writer's goroutine
-	restartSole restartFunc
-	ask         func(context.Context, Question) (Reply, *errcode.Error) // passes a question to the leader
+	txns     *Transactions
+	derived  *derivedState
+	segments *segmentKeeper
 
 	current atomic.Pointer[tieredLog] // changed with mu held
 	mu      sync.Mutex                // no other lock is taken under it
 	tasks   taskset.Set
 }
-
-// restartFunc empties a log without other replicas if it has this end. The log then begins at start.
-type restartFunc func(ctx context.Context, files ReplicaLog, end, start record.Offset) error
 
 // stop waits for the goroutines. The context of the core must have ended.
 func (tr *Tiering) stop() { tr.tasks.Close() }
@@ -73,7 +68,7 @@ func (tr *Tiering) leaderLog() *tieredLog {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(tr.ctx)
-	next := newTieredLog(tierLeader{core: tr.core, term: term, txns: tr.txns, derived: tr.derived, restartSole: tr.restartSole}, cancel)
+	next := newTieredLog(tierLeader{core: tr.core, term: term, txns: tr.txns, derived: tr.derived, segments: tr.segments}, cancel)
 	tr.current.Store(next)
 	tr.tasks.Go(func() { next.run(ctx) })
 	return next
@@ -194,7 +189,7 @@ func (tr *Tiering) admit(g *writeGroup) *errcode.Error {
 			"nothing was written; if this cluster is to continue the topic, run trunkline tier takeover "+tr.cfg.name.Topic)
 	}
 	if t.cold.CrowdsDisk() { // a fast publisher would fill a small disk before the next tick
-		tr.rollAged()
+		tr.segments.rollAged(tr.wholeLog)
 	}
 	return t.awaitSpace(tr.ctx)
 }

@@ -12,10 +12,10 @@ import (
 // tierLeader implements tier.Leader for one leadership.
 type tierLeader struct {
 	*core
-	term        tierTerm
-	txns        *Transactions
-	derived     *derivedState
-	restartSole restartFunc
+	term     tierTerm
+	txns     *Transactions
+	derived  *derivedState
+	segments *segmentKeeper
 }
 
 // ownRoute returns the route, unless the leadership has ended.
@@ -81,7 +81,7 @@ func (l tierLeader) RestartLocal(ctx context.Context, end, start record.Offset) 
 	if r.driver != nil {
 		return r.driver.Restart(ctx, end, start)
 	}
-	return l.restartSole(ctx, l.term.files, end, start)
+	return l.segments.restartSole(ctx, l.term.files, end, start)
 }
 
 func (l tierLeader) ReadFailed(err error) {

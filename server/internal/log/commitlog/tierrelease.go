@@ -46,7 +46,7 @@ func (g *writeGroup) isRestored() bool {
 
 // Release makes one attempt to complete the upload of a partition with tier.Settings.IsClosed, at its leader. The error says
 // what it waits for.
-func (tr *Tiering) Release(ctx context.Context) error {
+func (tr *Tiering) Release(ctx context.Context, leader Asker) error {
 	t, err := tr.lockDrained(ctx)
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func (tr *Tiering) Release(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	reply, fault := tr.ask(ctx, Question{Action: AskPositions})
+	reply, fault := leader.Ask(ctx, Question{Action: AskPositions})
 	if fault != nil {
 		return fault
 	}

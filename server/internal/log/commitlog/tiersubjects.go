@@ -22,7 +22,7 @@ type Search struct {
 }
 
 // UploadedSubjects works like tier.Log.Subjects at any broker. The result may lack the subjects that f does not select.
-func (tr *Tiering) UploadedSubjects(ctx context.Context, off record.Offset, f subjectlist.Filter, ahead int) (tier.Subjects, error) {
+func (tr *Tiering) UploadedSubjects(ctx context.Context, leader Asker, off record.Offset, f subjectlist.Filter, ahead int) (tier.Subjects, error) {
 	if t := tr.leaderLog(); t != nil {
 		t.awaitManifest(ctx)
 		return t.cold.Subjects(ctx, off, ahead)
@@ -31,7 +31,7 @@ func (tr *Tiering) UploadedSubjects(ctx context.Context, off record.Offset, f su
 	for i := range f {
 		search.Patterns = append(search.Patterns, []byte(f.Name(i)))
 	}
-	reply, fault := tr.ask(ctx, Question{Action: AskSubjects, Search: &search})
+	reply, fault := leader.Ask(ctx, Question{Action: AskSubjects, Search: &search})
 	found := reply.Subjects
 	switch {
 	case fault != nil:

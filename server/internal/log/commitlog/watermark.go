@@ -121,19 +121,10 @@ func (w *watermark) fallLocked(end record.Offset) {
 func (p *Partition) showRecovered() {
 	if end := p.LocalLog().End(); !p.IsReplicated() && end > p.HighWatermark() {
 		p.derived.reset(p.LocalLog())
-		p.raiseHighWatermark(p.LocalLog(), end)
+		p.rules.raiseHighWatermark(p.LocalLog(), end)
 		if p.HasRemovals() {
 			p.rules.wake()
 		}
 		p.watchers.wake()
 	}
-}
-
-// raiseHighWatermark moves the high watermark to next, the end of the committed records. If the log was cut in the
-// meantime, it moves only to the end of the log.
-func (p *Partition) raiseHighWatermark(l Log, next record.Offset) {
-	p.watermark.mu.Lock()
-	defer p.watermark.mu.Unlock()
-	next = max(p.HighWatermark(), min(next, l.End()))
-	p.rules.commitLocked(next)
 }

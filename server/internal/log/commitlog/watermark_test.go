@@ -22,7 +22,7 @@ func (l *cutLog) End() record.Offset { return l.end }
 // fallTo writes far beyond end, and has the log opened anew there.
 func fallTo(p *Partition, l *cutLog, end record.Offset) {
 	l.end = end + 1_000_000
-	p.raiseHighWatermark(p.Log(), l.end)
+	p.rules.raiseHighWatermark(p.Log(), l.end)
 	l.end = end
 	p.Reopened()
 }

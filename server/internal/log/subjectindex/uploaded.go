@@ -14,7 +14,7 @@ import (
 
 // uploaded returns the index of the object with an offset, or errMoved if that was deleted.
 func (x *Index) uploaded(ctx context.Context, off record.Offset, f subjectlist.Filter, ahead int) (tier.Subjects, error) {
-	found, err := x.part.Tiering().UploadedSubjects(ctx, off, f, ahead)
+	found, err := x.part.Tiering().UploadedSubjects(ctx, x.part, off, f, ahead)
 	if err != nil && off < x.start() {
 		err = errMoved
 	}

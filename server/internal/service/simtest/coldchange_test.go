@@ -181,7 +181,7 @@ func TestColdObjectWithoutAnIndexIsSearchedInParts(t *testing.T) {
 			c.restart(b)
 
 			for next := record.Offset(0); next < thousands*1000; {
-				found, err := c.partitionAt(b).Tiering().UploadedSubjects(t.Context(), next, nil, 0)
+				found, err := c.partitionAt(b).Tiering().UploadedSubjects(t.Context(), c.partitionAt(b), next, nil, 0)
 				scenario.Must(t, err)
 				if found.Base != next || found.Next-found.Base > partMax {
 					t.Fatalf("the index for offset %d has the offsets %d to %d", next, found.Base, found.Next-1)

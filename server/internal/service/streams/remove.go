@@ -208,11 +208,11 @@ func (r PurgeRequest) dependsOnDelayed(p extent, delayed int64) bool {
 
 // purgeStart trims a partition, which also works on a full disk.
 func (s *Service) purgeStart(ctx context.Context, p extent, ask PurgeRequest) (int64, *Fault) {
-	to, fault := p.log.Tiering().NthLast(ctx, p.start, max(p.start, p.end), int64(min(ask.Keep, uint64(p.end))))
+	to, fault := p.log.Tiering().NthLast(ctx, p.log, p.start, max(p.start, p.end), int64(min(ask.Keep, uint64(p.end))))
 	if fault != nil {
 		return 0, faultOf(fault)
 	}
-	n, fault := p.log.Tiering().Count(ctx, p.start, to)
+	n, fault := p.log.Tiering().Count(ctx, p.log, p.start, to)
 	if fault != nil {
 		return 0, faultOf(fault)
 	}
