@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -64,6 +65,7 @@ func ignoreIdle(err error) error {
 type call struct {
 	*world
 	step
+	patience    time.Duration // if not 0, each connection is closed after this time
 	notes       []string
 	conns       []net.Conn
 	borrowed    map[poolKey]pooled // those of conns that may return to the pool
@@ -134,6 +136,9 @@ func (c *call) connect(address string, preamble int) (net.Conn, error) {
 	conn, err := c.dial(c.t.Context(), address, preamble)
 	if err != nil {
 		return nil, notSent(err)
+	}
+	if c.patience > 0 {
+		time.AfterFunc(c.patience, func() { _ = conn.Close() })
 	}
 	c.conns = append(c.conns, conn)
 	return conn, nil

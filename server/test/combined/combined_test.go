@@ -148,6 +148,7 @@ func tables() []table {
 	return []table{
 		tableOf("kinds", kinds, func(k *kind) string { return k.name }),
 		tableOf("users", users, func(u *user) string { return u.name }),
+		tableOf("drills", drills, func(d *drill) string { return d.name }),
 		tableOf("writers", writers, actionName),
 		tableOf("readers", readers, actionName),
 		tableOf("records", shapes, func(s *shape) string { return s.name }),

@@ -294,13 +294,19 @@ func (w *world) targetIndex(s step) int {
 
 // leaderIndex returns the index of the broker that leads a topic, or 0 if that is not known.
 func (w *world) leaderIndex(t *topic) int {
+	return max(w.leaderSeenBy(w.asAdmin(t).broker(), t)-1, 0)
+}
+
+// leaderSeenBy returns the id of a topic's leader according to one broker. It is below 1 if there is no answer or no leader.
+func (w *world) leaderSeenBy(b *broker, t *topic) int {
 	c := w.asAdmin(t)
+	c.entry = b.ID - 1
 	defer c.close()
 	var answer struct {
 		Topics [1]struct{ Partitions [1]struct{ Leader int } }
 	}
-	_ = c.query("METADATA "+t.name, &answer) // any broker will do as a victim
-	return max(answer.Topics[0].Partitions[0].Leader-1, 0)
+	_ = c.query("METADATA "+t.name, &answer)
+	return answer.Topics[0].Partitions[0].Leader
 }
 
 // mustProgress reports whether an action is promised to succeed in spite of the active faults.

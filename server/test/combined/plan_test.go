@@ -64,8 +64,9 @@ type plan struct {
 	topics  []*topic
 	users   []*user
 	steps   []step
-	roles   []*role // of the concurrent clients
-	variant uint64  // for the choices that belong to no step
+	roles   []*role  // of the concurrent clients
+	drills  []*drill // if there are any, they take the place of the steps
+	variant uint64   // for the choices that belong to no step
 }
 
 func (p *plan) hasTiers() bool {
@@ -106,6 +107,9 @@ func newPlan(seed uint64) plan {
 	rows := wantedRows()
 	row := rows[seed%uint64(len(rows))]
 	random := rand.New(rand.NewPCG(seed, 0))
+	if i := slices.IndexFunc(drills, func(d *drill) bool { return d.name == row }); i >= 0 {
+		return drawDrills(random, drills[i])
+	}
 	for range 10_000 {
 		p := drawPlan(random)
 		isRole := slices.ContainsFunc(p.roles, func(r *role) bool { return r.name == row })
@@ -114,6 +118,19 @@ func newPlan(seed uint64) plan {
 		}
 	}
 	panic("no plan uses the row " + row)
+}
+
+// drawDrills returns a plan with some drills. The brokers fail directly after the last of them.
+func drawDrills(random *rand.Rand, last *drill) plan {
+	p := &planner{Rand: random}
+	p.brokers = pick(p, []int{1, 3, 3, 3})
+	p.topics = []*topic{newTopic(kinds[0], 1)}
+	p.variant = p.Uint64()
+	p.drills = append(some(p, filter(drills, func(d *drill) bool { return d != last }), 6, 8), last)
+	if i := slices.Index(p.drills, backupDrill); i > 0 { // it would wait for the open transactions of earlier drills
+		p.drills[0], p.drills[i] = p.drills[i], p.drills[0]
+	}
+	return p.plan
 }
 
 func (s step) uses(row string) bool {
@@ -149,7 +166,7 @@ func drawPlan(random *rand.Rand) plan {
 	p.faults = some(p, filter(faults, p.canInject), 1, 3)
 	active := 0
 	for range stepsPerScenario {
-		s := p.drawStep()
+		s := p.drawStep(pick(p, p.actions))
 		if active == 0 && p.oneIn(8) || active == 1 && p.oneIn(14) {
 			s.strike = p.drawStrike()
 			if s.action.transacts() {
@@ -164,7 +181,20 @@ func drawPlan(random *rand.Rand) plan {
 		s.topic.parts |= s.action.parts
 		p.steps = append(p.steps, s)
 	}
+	if p.brokers == stalledReplication.brokers {
+		p.insert(stalledReplication, p.IntN(len(p.steps)))
+	}
+	if p.oneIn(2) { // the last audit then finds aborted records that were compacted, evicted or recovered
+		p.insert(named(writers, "Kafka abort"), len(p.steps))
+	}
 	return p.plan
+}
+
+// insert adds a step with an action, if that fits a topic.
+func (p *planner) insert(a *action, index int) {
+	if len(p.topicsFor(a)) > 0 {
+		p.steps = slices.Insert(p.steps, index, p.drawStep(a))
+	}
 }
 
 // enable adds some rows of a table to the scenario, which share a weight.
@@ -196,8 +226,7 @@ func (p *planner) topicsFor(a *action) []*topic {
 	return filter(p.topics, func(t *topic) bool { return a.fitsKind(t.kind) })
 }
 
-func (p *planner) drawStep() step {
-	a := pick(p, p.actions)
+func (p *planner) drawStep(a *action) step {
 	s := step{
 		action: a, topic: pick(p, p.topicsFor(a)), other: pick(p, p.topics), user: admin, key: pick(p, keys),
 		number: p.IntN(1 << 30), entry: p.IntN(p.brokers), patient: p.oneIn(2),

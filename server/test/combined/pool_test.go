@@ -21,7 +21,7 @@ type pooled struct {
 
 // reuse returns a connection of an earlier step if the step's action allows that, and otherwise calls open.
 func reuse[C any](c *call, b *broker, protocol string, open func() (C, error)) (C, error) {
-	if !c.action.reusesConnections() {
+	if !c.action.reusesConnections() || c.patience > 0 {
 		return open()
 	}
 	key := poolKey{c.user, b, protocol}

@@ -97,7 +97,6 @@ func (c *call) fetch(position string) ([]model.Record, error) {
 }
 
 func getJetStream(c *call) ([]model.Record, error) {
-
 	if err := c.refreshModel(); err != nil {
 		return nil, err
 	}

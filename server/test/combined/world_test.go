@@ -60,6 +60,10 @@ func play(t *testing.T, p plan, j *journal) {
 		w.close()
 	}()
 	w.setUp()
+	if len(p.drills) > 0 {
+		w.runDrills()
+		return
+	}
 	for _, s := range p.steps {
 		w.runStep(s)
 	}

@@ -141,7 +141,7 @@ type idempotentWrite struct {
 	began    time.Time
 }
 
-// repeatWrite sends the topic's last idempotent write again. The next read shows whether it was stored twice.
+// repeatWrite sends the topic's last idempotent write again. It must get the same offset.
 func repeatWrite(c *call) error {
 	last := c.topic.repeatable
 	if last == nil || time.Since(last.began) > time.Minute { // well within the window for duplicates
@@ -154,7 +154,11 @@ func repeatWrite(c *call) error {
 		return errNothingToDo
 	}
 	c.notef("record %d", last.drafts[0].ID)
-	_, err := last.action.writer.send(sender, last.drafts)
+	offset, err := last.action.writer.send(sender, last.drafts)
+	if first := last.drafts[0]; err == nil && offset != first.Offset {
+		detail := fmt.Sprintf("record %d was acknowledged at the offsets %d and %d", first.ID, first.Offset, offset)
+		c.report(c.topic, model.Violation{Symptom: model.Duplicated, Detail: detail})
+	}
 	return err
 }
 

@@ -46,6 +46,8 @@ const (
 
 	Unauthorised Symptom = "permissions: effect without the permission"
 
+	WrongResult Symptom = "drills: not the documented result"
+
 	Stalled     Symptom = "progress: requests keep failing"
 	Undelivered Symptom = "progress: never delivered"
 )

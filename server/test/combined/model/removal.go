@@ -27,10 +27,12 @@ func (t *Topic) Remove(r Removal) {
 	t.applyRules()
 }
 
-// AllowLoss lets all records so far vanish, as those in the memory of a broker that ends.
+// AllowLoss lets all records so far vanish, as those in the memory of a broker that ends. The positions of imports
+// vanish with them, so a bridge may store its records again.
 func (t *Topic) AllowLoss() {
 	for _, e := range t.entries {
 		e.presence = max(e.presence, optional)
+		e.reported = e.reported || e.imported
 	}
 }
 

@@ -43,7 +43,7 @@ type entry struct {
 	former    bool // it belongs to a deleted topic of this name
 	deletable bool // something else than a limit may have removed it
 	attacked  bool // a later record would replace it, whose writer lacks the permission for that
-	reported  bool // it has caused a violation, and is no longer checked
+	reported  bool // it is no longer checked, usually because it has caused a violation
 }
 
 func (e *entry) hasOffset() bool { return e.Offset != NoOffset }
