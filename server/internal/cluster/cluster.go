@@ -230,12 +230,14 @@ func (n *Node) awaitOthers(ctx context.Context) {
 func (n *Node) connect(me catalog.Broker) (err error) {
 	n.replicas, err = replication.New(replication.Options{
 		Broker: me.ID, Incarnation: me.Incarnation, Data: n.opt.Data, Timing: n.opt.Timing, Store: n.store, Logger: n.log,
-		SaveCopy:    n.saveCopy,
-		Lost:        func() bool { return n.copies.Away() != nil },
-		Link:        func(id int32) *peer.Link { return n.fetches.Link(id) },
-		Remote:      func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
-		IsConnected: func() bool { return n.checkConnections() == nil },
-		ElectsEarly: func() bool { return n.ClusterState().Level >= broker.GrowthLevel },
+		SaveCopy:       n.saveCopy,
+		Lost:           func() bool { return n.copies.Away() != nil },
+		Link:           func(id int32) *peer.Link { return n.fetches.Link(id) },
+		Remote:         func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
+		IsConnected:    func() bool { return n.checkConnections() == nil },
+		ElectsEarly:    func() bool { return n.ClusterState().Level >= broker.GrowthLevel },
+		DetectsSilence: func() bool { return n.ClusterState().Level >= broker.Level8 },
+		Meshes:         func() []*peer.Mesh { return []*peer.Mesh{n.mesh, n.fetches} },
 	})
 	if err != nil {
 		return err

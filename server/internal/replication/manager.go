@@ -33,16 +33,19 @@ type Options struct {
 	Link   func(broker int32) *peer.Link // for replication; nil result: the broker is not known
 	Remote func(p storage.Partition) commitlog.Remote
 	// SaveCopy returns nil when the broker's copy of the metadata has all earlier changes.
-	SaveCopy    func(ctx context.Context) error
-	ElectsEarly func() bool // the level of the cluster permits it
-	IsConnected func() bool // with all running brokers; otherwise this one gets no leadership for balance
-	Logger      *slog.Logger
+	SaveCopy       func(ctx context.Context) error
+	ElectsEarly    func() bool         // the level of the cluster permits it
+	DetectsSilence func() bool         // likewise; earlier versions send too few heartbeats
+	Meshes         func() []*peer.Mesh // all connections with other brokers
+	IsConnected    func() bool         // with all running brokers; otherwise this one gets no leadership for balance
+	Logger         *slog.Logger
 }
 
 // Timing has the configured times that replication depends on.
 type Timing struct {
 	LagMax  time.Duration // see replica.Settings
 	Session time.Duration // of brokers in the metadata store
+	Silence time.Duration // after which a broker is presumed dead; 0: never
 	Publish time.Duration // time limit of a publish
 }
 

@@ -97,8 +97,9 @@ type Cluster struct {
 	ReplaceAfter      time.Duration
 	MoveRate          int64 // bytes per second; 0: no limit
 
-	Session       time.Duration
-	ReplicaLagMax time.Duration
+	Session        time.Duration
+	SilenceTimeout time.Duration // 0: off
+	ReplicaLagMax  time.Duration
 }
 
 // SecretInMetadata is the value of cluster.old_secret_file for a cluster that had no file.
@@ -346,6 +347,7 @@ func (l *loader) apply(c *Config) {
 	if l.sound(sessionKey, zookeeperSessionKey) {
 		l.applySession(c)
 	}
+	c.Cluster.applySilenceTimeout()
 	if l.sound("limits.pending", "limits.payload") && c.Limits.Pending < c.Limits.Payload {
 		l.fault("limits.pending%s is less than limits.payload%s: a connection could never be sent the largest payload; raise the one or lower the other",
 			l.from("limits.pending"), l.from("limits.payload"))

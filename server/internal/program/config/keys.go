@@ -55,6 +55,8 @@ func keys() []key {
 			count(func(c *Config) *int { return &c.Cluster.Size }, 0, 1000)},
 		{sessionKey, sessionDefault.String(), "", "Session timeout, after which an unresponsive broker is considered dead and its partitions fail over. The metadata store may enforce its own limits. A third-party metadata plugin needs the same timeout in its own configuration.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.Session }, time.Second, time.Minute)},
+		{"cluster.silence_timeout", auto, "", "Time without any data from another broker, after which its partitions fail over although its session has not expired. With auto, it is a third of cluster.session, but at least 1.5 seconds. With off, this broker waits for the session to expire.",
+			silenceTimeout()},
 		{"cluster.secret_file", "", "", "File with a shared secret of at least 16 bytes, which the brokers of a cluster use to authenticate each other. If empty, they use a secret in the metadata store, so anyone who can read the metadata store can impersonate a broker.",
 			parsed("a file or empty", func(c *Config, s string) error { c.Cluster.SecretFile = s; return nil })},
 		{"cluster.secret", "", "", "The secret itself, in place of cluster.secret_file.", secret(func(c *Config) *string { return &c.Cluster.Secret })},

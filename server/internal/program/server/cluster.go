@@ -45,7 +45,7 @@ func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.
 	o.Secrets = secrets
 	o.Size = cfg.Cluster.Size
 	o.Rack = cfg.Cluster.Rack
-	o.Timing = replication.Timing{LagMax: cfg.Cluster.ReplicaLagMax, Session: cfg.Cluster.Session, Publish: cfg.Limits.PublishTimeout}
+	o.Timing = replication.Timing{LagMax: cfg.Cluster.ReplicaLagMax, Session: cfg.Cluster.Session, Silence: cfg.Cluster.SilenceTimeout, Publish: cfg.Limits.PublishTimeout}
 	o.Recover, o.LostBrokers, o.Store = cfg.Recovery.Wanted, cfg.Recovery.LostBrokers, storeNames(cfg)
 	return cluster.New(o)
 }
