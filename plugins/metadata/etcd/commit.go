@@ -117,10 +117,10 @@ func conflict(t metadata.Txn, seen map[string]metadata.Entry) string {
 func (s *Store) outcome(m *member, err error) error {
 	switch {
 	case is(err, rpctypes.ErrNoSpace): // the transaction that reaches the quota is applied, and gets this error too
-		return final{fmt.Errorf("%w: etcd at %s: %w", metadata.ErrUnknown, m.address, errFull)}
+		return final{fmt.Errorf("%w: %s", metadata.ErrUnknown, s.opt.explain(errFull, m.address))}
 	case s.link.refusal(err) != nil,
 		is(err, rpctypes.ErrNoLeader, rpctypes.ErrTooManyRequests, rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision, rpctypes.ErrUserEmpty):
 		return err
 	}
-	return final{fmt.Errorf("%w: etcd at %s: %s", metadata.ErrUnknown, m.address, rpctypes.ErrorDesc(err))}
+	return final{fmt.Errorf("%w: %s", metadata.ErrUnknown, s.opt.explain(err, m.address))}
 }

@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -74,11 +75,37 @@ type Options struct {
 	KeyFile  string `json:"key_file,omitempty"`
 	Key      string `json:"key,omitempty"` // PEM in place of KeyFile
 
-	Logger *slog.Logger `json:"-"` // nil: slog.Default()
+	Logger    *slog.Logger `json:"-"` // nil: slog.Default()
+	Transport Transport    `json:"-"` // in place of Servers; may be nil
+}
+
+// Transport leads to an etcd that another package runs. It must be safe for concurrent use.
+type Transport interface {
+	// Servers returns the names of the servers that may respond now.
+	Servers() []string
+	// Dial connects to one of the Servers.
+	Dial(ctx context.Context, server string) (net.Conn, error)
+	// Explain returns the likely reason for a failed call. It replaces etcd's own message in errors.
+	Explain() string
+}
+
+func (o *Options) servers() []string {
+	if o.Transport != nil {
+		return o.Transport.Servers()
+	}
+	return o.Servers
+}
+
+// explain describes the failure of a call to some servers.
+func (o *Options) explain(cause error, servers ...string) string {
+	if o.Transport != nil {
+		return o.Transport.Explain()
+	}
+	return fmt.Sprintf("etcd at %s: %s", strings.Join(servers, ","), rpctypes.ErrorDesc(cause))
 }
 
 func (o *Options) check() error {
-	if len(o.Servers) == 0 {
+	if len(o.Servers) == 0 && o.Transport == nil {
 		return errors.New("no server is named")
 	}
 	for _, s := range o.Servers {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -25,6 +24,8 @@ const (
 	// deniedPause is added after a refusal, because each login costs etcd much processor time.
 	deniedPause = 2 * time.Second
 )
+
+var errNoAnswer = errors.New("no server with a leader has answered")
 
 // link keeps a connection to one server that works. etcd's client would spread the calls over all servers, so that
 // one that hangs would delay a share of them for as long as its connection stays open.
@@ -93,7 +94,7 @@ func (l *link) awaitFailure(ctx context.Context, m *member) {
 		case <-ctx.Done():
 		}
 		short, cancel := context.WithTimeout(ctx, every)
-		err = m.probe(short, l.opt.Prefix)
+		err = m.probe(short)
 		cancel()
 	}
 }
@@ -104,7 +105,8 @@ func (l *link) awaitFailure(ctx context.Context, m *member) {
 func (l *link) search(ctx context.Context, tasks *sync.WaitGroup, old *member) (*member, error) {
 	ctx, cancel := context.WithTimeout(ctx, searchTime)
 	defer cancel()
-	found, failed := make(chan *member), make(chan error, len(l.opt.Servers)+1)
+	servers := l.opt.servers()
+	found, failed := make(chan *member), make(chan error, len(servers)+1)
 	offer := func(m *member, err error) {
 		if err == nil {
 			select {
@@ -118,18 +120,18 @@ func (l *link) search(ctx context.Context, tasks *sync.WaitGroup, old *member) (
 		}
 		failed <- err
 	}
-	attempts, oldFailed := len(l.opt.Servers), make(chan struct{})
+	attempts, oldFailed := len(servers), make(chan struct{})
 	if old != nil {
 		attempts++
 		tasks.Go(func() {
-			err := old.probe(ctx, l.opt.Prefix)
+			err := old.awaitLeader(ctx)
 			if err != nil {
 				close(oldFailed)
 			}
 			offer(old, err)
 		})
 	}
-	for _, address := range l.opt.Servers {
+	for _, address := range servers {
 		tasks.Go(func() {
 			if old != nil && old.address == address {
 				select {
@@ -141,7 +143,7 @@ func (l *link) search(ctx context.Context, tasks *sync.WaitGroup, old *member) (
 			offer(l.opt.dial(ctx, address))
 		})
 	}
-	var last error
+	last := l.unavailable(errNoAnswer)
 	for range attempts {
 		select {
 		case m := <-found:
@@ -169,7 +171,7 @@ func (l *link) denied(err error) error {
 
 // unavailable does not wrap its cause, which may be the end of a context of this package.
 func (l *link) unavailable(cause error) error {
-	return fmt.Errorf("%w: etcd at %s: %s", metadata.ErrUnavailable, strings.Join(l.opt.Servers, ","), rpctypes.ErrorDesc(cause))
+	return fmt.Errorf("%w: %s", metadata.ErrUnavailable, l.opt.explain(cause, l.opt.Servers...))
 }
 
 // await waits for a connection until ctx ends.
@@ -185,7 +187,7 @@ func (l *link) await(ctx context.Context) (*member, error) {
 		case <-changed:
 		case <-ctx.Done():
 			if err == nil {
-				err = l.unavailable(errors.New("no server with a leader has answered"))
+				err = l.unavailable(errNoAnswer)
 			}
 			return nil, err
 		}
@@ -217,7 +219,7 @@ func (l *link) do(ctx context.Context, call func(context.Context, *member) error
 			return err
 		}
 		if err = errors.New("the connection is broken"); m.conn.GetState() == connectivity.Ready {
-			err = call(m.context(ctx), m)
+			err = m.callInTerm(ctx, call)
 		}
 		if f, ok := errors.AsType[final](err); ok {
 			return f.error

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -19,12 +20,14 @@ import (
 	grpcmeta "google.golang.org/grpc/metadata"
 )
 
-// member is a connection to one server of etcd. Its fields do not change after dial.
+// member is a connection to one server of etcd. Only term changes after dial.
 //
 // Its calls fail at once without a connection, and are not repeated. The defaults of etcd's client would hide why a
 // server cannot be reached, and could apply a transaction twice.
 type member struct {
 	address string
+	prefix  string
+	term    atomic.Uint64 // of etcd's leader, as last seen
 	client  *clientv3.Client
 	conn    *grpc.ClientConn
 	kv      clientv3.KV
@@ -75,14 +78,15 @@ func readPEM(path string) ([]byte, error) {
 
 // dial returns a connection to a server that has just answered a linearizable read.
 func (o *Options) dial(ctx context.Context, address string) (_ *member, err error) {
-	m := &member{address: address}
+	m := &member{address: address, prefix: o.Prefix}
 	if m.tls, err = o.readTLS(); err != nil {
 		return nil, err
 	}
-	m.client, err = clientv3.New(clientv3.Config{
-		Endpoints: []string{address}, TLS: m.tls, Logger: zap.NewNop(), MaxUnaryRetries: 1,
-		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32))},
-	})
+	options := []grpc.DialOption{grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32))}
+	if o.Transport != nil {
+		options = append(options, grpc.WithContextDialer(o.Transport.Dial))
+	}
+	m.client, err = clientv3.New(clientv3.Config{Endpoints: []string{address}, TLS: m.tls, Logger: zap.NewNop(), MaxUnaryRetries: 1, DialOptions: options})
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +100,7 @@ func (o *Options) dial(ctx context.Context, address string) (_ *member, err erro
 		}
 	}
 	if err == nil {
-		err = m.probe(ctx, o.Prefix)
+		err = m.awaitLeader(ctx)
 	}
 	if err != nil {
 		m.close()
@@ -114,9 +118,22 @@ func (m *member) context(ctx context.Context) context.Context {
 }
 
 // probe returns nil if the server reaches a majority.
-func (m *member) probe(ctx context.Context, prefix string) error {
-	_, err := m.kv.Get(m.context(ctx), prefix+"/", clientv3.WithCountOnly())
+func (m *member) probe(ctx context.Context) error {
+	resp, err := m.kv.Get(m.context(ctx), m.prefix+"/", clientv3.WithCountOnly())
+	if err == nil {
+		m.term.Store(resp.Header.GetRaftTerm())
+	}
 	return err
+}
+
+// awaitLeader repeats the probe during an election. Otherwise a search would be left with only the server that hangs.
+func (m *member) awaitLeader(ctx context.Context) error {
+	for {
+		err := m.probe(ctx)
+		if !is(err, rpctypes.ErrNoLeader, rpctypes.ErrLeaderChanged) || !sleep(ctx, 2*retryPause) {
+			return err
+		}
+	}
 }
 
 // close ends all calls on the connection.
