@@ -213,3 +213,7 @@ func Config(v any) error {
 // DataDir returns the absolute path of the server's data directory. Storage, metadata and objects plugins may keep
 // files there, in a directory of their own. It is empty for other kinds.
 func DataDir() string { return os.Getenv(handshake.DataEnv) }
+
+// SocketDir returns a directory for the plugin's Unix sockets. Only the server's user can open it, and the host removes
+// the sockets before each start.
+func SocketDir() string { return os.Getenv(handshake.SocketDirEnv) }

@@ -29,6 +29,9 @@ func Register(s grpc.ServiceRegistrar, impl metadata.Store) { RegisterSuccessors
 func RegisterSuccessors(s grpc.ServiceRegistrar, impl metadata.Store) (keepSessions func(ctx context.Context)) {
 	srv := &service{impl: impl, sessions: make(map[metadata.SessionID]*heldSession)}
 	metadatapb.RegisterMetadataServer(s, srv)
+	if voting, ok := impl.(metadata.Voting); ok {
+		metadatapb.RegisterVotingServer(s, votingService{impl: voting})
+	}
 	return srv.keepSessions
 }
 

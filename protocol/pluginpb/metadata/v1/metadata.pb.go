@@ -1033,6 +1033,185 @@ func (x *RenewResponse) GetNanoseconds() int64 {
 	return 0
 }
 
+// VotersRequest is empty until the cluster has admitted the calling broker.
+type VotersRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// The calling broker.
+	Broker int32 `protobuf:"varint,2,opt,name=broker,proto3" json:"broker,omitempty"`
+	// The brokers that must not vote any more.
+	Removed       []int32 `protobuf:"varint,3,rep,packed,name=removed,proto3" json:"removed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VotersRequest) Reset() {
+	*x = VotersRequest{}
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VotersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VotersRequest) ProtoMessage() {}
+
+func (x *VotersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VotersRequest.ProtoReflect.Descriptor instead.
+func (*VotersRequest) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *VotersRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *VotersRequest) GetBroker() int32 {
+	if x != nil {
+		return x.Broker
+	}
+	return 0
+}
+
+func (x *VotersRequest) GetRemoved() []int32 {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+type VotersResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Voters        []*Voter               `protobuf:"bytes,1,rep,name=voters,proto3" json:"voters,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VotersResponse) Reset() {
+	*x = VotersResponse{}
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VotersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VotersResponse) ProtoMessage() {}
+
+func (x *VotersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VotersResponse.ProtoReflect.Descriptor instead.
+func (*VotersResponse) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *VotersResponse) GetVoters() []*Voter {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+// Voter is a broker that holds a replica of the store.
+type Voter struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Broker int32                  `protobuf:"varint,1,opt,name=broker,proto3" json:"broker,omitempty"`
+	// It runs in the calling broker.
+	Local bool `protobuf:"varint,2,opt,name=local,proto3" json:"local,omitempty"`
+	// Its vote does not count yet.
+	Joining bool `protobuf:"varint,3,opt,name=joining,proto3" json:"joining,omitempty"`
+	// It takes part in a majority now.
+	Running       bool `protobuf:"varint,4,opt,name=running,proto3" json:"running,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Voter) Reset() {
+	*x = Voter{}
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Voter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Voter) ProtoMessage() {}
+
+func (x *Voter) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Voter.ProtoReflect.Descriptor instead.
+func (*Voter) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *Voter) GetBroker() int32 {
+	if x != nil {
+		return x.Broker
+	}
+	return 0
+}
+
+func (x *Voter) GetLocal() bool {
+	if x != nil {
+		return x.Local
+	}
+	return false
+}
+
+func (x *Voter) GetJoining() bool {
+	if x != nil {
+		return x.Joining
+	}
+	return false
+}
+
+func (x *Voter) GetRunning() bool {
+	if x != nil {
+		return x.Running
+	}
+	return false
+}
+
 var File_protocol_pluginpb_metadata_v1_metadata_proto protoreflect.FileDescriptor
 
 const file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc = "" +
@@ -1097,7 +1276,18 @@ const file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc = "" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"1\n" +
 	"\rRenewResponse\x12 \n" +
-	"\vnanoseconds\x18\x01 \x01(\x03R\vnanoseconds2\xe5\x04\n" +
+	"\vnanoseconds\x18\x01 \x01(\x03R\vnanoseconds\"[\n" +
+	"\rVotersRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
+	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x18\n" +
+	"\aremoved\x18\x03 \x03(\x05R\aremoved\"F\n" +
+	"\x0eVotersResponse\x124\n" +
+	"\x06voters\x18\x01 \x03(\v2\x1c.trunkline.metadata.v1.VoterR\x06voters\"i\n" +
+	"\x05Voter\x12\x16\n" +
+	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x14\n" +
+	"\x05local\x18\x02 \x01(\bR\x05local\x12\x18\n" +
+	"\ajoining\x18\x03 \x01(\bR\ajoining\x12\x18\n" +
+	"\arunning\x18\x04 \x01(\bR\arunning2\xe5\x04\n" +
 	"\bMetadata\x12[\n" +
 	"\bDescribe\x12&.trunkline.metadata.v1.DescribeRequest\x1a'.trunkline.metadata.v1.DescribeResponse\x12L\n" +
 	"\x03Get\x12!.trunkline.metadata.v1.GetRequest\x1a\".trunkline.metadata.v1.GetResponse\x12Q\n" +
@@ -1105,7 +1295,9 @@ const file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc = "" +
 	"\x06Commit\x12$.trunkline.metadata.v1.CommitRequest\x1a%.trunkline.metadata.v1.CommitResponse\x12T\n" +
 	"\x05Watch\x12#.trunkline.metadata.v1.WatchRequest\x1a$.trunkline.metadata.v1.WatchResponse0\x01\x12Z\n" +
 	"\aSession\x12%.trunkline.metadata.v1.SessionRequest\x1a&.trunkline.metadata.v1.SessionResponse0\x01\x12R\n" +
-	"\x05Renew\x12#.trunkline.metadata.v1.RenewRequest\x1a$.trunkline.metadata.v1.RenewResponseBLZJgithub.com/trunkline-mq/trunkline/protocol/pluginpb/metadata/v1;metadatapbb\x06proto3"
+	"\x05Renew\x12#.trunkline.metadata.v1.RenewRequest\x1a$.trunkline.metadata.v1.RenewResponse2_\n" +
+	"\x06Voting\x12U\n" +
+	"\x06Voters\x12$.trunkline.metadata.v1.VotersRequest\x1a%.trunkline.metadata.v1.VotersResponseBLZJgithub.com/trunkline-mq/trunkline/protocol/pluginpb/metadata/v1;metadatapbb\x06proto3"
 
 var (
 	file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescOnce sync.Once
@@ -1119,7 +1311,7 @@ func file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP() []byte {
 	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescData
 }
 
-var file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_protocol_pluginpb_metadata_v1_metadata_proto_goTypes = []any{
 	(*DescribeRequest)(nil),  // 0: trunkline.metadata.v1.DescribeRequest
 	(*DescribeResponse)(nil), // 1: trunkline.metadata.v1.DescribeResponse
@@ -1140,6 +1332,9 @@ var file_protocol_pluginpb_metadata_v1_metadata_proto_goTypes = []any{
 	(*SessionResponse)(nil),  // 16: trunkline.metadata.v1.SessionResponse
 	(*RenewRequest)(nil),     // 17: trunkline.metadata.v1.RenewRequest
 	(*RenewResponse)(nil),    // 18: trunkline.metadata.v1.RenewResponse
+	(*VotersRequest)(nil),    // 19: trunkline.metadata.v1.VotersRequest
+	(*VotersResponse)(nil),   // 20: trunkline.metadata.v1.VotersResponse
+	(*Voter)(nil),            // 21: trunkline.metadata.v1.Voter
 }
 var file_protocol_pluginpb_metadata_v1_metadata_proto_depIdxs = []int32{
 	2,  // 0: trunkline.metadata.v1.DescribeResponse.warnings:type_name -> trunkline.metadata.v1.Warning
@@ -1149,25 +1344,28 @@ var file_protocol_pluginpb_metadata_v1_metadata_proto_depIdxs = []int32{
 	9,  // 4: trunkline.metadata.v1.CommitRequest.puts:type_name -> trunkline.metadata.v1.Put
 	3,  // 5: trunkline.metadata.v1.Event.entry:type_name -> trunkline.metadata.v1.Entry
 	13, // 6: trunkline.metadata.v1.WatchResponse.events:type_name -> trunkline.metadata.v1.Event
-	0,  // 7: trunkline.metadata.v1.Metadata.Describe:input_type -> trunkline.metadata.v1.DescribeRequest
-	4,  // 8: trunkline.metadata.v1.Metadata.Get:input_type -> trunkline.metadata.v1.GetRequest
-	6,  // 9: trunkline.metadata.v1.Metadata.List:input_type -> trunkline.metadata.v1.ListRequest
-	10, // 10: trunkline.metadata.v1.Metadata.Commit:input_type -> trunkline.metadata.v1.CommitRequest
-	12, // 11: trunkline.metadata.v1.Metadata.Watch:input_type -> trunkline.metadata.v1.WatchRequest
-	15, // 12: trunkline.metadata.v1.Metadata.Session:input_type -> trunkline.metadata.v1.SessionRequest
-	17, // 13: trunkline.metadata.v1.Metadata.Renew:input_type -> trunkline.metadata.v1.RenewRequest
-	1,  // 14: trunkline.metadata.v1.Metadata.Describe:output_type -> trunkline.metadata.v1.DescribeResponse
-	5,  // 15: trunkline.metadata.v1.Metadata.Get:output_type -> trunkline.metadata.v1.GetResponse
-	7,  // 16: trunkline.metadata.v1.Metadata.List:output_type -> trunkline.metadata.v1.ListResponse
-	11, // 17: trunkline.metadata.v1.Metadata.Commit:output_type -> trunkline.metadata.v1.CommitResponse
-	14, // 18: trunkline.metadata.v1.Metadata.Watch:output_type -> trunkline.metadata.v1.WatchResponse
-	16, // 19: trunkline.metadata.v1.Metadata.Session:output_type -> trunkline.metadata.v1.SessionResponse
-	18, // 20: trunkline.metadata.v1.Metadata.Renew:output_type -> trunkline.metadata.v1.RenewResponse
-	14, // [14:21] is the sub-list for method output_type
-	7,  // [7:14] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	21, // 7: trunkline.metadata.v1.VotersResponse.voters:type_name -> trunkline.metadata.v1.Voter
+	0,  // 8: trunkline.metadata.v1.Metadata.Describe:input_type -> trunkline.metadata.v1.DescribeRequest
+	4,  // 9: trunkline.metadata.v1.Metadata.Get:input_type -> trunkline.metadata.v1.GetRequest
+	6,  // 10: trunkline.metadata.v1.Metadata.List:input_type -> trunkline.metadata.v1.ListRequest
+	10, // 11: trunkline.metadata.v1.Metadata.Commit:input_type -> trunkline.metadata.v1.CommitRequest
+	12, // 12: trunkline.metadata.v1.Metadata.Watch:input_type -> trunkline.metadata.v1.WatchRequest
+	15, // 13: trunkline.metadata.v1.Metadata.Session:input_type -> trunkline.metadata.v1.SessionRequest
+	17, // 14: trunkline.metadata.v1.Metadata.Renew:input_type -> trunkline.metadata.v1.RenewRequest
+	19, // 15: trunkline.metadata.v1.Voting.Voters:input_type -> trunkline.metadata.v1.VotersRequest
+	1,  // 16: trunkline.metadata.v1.Metadata.Describe:output_type -> trunkline.metadata.v1.DescribeResponse
+	5,  // 17: trunkline.metadata.v1.Metadata.Get:output_type -> trunkline.metadata.v1.GetResponse
+	7,  // 18: trunkline.metadata.v1.Metadata.List:output_type -> trunkline.metadata.v1.ListResponse
+	11, // 19: trunkline.metadata.v1.Metadata.Commit:output_type -> trunkline.metadata.v1.CommitResponse
+	14, // 20: trunkline.metadata.v1.Metadata.Watch:output_type -> trunkline.metadata.v1.WatchResponse
+	16, // 21: trunkline.metadata.v1.Metadata.Session:output_type -> trunkline.metadata.v1.SessionResponse
+	18, // 22: trunkline.metadata.v1.Metadata.Renew:output_type -> trunkline.metadata.v1.RenewResponse
+	20, // 23: trunkline.metadata.v1.Voting.Voters:output_type -> trunkline.metadata.v1.VotersResponse
+	16, // [16:24] is the sub-list for method output_type
+	8,  // [8:16] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_protocol_pluginpb_metadata_v1_metadata_proto_init() }
@@ -1181,9 +1379,9 @@ func file_protocol_pluginpb_metadata_v1_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc), len(file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   22,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_protocol_pluginpb_metadata_v1_metadata_proto_goTypes,
 		DependencyIndexes: file_protocol_pluginpb_metadata_v1_metadata_proto_depIdxs,

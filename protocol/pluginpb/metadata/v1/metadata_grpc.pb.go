@@ -377,3 +377,111 @@ var Metadata_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "protocol/pluginpb/metadata/v1/metadata.proto",
 }
+
+const (
+	Voting_Voters_FullMethodName = "/trunkline.metadata.v1.Voting/Voters"
+)
+
+// VotingClient is the client API for Voting service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Voting is optional. It is for a store whose backend runs inside the brokers, and is called only with cluster.voters.
+type VotingClient interface {
+	// Voters passes the broker's roster, and returns the voters without waiting for the backend.
+	Voters(ctx context.Context, in *VotersRequest, opts ...grpc.CallOption) (*VotersResponse, error)
+}
+
+type votingClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewVotingClient(cc grpc.ClientConnInterface) VotingClient {
+	return &votingClient{cc}
+}
+
+func (c *votingClient) Voters(ctx context.Context, in *VotersRequest, opts ...grpc.CallOption) (*VotersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VotersResponse)
+	err := c.cc.Invoke(ctx, Voting_Voters_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// VotingServer is the server API for Voting service.
+// All implementations must embed UnimplementedVotingServer
+// for forward compatibility.
+//
+// Voting is optional. It is for a store whose backend runs inside the brokers, and is called only with cluster.voters.
+type VotingServer interface {
+	// Voters passes the broker's roster, and returns the voters without waiting for the backend.
+	Voters(context.Context, *VotersRequest) (*VotersResponse, error)
+	mustEmbedUnimplementedVotingServer()
+}
+
+// UnimplementedVotingServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedVotingServer struct{}
+
+func (UnimplementedVotingServer) Voters(context.Context, *VotersRequest) (*VotersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Voters not implemented")
+}
+func (UnimplementedVotingServer) mustEmbedUnimplementedVotingServer() {}
+func (UnimplementedVotingServer) testEmbeddedByValue()                {}
+
+// UnsafeVotingServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to VotingServer will
+// result in compilation errors.
+type UnsafeVotingServer interface {
+	mustEmbedUnimplementedVotingServer()
+}
+
+func RegisterVotingServer(s grpc.ServiceRegistrar, srv VotingServer) {
+	// If the following call panics, it indicates UnimplementedVotingServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Voting_ServiceDesc, srv)
+}
+
+func _Voting_Voters_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VotersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VotingServer).Voters(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Voting_Voters_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VotingServer).Voters(ctx, req.(*VotersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Voting_ServiceDesc is the grpc.ServiceDesc for Voting service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Voting_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "trunkline.metadata.v1.Voting",
+	HandlerType: (*VotingServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Voters",
+			Handler:    _Voting_Voters_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "protocol/pluginpb/metadata/v1/metadata.proto",
+}
