@@ -70,7 +70,8 @@ type ClusterBroker struct {
 	Version     string `json:"version,omitempty"`
 	Rack        string `json:"rack,omitempty"`
 	Draining    bool   `json:"draining,omitempty"`
-	Full        bool   `json:"full,omitempty"` // its disk is nearly full, so it gets no replicas
+	Full        bool   `json:"full,omitempty"`  // its disk is nearly full, so it gets no replicas
+	Voter       string `json:"voter,omitempty"` // "running", "joining" or "down" if the broker stores the metadata
 }
 
 // KafkaAddresses returns the advertised address of each port for Kafka's clients.
@@ -93,6 +94,7 @@ const NoLeader = -1
 const (
 	StateRunning = "running"
 	StateDown    = "down"
+	StateJoining = "joining" // only of a voter
 )
 
 // Problem is something on one broker that needs an operator.

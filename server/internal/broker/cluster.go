@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -53,17 +54,18 @@ type Cluster interface {
 
 // ClusterState is a cluster as one of its brokers sees it.
 type ClusterState struct {
-	Controller   int32    // catalog.NoBroker: none is known
-	Level        int      // of the cluster
-	Store        string   // names the metadata store, such as "ZooKeeper"
-	Away         error    // why the metadata store cannot be changed, or nil
-	Unreachable  error    // why no other broker connects to this one, or nil
-	Forming      error    // why a new cluster creates no topics yet, or nil; it wraps ErrForming
-	LacksBrokers bool     // Forming is because too few have joined, and not only because they are still connecting
-	CatchingUp   error    // why this broker has not caught up since its start, or nil
-	Lost         bool     // Away is because the store is empty, older or of another cluster
-	Members      []Member // without the removed ones
-	Stalled      []string // describes the moves that need an operator; only at the controller
+	Controller   int32            // catalog.NoBroker: none is known
+	Level        int              // of the cluster
+	Store        string           // names the metadata store, such as "ZooKeeper"
+	Away         error            // why the metadata store cannot be changed, or nil
+	Unreachable  error            // why no other broker connects to this one, or nil
+	Forming      error            // why a new cluster creates no topics yet, or nil; it wraps ErrForming
+	LacksBrokers bool             // Forming is because too few have joined, and not only because they are still connecting
+	CatchingUp   error            // why this broker has not caught up since its start, or nil
+	Lost         bool             // Away is because the store is empty, older or of another cluster
+	Members      []Member         // without the removed ones
+	Stalled      []string         // describes the moves that need an operator; only at the controller
+	Voters       []metadata.Voter // empty unless the brokers themselves store the metadata; immutable
 }
 
 // ErrUnresolved is a cause of ClusterState.Unreachable.

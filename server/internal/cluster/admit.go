@@ -68,7 +68,11 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 	if err != nil {
 		return err
 	}
-	return n.opt.Local.SetAside()
+	if err := n.opt.Local.SetAside(); err != nil {
+		return err
+	}
+	n.awaitVoters(ctx, n.checkVote)
+	return nil
 }
 
 // admitTo checks that the directory fits cluster c, and founds the cluster if there is none.
@@ -99,6 +103,9 @@ func (n *Node) admitTo(ctx context.Context, s metadata.Store, c catalog.Cluster)
 func (n *Node) found(ctx context.Context, s metadata.Store, c catalog.Cluster) (catalog.Cluster, error) {
 	dir := n.opt.Data
 	if c.ID == "" {
+		if err := n.checkMayFound(ctx); err != nil {
+			return c, err
+		}
 		if err := n.copyMetadata(ctx, s, &c); err != nil {
 			return c, err
 		}

@@ -35,6 +35,9 @@ func (n *Node) checkCaughtUp(ctx context.Context) error {
 	if err := n.checkConnections(); err != nil {
 		return err
 	}
+	if err := n.checkVote(ctx); err != nil {
+		return err
+	}
 	if behind := n.replicas.OutOfSync(); len(behind) > 0 {
 		return fmt.Errorf("this broker is not in sync for %s", listSome(behind))
 	}

@@ -67,6 +67,7 @@ type Options struct {
 	Rack      string
 	Size      int // brokers that a new cluster expects; 0: not configured
 	Store     Store
+	Voting    metadata.Voting // nil unless the brokers themselves store the metadata
 	// Recover and LostBrokers are the flags of a recovery of the metadata.
 	Recover     bool
 	LostBrokers []int32
@@ -113,6 +114,8 @@ type Node struct {
 type members struct {
 	live       map[int32]catalog.LiveBroker // as the metadata store has reported them last
 	roster     []catalog.Broker             // all, with their states
+	voters     []metadata.Voter             // see broker.ClusterState
+	removed    []int32                      // may include this broker, unlike the states in roster
 	absent     map[int32]time.Time          // since when those that are not live have been so, or since the start
 	known      map[int32]string             // addresses of all brokers that were live since the start
 	listed     chan struct{}                // closed when the running brokers are known for the first time
@@ -196,6 +199,7 @@ func (n *Node) Register() {
 	n.tasks.Go(func() { n.maintain(n.ctx) })
 	n.tasks.Go(func() { n.form(n.ctx) })
 	n.tasks.Go(func() { n.catchUp(n.ctx) })
+	n.tasks.Go(func() { n.followVoters(n.ctx) })
 	n.tasks.Go(func() { n.watchName(n.ctx) })
 	n.tasks.Go(func() { n.balancer.Run(n.ctx) })
 }

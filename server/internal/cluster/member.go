@@ -245,8 +245,10 @@ func (n *Node) loadBrokers(ctx context.Context, s metadata.Store) (metadata.Revi
 	if err != nil {
 		return 0, err
 	}
+	n.setRemoved(roster)
 	if slices.ContainsFunc(roster, func(b catalog.Broker) bool { return b.ID == n.Self().Broker && b.Removed }) {
 		n.log.Warn("this broker was removed from the cluster, and stops; its data directory can be deleted")
+		n.awaitVoters(ctx, n.checkNoVote)
 		_ = backoff.Sleep(ctx, leaveTime) // the command may have come to this broker, and wait for its answer
 		n.opt.Fail(nil)
 		<-ctx.Done()

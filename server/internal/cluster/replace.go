@@ -33,8 +33,9 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	}
 	id := brokers[at].ID
 	replicas, only, err := countReplicas(ctx, s, id, brokers)
+	hasDuties := replicas > 0 || brokers[at].IsLost() || n.opt.Voting != nil // it may have a vote
 	switch {
-	case err != nil || replicas == 0 && !brokers[at].IsLost():
+	case err != nil || !hasDuties:
 		return -1, err
 	case len(only) > 0:
 		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current replica of %s; restore that "+

@@ -35,6 +35,9 @@ func (n *Node) permitRecovery() error {
 	return nil
 }
 
+// MayRecover reports whether this start may rebuild the metadata store.
+func (n *Node) MayRecover() bool { return n.recovery != nil }
+
 // compare reads the cluster of a store. It returns an error if the store lacks metadata that the directory depends on.
 // restored means that the directory is an older copy.
 func (n *Node) compare(ctx context.Context, s metadata.Store) (c catalog.Cluster, restored bool, err error) {

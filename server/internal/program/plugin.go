@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/quorum"
+	"github.com/trunkline-mq/trunkline/internal/quorum/etcdserver"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper"
@@ -35,6 +37,7 @@ type pluginConfig struct {
 	Memory    int64           `json:"memory,omitempty"`  // bytes that a store in memory may take
 	Zookeeper zookeeperConfig `json:"zookeeper,omitzero"`
 	Etcd      etcd.Options    `json:"etcd,omitzero"`
+	Quorum    quorum.Options  `json:"quorum,omitzero"`
 	S3        s3Config        `json:"s3,omitzero"`
 }
 
@@ -50,7 +53,8 @@ type zookeeperConfig struct {
 	Key      string `json:"key,omitempty"` // PEM in place of KeyFile
 }
 
-// metadataOptions say which metadata plugin is started, and how.
+// metadataOptions say which metadata plugin is started, and how. The server itself configures the plugin quorum, whose
+// options depend on the data directory.
 func metadataOptions(cfg config.Config) pluginpool.Metadata {
 	m := pluginpool.Metadata{Name: cfg.Metadata}
 	var plugin pluginConfig
@@ -73,8 +77,14 @@ func metadataOptions(cfg config.Config) pluginpool.Metadata {
 	return m
 }
 
+// kindVoter takes the place of a kind in the command with which the quorum plugin starts its member.
+const kindVoter = "voter"
+
 // runPlugin is the whole of a shipped plugin's process. It uses no shortcut that a third party's could not.
 func runPlugin(kind, name string, stderr io.Writer) int {
+	if kind == kindVoter && name == quorum.Name {
+		return etcdserver.Run(os.Stdin, stderr)
+	}
 	p := sdk.Plugin{Kind: kind, Name: name, Version: version}
 	var cfg pluginConfig
 	var err error
@@ -136,6 +146,11 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 	case "metadata/etcd":
 		cfg.Etcd.Logger = sdk.Logger()
 		p.Metadata, err = etcd.Open(cfg.Etcd)
+	case "metadata/quorum":
+		cfg.Quorum.Logger = sdk.Logger()
+		cfg.Quorum.SocketDir = sdk.SocketDir()
+		cfg.Quorum.Command = []string{"/proc/self/exe", "plugin", kindVoter, quorum.Name}
+		p.Metadata, err = quorum.Open(cfg.Quorum)
 	case "objects/dir":
 		p.Objects, err = dir.New(cfg.Data)
 	case "objects/s3":

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
@@ -20,7 +21,7 @@ func (f *pluginFlags) readTarget() error {
 	if f.config != "" && !strings.HasPrefix(strings.TrimSpace(f.config), "{") {
 		return errors.New("--config is written into the file, so it must be a JSON object")
 	}
-	if isShipped(f.kind, f.name) && f.kind+"/"+f.name != "metadata/etcd" { // a third party's etcd takes precedence
+	if isShipped(f.kind, f.name) && !pluginpool.YieldsName(f.kind, f.name) {
 		return fmt.Errorf("the server includes %s/%s, and would not start with another of that name; choose another name", f.kind, f.name)
 	}
 	plugins, err := config.ReadPlugins(f.target)

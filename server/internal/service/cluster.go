@@ -80,6 +80,7 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 			b.Rack = m.Rack
 			b.Draining = m.Draining
 			b.Full = m.Full
+			b.Voter = voterState(state, m.ID)
 		}
 		if m.Down != nil {
 			b.State = answer.StateDown
@@ -184,4 +185,20 @@ func appendListed[T any](list []T, one T) []T {
 		return list
 	}
 	return append(list, one)
+}
+
+// voterState returns answer.ClusterBroker.Voter.
+func voterState(state broker.ClusterState, id int32) string {
+	for _, v := range state.Voters {
+		switch {
+		case v.Broker != id:
+		case v.Joining:
+			return answer.StateJoining
+		case v.Running:
+			return answer.StateRunning
+		default:
+			return answer.StateDown
+		}
+	}
+	return ""
 }

@@ -60,11 +60,13 @@ type Spec struct {
 type Instance struct {
 	Storage     storage.Plugin
 	Metadata    metadata.Store
+	Voting      metadata.Voting // its calls fail unless the metadata plugin implements them
 	Partitioner Partitioner
 	Objects     objects.Store
 	Bridge      func(ctx context.Context) (bridge.Status, error)
 
 	Executable *host.Executable // of a third party's plugin
+	SocketDir  string
 	PID        func() int
 	Kill       func(reason error) // does not wait; the supervisor starts a successor
 }

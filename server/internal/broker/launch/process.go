@@ -123,12 +123,13 @@ func (c *child) closeSocket() {
 }
 
 func (c *child) up(ctx context.Context, process *host.Instance) error {
-	inst := &Instance{Executable: process.Executable(), PID: process.PID, Kill: process.Kill}
+	inst := &Instance{Executable: process.Executable(), SocketDir: process.SocketDir(), PID: process.PID, Kill: process.Kill}
 	switch conn := process.Conn(); c.spec.Kind {
 	case KindStorage:
 		inst.Storage = storagerpc.NewProcessClient(conn, c.socket, process.PID)
 	case KindMetadata:
 		inst.Metadata = metadatarpc.NewClient(conn)
+		inst.Voting = metadatarpc.NewVotingClient(conn)
 	case KindPartitioner:
 		inst.Partitioner = partitionerrpc.NewClient(conn)
 	case KindObjects:

@@ -19,11 +19,15 @@ type Metadata struct {
 	Name   string          // name of the plugin; empty: embedded
 	Config json.RawMessage // configuration of the plugin; empty: it gets only the data directory
 	Advice string          // what to do if its backend does not answer; may be empty
+	// Started is called for each process of the plugin, before the process is used. It may be nil.
+	Started func(*launch.Instance)
 }
 
 const (
 	// remindEvery is how often a start logs that it still waits for the metadata backend.
 	remindEvery = 30 * time.Second
+	// changeEvery takes its place when the reason has changed.
+	changeEvery = 3 * time.Second
 	// admitTimeout limits one attempt to join a cluster, which may write all metadata. Each call has a shorter limit.
 	admitTimeout = 10 * time.Minute
 	backendPoll  = 250 * time.Millisecond
@@ -32,8 +36,11 @@ const (
 // defaultMetadata is the metadata plugin if the configuration names no other.
 const defaultMetadata = "embedded"
 
-// etcdMetadata is a shipped plugin whose name released versions left to third parties. Theirs takes precedence.
-const etcdMetadata = "etcd"
+// YieldsName reports whether released versions left the name of a shipped plugin to third parties. A third party's
+// plugin with that name takes precedence.
+func YieldsName(kind, name string) bool {
+	return kind == KindMetadata && (name == "etcd" || name == "quorum")
+}
 
 func (p *Pool) metadataName() string { return cmp.Or(p.opt.Metadata.Name, defaultMetadata) }
 
@@ -45,6 +52,9 @@ func (p *Pool) newMetadataSupervisor() launch.Supervisor {
 	return p.newSupervisor(KindMetadata, p.metadataName(), launch.Spec{
 		Config: p.opt.Metadata.Config,
 		OnUp: func(ctx context.Context, inst *launch.Instance) error {
+			if started := p.opt.Metadata.Started; started != nil {
+				started(inst)
+			}
 			store := inst.Metadata
 			var d metadata.Description
 			begin := func(ctx context.Context) (err error) {
@@ -80,6 +90,7 @@ func (p *Pool) newMetadataSupervisor() launch.Supervisor {
 func (p *Pool) RetryStart(ctx context.Context, step func(context.Context) error) error {
 	var why error // of the last attempt
 	var logged time.Time
+	var loggedText string
 	for {
 		err := step(ctx)
 		_, conflict := errors.AsType[*metadata.ConflictError](err) // with a late commit of an earlier attempt
@@ -91,8 +102,9 @@ func (p *Pool) RetryStart(ctx context.Context, step func(context.Context) error)
 			}
 		case err == nil || !Temporary(err) && !conflict:
 			return err
-		case time.Since(logged) > remindEvery:
+		case time.Since(logged) > remindEvery, time.Since(logged) > changeEvery && err.Error() != loggedText:
 			logged = time.Now()
+			loggedText = err.Error()
 			p.log.Warn("waiting for the metadata backend", "err", err, "do", cmp.Or(p.opt.Metadata.Advice, "start the backend of the metadata plugin "+p.metadataName()))
 		}
 		if why = err; p.opt.Waiting != nil {

@@ -35,7 +35,7 @@ func Shipped(kind string) []string {
 	case KindPartitioner:
 		return shippedPartitioners()
 	case KindMetadata:
-		return []string{defaultMetadata, "zookeeper", etcdMetadata}
+		return []string{defaultMetadata, "zookeeper", "etcd", "quorum"}
 	case KindObjects:
 		return []string{"dir", "s3"}
 	}
@@ -136,7 +136,7 @@ func (p *Pool) Digest(config []byte) string {
 func (p *Pool) names(kind string) []string {
 	names := append(Shipped(kind), p.thirdParty.names(kind)...)
 	slices.Sort(names)
-	return slices.Compact(names) // see etcdMetadata
+	return slices.Compact(names) // see YieldsName
 }
 
 // known returns an error for the name of a plugin that does not exist.

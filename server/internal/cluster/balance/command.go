@@ -248,6 +248,9 @@ func (s *snapshot) remove(id int32) error {
 	} else if m.Registered && !m.Draining {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d runs and is not drained", id), "drain it first; if it has just died, try again when its session has ended")
 	}
+	if err := s.checkVotesForRemoval(id); err != nil {
+		return err
+	}
 	s.members = slices.DeleteFunc(s.members, func(other broker.Member) bool { return other.ID == id })
 	if s.isEmpty() {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d is the last one that is not drained", id), "nothing was changed; undrain or add a broker first")

@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// RestartCheck says whether all partitions keep accepting publishes if a broker stops now.
+// RestartCheck says whether all partitions keep accepting publishes, and the voters their majority, if a broker stops now.
 func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTime/2) // an HTTP probe has five seconds
 	defer cancel()
@@ -62,5 +62,6 @@ func (s *snapshot) restartCheck(r request.RestartCheck, lagging map[catalog.Part
 	if check.Safe = check.Count == 0; check.Count > 1 {
 		check.Reason += fmt.Sprintf(" (and %d more)", check.Count-1)
 	}
+	s.checkVotesForRestart(r, &check)
 	return check
 }

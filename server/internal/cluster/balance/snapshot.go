@@ -27,7 +27,8 @@ type snapshot struct {
 	deadAfter time.Duration
 	roster    []catalog.Broker // as stored
 	members   []broker.Member  // with the planned states
-	hold      string           // see catalog.SetHold
+	voters    []metadata.Voter
+	hold      string // see catalog.SetHold
 	parts     []part
 	repeated  bool                   // an earlier attempt of the command may have stored a part of its changes
 	usage     map[int32]broker.Usage // nil: the sizes are not known
@@ -66,6 +67,7 @@ func (b *Balancer) snapshot(ctx context.Context) (*snapshot, error) {
 	state, self := b.cluster.ClusterState(), b.cluster.Self()
 	s := &snapshot{self: replica.Incarnation{Broker: self.Broker, Number: self.Incarnation}, level: state.Level, settings: *b.settings.Load()}
 	s.deadAfter = s.settings.deadAfter()
+	s.voters = state.Voters
 	if state.Away != nil {
 		return nil, errcode.Wrap(errcode.MetadataUnavailable, state.Away, "the metadata store is unavailable: "+errcode.Clean(state.Away.Error()), "nothing was changed; try again when it is back")
 	}

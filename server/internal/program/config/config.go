@@ -47,7 +47,7 @@ type Config struct {
 	Kafka     Kafka
 	WebSocket WebSocket
 	BrokerID  int32     // -1: the directory or the cluster decides
-	Metadata  string    // MetadataEmbedded, MetadataZookeeper, MetadataEtcd, or the name of a third party's plugin
+	Metadata  string    // MetadataEmbedded, MetadataZookeeper, MetadataEtcd, MetadataQuorum, or the name of a third party's plugin
 	Zookeeper Zookeeper // has servers only if it is the metadata store
 	Etcd      Etcd      // the same
 	Cluster   Cluster
@@ -70,6 +70,7 @@ const (
 	MetadataEmbedded  = "embedded"
 	MetadataZookeeper = "zookeeper"
 	MetadataEtcd      = "etcd"
+	MetadataQuorum    = "quorum"
 )
 
 // Zookeeper holds the address of ZooKeeper and the path used there.
@@ -86,11 +87,13 @@ type Zookeeper struct {
 
 // Cluster configures how brokers reach each other, and how replicas move.
 type Cluster struct {
-	Size              int    // 0: not set
-	Secret, OldSecret string // in place of their files
-	SecretFile        string // empty, and no Secret: the secret is in the metadata
-	OldSecretFile     string // SecretInMetadata or a file; empty: the secret does not change
-	CAFile            string // absolute; empty: TLS.CAFile
+	Voters            []string // HOST:PORT each
+	MetadataQuota     int64    // bytes
+	Size              int      // 0: not set
+	Secret, OldSecret string   // in place of their files
+	SecretFile        string   // empty, and no Secret: the secret is in the metadata
+	OldSecretFile     string   // SecretInMetadata or a file; empty: the secret does not change
+	CAFile            string   // absolute; empty: TLS.CAFile
 	Rack              string
 	NoAdvertise       bool // INFO has no connect_urls
 	Balance           bool
@@ -330,8 +333,9 @@ func (l *loader) apply(c *Config) {
 	}
 	c.Plugins.Dir = l.home.path("plugins.dir", c.Plugins.Dir, l.fault)
 	l.applyPlugins(c)
-	if l.sound("metadata", "zookeeper.servers", "etcd.servers") {
+	if l.sound("metadata", "zookeeper.servers", "etcd.servers", votersKey) {
 		l.applyMetadata(c)
+		l.applyVoters(c)
 	}
 	l.applyEtcd(&c.Etcd)
 	l.applyTier(&c.Tier)

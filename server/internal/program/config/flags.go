@@ -50,7 +50,7 @@ func natsDefaults() map[string]string {
 // placeholders returns the word for each flag's value in the help.
 func placeholders() map[string]string {
 	return map[string]string{"data": "DIR", "listen": "HOST:PORT", "http": "HOST:PORT", "advertise": "HOST:PORT", "broker-id": "N",
-		"kafka": "HOST:PORT", "websocket": "HOST:PORT", "rack": "NAME", "metadata": "NAME", "zookeeper": "HOST:PORT,...", "etcd": "HOST:PORT,..."}
+		"kafka": "HOST:PORT", "websocket": "HOST:PORT", "rack": "NAME", "metadata": "NAME", "zookeeper": "HOST:PORT,...", "etcd": "HOST:PORT,...", "voters": "HOST:PORT,..."}
 }
 
 // flagValue is a flag's text as it was given; a word is shown in place of a type.

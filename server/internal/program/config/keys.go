@@ -48,10 +48,10 @@ func keys() []key {
 		{"broker_id", auto, "broker-id", "ID of this broker. With auto, an existing data directory keeps its ID, and a new directory gets 1 or the next free ID in its cluster.",
 			brokerID()},
 		{"rack", "", "rack", "Rack or zone of this broker. The replicas of a partition are spread over racks. If empty, the broker counts as a separate rack.", rack()},
-		{"metadata", MetadataEmbedded, "metadata", "Metadata store, which holds the topics and their settings. embedded is a file in the data directory. The default changes to zookeeper if you set zookeeper.servers, and to etcd if you set etcd.servers.",
-			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
-	}, kafkaKeys(), webSocketKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), []key{
-		{"cluster.size", 0, "", "Number of brokers that a new cluster expects. No topic is created until that many have joined once; after that, the option has no effect. Use the same value on all brokers. With 0, a cluster that this broker founds does not wait.",
+		{"metadata", MetadataEmbedded, "metadata", "Metadata store, which holds the topics and their settings. embedded is a file in the data directory. The default changes to quorum if you set cluster.voters, to zookeeper if you set zookeeper.servers, and to etcd if you set etcd.servers.",
+			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", "+MetadataQuorum+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
+	}, kafkaKeys(), webSocketKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), voterKeys(), []key{
+		{"cluster.size", 0, "", "Number of brokers that a new cluster expects. No topic is created until that many have joined once; after that, the option has no effect. Use the same value on all brokers. With 0, a cluster that this broker founds waits only for cluster.voters.",
 			count(func(c *Config) *int { return &c.Cluster.Size }, 0, 1000)},
 		{sessionKey, sessionDefault.String(), "", "Session timeout, after which an unresponsive broker is considered dead and its partitions fail over. The metadata store may enforce its own limits. A third-party metadata plugin needs the same timeout in its own configuration.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.Session }, time.Second, time.Minute)},

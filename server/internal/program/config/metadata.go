@@ -79,35 +79,49 @@ func compactAfter() kind {
 	})
 }
 
+// sharedStore is an included metadata plugin for clusters, with the option that lists its servers.
+type sharedStore struct {
+	name, key, flag string
+	servers         []string
+}
+
 // applyMetadata selects the store whose servers are named, unless metadata says something else.
 func (l *loader) applyMetadata(c *Config) {
-	named := ""
-	switch zookeeper, etcd := len(c.Zookeeper.Servers) > 0, len(c.Etcd.Servers) > 0; {
-	case zookeeper && etcd:
-		l.fault("zookeeper.servers%s and etcd.servers%s both name servers, and a cluster has one metadata store; leave one of them out",
-			l.from("zookeeper.servers"), l.from("etcd.servers"))
-		return
-	case zookeeper:
-		named = MetadataZookeeper
-	case etcd:
-		named = MetadataEtcd
+	var named, chosen sharedStore
+	for _, s := range []sharedStore{
+		{MetadataZookeeper, "zookeeper.servers", "zookeeper", c.Zookeeper.Servers},
+		{MetadataEtcd, "etcd.servers", "etcd", c.Etcd.Servers},
+		{MetadataQuorum, votersKey, "voters", c.Cluster.Voters},
+	} {
+		if s.name == c.Metadata {
+			chosen = s
+		}
+		if len(s.servers) == 0 {
+			continue
+		}
+		if named.name != "" {
+			l.fault("%s%s and %s%s both name servers, and a cluster has one metadata store; leave one of them out", named.key, l.from(named.key), s.key, l.from(s.key))
+			return
+		}
+		named = s
 	}
-	if named != "" && l.origin["metadata"] == "" {
-		c.Metadata = named
+	isNamed := named.name != ""
+	if isNamed && l.origin["metadata"] == "" {
+		c.Metadata = named.name
 	}
 	_, isPlugin := c.Plugins.Named["metadata"][c.Metadata]
+	isPlugin = isPlugin && c.Metadata != MetadataZookeeper // this name has always been reserved
 	switch {
-	case named != "" && c.Metadata != named:
-		l.fault("metadata%s is %s, and %s.servers%s names some, which would do nothing; leave one of them out",
-			l.from("metadata"), c.Metadata, named, l.from(named+".servers"))
-	case named == MetadataEtcd && isPlugin:
-		l.fault("plugins.metadata.etcd takes the place of the included plugin, so etcd.servers%s would do nothing; leave one of them out", l.from("etcd.servers"))
-	case named != "", c.Metadata == MetadataEmbedded:
-	case c.Metadata == MetadataZookeeper, c.Metadata == MetadataEtcd && !isPlugin:
-		l.fault("metadata%s is %s, and %[2]s.servers names none; write --%[2]s HOST:PORT", l.from("metadata"), c.Metadata)
-	case !isPlugin:
-		l.fault("metadata%s: %q is not one of %s, %s, %s, and no plugins.metadata.%s is configured", l.from("metadata"), c.Metadata,
-			MetadataEmbedded, MetadataZookeeper, MetadataEtcd, clipped(c.Metadata))
+	case isNamed && c.Metadata != named.name:
+		l.fault("metadata%s is %s, and %s%s names some, which would do nothing; leave one of them out", l.from("metadata"), c.Metadata, named.key, l.from(named.key))
+	case isNamed && isPlugin:
+		l.fault("plugins.metadata.%s takes the place of the included plugin, so %s%s would do nothing; leave one of them out", named.name, named.key, l.from(named.key))
+	case isNamed, isPlugin, c.Metadata == MetadataEmbedded:
+	case chosen.name != "":
+		l.fault("metadata%s is %s, and %s names none; write --%s HOST:PORT", l.from("metadata"), c.Metadata, chosen.key, chosen.flag)
+	default:
+		l.fault("metadata%s: %q is not one of %s, %s, %s, %s, and no plugins.metadata.%s is configured", l.from("metadata"), c.Metadata,
+			MetadataEmbedded, MetadataZookeeper, MetadataEtcd, MetadataQuorum, clipped(c.Metadata))
 	}
 }
 
@@ -150,6 +164,6 @@ func (l *loader) applySession(c *Config) {
 
 func (l *loader) warnOfSize(c *Config) {
 	if c.Cluster.Size > 1 && c.Metadata == MetadataEmbedded {
-		l.warnings = append(l.warnings, "cluster.size"+l.from("cluster.size")+" has no effect, because this is a standalone server; set zookeeper.servers or etcd.servers")
+		l.warnings = append(l.warnings, "cluster.size"+l.from("cluster.size")+" has no effect, because this is a standalone server; set cluster.voters, zookeeper.servers or etcd.servers")
 	}
 }

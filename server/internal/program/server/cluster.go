@@ -25,11 +25,11 @@ import (
 func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.Node, error) {
 	if cfg.Metadata == config.MetadataEmbedded {
 		if data.ID != "" {
-			return nil, fmt.Errorf("data directory %s belongs to broker %d of cluster %s: name the cluster's ZooKeeper with --zookeeper or its etcd with --etcd, or choose another directory with --data",
+			return nil, fmt.Errorf("data directory %s belongs to broker %d of cluster %s: name the cluster's voters with --voters, its ZooKeeper with --zookeeper or its etcd with --etcd, or choose another directory with --data",
 				data.Path, data.BrokerID, data.ClusterID)
 		}
 		if cfg.Recovery.Wanted {
-			return nil, errors.New("--recover-metadata is for the brokers of a cluster: name its ZooKeeper with --zookeeper, or its etcd with --etcd")
+			return nil, errors.New("--recover-metadata is for the brokers of a cluster: name its voters with --voters, its ZooKeeper with --zookeeper, or its etcd with --etcd")
 		}
 		return nil, checkOwnMetadata(data)
 	}
@@ -60,6 +60,8 @@ func storeNames(cfg config.Config) cluster.Store {
 		return at("ZooKeeper", cfg.Zookeeper.Servers, "chroot", cfg.Zookeeper.Chroot)
 	case len(cfg.Etcd.Servers) > 0:
 		return at("etcd", cfg.Etcd.Servers, "prefix", cfg.Etcd.Prefix)
+	case len(cfg.Cluster.Voters) > 0:
+		return cluster.Store{Name: "the metadata quorum", Long: "the metadata quorum at " + strings.Join(cfg.Cluster.Voters, ","), Place: "quorum"}
 	}
 	name := "the store of the metadata plugin " + cfg.Metadata
 	return cluster.Store{Name: name, Long: name, Place: "namespace"}

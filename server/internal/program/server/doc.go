@@ -8,8 +8,8 @@
 // server.Server takes all that leads outside from its caller: listeners, a dialer, a vfs.FS for the data directory, and
 // a launch.Launcher for the plugins. The program passes the real ones, and turns signals into calls. Tests pass
 // simulated ones, and run whole clusters under a fake clock. So the core opens no connection and no file of its data
-// directory in another way. The exception is the embedded metadata file, which a server reads once when it joins a
-// cluster.
+// directory in another way. The exceptions are the embedded metadata file, which a server reads once when it joins a
+// cluster, and the socket of the quorum plugin, which only runs as a real process.
 //
 // # Goroutines
 //
@@ -42,6 +42,7 @@
 //	 │    ├── peer.Link.run: two per other broker, each with a writer
 //	 │    └── peer.Peer.serve: one per connection from another broker, with a writer
 //	 │         └── remote.client: writes groups, one goroutine per busy partition; answers reads
+//	 ├── server.quorumPlugin: passes the connections of other voters to the plugin; earlyPort accepts them during the start
 //	 ├── web.Server.Serve: runs from the beginning, so that /readyz can say what the start waits for
 //	 └── broker
 //	      ├── host.Supervisor.Run: one per plugin, with host.starter on a locked OS thread

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"runtime/metrics"
 	"slices"
 	"time"
@@ -92,7 +91,7 @@ type exposure struct {
 func exposureOf(cfg config.Config) exposure {
 	const effect = " can be changed by everybody who reaches it, including users, permissions and leaders"
 	at := func(servers []string, what, fix string) exposure {
-		return exposure{metadata.Warning{What: what + effect, Fix: fix + "; see docs/reference/security.md"}, !slices.ContainsFunc(servers, isRemote)}
+		return exposure{metadata.Warning{What: what + effect, Fix: fix + "; see docs/reference/security.md"}, !slices.ContainsFunc(servers, config.IsRemote)}
 	}
 	switch z, e := cfg.Zookeeper, cfg.Etcd; {
 	case len(z.Servers) > 0 && z.Digest == "":
@@ -101,11 +100,6 @@ func exposureOf(cfg config.Config) exposure {
 		return at(e.Servers, "the metadata in etcd", "turn etcd's authentication on, and set etcd.user or etcd.cert_file")
 	}
 	return exposure{}
-}
-
-func isRemote(address string) bool {
-	host, _, _ := net.SplitHostPort(address) // it was checked with the configuration
-	return host != "localhost" && !net.ParseIP(host).IsLoopback()
 }
 
 // isNote reports whether there is an exposure that needs no action yet. Without users, the broker is as open as its store.

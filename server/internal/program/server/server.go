@@ -85,6 +85,7 @@ type Server struct {
 	launcher launch.Launcher
 	writes   *monitor.Writes
 	node     *cluster.Node // nil: there is no cluster
+	quorum   *quorumPlugin // nil without cluster.voters
 	broker   *broker.Broker
 	bridges  *bridges
 	local    net.Listener // the Unix socket

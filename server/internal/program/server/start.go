@@ -85,9 +85,15 @@ func (s *Server) startBroker(ctx context.Context) error {
 	addresses := clusterAddresses(s.cfg, ports.Clients, ports.HTTP)
 	addresses.Kafka = s.kafkaAddresses()
 	addresses.WebSocket = s.webSocketAddress()
-	node, err := newNode(s.cfg, s.data, cluster.Options{
+	o := cluster.Options{
 		Addresses: addresses, Listener: ports.Clients.Addr(), Dialer: s.opt.Dialer, TLS: s.certs.tls, Software: s.opt.Version, Fail: s.end, Logger: s.log,
-	})
+	}
+	if len(s.cfg.Cluster.Voters) > 0 {
+		s.quorum = newQuorumPlugin(ports.Clients)
+		s.stopLater(s.quorum.close)
+		o.Voting = s.quorum
+	}
+	node, err := newNode(s.cfg, s.data, o)
 	if err != nil {
 		return err
 	}
@@ -96,7 +102,14 @@ func (s *Server) startBroker(ctx context.Context) error {
 		return err
 	}
 	s.closeLater(s.launcher.Close)
-	s.broker, err = broker.New(s.brokerOptions(node))
+	options := s.brokerOptions(node)
+	if s.quorum != nil {
+		options.Plugins.Metadata, err = s.quorum.options(s.cfg, s.data, addresses.Peers, node.MayRecover())
+		if err != nil {
+			return err
+		}
+	}
+	s.broker, err = broker.New(options)
 	if err != nil {
 		return err
 	}
@@ -129,6 +142,9 @@ func (s *Server) startLayers(identity text.Identity) error {
 		services.Forwarder = text.Forwarder{Peers: s.node}
 		services.Balancer = s.node.Balancer(s.broker)
 	}
+	if s.quorum != nil {
+		front.Peers = votingPeers{s.node, s.quorum}
+	}
 	s.layers = newLayers(s.cfg, s.data, services, front)
 	s.stopLater(s.layers.close)
 	audience := map[string]web.Audience{"true": web.Everybody, "localhost": web.LoopbackHost}[s.cfg.Auth.OpenHTTP]
@@ -158,6 +174,9 @@ func (s *Server) serveClients() {
 	others := []net.Listener{s.local}
 	if ports.WebSocket != nil {
 		others = append(others, s.serveWebSocket())
+	}
+	if s.quorum != nil {
+		ports.Clients = s.quorum.port
 	}
 	s.accepting.Go(func() { s.end(s.clients.Serve(ports.Clients, others...)) })
 	if s.node != nil {

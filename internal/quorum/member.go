@@ -1,0 +1,139 @@
+package quorum
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os/exec"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// MemberConfig is what the process of a member reads from its standard input, as JSON.
+type MemberConfig struct {
+	Name          string
+	Dir           string
+	URL           string // at which other members reach it
+	Members       string // NAME=URL of each member, joined by commas; used only if Dir has no log
+	Founds        bool
+	Quota         int64
+	OperationsMax int
+}
+
+const (
+	// PeerSocket and ClientSocket are where a member listens, relative to its working directory.
+	PeerSocket   = "peer:0"
+	ClientSocket = "client:0"
+	// Started is the line that a member writes to its standard error when it serves PeerSocket.
+	Started = "started"
+
+	// handOverTime is how long a member may take to stop.
+	handOverTime = 2 * time.Second
+)
+
+var (
+	errDiskFull   = errors.New("its disk is full")
+	errNotStarted = errors.New("its process cannot be started")
+)
+
+// member is one process of etcd. It is safe for concurrent use.
+type member struct {
+	*prober
+	began   time.Time
+	cmd     *exec.Cmd
+	started atomic.Bool
+	exited  chan struct{}
+	life    context.Context         // its cause is why the process has ended
+	kill    context.CancelCauseFunc // does not wait
+	tasks   sync.WaitGroup
+}
+
+// startMember raises changed when the member's health has changed, and when it has exited.
+func startMember(o Options, changed signal, config MemberConfig) (*member, error) {
+	m := &member{began: time.Now(), exited: make(chan struct{}), prober: newProber(o)}
+	m.life, m.kill = context.WithCancelCause(context.Background())
+	input, _ := json.Marshal(config) // cannot fail: texts and numbers
+	m.cmd = exec.CommandContext(m.life, o.Command[0], o.Command[1:]...)
+	m.cmd.Dir = o.SocketDir
+	m.cmd.Stdin = bytes.NewReader(input)
+	m.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	launched := make(chan error)
+	m.tasks.Go(func() {
+		defer changed.raise()
+		defer close(m.exited)
+		m.kill(m.runProcess(o.Logger, launched))
+	})
+	if err := <-launched; err != nil {
+		m.tasks.Wait()
+		return nil, fmt.Errorf("%w: %w", errNotStarted, err)
+	}
+	m.tasks.Go(func() { m.kill(m.probeUntilFenced(m.life, changed)) })
+	return m, nil
+}
+
+// runProcess returns why the process has exited.
+func (m *member) runProcess(log *slog.Logger, launched chan<- error) error {
+	runtime.LockOSThread() // Pdeathsig refers to the thread that has started the process
+	defer runtime.UnlockOSThread()
+	output, err := m.cmd.StderrPipe()
+	if err == nil {
+		err = m.cmd.Start()
+	}
+	launched <- err
+	if err != nil {
+		return err
+	}
+	reason := m.readOutput(output, log)
+	return cmp.Or(reason, m.cmd.Wait(), errors.New("it was stopped"))
+}
+
+// readOutput logs etcd's errors, and returns the error with which the process has ended, if any.
+func (m *member) readOutput(output io.Reader, log *slog.Logger) (reason error) {
+	for lines := bufio.NewScanner(output); lines.Scan(); {
+		line := lines.Text()
+		log.Debug("output of this broker's voter", "line", line)
+		switch {
+		case line == Started:
+			m.started.Store(true)
+		case reason != nil, !strings.HasPrefix(line, "fatal") && !strings.HasPrefix(line, "panic"):
+		case strings.Contains(line, syscall.ENOSPC.Error()), strings.Contains(line, syscall.EDQUOT.Error()):
+			reason = errDiskFull
+		default:
+			reason = fmt.Errorf("%.300s", line)
+		}
+	}
+	_, _ = io.Copy(io.Discard, output) // after a line that was too long
+	return reason
+}
+
+func (m *member) hasExited() bool {
+	select {
+	case <-m.exited:
+		return true
+	default:
+		return false
+	}
+}
+
+func (m *member) cause() error { return context.Cause(m.life) }
+
+// stop lets a leader hand over, and returns when the process has exited.
+func (m *member) stop() {
+	_ = m.cmd.Process.Signal(syscall.SIGTERM) // it may have exited
+	select {
+	case <-m.exited:
+	case <-time.After(handOverTime):
+		m.kill(nil)
+	}
+	m.tasks.Wait()
+}

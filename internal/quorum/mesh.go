@@ -1,0 +1,273 @@
+package quorum
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/yamux"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+)
+
+const (
+	// statusEvery is how often an unchanged status is repeated. A link without one for linkTimeout is closed.
+	statusEvery = time.Second
+	linkTimeout = 4 * time.Second
+	redialPause = 250 * time.Millisecond
+)
+
+// mesh connects this plugin with the plugins of all listed voters, and accepts those of other brokers. Either side of
+// a link can open streams, so two brokers are connected as long as one of them lists the other.
+type mesh struct {
+	keys    keys
+	voters  []string
+	changed signal // raised when the view has changed, except through publish
+
+	mu       sync.Mutex
+	self     status
+	links    []*link           // the oldest first
+	own      map[string]bool   // addresses that lead to this plugin
+	failures map[string]string // why each address has last failed
+}
+
+// link is one authenticated connection. Its first stream carries each side's status as JSON.
+type link struct {
+	session *yamux.Session
+	address string // empty if the other side has dialled
+	due     signal // raised when the own status has changed
+	peer    status // guarded by mesh.mu
+}
+
+// signal wakes one goroutine. It needs a buffer of one element.
+type signal chan struct{}
+
+func (s signal) raise() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// wait returns true when the signal is raised or the limit has passed, and false when ctx has ended.
+func (s signal) wait(ctx context.Context, limit time.Duration) bool {
+	select {
+	case <-s:
+	case <-time.After(limit):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// streamHandler serves and closes a stream that the plugin with a process id has opened.
+type streamHandler func(process string, stream net.Conn)
+
+func newMesh(k keys, voters []string, self status) *mesh {
+	return &mesh{
+		keys: k, voters: voters, changed: make(signal, 1), self: self,
+		own: map[string]bool{self.Address: true}, failures: make(map[string]string),
+	}
+}
+
+// run keeps the links until ctx ends, and then closes the listener.
+func (m *mesh) run(ctx context.Context, listener net.Listener, handle streamHandler) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	for _, address := range m.voters {
+		tasks.Go(func() { m.keepLink(ctx, address, handle) })
+	}
+	context.AfterFunc(ctx, func() { _ = listener.Close() })
+	acceptAll(listener, func(nc net.Conn) {
+		if secured, err := m.keys.accept(ctx, nc); err == nil { // the dialer reports a failure
+			_ = m.serve(ctx, secured, "", handle)
+		}
+	})
+}
+
+// acceptAll serves and closes each connection. It returns when the listener is closed and all connections have ended.
+func acceptAll(listener net.Listener, serve func(net.Conn)) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	for {
+		nc, err := listener.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil { // for example, too many files are open
+			time.Sleep(redialPause)
+			continue
+		}
+		tasks.Go(func() {
+			serve(nc)
+			_ = nc.Close()
+		})
+	}
+}
+
+func (m *mesh) keepLink(ctx context.Context, address string, handle streamHandler) {
+	for ctx.Err() == nil && !m.isOwn(address) {
+		nc, err := m.keys.dial(ctx, address, m.status().Broker)
+		if err == nil {
+			err = m.serve(ctx, nc, address, handle)
+		}
+		m.update(func() { m.failures[address] = describeFailure(err) })
+		_ = backoff.Sleep(ctx, redialPause) // the loop checks ctx
+	}
+}
+
+func (m *mesh) isOwn(address string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.own[address]
+}
+
+func (m *mesh) update(changeLocked func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	changeLocked()
+	m.changed.raise()
+}
+
+// serve uses a connection as a link until it fails.
+func (m *mesh) serve(ctx context.Context, nc net.Conn, address string, handle streamHandler) error {
+	config := yamux.DefaultConfig()
+	config.EnableKeepAlive = false
+	config.LogOutput = io.Discard
+	begin, firstStream := yamux.Client, (*yamux.Session).Open
+	if address == "" {
+		begin, firstStream = yamux.Server, (*yamux.Session).Accept
+	}
+	session, _ := begin(nc, config) // fails only for an invalid configuration
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	tasks.Go(func() {
+		<-ctx.Done()
+		_ = session.Close()
+	})
+	silence := time.AfterFunc(linkTimeout, cancel)
+	defer silence.Stop()
+	control, err := firstStream(session)
+	if err != nil {
+		return err
+	}
+	l := &link{session: session, address: address, due: make(signal, 1)}
+	tasks.Go(func() { m.sendStatus(ctx, l, control) })
+	defer m.update(func() { m.links = slices.DeleteFunc(m.links, func(other *link) bool { return other == l }) })
+	statuses := json.NewDecoder(control)
+	for first := true; ; first = false {
+		var peer status
+		if err := statuses.Decode(&peer); err != nil {
+			return err
+		}
+		silence.Reset(linkTimeout)
+		m.update(func() { m.receiveLocked(l, peer) })
+		if address != "" && m.isOwn(address) {
+			return nil
+		}
+		if first {
+			tasks.Go(func() { l.serveStreams(peer.Process, handle) })
+		}
+	}
+}
+
+func (m *mesh) receiveLocked(l *link, peer status) {
+	l.peer = peer
+	switch {
+	case peer.Process == m.self.Process:
+		m.own[l.address] = true
+	case !slices.Contains(m.links, l):
+		m.links = append(m.links, l)
+		l.due.raise() // the link has missed the calls of publish so far
+	}
+}
+
+func (m *mesh) sendStatus(ctx context.Context, l *link, control net.Conn) {
+	statuses := json.NewEncoder(control)
+	for statuses.Encode(m.status()) == nil && l.due.wait(ctx, statusEvery) {
+	}
+}
+
+func (l *link) serveStreams(process string, handle streamHandler) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	for {
+		nc, err := l.session.Accept()
+		if err != nil {
+			return
+		}
+		tasks.Go(func() { handle(process, stream{nc}) })
+	}
+}
+
+// stream is a stream of yamux whose Close also ends pending reads.
+type stream struct{ net.Conn }
+
+func (s stream) Close() error { return errors.Join(s.SetDeadline(time.Now()), s.Conn.Close()) }
+
+func (m *mesh) status() status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.self
+}
+
+// publish replaces the own status.
+func (m *mesh) publish(self status) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if reflect.DeepEqual(self, m.self) {
+		return
+	}
+	m.self = self
+	for _, l := range m.links {
+		l.due.raise()
+	}
+}
+
+func (m *mesh) view() view {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v := view{self: m.self, all: []status{m.self}}
+	for _, l := range m.links {
+		if _, known := v.process(l.peer.Process); !known {
+			v.all = append(v.all, l.peer)
+		}
+	}
+	for _, address := range m.voters {
+		entry := listed{address: address, failure: m.failures[address]}
+		if m.own[address] {
+			entry.process = m.self.Process
+		} else if at := slices.IndexFunc(m.links, func(l *link) bool { return l.address == address }); at >= 0 {
+			entry.process = m.links[at].peer.Process
+		}
+		v.listed = append(v.listed, entry)
+	}
+	return v
+}
+
+var errNoLink = errors.New("the voter is not connected")
+
+// open opens a stream to the plugin with a process id.
+func (m *mesh) open(process string) (net.Conn, error) {
+	var session *yamux.Session
+	m.mu.Lock()
+	if at := slices.IndexFunc(m.links, func(l *link) bool { return l.peer.Process == process }); at >= 0 {
+		session = m.links[at].session
+	}
+	m.mu.Unlock()
+	if session == nil {
+		return nil, errNoLink
+	}
+	nc, err := session.Open()
+	if err != nil {
+		return nil, err
+	}
+	return stream{nc}, nil
+}

@@ -1,0 +1,144 @@
+package quorum
+
+import (
+	"context"
+	"errors"
+	"net"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/credentials/insecure"
+)
+
+const (
+	probeEvery   = 500 * time.Millisecond
+	probeRetry   = 100 * time.Millisecond
+	probeTimeout = time.Second
+	// fenceTimeMin keeps short sessions from fencing a leader whose probes are merely slow.
+	fenceTimeMin = 2 * time.Second
+	// crowdedPercent is the share of the quota from which the database is shrunk.
+	crowdedPercent = 80
+)
+
+var errPaused = errors.New("it was paused, or its disk was hanging, while it led the voters")
+
+// prober follows the health of a member, and fences a leader that has stalled.
+//
+// When such a leader resumes, it considers all sessions expired, and can revoke them through its successor (etcd issue
+// 15247). etcd's own check trusts a recent tick, which a resumed process has. So a leader that has not confirmed its
+// majority for half a session may not send another byte, and is killed.
+type prober struct {
+	socket    string
+	fenceTime time.Duration
+	due       signal // asks for a probe
+
+	mu      sync.Mutex
+	last    health
+	fenceAt time.Time // zero unless the member is the leader; final once it has passed
+}
+
+func newProber(o Options) *prober {
+	return &prober{socket: filepath.Join(o.SocketDir, ClientSocket), fenceTime: max(o.Session/2, fenceTimeMin), due: make(signal, 1)}
+}
+
+func (p *prober) health() health {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.last
+}
+
+func (p *prober) isFenced() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.isFencedLocked()
+}
+
+func (p *prober) isFencedLocked() bool { return !p.fenceAt.IsZero() && time.Now().After(p.fenceAt) }
+
+// probeUntilFenced also returns when ctx ends.
+func (p *prober) probeUntilFenced(ctx context.Context, changed signal) error {
+	conn, err := connect(func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "unix", p.socket) })
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }() // nothing is buffered
+	defer p.record(health{}, time.Now())
+	for pause := probeRetry; p.due.wait(ctx, pause); {
+		began := time.Now()
+		found := probe(ctx, conn, p.health().Members)
+		p.record(found, began)
+		if p.isFenced() {
+			return errPaused
+		}
+		changed.raise()
+		pause = probeRetry
+		if found.HasMajority {
+			pause = probeEvery
+		}
+	}
+	return nil
+}
+
+func (p *prober) record(found health, began time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.last = found
+	switch {
+	case p.isFencedLocked(), !found.Serving:
+	case !found.Leader:
+		p.fenceAt = time.Time{}
+	case found.HasMajority || p.fenceAt.IsZero():
+		p.fenceAt = began.Add(p.fenceTime)
+	}
+}
+
+// probe keeps the known members if it cannot read them.
+func probe(ctx context.Context, conn *grpc.ClientConn, known []membership) health {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	found := health{Members: known}
+	status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+	if err != nil || status.IsLearner {
+		return found
+	}
+	found.Serving = true
+	found.Leader = status.Leader == status.Header.GetMemberId()
+	found.Crowded = isCrowded(status)
+	found.Full = strings.Contains(strings.Join(status.Errors, " "), pb.AlarmType_NOSPACE.String())
+	if status.Leader == 0 {
+		return found
+	}
+	if members, err := listMembers(ctx, conn); err == nil {
+		found.HasMajority = true
+		found.Members = members
+	}
+	return found
+}
+
+func isCrowded(status *pb.StatusResponse) bool {
+	return status.DbSize >= status.DbSizeQuota/100*crowdedPercent
+}
+
+func listMembers(ctx context.Context, conn *grpc.ClientConn) (all []membership, _ error) {
+	list, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
+	for _, m := range list.GetMembers() {
+		all = append(all, membership{ID: m.ID, Name: memberAt(strings.Join(m.PeerURLs, "")), Learner: m.IsLearner})
+	}
+	return all, err
+}
+
+// connect returns a gRPC client for one member. The connections from dial are private or encrypted already.
+func connect(dial func(context.Context) (net.Conn, error)) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///member",
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }),
+		grpc.WithStaticStreamWindowSize(1<<20), // otherwise each response causes a ping that measures the link
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff: backoff.Config{BaseDelay: probeRetry, MaxDelay: probeRetry, Multiplier: 1}, MinConnectTimeout: time.Minute,
+		}))
+}
