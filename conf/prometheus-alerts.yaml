@@ -29,7 +29,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot reach the metadata store"
-          description: Check ZooKeeper or etcd. Leader elections are not possible until it is available again.
+          description: Run trunkline doctor. Leader elections are not possible until the store is available again.
       - alert: TrunklinePartitionsOffline
         expr: trunkline_partitions{state="offline"} > 0
         for: 1m

@@ -84,7 +84,7 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 			if b.Registered && c.MetadataError == "" && !strings.Contains(b.Reason, "secret") {
 				fix += "; it is still registered, so if it runs, check that " + BrokerAddress(b.Broker) + " in its advertise option is its address"
 			}
-			if !b.Registered {
+			if !b.Registered && !lacksMajority(c) {
 				fix += fmt.Sprintf("; if it is gone permanently, run trunkline cluster rm %d", b.ID)
 			}
 			fail(fix, "%s", what)
@@ -122,7 +122,7 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 			subject = "topics"
 		}
 		all = append(all, Fault{What: subject + " cannot be created or changed until the metadata store is back: " + c.MetadataError,
-			Fix: "start " + storeOf(c) + ", or look for a firewall between it and the brokers"})
+			Fix: fixStore(c, "or look for a firewall between it and the brokers")})
 	}
 	if len(versions) > 1 {
 		var list []string

@@ -57,6 +57,7 @@ func (d *Report) cluster(whole context.Context) {
 			d.OK("cluster", "%d brokers are running", len(info.Brokers))
 		}
 	}
+	d.voters(info)
 }
 
 // levelReplicas is the first level of a cluster that has replicas.

@@ -68,14 +68,16 @@ func examineReplicas(c *answer.Cluster) (all []Fault) {
 		if p.Topic == groupsTopic {
 			effect = "consumer groups wait"
 		}
-		fix += "; or accept fewer replicas with trunkline topic alter " + p.Topic + " --set min.insync=" + strconv.Itoa(max(len(p.Running), 1))
+		if !lacksMajority(c) {
+			fix += "; or accept fewer replicas with trunkline topic alter " + p.Topic + " --set min.insync=" + strconv.Itoa(max(len(p.Running), 1))
+		}
 		all = append(all, Fault{true, fmt.Sprintf("%s/%d has %d of the %d in-sync replicas that it needs, so %s%s",
 			p.Topic, p.Partition, len(p.Running), p.MinInSync, effect, others(refusing)), fix})
 	}
 	if stopped := stalled(c); len(stopped) > 0 {
 		p := stopped[0]
 		all = append(all, Fault{true, fmt.Sprintf("%s/%d has stopped: an in-sync replica is down, and cannot be removed without the metadata store%s", p.Topic, p.Partition, others(stopped)),
-			"start " + storeOf(c) + ", and the brokers that are down"})
+			fixStore(c, "and the brokers that are down")})
 	}
 	if short := slices.DeleteFunc(AboveMinimum(c), func(p answer.PartitionReplicas) bool { return isStalled(c, p) }); len(short) > 0 {
 		p := short[0]

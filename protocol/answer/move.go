@@ -51,7 +51,7 @@ type RestartCheck struct {
 	Broker int32  `json:"broker"`
 	Safe   bool   `json:"safe"`
 	Reason string `json:"reason,omitempty"` // why not
-	// Lasting means that waiting does not help, because a partition never has a copy to spare.
+	// Lasting means that waiting does not help, because a partition has no spare replica, or the cluster no spare voter.
 	Lasting    bool       `json:"lasting,omitempty"`
 	Count      int        `json:"count"`      // of the partitions that would refuse publishes
 	Partitions []Obstacle `json:"partitions"` // at most 1000

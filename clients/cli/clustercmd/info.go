@@ -75,6 +75,7 @@ func describe(c *answer.Cluster) string {
 		fmt.Fprintln(t)
 	}
 	_ = t.Flush() // a strings.Builder accepts everything
+	describeVoters(&b, c)
 	for _, m := range c.Brokers {
 		if m.Reason != "" {
 			fmt.Fprintf(&b, "broker %d is %s: %s\n", m.ID, m.State, m.Reason)
@@ -113,6 +114,23 @@ func describe(c *answer.Cluster) string {
 		fmt.Fprintf(&b, "\nunder-replicated partitions, including those below min.insync: %d\n", len(c.UnderReplicated))
 	}
 	return b.String()
+}
+
+// describeVoters appends a line with the voters, if the cluster has any.
+func describeVoters(b *strings.Builder, c *answer.Cluster) {
+	var voters []string
+	for _, m := range c.Brokers {
+		switch m.Voter {
+		case "":
+		case stateRunning:
+			voters = append(voters, fmt.Sprint(m.ID))
+		default:
+			voters = append(voters, fmt.Sprintf("%d (%s)", m.ID, m.Voter))
+		}
+	}
+	if len(voters) > 0 {
+		fmt.Fprintf(b, "voters: %s\n", strings.Join(voters, ", "))
+	}
 }
 
 // noteHidden appends how many of all partitions a table leaves out.

@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -58,5 +59,15 @@ func TestDescribeShowsBrokersAndWhatIsOffline(t *testing.T) {
 				t.Errorf("got\n%swant\n%s", got, tc.want)
 			}
 		})
+	}
+}
+
+func TestDescribeListsVoters(t *testing.T) {
+	c := answer.Cluster{Level: 1}
+	for i, state := range []string{"running", "", "down", "joining"} {
+		c.Brokers = append(c.Brokers, answer.ClusterBroker{Broker: answer.Broker{ID: int32(i + 1)}, Voter: state})
+	}
+	if got := describe(&c); !strings.HasSuffix(got, "\nvoters: 1, 3 (down), 4 (joining)\n") {
+		t.Error(got)
 	}
 }

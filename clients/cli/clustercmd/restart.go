@@ -11,11 +11,13 @@ import (
 )
 
 const restartHelp = `Check whether it is safe to stop a broker now. It is safe if the metadata store is available and each of the broker's
-partitions keeps at least min.insync in-sync replicas without it. The exit code is 0 if it is safe, and 1 otherwise.
+partitions keeps at least min.insync in-sync replicas without it. If the broker is a voter, a majority of the voters
+must also keep running. The exit code is 0 if it is safe, and 1 otherwise.
 
 A partition whose replication factor equals min.insync can never pass this check, so --wait does not wait for it. Use
---allow-offline to accept that such partitions reject publishes while the broker is stopped. The /restartz endpoint on
-the broker's HTTP port runs the same check.`
+--allow-offline to accept that such partitions reject publishes while the broker is stopped. The same applies to a
+cluster with fewer than three voters, whose metadata is unavailable meanwhile. The /restartz endpoint on the
+broker's HTTP port runs the same check.`
 
 func (s *Shell) restartCommand() *cobra.Command {
 	var of subject
@@ -26,7 +28,7 @@ func (s *Shell) restartCommand() *cobra.Command {
 	}
 	s.takeSubject(cmd, &of)
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until it is safe to stop the broker")
-	cmd.Flags().BoolVar(&allowOffline, "allow-offline", false, "accept that partitions without a spare replica will reject publishes")
+	cmd.Flags().BoolVar(&allowOffline, "allow-offline", false, "accept that partitions without a spare replica will reject publishes, or that there is no spare voter")
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
 		check, err := c.CheckRestart(ctx, of.broker, allowOffline)
 		if err == nil && wait && !check.Safe && !check.Lasting {
@@ -59,7 +61,10 @@ func (s *Shell) printRestartCheck(check *trunkline.RestartCheck) (err error) {
 		return err
 	}
 	fix := "--wait waits until it may"
-	if check.Lasting {
+	switch {
+	case check.Lasting && strings.Contains(check.Reason, " voters running"):
+		fix = "add voters, as docs/guides/voters.md shows, or accept that with --allow-offline"
+	case check.Lasting:
 		fix = "add replicas, or accept that with --allow-offline"
 	}
 	return fmt.Errorf("broker %d must not stop now: %s; %s", check.Broker, check.Reason, fix)

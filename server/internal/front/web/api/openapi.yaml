@@ -1096,6 +1096,7 @@ components:
         rack: {type: string}
         draining: {type: boolean}
         full: {type: boolean}
+        voter: {type: string, enum: [running, joining, down]}
     OfflinePartition:
       type: object
       required: [topic, partition, leader, reason]
