@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -33,8 +34,36 @@ func newCluster(p *plan, pause time.Duration) *cluster {
 	return &cluster{plan: p, pause: pause, events: make(chan event), pids: make(map[int]int), shown: repeats{}, endBrokers: func() {}, endStore: func() {}}
 }
 
-// start starts all programs. The first broker founds the cluster before the others join it.
+var startupWait = regexp.MustCompile(` WARN  (waiting for |startup is waiting)`)
+
+// start starts all programs. The first broker founds the cluster before the others join it, except that voters wait for
+// each other, and so must start together.
 func (c *cluster) start(ctx context.Context, t tools, env func(string) string) error {
+	if err := c.startStore(ctx, t); err != nil {
+		return err
+	}
+	var own context.Context
+	own, c.endBrokers = context.WithCancel(context.WithoutCancel(ctx))
+	for i := 1; i <= c.Brokers; i++ {
+		b := c.broker(t.server, i, env)
+		c.brokers.Go(func() { b.keep(own, c.pause, c.events) })
+		foundsAlone := i == 1 && !c.OnQuorum
+		if !foundsAlone && i < c.Brokers {
+			continue
+		}
+		if err := c.await(ctx, startPatience, func() bool { return len(c.pids) == i }); err != nil {
+			return err
+		}
+	}
+	c.held = slices.DeleteFunc(c.held, func(e event) bool { return startupWait.MatchString(e.text) }) // these waits are over
+	return nil
+}
+
+// startStore starts a separate metadata store if the cluster needs its own, and waits until it can be reached.
+func (c *cluster) startStore(ctx context.Context, t tools) error {
+	if c.OnQuorum {
+		return nil
+	}
 	if c.Servers == "" {
 		z, err := c.ownStore(t)
 		if err != nil {
@@ -44,22 +73,7 @@ func (c *cluster) start(ctx context.Context, t tools, env func(string) string) e
 		own, c.endStore = context.WithCancel(context.WithoutCancel(ctx)) // it ends after the brokers
 		c.stores.Go(func() { z.keep(own, storePause, c.events) })
 	}
-	if err := c.reach(ctx); err != nil {
-		return err
-	}
-	var own context.Context
-	own, c.endBrokers = context.WithCancel(context.WithoutCancel(ctx))
-	for i := 1; i <= c.Brokers; i++ {
-		b := c.broker(t.server, i, env)
-		c.brokers.Go(func() { b.keep(own, c.pause, c.events) })
-		if i > 1 && i < c.Brokers {
-			continue
-		}
-		if err := c.await(ctx, startPatience, func() bool { return len(c.pids) == i }); err != nil {
-			return err
-		}
-	}
-	return nil
+	return c.reach(ctx)
 }
 
 // ownStore returns the program of the metadata store.

@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,7 +13,7 @@ import (
 
 const configText = `# The configuration of all brokers of trunkline cluster up. Your changes are kept; trunkline-server config show lists the options.
 # Environment variables such as TRUNKLINE_LIMITS_PAYLOAD take precedence. So does what cluster up sets: the addresses, the data
-# directory, the metadata store with its session, cluster.size, log.format and storage.reserve.
+# directory, the metadata store with its session, the voters' secret, cluster.size, log.format and storage.reserve.
 # To add a plugin, run trunkline plugin install FILE --write-config with the path of this file.
 plugins:
   dir: %q
@@ -40,6 +41,18 @@ func (p *plan) configure(env func(string) string) error {
 		p.plugins = cmp.Or(p.plugins, folder)
 	}
 	return err
+}
+
+// createSecret generates the cluster secret that voters need, unless the environment or an earlier start provides it.
+func (p *plan) createSecret(env func(string) string) error {
+	if !p.OnQuorum || env("TRUNKLINE_CLUSTER_SECRET") != "" || env("TRUNKLINE_CLUSTER_SECRET_FILE") != "" {
+		return nil
+	}
+	p.secret = filepath.Join(p.dir, secretFile)
+	if info, err := os.Stat(p.secret); err == nil && info.Size() > 0 {
+		return nil
+	}
+	return os.WriteFile(p.secret, []byte(rand.Text()+"\n"), 0o600)
 }
 
 // places returns the lines that name the configuration file and the plugin folder.

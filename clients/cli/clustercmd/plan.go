@@ -23,6 +23,8 @@ const (
 	brokersMax  = 9
 	portMax     = 65535
 	planFile    = "cluster.json"
+	secretFile  = "cluster-secret"
+	votersMax   = 3
 	loopback    = "127.0.0.1"
 	ownChroot   = "/trunkline"
 	jar         = "/usr/share/java/zookeeper.jar"
@@ -37,6 +39,8 @@ type plan struct {
 	Port int `json:"port"`
 	// OnEtcd means that etcd is the metadata store, and not ZooKeeper.
 	OnEtcd bool `json:"on_etcd,omitempty"`
+	// OnQuorum means that the brokers store the metadata themselves.
+	OnQuorum bool `json:"on_quorum,omitempty"`
 	// Servers are those of a store that runs already, as HOST:PORT,…; if it is empty, the cluster runs its own.
 	Servers string `json:"zookeeper,omitempty"`
 	Chroot  string `json:"chroot"` // or etcd's prefix
@@ -45,6 +49,7 @@ type plan struct {
 	dir     string
 	config  string // the brokers' configuration file
 	plugins string // their plugin folder; empty: only the file names it
+	secret  string // the file with the generated cluster secret, if the brokers use it
 }
 
 func local(port int) string { return net.JoinHostPort(loopback, strconv.Itoa(port)) }
@@ -89,9 +94,12 @@ func (p *plan) kafka(broker int) string {
 	return local(p.kafkaPort() + broker - 1)
 }
 
-// store returns the name of the metadata store. In small letters it is also that of its plugin and of its flag.
+// store returns the name of the metadata store. In small letters it is also that of its plugin.
 func (p *plan) store() string {
-	if p.OnEtcd {
+	switch {
+	case p.OnQuorum:
+		return "quorum"
+	case p.OnEtcd:
 		return "etcd"
 	}
 	return "ZooKeeper"
@@ -106,8 +114,19 @@ func (p *plan) ensemble() string {
 }
 
 // url returns the addresses of all brokers, as TRUNKLINE_URL has them.
-func (p *plan) url() string {
-	all := make([]string, p.Brokers)
+func (p *plan) url() string { return p.addresses(p.Brokers) }
+
+// voters returns the value of cluster.voters, which must list an odd number of brokers.
+func (p *plan) voters() string {
+	if p.Brokers < votersMax {
+		return p.addresses(1)
+	}
+	return p.addresses(votersMax)
+}
+
+// addresses joins the client addresses of the first n brokers.
+func (p *plan) addresses(n int) string {
+	all := make([]string, n)
 	for i := range all {
 		all[i] = p.clients(i + 1)
 	}
@@ -121,7 +140,7 @@ func (p *plan) ports() int {
 		n += p.Brokers
 	}
 	switch {
-	case p.Servers != "":
+	case p.Servers != "", p.OnQuorum:
 		return n
 	case p.OnEtcd: // it also listens for other members
 		return n + 2
@@ -224,7 +243,7 @@ func (p *plan) broker(server string, number int, env func(string) string) *progr
 	}
 	orElse("TRUNKLINE_CLUSTER_SIZE", strconv.Itoa(p.Brokers))
 	orElse("TRUNKLINE_STORAGE_RESERVE", "1MiB")
-	if env("TRUNKLINE_CLUSTER_SESSION") == "" {
+	if env("TRUNKLINE_CLUSTER_SESSION") == "" && !p.OnQuorum { // with a short session, a busy machine fences the voters' leader
 		orElse("TRUNKLINE_ZOOKEEPER_SESSION", "4s") // the name that every version of the server knows
 	}
 	if p.OnEtcd && p.Servers != "" { // a trial leaves the history of other programs alone
@@ -233,9 +252,16 @@ func (p *plan) broker(server string, number int, env func(string) string) *progr
 	if p.Kafka {
 		settings = append(settings, "TRUNKLINE_KAFKA_LISTEN="+p.kafka(number))
 	}
+	storeFlag, servers := "--"+store, p.ensemble()
+	if p.OnQuorum {
+		storeFlag, servers = "--voters", p.voters()
+	}
+	if p.secret != "" {
+		settings = append(settings, "TRUNKLINE_CLUSTER_SECRET_FILE="+p.secret)
+	}
 	return &program{
 		broker: number, env: settings, log: filepath.Join(p.dir, name+".log"),
-		argv: []string{server, "--" + store, p.ensemble(), "--data", p.data(number), "--broker-id", strconv.Itoa(number),
+		argv: []string{server, storeFlag, servers, "--data", p.data(number), "--broker-id", strconv.Itoa(number),
 			"--listen", p.clients(number), "--http", p.http(number)},
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -48,9 +49,17 @@ The command prints both paths, and keeps your changes. Set TRUNKLINE_CONFIG to u
 Broker 1 uses PORT for clients and PORT+1 for HTTP. The other brokers and the metadata store use the following ports.
 With --kafka, the Kafka ports start at 9092, or after the ports of the metadata store if you change PORT.
 
-The command needs Java and ZooKeeper (Debian: openjdk-17-jre-headless libzookeeper-java). With --metadata etcd, it
-needs etcd instead (Debian: etcd-server). With --zookeeper or --etcd, it uses an existing metadata store, and does not
-remove its keys afterwards. Environment variables such as TRUNKLINE_LIMITS_PAYLOAD=4MiB apply to all brokers.`
+With --metadata quorum, the brokers store the metadata themselves, so you need no other software. The first three
+brokers are the voters, or only broker 1 in a smaller cluster. Their secret is in the file cluster-secret.
+--metadata zookeeper needs Java and ZooKeeper (Debian: openjdk-17-jre-headless libzookeeper-java), and --metadata etcd
+needs etcd (Debian: etcd-server). A new cluster uses ZooKeeper if it is installed, and quorum otherwise. An existing
+directory keeps its metadata store.
+
+With --zookeeper or --etcd, the command uses an existing metadata store, and does not remove its keys afterwards.
+Environment variables such as TRUNKLINE_LIMITS_PAYLOAD=4MiB apply to all brokers.`
+
+// storeNames are the values of --metadata.
+var storeNames = []string{"quorum", "zookeeper", "etcd"}
 
 // upOptions are the flags of cluster up.
 type upOptions struct {
@@ -59,9 +68,10 @@ type upOptions struct {
 	metadata, zookeeper, etcd string
 	kafka                     bool
 
-	pause time.Duration              // restart, parsed
-	given func(string) bool          // whether a flag was given
-	wrong func(string, ...any) error // returns an error of the command line
+	lacksZookeeper bool                       // it is not installed
+	pause          time.Duration              // restart, parsed
+	given          func(string) bool          // whether a flag was given
+	wrong          func(string, ...any) error // returns an error of the command line
 }
 
 func (s *Shell) upCommand() *cobra.Command {
@@ -76,7 +86,7 @@ func (s *Shell) upCommand() *cobra.Command {
 	f.IntVar(&o.port, "port", portDefault, "first `PORT` of the range that the cluster uses")
 	f.StringVar(&o.data, "data", "", "keep the data in `DIR`; default is a temporary directory")
 	f.BoolVar(&o.kafka, "kafka", false, "give each broker a Kafka port")
-	f.StringVar(&o.metadata, "metadata", "", "`NAME` of the metadata store: zookeeper, the default, or etcd")
+	f.StringVar(&o.metadata, "metadata", "", "`NAME` of the metadata store: quorum, zookeeper or etcd; default is zookeeper if installed")
 	f.StringVar(&o.etcd, "etcd", "", "use the etcd at `HOST:PORT` instead of starting one")
 	f.StringVar(&o.zookeeper, "zookeeper", "", "use the ZooKeeper at `HOST:PORT` instead of starting one")
 	f.StringVar(&o.server, "server", "", "`PATH` of trunkline-server; default is the one beside this program, or in PATH")
@@ -84,8 +94,10 @@ func (s *Shell) upCommand() *cobra.Command {
 	o.given = f.Changed
 	_ = cmd.MarkFlagDirname("data") // these fail only for a flag that does not exist
 	_ = cmd.MarkFlagFilename("server")
-	_ = cmd.RegisterFlagCompletionFunc("metadata", cobra.FixedCompletions([]string{"zookeeper", "etcd"}, cobra.ShellCompDirectiveNoFileComp))
+	_ = cmd.RegisterFlagCompletionFunc("metadata", cobra.FixedCompletions(storeNames, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		_, err := findZookeeper()
+		o.lacksZookeeper = err != nil
 		p, err := o.plan()
 		if err != nil {
 			return err
@@ -120,12 +132,17 @@ func (o *upOptions) plan() (*plan, error) {
 	return p, nil
 }
 
+func (o *upOptions) namesStore() bool { return cmp.Or(o.metadata, o.zookeeper, o.etcd) != "" }
+
 // chooseStore sets the metadata store of p.
 func (o *upOptions) chooseStore(p *plan) error {
 	p.OnEtcd, p.Servers = o.metadata == "etcd" || o.etcd != "", cmp.Or(o.zookeeper, o.etcd)
+	p.OnQuorum = o.metadata == "quorum" || !o.namesStore() && o.lacksZookeeper
 	switch {
-	case o.metadata != "" && o.metadata != "zookeeper" && o.metadata != "etcd":
-		return o.wrong("--metadata %q is neither zookeeper nor etcd", o.metadata)
+	case o.metadata != "" && !slices.Contains(storeNames, o.metadata):
+		return o.wrong("--metadata %q is not one of %s", o.metadata, strings.Join(storeNames, ", "))
+	case p.OnQuorum && p.Servers != "":
+		return o.wrong("with --metadata quorum, the brokers store the metadata themselves; leave out --zookeeper and --etcd")
 	case p.OnEtcd && (o.metadata == "zookeeper" || o.zookeeper != ""):
 		return o.wrong("the flags name both ZooKeeper and etcd, and a cluster has one metadata store; leave one of them out")
 	}
@@ -169,12 +186,14 @@ func (o *upOptions) resume(p *plan) error {
 		return o.wrong("%s has %d brokers, and the replicas on the missing ones would be offline; use -n %d or more", o.data, before.Brokers, before.Brokers)
 	}
 	switch {
-	case p.OnEtcd != before.OnEtcd && cmp.Or(o.metadata, p.Servers) != "":
+	case p.store() != before.store() && o.namesStore():
 		return o.wrong("%s keeps its list of topics in %s; leave out the flags for %s, or name another directory", o.data, before.store(), p.store())
 	case p.Servers != "" && before.Servers == "":
 		return o.wrong("%s has its own %s with the list of topics; leave out --%s", o.data, p.store(), strings.ToLower(p.store()))
 	}
-	p.OnEtcd, p.Servers = before.OnEtcd, cmp.Or(p.Servers, before.Servers)
+	p.OnEtcd = before.OnEtcd
+	p.OnQuorum = before.OnQuorum
+	p.Servers = cmp.Or(p.Servers, before.Servers)
 	return nil
 }
 
@@ -193,7 +212,7 @@ func (s *Shell) find(o *upOptions, p *plan) (t tools, err error) {
 	} else if t.server, err = exec.LookPath(o.server); err != nil {
 		return t, fmt.Errorf("--server %s cannot be run: %w; name the program trunkline-server", o.server, errors.Unwrap(err))
 	}
-	if t.server, err = filepath.Abs(t.server); err != nil || p.Servers != "" {
+	if t.server, err = filepath.Abs(t.server); err != nil || p.Servers != "" || p.OnQuorum {
 		return t, err
 	}
 	if p.OnEtcd {
@@ -202,16 +221,22 @@ func (s *Shell) find(o *upOptions, p *plan) (t tools, err error) {
 		}
 		return t, nil
 	}
+	t.java, err = findZookeeper()
+	return t, err
+}
+
+// findZookeeper returns the path of Java if ZooKeeper is installed.
+func findZookeeper() (java string, err error) {
 	missing := "Java"
-	if t.java, err = exec.LookPath("java"); err == nil {
+	if java, err = exec.LookPath("java"); err == nil {
 		missing = jar
 		_, err = os.Stat(jar)
 	}
 	if err != nil {
-		return t, fmt.Errorf("ZooKeeper cannot be started, because %s is missing; on Debian, run apt install openjdk-17-jre-headless libzookeeper-java; "+
-			"or name a ZooKeeper that runs with --zookeeper HOST:PORT; or use --metadata etcd, which needs no Java", missing)
+		return "", fmt.Errorf("ZooKeeper cannot be started, because %s is missing; on Debian, run apt install openjdk-17-jre-headless libzookeeper-java; "+
+			"or name a ZooKeeper that runs with --zookeeper HOST:PORT; or start a new cluster with --metadata quorum, which needs no other software", missing)
 	}
-	return t, nil
+	return java, nil
 }
 
 // up runs the cluster until ctx ends or the process gets a signal.
@@ -229,6 +254,9 @@ func (s *Shell) up(ctx context.Context, o *upOptions, p *plan) (err error) {
 	}
 	defer func() { err = errors.Join(err, release()) }()
 	if err := p.configure(s.Env); err != nil {
+		return err
+	}
+	if err := p.createSecret(s.Env); err != nil {
 		return err
 	}
 	signalled, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGHUP)

@@ -36,7 +36,8 @@ func TestPlanRefusesWhatCannotBeStarted(t *testing.T) {
 		{"no time", func(o *upOptions) { o.restart = "soon" }, "write one like 15s"},
 		{"no server", func(o *upOptions) { o.zookeeper = "zk1:2181,zk2" }, "write HOST:PORT"},
 		{"no server of etcd", func(o *upOptions) { o.etcd = "e" }, `--etcd "e" names no server`},
-		{"an unknown store", func(o *upOptions) { o.metadata = "embedded" }, "neither zookeeper nor etcd"},
+		{"an unknown store", func(o *upOptions) { o.metadata = "embedded" }, "not one of quorum, zookeeper, etcd"},
+		{"voters and a store", func(o *upOptions) { o.metadata, o.etcd = "quorum", "e:1" }, "leave out --zookeeper and --etcd"},
 		{"two stores", func(o *upOptions) { o.metadata, o.zookeeper = "etcd", "zk:1" }, "one metadata store"},
 		{"too high a port for etcd", func(o *upOptions) { o.metadata, o.port = "etcd", 65529 }, "needs 8 ports"},
 		{"other files", func(o *upOptions) { o.data = full }, "name a new or empty directory"},
@@ -97,6 +98,41 @@ func TestPlanContinuesInItsDirectory(t *testing.T) {
 				t.Errorf("got %s, want %s", got, tc.want)
 			}
 		})
+	}
+}
+
+func TestPlanDefaultsToQuorumOnlyForANewClusterWithoutZooKeeper(t *testing.T) {
+	saved := func(onQuorum bool) string {
+		p := plan{Brokers: 3, Port: 9000, Chroot: ownChroot, OnQuorum: onQuorum, dir: t.TempDir()}
+		if err := p.save(); err != nil {
+			t.Fatal(err)
+		}
+		return p.dir
+	}
+	for _, tc := range []struct {
+		name, data, metadata string
+		lacksZookeeper       bool
+		want                 string // the store, or the end of the error
+	}{
+		{"installed", "", "", false, "ZooKeeper"},
+		{"not installed", "", "", true, "quorum"},
+		{"requested", "", "zookeeper", true, "ZooKeeper"},
+		{"removed later", saved(false), "", true, "ZooKeeper"},
+		{"installed later", saved(true), "", false, "quorum"},
+		{"changed", saved(false), "quorum", false, "name another directory"},
+	} {
+		p, err := options(func(o *upOptions) {
+			o.data = tc.data
+			o.metadata = tc.metadata
+			o.lacksZookeeper = tc.lacksZookeeper
+		}).plan()
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = p.store()
+		}
+		if !strings.HasSuffix(got, tc.want) {
+			t.Errorf("%s: got %s, want %s", tc.name, got, tc.want)
+		}
 	}
 }
 

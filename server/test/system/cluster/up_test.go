@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -34,10 +35,14 @@ type local struct {
 	err bytes.Buffer
 }
 
+const onQuorum = "--metadata=quorum"
+
 // up starts trunkline cluster up on free ports. Its temporary directory is in tmp.
 func up(t *testing.T, tmp string, args ...string) *local {
 	t.Helper()
-	zookeepertest.Require(t)
+	if !slices.Contains(args, onQuorum) {
+		zookeepertest.Require(t)
+	}
 	l := &local{t: t, cmd: exec.Command(harness.Binary("trunkline"), append([]string{"cluster", "up", "--port", freePorts(t)}, args...)...)}
 	l.cmd.Env = append(os.Environ(), "TMPDIR="+tmp, "GORACE=atexit_sleep_ms=0")
 	out, err := l.cmd.StdoutPipe()
@@ -258,6 +263,29 @@ func TestClusterUpOnEtcdContinuesInItsDirectory(t *testing.T) {
 		if out, code := harness.NewConsole(t, started.URL).Run(t, run.command+" && trunkline get t/0@0"); code != "0" || !strings.Contains(out, "kept") {
 			t.Errorf("%s: [%s]\n%s", run.command, code, out)
 		}
+		if code := l.end(syscall.SIGTERM); code != 0 {
+			t.Errorf("exit code %d:\n%s", code, l.stderr())
+		}
+	}
+}
+
+func TestClusterUpOnQuorumGrowsInItsDirectory(t *testing.T) {
+	t.Parallel()
+	data := filepath.Join(t.TempDir(), "cluster")
+	for _, run := range []struct{ brokers, command, want string }{
+		{"2", "trunkline pub t kept; trunkline cluster restart-check 1", "…majority…; add voters…"},
+		{"4", "trunkline get t/0@0; trunkline cluster info", "kept\n…voters: 1, 2, 3\n…"}, // on other ports
+	} {
+		l := up(t, t.TempDir(), onQuorum, "--json", "-n", run.brokers, "--data", data)
+		var started struct{ URL string }
+		if err := json.Unmarshal([]byte(l.line()), &started); err != nil {
+			t.Fatal(err)
+		}
+		console := harness.NewConsole(t, started.URL)
+		harness.Eventually(t, run.command+" prints "+run.want, func() bool {
+			out, _ := console.Run(t, run.command)
+			return harness.Matches(run.want, out)
+		})
 		if code := l.end(syscall.SIGTERM); code != 0 {
 			t.Errorf("exit code %d:\n%s", code, l.stderr())
 		}
