@@ -47,7 +47,11 @@ external:
   annotations: {}
   sourceRanges: []
 
-# The metadata store. If you list no ZooKeeper or etcd servers, the chart starts its own ZooKeeper ensemble.
+# Number of brokers that store the metadata themselves: 1, 3 or 5. They are the pods with the lowest numbers.
+# Use 3 for a new cluster. To change the store of an existing cluster, see docs/reference/containers.md.
+voters: 0
+
+# A separate metadata store. If you set no voters and list no servers, the chart starts its own ZooKeeper ensemble.
 zookeeper:
   servers: [] # HOST:PORT each
   digestSecret: "" # a Secret whose key digest is USER:PASSWORD

@@ -9,6 +9,12 @@ kafka:
 {{- end }}
 cluster:
   secret_file: /etc/trunkline/secret/cluster-secret
+{{- if .Values.voters }}
+  voters:
+    {{- range until (int .Values.voters) }}
+    - {{ include "trunkline.name" $ }}-{{ . }}.{{ include "trunkline.brokerDomain" $ }}:8765
+    {{- end }}
+{{- end }}
 {{- if .Values.external.enabled }}
   no_advertise: true
 {{- end }}
@@ -39,7 +45,7 @@ etcd:
 {{- else if .Values.zookeeper.servers }}
 zookeeper:
   {{- include "trunkline.givenStore" .Values.zookeeper | nindent 2 }}
-{{- else }}
+{{- else if not .Values.voters }}
 zookeeper:
   digest_file: /etc/trunkline/secret/zookeeper-digest
   servers:

@@ -11,10 +11,10 @@
 {{ .Values.existingSecret | default (include "trunkline.name" .) }}
 {{- end }}
 
-{{/* The hosts of the chart's own ensemble, as a JSON list. It is empty if a store is given. */}}
+{{/* The hosts of the chart's own ensemble, as a JSON list. It is empty with any other store. */}}
 {{- define "trunkline.ensembleHosts" -}}
 {{- $hosts := list -}}
-{{- if not (or .Values.zookeeper.servers .Values.etcd.servers) -}}
+{{- if not (or .Values.voters .Values.zookeeper.servers .Values.etcd.servers) -}}
 {{- $name := printf "%s-zookeeper" (include "trunkline.name" .) -}}
 {{- range until (int .Values.ensemble.replicas) -}}
 {{- $hosts = append $hosts (printf "%s-%d.%s.%s.svc.%s" $name . $name $.Release.Namespace $.Values.clusterDomain) -}}

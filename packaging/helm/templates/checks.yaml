@@ -7,6 +7,17 @@
 {{- fail "set zookeeper.servers or etcd.servers, not both" }}
 {{- end }}
 
+{{- $voters := int .Values.voters }}
+{{- if and $voters (or .Values.zookeeper.servers .Values.etcd.servers) }}
+{{- fail "a cluster has one metadata store; set voters or the servers of a store, not both" }}
+{{- end }}
+{{- if gt $voters (int .Values.replicas) }}
+{{- fail (printf "each voter is a broker; set replicas to at least %d, or lower voters" $voters) }}
+{{- end }}
+{{- if dig "cluster" "voters" "" .Values.config }}
+{{- fail "set voters instead of config.cluster.voters" }}
+{{- end }}
+
 {{- range $name, $store := pick .Values "zookeeper" "etcd" }}
 {{- range $key, $value := $store }}
 {{- if and $value (not $store.servers) }}
@@ -54,4 +65,15 @@
 {{- end }}
 {{- if and $before (not $members) (not (has "--recover-metadata" .Values.extraArgs)) }}
 {{- fail "the chart's ensemble has the metadata of this cluster; see docs/reference/containers.md for the move to another store" }}
+{{- end }}
+
+{{- $config := lookup "v1" "ConfigMap" .Release.Namespace (include "trunkline.name" .) | dig "data" "trunkline.yaml" "" | fromYaml }}
+{{- $votersBefore := dig "cluster" "voters" list $config | len }}
+{{- if and $config (not (has "--recover-metadata" .Values.extraArgs)) }}
+{{- if ne (empty $voters) (empty $votersBefore) }}
+{{- fail (printf "this would change the metadata store; set voters to %d, or see docs/reference/containers.md for the move to another store" $votersBefore) }}
+{{- end }}
+{{- if le (mul 2 .Values.replicas) $votersBefore }}
+{{- fail (printf "the %d voters would lose their majority; see docs/reference/containers.md for how to remove voters" $votersBefore) }}
+{{- end }}
 {{- end }}

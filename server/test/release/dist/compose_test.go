@@ -29,7 +29,7 @@ func readCompose(t *testing.T, file string) map[string]composeService {
 	t.Helper()
 	var project struct{ Services map[string]composeService }
 	path := filepath.Join(checkouts[0], "packaging", "compose", file)
-	decode(t, output(t, testenv.Program(t, "docker-compose"), "-f", path, "config", "--format", "json"), &project)
+	decode(t, output(t, "env", "TRUNKLINE_CLUSTER_SECRET=0123456789abcdef", testenv.Program(t, "docker-compose"), "-f", path, "config", "--format", "json"), &project)
 	return project.Services
 }
 
@@ -60,7 +60,7 @@ func (s composeService) checkAddresses(t *testing.T, name string) {
 
 func TestComposeFilesConfigureValidServers(t *testing.T) {
 	c := unpackImage(t)
-	for file, want := range map[string]int{"compose.yaml": 1, "cluster.yaml": 3} {
+	for file, want := range map[string]int{"compose.yaml": 1, "cluster.yaml": 3, "voters.yaml": 3} {
 		servers := 0
 		for name, service := range readCompose(t, file) {
 			service.checkAddresses(t, name)

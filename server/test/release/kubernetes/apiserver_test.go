@@ -122,6 +122,7 @@ func TestAPIServer(t *testing.T) {
 	s.defineMonitoring(t)
 	t.Run("accepts all variants as restricted pods", s.testVariants)
 	t.Run("upgrades keep the secrets", s.testUpgrades)
+	t.Run("upgrades keep the metadata store", s.testStoreChanges)
 	t.Run("manual", s.testManual)
 }
 
@@ -153,6 +154,24 @@ func (s *apiServer) testUpgrades(t *testing.T) {
 	output(t, s.install("default"))
 	if secrets, _ := s.secretsAndPod(t); secrets != firstSecrets {
 		t.Error("a second installation has other secrets")
+	}
+}
+
+func (s *apiServer) testStoreChanges(t *testing.T) {
+	for _, step := range []struct{ values, refusal string }{
+		{"voters=0", ""},
+		{"voters=3", "has the metadata"},
+		{"voters=3,extraArgs={--recover-metadata}", ""},
+		{"voters=0", "set voters to 3"},
+		{"voters=1,replicas=1", "lose their majority"},
+		{"voters=5,replicas=5", ""},
+		{"etcd.servers={a:1},extraArgs={--recover-metadata}", ""},
+		{"voters=3", "set voters to 0"},
+	} {
+		out, err := s.install("stores", "--create-namespace", "--set", step.values).CombinedOutput()
+		if (err == nil) != (step.refusal == "") || !strings.Contains(string(out), step.refusal) {
+			t.Fatalf("%s: %v, %s", step.values, err, out)
+		}
 	}
 }
 

@@ -74,6 +74,30 @@ func TestPodsStartTogetherAndAreReplacedWithoutAFailedRecord(t *testing.T) {
 	t.Log(first.cli("doctor"))
 }
 
+func TestVotersStartTogetherAndAreReplacedWithoutAFailedRecord(t *testing.T) {
+	n := newNetwork(t)
+	m := render(t, "--set", "voters=3,tls.secretName=certificate")
+	ca := m.addCertificate(t, "certificate")
+	if _, found := m["StatefulSet/trunkline-zookeeper"]; found {
+		t.Error("the chart starts ZooKeeper")
+	}
+	brokers := startSet(n, m, "trunkline")
+	for _, p := range brokers {
+		p.awaitReady()
+	}
+	first := brokers[0]
+	first.cli("topic create " + topic + " --partitions 6")
+	load := startLoad(t, brokers, ca, m["Secret/trunkline"].Data["admin-password"])
+	load.awaitProgress()
+	for _, p := range slices.Backward(brokers) {
+		p.replace()
+	}
+	load.awaitProgress()
+	growAndShrink(first, newPod(n, m, "trunkline", len(brokers)))
+	load.finish(first)
+	t.Log(first.cli("doctor"))
+}
+
 // growAndShrink follows the steps in the manual.
 func growAndShrink(first, added *pod) {
 	added.start()

@@ -12,6 +12,7 @@ import (
 // variants together use all parts of the templates.
 var variants = map[string][]string{
 	"defaults": nil,
+	"voters":   {"--set", "voters=3,replicas=4"},
 	"small":    {"--set", "replicas=1,ensemble.replicas=1,admin.enabled=false,kafka.enabled=false"},
 	"zookeeper": {
 		"--set", "zookeeper.servers={zk:2181},zookeeper.digestSecret=login,zookeeper.tlsSecret=certificate",
@@ -66,7 +67,11 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"etcd.servers={a:1},zookeeper.servers={b:1}":     "not both",
 		"etcd.servers={a:1},etcd.user=a":                 "need each other",
 		"etcd.servers={a:1},etcd.clientCertificate=true": "needs etcd.tlsSecret",
-		"admin.password=a,existingSecret=b":              "has no effect",
+		"voters=2":                          "voters",
+		"voters=5":                          "set replicas to at least 5",
+		"voters=3,etcd.servers={a:1}":       "one metadata store",
+		"config.cluster.voters={a:1}":       "set voters instead",
+		"admin.password=a,existingSecret=b": "has no effect",
 	} {
 		out, err := helmTemplate(t, "--set", values).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {
