@@ -131,12 +131,14 @@ func TestManualAddsAFourthBroker(t *testing.T) {
 	if block == nil {
 		t.Fatal("the page has no example")
 	}
-	l := up(t, t.TempDir(), "--json")
+	console := harness.NewConsole(t, "127.0.0.1:1")
+	l := up(t, t.TempDir(), onQuorum, "--data", filepath.Join(console.Dir, "demo"), "--json")
 	defer l.end(syscall.SIGTERM)
 	l.line()
 	port, _ := strconv.Atoi(l.cmd.Args[slices.Index(l.cmd.Args, "--port")+1])
-	here := strings.NewReplacer("8771", strconv.Itoa(port+6), "8772", strconv.Itoa(port+7), "2>broker-4.log &", ">broker-4.log 2>&1 & echo $! >pid")
-	console := harness.NewConsole(t, fmt.Sprint("127.0.0.1:", port))
+	here := strings.NewReplacer("8765", strconv.Itoa(port), "8767", strconv.Itoa(port+2), "8769", strconv.Itoa(port+4), "8772", strconv.Itoa(port+7),
+		"2>broker-4.log &", ">broker-4.log 2>&1 & echo $! >pid")
+	console.Set("TRUNKLINE_URL", fmt.Sprint("127.0.0.1:", port))
 	defer console.Run(t, "grep -q 'was removed' broker-4.log || kill $(cat pid)")
 	console.Play(t, harness.Steps(t, block[1]), here)
 }

@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
@@ -19,11 +19,10 @@ const confDir = "../../../../conf/cluster"
 // shell matches a block of commands on a page.
 var shell = regexp.MustCompile("(?ms)^```console\n(.*?)^```$")
 
-// TestShippedConfigurationRunsThreeBrokers follows docs/guides/cluster.md. Only addresses, directories, the ensemble
+// TestShippedConfigurationRunsThreeBrokers follows docs/guides/cluster.md. Only addresses, directories
 // and the owner of the secret are other ones.
 func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 	t.Parallel()
-	zk := zookeepertest.Start(t)
 	page := manual.Read(t, "../../../../docs/guides/cluster.md")
 	config, err := os.ReadFile(filepath.Join(confDir, "trunkline.yaml"))
 	if err != nil {
@@ -42,13 +41,15 @@ func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 	}
 	play(blocks[0][1])
 	var urls []string
+	for range 3 {
+		urls = append(urls, "127.0.0.1:"+freePorts(t))
+	}
 	var brokers []*harness.Server
-	for i := range 3 {
-		address := fmt.Sprintf("127.0.0.1:%s", freePorts(t))
+	for i, address := range urls {
 		text := string(config)
 		for _, change := range [][2]string{
+			{"broker1.example.com:8765, broker2.example.com:8765, broker3.example.com:8765", strings.Join(urls, ", ")},
 			{"broker1.example.com:8765", address}, {"0.0.0.0:8765", address}, {"/etc/trunkline", etc}, {"/var/lib/trunkline", t.TempDir()},
-			{"zk1.example.com:2181, zk2.example.com:2181, zk3.example.com:2181", zk.Address},
 		} {
 			if strings.Count(text, change[0]) == 0 {
 				t.Errorf("the configuration has no %s", change[0])
@@ -59,14 +60,27 @@ func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		brokers = append(brokers, harness.Start(t, "-c", file, "--listen", address))
-		urls = append(urls, address)
+		brokers = append(brokers, harness.Prepare(t, t.TempDir(), "-c", file, "--listen", address))
+	}
+	var starts sync.WaitGroup // voters wait for each other
+	for _, b := range brokers {
+		starts.Go(func() {
+			if err := b.Launch(); err != nil {
+				t.Error(err)
+				return
+			}
+			t.Cleanup(b.Kill)
+		})
+	}
+	starts.Wait()
+	if t.Failed() {
+		return
 	}
 	scenario.AwaitConnected(t, brokers...)
 	console.Set("TRUNKLINE_URL", strings.Join(urls, ","))
-	harness.Eventually(t, "there is a controller", func() bool {
+	harness.Eventually(t, "there are a controller and three voters", func() bool {
 		out, _ := console.Run(t, "trunkline cluster info")
-		return strings.Contains(out, "controller: broker ")
+		return strings.Contains(out, "controller: broker ") && strings.Contains(out, "voters: 1, 2, 3\n")
 	})
 	play(blocks[1][1])
 }
