@@ -46,13 +46,15 @@ func (v view) changes(members []membership, removed []int32) (all []change) {
 			joining[s.Broker] = s.Seat.Member
 		}
 	}
+	isLearning := false
 	for _, m := range members {
 		broker := m.Name.broker()
 		successor, isJoining := joining[broker]
 		delete(joining, broker)
 		isReplaced := isJoining && successor != m.Name && !v.runs(m.Name)
 		isLeaving := slices.Contains(removed, broker) && metadata.CountVotes(v.voters(), broker).AllowsRemoval()
-		_, isConnected := v.host(m.Name)
+		host, isConnected := v.host(m.Name)
+		isLearning = isLearning || m.Learner && isConnected && host.Problem == ""
 		switch {
 		case isLeaving && m.Name == v.self.Seat.Member:
 			if at := slices.IndexFunc(members, func(other membership) bool { return other != m && v.runs(other.Name) }); at >= 0 {
@@ -63,6 +65,9 @@ func (v view) changes(members []membership, removed []int32) (all []change) {
 		case m.Learner && isConnected && !isJoining:
 			all = append(all, change{promote, m})
 		}
+	}
+	if isLearning { // a member fails to start if the list changes meanwhile
+		return all
 	}
 	for _, name := range joining {
 		all = append(all, change{add, membership{Name: name}})
@@ -86,10 +91,10 @@ func (c change) apply(ctx context.Context, conn *grpc.ClientConn) (err error) {
 }
 
 // lead changes the members and shrinks their databases whenever this broker's member is the leader, until ctx ends.
-func (n *node) lead(ctx context.Context) {
+func (n *node) lead(ctx context.Context, stepped signal) {
 	var shrinks int // since the databases were last small enough
 	var shrinkAt time.Time
-	for backoff.Sleep(ctx, stepEvery) == nil {
+	for stepped.wait(ctx, nil) {
 		v := n.mesh.view()
 		m := n.members.current.Load()
 		if m == nil || !v.self.Health.Leader || !v.self.Health.HasMajority {
@@ -99,6 +104,7 @@ func (n *node) lead(ctx context.Context) {
 		if changes := v.changes(v.self.Health.Members, roster.Removed); len(changes) > 0 {
 			n.changeMembers(ctx, v, changes)
 			m.due.raise()
+			_ = backoff.Sleep(ctx, stepEvery) // the loop checks ctx
 		}
 		_, needsRoom := v.find(func(s status) bool { return v.hasMember(s) && (s.Health.Crowded || s.Health.Full) })
 		if !needsRoom {

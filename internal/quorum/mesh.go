@@ -42,7 +42,7 @@ type link struct {
 	session *yamux.Session
 	address string // empty if the other side has dialled
 	due     signal // raised when the own status has changed
-	peer    status // guarded by mesh.mu
+	peer    status // written by serve under mesh.mu
 }
 
 // signal wakes one goroutine. It needs a buffer of one element.
@@ -55,11 +55,11 @@ func (s signal) raise() {
 	}
 }
 
-// wait returns true when the signal is raised or the limit has passed, and false when ctx has ended.
-func (s signal) wait(ctx context.Context, limit time.Duration) bool {
+// wait returns true when the signal is raised or the timer fires, and false when ctx has ended.
+func (s signal) wait(ctx context.Context, timer <-chan time.Time) bool {
 	select {
 	case <-s:
-	case <-time.After(limit):
+	case <-timer:
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil
@@ -143,7 +143,7 @@ func (m *mesh) serve(ctx context.Context, nc net.Conn, address string, handle st
 	if address == "" {
 		begin, firstStream = yamux.Server, (*yamux.Session).Accept
 	}
-	session, _ := begin(nc, config) // fails only for an invalid configuration
+	session, _ := begin(&wholeFrames{Conn: nc}, config) // fails only for an invalid configuration
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -168,7 +168,9 @@ func (m *mesh) serve(ctx context.Context, nc net.Conn, address string, handle st
 			return err
 		}
 		silence.Reset(linkTimeout)
-		m.update(func() { m.receiveLocked(l, peer) })
+		if !reflect.DeepEqual(peer, l.peer) {
+			m.update(func() { m.receiveLocked(l, peer) })
+		}
 		if address != "" && m.isOwn(address) {
 			return nil
 		}
@@ -191,7 +193,7 @@ func (m *mesh) receiveLocked(l *link, peer status) {
 
 func (m *mesh) sendStatus(ctx context.Context, l *link, control net.Conn) {
 	statuses := json.NewEncoder(control)
-	for statuses.Encode(m.status()) == nil && l.due.wait(ctx, statusEvery) {
+	for statuses.Encode(m.status()) == nil && l.due.wait(ctx, backoff.NextTick(statusEvery)) {
 	}
 }
 
@@ -205,6 +207,25 @@ func (l *link) serveStreams(process string, handle streamHandler) {
 		}
 		tasks.Go(func() { handle(process, stream{nc}) })
 	}
+}
+
+// wholeFrames sends the header of a data frame together with its body. yamux writes them separately, which would double
+// the packets and wake-ups for each of etcd's heartbeats.
+type wholeFrames struct {
+	net.Conn
+	pending []byte
+}
+
+func (w *wholeFrames) Write(p []byte) (int, error) {
+	const headerBytes, typeData = 12, 0
+	expectsBody := len(w.pending) == 0 && len(p) == headerBytes && p[1] == typeData
+	w.pending = append(w.pending, p...)
+	if expectsBody {
+		return len(p), nil
+	}
+	_, err := w.Conn.Write(w.pending)
+	w.pending = w.pending[:0]
+	return len(p), err
 }
 
 // stream is a stream of yamux whose Close also ends pending reads.

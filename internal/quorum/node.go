@@ -10,11 +10,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
 const (
+	// stepEvery is the longest pause between two steps while something is pending, and idleEvery that at other times.
 	stepEvery = 250 * time.Millisecond
+	idleEvery = time.Second
 	// meetTime lets the brokers that list this broker connect before it decides anything, in case its own list is wrong.
 	meetTime = time.Second
 	// electionTime is how long a recovery waits for the existing quorum to find a majority.
@@ -84,8 +87,9 @@ func (n *node) run(ctx context.Context) {
 	defer tasks.Wait()
 	defer n.members.stop()
 	tasks.Go(func() { n.members.keepReserve(ctx) })
-	tasks.Go(func() { n.lead(ctx) })
-	for more := true; more; more = n.mesh.changed.wait(ctx, stepEvery) {
+	stepped := make(signal, 1)
+	tasks.Go(func() { n.lead(ctx, stepped) })
+	for pause := stepEvery; n.mesh.changed.wait(ctx, backoff.NextTick(pause)); {
 		v := n.mesh.view()
 		v.self.Listed = v.listedProcesses()
 		v.self.Problem = ""
@@ -95,6 +99,11 @@ func (n *node) run(ctx context.Context) {
 		v.self.Seat = n.state.seatFor(v.self.Target)
 		v.self.Health = n.members.health(v.self.Seat.Member)
 		n.mesh.publish(v.self)
+		stepped.raise()
+		pause = idleEvery
+		if v.self.Problem != "" {
+			pause = stepEvery
+		}
 	}
 }
 

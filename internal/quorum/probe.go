@@ -16,9 +16,8 @@ import (
 )
 
 const (
-	probeEvery   = 500 * time.Millisecond
-	probeRetry   = 100 * time.Millisecond
-	probeTimeout = time.Second
+	probeEvery = time.Second
+	probeRetry = 200 * time.Millisecond
 	// fenceTimeMin keeps short sessions from fencing a leader whose probes are merely slow.
 	fenceTimeMin = 2 * time.Second
 	// crowdedPercent is the share of the quota from which the database is shrunk.
@@ -31,7 +30,8 @@ var errPaused = errors.New("it was paused, or its disk was hanging, while it led
 //
 // When such a leader resumes, it considers all sessions expired, and can revoke them through its successor (etcd issue
 // 15247). etcd's own check trusts a recent tick, which a resumed process has. So a leader that has not confirmed its
-// majority for half a session may not send another byte, and is killed.
+// majority for two thirds of a session may not send another byte, and is killed. Brokers renew their sessions five
+// times as often as they must, so no session has expired by then.
 type prober struct {
 	socket    string
 	fenceTime time.Duration
@@ -43,7 +43,7 @@ type prober struct {
 }
 
 func newProber(o Options) *prober {
-	return &prober{socket: filepath.Join(o.SocketDir, ClientSocket), fenceTime: max(o.Session/2, fenceTimeMin), due: make(signal, 1)}
+	return &prober{socket: filepath.Join(o.SocketDir, ClientSocket), fenceTime: max(o.Session*2/3, fenceTimeMin), due: make(signal, 1)}
 }
 
 func (p *prober) health() health {
@@ -68,9 +68,9 @@ func (p *prober) probeUntilFenced(ctx context.Context, changed signal) error {
 	}
 	defer func() { _ = conn.Close() }() // nothing is buffered
 	defer p.record(health{}, time.Now())
-	for pause := probeRetry; p.due.wait(ctx, pause); {
+	for pause := probeRetry; p.due.wait(ctx, time.After(pause)); {
 		began := time.Now()
-		found := probe(ctx, conn, p.health().Members)
+		found := p.probe(ctx, conn)
 		p.record(found, began)
 		if p.isFenced() {
 			return errPaused
@@ -78,7 +78,7 @@ func (p *prober) probeUntilFenced(ctx context.Context, changed signal) error {
 		changed.raise()
 		pause = probeRetry
 		if found.HasMajority {
-			pause = probeEvery
+			pause = min(probeEvery, p.fenceTime/4)
 		}
 	}
 	return nil
@@ -98,10 +98,10 @@ func (p *prober) record(found health, began time.Time) {
 }
 
 // probe keeps the known members if it cannot read them.
-func probe(ctx context.Context, conn *grpc.ClientConn, known []membership) health {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+func (p *prober) probe(ctx context.Context, conn *grpc.ClientConn) health {
+	ctx, cancel := context.WithTimeout(ctx, p.fenceTime/2)
 	defer cancel()
-	found := health{Members: known}
+	found := health{Members: p.health().Members}
 	status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
 	if err != nil || status.IsLearner {
 		return found

@@ -17,7 +17,7 @@ const (
 	reserveBytes = 80 << 20
 	// sliceBytes is released at a time. It is less than the storage plugin needs to accept records again, so that
 	// records do not use up the reserve.
-	sliceBytes = 512 << 10
+	sliceBytes = 768 << 10
 )
 
 // adjustReserve releases a slice if the disk is full, and everything if the member is starved. With mayGrow, it takes at

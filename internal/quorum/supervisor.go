@@ -151,7 +151,7 @@ func (s *supervisor) stop() {
 
 // keepReserve adjusts the reserve until ctx ends. It has its own goroutine, because the disk may hang.
 func (s *supervisor) keepReserve(ctx context.Context) {
-	for backoff.Sleep(ctx, stepEvery) == nil {
+	for backoff.AwaitTick(ctx, idleEvery) {
 		m := s.current.Load()
 		err := adjustReserve(s.opt.Dir, s.starved.Load(), m != nil && m.health().HasMajority)
 		if err != nil {

@@ -113,7 +113,7 @@ func (t *tunnels) serve(process string, stream net.Conn) {
 			return
 		}
 	}
-	if nc, err := net.DialTimeout("unix", filepath.Join(t.socketDir, socket), probeTimeout); err == nil {
+	if nc, err := net.DialTimeout("unix", filepath.Join(t.socketDir, socket), handshakeTimeout); err == nil {
 		Join(fenced{nc, m.prober}, stream)
 	}
 }

@@ -144,13 +144,18 @@ func (v view) members() (found []membership) {
 	return found
 }
 
-// voters returns the members, and this broker if it is about to join.
+// voters returns the members, and the brokers that are about to join.
 func (v view) voters() (all []metadata.Voter) {
-	for _, m := range v.members() {
+	members := v.members()
+	for _, m := range members {
 		all = append(all, metadata.Voter{Broker: m.Name.broker(), Local: m.Name == v.self.Seat.Member, Joining: m.Learner, Running: v.runs(m.Name)})
 	}
-	if v.isListed(v.self) && !slices.ContainsFunc(all, func(one metadata.Voter) bool { return one.Local }) {
-		all = append(all, metadata.Voter{Broker: v.self.Broker, Local: true, Joining: true})
+	for _, s := range v.all {
+		isLocal := s.Process == v.self.Process
+		wantsVote := v.hasMember(s) || isLocal && v.isListed(s)
+		if wantsVote && !slices.ContainsFunc(members, func(m membership) bool { return m.Name == s.Seat.Member }) {
+			all = append(all, metadata.Voter{Broker: s.Broker, Local: isLocal, Joining: true})
+		}
 	}
 	slices.SortStableFunc(all, func(a, b metadata.Voter) int { return cmp.Compare(a.Broker, b.Broker) })
 	return all

@@ -68,11 +68,8 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 	if err != nil {
 		return err
 	}
-	if err := n.opt.Local.SetAside(); err != nil {
-		return err
-	}
-	n.awaitVoters(ctx, n.checkVote)
-	return nil
+	_, _ = n.updateVoters(ctx) // asks for a vote; followVoters repeats that
+	return n.opt.Local.SetAside()
 }
 
 // admitTo checks that the directory fits cluster c, and founds the cluster if there is none.

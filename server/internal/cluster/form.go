@@ -66,7 +66,13 @@ func (n *Node) countJoined(ctx context.Context) error {
 }
 
 // checkJoined returns an error while a broker that has joined is neither connected nor down.
-func (n *Node) checkJoined(context.Context) error {
+func (n *Node) checkJoined(ctx context.Context) error {
+	_, _ = n.updateVoters(ctx) // otherwise the last result counts
+	for _, v := range n.ClusterState().Voters {
+		if v.Joining {
+			return fmt.Errorf("%w: broker %d is becoming a voter", broker.ErrForming, v.Broker)
+		}
+	}
 	for _, m := range n.ClusterState().Members {
 		if !m.Registered && (m.Absent.IsZero() || time.Since(m.Absent) < registerTime) {
 			return fmt.Errorf("%w: broker %d is starting", broker.ErrForming, m.ID)

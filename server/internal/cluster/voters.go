@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	votersEvery = 500 * time.Millisecond
+	votersEvery = time.Second
 	// voteTime is how long a start or a removal waits for the change of this broker's vote. A broker also works
 	// without its vote, for example on a full disk.
 	voteTime = 15 * time.Second
@@ -93,6 +93,9 @@ func (n *Node) checkNoVote(ctx context.Context) error {
 	}
 	return err
 }
+
+// AwaitVote waits a while for this broker's vote, if it should have one, so that a ready broker can stand in for another.
+func (n *Node) AwaitVote(ctx context.Context) { n.awaitVoters(ctx, n.checkVote) }
 
 // awaitVoters waits for one of the checks above, at most for voteTime.
 func (n *Node) awaitVoters(ctx context.Context, check func(context.Context) error) {

@@ -55,6 +55,9 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.bridges.apply(s.cfg.Bridges)
 	s.watchProblems()
 	s.addConsoleAndAPI()
+	if s.node != nil {
+		s.node.AwaitVote(ctx)
+	}
 	s.health.is(func(probe web.Probe) error { return readiness(s.broker, probe) })
 	return nil
 }

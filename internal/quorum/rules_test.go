@@ -1,0 +1,194 @@
+package quorum
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// three returns the view of the first of three new voters, a, b and c.
+func three() view {
+	var v view
+	for i, name := range []string{"a", "b", "c"} {
+		v.all = append(v.all, status{Process: name, Address: name + ":1", Broker: int32(i + 1), Listed: []string{"a", "b", "c"}})
+		v.listed = append(v.listed, listed{address: name + ":1", process: name})
+	}
+	return v
+}
+
+// formed is three after they have formed a quorum that a leads.
+func formed() view {
+	v := three()
+	members := []membership{{ID: 1, Name: "1-a"}, {ID: 2, Name: "2-b"}, {ID: 3, Name: "3-c"}}
+	for i, m := range members {
+		s := &v.all[i]
+		s.Cluster = "ours"
+		s.Target = quorumID{1, "first"}
+		s.Seat = seat{Quorum: s.Target, Confirmed: true, Member: m.Name}
+		s.Health = health{Serving: true, HasMajority: true, Leader: i == 0, Members: members}
+	}
+	return v
+}
+
+func disconnectLast(v *view) {
+	v.all = v.all[:2]
+	v.listed[2].process = ""
+}
+
+type row struct {
+	name   string
+	change func(*view)
+	want   string
+}
+
+func check(t *testing.T, base func() view, result func(view) any, rows []row) {
+	t.Helper()
+	for _, r := range rows {
+		v := base()
+		r.change(&v)
+		v.self = v.all[0]
+		if got := fmt.Sprint(result(v)); !strings.Contains(got, r.want) {
+			t.Errorf("%s: got %q, want %q", r.name, got, r.want)
+		}
+	}
+}
+
+func TestFoundingNeedsAllVotersAndNoExistingData(t *testing.T) {
+	check(t, three, func(v view) any { return v.checkFounding() }, []row{
+		{"all are new", func(*view) {}, "<nil>"},
+		{"one is missing", disconnectLast, "waits for c:1"},
+		{"own directory is used", func(v *view) { v.all[0].Cluster = "old" }, "a:1 belongs to a cluster"},
+		{"an unlisted broker is used", func(v *view) { v.all = append(v.all, status{Address: "d:1", Cluster: "old"}) }, "d:1 belongs to a cluster"},
+		{"two names of one broker", func(v *view) { v.listed[2].process = "b" }, "the same broker"},
+		{"lists differ", func(v *view) { v.all[1].Listed = []string{"b"} }, "must be the same"},
+		{"another has topics", func(v *view) { v.all[2].Contents = HasTopics }, "waiting for the voter at c:1"},
+		{"another has users", func(v *view) { v.all[1].Contents = HasUsers }, "waiting for the voter at b:1"},
+		{"two have topics", func(v *view) { v.all[0].Contents, v.all[2].Contents = HasTopics, HasTopics }, "c:1 has topics"},
+	})
+}
+
+func TestRecoveryNeedsEveryBrokerThatIsNotLost(t *testing.T) {
+	recovering := func() view {
+		v := formed()
+		for i := range v.all {
+			v.all[i].Recovering = true
+		}
+		return v
+	}
+	check(t, recovering, func(v view) any { return v.checkRecovery(0) }, []row{
+		{"all take part", func(*view) {}, "<nil>"},
+		{"one is empty", func(v *view) { v.all[2] = status{Process: "c"} }, "<nil>"},
+		{"this one is empty", func(v *view) { v.all[0].Cluster = "" }, "has not been part"},
+		{"one is missing", disconnectLast, "waits for c:1"},
+		{"one lacks the flag", func(v *view) { v.all[1].Recovering = false }, "waits for broker 2"},
+		{"none is listed", func(v *view) { v.listed = nil }, "list this broker"},
+	})
+	check(t, recovering, func(v view) any { return v.checkRecovery(1) }, []row{{"one is lost", disconnectLast, "<nil>"}})
+}
+
+func TestChooseQuorumTakesNewestConfirmedOfOwnCluster(t *testing.T) {
+	provisional := seat{Quorum: quorumID{2, "second"}}
+	confirmed := seat{Quorum: provisional.Quorum, Confirmed: true}
+	check(t, formed, func(v view) any { return fmt.Sprint(v.chooseQuorum(state{Confirmed: v.self.Seat})) }, []row{
+		{"a finished recovery", func(v *view) { v.all[1].Seat = confirmed }, "second"},
+		{"another's recovery", func(v *view) { v.all[1].Seat = provisional }, "first"},
+		{"a common recovery", func(v *view) { v.all[0].Recovering, v.all[1].Seat = true, provisional }, "second"},
+		{"another cluster", func(v *view) { v.all[1] = status{Cluster: "theirs", Seat: confirmed} }, "first"},
+		{"a new broker between two clusters", func(v *view) { v.all[0].Cluster, v.all[1].Cluster = "", "theirs" }, "different clusters"},
+	})
+}
+
+func TestLeaderChangesMembersWithoutLosingMajority(t *testing.T) {
+	join := func(v *view, name memberName) {
+		v.all = append(v.all, status{Broker: name.broker(), Joining: true, Seat: seat{Quorum: v.all[0].Target, Member: name}})
+	}
+	after := func(removed ...int32) func(view) any {
+		return func(v view) any { return v.changes(v.self.Health.Members, removed) }
+	}
+	check(t, formed, after(), []row{
+		{"a voter is down", disconnectLast, "[]"},
+		{"a new voter", func(v *view) { join(v, "4-d") }, "[{add {0 4-d false}}]"},
+		{"a wiped voter", func(v *view) { disconnectLast(v); join(v, "3-d") }, "[{remove {3 3-c false}}]"},
+		{"its predecessor runs", func(v *view) { join(v, "3-d") }, "[]"},
+		{"a new voter waits for a learner", func(v *view) { v.all[0].Health.Members[2].Learner = true; join(v, "4-d") }, "[{promote {3 3-c true}}]"},
+		{"a learner", func(v *view) { v.all[0].Health.Members[2].Learner = true }, "[{promote {3 3-c true}}]"},
+	})
+	check(t, formed, after(2, 4), []row{
+		{"a removed broker", func(*view) {}, "[{remove {2 2-b false}}]"},
+		{"its vote is needed, and another asks for one", func(v *view) { disconnectLast(v); join(v, "4-d") }, "[]"},
+	})
+	check(t, formed, after(1), []row{{"the leader is removed", func(*view) {}, "[{hand over to {2 2-b false}}]"}})
+}
+
+func TestWarningsNameWhatNeedsAnOperator(t *testing.T) {
+	check(t, formed, func(v view) any { return v.warnings() }, []row{
+		{"healthy", func(*view) {}, "[]"},
+		{"down", disconnectLast, "trunkline cluster rm 3"},
+		{"failing", func(v *view) { v.all[1].Health, v.all[1].Problem = health{}, errDiskFull.Error() }, "broker 2 does not take part: its disk is full"},
+		{"unlisted", func(v *view) { v.listed = v.listed[:1] }, "lacks the voter at b:1 and c:1"},
+		{"stranger", func(v *view) { v.listed = append(v.listed, listed{address: "d:1"}) }, "without a voter: d:1"},
+		{"even", func(v *view) { v.all[0].Health.Members = v.all[0].Health.Members[:2] }, "number of voters is 2"},
+		{"crowded", func(v *view) { v.all[0].Health.Crowded = true }, "more than 80%"},
+		{"full", func(v *view) { v.all[0].Health.Full = true }, quotaIsHit},
+	})
+}
+
+func TestVoterWithoutItsLogIsNotStarted(t *testing.T) {
+	v := formed()
+	v.self = v.all[0]
+	s := supervisor{opt: Options{Dir: t.TempDir()}, name: "1-a"}
+	if err := s.start(v, v.self.Seat); !errors.Is(err, errFilesLost) {
+		t.Errorf("start: %v", err)
+	}
+}
+
+func TestOnlyStalledLeaderIsFencedAndStaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newProber(Options{Session: 6 * time.Second})
+		follows := health{Serving: true, HasMajority: true}
+		leads := health{Serving: true, HasMajority: true, Leader: true}
+		for i, step := range []struct {
+			found  health
+			pause  time.Duration
+			fenced bool
+		}{
+			{leads, 2 * time.Second, false},
+			{follows, time.Hour, false},
+			{leads, 2 * time.Second, false},
+			{health{Serving: true, Leader: true}, 3 * time.Second, true},
+			{follows, 0, true},
+		} {
+			p.record(step.found, time.Now())
+			<-time.After(step.pause)
+			if p.isFenced() != step.fenced {
+				t.Fatalf("step %d: fenced is %t", i, p.isFenced())
+			}
+		}
+		member, plugin := net.Pipe()
+		var sending sync.WaitGroup
+		defer sending.Wait()
+		sending.Go(func() { _, _ = member.Write([]byte("revoke")) })
+		if n, err := (fenced{plugin, p}).Read(make([]byte, 10)); n != 0 || !errors.Is(err, errPaused) {
+			t.Errorf("a fenced member has sent %d bytes: %v", n, err)
+		}
+	})
+}
+
+func TestLoadStateRejectsCorruptAndNewerFiles(t *testing.T) {
+	for text, want := range map[string]string{"": "is corrupt", "{}": "is corrupt", `{"format":2}`: "newer version"} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, stateName), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := loadState(dir); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
