@@ -187,7 +187,7 @@ test-all: ## all three tiers; as root on Debian it installs what it needs
 	$(MAKE) -j1 -k --no-print-directory test test-system test-combined test-race test-release
 
 test-cluster: test-programs ## the tests of clusters and replication; needs Java, ZooKeeper, etcd and python3-grpcio
-	$(call go-test,bin/test,-parallel 3 $(addprefix ./server/test/system/,cluster replication zookeeper etcd) ./server/test/cluster \
+	$(call go-test,bin/test,-parallel 3 $(addprefix ./server/test/system/,cluster replication zookeeper etcd quorum) ./server/test/cluster \
 		$(addprefix ./server/internal/,coordinator/... replication/... service/...) ./plugins/metadata/zookeeper ./plugins/metadata/etcd)
 
 # apt-install installs the Debian packages $(1), if there are any.
@@ -240,7 +240,7 @@ chaos-bridge: ## kill a bridge and the servers at both of its ends
 chaos-cluster: export PATH := $(PATH):$(CONDA)/bin
 chaos-cluster: system-tools conda-tools ## random faults in a replicated cluster for CHAOSTIME; as root
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/release/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) \
-		-metadata $(METADATA) $(if $(filter etcd,$(METADATA)),-run RandomFaults,-sound)
+		-metadata $(METADATA) $(if $(filter etcd quorum,$(METADATA)),-run RandomFaults,-sound)
 
 # Three brokers become five, one is drained and removed, one dies and is replaced, and all restart in turn.
 chaos-growth: system-tools ## grow, shrink and heal a cluster under load

@@ -121,6 +121,9 @@ func (d *Disk) Fill(left int64) (free func()) {
 	if err == nil {
 		err = unix.Fallocate(int(f.Fd()), 0, 0, int64(st.Bavail)*st.Bsize-left)
 	}
+	if errors.Is(err, unix.ENOSPC) { // another process has taken a part of the space
+		err = nil
+	}
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		d.t.Fatalf("fill the disk: %v", err)
 	}

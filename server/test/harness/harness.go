@@ -306,7 +306,7 @@ func (s *Server) eachPlugin(f func(kind, name string, pid int)) {
 		if err != nil {
 			continue
 		}
-		if _, parent, ok := procStat(pid); !ok || parent != s.PID() || !Alive(pid) {
+		if !s.hasStarted(pid) || !Alive(pid) {
 			continue
 		}
 		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
@@ -314,6 +314,16 @@ func (s *Server) eachPlugin(f func(kind, name string, pid int)) {
 			f(args[2], args[3], pid)
 		}
 	}
+}
+
+// hasStarted reports whether a process is a child of the server, or of one of its plugins.
+func (s *Server) hasStarted(pid int) bool {
+	_, parent, _ := procStat(pid)
+	if parent == s.PID() {
+		return true
+	}
+	_, grandparent, _ := procStat(parent)
+	return grandparent == s.PID()
 }
 
 // Eventually waits until ok, and fails the test after Patience. The longer it waits, the less often it calls ok, so that

@@ -32,6 +32,7 @@ type Options struct {
 	Alone          bool          // one server without a cluster; only for package sim
 	Direct         bool          // processes get no proxies, so their links cannot be cut, and the port of a dead one refuses connections
 	Etcd           bool          // etcd takes the place of ZooKeeper
+	Quorum         bool          // the first brokers are voters, in place of ZooKeeper; only for processes
 	Kafka          bool          // each broker has a port for Kafka's clients
 	WebSocket      bool          // the same for WebSocket; processes get no proxy for it
 	Ensemble       bool          // three servers of the metadata store instead of one
@@ -81,7 +82,13 @@ func StartOn(t testing.TB, p Platform, o Options) *Cluster {
 	t.Cleanup(c.Network.close) // no late request may reach a store that the next test uses
 	t.Cleanup(c.keepLogs)
 	for range o.Brokers {
-		c.Add()
+		if b := c.Prepare(); !o.Quorum {
+			b.Start()
+		}
+	}
+	if o.Quorum {
+		c.SetVoters(c.Brokers...)
+		c.StartAll()
 	}
 	c.WaitConnected()
 	return c
@@ -149,9 +156,15 @@ func (c *Cluster) Broker(id int) *Broker {
 
 // Add starts a broker with the next id.
 func (c *Cluster) Add() *Broker {
+	b := c.Prepare()
+	b.Start()
+	return b
+}
+
+// Prepare adds a broker with the next id, without starting it.
+func (c *Cluster) Prepare() *Broker {
 	b := c.newBroker(len(c.ever) + 1)
 	c.Brokers, c.ever = append(slices.Clip(c.Brokers), b), append(c.ever, b)
-	b.Start()
 	return b
 }
 
@@ -193,9 +206,15 @@ func (c *Cluster) Isolate(b *Broker) {
 // StartAll starts the brokers that are down, concurrently.
 func (c *Cluster) StartAll() {
 	c.t.Helper()
+	c.StartTogether(c.Brokers...)
+}
+
+// StartTogether is StartAll for some of the brokers.
+func (c *Cluster) StartTogether(brokers ...*Broker) {
+	c.t.Helper()
 	var starts sync.WaitGroup
-	errs := make([]error, len(c.Brokers))
-	for i, b := range c.Brokers {
+	errs := make([]error, len(brokers))
+	for i, b := range brokers {
 		starts.Go(func() { errs[i] = b.TryStart() })
 	}
 	starts.Wait()

@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// Start starts a cluster of real processes with a real ZooKeeper or etcd, on the loopback interface, with a proxy in
+// Start starts a cluster of real processes with a real metadata store, on the loopback interface, with a proxy in
 // every link. It needs no root, except for Options.DiskBytes.
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
@@ -38,6 +38,7 @@ type processes struct {
 func (p *processes) StartStores(c *Cluster) (all []Store) {
 	p.cluster = c
 	switch o := c.Options; {
+	case o.Quorum:
 	case o.Etcd && o.Ensemble:
 		c.Etcds = etcdtest.StartCluster(c.t)
 	case o.Etcd:
@@ -77,8 +78,11 @@ func (p *processes) NewMachine(b *Broker) (Machine, Volume) {
 	listen := harness.FreeAddress(t)
 	b.Address = p.proxyTo(b, listen)
 	b.HTTP = harness.FreeAddress(t)
-	b.Server = harness.Prepare(t, b.Data, "--"+c.Plugin(), strings.Join(stores, ","),
-		"--listen", listen, "--advertise", b.Address, "--http", b.HTTP, "--broker-id", strconv.Itoa(b.ID))
+	args := []string{"--listen", listen, "--advertise", b.Address, "--http", b.HTTP, "--broker-id", strconv.Itoa(b.ID)}
+	if !c.Options.Quorum {
+		args = append(args, "--"+c.Plugin(), strings.Join(stores, ","))
+	}
+	b.Server = harness.Prepare(t, b.Data, args...)
 	if _, measures := t.(*testing.B); !measures {
 		b.Server.Setenv("GOMAXPROCS=1") // dozens of processes share the cores, and their idle threads would take a quarter of the time
 	}
@@ -149,6 +153,9 @@ func (realVolume) Files() vfs.FS { return vfs.OS() }
 
 // Plugin returns the name of the metadata plugin.
 func (c *Cluster) Plugin() string {
+	if c.Options.Quorum {
+		return "quorum"
+	}
 	if c.Options.Etcd {
 		return "etcd"
 	}

@@ -22,7 +22,7 @@ var (
 	timeFlag   = flag.Duration("time", 40*time.Second, "for how long faults are caused")
 	seedFlag   = flag.Uint64("seed", 0, "seed of the faults; 0: a random one")
 	faultsFlag = flag.String("faults", "", "regular expression that selects kinds of faults")
-	storeFlag  = flag.String("metadata", "zookeeper", "metadata store of the random faults: zookeeper or etcd")
+	storeFlag  = flag.String("metadata", "zookeeper", "metadata store of the random faults: zookeeper, etcd or quorum")
 	soundFlag  = flag.Bool("sound", false, "also run the script of each control without its defect")
 )
 
@@ -47,18 +47,17 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 	}
 	t.Logf("repeat the faults with -seed %d", seed)
 	selected, err := regexp.Compile(*faultsFlag)
-	kinds, onEtcd := append(faults(), tierFaults()...), *storeFlag == "etcd"
-	if onEtcd {
-		kinds = append(kinds, etcdFaults()...)
-	} else if *storeFlag != "zookeeper" {
-		t.Fatalf("-metadata %q is neither zookeeper nor etcd", *storeFlag)
+	ofStore := map[string][]fault{"zookeeper": storeFaults(), "etcd": append(storeFaults(), etcdFaults()...), "quorum": voterFaults()}[*storeFlag]
+	if ofStore == nil {
+		t.Fatalf("-metadata %q is not zookeeper, etcd or quorum", *storeFlag)
 	}
+	kinds := slices.Concat(faults(), tierFaults(), ofStore)
 	kinds = slices.DeleteFunc(kinds, func(f fault) bool { return err != nil || !selected.MatchString(f.name) })
 	if len(kinds) == 0 {
 		t.Fatalf("-faults %q selects no fault", *faultsFlag)
 	}
 	objects := startObjectStore(t)
-	c := testcluster.Start(t, testcluster.Options{Kafka: true, Etcd: onEtcd, Ensemble: true, DiskBytes: diskBytes, Env: objects.env()})
+	c := testcluster.Start(t, testcluster.Options{Kafka: true, Etcd: *storeFlag == "etcd", Quorum: *storeFlag == "quorum", Ensemble: true, DiskBytes: diskBytes, Env: objects.env()})
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB %s", partitions, tieredTopics[topic]))
 	h := newHistory()
 	w := startWorkload(t, c, h)

@@ -68,6 +68,10 @@ func (n *nemesis) recoverMetadata() {
 	n.ReplaceZooKeeper()
 	n.hold(0, 2)
 	testcluster.Kill(n.Brokers...)
+	n.restartWithRecovery()
+}
+
+func (n *nemesis) restartWithRecovery() {
 	n.SetFlags("--recover-metadata")
 	n.StartAll()
 	n.SetFlags()

@@ -40,8 +40,8 @@ func faults() []fault {
 		{"kill controller", func(n *nemesis) { n.controller.Kill(); n.hold(0, 1.7) }},
 		{"kill all", func(n *nemesis) { testcluster.Kill(n.Brokers...); n.startOneFirst() }},
 		{"kill two in a row", func(n *nemesis) { n.leader.Kill(); n.hold(0.9, 1.5); n.follower.Kill(); n.startOneFirst() }},
-		{"pause shorter than the session", func(n *nemesis) { n.either.Pause(); n.hold(0.1, 0.6); n.either.Resume() }},
-		{"pause longer than the session", func(n *nemesis) { n.either.Pause(); n.hold(1.3, 2.2); n.either.Resume() }},
+		{"pause shorter than the session", func(n *nemesis) { n.pause(n.either, 0.1, 0.6) }},
+		{"pause longer than the session", func(n *nemesis) { n.pause(n.either, 1.3, 2.2) }},
 		{"pause without the plugins", (*nemesis).pauseServerOnly},
 		{"isolate a broker", func(n *nemesis) { n.Isolate(n.either); n.hold(0.7, 2.5) }},
 		{"cut leader from followers", func(n *nemesis) { n.CutFromPeers(n.leader); n.hold(0.5, 2.2) }},
@@ -50,14 +50,12 @@ func faults() []fault {
 		{"false alarm about a leader", func(n *nemesis) { n.alarm(n.leader); n.hold(0.1, 2.2) }},
 		{"false alarm about a follower", func(n *nemesis) { n.alarm(n.follower); n.hold(0.1, 2.2) }},
 		{"false alarm about all", func(n *nemesis) { n.alarm(n.Brokers...); n.hold(0.1, 1.2) }},
-		{"false alarm that the leader does not learn of", (*nemesis).replaceUnnoticed},
-		{"cut a broker from the store", func(n *nemesis) { n.Cut(n.either.ID, testcluster.ZooKeeper); n.hold(0.7, 2.2) }},
-		{"cut a follower and the store's answers", (*nemesis).loseAnswers},
-		{"kill the store's leader", func(n *nemesis) { n.killStores(n.StoreLeader()) }},
-		{"kill all of the store", func(n *nemesis) { n.killStores(n.Stores...) }},
 		{"power loss of one", func(n *nemesis) { testcluster.PowerLoss(n.either); n.hold(0, 1.5) }},
 		{"power loss of all", func(n *nemesis) { testcluster.PowerLoss(n.Brokers...); n.startOneFirst() }},
 		{"replace a disk", func(n *nemesis) { n.WaitReplicated(); n.either.Wipe(); n.hold(0, 1.5) }},
+		{"freeze a disk", func(n *nemesis) { n.freezeDisk(n.either) }},
+		{"fill a disk", func(n *nemesis) { n.fillDisks(n.either) }},
+		{"fill all disks", func(n *nemesis) { n.fillDisks(n.Brokers...) }},
 		{"kill storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGKILL) }},
 		{"kill metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", n.Plugin(), syscall.SIGKILL) }},
 		{"hang storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGSTOP) }},
@@ -69,12 +67,23 @@ func faults() []fault {
 		{"shorten a segment", func(n *nemesis) { n.harmFiles(func(file string) error { return os.Truncate(file, 30) }) }},
 		{"delete the checkpoints of transactions", (*nemesis).deleteCheckpoints},
 		{"restore an old directory", (*nemesis).restoreDirectory},
+	}
+}
+
+// storeFaults need a metadata store outside the brokers.
+func storeFaults() []fault {
+	return []fault{
+		{"false alarm that the leader does not learn of", (*nemesis).replaceUnnoticed},
+		{"cut a broker from the store", func(n *nemesis) { n.Cut(n.either.ID, testcluster.ZooKeeper); n.hold(0.7, 2.2) }},
+		{"cut a follower and the store's answers", (*nemesis).loseAnswers},
+		{"kill the store's leader", func(n *nemesis) { n.killStores(n.StoreLeader()) }},
+		{"kill all of the store", func(n *nemesis) { n.killStores(n.Stores...) }},
 		{"empty the store, and bring its data back", (*nemesis).lendEmptyZooKeeper},
 		{"empty the store, and recover", (*nemesis).recoverMetadata},
 	}
 }
 
-// etcdFaults are added on etcd. Before 3.4.31, a leader that continues after a long pause revokes all leases.
+// etcdFaults are added on etcd, whose leader may revoke all leases when it continues after a long pause.
 func etcdFaults() []fault {
 	return []fault{
 		{"pause etcd's leader shorter than the session", func(n *nemesis) { n.pauseEtcd(etcdtest.Leader(n.t, n.Etcds), 0.2, 0.9) }},
@@ -129,6 +138,9 @@ func (n *nemesis) cause(f fault) {
 }
 
 func (n *nemesis) chooseVictims() {
+	if n.Options.Quorum {
+		n.WaitVoters(1, 2, 3)
+	}
 	n.controller = n.WaitConnected()
 	all := n.controller.WaitFor(topic, "every partition has a leader", func(p testcluster.Partition) bool { return p.Leader > 0 })
 	n.leader = n.Broker(all[n.random.IntN(partitions)].Leader)
@@ -148,8 +160,31 @@ func (n *nemesis) hold(least, most float64) {
 
 func (n *nemesis) startOneFirst() {
 	n.hold(0, 1.2)
-	n.either.Start()
+	first := []*testcluster.Broker{n.either}
+	if n.Options.Quorum { // a start needs a majority
+		first = append(first, n.Others(n.either)[n.random.IntN(2)])
+	}
+	n.StartTogether(first...)
 	n.hold(0, 0.5)
+}
+
+func (n *nemesis) pause(b *testcluster.Broker, least, most float64) {
+	b.Pause()
+	n.hold(least, most)
+	b.Resume()
+}
+
+func (n *nemesis) freezeDisk(b *testcluster.Broker) {
+	thaw := b.FreezeDisk()
+	n.hold(0.5, 3)
+	thaw()
+}
+
+func (n *nemesis) fillDisks(brokers ...*testcluster.Broker) {
+	for _, b := range brokers {
+		defer b.FillDisk(0)()
+	}
+	n.hold(1, 3)
 }
 
 // pauseServerOnly stops the server's process, while its metadata plugin stays connected to the store.
