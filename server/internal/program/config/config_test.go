@@ -315,7 +315,6 @@ func TestFaults(t *testing.T) {
 		{"no age for compaction", "etcd: {compact_after: never}\n", nil, nil, "or write off"},
 		{"a user without password", "etcd: {servers: [e:1], user: me}\n", nil, nil, "set both or neither"},
 		{"a certificate without key", "etcd: {servers: [e:1], cert_file: /c}\n", nil, nil, "set both or neither"},
-		{"a short silence timeout", "cluster: {silence_timeout: 1s}\n", nil, nil, "or write auto or off"},
 		{"two session timeouts", "cluster: {session: 3s}\nzookeeper: {session: 4s}\n", nil, nil, "two names of one setting"},
 		{"a server without port", "", []string{"--zookeeper", "zk1:2181,zk2"}, nil, `"zk2" is not a server`},
 		{"a server at port 0", "", []string{"--zookeeper", "zk1:0"}, nil, "is not an address"},

@@ -12,6 +12,11 @@ const (
 	silenceTimeoutAuto time.Duration = -1
 )
 
+func silenceKey() key {
+	return key{"cluster.silence_timeout", auto, "", "Time without any data from another broker, after which its partitions fail over although its session has not expired. With auto, it is a third of cluster.session, but at least 1.5 seconds. With off, this broker waits for the session to expire.",
+		silenceTimeout()}
+}
+
 func silenceTimeout() kind {
 	timeout := span(func(c *Config) *time.Duration { return &c.Cluster.SilenceTimeout }, silenceTimeoutMin, time.Minute)
 	return parsed("auto, off, or "+timeout.bounds, func(c *Config, s string) error {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -17,5 +18,12 @@ func TestSilenceTimeoutFollowsTheSessionUnlessItIsSet(t *testing.T) {
 		if err != nil || c.Cluster.SilenceTimeout != want {
 			t.Errorf("%s: %s, %v", file, c.Cluster.SilenceTimeout, err)
 		}
+	}
+}
+
+func TestSilenceTimeoutBelowTheMinimumIsRefused(t *testing.T) {
+	_, err := load(t, "cluster: {silence_timeout: 1s}", nil, nil)
+	if err == nil || !strings.Contains(err.Error(), "or write auto or off") {
+		t.Errorf("got %v", err)
 	}
 }
