@@ -74,6 +74,7 @@ func (c *Client) connect(ctx context.Context, to link.Broker) (net.Conn, *line.F
 	if len(g.info.URLs) > 1 && !c.opt.Local {
 		c.clustered.Store(true)
 		c.opt.Known.Set(g.info.Trunkline.Cluster, g.info.URLs)
+		c.opt.Known.SetBrokerAt(to.Address, string(g.info.Trunkline.Broker))
 	}
 	c.maxPayload.Store(int64(g.info.MaxPayload))
 	return g.conn, g.parser, nil

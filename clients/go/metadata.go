@@ -122,7 +122,7 @@ func (c *Client) survey(ctx context.Context, topics []string, apply func(*Metada
 			text = append(append(text, ' '), topics[i]...)
 		}
 	}
-	for _, data := range c.main.Survey(ctx, string(text)) {
+	for _, data := range c.opt.Survey(ctx, string(text)) {
 		var m Metadata
 		if decode("METADATA", data, &m) != nil {
 			continue

@@ -93,6 +93,8 @@ type Metadata struct {
 	Cluster string   `json:"cluster"`
 	Brokers []Broker `json:"brokers"`
 	Topics  []any    `json:"topics"` // each a Topic or a MissingTopic
+	// Unreachable has the ids of the Brokers to which the answering broker has no connection.
+	Unreachable []int32 `json:"unreachable,omitempty"`
 }
 
 // Broker is a broker and the address at which clients reach it.

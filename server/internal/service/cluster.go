@@ -29,6 +29,17 @@ func (s *Service) brokers(host string, port int) []answer.Broker {
 	return all
 }
 
+// unreachableBrokers returns the registered brokers to which this broker has no connection.
+func (s *Service) unreachableBrokers() (ids []int32) {
+	state, _ := s.opt.Broker.Peers().State()
+	for _, m := range state.Members {
+		if m.Registered && !m.Runs() {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
 func splitAddress(address string) (host string, port int) {
 	host, text, _ := net.SplitHostPort(address) // without a port, clients use another broker
 	port, _ = strconv.Atoi(text)

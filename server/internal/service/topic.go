@@ -62,7 +62,7 @@ func (a topicAdmin) topicInfo(_ context.Context, r request.TopicInfo) (answer.To
 }
 
 func (a topicAdmin) metadata(_ context.Context, r request.Metadata) (answer.Metadata, *errcode.Error) {
-	m := answer.Metadata{Cluster: a.svc.opt.Cluster, Brokers: a.svc.brokers(a.BrokerAddress()), Topics: []any{}}
+	m := answer.Metadata{Cluster: a.svc.opt.Cluster, Brokers: a.svc.brokers(a.BrokerAddress()), Topics: []any{}, Unreachable: a.svc.unreachableBrokers()}
 	if len(r.Topics) == 0 {
 		for _, t := range a.visibleTopics() {
 			m.Topics = append(m.Topics, a.concealSettings(a.svc.describe(t, nil, t.Open)))

@@ -32,7 +32,6 @@ func (f *Fetcher) checkOverdue(ctx context.Context) bool {
 	if len(names) == 0 {
 		return false
 	}
-	f.link.NoteOverdue()
 	topics, moved := f.host.Survey(ctx, names), false
 	f.mu.Lock()
 	for i := range topics {

@@ -13,6 +13,9 @@ import (
 // hedgeDelay is how long a server may take to answer before Hedge asks the next broker.
 const hedgeDelay = 2 * time.Second
 
+// quickHedgeDelay replaces the first hedgeDelay shortly after a survey, because some broker is probably silent then.
+const quickHedgeDelay = 100 * time.Millisecond
+
 // Hedge returns the result of ask, which sends a request without side effects on the session. While ask waits, Hedge
 // sends the request to the other brokers in turn. If one returns data that is usable, Hedge cancels ask and returns that.
 //
@@ -41,9 +44,13 @@ func (s *Session) Hedge(ctx context.Context, request string, ask func(context.Co
 func (s *Session) askOthers(ctx context.Context, request string, usable func([]byte) bool) []byte {
 	tick := time.NewTicker(hedgeDelay)
 	defer tick.Stop()
+	if at := s.opt.Known.overdue.Load(); at != nil && time.Since(*at) < hedgeDelay {
+		tick.Reset(quickHedgeDelay)
+	}
 	for try := 0; ; try++ {
 		select {
 		case <-tick.C:
+			tick.Reset(hedgeDelay)
 		case <-ctx.Done():
 			return nil
 		}
@@ -56,7 +63,7 @@ func (s *Session) askOthers(ctx context.Context, request string, usable func([]b
 		if s.opt.isOutside() && try%2 == 0 && !slices.Contains(s.opt.Servers, to.Address) {
 			to.Address = s.opt.Servers[try/2%len(s.opt.Servers)] // a load balancer may choose another broker
 		}
-		data, err := s.askBroker(ctx, to, request)
+		data, err := s.opt.askBroker(ctx, to, request)
 		if err == nil && usable(data) {
 			return data
 		}
@@ -65,14 +72,14 @@ func (s *Session) askOthers(ctx context.Context, request string, usable func([]b
 }
 
 // askBroker sends one request on a connection of its own.
-func (s *Session) askBroker(ctx context.Context, to Broker, request string) ([]byte, error) {
+func (o *Options) askBroker(ctx context.Context, to Broker, request string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, hedgeDelay)
 	defer cancel()
-	conn, parser, err := s.opt.Connect(ctx, to)
+	conn, parser, err := o.Connect(ctx, to)
 	if err != nil {
 		return nil, err
 	}
-	l := New(conn, parser, discard{}, s.opt)
+	l := New(conn, parser, discard{}, o)
 	defer l.Close()
 	a, err := l.Call(ctx, request, false)
 	return a.Data, err

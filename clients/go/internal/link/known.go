@@ -3,6 +3,8 @@ package link
 import (
 	"encoding/json"
 	"slices"
+	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -12,6 +14,7 @@ import (
 type Known struct {
 	newest atomic.Pointer[known]
 	start  atomic.Int64 // index of the server that new dialers try first; it has answered after another was silent
+	ids    sync.Map     // address to the id, as an int32, of the broker that has last answered there
 
 	reached atomic.Bool // an advertised address has led to its broker
 	missed  atomic.Bool // an advertised address has failed, or was silent for seedDelay
@@ -26,6 +29,13 @@ type known struct {
 
 // Set replaces the addresses. A server without a cluster reports none.
 func (k *Known) Set(cluster string, addresses []string) { k.newest.Store(&known{cluster, addresses}) }
+
+// SetBrokerAt notes the id in the INFO that an address has returned. It ignores an invalid id.
+func (k *Known) SetBrokerAt(address, id string) {
+	if n, err := strconv.ParseInt(id, 10, 32); err == nil {
+		k.ids.Store(address, int32(n))
+	}
+}
 
 // Read replaces the addresses by those in the JSON of an INFO. It ignores invalid JSON. It also ignores a broker that
 // reports only itself, because that broker may be cut off from the others.

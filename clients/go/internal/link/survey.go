@@ -50,8 +50,10 @@ func LeadershipAt(leaders []Broker, terms []Term, i int) (l Leadership) {
 const (
 	// watchInterval is the time between two checks for overdue requests.
 	watchInterval = 500 * time.Millisecond
+	// quickWatchInterval applies after a survey, because an election may be about to end.
+	quickWatchInterval = 200 * time.Millisecond
 	// After quickSurveysMax surveys in a row, an election is not likely any more, and slowWatchInterval applies.
-	quickSurveysMax, slowWatchInterval = 40, 2 * time.Second
+	quickSurveysMax, slowWatchInterval = 75, 2 * time.Second
 	// A survey needs two answers, because one broker may be cut off. It asks three brokers, because one may be silent.
 	surveyAnswers, surveyBrokers = 2, 3
 	// surveyGrace is how long a survey waits for the second answer after the first one.
@@ -66,6 +68,8 @@ func Watch(stop <-chan struct{}, check func(context.Context) bool) {
 		pause := watchInterval
 		if surveys >= quickSurveysMax {
 			pause = slowWatchInterval
+		} else if surveys > 0 {
+			pause = quickWatchInterval
 		}
 		if backoff.Sleep(ctx, pause) != nil {
 			return
@@ -78,23 +82,24 @@ func Watch(stop <-chan struct{}, check func(context.Context) bool) {
 
 // Survey sends a request without side effects to several brokers at once, each on a new connection. It returns the data
 // of the first answers, which may be none.
-func (s *Session) Survey(ctx context.Context, request string) (answers [][]byte) {
-	now := s.opt.Known.newest.Load()
-	if now == nil || now.cluster == "" || s.opt.Once {
+func (o *Options) Survey(ctx context.Context, request string) (answers [][]byte) {
+	now := o.Known.newest.Load()
+	if now == nil || now.cluster == "" || o.Once {
 		return nil
 	}
+	o.NoteOverdue()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	chosen := sample(now.addresses)
-	if s.opt.isOutside() {
-		chosen = append(chosen, sample(s.opt.Servers)...)
+	if o.isOutside() {
+		chosen = append(chosen, sample(o.Servers)...)
 	}
 	results := make(chan Answer, len(chosen))
 	for _, address := range chosen {
 		wg.Go(func() {
-			data, err := s.askBroker(ctx, Broker{Cluster: now.cluster, ID: AnyBroker, Address: address}, request)
+			data, err := o.askBroker(ctx, Broker{Cluster: now.cluster, ID: AnyBroker, Address: address}, request)
 			results <- Answer{Data: data, Err: err}
 		})
 	}

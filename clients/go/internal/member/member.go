@@ -3,6 +3,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -60,9 +61,12 @@ type Member struct {
 	current atomic.Pointer[session]
 	// uncommitted is true if positions of processed records were not stored when the last membership ended.
 	uncommitted atomic.Bool
+	// unreachable is set when the member has given up its broker, until the next attempt to join.
+	unreachable atomic.Pointer[link.UnreachableError]
 
 	// Used by Join, and afterwards by run.
 	dialer link.Dialer
+	keptID string        // the id that the server had chosen before its broker became unreachable
 	shown  []*Assignment // assignments whose partitions the host reads
 	fenced bool          // the server has ended the last membership
 	err    error         // the result of Close
@@ -105,6 +109,7 @@ func (m *Member) join(ctx context.Context) (*session, error) {
 }
 
 func (m *Member) tryJoin(ctx context.Context) (*session, error) {
+	m.avoidUnreachable()
 	conn, parser, where, err := m.dialer.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -112,13 +117,19 @@ func (m *Member) tryJoin(ctx context.Context) (*session, error) {
 	s := &session{member: m, address: where, begin: time.Now(), wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	s.validFor.Store(int64(m.opt.Session))
 	s.link = link.New(conn, parser, s, m.link)
+	m.wg.Go(func() {
+		if verdict := s.link.WatchBroker(where, m.opt.Topics[0]); verdict != nil {
+			m.unreachable.Store(verdict)
+			s.fail(verdict)
+		}
+	})
 	if err := m.checkID(ctx, s.link); err != nil {
 		s.link.Close()
 		return nil, err
 	}
 	text := "JOIN " + m.opt.Group + " " + strings.Join(m.opt.Topics, " ") + " session=" + address.FormatDuration(m.opt.Session)
-	if m.opt.ID != "" {
-		text += " member=" + m.opt.ID
+	if id := cmp.Or(m.opt.ID, m.keptID); id != "" {
+		text += " member=" + id
 	}
 	a, err := s.link.Call(ctx, text, false)
 	if err != nil {
@@ -129,6 +140,19 @@ func (m *Member) tryJoin(ctx context.Context) (*session, error) {
 	m.current.Store(s)
 	m.fenced = false
 	return s, nil
+}
+
+// avoidUnreachable chooses another broker if the last one is unreachable. The coordinator may not notice that the
+// connection has ended, so the member keeps its id. Otherwise its partitions would wait for the end of the old session.
+func (m *Member) avoidUnreachable() {
+	verdict := m.unreachable.Swap(nil)
+	if verdict == nil {
+		return
+	}
+	m.dialer.Avoid(verdict)
+	if last := m.current.Load(); last != nil {
+		m.keptID = last.id
+	}
 }
 
 // checkID returns an error if the server has ended the last membership because another client has joined with the same id.

@@ -44,7 +44,6 @@ func (p *Producer) checkOverdue(ctx context.Context) bool {
 	if len(names) == 0 {
 		return false
 	}
-	p.link.NoteOverdue()
 	p.host.Survey(ctx, names, func(name string, at *Placement) {
 		if t := topics[name]; t != nil {
 			t.mu.RLock()
@@ -75,10 +74,11 @@ func (q *queue) leaveFormerLeader() {
 	default:
 	}
 	to := leader.Living()
-	if to == nil || to == a.link || a.link == p.session.Living() && p.isSendingSingly() {
+	if to == a.link || a.link == p.session.Living() && p.isSendingSingly() {
 		return
 	}
-	if s.stranded = a; previous != nil && previous.link == a.link {
+	s.stranded = a // also while the link to the leader is being opened
+	if to != nil && previous != nil && previous.link == a.link {
 		a.link.Fail(errStranded)
 	}
 }
