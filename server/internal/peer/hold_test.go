@@ -30,7 +30,7 @@ func TestHeldMessagesWaitForTheEndOfTheirBatch(t *testing.T) {
 			var tasks sync.WaitGroup
 			received, stop := make(chan byte, 10), make(chan struct{})
 			tasks.Go(func() { _ = l.wire.writeAll() })
-			tasks.Go(func() { l.wire.beat(stop) })
+			tasks.Go(func() { l.wire.beat(beatEvery, stop) })
 			tasks.Go(func() {
 				for m, err := to.read(); err == nil; m, err = to.read() {
 					received <- m.Body[0]

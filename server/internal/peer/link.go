@@ -106,7 +106,11 @@ func (l *Link) serve(w *wire, begun func()) error {
 	stop := make(chan struct{})
 	var tasks, writer sync.WaitGroup
 	writer.Go(func() { _ = w.writeAll() })
-	tasks.Go(func() { w.beat(stop) })
+	every := beatEvery
+	if l.opt.Self().Replication {
+		every = HeartbeatEvery
+	}
+	tasks.Go(func() { w.beat(every, stop) })
 	l.setWire(w, nil)
 	if l.ctx.Err() != nil { // close has not seen this connection
 		w.close(errClosing)

@@ -10,11 +10,13 @@ import (
 	"os"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -89,6 +91,8 @@ type wire struct {
 	in   io.Reader       // of nc, with the bytes that were read before the first message
 	head [headBytes]byte // of the message that is being read
 
+	received atomic.Bool // bytes have arrived since the last call of Mesh.Senders
+
 	mu     sync.Mutex
 	due    *sync.Cond // the writer waits here
 	busy   bool       // a goroutine writes to the socket
@@ -112,6 +116,7 @@ const (
 func newWire(nc net.Conn, in io.Reader) *wire {
 	w := &wire{nc: nc, in: in}
 	w.due = sync.NewCond(&w.mu)
+	w.received.Store(true) // the handshake
 	if c, ok := nc.(syscall.Conn); ok {
 		w.raw, _ = c.SyscallConn() // without it, the writer writes everything
 	}
@@ -326,6 +331,9 @@ func (w *wire) readFull(b []byte) error {
 			}
 		}
 		n, err := w.in.Read(b)
+		if n > 0 && !w.received.Load() {
+			w.received.Store(true)
+		}
 		if b = b[n:]; err != nil && len(b) > 0 {
 			return err
 		}
@@ -334,12 +342,10 @@ func (w *wire) readFull(b []byte) error {
 }
 
 // beat sends an empty message whenever the queue is empty, until stop is closed.
-func (w *wire) beat(stop <-chan struct{}) {
-	tick := time.NewTicker(beatEvery)
-	defer tick.Stop()
+func (w *wire) beat(every time.Duration, stop <-chan struct{}) {
 	for {
 		select {
-		case <-tick.C:
+		case <-backoff.NextTick(every):
 			if w.waiting() == 0 {
 				w.send(kindBeat, 0)
 			} else {

@@ -12,6 +12,11 @@
 // connection that may name its client. Below level 4, a broker uses the earlier handshake (released.go) and relays
 // without one, but only with brokers that know no other (cluster/trust.go).
 //
+// # Silence
+//
+// A connection ends after SilenceMax without a byte. Package replication detects a silent broker sooner, because it polls
+// Mesh.Senders, and then calls Mesh.Disconnect (silence.go).
+//
 // # Terms
 //
 //   - link: the connection on which a broker sends its requests to another one
@@ -38,6 +43,9 @@ var ErrRefused = errors.New("it refuses the connection")
 const (
 	// beatEvery is the time after which a side without other messages sends an empty one.
 	beatEvery = time.Second
+	// HeartbeatEvery replaces beatEvery on a link for replication. Its requests are small, so they delay no heartbeat.
+	// The interval depends on no setting, so that brokers can have different silence timeouts.
+	HeartbeatEvery = 250 * time.Millisecond
 	// SilenceMax is the time without any message after which a connection is given up. It is shorter than the default
 	// time limit of a publish, so that publishers learn the outcome from the broker that they are connected to.
 	SilenceMax = 5 * time.Second

@@ -48,7 +48,7 @@ func (p *Peer) serve() error {
 	stop := make(chan struct{})
 	var tasks sync.WaitGroup
 	tasks.Go(func() { _ = p.wire.writeAll() })
-	tasks.Go(func() { p.wire.beat(stop) })
+	tasks.Go(func() { p.wire.beat(beatEvery, stop) })
 	p.mesh.opt.Joined(p)
 	err := p.wire.reason(p.readRequests())
 	p.wire.finish(err)

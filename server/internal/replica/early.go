@@ -11,7 +11,8 @@ import (
 type Presumption struct {
 	Self      Incarnation
 	SeemsDead func(Incarnation) bool // its process seems to have died
-	Lives     Lives                  // may be older than the assignment
+	Silence   Silence
+	Lives     Lives // may be older than the assignment
 	Now       time.Time
 	// Session is the time within which a partition changes at most once because of suspicions. It ends false alarms that
 	// would move a leadership back and forth.
@@ -21,16 +22,46 @@ type Presumption struct {
 // ReviewEarly is Review for a broker that presumes others dead. Only the next leader changes the assignment: the successor of
 // such a leader, or the leader of such a follower.
 func (a Assignment) ReviewEarly(minInSync int, s Presumption) (next Assignment, changed bool) {
-	concerned := s.SeemsDead(a.Leader) || a.Leader == s.Self && slices.ContainsFunc(a.InSync, s.SeemsDead)
-	if !concerned || s.Now.Sub(a.Early).Abs() < s.Session { // the clock of another broker may be ahead
+	isPermitted := s.Now.Sub(a.Early).Abs() >= s.Session // the clock of another broker may be ahead
+	// A silent follower cannot join the set again, so its removal needs no limit.
+	silenceCounts := (isPermitted || a.Leader == s.Self) && a.countResponsive(s) >= a.MinInSync(minInSync)
+	isSuspect := func(one Incarnation) bool {
+		return isPermitted && s.SeemsDead(one) || silenceCounts && s.Lives(one) && s.Silence.Suspects(one.Broker)
+	}
+	concerned := isSuspect(a.Leader) || a.Leader == s.Self && slices.ContainsFunc(a.InSync, isSuspect)
+	if !concerned {
 		return a, false
 	}
-	next, changed = a.Review(minInSync, func(one Incarnation) bool { return s.Lives(one) && !s.SeemsDead(one) })
+	next, changed = a.Review(minInSync, func(one Incarnation) bool { return s.Lives(one) && !isSuspect(one) })
 	if !changed || next.Leader != s.Self {
 		return a, false
 	}
-	next.Early = s.Now
+	if next.Leader != a.Leader || isPermitted && slices.ContainsFunc(a.InSync, s.SeemsDead) {
+		next.Early = s.Now
+	}
 	return next, true
+}
+
+// countResponsive returns the number of replicas with which a broker could commit records. Without enough of them an
+// election gains nothing, and two brokers that are cut off from each other would take turns as the leader.
+func (a Assignment) countResponsive(s Presumption) (n int) {
+	for _, broker := range a.Replicas {
+		if broker == s.Self.Broker || !s.Silence.isLate(broker) {
+			n++
+		}
+	}
+	return n
+}
+
+// WithoutFollower removes a follower from the in-sync set, if enough usable replicas remain, including the leader.
+func (a Assignment) WithoutFollower(follower Incarnation, minInSync int, isUsable Lives) (next Assignment, changed bool) {
+	others := slices.DeleteFunc(slices.Clone(a.InSync), func(one Incarnation) bool { return one == follower })
+	usable := slices.DeleteFunc(slices.Clone(others), func(one Incarnation) bool { return !isUsable(one) })
+	if len(others) == len(a.InSync) || len(usable) < a.MinInSync(minInSync) || !slices.Contains(usable, a.Leader) {
+		return a, false
+	}
+	a.InSync = others
+	return a, true
 }
 
 // Rivals returns the brokers that can replace this leader at any time, whatever its lease says. If each of them still

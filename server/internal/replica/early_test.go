@@ -11,6 +11,7 @@ import (
 // alarmActions are added to a walk with faults.alarms.
 var alarmActions = []action{
 	{name: "presumeDead", do: (*cluster).presumeDead},
+	{name: "leave the in-sync set", do: (*cluster).leaveInSync},
 	{name: "begin a read", do: (*cluster).beginRead},
 	{name: "confirm a read", do: (*cluster).confirmRead},
 	{name: "confirm a read", do: (*cluster).confirmRead},
@@ -26,10 +27,34 @@ func (c *cluster) presumeDead(i int) bool {
 	if c.faults.alarmsBelowMinimum {
 		minInSync = 1
 	}
+	silence := Silence{limit: 1, connected: 1, missed: make(map[int32]int)}
+	for broker := range int32(brokers) {
+		if int(broker) != i {
+			silence.missed[broker] = c.random.IntN(2)
+		}
+	}
 	a, changed := c.current().ReviewEarly(minInSync, Presumption{
-		Self: m.incarnation, Lives: c.lives, Now: m.now,
+		Self: m.incarnation, Lives: c.lives, Now: m.now, Silence: silence,
 		SeemsDead: func(one Incarnation) bool { return one.Number > 0 && dead>>one.Broker&1 == 1 },
 	})
+	if !changed || a.Epoch > c.limits.epochs {
+		return false
+	}
+	c.store(a)
+	return true
+}
+
+// leaveInSync lets a leader or follower act as if its disk hung.
+func (c *cluster) leaveInSync(i int) bool {
+	m, a := &c.machines[i], c.current()
+	if m.replica == nil || !m.registered || c.random.IntN(4) > 0 { // more would use up the epochs of a walk
+		return false
+	}
+	leader := a.Leader
+	if leader == m.incarnation {
+		leader = a.Successor(c.lives)
+	}
+	a, changed := a.WithLeader(leader).WithoutFollower(m.incarnation, c.settings.MinInSync, c.lives)
 	if !changed || a.Epoch > c.limits.epochs {
 		return false
 	}

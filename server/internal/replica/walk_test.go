@@ -78,8 +78,8 @@ func TestWalkNoticesBrokenRules(t *testing.T) {
 		{"removal before the new replicas are in sync", 0, faults{moves: true, earlyRemoval: true}, 4},
 		{"removed replica fetches", ruleRemoved, faults{moves: true}, 13088},
 		{"false alarm shrinks the set below the minimum", 0, faults{alarms: true, alarmsBelowMinimum: true}, 11},
-		{"leader trusts its lease", 0, faults{alarms: true, trustLease: true}, 606},
-		{"joining replica does not confirm reads", ruleJoiningRival, faults{alarms: true}, 11},
+		{"leader trusts its lease", 0, faults{alarms: true, trustLease: true}, 1649},
+		{"joining replica does not confirm reads", ruleJoiningRival, faults{alarms: true}, 16},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			// If the random choices have changed, the search finds the seed to record.

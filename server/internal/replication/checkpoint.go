@@ -107,6 +107,13 @@ func (c *checkpoint) saveLocked(parts []*part) error {
 	return err
 }
 
+// rewrite writes the file again without a change.
+func (c *checkpoint) rewrite() error {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	return c.data.WriteFile(checkpointName, c.saved.String())
+}
+
 // hasRecords reports whether the file may have a high watermark above 0 for a partition.
 func (c *checkpoint) hasRecords(p *part) bool {
 	c.writing.Lock()

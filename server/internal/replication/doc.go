@@ -22,7 +22,8 @@
 //
 // datadir.Writes watches the other writes of each partition, and those of the data directory. If one fails or hangs,
 // the leader hands over to a replica without such trouble (disk.go). Readers wait only briefly for the
-// writer (commitlog/disk.go), and users take effect before they are marked on disk.
+// writer (commitlog/disk.go), and users take effect before they are marked on disk. A slow append triggers a write to
+// the data directory, which shows whether the whole disk hangs. A follower on such a disk leaves the in-sync set.
 //
 // # Replicas are cleaned
 //
@@ -55,6 +56,12 @@
 // to one per session timeout. A broker that is presumed dead may run and have a lease. It cannot commit without its successor, but could
 // give an old answer. So reads of the newest state, refusals that depend on the end of the log, and reads of a group's
 // positions wait for a round to the followers or the metadata store (confirm.go).
+//
+// # A broker is silent
+//
+// Each broker polls its connections for received bytes (silence.go), and replica.Silence decides which brokers it
+// suspects. They are treated like dead processes, except that the next leader must have enough responsive replicas to
+// commit records. A replaced leader that stays cut off from its successor cannot fetch, so it cannot be elected again.
 //
 // # An idle partition rests
 //

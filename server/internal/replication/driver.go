@@ -25,8 +25,8 @@ type driver struct {
 	assignment *assignment // that the state machine has
 	following  following
 
-	leading       leading   // used only by tick
-	handoverTried time.Time // of the last handover for a move; guarded by Manager.changing
+	leading leading
+	appends appendWatch
 
 	altering iolock.Mutex // held while settings are applied
 

@@ -5,15 +5,17 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// presumedDead are the brokers whose processes seem to have died. See replica.Presumption.
+// presumedDead are the brokers that are silent, or whose processes seem to have died. See replica.Presumption.
 type presumedDead struct {
-	due signal
+	due     signal
+	silence atomic.Pointer[replica.Silence] // nil: silence is not detected
 
 	mu    sync.Mutex
 	since map[replica.Incarnation]time.Time
@@ -52,12 +54,15 @@ func (m *Manager) isAnyPresumedDead(set []replica.Incarnation) bool {
 func (m *Manager) electEarly(ctx context.Context) {
 	for pause := time.Hour; m.presumedDead.due.wait(ctx, pause); {
 		all := m.deadBrokers()
-		if pause = time.Hour; len(all) == 0 || !m.opt.ElectsEarly() {
+		silence := m.silence()
+		hasSuspects := len(all) > 0 || slices.ContainsFunc(m.otherBrokers(), silence.Suspects)
+		pause = time.Hour
+		if !hasSuspects || !m.opt.ElectsEarly() {
 			continue
 		}
 		pause = tickMax // for changes that have met a conflict, or were not permitted yet
 		s := replica.Presumption{
-			Self: m.self(), Lives: m.lives, Now: time.Now(), Session: m.opt.Session,
+			Self: m.self(), Lives: m.lives, Now: time.Now(), Session: m.opt.Session, Silence: silence,
 			SeemsDead: func(one replica.Incarnation) bool { return !all[one].IsZero() },
 		}
 		var changes []catalog.PartChange
@@ -68,7 +73,7 @@ func (m *Manager) electEarly(ctx context.Context) {
 			}
 		}
 		if len(changes) > 0 && m.isLeased() {
-			m.log.Warn("a broker refuses connections; its partitions continue without it", "partitions", len(changes))
+			m.log.Warn("a broker is silent or refuses connections; its partitions continue without it", "partitions", len(changes))
 			m.assignments.commit(ctx, changes...)
 		}
 	}

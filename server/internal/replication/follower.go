@@ -59,6 +59,10 @@ func (d *driver) request(e replica.Fetch) error {
 		d.fetchFailed(peer.ErrAway)
 		return nil
 	}
+	if !slices.Contains(d.assignment.InSync, d.self) && d.part.diskHangs() { // a request would make it join the set
+		d.fetchFailed(errDiskHangs)
+		return nil
+	}
 	if err := d.compareStart(e); d.part.local.refetch {
 		return err
 	} else if err != nil {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -26,6 +25,9 @@ func (p *part) resign(again bool) {
 
 // leading is the state from which a leader decides to hand over.
 type leading struct {
+	handoverTried time.Time // of the last handover for a move; guarded by Manager.changing
+
+	// Used only by tick.
 	rested        bool          // since the last tick
 	highWatermark record.Offset // at the last tick
 	began         time.Time     // since when a handover is possible, and was not tried
@@ -86,7 +88,7 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 		healthy = hw > l.highWatermark || idle && r.CanPublish(now, replica.AcksAll) == nil || countLive(a, m.lives) < a.MinInSync(d.part.settings().MinInSync)
 		l.highWatermark = hw
 	})
-	if healthy {
+	if healthy || d.isCutFromNeededFollowers(a) {
 		l.healthy = now
 	}
 	stalled := now.Sub(l.healthy)
@@ -94,7 +96,7 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 		if m.isAnyPresumedDead(a.InSync) { // a closed connection is noticed at once
 			l.began = now
 		}
-		stalled = min(stalled+peer.SilenceMax+m.opt.LagMax, now.Sub(l.began))
+		stalled = min(stalled+m.disconnectTime()+m.opt.LagMax, now.Sub(l.began))
 	}
 	preferred, inSync := a.Entry(a.Replicas[0])
 	balanced := !inSync || preferred == d.self || !m.lives(preferred) || d.part.topic.Load().Sticky || a.Target != nil
@@ -108,10 +110,10 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 		h = handover{reason: "it cannot commit records", force: true}
 	case d.givesUp(now):
 		h.reason = "its log refuses records"
-	case now.Sub(l.searched) > searchPause && d.part.hasDiskTrouble(m.opt.stallMax()):
+	case now.Sub(l.searched) > searchPause && d.part.hasDiskTrouble(m.opt.hangMax()):
 		l.searched = now
 		h.reason = "a write to its disk has failed"
-		if d.part.pendingWrite() > m.opt.stallMax() {
+		if d.part.diskHangs() {
 			h = handover{reason: "its disk hangs", force: true}
 		}
 		d.spawn(func() { d.leaveDisk(h) })
@@ -131,6 +133,19 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 // its disk may be only slow. The successor can need LagMax to continue without it.
 func (t Timing) stallMax() time.Duration {
 	return max(t.Session+time.Second, 2*t.LagMax, t.Publish-time.Second)
+}
+
+// isCutFromNeededFollowers reports whether the leader reaches no successor, and none could commit without this replica.
+// A handover would then only be followed by the next one.
+func (d *driver) isCutFromNeededFollowers(a *assignment) bool {
+	live := *d.part.m.live.Load()
+	registered := 0
+	for _, broker := range a.Replicas {
+		if live[broker] > 0 {
+			registered++
+		}
+	}
+	return registered <= a.MinInSync(d.part.settings().MinInSync) && !d.hasSuccessor()
 }
 
 func countLive(a *assignment, lives replica.Lives) (n int) {

@@ -101,6 +101,7 @@ type due struct {
 	tick, ticks    atomic.Bool // of the partitions that do not rest; of all
 	save           atomic.Bool
 	reviews, moves partSet
+	probe          signal // see Manager.probeDisk
 	review, move   signal // wake the work on these sets
 }
 
@@ -165,7 +166,7 @@ func New(o Options) (*Manager, error) {
 	}
 	m := &Manager{
 		opt: o, log: o.Logger, checkpoint: saved, opening: make(chan struct{}, openParallel),
-		due:    due{move: make(signal, 1), review: make(signal, 1)},
+		due:    due{move: make(signal, 1), review: make(signal, 1), probe: make(signal, 1)},
 		topics: make(map[string]*Topic), parts: make(map[catalog.PartID]*part),
 	}
 	m.assignments = newAssignments(o.Store, m.assigned, o.Logger)
@@ -180,7 +181,7 @@ func New(o Options) (*Manager, error) {
 // Start starts the background work. The topics that existed at the start of the broker must be set.
 func (m *Manager) Start() {
 	m.checkpoint.forgetLoaded()
-	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick, m.electEarly, m.move, m.scrub, m.restoreFiles, m.pollCleaned, m.saveRegularly} {
+	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick, m.detectSilence, m.electEarly, m.move, m.scrub, m.restoreFiles, m.pollCleaned, m.saveRegularly, m.probeDisk} {
 		m.tasks.Go(func() { task(m.ctx) })
 	}
 }

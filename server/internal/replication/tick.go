@@ -49,7 +49,7 @@ func (d *driver) logState() logState {
 // tick reports the time to the partitions that do not rest, until ctx ends.
 func (m *Manager) tick(ctx context.Context) {
 	for n := 0; backoff.AwaitTick(ctx, min(tickMax, m.opt.LagMax/8)); n++ {
-		all := m.due.ticks.Swap(false)
+		all := m.due.ticks.Swap(false) || m.opt.Data.Writes.Pending() > m.opt.hangMax()
 		pollsEarly := n%pollTicks == 0 && hasTrouble(&m.opt.Data.Writes, slowWrite)
 		polls := pollsEarly || n%(pollTicks*m.crowding()) == 0
 		if !m.due.tick.Swap(false) && !all && !polls {
@@ -115,7 +115,7 @@ func (p *part) tick(now time.Time) (rests bool) {
 	return usable
 }
 
-// tick reports whether the log is usable, and no handover is pending.
+// tick reports whether the log is usable, and neither a handover nor a slow append is pending.
 func (d *driver) tick(now time.Time) bool {
 	d.step(replica.Lease{Until: d.lease()})
 	if d.checkLog() != nil {
@@ -127,7 +127,11 @@ func (d *driver) tick(now time.Time) bool {
 	}
 	d.answerParked(true)
 	d.step(replica.Tick{})
-	return !d.reviewLeadership(now)
+	d.watchAppends(now)
+	if !d.leads() && d.part.diskHangs() {
+		d.leaveInSync()
+	}
+	return !d.reviewLeadership(now) && d.part.pendingAppend() == 0
 }
 
 // beginRest reports whether the replica rests now.

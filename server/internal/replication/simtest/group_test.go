@@ -63,7 +63,9 @@ func TestSubscribersGoOnAtABrokerCutFromZooKeeper(t *testing.T) {
 
 func TestQueueSubscriptionIsConfirmedWhenItsStartIsReplicated(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
-		c := startTrouble(t, testcluster.Options{Session: 20 * time.Second, LagMax: time.Minute, PublishTimeout: 2 * time.Second})
+		c := startTrouble(t, testcluster.Options{
+			Session: 20 * time.Second, LagMax: time.Minute, PublishTimeout: 2 * time.Second, Env: []string{testcluster.NoSilenceTimeout},
+		})
 		coordinator := createQueueGroup(c, "t")
 		follower, s := c.Follower, c.Dial(coordinator) // of both the topic and the group's home
 		if follower == coordinator {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -27,7 +28,7 @@ type direction struct{ from, to int }
 // Network carries all connections of a cluster. It is safe for concurrent use.
 type Network struct {
 	tasks   sync.WaitGroup
-	latency time.Duration // immutable once there are connections
+	latency atomic.Int64 // a time.Duration
 
 	mu        sync.Mutex
 	changed   *sync.Cond // signalled when a cut or a link ends
@@ -39,6 +40,10 @@ type Network struct {
 	listeners []net.Listener
 	closed    bool
 }
+
+// NoSilenceTimeout is an entry of Options.Env, with which a broker that is cut off or paused keeps its roles until its
+// session ends.
+const NoSilenceTimeout = "TRUNKLINE_CLUSTER_SILENCE_TIMEOUT=off"
 
 // link is one connection through a proxy.
 type link struct {
@@ -53,8 +58,8 @@ func newNetwork(t testing.TB) *Network {
 	return n
 }
 
-// SetLatency sets the time that data needs from one node to another. Call it before the first connection.
-func (n *Network) SetLatency(d time.Duration) { n.latency = d }
+// SetLatency sets the time that data needs from one node to another. A connection carries at most 32 KiB in that time.
+func (n *Network) SetLatency(d time.Duration) { n.latency.Store(int64(d)) }
 
 // CutOneWay holds back all bytes from one node to another, and the ends of connections too.
 func (n *Network) CutOneWay(from, to int) {
@@ -204,8 +209,8 @@ func (n *Network) wake() {
 }
 
 func (n *Network) delay() {
-	if n.latency > 0 {
-		<-time.After(n.latency)
+	if latency := time.Duration(n.latency.Load()); latency > 0 {
+		<-time.After(latency)
 	}
 }
 

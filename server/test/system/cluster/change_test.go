@@ -24,6 +24,7 @@ func TestTopicGrowsWhileAnotherBrokerStarts(t *testing.T) {
 	t.Parallel()
 	o := scenario.Options(3)
 	o.Session = 20 * time.Second // outlasts the pause
+	o.Env = []string{testcluster.NoSilenceTimeout}
 	c := testcluster.Start(t, o)
 	brokers, meta := c.Brokers, openMetadata(t, c)
 	scenario.Ask(t, brokers[0], "TOPIC CREATE orders", "+OK orders")

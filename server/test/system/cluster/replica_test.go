@@ -35,7 +35,9 @@ func TestFailoverKeepsAcknowledgedRecords(t *testing.T) {
 }
 
 func TestLeaderWhoseCoreAloneIsPausedIsReplaced(t *testing.T) {
-	b := testcluster.Start(t, scenario.Options(3)).Brokers
+	o := scenario.Options(3)
+	o.Env = []string{testcluster.NoSilenceTimeout} // the session must end
+	b := testcluster.Start(t, o).Brokers
 	scenario.Ask(t, b[0], "TOPIC CREATE t", "+OK")
 	scenario.Ask(t, b[1], "SEND t before", "+OK")
 	if err := testenv.Signal(b[0].Server.PID(), syscall.SIGSTOP); err != nil { // its metadata plugin runs on

@@ -84,7 +84,7 @@ type scene struct {
 }
 
 func (c control) run(t *testing.T) findings {
-	c.options.Env = []string{"SEEDED_BUGS=" + c.defect.rules}
+	c.options.Env = []string{"SEEDED_BUGS=" + c.defect.rules, testcluster.NoSilenceTimeout} // the scripts choose the leaders
 	s := &scene{Cluster: testcluster.Start(t, c.options), t: t, history: newHistory(), acks: cmp.Or(c.defect.acks, "all")}
 	s.CreateTopic(topic, "partitions=1 replicas=3 min.insync=2 "+c.defect.settings)
 	s.publish(s.Brokers[0])
