@@ -20,11 +20,13 @@ import (
 var (
 	manyPartitions  = flag.Int("many", 5000, "partitions of the large cluster in the benchmarks that have one")
 	topicPartitions = flag.Int("topic-partitions", 100, "partitions of each of its topics")
-	kills           = flag.Int("kills", 5, "brokers that BenchmarkFailover kills in turn")
+	kills           = flag.Int("kills", 5, "brokers that the failover benchmarks kill or freeze in turn")
 	idleFor         = flag.Duration("idle", time.Minute, "for how long BenchmarkIdleCluster measures")
 )
 
 const (
+	// fewPartitions is the size of the small cluster.
+	fewPartitions = 12
 	// probesMax is the number of partitions that get records after a kill.
 	probesMax = 24
 	// settleMax limits the wait for a healthy cluster.
@@ -110,31 +112,42 @@ func (c *wideCluster) settle() {
 //   - is read and committed by a member of a consumer group (ms-group).
 func BenchmarkFailover(b *testing.B) {
 	describe()
-	for _, partitions := range []int{12, *manyPartitions} {
+	for _, partitions := range []int{fewPartitions, *manyPartitions} {
 		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
-			f := newFailover(startWide(b, partitions))
-			pauses := make(map[string][]float64)
-			for round := range *kills {
-				f.settle()
-				victim, survivor := f.brokers[round%copies], f.brokers[(round+1)%copies]
-				f.probe(fmt.Sprint("before-", round), survivor, time.Now)
-				kill := func() time.Time {
-					_ = syscall.Kill(victim.PID(), syscall.SIGKILL)
-					return time.Now()
+			newFailover(startWide(b, partitions)).measure(func(victim *harness.Server) func() {
+				_ = syscall.Kill(victim.PID(), syscall.SIGKILL)
+				return func() {
+					victim.Kill()
+					victim.Restart()
 				}
-				for unit, took := range f.probe(fmt.Sprint("after-", round), survivor, kill) {
-					pauses[unit] = append(pauses[unit], float64(took.Milliseconds()))
-				}
-				victim.Kill()
-				victim.Restart()
-			}
-			for unit, all := range pauses {
-				b.Logf("%s: %v", unit, all)
-				b.ReportMetric(median(all), unit)
-			}
-			b.ReportMetric(0, "ns/op")
+			})
 		})
 	}
+}
+
+// measure causes a fault at each broker in turn, and reports the median pauses.
+func (f *failover) measure(fault func(victim *harness.Server) (end func())) {
+	pauses := make(map[string][]float64)
+	for round := range *kills {
+		f.settle()
+		victim, survivor := f.brokers[round%copies], f.brokers[(round+1)%copies]
+		f.probe(fmt.Sprint("before-", round), survivor, time.Now)
+		var end func()
+		begin := func() time.Time {
+			end = fault(victim)
+			return time.Now()
+		}
+		for unit, took := range f.probe(fmt.Sprint("after-", round), survivor, begin) {
+			pauses[unit] = append(pauses[unit], float64(took.Milliseconds()))
+		}
+		end()
+		<-time.After(thawTime)
+	}
+	for unit, all := range pauses {
+		f.b.Logf("%s: %v", unit, all)
+		f.b.ReportMetric(median(all), unit)
+	}
+	f.b.ReportMetric(0, "ns/op")
 }
 
 // failover has the clients of BenchmarkFailover.
