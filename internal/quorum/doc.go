@@ -20,12 +20,12 @@
 // as a client. It asks for a vote only after the cluster has admitted its data directory, so a broker that is rejected
 // never takes a vote away. The plugin beside etcd's leader makes all membership changes, one at a time (leader.go).
 //
-// A member that has lost its files, or that keeps crashing, returns under a new name. It can therefore never vote twice
-// in one term.
+// A member that has lost its files, or that keeps crashing, returns under a new name. It can therefore not vote twice
+// in one term. Files from a backup keep their name, and are only safe while the other voters have a majority.
 //
 // # Recovery
 //
-// If a majority is lost, a recovery founds an empty quorum of the next generation, which the brokers fill from their
+// If a majority is lost, a recovery founds an empty quorum of a later generation, which the brokers fill from their
 // copies of the metadata. A new quorum is provisional until a broker has been admitted through it. The previous files
 // are kept until then, so that the operator can abandon the recovery. Brokers that meet a confirmed quorum of a later
 // generation stop their members.

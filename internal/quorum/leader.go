@@ -62,7 +62,7 @@ func (v view) changes(members []membership, removed []int32) (all []change) {
 			}
 		case isLeaving, isReplaced:
 			return []change{{remove, m}}
-		case m.Learner && isConnected && !isJoining:
+		case m.Learner && host.Health.Learning:
 			all = append(all, change{promote, m})
 		}
 	}
@@ -97,21 +97,24 @@ func (n *node) lead(ctx context.Context, stepped signal) {
 	for stepped.wait(ctx, nil) {
 		v := n.mesh.view()
 		m := n.members.current.Load()
-		if m == nil || !v.self.Health.Leader || !v.self.Health.HasMajority {
-			continue
-		}
+		leads := m != nil && v.self.Health.Leader && v.self.Health.HasMajority
 		roster, _ := n.admission(v.self.Target)
-		if changes := v.changes(v.self.Health.Members, roster.Removed); len(changes) > 0 {
+		if changes := v.changes(v.self.Health.Members, roster.Removed); leads && len(changes) > 0 {
 			n.changeMembers(ctx, v, changes)
 			m.due.raise()
 			_ = backoff.Sleep(ctx, stepEvery) // the loop checks ctx
 		}
+		// Followers count the attempts too, so that a new leader does not begin without a pause.
 		_, needsRoom := v.find(func(s status) bool { return v.hasMember(s) && (s.Health.Crowded || s.Health.Full) })
 		if !needsRoom {
 			shrinks = 0
 		} else if time.Now().After(shrinkAt) {
-			err := n.shrink(ctx, v)
-			n.log.Warn("the metadata was near cluster.metadata_quota, and has been compacted", "err", err)
+			if leads {
+				n.log.Warn("the metadata is near cluster.metadata_quota; its old versions are discarded")
+				if err := n.shrink(ctx, v); err != nil {
+					n.log.Warn("cannot shrink the metadata; will retry", "err", err)
+				}
+			}
 			shrinks++
 			shrinkAt = time.Now().Add(shrinkPauses.Pause(shrinks))
 		}
@@ -162,7 +165,7 @@ func (n *node) shrink(ctx context.Context, v view) error {
 		}
 		// This fails if nothing has changed since the last compaction.
 		_, _ = pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: status.Header.GetRevision(), Physical: true})
-		for _, name := range n.tunnels.Servers() {
+		for _, name := range slices.Backward(n.tunnels.Servers()) { // the leader is last, because a long pause fences it
 			failures = errors.Join(failures, n.call(memberName(name), func(conn *grpc.ClientConn) error {
 				_, err := pb.NewMaintenanceClient(conn).Defragment(ctx, &pb.DefragmentRequest{})
 				return err

@@ -168,11 +168,15 @@ func (n *node) found(v view, chosen seat) error {
 		return cmp.Or(obstacle, errConnecting)
 	}
 	next := n.state
-	next.Provisional = seat{Quorum: quorumID{chosen.Quorum.Generation + 1, randomID()}, Member: newMemberName(v.self.Broker)}
+	generation := max(chosen.Quorum.Generation+1, time.Now().Unix())
+	next.Provisional = seat{Quorum: quorumID{generation, randomID()}, Member: newMemberName(v.self.Broker)}
 	if err := n.save(next); err != nil {
 		return err
 	}
-	n.log.Info("this broker starts a new metadata quorum", "generation", next.Provisional.Quorum.Generation)
+	n.log.Info("this broker starts a new metadata quorum")
+	if n.opt.LostBrokers > 0 {
+		n.log.Warn("empty the data directories of --lost-brokers before they start again; among themselves, they could run as a second cluster")
+	}
 	return errConnecting
 }
 

@@ -103,7 +103,8 @@ func (p *prober) probe(ctx context.Context, conn *grpc.ClientConn) health {
 	defer cancel()
 	found := health{Members: p.health().Members}
 	status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
-	if err != nil || status.IsLearner {
+	found.Learning = status.GetIsLearner()
+	if err != nil || found.Learning {
 		return found
 	}
 	found.Serving = true

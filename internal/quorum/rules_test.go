@@ -117,8 +117,8 @@ func TestLeaderChangesMembersWithoutLosingMajority(t *testing.T) {
 		{"a new voter", func(v *view) { join(v, "4-d") }, "[{add {0 4-d false}}]"},
 		{"a wiped voter", func(v *view) { disconnectLast(v); join(v, "3-d") }, "[{remove {3 3-c false}}]"},
 		{"its predecessor runs", func(v *view) { join(v, "3-d") }, "[]"},
-		{"a new voter waits for a learner", func(v *view) { v.all[0].Health.Members[2].Learner = true; join(v, "4-d") }, "[{promote {3 3-c true}}]"},
-		{"a learner", func(v *view) { v.all[0].Health.Members[2].Learner = true }, "[{promote {3 3-c true}}]"},
+		{"a new voter waits for a learner, which does not run yet", func(v *view) { v.all[0].Health.Members[2].Learner = true; join(v, "4-d") }, "[]"},
+		{"a learner", func(v *view) { v.all[0].Health.Members[2].Learner, v.all[2].Health.Learning = true, true }, "[{promote {3 3-c true}}]"},
 	})
 	check(t, formed, after(2, 4), []row{
 		{"a removed broker", func(*view) {}, "[{remove {2 2-b false}}]"},

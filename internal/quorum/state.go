@@ -22,9 +22,10 @@ const (
 	stateFormat = 1
 )
 
-// quorumID identifies an etcd cluster. Each recovery raises the generation, which begins at 1.
+// quorumID identifies an etcd cluster. A later quorum has a higher generation. The generation is at least the Unix time
+// of the founding, because the brokers of a recovery may have lost the files with the previous generation.
 type quorumID struct {
-	Generation int    `json:"generation"`
+	Generation int64  `json:"generation"`
 	ID         string `json:"id"`
 }
 

@@ -31,6 +31,7 @@ type status struct {
 // health is the result of the last probe of a member.
 type health struct {
 	Serving     bool         `json:"serving,omitempty"`      // it accepts clients
+	Learning    bool         `json:"learning,omitempty"`     // it runs, but has no vote yet
 	HasMajority bool         `json:"has_majority,omitempty"` // it has completed a linearizable read
 	Leader      bool         `json:"leader,omitempty"`
 	Crowded     bool         `json:"crowded,omitempty"` // its database is near the quota

@@ -16,7 +16,7 @@ const (
 
 	guide      = "; see docs/guides/voters.md"
 	quotaIsHit = "the metadata has reached cluster.metadata_quota"
-	raiseQuota = "raise cluster.metadata_quota on all voters, and restart them one at a time"
+	raiseQuota = "raise cluster.metadata_quota on all voters, and restart them"
 )
 
 // explain returns why a call of the store may have failed, and what to do.

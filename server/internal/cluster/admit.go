@@ -169,6 +169,9 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, re
 		if err != nil {
 			return me, err
 		}
+		if n.opt.Voting != nil && len(brokers) == 0 && dir.ClusterID != clusterID { // the founder must keep its ID
+			return me, errNotFounded
+		}
 		id := int32(dir.BrokerID)
 		at := slices.IndexFunc(brokers, func(b catalog.Broker) bool { return b.ID == id })
 		taken := at >= 0 && (dir.ID == "" || brokers[at].Directory != dir.ID)

@@ -13,8 +13,8 @@ import (
 
 const (
 	votersEvery = time.Second
-	// voteTime is how long a start or a removal waits for the change of this broker's vote. A broker also works
-	// without its vote, for example on a full disk.
+	// voteTime is how long a start waits for this broker's vote. A broker also works without its vote,
+	// for example on a full disk.
 	voteTime = 15 * time.Second
 )
 
@@ -66,6 +66,8 @@ func (n *Node) followVoters(ctx context.Context) {
 	}
 }
 
+const errNotFounded = catalog.WaitError("the first voter has not created or recovered the cluster yet")
+
 // checkMayFound leaves the founding of a cluster to the first voter, because the voters have chosen the broker whose
 // topics must be kept.
 func (n *Node) checkMayFound(ctx context.Context) error {
@@ -73,7 +75,7 @@ func (n *Node) checkMayFound(ctx context.Context) error {
 	if err != nil || n.opt.Voting == nil || own.Running {
 		return err
 	}
-	return catalog.WaitError("the first voter has not created or recovered the cluster yet")
+	return errNotFounded
 }
 
 // checkVote returns an error if this broker should vote, and does not.
@@ -88,18 +90,20 @@ func (n *Node) checkVote(ctx context.Context) error {
 // checkNoVote returns an error while the other voters may still need this broker's vote.
 func (n *Node) checkNoVote(ctx context.Context) error {
 	own, err := n.updateVoters(ctx)
-	if own.Running {
+	if own.Local && !own.Joining {
 		return errors.New("this broker is still a voter")
 	}
 	return err
 }
 
 // AwaitVote waits a while for this broker's vote, if it should have one, so that a ready broker can stand in for another.
-func (n *Node) AwaitVote(ctx context.Context) { n.awaitVoters(ctx, n.checkVote) }
-
-// awaitVoters waits for one of the checks above, at most for voteTime.
-func (n *Node) awaitVoters(ctx context.Context, check func(context.Context) error) {
+func (n *Node) AwaitVote(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, voteTime)
 	defer cancel()
+	n.awaitVoters(ctx, n.checkVote)
+}
+
+// awaitVoters waits for one of the checks above.
+func (n *Node) awaitVoters(ctx context.Context, check func(context.Context) error) {
 	n.await(ctx, "waiting for the voters", check, func(error) {})
 }

@@ -42,6 +42,9 @@ func Show(args, env []string, origin bool) (string, error) {
 			if origin {
 				e.origin = c.Metadata + ".servers"
 			}
+			if origin && c.Metadata == MetadataQuorum {
+				e.origin = votersKey
+			}
 		}
 		if k.name == bridgesKey {
 			all = append(all, l.namedPlugins()...)

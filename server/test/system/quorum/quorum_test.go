@@ -38,7 +38,7 @@ func start(t *testing.T, o testcluster.Options) *testcluster.Cluster {
 func must(t *testing.T, b *testcluster.Broker, request string) {
 	t.Helper()
 	testcluster.Await(t, request, func() error {
-		if a := b.Ask(request); a.Outcome != testcluster.Acked {
+		if a := b.Ask(request); a.Outcome != testcluster.Acked && !strings.HasPrefix(a.Line, "DATA") {
 			return errors.New(a.Line)
 		}
 		return nil
@@ -176,6 +176,7 @@ func TestLostMajorityIsRecoveredFromOneBroker(t *testing.T) {
 	survivor.SetFlags("--recover-metadata", "--lost-brokers", "1,3")
 	survivor.Start()
 	must(t, survivor, "CLUSTER CONFIRM")
+	must(t, survivor, "CLUSTER ELECT t/0 unclean=true")
 	testcluster.Restore(t, lost.Data, old)
 	if err := lost.TryStart(); err == nil || !strings.Contains(err.Error(), "as lost") {
 		t.Fatalf("start of a lost broker: %v", err)
