@@ -135,17 +135,23 @@ const summaryWait, markersPause = 5 * time.Second, 10 * time.Millisecond
 // beforeTrim saves the producers and message ids of the records below an offset. It only logs a failure, because a trim
 // must also remove unreadable records. The caller may hold writeMu.
 func (d *derivedState) beforeTrim(ctx context.Context, l Log, to record.Offset) {
+	if to > l.LogStart() {
+		d.keepProducers(ctx, l, to)
+	}
+	d.producers.KeepIDs(ctx, scanner{l}, to)
+}
+
+func (d *derivedState) keepProducers(ctx context.Context, l Log, to record.Offset) {
 	if err := d.summarize(ctx, l, to); err != nil {
 		d.cfg.Logger.Warn("producers of trimmed records were not saved; after a restart, their retries may be stored again",
 			"partition", d.cfg.address, "err", err)
 	}
-	d.producers.KeepIDs(ctx, scanner{l}, to)
 }
 
 // evict calls trim, which deletes the local records below an offset. A tiered partition keeps these records if it
 // cannot summarize them, because an eviction can wait.
 func (d *derivedState) evict(ctx context.Context, l Log, to record.Offset, trim func() error) error {
-	if d.cfg.isTiered() {
+	if d.cfg.isTiered() && to > l.LogStart() {
 		if err := d.summarize(ctx, l, to); err != nil {
 			return fmt.Errorf("save the producers of the records below offset %d: %w", to, err)
 		}
@@ -165,8 +171,7 @@ func (d *derivedState) summarize(ctx context.Context, l Log, to record.Offset) e
 	d.summaryMu.Lock()
 	defer d.summaryMu.Unlock()
 	term := summaryTerm{d.resets.Load(), d.cfg.isTiered()}
-	isStored := term == d.summaryTerm && to <= d.summaryEnd
-	if isStored || to <= l.LogStart() {
+	if term == d.summaryTerm && to <= d.summaryEnd {
 		return nil
 	}
 	if !term.isTiered { // so that a work queue needs one write for its whole backlog

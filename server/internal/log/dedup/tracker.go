@@ -66,9 +66,11 @@ func (t *Tracker) read(ctx context.Context, l Log) (*State, error) {
 		return nil, err
 	}
 	defer t.unlockTrimmed()
-	for { // only the trims that were past KeepIDs can move the start
+	for attempt := 1; ; attempt++ {
+		// Only the trims that were past KeepIDs can move the start. Without a window, KeepIDs holds no trim back.
+		isLast := t.opt.Window() == 0 && attempt > 1
 		start := l.Stats().LogStart
-		if s, err := t.readOnce(ctx, l); err != nil || l.Stats().LogStart == start {
+		if s, err := t.readOnce(ctx, l); err != nil || isLast || l.Stats().LogStart == start {
 			return s, err
 		}
 	}
