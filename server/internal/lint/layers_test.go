@@ -74,8 +74,6 @@ var layers = map[string][]string{
 	"plugins/metadata/embedded":  {"plugins/metadata", "protocol"},
 	"plugins/metadata/zookeeper": {"plugins/metadata", "protocol"},
 	"plugins/metadata/etcd":      {"plugins/metadata"},
-	"internal/quorum":            {"plugins/metadata", "plugins/metadata/etcd"},
-	"internal/quorum/etcdserver": {"internal/quorum"},
 
 	"plugins/storage/storagetest":         {"plugins/storage", "plugins/storage/stream", "protocol"},
 	"plugins/partitioner/partitionertest": {"plugins/partitioner", "protocol"},
@@ -198,7 +196,7 @@ var layers = map[string][]string{
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
-	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
+	"program", "quorum", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
 }
 
 // frontMay is what front ends may import of the server. They see the log only through service/handle. Package classicgroup has
@@ -242,7 +240,7 @@ func bypassesService(pkg, imported string) bool {
 }
 
 // composers are the packages that put the implementations of plugins together.
-var composers = []string{"server/internal/program", "server/internal/program/server", "plugins/sdk", "server/test/harness/sim"}
+var composers = []string{"server/internal/program", "server/internal/program/server", "server/internal/quorum", "plugins/sdk", "server/test/harness/sim"}
 
 // implementations are reached through their contract by all packages but the composers.
 var implementations = []string{"plugins/storage/filelog", "plugins/storage/memory", "plugins/storage/archive", "plugins/partitioner/jump",
@@ -271,10 +269,10 @@ var knows = map[string][]string{
 	"github.com/prometheus/client_golang":   {"server/internal/front/web/monitor"},
 	"github.com/RoaringBitmap/roaring":      {"server/internal/log/removal"},
 	"go.etcd.io/bbolt":                      {"plugins/metadata/embedded"},
-	"github.com/hashicorp/yamux":            {"internal/quorum"},
-	"go.etcd.io/etcd":                       {"plugins/metadata/etcd", "internal/quorum*"},
-	"go.uber.org/zap":                       {"plugins/metadata/etcd", "internal/quorum/etcdserver"},
-	"google.golang.org/grpc":                {"*rpc", "plugins/internal/rpcerror", "plugins/internal/fixture", "plugins/metadata/etcd", "internal/quorum", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
+	"github.com/hashicorp/yamux":            {"server/internal/quorum"},
+	"go.etcd.io/etcd":                       {"plugins/metadata/etcd", "server/internal/quorum", "server/internal/quorum/etcdserver"},
+	"go.uber.org/zap":                       {"plugins/metadata/etcd", "server/internal/quorum/etcdserver"},
+	"google.golang.org/grpc":                {"*rpc", "plugins/internal/rpcerror", "plugins/internal/fixture", "plugins/metadata/etcd", "server/internal/quorum", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
 	"google.golang.org/protobuf":            {"*rpc", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
 	module + "protocol/pluginpb":            {"*rpc"},
 	module + "internal/vfs/faultfs":         {"plugins/storage/storagetest"},

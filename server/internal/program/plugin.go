@@ -12,8 +12,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/quorum"
-	"github.com/trunkline-mq/trunkline/internal/quorum/etcdserver"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper"
@@ -28,6 +26,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/quorum"
+	"github.com/trunkline-mq/trunkline/server/internal/quorum/etcdserver"
 )
 
 // pluginConfig is the configuration that the server passes to a bundled plugin.

@@ -15,11 +15,11 @@ import (
 
 	"go.etcd.io/etcd/api/v3/version"
 
-	"github.com/trunkline-mq/trunkline/internal/quorum"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatatest"
+	"github.com/trunkline-mq/trunkline/server/internal/quorum"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )

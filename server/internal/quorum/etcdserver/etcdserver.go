@@ -17,8 +17,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/trunkline-mq/trunkline/internal/quorum"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/server/internal/quorum"
 )
 
 // Run reads a quorum.MemberConfig, and runs etcd until SIGTERM or a failure. It returns the exit code of the process.

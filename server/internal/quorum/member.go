@@ -31,8 +31,9 @@ type MemberConfig struct {
 }
 
 const (
-	// PeerSocket and ClientSocket are where a member listens, relative to its working directory.
-	PeerSocket   = "peer:0"
+	// PeerSocket is where a member listens for other members, relative to its working directory.
+	PeerSocket = "peer:0"
+	// ClientSocket is where it listens for clients.
 	ClientSocket = "client:0"
 	// Started is the line that a member writes to its standard error when it serves PeerSocket.
 	Started = "started"
