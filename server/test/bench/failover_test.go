@@ -12,9 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 var (
@@ -49,11 +52,34 @@ func startWide(b *testing.B, partitions int) *wideCluster {
 
 // startBrokers starts a cluster without partitions on the metadata store that a flag names.
 func startBrokers(b *testing.B, flag, store string) *wideCluster {
-	c := &wideCluster{b: b}
-	var addresses []string
+	var brokers []*harness.Server
 	for range copies {
-		s := harness.Start(b, flag, store, "--listen", harness.FreeAddress(b))
-		c.brokers, addresses = append(c.brokers, s), append(addresses, s.Client)
+		brokers = append(brokers, harness.Start(b, flag, store, "--listen", harness.FreeAddress(b)))
+	}
+	return newWideCluster(b, brokers)
+}
+
+// startVoters starts a cluster without partitions whose brokers store the metadata.
+func startVoters(b *testing.B) *wideCluster {
+	addresses := []string{harness.FreeAddress(b), harness.FreeAddress(b), harness.FreeAddress(b)}
+	var brokers []*harness.Server
+	var starts errgroup.Group
+	for _, address := range addresses {
+		s := harness.Prepare(b, b.TempDir(), "--voters", strings.Join(addresses, ","), "--listen", address)
+		s.Setenv("TRUNKLINE_CLUSTER_SECRET=" + testcluster.Secret)
+		starts.Go(s.Launch)
+		b.Cleanup(s.Kill)
+		brokers = append(brokers, s)
+	}
+	must(b, starts.Wait())
+	return newWideCluster(b, brokers)
+}
+
+func newWideCluster(b *testing.B, brokers []*harness.Server) *wideCluster {
+	c := &wideCluster{b: b, brokers: brokers}
+	var addresses []string
+	for _, s := range brokers {
+		addresses = append(addresses, s.Client)
 	}
 	var err error
 	if c.client, err = trunkline.Dial(b.Context(), strings.Join(addresses, ",")); err != nil {
@@ -114,23 +140,28 @@ func BenchmarkFailover(b *testing.B) {
 	describe()
 	for _, partitions := range []int{fewPartitions, *manyPartitions} {
 		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
-			newFailover(startWide(b, partitions)).measure(func(victim *harness.Server) func() {
-				_ = syscall.Kill(victim.PID(), syscall.SIGKILL)
-				return func() {
-					victim.Kill()
-					victim.Restart()
-				}
-			})
+			newFailover(startWide(b, partitions)).measure(inTurn, killBroker)
 		})
 	}
 }
 
-// measure causes a fault at each broker in turn, and reports the median pauses.
-func (f *failover) measure(fault func(victim *harness.Server) (end func())) {
+func inTurn(round int) int { return round }
+
+func killBroker(victim *harness.Server) (restart func()) {
+	_ = syscall.Kill(victim.PID(), syscall.SIGKILL)
+	return func() {
+		victim.Kill()
+		victim.Restart()
+	}
+}
+
+// measure causes a fault at the chosen broker in each round, and reports the median pauses.
+func (f *failover) measure(choose func(round int) int, fault func(victim *harness.Server) (end func())) {
 	pauses := make(map[string][]float64)
 	for round := range *kills {
 		f.settle()
-		victim, survivor := f.brokers[round%copies], f.brokers[(round+1)%copies]
+		at := choose(round)
+		victim, survivor := f.brokers[at%copies], f.brokers[(at+1)%copies]
 		f.probe(fmt.Sprint("before-", round), survivor, time.Now)
 		var end func()
 		begin := func() time.Time {

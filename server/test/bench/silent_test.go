@@ -13,10 +13,12 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/natsd"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // BenchmarkFailoverSilent freezes a leader with SIGSTOP, so that its sockets stay open. It reports the median time until
@@ -26,7 +28,30 @@ func BenchmarkFailoverSilent(b *testing.B) {
 	describe()
 	b.Run("zookeeper", func(b *testing.B) { freezeBrokers(startBrokers(b, "--zookeeper", zookeepertest.Start(b).Address)) })
 	b.Run("etcd", func(b *testing.B) { freezeBrokers(startBrokers(b, "--etcd", etcdtest.Start(b).Address)) })
+	b.Run("quorum", func(b *testing.B) { freezeBrokers(startVoters(b)) })
 	b.Run("jetstream", freezeJetStream)
+}
+
+// BenchmarkFailoverLeadingVoter reports the pauses of BenchmarkFailover if the victim also leads the voters. It also
+// reports the resident memory of the leading voter's member before the first fault.
+func BenchmarkFailoverLeadingVoter(b *testing.B) {
+	describe()
+	for name, fault := range map[string]func(*harness.Server) func(){"killed": killBroker, "frozen": (*harness.Server).Freeze} {
+		b.Run(name, func(b *testing.B) {
+			c := startVoters(b)
+			c.create(fewPartitions)
+			newFailover(c).measure(func(round int) (at int) {
+				c.await("the voters have a leader", func() bool {
+					at = slices.IndexFunc(c.brokers, func(s *harness.Server) bool { return testcluster.LeadsVoters(s.Plugin("voter", "quorum")) })
+					return at >= 0
+				})
+				if round == 0 {
+					b.ReportMetric(float64(host.ResidentBytes(c.brokers[at].Plugin("voter", "quorum")))/(1<<20), "MiB-member")
+				}
+				return at
+			}, fault)
+		})
+	}
 }
 
 func freezeBrokers(c *wideCluster) {
@@ -44,7 +69,7 @@ func freezeBrokers(c *wideCluster) {
 		leader := slices.Index(s.addresses, net.JoinHostPort(at.Host, strconv.Itoa(at.Port)))
 		return leader, c.brokers[leader].Freeze()
 	})
-	newFailover(c).measure((*harness.Server).Freeze)
+	newFailover(c).measure(inTurn, (*harness.Server).Freeze)
 }
 
 func freezeJetStream(b *testing.B) {
