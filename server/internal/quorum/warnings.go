@@ -41,8 +41,11 @@ func (v view) explain() string {
 			missing = append(missing, s.Address+" (it has none of this cluster's metadata)")
 		}
 	}
+	if len(missing) == 0 {
+		return "no majority of the voters has elected a leader yet; if this lasts, check that cluster.voters lists all voters, and that they reach each other"
+	}
 	return "no majority of the voters is available; start the missing voters, or follow docs/guides/recovery.md if their data is lost; missing: " +
-		cmp.Or(strings.Join(missing, ", "), "none of those in cluster.voters")
+		strings.Join(missing, ", ")
 }
 
 // warnings returns what needs an operator, the most urgent first. The broker itself reports a lost majority.

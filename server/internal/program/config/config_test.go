@@ -40,7 +40,7 @@ func defaults() Config {
 	return Config{
 		Data: "./trunkline-data", Listen: "127.0.0.1:8765", HTTP: "127.0.0.1:8766", BrokerID: -1, Metadata: "embedded",
 		Zookeeper: Zookeeper{Chroot: "/trunkline", Session: 6 * time.Second}, Etcd: Etcd{Prefix: "/trunkline", CompactAfter: time.Hour, OperationsMax: 128},
-		Cluster: Cluster{Balance: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20, Session: 6 * time.Second, SilenceTimeout: 2 * time.Second, ReplicaLagMax: 4 * time.Second},
+		Cluster: Cluster{MetadataQuota: 2 << 30, Balance: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20, Session: 6 * time.Second, SilenceTimeout: 2 * time.Second, ReplicaLagMax: 4 * time.Second},
 		TLS:     TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},
 		Auth:    Auth{OpenHTTP: "false", Timeout: 20 * time.Second},
 		Topics:  Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
@@ -182,7 +182,7 @@ log: {level: debug, format: json}
 		WebSocket: WebSocket{"0.0.0.0:8767", "broker.example:443", []string{"https://shop.example"}},
 		Data:      "/d", Listen: "[::1]:0", Advertise: "broker.example:8765", Kafka: Kafka{[]string{"0.0.0.0:9092"}, []string{"broker.example:9092"}}, BrokerID: 7, Metadata: "zookeeper",
 		Zookeeper: Zookeeper{Servers: []string{"zk1:2181", "zk2:2181"}, Chroot: "/a/b", Session: 3 * time.Second, Digest: "user:pass:word", CAFile: "/za", CertFile: "/zc", KeyFile: "/zk"},
-		Cluster:   Cluster{Size: 3, SecretFile: "/s", OldSecretFile: "/o", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, SilenceTimeout: silenceTimeoutMin, ReplicaLagMax: 7 * time.Second},
+		Cluster:   Cluster{MetadataQuota: 2 << 30, Size: 3, SecretFile: "/s", OldSecretFile: "/o", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, SilenceTimeout: silenceTimeoutMin, ReplicaLagMax: 7 * time.Second},
 		TLS:       TLS{CertFile: "/tc", KeyFile: "/tk", CAFile: "/ta", HandshakeFirst: "true", AllowPlain: true, HandshakeTimeout: 2 * time.Second},
 		Etcd:      Etcd{Prefix: "/e", CompactAfter: 2 * time.Hour, OperationsMax: 256, User: "u", Password: "p", CAFile: "/ca", CertFile: "/c", KeyFile: "/k"},
 		Auth:      Auth{Admin: "root", AdminPassword: "pw", AnonymousUser: "old", OpenHTTP: "true", Timeout: 3 * time.Second},
@@ -220,7 +220,7 @@ log: {level: debug, format: json}
 		"TRUNKLINE_STORAGE_OPEN_FILES=4096", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_STORAGE_MEMORY=1GiB", "TRUNKLINE_PLUGINS_DIR=/p", "TRUNKLINE_PLUGINS_BREAKER_CRASHES=5", "TRUNKLINE_PLUGINS_BREAKER_WINDOW=30s",
 		"TRUNKLINE_WEBSOCKET_LISTEN=0.0.0.0:8767", "TRUNKLINE_WEBSOCKET_ADVERTISE=broker.example:443", "TRUNKLINE_WEBSOCKET_ORIGINS=https://shop.example",
 		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
-	env = append(env, "TRUNKLINE_CLUSTER_NO_ADVERTISE=false", "TRUNKLINE_CLUSTER_SILENCE_TIMEOUT=auto")
+	env = append(env, "TRUNKLINE_CLUSTER_NO_ADVERTISE=false", "TRUNKLINE_CLUSTER_SILENCE_TIMEOUT=auto", "TRUNKLINE_CLUSTER_VOTERS=", "TRUNKLINE_CLUSTER_METADATA_QUOTA=2GiB")
 	for _, entry := range strings.Fields("URL=s3://logs/p ENDPOINT=https://s3.example REGION=r ADDRESSING=path ACCESS_KEY=a ACCESS_KEY_FILE= SECRET_KEY= " +
 		"SECRET_KEY_FILE=/sk MACHINE_CREDENTIALS=false CA_FILE=/sa DELETE_DELAY=3s") {
 		env = append(env, "TRUNKLINE_TIER_"+entry)

@@ -61,7 +61,7 @@ func storeNames(cfg config.Config) cluster.Store {
 	case len(cfg.Etcd.Servers) > 0:
 		return at("etcd", cfg.Etcd.Servers, "prefix", cfg.Etcd.Prefix)
 	case len(cfg.Cluster.Voters) > 0:
-		return cluster.Store{Name: "the metadata quorum", Long: "the metadata quorum at " + strings.Join(cfg.Cluster.Voters, ","), Place: "quorum"}
+		return cluster.Store{Name: "the metadata quorum", Long: "the metadata quorum at " + strings.Join(cfg.Cluster.Voters, ","), Place: "set of voters"}
 	}
 	name := "the store of the metadata plugin " + cfg.Metadata
 	return cluster.Store{Name: name, Long: name, Place: "namespace"}
