@@ -16,9 +16,10 @@ import (
 )
 
 const (
-	probeEvery = time.Second
-	probeRetry = 200 * time.Millisecond
-	// fenceTimeMin keeps short sessions from fencing a leader whose probes are merely slow.
+	probeEvery   = time.Second
+	probeRetry   = 200 * time.Millisecond
+	probeTimeout = 2 * time.Second
+	// fenceTimeMin keeps short sessions from fencing a leader after a brief pause.
 	fenceTimeMin = 2 * time.Second
 	// crowdedPercent is the share of the quota from which the database is shrunk.
 	crowdedPercent = 80
@@ -29,9 +30,10 @@ var errPaused = errors.New("it was paused, or its disk was hanging, while it led
 // prober follows the health of a member, and fences a leader that has stalled.
 //
 // When such a leader resumes, it considers all sessions expired, and can revoke them through its successor (etcd issue
-// 15247). etcd's own check trusts a recent tick, which a resumed process has. So a leader that has not confirmed its
-// majority for two thirds of a session may not send another byte, and is killed. Brokers renew their sessions five
-// times as often as they must, so no session has expired by then.
+// 15247). etcd's own check trusts a recent tick, which a resumed process has. So a leader that has been silent for
+// two thirds of a session may not send another byte, and is killed. Brokers renew their sessions five times as often as
+// they must, so no session has expired by then. A leader that is merely slow keeps sending, and is left alone, because
+// restarts would only add to the load. The supervisor kills a leader whose disk hangs, once it has a successor.
 type prober struct {
 	socket    string
 	fenceTime time.Duration
@@ -39,6 +41,7 @@ type prober struct {
 
 	mu      sync.Mutex
 	last    health
+	term    uint64    // in which the member leads; 0 if it does not
 	fenceAt time.Time // zero unless the member is the leader; final once it has passed
 }
 
@@ -67,11 +70,10 @@ func (p *prober) probeUntilFenced(ctx context.Context, changed signal) error {
 		return err
 	}
 	defer func() { _ = conn.Close() }() // nothing is buffered
-	defer p.record(health{}, time.Now())
+	defer p.record(health{})
 	for pause := probeRetry; p.due.wait(ctx, time.After(pause)); {
-		began := time.Now()
 		found := p.probe(ctx, conn)
-		p.record(found, began)
+		p.record(found)
 		if p.isFenced() {
 			return errPaused
 		}
@@ -84,22 +86,44 @@ func (p *prober) probeUntilFenced(ctx context.Context, changed signal) error {
 	return nil
 }
 
-func (p *prober) record(found health, began time.Time) {
+func (p *prober) record(found health) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last = found
 	switch {
 	case p.isFencedLocked(), !found.Serving:
 	case !found.Leader:
+		p.term = 0
 		p.fenceAt = time.Time{}
-	case found.HasMajority || p.fenceAt.IsZero():
-		p.fenceAt = began.Add(p.fenceTime)
+	default:
+		p.term = found.Term
+		p.fenceAt = time.Now().Add(p.fenceTime)
 	}
+}
+
+// maySend notes that bytes have arrived from the member, and reports whether they may be passed on.
+func (p *prober) maySend() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isFencedLocked() {
+		return false
+	}
+	if p.term > 0 {
+		p.fenceAt = time.Now().Add(p.fenceTime)
+	}
+	return true
+}
+
+// leadingTerm returns 0 unless the member's last response says that it is the leader.
+func (p *prober) leadingTerm() uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.term
 }
 
 // probe keeps the known members if it cannot read them.
 func (p *prober) probe(ctx context.Context, conn *grpc.ClientConn) health {
-	ctx, cancel := context.WithTimeout(ctx, p.fenceTime/2)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	found := health{Members: p.health().Members}
 	status, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
@@ -108,6 +132,7 @@ func (p *prober) probe(ctx context.Context, conn *grpc.ClientConn) health {
 		return found
 	}
 	found.Serving = true
+	found.Term = status.RaftTerm
 	found.Leader = status.Leader == status.Header.GetMemberId()
 	found.Crowded = isCrowded(status)
 	found.Full = strings.Contains(strings.Join(status.Errors, " "), pb.AlarmType_NOSPACE.String())

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -149,11 +150,27 @@ func TestVoterWithoutItsLogIsNotStarted(t *testing.T) {
 	}
 }
 
+func TestLeaderThatMissesItsSuccessorIsKilled(t *testing.T) {
+	for term, want := range map[uint64]error{1: nil, 3: errPaused} {
+		m := &member{prober: newProber(Options{})}
+		m.life, m.kill = context.WithCancelCause(t.Context())
+		m.record(health{Serving: true, Leader: true, Term: 2})
+		s := supervisor{name: "2-b", history: history{lagsSince: time.Now()}}
+		s.current.Store(m)
+		v := formed()
+		v.all[0].Health.Term = term
+		v.self = v.all[1]
+		if err := s.supervise(v, v.self.Seat); err != nil || !errors.Is(m.cause(), want) {
+			t.Errorf("beside a leader of term %d: %v, %v", term, m.cause(), err)
+		}
+	}
+}
+
 func TestOnlyStalledLeaderIsFencedAndStaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProber(Options{Session: 6 * time.Second})
 		follows := health{Serving: true, HasMajority: true}
-		leads := health{Serving: true, HasMajority: true, Leader: true}
+		leads := health{Serving: true, HasMajority: true, Leader: true, Term: 2}
 		for i, step := range []struct {
 			found  health
 			pause  time.Duration
@@ -162,10 +179,11 @@ func TestOnlyStalledLeaderIsFencedAndStaysSo(t *testing.T) {
 			{leads, 2 * time.Second, false},
 			{follows, time.Hour, false},
 			{leads, 2 * time.Second, false},
-			{health{Serving: true, Leader: true}, 3 * time.Second, true},
+			{health{Serving: true, Leader: true, Term: 2}, 3 * time.Second, false},
+			{health{}, 2 * time.Second, true},
 			{follows, 0, true},
 		} {
-			p.record(step.found, time.Now())
+			p.record(step.found)
 			<-time.After(step.pause)
 			if p.isFenced() != step.fenced {
 				t.Fatalf("step %d: fenced is %t", i, p.isFenced())

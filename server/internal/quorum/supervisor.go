@@ -78,7 +78,9 @@ func (s *supervisor) supervise(v view, own seat) error {
 			s.history = history{}
 		}
 		s.lagsSince = time.Now()
-	case !v.reachesLeader():
+	case m.leadingTerm() > 0 && m.leadingTerm() < v.leaderTerm(): // it has not noticed its successor; see prober
+		m.kill(errPaused)
+	case m.leadingTerm() == 0 && v.leaderTerm() == 0:
 		s.lagsSince = time.Now()
 	case time.Since(s.lagsSince) > stallTime*time.Duration(1+s.crashes):
 		m.kill(errStalled)
@@ -86,9 +88,14 @@ func (s *supervisor) supervise(v view, own seat) error {
 	return s.lastError
 }
 
-func (v view) reachesLeader() bool {
-	_, found := v.find(func(s status) bool { return v.hasMember(s) && s.Health.Leader && s.Health.HasMajority })
-	return found
+// leaderTerm returns the newest term in which a leader has a majority, or 0.
+func (v view) leaderTerm() (term uint64) {
+	for _, s := range v.all {
+		if v.hasMember(s) && s.Health.Leader && s.Health.HasMajority {
+			term = max(term, s.Health.Term)
+		}
+	}
+	return term
 }
 
 // start starts the member, unless it still waits for the leader to add it.

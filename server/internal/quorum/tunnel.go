@@ -133,7 +133,7 @@ type fenced struct {
 
 func (f fenced) Read(p []byte) (int, error) {
 	n, err := f.Conn.Read(p)
-	if f.prober.isFenced() {
+	if n > 0 && !f.prober.maySend() {
 		return 0, errPaused
 	}
 	return n, err

@@ -34,6 +34,7 @@ type health struct {
 	Learning    bool         `json:"learning,omitempty"`     // it runs, but has no vote yet
 	HasMajority bool         `json:"has_majority,omitempty"` // it has completed a linearizable read
 	Leader      bool         `json:"leader,omitempty"`
+	Term        uint64       `json:"term,omitempty"`
 	Crowded     bool         `json:"crowded,omitempty"` // its database is near the quota
 	Full        bool         `json:"full,omitempty"`    // etcd has raised the alarm NOSPACE, and rejects changes
 	Members     []membership `json:"members,omitempty"` // as of its last linearizable read
@@ -137,7 +138,7 @@ func (v view) unreachable() (all []string) {
 // members returns the leader's list of members, or else that of any member.
 func (v view) members() (found []membership) {
 	for _, s := range v.all {
-		isLeader := s.Health.Leader && s.Health.HasMajority
+		isLeader := s.Health.Leader && s.Health.HasMajority && s.Health.Term == v.leaderTerm()
 		if v.hasMember(s) && (found == nil || isLeader) {
 			found = s.Health.Members
 		}
