@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
-// drill is a row for a promise that needs an exact sequence of requests, which random steps rarely make. It runs in a
+// drill is a row for a promise that needs an exact sequence of requests, which random steps rarely make. It starts in a
 // healthy cluster, and returns the part that runs after a failover or a restart.
 type drill struct {
 	name string
@@ -21,7 +21,19 @@ type drill struct {
 
 var backupDrill = &drill{"incremental backup", drillBackup}
 
-var drills = []*drill{
+var drills = slices.Concat(calmDrills, faultDrills)
+
+// faultDrills inject faults themselves, so each has three brokers and an object store of its own.
+var faultDrills = []*drill{
+	{"single survivors", drillElections},
+	{"stalled removals", drillStalledRemovals},
+	{"stalled coordinators", drillStalledCoordinators},
+	{"shared journal", drillJournal},
+	{"evicted records", drillTiering},
+}
+
+// calmDrills can share a cluster.
+var calmDrills = []*drill{
 	{"start positions", drillStartPositions},
 	{"group administration", drillGroupAdministration},
 	{"text handover", drillTextHandover},
@@ -42,6 +54,12 @@ var drills = []*drill{
 	backupDrill,
 	{"revocation", drillRevocation},
 	{"missing permissions", drillPermissions},
+	{"missing actions", drillActions},
+	{"overlapping rebalances", drillOverlappingRebalances},
+	{"staggered redeliveries", drillStaggeredRedeliveries},
+	{"staggered timeouts", drillStaggeredTimeouts},
+	{"repeating schedules", drillRepeatingSchedules},
+	{"staggered retention", drillRetention},
 }
 
 // runDrills needs a new cluster, in which no leader moves by itself.
@@ -49,6 +67,7 @@ func (w *world) runDrills() {
 	w.insist(w.topics[0], "start the coordinators", func(c *call) error { return ignore(c.command("GROUP CREATE first"), "GROUP_EXISTS") })
 	pause(time.Second)
 	w.settle()
+	sim.LoseAllUnsynced(w.cluster)
 	var rests []func()
 	for i, d := range w.drills {
 		t := newTopic(&kind{name: "drill"}, 0)
@@ -66,7 +85,6 @@ func (w *world) runDrills() {
 			w.count(d.name)
 		})
 	}
-	sim.LoseAllUnsynced(w.cluster)
 	victims := w.cluster.Brokers
 	if w.variant%2 == 0 {
 		victims = []*broker{victims[w.variant/2%uint64(w.brokers)]}
@@ -130,20 +148,35 @@ func (s *script) mustFail(what string, request func() error, texts ...string) {
 	})
 }
 
+func (s *script) commanding(command string) func() error {
+	return func() error { return s.command("%s", s.expand(command)) }
+}
+
+func (s *script) calling(request string, body object) func() error {
+	return func() error { return s.api(s.expand(request), body, nil) }
+}
+
+func (s *script) asking(request kmsg.Request) func() error {
+	return func() error {
+		_, err := s.tryKafka(request)
+		return err
+	}
+}
+
 func (s *script) do(commands ...string) {
 	for _, command := range commands {
-		s.must(command, func() error { return s.command("%s", s.expand(command)) })
+		s.must(command, s.commanding(command))
 	}
 }
 
 func (s *script) rejects(code string, commands ...string) {
 	for _, command := range commands {
-		s.mustFail(command, func() error { return s.command("%s", s.expand(command)) }, code)
+		s.mustFail(command, s.commanding(command), code)
 	}
 }
 
 func (s *script) jetStream(request string, body object) {
-	s.must(request, func() error { return s.api(s.expand(request), body, nil) })
+	s.must(request, s.calling(request, body))
 }
 
 // configure creates or updates the stream.
@@ -240,8 +273,5 @@ func (s *script) kafka(request kmsg.Request) (response kmsg.Response) {
 }
 
 func (s *script) kafkaRejects(request kmsg.Request, codes ...string) {
-	s.mustFail(kmsg.NameForKey(request.Key()), func() error {
-		_, err := s.tryKafka(request)
-		return err
-	}, codes...)
+	s.mustFail(kmsg.NameForKey(request.Key()), s.asking(request), codes...)
 }

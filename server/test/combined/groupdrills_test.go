@@ -305,3 +305,31 @@ func drillStaleTransactions(s *script) func() {
 		s.hasCommitted(1)
 	}
 }
+
+// drillOverlappingRebalances revokes partitions in two generations. Each release frees only those of its generation.
+func drillOverlappingRebalances(s *script) func() {
+	s.do("TOPIC CREATE # partitions=6")
+	s.joinAt("#", 0)
+	joiners := []*script{s.as(admin), s.as(admin)}
+	var generations []string
+	for _, joiner := range joiners {
+		joiner.do("JOIN # #")
+		generation, _ := s.awaitRebalance("REVOKE")
+		generations = append(generations, generation)
+	}
+	assigned := func() (count int) {
+		for _, joiner := range joiners {
+			for _, event := range joiner.rebalances() {
+				count += strings.Count(event.line, "@")
+			}
+		}
+		return count
+	}
+	joiners[0].do("ACCEPT # " + generations[1])
+	s.expect("the assignments before the owner's release", assigned(), 0)
+	for i, want := range []int{3, 1} {
+		s.do("ACCEPT # " + generations[i])
+		s.expect("the assignments after a release", assigned(), want)
+	}
+	return func() {}
+}

@@ -126,7 +126,13 @@ func drawDrills(random *rand.Rand, last *drill) plan {
 	p.brokers = pick(p, []int{1, 3, 3, 3})
 	p.topics = []*topic{newTopic(kinds[0], 1)}
 	p.variant = p.Uint64()
-	p.drills = append(some(p, filter(drills, func(d *drill) bool { return d != last }), 6, 8), last)
+	if slices.Contains(faultDrills, last) {
+		p.brokers = 3
+		p.topics = []*topic{newTopic(filter(kinds, isTiered)[0], 1)}
+		p.drills = []*drill{last}
+		return p.plan
+	}
+	p.drills = append(some(p, filter(calmDrills, func(d *drill) bool { return d != last }), 6, 8), last)
 	if i := slices.Index(p.drills, backupDrill); i > 0 { // it would wait for the open transactions of earlier drills
 		p.drills[0], p.drills[i] = p.drills[i], p.drills[0]
 	}

@@ -1,6 +1,9 @@
 package combined
 
 import (
+	"fmt"
+	"net/http"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -93,5 +96,92 @@ func drillPermissions(s *script) func() {
 			limited.kafkaRejects(request, "AUTHORIZATION_FAILED")
 		}
 		s.holds("a")
+	}
+}
+
+// without returns the client of a user who may do everything, except for one action on one kind of resource.
+func (s *script) without(action, kind string) *script {
+	u := &user{name: "no-" + action + "-" + kind, rules: []string{anyTransaction, "describe cluster"}}
+	for _, resource := range []string{"topic", "group"} {
+		actions := filter(strings.Split(allActions, ","), func(a string) bool { return a != action || resource != kind })
+		u.rules = append(u.rules, strings.Join(actions, ",")+" "+resource+":>")
+	}
+	s.addUser(u)
+	pause(200 * time.Millisecond)
+	return s.as(u)
+}
+
+// mayNot checks that commands, Kafka requests and other requests fail for lack of a permission.
+func (s *script) mayNot(requests ...any) {
+	for i, request := range requests {
+		switch r := request.(type) {
+		case string:
+			s.rejects("NOT_ALLOWED", r)
+		case kmsg.Request:
+			s.kafkaRejects(r, "AUTHORIZATION_FAILED")
+		default:
+			s.mustFail(fmt.Sprint("request ", i, " of ", s.user.name), r.(func() error), "NOT_ALLOWED", "may not")
+			s.close() // a refusal can have two answers
+		}
+	}
+}
+
+// drillActions tries each way of reading and changing as a user who has every action but the needed one.
+func drillActions(s *script) func() {
+	s.configure("CREATE", object{"allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_schedules": true})
+	s.put("a1 b1")
+	s.addConsumer("c", object{})
+	s.do("GROUP CREATE #", "GROUP SEEK # #/0@1", "TOPIC CREATE #-log")
+	ack := publication(s.receives("c", "a1 b1")["a1"], nil, []byte("+ACK"))
+	member := &kafkaconn.Member{Group: s.name, Epoch: -1}
+	consumer := func(name, subject string) object {
+		return object{"stream_name": s.name, "config": object{"durable_name": name, "ack_policy": "explicit", "deliver_subject": subject}}
+	}
+	mayNotJoin := func(u *script) {
+		u.mayNot("JOIN # #", "SUB # queue 1", ack, member.Commit(s.name, 0, 2),
+			u.calling("CONSUMER.CREATE.#.new", consumer("new", "")), u.calling("CONSUMER.MSG.NEXT.#.c", nil))
+	}
+
+	u := s.without("consume", "topic")
+	mayNotJoin(u)
+	u.mayNot("GET #", "GET #.a", "SUB # 1", "SUB #.a@earliest 1", "SUB #.> 1", "SCHEDULE LIST #",
+		"BUCKET KEYS b", "BUCKET GET b k", "BUCKET HISTORY b k", "BUCKET FILES b", "BUCKET READ b f",
+		"GROUP SEEK # #@0", "GROUP REDRIVE #:c", "GROUP DELETE # topic=#", "TOPIC CREATE #-tap subjects=tap.a", kafkaconn.Fetch(s.name, 0, 0),
+		u.calling("STREAM.MSG.GET.#", object{"seq": 1}), u.calling("DIRECT.GET.#", object{"seq": 1}), u.calling("DIRECT.GET.#.#.a", nil),
+		u.publishing("c1", "Nats-Schedule", "@every 1h", "Nats-Schedule-Target", "#.due", "Nats-Schedule-Source", "#.a"),
+		func() error { return u.askHTTP(http.MethodGet, nil, nil, new(object)) })
+	u.mayNot(func() error {
+		_, err := u.fetch("0")
+		return err
+	})
+	u = s.without("produce", "topic")
+	u.mayNot("SEND #-log x", "SEND #-log/0 x", u.publishing("c1"), kafkaconn.Produce(s.name, 0, kafkaconn.Batch("x")),
+		"GROUP ALTER #:c dead_letter=#-log", u.calling("CONSUMER.CREATE.#.new", consumer("new", "pushed")),
+		func() error { return u.askHTTP(http.MethodPost, nil, []byte("x"), new(object)) })
+	u = s.without("delete", "topic")
+	u.mayNot("TOPIC TRIM #/0@1", "TOPIC DELETE #", "TOPIC ALTER #-log retention.time=1h", "TOPIC ALTER #-log retention.bytes=1GiB",
+		"TOPIC ALTER #-log cleanup=compact", kafkaconn.DeleteRecords(s.name, 0, 1), kafkaconn.DeleteTopics(s.name),
+		u.calling("STREAM.PURGE.#", nil), u.calling("STREAM.MSG.DELETE.#", object{"seq": 1}), u.calling("STREAM.DELETE.#", nil),
+		u.publishing("c1", "Nats-Rollup", "all"))
+	u = s.without("alter", "topic")
+	u.mayNot("TOPIC ALTER #-log sync=never", "TOPIC COMPACT #", u.calling("STREAM.UPDATE.#", object{"name": s.name}),
+		kafkaconn.AlterConfigs(s.name, "retention.ms=1000"), kafkaconn.CreatePartitions(s.name+"-log", 2))
+	u = s.without("create", "topic")
+	u.mayNot("TOPIC CREATE #-new", "SEND #-new x", u.calling("STREAM.CREATE.new", object{"name": "new"}), kafkaconn.CreateTopic("new", 1, 1))
+	u = s.without("consume", "group")
+	mayNotJoin(u)
+	u.mayNot(&kmsg.HeartbeatRequest{Group: s.name}, &kmsg.SyncGroupRequest{Group: s.name}, &kmsg.LeaveGroupRequest{Group: s.name},
+		(&kafkaconn.Member{Group: s.name, ID: "member", Topics: []string{s.name}}).Heartbeat())
+	u = s.without("alter", "group")
+	u.mayNot("GROUP ALTER # start=latest", "GROUP SEEK # #@0", "GROUP REDRIVE #:c", "GROUP DELETE # topic=#",
+		u.calling("CONSUMER.PAUSE.#.c", nil), u.calling("CONSUMER.CREATE.#.c", consumer("c", "")))
+	u = s.without("delete", "group")
+	u.mayNot("GROUP DELETE #", "GROUP DELETE # force=true", u.calling("CONSUMER.DELETE.#.c", nil), &kmsg.DeleteGroupsRequest{Groups: []string{s.name}})
+	s.without("create", "group").mayNot("GROUP CREATE #-new")
+	return func() {
+		u.close()
+		u.mayNot("CLUSTER MOVE #/0 to=1", "CLUSTER ELECT #/0 unclean=true", "TIER LIST", "BACKUP TOPICS", "BACKUP READ id 0 0", "USER ADD new", "USER DELETE admin")
+		s.holds("a1 b1")
+		s.hasCommitted(1)
 	}
 }
