@@ -24,7 +24,8 @@ const (
 )
 
 // mesh connects this plugin with the plugins of all listed voters, and accepts those of other brokers. Either side of
-// a link can open streams, so two brokers are connected as long as one of them lists the other.
+// a link can open streams, so two brokers are connected as long as one of them lists the other. It also dials the
+// members that it learns of from other plugins.
 type mesh struct {
 	keys    keys
 	voters  []string
@@ -82,6 +83,7 @@ func (m *mesh) run(ctx context.Context, listener net.Listener, handle streamHand
 	for _, address := range m.voters {
 		tasks.Go(func() { m.keepLink(ctx, address, handle) })
 	}
+	tasks.Go(func() { m.meetMembers(ctx, handle) })
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	acceptAll(listener, func(nc net.Conn) {
 		if secured, err := m.keys.accept(ctx, nc); err == nil { // the dialer reports a failure
@@ -112,13 +114,36 @@ func acceptAll(listener net.Listener, serve func(net.Conn)) {
 
 func (m *mesh) keepLink(ctx context.Context, address string, handle streamHandler) {
 	for ctx.Err() == nil && !m.isOwn(address) {
-		nc, err := m.keys.dial(ctx, address, m.status().Broker)
-		if err == nil {
-			err = m.serve(ctx, nc, address, handle)
-		}
+		err := m.dialAndServe(ctx, address, handle)
 		m.update(func() { m.failures[address] = describeFailure(err) })
 		_ = backoff.Sleep(ctx, redialPause) // the loop checks ctx
 	}
+}
+
+// meetMembers makes links to the members that are not listed, until ctx ends.
+func (m *mesh) meetMembers(ctx context.Context, handle streamHandler) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	var inUse sync.Map // of addresses
+	for backoff.AwaitTick(ctx, statusEvery) {
+		for _, address := range m.view().unmet() {
+			if _, isDialled := inUse.LoadOrStore(address, true); isDialled || slices.Contains(m.voters, address) {
+				continue
+			}
+			tasks.Go(func() {
+				defer inUse.Delete(address)
+				_ = m.dialAndServe(ctx, address, handle) // a warning reports an unreachable member
+			})
+		}
+	}
+}
+
+func (m *mesh) dialAndServe(ctx context.Context, address string, handle streamHandler) error {
+	nc, err := m.keys.dial(ctx, address, m.status().Broker)
+	if err != nil {
+		return err
+	}
+	return m.serve(ctx, nc, address, handle)
 }
 
 func (m *mesh) isOwn(address string) bool {

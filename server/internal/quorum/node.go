@@ -98,6 +98,7 @@ func (n *node) run(ctx context.Context) {
 		}
 		v.self.Seat = n.state.seatFor(v.self.Target)
 		v.self.Health = n.members.health(v.self.Seat.Member)
+		v.self.Contacts = v.contacts()
 		n.mesh.publish(v.self)
 		stepped.raise()
 		pause = idleEvery

@@ -87,7 +87,7 @@ func TestRecoveryNeedsEveryBrokerThatIsNotLost(t *testing.T) {
 		{"all take part", func(*view) {}, "<nil>"},
 		{"one is empty", func(v *view) { v.all[2] = status{Process: "c"} }, "<nil>"},
 		{"this one is empty", func(v *view) { v.all[0].Cluster = "" }, "has not been part"},
-		{"one is missing", disconnectLast, "waits for c:1"},
+		{"one is missing", disconnectLast, "waits for 1 of the voters at c:1"},
 		{"one lacks the flag", func(v *view) { v.all[1].Recovering = false }, "waits for broker 2"},
 		{"none is listed", func(v *view) { v.listed = nil }, "list this broker"},
 	})
@@ -138,6 +138,14 @@ func TestWarningsNameWhatNeedsAnOperator(t *testing.T) {
 		{"even", func(v *view) { v.all[0].Health.Members = v.all[0].Health.Members[:2] }, "number of voters is 2"},
 		{"crowded", func(v *view) { v.all[0].Health.Crowded = true }, "more than 80%"},
 		{"full", func(v *view) { v.all[0].Health.Full = true }, quotaIsHit},
+	})
+}
+
+func TestMembersThatNoListConnectsAreIntroduced(t *testing.T) {
+	introduce := func(v *view) { v.all[1].Contacts = map[string]string{"a": "a:1", "c": "c:1", "d": "d:1"} }
+	check(t, formed, func(v view) any { return v.unmet() }, []row{
+		{"a new voter", introduce, "[d:1]"},
+		{"another quorum", func(v *view) { introduce(v); v.all[1].Target.ID = "other" }, "[]"},
 	})
 }
 

@@ -10,15 +10,16 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
-// status is what a plugin reports to the others. Its slices are immutable.
+// status is what a plugin reports to the others. Its slices and maps are immutable.
 type status struct {
-	Process    string   `json:"process"` // random id of this run of the plugin
-	Address    string   `json:"address"`
-	Broker     int32    `json:"broker"`
-	Cluster    string   `json:"cluster,omitempty"`
-	Contents   Contents `json:"contents,omitempty"`
-	Recovering bool     `json:"recovering,omitempty"`
-	Listed     []string `json:"listed"` // see view.listedProcesses
+	Process    string            `json:"process"` // random id of this run of the plugin
+	Address    string            `json:"address"`
+	Broker     int32             `json:"broker"`
+	Cluster    string            `json:"cluster,omitempty"`
+	Contents   Contents          `json:"contents,omitempty"`
+	Recovering bool              `json:"recovering,omitempty"`
+	Listed     []string          `json:"listed"`             // see view.listedProcesses
+	Contacts   map[string]string `json:"contacts,omitempty"` // see view.contacts
 
 	Seat   seat     `json:"seat,omitzero"`   // names a member only if that belongs to Target
 	Target quorumID `json:"target,omitzero"` // the quorum that this broker uses
@@ -123,6 +124,31 @@ func (v view) listedProcesses() (ids []string) {
 	}
 	slices.Sort(ids)
 	return ids
+}
+
+// contacts returns the addresses of the connected plugins with a member, by process id.
+func (v view) contacts() map[string]string {
+	all := make(map[string]string)
+	for _, s := range v.all[1:] {
+		if v.hasMember(s) {
+			all[s.Process] = s.Address
+		}
+	}
+	return all
+}
+
+// unmet returns the addresses of members that only other plugins are connected to. While a voter is replaced, for
+// example, the old and the new voter do not list each other.
+func (v view) unmet() (addresses []string) {
+	for _, s := range v.all[1:] {
+		for process, address := range s.Contacts {
+			if _, isConnected := v.process(process); !isConnected && s.Target == v.self.Target {
+				addresses = append(addresses, address)
+			}
+		}
+	}
+	slices.Sort(addresses)
+	return slices.Compact(addresses)
 }
 
 // unreachable describes the listed addresses at which no plugin responds.

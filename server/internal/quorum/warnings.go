@@ -41,6 +41,9 @@ func (v view) explain() string {
 			missing = append(missing, s.Address+" (it has none of this cluster's metadata)")
 		}
 	}
+	if slices.ContainsFunc(v.listed, func(l listed) bool { return l.process == "" && l.failure == errOtherSecret.Error() }) {
+		return "give all brokers the same cluster.secret_file; this broker cannot use " + strings.Join(missing, ", ")
+	}
 	if len(missing) == 0 {
 		return "no majority of the voters has elected a leader yet; if this lasts, check that cluster.voters lists all voters, and that they reach each other"
 	}

@@ -130,7 +130,9 @@ func TestThreeVotersBecomeFiveAndAreRemoved(t *testing.T) {
 	o := calm()
 	o.Env = []string{"TRUNKLINE_CLUSTER_BALANCE=off"}
 	c := start(t, o)
-	c.Prepare()
+	c.SetVoters(append(c.Others(c.LeadingVoter()), c.Prepare())...) // the leader and the new voter do not list each other
+	c.StartAll()
+	c.WaitVoters(1, 2, 3, 4)
 	last := c.Prepare()
 	c.SetVoters(c.Brokers...)
 	c.StartAll()
