@@ -116,7 +116,10 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 				"broker %d is not on the same machine as the other brokers, but its address %s can only be reached from its own machine", b.ID, BrokerAddress(b.Broker))
 		}
 	}
-	if c.MetadataError != "" && !slices.ContainsFunc(c.Problems, func(p answer.Problem) bool { return p.Kind == "metadata_lost" }) {
+	if lacksMajority(c) { // the cause of most other faults
+		what := cmp.Or(c.MetadataError, "no majority of the voters is running")
+		all = slices.Insert(all, 0, Fault{true, "topics cannot be changed, and no leader can be elected: " + what, fixMajority})
+	} else if c.MetadataError != "" && !slices.ContainsFunc(c.Problems, func(p answer.Problem) bool { return p.Kind == "metadata_lost" }) {
 		subject := "topics work, but they"
 		if len(stalled(c)) > 0 || len(c.BelowMinInSync) > 0 || len(c.Offline) > 0 {
 			subject = "topics"
@@ -150,6 +153,8 @@ func fixDown(reason string) string {
 		return "use the same cluster.secret_file for all brokers, and restart those where it was changed"
 	case has("there is broker"):
 		return "another broker answers at its address; give each broker its own"
+	case has("given up"):
+		return "start it with an empty data directory"
 	case has("timeout", "deadline", "no route", "unreachable"):
 		return "start its machine, or look for a firewall between the brokers"
 	case has("connection refused", "not running", "EOF", "reset"):

@@ -18,8 +18,9 @@ func TestAdviceWithoutAMajorityNeedsNoMetadataChange(t *testing.T) {
 		for i := range c.Brokers {
 			c.Brokers[i].Voter = voter
 		}
-		got := fmt.Sprint(ExamineCluster(c))
-		if !strings.Contains(got, fixMajority) || strings.Contains(got, "cluster rm") || strings.Contains(got, "topic alter") {
+		faults := ExamineCluster(c)
+		got := fmt.Sprint(faults)
+		if faults[0].Fix != fixMajority || strings.Contains(got, "cluster rm") || strings.Contains(got, "topic alter") {
 			t.Errorf("voter state %q: %s", voter, got)
 		}
 	}

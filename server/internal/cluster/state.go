@@ -36,7 +36,9 @@ func (n *Node) ClusterState() broker.ClusterState {
 			m.ID = b.ID
 			m.Peers = cmp.Or(n.known[b.ID], b.Address)
 		}
-		if l := n.mesh.Link(m.ID); l != nil {
+		if b.IsLost() && !m.Registered {
+			m.Down = errors.New("a recovery has given up its data directory")
+		} else if l := n.mesh.Link(m.ID); l != nil {
 			m.Down = l.Down()
 		} else if m.ID != n.Self().Broker {
 			m.Down = errors.New("it is not running")

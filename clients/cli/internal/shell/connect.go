@@ -65,7 +65,8 @@ func SilentAdvice(err error) string {
 	if _, unreached := errors.AsType[*net.OpError](err); unreached || !errors.Is(err, context.DeadlineExceeded) {
 		return ""
 	}
-	return "; a server with tls.handshake_first needs --tls-first, and this program cannot use the Kafka port or the WebSocket port"
+	return "; a broker also stays silent while it waits for its voters or its metadata store, which its log shows" +
+		"; a server with tls.handshake_first needs --tls-first, and this program cannot use the Kafka port or the WebSocket port"
 }
 
 // Dial tries for ConnectPatience: the server may be starting, or busy with logins.
