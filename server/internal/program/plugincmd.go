@@ -19,10 +19,12 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/quorum"
 
 	"github.com/spf13/pflag"
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/plugins/sdk"
 	"github.com/trunkline-mq/trunkline/plugins/sdk/plugintest"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
@@ -204,6 +206,13 @@ func insecure(file string) error {
 // configure returns the configuration for a plugin process. For a bundled plugin it contains the data directory.
 func (f *pluginFlags) configure(dir, unique string) []byte {
 	text := f.config
+	if text == "" && f.kind == sdk.KindMetadata && f.file == quorum.Name { // a single voter, which dials no address
+		const self = "localhost:0"
+		config, _ := json.Marshal(pluginConfig{Quorum: quorum.Options{ // cannot fail: texts and numbers
+			Voters: []string{self}, Address: self, Secrets: [][]byte{[]byte(unique)}, Session: time.Minute, Quota: 1 << 30, Prefix: "/suite", Dir: dir,
+		}})
+		return config
+	}
 	if text == "" && isShipped(f.kind, f.file) {
 		text = `{"data":"${DATA}","memory":1073741824}`
 	}

@@ -2,29 +2,24 @@ package quorum
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/version"
 
-	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
-	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatatest"
 	"github.com/trunkline-mq/trunkline/server/internal/quorum"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-// options returns those of a plugin with its own keys. Without voters, the plugin is the only voter.
+// options returns those of a plugin that is a client of some voters, and has its own keys.
 func options(t *testing.T, prefix string, voters ...*testcluster.Broker) quorum.Options {
 	sockets, err := os.MkdirTemp("", "quorum") // the test's own directory has too long a path
 	if err != nil {
@@ -37,9 +32,6 @@ func options(t *testing.T, prefix string, voters ...*testcluster.Broker) quorum.
 	}
 	for _, b := range voters {
 		o.Voters = append(o.Voters, b.Address)
-	}
-	if len(voters) == 0 {
-		o.Voters = []string{o.Address}
 	}
 	return o
 }
@@ -74,52 +66,6 @@ func TestConformanceWithThreeVoters(t *testing.T) {
 			return errors.Is(err, metadata.ErrUnavailable) && strings.Contains(err.Error(), "another cluster secret")
 		})
 	})
-}
-
-// process is the shipped plugin as a supervised process. Its member is killed with it.
-type process struct {
-	current atomic.Pointer[host.Instance]
-}
-
-func (p *process) Store(ctx context.Context) (s metadata.Store, _ error) {
-	err := testcluster.Retry(func() error {
-		inst := p.current.Load()
-		if inst == nil {
-			return errors.New("the plugin is not running")
-		}
-		s = metadatarpc.NewClientTimeout(inst.Conn(), harness.Patience)
-		_, err := s.List(ctx, "/none/")
-		return err
-	})
-	return s, err
-}
-
-func (p *process) Kill(context.Context) error {
-	p.current.Swap(nil).Kill(errors.New("the suite kills it"))
-	return nil
-}
-
-func TestConformanceOfKilledProcess(t *testing.T) {
-	t.Parallel()
-	o := options(t, "/suite")
-	config, _ := json.Marshal(map[string]any{"quorum": o})
-	p := new(process)
-	supervisor := host.New(host.Spec{
-		Kind: "metadata", Name: quorum.Name, RunDir: o.SocketDir, Config: config,
-		Command: []string{harness.Binary("trunkline-server"), "plugin", "metadata", quorum.Name},
-		OnUp: func(_ context.Context, inst *host.Instance) error {
-			p.current.Store(inst)
-			return nil
-		},
-	}, host.Options{Logger: o.Logger, BackoffMax: 100 * time.Millisecond, StartTimeout: harness.Patience, HeartbeatTimeout: harness.Patience})
-	if err := supervisor.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	var running sync.WaitGroup
-	running.Go(func() { _ = supervisor.Run(t.Context()) })
-	t.Cleanup(running.Wait)
-	metadatatest.Crash(t, p, 3)
-	metadatatest.TakeOver(t, p, p.Kill)
 }
 
 func TestHistoryBeyondQuotaIsCompactedWithoutOperator(t *testing.T) {
