@@ -117,7 +117,9 @@ func conflict(t metadata.Txn, seen map[string]metadata.Entry) string {
 func (s *Store) outcome(m *member, err error) error {
 	switch {
 	case is(err, rpctypes.ErrNoSpace): // the transaction that reaches the quota is applied, and gets this error too
-		return final{fmt.Errorf("%w: %s", metadata.ErrUnknown, s.opt.explain(errFull, m.address))}
+		if s.opt.Transport == nil {
+			return final{fmt.Errorf("%w: etcd at %s: %w", metadata.ErrUnknown, m.address, errFull)}
+		}
 	case s.link.refusal(err) != nil,
 		is(err, rpctypes.ErrNoLeader, rpctypes.ErrTooManyRequests, rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision, rpctypes.ErrUserEmpty):
 		return err
