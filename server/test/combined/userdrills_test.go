@@ -99,7 +99,7 @@ func drillPermissions(s *script) func() {
 	}
 }
 
-// without returns the client of a user who may do everything, except for one action on one kind of resource.
+// without returns a client with all permissions, except for one action on one kind of resource.
 func (s *script) without(action, kind string) *script {
 	u := &user{name: "no-" + action + "-" + kind, rules: []string{anyTransaction, "describe cluster"}}
 	for _, resource := range []string{"topic", "group"} {
@@ -126,7 +126,7 @@ func (s *script) mayNot(requests ...any) {
 	}
 }
 
-// drillActions tries each way of reading and changing as a user who has every action but the needed one.
+// drillActions sends each kind of request with all permissions except the required permission.
 func drillActions(s *script) func() {
 	s.configure("CREATE", object{"allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_schedules": true})
 	s.put("a1 b1")

@@ -150,7 +150,7 @@ func TestReadmeKillsABrokerAndReadsEverything(t *testing.T) {
 	if blocks == nil {
 		t.Fatal("the page has no such section")
 	}
-	l := up(t, t.TempDir(), onQuorum) // the default for a reader who has only Go
+	l := up(t, t.TempDir(), onQuorum) // the default if ZooKeeper is not installed
 	defer l.end(syscall.SIGTERM)
 	out := l.line() + "\n\n"
 	harness.Eventually(t, "cluster up has printed everything", func() bool { return strings.Contains(l.stderr(), "deletes its data.\n") })
