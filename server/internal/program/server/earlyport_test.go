@@ -3,9 +3,14 @@
 package server
 
 import (
+	"errors"
 	"io"
 	"net"
 	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
+	"github.com/trunkline-mq/trunkline/server/internal/quorum"
 )
 
 func TestEarlyPortPassesVotersAndKeepsClientsUnread(t *testing.T) {
@@ -35,5 +40,49 @@ func TestEarlyPortPassesVotersAndKeepsClientsUnread(t *testing.T) {
 			t.Errorf("got %q, %v, want %q", got, err, want)
 		}
 		_ = nc.Close()
+	}
+}
+
+// wantClosed fails unless the other end of a pipe is closed.
+func wantClosed(t *testing.T, nc net.Conn) {
+	t.Helper()
+	if err := nc.SetDeadline(time.Time{}); !errors.Is(err, io.ErrClosedPipe) {
+		t.Errorf("the connection is still open: %v", err)
+	}
+}
+
+func TestEarlyPortDisconnectsTheOldestOfTooManyClients(t *testing.T) {
+	var port earlyPort
+	oldest, held := net.Pipe()
+	port.hold(held)
+	for range heldMax {
+		_, held = net.Pipe()
+		port.hold(held)
+	}
+	wantClosed(t, oldest)
+	if len(port.held) != heldMax {
+		t.Errorf("%d clients are held", len(port.held))
+	}
+}
+
+func TestConnectionBeyondTheLimitDoesNotReachTheQuorumPlugin(t *testing.T) {
+	t.Chdir(t.TempDir()) // the path of a socket must be short
+	plugin, err := net.Listen("unix", quorum.SocketName)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer plugin.Close()
+	var q quorumPlugin
+	q.instance.Store(&launch.Instance{})
+	q.connections.Store(voterConnectionsMax)
+	dialer, accepted := net.Pipe()
+	q.pass(accepted)
+	if _, err := dialer.Write([]byte("x")); err == nil {
+		t.Error("the connection was passed on")
+	}
+	_ = dialer.Close()
+	q.tasks.Wait()
+	if got := q.connections.Load(); got != voterConnectionsMax {
+		t.Errorf("%d connections are counted", got)
 	}
 }
