@@ -21,7 +21,7 @@
 // never takes a vote away. The plugin beside etcd's leader makes all membership changes, one at a time (leader.go).
 //
 // A member that has lost its files, or that keeps crashing, returns under a new name. It can therefore not vote twice
-// in one term. Files from a backup keep their name, and are only safe while the other voters have a majority.
+// in one term. The same applies to files from a backup, unless a majority needs them (copied.go).
 //
 // # Recovery
 //

@@ -97,6 +97,7 @@ func (n *node) run(ctx context.Context) {
 			v.self.Problem = err.Error()
 		}
 		v.self.Seat = n.state.seatFor(v.self.Target)
+		v.self.Copied = n.state.isCopied
 		v.self.Health = n.members.health(v.self.Seat.Member)
 		v.self.Contacts = v.contacts()
 		n.mesh.publish(v.self)
@@ -134,7 +135,26 @@ func (n *node) step(v *view) error {
 	}
 	own := n.state.seatFor(v.self.Target)
 	v.self.Joining = admitted && own.Member != "" && n.members.current.Load() == nil && !hasLog(n.opt.Dir, own.Member)
-	return cmp.Or(err, n.tunnels.listenForMembers(*v), n.members.supervise(*v, own))
+	listenErr := n.tunnels.listenForMembers(*v)
+	memberErr := n.runMember(*v, own)
+	return cmp.Or(err, listenErr, memberErr)
+}
+
+// runMember keeps the member of a seat running, unless its files are a copy that must not vote.
+func (n *node) runMember(v view, own seat) error {
+	if n.isUnusedCopy(own) {
+		if !v.needsOwnCopy() {
+			n.members.stop()
+			return errCopied
+		}
+		n.log.Warn("this voter runs on a copy of its data directory, because too few voters have their original files; " +
+			"metadata changes that are newer than the copy may be lost")
+	}
+	return n.members.supervise(v, own)
+}
+
+func (n *node) isUnusedCopy(own seat) bool {
+	return n.state.isCopied && own == n.state.Confirmed && n.members.name != own.Member
 }
 
 // isWaiting reports whether the broker has not been admitted yet. An admitted broker never returns to an older quorum.
@@ -150,7 +170,9 @@ func (n *node) found(v view, chosen seat) error {
 	delay := meetTime
 	switch {
 	case chosen == n.state.Provisional && n.members.isBroken(chosen.Member):
-		return n.save(state{Cluster: n.state.Cluster, Confirmed: n.state.Confirmed})
+		next := n.state
+		next.Provisional = seat{}
+		return n.save(next)
 	case chosen.Confirmed && v.self.Recovering && !v.hasMajority():
 		obstacle = v.checkRecovery(n.opt.LostBrokers)
 		delay = electionTime
@@ -185,18 +207,26 @@ func (n *node) found(v view, chosen seat) error {
 func (n *node) confirm(v view, roster metadata.Roster) error {
 	own := seat{Quorum: v.self.Target, Confirmed: true, Member: n.state.seatFor(v.self.Target).Member}
 	others := metadata.CountVotes(v.voters(), roster.Self)
+	needsFiles := n.isUnusedCopy(own) || n.members.isBroken(own.Member)
 	switch {
 	case slices.Contains(roster.Removed, roster.Self):
 	case own.Member == "" && v.isListed(v.self):
 		own.Member = newMemberName(roster.Self)
-	case n.members.isBroken(own.Member) && others.KeepsMajority():
-		n.log.Warn("this voter's metadata files are outdated or corrupt; it will fetch them again from the other voters")
+	case needsFiles && others.KeepsMajority():
+		n.log.Warn("this voter's metadata files are copied, outdated or corrupt; it will fetch them again from the other voters")
 		own.Member = newMemberName(roster.Self)
 	}
-	if own == n.state.Confirmed && !n.state.Provisional.exists() {
+	next := n.state
+	next.Cluster = roster.Cluster
+	next.Confirmed = own
+	next.Provisional = seat{}
+	if own != n.state.Confirmed || n.members.health(own.Member).HasMajority {
+		next.isCopied = false
+	}
+	if next == n.state {
 		return nil
 	}
-	return n.save(state{Cluster: roster.Cluster, Confirmed: own})
+	return n.save(next)
 }
 
 func (n *node) save(next state) error {

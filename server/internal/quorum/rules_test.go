@@ -218,3 +218,35 @@ func TestLoadStateRejectsCorruptAndNewerFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestCopiedFilesRunOnlyToCompleteAMajority(t *testing.T) {
+	copyAll := func(v *view) {
+		for i := range v.all {
+			v.all[i].Copied = true
+		}
+	}
+	check(t, formed, func(v view) any { return v.needsOwnCopy() }, []row{
+		{"the others have their files", func(*view) {}, "false"},
+		{"one is missing", disconnectLast, "false"},
+		{"one has not chosen its quorum", func(v *view) { v.all[2] = status{Process: "c"} }, "false"},
+		{"one is wiped", func(v *view) { v.all[2].Seat = seat{} }, "true"},
+		{"the first of two copies", func(v *view) { v.all[1].Copied = true }, "true"},
+		{"the second of two copies", func(v *view) { v.all[1].Copied = true; v.all[0].Broker = 9 }, "false"},
+		{"the first of three copies", copyAll, "true"},
+		{"the last of three copies", func(v *view) { copyAll(v); v.all[0].Broker = 9 }, "false"},
+		{"the only voter", func(v *view) { v.all = v.all[:1]; v.listed = v.listed[:1] }, "true"},
+	})
+}
+
+func TestReserveIsReleasedWhileTheMemberIsStarved(t *testing.T) {
+	dir := t.TempDir()
+	for _, starved := range []bool{false, true, false} {
+		if err := adjustReserve(dir, starved, true); err != nil {
+			t.Fatal(err)
+		}
+		file, err := os.Stat(filepath.Join(dir, reserveName))
+		if err != nil || (file.Size() == 0) != starved {
+			t.Fatalf("starved = %v: the reserve is %+v, %v", starved, file, err)
+		}
+	}
+}

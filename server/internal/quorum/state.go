@@ -48,6 +48,9 @@ type state struct {
 	Cluster     string `json:"cluster,omitempty"`
 	Confirmed   seat   `json:"confirmed,omitzero"`
 	Provisional seat   `json:"provisional,omitzero"` // in a quorum that this broker has founded
+	Born        int64  `json:"born,omitempty"`       // the birthTime of the directory with the original files
+
+	isCopied bool // the confirmed member's files are a copy that has not caught up yet; see copied.go
 }
 
 // seatFor returns the seat in a quorum. If there is none, it returns the confirmed seat without its member.
@@ -74,6 +77,8 @@ func loadState(dir string) (s state, _ error) {
 	case s.Format > stateFormat:
 		return s, fmt.Errorf("%s has format %d, and this server reads up to %d; start a newer version", path, s.Format, stateFormat)
 	}
+	born := birthTime(dir)
+	s.isCopied = s.Confirmed.Member != "" && s.Born != 0 && born != 0 && born != s.Born
 	return s, nil
 }
 
@@ -83,6 +88,9 @@ func (s state) save(dir string) error {
 		return err
 	}
 	s.Format = stateFormat
+	if !s.isCopied {
+		s.Born = birthTime(dir)
+	}
 	text, _ := json.Marshal(s) // cannot fail: texts and numbers
 	return vfs.ReplaceFile(vfs.OS(), filepath.Join(dir, stateName), text, vfs.ReplaceOptions{Mode: vfs.Private, SyncDirs: 3})
 }

@@ -21,8 +21,9 @@ type status struct {
 	Listed     []string          `json:"listed"`             // see view.listedProcesses
 	Contacts   map[string]string `json:"contacts,omitempty"` // see view.contacts
 
-	Seat   seat     `json:"seat,omitzero"`   // names a member only if that belongs to Target
-	Target quorumID `json:"target,omitzero"` // the quorum that this broker uses
+	Seat   seat     `json:"seat,omitzero"`    // names a member only if that belongs to Target
+	Target quorumID `json:"target,omitzero"`  // the quorum that this broker uses
+	Copied bool     `json:"copied,omitempty"` // see state.isCopied
 	// Joining asks the leader to add the seat's member, in place of any other member of this broker.
 	Joining bool   `json:"joining,omitempty"`
 	Health  health `json:"health,omitzero"`

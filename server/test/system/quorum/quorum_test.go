@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testcert"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
@@ -101,6 +102,19 @@ func stopAll(t *testing.T, c *testcluster.Cluster) {
 	stops.Wait()
 }
 
+func TestVoterReconnectsToBrokersThatRequireTLS(t *testing.T) {
+	ca := testcert.NewCA(t)
+	o := calm()
+	o.Env = ca.Env(ca.Server(t))
+	o.TLS = ca.Config()
+	c := start(t, o)
+	restarted := c.Broker(1)
+	restarted.Stop()
+	restarted.Start()
+	c.WaitVoters(1, 2, 3)
+	wantWorking(t, restarted)
+}
+
 func TestVoterReturnsWithWipedOrOldDirectory(t *testing.T) {
 	c := start(t, calm())
 	wiped := c.LeadingVoter()
@@ -124,6 +138,45 @@ func TestVoterReturnsWithWipedOrOldDirectory(t *testing.T) {
 	c.WaitReplicated()
 	c.Others(restored)[0].Kill()
 	wantWorking(t, restored)
+}
+
+func TestRestoredVoterFormsNoMajorityWithALaggingVoter(t *testing.T) {
+	c := start(t, calm())
+	newest := c.Broker(1)
+	restored := c.Broker(2)
+	lagging := c.Broker(3)
+	stopAll(t, c)
+	old := testcluster.Backup(t, restored.Data)
+	c.StartTogether(newest, restored)
+	harness.Eventually(t, "the topic is created", func() bool { return strings.Contains(newest.Ask("TOPIC CREATE later").Line, "EXISTS") })
+	testcluster.Kill(newest, restored)
+	testcluster.Restore(t, restored.Data, old)
+
+	var starting sync.WaitGroup
+	starting.Go(func() { c.StartTogether(restored, lagging) })
+	harness.Eventually(t, "the copy waits", func() bool { return strings.Contains(lagging.Log(), "its data directory is a copy") })
+	newest.Start()
+	starting.Wait()
+	c.WaitVoters(1, 2, 3)
+	c.WaitInSync("later")
+}
+
+func TestAllVotersStartOnCopiedDirectories(t *testing.T) {
+	c := start(t, calm())
+	stopAll(t, c)
+	for _, b := range c.Brokers {
+		testcluster.Restore(t, b.Data, testcluster.Backup(t, b.Data))
+	}
+	c.StartAll()
+	c.WaitVoters(1, 2, 3)
+	c.WaitReplicated()
+	first := c.Broker(1)
+	if !strings.Contains(first.Log(), "newer than the copy may be lost") {
+		t.Error("the log has no warning")
+	}
+	stopAll(t, c)
+	c.StartTogether(first, c.Broker(3)) // their files count as originals now
+	must(t, first, "TOPIC ALTER t retention.time=1d")
 }
 
 func TestThreeVotersBecomeFiveAndAreRemoved(t *testing.T) {

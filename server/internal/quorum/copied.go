@@ -1,0 +1,46 @@
+package quorum
+
+import (
+	"errors"
+
+	"golang.org/x/sys/unix"
+)
+
+// A copy of a member's files may lack changes that the member has confirmed since. Together with a lagging member, the copy
+// could elect a leader without these changes. So a copy is replaced if the other members have a majority, and runs only if
+// no majority is possible without it. Snapshots of a whole file system cannot be recognised as copies.
+
+var errCopied = errors.New("its data directory is a copy that may be outdated, so it waits for all other voters")
+
+// birthTime returns when a directory was created, in Unix nanoseconds, or 0 if that is unknown. Unlike an inode number, this
+// time is neither reused nor changed by a new mount.
+func birthTime(dir string) int64 {
+	var stat unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_BTIME, &stat)
+	if err != nil || stat.Mask&unix.STATX_BTIME == 0 {
+		return 0
+	}
+	return stat.Btime.Sec*1e9 + int64(stat.Btime.Nsec)
+}
+
+// needsOwnCopy reports whether this broker must run its copied files. Just enough copies run to complete a majority, so that
+// a leader needs the vote of every member with its original files.
+func (v view) needsOwnCopy() bool {
+	for _, l := range v.listed {
+		if s, _ := v.process(l.process); s.Target != v.self.Target { // it may have the newest files
+			return false
+		}
+	}
+	members := 1
+	preferred := 0
+	for _, s := range v.all[1:] {
+		if !v.hasMember(s) {
+			continue
+		}
+		members++
+		if !s.Copied || s.Broker < v.self.Broker {
+			preferred++
+		}
+	}
+	return preferred <= max(members, len(v.listed))/2
+}
