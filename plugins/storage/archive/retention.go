@@ -41,7 +41,7 @@ func (s *Store) Expire(_ context.Context, r storage.ExpireRequest) (record.Offse
 }
 
 // Trim implements storage.Keeper: the new start is put, then the old one and the objects below go.
-func (s *Store) Trim(_ context.Context, r storage.TrimRequest) (storage.Trimmed, error) {
+func (s *Store) Trim(ctx context.Context, r storage.TrimRequest) (storage.Trimmed, error) {
 	p, err := s.enter(r.Partition, r.Instance)
 	if err != nil {
 		return storage.Trimmed{}, err
@@ -76,7 +76,11 @@ func (s *Store) Trim(_ context.Context, r storage.TrimRequest) (storage.Trimmed,
 			break
 		}
 	}
-	s.restoreReserve()
+	if start > before {
+		s.restoreReserve()
+	} else if err := s.Room(ctx); errors.Is(err, storage.ErrFull) {
+		_ = s.releaseReserve(err) // the core's next write reports the full disk
+	}
 	return t, nil
 }
 
@@ -205,14 +209,22 @@ const reserveKey = ownDir + "/" + reserveName
 // putSmall puts a small object. Where there is no space, the reserve is given up for it.
 func (s *Store) putSmall(key string, data []byte) error {
 	err := s.bucket.Put(key, data)
-	if !errors.Is(withFull(err), storage.ErrFull) || !s.reserved.Swap(false) {
+	if !errors.Is(withFull(err), storage.ErrFull) {
 		return err
 	}
-	s.log.Error("disk is full; the reserved space is released", "cause", err)
-	if err := s.bucket.Delete(reserveKey); err != nil {
+	if err := s.releaseReserve(err); err != nil {
 		return err
 	}
 	return s.bucket.Put(key, data)
+}
+
+// releaseReserve returns the cause if the reserve is released already.
+func (s *Store) releaseReserve(cause error) error {
+	if !s.reserved.Swap(false) {
+		return cause
+	}
+	s.log.Error("disk is full; the reserved space is released", "cause", cause)
+	return s.bucket.Delete(reserveKey)
 }
 
 // restoreReserve makes the reserve whole again, if there is space for it.

@@ -156,9 +156,9 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 	}
 	if l.opt.BeforeTrim != nil {
 		l.opt.BeforeTrim(ctx, to)
-		if ctx.Err() != nil { // a call that fails for this reason would replace the plugin
-			return 0, context.Cause(ctx)
-		}
+	}
+	if ctx.Err() != nil { // a call that fails for this reason would replace the plugin
+		return 0, context.Cause(ctx)
 	}
 	// After an error, Trim still raises the log start. RollAged and Expire free the space later.
 	if err := l.sealBelow(ctx, to); err != nil {

@@ -96,7 +96,7 @@ func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic
 	l, cut, err := engine.OpenLog(ctx, name, logdir.OpenOptions{
 		Create: o.create || o.replace, Replace: o.replace, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),
 		Advance:  func(ctx context.Context) (record.Epoch, error) { return op.metadata.advanceEpoch(ctx, name) },
-		Reopened: reopened.notify, CheckTrim: reopened.checkTrim, BeforeTrim: reopened.beforeTrim, KeepAll: op.peers.RetentionPaused, Wait: o.wait,
+		Reopened: reopened.notify, CheckTrim: reopened.checkTrim, KeepAll: op.peers.RetentionPaused, Wait: o.wait,
 	})
 	if err != nil {
 		return nil, nil, err
@@ -155,13 +155,7 @@ func (r *reopened) checkTrim(ctx context.Context, to record.Offset) error {
 	if err := p.Transactions().CheckDecided(to); err != nil && !p.IsReplicated() { // a single log applies retention.bytes by itself
 		return err
 	}
-	return p.Deduplicator().KeepPositions(ctx, r.log, to)
-}
-
-func (r *reopened) beforeTrim(ctx context.Context, to record.Offset) {
-	if p := r.part.Load(); p != nil {
-		p.Deduplicator().BeforeTrim(ctx, r.log, to)
-	}
+	return p.Deduplicator().BeforeTrim(ctx, r.log, to)
 }
 
 // discard closes partitions that were never served, and ignores nil. Their directories remain for the next attempt.

@@ -148,9 +148,8 @@ func (p *part) openLog(replace bool) error {
 	l, cut, err := t.OpenLog(p.work, p.served.Name, logdir.OpenOptions{
 		Create: replace, Replace: replace, Settings: t.Log, Wait: openWait, Reopened: p.served.Reopened,
 		CheckTrim: func(ctx context.Context, to record.Offset) error {
-			return p.served.Deduplicator().KeepPositions(ctx, l, to)
+			return p.served.Deduplicator().BeforeTrim(ctx, l, to)
 		},
-		BeforeTrim: func(ctx context.Context, to record.Offset) { p.served.Deduplicator().BeforeTrim(ctx, l, to) },
 	})
 	if err != nil {
 		return err

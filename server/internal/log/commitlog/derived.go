@@ -24,12 +24,18 @@ type derivedState struct {
 	producers *dedup.Tracker // also has the recent message ids
 	txns      *txnstate.Tracker
 	evicted   derived.Evicted
-	resets    atomic.Uint64        // counts the calls of reset, for caches of the log's content
-	committed func() record.Offset // returns the high watermark of this replica
+	resets    atomic.Uint64                 // counts the calls of reset, for caches of the log's content
+	lender    atomic.Pointer[reserveLender] // the replica's log
+	committed func() record.Offset          // returns the high watermark of this replica
 
 	summaryMu   iolock.Mutex  // held while a summary is made and stored; guards the fields below
 	summaryEnd  record.Offset // the end of the stored summary
 	summaryTerm summaryTerm
+}
+
+// reserveLender is a log whose store may keep space for a full disk.
+type reserveLender interface {
+	BorrowReserve(ctx context.Context) error
 }
 
 // summaryTerm has all that must stay the same for a stored summary to serve further trims.
@@ -41,8 +47,9 @@ type summaryTerm struct {
 // newDerivedState returns trackers without a state. txnstate.Options describes the functions.
 func newDerivedState(c *core, committed func() record.Offset, deleted func(record.Offset) record.Offset, rebuilt func(error)) *derivedState {
 	cfg := &c.cfg
-	files := derived.Files{Name: cfg.name, Dir: cfg.snapshotDir(), Logger: cfg.Logger, Watch: c.disk.write}
-	d := &derivedState{core: c, committed: committed, evicted: derived.Evicted{Files: files}}
+	d := &derivedState{core: c, committed: committed}
+	files := derived.Files{Name: cfg.name, Dir: cfg.snapshotDir(), Logger: cfg.Logger, Watch: c.disk.write, BorrowReserve: d.borrowReserve}
+	d.evicted.Files = files
 	d.txns = txnstate.New(txnstate.Options{
 		Files: files, Evicted: &d.evicted, IsUnused: !cfg.Set.Transactions, Writer: &c.writeMu,
 		Committed: committed, Deleted: deleted, Rebuilt: rebuilt,
@@ -65,6 +72,9 @@ func newDerivedState(c *core, committed func() record.Offset, deleted func(recor
 // reset discards all state, because the replica's log may have other records now. l is nil if the log was deleted.
 func (d *derivedState) reset(l Log) {
 	d.resets.Add(1)
+	if lender, ok := l.(reserveLender); ok {
+		d.lender.Store(&lender)
+	}
 	d.producers.Drop()
 	if l == nil {
 		d.txns.Reset(nil)
@@ -132,20 +142,43 @@ func (d *derivedState) close() {
 // summaryWait limits the wait for trackers that still read the log. markersPause is the pause between two attempts.
 const summaryWait, markersPause = 5 * time.Second, 10 * time.Millisecond
 
-// beforeTrim saves the producers and message ids of the records below an offset. It only logs a failure, because a trim
-// must also remove unreadable records. The caller may hold writeMu.
-func (d *derivedState) beforeTrim(ctx context.Context, l Log, to record.Offset) {
-	if to > l.LogStart() {
-		d.keepProducers(ctx, l, to)
+// beforeTrim saves the import positions, producers and message ids of the records below an offset. After an error, the
+// records must stay. The caller may hold writeMu.
+func (d *derivedState) beforeTrim(ctx context.Context, l Log, to record.Offset) error {
+	if to <= l.LogStart() {
+		return nil
 	}
-	d.producers.KeepIDs(ctx, scanner{l}, to)
+	if err := d.producers.KeepPositions(ctx, scanner{l}, to); err != nil {
+		return err
+	}
+	if err := d.checkSaved("producers", d.summarize(ctx, l, to)); err != nil {
+		return err
+	}
+	return d.checkSaved("ids", d.producers.KeepIDs(ctx, scanner{l}, to))
 }
 
-func (d *derivedState) keepProducers(ctx context.Context, l Log, to record.Offset) {
-	if err := d.summarize(ctx, l, to); err != nil {
-		d.cfg.Logger.Warn("producers of trimmed records were not saved; after a restart, their retries may be stored again",
+// checkSaved returns an error if a later trim can save the state. It only logs other failures, because a trim must be able
+// to remove unreadable records.
+func (d *derivedState) checkSaved(what string, err error) error {
+	if errors.Is(err, derived.ErrReading) || errors.Is(err, derived.ErrStopped) {
+		return fmt.Errorf("save the %s of the records: %w", what, err)
+	}
+	if err != nil {
+		d.cfg.Logger.Warn(what+" of trimmed records were not saved; after a restart, their retries may be stored again",
 			"partition", d.cfg.address, "err", err)
 	}
+	return nil
+}
+
+// borrowReserve implements derived.Files.BorrowReserve.
+func (d *derivedState) borrowReserve() error {
+	l := d.lender.Load()
+	if l == nil {
+		return errors.ErrUnsupported
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin
+	defer cancel()
+	return (*l).BorrowReserve(ctx)
 }
 
 // evict calls trim, which deletes the local records below an offset. A tiered partition keeps these records if it
@@ -194,8 +227,11 @@ func (d *derivedState) summarize(ctx context.Context, l Log, to record.Offset) e
 func (d *derivedState) markersBelow(ctx context.Context, end record.Offset) ([]byte, error) {
 	for d.cfg.isTiered() && d.watermark.hasStable.Load() && d.txns.Failure() == nil { // the eviction may remove the damage
 		markers, err := d.txns.LastMarkers(end)
-		if err == nil || backoff.Sleep(ctx, markersPause) != nil {
-			return markers, err
+		if err == nil {
+			return markers, nil
+		}
+		if backoff.Sleep(ctx, markersPause) != nil {
+			return nil, fmt.Errorf("%w: %w", derived.ErrReading, err)
 		}
 	}
 	saved, err := d.evicted.Load()

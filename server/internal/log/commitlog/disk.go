@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
@@ -55,6 +56,7 @@ func (d *diskWatch) trim(ctx context.Context, l Log, to record.Offset) error {
 // otherCauses are errors of writes that say nothing about the disk.
 var otherCauses = []error{
 	context.Canceled, logio.ErrClosed, logio.ErrMoved, logio.ErrNoStore, removal.ErrGap,
+	derived.ErrReading, derived.ErrStopped,
 	storage.ErrNoAnswer, storage.ErrNotOpen, storage.ErrOffsetOutOfRange,
 }
 

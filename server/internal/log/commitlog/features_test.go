@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
@@ -122,6 +123,26 @@ func TestResetMakesAllTrackersForgetReplacedRecords(t *testing.T) {
 		b.derived.reset(other)
 		expect(other, 0)
 	})
+}
+
+func TestTrimWaitsForARebuildButNotForUnreadableRecords(t *testing.T) {
+	for _, row := range []struct {
+		name string
+		log  *memoryLog
+		want error
+	}{
+		{"slow rebuild", &memoryLog{hang: true}, derived.ErrReading},
+		{"unreadable log", &memoryLog{down: errors.New("offline")}, nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			row.log.batches = []record.Batch{oneRecord()}
+			b := newBareLeader(t, row.log, Options{})
+			err := b.derived.beforeTrim(t.Context(), row.log, 1)
+			if !errors.Is(err, row.want) || isDiskFailure(err) {
+				t.Errorf("%s: got %v, want %v", row.name, err, row.want)
+			}
+		})
+	}
 }
 
 func TestStreamRulesRemoveTheOldestAndTheRequestedMessages(t *testing.T) {

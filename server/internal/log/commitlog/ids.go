@@ -196,9 +196,9 @@ func lastID(ctx context.Context, l Log, end record.Offset) (msgid.ID, error) {
 	}
 }
 
-// BeforeTrim saves the producers and ids of the records of l below an offset, which are about to be deleted.
-func (dd *Deduplicator) BeforeTrim(ctx context.Context, l Log, to record.Offset) {
-	dd.derived.beforeTrim(ctx, l, to)
+// BeforeTrim saves what detects the retries of the records of l below an offset. After an error, the records must stay.
+func (dd *Deduplicator) BeforeTrim(ctx context.Context, l Log, to record.Offset) error {
+	return dd.derived.beforeTrim(ctx, l, to)
 }
 
 // Evicted returns the producers of deleted records, which a leader passes to a replica that has never had the records.

@@ -68,8 +68,3 @@ func (dd *Deduplicator) positions(ctx context.Context, l Log) (Reply, error) {
 	}
 	return reply, nil
 }
-
-// KeepPositions saves the import positions in the records of l below an offset. After an error, these must stay.
-func (dd *Deduplicator) KeepPositions(ctx context.Context, l Log, to record.Offset) error {
-	return dd.derived.producers.KeepPositions(ctx, scanner{l}, to)
-}

@@ -89,9 +89,6 @@ func (p *Partition) Expire(ctx context.Context, rule logdir.Retention) (start re
 		start, err = r.log.Expire(ctx, rule.Time, rule.Bytes, p.ReadBound())
 		return err
 	})
-	if start > before && !p.cfg.isTiered() { // a plugin that applies retention itself has not announced the deletion
-		p.derived.keepProducers(ctx, r.log, start)
-	}
 	p.derived.evicted.Save() // this or an earlier deletion may have made room on a full disk
 	if start > before && r.driver != nil {
 		r.driver.Wake()

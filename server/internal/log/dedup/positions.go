@@ -132,9 +132,6 @@ func (t *Tracker) reserveMarks() {
 
 // KeepPositions saves the positions in the batches below an offset. After an error, these must not be deleted.
 func (t *Tracker) KeepPositions(ctx context.Context, l Log, to record.Offset) error {
-	if to <= l.Stats().LogStart {
-		return nil
-	}
 	marks, err := t.marksBelow(ctx, l, to)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -31,7 +31,7 @@ func (t *Tracker) SaveIDs(ctx context.Context, l Log, from, end record.Offset) e
 			}
 		})
 	})
-	return errors.Join(err, t.opt.Write(func() error { return t.appendTrimmed(ids) }))
+	return errors.Join(err, t.appendTrimmed(ids))
 }
 
 // addSaved adds the saved ids below an offset, during a rebuild.

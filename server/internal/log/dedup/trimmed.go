@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 )
 
 // A work queue deletes a record soon after its acknowledgement, and its id must last for the whole window. So the ids
@@ -58,28 +59,23 @@ func (t *Tracker) lockTrimmed(ctx context.Context) error {
 	case t.trimMu <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return fmt.Errorf("%w: %w", derived.ErrReading, context.Cause(ctx))
 	}
 }
 
 func (t *Tracker) unlockTrimmed() { <-t.trimMu }
 
-// KeepIDs saves the ids of the records below an offset that are within the window. It logs a failure, because a trim
-// must also work on a full disk.
-func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) {
-	window := t.opt.Window()
-	if t.opt.Dir.Path == "" || window == 0 || t.noIDs.Load() || to <= l.Stats().LogStart {
-		return
+// KeepIDs saves the ids of the records below an offset that are within the window.
+func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) error {
+	if t.opt.Window() == 0 || t.noIDs.Load() {
+		return nil
 	}
 	if end, ok := ctx.Deadline(); ok { // the trim needs the other half
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2)
 		defer cancel()
 	}
-	err := t.SaveIDs(ctx, l, 0, to)
-	if err != nil {
-		t.opt.Logger.Warn("ids of trimmed records were not saved; after a restart, their retries are stored again", "partition", t.opt.Name.Address(), "err", err)
-	}
+	return t.SaveIDs(ctx, l, 0, to)
 }
 
 // readTrimmed returns the saved ids of the records in [from, end) that are within the window, in order.
@@ -100,11 +96,16 @@ func (t *Tracker) readTrimmed(from, end record.Offset) (all []entry) {
 	return slices.Compact(all) // a trim that has failed saves its ids twice
 }
 
-// appendTrimmed adds entries durably. If the oldest entry has been expired for a whole window, it writes a new file.
+// appendTrimmed adds entries durably.
 func (t *Tracker) appendTrimmed(ids []byte) error {
 	if len(ids) == 0 {
 		return nil
 	}
+	return t.opt.WriteUrgent(func() error { return t.writeTrimmed(ids) })
+}
+
+// writeTrimmed appends to the file. If the oldest entry has been expired for a whole window, it writes a new file.
+func (t *Tracker) writeTrimmed(ids []byte) error {
 	file := t.trimmedFile()
 	f, err := t.opt.Dir.FS.Open(file, vfs.Write)
 	if err == nil {

@@ -32,7 +32,7 @@ func TestKeeperIgnoresARebuildFromBeforeDrop(t *testing.T) {
 		t.Errorf("the new state is missing: %v", err)
 	}
 	k.Drop()
-	if err := k.Await(nil, time.Hour, nil); !errors.Is(err, errStopped) {
+	if err := k.Await(nil, time.Hour, nil); !errors.Is(err, ErrStopped) {
 		t.Errorf("after Stop: %v", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
 // A work queue or a tiered log can delete a batch while its producer still retries. So before a deletion, the file
@@ -87,7 +88,7 @@ func (e *Evicted) Export() ([]byte, error) {
 }
 
 // Import replaces the producers of evicted batches. The next rebuild uses them. A failed write is not an error, because
-// an eviction must also work on a full disk.
+// an eviction must also work on a full disk whose reserve is used up.
 func (e *Evicted) Import(b []byte) error {
 	if len(b) > 0 {
 		if _, _, err := evictedHeader.Split(b); err != nil {
@@ -111,7 +112,9 @@ func (e *Evicted) Save() {
 	if !e.isUnsaved || e.Files.Dir.Path == "" {
 		return
 	}
-	err := e.Files.replace(e.Files.Path(evictedSuffix), e.unsaved)
+	err := e.Files.WriteUrgent(func() error {
+		return datadir.WritePartitionFile(e.Files.Dir.FS, e.Files.Path(evictedSuffix), e.unsaved)
+	})
 	if err != nil {
 		e.Files.Logger.Warn("producers of evicted records were not saved; will retry", "partition", e.Files.Name.Address(), "err", err)
 		return

@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"log/slog"
 	"path/filepath"
+	"syscall"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -20,6 +21,8 @@ type Files struct {
 	Logger *slog.Logger
 	// Watch runs each write and returns its error, so that a failing disk is noticed. It may be nil.
 	Watch func(write func() error) error
+	// BorrowReserve makes the store release the space that it keeps for a full disk. It may be nil.
+	BorrowReserve func() error
 }
 
 // Path returns the replica's file with a suffix.
@@ -31,6 +34,19 @@ func (f *Files) Write(write func() error) error {
 		return write()
 	}
 	return f.Watch(write)
+}
+
+// WriteUrgent is Write for state that cannot be rebuilt from the log. On a full disk, it uses the store's reserve.
+func (f *Files) WriteUrgent(write func() error) error {
+	return f.Write(func() error {
+		err := write()
+		isFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+		if !isFull || f.BorrowReserve == nil {
+			return err
+		}
+		_ = f.BorrowReserve() // after a failure, the write reports the full disk again
+		return write()
+	})
 }
 
 // replace durably replaces a file.

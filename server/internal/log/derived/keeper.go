@@ -39,7 +39,8 @@ type Report[S any] func(s *S, err error) bool
 // ErrReading means that a wait has ended before the rebuild.
 var ErrReading = errors.New("the log is still being read")
 
-var errStopped = errors.New("the partition is being closed")
+// ErrStopped means that there will be no state, because Stop was called.
+var ErrStopped = errors.New("the partition is being closed")
 
 // Load returns the state, or nil.
 func (k *Keeper[S]) Load() *S { return k.state.Load() }
@@ -101,7 +102,7 @@ func (k *Keeper[S]) Await(build Build[S], timeout time.Duration, stop <-chan str
 	for k.Load() == nil {
 		r := k.start(build, true)
 		if r == nil {
-			return errStopped
+			return ErrStopped
 		}
 		select {
 		case <-r.done:

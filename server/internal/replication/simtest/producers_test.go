@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -78,6 +79,36 @@ func TestProducersOfDeletedBatchesOutlastAPowerLoss(t *testing.T) {
 				if got := produceFirst(c, b, id); got != id {
 					t.Fatalf("the retry of offset %d is stored at offset %d", id, got)
 				}
+			}
+		})
+	}
+}
+
+func TestRetriesAreDetectedAfterAPowerLossAtEachWriteOfATrimOnAFullDisk(t *testing.T) {
+	const withID = "HPUB t 28 29\r\nNATS/1.0\r\nNats-Msg-Id: a\r\n\r\nx"
+	isInterrupted := true
+	for write := 1; isInterrupted; write++ {
+		isInterrupted = false
+		runCase(t, fmt.Sprint(write), func(t *testing.T) {
+			c := trouble.New(t, sim.Start(t, testcluster.Options{Alone: true}))
+			b := c.Brokers[0]
+			c.Must(b, "TOPIC CREATE t duplicate.window=1h")
+			produceFirst(c, b, 1)
+			c.Must(b, withID)
+			free := b.FillDisk(0)
+			frozen, thaw := sim.FreezeAt(c.Cluster, b, write)
+			b.Ask("TOPIC TRIM t/0@latest")
+			select {
+			case <-frozen:
+				isInterrupted = true
+			default:
+			}
+			testcluster.PowerLoss(b)
+			thaw()
+			free()
+			b.Start()
+			if produceFirst(c, b, 1) != 0 || c.Must(b, withID).Offset != 1 {
+				t.Errorf("a retry is stored after a power loss at write %d", write)
 			}
 		})
 	}
