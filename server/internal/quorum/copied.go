@@ -23,24 +23,23 @@ func birthTime(dir string) int64 {
 	return stat.Btime.Sec*1e9 + int64(stat.Btime.Nsec)
 }
 
-// needsOwnCopy reports whether this broker must run its copied files. Just enough copies run to complete a majority, so that
-// a leader needs the vote of every member with its original files.
-func (v view) needsOwnCopy() bool {
+// needsCopies reports whether all voters are connected, and those with their original files are no majority.
+func (v view) needsCopies() bool {
 	for _, l := range v.listed {
 		if s, _ := v.process(l.process); s.Target != v.self.Target { // it may have the newest files
 			return false
 		}
 	}
-	members := 1
-	preferred := 0
+	members := 1 // this broker's copy
+	originals := 0
 	for _, s := range v.all[1:] {
 		if !v.hasMember(s) {
 			continue
 		}
 		members++
-		if !s.Copied || s.Broker < v.self.Broker {
-			preferred++
+		if !s.Copied {
+			originals++
 		}
 	}
-	return preferred <= max(members, len(v.listed))/2
+	return 2*originals <= members && !v.hasMajority()
 }

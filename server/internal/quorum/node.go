@@ -143,7 +143,7 @@ func (n *node) step(v *view) error {
 // runMember keeps the member of a seat running, unless its files are a copy that must not vote.
 func (n *node) runMember(v view, own seat) error {
 	if n.isUnusedCopy(own) {
-		if !v.needsOwnCopy() {
+		if !v.needsCopies() {
 			n.members.stop()
 			return errCopied
 		}

@@ -219,21 +219,21 @@ func TestLoadStateRejectsCorruptAndNewerFiles(t *testing.T) {
 	}
 }
 
-func TestCopiedFilesRunOnlyToCompleteAMajority(t *testing.T) {
-	copyAll := func(v *view) {
+func TestCopiedFilesRunOnlyIfAMajorityNeedsThem(t *testing.T) {
+	starting := func() view {
+		v := formed()
 		for i := range v.all {
-			v.all[i].Copied = true
+			v.all[i].Health = health{}
 		}
+		return v
 	}
-	check(t, formed, func(v view) any { return v.needsOwnCopy() }, []row{
+	check(t, starting, func(v view) any { return v.needsCopies() }, []row{
 		{"the others have their files", func(*view) {}, "false"},
 		{"one is missing", disconnectLast, "false"},
 		{"one has not chosen its quorum", func(v *view) { v.all[2] = status{Process: "c"} }, "false"},
 		{"one is wiped", func(v *view) { v.all[2].Seat = seat{} }, "true"},
-		{"the first of two copies", func(v *view) { v.all[1].Copied = true }, "true"},
-		{"the second of two copies", func(v *view) { v.all[1].Copied = true; v.all[0].Broker = 9 }, "false"},
-		{"the first of three copies", copyAll, "true"},
-		{"the last of three copies", func(v *view) { copyAll(v); v.all[0].Broker = 9 }, "false"},
+		{"two copies", func(v *view) { v.all[1].Copied = true }, "true"},
+		{"another copy was enough", func(v *view) { v.all[1].Copied = true; v.all[2].Health.HasMajority = true }, "false"},
 		{"the only voter", func(v *view) { v.all = v.all[:1]; v.listed = v.listed[:1] }, "true"},
 	})
 }

@@ -171,7 +171,7 @@ func TestAllVotersStartOnCopiedDirectories(t *testing.T) {
 	c.WaitVoters(1, 2, 3)
 	c.WaitReplicated()
 	first := c.Broker(1)
-	if !strings.Contains(first.Log(), "newer than the copy may be lost") {
+	if !strings.Contains(first.Log()+c.Broker(2).Log(), "newer than the copy may be lost") {
 		t.Error("the log has no warning")
 	}
 	stopAll(t, c)
