@@ -23,8 +23,8 @@ type Keeper interface {
 	Expire(ctx context.Context, r ExpireRequest) (record.Offset, error)
 	// Trim raises the log start to r.LogStart, which may be inside a segment. The new start must be durable before any
 	// file is deleted. When Trim returns, segments that are completely below it are deleted, except the active one.
-	// Repeating a call, or asking for a lower start, is no error. On a full disk, a store without files should release
-	// its reserved space on such a call, because the core saves some state before it raises the start.
+	// Repeating a call, or asking for a lower start, is no error. On a full disk, a store should release its reserved
+	// space when asked for the start 0, because the core saves some state before it raises the start.
 	Trim(ctx context.Context, r TrimRequest) (Trimmed, error)
 	// Truncate removes all records from r.Next on and lends the new end. The core has returned the lease before;
 	// r.Lease is the last one. The old files must not change, because readers may have them open.

@@ -76,7 +76,7 @@ func (s *Store) Trim(ctx context.Context, r storage.TrimRequest) (storage.Trimme
 			break
 		}
 	}
-	if start > before {
+	if r.LogStart > 0 {
 		s.restoreReserve()
 	} else if err := s.Room(ctx); errors.Is(err, storage.ErrFull) {
 		_ = s.releaseReserve(err) // the core's next write reports the full disk

@@ -79,7 +79,7 @@ func (s *Store) spendReserve() (bool, error) {
 	return true, s.disk.fs.Remove(s.disk.reserve())
 }
 
-// lendTime is how long the cleaner has the reserve, unless there is room before.
+// lendTime is how long the cleaner or a trim has the reserve, unless there is room before.
 const lendTime = 5 * time.Second
 
 // lendReserve releases the reserve if the disk is full.
@@ -104,7 +104,7 @@ func (s *Store) lacks(bytes int64) bool {
 func (s *Store) Room(context.Context) error {
 	lent := s.reserve.lent.Load()
 	if lent != nil && time.Since(*lent) < lendTime && s.reserve.spent.Load() && s.lacks(s.reserve.size+roomBytes) {
-		return fmt.Errorf("%w: the cleaner uses the reserve", storage.ErrFull)
+		return fmt.Errorf("%w: the cleaner or a trim uses the reserve", storage.ErrFull)
 	}
 	if err := s.restoreReserve(); err != nil {
 		return fmt.Errorf("reserve: %w", withFull(err))

@@ -94,6 +94,9 @@ func (s *Store) trim(ctx context.Context, p *part, r storage.TrimRequest) (stora
 	if err != nil {
 		return storage.Trimmed{}, err
 	}
+	if r.LogStart == 0 {
+		s.lendReserve()
+	}
 	// The start is written even if it has not changed, because an earlier call may have failed after this line.
 	s.logStarts.set(r.Partition, start)
 	if err := s.logStarts.flush(ctx); err != nil {

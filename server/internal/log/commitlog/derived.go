@@ -24,18 +24,13 @@ type derivedState struct {
 	producers *dedup.Tracker // also has the recent message ids
 	txns      *txnstate.Tracker
 	evicted   derived.Evicted
-	resets    atomic.Uint64                 // counts the calls of reset, for caches of the log's content
-	lender    atomic.Pointer[reserveLender] // the replica's log
-	committed func() record.Offset          // returns the high watermark of this replica
+	resets    atomic.Uint64        // counts the calls of reset, for caches of the log's content
+	log       atomic.Pointer[Log]  // the argument of the last reset
+	committed func() record.Offset // returns the high watermark of this replica
 
 	summaryMu   iolock.Mutex  // held while a summary is made and stored; guards the fields below
 	summaryEnd  record.Offset // the end of the stored summary
 	summaryTerm summaryTerm
-}
-
-// reserveLender is a log whose store may keep space for a full disk.
-type reserveLender interface {
-	BorrowReserve(ctx context.Context) error
 }
 
 // summaryTerm has all that must stay the same for a stored summary to serve further trims.
@@ -72,9 +67,7 @@ func newDerivedState(c *core, committed func() record.Offset, deleted func(recor
 // reset discards all state, because the replica's log may have other records now. l is nil if the log was deleted.
 func (d *derivedState) reset(l Log) {
 	d.resets.Add(1)
-	if lender, ok := l.(reserveLender); ok {
-		d.lender.Store(&lender)
-	}
+	d.log.Store(&l)
 	d.producers.Drop()
 	if l == nil {
 		d.txns.Reset(nil)
@@ -160,25 +153,29 @@ func (d *derivedState) beforeTrim(ctx context.Context, l Log, to record.Offset) 
 // checkSaved returns an error if a later trim can save the state. It only logs other failures, because a trim must be able
 // to remove unreadable records.
 func (d *derivedState) checkSaved(what string, err error) error {
-	if errors.Is(err, derived.ErrReading) || errors.Is(err, derived.ErrStopped) {
+	switch {
+	case errors.Is(err, derived.ErrReading), errors.Is(err, derived.ErrStopped):
 		return fmt.Errorf("save the %s of the records: %w", what, err)
-	}
-	if err != nil {
+	case errors.Is(err, context.DeadlineExceeded):
+		return fmt.Errorf("save the %s of the records: %w", what, derived.ErrReading)
+	case err != nil:
 		d.cfg.Logger.Warn(what+" of trimmed records were not saved; after a restart, their retries may be stored again",
 			"partition", d.cfg.address, "err", err)
 	}
 	return nil
 }
 
-// borrowReserve implements derived.Files.BorrowReserve.
+// borrowReserve asks for a trim that deletes nothing, on which a store releases its reserve if the disk is full. Unlike
+// logdir.Log.BorrowReserve, this works with every store, and does not wait for the cleaner.
 func (d *derivedState) borrowReserve() error {
-	l := d.lender.Load()
-	if l == nil {
-		return errors.ErrUnsupported
+	l := d.log.Load()
+	if l == nil || *l == nil {
+		return logio.ErrClosed
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin
 	defer cancel()
-	return (*l).BorrowReserve(ctx)
+	_, err := (*l).Trim(ctx, 0)
+	return err
 }
 
 // evict calls trim, which deletes the local records below an offset. A tiered partition keeps these records if it

@@ -172,9 +172,3 @@ func (l streamed) Extent(ctx context.Context, off, end record.Offset, limit int6
 	}
 	return e, nil
 }
-
-// BorrowReserve repeats the last trim, on which a store may release its reserve.
-func (l streamed) BorrowReserve(ctx context.Context) error {
-	_, err := l.Trim(ctx, l.LogStart())
-	return err
-}

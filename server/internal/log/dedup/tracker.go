@@ -33,6 +33,7 @@ type Tracker struct {
 	due       atomic.Int64  // when Expire has something to do, in Unix nanoseconds; 0: never
 	noIDs     atomic.Bool   // there is a state, and it has no ids
 	idsFrom   atomic.Int64  // no record below this offset has an id within the window
+	idsKept   atomic.Int64  // KeepIDs has saved the ids below this offset
 	trimMu    chan struct{} // held while the ids of trimmed records are written or used
 	untracked int64         // bytes appended without a state; used by the owner
 	positions trimmedMarks
@@ -131,6 +132,7 @@ func (t *Tracker) stateChanged(s *State) {
 	t.positions.reserved.Store(false)
 	t.noIDs.Store(false)
 	t.idsFrom.Store(0)
+	t.idsKept.Store(0)
 	t.due.Store(0)
 }
 

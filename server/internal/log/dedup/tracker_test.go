@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -228,4 +230,25 @@ func TestIDsAndProducersExpireSeparatelyAfterRestart(t *testing.T) {
 			<-time.After(sequence.Lifetime - time.Minute)
 		}
 	})
+}
+
+func TestKeepIDsContinuesAfterATimeoutAndAFullDisk(t *testing.T) {
+	r := newReplica(t)
+	disk := faultfs.New(vfs.OS())
+	r.opt.Dir.FS = disk
+	r.grow(20)
+	keep := func(to record.Offset, wantErr error, wantIDs int) {
+		t.Helper()
+		err := r.KeepIDs(t.Context(), r, to)
+		saved, _ := os.ReadFile(r.trimmedFile())
+		if !errors.Is(err, wantErr) || len(saved) != wantIDs*entryBytes {
+			t.Fatalf("got %v and %d bytes, want %v and %d ids", err, len(saved), wantErr, wantIDs)
+		}
+	}
+	r.fail = context.DeadlineExceeded
+	keep(10, r.fail, 5)
+	r.fail = nil
+	disk.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Write, ""), Short: 2 * entryBytes, Err: syscall.ENOSPC})
+	keep(20, syscall.ENOSPC, 5)
+	keep(20, nil, 10)
 }

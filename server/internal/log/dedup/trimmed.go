@@ -15,7 +15,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/log/derived"
 )
 
 // A work queue deletes a record soon after its acknowledgement, and its id must last for the whole window. So the ids
@@ -59,13 +58,14 @@ func (t *Tracker) lockTrimmed(ctx context.Context) error {
 	case t.trimMu <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", derived.ErrReading, context.Cause(ctx))
+		return context.Cause(ctx)
 	}
 }
 
 func (t *Tracker) unlockTrimmed() { <-t.trimMu }
 
-// KeepIDs saves the ids of the records below an offset that are within the window.
+// KeepIDs saves the ids of the records below an offset that are within the window. After a timeout, the next call
+// continues where this call has stopped.
 func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) error {
 	if t.opt.Window() == 0 || t.noIDs.Load() {
 		return nil
@@ -75,7 +75,10 @@ func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) error {
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2)
 		defer cancel()
 	}
-	return t.SaveIDs(ctx, l, 0, to)
+	from := t.idsKept.Load()
+	next, err := t.saveIDs(ctx, l, min(record.Offset(from), to), to)
+	t.idsKept.CompareAndSwap(from, int64(next)) // unless Drop has reset it
+	return err
 }
 
 // readTrimmed returns the saved ids of the records in [from, end) that are within the window, in order.
@@ -115,7 +118,7 @@ func (t *Tracker) writeTrimmed(ids []byte) error {
 		size, err := f.Size()
 		if age := time.Since(time.UnixMilli(entryAt(first[:]).ms)); err == nil && readErr == nil && age.Abs() < 2*t.opt.Window() {
 			if _, err := f.WriteAt(ids, size/entryBytes*entryBytes); err != nil { // it replaces a torn entry
-				return err
+				return errors.Join(err, f.Truncate(size)) // the trim needs a part of the reserve too
 			}
 			return f.Sync()
 		}
