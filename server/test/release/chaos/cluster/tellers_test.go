@@ -110,8 +110,9 @@ func (b *bank) lookUp(t *transfer, id string, serial int64) {
 // kafkaProducer is a transactional producer, which begins again with a new client after each failure.
 type kafkaProducer struct {
 	*bank
-	name, id string
-	written  int // transfers whose postings were all acknowledged
+	name, id  string
+	written   int       // transfers whose postings were all acknowledged
+	abandoned time.Time // when a transfer was last left to its timeout
 }
 
 func (b *bank) tellInKafka(ctx context.Context, name string, versions *kversion.Versions) {
@@ -146,7 +147,8 @@ func (p *kafkaProducer) transfer(ctx context.Context, c *kgo.Client) bool {
 	case p.written%20 == 8:
 		p.note(t, aborted, bySuccessor)
 		return false
-	case p.written%80 == 14: // rarely, because all readers wait
+	case p.written%20 == 14 && time.Since(p.abandoned) > time.Minute: // rarely, because all readers wait
+		p.abandoned = time.Now()
 		p.note(t, aborted, byTimeout)
 		p.id = fmt.Sprint(p.name, "-", p.written)
 		return false
