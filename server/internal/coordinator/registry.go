@@ -73,6 +73,9 @@ func (r *registry) lookup(ctx context.Context, name string) (*Group, *errcode.Er
 
 // find returns a group that exists. Its positions include all that any coordinator has acknowledged.
 func (r *registry) find(ctx context.Context, name string) (*Group, *errcode.Error) {
+	if err := r.env.awaitLoaded(ctx); err != nil {
+		return nil, err
+	}
 	if err := r.env.stateLog.CheckRole(ctx); err != nil {
 		return nil, err
 	}

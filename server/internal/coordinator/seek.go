@@ -241,9 +241,6 @@ func (c *Coordinator) CorrectedPositions(ctx context.Context, name string) ([]gr
 
 // findWithOpenLogs returns a group. If it has positions of an earlier term, their logs are opened first.
 func (c *Coordinator) findWithOpenLogs(ctx context.Context, name string) (*Group, *errcode.Error) {
-	if err := c.Wait(ctx); err != nil { // find does not check the role before that
-		return nil, err
-	}
 	g, err := c.groups.find(ctx, name)
 	if err != nil {
 		return nil, err

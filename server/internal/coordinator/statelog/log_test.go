@@ -141,6 +141,20 @@ func TestNextTermHasTheStateAfterEntriesWereTrimmed(t *testing.T) {
 	}
 }
 
+func TestStateIsNotServedIfTheLeadershipHasEndedDuringTheLoad(t *testing.T) {
+	s := openFiles(t)
+	l := New(Options{Storage: s, Logger: quiet, ErrMoved: errMoved})
+	defer l.Close(errClosed)
+	l.term.Store(&term{s.part, s.part.Leadership().Since - 1})
+	if err := l.CheckRole(t.Context()); err != errMoved {
+		t.Errorf("during the load: got %v, want %v", err, errMoved)
+	}
+	l.Serve()
+	if err := l.CheckRole(t.Context()); err != errMoved {
+		t.Errorf("after the load: got %v, want %v", err, errMoved)
+	}
+}
+
 func TestAppendIsRefusedAfterTheTerm(t *testing.T) {
 	s := openFiles(t)
 	r := beginTerm(t, s)

@@ -1,6 +1,7 @@
 package statelog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,8 +60,14 @@ func (l *Log) Begin() error {
 // Serve declares that the machine has its whole state. From now on the log takes snapshots, and failures end the term.
 // Call it once.
 func (l *Log) Serve() {
+	t := l.term.Load()
+	if t != nil {
+		if holds, _ := t.holds(); !holds { // the state may lack the changes of a later term
+			l.cancel(l.opt.ErrMoved)
+		}
+	}
 	close(l.serving)
-	if t := l.term.Load(); t != nil {
+	if t != nil && l.Runs() {
 		l.opt.Logger.Info("this broker runs the "+l.opt.Name, "partition", t.log.Address(), "epoch", int32(t.since))
 		l.tasks.Go(func() { l.watchTerm(t) })
 	}
@@ -103,10 +110,12 @@ func (l *Log) Confirm(ctx context.Context) *errcode.Error {
 }
 
 // CheckRole works like Confirm for a request that reads the state. While the broker is certainly registered, it
-// asks the followers instead of writing an entry.
+// asks the followers instead of writing an entry. It fails before Serve, and after the term.
 func (l *Log) CheckRole(ctx context.Context) *errcode.Error {
 	switch t := l.term.Load(); {
-	case t == nil || !l.Runs() || !t.log.IsReplicated():
+	case !l.Runs():
+		return cmp.Or(l.Ended(), l.opt.ErrMoved)
+	case t == nil || !t.log.IsReplicated():
 	case t.log.MayBeBehind():
 		return l.Confirm(ctx)
 	default:
