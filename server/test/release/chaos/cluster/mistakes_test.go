@@ -51,7 +51,9 @@ func (n *nemesis) restoreDirectory() {
 		testcluster.Kill(n.Brokers...)
 	}
 	testcluster.Restore(n.t, b.Server.Data, older)
-	n.startOneFirst()
+	if !n.Options.Quorum { // a restored voter waits for both other voters
+		n.startOneFirst()
+	}
 	n.StartAll()
 	n.WaitReplicated()
 }
