@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
@@ -233,8 +234,18 @@ func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 		}
 		return errcode.Wrap(errcode.PluginNotReplaced, err, fmt.Sprintf("plugin %s/%s was not replaced: %v", kind, name, err), "PLUGIN INFO shows its current state")
 	}
+	awaitStarted(ctx, p.supervisor(kind, name))
 	p.log.Info("plugin is replaced", "kind", kind, "name", name)
 	return nil
+}
+
+// awaitStarted waits for the status of a new process, which serves calls a moment before it is reported as ready.
+func awaitStarted(ctx context.Context, s launch.Supervisor) {
+	for s != nil && s.Status().State == host.StateStarting {
+		if backoff.Sleep(ctx, reloadPoll) != nil {
+			return
+		}
+	}
 }
 
 func (p *Pool) reload(ctx context.Context, kind, name string) error {
