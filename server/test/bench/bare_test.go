@@ -78,7 +78,7 @@ func sink(nc *net.TCPConn, file *os.File) error {
 			if _, err := io.ReadFull(r, batch); err != nil {
 				return err
 			}
-			if crc32.Checksum(batch[21:], castagnoli) != binary.BigEndian.Uint32(batch[17:]) {
+			if !hasValidChecksum(batch) {
 				return errors.New("frame has a wrong checksum")
 			}
 			group, answers = group[:len(group)+n], append(answers, '+')

@@ -13,7 +13,8 @@ var (
 	roundCount = flag.Int("rounds", 3, "rounds of each row of BenchmarkPeers, after one to warm up")
 	rowList    = flag.String("rows", "", "rows of BenchmarkPeers, such as 2,13,18a; empty: all")
 	withPeers  = flag.Bool("peers", true, "whether BenchmarkPeers runs Kafka and JetStream")
-	pagePath   = flag.String("page", "", "page into which BenchmarkPeers writes the results, if it runs all rows with the peers")
+	withBare   = flag.Bool("bare", true, "whether BenchmarkPeers runs the bare server")
+	pagePath   = flag.String("page", "", "page into which BenchmarkPeers writes the results, if it runs all rows with all systems")
 )
 
 // comparison is a run of BenchmarkPeers.
@@ -50,7 +51,7 @@ func BenchmarkPeers(b *testing.B) {
 		}
 	}
 	printResults(results)
-	isFullRun := *rowList == "" && *withPeers
+	isFullRun := *rowList == "" && *withPeers && *withBare
 	if *pagePath != "" && isFullRun && len(results) > 0 {
 		must(b, writePage(*pagePath, run, results))
 		must(b, replaceGenerated("README.md", goals(results)))
@@ -59,8 +60,9 @@ func BenchmarkPeers(b *testing.B) {
 
 func printResults(results []result) {
 	if *withPeers {
-		fmt.Print("\n", tables(results), "\n", goals(results))
+		fmt.Print("\n", tables(results))
 	}
+	fmt.Print("\n", bareTable(results), "\n", goals(results))
 	if *otherBuild != "" {
 		fmt.Print("\n", tables(besideOtherBuild(results)))
 	}
@@ -82,12 +84,9 @@ func (c comparison) runGroup(b *testing.B, group []row) {
 func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
 	var all []contender
 	for _, build := range builds() {
-		if build.name == otherName && r.hasTransactions() { // no release has them
-			continue
-		}
 		ours := build.start(b, r.servers)
 		all = append(all, r.contender(b, system{build.name, ours, ours.streams()}, c.drivers, *roundTime))
-		if r.peer() == idempotent {
+		if r.peer() == idempotent && build == thisBuild {
 			all = append(all, r.withoutTransactions().contender(b, system{name: idempotent, log: ours}, c.drivers, *roundTime))
 		}
 	}
@@ -99,6 +98,9 @@ func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
 			peer.streams = startJetStream(b, r.servers)
 		}
 		all = append(all, r.contender(b, peer, c.drivers, *roundTime))
+	}
+	if *withBare && r.hasBare {
+		all = append(all, r.onDriver.bareContenders(b, c.drivers.get(b, java), *roundTime)...)
 	}
 	for b.Loop() {
 		measured := r.compare(b, all, *roundCount, *roundTime)

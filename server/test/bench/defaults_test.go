@@ -18,7 +18,7 @@ const (
 	backlogRate = 100_000_000 / driverValueBytes // fixed, so that both systems have the same work
 )
 
-// defaultLoad is the load of kafka-producer-perf-test: one producer with its library's default settings.
+// defaultLoad is the load of kafka-producer-perf-test: producers with default settings, except for those below.
 type defaultLoad struct {
 	library    library
 	partitions int
@@ -27,6 +27,7 @@ type defaultLoad struct {
 	backlog    bool // meanwhile, a consumer reads another topic from the disk
 	commits    commitRule
 	producers  int // 0: one
+	batchBytes int // Java's batch.size; 0: the default
 }
 
 func (l defaultLoad) String() string {
@@ -40,6 +41,12 @@ func (l defaultLoad) String() string {
 	if l.keyed {
 		text += ", keys"
 	}
+	if l.producers > 1 {
+		text += fmt.Sprintf(", %d producers", l.producers)
+	}
+	if l.batchBytes > 0 {
+		text += fmt.Sprintf(", `batch.size=%d`", l.batchBytes)
+	}
 	if l.steady {
 		text += ", 10 MB/s"
 	}
@@ -52,6 +59,11 @@ func (l defaultLoad) String() string {
 	return text
 }
 
+func (l defaultLoad) producerSet(address, topic string) producerSet {
+	return producerSet{address: address, topic: topic, partitions: l.partitions, count: max(l.producers, 1),
+		keyed: l.keyed, commits: l.commits, batchBytes: l.batchBytes}
+}
+
 // prepare creates one topic for all rounds, so that they measure logs that are already growing.
 func (l defaultLoad) prepare(tb testing.TB, s logServers, d *driver, length time.Duration) turn {
 	if l.library == java && !d.warm {
@@ -60,9 +72,7 @@ func (l defaultLoad) prepare(tb testing.TB, s logServers, d *driver, length time
 	if l.steady {
 		length *= 2 // the tail comes from rare events
 	}
-	producer := producerSet{address: s.kafkaAddress(), topic: newTopic(tb, s, l.partitions), partitions: l.partitions, keyed: l.keyed}
-	producer.count = max(l.producers, 1)
-	producer.commits = l.commits
+	producer := l.producerSet(s.kafkaAddress(), newTopic(tb, s, l.partitions))
 	if l.commits == smallCommits { // the other loads have not made the JVMs compile this path
 		d.open(tb, producer)
 		d.sendFor(tb, 5*length)

@@ -39,6 +39,7 @@ var driverSources embed.FS
 // JVM warms up only once. It reads these commands:
 //
 //	transact NANOSECONDS RECORDS                          only Java: the next producers commit after either limit
+//	set NAME VALUE                                        only Java: the next producers have this setting
 //	open ADDRESS TOPIC PARTITIONS PRODUCERS BYTES KEYED   each new producer sends one record to every partition
 //	send NANOSECONDS RECORDS RATE                         each producer sends until either limit; rate 0 is full speed
 //	close                                                 ends the producers
@@ -147,6 +148,7 @@ type producerSet struct {
 	partitions, count int
 	keyed             bool // the key of a record is its number
 	commits           commitRule
+	batchBytes        int // Java's batch.size; 0: the default
 }
 
 // commitRule says when a producer commits. With the zero value, it has no transactions.
@@ -164,6 +166,9 @@ var (
 func (d *driver) open(tb testing.TB, p producerSet) {
 	if p.commits != (commitRule{}) {
 		d.execute(tb, "transact", p.commits.after.Nanoseconds(), p.commits.records)
+	}
+	if p.batchBytes > 0 {
+		d.execute(tb, "set", "batch.size", p.batchBytes)
 	}
 	d.execute(tb, "open", p.address, p.topic, p.partitions, p.count, driverValueBytes, p.keyed)
 }

@@ -16,13 +16,29 @@ func goals(results []result) string {
 	return text
 }
 
-// verdicts compares the result with each goal of its row.
+// verdicts compares the result with each goal of its row for which the run has the readings.
 func (r result) verdicts() (all []string) {
+	if r.goal.bareShare > 0 && len(r.bare) > 0 {
+		all = append(all, ratioVerdict("share of the bare server", r.bareShare(), r.goal.bareShare))
+	}
+	if r.goal.otherRatio > 0 && len(r.other) > 0 {
+		all = append(all, ratioVerdict("ratio to the other build", r.ours.rate()/r.other.rate(), r.goal.otherRatio))
+	}
+	if len(r.theirs) > 0 {
+		all = append(all, r.peerVerdicts()...)
+	}
+	if disk := r.diskPerCopy(r.ours); r.goal.disk > 0 && disk > 0 {
+		all = append(all, costVerdict("disk", disk, r.goal.disk))
+	}
+	return all
+}
+
+func (r result) peerVerdicts() (all []string) {
 	if r.goal.ratio > 0 {
 		all = append(all, r.rateVerdict())
 	}
 	if r.goal.plusSync {
-		all = append(all, r.latencyVerdict(median(r.bare)))
+		all = append(all, r.latencyVerdict(median(r.diskLimits)))
 	}
 	if r.goal.plusMillis > 0 {
 		all = append(all, r.latencyVerdict(r.goal.plusMillis))
@@ -33,19 +49,20 @@ func (r result) verdicts() (all []string) {
 	if r.goal.memory > 0 {
 		all = append(all, costVerdict("memory", r.ours.memory()/r.theirs.memory(), r.goal.memory))
 	}
-	if disk := r.diskPerCopy(r.ours); r.goal.disk > 0 && disk > 0 {
-		all = append(all, costVerdict("disk", disk, r.goal.disk))
-	}
 	return all
 }
 
 func (r result) rateVerdict() string {
 	met := r.ratio() >= r.goal.ratio
 	if !met && r.goal.orBareFile {
-		least := 0.9 * median(r.bare) * 1e6 / float64(r.ours[0].valueBytes)
+		least := 0.9 * median(r.diskLimits) * 1e6 / float64(r.ours[0].valueBytes)
 		return verdict(r.ours.rate() >= least, rateText(r.ours.rate()), "≥ "+rateText(least))
 	}
-	return verdict(met, "ratio "+figure(r.ratio()), fmt.Sprint("≥ ", r.goal.ratio))
+	return ratioVerdict("ratio", r.ratio(), r.goal.ratio)
+}
+
+func ratioVerdict(name string, ratio, least float64) string {
+	return verdict(ratio >= least, name+" "+figure(ratio), fmt.Sprint("≥ ", least))
 }
 
 func (r result) latencyVerdict(plusMillis float64) string {

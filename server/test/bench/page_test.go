@@ -102,14 +102,33 @@ func tables(results []result) string {
 	return strings.Join(parts, "\n")
 }
 
+// bareTable compares Trunkline with the fastest mode of the bare server.
+func bareTable(results []result) string {
+	var lines string
+	for _, r := range results {
+		if len(r.bare) > 0 {
+			lines += tableLine(r.load, rateText(r.ours.rate()), rateText(r.bare.rate()), string(r.bareMode), figure(r.bareShare()), r.id)
+		}
+	}
+	return table(lines, "Load", "Trunkline", "Bare server", "Mode", "Share", "Row")
+}
+
+// table puts a head above the lines. Without lines, it is empty.
+func table(lines string, columns ...string) string {
+	if lines == "" {
+		return ""
+	}
+	return tableLine(columns...) + strings.Repeat("|---", len(columns)) + "|\n" + lines
+}
+
 func diskLimits(results []result) (limits []string) {
 	var syncs, files []float64
 	for _, r := range results {
 		switch {
 		case r.goal.orBareFile:
-			files = append(files, r.bare...)
+			files = append(files, r.diskLimits...)
 		case r.goal.plusSync:
-			syncs = append(syncs, r.bare...)
+			syncs = append(syncs, r.diskLimits...)
 		}
 	}
 	if syncs != nil {
@@ -190,7 +209,7 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 			return readings{{records: 1, valueBytes: 1024, diskWritten: 3072, rate: v, latencies: []float64{v}, server: 2, mib: 30}}
 		}
 		r := selectRows(id)[0]
-		return result{row: r, beside: r.withServers(r.peer()), ours: one(ours), theirs: one(theirs), other: one(ours / 2), bare: []float64{bare}}
+		return result{row: r, beside: r.withServers(r.peer()), ours: one(ours), theirs: one(theirs), other: one(ours / 2), diskLimits: []float64{bare}}
 	}
 	old, err := os.ReadFile("../../../docs/reference/benchmarks.md")
 	must(t, err)
@@ -211,8 +230,8 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 		{of("11a", 0.8, 0.5, 0.2), "| **missed:** 0.80 ms, not ≤ 0.70 ms |"},
 		{of("11b", 1, 25, 0), "| Kafka × 3 | 1.00 / 25.0 | 1.00 / 25.0 | 1.00 / 25.0 | 25.00 "},
 		{of("12a", 2, 1, 0), "≥ 1; **missed:** CPU 1.00, not ≤ 0.7; **missed:** memory 1.00, not ≤ 0.25 |"},
-		{of("13b", 2, 1, 0), "**missed:** disk 3.00, not ≤ 1.2 |"},
-		{of("15c", 2, 1, 0), "| 15c | disk 1.00 ≤ 1.2 |"},
+		{of("13f", 2, 1, 0), "**missed:** disk 3.00, not ≤ 1.2 |"},
+		{of("16c", 2, 1, 0), "| 16c | disk 1.00 ≤ 1.2 |"},
 		{of("18a", 6, 5, 0), "| 18a | 6.00 ms ≤ 7.00 ms |"},
 	} {
 		must(t, writePage(path, describeRun(1, time.Second), []result{c.result}))

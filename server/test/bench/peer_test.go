@@ -25,6 +25,7 @@ const (
 	peerSink      = "sink"      // takes frames, checks their CRC, and writes them to a file: nothing else
 	peerSource    = "source"    // sends a file, as often as it is asked
 	peerDisk      = "disk"      // serves a slowDisk; its address is the root of the file system
+	peerBareKafka = "barekafka" // the bare server; it needs a bareConfig in JSON in place of the directory
 )
 
 // runPeer serves until standard input ends, which it does with the benchmark.
@@ -36,11 +37,9 @@ func runPeer() int {
 	case peerSource:
 		return runBare(dir, source)
 	case peerDisk:
-		if err := serveDisk(dir); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return 0
+		return exitCode(serveDisk(dir))
+	case peerBareKafka:
+		return exitCode(serveBareKafka(dir))
 	}
 	s, err := nats.NewServer(&nats.Options{Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true, JetStream: kind == peerJetStream, StoreDir: dir})
 	if err != nil {
@@ -56,6 +55,15 @@ func runPeer() int {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	s.Shutdown()
 	s.WaitForShutdown()
+	return 0
+}
+
+// exitCode also prints the error.
+func exitCode(err error) int {
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
 	return 0
 }
 

@@ -7,8 +7,10 @@ type result struct {
 	row
 	beside       string // name of the system that theirs belongs to
 	ours, theirs readings
-	other        readings  // of the flag -other
-	bare         []float64 // by round; see measureDisk
+	other        readings // of the flag -other
+	bare         readings // of the bare server in its fastest mode
+	bareMode     syncMode
+	diskLimits   []float64 // by round; see measureDisk
 }
 
 // readings are those of one system, by round.
@@ -66,6 +68,19 @@ func (r row) speed(all readings) float64 {
 }
 
 func (r result) ratio() float64 { return r.speed(r.ours) / r.speed(r.theirs) }
+
+func (r result) bareShare() float64 { return r.ours.rate() / r.bare.rate() }
+
+// chooseBareMode keeps the readings of the mode with the highest median rate, if the bare server has run.
+func (r *result) chooseBareMode(byName map[string]readings) {
+	for _, mode := range syncModes {
+		all := byName[mode.contenderName()]
+		if len(all) > 0 && (len(r.bare) == 0 || all.rate() > r.bare.rate()) {
+			r.bare = all
+			r.bareMode = mode
+		}
+	}
+}
 
 // besideOtherBuild returns results in which the other build takes the place of the peer.
 func besideOtherBuild(results []result) []result {

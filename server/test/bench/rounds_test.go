@@ -136,25 +136,27 @@ func (r row) contender(tb testing.TB, s system, clients drivers, length time.Dur
 // compare runs a round to warm up, and then count rounds. The systems take turns to be first.
 func (r row) compare(tb testing.TB, all []contender, count int, length time.Duration) result {
 	byName := map[string]readings{}
-	var bare []float64
+	var diskLimits []float64
 	for round := range 1 + count {
 		for i := range all {
 			c := all[(round+i)%len(all)]
 			s := c.measure(tb, round, length)
-			fmt.Printf("row %s, round %d, %-10s %v\n", r.id, round, c.name+":", s)
+			fmt.Printf("row %s, round %d, %-13s %v\n", r.id, round, c.name+":", s)
 			if round > 0 {
 				byName[c.name] = append(byName[c.name], s)
 			}
 		}
 		if round > 0 {
-			bare = append(bare, r.measureDisk(tb, length))
+			diskLimits = append(diskLimits, r.measureDisk(tb, length))
 		}
 	}
 	beside := r.withServers(r.peer())
 	if r.peerSyncs {
 		beside += " with fsync"
 	}
-	return result{row: r, beside: beside, ours: byName[thisName], theirs: byName[r.peer()], other: byName[otherName], bare: bare}
+	measured := result{row: r, beside: beside, ours: byName[thisName], theirs: byName[r.peer()], other: byName[otherName], diskLimits: diskLimits}
+	measured.chooseBareMode(byName)
+	return measured
 }
 
 func (s reading) String() string {

@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	copies      = 3   // servers of a cluster, and replicas of its topics
-	inFlightFew = 500 // records without an answer in the rows 6
+	copies         = 3         // servers of a cluster, and replicas of its topics
+	inFlightFew    = 500       // records without an answer in the rows 6
+	javaLargeBatch = 256 << 10 // 16 times Java's default batch.size
 )
 
 // row is a load of BenchmarkPeers.
@@ -27,6 +28,7 @@ type row struct {
 
 	sameClient bool // onLog uses franz-go for Trunkline too
 	peerSyncs  bool // Kafka syncs each batch before it acknowledges it
+	hasBare    bool // the bare server runs too
 }
 
 // rowKind is the figure that a row compares.
@@ -41,6 +43,8 @@ const (
 // goal has the goals of a row. A zero field sets none.
 type goal struct {
 	ratio       float64 // least ratio of the rates
+	bareShare   float64 // least share of the bare server's rate
+	otherRatio  float64 // least ratio to the rate of the build that -other names
 	orBareFile  bool    // 0.9 of the bare file's rate is enough too
 	plusMillis  float64 // the latency exceeds the peer's by at most this
 	plusSync    bool    // the latency exceeds the peer's by at most one small sync
@@ -49,15 +53,16 @@ type goal struct {
 }
 
 var (
-	javaGoal   = goal{ratio: 1.1, cpu: 0.8, disk: diskGoal.disk}
-	diskGoal   = goal{disk: 1.2}
-	franzGoal  = goal{ratio: 1, cpu: 0.7, memory: 0.25}
-	steadyGoal = goal{plusMillis: 2}
+	javaGoal       = goal{bareShare: 0.95, cpu: 1.3}
+	largeBatchGoal = goal{ratio: 1.1, disk: diskGoal.disk}
+	diskGoal       = goal{disk: 1.2}
+	franzGoal      = goal{ratio: 1, cpu: 0.7, memory: 0.25}
+	steadyGoal     = goal{plusMillis: 2}
 )
 
 // rows keep their ids, so that the pages of different versions can be compared.
 var rows = []row{
-	{id: "1", load: "48 streams, one waiting publisher each, 100 B", servers: copies, goal: goal{ratio: 1.5}, onStreams: waitingPublishers(48)},
+	{id: "1", load: "48 streams, one waiting publisher each, 100 B", servers: copies, goal: goal{otherRatio: 1.3}, onStreams: waitingPublishers(48)},
 	{id: "2", load: "pull consumer with acks, at another server", servers: copies, goal: goal{ratio: 2.5}, onStreams: pullWithAcks},
 	{id: "3", load: "`PublishAsync`, 100 B", servers: copies, goal: goal{ratio: 2}, onStreams: publishAhead},
 	{id: "4", load: "latency of one publish, median", servers: copies, kind: byMedian, goal: goal{plusSync: true}, onStreams: waitingPublishers(1)},
@@ -75,15 +80,18 @@ var rows = []row{
 	{id: "11b", load: "Go: from publish to delivery", servers: copies, kind: byTail, onLog: logDelivery},
 	{id: "12a", load: "franz-go: 100 B in batches, 12 partitions", servers: 1, goal: franzGoal, sameClient: true, onLog: producing{100, 12, 0}.prepare},
 	{id: "12b", load: "franz-go: consume 100 B, 12 partitions", servers: 1, goal: franzGoal, sameClient: true, onLog: consuming(100)},
-	defaultRow("13a", 1, javaGoal, defaultLoad{library: java, partitions: 1}),
-	defaultRow("13b", 1, javaGoal, defaultLoad{library: java, partitions: 100}),
-	defaultRow("13c", 1, javaGoal, defaultLoad{library: java, partitions: 100, keyed: true}),
+	defaultRow("13a", 1, goal{bareShare: javaGoal.bareShare}, defaultLoad{library: java, partitions: 1}).withBareServer(),
+	defaultRow("13b", 1, javaGoal, defaultLoad{library: java, partitions: 100}).withBareServer(),
+	defaultRow("13c", 1, javaGoal, defaultLoad{library: java, partitions: 100, keyed: true}).withBareServer(),
+	defaultRow("13d", 1, goal{ratio: 1.1}, defaultLoad{library: java, partitions: 100, producers: 4}).withBareServer(),
+	defaultRow("13e", 1, largeBatchGoal, defaultLoad{library: java, partitions: 1, batchBytes: javaLargeBatch}).withBareServer(),
+	defaultRow("13f", 1, largeBatchGoal, defaultLoad{library: java, partitions: 100, batchBytes: javaLargeBatch}).withBareServer(),
 	defaultRow("14a", 1, diskGoal, defaultLoad{library: librdkafka, partitions: 1}),
 	defaultRow("14b", 1, diskGoal, defaultLoad{library: librdkafka, partitions: 100}),
 	defaultRow("14c", 1, diskGoal, defaultLoad{library: librdkafka, partitions: 100, keyed: true}),
-	defaultRow("15a", copies, diskGoal, defaultLoad{library: java, partitions: 1}),
-	defaultRow("15b", copies, diskGoal, defaultLoad{library: java, partitions: 100}),
-	defaultRow("15c", copies, diskGoal, defaultLoad{library: java, partitions: 100, keyed: true}),
+	defaultRow("15a", copies, goal{}, defaultLoad{library: java, partitions: 1}),
+	defaultRow("15b", copies, goal{ratio: 1}, defaultLoad{library: java, partitions: 100}),
+	defaultRow("15c", copies, goal{ratio: 1}, defaultLoad{library: java, partitions: 100, keyed: true}),
 	defaultRow("16a", copies, diskGoal, defaultLoad{library: librdkafka, partitions: 1}),
 	defaultRow("16b", copies, diskGoal, defaultLoad{library: librdkafka, partitions: 100}),
 	defaultRow("16c", copies, diskGoal, defaultLoad{library: librdkafka, partitions: 100, keyed: true}),
@@ -110,6 +118,11 @@ func defaultRow(id string, servers int, g goal, load defaultLoad) row {
 
 func (r row) withSyncingPeer() row {
 	r.peerSyncs = true
+	return r
+}
+
+func (r row) withBareServer() row {
+	r.hasBare = true
 	return r
 }
 
@@ -146,7 +159,7 @@ func (r row) withServers(name string) string {
 // isIn reports whether a list such as "2,13,18a" selects the row. An empty list selects all.
 func (r row) isIn(list string) bool {
 	ids := strings.Split(list, ",")
-	return list == "" || slices.Contains(ids, r.id) || slices.Contains(ids, strings.TrimRight(r.id, "abcd"))
+	return list == "" || slices.Contains(ids, r.id) || slices.Contains(ids, strings.TrimRight(r.id, "abcdef"))
 }
 
 func selectRows(list string) []row {

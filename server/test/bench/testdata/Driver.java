@@ -14,11 +14,12 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Runs Kafka's producers with their default settings. driver_test.go describes the commands. */
+/** Runs Kafka's producers. driver_test.go describes the commands. */
 public class Driver {
     private final List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
     private final LongAdder acknowledged = new LongAdder();
     private final StringBuffer latencies = new StringBuffer();
+    private final Map<String, Object> settings = new HashMap<>();
     private String topic;
     private byte[] value;
     private boolean keyed;
@@ -51,6 +52,7 @@ public class Driver {
                 commitNanos = words.nextLong();
                 commitRecords = words.nextLong();
             }
+            case "set" -> settings.put(words.next(), words.next());
             case "open" -> open(words);
             case "send" -> send(words.nextLong(), words.nextLong(), words.nextLong());
             case "close" -> close();
@@ -60,7 +62,7 @@ public class Driver {
     }
 
     private void open(Scanner words) {
-        Map<String, Object> settings = new HashMap<>(Map.of("bootstrap.servers", words.next()));
+        settings.put("bootstrap.servers", words.next());
         topic = words.next();
         int partitions = words.nextInt();
         int count = words.nextInt();
@@ -148,6 +150,7 @@ public class Driver {
     private void close() {
         producers.forEach(KafkaProducer::close);
         producers.clear();
+        settings.clear();
         commitNanos = 0;
     }
 }
