@@ -60,12 +60,11 @@ func BenchmarkPeers(b *testing.B) {
 
 func printResults(results []result) {
 	if *withPeers {
-		fmt.Print("\n", tables(results))
+		fmt.Print(summary(results), tables(results))
+	} else {
+		fmt.Print(bareTable(results))
 	}
-	fmt.Print("\n", bareTable(results), "\n", goals(results))
-	if *otherBuild != "" {
-		fmt.Print("\n", tables(besideOtherBuild(results)))
-	}
+	fmt.Print(otherBuildTables(results), "\n", goals(results))
 }
 
 // runGroup measures rows that have the same peer and number of servers. Each row gets new servers, except that Kafka
@@ -104,9 +103,7 @@ func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
 	}
 	for b.Loop() {
 		measured := r.compare(b, all, *roundCount, *roundTime)
-		if kafka != nil && kafka.cold {
-			measured.beside += ", cold"
-		}
+		measured.peerCold = kafka != nil && kafka.cold
 		c.results[r.id] = measured
 	}
 }

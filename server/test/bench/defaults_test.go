@@ -39,7 +39,7 @@ func (l defaultLoad) String() string {
 		text += "s"
 	}
 	if l.keyed {
-		text += ", keys"
+		text += ", with keys"
 	}
 	if l.producers > 1 {
 		text += fmt.Sprintf(", %d producers", l.producers)
@@ -51,7 +51,7 @@ func (l defaultLoad) String() string {
 		text += ", 10 MB/s"
 	}
 	if l.backlog {
-		text += ", reads from disk"
+		text += ", while a consumer reads from disk"
 	}
 	if l.commits == timedCommits {
 		text += ", commit every 100 ms"

@@ -5,7 +5,7 @@ import "slices"
 // result has the readings of a row.
 type result struct {
 	row
-	beside       string // name of the system that theirs belongs to
+	peerCold     bool // Kafka's warm-up ended before its compiler had finished
 	ours, theirs readings
 	other        readings // of the flag -other
 	bare         readings // of the bare server in its fastest mode
@@ -88,7 +88,8 @@ func besideOtherBuild(results []result) []result {
 	for i := range results {
 		r := &results[i]
 		r.theirs = r.other
-		r.beside = r.withServers("other build")
+		r.peerCold = false
+		r.peerSyncs = false
 	}
 	return results
 }

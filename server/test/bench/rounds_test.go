@@ -150,11 +150,7 @@ func (r row) compare(tb testing.TB, all []contender, count int, length time.Dura
 			diskLimits = append(diskLimits, r.measureDisk(tb, length))
 		}
 	}
-	beside := r.withServers(r.peer())
-	if r.peerSyncs {
-		beside += " with fsync"
-	}
-	measured := result{row: r, beside: beside, ours: byName[thisName], theirs: byName[r.peer()], other: byName[otherName], diskLimits: diskLimits}
+	measured := result{row: r, ours: byName[thisName], theirs: byName[r.peer()], other: byName[otherName], diskLimits: diskLimits}
 	measured.chooseBareMode(byName)
 	return measured
 }

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -62,24 +61,24 @@ var (
 
 // rows keep their ids, so that the pages of different versions can be compared.
 var rows = []row{
-	{id: "1", load: "48 streams, one waiting publisher each, 100 B", servers: copies, goal: goal{otherRatio: 1.3}, onStreams: waitingPublishers(48)},
-	{id: "2", load: "pull consumer with acks, at another server", servers: copies, goal: goal{ratio: 2.5}, onStreams: pullWithAcks},
-	{id: "3", load: "`PublishAsync`, 100 B", servers: copies, goal: goal{ratio: 2}, onStreams: publishAhead},
-	{id: "4", load: "latency of one publish, median", servers: copies, kind: byMedian, goal: goal{plusSync: true}, onStreams: waitingPublishers(1)},
-	{id: "5a", load: "Go: 1 KiB in batches, 1 partition", servers: 1, goal: goal{ratio: 1.2, orBareFile: true}, onLog: producing{1 << 10, 1, 0}.prepare},
-	{id: "6a", load: "Go: 500 in flight, 100 B, 1 partition", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{100, 1, inFlightFew}.prepare},
-	{id: "6b", load: "Go: 500 in flight, 100 B, 12 partitions", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{100, 12, inFlightFew}.prepare},
-	{id: "6c", load: "Go: 500 in flight, 1 KiB, 1 partition", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{1 << 10, 1, inFlightFew}.prepare},
-	{id: "6d", load: "Go: 500 in flight, 1 KiB, 12 partitions", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{1 << 10, 12, inFlightFew}.prepare},
-	{id: "8", load: "Go: 100 B in batches, 12 partitions", servers: 1, goal: goal{ratio: 1}, onLog: producing{100, 12, 0}.prepare},
-	{id: "9b", load: "Go: consume 1 KiB, 12 partitions", servers: 1, goal: goal{ratio: 1.5}, onLog: consuming(1 << 10)},
-	{id: "10a", load: "`PublishAsync`, 100 B", servers: 1, goal: goal{ratio: 1.2}, onStreams: publishAhead},
-	{id: "10b", load: "pull consumer with acks", servers: 1, goal: goal{ratio: 2}, onStreams: pullWithAcks},
-	{id: "10c", load: "ordered consumer", servers: 1, goal: goal{ratio: 1.5}, onStreams: readInOrder},
-	{id: "11a", load: "from publish to delivery", servers: copies, kind: byTail, goal: goal{plusSync: true}, onStreams: streamDelivery},
+	{id: "1", load: "nats.go: 48 streams with one waiting publisher each", servers: copies, goal: goal{otherRatio: 1.3}, onStreams: waitingPublishers(48)},
+	{id: "2", load: "nats.go: pull consumer with acknowledgements", servers: copies, goal: goal{ratio: 2.5}, onStreams: pullWithAcks},
+	{id: "3", load: "nats.go: `PublishAsync`", servers: copies, goal: goal{ratio: 2}, onStreams: publishAhead},
+	{id: "4", load: "nats.go: one publish at a time", servers: copies, kind: byMedian, goal: goal{plusSync: true}, onStreams: waitingPublishers(1)},
+	{id: "5a", load: "Go: 1 KiB records in large batches, 1 partition", servers: 1, goal: goal{ratio: 1.2, orBareFile: true}, onLog: producing{1 << 10, 1, 0}.prepare},
+	{id: "6a", load: "Go: 500 records of 100 B in flight, 1 partition", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{100, 1, inFlightFew}.prepare},
+	{id: "6b", load: "Go: 500 records of 100 B in flight, 12 partitions", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{100, 12, inFlightFew}.prepare},
+	{id: "6c", load: "Go: 500 records of 1 KiB in flight, 1 partition", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{1 << 10, 1, inFlightFew}.prepare},
+	{id: "6d", load: "Go: 500 records of 1 KiB in flight, 12 partitions", servers: 1, goal: goal{ratio: 1.1}, onLog: producing{1 << 10, 12, inFlightFew}.prepare},
+	{id: "8", load: "Go: 100 B records in large batches, 12 partitions", servers: 1, goal: goal{ratio: 1}, onLog: producing{100, 12, 0}.prepare},
+	{id: "9b", load: "Go: consuming 1 KiB records, 12 partitions", servers: 1, goal: goal{ratio: 1.5}, onLog: consuming(1 << 10)},
+	{id: "10a", load: "nats.go: `PublishAsync`", servers: 1, goal: goal{ratio: 1.2}, onStreams: publishAhead},
+	{id: "10b", load: "nats.go: pull consumer with acknowledgements", servers: 1, goal: goal{ratio: 2}, onStreams: pullWithAcks},
+	{id: "10c", load: "nats.go: ordered consumer", servers: 1, goal: goal{ratio: 1.5}, onStreams: readInOrder},
+	{id: "11a", load: "nats.go: from publish to delivery", servers: copies, kind: byTail, goal: goal{plusSync: true}, onStreams: streamDelivery},
 	{id: "11b", load: "Go: from publish to delivery", servers: copies, kind: byTail, onLog: logDelivery},
-	{id: "12a", load: "franz-go: 100 B in batches, 12 partitions", servers: 1, goal: franzGoal, sameClient: true, onLog: producing{100, 12, 0}.prepare},
-	{id: "12b", load: "franz-go: consume 100 B, 12 partitions", servers: 1, goal: franzGoal, sameClient: true, onLog: consuming(100)},
+	{id: "12a", load: "franz-go: 100 B records in large batches, 12 partitions", servers: 1, goal: franzGoal, sameClient: true, onLog: producing{100, 12, 0}.prepare},
+	{id: "12b", load: "franz-go: consuming 100 B records, 12 partitions", servers: 1, goal: franzGoal, sameClient: true, onLog: consuming(100)},
 	defaultRow("13a", 1, goal{bareShare: javaGoal.bareShare}, defaultLoad{library: java, partitions: 1}).withBareServer(),
 	defaultRow("13b", 1, javaGoal, defaultLoad{library: java, partitions: 100}).withBareServer(),
 	defaultRow("13c", 1, javaGoal, defaultLoad{library: java, partitions: 100, keyed: true}).withBareServer(),
@@ -146,14 +145,6 @@ func (r row) peer() string {
 		return idempotent
 	}
 	return "Kafka"
-}
-
-// withServers adds the number of servers to the name of a system.
-func (r row) withServers(name string) string {
-	if r.servers == 1 {
-		return name
-	}
-	return fmt.Sprint(name, " × ", r.servers)
 }
 
 // isIn reports whether a list such as "2,13,18a" selects the row. An empty list selects all.
