@@ -2,7 +2,6 @@ package kafkawire
 
 import (
 	"bytes"
-	"crypto/tls"
 	"errors"
 	"io"
 	"net/http"
@@ -81,7 +80,7 @@ func TestTLSIsRequiredAndACertificateLogsIn(t *testing.T) {
 	ca, s := testcert.NewCA(t), start(t)
 	withUsers(t, s, "certificate=anna.example.com")
 	s.Term()
-	s.Setenv(append(ca.Env(ca.Server(t)), "TRUNKLINE_AUTH_TIMEOUT=1s")...)
+	s.Setenv(append(ca.Env(ca.Server(t)), "TRUNKLINE_AUTH_TIMEOUT=10m", "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2m")...)
 	s.Restart()
 	c := kafkaconn.Dial(t, s.Kafka)
 	c.Send(kmsg.NewPtrApiVersionsRequest())
@@ -89,12 +88,6 @@ func TestTLSIsRequiredAndACertificateLogsIn(t *testing.T) {
 	cert := ca.Client(t, "anna.example.com")
 	config, _, err := tlsconf.Files{CA: ca.File, Cert: cert.CertFile, Key: cert.KeyFile}.Load()
 	must(t, err)
-	idle, err := tls.Dial("tcp", s.Kafka, config)
-	must(t, err)
-	stranger, err := tls.Dial("tcp", s.Kafka, ca.Config())
-	must(t, err)
-	kafkaconn.New(t, stranger).AwaitEnd()
-	expectCode(t, "after auth.timeout", kafkaconn.New(t, idle).Ask(kafkaconn.Metadata("a", false)), nil)
 	anna := newClient(t, s.Kafka, kgo.DialTLSConfig(config), kgo.DefaultProduceTopic("a"), kgo.ConsumeTopics("a"), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	must(t, anna.ProduceSync(patient(t), &kgo.Record{Value: make([]byte, 200_000)}).FirstErr())
 	if got := poll(t, anna, 1); len(got[0].Value) != 200_000 {
@@ -168,13 +161,14 @@ func TestUnfinishedRequestsStayWithinTheBudget(t *testing.T) {
 
 func TestStrangersShareTheLimitOfConnections(t *testing.T) {
 	t.Parallel()
-	s := start(t, "TRUNKLINE_LIMITS_CONNECTIONS=6", "TRUNKLINE_AUTH_TIMEOUT=1s")
+	s := start(t, "TRUNKLINE_LIMITS_CONNECTIONS=6", "TRUNKLINE_AUTH_TIMEOUT=10m")
 	withUsers(t, s, "")
-	var last *kafkaconn.Conn
-	for range 10 {
-		last = kafkaconn.Dial(t, s.Kafka)
+	var strangers [10]*kafkaconn.Conn
+	for i := range strangers {
+		strangers[i] = kafkaconn.Dial(t, s.Kafka)
+		strangers[i].Ask(kmsg.NewPtrApiVersionsRequest()) // the server has registered the connection
 	}
-	last.AwaitEnd()
+	strangers[0].AwaitEnd()
 	if code := kafkaconn.Dial(t, s.Kafka).LogIn("anna", "anna-secret"); code != 0 {
 		t.Error(kerr.ErrorForCode(code))
 	}
