@@ -33,16 +33,19 @@ type Tracker struct {
 	due       atomic.Int64  // when Expire has something to do, in Unix nanoseconds; 0: never
 	noIDs     atomic.Bool   // there is a state, and it has no ids
 	idsFrom   atomic.Int64  // no record below this offset has an id within the window
-	idsKept   atomic.Int64  // KeepIDs has saved the ids below this offset
 	trimMu    chan struct{} // held while the ids of trimmed records are written or used
 	untracked int64         // bytes appended without a state; used by the owner
 	positions trimmedMarks
+
+	// KeepIDs has saved the ids below this offset. It is a pointer, so that KeepIDs also notices a reset from 0 to 0.
+	idsKept atomic.Pointer[record.Offset]
 }
 
 // New returns a Tracker without a state.
 func New(o Options) *Tracker {
 	t := &Tracker{opt: o, trimMu: make(chan struct{}, 1)}
 	t.state.Changed = t.stateChanged
+	t.idsKept.Store(new(record.Offset))
 	return t
 }
 
@@ -132,7 +135,7 @@ func (t *Tracker) stateChanged(s *State) {
 	t.positions.reserved.Store(false)
 	t.noIDs.Store(false)
 	t.idsFrom.Store(0)
-	t.idsKept.Store(0)
+	t.idsKept.Store(new(record.Offset))
 	t.due.Store(0)
 }
 

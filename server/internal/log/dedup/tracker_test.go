@@ -252,3 +252,21 @@ func TestKeepIDsContinuesAfterATimeoutAndAFullDisk(t *testing.T) {
 	keep(20, syscall.ENOSPC, 5)
 	keep(20, nil, 10)
 }
+
+func TestKeepIDsBeginsAgainAfterAConcurrentDrop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReplica(t)
+		r.grow(20)
+		r.gate = make(chan struct{})
+		first := make(chan error)
+		go func() { first <- r.KeepIDs(t.Context(), r, 10) }()
+		synctest.Wait()
+		r.Drop()
+		close(r.gate)
+		err := <-first
+		r.read = 0
+		if err := errors.Join(err, r.KeepIDs(t.Context(), r, 10)); err != nil || r.read != 10 {
+			t.Errorf("%d of 10 batches were read again; %v", r.read, err)
+		}
+	})
+}

@@ -76,8 +76,8 @@ func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) error {
 		defer cancel()
 	}
 	from := t.idsKept.Load()
-	next, err := t.saveIDs(ctx, l, min(record.Offset(from), to), to)
-	t.idsKept.CompareAndSwap(from, int64(next)) // unless Drop has reset it
+	next, err := t.saveIDs(ctx, l, min(*from, to), to)
+	t.idsKept.CompareAndSwap(from, &next) // unless Drop has reset it
 	return err
 }
 
