@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writePiece bounds one pwrite. Pieces of 256 KiB write at a steady speed where single calls of 1 MiB swing widely,
+// writePiece bounds one cached pwrite. Pieces of 256 KiB write at a steady speed where single calls of 1 MiB swing widely,
 // because the kernel then builds very large folios from cold memory.
 const writePiece = 256 << 10
 
@@ -36,9 +36,10 @@ const closedBit = int64(1) << 62
 // osFile is a raw descriptor that is closed when Close was called and the last call in progress is done, so that
 // a call never meets a descriptor number that was given to another file meanwhile.
 type osFile struct {
-	fd    int
-	name  string
-	state atomic.Int64
+	fd     int
+	name   string
+	direct bool // see BypassCache
+	state  atomic.Int64
 }
 
 func (f *osFile) enter(op string) error {
@@ -87,7 +88,10 @@ func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
 	}
 	defer f.leave()
 	for n := 0; n < len(p); {
-		piece := p[n:min(n+writePiece, len(p))]
+		piece := p[n:]
+		if !f.direct {
+			piece = piece[:min(writePiece, len(piece))]
+		}
 		k, err := unix.Pwrite(f.fd, piece, off+int64(n))
 		switch {
 		case errors.Is(err, unix.EINTR):

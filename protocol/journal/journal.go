@@ -36,10 +36,12 @@ const (
 	KeptName = "journal.not-restored"
 )
 
-// FileBytes is the size of the file, and HeaderBytes that of its header.
+// FileBytes is the size of a new file, which a busy server replaces with one of up to FileBytesMax. HeaderBytes is the size of
+// a header.
 const (
-	FileBytes   = 8 << 20
-	HeaderBytes = 40
+	FileBytes    = 8 << 20
+	FileBytesMax = 128 << 20
+	HeaderBytes  = 40
 )
 
 const (
@@ -153,8 +155,8 @@ func Parse(file []byte) ([]Entry, error) {
 	}
 	more, err := h.parseEntries(second)
 	entries = append(entries, more...)
-	slices.SortStableFunc(entries, func(a, b Entry) int { // either half can be the older one
-		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Position, b.Position))
+	slices.SortFunc(entries, func(a, b Entry) int { // either half can be the older one
+		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Position, b.Position), strings.Compare(a.Dir, b.Dir))
 	})
 	return entries, cmp.Or(firstErr, err)
 }

@@ -49,6 +49,8 @@ func TestEveryCallMayBeTheLast(t *testing.T) { crashEverywhere(t, script) }
 
 func TestEveryCallWithAJournalMayBeTheLast(t *testing.T) { crashEverywhere(t, journalScript) }
 
+func TestEveryCallOfAGrowingJournalMayBeTheLast(t *testing.T) { crashEverywhere(t, growthScript) }
+
 func crashEverywhere(t *testing.T, script func() []step) {
 	var points []point
 	var core, plugin int
@@ -232,16 +234,12 @@ func (c *checker) recover(ctx context.Context, m *machine, h history) history {
 	if err != nil {
 		c.fail("list %s: %v", h.name(), err)
 	}
-	filled, err := filled(c.disk, h.part, before)
-	if err != nil {
-		c.fail("read the end of %s: %v", h.name(), err)
-	}
 	l, cut, err := m.open(ctx, &h, nil)
 	if err != nil {
 		c.fail("open %s: %v", h.name(), err)
 		return h
 	}
-	f := found{start: l.Stats().LogStart, end: l.End(), cut: cut, filled: filled, savedBytes: -1}
+	f := found{start: l.Stats().LogStart, end: l.End(), cut: cut, savedBytes: -1}
 	if f.values, err = read(ctx, l, f.start, f.end); err != nil {
 		c.fail("read %s: %v", h.name(), err)
 	}

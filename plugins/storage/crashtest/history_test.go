@@ -66,7 +66,6 @@ type found struct {
 	cut        *storage.Cut
 	// Bytes in segments, before recovery and after it.
 	bytesBefore, bytesAfter int64
-	filled                  int64 // of those before, at the end: nobody's records
 	savedBytes              int64 // of the file that the cut names, -1 where it is not there
 }
 
@@ -110,7 +109,7 @@ func (h history) judgeCut(f found) []string {
 		return nil // began anew at its start, above all that was left
 	}
 	if c == nil {
-		if gone != 0 && gone != f.filled {
+		if gone != 0 {
 			say("%d bytes are gone, and no cut is reported", gone)
 		}
 		return wrong

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"io/fs"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -43,6 +42,7 @@ type machine struct {
 	running  sync.WaitGroup
 	killed   atomic.Bool // the core gave up the plugin
 	journals atomic.Bool
+	grows    atomic.Bool // the journal may grow
 }
 
 // errKilled is what a killed process gets instead of its calls.
@@ -52,8 +52,9 @@ var errKilled = errors.New("process was killed")
 func boot(ctx context.Context, disk *crashfs.FS, instance string) (*machine, error) {
 	m := &machine{disk: disk, instance: instance, core: faultfs.New(disk)}
 	m.dir = logdir.NewDir(logdir.Options{FS: m.core, Instance: instance, Budget: logdir.NewBudget(2), Journal: logdir.JournalOptions{
-		Dir: filepath.Join(data, "logs"), Permitted: m.journals.Load, GroupMax: 1500, Bytes: 8192, Eager: true,
+		Dir: filepath.Join(data, "logs"), Permitted: m.journals.Load, GroupMax: 1500, Bytes: journalBytes, Eager: true,
 		Mark: func(inUse bool) error { return vfs.WriteDurably(m.core, markPath, []byte(strconv.FormatBool(inUse))) }, Marked: isMarked(disk),
+		PermittedLarge: m.grows.Load, MarkLarge: func() error { return vfs.WriteDurably(m.core, markPath, []byte(markLarge)) },
 	}})
 	if err := m.startPlugin(ctx); err != nil {
 		return nil, errors.Join(err, m.dir.Close())
@@ -64,11 +65,21 @@ func boot(ctx context.Context, disk *crashfs.FS, instance string) (*machine, err
 	return m, nil
 }
 
-const markPath = data + "/journal-in-use"
+const (
+	journalBytes = 8192 // until the journal grows
+	markPath     = data + "/journal-in-use"
+	markLarge    = "large"
+)
 
+func hasGrownJournal(disk vfs.FS) bool {
+	info, _ := disk.Stat(filepath.Join(data, "logs", journal.Name))
+	return info.Size > journalBytes
+}
+
+// isMarked reports whether the mark keeps away the versions that cannot read the present journal.
 func isMarked(disk vfs.FS) bool {
 	text, _ := readFile(disk, markPath)
-	return string(text) == "true"
+	return string(text) == markLarge || string(text) == "true" && !hasGrownJournal(disk)
 }
 
 // journalEntries counts the entries in the journal on a disk.
@@ -200,27 +211,6 @@ func segments(disk vfs.FS, p storage.Partition) (map[record.Offset]int64, error)
 		sizes[base] = info.Size
 	}
 	return sizes, err
-}
-
-// filled is how many bytes of filler the last of those segments ends with.
-func filled(disk vfs.FS, p storage.Partition, sizes map[record.Offset]int64) (int64, error) {
-	if len(sizes) == 0 {
-		return 0, nil
-	}
-	last := slices.Max(slices.Collect(maps.Keys(sizes)))
-	f, err := disk.Open(filepath.Join(data, "logs", p.String(), kafkalog.SegmentName(last)), vfs.Read)
-	if err != nil {
-		return 0, err
-	}
-	b := make([]byte, sizes[last])
-	if n, err := f.ReadAt(b, 0); n < len(b) {
-		return 0, errors.Join(err, f.Close())
-	}
-	n := len(b)
-	for n > 0 && b[n-1] == kafkalog.Filler {
-		n--
-	}
-	return int64(len(b) - n), f.Close()
 }
 
 // topicIDs lists whose directories lie under logs/.

@@ -204,3 +204,41 @@ func journalScript() []step {
 		}},
 	}
 }
+
+// growthScript replaces a journal that has entries with a larger one, and then with a small one again.
+func growthScript() []step {
+	write := func(w *world) { // more than a half of the small journal
+		for range 4 {
+			w.put("safe", []int{1100})
+			w.pass(0)
+		}
+		w.putJournaled("safe")
+	}
+	return []step{
+		{"create a topic", func(w *world) {
+			w.m.journals.Store(true)
+			w.m.grows.Store(true)
+			w.create("safe", logdir.Settings{SegmentBytes: 1 << 20})
+			w.putJournaled("safe")
+		}},
+		{"the journal grows", func(w *world) {
+			write(w)
+			if !hasGrownJournal(w.m.disk) {
+				w.t.Error("the journal has not grown")
+			}
+		}},
+		{"write to blocks that were only allocated", write},
+		{"write to the second half", func(w *world) {
+			w.pass(7 * time.Second)
+			write(w)
+		}},
+		{"the journal shrinks", func(w *world) {
+			w.m.grows.Store(false)
+			w.pass(7 * time.Second)
+			w.putJournaled("safe")
+			if hasGrownJournal(w.m.disk) {
+				w.t.Error("the journal is still large")
+			}
+		}},
+	}
+}

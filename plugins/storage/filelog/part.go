@@ -54,7 +54,7 @@ type segment struct {
 	dev, ino uint64 // only for the active segment
 	x        indexes
 	// When the first and the last record were written, in milliseconds of the retention clock. The core reports writes
-	// with a delay of up to a second. Retention decides by stamp.
+	// with a delay of about a second, or later with their age. Retention decides by stamp.
 	since, stamp int64
 	replaced     bool // by a Swap, which may still be changing the files
 }
@@ -70,7 +70,7 @@ func (g *segment) grow(size int64, next record.Offset, now int64) {
 	g.Size, g.Next, g.stamp = size, next, now
 }
 
-// date applies the age that the core reports for copied records.
+// date applies the age that the core reports for copied records, and for records that it reports late.
 func (st *state) date(age storage.Age, now int64) {
 	if g := st.active(); age != (storage.Age{}) && g.Size > 0 {
 		g.since, g.stamp, st.unstamped = now-max(0, age.First.Milliseconds()), now-max(0, age.Last.Milliseconds()), true

@@ -64,7 +64,6 @@ func (l *Log) appendOnce(ctx context.Context, g Group) error {
 	}
 	err = l.write(&w, g)
 	l.mu.Lock()
-	l.preallocated.length = w.length
 	var due byteRange
 	if err == nil {
 		due = l.confirmLocked(g, &w)
@@ -87,12 +86,9 @@ func (l *Log) appendOnce(ctx context.Context, g Group) error {
 type appendSlot struct {
 	file   vfs.File
 	pos    int64
-	length int64         // size of the file; larger than pos if the file has filler
 	sync   bool          // sync the write group before it is confirmed
 	entry  journal.Entry // without a Dir, the segment is synced and not the journal
-
-	blocks byteRange // disk blocks to reserve before the write; may be empty
-	fill   byteRange // where to write filler after the write group; may be empty
+	blocks byteRange     // disk blocks to reserve before the write; may be empty
 }
 
 // begin reserves the end of the active segment for g. If g does not fit, it rolls the log first.
@@ -150,13 +146,13 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 		if active.size == 0 || fits && int64(g.Next-active.base) <= most {
 			l.use.count++
 			l.dir.files.touch(active)
-			w := appendSlot{file: l.file, pos: active.size, length: max(active.size, l.preallocated.length), sync: l.set.Sync.Mode == SyncBatch}
+			w := appendSlot{file: l.file, pos: active.size, sync: l.set.Sync.Mode == SyncBatch}
 			// Files in memory, and partitions that are written only once, get no reserved blocks.
 			if w.pos > 0 && !pinned && !usesReserve {
 				w.blocks = l.preallocated.extend(w.pos+size, l.set.SegmentBytes)
 			}
 			if w.sync && !usesReserve {
-				l.chooseMethodLocked(&w, g)
+				w.entry = l.journalEntryLocked(g)
 			}
 			l.mu.Unlock() // no defer, because a defer in a loop allocates
 			return w, nil
@@ -174,6 +170,18 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 	}
 }
 
+// journalEntryLocked returns the entry for g. It is empty if g is too large for the journal, or if a replay could not
+// restore it.
+func (l *Log) journalEntryLocked(g Group) journal.Entry {
+	own := &l.durable.journal
+	active := l.activeLocked()
+	followsDurableBatch := active.size > 0 && own.anchor != (journal.Anchor{}) && l.durable.end() == g.Base
+	if own.dir == "" || g.Size() > l.dir.journal.opt.GroupMax || !followsDurableBatch {
+		return journal.Entry{}
+	}
+	return journal.Entry{Dir: own.dir, Segment: active.base, Position: active.size, Anchor: own.anchor, Batches: g.Joined()}
+}
+
 func (l *Log) activeLocked() *segment { return l.segments[len(l.segments)-1] }
 
 // releaseLocked ends one use of the active file and wakes the goroutines that wait for this.
@@ -182,32 +190,37 @@ func (l *Log) releaseLocked() {
 	l.use.idle.Broadcast()
 }
 
-// write writes g at the slot's position and syncs it if required. Only this core writes the file. If it is longer than
-// w.length before the write, the directory is fenced. If it is shorter, nothing is written.
-func (l *Log) write(w *appendSlot, g Group) error {
-	size, err := w.file.Size()
-	if err == nil && size < w.length {
-		return fmt.Errorf("%w: the active segment was shortened from %d to %d bytes", ErrLostRecords, w.length, size)
+// checkSize verifies that the active segment ends where the core has left it, because no other process may write it. A
+// shorter file returns ErrLostRecords, and a longer one fences the directory.
+func (l *Log) checkSize(file vfs.File, want int64) error {
+	size, err := file.Size()
+	if err == nil && size < want {
+		return fmt.Errorf("%w: the active segment was shortened from %d to %d bytes", ErrLostRecords, want, size)
 	}
-	if err == nil && size != w.length {
-		err = fmt.Errorf("segment is %d bytes long, its writer, who stands at %d, left it with %d", size, w.pos, w.length)
+	if err == nil && size > want {
+		err = fmt.Errorf("segment is %d bytes long, its writer left it with %d", size, want)
 	}
 	if err != nil {
 		return l.fenceUnknown("measure", err)
+	}
+	return nil
+}
+
+// write writes g at the slot's position and syncs it if required.
+func (l *Log) write(w *appendSlot, g Group) error {
+	err := l.checkSize(w.file, w.pos)
+	if err != nil {
+		return err
 	}
 	if w.blocks.bytes > 0 {
 		w.preallocate()
 	}
 	failpoint.Hit("core.append.begun")
-	if err := w.writeGroup(g, w.sync && !l.dir.isSyncing()); err != nil {
+	if err := w.writeGroup(g, w.sync && w.entry.Dir == "" && !l.dir.isSyncing()); err != nil {
 		if !isFull(err) {
 			return l.fenceUnknown("write", err)
 		}
 		return l.undoWrite(w, err)
-	}
-	w.length = max(w.length, w.pos+int64(g.Size()))
-	if w.fill.bytes > 0 {
-		w.writeFiller()
 	}
 	failpoint.Hit("core.append.written")
 	if g.Written != nil {
@@ -269,7 +282,6 @@ func (l *Log) undoWrite(w *appendSlot, cause error) error {
 	if err := w.file.Truncate(w.pos); err != nil {
 		return l.fenceUnknown("cut back after a full disk", err)
 	}
-	w.length = w.pos
 	if err := l.syncActive(w.file); err != nil {
 		return l.fenceUnknown("sync after a full disk", err)
 	}
@@ -306,7 +318,8 @@ func (l *Log) confirmLocked(g Group, w *appendSlot) byteRange {
 	l.confirmed = g.Next
 	if w.entry.Dir != "" {
 		l.durable.journal.next = g.Next
-		return byteRange{}
+		active.early = true // the store gets no note until the checkpoint
+		return l.durable.nextWriteback(active, journaledWritebackBytes)
 	}
 	if w.sync {
 		l.durable.synced = mark{g.Next, active.size}
@@ -315,7 +328,7 @@ func (l *Log) confirmLocked(g Group, w *appendSlot) byteRange {
 	if l.durable.since.IsZero() {
 		l.durable.since = active.written
 	}
-	return l.durable.nextWriteback(active)
+	return l.durable.nextWriteback(active, writebackBytes)
 }
 
 // noteBatchesLocked adds the written batches to two indexes: the core's own, and the one that the plugin stores. The

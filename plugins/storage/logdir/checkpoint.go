@@ -52,7 +52,7 @@ func (j *sharedJournal) switchHalves() error {
 func (j *sharedJournal) beginLocked() {
 	j.state = journalOpen
 	j.changed = time.Now()
-	j.flush = flushing{done: j.flush.done, size: journal.HeaderBytes, synced: journal.HeaderBytes}
+	j.flush.begin(j.active)
 	j.flush.done.Broadcast()
 }
 
@@ -90,7 +90,7 @@ func (j *sharedJournal) empty(h *journalHalf) error {
 	}
 	failpoint.Hit("core.journal.checkpoint")
 	h.generation = newGeneration()
-	err = writeHeader(j.file, journal.HalfHeader(h.generation, j.halfBytes()), h.start, j.sync)
+	err = h.writeHeader(j.file, j.sync)
 	if err != nil {
 		return j.fence(err)
 	}
@@ -129,17 +129,24 @@ func (j *sharedJournal) isUnlinked() bool {
 	return err == nil && (named.Dev != open.Dev || named.Ino != open.Ino)
 }
 
-// writeHeader durably replaces a header. It syncs its two copies separately, so that a power loss tears at most one.
-func writeHeader(file vfs.File, header []byte, at int64, sync func(vfs.File) error) error {
-	for part := range slices.Chunk(header, len(header)/2) {
-		_, err := file.WriteAt(part, at)
-		if err == nil {
-			err = sync(file)
-		}
-		if err != nil {
+// writeHeader durably begins the half's generation. The rest of the first block stays as it is, because the old entries
+// count until then.
+func (h *journalHalf) writeHeader(file vfs.File, sync func(syncer) error) error {
+	first := blockWrite{file: file, blocks: vfs.GrowBlocks(nil, h.blockBytes())[:h.blockBytes()], position: h.start}
+	if _, err := file.ReadAt(first.blocks, h.start); err != nil {
+		return err
+	}
+	return first.replaceHeader(h.header(), sync)
+}
+
+// replaceHeader durably replaces the header with which the blocks begin. It syncs its two copies separately, so that a power
+// loss tears at most one.
+func (w *blockWrite) replaceHeader(header []byte, sync func(syncer) error) error {
+	for _, end := range []int{len(header) / 2, len(header)} {
+		copy(w.blocks, header[:end])
+		if err := sync(w); err != nil {
 			return err
 		}
-		at += int64(len(part))
 	}
 	return nil
 }
@@ -167,7 +174,7 @@ func (j *sharedJournal) retire(l journaledLog) {
 
 // run creates, empties and removes the journal until ctx ends.
 func (j *sharedJournal) run(ctx context.Context) {
-	tick := time.NewTicker(checkpointAfter)
+	tick := time.NewTicker(tendEvery)
 	defer tick.Stop()
 	for j.opt.Dir != "" {
 		select {
@@ -187,113 +194,29 @@ func (j *sharedJournal) run(ctx context.Context) {
 	}
 }
 
-// tend creates, empties or removes the journal. It returns false if the journal was needed and could not be created.
+// tend creates, grows, empties or removes the journal. It returns false if the journal was needed and could not be created.
 func (j *sharedJournal) tend(asked bool) bool {
 	j.fileMu.Lock()
 	defer j.fileMu.Unlock()
 	j.mu.Lock()
 	used := len(j.active.logs) > 0
 	filling := j.state == journalFilling
+	due := time.Since(j.flush.last) >= checkpointIdle || time.Since(j.changed) >= checkpointAfter
 	j.mu.Unlock()
 	switch {
 	case j.disk.fenceErr() != nil:
 	case j.file == nil:
-		return !asked || j.replayer.isComplete() && j.create()
-	case filling || used && !asked:
+		return !asked || j.replayer.isComplete() && j.create(j.opt.Bytes)
+	case filling && j.fileBytes() < j.bytesMax(growShare):
+		j.grow()
+	case j.fileBytes() > j.bytesMax(keepShare):
+		_ = j.close() // the disk needs the space; appends create a smaller journal
+	case filling || used && (due || j.isUnlinked()):
 		j.checkpoint()
 	case !used && time.Since(j.changed) > journalIdle:
 		_ = j.close()
 	}
 	return true
-}
-
-// create writes the whole file, so that later syncs change only its data. It reports whether there is a journal now.
-func (j *sharedJournal) create() bool {
-	fs := j.fs
-	path := j.path(journal.Name)
-	if room, ok := fs.(vfs.Room); ok {
-		if v, err := room.Volume(j.opt.Dir); err != nil || v.Free < 4*journal.FileBytes {
-			return false
-		}
-	}
-	if !j.disk.writesInPlace() || !j.opt.Permitted() { // elsewhere, overwriting can fail for lack of space
-		return false
-	}
-	content := make([]byte, j.opt.Bytes)
-	for _, h := range []*journalHalf{j.active, j.other} {
-		h.generation = newGeneration()
-		copy(content[h.start:], journal.HalfHeader(h.generation, j.halfBytes()))
-	}
-	err := vfs.WriteDurably(fs, path, content)
-	if err == nil {
-		j.marked = true // also after an error, whose outcome is unknown
-		err = j.opt.Mark(true)
-	}
-	var file vfs.File
-	if err == nil {
-		file, err = fs.Open(path, vfs.Write)
-	}
-	if err != nil {
-		j.remove()
-		j.log.Warn("the journal was not created, so each partition syncs its own file; will retry", "err", err)
-		return false
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.file = file
-	j.beginLocked()
-	return true
-}
-
-// close empties the journal and removes its file. After an error the file stays for a replay. The caller holds fileMu.
-func (j *sharedJournal) close() error {
-	j.pause()
-	for _, h := range []*journalHalf{j.other, j.active} {
-		err := j.empty(h)
-		if err != nil {
-			return err
-		}
-	}
-	j.remove()
-	return nil
-}
-
-// remove closes a paused journal, and removes it unless a replay has left entries. If that fails, as on a full disk,
-// stop and the next start repeat it.
-func (j *sharedJournal) remove() {
-	if j.file != nil {
-		_ = j.file.Close() // all of it is synced
-	}
-	j.mu.Lock()
-	j.file = nil
-	j.active = newHalf(0)
-	j.other = newHalf(j.halfBytes())
-	j.mu.Unlock()
-	if !j.replayer.isComplete() {
-		return
-	}
-	if j.marked && j.opt.Mark(false) == nil {
-		j.marked = false
-	}
-	if !j.marked {
-		_ = j.fs.Remove(j.path(journal.Name))
-		_ = j.fs.Remove(j.path(journal.Name + vfs.TmpSuffix)) // left by a crash during create
-	}
-}
-
-// stop closes the journal at the end of the process.
-func (j *sharedJournal) stop() {
-	j.waiters.Add(1)
-	defer j.waiters.Add(-1)
-	j.fileMu.Lock()
-	defer j.fileMu.Unlock()
-	if j.close() != nil {
-		_ = j.file.Close() // the fence was logged
-	}
-	if j.marked {
-		j.log.Warn("the journal remains, so earlier versions refuse this directory; to downgrade, check the disk and its free space, then start and stop this version",
-			"file", j.path(journal.Name))
-	}
 }
 
 // purpose is what the store will do with a partition.

@@ -7,7 +7,6 @@ import (
 	"iter"
 	"log/slog"
 	"math"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -82,8 +81,6 @@ type canary struct {
 // syncs limits and observes the fdatasyncs.
 type syncs struct {
 	running chan struct{} // one element for each
-	turns   chan struct{} // one element for each log that has a turn
-	streak  streak
 	observe func(took time.Duration)
 
 	done, probes atomic.Uint64 // completed syncs, and completed calls of probe
@@ -165,7 +162,8 @@ func NewDir(o Options) *Dir {
 	}
 	d := &Dir{
 		fs: o.FS, instance: o.Instance, log: o.Logger,
-		syncs: syncs{running: make(chan struct{}, o.SyncParallel), turns: make(chan struct{}, turnsPerProcessor*runtime.GOMAXPROCS(0)), observe: o.ObserveSync}, calls: pluginCalls{transits: make(chan struct{}, transits), failed: make(map[storage.Partition]failedOpen)},
+		syncs:   syncs{running: make(chan struct{}, o.SyncParallel), observe: o.ObserveSync},
+		calls:   pluginCalls{transits: make(chan struct{}, transits), failed: make(map[storage.Partition]failedOpen)},
 		files:   o.Budget,
 		changed: make(chan struct{}), fenced: make(chan struct{}), recovered: make(chan struct{}),
 		logs: openLogs{Logs: make(Logs[*Log]), changed: make(chan struct{}, 1)}, inodes: make(map[inode]*Log),

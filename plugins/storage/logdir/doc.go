@@ -22,20 +22,22 @@
 //
 // # How a write group becomes durable
 //
-// A plain sync of a segment writes about 12 KiB besides the records. So only a smaller write group is written twice
-// (method.go): to the journal while logs compete for the disk, and otherwise over filler. A larger one is written once,
-// with a plain sync. These syncs take turns, and a write group grows until its turn (turn.go). A log that has the disk
-// to itself never waits, and has bandwidth to spare, so it gets filler up to 64 KiB. The rule looks only at the size and
-// at the disk.
+// The disk commits all small write groups together: each is written to its segment and added to the journal, and one write
+// and one sync make all waiting entries durable (journal.go, flush.go). That writes each byte twice, so a write group above
+// JournalOptions.GroupMax goes only to its segment, with a sync of its own. The same happens while the journal is missing or
+// full. A lone log gains from the journal too, because the sync of overwritten blocks needs no commit of the file system.
+//
+// Each log keeps its own writer goroutine, so that a log that waits for a plugin delays no other. The scheduler takes a tenth
+// of the CPU time or less, and committing on the goroutine that reads the requests is no faster.
 //
 // Two other ways to sync many segments were rejected. syncfs also waits for the data of other programs. Syncs through
 // io_submit only move processor time to the kernel's threads. Neither raises the rate.
 //
 // # The journal
 //
-// A write group is written to its segment and to the journal, and only the journal is synced (journal.go). A checkpoint
-// syncs the segments and empties one half of the journal, while the other half takes entries. That happens when a half
-// is full, after 5 s, and before a log with entries is closed. So no entry outlives a truncation or deletion. At the
+// A checkpoint syncs the segments and empties one half of the journal, while the other half takes entries (checkpoint.go).
+// That happens when a half is full or 30 s old, after 5 s without entries, and before a log with entries is closed. So no entry
+// outlives a truncation or deletion. Under load the journal grows, so that checkpoints stay rare (journalfile.go). At the
 // start and after a fence, replay.go writes the entries to their segments before the store sees a log. Stores and
 // replication need no rule for it.
 //
@@ -58,7 +60,5 @@
 //   - canary: a small file that the core syncs with the log, to notice a failed disk
 //   - fence: stop all writes to a log directory after a failed write or sync, until the store has recovered it
 //   - park: close the file of an idle log, to free its descriptor
-//   - filler: meaningless bytes beyond the end of a log, which later records overwrite; they make syncs faster
-//   - turn: the right of a log to close its next write group, which only a few logs have at a time
 //   - pinned file: a file of a store in memory: it exists only while a process has it open
 package logdir

@@ -34,3 +34,16 @@ func (h *syncHook) syncBelow(record.Offset) error {
 	h.call()
 	return nil
 }
+
+// Limits of the journal.
+const (
+	CreateAfter     = createAfter
+	CheckpointAfter = checkpointAfter
+	FlushBytesMax   = flushBytesMax
+)
+
+// Replay restores the entries of the journal, as a start does.
+func (d *Dir) Replay() error {
+	_, err := d.journal.replayer.run(true, func(string, error) bool { return false })
+	return err
+}

@@ -5,29 +5,24 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// While several logs write small write groups at the same time, they share one sync: each writes its segment, and a
-// copy to the journal, and only the journal is synced. The journal has two halves. A checkpoint directs new entries to
-// the empty half, syncs the segments of the other one, and empties that. After a crash, replay.go
-// writes the entries to their segments again.
+// All small write groups that are waiting share one write and one sync: each log writes its segment and adds a copy to the
+// journal, and only the journal is synced. The journal has two halves. A checkpoint directs new entries to the empty half,
+// syncs the segments of the other half, and empties it. After a crash, replay.go writes the entries to their segments again.
 //
 // An entry must never outlive the bytes that it copies, or it would bring back removed records. A store changes a log
 // only when the core has closed it, apart from deleting whole segments. So a log with entries is closed only after a
-// checkpoint. No append waits for the journal to have room: it syncs its own segment instead.
+// checkpoint. No append waits for a checkpoint: if the journal is full, it syncs its own segment instead.
 
 // JournalOptions permit a journal. The store must name its files as Kafka does, and not rewrite those of an open log.
 type JournalOptions struct {
@@ -41,17 +36,25 @@ type JournalOptions struct {
 	Mark func(inUse bool) error
 	// Marked is what Mark has recorded before this start.
 	Marked bool
+	// PermittedLarge reports whether the journal may grow beyond journal.FileBytes; nil: never.
+	PermittedLarge func() bool
+	// MarkLarge durably records that the journal will grow, because fewer versions can read it then. Mark ends that.
+	MarkLarge func() error
 
 	// For tests.
-	Bytes int  // of the file; 0: journal.FileBytes
-	Eager bool // a lone log uses the journal too
+	Bytes int  // of the file until it grows; 0: journal.FileBytes
+	Eager bool // the first small write group creates the journal
 }
 
 const (
-	// contendedFor is how long logs use the journal after two of them have needed the disk at the same time.
-	contendedFor = 100 * time.Millisecond
+	// createAfter is the number of small write groups after which the journal is created. Fewer would not repay its cost.
+	createAfter = 16
 	// checkpointAfter limits the age of entries, and so how far the store's recovery point lags.
-	checkpointAfter = 5 * time.Second
+	checkpointAfter = 30 * time.Second
+	// checkpointIdle is the time without new entries after which a checkpoint begins, because it then delays no append.
+	checkpointIdle = 5 * time.Second
+	// tendEvery is the interval at which these times and the free space are checked.
+	tendEvery = time.Second
 	// journalIdle is the time without entries after which the file is removed, and the pause after a failure to create it.
 	journalIdle = time.Minute
 	// checkpointParallel limits the segments that are synced at the same time. It leaves room for other syncs.
@@ -59,14 +62,11 @@ const (
 	// checkpointSteps is the number of steps over which a checkpoint spreads its segments, unless a caller waits for it.
 	// Synced all at once, they would delay the journal's own sync.
 	checkpointSteps = 64
-	// gatherRounds limits how often a flush lets other appends run first.
-	gatherRounds = 4
 )
 
 // journalDisk is what the journal needs of its log directory.
 type journalDisk interface {
-	sync(f vfs.File) error
-	isSyncing() bool
+	sync(f syncer) error
 	writesInPlace() bool
 	Fence(cause error)
 	fenceErr() error
@@ -78,8 +78,8 @@ type journaledLog interface {
 	syncBelow(next record.Offset) error
 }
 
-// sharedJournal makes the small write groups of many logs durable with one sync. This file adds entries, and
-// checkpoint.go creates, empties and removes the journal's file. It is safe for concurrent use.
+// sharedJournal makes the small write groups of many logs durable with one sync. This file adds entries, flush.go
+// writes them, checkpoint.go removes them, and journalfile.go manages the file. It is safe for concurrent use.
 type sharedJournal struct {
 	disk     journalDisk
 	fs       vfs.FS
@@ -95,13 +95,13 @@ type sharedJournal struct {
 	marked  bool      // see JournalOptions.Mark
 	changed time.Time // when the journal was last created or emptied
 
-	mu        sync.Mutex
-	file      vfs.File // nil: there is none; changed only with fileMu held, too
-	state     journalState
-	active    *journalHalf // takes the entries
-	other     *journalHalf // has entries only during a checkpoint, or after a failed one; changed only with fileMu held, too
-	contended time.Time
-	flush     flushing
+	mu     sync.Mutex
+	file   vfs.File // nil: there is none; changed only with fileMu held, too
+	state  journalState
+	active *journalHalf // takes the entries
+	other  *journalHalf // has entries only during a checkpoint, or after a failed one; changed only with fileMu held, too
+	missed int          // write groups that have found no file
+	flush  flushing
 }
 
 // journalState says what happens to a new entry.
@@ -117,25 +117,22 @@ const (
 // journalHalf is one half of the file.
 type journalHalf struct {
 	start      int64
+	bytes      int
 	generation journal.Generation
 	logs       map[journaledLog]record.Offset // the end of the entries of each log that has some
 }
 
-func newHalf(start int) *journalHalf {
-	return &journalHalf{start: int64(start), logs: make(map[journaledLog]record.Offset)}
+func newHalves(fileBytes int) (first, second *journalHalf) {
+	at := func(start int) *journalHalf {
+		return &journalHalf{start: int64(start), bytes: fileBytes / 2, generation: newGeneration(), logs: make(map[journaledLog]record.Offset)}
+	}
+	return at(0), at(fileBytes / 2)
 }
 
-func (j *sharedJournal) halfBytes() int { return j.opt.Bytes / 2 }
+func (h *journalHalf) header() []byte { return journal.HalfHeader(h.generation, h.bytes) }
 
-// flushing writes many entries at once. The first append that finds no flush in progress does the next one for all.
-type flushing struct {
-	done           *sync.Cond
-	pending, spare []byte
-	size, synced   int // of the active half, with and without the entries that wait
-	waiting        int // number of appends that wait for a flush
-	running        bool
-	err            error // why no entry above synced will be durable
-}
+// blockBytes is the unit in which the half is written: a power of two that divides its size.
+func (h *journalHalf) blockBytes() int { return min(vfs.BlockBytes, h.bytes&-h.bytes) }
 
 func newSharedJournal(disk journalDisk, o Options) *sharedJournal {
 	j := &sharedJournal{
@@ -144,8 +141,7 @@ func newSharedJournal(disk journalDisk, o Options) *sharedJournal {
 		due:      make(chan struct{}, 1),
 	}
 	j.opt.Bytes = cmp.Or(j.opt.Bytes, journal.FileBytes)
-	j.active = newHalf(0)
-	j.other = newHalf(j.halfBytes())
+	j.active, j.other = newHalves(j.opt.Bytes)
 	j.flush.done = sync.NewCond(&j.mu)
 	return j
 }
@@ -166,23 +162,6 @@ func (j *sharedJournal) nameOf(part storage.Partition, base record.Offset, in in
 	return e.Dir
 }
 
-// isWorthwhile reports whether logs compete for the disk. A lone log is as fast with its own sync.
-func (j *sharedJournal) isWorthwhile() bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	now := time.Now()
-	if j.flush.waiting > 0 || j.disk.isSyncing() || j.opt.Eager {
-		j.contended = now
-	}
-	if now.Sub(j.contended) > contendedFor {
-		return false
-	}
-	if j.file == nil {
-		j.wake()
-	}
-	return j.state != journalStopped
-}
-
 func (j *sharedJournal) wake() {
 	select {
 	case j.due <- struct{}{}:
@@ -190,25 +169,38 @@ func (j *sharedJournal) wake() {
 	}
 }
 
+// admitLocked reports whether the journal takes an entry of this size. It requests a file or a checkpoint if one is due. It may
+// wait for flushes, but never for a checkpoint.
+func (j *sharedJournal) admitLocked(bytes int) bool {
+	for j.state == journalSwitching || j.state != journalStopped && len(j.flush.pending) >= flushBytesMax {
+		j.flush.done.Wait()
+	}
+	if j.file == nil {
+		j.missed++
+		if j.missed >= createAfter || j.opt.Eager {
+			j.wake()
+		}
+	}
+	room := j.active.bytes - j.flush.size - bytes
+	if j.state == journalOpen && room < j.active.bytes/8 {
+		j.state = journalFilling
+		j.wake()
+	}
+	return j.state != journalStopped && room >= 0
+}
+
 // commit makes an entry durable that ends at next. It returns false if the journal does not take the entry.
 func (j *sharedJournal) commit(l journaledLog, e *journal.Entry, next record.Offset) (taken bool, _ error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	f := &j.flush
-	for j.state == journalSwitching {
-		f.done.Wait()
-	}
-	room := j.halfBytes() - f.size - e.Size()
-	if j.state == journalOpen && room < j.halfBytes()/8 {
-		j.state = journalFilling
-		j.wake()
-	}
-	if j.state == journalStopped || room < 0 {
+	if !j.admitLocked(e.Size()) {
 		return false, nil
 	}
+	f := &j.flush
 	j.active.logs[l] = next
-	f.pending = e.Append(f.pending, j.active.generation, f.synced)
-	f.size = f.size + e.Size()
+	f.pending = e.Append(vfs.GrowBlocks(f.pending, e.Size()), j.active.generation, f.synced)
+	f.size += e.Size()
+	f.entries++
 	f.waiting++
 	end := f.size
 	for f.synced < end && f.err == nil {
@@ -228,54 +220,15 @@ func (j *sharedJournal) commit(l journaledLog, e *journal.Entry, next record.Off
 	return true, nil
 }
 
-// flushLocked writes and syncs the pending entries. It releases the lock meanwhile.
-func (j *sharedJournal) flushLocked() {
-	f := &j.flush
-	f.running = true
-	// The other appends of the same burst join. On a busy machine their threads first need this processor, and an idle one
-	// returns at once. A timer would delay every append.
-	for size, round := 0, 0; size < f.size && round < gatherRounds; round++ {
-		size = f.size
-		j.mu.Unlock()
-		runtime.Gosched()
-		_, _, _ = unix.RawSyscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
-		j.mu.Lock()
-	}
-	file := j.file
-	entries := f.pending
-	at := j.active.start + int64(f.synced)
-	f.pending = f.spare[:0]
-	f.spare = nil
-	j.mu.Unlock()
-	_, err := file.WriteAt(entries, at)
-	if err == nil {
-		err = j.sync(file)
-	}
-	if err != nil {
-		err = j.fence(err)
-	}
-	failpoint.Hit("core.journal.synced")
-	j.mu.Lock()
-	f.running = false
-	f.spare = entries
-	f.err = err
-	if err == nil {
-		f.synced += len(entries)
-	} else {
-		j.state = journalStopped
-	}
-	f.done.Broadcast()
-}
-
 // sync syncs the file for a flush or a checkpoint. These run one at a time, for the same reason as in Log.syncActive.
-func (j *sharedJournal) sync(file vfs.File) error {
+func (j *sharedJournal) sync(file syncer) error {
 	j.syncMu.Lock()
 	defer j.syncMu.Unlock()
 	err := j.disk.sync(file)
 	if err != nil {
-		_ = j.fence(err) // the caller reports it
+		return j.fence(err)
 	}
-	return err
+	return nil
 }
 
 func (j *sharedJournal) fence(cause error) error {

@@ -35,20 +35,24 @@ func journalBench(t *testing.T, data string, o logdir.JournalOptions, log *slog.
 		t.Skip("the journal needs ext4 or XFS")
 	}
 	b := &bench{t: t, data: data, fs: faultfs.New(vfs.OS())}
-	o.Dir = filepath.Join(data, "logs")
+	o.GroupMax = 1 << 10
+	b.startWithJournal(o, log)
+	return b
+}
+
+func (b *bench) startWithJournal(o logdir.JournalOptions, log *slog.Logger) {
+	o.Dir = filepath.Join(b.data, "logs")
 	o.Permitted = func() bool { return true }
 	if o.Mark == nil {
 		o.Mark = func(bool) error { return nil }
 	}
-	o.GroupMax = 1 << 10
-	b.dir = logdir.NewDir(logdir.Options{FS: b.fs, Instance: data, Journal: o, Logger: log})
+	b.dir = logdir.NewDir(logdir.Options{FS: b.fs, Instance: b.data, Journal: o, Logger: log})
 	b.runDir()
-	t.Cleanup(func() {
+	b.t.Cleanup(func() {
 		b.end()
 		_ = b.dir.Close()
 		b.stopStore()
 	})
-	return b
 }
 
 func (b *bench) journalEntries() []journal.Entry {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -26,7 +25,6 @@ type activeUse struct {
 	pluginEnds int          // number of plugin processes in a row that ended while they opened this log
 
 	loweredAt record.Offset // the end of the log when its size limit was lowered on a full disk
-	turn      *time.Timer   // runs while the log has a turn; used only by its writer
 }
 
 func (l *Log) parked() bool {

@@ -1,41 +1,23 @@
 package logdir
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
-	"sync"
 	"syscall"
 	"time"
-
-	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 )
-
-// filler is created at its first use, because plugin processes contain this package too but never write filler.
-var filler = sync.OnceValue(func() []byte { return bytes.Repeat([]byte{kafkalog.Filler}, fillMax) })
 
 // preallocate reserves w.blocks on disk. If there is not enough space, it frees the part that it got. It returns no
 // error, because the next write reports a problem of the disk.
 func (w *appendSlot) preallocate() {
 	err := w.file.Preallocate(w.blocks.start, w.blocks.bytes)
-	if (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)) && w.file.Truncate(w.pos) == nil {
-		w.length = w.pos // the truncation also removed filler
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		_ = w.file.Truncate(w.pos)
 	}
 }
 
-// writeFiller writes w.fill, which is synced together with the write group. Errors are ignored, because filler is only an
-// optimization.
-func (w *appendSlot) writeFiller() {
-	if _, err := w.file.WriteAt(filler()[:w.fill.bytes], w.fill.start); err == nil {
-		w.length = w.fill.start + w.fill.bytes
-	} else if w.file.Truncate(w.fill.start) == nil { // if both calls fail, the next append detects the wrong size
-		w.length = w.fill.start
-	}
-}
-
-// releaseBlocks frees everything beyond the end of the active segment. The caller must prevent new appends. The
-// function waits for an append in progress and for other callers. After an error the directory is fenced, and filler
-// may remain. Reserved blocks that cannot be freed now are freed when the log is opened next, or with the segment.
+// releaseBlocks frees the blocks beyond the end of the active segment. The caller must prevent new appends. The function
+// waits for an append in progress and for other callers. It returns an error if the directory is fenced, or if the file has
+// the wrong size.
 func (l *Log) releaseBlocks() error {
 	l.mu.Lock()
 	for l.use.count > 0 && !l.dir.pinned() {
@@ -47,33 +29,12 @@ func (l *Log) releaseBlocks() error {
 	}
 	file := l.file
 	size := l.activeLocked().size
-	length := max(l.preallocated.length, size)
 	l.preallocated = preallocation{}
 	l.use.count++ // delays a recovery, which could shorten the file before Truncate lengthens it again
 	l.mu.Unlock()
-	now, err := file.Size()
-	if err == nil && now < size { // the next append or CheckFiles takes the log offline
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.releaseLocked()
-		return fmt.Errorf("%w: the active segment was shortened from %d to %d bytes", ErrLostRecords, size, now)
-	}
-	if err == nil && now > length {
-		err = fmt.Errorf("segment is %d bytes long, its writer left it with %d", now, length)
-	}
+	err := l.checkSize(file, size) // if it is too short, the next append or CheckFiles takes the log offline
 	if err == nil {
-		err = file.Truncate(size)
-		if length == size {
-			err = nil // the file had no filler, and remaining blocks do no harm
-		}
-	}
-	// Without the sync, the removed bytes can return after a power loss. But a sealed segment must end with its last
-	// batch.
-	if err == nil && length > size {
-		err = l.syncActive(file)
-	}
-	if err != nil {
-		err = l.fenceUnknown("cut the filler off", err)
+		_ = file.Truncate(size) // remaining blocks are freed when the log is opened next, or with the segment
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,21 +42,9 @@ func (l *Log) releaseBlocks() error {
 	return err
 }
 
-// hasPreallocatedLocked reports whether there may be blocks or filler beyond the end of the active segment.
+// hasPreallocatedLocked reports whether there may be blocks beyond the end of the active segment.
 func (l *Log) hasPreallocatedLocked() bool {
-	return l.state == stateAttached && (l.preallocated.reserved > 0 || l.preallocated.length > l.activeLocked().size)
-}
-
-// removeFiller blocks appends and removes everything beyond the end of the log.
-func (l *Log) removeFiller() {
-	l.mu.Lock()
-	for l.use.paused {
-		l.use.idle.Wait()
-	}
-	l.use.paused = true
-	l.mu.Unlock()
-	defer l.resumeAppends()
-	_ = l.releaseBlocks() // after an error the directory is fenced
+	return l.state == stateAttached && l.preallocated.reserved > 0
 }
 
 // releaseIdleBlocks returns the reserved blocks of idle partitions.

@@ -2,11 +2,8 @@ package logdir_test
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -47,7 +44,7 @@ const (
 	aheadMin = 512 << 10 // what a segment with a record of that size has beyond its end, at least
 )
 
-// mustBeAhead has logs whose active segment holds blocks beyond its end, and filler.
+// mustBeAhead has logs whose active segment holds blocks beyond its end.
 func (b *bench) mustBeAhead(logs ...*logdir.Log) {
 	b.t.Helper()
 	for i, l := range logs {
@@ -103,9 +100,6 @@ func TestBlocksAheadAreGivenBack(t *testing.T) {
 			l := b.openMany(1, true, logdir.Settings{SegmentBytes: roomy, SegmentTime: 1})[0]
 			b.mustBeAhead(l)
 			size := l.Stats().Bytes
-			if got := b.first(0).Size; got <= size {
-				t.Errorf("%d bytes, no longer than the log", got)
-			}
 			if err := end(b, l); err != nil {
 				t.Fatal(err)
 			}
@@ -119,32 +113,6 @@ func TestBlocksAheadAreGivenBack(t *testing.T) {
 	}
 }
 
-// TestSmallGroupsGrowTheFileSeldom: a sync of a file that grows has more to do.
-func TestSmallGroupsGrowTheFileSeldom(t *testing.T) {
-	b := newBench(t)
-	l := b.open(true, roomy)
-	grown, size := 0, int64(0)
-	var values []string
-	for i := range 1000 {
-		values = append(values, fmt.Sprint(i))
-		mustAdd(t, l, values[i])
-		if now := b.first(0).Size; now != size {
-			grown, size = grown+1, now
-		}
-	}
-	if grown > 10 {
-		t.Errorf("the file grew %d times", grown)
-	}
-	if log := l.Stats().Bytes; size > 2*log+4096 {
-		t.Errorf("%d bytes for a log of %d", size, log)
-	}
-	mustAdd(t, l, strings.Repeat("x", 1<<20))
-	if file, log := b.first(0).Size, l.Stats().Bytes; file != log {
-		t.Errorf("%d bytes behind a large group, which is not worth it", file-log)
-	}
-	want(t, read(t, l, 0)[:1000], values...)
-}
-
 func TestALogIsCutWhereItEnds(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, roomy)
@@ -156,146 +124,14 @@ func TestALogIsCutWhereItEnds(t *testing.T) {
 	want(t, read(t, l, 0), behind("c")...)
 }
 
-func TestFillerThatFindsNoRoomIsNoError(t *testing.T) {
+func TestBlocksThatCannotBeReleasedDoNotPreventARoll(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, roomy)
-	mustAdd(t, l, "a")
-	isFiller := func(c faultfs.Call) bool { return faultfs.On(faultfs.Write, "*.log")(c) && c.Off+int64(c.Len) == 4096 }
-	b.fs.Inject(faultfs.Fault{Match: isFiller, Times: 2, Err: syscall.ENOSPC, Short: 100})
-	for _, v := range []string{"b", "c", "d"} {
-		mustAdd(t, l, v)
-		if v != "d" && b.first(0).Size != l.Stats().Bytes {
-			t.Errorf("part of the filler is left behind %q", v)
-		}
-	}
-	if n := len(b.fs.Calls(isFiller)); n != 3 {
-		t.Errorf("filler was written %d times", n)
-	}
-	want(t, read(t, l, 0), "a", "b", "c", "d")
-}
-
-// TestFillerIsGoneForGoodBeforeASegmentIsSealed: a cut that is not synced comes back after a power loss.
-func TestFillerIsGoneForGoodBeforeASegmentIsSealed(t *testing.T) {
-	b := newBench(t)
-	l := b.openMany(1, true, logdir.Settings{SegmentBytes: roomy, SegmentTime: 1})[0]
-	b.mustBeAhead(l)
-	b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*.log"), Err: syscall.EIO}) // all of the log is synced
-	eventually(t, "the segment is to be sealed", func() bool { return l.RollAged(context.Background()) != nil })
-	if err := l.RollAged(context.Background()); !errors.Is(err, logdir.ErrFenced) || l.Stats().Segments > 1 {
-		t.Errorf("the second try: %v, %+v", err, l.Stats())
-	}
-	if err := add(l, "c"); !errors.Is(err, logdir.ErrFenced) {
-		t.Errorf("after a failed sync: %v", err)
-	}
-	b.restartStore()
-	mustAdd(t, l, "d")
-	want(t, read(t, l, 0), behind("d")...)
-}
-
-// TestFillerThatCannotBeCutOffIsFoundByRecovery: a store would refuse to seal the segment, and the partition would stay down.
-func TestFillerThatCannotBeCutOffIsFoundByRecovery(t *testing.T) {
-	b := newBench(t)
-	l := b.openMany(1, true, logdir.Settings{SegmentBytes: roomy, SegmentTime: 1})[0]
 	b.mustBeAhead(l)
 	b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Truncate, "*.log"), Err: syscall.EIO})
-	eventually(t, "the segment is to be sealed", func() bool { return l.RollAged(context.Background()) != nil })
-	if err := add(l, "c"); !errors.Is(err, logdir.ErrFenced) {
-		t.Errorf("after a failed cut: %v", err)
-	}
-	b.restartStore()
-	mustAdd(t, l, "d")
-	want(t, read(t, l, 0), behind("d")...)
-}
-
-// slowCut holds the next truncation up, once it is armed.
-type slowCut struct {
-	vfs.FS
-	armed       atomic.Bool
-	begun, goOn chan struct{}
-}
-
-func (s *slowCut) Reopen(f vfs.File) (vfs.File, error) {
-	g, err := s.FS.Reopen(f)
-	return slowlyCut{g, s}, err
-}
-
-type slowlyCut struct {
-	vfs.File
-	fs *slowCut
-}
-
-func (f slowlyCut) Truncate(size int64) error {
-	if f.fs.armed.CompareAndSwap(true, false) {
-		close(f.fs.begun)
-		<-f.fs.goOn
-	}
-	return f.File.Truncate(size)
-}
-
-// TestARollWaitsForWhoTakesFillerOff: a store refuses to seal a segment that is too long, and the partition would stay down.
-func TestARollWaitsForWhoTakesFillerOff(t *testing.T) {
-	s := &slowCut{FS: vfs.OS(), begun: make(chan struct{}), goOn: make(chan struct{})}
-	b := &bench{t: t, data: t.TempDir(), fs: faultfs.New(s)}
-	b.dir = logdir.NewDir(logdir.Options{FS: b.fs, Instance: "core-1", Budget: logdir.NewBudget(4)})
-	b.restartStore()
-	b.runDir()
-	t.Cleanup(func() { b.end(); _ = b.dir.Close(); b.stopStore() })
-	l := b.openMany(1, true, logdir.Settings{SegmentBytes: roomy, SegmentTime: 1})[0]
-	b.mustBeAhead(l)
-	s.armed.Store(true)
-	altered, rolled := make(chan error, 1), make(chan error, 1)
-	go func() {
-		altered <- l.Alter(logdir.Settings{SegmentBytes: roomy, SegmentTime: 1, Sync: logdir.Sync{Mode: logdir.SyncNever}})
-	}()
-	<-s.begun
-	go func() { rolled <- l.RollAged(context.Background()) }()
-	select {
-	case err := <-rolled:
-		t.Errorf("rolled beside it: %v", err)
-	case <-time.After(50 * time.Millisecond): // it waits, as far as one can see
-	}
-	close(s.goOn)
-	if err := errors.Join(<-altered, <-rolled); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, l.Roll(t.Context()))
 	mustAdd(t, l, "c")
 	want(t, read(t, l, 0), behind("c")...)
-}
-
-func TestALogThatIsNoLongerSyncedHasNoFiller(t *testing.T) {
-	lazy := logdir.Settings{SegmentBytes: roomy, Sync: logdir.Sync{Mode: logdir.SyncNever}}
-	b := newBench(t)
-	l := b.open(true, roomy)
-	b.mustBeAhead(l)
-	stop, written := make(chan struct{}), make(chan error, 1)
-	go func() {
-		for {
-			select {
-			case <-stop:
-				written <- nil
-				return
-			default:
-			}
-			if err := add(l, "more"); err != nil {
-				written <- err
-				return
-			}
-		}
-	}()
-	eventually(t, "the writer is at work", func() bool { return l.End() > 50 })
-	if err := l.Alter(lazy); err != nil {
-		t.Fatal(err)
-	}
-	at := l.End()
-	eventually(t, "it goes on", func() bool { return l.End() > at })
-	close(stop)
-	if err := <-written; err != nil {
-		t.Fatal(err)
-	}
-	if file, log := b.first(0).Size, l.Stats().Bytes; file != log {
-		t.Errorf("%d bytes for a log of %d", file, log)
-	}
-	want(t, read(t, l, 0)[:3], behind()...)
 }
 
 func TestBlocksAheadGrowAndEndWithTheSegment(t *testing.T) {
@@ -381,23 +217,4 @@ func TestIdlePartitionGivesBlocksBack(t *testing.T) {
 	}
 	mustAdd(t, l, "c")
 	want(t, read(t, l, 0), behind("c")...)
-}
-
-func TestMediumGroupsGetFillerOnlyInALoneLog(t *testing.T) {
-	b := newBench(t)
-	logs := b.openMany(2, true, logdir.Settings{SegmentBytes: roomy})
-	fillerAfter := func(writers ...*logdir.Log) int64 {
-		for range 12 {
-			for _, l := range writers {
-				mustAdd(t, l, strings.Repeat("v", 30_000))
-			}
-		}
-		return b.first(0).Size - logs[0].Stats().Bytes
-	}
-	if got := fillerAfter(logs...); got != 0 {
-		t.Errorf("%d bytes of filler beside another log", got)
-	}
-	if fillerAfter(logs[0]) == 0 {
-		t.Error("a lone log has no filler")
-	}
 }

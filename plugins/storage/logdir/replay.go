@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // replayer writes the entries of the journal's file to their segments, and remembers the logs for which that has failed.
@@ -74,7 +75,9 @@ func (r *replayer) replay(marked bool, discard func(dir string, why error) bool)
 	if err := r.incomplete.load(); err != nil {
 		return nil, err
 	}
-	content, err := vfs.ReadWhole(r.fs, path, journal.FileBytes)
+	// Another process may have filled the page cache while the journal's writes bypassed it. The read reports errors.
+	_ = r.change(func(file vfs.File) error { return r.fs.DropCache(file, 0) })
+	content, err := vfs.ReadWhole(r.fs, path, journal.FileBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		if marked {
 			r.log.Error("the journal is missing; if the machine has crashed, the last acknowledged records may be lost. A copy of a data directory needs all files",
@@ -140,18 +143,18 @@ func (r *replayer) keepOnly(entries []journal.Entry) error {
 // emptyJournal durably removes the entries of both halves. A power loss may have torn one copy of the header, so that is
 // mended before the other one is overwritten.
 func emptyJournal(file vfs.File) error {
-	present := make([]byte, journal.HeaderBytes)
-	_, err := file.ReadAt(present, 0)
-	if err == nil {
-		present, err = journal.MendedHeader(present)
+	start := blockWrite{file: file, blocks: make([]byte, journal.HeaderBytes)}
+	if _, err := file.ReadAt(start.blocks, 0); err != nil {
+		return err
 	}
-	if err == nil {
-		err = writeHeader(file, present, 0, vfs.File.Sync)
-	}
+	mended, err := journal.MendedHeader(start.blocks)
 	if err != nil {
 		return err
 	}
-	return writeHeader(file, journal.Header(newGeneration(), journal.HeaderBytes), 0, vfs.File.Sync)
+	if err := start.replaceHeader(mended, syncer.Sync); err != nil {
+		return err
+	}
+	return start.replaceHeader(journal.Header(newGeneration(), journal.HeaderBytes), syncer.Sync)
 }
 
 func (r *replayer) change(do func(file vfs.File) error) error {
@@ -210,14 +213,14 @@ func (r *replayer) restoreWithReserve(entries []journal.Entry) (failed map[strin
 
 // restoreAll restores entries, and returns the errors by the directories of their logs.
 func (r *replayer) restoreAll(entries []journal.Entry) map[string]error {
-	runs := map[string][]journal.Entry{} // by segment; each is one write
-	for _, e := range entries {
-		run := runs[e.Path()]
-		if n := len(run) - 1; n >= 0 && run[n].Position+int64(len(run[n].Batches)) == e.Position {
-			run[n].Batches = append(run[n].Batches, e.Batches...)
-		} else {
-			runs[e.Path()] = append(run, e)
-		}
+	type segmentID struct {
+		dir  string
+		base record.Offset
+	}
+	runs := map[segmentID][]*journal.Entry{}
+	for i, e := range entries {
+		id := segmentID{e.Dir, e.Segment}
+		runs[id] = append(runs[id], &entries[i])
 	}
 	var all errgroup.Group
 	var mu sync.Mutex
@@ -249,7 +252,7 @@ var errMoved = errors.New("the directory is missing")
 
 // restore writes entries to their segment, and syncs it. It also writes what the segment seems to have, because after a
 // failed sync the cache shows bytes that are not on disk.
-func (r *replayer) restore(entries []journal.Entry) (err error) {
+func (r *replayer) restore(entries []*journal.Entry) (err error) {
 	file, err := r.fs.Open(r.path(entries[0].Path()), vfs.Write)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r.checkTrimmed(entries[0])
@@ -260,14 +263,13 @@ func (r *replayer) restore(entries []journal.Entry) (err error) {
 	// The store accepts a torn end only in a file that was not written since the machine has started.
 	defer vfs.KeepTimes(file)()
 	matches := true
-	for _, e := range entries {
-		matches, err = e.Continues(file)
-		if err != nil || !matches {
-			break
-		}
-		_, err = file.WriteAt(e.Batches, e.Position)
-		if err != nil {
-			break
+	var batches []byte
+	for len(entries) > 0 && matches && err == nil {
+		first := entries[0]
+		batches, entries = joinAdjacent(batches[:0], entries)
+		matches, err = first.Continues(file)
+		if matches && err == nil {
+			_, err = file.WriteAt(batches, first.Position)
 		}
 	}
 	err = errors.Join(err, file.Sync())
@@ -277,8 +279,18 @@ func (r *replayer) restore(entries []journal.Entry) (err error) {
 	return err
 }
 
+// joinAdjacent appends the batches of the first entries to an empty buffer, as far as one write should restore them.
+func joinAdjacent(batches []byte, entries []*journal.Entry) (_ []byte, rest []*journal.Entry) {
+	start := entries[0].Position
+	for len(entries) > 0 && entries[0].Position == start+int64(len(batches)) && len(batches) < pieceBytes {
+		batches = append(batches, entries[0].Batches...)
+		entries = entries[1:]
+	}
+	return batches, entries
+}
+
 // checkTrimmed returns nil if a trim explains that the segment of an entry is missing: the log has a later one.
-func (r *replayer) checkTrimmed(e journal.Entry) error {
+func (r *replayer) checkTrimmed(e *journal.Entry) error {
 	files, err := r.fs.ReadDir(filepath.Dir(r.path(e.Path())))
 	if errors.Is(err, fs.ErrNotExist) {
 		return errMoved

@@ -170,7 +170,7 @@ func TestRestartThatFailsAtAnyCallIsCompleted(t *testing.T) {
 		b := newBench(t)
 		l := b.open(true, 300)
 		addInEpochs(t, l, 2, 2, 3, 7)
-		noError(t, l.Roll(t.Context())) // removes the filler, so that only calls of the store fail
+		noError(t, l.Roll(t.Context())) // releases the reserved blocks, so that only calls of the store fail
 		b.fs.Inject(faultfs.Fault{Match: faultfs.Changing, Skip: n, Err: syscall.EIO})
 		if done++; l.Restart(t.Context(), 3) != nil {
 			done = 0

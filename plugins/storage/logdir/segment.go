@@ -49,7 +49,7 @@ type segment struct {
 // times says when the records of a segment were written, here or at the replica from which they were copied.
 type times struct {
 	first, last time.Time // or later; zero for the first of a segment that was sealed before this core opened the log
-	copied      bool      // they are earlier than the store would assume
+	early       bool      // they are earlier than the store would assume
 }
 
 // note notes an append of records with an age.
@@ -58,7 +58,7 @@ func (t *times) note(now time.Time, age Age, isFirst bool) {
 		t.first = first
 	}
 	t.last = now.Add(-age.Last)
-	t.copied = t.copied || age != Age{}
+	t.early = t.early || age != Age{}
 }
 
 func (t *times) age() Age {
@@ -67,7 +67,7 @@ func (t *times) age() Age {
 
 // ageForStore returns the age if the store cannot know it.
 func (t *times) ageForStore() Age {
-	if !t.copied {
+	if !t.early {
 		return Age{}
 	}
 	return t.age()

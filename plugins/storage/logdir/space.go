@@ -21,17 +21,6 @@ const (
 	slackBytes = 64 << 10
 )
 
-// Filler is meaningless bytes beyond the end of a log. The core writes filler after small write groups that it syncs.
-// Later write groups overwrite the filler, so the file does not grow with each write group. The sync of a file that has
-// grown needs a commit of the file system's journal, and not only a write of the data.
-//
-// If a core was killed, recovery removes its filler. Recovery accepts at most 1 MiB of filler, so fillMax must not be
-// larger.
-const (
-	fillBlock = 4 << 10 // size of a file system block; filler in the last block takes no extra space
-	fillMax   = 256 << 10
-)
-
 // preallocation tracks the space beyond the end of the active segment.
 //
 // The core reserves blocks for half as much data as the segment holds, but for at most 8 MiB. So small partitions stay
@@ -39,29 +28,8 @@ const (
 // When the disk is full, it returns the blocks of all logs. If a core was killed, the next core that opens the log
 // frees the blocks, so that stores need no code for this. PUNCH_HOLE was rejected, because ext4 (Linux 6.18) ignores it
 // beyond the end of a file.
-//
-// On ext4 and XFS, the core also writes filler after small write groups. A lone durable publish then takes 0.35 ms
-// instead of 0.42 ms. Before a segment is sealed, the core cuts the filler off and syncs the file, because otherwise
-// the filler could return after a power loss. If this fails, the directory is fenced. Recovery removes the filler of a
-// killed core without reporting lost data.
-//
-// Three alternatives to filler were rejected. Zeros look like data that a file system has lost. With fallocate without
-// KEEP_SIZE, each sync still needs a commit, because the file system converts unwritten blocks. Syncing one write group
-// while the next is written makes write groups smaller.
 type preallocation struct {
 	reserved int64 // end of the reserved blocks; 0: none
-	length   int64 // size of the file; larger than the log if it has filler
-}
-
-// fill returns the range for filler after a write group with the given size and end position. Filler is as long as the
-// segment so far, in whole blocks, so its cost is in proportion to the data. It never exceeds the segment's maximum
-// size. The first write group of a segment gets no filler, because many partitions are written only once.
-func (a *preallocation) fill(size, end, most int64) byteRange {
-	if size == end || end < a.length {
-		return byteRange{}
-	}
-	until := min(max(2*end/fillBlock*fillBlock, fillBlock), end+fillMax, most)
-	return byteRange{end, max(until-end, 0)}
 }
 
 // extend returns the range of blocks to reserve for a write group with the given end position. The range is empty if

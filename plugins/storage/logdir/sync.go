@@ -35,10 +35,17 @@ type Sync struct {
 // value costs too many calls, and a larger one delays the fdatasync of other programs.
 const writebackBytes = 4 << 20
 
+// journaledWritebackBytes is the same for records in the journal. It leaves little for the checkpoint to write, whose
+// bursts would delay the journal's own syncs.
+const journaledWritebackBytes = 256 << 10
+
+// syncer is a file, or a write together with its sync.
+type syncer interface{ Sync() error }
+
 // sync makes f durable and then checks the canary. Options.SyncParallel limits concurrent syncs. The canary is needed
 // because fdatasync can return success although data is lost. This was measured after an abort of the file system's
 // journal.
-func (d *Dir) sync(f vfs.File) error {
+func (d *Dir) sync(f syncer) error {
 	d.syncs.running <- struct{}{}
 	begin := time.Now()
 	err := f.Sync()
@@ -176,10 +183,6 @@ func (l *Log) Alter(s Settings) error {
 		l.dir.logs.noteChange()
 	}
 	if s.Sync.Mode != SyncBatch {
-		if was == SyncBatch {
-			// If write groups are not synced one by one, recovery would take the filler for lost records.
-			l.removeFiller()
-		}
 		return nil
 	}
 	err := l.Sync()
@@ -211,17 +214,18 @@ func (d *durability) beginTimedSync(s Sync, now time.Time) bool {
 	return true
 }
 
-// nextWriteback returns the range that the kernel should start to write, once it is large enough.
-func (d *durability) nextWriteback(active *segment) byteRange {
+// nextWriteback returns the range that the kernel should start to write, whenever the segment has grown by a step.
+func (d *durability) nextWriteback(active *segment, step int64) byteRange {
 	if d.written > active.size {
 		d.written = 0 // of an older segment
 	}
 	from := max(d.synced.position, d.written)
-	if active.size-from < writebackBytes {
+	end := active.size - active.size%step // an incomplete page would be written again
+	if end <= from {
 		return byteRange{}
 	}
-	d.written = active.size
-	return byteRange{start: from, bytes: active.size - from}
+	d.written = end
+	return byteRange{start: from, bytes: end - from}
 }
 
 // journaling is what a log needs for its entries. Guarded by Log.mu.

@@ -33,7 +33,7 @@ import (
 // It becomes FormatRemovals for good before records leave the middle of a log, because earlier versions would show them.
 // It becomes FormatKafka for good before state is stored that only Kafka's clients cause, which earlier versions would lose.
 // Format7 and Format8 are the same for the state that docs/guides/upgrade.md lists. The directory has at least Format7
-// while the journal may have records that the segments lack.
+// while the journal may have records that the segments lack, and Format8 if that journal has grown.
 const (
 	FormatAlone    = 1
 	FormatCluster  = 2
@@ -69,10 +69,10 @@ type Dir struct {
 	anyNumber bool   // see TakesAnyNumber
 	lock      vfs.File
 
-	hasUsers   atomic.Bool
-	marking    iolock.Mutex // held while the identity is written
-	hasJournal bool         // guarded by marking
-	lasting    int          // 0, or from FormatRemovals on; guarded by marking
+	hasUsers      atomic.Bool
+	marking       iolock.Mutex // held while the identity is written
+	journalFormat int          // that the journal needs, or 0 without one; guarded by marking
+	lasting       int          // 0, or from FormatRemovals on; guarded by marking
 }
 
 // TakesAnyNumber reports whether Open was called with AnyBroker.
@@ -296,7 +296,9 @@ func (d *Dir) identify() error {
 	}
 	d.ClusterID, d.BrokerID, d.ID = props["cluster.id"], id, props["directory.id"]
 	d.hasUsers.Store(format == FormatUsers || props["users"] == "true")
-	d.hasJournal = format == FormatJournal || props["journal"] == "true"
+	if format == FormatJournal || props["journal"] == "true" {
+		d.journalFormat = max(format, Format7)
+	}
 	if format >= FormatRemovals {
 		d.lasting = format
 	}
@@ -362,8 +364,8 @@ func (d *Dir) writeIdentity(hasUsers bool) error {
 	if hasUsers {
 		format = FormatUsers
 	}
-	if d.hasJournal {
-		format = max(Format7, d.lasting)
+	if d.journalFormat != 0 {
+		format = max(d.journalFormat, d.lasting)
 		id += fmt.Sprintf("users=%t\njournal=true\nlasting.format=%d\n", hasUsers, d.lasting)
 	} else if d.lasting != 0 {
 		format = d.lasting
@@ -410,18 +412,28 @@ func (d *Dir) Raise(format int) error {
 	return err
 }
 
-// HasJournal returns the last argument of MarkJournal, also of an earlier process.
+// HasJournal reports whether the journal is marked as in use, also by an earlier process.
 func (d *Dir) HasJournal() bool {
 	d.marking.Lock()
 	defer d.marking.Unlock()
-	return d.hasJournal
+	return d.journalFormat != 0
 }
 
 // MarkJournal raises the format to Format7, or lowers it again.
 func (d *Dir) MarkJournal(inUse bool) error {
+	if inUse {
+		return d.setJournalFormat(Format7)
+	}
+	return d.setJournalFormat(0)
+}
+
+// MarkLargeJournal raises the format to Format8 until the next call of MarkJournal.
+func (d *Dir) MarkLargeJournal() error { return d.setJournalFormat(Format8) }
+
+func (d *Dir) setJournalFormat(format int) error {
 	d.marking.Lock()
 	defer d.marking.Unlock()
-	d.hasJournal = inUse
+	d.journalFormat = format
 	return d.writeIdentity(d.HasUsers())
 }
 

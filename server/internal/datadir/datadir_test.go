@@ -114,11 +114,17 @@ func TestJournalRaisesTheFormatOnlyWhileItIsInUse(t *testing.T) {
 		users, journal bool
 	}{
 		{func(d *Dir) error { return d.MarkJournal(true) }, "format=7", false, true},
+		{(*Dir).MarkLargeJournal, "format=8", false, true},
+		{func(d *Dir) error { return d.MarkJournal(true) }, "format=7", false, true},
+		{(*Dir).MarkLargeJournal, "format=8", false, true},
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=1", false, false},
 		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.MarkUsers()) }, "format=7", true, true},
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=3", true, false},
 		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.Raise(FormatRemovals)) }, "format=7", true, true},
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=5", true, false},
+		{(*Dir).MarkLargeJournal, "format=8", true, true},
+		{func(d *Dir) error { return d.Raise(FormatKafka) }, "format=8", true, true},
+		{func(d *Dir) error { return d.MarkJournal(false) }, "format=6", true, false},
 		{func(d *Dir) error { return d.Raise(FormatKafka) }, "format=6", true, false},
 		{func(d *Dir) error { return d.Raise(FormatRemovals) }, "format=6", true, false},
 		{func(d *Dir) error { return errors.Join(d.Raise(Format8), d.MarkJournal(true)) }, "format=8", true, true},

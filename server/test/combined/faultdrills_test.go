@@ -189,13 +189,13 @@ func drillStalledCoordinators(s *script) func() {
 	return func() {}
 }
 
-// drillJournal lets partitions compete for the disk, so that they share the journal. All brokers lose power before
+// drillJournal writes enough small groups that the partitions share the journal. All brokers lose power before
 // its first checkpoint, after it, and when both of its halves have been used.
 func drillJournal(s *script) func() {
 	var acknowledged [4][]string
 	s.do(fmt.Sprint("TOPIC CREATE # segment.time=4s partitions=", len(acknowledged)))
 	write := func() {
-		for range 5 {
+		for range 8 {
 			value := fmt.Sprint(time.Now().UnixMicro())
 			for partition := range acknowledged {
 				s.text().send(fmt.Sprint("SEND ", s.name, "/", partition, " ", value))

@@ -68,6 +68,7 @@ func (p *Pool) newEngine(store string, d storage.Description) Engine {
 		o.Journal = logdir.JournalOptions{
 			Dir: filepath.Join(data.Path, "logs"), Mark: data.MarkJournal, Marked: data.HasJournal(),
 			GroupMax: int(p.opt.JournalMax), Permitted: p.opt.MayJournal,
+			PermittedLarge: p.opt.MayGrowJournal, MarkLarge: data.MarkLargeJournal,
 		}
 	}
 	return leases{logdir.NewDir(o)}

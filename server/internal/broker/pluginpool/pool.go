@@ -48,8 +48,9 @@ type Options struct {
 	Logger       *slog.Logger
 
 	// JournalMax is the largest write that shares a sync with other partitions, from the moment at which MayJournal returns true.
-	JournalMax int64
-	MayJournal func() bool
+	JournalMax     int64
+	MayJournal     func() bool
+	MayGrowJournal func() bool
 
 	// Admit is called before the metadata store is used, if other brokers may use it too. It is called again after
 	// errors that may disappear.

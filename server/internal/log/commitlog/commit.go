@@ -17,10 +17,9 @@ import (
 // outcome.
 func (p *Partition) commitAll() {
 	for {
-		job, bytes := p.queue.next()
-		switch job {
+		switch p.queue.next() {
 		case jobWrite:
-			p.dispatchOldest(bytes)
+			p.dispatch(p.queue.dequeue())
 		case jobFinish:
 			if p.inFlight.wait() {
 				return
@@ -38,15 +37,6 @@ func (p *Partition) commitAll() {
 			p.dispatch(nil)
 		}
 	}
-}
-
-// dispatchOldest writes or forwards the oldest write group. It stays open for more records until the log's turn to sync.
-func (p *Partition) dispatchOldest(bytes int) {
-	if files, ok := p.inFlight.writableLog().(lent); ok {
-		files.AwaitTurn(bytes)
-		defer files.EndTurn()
-	}
-	p.dispatch(p.queue.dequeue())
 }
 
 // write writes g to the leader's log and syncs it. Its publishers get the outcome when it is committed.

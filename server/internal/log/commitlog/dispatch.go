@@ -69,17 +69,6 @@ func (p *Partition) dispatch(g *writeGroup) {
 	}
 }
 
-// writableLog returns the leader's log if the next write group need not wait for other brokers, and otherwise nil.
-func (f *inFlight) writableLog() Log {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	r := f.route.Load()
-	if r.role != roleLeading || r.handing || len(f.groups) >= inFlightMax {
-		return nil
-	}
-	return r.log
-}
-
 // admitLocked reports whether the oldest waiting write group can be written or forwarded now, or returns why it is
 // refused.
 func (f *inFlight) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode.Error) {

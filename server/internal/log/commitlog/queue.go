@@ -257,25 +257,22 @@ func (q *writeQueue) request(j job) {
 	q.work.Signal()
 }
 
-// next waits for the writer's next job. With jobWrite, it returns the size of the oldest write group, or 0 if that can
-// no longer grow. Requested jobs come first, because under steady load there is always a write group.
-func (q *writeQueue) next() (_ job, bytes int) {
+// next waits for the writer's next job. Requested jobs come first, because under steady load there is always a write group.
+func (q *writeQueue) next() job {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for {
 		for j := range jobWrite {
 			if q.requested[j] && (q.closed == nil || j == jobSendAgain) {
 				q.requested[j] = false
-				return j, 0
+				return j
 			}
 		}
 		switch {
-		case len(q.full) > 0:
-			return jobWrite, 0
-		case q.pending != nil:
-			return jobWrite, q.pending.size()
+		case len(q.full) > 0 || q.pending != nil:
+			return jobWrite
 		case q.closed != nil:
-			return jobFinish, 0
+			return jobFinish
 		}
 		q.work.Wait()
 	}

@@ -31,7 +31,7 @@ func TestQueueOrdersTheJobsOfTheWriter(t *testing.T) {
 		}
 		var got []job
 		for range test.want {
-			j, _ := q.next()
+			j := q.next()
 			if j == jobWrite {
 				q.dequeue()
 			}

@@ -48,7 +48,7 @@ func defaults() Config {
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20, PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
 			Transaction:  time.Hour,
 			PingInterval: 2 * time.Minute, LameDuck: LameDuck{Grace: 10 * time.Second, Spread: 2 * time.Minute}},
-		Storage: Storage{SyncParallel: 64, Journal: 12 << 10, Reserve: -1, Memory: 256 << 20, CleanerMemory: 128 << 20, CleanerRate: 100 << 20},
+		Storage: Storage{SyncParallel: 64, Journal: 64 << 10, Reserve: -1, Memory: 256 << 20, CleanerMemory: 128 << 20, CleanerRate: 100 << 20},
 		Plugins: Plugins{BreakerWindow: time.Minute},
 		Log:     Log{Level: slog.LevelInfo, Format: "auto"},
 	}

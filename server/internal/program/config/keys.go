@@ -114,8 +114,8 @@ func keys() []key {
 
 		{"storage.sync_parallel", 64, "", "Maximum number of partitions that run fsync at the same time.",
 			count(func(c *Config) *int { return &c.Storage.SyncParallel }, 1, 1024)},
-		{"storage.journal", "12KiB", "", "Largest write that goes through the journal (logs/journal), where several partitions share one fsync. Such data is " +
-			"written twice, so above the default size the journal costs more bandwidth than a separate fsync. 0 disables the journal. All values are equally durable.",
+		{"storage.journal", "64KiB", "", "Largest write that goes through the journal (logs/journal), where several partitions share one fsync. Such data is " +
+			"written twice, so a lower value saves disk bandwidth, but needs more fsync calls. 0 disables the journal. All values are equally durable.",
 			size(func(c *Config) *int64 { return &c.Storage.Journal }, 0, 1<<20)},
 		{"storage.open_files", 0, "", "Maximum number of open segment files. Above it, files of idle partitions are closed. With 0, the maximum is the part of the process's open-file limit that limits.connections leaves free, up to half of that limit.",
 			count(func(c *Config) *int { return &c.Storage.OpenFiles }, 0, 10_000_000)},

@@ -2,10 +2,12 @@ package chaos
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -38,6 +40,41 @@ func TestPowerLossLosesNothingAcknowledged(t *testing.T) {
 			}
 			replays := strings.Count(s.Stderr(), "replayed the journal")
 			t.Logf("power loss on %s: %d rounds, %d with entries in the journal, %s", kind, rounds, replays, sum)
+		})
+	}
+}
+
+// The journal grows only on a larger disk and under a heavier load than those of the other tests.
+func TestPowerLossWithAGrownJournalLosesNothingAcknowledged(t *testing.T) {
+	const recordBytes = 1000
+	for _, kind := range []string{"ext4", "xfs"} {
+		t.Run(kind, func(t *testing.T) {
+			d, r := harness.NewDiskOfSize(t, kind, 4<<30), dice(t)
+			s := harness.StartOn(t, filepath.Join(d.At, "data"))
+			for round := range max(2, *roundsFlag/15) {
+				h := harness.NewHistory(fmt.Sprintf("load-%d", round))
+				if got := s.Dial().Ask(fmt.Sprintf("TOPIC CREATE %s partitions=%d", h.Topic, partitions)); got != "+OK "+h.Topic {
+					t.Fatal(got)
+				}
+				load := harness.StartLoad(t, s, h.Topic, harness.LoadOptions{Name: "grow", Bytes: recordBytes})
+				harness.Eventually(t, "the journal has grown", func() bool {
+					info, err := os.Stat(filepath.Join(s.Data, "logs", journal.Name))
+					return err == nil && info.Size() == journal.FileBytesMax
+				})
+				h.Add(load.End())
+				// The entries reach the blocks that were only allocated, and sometimes the second half.
+				records := (journal.FileBytes + r.IntN(journal.FileBytesMax*3/4)) / recordBytes
+				lose(t, s, d, fire{harness.LoadOptions{Bytes: recordBytes}, records, h})
+				if h.Check(t, s, partitions); t.Failed() {
+					t.Fatalf("in round %d", round)
+				}
+				if got := s.Dial().Ask("TOPIC DELETE " + h.Topic); got != "+OK "+h.Topic {
+					t.Fatal(got)
+				}
+			}
+			if !strings.Contains(s.Stderr(), "replayed the journal") {
+				t.Error("the journal never had entries")
+			}
 		})
 	}
 }

@@ -62,7 +62,9 @@ func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := testcluster.Start(t, scenario.Options(3))
+			options := scenario.Options(3)
+			options.Env = []string{"TRUNKLINE_STORAGE_JOURNAL=0"} // a replay would repair the damage
+			c := testcluster.Start(t, options)
 			b := slices.Clone(c.Brokers)
 			scenario.Ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")
 			h := scenario.Fill(t, b[0], "t", 1000)

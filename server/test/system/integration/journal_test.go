@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -27,11 +28,12 @@ func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 		first, _, _ := strings.Cut(string(text), "\n")
 		return first
 	}
+	isInUse := func() bool { return slices.Contains([]string{"format=7", "format=8"}, format()) } // the journal may have grown
 	history, logs := harness.NewHistory("t"), filepath.Join(s.Data, "logs")
 	var entries []journal.Entry
 	harness.Eventually(t, "the server is killed with entries in its journal", func() bool {
 		load := harness.StartLoad(t, s, "t", harness.LoadOptions{Name: fmt.Sprint(len(history.Acked), "."), Bytes: 50})
-		harness.Eventually(t, "the journal is in use", func() bool { return format() == "format=7" })
+		harness.Eventually(t, "the journal is in use", isInUse)
 		load.WaitMore(500)
 		s.Kill()
 		history.Add(load.End())
@@ -60,7 +62,7 @@ func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 	s.Restart()
 	history.Check(t, s, partitions)
 	load := harness.StartLoad(t, s, "t", harness.LoadOptions{Name: "last", Bytes: 50})
-	harness.Eventually(t, "the journal is in use again", func() bool { return format() == "format=7" })
+	harness.Eventually(t, "the journal is in use again", isInUse)
 	s.Term()
 	load.End()
 	if _, err := os.Stat(filepath.Join(logs, journal.Name)); !os.IsNotExist(err) || format() != "format=1" {

@@ -1,0 +1,203 @@
+package logdir
+
+import (
+	"errors"
+
+	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/protocol/journal"
+)
+
+// The journal begins small, and grows when a half fills before its checkpoint is due. Callers of the functions in this file
+// hold fileMu, except for stop.
+
+const (
+	// growthMax is the factor by which the journal can grow.
+	growthMax = journal.FileBytesMax / journal.FileBytes
+	// The journal grows up to a sixteenth of the free space, and shrinks when it takes more than an eighth.
+	growShare = 16
+	keepShare = 8
+)
+
+func (j *sharedJournal) fileBytes() int { return j.active.bytes + j.other.bytes }
+
+// bytesMax returns the largest size that the journal may have now.
+func (j *sharedJournal) bytesMax(share int64) int {
+	bytes := j.opt.Bytes
+	room, ok := j.fs.(vfs.Room)
+	if !ok || j.opt.PermittedLarge == nil || !j.opt.PermittedLarge() {
+		return bytes
+	}
+	volume, _ := room.Volume(j.opt.Dir) // after an error, nothing is free
+	limit := min(int64(growthMax*bytes), (volume.Free+int64(j.fileBytes()))/share)
+	for int64(2*bytes) <= limit {
+		bytes *= 2
+	}
+	return bytes
+}
+
+// grow replaces the journal with a larger one. Meanwhile, each log syncs its own segment. The emptied file stays until it is
+// replaced, because a marked journal must exist, and a large one must be marked.
+func (j *sharedJournal) grow() {
+	bytes := j.bytesMax(growShare)
+	if j.emptyAll() != nil {
+		return
+	}
+	j.closeFile()
+	if err := j.opt.MarkLarge(); err != nil || !j.create(bytes) {
+		j.log.Warn("the journal cannot grow, which slows down small writes; check the disk and its free space, then restart the server", "err", err)
+		j.opt.PermittedLarge = nil // otherwise each checkpoint would fail in the same way
+		j.remove()
+	}
+}
+
+// create reports whether it has created a journal of this size.
+func (j *sharedJournal) create(bytes int) bool {
+	if room, ok := j.fs.(vfs.Room); ok {
+		if v, err := room.Volume(j.opt.Dir); err != nil || v.Free < 4*journal.FileBytes {
+			return false
+		}
+	}
+	if !j.disk.writesInPlace() || !j.opt.Permitted() { // elsewhere, overwriting can fail for lack of space
+		return false
+	}
+	first, second := newHalves(bytes)
+	err := j.writeFile(first, second)
+	if err == nil && bytes == j.opt.Bytes { // grow marks a larger journal
+		j.marked = true // also after an error, whose outcome is unknown
+		err = j.opt.Mark(true)
+	}
+	var file vfs.File
+	if err == nil {
+		file, err = j.fs.Open(j.path(journal.Name), vfs.Write)
+	}
+	if err != nil {
+		j.remove()
+		j.log.Warn("the journal was not created, so each partition syncs its own file; will retry", "bytes", bytes, "err", err)
+		return false
+	}
+	if first.blockBytes() == vfs.BlockBytes {
+		vfs.BypassCache(file)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.file = file
+	j.active, j.other = first, second
+	j.beginLocked()
+	return true
+}
+
+// writeFile durably replaces the journal with an empty one.
+func (j *sharedJournal) writeFile(first, second *journalHalf) error {
+	incomplete := j.path(journal.Name + vfs.TmpSuffix)
+	_ = j.fs.Remove(incomplete) // it rarely exists
+	file, err := j.fs.Open(incomplete, vfs.Create)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(j.format(file, first, second), file.Close()); err != nil {
+		return err
+	}
+	if err := j.fs.Replace(incomplete, j.path(journal.Name)); err != nil {
+		return err
+	}
+	return j.fs.SyncDir(j.opt.Dir)
+}
+
+// format writes all blocks of a small journal, so that later syncs change only its data. The additional blocks of a grown
+// journal are only allocated, because writing them would occupy a disk that is already busy.
+func (j *sharedJournal) format(file vfs.File, first, second *journalHalf) error {
+	start := make([]byte, j.opt.Bytes/2)
+	if room, ok := j.fs.(vfs.Room); ok && first.bytes > len(start) {
+		if err := room.Allocate(file, int64(first.bytes+second.bytes)); err != nil {
+			return err
+		}
+	}
+	for _, h := range []*journalHalf{first, second} {
+		copy(start, h.header())
+		if _, err := file.WriteAt(start, h.start); err != nil {
+			return err
+		}
+	}
+	return file.Sync()
+}
+
+// close empties the journal and removes its file. After an error the file stays for a replay.
+func (j *sharedJournal) close() error {
+	err := j.emptyAll()
+	if err == nil {
+		j.remove()
+	}
+	return err
+}
+
+// emptyAll pauses the journal and removes all entries.
+func (j *sharedJournal) emptyAll() error {
+	j.waiters.Add(1)
+	defer j.waiters.Add(-1)
+	j.pause()
+	for _, h := range []*journalHalf{j.other, j.active} {
+		err := j.empty(h)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (j *sharedJournal) closeFile() {
+	if j.file != nil {
+		_ = j.file.Close() // all of it is synced
+	}
+	j.mu.Lock()
+	j.file = nil
+	j.active, j.other = newHalves(j.opt.Bytes)
+	j.missed = 0
+	j.flush = flushing{done: j.flush.done}
+	j.mu.Unlock()
+}
+
+// remove closes a paused journal, and removes it unless a replay has left entries. If that fails, as on a full disk,
+// stop and the next start repeat it.
+func (j *sharedJournal) remove() {
+	j.closeFile()
+	_ = j.fs.Remove(j.path(journal.Name + vfs.TmpSuffix)) // left by a failure or crash during create
+	if !j.replayer.isComplete() {
+		return
+	}
+	if info, err := j.fs.Stat(j.path(journal.Name)); err == nil && info.Size > int64(j.opt.Bytes) {
+		err := j.replayer.change(truncateJournal)
+		if err != nil && !errors.Is(err, journal.ErrDamaged) {
+			return // the mark stays with the large file
+		}
+	}
+	if j.marked && j.opt.Mark(false) == nil {
+		j.marked = false
+	}
+	if !j.marked {
+		_ = j.fs.Remove(j.path(journal.Name))
+	}
+}
+
+// truncateJournal leaves only a header. This frees the space of a grown journal even on a full disk, and earlier versions can
+// read the file if it outlasts its mark.
+func truncateJournal(file vfs.File) error {
+	if err := emptyJournal(file); err != nil {
+		return err
+	}
+	return errors.Join(file.Truncate(journal.HeaderBytes), file.Sync())
+}
+
+// stop closes the journal at the end of the process.
+func (j *sharedJournal) stop() {
+	j.waiters.Add(1)
+	defer j.waiters.Add(-1)
+	j.fileMu.Lock()
+	defer j.fileMu.Unlock()
+	if j.close() != nil {
+		_ = j.file.Close() // the fence was logged
+	}
+	if j.marked {
+		j.log.Warn("the journal remains, so earlier versions refuse this directory; to downgrade, check the disk and its free space, then start and stop this version",
+			"file", j.path(journal.Name))
+	}
+}

@@ -1,0 +1,156 @@
+package logdir_test
+
+import (
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/journal"
+)
+
+// wantJournal checks the size of the journal, and that it takes the next write group.
+func (s *simulation) wantJournal(bytes int64) {
+	s.t.Helper()
+	if info, err := s.disk.Stat(simulatedJournal); err != nil || info.Size != bytes {
+		s.t.Fatalf("the journal has %d bytes, want %d; %v", info.Size, bytes, err)
+	}
+	s.fs.Forget()
+	s.write(1, 1)
+	s.wantCalls("syncs of the journal", journalSyncs, 1)
+	s.wantCalls("syncs of segments", segmentSyncs, 0)
+}
+
+// fillHalf writes just enough to fill a half of a journal of this size.
+func (s *simulation) fillHalf(fileBytes int) {
+	s.write(logdir.CreateAfter, 1)
+	s.write(7, fileBytes/16)
+}
+
+func TestLoneLogGetsAJournalAfterSomeGroups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := simulate(t, 1, logdir.JournalOptions{})
+		for range 2 {
+			s.write(logdir.CreateAfter-1, 1)
+			if _, err := s.disk.Stat(simulatedJournal); err == nil {
+				t.Error("the journal exists too early")
+			}
+			s.write(1, 1)
+			s.wantJournal(journal.FileBytes)
+			<-time.After(2 * time.Minute) // the idle journal is removed
+		}
+	})
+}
+
+func TestFullJournalGrowsIfItCan(t *testing.T) {
+	const small = 1 << 18
+	for name, row := range map[string]struct {
+		forbidden            bool
+		allocateErr, markErr error
+		bytes                int64
+		marks                int
+	}{
+		"permitted":            {bytes: small * journal.FileBytesMax / journal.FileBytes, marks: 1},
+		"not permitted":        {forbidden: true, bytes: small},
+		"the allocation fails": {allocateErr: syscall.ENOSPC, bytes: small, marks: 1},
+		"the mark fails":       {markErr: syscall.EIO, bytes: small, marks: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var s *simulation
+				marks := 0
+				s = simulate(t, 1, logdir.JournalOptions{
+					Bytes:          small,
+					PermittedLarge: func() bool { return !row.forbidden },
+					MarkLarge: func() error {
+						marks++
+						if s.dir.JournalAccepts() {
+							t.Error("the journal takes entries before it is marked")
+						}
+						return row.markErr
+					},
+				})
+				if row.allocateErr != nil {
+					s.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Allocate, journal.Name+vfs.TmpSuffix), Err: row.allocateErr})
+				}
+				s.fillHalf(small)
+				s.fillHalf(small) // a failed attempt is not repeated
+				s.wantJournal(row.bytes)
+				if marks != row.marks {
+					t.Errorf("the journal was marked as large %d times", marks)
+				}
+				s.losePower()
+			})
+		})
+	}
+}
+
+func TestCheckpointsAreRareWhileWritesContinue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := simulate(t, 1, logdir.JournalOptions{Bytes: 1 << 16})
+		s.write(logdir.CreateAfter, 1)
+		s.fs.Forget()
+		for range logdir.CheckpointAfter/time.Second + 10 {
+			<-time.After(time.Second)
+			s.write(1, 1)
+		}
+		s.wantCalls("syncs of the segment during the writes", segmentSyncs, 1)
+		<-time.After(7 * time.Second)
+		s.wantCalls("syncs of the segment after a pause", segmentSyncs, 2)
+	})
+}
+
+func TestRetentionCountsFromTheWriteAndNotFromTheCheckpoint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := simulate(t, 1, logdir.JournalOptions{Bytes: 1 << 16})
+		l := s.logs[0]
+		s.write(2*logdir.CreateAfter, 1)
+		<-time.After(10 * time.Second)
+		noError(t, l.Roll(t.Context()))
+		if start, err := l.Expire(t.Context(), 11*time.Second, -1, l.End()); err != nil || start != 0 {
+			t.Errorf("within the retention, the log starts at %d: %v", start, err)
+		}
+		if start, err := l.Expire(t.Context(), 9*time.Second, -1, l.End()); err != nil || start != l.End() {
+			t.Errorf("after the retention, the log starts at %d: %v", start, err)
+		}
+	})
+}
+
+func TestFullDiskGetsTheSpaceOfAGrownJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const small = 1 << 18
+		mark := func(inUse bool) error {
+			if !inUse {
+				return syscall.ENOSPC
+			}
+			return nil
+		}
+		s := simulate(t, 1, logdir.JournalOptions{Bytes: small, Mark: mark, PermittedLarge: func() bool { return true }, MarkLarge: func() error { return nil }})
+		s.fillHalf(small)
+		s.disk.free.Store(0)
+		<-time.After(5 * time.Second)
+		if info, err := s.disk.Stat(simulatedJournal); err != nil || info.Size != journal.HeaderBytes {
+			t.Errorf("the journal has %d bytes: %v", info.Size, err)
+		}
+		s.losePower()
+	})
+}
+
+func TestGrownJournalStaysWithinItsShareOfTheFreeSpace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const small = 2 << 20
+		s := simulate(t, 1, logdir.JournalOptions{Bytes: small, PermittedLarge: func() bool { return true }, MarkLarge: func() error { return nil }})
+		s.disk.free.Store(200 << 20)
+		s.fillHalf(small)
+		s.wantJournal(8 << 20)
+
+		s.disk.free.Store(40 << 20)
+		<-time.After(logdir.CheckpointAfter + time.Second)
+		s.fillHalf(small)
+		s.wantJournal(small)
+		s.losePower()
+	})
+}
