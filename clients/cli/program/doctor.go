@@ -242,7 +242,7 @@ func (d *checkup) directory(info *trunkline.ServerInfo) {
 		return
 	}
 	d.room(path)
-	d.holder(path)
+	d.holder(path, strings.Contains(string(properties), "\njournal=true\n"))
 	kept := filepath.Join(path, "logs", journal.KeptName)
 	if _, err := os.Stat(kept); err == nil {
 		d.Warn("data", "the server's log names the partitions; check their last records, then delete the file",
@@ -291,11 +291,15 @@ func (d *checkup) room(path string) {
 const filesLow = 4096
 
 // holder looks at the process that has the directory.
-func (d *checkup) holder(path string) {
+func (d *checkup) holder(path string, hasJournal bool) {
 	text, err := os.ReadFile(filepath.Join(path, "LOCK"))
 	pid, convErr := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil || convErr != nil || !platform.IsRunning(pid) {
 		d.Warn("process", "start the server, or name the directory of the running server", "no server uses %s now", path)
+		if hasJournal {
+			d.Warn("data", "start the same version and stop it cleanly before you roll back or copy a partition",
+				"the server of %s did not stop cleanly, so its newest records may be only in the journal", path)
+		}
 		return
 	}
 	limit, err := openFiles(pid)

@@ -43,11 +43,14 @@ func (j *sharedJournal) grow() {
 		return
 	}
 	j.closeFile()
-	if err := j.opt.MarkLarge(); err != nil || !j.create(bytes) {
+	err := j.opt.MarkLarge()
+	if err != nil || !j.create(bytes) {
 		j.log.Warn("the journal cannot grow, which slows down small writes; check the disk and its free space, then restart the server", "err", err)
 		j.opt.PermittedLarge = nil // otherwise each checkpoint would fail in the same way
 		j.remove()
+		return
 	}
+	j.log.Info("the journal has grown", "bytes", bytes)
 }
 
 // create reports whether it has created a journal of this size.

@@ -58,6 +58,11 @@ func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 	if out, err := verify(); err == nil || !strings.Contains(string(out), "start the server on this data directory once") {
 		t.Errorf("log verify: %v\n%s", err, out)
 	}
+	wantDoctor := func(finding string) {
+		out, _ := exec.Command(harness.Binary("trunkline"), "doctor", "-s", s.Client, "--data", s.Data).CombinedOutput()
+		wantPart(t, string(out), finding)
+	}
+	wantDoctor("may be only in the journal")
 
 	s.Restart()
 	history.Check(t, s, partitions)
@@ -76,8 +81,5 @@ func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Restart()
-	out, _ := exec.Command(harness.Binary("trunkline"), "doctor", "-s", s.Client, "--data", s.Data).CombinedOutput()
-	if !strings.Contains(string(out), journal.KeptName+" has records") {
-		t.Errorf("doctor:\n%s", out)
-	}
+	wantDoctor(journal.KeptName + " has records")
 }
