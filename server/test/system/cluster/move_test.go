@@ -91,6 +91,7 @@ func TestTroubleDuringAMove(t *testing.T) {
 	scenario.AwaitAnswer(t, brokers[0], "CLUSTER CANCEL", "-ERR METADATA_UNAVAILABLE")
 	scenario.AwaitAnswer(t, brokers[0], "CLUSTER RESTART-CHECK 3", "without the metadata store")
 	c.Stores[0].Restart()
+	c.Stores[0].WaitReady()
 	c.SetConfig(strings.Replace(c.Options.Config, "16KiB", "0", 1))
 	for _, b := range brokers {
 		if err := syscall.Kill(b.Server.PID(), syscall.SIGHUP); err != nil {
