@@ -207,7 +207,6 @@ func (t *tieredLog) awaitSpace(ctx context.Context) *errcode.Error {
 		if t.cfg.Bucket.Space() != tier.SpaceScarce {
 			break
 		}
-		t.EndTurn()
 		if t.cold.IsStuck() || waited >= t.cfg.PublishTimeout/2 || backoff.Sleep(ctx, spacePause) != nil {
 			return errcode.New(errcode.StorageFull, fmt.Sprintf("the disk is nearly full, and old records of %s wait for their upload", t.cfg.address),
 				"nothing was written; try again; trunkline doctor shows the state of object storage")
