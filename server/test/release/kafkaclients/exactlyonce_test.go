@@ -68,7 +68,7 @@ func TestProgramsProcessExactlyOnceAcrossKills(t *testing.T) {
 			p := newPipeline(t, c)
 			kill := startProgram(t, command(t, p.seeds))
 			for _, b := range c.Brokers { // each coordinator and each leader is among them
-				p.awaitOutput(p.received + 500)
+				p.awaitOutput(int(p.received.Load()) + 500)
 				b.Kill()
 				p.awaitOutput(p.sent() + 100)
 				b.Start()
@@ -122,6 +122,9 @@ func startProgram(t *testing.T, cmd *exec.Cmd) (kill func()) {
 
 const pipelinePartitions, pipelineKeys = 3, 10
 
+// pipelineLagMax pauses the input, because on a loaded machine a program could fall further and further behind.
+const pipelineLagMax = 10_000
+
 // pipeline writes the topic in, and checks the topic out with read_committed.
 type pipeline struct {
 	t         *testing.T
@@ -129,7 +132,7 @@ type pipeline struct {
 	client    *kgo.Client
 	stopInput func()
 	rounds    atomic.Int64 // of one record for each key
-	received  int
+	received  atomic.Int64
 	counts    map[string]int // by key
 }
 
@@ -149,6 +152,9 @@ func newPipeline(t *testing.T, c *testcluster.Cluster) *pipeline {
 	var input sync.WaitGroup
 	input.Go(func() {
 		for backoff.Sleep(ctx, 20*time.Millisecond) == nil {
+			if p.sent()-int(p.received.Load()) >= pipelineLagMax {
+				continue
+			}
 			value := fmt.Append(nil, p.rounds.Add(1))
 			for key := range pipelineKeys {
 				client.Produce(t.Context(), &kgo.Record{Topic: "in", Key: fmt.Append(nil, key), Value: value}, nil) // a loss shows in out
@@ -166,16 +172,16 @@ func (p *pipeline) awaitOutput(records int) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), kafkad.Patience)
 	defer cancel()
-	for p.received < records {
+	for int(p.received.Load()) < records {
 		for _, r := range p.client.PollFetches(ctx).Records() {
-			p.received++
+			p.received.Add(1)
 			p.counts[string(r.Key)]++
 			if want := fmt.Sprint(p.counts[string(r.Key)]); string(r.Value) != want {
 				p.t.Fatalf("out/%d@%d has %s for key %s, want %s", r.Partition, r.Offset, r.Value, r.Key, want)
 			}
 		}
 		if ctx.Err() != nil {
-			p.t.Fatalf("only %d of %d records have arrived", p.received, records)
+			p.t.Fatalf("only %d of %d records have arrived", p.received.Load(), records)
 		}
 	}
 }
