@@ -201,13 +201,14 @@ func (j *sharedJournal) tend(asked bool) bool {
 	j.mu.Lock()
 	used := len(j.active.logs) > 0
 	filling := j.state == journalFilling
+	tooSmall := filling && j.isCheckpointCostlyLocked()
 	due := time.Since(j.flush.last) >= checkpointIdle || time.Since(j.changed) >= checkpointAfter
 	j.mu.Unlock()
 	switch {
 	case j.disk.fenceErr() != nil:
 	case j.file == nil:
-		return !asked || j.replayer.isComplete() && j.create(j.opt.Bytes)
-	case filling && j.fileBytes() < j.bytesMax(growShare):
+		return !asked || j.replayer.isComplete() && j.createSmall()
+	case tooSmall && j.mayGrow():
 		j.grow()
 	case j.fileBytes() > j.bytesMax(keepShare):
 		_ = j.close() // the disk needs the space; appends create a smaller journal

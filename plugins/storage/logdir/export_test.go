@@ -37,9 +37,10 @@ func (h *syncHook) syncBelow(record.Offset) error {
 
 // Limits of the journal.
 const (
-	CreateAfter     = createAfter
-	CheckpointAfter = checkpointAfter
-	FlushBytesMax   = flushBytesMax
+	CreateAfter      = createAfter
+	CheckpointAfter  = checkpointAfter
+	FlushBytesMax    = flushBytesMax
+	GrowthRetryAfter = growthRetryAfter
 )
 
 // Replay restores the entries of the journal, as a start does.

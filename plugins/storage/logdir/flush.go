@@ -29,6 +29,7 @@ type flushing struct {
 	size, synced int        // of the active half, with and without the entries that wait
 	waiting      int        // number of appends that wait for a flush
 	entries      int        // in pending
+	count        int        // of the flushes in the active half
 	shared       bool       // the last flush had several entries
 	last         time.Time  // when the last flush has ended
 	running      bool
@@ -55,6 +56,7 @@ func (f *flushing) begin(h *journalHalf) {
 	f.pending = append(vfs.GrowBlocks(f.pending[:0], h.blockBytes()), h.header()...)
 	f.size = len(f.pending)
 	f.synced = f.size
+	f.count = 0
 	f.err = nil
 }
 
@@ -78,6 +80,7 @@ func (j *sharedJournal) flushLocked() {
 	}
 	f.shared = f.entries > 1
 	f.entries = 0
+	f.count++
 	end := f.size
 	if len(f.pending) >= flushBytesMax {
 		f.done.Broadcast() // for admitLocked

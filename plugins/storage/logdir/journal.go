@@ -92,8 +92,9 @@ type sharedJournal struct {
 	waiters  atomic.Int32   // callers that wait for a checkpoint
 
 	// Guarded by fileMu.
-	marked  bool      // see JournalOptions.Mark
-	changed time.Time // when the journal was last created or emptied
+	marked       bool      // see JournalOptions.Mark
+	changed      time.Time // when the journal was last created or emptied
+	growthFailed time.Time
 
 	mu     sync.Mutex
 	file   vfs.File // nil: there is none; changed only with fileMu held, too

@@ -2,13 +2,14 @@ package logdir
 
 import (
 	"errors"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 )
 
-// The journal begins small, and grows when a half fills before its checkpoint is due. Callers of the functions in this file
-// hold fileMu, except for stop.
+// The journal begins small, and grows when a half fills so fast that its checkpoints are costly. Callers of the functions
+// in this file hold fileMu, except for stop.
 
 const (
 	// growthMax is the factor by which the journal can grow.
@@ -16,7 +17,21 @@ const (
 	// The journal grows up to a sixteenth of the free space, and shrinks when it takes more than an eighth.
 	growShare = 16
 	keepShare = 8
+	// flushesPerLogMin is the number of flushes beside which one more sync, that of a segment in a checkpoint, is cheap.
+	flushesPerLogMin = 16
+	// growthRetryAfter is the pause after a failed growth, because each attempt interrupts the journal.
+	growthRetryAfter = 10 * time.Minute
 )
+
+// isCheckpointCostlyLocked compares the syncs that a checkpoint needs with those that have filled the half. If they are few,
+// the small journal is faster, because the first write to each block of a grown journal also changes the file's metadata.
+func (j *sharedJournal) isCheckpointCostlyLocked() bool {
+	return j.flush.count < flushesPerLogMin*len(j.active.logs)
+}
+
+func (j *sharedJournal) mayGrow() bool {
+	return time.Since(j.growthFailed) >= growthRetryAfter && j.fileBytes() < j.bytesMax(growShare)
+}
 
 func (j *sharedJournal) fileBytes() int { return j.active.bytes + j.other.bytes }
 
@@ -44,17 +59,21 @@ func (j *sharedJournal) grow() {
 	}
 	j.closeFile()
 	err := j.opt.MarkLarge()
-	if err != nil || !j.create(bytes) {
-		j.log.Warn("the journal cannot grow, which slows down small writes; check the disk and its free space, then restart the server", "err", err)
-		j.opt.PermittedLarge = nil // otherwise each checkpoint would fail in the same way
+	if err == nil {
+		err = j.create(bytes)
+	}
+	if err != nil {
+		j.log.Warn("the journal cannot grow, which slows down small writes; check the disk and its free space",
+			"retry", growthRetryAfter, "err", err)
+		j.growthFailed = time.Now()
 		j.remove()
 		return
 	}
 	j.log.Info("the journal has grown", "bytes", bytes)
 }
 
-// create reports whether it has created a journal of this size.
-func (j *sharedJournal) create(bytes int) bool {
+// createSmall reports whether it has created a journal.
+func (j *sharedJournal) createSmall() bool {
 	if room, ok := j.fs.(vfs.Room); ok {
 		if v, err := room.Volume(j.opt.Dir); err != nil || v.Free < 4*journal.FileBytes {
 			return false
@@ -63,20 +82,29 @@ func (j *sharedJournal) create(bytes int) bool {
 	if !j.disk.writesInPlace() || !j.opt.Permitted() { // elsewhere, overwriting can fail for lack of space
 		return false
 	}
-	first, second := newHalves(bytes)
-	err := j.writeFile(first, second)
-	if err == nil && bytes == j.opt.Bytes { // grow marks a larger journal
-		j.marked = true // also after an error, whose outcome is unknown
-		err = j.opt.Mark(true)
-	}
-	var file vfs.File
-	if err == nil {
-		file, err = j.fs.Open(j.path(journal.Name), vfs.Write)
-	}
+	err := j.create(j.opt.Bytes)
 	if err != nil {
 		j.remove()
-		j.log.Warn("the journal was not created, so each partition syncs its own file; will retry", "bytes", bytes, "err", err)
-		return false
+		j.log.Warn("the journal was not created, so each partition syncs its own file; will retry", "err", err)
+	}
+	return err == nil
+}
+
+// create begins an empty journal of this size. After an error, the caller must remove it.
+func (j *sharedJournal) create(bytes int) error {
+	first, second := newHalves(bytes)
+	if err := j.writeFile(first, second); err != nil {
+		return err
+	}
+	if bytes == j.opt.Bytes { // grow marks a larger journal
+		j.marked = true // also after an error, whose outcome is unknown
+		if err := j.opt.Mark(true); err != nil {
+			return err
+		}
+	}
+	file, err := j.fs.Open(j.path(journal.Name), vfs.Write)
+	if err != nil {
+		return err
 	}
 	if first.blockBytes() == vfs.BlockBytes {
 		vfs.BypassCache(file)
@@ -86,7 +114,7 @@ func (j *sharedJournal) create(bytes int) bool {
 	j.file = file
 	j.active, j.other = first, second
 	j.beginLocked()
-	return true
+	return nil
 }
 
 // writeFile durably replaces the journal with an empty one.

@@ -1,6 +1,8 @@
 package logdir_test
 
 import (
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -26,8 +28,14 @@ func (s *simulation) wantJournal(bytes int64) {
 
 // fillHalf writes just enough to fill a half of a journal of this size.
 func (s *simulation) fillHalf(fileBytes int) {
-	s.write(logdir.CreateAfter, 1)
+	for !s.dir.JournalAccepts() {
+		s.write(1, 1)
+	}
 	s.write(7, fileBytes/16)
+}
+
+func growingJournal(bytes int) logdir.JournalOptions {
+	return logdir.JournalOptions{Bytes: bytes, PermittedLarge: func() bool { return true }, MarkLarge: func() error { return nil }}
 }
 
 func TestLoneLogGetsAJournalAfterSomeGroups(t *testing.T) {
@@ -77,7 +85,7 @@ func TestFullJournalGrowsIfItCan(t *testing.T) {
 					s.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Allocate, journal.Name+vfs.TmpSuffix), Err: row.allocateErr})
 				}
 				s.fillHalf(small)
-				s.fillHalf(small) // a failed attempt is not repeated
+				s.fillHalf(small) // a failed attempt is not repeated at once
 				s.wantJournal(row.bytes)
 				if marks != row.marks {
 					t.Errorf("the journal was marked as large %d times", marks)
@@ -86,6 +94,73 @@ func TestFullJournalGrowsIfItCan(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestJournalGrowsOnlyIfCheckpointsAreCostly(t *testing.T) {
+	const small = 1 << 18
+	for name, row := range map[string]struct {
+		logs  int
+		bytes int64
+	}{
+		"few logs":  {logs: 2, bytes: small},
+		"many logs": {logs: 20, bytes: small * journal.FileBytesMax / journal.FileBytes},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := simulate(t, row.logs, growingJournal(small))
+				for i := range 300 {
+					mustAdd(t, s.logs[i%row.logs], strings.Repeat("v", 1000))
+					synctest.Wait()
+				}
+				s.wantJournal(row.bytes)
+				s.losePower()
+			})
+		})
+	}
+}
+
+func TestFailedGrowthIsRetriedLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const small = 1 << 18
+		var repaired atomic.Bool
+		options := growingJournal(small)
+		options.MarkLarge = func() error {
+			if repaired.Load() {
+				return nil
+			}
+			return syscall.EIO
+		}
+		s := simulate(t, 1, options)
+		s.fillHalf(small)
+		repaired.Store(true)
+		<-time.After(logdir.GrowthRetryAfter)
+		s.fillHalf(small)
+		s.wantJournal(small * journal.FileBytesMax / journal.FileBytes)
+		s.losePower()
+	})
+}
+
+// Earlier versions cannot read a grown journal, so they must keep refusing the directory.
+func TestGrownJournalStaysMarkedIfItCannotBeTruncated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const small = 1 << 18
+		var marked atomic.Bool
+		options := growingJournal(small)
+		options.Mark = func(inUse bool) error {
+			marked.Store(inUse)
+			return nil
+		}
+		s := simulate(t, 1, options)
+		s.fillHalf(small)
+		truncations := faultfs.On(faultfs.Truncate, journal.Name)
+		s.fs.Inject(faultfs.Fault{Match: truncations, Err: syscall.EIO})
+		<-time.After(2 * time.Minute) // the journal is idle
+		s.wantCalls("truncations", truncations, 1)
+		if !marked.Load() {
+			t.Error("the mark was removed")
+		}
+		s.losePower()
+	})
 }
 
 func TestCheckpointsAreRareWhileWritesContinue(t *testing.T) {
@@ -122,13 +197,14 @@ func TestRetentionCountsFromTheWriteAndNotFromTheCheckpoint(t *testing.T) {
 func TestFullDiskGetsTheSpaceOfAGrownJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const small = 1 << 18
-		mark := func(inUse bool) error {
+		options := growingJournal(small)
+		options.Mark = func(inUse bool) error {
 			if !inUse {
 				return syscall.ENOSPC
 			}
 			return nil
 		}
-		s := simulate(t, 1, logdir.JournalOptions{Bytes: small, Mark: mark, PermittedLarge: func() bool { return true }, MarkLarge: func() error { return nil }})
+		s := simulate(t, 1, options)
 		s.fillHalf(small)
 		s.disk.free.Store(0)
 		<-time.After(5 * time.Second)
@@ -142,7 +218,7 @@ func TestFullDiskGetsTheSpaceOfAGrownJournal(t *testing.T) {
 func TestGrownJournalStaysWithinItsShareOfTheFreeSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const small = 2 << 20
-		s := simulate(t, 1, logdir.JournalOptions{Bytes: small, PermittedLarge: func() bool { return true }, MarkLarge: func() error { return nil }})
+		s := simulate(t, 1, growingJournal(small))
 		s.disk.free.Store(200 << 20)
 		s.fillHalf(small)
 		s.wantJournal(8 << 20)

@@ -47,6 +47,7 @@ func TestPowerLossLosesNothingAcknowledged(t *testing.T) {
 // The journal grows only on a larger disk and under a heavier load than those of the other tests.
 func TestPowerLossWithAGrownJournalLosesNothingAcknowledged(t *testing.T) {
 	const recordBytes = 1000
+	const partitions = 48 // with few partitions, checkpoints are cheap and the journal stays small
 	for _, kind := range []string{"ext4", "xfs"} {
 		t.Run(kind, func(t *testing.T) {
 			d, r := harness.NewDiskOfSize(t, kind, 4<<30), dice(t)
