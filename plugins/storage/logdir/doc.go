@@ -37,7 +37,7 @@
 //
 // A checkpoint syncs the segments and empties one half of the journal, while the other half takes entries (checkpoint.go).
 // That happens when a half is full or 30 s old, after 5 s without entries, and before a log with entries is closed. So no entry
-// outlives a truncation or deletion. The journal grows if checkpoints cause too many of the syncs (journalfile.go). At the
+// outlives a truncation or deletion. The journal grows if its checkpoints are costly (journalfile.go). At the
 // start and after a fence, replay.go writes the entries to their segments before the store sees a log. Stores and
 // replication need no rule for it.
 //

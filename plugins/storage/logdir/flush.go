@@ -29,7 +29,7 @@ type flushing struct {
 	size, synced int        // of the active half, with and without the entries that wait
 	waiting      int        // number of appends that wait for a flush
 	entries      int        // in pending
-	count        int        // of the flushes in the active half
+	flushes      int        // flushes since the active half began
 	shared       bool       // the last flush had several entries
 	last         time.Time  // when the last flush has ended
 	running      bool
@@ -56,7 +56,7 @@ func (f *flushing) begin(h *journalHalf) {
 	f.pending = append(vfs.GrowBlocks(f.pending[:0], h.blockBytes()), h.header()...)
 	f.size = len(f.pending)
 	f.synced = f.size
-	f.count = 0
+	f.flushes = 0
 	f.err = nil
 }
 
@@ -80,7 +80,7 @@ func (j *sharedJournal) flushLocked() {
 	}
 	f.shared = f.entries > 1
 	f.entries = 0
-	f.count++
+	f.flushes++
 	end := f.size
 	if len(f.pending) >= flushBytesMax {
 		f.done.Broadcast() // for admitLocked

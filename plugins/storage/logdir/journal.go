@@ -92,9 +92,9 @@ type sharedJournal struct {
 	waiters  atomic.Int32   // callers that wait for a checkpoint
 
 	// Guarded by fileMu.
-	marked       bool      // see JournalOptions.Mark
-	changed      time.Time // when the journal was last created or emptied
-	growthFailed time.Time
+	marked         bool      // see JournalOptions.Mark
+	changed        time.Time // when the journal was last created or emptied
+	growthFailedAt time.Time
 
 	mu     sync.Mutex
 	file   vfs.File // nil: there is none; changed only with fileMu held, too

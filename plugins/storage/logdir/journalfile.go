@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 )
 
-// The journal begins small, and grows when a half fills so fast that its checkpoints are costly. Callers of the functions
+// The journal begins small, and grows when a half is full and its checkpoint is costly. Callers of the functions
 // in this file hold fileMu, except for stop.
 
 const (
@@ -17,20 +17,20 @@ const (
 	// The journal grows up to a sixteenth of the free space, and shrinks when it takes more than an eighth.
 	growShare = 16
 	keepShare = 8
-	// flushesPerLogMin is the number of flushes beside which one more sync, that of a segment in a checkpoint, is cheap.
+	// A checkpoint is cheap if its half had at least flushesPerLogMin flushes for each log that it must sync.
 	flushesPerLogMin = 16
 	// growthRetryAfter is the pause after a failed growth, because each attempt interrupts the journal.
 	growthRetryAfter = 10 * time.Minute
 )
 
-// isCheckpointCostlyLocked compares the syncs that a checkpoint needs with those that have filled the half. If they are few,
+// isCheckpointCostlyLocked reports whether rarer checkpoints would save a noticeable part of all syncs. Otherwise
 // the small journal is faster, because the first write to each block of a grown journal also changes the file's metadata.
 func (j *sharedJournal) isCheckpointCostlyLocked() bool {
-	return j.flush.count < flushesPerLogMin*len(j.active.logs)
+	return j.flush.flushes < flushesPerLogMin*len(j.active.logs)
 }
 
 func (j *sharedJournal) mayGrow() bool {
-	return time.Since(j.growthFailed) >= growthRetryAfter && j.fileBytes() < j.bytesMax(growShare)
+	return time.Since(j.growthFailedAt) >= growthRetryAfter && j.fileBytes() < j.bytesMax(growShare)
 }
 
 func (j *sharedJournal) fileBytes() int { return j.active.bytes + j.other.bytes }
@@ -65,7 +65,7 @@ func (j *sharedJournal) grow() {
 	if err != nil {
 		j.log.Warn("the journal cannot grow, which slows down small writes; check the disk and its free space",
 			"retry", growthRetryAfter, "err", err)
-		j.growthFailed = time.Now()
+		j.growthFailedAt = time.Now()
 		j.remove()
 		return
 	}

@@ -28,8 +28,8 @@ func (s *simulation) wantJournal(bytes int64) {
 
 // fillHalf writes just enough to fill a half of a journal of this size.
 func (s *simulation) fillHalf(fileBytes int) {
-	for !s.dir.JournalAccepts() {
-		s.write(1, 1)
+	if !s.dir.JournalAccepts() {
+		s.write(logdir.CreateAfter, 1)
 	}
 	s.write(7, fileBytes/16)
 }
@@ -97,26 +97,21 @@ func TestFullJournalGrowsIfItCan(t *testing.T) {
 }
 
 func TestJournalGrowsOnlyIfCheckpointsAreCostly(t *testing.T) {
-	const small = 1 << 18
-	for name, row := range map[string]struct {
-		logs  int
-		bytes int64
-	}{
-		"few logs":  {logs: 2, bytes: small},
-		"many logs": {logs: 20, bytes: small * journal.FileBytesMax / journal.FileBytes},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := simulate(t, row.logs, growingJournal(small))
-				for i := range 300 {
-					mustAdd(t, s.logs[i%row.logs], strings.Repeat("v", 1000))
-					synctest.Wait()
-				}
-				s.wantJournal(row.bytes)
-				s.losePower()
-			})
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const small = 1 << 18
+		s := simulate(t, 20, growingJournal(small))
+		writeTo := func(logs []*logdir.Log) {
+			for i := range 400 {
+				mustAdd(t, logs[i%len(logs)], strings.Repeat("v", 1000))
+				synctest.Wait()
+			}
+		}
+		writeTo(s.logs[:2])
+		s.wantJournal(small)
+		writeTo(s.logs)
+		s.wantJournal(small * journal.FileBytesMax / journal.FileBytes)
+		s.losePower()
+	})
 }
 
 func TestFailedGrowthIsRetriedLater(t *testing.T) {
