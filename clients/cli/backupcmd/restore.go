@@ -14,6 +14,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/restorelog"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -207,13 +208,12 @@ func (r *restoring) step(ctx context.Context, word string, body, into any) error
 
 // send sends a request once. What exceeds the server's largest payload precedes it in parts.
 func (r *restoring) send(ctx context.Context, c *trunkline.Client, word string, body []byte, into any) error {
-	held, most := 0, max(c.Info().MaxPayload, 1)
-	for ; len(body)-held > most; held += most {
-		if err := r.ask(ctx, c, fmt.Sprintf("RESTORE PART %d", held), body[held:held+most], nil); err != nil {
-			return err
+	return restorelog.Send(word, body, c.Info().MaxPayload, func(text string, payload []byte, isLast bool) error {
+		if !isLast {
+			return r.ask(ctx, c, text, payload, nil)
 		}
-	}
-	return r.ask(ctx, c, fmt.Sprintf("RESTORE %s %d", word, held), body[held:], into)
+		return r.ask(ctx, c, text, payload, into)
+	})
 }
 
 func (r *restoring) restoreTopics(ctx context.Context, from *run) error {

@@ -70,15 +70,15 @@ func (c *copying) keepsMarkers() bool { return !c.log.Transactions || c.log.Clea
 // fillEnd adds batches without records up to the end of the log. After transactions the last one is a marker, because
 // Kafka's consumers advance over markers, and some wait until they have reached the end.
 func (w *writer) fillEnd(ctx context.Context) error {
-	if !w.log.Transactions || max(w.next, w.log.Start) >= w.log.End {
-		return w.fill(ctx, w.log.End)
+	if !w.log.Transactions || max(w.out.Next, w.log.Start) >= w.log.End {
+		return w.out.Fill(ctx, w.log.End)
 	}
-	if err := w.fill(ctx, w.log.End-1); err != nil {
+	if err := w.out.Fill(ctx, w.log.End-1); err != nil {
 		return err
 	}
 	marker := record.Marker{Commit: true}.Batch(-1)
-	marker.SetBase(w.next)
-	return w.add(ctx, marker)
+	marker.SetBase(w.out.Next)
+	return w.out.Add(ctx, marker)
 }
 
 // recordsIn returns the number of records that readers get of a batch.
