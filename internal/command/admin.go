@@ -46,6 +46,8 @@ func ParseAdmin(cmd *line.Command) (request.Admin, *errcode.Error) {
 		return c.parseTxn()
 	case line.Schedule:
 		return c.parseSchedule()
+	case line.Mirror:
+		return c.parseMirror()
 	case line.Tier:
 		return c.parseTier()
 	case line.Bucket:

@@ -35,6 +35,7 @@ var helpTexts = []struct {
 	{line.Group, "creates, shows, changes and deletes groups, and resets their offsets.\n  GROUP LIST\n  GROUP LAG billing\n  GROUP SEEK billing orders@1h dry_run=true\n  GROUP REDRIVE mails:senders\n  GROUP DELETE billing"},
 	{line.Bucket, "reads key-value stores and JetStream object stores.\n  BUCKET LIST\n  BUCKET KEYS config prefix=shop.\n  BUCKET GET config shop.colour\n  BUCKET HISTORY config shop.colour\n  BUCKET FILES pictures\n  BUCKET READ pictures logo.png"},
 	{line.Txn, "shows and aborts transactions. With a serial, INFO and ABORT report the outcome of that transaction.\n  TXN LIST\n  TXN INFO billing-1 7\n  TXN ABORT billing-1"},
+	{line.Mirror, "shows the mirrors of other clusters, and makes their copies writable.\n  MIRROR LIST\n  MIRROR INFO old\n  MIRROR PROMOTE old orders"},
 	{line.Tier, "lists the tiered topics in object storage (tier.url), and serves those of other clusters.\n  TIER LIST\n  TIER ATTACH orders as=old      (read-only)\n  TIER RELEASE orders            (stops writes, and uploads all records)\n  TIER TAKEOVER orders           (its former owner can no longer upload)"},
 	{line.Schedule, "lists and cancels scheduled messages in a stream with allow_msg_schedules.\n  SCHEDULE LIST JOBS\n  SCHEDULE CANCEL JOBS later.1.jobs.mail"},
 	{line.Produce, "writes Kafka record batches to one partition; for programs.\n  PRODUCE orders/0 acks=all 73"},

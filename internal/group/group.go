@@ -65,6 +65,7 @@ type position struct {
 type Note struct {
 	Metadata    string        `json:"metadata,omitempty"`
 	ClientEpoch *record.Epoch `json:"client_epoch,omitempty"` // leader epoch of the last record that the client has read
+	Mirrored    bool          `json:"mirrored,omitempty"`     // a mirror has set the position
 }
 
 // Errors of Step. The event had no effect.

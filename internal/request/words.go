@@ -48,6 +48,8 @@ func Words(r Admin) []string {
 		return appendIf([]string{"TXN", "ABORT", r.Name}, r.Serial != 0, fmt.Sprint(r.Serial))
 	case CancelSchedule:
 		return []string{"SCHEDULE", "CANCEL", r.Stream, r.Subject}
+	case Promote:
+		return r.words()
 	case Release:
 		return []string{"TIER", "RELEASE", r.Topic}
 	case Attach:

@@ -57,6 +57,8 @@ type Topic struct {
 	Restoring bool
 	// Stream is not stored with the settings. The broker derives it from the configuration of the stream.
 	Stream Stream
+	// Mirror names the mirror whose read-only copy the topic is. The broker derives it too.
+	Mirror string
 }
 
 // restoringKey stores Topic.Restoring. Earlier versions refuse the key, so they do not serve such a topic either.

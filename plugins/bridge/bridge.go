@@ -82,13 +82,18 @@ const (
 	StartLatest   = "latest"
 )
 
-// namePattern limits a name, which is part of the paths of sockets, of headers and of consumers.
-func namePattern() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,23}$`) }
+// checkName limits a name, which is part of the paths of sockets, of headers and of consumers.
+func checkName(name string) error {
+	if !regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,23}$`).MatchString(name) {
+		return fmt.Errorf("name %.64q: a name has 1 to 24 lowercase letters, digits, - and _, and begins with a letter or digit", name)
+	}
+	return nil
+}
 
 // Check returns the first fault of a configuration.
 func (c *Config) Check() error {
-	if !namePattern().MatchString(c.Name) {
-		return fmt.Errorf("name %.64q: a name has 1 to 24 lowercase letters, digits, - and _, and begins with a letter or digit", c.Name)
+	if err := checkName(c.Name); err != nil {
+		return err
 	}
 	if err := c.checkConnection(); err != nil {
 		return err
@@ -155,6 +160,10 @@ func (c *Config) checkConnection() error {
 			return fmt.Errorf("nats is not a URL such as nats://127.0.0.1:4222, or several with commas between them")
 		}
 	}
+	return c.checkLogin()
+}
+
+func (c *Config) checkLogin() error {
 	if err := c.checkSources(); err != nil {
 		return err
 	}

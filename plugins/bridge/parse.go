@@ -37,11 +37,16 @@ func within(err error, name string, steps ...string) error {
 
 // Parse reads and checks a list of bridges as YAML or JSON decodes it. Unknown keys are faults.
 func Parse(value any) ([]Config, error) {
+	return parseList(value, "bridge", func(c *Config) (string, error) { return c.Name, c.Check() })
+}
+
+// parseList decodes a list of entries with unique names. check returns the name and the first fault of an entry.
+func parseList[T any](value any, noun string, check func(*T) (string, error)) ([]T, error) {
 	items, ok := value.([]any)
 	if !ok {
-		return nil, fmt.Errorf("is not a list; begin each bridge with \"- name: …\"")
+		return nil, fmt.Errorf("is not a list; begin each %s with \"- name: …\"", noun)
 	}
-	all := make([]Config, len(items))
+	all := make([]T, len(items))
 	names := map[string]bool{}
 	for i, item := range items {
 		c := &all[i]
@@ -51,17 +56,18 @@ func Parse(value any) ([]Config, error) {
 				where = fmt.Sprintf("%.64s", name)
 			}
 		}
+		var name string
 		err := decode(item, reflect.ValueOf(c).Elem())
 		if err == nil {
-			err = c.Check()
+			name, err = check(c)
 		}
 		if err != nil {
 			return nil, within(err, where+":", strconv.Itoa(i+1))
 		}
-		if names[c.Name] {
+		if names[name] {
 			return nil, within(errors.New("is there twice; rename one of them"), where, strconv.Itoa(i+1), "name")
 		}
-		names[c.Name] = true
+		names[name] = true
 	}
 	return all, nil
 }
@@ -76,6 +82,9 @@ func decode(value any, into reflect.Value) error {
 		return decode(value, into.Elem())
 	case reflect.Slice:
 		items, ok := value.([]any)
+		if !ok && into.Type().Elem().Kind() == reflect.String {
+			return errors.New(`is not a list; write ["first", "second"]`)
+		}
 		if !ok {
 			return fmt.Errorf("is not a list; write [{…}], or begin each entry with \"- \"")
 		}

@@ -54,6 +54,8 @@ const (
 	ExpectationFailed      Code = "EXPECTATION_FAILED"
 	StreamFull             Code = "STREAM_FULL"
 	StreamSealed           Code = "STREAM_SEALED"
+	UnknownMirror          Code = "UNKNOWN_MIRROR"
+	TopicMirrored          Code = "TOPIC_MIRRORED"
 	SequenceGap            Code = "SEQUENCE_GAP"
 	SequenceUnknown        Code = "SEQUENCE_UNKNOWN"
 	ProducerFenced         Code = "PRODUCER_FENCED"
@@ -136,6 +138,8 @@ var Table = []Info{
 	{Code: ExpectationFailed, Text: "a Nats-Expected header does not match the log", HTTP: 400, JetStream: 10071},
 	{Code: StreamFull, Text: "the stream has reached a limit, and rejects new messages", HTTP: 503, JetStream: 10077},
 	{Code: StreamSealed, Text: "the stream is sealed", HTTP: 400, JetStream: 10109},
+	{Code: UnknownMirror, Text: "there is no such mirror", HTTP: 404, JetStream: 10003},
+	{Code: TopicMirrored, Text: "the topic is the read-only copy of a mirror", HTTP: 409, JetStream: 10003},
 	{Code: SequenceGap, Text: "an earlier batch of the producer is missing", HTTP: 409, JetStream: 10077},
 	{Code: SequenceUnknown, Text: "the partition cannot determine whether it has the batch already", Outcome: Unknown, HTTP: 409, JetStream: 10077},
 	{Code: ProducerFenced, Text: "the producer id has a newer epoch", HTTP: 409, JetStream: 10077},

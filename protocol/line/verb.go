@@ -54,6 +54,7 @@ const (
 	Abort
 	Schedule
 	Tier
+	Mirror
 	verbCount
 )
 
@@ -108,6 +109,7 @@ var verbs = [verbCount]struct {
 	Txn:        {"TXN", fields, 0, 0, "TXN LIST|INFO|ABORT …", true},
 	Schedule:   {"SCHEDULE", fields, 0, 0, "SCHEDULE LIST|CANCEL …", true},
 	Tier:       {"TIER", fields, 0, 0, "TIER LIST|ATTACH|RELEASE|TAKEOVER …", true},
+	Mirror:     {"MIRROR", fields, 0, 0, "MIRROR LIST|INFO|PROMOTE …", true},
 	Bucket:     {"BUCKET", fields, 0, 0, "BUCKET LIST|KEYS|GET|HISTORY|FILES|READ …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},

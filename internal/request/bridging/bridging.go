@@ -86,6 +86,8 @@ type State struct {
 	Others []Progress `json:"others,omitempty"`
 	// Schedules reports that the topic is a stream with allow_msg_schedules.
 	Schedules bool `json:"schedules,omitempty"`
+	// Mirror names the mirror whose read-only copy the topic is.
+	Mirror string `json:"mirror,omitempty"`
 }
 
 // Progress is how far an import has copied its stream.

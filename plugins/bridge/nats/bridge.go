@@ -37,13 +37,19 @@ type Bridge struct {
 
 var _ bridge.Bridge = (*Bridge)(nil)
 
-// Start starts a bridge. It returns at once, and connects in the background. The caller must close the bridge.
-func Start(o Options) (*Bridge, error) {
-	ctx, cancel := context.WithCancel(context.Background())
-	b := &Bridge{config: o.Config, dialer: o.Dialer, log: o.Logger, cancel: cancel}
+func newBridge(o Options) *Bridge {
+	b := &Bridge{config: o.Config, dialer: o.Dialer, log: o.Logger}
 	if b.dialer == nil {
 		b.dialer = new(net.Dialer)
 	}
+	return b
+}
+
+// Start starts a bridge. It returns at once, and connects in the background. The caller must close the bridge.
+func Start(o Options) (*Bridge, error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	b := newBridge(o)
+	b.cancel = cancel
 	var sessions []func(context.Context) error
 	for i := range b.config.Import {
 		in := &b.config.Import[i]

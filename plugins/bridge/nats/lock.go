@@ -14,6 +14,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 const (
@@ -53,7 +54,7 @@ type lock struct {
 // newLock returns the lock of a flow. Flows with the same identity exclude each other.
 func newLock(b *Bridge, always bool, identity ...string) *lock {
 	sum := sha256.Sum256([]byte(strings.Join(identity, "\n")))
-	return &lock{bridge: b, always: always, group: fmt.Sprintf("bridge-%s-lock-%x", b.config.Name, sum[:4]), begin: time.Now()}
+	return &lock{bridge: b, always: always, group: fmt.Sprintf("bridge-%s-lock-%x", address.Fold(b.config.Name), sum[:4]), begin: time.Now()}
 }
 
 // await acquires the lock, and keeps f on standby while another process holds it.

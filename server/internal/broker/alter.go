@@ -37,6 +37,7 @@ type Alteration struct {
 	tier          catalog.Tier         // replaces one with the same id; zero: no change
 	state         func(*catalog.Topic) // changes the state of a release, a takeover or a restore; nil: no change
 	needsClosed   bool                 // the change ends a release, unless another request has done so
+	needsMirror   bool                 // the change is that of a mirror or its promotion
 	needsAttached bool                 // the change is for an attached topic, and may add partitions to it
 }
 
@@ -92,7 +93,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if a.Stream != nil {
 		stream = a.Stream
 	}
-	if err := b.tiering.checkAlteration(t, &set, &a); err != nil {
+	if err := cmp.Or(a.checkMirror(t, &set), b.tiering.checkAlteration(t, &set, &a)); err != nil {
 		return err
 	}
 	need := b.levels.Prepare
@@ -186,7 +187,7 @@ func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topi
 // replaceLocked serves a topic with new metadata and settings. The caller has opened any new partitions.
 func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) (*Topic, error) {
 	next := *t
-	set.Stream = setting.ParseStream(meta.Stream)
+	deriveSettings(&set, &meta)
 	next.Meta = meta
 	next.Set = set
 	next.altered = make(chan struct{})

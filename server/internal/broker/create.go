@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -73,6 +74,7 @@ type NewTopic struct {
 
 	restored *backup.RestoreTopic     // nil: it is not from a backup
 	attached *tiercatalog.Description // nil: it is not from the bucket
+	mirror   mirroring.State          // zero: no mirror creates it
 	isEarly  bool                     // see catalog.Topic
 	defaults setting.Preset           // set by applyDefaults
 }
@@ -193,6 +195,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	meta.Settings = n.Set.Text()
 	meta.Early = n.isEarly
+	meta.Mirror = n.mirror
 	if n.attached != nil {
 		meta.Tier = attachedTo(n.attached.ID)
 		meta.Transactions = n.attached.Transactions

@@ -122,7 +122,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 	if err != nil {
 		return nil, err
 	}
-	set.Stream = setting.ParseStream(meta.Stream)
+	deriveSettings(&set, &meta)
 	if meta.State != catalog.Live {
 		if err := b.provisioner.makeEverywhere(ctx, &meta, 0); err != nil {
 			return nil, err

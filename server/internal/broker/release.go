@@ -29,6 +29,9 @@ func (at *Attachments) Release(ctx context.Context, t *Topic) (shown answer.Tier
 		return shown, errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s is not tiered", t.Meta.Name),
 			"set tier=on first, or move it with trunkline backup and trunkline restore")
 	}
+	if fault := t.Set.CheckWritable(t.Meta.Name); fault != nil {
+		return shown, fault
+	}
 	ctx, cancel := context.WithTimeout(ctx, releaseTime)
 	defer cancel()
 	wasAttached := t.IsAttached()

@@ -138,15 +138,10 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 	if s.Served {
 		return s, nil
 	}
-	d, err := rs.plugins.describeStore(ctx, t.Meta.Store())
+	s.WriteBytes, s.WriteOffsets, err = rs.writeLimits(ctx, t)
 	if err != nil {
 		return s, err
 	}
-	s.WriteBytes = min(t.Set.SegmentBytes, restoreWriteBytes)
-	if t.Set.Tier.IsOn {
-		s.WriteBytes = min(s.WriteBytes, logSettings(t).SegmentBytes)
-	}
-	s.WriteOffsets = min(cmp.Or(d.SegmentRecords, math.MaxInt32), math.MaxInt32)
 	if was := max(set.Replicas, 1); t.Set.Replicas != was || t.Set.MinInSync < set.MinInSync {
 		s.Notes = append(s.Notes, fmt.Sprintf("topic %s has replicas=%d and min.insync=%d here, instead of %d and %d",
 			r.Name, t.Set.Replicas, t.Set.InSyncMin(), was, cmp.Or(set.MinInSync, set.InSyncMin())))
@@ -168,6 +163,14 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 		s.Ends = append(s.Ends, p.HighWatermark())
 	}
 	return s, nil
+}
+
+// writeLimits returns the limits of backup.RestoreProgress.
+func (rs *Restores) writeLimits(ctx context.Context, t *Topic) (bytes, offsets int64, _ error) {
+	d, err := rs.plugins.describeStore(ctx, t.Meta.Store())
+	bytes = min(logSettings(t).Bounded().SegmentBytes, restoreWriteBytes)
+	offsets = min(cmp.Or(d.SegmentRecords, math.MaxInt32), math.MaxInt32)
+	return bytes, offsets, err
 }
 
 // createHiddenLocked creates the topic with settings that keep every record, and keep it as it is. End
@@ -268,7 +271,10 @@ func (rs *Restores) CheckTarget(name, id string) *errcode.Error {
 
 // Write appends batches with their offsets, which must continue the log. They are committed on return.
 func (rs *Restores) Write(ctx context.Context, w *request.RestoredBatches) *errcode.Error {
-	t, fault := rs.restoring(w.Topic, w.TopicID)
+	t, fault := rs.topics.Mirrored(w.Topic, w.TopicID)
+	if fault != nil {
+		t, fault = rs.restoring(w.Topic, w.TopicID)
+	}
 	if fault != nil {
 		return fault
 	}
@@ -300,13 +306,15 @@ func (rs *Restores) Write(ctx context.Context, w *request.RestoredBatches) *errc
 // hideMarkers flags a topic whose backup has markers, but does not declare transactions. As in an adopted log, markers
 // count as records if the level or the stream excludes that.
 func (rs *Restores) hideMarkers(ctx context.Context, t *Topic, p *commitlog.Partition) *errcode.Error {
-	if t.UsesTransactions() || t.Set.IsExact() || t.CheckTransactions() != nil || rs.levels.Check(Level7, transactionalTopic) != nil {
+	isMirrored := t.Set.Mirror != ""
+	isExcluded := t.Set.IsExact() || !isMirrored && t.CheckTransactions() != nil
+	if t.UsesTransactions() || isExcluded || rs.levels.Check(Level7, transactionalTopic) != nil {
 		return nil
 	}
 	if fault := rs.levels.Prepare(Level7, transactionalTopic); fault != nil {
 		return fault
 	}
-	if err := rs.changer.alter(ctx, rs.topics.lookupSame(t), t.Meta.Name, Alteration{transactions: true}); err != nil {
+	if err := rs.changer.alter(ctx, rs.topics.lookupSame(t), t.Meta.Name, Alteration{transactions: true, needsMirror: isMirrored}); err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
 	return p.Refresh(ctx)

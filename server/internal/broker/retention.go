@@ -141,7 +141,7 @@ func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic, isAll 
 	for _, t := range topics {
 		rule := logdir.Retention{Time: t.Set.StoreAge(), Bytes: retentionBytes(t)}
 		for p := range t.open() {
-			if rule.Time == 0 && rule.Bytes < 0 || p.IsRemote() || p.IsTiered() {
+			if rule.Time == 0 && rule.Bytes < 0 || p.IsRemote() || p.IsTiered() || t.Set.Mirror != "" {
 				continue
 			}
 			if ctx.Err() != nil || !w.retention.storeRuns(w.store) {

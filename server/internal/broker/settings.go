@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
@@ -53,17 +54,30 @@ func logSettings(t *Topic) logdir.Settings {
 	if s.Tier.IsOn {
 		return tieredLogSettings(t, all)
 	}
+	if s.Mirror != "" { // the copy follows the log start of its source
+		all = all.Bounded()
+		all.Retention = nil
+	}
 	return all
 }
 
 func partitionSettings(t *Topic) commitlog.Settings {
 	s := &t.Set
 	return commitlog.Settings{
-		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime && !s.Restoring, KeyRequired: s.IsCompacted(), RecordsSubjects: t.IsRecording(),
-		Imports: t.Meta.Bridging.Imports(), Transactions: t.UsesTransactions(), IsRestoring: s.Restoring,
+		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(), RecordsSubjects: t.IsRecording(),
+		Imports: t.Meta.Bridging.Imports(), Transactions: t.UsesTransactions(), IsRestoring: s.Restoring, Mirror: s.Mirror,
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 		Limits: limits.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,
 		Tier: tierSettings(t),
+	}
+}
+
+// deriveSettings sets the fields that the metadata stores outside of the settings.
+func deriveSettings(set *setting.Topic, meta *catalog.Topic) {
+	set.Stream = setting.ParseStream(meta.Stream)
+	set.Mirror = ""
+	if meta.Mirror.IsReadOnly() {
+		set.Mirror = meta.Mirror.Mirror
 	}
 }
 

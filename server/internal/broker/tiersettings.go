@@ -42,7 +42,7 @@ func tierSettings(t *Topic) *tier.Settings {
 		Local:     local,
 		IsClosed:  t.Meta.Closed,
 	}
-	if t.Meta.RetentionPaused {
+	if t.Meta.RetentionPaused || t.Set.Mirror != "" {
 		set.Retention = logdir.Retention{Bytes: -1}
 	}
 	if t.Meta.Closed && t.Meta.OriginTier != "" { // a takeover needs the local end of a restored log

@@ -24,6 +24,9 @@ func (t *Topic) CheckTransactions() *errcode.Error {
 	if t.IsAttached() {
 		return commitlog.ErrAttached(t.Meta.Name)
 	}
+	if fault := t.Set.CheckWritable(t.Meta.Name); fault != nil {
+		return fault
+	}
 	kind := kindWithoutTransactions(t.Meta.Name, &t.Set.Stream)
 	if kind == "" {
 		return nil
@@ -87,7 +90,7 @@ const exactTransactions = "a stream with both transactions and limits or deleted
 
 // checkTransactions checks an alteration after which t has a stream. need is as in admit.
 func (a *Alteration) checkTransactions(t *Topic, next *setting.Stream, need func(level int, feature string) *errcode.Error) *errcode.Error {
-	if a.transactions && !a.needsAttached {
+	if a.transactions && !a.needsAttached && !a.needsMirror {
 		if err := t.CheckTransactions(); err != nil {
 			return err
 		}

@@ -38,6 +38,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
 const (
@@ -102,7 +103,7 @@ type History struct {
 	RetentionPaused bool `json:"retention_paused,omitempty"`
 }
 
-// Restored is the part of a Topic that only a restore sets.
+// Restored is the part of a Topic that only a restore or a mirror sets.
 type Restored struct {
 	// Origin names the topic and the run of a backup that this topic was restored from; empty: none.
 	Origin string `json:"origin,omitempty"`
@@ -112,6 +113,8 @@ type Restored struct {
 	OriginTier string `json:"origin_tier,omitempty"`
 	// OriginEnds has the ends of the restored records by partition, while there is an OriginTier.
 	OriginEnds []record.Offset `json:"origin_ends,omitempty"`
+	// Mirror is set if a mirror has created the topic.
+	Mirror mirroring.State `json:"mirror,omitzero"`
 }
 
 // Digests identify the file and the configuration of a plugin.

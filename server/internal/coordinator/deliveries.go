@@ -42,15 +42,16 @@ type deliveryEvents interface {
 }
 
 type deliveryStatus struct {
-	givenUp    int64 // records that have failed too often
-	isFiltered bool  // the group gets only some records
-	isPulled   bool  // clients are no members while they work on records
+	hasDelivered bool  // in this term
+	givenUp      int64 // records that have failed too often
+	isFiltered   bool  // the group gets only some records
+	isPulled     bool  // clients are no members while they work on records
 }
 
 func (s *sender) partitionLocked(at group.Partition) *sharedPartition { return s.parts.byName[at] }
 
 func (s *sender) statusLocked() deliveryStatus {
-	return deliveryStatus{givenUp: s.counts.givenUp, isFiltered: s.filter.Text != "", isPulled: s.isPulled()}
+	return deliveryStatus{givenUp: s.counts.givenUp, isFiltered: s.filter.Text != "", isPulled: s.isPulled(), hasDelivered: s.replies.delivered > 0}
 }
 
 // noDeliveries takes the place of the sender while all members read the log themselves.

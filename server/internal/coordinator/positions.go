@@ -3,6 +3,7 @@ package coordinator
 import (
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -29,6 +30,9 @@ type positionSet struct {
 	truncated map[group.Partition]bool          // their owners must return to the committed offsets, see reassignLocked
 	hidden    map[entry.LogID]group.Range       // see noteHiddenLocked
 	staged    *pendingSet
+
+	followed       int64        // number of changes by a mirror in this term
+	followedStored atomic.Int64 // the last of them that is stored
 
 	changed         bool // positions have moved since the last checkpoint
 	checkpointParts int  // keys of that checkpoint in the metadata store

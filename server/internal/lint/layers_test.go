@@ -113,6 +113,7 @@ var layers = map[string][]string{
 	"internal/reopen":           {"internal/backoff"},
 	"internal/request":          {"protocol", "internal/access", "internal/group", "internal/request/backup", "internal/request/bridging", "internal/sequence", "internal/setting"},
 	"internal/request/backup":   {"protocol", "internal/group", "internal/offsetrange", "internal/request/bridging", "internal/sequence", "internal/setting"},
+	"internal/restorelog":       {"protocol", "internal/request/backup"},
 	"internal/request/bridging": {"protocol", "internal/sequence"},
 	"internal/retention":        {},
 	"internal/secretfile":       {},
@@ -196,7 +197,7 @@ var layers = map[string][]string{
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
-	"program", "quorum", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
+	"program", "mirror", "quorum", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
 }
 
 // frontMay is what front ends may import of the server. They see the log only through service/handle. Package classicgroup has
@@ -213,6 +214,9 @@ func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {
 	}
 	for _, folder := range serverFolders[at:] {
 		row = append(row, server+folder)
+	}
+	if serverFolders[at] == "mirror" { // its process is a client of the server
+		row = append(row, "clients/go")
 	}
 	return append(row, "plugins", "protocol"), true
 }
@@ -240,7 +244,7 @@ func bypassesService(pkg, imported string) bool {
 }
 
 // composers are the packages that put the implementations of plugins together.
-var composers = []string{"server/internal/program", "server/internal/program/server", "server/internal/quorum", "plugins/sdk", "server/test/harness/sim"}
+var composers = []string{"server/internal/mirror", "server/internal/program", "server/internal/program/server", "server/internal/quorum", "plugins/sdk", "server/test/harness/sim"}
 
 // implementations are reached through their contract by all packages but the composers.
 var implementations = []string{"plugins/storage/filelog", "plugins/storage/memory", "plugins/storage/archive", "plugins/partitioner/jump",
@@ -259,9 +263,9 @@ var knows = map[string][]string{
 	"github.com/spf13/viper":                {"server/internal/program/config"},
 	"github.com/hashicorp/go-plugin":        {"plugins/host", "plugins/sdk", "plugins/internal/handshake"},
 	"github.com/go-zookeeper":               {"plugins/metadata/zookeeper", "plugins/metadata/zookeeper/zookeepertest"},
-	"github.com/nats-io/nats.go":            {"plugins/bridge/nats", "server/test/harness/natsd", "server/test/harness/scenario"},
+	"github.com/nats-io/nats.go":            {"plugins/bridge/nats", "server/internal/mirror", "server/test/harness/natsd", "server/test/harness/scenario"},
 	"github.com/nats-io/nats-server":        {"server/test/harness/natsd"},
-	"github.com/twmb/franz-go":              {"server/internal/front/kafka", "server/internal/front/kafka/wire", "server/test/harness/kafkaconn"},
+	"github.com/twmb/franz-go":              {"server/internal/front/kafka", "server/internal/front/kafka/wire", "server/internal/mirror", "server/test/harness/kafkaconn"},
 	"github.com/segmentio/kafka-go":         {},
 	"github.com/hanwen/go-fuse":             {},
 	"github.com/coder/websocket":            {"server/internal/transport", "server/test/harness/scenario"},

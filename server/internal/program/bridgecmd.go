@@ -7,13 +7,16 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
@@ -71,6 +74,9 @@ func runBridges(args, env []string, stderr io.Writer) int {
 
 // composeBridge puts a bridge into p. Its configuration is checked again, because a process must not trust another.
 func composeBridge(p *sdk.Plugin) error {
+	if strings.HasPrefix(p.Name, bridge.MirrorPrefix) {
+		return composeMirror(p)
+	}
 	var c bridge.Config
 	if err := sdk.Config(&c); err != nil {
 		return err
@@ -81,6 +87,15 @@ func composeBridge(p *sdk.Plugin) error {
 	b, err := nats.Start(nats.Options{Config: c, Logger: sdk.Logger()})
 	if err == nil {
 		p.Bridge = b
+	}
+	return err
+}
+
+func composeMirror(p *sdk.Plugin) error {
+	var c mirror.Config
+	err := sdk.Config(&c)
+	if err == nil {
+		p.Bridge, err = mirror.Start(c, new(net.Dialer), sdk.Logger())
 	}
 	return err
 }

@@ -9,12 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
-
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 	"github.com/trunkline-mq/trunkline/server/internal/service/history"
 )
 
@@ -33,6 +32,7 @@ func (s *Service) registerCalls() {
 	s.opt.Broker.Peers().Calls().Register(
 		callActivity.Handler(func(context.Context, call.NoArgs) (answer.Activity, error) { return s.activity(), nil }),
 		callHistory.Handler(func(_ context.Context, a historyArgs) (history.Excerpt, error) { return s.history.Get(a.Series), nil }),
+		callMirrors.Handler(func(ctx context.Context, _ call.NoArgs) ([]mirrorProcess, error) { return s.ownMirrors(ctx), nil }),
 		callConnections.Handler(func(context.Context, call.NoArgs) ([]answer.Connection, error) { return s.opt.Connections(), nil }),
 	)
 }

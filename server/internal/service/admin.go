@@ -24,6 +24,7 @@ type (
 	userAdmin        struct{ *Caller }
 	clusterAdmin     struct{ *Caller } // brokers and their plugins
 	bridgeAdmin      struct{ *Caller }
+	mirrorAdmin      struct{ *Caller }
 )
 
 // Call is an administrative request with what its front end adds.

@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
 // backupAdmin makes and restores backups. Its requests do not pass Admin, so it authorises and audits them itself.
@@ -133,6 +134,18 @@ func (a backupAdmin) restore(ctx context.Context, r request.Restore) (any, *errc
 		return a.restoreGroup(ctx, &r)
 	case "USERS":
 		return a.restoreUsers(ctx, &r)
+	case mirroring.StepList:
+		return mirrorStep(ctx, &r, a.mirroredTopics)
+	case mirroring.StepTopic:
+		return mirrorStep(ctx, &r, a.mirrorTopic)
+	case mirroring.StepTail:
+		return mirrorStep(ctx, &r, a.broker.Mirrors().Tail)
+	case mirroring.StepRemove:
+		return mirrorStep(ctx, &r, a.mirrorRemoval)
+	case mirroring.StepGroups:
+		return mirrorStep(ctx, &r, a.svc.opt.Groups.Follow)
+	case mirroring.StepReport:
+		return mirrorStep(ctx, &r, a.svc.mirrors.store)
 	}
 	return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("RESTORE %q is not known", r.Word), "HELP RESTORE lists the steps")
 }

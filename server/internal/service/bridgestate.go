@@ -36,7 +36,7 @@ func (a bridgeAdmin) flowState(ctx context.Context, r request.FlowState) (bridgi
 	if fault != nil {
 		return bridging.State{}, fault
 	}
-	state := bridging.State{TopicID: t.Meta.ID, Clusters: t.Meta.Bridging.Clusters, Schedules: t.Set.Stream.Config.Schedules}
+	state := bridging.State{TopicID: t.Meta.ID, Clusters: t.Meta.Bridging.Clusters, Schedules: t.Set.Stream.Config.Schedules, Mirror: t.Set.Mirror}
 	state.Flow, _ = t.Meta.Bridging.Find(a.flowOwner(), r.Name)
 	if state.Import == nil {
 		return state, nil

@@ -120,6 +120,9 @@ func (a topicAdmin) deleteRecords(ctx context.Context, r DeleteRecords) (record.
 	if err != nil {
 		return 0, err
 	}
+	if err := t.Set.CheckWritable(r.Name); err != nil {
+		return 0, err
+	}
 	if t.Set.Cleanup == setting.CleanupCompact {
 		return 0, errcode.Wrap(errcode.BadSetting, ErrCompacted, fmt.Sprintf("topic %s keeps the newest record of each key", r.Name), "add delete to its cleanup.policy")
 	}
@@ -152,7 +155,7 @@ func (a topicAdmin) topicConfigs(_ context.Context, r TopicConfigs) ([]setting.K
 	if err != nil {
 		return nil, err
 	}
-	return t.Set.KafkaConfigs(a.TopicDefaults()), nil
+	return append(t.Set.KafkaConfigs(a.TopicDefaults()), configsForMirrors(t)...), nil
 }
 
 func (a topicAdmin) alterConfigs(ctx context.Context, r AlterConfigs) *errcode.Error {

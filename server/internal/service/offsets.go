@@ -89,6 +89,9 @@ func (a topicAdmin) trimTopic(ctx context.Context, r request.TrimTopic) (address
 	if fault != nil {
 		return address.Address{}, fault
 	}
+	if fault := t.Set.CheckWritable(t.Meta.Name); fault != nil {
+		return address.Address{}, fault
+	}
 	p, fault := t.Partition(r.To.Partition)
 	if fault != nil {
 		return address.Address{}, fault

@@ -39,6 +39,7 @@ func (a Admin) operationOf(r request.Admin) operation {
 		userAdmin(a).operationOf(r),
 		clusterAdmin(a).operationOf(r),
 		bridgeAdmin(a).operationOf(r),
+		mirrorAdmin(a).operationOf(r),
 		a.kafkaOperation(r),
 	)
 	if op == nil {
@@ -208,6 +209,18 @@ func (a bridgeAdmin) operationOf(r request.Admin) *operation {
 		return change(r, a.storeFlow, checkedByHandler)
 	case request.RestoredTopics:
 		return query(r, a.restoredTopics, checkedByHandler)
+	}
+	return nil
+}
+
+func (a mirrorAdmin) operationOf(r request.Admin) *operation {
+	switch r := r.(type) {
+	case request.ListMirrors:
+		return query(r, a.listMirrors, permission{Describe, Cluster()})
+	case request.MirrorInfo:
+		return query(r, a.mirrorInfo, permission{Describe, Cluster()})
+	case request.Promote:
+		return change(r, a.promote, permission{Alter, Cluster()})
 	}
 	return nil
 }

@@ -44,6 +44,7 @@ type Options struct {
 	WebSocket       string                                // advertised address of that port; empty: there is none
 	LiveSubjects    []string                              // patterns of subjects that are never topics
 	Bridges         func(context.Context) []bridge.Status // nil: there are none
+	Mirrors         func(context.Context) []bridge.Status // the processes of mirrors; nil: there are none
 	Connections     func() []answer.Connection            // of this broker; never nil
 	Logger          *slog.Logger
 }
@@ -70,6 +71,7 @@ type Service struct {
 	watchers     watchers
 	creations    *creations
 	batches      *staging.Area // atomic batches before their commit
+	mirrors      mirrorReports
 	history      history.Store
 	rates        atomic.Pointer[map[string]history.Value] // of its last step
 }

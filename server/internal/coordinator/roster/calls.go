@@ -47,6 +47,7 @@ func (r *Roster) registerCalls() {
 		callPrepareTrim.handler(r),
 		callExport.handler(r),
 		callImport.handler(r),
+		callFollow.handler(r),
 		callLinks.handler(r),
 		callConfigure.handler(r),
 	)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -58,7 +59,8 @@ func (c *conn) describeConfigs(ctx context.Context, r *kmsg.DescribeConfigsReque
 		all, err := c.configsOf(ctx, resource)
 		one := kmsg.DescribeConfigsResponseResource{ResourceType: resource.kind, ResourceName: resource.name, ErrorCode: code(err), ErrorMessage: message(err)}
 		for _, k := range all {
-			if len(asked.ConfigNames) == 0 || slices.Contains(asked.ConfigNames, k.Name) {
+			isListed := len(asked.ConfigNames) == 0 && !strings.HasPrefix(k.Name, service.MirrorConfigPrefix)
+			if isListed || slices.Contains(asked.ConfigNames, k.Name) {
 				one.Configs = append(one.Configs, describeConfig(r, k, resource.kind))
 			}
 		}

@@ -58,6 +58,7 @@ var codes = map[errcode.Code]*kerr.Error{
 	errcode.LimitExceeded:       kerr.PolicyViolation,
 	errcode.StreamFull:          kerr.PolicyViolation,
 	errcode.StreamSealed:        kerr.PolicyViolation,
+	errcode.TopicMirrored:       kerr.PolicyViolation,
 	errcode.NotAllowed:          kerr.TopicAuthorizationFailed,
 	errcode.NotAuthenticated:    kerr.TopicAuthorizationFailed,
 	errcode.BadBatch:            kerr.InvalidRecord,

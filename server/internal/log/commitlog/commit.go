@@ -51,7 +51,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		return
 	}
 	defer p.writeMu.Unlock()
-	if fault := cmp.Or(p.tiering.leaderLog().checkOpenLocked(g), p.rules.checkSchedules(inv, g), p.rules.checkRollup(inv, g)); fault != nil {
+	if fault := cmp.Or(p.cfg.checkWriter(g), p.tiering.leaderLog().checkOpenLocked(g), p.rules.checkSchedules(inv, g), p.rules.checkRollup(inv, g)); fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
 	}

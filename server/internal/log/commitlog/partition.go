@@ -126,7 +126,7 @@ func (p *Partition) InMemory() bool {
 func (p *Partition) Alter(s Settings) {
 	p.cfg.current.Store(&s)
 	if s.Transactions {
-		if s.IsRestoring { // the empty batches of aborted records precede the first marker
+		if s.IsRestoring || s.Mirror != "" { // the empty batches of aborted records precede the first marker
 			p.txns.tracker.Expect(0)
 		}
 		p.txns.Use()

@@ -131,6 +131,7 @@ func (q *writeQueue) addBatchesLocked(b *Batches, completion Completion) (added,
 	leaderOnly := b.LeaderOnly && q.route.Load().isReplicated() && !record.Batch(b.Bytes).Transactional()
 	kind := groupKind{whole: true, numbered: isNumbered(b.Bytes), leaderOnly: leaderOnly, urgent: b.Urgent, schedulesChecked: b.SchedulesChecked}
 	kind.rollupDenied = b.RollupDenied
+	kind.restored = record.Batch(b.Bytes).Epoch() == record.KeepOffsets
 	g := q.groupLocked(kind, len(b.Bytes))
 	if g == nil {
 		return false, false

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -81,8 +82,21 @@ type Settings struct {
 	Tier *tier.Settings
 	// IsRestoring is set while the log is filled from a backup.
 	IsRestoring bool
+	// Mirror names the mirror that alone may write to the log; empty: none.
+	Mirror string
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
 	TTLsFrom map[partition.ID]record.Offset
+}
+
+// checkWriter refuses clients in the copy of a mirror, and the mirror after the promotion.
+func (c *config) checkWriter(g *writeGroup) *errcode.Error {
+	switch set := c.settings(); {
+	case set.Mirror != "" && !g.restored:
+		return setting.ErrMirrored(c.name.Topic, set.Mirror)
+	case g.restored && set.Mirror == "" && !set.IsRestoring:
+		return errcode.New(errcode.StorageUnavailable, c.address+" is neither being restored nor mirrored", "nothing was written; try again")
+	}
+	return nil
 }
 
 // groupBytes returns the largest size of a write group.

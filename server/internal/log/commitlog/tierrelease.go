@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // ErrReleased returns the refusal of a change to a topic that is changing its owner.
@@ -29,19 +28,10 @@ func (t *tieredLog) checkOpenLocked(g *writeGroup) *errcode.Error {
 		return ErrAttached(t.cfg.name.Topic)
 	case m != nil && m.Released, isClosed && (t.isSealed || !g.isUrgent()):
 		return ErrReleased(t.cfg.name.Topic)
-	case set.IsRestoring && !g.isUrgent() && !g.isRestored(): // a publisher may have had the topic open before
+	case set.IsRestoring && !g.isUrgent() && !g.restored: // a publisher may have had the topic open before
 		return errcode.New(errcode.StorageUnavailable, t.cfg.address+" is being restored from a backup", "nothing was written; try again")
 	}
 	return nil
-}
-
-func (g *writeGroup) isRestored() bool {
-	for b := range g.batches {
-		if b.Epoch() != record.KeepOffsets {
-			return false
-		}
-	}
-	return true
 }
 
 // Release makes one attempt to complete the upload of a partition with tier.Settings.IsClosed, at its leader. The error says

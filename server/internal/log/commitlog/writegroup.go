@@ -111,6 +111,7 @@ type groupKind struct {
 	numbered    bool  // each request is one batch of an idempotent producer, or a transaction marker
 	leaderOnly  bool  // see Batches
 	urgent      bool  // see Batches
+	restored    bool  // the batches have record.KeepOffsets
 	fence       fence // of single records
 
 	schedulesChecked bool // see Batches
@@ -159,7 +160,7 @@ func (g *writeGroup) setOffsets(id partition.ID, base record.Offset, epoch recor
 			bridging.FillBlanks(b, id)
 		}
 		b.SetEpoch(epoch)
-		if appendTime {
+		if appendTime && !g.restored {
 			b.SetAppendTime(now)
 		}
 		out.Next = b.NextOffset()

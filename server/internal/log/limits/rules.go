@@ -27,7 +27,7 @@ type Rules struct {
 	DiscardNew    bool `json:"discard_new,omitempty"`     // MaxMsgs and MaxBytes refuse new messages
 	DiscardNewPer bool `json:"discard_new_per,omitempty"` // PerSubject does, too
 	Sealed        bool `json:"sealed,omitempty"`
-	Restoring     bool `json:"restoring,omitempty"`  // the records have their arrivals from a backup
+	Restoring     bool `json:"restoring,omitempty"`  // the records have their arrivals from a backup or a mirror
 	InMemory      bool `json:"in_memory,omitempty"`  // sizes are those of JetStream's store in memory
 	TrimsDrop     bool `json:"trims_drop,omitempty"` // a trim is no cancellation of schedules, because a queue trims by itself
 	jetstream.Allowed
@@ -40,10 +40,11 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 	}
 	c := &set.Stream.Config
 	r := &Rules{InMemory: c.Storage == "memory", Allowed: jetstream.Allowed{Rollups: c.Rollups, TTLs: c.TTLs, Schedules: c.Schedules}}
+	isCopied := set.Restoring || set.Mirror != ""
 	if c.Sealed {
-		return &Rules{InMemory: r.InMemory, Sealed: !set.Restoring, Restoring: set.Restoring}
+		return &Rules{InMemory: r.InMemory, Sealed: !isCopied, Restoring: isCopied}
 	}
-	if set.Restoring {
+	if isCopied {
 		r.Restoring = true
 		r.Rollups = false // a backup lacks what its rollups have removed, and may have some from before they were allowed
 		return r

@@ -14,12 +14,38 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
-// bridgesKey is the only key whose value is a list of groups.
-const bridgesKey = "bridges"
+// These are the only keys whose values are lists of groups.
+const (
+	bridgesKey = "bridges"
+	mirrorsKey = "mirrors"
+)
 
-// bridges reads a list. A text, as in the environment, contains the list in YAML.
+func isLinkList(name string) bool { return name == bridgesKey || name == mirrorsKey }
+
+// Links are the processes that copy data from or to other systems.
+type Links struct {
+	Bridges []bridge.Config
+	Mirrors []bridge.Mirror
+}
+
+func linkKeys() []key {
+	return []key{
+		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each bridge copies streams and subjects into topics, and topics to subjects. See docs/guides/bridges.md.", bridges()},
+		{mirrorsKey, []any{}, "", "Mirrors of Kafka, JetStream or Trunkline clusters. Each mirror keeps read-only copies with the same offsets. See docs/reference/mirrors.md.", mirrors()},
+	}
+}
+
 func bridges() kind {
-	return kind{"a list; the page docs/guides/bridges.md has an example", func(c *Config, value any) error {
+	return linkList("docs/guides/bridges.md", bridge.Parse, func(c *Config) *[]bridge.Config { return &c.Bridges })
+}
+
+func mirrors() kind {
+	return linkList("docs/reference/mirrors.md", bridge.ParseMirrors, func(c *Config) *[]bridge.Mirror { return &c.Mirrors })
+}
+
+// linkList reads a list. A text, as in the environment, contains the list in YAML.
+func linkList[T any](page string, parse func(any) ([]T, error), field func(*Config) *[]T) kind {
+	return kind{"a list; the page " + page + " has an example", func(c *Config, value any) error {
 		if text, ok := value.(string); ok {
 			value = []any{}
 			if err := yaml.Unmarshal([]byte(text), &value); err != nil {
@@ -29,9 +55,9 @@ func bridges() kind {
 		if hasHidden(value) {
 			return fmt.Errorf("contain %s, which stands for a value that config show does not print; write the value itself", hidden)
 		}
-		all, err := bridge.Parse(value)
+		all, err := parse(value)
 		if len(all) > 0 {
-			c.Bridges = all
+			*field(c) = all
 		}
 		return err
 	}}
@@ -39,7 +65,11 @@ func bridges() kind {
 
 // warnOfBridgeFiles reports unusable files with logins. They are no fault, because a bridge waits for them.
 func (l *loader) warnOfBridgeFiles(c *Config) {
-	for _, b := range c.Bridges {
+	all := slices.Clone(c.Bridges)
+	for _, m := range c.Mirrors {
+		all = append(all, m.Connection())
+	}
+	for _, b := range all {
 		err := b.CheckFiles()
 		for _, f := range []struct{ key, path string }{{"password_file", b.PasswordFile}, {"token_file", b.TokenFile}, {"server_file", b.ServerFile}} {
 			if err == nil && f.path != "" {
@@ -52,19 +82,19 @@ func (l *loader) warnOfBridgeFiles(c *Config) {
 	}
 }
 
-// locateBridgeFault moves the origin of bridges to the line that a fault is about, if they come from the file.
-func (l *loader) locateBridgeFault(err error) {
+// locateBridgeFault moves the origin of bridges or mirrors to the line that a fault is about, if they come from the file.
+func (l *loader) locateBridgeFault(key string, err error) {
 	var fault *bridge.PathError
-	if !errors.As(err, &fault) || !l.inFile[bridgesKey] {
+	if !errors.As(err, &fault) || !l.inFile[key] {
 		return
 	}
-	origin, n := l.origin[bridgesKey], l.bridges
+	origin, n := l.origin[key], l.links[key]
 	for _, step := range fault.Path {
 		var name *yaml.Node
 		if name, n = child(resolved(n), step); n == nil {
 			return
 		}
-		l.origin[bridgesKey] = origin[:strings.LastIndexByte(origin, ':')+1] + strconv.Itoa(name.Line)
+		l.origin[key] = origin[:strings.LastIndexByte(origin, ':')+1] + strconv.Itoa(name.Line)
 	}
 }
 

@@ -20,7 +20,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/internal/typo"
-	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
 // Recovery asks to rebuild the metadata of the cluster if they are lost.
@@ -59,8 +58,8 @@ type Config struct {
 	Storage Storage
 	Tier    Tier
 	Plugins Plugins
-	Bridges []bridge.Config
-	Log     Log
+	Links
+	Log Log
 
 	Warnings []string // problems that do not prevent the start
 }
@@ -187,7 +186,7 @@ type loader struct {
 	faults   []string
 	warnings []string
 	home     home
-	bridges  *yaml.Node // value of the key in the file; may be nil
+	links    map[string]*yaml.Node // values of bridges and mirrors in the file
 
 	formerData string // the value of data as earlier versions have read it: with its CR, or as a number
 }
@@ -324,7 +323,7 @@ func (l *loader) apply(c *Config) {
 		}
 		if err := k.set(c, l.values.Get(k.name)); err != nil {
 			l.bad[k.name] = true
-			l.locateBridgeFault(err)
+			l.locateBridgeFault(k.name, err)
 			l.faultOf(k.name, "%v", err)
 		}
 	}

@@ -12,7 +12,7 @@ func reloadable() []string {
 		"cluster.balance", "cluster.replace_after", "cluster.move_rate", "cleaner.memory", "cleaner.rate",
 		"topics.auto_create", "topics.auto_create_max", "topics.defaults.partitions",
 		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline", "limits.transaction_timeout",
-		"limits.lame_duck_grace", "limits.lame_duck_spread", bridgesKey, "log.level", "auth.anonymous_user", "auth.timeout",
+		"limits.lame_duck_grace", "limits.lame_duck_spread", bridgesKey, mirrorsKey, "log.level", "auth.anonymous_user", "auth.timeout",
 	}
 	for _, k := range topicDefaultKeys() {
 		all = append(all, k.name)
@@ -87,7 +87,7 @@ const hidden = "(hidden)"
 
 // shown is a value as it may be printed and logged.
 func (k *key) shown(value string) string {
-	if slices.Contains(secretKeys(), k.name) && value != "" || k.name == bridgesKey && value != "[]" {
+	if slices.Contains(secretKeys(), k.name) && value != "" || isLinkList(k.name) && value != "[]" {
 		return hidden
 	}
 	return value

@@ -80,6 +80,9 @@ func (l *loader) warnOfVariables(c *Config) {
 	for _, b := range c.Bridges {
 		warn(bridgesKey, b.Password, b.Token, b.NATS, b.Server)
 	}
+	for _, m := range c.Mirrors {
+		warn(mirrorsKey, m.Password, m.Token, m.NATS)
+	}
 }
 
 // warnOfLineEnds warns of passwords that end with a newline. It is not removed, because the store may expect it.

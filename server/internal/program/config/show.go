@@ -29,7 +29,7 @@ func Show(args, env []string, origin bool) (string, error) {
 		e := entry{name: k.name, value: l.values.Get(k.name)}
 		if text, ok := e.value.(string); ok {
 			e.value = k.shown(text)
-		} else if k.name == bridgesKey {
+		} else if isLinkList(k.name) {
 			e.value = withoutSecrets(e.value)
 		}
 		if origin {

@@ -3,10 +3,12 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
 const (
@@ -29,7 +33,7 @@ const (
 // bridgePauses are the pauses between attempts to start a bridge that has not started.
 var bridgePauses = backoff.Backoff{Min: 500 * time.Millisecond, Max: 30 * time.Second}
 
-// bridges runs the configured bridges.
+// bridges runs the configured bridges and mirrors.
 type bridges struct {
 	log      *slog.Logger
 	launcher launch.Launcher
@@ -52,26 +56,39 @@ type bridgeProcess struct {
 	last       bridge.Status                                // guarded by mu; the newest answer of the process
 }
 
-// apply starts new bridges, stops removed ones, and restarts changed ones.
-func (b *bridges) apply(configs []bridge.Config) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	old := b.running
-	b.running = nil
-	var added []*bridgeProcess
-	for _, c := range configs {
+// processes returns the processes of a configuration, without starting them.
+func (b *bridges) processes(links config.Links) (all []*bridgeProcess) {
+	add := func(status bridge.Status, options any) {
+		text, _ := json.Marshal(options) // cannot fail: texts
+		all = append(all, &bridgeProcess{name: status.Name, config: text, last: status})
+	}
+	for _, c := range links.Bridges {
 		if c.Server == "" && c.ServerFile == "" {
 			c.Server = b.server
 		}
-		text, _ := json.Marshal(c) // cannot fail: texts
-		i := slices.IndexFunc(old, func(p *bridgeProcess) bool { return p.name == c.Name && string(p.config) == string(text) })
-		if i >= 0 {
-			b.running = append(b.running, old[i])
-			old = slices.Delete(old, i, i+1)
+		add(c.Describe(), c)
+	}
+	for _, m := range links.Mirrors {
+		add(m.Describe(), mirror.Config{Mirror: m, Server: b.server})
+	}
+	return all
+}
+
+// apply starts new bridges and mirrors, stops removed ones, and restarts changed ones.
+func (b *bridges) apply(links config.Links) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	old := b.running
+	b.running = b.processes(links)
+	var added []*bridgeProcess
+	for at, next := range b.running {
+		i := slices.IndexFunc(old, func(p *bridgeProcess) bool { return p.name == next.name && bytes.Equal(p.config, next.config) })
+		if i < 0 {
+			added = append(added, next)
 			continue
 		}
-		p := &bridgeProcess{name: c.Name, config: text, last: c.Describe()}
-		b.running, added = append(b.running, p), append(added, p)
+		b.running[at] = old[i]
+		old = slices.Delete(old, i, i+1)
 	}
 	stopAll(old) // first, because a changed bridge has the name of the old one
 	for _, p := range added {
@@ -82,7 +99,7 @@ func (b *bridges) apply(configs []bridge.Config) {
 }
 
 // close stops all bridges and waits for them.
-func (b *bridges) close() { b.apply(nil) }
+func (b *bridges) close() { b.apply(config.Links{}) }
 
 func stopAll(all []*bridgeProcess) {
 	for _, p := range all {
@@ -129,11 +146,16 @@ func (p *bridgeProcess) connected(ask func(context.Context) (bridge.Status, erro
 	p.ask = ask
 }
 
-// status asks all bridges for their status, concurrently. A bridge without a process is waiting.
-func (b *bridges) status(ctx context.Context) []bridge.Status {
+func (b *bridges) status(ctx context.Context) []bridge.Status { return b.askAll(ctx, false) }
+
+func (b *bridges) mirrorStatus(ctx context.Context) []bridge.Status { return b.askAll(ctx, true) }
+
+// askAll asks all bridges or all mirrors for their status, concurrently. A bridge without a process is waiting.
+func (b *bridges) askAll(ctx context.Context, mirrors bool) []bridge.Status {
 	b.mu.Lock()
 	running := slices.Clone(b.running)
 	b.mu.Unlock()
+	running = slices.DeleteFunc(running, func(p *bridgeProcess) bool { return strings.HasPrefix(p.name, bridge.MirrorPrefix) != mirrors })
 	ctx, cancel := context.WithTimeout(ctx, bridgeStatusTimeout)
 	defer cancel()
 	all := make([]bridge.Status, len(running))

@@ -141,7 +141,7 @@ func (s *Server) Reload(next config.Reading) {
 	s.log.Info("configuration reloaded", "file", cfg.File, "changes", len(next.Changes))
 	s.logPluginChanges()
 	s.ReloadCertificates()
-	s.bridges.apply(cfg.Bridges)
+	s.bridges.apply(cfg.Links)
 }
 
 // Retire hands the partitions over, closes the client port, and asks the clients to go to other servers in their own

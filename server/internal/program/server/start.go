@@ -52,7 +52,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	}
 	s.addMonitoring(identity, begin)
 	s.serveClients()
-	s.bridges.apply(s.cfg.Bridges)
+	s.bridges.apply(s.cfg.Links)
 	s.watchProblems()
 	s.addConsoleAndAPI()
 	if s.node != nil {

@@ -82,13 +82,13 @@ func (s *Service) runs(t *broker.Topic) bool {
 
 // hasLimits reports whether a stream has limits that the leaders of its partitions do not apply.
 func hasLimits(t *broker.Topic) bool {
-	return t.Set.Stream.Config.MaxMsgs > 0 && !t.Set.IsExact() || isQueue(t)
+	return t.Set.Stream.Config.MaxMsgs > 0 && !t.Set.IsExact() && t.Set.Mirror == "" || isQueue(t)
 }
 
-// isQueue works like catalog.Topic.IsQueue, without parsing the configuration.
+// isQueue reports whether acknowledgements delete the messages of a stream. In the copy of a mirror, only the source does.
 func isQueue(t *broker.Topic) bool {
 	retention := t.Set.Stream.Config.Retention
-	return retention != "" && retention != retentionLimits
+	return retention != "" && retention != retentionLimits && t.Set.Mirror == ""
 }
 
 // limitState returns a text that differs after a change of what the limits of a stream depend on.

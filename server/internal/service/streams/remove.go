@@ -97,6 +97,8 @@ func (s *Service) DeleteMessage(ctx context.Context, c *service.Client, stream s
 	switch {
 	case fault != nil:
 		return fault
+	case t.Set.Mirror != "":
+		return faultOf(t.Set.CheckWritable(stream))
 	case t.Set.Stream.Config.Sealed:
 		return faultOf(jetstream.Sealed())
 	case stored(t).Config.DenyDelete:
@@ -164,6 +166,8 @@ func (s *Service) Purge(ctx context.Context, c *service.Client, stream string, a
 	case fault != nil:
 	case ask.Seq > 0 && ask.Keep > 0, ask.Filter != "" && !address.ValidSubject(ask.Filter):
 		fault = ErrBadRequest
+	case t.Set.Mirror != "":
+		fault = faultOf(t.Set.CheckWritable(stream))
 	case t.Set.Stream.Config.Sealed:
 		fault = faultOf(jetstream.Sealed())
 	case stored(t).Config.DenyPurge:

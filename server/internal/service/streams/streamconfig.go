@@ -260,5 +260,6 @@ func sameStream(a, b StreamConfig) bool {
 	a.Subjects, b.Subjects = slices.Clone(a.Subjects), slices.Clone(b.Subjects)
 	slices.Sort(a.Subjects)
 	slices.Sort(b.Subjects)
+	a.Limits = b.Limits // they are absent or empty
 	return string(storedStream{Config: a}.encode()) == string(storedStream{Config: b}.encode())
 }

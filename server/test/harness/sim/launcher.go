@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
@@ -22,6 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/mirror"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/memstore"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
@@ -56,6 +58,8 @@ func (l *launcher) open(spec launch.Spec, inst *launch.Instance, log *slog.Logge
 		return l.openMetadata(inst)
 	case spec.Kind == launch.KindObjects:
 		return l.openObjects(inst)
+	case spec.Kind == launch.KindBridge && strings.HasPrefix(spec.Name, bridge.MirrorPrefix):
+		return l.openMirror(spec.Config, inst, log)
 	case spec.Kind == launch.KindBridge:
 		return l.openBridge(spec.Config, inst, log)
 	}
@@ -103,6 +107,19 @@ func (l *launcher) openObjects(inst *launch.Instance) (stop func() error, _ erro
 	}
 	inst.Objects = bucket.Connect(m.broker.ID, link{l.process.sockets, testcluster.Bucket})
 	return func() error { return nil }, nil
+}
+
+func (l *launcher) openMirror(text []byte, inst *launch.Instance, log *slog.Logger) (stop func() error, _ error) {
+	var c mirror.Config
+	if err := json.Unmarshal(text, &c); err != nil {
+		return nil, err
+	}
+	m, err := mirror.Start(c, l.process.sockets, log)
+	if err != nil {
+		return nil, err
+	}
+	inst.Bridge = func(context.Context) (bridge.Status, error) { return m.Status(), nil }
+	return m.Close, nil
 }
 
 func (l *launcher) openBridge(text []byte, inst *launch.Instance, log *slog.Logger) (stop func() error, _ error) {

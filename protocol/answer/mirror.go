@@ -1,0 +1,69 @@
+package answer
+
+import (
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Mirrors is the answer to MIRROR LIST.
+type Mirrors struct {
+	Mirrors []Mirror `json:"mirrors"`
+}
+
+// The states of a Mirror and of a MirrorTopic.
+const (
+	MirrorStarting = "starting" // the source has not been examined yet
+	MirrorCopying  = "copying"
+	MirrorSynced   = "synced"  // the copy has all records that the source had at the last check
+	MirrorWaiting  = "waiting" // Error has the cause, and the mirror retries
+	MirrorStopped  = "stopped" // the source topic no longer continues the copy
+	MirrorRefused  = "refused" // only a topic: it has no copy
+	MirrorPromoted = "promoted"
+)
+
+// Mirror is the answer to MIRROR INFO. Its numbers count offsets, and leave out promoted and refused topics.
+type Mirror struct {
+	Name     string  `json:"name"`
+	Protocol string  `json:"protocol,omitempty"` // "kafka" or "nats"; empty: no running broker has its configuration
+	Source   string  `json:"source,omitempty"`   // addresses without credentials
+	State    string  `json:"state"`
+	Error    string  `json:"error,omitempty"`
+	Broker   int32   `json:"broker"` // that has last run it
+	Copied   int64   `json:"copied"` // offsets that both the source and the copy have
+	Lag      int64   `json:"lag"`    // at the last check; -1: unknown
+	Rate     float64 `json:"rate"`   // offsets per second
+	// RemainingSeconds estimates when the lag reaches 0. It is -1 if the lag is unknown or does not shrink.
+	RemainingSeconds int64 `json:"remaining_seconds"`
+	// CheckedSeconds is the time since the last check of the source began; -1: there was no check.
+	CheckedSeconds float64       `json:"checked_seconds"`
+	Groups         int           `json:"groups"` // consumer groups or durable consumers that follow the source
+	Warnings       []string      `json:"warnings,omitempty"`
+	Topics         []MirrorTopic `json:"topics"`
+}
+
+// MirrorTopic is a topic or stream that a mirror selects or has copied.
+type MirrorTopic struct {
+	Name       string `json:"name"`
+	State      string `json:"state"`
+	Error      string `json:"error,omitempty"`
+	Partitions int32  `json:"partitions"`
+	Copied     int64  `json:"copied"`
+	Lag        int64  `json:"lag"`             // -1: unknown
+	Lost       int64  `json:"lost,omitempty"`  // offsets that the source deleted before they were copied
+	Grown      int64  `json:"grown,omitempty"` // offsets that the source has, and that a promoted copy lacks
+	// Pending is what a promotion would wait for; empty: nothing.
+	Pending string `json:"pending,omitempty"`
+	// Warnings need an operator, whereas Notes only describe how the copy differs from the source.
+	Warnings []string `json:"warnings,omitempty"`
+	Notes    []string `json:"notes,omitempty"`
+	// Ends and SourceEnds are by partition. The Ends of a promoted topic are those at its promotion.
+	Ends       []record.Offset `json:"ends,omitempty"`
+	SourceEnds []record.Offset `json:"source_ends,omitempty"`
+}
+
+// Promotion is the answer to MIRROR PROMOTE. The client repeats the request until Waiting is empty.
+type Promotion struct {
+	Mirror   string   `json:"mirror"`
+	Promoted []string `json:"promoted"`          // the selected topics that are writable, also since an earlier request
+	Waiting  []string `json:"waiting,omitempty"` // reasons
+	Warnings []string `json:"warnings,omitempty"`
+}

@@ -1,0 +1,228 @@
+package broker
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+)
+
+// Mirrors keeps the copies of mirrors. Their records arrive through Restores.Write.
+type Mirrors struct{ restores *Restores }
+
+// Mirrors returns the part that keeps the copies of mirrors.
+func (b *Broker) Mirrors() Mirrors { return Mirrors{b.Restores()} }
+
+func errNotMirrored(name string) *errcode.Error {
+	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s was promoted or deleted, or this broker does not have it yet", request.Clip(name)), "try again")
+}
+
+// Mirrored returns the topic with a name and id if it is the read-only copy of a mirror.
+func (tt *Table) Mirrored(name, id string) (*Topic, *errcode.Error) {
+	t := tt.Lookup([]byte(name))
+	if t == nil || t.Meta.ID != id || t.Set.Mirror == "" {
+		return nil, errNotMirrored(name)
+	}
+	return t, nil
+}
+
+// checkMirror leaves the partitions, the stream and the mirrored settings of a copy to its mirror, until the promotion.
+func (a *Alteration) checkMirror(t *Topic, next *setting.Topic) *errcode.Error {
+	changesStream := a.Stream != nil && !bytes.Equal(a.Stream, t.Meta.Stream)
+	switch {
+	case a.needsMirror && t.Set.Mirror == "":
+		return errNotMirrored(t.Meta.Name)
+	case a.needsMirror, t.Set.Mirror == "":
+	case changesStream, a.Partitions > t.Meta.Partitions, !next.HasSameMirrored(&t.Set):
+		return t.Set.CheckWritable(t.Meta.Name)
+	}
+	return nil
+}
+
+// Copies returns the topics that a mirror has created, including the promoted topics.
+func (ms Mirrors) Copies(ctx context.Context, name string) ([]mirroring.Copy, error) {
+	all := []mirroring.Copy{}
+	for _, t := range ms.restores.topics.All() {
+		if t.Meta.Mirror.Mirror != name {
+			continue
+		}
+		one, err := ms.describe(ctx, t)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, one)
+	}
+	return all, nil
+}
+
+func (ms Mirrors) describe(ctx context.Context, t *Topic) (c mirroring.Copy, err error) {
+	c = mirroring.Copy{Name: t.Meta.Name, ID: t.Meta.ID, Partitions: t.Meta.Partitions, Exact: t.Set.Stream.Exact, State: t.Meta.Mirror}
+	c.WriteBytes, c.WriteOffsets, err = ms.restores.writeLimits(ctx, t)
+	return c, err
+}
+
+// Put creates or changes a copy. set has the settings of the source.
+func (ms Mirrors) Put(ctx context.Context, r *mirroring.Topic, set setting.Topic) (mirroring.Copy, error) {
+	if !r.State.IsReadOnly() || r.Partitions < 1 || r.Partitions > partition.CountMax {
+		return mirroring.Copy{}, errcode.New(errcode.BadArgs, fmt.Sprintf("topic %s has no mirror, or %d partitions", r.Name, r.Partitions), "leave this request to mirrors")
+	}
+	put := ms.change
+	if r.ID == "" {
+		put = ms.create
+	}
+	t, err := put(ctx, r, set)
+	if err != nil {
+		return mirroring.Copy{}, err
+	}
+	return ms.describe(ctx, t.Current())
+}
+
+func (ms Mirrors) create(ctx context.Context, r *mirroring.Topic, set setting.Topic) (*Topic, error) {
+	rs := ms.restores
+	if fault := rs.levels.Prepare(Level8, "a mirror"); fault != nil {
+		return nil, fault
+	}
+	given := append(setting.MirroredKeys(), "segment.bytes")
+	if set.SegmentTime != setting.Defaults().SegmentTime { // otherwise a tiered copy gets its shorter default
+		given = append(given, "segment.time")
+	}
+	t, err := rs.changer.ensure(ctx, r.Name, func(ctx context.Context) (*Topic, error) {
+		return rs.changer.createLocked(ctx, r.Name, NewTopic{
+			Partitions: r.Partitions, Partitioner: r.State.Partitioner, Storage: catalog.DefaultStore, Set: set, Given: given, Stream: r.Stream, mirror: r.State,
+		})
+	})
+	if err == nil && (t.Set.Mirror != r.State.Mirror || t.Meta.Mirror.Source != r.State.Source) {
+		return nil, errcode.New(errcode.TopicExists, fmt.Sprintf("a local topic %s exists, and a mirror takes over no topic", r.Name),
+			"delete the local topic, or leave it out of the mirror's topics")
+	}
+	return t, err
+}
+
+func (ms Mirrors) change(ctx context.Context, r *mirroring.Topic, set setting.Topic) (*Topic, error) {
+	t, fault := ms.restores.topics.Mirrored(r.Name, r.ID)
+	if fault != nil {
+		return nil, fault
+	}
+	if r.Partitions > t.Meta.Partitions { // a change that adds partitions stores no state
+		if err := ms.alter(ctx, t, Alteration{Partitions: r.Partitions}); err != nil {
+			return nil, err
+		}
+	}
+	a := Alteration{state: func(m *catalog.Topic) {
+		before := m.Mirror // a former process may send its request late
+		m.Mirror = r.State
+		m.Mirror.Stopped = cmp.Or(before.Stopped, r.State.Stopped)
+		m.Mirror.Lost = max(before.Lost, r.State.Lost)
+	}}
+	if r.State.Partitioner != t.Meta.Mirror.Partitioner {
+		a.Partitioner = r.State.Partitioner
+	}
+	if r.State.Config != t.Meta.Mirror.Config {
+		a.Stream = r.Stream
+		a.Settings = func(now *setting.Topic) *errcode.Error {
+			now.Follow(set)
+			return nil
+		}
+	}
+	return t, ms.alter(ctx, t, a)
+}
+
+func (ms Mirrors) alter(ctx context.Context, t *Topic, a Alteration) error {
+	a.needsMirror = true
+	a.AcceptReorder = a.Partitions > 0 || a.Partitioner != "" // no key has been placed here yet
+	return ms.restores.changer.alter(ctx, ms.restores.topics.lookupSame(t), t.Meta.Name, a)
+}
+
+func (ms Mirrors) open(ctx context.Context, at backup.Place) (*commitlog.Partition, *errcode.Error) {
+	t, fault := ms.restores.topics.Mirrored(at.Topic, at.TopicID)
+	if fault != nil {
+		return nil, fault
+	}
+	return t.present(ctx, at.Partition)
+}
+
+// Tail describes the end of a copied log.
+func (ms Mirrors) Tail(ctx context.Context, at backup.Place) (mirroring.Tail, *errcode.Error) {
+	p, fault := ms.open(ctx, at)
+	if fault != nil {
+		return mirroring.Tail{}, fault
+	}
+	tail := mirroring.Tail{End: p.HighWatermark(), Last: -1}
+	start := p.Log().LogStart()
+	if start >= tail.End {
+		return tail, nil
+	}
+	from := cursor.New(p, p.Removed().Last(start, tail.End, 1))
+	defer from.Release()
+	var r record.Record
+	last, found, err := from.Record(ctx, tail.End, &r)
+	if err != nil {
+		return tail, cursor.ReadFailed(p, err)
+	}
+	if found {
+		tail.Last = last
+		tail.Sum = mirroring.Sum(&r)
+	}
+	return tail, nil
+}
+
+// mirrorRemovalsMax limits the offsets that Remove holds in memory.
+const mirrorRemovalsMax = 1 << 16
+
+// Remove deletes records of a copied log. The replicas of an exact stream have stored their removals on return.
+func (ms Mirrors) Remove(ctx context.Context, r *mirroring.Removal) error {
+	p, fault := ms.open(ctx, r.Place)
+	if fault == nil {
+		fault = trimRestored(ctx, p, r.Start)
+	}
+	if fault != nil {
+		return fault
+	}
+	if p.Limits() == nil && len(r.Removed) == 0 {
+		return nil
+	}
+	var offsets []record.Offset
+	removed := p.Removed()
+	for _, gone := range r.Removed {
+		for off := removed.Next(gone.From); off < min(gone.To, p.HighWatermark()); off = removed.Next(off + 1) {
+			offsets = append(offsets, off)
+			if len(offsets) < mirrorRemovalsMax {
+				continue
+			}
+			if err := p.Remove(ctx, offsets); err != nil {
+				return err
+			}
+			offsets = offsets[:0]
+		}
+	}
+	return p.Remove(ctx, offsets)
+}
+
+// Promote makes a copy writable, and returns its ends. Unless sourceEnds is nil, the copy must have those ends.
+func (ms Mirrors) Promote(ctx context.Context, t *Topic, sourceEnds []record.Offset) ([]record.Offset, error) {
+	var ends []record.Offset
+	for id := range partition.ID(t.Meta.Partitions) {
+		p, fault := t.present(ctx, id)
+		if fault != nil {
+			return nil, fault
+		}
+		ends = append(ends, p.HighWatermark())
+	}
+	if sourceEnds != nil && !slices.Equal(ends, sourceEnds) {
+		return nil, errors.New("the copy has changed since the last check of the source")
+	}
+	return ends, ms.alter(ctx, t, Alteration{state: func(m *catalog.Topic) { m.Mirror.Ends = ends }})
+}

@@ -1,0 +1,116 @@
+// Package mirroring has the JSON of the steps of RESTORE that the process of a mirror sends to its server. The metadata
+// stores State, so add fields to it, but change none.
+package mirroring
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"hash/crc32"
+
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// The steps, each with its body and its result.
+const (
+	StepList   = "MIRROR-LIST"   // the mirror's name; []Copy
+	StepTopic  = "MIRROR-TOPIC"  // Topic; Copy
+	StepTail   = "MIRROR-TAIL"   // backup.Place; Tail
+	StepRemove = "MIRROR-REMOVE" // Removal
+	StepGroups = "MIRROR-GROUPS" // Groups; the names of the groups that keep other, local offsets
+	StepReport = "MIRROR-REPORT" // Report
+)
+
+// The read-only configurations with which Trunkline describes a topic to a mirror that asks for them by name.
+const (
+	ConfigPrefix      = "trunkline."
+	ConfigStream      = ConfigPrefix + "stream" // "true" or "false"
+	ConfigPartitioner = ConfigPrefix + "partitioner"
+	ConfigSubjects    = ConfigPrefix + "subjects"
+	ConfigWindow      = ConfigPrefix + "duplicate.window"
+)
+
+// State is what a topic stores about its mirror. Its slices are by partition, and are never changed in place.
+type State struct {
+	Mirror string `json:"name"`
+	// Source identifies the source topic, also among topics that had the same name.
+	Source string `json:"source"`
+	// Config is a digest of the source's settings that were last applied.
+	Config string `json:"config,omitempty"`
+	// Partitioner is the last partitioner that the mirror has chosen. An operator may have replaced it.
+	Partitioner string `json:"partitioner,omitempty"`
+	// OddKeys is set if no known partitioner explains the partitions of the source's keys.
+	OddKeys bool `json:"odd_keys,omitempty"`
+	// Epochs are the source's leader epochs in which the copy was last known to be a prefix of its logs; -1: unknown.
+	Epochs []int32 `json:"epochs,omitempty"`
+	// Starts: the missing offsets below them were deleted before the mirror began, or are counted in Lost.
+	Starts []record.Offset `json:"starts,omitempty"`
+	Lost   int64           `json:"lost,omitempty"`
+	// SyncedMilli: the copy has all tombstones that the source had at this time.
+	SyncedMilli int64 `json:"synced,omitempty"`
+	// Stopped is why the topic is permanently not copied any more.
+	Stopped string `json:"stopped,omitempty"`
+	// Ends is set by the promotion.
+	Ends []record.Offset `json:"ends,omitempty"`
+}
+
+// IsReadOnly reports whether the topic is a copy that has not been promoted.
+func (s *State) IsReadOnly() bool { return s.Mirror != "" && s.Ends == nil }
+
+// Topic creates or changes a copy.
+type Topic struct {
+	Name       string            `json:"name"`
+	ID         string            `json:"id,omitempty"` // empty: the copy is created
+	Partitions int32             `json:"partitions"`
+	Settings   map[string]string `json:"settings"`
+	Stream     json.RawMessage   `json:"stream,omitempty"`
+	State      State             `json:"state"`
+}
+
+// Copy is a local topic that a mirror has created.
+type Copy struct {
+	Name       string            `json:"name"`
+	ID         string            `json:"id"`
+	Partitions int32             `json:"partitions"`
+	Exact      setting.Exactness `json:"exact,omitempty"`
+	State      State             `json:"state"`
+	// See backup.RestoreProgress.
+	WriteBytes   int64 `json:"write_bytes"`
+	WriteOffsets int64 `json:"write_offsets"`
+}
+
+// Tail describes the end of a copied log.
+type Tail struct {
+	End  record.Offset `json:"end"`
+	Last record.Offset `json:"last"` // of the last readable record; -1: there is none
+	Sum  uint32        `json:"sum"`  // of that record
+}
+
+// Sum returns a checksum that distinguishes a record from another record at the same offset.
+func Sum(r *record.Record) uint32 {
+	sum := crc32.ChecksumIEEE(binary.BigEndian.AppendUint64(nil, uint64(r.Timestamp)))
+	sum = crc32.Update(sum, crc32.IEEETable, r.Key)
+	return crc32.Update(sum, crc32.IEEETable, r.Value)
+}
+
+// Removal deletes the records of a copied log that the source has deleted.
+type Removal struct {
+	backup.Place
+	Start   record.Offset `json:"start"`
+	Removed backup.Ranges `json:"removed,omitempty"` // only in an exact stream
+}
+
+// Groups has one consumer group, or all durable consumers of a stream.
+type Groups struct {
+	Stream string         `json:"stream,omitempty"`
+	Groups []backup.Group `json:"groups"`
+}
+
+// Report is the result of one check of the source.
+type Report struct {
+	answer.Mirror
+	// OtherProtocol names the refused topics that a mirror with the other protocol can copy.
+	OtherProtocol []string `json:"other_protocol,omitempty"`
+}

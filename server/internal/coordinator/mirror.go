@@ -1,0 +1,181 @@
+package coordinator
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// Follow gives groups the positions that they have at the source of a mirror, also backwards, until they are used here.
+// It returns the groups that keep other positions for that reason. The changes are stored on return.
+func (c *Coordinator) Follow(ctx context.Context, from *mirroring.Groups) (kept []string, _ *errcode.Error) {
+	if from.Stream != "" {
+		if fault := c.deleteFormerConsumers(ctx, from); fault != nil {
+			return nil, fault
+		}
+	}
+	for i := range from.Groups {
+		differs, fault := c.followGroup(ctx, &from.Groups[i])
+		if fault != nil {
+			return nil, fault
+		}
+		if differs {
+			kept = append(kept, from.Groups[i].Name)
+		}
+	}
+	return kept, nil
+}
+
+// mirroredKey is in the stored configuration of a consumer while the consumer follows its source.
+const mirroredKey = "mirrored"
+
+// cutMirrored returns the stored configuration of a consumer without mirroredKey, and whether it had that key.
+func cutMirrored(config json.RawMessage) (json.RawMessage, bool) {
+	fields := recode[map[string]json.RawMessage](config)
+	_, found := fields[mirroredKey]
+	delete(fields, mirroredKey)
+	return recode[json.RawMessage](fields), found
+}
+
+func (g *Group) hasDelivered() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.delivered.statusLocked().hasDelivered
+}
+
+// deleteFormerConsumers deletes the copies of consumers that the source has deleted or changed. A consumer that has
+// delivered a message here becomes a local consumer instead.
+func (c *Coordinator) deleteFormerConsumers(ctx context.Context, from *mirroring.Groups) *errcode.Error {
+	current := make(map[string]json.RawMessage)
+	for _, g := range from.Groups {
+		current[g.Name] = g.Consumer
+	}
+	all, fault := c.Consumers(ctx, from.Stream)
+	for i := 0; fault == nil && i < len(all); i++ {
+		one := all[i]
+		name := group.QueueName(one.Topic, one.Name)
+		local, isMirrored := cutMirrored(one.Config)
+		t := c.env.broker.Topics().Lookup([]byte(from.Stream))
+		switch {
+		case !isMirrored, t == nil, t.Set.Mirror == "":
+		case one.group.hasDelivered():
+			one.Config = local
+			fault = c.AlterConsumer(ctx, one)
+		case !bytes.Equal(one.Config, current[name]):
+			fault = c.Delete(ctx, name, true)
+		}
+	}
+	return fault
+}
+
+func (c *Coordinator) followGroup(ctx context.Context, from *backup.Group) (differs bool, _ *errcode.Error) {
+	set, err := group.ParseSettings(from.Settings)
+	if err != nil {
+		return false, errcode.From(err, errcode.BadSetting)
+	}
+	if fault := cmp.Or(group.CheckName(from.Name), c.env.checkMirrored(from)); fault != nil {
+		return false, fault
+	}
+	c.env.keepFailed(from.Name, &set)
+	g, created, fault := c.groups.ensure(ctx, catalog.Group{Name: from.Name, Settings: set.Text(), Consumer: from.Consumer, Transient: from.Transient})
+	if fault != nil {
+		return false, fault
+	}
+	if g.share != set.Share {
+		return true, nil
+	}
+	stored := make(chan *errcode.Error, 1)
+	differs = g.follow(from, stored)
+	if s := c.env.streams.Load(); s != nil && created && from.Consumer != nil {
+		(*s).Imported(g.consumer())
+	}
+	return differs, awaitStored(ctx, stored)
+}
+
+// checkMirrored refuses positions in topics that are no read-only copies.
+func (env *environment) checkMirrored(from *backup.Group) *errcode.Error {
+	for _, p := range from.State.Positions {
+		t, fault := env.broker.Topics().Mirrored(p.Topic, p.TopicID)
+		if fault != nil {
+			return fault
+		}
+		if p.Next < 0 || p.Partition < 0 || int32(p.Partition) >= t.Meta.Partitions {
+			return errcode.New(errcode.UnknownPartition, fmt.Sprintf("%s/%d@%d does not exist", p.Topic, p.Partition, p.Next), "try again")
+		}
+	}
+	return nil
+}
+
+// follow sets the positions of a source, and sends the outcome to a channel with room. A group that has been used here
+// gets only the positions that it lacks, and only while it has no members.
+func (g *Group) follow(from *backup.Group, stored chan<- *errcode.Error) (differs bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if fault := cmp.Or(g.checkUsableLocked(), g.env.checkMirrored(from)); fault != nil {
+		stored <- fault
+		return false
+	}
+	g.idleFrom = time.Now()
+	isLocal := g.isUsedLocallyLocked(from)
+	var moved []group.Position
+	for _, p := range from.State.Positions {
+		at := group.Position{Partition: group.Partition{Topic: p.Topic, ID: p.Partition}, Next: p.Next}
+		old := g.state.Stored(at.Partition)
+		exists := old.TopicID == p.TopicID
+		switch {
+		case exists && old.Next == p.Next && old.Metadata == p.Metadata:
+		case isLocal && (exists || g.kinds.statusLocked().total > 0):
+			differs = true
+		default:
+			g.markUnindexedLocked()
+			g.correctLocked(at.Partition, p.TopicID)
+			g.positions.forgetEarlierTermLocked(at.Partition)
+			g.state.Put(group.StoredPosition{Position: at, TopicID: p.TopicID, Note: group.Note{Metadata: p.Metadata, Mirrored: true}, Order: g.state.Order()})
+			moved = append(moved, at)
+		}
+	}
+	if len(moved) > 0 {
+		g.delivery.seekLocked(moved)
+		g.positions.changed = true
+		g.positions.followed++
+		g.env.changes.Add(1)
+	}
+	change := g.positions.followed
+	if g.positions.followedStored.Load() == change {
+		stored <- nil
+		return differs
+	}
+	g.snapshotLocked(func(err *errcode.Error) {
+		if err == nil {
+			g.positions.followedStored.Store(change)
+		}
+		stored <- err
+	})
+	return differs
+}
+
+// isUsedLocallyLocked reports whether the group has had a member here, or a commit in one of the mirrored partitions.
+func (g *Group) isUsedLocallyLocked(from *backup.Group) bool {
+	if from.Consumer != nil {
+		return !bytes.Equal(g.meta.Consumer, from.Consumer) || g.delivered.statusLocked().hasDelivered
+	}
+	for _, kind := range g.kinds {
+		if status := kind.statusLocked(); status.total > 0 || status.generation > 0 {
+			return true
+		}
+	}
+	return slices.ContainsFunc(from.State.Positions, func(p backup.Position) bool {
+		old := g.state.Stored(group.Partition{Topic: p.Topic, ID: p.Partition})
+		return old.TopicID == p.TopicID && !old.Mirrored
+	})
+}

@@ -1,0 +1,133 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
+)
+
+type consumerInfo struct {
+	Name       string              `json:"name"`
+	Created    time.Time           `json:"created"`
+	Config     json.RawMessage     `json:"config"`
+	Delivered  natsgo.SequenceInfo `json:"delivered"`
+	AckFloor   natsgo.SequenceInfo `json:"ack_floor"`
+	AckPending int64               `json:"num_ack_pending"`
+	Cluster    *natsgo.ClusterInfo `json:"cluster"`
+}
+
+// consumer is a durable consumer of the source.
+type consumer struct {
+	consumerInfo
+	config  streams.ConsumerConfig
+	group   backup.Group // without positions
+	notes   []string
+	refusal *streams.Fault
+}
+
+// listConsumers returns all selected durable consumers of a stream.
+func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, end record.Offset) (all []consumer, _ error) {
+	listed, err := js.list(ctx, "CONSUMER.LIST."+stream)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(listed.Missing, js.config.Groups.Selects); i >= 0 {
+		return nil, fmt.Errorf("consumer %s: %w", listed.Missing[i], errNoLeader)
+	}
+	for _, info := range listed.Consumers {
+		config, omitted, fault := jsapi.ParseMirroredConsumer(info.Config)
+		if config.Durable == "" && config.Inactive < int64(time.Hour) || !js.config.Groups.Selects(info.Name) {
+			continue
+		}
+		if isLeaderless(info.Cluster) {
+			return nil, fmt.Errorf("consumer %s: %w", info.Name, errNoLeader)
+		}
+		c := consumer{consumerInfo: info, config: config, refusal: fault}
+		if fault == nil {
+			c.group, c.refusal = streams.MirrorConsumer(stream, config, info.Created, end)
+		}
+		for _, field := range omitted {
+			c.notes = append(c.notes, fmt.Sprintf("%s of consumer %s is not copied", field, info.Name))
+		}
+		all = append(all, c)
+	}
+	return all, nil
+}
+
+// followConsumers returns the number of consumers that it has copied.
+func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) int {
+	t := l.topic
+	var result groupResult
+	groups, err := js.convertConsumers(ctx, l)
+	result.err = err
+	if err == nil {
+		result.err = t.target.step(ctx, mirroring.StepGroups, mirroring.Groups{Stream: t.local.Name, Groups: groups}, &result.kept)
+	}
+	t.noteGroups(result)
+	return len(groups)
+}
+
+func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (groups []backup.Group, _ error) {
+	t := l.topic
+	all, err := js.listConsumers(ctx, t.local.Name, l.source().end)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range all {
+		if c.refusal != nil { // an interest stream would delete its messages after the promotion
+			t.pending = fmt.Sprintf("consumer %s is not copied: %s; change it at the source, or exclude it with the option groups", c.Name, c.refusal.Description)
+			t.warnings = append(t.warnings, t.pending)
+			continue
+		}
+		next, err := js.floorOf(ctx, t.local.Name, &c)
+		if err != nil {
+			return nil, err
+		}
+		next = max(next, l.source().start)
+		t.notes = append(t.notes, c.notes...)
+		if c.AckPending > 0 {
+			t.notes = append(t.notes, fmt.Sprintf("consumer %s has %d unacknowledged messages, so it delivers the remaining sequences from %d to %d again, even acknowledged ones",
+				c.Name, c.AckPending, next+1, c.Delivered.Stream))
+		}
+		c.group.State.Positions = []backup.Position{{Place: l.place(), Next: min(next, l.end)}}
+		groups = append(groups, c.group)
+	}
+	if len(all) > 0 || t.source.state.Consumers > 0 { // a recreated stream must not replace the consumers of the copy
+		_, err = js.currentState(ctx, t, false)
+	}
+	return groups, err
+}
+
+// floorOf returns the offset below which a consumer needs no message. Before its first acknowledgement, that is its start.
+func (js *jetStreamSource) floorOf(ctx context.Context, stream string, c *consumer) (record.Offset, error) {
+	if c.AckPending == 0 {
+		return record.Offset(c.Delivered.Stream), nil
+	}
+	since := c.config.StartTime
+	if c.config.DeliverPolicy == "new" {
+		since = &c.Created
+	}
+	if c.AckFloor.Stream > 0 || since == nil {
+		return max(record.Offset(c.AckFloor.Stream), record.Offset(c.config.StartSeq)-1), nil
+	}
+	var first getResponse
+	err := js.request(ctx, "STREAM.MSG.GET."+stream, fields{"start_time": since}, &first)
+	if first.Error != nil { // nats-server before 2.11 cannot search by time
+		return 0, nil
+	}
+	if err != nil || first.Message == nil {
+		return 0, cmp.Or(err, errUnanswered)
+	}
+	return min(first.Message.offset(), record.Offset(c.Delivered.Stream)-record.Offset(c.AckPending)), nil
+}

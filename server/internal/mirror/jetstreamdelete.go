@@ -1,0 +1,124 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/offsetrange"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// deletedListMax is the longest list of deleted sequences that the mirror asks for. Trunkline returns no more.
+const deletedListMax = 100_000
+
+// deletions tracks which deletions from the middle of a stream its copy has. They are identified by the number of
+// messages that the source has ever deleted.
+type deletions struct {
+	applied int64
+	scanned int64             // the number at the beginning of the present scan; 0: there is no scan
+	rest    offsetrange.Range // of that scan
+}
+
+// nextExactness returns the next step towards a copy that can have gaps. A stream takes these steps only when it needs
+// them, because it cannot be tiered afterwards.
+func (t *topic) nextExactness(ctx context.Context) (setting.Exactness, error) {
+	isWanted := t.source.stream.WantsExact() || t.source.state.gaps() > 0
+	switch {
+	case t.local.Exact == setting.ExactStarting:
+		return setting.Exact, t.target.step(ctx, mirroring.StepRemove, mirroring.Removal{Place: t.logs[0].place()}, nil)
+	case t.local.Exact == setting.Exact, isWanted && t.local.ID == "":
+		return setting.Exact, nil
+	case isWanted:
+		return setting.ExactStarting, nil
+	}
+	return "", nil
+}
+
+// followDeletions removes the copied messages that the source has deleted since. If there are too many deleted
+// sequences to list, it scans the remaining messages instead, which can take several checks.
+func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (err error) {
+	t := l.topic
+	d := &t.deletions
+	state := &t.source.state
+	total := int64(state.Last) - state.Messages
+	switch {
+	case state.gaps() == 0 || l.end <= state.start():
+		*d = deletions{applied: total}
+	case d.applied == total, t.local.Exact != setting.Exact:
+	case state.gaps() <= deletedListMax:
+		err = js.removeListed(ctx, l, total)
+	default:
+		err = js.removeUnlisted(ctx, l, total)
+	}
+	if d.applied != total || t.local.Exact == setting.ExactStarting {
+		t.pending = "its deleted messages are being compared"
+	}
+	return err
+}
+
+func (js *jetStreamSource) removeListed(ctx context.Context, l *copiedLog, total int64) error {
+	state, err := js.currentState(ctx, l.topic, true)
+	if err != nil {
+		return err
+	}
+	if int64(len(state.Deleted)) < state.gaps() {
+		return js.removeUnlisted(ctx, l, total)
+	}
+	var gaps offsetrange.List
+	slices.Sort(state.Deleted)
+	for _, sequence := range state.Deleted {
+		gaps = gaps.Add(offsetrange.Range{From: sequence - 1, To: sequence})
+	}
+	err = l.remove(ctx, gaps)
+	if err == nil {
+		l.topic.deletions = deletions{applied: total}
+	}
+	return err
+}
+
+func (js *jetStreamSource) removeUnlisted(ctx context.Context, l *copiedLog, total int64) error {
+	d := l.topic.deletions
+	if d.scanned == 0 {
+		d.scanned = total
+		d.rest = offsetrange.Range{From: l.source().start, To: l.end}
+	}
+	var gaps offsetrange.List
+	for until := time.Now().Add(copyTimeMin); d.rest.From < d.rest.To && time.Now().Before(until); {
+		found, next, err := js.read(ctx, l, d.rest)
+		if err != nil {
+			return err
+		}
+		gaps = gapsBetween(gaps, found, offsetrange.Range{From: d.rest.From, To: next})
+		d.rest.From = next
+	}
+	if _, err := js.checkGaps(ctx, l.topic, gaps); err != nil {
+		return err
+	}
+	if err := l.remove(ctx, gaps); err != nil {
+		return err
+	}
+	if d.rest.From >= d.rest.To {
+		d = deletions{applied: d.scanned}
+	}
+	l.topic.deletions = d
+	return nil
+}
+
+// checkGaps compares the gaps that a read has found with the source's own count, because nats-server also reports a
+// message as missing if it cannot read the message. It returns the present start of the stream.
+func (js *jetStreamSource) checkGaps(ctx context.Context, t *topic, gaps offsetrange.List) (record.Offset, error) {
+	state, err := js.currentState(ctx, t, false)
+	if err == nil && gaps.CountIn(state.start(), state.Last) > state.gaps() {
+		err = errors.New("the source has not returned all messages that it counts")
+	}
+	return state.start(), err
+}
+
+func (l *copiedLog) remove(ctx context.Context, gaps offsetrange.List) error {
+	return l.topic.target.step(ctx, mirroring.StepRemove, mirroring.Removal{Place: l.place(), Removed: backup.Ranges(gaps)}, nil)
+}

@@ -1,0 +1,124 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+type kafkaConfig = kmsg.DescribeConfigsResponseResourceConfig
+
+// readSettings sets the effective settings of topics.
+func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*sourceTopic) error {
+	usual, err := k.describeConfigs(ctx, topics, nil)
+	if err != nil {
+		return err
+	}
+	own, err := k.describeConfigs(ctx, topics, []string{mirroring.ConfigStream, mirroring.ConfigPartitioner, mirroring.ConfigSubjects, mirroring.ConfigWindow})
+	if err != nil {
+		return err
+	}
+	for name, t := range topics {
+		if t.err == nil {
+			t.applyKafkaConfigs(usual[name])
+			t.err = t.applyTrunklineConfigs(own[name])
+		}
+	}
+	return nil
+}
+
+// describeConfigs returns configurations by topic, and notes the failures in the topics.
+func (k *kafkaSource) describeConfigs(ctx context.Context, topics map[string]*sourceTopic, keys []string) (map[string][]kafkaConfig, error) {
+	r := kmsg.NewPtrDescribeConfigsRequest()
+	for name := range topics {
+		r.Resources = append(r.Resources, kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: keys})
+	}
+	response, err := ask[*kmsg.DescribeConfigsResponse](ctx, k.client, r)
+	if err != nil {
+		return nil, err
+	}
+	configs := make(map[string][]kafkaConfig)
+	for _, found := range response.Resources {
+		if t := topics[found.ResourceName]; t != nil {
+			t.err = cmp.Or(t.err, kafkaError(found.ErrorCode, "DescribeConfigs"))
+			configs[found.ResourceName] = found.Configs
+		}
+	}
+	for name, t := range topics {
+		if _, ok := configs[name]; !ok {
+			t.err = cmp.Or(t.err, errUnanswered)
+		}
+	}
+	return configs, nil
+}
+
+// isLocalConfig reports whether a configuration concerns replicas or tiering, which each cluster chooses for itself.
+func isLocalConfig(name string) bool {
+	return name == "min.insync.replicas" || strings.HasPrefix(name, "remote.") || strings.HasPrefix(name, "local.") || strings.HasSuffix(name, ".throttled.replicas")
+}
+
+// kafkaDefaults returns Trunkline's defaults under Kafka's names.
+var kafkaDefaults = sync.OnceValue(func() map[string]string {
+	all := make(map[string]string)
+	for _, c := range new(setting.Defaults()).KafkaConfigs(nil) {
+		all[c.Name] = c.Value
+	}
+	return all
+})
+
+// applyKafkaConfigs applies the topic's own values, and the broker's defaults where they differ from Trunkline's.
+func (s *sourceTopic) applyKafkaConfigs(configs []kafkaConfig) {
+	s.settings = setting.Defaults()
+	policy := "delete"
+	if i := slices.IndexFunc(configs, func(c kafkaConfig) bool { return c.Name == "cleanup.policy" }); i >= 0 {
+		policy = textOf(configs[i].Value)
+	}
+	for _, c := range configs {
+		change := setting.KafkaChange{Name: c.Name, Value: textOf(c.Value)}
+		usual, isKnown := kafkaDefaults()[c.Name]
+		// A default for compaction would keep a topic without compaction from being tiered.
+		isUnused := strings.HasPrefix(change.Setting(), "compact.") && !strings.Contains(policy, "compact")
+		isInherited := c.Source != kmsg.ConfigSourceDynamicTopicConfig
+		if c.Value == nil || isLocalConfig(c.Name) || isInherited && (!isKnown || isUnused || change.Value == usual) {
+			continue
+		}
+		if fault := s.settings.ChangeKafka([]setting.KafkaChange{change}, false, nil); fault != nil {
+			s.notes = append(s.notes, fmt.Sprintf("%s=%.64s is not copied: %s", c.Name, change.Value, fault.Text()))
+		}
+	}
+	if policy == "" { // Kafka then deletes nothing
+		s.settings.RetentionTime = 0
+		s.settings.RetentionBytes = -1
+	}
+	for _, ignored := range s.settings.Ignored() {
+		s.notes = append(s.notes, ignored+" is stored, but does not apply as in Kafka")
+	}
+	slices.Sort(s.notes)
+}
+
+// applyTrunklineConfigs applies what only another Trunkline reports.
+func (s *sourceTopic) applyTrunklineConfigs(configs []kafkaConfig) error {
+	for _, c := range configs {
+		switch value := textOf(c.Value); {
+		case value == "":
+		case c.Name == mirroring.ConfigStream && value == "true":
+			return refusal{errors.New("it is a JetStream stream, whose deletions and consumers Kafka's protocol does not carry; copy it with a mirror that has nats"), true}
+		case c.Name == mirroring.ConfigPartitioner:
+			s.partitioner = value
+		case c.Name == mirroring.ConfigSubjects, c.Name == mirroring.ConfigWindow:
+			if fault := s.settings.Set(strings.TrimPrefix(c.Name, mirroring.ConfigPrefix), value); fault != nil {
+				return refusal{error: fault}
+			}
+		}
+	}
+	return nil
+}

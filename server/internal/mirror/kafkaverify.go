@@ -1,0 +1,82 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// verify compares leader epochs, and also the last record, because a source that returns from a snapshot repeats epochs.
+func (k *kafkaSource) verify(ctx context.Context, l *copiedLog, tail mirroring.Tail) error {
+	if err := k.verifyEpoch(ctx, l); err != nil {
+		return err
+	}
+	found := l.source()
+	if found.end < l.end { // a new leader's high watermark can lag behind its log
+		_, err := k.fetchBatch(ctx, l, l.end)
+		if errors.Is(err, kerr.OffsetOutOfRange) {
+			return l.errDiverged("the source ends at offset %d, and the copy at %d", found.end, l.end)
+		}
+		return cmp.Or(err, fmt.Errorf("the source's high watermark %d is below the end of the copy, %d", found.end, l.end))
+	}
+	if tail.Last < found.start {
+		return nil
+	}
+	b, err := k.fetchBatch(ctx, l, tail.Last)
+	if err != nil || b == nil {
+		return err
+	}
+	var reader codec.Reader
+	reader.Reset(b, record.BatchBytesMax)
+	defer reader.Close()
+	var r record.Record
+	for off, ok := reader.Next(&r); ok; off, ok = reader.Next(&r) {
+		if off == tail.Last && mirroring.Sum(&r) != tail.Sum {
+			return l.errDiverged("the source has another record at offset %d", off)
+		}
+	}
+	return reader.Err()
+}
+
+// fetchBatch returns the first batch from an offset on, or nil.
+func (k *kafkaSource) fetchBatch(ctx context.Context, l *copiedLog, off record.Offset) (record.Batch, error) {
+	all, err := k.fetch(ctx, fetchPlan{logs: []*copiedLog{l}, offset: func(*copiedLog) record.Offset { return off }, bytes: 1, wait: fetchWait})
+	if err != nil || all[l] == nil {
+		return nil, cmp.Or(err, errUnanswered)
+	}
+	b, _, err := cutBatch(all[l].RecordBatches)
+	if b != nil {
+		err = b.Check()
+	}
+	return b, cmp.Or(kafkaError(all[l].ErrorCode, "Read"), err)
+}
+
+// verifyEpoch asks a new leader where the epoch ended in which the copy was last verified.
+func (k *kafkaSource) verifyEpoch(ctx context.Context, l *copiedLog) error {
+	epochs := l.topic.local.State.Epochs
+	found := l.source()
+	if int(l.id) >= len(epochs) || epochs[l.id] < 0 || epochs[l.id] == found.epoch {
+		return nil
+	}
+	asked := kmsg.OffsetForLeaderEpochRequestTopicPartition{Partition: int32(l.id), CurrentLeaderEpoch: found.epoch, LeaderEpoch: epochs[l.id]}
+	r := kmsg.NewPtrOffsetForLeaderEpochRequest()
+	r.ReplicaID = -1
+	r.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: l.topic.local.Name, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{asked}}}
+	response, err := ask[*kmsg.OffsetForLeaderEpochResponse](ctx, k.client.Broker(int(found.leader)), r)
+	if err != nil || len(response.Topics) != 1 || len(response.Topics[0].Partitions) != 1 {
+		return cmp.Or(err, errUnanswered)
+	}
+	p := response.Topics[0].Partitions[0]
+	if p.ErrorCode == 0 && p.EndOffset >= 0 && record.Offset(p.EndOffset) < l.end {
+		return l.errDiverged("the source was truncated to offset %d, and the copy ends at %d", p.EndOffset, l.end)
+	}
+	return kafkaError(p.ErrorCode, "Describe")
+}

@@ -1,0 +1,182 @@
+// Package mirror copies the topics of Kafka or the streams of JetStream, with their offsets. It runs as a bridge, in a
+// process of its own, and writes to its server with the steps of RESTORE in package mirroring.
+//
+// # Rounds
+//
+// A mirror alternates between a check and copying, so that no state needs a lock. A check describes the source, creates
+// and changes the copies, verifies that each source log still continues its copy, applies deletions and committed
+// offsets, and sends a report to the server. Every check is complete, so a promotion only has to wait for the next
+// report. The end of a copied log is the mirror's position, and the server refuses a batch at any other offset.
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+const (
+	// sourceTimeout is the deadline of a request to the source.
+	sourceTimeout = 10 * time.Second
+	// Copying lasts copyShare times as long as the last check, within these bounds.
+	copyTimeMin = time.Second
+	copyTimeMax = 10 * time.Second
+	copyShare   = 4
+)
+
+// Config is what the server passes to the process of a mirror.
+type Config struct {
+	bridge.Mirror
+	Server string `json:"server"`
+}
+
+// source reads Kafka or JetStream. It changes nothing there.
+type source interface {
+	// describe returns the selected topics by name.
+	describe(ctx context.Context) (map[string]*sourceTopic, error)
+	// verify returns a stopError if the source no longer has the records of a copied log.
+	verify(ctx context.Context, l *copiedLog, tail mirroring.Tail) error
+	// follow copies what can change apart from the ends of the logs, such as committed offsets. It returns the number of
+	// groups, and notes failures in the topics.
+	follow(ctx context.Context, topics []*topic) int
+	// copy appends records until a time, or until it has nothing to do. It notes failures in the logs.
+	copy(ctx context.Context, logs []*copiedLog, until time.Time)
+	close()
+}
+
+// openSource connects to the source. fail is called if the connection becomes unusable.
+func openSource(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, fail func(error)) (source, error) {
+	if c.NATS != "" {
+		return openJetStream(ctx, c, dialer, fail)
+	}
+	return openKafka(ctx, c, dialer)
+}
+
+// Start starts a mirror, which connects in the background. The caller must close it.
+func Start(c Config, dialer nats.Dialer, log *slog.Logger) (bridge.Bridge, error) {
+	if err := c.Check(); err != nil {
+		return nil, err
+	}
+	options := nats.Options{Config: c.Connection(), Dialer: dialer, Logger: log}
+	options.Config.Server = c.Server
+	return nats.StartTask(options, c.Describe().Flows[0], func(ctx context.Context, session nats.Session) error {
+		ctx, fail := context.WithCancelCause(ctx)
+		defer fail(nil)
+		from, err := openSource(ctx, &c.Mirror, dialer, fail)
+		if err != nil {
+			return err
+		}
+		defer from.close()
+		r := &runner{config: &c.Mirror, log: log, source: from, target: newTarget(session, c.BytesPerSecond())}
+		defer r.target.close()
+		for err == nil {
+			err = r.round(ctx)
+		}
+		return cmp.Or(context.Cause(ctx), err)
+	}), nil
+}
+
+// runner is a mirror while its process holds the lock.
+type runner struct {
+	config *bridge.Mirror
+	log    *slog.Logger
+	source source
+	target *target
+	topics []*topic // ordered by name
+	speed  speed
+}
+
+func (r *runner) round(ctx context.Context) error {
+	begin := time.Now()
+	if err := r.listTopics(ctx); err != nil {
+		return err
+	}
+	each(r.topics, func(t *topic) { t.prepare(ctx, r.config.Name) })
+	each(logsOf(r.activeTopics()), func(l *copiedLog) { l.open(ctx, r.source) })
+	each(r.activeTopics(), func(t *topic) { t.update(ctx) })
+	each(r.readyLogs(), func(l *copiedLog) { l.fail(l.followStart(ctx)) })
+	groups := r.source.follow(ctx, r.activeTopics())
+	report := r.report()
+	report.Groups = groups
+	report.CheckedSeconds = time.Since(begin).Seconds()
+	if err := r.target.step(ctx, mirroring.StepReport, report, nil); err != nil {
+		return err
+	}
+	r.target.session.Running()
+
+	until := time.Now().Add(min(max(copyShare*time.Since(begin), copyTimeMin), copyTimeMax))
+	r.source.copy(ctx, r.readyLogs(), until)
+	return backoff.Sleep(ctx, time.Until(until))
+}
+
+// listTopics pairs the source's topics with their copies.
+func (r *runner) listTopics(ctx context.Context) error {
+	var copies []mirroring.Copy
+	if err := r.target.step(ctx, mirroring.StepList, r.config.Name, &copies); err != nil {
+		return err
+	}
+	begin := time.Now()
+	described, err := r.source.describe(ctx)
+	if err != nil {
+		return err
+	}
+	local := make(map[string]mirroring.Copy)
+	for name := range described {
+		local[name] = mirroring.Copy{Name: name}
+	}
+	for _, c := range copies {
+		local[c.Name] = c
+	}
+	known := make(map[string]*topic)
+	for _, t := range r.topics {
+		known[t.local.Name] = t
+	}
+	r.topics = nil
+	for _, name := range slices.Sorted(maps.Keys(local)) {
+		t := known[name]
+		if t == nil || t.local.ID != local[name].ID {
+			t = &topic{target: r.target, isSelected: r.config.Topics.Selects(name)}
+		}
+		t.beginCheck(local[name], described[name], begin)
+		r.topics = append(r.topics, t)
+	}
+	return nil
+}
+
+func (r *runner) activeTopics() []*topic {
+	return slices.DeleteFunc(slices.Clone(r.topics), func(t *topic) bool { return t.err != nil || t.isPromoted() })
+}
+
+func (r *runner) readyLogs() []*copiedLog {
+	return slices.DeleteFunc(logsOf(r.activeTopics()), func(l *copiedLog) bool { return !l.isVerified })
+}
+
+func logsOf(topics []*topic) (all []*copiedLog) {
+	for _, t := range topics {
+		all = append(all, t.logs...)
+	}
+	return all
+}
+
+// each calls do for all items, as many at a time as the target has connections.
+func each[T any](items []T, do func(T)) {
+	var tasks errgroup.Group
+	tasks.SetLimit(connectionsMax)
+	for _, item := range items {
+		tasks.Go(func() error {
+			do(item)
+			return nil
+		})
+	}
+	_ = tasks.Wait() // no task fails
+}

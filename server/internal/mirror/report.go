@@ -1,0 +1,145 @@
+package mirror
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// stillTime is how long the ends of a source topic must stay the same before its copy counts as complete.
+const stillTime = 2 * time.Second
+
+// report describes the present check. The server adds the totals and what it has stored.
+func (r *runner) report() (report mirroring.Report) {
+	report.Name = r.config.Name
+	var lag int64
+	var names []string
+	for _, t := range r.topics {
+		d := t.describe()
+		if d.Error != t.logged && d.Error != "" {
+			r.log.Warn("mirror does not copy a topic", "topic", d.Name, "state", d.State, "err", d.Error)
+		}
+		t.logged = d.Error
+		if refused, ok := errors.AsType[refusal](t.err); ok && refused.needsOtherProtocol {
+			report.OtherProtocol = append(report.OtherProtocol, d.Name)
+		}
+		lag += max(d.Lag, 0)
+		names = append(names, d.Name)
+		report.Topics = append(report.Topics, d)
+	}
+	report.Warnings = unmatchedPatterns(r.config.Topics, names)
+	report.Rate, report.RemainingSeconds = r.speed.add(progress{time.Now(), r.target.written.Load(), lag})
+	return report
+}
+
+func unmatchedPatterns(patterns bridge.Patterns, names []string) (warnings []string) {
+	if len(patterns) == 0 {
+		patterns = bridge.Patterns{"*"}
+	}
+	for _, pattern := range patterns {
+		if !slices.ContainsFunc(names, bridge.Patterns{pattern}.Selects) {
+			warnings = append(warnings, fmt.Sprintf("no source topic that the mirror's user may describe matches %q", pattern))
+		}
+	}
+	return warnings
+}
+
+func (t *topic) describe() answer.MirrorTopic {
+	d := answer.MirrorTopic{Name: t.local.Name, State: answer.MirrorWaiting, Lag: -1, Warnings: t.warnings}
+	if t.source != nil {
+		d.Partitions = int32(len(t.source.logs))
+		d.Notes = slices.Concat(t.source.notes, t.notes)
+		if t.source.id == t.local.State.Source {
+			d.SourceEnds = t.source.ends()
+		}
+	}
+	_, isStopped := errors.AsType[stopError](t.err)
+	_, isRefused := errors.AsType[refusal](t.err)
+	switch {
+	case t.isPromoted():
+		d.State = answer.MirrorPromoted
+	case isStopped:
+		d.State = answer.MirrorStopped
+	case isRefused && t.local.ID == "":
+		d.State = answer.MirrorRefused
+	case t.err == nil:
+		t.describeLogs(&d)
+	}
+	if t.err != nil {
+		d.Error = t.err.Error()
+	}
+	return d
+}
+
+func (t *topic) describeLogs(d *answer.MirrorTopic) {
+	var lag int64
+	for _, l := range t.source.logs[len(t.logs):] {
+		lag += int64(l.end - l.start)
+	}
+	isLagKnown := d.SourceEnds != nil
+	for _, l := range t.logs {
+		d.Ends = append(d.Ends, l.end)
+		d.Copied += int64(l.position() - l.source().start)
+		lag += int64(max(l.source().end-l.position(), 0))
+		isLagKnown = isLagKnown && !l.located.IsZero()
+		if l.err != nil && d.Error == "" {
+			d.Error = fmt.Sprintf("partition %d: %v", l.id, l.err)
+		}
+		if l.isBlocked {
+			d.Pending = fmt.Sprintf("partition %d has an open transaction at offset %d in the source", l.id, l.end)
+		}
+	}
+	if slices.ContainsFunc(t.logs, func(l *copiedLog) bool { return l.tombstones.inDoubt }) {
+		d.Notes = append(d.Notes, "the first copy took longer than delete.retention.ms, so it may keep keys that were deleted meanwhile")
+	}
+	if isLagKnown {
+		d.Lag = lag
+	}
+	switch {
+	case d.Error != "":
+	case !slices.Equal(d.Ends, d.SourceEnds):
+		d.State = answer.MirrorCopying
+		d.Pending = cmp.Or(d.Pending, fmt.Sprintf("its lag is %d", lag))
+	case t.checked.Sub(t.grown) < stillTime:
+		d.State = answer.MirrorSynced
+		d.Pending = "the source may still receive records; stop its producers"
+	default:
+		d.State = answer.MirrorSynced
+		d.Pending = t.pending
+	}
+}
+
+// speedChecks is the number of checks over which the rate is measured.
+const speedChecks = 10
+
+type progress struct {
+	time         time.Time
+	written, lag int64
+}
+
+// speed has the progress at the last checks.
+type speed []progress
+
+// add returns the offsets per second, and answer.Mirror.RemainingSeconds.
+func (s *speed) add(now progress) (perSecond float64, remaining int64) {
+	*s = append((*s)[max(len(*s)-speedChecks, 0):], now)
+	oldest := (*s)[0]
+	if elapsed := now.time.Sub(oldest.time).Seconds(); elapsed > 0 {
+		perSecond = math.Round(float64(now.written-oldest.written) / elapsed)
+	}
+	peak := slices.MaxFunc(*s, func(a, b progress) int { return cmp.Compare(a.lag, b.lag) })
+	switch {
+	case now.lag == 0:
+		return perSecond, 0
+	case now.lag == peak.lag:
+		return perSecond, -1
+	}
+	return perSecond, int64(math.Ceil(now.time.Sub(peak.time).Seconds() * float64(now.lag) / float64(peak.lag-now.lag)))
+}

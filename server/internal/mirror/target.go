@@ -1,0 +1,133 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/restorelog"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
+)
+
+const (
+	// connectionsMax is the number of concurrent requests to the server, whose writes can share an fsync.
+	connectionsMax = 16
+	// targetTimeout is the deadline of a request to the server, which has shorter limits of its own.
+	targetTimeout = 40 * time.Second
+)
+
+// target is the mirror's own server. It is safe for concurrent use.
+type target struct {
+	session nats.Session
+	idle    chan *connection
+	limiter *rate.Limiter // of bytes; nil: no limit
+	written atomic.Int64  // offsets
+}
+
+type connection struct {
+	client *trunkline.Client // nil until it is needed
+	writer restorelog.Writer
+}
+
+func newTarget(session nats.Session, bytesPerSecond int64) *target {
+	t := &target{session: session, idle: make(chan *connection, connectionsMax)}
+	for range connectionsMax {
+		t.idle <- new(connection)
+	}
+	if bytesPerSecond > 0 {
+		t.limiter = rate.NewLimiter(rate.Limit(bytesPerSecond), int(bytesPerSecond))
+	}
+	return t
+}
+
+func (t *target) close() {
+	for range connectionsMax {
+		if c := <-t.idle; c.client != nil {
+			_ = c.client.Close() // no request is in flight
+		}
+	}
+}
+
+// step sends a step of RESTORE with a body in JSON. result may be nil.
+func (t *target) step(ctx context.Context, word string, body, result any) error {
+	text, err := json.Marshal(body)
+	if err != nil {
+		return err
+	}
+	c := <-t.idle
+	defer func() { t.idle <- c }()
+	text, err = t.send(ctx, c, word, text)
+	if err != nil || result == nil {
+		return err
+	}
+	return json.Unmarshal(text, result)
+}
+
+func (t *target) send(ctx context.Context, c *connection, word string, body []byte) (result []byte, err error) {
+	if err := cmp.Or(ctx.Err(), t.session.CheckLock()); err != nil {
+		return nil, err
+	}
+	if c.client == nil {
+		c.client, err = t.session.Dial(ctx)
+		if err != nil {
+			return nil, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, targetTimeout)
+	defer cancel()
+	err = restorelog.Send(word, body, c.client.Info().MaxPayload, func(text string, payload []byte, _ bool) (err error) {
+		result, err = c.client.Command(ctx, text, payload)
+		return err
+	})
+	return result, err
+}
+
+// write appends the batches that gather adds to a log.
+func (t *target) write(ctx context.Context, l *copiedLog, gather func(*restorelog.Writer) error) error {
+	c := <-t.idle
+	defer func() { t.idle <- c }()
+	w := &c.writer
+	w.BytesMax = l.topic.local.WriteBytes
+	w.OffsetsMax = l.topic.local.WriteOffsets
+	w.Write = func(ctx context.Context, body []byte) error {
+		if err := t.throttle(ctx, len(body)); err != nil {
+			return err
+		}
+		if _, err := t.send(ctx, c, "WRITE", body); err != nil {
+			return err
+		}
+		t.written.Add(int64(max(w.Next-l.position(), 0)))
+		l.end = w.Next
+		l.err = nil
+		return nil
+	}
+	w.Reset(backup.RestoreWrite{Place: l.place(), Start: l.source().start}, l.end)
+	if err := gather(w); err != nil {
+		return err
+	}
+	return w.Flush(ctx)
+}
+
+func (t *target) throttle(ctx context.Context, size int) error {
+	for ; t.limiter != nil && size > 0; size -= t.limiter.Burst() {
+		if err := t.limiter.WaitN(ctx, min(size, t.limiter.Burst())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readBytesMax is the size of the responses that all readers of the source together ask for.
+const readBytesMax = 24 << 20
+
+// readBytes returns the share of one reader. With a rate, the readers together get the bytes of one second.
+func readBytes(c *bridge.Mirror, readers int) int {
+	return int(min(cmp.Or(c.BytesPerSecond(), readBytesMax), readBytesMax)) / readers
+}

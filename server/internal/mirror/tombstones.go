@@ -1,0 +1,55 @@
+package mirror
+
+import (
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+const (
+	// mirroring.State.SyncedMilli is stored after this share of the time for which the source keeps tombstones.
+	syncedShare    = 16
+	syncedPauseMin = 10 * time.Second
+	// firstCopyTime is allowed for the first copy of a log, even if its source keeps tombstones for less time. Otherwise
+	// such a log could never be copied.
+	firstCopyTime = time.Minute
+)
+
+// tombstones tracks whether the source's cleaner can have purged a tombstone that the copy needs.
+type tombstones struct {
+	synced  time.Time  // the copy needs no tombstone from before this time
+	goal    checkpoint // becomes synced when the copy reaches it
+	first   checkpoint // the source when the copy had no records
+	inDoubt bool       // firstCopyTime was needed
+}
+
+// checkpoint is an end of the source's log, which includes all records from before a time.
+type checkpoint struct {
+	end  record.Offset
+	time time.Time
+}
+
+func (ts *tombstones) advance(end record.Offset, source *sourceLog, checked time.Time) {
+	now := checkpoint{source.end, checked}
+	switch {
+	case end <= source.start:
+		ts.first = now
+		ts.synced = checked
+	case end >= source.end:
+		ts.synced = checked
+	case end < ts.goal.end:
+		return
+	case ts.goal.time.After(ts.synced):
+		ts.synced = ts.goal.time
+	}
+	ts.goal = now
+}
+
+// acceptGap reports whether the copy can continue although the source lacks an offset.
+func (ts *tombstones) acceptGap(off record.Offset, kept time.Duration, now time.Time) bool {
+	if now.Sub(ts.synced) <= kept {
+		return true
+	}
+	ts.inDoubt = true
+	return off < ts.first.end && now.Sub(ts.first.time) < firstCopyTime
+}

@@ -1,0 +1,236 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
+)
+
+// sourceTopic is a topic or stream as one check has found it.
+type sourceTopic struct {
+	id          string // see mirroring.State.Source; may be empty with err
+	err         error  // why it cannot be copied; a refusal unless a retry may help
+	logs        []sourceLog
+	settings    setting.Topic
+	partitioner string   // empty: the source does not store it
+	notes       []string // about settings that the copy does not honour
+
+	kafkaID [16]byte
+	stream  *streams.MirroredStream // nil for Kafka
+	state   streamState
+}
+
+// sourceLog has the offsets [start, end).
+type sourceLog struct {
+	start, end    record.Offset
+	leader, epoch int32 // only in Kafka; the epoch is -1 if it is unknown
+	err           error // why the offsets are unknown
+}
+
+// refusal is the reason why a topic gets no copy.
+type refusal struct {
+	error
+	needsOtherProtocol bool
+}
+
+// stopError means that the source does not continue a copy.
+type stopError string
+
+func (e stopError) Error() string { return string(e) }
+
+func errStopped(format string, args ...any) stopError {
+	return stopError(fmt.Sprintf(format, args...) + "; the copy is kept, and trunkline topic rm lets the mirror copy the topic anew")
+}
+
+// topic pairs a source topic with its copy. Either may be missing.
+type topic struct {
+	target     *target
+	isSelected bool
+	local      mirroring.Copy // without an id, there is no copy
+	source     *sourceTopic   // nil: the source does not list it
+	logs       []*copiedLog
+	checked    time.Time // before the source was described
+	grown      time.Time // when the source was last seen with other ends
+	logged     string    // the last error in the log
+	deletions  deletions
+	overtaken  int64 // offsets that a stream has lost while it was read, until the next check stores them
+
+	// These are the results of the present check.
+	err             error
+	pending         string // why its groups or deletions are incomplete
+	warnings, notes []string
+}
+
+func (t *topic) isPromoted() bool { return t.local.State.Ends != nil }
+
+func (t *topic) beginCheck(local mirroring.Copy, source *sourceTopic, begin time.Time) {
+	if t.source == nil || source == nil || !slices.Equal(t.source.ends(), source.ends()) {
+		t.grown = time.Now()
+	}
+	if t.err != nil { // the source may have restarted meanwhile
+		for _, l := range t.logs {
+			l.isVerified = false
+		}
+	}
+	t.local = local
+	t.source = source
+	t.checked = begin
+	t.err = nil
+	t.pending = ""
+	t.warnings = nil
+	t.notes = nil
+}
+
+// ends returns nil if an end is unknown.
+func (s *sourceTopic) ends() (all []record.Offset) {
+	for _, l := range s.logs {
+		if l.err != nil {
+			return nil
+		}
+		all = append(all, l.end)
+	}
+	return all
+}
+
+// prepare compares the identities of the source topic and its copy, or creates the copy. A missing or replaced source
+// topic is not stored as a stop, because a wrong address or permission looks the same.
+func (t *topic) prepare(ctx context.Context, mirror string) {
+	switch {
+	case t.isPromoted():
+		return
+	case t.local.State.Stopped != "":
+		t.err = stopError(t.local.State.Stopped)
+	case !t.isSelected:
+		t.err = stopError("the option topics of the mirror no longer selects it")
+	case t.source == nil:
+		t.err = stopError("the source topic was deleted, or the mirror's user may no longer describe it; the copy is kept")
+	case t.local.ID != "" && t.source.id != "" && t.source.id != t.local.State.Source:
+		t.err = errStopped("the source topic was recreated, or belongs to another cluster")
+	case t.source.err != nil:
+		t.err = t.source.err
+	case t.local.ID == "":
+		t.err = t.create(ctx, mirror)
+	case len(t.source.logs) < int(t.local.Partitions):
+		t.err = fmt.Errorf("the source reports %d partitions, and the copy has %d", len(t.source.logs), t.local.Partitions)
+	}
+	for id := len(t.logs); id < int(t.local.Partitions); id++ {
+		t.logs = append(t.logs, &copiedLog{topic: t, id: partition.ID(id), tombstones: tombstones{synced: time.UnixMilli(t.local.State.SyncedMilli)}})
+	}
+}
+
+func (t *topic) create(ctx context.Context, mirror string) error {
+	state := mirroring.State{Mirror: mirror, Source: t.source.id, SyncedMilli: t.checked.UnixMilli()}
+	if t.source.stream == nil {
+		state.Partitioner = cmp.Or(t.source.partitioner, partition.KindMurmur2)
+	}
+	for _, l := range t.source.logs {
+		if l.err != nil {
+			return l.err
+		}
+		state.Starts = append(state.Starts, l.start)
+		state.Epochs = append(state.Epochs, l.epoch)
+	}
+	err := t.put(ctx, state)
+	permanent := []errcode.Code{errcode.TopicExists, errcode.NameCollision, errcode.BadName}
+	if fault, ok := errors.AsType[*trunkline.ServerError](err); ok && slices.Contains(permanent, fault.Code) {
+		return refusal{error: err}
+	}
+	return err
+}
+
+// update stores what must precede the next records: new settings, partitions, epochs and losses, or a stop.
+func (t *topic) update(ctx context.Context) {
+	state := t.local.State
+	for _, l := range t.logs {
+		if stop, ok := errors.AsType[stopError](l.err); ok {
+			state.Stopped = string(stop)
+			change := mirroring.Topic{Name: t.local.Name, ID: t.local.ID, Partitions: t.local.Partitions, State: state}
+			t.err = cmp.Or(t.target.step(ctx, mirroring.StepTopic, change, nil), l.err)
+			return
+		}
+	}
+	state.Starts = extended(state.Starts, len(t.logs), 0)
+	state.Epochs = extended(state.Epochs, len(t.logs), -1)
+	synced := t.checked
+	for id, l := range t.logs {
+		if l.tombstones.synced.Before(synced) {
+			synced = l.tombstones.synced
+		}
+		if !l.isVerified {
+			continue
+		}
+		state.Epochs[id] = l.epoch
+		lost := l.source().start - max(l.end, state.Starts[id])
+		if lost > 0 && (t.source.stream == nil || t.source.stream.IsLog()) {
+			state.Lost += int64(lost)
+			state.Starts[id] = l.source().start
+		}
+	}
+	set := &t.source.settings
+	if set.IsCompacted() && synced.Sub(time.UnixMilli(state.SyncedMilli)) > max(set.CompactTombstones/syncedShare, syncedPauseMin) {
+		state.SyncedMilli = synced.UnixMilli()
+	}
+	t.choosePartitioner(&state)
+	state.Lost += t.overtaken
+	t.err = t.put(ctx, state)
+	if t.err == nil {
+		t.overtaken = 0
+	}
+}
+
+// extended returns a copy of a slice with at least n items.
+func extended[T any](items []T, n int, filler T) []T {
+	return slices.Concat(items, slices.Repeat([]T{filler}, max(n-len(items), 0)))
+}
+
+// put gives the copy a state and the source's configuration, unless it has them.
+func (t *topic) put(ctx context.Context, state mirroring.State) error {
+	change := mirroring.Topic{Name: t.local.Name, ID: t.local.ID, Partitions: int32(len(t.source.logs)), Settings: t.source.settings.Text(), State: state}
+	if t.source.stream != nil {
+		exact, err := t.nextExactness(ctx)
+		if err != nil {
+			return err
+		}
+		change.Stream = t.source.stream.Encode(exact)
+	}
+	change.State.Config = fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%v %s", change.Settings, change.Stream)))
+	if change.Partitions == t.local.Partitions && reflect.DeepEqual(change.State, t.local.State) {
+		return nil
+	}
+	var changed mirroring.Copy
+	if err := t.target.step(ctx, mirroring.StepTopic, change, &changed); err != nil {
+		return err
+	}
+	t.local = changed
+	return nil
+}
+
+// groupResult is the outcome of mirroring.StepGroups.
+type groupResult struct {
+	kept []string
+	err  error
+}
+
+func (t *topic) noteGroups(result groupResult) {
+	if result.err != nil {
+		t.pending = "its committed offsets are not copied: " + result.err.Error()
+		t.warnings = append(t.warnings, t.pending)
+	}
+	for _, name := range result.kept {
+		t.warnings = append(t.warnings, fmt.Sprintf("group %s keeps its local offsets, because it has been used here; delete it here to copy the source's offsets", group.Display(name)))
+	}
+}

@@ -1,0 +1,247 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
+)
+
+// mirrorSilenceMax is the time without a check of the source after which a running mirror counts as waiting.
+const mirrorSilenceMax = 2 * time.Minute
+
+var callMirrors = call.New[call.NoArgs, []mirrorProcess](call.Service, "mirrors")
+
+// mirrorReports has the last report of each mirror that has run on this broker.
+type mirrorReports struct {
+	byName sync.Map // of receivedReport
+}
+
+type receivedReport struct {
+	mirroring.Report
+	received time.Time
+}
+
+func (all *mirrorReports) store(_ context.Context, r mirroring.Report) (string, *errcode.Error) {
+	all.byName.Store(r.Name, receivedReport{r, time.Now()})
+	return "", nil
+}
+
+// mirrorProcess is a mirror in the configuration of one broker.
+type mirrorProcess struct {
+	mirroring.Report      // the last one, with the last error of the process
+	IsRunning        bool `json:"running"`
+}
+
+func (s *Service) ownMirrors(ctx context.Context) (all []mirrorProcess) {
+	if s.opt.Mirrors == nil {
+		return nil
+	}
+	for _, status := range s.opt.Mirrors(ctx) {
+		flow := status.Flows[0]
+		p := mirrorProcess{IsRunning: status.State == bridge.StateRunning}
+		p.CheckedSeconds = -1
+		if value, ok := s.mirrors.byName.Load(flow.To); ok {
+			last := value.(receivedReport)
+			p.Report = last.Report
+			p.CheckedSeconds += time.Since(last.received).Seconds()
+		}
+		p.Name = flow.To
+		p.Protocol = flow.Direction
+		p.Source = flow.From
+		p.Error = flow.Error
+		p.Broker = int32(s.opt.BrokerID)
+		all = append(all, p)
+	}
+	return all
+}
+
+// Mirrors describes the mirrors of the whole cluster, ordered by name. It checks no permission.
+func (s *Service) Mirrors(ctx context.Context) []answer.Mirror {
+	others, _ := broker.Survey(ctx, s.opt.Broker.Peers(), callMirrors, call.NoArgs{})
+	newest := make(map[string]mirrorProcess)
+	for _, p := range append(s.ownMirrors(ctx), slices.Concat(others...)...) {
+		other, isKnown := newest[p.Name]
+		hasNewer := isKnown && other.CheckedSeconds >= 0 && (p.CheckedSeconds < 0 || other.CheckedSeconds < p.CheckedSeconds)
+		if hasNewer {
+			p, other = other, p
+		}
+		p.Error = cmp.Or(p.Error, other.Error)
+		newest[p.Name] = p
+	}
+	copies := make(map[string]*broker.Topic)
+	for _, t := range s.opt.Broker.Topics().All() {
+		name := t.Meta.Mirror.Mirror
+		if name != "" {
+			copies[t.Meta.Name] = t
+		}
+		if _, isKnown := newest[name]; !isKnown && t.Set.Mirror != "" {
+			missing := answer.Mirror{Name: name, CheckedSeconds: -1, Error: "no running broker has this mirror in its configuration"}
+			newest[name] = mirrorProcess{Report: mirroring.Report{Mirror: missing}}
+		}
+	}
+	all := []answer.Mirror{}
+	for _, name := range slices.Sorted(maps.Keys(newest)) {
+		all = append(all, newest[name].describe(copies))
+	}
+	return all
+}
+
+// describe joins the last report with the stored state of the copies, which are those of all mirrors by name.
+func (p mirrorProcess) describe(copies map[string]*broker.Topic) answer.Mirror {
+	m := p.Mirror
+	if p.IsRunning {
+		m.Error = ""
+	}
+	if m.Error == "" && m.CheckedSeconds > mirrorSilenceMax.Seconds() {
+		m.Error = fmt.Sprintf("the source was last checked %.0f seconds ago", m.CheckedSeconds)
+	}
+	topics := make(map[string]answer.MirrorTopic)
+	for _, t := range p.Topics {
+		switch {
+		case copies[t.Name] != nil && copies[t.Name].Meta.Mirror.Mirror != m.Name && slices.Contains(p.OtherProtocol, t.Name):
+		case copies[t.Name] == nil && t.State != answer.MirrorRefused && t.State != answer.MirrorWaiting: // the copy was deleted
+			topics[t.Name] = uncheckedTopic(t.Name)
+		default:
+			topics[t.Name] = t
+		}
+	}
+	for name, t := range copies {
+		if t.Meta.Mirror.Mirror == m.Name {
+			topics[name] = describeCopy(t, topics[name], m.Error)
+		}
+	}
+	m.Topics = []answer.MirrorTopic{}
+	for _, name := range slices.Sorted(maps.Keys(topics)) {
+		m.Topics = append(m.Topics, topics[name])
+	}
+	sumMirror(&m)
+	return m
+}
+
+func uncheckedTopic(name string) answer.MirrorTopic {
+	return answer.MirrorTopic{Name: name, State: answer.MirrorStarting, Lag: -1, Pending: "its source has not been checked yet"}
+}
+
+// describeCopy completes what was reported about a topic. failure is the error of the whole mirror.
+func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.MirrorTopic {
+	state := &t.Meta.Mirror
+	if d.Name == "" || d.State == answer.MirrorRefused {
+		d = uncheckedTopic(t.Meta.Name)
+	}
+	switch {
+	case !state.IsReadOnly():
+		d = answer.MirrorTopic{Name: d.Name, State: answer.MirrorPromoted, Ends: state.Ends, SourceEnds: d.SourceEnds}
+		for id, end := range d.SourceEnds {
+			if id < len(state.Ends) {
+				end -= state.Ends[id]
+			}
+			d.Grown += int64(max(end, 0))
+		}
+	case state.Stopped != "":
+		d.State = answer.MirrorStopped
+		d.Error = state.Stopped
+	case failure != "" && d.State != answer.MirrorStopped:
+		d.State = answer.MirrorWaiting
+		d.Pending = failure
+	}
+	d.Partitions = t.Meta.Partitions
+	d.Lost = state.Lost
+	d.Warnings = slices.Clone(d.Warnings)
+	if d.Grown > 0 {
+		d.Warnings = append(d.Warnings, fmt.Sprintf("the source has %d offsets that the promoted copy lacks; stop its producers, and publish those records here", d.Grown))
+	}
+	if d.Lost > 0 {
+		d.Warnings = append(d.Warnings, fmt.Sprintf("%d offsets are lost, because the source deleted them before they were copied", d.Lost))
+	}
+	if state.IsReadOnly() && state.OddKeys && t.Meta.Plan.By() == state.Partitioner {
+		d.Notes = append(slices.Clone(d.Notes), "no known partitioner explains the partitions of its keys; "+
+			"Kafka producers keep their own partitioner, but other clients would use "+state.Partitioner)
+	}
+	return d
+}
+
+// sumMirror derives the state and the totals of a mirror from its topics.
+func sumMirror(m *answer.Mirror) {
+	counts := make(map[string]int)
+	isLagKnown := m.CheckedSeconds >= 0
+	for _, t := range m.Topics {
+		counts[t.State]++
+		if t.State != answer.MirrorPromoted && t.State != answer.MirrorRefused {
+			m.Copied += t.Copied
+			m.Lag += max(t.Lag, 0)
+			isLagKnown = isLagKnown && (t.Lag >= 0 || t.State == answer.MirrorStopped)
+		}
+	}
+	switch promoted := counts[answer.MirrorPromoted]; {
+	case promoted > 0 && promoted+counts[answer.MirrorRefused] == len(m.Topics):
+		m.State = answer.MirrorPromoted
+		m.Error = "" // the source may be gone
+		isLagKnown = true
+	case m.Error != "", counts[answer.MirrorWaiting] > 0:
+		m.State = answer.MirrorWaiting
+	case counts[answer.MirrorStopped] > 0:
+		m.State = answer.MirrorStopped
+	case !isLagKnown:
+		m.State = answer.MirrorStarting
+	case m.Lag > 0:
+		m.State = answer.MirrorCopying
+	default:
+		m.State = answer.MirrorSynced
+	}
+	if !isLagKnown {
+		m.Lag = -1
+	}
+	if !isLagKnown || m.Error != "" {
+		m.Rate = 0
+		m.RemainingSeconds = -1
+	}
+}
+
+func (a mirrorAdmin) listMirrors(ctx context.Context, _ request.ListMirrors) (answer.Mirrors, *errcode.Error) {
+	all := a.svc.Mirrors(ctx)
+	for i := range all {
+		a.conceal(&all[i])
+	}
+	return answer.Mirrors{Mirrors: all}, nil
+}
+
+// conceal removes the topics that the client may not describe.
+func (a mirrorAdmin) conceal(m *answer.Mirror) {
+	m.Topics = slices.DeleteFunc(m.Topics, func(t answer.MirrorTopic) bool { return !a.May(Describe, Topic(t.Name)) })
+}
+
+func (a mirrorAdmin) mirrorInfo(ctx context.Context, r request.MirrorInfo) (answer.Mirror, *errcode.Error) {
+	m, fault := a.find(ctx, r.Name)
+	a.conceal(&m)
+	return m, fault
+}
+
+func (a mirrorAdmin) find(ctx context.Context, name string) (answer.Mirror, *errcode.Error) {
+	for _, m := range a.svc.Mirrors(ctx) {
+		if m.Name == name {
+			return m, nil
+		}
+	}
+	former := answer.Mirror{Name: name, State: answer.MirrorPromoted, CheckedSeconds: -1}
+	for _, t := range a.broker.Topics().All() {
+		if name != "" && t.Meta.Mirror.Mirror == name {
+			former.Topics = append(former.Topics, describeCopy(t, answer.MirrorTopic{}, ""))
+		}
+	}
+	if former.Topics == nil {
+		return former, errcode.New(errcode.UnknownMirror, "there is no mirror "+request.Clip(name), "MIRROR LIST shows the mirrors")
+	}
+	return former, nil
+}

@@ -1,0 +1,62 @@
+package service
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// mirrorStepTimeout limits a request from the process of a mirror.
+const mirrorStepTimeout = 30 * time.Second
+
+// mirrorStep decodes the body of a step, and calls its handler.
+func mirrorStep[B, A any](ctx context.Context, r *request.Restore, handle func(context.Context, B) (A, *errcode.Error)) (any, *errcode.Error) {
+	var body B
+	if fault := r.Decode(&body); fault != nil {
+		return nil, fault
+	}
+	ctx, cancel := context.WithTimeout(ctx, mirrorStepTimeout)
+	defer cancel()
+	return handle(ctx, body)
+}
+
+func (a backupAdmin) mirroredTopics(ctx context.Context, name string) ([]mirroring.Copy, *errcode.Error) {
+	all, err := a.broker.Mirrors().Copies(ctx, name)
+	return all, metadataError(err)
+}
+
+func (a backupAdmin) mirrorTopic(ctx context.Context, r mirroring.Topic) (mirroring.Copy, *errcode.Error) {
+	set, fault := a.restoredSettings(&backup.RestoreTopic{Topic: backup.Topic{Name: r.Name, Settings: r.Settings}})
+	if fault != nil {
+		return mirroring.Copy{}, fault
+	}
+	result, err := a.broker.Mirrors().Put(ctx, &r, set)
+	if err == nil { // the mirror repeats a refused request in every round
+		a.audit("RESTORE "+mirroring.StepTopic+" "+r.Name, nil)
+	}
+	return result, metadataError(err)
+}
+
+func (a backupAdmin) mirrorRemoval(ctx context.Context, r mirroring.Removal) (string, *errcode.Error) {
+	return "", metadataError(a.broker.Mirrors().Remove(ctx, &r))
+}
+
+// MirrorConfigPrefix begins the topic configurations that a client gets only if it asks for them by name.
+const MirrorConfigPrefix = mirroring.ConfigPrefix
+
+// configsForMirrors describes what Kafka's configurations cannot, for a mirror whose source is this cluster.
+func configsForMirrors(t *broker.Topic) []setting.KafkaConfig {
+	return []setting.KafkaConfig{
+		{Name: mirroring.ConfigStream, Value: strconv.FormatBool(len(t.Meta.Stream) > 0), Type: setting.KafkaBoolean},
+		{Name: mirroring.ConfigPartitioner, Value: t.Meta.Plan.By(), Type: setting.KafkaString},
+		{Name: mirroring.ConfigSubjects, Value: t.Set.Subjects, Type: setting.KafkaList},
+		{Name: mirroring.ConfigWindow, Value: t.Set.Text()["duplicate.window"], Type: setting.KafkaString},
+	}
+}

@@ -1,0 +1,161 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+const (
+	// promoteWait is how long one request waits for the copies, and again how long it promotes them.
+	promoteWait  = 4 * time.Second
+	promotePause = 100 * time.Millisecond
+)
+
+// promote makes copies writable once a check of the source, which began after the client's first attempt, has found all
+// of them complete. No intention is stored, so an interrupted promotion does not continue by itself.
+func (a mirrorAdmin) promote(ctx context.Context, r request.Promote) (answer.Promotion, *errcode.Error) {
+	for begin := time.Now(); ; {
+		waited := r.Waited + time.Since(begin)
+		result := answer.Promotion{Mirror: r.Name, Promoted: []string{}}
+		m, fault := a.find(ctx, r.Name)
+		if fault != nil {
+			return result, fault
+		}
+		chosen, fault := a.choose(&m, r, &result)
+		if fault != nil {
+			return result, fault
+		}
+		isDone := len(chosen) == 0 && len(result.Promoted) > 0
+		if !r.Force && !isDone {
+			result.Waiting = pendingOf(&m, chosen, waited)
+		}
+		if len(result.Waiting) == 0 && len(chosen) == 0 && !isDone {
+			return result, errcode.New(errcode.UnknownTopic, fmt.Sprintf("mirror %s has no copy to promote", r.Name), "trunkline mirror info shows why")
+		}
+		if len(result.Waiting) == 0 {
+			m.Topics = chosen
+			a.promoteAll(ctx, &m, r.Force, &result)
+			return result, nil
+		}
+		if time.Since(begin) >= promoteWait || backoff.Sleep(ctx, promotePause) != nil {
+			return result, nil
+		}
+	}
+}
+
+// choose returns the selected topics that are still to be promoted, and adds the other selected topics to the result.
+func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.Promotion) (chosen []answer.MirrorTopic, _ *errcode.Error) {
+	for _, pattern := range r.Topics {
+		matches := func(t answer.MirrorTopic) bool { return bridge.Patterns{pattern}.Selects(t.Name) }
+		if !slices.ContainsFunc(m.Topics, matches) {
+			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("mirror %s has no topic %s", m.Name, request.Clip(pattern)), "trunkline mirror info lists its topics")
+		}
+	}
+	for _, t := range m.Topics {
+		if !bridge.Patterns(r.Topics).Selects(t.Name) {
+			continue
+		}
+		if fault := a.Authorize(Alter, Topic(t.Name)); fault != nil {
+			return nil, fault
+		}
+		switch {
+		case t.State == answer.MirrorPromoted:
+			result.Promoted = append(result.Promoted, t.Name)
+			result.Warnings = append(result.Warnings, aboutTopic(t.Name, t.Warnings...)...)
+		case t.State == answer.MirrorRefused:
+			result.Warnings = append(result.Warnings, aboutTopic(t.Name, "it is not copied: "+t.Error)...)
+		case t.State == answer.MirrorStopped && !r.Force:
+			return nil, errcode.New(errcode.TopicMirrored, fmt.Sprintf("the mirror of topic %s has stopped: %s", t.Name, t.Error),
+				"name only the other topics, or accept the copy as it is with --force")
+		default:
+			chosen = append(chosen, t)
+		}
+	}
+	return chosen, nil
+}
+
+func aboutTopic(name string, texts ...string) (all []string) {
+	for _, text := range texts {
+		all = append(all, "topic "+name+": "+text)
+	}
+	return all
+}
+
+// pendingOf returns what a promotion without force waits for.
+func pendingOf(m *answer.Mirror, chosen []answer.MirrorTopic, waited time.Duration) (all []string) {
+	if m.Error != "" {
+		return []string{m.Error}
+	}
+	for _, t := range chosen {
+		if reason := cmp.Or(t.Error, t.Pending); reason != "" {
+			all = append(all, aboutTopic(t.Name, reason)...)
+		}
+	}
+	if all == nil && (m.CheckedSeconds < 0 || m.CheckedSeconds > waited.Seconds()) {
+		return []string{"the source is being checked once more"}
+	}
+	return all
+}
+
+func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force bool, result *answer.Promotion) {
+	begin := time.Now()
+	result.Warnings = append(result.Warnings, m.Warnings...)
+	promoted := 0
+	for i, d := range m.Topics {
+		if promoted > 0 && time.Since(begin) > promoteWait {
+			result.Waiting = append(result.Waiting, fmt.Sprintf("%d more topics are to be promoted", len(m.Topics)-i))
+			break
+		}
+		t := a.broker.Topics().Lookup([]byte(d.Name))
+		if t == nil || t.Meta.Mirror.Mirror != m.Name {
+			result.Warnings = append(result.Warnings, aboutTopic(d.Name, "it has no copy, so all its records are missing")...)
+			continue
+		}
+		expected := d.SourceEnds
+		if force {
+			expected = nil
+		}
+		ends, err := a.broker.Mirrors().Promote(ctx, t, expected)
+		if err != nil {
+			result.Waiting = append(result.Waiting, aboutTopic(d.Name, err.Error())...)
+			continue
+		}
+		promoted++
+		result.Promoted = append(result.Promoted, d.Name)
+		result.Warnings = append(result.Warnings, aboutTopic(d.Name, slices.Concat(d.Warnings, d.Notes)...)...)
+		if force {
+			result.Warnings = append(result.Warnings, aboutTopic(d.Name, mayBeMissing(m, &d, ends))...)
+		}
+	}
+	if force && promoted > 0 {
+		result.Warnings = append(result.Warnings, "recent committed offsets, deletions and topics may be missing too, and a transaction may be copied only in part")
+	}
+	slices.Sort(result.Promoted)
+}
+
+// endsShownMax is the number of partitions whose ends a warning lists.
+const endsShownMax = 16
+
+func mayBeMissing(m *answer.Mirror, t *answer.MirrorTopic, ends []record.Offset) string {
+	text := fmt.Sprintf("records from the offsets %v on may be missing", ends)
+	if len(ends) > endsShownMax {
+		text = "records after the ends that trunkline mirror info --json shows may be missing"
+	}
+	if t.State == answer.MirrorStopped {
+		return text + "; its mirror had stopped: " + t.Error
+	}
+	if t.Lag < 0 {
+		return text + "; its lag is unknown"
+	}
+	return fmt.Sprintf("%s; its last known lag was %d, %.0f seconds ago", text, t.Lag, m.CheckedSeconds)
+}

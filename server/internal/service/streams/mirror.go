@@ -1,0 +1,84 @@
+package streams
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// MirroredStream is the stream of another server, in the form in which a topic stores it.
+type MirroredStream struct {
+	Settings setting.Topic // without replicas, which the local cluster chooses
+	stored   storedStream
+}
+
+// MirrorStream converts the configuration of another server's stream, or returns why a mirror cannot copy that stream.
+func MirrorStream(c StreamConfig, created time.Time) (*MirroredStream, *Fault) {
+	c.setDefaults()
+	maps.DeleteFunc(c.Metadata, isServerMetadata)
+	switch {
+	case c.AllowSchedules:
+		return nil, Refused("mirroring a stream with schedules (allow_msg_schedules) is", "publish its schedules again, or use a backup between Trunkline clusters")
+	case c.partitions() > 1:
+		return nil, Refused("mirroring a stream with several partitions is", "use trunkline backup")
+	}
+	if fault := c.check(); fault != nil {
+		return nil, fault
+	}
+	stream := &MirroredStream{stored: storedStream{Created: created.UTC(), Config: c}}
+	c.Replicas = 1
+	r, err := request.ParseCreateTopic(c.Name, c.settings())
+	stream.Settings = r.Set
+	return stream, faultOf(err)
+}
+
+// isServerMetadata reports whether nats-server has added an entry. Applications do not send such entries.
+func isServerMetadata(key, _ string) bool { return strings.HasPrefix(key, "_nats.") }
+
+// WantsExact reports whether the configuration alone makes the stream exact.
+func (m *MirroredStream) WantsExact() bool { return m.stored.Config.removes() }
+
+// IsLog reports whether readers expect all messages, unlike in a queue or a key-value store.
+func (m *MirroredStream) IsLog() bool {
+	c := &m.stored.Config
+	return c.Retention == retentionLimits && c.MaxMsgsPer <= 0 && !c.AllowRollup
+}
+
+// Encode returns the value for catalog.Topic.Stream.
+func (m *MirroredStream) Encode(exact setting.Exactness) json.RawMessage {
+	stream := m.stored
+	stream.Exact = exact
+	stream.ByDeletion = exact != "" && !m.WantsExact()
+	return stream.encode()
+}
+
+// MirrorConsumer converts the configuration of another server's consumer to a group without positions. end is the end of
+// the source's stream.
+func MirrorConsumer(stream string, c ConsumerConfig, created time.Time, end record.Offset) (backup.Group, *Fault) {
+	c.Name = cmp.Or(c.Name, c.Durable)
+	c.setDefaults()
+	maps.DeleteFunc(c.Metadata, isServerMetadata)
+	set := c.settings()
+	if fault := cmp.Or(checkName(stream, c.Name), c.check(), faultOf(set.Check())); fault != nil {
+		return backup.Group{}, fault
+	}
+	consumer := storedConsumer{Created: created.UTC(), Config: c}
+	if start := record.Offset(c.start().N); c.DeliverPolicy == deliverSequence && start > end {
+		consumer.Skip = group.Range{To: start}
+	}
+	// Package coordinator reads the mark. It is no part of storedConsumer, so that a local change removes it.
+	marked := struct {
+		storedConsumer
+		Mirrored bool `json:"mirrored"`
+	}{consumer, true}
+	text, _ := json.Marshal(marked) // cannot fail for fields of these types
+	return backup.Group{Name: group.QueueName(stream, c.Name), Settings: set.Text(), Consumer: text}, nil
+}
