@@ -34,6 +34,8 @@ var (
 	ErrCorrupt = errors.New("stored bytes are damaged")
 	// ErrGroupActive means that the consumer group has members, and the request needs a group without members.
 	ErrGroupActive = errors.New("consumer group has members")
+	// ErrMirrored means that the topic is the read-only copy of a mirror.
+	ErrMirrored = errors.New("topic is the read-only copy of a mirror")
 	// ErrNotOwner means that this client does not own the partition in its consumer group any more.
 	ErrNotOwner = fault.ErrNotOwner
 	// ErrUnavailable means that the same request may succeed later.
@@ -134,6 +136,8 @@ func (e *ServerError) family() error {
 		return ErrExists
 	case errcode.GroupActive:
 		return ErrGroupActive
+	case errcode.TopicMirrored:
+		return ErrMirrored
 	case errcode.StaleGeneration:
 		return ErrNotOwner
 	case errcode.TopicDeleted:

@@ -35,6 +35,8 @@ type Topic struct {
 	Live bool `json:"live,omitempty"`
 	// Ignored lists the configurations that Kafka's clients have set, and that lack their effect here, as name=value.
 	Ignored []string `json:"ignored,omitempty"`
+	// Mirror is the name of a mirror while the topic is its read-only copy.
+	Mirror string `json:"mirror,omitempty"`
 	// Error is set instead of the other fields if the server could not read them.
 	Error errcode.Code `json:"error,omitempty"`
 }

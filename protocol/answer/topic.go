@@ -25,6 +25,7 @@ type Topic struct {
 	Partitions []Partition    `json:"partitions"`
 	Live       bool           `json:"live,omitempty"`    // by subjects.live, which came later than the topic
 	Ignored    []string       `json:"ignored,omitempty"` // Kafka's configurations that lack their effect, as name=value
+	Mirror     string         `json:"mirror,omitempty"`  // set while the topic is the read-only copy of this mirror
 }
 
 // Partition describes a partition of a topic.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/bucketcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/groupcmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/mirrorcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/recordcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/topiccmd"
@@ -48,7 +49,7 @@ func (a *app) command() *cobra.Command {
 	root.PersistentFlags().BoolVar(&a.shell.JSON, "json", false, "print JSON (one object per line for streaming output); errors are JSON too, on standard error")
 	root.AddCommand(topiccmd.Command(a.shell), groupcmd.Command(a.shell), a.benchCommand(), a.logCommand(),
 		a.contextCommand(), a.pluginCommand(), a.bridgeCommand(), a.clusterCommand(), a.doctorCommand(), a.errorsCommand(), a.completionCommand(), a.versionCommand())
-	root.AddCommand(a.clientCommand(), txncmd.Command(a.shell), topiccmd.TierCommand(a.shell))
+	root.AddCommand(a.clientCommand(), txncmd.Command(a.shell), topiccmd.TierCommand(a.shell), mirrorcmd.Command(a.shell))
 	root.AddCommand(recordcmd.Commands(a.shell)...)
 	root.AddCommand(a.accessCommands()...)
 	root.AddCommand(a.backupCommands()...)

@@ -136,7 +136,8 @@ func Fix(e *trunkline.ServerError) string {
 // hasOwnAdvice reports whether the usual cause and advice for an error's code would mislead.
 func hasOwnAdvice(e *trunkline.ServerError) bool {
 	isAboutBucket := e.Code == errcode.UnknownTopic && strings.HasPrefix(e.Hint(), "trunkline tier ")
-	return isAboutBucket || e.Hint() == setting.FixDefaultReplicas
+	isAboutMirror := e.Code == errcode.UnknownTopic && strings.HasPrefix(e.Hint(), "trunkline mirror ")
+	return isAboutBucket || isAboutMirror || e.Hint() == setting.FixDefaultReplicas
 }
 
 // FixActive is the advice for a group that has members, in the words of this program.
@@ -145,7 +146,8 @@ const FixActive = "stop the members, or add --force"
 // inVerbs reports whether the server's advice on a code names verbs of the protocol, where this program has commands.
 func inVerbs(c errcode.Code) bool {
 	switch c {
-	case errcode.UnknownTopic, errcode.UnknownPartition, errcode.UnknownGroup, errcode.UnknownPlugin, errcode.UnknownBridge, errcode.PluginNotReplaced, errcode.MetadataUnavailable:
+	case errcode.UnknownTopic, errcode.UnknownPartition, errcode.UnknownGroup, errcode.UnknownPlugin, errcode.UnknownBridge, errcode.UnknownMirror,
+		errcode.PluginNotReplaced, errcode.MetadataUnavailable:
 		return true
 	}
 	return false

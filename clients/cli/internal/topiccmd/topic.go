@@ -234,6 +234,9 @@ func (cs *commands) describeTopic(ctx context.Context, c *trunkline.Client, args
 	for _, key := range slices.Sorted(maps.Keys(t.Settings)) {
 		settings.Row("  "+key, shell.ShowSetting(key, t.Settings[key]))
 	}
+	if t.Mirror != "" {
+		settings.Row("  read-only", "copy of mirror "+t.Mirror)
+	}
 	if len(t.Ignored) > 0 {
 		settings.Row("  ignored", strings.Join(t.Ignored, ", "))
 	}
