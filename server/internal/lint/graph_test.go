@@ -62,7 +62,7 @@ func dependencies(files []*source) (found []finding) {
 		}
 		reached := map[string]bool{}
 		product.reach(pkg, reached)
-		isCore := below(pkg, "server/internal") && !belowAny(pkg, []string{"server/internal/program", "server/internal/front"})
+		isCore := below(pkg, "server/internal") && !belowAny(pkg, []string{"server/internal/program", "server/internal/mirror", "server/internal/front"})
 		if isCore && reached["protocol/line"] {
 			found = append(found, finding{rule: ruleText, place: pkg, what: "it depends on protocol/line"})
 		}

@@ -51,6 +51,8 @@ type source interface {
 	follow(ctx context.Context, topics []*topic) int
 	// copy appends records until a time, or until it has nothing to do. It notes failures in the logs.
 	copy(ctx context.Context, logs []*copiedLog, until time.Time)
+	// survey adds sizes, groups and users to the result of Check.
+	survey(ctx context.Context, topics map[string]*sourceTopic, s *Survey) error
 	close()
 }
 

@@ -53,6 +53,10 @@ func run(args, env []string, stderr io.Writer) int {
 	if len(args) > 0 && args[0] == "config" {
 		return showConfig(args[1:], env, os.Stdout, stderr)
 	}
+	if len(args) > 0 && args[0] == "mirror" {
+		hangup.Default()
+		return checkMirrors(args[1:], env, os.Stdout, stderr)
+	}
 	if len(args) > 0 && args[0] == "health" {
 		hangup.Default()
 		return checkHealth(args[1:], env, os.Stdout, stderr)

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/bridgerpc"
@@ -59,6 +60,18 @@ func (p *Processes) Supervise(spec Spec, o host.Options) Supervisor {
 // localFile is in the data directory while the server runs, and has two lines: the paths of the local socket and of the
 // directory. The second shows that a copy of the directory has no server.
 const localFile = "local-socket"
+
+// LocalURL returns the address of the local socket of the server with a data directory, or "".
+func LocalURL(data string) string {
+	text, _ := os.ReadFile(filepath.Join(data, localFile)) // without it, no server can be reached
+	socket, original, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
+	here, _ := os.Stat(data)
+	there, _ := os.Stat(original)
+	if !os.SameFile(here, there) {
+		return ""
+	}
+	return "unix:" + socket
+}
 
 // Listen implements Launcher.
 func (p *Processes) Listen() (net.Listener, error) {

@@ -70,6 +70,7 @@ Usage:
   trunkline-server [flags]                          runs the server
   trunkline-server config show [--origin] [flags]   prints the effective configuration
   trunkline-server bridge [flags]                   runs only the bridges to NATS servers
+  trunkline-server mirror check [NAME] [flags]      reports what the mirrors would copy
   trunkline-server health [flags]                   exits with 0 if the server with this configuration is ready
 
 Flags:
