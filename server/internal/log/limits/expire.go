@@ -55,8 +55,10 @@ func (inv *Inventory) addDeadline(e entry, ttl time.Duration, now int64) {
 	heap.Push(&inv.deadlines, nil)
 }
 
+func (inv *Inventory) hasDeadlines() bool { return len(inv.deadlines) > 0 && !inv.note.Rules.Mirrored }
+
 func (inv *Inventory) expireByTTL(now int64) {
-	for len(inv.deadlines) > 0 && inv.deadlines[0].time <= now {
+	for inv.hasDeadlines() && inv.deadlines[0].time <= now {
 		if i, ok := inv.window.find(inv.deadlines[0].offset); ok {
 			if s := inv.timerOf(inv.window.at(i)); s != nil && !s.repeats { // a time to live is the usual end of a repetition
 				inv.countDrop(i)
@@ -121,7 +123,7 @@ func (inv *Inventory) Expire(now int64) (due int64) {
 		inv.expire(inv.window.aged)
 	}
 	inv.noteDrops(now)
-	if len(inv.deadlines) > 0 {
+	if inv.hasDeadlines() {
 		return min(due, inv.deadlines[0].time)
 	}
 	return due

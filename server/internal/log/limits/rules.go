@@ -28,6 +28,7 @@ type Rules struct {
 	DiscardNewPer bool `json:"discard_new_per,omitempty"` // PerSubject does, too
 	Sealed        bool `json:"sealed,omitempty"`
 	Restoring     bool `json:"restoring,omitempty"`  // the records have their arrivals from a backup or a mirror
+	Mirrored      bool `json:"mirrored,omitempty"`   // times to live are noted, but only the source removes messages
 	InMemory      bool `json:"in_memory,omitempty"`  // sizes are those of JetStream's store in memory
 	TrimsDrop     bool `json:"trims_drop,omitempty"` // a trim is no cancellation of schedules, because a queue trims by itself
 	jetstream.Allowed
@@ -46,6 +47,10 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 	}
 	if isCopied {
 		r.Restoring = true
+		r.Mirrored = set.Mirror != ""
+		if r.Mirrored && c.PerSubject != 1 { // see deadlineOf
+			r.MarkerTTL = c.MarkerTTL
+		}
 		r.Rollups = false // a backup lacks what its rollups have removed, and may have some from before they were allowed
 		return r
 	}
