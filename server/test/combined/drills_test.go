@@ -30,6 +30,7 @@ var faultDrills = []*drill{
 	{"stalled coordinators", drillStalledCoordinators},
 	{"shared journal", drillJournal},
 	{"evicted records", drillTiering},
+	{"mirrored stream", drillMirror},
 }
 
 // calmDrills can share a cluster.
