@@ -27,6 +27,7 @@ type Report struct {
 	brokers  int                    // in the cluster; 0: the server is alone
 	members  []answer.ClusterBroker // nil without a cluster
 	offline  map[string]bool        // partitions that the check of the cluster has reported, by address
+	copies   map[string]bool        // the read-only copies of mirrors, by topic name
 	hasEarly bool                   // the check of the cluster has reported topics with one replica
 	largest  struct {               // the partition on disk that has the most bytes
 		address string
@@ -34,8 +35,8 @@ type Report struct {
 	}
 }
 
-// Examine checks the plugins, cluster, topics, groups, transactions and bridges of a server. network is nil inside a
-// broker.
+// Examine checks the plugins, cluster, topics, groups, transactions, bridges and mirrors of a server. network is nil
+// inside a broker.
 func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 	d.source = source
 	d.network = network
@@ -45,6 +46,7 @@ func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 	d.groups(ctx)
 	d.transactions(ctx)
 	d.bridges(ctx)
+	d.mirrors(ctx)
 }
 
 // Findings returns the findings in their order. Call it after the last check.

@@ -67,6 +67,9 @@ func (d *Report) groups(ctx context.Context) {
 		d.group = g.Name
 		name := g.Name
 		g.Name = group.Display(name)
+		if g.Members == 0 && len(d.copies) > 0 && d.readsOnlyCopies(lagOf(name)) { // its members are at the source
+			continue
+		}
 		if g.UnknownPartitions > 0 {
 			d.unknownLag(ctx, lagOf(name))
 		}

@@ -29,7 +29,11 @@ func (d *Report) topics(ctx context.Context) {
 	for _, f := range ExamineTopics(d.brokers, examined) {
 		d.Warn("topics", f.Fix, "%s", f.What)
 	}
+	d.copies = make(map[string]bool)
 	for _, t := range topics {
+		if t.Mirror != "" {
+			d.copies[t.Name] = true
+		}
 		for _, f := range ExamineLocalRetention(t.Name, t.Settings) {
 			d.Warn("tier", f.Fix, "%s", f.What)
 		}

@@ -43,7 +43,7 @@ func (a *app) doctorCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor [--http HOST:PORT] [--data DIR]",
 		Short: "Check a server and suggest fixes",
-		Long: "Check the connection, authentication, version, health, plugins, cluster, topics, groups and bridges of a server. On\n" +
+		Long: "Check the connection, authentication, version, health, plugins, cluster, topics, groups, bridges and mirrors. On\n" +
 			"the server's own machine, also check its data directory: free space, permissions, and the limit on open files. The\n" +
 			"exit code is 10 if there are errors, and otherwise 0, even with warnings.\n\n" +
 			"If a group's oldest unprocessed record is more than 10 seconds old, the command samples the group twice within 3\n" +

@@ -44,6 +44,9 @@ func send(ctx context.Context, c *trunkline.Client, r request.Admin) (any, error
 	case request.ListBridges:
 		bridges, err := c.Bridges(ctx)
 		return map[string]any{"bridges": bridges}, err
+	case request.ListMirrors:
+		mirrors, err := c.Mirrors(ctx)
+		return answer.Mirrors{Mirrors: mirrors}, err
 	case request.ListTopics:
 		topics, err := c.Topics(ctx)
 		return map[string]any{"topics": topics}, err
