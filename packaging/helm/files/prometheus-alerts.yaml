@@ -179,6 +179,41 @@ groups:
         annotations:
           summary: "Bridge {{ $labels.bridge }} is not copying {{ $labels.from }}"
           description: Run trunkline bridge info.
+      - alert: TrunklineMirrorDown
+        expr: max by (job, mirror) (trunkline_mirror_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot copy some or all of its topics"
+          description: Run trunkline mirror info.
+      - alert: TrunklineMirrorIncomplete
+        expr: max by (job, mirror, state) (trunkline_mirror_topics{state=~"stopped|refused"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has {{ $labels.state }} topics"
+          description: Run trunkline mirror info.
+      - alert: TrunklineMirrorFallsBehind
+        expr: >-
+          max by (job, mirror) (trunkline_mirror_lag_offsets) >
+          max by (job, mirror) (trunkline_mirror_lag_offsets offset 15m)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The lag of mirror {{ $labels.mirror }} keeps growing"
+          description: Check the network to the source, and the mirror's option rate.
+      - alert: TrunklineMirrorLostRecords
+        expr: max by (job, mirror) (delta(trunkline_mirror_lost_offsets[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Records were deleted before mirror {{ $labels.mirror }} copied them"
+          description: Run trunkline mirror info, and raise the retention at the source.
+      - alert: TrunklineMirrorSourceGrew
+        expr: max by (job, mirror) (trunkline_mirror_grown_offsets) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The source of mirror {{ $labels.mirror }} has records that a promoted copy lacks"
+          description: Stop the source's producers, and publish those records here. Run trunkline mirror info.
       - alert: TrunklineCertificateExpires
         expr: trunkline_certificate_renewal_timestamp_seconds < time()
         labels: {severity: warning}

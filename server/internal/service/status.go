@@ -2,8 +2,10 @@ package service
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -74,4 +76,17 @@ func (m Monitor) countPartitions(all []*broker.Topic) (states map[string]int, by
 		}
 	}
 	return states, bytes
+}
+
+// Mirrors describes the mirrors for metrics, with all their topics. It returns nil, without asking other brokers, if this
+// broker has neither a configured mirror nor a read-only copy.
+func (m Monitor) Mirrors(ctx context.Context) []answer.Mirror {
+	if !m.May(Describe, Cluster()) {
+		return nil
+	}
+	hasCopy := slices.ContainsFunc(m.broker.Topics().All(), func(t *broker.Topic) bool { return t.Set.Mirror != "" })
+	if !hasCopy && len(m.svc.ownMirrors(ctx)) == 0 {
+		return nil
+	}
+	return m.svc.Mirrors(ctx)
 }

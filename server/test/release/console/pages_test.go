@@ -60,6 +60,7 @@ func visitPages(b *tab, s shop) {
 		{"moves", "/moves", "No replicas are moving"},
 		{"plugins", "/plugins", "filelog storage ready"},
 		{"bridges", "/bridges", "No bridges"},
+		{"mirrors", "/mirrors", "No mirrors"},
 		{"connections", "/connections", markup, "billing-7f9c"},
 		{"no-users", "/users", "This server has no users"},
 		{"no-topic", "/topics/%3Cb%20class=injected%3E", "Not found", "UNKNOWN_TOPIC"},

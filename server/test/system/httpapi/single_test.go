@@ -147,6 +147,7 @@ func manage(u user) {
 		"GET /groups/billing", refusal(404, "UNKNOWN_GROUP"),
 		"GET /cluster", `200 {…"port":`+u.server.Client[strings.LastIndex(u.server.Client, ":")+1:]+",…",
 		"GET /cluster/moves", "200 …", "GET /cluster/plugins", `200 …"filelog"…`, "GET /cluster/bridges", `200 {"bridges":[]}`,
+		"GET /mirrors", `200 {"mirrors":[]}`, "GET /mirrors/old", refusal(404, "UNKNOWN_MIRROR"), "POST /mirrors/old/promote", refusal(404, "UNKNOWN_MIRROR"),
 		"GET /cluster/connections", `200 {"connections":[{…`, "GET /openapi.yaml", "200 openapi: …",
 	)
 }

@@ -370,6 +370,37 @@ paths:
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/TieredTopic"}}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/mirrors:
+    get:
+      operationId: listMirrors
+      tags: [mirrors]
+      summary: List the mirrors of the cluster
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Mirrors"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/mirrors/{mirror}:
+    parameters: [{name: mirror, in: path, required: true, schema: {type: string}}]
+    get:
+      operationId: getMirror
+      tags: [mirrors]
+      summary: Show a mirror
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Mirror"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/mirrors/{mirror}/promote:
+    parameters: [{name: mirror, in: path, required: true, schema: {type: string}}]
+    post:
+      operationId: promoteMirror
+      tags: [mirrors]
+      summary: Make the copies of a mirror writable
+      description: The request waits for a few seconds. Repeat it until the response has no field waiting.
+      parameters:
+        - {name: topics, in: query, schema: {type: string}, description: "Names separated by commas, in which * matches any characters. The default is all topics."}
+        - {name: force, in: query, schema: {type: boolean}, description: Promote the copies even if they may be incomplete.}
+        - {name: waited_ms, in: query, schema: {type: integer, minimum: 0}, description: The milliseconds since your first attempt.}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Promotion"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/users:
     get:
       operationId: listUsers
@@ -810,6 +841,7 @@ components:
         partitions: {type: array, nullable: true, items: {$ref: "#/components/schemas/Partition"}}
         live: {type: boolean}
         ignored: {type: array, items: {type: string}}
+        mirror: {type: string}
     Offsets:
       type: object
       required: [topic, partitions]
@@ -935,6 +967,54 @@ components:
       required: [bridges]
       properties:
         bridges: {type: array, nullable: true, items: {$ref: "#/components/schemas/Bridge"}}
+    Mirrors:
+      type: object
+      required: [mirrors]
+      properties:
+        mirrors: {type: array, items: {$ref: "#/components/schemas/Mirror"}}
+    Mirror:
+      type: object
+      required: [name, state, broker, copied, lag, rate, remaining_seconds, checked_seconds, groups, topics]
+      properties:
+        name: {type: string}
+        protocol: {type: string}
+        source: {type: string}
+        state: {type: string}
+        error: {type: string}
+        broker: {type: integer}
+        copied: {type: integer, format: int64}
+        lag: {type: integer, format: int64}
+        rate: {type: number}
+        remaining_seconds: {type: integer, format: int64}
+        checked_seconds: {type: number}
+        groups: {type: integer}
+        warnings: {type: array, items: {type: string}}
+        topics: {type: array, items: {$ref: "#/components/schemas/MirrorTopic"}}
+    MirrorTopic:
+      type: object
+      required: [name, state, partitions, copied, lag]
+      properties:
+        name: {type: string}
+        state: {type: string}
+        error: {type: string}
+        partitions: {type: integer}
+        copied: {type: integer, format: int64}
+        lag: {type: integer, format: int64}
+        lost: {type: integer, format: int64}
+        grown: {type: integer, format: int64}
+        pending: {type: string}
+        warnings: {type: array, items: {type: string}}
+        notes: {type: array, items: {type: string}}
+        ends: {type: array, items: {type: integer, format: int64}}
+        source_ends: {type: array, items: {type: integer, format: int64}}
+    Promotion:
+      type: object
+      required: [mirror, promoted]
+      properties:
+        mirror: {type: string}
+        promoted: {type: array, items: {type: string}}
+        waiting: {type: array, items: {type: string}}
+        warnings: {type: array, items: {type: string}}
     Connections:
       type: object
       required: [connections]

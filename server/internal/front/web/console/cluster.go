@@ -110,6 +110,14 @@ func (v *visit) bridges() *errcode.Error {
 	return v.show(data{"Bridges": all.Bridges})
 }
 
+func (v *visit) mirrors() *errcode.Error {
+	all, err := ask(v, request.ListMirrors{})
+	if err != nil {
+		return err
+	}
+	return v.show(data{"Mirrors": all.Mirrors})
+}
+
 func (v *visit) connections() *errcode.Error {
 	all, err := ask(v, request.ListClients{})
 	if err != nil {

@@ -58,6 +58,7 @@ var sections = []section{
 	{"/moves", "Moves", "M4 8h16l-4-4M20 16H4l4 4", true},
 	{"/plugins", "Plugins", "M9 3v5M15 3v5M6 8h12v4a6 6 0 0 1-12 0zM12 18v3", true},
 	{"/bridges", "Bridges", "M2 16h20M6 5v15M18 5v15M2 12l4-5c3 6 9 6 12 0l4 5M12 12v4", true},
+	{"/mirrors", "Mirrors", "M12 3v18M8 7v10H2zM16 7v10h6z", true},
 	{"/connections", "Connections", "M10 14l4-4M8 11l-3 3a3.5 3.5 0 0 0 5 5l3-3M16 13l3-3a3.5 3.5 0 0 0-5-5l-3 3", true},
 	{"/users", "Users", "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21a8 6 0 0 1 16 0", false},
 }
@@ -103,6 +104,7 @@ var routes = []route{
 	{"/moves", "moves", "/moves", "Replica moves", false, (*visit).moves},
 	{"/plugins", "plugins", "/plugins", "Plugins", false, (*visit).plugins},
 	{"/bridges", "bridges", "/bridges", "Bridges", false, (*visit).bridges},
+	{"/mirrors", "mirrors", "/mirrors", "Mirrors", false, (*visit).mirrors},
 	{"/connections", "connections", "/connections", "Connections", false, (*visit).connections},
 	{"/users", "users", "/users", "Users", false, (*visit).users},
 	{"/new-user", "new user", "/users", "Add a user", true, (*visit).addUser},

@@ -13,6 +13,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -28,6 +29,7 @@ var functions = template.FuncMap{
 	"topic":     topicPath, "group": groupPath, "bucket": bucketPath, "segment": url.PathEscape,
 	"tone": func(state string) string { return tones[state] }, "headline": headline, "sentence": sentence,
 	"has": slices.Contains[[]int32], "partitionState": partitionState, "effect": effect, "commands": commands.Replace,
+	"progress": words.Progress,
 }
 
 // commands replaces the verbs of the protocol in a hint by commands of the CLI.
@@ -39,9 +41,9 @@ var commands = strings.NewReplacer(
 
 // tones has the colour of each state's badge. Other states are grey.
 var tones = map[string]string{
-	"ok": "ok", "online": "ok", "running": "ok", "ready": "ok", "active": "ok", "connected": "ok",
+	"ok": "ok", "online": "ok", "running": "ok", "ready": "ok", "active": "ok", "connected": "ok", "synced": "ok", "promoted": "ok",
 	"note": "note", "copying": "note", "switching": "note", "starting": "note", "draining": "note",
-	"warn": "warn", "under-replicated": "warn", "behind": "warn", "lag unknown": "warn", "absent": "warn", "stalled": "warn", "waiting": "warn", "full": "warn",
+	"warn": "warn", "under-replicated": "warn", "behind": "warn", "lag unknown": "warn", "absent": "warn", "stalled": "warn", "waiting": "warn", "full": "warn", "refused": "warn",
 	"fail": "fail", "offline": "fail", "down": "fail", "failed": "fail", "stuck": "fail", "damaged": "fail", "refuses records": "fail",
 }
 

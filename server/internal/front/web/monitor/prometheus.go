@@ -214,6 +214,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		counter(pluginRestarts, int64(p.Restarts), p.Kind, p.Name)
 	}
 	c.collectCoordinators(gauge, counter)
+	c.collectMirrors(out)
 	bridges, _ := service.Do(context.Background(), c.client, request.ListBridges{}) // it has a time limit of its own
 	for _, b := range bridges.Bridges {
 		for _, f := range b.Flows {

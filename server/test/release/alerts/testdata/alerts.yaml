@@ -44,3 +44,22 @@ tests:
         values: 1x5
     promql_expr_test:
       - {eval_time: 4m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineTierBroken"}', value: 1}]}
+  - name: a mirror that only one broker cannot see is not down, and a lag that shrinks is normal
+    interval: 1m
+    input_series:
+      - {series: 'trunkline_mirror_up{job="trunkline",instance="a",mirror="m"}', values: 1x70 0x10}
+      - {series: 'trunkline_mirror_up{job="trunkline",instance="b",mirror="m"}', values: 0x81}
+      - {series: 'trunkline_mirror_lag_offsets{job="trunkline",instance="a",mirror="m"}', values: 9000000-1000x81}
+    promql_expr_test:
+      - {eval_time: 70m, expr: count(ALERTS), exp_samples: []}
+      - {eval_time: 78m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineMirrorDown"}', value: 1}]}
+  - name: a mirror falls behind, stops a topic, loses records, and has a source that is still written to
+    interval: 1m
+    input_series:
+      - {series: 'trunkline_mirror_lag_offsets{job="trunkline",instance="a",mirror="m"}', values: 0+50000x60}
+      - {series: 'trunkline_mirror_topics{job="trunkline",instance="a",mirror="m",state="stopped"}', values: 1x60}
+      - {series: 'trunkline_mirror_lost_offsets{job="trunkline",instance="a",mirror="m"}', values: 0x30 5x200}
+      - {series: 'trunkline_mirror_grown_offsets{job="trunkline",instance="a",mirror="m"}', values: 1x60}
+    promql_expr_test:
+      - {eval_time: 50m, expr: 'count(ALERTS{alertstate="firing"})', exp_samples: [{labels: '{}', value: 4}]}
+      - {eval_time: 200m, expr: count(ALERTS), exp_samples: []}
