@@ -167,7 +167,7 @@ var layers = map[string][]string{
 	"clients/cli/internal/topiccmd":  {"protocol", "clients/go", "clients/cli/clustercmd", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/target", "clients/cli/topiccopy"},
 	"clients/cli/internal/bucketcmd": {"protocol", "clients/go", "clients/cli/format", "clients/cli/internal/shell"},
 	"clients/cli/internal/txncmd":    {"protocol", "clients/go", "clients/cli/internal/shell"},
-	"clients/cli/internal/mirrorcmd": {"protocol", "clients/go", "clients/cli/internal/shell"},
+	"clients/cli/internal/mirrorcmd": {"protocol", "plugins/bridge", "clients/go", "clients/cli/internal/shell"},
 	"clients/cli/internal/groupcmd":  {"protocol", "clients/go", "clients/cli/bridgecmd", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/platform"},
 	"clients/cli/internal/recordcmd": {"protocol", "clients/go", "clients/cli/bulk", "clients/cli/exact", "clients/cli/format", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/lines", "clients/cli/measure", "clients/cli/platform", "clients/cli/together"},
 

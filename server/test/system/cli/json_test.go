@@ -109,6 +109,9 @@ func jsonCases() []jsonCase {
 		{"tier attach", `tier attach old --as older -s "$TIERED"`},
 		{"tier release", `tier release old -s "$TIERED" 2> /dev/null`},
 		{"tier takeover", `tier takeover old -s "$TIERED"`},
+		{"mirror ls", `mirror ls -s "$MIRRORING"`},
+		{"mirror info", `mirror info old -s "$MIRRORING"`},
+		{"mirror promote", `mirror promote old --force -s "$MIRRORING"`},
 		{"errors", "errors STORAGE_FULL --json; trunkline errors"},
 		{"version", "version"},
 		{"topic rm", "topic rm t --dry-run --json; trunkline topic rm t"},
@@ -153,6 +156,8 @@ func TestJSONKeepsItsKeys(t *testing.T) {
 	console.Set("DENYING", denying(t))
 	console.Set("DAMAGED", withoutGroups(t))
 	console.Set("TIERED", harness.StartIn(t, []string{"TRUNKLINE_TIER_URL=file://" + t.TempDir()}).Client)
+	_, mirroring := startMirror(t)
+	console.Set("MIRRORING", mirroring.Client)
 	secured := harness.Start(t)
 	console.Set("SECURED", secured.Client)
 	console.Set("SECURED_DATA", secured.Data)
