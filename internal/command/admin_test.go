@@ -50,6 +50,8 @@ func TestParseAdminRefusesBadArguments(t *testing.T) {
 		"COMMITTED":                              errcode.BadArgs,
 		"GROUP SEEK":                             errcode.BadArgs,
 		"GROUP REDRIVE g now":                    errcode.BadArgs,
+		"MIRROR PROMOTE":                         errcode.BadArgs,
+		"MIRROR PROMOTE old waited=-1s":          errcode.BadArgs,
 		"BRIDGE RELOAD":                          errcode.BadArgs,
 	} {
 		_, err := parse(text)

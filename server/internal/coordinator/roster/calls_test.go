@@ -7,6 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call/calltest"
@@ -25,6 +26,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callExport.remote, nameArgs{target: target{1}, Name: "n"}, `{"name":"groups","topic":"","groups":{"kind":"export","home":1,"name":"n"}}`)
 	calltest.Command(t, callImport.remote, importArgs{target{1}, &backup.Group{}}, `{"name":"groups","topic":"","groups":{"kind":"import","home":1,"group":`+calltest.JSON(backup.Group{})+`}}`)
 	calltest.Command(t, callLinks.remote, target{1}, `{"name":"groups","topic":"","groups":{"kind":"links","home":1}}`)
+	calltest.Command(t, callFollow.remote, followArgs{target{1}, mirroring.Groups{Stream: "S"}}, `{"name":"groups","topic":"","groups":{"kind":"follow","home":1,"follow":{"stream":"S","groups":null}}}`)
 
 	calltest.Result(t, callList.remote, listReply{Term: 7, Groups: []answer.Group{{}}}, `{"term":7,"groups":`+calltest.JSON([]answer.Group{{}})+`}`)
 	calltest.Result(t, callRestore.remote, restoreReply{Term: 7, Restored: []answer.RestoredGroup{{}}}, `{"term":7,"restored":`+calltest.JSON([]answer.RestoredGroup{{}})+`}`)
@@ -34,6 +36,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Result(t, callReadings.remote, readingsReply{Term: 7, Readings: []coordinator.Reading{{}}}, `{"term":7,"readings":`+calltest.JSON([]coordinator.Reading{{}})+`}`)
 	calltest.Result(t, callExport.remote, exportReply{Term: 7, Exported: backup.Group{Name: "g"}}, `{"term":7,"exported":`+calltest.JSON(backup.Group{Name: "g"})+`}`)
 	calltest.Result(t, callLinks.remote, linksReply{Term: 7, ReachesAll: true}, `{"term":7,"reaches_all":true}`)
+	calltest.Result(t, callFollow.remote, []string{"g"}, `["g"]`)
 	calltest.Result(t, callImport.remote, importReply{Term: 7}, `{"term":7}`)
 	calltest.Result(t, callAnnounce.remote, termReply{7}, `{"term":7}`)
 }
