@@ -19,6 +19,8 @@ import (
 const (
 	// connectionsMax is the number of concurrent requests to the server, whose writes can share an fsync.
 	connectionsMax = 16
+	// keptBytesMax limits the buffer of an idle connection, which would otherwise keep the size of its largest batch.
+	keptBytesMax = 2 << 20
 	// targetTimeout is the deadline of a request to the server, which has shorter limits of its own.
 	targetTimeout = 40 * time.Second
 )
@@ -92,11 +94,18 @@ func (t *target) send(ctx context.Context, c *connection, word string, body []by
 // write appends the batches that gather adds to a log.
 func (t *target) write(ctx context.Context, l *copiedLog, gather func(*restorelog.Writer) error) error {
 	c := <-t.idle
-	defer func() { t.idle <- c }()
+	largest := 0
+	defer func() {
+		if largest > keptBytesMax {
+			c.writer = restorelog.Writer{}
+		}
+		t.idle <- c
+	}()
 	w := &c.writer
 	w.BytesMax = l.topic.local.WriteBytes
 	w.OffsetsMax = l.topic.local.WriteOffsets
 	w.Write = func(ctx context.Context, body []byte) error {
+		largest = max(largest, len(body))
 		if err := t.throttle(ctx, len(body)); err != nil {
 			return err
 		}
