@@ -50,6 +50,9 @@ func (l *lockedBuffer) String() string {
 // BrokerPatience is how long a broker may take to start, to stop and to answer.
 const BrokerPatience = 3 * time.Minute
 
+// Listeners stands for the usual listeners in a setting that adds more.
+const Listeners = "$LISTENERS"
+
 // NewBroker formats a fresh data directory; Start starts it. The last one of a setting counts.
 func NewBroker(t testing.TB, j *Java, settings ...string) *Broker {
 	t.Helper()
@@ -88,21 +91,21 @@ func configure(t testing.TB, j *Java, controller string, settings []string) *Bro
 	t.Helper()
 	dir := t.TempDir()
 	b := &Broker{Java: j, Address: harness.FreeAddress(t), Data: filepath.Join(dir, "data"), config: filepath.Join(dir, "server.properties")}
+	listeners := "PLAINTEXT://" + b.Address + ",CONTROLLER://" + controller
 	text := strings.Join([]string{
 		"process.roles=broker,controller", "controller.listener.names=CONTROLLER",
-		"listeners=PLAINTEXT://" + b.Address + ",CONTROLLER://" + controller, "advertised.listeners=PLAINTEXT://" + b.Address + ",CONTROLLER://" + controller,
+		"listeners=" + listeners, "advertised.listeners=" + listeners,
 		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT", "log.dirs=" + b.Data,
 		"auto.create.topics.enable=false", "num.partitions=1", "default.replication.factor=1", "offsets.topic.replication.factor=1",
 		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
 		"log.retention.ms=-1", "num.network.threads=1", "num.io.threads=2", "log.cleaner.enable=false", strings.Join(settings, "\n"), "",
 	}, "\n")
-	if err := os.WriteFile(b.config, []byte(text), 0o644); err != nil {
+	if err := os.WriteFile(b.config, []byte(strings.ReplaceAll(text, Listeners, listeners)), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if b.cmd != nil {
-			_ = b.cmd.Process.Kill()
-			b.waiting.Wait()
+			b.Kill()
 		}
 	})
 	return b
@@ -162,6 +165,12 @@ func (b *Broker) Stop(t testing.TB) {
 	case <-time.After(BrokerPatience):
 		t.Fatalf("Kafka does not end:\n%s", b.Output())
 	}
+}
+
+// Kill ends the broker with SIGKILL, and waits for its end.
+func (b *Broker) Kill() {
+	_ = b.cmd.Process.Kill() // it may have ended
+	b.waiting.Wait()
 }
 
 // PID is the broker's process.

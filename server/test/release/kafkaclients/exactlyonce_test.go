@@ -65,7 +65,9 @@ func TestProgramsProcessExactlyOnceAcrossKills(t *testing.T) {
 			options := scenario.Options(3)
 			options.Kafka = true
 			c := testcluster.Start(t, options)
-			p := newPipeline(t, c)
+			c.CreateTopic("in", fmt.Sprint("partitions=", pipelinePartitions))
+			c.CreateTopic("out", fmt.Sprint("partitions=", pipelinePartitions))
+			p := newPipeline(t, seedsOf(c), 0)
 			kill := startProgram(t, command(t, p.seeds))
 			for _, b := range c.Brokers { // each coordinator and each leader is among them
 				p.awaitOutput(int(p.received.Load()) + 500)
@@ -136,18 +138,21 @@ type pipeline struct {
 	counts    map[string]int // by key
 }
 
-func newPipeline(t *testing.T, c *testcluster.Cluster) *pipeline {
-	var seeds []string
+func seedsOf(c *testcluster.Cluster) (seeds []string) {
 	for _, b := range c.Brokers {
 		seeds = append(seeds, b.Kafka)
 	}
-	c.CreateTopic("in", fmt.Sprint("partitions=", pipelinePartitions))
-	c.CreateTopic("out", fmt.Sprint("partitions=", pipelinePartitions))
+	return seeds
+}
+
+// newPipeline continues the input after some earlier rounds, and checks the output from its start.
+func newPipeline(t *testing.T, seeds []string, rounds int64) *pipeline {
 	client, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.ConsumeTopics("out"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.MetadataMinAge(100*time.Millisecond))
 	scenario.Must(t, err)
 	t.Cleanup(client.Close)
 	p := &pipeline{t: t, seeds: strings.Join(seeds, ","), client: client, counts: make(map[string]int)}
+	p.rounds.Store(rounds)
 	ctx, cancel := context.WithCancel(t.Context())
 	var input sync.WaitGroup
 	input.Go(func() {

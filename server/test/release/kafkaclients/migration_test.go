@@ -1,0 +1,79 @@
+package kafkaclients
+
+import (
+	"fmt"
+	"syscall"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+// The steps are those of docs/guides/from-kafka.md.
+func TestMirrorMovesStreamsWithExactCountsAcrossKills(t *testing.T) {
+	source := startSource(t, "transaction.abort.timed.out.transaction.cleanup.interval.ms=500")
+	source.create("in", pipelinePartitions)
+	source.create("out", pipelinePartitions)
+	settings := fileWith(t, "repartition.purge.interval.ms=1000\n")
+	startCounter := func(p *pipeline) (kill func()) {
+		return startProgram(t, source.Java.Command(t.Context(), "testdata/Counter.java", p.seeds, t.TempDir(), settings))
+	}
+	before := newPipeline(t, []string{source.Address}, 0)
+	kill := startCounter(before)
+	options := scenario.Options(3)
+	options.Kafka = true
+	c := testcluster.Start(t, options)
+	before.awaitOutput(500)
+
+	config := options.Config + fmt.Sprintf(`mirrors: [{name: old, kafka: %q, topics: [in, out, "copier-*"]}]`, source.Address)
+	operator := &shell{console: harness.NewConsole(t, c.URL())}
+	operator.play(t, "$ trunkline-server mirror check -c "+fileWith(t, config)+"\n…-changelog…-repartition…copier…")
+	c.SetConfig(config)
+	for _, b := range c.Brokers {
+		scenario.Must(t, testenv.Signal(b.Server.PID(), syscall.SIGHUP))
+	}
+	awaitProgress := func(asked *testcluster.Broker) (runner *testcluster.Broker) {
+		t.Helper()
+		before.awaitOutput(before.sent() + 100)
+		end := source.end("out")
+		m := awaitCopy(t, asked, "out", func(out answer.MirrorTopic) bool { return len(out.Ends) > 0 && int64(out.Ends[0]) >= end })
+		return c.Broker(int(m.Broker))
+	}
+	awaitProgress(c.Brokers[0]).Server.KillPlugin("bridge", "mirror.old", syscall.SIGKILL)
+	runner := awaitProgress(c.Brokers[0])
+	runner.Kill()
+	awaitProgress(c.Others(runner)[0])
+	runner.Start()
+	source.Kill()
+	source.Start(t, source.client.Ping)
+	awaitProgress(runner)
+
+	before.stopInput()
+	scenario.Must(t, before.client.Flush(patient(t)))
+	kill() // this leaves unprocessed records and usually an open transaction
+	out, code := operator.console.Run(t, "trunkline mirror promote old")
+	t.Log(out)
+	if code != "0" {
+		t.Fatalf("the promotion has exited with %s", code)
+	}
+	source.Kill()
+
+	after := newPipeline(t, seedsOf(c), before.rounds.Load())
+	startCounter(after)
+	after.awaitOutput(after.sent() + 500)
+	after.stopInput()
+	after.awaitOutput(after.sent())
+	scenario.AwaitAnswer(t, runner, "GROUP LAG copier", `"name":"copier","lag":0,`)
+	scenario.AwaitAnswer(t, runner, "TXN LIST", `"transactions":[]`)
+	stored := 0
+	for id := range pipelinePartitions {
+		stored += len(runner.ReadAll("out", id))
+	}
+	if stored != after.sent() {
+		t.Errorf("the topic out has %d counts for %d records", stored, after.sent())
+	}
+	t.Logf("%d records were counted once, of which %d were sent to Kafka", stored, before.sent())
+}
