@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 
 	natsgo "github.com/nats-io/nats.go"
 
+	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
@@ -55,7 +55,7 @@ func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, end
 		}
 		c := consumer{consumerInfo: info, config: config, refusal: fault}
 		if fault == nil {
-			c.group, c.refusal = streams.MirrorConsumer(stream, config, info.Created, end)
+			c.group, c.refusal = streams.MirrorConsumer(stream, config, info.Created, streams.SourceEnds{Now: end})
 		}
 		for _, field := range omitted {
 			c.notes = append(c.notes, fmt.Sprintf("%s of consumer %s is not copied", field, info.Name))
@@ -95,6 +95,9 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 			return nil, err
 		}
 		next = max(next, l.source().start)
+		if err := js.skipHistory(ctx, l, &c, next); err != nil {
+			return nil, err
+		}
 		t.notes = append(t.notes, c.notes...)
 		if c.AckPending > 0 {
 			t.notes = append(t.notes, fmt.Sprintf("consumer %s has %d unacknowledged messages, so it delivers the remaining sequences from %d to %d again, even acknowledged ones",
@@ -121,13 +124,45 @@ func (js *jetStreamSource) floorOf(ctx context.Context, stream string, c *consum
 	if c.AckFloor.Stream > 0 || since == nil {
 		return max(record.Offset(c.AckFloor.Stream), record.Offset(c.config.StartSeq)-1), nil
 	}
-	var first getResponse
-	err := js.request(ctx, "STREAM.MSG.GET."+stream, fields{"start_time": since}, &first)
-	if first.Error != nil { // nats-server before 2.11 cannot search by time
-		return 0, nil
+	return js.offsetAt(ctx, stream, *since, record.Offset(c.Delivered.Stream)-record.Offset(c.AckPending))
+}
+
+// offsetAt returns the offset after the last message that is below end and older than a time. It bisects the stream,
+// because nats-server before 2.11 cannot search by time.
+func (js *jetStreamSource) offsetAt(ctx context.Context, stream string, at time.Time, end record.Offset) (record.Offset, error) {
+	var low record.Offset
+	for low < end {
+		middle := low + (end-low)/2
+		found, next, err := js.get(ctx, stream, offsetrange.Range{From: middle, To: end}, 1)
+		switch {
+		case err != nil:
+			return 0, err
+		case len(found) > 0 && found[0].isBefore(at):
+			low = next
+		default:
+			end = middle
+		}
 	}
-	if err != nil || first.Message == nil {
-		return 0, cmp.Or(err, errUnanswered)
+	return low, nil
+}
+
+// isBefore reports whether a message is certainly older than a time. Trunkline stores only whole milliseconds.
+func (m *message) isBefore(at time.Time) bool {
+	if m.Time.Equal(m.Time.Truncate(time.Millisecond)) {
+		at = at.Truncate(time.Millisecond)
 	}
-	return min(first.Message.offset(), record.Offset(c.Delivered.Stream)-record.Offset(c.AckPending)), nil
+	return m.Time.Before(at)
+}
+
+// skipHistory makes a consumer with last_per_subject skip the messages that were outdated when it was created.
+func (js *jetStreamSource) skipHistory(ctx context.Context, l *copiedLog, c *consumer, next record.Offset) error {
+	if c.config.DeliverPolicy != "last_per_subject" || next >= l.end {
+		return nil
+	}
+	stream := l.topic.local.Name
+	end, err := js.offsetAt(ctx, stream, c.Created, l.end)
+	if err == nil && next < end {
+		c.group, _ = streams.MirrorConsumer(stream, c.config, c.Created, streams.SourceEnds{Now: l.source().end, AtCreation: end}) // listConsumers has checked it
+	}
+	return err
 }

@@ -60,9 +60,14 @@ func (m *MirroredStream) Encode(exact setting.Exactness) json.RawMessage {
 	return stream.encode()
 }
 
-// MirrorConsumer converts the configuration of another server's consumer to a group without positions. end is the end of
-// the source's stream.
-func MirrorConsumer(stream string, c ConsumerConfig, created time.Time, end record.Offset) (backup.Group, *Fault) {
+// SourceEnds are the ends of the stream of another server's consumer.
+type SourceEnds struct {
+	Now        record.Offset
+	AtCreation record.Offset // of a consumer with last_per_subject; 0: the consumer skips no message
+}
+
+// MirrorConsumer converts the configuration of another server's consumer to a group without positions.
+func MirrorConsumer(stream string, c ConsumerConfig, created time.Time, ends SourceEnds) (backup.Group, *Fault) {
 	c.Name = cmp.Or(c.Name, c.Durable)
 	c.setDefaults()
 	maps.DeleteFunc(c.Metadata, isServerMetadata)
@@ -71,8 +76,11 @@ func MirrorConsumer(stream string, c ConsumerConfig, created time.Time, end reco
 		return backup.Group{}, fault
 	}
 	consumer := storedConsumer{Created: created.UTC(), Config: c}
-	if start := record.Offset(c.start().N); c.DeliverPolicy == deliverSequence && start > end {
+	if start := record.Offset(c.start().N); c.DeliverPolicy == deliverSequence && start > ends.Now {
 		consumer.Skip = group.Range{To: start}
+	}
+	if ends.AtCreation > 0 {
+		consumer.Ends = []record.Offset{ends.AtCreation}
 	}
 	// Package coordinator reads the mark. It is no part of storedConsumer, so that a local change removes it.
 	marked := struct {
