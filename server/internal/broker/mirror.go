@@ -224,5 +224,8 @@ func (ms Mirrors) Promote(ctx context.Context, t *Topic, sourceEnds []record.Off
 	if sourceEnds != nil && !slices.Equal(ends, sourceEnds) {
 		return nil, errors.New("the copy has changed since the last check of the source")
 	}
-	return ends, ms.alter(ctx, t, Alteration{state: func(m *catalog.Topic) { m.Mirror.Ends = ends }})
+	return ends, ms.alter(ctx, t, Alteration{state: func(m *catalog.Topic) {
+		m.Mirror.Ends = ends
+		m.Mirror.Forced = sourceEnds == nil
+	}})
 }

@@ -87,7 +87,9 @@ func (k *kafkaSource) topicSizes(ctx context.Context, topics map[string]*sourceT
 }
 
 func (k *kafkaSource) surveyUsers(ctx context.Context, s *Survey) error {
-	response, err := ask[*kmsg.DescribeUserSCRAMCredentialsResponse](ctx, k.client, kmsg.NewPtrDescribeUserSCRAMCredentialsRequest())
+	// An empty list also means all users. Kafka does not respond to a denied request with a null list.
+	r := &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{}}
+	response, err := ask[*kmsg.DescribeUserSCRAMCredentialsResponse](ctx, k.client, r)
 	if err != nil {
 		return err
 	}

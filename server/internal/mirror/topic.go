@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -175,7 +176,7 @@ func (t *topic) update(ctx context.Context) {
 		}
 		state.Epochs[id] = l.epoch
 		lost := l.source().start - max(l.end, state.Starts[id])
-		if lost > 0 && (t.source.stream == nil || t.source.stream.IsLog()) {
+		if lost > 0 && t.countsLosses() {
 			state.Lost += int64(lost)
 			state.Starts[id] = l.source().start
 		}
@@ -190,6 +191,16 @@ func (t *topic) update(ctx context.Context) {
 	if t.err == nil {
 		t.overtaken = 0
 	}
+}
+
+// countsLosses is false if the source deletes records because they are processed or replaced. Kafka Streams does that in
+// its repartition topics, which have no retention.
+func (t *topic) countsLosses() bool {
+	if t.source.stream != nil {
+		return t.source.stream.IsLog()
+	}
+	set := &t.source.settings
+	return !strings.HasSuffix(t.local.Name, "-repartition") || set.RetentionTime != 0 || set.RetentionBytes >= 0
 }
 
 // extended returns a copy of a slice with at least n items.

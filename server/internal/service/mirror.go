@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -69,7 +70,7 @@ func (s *Service) ownMirrors(ctx context.Context) (all []mirrorProcess) {
 
 // Mirrors describes the mirrors of the whole cluster, ordered by name. It checks no permission.
 func (s *Service) Mirrors(ctx context.Context) []answer.Mirror {
-	others, _ := broker.Survey(ctx, s.opt.Broker.Peers(), callMirrors, call.NoArgs{})
+	others, unanswered := broker.Survey(ctx, s.opt.Broker.Peers(), callMirrors, call.NoArgs{})
 	newest := make(map[string]mirrorProcess)
 	for _, p := range append(s.ownMirrors(ctx), slices.Concat(others...)...) {
 		other, isKnown := newest[p.Name]
@@ -93,7 +94,11 @@ func (s *Service) Mirrors(ctx context.Context) []answer.Mirror {
 	}
 	all := []answer.Mirror{}
 	for _, name := range slices.Sorted(maps.Keys(newest)) {
-		all = append(all, newest[name].describe(copies))
+		p := newest[name]
+		if !p.IsRunning && len(unanswered) > 0 {
+			p.Error = strings.TrimPrefix(fmt.Sprintf("%s; the brokers %v do not respond", p.Error, unanswered), "; ")
+		}
+		all = append(all, p.describe(copies))
 	}
 	return all
 }
@@ -161,6 +166,9 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 	d.Warnings = slices.Clone(d.Warnings)
 	if d.Grown > 0 {
 		d.Warnings = append(d.Warnings, fmt.Sprintf("the source has %d offsets that the promoted copy lacks; stop its producers, and publish those records here", d.Grown))
+	}
+	if state.Forced {
+		d.Notes = []string{"its promotion was forced, so the last records of the source may be missing"}
 	}
 	if d.Lost > 0 {
 		d.Warnings = append(d.Warnings, fmt.Sprintf("%d offsets are lost, because the source deleted them before they were copied", d.Lost))

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
 
 const (
@@ -32,12 +33,14 @@ func (a mirrorAdmin) promote(ctx context.Context, r request.Promote) (answer.Pro
 			return result, fault
 		}
 		chosen, fault := a.choose(&m, r, &result)
-		if fault != nil {
+		isFresh := m.CheckedSeconds >= 0 && m.CheckedSeconds <= waited.Seconds()
+		mayChange := !isFresh && !r.Force && m.Error == "" && m.Protocol != "" && m.State != answer.MirrorPromoted // the next check may find other topics
+		if fault != nil && (fault.Code == errcode.NotAllowed || !mayChange) {
 			return result, fault
 		}
-		isDone := len(chosen) == 0 && len(result.Promoted) > 0
+		isDone := fault == nil && len(chosen) == 0 && len(result.Promoted) > 0
 		if !r.Force && !isDone {
-			result.Waiting = pendingOf(&m, chosen, waited)
+			result.Waiting = pendingOf(&m, chosen, isFresh)
 		}
 		if len(result.Waiting) == 0 && len(chosen) == 0 && !isDone {
 			return result, errcode.New(errcode.UnknownTopic, fmt.Sprintf("mirror %s has no copy to promote", r.Name), "trunkline mirror info shows why")
@@ -65,15 +68,21 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 		if !bridge.Patterns(r.Topics).Selects(t.Name) {
 			continue
 		}
+		if !a.May(Describe, Topic(t.Name)) {
+			return nil, a.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s may not alter all selected topics", a.User()), "name your own topics, or ask an administrator"))
+		}
 		if fault := a.Authorize(Alter, Topic(t.Name)); fault != nil {
 			return nil, fault
 		}
+		getsNoCopy := t.State == answer.MirrorRefused || r.Force && a.copyOf(m, t.Name) == nil
 		switch {
 		case t.State == answer.MirrorPromoted:
 			result.Promoted = append(result.Promoted, t.Name)
-			result.Warnings = append(result.Warnings, aboutTopic(t.Name, t.Warnings...)...)
-		case t.State == answer.MirrorRefused:
-			result.Warnings = append(result.Warnings, aboutTopic(t.Name, "it is not copied: "+t.Error)...)
+			result.Warnings = append(result.Warnings, aboutTopic(t.Name, slices.Concat(t.Warnings, t.Notes)...)...)
+		case getsNoCopy && slices.Contains(r.Topics, t.Name):
+			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s is not copied: %s", t.Name, cmp.Or(t.Error, t.Pending)), "name only the other topics")
+		case getsNoCopy:
+			result.Warnings = append(result.Warnings, aboutTopic(t.Name, "it is not copied: "+cmp.Or(t.Error, t.Pending))...)
 		case t.State == answer.MirrorStopped && !r.Force:
 			return nil, errcode.New(errcode.TopicMirrored, fmt.Sprintf("the mirror of topic %s has stopped: %s", t.Name, t.Error),
 				"name only the other topics, or accept the copy as it is with --force")
@@ -84,6 +93,14 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 	return chosen, nil
 }
 
+// copyOf returns the local topic that a mirror has created, or nil.
+func (a mirrorAdmin) copyOf(m *answer.Mirror, name string) *broker.Topic {
+	if t := a.broker.Topics().Lookup([]byte(name)); t != nil && t.Meta.Mirror.Mirror == m.Name {
+		return t
+	}
+	return nil
+}
+
 func aboutTopic(name string, texts ...string) (all []string) {
 	for _, text := range texts {
 		all = append(all, "topic "+name+": "+text)
@@ -92,7 +109,7 @@ func aboutTopic(name string, texts ...string) (all []string) {
 }
 
 // pendingOf returns what a promotion without force waits for.
-func pendingOf(m *answer.Mirror, chosen []answer.MirrorTopic, waited time.Duration) (all []string) {
+func pendingOf(m *answer.Mirror, chosen []answer.MirrorTopic, isFresh bool) (all []string) {
 	if m.Error != "" {
 		return []string{m.Error}
 	}
@@ -101,7 +118,7 @@ func pendingOf(m *answer.Mirror, chosen []answer.MirrorTopic, waited time.Durati
 			all = append(all, aboutTopic(t.Name, reason)...)
 		}
 	}
-	if all == nil && (m.CheckedSeconds < 0 || m.CheckedSeconds > waited.Seconds()) {
+	if all == nil && !isFresh {
 		return []string{"the source is being checked once more"}
 	}
 	return all
@@ -116,9 +133,9 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 			result.Waiting = append(result.Waiting, fmt.Sprintf("%d more topics are to be promoted", len(m.Topics)-i))
 			break
 		}
-		t := a.broker.Topics().Lookup([]byte(d.Name))
-		if t == nil || t.Meta.Mirror.Mirror != m.Name {
-			result.Warnings = append(result.Warnings, aboutTopic(d.Name, "it has no copy, so all its records are missing")...)
+		t := a.copyOf(m, d.Name)
+		if t == nil {
+			result.Waiting = append(result.Waiting, aboutTopic(d.Name, "its copy was deleted")...)
 			continue
 		}
 		expected := d.SourceEnds

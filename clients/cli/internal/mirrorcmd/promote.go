@@ -13,8 +13,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/words"
-	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
 const (
@@ -71,9 +69,6 @@ func (p *promotion) run(ctx context.Context, c *trunkline.Client, args []string)
 	if len(result.Promoted) == 0 && len(result.Waiting) == 0 && len(result.Warnings) == 0 {
 		return err
 	}
-	if err == nil {
-		err = p.checkAllPromoted(ctx, c, &result)
-	}
 	if p.shell.JSON {
 		return cmp.Or(err, p.shell.PrintJSON(result))
 	}
@@ -84,24 +79,6 @@ func (p *promotion) run(ctx context.Context, c *trunkline.Client, args []string)
 		p.shell.Note("warning: %s", warning)
 	}
 	return err
-}
-
-// checkAllPromoted returns an error for the selected topics that the server has left out, because they have no copy.
-func (p *promotion) checkAllPromoted(ctx context.Context, c *trunkline.Client, result *trunkline.Promotion) error {
-	m, err := c.MirrorInfo(ctx, result.Mirror)
-	if err != nil {
-		return err
-	}
-	var missing []string
-	for _, t := range m.Topics {
-		if bridge.Patterns(p.options.Topics).Selects(t.Name) && !slices.Contains(result.Promoted, t.Name) {
-			missing = append(missing, words.Name(t.Name))
-		}
-	}
-	if len(missing) > 0 {
-		return fmt.Errorf("these topics were not promoted, because they had no copy: %s", words.Some(missing))
-	}
-	return nil
 }
 
 // printReasons prints the reasons that the previous response did not have.

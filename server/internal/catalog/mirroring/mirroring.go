@@ -52,8 +52,9 @@ type State struct {
 	SyncedMilli int64 `json:"synced,omitempty"`
 	// Stopped is why the topic is permanently not copied any more.
 	Stopped string `json:"stopped,omitempty"`
-	// Ends is set by the promotion.
-	Ends []record.Offset `json:"ends,omitempty"`
+	// Forced and Ends are set by the promotion.
+	Forced bool            `json:"forced,omitempty"`
+	Ends   []record.Offset `json:"ends,omitempty"`
 }
 
 // IsReadOnly reports whether the topic is a copy that has not been promoted.

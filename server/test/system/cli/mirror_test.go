@@ -96,8 +96,8 @@ func TestMirrorPromoteFailsForRefusedTopic(t *testing.T) {
 	source, target := startMirror(t)
 	target.Dial().Ask("SEND taken x")
 	source.Dial().Ask("SEND taken y")
-	out, code := harness.NewConsole(t, target.Client).Run(t, "trunkline mirror promote old")
-	if code != "1" || !strings.Contains(out, "promoted c") || !strings.Contains(out, "no copy: taken") {
+	out, code := harness.NewConsole(t, target.Client).Run(t, "trunkline mirror promote old c taken")
+	if code == "0" || strings.Contains(out, "promoted c") || !strings.Contains(out, "taken is not copied") {
 		t.Errorf("exit code %s:\n%s", code, out)
 	}
 }

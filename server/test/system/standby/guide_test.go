@@ -1,0 +1,90 @@
+package standby
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+)
+
+func configOf(t *testing.T, page string) string {
+	blocks := manual.Blocks(t, guides+page)
+	return blocks[slices.IndexFunc(blocks, func(b manual.Block) bool { return b.Kind == "yaml" })].Text
+}
+
+// follow runs the commands in a section of the guide, and returns their output.
+func (p *pair) follow(heading string) (out string) {
+	p.t.Helper()
+	_, section, _ := strings.Cut(manual.Read(p.t, guides+"standby.md"), "# "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	for _, step := range regexp.MustCompile("Run `([^`]+)`").FindAllStringSubmatch(section, -1) {
+		out += p.run(step[1])
+	}
+	if out == "" {
+		p.t.Fatalf("the guide has no commands under %q", heading)
+	}
+	return out
+}
+
+func startByGuide(t *testing.T) *pair {
+	p := start(t)
+	js, _ := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS", Subjects: []string{"events.*"}})
+	scenario.Publish(t, js, "events.a", "one", "two")
+	p.atPrimary("seq 5 | trunkline pub orders --lines; trunkline group create g; trunkline group seek g orders/0@3")
+	p.writeConfig(configOf(t, "standby.md"))
+	p.follow("Set up the standby")
+	p.configure(configOf(t, "standby.md"))
+	p.awaitOffset("g", 3)
+	p.awaitEnds("[2]")
+	p.follow("Check the result")
+	return p
+}
+
+func TestPlannedSwitchByTheGuideLosesNothing(t *testing.T) {
+	p := startByGuide(t)
+	p.atPrimary("trunkline pub orders 6; trunkline group seek g orders/0@4")
+	p.follow("Switch over as planned")
+	p.follow("Switch over as planned")
+	p.run("trunkline pub orders 7; trunkline pub events.a three", "orders/0@6", "EVENTS/0@2")
+	if got := p.run("trunkline sub orders --group g --exit"); got != "5\n6\n7\n" {
+		t.Errorf("the group reads %q", got)
+	}
+}
+
+func TestFailoverByTheGuideReportsWhatIsMissing(t *testing.T) {
+	p := startByGuide(t)
+	p.primary.Kill()
+	p.run("! trunkline mirror promote topics --wait 1s")
+	p.run("! trunkline pub orders early", "read-only")
+	if out := p.follow("Fail over after a disaster"); !strings.Contains(out, "offsets [5] on may be missing") {
+		t.Error(out)
+	}
+	p.run("trunkline pub orders new", "orders/0@5")
+	p.primary.Restart()
+	p.atPrimary("trunkline pub orders stranded")
+	p.await(`"grown":1`)
+	p.follow("Go back")
+	p.run("trunkline get orders/0@5", "new")
+}
+
+func TestCheckNamesWhatCannotBeCopied(t *testing.T) {
+	p := start(t)
+	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS"})
+	p.atPrimary("seq 5 | trunkline pub orders --lines; trunkline pub billing.eu 1; trunkline group create g; trunkline group seek g orders/0@3")
+	check := "trunkline-server mirror check -c trunkline.yaml --data " + p.standby.Data
+	p.run("! "+check, "has no mirror")
+	p.writeConfig(configOf(t, "from-kafka.md"))
+	p.run(check+" --json", `"name":"orders","partitions":1,"offsets":5`, `{"name":"g","topic":"orders","lag":2}`)
+	p.run("trunkline topic create billing.eu")
+	p.atPrimary("trunkline group create orders:workers --set share=records; trunkline group seek orders:workers orders/0@1")
+	p.run("! "+check, "a local topic billing.eu exists", "group orders:workers: it is a queue group")
+	p.writeConfig(configOf(t, "from-nats.md"))
+	p.run("! "+check, "EVENTS", "topic orders: it is a topic")
+	p.primary.Kill()
+	p.run("! "+check, "connect to NATS server")
+}
