@@ -125,6 +125,7 @@ func (ms Mirrors) change(ctx context.Context, r *mirroring.Topic, set setting.To
 		before := m.Mirror // a former process may send its request late
 		m.Mirror = r.State
 		m.Mirror.Stopped = cmp.Or(before.Stopped, r.State.Stopped)
+		m.Mirror.Forced = before.Forced
 		m.Mirror.Lost = max(before.Lost, r.State.Lost)
 	}}
 	if r.State.Partitioner != t.Meta.Mirror.Partitioner {
@@ -165,6 +166,7 @@ func (ms Mirrors) Tail(ctx context.Context, at backup.Place) (mirroring.Tail, *e
 	if start >= tail.End {
 		return tail, nil
 	}
+	tail.Live = p.Removed().Live(start, tail.End)
 	from := cursor.New(p, p.Removed().Last(start, tail.End, 1))
 	defer from.Release()
 	var r record.Record
@@ -213,6 +215,11 @@ func (ms Mirrors) Remove(ctx context.Context, r *mirroring.Removal) error {
 
 // Promote makes a copy writable, and returns its ends. Unless sourceEnds is nil, the copy must have those ends.
 func (ms Mirrors) Promote(ctx context.Context, t *Topic, sourceEnds []record.Offset) ([]record.Offset, error) {
+	if sourceEnds == nil && !t.Meta.Mirror.Forced { // the mirror may still be writing
+		if err := ms.alter(ctx, t, Alteration{state: func(m *catalog.Topic) { m.Mirror.Forced = true }}); err != nil {
+			return nil, err
+		}
+	}
 	var ends []record.Offset
 	for id := range partition.ID(t.Meta.Partitions) {
 		p, fault := t.present(ctx, id)

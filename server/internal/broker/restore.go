@@ -278,6 +278,9 @@ func (rs *Restores) Write(ctx context.Context, w *request.RestoredBatches) *errc
 	if fault != nil {
 		return fault
 	}
+	if t.Meta.Mirror.Forced {
+		return errcode.New(errcode.TopicMirrored, "a forced promotion of topic "+w.Topic+" has begun", "if it was interrupted, repeat it")
+	}
 	p, fault := t.Partition(w.Partition)
 	if fault != nil {
 		return fault

@@ -142,7 +142,7 @@ func (g *Group) expireLocked(now time.Time) {
 	if _, expires := g.lifeLeftLocked(now); !expires {
 		return
 	}
-	if g.delivered.isBusyLocked(now) {
+	if g.awaitsPromotionLocked() || g.delivered.isBusyLocked(now) {
 		g.idleFrom = now
 	}
 	env := g.env

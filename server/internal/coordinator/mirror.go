@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -53,26 +54,51 @@ func (g *Group) hasDelivered() bool {
 	return g.delivered.statusLocked().hasDelivered
 }
 
-// deleteFormerConsumers deletes the copies of consumers that the source has deleted or changed. A consumer that has
-// delivered a message here becomes a local consumer instead.
+// awaitsPromotionLocked reports whether the group is the copy of a consumer, which must not expire while its source is
+// unavailable. It also returns true for the first call after the promotion, so that clients have the whole threshold.
+func (g *Group) awaitsPromotionLocked() bool {
+	before := g.positions.wasMirrored
+	g.positions.wasMirrored = false
+	if topic, _, _ := strings.Cut(g.meta.Name, ":"); g.env.isReadOnly(topic) {
+		_, g.positions.wasMirrored = cutMirrored(g.meta.Consumer)
+	}
+	return before || g.positions.wasMirrored
+}
+
+func (env *environment) isReadOnly(topic string) bool {
+	t := env.broker.Topics().Lookup([]byte(topic))
+	return t != nil && t.Set.Mirror != ""
+}
+
+// AdoptUsedConsumers turns the copied consumers of a stream that have delivered a message here into local consumers.
+func (c *Coordinator) AdoptUsedConsumers(ctx context.Context, stream string) *errcode.Error {
+	all, fault := c.Consumers(ctx, stream)
+	for _, one := range all {
+		if !one.group.hasDelivered() {
+			continue
+		}
+		if local, isMirrored := cutMirrored(one.Config); isMirrored {
+			one.Config = local
+			fault = cmp.Or(fault, c.AlterConsumer(ctx, one))
+		}
+	}
+	return fault
+}
+
+// deleteFormerConsumers deletes the unused copies of consumers that the source has deleted or changed.
 func (c *Coordinator) deleteFormerConsumers(ctx context.Context, from *mirroring.Groups) *errcode.Error {
 	current := make(map[string]json.RawMessage)
 	for _, g := range from.Groups {
 		current[g.Name] = g.Consumer
 	}
 	all, fault := c.Consumers(ctx, from.Stream)
-	for i := 0; fault == nil && i < len(all); i++ {
-		one := all[i]
+	for _, one := range all {
 		name := group.QueueName(one.Topic, one.Name)
-		local, isMirrored := cutMirrored(one.Config)
-		t := c.env.broker.Topics().Lookup([]byte(from.Stream))
-		switch {
-		case !isMirrored, t == nil, t.Set.Mirror == "":
-		case one.group.hasDelivered():
-			one.Config = local
-			fault = c.AlterConsumer(ctx, one)
-		case !bytes.Equal(one.Config, current[name]):
-			fault = c.Delete(ctx, name, true)
+		if bytes.Equal(one.Config, current[name]) || slices.Contains(from.Refused, one.Name) || one.group.hasDelivered() {
+			continue
+		}
+		if _, isMirrored := cutMirrored(one.Config); isMirrored && c.env.isReadOnly(from.Stream) {
+			fault = cmp.Or(fault, c.Delete(ctx, name, true))
 		}
 	}
 	return fault
@@ -126,6 +152,7 @@ func (g *Group) follow(from *backup.Group, stored chan<- *errcode.Error) (differ
 		return false
 	}
 	g.idleFrom = time.Now()
+	g.positions.wasMirrored = true
 	isLocal := g.isUsedLocallyLocked(from)
 	var moved []group.Position
 	for _, p := range from.State.Positions {

@@ -31,6 +31,7 @@ type positionSet struct {
 	hidden    map[entry.LogID]group.Range       // see noteHiddenLocked
 	staged    *pendingSet
 
+	wasMirrored    bool         // at the last check for inactivity
 	followed       int64        // number of changes by a mirror in this term
 	followedStored atomic.Int64 // the last of them that is stored
 

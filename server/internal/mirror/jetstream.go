@@ -221,6 +221,29 @@ func (js *jetStreamSource) verify(ctx context.Context, l *copiedLog, tail mirror
 	return nil
 }
 
+// recognize stores a new id for a stream that still has the last message of its copy, because older versions of
+// nats-server change the creation time after a restart, an update and another restart. The next check retries a failure.
+func (js *jetStreamSource) recognize(ctx context.Context, t *topic) {
+	state := t.local.State
+	if !state.IsReadOnly() || state.Stopped != "" || t.source == nil || t.source.err != nil || t.source.id == state.Source {
+		return
+	}
+	var tail mirroring.Tail
+	if t.target.step(ctx, mirroring.StepTail, (&copiedLog{topic: t}).place(), &tail) != nil || tail.Last < 0 {
+		return
+	}
+	var r record.Record
+	found, _, err := js.get(ctx, t.local.Name, offsetrange.Range{From: tail.Last, To: tail.Last + 1}, 1)
+	if err != nil || len(found) == 0 || found[0].convert(&r) != nil || mirroring.Sum(&r) != tail.Sum {
+		return
+	}
+	state.Source = t.source.id
+	change := mirroring.Topic{Name: t.local.Name, ID: t.local.ID, Partitions: t.local.Partitions, State: state}
+	if t.target.step(ctx, mirroring.StepTopic, change, nil) == nil {
+		t.local.State = state
+	}
+}
+
 func (js *jetStreamSource) follow(ctx context.Context, topics []*topic) int {
 	var consumers atomic.Int64
 	each(topics, func(t *topic) {

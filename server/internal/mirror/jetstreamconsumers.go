@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
@@ -72,31 +73,33 @@ func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) in
 	groups, err := js.convertConsumers(ctx, l)
 	result.err = err
 	if err == nil {
-		result.err = t.target.step(ctx, mirroring.StepGroups, mirroring.Groups{Stream: t.local.Name, Groups: groups}, &result.kept)
+		result.err = t.target.step(ctx, mirroring.StepGroups, groups, &result.kept)
 	}
 	t.noteGroups(result)
-	return len(groups)
+	return len(groups.Groups)
 }
 
-func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (groups []backup.Group, _ error) {
+func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (groups mirroring.Groups, _ error) {
 	t := l.topic
+	groups.Stream = t.local.Name
 	all, err := js.listConsumers(ctx, t.local.Name, l.source().end)
 	if err != nil {
-		return nil, err
+		return groups, err
 	}
 	for _, c := range all {
 		if c.refusal != nil { // an interest stream would delete its messages after the promotion
 			t.pending = fmt.Sprintf("consumer %s is not copied: %s; change it at the source, or exclude it with the option groups", c.Name, c.refusal.Description)
 			t.warnings = append(t.warnings, t.pending)
+			groups.Refused = append(groups.Refused, c.Name)
 			continue
 		}
 		next, err := js.floorOf(ctx, t.local.Name, &c)
 		if err != nil {
-			return nil, err
+			return groups, err
 		}
-		next = max(next, l.source().start)
+		next = l.keepExhausted(&c, max(next, l.source().start))
 		if err := js.skipHistory(ctx, l, &c, next); err != nil {
-			return nil, err
+			return groups, err
 		}
 		t.notes = append(t.notes, c.notes...)
 		if c.AckPending > 0 {
@@ -104,12 +107,27 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 				c.Name, c.AckPending, next+1, c.Delivered.Stream))
 		}
 		c.group.State.Positions = []backup.Position{{Place: l.place(), Next: min(next, l.end)}}
-		groups = append(groups, c.group)
+		groups.Groups = append(groups.Groups, c.group)
 	}
 	if len(all) > 0 || t.source.state.Consumers > 0 { // a recreated stream must not replace the consumers of the copy
 		_, err = js.currentState(ctx, t, false)
 	}
 	return groups, err
+}
+
+// keepExhausted corrects the floor of a consumer with max_deliver, which passes the messages that have failed too often.
+// A work queue delivers them again, because it would otherwise delete them as finished. Its finished jobs are gaps.
+func (l *copiedLog) keepExhausted(c *consumer, floor record.Offset) record.Offset {
+	if c.config.MaxDeliver <= 0 || floor == l.source().start {
+		return floor
+	}
+	switch l.topic.source.stream.Retention() {
+	case catalog.RetentionWork:
+		return l.source().start
+	case catalog.RetentionInterest:
+		c.notes = append(c.notes, fmt.Sprintf("messages that have exceeded max_deliver of consumer %s count as acknowledged, so only the source keeps them", c.Name))
+	}
+	return floor
 }
 
 // floorOf returns the offset below which a consumer needs no message. Before its first acknowledgement, that is its start.

@@ -50,6 +50,8 @@ func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (e
 	case state.gaps() == 0 || l.end <= state.start():
 		*d = deletions{applied: total}
 	case d.applied == total, t.local.Exact != setting.Exact:
+	case l.hasSameCount(ctx): // only the start has moved
+		*d = deletions{applied: total}
 	case state.gaps() <= deletedListMax:
 		err = js.removeListed(ctx, l, total)
 	default:
@@ -59,6 +61,13 @@ func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (e
 		t.pending = "its deleted messages are being compared"
 	}
 	return err
+}
+
+// hasSameCount reports whether a complete copy has as many messages as its source, and therefore the same messages.
+func (l *copiedLog) hasSameCount(ctx context.Context) bool {
+	var tail mirroring.Tail
+	state := &l.topic.source.state
+	return l.end == state.Last && l.topic.target.step(ctx, mirroring.StepTail, l.place(), &tail) == nil && tail.Live == state.Messages
 }
 
 func (js *jetStreamSource) removeListed(ctx context.Context, l *copiedLog, total int64) error {

@@ -112,6 +112,7 @@ func (js *jetStreamSource) read(ctx context.Context, l *copiedLog, within offset
 		found, next, err := js.get(ctx, l.topic.local.Name, within, max(l.gets, 1))
 		if err != nil {
 			l.gets = 1
+			l.getsPeak = 0
 			return nil, 0, err
 		}
 		largest := overhead + int(state.Bytes/max(state.Messages, 1))
@@ -123,6 +124,10 @@ func (js *jetStreamSource) read(ctx context.Context, l *copiedLog, within offset
 		l.gets = min(2*len(found), share/largest, getsMax)
 		all = append(all, found...)
 		within.From = next
+		if l.gets > l.getsPeak { // large messages may fail the next attempt, which must not discard this progress
+			l.getsPeak = l.gets
+			break
+		}
 	}
 	return all, within.From, nil
 }

@@ -103,6 +103,9 @@ func (r *runner) round(ctx context.Context) error {
 	if err := r.listTopics(ctx); err != nil {
 		return err
 	}
+	if js, ok := r.source.(*jetStreamSource); ok {
+		each(r.topics, func(t *topic) { js.recognize(ctx, t) })
+	}
 	each(r.topics, func(t *topic) { t.prepare(ctx, r.config.Name) })
 	each(logsOf(r.activeTopics()), func(l *copiedLog) { l.open(ctx, r.source) })
 	each(r.activeTopics(), func(t *topic) { t.update(ctx) })

@@ -142,7 +142,7 @@ func uncheckedTopic(name string) answer.MirrorTopic {
 // describeCopy completes what was reported about a topic. failure is the error of the whole mirror.
 func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.MirrorTopic {
 	state := &t.Meta.Mirror
-	if d.Name == "" || d.State == answer.MirrorRefused {
+	if d.Name == "" || d.State == answer.MirrorRefused || d.State == answer.MirrorPromoted && state.IsReadOnly() {
 		d = uncheckedTopic(t.Meta.Name)
 	}
 	switch {
@@ -165,7 +165,7 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 	d.Lost = state.Lost
 	d.Warnings = slices.Clone(d.Warnings)
 	if d.Grown > 0 {
-		d.Warnings = append(d.Warnings, fmt.Sprintf("the source has %d offsets that the promoted copy lacks; stop its producers, and publish those records here", d.Grown))
+		d.Warnings = append(d.Warnings, fmt.Sprintf("the source has %d offsets that the promoted copy lacks; stop its producers, and publish the missing records here", d.Grown))
 	}
 	if state.Forced {
 		d.Notes = []string{"its promotion was forced, so the last records of the source may be missing"}

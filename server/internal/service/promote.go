@@ -34,11 +34,16 @@ func (a mirrorAdmin) promote(ctx context.Context, r request.Promote) (answer.Pro
 		}
 		chosen, fault := a.choose(&m, r, &result)
 		isFresh := m.CheckedSeconds >= 0 && m.CheckedSeconds <= waited.Seconds()
-		mayChange := !isFresh && !r.Force && m.Error == "" && m.Protocol != "" && m.State != answer.MirrorPromoted // the next check may find other topics
+		// The next check may find other topics. A mirror whose topics are all promoted shows no error without its source.
+		isOverdue := m.State == answer.MirrorPromoted && waited >= promoteWait
+		mayChange := !isFresh && !r.Force && m.Error == "" && m.Protocol != "" && !isOverdue
 		if fault != nil && (fault.Code == errcode.NotAllowed || !mayChange) {
 			return result, fault
 		}
-		isDone := fault == nil && len(chosen) == 0 && len(result.Promoted) > 0
+		isDone := !mayChange && len(chosen) == 0 && len(result.Promoted) > 0
+		if isDone && !isFresh && m.Protocol != "" {
+			result.Warnings = append(result.Warnings, "the source was not checked again, so it may have further topics")
+		}
 		if !r.Force && !isDone {
 			result.Waiting = pendingOf(&m, chosen, isFresh)
 		}

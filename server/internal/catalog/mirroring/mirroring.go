@@ -52,7 +52,7 @@ type State struct {
 	SyncedMilli int64 `json:"synced,omitempty"`
 	// Stopped is why the topic is permanently not copied any more.
 	Stopped string `json:"stopped,omitempty"`
-	// Forced and Ends are set by the promotion.
+	// Forced and Ends are set by the promotion. Forced comes first, and keeps the mirror from writing.
 	Forced bool            `json:"forced,omitempty"`
 	Ends   []record.Offset `json:"ends,omitempty"`
 }
@@ -85,6 +85,7 @@ type Copy struct {
 // Tail describes the end of a copied log.
 type Tail struct {
 	End  record.Offset `json:"end"`
+	Live int64         `json:"live"` // offsets that are not removed
 	Last record.Offset `json:"last"` // of the last readable record; -1: there is none
 	Sum  uint32        `json:"sum"`  // of that record
 }
@@ -107,6 +108,8 @@ type Removal struct {
 type Groups struct {
 	Stream string         `json:"stream,omitempty"`
 	Groups []backup.Group `json:"groups"`
+	// Refused names the consumers that cannot be copied. Their earlier copies stay.
+	Refused []string `json:"refused,omitempty"`
 }
 
 // Report is the result of one check of the source.

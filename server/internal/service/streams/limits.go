@@ -26,7 +26,8 @@ const limitsRetry = 2 * time.Second
 const limitsShare = 5
 
 // keepLimits deletes what JetStream's limits say, and topics do not do by themselves: the messages beyond max_msgs. Of a
-// workqueue or interest stream, it also deletes the acknowledged messages and those beyond max_bytes.
+// workqueue or interest stream, it also deletes the acknowledged messages and those beyond max_bytes. In the copy of a mirror,
+// it only looks for consumers that are used locally.
 func (s *Service) keepLimits() {
 	var limited []*broker.Topic
 	checked := make(map[string]string)    // what the limits depend on, by topic id
@@ -38,13 +39,17 @@ func (s *Service) keepLimits() {
 			clear(retryAt)
 			s.queues.forget(s.broker)
 			for _, t := range s.broker.Topics().All() {
-				if len(t.Meta.Stream) > 0 && hasLimits(t) {
+				if len(t.Meta.Stream) > 0 && (hasLimits(t) || t.Set.Mirror != "") {
 					limited = append(limited, t)
 				}
 			}
 		}
 		for _, t := range limited {
 			if !s.runs(t) {
+				continue
+			}
+			if t.Set.Mirror != "" {
+				_ = s.groups.AdoptUsedConsumers(s.ctx, t.Meta.Name) // the next tick retries
 				continue
 			}
 			switch state, begin := s.limitState(t), time.Now(); {

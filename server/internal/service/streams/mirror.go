@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // MirroredStream is the stream of another server, in the form in which a topic stores it.
@@ -45,6 +46,11 @@ func isServerMetadata(key, _ string) bool { return strings.HasPrefix(key, "_nats
 
 // WantsExact reports whether the configuration alone makes the stream exact.
 func (m *MirroredStream) WantsExact() bool { return m.stored.Config.removes() }
+
+// Retention returns the retention policy.
+func (m *MirroredStream) Retention() catalog.Retention {
+	return catalog.Retention(m.stored.Config.Retention)
+}
 
 // IsLog reports whether readers expect all messages, unlike in a queue or a key-value store.
 func (m *MirroredStream) IsLog() bool {

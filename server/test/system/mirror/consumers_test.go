@@ -104,3 +104,28 @@ func (c client) receivePushed(want string) {
 	expect(c.t, "the pushed message", string(m.Data), want)
 	scenario.Must(c.t, m.AckSync())
 }
+
+func TestCopiedConsumersOutliveTheSourceAndKeepFailedJobs(t *testing.T) {
+	t.Parallel()
+	const threshold = 5 * time.Second
+	server, from := startSource(t)
+	from.create(jetstream.StreamConfig{Name: "JOBS", Retention: jetstream.WorkQueuePolicy}, "a b c")
+	from.create(jetstream.StreamConfig{Name: "LOG"}, "a")
+	worker := from.consumer("JOBS", jetstream.ConsumerConfig{Durable: "worker", MaxDeliver: 1})
+	scenario.Must(t, scenario.PullOne(t, worker).Nak())
+	scenario.Must(t, scenario.PullOne(t, worker).DoubleAck(t.Context()))
+	to := startTarget(t, mirrorConfig(server.URL))
+	to.awaitSynced()
+	idle := from.consumer("LOG", jetstream.ConsumerConfig{Durable: "idle", FilterSubject: "none", InactiveThreshold: threshold})
+	pulling, err := idle.Consume(func(jetstream.Msg) {})
+	scenario.Must(t, err)
+	defer pulling.Stop()
+	to.await("both consumers are copied", func(m answer.Mirror) bool { return m.Groups == 2 })
+	server.Kill()
+
+	to.create(jetstream.StreamConfig{Name: "CLOCK", MaxAge: threshold + 2*time.Second}, "a")
+	to.awaitCount("CLOCK", 0)
+	scenario.Must(t, errorOf(to.stream("LOG").Consumer(t.Context(), "idle")))
+	to.promote("force=true")
+	to.receive(to.consumer("JOBS", jetstream.ConsumerConfig{Durable: "worker", MaxDeliver: 1}), "a c")
+}
