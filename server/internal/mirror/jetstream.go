@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"sync/atomic"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -244,14 +243,12 @@ func (js *jetStreamSource) recognize(ctx context.Context, t *topic) {
 	}
 }
 
-func (js *jetStreamSource) follow(ctx context.Context, topics []*topic) int {
-	var consumers atomic.Int64
+func (js *jetStreamSource) follow(ctx context.Context, topics []*topic) {
 	each(topics, func(t *topic) {
 		l := t.logs[0]
 		if l.isVerified {
-			consumers.Add(int64(js.followConsumers(ctx, l)))
+			js.followConsumers(ctx, l)
 			l.fail(js.followDeletions(ctx, l))
 		}
 	})
-	return int(consumers.Load())
 }

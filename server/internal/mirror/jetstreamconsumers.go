@@ -66,8 +66,7 @@ func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, end
 	return all, nil
 }
 
-// followConsumers returns the number of consumers that it has copied.
-func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) int {
+func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) {
 	t := l.topic
 	var result groupResult
 	groups, err := js.convertConsumers(ctx, l)
@@ -76,7 +75,9 @@ func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) in
 		result.err = t.target.step(ctx, mirroring.StepGroups, groups, &result.kept)
 	}
 	t.noteGroups(result)
-	return len(groups.Groups)
+	for _, g := range groups.Groups {
+		t.groups = append(t.groups, g.Name)
+	}
 }
 
 func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (groups mirroring.Groups, _ error) {

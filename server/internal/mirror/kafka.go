@@ -29,6 +29,8 @@ import (
 type kafkaSource struct {
 	config *bridge.Mirror
 	client *kgo.Client
+	// committing has the groups with offsets, because ListGroups silently omits a group whose coordinator is offline.
+	committing map[string]bool
 }
 
 // offsetFetchVersion is the last version whose responses have the names of topics.
@@ -53,7 +55,7 @@ func openKafka(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer) (*kafk
 	if err != nil {
 		return nil, fmt.Errorf("connect to Kafka at %s: %w", c.Kafka, err)
 	}
-	return &kafkaSource{config: c, client: client}, nil
+	return &kafkaSource{config: c, client: client, committing: make(map[string]bool)}, nil
 }
 
 // dialKafka reads the TLS files for each connection, so that they can be renewed.

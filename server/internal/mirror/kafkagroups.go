@@ -55,15 +55,18 @@ func (k *kafkaSource) listGroups(ctx context.Context) (groups map[string]*kafkaG
 	}
 	failure = kafkaError(listed.ErrorCode, "Describe")
 	groups = make(map[string]*kafkaGroup)
-	var asked []kmsg.OffsetFetchRequestGroup
+	for name := range k.committing {
+		groups[name] = &kafkaGroup{ListGroupsResponseGroup: kmsg.ListGroupsResponseGroup{Group: name}}
+	}
 	for _, found := range listed.Groups {
-		if !k.config.Groups.Selects(found.Group) {
-			continue
+		if k.config.Groups.Selects(found.Group) {
+			groups[found.Group] = &kafkaGroup{ListGroupsResponseGroup: found}
 		}
-		g := &kafkaGroup{ListGroupsResponseGroup: found}
-		groups[g.Group] = g
+	}
+	var asked []kmsg.OffsetFetchRequestGroup
+	for name, g := range groups {
 		if !g.isShareGroup() {
-			asked = append(asked, kmsg.OffsetFetchRequestGroup{Group: g.Group, MemberEpoch: -1})
+			asked = append(asked, kmsg.OffsetFetchRequestGroup{Group: name, MemberEpoch: -1})
 		}
 	}
 	for some := range slices.Chunk(asked, groupsPerRequest) {
@@ -76,9 +79,11 @@ func (k *kafkaSource) listGroups(ctx context.Context) (groups map[string]*kafkaG
 				failure = fmt.Errorf("group %s: %w", found.Group, err)
 			} else if g := groups[found.Group]; g != nil {
 				g.offsets = found.Topics
+				k.committing[g.Group] = len(g.offsets) > 0
 			}
 		}
 	}
+	maps.DeleteFunc(k.committing, func(_ string, hasOffsets bool) bool { return !hasOffsets })
 	return groups, failure
 }
 
@@ -89,9 +94,9 @@ type groupCopy struct {
 	result groupResult
 }
 
-func (k *kafkaSource) follow(ctx context.Context, topics []*topic) int {
+func (k *kafkaSource) follow(ctx context.Context, topics []*topic) {
 	if len(topics) == 0 {
-		return 0
+		return
 	}
 	groups, err := k.listGroups(ctx)
 	byName := make(map[string]*topic)
@@ -114,9 +119,9 @@ func (k *kafkaSource) follow(ctx context.Context, topics []*topic) int {
 	for _, c := range copies {
 		for _, t := range c.topics {
 			t.noteGroups(c.result)
+			t.groups = append(t.groups, c.group.Name)
 		}
 	}
-	return len(copies)
 }
 
 // convert leaves out leader epochs, which the copy does not share. It lowers an offset to the end of the copy, because a

@@ -46,9 +46,9 @@ type source interface {
 	describe(ctx context.Context) (map[string]*sourceTopic, error)
 	// verify returns a stopError if the source no longer has the records of a copied log.
 	verify(ctx context.Context, l *copiedLog, tail mirroring.Tail) error
-	// follow copies what can change apart from the ends of the logs, such as committed offsets. It returns the number of
-	// groups, and notes failures in the topics.
-	follow(ctx context.Context, topics []*topic) int
+	// follow copies what can change apart from the ends of the logs, such as committed offsets. It notes the
+	// groups and the failures in the topics.
+	follow(ctx context.Context, topics []*topic)
 	// copy appends records until a time, or until it has nothing to do. It notes failures in the logs.
 	copy(ctx context.Context, logs []*copiedLog, until time.Time)
 	// survey adds sizes, groups and users to the result of Check.
@@ -110,9 +110,8 @@ func (r *runner) round(ctx context.Context) error {
 	each(logsOf(r.activeTopics()), func(l *copiedLog) { l.open(ctx, r.source) })
 	each(r.activeTopics(), func(t *topic) { t.update(ctx) })
 	each(r.readyLogs(), func(l *copiedLog) { l.fail(l.followStart(ctx)) })
-	groups := r.source.follow(ctx, r.activeTopics())
+	r.source.follow(ctx, r.activeTopics())
 	report := r.report()
-	report.Groups = groups
 	report.CheckedSeconds = time.Since(begin).Seconds()
 	if err := r.target.step(ctx, mirroring.StepReport, report, nil); err != nil {
 		return err

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
@@ -35,8 +38,38 @@ func (r *runner) report() (report mirroring.Report) {
 		report.Topics = append(report.Topics, d)
 	}
 	report.Warnings = unmatchedPatterns(r.config.Topics, names)
+	r.reportGroups(&report)
 	report.Rate, report.RemainingSeconds = r.speed.add(progress{time.Now(), r.target.written.Load(), lag})
 	return report
+}
+
+// reportGroups counts the copied groups, and reports signs of a wrong pattern or a missing permission.
+func (r *runner) reportGroups(report *mirroring.Report) {
+	sourceNames := make(map[string]string) // by local name
+	for _, t := range r.topics {
+		for _, name := range t.groups {
+			sourceNames[name] = group.ToKafka(name)
+			if r.config.NATS != "" {
+				sourceNames[name] = group.UnescapeQueue(strings.TrimPrefix(name, t.local.Name+":"))
+			}
+		}
+	}
+	report.Groups = len(sourceNames)
+	if len(r.activeTopics()) == 0 || slices.ContainsFunc(r.topics, (*topic).isPromoted) { // its groups are not listed any more
+		return
+	}
+	names := slices.Collect(maps.Values(sourceNames))
+	for _, pattern := range r.config.Groups {
+		if !slices.ContainsFunc(names, bridge.Patterns{pattern}.Selects) {
+			report.Warnings = append(report.Warnings, fmt.Sprintf("no copied group matches %q", pattern))
+		}
+	}
+	mayBeHidden := r.config.Kafka != "" && (r.config.User != "" || r.config.TLS != nil)
+	for i := range report.Topics {
+		if t := &report.Topics[i]; mayBeHidden && len(names) == 0 && t.Error == "" {
+			t.Notes = append(t.Notes, "no committed offsets are copied; if it has groups, the mirror's user needs Describe on them")
+		}
+	}
 }
 
 func unmatchedPatterns(patterns bridge.Patterns, names []string) (warnings []string) {

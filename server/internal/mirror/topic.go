@@ -72,7 +72,8 @@ type topic struct {
 
 	// These are the results of the present check.
 	err             error
-	pending         string // why its groups or deletions are incomplete
+	pending         string   // why its groups or deletions are incomplete
+	groups          []string // that follow the source
 	warnings, notes []string
 }
 
@@ -92,6 +93,7 @@ func (t *topic) beginCheck(local mirroring.Copy, source *sourceTopic, begin time
 	t.checked = begin
 	t.err = nil
 	t.pending = ""
+	t.groups = nil
 	t.warnings = nil
 	t.notes = nil
 }
