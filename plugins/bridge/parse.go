@@ -78,6 +78,9 @@ func decode(value any, into reflect.Value) error {
 	case reflect.Struct:
 		return decodeGroup(value, into)
 	case reflect.Pointer:
+		if _, isBool := value.(bool); isBool {
+			return errors.New("is not a mapping of options; write {} for the defaults, or leave it out")
+		}
 		into.Set(reflect.New(into.Type().Elem()))
 		return decode(value, into.Elem())
 	case reflect.Slice:

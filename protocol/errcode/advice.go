@@ -131,7 +131,7 @@ var advice = map[Code]Advice{
 	UnknownMirror: {"No running broker has a mirror of this name in its configuration, and no topic belongs to such a mirror.",
 		"trunkline mirror ls lists the mirrors. Add the mirror to the configuration option mirrors, and send SIGHUP to the server."},
 	TopicMirrored: {"A mirror copies this topic from another cluster, so only the source can change its records and settings.",
-		"Make the change at the source, or run trunkline mirror promote to make the copy writable."},
+		"Run trunkline mirror info to see the state of the copy, and trunkline mirror promote to make it writable."},
 	StreamSealed: {"The stream or JetStream object store is permanently sealed, so messages can be neither added nor removed.",
 		"Publish to another stream. A sealed stream can still be read and deleted."},
 	SequenceGap: {"The batch's sequence number is higher than the server expects from its producer. An earlier batch has failed, or was lost before it was durable.",

@@ -94,6 +94,9 @@ func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror) error {
 	}
 	names := slices.Sorted(maps.Keys(topics))
 	s.Notes = unmatchedPatterns(c.Topics, names)
+	if len(names) == 0 && len(c.Topics) > 0 {
+		return errors.New("the option topics selects nothing")
+	}
 	for _, name := range names {
 		t := topics[name]
 		d := SurveyedTopic{Name: name, Partitions: len(t.logs), Bytes: -1, Notes: t.notes}
@@ -163,8 +166,11 @@ func (js *jetStreamSource) survey(ctx context.Context, topics map[string]*source
 		d.Bytes = state.Bytes
 		_, _, err := js.get(ctx, d.Name, offsetrange.Range{From: state.start(), To: state.start() + 1}, 1)
 		d.fail(err)
-		consumers, err := js.listConsumers(ctx, d.Name, state.Last)
+		consumers, err := js.listConsumers(ctx, d.Name, topics[d.Name])
 		d.fail(err)
+		if err == nil && state.Consumers > topics[d.Name].listedConsumers {
+			s.Notes = append(s.Notes, "stream "+d.Name+": "+hiddenConsumers)
+		}
 		for _, c := range consumers {
 			next, err := js.floorOf(ctx, d.Name, &c)
 			d.fail(err)

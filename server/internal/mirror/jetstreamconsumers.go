@@ -28,6 +28,8 @@ type consumerInfo struct {
 	Cluster    *natsgo.ClusterInfo `json:"cluster"`
 }
 
+const hiddenConsumers = "the source counts more consumers than it lists; they are copied only if the mirror's user may describe them"
+
 // consumer is a durable consumer of the source.
 type consumer struct {
 	consumerInfo
@@ -38,11 +40,13 @@ type consumer struct {
 }
 
 // listConsumers returns all selected durable consumers of a stream.
-func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, end record.Offset) (all []consumer, _ error) {
+func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, t *sourceTopic) (all []consumer, _ error) {
 	listed, err := js.list(ctx, "CONSUMER.LIST."+stream)
 	if err != nil {
 		return nil, err
 	}
+	t.listedConsumers = listed.Total
+	end := t.state.Last
 	if i := slices.IndexFunc(listed.Missing, js.config.Groups.Selects); i >= 0 {
 		return nil, fmt.Errorf("consumer %s: %w", listed.Missing[i], errNoLeader)
 	}
@@ -83,7 +87,7 @@ func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) {
 func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (groups mirroring.Groups, _ error) {
 	t := l.topic
 	groups.Stream = t.local.Name
-	all, err := js.listConsumers(ctx, t.local.Name, l.source().end)
+	all, err := js.listConsumers(ctx, t.local.Name, t.source)
 	if err != nil {
 		return groups, err
 	}
@@ -111,7 +115,11 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 		groups.Groups = append(groups.Groups, c.group)
 	}
 	if len(all) > 0 || t.source.state.Consumers > 0 { // a recreated stream must not replace the consumers of the copy
-		_, err = js.currentState(ctx, t, false)
+		var after streamState
+		after, err = js.currentState(ctx, t, false)
+		if min(t.source.state.Consumers, after.Consumers) > t.source.listedConsumers {
+			t.warnings = append(t.warnings, hiddenConsumers)
+		}
 	}
 	return groups, err
 }

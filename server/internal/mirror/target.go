@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/restorelog"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 const (
@@ -88,6 +91,9 @@ func (t *target) send(ctx context.Context, c *connection, word string, body []by
 		result, err = c.client.Command(ctx, text, payload)
 		return err
 	})
+	if fault, ok := errors.AsType[*trunkline.ServerError](err); ok && fault.Code == errcode.StorageFull { // its hint is to trim
+		err = fmt.Errorf("%s: %s; add disk space here, or tier the copy", fault.Code, fault.What())
+	}
 	return result, err
 }
 

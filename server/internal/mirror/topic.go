@@ -30,9 +30,10 @@ type sourceTopic struct {
 	partitioner string   // empty: the source does not store it
 	notes       []string // about settings that the copy does not honour
 
-	kafkaID [16]byte
-	stream  *streams.MirroredStream // nil for Kafka
-	state   streamState
+	kafkaID         [16]byte
+	stream          *streams.MirroredStream // nil for Kafka
+	listedConsumers int                     // including those that are not copied
+	state           streamState
 }
 
 // sourceLog has the offsets [start, end).
@@ -240,7 +241,7 @@ type groupResult struct {
 
 func (t *topic) noteGroups(result groupResult) {
 	if result.err != nil {
-		t.pending = "its committed offsets are not copied: " + result.err.Error()
+		t.pending = "the last attempt to copy committed offsets has failed: " + result.err.Error()
 		t.warnings = append(t.warnings, t.pending)
 	}
 	for _, name := range result.kept {

@@ -97,7 +97,7 @@ func (c *Client) AddPartitionsToTransaction(ctx context.Context, by KafkaTransac
 		err := c.broker.UseTransactions(ctx, t.Current())
 		if err == nil {
 			add.Participants.AddPartition(t.Meta.ID, all[i].ID)
-		} else if err.Code != errcode.NotSupported { // Produce refuses such a topic, because its response can say why
+		} else if err.Code != errcode.NotSupported && err.Code != errcode.TopicMirrored { // Produce refuses such a topic, because its response can say why
 			return nil, err
 		}
 	}

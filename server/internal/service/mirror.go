@@ -92,19 +92,25 @@ func (s *Service) Mirrors(ctx context.Context) []answer.Mirror {
 			newest[name] = mirrorProcess{Report: mirroring.Report{Mirror: missing}}
 		}
 	}
+	covered := make(map[string]bool) // by a mirror with the right protocol
+	for _, p := range newest {
+		for _, t := range p.Topics {
+			covered[t.Name] = covered[t.Name] || !slices.Contains(p.OtherProtocol, t.Name)
+		}
+	}
 	all := []answer.Mirror{}
 	for _, name := range slices.Sorted(maps.Keys(newest)) {
 		p := newest[name]
 		if !p.IsRunning && len(unanswered) > 0 {
 			p.Error = strings.TrimPrefix(fmt.Sprintf("%s; the brokers %v do not respond", p.Error, unanswered), "; ")
 		}
-		all = append(all, p.describe(copies))
+		all = append(all, p.describe(copies, covered))
 	}
 	return all
 }
 
 // describe joins the last report with the stored state of the copies, which are those of all mirrors by name.
-func (p mirrorProcess) describe(copies map[string]*broker.Topic) answer.Mirror {
+func (p mirrorProcess) describe(copies map[string]*broker.Topic, covered map[string]bool) answer.Mirror {
 	m := p.Mirror
 	if p.IsRunning {
 		m.Error = ""
@@ -115,7 +121,7 @@ func (p mirrorProcess) describe(copies map[string]*broker.Topic) answer.Mirror {
 	topics := make(map[string]answer.MirrorTopic)
 	for _, t := range p.Topics {
 		switch {
-		case copies[t.Name] != nil && copies[t.Name].Meta.Mirror.Mirror != m.Name && slices.Contains(p.OtherProtocol, t.Name):
+		case slices.Contains(p.OtherProtocol, t.Name) && (copies[t.Name] != nil || covered[t.Name]):
 		case copies[t.Name] == nil && t.State != answer.MirrorRefused && t.State != answer.MirrorWaiting: // the copy was deleted
 			topics[t.Name] = uncheckedTopic(t.Name)
 		default:
@@ -165,7 +171,7 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 	d.Lost = state.Lost
 	d.Warnings = slices.Clone(d.Warnings)
 	if d.Grown > 0 {
-		d.Warnings = append(d.Warnings, fmt.Sprintf("the source has %d offsets that the promoted copy lacks; stop its producers, and publish the missing records here", d.Grown))
+		d.Warnings = append(d.Warnings, fmt.Sprintf("the source has grown by %d beyond the offsets of the promoted copy; stop its producers, and publish the missing records here", d.Grown))
 	}
 	if state.Forced {
 		d.Notes = []string{"its promotion was forced, so the last records of the source may be missing"}
@@ -199,7 +205,7 @@ func sumMirror(m *answer.Mirror) {
 		isLagKnown = true
 	case m.Error != "", counts[answer.MirrorWaiting] > 0:
 		m.State = answer.MirrorWaiting
-	case counts[answer.MirrorStopped] > 0:
+	case counts[answer.MirrorStopped] > 0 && counts[answer.MirrorCopying]+counts[answer.MirrorSynced] == 0:
 		m.State = answer.MirrorStopped
 	case !isLagKnown:
 		m.State = answer.MirrorStarting

@@ -115,6 +115,9 @@ func aboutTopic(name string, texts ...string) (all []string) {
 
 // pendingOf returns what a promotion without force waits for.
 func pendingOf(m *answer.Mirror, chosen []answer.MirrorTopic, isFresh bool) (all []string) {
+	if m.Error != "" && len(chosen) == 1 {
+		return aboutTopic(chosen[0].Name, m.Error)
+	}
 	if m.Error != "" {
 		return []string{m.Error}
 	}
@@ -169,7 +172,7 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 const endsShownMax = 16
 
 func mayBeMissing(m *answer.Mirror, t *answer.MirrorTopic, ends []record.Offset) string {
-	text := fmt.Sprintf("records from the offsets %v on may be missing", ends)
+	text := fmt.Sprintf("records from the offsets %v on may be missing (by partition, from 0)", ends)
 	if len(ends) > endsShownMax {
 		text = "records after the ends that trunkline mirror info --json shows may be missing"
 	}

@@ -68,10 +68,25 @@ func (cs commands) list(ctx context.Context, c *trunkline.Client, _ []string) er
 	table := cs.shell.Table()
 	table.Row("MIRROR", "SOURCE", "STATE", "TOPICS", "PROGRESS", "LAG", "REMAINING")
 	for _, m := range all {
-		table.Row(m.Name, cmp.Or(m.Source, "-"), m.State, fmt.Sprint(len(m.Topics)),
+		table.Row(m.Name, cmp.Or(m.Source, "-"), m.State, countTopics(m.Topics),
 			words.Progress(m.Copied, m.Lag), words.Lag(m.Lag), words.Remaining(m.RemainingSeconds))
 	}
 	return table.Flush()
+}
+
+// countTopics also counts the topics that are not being copied, which the state of their mirror may not show.
+func countTopics(all []answer.MirrorTopic) string {
+	counts := make(map[string]int)
+	for _, t := range all {
+		counts[t.State]++
+	}
+	text := fmt.Sprint(len(all))
+	for _, state := range []string{answer.MirrorStopped, answer.MirrorRefused} {
+		if counts[state] > 0 {
+			text += fmt.Sprintf(", %d %s", counts[state], state)
+		}
+	}
+	return text
 }
 
 func (cs commands) describe(ctx context.Context, c *trunkline.Client, args []string) error {

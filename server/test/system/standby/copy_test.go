@@ -1,11 +1,15 @@
 package standby
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
@@ -44,6 +48,15 @@ func TestCopyRefusesAllWritersAlsoAfterARestart(t *testing.T) {
 		if code := kafkaconn.Code(kafkaconn.Dial(t, p.standby.Kafka).Ask(request)); code != kerr.PolicyViolation.Code {
 			t.Errorf("%T: code %d", request, code)
 		}
+	}
+	producer, err := kgo.NewClient(kgo.SeedBrokers(p.standby.Kafka), kgo.TransactionalID("a"), kgo.MaxVersions(kversion.V3_0_0()))
+	scenario.Must(t, err)
+	defer producer.Close()
+	scenario.Must(t, producer.BeginTransaction())
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+	defer cancel()
+	if err := producer.ProduceSync(ctx, &kgo.Record{Topic: "t"}).FirstErr(); !errors.Is(err, kerr.PolicyViolation) {
+		t.Errorf("a transaction gets %v", err)
 	}
 	p.run("trunkline mirror promote old --force; trunkline mirror promote old; trunkline pub t 2", "lag is unknown", "t/0@1")
 }
