@@ -148,7 +148,7 @@ func (k *kafkaSource) copyOnce(ctx context.Context, logs []*copiedLog, size int)
 		case int64(l.position()) >= p.LastStableOffset:
 			l.err = nil
 			l.isBlocked = p.LastStableOffset < p.HighWatermark
-		case hadRoom && l.topic.source.settings.IsCompacted() && l.topic.source.partitioner == "":
+		case hadRoom && l.topic.source.settings.IsCompacted() && !l.topic.source.isTrunkline:
 			l.emptyFetches++
 			if l.emptyFetches >= emptyFetchesMax {
 				due = append(due, l)

@@ -40,8 +40,7 @@ func (g *kafkaGroup) check(name string, t *sourceTopic) error {
 		return fault
 	}
 	pattern, _, isScoped := strings.Cut(g.Group, ":")
-	isTrunkline := t.partitioner != ""
-	if isTrunkline && isScoped && address.Match(pattern, name) {
+	if t.isTrunkline && isScoped && address.Match(pattern, name) {
 		return errors.New("it is a queue group, whose settings and acknowledgements Kafka's protocol does not carry")
 	}
 	return nil

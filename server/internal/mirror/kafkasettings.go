@@ -17,20 +17,23 @@ import (
 
 type kafkaConfig = kmsg.DescribeConfigsResponseResourceConfig
 
+// probedConfig has a short documentation, which identifies a Trunkline that does not report its own configurations.
+const probedConfig = "preallocate"
+
 // readSettings sets the effective settings of topics.
 func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*sourceTopic) error {
 	usual, err := k.describeConfigs(ctx, topics, nil)
 	if err != nil {
 		return err
 	}
-	own, err := k.describeConfigs(ctx, topics, []string{mirroring.ConfigStream, mirroring.ConfigPartitioner, mirroring.ConfigSubjects, mirroring.ConfigWindow})
+	own, err := k.describeConfigs(ctx, topics, []string{mirroring.ConfigStream, mirroring.ConfigPartitioner, mirroring.ConfigSubjects, mirroring.ConfigWindow, probedConfig})
 	if err != nil {
 		return err
 	}
 	for name, t := range topics {
 		if t.err == nil {
 			t.applyKafkaConfigs(usual[name])
-			t.err = t.applyTrunklineConfigs(own[name])
+			t.err = t.applyTrunklineConfigs(name, own[name])
 		}
 	}
 	return nil
@@ -39,6 +42,7 @@ func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*sourc
 // describeConfigs returns configurations by topic, and notes the failures in the topics.
 func (k *kafkaSource) describeConfigs(ctx context.Context, topics map[string]*sourceTopic, keys []string) (map[string][]kafkaConfig, error) {
 	r := kmsg.NewPtrDescribeConfigsRequest()
+	r.IncludeDocumentation = keys != nil
 	for name := range topics {
 		r.Resources = append(r.Resources, kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: keys})
 	}
@@ -105,13 +109,17 @@ func (s *sourceTopic) applyKafkaConfigs(configs []kafkaConfig) {
 	slices.Sort(s.notes)
 }
 
+var errStream = refusal{errors.New("it is a JetStream stream, whose deletions and consumers Kafka's protocol does not carry; copy it with a mirror that has nats"), true}
+
 // applyTrunklineConfigs applies what only another Trunkline reports.
-func (s *sourceTopic) applyTrunklineConfigs(configs []kafkaConfig) error {
+func (s *sourceTopic) applyTrunklineConfigs(name string, configs []kafkaConfig) error {
 	for _, c := range configs {
 		switch value := textOf(c.Value); {
+		case c.Name == probedConfig:
+			s.isTrunkline = strings.Contains(textOf(c.Documentation), "Trunkline")
 		case value == "":
 		case c.Name == mirroring.ConfigStream && value == "true":
-			return refusal{errors.New("it is a JetStream stream, whose deletions and consumers Kafka's protocol does not carry; copy it with a mirror that has nats"), true}
+			return errStream
 		case c.Name == mirroring.ConfigPartitioner:
 			s.partitioner = value
 		case c.Name == mirroring.ConfigSubjects, c.Name == mirroring.ConfigWindow:
@@ -120,5 +128,12 @@ func (s *sourceTopic) applyTrunklineConfigs(configs []kafkaConfig) error {
 			}
 		}
 	}
+	if !s.isTrunkline || s.partitioner != "" {
+		return nil
+	}
+	if strings.HasPrefix(name, "KV_") || strings.HasPrefix(name, "OBJ_") {
+		return errStream
+	}
+	s.notes = append(s.notes, "Trunkline before 0.5.0 does not report whether it is a stream, whose copy would keep deleted messages")
 	return nil
 }

@@ -45,3 +45,14 @@ func TestSpeedEstimatesFromTheShrinkingLag(t *testing.T) {
 		}
 	}
 }
+
+func TestStreamsOfAnEarlierTrunklineAreRefusedOrNoted(t *testing.T) {
+	configs := []kafkaConfig{{Name: probedConfig, Documentation: new("It has no effect in Trunkline.")}}
+	var s sourceTopic
+	if err := s.applyTrunklineConfigs("KV_a", configs); !errors.Is(err, errStream) {
+		t.Errorf("a key-value store: %v", err)
+	}
+	if err := s.applyTrunklineConfigs("orders", configs); err != nil || len(s.notes) != 1 {
+		t.Errorf("another topic: %v, %q", err, s.notes)
+	}
+}

@@ -30,6 +30,7 @@ type sourceTopic struct {
 	partitioner string   // empty: the source does not store it
 	notes       []string // about settings that the copy does not honour
 
+	isTrunkline     bool // only known with Kafka's protocol
 	kafkaID         [16]byte
 	stream          *streams.MirroredStream // nil for Kafka
 	listedConsumers int                     // including those that are not copied
