@@ -53,7 +53,7 @@ func openKafka(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer) (*kafk
 	}
 	client, err := logIn(ctx, c, options)
 	if err != nil {
-		return nil, fmt.Errorf("connect to Kafka at %s: %w; check that it is a Kafka port, and the options tls and user", c.Kafka, err)
+		return nil, fmt.Errorf("connect to Kafka at %s: %w", c.Kafka, err)
 	}
 	return &kafkaSource{config: c, client: client, committing: make(map[string]bool)}, nil
 }
@@ -108,7 +108,7 @@ func logIn(ctx context.Context, c *bridge.Mirror, options []kgo.Opt) (client *kg
 			return client, err
 		}
 	}
-	return nil, fmt.Errorf("%w; the password or the option sasl may be wrong", cmp.Or(refused, err))
+	return nil, fmt.Errorf("%w; check the options user, password and sasl", cmp.Or(refused, err))
 }
 
 func newKafkaClient(ctx context.Context, options []kgo.Opt) (*kgo.Client, error) {
@@ -120,6 +120,9 @@ func newKafkaClient(ctx context.Context, options []kgo.Opt) (*kgo.Client, error)
 	defer cancel()
 	if err := client.Ping(ctx); err != nil {
 		client.Close()
+		if _, hasResponded := errors.AsType[*kerr.Error](err); !hasResponded {
+			err = fmt.Errorf("%w; check that it is a Kafka port, and the options tls and user", err)
+		}
 		return nil, err
 	}
 	return client, nil
