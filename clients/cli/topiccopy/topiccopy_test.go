@@ -12,6 +12,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
+	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -164,9 +165,22 @@ func TestUnwrittenLeavesOutBatchesInTheLog(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		rest, err := w.unwritten(t.Context(), "t/0", 0, whole)
+		rest, err := w.unwritten(t.Context(), 0, 0, whole)
 		if !errors.Is(err, step.err) || rest.records != step.want {
 			t.Errorf("%d records are left, %v; want %d, %v", rest.records, err, step.want, step.err)
 		}
+	}
+}
+
+func TestUnwrittenWaitsForRecordsAboveTheHighWatermark(t *testing.T) {
+	const info = `{"name":"t","partitions":[{"id":0,"log_start":0,"high_watermark":0,"log_end":1}]}`
+	c, err := trunkline.Dial(t.Context(), scripted.Start(t, fmt.Sprintf("%s> TOPIC INFO t\n< DATA %d\n< %s", scripted.Hello, len(info), info)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	w := newWriter(&Copy{To: c, Destination: "t"}, nil)
+	if _, err := w.unwritten(t.Context(), 0, 0, request{records: 1}); !errors.Is(err, trunkline.ErrUnavailable) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -146,7 +146,7 @@ func (w *writer) send(ctx context.Context, id trunkline.PartitionID, r request) 
 	for rest, pause := r, pauseMin; ; pause = min(2*pause, pauseMax) {
 		var err error
 		if open {
-			rest, err = w.unwritten(ctx, where, next, r)
+			rest, err = w.unwritten(ctx, id, next, r)
 		}
 		if err == nil && rest.records > 0 {
 			var ack trunkline.Ack
@@ -181,15 +181,20 @@ func (w *writer) send(ctx context.Context, id trunkline.PartitionID, r request) 
 
 // unwritten returns the part of a request with an unknown outcome that is not in the log, which ended at next before the
 // request. A server that was killed may have written only the first batches.
-func (w *writer) unwritten(ctx context.Context, where string, next trunkline.Offset, r request) (request, error) {
-	list, err := w.copy.To.Offsets(ctx, where)
+func (w *writer) unwritten(ctx context.Context, id trunkline.PartitionID, next trunkline.Offset, r request) (request, error) {
+	where := fmt.Sprintf("%s/%d", w.copy.Destination, id)
+	info, err := w.copy.To.TopicInfo(ctx, w.copy.Destination)
 	if err != nil {
 		return r, err
 	}
-	if len(list) != 1 || list[0].Error != "" {
+	if int(id) >= len(info.Partitions) {
+		return r, fmt.Errorf("%s: %w", where, trunkline.ErrNotFound)
+	}
+	p := info.Partitions[id]
+	if p.Error != "" || p.Log == nil || p.End > p.HighWatermark { // the followers may still confirm the request
 		return r, fmt.Errorf("%s: %w", where, trunkline.ErrUnavailable)
 	}
-	written := int64(list[0].HighWatermark - next)
+	written := int64(p.HighWatermark - next)
 	for written > 0 && r.records > 0 {
 		batch := record.Batch(r.bytes[:record.Batch(r.bytes).Size()])
 		written -= int64(batch.Count())
