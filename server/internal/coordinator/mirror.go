@@ -94,7 +94,9 @@ func (c *Coordinator) deleteFormerConsumers(ctx context.Context, from *mirroring
 	all, fault := c.Consumers(ctx, from.Stream)
 	for _, one := range all {
 		name := group.QueueName(one.Topic, one.Name)
-		if bytes.Equal(one.Config, current[name]) || slices.Contains(from.Refused, one.Name) || one.group.hasDelivered() {
+		config, isListed := current[name]
+		mayExist := from.IsPartial && !isListed || slices.Contains(from.Refused, one.Name)
+		if mayExist || bytes.Equal(one.Config, config) || one.group.hasDelivered() {
 			continue
 		}
 		if _, isMirrored := cutMirrored(one.Config); isMirrored && c.env.isReadOnly(from.Stream) {
@@ -128,7 +130,7 @@ func (c *Coordinator) followGroup(ctx context.Context, from *backup.Group) (diff
 	return differs, awaitStored(ctx, stored)
 }
 
-// checkMirrored refuses positions in topics that are no read-only copies.
+// checkMirrored refuses positions in topics that are not read-only copies.
 func (env *environment) checkMirrored(from *backup.Group) *errcode.Error {
 	for _, p := range from.State.Positions {
 		t, fault := env.broker.Topics().Mirrored(p.Topic, p.TopicID)

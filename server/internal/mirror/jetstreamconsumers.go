@@ -119,6 +119,7 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 		after, err = js.currentState(ctx, t, false)
 		if min(t.source.state.Consumers, after.Consumers) > t.source.listedConsumers {
 			t.warnings = append(t.warnings, hiddenConsumers)
+			groups.IsPartial = true
 		}
 	}
 	return groups, err

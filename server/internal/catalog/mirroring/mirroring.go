@@ -110,6 +110,8 @@ type Groups struct {
 	Groups []backup.Group `json:"groups"`
 	// Refused names the consumers that cannot be copied. Their earlier copies stay.
 	Refused []string `json:"refused,omitempty"`
+	// IsPartial is set if the source hides consumers. A missing consumer may then still exist, so its copy stays.
+	IsPartial bool `json:"partial,omitempty"`
 }
 
 // Report is the result of one check of the source.

@@ -89,14 +89,17 @@ func TestCheckNamesWhatCannotBeCopied(t *testing.T) {
 	p.run("! "+check, "connect to NATS server")
 }
 
-func TestConsumersThatTheSourceHidesAreReported(t *testing.T) {
+func TestConsumersThatTheSourceHidesAreReportedAndKept(t *testing.T) {
 	p := start(t)
 	_, stream := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS"})
 	scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "d"})
 	local := " --data " + p.primary.Data
 	p.run("echo a-long-password >password; trunkline user add root --admin --password-file password" + local)
 	p.run("trunkline user add reader --password-file password" + local + "; trunkline acl add reader consume 'topic:>'" + local)
+	p.configure(`mirrors: [{name: old, nats: "primary.example.com:8765", user: root, password: a-long-password}]`)
+	p.await(`"groups":1`)
 	p.configure(`mirrors: [{name: old, nats: "primary.example.com:8765", user: reader, password: a-long-password}]`)
 	p.run("trunkline-server mirror check -c trunkline.yaml", "more consumers than it lists")
 	p.await("more consumers than it lists")
+	p.run("trunkline group ls", "EVENTS:d")
 }
