@@ -22,6 +22,9 @@ func (k *kafkaSource) survey(ctx context.Context, topics map[string]*sourceTopic
 	if err != nil {
 		s.Notes = append(s.Notes, "the sizes are unknown; they need the permission Describe on the cluster: "+err.Error())
 	}
+	if slices.ContainsFunc(slices.Collect(maps.Values(topics)), func(t *sourceTopic) bool { return t.isTrunkline }) {
+		s.Notes = append(s.Notes, "the settings of groups and the state of bridges are not copied")
+	}
 	var readable []*SurveyedTopic
 	for i := range s.Topics {
 		d := &s.Topics[i]

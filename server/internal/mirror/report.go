@@ -129,9 +129,6 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 			d.Pending = fmt.Sprintf("partition %d has an open transaction at offset %d in the source", l.id, l.end)
 		}
 	}
-	if slices.ContainsFunc(t.logs, func(l *copiedLog) bool { return l.tombstones.inDoubt }) {
-		d.Notes = append(d.Notes, "the first copy took longer than delete.retention.ms, so it may keep keys that were deleted meanwhile")
-	}
 	if isLagKnown {
 		d.Lag = lag
 	}

@@ -50,6 +50,9 @@ func (ts *tombstones) acceptGap(off record.Offset, kept time.Duration, now time.
 	if now.Sub(ts.synced) <= kept {
 		return true
 	}
+	if off >= ts.first.end || now.Sub(ts.first.time) >= firstCopyTime {
+		return false
+	}
 	ts.inDoubt = true
-	return off < ts.first.end && now.Sub(ts.first.time) < firstCopyTime
+	return true
 }

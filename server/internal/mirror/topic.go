@@ -175,6 +175,7 @@ func (t *topic) update(ctx context.Context) {
 		if l.tombstones.synced.Before(synced) {
 			synced = l.tombstones.synced
 		}
+		state.SlowFirstCopy = state.SlowFirstCopy || l.tombstones.inDoubt
 		if !l.isVerified {
 			continue
 		}

@@ -173,14 +173,18 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 	if d.Grown > 0 {
 		d.Warnings = append(d.Warnings, fmt.Sprintf("the source has grown by %d beyond the offsets of the promoted copy; stop its producers, and publish the missing records here", d.Grown))
 	}
+	d.Notes = slices.Clone(d.Notes)
 	if state.Forced {
-		d.Notes = []string{"its promotion was forced, so the last records of the source may be missing"}
+		d.Notes = append(d.Notes, "its promotion was forced, so the last records of the source may be missing")
+	}
+	if state.SlowFirstCopy {
+		d.Notes = append(d.Notes, "the first copy took longer than delete.retention.ms, so it may keep keys that were deleted meanwhile")
 	}
 	if d.Lost > 0 {
 		d.Warnings = append(d.Warnings, fmt.Sprintf("%d offsets are lost, because the source deleted them before they were copied", d.Lost))
 	}
 	if state.IsReadOnly() && state.OddKeys && t.Meta.Plan.By() == state.Partitioner {
-		d.Notes = append(slices.Clone(d.Notes), "no known partitioner explains the partitions of its keys; "+
+		d.Notes = append(d.Notes, "no known partitioner explains the partitions of its keys; "+
 			"Kafka producers keep their own partitioner, but other clients would use "+state.Partitioner)
 	}
 	return d

@@ -50,6 +50,8 @@ type State struct {
 	Lost   int64           `json:"lost,omitempty"`
 	// SyncedMilli: the copy has all tombstones that the source had at this time.
 	SyncedMilli int64 `json:"synced,omitempty"`
+	// SlowFirstCopy is set if the source may have purged a tombstone during the first copy.
+	SlowFirstCopy bool `json:"slow_first_copy,omitempty"`
 	// Stopped is why the topic is permanently not copied any more.
 	Stopped string `json:"stopped,omitempty"`
 	// Forced and Ends are set by the promotion. Forced comes first, and keeps the mirror from writing.
