@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// getsMax is the number of requests in flight for one stream. nats-server drops requests when 10,000 are queued.
+	// getsMax is the number of requests in flight for one stream. It limits the load on the source.
 	getsMax = 256
 	// streamBatchBytes is the size after which a batch ends, because the get of a key reads its whole batch.
 	streamBatchBytes = 32 << 10

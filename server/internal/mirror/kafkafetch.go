@@ -35,7 +35,6 @@ type fetchPlan struct {
 	logs   []*copiedLog
 	offset func(*copiedLog) record.Offset
 	bytes  int // the first batch is returned even if it is larger
-	wait   time.Duration
 }
 
 // fetch returns committed batches. A throttled response has no partitions.
@@ -44,7 +43,7 @@ func (k *kafkaSource) fetch(ctx context.Context, plan fetchPlan) (map[*copiedLog
 	r.IsolationLevel = readCommitted
 	r.MinBytes = 1
 	r.MaxBytes = int32(plan.bytes)
-	r.MaxWaitMillis = int32(plan.wait.Milliseconds())
+	r.MaxWaitMillis = int32(fetchWait.Milliseconds())
 	byName := make(map[string]*topic)
 	byID := make(map[[16]byte]*topic)
 	index := make(map[*topic]int)
@@ -131,7 +130,7 @@ func (k *kafkaSource) copy(ctx context.Context, logs []*copiedLog, until time.Ti
 // copyOnce appends one response of a leader. The order of the logs changes, because the first logs can fill a response.
 func (k *kafkaSource) copyOnce(ctx context.Context, logs []*copiedLog, size int) {
 	rand.Shuffle(len(logs), func(i, j int) { logs[i], logs[j] = logs[j], logs[i] })
-	all, err := k.fetch(ctx, fetchPlan{logs: logs, offset: (*copiedLog).position, bytes: size, wait: fetchWait})
+	all, err := k.fetch(ctx, fetchPlan{logs: logs, offset: (*copiedLog).position, bytes: size})
 	hadRoom := !hasBatches(all)
 	var due []*copiedLog
 	for _, l := range logs {

@@ -48,7 +48,7 @@ func (k *kafkaSource) verify(ctx context.Context, l *copiedLog, tail mirroring.T
 
 // fetchBatch returns the first batch from an offset on, or nil.
 func (k *kafkaSource) fetchBatch(ctx context.Context, l *copiedLog, off record.Offset) (record.Batch, error) {
-	all, err := k.fetch(ctx, fetchPlan{logs: []*copiedLog{l}, offset: func(*copiedLog) record.Offset { return off }, bytes: 1, wait: fetchWait})
+	all, err := k.fetch(ctx, fetchPlan{logs: []*copiedLog{l}, offset: func(*copiedLog) record.Offset { return off }, bytes: 1})
 	if err != nil || all[l] == nil {
 		return nil, cmp.Or(err, errUnanswered)
 	}

@@ -16,7 +16,7 @@ import (
 const (
 	// tailPause is the time after which the end of an idle copy is read again, because an unclean election can shorten it.
 	tailPause = time.Minute
-	// retryShare: a partition that cannot be opened delays the other partitions for at most this share of the time.
+	// A partition that cannot be opened delays the other partitions for at most this share of the time.
 	retryShare = 4
 )
 

@@ -145,7 +145,7 @@ func uncheckedTopic(name string) answer.MirrorTopic {
 	return answer.MirrorTopic{Name: name, State: answer.MirrorStarting, Lag: -1, Pending: "its source has not been checked yet"}
 }
 
-// describeCopy completes what was reported about a topic. failure is the error of the whole mirror.
+// describeCopy adds a topic's stored state to its last report. If the mirror has failed, the topic is shown as waiting.
 func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.MirrorTopic {
 	state := &t.Meta.Mirror
 	if d.Name == "" || d.State == answer.MirrorRefused || d.State == answer.MirrorPromoted && state.IsReadOnly() {

@@ -51,7 +51,7 @@ func (a backupAdmin) mirrorRemoval(ctx context.Context, r mirroring.Removal) (st
 // MirrorConfigPrefix begins the topic configurations that a client gets only if it asks for them by name.
 const MirrorConfigPrefix = mirroring.ConfigPrefix
 
-// configsForMirrors describes what Kafka's configurations cannot, for a mirror whose source is this cluster.
+// configsForMirrors returns the topic properties that Kafka lacks. A mirror of this cluster needs them.
 func configsForMirrors(t *broker.Topic) []setting.KafkaConfig {
 	return []setting.KafkaConfig{
 		{Name: mirroring.ConfigStream, Value: strconv.FormatBool(len(t.Meta.Stream) > 0), Type: setting.KafkaBoolean},

@@ -45,10 +45,10 @@ type State struct {
 	OddKeys bool `json:"odd_keys,omitempty"`
 	// Epochs are the source's leader epochs in which the copy was last known to be a prefix of its logs; -1: unknown.
 	Epochs []int32 `json:"epochs,omitempty"`
-	// Starts: the missing offsets below them were deleted before the mirror began, or are counted in Lost.
+	// Starts are the source's log start offsets when the copy was created, or when Lost last grew.
 	Starts []record.Offset `json:"starts,omitempty"`
 	Lost   int64           `json:"lost,omitempty"`
-	// SyncedMilli: the copy has all tombstones that the source had at this time.
+	// SyncedMilli is the time up to which the copy has all of the source's tombstones.
 	SyncedMilli int64 `json:"synced,omitempty"`
 	// SlowFirstCopy is set if the source may have purged a tombstone during the first copy.
 	SlowFirstCopy bool `json:"slow_first_copy,omitempty"`
