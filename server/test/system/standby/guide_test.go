@@ -80,6 +80,7 @@ func TestCheckNamesWhatCannotBeCopied(t *testing.T) {
 	p.run("! "+check, "has no mirror")
 	p.writeConfig(configOf(t, "from-kafka.md"))
 	p.run(check+" --json", `"name":"orders","partitions":1,"offsets":5`, `{"name":"g","topic":"orders","lag":2}`)
+	p.writeConfig(configOf(t, "../reference/mirrors.md"))
 	p.run(check, "the settings of groups and the state of bridges are not copied")
 	p.run("trunkline topic create billing.eu")
 	p.atPrimary("trunkline group create orders:workers --set share=records; trunkline group seek orders:workers orders/0@1")
