@@ -126,6 +126,10 @@ var layers = map[string][]string{
 	"internal/vfs/crashfs":      {"internal/vfs"},
 	"internal/vfs/faultfs":      {"internal/vfs"},
 
+	"internal/schema":              {"internal/typo"},
+	"internal/schema/registrytest": {},
+	"internal/where":               {},
+
 	"clients/internal/scripted":    {},
 	"clients/go":                   {"protocol", "clients/internal", "clients/go/internal"},
 	"clients/go/internal/fault":    {"protocol"},
@@ -228,7 +232,7 @@ func rowAllows(row []string, pkg, imported string) bool {
 }
 
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
-var frontMayShared = []string{"access", "backoff", "command", "group", "iolock", "natsbucket", "recordjson", "request", "sequence", "setting", "tlsconf", "words"}
+var frontMayShared = []string{"access", "backoff", "command", "group", "iolock", "natsbucket", "recordjson", "request", "schema", "sequence", "setting", "tlsconf", "where", "words"}
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.
 func bypassesService(pkg, imported string) bool {
@@ -273,12 +277,15 @@ var knows = map[string][]string{
 	"github.com/go-rod/rod":                 {},
 	"github.com/prometheus/client_golang":   {"server/internal/front/web/monitor"},
 	"github.com/RoaringBitmap/roaring":      {"server/internal/log/removal"},
+	"github.com/twmb/avro":                  {"internal/schema"},
+	"github.com/bufbuild/protocompile":      {"internal/schema"},
+	"github.com/santhosh-tekuri/jsonschema": {"internal/schema"},
 	"go.etcd.io/bbolt":                      {"plugins/metadata/embedded"},
 	"github.com/hashicorp/yamux":            {"server/internal/quorum"},
 	"go.etcd.io/etcd":                       {"plugins/metadata/etcd", "server/internal/quorum", "server/internal/quorum/etcdserver"},
 	"go.uber.org/zap":                       {"plugins/metadata/etcd", "server/internal/quorum/etcdserver"},
 	"google.golang.org/grpc":                {"*rpc", "plugins/internal/rpcerror", "plugins/internal/fixture", "plugins/metadata/etcd", "server/internal/quorum", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
-	"google.golang.org/protobuf":            {"*rpc", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
+	"google.golang.org/protobuf":            {"*rpc", "internal/schema", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
 	module + "protocol/pluginpb":            {"*rpc"},
 	module + "internal/vfs/faultfs":         {"plugins/storage/storagetest"},
 	module + "internal/vfs/crashfs":         {"server/test/harness/sim"},
