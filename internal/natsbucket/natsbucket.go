@@ -1,4 +1,4 @@
-// Package natsbucket reads the records in which NATS clients keep keys and objects. It does no I/O of its own.
+// Package natsbucket reads and builds the records in which NATS clients keep keys and objects. It does no I/O of its own.
 package natsbucket
 
 import (

@@ -47,7 +47,7 @@ func (a bucketAdmin) openBucket(ctx context.Context, b answer.Bucket) (*bucketLo
 		_, exists = natsbucket.Of(b.Topic, t.Set.Subjects)
 	}
 	if !exists {
-		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("there is no bucket %q with %s", request.Clip(b.Name), b.Kind), "BUCKET LIST shows the buckets and their kinds")
+		return nil, natsbucket.Unknown(b)
 	}
 	if t.Meta.Partitions > 1 {
 		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s has several partitions, so its revisions have no order", b.Topic), "read it as a topic")

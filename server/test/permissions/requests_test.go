@@ -268,6 +268,8 @@ var rows = []row{
 	{"/v1/topics/S/schedules", "consume topic:S", "allow_msg_schedules"}, {"DELETE /v1/topics/S/schedules/S.a", "produce topic:S.a", "allow_msg_schedules"},
 	{"/v1/buckets", "describe topic:KV_b", shown + "KV_b"}, {"/v1/buckets/b/keys", readsKeys, treasure},
 	{"/v1/buckets/b/keys/k", readsKeys, treasure}, {"/v1/buckets/b/keys/k/history", readsKeys, treasure},
+	{"PUT /v1/buckets/b/keys/new x", "produce topic:$KV.b.new", "revision"}, {"DELETE /v1/buckets/b/keys/new", "produce topic:$KV.b.new", "revision"},
+	{"PUT /v1/buckets/none/keys/k x", "produce topic:$KV.none.k", "UNKNOWN_TOPIC"},
 	{"/v1/buckets/b/files", readsFiles, "UNKNOWN_TOPIC"}, {"/v1/buckets/b/files/f", readsFiles, "UNKNOWN_TOPIC"},
 	{"/v1/users", admin, "root"}, {"/v1/users/root", admin, "logins"}, {`POST /v1/users {"name":"root"}`, admin, "USER_EXISTS"},
 	{`PATCH /v1/users/missing {"admin":true}`, admin, "UNKNOWN_USER"}, {"DELETE /v1/users/missing", admin, "UNKNOWN_USER"},
@@ -467,7 +469,7 @@ func (r row) tryAllowed(w *world) {
 	}
 }
 
-var overHTTP = regexp.MustCompile(`^(?:(POST|PATCH|DELETE) )?(/\S*) ?(.*)$`)
+var overHTTP = regexp.MustCompile(`^(?:(POST|PUT|PATCH|DELETE) )?(/\S*) ?(.*)$`)
 
 func (r row) try(w *world, u user) string {
 	parts := overHTTP.FindStringSubmatch(r.request)

@@ -1,4 +1,4 @@
-// Package bucketcmd contains the commands that show the keys and files in buckets.
+// Package bucketcmd contains the commands that show the keys and files in buckets, and that change keys.
 package bucketcmd
 
 import (
@@ -23,6 +23,7 @@ type commands struct {
 	prefix   string
 	revision uint64
 	output   string
+	yes      bool
 }
 
 type action = func(context.Context, *trunkline.Client, []string) error
@@ -30,9 +31,9 @@ type action = func(context.Context, *trunkline.Client, []string) error
 // Command returns trunkline bucket with its subcommands.
 func Command(sh *shell.Shell) *cobra.Command {
 	cs := &commands{shell: sh}
-	cmd := shell.Parent("bucket", "Read key-value stores and JetStream object stores")
+	cmd := shell.Parent("bucket", "Read and change key-value stores, and read JetStream object stores")
 	cmd.Long = "Read the key-value stores and JetStream object stores (buckets) that NATS clients have created. To read a bucket, you\n" +
-		"need the consume permission on its topic."
+		"need the consume permission on its topic. To put or delete a key, you need produce on the subject $KV.BUCKET.KEY."
 	cmd.SuggestFor = []string{"kv", "object", "obj"}
 	add := func(use, short, kind string, args int, do action) *cobra.Command {
 		sub := &cobra.Command{Use: use, Short: short, Args: shell.ArgCount(args, args), RunE: sh.Connected(withAdvice(do)), ValidArgsFunction: cs.complete(kind, args)}
@@ -44,6 +45,15 @@ func Command(sh *shell.Shell) *cobra.Command {
 		Flags().StringVar(&cs.prefix, "prefix", "", "list only the keys that begin with `TEXT`")
 	add("get BUCKET KEY", "Print the value of a key", answer.BucketKeys, 2, cs.get).
 		Flags().Uint64Var(&cs.revision, "revision", 0, "print the revision `N` (default: the current value)")
+	put := add("put BUCKET KEY [VALUE]", "Set the value of a key", answer.BucketKeys, 2, cs.put)
+	put.Args = shell.ArgCount(2, 3)
+	put.Long = "Set the value of a key in an existing key-value store. Without VALUE, the value is all of standard input."
+	put.Example = "  trunkline bucket put config colour green\n  trunkline bucket put config logo < logo.png"
+	rm := add("rm BUCKET KEY", "Delete a key", answer.BucketKeys, 2, cs.remove)
+	rm.Long = "Delete a key. The deletion is a new revision in the key's history. The command asks for confirmation on a terminal,\n" +
+		"but not in a script or pipe."
+	rm.SuggestFor = []string{"del", "delete", "remove"}
+	rm.Flags().BoolVar(&cs.yes, "yes", false, "do not ask for confirmation")
 	add("history BUCKET KEY", "List the revisions of a key, the oldest first", answer.BucketKeys, 2, cs.history)
 	add("files BUCKET", "List the files of an object store", answer.BucketFiles, 1, cs.files).
 		Flags().StringVar(&cs.prefix, "prefix", "", "list only the files that begin with `TEXT`")
@@ -54,10 +64,14 @@ func Command(sh *shell.Shell) *cobra.Command {
 
 // withAdvice replaces the advice about a missing topic by that for a bucket.
 func withAdvice(do action) action {
+	const advice = "trunkline bucket ls shows the buckets and their kinds"
 	return func(ctx context.Context, c *trunkline.Client, args []string) error {
 		err := do(ctx, c, args)
 		if refusal, ok := errors.AsType[*trunkline.ServerError](err); ok && refusal.Code == errcode.UnknownTopic {
-			return errcode.New(refusal.Code, refusal.What(), "trunkline bucket ls shows the buckets and their kinds")
+			return errcode.New(refusal.Code, refusal.What(), advice)
+		}
+		if refusal, ok := errors.AsType[*errcode.Error](err); ok && refusal.Code == errcode.UnknownTopic {
+			return errcode.New(refusal.Code, refusal.What, advice)
 		}
 		return err
 	}

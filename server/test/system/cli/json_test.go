@@ -97,6 +97,8 @@ func jsonCases() []jsonCase {
 		{"topic groups", "topic groups t"},
 		{"bucket ls", `request '$JS.API.STREAM.CREATE.KV_b' '{"name":"KV_b","subjects":["$KV.b.>"],"max_msgs_per_subject":5}' > /dev/null; trunkline bucket ls`},
 		{"bucket keys", `pub KV_b x --key '$KV.b.k' > /dev/null; trunkline bucket keys b`},
+		{"bucket put", "bucket put b other x"},
+		{"bucket rm", "bucket rm b other"},
 		{"bucket get", "bucket get b k"},
 		{"bucket history", "bucket history b k"},
 		{"bucket files", `request '$JS.API.STREAM.CREATE.OBJ_b' '{"name":"OBJ_b","subjects":["$O.b.C.>","$O.b.M.>"]}' > /dev/null

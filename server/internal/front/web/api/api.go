@@ -62,6 +62,8 @@ var routes = []route{
 	{"GET", "/v1/buckets", "", false, always(request.ListBuckets{})},
 	{"GET", "/v1/buckets/{bucket}/keys", "prefix after limit", false, listKeys},
 	{"GET", "/v1/buckets/{bucket}/keys/{key}", "revision", false, getKey},
+	{"PUT", "/v1/buckets/{bucket}/keys/{key}", "revision", true, putKey},
+	{"DELETE", "/v1/buckets/{bucket}/keys/{key}", "revision", false, deleteKey},
 	{"GET", "/v1/buckets/{bucket}/keys/{key}/history", "", false, keyHistory},
 	{"GET", "/v1/buckets/{bucket}/files", "prefix after limit", false, listFiles},
 	{"GET", "/v1/buckets/{bucket}/files/{file}", "", false, getFile},

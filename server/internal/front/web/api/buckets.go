@@ -1,6 +1,9 @@
 package api
 
 import (
+	"net/http"
+
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
@@ -27,6 +30,32 @@ func getKey(c *call) *errcode.Error {
 		return err
 	}
 	return c.run(request.GetKey{Bucket: c.bucket(), Key: c.r.PathValue("key"), Revision: revision})
+}
+
+func putKey(c *call) *errcode.Error {
+	value, err := c.body(c.gate.Records.PayloadMax, c.gate.Records.TooLarge())
+	if err != nil {
+		return err
+	}
+	return c.changeKey(natsbucket.Change{Value: value})
+}
+
+func deleteKey(c *call) *errcode.Error { return c.changeKey(natsbucket.Change{IsDelete: true}) }
+
+func (c *call) changeKey(change natsbucket.Change) *errcode.Error {
+	change.Bucket, change.Key = c.bucket(), c.r.PathValue("key")
+	if c.query.Has("revision") {
+		revision, err := request.ParseOptionalNumber("revision", c.query.Get("revision"))
+		if err != nil {
+			return err
+		}
+		change.Expected = new(uint64(revision))
+	}
+	receipt, err := c.gate.Records.ChangeKey(c.r.Context(), c.client, change)
+	if err == nil {
+		web.WriteJSON(c.w, http.StatusOK, receipt)
+	}
+	return err
 }
 
 func keyHistory(c *call) *errcode.Error {

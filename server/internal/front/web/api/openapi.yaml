@@ -298,6 +298,25 @@ paths:
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Entry"}}}}
         default: {$ref: "#/components/responses/Error"}
+    put:
+      operationId: putKey
+      tags: [buckets]
+      summary: Set the value of a key in an existing key-value store
+      parameters: [{$ref: "#/components/parameters/expectedRevision"}]
+      requestBody:
+        description: The value, whatever the content type is.
+        content: {application/octet-stream: {schema: {type: string, format: binary}}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/KeyReceipt"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteKey
+      tags: [buckets]
+      summary: Delete a key, which adds a revision to its history
+      parameters: [{$ref: "#/components/parameters/expectedRevision"}]
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/KeyReceipt"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/buckets/{bucket}/keys/{key}/history:
     parameters: [{$ref: "#/components/parameters/bucket"}, {$ref: "#/components/parameters/key"}]
     get:
@@ -558,6 +577,7 @@ components:
     password: {type: http, scheme: basic}
     token: {type: http, scheme: bearer}
   parameters:
+    expectedRevision: {name: revision, in: query, schema: {type: integer, format: int64}, description: "Change the key only if this is its newest revision. 0 requires a key without a history."}
     topic: {name: topic, in: path, required: true, schema: {type: string}}
     group: {name: group, in: path, required: true, schema: {type: string}}
     bucket: {name: bucket, in: path, required: true, schema: {type: string}}
@@ -683,6 +703,14 @@ components:
         value: {type: string}
         value_base64: {type: string, format: byte}
         truncated: {type: boolean}
+    KeyReceipt:
+      type: object
+      description: The operation is put or delete.
+      required: [key, revision, operation]
+      properties:
+        key: {type: string}
+        revision: {type: integer, format: int64}
+        operation: {type: string}
     Files:
       type: object
       required: [files]

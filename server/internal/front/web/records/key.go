@@ -1,0 +1,32 @@
+package records
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// ChangeKey puts or deletes a key of a key-value store, and waits for the outcome.
+func (l *Log) ChangeKey(ctx context.Context, client *service.Client, c natsbucket.Change) (none natsbucket.Receipt, _ *errcode.Error) {
+	subject, err := c.Subject()
+	if err != nil {
+		return none, err
+	}
+	m := Message{Topic: subject, Value: c.Value}
+	for _, h := range c.Headers() {
+		m.Headers = append(m.Headers, h[0]+": "+h[1])
+	}
+	stored, err := l.Publish(ctx, client, m)
+	switch {
+	case err == nil:
+		return c.Receipt(stored.Offset), nil
+	case err.Code == errcode.UnknownTopic:
+		return none, natsbucket.Unknown(natsbucket.Keys(c.Bucket))
+	case err.Code == errcode.ExpectationFailed && c.Expected != nil:
+		return none, errcode.New(err.Code, fmt.Sprintf("the key %s has changed, and is not at revision %d", c.Key, *c.Expected), "nothing was stored; read the current value, and try again")
+	}
+	return none, err
+}
