@@ -15,11 +15,21 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
+// keySubject returns the subject in an address such as $KV.config.a/0#, whose slashes belong to the key of a key-value
+// store. Without the final #, a slash would name a partition.
+func keySubject(field []byte) (_ []byte, ok bool) {
+	subject, ok := bytes.CutSuffix(field, []byte("#"))
+	return subject, ok && bytes.HasPrefix(subject, []byte("$KV.")) && !bytes.ContainsAny(subject, "#@")
+}
+
 // PublishAddress parses the address of a publish. If literal is true, the address of a PUB or HPUB is only a topic's
 // name.
 func PublishAddress(cmd *line.Command, literal bool) (address.Address, *errcode.Error) {
 	if literal && cmd.Verb != line.Send {
 		return address.ParseLiteral(cmd.Args[0]), nil
+	}
+	if subject, ok := keySubject(cmd.Args[0]); ok {
+		return address.ParseLiteral(subject), nil
 	}
 	addr, err := address.Parse(cmd.Args[0])
 	if err == nil {

@@ -148,6 +148,9 @@ func (c *Client) AuthorizeReply(reply []byte) *errcode.Error {
 	if end := bytes.IndexAny(reply, "/#"); end > 0 && c.IsDenied(Produce, Topic(string(reply[:end]))) { // a responder may read it as an address
 		return c.Authorize(Produce, Topic(string(reply[:end])))
 	}
+	if key, ok := bytes.CutSuffix(reply, []byte("#")); ok && c.IsDenied(Produce, Topic(string(key))) { // the address of a key with slashes
+		return c.Authorize(Produce, Topic(string(key)))
+	}
 	prefix := reply[:bytes.LastIndexByte(reply, '.')+1]
 	if _, known := k.byName[string(reply)]; known || len(prefix) > 0 && bytes.Equal(prefix, k.replies) {
 		return nil

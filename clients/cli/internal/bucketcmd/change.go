@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -36,6 +37,9 @@ func (cs *commands) change(ctx context.Context, c *trunkline.Client, change nats
 	subject, refusal := change.Subject()
 	if refusal != nil {
 		return refusal
+	}
+	if strings.Contains(subject, "/") {
+		subject += "#" // otherwise the slash names a partition
 	}
 	m := &trunkline.Message{Value: change.Value}
 	for _, h := range change.Headers() {
