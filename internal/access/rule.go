@@ -196,8 +196,22 @@ func (s *Set) ConsumesSome(user, pattern string) bool {
 	} else if strings.HasPrefix(pattern, eventPrefix) {
 		on = Topic(">")
 	}
+	return s.hasRuleForSome(u, needOf(Consume, on.Kind), on)
+}
+
+// AllowsSome reports whether a user may act on some of the names that match a pattern. If in doubt it returns true.
+func (s *Set) AllowsSome(user string, action Action, on Resource) bool {
+	u := s.User(user)
+	if allowed := s.Decide(user, action, on).Allowed; allowed || u == nil {
+		return allowed
+	}
+	n := needOf(action, on.Kind)
+	return s.hasRuleForSome(u, n, on) || n.onCluster != "" && s.decide(u, need{operation: n.onCluster}, Cluster()).Allowed
+}
+
+// hasRuleForSome reports whether a rule allows a part of a pattern, and no rule denies all of it.
+func (s *Set) hasRuleForSome(u *User, n need, on Resource) bool {
 	some := false
-	n := needOf(Consume, on.Kind)
 	for _, r := range slices.Concat(u.Rules, s.SharedRules()) {
 		switch {
 		case r.On.Kind != on.Kind || !n.isDecidedBy(&r):

@@ -53,6 +53,7 @@ func (d *Report) transactions(ctx context.Context) {
 	default:
 		d.OK(check, "%s", what)
 	}
+	d.findings[len(d.findings)-1].Transaction = oldest
 }
 
 func delayClause(t *answer.Transaction) (text string) {

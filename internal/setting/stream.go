@@ -35,6 +35,7 @@ type Stream struct {
 		TTLs          bool          `json:"allow_msg_ttl"`
 		Atomic        bool          `json:"allow_atomic"`
 		Schedules     bool          `json:"allow_msg_schedules"`
+		DenyPurge     bool          `json:"deny_purge"` // also set in a sealed stream
 		Sealed        bool          `json:"sealed"`
 	} `json:"config"`
 }

@@ -27,21 +27,30 @@ func GroupDelays(partitions []answer.PartitionLag) (all []Delay, offsets int64) 
 	return all, offsets
 }
 
-// Delayed describes delays as "records from … on wait for …". It names the first of the open transactions that concerns
-// one of their partitions. That list is ordered by age, and lacks those which the user may not see.
+// Delayed describes delays as "records from … on wait for …". It names the result of Delaying.
 func Delayed(delays []Delay, open []answer.Transaction) string {
 	var from []string
-	isDelayed := make(map[string]bool)
 	for _, d := range delays {
-		address := fmt.Sprintf("%s/%d", d.Topic, d.Partition)
-		isDelayed[address] = true
-		from = append(from, fmt.Sprintf("%s@%d", address, d.From))
+		from = append(from, fmt.Sprintf("%s/%d@%d", d.Topic, d.Partition, d.From))
 	}
 	text := "records from " + Some(from) + " on wait for an open transaction"
-	for _, t := range open {
-		if slices.ContainsFunc(PartitionsOf(&t), func(address string) bool { return isDelayed[address] }) {
-			return fmt.Sprintf("%s: %s, which began %s ago", text, t.ID, Age(t.AgeSeconds))
-		}
+	if t := Delaying(delays, open); t != nil {
+		return fmt.Sprintf("%s: %s, which began %s ago", text, t.ID, Age(t.AgeSeconds))
 	}
 	return text
+}
+
+// Delaying returns the first of the open transactions that concerns a delayed partition, or nil. That list is ordered by
+// age, and lacks the transactions that the user may not see.
+func Delaying(delays []Delay, open []answer.Transaction) *answer.Transaction {
+	isDelayed := make(map[string]bool)
+	for _, d := range delays {
+		isDelayed[fmt.Sprintf("%s/%d", d.Topic, d.Partition)] = true
+	}
+	for _, t := range open {
+		if slices.ContainsFunc(PartitionsOf(&t), func(address string) bool { return isDelayed[address] }) {
+			return &t
+		}
+	}
+	return nil
 }

@@ -94,6 +94,8 @@ type Finding struct {
 	What  string `json:"what"`
 	Fix   string `json:"fix,omitempty"`
 	Group string `json:"-"` // the consumer group that it is about, if any
+
+	Transaction *Transaction `json:"-"` // the transaction that it is about, if any
 }
 
 // The states of a Finding.

@@ -89,6 +89,9 @@ func (a topicAdmin) trimTopic(ctx context.Context, r request.TrimTopic) (address
 	if fault != nil {
 		return address.Address{}, fault
 	}
+	if r.ID != "" && r.ID != t.Meta.ID {
+		return address.Address{}, request.UnknownTopic(t.Meta.Name)
+	}
 	if fault := t.Set.CheckWritable(t.Meta.Name); fault != nil {
 		return address.Address{}, fault
 	}

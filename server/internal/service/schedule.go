@@ -125,7 +125,7 @@ func (a topicAdmin) listSchedules(ctx context.Context, r request.ListSchedules) 
 }
 
 func (a topicAdmin) cancelSchedule(ctx context.Context, r request.CancelSchedule) (none answer.Cancellation, _ *errcode.Error) {
-	if !a.May(Delete, Topic(a.svc.topicName(r.Stream))) || a.IsDenied(Produce, Topic(r.Subject)) {
+	if !a.MayCancel(r.Stream, r.Subject) {
 		if err := a.Authorize(Produce, Topic(r.Subject)); err != nil {
 			return none, err
 		}

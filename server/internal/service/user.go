@@ -110,7 +110,7 @@ func (a userAdmin) changeUser(ctx context.Context, name, self string, change fun
 // lead to one.
 func (a userAdmin) putUser(ctx context.Context, r request.PutUser) (d answer.ChangedUser, _ *errcode.Error) {
 	self := ""
-	if r == (request.PutUser{Name: a.User(), Password: r.Password}) && a.byPassword.Load() && r.Password != nil && *r.Password != "" {
+	if r == (request.PutUser{Name: a.User(), Password: r.Password}) && a.hasPasswordOf(r.Name) && r.Password != nil && *r.Password != "" {
 		self = r.Name
 	}
 	err := a.changeUser(ctx, r.Name, self, func(users *access.Set) (*access.User, *errcode.Error) {
@@ -125,6 +125,9 @@ func (a userAdmin) putUser(ctx context.Context, r request.PutUser) (d answer.Cha
 	})
 	return d, err
 }
+
+// hasPasswordOf reports whether the caller has logged in with the password of a user.
+func (c *Caller) hasPasswordOf(user string) bool { return user == c.User() && c.byPassword.Load() }
 
 // userToPut returns the new user of a request, or a copy of the one that it changes.
 func (a userAdmin) userToPut(users *access.Set, r request.PutUser) (*access.User, *errcode.Error) {
