@@ -52,13 +52,9 @@ func TestUserWithFewPermissions(t *testing.T) {
 	}
 	b.looksWhole("forbidden")
 	b.open("/topics/orders/settings", "you need the alter permission")
-	b.open("/topics/orders/alter?set.sync=never")
-	b.follow("Apply changes", "Not allowed")
-	b.open("/topics/orders/publish")
-	b.follow("Publish", "Not allowed")
-	b.open("/topics/orders/delete")
-	b.fill("confirm", "orders")
-	b.follow("Delete topic", "Not allowed")
+	b.refuses("/topics/orders/alter?set.sync=never", "")
+	b.refuses("/topics/orders/publish", "value=x")
+	b.refuses("/topics/orders/delete", "confirm=orders")
 	b.open("/topics/tips/publish")
 	b.follow("Publish", "The record was stored")
 

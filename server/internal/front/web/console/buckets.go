@@ -54,7 +54,7 @@ func (v *visit) key() *errcode.Error {
 		shown, err = ask(v, request.GetKey{Bucket: b.Name, Key: key, Revision: revision})
 	}
 	value := row{Value: contentOf(shown.Value(), singleBytes), Bytes: shown.Bytes, IsCut: shown.Bytes > singleBytes}
-	return v.show(data{"Title": key, "Bucket": b, "Shown": shown, "Value": value, "Rows": history.Entries, "Err": err})
+	return v.show(data{"Title": key, "Bucket": b, "Newest": history.Entries[0], "Shown": shown, "Value": value, "Rows": history.Entries, "Err": err})
 }
 
 func (v *visit) files() *errcode.Error {

@@ -25,6 +25,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
@@ -53,6 +54,7 @@ var sections = []section{
 	{"/", "Overview", "M3 12h4l3-8 4 16 3-8h4", false},
 	{"/topics", "Topics", "M12 3l9 5-9 5-9-5zM3 12l9 5 9-5M3 16l9 5 9-5", false},
 	{"/groups", "Groups", "M3 12h7M10 5v14M10 5h6M10 12h6M10 19h6M18 3h3v4h-3zM18 10h3v4h-3zM18 17h3v4h-3z", false},
+	{"/transactions", "Transactions", "M7 4H4v16h3M17 4h3v16h-3M8.5 12l2.5 3 4.5-6", false},
 	{"/buckets", "Buckets", "M4 6a8 3 0 1 0 16 0 8 3 0 1 0-16 0l2 13c2 2.5 10 2.5 12 0l2-13", false},
 	{"/brokers", "Brokers", "M3 4h18v7H3zM3 13h18v7H3zM7 7.5h.01M7 16.5h.01", true},
 	{"/moves", "Moves", "M4 8h16l-4-4M20 16H4l4 4", true},
@@ -86,18 +88,28 @@ var routes = []route{
 	{"/topics/{name}/partitions", "partitions", "/topics", "Topic", false, ofTopic((*visit).partitions)},
 	{"/topics/{name}/groups", "topic groups", "/topics", "Topic", false, ofTopic((*visit).topicGroups)},
 	{"/topics/{name}/settings", "settings", "/topics", "Topic", false, ofTopic((*visit).settings)},
-	{"/topics/{name}/publish", "publish", "/topics", "Topic", true, ofTopic((*visit).publish)},
-	{"/topics/{name}/alter", "alter", "/topics", "Topic", true, ofTopic((*visit).alter)},
-	{"/topics/{name}/delete", "delete", "/topics", "Topic", true, ofTopic((*visit).delete)},
+	{"/topics/{name}/publish", "publish", "/topics", "Topic", true, ofTopic((*visit).publish, service.Produce)},
+	{"/topics/{name}/alter", "alter", "/topics", "Topic", true, ofTopic((*visit).alter, service.Alter)},
+	{"/topics/{name}/delete", "delete", "/topics", "Topic", true, ofTopic((*visit).delete, access.DeleteTopic)},
+	{"/topics/{name}/empty", "empty", "/topics", "Topic", true, ofTopic((*visit).empty, service.Delete)},
+	{"/topics/{name}/schedules", "schedules", "/topics", "Topic", false, ofTopic((*visit).schedules)},
+	{"/topics/{name}/cancel", "cancel", "/topics", "Topic", true, ofTopic((*visit).cancel)},
 	{"/groups", "groups", "/groups", "Consumer groups", false, (*visit).groups},
 	{"/groups/{name}", "group", "/groups", "Group", false, ofGroup((*visit).group)},
 	{"/groups/{name}/settings", "group settings", "/groups", "Group", false, ofGroup((*visit).groupSettings)},
 	{"/groups/{name}/letters", "letters", "/groups", "Group", false, ofGroup((*visit).letters)},
 	{"/groups/{name}/redrive", "redrive", "/groups", "Group", true, ofGroup((*visit).redrive)},
-	{"/groups/{name}/seek", "seek", "/groups", "Group", true, ofGroup((*visit).seek)},
+	{"/groups/{name}/seek", "seek", "/groups", "Group", true, ofGroup((*visit).seek, service.Alter)},
+	{"/groups/{name}/delete", "delete group", "/groups", "Group", true, ofGroup((*visit).deleteGroup, service.Delete)},
+	{"/transactions", "transactions", "/transactions", "Transactions", false, (*visit).transactions},
+	{"/transactions/{name}", "transaction", "/transactions", "Transaction", false, (*visit).transaction},
+	{"/transactions/{name}/abort", "abort", "/transactions", "Abort a transaction", true, (*visit).abort},
 	{"/buckets", "buckets", "/buckets", "Buckets", false, (*visit).buckets},
 	{"/buckets/{name}/keys", "keys", "/buckets", "Bucket", false, (*visit).keys},
 	{"/buckets/{name}/key", "key", "/buckets", "Key", false, (*visit).key},
+	{"/buckets/{name}/new-key", "put key", "/buckets", "Add a key", true, (*visit).addKey},
+	{"/buckets/{name}/edit-key", "put key", "/buckets", "Edit the key", true, ofKey((*visit).editKey)},
+	{"/buckets/{name}/delete-key", "delete key", "/buckets", "Delete the key", true, ofKey((*visit).deleteKey)},
 	{"/buckets/{name}/files", "files", "/buckets", "Bucket", false, (*visit).files},
 	{"/buckets/{name}/file", "", "/buckets", "File", false, (*visit).file},
 	{"/brokers", "brokers", "/brokers", "Brokers", false, (*visit).brokers},
@@ -109,6 +121,8 @@ var routes = []route{
 	{"/users", "users", "/users", "Users", false, (*visit).users},
 	{"/new-user", "new user", "/users", "Add a user", true, (*visit).addUser},
 	{"/users/{name}", "user", "/users", "User", true, (*visit).user},
+	{"/users/{name}/password", "password", "/users", "Change the password", true, (*visit).changePassword},
+	{"/users/{name}/delete", "delete user", "/users", "Delete the user", true, (*visit).deleteUser},
 }
 
 // results has the message for each value of the parameter done. A link cannot choose its own text.
@@ -116,7 +130,9 @@ var results = map[string]string{
 	"create": "The topic was created.", "alter": "The settings were changed.", "delete": "The topic was deleted.",
 	"publish": "The record was stored.", "duplicate": "The topic has a record with this id already, so nothing was stored.",
 	"seek": "The offsets were reset.", "redrive": "The group receives its dead letters again.",
-	"rules": "The rules were changed.",
+	"rules": "The rules were changed.", "password": "The password was changed.", "delete-user": "The user was deleted.",
+	"empty": "The records were deleted.", "delete-group": "The group was deleted.", "abort": "The transaction was aborted.",
+	"cancel": "The schedule was cancelled.", "put": "The value was stored.", "delete-key": "The key was deleted.",
 }
 
 type console struct {
@@ -165,7 +181,7 @@ func (c *console) guard(page route) http.Handler {
 			}
 		}
 		err := v.parseForm(3*int64(c.gate.Records.PayloadMax) + formBytes) // a form may need three bytes for one
-		v.set(data{"Sections": visible, "User": client.User(), "HasSession": c.sessions.has(r), "Done": results[r.Form.Get("done")]})
+		v.set(data{"Sections": visible, "May": offers{client}, "User": client.User(), "HasSession": c.sessions.has(r), "Done": results[r.Form.Get("done")]})
 		if err == nil {
 			err = page.handle(v)
 		}
@@ -220,6 +236,35 @@ func (v *visit) parseForm(bytesMax int64) *errcode.Error {
 
 func (v *visit) isPost() bool { return v.r.Method == http.MethodPost }
 
+// authorize refuses a page unless the user may perform all of the actions.
+func (v *visit) authorize(on service.Resource, actions []service.Action) *errcode.Error {
+	for _, action := range actions {
+		if err := v.client.Authorize(action, on); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// authorizeSome refuses a form in which no name that matches a pattern would be allowed.
+func (v *visit) authorizeSome(action service.Action, pattern string) *errcode.Error {
+	if v.client.MaySome(action, pattern) {
+		return nil
+	}
+	return v.client.Authorize(action, service.Topic(pattern))
+}
+
+// checkConfirmed checks that the user has typed a name, and that the name still has the id that the form was shown for.
+func (v *visit) checkConfirmed(noun, name, id string) *errcode.Error {
+	switch form := v.r.PostForm; {
+	case form.Has("id") && form.Get("id") != id:
+		return errcode.New(errcode.ExpectationFailed, "another "+noun+" has this name now", "nothing was deleted; check the numbers below before you confirm again")
+	case form.Get("confirm") != name:
+		return errcode.New(errcode.BadArgs, "that is not the name of this "+noun, "type "+name)
+	}
+	return nil
+}
+
 func (v *visit) set(more data) { maps.Copy(v.data, more) }
 
 // show renders the page. An error at the key Err appears within it, and sets the status.
@@ -247,6 +292,10 @@ func (v *visit) fail(err *errcode.Error) {
 
 func (v *visit) render(status int, more data) {
 	v.set(more)
+	hasEscapedNames := v.data["Section"] == "/groups" || v.data["Section"] == "/transactions"
+	if err, _ := v.data["Err"].(*errcode.Error); err != nil && hasEscapedNames {
+		v.data["Err"] = errcode.New(err.Code, unescapeNames(err.What), err.Hint)
+	}
 	var page bytes.Buffer
 	for _, name := range []string{"top", fmt.Sprint(v.data["Page"]), "bottom"} {
 		if err := templates().ExecuteTemplate(&page, name, v.data); err != nil {

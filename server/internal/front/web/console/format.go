@@ -12,7 +12,6 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -22,14 +21,14 @@ var functions = template.FuncMap{
 	"count": count, "size": size, "rate": rate, "seconds": seconds, "plural": plural, "list": list,
 	"age":          func(since time.Time) string { return seconds(time.Since(since).Seconds()) },
 	"wholeSeconds": func(n int64) string { return seconds(float64(n)) },
-	"lag":          lagCount, "groupName": group.Display, "groupState": groupState,
+	"lag":          lagCount, "groupName": groupName, "groupState": groupState,
 	"time":      func(at time.Time) string { return at.Format(time.DateTime) },
 	"beginning": func(value []byte) string { return line(value, lineBytes) },
 	"removal":   func(operation string) string { return removals[operation] },
 	"topic":     topicPath, "group": groupPath, "bucket": bucketPath, "segment": url.PathEscape,
 	"tone": func(state string) string { return tones[state] }, "headline": headline, "sentence": sentence,
 	"has": slices.Contains[[]int32], "partitionState": partitionState, "effect": effect, "commands": commands.Replace,
-	"progress": words.Progress,
+	"progress": words.Progress, "transaction": transactionPath, "abort": abortPath, "due": dueTime,
 }
 
 // commands replaces the verbs of the protocol in a hint by commands of the CLI.
@@ -37,12 +36,13 @@ var commands = strings.NewReplacer(
 	"TOPIC CREATE", "trunkline topic create", "TOPIC LIST", "trunkline topic ls", "TOPIC INFO", "trunkline topic info", "TOPIC ALTER", "trunkline topic alter",
 	"GROUP CREATE", "trunkline group create", "GROUP LIST", "trunkline group ls", "GROUP INFO", "trunkline group info", "GROUP ALTER", "trunkline group alter",
 	"BUCKET LIST", "trunkline bucket ls", "CLUSTER INFO", "trunkline cluster info", "JOIN creates", "trunkline sub --group creates",
+	"add force=true", "select the checkbox below",
 )
 
 // tones has the colour of each state's badge. Other states are grey.
 var tones = map[string]string{
 	"ok": "ok", "online": "ok", "running": "ok", "ready": "ok", "active": "ok", "connected": "ok", "synced": "ok", "promoted": "ok",
-	"note": "note", "copying": "note", "switching": "note", "starting": "note", "draining": "note",
+	"note": "note", "copying": "note", "switching": "note", "starting": "note", "draining": "note", "open": "note", "committing": "note", "aborting": "note",
 	"warn": "warn", "under-replicated": "warn", "behind": "warn", "lag unknown": "warn", "absent": "warn", "stalled": "warn", "waiting": "warn", "full": "warn", "refused": "warn",
 	"fail": "fail", "offline": "fail", "down": "fail", "failed": "fail", "stuck": "fail", "damaged": "fail", "refuses records": "fail",
 }

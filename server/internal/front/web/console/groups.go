@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -56,7 +57,7 @@ func (v *visit) groups() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	l := paginate(v.r.Form, all.Groups, func(g answer.Group) string { return group.ToKafka(g.Name) + " " + g.Name },
+	l := paginate(v.r.Form, all.Groups, func(g answer.Group) string { return groupName(g.Name) + " " + group.ToKafka(g.Name) + " " + g.Name },
 		orders[answer.Group]{"lag": func(g answer.Group) float64 { return float64(g.Lag) }})
 	ctx, cancel := context.WithTimeout(v.r.Context(), agesTime)
 	defer cancel()
@@ -74,14 +75,17 @@ func (v *visit) groups() *errcode.Error {
 	return v.show(data{"List": l, "Rows": rows})
 }
 
-// ofGroup returns a page about the group in the URL.
-func ofGroup(page func(*visit, answer.GroupInfo) *errcode.Error) handler {
+// ofGroup returns a page about the group in the URL. It refuses a user without the needed permissions.
+func ofGroup(page func(*visit, answer.GroupInfo) *errcode.Error, needs ...service.Action) handler {
 	return func(v *visit) *errcode.Error {
 		g, err := ask(v, request.GroupInfo{Name: request.GroupName(v.r.PathValue("name"), false)})
+		if err == nil {
+			err = v.authorize(service.Group(g.Name), needs)
+		}
 		if err != nil {
 			return err
 		}
-		v.set(data{"Title": group.Display(g.Name), "Group": g, "Letters": g.Settings["dead_letter"], "MayAlter": v.client.May(service.Alter, service.Group(g.Name))})
+		v.set(data{"Title": groupName(g.Name), "Group": g, "Letters": g.Settings["dead_letter"]})
 		return page(v, g)
 	}
 }
@@ -130,7 +134,8 @@ func (v *visit) group(g answer.GroupInfo) *errcode.Error {
 	}
 	sortDown(lag.Partitions, func(p answer.PartitionLag) int64 { return p.Lag })
 	delays, offsets := words.GroupDelays(lag.Partitions)
-	v.set(data{"Delayed": v.describeDelays(delays), "DelayedOffsets": offsets})
+	v.warnOfDelays(delays)
+	v.set(data{"DelayedOffsets": offsets})
 	drawn := v.charts(service.Group(g.Name), lagSeries)
 	return v.show(data{
 		"State": groupState(g.Members, g.UnknownPartitions, lag.LagSeconds), "Lag": lag, "Members": members(g, lag), "Charts": drawn, "Trend": trend(drawn.points),
@@ -139,6 +144,46 @@ func (v *visit) group(g answer.GroupInfo) *errcode.Error {
 }
 
 func (v *visit) groupSettings(answer.GroupInfo) *errcode.Error { return v.show(nil) }
+
+// queuePattern returns the topics that a queue group or a JetStream consumer reads.
+func queuePattern(g answer.GroupInfo) (_ string, isQueue bool) {
+	pattern, _, isScoped := strings.Cut(g.Name, ":")
+	return pattern, isScoped && g.Records != nil
+}
+
+func (v *visit) deleteGroup(g answer.GroupInfo) *errcode.Error {
+	var err *errcode.Error
+	if v.isPost() {
+		err = v.checkConfirmed("group", groupName(g.Name), g.ID)
+		if err == nil {
+			_, err = ask(v, request.DeleteGroup{Name: g.Name, Force: v.r.PostForm.Has("force")})
+		}
+		if err == nil {
+			return v.finish(nil, "/groups?done=delete-group")
+		}
+	}
+	topic, isQueue := queuePattern(g)
+	return v.show(data{
+		"Err": err, "IsInUse": g.Members > 0 || err != nil && err.Code == errcode.GroupActive, "Bridge": v.bridgeOf(g.Name),
+		"HoldsMessages": isQueue && v.client.SettingsOf(topic).Stream.Config.Retention == "interest",
+	})
+}
+
+// bridgeOf returns the bridge that exports with a group, or "" if the user can see no such bridge.
+func (v *visit) bridgeOf(group string) string {
+	if !v.client.May(service.Describe, service.Cluster()) {
+		return ""
+	}
+	all, _ := ask(v, request.ListBridges{}) // the page is useful without the warning
+	for _, b := range all.Bridges {
+		for _, flow := range b.Flows {
+			if flow.Group == group {
+				return b.Name
+			}
+		}
+	}
+	return ""
+}
 
 // letters shows those of the newest dead letters that belong to the group. Several groups may share their topic.
 func (v *visit) letters(g answer.GroupInfo) *errcode.Error {

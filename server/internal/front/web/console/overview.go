@@ -48,10 +48,15 @@ var checkPages = map[string]string{"cluster": "/brokers", "plugins": "/plugins",
 func (v *visit) findings() *errcode.Error {
 	var all []finding
 	for _, f := range v.client.Monitor().Doctor(v.r.Context()) {
+		if f.Check == "groups" || f.Transaction != nil {
+			f.What = unescapeNames(f.What)
+		}
 		switch {
 		case f.State == answer.FindingOK && v.r.Form.Has("problems"):
 		case f.State == answer.FindingOK:
 			all = append(all, finding{f, ""})
+		case f.Transaction != nil:
+			all = append(all, finding{f, transactionPath(f.Transaction.ID)})
 		case f.Group != "":
 			all = append(all, finding{f, groupPath(f.Group)})
 		default:

@@ -142,12 +142,16 @@ func (c *console) login(w http.ResponseWriter, r *http.Request) {
 		err = errcode.New(errcode.NotAuthenticated, "the user, the password or the token is wrong", "")
 	}
 	if err == nil {
-		c.sessions.end(r)
-		cookie := cookieOf(r)
-		cookie.Value = c.sessions.begin(login)
-		http.SetCookie(w, cookie)
+		v.replaceSession(login)
 	}
 	v.finish(err, next)
+}
+
+func (v *visit) replaceSession(login gate.Login) {
+	v.sessions.end(v.r)
+	cookie := cookieOf(v.r)
+	cookie.Value = v.sessions.begin(login)
+	http.SetCookie(v.w, cookie)
 }
 
 func (c *console) logout(w http.ResponseWriter, r *http.Request) {

@@ -2,13 +2,14 @@ package console
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -33,6 +34,7 @@ func partitionState(p answer.Partition) string {
 type topicRow struct {
 	answer.Topic
 	answer.TopicActivity
+	Stream setting.Stream // only on the pages of one topic
 }
 
 // State returns the worst state of the partitions.
@@ -72,17 +74,6 @@ func (t topicRow) Delays() (all []words.Delay) {
 		}
 	}
 	return all
-}
-
-// describeDelays returns the text of words.Delayed, or "" without delays.
-func (v *visit) describeDelays(delays []words.Delay) string {
-	if len(delays) == 0 {
-		return ""
-	}
-	ctx, cancel := context.WithTimeout(v.r.Context(), agesTime)
-	defer cancel()
-	open, _ := service.Do(ctx, v.client, request.ListTransactions{}) // the text is useful without an id
-	return words.Delayed(delays, open.Transactions)
 }
 
 // Stored returns the number of records, including the offsets that wait for an open transaction.
@@ -131,7 +122,7 @@ func (v *visit) topics() *errcode.Error {
 			return err
 		}
 		if t, exists := found.Topics[0].(answer.Topic); exists {
-			rows = append(rows, topicRow{t, row.TopicActivity})
+			rows = append(rows, topicRow{Topic: t, TopicActivity: row.TopicActivity})
 		}
 	}
 	return v.show(data{"List": l, "Rows": rows, "ActivityErr": err})
@@ -140,14 +131,18 @@ func (v *visit) topics() *errcode.Error {
 // namedGroupsMax is the number of groups that the head of a topic names.
 const namedGroupsMax = 5
 
-// ofTopic returns a page about the topic in the URL.
-func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
+// ofTopic returns a page about the topic in the URL. It refuses a user without the needed permissions.
+func ofTopic(page func(*visit, topicRow) *errcode.Error, needs ...service.Action) handler {
 	return func(v *visit) *errcode.Error {
 		info, err := ask(v, request.TopicInfo{Name: v.r.PathValue("name")})
+		if err == nil {
+			err = v.authorize(service.Topic(info.Name), needs)
+		}
 		if err != nil {
 			return err
 		}
 		t, on, unread := topicRow{Topic: info}, service.Topic(info.Name), 0
+		t.Stream = v.client.SettingsOf(t.Name).Stream
 		for _, p := range t.Partitions {
 			if p.Extent == nil || p.State == answer.StateDown {
 				unread++
@@ -157,9 +152,10 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 			}
 		}
 		v.set(data{
-			"Title": t.Name, "Topic": t, "Unread": unread, "Delayed": v.describeDelays(t.Delays()),
-			"MayProduce": v.client.May(service.Produce, on) && !t.Tier().IsAttached, "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(service.Delete, on),
+			"Title": t.Name, "Topic": t, "Unread": unread,
+			"MayProduce": offers{v.client}.publish(t), "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(access.DeleteTopic, on),
 		})
+		v.warnOfDelays(t.Delays())
 		if b, ok := natsbucket.Of(t.Name, t.setting("subjects")); ok {
 			v.set(data{"Bucket": b})
 		}
@@ -217,6 +213,9 @@ func edited(all []field) (changes []field, settings []string) {
 func (v *visit) settings(t topicRow) *errcode.Error { return v.show(data{"Fields": v.fields(t)}) }
 
 func (v *visit) create() *errcode.Error {
+	if err := v.authorizeSome(service.Create, ">"); err != nil {
+		return err
+	}
 	all := v.fields(topicRow{})
 	var common, rare []field
 	for _, f := range all {
@@ -236,7 +235,7 @@ func (v *visit) create() *errcode.Error {
 	if err == nil {
 		_, err = ask(v, r)
 	}
-	return v.finish(err, topicPath(name)+"?done=create")
+	return v.finish(err, offers{v.client}.TopicPath(name)+"?done=create")
 }
 
 // alter shows the changes, and applies them when the user confirms.
@@ -264,12 +263,12 @@ func (v *visit) alter(t topicRow) *errcode.Error {
 }
 
 func (v *visit) delete(t topicRow) *errcode.Error {
-	switch {
-	case !v.isPost():
+	if !v.isPost() {
 		return v.show(nil)
-	case v.r.PostForm.Get("confirm") != t.Name:
-		return v.show(data{"Err": errcode.New(errcode.BadArgs, "that is not the name of this topic", "type "+t.Name)})
 	}
-	_, err := ask(v, request.DeleteTopic{Name: t.Name})
+	err := v.checkConfirmed("topic", t.Name, t.ID)
+	if err == nil {
+		_, err = ask(v, request.DeleteTopic{Name: t.Name, ID: t.ID})
+	}
 	return v.finish(err, "/topics?done=delete")
 }

@@ -2,10 +2,12 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -45,13 +47,12 @@ func (v *visit) user() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	own, _ := ask(v, request.UserInfo{}) // otherwise the page has no forms
 	actions := map[string]bool{}
 	for _, action := range access.ActionNames {
 		actions[action] = slices.Contains(v.r.PostForm["action"], action)
 	}
 	l := paginate(v.r.Form, rules, func(r answer.Rule) string { return r.Action + " " + r.Resource }, nil)
-	return v.show(data{"Title": info.Name, "Info": info, "List": l, "MayAlter": own.Admin, "Actions": actions, "Err": failure})
+	return v.show(data{"Title": info.Name, "Info": info, "List": l, "Actions": actions, "Err": failure})
 }
 
 func (v *visit) changeRules(user string) *errcode.Error {
@@ -68,15 +69,20 @@ func (v *visit) changeRules(user string) *errcode.Error {
 	return err
 }
 
+var errPasswordsDiffer = errcode.New(errcode.BadArgs, "the two passwords differ", "type them again")
+
 // addUser shows its result without a redirect, because a token appears only once, and must not be in an address.
 func (v *visit) addUser() *errcode.Error {
+	if err := v.client.AuthorizeAdmin(); err != nil {
+		return err
+	}
 	v.set(data{"IsFirst": !v.gate.Service.Gate().HasUsers()})
 	form := v.r.PostForm
 	switch {
 	case !v.isPost():
 		return v.show(nil)
 	case form.Get("password") != form.Get("again"):
-		return v.show(data{"Err": errcode.New(errcode.BadArgs, "the two passwords differ", "type them again")})
+		return v.show(data{"Err": errPasswordsDiffer})
 	case form.Get("password") == "" && !form.Has("token"):
 		return v.show(data{"Err": errcode.New(errcode.BadArgs, "the user could not log in", "give it a password or a token")})
 	}
@@ -86,4 +92,80 @@ func (v *visit) addUser() *errcode.Error {
 		return v.show(data{"Err": err})
 	}
 	return v.show(data{"Page": "added user", "Added": added})
+}
+
+func (v *visit) deleteUser() *errcode.Error {
+	if err := v.client.AuthorizeAdmin(); err != nil {
+		return err
+	}
+	info, err := ask(v, request.UserInfo{Name: v.r.PathValue("name")})
+	if err != nil {
+		return err
+	}
+	v.set(data{"Info": info})
+	if !v.isPost() {
+		return v.show(nil)
+	}
+	err = v.checkConfirmed("user", info.Name, "")
+	if err == nil {
+		_, err = v.gate.Command(v.r.Context(), v.client, protocol.User, "DELETE", info.Name)
+	}
+	return v.finish(err, "/users?done=delete-user")
+}
+
+func (v *visit) changePassword() *errcode.Error {
+	info, err := ask(v, request.UserInfo{Name: v.r.PathValue("name")})
+	if err != nil {
+		return err
+	}
+	if !v.client.MaySetPassword(info.Name) {
+		return errcode.New(errcode.NotAllowed, "you have not logged in with your password, so you may not change it", "log in with the password, or ask an administrator")
+	}
+	v.set(data{"Info": info})
+	if !v.isPost() {
+		return v.show(nil)
+	}
+	password := v.r.PostForm.Get("password")
+	err = v.checkPasswordForm()
+	if err == nil {
+		_, err = v.gate.Command(v.r.Context(), v.client, protocol.User, "ALTER", info.Name, "password="+url.PathEscape(password))
+	}
+	if err == nil && info.Name == v.client.User() {
+		v.renewSession(password)
+	}
+	return v.finish(err, "/users/"+url.PathEscape(info.Name)+"?done=password")
+}
+
+// checkPasswordForm requires the current password, so that a stolen cookie does not lead to a lasting credential.
+// Administrators are exempt, because they can create credentials anyway.
+func (v *visit) checkPasswordForm() *errcode.Error {
+	form := v.r.PostForm
+	switch {
+	case form.Get("password") != form.Get("again"):
+		return errPasswordsDiffer
+	case form.Get("password") == "":
+		return errcode.New(errcode.BadArgs, "the new password is empty", "type it in both fields")
+	case v.client.IsAdmin():
+		return nil
+	}
+	login, err := v.gate.Service.Gate().LogIn(v.r.Context(), v.r.RemoteAddr, access.Proof{User: v.client.User(), Password: form.Get("current")})
+	if login.User != v.client.User() && (err == nil || err.Code == errcode.NotAuthenticated) {
+		return errcode.New(errcode.BadArgs, "the current password is wrong", "type it again")
+	}
+	return err
+}
+
+// renewTime bounds the login after a change of one's own password.
+const renewTime = 10 * time.Second
+
+// renewSession keeps this browser logged in after its password has changed. If that fails, the login form appears.
+func (v *visit) renewSession(password string) {
+	if old, ok := v.sessions.find(v.r); !ok || !old.IsByPassword() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(v.r.Context()), renewTime) // the change has ended the request's login
+	defer cancel()
+	if login, err := v.gate.Service.Gate().LogIn(ctx, v.r.RemoteAddr, access.Proof{User: v.client.User(), Password: password}); err == nil {
+		v.replaceSession(login)
+	}
 }
