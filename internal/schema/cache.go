@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"context"
 	"errors"
 	"math/bits"
 	"sync"
@@ -8,7 +9,7 @@ import (
 )
 
 const (
-	entryBytes           = 8 << 10
+	entryBytes           = 32 << 10
 	compiledBytesPerByte = 48 // memory of a compiled schema for each byte of its text
 
 	missLifetime    = 2 * time.Second // longer than outagePause, so that one failing id does not use every probe
@@ -111,6 +112,9 @@ func (g *gate) admit(id int, now time.Time) (admitted bool, reason error) {
 }
 
 func (g *gate) record(id int, err error, start, now time.Time) {
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return // the caller's context says nothing about the registry
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if errors.Is(err, ErrUnavailable) {
@@ -127,9 +131,9 @@ func (g *gate) record(id int, err error, start, now time.Time) {
 		return
 	}
 	if class := &g.misses[bits.Len(uint(id))]; class.available(now) {
-		class.spend(now)
+		class.spend(start, now)
 	} else {
-		g.recurring.spend(now)
+		g.recurring.spend(start, now)
 	}
 }
 
@@ -140,4 +144,7 @@ func (a *allowance) available(now time.Time) bool {
 	return a.full.Sub(now) <= (missBurst-1)*missInterval
 }
 
-func (a *allowance) spend(now time.Time) { a.full = now.Add(max(a.full.Sub(now), 0) + missInterval) }
+// spend charges more for a slow lookup, because otherwise the bucket would refill while a reader waits.
+func (a *allowance) spend(start, now time.Time) {
+	a.full = now.Add(min(max(a.full.Sub(now), 0)+max(missInterval, 10*now.Sub(start)), 2*missBurst*missInterval))
+}

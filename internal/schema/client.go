@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -24,6 +25,7 @@ const responseBytesMax = 4 * SchemaBytesMax
 
 var (
 	errNotFound    = errors.New("not found in the schema registry")
+	errNoPath      = fmt.Errorf("%w; check its URL", errNotFound)
 	errNotRegistry = fmt.Errorf("%w: its response is not that of a schema registry; check the URL", ErrUnavailable)
 	errNoResponse  = fmt.Errorf("%w: it did not respond in time", ErrUnavailable)
 	errSchemaSize  = fmt.Errorf("the schema and its references exceed the limit of %d MiB", SchemaBytesMax>>20)
@@ -99,6 +101,8 @@ func (c *client) get(ctx context.Context, path string, result any) error {
 	switch status := response.StatusCode; {
 	case err != nil:
 		return cmp.Or(context.Cause(ctx), fmt.Errorf("%w: its response is incomplete", ErrUnavailable))
+	case status == http.StatusNotFound && !bytes.Contains(body, []byte("4040")): // the API's error codes are 40401 to 40409
+		return errNoPath
 	case status == http.StatusNotFound || status == http.StatusUnprocessableEntity:
 		return errNotFound
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
@@ -139,7 +143,11 @@ func (c *client) document(ctx context.Context, path string) (*document, error) {
 	return &doc, nil
 }
 
-func (c *client) version(ctx context.Context, subject, version, query string) (*document, error) {
+func (c *client) version(ctx context.Context, subject string, number int, query string) (*document, error) {
+	version := "latest"
+	if number > 0 {
+		version = strconv.Itoa(number)
+	}
 	// Escaping is not enough, because some proxies unescape a path before they resolve its dots.
 	parts := strings.FieldsFunc(subject, func(r rune) bool { return r == '/' || r == '\\' || r == ';' })
 	if len(parts) == 0 || subject == "." || slices.Contains(parts, "..") {
@@ -175,13 +183,9 @@ func (c *client) collect(ctx context.Context, b *bundle, name string, doc *docum
 		if max(len(b.seen), len(doc.References)) > ReferencesMax {
 			return fmt.Errorf("the schema exceeds the limit of %d references", ReferencesMax)
 		}
-		version := "latest"
-		if ref.Version > 0 {
-			version = strconv.Itoa(ref.Version)
-		}
-		target, err := c.version(ctx, ref.Subject, version, "")
+		target, err := c.version(ctx, ref.Subject, ref.Version, "")
 		if errors.Is(err, errNotFound) {
-			target, err = c.version(ctx, ref.Subject, version, "?deleted=true")
+			target, err = c.version(ctx, ref.Subject, ref.Version, "?deleted=true")
 		}
 		if err != nil {
 			return fmt.Errorf("reference to %w", err)

@@ -11,8 +11,9 @@ import (
 )
 
 var (
-	errMissing   = errors.New("the field is missing, but the schema requires it")
-	errDuplicate = errors.New("the field appears twice; remove one of them")
+	errMissing    = errors.New("the field is missing, but the schema requires it")
+	errBadDefault = errors.New("the field is missing, and its default in the schema is invalid; give it a value")
+	errDuplicate  = errors.New("the field appears twice; remove one of them")
 )
 
 // A fieldError names the place of an error within a value.
@@ -58,6 +59,10 @@ func brief(text string) string {
 		}
 		return ' '
 	}, text)
+}
+
+func unusable(err error) error {
+	return fmt.Errorf("the schema cannot be used: %s", brief(err.Error()))
 }
 
 func expected(what string, v value) error {

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/base64"
 	"encoding/binary"
@@ -20,6 +21,8 @@ var (
 	errDepth      = fmt.Errorf("the nesting exceeds the limit of %d levels", DepthMax)
 	errTime       = fmt.Errorf("the conversion exceeds the time limit of %v", TimeMax)
 	errDigits     = fmt.Errorf("the number exceeds the limit of %d digits", DigitsMax)
+	errNameSize   = fmt.Errorf("a name exceeds the limit of %d bytes", NameBytesMax)
+	errInternal   = errors.New("the conversion stopped with an internal error")
 	errTruncated  = errors.New("the data is truncated or damaged")
 	errNotUTF8    = errors.New("the text is not valid UTF-8")
 )
@@ -45,11 +48,11 @@ type job struct {
 func (j *job) run(convert func() error) (err error) {
 	defer func() {
 		if recover() != nil {
-			err = errors.New("the conversion stopped with an internal error")
+			err = errInternal
 		}
 		err = cmp.Or(j.err, err)
 	}()
-	j.deadline = time.Now().Add(TimeMax)
+	j.restartClock()
 	j.used = baseBytes
 	return convert()
 }
@@ -68,6 +71,16 @@ func (j *job) step() error {
 	}
 	return j.err
 }
+
+// stepOver is step for work that is proportional to a size.
+func (j *job) stepOver(size int) error {
+	if size > 16<<10 {
+		j.checkTime()
+	}
+	return j.step()
+}
+
+func (j *job) restartClock() { j.deadline = time.Now().Add(TimeMax) }
 
 func (j *job) checkTime() {
 	if time.Until(j.deadline) < 0 {
@@ -145,6 +158,18 @@ func (j *job) enter() {
 	if j.depth > DepthMax {
 		j.fail(errDepth)
 	}
+}
+
+// enterValue enters an object or an array, unless it returns an error.
+func (j *job) enterValue(v value, kind byte) error {
+	switch {
+	case v.kind() == kind:
+		j.enter()
+		return j.stepOver(len(v))
+	case kind == kindArray:
+		return expected("an array", v)
+	}
+	return expected("an object", v)
 }
 
 func (j *job) leave() { j.depth-- }
@@ -235,5 +260,36 @@ func (j *job) printFloat(bits uint64, bytes int) {
 		j.write(strconv.AppendFloat(j.scratch[:0], f, 'e', -1, 8*bytes))
 	default:
 		j.write(strconv.AppendFloat(j.scratch[:0], f, 'f', -1, 8*bytes))
+	}
+}
+
+// dropDuplicates keeps only the last member for each key of the open object, as readers of Avro and Protobuf maps do. The
+// members begin at start.
+func (j *job) dropDuplicates(start, count int) {
+	type member struct{ start, colon, end int32 }
+	const size = 12
+	if count < 2 || j.stepOver(len(j.out)-start) != nil || !j.charge(count*size) {
+		return
+	}
+	defer j.release(count * size)
+	members := make([]member, 0, count)
+	for at := start; at < len(j.out); {
+		key, _ := scan(j.out[at:])
+		content, _ := scan(j.out[at+key+1:])
+		members = append(members, member{int32(at), int32(at + key), int32(at + key + 1 + content)})
+		at += key + content + 2
+	}
+	compare := func(a, b member) int { return bytes.Compare(j.out[a.start:a.colon], j.out[b.start:b.colon]) }
+	slices.SortFunc(members, func(a, b member) int { return cmp.Or(compare(a, b), int(b.start-a.start)) })
+	members = slices.CompactFunc(members, func(a, b member) bool { return compare(a, b) == 0 })
+	if len(members) == count {
+		return
+	}
+	slices.SortFunc(members, func(a, b member) int { return int(a.start - b.start) })
+	all := j.out
+	j.out = j.out[:start]
+	for _, m := range members {
+		j.separate()
+		j.write(all[m.start:m.end])
 	}
 }

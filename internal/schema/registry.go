@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -43,7 +42,12 @@ func (r *Registry) Close() { r.client.transport.CloseIdleConnections() }
 // Check returns an error unless the registry is reachable and accepts the login.
 func (r *Registry) Check(ctx context.Context) error {
 	// Listing the subjects would need a permission that decoding does not need.
-	_, err := r.client.document(ctx, "/schemas/ids/"+strconv.Itoa(math.MaxInt32))
+	_, err := r.client.document(ctx, "/schemas/ids/1")
+	if errors.Is(err, errNoPath) {
+		if _, err = r.Subjects(ctx); errors.Is(err, errNotFound) {
+			return errNotRegistry
+		}
+	}
 	if errors.Is(err, errNotFound) {
 		return nil
 	}
@@ -74,7 +78,7 @@ func (r *Registry) lookup(ctx context.Context, id int) (*compiled, error) {
 	if s := r.cache.get(id); s != nil {
 		return s, s.err
 	}
-	if id <= 0 || id > math.MaxInt32 {
+	if !isID(id) {
 		return nil, fmt.Errorf("schema %d: %w", id, errNotFound)
 	}
 	if err := ctx.Err(); err != nil {
@@ -137,30 +141,34 @@ func (r *Registry) load(ctx context.Context, id int, doc *document) *compiled {
 	return s
 }
 
-// compile returns the codec for the last of the sources.
-func (r *Registry) compile(ctx context.Context, format string, sources []source) (c codec, err error) {
+func (r *Registry) runCompiler(ctx context.Context, compile func(*job) error) error {
 	select {
 	case r.compiling <- struct{}{}:
 		defer func() { <-r.compiling }()
 	case <-ctx.Done():
-		return nil, errTime
+		return errTime
 	}
 	j := &job{}
-	err = j.run(func() (err error) {
+	return j.run(func() error { return compile(j) })
+}
+
+// compile returns the codec for the last of the sources.
+func (r *Registry) compile(ctx context.Context, format string, sources []source) (c codec, err error) {
+	err = r.runCompiler(ctx, func(j *job) (err error) {
 		switch format {
 		case formatAvro:
 			c, err = compileAvro(j, sources)
 		case formatProtobuf:
 			c, err = compileProto(ctx, sources)
 		case formatJSON:
-			c, err = compileJSON(j, sources)
+			c = jsonCodec(sources)
 		default:
 			err = fmt.Errorf("its type is %q instead of AVRO, PROTOBUF or JSON", format)
 		}
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("the schema cannot be used: %s", brief(err.Error()))
+		return nil, unusable(err)
 	}
 	return c, nil
 }

@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strconv"
 	"time"
 )
 
@@ -31,6 +30,8 @@ const (
 const (
 	SchemaBytesMax = 1 << 20 // a schema together with its references
 	ReferencesMax  = 100     // direct and indirect references of a schema
+	NameBytesMax   = 1024    // an Avro name or namespace, or a full Protobuf name
+	SubschemasMax  = 10_000  // objects and booleans in a JSON Schema that is used for encoding
 	CacheBytesMax  = 64 << 20
 	RequestTimeout = 3 * time.Second
 	LookupTimeout  = 10 * time.Second // all requests for a schema and its references
@@ -44,7 +45,7 @@ var ErrUnavailable = errors.New("the schema registry is unavailable")
 // A codec converts the payloads of one schema, and appends the result to the output of a job.
 type codec interface {
 	decode(j *job, payload []byte) (message string, err error)
-	encoder(message string) (encodeFunc, error)
+	encoder(j *job, message string) (encodeFunc, error)
 }
 
 type encodeFunc func(j *job, v value) error
@@ -117,43 +118,45 @@ func (r *Registry) Encoder(ctx context.Context, choice Choice) (*Encoder, error)
 	if choice.Message != "" && s.format != formatProtobuf {
 		return nil, fmt.Errorf("schema %d has the type %s; leave out the message name, which is only for Protobuf", s.id, s.format)
 	}
-	encode, err := s.codec.encoder(choice.Message)
+	var encode encodeFunc
+	err = r.runCompiler(ctx, func(j *job) (err error) {
+		encode, err = s.codec.encoder(j, choice.Message)
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("schema %d: %w", s.id, err)
 	}
 	return &Encoder{id: s.id, encode: encode}, nil
 }
 
-func (r *Registry) choose(ctx context.Context, choice Choice) (*compiled, error) {
-	if choice.Subject == "" {
-		if choice.ID <= 0 {
-			return nil, errors.New("name a subject or a positive schema id")
-		}
-		return r.lookup(ctx, choice.ID)
-	}
-	if choice.Version < 0 {
+// choose bypasses the gate and the cached errors, because a publisher may have registered the schema a moment ago.
+func (r *Registry) choose(ctx context.Context, choice Choice) (_ *compiled, err error) {
+	var doc *document
+	switch {
+	case choice.Version < 0:
 		return nil, errors.New("the version of a subject must be a positive number")
+	case choice.Subject != "":
+		if doc, err = r.client.version(ctx, choice.Subject, choice.Version, ""); err != nil {
+			return nil, err
+		}
+		if !isID(doc.ID) {
+			return nil, errNotRegistry
+		}
+		choice.ID = doc.ID
+	case !isID(choice.ID):
+		return nil, fmt.Errorf("name a subject, or a schema id from 1 to %d", math.MaxInt32)
 	}
-	version := "latest"
-	if choice.Version > 0 {
-		version = strconv.Itoa(choice.Version)
-	}
-	doc, err := r.client.version(ctx, choice.Subject, version, "")
-	if err != nil {
-		return nil, err
-	}
-	if doc.ID <= 0 || doc.ID > math.MaxInt32 {
-		return nil, errNotRegistry
-	}
-	if s := r.cache.get(doc.ID); s != nil && s.err == nil {
+	if s := r.cache.get(choice.ID); s != nil && s.err == nil {
 		return s, nil
 	}
-	s := r.load(ctx, doc.ID, doc)
+	s := r.load(ctx, choice.ID, doc)
 	if s.err == nil {
 		r.cache.put(s)
 	}
 	return s, s.err
 }
+
+func isID(id int) bool { return id > 0 && id <= math.MaxInt32 }
 
 // Encode converts one JSON value without contacting the registry. It calls reserve as Decode does.
 func (e *Encoder) Encode(text []byte, reserve func(bytes int) error) ([]byte, error) {

@@ -27,8 +27,10 @@ const (
 	kindNumber = '0'
 )
 
-// memberBytes is the memory of one member in a map that is still growing.
-const memberBytes = 128
+const (
+	valueBytes  = 16 // memory of a string header or an interface
+	memberBytes = 64 // memory of one name in a set
+)
 
 func kindOf(first byte) byte {
 	switch first {
@@ -156,10 +158,7 @@ func (v value) text() string {
 
 // checkInput refuses JSON that would be changed silently, and numbers that are too expensive to calculate with.
 func (j *job) checkInput(v value) error {
-	if len(v) > 64<<10 {
-		j.checkTime()
-	}
-	if err := j.step(); err != nil {
+	if err := j.stepOver(len(v)); err != nil {
 		return err
 	}
 	switch v.kind() {
@@ -240,10 +239,14 @@ func splitNumber(number string) (digits string, exponent int, err error) {
 	return digits, exponent, nil
 }
 
+func isNumber(text string) bool {
+	return strings.Trim(text, "+-.0123456789eE") == "" && json.Valid([]byte(text))
+}
+
 // unquoteNumber returns the number that a string contains, and any other value unchanged.
 func (v value) unquoteNumber() value {
 	if v.kind() == kindString {
-		if text := v.text(); strings.Trim(text, "+-.0123456789eE") == "" && json.Valid([]byte(text)) {
+		if text := v.text(); isNumber(text) {
 			return value(text)
 		}
 	}
@@ -295,7 +298,7 @@ func (v value) float(bytes int) (uint64, error) {
 	if v.kind() == kindNumber && !strings.ContainsAny(text, ".eE") {
 		exact := strconv.FormatFloat(f, 'f', 0, 64)
 		if text != exact && text != strconv.FormatFloat(f, 'f', -1, 8*bytes) {
-			return 0, fmt.Errorf("%s would be rounded to %s in a floating-point number of %d bits", text, exact, 8*bytes)
+			return 0, fmt.Errorf("%s would be rounded to %s in a floating-point number of %d bits", brief(text), exact, 8*bytes)
 		}
 	}
 	if math.IsNaN(f) {

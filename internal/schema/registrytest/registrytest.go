@@ -63,7 +63,7 @@ func New() *Registry {
 	r.handle("GET /subjects", func(*http.Request, schema) any {
 		return append([]string{}, slices.Sorted(maps.Keys(r.subjects))...)
 	})
-	r.handle("/", func(*http.Request, schema) any { return failure{40400, "Not found"} })
+	r.handle("/associations/", func(*http.Request, schema) any { return []any{} })
 	return r
 }
 
@@ -82,7 +82,11 @@ func (r *Registry) Requests() int {
 	return r.requests
 }
 
+// ServeHTTP responds to a request of the REST API.
 func (r *Registry) ServeHTTP(w http.ResponseWriter, request *http.Request) {
+	r.mu.Lock()
+	r.requests++
+	r.mu.Unlock()
 	r.mux.ServeHTTP(w, request)
 }
 
@@ -92,7 +96,6 @@ func (r *Registry) handle(pattern string, respond func(*http.Request, schema) an
 		valid := request.Method != http.MethodPost || json.NewDecoder(request.Body).Decode(&body) == nil
 		var response any = failure{42201, "Invalid schema"}
 		r.mu.Lock()
-		r.requests++
 		if valid {
 			response = respond(request, body)
 		}

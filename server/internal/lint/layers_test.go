@@ -126,7 +126,7 @@ var layers = map[string][]string{
 	"internal/vfs/crashfs":      {"internal/vfs"},
 	"internal/vfs/faultfs":      {"internal/vfs"},
 
-	"internal/schema":              {"internal/typo"},
+	"internal/schema":              {"internal/iolock", "internal/typo"},
 	"internal/schema/registrytest": {},
 	"internal/where":               {},
 

@@ -1,0 +1,292 @@
+package schema
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"text/scanner"
+
+	"github.com/bufbuild/protocompile"
+	"github.com/bufbuild/protocompile/parser"
+	"github.com/bufbuild/protocompile/reporter"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+// These members of an object are not fields.
+const (
+	keyUnknown = "@unknown" // encoded fields that the schema lacks
+	keyType    = "@type"    // type URL of an Any
+	keyValue   = "@value"   // encoded content of an Any whose type the schema lacks
+)
+
+const rootPath = "(schema)"
+
+type (
+	messageType = protoreflect.MessageDescriptor
+	fieldType   = protoreflect.FieldDescriptor
+)
+
+type protoCodec struct {
+	root  protoreflect.FileDescriptor
+	files protoregistry.Files
+}
+
+func compileProto(ctx context.Context, sources []source) (codec, error) {
+	ctx, cancel := context.WithTimeout(ctx, TimeMax)
+	defer cancel()
+	texts := map[string]string{}
+	for _, s := range sources {
+		texts[s.name] = s.text
+	}
+	texts[rootPath] = sources[len(sources)-1].text
+	standard := protocompile.WithStandardImports(protocompile.CompositeResolver{})
+	resolve := func(path string) (protocompile.SearchResult, error) {
+		if found, err := standard.FindFileByPath(path); err == nil {
+			return found, nil
+		}
+		text := texts[path]
+		if text == "" || path == decimalPath {
+			text = builtinImport(path)
+		}
+		if text == "" {
+			return protocompile.SearchResult{}, fmt.Errorf("the import %q is not among the registered references", path)
+		}
+		return parseProto(path, text)
+	}
+	compiler := protocompile.Compiler{MaxParallelism: 1, Resolver: protocompile.ResolverFunc(resolve)}
+	files, err := compiler.Compile(ctx, rootPath)
+	if _, panicked := errors.AsType[protocompile.PanicError](err); panicked {
+		return nil, errInternal
+	}
+	if ctx.Err() != nil {
+		return nil, errTime
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := &protoCodec{}
+	c.root, err = c.register(files[0])
+	return c, err
+}
+
+// parseProto accepts the text of a file, or its descriptor in base64.
+func parseProto(path, text string) (found protocompile.SearchResult, err error) {
+	file := &descriptorpb.FileDescriptorProto{}
+	if data, err := base64.StdEncoding.DecodeString(text); err == nil {
+		if (proto.UnmarshalOptions{RecursionLimit: DepthMax}).Unmarshal(data, file) != nil {
+			return found, errors.New("it is neither a .proto file nor a file descriptor in base64")
+		}
+		file.Name = &path
+		file.SourceCodeInfo = nil
+		found.Proto = file
+	} else {
+		if err := checkProtoText(text); err != nil {
+			return found, err
+		}
+		handler := reporter.NewHandler(nil)
+		if found.AST, err = parser.Parse(path, strings.NewReader(text), handler); err != nil {
+			return found, err
+		}
+		parsed, err := parser.ResultFromAST(found.AST, false, handler)
+		if err != nil {
+			return found, err
+		}
+		file = parsed.FileDescriptorProto()
+	}
+	if len(file.GetPackage())+longestName(file.ProtoReflect()) > NameBytesMax {
+		return found, errNameSize
+	}
+	return found, nil
+}
+
+// checkProtoText limits the recursion of the compiler, and the names that it copies for each declaration.
+func checkProtoText(text string) error {
+	var s scanner.Scanner
+	s.Init(strings.NewReader(text))
+	s.Mode &^= scanner.ScanRawStrings
+	s.Error = func(*scanner.Scanner, string) {} // the compiler reports syntax errors
+	depth := 0
+	for token := s.Scan(); token != scanner.EOF; token = s.Scan() {
+		switch token {
+		case '{', '<', '[':
+			depth++
+		case '}', '>', ']':
+			depth--
+		case scanner.Ident:
+			if len(s.TokenText()) > NameBytesMax {
+				return errNameSize
+			}
+		}
+		if depth > DepthMax {
+			return errDepth
+		}
+	}
+	return nil
+}
+
+// longestName returns the length of the longest nested name that a descriptor declares.
+func longestName(descriptor protoreflect.Message) (longest int) {
+	for field, v := range descriptor.Range {
+		for i := 0; field.IsList() && field.Message() != nil && i < v.List().Len(); i++ {
+			child := v.List().Get(i).Message()
+			if named, ok := child.Interface().(interface{ GetName() string }); ok {
+				longest = max(longest, 1+len(named.GetName())+longestName(child))
+			}
+		}
+	}
+	return longest
+}
+
+// register converts the compiler's descriptors to those of the runtime, which are smaller and much faster.
+func (c *protoCodec) register(file protoreflect.FileDescriptor) (protoreflect.FileDescriptor, error) {
+	if known, err := c.files.FindFileByPath(file.Path()); err == nil {
+		return known, nil
+	}
+	for i := range file.Imports().Len() {
+		if _, err := c.register(file.Imports().Get(i).FileDescriptor); err != nil {
+			return nil, err
+		}
+	}
+	if linked, _ := protoregistry.GlobalFiles.FindFileByPath(file.Path()); linked != nil && linked.Package() == wellKnownPackage {
+		return linked, c.files.RegisterFile(linked)
+	}
+	converted, err := protodesc.NewFile(protodesc.ToFileDescriptorProto(file), &c.files)
+	if err != nil {
+		return nil, err
+	}
+	return converted, c.files.RegisterFile(converted)
+}
+
+// messageOf returns the type that the URL of an Any names, or nil.
+func (c *protoCodec) messageOf(url string) messageType {
+	name := protoreflect.FullName(url[strings.LastIndex(url, "/")+1:])
+	if len(name) > NameBytesMax {
+		return nil
+	}
+	found, _ := c.files.FindDescriptorByName(name)
+	if found == nil && name.Parent() == wellKnownPackage {
+		found, _ = protoregistry.GlobalFiles.FindDescriptorByName(name)
+	}
+	m, _ := found.(messageType)
+	return m
+}
+
+// decode first reads the message indexes. They are zigzag varints after their count, and a count of 0 stands for [0].
+func (c *protoCodec) decode(j *job, payload []byte) (string, error) {
+	prefix := avroReader{rest: payload}
+	count, err := prefix.long()
+	if err != nil || count < 0 {
+		return "", errTruncated
+	}
+	var m messageType
+	messages := c.root.Messages()
+	for range max(count, 1) {
+		var index int64
+		if count > 0 {
+			index, err = prefix.long()
+		}
+		if err != nil || index < 0 || index >= int64(messages.Len()) {
+			return "", errors.New("the message indexes name no message of the schema")
+		}
+		m = messages.Get(int(index))
+		if m.IsMapEntry() {
+			// Some serializers count only the messages that the .proto file declares.
+			if m = declaredMessage(messages, int(index)); m == nil {
+				return "", errors.New("the message indexes name a map instead of a message")
+			}
+		}
+		messages = m.Messages()
+	}
+	r := protoReader{job: j, codec: c}
+	return string(m.FullName()), r.readMessage(m, prefix.rest)
+}
+
+func declaredMessage(messages protoreflect.MessageDescriptors, index int) messageType {
+	for i := range messages.Len() {
+		if messages.Get(i).IsMapEntry() {
+			index++
+		} else if i == index {
+			return messages.Get(i)
+		}
+	}
+	return nil
+}
+
+func (c *protoCodec) encoder(_ *job, name string) (encodeFunc, error) {
+	m, err := c.findMessage(name)
+	if err != nil {
+		return nil, err
+	}
+	var indexes []int
+	for d := protoreflect.Descriptor(m); d.Parent() != nil; d = d.Parent() {
+		indexes = append(indexes, d.Index())
+	}
+	if slices.Equal(indexes, []int{0}) {
+		indexes = nil
+	}
+	prefix := binary.AppendVarint(nil, int64(len(indexes)))
+	for _, index := range slices.Backward(indexes) {
+		prefix = binary.AppendVarint(prefix, int64(index))
+	}
+	return func(j *job, v value) error {
+		j.write(prefix)
+		return protoWriter{j, c}.encodeMessage(m, v)
+	}, nil
+}
+
+// findMessage accepts a full name, a name within the package, or the end of only one full name.
+func (c *protoCodec) findMessage(name string) (messageType, error) {
+	name = strings.TrimPrefix(name, ".")
+	var names []string
+	var matches []messageType
+	for _, m := range appendMessages(nil, c.root.Messages()) {
+		full := string(m.FullName())
+		if name == "" || full == name || full == string(c.root.Package())+"."+name {
+			return m, nil
+		}
+		if strings.HasSuffix(full, "."+name) {
+			matches = append(matches, m)
+		}
+		names = append(names, full)
+	}
+	switch {
+	case len(names) == 0:
+		return nil, errors.New("the schema declares no message")
+	case len(matches) != 1:
+		return nil, fmt.Errorf("%q does not identify a message; use %s", brief(name), oneOf(names))
+	}
+	return matches[0], nil
+}
+
+func appendMessages(all []messageType, messages protoreflect.MessageDescriptors) []messageType {
+	for i := range messages.Len() {
+		if m := messages.Get(i); !m.IsMapEntry() {
+			all = appendMessages(append(all, m), m.Messages())
+		}
+	}
+	return all
+}
+
+func wireTypeOf(f fieldType) protowire.Type {
+	switch f.Kind() {
+	case protoreflect.StringKind, protoreflect.BytesKind, protoreflect.MessageKind:
+		return protowire.BytesType
+	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind:
+		return protowire.Fixed32Type
+	case protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
+		return protowire.Fixed64Type
+	case protoreflect.GroupKind:
+		return protowire.StartGroupType
+	default:
+		return protowire.VarintType
+	}
+}
