@@ -9,9 +9,12 @@ import (
 	"github.com/twmb/avro"
 )
 
-// defaultProperty hides the default of a field from the library. Registries accept invalid defaults, which must not
+// These properties hide defaults and logical types from the library. Registries accept invalid ones, which must not
 // prevent decoding, and nested defaults can expand exponentially.
-const defaultProperty = "trunkline.default"
+const (
+	defaultProperty = "trunkline.default"
+	logicalProperty = "trunkline.logicalType"
+)
 
 // An avroType is a node of a schema whose names are resolved, so it may be part of a cycle.
 type avroType struct {
@@ -80,9 +83,12 @@ func simplifyAvro(j *job, v value) error {
 		j.open("{")
 		for name, member := range v.members() {
 			switch name {
-			case "type", "name", "namespace", "fields", "items", "values", "symbols", "size", "logicalType", "precision", "scale":
+			case "type", "name", "namespace", "fields", "items", "values", "symbols", "size", "precision", "scale":
 				j.printKey(name)
 				j.fail(simplifyAvro(j, member))
+			case "logicalType":
+				j.printKey(logicalProperty)
+				j.print(string(member))
 			case "default":
 				j.printKey(defaultProperty)
 				j.fail(j.printString([]byte(member)))

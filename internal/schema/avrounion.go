@@ -94,7 +94,9 @@ func (r *avroReader) isAmbiguous(union *avroType, index int, text []byte) bool {
 		}
 		return union.shared[index]
 	}
-	if !union.shared[index] && kindOf(text[0]) == union.children[index].kind() {
+	branch := union.children[index]
+	isPlainString := branch.base == "string" && branch.logical.name == ""
+	if isPlainString || !union.shared[index] && kindOf(text[0]) == branch.kind() {
 		return false
 	}
 	if !r.charge(4 * len(text)) {

@@ -49,7 +49,7 @@ func TestExpensiveInputReachesALimit(t *testing.T) {
 		"doubling records":  {formatAvro, doubling, []byte{120}, ""},
 		"doubling defaults": {formatAvro, doubling, nil, `{"R60":{}}`},
 		"long decimal":      {formatAvro, avroPrice, bytes.Repeat([]byte{1}, 1<<20), ""},
-		"large scale":       {formatAvro, `{"type":"bytes","logicalType":"decimal","precision":5000,"scale":5000}`, []byte{1}, ""},
+		"large scale":       {formatAvro, `{"type":"bytes","logicalType":"decimal","precision":2000000000,"scale":2000000000}`, []byte{1}, ""},
 		"large input":       {formatAvro, `"bytes"`, make([]byte, InputBytesMax), ""},
 		"large schema":      {formatAvro, `"int"` + strings.Repeat(" ", SchemaBytesMax), nil, ""},
 		"deep message":      {formatProtobuf, protoTree, append([]byte{0}, nested...), ""},

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"math/big"
 	"strings"
 	"time"
@@ -26,9 +27,13 @@ type logicalType struct {
 	precision, scale int
 }
 
-// logicalTypeOf ignores a logical type that is unknown or annotates the wrong type, as the specification requires.
+// logicalTypeOf ignores a logical type that is unknown or invalid, as the specification requires.
 func logicalTypeOf(node *avro.SchemaNode) logicalType {
-	l := logicalType{name: node.LogicalType, precision: node.Precision, scale: node.Scale}
+	name, _ := node.Props[logicalProperty].(string)
+	precision, _ := node.Props["precision"].(int64)
+	scale, isWhole := node.Props["scale"].(int64)
+	isDecimal := 0 <= scale && max(scale, 1) <= precision && precision <= math.MaxInt32 && (isWhole || node.Props["scale"] == nil)
+	l := logicalType{name: name, precision: int(precision), scale: int(scale)}
 	switch node.Type + " " + l.name {
 	case "int date":
 		l.layout = time.DateOnly
@@ -39,7 +44,7 @@ func logicalTypeOf(node *avro.SchemaNode) logicalType {
 	case "long local-timestamp-millis", "long local-timestamp-micros", "long local-timestamp-nanos":
 		l.layout = localLayout
 	case "string uuid", "bytes decimal", "fixed decimal", "fixed uuid", "fixed duration":
-		if l.name == "decimal" && l.precision <= 0 || l.name == "duration" && node.Size != 12 ||
+		if l.name == "decimal" && !isDecimal || l.name == "duration" && node.Size != 12 ||
 			l.name == "uuid" && node.Type == "fixed" && node.Size != 16 {
 			return logicalType{}
 		}
