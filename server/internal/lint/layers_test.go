@@ -126,7 +126,7 @@ var layers = map[string][]string{
 	"internal/vfs/crashfs":      {"internal/vfs"},
 	"internal/vfs/faultfs":      {"internal/vfs"},
 
-	"internal/schema":              {"internal/iolock", "internal/typo"},
+	"internal/schema":              {"internal/recordjson", "internal/iolock", "internal/typo"},
 	"internal/schema/registrytest": {},
 	"internal/where":               {},
 
@@ -277,6 +277,7 @@ var knows = map[string][]string{
 	"github.com/go-rod/rod":                 {},
 	"github.com/prometheus/client_golang":   {"server/internal/front/web/monitor"},
 	"github.com/RoaringBitmap/roaring":      {"server/internal/log/removal"},
+	"github.com/tidwall/gjson":              {"internal/where"},
 	"github.com/twmb/avro":                  {"internal/schema"},
 	"github.com/bufbuild/protocompile":      {"internal/schema"},
 	"github.com/santhosh-tekuri/jsonschema": {"internal/schema"},
