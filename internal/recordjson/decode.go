@@ -42,6 +42,14 @@ type recordLine struct {
 	ValueBase64 optional[string]     `json:"value_base64"`
 	Headers     map[string][]string  `json:"headers"`
 	HeaderList  []headerLine         `json:"header_list"`
+
+	// The results of decoding are ignored, because the line also has the original bytes.
+	KeyDecoded       json.RawMessage `json:"key_decoded"`
+	KeySchemaID      json.RawMessage `json:"key_schema_id"`
+	KeyDecodeError   json.RawMessage `json:"key_decode_error"`
+	ValueDecoded     json.RawMessage `json:"value_decoded"`
+	ValueSchemaID    json.RawMessage `json:"value_schema_id"`
+	ValueDecodeError json.RawMessage `json:"value_decode_error"`
 }
 
 type headerLine struct {

@@ -33,6 +33,8 @@ func (r *Record) Encode(w io.Writer) error {
 	if !fitMap(r.Headers) {
 		e.headerList(r.Headers)
 	}
+	e.decoded("key", r.DecodedKey)
+	e.decoded("value", r.DecodedValue)
 	e.put("}")
 	e.flush()
 	return e.err
@@ -76,6 +78,20 @@ func (e *encoder) field(name string, b []byte) {
 			e.flushIfFull()
 		}
 		e.put(`"`)
+	}
+}
+
+func (e *encoder) decoded(name string, d Decoded) {
+	switch {
+	case d.Err != nil:
+		e.put(fmt.Sprintf(`,"%s_decode_error":`, name))
+		e.text([]byte(d.Err.Error()))
+	case d.JSON != nil:
+		e.put(fmt.Sprintf(`,"%s_schema_id":%d,"%[1]s_decoded":`, name, d.SchemaID))
+		for piece := range slices.Chunk(d.JSON, pieceBytes) {
+			e.buf = append(e.buf, piece...)
+			e.flushIfFull()
+		}
 	}
 }
 

@@ -15,6 +15,24 @@ type Record struct {
 	Partition partition.ID
 	Offset    record.Offset
 	record.Record
+	DecodedKey, DecodedValue Decoded
+}
+
+// Decoded is a key or value that was read with its schema. It is zero if the bytes name no schema, or were not decoded.
+type Decoded struct {
+	JSON     []byte // on one line; nil after an error
+	SchemaID int
+	Type     string // AVRO, PROTOBUF or JSON
+	Message  string // full name of a Protobuf message
+	Err      error
+}
+
+// Or returns the JSON, or else the raw bytes.
+func (d *Decoded) Or(raw []byte) []byte {
+	if d.JSON == nil {
+		return raw
+	}
+	return d.JSON
 }
 
 // MarshalJSON implements json.Marshaler.
