@@ -101,6 +101,8 @@ func (c subcommand) parseServer() (request.Admin, *errcode.Error) {
 		return request.ClusterInfo{}, c.noArgs()
 	case "CLUSTER CLIENTS":
 		return request.ListClients{}, c.noArgs()
+	case "CLUSTER SCHEMAS":
+		return request.CheckSchemas{}, c.noArgs()
 	case "CLUSTER ELECT":
 		e, err := address.ParseElection(c.args)
 		return request.Elect{Election: e}, err

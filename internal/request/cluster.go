@@ -15,6 +15,10 @@ type (
 	ListClients struct {
 		Returns[answer.Connections]
 	}
+	// CheckSchemas asks whether this broker can use its schema registry.
+	CheckSchemas struct {
+		Returns[answer.SchemaRegistry]
+	}
 	// Elect gives a partition a leader that is not in sync.
 	Elect struct {
 		Returns[answer.Election]

@@ -56,6 +56,8 @@ const (
 	StreamSealed           Code = "STREAM_SEALED"
 	UnknownMirror          Code = "UNKNOWN_MIRROR"
 	TopicMirrored          Code = "TOPIC_MIRRORED"
+	SchemaUnavailable      Code = "SCHEMA_UNAVAILABLE"
+	SchemaMismatch         Code = "SCHEMA_MISMATCH"
 	SequenceGap            Code = "SEQUENCE_GAP"
 	SequenceUnknown        Code = "SEQUENCE_UNKNOWN"
 	ProducerFenced         Code = "PRODUCER_FENCED"
@@ -140,6 +142,8 @@ var Table = []Info{
 	{Code: StreamSealed, Text: "the stream is sealed", HTTP: 400, JetStream: 10109},
 	{Code: UnknownMirror, Text: "there is no such mirror", HTTP: 404, JetStream: 10003},
 	{Code: TopicMirrored, Text: "the topic is the read-only copy of a mirror", HTTP: 409, JetStream: 10003},
+	{Code: SchemaUnavailable, Text: "the schema registry cannot be used", Retriable: true, HTTP: 503, JetStream: 10008},
+	{Code: SchemaMismatch, Text: "a key or value does not fit a registered schema", HTTP: 400, JetStream: 10003},
 	{Code: SequenceGap, Text: "an earlier batch of the producer is missing", HTTP: 409, JetStream: 10077},
 	{Code: SequenceUnknown, Text: "the partition cannot determine whether it has the batch already", Outcome: Unknown, HTTP: 409, JetStream: 10077},
 	{Code: ProducerFenced, Text: "the producer id has a newer epoch", HTTP: 409, JetStream: 10077},

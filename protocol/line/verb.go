@@ -113,7 +113,7 @@ var verbs = [verbCount]struct {
 	Bucket:     {"BUCKET", fields, 0, 0, "BUCKET LIST|KEYS|GET|HISTORY|FILES|READ …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
-	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|CLIENTS|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},
+	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|CLIENTS|SCHEMAS|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},
 	Locate:     {"LOCATE", payload, 1, 1, "LOCATE <topic> <#bytes>", true},
 	Auth:       {"AUTH", rest, 0, 0, "AUTH <user> <password>, or AUTH <token>", true},
 	User:       {"USER", fields, 0, 0, "USER ADD|ALTER|DELETE|LIST|INFO …", true},

@@ -48,6 +48,12 @@
 {{- fail "config is not secret; set tier.credentialsSecret instead of config.tier.secret_key" }}
 {{- end }}
 
+{{- range list "password" "token" "key" }}
+{{- if dig "schemas" . "" $.Values.config }}
+{{- fail (printf "config is not secret; set TRUNKLINE_SCHEMAS_%s from a Secret in extraEnv instead of config.schemas.%s" (upper .) .) }}
+{{- end }}
+{{- end }}
+
 {{- if and .Values.external.enabled (not .Values.external.domain) }}
 {{- fail "external.enabled needs external.domain, below which each broker has its name" }}
 {{- end }}

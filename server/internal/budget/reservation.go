@@ -140,6 +140,14 @@ func (r *Reservation) Run(ctx context.Context, base int, work func(cover func(by
 	}
 }
 
+// Bytes returns how many bytes the reservation covers.
+func (r *Reservation) Bytes() int {
+	if r == nil {
+		return 0
+	}
+	return r.covered
+}
+
 // IsHeld reports whether the reservation has bytes.
 func (r *Reservation) IsHeld() bool { return r != nil && r.covered > 0 }
 

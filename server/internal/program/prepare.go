@@ -47,14 +47,20 @@ func prepare(cfg *config.Config, stderr io.Writer) error {
 	if cfg.Test {
 		return checkFiles(cfg, stderr)
 	}
-	return cmp.Or(cfg.ReadLogins(), checkTier(cfg.Tier))
+	return checkLogins(cfg)
+}
+
+// checkLogins reads the credentials for other services.
+func checkLogins(cfg *config.Config) error {
+	_, registryErr := cfg.Schemas.Open()
+	return cmp.Or(cfg.ReadLogins(), checkTier(cfg.Tier), registryErr)
 }
 
 // checkFiles opens, for --test, the files that a server opens when it needs them.
 func checkFiles(cfg *config.Config, stderr io.Writer) error {
 	warnings, certificateErr := server.CheckCertificates(*cfg)
 	_, adminErr := server.AdminPassword(cfg.Auth)
-	err := cmp.Or(certificateErr, adminErr, cfg.ReadLogins(), checkTier(cfg.Tier))
+	err := cmp.Or(certificateErr, adminErr, checkLogins(cfg))
 	if missing, ok := errors.AsType[*fs.PathError](err); ok && isForAnotherMachine(missing.Path) {
 		_, _ = fmt.Fprintf(stderr, "the certificates and passwords are not checked, because this machine has no %s\n", serviceDir)
 	} else if err != nil {

@@ -25,6 +25,18 @@ func (m Monitor) Doctor(ctx context.Context) []answer.Finding {
 	return all
 }
 
+func (a clusterAdmin) checkSchemas(ctx context.Context, _ request.CheckSchemas) (answer.SchemaRegistry, *errcode.Error) {
+	check := a.svc.opt.CheckSchemas
+	if check == nil {
+		return answer.SchemaRegistry{}, nil
+	}
+	result := answer.SchemaRegistry{Configured: true}
+	if err := check(ctx); err != nil {
+		result.Error = err.Error()
+	}
+	return result, nil
+}
+
 // TierSum adds up tiered partitions as doctor does.
 type TierSum = doctor.TierSum
 

@@ -14,7 +14,9 @@ func (c *Caller) MaySome(action Action, pattern string) bool {
 
 // MayWrite reports whether the caller may publish to the name of a topic, which reaches all subjects that it records.
 func (c *Caller) MayWrite(topic string) bool {
-	return c.refusal(Produce, written(topic, c.broker.Topics().Lookup([]byte(topic)))...) == nil
+	t := c.broker.Topics().Lookup([]byte(topic))
+	isAttached := t != nil && t.Meta.Tier.Attached
+	return !isAttached && c.refusal(Produce, written(topic, t)...) == nil
 }
 
 // IsAdmin reports whether the caller may manage users.

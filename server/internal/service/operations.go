@@ -176,6 +176,8 @@ func (a clusterAdmin) operationOf(r request.Admin) *operation {
 		return query(r, a.clusterInfo, permission{Describe, Cluster()})
 	case request.ListClients:
 		return query(r, a.listClients, permission{Describe, Cluster()})
+	case request.CheckSchemas:
+		return query(r, a.checkSchemas, permission{Describe, Cluster()})
 	case request.RestartCheck:
 		return query(r, a.restartCheck, permission{Describe, Cluster()})
 	case request.Elect:

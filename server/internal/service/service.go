@@ -46,6 +46,7 @@ type Options struct {
 	Bridges         func(context.Context) []bridge.Status // nil: there are none
 	Mirrors         func(context.Context) []bridge.Status // the processes of mirrors; nil: there are none
 	Connections     func() []answer.Connection            // of this broker; never nil
+	CheckSchemas    func(context.Context) error           // contacts the schema registry; nil: there is none
 	Logger          *slog.Logger
 }
 

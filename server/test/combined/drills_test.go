@@ -47,6 +47,7 @@ var calmDrills = []*drill{
 	{"full stream", drillFullStream},
 	{"expiry", drillExpiry},
 	{"exact compaction", drillCompaction},
+	{"field search", drillSearch},
 	{"due times", drillDueTimes},
 	{"producer sequences", drillSequences},
 	{"zombie producer", drillZombie},

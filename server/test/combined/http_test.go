@@ -144,3 +144,25 @@ func (c *call) probeCaughtUp() error {
 	}
 	return nil
 }
+
+// drillSearch checks that a search by field finds only the records that readers may see.
+func drillSearch(s *script) func() {
+	finds := func(want string) {
+		var page struct{ Records []struct{ Value string } }
+		s.must("search", func() error { return s.askHTTP(http.MethodGet, url.Values{"where": {"n>1", "n!=4"}}, nil, &page) })
+		s.expect("the results", page.Records, want)
+	}
+	s.configure("CREATE", object{})
+	s.do(`SEND #.a {"n":1}`, `SEND #.a {"n":2}`, `SEND #.a {"n":3}`, `SEND #.a {"n":4}`)
+	s.jetStream("STREAM.MSG.DELETE.#", object{"seq": 3})
+	x := s.newProducer(5 * time.Minute)
+	s.produceIn(x, `{"n":5}`)
+	s.end(x, false)
+	s.produceIn(x, `{"n":6}`)
+	finds(`[{{"n":2}}]`)
+	return func() {
+		s.end(x, true)
+		pause(time.Second)
+		finds(`[{{"n":2}} {{"n":6}}]`)
+	}
+}

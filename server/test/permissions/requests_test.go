@@ -144,6 +144,7 @@ var rows = []row{
 	{"CLUSTER INFO", seesCluster, "brokers"}, {"CLUSTER MOVES", seesCluster, "moves"}, {"CLUSTER RESTART-CHECK 9", seesCluster, "BAD_ARGS"},
 	{"CLUSTER ELECT orders/0 unclean=true dry_run=true", "alter cluster; alter topic:orders", ""}, {"CLUSTER CONFIRM", runsCluster, ""},
 	{"CLUSTER CANCEL dry_run=true", runsCluster, ""}, {"CLUSTER REBALANCE dry_run=true", runsCluster, ""}, {"CLUSTER MOVE orders/0 to=9", runsCluster, ""},
+	{"CLUSTER SCHEMAS", seesCluster, "configured"},
 	{"CLUSTER CLIENTS", seesCluster, "connections"}, {"CLUSTER DRAIN 9", runsCluster, ""}, {"CLUSTER UNDRAIN 9", runsCluster, ""}, {"CLUSTER REMOVE 9", runsCluster, ""},
 	{"PLUGIN LIST", seesCluster, "filelog"}, {"PLUGIN INFO storage/filelog", seesCluster, "filelog"}, {"PLUGIN RELOAD storage/none", runsCluster, "-ERR"},
 	{"TIER LIST", runsCluster, "tier.url"}, {"TIER ATTACH none", runsCluster, "tier.url"}, {"TIER TAKEOVER none", runsCluster, "tier.url"},

@@ -17,12 +17,16 @@ type meter struct {
 	batch    int  // bytes for the current batch and its codec
 	wanted   int  // bytes that were not available
 
-	admitRecord func(bytes int) error // made once, and not for each batch
+	record  int  // bytes of the current record, during Process
+	isShort bool // the work of Process has lacked memory
+
+	admitRecord, admitWork func(bytes int) error // made once, and not for each batch
 }
 
 func newMeter(memory *budget.Reservation, isOwn bool) *meter {
 	m := &meter{memory: memory, isOwn: isOwn}
 	m.admitRecord = func(bytes int) error { return m.cover(m.batch + 2*bytes) }
+	m.admitWork = m.coverWork
 	return m
 }
 
@@ -35,6 +39,15 @@ func (m *meter) cover(bytes int) error {
 		return errShort
 	}
 	return nil
+}
+
+func (m *meter) coverWork(bytes int) error {
+	err := m.cover(m.batch + 2*m.record + bytes)
+	if err != nil {
+		m.isShort = true
+		m.wanted += bytes // this limits the repetitions of work whose need grows
+	}
+	return err
 }
 
 func (m *meter) admitBuffer(bytes int) error { return m.cover(2 * bytes) }
@@ -60,6 +73,27 @@ func (c *Cursor) MeterWith(memory *budget.Reservation, retained int) {
 	}
 	c.meter.memory = memory
 	c.meter.retained = retained
+}
+
+// Process is Record for a metered cursor, followed by work on that record. The work calls reserve with the total that it
+// needs, and returns after an error. The cursor then waits for that memory, and repeats the read and the work.
+func (c *Cursor) Process(ctx context.Context, end record.Offset, r *record.Record, work func(reserve func(bytes int) error)) (record.Offset, bool, error) {
+	for m := c.meter; ; {
+		off, ok, err := c.Record(ctx, end, r)
+		if err != nil || !ok {
+			return off, ok, err
+		}
+		m.record = len(r.Key) + len(r.Value)
+		m.isShort = false
+		work(m.admitWork)
+		if !m.isShort {
+			return off, true, nil
+		}
+		c.next = off
+		if err := c.awaitMemory(ctx, r); err != nil {
+			return 0, false, err
+		}
+	}
 }
 
 // Yield is Release, but only if the cursor has reserved memory.

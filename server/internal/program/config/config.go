@@ -57,6 +57,7 @@ type Config struct {
 	Limits  Limits
 	Storage Storage
 	Tier    Tier
+	Schemas Schemas
 	Plugins Plugins
 	Links
 	Log Log
@@ -269,6 +270,7 @@ func (l *loader) readEnv(env []string) {
 		case variable == "TRUNKLINE_CONFIG": // names the file
 		case slices.Contains(clientVariables, strings.TrimPrefix(variable, envPrefix)), strings.HasPrefix(variable, "TRUNKLINE_TEST_"):
 			// the client's, and the tests' own
+		case strings.HasPrefix(variable, envPrefix+"SCHEMA_REGISTRY"): // also the client's
 		case serviceLinkPattern.MatchString(entry):
 		case strings.HasPrefix(variable, envPrefix+"AUTH_"): // the server would be open
 			l.fault("environment variable %s is not known%s", variable, l.nearestVariable(variable))
@@ -338,6 +340,7 @@ func (l *loader) apply(c *Config) {
 	}
 	l.applyEtcd(&c.Etcd)
 	l.applyTier(&c.Tier)
+	l.applySchemas(&c.Schemas)
 	l.applyTLS(c)
 	l.checkAuth(c)
 	l.checkSecrets(c)

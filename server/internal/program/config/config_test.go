@@ -177,6 +177,7 @@ tier: {url: "s3://logs/p", endpoint: "https://s3.example/", region: r, addressin
 plugins: {dir: /p, breaker_crashes: 5, breaker_window: 30s}
 bridges: [{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]
 mirrors: [{name: m, kafka: "k:9092"}]
+schemas: {url: "https://r", user: u, password_file: /rp, ca_file: /ra, cert_file: /rc, key_file: /rk}
 log: {level: debug, format: json}
 `
 	want := Config{
@@ -196,7 +197,8 @@ log: {level: debug, format: json}
 			Bridges: []bridge.Config{{Name: "b", NATS: "nats://n", Import: []bridge.Import{{Stream: "S", To: "t"}}}},
 			Mirrors: []bridge.Mirror{{Name: "m", Kafka: "k:9092"}},
 		},
-		Log: Log{Level: slog.LevelDebug, Format: "json"},
+		Log:     Log{Level: slog.LevelDebug, Format: "json"},
+		Schemas: Schemas{URL: "https://r", User: "u", PasswordFile: "/rp", CAFile: "/ra", CertFile: "/rc", KeyFile: "/rk"},
 		Tier: Tier{URL: "s3://logs/p", Plugin: "s3", Bucket: "logs", Path: "p", Endpoint: "https://s3.example", Region: "r", Addressing: "path",
 			AccessKey: "a", SecretKeyFile: "/sk", CAFile: "/sa", DeleteDelay: 3 * time.Second},
 	}
@@ -229,6 +231,9 @@ log: {level: debug, format: json}
 	for _, entry := range strings.Fields("URL=s3://logs/p ENDPOINT=https://s3.example REGION=r ADDRESSING=path ACCESS_KEY=a ACCESS_KEY_FILE= SECRET_KEY= " +
 		"SECRET_KEY_FILE=/sk MACHINE_CREDENTIALS=false CA_FILE=/sa DELETE_DELAY=3s") {
 		env = append(env, "TRUNKLINE_TIER_"+entry)
+	}
+	for _, entry := range strings.Fields("URL=https://r USER=u PASSWORD= PASSWORD_FILE=/rp TOKEN= TOKEN_FILE= CA_FILE=/ra CERT_FILE=/rc KEY_FILE=/rk KEY=") {
+		env = append(env, "TRUNKLINE_SCHEMAS_"+entry)
 	}
 	for _, k := range topicDefaultKeys() { // they have tests of their own
 		env = append(env, k.envName()+"=")

@@ -128,7 +128,7 @@ func keys() []key {
 			size(func(c *Config) *int64 { return &c.Storage.CleanerMemory }, 64<<10, 1<<40)},
 		{"cleaner.rate", "100MiB", "", "Maximum bytes per second that the cleaner reads and writes together. 0 means no limit.",
 			rate(func(c *Config) *int64 { return &c.Storage.CleanerRate })},
-	}, tierKeys(), pluginKeys(), linkKeys(), []key{
+	}, tierKeys(), schemaKeys(), pluginKeys(), linkKeys(), []key{
 		{"log.level", "info", "", "Minimum level of log messages.", level()},
 		{"log.format", "auto", "", "Log format. With auto, the format is console on a terminal and json elsewhere.",
 			word(func(c *Config) *string { return &c.Log.Format }, "auto", "console", "json", "text")},

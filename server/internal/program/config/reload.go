@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // reloadable lists the keys that a running server takes over when it is sent HUP. All others need a restart.
@@ -87,7 +88,8 @@ const hidden = "(hidden)"
 
 // shown is a value as it may be printed and logged.
 func (k *key) shown(value string) string {
-	if slices.Contains(secretKeys(), k.name) && value != "" || isLinkList(k.name) && value != "[]" {
+	hasLogin := k.name == schemasURLKey && strings.Contains(value, "@")
+	if hasLogin || slices.Contains(secretKeys(), k.name) && value != "" || isLinkList(k.name) && value != "[]" {
 		return hidden
 	}
 	return value

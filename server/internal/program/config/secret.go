@@ -12,7 +12,7 @@ import (
 // secretKeys are never printed. Each has a twin that ends in _file.
 func secretKeys() []string {
 	return []string{"auth.admin_password", "zookeeper.digest", "etcd.password", "cluster.secret", "cluster.old_secret", "tls.key", "zookeeper.key", "etcd.key",
-		"tier.access_key", "tier.secret_key"}
+		"tier.access_key", "tier.secret_key", "schemas.password", "schemas.token", "schemas.key"}
 }
 
 func secret(at func(*Config) *string) kind {
@@ -35,6 +35,9 @@ func (l *loader) checkSecrets(c *Config) {
 	exclusive("etcd.key", c.Etcd.Key, c.Etcd.KeyFile)
 	exclusive("tier.access_key", c.Tier.AccessKey, c.Tier.AccessKeyFile)
 	exclusive("tier.secret_key", c.Tier.SecretKey, c.Tier.SecretKeyFile)
+	exclusive("schemas.password", c.Schemas.Password, c.Schemas.PasswordFile)
+	exclusive("schemas.token", c.Schemas.Token, c.Schemas.TokenFile)
+	exclusive("schemas.key", c.Schemas.Key, c.Schemas.KeyFile)
 	l.absolute("zookeeper.digest_file", &c.Zookeeper.DigestFile)
 	l.absolute("etcd.password_file", &c.Etcd.PasswordFile)
 }
@@ -77,6 +80,8 @@ func (l *loader) warnOfVariables(c *Config) {
 	warn("etcd.password", c.Etcd.Password)
 	warn("tier.access_key", c.Tier.AccessKey)
 	warn("tier.secret_key", c.Tier.SecretKey)
+	warn("schemas.password", c.Schemas.Password)
+	warn("schemas.token", c.Schemas.Token)
 	for _, b := range c.Bridges {
 		warn(bridgesKey, b.Password, b.Token, b.NATS, b.Server)
 	}
@@ -94,6 +99,7 @@ func (l *loader) warnOfLineEnds(c *Config) {
 	}
 	warn("zookeeper.digest", c.Zookeeper.Digest)
 	warn("etcd.password", c.Etcd.Password)
+	warn("schemas.password", c.Schemas.Password)
 }
 
 var loginPattern = regexp.MustCompile(`(://|"[^\s":/]+:)[^\s"]+@`)

@@ -56,6 +56,29 @@ func TestSecretIsHiddenAndHasOneSource(t *testing.T) {
 	}
 }
 
+func TestLoginInTheRegistryURLIsHidden(t *testing.T) {
+	for _, url := range []string{"https://me:hunter2@r", "me:hunter2@r", "https://me:hunter2/%@r"} {
+		if text, err := Show(nil, []string{"TRUNKLINE_SCHEMAS_URL=" + url}, true); strings.Contains(fmt.Sprint(text, err), "hunter2") {
+			t.Errorf("%s: %v", url, err)
+		}
+	}
+}
+
+func TestBadRegistryOptionsAreNamed(t *testing.T) {
+	for options, want := range map[string]string{
+		"url: r": "schemas.url", "url: 'https://r', user: u": "need each other", "url: 'https://r', user: u, password_file: /missing": "schemas.password_file",
+		"url: 'https://r', token_file: /missing": "schemas.token_file", "url: 'https://r', ca_file: /missing": "schemas.ca_file",
+	} {
+		c, err := load(t, "schemas: {"+options+"}", nil, nil)
+		if err == nil {
+			_, err = c.Schemas.Open()
+		}
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: %v", options, err)
+		}
+	}
+}
+
 func secretFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "secret")

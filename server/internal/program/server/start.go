@@ -140,6 +140,14 @@ func (s *Server) startLayers(identity text.Identity) error {
 	services := serviceOptions(s.cfg, s.broker, s.bridges, s.data)
 	services.Kafka = s.kafkaAddresses()
 	services.WebSocket = s.webSocketAddress()
+	registry, err := s.cfg.Schemas.Open()
+	if err != nil {
+		return err
+	}
+	if registry != nil {
+		services.CheckSchemas = registry.Check
+		s.stopLater(registry.Close)
+	}
 	if s.node != nil {
 		front.Peers = s.node
 		services.Forwarder = text.Forwarder{Peers: s.node}
@@ -153,7 +161,7 @@ func (s *Server) startLayers(identity text.Identity) error {
 	audience := map[string]web.Audience{"true": web.Everybody, "localhost": web.LoopbackHost}[s.cfg.Auth.OpenHTTP]
 	s.gate = web.NewGate(web.GateOptions{
 		Service: s.service, Listener: ports.Clients.Addr(), Audience: audience,
-		Records: &records.Log{PayloadMax: s.cfg.Limits.Payload, PublishTimeout: s.cfg.Limits.PublishTimeout},
+		Records: &records.Log{PayloadMax: s.cfg.Limits.Payload, PublishTimeout: s.cfg.Limits.PublishTimeout, Schemas: registry},
 	})
 	return nil
 }

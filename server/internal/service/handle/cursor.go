@@ -41,6 +41,11 @@ func (c *Cursor) Record(ctx context.Context, end record.Offset, r *record.Record
 	return c.cursor().Record(ctx, end, r)
 }
 
+// Process is Record, followed by work that reserves memory. The work is repeated if it had to wait for that memory.
+func (c *Cursor) Process(ctx context.Context, end record.Offset, r *record.Record, work func(reserve func(bytes int) error)) (record.Offset, bool, error) {
+	return c.cursor().Process(ctx, end, r, work)
+}
+
 // Advance moves forward to an offset.
 func (c *Cursor) Advance(to record.Offset) { c.cursor().Advance(to) }
 

@@ -62,6 +62,7 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"config.etcd.servers={a:1}": "set etcd.servers instead",
 		"zookeeper.digestSecret=a":  "also set zookeeper.servers",
 		"tier.credentialsSecret=a":  "also set config.tier.url",
+		"config.schemas.password=a": "set TRUNKLINE_SCHEMAS_PASSWORD from a Secret",
 		"config.tier.secret_key=a":  "set tier.credentialsSecret instead",
 
 		"etcd.servers={a:1},zookeeper.servers={b:1}":     "not both",

@@ -17,6 +17,8 @@ func TestEveryBrokerAnswersAlsoAfterAFailover(t *testing.T) {
 	zk := zookeepertest.Start(t)
 	var all []user
 	env := []string{"TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=1s"}
+	_, _, registry := startRegistry(t, nameSchema)
+	env = append(env, registry)
 	for id := range 3 {
 		all = append(all, user{T: t, server: harness.StartIn(t, env, "--zookeeper", zk.Address, "--broker-id", strconv.Itoa(id))})
 	}
@@ -65,6 +67,8 @@ func TestEveryBrokerAnswersAlsoAfterAFailover(t *testing.T) {
 	other.await("POST /topics/orders/records?id=last last", "200 …")
 	other.await("GET /topics/orders/records?text=last", `200 {…"last"…`)
 	other.follow("GET /topics/orders/records").expect(value("last"))
+	other.await("POST /topics/orders/records?id=avro "+anna, "200 …")
+	u.await("GET /topics/orders/records?decode&where=name=anna", `200 …"value_decoded":{"name":"anna"}}]…`)
 
 	// Two of three replicas are left, so the leader waits for a paused follower.
 	leader := -1

@@ -32,7 +32,7 @@ var routes = []route{
 	{"GET", "/v1/openapi.yaml", "", false, describe},
 
 	{"POST", "/v1/topics/{topic}/records", "key partition id header lines records", true, publish},
-	{"GET", "/v1/topics/{topic}/records", "from partition limit key text follow", false, read},
+	{"GET", "/v1/topics/{topic}/records", "from partition limit key text where decode follow", false, read},
 
 	{"GET", "/v1/topics", "", false, always(request.ListTopics{})},
 	{"POST", "/v1/topics", "", true, createTopic},

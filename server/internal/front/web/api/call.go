@@ -34,7 +34,7 @@ type call struct {
 }
 
 // flagNames are the parameters that are true or false. Without a value they are true.
-var flagNames = []string{"dry_run", "force", "fewer_racks", "follow", "all", "lines", "records", "deny", "discard_local"}
+var flagNames = []string{"dry_run", "force", "fewer_racks", "follow", "all", "lines", "records", "deny", "discard_local", "decode"}
 
 // checkInput refuses what a route would ignore. A misspelt or misplaced dry_run would otherwise make the change.
 func (c *call) checkInput(rt route) *errcode.Error {
@@ -52,7 +52,7 @@ func (c *call) checkInput(rt route) *errcode.Error {
 		switch values := c.query[name]; {
 		case !slices.Contains(known, name):
 			return errcode.New(errcode.BadArgs, fmt.Sprintf("the parameter %q is not known", request.Clip(name)), hint)
-		case len(values) > 1 && name != "header":
+		case len(values) > 1 && name != "header" && name != "where":
 			return errcode.New(errcode.BadArgs, fmt.Sprintf("the parameter %s is given %d times", name, len(values)), "give it once")
 		case slices.Contains(flagNames, name) && !slices.Contains([]string{"", "true", "false"}, values[0]):
 			return errcode.New(errcode.BadArgs, fmt.Sprintf("%s is %q", name, request.Clip(values[0])), "write true or false")

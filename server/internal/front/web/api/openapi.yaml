@@ -46,6 +46,8 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 1}, description: "Maximum number of records. For a page the default is 100 and the maximum 10000. A stream has no default."}
         - {name: key, in: query, schema: {type: string}, description: "Only records with this key."}
         - {name: text, in: query, schema: {type: string}, description: "Only records with this text in their key, their value or the value of a header. The search is case-sensitive."}
+        - {name: where, in: query, schema: {type: array, items: {type: string}}, description: "Only records whose JSON or decoded value meets all these conditions, such as customer.name=anna. The operators are = != < <= > >= and ~ for contains."}
+        - {name: decode, in: query, schema: {type: boolean}, description: "Add the JSON of keys and values in Confluent's wire format. The server needs schemas.url."}
         - {name: follow, in: query, schema: {type: boolean}, description: "Respond with server-sent events, as with 'Accept: text/event-stream'."}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: "Resumes a stream, in place of from."}
       responses:
@@ -797,6 +799,12 @@ components:
         value: {type: string, nullable: true}
         value_base64: {type: string, format: byte}
         headers: {type: object, additionalProperties: {type: array, items: {type: string}}}
+        key_decoded: {nullable: true, description: "With decode: the key as any JSON value."}
+        key_schema_id: {type: integer}
+        key_decode_error: {type: string, description: Why the key is not decoded.}
+        value_decoded: {nullable: true, description: "With decode: the value as any JSON value."}
+        value_schema_id: {type: integer}
+        value_decode_error: {type: string, description: Why the value is not decoded.}
         header_list:
           type: array
           description: All headers in their order, if headers cannot represent them exactly.

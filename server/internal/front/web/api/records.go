@@ -41,7 +41,10 @@ func read(c *call) *errcode.Error {
 	if err := cmp.Or(badPartition, badLimit); err != nil {
 		return err
 	}
-	q := records.Query{Topic: c.r.PathValue("topic"), Partition: id, From: c.query.Get("from"), Key: c.key(), Text: c.query.Get("text"), Limit: max(0, limit)}
+	q := records.Query{
+		Topic: c.r.PathValue("topic"), Partition: id, From: c.query.Get("from"), Key: c.key(), Text: c.query.Get("text"), Limit: max(0, limit),
+		Where: c.query["where"], Decode: c.flag("decode"),
+	}
 	if c.flag("follow") || web.AcceptsEvents(c.r) && !c.query.Has("follow") {
 		q.From = cmp.Or(c.r.Header.Get("Last-Event-ID"), q.From)
 		return follow(c, q)
@@ -70,6 +73,9 @@ func writePage(w http.ResponseWriter, page records.Page) {
 		_ = out.WriteByte('\n')
 	}
 	_, _ = fmt.Fprintf(out, `],"next":%q,"scanned":%d,"remaining":%d`, page.Next, page.Scanned, page.Remaining)
+	if warning := page.Undecoded.Warning(); warning != nil {
+		page.Warnings = append(page.Warnings, warning)
+	}
 	if len(page.Warnings) > 0 {
 		var all []string
 		for _, warning := range page.Warnings {

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
 
@@ -44,7 +45,7 @@ func TestRowOfALargeRecordIsBoundedAndEscaped(t *testing.T) {
 		r.Headers = append(r.Headers, record.Header{Key: []byte("<b>"), Value: []byte("<b>")})
 	}
 	var page strings.Builder
-	if err := templates().ExecuteTemplate(&page, "rows", []row{row{}.fill(&r, listedBytes)}); err != nil {
+	if err := templates().ExecuteTemplate(&page, "rows", []row{newRow(&records.Record{Record: r}, listedBytes)}); err != nil {
 		t.Fatal(err)
 	}
 	if got := page.String(); len(got) > 8*listedBytes || strings.Contains(got, "<b>") || !strings.Contains(got, "Only the beginning") {

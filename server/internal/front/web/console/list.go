@@ -72,7 +72,7 @@ func link(form url.Values, keysAndValues ...string) string {
 		changed.Set(pair[0], pair[1])
 	}
 	maps.DeleteFunc(changed, func(key string, values []string) bool {
-		return key == "done" || values[0] == "" && !strings.HasPrefix(key, "set.")
+		return key == "done" || strings.Join(values, "") == "" && !strings.HasPrefix(key, "set.")
 	})
 	return "?" + changed.Encode()
 }

@@ -33,9 +33,7 @@ func (o offers) acceptsRecords(topic string) bool {
 	return set.CheckWritable(topic) == nil && !set.Stream.Config.Sealed
 }
 
-func (o offers) publish(t topicRow) bool {
-	return o.client.MayWrite(t.Name) && o.acceptsRecords(t.Name) && !t.Tier().IsAttached
-}
+func (o offers) write(topic string) bool { return o.client.MayWrite(topic) && o.acceptsRecords(topic) }
 
 func (o offers) Empty(t topicRow) bool {
 	return o.client.May(service.Delete, service.Topic(t.Name)) && t.checkEmptiable() == nil

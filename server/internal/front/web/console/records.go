@@ -56,7 +56,9 @@ func (v *visit) records(t topicRow) *errcode.Error {
 	if err := v.client.Authorize(service.Consume, service.Topic(t.Name)); err != nil {
 		return v.show(data{"Err": err})
 	}
-	if form.Get("key") != "" || form.Get("text") != "" {
+	conditions := v.conditions()
+	v.set(data{"Conditions": conditions, "Download": topicPath(t.Name) + "/download" + link(form, "before", "", "after", "")})
+	if form.Get("key") != "" || form.Get("text") != "" || len(conditions) > 0 {
 		return v.show(data{"Stream": topicPath(t.Name) + "/search/events" + link(form)})
 	}
 	field := "from"
@@ -84,25 +86,31 @@ func (v *visit) records(t topicRow) *errcode.Error {
 }
 
 func (v *visit) record() *errcode.Error {
-	id, err := parsePartition(v.r.PathValue("partition"))
+	r, err := v.readRecord()
 	if err != nil {
 		return err
 	}
-	offset := v.r.PathValue("offset")
-	page, err := v.gate.Records.Read(v.r.Context(), v.client, records.Query{Topic: v.r.PathValue("name"), Partition: id, From: offset, Limit: 1})
-	switch {
-	case err != nil:
-		return err
-	case len(page.Warnings) > 0:
-		return page.Warnings[0]
-	case len(page.Records) == 0 || fmt.Sprint(page.Records[0].Offset) != offset:
-		return errcode.New(errcode.OffsetOutOfRange, "the partition has no record at this offset", "choose one of the topic's records")
-	}
-	return v.show(data{"Record": rowOf(page.Records[0], singleBytes)})
+	return v.show(data{"Record": v.rowOf(r, singleBytes), "Raw": contentOf(r.Value, listedBytes), "IsRawCut": len(r.Value) > listedBytes})
 }
 
-func rowOf(r *records.Record, bytesMax int) row {
-	return row{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}.fill(&r.Record, bytesMax)
+// readRecord returns the record that the path names.
+func (v *visit) readRecord() (*records.Record, *errcode.Error) {
+	id, err := parsePartition(v.r.PathValue("partition"))
+	if err != nil {
+		return nil, err
+	}
+	offset := v.r.PathValue("offset")
+	q := records.Query{Topic: v.r.PathValue("name"), Partition: id, From: offset, Limit: 1, Decode: v.hasRegistry()}
+	page, err := v.gate.Records.Read(v.r.Context(), v.client, q)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(page.Warnings) > 0:
+		return nil, page.Warnings[0]
+	case len(page.Records) == 0 || fmt.Sprint(page.Records[0].Offset) != offset:
+		return nil, errcode.New(errcode.OffsetOutOfRange, "the partition has no record at this offset", "choose one of the topic's records")
+	}
+	return page.Records[0], nil
 }
 
 func (v *visit) tail(t topicRow) *errcode.Error {
@@ -110,36 +118,4 @@ func (v *visit) tail(t topicRow) *errcode.Error {
 		return v.show(data{"Err": err})
 	}
 	return v.show(data{"Stream": topicPath(t.Name) + "/tail/events"})
-}
-
-func (v *visit) publish(t topicRow) *errcode.Error {
-	if !v.isPost() {
-		return v.show(nil)
-	}
-	form := v.r.PostForm
-	id, err := parsePartition(form.Get("partition"))
-	if err != nil {
-		return v.show(data{"Err": err})
-	}
-	m := records.Message{
-		Topic: t.Name, Partition: id, Key: bytesOrNil(form.Get("key")),
-		Value:   []byte(strings.ReplaceAll(form.Get("value"), "\r\n", "\n")), // browsers send each line end as CR LF
-		Headers: strings.FieldsFunc(form.Get("headers"), func(r rune) bool { return r == '\r' || r == '\n' }),
-	}
-	stored, err := v.gate.Records.Publish(v.r.Context(), v.client, m)
-	next := fmt.Sprintf("%s/records/%d/%d", topicPath(t.Name), stored.Partition, stored.Offset)
-	if !v.client.May(service.Consume, service.Topic(t.Name)) {
-		next = topicPath(t.Name) + "/publish"
-	}
-	if stored.Duplicate {
-		return v.finish(err, next+"?done=duplicate")
-	}
-	return v.finish(err, next+"?done=publish")
-}
-
-func bytesOrNil(text string) []byte {
-	if text == "" {
-		return nil
-	}
-	return []byte(text)
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 	"unicode"
@@ -14,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )
 
 // How much of a record a page shows.
@@ -33,6 +35,7 @@ type row struct {
 	Headers    []header
 	Bytes      int
 	IsCut      bool
+	MayEdit    bool
 	Removal    string // how a key of a bucket has ended with this record; may be empty
 	Cause      string // of a dead letter
 	group      string // of a dead letter
@@ -48,14 +51,25 @@ type content struct {
 	Format string // "JSON", "text" or "hex"
 	Line   string // its beginning
 	Text   string
+	Schema string // with which it was decoded; may be empty
+	Reason string // why it was not decoded; may be empty
 }
 
-// fill sets the fields that come from the record. It shows at most bytesMax of each part.
-func (w row) fill(r *record.Record, bytesMax int) row {
+// rowOf shows at most bytesMax of each part of a record.
+func (v *visit) rowOf(r *records.Record, bytesMax int) row {
+	w := newRow(r, bytesMax)
+	w.MayEdit = offers{v.client}.write(r.Topic)
+	return w
+}
+
+func newRow(r *records.Record, bytesMax int) row {
+	w := row{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
 	w.Time = time.UnixMilli(r.Timestamp).UTC().Format("2006-01-02 15:04:05.000")
-	w.Key, w.Value = contentOf(r.Key, bytesMax), contentOf(r.Value, bytesMax)
-	w.Bytes, w.IsCut = len(r.Key)+len(r.Value), len(r.Value) > bytesMax
-	w.Removal = removals[natsbucket.Operation(r)]
+	w.Key = decodedContent(r.Key, r.DecodedKey, bytesMax)
+	w.Value = decodedContent(r.Value, r.DecodedValue, bytesMax)
+	w.Bytes = len(r.Key) + len(r.Value)
+	w.IsCut = len(r.DecodedValue.Or(r.Value)) > bytesMax
+	w.Removal = removals[natsbucket.Operation(&r.Record)]
 	room := bytesMax
 	for _, h := range r.Headers {
 		w.Bytes += len(h.Key) + len(h.Value)
@@ -75,12 +89,37 @@ func (w row) fill(r *record.Record, bytesMax int) row {
 	return w
 }
 
+var schemaTypes = map[string]string{"AVRO": "Avro schema", "PROTOBUF": "Protobuf schema", "JSON": "JSON Schema"}
+
+func decodedContent(raw []byte, d records.Decoded, bytesMax int) *content {
+	if d.JSON == nil {
+		c := contentOf(raw, bytesMax)
+		if d.Err != nil {
+			c.Reason = d.Err.Error()
+		}
+		return c
+	}
+	c := contentOf(withoutControls(d.JSON[:min(len(d.JSON), bytesMax+utf8.UTFMax)]), bytesMax)
+	c.Schema = fmt.Sprintf("%s %d", schemaTypes[d.Type], d.SchemaID)
+	if d.Message != "" {
+		c.Schema += ", " + line([]byte(d.Message), lineBytes)
+	}
+	return c
+}
+
+var controls = regexp.MustCompile(`[\x7f-\x9f]`)
+
+// withoutControls escapes the control characters that JSON allows in strings, which would make it count as binary.
+func withoutControls(text []byte) []byte {
+	return controls.ReplaceAllFunc(text, func(c []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(c)[0]) })
+}
+
 func contentOf(b []byte, bytesMax int) *content {
 	if b == nil {
 		return nil
 	}
 	shown, isText := clip(b, bytesMax)
-	c := &content{"text", line(b, lineBytes), string(shown)}
+	c := &content{Format: "text", Line: line(b, lineBytes), Text: string(shown)}
 	var indented bytes.Buffer
 	switch {
 	case !isText:

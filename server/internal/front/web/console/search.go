@@ -10,8 +10,26 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )
+
+// conditions returns the fields for conditions that the user has filled.
+func (v *visit) conditions() []string {
+	return slices.DeleteFunc(slices.Clone(v.r.Form["where"]), func(text string) bool { return strings.TrimSpace(text) == "" })
+}
+
+// query returns the search that the form describes, from its start.
+func (v *visit) query() (records.Query, *errcode.Error) {
+	form := v.r.Form
+	id, err := parsePartition(form.Get("partition"))
+	return records.Query{
+		Topic: v.r.PathValue("name"), Partition: id, From: position(form.Get("from")), Decode: v.hasRegistry(),
+		Where: v.conditions(), Selects: newSearch(form.Get("key"), form.Get("text")).selects,
+	}, err
+}
+
+func (v *visit) hasRegistry() bool { return v.gate.Records.Schemas != nil }
 
 // search finds records by their bytes, and by the forms in which the console shows these.
 type search struct {
@@ -33,12 +51,12 @@ func meanings(input string) (all [][]byte) {
 	return append(all, []byte(input))
 }
 
-func (s search) selects(r *record.Record) bool {
-	if !matchesAny(r.Key, s.keys, bytes.Equal) {
+func (s search) selects(r *records.Record) bool {
+	isKey := func(b []byte) bool { return matchesAny(b, s.keys, bytes.Equal) }
+	if !isKey(r.Key) && !isKey(r.DecodedKey.JSON) && !isKey(bytes.Trim(r.DecodedKey.JSON, `"`)) {
 		return false
 	}
-	hasText := func(b []byte) bool { return matchesAny(b, s.texts, bytes.Contains) }
-	return hasText(r.Value) || hasText(r.Key) || slices.ContainsFunc(r.Headers, func(h record.Header) bool { return hasText(h.Value) })
+	return records.HasPart(r, func(b []byte) bool { return matchesAny(b, s.texts, bytes.Contains) })
 }
 
 func matchesAny(b []byte, wanted [][]byte, matches func(b, wanted []byte) bool) bool {

@@ -5,11 +5,13 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )
 
 func TestSearchFindsWhatIsShown(t *testing.T) {
-	r := &record.Record{Key: []byte{0, 2, 0x57}, Value: []byte(`"\u5f20三 \uD83D\ude00 \\u0041 \u0022\u001b\ud83d"`)}
-	shown := row{}.fill(r, listedBytes)
+	r := &records.Record{}
+	r.Record = record.Record{Key: []byte{0, 2, 0x57}, Value: []byte(`"\u5f20三 \uD83D\ude00 \\u0041 \u0022\u001b\ud83d"`)}
+	shown := newRow(r, listedBytes)
 	if want := `"张三 😀 \\u0041 \u0022\u001b\ud83d"`; shown.Value.Text != want || shown.Value.Line != want {
 		t.Errorf("the value is shown as %+v", shown.Value)
 	}
@@ -24,7 +26,7 @@ func TestSearchFindsWhatIsShown(t *testing.T) {
 
 func TestRowMarksTheDeletionOfAKey(t *testing.T) {
 	r := &record.Record{Headers: []record.Header{{Key: []byte("KV-Operation"), Value: []byte("DEL")}}}
-	if got := (row{}).fill(r, listedBytes).Removal; got != "deleted" {
+	if got := newRow(&records.Record{Record: *r}, listedBytes).Removal; got != "deleted" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -131,20 +131,18 @@ func tailStatus(arrived, skipped int64, w window) string {
 
 func (s *stream) search() (update, *errcode.Error) {
 	form := s.r.Form
-	id, err := parsePartition(form.Get("partition"))
+	q, err := s.query()
 	if err != nil {
 		return update{}, err
 	}
-	q := records.Query{
-		Topic: s.r.PathValue("name"), Partition: id, From: cmp.Or(form.Get("after"), position(form.Get("from"))),
-		Selects: newSearch(form.Get("key"), form.Get("text")).selects,
-	}
-	var scanned int64 // by the finished reads
+	q.From = cmp.Or(form.Get("after"), q.From)
+	var scanned int64               // by the finished reads
+	var undecoded records.Undecoded // the same
 	found, sent, warning := 0, 0, ""
 	q.Progress = func(p records.Page) {
 		var rows []row
 		for _, r := range p.Records[sent:] {
-			rows = append(rows, rowOf(r, listedBytes))
+			rows = append(rows, s.rowOf(r, listedBytes))
 		}
 		found, sent = found+len(rows), len(p.Records)
 		if len(p.Warnings) > 0 {
@@ -152,6 +150,10 @@ func (s *stream) search() (update, *errcode.Error) {
 		}
 		done, all := scanned+p.Scanned, scanned+p.Scanned+p.Remaining
 		status := fmt.Sprintf("Found %s in %s of %s.%s", count(found), count(done), plural(all, "record"), warning)
+		p.Undecoded.Add(undecoded)
+		if w := p.Undecoded.Warning(); w != nil {
+			status += " Results may be missing, because " + sentence(w.What)
+		}
 		s.send(update{Status: status, Share: float64(done) / float64(max(1, all))}, rows)
 	}
 	for begin := time.Now(); found < matchesMax && time.Since(begin) < searchTime; {
@@ -164,7 +166,9 @@ func (s *stream) search() (update, *errcode.Error) {
 		if page.Remaining == 0 {
 			return update{End: "The search is complete."}, nil
 		}
-		scanned, q.From = scanned+page.Scanned, page.Next
+		scanned += page.Scanned
+		undecoded.Add(page.Undecoded)
+		q.From, q.Until = page.Next, page.Ends
 	}
 	if len(q.From) > positionsBytesMax {
 		return update{End: "The search has reached its limit. Choose a partition or a later start."}, nil

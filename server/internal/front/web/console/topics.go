@@ -153,7 +153,7 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error, needs ...service.Action
 		}
 		v.set(data{
 			"Title": t.Name, "Topic": t, "Unread": unread,
-			"MayProduce": offers{v.client}.publish(t), "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(access.DeleteTopic, on),
+			"MayProduce": offers{v.client}.write(t.Name), "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(access.DeleteTopic, on),
 		})
 		v.warnOfDelays(t.Delays())
 		if b, ok := natsbucket.Of(t.Name, t.setting("subjects")); ok {

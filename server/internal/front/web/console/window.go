@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
@@ -18,7 +20,11 @@ const (
 	// show an older record of one partition in place of a newer one of another.
 	readsPerRow = 20
 	windowTime  = 20 * time.Second
+	// decodeTime ends the decoding for a window, so that slow schemas cannot hide the records.
+	decodeTime = 5 * time.Second
 )
+
+var errDecodeTime = errors.New("decoding this page has taken too long; open the record by its address")
 
 // span selects the records of a window.
 type span struct {
@@ -28,6 +34,7 @@ type span struct {
 	floor           records.Positions // offsets below which nothing is read
 	isBackward      bool              // the records before the position, newest first
 	rows            int
+	decodeUntil     time.Time // set by window
 }
 
 // window has neighbouring records of several partitions, merged by their times.
@@ -49,6 +56,7 @@ type extent struct {
 func (v *visit) window(s span) (window, *errcode.Error) {
 	ctx, cancel := context.WithTimeout(v.r.Context(), windowTime)
 	defer cancel()
+	s.decodeUntil = time.Now().Add(decodeTime)
 	ids := []partition.ID{s.Partition}
 	if s.Partition == partition.None {
 		ids = nil
@@ -116,11 +124,16 @@ func (v *visit) readPartition(ctx context.Context, s span, n int) (rows []row, e
 		e.lo, e.hi = min(at, max(e.start, s.floor[s.Partition], p.Before(at, n))), at
 	}
 	cur := opened[0].At(e.lo)
-	cur.Meter()
+	memory := budget.FromContext(ctx) // not the memory of consumers, because the registry may be slow
+	defer memory.Release()
+	cur.MeterWith(memory, 0)
 	defer cur.Release()
-	var r record.Record
+	decoding, cancel := context.WithDeadlineCause(ctx, s.decodeUntil, errDecodeTime)
+	defer cancel()
+	r := &records.Record{Topic: p.Name.Topic, Partition: s.Partition}
+	decode := func(reserve func(int) error) { v.gate.Records.Decode(decoding, r, reserve) }
 	for order := int64(0); len(rows) < n; {
-		off, ok, err := cur.Record(ctx, e.hi, &r)
+		off, ok, err := cur.Process(ctx, e.hi, &r.Record, decode)
 		if err != nil {
 			return nil, e, cur.ReadFailed(err)
 		}
@@ -128,7 +141,10 @@ func (v *visit) readPartition(ctx context.Context, s span, n int) (rows []row, e
 			return rows, e, nil
 		}
 		order = max(order, r.Timestamp) // clients set the times, so they need not grow with the offsets
-		rows = append(rows, row{Topic: p.Name.Topic, Partition: s.Partition, Offset: off, order: order}.fill(&r, listedBytes))
+		r.Offset = off
+		shown := v.rowOf(r, listedBytes)
+		shown.order = order
+		rows = append(rows, shown)
 	}
 	e.hi = rows[n-1].Offset + 1
 	return rows, e, nil

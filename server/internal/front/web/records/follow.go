@@ -10,7 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -46,13 +45,17 @@ func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send 
 	if address.HasWildcard(q.Topic) {
 		return errcode.New(errcode.BadAddress, "a stream follows one topic or subject, not a pattern", "name the topic")
 	}
+	selector, err := l.newSelector(q)
+	if err != nil {
+		return err
+	}
 	cursors, warnings, err := open(ctx, client, &q, "latest")
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	f := &follower{
-		query: q, send: send, at: positionsOf(cursors), begun: make(map[partition.ID]bool), cancel: cancel, stopped: ctx.Done(),
+		query: selector, send: send, at: positionsOf(cursors), begun: make(map[partition.ID]bool), cancel: cancel, stopped: ctx.Done(),
 		turns: make(chan *handle.Cursor), turnOver: make(chan bool), warnings: make(chan *errcode.Error, warningsMax),
 	}
 	f.spawn = func(task func(context.Context)) { f.tasks.Go(func() { task(ctx) }) }
@@ -78,7 +81,7 @@ func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send 
 // follower is the service.Subscriber of a Follow. Its feed lends each cursor to the goroutine of Follow for a turn.
 type follower struct {
 	// Only the goroutine of Follow uses these.
-	query     Query
+	query     *selector
 	send      func(Event) error
 	sub       *service.Subscription
 	at        Positions
@@ -137,9 +140,8 @@ func (f *follower) deliver(ctx context.Context, cur *handle.Cursor) bool {
 		f.begun[id] = true
 		cur.Advance(max(f.at[id], cur.Offset()))
 	}
-	r := Record{Topic: p.Name.Topic, Partition: p.Name.ID}
 	for end := p.ReadBound(); ; {
-		off, ok, err := cur.Record(ctx, end, &r.Record)
+		ok, err := f.query.next(ctx, cur, end)
 		switch {
 		case ctx.Err() != nil:
 			return false
@@ -150,16 +152,25 @@ func (f *follower) deliver(ctx context.Context, cur *handle.Cursor) bool {
 		case err != nil && f.sub.Skip(ctx, cur, err):
 			end = p.ReadBound() // the log may have been truncated
 		case err != nil || !ok:
-			f.at[r.Partition] = cur.Offset()
-			return true
-		case f.query.selects(&r.Record) && !f.sendRecord(&r, off):
-			return false
+			f.at[p.Name.ID] = cur.Offset()
+			return f.warnOfUndecoded()
+		case f.query.isSelected:
+			if !f.warnOfUndecoded() || !f.sendRecord(&f.query.current) {
+				return false
+			}
 		}
 	}
 }
 
-func (f *follower) sendRecord(r *Record, off record.Offset) bool {
-	r.Offset, f.at[r.Partition] = off, off+1
+// warnOfUndecoded reports whether the stream continues.
+func (f *follower) warnOfUndecoded() bool {
+	warning := f.query.undecoded.Warning()
+	f.query.undecoded = Undecoded{}
+	return warning == nil || f.send(Event{Warning: warning}) == nil && f.flush()
+}
+
+func (f *follower) sendRecord(r *Record) bool {
+	f.at[r.Partition] = r.Offset + 1
 	f.sent++
 	f.sinceNext++
 	e, last := Event{Record: r}, f.sent == f.query.Limit

@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/recordjson"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -88,17 +86,7 @@ func (l *Log) prepareLine(m Message, format LineFormat) (prepared, *errcode.Erro
 		return prepared{}, errcode.New(errcode.BadJSON, errcode.Clean(fmt.Sprintf("%.300s", invalid)),
 			`write lines such as {"key":"anna","value":"one tea"}, or use the parameter lines to store each as a value`)
 	}
-	r.Headers = slices.Concat(r.Headers, message.Record.Headers)
-	if sizeOf(&r)-len(r.Key)-len(r.Headers)*headerOverhead > l.PayloadMax { // before a name is copied for each of its values
-		return prepared{}, l.TooLarge()
-	}
-	message.Record = r
-	message.Live.Header = jetstream.AppendHeaders(nil, &r)
-	message.Live.Payload = r.Value
-	if len(message.Live.Header)+len(r.Value) > l.PayloadMax {
-		err = l.TooLarge()
-	}
-	return prepared{to, message}, err
+	return prepared{to, message}, l.setRecord(message, r)
 }
 
 // countItems returns the number of commas outside the strings of some JSON, plus one.

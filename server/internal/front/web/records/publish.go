@@ -12,8 +12,10 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/recordjson"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/schema"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
@@ -23,14 +25,18 @@ import (
 
 // Log reaches the records of all topics. It is safe for concurrent use.
 type Log struct {
-	PayloadMax     int           // bytes of a record's value and headers
-	PublishTimeout time.Duration // 0: none
+	PayloadMax     int              // bytes of a record's value and headers
+	PublishTimeout time.Duration    // 0: none
+	Schemas        *schema.Registry // nil: none
 
 	followers atomic.Int64
 }
 
 // Record is a record with its place. Its JSON is that of trunkline sub --json.
 type Record = recordjson.Record
+
+// Decoded is a key or value that was read with its schema.
+type Decoded = recordjson.Decoded
 
 // Message is a record to publish.
 type Message struct {
@@ -59,6 +65,35 @@ func (l *Log) Publish(ctx context.Context, client *service.Client, m Message) (R
 	}
 	only := l.publishAll(ctx, client, []prepared{{addr, msg}})[0]
 	return only.Receipt, only.Err
+}
+
+// PublishRecord is Publish for a record with any headers, whose value may be null. The record gets the current time.
+func (l *Log) PublishRecord(ctx context.Context, client *service.Client, m Message, r record.Record) (Receipt, *errcode.Error) {
+	addr, msg, err := l.prepare(m)
+	if err != nil {
+		return Receipt{}, err
+	}
+	r.Timestamp = msg.NowMS
+	if err := l.setRecord(msg, r); err != nil {
+		return Receipt{}, err
+	}
+	only := l.publishAll(ctx, client, []prepared{{addr, msg}})[0]
+	return only.Receipt, only.Err
+}
+
+// setRecord replaces the record of a prepared message, but keeps the message's headers.
+func (l *Log) setRecord(message *service.Message, r record.Record) *errcode.Error {
+	r.Headers = slices.Concat(r.Headers, message.Record.Headers)
+	if sizeOf(&r)-len(r.Key)-len(r.Headers)*headerOverhead > l.PayloadMax { // before a name is copied for each of its values
+		return l.TooLarge()
+	}
+	message.Record = r
+	message.Live.Header = jetstream.AppendHeaders(nil, &r)
+	message.Live.Payload = r.Value
+	if len(message.Live.Header)+len(r.Value) > l.PayloadMax {
+		return l.TooLarge()
+	}
+	return nil
 }
 
 // Result is the outcome of one record.

@@ -42,24 +42,15 @@ type Query struct {
 	From      string        // a position, such as earliest, 17, -10 or 1h, or the Next of a page
 	Key       []byte        // only records with this key; nil: all
 	Text      string        // only records with these bytes in their key, their value or the value of a header
+	Where     []string      // only records whose JSON or decoded value meets these conditions of package where
+	Decode    bool          // records come with their decoded keys and values, which Key and Text then search too
+	Until     Positions     // the Ends of an earlier page, at which Read stops; nil: the current ends
 	Limit     int           // 0: LimitDefault for Read, and none for Follow
 
 	// Selects replaces Key and Text, unless it is nil.
-	Selects func(*record.Record) bool
+	Selects func(*Record) bool
 	// Progress is called several times a second during a Read, with the page so far. It may be nil.
 	Progress func(Page)
-}
-
-func (q *Query) selects(r *record.Record) bool {
-	if q.Selects != nil {
-		return q.Selects(r)
-	}
-	if q.Key != nil && (r.Key == nil || !bytes.Equal(r.Key, q.Key)) {
-		return false
-	}
-	text := []byte(q.Text)
-	return bytes.Contains(r.Value, text) || bytes.Contains(r.Key, text) ||
-		slices.ContainsFunc(r.Headers, func(h record.Header) bool { return bytes.Contains(h.Value, text) })
 }
 
 // Page is the result of a Read.
@@ -69,6 +60,8 @@ type Page struct {
 	Scanned   int64            // records that were looked at
 	Remaining int64            // offsets between Next and the end of the topic; 0: everything was read
 	Warnings  []*errcode.Error // about damaged or deleted records that were skipped
+	Undecoded Undecoded
+	Ends      Positions // of the partitions, at the time of the request
 }
 
 // Positions has the next offset of each partition. Its text is "0@17,1@5".
@@ -160,30 +153,38 @@ func endedOr(ctx context.Context, err *errcode.Error) *errcode.Error {
 
 // scan is a Read in progress.
 type scan struct {
-	Query
+	*selector
 	page        Page
 	cursors     []handle.Cursor
-	ends        []record.Offset // of the cursors, at the time of the request
-	kept, seen  int             // bytes
-	begin, last time.Time       // of the scan, and of its last report
+	kept, seen  int       // bytes
+	begin, last time.Time // of the scan, and of its last report
 }
 
 // Read returns existing records, by default from the earliest. It stops at the first of its limits; Page.Next continues
-// there. A search is a Read with Key or Text.
+// there. A search is a Read with conditions.
 func (l *Log) Read(ctx context.Context, client *service.Client, q Query) (Page, *errcode.Error) {
 	if q.Limit = cmp.Or(q.Limit, LimitDefault); q.Limit < 0 || q.Limit > LimitMax {
 		return Page{}, errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", q.Limit), fmt.Sprintf("choose 1 to %d, and continue with next", LimitMax))
+	}
+	selector, err := l.newSelector(q)
+	if err != nil {
+		return Page{}, err
 	}
 	cursors, warnings, err := open(ctx, client, &q, "earliest")
 	if err != nil {
 		return Page{}, err
 	}
-	s := scan{Query: q, page: Page{Records: []*Record{}, Warnings: warnings}, cursors: cursors, begin: time.Now(), last: time.Now()}
+	s := scan{selector: selector, page: Page{Records: []*Record{}, Warnings: warnings, Ends: Positions{}}, cursors: cursors, begin: time.Now(), last: time.Now()}
 	for i := range cursors {
-		s.ends = append(s.ends, cursors[i].Partition().ReadBound())
+		p := cursors[i].Partition()
+		end := p.ReadBound()
+		if q.Until != nil {
+			end = min(end, q.Until[p.Name.ID])
+		}
+		s.page.Ends[p.Name.ID] = end
 	}
 	for i := range cursors {
-		err := s.readPartition(ctx, &cursors[i], s.ends[i])
+		err := s.readPartition(ctx, &cursors[i])
 		if err == budget.ErrFull && len(s.page.Records) > 0 {
 			break
 		}
@@ -201,13 +202,13 @@ func (s *scan) isFull() bool {
 		s.page.Scanned > 0 && time.Since(s.begin) >= ScanTimeMax
 }
 
-func (s *scan) readPartition(ctx context.Context, cur *handle.Cursor, end record.Offset) *errcode.Error {
+func (s *scan) readPartition(ctx context.Context, cur *handle.Cursor) *errcode.Error {
 	defer cur.Release()
-	var r record.Record
+	end := s.endOf(cur)
 	memory := budget.FromContext(ctx)
-	for p := cur.Partition(); !s.isFull(); {
+	for !s.isFull() {
 		cur.MeterWith(memory, s.kept)
-		off, ok, err := cur.Record(ctx, end, &r)
+		ok, err := s.next(ctx, cur, end)
 		if err = cmp.Or(ctx.Err(), err); err != nil {
 			fault := cur.ReadFailed(err)
 			if fault.Code != errcode.Corrupt {
@@ -222,10 +223,11 @@ func (s *scan) readPartition(ctx context.Context, cur *handle.Cursor, end record
 			return nil
 		}
 		s.page.Scanned++
-		size := sizeOf(&r)
-		if s.seen += size; s.selects(&r) {
+		size := sizeOf(&s.current.Record) + len(s.current.DecodedKey.JSON) + len(s.current.DecodedValue.JSON)
+		s.seen += size
+		if s.isSelected {
 			s.kept += size
-			s.page.Records = append(s.page.Records, &Record{Topic: p.Name.Topic, Partition: p.Name.ID, Offset: off, Record: clone(&r)})
+			s.page.Records = append(s.page.Records, clone(s.current))
 		}
 		if s.Progress != nil && time.Since(s.last) >= progressPause {
 			s.Progress(s.result())
@@ -235,10 +237,13 @@ func (s *scan) readPartition(ctx context.Context, cur *handle.Cursor, end record
 	return nil
 }
 
+func (s *scan) endOf(cur *handle.Cursor) record.Offset { return s.page.Ends[cur.Partition().Name.ID] }
+
 func (s *scan) result() Page {
 	page := s.page
+	page.Undecoded = s.undecoded
 	for i := range s.cursors {
-		page.Remaining += int64(max(0, s.ends[i]-s.cursors[i].Offset()))
+		page.Remaining += int64(max(0, s.endOf(&s.cursors[i])-s.cursors[i].Offset()))
 	}
 	page.Next = positionsOf(s.cursors).String()
 	return page
@@ -263,10 +268,14 @@ func sizeOf(r *record.Record) int {
 	return n
 }
 
-func clone(r *record.Record) record.Record {
-	c := record.Record{Timestamp: r.Timestamp, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value)}
-	for _, h := range r.Headers {
-		c.Headers = append(c.Headers, record.Header{Key: bytes.Clone(h.Key), Value: bytes.Clone(h.Value)})
+func clone(r Record) *Record {
+	r.Key = bytes.Clone(r.Key)
+	r.Value = bytes.Clone(r.Value)
+	r.DecodedKey.JSON = bytes.Clone(r.DecodedKey.JSON)
+	r.DecodedValue.JSON = bytes.Clone(r.DecodedValue.JSON)
+	r.Headers = slices.Clone(r.Headers)
+	for i, h := range r.Headers {
+		r.Headers[i] = record.Header{Key: bytes.Clone(h.Key), Value: bytes.Clone(h.Value)}
 	}
-	return c
+	return &r
 }

@@ -21,7 +21,7 @@ func TestScanIsFullAtEachLimit(t *testing.T) {
 			{"time", 1, 0, 0, ScanTimeMax, true},
 			{"time before the first record", 0, 0, 0, time.Hour, false},
 		} {
-			s := scan{Query: Query{Limit: 1}, page: Page{Scanned: c.scanned}, kept: c.kept, seen: c.seen, begin: time.Now().Add(-c.age)}
+			s := scan{selector: &selector{Query: Query{Limit: 1}}, page: Page{Scanned: c.scanned}, kept: c.kept, seen: c.seen, begin: time.Now().Add(-c.age)}
 			if got := s.isFull(); got != c.want {
 				t.Errorf("%s: got %v", c.name, got)
 			}

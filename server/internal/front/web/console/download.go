@@ -1,0 +1,70 @@
+package console
+
+import (
+	"bufio"
+	"fmt"
+	"mime"
+	"net/http"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
+)
+
+// download sends all results of a search as JSON Lines, with the original bytes. If records would be missing after the
+// response has begun, it breaks the connection, so that the browser does not take the file for complete.
+func (v *visit) download() *errcode.Error {
+	defer v.streams[searches].Add(-1)
+	if v.streams[searches].Add(1) > streamsMax[searches] {
+		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("this broker runs %d searches and downloads already", streamsMax[searches]), "try again later")
+	}
+	q, err := v.query()
+	if err != nil {
+		return err
+	}
+	q.Limit = records.LimitMax
+	q.Decode = q.Decode && v.r.Form.Get("key")+v.r.Form.Get("text") != "" // only to search them
+	page, err := v.readWithoutGaps(q)
+	if err != nil {
+		return err
+	}
+	v.w.Header().Set("Content-Type", "application/x-ndjson")
+	v.w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": q.Topic + ".jsonl"}))
+	for hadSession := v.sessions.has(v.r); v.writeLines(page.Records) == nil; {
+		if page.Remaining == 0 {
+			return nil
+		}
+		q.From, q.Until = page.Next, page.Ends
+		page, err = v.readWithoutGaps(q)
+		if err != nil || hadSession && !v.sessions.has(v.r) {
+			break
+		}
+	}
+	panic(http.ErrAbortHandler)
+}
+
+// readWithoutGaps turns the warnings of a page into an error, except those about values that no retry would decode.
+func (v *visit) readWithoutGaps(q records.Query) (records.Page, *errcode.Error) {
+	page, err := v.gate.Records.Read(v.r.Context(), v.client, q)
+	if len(page.Warnings) > 0 {
+		return page, page.Warnings[0]
+	}
+	if w := page.Undecoded.Warning(); w != nil && w.Code == errcode.SchemaUnavailable {
+		return page, w
+	}
+	return page, err
+}
+
+func (v *visit) writeLines(all []*records.Record) error {
+	out := bufio.NewWriterSize(v.w, 64<<10)
+	for _, r := range all {
+		r.DecodedKey, r.DecodedValue = records.Decoded{}, records.Decoded{}
+		if err := r.Encode(out); err != nil {
+			return err
+		}
+		_ = out.WriteByte('\n') // the writer keeps its first error
+	}
+	if err := out.Flush(); err != nil {
+		return err
+	}
+	return http.NewResponseController(v.w).Flush()
+}

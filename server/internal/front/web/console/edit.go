@@ -1,0 +1,68 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"net/url"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
+)
+
+// editGrowth bounds the memory for a form and its page, as a multiple of the record's size.
+const editGrowth = 32
+
+// edit publishes a changed copy of a record. A form cannot carry all bytes, so the record is read again when the form
+// returns, and whatever the user has not changed keeps its original bytes.
+func (v *visit) edit(topicRow) *errcode.Error {
+	v.set(data{"HasRegistry": v.hasRegistry(), "Original": v.r.PathValue("partition") + "@" + v.r.PathValue("offset")})
+	d, err := v.readDraft()
+	if err != nil && !v.isPost() {
+		return err
+	} else if err != nil {
+		return v.show(data{"Err": err}) // with the user's input
+	}
+	v.set(data{"Dropped": d.dropped, "IsNull": d.Value == nil, "HasHex": d.key.isHex || d.value.isHex})
+	if !v.isPost() {
+		return v.show(data{"Form": d.form()})
+	}
+	return v.finishPublish(v.publishDraft(d, v.r.PostForm))
+}
+
+func (v *visit) readDraft() (*recordDraft, *errcode.Error) {
+	r, err := v.readRecord()
+	if err != nil {
+		return nil, err
+	}
+	shown := len(r.DecodedKey.Or(r.Key)) + len(r.DecodedValue.Or(r.Value))
+	for _, h := range r.Headers {
+		shown += len(h.Key) + len(": \n") + len(h.Value)
+	}
+	if shown > singleBytes {
+		return nil, errcode.New(errcode.TooLarge, "the console edits records of up to "+size(singleBytes), "use trunkline get --json and trunkline pub --records")
+	}
+	if !budget.FromContext(v.r.Context()).Try(editGrowth*shown + 2*int(v.r.ContentLength)) {
+		return nil, budget.ErrFull
+	}
+	return newRecordDraft(r), nil
+}
+
+func (v *visit) publishDraft(d *recordDraft, form url.Values) (records.Receipt, *errcode.Error) {
+	if form.Get("original") != d.checksum() {
+		return records.Receipt{}, errcode.New(errcode.BadArgs, "another record has this address now", "open the record again")
+	}
+	id, badPartition := parsePartition(form.Get("partition"))
+	key, badKey := d.key.edited(form, v.encode)
+	value, badValue := d.value.edited(form, v.encode)
+	headers, badHeaders := d.editedHeaders(headerLines(form))
+	if err := cmp.Or(badPartition, badKey, badValue, badHeaders); err != nil {
+		return records.Receipt{}, err
+	}
+	if id == nil && key != nil && bytes.Equal(key, d.Key) { // its producer may use another partitioner than the topic
+		id = &d.Partition
+	}
+	to := records.Message{Topic: d.Topic, Partition: id}
+	return v.gate.Records.PublishRecord(v.r.Context(), v.client, to, record.Record{Key: key, Value: value, Headers: headers})
+}

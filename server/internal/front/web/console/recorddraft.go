@@ -1,0 +1,137 @@
+package console
+
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+	"hash/crc32"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
+)
+
+// recordDraft is a stored record as the form for editing shows it.
+type recordDraft struct {
+	*records.Record
+	key, value draftPart
+	lines      []string                   // of the headers
+	headers    map[string][]record.Header // by their lines
+	dropped    []string                   // names of headers that the copy does not get
+}
+
+// instructions are the prefixes of headers that were meant for one publish. On a copy, they would make the server
+// refuse it, discard it as a duplicate, or delete other messages.
+var instructions = []string{"nats-msg-id", "nats-expected-", "nats-batch-", "nats-rollup", "nats-scheduler", "nats-schedule-next"}
+
+func newRecordDraft(r *records.Record) *recordDraft {
+	d := &recordDraft{Record: r, headers: make(map[string][]record.Header)}
+	d.key = newDraftPart("key", r.Key, r.DecodedKey)
+	d.value = newDraftPart("value", r.Value, r.DecodedValue)
+	for _, h := range r.Headers {
+		name := oneLine(h.Key)
+		if slices.ContainsFunc(instructions, func(prefix string) bool { return strings.HasPrefix(strings.ToLower(name), prefix) }) {
+			d.dropped = append(d.dropped, name)
+			continue
+		}
+		text := name + ": " + oneLine(h.Value)
+		d.lines = append(d.lines, text)
+		d.headers[text] = append(d.headers[text], h)
+	}
+	return d
+}
+
+// oneLine returns bytes as text, or in hex if a line of a form cannot carry them.
+func oneLine(b []byte) string {
+	if bytes.ContainsAny(b, "\r\n") {
+		return fmt.Sprintf("0x%x", b)
+	}
+	return line(b, len(b))
+}
+
+func (d *recordDraft) form() url.Values {
+	form := url.Values{"headers": {strings.Join(d.lines, "\n")}, "original": {d.checksum()}}
+	d.key.addTo(form)
+	d.value.addTo(form)
+	return form
+}
+
+// checksum identifies the record, because a new topic with the same name reuses its address.
+func (d *recordDraft) checksum() string {
+	return fmt.Sprint(d.Timestamp, crc32.ChecksumIEEE(d.Key), crc32.ChecksumIEEE(d.Value))
+}
+
+// editedHeaders returns the original header for each line that is unchanged.
+func (d *recordDraft) editedHeaders(lines []string) (all []record.Header, _ *errcode.Error) {
+	if len(lines) > len(d.lines)+newHeadersMax {
+		return nil, errcode.New(errcode.BadHeaders, fmt.Sprintf("the form adds more than %d headers", newHeadersMax), "add fewer")
+	}
+	for _, text := range lines {
+		if same := d.headers[text]; len(same) > 0 {
+			all = append(all, same[0])
+			d.headers[text] = same[1:]
+			continue
+		}
+		name, value, _ := strings.Cut(text, ":")
+		if name == text || name == "" {
+			return nil, errcode.New(errcode.BadHeaders, fmt.Sprintf("%q is not a header", request.Clip(text)), "write name: value")
+		}
+		all = append(all, record.Header{Key: []byte(strings.TrimSpace(name)), Value: []byte(strings.TrimSpace(value))})
+	}
+	return all, nil
+}
+
+// newHeadersMax bounds the memory for short lines, each of which becomes a header.
+const newHeadersMax = 1000
+
+// draftPart is the key or the value of a draft.
+type draftPart struct {
+	part
+	original []byte
+	isBinary bool // the original is not text
+	isHex    bool // the form shows it in hex
+	hasCRLF  bool // all its lines end in CR LF
+}
+
+func newDraftPart(name string, original []byte, decoded records.Decoded) draftPart {
+	p := draftPart{part: part{name: name, text: strings.ReplaceAll(string(original), "\r\n", "\n")}, original: original}
+	format := draftOf(original).Format
+	p.hasCRLF = format == "crlf"
+	p.isBinary = format == "base64" || name == "key" && strings.Contains(p.text, "\n") // the input for a key has one line
+	switch {
+	case decoded.JSON != nil:
+		text := withoutControls(decoded.JSON)
+		p.part = part{name, string(text), fmt.Sprint("#", decoded.SchemaID), decoded.Message}
+		if name == "value" {
+			p.text = contentOf(text, len(text)).Text
+		}
+	case p.isBinary:
+		p.isHex = true
+		p.text = fmt.Sprintf("0x%x", original)
+	}
+	return p
+}
+
+// edited returns the bytes for what the form has now.
+func (p draftPart) edited(form url.Values, encode func(part) ([]byte, *errcode.Error)) ([]byte, *errcode.Error) {
+	now := partOf(form, p.name)
+	digits, hasPrefix := strings.CutPrefix(strings.TrimSpace(now.text), "0x")
+	switch {
+	case now == p.part:
+		return p.original, nil
+	case now.schema != "":
+	case p.isBinary && hasPrefix:
+		data, err := hex.DecodeString(strings.Join(strings.Fields(digits), ""))
+		if err != nil {
+			return nil, errcode.New(errcode.BadArgs, "the "+p.name+" begins with 0x, but is not hexadecimal", "write two digits for each byte")
+		}
+		return data, nil
+	case !p.isBinary && p.hasCRLF:
+		now.text = strings.ReplaceAll(now.text, "\n", "\r\n")
+	}
+	return encode(now)
+}

@@ -1,0 +1,89 @@
+package records
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/schema"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
+)
+
+const setRegistry = "set schemas.url in the server's configuration; see docs/guides/schemas.md"
+
+var errNoRegistry = errcode.New(errcode.NotSupported, "the server has no schema registry", setRegistry)
+
+// Decode sets the decoded key and value of a record, or the reasons why they stay raw.
+func (l *Log) Decode(ctx context.Context, r *Record, reserve func(bytes int) error) {
+	r.DecodedValue = l.Schemas.Show(ctx, r.Value, reserve)
+	l.decodeKey(ctx, r, reserve)
+}
+
+func (l *Log) decodeKey(ctx context.Context, r *Record, reserve func(bytes int) error) {
+	r.DecodedKey = Decoded{}
+	if l.Schemas != nil && schema.IsEncoded(r.Key) {
+		held := cap(r.DecodedValue.JSON)
+		r.DecodedKey = l.Schemas.Show(ctx, r.Key, func(bytes int) error { return reserve(held + bytes) })
+	}
+}
+
+// Encode converts JSON to the wire format of a registered schema. The request keeps the memory for its body meanwhile.
+func (l *Log) Encode(ctx context.Context, choice schema.Choice, text []byte) ([]byte, *errcode.Error) {
+	if l.Schemas == nil {
+		return nil, errNoRegistry
+	}
+	encoder, err := l.Schemas.Encoder(ctx, choice)
+	if err != nil {
+		return nil, errcode.New(schemaCode(err), errcode.Clean(err.Error()), "")
+	}
+	memory := budget.FromContext(ctx)
+	held := memory.Bytes()
+	data, err := encoder.Encode(text, func(bytes int) error {
+		if !memory.Try(held + bytes) {
+			return budget.ErrFull
+		}
+		return nil
+	})
+	if errors.Is(err, budget.ErrFull) {
+		return nil, budget.ErrFull
+	} else if err != nil {
+		return nil, errcode.New(errcode.SchemaMismatch, errcode.Clean(err.Error()), "")
+	}
+	return data, nil
+}
+
+func schemaCode(err error) errcode.Code {
+	if errors.Is(err, schema.ErrUnavailable) {
+		return errcode.SchemaUnavailable
+	}
+	return errcode.SchemaMismatch
+}
+
+// Undecoded counts the records that a search has passed over, because it could not decode them.
+type Undecoded struct {
+	count  int64
+	reason error // an unavailable registry, or else the first
+}
+
+// Add includes the records of a later part of the search.
+func (u *Undecoded) Add(more Undecoded) {
+	u.count += more.count
+	u.reason = cmp.Or(u.reason, more.reason)
+	if errors.Is(more.reason, schema.ErrUnavailable) {
+		u.reason = more.reason
+	}
+}
+
+// Warning returns nil if there are no such records.
+func (u *Undecoded) Warning() *errcode.Error {
+	if u.count == 0 {
+		return nil
+	}
+	what := errcode.Clean(fmt.Sprintf("the search could not decode %d of the records: %v", u.count, u.reason))
+	if errors.Is(u.reason, schema.ErrNoRegistry) {
+		return errcode.New(errNoRegistry.Code, what, setRegistry)
+	}
+	return errcode.New(schemaCode(u.reason), what, "read these records without a condition to see each reason")
+}

@@ -1,0 +1,85 @@
+package records
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/schema"
+	"github.com/trunkline-mq/trunkline/internal/where"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
+)
+
+// selector reads records, decodes them as far as its query needs, and applies the query's conditions.
+type selector struct {
+	Query
+	log       *Log
+	filter    where.Filter
+	undecoded Undecoded
+
+	current    Record // refers to the cursor's memory
+	isSelected bool   // current meets the conditions
+}
+
+func (l *Log) newSelector(q Query) (*selector, *errcode.Error) {
+	filter, err := where.Parse(q.Where)
+	if err != nil {
+		return nil, errcode.New(errcode.BadArgs, errcode.Clean(err.Error()), where.Hint)
+	}
+	if q.Decode && l.Schemas == nil {
+		return nil, errNoRegistry
+	}
+	return &selector{Query: q, log: l, filter: filter}, nil
+}
+
+// next sets current and isSelected. It returns false if there is no record below end.
+func (s *selector) next(ctx context.Context, cur *handle.Cursor, end record.Offset) (ok bool, err error) {
+	r := &s.current
+	*r = Record{Topic: cur.Partition().Name.Topic, Partition: cur.Partition().Name.ID, Record: record.Record{Headers: r.Headers}}
+	r.Offset, ok, err = cur.Process(ctx, end, &r.Record, func(reserve func(int) error) {
+		if s.Decode || len(s.filter) > 0 {
+			r.DecodedValue = s.log.Schemas.Show(ctx, r.Value, reserve)
+		}
+		s.isSelected = s.filter.Matches(r.DecodedValue.Or(r.Value))
+		if s.Decode && s.isSelected {
+			s.log.decodeKey(ctx, r, reserve)
+		}
+	})
+	if err != nil || !ok {
+		r.Record = record.Record{} // the cursor's memory may no longer be reserved
+		return false, err
+	}
+	reason := r.DecodedValue.Err
+	if errors.Is(r.DecodedKey.Err, schema.ErrUnavailable) { // other errors are usual, because many binary keys begin with 0
+		reason = r.DecodedKey.Err
+	}
+	if !s.Decode {
+		r.DecodedValue = Decoded{}
+	}
+	s.isSelected = s.isSelected && s.selects(r)
+	if reason != nil && !s.isSelected {
+		s.undecoded.Add(Undecoded{1, reason})
+	}
+	return true, nil
+}
+
+func (q *Query) selects(r *Record) bool {
+	if q.Selects != nil {
+		return q.Selects(r)
+	}
+	isKey := func(key []byte) bool { return key != nil && bytes.Equal(key, q.Key) }
+	if q.Key != nil && !isKey(r.Key) && !isKey(r.DecodedKey.JSON) {
+		return false
+	}
+	text := []byte(q.Text)
+	return HasPart(r, func(part []byte) bool { return bytes.Contains(part, text) })
+}
+
+// HasPart reports whether the value, the key, their decoded forms or the value of a header match.
+func HasPart(r *Record, matches func([]byte) bool) bool {
+	return matches(r.Value) || matches(r.Key) || matches(r.DecodedValue.JSON) || matches(r.DecodedKey.JSON) ||
+		slices.ContainsFunc(r.Headers, func(h record.Header) bool { return matches(h.Value) })
+}
