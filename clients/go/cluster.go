@@ -178,3 +178,12 @@ func (c *Client) Connections(ctx context.Context) (*Connections, error) {
 	}
 	return all, nil
 }
+
+// CheckSchemaRegistry makes the connected broker contact its schema registry, and returns the result.
+func (c *Client) CheckSchemaRegistry(ctx context.Context) (*answer.SchemaRegistry, error) {
+	result := new(answer.SchemaRegistry)
+	if err := c.callJSON(ctx, "CLUSTER SCHEMAS", result); err != nil {
+		return nil, fmt.Errorf("check the schema registry: %w", err)
+	}
+	return result, nil
+}

@@ -35,7 +35,7 @@ type Report struct {
 	}
 }
 
-// Examine checks the plugins, cluster, topics, groups, transactions, bridges and mirrors of a server. network is nil
+// Examine checks the plugins, cluster, topics, groups, transactions, bridges, mirrors and schema registry of a server. network is nil
 // inside a broker.
 func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 	d.source = source
@@ -47,6 +47,7 @@ func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 	d.transactions(ctx)
 	d.bridges(ctx)
 	d.mirrors(ctx)
+	d.schemas(ctx)
 }
 
 // Findings returns the findings in their order. Call it after the last check.

@@ -30,6 +30,7 @@ type place struct {
 type lane struct {
 	consumer *trunkline.Consumer
 	records  []trunkline.Record // not yet asked for
+	last     trunkline.Offset   // of the latest request
 }
 
 const (
@@ -38,6 +39,8 @@ const (
 	// A lane reads little ahead, since there may be many.
 	laneBytes   = 1 << 20
 	laneRecords = 512
+	// gapMax is the number of offsets beyond which a new lane is cheaper than reading on, as between the results of a search.
+	gapMax = 10_000
 	// patience bounds the wait for a record, which is stored and can be read at once.
 	patience = 10 * time.Second
 )
@@ -56,6 +59,9 @@ func (r *Reader) Record(ctx context.Context, of *trunkline.Record) (*trunkline.R
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	at := place{of.Topic, of.Partition}
+	if l := r.lanes[at]; l != nil && of.Offset > l.last+gapMax {
+		r.drop(at)
+	}
 	if l := r.lanes[at]; l != nil {
 		if found, err := l.find(ctx, of); err == nil {
 			return found, nil
@@ -89,6 +95,7 @@ func (r *Reader) open(ctx context.Context, at place, from trunkline.Offset) (*la
 
 // find returns the record of an offset, which the lane has not passed yet.
 func (l *lane) find(ctx context.Context, of *trunkline.Record) (*trunkline.Record, error) {
+	l.last = of.Offset
 	for {
 		for i := range l.records {
 			switch r := &l.records[i]; {

@@ -32,6 +32,13 @@ type Context struct {
 	URL         string `yaml:"url" json:"url"`
 	Description string `yaml:"description,omitempty" json:"description"`
 	Login       `yaml:",inline"`
+	Registry    Registry `yaml:"schema_registry,omitempty" json:"schema_registry,omitzero"`
+}
+
+// Registry is a schema registry with its own login, in which NKeyFile and TLSFirst are not used.
+type Registry struct {
+	URL   string `yaml:"url" json:"url"`
+	Login `yaml:",inline"`
 }
 
 // Login has credentials and the settings of TLS.
@@ -51,7 +58,8 @@ type Login struct {
 // Redacted returns the context with *** instead of each secret.
 func (c Context) Redacted() Context {
 	c.URL = trunkline.RedactURL(c.URL)
-	for _, secret := range []*string{&c.Password, &c.Token} {
+	c.Registry.URL = trunkline.RedactURL(c.Registry.URL)
+	for _, secret := range []*string{&c.Password, &c.Token, &c.Registry.Password, &c.Registry.Token} {
 		if *secret != "" {
 			*secret = "***"
 		}

@@ -24,7 +24,7 @@ func (a *app) contextCommand() *cobra.Command {
 		Use: "add NAME URL [--description TEXT]", Short: "Save a server under a name", Args: shell.ArgCount(2, 2), DisableFlagsInUseLine: true,
 		Long: "Save a server's URL under a name, together with the authentication and TLS flags. For files, the context stores only\n" +
 			"the path. If you give - as the password or token file, the secret is read from standard input and stored in the\n" +
-			"context.",
+			"context. The context also stores the flags for a schema registry.",
 		Example: "  trunkline context add test 10.0.0.7\n  trunkline context add prod tls://mq.example.com --ca-file ca.pem --user alice\n" +
 			"  trunkline user add shop --token | trunkline context add shop 10.0.0.7 --token-file -",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -32,6 +32,7 @@ func (a *app) contextCommand() *cobra.Command {
 		},
 	}
 	add.Flags().StringVar(&description, "description", "", "a `TEXT` that ls shows")
+	a.shell.DeclareRegistry(add)
 	var yes bool
 	rm := &cobra.Command{
 		Use: "rm NAME [--yes]", Short: "Delete a context", Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true, ValidArgsFunction: a.shell.CompleteContexts,
@@ -104,7 +105,11 @@ func (a *app) addContext(ctx context.Context, s profile.Store, args []string, de
 	if err != nil {
 		return shell.AsUsage(err)
 	}
-	added := profile.Context{URL: args[1], Description: description, Login: login}
+	registry, err := a.shell.RegistryToSave()
+	if err != nil {
+		return shell.AsUsage(err)
+	}
+	added := profile.Context{URL: args[1], Description: description, Login: login, Registry: registry}
 	if err := s.Add(args[0], added); err != nil {
 		return err
 	}
@@ -193,6 +198,9 @@ func (a *app) showContext(s profile.Store, args []string) error {
 		fmt.Fprintln(a.shell.Out, c.Description)
 	}
 	fmt.Fprint(a.shell.Out, c.Login)
+	if c.Registry.URL != "" {
+		fmt.Fprintf(a.shell.Out, "\nschema registry  %s\n%s", c.Registry.URL, c.Registry.Login)
+	}
 	if len(args) == 0 {
 		a.noteOverriding(selected)
 	}

@@ -43,9 +43,9 @@ func (a *app) doctorCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor [--http HOST:PORT] [--data DIR]",
 		Short: "Check a server and suggest fixes",
-		Long: "Check the connection, authentication, version, health, plugins, cluster, topics, groups, bridges and mirrors. On\n" +
-			"the server's own machine, also check its data directory: free space, permissions, and the limit on open files. The\n" +
-			"exit code is 10 if there are errors, and otherwise 0, even with warnings.\n\n" +
+		Long: "Check the connection, authentication, version, health, plugins, cluster, topics, groups, bridges, mirrors and schema\n" +
+			"registry. On the server's own machine, also check its data directory: free space, permissions, and the limit on open\n" +
+			"files. The exit code is 10 if there are errors, and otherwise 0, even with warnings.\n\n" +
 			"If a group's oldest unprocessed record is more than 10 seconds old, the command samples the group twice within 3\n" +
 			"seconds. It warns if a member has committed nothing in between, or if the lag grows. A group with lag but no members\n" +
 			"produces only a note. The command also warns about records that a group has given up on, or that were deleted before\n" +
@@ -55,6 +55,7 @@ func (a *app) doctorCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&d.http, "http", "", "the server's HTTP address, `HOST:PORT`; default is the address that the server reports; - skips the check")
 	cmd.Flags().StringVar(&d.data, "data", "", "the server's data `DIR`, on this machine; default is ./trunkline-data where it exists")
+	a.shell.DeclareRegistry(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		err = a.shell.Resolve(cmd.Context())
 		if err != nil {
@@ -87,8 +88,23 @@ func (d *checkup) examine(ctx context.Context) {
 	}
 	broker := remote.Broker{Client: c}
 	d.Examine(ctx, broker, broker)
+	d.registry(ctx)
 	info := c.Info()
 	d.directory(&info)
+}
+
+// registry checks the schema registry of the CLI, which may differ from the server's registry.
+func (d *checkup) registry(ctx context.Context) {
+	registry, err := d.shell.Registry()
+	if registry != nil {
+		defer registry.Close()
+		err = registry.Check(ctx)
+	}
+	if err != nil {
+		d.Warn("schemas", "check the registry, and the --schema-registry flags or the context", "this client cannot decode records: %v", err)
+	} else if registry != nil {
+		d.OK("schemas", "the schema registry responds to this client")
+	}
 }
 
 func (d *checkup) connect(ctx context.Context) *trunkline.Client {

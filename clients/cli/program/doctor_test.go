@@ -96,4 +96,4 @@ func TestDoctorReportsAnEarlyTopicOnce(t *testing.T) {
 
 // noTransactionsOrBridges ends the script of a server for trunkline doctor.
 var noTransactionsOrBridges = "> TXN LIST\n" + data(`{"transactions":[]}`) + "> BRIDGE LIST\n" + data(`{"bridges":[]}`) +
-	"> MIRROR LIST\n" + data(`{"mirrors":[]}`)
+	"> MIRROR LIST\n" + data(`{"mirrors":[]}`) + "> CLUSTER SCHEMAS\n" + data(`{"configured":false}`)

@@ -43,6 +43,7 @@ func (t *Target) HasLogin() bool { return t.origin != "" }
 // source is a place that may name a server, a login, or parts of a login.
 type source struct {
 	name, url string
+	registry  profile.Registry
 	profile.Login
 }
 

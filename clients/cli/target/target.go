@@ -122,6 +122,15 @@ func (f *Flags) Resolve(env func(string) string, prompt Prompt) (*Target, error)
 	return combine(prompt, flags, variables, saved)
 }
 
+// SavedRegistry returns the schema registry of the context that Resolve uses. It is empty if a URL names the server.
+func (f *Flags) SavedRegistry(env func(string) string) (profile.Registry, error) {
+	if f.Context == "" && (f.Server != "" || env("TRUNKLINE_URL") != "") {
+		return profile.Registry{}, nil
+	}
+	saved, err := savedContext(env, cmp.Or(f.Context, env("TRUNKLINE_CONTEXT")))
+	return saved.registry, err
+}
+
 // Second returns the target of a command's second server, which a URL or a context names. It never gets the login from the
 // first server's URL or context. A URL has the flags and the environment as defaults.
 func (f *Flags) Second(url, context string, env func(string) string, prompt Prompt) (*Target, error) {
@@ -154,7 +163,7 @@ func savedContext(env func(string) string, name string) (source, error) {
 		return source{}, err
 	}
 	c, err := store.Get(name)
-	return source{name: "the context " + name, url: c.URL, Login: c.Login}, err
+	return source{name: "the context " + name, url: c.URL, Login: c.Login, registry: c.Registry}, err
 }
 
 // LocalURL returns the address of the local socket of the broker that has a data directory.

@@ -14,15 +14,19 @@ import (
 func (cs *commands) getCommand() *cobra.Command {
 	var f readFlags
 	cmd := &cobra.Command{
-		Use:   "get ADDRESS… [-c N] [--until POSITION] [--format PATTERN]",
+		Use:   "get ADDRESS… [-c N] [--until POSITION] [--decode] [--where CONDITION] [--format PATTERN]",
 		Short: "Print existing records",
 		Long: "Print up to N records of ADDRESS, topic[/partition][@position], one per line. Without a start position, the command\n" +
 			"begins at the earliest record. It prints the offsets for the next get to standard error. A subject that a topic\n" +
-			"records can be read like a topic: sensors.attic@-1 is its newest record, and 'sensors.*' selects several subjects.\n\n" + formatHelp + "\n\n" + untilHelp +
-			"With --until, the number of records is not limited unless you also use -c.",
+			"records can be read like a topic: sensors.attic@-1 is its newest record, and 'sensors.*' selects several subjects.\n\n" + formatHelp + "\n\n" + decodeHelp + whereHelp + untilHelp +
+			"With --until or --where, the number of records is not limited unless you also use -c.",
+		Example: "  trunkline get orders/0@17 -c 1\n" +
+			"  trunkline get orders --decode --schema-registry http://127.0.0.1:8081\n" +
+			"  trunkline get orders --where customer.name=anna --json > anna.jsonl",
 		Args: shell.ArgCount(1, shell.AddressesMax), ValidArgsFunction: cs.shell.CompleteSources,
 	}
 	f.declare(cmd, 10, "print up to `N` records")
+	cs.shell.DeclareRegistry(cmd)
 	var all []address.Address
 	var p *printer
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -31,13 +35,13 @@ func (cs *commands) getCommand() *cobra.Command {
 			return err
 		}
 		p.left = f.count
-		p.bounded = p.end == nil || cmd.Flags().Changed("count")
+		p.bounded = p.end == nil && p.search == nil || cmd.Flags().Changed("count")
 		all, err = checkAddresses(args, shell.CheckStored)
 		p.names = namesIn(all)
 		return err
 	}
 	cmd.RunE = cs.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
-		if p.end != nil {
+		if p.end != nil || p.search != nil {
 			return p.finish(p.getToTheEnd(ctx, c, all), true)
 		}
 		next, err := p.getAll(ctx, c, args)
@@ -56,7 +60,7 @@ func (cs *commands) getCommand() *cobra.Command {
 	return cmd
 }
 
-// getToTheEnd prints the records from addresses to the end given by --until and stores the positions after them.
+// getToTheEnd prints the records from addresses to the end of the log or of --until, and stores the positions after them.
 func (p *printer) getToTheEnd(ctx context.Context, c *trunkline.Client, all []address.Address) error {
 	for i := range all {
 		if all[i].Position.Kind == address.None {

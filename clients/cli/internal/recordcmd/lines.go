@@ -23,17 +23,18 @@ import (
 // lineSource makes records of the lines of its input.
 type lineSource struct {
 	lines     *lines.Reader
+	encoding  *encoding
 	m         trunkline.Message // the key, headers and flags of all records
 	records   bool              // a line is a record in JSON
 	delimiter []byte            // separates key and value; empty: no key
 	crlf      bool              // a CR in front of an LF is no data
-	blank     int               // lines of --records without anything in them
+	blank     int               // lines of JSON without anything in them
 	returns   int               // lines that end in a CR which is data
 	placed    bool              // a line of --records names a partition other than 0
 }
 
 func newLineSource(in io.Reader, limit int, f *pubFlags) *lineSource {
-	s := &lineSource{m: f.common, records: f.records, delimiter: []byte(f.delimiter), crlf: f.crlf}
+	s := &lineSource{m: f.common, records: f.records, delimiter: []byte(f.delimiter), crlf: f.crlf, encoding: &f.encoding}
 	s.lines = lines.NewReader(in, limit)
 	if f.records {
 		s.lines = lines.NewJSONReader(in, limit)
@@ -46,8 +47,22 @@ func (s *lineSource) count() int { return s.lines.Number() - s.blank }
 
 // next returns the next record, valid until the next call, and the number of its line; io.EOF after the last one.
 func (s *lineSource) next() (*trunkline.Message, int, error) {
+	m, number, err := s.parse()
+	if err != nil {
+		return nil, number, err
+	}
+	m, err = s.encoding.encode(m)
+	if err != nil {
+		return nil, number, &lines.Error{Err: err}
+	}
+	return m, number, nil
+}
+
+// parse is next without the schemas.
+func (s *lineSource) parse() (*trunkline.Message, int, error) {
+	skipsBlanks := s.records || s.encoding.value.encoder != nil
 	text, err := s.lines.Next()
-	for err == nil && s.records && lines.IsBlank(text) {
+	for err == nil && skipsBlanks && lines.IsBlank(text) {
 		s.blank++
 		text, err = s.lines.Next()
 	}
@@ -61,10 +76,11 @@ func (s *lineSource) next() (*trunkline.Message, int, error) {
 			return nil, number, &lines.Error{Err: err}
 		}
 		s.placed = s.placed || lines.NamesPartition(text)
+		s.encoding.useDecoded(&s.m, text)
 		return &s.m, number, nil
 	}
 	if bytes.HasSuffix(text, []byte{'\r'}) {
-		if s.crlf {
+		if s.crlf || s.encoding.value.encoder != nil {
 			text = text[:len(text)-1]
 		} else {
 			s.returns++
@@ -294,6 +310,9 @@ func (cs *commands) publishLines(ctx context.Context, by measure.Publisher, to s
 func (cs *commands) noteInput(source *lineSource) {
 	if source.placed {
 		cs.shell.Note("the partition in the lines was ignored: the key of each record chooses it, or an address such as orders/2")
+	}
+	if source.encoding.hasIgnored {
+		cs.shell.Note("value_decoded is published only with --schema, and key_decoded only with --key-schema; otherwise the original bytes were used")
 	}
 	if source.returns > 0 && source.returns >= source.count()-1 { // the last line may have no end
 		cs.shell.Note("the lines end in CR LF, and each record has the CR; --crlf removes it")

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/schema"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 )
@@ -26,6 +27,8 @@ type readFlags struct {
 	format string
 	exit   bool
 	until  string
+	decode bool
+	where  []string
 }
 
 const formatHelp = "The --format pattern supports %t topic, %p partition, %o offset, %v value, %k key, %h headers, %d time, %T time in\n" +
@@ -36,6 +39,9 @@ func (f *readFlags) declare(cmd *cobra.Command, count int, what string) {
 	cmd.Flags().IntVarP(&f.count, "count", "c", count, what)
 	cmd.Flags().StringVarP(&f.format, "format", "f", "", `print records with a `+"`PATTERN`"+`, such as '%k %v\n'`)
 	cmd.Flags().StringVar(&f.until, "until", "", "stop before `POSITION` in each partition: a time, an offset, or another position")
+	cmd.Flags().BoolVar(&f.decode, "decode", false, "print Avro, Protobuf and JSON Schema records as JSON; needs a schema registry")
+	cmd.Flags().StringArrayVar(&f.where, "where", nil, "print only records that meet a `CONDITION`, such as customer.name=anna; repeatable")
+	_ = cmd.RegisterFlagCompletionFunc("where", cobra.NoFileCompletions) // fails only for a flag that does not exist
 	cmd.DisableFlagsInUseLine = true
 }
 
@@ -47,7 +53,14 @@ func (f *readFlags) printer(sh *shell.Shell, cmd *cobra.Command) (*printer, erro
 	if cmd.Flags().Changed("count") && f.count < 1 {
 		return nil, fmt.Errorf("-c %d is less than 1", f.count)
 	}
-	p := &printer{shell: sh, positions: newPositions(), onTerminal: sh.IsTerminal(sh.Stdout)}
+	p := &printer{shell: sh, positions: newPositions(), onTerminal: sh.IsTerminal(sh.Stdout), decodes: f.decode}
+	if cmd.Flags().Changed("where") {
+		var err error
+		p.search, err = newSearch(sh, f.where)
+		if err != nil {
+			return nil, err
+		}
+	}
 	if cmd.Flags().Changed("format") {
 		if sh.JSON {
 			return nil, errors.New("--format and --json cannot be combined; leave one of them out")
@@ -68,7 +81,7 @@ func (f *readFlags) printer(sh *shell.Shell, cmd *cobra.Command) (*printer, erro
 		}
 		p.end = &end
 	}
-	return p, nil
+	return p, p.openRegistry()
 }
 
 // namesIn returns the topics, subjects and patterns in addresses.
@@ -168,6 +181,9 @@ type printer struct {
 	unreadCause error   // of the last read that has added to unread
 	scratch     []byte
 	exact       *exact.Reader // for JSON; nil before the first record
+	decodes     bool
+	search      *search          // nil without --where
+	registry    *schema.Registry // may be nil
 }
 
 // placeOf returns the place from which to read on after a record. For the record of a subject this is the subject,
@@ -190,20 +206,28 @@ func (p *printer) placeOf(r *trunkline.Record) place {
 
 // print prints one record of a subscription or reading; false when it was the last one asked for.
 func (p *printer) print(ctx context.Context, c *trunkline.Client, r *trunkline.Record) (bool, error) {
+	if p.search != nil {
+		if isSelected, err := p.selects(ctx, r); !isSelected {
+			return err == nil, err
+		}
+	}
 	if p.shell.JSON {
 		r = p.stored(ctx, c, r)
 	}
-	return p.printStored(r)
+	return p.printStored(ctx, r)
 }
 
 // printStored is print for a record that has its headers as they are stored.
-func (p *printer) printStored(r *trunkline.Record) (bool, error) {
+func (p *printer) printStored(ctx context.Context, r *trunkline.Record) (bool, error) {
+	if p.decodes && !p.shell.JSON {
+		r = p.decoded(ctx, r)
+	}
 	var err error
 	switch {
 	case p.onTerminal:
-		_, err = p.shell.Out.Write(p.visible(r))
+		_, err = p.shell.Out.Write(p.visible(ctx, r))
 	case p.shell.JSON:
-		err = p.shell.PrintJSON(r)
+		err = p.shell.PrintJSON(p.asJSON(ctx, r))
 	case p.format != nil:
 		p.scratch = p.format.Append(p.scratch[:0], r)
 		_, err = p.shell.Out.Write(p.scratch)
@@ -223,11 +247,11 @@ func (p *printer) printStored(r *trunkline.Record) (bool, error) {
 }
 
 // visible returns the output for a record without codes that control a terminal.
-func (p *printer) visible(r *trunkline.Record) []byte {
+func (p *printer) visible(ctx context.Context, r *trunkline.Record) []byte {
 	switch {
 	case p.shell.JSON:
 		var text bytes.Buffer
-		_ = shell.EncodeJSON(&text, r) // texts and numbers: this cannot fail
+		_ = shell.EncodeJSON(&text, p.asJSON(ctx, r)) // texts and numbers: this cannot fail
 		return format.AppendVisible(nil, text.Bytes())
 	case p.format != nil:
 		return p.format.AppendVisible(nil, r)
@@ -265,6 +289,9 @@ func (p *printer) flush() error {
 func (p *printer) finish(err error, always bool) error {
 	if flushed := p.flush(); err == nil {
 		err = flushed
+	}
+	if p.search != nil && (err == nil || p.search.scanned > 0) && !platform.IsClosedPipe(err) {
+		p.search.finish(p.bounded && p.left <= 0)
 	}
 	if err == nil && !always || platform.IsClosedPipe(err) {
 		return err

@@ -1,6 +1,7 @@
 package recordcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -33,6 +34,7 @@ type pubFlags struct {
 	count          int
 	acks           string
 	later          laterFlags
+	encoding       encoding
 	common         trunkline.Message // key, headers and null flag of every record
 }
 
@@ -51,6 +53,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 			"8 MiB by default. Exit code 6 means that the outcome is unknown, and the error says how to find it out.\n\n" +
 			"With --count, BODY, key and headers are templates: {{.Count}} is the record's number from 1, {{.Time}} the time,\n" +
 			"{{.Unix}} the time in seconds, {{random 8}} a random text of 8 letters and digits.\n\n" +
+			encodeHelp +
 			"You can safely retry a record that has a Nats-Msg-Id header: the topic stores it once within its\n" +
 			"duplicate.window, and the same address is printed. This deduplication does not work with --lines, --records or --acks.\n\n" +
 			"With --after or --at, the message is scheduled, and the server stores it when it is due. ADDRESS must be a subject of\n" +
@@ -61,6 +64,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 		Example: "  trunkline pub orders 'two coffees' --key anna -H colour:green\n" +
 			"  trunkline pub orders 'one tea' -H Nats-Msg-Id:order-17\n" +
 			"  trunkline pub jobs.mail 'remind anna' --after 10m\n" +
+			"  trunkline pub orders '{\"item\":\"tea\"}' --schema orders-value\n" +
 			"  trunkline pub orders --lines --file orders.txt\n" +
 			"  trunkline pub orders 'order {{.Count}}' --key 'customer-{{random 2}}' --count 1000\n" +
 			"  trunkline sub orders@earliest --exit --json | trunkline pub copy --records",
@@ -84,11 +88,12 @@ func (cs *commands) pubCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&f.template, "template", false, "treat BODY, key and headers as templates; on by default with --count")
 	cmd.Flags().BoolVar(&f.live, "live", false, shell.LiveHelp)
 	f.later.declare(cmd)
+	f.encoding.declare(cs.shell, cmd)
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
 		if !cmd.Flags().Changed("template") {
 			f.template = cmd.Flags().Changed("count")
 		}
-		if err := f.check(cmd, len(args)); err != nil {
+		if err := cmp.Or(f.check(cmd, len(args)), f.encoding.key.check(cs.shell, cmd), f.encoding.value.check(cs.shell, cmd)); err != nil {
 			return err
 		}
 		f.common, err = f.message(cmd)
@@ -106,6 +111,10 @@ func (cs *commands) pubCommand() *cobra.Command {
 		return cs.shell.CheckName(&to, f.live)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		cs.shell.Begin()
+		if err := cmp.Or(f.encoding.key.load(cmd.Context()), f.encoding.value.load(cmd.Context())); err != nil {
+			return err
+		}
 		if f.lines || f.records { // for long: it outlives the server's restarts
 			hooks, repeated := cs.repeatHooks()
 			return cs.shell.Dialled(func(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -146,6 +155,7 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	if err != nil {
 		return shell.AsUsage(err)
 	}
+	next = f.encoding.wrap(next)
 	if f.later.isSet {
 		return cs.publishLater(ctx, c, next, f)
 	}
@@ -195,6 +205,8 @@ func (f *pubFlags) check(cmd *cobra.Command, args int) error {
 		return errors.New("--key-delimiter needs --lines, and must not be empty")
 	case changed("key-delimiter") && (changed("key") || changed("key-base64")):
 		return errors.New("--key-delimiter takes the key from the line; leave --key out")
+	case changed("key-schema") && !(changed("key") || changed("key-base64") || changed("key-delimiter") || f.records):
+		return errors.New("--key-schema needs a key; add --key with its JSON")
 	case f.crlf && !f.lines:
 		return errors.New("--crlf is for --lines")
 	case f.keepGoing && !many:

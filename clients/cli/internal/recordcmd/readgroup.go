@@ -187,7 +187,7 @@ func (g *groupReading) follow(ctx context.Context, c *trunkline.Client, member *
 		}
 		more := true
 		for i := 0; i < len(records) && more && err == nil; i++ {
-			more, err = g.printStored(&records[i])
+			more, err = g.printStored(ctx, &records[i])
 		}
 		err = cmp.Or(err, g.flush())
 		if err != nil || !more {

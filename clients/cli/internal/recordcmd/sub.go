@@ -21,7 +21,7 @@ import (
 func (cs *commands) subCommand() *cobra.Command {
 	var f readFlags
 	cmd := &cobra.Command{
-		Use:   "sub ADDRESS… [--group NAME [--ack]] [-c N] [--exit] [--until POSITION] [--format PATTERN]",
+		Use:   "sub ADDRESS… [--group NAME [--ack]] [-c N] [--exit] [--until POSITION] [--decode] [--where CONDITION] [--format PATTERN]",
 		Short: "Print new records of topics or live subjects",
 		Long: "Print the records of ADDRESS, topic[/partition][@position], one per line, and wait for more. Without a start position,\n" +
 			"the command prints only new records. A start position is an offset, earliest, latest, -N for the last N records, a\n" +
@@ -34,7 +34,7 @@ func (cs *commands) subCommand() *cobra.Command {
 			"partitions of the topics. Offsets are committed after the records are written to standard output, and the group\n" +
 			"resumes from these offsets.\n\n" +
 			"A group name with a colon is a queue group: the members of orders:workers share the records of orders, and each record\n" +
-			"goes to one member. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n\n" + formatHelp + "\n\n" + untilHelp +
+			"goes to one member. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n\n" + formatHelp + "\n\n" + decodeHelp + whereHelp + untilHelp +
 			"Without --exit it waits if that position is in the future.",
 		Example: "  trunkline sub orders@earliest\n" +
 			"  trunkline sub 'orders.>@-10' --format '%t/%p@%o %k %v\\n'\n" +
@@ -54,6 +54,7 @@ func (cs *commands) subCommand() *cobra.Command {
 	cs.shell.CompleteGroupFlag(cmd, "group")
 	var ack bool
 	cmd.Flags().BoolVar(&ack, "ack", false, "acknowledge each record of a queue group after it was printed")
+	cs.shell.DeclareRegistry(cmd)
 	var all []address.Address
 	var p *printer
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -67,6 +68,9 @@ func (cs *commands) subCommand() *cobra.Command {
 		p.names = namesIn(all)
 		if err == nil && cmd.Flags().Changed("group") {
 			err = checkGroupReading(group, all, live || p.end != nil)
+		}
+		if err == nil && group != "" && p.search != nil {
+			err = shell.Usage("--where cannot be combined with --group, because the group would lose the other records; leave --group out")
 		}
 		if err == nil && ack && !isQueue(group) {
 			err = shell.Usage("--ack needs a queue group, such as --group orders:workers; other groups commit what was printed without it")

@@ -176,6 +176,9 @@ func (p *printer) ends(ctx context.Context, c *trunkline.Client, topic *trunklin
 // until prints one partition's records below its high watermark. It uses GET, which reports where it ended. A
 // subscription would wait for a next record that may never come.
 func (p *printer) until(ctx context.Context, c *trunkline.Client, from address.Address, log *trunkline.Log) (more bool, err error) {
+	if p.search != nil {
+		p.search.end = log.HighWatermark
+	}
 	for next := log.Start; next < log.HighWatermark; {
 		reading, err := c.Get(ctx, from.String(), int(log.HighWatermark-next))
 		if err != nil {

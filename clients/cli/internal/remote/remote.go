@@ -47,6 +47,8 @@ func send(ctx context.Context, c *trunkline.Client, r request.Admin) (any, error
 	case request.ListMirrors:
 		mirrors, err := c.Mirrors(ctx)
 		return answer.Mirrors{Mirrors: mirrors}, err
+	case request.CheckSchemas:
+		return c.CheckSchemaRegistry(ctx)
 	case request.ListTopics:
 		topics, err := c.Topics(ctx)
 		return map[string]any{"topics": topics}, err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 )
 
@@ -32,6 +33,8 @@ type Shell struct {
 	Target  *target.Target // set by Resolve
 	JSON    bool
 	started bool // a command has started, so later errors are not usage errors
+
+	registryFlags profile.Registry
 
 	// ifMissing has the errors for names that are valid only if their topics exist.
 	ifMissing map[string]error

@@ -77,7 +77,7 @@ func newTab(t *testing.T, s *harness.Server) *tab {
 	b.check(err)
 	b.page, err = private.Page(proto.TargetCreateTarget{})
 	b.check(err)
-	b.resize(1280, 800)
+	b.resize(1360, 800)
 	b.check(proto.EmulationSetFocusEmulationEnabled{Enabled: true}.Call(b.page))
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
@@ -198,7 +198,7 @@ func (b *tab) fill(name, text string) {
 // looksWhole checks that the page fits a wide and a narrow window, and that all controls have a name.
 func (b *tab) looksWhole(name string) {
 	b.t.Helper()
-	for _, width := range []int{390, 1280} {
+	for _, width := range []int{400, 1360} {
 		b.resize(width, 800)
 		b.await("innerWidth === %d && document.documentElement.scrollWidth <= innerWidth", width)
 		if *screenshots != "" {

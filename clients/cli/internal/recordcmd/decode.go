@@ -1,0 +1,71 @@
+package recordcmd
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/recordjson"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+const decodeHelp = "With --decode, keys and values in Confluent's wire format (Avro, Protobuf or JSON Schema) are printed as JSON. With\n" +
+	"--json they appear as key_decoded and value_decoded, beside the original bytes. A record that cannot be decoded is\n" +
+	"printed raw, with the reason.\n\n"
+
+// openRegistry prepares --decode and --where. The printer's registry stays nil if none is named or needed.
+func (p *printer) openRegistry() (err error) {
+	if p.decodes || p.search != nil {
+		p.registry, err = p.shell.Registry()
+	}
+	if err == nil && p.registry == nil && p.decodes {
+		return shell.Usage("--decode needs a schema registry; " + shell.NameRegistry)
+	}
+	return err
+}
+
+// decode is not interrupted, so that the last record before an interruption is not printed raw.
+func (p *printer) decode(ctx context.Context, data []byte) recordjson.Decoded {
+	return p.registry.Show(context.WithoutCancel(ctx), data, nil)
+}
+
+// asJSON returns what --json prints for a record.
+func (p *printer) asJSON(ctx context.Context, r *trunkline.Record) any {
+	if !p.decodes {
+		return r
+	}
+	out := &recordjson.Record{
+		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset,
+		Record:     record.Record{Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value},
+		DecodedKey: p.decode(ctx, r.Key), DecodedValue: p.decode(ctx, r.Value),
+	}
+	for _, h := range r.Headers {
+		out.Headers = append(out.Headers, record.Header{Key: []byte(h.Name), Value: h.Value})
+	}
+	return out
+}
+
+// decoded returns a copy of a record with JSON in place of its encoded parts, and warns of those that stay raw.
+func (p *printer) decoded(ctx context.Context, r *trunkline.Record) *trunkline.Record {
+	show := func(part string, data []byte) []byte {
+		d := p.decode(ctx, data)
+		if d.Err != nil {
+			p.shell.Warn(fmt.Errorf("the %s of %s is not decoded: %w", part, addressOf(r), d.Err))
+		}
+		return d.Or(data)
+	}
+	shown := *r
+	shown.Value = show("value", r.Value)
+	if p.format != nil {
+		shown.Key = show("key", r.Key)
+	}
+	return &shown
+}
+
+func addressOf(r *trunkline.Record) string {
+	if r.Offset < 0 { // a live message
+		return r.Topic
+	}
+	return fmt.Sprintf("%s/%d@%d", r.Topic, r.Partition, r.Offset)
+}

@@ -1,0 +1,33 @@
+package recordcmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+func TestSearchReportsProgressAndWhereItWasStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		sh := shell.New(shell.Streams{Stdout: &out, Stderr: &out, Env: func(string) string { return "" }})
+		s, _ := newSearch(sh, []string{"n=0"})
+		s.end = 100
+		p := &printer{shell: sh, search: s, positions: newPositions()}
+		for i := range trunkline.Offset(3) {
+			if more, err := p.print(t.Context(), nil, &trunkline.Record{Topic: "t", Offset: i, Value: fmt.Appendf(nil, `{"n":%d}`, i)}); !more {
+				t.Fatal(err)
+			}
+			<-time.After(logPause / 2)
+		}
+		_ = p.finish(context.Canceled, false)
+		if want := "{\"n\":0}\nfound 1 of 2; at t/0@2 of 100\nfound 1 of 3\nnext t/0@3\n"; out.String() != want {
+			t.Errorf("got\n%swant\n%s", &out, want)
+		}
+	})
+}

@@ -1,0 +1,26 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// schemas reports whether the broker can use its schema registry, if it has one.
+func (d *Report) schemas(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 3*Patience) // the server may wait for a registry that hangs
+	defer cancel()
+	registry, err := ask(ctx, d.source, request.CheckSchemas{})
+	isOlderServer := isNotSupported(err) || errors.Is(err, errcode.Of(errcode.BadArgs))
+	switch {
+	case isOlderServer || d.isForbidden("schemas", err):
+	case err != nil:
+		d.Fail("schemas", fixRetry, "check the schema registry: %v", err)
+	case registry.Error != "":
+		d.Warn("schemas", "check the registry, schemas.url and its login; see docs/guides/schemas.md", "the server cannot decode records: %s", registry.Error)
+	case registry.Configured:
+		d.OK("schemas", "the schema registry responds to the server")
+	}
+}
