@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/internal/schema/registrytest"
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
@@ -224,7 +226,10 @@ func playPage(t *testing.T, page string) {
 	home := t.TempDir() // in the place of /var/lib
 	s, console := prepare(t, page, home)
 	here, started := s.Ports(), false
+	registry := httptest.NewServer(registrytest.New())
+	defer registry.Close()
 	for _, b := range blocks(t, page) {
+		b.Text = strings.ReplaceAll(b.Text, "http://127.0.0.1:8081", registry.URL)
 		if b.File != "" {
 			if err := os.WriteFile(filepath.Join(console.Dir, b.File), []byte(strings.ReplaceAll(b.Text, "/etc/trunkline", console.Dir)), 0o600); err != nil {
 				t.Fatal(err)
