@@ -3,18 +3,21 @@ package schema
 import (
 	"bytes"
 	"cmp"
+	"encoding/base64"
 	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/trunkline-mq/trunkline/internal/schema/registrytest"
@@ -222,6 +225,7 @@ var standardProtoExamples = []example{
 	{protoKnown, `{"t":"2026-01-01T00:00:00.500Z","d":"-1.500s","w":"0","s":{"a":[null,1,"x",true,{}]},"f":"a,bC","v":null}`, "", ""},
 	{protoKnown, `{"a":{"@type":"x/shop.M","a":{"@type":"x/google.protobuf.Duration","value":"1s"}}}`, "", ""},
 	{protoOld, `{"id":0,"g":[{"x":1},{}]}`, "00 0800 13080114 1314", ""},
+	{proto3(`optional int32 a = 1; optional E b = 2; map<string, string> by_URL2 = 3; reserved 9;`), `{"a":0,"by_URL2":{}}`, "00 0800", ""},
 	{`edition = "2023"; message M { int32 a = 1; int32 b = 2; }`, `{"a":0}`, "00 0800", ""},
 }
 
@@ -269,6 +273,21 @@ func TestProtobufAgreesWithProtojson(t *testing.T) {
 		if err != nil || !proto.Equal(got, want) {
 			t.Errorf("got %v and %v, want %v", got, err, want)
 		}
+	}
+}
+
+func TestProtobufAcceptsDescriptorsWithoutJSONNames(t *testing.T) {
+	f := newFixture(t)
+	for _, e := range standardProtoExamples {
+		c := must(compileProto(t.Context(), []source{{text: e.schema}})).(*protoCodec)
+		file := protodesc.ToFileDescriptorProto(c.root)
+		for _, m := range slices.Concat(file.MessageType, file.MessageType[0].NestedType) {
+			for _, field := range m.Field {
+				field.JsonName = nil
+			}
+		}
+		text := base64.StdEncoding.EncodeToString(must(proto.Marshal(file)))
+		f.check(t, Choice{ID: f.remote.Add("s", formatProtobuf, text)}, e)
 	}
 }
 

@@ -87,6 +87,7 @@ func parseProto(path, text string) (found protocompile.SearchResult, err error) 
 		}
 		file.Name = &path
 		file.SourceCodeInfo = nil
+		addJSONNames(file.Extension, file.MessageType)
 		found.Proto = file
 	} else {
 		if err := checkProtoText(text); err != nil {
@@ -106,6 +107,25 @@ func parseProto(path, text string) (found protocompile.SearchResult, err error) 
 		return found, errNameSize
 	}
 	return found, nil
+}
+
+// addJSONNames adds the default names, which generated code leaves out of its descriptors, and the compiler requires.
+func addJSONNames(fields []*descriptorpb.FieldDescriptorProto, messages []*descriptorpb.DescriptorProto) {
+	for _, f := range fields {
+		if f.JsonName != nil {
+			continue
+		}
+		words := strings.Split(f.GetName(), "_")
+		for i, word := range words {
+			if i > 0 && word != "" {
+				words[i] = strings.ToUpper(word[:1]) + word[1:]
+			}
+		}
+		f.JsonName = new(strings.Join(words, ""))
+	}
+	for _, m := range messages {
+		addJSONNames(slices.Concat(m.Field, m.Extension), m.NestedType)
+	}
 }
 
 // checkProtoText limits the recursion of the compiler, and the names that it copies for each declaration.
