@@ -57,7 +57,7 @@ func (p *printer) decoded(ctx context.Context, r *trunkline.Record) *trunkline.R
 	}
 	shown := *r
 	shown.Value = show("value", r.Value)
-	if p.format != nil {
+	if p.printsKeys {
 		shown.Key = show("key", r.Key)
 	}
 	return &shown

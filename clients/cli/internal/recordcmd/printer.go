@@ -66,6 +66,7 @@ func (f *readFlags) printer(sh *shell.Shell, cmd *cobra.Command) (*printer, erro
 			return nil, errors.New("--format and --json cannot be combined; leave one of them out")
 		}
 		var err error
+		p.printsKeys = strings.Contains(strings.ToLower(f.format), "%k")
 		p.format, err = format.Parse(f.format)
 		if err != nil {
 			return nil, err
@@ -181,6 +182,7 @@ type printer struct {
 	unreadCause error   // of the last read that has added to unread
 	scratch     []byte
 	exact       *exact.Reader // for JSON; nil before the first record
+	printsKeys  bool          // the format has the key or its length
 	decodes     bool
 	search      *search          // nil without --where
 	registry    *schema.Registry // may be nil
