@@ -198,8 +198,9 @@ func (b *tab) fill(name, text string) {
 // looksWhole checks that the page fits a wide and a narrow window, and that all controls have a name.
 func (b *tab) looksWhole(name string) {
 	b.t.Helper()
-	for _, width := range []int{400, 1360} {
-		b.resize(width, 800)
+	for _, size := range [][2]int{{400, 1600}, {1360, 800}} {
+		width := size[0]
+		b.resize(width, size[1])
 		b.await("innerWidth === %d && document.documentElement.scrollWidth <= innerWidth", width)
 		if *screenshots != "" {
 			picture, err := b.patient().Screenshot(false, nil)
