@@ -82,6 +82,9 @@ func simplifyAvro(j *job, v value) error {
 	case kindObject:
 		j.open("{")
 		for name, member := range v.members() {
+			if name == "namespace" && member == "null" || name == "size" && v.member("type") != `"fixed"` {
+				continue
+			}
 			switch name {
 			case "type", "name", "namespace", "fields", "items", "values", "symbols", "size", "precision", "scale":
 				j.printKey(name)

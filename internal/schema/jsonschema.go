@@ -218,6 +218,8 @@ func explain(failure *jsonschema.ValidationError) (err error) {
 		err = errors.New("the schema forbids this value")
 	case *kind.Type:
 		err = fmt.Errorf("expected %s, but got %s", strings.Join(k.Want, " or "), k.Got)
+	case *kind.Format: // the validator's hook
+		err = k.Err
 	case *kind.Pattern:
 		err = fmt.Errorf("expected a string that matches %s", brief(k.Want))
 	default:

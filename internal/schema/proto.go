@@ -16,6 +16,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
@@ -88,16 +90,16 @@ func parseProto(path, text string) (found protocompile.SearchResult, err error) 
 		file.Name = &path
 		file.SourceCodeInfo = nil
 		addJSONNames(file.Extension, file.MessageType)
-		found.Proto = file
 	} else {
 		if err := checkProtoText(text); err != nil {
 			return found, err
 		}
 		handler := reporter.NewHandler(nil)
-		if found.AST, err = parser.Parse(path, strings.NewReader(text), handler); err != nil {
+		tree, err := parser.Parse(path, strings.NewReader(text), handler)
+		if err != nil {
 			return found, err
 		}
-		parsed, err := parser.ResultFromAST(found.AST, false, handler)
+		parsed, err := parser.ResultFromAST(tree, false, handler)
 		if err != nil {
 			return found, err
 		}
@@ -106,7 +108,44 @@ func parseProto(path, text string) (found protocompile.SearchResult, err error) 
 	if len(file.GetPackage())+longestName(file.ProtoReflect()) > NameBytesMax {
 		return found, errNameSize
 	}
-	return found, nil
+	found.Proto = file
+	return found, protorange.Range(file.ProtoReflect(), simplifyDeclaration)
+}
+
+// dataOptions are the options that affect the encoding or the JSON.
+var dataOptions = []string{"packed", "default", "json_name", "allow_alias", "features"}
+
+// simplifyDeclaration accepts what registries return and the compiler would refuse: options without their imports, and
+// maps that are written as messages with the option map_entry.
+func simplifyDeclaration(path protopath.Values) error {
+	m, ok := path.Index(-1).Value.Interface().(protoreflect.Message)
+	if !ok {
+		return nil
+	}
+	if field, ok := m.Interface().(*descriptorpb.FieldDescriptorProto); ok {
+		field.Label = field.GetLabel().Enum()
+	}
+	options, ok := m.Interface().(interface {
+		GetUninterpretedOption() []*descriptorpb.UninterpretedOption
+	})
+	if !ok {
+		return nil
+	}
+	all := options.GetUninterpretedOption()
+	list := m.Descriptor().Fields().ByName("uninterpreted_option")
+	m.Clear(list)
+	for _, o := range all {
+		if len(o.Name) == 0 || o.Name[0].GetIsExtension() {
+			continue
+		}
+		name := o.Name[0].GetNamePart()
+		if message, ok := options.(*descriptorpb.MessageOptions); ok && name == "map_entry" {
+			message.MapEntry = new(o.GetIdentifierValue() == "true")
+		} else if slices.Contains(dataOptions, name) {
+			m.Mutable(list).List().Append(protoreflect.ValueOfMessage(o.ProtoReflect()))
+		}
+	}
+	return nil
 }
 
 // addJSONNames adds the default names, which generated code leaves out of its descriptors, and the compiler requires.

@@ -1,8 +1,11 @@
 package schema
 
 import (
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"regexp"
 	"regexp/syntax"
@@ -86,6 +89,8 @@ func (v *validator) instrument(s *jsonschema.Schema, seen map[*jsonschema.Schema
 	// A subschema can fail before its own hook, so its parent is charged for it.
 	fixed := len(same) + len(s.Required)/4 + len(s.Dependencies) + len(s.DependentRequired)
 	perChild := len(each) + min(len(one), 1)
+	isSet := s.UniqueItems
+	s.UniqueItems = false // the library's check can take quadratic time
 	s.Format = &jsonschema.Format{Validate: func(instance any) error {
 		object, _ := instance.(map[string]any)
 		array, _ := instance.([]any)
@@ -96,8 +101,55 @@ func (v *validator) instrument(s *jsonschema.Schema, seen map[*jsonschema.Schema
 			v.job.fail(errDepth) // chains of references nest even if the value does not
 		}
 		v.abortOnFailure()
+		if isSet {
+			return v.checkUnique(array)
+		}
 		return nil
 	}}
+}
+
+func (v *validator) checkUnique(array []any) error {
+	const bytesPerItem = 2 * memberBytes
+	v.job.charge(bytesPerItem * len(array))
+	defer v.job.release(bytesPerItem * len(array))
+	seen := map[[sha256.Size]byte]int{}
+	for i, item := range array {
+		digest := sha256.New()
+		v.writeCanonical(digest, item)
+		sum := [sha256.Size]byte(digest.Sum(nil))
+		if first, ok := seen[sum]; ok {
+			return fmt.Errorf("the items %d and %d are equal, but must be unique", first, i)
+		}
+		seen[sum] = i
+	}
+	return nil
+}
+
+// writeCanonical writes the same bytes exactly for equal values, such as 1 and 1.0.
+func (v *validator) writeCanonical(w io.Writer, instance any) {
+	v.job.fail(v.job.step())
+	v.abortOnFailure()
+	switch instance := instance.(type) {
+	case map[string]any:
+		fmt.Fprintf(w, "{%d;", len(instance))
+		for _, name := range slices.Sorted(maps.Keys(instance)) {
+			v.writeCanonical(w, name)
+			v.writeCanonical(w, instance[name])
+		}
+	case []any:
+		fmt.Fprintf(w, "[%d;", len(instance))
+		for _, item := range instance {
+			v.writeCanonical(w, item)
+		}
+	case json.Number:
+		digits, exponent, _ := splitNumber(string(instance)) // checkInput has accepted it
+		if digits == "" {
+			exponent = 0
+		}
+		fmt.Fprintf(w, "%se%d;", digits, exponent)
+	default:
+		fmt.Fprintf(w, "%#v;", instance)
+	}
 }
 
 // subschemas returns the schemas among the values of keywords.
@@ -125,10 +177,19 @@ type pattern struct {
 	validator *validator
 }
 
+// escapePattern also matches an escaped backslash, which does not begin another escape.
+var escapePattern = regexp.MustCompile(`\\\\|\\u[[:xdigit:]]{4}`)
+
 func (v *validator) compilePattern(text string) (jsonschema.Regexp, error) {
+	text = escapePattern.ReplaceAllStringFunc(text, func(escape string) string {
+		if digits, ok := strings.CutPrefix(escape, `\u`); ok {
+			return `\x{` + digits + "}"
+		}
+		return escape
+	})
 	parsed, err := syntax.Parse(text, syntax.Perl)
 	if err != nil {
-		v.job.fail(unusable(fmt.Errorf("the pattern %s is not in RE2 syntax, which has no lookaround or backreferences", text)))
+		v.job.fail(unusable(fmt.Errorf("a pattern is not in RE2 syntax: %w", err)))
 	} else {
 		v.job.charge(instructions(parsed) * instructionBytes)
 	}
