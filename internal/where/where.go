@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unsafe"
@@ -110,7 +111,7 @@ func (f Filter) Matches(data []byte) bool {
 func (c *condition) holdsIn(node gjson.Result, path string, depth int) (holds bool) {
 	isArray := node.IsArray()
 	if path == "" && !isArray {
-		return c.holdsFor(node)
+		return c.holdsFor(unwrap(node))
 	}
 	if node.Type != gjson.JSON || depth == depthMax {
 		return false
@@ -143,6 +144,26 @@ func cutIndex(path string) (index int, rest string) {
 	}
 	index, _ = strconv.Atoi(name) // an index that is too large becomes the largest
 	return index, path[1+len(name):]
+}
+
+// unwrap returns the value of an Avro union that names its primitive type, as in {"double":12}.
+func unwrap(field gjson.Result) gjson.Result {
+	if !field.IsObject() {
+		return field
+	}
+	content := field
+	members := 0
+	field.ForEach(func(key, member gjson.Result) bool {
+		members++
+		if slices.Contains([]string{"int", "long", "float", "double", "string", "bytes"}, key.Str) {
+			content = member
+		}
+		return members == 1
+	})
+	if members > 1 {
+		return field
+	}
+	return content
 }
 
 func (c *condition) holdsFor(field gjson.Result) bool {

@@ -41,7 +41,8 @@ func TestMatchesComparesFields(t *testing.T) {
 
 func TestMatchesNeedsValidJSON(t *testing.T) {
 	for data, want := range map[string]bool{
-		`{"\u0061":"\u00e9"}`: true, "\ufeff" + `{"a":"é"}`: true, `[{"a":"é"}]`: true,
+		`{"\u0061":"\u00e9"}`: true, "\ufeff" + `{"a":"é"}`: true, `[{"a":"é"}]`: true, `{"a":{"string":"é"}}`: true,
+		`{"a":{"string":"é","b":1}}`: false, `{"a":{"b":"é"}}`: false,
 		`{"a":"é"`: false, `{"a":"é"}x`: false, "": false, "a=é": false, strings.Repeat("[", 1<<20): false,
 	} {
 		if filter(t, "a=é").Matches([]byte(data)) != want {

@@ -2,6 +2,7 @@ package recordcmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -293,7 +294,7 @@ func (p *printer) finish(err error, always bool) error {
 		err = flushed
 	}
 	if p.search != nil && (err == nil || p.search.scanned > 0) && !platform.IsClosedPipe(err) {
-		p.search.finish(p.bounded && p.left <= 0)
+		err = cmp.Or(err, p.search.finish(p.bounded && p.left <= 0))
 	}
 	if err == nil && !always || platform.IsClosedPipe(err) {
 		return err

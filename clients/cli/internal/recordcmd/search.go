@@ -36,6 +36,7 @@ type search struct {
 	end        trunkline.Offset // of the current partition; 0 while new records are followed
 
 	scanned, found, skipped int64
+	outage                  error // of the registry, because of which records were skipped
 }
 
 func newSearch(sh *shell.Shell, conditions []string) (*search, error) {
@@ -78,6 +79,9 @@ func (p *printer) selects(ctx context.Context, r *trunkline.Record) (bool, error
 
 func (s *search) skip(r *trunkline.Record, reason error) {
 	s.skipped++
+	if errors.Is(reason, schema.ErrUnavailable) {
+		s.outage = reason
+	}
 	if errors.Is(reason, schema.ErrNoRegistry) {
 		reason = fmt.Errorf("%w; %s", reason, shell.NameRegistry)
 	}
@@ -123,12 +127,16 @@ func (s *search) summary() string {
 	return text
 }
 
-// finish prints the summary. isLimited says that -c has ended the search.
-func (s *search) finish(isLimited bool) {
+// finish prints the summary, and fails if the registry has hidden records. isLimited says that -c has ended the search.
+func (s *search) finish(isLimited bool) error {
 	s.clear()
 	if isLimited {
 		s.shell.Note("%s; stopped at the limit of -c", s.summary())
 	} else {
 		s.shell.Note("%s", s.summary())
 	}
+	if s.outage != nil {
+		return fmt.Errorf("the search is incomplete, so repeat it from its start: %w", s.outage)
+	}
+	return nil
 }

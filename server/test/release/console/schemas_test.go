@@ -141,6 +141,13 @@ func TestEditKeepsUnchangedBytes(t *testing.T) {
 		}
 	}
 	b.open("/topics/t/records/5/6/edit")
+	b.lacks("The copy replaces")
+	b.fill("headers", "z: 0xfe")
+	b.follow("Publish", "Record 5@10")
+	run(`trunkline get t/5@-1 --json | grep '"z","value_base64":"/g=="'`, "")
+	dial(t, s, "TOPIC CREATE latest cleanup=compact", "SEND latest#k v")
+	b.open("/topics/latest/records/0/0/edit", "The copy replaces")
+	b.open("/topics/t/records/5/6/edit")
 	b.fill("headers", markup)
 	b.follow("Publish", "is not a header")
 	b.fill("value", "0xf")

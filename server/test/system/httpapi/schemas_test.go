@@ -115,3 +115,35 @@ func TestDecodeWaitsForMemory(t *testing.T) {
 	}
 	readers.Wait()
 }
+
+func TestDownloadLosesNoMatchAfterManyUnknownIDs(t *testing.T) {
+	t.Parallel()
+	registry, _, variable := startRegistry(t, nameSchema)
+	for id := 1; id < 64; {
+		id = registry.Add("other", "AVRO", strings.Replace(nameSchema, "R", fmt.Sprint("R", id), 1))
+	}
+	u := user{T: t, server: harness.StartIn(t, []string{variable})}
+	for id := 127; id >= 64; id-- {
+		u.publish("t", anna[:4]+string(rune(id))+anna[5:])
+	}
+	if got, _ := u.download("where=name=anna"); !strings.HasPrefix(got, "503") && strings.Count(got, "\n") != 1 {
+		t.Errorf("got %.200s", got)
+	}
+}
+
+func TestDownloadFailsIfTheTopicIsReplaced(t *testing.T) {
+	t.Parallel()
+	u := user{T: t, server: harness.Start(t)}
+	values := slices.Repeat([]string{strings.Repeat("\x01", 1<<19)}, 24) // their JSON exceeds the buffers of a socket
+	u.publish("t", values...)
+	answer, err := (&http.Client{Timeout: harness.Patience}).Get("http://" + u.server.HTTP + "/topics/t/download")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = answer.Body.Close() }()
+	ok(t, u.server.Dial(), "TOPIC DELETE t")
+	u.publish("t", slices.Repeat([]string{"new"}, len(values))...)
+	if _, err := io.Copy(io.Discard, answer.Body); err == nil {
+		t.Error("the download has succeeded")
+	}
+}

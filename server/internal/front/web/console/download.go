@@ -33,7 +33,7 @@ func (v *visit) download() *errcode.Error {
 		if page.Remaining == 0 {
 			return nil
 		}
-		q.From, q.Until = page.Next, page.Ends
+		q.Continue(page)
 		page, err = v.readWithoutGaps(q)
 		if err != nil || hadSession && !v.sessions.has(v.r) {
 			break

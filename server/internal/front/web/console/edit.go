@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"net/url"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -16,7 +17,7 @@ const editGrowth = 32
 
 // edit publishes a changed copy of a record. A form cannot carry all bytes, so the record is read again when the form
 // returns, and whatever the user has not changed keeps its original bytes.
-func (v *visit) edit(topicRow) *errcode.Error {
+func (v *visit) edit(t topicRow) *errcode.Error {
 	v.set(data{"HasRegistry": v.hasRegistry(), "Original": v.r.PathValue("partition") + "@" + v.r.PathValue("offset")})
 	d, err := v.readDraft()
 	if err != nil && !v.isPost() {
@@ -24,7 +25,8 @@ func (v *visit) edit(topicRow) *errcode.Error {
 	} else if err != nil {
 		return v.show(data{"Err": err}) // with the user's input
 	}
-	v.set(data{"Dropped": d.dropped, "IsNull": d.Value == nil, "HasHex": d.key.isHex || d.value.isHex})
+	v.set(data{"Dropped": d.dropped, "IsNull": d.Value == nil, "HasHex": d.key.isHex || d.value.isHex || len(d.binary) > 0})
+	v.set(data{"Replaces": strings.Contains(t.setting("cleanup"), "compact") || t.Stream.Config.PerSubject > 0 || d.isSchedule})
 	if !v.isPost() {
 		return v.show(data{"Form": d.form()})
 	}

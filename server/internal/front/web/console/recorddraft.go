@@ -21,7 +21,9 @@ type recordDraft struct {
 	key, value draftPart
 	lines      []string                   // of the headers
 	headers    map[string][]record.Header // by their lines
-	dropped    []string                   // names of headers that the copy does not get
+	binary     map[string]bool            // names of the headers whose values appear in hex
+	isSchedule bool
+	dropped    []string // names of headers that the copy does not get
 }
 
 // instructions are the prefixes of headers that were meant for one publish. On a copy, they would make the server
@@ -29,7 +31,7 @@ type recordDraft struct {
 var instructions = []string{"nats-msg-id", "nats-expected-", "nats-batch-", "nats-rollup", "nats-scheduler", "nats-schedule-next"}
 
 func newRecordDraft(r *records.Record) *recordDraft {
-	d := &recordDraft{Record: r, headers: make(map[string][]record.Header)}
+	d := &recordDraft{Record: r, headers: make(map[string][]record.Header), binary: make(map[string]bool)}
 	d.key = newDraftPart("key", r.Key, r.DecodedKey)
 	d.value = newDraftPart("value", r.Value, r.DecodedValue)
 	for _, h := range r.Headers {
@@ -38,7 +40,12 @@ func newRecordDraft(r *records.Record) *recordDraft {
 			d.dropped = append(d.dropped, name)
 			continue
 		}
-		text := name + ": " + oneLine(h.Value)
+		d.isSchedule = d.isSchedule || name == "Nats-Schedule"
+		value := oneLine(h.Value)
+		if value != string(h.Value) {
+			d.binary[name] = true
+		}
+		text := name + ": " + value
 		d.lines = append(d.lines, text)
 		d.headers[text] = append(d.headers[text], h)
 	}
@@ -66,7 +73,7 @@ func (d *recordDraft) checksum() string {
 }
 
 // editedHeaders returns the original header for each line that is unchanged.
-func (d *recordDraft) editedHeaders(lines []string) (all []record.Header, _ *errcode.Error) {
+func (d *recordDraft) editedHeaders(lines []string) (all []record.Header, err *errcode.Error) {
 	if len(lines) > len(d.lines)+newHeadersMax {
 		return nil, errcode.New(errcode.BadHeaders, fmt.Sprintf("the form adds more than %d headers", newHeadersMax), "add fewer")
 	}
@@ -80,7 +87,14 @@ func (d *recordDraft) editedHeaders(lines []string) (all []record.Header, _ *err
 		if name == text || name == "" {
 			return nil, errcode.New(errcode.BadHeaders, fmt.Sprintf("%q is not a header", request.Clip(text)), "write name: value")
 		}
-		all = append(all, record.Header{Key: []byte(strings.TrimSpace(name)), Value: []byte(strings.TrimSpace(value))})
+		h := record.Header{Key: []byte(strings.TrimSpace(name)), Value: []byte(strings.TrimSpace(value))}
+		if digits, hasPrefix := strings.CutPrefix(string(h.Value), "0x"); hasPrefix && d.binary[name] {
+			h.Value, err = parseHex("header "+request.Clip(name), digits)
+			if err != nil {
+				return nil, err
+			}
+		}
+		all = append(all, h)
 	}
 	return all, nil
 }
@@ -125,13 +139,17 @@ func (p draftPart) edited(form url.Values, encode func(part) ([]byte, *errcode.E
 		return p.original, nil
 	case now.schema != "":
 	case p.isBinary && hasPrefix:
-		data, err := hex.DecodeString(strings.Join(strings.Fields(digits), ""))
-		if err != nil {
-			return nil, errcode.New(errcode.BadArgs, "the "+p.name+" begins with 0x, but is not hexadecimal", "write two digits for each byte")
-		}
-		return data, nil
+		return parseHex(p.name, digits)
 	case !p.isBinary && p.hasCRLF:
 		now.text = strings.ReplaceAll(now.text, "\n", "\r\n")
 	}
 	return encode(now)
+}
+
+func parseHex(field, digits string) ([]byte, *errcode.Error) {
+	data, err := hex.DecodeString(strings.Join(strings.Fields(digits), ""))
+	if err != nil {
+		return nil, errcode.New(errcode.BadArgs, "the "+field+" begins with 0x, but is not hexadecimal", "write two digits for each byte")
+	}
+	return data, nil
 }

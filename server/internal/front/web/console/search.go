@@ -25,7 +25,7 @@ func (v *visit) query() (records.Query, *errcode.Error) {
 	id, err := parsePartition(form.Get("partition"))
 	return records.Query{
 		Topic: v.r.PathValue("name"), Partition: id, From: position(form.Get("from")), Decode: v.hasRegistry(),
-		Where: v.conditions(), Selects: newSearch(form.Get("key"), form.Get("text")).selects,
+		Where: v.conditions(), Text: form.Get("text"), Selects: newSearch(form.Get("key"), form.Get("text")).selects,
 	}, err
 }
 

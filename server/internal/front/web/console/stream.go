@@ -168,7 +168,7 @@ func (s *stream) search() (update, *errcode.Error) {
 		}
 		scanned += page.Scanned
 		undecoded.Add(page.Undecoded)
-		q.From, q.Until = page.Next, page.Ends
+		q.Continue(page)
 	}
 	if len(q.From) > positionsBytesMax {
 		return update{End: "The search has reached its limit. Choose a partition or a later start."}, nil

@@ -44,13 +44,43 @@ type Query struct {
 	Text      string        // only records with these bytes in their key, their value or the value of a header
 	Where     []string      // only records whose JSON or decoded value meets these conditions of package where
 	Decode    bool          // records come with their decoded keys and values, which Key and Text then search too
-	Until     Positions     // the Ends of an earlier page, at which Read stops; nil: the current ends
 	Limit     int           // 0: LimitDefault for Read, and none for Follow
 
-	// Selects replaces Key and Text, unless it is nil.
+	// Selects replaces the comparison with Key and Text, unless it is nil.
 	Selects func(*Record) bool
 	// Progress is called several times a second during a Read, with the page so far. It may be nil.
 	Progress func(Page)
+
+	extent extent // of the first page; zero: this is the first
+}
+
+// extent identifies the records that a topic had at the time of a request.
+type extent struct {
+	topicID string
+	ends    Positions
+}
+
+// Continue makes the query read what remains after a page, without the records that were published meanwhile.
+func (q *Query) Continue(after Page) {
+	q.From = after.Next
+	q.extent = after.extent
+}
+
+// extentOf returns the current extent, or checks that the records of an earlier extent are still there.
+func extentOf(cursors []handle.Cursor, earlier extent) (extent, *errcode.Error) {
+	now := extent{ends: Positions{}}
+	for i := range cursors {
+		p := cursors[i].Partition()
+		now.topicID = p.Name.TopicID
+		now.ends[p.Name.ID] = p.ReadBound()
+		if earlier.ends != nil && (now.topicID != earlier.topicID || p.ReadBound() < earlier.ends[p.Name.ID]) {
+			return now, errcode.New(errcode.OffsetOutOfRange, p.Address()+" was replaced or has changed its leader during the search", "start again")
+		}
+	}
+	if earlier.ends != nil {
+		return earlier, nil
+	}
+	return now, nil
 }
 
 // Page is the result of a Read.
@@ -61,7 +91,8 @@ type Page struct {
 	Remaining int64            // offsets between Next and the end of the topic; 0: everything was read
 	Warnings  []*errcode.Error // about damaged or deleted records that were skipped
 	Undecoded Undecoded
-	Ends      Positions // of the partitions, at the time of the request
+
+	extent extent
 }
 
 // Positions has the next offset of each partition. Its text is "0@17,1@5".
@@ -174,14 +205,10 @@ func (l *Log) Read(ctx context.Context, client *service.Client, q Query) (Page, 
 	if err != nil {
 		return Page{}, err
 	}
-	s := scan{selector: selector, page: Page{Records: []*Record{}, Warnings: warnings, Ends: Positions{}}, cursors: cursors, begin: time.Now(), last: time.Now()}
-	for i := range cursors {
-		p := cursors[i].Partition()
-		end := p.ReadBound()
-		if q.Until != nil {
-			end = min(end, q.Until[p.Name.ID])
-		}
-		s.page.Ends[p.Name.ID] = end
+	s := scan{selector: selector, page: Page{Records: []*Record{}, Warnings: warnings}, cursors: cursors, begin: time.Now(), last: time.Now()}
+	s.page.extent, err = extentOf(cursors, q.extent)
+	if err != nil {
+		return Page{}, err
 	}
 	for i := range cursors {
 		err := s.readPartition(ctx, &cursors[i])
@@ -237,7 +264,9 @@ func (s *scan) readPartition(ctx context.Context, cur *handle.Cursor) *errcode.E
 	return nil
 }
 
-func (s *scan) endOf(cur *handle.Cursor) record.Offset { return s.page.Ends[cur.Partition().Name.ID] }
+func (s *scan) endOf(cur *handle.Cursor) record.Offset {
+	return s.page.extent.ends[cur.Partition().Name.ID]
+}
 
 func (s *scan) result() Page {
 	page := s.page

@@ -55,7 +55,7 @@ func (l *Log) Encode(ctx context.Context, choice schema.Choice, text []byte) ([]
 }
 
 func schemaCode(err error) errcode.Code {
-	if errors.Is(err, schema.ErrUnavailable) {
+	if schema.IsTemporary(err) {
 		return errcode.SchemaUnavailable
 	}
 	return errcode.SchemaMismatch
@@ -64,14 +64,14 @@ func schemaCode(err error) errcode.Code {
 // Undecoded counts the records that a search has passed over, because it could not decode them.
 type Undecoded struct {
 	count  int64
-	reason error // an unavailable registry, or else the first
+	reason error // a temporary error, or else the first
 }
 
 // Add includes the records of a later part of the search.
 func (u *Undecoded) Add(more Undecoded) {
 	u.count += more.count
 	u.reason = cmp.Or(u.reason, more.reason)
-	if errors.Is(more.reason, schema.ErrUnavailable) {
+	if schema.IsTemporary(more.reason) {
 		u.reason = more.reason
 	}
 }
@@ -85,5 +85,5 @@ func (u *Undecoded) Warning() *errcode.Error {
 	if errors.Is(u.reason, schema.ErrNoRegistry) {
 		return errcode.New(errNoRegistry.Code, what, setRegistry)
 	}
-	return errcode.New(schemaCode(u.reason), what, "read these records without a condition to see each reason")
+	return errcode.New(schemaCode(u.reason), what, "try again, or read these records without a condition to see each reason")
 }

@@ -3,7 +3,6 @@ package records
 import (
 	"bytes"
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/schema"
@@ -52,8 +51,11 @@ func (s *selector) next(ctx context.Context, cur *handle.Cursor, end record.Offs
 		r.Record = record.Record{} // the cursor's memory may no longer be reserved
 		return false, err
 	}
-	reason := r.DecodedValue.Err
-	if errors.Is(r.DecodedKey.Err, schema.ErrUnavailable) { // other errors are usual, because many binary keys begin with 0
+	var reason error
+	if len(s.filter) > 0 || s.Text != "" {
+		reason = r.DecodedValue.Err
+	}
+	if schema.IsOutage(r.DecodedKey.Err) { // other errors are usual, because many binary keys begin with 0
 		reason = r.DecodedKey.Err
 	}
 	if !s.Decode {
