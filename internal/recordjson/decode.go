@@ -45,9 +45,11 @@ type recordLine struct {
 
 	// The results of decoding are ignored, because the line also has the original bytes.
 	KeyDecoded       json.RawMessage `json:"key_decoded"`
+	KeyMessage       string          `json:"key_message"`
 	KeySchemaID      json.RawMessage `json:"key_schema_id"`
 	KeyDecodeError   json.RawMessage `json:"key_decode_error"`
 	ValueDecoded     json.RawMessage `json:"value_decoded"`
+	ValueMessage     string          `json:"value_message"`
 	ValueSchemaID    json.RawMessage `json:"value_schema_id"`
 	ValueDecodeError json.RawMessage `json:"value_decode_error"`
 }

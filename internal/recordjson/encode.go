@@ -87,6 +87,10 @@ func (e *encoder) decoded(name string, d Decoded) {
 		e.put(fmt.Sprintf(`,"%s_decode_error":`, name))
 		e.text([]byte(d.Err.Error()))
 	case d.JSON != nil:
+		if d.Message != "" {
+			e.put(fmt.Sprintf(`,"%s_message":`, name))
+			e.text([]byte(d.Message))
+		}
 		e.put(fmt.Sprintf(`,"%s_schema_id":%d,"%[1]s_decoded":`, name, d.SchemaID))
 		for piece := range slices.Chunk(d.JSON, pieceBytes) {
 			e.buf = append(e.buf, piece...)

@@ -136,7 +136,7 @@ var avroExamples = []example{
 	{`"string"`, `"\ud83d"`, "", "!surrogate"},
 	{`"string"`, "", "02ff", "!UTF-8"},
 	{`"bytes"`, `"AP8="`, "00ff", ""},
-	{arrayOf(`"float"`), `[0.1,"NaN","-Infinity",-0.0,3.4028235e+38]`, "", ""},
+	{arrayOf(`"float"`), `[0.1,"NaN","-Infinity",-0.0,1.0995116e+12,3.4028235e+38]`, "", ""},
 	{`"float"`, `1e39`, "", "!out of range"},
 	{`"double"`, `1e-400`, "", "!out of range"},
 	{`"double"`, `9007199254740993`, "", "!rounded"},

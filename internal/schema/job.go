@@ -256,7 +256,7 @@ func (j *job) printFloat(bits uint64, bytes int) {
 		j.printName("-Infinity")
 	case f == 0 && math.Signbit(f):
 		j.print("-0.0") // many parsers read -0 as the integer 0
-	case f != 0 && size < 1e-6 || size >= 1e15:
+	case f != 0 && size < 1e-6 || size >= 1e15 || bytes == 4 && size > 1<<24: // without an exponent, it would look exact
 		j.write(strconv.AppendFloat(j.scratch[:0], f, 'e', -1, 8*bytes))
 	default:
 		j.write(strconv.AppendFloat(j.scratch[:0], f, 'f', -1, 8*bytes))

@@ -22,8 +22,10 @@ const encodeHelp = "With --schema SUBJECT, each value is JSON, and is stored in 
 type schemaFlags struct {
 	flag, part string
 	choice     schema.Choice
-	registry   *schema.Registry // nil: the part is published unchanged
-	encoder    *schema.Encoder  // set by load
+	registry   *schema.Registry           // nil: the part is published unchanged
+	encoders   map[string]*schema.Encoder // by Protobuf message
+	message    string                     // for the current record
+	hasIgnored bool                       // a line of --records has this part decoded, and no schema is named
 }
 
 func (f *schemaFlags) declare(sh *shell.Shell, cmd *cobra.Command) {
@@ -49,31 +51,51 @@ func (f *schemaFlags) check(sh *shell.Shell, cmd *cobra.Command) (err error) {
 	return err
 }
 
-func (f *schemaFlags) load(ctx context.Context) (err error) {
-	if f.registry != nil {
-		defer f.registry.Close()
-		f.encoder, err = f.registry.Encoder(ctx, f.choice)
+// load fetches the schema before anything is published.
+func (f *schemaFlags) load(ctx context.Context) error {
+	if f.registry == nil {
+		return nil
 	}
+	f.message = f.choice.Message
+	encoder, err := f.registry.Encoder(ctx, f.choice)
+	f.encoders = map[string]*schema.Encoder{f.message: encoder}
 	return err
 }
 
 // encode keeps null, as Confluent's serializers do.
-func (f *schemaFlags) encode(text []byte) ([]byte, error) {
-	if f.encoder == nil || text == nil {
+func (f *schemaFlags) encode(text []byte) (data []byte, err error) {
+	if f.registry == nil || text == nil {
 		return text, nil
 	}
-	data, err := f.encoder.Encode(bytes.TrimPrefix(text, []byte("\ufeff")), nil)
+	if f.encoders[f.message] == nil {
+		choice := f.choice
+		choice.Message = f.message
+		f.encoders[f.message], err = f.registry.Encoder(context.Background(), choice) // it has its own time limit
+	}
+	if schema.IsEncoded(text) {
+		err = fmt.Errorf("it is encoded already; leave --%s out, or use the output of get --decode --json", f.flag)
+	}
+	if err == nil {
+		data, err = f.encoders[f.message].Encode(bytes.TrimPrefix(text, []byte("\ufeff")), nil)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s for %s: %w", trunkline.ErrInvalid, f.part, f.choice.Subject, err)
 	}
 	return data, nil
 }
 
-// encoding turns the JSON of messages into the wire format of their schemas.
-type encoding struct {
-	key, value schemaFlags
-	hasIgnored bool // a line of --records has a decoded part, for which no schema is named
+// choose returns the form of a part in a line of --records that is published.
+func (f *schemaFlags) choose(original, decoded []byte, message string) []byte {
+	f.message = cmp.Or(f.choice.Message, message)
+	if decoded != nil && f.registry != nil {
+		return decoded
+	}
+	f.hasIgnored = f.hasIgnored || decoded != nil
+	return original
 }
+
+// encoding turns the JSON of messages into the wire format of their schemas.
+type encoding struct{ key, value schemaFlags }
 
 func (e *encoding) declare(sh *shell.Shell, cmd *cobra.Command) {
 	e.key = schemaFlags{flag: "key-schema", part: "key"}
@@ -85,7 +107,7 @@ func (e *encoding) declare(sh *shell.Shell, cmd *cobra.Command) {
 
 // encode does not change m, because its key may be that of the next message too.
 func (e *encoding) encode(m *trunkline.Message) (*trunkline.Message, error) {
-	if e.key.encoder == nil && e.value.encoder == nil {
+	if e.key.registry == nil && e.value.registry == nil {
 		return m, nil
 	}
 	encoded := *m
@@ -108,22 +130,22 @@ func (e *encoding) wrap(next func() (*trunkline.Message, error)) func() (*trunkl
 
 // useDecoded replaces the parts of m that will be encoded by their decoded forms in a line of --records.
 func (e *encoding) useDecoded(m *trunkline.Message, line []byte) {
-	if !bytes.Contains(line, []byte(`_decoded"`)) { // most lines need no second pass
-		return
+	var decoded decodedLine
+	if bytes.Contains(line, []byte(`_decoded"`)) { // most lines need no second pass
+		decoded = parseDecoded(line)
 	}
-	var decoded struct {
-		Key   json.RawMessage `json:"key_decoded"`
-		Value json.RawMessage `json:"value_decoded"`
-	}
-	_ = json.Unmarshal(line, &decoded) // the line was parsed before
-	m.Key = e.choose(&e.key, m.Key, decoded.Key)
-	m.Value = e.choose(&e.value, m.Value, decoded.Value)
+	m.Key = e.key.choose(m.Key, decoded.Key, decoded.KeyMessage)
+	m.Value = e.value.choose(m.Value, decoded.Value, decoded.ValueMessage)
 }
 
-func (e *encoding) choose(part *schemaFlags, original, decoded []byte) []byte {
-	if decoded != nil && part.encoder != nil {
-		return decoded
-	}
-	e.hasIgnored = e.hasIgnored || decoded != nil
-	return original
+type decodedLine struct {
+	Key          json.RawMessage `json:"key_decoded"`
+	KeyMessage   string          `json:"key_message"`
+	Value        json.RawMessage `json:"value_decoded"`
+	ValueMessage string          `json:"value_message"`
+}
+
+func parseDecoded(line []byte) (decoded decodedLine) {
+	_ = json.Unmarshal(line, &decoded) // the line was parsed before
+	return decoded
 }

@@ -60,7 +60,7 @@ func (s *lineSource) next() (*trunkline.Message, int, error) {
 
 // parse is next without the schemas.
 func (s *lineSource) parse() (*trunkline.Message, int, error) {
-	skipsBlanks := s.records || s.encoding.value.encoder != nil
+	skipsBlanks := s.records || s.encoding.value.registry != nil
 	text, err := s.lines.Next()
 	for err == nil && skipsBlanks && lines.IsBlank(text) {
 		s.blank++
@@ -80,7 +80,7 @@ func (s *lineSource) parse() (*trunkline.Message, int, error) {
 		return &s.m, number, nil
 	}
 	if bytes.HasSuffix(text, []byte{'\r'}) {
-		if s.crlf || s.encoding.value.encoder != nil {
+		if s.crlf || s.encoding.value.registry != nil {
 			text = text[:len(text)-1]
 		} else {
 			s.returns++
@@ -311,8 +311,10 @@ func (cs *commands) noteInput(source *lineSource) {
 	if source.placed {
 		cs.shell.Note("the partition in the lines was ignored: the key of each record chooses it, or an address such as orders/2")
 	}
-	if source.encoding.hasIgnored {
-		cs.shell.Note("value_decoded is published only with --schema, and key_decoded only with --key-schema; otherwise the original bytes were used")
+	for _, f := range []*schemaFlags{&source.encoding.key, &source.encoding.value} {
+		if f.hasIgnored {
+			cs.shell.Note("the %ss have their original bytes; %[1]s_decoded is published only with --%s", f.part, f.flag)
+		}
 	}
 	if source.returns > 0 && source.returns >= source.count()-1 { // the last line may have no end
 		cs.shell.Note("the lines end in CR LF, and each record has the CR; --crlf removes it")

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/schema"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
 // readFlags are the flags of sub and get.
@@ -124,8 +126,9 @@ type step struct {
 
 // positions tracks from where to continue after the records that standard output has accepted.
 type positions struct {
-	taken map[place]trunkline.Offset
-	since []step // printed, and perhaps still in the buffer; one behind the other in a place are one
+	taken     map[place]trunkline.Offset
+	since     []step            // printed, and perhaps still in the buffer; one behind the other in a place are one
+	unreached []address.Address // that a read to the end has not finished, the most specific first
 }
 
 func newPositions() positions { return positions{taken: make(map[place]trunkline.Offset)} }
@@ -164,6 +167,22 @@ func (s *positions) addresses() []string {
 	var all []string
 	for _, s := range steps {
 		all = append(all, fmt.Sprintf("%s/%d@%d", s.topic, s.partition, s.next))
+	}
+	return all
+}
+
+// withUnreached adds the addresses that have no position, because no record was printed from them.
+func (s *positions) withUnreached(all []string) []string {
+	listed := slices.Collect(maps.Keys(s.taken))
+	for _, addr := range s.unreached {
+		at := place{string(addr.Topic), addr.Partition}
+		isPartOfIt := func(other place) bool {
+			return covers(at.topic, other.topic) && (at.partition == partition.None || at.partition == other.partition)
+		}
+		if !slices.ContainsFunc(listed, isPartOfIt) {
+			listed = append(listed, at)
+			all = append(all, addr.String())
+		}
 	}
 	return all
 }
@@ -300,7 +319,7 @@ func (p *printer) finish(err error, always bool) error {
 		return err
 	}
 	if next := p.positions.addresses(); len(next) > 0 {
-		fmt.Fprintf(p.shell.Stderr, "next %s\n", strings.Join(next, " "))
+		fmt.Fprintf(p.shell.Stderr, "next %s\n", strings.Join(p.positions.withUnreached(next), " "))
 	}
 	return err
 }

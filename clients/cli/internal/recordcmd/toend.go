@@ -18,8 +18,9 @@ import (
 // allToTheEnd prints the records of several addresses in turn. It skips partitions that are offline, and returns an
 // error for them at the end.
 func (p *printer) allToTheEnd(ctx context.Context, c *trunkline.Client, all []address.Address) error {
-	for _, addr := range all {
+	for i, addr := range all {
 		if err := p.toTheEnd(ctx, c, addr); err != nil || p.bounded && p.left <= 0 {
+			p.positions.unreached = append(p.positions.unreached, all[i:]...)
 			return err
 		}
 	}
@@ -49,13 +50,17 @@ func (p *printer) toTheEnd(ctx context.Context, c *trunkline.Client, addr addres
 		}
 	}
 	bare := addr.Position.Kind == address.None
-	for _, name := range names {
+	for i, name := range names {
 		from := addr
 		from.Topic = []byte(name)
 		if bare {
 			from.Position.Kind = address.Latest
 		}
 		if more, err := p.topicToTheEnd(ctx, c, from); err != nil || !more {
+			for _, later := range names[i:] {
+				from.Topic = []byte(later)
+				p.positions.unreached = append(p.positions.unreached, from)
+			}
 			return err
 		}
 	}
@@ -138,6 +143,9 @@ func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr a
 			continue
 		}
 		if err != nil || !more {
+			for ; from.Partition <= last; from.Partition++ {
+				p.positions.unreached = append(p.positions.unreached, from)
+			}
 			return more, err
 		}
 	}

@@ -800,9 +800,11 @@ components:
         value_base64: {type: string, format: byte}
         headers: {type: object, additionalProperties: {type: array, items: {type: string}}}
         key_decoded: {nullable: true, description: "With decode: the key as any JSON value."}
+        key_message: {type: string, description: The full name of the Protobuf message.}
         key_schema_id: {type: integer}
         key_decode_error: {type: string, description: Why the key is not decoded.}
         value_decoded: {nullable: true, description: "With decode: the value as any JSON value."}
+        value_message: {type: string, description: The full name of the Protobuf message.}
         value_schema_id: {type: integer}
         value_decode_error: {type: string, description: Why the value is not decoded.}
         header_list:
