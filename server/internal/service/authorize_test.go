@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -92,5 +93,16 @@ func TestRecordsArriveOnceWhileThePermissionComesAndGoes(t *testing.T) {
 		} else if e.text != string(errcode.NotAllowed) {
 			t.Fatalf("got %s, want %d", e.text, i)
 		}
+	}
+}
+
+func TestReplyCannotNameADeniedKeyWithSlashes(t *testing.T) {
+	w := start(t)
+	c, alice := w.allow("produce topic:>", "produce topic:$KV.b.a/0")
+	alice.Rules[1].Deny = true
+	w.svc.SetAccess(access.NewSet(alice), access.Change{Everybody: true})
+	w.must(c.AuthorizeReply([]byte("$KV.b.a/1#")))
+	if c.AuthorizeReply([]byte("$KV.b.a/0#")) == nil {
+		t.Error("the reply subject is allowed")
 	}
 }

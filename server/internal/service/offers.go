@@ -47,3 +47,6 @@ func (c *Caller) SettingsOf(topic string) setting.Topic {
 	}
 	return setting.Topic{}
 }
+
+// ReferenceOf distinguishes a user from earlier and later users with the same name.
+func (c *Caller) ReferenceOf(user string) string { return c.svc.users.Load().Reference(user) }

@@ -229,6 +229,8 @@ func TestChangePasswordAndDeleteUser(t *testing.T) {
 	b.follow("Delete…", "its credentials and 1 rule")
 	b.looksWhole("delete-user")
 	b.confirm(markup, "Delete user", "not the name of this user")
+	dial(t, s, "AUTH root "+markup, "USER DELETE clerk", "USER ADD clerk token=true")
+	b.confirm("clerk", "Delete user", "another user has this name now")
 	b.confirm("clerk", "Delete user", "The user was deleted")
 	b.lacks("clerk")
 	other.open("/users", "Password or token")

@@ -9,8 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/trunkline-mq/trunkline/internal/schema/registrytest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 const orderSchema = `{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
@@ -182,4 +185,33 @@ func TestRecordActionsNeedTheirPermissions(t *testing.T) {
 			b.await("window.got === 403")
 		}
 	}
+}
+
+func TestEditFollowsTheKeysOfABucket(t *testing.T) {
+	t.Parallel()
+	s, run := startWithSchemas(t)
+	js, err := scenario.NewJetStream(scenario.DialNATS(t, s))
+	scenario.Must(t, err)
+	create := func() {
+		_, err := js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: "b"})
+		scenario.Must(t, err)
+		run("trunkline bucket put b old", "value")
+	}
+	create()
+	b := newTab(t, s)
+	b.open("/buckets/b/delete-key?key=old")
+	scenario.Must(t, js.DeleteKeyValue(t.Context(), "b"))
+	create()
+	b.follow("Delete key", "another bucket has this name now")
+
+	b.open("/topics/KV_b/records/0/0/edit", "The copy replaces", "The key is the subject")
+	b.fill("key", "new")
+	b.follow("Publish", "not a subject of this topic")
+	b.fill("key", "$KV.b.new")
+	b.follow("Publish", "Nats-Subject $KV.b.new")
+	b.lacks("$KV.b.old")
+	run("trunkline bucket rm b old --yes", "")
+	b.open("/topics/KV_b/records/0/2/edit")
+	b.fill("value", "again")
+	b.follow("Publish", "mark the key as deleted")
 }

@@ -133,7 +133,8 @@ var results = map[string]string{
 	"publish": "The record was stored.", "duplicate": "The topic has a record with this id already, so nothing was stored.",
 	"seek": "The offsets were reset.", "redrive": "The group receives its dead letters again.",
 	"rules": "The rules were changed.", "password": "The password was changed.", "delete-user": "The user was deleted.",
-	"empty": "The records were deleted.", "delete-group": "The group was deleted.", "abort": "The transaction was aborted.",
+	"empty-some": "The readable partitions were emptied. The other partitions still have their records.",
+	"empty":      "The records were deleted.", "delete-group": "The group was deleted.", "abort": "The transaction was aborted.",
 	"cancel": "The schedule was cancelled.", "put": "The value was stored.", "delete-key": "The key was deleted.",
 }
 

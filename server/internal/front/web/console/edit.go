@@ -19,13 +19,13 @@ const editGrowth = 32
 // returns, and whatever the user has not changed keeps its original bytes.
 func (v *visit) edit(t topicRow) *errcode.Error {
 	v.set(data{"HasRegistry": v.hasRegistry(), "Original": v.r.PathValue("partition") + "@" + v.r.PathValue("offset")})
-	d, err := v.readDraft()
+	d, err := v.readDraft(t)
 	if err != nil && !v.isPost() {
 		return err
 	} else if err != nil {
 		return v.show(data{"Err": err}) // with the user's input
 	}
-	v.set(data{"Dropped": d.dropped, "IsNull": d.Value == nil, "HasHex": d.key.isHex || d.value.isHex || len(d.binary) > 0})
+	v.set(data{"Dropped": d.dropped, "KeyIsSubject": d.subjects != "", "IsNull": d.Value == nil, "HasHex": d.key.isHex || d.value.isHex || len(d.binary) > 0})
 	v.set(data{"Replaces": strings.Contains(t.setting("cleanup"), "compact") || t.Stream.Config.PerSubject > 0 || d.isSchedule})
 	if !v.isPost() {
 		return v.show(data{"Form": d.form()})
@@ -33,7 +33,7 @@ func (v *visit) edit(t topicRow) *errcode.Error {
 	return v.finishPublish(v.publishDraft(d, v.r.PostForm))
 }
 
-func (v *visit) readDraft() (*recordDraft, *errcode.Error) {
+func (v *visit) readDraft(t topicRow) (*recordDraft, *errcode.Error) {
 	r, err := v.readRecord()
 	if err != nil {
 		return nil, err
@@ -48,7 +48,7 @@ func (v *visit) readDraft() (*recordDraft, *errcode.Error) {
 	if !budget.FromContext(v.r.Context()).Try(editGrowth*shown + 2*int(v.r.ContentLength)) {
 		return nil, budget.ErrFull
 	}
-	return newRecordDraft(r), nil
+	return newRecordDraft(r, t.setting("subjects")), nil
 }
 
 func (v *visit) publishDraft(d *recordDraft, form url.Values) (records.Receipt, *errcode.Error) {
@@ -59,12 +59,13 @@ func (v *visit) publishDraft(d *recordDraft, form url.Values) (records.Receipt, 
 	key, badKey := d.key.edited(form, v.encode)
 	value, badValue := d.value.edited(form, v.encode)
 	headers, badHeaders := d.editedHeaders(headerLines(form))
-	if err := cmp.Or(badPartition, badKey, badValue, badHeaders); err != nil {
+	edited := record.Record{Key: key, Value: value, Headers: headers}
+	if err := cmp.Or(badPartition, badKey, badValue, badHeaders, d.complete(&edited)); err != nil {
 		return records.Receipt{}, err
 	}
 	if id == nil && key != nil && bytes.Equal(key, d.Key) { // its producer may use another partitioner than the topic
 		id = &d.Partition
 	}
 	to := records.Message{Topic: d.Topic, Partition: id}
-	return v.gate.Records.PublishRecord(v.r.Context(), v.client, to, record.Record{Key: key, Value: value, Headers: headers})
+	return v.gate.Records.PublishRecord(v.r.Context(), v.client, to, edited)
 }

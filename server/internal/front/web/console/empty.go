@@ -97,6 +97,9 @@ func (v *visit) empty(t topicRow) *errcode.Error {
 	_ = running.Wait() // each trim has its own error
 	total := len(trims)
 	failed := slices.DeleteFunc(trims, func(one trim) bool { return one.Err == nil })
+	if len(failed) == 0 && v.r.PostForm.Has("unread") {
+		return v.finish(nil, topicPath(t.Name)+"/partitions?done=empty-some")
+	}
 	if len(failed) == 0 {
 		return v.finish(nil, topicPath(t.Name)+"/partitions?done=empty")
 	}

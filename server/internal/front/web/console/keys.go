@@ -60,8 +60,15 @@ func ofKey(page func(*visit, natsbucket.Change) *errcode.Error) handler {
 		if err := cmp.Or(v.client.Authorize(service.Consume, service.Topic(b.Topic)), v.client.Authorize(service.Produce, service.Topic(subject))); err != nil {
 			return err
 		}
+		topic, err := ask(v, request.TopicInfo{Name: b.Topic})
+		if err != nil {
+			return err
+		}
+		if form := v.r.PostForm; form.Has("id") && form.Get("id") != topic.ID { // a new bucket reuses the revisions
+			return errcode.New(errcode.ExpectationFailed, "another bucket has this name now", "nothing was changed; open the key again")
+		}
 		change.Expected = new(uint64(revision))
-		v.set(data{"Bucket": b, "Key": change.Key, "Revision": revision})
+		v.set(data{"ID": topic.ID, "Bucket": b, "Key": change.Key, "Revision": revision})
 		return page(v, change)
 	}
 }

@@ -9,8 +9,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )
@@ -22,6 +26,7 @@ type recordDraft struct {
 	lines      []string                   // of the headers
 	headers    map[string][]record.Header // by their lines
 	binary     map[string]bool            // names of the headers whose values appear in hex
+	subjects   string                     // patterns that the topic records, if the key is the record's subject; otherwise empty
 	isSchedule bool
 	dropped    []string // names of headers that the copy does not get
 }
@@ -30,12 +35,18 @@ type recordDraft struct {
 // refuse it, discard it as a duplicate, or delete other messages.
 var instructions = []string{"nats-msg-id", "nats-expected-", "nats-batch-", "nats-rollup", "nats-scheduler", "nats-schedule-next"}
 
-func newRecordDraft(r *records.Record) *recordDraft {
+func newRecordDraft(r *records.Record, subjects string) *recordDraft {
 	d := &recordDraft{Record: r, headers: make(map[string][]record.Header), binary: make(map[string]bool)}
 	d.key = newDraftPart("key", r.Key, r.DecodedKey)
 	d.value = newDraftPart("value", r.Value, r.DecodedValue)
+	if bytes.Equal(r.Key, jetstream.Subject(&r.Record, "")) && isRecorded(subjects, r.Key) {
+		d.subjects = subjects
+	}
 	for _, h := range r.Headers {
 		name := oneLine(h.Key)
+		if name == jetstream.SubjectHeader && d.subjects != "" { // two fields for the subject could contradict each other
+			continue
+		}
 		if slices.ContainsFunc(instructions, func(prefix string) bool { return strings.HasPrefix(strings.ToLower(name), prefix) }) {
 			d.dropped = append(d.dropped, name)
 			continue
@@ -50,6 +61,25 @@ func newRecordDraft(r *records.Record) *recordDraft {
 		d.headers[text] = append(d.headers[text], h)
 	}
 	return d
+}
+
+func isRecorded(patterns string, subject []byte) bool {
+	return address.ValidSubject(subject) && slices.ContainsFunc(strings.Split(patterns, ","), func(pattern string) bool { return address.Records(pattern, subject) })
+}
+
+// complete adds the subject to the edited record, and refuses edits that would not have the intended effect.
+func (d *recordDraft) complete(r *record.Record) *errcode.Error {
+	if d.subjects == "" {
+		return nil
+	}
+	if !isRecorded(d.subjects, r.Key) {
+		return errcode.New(errcode.BadArgs, "the key is not a subject of this topic", "use a subject that matches "+d.subjects)
+	}
+	if len(r.Value) > 0 && natsbucket.Operation(r) != answer.OperationPut {
+		return errcode.New(errcode.BadHeaders, "the headers mark the key as deleted, so clients would ignore the value", "remove these headers")
+	}
+	r.Headers = append(r.Headers, record.Header{Key: []byte(jetstream.SubjectHeader), Value: r.Key})
+	return nil
 }
 
 // oneLine returns bytes as text, or in hex if a line of a form cannot carry them.

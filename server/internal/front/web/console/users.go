@@ -102,11 +102,12 @@ func (v *visit) deleteUser() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	v.set(data{"Info": info})
+	id := v.client.ReferenceOf(info.Name)
+	v.set(data{"Info": info, "ID": id})
 	if !v.isPost() {
 		return v.show(nil)
 	}
-	err = v.checkConfirmed("user", info.Name, "")
+	err = v.checkConfirmed("user", info.Name, id)
 	if err == nil {
 		_, err = v.gate.Command(v.r.Context(), v.client, protocol.User, "DELETE", info.Name)
 	}

@@ -85,5 +85,8 @@ func (u *Undecoded) Warning() *errcode.Error {
 	if errors.Is(u.reason, schema.ErrNoRegistry) {
 		return errcode.New(errNoRegistry.Code, what, setRegistry)
 	}
-	return errcode.New(schemaCode(u.reason), what, "try again, or read these records without a condition to see each reason")
+	if schema.IsTemporary(u.reason) {
+		return errcode.New(errcode.SchemaUnavailable, what, "check the registry with trunkline doctor and try again, or choose a later start")
+	}
+	return errcode.New(errcode.SchemaMismatch, what, "read these records without a condition to see each reason")
 }
