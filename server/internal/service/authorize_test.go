@@ -98,11 +98,11 @@ func TestRecordsArriveOnceWhileThePermissionComesAndGoes(t *testing.T) {
 
 func TestReplyCannotNameADeniedKeyWithSlashes(t *testing.T) {
 	w := start(t)
-	c, alice := w.allow("produce topic:>", "produce topic:$KV.b.a/0")
+	c, alice := w.allow("produce topic:>", "produce topic:$KV.b.*.secret")
 	alice.Rules[1].Deny = true
 	w.svc.SetAccess(access.NewSet(alice), access.Change{Everybody: true})
-	w.must(c.AuthorizeReply([]byte("$KV.b.a/1#")))
-	if c.AuthorizeReply([]byte("$KV.b.a/0#")) == nil {
+	w.must(c.AuthorizeReply([]byte("$KV.b.a/0.open#")))
+	if c.AuthorizeReply([]byte("$KV.b.a/0.secret#")) == nil {
 		t.Error("the reply subject is allowed")
 	}
 }
