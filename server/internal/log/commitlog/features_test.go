@@ -202,6 +202,14 @@ func TestTieringEvictsUploadedRecordsAndEndsWithTheLeadership(t *testing.T) {
 			t.Errorf("a trim at the former leader returns %v", err)
 		}
 		tr.stop()
+
+		// A last step can follow the loss of the leadership, before the state of transactions was ever known.
+		b.watermark.hasStable.Store(true)
+		former := whole.(*tieredLog)
+		former.hideCold(t.Context())
+		if former.completed.Load() != nil {
+			t.Error("the former leader has compared its hidden records")
+		}
 	})
 }
 

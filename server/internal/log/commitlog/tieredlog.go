@@ -229,6 +229,9 @@ func (t *tieredLog) hideCold(ctx context.Context) {
 		return
 	}
 	hidden := tx.source.Load()
+	if hidden == nil { // the wait also ends with the leadership
+		return
+	}
 	start := t.lent.LogStart()
 	pass := hidePass{hidden, start}
 	if last := t.completed.Load(); last != nil && *last == pass {
