@@ -66,6 +66,8 @@ func newClient(config Config) (*client, error) {
 		MaxResponseHeaderBytes: 64 << 10,
 	}}
 	switch {
+	case config.TLS != nil && u.Scheme != "https":
+		return nil, errors.New("the certificates for the schema registry need a URL with https://; change the URL, or leave them out")
 	case user == "" && password != "":
 		return nil, errors.New("the password for the schema registry needs a user")
 	case user != "" && config.Token != "":

@@ -2,6 +2,7 @@ package schema
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -224,4 +225,9 @@ func TestGoClientLinksNoSchemaLibrary(t *testing.T) {
 			t.Errorf("the Go client links %s", name)
 		}
 	}
+}
+
+func TestNewRefusesCertificatesWithoutHTTPS(t *testing.T) {
+	_, err := New(Config{URL: "http://registry.invalid", TLS: &tls.Config{}})
+	wantError(t, err, "https://")
 }
