@@ -50,7 +50,8 @@ func compileAvro(j *job, sources []source) (codec, error) {
 		if err != nil {
 			// Some clients register the referenced types again inside the schema.
 			var errAlone error
-			if parsed, errAlone = avro.Parse(string(j.out), avro.WithLaxNames(checkAvroName)); errAlone != nil {
+			parsed, errAlone = avro.Parse(string(j.out), avro.WithLaxNames(checkAvroName))
+			if errAlone != nil {
 				return nil, err
 			}
 		}

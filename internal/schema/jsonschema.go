@@ -74,7 +74,8 @@ func (l *jsonLoader) Load(location string) (any, error) {
 		return map[string]any{"not": map[string]any{"$ref": rootURL}}, nil
 	}
 	var v value
-	if v, l.err = l.find(location); l.err == nil {
+	v, l.err = l.find(location)
+	if l.err == nil {
 		l.err = l.measure(v, location+"#")
 	}
 	if l.err != nil {

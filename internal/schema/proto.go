@@ -259,7 +259,8 @@ func (c *protoCodec) decode(j *job, payload []byte) (string, error) {
 		m = messages.Get(int(index))
 		if m.IsMapEntry() {
 			// Some serializers count only the messages that the .proto file declares.
-			if m = declaredMessage(messages, int(index)); m == nil {
+			m = declaredMessage(messages, int(index))
+			if m == nil {
 				return "", errors.New("the message indexes name a map instead of a message")
 			}
 		}
