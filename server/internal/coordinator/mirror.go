@@ -17,7 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
-// Follow gives groups the positions that they have at the source of a mirror, also backwards, until they are used here.
+// Follow gives groups the positions that they have at the source of a mirror, also backwards, in each topic until
+// they read it here.
 // It returns the groups that keep other positions for that reason. The changes are stored on return.
 func (c *Coordinator) Follow(ctx context.Context, from *mirroring.Groups) (kept []string, _ *errcode.Error) {
 	if from.Stream != "" {
@@ -144,8 +145,8 @@ func (env *environment) checkMirrored(from *backup.Group) *errcode.Error {
 	return nil
 }
 
-// follow sets the positions of a source, and sends the outcome to a channel with room. A group that has been used here
-// gets only the positions that it lacks, and only while it has no members.
+// follow sets the positions of a source, and sends the outcome to a channel with room. In a topic that the group has
+// read here, it gets only the positions that it lacks, and only while no member reads that topic.
 func (g *Group) follow(from *backup.Group, stored chan<- *errcode.Error) (differs bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -155,7 +156,7 @@ func (g *Group) follow(from *backup.Group, stored chan<- *errcode.Error) (differ
 	}
 	g.idleFrom = time.Now()
 	g.positions.wasMirrored = true
-	isLocal := g.isUsedLocallyLocked(from)
+	isLocal := g.readLocallyLocked(from)
 	var moved []group.Position
 	for _, p := range from.State.Positions {
 		at := group.Position{Partition: group.Partition{Topic: p.Topic, ID: p.Partition}, Next: p.Next}
@@ -163,7 +164,7 @@ func (g *Group) follow(from *backup.Group, stored chan<- *errcode.Error) (differ
 		exists := old.TopicID == p.TopicID
 		switch {
 		case exists && old.Next == p.Next && old.Metadata == p.Metadata:
-		case isLocal && (exists || g.kinds.statusLocked().total > 0):
+		case isLocal[p.Topic] && (exists || g.kinds.currentLocked().subscribesLocked(p.Topic)):
 			differs = true
 		default:
 			g.markUnindexedLocked()
@@ -193,18 +194,21 @@ func (g *Group) follow(from *backup.Group, stored chan<- *errcode.Error) (differ
 	return differs
 }
 
-// isUsedLocallyLocked reports whether the group has had a member here, or a commit in one of the mirrored partitions.
-func (g *Group) isUsedLocallyLocked(from *backup.Group) bool {
-	if from.Consumer != nil {
-		return !bytes.Equal(g.meta.Consumer, from.Consumer) || g.delivered.statusLocked().hasDelivered
-	}
-	for _, kind := range g.kinds {
-		if status := kind.statusLocked(); status.total > 0 || status.generation > 0 {
-			return true
+// readLocallyLocked returns the mirrored topics in which the group has a member or a commit here, or had its last member.
+func (g *Group) readLocallyLocked(from *backup.Group) map[string]bool {
+	isUsedConsumer := from.Consumer != nil && (!bytes.Equal(g.meta.Consumer, from.Consumer) || g.delivered.statusLocked().hasDelivered)
+	isLocal := make(map[string]bool)
+	for _, p := range from.State.Positions {
+		if from.Consumer != nil {
+			isLocal[p.Topic] = isUsedConsumer
+			continue
+		}
+		if _, isKnown := isLocal[p.Topic]; !isKnown {
+			isLocal[p.Topic] = g.mayReadLocked(p.Topic)
+		}
+		if old := g.state.Stored(group.Partition{Topic: p.Topic, ID: p.Partition}); old.TopicID == p.TopicID && !old.Mirrored {
+			isLocal[p.Topic] = true
 		}
 	}
-	return slices.ContainsFunc(from.State.Positions, func(p backup.Position) bool {
-		old := g.state.Stored(group.Partition{Topic: p.Topic, ID: p.Partition})
-		return old.TopicID == p.TopicID && !old.Mirrored
-	})
+	return isLocal
 }
