@@ -31,28 +31,38 @@ func (d *Report) mirrors(ctx context.Context) {
 
 func (d *Report) mirror(m *answer.Mirror) {
 	details := "trunkline mirror info " + m.Name + " has details"
+	faults := topicFaults(m, details)
 	switch {
 	case m.Error != "":
-		d.Warn("mirrors", "check the source and the mirror's configuration; if the source is permanently unavailable: trunkline mirror promote "+m.Name+" --force",
+		d.Warn("mirrors", "check the source and the mirror's configuration; if the source is permanently unavailable: trunkline mirror promote "+m.Name+" --force, which gives up the records that are not copied",
 			"%s is waiting: %s", m.Name, m.Error)
-	case m.Lag > 0:
+	case m.Lag > 0, m.State == answer.MirrorCopying:
 		d.Note("mirrors", details, "%s has copied %s; lag: %s, time remaining: %s",
 			m.Name, words.Progress(m.Copied, m.Lag), words.Lag(m.Lag), words.Remaining(m.RemainingSeconds))
 	case m.State == answer.MirrorStarting:
 		d.Note("mirrors", details, "%s is starting, so its lag is unknown", m.Name)
+	case len(faults) > 0, len(m.Warnings) > 0:
 	case m.State == answer.MirrorSynced, m.State == answer.MirrorPromoted:
 		d.OK("mirrors", "%s is %s", m.Name, m.State)
 	}
 	for _, warning := range m.Warnings {
 		d.Warn("mirrors", details, "%s: %s", m.Name, warning)
 	}
-	var faults []Fault
+	for _, f := range faults[:min(len(faults), mirrorFaultsMax)] {
+		d.Warn("mirrors", f.Fix, "%s: %s", m.Name, f.What)
+	}
+	if more := len(faults) - mirrorFaultsMax; more > 0 {
+		d.Warn("mirrors", details, "%s has more warnings: %d", m.Name, more)
+	}
+}
+
+func topicFaults(m *answer.Mirror, details string) (faults []Fault) {
 	for _, t := range m.Topics {
 		topic := "topic " + words.Name(t.Name)
 		switch {
 		case t.State == answer.MirrorStopped:
 			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
-				"delete the copy to start again, or keep it: trunkline mirror promote " + m.Name + " " + t.Name + " --force"})
+				"the copy may have records that the source lacks; save them and delete the copy to start again, or keep it: trunkline mirror promote " + m.Name + " " + t.Name + " --force"})
 		case t.State == answer.MirrorRefused:
 			faults = append(faults, Fault{false, topic + " is not copied: " + t.Error, "remove the cause, or leave the topic out of the mirror's option topics"})
 		case t.State == answer.MirrorWaiting && m.Error == "":
@@ -62,12 +72,7 @@ func (d *Report) mirror(m *answer.Mirror) {
 			faults = append(faults, Fault{false, topic + ": " + warning, details})
 		}
 	}
-	for _, f := range faults[:min(len(faults), mirrorFaultsMax)] {
-		d.Warn("mirrors", f.Fix, "%s: %s", m.Name, f.What)
-	}
-	if more := len(faults) - mirrorFaultsMax; more > 0 {
-		d.Warn("mirrors", details, "%s has more warnings: %d", m.Name, more)
-	}
+	return faults
 }
 
 // readsOnlyCopies reports whether all partitions of a group belong to read-only copies. lag may be nil.

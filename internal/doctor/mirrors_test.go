@@ -17,11 +17,13 @@ func TestMirrorReportsProgressAndFaults(t *testing.T) {
 		want   []string
 	}{
 		"copying":   {answer.Mirror{State: "copying", Copied: 999, Lag: 1, RemainingSeconds: 90}, answer.MirrorTopic{}, []string{"note m has copied 99%; lag: 1, time remaining: 1m30s"}},
+		"synced":    {answer.Mirror{State: "synced"}, answer.MirrorTopic{State: "synced", Notes: []string{"n"}}, []string{"ok m is synced"}},
+		"warning":   {answer.Mirror{State: "synced", Warnings: []string{"w"}}, answer.MirrorTopic{}, []string{"warn m: w"}},
 		"no source": {answer.Mirror{State: "waiting", Error: "e"}, answer.MirrorTopic{State: "waiting"}, []string{"warn m is waiting: e"}},
 		"waiting":   {answer.Mirror{State: "waiting"}, answer.MirrorTopic{State: "waiting", Error: "e"}, []string{"warn m: topic t is waiting: e"}},
 		"stopped":   {answer.Mirror{State: "stopped"}, answer.MirrorTopic{State: "stopped", Error: "e"}, []string{"warn m: topic t has stopped: e"}},
-		"refused":   {answer.Mirror{State: "synced"}, answer.MirrorTopic{State: "refused", Error: "e"}, []string{"ok m is synced", "warn m: topic t is not copied: e"}},
-		"grown":     {answer.Mirror{State: "promoted"}, answer.MirrorTopic{Warnings: []string{"w"}}, []string{"ok m is promoted", "warn m: topic t: w"}},
+		"refused":   {answer.Mirror{State: "synced"}, answer.MirrorTopic{State: "refused", Error: "e"}, []string{"warn m: topic t is not copied: e"}},
+		"grown":     {answer.Mirror{State: "promoted"}, answer.MirrorTopic{Warnings: []string{"w"}}, []string{"warn m: topic t: w"}},
 	} {
 		row.topic.Name = "t"
 		row.mirror.Name = "m"
