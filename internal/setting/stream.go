@@ -18,7 +18,8 @@ const (
 
 // Stream has the parts of a stream's stored configuration that its partitions apply.
 type Stream struct {
-	Exact Exactness `json:"exact"`
+	Created time.Time `json:"created"` // zero for a topic that JetStream's API has only updated
+	Exact   Exactness `json:"exact"`
 	// ByDeletion is set if only deletions have made the stream exact, and it has had no new limit since then.
 	ByDeletion bool `json:"by_deletion"`
 	Config     struct {

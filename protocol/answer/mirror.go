@@ -16,7 +16,7 @@ const (
 	MirrorSynced   = "synced"  // the copy has all records that the source had at the last check
 	MirrorWaiting  = "waiting" // Error has the cause, and the mirror retries
 	MirrorStopped  = "stopped" // the source topic no longer continues the copy
-	MirrorRefused  = "refused" // only a topic: it has no copy
+	MirrorRefused  = "refused" // the topic has no copy, or no topic of the mirror has one
 	MirrorPromoted = "promoted"
 )
 
@@ -37,6 +37,7 @@ type Mirror struct {
 	CheckedSeconds float64       `json:"checked_seconds"`
 	Groups         int           `json:"groups"` // consumer groups or durable consumers that follow the source
 	Warnings       []string      `json:"warnings,omitempty"`
+	Notes          []string      `json:"notes,omitempty"` // what the mirror leaves out, apart from the notes of its topics
 	Topics         []MirrorTopic `json:"topics"`
 }
 

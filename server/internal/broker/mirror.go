@@ -106,7 +106,7 @@ func (ms Mirrors) create(ctx context.Context, r *mirroring.Topic, set setting.To
 	})
 	if err == nil && (t.Set.Mirror != r.State.Mirror || t.Meta.Mirror.Source != r.State.Source) {
 		return nil, errcode.New(errcode.TopicExists, fmt.Sprintf("a local topic %s exists, and a mirror takes over no topic", r.Name),
-			"delete the local topic, or leave it out of the mirror's topics")
+			"leave it out of the mirror's topics, or save the local topic's records and delete it")
 	}
 	return t, err
 }
@@ -126,6 +126,7 @@ func (ms Mirrors) change(ctx context.Context, r *mirroring.Topic, set setting.To
 		m.Mirror = r.State
 		m.Mirror.Stopped = cmp.Or(before.Stopped, r.State.Stopped)
 		m.Mirror.Forced = before.Forced
+		m.Mirror.Altered = before.Altered || r.State.Altered
 		m.Mirror.Lost = max(before.Lost, r.State.Lost)
 	}}
 	if r.State.Partitioner != t.Meta.Mirror.Partitioner {
@@ -177,6 +178,7 @@ func (ms Mirrors) Tail(ctx context.Context, at backup.Place) (mirroring.Tail, *e
 	if found {
 		tail.Last = last
 		tail.Sum = mirroring.Sum(&r)
+		tail.Time = r.Timestamp
 	}
 	return tail, nil
 }

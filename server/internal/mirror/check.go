@@ -12,9 +12,9 @@ import (
 	"strconv"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
@@ -41,13 +41,14 @@ type SurveyedTopic struct {
 	Notes      []string `json:"notes,omitempty"`
 
 	needsOtherProtocol bool
+	source             *sourceTopic
 }
 
 // SurveyedGroup is a consumer group or a durable consumer in one topic.
 type SurveyedGroup struct {
 	Name  string `json:"name"`
 	Topic string `json:"topic"`
-	Lag   int64  `json:"lag"`             // in offsets
+	Lag   int64  `json:"lag"`             // in offsets; -1: unknown
 	Error string `json:"error,omitempty"` // why it cannot be copied
 }
 
@@ -57,17 +58,23 @@ func (s *Survey) HasErrors() bool {
 		slices.ContainsFunc(s.Groups, func(g SurveyedGroup) bool { return g.Error != "" })
 }
 
-// Check examines the sources of mirrors, and changes nothing. server is the URL of the local server, or "" if none runs.
-func Check(ctx context.Context, mirrors []bridge.Mirror, server string) []Survey {
+// Local describes the server that would run the mirrors.
+type Local struct {
+	URL        string // empty: it does not run
+	PayloadMax int64  // limits.payload
+}
+
+// Check examines the sources of mirrors, and changes nothing.
+func Check(ctx context.Context, mirrors []bridge.Mirror, local Local) []Survey {
 	all := make([]Survey, len(mirrors))
 	copiable := make(map[string]bool)
 	for i := range mirrors {
 		flow := mirrors[i].Describe().Flows[0]
 		s := &all[i]
 		*s = Survey{Name: flow.To, Protocol: flow.Direction, Source: flow.From, Topics: []SurveyedTopic{}, Groups: []SurveyedGroup{}}
-		if err := s.examineSource(ctx, &mirrors[i]); err != nil {
+		if err := s.examineSource(ctx, &mirrors[i], local); err != nil {
 			s.Error = err.Error()
-		} else if err := s.compareNames(ctx, server); err != nil {
+		} else if err := s.compareNames(ctx, local.URL); err != nil {
 			s.Notes = append(s.Notes, "the names were not compared with the local topics: "+err.Error())
 		}
 		for _, t := range s.Topics {
@@ -80,7 +87,7 @@ func Check(ctx context.Context, mirrors []bridge.Mirror, server string) []Survey
 	return all
 }
 
-func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror) error {
+func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror, local Local) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	from, err := openSource(ctx, c, new(net.Dialer), fail)
@@ -99,15 +106,17 @@ func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror) error {
 	}
 	for _, name := range names {
 		t := topics[name]
-		d := SurveyedTopic{Name: name, Partitions: len(t.logs), Bytes: -1, Notes: t.notes}
+		d := SurveyedTopic{Name: name, Partitions: len(t.logs), Bytes: -1, Notes: t.notes, source: t}
 		for _, l := range t.logs {
-			d.Offsets += int64(max(l.end-l.start, 0))
+			d.Offsets += int64(max(l.end-l.start, 0) + l.withheld)
 			t.err = cmp.Or(t.err, l.err)
 		}
 		d.fail(t.err)
 		s.Topics = append(s.Topics, d)
 	}
 	err = from.survey(ctx, topics, s)
+	copiable := slices.DeleteFunc(slices.Collect(maps.Values(topics)), func(t *sourceTopic) bool { return t.err != nil })
+	s.Notes = append(s.Notes, mirrorNotes(from, copiable, local.PayloadMax)...)
 	return cmp.Or(context.Cause(ctx), err)
 }
 
@@ -119,7 +128,7 @@ func (t *SurveyedTopic) fail(err error) {
 	}
 }
 
-// compareNames finds the topics whose names are taken by local topics that the mirror has not created.
+// compareNames finds the topics whose names are taken by local topics that do not follow them.
 func (s *Survey) compareNames(ctx context.Context, server string) error {
 	if server == "" {
 		return errors.New("this account finds no running server in the data directory")
@@ -146,6 +155,9 @@ func (s *Survey) compareNames(ctx context.Context, server string) error {
 	}
 	for _, c := range copies {
 		delete(taken, address.Fold(c.Name))
+		if i := slices.IndexFunc(s.Topics, func(t SurveyedTopic) bool { return t.Name == c.Name }); i >= 0 {
+			s.Topics[i].compareCopy(&c)
+		}
 	}
 	for i, t := range s.Topics {
 		if other := taken[address.Fold(t.Name)]; other != "" {
@@ -155,32 +167,99 @@ func (s *Survey) compareNames(ctx context.Context, server string) error {
 	return nil
 }
 
-func (js *jetStreamSource) survey(ctx context.Context, topics map[string]*sourceTopic, s *Survey) error {
+// compareCopy reports why an existing copy does not follow the topic.
+func (t *SurveyedTopic) compareCopy(c *mirroring.Copy) {
+	isPromoted := !c.State.IsReadOnly()
+	switch {
+	case isPromoted && t.source.isOther(c):
+		t.fail(errOtherPromoted)
+	case isPromoted:
+		t.Notes = append(t.Notes, "its copy is promoted, so nothing more is copied")
+	case c.State.Stopped != "":
+		t.fail(stopError(c.State.Stopped))
+	case t.source.isOther(c):
+		t.fail(errRecreated)
+	}
+	if c.State.Lost > 0 {
+		t.Notes = append(t.Notes, fmt.Sprintf("its copy has missed %d offsets, which the source has deleted", c.State.Lost))
+	}
+	if c.State.Altered && !slices.Contains(t.Notes, mirroring.AlteredRecords) {
+		t.Notes = append(t.Notes, mirroring.AlteredRecords)
+	}
+}
+
+func (js *jetStreamSource) survey(ctx context.Context, _ map[string]*sourceTopic, s *Survey) error {
 	s.Notes = append(s.Notes, "JetStream's API lists no users or permissions; take them from the source's configuration")
+	if js.isTrunkline {
+		s.Notes = append(s.Notes, "only some records were examined for keys and headers that change in the copy, such as those of Kafka producers; "+
+			"trunkline mirror info reports every stream in which that has happened")
+	}
 	for i := range s.Topics {
-		d := &s.Topics[i]
-		if d.Error != "" {
-			continue
+		if d := &s.Topics[i]; d.Error == "" {
+			d.Bytes = d.source.state.Bytes
+			d.fail(js.surveyMessages(ctx, d))
+			d.fail(js.surveyConsumers(ctx, d, s))
 		}
-		state := &topics[d.Name].state
-		d.Bytes = state.Bytes
-		_, _, err := js.get(ctx, d.Name, offsetrange.Range{From: state.start(), To: state.start() + 1}, 1)
-		d.fail(err)
-		consumers, err := js.listConsumers(ctx, d.Name, topics[d.Name])
-		d.fail(err)
-		if err == nil && state.Consumers > topics[d.Name].listedConsumers {
-			s.Notes = append(s.Notes, "stream "+d.Name+": "+hiddenConsumers)
+	}
+	return nil
+}
+
+// sampledMessages is the number of newest sequences of a Trunkline's stream that a check reads.
+const sampledMessages = 16
+
+// surveyMessages reads the first message, which shows a missing permission. At a Trunkline it also looks for records that
+// would be altered: among the newest, and among those without a subject, which Kafka producers write.
+func (js *jetStreamSource) surveyMessages(ctx context.Context, d *SurveyedTopic) error {
+	state := &d.source.state
+	details := d.source.details
+	starts := []record.Offset{state.start()}
+	for off := max(state.Last-sampledMessages, state.start()+1); details != nil && off < state.Last; off++ {
+		starts = append(starts, off)
+	}
+	found, err := js.get(ctx, d.Name, ">", starts)
+	if err != nil || details == nil {
+		return err
+	}
+	direct, err := js.get(ctx, d.Name, d.Name, starts[:1])
+	if err != nil {
+		d.Notes = append(d.Notes, "the search for records of Kafka producers has failed: "+err.Error())
+	}
+	if slices.ContainsFunc(append(found, direct...), func(m *message) bool { return m != nil && m.isAltered() }) {
+		d.Notes = append(d.Notes, mirroring.AlteredRecords)
+	}
+	if details.HasOpenTransaction {
+		d.Notes = append(d.Notes, fmt.Sprintf("the messages from sequence %d on are copied only after an open transaction has ended", state.Last+1))
+	}
+	return nil
+}
+
+func (js *jetStreamSource) surveyConsumers(ctx context.Context, d *SurveyedTopic, s *Survey) error {
+	state := &d.source.state
+	all, err := js.listConsumers(ctx, d.Name, d.source)
+	if err != nil {
+		return err
+	}
+	d.Notes = append(d.Notes, all.notes(d.source)...)
+	if state.Consumers > d.source.listedConsumers {
+		s.Notes = append(s.Notes, "stream "+d.Name+": "+hiddenConsumers)
+	}
+	if all.others.Hidden > 0 {
+		d.Notes = append(d.Notes, hiddenGroups)
+	}
+	for _, name := range all.others.Groups {
+		s.Groups = append(s.Groups, SurveyedGroup{Name: name, Topic: d.Name, Lag: -1, Error: otherGroup})
+	}
+	for _, c := range all.consumers {
+		next, err := js.resumeAt(ctx, d.Name, d.source, &c)
+		if err != nil {
+			return err
 		}
-		for _, c := range consumers {
-			next, err := js.floorOf(ctx, d.Name, &c)
-			d.fail(err)
-			g := SurveyedGroup{Name: c.Name, Topic: d.Name, Lag: int64(max(state.Last-max(next, state.start()), 0))}
-			if c.refusal != nil {
-				g.Error = c.refusal.Description
-			}
-			d.Notes = append(d.Notes, c.notes...)
-			s.Groups = append(s.Groups, g)
+		g := SurveyedGroup{Name: c.Name, Topic: d.Name, Lag: int64(max(state.Last-next, 0))}
+		if c.refusal != nil {
+			g.Error = c.refusal.Description
 		}
+		d.Notes = append(d.Notes, c.notes...)
+		s.Groups = append(s.Groups, g)
 	}
 	return nil
 }

@@ -7,15 +7,19 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/trunkline-mq/trunkline/internal/offsetrange"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
@@ -26,7 +30,12 @@ type jetStreamSource struct {
 	config *bridge.Mirror
 	conn   *natsgo.Conn
 	prefix string // of the API's subjects
+	// isTrunkline allows the field trunkline_mirror in requests. nats-server rejects unknown fields.
+	isTrunkline bool
 }
+
+// natsIDLength is the length of a nats-server's id, which is a public key.
+const natsIDLength = 56
 
 func openJetStream(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, fail func(error)) (*jetStreamSource, error) {
 	conn, err := nats.Connect(ctx, nats.Options{Config: c.Connection(), Dialer: dialer}, fail)
@@ -34,6 +43,7 @@ func openJetStream(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, fa
 		return nil, err
 	}
 	js := &jetStreamSource{config: c, conn: conn, prefix: "$JS.API."}
+	js.isTrunkline = strings.HasPrefix(conn.ConnectedServerName(), "trunkline-") && len(conn.ConnectedServerId()) != natsIDLength
 	if c.Domain != "" {
 		js.prefix = "$JS." + c.Domain + ".API."
 	}
@@ -56,11 +66,18 @@ func (r *apiResponse) failure() error {
 
 type fields = map[string]any
 
+func (js *jetStreamSource) encode(body fields) []byte {
+	if js.isTrunkline {
+		body["trunkline_mirror"] = true
+	}
+	text, _ := json.Marshal(body) // texts and numbers: this cannot fail
+	return text
+}
+
 func (js *jetStreamSource) request(ctx context.Context, api string, body fields, response interface{ failure() error }) error {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	text, _ := json.Marshal(body) // texts and numbers: this cannot fail
-	reply, err := js.conn.RequestWithContext(ctx, js.prefix+api, text)
+	reply, err := js.conn.RequestWithContext(ctx, js.prefix+api, js.encode(body))
 	if errors.Is(err, natsgo.ErrNoResponders) {
 		err = errors.New("JetStream is not available; check the account and the option domain")
 	}
@@ -76,10 +93,11 @@ func (js *jetStreamSource) request(ctx context.Context, api string, body fields,
 // listing is a response to STREAM.LIST or CONSUMER.LIST.
 type listing struct {
 	apiResponse
-	Total     int            `json:"total"`
-	Streams   []streamInfo   `json:"streams"`
-	Consumers []consumerInfo `json:"consumers"`
-	Missing   []string       `json:"missing"` // their leaders have not responded
+	Total     int                  `json:"total"`
+	Streams   []streamInfo         `json:"streams"`
+	Consumers []consumerInfo       `json:"consumers"`
+	Missing   []string             `json:"missing"`   // their leaders have not responded
+	Others    streams.OtherReaders `json:"trunkline"` // on the first page of consumers
 }
 
 // list joins all pages of a listing.
@@ -91,6 +109,9 @@ func (js *jetStreamSource) list(ctx context.Context, api string) (all listing, _
 		}
 		if offset > 0 && page.Total != all.Total { // an entry may have moved to an earlier page
 			return all, fmt.Errorf("%s at the source: the list has changed while it was read", api)
+		}
+		if offset == 0 {
+			all.Others = page.Others
 		}
 		all.Total = page.Total
 		all.Streams = append(all.Streams, page.Streams...)
@@ -106,10 +127,11 @@ func (js *jetStreamSource) list(ctx context.Context, api string) (all listing, _
 
 type streamInfo struct {
 	apiResponse
-	Config  json.RawMessage     `json:"config"`
-	Created time.Time           `json:"created"`
-	State   streamState         `json:"state"`
-	Cluster *natsgo.ClusterInfo `json:"cluster"`
+	Config  json.RawMessage        `json:"config"`
+	Created time.Time              `json:"created"`
+	State   streamState            `json:"state"`
+	Cluster *natsgo.ClusterInfo    `json:"cluster"`
+	Details *streams.SourceDetails `json:"trunkline"` // only in a listing
 }
 
 type streamState struct {
@@ -118,6 +140,8 @@ type streamState struct {
 	Consumers int             `json:"consumer_count"`
 	First     record.Offset   `json:"first_seq"`
 	Last      record.Offset   `json:"last_seq"`
+	FirstTime time.Time       `json:"first_ts"`
+	LastTime  time.Time       `json:"last_ts"`
 	Deleted   []record.Offset `json:"deleted"` // sequences
 }
 
@@ -126,7 +150,13 @@ func (s *streamState) start() record.Offset { return min(max(s.First-1, 0), s.La
 // gaps returns the number of deleted messages after the first message.
 func (s *streamState) gaps() int64 { return int64(s.Last-s.start()) - s.Messages }
 
-func (info *streamInfo) id() string { return info.Created.UTC().Format(time.RFC3339Nano) }
+// id uses the topic's id for a Trunkline topic that an update has made a stream, because it has no creation time.
+func (info *streamInfo) id() string {
+	if info.Created.IsZero() && info.Details != nil {
+		return info.Details.TopicID
+	}
+	return info.Created.UTC().Format(time.RFC3339Nano)
+}
 
 // isLeaderless reports whether a replica has responded, whose state may be old.
 func isLeaderless(c *natsgo.ClusterInfo) bool {
@@ -155,23 +185,31 @@ func (js *jetStreamSource) describe(ctx context.Context) (map[string]*sourceTopi
 		if info.Created.IsZero() && len(config.Subjects) == 1 && address.Fold(config.Subjects[0]) == config.Name {
 			config.Name = config.Subjects[0] // Trunkline lists a topic without the dots in its name
 		}
-		topics[config.Name] = info.describe(config.Name)
+		if info.Details != nil && info.Details.Topic != "" {
+			config.Name = info.Details.Topic
+		}
+		topics[config.Name] = js.describeStream(&info, config.Name)
 	}
 	maps.DeleteFunc(topics, func(name string, _ *sourceTopic) bool { return !js.config.Topics.Selects(name) })
 	return topics, nil
 }
 
-func (info *streamInfo) describe(name string) *sourceTopic {
-	if isLeaderless(info.Cluster) {
+func (js *jetStreamSource) describeStream(info *streamInfo, name string) *sourceTopic {
+	details := info.Details
+	switch {
+	case isLeaderless(info.Cluster):
 		return &sourceTopic{err: errNoLeader}
-	}
-	if info.Created.IsZero() {
+	case details != nil && details.Error != "":
+		return &sourceTopic{err: errors.New("the source cannot describe it: " + details.Error)}
+	case info.Created.IsZero() && (details == nil || !details.IsStream):
 		return &sourceTopic{err: refusal{errors.New("it is a topic, whose partitions and groups JetStream's API does not carry; copy it with a mirror that has kafka"), true}}
+	case address.Fold(name) != name:
+		return &sourceTopic{err: refusal{error: errors.New("it is a stream whose topic has a dot in its name; use trunkline backup")}}
 	}
-	t := &sourceTopic{id: info.id(), state: info.State, logs: []sourceLog{{start: info.State.start(), end: info.State.Last}}}
+	t := &sourceTopic{id: info.id(), created: info.Created, details: details, state: info.State, logs: []sourceLog{{start: info.State.start(), end: info.State.Last}}}
 	config, omitted, fault := jsapi.ParseMirroredStream(info.Config, name)
 	if fault == nil {
-		t.stream, fault = streams.MirrorStream(config, info.Created)
+		t.stream, fault = streams.MirrorStream(config, streams.StreamSource{Created: info.Created, MaxPayload: js.conn.MaxPayload(), Details: details})
 	}
 	if fault != nil {
 		t.err = refusal{error: errors.New(fault.Description)}
@@ -181,7 +219,49 @@ func (info *streamInfo) describe(name string) *sourceTopic {
 	for _, field := range omitted {
 		t.notes = append(t.notes, field+" is not copied, and applications must leave it out of the stream's configuration")
 	}
+	if config.Replicas > 1 {
+		t.localKeys = append(t.localKeys, "num_replicas")
+	}
+	t.recordsRequests = !js.isTrunkline && slices.ContainsFunc(config.Subjects, func(pattern string) bool { return address.Match(pattern, apiAdvisories) })
+	if t.recordsRequests {
+		t.notes = append(t.notes, recordedRequests)
+	}
+	if details != nil {
+		t.applyDetails()
+	}
 	return t
+}
+
+// apiAdvisories is the subject on which nats-server reports each request to its API.
+const apiAdvisories = "$JS.EVENT.ADVISORY.API"
+
+const recordedRequests = "it records " + apiAdvisories + ", so the mirror's own requests keep it growing; " +
+	"promote the other streams by name, and this stream by name with --force"
+
+func (s *sourceTopic) applyDetails() {
+	s.logs[0].withheld = max(s.details.End-s.state.Last, 0)
+	if s.details.Settings["tier"] != "" {
+		s.localKeys = append(s.localKeys, "tier")
+	}
+	if setting.ParseStream(s.details.Stored).Exact == "" && s.state.gaps() > 0 {
+		s.notes = append(s.notes, "the copy stores the gaps that transactions leave as deleted messages, so it cannot be tiered")
+	}
+}
+
+func (js *jetStreamSource) omissions(topics []*sourceTopic, payloadMax int64) (notes []string) {
+	var largest int64
+	for _, t := range topics {
+		largest = max(largest, min(int64(t.settings.MessageBytes), js.conn.MaxPayload()))
+	}
+	if largest > payloadMax {
+		notes = append(notes, fmt.Sprintf("the source's max_payload and max_msg_size allow messages of %d bytes, but limits.payload is %d here; "+
+			"raise it before clients publish such messages", largest, payloadMax))
+	}
+	if js.isTrunkline && slices.ContainsFunc(topics, func(t *sourceTopic) bool { return t.details == nil }) {
+		notes = append(notes, "the source is an earlier Trunkline, which does not report open transactions, the groups of Kafka clients, "+
+			"or keys and headers that change in the copy; it also reports retention.time as a stream limit; upgrade it first")
+	}
+	return notes
 }
 
 // currentState returns the state of a stream, unless the stream has been replaced since the check. So a call also shows
@@ -193,54 +273,73 @@ func (js *jetStreamSource) currentState(ctx context.Context, t *topic, withDelet
 	case err != nil:
 	case isLeaderless(info.Cluster):
 		err = errNoLeader
-	case info.id() != t.source.id || info.State.Last < t.source.state.Last:
+	case !info.Created.Equal(t.source.created) || info.State.Last < t.source.state.Last:
 		err = errors.New("the source stream has changed while it was read")
 	}
 	return info.State, err
 }
 
 func (js *jetStreamSource) verify(ctx context.Context, l *copiedLog, tail mirroring.Tail) error {
-	if end := l.source().end; end < l.end {
+	if end := l.source().end + l.source().withheld; end < l.end {
 		return l.errDiverged("the source ends at sequence %d, and the copy at %d", end, l.end)
+	}
+	if end := l.source().end; end < l.end {
+		return fmt.Errorf("the source can be read only up to sequence %d, and the copy ends at %d", end, l.end)
 	}
 	if tail.Last < l.source().start {
 		return nil
 	}
-	found, _, err := js.get(ctx, l.topic.local.Name, offsetrange.Range{From: tail.Last, To: tail.Last + 1}, 1)
-	if err != nil || len(found) == 0 {
-		return err
-	}
-	var r record.Record
-	if err := found[0].convert(&r); err != nil {
-		return err
-	}
-	if mirroring.Sum(&r) != tail.Sum {
+	exists, isSame, err := js.compareTail(ctx, l.topic.local.Name, tail)
+	if exists && !isSame {
 		return l.errDiverged("the source has another message at sequence %d", tail.Last+1)
 	}
-	return nil
+	return err
 }
 
-// recognize stores a new id for a stream that still has the last message of its copy, because older versions of
-// nats-server change the creation time after a restart, an update and another restart. The next check retries a failure.
-func (js *jetStreamSource) recognize(ctx context.Context, t *topic) {
-	state := t.local.State
-	if !state.IsReadOnly() || state.Stopped != "" || t.source == nil || t.source.err != nil || t.source.id == state.Source {
-		return
+// compareTail looks for the last message of a copy in the source.
+func (js *jetStreamSource) compareTail(ctx context.Context, stream string, tail mirroring.Tail) (exists, isSame bool, _ error) {
+	if tail.Last < 0 {
+		return false, false, nil
 	}
-	var tail mirroring.Tail
-	if t.target.step(ctx, mirroring.StepTail, (&copiedLog{topic: t}).place(), &tail) != nil || tail.Last < 0 {
-		return
+	m, err := js.first(ctx, stream, offsetrange.Range{From: tail.Last, To: tail.Last + 1})
+	if m == nil {
+		return false, false, err
 	}
 	var r record.Record
-	found, _, err := js.get(ctx, t.local.Name, offsetrange.Range{From: tail.Last, To: tail.Last + 1}, 1)
-	if err != nil || len(found) == 0 || found[0].convert(&r) != nil || mirroring.Sum(&r) != tail.Sum {
-		return
+	if err := m.convert(&r); err != nil {
+		return false, false, err
 	}
-	state.Source = t.source.id
-	change := mirroring.Topic{Name: t.local.Name, ID: t.local.ID, Partitions: t.local.Partitions, State: state}
-	if t.target.step(ctx, mirroring.StepTopic, change, nil) == nil {
-		t.local.State = state
+	return true, mirroring.Sum(&r) == tail.Sum, nil
+}
+
+// continues compares the messages, because older versions of nats-server change the creation time of a stream that was
+// declared or updated before a restart.
+func (js *jetStreamSource) continues(ctx context.Context, t *topic) (bool, error) {
+	var tail mirroring.Tail
+	if err := t.target.step(ctx, mirroring.StepTail, (&copiedLog{topic: t}).place(), &tail); err != nil {
+		return false, err
 	}
+	exists, isSame, err := js.compareTail(ctx, t.local.Name, tail)
+	if exists || err != nil || js.isTrunkline {
+		return isSame, err
+	}
+	return t.source.hasDrained(tail), nil
+}
+
+// hasDrained reports whether a stream that lacks the last message of a copy has deleted it, and was not recreated.
+func (s *sourceTopic) hasDrained(tail mirroring.Tail) bool {
+	state := &s.state
+	isBeforeTail := func(at time.Time) bool { return !at.IsZero() && at.UnixMilli() <= tail.Time }
+	switch {
+	case state.Last < tail.End:
+		return false
+	case tail.Last < 0: // the copy has no message to lose, and must miss none
+		return state.start() >= tail.End
+	case s.stream.Retention() == catalog.RetentionLimits:
+		return false
+	}
+	// A recreated stream and its messages are newer than all messages of the copy.
+	return isBeforeTail(s.created) || isBeforeTail(state.LastTime) || state.Messages > 0 && isBeforeTail(state.FirstTime)
 }
 
 func (js *jetStreamSource) follow(ctx context.Context, topics []*topic) {

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	natsgo "github.com/nats-io/nats.go"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/offsetrange"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -30,7 +32,7 @@ type consumerInfo struct {
 
 const hiddenConsumers = "the source counts more consumers than it lists; they are copied only if the mirror's user may describe them"
 
-// consumer is a durable consumer of the source.
+// consumer is a consumer of the source that the mirror should copy.
 type consumer struct {
 	consumerInfo
 	config  streams.ConsumerConfig
@@ -39,24 +41,66 @@ type consumer struct {
 	refusal *streams.Fault
 }
 
-// listConsumers returns all selected durable consumers of a stream.
-func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, t *sourceTopic) (all []consumer, _ error) {
+// readers are the consumers and groups of a stream.
+type readers struct {
+	consumers              []consumer
+	shortLived, unselected []string             // these are not copied
+	others                 streams.OtherReaders // nor are these, although the mirror selects them
+}
+
+const (
+	otherGroup = "it is no JetStream consumer, and a mirror with nats copies only those; " +
+		"after the promotion, set its offsets with trunkline group seek before its members start"
+	hiddenGroups = "groups that the mirror's user may not describe read it, and they are not copied"
+)
+
+// notes describes the consumers and groups that are left out on purpose.
+func (r *readers) notes(t *sourceTopic) (all []string) {
+	if len(r.shortLived) > 0 {
+		all = append(all, "consumers without a durable name and with an inactive_threshold below one hour are not copied: "+listNames(r.shortLived))
+	}
+	if len(r.unselected) > 0 {
+		text := "the option groups leaves out " + listNames(r.unselected)
+		if t.stream.Retention() == catalog.RetentionInterest {
+			text += "; the promotion deletes the messages that no copied consumer needs"
+		}
+		all = append(all, text)
+	}
+	return all
+}
+
+// listConsumers selects all consumers of a work queue or an interest stream, because they decide which messages it keeps.
+func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, t *sourceTopic) (all readers, _ error) {
 	listed, err := js.list(ctx, "CONSUMER.LIST."+stream)
 	if err != nil {
-		return nil, err
+		return all, err
+	}
+	all.others.Hidden = listed.Others.Hidden
+	for _, name := range listed.Others.Groups {
+		if js.config.Groups.Selects(group.ToKafka(name)) {
+			all.others.Groups = append(all.others.Groups, name)
+		} else {
+			all.unselected = append(all.unselected, name)
+		}
 	}
 	t.listedConsumers = listed.Total
 	end := t.state.Last
 	if i := slices.IndexFunc(listed.Missing, js.config.Groups.Selects); i >= 0 {
-		return nil, fmt.Errorf("consumer %s: %w", listed.Missing[i], errNoLeader)
+		return all, fmt.Errorf("consumer %s: %w", listed.Missing[i], errNoLeader)
 	}
 	for _, info := range listed.Consumers {
 		config, omitted, fault := jsapi.ParseMirroredConsumer(info.Config)
-		if config.Durable == "" && config.Inactive < int64(time.Hour) || !js.config.Groups.Selects(info.Name) {
+		if !js.config.Groups.Selects(info.Name) {
+			all.unselected = append(all.unselected, info.Name)
 			continue
 		}
+		if config.Durable == "" && config.Inactive < int64(time.Hour) && t.stream.Retention() == catalog.RetentionLimits {
+			all.shortLived = append(all.shortLived, info.Name)
+			continue
+		}
+		config.Name = cmp.Or(config.Name, info.Name)
 		if isLeaderless(info.Cluster) {
-			return nil, fmt.Errorf("consumer %s: %w", info.Name, errNoLeader)
+			return all, fmt.Errorf("consumer %s: %w", info.Name, errNoLeader)
 		}
 		c := consumer{consumerInfo: info, config: config, refusal: fault}
 		if fault == nil {
@@ -65,22 +109,24 @@ func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, t *
 		for _, field := range omitted {
 			c.notes = append(c.notes, fmt.Sprintf("%s of consumer %s is not copied", field, info.Name))
 		}
-		all = append(all, c)
+		all.consumers = append(all.consumers, c)
 	}
 	return all, nil
 }
 
 func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) {
 	t := l.topic
-	var result groupResult
+	var kept []string
 	groups, err := js.convertConsumers(ctx, l)
-	result.err = err
 	if err == nil {
-		result.err = t.target.step(ctx, mirroring.StepGroups, groups, &result.kept)
+		err = t.target.step(ctx, mirroring.StepGroups, groups, &kept)
 	}
-	t.noteGroups(result)
+	t.failGroups(err)
 	for _, g := range groups.Groups {
 		t.groups = append(t.groups, g.Name)
+		if slices.Contains(kept, g.Name) {
+			t.noteKept(g)
+		}
 	}
 }
 
@@ -91,30 +137,31 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 	if err != nil {
 		return groups, err
 	}
-	for _, c := range all {
+	t.notes = append(t.notes, all.notes(t.source)...)
+	for _, name := range all.others.Groups {
+		t.warnings = append(t.warnings, fmt.Sprintf("group %s is not copied: %s", name, otherGroup))
+	}
+	if all.others.Hidden > 0 {
+		t.warnings = append(t.warnings, hiddenGroups)
+	}
+	for _, c := range all.consumers {
 		if c.refusal != nil { // an interest stream would delete its messages after the promotion
-			t.pending = fmt.Sprintf("consumer %s is not copied: %s; change it at the source, or exclude it with the option groups", c.Name, c.refusal.Description)
-			t.warnings = append(t.warnings, t.pending)
+			t.delay(fmt.Sprintf("consumer %s is not copied: %s; change it at the source, or let it finish its messages and exclude it with the option groups", c.Name, c.refusal.Description))
 			groups.Refused = append(groups.Refused, c.Name)
 			continue
 		}
-		next, err := js.floorOf(ctx, t.local.Name, &c)
+		next, err := js.resumeAt(ctx, t.local.Name, t.source, &c)
 		if err != nil {
 			return groups, err
 		}
-		next = l.keepExhausted(&c, max(next, l.source().start))
 		if err := js.skipHistory(ctx, l, &c, next); err != nil {
 			return groups, err
 		}
 		t.notes = append(t.notes, c.notes...)
-		if c.AckPending > 0 {
-			t.notes = append(t.notes, fmt.Sprintf("consumer %s has %d unacknowledged messages, so it delivers the remaining sequences from %d to %d again, even acknowledged ones",
-				c.Name, c.AckPending, next+1, c.Delivered.Stream))
-		}
 		c.group.State.Positions = []backup.Position{{Place: l.place(), Next: min(next, l.end)}}
 		groups.Groups = append(groups.Groups, c.group)
 	}
-	if len(all) > 0 || t.source.state.Consumers > 0 { // a recreated stream must not replace the consumers of the copy
+	if len(all.consumers) > 0 || t.source.state.Consumers > 0 { // a recreated stream must not replace the consumers of the copy
 		var after streamState
 		after, err = js.currentState(ctx, t, false)
 		if min(t.source.state.Consumers, after.Consumers) > t.source.listedConsumers {
@@ -125,15 +172,29 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 	return groups, err
 }
 
+// resumeAt returns the offset at which the copy of a consumer continues, and notes how that differs from the source.
+func (js *jetStreamSource) resumeAt(ctx context.Context, stream string, t *sourceTopic, c *consumer) (record.Offset, error) {
+	next, err := js.floorOf(ctx, stream, c)
+	if err != nil {
+		return 0, err
+	}
+	next = t.keepExhausted(c, max(next, t.state.start()))
+	if c.AckPending > 0 {
+		c.notes = append(c.notes, fmt.Sprintf("consumer %s has %d unacknowledged messages, so it delivers the remaining sequences from %d to %d again, even acknowledged ones",
+			c.Name, c.AckPending, next+1, c.Delivered.Stream))
+	}
+	return next, nil
+}
+
 // keepExhausted corrects the floor of a consumer with max_deliver, which passes the messages that have failed too often.
 // A work queue delivers them again, because it would otherwise delete them as finished. Its finished jobs are gaps.
-func (l *copiedLog) keepExhausted(c *consumer, floor record.Offset) record.Offset {
-	if c.config.MaxDeliver <= 0 || floor == l.source().start {
+func (s *sourceTopic) keepExhausted(c *consumer, floor record.Offset) record.Offset {
+	if c.config.MaxDeliver <= 0 || floor == s.state.start() {
 		return floor
 	}
-	switch l.topic.source.stream.Retention() {
+	switch s.stream.Retention() {
 	case catalog.RetentionWork:
-		return l.source().start
+		return s.state.start()
 	case catalog.RetentionInterest:
 		c.notes = append(c.notes, fmt.Sprintf("messages that have exceeded max_deliver of consumer %s count as acknowledged, so only the source keeps them", c.Name))
 	}
@@ -145,6 +206,11 @@ func (js *jetStreamSource) floorOf(ctx context.Context, stream string, c *consum
 	if c.AckPending == 0 {
 		return record.Offset(c.Delivered.Stream), nil
 	}
+	firstMax := record.Offset(c.Delivered.Stream) - record.Offset(c.AckPending) // the first pending message is not after it
+	if c.AckFloor.Stream == 0 && c.config.DeliverPolicy == "last" && c.config.Filter == "" && len(c.config.Filters) == 0 {
+		end, err := js.offsetAt(ctx, stream, c.Created, firstMax+1)
+		return max(end-1, 0), err
+	}
 	since := c.config.StartTime
 	if c.config.DeliverPolicy == "new" {
 		since = &c.Created
@@ -152,7 +218,7 @@ func (js *jetStreamSource) floorOf(ctx context.Context, stream string, c *consum
 	if c.AckFloor.Stream > 0 || since == nil {
 		return max(record.Offset(c.AckFloor.Stream), record.Offset(c.config.StartSeq)-1), nil
 	}
-	return js.offsetAt(ctx, stream, *since, record.Offset(c.Delivered.Stream)-record.Offset(c.AckPending))
+	return js.offsetAt(ctx, stream, *since, firstMax)
 }
 
 // offsetAt returns the offset after the last message that is below end and older than a time. It bisects the stream,
@@ -161,12 +227,12 @@ func (js *jetStreamSource) offsetAt(ctx context.Context, stream string, at time.
 	var low record.Offset
 	for low < end {
 		middle := low + (end-low)/2
-		found, next, err := js.get(ctx, stream, offsetrange.Range{From: middle, To: end}, 1)
+		m, err := js.first(ctx, stream, offsetrange.Range{From: middle, To: end})
 		switch {
 		case err != nil:
 			return 0, err
-		case len(found) > 0 && found[0].isBefore(at):
-			low = next
+		case m != nil && m.isBefore(at):
+			low = m.offset() + 1
 		default:
 			end = middle
 		}

@@ -13,8 +13,14 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
-// deletedListMax is the longest list of deleted sequences that the mirror asks for. Trunkline returns no more.
-const deletedListMax = 100_000
+const (
+	// deletedListMax is the longest list of deleted sequences that Trunkline returns.
+	deletedListMax = 100_000
+	// The mirror asks nats-server for up to longListMax sequences, if there are at most longListShare for each message.
+	// A scan needs a request for each message.
+	longListMax   = 2_000_000
+	longListShare = 20
+)
 
 // deletions tracks which deletions from the middle of a stream its copy has. They are identified by the number of
 // messages that the source has ever deleted.
@@ -52,7 +58,7 @@ func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (e
 	case d.applied == total, t.local.Exact != setting.Exact:
 	case l.hasSameCount(ctx): // only the start has moved
 		*d = deletions{applied: total}
-	case state.gaps() <= deletedListMax:
+	case state.gaps() <= deletedListMax, !js.isTrunkline && state.gaps() <= min(longListShare*state.Messages, longListMax):
 		err = js.removeListed(ctx, l, total)
 	default:
 		err = js.removeUnlisted(ctx, l, total)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
@@ -30,7 +32,16 @@ const (
 )
 
 // message is a stored message of the source.
-type message streams.Message
+type message struct {
+	streams.Message
+	fieldsSum *uint32 // see mirroring.FieldsSum; only Trunkline reports it
+}
+
+// isAltered reports whether the source stores another key or other headers than convert returns.
+func (m *message) isAltered() bool {
+	var r record.Record
+	return m.fieldsSum != nil && m.convert(&r) == nil && mirroring.FieldsSum(&r) != *m.fieldsSum
+}
 
 func (m *message) offset() record.Offset { return record.Offset(m.Seq) - 1 }
 
@@ -42,7 +53,7 @@ func (m *message) convert(r *record.Record) error {
 	}
 	if len(m.Header) > 0 {
 		if err := line.ParseLibraryHeaders(m.Header, r, false); err != nil {
-			return fmt.Errorf("the headers of sequence %d cannot be stored: %w; delete that message at the source", m.Seq, err)
+			return fmt.Errorf("the headers of sequence %d cannot be stored: %w; save that message, and delete it at the source", m.Seq, err)
 		}
 	}
 	jetstream.SetLibrarySubject(r, []byte(m.Subject))
@@ -53,83 +64,73 @@ func (m *message) convert(r *record.Record) error {
 type getResponse struct {
 	apiResponse
 	Message *message `json:"message"`
+	Details struct {
+		FieldsSum *uint32 `json:"fields_sum"`
+	} `json:"trunkline"`
 }
 
-// get sends n requests at once, each for the first message from one offset on. It returns all messages of the range that
-// are below next. Unlike a consumer, it changes nothing in work queues and interest streams.
-func (js *jetStreamSource) get(ctx context.Context, stream string, within offsetrange.Range, n int) (found []*message, next record.Offset, _ error) {
+// get sends a request for each offset at once, and returns the first message of a subject pattern from each offset on,
+// or nil. Unlike a consumer, it changes nothing in work queues and interest streams.
+func (js *jetStreamSource) get(ctx context.Context, stream, subject string, starts []record.Offset) ([]*message, error) {
 	inbox := js.conn.NewInbox() + "."
 	replies, err := js.conn.SubscribeSync(inbox + "*")
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	defer func() { _ = replies.Unsubscribe() }() // it also ends with the connection
-	responses := make([]getResponse, min(record.Offset(n), within.To-within.From))
-	for i := range responses {
-		body := fmt.Appendf(nil, `{"seq":%d,"next_by_subj":">"}`, within.From+record.Offset(i)+1)
+	for i, start := range starts {
+		body := js.encode(fields{"seq": start + 1, "next_by_subj": subject})
 		if err := js.conn.PublishRequest(js.prefix+"STREAM.MSG.GET."+stream, inbox+strconv.Itoa(i), body); err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
+	responses := make([]getResponse, len(starts))
 	for range responses {
 		reply, err := replies.NextMsgWithContext(ctx)
 		if err != nil {
-			return nil, 0, fmt.Errorf("STREAM.MSG.GET at the source: %w", err)
+			return nil, fmt.Errorf("STREAM.MSG.GET at the source: %w", err)
 		}
 		i, err := strconv.Atoi(strings.TrimPrefix(reply.Subject, inbox))
 		if err != nil || i < 0 || i >= len(responses) || json.Unmarshal(reply.Data, &responses[i]) != nil {
-			return nil, 0, errors.New("STREAM.MSG.GET at the source: the response cannot be read")
+			return nil, errors.New("STREAM.MSG.GET at the source: the response cannot be read")
 		}
 	}
-	next = within.From
+	found := make([]*message, len(starts))
 	for i, r := range responses {
 		switch {
-		case within.From+record.Offset(i) < next: // an earlier response has covered it
 		case r.Error != nil && r.Error.ErrorCode == natsgo.JSErrCodeMessageNotFound:
-			return found, within.To, nil
-		case r.Message == nil || r.Message.offset() < next:
-			return nil, 0, fmt.Errorf("STREAM.MSG.GET at the source: %w", cmp.Or(r.failure(), errUnanswered))
-		case r.Message.offset() >= within.To:
-			return found, within.To, nil
+		case r.Message == nil || r.Message.offset() < starts[i]:
+			return nil, fmt.Errorf("STREAM.MSG.GET at the source: %w", cmp.Or(r.failure(), errUnanswered))
 		default:
-			found = append(found, r.Message)
-			next = r.Message.offset() + 1
+			found[i] = r.Message
+			found[i].fieldsSum = r.Details.FieldsSum
 		}
 	}
-	return found, next, nil
+	return found, nil
 }
 
-// read returns the first messages of a range, until it has its share of the memory or a second has passed. It sends
-// more requests at once while they return different, small messages.
+// first returns the first message of a range, or nil.
+func (js *jetStreamSource) first(ctx context.Context, stream string, within offsetrange.Range) (*message, error) {
+	found, err := js.get(ctx, stream, ">", []record.Offset{within.From})
+	if err != nil || found[0] == nil || found[0].offset() >= within.To {
+		return nil, err
+	}
+	return found[0], nil
+}
+
+// read returns all messages of a range that are below next. It stops when it has its share of the memory, or a second
+// has passed.
 func (js *jetStreamSource) read(ctx context.Context, l *copiedLog, within offsetrange.Range) (all []*message, next record.Offset, _ error) {
-	const overhead = 128 // bytes of a message in memory
-	share := readBytes(js.config, connectionsMax)
 	state := &l.topic.source.state
 	until := time.Now().Add(copyTimeMin)
-	for size := 0; within.From < within.To && size < share && time.Now().Before(until); {
-		found, next, err := js.get(ctx, l.topic.local.Name, within, max(l.gets, 1))
-		if err != nil {
-			l.gets = 1
-			l.getsPeak = 0
-			return nil, 0, err
-		}
-		largest := overhead + int(state.Bytes/max(state.Messages, 1))
-		for _, m := range found {
-			n := overhead + len(m.Header) + len(m.Data)
-			size += n
-			largest = max(largest, n)
-		}
-		l.gets = min(2*len(found), share/largest, getsMax)
-		all = append(all, found...)
-		within.From = next
-		if l.gets > l.getsPeak { // large messages may fail the next attempt, which must not discard this progress
-			l.getsPeak = l.gets
-			break
-		}
+	s := sweep{
+		pace: &l.pace, bytesMax: readBytes(js.config, connectionsMax), usualBytes: int(state.Bytes / max(state.Messages, 1)),
+		isLate: func() bool { return !time.Now().Before(until) },
+		get:    func(starts []record.Offset) ([]*message, error) { return js.get(ctx, l.topic.local.Name, ">", starts) },
 	}
-	return all, within.From, nil
+	return s.read(within)
 }
 
 func (js *jetStreamSource) copy(ctx context.Context, logs []*copiedLog, until time.Time) {
@@ -158,6 +159,12 @@ func (js *jetStreamSource) copyOnce(ctx context.Context, l *copiedLog) error {
 	}
 	if gaps.CountIn(start, next) > 0 && t.local.Exact != setting.Exact {
 		return nil // the next check makes the copy exact
+	}
+	if state := t.local.State; !state.Altered && slices.ContainsFunc(found, (*message).isAltered) {
+		state.Altered = true
+		if err := t.store(ctx, state); err != nil {
+			return err
+		}
 	}
 	err = t.target.write(ctx, l, func(w *restorelog.Writer) error {
 		if err := addMessages(ctx, w, found); err != nil {

@@ -31,6 +31,8 @@ type kafkaSource struct {
 	client *kgo.Client
 	// committing has the groups with offsets, because ListGroups silently omits a group whose coordinator is offline.
 	committing map[string]bool
+	// These groups of the last listing are not copied.
+	unselected, shareGroups []string
 }
 
 // offsetFetchVersion is the last version whose responses have the names of topics.
@@ -116,9 +118,7 @@ func newKafkaClient(ctx context.Context, options []kgo.Opt) (*kgo.Client, error)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*sourceTimeout)
-	defer cancel()
-	if err := client.Ping(ctx); err != nil {
+	if err := ping(ctx, client); err != nil {
 		client.Close()
 		if _, hasResponded := errors.AsType[*kerr.Error](err); !hasResponded {
 			err = fmt.Errorf("%w; check that it is a Kafka port, and the options tls and user", err)
@@ -126,6 +126,32 @@ func newKafkaClient(ctx context.Context, options []kgo.Opt) (*kgo.Client, error)
 		return nil, err
 	}
 	return client, nil
+}
+
+// ping returns nil if a bootstrap broker accepts the client. Otherwise it prefers a refusal to the failure of a connection.
+func ping(ctx context.Context, client *kgo.Client) error {
+	pinging, cancel := context.WithTimeout(ctx, 2*sourceTimeout)
+	defer cancel()
+	err := client.Ping(pinging) // it returns only the last broker's error
+	seeds := client.SeedBrokers()
+	if _, isRefusal := errors.AsType[*kerr.Error](err); err == nil || isRefusal || len(seeds) == 1 {
+		return err
+	}
+	outcomes := make(chan error, len(seeds))
+	each(seeds, func(seed *kgo.Broker) {
+		_, err := ask[*kmsg.MetadataResponse](ctx, seed, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}})
+		outcomes <- err
+	})
+	for range seeds {
+		outcome := <-outcomes
+		if outcome == nil {
+			return nil
+		}
+		if _, isRefusal := errors.AsType[*kerr.Error](outcome); isRefusal {
+			err = outcome
+		}
+	}
+	return err
 }
 
 func (k *kafkaSource) close() { k.client.Close() }

@@ -22,9 +22,6 @@ func (k *kafkaSource) survey(ctx context.Context, topics map[string]*sourceTopic
 	if err != nil {
 		s.Notes = append(s.Notes, "the sizes are unknown; they need the permission Describe on the cluster: "+err.Error())
 	}
-	if slices.ContainsFunc(slices.Collect(maps.Values(topics)), func(t *sourceTopic) bool { return t.isTrunkline }) {
-		s.Notes = append(s.Notes, "the settings of groups and the state of bridges are not copied")
-	}
 	var readable []*SurveyedTopic
 	for i := range s.Topics {
 		d := &s.Topics[i]
@@ -150,6 +147,9 @@ func (k *kafkaSource) surveyGroups(ctx context.Context, topics map[string]*sourc
 				d.Error = err.Error()
 			}
 			for _, p := range committed.Partitions {
+				if err := kafkaError(p.ErrorCode, "Describe"); err != nil && !errors.Is(err, kerr.UnstableOffsetCommit) {
+					d.Error = err.Error()
+				}
 				if l := t.logAt(p.Partition); l != nil && p.Offset >= 0 {
 					d.Lag += int64(max(l.end-max(l.start, record.Offset(p.Offset)), 0))
 				}

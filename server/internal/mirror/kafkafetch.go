@@ -30,6 +30,11 @@ const (
 
 type fetched = kmsg.FetchResponseTopicPartition
 
+// fetchByName is for topics without ids, which brokers have while inter.broker.protocol.version is below 2.8.
+type fetchByName struct{ *kmsg.FetchRequest }
+
+func (fetchByName) MaxVersion() int16 { return fetchByIDVersion - 1 }
+
 // fetchPlan describes a fetch from one leader.
 type fetchPlan struct {
 	logs   []*copiedLog
@@ -64,7 +69,14 @@ func (k *kafkaSource) fetch(ctx context.Context, plan fetchPlan) (map[*copiedLog
 		asked.Partitions = append(asked.Partitions, p)
 	}
 	leader := k.client.Broker(int(plan.logs[0].source().leader))
-	response, err := ask[*kmsg.FetchResponse](ctx, leader, r)
+	var request kmsg.Request = r
+	if byID[noTopicID] != nil {
+		request = fetchByName{r}
+	}
+	response, err := ask[*kmsg.FetchResponse](ctx, leader, request)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("%w; if the source has a quota for consumers, set the option rate below it", err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +171,7 @@ func (k *kafkaSource) copyOnce(ctx context.Context, logs []*copiedLog, size int)
 	})
 }
 
-var errOldFormat = errors.New("it has records in the message format from before Kafka 0.11; delete them at the source, or copy the topic with MirrorMaker")
+var errOldFormat = errors.New("it has records in the message format from before Kafka 0.11; copy the topic with MirrorMaker, or wait until retention has deleted them")
 
 // cutBatch returns the first batch of a response. It returns nil at the end, where a batch may be cut off.
 func cutBatch(data []byte) (b record.Batch, rest []byte, _ error) {

@@ -57,14 +57,20 @@ func (k *kafkaSource) listGroups(ctx context.Context) (groups map[string]*kafkaG
 	for name := range k.committing {
 		groups[name] = &kafkaGroup{ListGroupsResponseGroup: kmsg.ListGroupsResponseGroup{Group: name}}
 	}
+	k.unselected = nil
+	k.shareGroups = nil
 	for _, found := range listed.Groups {
 		if k.config.Groups.Selects(found.Group) {
 			groups[found.Group] = &kafkaGroup{ListGroupsResponseGroup: found}
+		} else {
+			k.unselected = append(k.unselected, found.Group)
 		}
 	}
 	var asked []kmsg.OffsetFetchRequestGroup
 	for name, g := range groups {
-		if !g.isShareGroup() {
+		if g.isShareGroup() {
+			k.shareGroups = append(k.shareGroups, name)
+		} else {
 			asked = append(asked, kmsg.OffsetFetchRequestGroup{Group: name, MemberEpoch: -1})
 		}
 	}
@@ -90,7 +96,30 @@ func (k *kafkaSource) listGroups(ctx context.Context) (groups map[string]*kafkaG
 type groupCopy struct {
 	group  backup.Group
 	topics []*topic
-	result groupResult
+	kept   []*topic // in which the group keeps other, local offsets
+	err    error
+}
+
+// send stores the offsets. The server names only the group that keeps local offsets, so a request for each topic follows.
+func (c *groupCopy) send(ctx context.Context) error {
+	differs := func(g backup.Group) (bool, error) {
+		var kept []string
+		err := c.topics[0].target.step(ctx, mirroring.StepGroups, mirroring.Groups{Groups: []backup.Group{g}}, &kept)
+		return len(kept) > 0, err
+	}
+	if isKept, err := differs(c.group); !isKept {
+		return err
+	}
+	for _, t := range c.topics {
+		isKept, err := differs(t.positionsIn(c.group))
+		if err != nil {
+			return err
+		}
+		if isKept {
+			c.kept = append(c.kept, t)
+		}
+	}
+	return nil
 }
 
 func (k *kafkaSource) follow(ctx context.Context, topics []*topic) {
@@ -101,23 +130,24 @@ func (k *kafkaSource) follow(ctx context.Context, topics []*topic) {
 	byName := make(map[string]*topic)
 	for _, t := range topics {
 		byName[t.local.Name] = t
-		t.noteGroups(groupResult{err: err})
+		t.failGroups(err)
+	}
+	if len(k.shareGroups) > 0 { // their topics are unknown
+		topics[0].warnings = append(topics[0].warnings, k.shareGroupsNote())
 	}
 	var copies []*groupCopy
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		if groups[name].isShareGroup() { // its topics are unknown
-			topics[0].warnings = append(topics[0].warnings, fmt.Sprintf("share group %s is not copied for any topic, because Trunkline has no share groups", name))
-		}
 		if c := groups[name].convert(byName); len(c.group.State.Positions) > 0 {
 			copies = append(copies, c)
 		}
 	}
-	each(copies, func(c *groupCopy) {
-		c.result.err = c.topics[0].target.step(ctx, mirroring.StepGroups, mirroring.Groups{Groups: []backup.Group{c.group}}, &c.result.kept)
-	})
+	each(copies, func(c *groupCopy) { c.err = c.send(ctx) })
 	for _, c := range copies {
+		for _, t := range c.kept {
+			t.noteKept(c.group)
+		}
 		for _, t := range c.topics {
-			t.noteGroups(c.result)
+			t.failGroups(c.err)
 			t.groups = append(t.groups, c.group.Name)
 		}
 	}
@@ -141,16 +171,39 @@ func (g *kafkaGroup) convert(topics map[string]*topic) *groupCopy {
 		}
 		c.topics = append(c.topics, t)
 		for _, p := range committed.Partitions {
-			if err := kafkaError(p.ErrorCode, "Describe"); err != nil {
+			if err := kafkaError(p.ErrorCode, "Describe"); errors.Is(err, kerr.UnstableOffsetCommit) {
 				t.pending = fmt.Sprintf("group %s: %v", g.Group, err)
 				continue
+			} else if err != nil {
+				t.delay(fmt.Sprintf("group %s: %v", g.Group, err))
+				break
 			}
 			if p.Offset < 0 || p.Partition < 0 || int(p.Partition) >= len(t.logs) || !t.logs[p.Partition].isVerified {
 				continue
 			}
 			l := t.logs[p.Partition]
+			if record.Offset(p.Offset) > l.source().end && t.isStill() {
+				t.notes = append(t.notes, fmt.Sprintf("group %s has committed offset %d after the end of partition %d, so it continues at that end", g.Group, p.Offset, l.id))
+			}
 			c.group.State.Positions = append(c.group.State.Positions, backup.Position{Place: l.place(), Next: min(record.Offset(p.Offset), l.end), Metadata: textOf(p.Metadata)})
 		}
 	}
 	return c
+}
+
+func (k *kafkaSource) shareGroupsNote() string {
+	return "Trunkline has no share groups, so these groups are not copied for any topic: " + listNames(k.shareGroups)
+}
+
+func (k *kafkaSource) omissions(topics []*sourceTopic, _ int64) (notes []string) {
+	if len(k.shareGroups) > 0 {
+		notes = append(notes, k.shareGroupsNote())
+	}
+	if len(k.unselected) > 0 {
+		notes = append(notes, "the option groups leaves out "+listNames(k.unselected))
+	}
+	if slices.ContainsFunc(topics, func(t *sourceTopic) bool { return t.isTrunkline }) && len(k.committing) > 0 {
+		notes = append(notes, "the settings of groups and the state of bridges are not copied")
+	}
+	return notes
 }

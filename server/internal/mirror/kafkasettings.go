@@ -26,7 +26,7 @@ func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*sourc
 	if err != nil {
 		return err
 	}
-	own, err := k.describeConfigs(ctx, topics, []string{mirroring.ConfigStream, mirroring.ConfigPartitioner, mirroring.ConfigSubjects, mirroring.ConfigWindow, probedConfig})
+	own, err := k.describeConfigs(ctx, topics, []string{mirroring.ConfigStream, mirroring.ConfigUpdated, mirroring.ConfigPartitioner, mirroring.ConfigSubjects, mirroring.ConfigWindow, probedConfig})
 	if err != nil {
 		return err
 	}
@@ -92,6 +92,9 @@ func (s *sourceTopic) applyKafkaConfigs(configs []kafkaConfig) {
 		// A default for compaction would keep a topic without compaction from being tiered.
 		isUnused := strings.HasPrefix(change.Setting(), "compact.") && !strings.Contains(policy, "compact")
 		isInherited := c.Source != kmsg.ConfigSourceDynamicTopicConfig
+		if isLocalConfig(c.Name) && !isInherited && change.Value != usual {
+			s.localKeys = append(s.localKeys, c.Name)
+		}
 		if c.Value == nil || isLocalConfig(c.Name) || isInherited && (!isKnown || isUnused || change.Value == usual) {
 			continue
 		}
@@ -120,6 +123,8 @@ func (s *sourceTopic) applyTrunklineConfigs(name string, configs []kafkaConfig) 
 		case value == "":
 		case c.Name == mirroring.ConfigStream && value == "true":
 			return errStream
+		case c.Name == mirroring.ConfigUpdated && value == "true":
+			s.notes = append(s.notes, "its stream configuration is not copied, so applications must send their stream update again")
 		case c.Name == mirroring.ConfigPartitioner:
 			s.partitioner = value
 		case c.Name == mirroring.ConfigSubjects, c.Name == mirroring.ConfigWindow:

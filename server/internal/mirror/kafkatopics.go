@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -66,6 +67,17 @@ func (k *kafkaSource) listTopics(ctx context.Context) (map[string]*sourceTopic, 
 		}
 	}
 	return topics, nil
+}
+
+var noTopicID [16]byte
+
+// continues accepts the first id of a topic, which an upgrade of the source assigns. verify then compares the records.
+func (k *kafkaSource) continues(_ context.Context, t *topic) (bool, error) {
+	cluster, hadNoID := strings.CutSuffix(t.local.State.Source, fmt.Sprintf("/%x", noTopicID))
+	for _, l := range t.logs {
+		l.isVerified = false
+	}
+	return hadNoID && strings.HasPrefix(t.source.id, cluster+"/"), nil
 }
 
 func textOf(text *string) string { return *cmp.Or(text, new("")) }

@@ -33,7 +33,7 @@ type copiedLog struct {
 	err        error // the last failure, until the log makes progress or is complete
 	retryAt    time.Time
 
-	gets, getsPeak int // only for JetStream: the number of requests to send at once, and its highest value
+	pace pace // only for JetStream
 
 	// Only for Kafka.
 	isBlocked    bool // by an open transaction

@@ -44,6 +44,8 @@ type Config struct {
 type source interface {
 	// describe returns the selected topics by name.
 	describe(ctx context.Context) (map[string]*sourceTopic, error)
+	// continues reports whether a source topic is the source of its copy, although its id has changed.
+	continues(ctx context.Context, t *topic) (bool, error)
 	// verify returns a stopError if the source no longer has the records of a copied log.
 	verify(ctx context.Context, l *copiedLog, tail mirroring.Tail) error
 	// follow copies what can change apart from the ends of the logs, such as committed offsets. It notes the
@@ -51,6 +53,9 @@ type source interface {
 	follow(ctx context.Context, topics []*topic)
 	// copy appends records until a time, or until it has nothing to do. It notes failures in the logs.
 	copy(ctx context.Context, logs []*copiedLog, until time.Time)
+	// omissions returns the notes that concern the whole mirror. It is called after follow or survey. payloadMax is
+	// limits.payload of the local server.
+	omissions(topics []*sourceTopic, payloadMax int64) []string
 	// survey adds sizes, groups and users to the result of Check.
 	survey(ctx context.Context, topics map[string]*sourceTopic, s *Survey) error
 	close()
@@ -103,9 +108,7 @@ func (r *runner) round(ctx context.Context) error {
 	if err := r.listTopics(ctx); err != nil {
 		return err
 	}
-	if js, ok := r.source.(*jetStreamSource); ok {
-		each(r.topics, func(t *topic) { js.recognize(ctx, t) })
-	}
+	each(r.topics, func(t *topic) { t.recognize(ctx, r.source) })
 	each(r.topics, func(t *topic) { t.prepare(ctx, r.config.Name) })
 	each(logsOf(r.activeTopics()), func(l *copiedLog) { l.open(ctx, r.source) })
 	each(r.activeTopics(), func(t *topic) { t.update(ctx) })

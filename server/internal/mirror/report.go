@@ -24,7 +24,11 @@ func (r *runner) report() (report mirroring.Report) {
 	report.Name = r.config.Name
 	var lag int64
 	var names []string
+	var sources []*sourceTopic
 	for _, t := range r.topics {
+		if t.source != nil && t.source.err == nil && !t.isPromoted() {
+			sources = append(sources, t.source)
+		}
 		d := t.describe()
 		if d.Error != t.logged && d.Error != "" {
 			r.log.Warn("mirror does not copy a topic", "topic", d.Name, "state", d.State, "err", d.Error)
@@ -38,9 +42,25 @@ func (r *runner) report() (report mirroring.Report) {
 		report.Topics = append(report.Topics, d)
 	}
 	report.Warnings = unmatchedPatterns(r.config.Topics, names)
+	if len(sources) > 0 {
+		report.Notes = mirrorNotes(r.source, sources, r.target.payloadMax.Load())
+	}
 	r.reportGroups(&report)
 	report.Rate, report.RemainingSeconds = r.speed.add(progress{time.Now(), r.target.written.Load(), lag})
 	return report
+}
+
+// mirrorNotes returns what a mirror leaves out or changes, apart from the notes of single topics.
+func mirrorNotes(from source, topics []*sourceTopic, payloadMax int64) []string {
+	notes := from.omissions(topics, payloadMax)
+	var keys []string
+	for _, t := range topics {
+		keys = append(keys, t.localKeys...)
+	}
+	if len(keys) > 0 {
+		notes = append(notes, "each cluster chooses replication and tiering for itself, so these settings are not copied: "+listNames(keys))
+	}
+	return notes
 }
 
 // reportGroups counts the copied groups, and reports signs of a wrong pattern or a missing permission.
@@ -96,6 +116,9 @@ func (t *topic) describe() answer.MirrorTopic {
 	_, isStopped := errors.AsType[stopError](t.err)
 	_, isRefused := errors.AsType[refusal](t.err)
 	switch {
+	case t.isPromoted() && isRefused:
+		d.State = answer.MirrorRefused
+		d.Ends = t.local.State.Ends
 	case t.isPromoted():
 		d.State = answer.MirrorPromoted
 	case isStopped:
@@ -120,7 +143,7 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 	for _, l := range t.logs {
 		d.Ends = append(d.Ends, l.end)
 		d.Copied += int64(l.position() - l.source().start)
-		lag += int64(max(l.source().end-l.position(), 0))
+		lag += int64(max(l.source().end-l.position(), 0) + l.source().withheld)
 		isLagKnown = isLagKnown && !l.located.IsZero()
 		if l.err != nil && d.Error == "" {
 			d.Error = fmt.Sprintf("partition %d: %v", l.id, l.err)
@@ -128,6 +151,9 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 		if l.isBlocked {
 			d.Pending = fmt.Sprintf("partition %d has an open transaction at offset %d in the source", l.id, l.end)
 		}
+	}
+	if details := t.source.details; details != nil && details.HasOpenTransaction {
+		d.Pending = fmt.Sprintf("an open transaction in the source withholds the messages from sequence %d on", t.source.state.Last+1)
 	}
 	if isLagKnown {
 		d.Lag = lag
@@ -137,14 +163,20 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 	case !slices.Equal(d.Ends, d.SourceEnds):
 		d.State = answer.MirrorCopying
 		d.Pending = cmp.Or(d.Pending, fmt.Sprintf("its lag is %d", lag))
-	case t.checked.Sub(t.grown) < stillTime:
+	case !t.isStill():
 		d.State = answer.MirrorSynced
 		d.Pending = "the source may still receive records; stop its producers"
 	default:
 		d.State = answer.MirrorSynced
 		d.Pending = t.pending
 	}
+	if t.source.recordsRequests && d.Pending != "" {
+		d.Pending = recordedRequests
+	}
 }
+
+// isStill reports whether the source's producers seem to have stopped.
+func (t *topic) isStill() bool { return t.checked.Sub(t.grown) >= stillTime }
 
 // speedChecks is the number of checks over which the rate is measured.
 const speedChecks = 10

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
 func TestCutBatchDropsACutBatchAndRefusesOldFormats(t *testing.T) {
@@ -54,5 +56,36 @@ func TestStreamsOfAnEarlierTrunklineAreRefusedOrNoted(t *testing.T) {
 	}
 	if err := s.applyTrunklineConfigs("orders", configs); err != nil || len(s.notes) != 1 {
 		t.Errorf("another topic: %v, %q", err, s.notes)
+	}
+}
+
+func TestHasDrainedSeparatesADrainedQueueFromARecreatedOne(t *testing.T) {
+	earlier, later := time.UnixMilli(1000), time.UnixMilli(3000)
+	empty, filled := mirroring.Tail{End: 5, Last: -1}, mirroring.Tail{End: 5, Last: 4, Time: 2000}
+	for name, row := range map[string]struct {
+		retention string
+		tail      mirroring.Tail
+		created   time.Time
+		state     streamState
+		want      bool
+	}{
+		"both are empty":               {"workqueue", empty, later, streamState{First: 6, Last: 5}, true},
+		"new jobs":                     {"workqueue", empty, later, streamState{First: 6, Last: 7, Messages: 2}, true},
+		"drained meanwhile":            {"workqueue", filled, later, streamState{First: 6, Last: 5, LastTime: time.UnixMilli(2000)}, true},
+		"drained and grown":            {"workqueue", filled, earlier, streamState{First: 9, Last: 8, LastTime: later}, true},
+		"an older job remains":         {"interest", filled, later, streamState{First: 2, Last: 8, Messages: 1, FirstTime: earlier, LastTime: later}, true},
+		"recreated and shorter":        {"workqueue", empty, later, streamState{First: 4, Last: 3}, false},
+		"recreated with earlier jobs":  {"workqueue", empty, later, streamState{First: 1, Last: 7, Messages: 7}, false},
+		"recreated, the copy has jobs": {"workqueue", filled, later, streamState{First: 9, Last: 8, LastTime: later}, false},
+		"no queue":                     {"limits", filled, earlier, streamState{First: 9, Last: 8}, false},
+	} {
+		stream, fault := streams.MirrorStream(streams.StreamConfig{Name: "S", Retention: row.retention}, streams.StreamSource{})
+		if fault != nil {
+			t.Fatal(fault)
+		}
+		s := sourceTopic{stream: stream, created: row.created, state: row.state}
+		if got := s.hasDrained(row.tail); got != row.want {
+			t.Errorf("%s: got %t", name, got)
+		}
 	}
 }

@@ -30,10 +30,11 @@ const (
 
 // target is the mirror's own server. It is safe for concurrent use.
 type target struct {
-	session nats.Session
-	idle    chan *connection
-	limiter *rate.Limiter // of bytes; nil: no limit
-	written atomic.Int64  // offsets
+	session    nats.Session
+	idle       chan *connection
+	limiter    *rate.Limiter // of bytes; nil: no limit
+	written    atomic.Int64  // offsets
+	payloadMax atomic.Int64  // limits.payload; 0 before the first request
 }
 
 type connection struct {
@@ -85,6 +86,7 @@ func (t *target) send(ctx context.Context, c *connection, word string, body []by
 			return nil, err
 		}
 	}
+	t.payloadMax.Store(int64(c.client.Info().MaxPayload))
 	ctx, cancel := context.WithTimeout(ctx, targetTimeout)
 	defer cancel()
 	err = restorelog.Send(word, body, c.client.Info().MaxPayload, func(text string, payload []byte, _ bool) (err error) {

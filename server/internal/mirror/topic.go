@@ -12,7 +12,6 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -29,19 +28,24 @@ type sourceTopic struct {
 	settings    setting.Topic
 	partitioner string   // empty: the source does not store it
 	notes       []string // about settings that the copy does not honour
+	localKeys   []string // the source's settings for replication and tiering, which each cluster chooses for itself
 
 	isTrunkline     bool // only known with Kafka's protocol
 	kafkaID         [16]byte
 	stream          *streams.MirroredStream // nil for Kafka
 	listedConsumers int                     // including those that are not copied
 	state           streamState
+	created         time.Time              // of a stream
+	details         *streams.SourceDetails // nil unless the source is a Trunkline that reports them
+	recordsRequests bool                   // the mirror's own requests add messages to the stream
 }
 
 // sourceLog has the offsets [start, end).
 type sourceLog struct {
 	start, end    record.Offset
-	leader, epoch int32 // only in Kafka; the epoch is -1 if it is unknown
-	err           error // why the offsets are unknown
+	withheld      record.Offset // further offsets of a stream, which cannot be read yet
+	leader, epoch int32         // only in Kafka; the epoch is -1 if it is unknown
+	err           error         // why the offsets are unknown
 }
 
 // refusal is the reason why a topic gets no copy.
@@ -56,7 +60,19 @@ type stopError string
 func (e stopError) Error() string { return string(e) }
 
 func errStopped(format string, args ...any) stopError {
-	return stopError(fmt.Sprintf(format, args...) + "; the copy is kept, and trunkline topic rm lets the mirror copy the topic anew")
+	return stopError(fmt.Sprintf(format, args...) + "; the copy is kept, because it may have records that the source lacks; " +
+		"once you have saved them, trunkline topic rm lets the mirror copy the topic anew")
+}
+
+var (
+	errRecreated     = errStopped("the source topic was recreated, or belongs to another cluster")
+	errOtherPromoted = refusal{error: errors.New("the local topic is a promoted copy of another source topic, and a mirror takes over no topic; " +
+		"once you have saved the records that only the local topic has, trunkline topic rm lets the mirror copy the source")}
+)
+
+// isOther reports whether the source topic is known not to be the topic from which a copy was made.
+func (s *sourceTopic) isOther(c *mirroring.Copy) bool {
+	return s != nil && c.ID != "" && s.id != "" && s.id != c.State.Source
 }
 
 // topic pairs a source topic with its copy. Either may be missing.
@@ -106,9 +122,37 @@ func (s *sourceTopic) ends() (all []record.Offset) {
 		if l.err != nil {
 			return nil
 		}
-		all = append(all, l.end)
+		all = append(all, l.end+l.withheld)
 	}
 	return all
+}
+
+// recognize stores the new id of a source topic that continues its copy. After a failure the topic waits, because its id
+// decides nothing yet.
+func (t *topic) recognize(ctx context.Context, from source) {
+	state := t.local.State
+	if !state.IsReadOnly() || state.Stopped != "" || !t.source.isOther(&t.local) || t.source.err != nil {
+		return
+	}
+	isSame, err := from.continues(ctx, t)
+	if isSame {
+		state.Source = t.source.id
+		err = t.store(ctx, state)
+	}
+	if err != nil {
+		t.source.id = ""
+		t.source.err = fmt.Errorf("compare the copy with a source topic whose id has changed: %w", err)
+	}
+}
+
+// store changes only the state of the copy.
+func (t *topic) store(ctx context.Context, state mirroring.State) error {
+	change := mirroring.Topic{Name: t.local.Name, ID: t.local.ID, Partitions: t.local.Partitions, State: state}
+	err := t.target.step(ctx, mirroring.StepTopic, change, nil)
+	if err == nil {
+		t.local.State = state
+	}
+	return err
 }
 
 // prepare compares the identities of the source topic and its copy, or creates the copy. A missing or replaced source
@@ -116,6 +160,9 @@ func (s *sourceTopic) ends() (all []record.Offset) {
 func (t *topic) prepare(ctx context.Context, mirror string) {
 	switch {
 	case t.isPromoted():
+		if t.source.isOther(&t.local) {
+			t.err = errOtherPromoted
+		}
 		return
 	case t.local.State.Stopped != "":
 		t.err = stopError(t.local.State.Stopped)
@@ -123,8 +170,10 @@ func (t *topic) prepare(ctx context.Context, mirror string) {
 		t.err = stopError("the option topics of the mirror no longer selects it")
 	case t.source == nil:
 		t.err = stopError("the source topic was deleted, or the mirror's user may no longer describe it; the copy is kept")
-	case t.local.ID != "" && t.source.id != "" && t.source.id != t.local.State.Source:
-		t.err = errStopped("the source topic was recreated, or belongs to another cluster")
+	case t.source.isOther(&t.local):
+		t.err = errRecreated
+	case t.local.ID != "" && errors.Is(t.source.err, errStream):
+		t.err = errStopped("the source topic has become a JetStream stream with limits or deleted messages, which only a mirror with nats copies")
 	case t.source.err != nil:
 		t.err = t.source.err
 	case t.local.ID == "":
@@ -163,8 +212,7 @@ func (t *topic) update(ctx context.Context) {
 	for _, l := range t.logs {
 		if stop, ok := errors.AsType[stopError](l.err); ok {
 			state.Stopped = string(stop)
-			change := mirroring.Topic{Name: t.local.Name, ID: t.local.ID, Partitions: t.local.Partitions, State: state}
-			t.err = cmp.Or(t.target.step(ctx, mirroring.StepTopic, change, nil), l.err)
+			t.err = cmp.Or(t.store(ctx, state), l.err)
 			return
 		}
 	}
@@ -233,20 +281,4 @@ func (t *topic) put(ctx context.Context, state mirroring.State) error {
 	}
 	t.local = changed
 	return nil
-}
-
-// groupResult is the outcome of mirroring.StepGroups.
-type groupResult struct {
-	kept []string
-	err  error
-}
-
-func (t *topic) noteGroups(result groupResult) {
-	if result.err != nil {
-		t.pending = "the last attempt to copy committed offsets has failed: " + result.err.Error()
-		t.warnings = append(t.warnings, t.pending)
-	}
-	for _, name := range result.kept {
-		t.warnings = append(t.warnings, fmt.Sprintf("group %s keeps its local offsets, because it has been used here; delete it here to copy the source's offsets", group.Display(name)))
-	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/mirror"
@@ -54,7 +55,7 @@ func checkMirrors(args, env []string, stdout, stderr io.Writer) int {
 		return refuse(fmt.Errorf("the configuration has no %s; add it to the option mirrors, or name another file with -c", strings.TrimSpace("mirror "+name)), stderr)
 	}
 	printWarnings(cfg.Warnings, stderr)
-	surveys := mirror.Check(context.Background(), mirrors, launch.LocalURL(cfg.Data))
+	surveys := mirror.Check(context.Background(), mirrors, mirror.Local{URL: launch.LocalURL(cfg.Data), PayloadMax: int64(cfg.Limits.Payload)})
 	code := exitOK
 	for _, s := range surveys {
 		if s.HasErrors() {
@@ -86,7 +87,7 @@ func printSurvey(stdout io.Writer, s *mirror.Survey) {
 		}
 	}
 	for _, g := range s.Groups {
-		groups = append(groups, fmt.Sprintf("%s\t%s\t%s", g.Name, g.Topic, humanize.Comma(g.Lag)))
+		groups = append(groups, fmt.Sprintf("%s\t%s\t%s", g.Name, g.Topic, words.Lag(g.Lag)))
 		if g.Error != "" {
 			failures = append(failures, "group "+g.Name+": "+g.Error)
 		}
@@ -103,7 +104,7 @@ func printSurvey(stdout io.Writer, s *mirror.Survey) {
 	_, _ = fmt.Fprintf(out, "mirror %s: %s %s\n\n", s.Name, s.Protocol, s.Source)
 	section("  TOPIC\tPARTITIONS\tOFFSETS\tSIZE", topics)
 	section("  GROUP\tTOPIC\tLAG", groups)
-	section("Settings that Trunkline cannot honour:", differences)
+	section("What the copies leave out or change:", differences)
 	section("Users to add, because passwords are not copied:", s.Users)
 	section("ACLs to add, for example with kafka-acls.sh:", s.ACLs)
 	section("Notes:", s.Notes)

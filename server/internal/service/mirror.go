@@ -22,6 +22,13 @@ import (
 // mirrorSilenceMax is the time without a check of the source after which a running mirror counts as waiting.
 const mirrorSilenceMax = 2 * time.Minute
 
+// A report without lag expires sooner, because it claims that the copies are complete. The next report is due after five
+// times the duration of the last check, and mirrorSlack allows for a busy machine.
+const (
+	mirrorRoundShare = 5
+	mirrorSlack      = 10 * time.Second
+)
+
 var callMirrors = call.New[call.NoArgs, []mirrorProcess](call.Service, "mirrors")
 
 // mirrorReports has the last report of each mirror that has run on this broker.
@@ -39,10 +46,20 @@ func (all *mirrorReports) store(_ context.Context, r mirroring.Report) (string, 
 	return "", nil
 }
 
+// isOverdue reports whether the report is too old to describe the copies.
+func (r *receivedReport) isOverdue(now time.Time) bool {
+	patience := mirrorSilenceMax
+	if !slices.ContainsFunc(r.Topics, func(t answer.MirrorTopic) bool { return t.Lag > 0 }) {
+		patience = min(patience, mirrorSlack+time.Duration(mirrorRoundShare*r.CheckedSeconds*float64(time.Second)))
+	}
+	return now.Sub(r.received) > patience
+}
+
 // mirrorProcess is a mirror in the configuration of one broker.
 type mirrorProcess struct {
 	mirroring.Report      // the last one, with the last error of the process
 	IsRunning        bool `json:"running"`
+	IsOverdue        bool `json:"overdue,omitempty"`
 }
 
 func (s *Service) ownMirrors(ctx context.Context) (all []mirrorProcess) {
@@ -56,6 +73,7 @@ func (s *Service) ownMirrors(ctx context.Context) (all []mirrorProcess) {
 		if value, ok := s.mirrors.byName.Load(flow.To); ok {
 			last := value.(receivedReport)
 			p.Report = last.Report
+			p.IsOverdue = last.isOverdue(time.Now())
 			p.CheckedSeconds += time.Since(last.received).Seconds()
 		}
 		p.Name = flow.To
@@ -115,14 +133,17 @@ func (p mirrorProcess) describe(copies map[string]*broker.Topic, covered map[str
 	if p.IsRunning {
 		m.Error = ""
 	}
-	if m.Error == "" && m.CheckedSeconds > mirrorSilenceMax.Seconds() {
+	if m.Error == "" && (p.IsOverdue || m.CheckedSeconds > mirrorSilenceMax.Seconds()) {
 		m.Error = fmt.Sprintf("the source was last checked %.0f seconds ago", m.CheckedSeconds)
 	}
 	topics := make(map[string]answer.MirrorTopic)
 	for _, t := range p.Topics {
+		local := copies[t.Name]
+		isOwn := local != nil && local.Meta.Mirror.Mirror == m.Name
+		isOthers := !isOwn && (covered[t.Name] || local != nil && local.Meta.Mirror.IsReadOnly())
 		switch {
-		case slices.Contains(p.OtherProtocol, t.Name) && (copies[t.Name] != nil || covered[t.Name]):
-		case copies[t.Name] == nil && t.State != answer.MirrorRefused && t.State != answer.MirrorWaiting: // the copy was deleted
+		case isOthers && slices.Contains(p.OtherProtocol, t.Name):
+		case local == nil && t.State != answer.MirrorRefused && t.State != answer.MirrorWaiting: // the copy was deleted
 			topics[t.Name] = uncheckedTopic(t.Name)
 		default:
 			topics[t.Name] = t
@@ -135,7 +156,11 @@ func (p mirrorProcess) describe(copies map[string]*broker.Topic, covered map[str
 	}
 	m.Topics = []answer.MirrorTopic{}
 	for _, name := range slices.Sorted(maps.Keys(topics)) {
-		m.Topics = append(m.Topics, topics[name])
+		t := topics[name]
+		if t.Lag == 0 && (t.State == answer.MirrorWaiting || t.State == answer.MirrorStopped) {
+			t.Lag = -1
+		}
+		m.Topics = append(m.Topics, t)
 	}
 	sumMirror(&m)
 	return m
@@ -148,6 +173,9 @@ func uncheckedTopic(name string) answer.MirrorTopic {
 // describeCopy adds a topic's stored state to its last report. If the mirror has failed, the topic is shown as waiting.
 func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.MirrorTopic {
 	state := &t.Meta.Mirror
+	if d.State == answer.MirrorRefused && d.Ends != nil && slices.Equal(d.Ends, state.Ends) { // it was promoted from another source topic
+		return d
+	}
 	if d.Name == "" || d.State == answer.MirrorRefused || d.State == answer.MirrorPromoted && state.IsReadOnly() {
 		d = uncheckedTopic(t.Meta.Name)
 	}
@@ -171,7 +199,14 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 	d.Lost = state.Lost
 	d.Warnings = slices.Clone(d.Warnings)
 	if d.Grown > 0 {
-		d.Warnings = append(d.Warnings, fmt.Sprintf("the source has grown by %d beyond the offsets of the promoted copy; stop its producers, and publish the missing records here", d.Grown))
+		text := fmt.Sprintf("the source has grown by %d beyond the offsets of the promoted copy; stop its producers, and publish the missing records here", d.Grown)
+		if t.Set.Stream.Config.MarkerTTL > 0 {
+			text += ", except for the markers of expired keys, which the source writes by itself"
+		}
+		d.Warnings = append(d.Warnings, text)
+	}
+	if state.Altered {
+		d.Warnings = append(d.Warnings, mirroring.AlteredRecords)
 	}
 	d.Notes = slices.Clone(d.Notes)
 	if state.Forced {
@@ -209,11 +244,16 @@ func sumMirror(m *answer.Mirror) {
 		isLagKnown = true
 	case m.Error != "", counts[answer.MirrorWaiting] > 0:
 		m.State = answer.MirrorWaiting
-	case counts[answer.MirrorStopped] > 0 && counts[answer.MirrorCopying]+counts[answer.MirrorSynced] == 0:
+		isLagKnown = isLagKnown && m.Lag > 0
+	case len(m.Topics) > 0 && counts[answer.MirrorRefused] == len(m.Topics):
+		m.State = answer.MirrorRefused
+		isLagKnown = false
+	case counts[answer.MirrorStopped] > 0 && counts[answer.MirrorCopying] == 0:
 		m.State = answer.MirrorStopped
+		isLagKnown = false
 	case !isLagKnown:
 		m.State = answer.MirrorStarting
-	case m.Lag > 0:
+	case m.Lag > 0, counts[answer.MirrorCopying] > 0:
 		m.State = answer.MirrorCopying
 	default:
 		m.State = answer.MirrorSynced

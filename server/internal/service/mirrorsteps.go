@@ -9,8 +9,10 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // mirrorStepTimeout limits a request from the process of a mirror.
@@ -51,10 +53,25 @@ func (a backupAdmin) mirrorRemoval(ctx context.Context, r mirroring.Removal) (st
 // MirrorConfigPrefix begins the topic configurations that a client gets only if it asks for them by name.
 const MirrorConfigPrefix = mirroring.ConfigPrefix
 
+// IsMirroredAsStream reports whether a topic needs a mirror with nats instead of kafka. A topic that JetStream's API has
+// only updated keeps its mirror until it has limits or deleted messages.
+func IsMirroredAsStream(t *broker.Topic) bool {
+	s := &t.Set.Stream
+	return !s.Created.IsZero() || t.Set.IsExact() || s.HasLimits() || s.Config.Schedules
+}
+
+// EndForMirrors returns the offset that a complete copy must reach, and whether an open transaction keeps readers below it.
+func EndForMirrors(p *commitlog.Partition) (end record.Offset, isWithheld bool) {
+	end = p.HighWatermark()
+	return end, p.ReadBound() < end
+}
+
 // configsForMirrors returns the topic properties that Kafka lacks. A mirror of this cluster needs them.
 func configsForMirrors(t *broker.Topic) []setting.KafkaConfig {
+	isStream := IsMirroredAsStream(t)
 	return []setting.KafkaConfig{
-		{Name: mirroring.ConfigStream, Value: strconv.FormatBool(len(t.Meta.Stream) > 0), Type: setting.KafkaBoolean},
+		{Name: mirroring.ConfigStream, Value: strconv.FormatBool(isStream), Type: setting.KafkaBoolean},
+		{Name: mirroring.ConfigUpdated, Value: strconv.FormatBool(len(t.Meta.Stream) > 0 && !isStream), Type: setting.KafkaBoolean},
 		{Name: mirroring.ConfigPartitioner, Value: t.Meta.Plan.By(), Type: setting.KafkaString},
 		{Name: mirroring.ConfigSubjects, Value: t.Set.Subjects, Type: setting.KafkaList},
 		{Name: mirroring.ConfigWindow, Value: t.Set.Text()["duplicate.window"], Type: setting.KafkaString},

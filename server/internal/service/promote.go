@@ -134,7 +134,7 @@ func pendingOf(m *answer.Mirror, chosen []answer.MirrorTopic, isFresh bool) (all
 
 func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force bool, result *answer.Promotion) {
 	begin := time.Now()
-	result.Warnings = append(result.Warnings, m.Warnings...)
+	result.Warnings = slices.Concat(result.Warnings, m.Warnings, m.Notes)
 	promoted := 0
 	for i, d := range m.Topics {
 		if promoted > 0 && time.Since(begin) > promoteWait {
@@ -161,6 +161,9 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 		if force {
 			result.Warnings = append(result.Warnings, aboutTopic(d.Name, mayBeMissing(m, &d, ends))...)
 		}
+		if force && d.State == answer.MirrorCopying {
+			result.Warnings = append(result.Warnings, aboutTopic(d.Name, "it was incomplete: "+d.Pending)...)
+		}
 	}
 	if force && promoted > 0 {
 		result.Warnings = append(result.Warnings, "recent committed offsets, deletions and topics may be missing too, and a transaction may be copied only in part")
@@ -179,8 +182,9 @@ func mayBeMissing(m *answer.Mirror, t *answer.MirrorTopic, ends []record.Offset)
 	if t.State == answer.MirrorStopped {
 		return text + "; its mirror had stopped: " + t.Error
 	}
-	if t.Lag < 0 {
+	wasComplete := t.Ends != nil && slices.Equal(t.Ends, t.SourceEnds)
+	if t.Lag < 0 && !wasComplete {
 		return text + "; its lag is unknown"
 	}
-	return fmt.Sprintf("%s; its last known lag was %d, %.0f seconds ago", text, t.Lag, m.CheckedSeconds)
+	return fmt.Sprintf("%s; its last known lag was %d, %.0f seconds ago", text, max(t.Lag, 0), m.CheckedSeconds)
 }

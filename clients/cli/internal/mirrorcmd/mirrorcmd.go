@@ -129,6 +129,7 @@ func (cs commands) describe(ctx context.Context, c *trunkline.Client, args []str
 	}
 	remark("error", m.Error)
 	remark("warning", m.Warnings...)
+	remark("note", m.Notes...)
 	for _, t := range m.Topics {
 		topic := ": topic " + words.Name(t.Name)
 		remark("error"+topic, t.Error)

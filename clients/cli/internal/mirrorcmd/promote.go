@@ -93,6 +93,6 @@ func (p *promotion) printReasons(ctx context.Context, c *trunkline.Client, name 
 	}
 	p.shell.Note("waiting: %s", strings.Join(changed, "\nwaiting: "))
 	if m, err := c.MirrorInfo(ctx, name); err == nil && m.Error != "" && !p.options.Force {
-		p.shell.Note("hint: if the source is permanently unavailable, --force promotes the copies as they are")
+		p.shell.Note("hint: if the source is permanently unavailable, --force promotes the copies as they are, without the records that they lack")
 	}
 }

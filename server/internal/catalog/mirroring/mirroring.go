@@ -26,7 +26,8 @@ const (
 // The read-only configurations with which Trunkline describes a topic to a mirror that asks for them by name.
 const (
 	ConfigPrefix      = "trunkline."
-	ConfigStream      = ConfigPrefix + "stream" // "true" or "false"
+	ConfigStream      = ConfigPrefix + "stream"  // "true" or "false"
+	ConfigUpdated     = ConfigPrefix + "updated" // "true": it is copied as a topic, but has a stream configuration
 	ConfigPartitioner = ConfigPrefix + "partitioner"
 	ConfigSubjects    = ConfigPrefix + "subjects"
 	ConfigWindow      = ConfigPrefix + "duplicate.window"
@@ -52,6 +53,8 @@ type State struct {
 	SyncedMilli int64 `json:"synced,omitempty"`
 	// SlowFirstCopy is set if the source may have purged a tombstone during the first copy.
 	SlowFirstCopy bool `json:"slow_first_copy,omitempty"`
+	// Altered is set if a copied record has another key or other headers than in the source.
+	Altered bool `json:"altered,omitempty"`
 	// Stopped is why the topic is permanently not copied any more.
 	Stopped string `json:"stopped,omitempty"`
 	// Forced and Ends are set by the promotion. Forced comes first, and keeps the mirror from writing.
@@ -87,9 +90,10 @@ type Copy struct {
 // Tail describes the end of a copied log.
 type Tail struct {
 	End  record.Offset `json:"end"`
-	Live int64         `json:"live"` // offsets that are not removed
-	Last record.Offset `json:"last"` // of the last readable record; -1: there is none
-	Sum  uint32        `json:"sum"`  // of that record
+	Live int64         `json:"live"`           // offsets that are not removed
+	Last record.Offset `json:"last"`           // of the last readable record; -1: there is none
+	Sum  uint32        `json:"sum"`            // of that record
+	Time int64         `json:"time,omitempty"` // its timestamp; earlier versions leave it out
 }
 
 // Sum returns a checksum that distinguishes a record from another record at the same offset.
@@ -98,6 +102,26 @@ func Sum(r *record.Record) uint32 {
 	sum = crc32.Update(sum, crc32.IEEETable, r.Key)
 	return crc32.Update(sum, crc32.IEEETable, r.Value)
 }
+
+// FieldsSum returns a checksum of a record's key and headers, in which null differs from empty.
+func FieldsSum(r *record.Record) uint32 {
+	sum := addField(0, r.Key)
+	for _, h := range r.Headers {
+		sum = addField(addField(sum, h.Key), h.Value)
+	}
+	return sum
+}
+
+func addField(sum uint32, field []byte) uint32 {
+	if field == nil {
+		return sum*31 + 1
+	}
+	return crc32.Update(sum*31+2, crc32.IEEETable, field)
+}
+
+// AlteredRecords describes State.Altered.
+const AlteredRecords = "records whose key or headers JetStream's API cannot carry, such as those of Kafka producers, differ in the copy: " +
+	"a null key becomes the subject, Nats-Subject is added, binary header values are encoded, and headers with unusual names are dropped"
 
 // Removal deletes the records of a copied log that the source has deleted.
 type Removal struct {

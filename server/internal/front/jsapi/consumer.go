@@ -64,6 +64,7 @@ func (c call) consumerInfo(ctx context.Context) (any, *streams.Fault) {
 type consumerPage struct {
 	page
 	Consumers []streams.ConsumerInfo `json:"consumers"`
+	Others    *streams.OtherReaders  `json:"trunkline,omitempty"` // only for a mirror
 }
 
 // consumers returns the page of consumers that a request selects.
@@ -97,7 +98,11 @@ func (c call) consumerList(ctx context.Context) (any, *streams.Fault) {
 	for i := range infos {
 		infos[i] = listed[i].Describe(ctx)
 	}
-	return consumerPage{p, infos}, fault
+	result := consumerPage{page: p, Consumers: infos}
+	if fault == nil && p.Offset == 0 && c.isFromMirror() {
+		result.Others, fault = c.streams.OtherReaders(ctx, c.Client, c.names[0])
+	}
+	return result, fault
 }
 
 // deleteConsumer answers CONSUMER.DELETE.<stream>.<consumer>.

@@ -6,6 +6,29 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
+// mirrorRequest is the field with which a mirror asks STREAM.LIST, CONSUMER.LIST and STREAM.MSG.GET for more than
+// JetStream reports. The additions have the key "trunkline".
+type mirrorRequest struct {
+	IsMirror bool `json:"trunkline_mirror"`
+}
+
+// isFromMirror leaves a malformed request to its handler.
+func (c call) isFromMirror() bool {
+	var ask mirrorRequest
+	return c.parse(&ask) == nil && ask.IsMirror
+}
+
+// listedStream is an entry of STREAM.LIST.
+type listedStream struct {
+	streams.StreamInfo
+	Details *streams.SourceDetails `json:"trunkline,omitempty"`
+}
+
+// messageDetails lets a mirror find out whether its copy of a message equals the stored record.
+type messageDetails struct {
+	FieldsSum uint32 `json:"fields_sum"`
+}
+
 // ParseMirroredStream parses the configuration of another server's stream. It returns the fields that it has left out,
 // because they change neither the messages nor their delivery.
 func ParseMirroredStream(text []byte, name string) (_ streams.StreamConfig, omitted []string, _ *streams.Fault) {

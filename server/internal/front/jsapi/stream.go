@@ -106,16 +106,21 @@ func (c call) streamNames(context.Context) (any, *streams.Fault) {
 // streamList answers STREAM.LIST.
 func (c call) streamList(ctx context.Context) (any, *streams.Fault) {
 	part, names, fault := c.topics(listLimit)
-	all := make([]streams.StreamInfo, 0, len(names))
+	all := make([]listedStream, 0, len(names))
 	elsewhere := coordinators{api: c.api, client: c.Client}
 	for _, name := range names {
 		if info, gone := c.api.streams.For(name).Stream(ctx, c.Client, name, elsewhere.consumers); gone == nil {
-			all = append(all, info)
+			all = append(all, listedStream{StreamInfo: info})
+		}
+	}
+	if c.isFromMirror() {
+		for i := range all {
+			all[i].Details = c.streams.SourceDetails(ctx, c.Client, all[i].Config.Name)
 		}
 	}
 	return struct {
 		page
-		Streams []streams.StreamInfo `json:"streams"`
+		Streams []listedStream `json:"streams"`
 	}{part, all}, fault
 }
 
@@ -139,14 +144,22 @@ func (c call) purgeStream(ctx context.Context) (any, *streams.Fault) {
 
 // getMessage answers STREAM.MSG.GET.<stream>.
 func (c call) getMessage(ctx context.Context) (any, *streams.Fault) {
-	var ask streams.GetRequest
+	var ask struct {
+		streams.GetRequest
+		mirrorRequest
+	}
 	if fault := c.parse(&ask); fault != nil {
 		return nil, fault
 	}
-	m, fault := c.streams.Get(ctx, c.Client, c.names[0], ask)
+	m, fault := c.streams.Get(ctx, c.Client, c.names[0], ask.GetRequest)
+	var details *messageDetails
+	if ask.IsMirror {
+		details = &messageDetails{m.FieldsSum}
+	}
 	return struct {
 		Message streams.Message `json:"message"`
-	}{m}, fault
+		Details *messageDetails `json:"trunkline,omitempty"`
+	}{m, details}, fault
 }
 
 // deleteMessage answers STREAM.MSG.DELETE.<stream>.

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -40,6 +41,8 @@ type Message struct {
 	Header  []byte    `json:"hdrs,omitempty"` // a whole block, or nil
 	Data    []byte    `json:"data,omitempty"`
 	Time    time.Time `json:"time"`
+	// FieldsSum is the mirroring.FieldsSum of the stored record, whose key and headers may not fit into Header.
+	FieldsSum uint32 `json:"-"`
 }
 
 // Get returns the message that a request selects.
@@ -123,7 +126,7 @@ func messageOf(t *broker.Topic, id partition.ID, off record.Offset, r *record.Re
 	}
 	return Message{
 		Stream: streamName(t), Subject: string(subject), Seq: jetstream.Sequence(id, off), Time: timeOf(r.Timestamp),
-		Header: header, Data: r.Value,
+		Header: header, Data: r.Value, FieldsSum: mirroring.FieldsSum(r),
 	}
 }
 

@@ -19,10 +19,19 @@ import (
 type MirroredStream struct {
 	Settings setting.Topic // without replicas, which the local cluster chooses
 	stored   storedStream
+	// hasOnlyRetention is set if the source applies its max_age and max_bytes as topic settings, and not as stream limits.
+	hasOnlyRetention bool
+}
+
+// StreamSource has what a stream's configuration does not say about the stream.
+type StreamSource struct {
+	Created    time.Time
+	MaxPayload int64          // of its server
+	Details    *SourceDetails // nil unless the server is a Trunkline that reports them
 }
 
 // MirrorStream converts the configuration of another server's stream, or returns why a mirror cannot copy that stream.
-func MirrorStream(c StreamConfig, created time.Time) (*MirroredStream, *Fault) {
+func MirrorStream(c StreamConfig, from StreamSource) (*MirroredStream, *Fault) {
 	c.setDefaults()
 	maps.DeleteFunc(c.Metadata, isServerMetadata)
 	switch {
@@ -34,18 +43,53 @@ func MirrorStream(c StreamConfig, created time.Time) (*MirroredStream, *Fault) {
 	if fault := c.check(); fault != nil {
 		return nil, fault
 	}
-	stream := &MirroredStream{stored: storedStream{Created: created.UTC(), Config: c}}
+	stream := &MirroredStream{stored: storedStream{Created: from.Created.UTC(), Config: c}}
+	if from.Details == nil && from.MaxPayload > int64(setting.Defaults().MessageBytes) {
+		stream.stored.SourceMsgSize = from.MaxPayload
+	}
 	c.Replicas = 1
+	if c.MaxMsgSize <= 0 {
+		c.MaxMsgSize = stream.stored.SourceMsgSize
+	}
 	r, err := request.ParseCreateTopic(c.Name, c.settings())
 	stream.Settings = r.Set
-	return stream, faultOf(err)
+	if err != nil || from.Details == nil {
+		return stream, faultOf(err)
+	}
+	return stream, stream.applyDetails(from.Details)
+}
+
+// applyDetails separates the stream's own configuration from its topic settings, which JetStream's API reports as one.
+func (m *MirroredStream) applyDetails(d *SourceDetails) *Fault {
+	var source storedStream
+	if err := json.Unmarshal(d.Stored, &source); err != nil {
+		return InvalidJSON(err)
+	}
+	m.stored.Config = source.Config
+	m.stored.SourceMsgSize = source.SourceMsgSize
+	m.hasOnlyRetention = source.Exact == "" || source.ByDeletion
+	for _, key := range []string{"duplicate.window", "kafka", "message.bytes", "segment.bytes", "segment.time", "timestamps"} {
+		if value, ok := d.Settings[key]; ok {
+			if err := m.Settings.Set(key, value); err != nil {
+				return faultOf(err)
+			}
+		}
+	}
+	return nil
 }
 
 // isServerMetadata reports whether nats-server has added an entry. Applications do not send such entries.
 func isServerMetadata(key, _ string) bool { return strings.HasPrefix(key, "_nats.") }
 
 // WantsExact reports whether the configuration alone makes the stream exact.
-func (m *MirroredStream) WantsExact() bool { return m.stored.Config.removes() }
+func (m *MirroredStream) WantsExact() bool {
+	c := m.stored.Config
+	if m.hasOnlyRetention && !c.needsExact() {
+		c.MaxAge = 0
+		c.MaxBytes = -1
+	}
+	return c.removes()
+}
 
 // Retention returns the retention policy.
 func (m *MirroredStream) Retention() catalog.Retention {

@@ -215,6 +215,9 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	if !namesWindow && t.Set.DuplicateWindow == 0 { // the client has sent back what it has read
 		c.Duplicates = 0
 	}
+	if c.MaxMsgSize <= 0 {
+		c.MaxMsgSize = next.SourceMsgSize
+	}
 	r, err := request.ParseAlterTopic(t.Meta.Name, c.changedSettings())
 	if now := configOf(t); err == nil && (service.IsLower(c.MaxMsgs, now.MaxMsgs) || service.IsLower(c.MaxMsgsPer, now.MaxMsgsPer) ||
 		service.IsLower(c.MaxAge, now.MaxAge) || c.AllowRollup && !now.AllowRollup) { // AlterTopic checks the other limits

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -202,6 +203,9 @@ type storedStream struct {
 	Config     StreamConfig      `json:"config"`
 	Exact      setting.Exactness `json:"exact,omitempty"`
 	ByDeletion bool              `json:"by_deletion,omitempty"` // see setting.Stream
+	// SourceMsgSize is the max_payload of the server from which a mirror has copied the stream, if it exceeds the default
+	// of message.bytes. It applies while the stream has no max_msg_size.
+	SourceMsgSize int64 `json:"source_msg_size,omitempty"`
 	// Uncounted has for each partition an offset below which records do not count for the limits, see ReadersChange.
 	Uncounted map[partition.ID]record.Offset `json:"uncounted,omitempty"`
 }
@@ -222,7 +226,8 @@ func (s storedStream) encode() json.RawMessage {
 
 // configOf returns the configuration of a topic as it is now: its settings may have changed since the API has got it.
 func configOf(t *broker.Topic) StreamConfig {
-	c := stored(t).Config
+	stream := stored(t)
+	c := stream.Config
 	c.Name = streamName(t)
 	c.Subjects = t.Set.Patterns()
 	c.setDefaults()
@@ -235,7 +240,7 @@ func configOf(t *broker.Topic) StreamConfig {
 		c.MaxBytes *= int64(t.Meta.Partitions)
 	}
 	c.Duplicates = int64(t.Set.DuplicateWindow)
-	if c.MaxMsgSize > 0 || t.Set.MessageBytes != setting.Defaults().MessageBytes {
+	if c.MaxMsgSize > 0 || t.Set.MessageBytes != cmp.Or(int(stream.SourceMsgSize), setting.Defaults().MessageBytes) {
 		c.MaxMsgSize = int64(t.Set.MessageBytes)
 	}
 	if t.Meta.Partitions > 1 {

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -126,4 +127,28 @@ func TestMirrorCopiesStreamsOfTrunkline(t *testing.T) {
 	scenario.Must(t, s.DeleteMsg(t.Context(), 4))
 	from.put("S", "d")
 	to.awaitSame(from, "S")
+}
+
+func TestPromotionKeepsLargeMessagesAndShortLivedConsumersOfQueues(t *testing.T) {
+	t.Parallel()
+	server := natsd.StartWith(t, "max_payload: 8MB")
+	from := newClient(t, server.Connect())
+	brief := jetstream.ConsumerConfig{Name: "brief", InactiveThreshold: 30 * time.Minute}
+	interest := jetstream.StreamConfig{Name: "INTEREST", Retention: jetstream.InterestPolicy}
+	from.create(interest, "")
+	from.consumer("INTEREST", brief)
+	from.put("INTEREST", "a b")
+	from.create(jetstream.StreamConfig{Name: "LOG"}, "")
+	from.consumer("LOG", brief)
+	from.create(jetstream.StreamConfig{Name: "AUDIT"}, "")
+	scenario.Must(t, errorOf(from.UpdateStream(t.Context(), jetstream.StreamConfig{Name: "AUDIT", Subjects: []string{"$JS.EVENT.ADVISORY.>"}})))
+	to := startTarget(t, mirrorConfig(server.URL)+"limits: {payload: 4MiB}")
+	to.awaitTopic("LOG", answer.MirrorSynced, "are not copied: brief")
+	to.await("the limit and the growing stream are named", func(m answer.Mirror) bool {
+		return strings.Contains(strings.Join(m.Notes, ""), "limits.payload is 4194304") && strings.Contains(m.Topics[0].Pending, "own requests")
+	})
+	to.promote("INTEREST", "LOG")
+	to.receive(to.consumer("INTEREST", brief), "a b")
+	to.create(interest, "") // an update without max_msg_size keeps the limit
+	scenario.Must(t, errorOf(to.Publish(t.Context(), "INTEREST.a", make([]byte, 3<<20))))
 }

@@ -1027,6 +1027,7 @@ components:
         checked_seconds: {type: number}
         groups: {type: integer}
         warnings: {type: array, items: {type: string}}
+        notes: {type: array, items: {type: string}}
         topics: {type: array, items: {$ref: "#/components/schemas/MirrorTopic"}}
     MirrorTopic:
       type: object

@@ -1,0 +1,65 @@
+package mirror
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+)
+
+const (
+	// namesShownMax limits the names in one note.
+	namesShownMax = 50
+	// seekShownMax is the number of partitions for which a warning spells out a command.
+	seekShownMax = 32
+)
+
+// listNames joins the first names in order, and counts the others.
+func listNames(names []string) string {
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	if more := len(names) - namesShownMax; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesShownMax], ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
+
+// delay makes a promotion wait for a cause that needs an operator.
+func (t *topic) delay(reason string) {
+	t.pending = reason
+	t.warnings = append(t.warnings, reason)
+}
+
+// failGroups does nothing for nil.
+func (t *topic) failGroups(err error) {
+	if err != nil {
+		t.delay("the last attempt to copy committed offsets has failed: " + err.Error())
+	}
+}
+
+// positionsIn returns a group with only its positions in the topic.
+func (t *topic) positionsIn(g backup.Group) backup.Group {
+	g.State.Positions = slices.DeleteFunc(slices.Clone(g.State.Positions), func(p backup.Position) bool { return p.Topic != t.local.Name })
+	return g
+}
+
+var isShellWord = regexp.MustCompile(`^[\w.:%-]+$`).MatchString
+
+// noteKept reports a group whose local offsets differ from the source's. The advice must also be right after the
+// promotion, when nothing would copy a deleted group again.
+func (t *topic) noteKept(g backup.Group) {
+	name := g.Name
+	if !isShellWord(name) {
+		name = "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+	}
+	var addresses []string
+	for _, p := range t.positionsIn(g).State.Positions {
+		addresses = append(addresses, fmt.Sprintf("%s/%d@%d", p.Topic, p.Partition, p.Next))
+	}
+	if len(addresses) > seekShownMax {
+		addresses = []string{"with the offsets that the source shows"}
+	}
+	t.warnings = append(t.warnings, fmt.Sprintf("group %s keeps its local offsets, because it has been used for this topic here; "+
+		"to continue at the source's offsets, stop its members and run trunkline group seek %s %s", g.Name, name, strings.Join(addresses, " ")))
+}

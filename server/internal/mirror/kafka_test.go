@@ -1,0 +1,108 @@
+package mirror
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// oldKafka is the broker up:1. It offers only PLAIN, and its topic t has no id. Other addresses refuse connections.
+type oldKafka struct{ serving sync.WaitGroup }
+
+func (k *oldKafka) DialContext(_ context.Context, _, address string) (net.Conn, error) {
+	if address != "up:1" {
+		return nil, errors.New("connection refused")
+	}
+	near, far := net.Pipe()
+	k.serving.Go(func() {
+		defer far.Close()
+		for k.serve(far) == nil {
+		}
+	})
+	return near, nil
+}
+
+func (k *oldKafka) serve(conn net.Conn) error {
+	var size int32
+	if err := binary.Read(conn, binary.BigEndian, &size); err != nil {
+		return err
+	}
+	frame := make([]byte, size)
+	if _, err := io.ReadFull(conn, frame); err != nil {
+		return err
+	}
+	request := kmsg.RequestForKey(int16(binary.BigEndian.Uint16(frame)))
+	request.SetVersion(int16(binary.BigEndian.Uint16(frame[2:])))
+	response := request.ResponseKind()
+	switch r := response.(type) {
+	case *kmsg.ApiVersionsResponse:
+		for key, version := range map[kmsg.Key]int16{kmsg.Produce: 9, kmsg.Fetch: 13, kmsg.Metadata: 12, kmsg.SASLHandshake: 1, kmsg.SASLAuthenticate: 1} {
+			r.ApiKeys = append(r.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: version})
+		}
+	case *kmsg.SASLHandshakeResponse:
+		if !strings.HasSuffix(string(frame), "PLAIN") {
+			r.ErrorCode = kerr.UnsupportedSaslMechanism.Code
+		}
+	case *kmsg.MetadataResponse:
+		r.Brokers = []kmsg.MetadataResponseBroker{{Host: "up", Port: 1}}
+		r.Topics = []kmsg.MetadataResponseTopic{{Topic: new("t")}}
+	case *kmsg.FetchResponse:
+		r.Topics = []kmsg.FetchResponseTopic{{Topic: "t", Partitions: []fetched{{RecordBatches: record.Emptied(0, 1, 0)}}}}
+		if r.Version >= fetchByIDVersion {
+			r.ErrorCode = kerr.UnknownTopicID.Code
+		}
+	}
+	out := frame[4:8:8] // the correlation id
+	if response.IsFlexible() && response.Key() != kmsg.ApiVersions.Int16() {
+		out = append(out, 0)
+	}
+	out = response.AppendTo(out)
+	_, err := conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(out))), out...))
+	return err
+}
+
+func openOldKafka(t *testing.T, c bridge.Mirror) *kafkaSource {
+	var broker oldKafka
+	t.Cleanup(broker.serving.Wait)
+	k, err := openKafka(t.Context(), &c, &broker)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(k.close)
+	return k
+}
+
+func TestLogInFindsTheMechanismWhileTheLastBrokerIsDown(t *testing.T) {
+	openOldKafka(t, bridge.Mirror{Kafka: "up:1,down:1", User: "u", Password: "p"})
+}
+
+func TestFetchNamesATopicWithoutAnID(t *testing.T) {
+	k := openOldKafka(t, bridge.Mirror{Kafka: "up:1"})
+	copied := &topic{local: mirroring.Copy{Name: "t"}, source: &sourceTopic{logs: []sourceLog{{end: 1}}}}
+	copied.logs = []*copiedLog{{topic: copied}}
+	if b, err := k.fetchBatch(t.Context(), copied.logs[0], 0); b == nil || err != nil {
+		t.Errorf("got %v, %v", b, err)
+	}
+}
+
+func TestKafkaContinuesOnlyATopicThatGetsItsFirstID(t *testing.T) {
+	none, first := strings.Repeat("00", 16), strings.Repeat("01", 16)
+	for stored, want := range map[string]bool{"a/" + none: true, "b/" + none: false, "a/" + strings.Repeat("02", 16): false} {
+		copied := &topic{local: mirroring.Copy{State: mirroring.State{Source: stored}}, source: &sourceTopic{id: "a/" + first}}
+		if got, _ := new(kafkaSource).continues(t.Context(), copied); got != want {
+			t.Errorf("%s: got %t", stored, got)
+		}
+	}
+}
