@@ -82,6 +82,11 @@ func TestAddUsersAndRules(t *testing.T) {
 	b.follow("Add rule", "allow produce topic:orders", "allow create topic:orders")
 	b.looksWhole("rules")
 	dial(t, s, "AUTH "+token, "SEND orders one tea")
-	b.follow("Remove")
-	b.follow("Remove", "No rules")
+	b.follow("Remove…", "This removes the rule that allows")
+	b.looksWhole("remove-rule")
+	b.follow("Cancel", "allow produce topic:orders", "allow create topic:orders")
+	b.follow("Remove…")
+	b.follow("Remove rule", "The rules were changed")
+	b.follow("Remove…")
+	b.follow("Remove rule", "No rules")
 }

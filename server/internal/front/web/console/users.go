@@ -29,10 +29,13 @@ func (v *visit) users() *errcode.Error {
 	return v.show(data{"List": paginate(v.r.Form, all, func(u answer.User) string { return u.Name }, nil), "IsOwn": isOwn})
 }
 
-// user shows the rules of a user. Its forms add and remove one.
+// user shows the rules of a user. Its forms add and remove one, and a removal must be confirmed.
 func (v *visit) user() *errcode.Error {
 	name := v.r.PathValue("name")
 	var failure *errcode.Error
+	if v.r.PostForm.Has("remove") && !v.r.PostForm.Has("confirmed") {
+		return v.confirmRemoval(name)
+	}
 	if v.isPost() {
 		failure = v.changeRules(name)
 		if failure == nil {
@@ -53,6 +56,17 @@ func (v *visit) user() *errcode.Error {
 	}
 	l := paginate(v.r.Form, rules, func(r answer.Rule) string { return r.Action + " " + r.Resource }, nil)
 	return v.show(data{"Title": info.Name, "Info": info, "List": l, "Actions": actions, "Err": failure})
+}
+
+func (v *visit) confirmRemoval(user string) *errcode.Error {
+	if err := v.client.AuthorizeAdmin(); err != nil {
+		return err
+	}
+	info, err := ask(v, request.UserInfo{Name: user})
+	if err != nil {
+		return err
+	}
+	return v.show(data{"Page": "remove rule", "Title": "Remove a rule", "Info": info})
 }
 
 func (v *visit) changeRules(user string) *errcode.Error {
