@@ -47,10 +47,12 @@ type recordLine struct {
 	KeyDecoded       json.RawMessage `json:"key_decoded"`
 	KeyMessage       string          `json:"key_message"`
 	KeySchemaID      json.RawMessage `json:"key_schema_id"`
+	KeySchemaGUID    json.RawMessage `json:"key_schema_guid"`
 	KeyDecodeError   json.RawMessage `json:"key_decode_error"`
 	ValueDecoded     json.RawMessage `json:"value_decoded"`
 	ValueMessage     string          `json:"value_message"`
 	ValueSchemaID    json.RawMessage `json:"value_schema_id"`
+	ValueSchemaGUID  json.RawMessage `json:"value_schema_guid"`
 	ValueDecodeError json.RawMessage `json:"value_decode_error"`
 }
 

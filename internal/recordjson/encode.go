@@ -91,7 +91,12 @@ func (e *encoder) decoded(name string, d Decoded) {
 			e.put(fmt.Sprintf(`,"%s_message":`, name))
 			e.text([]byte(d.Message))
 		}
-		e.put(fmt.Sprintf(`,"%s_schema_id":%d,"%[1]s_decoded":`, name, d.SchemaID))
+		if d.GUID != "" {
+			e.put(fmt.Sprintf(`,"%s_schema_guid":%q`, name, d.GUID))
+		} else {
+			e.put(fmt.Sprintf(`,"%s_schema_id":%d`, name, d.SchemaID))
+		}
+		e.put(fmt.Sprintf(`,"%s_decoded":`, name))
 		for piece := range slices.Chunk(d.JSON, pieceBytes) {
 			e.buf = append(e.buf, piece...)
 			e.flushIfFull()

@@ -21,10 +21,32 @@ type Record struct {
 // Decoded is a key or value that was read with its schema. It is zero if the bytes name no schema, or were not decoded.
 type Decoded struct {
 	JSON     []byte // on one line; nil after an error
-	SchemaID int
+	SchemaID int    // 0 if the record names its schema by GUID
+	GUID     string // empty if the record names its schema by id
+	InHeader bool   // a header names the schema; also set with an error
 	Type     string // AVRO, PROTOBUF or JSON
 	Message  string // full name of a Protobuf message
+	Name     string // full name of the Protobuf message or the Avro type; may be empty
+	Schema   *Schema
 	Err      error
+}
+
+// Schema describes a registered schema. It is immutable.
+type Schema struct {
+	Subject  string          // with its context; empty if the registry has not named it
+	Sources  []Source        // the references, and then the schema itself
+	Branches map[string]bool // names with which the JSON can wrap the value of an Avro union
+}
+
+// A Source is the text of a schema, with the name under which other schemas refer to it.
+type Source struct{ Name, Text string }
+
+// Branches returns the Branches of the schema, or nil.
+func (d *Decoded) Branches() map[string]bool {
+	if d.Schema == nil {
+		return nil
+	}
+	return d.Schema.Branches
 }
 
 // Or returns the JSON, or else the raw bytes.

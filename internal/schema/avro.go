@@ -2,8 +2,8 @@ package schema
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/twmb/avro"
@@ -30,15 +30,29 @@ type avroType struct {
 	shared   []bool  // by branch; whether another branch may accept its JSON
 }
 
+// An avroCodec is the root type of a schema.
+type avroCodec struct {
+	*avroType
+	branches map[string]bool // names of the branches of all unions
+	bytes    int
+}
+
+// The estimated memory of a type, of the index of its names, and of each field, branch or symbol.
+const (
+	avroTypeBytes   = 224
+	avroIndexBytes  = 256
+	avroMemberBytes = 112
+)
+
+func (c *avroCodec) memory() int { return c.bytes }
+
 func compileAvro(j *job, sources []source) (codec, error) {
 	var cache avro.SchemaCache
 	named := avroNames{}
-	var root *avroType
-	for i, s := range sources {
-		if i < len(sources)-1 && slices.ContainsFunc(sources[:i], func(other source) bool { return other.text == s.text }) {
-			continue
-		}
-		v, err := j.parse([]byte(s.text))
+	known := avroDefinitions{signatures: map[string]string{}}
+	c := &avroCodec{branches: map[string]bool{}}
+	for _, s := range sources {
+		v, err := j.parse([]byte(s.Text))
 		if err != nil {
 			return nil, err
 		}
@@ -46,20 +60,43 @@ func compileAvro(j *job, sources []source) (codec, error) {
 		if err := simplifyAvro(j, v); err != nil {
 			return nil, err
 		}
-		parsed, err := cache.Parse(string(j.out), avro.WithLaxNames(checkAvroName))
-		if err != nil {
-			// Some clients register the referenced types again inside the schema.
-			var errAlone error
-			parsed, errAlone = avro.Parse(string(j.out), avro.WithLaxNames(checkAvroName))
-			if errAlone != nil {
+		text := string(j.out)
+		if len(sources) > 1 {
+			if text, err = known.withoutRepeats(text); err != nil {
 				return nil, err
 			}
 		}
+		parsed, err := cache.Parse(text, avro.WithLaxNames(checkAvroName))
+		if err != nil {
+			// Some clients register other versions of the referenced types inside the schema.
+			var errAlone error
+			parsed, errAlone = avro.Parse(string(j.out), avro.WithLaxNames(checkAvroName))
+			if errAlone != nil {
+				return nil, known.explain(err)
+			}
+		}
 		j.checkTime()
-		root = named.resolve(j, parsed.Root(), "")
+		c.avroType = named.resolve(j, parsed.Root(), "")
 	}
-	root.findSharedBranches(j, map[*avroType]bool{})
-	return root, nil
+	types := map[*avroType]bool{}
+	c.findSharedBranches(j, types)
+	for t := range types {
+		c.add(t)
+	}
+	return c, nil
+}
+
+// add counts the memory of a type, and notes the names of its branches.
+func (c *avroCodec) add(t *avroType) {
+	c.bytes += avroTypeBytes + len(t.name) + avroMemberBytes*len(t.names)
+	if t.indexes != nil {
+		c.bytes += avroIndexBytes
+	}
+	if t.base == "union" {
+		for _, name := range t.names {
+			c.branches[name] = true
+		}
+	}
 }
 
 // checkAvroName accepts more than the specification, as registries do, but nothing that JSON must escape.
@@ -108,13 +145,17 @@ func simplifyAvro(j *job, v value) error {
 	return j.err
 }
 
-// avroNames has the named types by their full names.
+// avroNames has the named types by their full names, and the shared primitive types by keys such as "int type".
 type avroNames map[string]*avroType
 
 func (named avroNames) resolve(j *job, node *avro.SchemaNode, namespace string) *avroType {
 	t := &avroType{base: node.Type, name: node.Type, size: node.Size, logical: logicalTypeOf(node)}
 	switch node.Type {
 	case "null", "boolean", "int", "long", "string", "bytes":
+		if t.logical.name == "" { // wide schemas have hundreds of these
+			named[t.base+" type"] = cmp.Or(named[t.base+" type"], t)
+			return named[t.base+" type"]
+		}
 	case "float":
 		t.size = 4
 	case "double":
@@ -182,10 +223,22 @@ func (t *avroType) decode(j *job, payload []byte) (string, error) {
 			return "", errDepth
 		}
 	}
-	return "", nil
+	if t.base == "union" {
+		index, _ := binary.Varint(payload) // read has checked it
+		return t.children[index].ownName(), nil
+	}
+	return t.ownName(), nil
 }
 
-func (t *avroType) encoder(*job, string) (encodeFunc, error) {
+// ownName returns the full name of a record, an enum or a fixed, and "" for other types.
+func (t *avroType) ownName() string {
+	if t.name == t.base {
+		return ""
+	}
+	return t.name
+}
+
+func (t *avroType) encoder(*job, string) (encodeFunc, string, error) {
 	return func(j *job, v value) error {
 		w := avroWriter{job: j}
 		if t.base != "bytes" {
@@ -194,5 +247,5 @@ func (t *avroType) encoder(*job, string) (encodeFunc, error) {
 		data, err := w.binary(t, v)
 		j.write(data)
 		return err
-	}, nil
+	}, t.ownName(), nil
 }

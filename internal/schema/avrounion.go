@@ -109,7 +109,7 @@ func (r *avroReader) isAmbiguous(union *avroType, index int, text []byte) bool {
 	return err != nil || selected != index
 }
 
-// rank orders the branches that may accept a value, from 0 to 2. It is negative if the branch cannot accept the value.
+// rank orders the branches that may accept a value, from 0 to 3. It is negative if the branch cannot accept the value.
 func (w avroWriter) rank(t *avroType, v value) int {
 	switch {
 	case w.inDefault:
@@ -123,8 +123,10 @@ func (w avroWriter) rank(t *avroType, v value) int {
 			return 1
 		}
 		return 0
-	case v.kind() == kindNumber && t.logical.name != "", v.kind() == kindString && (t.base == "float" || t.base == "double"):
+	case v.kind() == kindString && (t.base == "float" || t.base == "double"):
 		return 2
+	case v.kind() == kindNumber && t.logical.name != "":
+		return 3
 	}
 	return -1
 }
@@ -141,7 +143,7 @@ func (w avroWriter) encodeUnion(t *avroType, v value) (int, error) {
 	}
 	start := len(w.out)
 	var firstErr error
-	for rank := range 3 {
+	for rank := range 4 {
 		for i, branch := range t.children {
 			if w.rank(branch, v) != rank {
 				continue

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	entryBytes           = 32 << 10
-	compiledBytesPerByte = 48 // memory of a compiled schema for each byte of its text
+	entryBytes = 32 << 10
+	textCopies = 3 // the text of a schema, and the names and defaults that its codec has copied
 
 	missLifetime    = 2 * time.Second // longer than outagePause, so that one failing id does not use every probe
 	invalidLifetime = time.Minute
@@ -29,18 +29,18 @@ var errTooManyMisses = errors.New("not looked up, because many similar ids were 
 // cache holds errors apart from schemas, so that unknown ids never evict a schema.
 type cache struct {
 	mu       sync.RWMutex // guards all fields
-	schemas  map[int]*compiled
-	failures map[int]*compiled
+	schemas  map[schemaKey]*compiled
+	failures map[schemaKey]*compiled
 	bytes    int
 }
 
-func (c *cache) get(id int) *compiled {
+func (c *cache) get(key schemaKey) *compiled {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if s := c.schemas[id]; s != nil {
+	if s := c.schemas[key]; s != nil {
 		return s
 	}
-	if s := c.failures[id]; s != nil && time.Now().Before(s.expires) {
+	if s := c.failures[key]; s != nil && time.Now().Before(s.expires) {
 		return s
 	}
 	return nil
@@ -51,28 +51,28 @@ func (c *cache) put(s *compiled) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.schemas == nil {
-		c.schemas = map[int]*compiled{}
-		c.failures = map[int]*compiled{}
+		c.schemas = map[schemaKey]*compiled{}
+		c.failures = map[schemaKey]*compiled{}
 	}
 	if s.err != nil {
 		if len(c.failures) >= failuresMax {
 			clear(c.failures)
 		}
-		c.failures[s.id] = s
+		c.failures[s.key] = s
 		return
 	}
-	if c.schemas[s.id] != nil {
+	if c.schemas[s.key] != nil {
 		return
 	}
 	c.bytes += s.bytes
-	for id, old := range c.schemas {
+	for key, old := range c.schemas {
 		if c.bytes <= CacheBytesMax {
 			break
 		}
 		c.bytes -= old.bytes
-		delete(c.schemas, id)
+		delete(c.schemas, key)
 	}
-	c.schemas[s.id] = s
+	c.schemas[s.key] = s
 }
 
 // gate is a circuit breaker for lookups, and limits the rate of those that find nothing.
@@ -117,7 +117,7 @@ func (g *gate) record(id int, err error, start, now time.Time) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if errors.Is(err, ErrUnavailable) {
+	if errors.Is(err, ErrUnavailable) && !errors.Is(err, errForbidden) { // the login may be allowed to read other schemas
 		g.failures++
 		if g.failures >= outageFailures || now.Sub(start) > outagePause {
 			g.outage = err

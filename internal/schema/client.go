@@ -18,6 +18,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/trunkline-mq/trunkline/internal/recordjson"
 )
 
 // responseBytesMax leaves room for the escapes in a schema of the largest size.
@@ -28,6 +30,7 @@ var (
 	errNoPath      = fmt.Errorf("%w; check its URL", errNotFound)
 	errNotRegistry = fmt.Errorf("%w: its response is not that of a schema registry; check the URL", ErrUnavailable)
 	errNoResponse  = fmt.Errorf("%w: it did not respond in time", ErrUnavailable)
+	errForbidden   = fmt.Errorf("%w: it refused the login (HTTP 403); check the user and password, or the token, and their permissions", ErrUnavailable)
 	errSchemaSize  = fmt.Errorf("the schema and its references exceed the limit of %d MiB", SchemaBytesMax>>20)
 )
 
@@ -107,7 +110,9 @@ func (c *client) get(ctx context.Context, path string, result any) error {
 		return errNoPath
 	case status == http.StatusNotFound || status == http.StatusUnprocessableEntity:
 		return errNotFound
-	case status == http.StatusUnauthorized || status == http.StatusForbidden:
+	case status == http.StatusForbidden:
+		return errForbidden
+	case status == http.StatusUnauthorized:
 		return fmt.Errorf("%w: it refused the login (HTTP %d); check the user and password, or the token", ErrUnavailable, status)
 	case status/100 == 3:
 		return fmt.Errorf("%w: it responded with a redirect (HTTP %d); configure its final URL", ErrUnavailable, status)
@@ -124,6 +129,8 @@ func (c *client) get(ctx context.Context, path string, result any) error {
 // A document is a schema as the registry returns it.
 type document struct {
 	ID         int
+	GUID       string
+	Subject    string // with its context
 	SchemaType string
 	Schema     string
 	References []reference
@@ -145,7 +152,7 @@ func (c *client) document(ctx context.Context, path string) (*document, error) {
 	return &doc, nil
 }
 
-func (c *client) version(ctx context.Context, subject string, number int, query string) (*document, error) {
+func (c *client) version(ctx context.Context, subject string, number int, parameters string) (*document, error) {
 	version := "latest"
 	if number > 0 {
 		version = strconv.Itoa(number)
@@ -155,18 +162,103 @@ func (c *client) version(ctx context.Context, subject string, number int, query 
 	if len(parts) == 0 || subject == "." || slices.Contains(parts, "..") {
 		return nil, fmt.Errorf("%q cannot be the name of a subject", brief(subject))
 	}
-	doc, err := c.document(ctx, "/subjects/"+url.PathEscape(subject)+"/versions/"+version+query)
+	doc, err := c.document(ctx, "/subjects/"+url.PathEscape(subject)+"/versions/"+version+parameters)
 	if err != nil {
 		return nil, fmt.Errorf("subject %q, version %s: %w", brief(subject), version, err)
 	}
+	doc.Subject = inContextOf(subject, cmp.Or(doc.Subject, subject))
 	return doc, nil
 }
 
-// A source is the text of a schema, with the name under which other schemas refer to it.
-type source struct{ name, text string }
+// splitSubject separates a context such as ":.eu:" from the rest of a subject.
+func splitSubject(subject string) (prefix, name string) {
+	if rest, ok := strings.CutPrefix(subject, ":."); ok {
+		if _, name, ok := strings.Cut(rest, ":"); ok {
+			return strings.TrimSuffix(subject, name), name
+		}
+	}
+	return "", subject
+}
+
+// SubjectName returns a subject without its context.
+func SubjectName(subject string) string {
+	_, name := splitSubject(subject)
+	return name
+}
+
+// inContextOf gives a subject that names no context the context of its parent.
+func inContextOf(parent, subject string) string {
+	if SubjectName(subject) != subject {
+		return subject
+	}
+	prefix, _ := splitSubject(parent)
+	return prefix + subject
+}
+
+// query encodes the pairs of names and values that have a value.
+func query(pairs ...string) string {
+	values := url.Values{}
+	for pair := range slices.Chunk(pairs, 2) {
+		if pair[1] != "" {
+			values.Set(pair[0], pair[1])
+		}
+	}
+	return strings.TrimSuffix("?"+values.Encode(), "?")
+}
+
+// byKey sends the subject with an id, as Confluent's deserializers do, so that the registry searches its contexts.
+func (c *client) byKey(ctx context.Context, key schemaKey, format string) (*document, error) {
+	if key.guid != "" {
+		return c.document(ctx, "/schemas/guids/"+key.guid+query("format", format))
+	}
+	path := "/schemas/ids/" + strconv.Itoa(key.id)
+	doc, err := c.document(ctx, path+query("subject", key.subject, "format", format))
+	isPlainSubject := key.subject != "" && SubjectName(key.subject) == key.subject
+	if IsNotFound(err) && isPlainSubject { // a registry may insist that the subject has the schema
+		return c.document(ctx, path+query("format", format))
+	}
+	if err != nil {
+		return nil, err
+	}
+	if doc.Subject == "" && isPlainSubject && len(doc.References) > 0 {
+		doc.Subject, err = c.findSubject(ctx, path, key.subject)
+	} else if key.subject != "" && !isPlainSubject {
+		doc.Subject = inContextOf(key.subject, cmp.Or(doc.Subject, key.subject))
+	}
+	return doc, err
+}
+
+// findSubject returns a subject with the context in which it has a schema, for registries that leave it out of a document.
+// It returns "" if the registry does not offer this request, or the subject does not have the schema.
+func (c *client) findSubject(ctx context.Context, schemaPath, subject string) (string, error) {
+	var versions []reference
+	err := c.get(ctx, schemaPath+"/versions"+query("subject", subject), &versions)
+	if errors.Is(err, errNotFound) || errors.Is(err, errNotRegistry) || errors.Is(err, errForbidden) {
+		return "", nil
+	}
+	for _, v := range versions {
+		if SubjectName(v.Subject) == subject {
+			return v.Subject, nil
+		}
+	}
+	return "", err
+}
+
+// fetch fills a bundle. It requests the document of the schema unless that is given.
+func (c *client) fetch(ctx context.Context, b *bundle, key schemaKey, doc *document) (_ *document, err error) {
+	if doc == nil {
+		if doc, err = c.byKey(ctx, key, b.format); err != nil {
+			return nil, err
+		}
+	}
+	return doc, c.collect(ctx, b, "", doc)
+}
+
+type source = recordjson.Source
 
 // A bundle collects a schema and its references. Each source comes after those that it refers to, unless they form a cycle.
 type bundle struct {
+	format  string // to request; empty for text
 	sources []source
 	seen    []reference
 	bytes   int
@@ -178,6 +270,7 @@ func (c *client) collect(ctx context.Context, b *bundle, name string, doc *docum
 		return errSchemaSize
 	}
 	for _, ref := range doc.References {
+		ref.Subject = inContextOf(doc.Subject, ref.Subject)
 		if slices.Contains(b.seen, ref) {
 			continue
 		}
@@ -185,9 +278,9 @@ func (c *client) collect(ctx context.Context, b *bundle, name string, doc *docum
 		if max(len(b.seen), len(doc.References)) > ReferencesMax {
 			return fmt.Errorf("the schema exceeds the limit of %d references", ReferencesMax)
 		}
-		target, err := c.version(ctx, ref.Subject, ref.Version, "")
+		target, err := c.version(ctx, ref.Subject, ref.Version, query("format", b.format))
 		if errors.Is(err, errNotFound) {
-			target, err = c.version(ctx, ref.Subject, ref.Version, "?deleted=true")
+			target, err = c.version(ctx, ref.Subject, ref.Version, query("deleted", "true", "format", b.format))
 		}
 		if err != nil {
 			return fmt.Errorf("reference to %w", err)
@@ -196,6 +289,6 @@ func (c *client) collect(ctx context.Context, b *bundle, name string, doc *docum
 			return err
 		}
 	}
-	b.sources = append(b.sources, source{name, doc.Schema})
+	b.sources = append(b.sources, source{Name: name, Text: doc.Schema})
 	return nil
 }

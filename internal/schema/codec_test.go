@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/trunkline-mq/trunkline/internal/recordjson"
 	"github.com/trunkline-mq/trunkline/internal/schema/registrytest"
 )
 
@@ -76,9 +77,9 @@ func (f fixture) check(t *testing.T, choice Choice, e example) (data []byte) {
 	if err == nil && e.input != "" {
 		data, err = encoder.Encode([]byte(e.input), nil)
 	}
-	var decoded Decoded
+	var decoded recordjson.Decoded
 	if err == nil {
-		decoded, err = f.Decode(t.Context(), data, nil)
+		decoded, err = f.Decode(t.Context(), Part{Data: data}, nil)
 	}
 	if part, ok := strings.CutPrefix(e.result, "!"); ok {
 		wantError(t, err, part)
@@ -137,6 +138,7 @@ var avroExamples = []example{
 	{`"string"`, "", "02ff", "!UTF-8"},
 	{`"bytes"`, `"AP8="`, "00ff", ""},
 	{arrayOf(`"float"`), `[0.1,"NaN","-Infinity",-0.0,1.0995116e+12,3.4028235e+38]`, "", ""},
+	{`[` + logical("int", "date") + `,"float"]`, `12`, "02 00004041", ""},
 	{`"float"`, `1e39`, "", "!out of range"},
 	{`"double"`, `1e-400`, "", "!out of range"},
 	{`"double"`, `9007199254740993`, "", "!rounded"},
@@ -231,6 +233,10 @@ var standardProtoExamples = []example{
 }
 
 var protoExamples = []example{
+	{proto3(`string tenant = 2; oneof o { int32 n = 3; } string account = 1;`), `{"tenant":"t","n":1,"account":"a"}`, "00 0a0161 120174 1801", ""},
+	{proto3(`confluent.type.Decimal p = 1;`), "", "00 0a06 0a0204ce 1802", `{"p":"12.30"}`},
+	{proto3(`bytes b = 1;`), `{"b":"-_8="}`, "00 0a02fbff", `{"b":"+/8="}`},
+	{`enum E { A = 1; B = 1; } message M { optional E e = 1; }`, `{"e":"A"}`, "00 0801", ""},
 	{protoTree, `{"first_name":"","@unknown":"SAE="}`, "00 4801", ""},
 	{protoTree, `{"@unknown":"GAE="}`, "", "!fields that this schema declares"},
 	{protoTree, `{"firstName":"","first_name":""}`, "", "!appears twice"},
@@ -271,7 +277,7 @@ func TestProtobufAgreesWithProtojson(t *testing.T) {
 		if data == nil {
 			continue
 		}
-		c := f.cache.get(id).codec.(*protoCodec)
+		c := f.cache.get(schemaKey{id: id}).codec.(*protoCodec)
 		got := dynamicpb.NewMessage(c.root.Messages().Get(0))
 		want := got.New().Interface()
 		options := protojson.UnmarshalOptions{Resolver: dynamicpb.NewTypes(&c.files)}
@@ -285,7 +291,7 @@ func TestProtobufAgreesWithProtojson(t *testing.T) {
 func TestProtobufAcceptsDescriptorsWithoutJSONNames(t *testing.T) {
 	f := newFixture(t)
 	for _, e := range standardProtoExamples {
-		c := must(compileProto(t.Context(), []source{{text: e.schema}})).(*protoCodec)
+		c := must(compileProto(t.Context(), []source{{Text: e.schema}})).(*protoCodec)
 		file := protodesc.ToFileDescriptorProto(c.root)
 		for _, m := range slices.Concat(file.MessageType, file.MessageType[0].NestedType) {
 			for _, field := range m.Field {
@@ -399,7 +405,7 @@ func FuzzRoundTrip(f *testing.F) {
 		if errEncode != nil {
 			data = frame(encoder.id, input)
 		}
-		first, err := r.Decode(t.Context(), data, nil)
+		first, err := r.Decode(t.Context(), Part{Data: data}, nil)
 		if errors.Is(errors.Join(err, errEncode), errInternal) || errEncode == nil && err != nil && !errors.Is(err, errDepth) {
 			t.Fatal(errEncode, err)
 		}
@@ -409,12 +415,12 @@ func FuzzRoundTrip(f *testing.F) {
 		if !json.Valid(first.JSON) || !utf8.Valid(first.JSON) {
 			t.Fatalf("%q is invalid", first.JSON)
 		}
-		encoder = must(r.Encoder(t.Context(), Choice{ID: first.ID, Message: first.Message}))
+		encoder = must(r.Encoder(t.Context(), Choice{ID: first.SchemaID, Message: first.Message}))
 		data, err = encoder.Encode(first.JSON, nil)
 		if err != nil && (first.Type == formatJSON || strings.Contains(err.Error(), "UUID") || strings.Contains(err.Error(), "digits before")) {
 			return // readable data may still violate its schema
 		}
-		second, errSecond := r.Decode(t.Context(), data, nil)
+		second, errSecond := r.Decode(t.Context(), Part{Data: data}, nil)
 		if !bytes.Equal(first.JSON, second.JSON) {
 			t.Fatalf("%s became %s: %v, %v", first.JSON, second.JSON, err, errSecond)
 		}
@@ -431,7 +437,7 @@ func BenchmarkDecode(b *testing.B) {
 			b.ReportAllocs()
 			b.SetBytes(int64(len(text)))
 			for b.Loop() {
-				must(f.Decode(b.Context(), data, nil))
+				must(f.Decode(b.Context(), Part{Data: data}, nil))
 			}
 		})
 	}

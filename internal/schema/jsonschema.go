@@ -34,7 +34,14 @@ func (jsonCodec) decode(j *job, payload []byte) (_ string, err error) {
 	return "", err
 }
 
-func (c jsonCodec) encoder(j *job, _ string) (encodeFunc, error) {
+func (jsonCodec) memory() int { return 0 }
+
+func (c jsonCodec) encoder(j *job, _ string) (encodeFunc, string, error) {
+	encode, err := c.compile(j)
+	return encode, "", err
+}
+
+func (c jsonCodec) compile(j *job) (encodeFunc, error) {
 	v := &validator{job: j}
 	loader := &jsonLoader{job: j, sources: c}
 	compiler := jsonschema.NewCompiler()
@@ -88,13 +95,13 @@ func (l *jsonLoader) Load(location string) (any, error) {
 // If no name matches, it selects a reference by its own $id.
 func (l *jsonLoader) find(location string) (value, error) {
 	if location == rootURL {
-		return l.job.parse([]byte(l.sources[len(l.sources)-1].text))
+		return l.job.parse([]byte(l.sources[len(l.sources)-1].Text))
 	}
 	unescaped, _ := url.PathUnescape(location)
 	var best source
 	for _, s := range l.sources {
-		name := strings.TrimSuffix(s.name, "#")
-		if len(s.name) > len(best.name) && (name == location || strings.HasSuffix(unescaped, path.Clean("/"+name))) {
+		name := strings.TrimSuffix(s.Name, "#")
+		if len(s.Name) > len(best.Name) && (name == location || strings.HasSuffix(unescaped, path.Clean("/"+name))) {
 			best = s
 		}
 	}
@@ -102,14 +109,14 @@ func (l *jsonLoader) find(location string) (value, error) {
 		var head struct {
 			ID string `json:"$id"`
 		}
-		if best.text == "" && json.Unmarshal([]byte(s.text), &head) == nil && strings.TrimSuffix(head.ID, "#") == location {
+		if best.Text == "" && json.Unmarshal([]byte(s.Text), &head) == nil && strings.TrimSuffix(head.ID, "#") == location {
 			best = s
 		}
 	}
-	if best.text == "" {
+	if best.Text == "" {
 		return "", fmt.Errorf("%q is not among the registered references", strings.TrimPrefix(location, baseURL))
 	}
-	return l.job.parse([]byte(best.text))
+	return l.job.parse([]byte(best.Text))
 }
 
 // measure enforces limits in advance, because the compiler takes quadratic time and cannot be interrupted.

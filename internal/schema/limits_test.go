@@ -68,7 +68,7 @@ func TestExpensiveInputReachesALimit(t *testing.T) {
 			id := f.remote.Add("s", c.format, c.schema)
 			encoder, err := f.Encoder(t.Context(), Choice{ID: id})
 			if c.text == "" {
-				_, err = f.Decode(t.Context(), frame(id, c.payload), nil)
+				_, err = f.Decode(t.Context(), Part{Data: frame(id, c.payload)}, nil)
 			} else if err == nil {
 				_, err = encoder.Encode([]byte(c.text), nil)
 			}
@@ -118,7 +118,7 @@ func TestReserveCoversTheMemory(t *testing.T) {
 			}
 			t.Logf("Encode reserved %d KiB for %d KiB", reserved>>10, len(text)>>10)
 			_, before = heap()
-			must(f.Decode(t.Context(), must(data, err), func(bytes int) error { reserved = bytes; return nil }))
+			must(f.Decode(t.Context(), Part{Data: must(data, err)}, func(bytes int) error { reserved = bytes; return nil }))
 			if _, after := heap(); after-before > reserved+slack || reserved > 12<<20 {
 				t.Errorf("Decode allocated %d bytes and reserved %d", after-before, reserved)
 			}
@@ -138,10 +138,10 @@ func TestReserveErrorIsReturnedUnchanged(t *testing.T) {
 			}
 			return nil
 		}
-		decoded, errDecode := f.Decode(t.Context(), frame(id, binary.AppendVarint(nil, 1e6)), reserve)
+		decoded, errDecode := f.Decode(t.Context(), Part{Data: frame(id, binary.AppendVarint(nil, 1e6))}, reserve)
 		_, errEncode := must(f.Encoder(t.Context(), Choice{ID: id})).Encode([]byte("["+series(9000, "null", ",")+"]"), reserve)
-		if !errors.Is(full, errDecode) || !errors.Is(full, errEncode) || decoded.ID != id {
-			t.Errorf("got %v and %v for the id %d", errDecode, errEncode, decoded.ID)
+		if !errors.Is(full, errDecode) || !errors.Is(full, errEncode) || decoded.SchemaID != id {
+			t.Errorf("got %v and %v for the id %d", errDecode, errEncode, decoded.SchemaID)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/binary"
@@ -40,6 +41,32 @@ type (
 type protoCodec struct {
 	root  protoreflect.FileDescriptor
 	files protoregistry.Files
+	bytes int
+}
+
+func (c *protoCodec) memory() int { return c.bytes }
+
+// The estimated memory of a declaration with its entries in the indexes, and of the empty indexes of a message or an enum.
+const (
+	protoDeclarationBytes = 512
+	protoScopeBytes       = 2048
+)
+
+// count adds the memory of the declarations in a descriptor, each of which stores its full name.
+func (c *protoCodec) count(descriptor protoreflect.Message, nameBytes int) {
+	switch descriptor.Interface().(type) {
+	case *descriptorpb.DescriptorProto, *descriptorpb.EnumDescriptorProto:
+		c.bytes += protoScopeBytes
+	}
+	if named, ok := descriptor.Interface().(interface{ GetName() string }); ok {
+		nameBytes += len(named.GetName())
+	}
+	c.bytes += protoDeclarationBytes + nameBytes
+	for field, v := range descriptor.Range {
+		for i := 0; field.IsList() && field.Message() != nil && i < v.List().Len(); i++ {
+			c.count(v.List().Get(i).Message(), nameBytes)
+		}
+	}
 }
 
 func compileProto(ctx context.Context, sources []source) (codec, error) {
@@ -47,9 +74,9 @@ func compileProto(ctx context.Context, sources []source) (codec, error) {
 	defer cancel()
 	texts := map[string]string{}
 	for _, s := range sources {
-		texts[s.name] = s.text
+		texts[s.Name] = s.Text
 	}
-	texts[rootPath] = sources[len(sources)-1].text
+	texts[rootPath] = sources[len(sources)-1].Text
 	standard := protocompile.WithStandardImports(protocompile.CompositeResolver{})
 	resolve := func(path string) (protocompile.SearchResult, error) {
 		if found, err := standard.FindFileByPath(path); err == nil {
@@ -113,10 +140,10 @@ func parseProto(path, text string) (found protocompile.SearchResult, err error) 
 }
 
 // dataOptions are the options that affect the encoding or the JSON.
-var dataOptions = []string{"packed", "default", "json_name", "allow_alias", "features"}
+var dataOptions = []string{"packed", "default", "json_name", "features"}
 
-// simplifyDeclaration accepts what registries return and the compiler would refuse: options without their imports, and
-// maps that are written as messages with the option map_entry.
+// simplifyDeclaration accepts what registries return and the compiler would refuse: options without their imports,
+// aliases in an enum without the option allow_alias, and maps that are written as messages with the option map_entry.
 func simplifyDeclaration(path protopath.Values) error {
 	m, ok := path.Index(-1).Value.Interface().(protoreflect.Message)
 	if !ok {
@@ -124,6 +151,9 @@ func simplifyDeclaration(path protopath.Values) error {
 	}
 	if field, ok := m.Interface().(*descriptorpb.FieldDescriptorProto); ok {
 		field.Label = field.GetLabel().Enum()
+	}
+	if enum, ok := m.Interface().(*descriptorpb.EnumDescriptorProto); ok {
+		allowAliases(enum)
 	}
 	options, ok := m.Interface().(interface {
 		GetUninterpretedOption() []*descriptorpb.UninterpretedOption
@@ -146,6 +176,17 @@ func simplifyDeclaration(path protopath.Values) error {
 		}
 	}
 	return nil
+}
+
+func allowAliases(enum *descriptorpb.EnumDescriptorProto) {
+	numbers := map[int32]bool{}
+	for _, v := range enum.Value {
+		numbers[v.GetNumber()] = true
+	}
+	if len(numbers) < len(enum.Value) {
+		enum.Options = cmp.Or(enum.Options, &descriptorpb.EnumOptions{})
+		enum.Options.AllowAlias = new(true)
+	}
 }
 
 // addJSONNames adds the default names, which generated code leaves out of its descriptors, and the compiler requires.
@@ -218,7 +259,9 @@ func (c *protoCodec) register(file protoreflect.FileDescriptor) (protoreflect.Fi
 	if linked, _ := protoregistry.GlobalFiles.FindFileByPath(file.Path()); linked != nil && linked.Package() == wellKnownPackage {
 		return linked, c.files.RegisterFile(linked)
 	}
-	converted, err := protodesc.NewFile(protodesc.ToFileDescriptorProto(file), &c.files)
+	descriptor := protodesc.ToFileDescriptorProto(file)
+	c.count(descriptor.ProtoReflect(), len(file.Package()))
+	converted, err := protodesc.NewFile(descriptor, &c.files)
 	if err != nil {
 		return nil, err
 	}
@@ -281,10 +324,10 @@ func declaredMessage(messages protoreflect.MessageDescriptors, index int) messag
 	return nil
 }
 
-func (c *protoCodec) encoder(_ *job, name string) (encodeFunc, error) {
+func (c *protoCodec) encoder(_ *job, name string) (encodeFunc, string, error) {
 	m, err := c.findMessage(name)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	var indexes []int
 	for d := protoreflect.Descriptor(m); d.Parent() != nil; d = d.Parent() {
@@ -300,7 +343,7 @@ func (c *protoCodec) encoder(_ *job, name string) (encodeFunc, error) {
 	return func(j *job, v value) error {
 		j.write(prefix)
 		return protoWriter{j, c}.encodeMessage(m, v)
-	}, nil
+	}, string(m.FullName()), nil
 }
 
 // findMessage accepts a full name, a name within the package, or the end of only one full name.

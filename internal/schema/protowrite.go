@@ -36,7 +36,7 @@ func (w protoWriter) delimit(number protowire.Number, start int) {
 // encodeFields ignores the member @type if the message is the content of an Any.
 func (w protoWriter) encodeFields(m messageType, v value, inAny bool) error {
 	fields := m.Fields()
-	size := valueBytes * (fields.Len() + m.Oneofs().Len())
+	size := valueBytes * (2*fields.Len() + m.Oneofs().Len())
 	w.charge(size)
 	defer w.release(size)
 	if err := w.enterValue(v, kindObject); err != nil {
@@ -63,8 +63,8 @@ func (w protoWriter) encodeFields(m messageType, v value, inAny bool) error {
 		}
 	}
 	selected := make([]fieldType, m.Oneofs().Len())
-	for i, member := range given {
-		f := fields.Get(i)
+	for _, f := range byNumber(fields) {
+		member := given[f.Index()]
 		if member == "" || member == "null" && (f.IsList() || !holdsNull(f)) {
 			if f.Cardinality() == protoreflect.Required {
 				return inField(string(f.Name()), errMissing)
@@ -82,6 +82,16 @@ func (w protoWriter) encodeFields(m messageType, v value, inAny bool) error {
 		}
 	}
 	return w.encodeUnknown(m, unknown)
+}
+
+// byNumber returns fields in the order in which Google's serializers write them, because equal keys must have equal bytes.
+func byNumber(fields protoreflect.FieldDescriptors) []fieldType {
+	all := make([]fieldType, fields.Len())
+	for i := range all {
+		all[i] = fields.Get(i)
+	}
+	slices.SortFunc(all, func(a, b fieldType) int { return int(a.Number() - b.Number()) })
+	return all
 }
 
 // encodeUnknown refuses fields that the schema declares, because they would override the JSON.

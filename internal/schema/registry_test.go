@@ -50,7 +50,7 @@ func (s *slowRegistry) RoundTrip(request *http.Request) (*http.Response, error) 
 }
 
 func (r *Registry) try(ctx context.Context, id int) error {
-	_, err := r.Decode(ctx, frame(id, nil), nil)
+	_, err := r.Decode(ctx, Part{Data: frame(id, nil)}, nil)
 	return err
 }
 
@@ -118,10 +118,10 @@ func TestUnknownIDsDoNotStarveKnownIDs(t *testing.T) {
 func TestCacheStaysWithinItsLimit(t *testing.T) {
 	var c cache
 	for id := range 5000 {
-		c.put(&compiled{id: id, bytes: CacheBytesMax / 4})
-		c.put(&compiled{id: -id, err: errNotFound})
+		c.put(&compiled{key: schemaKey{id: id}, bytes: CacheBytesMax / 4})
+		c.put(&compiled{key: schemaKey{id: -id}, err: errNotFound})
 	}
-	if len(c.schemas) != 4 || len(c.failures) > failuresMax || c.get(4999) == nil {
+	if len(c.schemas) != 4 || len(c.failures) > failuresMax || c.get(schemaKey{id: 4999}) == nil {
 		t.Errorf("%d schemas and %d failures", len(c.schemas), len(c.failures))
 	}
 }
@@ -189,7 +189,7 @@ func TestOnlyRegisteredSchemasAreLoaded(t *testing.T) {
 	for _, text := range []string{`{"$ref":"` + other + `"}`, `{"$schema":"` + other + `"}`, `{"$ref":"file://` + file + `"}`} {
 		id := f.remote.Add("s", formatJSON, text)
 		f.check(t, Choice{ID: id}, example{result: "!not among the registered references"})
-		must(f.Decode(t.Context(), frame(id, []byte("1")), nil))
+		must(f.Decode(t.Context(), Part{Data: frame(id, []byte("1"))}, nil))
 	}
 }
 
@@ -215,7 +215,7 @@ func TestBuiltinImportsCompile(t *testing.T) {
 	for name := range googleTypes() {
 		text += `import "google/type/` + name + `.proto";`
 	}
-	must(compileProto(t.Context(), []source{{text: text + "message M { optional confluent.type.Decimal d = 1; }"}}))
+	must(compileProto(t.Context(), []source{{Text: text + "message M { optional confluent.type.Decimal d = 1; }"}}))
 }
 
 func TestGoClientLinksNoSchemaLibrary(t *testing.T) {

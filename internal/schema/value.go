@@ -324,7 +324,12 @@ func (v value) bytes() ([]byte, error) {
 	if v.kind() != kindString {
 		return nil, expected("a string in base64", v)
 	}
-	data, err := base64.StdEncoding.DecodeString(v.text())
+	text := v.text()
+	encoding := base64.StdEncoding
+	if strings.ContainsAny(text, "-_") {
+		encoding = base64.URLEncoding
+	}
+	data, err := encoding.DecodeString(text)
 	if err != nil {
 		return nil, errors.New("the string is not valid base64, which is how bytes are written")
 	}

@@ -78,7 +78,8 @@ func (r *protoReader) readWellKnown(m messageType, all occurrences) (done bool, 
 		if err != nil {
 			return false, nil
 		}
-		if data, _ := marshalDecimal(value(text)); !bytes.Equal(data, all.data) {
+		hasPrecision := len(all.of(1).spans) > 0 // Python's serializer leaves it out
+		if data, _ := marshalDecimal(value(text), hasPrecision); !bytes.Equal(data, all.data) {
 			return false, nil
 		}
 		r.printName(text)
@@ -163,7 +164,7 @@ func (w protoWriter) encodeMessage(m messageType, v value) error {
 	case form == formObject, v.kind() == kindObject:
 		return w.encodeFields(m, v, false)
 	case form == formDecimal:
-		data, err := marshalDecimal(v)
+		data, err := marshalDecimal(v, true)
 		w.write(data)
 		return err
 	case !w.convertText(m, []byte(v), protojson.Unmarshal, proto.Marshal):
@@ -174,7 +175,7 @@ func (w protoWriter) encodeMessage(m messageType, v value) error {
 }
 
 // marshalDecimal returns a confluent.type.Decimal with the precision and the scale that the number is written with.
-func marshalDecimal(v value) ([]byte, error) {
+func marshalDecimal(v value, withPrecision bool) ([]byte, error) {
 	text := v.text()
 	_, fraction, _ := strings.Cut(text, ".")
 	scale := len(fraction)
@@ -184,7 +185,9 @@ func marshalDecimal(v value) ([]byte, error) {
 	}
 	unscaled, digits, err := parseDecimal(v, scale, 0)
 	data := protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), unscaled)
-	data = protowire.AppendVarint(protowire.AppendTag(data, 2, protowire.VarintType), uint64(digits))
+	if withPrecision {
+		data = protowire.AppendVarint(protowire.AppendTag(data, 2, protowire.VarintType), uint64(digits))
+	}
 	if scale > 0 {
 		data = protowire.AppendVarint(protowire.AppendTag(data, 3, protowire.VarintType), uint64(scale))
 	}

@@ -1,11 +1,13 @@
-// Package where selects JSON documents by their fields, for the CLI, the console and the HTTP API.
+// Package where selects records by their fields, for the CLI, the console and the HTTP API.
 //
 // A condition is a path, an operator and a value, such as customer.name=anna or items.price>=10. It holds if the
-// comparison is true for any field that the path reaches, so no condition holds for a missing field.
+// comparison is true for any field that the path reaches, so no condition holds for a missing field. A path
+// begins in the record's value, unless its first name is @key or @header.
 package where
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +17,8 @@ import (
 	"unsafe"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/trunkline-mq/trunkline/internal/recordjson"
 )
 
 const (
@@ -29,12 +33,24 @@ var operators = []string{"!=", "<=", ">=", "==", "=", "<", ">", "~"}
 // Filter holds conditions that must all be true. An empty Filter matches everything.
 type Filter []condition
 
+// A part is where in a record the path of a condition begins.
+type part int
+
+const (
+	inValue part = iota
+	inKey
+	inHeader
+)
+
 type condition struct {
-	path     string // with a dot before each name
+	part     part
+	path     string // with a dot before each name; for a header, only its name
 	operator string
 	value    string
-	isQuoted bool    // only strings can be equal to the value
-	number   *number // nil: the value is not a number
+	isQuoted bool     // only strings can be equal to the value
+	number   *number  // nil: the value is not a number
+	instant  *instant // nil: the value is not a time
+	hint     string   // may be empty
 }
 
 // Parse reads conditions.
@@ -47,6 +63,9 @@ func Parse(texts []string) (Filter, error) {
 		c, err := parseCondition(text)
 		if err != nil {
 			return nil, fmt.Errorf("the condition %.80q %w", text, err)
+		}
+		if c.hint != "" {
+			c.hint = fmt.Sprintf("the condition %.80q %s", text, c.hint)
 		}
 		f = append(f, c)
 	}
@@ -61,24 +80,85 @@ func parseCondition(text string) (c condition, _ error) {
 	if operator == "" {
 		return c, errors.New("has no operator")
 	}
-	path = strings.NewReplacer("[]", "", "[*]", "", "[", ".", "]", "").Replace(strings.TrimSpace(path))
-	c.path = "." + strings.TrimPrefix(strings.TrimPrefix(path, "$."), ".") // as in JSONPath and jq
-	if strings.Contains(c.path+".", "..") {
-		return c, errors.New("lacks the name of a field")
-	}
-	if strings.Count(c.path, ".") > depthMax {
-		return c, fmt.Errorf("has more than %d names in its path", depthMax)
-	}
 	c.operator = operator
-	c.value = strings.TrimSpace(value)
-	c.isQuoted = strings.HasPrefix(c.value, `"`)
-	if n, ok := parseNumber(c.value); ok {
+	path = strings.TrimSpace(path)
+	value = strings.TrimSpace(value)
+	if err := cmp.Or(c.setPath(path), c.setValue(value)); err != nil {
+		return c, err
+	}
+	c.hint = c.hintFor(path)
+	return c, nil
+}
+
+func (c *condition) setPath(path string) error {
+	for _, prefix := range []string{"@header.", "@headers."} {
+		if name, ok := strings.CutPrefix(path, prefix); ok && name != "" {
+			c.part = inHeader
+			c.path = unquoteName(name)
+			return nil
+		}
+	}
+	path = strings.NewReplacer("[]", "", "[*]", "", "[", ".", "]", "").Replace(path)
+	if rest, ok := cutName("."+path, "@key"); ok {
+		c.part = inKey
+		path = rest
+		if path == "" {
+			return nil
+		}
+	}
+	if path == "@header" || path == "@headers" {
+		return errors.New("lacks the name of a header, as in @header.trace-id=7")
+	}
+	path = strings.TrimPrefix(strings.TrimPrefix(path, "$."), ".") // as in JSONPath and jq
+	for name := range strings.SplitSeq(unquoteName(path), ".") {
+		c.path += "." + unquoteName(name)
+		if strings.HasSuffix(c.path, ".") {
+			return errors.New("lacks the name of a field")
+		}
+		if strings.Count(c.path, ".") > depthMax {
+			return fmt.Errorf("has more than %d names in its path", depthMax)
+		}
+	}
+	return nil
+}
+
+func unquoteName(name string) string {
+	for _, quote := range []string{`"`, "'", "`"} {
+		if content, ok := unquote(name, quote); ok {
+			return content
+		}
+	}
+	return name
+}
+
+// unquote removes the quotes around a text, in which two quotes stand for one, as in SQL.
+func unquote(text, quote string) (content string, ok bool) {
+	content, begins := strings.CutPrefix(text, quote)
+	content, ends := strings.CutSuffix(content, quote)
+	if !begins || !ends || strings.Contains(strings.ReplaceAll(content, quote+quote, ""), quote) {
+		return text, false
+	}
+	return strings.ReplaceAll(content, quote+quote, quote), true
+}
+
+func (c *condition) setValue(text string) error {
+	if n, ok := parseNumber(text); ok {
 		c.number = &n
 	}
-	if c.isQuoted && json.Unmarshal([]byte(c.value), &c.value) != nil {
-		return c, errors.New("has a value that begins with a quote, but is not a JSON string")
+	c.value, c.isQuoted = unquote(text, "'")
+	isJSON := strings.HasPrefix(text, `"`)
+	if isJSON && json.Unmarshal([]byte(text), &c.value) != nil {
+		if joined.MatchString(text) {
+			return errors.New("has a value that is not a JSON string, and seems to join several conditions; give each of them separately")
+		}
+		return errors.New("has a value that begins with a quote, but is not a JSON string")
 	}
-	return c, nil
+	c.isQuoted = c.isQuoted || isJSON
+	isExact := isJSON && !strings.ContainsAny(c.operator, "<>")
+	if at, ok := parseInstant(c.value); ok && !isExact {
+		c.instant = &at
+	}
+	return nil
 }
 
 func cutOperator(text string) (path, operator, value string) {
@@ -92,26 +172,78 @@ func cutOperator(text string) (path, operator, value string) {
 	return text, "", ""
 }
 
-// Matches reports whether data is valid JSON for which all conditions hold.
-func (f Filter) Matches(data []byte) bool {
-	if len(f) == 0 {
-		return true
-	}
-	data = bytes.TrimPrefix(data, []byte("\ufeff"))
-	document := gjson.Parse(unsafe.String(unsafe.SliceData(data), len(data))) // no part of it outlives the call
+// ReadsKey reports whether a condition needs the decoded key.
+func (f Filter) ReadsKey() bool { return f.reads(inKey) }
+
+// ReadsValue reports whether a condition needs the decoded value.
+func (f Filter) ReadsValue() bool { return f.reads(inValue) }
+
+func (f Filter) reads(p part) bool {
+	return slices.ContainsFunc(f, func(c condition) bool { return c.part == p })
+}
+
+// Matches reports whether all conditions hold for a record. It uses the decoded key and value if the record has them.
+func (f Filter) Matches(r *recordjson.Record) bool {
 	for i := range f {
-		if !f[i].holdsIn(document, f[i].path, 0) {
+		if !f[i].holdsInRecord(r) {
 			return false
 		}
 	}
-	return json.Valid(data) // last, because most records do not match
+	// This comes last, because most records do not match.
+	return !f.ReadsValue() || json.Valid(documentOf(r.Value, &r.DecodedValue))
+}
+
+// documentOf returns nil for data that has a schema, but was not decoded.
+func documentOf(raw []byte, decoded *recordjson.Decoded) []byte {
+	if decoded.Err != nil {
+		return nil
+	}
+	return bytes.TrimPrefix(decoded.Or(raw), []byte("\ufeff"))
+}
+
+// view avoids a copy. No part of its result may outlive the call of Matches.
+func view(data []byte) string { return unsafe.String(unsafe.SliceData(data), len(data)) }
+
+func (c *condition) holdsInRecord(r *recordjson.Record) bool {
+	holdsForText := func(text []byte) bool {
+		return text != nil && c.holdsFor(gjson.Result{Type: gjson.String, Str: view(text)})
+	}
+	switch {
+	case c.part == inValue:
+		return walk{c, r.DecodedValue.Branches()}.holdsIn(gjson.Parse(view(documentOf(r.Value, &r.DecodedValue))), c.path, 0)
+	case c.part == inHeader:
+		for _, h := range r.Headers {
+			if string(h.Key) == c.path && holdsForText(h.Value) {
+				return true
+			}
+		}
+		return false
+	case c.path == "" && r.DecodedKey.JSON == nil:
+		return r.DecodedKey.Err == nil && holdsForText(r.Key)
+	}
+	key := documentOf(r.Key, &r.DecodedKey)
+	return walk{c, r.DecodedKey.Branches()}.holdsIn(gjson.Parse(view(key)), c.path, 0) && json.Valid(key)
+}
+
+// A walk applies a condition to one document.
+type walk struct {
+	*condition
+	branches map[string]bool // names that wrap the values of Avro unions, and that a path may leave out
 }
 
 // holdsIn follows the remaining path from a node. A name may contain dots, and an array stands for each of its elements.
-func (c *condition) holdsIn(node gjson.Result, path string, depth int) (holds bool) {
+func (c walk) holdsIn(node gjson.Result, path string, depth int) (holds bool) {
+	if content, ok := c.unwrap(node, path == ""); ok && depth < depthMax {
+		if c.holdsIn(content, path, depth+1) {
+			return true
+		}
+		if path == "" && c.operator != "~" { // the wrapper itself would differ from every value
+			return false
+		}
+	}
 	isArray := node.IsArray()
 	if path == "" && !isArray {
-		return c.holdsFor(unwrap(node))
+		return c.holdsFor(node)
 	}
 	if node.Type != gjson.JSON || depth == depthMax {
 		return false
@@ -146,24 +278,22 @@ func cutIndex(path string) (index int, rest string) {
 	return index, path[1+len(name):]
 }
 
-// unwrap returns the value of an Avro union that names its primitive type, as in {"double":12}.
-func unwrap(field gjson.Result) gjson.Result {
-	if !field.IsObject() {
-		return field
+var primitiveTypes = []string{"int", "long", "float", "double", "string", "bytes"}
+
+// unwrap returns the value of an Avro union that names its type. At the end of a path, it also recognises a primitive type
+// without a schema, as in {"double":12}.
+func (c walk) unwrap(node gjson.Result, isLast bool) (content gjson.Result, isWrapper bool) {
+	if !node.IsObject() || !isLast && len(c.branches) == 0 {
+		return node, false
 	}
-	content := field
 	members := 0
-	field.ForEach(func(key, member gjson.Result) bool {
+	node.ForEach(func(key, member gjson.Result) bool {
 		members++
-		if slices.Contains([]string{"int", "long", "float", "double", "string", "bytes"}, key.Str) {
-			content = member
-		}
-		return members == 1
+		content = member
+		isWrapper = members == 1 && (c.branches[key.Str] || isLast && slices.Contains(primitiveTypes, key.Str))
+		return isWrapper
 	})
-	if members > 1 {
-		return field
-	}
-	return content
+	return content, isWrapper
 }
 
 func (c *condition) holdsFor(field gjson.Result) bool {
@@ -198,6 +328,11 @@ func (c *condition) compare(field string, isString bool) (order int, isComparabl
 	if c.number != nil {
 		n, ok := parseNumber(field)
 		return n.compare(*c.number), ok
+	}
+	if c.instant != nil && isString {
+		if at, ok := parseInstant(field); ok && at.hasDate == c.instant.hasDate {
+			return at.Compare(c.instant.Time), true
+		}
 	}
 	order = strings.Compare(field, c.value)
 	return order, isString || order == 0 && !c.isQuoted

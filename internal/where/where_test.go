@@ -5,10 +5,17 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/recordjson"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 const order = ` {"id": 9007199254740993, "customer": {"name": "anna", "zip": "01234", "note": null}, "paid": true, "total": "12.50",
 	"items": [{"sku": "tea", "n": 2}, {"sku": "a=b", "n": 10}], "tags": ["x",["y"]], "k8s.pod": {"7": ""}, "at": "2026-03-01T10:00:00Z"}`
+
+func valued(text string) *recordjson.Record {
+	return &recordjson.Record{Record: record.Record{Value: []byte(text)}}
+}
 
 func filter(t *testing.T, conditions ...string) Filter {
 	t.Helper()
@@ -25,6 +32,7 @@ func TestMatchesComparesFields(t *testing.T) {
 			"customer.name=anna", `.customer.name == "anna"`, "$.customer.name~nn", "customer.name!=ben", "customer.zip=01234", "customer.note=null",
 			"customer!=null", "paid=true", "id=9007199254740993", "id>9007199254740992", "total=12.5", "total>9", "total<=1.25e1", "items.sku=a=b",
 			"items.1.n>=10", "items[0].sku=tea", "items[].n<3", "tags=y", "k8s.pod.7=", "at>2026-02-28",
+			"customer.name='anna'", `"customer"."name"='anna'`, `customer['name']=anna`, `"customer.name"=anna`,
 		},
 		false: {
 			"customer.name=ann", "customer.name=Anna", "name=anna", "customer.nam=anna", "customer.name.x=anna", "missing!=1", "missing=null", "customer.zip=1234",
@@ -32,7 +40,7 @@ func TestMatchesComparesFields(t *testing.T) {
 		},
 	} {
 		for _, condition := range conditions {
-			if filter(t, "paid=true", condition).Matches([]byte(order)) != want {
+			if filter(t, "paid=true", condition).Matches(valued(order)) != want {
 				t.Errorf("%s is not %t", condition, want)
 			}
 		}
@@ -45,7 +53,7 @@ func TestMatchesNeedsValidJSON(t *testing.T) {
 		`{"a":{"string":"é","b":1}}`: false, `{"a":{"b":"é"}}`: false,
 		`{"a":"é"`: false, `{"a":"é"}x`: false, "": false, "a=é": false, strings.Repeat("[", 1<<20): false,
 	} {
-		if filter(t, "a=é").Matches([]byte(data)) != want {
+		if filter(t, "a=é").Matches(valued(data)) != want {
 			t.Errorf("%.40q is not %t", data, want)
 		}
 	}
@@ -53,14 +61,14 @@ func TestMatchesNeedsValidJSON(t *testing.T) {
 
 func TestMatchesDoesNotAllocate(t *testing.T) {
 	f := filter(t, "items.n>5", "total=12.5", "customer.name=ben")
-	data := []byte(order)
+	data := valued(order)
 	if n := testing.AllocsPerRun(10, func() { f.Matches(data) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
 
 func TestParseRefusesBadConditions(t *testing.T) {
-	for _, conditions := range [][]string{{""}, {"anna"}, {"=anna"}, {"a..b=1"}, {`a="b`}, {strings.Repeat(".a", 33) + "=1"}, slices.Repeat([]string{"a=1"}, 17)} {
+	for _, conditions := range [][]string{{""}, {"anna"}, {"=anna"}, {"a..b=1"}, {"@header=1"}, {`a="b" and c="d"`}, {`a="b`}, {strings.Repeat(".a", 33) + "=1"}, slices.Repeat([]string{"a=1"}, 17)} {
 		if _, err := Parse(conditions); err == nil {
 			t.Errorf("%q is accepted", conditions)
 		}
@@ -77,6 +85,61 @@ func TestNumbersCompareLikeFractions(t *testing.T) {
 			exactB, _ := new(big.Rat).SetString(b)
 			if got := x.compare(y); got != exactA.Cmp(exactB) {
 				t.Errorf("%s and %s have the order %d", a, b, got)
+			}
+		}
+	}
+}
+
+func expect(t *testing.T, r *recordjson.Record, conditions map[string]bool) {
+	t.Helper()
+	for condition, want := range conditions {
+		if filter(t, condition).Matches(r) != want {
+			t.Errorf("%s is not %t", condition, want)
+		}
+	}
+}
+
+func TestMatchesComparesTimesAsInstants(t *testing.T) {
+	expect(t, valued(`{"at":"2026-01-31T14:30:00.25Z","local":"2026-01-31 14:30:00.5","day":"2026-01-31","clock":"14:30:00.25"}`), map[string]bool{
+		"at>=2026-01-31T14:30:00Z": true, "at<2026-01-31T14:30:00Z": false, `at>"2026-01-31T14:30:00Z"`: true,
+		"at=2026-01-31T14:30:00.250Z": true, "at='2026-01-31T14:30:00.250Z'": true, `at="2026-01-31T14:30:00.250Z"`: false,
+		"at=2026-01-31T15:30:00.25+01:00": true, "at=2026-01-31T15:30:00.25 01:00": true, "at<2026-01-31T10:00-05:00": true,
+		"at>2026-01-31": true, "at>2026-01": true, "at~14:30": true, "local=2026-01-31T14:30:00.500": true,
+		"day>=2026-01-31T00:00:00Z": true, "day>2026-01-31": false, "clock=14:30:00.250": true,
+	})
+}
+
+func TestMatchesLetsPathsOmitUnionBranches(t *testing.T) {
+	r := valued(`{"shop.Shipped":{"order":70,"colour":{"shop.Colour":"RED"},"to":{"city":"Porto"}}}`)
+	expect(t, r, map[string]bool{"order=70": false})
+	r.DecodedValue = recordjson.Decoded{JSON: r.Value, Schema: &recordjson.Schema{Branches: map[string]bool{"shop.Shipped": true, "shop.Colour": true}}}
+	expect(t, r, map[string]bool{
+		"order=70": true, "shop.Shipped.order=70": true, "shop.Returned.order=70": false, "order!=70": false,
+		"colour=RED": true, "colour!=RED": false, "colour~Colour": true, "colour.shop.Colour=RED": true, "city=Porto": false,
+	})
+}
+
+func TestMatchesReadsKeysAndHeaders(t *testing.T) {
+	r := valued(`{"@key":"field"}`)
+	r.Key = []byte(`{"id":7}`)
+	r.Headers = []record.Header{{Key: []byte("a.b"), Value: []byte("x")}, {Key: []byte("a.b"), Value: []byte("12")}, {Key: []byte("null")}}
+	expect(t, r, map[string]bool{
+		"@key.id=7": true, "@key.id>7": false, `@key={"id":7}`: true, "@key=field": false, ".@key=field": true, "id=7": false,
+		"@header.a.b=x": true, "@headers.a.b>9": true, "@header.a=x": false, "@header.missing!=x": false, "@header.null=": false,
+	})
+	r.Value = nil
+	r.DecodedKey.JSON = []byte(`"anna"`)
+	expect(t, r, map[string]bool{"@key=anna": true, "@key!=anna": false, "@header.a.b=x": true})
+}
+
+func TestHintsNameOtherSyntax(t *testing.T) {
+	for want, conditions := range [][]string{
+		{"a=war and peace", "a='x and b=1'", `a=">4"`, "a=100%", "first name=anna", "a=", "a=/tmp/", "a=it's", "a=YQ==", "a>=2026-01-31 14:30"},
+		{"a=x and b=5", "a='x' OR b='y'", "a=x && b=5", "a=1,b=2", "a<>4", "a=>4", "a===4", "a!==4", "a=~x", "a!~x", "a=an*", "a~%an%", "a=True", "a='x", "where a=1", "(a=1)"},
+	} {
+		for _, condition := range conditions {
+			if hints := filter(t, condition).Hints(); len(hints) != want {
+				t.Errorf("%s has the hints %q", condition, hints)
 			}
 		}
 	}

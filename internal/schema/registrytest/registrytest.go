@@ -4,11 +4,15 @@ package registrytest
 
 import (
 	"cmp"
+	"crypto/md5"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 )
 
@@ -29,11 +33,19 @@ func (s schema) equal(other schema) bool {
 	return cmp.Or(s.Type, "AVRO") == cmp.Or(other.Type, "AVRO") && s.Text == other.Text && slices.Equal(s.References, other.References)
 }
 
+func (s schema) guid() string {
+	sum := md5.Sum(fmt.Append(nil, s))
+	return fmt.Sprintf("%x-%x-%x-%x-%x", sum[:4], sum[4:6], sum[6:8], sum[8:10], sum[10:])
+}
+
+var contextPrefix = regexp.MustCompile(`^:\.[^:]*:`)
+
 type version struct {
 	schema
 	Subject string `json:"subject"`
 	Version int    `json:"version"`
 	ID      int    `json:"id"`
+	GUID    string `json:"guid"`
 }
 
 type failure struct {
@@ -45,16 +57,17 @@ type failure struct {
 type Registry struct {
 	mux *http.ServeMux
 
-	mu       sync.Mutex // guards the fields below
-	schemas  []schema   // by id, from 1
+	mu       sync.Mutex          // guards the fields below
+	schemas  map[string][]schema // by context, and then by id, from 1
 	subjects map[string][]version
 	requests int
 }
 
 // New returns an empty registry.
 func New() *Registry {
-	r := &Registry{mux: http.NewServeMux(), subjects: map[string][]version{}}
+	r := &Registry{mux: http.NewServeMux(), schemas: map[string][]schema{}, subjects: map[string][]version{}}
 	r.handle("GET /schemas/ids/{id}", r.schemaLocked)
+	r.handle("GET /schemas/guids/{guid}", r.guidLocked)
 	r.handle("GET /subjects/{subject}/versions/{version}", r.versionLocked)
 	r.handle("POST /subjects/{subject}", r.findLocked)
 	r.handle("POST /subjects/{subject}/versions", func(request *http.Request, body schema) any {
@@ -68,7 +81,7 @@ func New() *Registry {
 }
 
 // Add registers the next version of a subject, unless the subject already has the schema. The type is AVRO, PROTOBUF or
-// JSON. Equal schemas have the same id.
+// JSON. Equal schemas have the same id. A subject such as :.eu:orders-value is in a context, which has its own ids.
 func (r *Registry) Add(subject, schemaType, text string, refs ...Reference) (id int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -112,25 +125,47 @@ func (r *Registry) addLocked(subject string, s schema) version {
 	if s.Type == "AVRO" {
 		s.Type = "" // registries leave out the default type
 	}
-	if !slices.ContainsFunc(r.schemas, s.equal) {
-		r.schemas = append(r.schemas, s)
+	context := contextPrefix.FindString(subject)
+	if !slices.ContainsFunc(r.schemas[context], s.equal) {
+		r.schemas[context] = append(r.schemas[context], s)
 	}
 	for _, v := range r.subjects[subject] {
 		if v.equal(s) {
 			return v
 		}
 	}
-	v := version{s, subject, len(r.subjects[subject]) + 1, slices.IndexFunc(r.schemas, s.equal) + 1}
+	v := version{s, subject, len(r.subjects[subject]) + 1, slices.IndexFunc(r.schemas[context], s.equal) + 1, s.guid()}
 	r.subjects[subject] = append(r.subjects[subject], v)
 	return v
 }
 
+// schemaLocked prefers a context in which the subject of the request has the id.
 func (r *Registry) schemaLocked(request *http.Request, _ schema) any {
 	id, _ := strconv.Atoi(request.PathValue("id"))
-	if id < 1 || id > len(r.schemas) {
+	subject := request.URL.Query().Get("subject")
+	for _, context := range slices.Sorted(maps.Keys(r.schemas)) {
+		for _, v := range r.subjects[context+subject] {
+			if v.ID == id {
+				return v
+			}
+		}
+	}
+	schemas := r.schemas[contextPrefix.FindString(subject)]
+	if id < 1 || id > len(schemas) {
 		return failure{40403, "Schema not found"}
 	}
-	return r.schemas[id-1]
+	return schemas[id-1]
+}
+
+func (r *Registry) guidLocked(request *http.Request, _ schema) any {
+	for _, schemas := range r.schemas {
+		for _, s := range schemas {
+			if strings.EqualFold(s.guid(), request.PathValue("guid")) {
+				return s
+			}
+		}
+	}
+	return failure{40403, "Schema not found"}
 }
 
 func (r *Registry) versionLocked(request *http.Request, _ schema) any {

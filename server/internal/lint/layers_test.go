@@ -128,7 +128,7 @@ var layers = map[string][]string{
 
 	"internal/schema":              {"internal/recordjson", "internal/iolock", "internal/typo"},
 	"internal/schema/registrytest": {},
-	"internal/where":               {},
+	"internal/where":               {"internal/recordjson"},
 
 	"clients/internal/scripted":    {},
 	"clients/go":                   {"protocol", "clients/internal", "clients/go/internal"},

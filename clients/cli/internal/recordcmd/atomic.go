@@ -68,7 +68,7 @@ func addLines(tx *trunkline.Tx, to string, source *lineSource, limit int) (size 
 		if err == io.EOF {
 			return size, nil
 		}
-		if err == nil && source.records {
+		if err == nil && (source.records || source.encoding.addsHeaders()) {
 			if name, isUnfit := bulk.UnfitHeader(m.Headers); isUnfit {
 				err = fmt.Errorf("%w: a transaction cannot store header %q unchanged; leave --atomic out", trunkline.ErrInvalid, name)
 			}

@@ -2,11 +2,14 @@ package recordcmd
 
 import (
 	"context"
+	"encoding/base64"
 	"fmt"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/recordjson"
+	"github.com/trunkline-mq/trunkline/internal/schema"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -26,8 +29,31 @@ func (p *printer) openRegistry() (err error) {
 }
 
 // decode is not interrupted, so that the last record before an interruption is not printed raw.
-func (p *printer) decode(ctx context.Context, data []byte) recordjson.Decoded {
-	return p.registry.Show(context.WithoutCancel(ctx), data, nil)
+func (p *printer) decode(ctx context.Context, part schema.Part) recordjson.Decoded {
+	if !part.HasSchema() {
+		return recordjson.Decoded{}
+	}
+	return p.registry.Show(context.WithoutCancel(ctx), part, nil)
+}
+
+// withBinaryHeaders converts a record, and reuses the memory of headers. SUB and GET deliver a binary header as
+// NAME-Base64, so each of these is also added under its own name, after the delivered headers.
+func withBinaryHeaders(r *trunkline.Record, headers []record.Header) recordjson.Record {
+	out := recordjson.Record{
+		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset,
+		Record: record.Record{Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value, Headers: headers[:0]},
+	}
+	for _, h := range r.Headers {
+		out.Headers = append(out.Headers, record.Header{Key: []byte(h.Name), Value: h.Value})
+	}
+	for _, h := range r.Headers {
+		if name, ok := strings.CutSuffix(h.Name, "-Base64"); ok {
+			if value, err := base64.StdEncoding.AppendDecode(nil, h.Value); err == nil {
+				out.Headers = append(out.Headers, record.Header{Key: []byte(name), Value: value})
+			}
+		}
+	}
+	return out
 }
 
 // asJSON returns what --json prints for a record.
@@ -35,30 +61,27 @@ func (p *printer) asJSON(ctx context.Context, r *trunkline.Record) any {
 	if !p.decodes {
 		return r
 	}
-	out := &recordjson.Record{
-		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset,
-		Record:     record.Record{Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value},
-		DecodedKey: p.decode(ctx, r.Key), DecodedValue: p.decode(ctx, r.Value),
-	}
-	for _, h := range r.Headers {
-		out.Headers = append(out.Headers, record.Header{Key: []byte(h.Name), Value: h.Value})
-	}
-	return out
+	out := withBinaryHeaders(r, nil)
+	out.DecodedKey = p.decode(ctx, schema.KeyOf(&out))
+	out.DecodedValue = p.decode(ctx, schema.ValueOf(&out))
+	out.Headers = out.Headers[:len(r.Headers)]
+	return &out
 }
 
 // decoded returns a copy of a record with JSON in place of its encoded parts, and warns of those that stay raw.
 func (p *printer) decoded(ctx context.Context, r *trunkline.Record) *trunkline.Record {
-	show := func(part string, data []byte) []byte {
-		d := p.decode(ctx, data)
+	show := func(part schema.Part) []byte {
+		d := p.decode(ctx, part)
 		if d.Err != nil {
-			p.shell.Warn(fmt.Errorf("the %s of %s is not decoded: %w", part, addressOf(r), d.Err))
+			p.shell.Warn(fmt.Errorf("the %s of %s is not decoded: %w", part.Name, addressOf(r), d.Err))
 		}
-		return d.Or(data)
+		return d.Or(part.Data)
 	}
 	shown := *r
-	shown.Value = show("value", r.Value)
+	whole := withBinaryHeaders(r, nil)
+	shown.Value = show(schema.ValueOf(&whole))
 	if p.printsKeys {
-		shown.Key = show("key", r.Key)
+		shown.Key = show(schema.KeyOf(&whole))
 	}
 	return &shown
 }

@@ -6,32 +6,40 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
+	"github.com/trunkline-mq/trunkline/clients/cli/lines"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/schema"
 )
 
 const encodeHelp = "With --schema SUBJECT, each value is JSON, and is stored in Confluent's wire format with the subject's latest schema:\n" +
 	"Avro, Protobuf or JSON Schema. A value that does not fit is refused. --key-schema does the same for keys. With\n" +
-	"--records, these flags encode value_decoded and key_decoded if a line has them.\n\n"
+	"--records, these flags encode value_decoded and key_decoded if a line has them. A line with a schema id or GUID keeps\n" +
+	"that schema, unless you add --schema-latest or --schema-version, which refuse a line of another type.\n\n"
 
 // schemaFlags choose the schema for the keys or for the values.
 type schemaFlags struct {
 	flag, part string
 	choice     schema.Choice
-	registry   *schema.Registry           // nil: the part is published unchanged
-	encoders   map[string]*schema.Encoder // by Protobuf message
-	message    string                     // for the current record
-	hasIgnored bool                       // a line of --records has this part decoded, and no schema is named
+	latest     bool // lines of --records do not keep their schemas
+	inHeader   bool
+	registry   *schema.Registry // nil: the part is published unchanged
+	encoders   map[schema.Choice]*schema.Encoder
+	line       decodedPart // of the current line of --records
+	hasIgnored bool        // a line of --records has this part decoded, and no schema is named
 }
 
 func (f *schemaFlags) declare(sh *shell.Shell, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.choice.Subject, f.flag, "", "encode the JSON "+f.part+" with the schema of the registry's `SUBJECT`")
 	cmd.Flags().IntVar(&f.choice.Version, f.flag+"-version", 0, "with --"+f.flag+": use version `N` instead of the latest")
 	cmd.Flags().StringVar(&f.choice.Message, f.flag+"-message", "", "with --"+f.flag+": use the Protobuf message `NAME` instead of the first")
+	cmd.Flags().BoolVar(&f.latest, f.flag+"-latest", false, "with --"+f.flag+" and --records: use the latest version instead of each line's schema")
+	cmd.Flags().BoolVar(&f.inHeader, f.flag+"-in-header", false, "with --"+f.flag+": name the schema in the header "+schema.HeaderOf(f.part)+" instead of a prefix")
 	_ = cmd.RegisterFlagCompletionFunc(f.flag, sh.CompleteSchemas) // fails only for a flag that does not exist
 }
 
@@ -39,7 +47,11 @@ func (f *schemaFlags) check(sh *shell.Shell, cmd *cobra.Command) (err error) {
 	switch {
 	case cmd.Flags().Changed(f.flag+"-version") && f.choice.Version < 1:
 		return fmt.Errorf("--%s-version %d is less than 1", f.flag, f.choice.Version)
-	case f.choice == schema.Choice{} && !cmd.Flags().Changed(f.flag):
+	case f.latest && f.choice.Version > 0:
+		return fmt.Errorf("--%s-latest and --%[1]s-version both select the version; leave one of them out", f.flag)
+	case f.inHeader && (cmd.Flags().Changed("after") || cmd.Flags().Changed("at")):
+		return fmt.Errorf("--%s-in-header cannot be combined with --after and --at, which send only text headers", f.flag)
+	case f.choice == schema.Choice{} && !f.latest && !f.inHeader && !cmd.Flags().Changed(f.flag):
 		return nil
 	case f.choice.Subject == "":
 		return fmt.Errorf("the schema of the %s has no subject; write --%s SUBJECT", f.part, f.flag)
@@ -56,42 +68,115 @@ func (f *schemaFlags) load(ctx context.Context) error {
 	if f.registry == nil {
 		return nil
 	}
-	f.message = f.choice.Message
 	encoder, err := f.registry.Encoder(ctx, f.choice)
-	f.encoders = map[string]*schema.Encoder{f.message: encoder}
+	f.encoders = map[schema.Choice]*schema.Encoder{f.choice: encoder}
 	return err
 }
 
-// encode keeps null, as Confluent's serializers do.
-func (f *schemaFlags) encode(text []byte) (data []byte, err error) {
-	if f.registry == nil || text == nil {
-		return text, nil
+// encodersMax bounds the memory for input with many topics and schemas.
+const encodersMax = 1024
+
+func (f *schemaFlags) encoder(choice schema.Choice) (_ *schema.Encoder, err error) {
+	if f.encoders[choice] == nil {
+		if len(f.encoders) >= encodersMax {
+			clear(f.encoders)
+		}
+		f.encoders[choice], err = f.registry.Encoder(context.Background(), choice) // it has its own time limit
 	}
-	if f.encoders[f.message] == nil {
-		choice := f.choice
-		choice.Message = f.message
-		f.encoders[f.message], err = f.registry.Encoder(context.Background(), choice) // it has its own time limit
-	}
-	if schema.IsEncoded(text) {
-		err = fmt.Errorf("it is encoded already; leave --%s out, or use the output of get --decode --json", f.flag)
-	}
-	if err == nil {
-		data, err = f.encoders[f.message].Encode(bytes.TrimPrefix(text, []byte("\ufeff")), nil)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: %s for %s: %w", trunkline.ErrInvalid, f.part, f.choice.Subject, err)
-	}
-	return data, nil
+	return f.encoders[choice], err
 }
 
-// choose returns the form of a part in a line of --records that is published.
-func (f *schemaFlags) choose(original, decoded []byte, message string) []byte {
-	f.message = cmp.Or(f.choice.Message, message)
-	if decoded != nil && f.registry != nil {
-		return decoded
+// keepsSchema reports whether the current line is encoded with the schema that it names.
+func (f *schemaFlags) keepsSchema() bool {
+	return f.line.namesSchema() && !f.latest && f.choice.Version == 0
+}
+
+// currentEncoder refuses a line whose meaning would change.
+func (f *schemaFlags) currentEncoder() (*schema.Encoder, error) {
+	choice := f.choice
+	choice.Message = cmp.Or(choice.Message, f.line.message)
+	if !f.line.namesSchema() {
+		return f.encoder(choice)
 	}
-	f.hasIgnored = f.hasIgnored || decoded != nil
-	return original
+	source := schema.Choice{ID: f.line.id, GUID: f.line.guid, Message: f.line.message}
+	source.Subject = cmp.Or(schema.SubjectOf(f.line.original.Topic, f.part), choice.Subject)
+	original, err := f.encoder(source)
+	if err != nil {
+		return nil, fmt.Errorf("%w; to use the subject's schema, remove %s_schema_id or %[2]s_schema_guid from the line", err, f.part)
+	}
+	if f.keepsSchema() {
+		choice.ID, choice.GUID = source.ID, source.GUID
+	}
+	target, err := f.encoder(choice)
+	switch {
+	case err != nil:
+		return nil, err
+	case f.keepsSchema() && !target.HasSameSchema(original):
+		return nil, fmt.Errorf("the id %d names another schema in this subject's context than in that of %s; add --%s-latest", source.ID, source.Subject, f.flag)
+	case f.choice.Message == "" && original.Name() != "" && target.Name() != "" && original.Name() != target.Name():
+		return nil, fmt.Errorf("the line has the type %s, but the subject has %s; leave --%s-latest and --%[3]s-version out", original.Name(), target.Name(), f.flag)
+	}
+	return target, nil
+}
+
+// isUnchanged reports whether the original bytes of the current line have its schema and its JSON. These bytes are then
+// kept, because serializers differ in details such as the order of a map, and a key with other bytes is another key.
+func (f *schemaFlags) isUnchanged() bool {
+	if !f.keepsSchema() || f.choice.Message != "" || f.inHeader && f.line.original.Header == nil {
+		return false
+	}
+	d := f.registry.Show(context.Background(), f.line.original, nil)
+	return d.JSON != nil && d.SchemaID == f.line.id && d.GUID == f.line.guid && d.Message == f.line.message && isSameJSON(d.JSON, f.line.text)
+}
+
+func isSameJSON(a, b []byte) bool {
+	parse := func(text []byte) (tree any) {
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.UseNumber()
+		_ = decoder.Decode(&tree) // both texts are valid
+		return tree
+	}
+	return bytes.Equal(a, b) || reflect.DeepEqual(parse(a), parse(b))
+}
+
+// encode replaces data, which is a part of m, and sets the header that names its schema. It keeps null, as Confluent's
+// serializers do.
+func (f *schemaFlags) encode(m *trunkline.Message, data *[]byte) (err error) {
+	if f.registry == nil || *data == nil && f.line.text == nil {
+		return nil
+	}
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("%w: %s for %s: %w", trunkline.ErrInvalid, f.part, f.choice.Subject, err)
+		}
+	}()
+	f.line.original.Name = f.part
+	f.line.original.Data = *data
+	f.line.original.Header = nil
+	name := schema.HeaderOf(f.part)
+	for _, h := range m.Headers {
+		if h.Name == name {
+			f.line.original.Header = h.Value
+		}
+	}
+	text := []byte(f.line.text)
+	if text == nil && f.line.original.HasSchema() {
+		return fmt.Errorf("it is encoded already; leave --%s out, or use the output of get --decode --json", f.flag)
+	} else if text == nil {
+		text = bytes.TrimPrefix(*data, []byte("\ufeff"))
+	}
+	encoder, err := f.currentEncoder()
+	if err != nil || f.isUnchanged() {
+		return err
+	}
+	*data, err = encoder.Encode(text, nil)
+	hasOnlyGUID := f.keepsSchema() && f.line.guid != ""
+	if err == nil && (f.inHeader || f.line.original.Header != nil || hasOnlyGUID) {
+		header := trunkline.Header{Name: name}
+		header.Value, *data = encoder.Detach(*data)
+		m.Headers = append(slices.DeleteFunc(slices.Clone(m.Headers), func(h trunkline.Header) bool { return h.Name == name }), header)
+	}
+	return err
 }
 
 // encoding turns the JSON of messages into the wire format of their schemas.
@@ -111,10 +196,19 @@ func (e *encoding) encode(m *trunkline.Message) (*trunkline.Message, error) {
 		return m, nil
 	}
 	encoded := *m
-	var badKey, badValue error
-	encoded.Key, badKey = e.key.encode(m.Key)
-	encoded.Value, badValue = e.value.encode(m.Value)
-	return &encoded, cmp.Or(badKey, badValue)
+	err := cmp.Or(e.key.encode(&encoded, &encoded.Key), e.value.encode(&encoded, &encoded.Value))
+	return &encoded, err
+}
+
+// addsHeaders reports whether records get binary headers, which only a batch can carry.
+func (e *encoding) addsHeaders() bool { return e.key.inHeader || e.value.inHeader }
+
+// inputLimit returns the limit for the bytes of a record before it is encoded. The client checks the encoded record.
+func (e *encoding) inputLimit(payloadMax int) int {
+	if e.value.registry == nil {
+		return payloadMax
+	}
+	return max(payloadMax, schema.InputBytesMax)
 }
 
 // wrap returns a source of the encoded messages of next.
@@ -128,24 +222,40 @@ func (e *encoding) wrap(next func() (*trunkline.Message, error)) func() (*trunkl
 	}
 }
 
-// useDecoded replaces the parts of m that will be encoded by their decoded forms in a line of --records.
-func (e *encoding) useDecoded(m *trunkline.Message, line []byte) {
-	var decoded decodedLine
-	if bytes.Contains(line, []byte(`_decoded"`)) { // most lines need no second pass
-		decoded = parseDecoded(line)
+// decodedPart is what a line of --records says about its decoded key or value.
+type decodedPart struct {
+	text     json.RawMessage // nil: the line has no decoded form
+	id       int
+	guid     string
+	message  string
+	original schema.Part
+}
+
+func (p *decodedPart) namesSchema() bool { return p.text != nil && (p.id != 0 || p.guid != "") }
+
+// useDecoded makes the next call of encode use the decoded forms in a line of --records.
+func (e *encoding) useDecoded(line []byte) error {
+	var l struct {
+		Topic        any             `json:"topic"`
+		Key          json.RawMessage `json:"key_decoded"`
+		KeyID        int             `json:"key_schema_id"`
+		KeyGUID      string          `json:"key_schema_guid"`
+		KeyMessage   string          `json:"key_message"`
+		Value        json.RawMessage `json:"value_decoded"`
+		ValueID      int             `json:"value_schema_id"`
+		ValueGUID    string          `json:"value_schema_guid"`
+		ValueMessage string          `json:"value_message"`
 	}
-	m.Key = e.key.choose(m.Key, decoded.Key, decoded.KeyMessage)
-	m.Value = e.value.choose(m.Value, decoded.Value, decoded.ValueMessage)
-}
-
-type decodedLine struct {
-	Key          json.RawMessage `json:"key_decoded"`
-	KeyMessage   string          `json:"key_message"`
-	Value        json.RawMessage `json:"value_decoded"`
-	ValueMessage string          `json:"value_message"`
-}
-
-func parseDecoded(line []byte) (decoded decodedLine) {
-	_ = json.Unmarshal(line, &decoded) // the line was parsed before
-	return decoded
+	if bytes.Contains(line, []byte(`_decoded"`)) { // most lines need no second pass
+		if json.Unmarshal(line, &l) != nil && (e.key.registry != nil || e.value.registry != nil) {
+			return fmt.Errorf("%w: a schema id must be a number, and a GUID must be a string", lines.ErrNoRecord)
+		}
+	}
+	topic, _ := l.Topic.(string)
+	e.key.line = decodedPart{l.Key, l.KeyID, l.KeyGUID, l.KeyMessage, schema.Part{Topic: topic}}
+	e.value.line = decodedPart{l.Value, l.ValueID, l.ValueGUID, l.ValueMessage, schema.Part{Topic: topic}}
+	for _, f := range []*schemaFlags{&e.key, &e.value} {
+		f.hasIgnored = f.hasIgnored || f.line.text != nil && f.registry == nil
+	}
+	return nil
 }

@@ -72,11 +72,13 @@ func (s *lineSource) parse() (*trunkline.Message, int, error) {
 	}
 	if s.records {
 		s.m, err = lines.ParseRecord(text)
+		if err == nil {
+			err = s.encoding.useDecoded(text)
+		}
 		if err != nil {
 			return nil, number, &lines.Error{Err: err}
 		}
 		s.placed = s.placed || lines.NamesPartition(text)
-		s.encoding.useDecoded(&s.m, text)
 		return &s.m, number, nil
 	}
 	if bytes.HasSuffix(text, []byte{'\r'}) {
@@ -237,11 +239,11 @@ func (cs *commands) publishInput(ctx context.Context, c *trunkline.Client, to st
 		return err
 	}
 	defer in.Close()
-	source := newLineSource(in, c.Info().MaxPayload, f)
+	source := newLineSource(in, f.encoding.inputLimit(c.Info().MaxPayload), f)
 	if f.atomic {
 		return cs.publishAtomic(ctx, c, to, source)
 	}
-	p, err := bulk.New(c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: f.records})
+	p, err := bulk.New(c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: f.records || f.encoding.addsHeaders()})
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,8 @@ func (cs *commands) pubCommand() *cobra.Command {
 			"{{.Unix}} the time in seconds, {{random 8}} a random text of 8 letters and digits.\n\n" +
 			encodeHelp +
 			"You can safely retry a record that has a Nats-Msg-Id header: the topic stores it once within its\n" +
-			"duplicate.window, and the same address is printed. This deduplication does not work with --lines, --records or --acks.\n\n" +
+			"duplicate.window, and the same address is printed. This deduplication does not work with --lines, --records, --acks\n" +
+			"or a schema in a header.\n\n" +
 			"With --after or --at, the message is scheduled, and the server stores it when it is due. ADDRESS must be a subject of\n" +
 			"a stream that allows schedules; see trunkline schedule --help. The output names the schedule, so that you can cancel\n" +
 			"it.\n\n" +
@@ -146,7 +147,7 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	case len(args) == 2:
 		m.Value = []byte(args[1])
 	default:
-		m.Value, err = readBody(in, c.Info().MaxPayload)
+		m.Value, err = readBody(in, f.encoding.inputLimit(c.Info().MaxPayload))
 		if err != nil {
 			return err
 		}
@@ -166,9 +167,16 @@ func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args [
 	return nil
 }
 
-// publisher returns the sender for BODY and the function that closes it. PUB has no acks option, so with --acks records
-// are sent with PRODUCE.
+// publisher returns the sender for BODY and the function that closes it. PUB has no acks option and cannot
+// carry all binary headers, so these need PRODUCE.
 func (f *pubFlags) publisher(c *trunkline.Client) (by measure.Publisher, end func(), err error) {
+	if f.encoding.addsHeaders() {
+		p, err := bulk.New(c, bulk.Options{Acks: trunkline.Acks(f.acks), Exact: true})
+		if err != nil {
+			return by, nil, err
+		}
+		return measure.Publisher{Publish: p.Publish, Flush: p.Flush, Close: p.Close}, p.Close, nil
+	}
 	if f.acks == string(trunkline.AcksAll) {
 		return measure.ByClient(c), func() {}, nil
 	}

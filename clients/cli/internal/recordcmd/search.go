@@ -10,13 +10,15 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/recordjson"
 	"github.com/trunkline-mq/trunkline/internal/schema"
 	"github.com/trunkline-mq/trunkline/internal/where"
 )
 
 const whereHelp = "With --where FIELD=VALUE, only records whose JSON or decoded value has that field are printed, and -c counts these. The\n" +
-	"other operators are != < <= > >= and ~ for contains. All conditions must hold. A long search reports its progress on\n" +
-	"standard error, and Ctrl-C prints the offsets from which to continue.\n\n"
+	"other operators are != < <= > >= and ~ for contains. @key, @key.FIELD and @header.NAME address the key and the headers.\n" +
+	"All conditions must hold. A long search reports its progress on standard error, and Ctrl-C prints the offsets from\n" +
+	"which to continue.\n\n"
 
 const (
 	// The time between two reports of progress.
@@ -30,8 +32,9 @@ const (
 type search struct {
 	shell      *shell.Shell
 	filter     where.Filter
-	onTerminal bool // standard error has a line of progress that is redrawn
-	isDrawn    bool // that line is visible
+	current    recordjson.Record // reused for each record
+	onTerminal bool              // standard error has a line of progress that is redrawn
+	isDrawn    bool              // that line is visible
 	reportedAt time.Time
 	end        trunkline.Offset // of the current partition; 0 while new records are followed
 
@@ -43,6 +46,9 @@ func newSearch(sh *shell.Shell, conditions []string) (*search, error) {
 	filter, err := where.Parse(conditions)
 	if err != nil {
 		return nil, fmt.Errorf("--where: %w; %s", err, where.Hint)
+	}
+	for _, hint := range filter.Hints() {
+		sh.Warn(errors.New(hint))
 	}
 	return &search{shell: sh, filter: filter, onTerminal: sh.IsTerminal(sh.Stderr) && sh.Env("TERM") != "dumb", reportedAt: time.Now()}, nil
 }
@@ -58,15 +64,20 @@ func (p *printer) selects(ctx context.Context, r *trunkline.Record) (bool, error
 		s.report(r)
 	}
 	s.scanned++
-	value := r.Value
-	if schema.IsEncoded(value) {
-		decoded := p.decode(ctx, value)
-		value = decoded.JSON
-		if decoded.Err != nil {
-			s.skip(r, decoded.Err)
-		}
+	c := &s.current
+	*c = withBinaryHeaders(r, c.Headers)
+	if s.filter.ReadsValue() {
+		c.DecodedValue = p.decode(ctx, schema.ValueOf(c))
 	}
-	if !s.filter.Matches(value) {
+	if s.filter.ReadsKey() {
+		c.DecodedKey = p.decode(ctx, schema.KeyOf(c))
+	}
+	if c.DecodedValue.Err != nil {
+		s.skip(r, "value", c.DecodedValue.Err)
+	} else if c.DecodedKey.Err != nil {
+		s.skip(r, "key", c.DecodedKey.Err)
+	}
+	if !s.filter.Matches(c) {
 		p.positions.printed(p.placeOf(r), r.Offset)
 		return false, nil
 	}
@@ -77,9 +88,9 @@ func (p *printer) selects(ctx context.Context, r *trunkline.Record) (bool, error
 	return true, nil
 }
 
-func (s *search) skip(r *trunkline.Record, reason error) {
+func (s *search) skip(r *trunkline.Record, part string, reason error) {
 	s.skipped++
-	if errors.Is(reason, schema.ErrUnavailable) {
+	if schema.IsOutage(reason) {
 		s.outage = reason
 	}
 	if errors.Is(reason, schema.ErrNoRegistry) {
@@ -87,7 +98,7 @@ func (s *search) skip(r *trunkline.Record, reason error) {
 	}
 	if s.skipped <= skipsNamedMax {
 		s.clear()
-		s.shell.Warn(fmt.Errorf("the value of %s is not searched: %w", addressOf(r), reason))
+		s.shell.Warn(fmt.Errorf("the %s of %s is not searched: %w", part, addressOf(r), reason))
 	}
 }
 

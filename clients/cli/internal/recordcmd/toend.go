@@ -21,6 +21,9 @@ func (p *printer) allToTheEnd(ctx context.Context, c *trunkline.Client, all []ad
 	for i, addr := range all {
 		if err := p.toTheEnd(ctx, c, addr); err != nil || p.bounded && p.left <= 0 {
 			p.positions.unreached = append(p.positions.unreached, all[i:]...)
+			if skipped := offlineError(ctx, c, p.unread, p.unreadCause); skipped != nil {
+				p.shell.Warn(skipped)
+			}
 			return err
 		}
 	}

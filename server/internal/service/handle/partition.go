@@ -25,6 +25,9 @@ func (p *Partition) LogStart() record.Offset { return p.log().Log().LogStart() }
 // ReadBound returns the end of the records that readers may see.
 func (p *Partition) ReadBound() record.Offset { return p.log().ReadBound() }
 
+// Delayed returns the read bound, and how many offsets from there on wait for an open transaction.
+func (p *Partition) Delayed() (record.Offset, int64) { return p.log().Transactions().Delayed() }
+
 // IsAfterEnd reports whether no reader can stand or wait at an offset.
 func (p *Partition) IsAfterEnd(off record.Offset) bool { return p.log().IsAfterEnd(off) }
 

@@ -22,6 +22,9 @@ func TestSchemas(t *testing.T) {
 	registry.Add("orders-value", "AVRO", `{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}`)
 	registry.Add("orders-value", "AVRO", `{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},{"name":"item","type":"string"}]}`)
 	registry.Add("orders-key", "PROTOBUF", `syntax = "proto3"; message Other {} message Key { string name = 1; }`)
+	registry.Add("events-Shipped", "AVRO", `{"type":"record","name":"Shipped","fields":[{"name":"id","type":"long"}]}`)
+	registry.Add(":.eu:eu-value", "AVRO", `{"type":"record","name":"Order","fields":[{"name":"id","type":"int"}]}`)
+	registry.Add("notes-key", "JSON", `{}`)
 	guarded := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user+":"+password != "anna:s3cret" && r.Header.Get("Authorization") != "Bearer t0ken" {
 			w.WriteHeader(http.StatusUnauthorized)

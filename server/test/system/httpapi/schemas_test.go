@@ -126,7 +126,7 @@ func TestDownloadLosesNoMatchAfterManyUnknownIDs(t *testing.T) {
 	for id := 127; id >= 64; id-- {
 		u.publish("t", anna[:4]+string(rune(id))+anna[5:])
 	}
-	if got, _ := u.download("where=name=anna"); !strings.HasPrefix(got, "503") && strings.Count(got, "\n") != 1 {
+	if got, _ := u.download("where=name=anna&incomplete"); !strings.HasPrefix(got, "503") && strings.Count(got, "\n") != 1 {
 		t.Errorf("got %.200s", got)
 	}
 }

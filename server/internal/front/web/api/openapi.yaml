@@ -46,7 +46,7 @@ paths:
         - {name: limit, in: query, schema: {type: integer, minimum: 1}, description: "Maximum number of records. For a page the default is 100 and the maximum 10000. A stream has no default."}
         - {name: key, in: query, schema: {type: string}, description: "Only records with this key."}
         - {name: text, in: query, schema: {type: string}, description: "Only records with this text in their key, their value or the value of a header. The search is case-sensitive."}
-        - {name: where, in: query, schema: {type: array, items: {type: string}}, description: "Only records whose JSON or decoded value meets all these conditions, such as customer.name=anna. The operators are = != < <= > >= and ~ for contains."}
+        - {name: where, in: query, schema: {type: array, items: {type: string}}, description: "Only records whose JSON or decoded value meets all these conditions, such as customer.name=anna. The operators are = != < <= > >= and ~ for contains. @key, @key.FIELD and @header.NAME address the key and the headers."}
         - {name: decode, in: query, schema: {type: boolean}, description: "Add the JSON of keys and values in Confluent's wire format. The server needs schemas.url."}
         - {name: follow, in: query, schema: {type: boolean}, description: "Respond with server-sent events, as with 'Accept: text/event-stream'."}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: "Resumes a stream, in place of from."}
@@ -802,10 +802,12 @@ components:
         key_decoded: {nullable: true, description: "With decode: the key as any JSON value."}
         key_message: {type: string, description: The full name of the Protobuf message.}
         key_schema_id: {type: integer}
+        key_schema_guid: {type: string, description: Replaces the id if a header names the schema by its GUID.}
         key_decode_error: {type: string, description: Why the key is not decoded.}
         value_decoded: {nullable: true, description: "With decode: the value as any JSON value."}
         value_message: {type: string, description: The full name of the Protobuf message.}
         value_schema_id: {type: integer}
+        value_schema_guid: {type: string, description: Replaces the id if a header names the schema by its GUID.}
         value_decode_error: {type: string, description: Why the value is not decoded.}
         header_list:
           type: array
@@ -825,7 +827,7 @@ components:
         next: {type: string, description: Pass this value as from to read the next page., example: "0@17,1@5"}
         scanned: {type: integer, format: int64, description: Records that were scanned.}
         remaining: {type: integer, format: int64, description: Offsets between next and the end. 0 means that everything was read.}
-        warnings: {type: array, items: {$ref: "#/components/schemas/Fault"}, description: Corrupt or deleted records that were skipped.}
+        warnings: {type: array, items: {$ref: "#/components/schemas/Fault"}, description: "Records that were skipped because they are corrupt, deleted, not decodable or after the start of an open transaction, and conditions that seem to have another syntax."}
     Settings:
       type: object
       description: Settings of docs/reference/settings.md.

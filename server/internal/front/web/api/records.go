@@ -76,6 +76,10 @@ func writePage(w http.ResponseWriter, page records.Page) {
 	if warning := page.Undecoded.Warning(); warning != nil {
 		page.Warnings = append(page.Warnings, warning)
 	}
+	if warning := page.Delayed(); warning != nil && page.Remaining == 0 {
+		page.Warnings = append(page.Warnings, warning)
+	}
+	page.Warnings = append(page.Warnings, page.Hints...)
 	if len(page.Warnings) > 0 {
 		var all []string
 		for _, warning := range page.Warnings {

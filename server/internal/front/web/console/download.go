@@ -10,8 +10,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )
 
-// download sends all results of a search as JSON Lines, with the original bytes. If records would be missing after the
-// response has begun, it breaks the connection, so that the browser does not take the file for complete.
+// download sends all results of a search as JSON Lines, with the original bytes, and with decode also their decoded forms.
+// If records would be missing after the response has begun, it breaks the connection, so that the browser does not take the
+// file for complete. With the parameter incomplete, it leaves such records out, and says so in the name of the file.
 func (v *visit) download() *errcode.Error {
 	defer v.streams[searches].Add(-1)
 	if v.streams[searches].Add(1) > streamsMax[searches] {
@@ -22,13 +23,21 @@ func (v *visit) download() *errcode.Error {
 		return err
 	}
 	q.Limit = records.LimitMax
-	q.Decode = q.Decode && v.r.Form.Get("key")+v.r.Form.Get("text") != "" // only to search them
+	q.Decode = v.r.Form.Has("decode") || q.Decode && v.r.Form.Get("key")+v.r.Form.Get("text") != "" // or to search them
 	page, err := v.readWithoutGaps(q)
 	if err != nil {
 		return err
 	}
+	name := q.Topic
+	if v.r.Form.Has("incomplete") {
+		name += ".incomplete"
+	}
+	if w := page.Delayed(); w != nil { // this is no failure, because a busy topic may always have an open transaction
+		name += ".before-open-transaction"
+		v.w.Header().Set("Trunkline-Warning", w.What)
+	}
 	v.w.Header().Set("Content-Type", "application/x-ndjson")
-	v.w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": q.Topic + ".jsonl"}))
+	v.w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name + ".jsonl"}))
 	for hadSession := v.sessions.has(v.r); v.writeLines(page.Records) == nil; {
 		if page.Remaining == 0 {
 			return nil
@@ -42,22 +51,29 @@ func (v *visit) download() *errcode.Error {
 	panic(http.ErrAbortHandler)
 }
 
-// readWithoutGaps turns the warnings of a page into an error, except those about values that no retry would decode.
+// readWithoutGaps turns the warnings of a page into an error. An incomplete download fails only if a retry may help.
 func (v *visit) readWithoutGaps(q records.Query) (records.Page, *errcode.Error) {
 	page, err := v.gate.Records.Read(v.r.Context(), v.client, q)
+	gap := page.Undecoded.Warning()
+	if gap != nil && gap.Code == errcode.SchemaUnavailable {
+		return page, gap
+	}
 	if len(page.Warnings) > 0 {
-		return page, page.Warnings[0]
+		gap = page.Warnings[0]
 	}
-	if w := page.Undecoded.Warning(); w != nil && w.Code == errcode.SchemaUnavailable {
-		return page, w
+	if gap == nil || v.r.Form.Has("incomplete") {
+		return page, err
 	}
-	return page, err
+	v.set(data{"Incomplete": link(v.r.Form, "incomplete", "true")})
+	return page, gap
 }
 
 func (v *visit) writeLines(all []*records.Record) error {
 	out := bufio.NewWriterSize(v.w, 64<<10)
 	for _, r := range all {
-		r.DecodedKey, r.DecodedValue = records.Decoded{}, records.Decoded{}
+		if !v.r.Form.Has("decode") {
+			r.DecodedKey, r.DecodedValue = records.Decoded{}, records.Decoded{}
+		}
 		if err := r.Encode(out); err != nil {
 			return err
 		}

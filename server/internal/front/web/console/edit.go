@@ -28,7 +28,11 @@ func (v *visit) edit(t topicRow) *errcode.Error {
 	v.set(data{"Dropped": d.dropped, "KeyIsSubject": d.subjects != "", "IsNull": d.Value == nil, "HasHex": d.key.isHex || d.value.isHex || len(d.binary) > 0})
 	v.set(data{"Replaces": strings.Contains(t.setting("cleanup"), "compact") || t.Stream.Config.PerSubject > 0 || d.isSchedule})
 	if !v.isPost() {
-		return v.show(data{"Form": d.form()})
+		form := d.form()
+		if v.r.Form.Has("tombstone") {
+			form.Set("tombstone", "on")
+		}
+		return v.show(data{"Form": form})
 	}
 	return v.finishPublish(v.publishDraft(d, v.r.PostForm))
 }
@@ -56,9 +60,17 @@ func (v *visit) publishDraft(d *recordDraft, form url.Values) (records.Receipt, 
 		return records.Receipt{}, errcode.New(errcode.BadArgs, "another record has this address now", "open the record again")
 	}
 	id, badPartition := parsePartition(form.Get("partition"))
-	key, badKey := d.key.edited(form, v.encode)
-	value, badValue := d.value.edited(form, v.encode)
 	headers, badHeaders := d.editedHeaders(headerLines(form))
+	key, badKey := d.key.edited(form, v.encode, &headers)
+	var value []byte
+	var badValue *errcode.Error
+	if !form.Has("tombstone") {
+		value, badValue = d.value.edited(form, v.encode, &headers)
+	} else if key == nil {
+		badValue = errTombstoneKey
+	} else {
+		headers = withSchemaHeader(headers, "value", nil)
+	}
 	edited := record.Record{Key: key, Value: value, Headers: headers}
 	if err := cmp.Or(badPartition, badKey, badValue, badHeaders, d.complete(&edited)); err != nil {
 		return records.Receipt{}, err

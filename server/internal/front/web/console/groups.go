@@ -199,7 +199,7 @@ func (v *visit) letters(g answer.GroupInfo) *errcode.Error {
 		return v.show(data{"Err": err})
 	}
 	w, err := v.window(span{Address: address.ParseLiteral([]byte(topic)), partitions: len(t.Partitions), isBackward: true, rows: 4 * rowsMax})
-	return v.show(data{"Rows": slices.DeleteFunc(w.Rows, func(r row) bool { return r.group != g.Name }), "Err": err})
+	return v.show(data{"Rows": slices.DeleteFunc(w.Rows, func(r row) bool { return r.group != g.Name }), "Offline": w.Offline, "Err": err})
 }
 
 func (v *visit) redrive(g answer.GroupInfo) *errcode.Error {

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/schema"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -17,8 +19,20 @@ import (
 type part struct {
 	name    string // of its field, and the prefix of the other two
 	text    string
-	schema  string // a subject, or # and an id; empty: the text is not encoded
+	schema  string // a subject, or # and an id or a GUID, and perhaps inHeader; empty: the text is not encoded
 	message string // for Protobuf
+}
+
+// inHeader ends the name of a schema whose id goes into a header instead of a prefix.
+const inHeader = " in header"
+
+// schemaOf returns the name with which the form selects the schema of a decoded key or value.
+func schemaOf(d records.Decoded) string {
+	name := "#" + cmp.Or(d.GUID, strconv.Itoa(d.SchemaID))
+	if d.InHeader {
+		return name + inHeader
+	}
+	return name
 }
 
 func partOf(form url.Values, name string) part {
@@ -33,25 +47,44 @@ func (p part) addTo(form url.Values) {
 }
 
 // encode returns the bytes of a part. An empty key is no key.
-func (v *visit) encode(p part) ([]byte, *errcode.Error) {
+func (v *visit) encode(p part) (none records.Encoded, _ *errcode.Error) {
 	switch {
 	case p.name == "key" && p.text == "":
-		return nil, nil
+		return none, nil
 	case p.schema == "" && p.message != "":
-		return nil, errcode.New(errcode.BadArgs, "the "+p.name+" has a Protobuf message, but no schema", "enter the subject of its schema")
+		return none, errcode.New(errcode.BadArgs, "the "+p.name+" has a Protobuf message, but no schema", "enter the subject of its schema")
 	case p.schema == "":
-		return []byte(p.text), nil
+		return records.Encoded{Data: []byte(p.text)}, nil
 	}
-	choice := schema.Choice{Subject: p.schema, Message: p.message}
-	if id, err := strconv.Atoi(p.schema[1:]); err == nil && p.schema[0] == '#' {
-		choice = schema.Choice{ID: id, Message: p.message}
+	name, isInHeader := strings.CutSuffix(p.schema, inHeader)
+	choice := schema.Choice{Subject: name, Message: p.message}
+	if rest, ok := strings.CutPrefix(name, "#"); ok {
+		if id, err := strconv.Atoi(rest); err == nil && id > 0 {
+			choice.ID = id
+			choice.Subject = schema.SubjectOf(v.r.PathValue("name"), p.name)
+		} else if strings.Count(rest, "-") == 4 {
+			choice.GUID = rest
+		}
 	}
-	encoded, err := v.gate.Records.Encode(v.r.Context(), choice, []byte(p.text))
+	encoded, err := v.gate.Records.Encode(v.r.Context(), choice, []byte(p.text), isInHeader)
 	if err != nil {
-		return nil, errcode.New(err.Code, "the "+p.name+" cannot be encoded: "+err.What, err.Hint)
+		hint := cmp.Or(err.Hint, "correct it, or clear its schema to publish it unchanged")
+		return none, errcode.New(err.Code, "the "+p.name+" cannot be encoded: "+err.What, hint)
 	}
 	return encoded, nil
 }
+
+// withSchemaHeader replaces the headers that name the schema of a part. With a nil value, it only removes them.
+func withSchemaHeader(headers []record.Header, part string, value []byte) []record.Header {
+	name := schema.HeaderOf(part)
+	headers = slices.DeleteFunc(headers, func(h record.Header) bool { return string(h.Key) == name })
+	if value == nil {
+		return headers
+	}
+	return append(headers, record.Header{Key: []byte(name), Value: value})
+}
+
+var errTombstoneKey = errcode.New(errcode.BadArgs, "a tombstone needs a key", "enter the key that it deletes")
 
 func headerLines(form url.Values) []string {
 	return strings.FieldsFunc(form.Get("headers"), func(r rune) bool { return r == '\r' || r == '\n' })
@@ -60,16 +93,29 @@ func headerLines(form url.Values) []string {
 func (v *visit) publish(t topicRow) *errcode.Error {
 	v.set(data{"HasRegistry": v.hasRegistry()})
 	if !v.isPost() {
+		if v.hasRegistry() && !v.r.Form.Has("key_schema") && !v.r.Form.Has("value_schema") {
+			v.suggestSchemas(t)
+		}
 		return v.show(nil)
 	}
 	form := v.r.PostForm
+	m := records.Message{Topic: t.Name, Headers: headerLines(form)}
 	id, badPartition := parsePartition(form.Get("partition"))
 	key, badKey := v.encode(partOf(form, "key"))
-	value, badValue := v.encode(partOf(form, "value"))
+	var value records.Encoded
+	var badValue *errcode.Error
+	if !form.Has("tombstone") {
+		value, badValue = v.encode(partOf(form, "value"))
+	} else if key.Data == nil {
+		badValue = errTombstoneKey
+	} else {
+		m.Headers = append(m.Headers, "Null-Value: true")
+	}
 	if err := cmp.Or(badPartition, badKey, badValue); err != nil {
 		return v.show(data{"Err": err})
 	}
-	m := records.Message{Topic: t.Name, Partition: id, Key: key, Value: value, Headers: headerLines(form)}
+	m.Partition, m.Key, m.Value = id, key.Data, value.Data
+	m.Binary = withSchemaHeader(withSchemaHeader(nil, "key", key.Header), "value", value.Header)
 	return v.finishPublish(v.gate.Records.Publish(v.r.Context(), v.client, m))
 }
 

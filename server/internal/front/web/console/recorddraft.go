@@ -135,10 +135,11 @@ const newHeadersMax = 1000
 // draftPart is the key or the value of a draft.
 type draftPart struct {
 	part
-	original []byte
-	isBinary bool // the original is not text
-	isHex    bool // the form shows it in hex
-	hasCRLF  bool // all its lines end in CR LF
+	original  []byte
+	isDecoded bool
+	isBinary  bool // the original is not text
+	isHex     bool // the form shows it in hex
+	hasCRLF   bool // all its lines end in CR LF
 }
 
 func newDraftPart(name string, original []byte, decoded records.Decoded) draftPart {
@@ -149,7 +150,8 @@ func newDraftPart(name string, original []byte, decoded records.Decoded) draftPa
 	switch {
 	case decoded.JSON != nil:
 		text := withoutControls(decoded.JSON)
-		p.part = part{name, string(text), fmt.Sprint("#", decoded.SchemaID), decoded.Message}
+		p.part = part{name, string(text), schemaOf(decoded), decoded.Message}
+		p.isDecoded = true
 		if name == "value" {
 			p.text = contentOf(text, len(text)).Text
 		}
@@ -160,20 +162,27 @@ func newDraftPart(name string, original []byte, decoded records.Decoded) draftPa
 	return p
 }
 
-// edited returns the bytes for what the form has now.
-func (p draftPart) edited(form url.Values, encode func(part) ([]byte, *errcode.Error)) ([]byte, *errcode.Error) {
+// edited returns the bytes for what the form has now. If their schema changes, it also corrects the headers of the copy.
+func (p draftPart) edited(form url.Values, encode func(part) (records.Encoded, *errcode.Error), headers *[]record.Header) ([]byte, *errcode.Error) {
 	now := partOf(form, p.name)
-	digits, hasPrefix := strings.CutPrefix(strings.TrimSpace(now.text), "0x")
-	switch {
-	case now == p.part:
+	if now == p.part {
 		return p.original, nil
-	case now.schema != "":
-	case p.isBinary && hasPrefix:
-		return parseHex(p.name, digits)
-	case !p.isBinary && p.hasCRLF:
+	}
+	var e records.Encoded
+	var err *errcode.Error
+	digits, hasPrefix := strings.CutPrefix(strings.TrimSpace(now.text), "0x")
+	if now.schema == "" && !p.isBinary && p.hasCRLF {
 		now.text = strings.ReplaceAll(now.text, "\n", "\r\n")
 	}
-	return encode(now)
+	if now.schema == "" && p.isBinary && hasPrefix {
+		e.Data, err = parseHex(p.name, digits)
+	} else {
+		e, err = encode(now)
+	}
+	if now.schema != "" || p.isDecoded {
+		*headers = withSchemaHeader(*headers, p.name, e.Header)
+	}
+	return e.Data, err
 }
 
 func parseHex(field, digits string) ([]byte, *errcode.Error) {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -57,7 +58,13 @@ func (v *visit) records(t topicRow) *errcode.Error {
 		return v.show(data{"Err": err})
 	}
 	conditions := v.conditions()
-	v.set(data{"Conditions": conditions, "Download": topicPath(t.Name) + "/download" + link(form, "before", "", "after", "")})
+	download := func(decode string) string {
+		return topicPath(t.Name) + "/download" + link(form, "before", "", "after", "", "gaps", "", "order", "", "decode", decode)
+	}
+	v.set(data{"Conditions": conditions, "Download": download("")})
+	if v.hasRegistry() {
+		v.set(data{"DownloadDecoded": download("true")})
+	}
 	if form.Get("key") != "" || form.Get("text") != "" || len(conditions) > 0 {
 		return v.show(data{"Stream": topicPath(t.Name) + "/search/events" + link(form)})
 	}
@@ -90,7 +97,27 @@ func (v *visit) record() *errcode.Error {
 	if err != nil {
 		return err
 	}
+	v.set(data{"Schemas": slices.Concat(schemaTexts("value", r.DecodedValue), schemaTexts("key", r.DecodedKey))})
 	return v.show(data{"Record": v.rowOf(r, singleBytes), "Raw": contentOf(r.Value, listedBytes), "IsRawCut": len(r.Value) > listedBytes})
+}
+
+type schemaText struct{ Title, Text string }
+
+// schemaTexts returns the schema of a decoded key or value, and then its references.
+func schemaTexts(part string, d records.Decoded) (all []schemaText) {
+	if d.Schema == nil {
+		return nil
+	}
+	for _, source := range slices.Backward(d.Schema.Sources) {
+		title := "Schema of the " + part
+		if all != nil {
+			title += ": the reference " + line([]byte(source.Name), lineBytes)
+		} else if d.Schema.Subject != "" {
+			title += ", from the subject " + line([]byte(d.Schema.Subject), lineBytes)
+		}
+		all = append(all, schemaText{title, contentOf([]byte(source.Text), singleBytes).Text})
+	}
+	return all
 }
 
 // readRecord returns the record that the path names.

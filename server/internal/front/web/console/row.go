@@ -2,6 +2,7 @@ package console
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -52,6 +53,7 @@ type content struct {
 	Line   string // its beginning
 	Text   string
 	Schema string // with which it was decoded; may be empty
+	Type   string // name of its Avro type or Protobuf message, without the namespace; may be empty
 	Reason string // why it was not decoded; may be empty
 }
 
@@ -100,9 +102,10 @@ func decodedContent(raw []byte, d records.Decoded, bytesMax int) *content {
 		return c
 	}
 	c := contentOf(withoutControls(d.JSON[:min(len(d.JSON), bytesMax+utf8.UTFMax)]), bytesMax)
-	c.Schema = fmt.Sprintf("%s %d", schemaTypes[d.Type], d.SchemaID)
-	if d.Message != "" {
-		c.Schema += ", " + line([]byte(d.Message), lineBytes)
+	c.Schema = schemaTypes[d.Type] + " " + cmp.Or(d.GUID, fmt.Sprint(d.SchemaID))
+	if d.Name != "" {
+		c.Schema += ", " + line([]byte(d.Name), lineBytes)
+		c.Type = line([]byte(d.Name[strings.LastIndex(d.Name, ".")+1:]), lineBytes)
 	}
 	return c
 }

@@ -3,6 +3,8 @@ package console
 import (
 	"bytes"
 	"encoding/hex"
+	"encoding/json"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,10 +25,15 @@ func (v *visit) conditions() []string {
 func (v *visit) query() (records.Query, *errcode.Error) {
 	form := v.r.Form
 	id, err := parsePartition(form.Get("partition"))
-	return records.Query{
-		Topic: v.r.PathValue("name"), Partition: id, From: position(form.Get("from")), Decode: v.hasRegistry(),
-		Where: v.conditions(), Text: form.Get("text"), Selects: newSearch(form.Get("key"), form.Get("text")).selects,
-	}, err
+	search := newSearch(form.Get("key"), form.Get("text"))
+	q := records.Query{
+		Topic: v.r.PathValue("name"), Partition: id, From: position(form.Get("from")), Clamps: true, Decode: v.hasRegistry(),
+		Where: v.conditions(), Text: form.Get("text"), Selects: search.selects,
+	}
+	if len(search.keys) > 0 {
+		q.Key = search.keys[0]
+	}
+	return q, err
 }
 
 func (v *visit) hasRegistry() bool { return v.gate.Records.Schemas != nil }
@@ -34,9 +41,12 @@ func (v *visit) hasRegistry() bool { return v.gate.Records.Schemas != nil }
 // search finds records by their bytes, and by the forms in which the console shows these.
 type search struct {
 	keys, texts [][]byte // alternatives; none: every record
+	hasJSON     bool     // an input may be a piece of JSON
 }
 
-func newSearch(key, text string) search { return search{meanings(key), meanings(text)} }
+func newSearch(key, text string) search {
+	return search{meanings(key), meanings(text), strings.ContainsAny(key+text, `"{[`)}
+}
 
 // meanings returns the bytes for which an input can stand.
 func meanings(input string) (all [][]byte) {
@@ -48,19 +58,54 @@ func meanings(input string) (all [][]byte) {
 			all = append(all, binary)
 		}
 	}
-	return append(all, []byte(input))
+	all = append(all, []byte(input))
+	if compact := withoutSpace(input); compact != input && strings.ContainsAny(input, `"{[`) {
+		all = append(all, []byte(compact))
+	}
+	return all
 }
 
+// endOfString matches a piece of JSON that begins inside a string, such as `name": 1`.
+var endOfString = regexp.MustCompile(`^[^"{\[]*[^"{\[\s:,]"\s*[:,}\]]`)
+
+// withoutSpace removes the white space outside the strings of a piece of JSON.
+func withoutSpace(piece string) string {
+	var compact []byte
+	inString := endOfString.MatchString(piece)
+	for i := 0; i < len(piece); i++ {
+		switch c := piece[i]; {
+		case c == '\\' && i+1 < len(piece):
+			compact = append(compact, c)
+			i++
+		case c == '"':
+			inString = !inString
+		case !inString && strings.IndexByte(jsonSpace, c) >= 0:
+			continue
+		}
+		compact = append(compact, piece[i])
+	}
+	return string(compact)
+}
+
+const jsonSpace = " \t\r\n"
+
 func (s search) selects(r *records.Record) bool {
-	isKey := func(b []byte) bool { return matchesAny(b, s.keys, bytes.Equal) }
+	isKey := func(b []byte) bool { return s.matchesAny(b, s.keys, bytes.Equal) }
 	if !isKey(r.Key) && !isKey(r.DecodedKey.JSON) && !isKey(bytes.Trim(r.DecodedKey.JSON, `"`)) {
 		return false
 	}
-	return records.HasPart(r, func(b []byte) bool { return matchesAny(b, s.texts, bytes.Contains) })
+	return records.HasPart(r, func(b []byte) bool { return s.matchesAny(b, s.texts, bytes.Contains) })
 }
 
-func matchesAny(b []byte, wanted [][]byte, matches func(b, wanted []byte) bool) bool {
-	return len(wanted) == 0 || slices.ContainsFunc(wanted, func(one []byte) bool { return matches(b, one) || matches(withLetters(b), one) })
+func (s search) matchesAny(b []byte, wanted [][]byte, matches func(b, wanted []byte) bool) bool {
+	has := func(b []byte) bool {
+		return slices.ContainsFunc(wanted, func(one []byte) bool { return matches(b, one) || matches(withLetters(b), one) })
+	}
+	if len(wanted) == 0 || has(b) {
+		return true
+	}
+	var compact bytes.Buffer
+	return s.hasJSON && bytes.ContainsAny(b, jsonSpace) && json.Compact(&compact, b) == nil && has(compact.Bytes())
 }
 
 // withLetters replaces JSON's escapes of visible characters by these. Without such escapes it returns b.

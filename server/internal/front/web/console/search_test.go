@@ -40,3 +40,16 @@ func TestCookieIsSecureBehindAProxyWithTLS(t *testing.T) {
 		}
 	}
 }
+
+func TestSearchIgnoresWhiteSpaceOfJSON(t *testing.T) {
+	r := &records.Record{Record: record.Record{Value: []byte(`{"name" : "anna b", "note": "x, y"}`)}}
+	r.DecodedKey.JSON = []byte(`{"id":1001}`)
+	for input, want := range map[[2]string]bool{
+		{`{ "id": 1001 }`, ""}: true, {`{ "id": 100 }`, ""}: false, {"", `"name": "anna b"`}: true, {"", `"name":"anna b",  "note"`}: true,
+		{"", `anna b",   "note"`}: true, {"", `"annab"`}: false, {"", `"x,y"`}: false, {"", "an na"}: false,
+	} {
+		if got := newSearch(input[0], input[1]).selects(r); got != want {
+			t.Errorf("%q: %t", input, got)
+		}
+	}
+}

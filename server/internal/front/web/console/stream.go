@@ -1,7 +1,6 @@
 package console
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -28,9 +27,6 @@ const (
 var streamsMax = [streamKinds]int32{tails: 32, searches: 4}
 
 const (
-	matchesMax = 200
-	searchTime = 5 * time.Minute
-
 	// A tail samples: it shows the newest records, and does not read those that it skips. So its cost does not depend on
 	// the rate of the topic. Its pause is also tailRest times as long as its last read, up to tailPauseMax.
 	tailRows     = 20
@@ -46,6 +42,9 @@ type update struct {
 	Share  float64 `json:"share"` // of a search that is done
 	End    string  `json:"end"`   // why no event follows
 	Next   string  `json:"next"`  // link that continues a search
+	// Notes has what a search has skipped so far, and hints about its conditions.
+	Notes   []string `json:"notes,omitempty"`
+	HasGaps bool     `json:"gaps,omitempty"` // a download would fail, unless it may be incomplete
 }
 
 // stream is a visit that is answered with server-sent events.
@@ -127,51 +126,4 @@ func tailStatus(arrived, skipped int64, w window) string {
 		status += " These partitions cannot be read: " + list(w.Offline) + "."
 	}
 	return status
-}
-
-func (s *stream) search() (update, *errcode.Error) {
-	form := s.r.Form
-	q, err := s.query()
-	if err != nil {
-		return update{}, err
-	}
-	q.From = cmp.Or(form.Get("after"), q.From)
-	var scanned int64               // by the finished reads
-	var undecoded records.Undecoded // the same
-	found, sent, warning := 0, 0, ""
-	q.Progress = func(p records.Page) {
-		var rows []row
-		for _, r := range p.Records[sent:] {
-			rows = append(rows, s.rowOf(r, listedBytes))
-		}
-		found, sent = found+len(rows), len(p.Records)
-		if len(p.Warnings) > 0 {
-			warning = " Some were skipped: " + sentence(p.Warnings[0].What)
-		}
-		done, all := scanned+p.Scanned, scanned+p.Scanned+p.Remaining
-		status := fmt.Sprintf("Found %s in %s of %s.%s", count(found), count(done), plural(all, "record"), warning)
-		p.Undecoded.Add(undecoded)
-		if w := p.Undecoded.Warning(); w != nil {
-			status += " Results may be missing, because " + sentence(w.What)
-		}
-		s.send(update{Status: status, Share: float64(done) / float64(max(1, all))}, rows)
-	}
-	for begin := time.Now(); found < matchesMax && time.Since(begin) < searchTime; {
-		q.Limit, sent = matchesMax-found, 0
-		page, err := s.gate.Records.Read(s.r.Context(), s.client, q)
-		if err != nil {
-			return update{}, err
-		}
-		q.Progress(page)
-		if page.Remaining == 0 {
-			return update{End: "The search is complete."}, nil
-		}
-		scanned += page.Scanned
-		undecoded.Add(page.Undecoded)
-		q.Continue(page)
-	}
-	if len(q.From) > positionsBytesMax {
-		return update{End: "The search has reached its limit. Choose a partition or a later start."}, nil
-	}
-	return update{End: "The search has paused.", Next: link(form, "after", q.From)}, nil
 }

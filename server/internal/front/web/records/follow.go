@@ -75,7 +75,7 @@ func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send 
 	}
 	defer f.sub.Close()
 	f.sub.Start(func() {})
-	return f.run(ctx, warnings)
+	return f.run(ctx, append(warnings, selector.hints...))
 }
 
 // follower is the service.Subscriber of a Follow. Its feed lends each cursor to the goroutine of Follow for a turn.

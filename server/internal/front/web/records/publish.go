@@ -44,8 +44,9 @@ type Message struct {
 	Partition *partition.ID // nil: the topic chooses
 	Key       []byte        // nil: none
 	Value     []byte
-	Headers   []string // each as "Name: value", with the meaning that it has in HPUB
-	ID        string   // by which the topic recognises a repetition; may be empty
+	Headers   []string        // each as "Name: value", with the meaning that it has in HPUB
+	Binary    []record.Header // further headers, with any bytes
+	ID        string          // by which the topic recognises a repetition; may be empty
 }
 
 // Receipt says where a record is stored.
@@ -60,6 +61,11 @@ type Receipt struct {
 // Publish stores a record as SEND does, and waits for its outcome.
 func (l *Log) Publish(ctx context.Context, client *service.Client, m Message) (Receipt, *errcode.Error) {
 	addr, msg, err := l.prepare(m)
+	if err == nil && m.Binary != nil {
+		r := msg.Record
+		msg.Record.Headers = m.Binary
+		err = l.setRecord(msg, r)
+	}
 	if err != nil {
 		return Receipt{}, err
 	}

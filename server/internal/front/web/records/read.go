@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -44,6 +45,7 @@ type Query struct {
 	Text      string        // only records with these bytes in their key, their value or the value of a header
 	Where     []string      // only records whose JSON or decoded value meets these conditions of package where
 	Decode    bool          // records come with their decoded keys and values, which Key and Text then search too
+	Clamps    bool          // a plain offset in From may be outside of a partition, and then means its start or its end
 	Limit     int           // 0: LimitDefault for Read, and none for Follow
 
 	// Selects replaces the comparison with Key and Text, unless it is nil.
@@ -58,6 +60,7 @@ type Query struct {
 type extent struct {
 	topicID string
 	ends    Positions
+	delays  []words.Delay // ends that an open transaction holds back
 }
 
 // Continue makes the query read what remains after a page, without the records that were published meanwhile.
@@ -66,13 +69,24 @@ func (q *Query) Continue(after Page) {
 	q.extent = after.extent
 }
 
+// Between makes the query read the offsets [lo, hi) of one partition, within the extent of an earlier page.
+func (q *Query) Between(earlier Page, id partition.ID, lo, hi record.Offset) {
+	q.Partition = &id
+	q.From = Positions{id: lo}.String()
+	q.extent = extent{topicID: earlier.extent.topicID, ends: Positions{id: hi}}
+}
+
 // extentOf returns the current extent, or checks that the records of an earlier extent are still there.
 func extentOf(cursors []handle.Cursor, earlier extent) (extent, *errcode.Error) {
 	now := extent{ends: Positions{}}
 	for i := range cursors {
 		p := cursors[i].Partition()
 		now.topicID = p.Name.TopicID
-		now.ends[p.Name.ID] = p.ReadBound()
+		end, delayed := p.Delayed()
+		now.ends[p.Name.ID] = end
+		if delayed > 0 {
+			now.delays = append(now.delays, words.Delay{Topic: p.Name.Topic, Partition: p.Name.ID, From: end})
+		}
 		if earlier.ends != nil && (now.topicID != earlier.topicID || p.ReadBound() < earlier.ends[p.Name.ID]) {
 			return now, errcode.New(errcode.OffsetOutOfRange, p.Address()+" was replaced or has changed its leader during the search", "start again")
 		}
@@ -91,8 +105,22 @@ type Page struct {
 	Remaining int64            // offsets between Next and the end of the topic; 0: everything was read
 	Warnings  []*errcode.Error // about damaged or deleted records that were skipped
 	Undecoded Undecoded
+	Hints     []*errcode.Error // about conditions that seem to have another syntax
+	FirstTime int64            // timestamp of the first record that was looked at
 
 	extent extent
+}
+
+// Ends returns the offsets at which the partitions end for this page and its continuations.
+func (p *Page) Ends() Positions { return p.extent.ends }
+
+// Delayed returns a warning if an open transaction holds back one of the ends, and otherwise nil.
+func (p *Page) Delayed() *errcode.Error {
+	if len(p.extent.delays) == 0 {
+		return nil
+	}
+	return errcode.New(errcode.TransactionBusy, "the "+words.Delayed(p.extent.delays, nil)+", and were not read",
+		"continue when it has ended; trunkline transaction ls shows it")
 }
 
 // Positions has the next offset of each partition. Its text is "0@17,1@5".
@@ -140,7 +168,9 @@ func open(ctx context.Context, client *service.Client, q *Query, fallback string
 	if err != nil {
 		return nil, nil, err
 	}
-	if at != nil {
+	plain := addr.Position
+	isClamped := q.Clamps && plain.Kind == address.Offset
+	if at != nil || isClamped {
 		addr.Position = handle.AnyStart
 	}
 	all, err := client.Read(ctx, &addr, time.Now().UnixMilli())
@@ -155,7 +185,11 @@ func open(ctx context.Context, client *service.Client, q *Query, fallback string
 	deleted := record.Offset(0)
 	for i := range all {
 		cur, p := &all[i], all[i].Partition()
-		switch off, named := at[p.Name.ID]; {
+		off, named := at[p.Name.ID]
+		if isClamped {
+			off, named = min(record.Offset(plain.N), p.ReadBound()), true
+		}
+		switch {
 		case !named:
 		case p.IsAfterEnd(off):
 			return nil, nil, address.Position{Kind: address.Offset, N: int64(off)}.OutOfRange(p.Address(), cur.Offset(), p.ReadBound())
@@ -194,24 +228,12 @@ type scan struct {
 // Read returns existing records, by default from the earliest. It stops at the first of its limits; Page.Next continues
 // there. A search is a Read with conditions.
 func (l *Log) Read(ctx context.Context, client *service.Client, q Query) (Page, *errcode.Error) {
-	if q.Limit = cmp.Or(q.Limit, LimitDefault); q.Limit < 0 || q.Limit > LimitMax {
-		return Page{}, errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", q.Limit), fmt.Sprintf("choose 1 to %d, and continue with next", LimitMax))
-	}
-	selector, err := l.newSelector(q)
+	s, err := l.newScan(ctx, client, q)
 	if err != nil {
 		return Page{}, err
 	}
-	cursors, warnings, err := open(ctx, client, &q, "earliest")
-	if err != nil {
-		return Page{}, err
-	}
-	s := scan{selector: selector, page: Page{Records: []*Record{}, Warnings: warnings}, cursors: cursors, begin: time.Now(), last: time.Now()}
-	s.page.extent, err = extentOf(cursors, q.extent)
-	if err != nil {
-		return Page{}, err
-	}
-	for i := range cursors {
-		err := s.readPartition(ctx, &cursors[i])
+	for i := range s.cursors {
+		err := s.readPartition(ctx, &s.cursors[i])
 		if err == budget.ErrFull && len(s.page.Records) > 0 {
 			break
 		}
@@ -221,6 +243,40 @@ func (l *Log) Read(ctx context.Context, client *service.Client, q Query) (Page, 
 	}
 	budget.FromContext(ctx).Shrink(s.kept) // the client may be slow
 	return s.result(), nil
+}
+
+// Locate returns the page before the first record of a query. It reads no record.
+func (l *Log) Locate(ctx context.Context, client *service.Client, q Query) (Page, *errcode.Error) {
+	s, err := l.newScan(ctx, client, q)
+	if err != nil {
+		return Page{}, err
+	}
+	page := s.result()
+	// A time may select a record that was removed long ago. A continuation would report it as deleted meanwhile.
+	q.Continue(page)
+	if s, err = l.newScan(ctx, client, q); err != nil {
+		return Page{}, err
+	}
+	moved := s.result()
+	page.Next, page.Remaining = moved.Next, moved.Remaining
+	return page, nil
+}
+
+func (l *Log) newScan(ctx context.Context, client *service.Client, q Query) (*scan, *errcode.Error) {
+	if q.Limit = cmp.Or(q.Limit, LimitDefault); q.Limit < 0 || q.Limit > LimitMax {
+		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", q.Limit), fmt.Sprintf("choose 1 to %d, and continue with next", LimitMax))
+	}
+	selector, err := l.newSelector(q)
+	if err != nil {
+		return nil, err
+	}
+	cursors, warnings, err := open(ctx, client, &q, "earliest")
+	if err != nil {
+		return nil, err
+	}
+	page := Page{Records: []*Record{}, Warnings: warnings, Hints: selector.hints}
+	page.extent, err = extentOf(cursors, q.extent)
+	return &scan{selector: selector, page: page, cursors: cursors, begin: time.Now(), last: time.Now()}, err
 }
 
 // isFull reports whether a limit is reached. The time counts only after a record, so that every Read makes progress.
@@ -248,6 +304,9 @@ func (s *scan) readPartition(ctx context.Context, cur *handle.Cursor) *errcode.E
 		if !ok {
 			cur.Advance(max(end, cur.Offset())) // no record is left before the end
 			return nil
+		}
+		if s.page.Scanned == 0 {
+			s.page.FirstTime = s.current.Timestamp
 		}
 		s.page.Scanned++
 		size := sizeOf(&s.current.Record) + len(s.current.DecodedKey.JSON) + len(s.current.DecodedValue.JSON)

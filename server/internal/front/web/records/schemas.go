@@ -17,41 +17,52 @@ var errNoRegistry = errcode.New(errcode.NotSupported, "the server has no schema 
 
 // Decode sets the decoded key and value of a record, or the reasons why they stay raw.
 func (l *Log) Decode(ctx context.Context, r *Record, reserve func(bytes int) error) {
-	r.DecodedValue = l.Schemas.Show(ctx, r.Value, reserve)
-	l.decodeKey(ctx, r, reserve)
+	r.DecodedValue = l.Schemas.Show(ctx, schema.ValueOf(r), reserve)
+	r.DecodedKey = Decoded{}
+	if l.Schemas != nil {
+		l.decodeKey(ctx, r, reserve)
+	}
 }
 
 func (l *Log) decodeKey(ctx context.Context, r *Record, reserve func(bytes int) error) {
-	r.DecodedKey = Decoded{}
-	if l.Schemas != nil && schema.IsEncoded(r.Key) {
+	if key := schema.KeyOf(r); key.HasSchema() {
 		held := cap(r.DecodedValue.JSON)
-		r.DecodedKey = l.Schemas.Show(ctx, r.Key, func(bytes int) error { return reserve(held + bytes) })
+		r.DecodedKey = l.Schemas.Show(ctx, key, func(bytes int) error { return reserve(held + bytes) })
 	}
 }
 
+// Encoded is a key or a value to publish.
+type Encoded struct {
+	Data   []byte
+	Header []byte // value of the header that names the schema; nil: none
+}
+
 // Encode converts JSON to the wire format of a registered schema. The request keeps the memory for its body meanwhile.
-func (l *Log) Encode(ctx context.Context, choice schema.Choice, text []byte) ([]byte, *errcode.Error) {
+func (l *Log) Encode(ctx context.Context, choice schema.Choice, text []byte, inHeader bool) (e Encoded, _ *errcode.Error) {
 	if l.Schemas == nil {
-		return nil, errNoRegistry
+		return e, errNoRegistry
 	}
 	encoder, err := l.Schemas.Encoder(ctx, choice)
 	if err != nil {
-		return nil, errcode.New(schemaCode(err), errcode.Clean(err.Error()), "")
+		return e, errcode.New(schemaCode(err), errcode.Clean(err.Error()), "")
 	}
 	memory := budget.FromContext(ctx)
 	held := memory.Bytes()
-	data, err := encoder.Encode(text, func(bytes int) error {
+	e.Data, err = encoder.Encode(text, func(bytes int) error {
 		if !memory.Try(held + bytes) {
 			return budget.ErrFull
 		}
 		return nil
 	})
 	if errors.Is(err, budget.ErrFull) {
-		return nil, budget.ErrFull
+		return e, budget.ErrFull
 	} else if err != nil {
-		return nil, errcode.New(errcode.SchemaMismatch, errcode.Clean(err.Error()), "")
+		return e, errcode.New(errcode.SchemaMismatch, errcode.Clean(err.Error()), "")
 	}
-	return data, nil
+	if inHeader || choice.GUID != "" {
+		e.Header, e.Data = encoder.Detach(e.Data)
+	}
+	return e, nil
 }
 
 func schemaCode(err error) errcode.Code {

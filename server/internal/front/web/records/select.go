@@ -17,6 +17,7 @@ type selector struct {
 	Query
 	log       *Log
 	filter    where.Filter
+	hints     []*errcode.Error
 	undecoded Undecoded
 
 	current    Record // refers to the cursor's memory
@@ -31,7 +32,11 @@ func (l *Log) newSelector(q Query) (*selector, *errcode.Error) {
 	if q.Decode && l.Schemas == nil {
 		return nil, errNoRegistry
 	}
-	return &selector{Query: q, log: l, filter: filter}, nil
+	s := &selector{Query: q, log: l, filter: filter}
+	for _, hint := range filter.Hints() {
+		s.hints = append(s.hints, errcode.New(errcode.BadArgs, errcode.Clean(hint), where.Hint))
+	}
+	return s, nil
 }
 
 // next sets current and isSelected. It returns false if there is no record below end.
@@ -39,11 +44,15 @@ func (s *selector) next(ctx context.Context, cur *handle.Cursor, end record.Offs
 	r := &s.current
 	*r = Record{Topic: cur.Partition().Name.Topic, Partition: cur.Partition().Name.ID, Record: record.Record{Headers: r.Headers}}
 	r.Offset, ok, err = cur.Process(ctx, end, &r.Record, func(reserve func(int) error) {
-		if s.Decode || len(s.filter) > 0 {
-			r.DecodedValue = s.log.Schemas.Show(ctx, r.Value, reserve)
+		r.DecodedKey = Decoded{} // the work may be repeated
+		if s.Decode || s.filter.ReadsValue() {
+			r.DecodedValue = s.log.Schemas.Show(ctx, schema.ValueOf(r), reserve)
 		}
-		s.isSelected = s.filter.Matches(r.DecodedValue.Or(r.Value))
-		if s.Decode && s.isSelected {
+		if s.filter.ReadsKey() {
+			s.log.decodeKey(ctx, r, reserve)
+		}
+		s.isSelected = s.filter.Matches(r)
+		if s.Decode && s.isSelected && !s.filter.ReadsKey() {
 			s.log.decodeKey(ctx, r, reserve)
 		}
 	})
@@ -51,21 +60,31 @@ func (s *selector) next(ctx context.Context, cur *handle.Cursor, end record.Offs
 		r.Record = record.Record{} // the cursor's memory may no longer be reserved
 		return false, err
 	}
-	var reason error
-	if len(s.filter) > 0 || s.Text != "" {
-		reason = r.DecodedValue.Err
-	}
-	if schema.IsOutage(r.DecodedKey.Err) { // other errors are usual, because many binary keys begin with 0
-		reason = r.DecodedKey.Err
-	}
+	reason := s.unsearched(r)
 	if !s.Decode {
-		r.DecodedValue = Decoded{}
+		r.DecodedKey, r.DecodedValue = Decoded{}, Decoded{}
 	}
 	s.isSelected = s.isSelected && s.selects(r)
 	if reason != nil && !s.isSelected {
 		s.undecoded.Add(Undecoded{1, reason})
 	}
 	return true, nil
+}
+
+// unsearched returns the error of a part that the search needs, or nil.
+func (s *selector) unsearched(r *Record) error {
+	key := r.DecodedKey
+	// Many binary keys only seem to have a schema, so their errors count only if the search asks for a decoded key.
+	seeksDecodedKey := s.filter.ReadsKey() || s.Key != nil && !bytes.HasPrefix(s.Key, []byte{0})
+	switch {
+	case schema.IsOutage(key.Err):
+		return key.Err
+	case r.DecodedValue.Err != nil && (s.filter.ReadsValue() || s.Text != ""):
+		return r.DecodedValue.Err
+	case seeksDecodedKey || key.InHeader && s.Text != "":
+		return key.Err
+	}
+	return nil
 }
 
 func (q *Query) selects(r *Record) bool {

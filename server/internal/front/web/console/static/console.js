@@ -70,6 +70,25 @@ async function keepFresh(part) {
 }
 
 /**
+ * Shows what a search has skipped.
+ * @param {string[]} notes
+ */
+function showNotes(notes) {
+  if (element("notes").textContent === notes.join("")) return;
+  element("notes").replaceChildren(...notes.map((textContent) => Object.assign(document.createElement("p"), { className: "banner warn", textContent })));
+}
+
+/** Replaces the downloads, which would fail at the first skipped record. */
+function allowIncompleteDownloads() {
+  for (const link of document.querySelectorAll("a")) {
+    if (link.dataset.download === undefined) continue;
+    delete link.dataset.download;
+    link.search += "&incomplete=true";
+    link.append(" (incomplete)");
+  }
+}
+
+/**
  * Shows the events of a search or a live tail.
  * @param {HTMLElement} list
  * @param {string} url
@@ -86,7 +105,7 @@ function stream(list, url) {
     element("status").querySelector("span")?.remove(); // the text before the first event
   };
   source.addEventListener("message", (event) => {
-    /** @type {{rows: string, status: string, share: number, end: string, next: string}} */
+    /** @type {{rows: string, status: string, share: number, end: string, next: string, notes?: string[], gaps?: boolean}} */
     const update = JSON.parse(event.data);
     const rows = parse(update.rows).body.childNodes;
     if (list.dataset.tail === undefined) {
@@ -97,6 +116,8 @@ function stream(list, url) {
       while (list.childElementCount > TAIL_ROWS_MAX) list.lastElementChild?.remove();
     }
     if (update.status) element("status").textContent = update.status;
+    if (update.notes) showNotes(update.notes);
+    if (update.gaps) allowIncompleteDownloads();
     if (update.next) Object.assign(element("again"), { href: update.next, textContent: "Continue" });
     if (update.end) end(update.end);
   });

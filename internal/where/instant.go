@@ -1,0 +1,45 @@
+package where
+
+import (
+	"strings"
+	"time"
+)
+
+// An instant is a timestamp, a date at its midnight, or a time of day. Without a zone, it is in UTC.
+type instant struct {
+	time.Time
+	hasDate bool
+}
+
+// The layouts with seconds also accept a fraction.
+var (
+	timestampLayouts = []string{
+		time.RFC3339, "2006-01-02T15:04:05", time.DateOnly, "2006-01-02T15:04:05Z0700", "2006-01-02T15:04:05Z07",
+		"2006-01-02T15:04Z07:00", "2006-01-02T15:04",
+	}
+	clockLayouts = []string{time.TimeOnly, "15:04"}
+)
+
+func parseInstant(text string) (instant, bool) {
+	const dateBytes = len(time.DateOnly)
+	hasDate := len(text) >= dateBytes && text[4] == '-' && text[7] == '-'
+	hasClock := len(text) >= len("15:04") && text[2] == ':'
+	if !hasDate && !hasClock || len(text) > 2*len(time.RFC3339Nano) {
+		return instant{}, false
+	}
+	layouts := clockLayouts
+	if hasDate {
+		layouts = timestampLayouts
+		text = strings.ToUpper(text)
+		if len(text) > dateBytes && text[dateBytes] == ' ' {
+			text = strings.Replace(text, " ", "T", 1)
+		}
+		text = strings.Replace(text, " ", "+", 1) // in a URL, the + of a time zone arrives as a blank
+	}
+	for _, layout := range layouts {
+		if at, err := time.Parse(layout, text); err == nil {
+			return instant{at, hasDate}, true
+		}
+	}
+	return instant{}, false
+}
