@@ -50,7 +50,7 @@ type readers struct {
 
 const (
 	otherGroup = "it is no JetStream consumer, and a mirror with nats copies only those; " +
-		"after the promotion, set its offsets with trunkline group seek before its members start"
+		"before its members start here, create it and set its offsets with trunkline group create and trunkline group seek"
 	hiddenGroups = "groups that the mirror's user may not describe read it, and they are not copied"
 )
 

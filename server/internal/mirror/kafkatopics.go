@@ -60,6 +60,9 @@ func (k *kafkaSource) listTopics(ctx context.Context) (map[string]*sourceTopic, 
 				*l = sourceLog{leader: p.Leader, epoch: p.LeaderEpoch}
 			}
 		}
+		if len(found.Partitions) > 0 && len(found.Partitions[0].Replicas) > 1 {
+			t.localKeys = append(t.localKeys, "replication.factor")
+		}
 		if err := address.ValidTopic(name); err != nil {
 			t.err = refusal{error: err}
 		} else if len(t.logs) > partition.CountMax {
