@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 )
 
 const votersKey = "cluster.voters"
@@ -20,6 +21,12 @@ func voterKeys() []key {
 func voters() kind {
 	addresses := servers(func(c *Config) *[]string { return &c.Cluster.Voters }, "broker1:8765", "broker2:8765")
 	return kind{addresses.bounds, func(c *Config, value any) error {
+		entries, _ := list(value, "server", "") // addresses reports the error
+		for _, entry := range entries {
+			if _, address, hasID := strings.Cut(entry, "@"); hasID {
+				return fmt.Errorf("%q has a broker ID, as in Kafka's controller.quorum.voters; write only HOST:PORT of the client port, as in %s, and set the ID with --broker-id", entry, address)
+			}
+		}
 		if err := addresses.set(c, value); err != nil {
 			return err
 		}
