@@ -21,6 +21,8 @@ const (
 	statusEvery = time.Second
 	linkTimeout = 4 * time.Second
 	redialPause = 250 * time.Millisecond
+	// resolveEvery is how often an address is dialled again that leads to another broker than the one that advertises it.
+	resolveEvery = 2 * time.Second
 )
 
 // mesh connects this plugin with the plugins of all listed voters, and accepts those of other brokers. Either side of
@@ -34,7 +36,7 @@ type mesh struct {
 	mu       sync.Mutex
 	self     status
 	links    []*link           // the oldest first
-	own      map[string]bool   // addresses that lead to this plugin
+	own      map[string]bool   // addresses that have led to this plugin when they were last dialled
 	failures map[string]string // why each address has last failed
 }
 
@@ -113,10 +115,18 @@ func acceptAll(listener net.Listener, serve func(net.Conn)) {
 }
 
 func (m *mesh) keepLink(ctx context.Context, address string, handle streamHandler) {
-	for ctx.Err() == nil && !m.isOwn(address) {
+	for ctx.Err() == nil && address != m.status().Address {
 		err := m.dialAndServe(ctx, address, handle)
-		m.update(func() { m.failures[address] = describeFailure(err) })
-		_ = backoff.Sleep(ctx, redialPause) // the loop checks ctx
+		isOwn := errors.Is(err, errSelf)
+		m.update(func() {
+			m.own[address] = isOwn
+			m.failures[address] = describeFailure(err)
+		})
+		pause := redialPause
+		if isOwn { // the name may be outdated
+			pause = resolveEvery
+		}
+		_ = backoff.Sleep(ctx, pause) // the loop checks ctx
 	}
 }
 
@@ -146,18 +156,17 @@ func (m *mesh) dialAndServe(ctx context.Context, address string, handle streamHa
 	return m.serve(ctx, nc, address, handle)
 }
 
-func (m *mesh) isOwn(address string) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.own[address]
-}
-
 func (m *mesh) update(changeLocked func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	changeLocked()
 	m.changed.raise()
 }
+
+var (
+	errSelf        = errors.New("the address leads to this broker")
+	errMisdirected = errors.New("the address leads to another listed broker")
+)
 
 // serve uses a connection as a link until it fails.
 func (m *mesh) serve(ctx context.Context, nc net.Conn, address string, handle streamHandler) error {
@@ -187,6 +196,7 @@ func (m *mesh) serve(ctx context.Context, nc net.Conn, address string, handle st
 	tasks.Go(func() { m.sendStatus(ctx, l, control) })
 	defer m.update(func() { m.links = slices.DeleteFunc(m.links, func(other *link) bool { return other == l }) })
 	statuses := json.NewDecoder(control)
+	began := time.Now()
 	for first := true; ; first = false {
 		var peer status
 		if err := statuses.Decode(&peer); err != nil {
@@ -196,8 +206,13 @@ func (m *mesh) serve(ctx context.Context, nc net.Conn, address string, handle st
 		if !reflect.DeepEqual(peer, l.peer) {
 			m.update(func() { m.receiveLocked(l, peer) })
 		}
-		if address != "" && m.isOwn(address) {
-			return nil
+		isMisdirected := peer.Address != address && slices.Contains(m.voters, peer.Address)
+		switch {
+		case address == "":
+		case peer.Process == m.status().Process:
+			return errSelf
+		case isMisdirected && time.Since(began) > resolveEvery:
+			return errMisdirected
 		}
 		if first {
 			tasks.Go(func() { l.serveStreams(peer.Process, handle) })
@@ -207,10 +222,8 @@ func (m *mesh) serve(ctx context.Context, nc net.Conn, address string, handle st
 
 func (m *mesh) receiveLocked(l *link, peer status) {
 	l.peer = peer
-	switch {
-	case peer.Process == m.self.Process:
-		m.own[l.address] = true
-	case !slices.Contains(m.links, l):
+	if peer.Process != m.self.Process && !slices.Contains(m.links, l) {
+		delete(m.own, l.address)
 		m.links = append(m.links, l)
 		l.due.raise() // the link has missed the calls of publish so far
 	}
