@@ -40,6 +40,17 @@ func (b Broker) IsLost() bool { return strings.HasPrefix(b.Directory, lostPrefix
 // HasLost reports whether the broker's lost directory has this id.
 func (b Broker) HasLost(directory string) bool { return b.Directory == lostPrefix+directory }
 
+// DismissalKey returns the key of the Dismissal of a data directory. It stays when the broker is replaced.
+func DismissalKey(directory string) string { return "/dismissals/" + directory }
+
+// Dismissal names the copy from which a recovery has rebuilt the store when it gave up a data directory. With it, a
+// broker that still runs on that directory distinguishes a recovery of its cluster from a recovery of a restored copy.
+type Dismissal struct {
+	Source     string           `json:"source"` // id of the directory that had the copy
+	Generation int64            `json:"generation"`
+	Mark       metadata.Version `json:"mark"` // of that directory, with which it has saved the copy
+}
+
 // entriesIn returns the keys of a copy below a prefix, in order.
 func entriesIn(keys map[string]string, prefix string) (all []metadata.Entry) {
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
@@ -72,6 +83,7 @@ type Recovery struct {
 	Lost       []int32           // brokers whose directories are given up
 	Restored   []int32           // brokers whose directories are older than the copy knows them
 	Diverged   bool              // another copy has changes that this one lacks
+	Dismissal  Dismissal         // is stored for each directory that is given up
 }
 
 // epochGap is added to all leader epochs. A copy lacks the elections of its last moments, whose epochs logs may have.
@@ -91,6 +103,12 @@ func (r Recovery) Write(ctx context.Context, s metadata.Store, c Cluster) error 
 	}
 	if err != nil {
 		return err
+	}
+	dismissal, _ := json.Marshal(r.Dismissal) // a text and numbers: this cannot fail
+	for _, b := range brokers {
+		if slices.Contains(r.Lost, b.ID) && !b.IsLost() {
+			r.Keys[DismissalKey(b.Directory)] = string(dismissal)
+		}
 	}
 	id := r.Keys[clusterIDKey]
 	r.Keys[generationKey] = strconv.FormatInt(r.Generation, 10)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -17,13 +18,14 @@ import (
 // ErrRefused means that the data directory cannot become part of the cluster that owns the metadata.
 var ErrRefused = errors.New("the data directory does not fit the cluster")
 
-// admission is the state of Admit, which does not change afterwards.
+// admission is the state of Admit, which does not change afterwards, except for givenUp.
 type admission struct {
 	secrets      [][]byte           // the current one first
 	storedSecret []byte             // from the metadata; may be nil
 	recovery     *metacopy.Recovery // nil: it is not permitted
 	expected     int                // brokers that a new cluster waits for; 0: it has formed before this start
 	waiting      time.Time          // since when Admit waits for the end of a predecessor
+	givenUp      atomic.Bool        // the broker has learned that it was given up, and stops
 }
 
 // Admit makes the data directory that of a broker in the cluster that owns a metadata store, before the broker serves
@@ -38,6 +40,9 @@ type admission struct {
 // In all other cases it is refused, or recovers the store together with the other brokers.
 func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 	c, restored, err := n.compare(ctx, s)
+	if errors.Is(err, metadata.ErrUnavailable) && n.hasSpentFlags() {
+		return fmt.Errorf("%w; --recover-metadata has no effect, because %s", err, spentAdvice)
+	}
 	if err != nil {
 		return err
 	}
@@ -61,6 +66,9 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 	}
 	if err == nil {
 		err = n.copies.Begin(ctx, s, c)
+	}
+	if err == nil {
+		err = n.spendFlags()
 	}
 	if err == nil {
 		err = n.connect(me)
@@ -180,8 +188,7 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, re
 				ErrRefused, id)
 		}
 		if at >= 0 && brokers[at].HasLost(dir.ID) {
-			return me, fmt.Errorf("%w: a recovery of the metadata has given up %s as lost; to replace broker %d, start with its --broker-id and an empty directory; "+
-				"if that was a mistake, recover again from this directory, in a new %s and with the brokers of that recovery as --lost-brokers", ErrRefused, dir.Path, id, n.opt.Store.Place)
+			return me, n.errGivenUp()
 		}
 		replaced, err := n.predecessor(ctx, s, brokers)
 		if err != nil {

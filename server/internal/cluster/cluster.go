@@ -145,9 +145,13 @@ var _ broker.Cluster = (*Node)(nil)
 // New returns a node that has not joined a cluster.
 func New(o Options) (n *Node, err error) {
 	n = &Node{opt: o, log: o.Logger, announcements: make(chan chan struct{})}
-	n.copies, err = metacopy.Open(metacopy.Options{Data: o.Data, Store: o.Store.Long, Place: o.Store.Place, Logger: o.Logger, Replaced: func() { o.Fail(metacopy.ErrReplaced) }})
+	n.copies, err = metacopy.Open(metacopy.Options{Data: o.Data, Store: o.Store.Long, Place: o.Store.Place, Logger: o.Logger,
+		Replaced: func() { o.Fail(metacopy.ErrReplaced) }, GivenUp: n.giveUp})
 	if err == nil {
 		err = n.permitRecovery()
+	}
+	if err == nil {
+		err = n.checkNotGivenUp()
 	}
 	n.members = members{live: make(map[int32]catalog.LiveBroker), known: make(map[int32]string), absent: make(map[int32]time.Time),
 		listed: make(chan struct{}), controller: catalog.NoBroker, catchingUp: errUnregistered}
@@ -201,6 +205,7 @@ func (n *Node) Register() {
 	n.tasks.Go(func() { n.catchUp(n.ctx) })
 	n.tasks.Go(func() { n.followVoters(n.ctx) })
 	n.tasks.Go(func() { n.watchName(n.ctx) })
+	n.tasks.Go(func() { n.watchAbsent(n.ctx) })
 	n.tasks.Go(func() { n.balancer.Run(n.ctx) })
 }
 
@@ -254,7 +259,7 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 	})
 	n.mesh = peer.New(peer.Options{
 		Self:  func() peer.Identity { return n.identity(false) },
-		Trust: n.trust(), Dialer: n.opt.Dialer, Logger: n.log, Serve: n.serve, Event: n.event,
+		Trust: n.trust(), Dialer: n.opt.Dialer, Logger: n.log, Serve: n.serve, Event: n.event, Reply: n.copies.Dismissal,
 		Up: func(l *peer.Link) {
 			n.logs.Connected(l.Broker())
 			n.clients.BrokerConnected(l.Broker())

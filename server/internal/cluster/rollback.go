@@ -16,24 +16,44 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
-// recoveredName is an empty file that exists from a recovery until the next start without --recover-metadata.
+// recoveredName is an empty file that exists from a successful start with --recover-metadata until the next start without
+// that flag.
 const recoveredName = "metadata-recovered"
 
-// permitRecovery prepares a recovery if the flag asks for one, and has not been left over from the last one.
+const spentAdvice = "an earlier start has used it, and a second recovery needs a start without that flag in between, which counts even if it waits or is refused"
+
+// permitRecovery prepares a recovery if the flag asks for one, and has not been left over from an earlier start.
 func (n *Node) permitRecovery() error {
 	if !n.opt.Recover {
 		_, err := n.opt.Data.RemoveFile(recoveredName)
 		return err
 	}
-	if !vfs.MayExist(n.opt.Data.FS, filepath.Join(n.opt.Data.Path, recoveredName)) {
-		n.recovery = n.copies.NewRecovery(n.opt.LostBrokers, func(ctx context.Context, broker int32, address string) bool {
-			return n.greet(ctx, broker, address) == nil
-		})
-	} else {
-		n.log.Warn("--recover-metadata is left over from a recovery, and has no effect; remove it")
+	if vfs.MayExist(n.opt.Data.FS, filepath.Join(n.opt.Data.Path, recoveredName)) {
+		n.log.Warn("--recover-metadata is left over from an earlier start, and has no effect; remove it; to recover again, start once without the flags first")
+		return nil
 	}
+	if len(n.opt.LostBrokers) > 0 {
+		n.log.Warn("make sure that the lost brokers are stopped; if they are only unreachable, the records that they acknowledge until they learn of the recovery are lost",
+			"lost_brokers", n.opt.LostBrokers)
+	}
+	n.recovery = n.copies.NewRecovery(n.opt.LostBrokers, func(ctx context.Context, broker int32, address string) bool {
+		return n.greet(ctx, broker, address) == nil
+	})
 	return nil
 }
+
+// spendFlags makes the flags of a recovery ineffective for later starts, even if this start has not needed them.
+func (n *Node) spendFlags() error {
+	if !n.MayRecover() {
+		return nil
+	}
+	if _, err := n.opt.Data.RemoveFile(givenUpName); err != nil {
+		return err
+	}
+	return n.opt.Data.WriteFile(recoveredName, "")
+}
+
+func (n *Node) hasSpentFlags() bool { return n.opt.Recover && !n.MayRecover() }
 
 // MayRecover reports whether this start may rebuild the metadata store.
 func (n *Node) MayRecover() bool { return n.recovery != nil }
@@ -59,8 +79,8 @@ func (n *Node) compare(ctx context.Context, s metadata.Store) (c catalog.Cluster
 	switch {
 	case err != nil && !isLost:
 		return c, false, err
-	case isLost && n.recovery == nil && n.opt.Recover && !lost.Foreign:
-		return c, false, fmt.Errorf("%w: %w; a second recovery needs a start without that flag in between, which counts even if it is refused", ErrRefused, err)
+	case isLost && n.hasSpentFlags() && !lost.Foreign:
+		return c, false, fmt.Errorf("%w: %w; %s", ErrRefused, err, spentAdvice)
 	case isLost && (n.recovery == nil || lost.Foreign):
 		return c, false, fmt.Errorf("%w: %w", ErrRefused, err)
 	case n.recovery == nil:
@@ -87,13 +107,13 @@ func (n *Node) recover(ctx context.Context, s metadata.Store, c catalog.Cluster,
 		}
 		return err
 	case n.recovery.Close():
-		n.log.Info("the metadata is recovered; remove --recover-metadata before the next start")
-		return n.opt.Data.WriteFile(recoveredName, "")
+		n.log.Info("the metadata is recovered; remove --recover-metadata, and restart the brokers one at a time")
+		return n.spendFlags()
 	}
 	if n.opt.Data.ID != "" && time.Since(n.recovery.Began) < objectionTime {
 		return catalog.WaitError("the metadata seems intact; waiting a moment for other brokers with --recover-metadata")
 	}
-	n.log.Info("the metadata is intact, so --recover-metadata has no effect")
+	n.log.Info("the metadata is intact, so --recover-metadata has no effect, now or at later starts; remove it")
 	return nil
 }
 

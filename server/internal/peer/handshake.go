@@ -42,6 +42,9 @@ type hello struct {
 	Proofs  []string `json:"proofs,omitempty"` // one for each secret of the dialer; one of the listener
 	Proof   string   `json:"proof,omitempty"`  // of the earlier handshake
 
+	Inquiry string `json:"inquiry,omitempty"` // in the first line; see Mesh.Inquire
+	Reply   string `json:"reply,omitempty"`   // to the inquiry, in the last line
+
 	text []byte // as it was sent
 }
 
@@ -125,6 +128,7 @@ type handshake struct {
 	in      *bufio.Reader
 	me      hello
 	binding []byte // identifies the TLS session; nil: there is none
+	reply   string // to the dialer's inquiry
 }
 
 func newHandshake(nc net.Conn, own Identity, t Trust) *handshake {
@@ -137,6 +141,7 @@ type target struct {
 	broker  int32
 	address string
 	relay   bool
+	inquiry string
 }
 
 // dial connects to a broker. Both sides prove that they belong to the cluster.
@@ -159,6 +164,7 @@ func (o Options) dial(ctx context.Context, to target) (*handshake, error) {
 // greet is the side of the dialer.
 func (h *handshake) greet(to target) error {
 	h.me.Relay = to.relay
+	h.me.Inquiry = to.inquiry
 	err := writeHello(h.nc, &h.me)
 	if err == nil {
 		_, err = h.in.Peek(1)
@@ -188,6 +194,7 @@ func (h *handshake) greet(to target) error {
 	if err == nil && match(last.Proofs, h.prove("listener", &h.me, &other)) < 0 {
 		err = fmt.Errorf("%w: %s", ErrRefused, otherSecret)
 	}
+	h.reply = last.Reply
 	return err
 }
 
@@ -223,7 +230,7 @@ func (h *handshake) accept(args []byte) (first hello, _ error) {
 	if shared < 0 {
 		return first, h.refuse(otherSecret)
 	}
-	return first, writeHello(h.nc, &hello{Proofs: h.prove("listener", &first, &h.me)[shared : shared+1]})
+	return first, writeHello(h.nc, &hello{Proofs: h.prove("listener", &first, &h.me)[shared : shared+1], Reply: h.reply})
 }
 
 // startTLS encrypts the rest of the connection if both sides have TLS.

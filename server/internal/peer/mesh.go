@@ -32,6 +32,8 @@ type Options struct {
 	Vacant func(l *Link)
 	// Joined is called before the first request of another broker, and Gone when its connection has ended.
 	Joined, Gone func(from *Peer)
+	// Reply returns the result of another broker's Mesh.Inquire. If it is nil, the result is empty.
+	Reply func(inquiry string) string
 }
 
 // Mesh holds the connections to all other brokers, and serves those from them. It is safe for concurrent use.

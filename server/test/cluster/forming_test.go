@@ -146,13 +146,7 @@ func TestRecoveredClusterDoesNotWaitForItsSizeAgain(t *testing.T) {
 		for _, b := range c.Brokers {
 			b.Stop()
 		}
-		store := sim.Metadata(c)
-		all, err := store.List(t.Context(), "/")
-		scenario.Must(t, err)
-		for _, e := range all.Entries {
-			_, err := store.Commit(t.Context(), metadata.Txn{Deletes: []string{e.Key}})
-			scenario.Must(t, err)
-		}
+		emptyStore(t, c)
 		c.SetConfig("cluster: {size: 5}")
 		c.SetFlags("--recover-metadata")
 		c.StartAll()

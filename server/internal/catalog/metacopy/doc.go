@@ -22,6 +22,10 @@
 // and show diverged ones. The newest is written with higher epochs, and each partition compares its logs as after a
 // crash (catalog/recovery.go).
 //
+// A recovery stores a dismissal for each directory that it gives up. A broker that still runs on such a directory finds
+// the dismissal in its store, or gets it from another broker (cluster/givenup.go). It stops, unless its own copy shows
+// that the recovery has started from a restored directory (dismissal.go).
+//
 // # Terms
 //
 //   - mark: a key in the metadata store that only one data directory advances; it shows which of the two has gone back

@@ -58,6 +58,9 @@ func (sv *Saver) verify(ctx context.Context, s metadata.Store, e metadata.Entry,
 		if err != nil {
 			return err
 		}
+		if err := sv.readDismissal(ctx, s, c); err != nil {
+			return err
+		}
 		why = sv.Lost(c)
 	case mark.Process != sv.process:
 		why = ErrReplaced

@@ -102,6 +102,7 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 		}
 	}
 	plan.Generation = max(own.Generation, c.Generation) + 1
+	plan.Dismissal = catalog.Dismissal{Source: r.saver.opt.Data.ID, Generation: own.Generation, Mark: own.Mark}
 	if err := plan.Write(ctx, s, c); err != nil {
 		return err
 	}
@@ -119,7 +120,7 @@ func planRecovery(from *Copy, reports []report) (plan catalog.Recovery, missing 
 		switch {
 		case b.Removed:
 		case at >= 0:
-			latest := catalog.DecodeMark(metadata.Entry{Value: []byte(from.Keys[catalog.MarkKey(from.Generation, b.Directory)])}).Saved
+			latest := from.namedMark(b.Directory)
 			if r := reports[at]; latest > 0 && (r.Copy == nil || r.Copy.Generation < from.Generation || r.Mark < latest) {
 				plan.Restored = append(plan.Restored, b.ID)
 			}

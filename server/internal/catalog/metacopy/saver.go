@@ -26,6 +26,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Replaced is called when another process uses a copy of the data directory. It must not block.
 	Replaced func()
+	// GivenUp is called when a recovery of this cluster has given up the data directory.
+	GivenUp func()
 }
 
 // Saver keeps the copy of one broker up to date. From Begin on it is safe for concurrent use.

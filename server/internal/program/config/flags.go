@@ -31,7 +31,7 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 
 		version: f.Bool("version", false, "print the version and exit"),
 	}
-	opt.recover = f.Bool("recover-metadata", false, "rebuild a new, empty or outdated metadata store from the data directories; start all brokers with this flag")
+	opt.recover = f.Bool("recover-metadata", false, "rebuild a new, empty or outdated metadata store from the data directories; start all brokers with this flag, which counts for one start")
 	opt.lost = f.Int32Slice("lost-brokers", nil, "with --recover-metadata: do not wait for the brokers with these `IDS`, and reject their directories from then on")
 	f.Lookup("lost-brokers").DefValue = ""
 	for _, k := range l.keys {

@@ -52,11 +52,27 @@ func (s *Server) reportProblems(ctx context.Context) {
 			givenUp[i] = fmt.Sprintf("%s has given up on records, %d so far", name, counts[name])
 		}
 		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b), Access: s.accessWarnings(b.Users().Current())}
+		found.Metadata = append(found.Metadata, flagWarnings(s.opt.Config)...)
 		found.Expiring, found.Expired = s.certs.problems(time.Now())
 		found.OpenStore, found.OpenStoreIsNote = store.Warning, store.isNote(s.service.Gate().HasUsers())
 		found.Memory = broker.Memory{Used: processBytes(), Limit: s.opt.Config.Limits.Memory}
 		b.Health().Report(found)
 	}
+}
+
+// flagWarnings reports the flags of a recovery, which would prevent the next recovery.
+func flagWarnings(cfg config.Config) []metadata.Warning {
+	if !cfg.Recovery.Wanted {
+		return nil
+	}
+	flags := "--recover-metadata"
+	if len(cfg.Recovery.LostBrokers) > 0 {
+		flags += " and --lost-brokers"
+	}
+	return []metadata.Warning{{
+		What: "it runs with " + flags + ", and cannot take part in another recovery until it has started without the recovery flags",
+		Fix:  "remove " + flags + ", and restart these brokers one at a time; see docs/guides/recovery.md",
+	}}
 }
 
 // processBytes returns the memory that the Go runtime holds, without mapped files.

@@ -108,6 +108,17 @@ func (n *Network) Heal() {
 	n.changed.Broadcast()
 }
 
+// Rejoin ends the cuts between a node and each of the others, and keeps all other cuts.
+func (n *Network) Rejoin(node int, others ...int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, other := range others {
+		delete(n.cuts, direction{node, other})
+		delete(n.cuts, direction{other, node})
+	}
+	n.changed.Broadcast()
+}
+
 // DropCut closes the connections that are cut in any direction. The bytes that were held back are lost. The cuts stay.
 func (n *Network) DropCut() {
 	n.mu.Lock()
@@ -246,8 +257,9 @@ func (n *Network) identify(l *link) io.Reader {
 	var hello struct {
 		Broker       int
 		Relay, Probe bool
+		Inquiry      string
 	}
-	if text, ok := bytes.CutPrefix(first, []byte("PEER ")); ok && json.Unmarshal(text, &hello) == nil && !hello.Relay && !hello.Probe {
+	if text, ok := bytes.CutPrefix(first, []byte("PEER ")); ok && json.Unmarshal(text, &hello) == nil && (!hello.Relay || hello.Inquiry != "") && !hello.Probe {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		l.dialer = hello.Broker
