@@ -21,12 +21,14 @@
 // never takes a vote away. The plugin beside etcd's leader makes all membership changes, one at a time (leader.go).
 //
 // A member that has lost its files, or that keeps crashing, returns under a new name. It can therefore not vote twice
-// in one term. The same applies to files from a backup, unless a majority needs them (copied.go).
+// in one term. The same applies to files from a backup, unless a majority needs them (copied.go), and to a
+// database that differs from those of a majority (audit.go).
 //
 // # Recovery
 //
 // If a majority is lost, a recovery founds an empty quorum of a later generation, which the brokers fill from their
 // copies of the metadata. A new quorum is provisional until a broker has been admitted through it. The previous files
-// are kept until then, so that the operator can abandon the recovery. Brokers that meet a confirmed quorum of a later
-// generation stop their members.
+// are kept until then, so that the operator can abandon the recovery. A starting broker uses the latest confirmed
+// quorum among the listed voters. An admitted broker never changes its quorum, because a later quorum may belong to a
+// restored copy of the cluster. If a recovery has given it up, the broker itself finds that out (package cluster).
 package quorum

@@ -12,6 +12,7 @@ import (
 // quorum yet.
 func (v view) chooseQuorum(own state) (seat, error) {
 	seats := []seat{own.Confirmed, own.Provisional}
+	var unlisted []seat
 	model := v.self // the plugin whose cluster counts
 	for _, s := range v.all[1:] {
 		switch {
@@ -22,13 +23,28 @@ func (v view) chooseQuorum(own state) (seat, error) {
 		case s.Cluster != "" && s.Cluster != model.Cluster:
 			return seat{}, fmt.Errorf("the brokers at %s and %s belong to different clusters; correct cluster.voters", model.Address, s.Address)
 		}
-		seats = append(seats, s.Seat)
+		if v.isListed(s) {
+			seats = append(seats, s.Seat)
+		} else {
+			unlisted = append(unlisted, s.Seat)
+		}
+	}
+	// An unlisted broker may belong to a restored copy of the cluster. It counts only if the list is evidently wrong.
+	if !slices.ContainsFunc(seats, seat.exists) && len(v.unreachable()) == 0 {
+		seats = append(seats, unlisted...)
 	}
 	// A provisional quorum may belong to a recovery that was started by mistake, which must not disturb other brokers.
 	if !v.self.Recovering && slices.ContainsFunc(seats, func(s seat) bool { return s.Confirmed }) {
 		seats = slices.DeleteFunc(seats, func(s seat) bool { return !s.Confirmed })
 	}
 	return slices.MaxFunc(seats, func(a, b seat) int { return a.Quorum.compare(b.Quorum) }), nil
+}
+
+// rival returns a plugin of this cluster that was admitted through a later quorum than the one that this broker uses.
+func (v view) rival() (status, bool) {
+	return v.find(func(s status) bool {
+		return s.Cluster == v.self.Cluster && s.Seat.Confirmed && v.self.Target.Generation > 0 && s.Seat.Quorum.compare(v.self.Target) > 0
+	})
 }
 
 // checkFounding returns why this broker must not found the first quorum of a new cluster now.

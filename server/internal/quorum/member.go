@@ -45,18 +45,21 @@ const (
 var (
 	errDiskFull   = errors.New("its disk is full")
 	errNotStarted = errors.New("its process cannot be started")
+	errUnrepaired = errors.New("its log was torn and cannot be repaired, perhaps because its disk is full")
 )
 
 // member is one process of etcd. It is safe for concurrent use.
 type member struct {
 	*prober
-	began   time.Time
-	cmd     *exec.Cmd
-	started atomic.Bool
-	exited  chan struct{}
-	life    context.Context         // its cause is why the process has ended
-	kill    context.CancelCauseFunc // does not wait
-	tasks   sync.WaitGroup
+	began    time.Time
+	cmd      *exec.Cmd
+	started  atomic.Bool
+	audited  atomic.Bool
+	disputed atomic.Bool
+	exited   chan struct{}
+	life     context.Context         // its cause is why the process has ended
+	kill     context.CancelCauseFunc // does not wait
+	tasks    sync.WaitGroup
 }
 
 // startMember raises changed when the member's health has changed, and when it has exited.
@@ -109,6 +112,8 @@ func (m *member) readOutput(output io.Reader, log *slog.Logger) (reason error) {
 		case reason != nil, !strings.HasPrefix(line, "fatal") && !strings.HasPrefix(line, "panic"):
 		case strings.Contains(line, syscall.ENOSPC.Error()), strings.Contains(line, syscall.EDQUOT.Error()):
 			reason = errDiskFull
+		case strings.Contains(line, "to repair WAL"): // the repair copies 64 MB, and this line lacks the cause
+			reason = errUnrepaired
 		default:
 			reason = fmt.Errorf("%.300s", line)
 		}

@@ -36,6 +36,7 @@ type node struct {
 	// Only run uses these fields.
 	state       state
 	unfoundable time.Time // when this broker last had a reason not to found a quorum
+	rival       quorumID  // that was logged last
 
 	mu         sync.Mutex
 	roster     metadata.Roster
@@ -89,6 +90,8 @@ func (n *node) run(ctx context.Context) {
 	tasks.Go(func() { n.members.keepReserve(ctx) })
 	stepped := make(signal, 1)
 	tasks.Go(func() { n.lead(ctx, stepped) })
+	auditable := make(signal, 1)
+	tasks.Go(func() { n.audit(ctx, auditable) })
 	for pause := stepEvery; n.mesh.changed.wait(ctx, backoff.NextTick(pause)); {
 		v := n.mesh.view()
 		v.self.Listed = v.listedProcesses()
@@ -102,6 +105,7 @@ func (n *node) run(ctx context.Context) {
 		v.self.Contacts = v.contacts()
 		n.mesh.publish(v.self)
 		stepped.raise()
+		auditable.raise()
 		pause = idleEvery
 		if v.self.Problem != "" {
 			pause = stepEvery
@@ -121,8 +125,12 @@ func (n *node) step(v *view) error {
 	if err != nil {
 		return err
 	}
-	if n.isWaiting() || chosen.Confirmed && chosen.Quorum.compare(v.self.Target) > 0 {
+	if n.isWaiting() {
 		v.self.Target = chosen.Quorum
+	}
+	if other, found := v.rival(); found && other.Seat.Quorum != n.rival {
+		n.rival = other.Seat.Quorum
+		n.log.Warn("a broker uses a later metadata quorum of this cluster; these voters do not join it", "broker", other.Broker, "address", other.Address, "do", fixRival)
 	}
 	roster, admitted := n.admission(v.self.Target)
 	if admitted {
@@ -157,7 +165,7 @@ func (n *node) isUnusedCopy(own seat) bool {
 	return n.state.isCopied && own == n.state.Confirmed && n.members.name != own.Member
 }
 
-// isWaiting reports whether the broker has not been admitted yet. An admitted broker never returns to an older quorum.
+// isWaiting reports whether the broker has not been admitted yet. An admitted broker keeps its quorum.
 func (n *node) isWaiting() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -198,7 +206,7 @@ func (n *node) found(v view, chosen seat) error {
 	}
 	n.log.Info("this broker starts a new metadata quorum")
 	if n.opt.LostBrokers > 0 {
-		n.log.Warn("empty the data directories of --lost-brokers before they start again; among themselves, they could run as a second cluster")
+		n.log.Warn("empty the data directories of --lost-brokers before they start again; until they reach this broker, they could run as a second cluster")
 	}
 	return errConnecting
 }

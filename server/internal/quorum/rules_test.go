@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -41,6 +42,11 @@ func formed() view {
 func disconnectLast(v *view) {
 	v.all = v.all[:2]
 	v.listed[2].process = ""
+}
+
+func addRestoredCopy(v *view) {
+	later := quorumID{2, "second"}
+	v.all = append(v.all, status{Process: "d", Address: "d:1", Broker: 1, Cluster: "ours", Target: later, Seat: seat{Quorum: later, Confirmed: true, Member: "1-d"}})
 }
 
 type row struct {
@@ -102,6 +108,10 @@ func TestChooseQuorumTakesNewestConfirmedOfOwnCluster(t *testing.T) {
 		{"another's recovery", func(v *view) { v.all[1].Seat = provisional }, "first"},
 		{"a common recovery", func(v *view) { v.all[0].Recovering, v.all[1].Seat = true, provisional }, "second"},
 		{"another cluster", func(v *view) { v.all[1] = status{Cluster: "theirs", Seat: confirmed} }, "first"},
+		{"a restored copy that lists these voters", addRestoredCopy, "first"},
+		{"a new broker beside that copy", func(v *view) { addRestoredCopy(v); v.all[0].Seat = seat{} }, "first"},
+		{"a new broker that reaches only that copy", func(v *view) { disconnectLast(v); v.all = v.all[:1]; addRestoredCopy(v); v.all[0].Seat = seat{} }, "{0 }"},
+		{"a new broker with a wrong list", func(v *view) { v.listed, v.all[0].Seat = v.listed[:1], seat{} }, "first"},
 		{"a new broker between two clusters", func(v *view) { v.all[0].Cluster, v.all[1].Cluster = "", "theirs" }, "different clusters"},
 	})
 }
@@ -136,6 +146,9 @@ func TestWarningsNameWhatNeedsAnOperator(t *testing.T) {
 		{"unlisted", func(v *view) { v.listed = v.listed[:1] }, "lacks the voter at b:1 and c:1"},
 		{"stranger", func(v *view) { v.listed = append(v.listed, listed{address: "d:1"}) }, "without a voter: d:1"},
 		{"even", func(v *view) { v.all[0].Health.Members = v.all[0].Health.Members[:2] }, "number of voters is 2"},
+		{"restored copy", addRestoredCopy, "broker 1 at d:1 uses a later metadata quorum"},
+		{"corrupt", func(v *view) { v.all[1].Health.Corrupt = true }, "broker 2 is corrupt"},
+		{"disputed", func(v *view) { v.all[1].Health.Disputed = true }, "broker 2 differs"},
 		{"crowded", func(v *view) { v.all[0].Health.Crowded = true }, "more than 80%"},
 		{"full", func(v *view) { v.all[0].Health.Full = true }, quotaIsHit},
 	})
@@ -248,5 +261,35 @@ func TestReserveIsReleasedWhileTheMemberIsStarved(t *testing.T) {
 		if err != nil || (file.Size() == 0) != starved {
 			t.Fatalf("starved = %v: the reserve is %+v, %v", starved, file, err)
 		}
+	}
+}
+
+func TestOnlyAMajorityConvictsAMember(t *testing.T) {
+	for name, c := range map[string]struct {
+		others []uint32
+		voters int
+		want   verdict
+	}{
+		"alone":                 {nil, 1, intact},
+		"no response":           {nil, 3, unknown},
+		"another is corrupt":    {[]uint32{2, 1}, 3, intact},
+		"both others differ":    {[]uint32{2, 2}, 3, corrupt},
+		"one against one":       {[]uint32{2}, 3, disputed},
+		"all differ":            {[]uint32{2, 3}, 3, disputed},
+		"two of five differ":    {[]uint32{2, 2}, 5, disputed},
+		"two of five are equal": {[]uint32{1}, 5, unknown},
+	} {
+		if got := judge(1, c.others, c.voters); got != c.want {
+			t.Errorf("%s: got %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestFailedRepairOfTheLogReleasesTheReserve(t *testing.T) {
+	quiet := slog.New(slog.DiscardHandler)
+	s := supervisor{opt: Options{Logger: quiet}}
+	s.noteExit(new(member).readOutput(strings.NewReader(`fatal: failed to repair WAL: {"error": "unexpected EOF"}`), quiet))
+	if !s.starved.Load() || s.crashes != 1 {
+		t.Errorf("starved is %t after %d crashes", s.starved.Load(), s.crashes)
 	}
 }

@@ -37,6 +37,7 @@ type supervisor struct {
 	current atomic.Pointer[member] // nil while no process runs
 	starved atomic.Bool            // the member keeps failing on a full disk
 	name    memberName
+	corrupt memberName // the last member that has failed an audit
 	history
 }
 
@@ -131,6 +132,11 @@ func (s *supervisor) noteExit(err error) {
 	switch {
 	case errors.Is(err, errDiskFull):
 		s.starved.Store(s.exits >= crashesMax)
+	case errors.Is(err, errUnrepaired):
+		s.starved.Store(true)
+		s.crashes++
+	case errors.Is(err, errCorrupt):
+		s.corrupt = s.name
 	case !errors.Is(err, errPaused) && !errors.Is(err, errNotStarted):
 		s.crashes++
 	}
@@ -139,12 +145,16 @@ func (s *supervisor) noteExit(err error) {
 }
 
 func (s *supervisor) isBroken(name memberName) bool {
-	return name == s.name && s.crashes >= crashesMax && s.current.Load() == nil
+	return name == s.name && (name != "" && name == s.corrupt || s.crashes >= crashesMax && s.current.Load() == nil)
 }
 
 func (s *supervisor) health(name memberName) health {
 	if m := s.current.Load(); m != nil && name == s.name {
-		return m.health()
+		h := m.health()
+		h.Unaudited = !m.audited.Load()
+		h.Disputed = m.disputed.Load()
+		h.Corrupt = name == s.corrupt
+		return h
 	}
 	return health{}
 }

@@ -36,7 +36,7 @@ func newTunnels(socketDir string, m *mesh, local func() *member) *tunnels {
 func (t *tunnels) Servers() (names []string) {
 	v := t.mesh.view()
 	for _, s := range v.all {
-		if v.hasMember(s) && s.Health.Serving {
+		if v.hasMember(s) && s.Health.Serving && !s.Health.Unaudited && !s.Health.Corrupt {
 			names = append(names, string(s.Seat.Member))
 		}
 	}

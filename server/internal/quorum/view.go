@@ -40,6 +40,11 @@ type health struct {
 	Crowded     bool         `json:"crowded,omitempty"` // its database is near the quota
 	Full        bool         `json:"full,omitempty"`    // etcd has raised the alarm NOSPACE, and rejects changes
 	Members     []membership `json:"members,omitempty"` // as of its last linearizable read
+
+	// These fields are the results of audits.
+	Unaudited bool `json:"unaudited,omitempty"` // brokers must not read from it yet
+	Disputed  bool `json:"disputed,omitempty"`  // it differs from another member, and neither has a majority
+	Corrupt   bool `json:"corrupt,omitempty"`   // it differs from a majority
 }
 
 // membership is an entry in etcd's list of members.

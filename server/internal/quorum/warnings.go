@@ -17,6 +17,7 @@ const (
 	guide      = "; see docs/guides/voters.md"
 	quotaIsHit = "the metadata has reached cluster.metadata_quota"
 	raiseQuota = "raise cluster.metadata_quota on all voters, and restart them"
+	fixRival   = "if that broker belongs to a restored copy, stop it or correct its cluster.voters; if it has recovered this cluster, stop the brokers that it has given up"
 )
 
 // explain returns why a call of the store may have failed, and what to do.
@@ -37,6 +38,8 @@ func (v view) explain() string {
 			missing = append(missing, fmt.Sprintf("%s (%s)", s.Address, s.Problem))
 		case v.hasMember(s) && !s.Seat.Confirmed:
 			return "the voters are starting"
+		case v.isListed(s) && s.Seat.Confirmed && s.Cluster == v.self.Cluster && s.Seat.Quorum != v.self.Target:
+			missing = append(missing, s.Address+" (it uses another metadata quorum of this cluster)")
 		case !v.hasMember(s) && v.isListed(s):
 			missing = append(missing, s.Address+" (it has none of this cluster's metadata)")
 		}
@@ -64,6 +67,9 @@ func (v view) warnings() (all []metadata.Warning) {
 	} else if v.self.Health.Crowded {
 		warn(raiseQuota, "the metadata takes more than %d%% of cluster.metadata_quota, at which changes are rejected", crowdedPercent)
 	}
+	if other, found := v.rival(); found {
+		warn(fixRival, "broker %d at %s uses a later metadata quorum of this cluster than the voters", other.Broker, other.Address)
+	}
 	members := v.members()
 	var unlisted []string
 	for _, m := range members {
@@ -75,6 +81,10 @@ func (v view) warnings() (all []metadata.Warning) {
 				"the voter on broker %d is unreachable, so the metadata survives fewer failures", broker)
 		case !host.Health.HasMajority:
 			warn("check that broker's disk, network and log", "the voter on broker %d does not take part: %s", broker, cmp.Or(host.Problem, errStalled.Error()))
+		case host.Health.Corrupt:
+			warn("check that broker's disk; it fetches the metadata again when the other voters have a majority", "the voter on broker %d is corrupt: %s", broker, errCorrupt)
+		case host.Health.Disputed:
+			warn("start all voters, so that a majority can identify the corrupt voter", "the metadata of the voter on broker %d differs from that of another voter", broker)
 		case !v.isListed(host):
 			unlisted = append(unlisted, host.Address)
 		}
