@@ -10,17 +10,17 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
-// cluster looks for brokers that are missing, configured wrongly, or report problems.
-func (d *Report) cluster(whole context.Context) {
-	ctx, cancel := context.WithTimeout(whole, Patience)
+// cluster looks for brokers that are missing, configured wrongly, or report problems. It returns nil without a response.
+func (d *Report) cluster(ctx context.Context) *answer.Cluster {
+	ctx, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
 	info, err := ask(ctx, d.source, request.ClusterInfo{})
 	if d.isForbidden("cluster", err) || isNotSupported(err) { // an older server
-		return
+		return nil
 	}
 	if err != nil {
 		d.Fail("cluster", fixRetry, "cluster: %v", err)
-		return
+		return nil
 	}
 	if info.Level > 0 {
 		d.brokers = len(info.Brokers)
@@ -36,8 +36,15 @@ func (d *Report) cluster(whole context.Context) {
 		return p.Kind == "disk_full" && isFullReported || p.Kind == "stalled_bridges" && seesAllBridges || p.Kind == "given_up_records"
 	})
 	d.hasEarly = slices.ContainsFunc(info.Problems, func(p answer.Problem) bool { return p.Kind == "early_topics" })
-	found := ExamineCluster(info)
-	found = append(found, ExamineDamage(ctx, d.network, info)...)
+	d.hasFaults = d.addFaults(ExamineCluster(info))
+	for _, n := range info.Notes {
+		d.Note("security", n.Fix, "%s", n.What)
+	}
+	return info
+}
+
+// addFaults reports whether there are any.
+func (d *Report) addFaults(found []Fault) bool {
 	for _, f := range found {
 		if f.Failed {
 			d.Fail("cluster", f.Fix, "%s", f.What)
@@ -45,17 +52,25 @@ func (d *Report) cluster(whole context.Context) {
 			d.Warn("cluster", f.Fix, "%s", f.What)
 		}
 	}
-	for _, n := range info.Notes {
-		d.Note("security", n.Fix, "%s", n.What)
+	return len(found) > 0
+}
+
+// eachBroker completes the check of the cluster with requests to each running broker. info may be nil.
+func (d *Report) eachBroker(ctx context.Context, info *answer.Cluster) {
+	if info == nil {
+		return
 	}
-	d.comparePlugins(whole)
-	d.kafka(whole, info.Brokers)
-	if info.Level > 0 && len(found) == 0 {
-		if len(info.Brokers) == 1 {
-			d.OK("cluster", "1 broker is running")
-		} else {
-			d.OK("cluster", "%d brokers are running", len(info.Brokers))
-		}
+	short, cancel := context.WithTimeout(ctx, Patience)
+	defer cancel()
+	hasDamage := d.addFaults(ExamineDamage(short, d.network, info))
+	d.comparePlugins(ctx)
+	d.kafka(ctx, info.Brokers)
+	switch {
+	case info.Level == 0, d.hasFaults, hasDamage:
+	case len(info.Brokers) == 1:
+		d.OK("cluster", "1 broker is running")
+	default:
+		d.OK("cluster", "%d brokers are running", len(info.Brokers))
 	}
 	d.voters(info)
 }

@@ -20,16 +20,17 @@ const Patience = 3 * time.Second
 
 // Report collects findings. Its zero value is empty.
 type Report struct {
-	findings []answer.Finding
-	source   Source
-	network  Network                // nil inside a broker
-	group    string                 // that is being checked
-	brokers  int                    // in the cluster; 0: the server is alone
-	members  []answer.ClusterBroker // nil without a cluster
-	offline  map[string]bool        // partitions that the check of the cluster has reported, by address
-	copies   map[string]bool        // the read-only copies of mirrors, by topic name
-	hasEarly bool                   // the check of the cluster has reported topics with one replica
-	largest  struct {               // the partition on disk that has the most bytes
+	findings  []answer.Finding
+	source    Source
+	network   Network                // nil inside a broker
+	group     string                 // that is being checked
+	brokers   int                    // in the cluster; 0: the server is alone
+	members   []answer.ClusterBroker // nil without a cluster
+	offline   map[string]bool        // partitions that the check of the cluster has reported, by address
+	copies    map[string]bool        // the read-only copies of mirrors, by topic name
+	hasEarly  bool                   // the check of the cluster has reported topics with one replica
+	hasFaults bool                   // it has reported any fault
+	largest   struct {               // the partition on disk that has the most bytes
 		address string
 		bytes   int64
 	}
@@ -41,13 +42,47 @@ func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 	d.source = source
 	d.network = network
 	d.plugins(ctx)
-	d.cluster(ctx)
-	d.topics(ctx)
-	d.groups(ctx)
-	d.transactions(ctx)
-	d.bridges(ctx)
-	d.mirrors(ctx)
-	d.schemas(ctx)
+	info := d.cluster(ctx)
+	checks := []namedCheck{
+		{"brokers", func(ctx context.Context) { d.eachBroker(ctx, info) }},
+		{"topics", d.topics}, {"groups", d.groups}, {"transactions", d.transactions}, {"bridges", d.bridges}, {"mirrors", d.mirrors}, {"schemas", d.schemas},
+	}
+	if info != nil && lacksMajority(info) {
+		d.hurry(ctx, checks)
+		return
+	}
+	for _, c := range checks {
+		c.run(ctx)
+	}
+}
+
+type namedCheck struct {
+	name string
+	run  func(context.Context)
+}
+
+// hurryTime limits all further checks while the voters have no majority, because many requests then wait for a timeout.
+const hurryTime = 1500 * time.Millisecond
+
+// hurry runs the checks that end within hurryTime, and names the others.
+func (d *Report) hurry(ctx context.Context, checks []namedCheck) {
+	ctx, cancel := context.WithTimeout(ctx, hurryTime)
+	defer cancel()
+	var skipped []string
+	for _, c := range checks {
+		before := len(d.findings)
+		if ctx.Err() == nil {
+			c.run(ctx)
+		}
+		if ctx.Err() != nil {
+			d.findings = d.findings[:before]
+			skipped = append(skipped, c.name)
+		}
+	}
+	d.group = ""
+	if len(skipped) > 0 {
+		d.Note("cluster", "run doctor again when a majority of the voters is running", "not checked, because requests wait for the missing voters: %s", strings.Join(skipped, ", "))
+	}
 }
 
 // Findings returns the findings in their order. Call it after the last check.

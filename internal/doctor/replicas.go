@@ -55,8 +55,11 @@ func examineReplicas(c *answer.Cluster) (all []Fault) {
 			because = "has an intact log"
 			fix = fmt.Sprintf("look at the log of %s %s, and put missing files back", noun, words.Brokers(brokers))
 		}
-		all = append(all, Fault{true, fmt.Sprintf("%s/%d has no leader, because none of its in-sync replicas %s%s", p.Topic, p.Partition, because, others(orphans)),
-			fmt.Sprintf("%s; if %s data is lost, see trunkline cluster elect --unclean %s/%d --dry-run", fix, whose, p.Topic, p.Partition)})
+		fix += fmt.Sprintf("; if %s data is lost, see trunkline cluster elect --unclean %s/%d --dry-run", whose, p.Topic, p.Partition)
+		if len(orphans) > 1 {
+			fix += ", or trunkline cluster elect --unclean --all --dry-run for all offline partitions"
+		}
+		all = append(all, Fault{true, fmt.Sprintf("%s/%d has no leader, because none of its in-sync replicas %s%s", p.Topic, p.Partition, because, others(orphans)), fix})
 	}
 	if len(refusing) > 0 {
 		p := refusing[0]

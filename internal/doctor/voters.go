@@ -1,6 +1,9 @@
 package doctor
 
-import "github.com/trunkline-mq/trunkline/protocol/answer"
+import (
+	"github.com/trunkline-mq/trunkline/internal/words"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+)
 
 // quorumStore is answer.Cluster.MetadataStore in a cluster with voters. A broker that reaches no voter cannot list them.
 const quorumStore = "the metadata quorum"
@@ -8,10 +11,12 @@ const quorumStore = "the metadata quorum"
 const fixMajority = "start the voters that are down, or look for a firewall between the brokers; " +
 	"if a majority of the voters is gone permanently, follow docs/guides/recovery.md"
 
+func hasVote(b answer.ClusterBroker) bool { return b.Voter != "" && b.Voter != answer.StateJoining }
+
 // countVoters leaves out the voters that are still joining.
 func countVoters(c *answer.Cluster) (running, all int) {
 	for _, b := range c.Brokers {
-		if b.Voter == "" || b.Voter == answer.StateJoining {
+		if !hasVote(b) {
 			continue
 		}
 		all++
@@ -39,10 +44,29 @@ func fixStore(c *answer.Cluster, further string) string {
 	return "start " + storeOf(c) + ", " + further
 }
 
-// voters reports healthy voters. The brokers report the others as problems.
+// fullestRack returns the rack with the most voters, and these voters.
+func fullestRack(c *answer.Cluster) (rack string, voters []int32) {
+	racks := make(map[string][]int32)
+	for _, b := range c.Brokers {
+		if !hasVote(b) || b.Rack == "" {
+			continue
+		}
+		racks[b.Rack] = append(racks[b.Rack], b.ID)
+		if len(racks[b.Rack]) > len(racks[rack]) {
+			rack = b.Rack
+		}
+	}
+	return rack, racks[rack]
+}
+
+// voters reports healthy voters, and voters that fail together. The brokers report other problems themselves.
 func (d *Report) voters(c *answer.Cluster) {
 	running, all := countVoters(c)
+	rack, together := fullestRack(c)
 	switch {
+	case len(together) > 1 && 2*len(together) >= all:
+		d.Warn("voters", "spread the voters over three or more racks; see docs/guides/voters.md",
+			"rack %s has %d of the %d voters (brokers %s), so if it fails, no leader can be elected and publishing stops", rack, len(together), all, words.Brokers(together))
 	case all == 0, running < all, c.MetadataError != "":
 	case all == 1:
 		d.OK("voters", "1 voter stores the metadata")

@@ -1,10 +1,14 @@
 package doctor
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
@@ -24,4 +28,54 @@ func TestAdviceWithoutAMajorityNeedsNoMetadataChange(t *testing.T) {
 			t.Errorf("voter state %q: %s", voter, got)
 		}
 	}
+}
+
+func TestVotersThatShareARackGetAWarning(t *testing.T) {
+	for racks, want := range map[string]string{
+		"a,b,c,a":     answer.FindingOK,
+		",,,":         answer.FindingOK,
+		"a,b,a,c":     answer.FindingWarn,
+		"a,a,a,b":     answer.FindingWarn,
+		"a,a,b,b,c,a": answer.FindingOK,
+		"a,b,b,b,c,a": answer.FindingWarn,
+	} {
+		c := new(answer.Cluster)
+		for i, rack := range strings.Split(racks, ",") {
+			b := member(int32(i+1), "host", answer.StateRunning)
+			b.Rack = rack
+			b.Voter = answer.StateRunning
+			c.Brokers = append(c.Brokers, b)
+		}
+		c.Brokers[len(c.Brokers)-1].Voter = ""
+		var d Report
+		d.voters(c)
+		if len(d.findings) != 1 || d.findings[0].State != want {
+			t.Errorf("racks %s: %+v", racks, d.findings)
+		}
+	}
+}
+
+// withoutMajority is a broker at which all requests about groups wait.
+type withoutMajority struct{}
+
+func (withoutMajority) Ask(ctx context.Context, r request.Admin) (any, error) {
+	switch r.(type) {
+	case request.ClusterInfo:
+		return answer.Cluster{Level: 8, MetadataError: "no majority", MetadataStore: quorumStore}, nil
+	case request.ListGroups, request.ListTransactions:
+		<-ctx.Done()
+	}
+	return struct{}{}, ctx.Err()
+}
+
+func TestReportWithoutAMajorityIsQuickAndNamesTheSkippedChecks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		var d Report
+		d.Examine(t.Context(), withoutMajority{}, nil)
+		got := fmt.Sprint(d.Findings())
+		if time.Since(began) > hurryTime || !strings.Contains(got, fixMajority) || !strings.Contains(got, "voters: groups, transactions,") || strings.Contains(got, "deadline") {
+			t.Errorf("after %s: %s", time.Since(began), got)
+		}
+	})
 }

@@ -50,7 +50,8 @@ func (a *app) doctorCommand() *cobra.Command {
 			"seconds. It warns if a member has committed nothing in between, or if the lag grows. A group with lag but no members\n" +
 			"produces only a note. The command also warns about records that a group has given up on, or that were deleted before\n" +
 			"the group read them.\n\n" +
-			"If you lack the permission for a check, the command skips the check and prints a note.",
+			"If you lack the permission for a check, the command skips the check and prints a note. It does the same with checks\n" +
+			"that would wait while the voters have no majority.",
 		Args: shell.ArgCount(0, 0), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().StringVar(&d.http, "http", "", "the server's HTTP address, `HOST:PORT`; default is the address that the server reports; - skips the check")
@@ -256,6 +257,10 @@ func (d *checkup) directory(info *trunkline.ServerInfo) {
 			d.Fail("data", fix, "%s is another server's", path)
 		}
 		return
+	}
+	if _, err := os.Stat(filepath.Join(path, "given-up")); err == nil {
+		d.Fail("data", "start the broker with an empty data directory; see docs/guides/recovery.md",
+			"a recovery of the metadata has given up %s, so its broker does not start", path)
 	}
 	d.room(path)
 	d.holder(path, strings.Contains(string(properties), "\njournal=true\n"))
