@@ -20,32 +20,45 @@ loses nothing.
 The command does not ask for confirmation, so preview the effect with --dry-run. It fails if the partition has a
 working leader. trunkline cluster info lists the partitions without a leader.
 
+With --all, the command runs an election for every offline partition, however many there are, and continues after a
+failure. It then lists the partitions that stay offline, for example because none of their replicas runs, and exits
+with an error if there are any. With --dry-run, it does the same for those that would stay offline.
+
+You need the permission alter on the cluster and on each topic, and with --all also describe on the cluster.
+
 The partitions of ` + GroupsTopic + ` hold the committed offsets of consumer groups.`
 
 // GroupsTopic is the server's internal topic for consumer groups.
 const GroupsTopic = "__groups"
 
 func (s *Shell) electCommand() *cobra.Command {
-	var unclean, dryRun bool
+	var unclean, dryRun, all bool
 	var topic string
 	var id trunkline.PartitionID
 	cmd := &cobra.Command{
-		Use: "elect --unclean TOPIC/PARTITION [--dry-run]", Short: "Run an unclean leader election, which can lose records", Long: electHelp,
-		Example: "  trunkline cluster elect --unclean orders/2 --dry-run\n  trunkline cluster elect --unclean orders/2",
-		Args:    s.Args(1, 1), DisableFlagsInUseLine: true,
+		Use: "elect --unclean (TOPIC/PARTITION | --all) [--dry-run]", Short: "Run an unclean leader election, which can lose records", Long: electHelp,
+		Example: "  trunkline cluster elect --unclean orders/2 --dry-run\n  trunkline cluster elect --unclean orders/2\n" +
+			"  trunkline cluster elect --unclean --all --dry-run\n  trunkline cluster elect --unclean --all",
+		Args: s.Args(0, 1), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().BoolVar(&unclean, "unclean", false, "accept that acknowledged records can be lost")
+	cmd.Flags().BoolVar(&all, "all", false, "elect a leader for every offline partition, including those of "+GroupsTopic)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the effect without changing anything")
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-		if len(args) > 0 {
+		if len(args) > 0 || all {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		return s.Complete(cmd, leaderless, begun)
 	}
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
-		var ok bool
-		if topic, id, ok = address.CutPartition(args[0]); !ok {
-			return s.Usage("%q is not a partition; write TOPIC/PARTITION, such as orders/0", args[0])
+		if all == (len(args) > 0) {
+			return s.Usage("name either one partition, such as orders/0, or --all for all offline partitions")
+		}
+		if !all {
+			var ok bool
+			if topic, id, ok = address.CutPartition(args[0]); !ok {
+				return s.Usage("%q is not a partition; write TOPIC/PARTITION, such as orders/0, or --all", args[0])
+			}
 		}
 		if !unclean {
 			return s.Usage("this election can lose acknowledged records; add --unclean to accept that, and --dry-run to see the effect first")
@@ -53,6 +66,9 @@ func (s *Shell) electCommand() *cobra.Command {
 		return nil
 	}
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+		if all {
+			return s.electAll(ctx, c, dryRun)
+		}
 		e, err := c.ElectUnclean(ctx, topic, id, dryRun)
 		if err != nil {
 			return err

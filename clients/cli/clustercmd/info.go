@@ -107,6 +107,9 @@ func describe(c *answer.Cluster) string {
 		}
 		_ = t.Flush() // as above
 		noteHidden(&b, len(c.Offline))
+		if len(c.Offline) > 1 && slices.ContainsFunc(c.Offline, func(p answer.OfflinePartition) bool { return p.Leader == answer.NoLeader }) {
+			b.WriteString("if their in-sync replicas are lost, see trunkline cluster elect --unclean --all --dry-run\n")
+		}
 	}
 	describeReplicas(&b, "BELOW MIN.INSYNC", c.BelowMinInSync)
 	describeReplicas(&b, "UNDER-REPLICATED", doctor.AboveMinimum(c))

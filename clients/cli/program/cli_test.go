@@ -358,7 +358,7 @@ func TestWrongUsage(t *testing.T) {
 		"context add", "context add a/b x", "context add a http://x", "completion", "completion csh", "errors A B", "topic ls --context nowhere",
 		"pub one x --atomic", "pub one --lines --atomic --keep-going", "pub one --lines --atomic --acks 1",
 		"pub one x -H nonsense", "pub one@3 x", "pub a/x y", "sub", "sub one#k", "sub one@yesterday", "sub one -c 0", "get one -c -1", "get one#k",
-		"topic create", "topic create one --set x", "topic create one --set x=1 --set x=2", "topic create one --replicas 0", "topic alter one --replicas 0", "cluster elect one/0", "cluster elect --unclean one", "cluster elect --unclean one/0@1",
+		"topic create", "topic create one --set x", "topic create one --set x=1 --set x=2", "topic create one --replicas 0", "topic alter one --replicas 0", "cluster elect one/0", "cluster elect --all", "cluster elect --unclean", "cluster elect --unclean --all one/0", "cluster elect --unclean one", "cluster elect --unclean one/0@1",
 		"sub one --group=", "sub one/0 --group g", "sub one@1 --group g", "sub one --group g --live", "sub $jobs --group g", "group seek g", "group seek g one", "group lag g --interval 1s", "group alter g", "version x", "topic nonsense", "topic ls -s http://x", "topic ls -s a:b:c",
 	} {
 		for _, json := range []bool{false, true} {
