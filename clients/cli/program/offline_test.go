@@ -53,6 +53,14 @@ func TestSubExitReadsOtherPartitionsAndFails(t *testing.T) {
 	}
 }
 
+func TestLimitDoesNotHideSkippedPartition(t *testing.T) {
+	_, at := offlineTopic(t)
+	got := runWith(t, t.Context(), nil, "sub", "t/2@earliest", "t/0@earliest", "--exit", "-c", "1", "-s", at)
+	if got.code != 0 || got.out != "value 0\n" || !strings.Contains(got.err, "not read, because offline: t/2") {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestSubWarnsOfOfflinePartition(t *testing.T) {
 	for args, want := range map[string]string{
 		"t@earliest":  "trunkline: STORAGE_UNAVAILABLE: SUB t: t/2 cannot be read now: broker 3 cannot be reached",

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
 // records has the JSON of the values in serializers.py.
 var records = []struct{ topic, flags, key, value string }{
-	{"avro", "", `"AP8="`, `{"id":9223372036854775807,"customer":{"name":"änna <&>"},"at":"2026-01-31T14:30:00.123456Z",
+	{"avro", "", `"AP8ga2V5"`, `{"id":9223372036854775807,"customer":{"name":"änna <&>"},"at":"2026-01-31T14:30:00.123456Z",
 		"day":"1969-12-31","time":"23:59:59.999","uuid":"00000000-0000-0000-0000-000000000001",
 		"price":"-12345678901234567890123456.70","rates":[5e-324,"Infinity"],"notes":{"a":"x","b":{"bytes":"/w=="}},"state":"PAID"}`},
 	{"protobuf", "--schema-message shop.Events.Order", `{"id":"-9223372036854775808"}`, `{"order_id":"18446744073709551615",
@@ -50,12 +50,22 @@ func TestRecordsTravelBothWaysWithConfluentKafka(t *testing.T) {
 		}
 		return out
 	}
-	for _, r := range records {
-		run("trunkline topic create " + r.topic + " --partitions 1")
+	exchange(t, console, run, "prefix")
+	exchange(t, console, run, "header")
+}
+
+// exchange names the schemas in a place, which is prefix or header.
+func exchange(t *testing.T, console *harness.Console, run func(string) string, place string) {
+	flags := ""
+	if place == "header" {
+		flags = " --schema-in-header --key-schema-in-header"
 	}
-	run(`"$PYTHON" "$TESTDATA/serializers.py" produce $KAFKA $REGISTRY`)
 	for _, r := range records {
-		console.Set("TOPIC", r.topic)
+		run("trunkline topic create " + r.topic + "-" + place + " --partitions 1")
+	}
+	run(`"$PYTHON" "$TESTDATA/serializers.py" produce $KAFKA $REGISTRY ` + place)
+	for _, r := range records {
+		console.Set("TOPIC", r.topic+"-"+place)
 		console.Set("KEY", r.key)
 		console.Set("VALUE", r.value)
 		const get = "trunkline get $TOPIC --decode --schema-registry $REGISTRY"
@@ -64,9 +74,9 @@ func TestRecordsTravelBothWaysWithConfluentKafka(t *testing.T) {
 		if want := []any{parse(t, r.key), parse(t, r.value), parse(t, r.value)}; !reflect.DeepEqual(got, want) {
 			t.Errorf("%s:\ngot  %v\nwant %v", r.topic, got, want)
 		}
-		run(`trunkline pub $TOPIC "$VALUE" --schema $TOPIC-value --key "$KEY" --key-schema $TOPIC-key --schema-registry $REGISTRY ` + r.flags)
+		run(`trunkline pub $TOPIC "$VALUE" --schema $TOPIC-value --key "$KEY" --key-schema $TOPIC-key --schema-registry $REGISTRY ` + r.flags + flags)
 	}
-	run(`"$PYTHON" "$TESTDATA/serializers.py" check $KAFKA $REGISTRY`)
+	run(`"$PYTHON" "$TESTDATA/serializers.py" check $KAFKA $REGISTRY ` + place)
 }
 
 // installPython makes a separate environment, so that make lint does not have to install the serializers' dependencies.

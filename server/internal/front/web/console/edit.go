@@ -34,7 +34,7 @@ func (v *visit) edit(t topicRow) *errcode.Error {
 		}
 		return v.show(data{"Form": form})
 	}
-	return v.finishPublish(v.publishDraft(d, v.r.PostForm))
+	return v.finishPublish(v.publishDraft(t, d, v.r.PostForm))
 }
 
 func (v *visit) readDraft(t topicRow) (*recordDraft, *errcode.Error) {
@@ -55,7 +55,7 @@ func (v *visit) readDraft(t topicRow) (*recordDraft, *errcode.Error) {
 	return newRecordDraft(r, t.setting("subjects")), nil
 }
 
-func (v *visit) publishDraft(d *recordDraft, form url.Values) (records.Receipt, *errcode.Error) {
+func (v *visit) publishDraft(t topicRow, d *recordDraft, form url.Values) (records.Receipt, *errcode.Error) {
 	if form.Get("original") != d.checksum() {
 		return records.Receipt{}, errcode.New(errcode.BadArgs, "another record has this address now", "open the record again")
 	}
@@ -66,9 +66,8 @@ func (v *visit) publishDraft(d *recordDraft, form url.Values) (records.Receipt, 
 	var badValue *errcode.Error
 	if !form.Has("tombstone") {
 		value, badValue = d.value.edited(form, v.encode, &headers)
-	} else if key == nil {
-		badValue = errTombstoneKey
 	} else {
+		badValue = checkTombstone(t, key)
 		headers = withSchemaHeader(headers, "value", nil)
 	}
 	edited := record.Record{Key: key, Value: value, Headers: headers}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/natsbucket"
 	"github.com/trunkline-mq/trunkline/internal/schema"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -84,7 +85,16 @@ func withSchemaHeader(headers []record.Header, part string, value []byte) []reco
 	return append(headers, record.Header{Key: []byte(name), Value: value})
 }
 
-var errTombstoneKey = errcode.New(errcode.BadArgs, "a tombstone needs a key", "enter the key that it deletes")
+// checkTombstone refuses a tombstone that would delete nothing.
+func checkTombstone(t topicRow, key []byte) *errcode.Error {
+	if _, isBucket := natsbucket.Of(t.Name, t.setting("subjects")); isBucket {
+		return errcode.New(errcode.BadArgs, "the clients of a bucket would take a tombstone for an empty value", "delete the key on the page of the bucket")
+	}
+	if key == nil {
+		return errcode.New(errcode.BadArgs, "a tombstone needs a key", "enter the key that it deletes")
+	}
+	return nil
+}
 
 func headerLines(form url.Values) []string {
 	return strings.FieldsFunc(form.Get("headers"), func(r rune) bool { return r == '\r' || r == '\n' })
@@ -106,9 +116,8 @@ func (v *visit) publish(t topicRow) *errcode.Error {
 	var badValue *errcode.Error
 	if !form.Has("tombstone") {
 		value, badValue = v.encode(partOf(form, "value"))
-	} else if key.Data == nil {
-		badValue = errTombstoneKey
 	} else {
+		badValue = checkTombstone(t, key.Data)
 		m.Headers = append(m.Headers, "Null-Value: true")
 	}
 	if err := cmp.Or(badPartition, badKey, badValue); err != nil {

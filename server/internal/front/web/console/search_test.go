@@ -2,8 +2,11 @@ package console
 
 import (
 	"net/http/httptest"
+	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )
@@ -53,3 +56,35 @@ func TestSearchIgnoresWhiteSpaceOfJSON(t *testing.T) {
 		}
 	}
 }
+
+func TestTombstoneMustDeleteSomething(t *testing.T) {
+	plain := topicRow{Topic: answer.Topic{Name: "t"}}
+	bucket := topicRow{Topic: answer.Topic{Name: "KV_b", Settings: map[string]any{"subjects": "$KV.b.>"}}}
+	if checkTombstone(plain, []byte("k")) != nil || checkTombstone(plain, nil) == nil || checkTombstone(bucket, []byte("$KV.b.k")) == nil {
+		t.Error("only a tombstone with a key, outside of a bucket, is valid")
+	}
+}
+
+func TestPagesDoNotShowErrorsAsEmptyResults(t *testing.T) {
+	failure := errcode.New(errcode.Timeout, "a broker does not respond", "")
+	for page, c := range map[string]struct {
+		data       data
+		want, lack string
+	}{
+		"overview": {data{"Topics": 0, "Sum": answer.TopicActivity{}, "Busiest": []topicRow{{}}, "ActivityErr": failure, "GroupsErr": failure}, "≥ 0", "No groups"},
+		"letters":  {data{"Group": answer.GroupInfo{}, "Letters": "dead", "Offline": []int{1}}, "cannot be read now: 1", "No recent dead letters"},
+	} {
+		c.data["May"] = allOffers{}
+		var text strings.Builder
+		if err := templates().ExecuteTemplate(&text, page, c.data); err != nil || !strings.Contains(text.String(), c.want) || strings.Contains(text.String(), c.lack) {
+			t.Errorf("%s: %v\n%s", page, err, &text)
+		}
+	}
+}
+
+// allOffers replaces offers, which needs a server.
+type allOffers struct{}
+
+func (allOffers) TopicPath(string) string    { return "" }
+func (allOffers) Seek(answer.GroupInfo) bool { return true }
+func (allOffers) Read(string) bool           { return true }

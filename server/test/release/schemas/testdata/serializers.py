@@ -1,4 +1,6 @@
-"""Writes or checks one record in each format. Usage: serializers.py produce|check BROKERS REGISTRY
+"""Writes or checks one record in each format.
+
+Usage: serializers.py produce|check BROKERS REGISTRY prefix|header
 
 The check reads the second record of each topic, which must have the key and value of the first.
 """
@@ -11,7 +13,12 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
+from confluent_kafka.schema_registry import (
+    Schema,
+    SchemaReference,
+    SchemaRegistryClient,
+    header_schema_id_serializer,
+)
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.common.protobuf import decimal_to_protobuf
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
@@ -44,8 +51,9 @@ message_type { name: "Events" nested_type { name: "Order"
     field { name: "key" number: 1 type: TYPE_STRING }
     field { name: "value" number: 2 type: TYPE_INT32 } } } }"""
 
-action, brokers, url = sys.argv[1:]
+action, brokers, url, place = sys.argv[1:]
 registry = SchemaRegistryClient({"url": url})
+conf = {"schema.id.serializer": header_schema_id_serializer} if place == "header" else {}
 
 
 class Part(NamedTuple):
@@ -82,9 +90,10 @@ def avro() -> list[Part]:
     order = record("Order", {name: field[0] for name, field in fields.items()})
     schema = with_reference("AVRO", order, "shop.Customer", record("Customer", {"name": "string"}))
     value = {name: field[1] for name, field in fields.items()}
+    key = b"\x00\xff key"  # the deserializer refuses fewer than 6 bytes, even with a header
     return [
-        Part(b"\x00\xff", AvroSerializer(registry, '"bytes"'), AvroDeserializer(registry)),
-        Part(value, AvroSerializer(registry, schema), AvroDeserializer(registry)),
+        Part(key, AvroSerializer(registry, '"bytes"', conf=conf), AvroDeserializer(registry)),
+        Part(value, AvroSerializer(registry, schema, conf=conf), AvroDeserializer(registry)),
     ]
 
 
@@ -96,7 +105,8 @@ def protobuf() -> list[Part]:
 
     def part(name: str, **fields: object) -> Part:
         kind = message_factory.GetMessageClass(pool.FindMessageTypeByName(name))
-        return Part(kind(**fields), ProtobufSerializer(kind, registry), ProtobufDeserializer(kind))
+        serializer = ProtobufSerializer(kind, registry, conf=conf)
+        return Part(kind(**fields), serializer, ProtobufDeserializer(kind))
 
     value = part(
         "shop.Events.Order",
@@ -119,18 +129,21 @@ def json_schema() -> list[Part]:
     deserializer = JSONDeserializer(None, schema_registry_client=registry)
     value = {"id": 2**64 - 1, "customer": CUSTOMER}
     return [
-        Part("k1", JSONSerializer(key_schema, registry), deserializer),
-        Part(value, JSONSerializer(schema, registry), deserializer),
+        Part("k1", JSONSerializer(key_schema, registry, conf=conf), deserializer),
+        Part(value, JSONSerializer(schema, registry, conf=conf), deserializer),
     ]
 
 
-for topic, (key, value) in {"avro": avro(), "protobuf": protobuf(), "json": json_schema()}.items():
-    key_context = SerializationContext(topic, MessageField.KEY)
-    value_context = SerializationContext(topic, MessageField.VALUE)
+for name, (key, value) in {"avro": avro(), "protobuf": protobuf(), "json": json_schema()}.items():
+    topic = f"{name}-{place}"
+    headers: Any = []
+    key_context = SerializationContext(topic, MessageField.KEY, headers)
+    value_context = SerializationContext(topic, MessageField.VALUE, headers)
     key_bytes = key.serialize(key.original, key_context)
     if action == "produce":
         producer = Producer({"bootstrap.servers": brokers})
-        producer.produce(topic, value.serialize(value.original, value_context), key_bytes)
+        value_bytes = value.serialize(value.original, value_context)
+        producer.produce(topic, value_bytes, key_bytes, headers=headers)
         assert producer.flush(60) == 0
         continue
     consumer = Consumer({"bootstrap.servers": brokers, "group.id": "check"})
@@ -138,6 +151,7 @@ for topic, (key, value) in {"avro": avro(), "protobuf": protobuf(), "json": json
     message = consumer.poll(60)
     assert message is not None and not message.error(), topic
     assert message.key() == key_bytes, message.key()
+    headers[:] = message.headers() or []
     assert key.deserialize(message.key(), key_context) == key.original
     read = value.deserialize(message.value(), value_context)
     assert read == value.original, read
