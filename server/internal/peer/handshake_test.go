@@ -86,7 +86,7 @@ func (m meeting) run(t *testing.T) (isTLS bool, dialed, accepted error) {
 		_ = far.Close()
 	})
 	h := newHandshake(lasting{near}, one, m.dialer)
-	dialed = h.greet(target{2, l.Addr().String(), m.relay})
+	dialed = h.greet(target{broker: 2, address: l.Addr().String(), relay: m.relay})
 	_ = near.Close()
 	listener.Wait()
 	return h.binding != nil, dialed, accepted
