@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -41,16 +42,20 @@ type Report struct {
 func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 	d.source = source
 	d.network = network
-	d.plugins(ctx)
+	first := len(d.findings)
 	info := d.cluster(ctx)
 	checks := []namedCheck{
 		{"brokers", func(ctx context.Context) { d.eachBroker(ctx, info) }},
 		{"topics", d.topics}, {"groups", d.groups}, {"transactions", d.transactions}, {"bridges", d.bridges}, {"mirrors", d.mirrors}, {"schemas", d.schemas},
 	}
 	if info != nil && lacksMajority(info) {
-		d.hurry(ctx, checks)
+		d.hurry(ctx, slices.Insert(checks, 1, namedCheck{"plugins", d.plugins}))
 		return
 	}
+	ofCluster := slices.Clone(d.findings[first:]) // they follow those of the plugins
+	d.findings = d.findings[:first]
+	d.plugins(ctx)
+	d.findings = append(d.findings, ofCluster...)
 	for _, c := range checks {
 		c.run(ctx)
 	}
