@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
@@ -155,6 +157,38 @@ func (c *Client) unreported(_ Ack, err error) {
 //
 // The batches are stored without their producer ids, whose sequence numbers are valid only in the original partition.
 func (c *Client) ProduceBatches(ctx context.Context, address string, batches []byte) (Ack, error) {
+	return c.produce(ctx, address, publish.WithoutProducers(batches))
+}
+
+// NewProducerID returns a new id for ProduceNumbered. An error matches ErrNotSupported if the server has no idempotent
+// producers.
+func (c *Client) NewProducerID(ctx context.Context) (int64, error) {
+	a, _, err := c.ask(ctx, "PRODUCERID")
+	if err != nil {
+		return -1, err
+	}
+	var id int64
+	_, err = fmt.Sscanf(string(a.Detail), "%d 0", &id)
+	if err != nil || id < 0 {
+		return -1, violation("PRODUCERID answered with %.80q", a.Detail)
+	}
+	return id, nil
+}
+
+// ProduceNumbered works like ProduceBatches for one batch of an idempotent producer. sequence is the number of records
+// that the producer has written to the partition before. After any error, the same call can be repeated: the server
+// stores the batch only once, and returns its original position.
+func (c *Client) ProduceNumbered(ctx context.Context, address string, batch []byte, producer, sequence int64) (Ack, error) {
+	size, err := record.SizeOf(batch)
+	if err != nil || size != len(batch) {
+		return Ack{}, invalid("ProduceNumbered takes exactly one batch")
+	}
+	numbered := record.Batch(slices.Clone(batch))
+	numbered.SetProducer(producer, 0, int32(sequence&math.MaxInt32)) // sequence numbers wrap to 0
+	return c.produce(ctx, address, numbered)
+}
+
+func (c *Client) produce(ctx context.Context, address string, batches []byte) (Ack, error) {
 	if err := checkField("address", address); err != nil {
 		return Ack{}, err
 	}
@@ -166,7 +200,6 @@ func (c *Client) ProduceBatches(ctx context.Context, address string, batches []b
 	if err != nil {
 		return Ack{}, err
 	}
-	batches = publish.WithoutProducers(batches)
 	if len(batches) > limit {
 		l.Parts.Lock()
 		defer l.Parts.Unlock()

@@ -1,8 +1,8 @@
 // Package topiccopy copies a topic to another name or another server: its settings, and the records of each partition
 // in order, with unchanged keys, headers, timestamps and values.
 //
-// It copies the stored batches. Batches that a producer may not send, with gaps, transactions or the server's own
-// timestamps, are built again from their records.
+// It writes as an idempotent producer. Large batches are sent as they are stored. Small batches, and those that a
+// producer may not send, with gaps, transactions or the server's own timestamps, are built again from their records.
 package topiccopy
 
 import (
@@ -50,7 +50,8 @@ type Copy struct {
 	// copied. Either may be nil.
 	Begun    func(records int64)
 	Progress func(records int64)
-	// Warn is called for each partition whose last records cannot be read yet, and for a stream. It may be nil.
+	// Warn is called for each partition whose last records cannot be read yet, for records that are deleted before they
+	// are copied, and for a stream. It may be nil.
 	Warn func(error)
 }
 
@@ -83,7 +84,10 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 	if err != nil {
 		return r, err
 	}
-	w := newWriter(c, &r)
+	w, err := newWriter(ctx, c, &r)
+	if err != nil {
+		return r, &IncompleteError{err}
+	}
 	if later != nil { // the copy has created the topic
 		w.makeRoom = func() error {
 			later[messageKey] = fmt.Sprint(source.Settings[messageKey])
@@ -215,7 +219,10 @@ func (c *Copy) move(ctx context.Context, w *writer) error {
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
-		case errors.As(err, &gap) && gap.From < gap.To: // retention has removed them meanwhile
+		case errors.As(err, &gap) && gap.From < gap.To:
+			if c.Warn != nil {
+				c.Warn(fmt.Errorf("the copy lacks records that were deleted while it ran: %w", err))
+			}
 			continue
 		case errors.Is(err, trunkline.ErrCorrupt):
 			return fmt.Errorf("%w; trunkline log repair copies the valid records", err)

@@ -12,7 +12,6 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
-	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -139,48 +138,61 @@ func TestInterruptedCopyIsIncomplete(t *testing.T) {
 	}
 }
 
-func TestUnwrittenLeavesOutBatchesInTheLog(t *testing.T) {
-	_, c := server(t)
+// The first attempt of a batch can still be on its way to the leader when the retry arrives.
+func TestSendStoresBatchOnceIfTimedOutAttemptArrivesAfterRetry(t *testing.T) {
+	s, c := server(t)
 	if err := c.CreateTopic(t.Context(), "t", trunkline.TopicConfig{Partitions: 1}); err != nil {
 		t.Fatal(err)
 	}
-	batch := func(records int) []byte {
-		var b record.Builder
-		b.Reset(nil)
-		for range records {
-			b.Append(&record.Record{Value: []byte("x")})
-		}
-		return b.Finish(0, -1)
-	}
-	one, two := batch(1), batch(2)
-	w := newWriter(&Copy{To: c, Destination: "t"}, &Result{})
-	whole := request{slices.Concat(one, two), 3}
-	for _, step := range []struct {
-		write []byte // before the question
-		want  int64
-		err   error
-	}{{nil, 3, nil}, {one, 2, nil}, {one, 0, errForeign}, {one, 0, nil}, {one, 0, errForeign}} {
-		if step.write != nil {
-			if _, err := c.ProduceBatches(t.Context(), "t/0", step.write); err != nil {
-				t.Fatal(err)
-			}
-		}
-		rest, err := w.unwritten(t.Context(), 0, 0, whole)
-		if !errors.Is(err, step.err) || rest.records != step.want {
-			t.Errorf("%d records are left, %v; want %d, %v", rest.records, err, step.want, step.err)
-		}
-	}
-}
-
-func TestUnwrittenWaitsForRecordsAboveTheHighWatermark(t *testing.T) {
-	const info = `{"name":"t","partitions":[{"id":0,"log_start":0,"high_watermark":0,"log_end":1}]}`
-	c, err := trunkline.Dial(t.Context(), scripted.Start(t, fmt.Sprintf("%s> TOPIC INFO t\n< DATA %d\n< %s", scripted.Hello, len(info), info)))
+	w, err := newWriter(t.Context(), &Copy{To: c, Destination: "t"}, &Result{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer c.Close()
-	w := newWriter(&Copy{To: c, Destination: "t"}, nil)
-	if _, err := w.unwritten(t.Context(), 0, 0, request{records: 1}); !errors.Is(err, trunkline.ErrUnavailable) {
+	var b record.Builder
+	b.Reset(nil)
+	b.Append(&record.Record{Value: []byte("x")})
+	batch := b.Finish(0, -1)
+	s.Fail(errcode.Timeout, 1, line.Produce)
+	if err := w.send(t.Context(), 0, batch); err != nil {
+		t.Fatal(err)
+	}
+	late, err := w.produce(t.Context(), "t/0", batch, 0)
+	if stored := len(contents(t, c, "t")[0]); err != nil || late.Offset != 0 || stored != 1 {
+		t.Errorf("the late attempt got %+v, %v; %d records are stored", late, err, stored)
+	}
+	if _, err := c.ProduceBatches(t.Context(), "t/0", batch); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.send(t.Context(), 0, batch); !errors.Is(err, errForeign) {
+		t.Errorf("after another publisher's record: %v", err)
+	}
+}
+
+func TestCopyWithoutIdempotenceDoesNotRetryUnknownOutcome(t *testing.T) {
+	s, c := server(t)
+	fill(t, c, "t", 1)
+	s.Fail(errcode.NotSupported, 2, line.ProducerID)
+	if _, err := (&Copy{From: c, To: c, Source: "t", Destination: "whole"}).Run(t.Context()); err != nil {
+		t.Errorf("without a failure: %v", err)
+	}
+	s.FailAfter(errcode.Timeout, 1, line.Produce)
+	_, err := (&Copy{From: c, To: c, Source: "t", Destination: "copy"}).Run(t.Context())
+	if !errors.Is(err, trunkline.ErrOutcomeUnknown) {
 		t.Errorf("got %v", err)
 	}
+	equal(t, contents(t, c, "t"), contents(t, c, "copy"))
+}
+
+func TestCopyKeepsJoinedBatchesWithinLimitOfExistingDestination(t *testing.T) {
+	_, c := server(t)
+	for name, settings := range map[string]map[string]string{"t": nil, "copy": {messageKey: "8192"}} {
+		if err := c.CreateTopic(t.Context(), name, trunkline.TopicConfig{Partitions: 1, Settings: settings}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	fill(t, c, "t", 100)
+	if _, err := (&Copy{From: c, To: c, Source: "t", Destination: "copy"}).Run(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	equal(t, contents(t, c, "t"), contents(t, c, "copy"))
 }
