@@ -51,7 +51,7 @@ func Command(sh *shell.Shell) *cobra.Command {
 	put.Example = "  trunkline bucket put config colour green\n  trunkline bucket put config logo < logo.png"
 	rm := add("rm BUCKET KEY", "Delete a key", answer.BucketKeys, 2, cs.remove)
 	rm.Long = "Delete a key. The deletion is a new revision in the key's history. The command asks for confirmation on a terminal,\n" +
-		"but not in a script or pipe."
+		"but not in a script or pipe. It fails if the key does not exist."
 	rm.SuggestFor = []string{"del", "delete", "remove"}
 	rm.Flags().BoolVar(&cs.yes, "yes", false, "do not ask for confirmation")
 	add("history BUCKET KEY", "List the revisions of a key, the oldest first", answer.BucketKeys, 2, cs.history)

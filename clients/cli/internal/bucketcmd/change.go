@@ -2,6 +2,7 @@ package bucketcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -27,10 +28,25 @@ func (cs *commands) put(ctx context.Context, c *trunkline.Client, args []string)
 }
 
 func (cs *commands) remove(ctx context.Context, c *trunkline.Client, args []string) error {
+	change := natsbucket.Change{Bucket: args[0], Key: args[1], Value: []byte{}, IsDelete: true}
+	if _, refusal := change.Subject(); refusal != nil {
+		return refusal
+	}
+	_, err := c.BucketValue(ctx, change.Bucket, change.Key, 0)
+	isUnchecked := errors.Is(err, trunkline.ErrNotAllowed) // a deletion needs only the permission to publish
+	if err != nil && !isUnchecked {
+		return err
+	}
 	if err := cs.shell.Confirm(ctx, cs.yes, "Delete the key "+args[1]+" from the bucket "+args[0]+"?"); err != nil {
 		return err
 	}
-	return cs.change(ctx, c, natsbucket.Change{Bucket: args[0], Key: args[1], Value: []byte{}, IsDelete: true})
+	if err := cs.change(ctx, c, change); err != nil {
+		return err
+	}
+	if isUnchecked {
+		cs.shell.Note("The key may not have existed, which cannot be checked without the permission to read the bucket.")
+	}
+	return nil
 }
 
 func (cs *commands) change(ctx context.Context, c *trunkline.Client, change natsbucket.Change) error {

@@ -61,7 +61,8 @@ func TestNATSClientSeesKeysChangedThroughAnyBroker(t *testing.T) {
 		expect(jetstream.KeyValuePut, "\xff\r\n")
 		u.expectOfCLI("trunkline bucket put b a/0 ''", "0 stored…")
 		expect(jetstream.KeyValuePut, "")
-		u.expectOfCLI("trunkline bucket rm b a/0 --yes", "0 deleted a/0…")
+		u.expectOfCLI("trunkline bucket rm b a/0 --yes", "0 deleted a/0…", "trunkline bucket rm b a/0 --yes", "5 …no key…")
+		u.expect("DELETE /buckets/b/keys/a%2F0", refusal(404, "UNKNOWN_KEY"))
 		expect(jetstream.KeyValueDelete, "")
 	}
 	if all, err := kv.History(t.Context(), key); len(all) != int(revision) {
@@ -82,11 +83,11 @@ func TestChangeKeyRefusesBadNamesAndOtherUsers(t *testing.T) {
 	u.expectOfCLI(
 		"trunkline bucket put c k x", "5 …trunkline bucket ls…", "trunkline bucket rm c a/b --yes", "5 …no bucket…", "trunkline bucket put b 'a#b' x", "… not a valid key…",
 		"head -c 3000000 /dev/zero | trunkline bucket put b k", "… longer than…",
-		"trunkline topic ls | wc -l", "0 2", "trunkline bucket keys b | wc -l", "0 1",
+		"trunkline bucket rm b never --yes", "5 …no key…", "trunkline topic ls | wc -l", "0 2", "trunkline bucket keys b | wc -l", "0 1",
 		"trunkline bucket put b key x && trunkline __complete bucket rm b k", "0 stored key, revision 1 key…",
 		"trunkline user add root --admin --token > root && trunkline user add app --token --token-file root > app", "0 …",
 		"trunkline acl add app produce 'topic:$KV.b.app.>' --token-file root", "0 …",
-		"trunkline bucket put b app.a/b x --token-file app && trunkline bucket rm b app.a/b --yes --token-file app", "0 stored…deleted…",
+		"trunkline bucket put b app.a/b x --token-file app && trunkline bucket rm b app.a/b --yes --token-file app", "0 stored…deleted…may not have existed…",
 		"trunkline bucket put b key y --token-file app", "…lacks the permission…", "trunkline bucket rm b a/b --yes --token-file app", "…lacks the permission…",
 	)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/natsbucket"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -14,6 +15,12 @@ func (l *Log) ChangeKey(ctx context.Context, client *service.Client, c natsbucke
 	subject, err := c.Subject()
 	if err != nil {
 		return none, err
+	}
+	if c.IsDelete && c.Expected == nil {
+		_, err = service.DoStep(ctx, client, request.GetKey{Bucket: c.Bucket, Key: c.Key})
+		if err != nil && err.Code != errcode.NotAllowed { // a deletion needs only the permission to publish
+			return none, err
+		}
 	}
 	m := Message{Topic: subject, Value: c.Value}
 	for _, h := range c.Headers() {
