@@ -107,6 +107,14 @@ func (d *Report) groups(ctx context.Context) {
 	d.OK("groups", "%d with %d members", len(list.Groups), members)
 }
 
+// isUnchecked reports a failed request, unless its subject was deleted meanwhile. It returns false if err is nil.
+func (d *Report) isUnchecked(check, what string, err error) bool {
+	if err != nil && !isNotFound(err) && !isNotSupported(err) && !d.isForbidden(check, err) {
+		d.Warn(check, fixRetry, "not checked: %s: %v", what, err)
+	}
+	return err != nil
+}
+
 // losses reports the records that a group has not processed and does not deliver again.
 func (d *Report) losses(ctx context.Context, g *answer.Group) {
 	if g.Skipped > 0 && (g.Members > 0 || !d.expires(ctx, d.group)) {
@@ -121,7 +129,7 @@ func (d *Report) losses(ctx context.Context, g *answer.Group) {
 		return
 	}
 	info, err := ask(ctx, d.source, request.GroupInfo{Name: d.group})
-	if err != nil || info.Records == nil { // it was deleted meanwhile
+	if d.isUnchecked("groups", "describe group "+g.Name, err) || info.Records == nil {
 		return
 	}
 	if until := info.Records.PausedUntil; !until.IsZero() {
@@ -181,7 +189,7 @@ func (d *Report) unknownLag(ctx context.Context, lag *answer.Lag) {
 		d.Warn("groups", "trunkline topic info "+p.Topic+" shows why", "the lag of %s is unknown, because %s/%d is not available", name, p.Topic, p.Partition)
 	}
 	info, err := ask(ctx, d.source, request.GroupInfo{Name: lag.Name})
-	if err != nil { // it was deleted meanwhile
+	if d.isUnchecked("groups", "describe group "+name, err) {
 		return
 	}
 	for _, m := range info.MemberList {

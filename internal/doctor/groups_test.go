@@ -1,9 +1,12 @@
 package doctor
 
 import (
+	"context"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -55,5 +58,28 @@ func TestCompareLagReportsLongRebalanceOfKafkaMembers(t *testing.T) {
 	d.compareLag(lag, lag, &answer.GroupInfo{Kafka: &answer.KafkaInfo{RebalanceSeconds: 40}})
 	if len(d.findings) != 1 || d.findings[0].What != "g has been rebalancing for 40s" {
 		t.Errorf("got %+v", d.findings)
+	}
+}
+
+// failingSource answers every request with one error.
+type failingSource struct{ err *errcode.Error }
+
+func (s failingSource) Ask(context.Context, request.Admin) (any, error) { return nil, s.err }
+
+func TestChecksWarnAboutFailedRequestsUnlessSubjectIsGone(t *testing.T) {
+	checks := map[string]func(*Report){
+		"given-up records": func(d *Report) { d.losses(t.Context(), &answer.Group{Name: "g", GivenUp: 1}) },
+		"unknown lag":      func(d *Report) { d.unknownLag(t.Context(), &answer.Lag{Name: "g"}) },
+		"plugins":          func(d *Report) { d.comparePlugins(t.Context()) },
+	}
+	for name, check := range checks {
+		for code, warns := range map[errcode.Code]bool{errcode.StorageUnavailable: true, errcode.UnknownGroup: false} {
+			running := answer.ClusterBroker{State: answer.StateRunning}
+			d := Report{source: failingSource{errcode.New(code, "failed", "")}, members: []answer.ClusterBroker{running, running}}
+			check(&d)
+			if warned := len(d.findings) > 0 && d.findings[0].State == answer.FindingWarn; warned != warns {
+				t.Errorf("%s after %s: %+v", name, code, d.findings)
+			}
+		}
 	}
 }

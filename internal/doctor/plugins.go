@@ -63,14 +63,15 @@ func (d *Report) comparePlugins(ctx context.Context) {
 		return
 	}
 	lists := make([]*answer.Plugins, len(running))
+	failures := make([]error, len(running))
 	var calls sync.WaitGroup
 	for i, b := range running {
-		calls.Go(func() { lists[i], _ = ask(ctx, d.source, request.ListPlugins{Broker: b.ID}) }) // nil after an error
+		calls.Go(func() { lists[i], failures[i] = ask(ctx, d.source, request.ListPlugins{Broker: b.ID}) })
 	}
 	calls.Wait()
 	var answered []Inventory
 	for i, list := range lists {
-		if list != nil {
+		if !d.isUnchecked("plugins", fmt.Sprintf("list the plugins of broker %d", running[i].ID), failures[i]) {
 			answered = append(answered, Inventory{Broker: running[i].ID, Plugins: list.Plugins})
 		}
 	}
