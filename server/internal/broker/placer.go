@@ -19,7 +19,7 @@ type placer struct {
 	leader   int32           // of all partitions; catalog.NoBroker: they are spread
 	running  map[int32]int64 // the incarnations of the brokers that can be reached
 	active   []int32         // those of them that are not being drained
-	lacking  []int32         // the brokers without the topic's store; they are not active
+	lacking  []int32         // the brokers without the topic's store or object storage; they are not active
 	brokers  []placement.Broker
 	existing []placement.Partition
 }
@@ -58,6 +58,9 @@ func (pv *provisioner) newPlacer(ctx context.Context, store metadata.Store, meta
 		return nil, err
 	}
 	p.lacking = append(lacking, down...)
+	if set.Tier.IsOn {
+		p.lacking = append(p.lacking, WithoutTier(pv.peers.cluster.ClusterState().Members)...)
+	}
 	seen := pv.peers.cluster.Brokers()
 	for _, one := range roster {
 		next := placement.Broker{ID: one.ID, Rack: one.Rack}

@@ -118,6 +118,17 @@ func (m Member) HasStore(name string) bool {
 	return pluginpool.IsShipped(pluginpool.KindStorage, name) || m.Registered && (m.Plugins == nil || slices.Contains(m.Plugins, pluginpool.KindStorage+"/"+name))
 }
 
+// WithoutTier returns the members that have no tier.url. They cannot upload or read evicted records, so they must not
+// lead a tiered topic.
+func WithoutTier(members []Member) (ids []int32) {
+	for _, m := range members {
+		if m.Registered && m.NoTier {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
 // lackingStore returns the brokers of a roster that may not get partitions on a store: those that run without it, and
 // those that are down.
 func (pl *Plugins) lackingStore(ctx context.Context, roster []catalog.Broker, name string) (lacking, down []int32, _ error) {

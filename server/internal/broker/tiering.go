@@ -70,6 +70,9 @@ func (b *Broker) newTiering() *Tiering {
 // Bucket returns this broker's access to the object store.
 func (tg *Tiering) Bucket() *tier.Bucket { return tg.bucket }
 
+// IsConfigured reports whether this broker has a tier.url.
+func (tg *Tiering) IsConfigured() bool { return tg.opt.Store != nil }
+
 // checkStore refuses tiering at a broker without a bucket.
 func (tg *Tiering) checkStore() *errcode.Error {
 	if tg.opt.Store != nil {

@@ -192,7 +192,8 @@ type LiveBroker struct {
 	WebSocket   string             `json:"websocket,omitempty"`  // HOST:PORT for such clients
 	Level       int                `json:"level"`                // highest level that it supports
 	Software    string             `json:"version"`
-	Full        bool               `json:"full,omitempty"` // its disk is nearly full
+	Full        bool               `json:"full,omitempty"`    // its disk is nearly full
+	NoTier      bool               `json:"no_tier,omitempty"` // it has no tier.url; earlier versions do not announce that
 	Session     metadata.SessionID `json:"-"`
 	// Plugins are those that it can run, as KIND/NAME. Earlier versions announce none.
 	Plugins []string `json:"plugins,omitempty"`

@@ -170,7 +170,7 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	entry = catalog.LiveBroker{
 		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP,
 		WebSocket: n.opt.Addresses.WebSocket, Level: Level, Software: n.opt.Software,
-		Session: session.ID(), Plugins: n.broker.Plugins().Usable(),
+		Session: session.ID(), Plugins: n.broker.Plugins().Usable(), NoTier: !n.broker.Tiering().IsConfigured(),
 	}
 	entry.Kafka, entry.KafkaMore = catalog.EncodeKafka(n.opt.Addresses.Kafka)
 	owner := metadata.NoSession

@@ -295,6 +295,8 @@ func (s *snapshot) move(p *part, to []int32, room map[int32]int64, redirect bool
 			return refuse("start it first", "broker %d is down", id)
 		case slices.Contains(p.lacking, id) && !slices.Contains(p.Replicas, id):
 			return refuse("install it there and reload it, or name another broker", "broker %d lacks the store %s", id, p.store)
+		case !p.mayLead(id) && (id == to[0] || !slices.Contains(p.Replicas, id)):
+			return refuse("set tier.url there and restart it, or name another broker", "%s is tiered, and broker %d has no tier.url", p, id)
 		}
 	}
 	if id, ok := s.reserve(room, p, to); !ok {

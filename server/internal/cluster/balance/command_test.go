@@ -3,12 +3,14 @@ package balance
 import (
 	"errors"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/placement"
 )
 
 // cluster returns a snapshot of three running brokers, with one partition on all of them.
@@ -78,5 +80,35 @@ func TestPlanFillsNoDisk(t *testing.T) {
 	}
 	if got := s.report(r); got.Count != 2 || got.Bytes != 120 || got.StuckCount != 1 || !strings.Contains(got.Stuck[0].Reason, "has no room") {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestBrokerWithoutTierGetsNeitherReplicaNorLeadershipOfTieredTopic(t *testing.T) {
+	for name, replicas := range map[string][]int32{"it has no replica": {1, 2}, "it is a follower": {1, 2, 3}} {
+		for _, untiered := range [][]int32{nil, {3}} {
+			s := cluster(broker.GrowthLevel)
+			p := s.parts[0]
+			p.Replicas = replicas
+			p.to = replicas
+			p.wanted = len(replicas)
+			p.untiered = untiered
+			s.parts = slices.Repeat([]part{p}, 6)
+			if err := s.decide(request.Move{Action: request.Rebalance, Broker: request.AnyBroker}); err != nil {
+				t.Fatal(err)
+			}
+			gains := slices.ContainsFunc(s.parts, func(p part) bool {
+				return p.to[0] == 3 || slices.Contains(p.to, 3) && !slices.Contains(replicas, 3)
+			})
+			if gains != (untiered == nil) {
+				t.Errorf("%s, without tier.url: %v; broker 3 gains: %v", name, untiered, gains)
+			}
+			if moves, _ := s.propose(placement.Balance); len(moves) > 0 {
+				t.Errorf("%s, without tier.url: %v; the next plan has the moves %v", name, untiered, moves)
+			}
+			err := s.move(&p, []int32{3, 1, 2}[:len(replicas)], nil, false)
+			if (err == nil) != (untiered == nil) {
+				t.Errorf("%s, without tier.url: %v; a move there: %v", name, untiered, err)
+			}
+		}
 	}
 }

@@ -44,6 +44,7 @@ type part struct {
 	store     string
 	inMemory  bool
 	lacking   []int32 // the brokers without that store
+	untiered  []int32 // for a tiered topic, the brokers without tier.url
 	unmovable error   // by its store
 	to        []int32 // the planned replicas; never nil
 	handsOver bool    // the replicas stay, and the first of them is to become the leader
@@ -107,11 +108,16 @@ func (b *Balancer) snapshot(ctx context.Context) (*snapshot, error) {
 				lacking = append(lacking, m.ID)
 			}
 		}
+		var untiered []int32
+		if t.Set.Tier.IsOn {
+			untiered = broker.WithoutTier(s.members)
+		}
 		for i := range int(t.Meta.Partitions) {
 			a, _ := t.Assignment(i)
 			s.parts = append(s.parts, part{
 				Assignment: a, id: catalog.PartID{TopicID: t.Meta.ID, Partition: i}, topic: t.Meta.Name, inMemory: t.Meta.IsInMemory(),
-				wanted: max(t.Set.Replicas, 1), minInSync: t.Set.InSyncMin(), store: store, lacking: lacking, unmovable: unmovable, to: a.Goal(),
+				wanted: max(t.Set.Replicas, 1), minInSync: t.Set.InSyncMin(), store: store, lacking: lacking, untiered: untiered,
+				unmovable: unmovable, to: a.Goal(),
 			})
 		}
 	}
@@ -222,7 +228,10 @@ func (s *snapshot) propose(goal placement.Goal) ([]placement.Move, []placement.S
 	for i := range s.parts {
 		p := &s.parts[i]
 		why, inSync := s.whyFixed(p), p.InSyncBrokers()
-		parts[i] = placement.Partition{Topic: p.id.TopicID, Replicas: p.to, Wanted: s.wanted(p), Bytes: s.bytes(p), Barred: p.lacking, Fixed: why != nil, Sticky: p.topic == broker.GroupsTopic}
+		parts[i] = placement.Partition{
+			Topic: p.id.TopicID, Replicas: p.to, Wanted: s.wanted(p), Bytes: s.bytes(p),
+			Barred: slices.Concat(p.lacking, p.untiered), Fixed: why != nil, Sticky: p.topic == broker.GroupsTopic,
+		}
 		for _, id := range p.to {
 			if !slices.Contains(inSync, id) {
 				parts[i].Lagging = append(parts[i].Lagging, id)
@@ -234,21 +243,42 @@ func (s *snapshot) propose(goal placement.Goal) ([]placement.Move, []placement.S
 		}
 	}
 	moves, more := placement.Plan(brokers, parts, goal)
-	return moves, append(stuck, more...)
+	return s.keepLeadersTiered(moves), append(stuck, more...)
 }
+
+// keepLeadersTiered changes the moves that would make a broker without tier.url the preferred leader of a tiered
+// partition. The planner only keeps new replicas away from such a broker.
+func (s *snapshot) keepLeadersTiered(moves []placement.Move) (kept []placement.Move) {
+	for _, m := range moves {
+		p := &s.parts[m.Partition]
+		first := slices.IndexFunc(m.To, p.mayLead)
+		if first > 0 {
+			m.To[0], m.To[first] = m.To[first], m.To[0]
+		}
+		isOnlyReordered := slices.Equal(slices.Sorted(slices.Values(m.To)), slices.Sorted(slices.Values(p.to)))
+		if first <= 0 || !isOnlyReordered {
+			kept = append(kept, m)
+		}
+	}
+	return kept
+}
+
+func (p *part) mayLead(id int32) bool { return !slices.Contains(p.untiered, id) }
 
 func (s *snapshot) noteStuck(all []placement.Stuck) {
 	for _, one := range all {
 		p := &s.parts[one.Partition]
 		if p.stuck = one.Reason; errors.Is(p.stuck, placement.ErrTooFewBrokers) && len(p.lacking) > 0 {
 			p.stuck = fmt.Errorf("%w have its store, %s", p.stuck, p.store)
+		} else if errors.Is(p.stuck, placement.ErrTooFewBrokers) && len(p.untiered) > 0 {
+			p.stuck = fmt.Errorf("%w have a tier.url", p.stuck)
 		}
 	}
 }
 
 // restoreLeader plans a handover to the first replica of a partition that stays where it is.
 func (s *snapshot) restoreLeader(p *part) {
-	p.handsOver = p.Target == nil && !p.isNew() && p.Leader != p.to[0] && s.whyFixed(p) == nil && slices.Contains(s.current(p), p.to[0])
+	p.handsOver = p.Target == nil && !p.isNew() && p.Leader != p.to[0] && p.mayLead(p.to[0]) && s.whyFixed(p) == nil && slices.Contains(s.current(p), p.to[0])
 }
 
 // incoming returns the brokers of a target that lack a complete copy.
