@@ -136,6 +136,12 @@ func (cl *Cleaning) Status(ctx context.Context, t *Topic) []answer.Cleaning {
 			}
 		}
 		all[id] = cleaner.FurthestBehind(replicas)
+		assigned, _ := t.Assignment(id) // a standalone server has none
+		for _, broker := range assigned.Replicas {
+			if _, answered := byBroker[broker]; !answered {
+				all[id].Unanswered++
+			}
+		}
 	}
 	return all
 }

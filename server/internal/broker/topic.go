@@ -105,8 +105,8 @@ func (t *Topic) Partition(id partition.ID) (p *commitlog.Partition, fault *errco
 const refreshAtOnce = 64
 
 // RefreshAll opens all partitions, and makes the extents of those that other brokers lead the present ones. It returns
-// when that is done or has failed for each.
-func (t *Topic) RefreshAll(ctx context.Context) {
+// when that is done or has failed for each, with the first failure.
+func (t *Topic) RefreshAll(ctx context.Context) error {
 	var tasks errgroup.Group
 	tasks.SetLimit(refreshAtOnce)
 	for id := range t.partitions {
@@ -115,15 +115,19 @@ func (t *Topic) RefreshAll(ctx context.Context) {
 			continue
 		}
 		tasks.Go(func() error {
+			var err *errcode.Error
 			if p != nil {
-				_ = p.Refresh(ctx)
+				err = p.Refresh(ctx)
 			} else {
-				_, _ = t.Partition(partition.ID(id))
+				_, err = t.Partition(partition.ID(id))
 			}
-			return nil // requests for the partition get the error
+			if err != nil {
+				return err
+			}
+			return nil
 		})
 	}
-	_ = tasks.Wait()
+	return tasks.Wait()
 }
 
 // Open returns a partition that is open, or the reason why it is not. It returns neither if the partition is still to

@@ -123,8 +123,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		return lag, nil
 	}
 	part, err := t.Open(p.ID)
-	isOffline := part == nil || hasNoLeader(t, p.ID) || part.NeedsRefresh() && g.env.logs.seenOf(part).failed.Load()
-	if isOffline {
+	if part == nil || g.env.logs.isStale(t, part) {
 		lag.Lag = answer.Unknown
 		lag.Error = errcode.StorageUnavailable
 		if err != nil {

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -60,6 +62,25 @@ func needsRefresh(t *broker.Topic, id partition.ID) bool {
 func hasNoLeader(t *broker.Topic, id partition.ID) bool {
 	leader, ok := t.Leader(int(id))
 	return ok && leader == catalog.NoBroker
+}
+
+// isStale reports whether the end of an open log is unknown, because it has no leader or its last refresh has failed.
+func (lt *logTracker) isStale(t *broker.Topic, log *commitlog.Partition) bool {
+	return hasNoLeader(t, log.Name.ID) || log.NeedsRefresh() && lt.seenOf(log).failed.Load()
+}
+
+// checkOnline returns an error if the end of one of a topic's logs is unknown. Call it after a refresh.
+func (lt *logTracker) checkOnline(t *broker.Topic) *errcode.Error {
+	for id := range partition.ID(t.Meta.Partitions) {
+		log, err := t.Partition(id)
+		if err != nil {
+			return err
+		}
+		if lt.isStale(t, log) {
+			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("partition %s is unavailable", log.Address()), "try again; trunkline doctor shows what is offline")
+		}
+	}
+	return nil
 }
 
 func (lt *logTracker) seenOf(log *commitlog.Partition) *seenLog {

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -141,10 +142,14 @@ func (g *Group) consumer() StreamConsumer {
 	return StreamConsumer{Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Inherited: g.inherited, group: g}
 }
 
-// Progress counts the records of a consumer that the coordinator has returned. It may read the logs.
-func (s *StreamConsumer) Progress(ctx context.Context) Progress {
+// Progress counts the records of a consumer that the coordinator has returned. It may read the logs of t, the
+// consumer's topic. It fails if a partition is offline, because its records would look consumed.
+func (s *StreamConsumer) Progress(ctx context.Context, t *broker.Topic) (Progress, *errcode.Error) {
 	g := s.group
 	g.env.logs.refreshGroups(ctx, g)
+	if err := g.env.logs.checkOnline(t); err != nil {
+		return Progress{}, err
+	}
 	c, unread := g.sender.progress()
 	for _, at := range unread {
 		n, err := at.filter.Count(ctx, at.log, at.next)
@@ -153,7 +158,7 @@ func (s *StreamConsumer) Progress(ctx context.Context) Progress {
 		}
 		c.Pending += n
 	}
-	return c
+	return c, nil
 }
 
 // unread is where a consumer continues in a log.

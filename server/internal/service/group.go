@@ -216,13 +216,24 @@ func (a groupAdmin) mayReadLetters(owner, topic string) bool {
 }
 
 // checkWaitingLetters refuses another topic for dead letters while some wait, because a redrive reads only one topic.
-// A topic that cannot be read may be replaced.
+// A topic that is permanently unreadable may be replaced.
 func (a groupAdmin) checkWaitingLetters(ctx context.Context, name, topic string) *errcode.Error {
 	at := a.coordinatorOf(name)
-	if info, _ := at.Info(ctx, name); topic == "" || topic == info.Settings[deadLetterKey] { // the change reports a failure
+	if topic == "" {
+		return nil
+	}
+	info, err := at.Info(ctx, name)
+	if err != nil {
+		return err
+	}
+	if topic == info.Settings[deadLetterKey] {
 		return nil
 	}
 	left, err := at.Redrive(ctx, name, true, a.mayReadLetters)
+	if err != nil && err.Code.Retriable() { // dead letters may be waiting
+		return errcode.Wrap(err.Code, err, "the waiting dead letters cannot be counted: "+err.What,
+			"try again, or leave them there by first setting dead_letter= and max_deliver=-1")
+	}
 	if err != nil || left.Records+left.Deleted == 0 {
 		return nil
 	}

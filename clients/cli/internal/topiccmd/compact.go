@@ -36,6 +36,7 @@ type compactedJSON struct {
 	Done        bool   `json:"done"`
 	BytesBefore int64  `json:"bytes_before"`
 	Bytes       int64  `json:"bytes"`
+	Unanswered  int    `json:"unanswered_replicas,omitempty"` // they may not be cleaned yet
 }
 
 func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name string, wait bool) error {
@@ -67,6 +68,14 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 		return fmt.Errorf("%d partitions of %s are offline, and were not cleaned: %w", n, name, trunkline.ErrUnavailable)
 	}
 	_, r.Bytes = held(t)
+	for _, p := range t.Partitions {
+		if p.Cleaning != nil {
+			r.Unanswered += p.Cleaning.Unanswered
+		}
+	}
+	if r.Unanswered > 0 {
+		cs.shell.Note("Replicas that may not be compacted, because their brokers do not answer: %d. Repeat the command when all brokers run.", r.Unanswered)
+	}
 	switch {
 	case cs.shell.JSON:
 		return cs.shell.PrintJSON(r)

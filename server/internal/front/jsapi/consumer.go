@@ -94,10 +94,10 @@ func (c call) consumerNames(ctx context.Context) (any, *streams.Fault) {
 // consumerList answers CONSUMER.LIST.<stream>.
 func (c call) consumerList(ctx context.Context) (any, *streams.Fault) {
 	p, listed, fault := c.consumers(ctx, listLimit)
-	infos := make([]streams.ConsumerInfo, len(listed))
-	for i := range infos {
-		infos[i] = listed[i].Describe(ctx)
+	if fault != nil {
+		return nil, fault
 	}
+	infos, fault := streams.DescribeConsumers(ctx, listed)
 	result := consumerPage{page: p, Consumers: infos}
 	if fault == nil && p.Offset == 0 && c.isFromMirror() {
 		result.Others, fault = c.streams.OtherReaders(ctx, c.Client, c.names[0])

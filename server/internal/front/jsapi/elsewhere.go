@@ -25,33 +25,42 @@ type Peers interface {
 type coordinators struct {
 	api      *API
 	client   *service.Client
-	failures map[int32]error // by broker
+	failures map[int32]*streams.Fault // by broker
 }
 
 // askTime limits the wait for one answer of another broker.
 const askTime = 3 * time.Second
 
 // consumers returns the consumers of a stream. A broker that has failed is not asked again.
-func (c *coordinators) consumers(ctx context.Context, broker int32, stream string) (all []streams.ConsumerInfo, _ error) {
+func (c *coordinators) consumers(ctx context.Context, broker int32, stream string) (all []streams.ConsumerInfo, _ *streams.Fault) {
 	for c.failures[broker] == nil {
 		var got struct {
 			Error *streams.Fault `json:"error"`
 			consumerPage
 		}
 		err := c.ask(ctx, broker, &jetstream.Message{Subject: []byte(apiPrefix + "CONSUMER.LIST." + stream), Payload: fmt.Appendf(nil, `{"offset":%d}`, len(all))}, &got)
-		if err == nil && got.Error != nil && got.Error.ErrCode != streams.ErrNoStream.ErrCode {
-			err = errors.New(got.Error.Description)
-		}
-		if err != nil {
-			if c.failures == nil {
-				c.failures = make(map[int32]error)
+		switch {
+		case err != nil:
+			c.noteFailure(broker, streams.Unavailable(err))
+		case got.Error.IsOffline(): // only this stream has failed
+			return nil, got.Error
+		case got.Error != nil && got.Error.ErrCode != streams.ErrNoStream.ErrCode:
+			c.noteFailure(broker, got.Error)
+		default:
+			all = append(all, got.Consumers...)
+			if len(all) >= got.Total || len(got.Consumers) == 0 {
+				return all, nil
 			}
-			c.failures[broker] = err
-		} else if all = append(all, got.Consumers...); len(all) >= got.Total || len(got.Consumers) == 0 {
-			return all, nil
 		}
 	}
 	return nil, c.failures[broker]
+}
+
+func (c *coordinators) noteFailure(broker int32, fault *streams.Fault) {
+	if c.failures == nil {
+		c.failures = make(map[int32]*streams.Fault)
+	}
+	c.failures[broker] = fault
 }
 
 // answers receives the first message of an inbox.

@@ -2,10 +2,10 @@ package jsapi
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
@@ -21,6 +21,7 @@ type Overview struct {
 	Bytes     int64     `json:"bytes"`
 	Total     int       `json:"total"`
 	Accounts  []account `json:"account_details,omitempty"`
+	Missing   []string  `json:"missing,omitempty"` // offline streams, which the other fields leave out
 }
 
 type stats struct {
@@ -76,11 +77,15 @@ func (s *API) Overview(ctx context.Context, c *service.Client, d Details, config
 	var all []streamDetail
 	elsewhere := coordinators{api: s, client: c}
 	for _, name := range s.streams.For("").Topics(c, "") {
-		info, consumers, err := s.streams.For(name).StreamWithConsumers(ctx, c, name, elsewhere.consumers)
-		if errors.Is(err, streams.ErrNoStream) { // it was deleted in the meantime
+		info, consumers, fault := s.streams.For(name).StreamWithConsumers(ctx, c, name, elsewhere.consumers)
+		switch {
+		case fault == streams.ErrNoStream: // it was deleted in the meantime
 			continue
-		} else if err != nil {
-			return o, fmt.Errorf("list the consumers of %s: %w", name, err)
+		case fault.IsOffline():
+			o.Missing = append(o.Missing, address.Fold(name))
+			continue
+		case fault != nil:
+			return o, fmt.Errorf("list the consumers of %s: %w", name, fault)
 		}
 		o.Streams++
 		o.Consumers += info.State.Consumers

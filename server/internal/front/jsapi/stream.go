@@ -63,8 +63,8 @@ func (c call) streamInfo(ctx context.Context) (any, *streams.Fault) {
 		return nil, fault
 	}
 	info, fault := c.streams.StreamWithSubjects(ctx, c.Client, c.names[0], ask.Filter)
-	if ask.Deleted && info.State.NumDeleted > 0 {
-		info.State.Deleted = c.streams.Deleted(ctx, c.Client, c.names[0])
+	if fault == nil && ask.Deleted && info.State.NumDeleted > 0 {
+		info.State.Deleted, fault = c.streams.Deleted(ctx, c.Client, c.names[0])
 	}
 	if ask.Filter == "" {
 		return info, fault
@@ -103,14 +103,20 @@ func (c call) streamNames(context.Context) (any, *streams.Fault) {
 	}{part, names}, fault
 }
 
-// streamList answers STREAM.LIST.
+// streamList answers STREAM.LIST. As in NATS, a stream whose state is unknown is only named, in the field missing.
 func (c call) streamList(ctx context.Context) (any, *streams.Fault) {
 	part, names, fault := c.topics(listLimit)
 	all := make([]listedStream, 0, len(names))
 	elsewhere := coordinators{api: c.api, client: c.Client}
+	var missing []string
 	for _, name := range names {
-		if info, gone := c.api.streams.For(name).Stream(ctx, c.Client, name, elsewhere.consumers); gone == nil {
+		info, failure := c.api.streams.For(name).Stream(ctx, c.Client, name, elsewhere.consumers)
+		switch failure {
+		case nil:
 			all = append(all, listedStream{StreamInfo: info})
+		case streams.ErrNoStream: // it was deleted in the meantime
+		default:
+			missing = append(missing, address.Fold(name))
 		}
 	}
 	if c.isFromMirror() {
@@ -121,7 +127,8 @@ func (c call) streamList(ctx context.Context) (any, *streams.Fault) {
 	return struct {
 		page
 		Streams []listedStream `json:"streams"`
-	}{part, all}, fault
+		Missing []string       `json:"missing,omitempty"`
+	}{part, all, missing}, fault
 }
 
 // deleteStream answers STREAM.DELETE.<stream>.

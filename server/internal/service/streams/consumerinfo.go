@@ -32,8 +32,11 @@ type sequences struct {
 	Stream   uint64 `json:"stream_seq"`
 }
 
-func (s *Service) describeConsumer(ctx context.Context, client *service.Client, t *broker.Topic, g *coordinator.StreamConsumer) ConsumerInfo {
-	progress := g.Progress(ctx)
+func (s *Service) describeConsumer(ctx context.Context, client *service.Client, t *broker.Topic, g *coordinator.StreamConsumer) (ConsumerInfo, *Fault) {
+	progress, err := g.Progress(ctx, t)
+	if err != nil {
+		return ConsumerInfo{}, offlineFault(err)
+	}
 	stored := storedOf(g)
 	info := ConsumerInfo{
 		Stream: streamName(t), Name: g.Name, Created: stored.Created, Config: stored.Config, Delivered: sequences(progress.Delivered), AckFloor: sequences(progress.AckFloor),
@@ -52,7 +55,7 @@ func (s *Service) describeConsumer(ctx context.Context, client *service.Client, 
 	if !client.May(service.Consume, service.Topic(id.topic)) || !client.May(service.Consume, id.group()) {
 		info.Config.DeliverSubject = "" // every subscriber of an inbox gets the messages
 	}
-	return info
+	return info, nil
 }
 
 // Consumer describes a consumer.
@@ -69,13 +72,13 @@ func (s *Service) consumerInfo(ctx context.Context, c *service.Client, t *broker
 	if fault != nil {
 		return ConsumerInfo{}, fault
 	}
-	return s.describeConsumer(ctx, c, t, &g), nil
+	return s.describeConsumer(ctx, c, t, &g)
 }
 
 // ListedConsumer is a consumer that a client may describe.
 type ListedConsumer struct {
 	Name     string
-	Describe func(context.Context) ConsumerInfo // may read the logs
+	Describe func(context.Context) (ConsumerInfo, *Fault) // may read the logs
 }
 
 // ListConsumers returns the consumers of a stream that the client may describe, by name.
@@ -87,7 +90,7 @@ func (s *Service) ListConsumers(ctx context.Context, c *service.Client, stream s
 	all, err := s.groups.Consumers(ctx, t.Meta.Name)
 	for i := range all {
 		if c.May(service.Describe, consumerID{t.Meta.Name, all[i].Name}.group()) {
-			describe := func(ctx context.Context) ConsumerInfo { return s.describeConsumer(ctx, c, t, &all[i]) }
+			describe := func(ctx context.Context) (ConsumerInfo, *Fault) { return s.describeConsumer(ctx, c, t, &all[i]) }
 			found = append(found, ListedConsumer{all[i].Name, describe})
 		}
 	}
@@ -95,10 +98,23 @@ func (s *Service) ListConsumers(ctx context.Context, c *service.Client, stream s
 }
 
 // Consumers describes all consumers that ListConsumers returns.
-func (s *Service) Consumers(ctx context.Context, c *service.Client, stream string) (found []ConsumerInfo, _ *Fault) {
+func (s *Service) Consumers(ctx context.Context, c *service.Client, stream string) ([]ConsumerInfo, *Fault) {
 	all, fault := s.ListConsumers(ctx, c, stream)
-	for _, one := range all {
-		found = append(found, one.Describe(ctx))
+	if fault != nil {
+		return nil, fault
 	}
-	return found, fault
+	return DescribeConsumers(ctx, all)
+}
+
+// DescribeConsumers describes all of the listed consumers, or fails.
+func DescribeConsumers(ctx context.Context, listed []ListedConsumer) ([]ConsumerInfo, *Fault) {
+	all := make([]ConsumerInfo, len(listed))
+	for i, one := range listed {
+		info, fault := one.Describe(ctx)
+		if fault != nil {
+			return nil, fault
+		}
+		all[i] = info
+	}
+	return all, nil
 }

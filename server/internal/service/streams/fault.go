@@ -19,6 +19,9 @@ func InvalidJSON(err error) *Fault {
 	return newFault(400, codeInvalidJSON, "invalid JSON: "+err.Error())
 }
 
+// Unavailable returns the error for a request that another broker has not answered.
+func Unavailable(err error) *Fault { return newFault(503, codeUnavailable, err.Error()) }
+
 func newFault(code, errCode int, description string) *Fault {
 	return &Fault{code, errCode, description}
 }
@@ -37,9 +40,18 @@ func faultOf(e *errcode.Error) *Fault {
 	return newFault(r.HTTP, r.ErrCode, string(e.Code)+": "+e.Text())
 }
 
+// offlineFault is the error for a request that needs all partitions of a stream, of which one is unavailable.
+func offlineFault(cause *errcode.Error) *Fault {
+	return newFault(500, codeOffline, "stream is offline: "+cause.Text())
+}
+
+// IsOffline reports whether a partition of the stream is unavailable. f may be nil.
+func (f *Fault) IsOffline() bool { return f != nil && f.ErrCode == codeOffline }
+
 // JetStream's error codes that this package uses.
 const (
 	codeBadRequest      = 10003
+	codeUnavailable     = 10008
 	codeNoConsumer      = 10014
 	codeInvalidJSON     = 10025
 	codeNoMessage       = 10037
@@ -51,6 +63,7 @@ const (
 	codeOverlap         = 10065
 	codeReplicas        = 10074
 	codeInvalidConsumer = 10012
+	codeOffline         = 10118
 )
 
 // The faults that callers tell apart.

@@ -127,8 +127,8 @@ func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) (done bool) 
 	if s.broker.Peers().RetentionPaused() {
 		return false
 	}
-	all := extents(ctx, t)
-	done = len(all) == int(t.Meta.Partitions)
+	all, fault := extents(ctx, t)
+	done = fault == nil
 	for _, p := range all {
 		begin := time.Now()
 		err := s.limit(ctx, t, p)
@@ -218,8 +218,8 @@ func (s *Service) ReadersChange(ctx context.Context, topic string, patterns []st
 	if stream.Uncounted == nil {
 		stream.Uncounted = make(map[partition.ID]record.Offset)
 	}
-	all := extents(ctx, t)
-	if len(all) < int(t.Meta.Partitions) {
+	all, fault := extents(ctx, t)
+	if fault != nil {
 		return errcode.New(errcode.StorageUnavailable, "a partition of stream "+topic+" is offline", "try again")
 	}
 	for _, p := range all {

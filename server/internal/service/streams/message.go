@@ -210,8 +210,12 @@ func nextStored(ctx context.Context, p *commitlog.Partition, from record.Offset)
 // firstSince returns the first message of a subject or pattern from a time on.
 func (s *Service) firstSince(ctx context.Context, t *broker.Topic, subject string, at time.Time) (Message, *Fault) {
 	oldest, found := Message{}, ErrNoMessage
+	partitions, fault := extents(ctx, t)
+	if fault != nil {
+		return oldest, fault
+	}
 	var starts []uint64 // all seeks come first, because one could wait for the memory that this request's read keeps
-	for _, p := range extents(ctx, t) {
+	for _, p := range partitions {
 		off, err := cursor.Seek(ctx, p.log, since(at), address.Earliest, 0)
 		if err != nil {
 			return oldest, faultOf(err)
@@ -239,7 +243,11 @@ func (s *Service) failed(ctx context.Context, t *broker.Topic, seq uint64) (Mess
 	}
 	id, off, created := jetstream.PartitionOf(seq), jetstream.OffsetOf(seq), stored(t).Created.UnixMilli()
 	source := address.AppendAddress(nil, t.Meta.Name, id, off)
-	for _, p := range extents(ctx, letters) {
+	partitions, fault := extents(ctx, letters)
+	if fault != nil {
+		return newest, fault
+	}
+	for _, p := range partitions {
 		from := cursor.New(p.log, p.start)
 		from.MeterWith(budget.FromContext(ctx), 0)
 		for r := new(record.Record); ; {
@@ -266,8 +274,12 @@ func (s *Service) failed(ctx context.Context, t *broker.Topic, seq uint64) (Mess
 
 // subjects counts the messages of each subject that matches a pattern.
 func (s *Service) subjects(ctx context.Context, t *broker.Topic, pattern string) (map[string]int64, *Fault) {
+	partitions, fault := extents(ctx, t)
+	if fault != nil {
+		return nil, fault
+	}
 	all := make(map[string]int64)
-	for _, p := range extents(ctx, t) {
+	for _, p := range partitions {
 		found, err := s.index.Of(p.log).Subjects(ctx, pattern, subjectsMax)
 		if err != nil {
 			return nil, faultOf(cursor.ReadFailed(p.log, err))

@@ -30,12 +30,21 @@ type StreamState struct {
 	Consumers   int              `json:"consumer_count"`
 }
 
+// describeConfig describes a stream without its state.
+func describeConfig(t *broker.Topic) StreamInfo {
+	return StreamInfo{Config: configOf(t), Created: stored(t).Created, Time: time.Now().UTC()}
+}
+
 // describeLogs describes a stream without its consumers.
-func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) StreamInfo {
-	info := StreamInfo{Config: configOf(t), Created: stored(t).Created, Time: time.Now().UTC()}
+func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) (StreamInfo, *Fault) {
+	info := describeConfig(t)
+	all, fault := extents(ctx, t)
+	if fault != nil {
+		return info, fault
+	}
 	state := &info.State
 	var peeker cursor.Peeker
-	for i, p := range extents(ctx, t) {
+	for i, p := range all {
 		usage := s.usage(ctx, t, &p)
 		first := min(p.log.Removed().Next(p.start), p.end)
 		live := p.log.Removed().Live(first, p.end)
@@ -60,7 +69,7 @@ func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) StreamInfo 
 			state.LastTime = last
 		}
 	}
-	return info
+	return info, nil
 }
 
 // usage returns the bytes of a partition's messages as JetStream counts them. If these are not known, it returns the size of
@@ -169,12 +178,16 @@ func (all *tallies) timeAt(ctx context.Context, peeker *cursor.Peeker, p *commit
 const deletedMax = 100_000
 
 // Deleted returns the first sequences that are missing after the first message of a stream.
-func (s *Service) Deleted(ctx context.Context, c *service.Client, stream string) (all []uint64) {
+func (s *Service) Deleted(ctx context.Context, c *service.Client, stream string) (all []uint64, _ *Fault) {
 	t, fault := s.open(c, service.Describe, stream)
 	if fault != nil {
-		return nil
+		return nil, fault
 	}
-	for _, p := range extents(ctx, t) {
+	partitions, fault := extents(ctx, t)
+	if fault != nil {
+		return nil, fault
+	}
+	for _, p := range partitions {
 		removed := p.log.Removed()
 		for off := removed.Next(p.start); off < min(p.end, removed.End()) && len(all) < deletedMax; off++ {
 			if step := record.Offset(1 << 12); removed.Live(off, off+step) == int64(step) {
@@ -184,5 +197,5 @@ func (s *Service) Deleted(ctx context.Context, c *service.Client, stream string)
 			}
 		}
 	}
-	return all
+	return all, nil
 }

@@ -60,19 +60,27 @@ type extent struct {
 // refreshTime limits how long an answer waits for other brokers.
 const refreshTime = 3 * time.Second
 
-// extents returns the open partitions of a topic.
-func extents(ctx context.Context, t *broker.Topic) []extent {
+// extents returns the open partitions of a topic. With a fault, some partitions are missing or their extents may be stale.
+func extents(ctx context.Context, t *broker.Topic) (all []extent, _ *Fault) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTime)
 	defer cancel()
-	t.RefreshAll(ctx)
-	var all []extent
+	var failure *errcode.Error
+	if err := t.RefreshAll(ctx); err != nil {
+		failure = errcode.From(err, errcode.StorageUnavailable)
+	}
 	for id := range partition.ID(t.Meta.Partitions) {
-		if p, _ := t.Partition(id); p != nil {
+		p, err := t.Partition(id)
+		if p != nil {
 			stats := p.Log().Stats()
 			all = append(all, extent{p, stats.LogStart, p.ReadBound(), stats.Bytes})
+			err = p.Down()
 		}
+		failure = cmp.Or(failure, err)
 	}
-	return all
+	if failure != nil {
+		return all, offlineFault(failure)
+	}
+	return all, nil
 }
 
 // present returns all partitions of a topic with everything that was acknowledged before, or why one is not available.
@@ -100,13 +108,21 @@ func awaitLeader(ctx context.Context, p *commitlog.Partition) *Fault {
 	return nil
 }
 
-func (s *Service) describe(ctx context.Context, t *broker.Topic) StreamInfo {
+// describe fails instead of reporting fewer messages or consumers than the stream has.
+func (s *Service) describe(ctx context.Context, t *broker.Topic) (StreamInfo, *Fault) {
 	s.applyLimits(ctx, t)
-	info := s.describeLogs(ctx, t)
-	if consumers, err := s.groups.CountConsumers(ctx, t.Meta.Name); err == nil {
-		info.State.Consumers = consumers
+	info, fault := s.describeLogs(ctx, t)
+	if fault != nil || !s.mayHaveGroups() {
+		return info, fault
 	}
-	return info
+	consumers, err := s.groups.CountConsumers(ctx, t.Meta.Name)
+	info.State.Consumers = consumers
+	return info, faultOf(err)
+}
+
+// mayHaveGroups is false in a cluster that has no coordinator yet, because no group was ever created.
+func (s *Service) mayHaveGroups() bool {
+	return !s.broker.InCluster() || s.broker.Groups().Topic() != nil
 }
 
 // checkStream sets the defaults of a configuration and checks it.
@@ -146,7 +162,8 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 		if lacksExact && client.May(service.Alter, service.Topic(t.Meta.Name)) {
 			_ = s.makeExact(ctx, t) // an earlier version has created it; it works as before meanwhile
 		}
-		return s.describe(ctx, t.Current()), false, nil
+		info, fault = s.describe(ctx, t.Current())
+		return info, false, fault
 	case c.Sealed:
 		return info, false, newFault(500, codeInvalidConfig, "stream configuration for create can not be sealed")
 	}
@@ -169,7 +186,12 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 	case fault != nil:
 		return info, false, fault
 	}
-	return s.describe(ctx, t), err == nil, nil
+	created = err == nil
+	info, fault = s.describe(ctx, t)
+	if fault != nil && created { // the stream was empty when it was created
+		return describeConfig(t), true, nil
+	}
+	return info, created, fault
 }
 
 // UpdateStream changes the configuration of a stream.
@@ -242,7 +264,11 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 			s.log.Warn("the replicas of a stream have not confirmed its new limits yet", "stream", t.Meta.Name, "err", fault.Description)
 		}
 	}
-	return s.describe(ctx, t.Current()), nil
+	info, fault = s.describe(ctx, t.Current())
+	if fault != nil {
+		return info, newFault(fault.Code, fault.ErrCode, "the stream is updated, but its state is unknown: "+fault.Description)
+	}
+	return info, nil
 }
 
 // openWithConfig is open for a request whose answer has the stream's configuration.
@@ -254,21 +280,17 @@ func (s *Service) openWithConfig(c *service.Client, action service.Action, strea
 	return t, fault
 }
 
-// Stream describes a stream without its subjects, whichever broker runs it. It counts no consumers if that one does not
-// answer.
+// Stream describes a stream without its subjects, whichever broker runs it.
 func (s *Service) Stream(ctx context.Context, c *service.Client, stream string, ask AskCoordinator) (StreamInfo, *Fault) {
 	t, fault := s.openWithConfig(c, service.Describe, stream)
 	switch {
 	case fault != nil:
 		return StreamInfo{}, fault
 	case s.groups.Runs() || !s.broker.InCluster():
-		return s.describe(ctx, t), nil
+		return s.describe(ctx, t)
 	}
-	info, _, err := s.StreamWithConsumers(ctx, c, stream, ask)
-	if err != nil {
-		info = s.describeLogs(ctx, t)
-	}
-	return info, nil
+	info, _, fault := s.StreamWithConsumers(ctx, c, stream, ask)
+	return info, fault
 }
 
 // StreamWithSubjects also counts the subjects. With a filter, it lists those that match.
@@ -281,7 +303,10 @@ func (s *Service) StreamWithSubjects(ctx context.Context, c *service.Client, str
 	if fault != nil {
 		return info, fault
 	}
-	info = s.describe(ctx, t)
+	info, fault = s.describe(ctx, t)
+	if fault != nil {
+		return info, fault
+	}
 	isCostly := info.State.Messages > subjectsCounted || hasEvicted(t)
 	if filter == "" && (!t.IsRecording() || info.State.NumSubjects > 0 || isCostly) {
 		return info, nil
@@ -304,30 +329,27 @@ func hasEvicted(t *broker.Topic) bool {
 }
 
 // AskCoordinator returns the consumers of a stream from the broker that runs them.
-type AskCoordinator func(ctx context.Context, broker int32, stream string) ([]ConsumerInfo, error)
+type AskCoordinator func(ctx context.Context, broker int32, stream string) ([]ConsumerInfo, *Fault)
 
 // StreamWithConsumers describes a stream and its consumers, whichever broker runs them.
-func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client, stream string, ask AskCoordinator) (info StreamInfo, all []ConsumerInfo, err error) {
+func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client, stream string, ask AskCoordinator) (info StreamInfo, all []ConsumerInfo, _ *Fault) {
 	t, fault := s.openWithConfig(c, service.Describe, stream)
 	switch leader, _ := s.coordPartition.Leader(); {
-	case fault != nil:
+	case fault != nil || !s.mayHaveGroups():
 	case !s.broker.InCluster() || s.groups.Runs() || leader == s.broker.ID():
 		all, fault = s.Consumers(ctx, c, t.Meta.Name)
-	case s.broker.Groups().Topic() != nil: // otherwise no group was created yet
-		all, err = ask(ctx, leader, streamName(t))
+	default:
+		all, fault = ask(ctx, leader, streamName(t))
 	}
 	if fault != nil {
-		err = fault
-	}
-	if err != nil {
-		return info, nil, err
+		return info, nil, fault
 	}
 	if s.groups.Runs() {
 		s.applyLimits(ctx, t)
 	}
-	info = s.describeLogs(ctx, t)
+	info, fault = s.describeLogs(ctx, t)
 	info.State.Consumers = len(all)
-	return info, all, nil
+	return info, all, fault
 }
 
 // subjectsCounted is the size of the largest stream whose subjects are counted without being asked for. It takes 0.2 s.

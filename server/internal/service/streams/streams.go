@@ -201,11 +201,12 @@ type Usage struct {
 	Bytes              int64
 }
 
-// Usage counts the streams and consumers.
+// Usage counts the streams and consumers, and the bytes of the partitions that are online.
 func (s *Service) Usage(ctx context.Context, c *service.Client) (u Usage, _ *Fault) {
 	for _, t := range s.visible(c) {
 		u.Streams++
-		for _, p := range extents(ctx, t) {
+		online, _ := extents(ctx, t) // libraries ask before they create a store, which another stream's outage must not prevent
+		for _, p := range online {
 			u.Bytes += p.bytes
 		}
 	}

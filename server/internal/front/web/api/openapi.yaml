@@ -1110,6 +1110,7 @@ components:
             state: {type: string, enum: [idle, waiting, running, failed]}
             dirty_bytes: {type: integer, format: int64}
             last_pass: {type: string, format: date-time}
+            unanswered: {type: integer, description: The number of replicas whose brokers have not answered.}
             error: {type: string}
     Offset:
       type: object
