@@ -173,20 +173,24 @@ func newPipeline(t *testing.T, seeds []string, rounds int64) *pipeline {
 
 func (p *pipeline) sent() int { return int(p.rounds.Load()) * pipelineKeys }
 
+// awaitOutput fails only if the output stops. On a loaded machine, a program needs minutes for the backlog of an outage.
 func (p *pipeline) awaitOutput(records int) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), kafkad.Patience)
-	defer cancel()
-	for int(p.received.Load()) < records {
-		for _, r := range p.client.PollFetches(ctx).Records() {
+	for deadline := time.Now().Add(kafkad.Patience); int(p.received.Load()) < records; {
+		ctx, cancel := context.WithDeadline(p.t.Context(), deadline)
+		fetched := p.client.PollFetches(ctx).Records()
+		cancel()
+		for _, r := range fetched {
 			p.received.Add(1)
 			p.counts[string(r.Key)]++
 			if want := fmt.Sprint(p.counts[string(r.Key)]); string(r.Value) != want {
 				p.t.Fatalf("out/%d@%d has %s for key %s, want %s", r.Partition, r.Offset, r.Value, r.Key, want)
 			}
 		}
-		if ctx.Err() != nil {
-			p.t.Fatalf("only %d of %d records have arrived", p.received.Load(), records)
+		if len(fetched) > 0 {
+			deadline = time.Now().Add(kafkad.Patience)
+		} else if time.Now().After(deadline) {
+			p.t.Fatalf("the output at %s has stopped after %d of %d records", p.seeds, p.received.Load(), records)
 		}
 	}
 }

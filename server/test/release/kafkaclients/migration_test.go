@@ -15,6 +15,11 @@ import (
 // The steps are those of docs/guides/from-kafka.md.
 func TestMirrorMovesStreamsWithExactCountsAcrossKills(t *testing.T) {
 	source := startSource(t, "transaction.abort.timed.out.transaction.cleanup.interval.ms=500")
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the output of Kafka ends with:\n%s", source.Output())
+		}
+	})
 	source.create("in", pipelinePartitions)
 	source.create("out", pipelinePartitions)
 	settings := fileWith(t, "repartition.purge.interval.ms=1000\n")
