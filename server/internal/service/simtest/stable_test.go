@@ -296,7 +296,7 @@ func TestStreamWithTransactionsHidesRecords(t *testing.T) {
 		scenario.Must(t, err)
 		page, err := io.ReadAll(res.Body)
 		scenario.Must(t, cmp.Or(err, res.Body.Close()))
-		if text := string(page); !strings.Contains(text, `"next":"0@5","scanned":1,"remaining":0}`) {
+		if text := string(page); !strings.Contains(text, `"next":"0@5","scanned":1,"remaining":0,"warnings":[{"code":"TRANSACTION_BUSY"`) {
 			t.Errorf("HTTP: %s", text)
 		}
 	})
