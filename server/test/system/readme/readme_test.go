@@ -116,6 +116,7 @@ func lacksKcat(b manual.Block) bool {
 var runElsewhere = map[string]string{
 	"docs/guides/cluster.md":    "system/cluster",
 	"docs/guides/plugins.md":    "system/cluster",
+	"docs/guides/erase.md":      "system/standby",
 	"docs/guides/containers.md": "release/dist",
 	"docs/guides/kubernetes.md": "release/kubernetes",
 	"docs/guides/java.md":       "release/guides",

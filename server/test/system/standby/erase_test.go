@@ -1,0 +1,107 @@
+package standby
+
+import (
+	"bytes"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+)
+
+// filesWith returns the files below a directory that contain a text. A running server may delete files meanwhile.
+func filesWith(dir, text string) (found []string) {
+	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
+		if content, _ := os.ReadFile(path); bytes.Contains(content, []byte(text)) {
+			found = append(found, path)
+		}
+		return nil
+	})
+	return found
+}
+
+// awaitFileWith waits until a file whose path matches a pattern contains a text.
+func awaitFileWith(t *testing.T, dir, pattern, text string) {
+	t.Helper()
+	harness.Eventually(t, fmt.Sprintf("%s in %s contains %s", pattern, dir, text), func() bool {
+		return slices.ContainsFunc(filesWith(dir, text), func(path string) bool { return harness.Matches(pattern, path) })
+	})
+}
+
+func TestErasureByTheGuideLeavesNoByteOfThePerson(t *testing.T) {
+	testenv.Root(t)
+	t.Parallel()
+	const erased, kept = "anna@example.com", "bert@example.com"
+	bucket := t.TempDir()
+	p := &pair{t: t, console: harness.NewConsole(t, "")}
+	p.primary = harness.Prepare(t, filepath.Join(harness.NewDisk(t, "ext4").At, "data"), "--kafka", harness.FreeAddress(t)) // the journal needs ext4
+	p.primary.Setenv("TRUNKLINE_TIER_URL=file://"+bucket, "TRUNKLINE_TIER_DELETE_DELAY=3s", "TRUNKLINE_STORAGE_RESERVE=1MiB")
+	p.primary.Restart()
+	t.Cleanup(p.primary.Kill)
+	p.writeConfig(configOf(t, "standby.md"))
+	p.standby = harness.Start(t, "-c", filepath.Join(p.console.Dir, "trunkline.yaml"))
+
+	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "VISITS", Subjects: []string{"visits.*"}})
+	p.atPrimary("trunkline topic create profiles --set cleanup=compact; trunkline topic create orders --set tier=on --set segment.time=1s")
+	line := p.primary.Dial()
+	for range 20 { // the journal begins after 16 small writes
+		for key, value := range map[string]string{"c-1042": erased, "c-7": kept} {
+			for _, address := range []string{"profiles#" + key, "visits." + key, "orders#" + key} {
+				scenario.Request(t, line, "SEND "+address+" "+value, "+OK…")
+			}
+		}
+	}
+	awaitFileWith(t, p.primary.Data, "…/logs/journal", erased)
+	p.atPrimary("trunkline backup backup-1")
+	for _, topic := range []string{"profiles", "VISITS", "orders"} {
+		awaitFileWith(t, p.primary.Data, "…/"+topic+"-0/….log", erased)
+		awaitFileWith(t, p.standby.Data, "…/"+topic+"-0/….log", erased)
+	}
+	awaitFileWith(t, bucket, "…", erased)
+	awaitFileWith(t, p.console.Dir, "…/backup-1/…", erased)
+
+	p.console.Set("TRUNKLINE_URL", p.primary.Client)
+	for _, block := range manual.Blocks(t, guides+"erase.md") {
+		if strings.Contains(block.Text, "$STANDBY") {
+			p.await(`"stopped"`)
+			scenario.AwaitAnswer(t, p.standby, "TOPIC INFO profiles", `"high_watermark":41`)
+			harness.Eventually(t, "the standby has the purge", func() bool {
+				out, code := p.try("trunkline sub VISITS@earliest --exit")
+				return code == "0" && !strings.Contains(out, erased)
+			})
+			p.console.Set("TRUNKLINE_URL", p.primary.Client)
+		}
+		p.console.Play(t, harness.Steps(t, block.Text), strings.NewReplacer())
+	}
+	p.awaitSameRecords("orders")
+	for _, s := range []*harness.Server{p.standby, p.primary} {
+		s.Term()
+		s.Restart()
+	}
+
+	for _, dir := range []string{p.primary.Data, p.standby.Data, bucket, p.console.Dir} {
+		var found []string
+		t.Cleanup(func() { t.Log("files with the person's data:", found) })
+		harness.Eventually(t, dir+" has no byte of the person", func() bool {
+			found = filesWith(dir, erased)
+			return len(found) == 0
+		})
+	}
+	for topic, want := range map[string]int{"profiles": 1, "VISITS": 20, "orders": 20} {
+		read := "trunkline sub " + topic + "@earliest --exit"
+		for _, out := range []string{p.atPrimary(read), p.run(read)} {
+			if got := strings.Count(out, kept); got != want {
+				t.Errorf("%s has %d records of the other person, want %d", topic, got, want)
+			}
+		}
+	}
+}
