@@ -25,9 +25,16 @@ func (n *Node) errGivenUp() error {
 		ErrRefused, n.opt.Data.Path, n.opt.Data.BrokerID, n.opt.Store.Place)
 }
 
+func (n *Node) hasGivenUpFile() bool {
+	return vfs.MayExist(n.opt.Data.FS, filepath.Join(n.opt.Data.Path, givenUpName))
+}
+
+// IsGivenUp reports whether this process has learned that a recovery has given it up.
+func (n *Node) IsGivenUp() bool { return n.givenUp.Load() }
+
 // checkNotGivenUp permits only the recovery that undoes the dismissal.
 func (n *Node) checkNotGivenUp() error {
-	if !n.MayRecover() && vfs.MayExist(n.opt.Data.FS, filepath.Join(n.opt.Data.Path, givenUpName)) {
+	if !n.MayRecover() && n.hasGivenUpFile() {
 		return n.errGivenUp()
 	}
 	return nil

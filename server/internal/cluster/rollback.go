@@ -113,6 +113,9 @@ func (n *Node) recover(ctx context.Context, s metadata.Store, c catalog.Cluster,
 	if n.opt.Data.ID != "" && time.Since(n.recovery.Began) < objectionTime {
 		return catalog.WaitError("the metadata seems intact; waiting a moment for other brokers with --recover-metadata")
 	}
+	if n.hasGivenUpFile() && n.copies.HasCopyOf(c) { // the store is that of the given-up brokers
+		return n.errGivenUp()
+	}
 	n.log.Info("the metadata is intact, so --recover-metadata has no effect, now or at later starts; remove it")
 	return nil
 }

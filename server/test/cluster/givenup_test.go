@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"encoding/json"
+	"math"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -72,6 +75,52 @@ func TestGivenUpBrokerStopsWhenItReachesABrokerOrTheStore(t *testing.T) {
 		if !strings.Contains(c.Broker(1).Log(), "until they learn of the recovery are lost") {
 			t.Error("the recovery has not warned")
 		}
+	})
+}
+
+// With voters, given-up brokers may keep a working store. The simulation has one store, so the test writes the dismissal.
+func TestGivenUpBrokerWithAWorkingStoreNeitherHandsOverNorReturns(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{})
+		c.CreateTopic("orders", "partitions=3")
+		c.WaitReplicated()
+		store := sim.Metadata(c)
+		roster, err := catalog.ReadRoster(t.Context(), store)
+		scenario.Must(t, err)
+		dismissal, err := json.Marshal(catalog.Dismissal{Source: roster[0].Directory, Mark: math.MaxInt32})
+		scenario.Must(t, err)
+		_, err = store.Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: catalog.DismissalKey(roster[1].Directory), Value: dismissal}}})
+		scenario.Must(t, err)
+		<-time.After(time.Minute) // the first broker copies the dismissal
+		c.Cut(int(roster[0].ID), testcluster.ZooKeeper)
+		lost := c.Broker(int(roster[1].ID))
+		if code := lost.Wait(); code != 1 || strings.Contains(lost.Log(), "it is stopping") {
+			t.Errorf("the broker has exited with %d, and has logged:\n%s", code, lost.Log())
+		}
+		c.Isolate(c.Broker(int(roster[0].ID)))
+		lost.SetFlags("--recover-metadata")
+		wantRefusal(t, lost, "has given up")
+	})
+}
+
+func TestGivenUpBrokersStartAgainToUndoTheRecovery(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := recoverFirstAlone(t, false)
+		c.Heal()
+		first := c.Broker(1)
+		for _, b := range c.Others(first) {
+			b.Wait()
+		}
+		first.Stop()
+		emptyStore(t, c)
+		for _, b := range c.Others(first) {
+			b.SetFlags("--recover-metadata", "--lost-brokers", "1")
+		}
+		c.StartTogether(c.Others(first)...)
+		second := c.Broker(2)
+		second.Stop()
+		second.SetFlags()
+		second.Start()
 	})
 }
 

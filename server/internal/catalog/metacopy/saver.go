@@ -78,6 +78,11 @@ func Open(o Options) (*Saver, error) {
 // HasCopy reports whether the directory has a copy.
 func (sv *Saver) HasCopy() bool { return sv.saved != nil }
 
+// HasCopyOf reports whether the directory has a copy of the cluster c, and no recovery has happened since.
+func (sv *Saver) HasCopyOf(c catalog.Cluster) bool {
+	return sv.saved != nil && sv.saved.Cluster == c.ID && sv.saved.Generation == c.Generation
+}
+
 // HasTopics reports whether the directory has a copy with topics.
 func (sv *Saver) HasTopics() bool { return sv.saved != nil && catalog.HasTopics(sv.saved.Keys) }
 
@@ -134,7 +139,7 @@ func (sv *Saver) checkObjections(ctx context.Context, s metadata.Store, c catalo
 
 // savedMark returns the mark of the saved copy, or 0 if that is not of c's generation.
 func (sv *Saver) savedMark(c catalog.Cluster) metadata.Version {
-	if sv.saved == nil || sv.saved.Cluster != c.ID || sv.saved.Generation != c.Generation {
+	if !sv.HasCopyOf(c) {
 		return 0
 	}
 	return sv.saved.Mark

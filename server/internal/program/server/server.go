@@ -167,9 +167,10 @@ func (s *Server) Close(ctx context.Context) error {
 	return errors.Join(err, s.closeParts())
 }
 
-// handOver makes other brokers the leaders, while clients are still served.
+// handOver makes other brokers the leaders, while clients are still served. A broker that was given up does not hand
+// over, because the records that it would acknowledge meanwhile are lost.
 func (s *Server) handOver(ctx context.Context) {
-	if s.node != nil {
+	if s.node != nil && !s.node.IsGivenUp() {
 		s.groups.SaveDeliveries()
 		s.node.Replicas().Leave(ctx)
 	}
