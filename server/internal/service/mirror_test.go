@@ -1,10 +1,12 @@
 package service
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
 
@@ -56,6 +58,26 @@ func TestReportWithoutLagExpiresSooner(t *testing.T) {
 		r.Topics = []answer.MirrorTopic{{Lag: row.lag}}
 		if got := r.isOverdue(r.received.Add(row.age)); got != row.want {
 			t.Errorf("%+v: got %t", row, got)
+		}
+	}
+}
+
+func TestForcedPromotionReportsThatOmissionsAreUnknownWithoutACheck(t *testing.T) {
+	ends := []record.Offset{5}
+	local := new(broker.Topic)
+	local.Meta.Mirror.Mirror = "m"
+	for name, row := range map[string]struct {
+		reported answer.MirrorTopic
+		want     bool
+	}{
+		"checked before the outage": {answer.MirrorTopic{Name: "t", State: answer.MirrorSynced, Ends: ends, SourceEnds: ends}, false},
+		"restarted":                 {answer.MirrorTopic{}, true},
+		"the last check failed":     {answer.MirrorTopic{Name: "t", State: answer.MirrorWaiting, Ends: ends, Error: "timeout"}, true},
+	} {
+		d := describeCopy(local, row.reported, "connection refused")
+		text := strings.Join(forcedWarnings(new(answer.Mirror), &d, ends), "\n")
+		if strings.Contains(text, "unknown which groups") != row.want {
+			t.Errorf("%s: %s", name, text)
 		}
 	}
 }

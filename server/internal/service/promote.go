@@ -159,16 +159,26 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 		result.Promoted = append(result.Promoted, d.Name)
 		result.Warnings = append(result.Warnings, aboutTopic(d.Name, slices.Concat(d.Warnings, d.Notes)...)...)
 		if force {
-			result.Warnings = append(result.Warnings, aboutTopic(d.Name, mayBeMissing(m, &d, ends))...)
-		}
-		if force && d.State == answer.MirrorCopying {
-			result.Warnings = append(result.Warnings, aboutTopic(d.Name, "it was incomplete: "+d.Pending)...)
+			result.Warnings = append(result.Warnings, aboutTopic(d.Name, forcedWarnings(m, &d, ends)...)...)
 		}
 	}
 	if force && promoted > 0 {
 		result.Warnings = append(result.Warnings, "recent committed offsets, deletions and topics may be missing too, and a transaction may be copied only in part")
 	}
 	slices.Sort(result.Promoted)
+}
+
+// forcedWarnings describes what a copy may lack after a forced promotion. Only a successful check finds the groups and
+// settings that are left out, and its report does not survive a restart.
+func forcedWarnings(m *answer.Mirror, t *answer.MirrorTopic, ends []record.Offset) []string {
+	all := []string{mayBeMissing(m, t, ends)}
+	if t.State == answer.MirrorCopying {
+		all = append(all, "it was incomplete: "+t.Pending)
+	}
+	if t.Ends == nil || t.Error != "" {
+		all = append(all, "no current check of its source is available, so it is unknown which groups, consumers and settings are not copied")
+	}
+	return all
 }
 
 // endsShownMax is the number of partitions whose ends a warning lists.
