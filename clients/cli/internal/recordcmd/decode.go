@@ -47,13 +47,30 @@ func withBinaryHeaders(r *trunkline.Record, headers []record.Header) recordjson.
 		out.Headers = append(out.Headers, record.Header{Key: []byte(h.Name), Value: h.Value})
 	}
 	for _, h := range r.Headers {
-		if name, ok := strings.CutSuffix(h.Name, "-Base64"); ok {
-			if value, err := base64.StdEncoding.AppendDecode(nil, h.Value); err == nil {
-				out.Headers = append(out.Headers, record.Header{Key: []byte(name), Value: value})
-			}
+		if stored, ok := binaryHeader(h); ok {
+			out.Headers = append(out.Headers, record.Header{Key: []byte(stored.Name), Value: stored.Value})
 		}
 	}
 	return out
+}
+
+// binaryHeader returns the stored form of a header that was delivered as NAME-Base64.
+func binaryHeader(h trunkline.Header) (_ trunkline.Header, ok bool) {
+	name, ok := strings.CutSuffix(h.Name, "-Base64")
+	if !ok {
+		return h, false
+	}
+	value, err := base64.StdEncoding.AppendDecode(nil, h.Value)
+	return trunkline.Header{Name: name, Value: value}, err == nil
+}
+
+// restoreSchemaHeaders converts the headers that name a schema back from NAME-Base64, which no deserializer reads.
+func restoreSchemaHeaders(headers []trunkline.Header) {
+	for i, h := range headers {
+		if stored, ok := binaryHeader(h); ok && (stored.Name == schema.KeyHeader || stored.Name == schema.ValueHeader) {
+			headers[i] = stored
+		}
+	}
 }
 
 // asJSON returns what --json prints for a record.

@@ -78,6 +78,7 @@ func (s *lineSource) parse() (*trunkline.Message, int, error) {
 		if err != nil {
 			return nil, number, &lines.Error{Err: err}
 		}
+		restoreSchemaHeaders(s.m.Headers)
 		s.placed = s.placed || lines.NamesPartition(text)
 		return &s.m, number, nil
 	}
