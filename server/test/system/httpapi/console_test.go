@@ -94,6 +94,10 @@ func TestConsolePublishesLikeTheApplication(t *testing.T) {
 		"GET /topics/h/records?where=@key.name=anna&where=name=ben", `200 {"records":[{"topic":"h","partition":0,"offset":0,…"remaining":0}`,
 	)
 
+	if page := u.visit("/topics/h/records/0/0/edit?tombstone", url.Values{"original": {"other"}}); !strings.Contains(page, `name="tombstone" >`) {
+		t.Errorf("a refused form selects the cleared tombstone again: %s", page)
+	}
+
 	remote.Close()
 	u.sees("/topics/t/publish", `200 …are not known now…name="value_schema" value="#1"…name="key_schema" value="t-key"…`)
 }
@@ -171,4 +175,18 @@ func TestConsoleSearchFindsEachMatchOnceNewestFirst(t *testing.T) {
 			t.Errorf("with %q, the search finds %v", start, got)
 		}
 	}
+}
+
+func TestConsoleSearchReportsRecordsDeletedDuringItsPause(t *testing.T) {
+	t.Parallel()
+	u := user{T: t, server: harness.Start(t)}
+	u.expect("POST /topics/t/records?records "+strings.Repeat(`{"value":"tea"}`+"\n", 210), "200 …")
+	events := u.visit("/topics/t/search/events?text=tea", nil)
+	var last struct{ Next string }
+	if err := json.Unmarshal([]byte(events[strings.LastIndex(events, "data: ")+len("data: "):]), &last); err != nil {
+		t.Fatal(err)
+	}
+	u.sees("/topics/t/search/events"+last.Next, "200 …Found 10 in…is complete…")
+	ok(t, u.server.Dial(), "TOPIC TRIM t/0@4")
+	u.sees("/topics/t/search/events"+last.Next, "200 …Found 6 in…deleted while the search was paused…but has skipped records…")
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -86,13 +87,15 @@ func (m *merger) unread() (offsets int64) {
 	return offsets
 }
 
-// rest returns the ends of what a continuation must read. It leaves out the finished partitions.
+// rest makes the unsent matches unread again, and returns the ends of what a continuation must read. It leaves out the
+// finished partitions.
 func (m *merger) rest() records.Positions {
 	m.keep(0)
 	ends := records.Positions{}
 	for _, l := range m.lanes {
-		if end := max(l.hi, l.resume); end > l.lo {
-			ends[l.id] = end
+		l.hi = max(l.hi, l.resume)
+		if l.hi > l.lo {
+			ends[l.id] = l.hi
 		}
 	}
 	return ends
@@ -110,10 +113,11 @@ func (r *searchResults) newMerger() (*merger, *errcode.Error) {
 	}
 	m := &merger{lanes: map[partition.ID]*lane{}}
 	for id, lo := range starts {
-		if end, ok := before[id]; ok && end < lo && r.r.Form.Get("from") == "" {
-			r.add(records.Page{Warnings: []*errcode.Error{errDeletedMeanwhile}})
-		}
 		m.lanes[id] = &lane{id: id, lo: lo, hi: min(ends[id], before[id]), size: rangeOffsetsMin, newest: math.MaxInt64}
+	}
+	unreadAtPause, _ := strconv.ParseInt(r.r.Form.Get("unread"), 10, 64) // 0 unless the search continues
+	if m.unread() < unreadAtPause {
+		r.add(records.Page{Warnings: []*errcode.Error{errDeletedMeanwhile}})
 	}
 	return m, err
 }
@@ -142,7 +146,7 @@ func (r *searchResults) searchBackward(q records.Query) (update, *errcode.Error)
 	case len(rest) == 0:
 		return r.end(), nil
 	case r.r.Form.Get("from") == "":
-		return r.pause("before", rest.String()), nil
+		return r.pause("before", rest.String(), "unread", strconv.FormatInt(m.unread(), 10)), nil
 	}
 	return r.pause("before", rest.String(), "from", r.start.Next), nil // a relative start would move
 }

@@ -19,6 +19,9 @@ const editGrowth = 32
 // returns, and whatever the user has not changed keeps its original bytes.
 func (v *visit) edit(t topicRow) *errcode.Error {
 	v.set(data{"HasRegistry": v.hasRegistry(), "Original": v.r.PathValue("partition") + "@" + v.r.PathValue("offset")})
+	if v.isPost() && !v.r.PostForm.Has("tombstone") {
+		v.r.Form.Del("tombstone") // the address must not select the box again when the form returns with an error
+	}
 	d, err := v.readDraft(t)
 	if err != nil && !v.isPost() {
 		return err

@@ -59,7 +59,7 @@ func (v *visit) records(t topicRow) *errcode.Error {
 	}
 	conditions := v.conditions()
 	download := func(decode string) string {
-		return topicPath(t.Name) + "/download" + link(form, "before", "", "after", "", "gaps", "", "order", "", "decode", decode)
+		return topicPath(t.Name) + "/download" + link(form, "before", "", "after", "", "gaps", "", "unread", "", "order", "", "decode", decode)
 	}
 	v.set(data{"Conditions": conditions, "Download": download("")})
 	if v.hasRegistry() {
