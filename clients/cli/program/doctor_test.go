@@ -44,7 +44,7 @@ func TestDoctorAsksWhereTheServerAnswersHTTP(t *testing.T) {
 			t.Chdir(t.TempDir()) // where no data directory is
 			script := strings.Replace(named, `"cluster":"c"`, `"cluster":"c","http":"`+tc.http+`"`, 1)
 			script = strings.Replace(script, `"proto":1,`, `"proto":1,`+tc.peers+`,`, 1)
-			script += "> PLUGIN LIST\n" + data(`{"plugins":[]}`) + alone + "> TOPIC LIST\n" + data(`{"topics":[]}`) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
+			script += alone + noPlugins + "> TOPIC LIST\n" + data(`{"topics":[]}`) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
 			got := runWith(t, t.Context(), nil, "doctor", "-s", scripted.Start(t, script))
 			if got.code != 0 || !strings.Contains(got.out, tc.want) || strings.Count(got.out, "  health  ") != 1 {
 				t.Errorf("%+v, want %q", got, tc.want)
@@ -69,10 +69,10 @@ func TestOnlyAServersOwnHTTPPortIsTakenForOne(t *testing.T) {
 func TestDoctorReportsAnOfflinePartitionOnce(t *testing.T) {
 	t.Chdir(t.TempDir()) // where no data directory is
 	const topic = `{"name":"t","partitions":[{"partition":0,"leader":2,"state":"down","error":"STORAGE_UNAVAILABLE","log_start":0,"high_watermark":3,"log_end":3,"bytes":99,"segments":1}]}`
-	script := named + "> PLUGIN LIST\n" + data(`{"plugins":[]}`) +
+	script := named +
 		"> CLUSTER INFO\n" + data(`{"cluster":"c","controller":1,"level":1,"brokers":[{"id":1,"host":"a","port":1,"state":"running","partitions":0},`+
 		`{"id":2,"host":"b","port":1,"state":"down","reason":"EOF","partitions":1}],"offline":[{"topic":"t","partition":0,"leader":2,"reason":"gone"}]}`) +
-		"> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" + data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
+		noPlugins + "> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" + data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
 	got := runWith(t, t.Context(), nil, "doctor", "--http", "-", "-s", scripted.Start(t, script))
 	want := "fail  cluster     broker 2 is down or cannot be reached: EOF; partitions that are offline with it: 1\n"
 	if got.code != shell.ExitUnhealthy || !strings.Contains(got.out, want) || strings.Contains(got.out, "  topics  ") {
@@ -84,15 +84,17 @@ func TestDoctorReportsAnEarlyTopicOnce(t *testing.T) {
 	t.Chdir(t.TempDir()) // where no data directory is
 	const topic = `{"name":"t","settings":{"replicas":1,"storage":"filelog"},"partitions":[]}`
 	for _, problem := range []string{"", `{"kind":"early_topics","broker":1,"what":"t has one replica"}`} {
-		script := named + "> PLUGIN LIST\n" + data(`{"plugins":[]}`) +
+		script := named +
 			"> CLUSTER INFO\n" + data(`{"cluster":"c","level":1,"brokers":[{"id":1},{"id":2},{"id":3}],"problems":[`+problem+`]}`) +
-			"> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" + data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
+			noPlugins + "> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" + data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
 		got := runWith(t, t.Context(), nil, "doctor", "--http", "-", "-s", scripted.Start(t, script))
 		if strings.Count(got.out, "has one replica") != 1 {
 			t.Errorf("%s: %+v", problem, got)
 		}
 	}
 }
+
+var noPlugins = "> PLUGIN LIST\n" + data(`{"plugins":[]}`)
 
 // noTransactionsOrBridges ends the script of a server for trunkline doctor.
 var noTransactionsOrBridges = "> TXN LIST\n" + data(`{"transactions":[]}`) + "> BRIDGE LIST\n" + data(`{"bridges":[]}`) +
