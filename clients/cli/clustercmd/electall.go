@@ -10,6 +10,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 const (
@@ -74,19 +75,19 @@ func (s *Shell) electAll(ctx context.Context, c elector, dryRun bool) error {
 }
 
 // electEach prints each election at once, so that an interrupted command leaves a record of the losses. It returns the
-// refusals of the server, and ends at any other error.
+// refusals of the server, and ends at any other error, after which an election may have happened without a report.
 func (s *Shell) electEach(ctx context.Context, c elector, offline []offlinePartition, result *elections) (map[partitionName]error, error) {
 	failures := make(map[partitionName]error)
 	for _, p := range offline {
 		short, cancel := context.WithTimeout(ctx, electTime)
 		e, err := c.ElectUnclean(short, p.Topic, p.Partition, result.DryRun)
 		cancel()
-		if refusal, ok := errors.AsType[*trunkline.ServerError](err); ok {
+		if refusal, ok := errors.AsType[*trunkline.ServerError](err); ok && (result.DryRun || isDefinite(refusal)) {
 			failures[p.partitionName] = refusal
 			continue
 		}
 		if err != nil {
-			return failures, err
+			return failures, fmt.Errorf("elect a leader for %s/%d: %w", p.Topic, p.Partition, err)
 		}
 		result.Elections = append(result.Elections, e)
 		if *s.JSON {
@@ -97,6 +98,12 @@ func (s *Shell) electEach(ctx context.Context, c elector, offline []offlineParti
 		}
 	}
 	return failures, nil
+}
+
+// isDefinite reports whether an election has certainly not happened. The metadata store may have stored one that it has
+// not confirmed.
+func isDefinite(refusal *trunkline.ServerError) bool {
+	return !refusal.OutcomeUnknown() && refusal.Code != errcode.MetadataUnavailable
 }
 
 // awaitLeaders returns the offline partitions after the elected leaders have had the time to open theirs.

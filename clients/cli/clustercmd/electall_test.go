@@ -53,6 +53,7 @@ func (o *outage) TopicInfo(_ context.Context, name string) (*trunkline.Topic, er
 
 func (o *outage) ElectUnclean(_ context.Context, topic string, id trunkline.PartitionID, dryRun bool) (*trunkline.Election, error) {
 	if id == lastPartition && o.refusal != nil {
+		o.online[fmt.Sprint(topic, "/", id)] = errors.Is(o.refusal, trunkline.ErrOutcomeUnknown)
 		return nil, o.refusal
 	}
 	o.online[fmt.Sprint(topic, "/", id)] = !dryRun && (id != lastPartition || !o.isStuck)
@@ -71,6 +72,7 @@ func TestElectAllCoversMoreThanTheServerListsAndFailsIfOneStaysOffline(t *testin
 		"refused preview":       {outage{refusal: refusal}, true, true, "orders/1100 would stay offline"},
 		"refused election":      {outage{refusal: refusal}, false, true, "orders/1100 stays offline"},
 		"leader that fails":     {outage{isStuck: true}, false, true, "orders/1100 stays offline"},
+		"unknown outcome":       {outage{refusal: &trunkline.ServerError{Code: errcode.Timeout}}, false, true, "that have a new leader: 1101"},
 		"end of the connection": {outage{refusal: errors.New("closed")}, false, true, "that have a new leader: 1101"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
