@@ -188,7 +188,9 @@ func (js *jetStreamSource) describe(ctx context.Context) (map[string]*sourceTopi
 		if info.Details != nil && info.Details.Topic != "" {
 			config.Name = info.Details.Topic
 		}
-		topics[config.Name] = js.describeStream(&info, config.Name)
+		found := js.describeStream(&info, config.Name)
+		found.address = strings.TrimSpace(bridge.Redacted(js.config.NATS) + " " + js.config.Domain)
+		topics[config.Name] = found
 	}
 	maps.DeleteFunc(topics, func(name string, _ *sourceTopic) bool { return !js.config.Topics.Selects(name) })
 	return topics, nil
@@ -323,11 +325,12 @@ func (js *jetStreamSource) continues(ctx context.Context, t *topic) (bool, error
 	if exists || err != nil || js.isTrunkline {
 		return isSame, err
 	}
-	return t.source.hasDrained(tail), nil
+	return t.source.hasDrained(tail, t.local.State.Address), nil
 }
 
 // hasDrained reports whether a stream that lacks the last message of a copy has deleted it, and was not recreated.
-func (s *sourceTopic) hasDrained(tail mirroring.Tail) bool {
+// address is where the copy came from.
+func (s *sourceTopic) hasDrained(tail mirroring.Tail, address string) bool {
 	state := &s.state
 	isBeforeTail := func(at time.Time) bool { return !at.IsZero() && at.UnixMilli() <= tail.Time }
 	switch {
@@ -336,6 +339,8 @@ func (s *sourceTopic) hasDrained(tail mirroring.Tail) bool {
 	case tail.Last < 0: // the copy has no message to lose, and must miss none
 		return state.start() >= tail.End
 	case s.stream.Retention() == catalog.RetentionLimits:
+		return false
+	case s.address != address: // another cluster can have an older queue of this name
 		return false
 	}
 	// A recreated stream and its messages are newer than all messages of the copy.

@@ -84,8 +84,11 @@ func TestHasDrainedSeparatesADrainedQueueFromARecreatedOne(t *testing.T) {
 			t.Fatal(fault)
 		}
 		s := sourceTopic{stream: stream, created: row.created, state: row.state}
-		if got := s.hasDrained(row.tail); got != row.want {
+		if got := s.hasDrained(row.tail, ""); got != row.want {
 			t.Errorf("%s: got %t", name, got)
+		}
+		if row.tail.Last >= 0 && s.hasDrained(row.tail, "nats://elsewhere") {
+			t.Errorf("%s: a stream at another address continues the copy", name)
 		}
 	}
 }

@@ -35,6 +35,7 @@ type sourceTopic struct {
 	stream          *streams.MirroredStream // nil for Kafka
 	listedConsumers int                     // including those that are not copied
 	state           streamState
+	address         string                 // of a stream; see mirroring.State.Address
 	created         time.Time              // of a stream
 	details         *streams.SourceDetails // nil unless the source is a Trunkline that reports them
 	recordsRequests bool                   // the mirror's own requests add messages to the stream
@@ -270,6 +271,7 @@ func (t *topic) put(ctx context.Context, state mirroring.State) error {
 			return err
 		}
 		change.Stream = t.source.stream.Encode(exact)
+		change.State.Address = t.source.address
 	}
 	change.State.Config = fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%v %s", change.Settings, change.Stream)))
 	if change.Partitions == t.local.Partitions && reflect.DeepEqual(change.State, t.local.State) {

@@ -38,6 +38,8 @@ type State struct {
 	Mirror string `json:"name"`
 	// Source identifies the source topic, also among topics that had the same name.
 	Source string `json:"source"`
+	// Address is where a stream with that id was last found, as configured and without credentials.
+	Address string `json:"address,omitempty"`
 	// Config is a digest of the source's settings that were last applied.
 	Config string `json:"config,omitempty"`
 	// Partitioner is the last partitioner that the mirror has chosen. An operator may have replaced it.
