@@ -80,7 +80,8 @@ func (pv *provisioner) newPlacer(ctx context.Context, store metadata.Store, meta
 		p.active = []int32{self.Broker}
 	}
 	if len(p.active) == 0 && len(p.lacking) > 0 {
-		return nil, errcode.New(errcode.StorageUnavailable, "no broker that runs and is not being drained has the store "+meta.Store(), "install it on one; trunkline plugin ls shows where it is")
+		return nil, errcode.New(errcode.StorageUnavailable, "no broker that runs and is not being drained has the store "+meta.Store(),
+			"install it on one; trunkline plugin ls shows where it is; a tiered topic also needs tier.url there")
 	}
 	if len(p.active) == 0 {
 		return nil, errcode.New(errcode.StorageUnavailable, "all brokers that run are being drained", "start another broker, or use trunkline cluster undrain")
