@@ -39,7 +39,7 @@ var driverSources embed.FS
 // JVM warms up only once. It reads these commands:
 //
 //	transact NANOSECONDS RECORDS                          only Java: the next producers commit after either limit
-//	set NAME VALUE                                        only Java: the next producers have this setting
+//	set NAME VALUE                                        the next producers have this setting
 //	open ADDRESS TOPIC PARTITIONS PRODUCERS BYTES KEYED   each new producer sends one record to every partition
 //	send NANOSECONDS RECORDS RATE                         each producer sends until either limit; rate 0 is full speed
 //	close                                                 ends the producers

@@ -65,7 +65,7 @@ func startVoters(b *testing.B) *wideCluster {
 	var brokers []*harness.Server
 	var starts errgroup.Group
 	for _, address := range addresses {
-		s := harness.Prepare(b, b.TempDir(), "--voters", strings.Join(addresses, ","), "--listen", address)
+		s := harness.Prepare(b, b.TempDir(), "--voters", strings.Join(addresses, ","), "--listen", address, "--kafka", harness.FreeAddress(b))
 		s.Setenv("TRUNKLINE_CLUSTER_SECRET=" + testcluster.Secret)
 		starts.Go(s.Launch)
 		b.Cleanup(s.Kill)

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
@@ -63,10 +61,7 @@ func freezeBrokers(c *wideCluster) {
 	stream := s.create(c.b, 1)[0]
 	s.freezeLeaders(c.b, stream, func() (int, func()) {
 		c.settle()
-		m, err := c.client.Metadata(c.b.Context(), stream)
-		must(c.b, err)
-		at := m.Brokers[slices.IndexFunc(m.Brokers, func(b trunkline.Broker) bool { return b.ID == m.Topics[0].Partitions[0].Leader })]
-		leader := slices.Index(s.addresses, net.JoinHostPort(at.Host, strconv.Itoa(at.Port)))
+		leader := slices.Index(c.brokers, c.leaderOf(stream))
 		return leader, c.brokers[leader].Freeze()
 	})
 	newFailover(c).measure(inTurn, (*harness.Server).Freeze)

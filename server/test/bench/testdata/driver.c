@@ -18,6 +18,7 @@ static int producer_count;
 static char value[VALUE_BYTES_MAX];
 static int value_bytes;
 static bool keyed;
+static rd_kafka_conf_t *next_settings; // of the next producers
 
 // The answer to the current command.
 static long acknowledged;
@@ -60,7 +61,7 @@ static void flush_all(void) {
 
 static void connect_producer(struct producer *p, const char *address, const char *topic) {
 	char reason[512];
-	rd_kafka_conf_t *settings = rd_kafka_conf_new();
+	rd_kafka_conf_t *settings = rd_kafka_conf_dup(next_settings);
 	rd_kafka_conf_set_dr_msg_cb(settings, on_delivery);
 	if (rd_kafka_conf_set(settings, "bootstrap.servers", address, reason, sizeof reason))
 		fail(reason);
@@ -68,6 +69,14 @@ static void connect_producer(struct producer *p, const char *address, const char
 	if (!p->client)
 		fail(reason);
 	p->topic = rd_kafka_topic_new(p->client, topic, NULL);
+}
+
+static void handle_set(void) {
+	char name[256], text[256], reason[512];
+	if (scanf("%255s %255s", name, text) != 2)
+		fail("invalid arguments of set");
+	if (rd_kafka_conf_set(next_settings, name, text, reason, sizeof reason))
+		fail(reason);
 }
 
 static void handle_open(void) {
@@ -111,6 +120,8 @@ static void handle_close(void) {
 		rd_kafka_destroy(producers[i].client);
 	}
 	producer_count = 0;
+	rd_kafka_conf_destroy(next_settings);
+	next_settings = rd_kafka_conf_new();
 }
 
 static void answer(void) {
@@ -126,8 +137,11 @@ static void answer(void) {
 
 int main(void) {
 	char command[8];
+	next_settings = rd_kafka_conf_new();
 	while (scanf("%7s", command) == 1) {
-		if (strcmp(command, "open") == 0)
+		if (strcmp(command, "set") == 0)
+			handle_set();
+		else if (strcmp(command, "open") == 0)
 			handle_open();
 		else if (strcmp(command, "send") == 0)
 			handle_send();
