@@ -178,6 +178,9 @@ func (p *Partition) Drain(reason *errcode.Error) { p.stop(reason, false) }
 // have got the event Closed before.
 func (p *Partition) Close(reason *errcode.Error) { p.stop(reason, true) }
 
+// IsClosed reports whether the partition is no longer served, for example because its topic was deleted.
+func (p *Partition) IsClosed() bool { return p.ctx.Err() != nil }
+
 func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	dropped := p.queue.close(reason, discard)
 	p.inFlight.close(reason)

@@ -127,7 +127,7 @@ func (s *Set) look(ctx context.Context, topics []Topic) {
 		}
 	}
 	for _, x := range s.all() {
-		if errors.Is(x.part.Log().Stats().Down, logio.ErrClosed) {
+		if x.part.IsClosed() || errors.Is(x.part.Log().Stats().Down, logio.ErrClosed) {
 			s.drop(ctx, x)
 			continue
 		}

@@ -76,6 +76,22 @@ func TestFollowIndexesNewRecordsAndRemovesOldFiles(t *testing.T) {
 	})
 }
 
+// The log of a partition that another broker leads does not report that it is closed.
+func TestFollowReleasesIndexOfClosedPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := openPartition(t, &memoryLog{})
+		s := newTestSet(t.TempDir())
+		s.Follow(func() []Topic { return nil })
+		defer s.Close()
+		s.Of(p)
+		p.Close(errcode.New(errcode.TopicDeleted, "", ""))
+		<-time.After(2 * followTick)
+		if kept := len(s.all()); kept > 0 {
+			t.Errorf("%d indexes keep their partitions in memory", kept)
+		}
+	})
+}
+
 func TestFollowWaitsForBusyPublishers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openPartition(t, &memoryLog{})
