@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
@@ -51,20 +52,24 @@ func TestErasureByTheGuideLeavesNoByteOfThePerson(t *testing.T) {
 	p.standby = harness.Start(t, "-c", filepath.Join(p.console.Dir, "trunkline.yaml"))
 
 	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "VISITS", Subjects: []string{"visits.*"}})
-	p.atPrimary("trunkline topic create profiles --set cleanup=compact; trunkline topic create orders --set tier=on --set segment.time=1s")
-	line := p.primary.Dial()
-	for range 20 { // the journal begins after 16 small writes
-		for key, value := range map[string]string{"c-1042": erased, "c-7": kept} {
-			for _, address := range []string{"profiles#" + key, "visits." + key, "orders#" + key} {
-				scenario.Request(t, line, "SEND "+address+" "+value, "+OK…")
+	p.atPrimary("trunkline topic create profiles --partitions 3 --set cleanup=compact")
+	p.atPrimary("trunkline topic create orders --partitions 3 --set tier=on --set segment.time=1s")
+	client, err := trunkline.Dial(t.Context(), p.primary.Client)
+	scenario.Must(t, err)
+	defer client.Close()
+	for n := range 21 { // the journal begins after 16 small writes
+		for _, person := range [][2]string{{"c-7", kept}, {"c-1042", erased}} {
+			for _, address := range []string{"profiles/2", "visits." + person[0], fmt.Sprint("orders/", n%3)} {
+				_, err := client.PublishSync(t.Context(), address, &trunkline.Message{Key: []byte(person[0]), Value: []byte(person[1])})
+				scenario.Must(t, err)
 			}
 		}
 	}
 	awaitFileWith(t, p.primary.Data, "…/logs/journal", erased)
 	p.atPrimary("trunkline backup backup-1")
-	for _, topic := range []string{"profiles", "VISITS", "orders"} {
-		awaitFileWith(t, p.primary.Data, "…/"+topic+"-0/….log", erased)
-		awaitFileWith(t, p.standby.Data, "…/"+topic+"-0/….log", erased)
+	for _, partition := range []string{"profiles-2", "VISITS-0", "orders-0"} {
+		awaitFileWith(t, p.primary.Data, "…/"+partition+"/….log", erased)
+		awaitFileWith(t, p.standby.Data, "…/"+partition+"/….log", erased)
 	}
 	awaitFileWith(t, bucket, "…", erased)
 	awaitFileWith(t, p.console.Dir, "…/backup-1/…", erased)
@@ -73,7 +78,8 @@ func TestErasureByTheGuideLeavesNoByteOfThePerson(t *testing.T) {
 	for _, block := range manual.Blocks(t, guides+"erase.md") {
 		if strings.Contains(block.Text, "$STANDBY") {
 			p.await(`"stopped"`)
-			scenario.AwaitAnswer(t, p.standby, "TOPIC INFO profiles", `"high_watermark":41`)
+			scenario.AwaitAnswer(t, p.standby, "TOPIC INFO profiles", `"high_watermark":43`)
+			scenario.AwaitAnswer(t, p.standby, "TOPIC INFO VISITS", `"high_watermark":43`)
 			harness.Eventually(t, "the standby has the purge", func() bool {
 				out, code := p.try("trunkline sub VISITS@earliest --exit")
 				return code == "0" && !strings.Contains(out, erased)
@@ -96,7 +102,7 @@ func TestErasureByTheGuideLeavesNoByteOfThePerson(t *testing.T) {
 			return len(found) == 0
 		})
 	}
-	for topic, want := range map[string]int{"profiles": 1, "VISITS": 20, "orders": 20} {
+	for topic, want := range map[string]int{"profiles": 1, "VISITS": 21, "orders/0": 7, "orders/1": 7, "orders/2": 7} {
 		read := "trunkline sub " + topic + "@earliest --exit"
 		for _, out := range []string{p.atPrimary(read), p.run(read)} {
 			if got := strings.Count(out, kept); got != want {
