@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -201,6 +202,30 @@ func (f Filter) Matches(r *recordjson.Record) bool {
 	}
 	// This comes last, because most records do not match.
 	return !f.ReadsValue() || json.Valid(documentOf(r.Value, &r.DecodedValue))
+}
+
+// ErrMalformed is the reason why a key or value that is almost JSON, such as one with NaN or a cut one, is not searched.
+var ErrMalformed = errors.New("the data begins like JSON, but is not valid JSON")
+
+// beginsLikeJSON accepts the start of an object or an array, but not a line of a log such as "[INFO] up" or "[12:00] up".
+var beginsLikeJSON = regexp.MustCompile(`^(\{|\[\s*($|[\[{"]|NaN|-?Infinity|(-?\d[\d.]*([eE][-+]?\d+)?|true|false|null)\s*(,|$)))`).Match
+
+// MalformedPart returns "value" or "key" if a condition needs a field of that part, and ErrMalformed applies to it.
+// Otherwise it returns "". Such a record never matches.
+func (f Filter) MalformedPart(r *recordjson.Record) string {
+	readsKeyField := func(c condition) bool { return c.part == inKey && c.path != "" }
+	switch {
+	case f.ReadsValue() && isMalformed(documentOf(r.Value, &r.DecodedValue)):
+		return "value"
+	case slices.ContainsFunc(f, readsKeyField) && isMalformed(documentOf(r.Key, &r.DecodedKey)):
+		return "key"
+	}
+	return ""
+}
+
+func isMalformed(document []byte) bool {
+	document = bytes.TrimLeft(document, " \t\r\n")
+	return len(document) > 0 && (document[0] == '{' || document[0] == '[') && !json.Valid(document) && beginsLikeJSON(document)
 }
 
 // documentOf returns nil for data that has a schema, but was not decoded.

@@ -144,3 +144,23 @@ func TestHintsNameOtherSyntax(t *testing.T) {
 		}
 	}
 }
+
+func TestMalformedPartSeparatesBrokenJSONFromText(t *testing.T) {
+	for want, values := range map[string][]string{
+		"value": {`{"name":"anna","x":NaN}`, ` {"name":"an`, "\ufeff{", `{"a":1}{"a":2}`, `[{"name":"anna"}`, "[1, NaN]", "[-Infinity]", "["},
+		"":      {"", "anna", `{"name":"ben"}`, "[1]", `"cut`, "[INFO] up", "[2026-03-01 10:00] up", "[1] up"},
+	} {
+		for _, value := range values {
+			if got := filter(t, "name=anna").MalformedPart(valued(value)); got != want {
+				t.Errorf("%q: got %q", value, got)
+			}
+		}
+	}
+	r := valued("{")
+	r.Key = r.Value
+	for condition, want := range map[string]string{"@key.id=1": "key", "@key=a": "", "@header.a=1": ""} {
+		if got := filter(t, condition).MalformedPart(r); got != want {
+			t.Errorf("%s: got %q", condition, got)
+		}
+	}
+}

@@ -79,12 +79,17 @@ func (p *printer) selects(ctx context.Context, r *trunkline.Record) (bool, error
 	if s.filter.ReadsKey() {
 		c.DecodedKey = p.decode(ctx, schema.KeyOf(c))
 	}
+	isMatch := s.filter.Matches(c)
 	if c.DecodedValue.Err != nil {
 		s.skip(r, "value", c.DecodedValue.Err)
 	} else if c.DecodedKey.Err != nil {
 		s.skip(r, "key", c.DecodedKey.Err)
+	} else if !isMatch {
+		if part := s.filter.MalformedPart(c); part != "" {
+			s.skip(r, part, where.ErrMalformed)
+		}
 	}
-	if !s.filter.Matches(c) {
+	if !isMatch {
 		p.positions.printed(p.placeOf(r), r.Offset)
 		return false, nil
 	}

@@ -40,3 +40,18 @@ func TestSearchRefusesHeadersThatAreNotDelivered(t *testing.T) {
 		}
 	}
 }
+
+func TestSearchCountsValuesThatAreAlmostJSON(t *testing.T) {
+	var out strings.Builder
+	sh := shell.New(shell.Streams{Stdout: &out, Stderr: &out, Env: func(string) string { return "" }})
+	s, _ := newSearch(sh, []string{"name=anna"})
+	p := &printer{shell: sh, search: s, positions: newPositions()}
+	for _, value := range []string{`{"name":"anna","x":NaN}`, "anna", `{"name":"anna"}`} {
+		if _, err := p.selects(t.Context(), &trunkline.Record{Topic: "t", Value: []byte(value)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if s.summary() != "found 1 of 3; 1 could not be decoded" || !strings.Contains(out.String(), "the value of t/0@0 is not searched") {
+		t.Errorf("%s%s", &out, s.summary())
+	}
+}

@@ -111,6 +111,9 @@ func TestSearchesNameWhatTheySkip(t *testing.T) {
 	u.sees("/topics/t/download?where=name=anna", "4…could not decode 1 of…incomplete=true…")
 	u.sees("/topics/t/download?where=name=anna&incomplete", `200 attachment; filename=t.incomplete.jsonl {…anna","headers":{}} `)
 	u.sees("/topics/t/download?decode", `200 attachment; filename=t.jsonl {…"value_decoded":{"name":"anna"}} {…"value_decode_error":…`)
+	u.publish("nan", `{"name":"anna","x":NaN}`, "anna")
+	u.sees("/topics/nan/search/events?where=name=anna", "200 …could not decode 1 of…not valid JSON…but has skipped records…")
+	u.expect("GET /topics/nan/records?where=name=anna", "200 …could not decode 1 of…not valid JSON…")
 	u.sees("/topics/t/search/events?where=@header.a<>1", "200 …Note that the condition…the operators are…is complete…")
 	u.expect(
 		"GET /topics/t/records?where=@header.a<>1", `200 …"warnings":[{"code":"BAD_ARGS",…the operators are…`,

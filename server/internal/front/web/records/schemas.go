@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/schema"
+	"github.com/trunkline-mq/trunkline/internal/where"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )
@@ -75,14 +76,14 @@ func schemaCode(err error) errcode.Code {
 // Undecoded counts the records that a search has passed over, because it could not decode them.
 type Undecoded struct {
 	count  int64
-	reason error // a temporary error, or else the first
+	reason error // a temporary error, or else the first about a schema, or else where.ErrMalformed
 }
 
 // Add includes the records of a later part of the search.
 func (u *Undecoded) Add(more Undecoded) {
 	u.count += more.count
 	u.reason = cmp.Or(u.reason, more.reason)
-	if schema.IsTemporary(more.reason) {
+	if schema.IsTemporary(more.reason) || more.reason != nil && errors.Is(u.reason, where.ErrMalformed) {
 		u.reason = more.reason
 	}
 }
@@ -98,6 +99,9 @@ func (u *Undecoded) Warning() *errcode.Error {
 	}
 	if schema.IsTemporary(u.reason) {
 		return errcode.New(errcode.SchemaUnavailable, what, "check the registry with trunkline doctor and try again, or choose a later start")
+	}
+	if errors.Is(u.reason, where.ErrMalformed) {
+		return errcode.New(errcode.SchemaMismatch, what, "search for a text instead of a field to include these records")
 	}
 	return errcode.New(errcode.SchemaMismatch, what, "read these records without a condition to see each reason")
 }

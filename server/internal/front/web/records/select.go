@@ -61,6 +61,9 @@ func (s *selector) next(ctx context.Context, cur *handle.Cursor, end record.Offs
 		return false, err
 	}
 	reason := s.unsearched(r)
+	if reason == nil && !s.isSelected && s.filter.MalformedPart(r) != "" {
+		reason = where.ErrMalformed
+	}
 	if !s.Decode {
 		r.DecodedKey, r.DecodedValue = Decoded{}, Decoded{}
 	}
