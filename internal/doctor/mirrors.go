@@ -69,7 +69,9 @@ func topicFaults(m *answer.Mirror, details string) (faults []Fault) {
 			faults = append(faults, Fault{false, topic + " is waiting: " + t.Error, "the mirror retries until the cause is removed"})
 		}
 		for _, warning := range t.Warnings {
-			faults = append(faults, Fault{false, topic + ": " + warning, details})
+			if warning != t.Error || m.Error != "" { // otherwise it is reported above
+				faults = append(faults, Fault{false, topic + ": " + warning, details})
+			}
 		}
 	}
 	return faults

@@ -100,7 +100,7 @@ func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror, local Loca
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	names := slices.Sorted(maps.Keys(topics))
-	s.Notes = unmatchedPatterns(c.Topics, names)
+	s.Notes = append(unmatchedPatterns(c.Topics, names), hiddenNotes(c, from)...)
 	if len(names) == 0 && len(c.Topics) > 0 {
 		return errors.New("the option topics selects nothing")
 	}
@@ -244,7 +244,7 @@ func (js *jetStreamSource) surveyConsumers(ctx context.Context, d *SurveyedTopic
 		s.Notes = append(s.Notes, "stream "+d.Name+": "+hiddenConsumers)
 	}
 	if all.others.Hidden > 0 {
-		d.Notes = append(d.Notes, hiddenGroups)
+		s.Groups = append(s.Groups, SurveyedGroup{Name: "(hidden)", Topic: d.Name, Lag: -1, Error: "stream " + d.Name + ": " + hiddenGroups})
 	}
 	for _, name := range all.others.Groups {
 		s.Groups = append(s.Groups, SurveyedGroup{Name: name, Topic: d.Name, Lag: -1, Error: otherGroup})

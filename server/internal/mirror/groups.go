@@ -31,10 +31,11 @@ func (t *topic) delay(reason string) {
 	t.warnings = append(t.warnings, reason)
 }
 
-// failGroups does nothing for nil.
+// failGroups makes the topic wait, because its committed offsets do not follow the source. It does nothing for nil.
 func (t *topic) failGroups(err error) {
 	if err != nil {
-		t.delay("the last attempt to copy committed offsets has failed: " + err.Error())
+		t.groupsFailure = "the last attempt to copy committed offsets has failed: " + err.Error()
+		t.delay(t.groupsFailure)
 	}
 }
 

@@ -129,9 +129,6 @@ func (k *kafkaSource) surveyACLs(ctx context.Context, s *Survey) error {
 
 func (k *kafkaSource) surveyGroups(ctx context.Context, topics map[string]*sourceTopic, s *Survey) error {
 	groups, err := k.listGroups(ctx)
-	if k.config.User != "" {
-		s.Notes = append(s.Notes, "the source hides the topics and groups that user "+k.config.User+" may not describe, and they are not copied")
-	}
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		g := groups[name]
 		if g.isShareGroup() {

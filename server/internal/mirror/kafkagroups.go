@@ -175,7 +175,7 @@ func (g *kafkaGroup) convert(topics map[string]*topic) *groupCopy {
 				t.pending = fmt.Sprintf("group %s: %v", g.Group, err)
 				continue
 			} else if err != nil {
-				t.delay(fmt.Sprintf("group %s: %v", g.Group, err))
+				t.failGroups(fmt.Errorf("group %s: %w", g.Group, err))
 				break
 			}
 			if p.Offset < 0 || p.Partition < 0 || int(p.Partition) >= len(t.logs) || !t.logs[p.Partition].isVerified {

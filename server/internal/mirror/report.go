@@ -42,12 +42,34 @@ func (r *runner) report() (report mirroring.Report) {
 		report.Topics = append(report.Topics, d)
 	}
 	report.Warnings = unmatchedPatterns(r.config.Topics, names)
+	report.Notes = hiddenNotes(r.config, r.source)
 	if len(sources) > 0 {
-		report.Notes = mirrorNotes(r.source, sources, r.target.payloadMax.Load())
+		report.Notes = append(report.Notes, mirrorNotes(r.source, sources, r.target.payloadMax.Load())...)
 	}
 	r.reportGroups(&report)
 	report.Rate, report.RemainingSeconds = r.speed.add(progress{time.Now(), r.target.written.Load(), lag})
 	return report
+}
+
+// hiddenNotes says what a source leaves out of its listings for a mirror that logs in. The mirror cannot tell whether
+// there is any such thing.
+func hiddenNotes(c *bridge.Mirror, from source) []string {
+	hasLogin := cmp.Or(c.User, c.Token, c.TokenFile, c.NKey, c.NKeyText, c.Creds, c.CredsText) != "" ||
+		strings.Contains(c.NATS, "@") || c.TLS != nil && c.TLS.Cert != ""
+	if !hasLogin {
+		return nil
+	}
+	user := "the mirror's user"
+	if c.User != "" {
+		user = "user " + c.User
+	}
+	hidden := "the topics and groups that " + user + " may not describe"
+	if js, ok := from.(*jetStreamSource); ok && js.isTrunkline {
+		hidden = "the streams and consumers that " + user + " may not describe"
+	} else if ok {
+		hidden = "the streams outside the account of " + user
+	}
+	return []string{"the source hides " + hidden + ", and they are not copied"}
 }
 
 // mirrorNotes returns what a mirror leaves out or changes, apart from the notes of single topics.
@@ -158,6 +180,7 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 	if isLagKnown {
 		d.Lag = lag
 	}
+	d.Error = cmp.Or(d.Error, t.groupsFailure)
 	switch {
 	case d.Error != "":
 	case !slices.Equal(d.Ends, d.SourceEnds):

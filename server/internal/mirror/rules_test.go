@@ -2,9 +2,12 @@ package mirror
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
@@ -89,6 +92,38 @@ func TestHasDrainedSeparatesADrainedQueueFromARecreatedOne(t *testing.T) {
 		}
 		if row.tail.Last >= 0 && s.hasDrained(row.tail, "nats://elsewhere") {
 			t.Errorf("%s: a stream at another address continues the copy", name)
+		}
+	}
+}
+
+func TestTopicWaitsWhileItsOffsetsAreNotCopied(t *testing.T) {
+	var copied topic
+	for _, row := range []struct {
+		err  error
+		want string
+	}{{nil, answer.MirrorSynced}, {errUnanswered, answer.MirrorWaiting}, {nil, answer.MirrorSynced}} {
+		copied.beginCheck(mirroring.Copy{}, new(sourceTopic), time.Now())
+		copied.failGroups(row.err)
+		if d := copied.describe(); d.State != row.want || (d.Error != "") != (row.err != nil) {
+			t.Errorf("after %v: %+v", row.err, d)
+		}
+	}
+}
+
+func TestHiddenNotesNameWhatALoginMayNotSee(t *testing.T) {
+	for _, row := range []struct {
+		config bridge.Mirror
+		from   source
+		want   string
+	}{
+		{bridge.Mirror{}, new(kafkaSource), ""},
+		{bridge.Mirror{User: "u"}, new(kafkaSource), "topics and groups that user u may not"},
+		{bridge.Mirror{TLS: &bridge.TLS{Cert: "c"}}, new(kafkaSource), "that the mirror's user may not"},
+		{bridge.Mirror{NATS: "nats://u:p@h"}, &jetStreamSource{isTrunkline: true}, "streams and consumers"},
+		{bridge.Mirror{Creds: "c"}, new(jetStreamSource), "outside the account"},
+	} {
+		if got := strings.Join(hiddenNotes(&row.config, row.from), ""); !strings.Contains(got, row.want) || (got == "") != (row.want == "") {
+			t.Errorf("got %q, want %q", got, row.want)
 		}
 	}
 }

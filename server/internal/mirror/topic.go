@@ -92,6 +92,7 @@ type topic struct {
 	// These are the results of the present check.
 	err             error
 	pending         string   // why its groups or deletions are incomplete
+	groupsFailure   string   // why committed offsets were not copied
 	groups          []string // that follow the source
 	warnings, notes []string
 }
@@ -112,6 +113,7 @@ func (t *topic) beginCheck(local mirroring.Copy, source *sourceTopic, begin time
 	t.checked = begin
 	t.err = nil
 	t.pending = ""
+	t.groupsFailure = ""
 	t.groups = nil
 	t.warnings = nil
 	t.notes = nil

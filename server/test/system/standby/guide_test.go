@@ -105,3 +105,22 @@ func TestConsumersThatTheSourceHidesAreReportedAndKept(t *testing.T) {
 	p.await("more consumers than it lists")
 	p.run("trunkline group ls", "EVENTS:d")
 }
+
+func TestCheckInfoAndPromotionSayThatTheSourceHidesTopics(t *testing.T) {
+	p := start(t)
+	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS"})
+	p.atPrimary("trunkline pub orders 1; trunkline group create g; trunkline group seek g EVENTS/0@0")
+	local := " --data " + p.primary.Data
+	p.run("echo a-long-password >password; trunkline user add root --admin --password-file password" + local)
+	p.run("trunkline user add reader --password-file password" + local + "; trunkline acl add reader consume 'topic:>'" + local)
+	const login = "user: reader, password: a-long-password"
+	p.configure(`mirrors: [{name: topics, kafka: "primary.example.com:9092", ` + login + `}, {name: streams, nats: "primary.example.com:8765", ` + login + "}]")
+	const topics, streams = "hides the topics and groups that user reader", "hides the streams and consumers that user reader"
+	p.run("! trunkline-server mirror check -c trunkline.yaml", topics, streams, "group (hidden): stream EVENTS")
+	p.await(topics)
+	p.await(streams)
+	p.run("trunkline mirror info topics; trunkline mirror info streams", topics, streams)
+	p.run("trunkline mirror promote topics", topics)
+	p.primary.Kill()
+	p.run("trunkline mirror promote streams --force", streams)
+}
