@@ -116,7 +116,7 @@ func (n *Node) recover(ctx context.Context, s metadata.Store, c catalog.Cluster,
 	if n.hasGivenUpFile() && n.copies.HasCopyOf(c) { // the store is that of the given-up brokers
 		return n.errGivenUp()
 	}
-	n.log.Info("the metadata is intact, so --recover-metadata has no effect, now or at later starts; remove it")
+	n.log.Warn("the metadata is intact, so --recover-metadata has no effect, now or at later starts; remove it")
 	return nil
 }
 

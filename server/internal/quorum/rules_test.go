@@ -144,6 +144,7 @@ func TestWarningsNameWhatNeedsAnOperator(t *testing.T) {
 		{"down", disconnectLast, "trunkline cluster rm 3"},
 		{"failing", func(v *view) { v.all[1].Health, v.all[1].Problem = health{}, errDiskFull.Error() }, "broker 2 does not take part: its disk is full"},
 		{"unlisted", func(v *view) { v.listed = v.listed[:1] }, "lacks the voter at b:1 and c:1"},
+		{"only its broker is frozen", func(v *view) { v.listed[1].process = "" }, "broker 2 takes part, but accepts no connections at b:1"},
 		{"stranger", func(v *view) { v.listed = append(v.listed, listed{address: "d:1"}) }, "without a voter: d:1"},
 		{"even", func(v *view) { v.all[0].Health.Members = v.all[0].Health.Members[:2] }, "number of voters is 2"},
 		{"restored copy", addRestoredCopy, "broker 1 at d:1 uses a later metadata quorum"},

@@ -85,7 +85,10 @@ func (v view) warnings() (all []metadata.Warning) {
 			warn("check that broker's disk; it fetches the metadata again when the other voters have a majority", "the voter on broker %d is corrupt: %s", broker, errCorrupt)
 		case host.Health.Disputed:
 			warn("start all voters, so that a majority can identify the corrupt voter", "the metadata of the voter on broker %d differs from that of another voter", broker)
-		case !v.isListed(host):
+		case v.isListed(host):
+		case slices.ContainsFunc(v.listed, func(l listed) bool { return l.address == host.Address && l.process == "" }):
+			warn("check whether that broker is frozen, and look for a firewall", "the voter on broker %d takes part, but accepts no connections at %s", broker, host.Address)
+		default:
 			unlisted = append(unlisted, host.Address)
 		}
 	}

@@ -84,6 +84,7 @@ func TestLeftoverFlagsGiveUpNoBroker(t *testing.T) {
 	first.SetFlags("--recover-metadata", "--lost-brokers", "2,3")
 	first.Start()
 	awaitOutput(t, c.Broker(2), "trunkline doctor", "broker 1: it runs with --recover-metadata")
+	awaitLog(t, first, `"level":"WARN","msg":"the metadata is intact`)
 	stopAll(t, c)
 	wantWaiting(t, first, "needs a start without that flag")
 }
