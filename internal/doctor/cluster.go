@@ -22,6 +22,12 @@ func (d *Report) cluster(ctx context.Context) *answer.Cluster {
 		d.Fail("cluster", fixRetry, "cluster: %v", err)
 		return nil
 	}
+	d.addCluster(info)
+	return info
+}
+
+// addCluster adds the findings about a cluster, and removes the problems from info that other checks report.
+func (d *Report) addCluster(info *answer.Cluster) {
 	if info.Level > 0 {
 		d.brokers = len(info.Brokers)
 		d.members = info.Brokers
@@ -40,7 +46,6 @@ func (d *Report) cluster(ctx context.Context) *answer.Cluster {
 	for _, n := range info.Notes {
 		d.Note("security", n.Fix, "%s", n.What)
 	}
-	return info
 }
 
 // addFaults reports whether there are any.

@@ -42,22 +42,36 @@ type Report struct {
 func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 	d.source = source
 	d.network = network
+	began := time.Now()
 	first := len(d.findings)
 	info := d.cluster(ctx)
 	checks := []namedCheck{
 		{"brokers", func(ctx context.Context) { d.eachBroker(ctx, info) }},
 		{"topics", d.topics}, {"groups", d.groups}, {"transactions", d.transactions}, {"bridges", d.bridges}, {"mirrors", d.mirrors}, {"schemas", d.schemas},
 	}
-	if info != nil && lacksMajority(info) {
-		d.hurry(ctx, slices.Insert(checks, 1, namedCheck{"plugins", d.plugins}))
-		return
+	limit := hurryTime
+	if info == nil || !lacksVotingBrokers(info) {
+		info = d.watchVoters(ctx, info, func(ctx context.Context) {
+			ofCluster := slices.Clone(d.findings[first:]) // they follow those of the plugins
+			d.findings = d.findings[:first]
+			d.plugins(ctx)
+			d.findings = append(d.findings, ofCluster...)
+			for _, c := range checks {
+				c.run(ctx)
+			}
+		})
+		if info == nil {
+			return
+		}
+		d.findings = d.findings[:first] // they are out of date, or come from interrupted requests
+		d.group = ""
+		d.addCluster(info)
+		limit = min(limit, answerTime-time.Since(began))
 	}
-	ofCluster := slices.Clone(d.findings[first:]) // they follow those of the plugins
-	d.findings = d.findings[:first]
-	d.plugins(ctx)
-	d.findings = append(d.findings, ofCluster...)
-	for _, c := range checks {
-		c.run(ctx)
+	if skipped := d.hurry(ctx, limit, slices.Insert(checks, 1, namedCheck{"plugins", d.plugins})); skipped != "" && lacksMajority(info) {
+		d.Note("cluster", "run doctor again when a majority of the voters is running", "not checked, because requests wait for the missing voters: %s", skipped)
+	} else if skipped != "" {
+		d.Note("cluster", "run doctor again when the brokers are running", "not checked, because requests wait for the missing brokers: %s", skipped)
 	}
 }
 
@@ -66,12 +80,16 @@ type namedCheck struct {
 	run  func(context.Context)
 }
 
-// hurryTime limits all further checks while the voters have no majority, because many requests then wait for a timeout.
-const hurryTime = 1500 * time.Millisecond
+const (
+	// hurryTime limits all further checks while the voters have no majority, because many requests then wait for a timeout.
+	hurryTime = 1500 * time.Millisecond
+	// answerTime is the age of an examination from which no check is repeated after the loss of the majority.
+	answerTime = 4 * time.Second
+)
 
-// hurry runs the checks that end within hurryTime, and names the others.
-func (d *Report) hurry(ctx context.Context, checks []namedCheck) {
-	ctx, cancel := context.WithTimeout(ctx, hurryTime)
+// hurry runs the checks that end within limit, and returns the names of the others.
+func (d *Report) hurry(ctx context.Context, limit time.Duration, checks []namedCheck) string {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var skipped []string
 	for _, c := range checks {
@@ -85,9 +103,7 @@ func (d *Report) hurry(ctx context.Context, checks []namedCheck) {
 		}
 	}
 	d.group = ""
-	if len(skipped) > 0 {
-		d.Note("cluster", "run doctor again when a majority of the voters is running", "not checked, because requests wait for the missing voters: %s", strings.Join(skipped, ", "))
-	}
+	return strings.Join(skipped, ", ")
 }
 
 // Findings returns the findings in their order. Call it after the last check.

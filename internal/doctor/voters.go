@@ -1,6 +1,13 @@
 package doctor
 
 import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
@@ -27,10 +34,80 @@ func countVoters(c *answer.Cluster) (running, all int) {
 	return running, all
 }
 
-// lacksMajority reports whether too few voters run, so that no command that changes the metadata can help.
-func lacksMajority(c *answer.Cluster) bool {
+// lacksVotingBrokers reports whether no majority of the brokers with a vote runs.
+func lacksVotingBrokers(c *answer.Cluster) bool {
 	running, all := countVoters(c)
 	return (all > 0 || c.MetadataStore == quorumStore) && 2*running <= all
+}
+
+// lacksMajority reports whether too few voters run, so that no command that changes the metadata can help. A voter is a
+// process of its own, so it may vote while its broker is frozen.
+func lacksMajority(c *answer.Cluster) bool {
+	_, all := countVoters(c)
+	voting := 0
+	for _, b := range c.Brokers {
+		if b.Voter == answer.StateRunning {
+			voting++
+		}
+	}
+	return lacksVotingBrokers(c) && (c.MetadataError != "" || 2*voting <= all)
+}
+
+const (
+	// watchEvery is the pause between requests for the state of the voters.
+	watchEvery = 500 * time.Millisecond
+	// watchersMax limits these requests. They overlap, because each waits a second for a frozen broker.
+	watchersMax = 3
+)
+
+// watchVoters runs checks. If the cluster c loses most of its voting brokers meanwhile, it interrupts them and returns
+// the new state, and otherwise nil. A broker needs seconds to notice a frozen voter. c may be nil.
+func (d *Report) watchVoters(ctx context.Context, c *answer.Cluster, checks func(context.Context)) (lost *answer.Cluster) {
+	if c == nil || !slices.ContainsFunc(c.Brokers, hasVote) {
+		checks(ctx)
+		return nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var found sync.Once
+	var watchers sync.WaitGroup
+	slots := make(chan struct{}, watchersMax)
+	watchers.Go(func() {
+		for backoff.Sleep(ctx, watchEvery) == nil {
+			slots <- struct{}{}
+			watchers.Go(func() {
+				defer func() { <-slots }()
+				if now := d.askAgain(ctx, c); now != nil && lacksVotingBrokers(now) {
+					found.Do(func() { lost = now })
+					cancel()
+				}
+			})
+		}
+	})
+	checks(ctx)
+	cancel()
+	watchers.Wait()
+	return lost
+}
+
+// askAgain returns the present state of the cluster c, or nil. It prefers a new connection to the examined broker,
+// because a waiting request of a check delays later requests on its connection.
+func (d *Report) askAgain(ctx context.Context, c *answer.Cluster) *answer.Cluster {
+	var sources []Source
+	for _, b := range c.Brokers {
+		if d.network != nil && b.Port != 0 && d.network.IsSource(b.ID) {
+			sources = append(sources, d.network.At(BrokerAddress(b.Broker)))
+		}
+	}
+	for _, source := range append(sources, d.source) {
+		short, cancel := context.WithTimeout(ctx, Patience)
+		now, err := ask(short, source, request.ClusterInfo{})
+		cancel()
+		if err == nil && now.ID == c.ID {
+			return now
+		}
+	}
+	return nil
 }
 
 // fixStore returns the advice for an unavailable metadata store. further ends the advice for a separate service.

@@ -79,3 +79,55 @@ func TestReportWithoutAMajorityIsQuickAndNamesTheSkippedChecks(t *testing.T) {
 		}
 	})
 }
+
+// threeVoters returns a cluster in which only broker 1 runs, and the voters have these states.
+func threeVoters(states ...string) *answer.Cluster {
+	c := &answer.Cluster{Level: 8, Brokers: []answer.ClusterBroker{member(1, "a", answer.StateRunning), member(2, "b", answer.StateDown), member(3, "c", answer.StateDown)}}
+	for i, state := range states {
+		c.Brokers[i].Voter = state
+	}
+	return c
+}
+
+// losingMajority is a broker that notices a frozen voter only at a certain time.
+type losingMajority struct{ notices time.Time }
+
+func (l losingMajority) Ask(ctx context.Context, r request.Admin) (any, error) {
+	if _, ok := r.(request.ClusterInfo); !ok {
+		return withoutMajority{}.Ask(ctx, r)
+	}
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-time.After(time.Second): // it waits for the frozen broker
+	}
+	if time.Now().After(l.notices) {
+		return threeVoters(answer.StateDown, answer.StateDown, answer.StateDown), nil
+	}
+	c := threeVoters(answer.StateRunning, answer.StateRunning, answer.StateDown)
+	c.Brokers[1].State = answer.StateRunning
+	return c, nil
+}
+
+func TestLossOfTheMajorityEndsTheRunningChecks(t *testing.T) {
+	for _, after := range []time.Duration{time.Second, 3 * time.Second, 4 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			var d Report
+			d.Examine(t.Context(), losingMajority{began.Add(after)}, nil)
+			got := fmt.Sprint(d.Findings())
+			if time.Since(began) >= 5*time.Second || d.findings[0].Fix != fixMajority || !strings.Contains(got, "groups, transactions,") || strings.Contains(got, "context") {
+				t.Errorf("noticed after %s, answered after %s: %s", after, time.Since(began), got)
+			}
+		})
+	}
+}
+
+func TestVoterOfAFrozenBrokerCountsForTheMajority(t *testing.T) {
+	for second, isLost := range map[string]bool{answer.StateRunning: false, answer.StateDown: true} {
+		got := fmt.Sprint(ExamineCluster(threeVoters(answer.StateRunning, second, answer.StateDown)))
+		if strings.Contains(got, "no majority") != isLost {
+			t.Errorf("the second voter is %s: %s", second, got)
+		}
+	}
+}
