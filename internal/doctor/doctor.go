@@ -12,6 +12,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -50,8 +51,15 @@ func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 		{"topics", d.topics}, {"groups", d.groups}, {"transactions", d.transactions}, {"bridges", d.bridges}, {"mirrors", d.mirrors}, {"schemas", d.schemas},
 	}
 	limit := hurryTime
+	restart := func(now *answer.Cluster) {
+		info = now
+		d.findings = d.findings[:first] // they are out of date, or come from interrupted requests
+		d.group = ""
+		d.addCluster(info)
+		limit = min(limit, answerTime-time.Since(began))
+	}
 	if info == nil || !lacksVotingBrokers(info) {
-		info = d.watchVoters(ctx, info, func(ctx context.Context) {
+		lost := d.watchVoters(ctx, info, lacksVotingBrokers, func(ctx context.Context) {
 			ofCluster := slices.Clone(d.findings[first:]) // they follow those of the plugins
 			d.findings = d.findings[:first]
 			d.plugins(ctx)
@@ -60,15 +68,23 @@ func (d *Report) Examine(ctx context.Context, source Source, network Network) {
 				c.run(ctx)
 			}
 		})
-		if info == nil {
+		if lost == nil {
 			return
 		}
-		d.findings = d.findings[:first] // they are out of date, or come from interrupted requests
-		d.group = ""
-		d.addCluster(info)
-		limit = min(limit, answerTime-time.Since(began))
+		restart(lost)
 	}
-	if skipped := d.hurry(ctx, limit, slices.Insert(checks, 1, namedCheck{"plugins", d.plugins})); skipped != "" && lacksMajority(info) {
+	checks = slices.Insert(checks, 1, namedCheck{"plugins", d.plugins})
+	var skipped string
+	if lacksMajority(info) {
+		skipped = d.hurry(ctx, limit, checks)
+	} else if lost := d.watchVoters(ctx, info, lacksMajority, func(ctx context.Context) {
+		skipped = d.hurry(ctx, limit, checks)
+		_ = backoff.Sleep(ctx, answerTime+watchEvery-time.Since(began)) // a broker may miss its peers before it misses their votes
+	}); lost != nil {
+		restart(lost)
+		skipped = d.hurry(ctx, limit, checks)
+	}
+	if skipped != "" && lacksMajority(info) {
 		d.Note("cluster", "run doctor again when a majority of the voters is running", "not checked, because requests wait for the missing voters: %s", skipped)
 	} else if skipped != "" {
 		d.Note("cluster", "run doctor again when the brokers are running", "not checked, because requests wait for the missing brokers: %s", skipped)

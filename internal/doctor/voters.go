@@ -60,9 +60,9 @@ const (
 	watchersMax = 3
 )
 
-// watchVoters runs checks. If the cluster c loses most of its voting brokers meanwhile, it interrupts them and returns
-// the new state, and otherwise nil. A broker needs seconds to notice a frozen voter. c may be nil.
-func (d *Report) watchVoters(ctx context.Context, c *answer.Cluster, checks func(context.Context)) (lost *answer.Cluster) {
+// watchVoters runs checks. If a later state of the cluster c isLost meanwhile, it interrupts them and returns
+// that state, and otherwise nil. A broker needs seconds to notice a frozen voter. c may be nil.
+func (d *Report) watchVoters(ctx context.Context, c *answer.Cluster, isLost func(*answer.Cluster) bool, checks func(context.Context)) (lost *answer.Cluster) {
 	if c == nil || !slices.ContainsFunc(c.Brokers, hasVote) {
 		checks(ctx)
 		return nil
@@ -77,7 +77,7 @@ func (d *Report) watchVoters(ctx context.Context, c *answer.Cluster, checks func
 			slots <- struct{}{}
 			watchers.Go(func() {
 				defer func() { <-slots }()
-				if now := d.askAgain(ctx, c); now != nil && lacksVotingBrokers(now) {
+				if now := d.askAgain(ctx, c); now != nil && isLost(now) {
 					found.Do(func() { lost = now })
 					cancel()
 				}

@@ -105,12 +105,14 @@ func (l losingMajority) Ask(ctx context.Context, r request.Admin) (any, error) {
 		return threeVoters(answer.StateDown, answer.StateDown, answer.StateDown), nil
 	}
 	c := threeVoters(answer.StateRunning, answer.StateRunning, answer.StateDown)
-	c.Brokers[1].State = answer.StateRunning
+	if time.Until(l.notices) > time.Second { // it misses the broker before the vote
+		c.Brokers[1].State = answer.StateRunning
+	}
 	return c, nil
 }
 
 func TestLossOfTheMajorityEndsTheRunningChecks(t *testing.T) {
-	for _, after := range []time.Duration{time.Second, 3 * time.Second, 4 * time.Second} {
+	for _, after := range []time.Duration{time.Second, 2 * time.Second, 3 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			var d Report
