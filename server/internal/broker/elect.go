@@ -57,6 +57,15 @@ func errInDoubt(name storage.Partition) error {
 	return fmt.Errorf("its only replica is from an older or replaced data directory, and may lack records; see trunkline cluster elect --unclean %s --dry-run", name.Address())
 }
 
+// InDoubt returns why a partition is offline if its only replica waits for an election, and otherwise nil. It needs only
+// the metadata, so all brokers know it.
+func (t *Topic) InDoubt(id int) *errcode.Error {
+	if a, _ := t.Assignment(id); !a.IsInDoubt() {
+		return nil
+	}
+	return notServed(t.name(id), errInDoubt(t.name(id)))
+}
+
 // acceptOnlyCopyLocked makes this broker's log of a partition valid again, as it is. A missing log begins empty.
 func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dryRun bool) (e Election, _ error) {
 	a, _ := t.Assignment(id)

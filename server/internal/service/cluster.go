@@ -140,6 +140,8 @@ func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held
 			}
 			if at.Leader == noLeader {
 				fault = errNoLeader(t, i)
+			} else if fault == nil {
+				fault = t.InDoubt(int(i))
 			}
 			if fault != nil {
 				c.Offline = appendListed(c.Offline, answer.OfflinePartition{Topic: t.Meta.Name, Partition: partition.ID(i), Leader: at.Leader, Reason: fault.What})

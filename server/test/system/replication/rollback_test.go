@@ -128,7 +128,10 @@ func TestRecoveryWithoutABrokerPausesRetention(t *testing.T) {
 	c.Verify()
 	c.Must(c.Leader, "TOPIC ALTER short retention.time=1s")
 	c.awaitOutput(c.Third, "trunkline doctor", "10", "retention is paused", "trunkline cluster confirm", "elect --unclean")
-	c.awaitOutput(c.Leader, fmt.Sprintf("trunkline cluster elect --unclean single/%d", lost), "0", "from offset 0 on")
+	for _, b := range c.Brokers { // also those that have no replica of it
+		c.awaitOutput(b, "trunkline cluster elect --unclean --all --dry-run", "0", fmt.Sprintf("would lead single/%d", lost))
+	}
+	c.awaitOutput(c.Leader, "trunkline cluster elect --unclean --all", "0", fmt.Sprintf("leads single/%d", lost), "from offset 0 on")
 	c.Must(c.Leader, fmt.Sprintf("SEND single/%d x", lost))
 	// A new segment shows that retention has looked at the old one.
 	harness.Eventually(t, "the segment has ended", func() bool {
