@@ -263,7 +263,8 @@ func (l *Log) Locate(ctx context.Context, client *service.Client, q Query) (Page
 }
 
 func (l *Log) newScan(ctx context.Context, client *service.Client, q Query) (*scan, *errcode.Error) {
-	if q.Limit = cmp.Or(q.Limit, LimitDefault); q.Limit < 0 || q.Limit > LimitMax {
+	q.Limit = cmp.Or(q.Limit, LimitDefault)
+	if q.Limit < 0 || q.Limit > LimitMax {
 		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", q.Limit), fmt.Sprintf("choose 1 to %d, and continue with next", LimitMax))
 	}
 	selector, err := l.newSelector(q)
