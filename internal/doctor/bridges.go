@@ -31,18 +31,20 @@ func (d *Report) bridges(ctx context.Context) {
 		d.Fail("bridges", fixRetry, "list bridges: %v", err)
 		return
 	}
-	count, found := ExamineBridges(ctx, d.source, d.network, list.Bridges, d.members)
+	count, found, unreached := ExamineBridges(ctx, d.source, d.network, list.Bridges, d.members)
 	for _, f := range found {
 		d.Warn("bridges", f.Fix, "%s", f.What)
 	}
-	if count > 0 && len(found) == 0 {
+	d.noteUnreached("bridges", "the bridges", unreached)
+	if count > 0 && len(found) == 0 && len(unreached) == 0 {
 		d.OK("bridges", "%d", count)
 	}
 }
 
 // ExamineBridges returns the number of bridges and their problems. own are the bridges of the source. A bridge may run on
 // any broker, so the others are asked too. Without a network, the check of the cluster reports their stalled bridges.
-func ExamineBridges(ctx context.Context, source Source, network Network, own []answer.Bridge, brokers []answer.ClusterBroker) (int, []Fault) {
+// unreached has an error for each running broker that has not answered.
+func ExamineBridges(ctx context.Context, source Source, network Network, own []answer.Bridge, brokers []answer.ClusterBroker) (count int, _ []Fault, unreached []error) {
 	letters := map[string]*Fault{} // by topic; nil: it has no records
 	examineLetters := func(bridges []answer.Bridge) {
 		for _, b := range bridges {
@@ -54,7 +56,8 @@ func ExamineBridges(ctx context.Context, source Source, network Network, own []a
 	examineLetters(own) // first, because a hanging broker uses up the time
 	var all []Fault
 	names := map[string]bool{}
-	for _, list := range surveyBridges(ctx, network, own, brokers) {
+	lists, unreached := surveyBridges(ctx, network, own, brokers)
+	for _, list := range lists {
 		examineLetters(list.bridges)
 		for _, b := range list.bridges {
 			names[b.Name] = true
@@ -66,7 +69,7 @@ func ExamineBridges(ctx context.Context, source Source, network Network, own []a
 			all = append(all, *f)
 		}
 	}
-	return len(names), all
+	return len(names), all, unreached
 }
 
 // bridgeList has the bridges of one broker.
@@ -76,12 +79,13 @@ type bridgeList struct {
 }
 
 // surveyBridges returns a list for each running broker. It is empty if the broker cannot be reached.
-func surveyBridges(ctx context.Context, network Network, own []answer.Bridge, brokers []answer.ClusterBroker) []bridgeList {
+func surveyBridges(ctx context.Context, network Network, own []answer.Bridge, brokers []answer.ClusterBroker) (_ []bridgeList, unreached []error) {
 	brokers = slices.DeleteFunc(slices.Clone(brokers), func(b answer.ClusterBroker) bool { return b.State != answer.StateRunning })
 	if network == nil || len(brokers) < 2 {
-		return []bridgeList{{bridges: own}}
+		return []bridgeList{{bridges: own}}, nil
 	}
 	lists := make([]bridgeList, len(brokers))
+	failures := make([]error, len(brokers))
 	var calls sync.WaitGroup
 	for i, b := range brokers {
 		lists[i].suffix = fmt.Sprintf(" on broker %d", b.ID)
@@ -93,11 +97,13 @@ func surveyBridges(ctx context.Context, network Network, own []answer.Bridge, br
 			broker := network.At(net.JoinHostPort(b.Host, strconv.Itoa(b.Port)))
 			if list, err := ask(ctx, broker, request.ListBridges{}); err == nil {
 				lists[i].bridges = list.Bridges
+			} else if !isNotSupported(err) { // an older server has no bridges
+				failures[i] = err
 			}
 		})
 	}
 	calls.Wait()
-	return lists
+	return lists, unreachedOf(brokers, failures)
 }
 
 func examineFlows(name string, b *answer.Bridge) []Fault {

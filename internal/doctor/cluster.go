@@ -67,7 +67,9 @@ func (d *Report) eachBroker(ctx context.Context, info *answer.Cluster) {
 	}
 	short, cancel := context.WithTimeout(ctx, Patience)
 	defer cancel()
-	hasDamage := d.addFaults(ExamineDamage(short, d.network, info))
+	damage, unreached := ExamineDamage(short, d.network, info)
+	hasDamage := d.addFaults(damage)
+	d.noteUnreached("cluster", "corrupt records", unreached)
 	d.comparePlugins(ctx)
 	d.kafka(ctx, info.Brokers)
 	switch {
@@ -80,40 +82,63 @@ func (d *Report) eachBroker(ctx context.Context, info *answer.Cluster) {
 	d.voters(info)
 }
 
+// noteUnreached names the running brokers that a check has left out. It does not warn, because a client may be meant to
+// reach only one broker.
+func (d *Report) noteUnreached(check, what string, unreached []error) {
+	for _, err := range unreached {
+		d.Note(check, "run trunkline doctor on a machine that reaches that broker", "not checked: %s on %v", what, err)
+	}
+}
+
+// unreachedOf adds the broker at the same index to each failure, and leaves out the nil entries.
+func unreachedOf(brokers []answer.ClusterBroker, failures []error) (all []error) {
+	for i, err := range failures {
+		if err != nil {
+			all = append(all, fmt.Errorf("broker %d: %w", brokers[i].ID, err))
+		}
+	}
+	return all
+}
+
 // levelReplicas is the first level of a cluster that has replicas.
 const levelReplicas = 2
 
 // ExamineDamage reports damage that could not be repaired. Each broker lists only its own, so all running brokers are
-// asked, until ctx ends. Those that this machine cannot reach are left out. network may be nil.
-func ExamineDamage(ctx context.Context, network Network, c *answer.Cluster) []Fault {
+// asked, until ctx ends. It also returns an error for each broker that has not answered. network may be nil.
+func ExamineDamage(ctx context.Context, network Network, c *answer.Cluster) (_ []Fault, unreached []error) {
 	if c.Level < levelReplicas {
-		return nil
+		return nil, nil
 	}
 	lists := make([][]answer.DamagedReplica, len(c.Brokers))
+	failures := make([]error, len(c.Brokers))
 	var calls sync.WaitGroup
 	for i, b := range c.Brokers {
 		if len(c.Damaged) > 0 && c.Damaged[0].Broker == b.ID {
 			lists[i] = c.Damaged
-		} else if network != nil && b.State == answer.StateRunning && b.Port != 0 {
-			calls.Go(func() { lists[i] = damageAt(ctx, network.At(BrokerAddress(b.Broker)), c.ID) })
+		} else if network != nil && b.State == answer.StateRunning && b.Port != 0 && !network.IsSource(b.ID) {
+			calls.Go(func() { lists[i], failures[i] = damageAt(ctx, network.At(BrokerAddress(b.Broker)), c.ID) })
 		}
 	}
 	calls.Wait()
+	unreached = unreachedOf(c.Brokers, failures)
 	all := slices.Concat(lists...)
 	if len(all) == 0 {
-		return nil
+		return nil, unreached
 	}
 	d := all[0]
 	return []Fault{{true, fmt.Sprintf("%s/%d@%d is damaged on broker %d and could not be repaired%s", d.Topic, d.Partition, d.Offset, d.Broker, others(all)),
 		"check the disk, and start the brokers that are down; if all replicas have the damage, these records are lost: " +
 			"readers get CORRUPT, and no replica can be added or replaced until trunkline topic trim has deleted them; " +
-			"a trim also deletes all earlier records, so save those first, as docs/guides/troubleshoot.md shows"}}
+			"a trim also deletes all earlier records, so save those first, as docs/guides/troubleshoot.md shows"}}, unreached
 }
 
-func damageAt(ctx context.Context, broker Source, cluster string) []answer.DamagedReplica {
+func damageAt(ctx context.Context, broker Source, cluster string) ([]answer.DamagedReplica, error) {
 	info, err := ask(ctx, broker, request.ClusterInfo{})
-	if err != nil || info.ID != cluster {
-		return nil
+	if err != nil {
+		return nil, err
 	}
-	return info.Damaged
+	if info.ID != cluster {
+		return nil, fmt.Errorf("its address leads to another cluster, %s", info.ID)
+	}
+	return info.Damaged, nil
 }

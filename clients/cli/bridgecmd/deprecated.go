@@ -13,11 +13,12 @@ import (
 type Finding struct{ What, Fix string }
 
 // Examine returns the number of bridges and their problems. own are the bridges of the broker to which c is connected.
+// It leaves out the brokers that it cannot reach.
 //
 // Deprecated: run trunkline doctor --json.
 func Examine(ctx context.Context, c *trunkline.Client, own []trunkline.Bridge, brokers []trunkline.ClusterBroker) (int, []Finding) {
 	broker := remote.Broker{Client: c}
-	count, faults := doctor.ExamineBridges(ctx, broker, broker, *remote.Answer[[]answer.Bridge](own), *remote.Answer[[]answer.ClusterBroker](brokers))
+	count, faults, _ := doctor.ExamineBridges(ctx, broker, broker, *remote.Answer[[]answer.Bridge](own), *remote.Answer[[]answer.ClusterBroker](brokers))
 	var all []Finding
 	for _, f := range faults {
 		all = append(all, Finding{f.What, f.Fix})

@@ -20,11 +20,12 @@ func Examine(c *trunkline.Cluster) []Finding {
 	return doctor.ExamineCluster(remote.Answer[answer.Cluster](c))
 }
 
-// ExamineDamage reports damage that could not be repaired.
+// ExamineDamage reports damage that could not be repaired. It leaves out the brokers that it cannot reach.
 //
 // Deprecated: run trunkline doctor --json.
 func ExamineDamage(ctx context.Context, first *trunkline.Client, c *trunkline.Cluster) []Finding {
-	return doctor.ExamineDamage(ctx, remote.Broker{Client: first}, remote.Answer[answer.Cluster](c))
+	found, _ := doctor.ExamineDamage(ctx, remote.Broker{Client: first}, remote.Answer[answer.Cluster](c))
+	return found
 }
 
 // ExamineTopics reports topics with too few replicas, or a low min.insync.
