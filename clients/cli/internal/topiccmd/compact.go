@@ -47,7 +47,7 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 	if err != nil {
 		return err
 	}
-	r := compactedJSON{Topic: name}
+	r := compactedJSON{Topic: name, Unanswered: countUnanswered(t)}
 	_, r.BytesBefore = held(t)
 	for pause := 10 * time.Millisecond; wait && !r.Done; pause = min(2*pause, time.Second) {
 		if err := backoff.Sleep(ctx, pause); err != nil {
@@ -57,6 +57,7 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 		if err != nil {
 			return err
 		}
+		r.Unanswered = max(r.Unanswered, countUnanswered(t)) // a broker that has returned may have missed the request
 		r.Done = !slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool {
 			return p.Cleaning != nil && (p.Cleaning.State == "waiting" || p.Cleaning.State == "running")
 		})
@@ -68,13 +69,8 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 		return fmt.Errorf("%d partitions of %s are offline, and were not cleaned: %w", n, name, trunkline.ErrUnavailable)
 	}
 	_, r.Bytes = held(t)
-	for _, p := range t.Partitions {
-		if p.Cleaning != nil {
-			r.Unanswered += p.Cleaning.Unanswered
-		}
-	}
 	if r.Unanswered > 0 {
-		cs.shell.Note("Replicas that may not be compacted, because their brokers do not answer: %d. Repeat the command when all brokers run.", r.Unanswered)
+		cs.shell.Note("Replicas that may not be compacted, because their brokers did not answer: %d. Repeat the command when all brokers run.", r.Unanswered)
 	}
 	switch {
 	case cs.shell.JSON:
@@ -85,6 +81,16 @@ func (cs *commands) compactTopic(ctx context.Context, c *trunkline.Client, name 
 		_, err = fmt.Fprintf(cs.shell.Out, "started the cleaner for %s\n", name)
 	}
 	return err
+}
+
+// countUnanswered returns the number of replicas whose cleaning state is unknown.
+func countUnanswered(t *trunkline.Topic) (n int) {
+	for _, p := range t.Partitions {
+		if p.Cleaning != nil {
+			n += p.Cleaning.Unanswered
+		}
+	}
+	return n
 }
 
 // cleaningFailure returns the error of the first partition whose last pass has failed, or nil.
