@@ -108,6 +108,7 @@ func (c call) streamList(ctx context.Context) (any, *streams.Fault) {
 	part, names, fault := c.topics(listLimit)
 	all := make([]listedStream, 0, len(names))
 	elsewhere := coordinators{api: c.api, client: c.Client}
+	isMirror := c.isFromMirror()
 	var missing []string
 	for _, name := range names {
 		info, failure := c.api.streams.For(name).Stream(ctx, c.Client, name, elsewhere.consumers)
@@ -116,10 +117,13 @@ func (c call) streamList(ctx context.Context) (any, *streams.Fault) {
 			all = append(all, listedStream{StreamInfo: info})
 		case streams.ErrNoStream: // it was deleted in the meantime
 		default:
-			missing = append(missing, address.Fold(name))
+			if !isMirror { // a mirror knows its copies by their topic names
+				name = address.Fold(name)
+			}
+			missing = append(missing, name)
 		}
 	}
-	if c.isFromMirror() {
+	if isMirror {
 		for i := range all {
 			all[i].Details = c.streams.SourceDetails(ctx, c.Client, all[i].Config.Name)
 		}

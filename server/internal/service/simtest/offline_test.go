@@ -71,17 +71,34 @@ func TestStreamRequestsFailWhilePartitionIsOffline(t *testing.T) {
 	})
 }
 
+func TestFailedConsumerRequestStoresNothingUnlessItSaysSo(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		c.CreateTopic("S", "partitions=3 replicas=1")
+		const create = `CONSUMER.CREATE.S.%s {"stream_name":"S","config":{"durable_name":%[1]q,"ack_policy":"explicit",%s}}`
+		wantAPIAnswer(t, scenario.DialNATS(t, c.Brokers[0]), fmt.Sprintf(create, "C", `"description":"old"`), `…"num_pending":0…`)
+		coordinator := scenario.Coordinator(t, c.Brokers, "S:C")
+		nc := scenario.DialNATS(t, coordinator)
+		c.Others(coordinator)[0].Kill()
+		wantAPIAnswer(t, nc, fmt.Sprintf(create, "D", `"deliver_policy":"new"`), `…"error":…`)
+		wantAPIAnswer(t, nc, "CONSUMER.NAMES.S", `…"consumers":["C"]…`)
+		wantAPIAnswer(t, nc, fmt.Sprintf(create, "C", `"description":"new"`), `…"err_code":10118,…the consumer is stored, but…`)
+	})
+}
+
 func TestStreamInfoFailsWhileConsumersAreUnavailable(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c, _, lone := startWithLonePartition(t)
 		nc := scenario.DialNATS(t, lone)
+		scenario.Ask(t, lone, "TOPIC CREATE a.b", "+OK")
 		for _, b := range c.Others(lone) {
 			b.Kill()
 		}
 		lone.WaitFor("S", "it keeps its leader", func(p testcluster.Partition) bool { return p.Leader == lone.ID })
 		<-time.After(time.Minute) // the last replica of the groups leads them, but cannot load them
 		wantAPIAnswer(t, nc, "STREAM.INFO.S", `…"error":{"code":503,…`)
-		wantAPIAnswer(t, nc, "STREAM.LIST", `…"streams":[],"missing":["S"]}`)
+		wantAPIAnswer(t, nc, "STREAM.LIST", `…"streams":[],"missing":["S","a_b"]}`)
+		wantAPIAnswer(t, nc, `STREAM.LIST {"trunkline_mirror":true}`, `…"missing":["S","a.b"]}`)
 	})
 }
 

@@ -96,7 +96,11 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 	if c.DeliverSubject != "" {
 		s.startPush(id, c)
 	}
-	return s.consumerInfo(ctx, client, t, id)
+	info, fault = s.consumerInfo(ctx, client, t, id)
+	if fault.IsOffline() {
+		return info, newFault(fault.Code, fault.ErrCode, "the consumer is stored, but its state is unknown: "+fault.Description)
+	}
+	return info, fault
 }
 
 // otherConsumers describes the consumers of a stream apart from the one that is created or changed.
