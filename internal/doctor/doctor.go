@@ -3,16 +3,13 @@
 package doctor
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -36,90 +33,6 @@ type Report struct {
 		address string
 		bytes   int64
 	}
-}
-
-// Examine checks the plugins, cluster, topics, groups, transactions, bridges, mirrors and schema registry of a server. network is nil
-// inside a broker.
-func (d *Report) Examine(ctx context.Context, source Source, network Network) {
-	d.source = source
-	d.network = network
-	began := time.Now()
-	first := len(d.findings)
-	info := d.cluster(ctx)
-	checks := []namedCheck{
-		{"brokers", func(ctx context.Context) { d.eachBroker(ctx, info) }},
-		{"topics", d.topics}, {"groups", d.groups}, {"transactions", d.transactions}, {"bridges", d.bridges}, {"mirrors", d.mirrors}, {"schemas", d.schemas},
-	}
-	limit := hurryTime
-	restart := func(now *answer.Cluster) {
-		info = now
-		d.findings = d.findings[:first] // they are out of date, or come from interrupted requests
-		d.group = ""
-		d.addCluster(info)
-		limit = min(limit, answerTime-time.Since(began))
-	}
-	if info == nil || !lacksVotingBrokers(info) {
-		lost := d.watchVoters(ctx, info, lacksVotingBrokers, func(ctx context.Context) {
-			ofCluster := slices.Clone(d.findings[first:]) // they follow those of the plugins
-			d.findings = d.findings[:first]
-			d.plugins(ctx)
-			d.findings = append(d.findings, ofCluster...)
-			for _, c := range checks {
-				c.run(ctx)
-			}
-		})
-		if lost == nil {
-			return
-		}
-		restart(lost)
-	}
-	checks = slices.Insert(checks, 1, namedCheck{"plugins", d.plugins})
-	var skipped string
-	if lacksMajority(info) {
-		skipped = d.hurry(ctx, limit, checks)
-	} else if lost := d.watchVoters(ctx, info, lacksMajority, func(ctx context.Context) {
-		skipped = d.hurry(ctx, limit, checks)
-		_ = backoff.Sleep(ctx, answerTime+watchEvery-time.Since(began)) // a broker may miss its peers before it misses their votes
-	}); lost != nil {
-		restart(lost)
-		skipped = d.hurry(ctx, limit, checks)
-	}
-	if skipped != "" && lacksMajority(info) {
-		d.Note("cluster", "run doctor again when a majority of the voters is running", "not checked, because requests wait for the missing voters: %s", skipped)
-	} else if skipped != "" {
-		d.Note("cluster", "run doctor again when the brokers are running", "not checked, because requests wait for the missing brokers: %s", skipped)
-	}
-}
-
-type namedCheck struct {
-	name string
-	run  func(context.Context)
-}
-
-const (
-	// hurryTime limits all further checks while the voters have no majority, because many requests then wait for a timeout.
-	hurryTime = 1500 * time.Millisecond
-	// answerTime is the age of an examination from which no check is repeated after the loss of the majority.
-	answerTime = 4 * time.Second
-)
-
-// hurry runs the checks that end within limit, and returns the names of the others.
-func (d *Report) hurry(ctx context.Context, limit time.Duration, checks []namedCheck) string {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	var skipped []string
-	for _, c := range checks {
-		before := len(d.findings)
-		if ctx.Err() == nil {
-			c.run(ctx)
-		}
-		if ctx.Err() != nil {
-			d.findings = d.findings[:before]
-			skipped = append(skipped, c.name)
-		}
-	}
-	d.group = ""
-	return strings.Join(skipped, ", ")
 }
 
 // Findings returns the findings in their order. Call it after the last check.
