@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
@@ -240,7 +241,10 @@ func (js *jetStreamSource) surveyConsumers(ctx context.Context, d *SurveyedTopic
 		return err
 	}
 	d.Notes = append(d.Notes, all.notes(d.source)...)
-	if state.Consumers > d.source.listedConsumers {
+	hasHidden := all.others.HiddenConsumers > 0 || state.Consumers > d.source.listedConsumers
+	if hasHidden && d.source.stream.Retention() == catalog.RetentionInterest {
+		s.Groups = append(s.Groups, SurveyedGroup{Name: "(hidden)", Topic: d.Name, Lag: -1, Error: "stream " + d.Name + ": " + hiddenInterest})
+	} else if hasHidden {
 		s.Notes = append(s.Notes, "stream "+d.Name+": "+hiddenConsumers)
 	}
 	if all.others.Hidden > 0 {

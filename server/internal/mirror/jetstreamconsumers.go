@@ -30,7 +30,10 @@ type consumerInfo struct {
 	Cluster    *natsgo.ClusterInfo `json:"cluster"`
 }
 
-const hiddenConsumers = "the source counts more consumers than it lists; they are copied only if the mirror's user may describe them"
+const (
+	hiddenConsumers = "the source counts more consumers than it lists; they are copied only if the mirror's user may describe them"
+	hiddenInterest  = hiddenConsumers + ", and a promotion would delete the messages that only they need"
+)
 
 // consumer is a consumer of the source that the mirror should copy.
 type consumer struct {
@@ -76,6 +79,7 @@ func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, t *
 		return all, err
 	}
 	all.others.Hidden = listed.Others.Hidden
+	all.others.HiddenConsumers = listed.Others.HiddenConsumers
 	for _, name := range listed.Others.Groups {
 		if js.config.Groups.Selects(group.ToKafka(name)) {
 			all.others.Groups = append(all.others.Groups, name)
@@ -161,13 +165,18 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 		c.group.State.Positions = []backup.Position{{Place: l.place(), Next: min(next, l.end)}}
 		groups.Groups = append(groups.Groups, c.group)
 	}
+	groups.IsPartial = all.others.HiddenConsumers > 0
 	if len(all.consumers) > 0 || t.source.state.Consumers > 0 { // a recreated stream must not replace the consumers of the copy
 		var after streamState
 		after, err = js.currentState(ctx, t, false)
 		if min(t.source.state.Consumers, after.Consumers) > t.source.listedConsumers {
-			t.warnings = append(t.warnings, hiddenConsumers)
 			groups.IsPartial = true
 		}
+	}
+	if groups.IsPartial && t.source.stream.Retention() == catalog.RetentionInterest {
+		t.delay(hiddenInterest)
+	} else if groups.IsPartial {
+		t.warnings = append(t.warnings, hiddenConsumers)
 	}
 	return groups, err
 }

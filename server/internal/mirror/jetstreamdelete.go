@@ -64,7 +64,7 @@ func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (e
 		err = js.removeUnlisted(ctx, l, total)
 	}
 	if d.applied != total || t.local.Exact == setting.ExactStarting {
-		t.pending = "its deleted messages are being compared"
+		t.lacksDeletions = true
 	}
 	return err
 }

@@ -186,6 +186,9 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 	case !slices.Equal(d.Ends, d.SourceEnds):
 		d.State = answer.MirrorCopying
 		d.Pending = cmp.Or(d.Pending, fmt.Sprintf("its lag is %d", lag))
+	case t.lacksDeletions:
+		d.State = answer.MirrorCopying
+		d.Pending = "its deleted messages are being compared"
 	case !t.isStill():
 		d.State = answer.MirrorSynced
 		d.Pending = "the source may still receive records; stop its producers"

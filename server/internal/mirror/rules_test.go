@@ -110,6 +110,19 @@ func TestTopicWaitsWhileItsOffsetsAreNotCopied(t *testing.T) {
 	}
 }
 
+func TestTopicIsNotSyncedWhileItKeepsDeletedMessages(t *testing.T) {
+	var copied topic
+	for _, want := range []string{answer.MirrorCopying, answer.MirrorSynced} {
+		copied.beginCheck(mirroring.Copy{}, new(sourceTopic), time.Now())
+		if want == answer.MirrorCopying {
+			copied.lacksDeletions = true
+		}
+		if d := copied.describe(); d.State != want {
+			t.Errorf("got %+v, want %s", d, want)
+		}
+	}
+}
+
 func TestHiddenNotesNameWhatALoginMayNotSee(t *testing.T) {
 	for _, row := range []struct {
 		config bridge.Mirror

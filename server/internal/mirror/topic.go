@@ -91,7 +91,8 @@ type topic struct {
 
 	// These are the results of the present check.
 	err             error
-	pending         string   // why its groups or deletions are incomplete
+	pending         string   // why its groups are incomplete
+	lacksDeletions  bool     // the copy may have messages that the source has deleted
 	groupsFailure   string   // why committed offsets were not copied
 	groups          []string // that follow the source
 	warnings, notes []string
@@ -113,6 +114,7 @@ func (t *topic) beginCheck(local mirroring.Copy, source *sourceTopic, begin time
 	t.checked = begin
 	t.err = nil
 	t.pending = ""
+	t.lacksDeletions = false
 	t.groupsFailure = ""
 	t.groups = nil
 	t.warnings = nil

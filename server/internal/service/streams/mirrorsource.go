@@ -49,6 +49,8 @@ func (s *Service) SourceDetails(ctx context.Context, c *service.Client, stream s
 type OtherReaders struct {
 	Groups []string `json:"groups,omitempty"`
 	Hidden int      `json:"hidden,omitempty"` // further groups, which the client may not describe
+	// HiddenConsumers counts the consumers that the list leaves out for the same reason.
+	HiddenConsumers int `json:"hidden_consumers,omitempty"`
 }
 
 // OtherReaders asks all coordinators, and fails unless all of them respond.
@@ -74,6 +76,11 @@ func (s *Service) OtherReaders(ctx context.Context, c *service.Client, stream st
 		isConsumer[group.QueueName(one.Topic, one.Name)] = true
 	}
 	readers := new(OtherReaders)
+	for _, one := range after {
+		if !c.May(service.Describe, consumerID{one.Topic, one.Name}.group()) {
+			readers.HiddenConsumers++
+		}
+	}
 	for _, name := range names {
 		switch {
 		case isConsumer[name]:

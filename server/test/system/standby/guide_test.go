@@ -106,6 +106,20 @@ func TestConsumersThatTheSourceHidesAreReportedAndKept(t *testing.T) {
 	p.run("trunkline group ls", "EVENTS:d")
 }
 
+func TestHiddenConsumerOfInterestStreamDelaysPromotion(t *testing.T) {
+	p := start(t)
+	_, stream := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS", Retention: jetstream.InterestPolicy})
+	scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "d"})
+	local := " --data " + p.primary.Data
+	p.run("echo a-long-password >password; trunkline user add root --admin --password-file password" + local)
+	p.run("trunkline user add reader --password-file password" + local + "; trunkline acl add reader consume 'topic:>'" + local)
+	p.configure(`mirrors: [{name: old, nats: "primary.example.com:8765", user: reader, password: a-long-password}]`)
+	const loss = "would delete the messages that only they need"
+	p.run("! trunkline-server mirror check -c trunkline.yaml", loss)
+	p.await(`"pending":"the source counts more consumers`)
+	p.run("trunkline mirror promote old --force", loss)
+}
+
 func TestCheckInfoAndPromotionSayThatTheSourceHidesTopics(t *testing.T) {
 	p := start(t)
 	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS"})
