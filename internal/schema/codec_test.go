@@ -229,6 +229,7 @@ var standardProtoExamples = []example{
 	{protoKnown, `{"a":{"@type":"x/shop.M","a":{"@type":"x/google.protobuf.Duration","value":"1s"}}}`, "", ""},
 	{protoOld, `{"id":0,"g":[{"x":1},{}]}`, "00 0800 13080114 1314", ""},
 	{proto3(`optional int32 a = 1; optional E b = 2; map<string, string> by_URL2 = 3; reserved 9;`), `{"a":0,"by_URL2":{}}`, "00 0800", ""},
+	{`edition = "2024"; message M { int32 a = 1; repeated int32 b = 2; }`, `{"a":0,"b":[1]}`, "00 0800 120101", ""},
 	{`edition = "2023"; message M { int32 a = 1; int32 b = 2; }`, `{"a":0}`, "00 0800", ""},
 }
 

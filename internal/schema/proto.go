@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"text/scanner"
@@ -107,6 +108,9 @@ func compileProto(ctx context.Context, sources []source) (codec, error) {
 	return c, err
 }
 
+// edition2024 finds an edition that the compiler lacks. It encodes data as edition 2023 does, and is compiled as that.
+var edition2024 = regexp.MustCompile(`(?m)^[ \t]*edition\s*=\s*["']2024["']`)
+
 // parseProto accepts the text of a file, or its descriptor in base64.
 func parseProto(path, text string) (found protocompile.SearchResult, err error) {
 	file := &descriptorpb.FileDescriptorProto{}
@@ -116,11 +120,15 @@ func parseProto(path, text string) (found protocompile.SearchResult, err error) 
 		}
 		file.Name = &path
 		file.SourceCodeInfo = nil
+		if file.GetEdition() == descriptorpb.Edition_EDITION_2024 {
+			file.Edition = descriptorpb.Edition_EDITION_2023.Enum()
+		}
 		addJSONNames(file.Extension, file.MessageType)
 	} else {
 		if err := checkProtoText(text); err != nil {
 			return found, err
 		}
+		text = edition2024.ReplaceAllString(text, `edition = "2023"`)
 		handler := reporter.NewHandler(nil)
 		tree, err := parser.Parse(path, strings.NewReader(text), handler)
 		if err != nil {
