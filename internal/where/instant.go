@@ -15,9 +15,9 @@ type instant struct {
 var (
 	timestampLayouts = []string{
 		time.RFC3339, "2006-01-02T15:04:05", time.DateOnly, "2006-01-02T15:04:05Z0700", "2006-01-02T15:04:05Z07",
-		"2006-01-02T15:04Z07:00", "2006-01-02T15:04",
+		"2006-01-02T15:04Z07:00", "2006-01-02T15:04", "2006-01-02T15:04:05Z0700 MST",
 	}
-	clockLayouts = []string{time.TimeOnly, "15:04"}
+	clockLayouts = []string{time.TimeOnly, "15:04", "15:04:05Z07:00", "15:04Z07:00"}
 )
 
 func parseInstant(text string) (instant, bool) {
@@ -30,11 +30,19 @@ func parseInstant(text string) (instant, bool) {
 	layouts := clockLayouts
 	if hasDate {
 		layouts = timestampLayouts
-		text = strings.ToUpper(text)
+		if before, _, ok := strings.Cut(text, "["); ok && strings.HasSuffix(text, "]") { // Java adds the name of the zone
+			text = before
+		}
+		text = strings.TrimSuffix(strings.ToUpper(text), " UTC")
 		if len(text) > dateBytes && text[dateBytes] == ' ' {
 			text = strings.Replace(text, " ", "T", 1)
 		}
-		text = strings.Replace(text, " ", "+", 1) // in a URL, the + of a time zone arrives as a blank
+	}
+	if local, zone, ok := strings.Cut(text, " "); ok {
+		if strings.IndexAny(zone, "+-Z") != 0 {
+			zone = "+" + zone // in a URL, the + of a time zone arrives as a blank
+		}
+		text = local + zone
 	}
 	for _, layout := range layouts {
 		if at, err := time.Parse(layout, text); err == nil {

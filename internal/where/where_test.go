@@ -106,6 +106,8 @@ func TestMatchesComparesTimesAsInstants(t *testing.T) {
 		"at=2026-01-31T15:30:00.25+01:00": true, "at=2026-01-31T15:30:00.25 01:00": true, "at<2026-01-31T10:00-05:00": true,
 		"at>2026-01-31": true, "at>2026-01": true, "at~14:30": true, "local=2026-01-31T14:30:00.500": true,
 		"day>=2026-01-31T00:00:00Z": true, "day>2026-01-31": false, "clock=14:30:00.250": true,
+		"at=2026-01-31 14:30:00.250 UTC": true, "at=2026-01-31 15:30:00.25 +01:00": true, "at=2026-01-31 09:30:00.25 -0500 EST": true,
+		"at=2026-01-31T15:30:00.25+01:00[Europe/Paris]": true, "clock=15:30:00.25+01:00": true,
 	})
 }
 
@@ -134,8 +136,12 @@ func TestMatchesReadsKeysAndHeaders(t *testing.T) {
 
 func TestHintsNameOtherSyntax(t *testing.T) {
 	for want, conditions := range [][]string{
-		{"a=war and peace", "a='x and b=1'", `a=">4"`, "a=100%", "first name=anna", "a=", "a=/tmp/", "a=it's", "a=YQ==", "a>=2026-01-31 14:30"},
-		{"a=x and b=5", "a='x' OR b='y'", "a=x && b=5", "a=1,b=2", "a<>4", "a=>4", "a===4", "a!==4", "a=~x", "a!~x", "a=an*", "a~%an%", "a=True", "a='x", "where a=1", "(a=1)"},
+		{"a=war and peace", "a='x and b=1'", `a=">4"`, "a=100%", "first name=anna", "a=", "a=/tmp/", "a=it's", "a=YQ==", "a>=2026-01-31 14:30", "a[*].b=1", "a>2026-01", "a=now"},
+		{
+			"a=x and b=5", "a='x' OR b='y'", "a=x && b=5", "a=1,b=2", "a<>4", "a=>4", "a===4", "a!==4", "a=~x", "a!~x", "a=an*", "a~%an%", "a=True", "a='x", "where a=1", "(a=1)",
+			"a->b=1", "/a/b=1", "a.*.b=1", "a[-1]=1", "@value.a=1", "{a=1}", "1<a<5", "a=x|y", "a=(1,2)", "a=1..5", "a=x OR y", "a=4 or 5", "a=an*a",
+			"a>now-1h", "a>31.01.2026", "a>2026-01-31 14:30 CET", `a="2026-01-31T14:30:00.250Z"`,
+		},
 	} {
 		for _, condition := range conditions {
 			if hints := filter(t, condition).Hints(); len(hints) != want {
