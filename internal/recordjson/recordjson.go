@@ -28,8 +28,18 @@ type Decoded struct {
 	Message  string // full name of a Protobuf message
 	Name     string // full name of the Protobuf message or the Avro type; may be empty
 	Schema   *Schema
+	Decimals DecimalForms
 	Err      error
 }
+
+// DecimalForms is the set of the forms that the Protobuf decimals of a key or value have. Both forms have the same JSON.
+type DecimalForms uint8
+
+// The forms of a Protobuf decimal.
+const (
+	WithPrecision DecimalForms = 1 << iota
+	WithoutPrecision
+)
 
 // Schema describes a registered schema. It is immutable.
 type Schema struct {

@@ -118,6 +118,7 @@ func (w avroWriter) encodeNested(t *avroType, v value) error {
 			}
 		}
 	} else {
+		w.checkMapOrder(v)
 		for key, member := range v.members() {
 			w.writeString(key)
 			if err := w.encode(t.element, member); err != nil {

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"time"
 	"unicode/utf8"
+
+	"github.com/trunkline-mq/trunkline/internal/recordjson"
 )
 
 var (
@@ -42,6 +44,8 @@ type job struct {
 	steps       int
 	deadline    time.Time
 	scratch     [64]byte
+	decimals    recordjson.DecimalForms // found while decoding, or imitated while encoding
+	doubt       string                  // see Encoded
 }
 
 // run turns a panic into an error, because the libraries process what strangers wrote.

@@ -154,6 +154,7 @@ func (w protoWriter) encodeMap(f fieldType, v value) error {
 		return err
 	}
 	defer w.leave()
+	w.checkMapOrder(v)
 	for name, member := range v.members() {
 		start := len(w.out)
 		if err := w.encodeKey(f.MapKey(), name); err != nil {

@@ -161,3 +161,29 @@ func TestCacheHoldsManyWideSchemasAndKnowsTheirMemory(t *testing.T) {
 		runtime.KeepAlive(f)
 	}
 }
+
+func TestEncodeLikeImitatesTheModelOrNamesADoubt(t *testing.T) {
+	f := newFixture(t)
+	id := f.remote.Add("proto", formatProtobuf, proto3(`confluent.type.Decimal p = 1; map<int32, int32> m = 2;`))
+	f.remote.Add("avro", formatAvro, `{"type":"map","values":"int"}`)
+	f.remote.Add("json", formatJSON, `{}`)
+	const python, java = "00 0a06 0a0204ce 1802", "00 0a08 0a0204ce 1004 1802"
+	for _, c := range []struct{ subject, text, model, payload, doubt string }{
+		{"proto", `{"p":"12.30"}`, python, python, ""},
+		{"proto", `{"p":"12.30"}`, java, java, ""},
+		{"proto", `{"p":"12.30"}`, "00", java, doubtPrecision},
+		{"proto", `{"p":{"value":"BM4=","scale":2}}`, "00", python, ""},
+		{"proto", `{"m":{"1":1,"2":1}}`, "00", "00 120408011001 120408021001", doubtMap},
+		{"avro", `{"a":1}`, "00", "02 026102 00", ""},
+		{"avro", `{"a":1,"b":1}`, "00", "04 026102 026202 00", doubtMap},
+		{"json", `"a"`, "00", "226122", ""},
+		{"json", `"é"`, "00", "22c3a922", doubtJSON},
+		{"json", `[1, 1]`, "00", "5b312c315d", doubtJSON},
+	} {
+		model := must(f.Decode(t.Context(), Part{Data: frame(id, unhex(c.model))}, nil))
+		got := must(must(f.Encoder(t.Context(), Choice{Subject: c.subject})).EncodeLike([]byte(c.text), model, nil))
+		if !bytes.Equal(got.Data[prefixBytes:], unhex(c.payload)) || got.Doubt != c.doubt {
+			t.Errorf("%+v: got %x with the doubt %q", c, got.Data, got.Doubt)
+		}
+	}
+}

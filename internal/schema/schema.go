@@ -101,6 +101,7 @@ func (r *Registry) Decode(ctx context.Context, p Part, reserve func(bytes int) e
 		return decoded, fmt.Errorf("the data cannot be decoded with %v: %w", key, err)
 	}
 	decoded.JSON = j.out
+	decoded.Decimals = j.decimals
 	if s.format == formatProtobuf {
 		decoded.Message = decoded.Name
 	}
@@ -212,10 +213,16 @@ func (e *Encoder) Detach(encoded []byte) (header, data []byte) {
 // Encode converts one JSON value without contacting the registry. It calls reserve as Decode does. If the schema
 // was chosen by its GUID, the result is valid only after Detach.
 func (e *Encoder) Encode(text []byte, reserve func(bytes int) error) ([]byte, error) {
+	encoded, err := e.EncodeLike(text, recordjson.Decoded{}, reserve)
+	return encoded.Data, err
+}
+
+// EncodeLike is Encode, but imitates the serializer that has written model. The model may be zero.
+func (e *Encoder) EncodeLike(text []byte, model recordjson.Decoded, reserve func(bytes int) error) (Encoded, error) {
 	if len(text) > InputBytesMax {
-		return nil, errInputSize
+		return Encoded{}, errInputSize
 	}
-	j := &job{reserve: reserve}
+	j := &job{reserve: reserve, decimals: model.Decimals}
 	err := j.run(func() error {
 		v, err := j.parse(text)
 		if err != nil {
@@ -230,9 +237,9 @@ func (e *Encoder) Encode(text []byte, reserve func(bytes int) error) ([]byte, er
 	})
 	switch {
 	case j.err != nil:
-		return nil, j.err
+		return Encoded{}, j.err
 	case err != nil:
-		return nil, fmt.Errorf("the JSON does not fit %v: %w", e.schema.key, err)
+		return Encoded{}, fmt.Errorf("the JSON does not fit %v: %w", e.schema.key, err)
 	}
-	return j.out, nil
+	return Encoded{j.out, j.doubt}, nil
 }

@@ -47,6 +47,9 @@ func (v *validator) encode(j *job, text value) error {
 	before := j.used
 	v.errorBytes = blankErrorBytes
 	if v.negated.Validate(tree) != nil {
+		if text.kind() == kindObject || text.kind() == kindArray || escapable.MatchString(string(text)) {
+			j.doubt = doubtJSON
+		}
 		j.print(string(text))
 		return nil
 	}

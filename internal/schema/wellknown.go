@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/trunkline-mq/trunkline/internal/recordjson"
 )
 
 const (
@@ -81,6 +83,11 @@ func (r *protoReader) readWellKnown(m messageType, all occurrences) (done bool, 
 		hasPrecision := len(all.of(1).spans) > 0 // Python's serializer leaves it out
 		if data, _ := marshalDecimal(value(text), hasPrecision); !bytes.Equal(data, all.data) {
 			return false, nil
+		}
+		if hasPrecision {
+			r.decimals |= recordjson.WithPrecision
+		} else {
+			r.decimals |= recordjson.WithoutPrecision
 		}
 		r.printName(text)
 		return true, nil
@@ -164,7 +171,10 @@ func (w protoWriter) encodeMessage(m messageType, v value) error {
 	case form == formObject, v.kind() == kindObject:
 		return w.encodeFields(m, v, false)
 	case form == formDecimal:
-		data, err := marshalDecimal(v, true)
+		if w.decimals != recordjson.WithPrecision && w.decimals != recordjson.WithoutPrecision {
+			w.doubt = doubtPrecision
+		}
+		data, err := marshalDecimal(v, w.decimals != recordjson.WithoutPrecision)
 		w.write(data)
 		return err
 	case !w.convertText(m, []byte(v), protojson.Unmarshal, proto.Marshal):
