@@ -179,15 +179,8 @@ func (f Filter) ReadsKey() bool { return f.reads(inKey) }
 // ReadsValue reports whether a condition needs the decoded value.
 func (f Filter) ReadsValue() bool { return f.reads(inValue) }
 
-// HeaderNames returns the names of the headers that the conditions address.
-func (f Filter) HeaderNames() (names []string) {
-	for i := range f {
-		if f[i].part == inHeader {
-			names = append(names, f[i].path)
-		}
-	}
-	return names
-}
+// ReadsHeaders reports whether a condition needs a header.
+func (f Filter) ReadsHeaders() bool { return f.reads(inHeader) }
 
 func (f Filter) reads(p part) bool {
 	return slices.ContainsFunc(f, func(c condition) bool { return c.part == p })

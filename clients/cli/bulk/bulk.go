@@ -225,8 +225,8 @@ func (p *Publisher) publish(ctx context.Context, to string, m *trunkline.Message
 	return r.Wait(context.WithoutCancel(ctx))
 }
 
-// IsField reports whether PUB reads a header as a field of the record.
-func IsField(name string) bool {
+// isField reports whether PUB reads a header as a field of the record.
+func isField(name string) bool {
 	switch name {
 	case "Key", "Key-Base64", "Timestamp", "Null-Value":
 		return true
@@ -239,7 +239,7 @@ func IsField(name string) bool {
 func judged(headers []trunkline.Header) bool {
 	for i := range headers {
 		h := &headers[i]
-		if IsField(h.Name) || strings.HasPrefix(h.Name, "Nats-") || h.Name == "" || strings.ContainsFunc(h.Name, unusual) || bytes.ContainsAny(h.Value, "\r\n") {
+		if isField(h.Name) || strings.HasPrefix(h.Name, "Nats-") || h.Name == "" || strings.ContainsFunc(h.Name, unusual) || bytes.ContainsAny(h.Value, "\r\n") {
 			return true
 		}
 	}
@@ -250,7 +250,7 @@ func judged(headers []trunkline.Header) bool {
 func UnfitHeader(headers []trunkline.Header) (name string, ok bool) {
 	for i := range headers {
 		h := &headers[i]
-		if IsField(h.Name) || h.Name == "" || strings.ContainsFunc(h.Name, unusual) || bytes.ContainsAny(h.Value, "\r\n") || len(bytes.Trim(h.Value, " \t")) != len(h.Value) || h.Value == nil {
+		if isField(h.Name) || h.Name == "" || strings.ContainsFunc(h.Name, unusual) || bytes.ContainsAny(h.Value, "\r\n") || len(bytes.Trim(h.Value, " \t")) != len(h.Value) || h.Value == nil {
 			return h.Name, true
 		}
 	}

@@ -36,9 +36,12 @@ func (p *printer) decode(ctx context.Context, part schema.Part) recordjson.Decod
 	return p.registry.Show(context.WithoutCancel(ctx), part, nil)
 }
 
-// withBinaryHeaders converts a record, and reuses the memory of headers. SUB and GET deliver a binary header as
-// NAME-Base64, so each of these is also added under its own name, after the delivered headers.
-func withBinaryHeaders(r *trunkline.Record, headers []record.Header) recordjson.Record {
+// base64Suffix ends the name under which SUB and GET deliver a binary header.
+const base64Suffix = "-Base64"
+
+// withSchemaHeaders converts a record, and reuses the memory of headers. If a header that names a schema was delivered in
+// base64, it is also added under its own name, after the delivered headers.
+func withSchemaHeaders(r *trunkline.Record, headers []record.Header) recordjson.Record {
 	out := recordjson.Record{
 		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset,
 		Record: record.Record{Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value, Headers: headers[:0]},
@@ -47,30 +50,15 @@ func withBinaryHeaders(r *trunkline.Record, headers []record.Header) recordjson.
 		out.Headers = append(out.Headers, record.Header{Key: []byte(h.Name), Value: h.Value})
 	}
 	for _, h := range r.Headers {
-		if stored, ok := binaryHeader(h); ok {
-			out.Headers = append(out.Headers, record.Header{Key: []byte(stored.Name), Value: stored.Value})
+		name, isEncoded := strings.CutSuffix(h.Name, base64Suffix)
+		if !isEncoded || name != schema.KeyHeader && name != schema.ValueHeader {
+			continue
+		}
+		if value, err := base64.StdEncoding.AppendDecode(nil, h.Value); err == nil {
+			out.Headers = append(out.Headers, record.Header{Key: []byte(name), Value: value})
 		}
 	}
 	return out
-}
-
-// binaryHeader returns the stored form of a header that was delivered as NAME-Base64.
-func binaryHeader(h trunkline.Header) (_ trunkline.Header, ok bool) {
-	name, ok := strings.CutSuffix(h.Name, "-Base64")
-	if !ok {
-		return h, false
-	}
-	value, err := base64.StdEncoding.AppendDecode(nil, h.Value)
-	return trunkline.Header{Name: name, Value: value}, err == nil
-}
-
-// restoreSchemaHeaders converts the headers that name a schema back from NAME-Base64, which no deserializer reads.
-func restoreSchemaHeaders(headers []trunkline.Header) {
-	for i, h := range headers {
-		if stored, ok := binaryHeader(h); ok && (stored.Name == schema.KeyHeader || stored.Name == schema.ValueHeader) {
-			headers[i] = stored
-		}
-	}
 }
 
 // asJSON returns what --json prints for a record.
@@ -78,7 +66,7 @@ func (p *printer) asJSON(ctx context.Context, r *trunkline.Record) any {
 	if !p.decodes {
 		return r
 	}
-	out := withBinaryHeaders(r, nil)
+	out := withSchemaHeaders(r, nil)
 	out.DecodedKey = p.decode(ctx, schema.KeyOf(&out))
 	out.DecodedValue = p.decode(ctx, schema.ValueOf(&out))
 	out.Headers = out.Headers[:len(r.Headers)]
@@ -95,7 +83,7 @@ func (p *printer) decoded(ctx context.Context, r *trunkline.Record) *trunkline.R
 		return d.Or(part.Data)
 	}
 	shown := *r
-	whole := withBinaryHeaders(r, nil)
+	whole := withSchemaHeaders(r, nil)
 	shown.Value = show(schema.ValueOf(&whole))
 	if p.printsKeys {
 		shown.Key = show(schema.KeyOf(&whole))

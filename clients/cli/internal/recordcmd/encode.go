@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -14,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	"github.com/trunkline-mq/trunkline/clients/cli/lines"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/recordjson"
 	"github.com/trunkline-mq/trunkline/internal/schema"
 )
 
@@ -30,8 +30,12 @@ type schemaFlags struct {
 	inHeader   bool
 	registry   *schema.Registry // nil: the part is published unchanged
 	encoders   map[schema.Choice]*schema.Encoder
-	line       decodedPart // of the current line of --records
-	hasIgnored bool        // a line of --records has this part decoded, and no schema is named
+	line       decodedPart        // of the current line of --records
+	hasIgnored bool               // a line of --records has this part decoded, and no schema is named
+	changed    int                // lines of --records whose part has got other bytes
+	doubt      string             // the first schema.Encoded.Doubt
+	sample     recordjson.Decoded // a recent key of the destination; may be zero
+	isUnlike   bool               // a new key has another schema than sample, or names it in another place
 }
 
 func (f *schemaFlags) declare(sh *shell.Shell, cmd *cobra.Command) {
@@ -119,26 +123,6 @@ func (f *schemaFlags) currentEncoder() (*schema.Encoder, error) {
 	return target, nil
 }
 
-// isUnchanged reports whether the original bytes of the current line have its schema and its JSON. These bytes are then
-// kept, because serializers differ in details such as the order of a map, and a key with other bytes is another key.
-func (f *schemaFlags) isUnchanged() bool {
-	if !f.keepsSchema() || f.choice.Message != "" || f.inHeader && f.line.original.Header == nil {
-		return false
-	}
-	d := f.registry.Show(context.Background(), f.line.original, nil)
-	return d.JSON != nil && d.SchemaID == f.line.id && d.GUID == f.line.guid && d.Message == f.line.message && isSameJSON(d.JSON, f.line.text)
-}
-
-func isSameJSON(a, b []byte) bool {
-	parse := func(text []byte) (tree any) {
-		decoder := json.NewDecoder(bytes.NewReader(text))
-		decoder.UseNumber()
-		_ = decoder.Decode(&tree) // both texts are valid
-		return tree
-	}
-	return bytes.Equal(a, b) || reflect.DeepEqual(parse(a), parse(b))
-}
-
 // encode replaces data, which is a part of m, and sets the header that names its schema. It keeps null, as Confluent's
 // serializers do.
 func (f *schemaFlags) encode(m *trunkline.Message, data *[]byte) (err error) {
@@ -166,17 +150,39 @@ func (f *schemaFlags) encode(m *trunkline.Message, data *[]byte) (err error) {
 		text = bytes.TrimPrefix(*data, []byte("\ufeff"))
 	}
 	encoder, err := f.currentEncoder()
-	if err != nil || f.isUnchanged() {
+	if err != nil {
 		return err
 	}
-	*data, err = encoder.Encode(text, nil)
+	original := f.registry.Show(context.Background(), f.line.original, nil)
+	if (original.InHeader || !f.inHeader) && encoder.IsUnchanged(text, original) {
+		return nil
+	}
+	model := original
+	if original.JSON == nil {
+		model = f.sample
+	}
+	encoded, err := encoder.EncodeLike(text, model, nil)
+	if err != nil {
+		return err
+	}
+	*data = encoded.Data
 	hasOnlyGUID := f.keepsSchema() && f.line.guid != ""
-	if err == nil && (f.inHeader || f.line.original.Header != nil || hasOnlyGUID) {
+	inHeader := f.inHeader || f.line.original.Header != nil || hasOnlyGUID
+	if original.JSON == nil && model.JSON != nil {
+		f.isUnlike = f.isUnlike || inHeader != model.InHeader || !encoder.HasSchemaOf(model)
+	}
+	if inHeader {
 		header := trunkline.Header{Name: name}
 		header.Value, *data = encoder.Detach(*data)
 		m.Headers = append(slices.DeleteFunc(slices.Clone(m.Headers), func(h trunkline.Header) bool { return h.Name == name }), header)
 	}
-	return err
+	if !bytes.Equal(*data, f.line.original.Data) {
+		f.doubt = cmp.Or(f.doubt, encoded.Doubt)
+		if f.line.text != nil && f.line.original.Data != nil {
+			f.changed++
+		}
+	}
+	return nil
 }
 
 // encoding turns the JSON of messages into the wire format of their schemas.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,7 +31,10 @@ type lineSource struct {
 	crlf      bool              // a CR in front of an LF is no data
 	blank     int               // lines of JSON without anything in them
 	returns   int               // lines that end in a CR which is data
-	placed    bool              // a line of --records names a partition other than 0
+	placed    bool              // a line of --records names a partition other than 0, or has left partition 0 of its own topic
+	quotedTo  []byte            // the destination as a JSON string
+	corrects  bool              // a line of --records has a key, and seems to come from the destination
+	inBase64  string            // name of a header in --records that ends in base64Suffix; may be empty
 }
 
 func newLineSource(in io.Reader, limit int, f *pubFlags) *lineSource {
@@ -78,8 +82,13 @@ func (s *lineSource) parse() (*trunkline.Message, int, error) {
 		if err != nil {
 			return nil, number, &lines.Error{Err: err}
 		}
-		restoreSchemaHeaders(s.m.Headers)
 		s.placed = s.placed || lines.NamesPartition(text)
+		s.corrects = s.corrects || s.m.Key != nil && bytes.Contains(text, s.quotedTo) && bytes.Contains(text, []byte(`"partition"`))
+		for _, h := range s.m.Headers {
+			if strings.HasSuffix(h.Name, base64Suffix) {
+				s.inBase64 = h.Name
+			}
+		}
 		return &s.m, number, nil
 	}
 	if bytes.HasSuffix(text, []byte{'\r'}) {
@@ -117,6 +126,7 @@ type tally struct {
 	first      error          // guarded; that of the lowest of all lines that failed
 	low, high  int            // guarded; the lowest and the highest of them
 	failures   int            // guarded; how many there were
+	isSpread   bool           // guarded; a line was stored in a partition other than 0
 }
 
 // refusedMax is how many refused lines are named.
@@ -159,6 +169,7 @@ func (l *pendingLine) complete(ack trunkline.Ack, err error) {
 		t.failLocked(l.number, err)
 		return
 	}
+	t.isSpread = t.isSpread || ack.Partition > 0
 	if ack.Durability != t.reached {
 		t.countLocked()
 		t.reached = ack.Durability
@@ -240,7 +251,9 @@ func (cs *commands) publishInput(ctx context.Context, c *trunkline.Client, to st
 		return err
 	}
 	defer in.Close()
+	f.encoding.sampleKey(ctx, c, to)
 	source := newLineSource(in, f.encoding.inputLimit(c.Info().MaxPayload), f)
+	source.quotedTo = fmt.Appendf(nil, "%q", to)
 	if f.atomic {
 		return cs.publishAtomic(ctx, c, to, source)
 	}
@@ -299,6 +312,7 @@ func (cs *commands) publishLines(ctx context.Context, by measure.Publisher, to s
 	defer t.mu.Unlock()
 	t.countLocked()
 	cs.shell.Note("%s", t.summary(source.count(), size, time.Since(start)))
+	source.placed = source.placed || source.corrects && t.isSpread
 	cs.noteInput(source)
 	if t.durability[trunkline.DurabilityLive] > 0 && !cs.hasNotedLive {
 		cs.shell.Note(storedNowhere)
@@ -313,6 +327,9 @@ func (cs *commands) publishLines(ctx context.Context, by measure.Publisher, to s
 func (cs *commands) noteInput(source *lineSource) {
 	if source.placed {
 		cs.shell.Note("the partition in the lines was ignored: the key of each record chooses it, or an address such as orders/2")
+	}
+	if source.inBase64 != "" {
+		cs.shell.Note("the header %q was stored as it is; if it stands for a binary header, as in log dump, use the output of get --json", source.inBase64)
 	}
 	for _, f := range []*schemaFlags{&source.encoding.key, &source.encoding.value} {
 		if f.hasIgnored {

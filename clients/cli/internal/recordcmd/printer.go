@@ -201,7 +201,7 @@ type printer struct {
 	unread      []place // partitions that were skipped because they are offline
 	unreadCause error   // of the last read that has added to unread
 	scratch     []byte
-	exact       *exact.Reader // for JSON; nil before the first record
+	exact       *exact.Reader // for JSON and conditions on headers; nil before the first record
 	printsKeys  bool          // the format has the key or its length
 	decodes     bool
 	search      *search          // nil without --where
@@ -228,12 +228,19 @@ func (p *printer) placeOf(r *trunkline.Record) place {
 
 // print prints one record of a subscription or reading; false when it was the last one asked for.
 func (p *printer) print(ctx context.Context, c *trunkline.Client, r *trunkline.Record) (bool, error) {
+	searched := r
+	searchesHeaders := p.search != nil && p.search.filter.ReadsHeaders()
+	if searchesHeaders {
+		searched = p.stored(ctx, c, r)
+	}
 	if p.search != nil {
-		if isSelected, err := p.selects(ctx, r); !isSelected {
+		if isSelected, err := p.selects(ctx, searched); !isSelected {
 			return err == nil, err
 		}
 	}
-	if p.shell.JSON {
+	if p.shell.JSON && searchesHeaders {
+		r = searched
+	} else if p.shell.JSON {
 		r = p.stored(ctx, c, r)
 	}
 	return p.printStored(ctx, r)

@@ -116,6 +116,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 		if err := cmp.Or(f.encoding.key.load(cmd.Context()), f.encoding.value.load(cmd.Context())); err != nil {
 			return err
 		}
+		defer f.encoding.noteKeys(cs.shell)
 		if f.lines || f.records { // for long: it outlives the server's restarts
 			hooks, repeated := cs.repeatHooks()
 			return cs.shell.Dialled(func(ctx context.Context, c *trunkline.Client, args []string) error {
@@ -131,6 +132,7 @@ func (cs *commands) pubCommand() *cobra.Command {
 
 // publishBody publishes one record, --count times.
 func (cs *commands) publishBody(ctx context.Context, c *trunkline.Client, args []string, f *pubFlags) error {
+	f.encoding.sampleKey(ctx, c, args[0])
 	m := f.common
 	in, err := cs.input(ctx, f.file)
 	if err != nil {

@@ -8,13 +8,11 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/recordjson"
 	"github.com/trunkline-mq/trunkline/internal/schema"
 	"github.com/trunkline-mq/trunkline/internal/where"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 const whereHelp = "With --where FIELD=VALUE, only records whose JSON or decoded value has that field are printed, and -c counts these. The\n" +
@@ -52,11 +50,6 @@ func newSearch(sh *shell.Shell, conditions []string) (*search, error) {
 	for _, hint := range filter.Hints() {
 		sh.Warn(errors.New(hint))
 	}
-	for _, name := range filter.HeaderNames() {
-		if !line.IsHeaderName([]byte(name)) || bulk.IsField(name) {
-			return nil, fmt.Errorf("--where: the server does not deliver a header with the name %q to the CLI; search in the console or with the HTTP API", name)
-		}
-	}
 	return &search{shell: sh, filter: filter, onTerminal: sh.IsTerminal(sh.Stderr) && sh.Env("TERM") != "dumb", reportedAt: time.Now()}, nil
 }
 
@@ -72,7 +65,7 @@ func (p *printer) selects(ctx context.Context, r *trunkline.Record) (bool, error
 	}
 	s.scanned++
 	c := &s.current
-	*c = withBinaryHeaders(r, c.Headers)
+	*c = withSchemaHeaders(r, c.Headers)
 	if s.filter.ReadsValue() {
 		c.DecodedValue = p.decode(ctx, schema.ValueOf(c))
 	}

@@ -32,15 +32,6 @@ func TestSearchReportsProgressAndWhereItWasStopped(t *testing.T) {
 	})
 }
 
-func TestSearchRefusesHeadersThatAreNotDelivered(t *testing.T) {
-	sh := shell.New(shell.Streams{Env: func(string) string { return "" }})
-	for name, isRefused := range map[string]bool{"trace-id": false, "trace.id": false, "app:type": true, "Timestamp": true} {
-		if _, err := newSearch(sh, []string{"@header." + name + "=1"}); (err != nil) != isRefused {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-}
-
 func TestSearchCountsValuesThatAreAlmostJSON(t *testing.T) {
 	var out strings.Builder
 	sh := shell.New(shell.Streams{Stdout: &out, Stderr: &out, Env: func(string) string { return "" }})
