@@ -48,8 +48,8 @@ func (u user) sees(path, want string) {
 
 var formField = regexp.MustCompile(`<input[^>]* name="(\w+)" value="([^"]*)"|<textarea name="(\w+)"[^>]*> (.*?)</textarea>`)
 
-// submit posts a form with its defaults, and with some pairs of names and values.
-func (u user) submit(path string, changes ...string) {
+// submit posts a form with its defaults, and with some pairs of names and values. It returns the next page.
+func (u user) submit(path string, changes ...string) string {
 	u.Helper()
 	form := url.Values{}
 	for _, field := range formField.FindAllStringSubmatch(u.visit(path, nil), -1) {
@@ -58,9 +58,11 @@ func (u user) submit(path string, changes ...string) {
 	for pair := range slices.Chunk(changes, 2) {
 		form.Set(pair[0], pair[1])
 	}
-	if got := u.visit(path, form); !strings.Contains(got, "The record was stored") {
+	got := u.visit(path, form)
+	if !strings.Contains(got, "The record was stored") {
 		u.Fatalf("%s with %v: %s", path, form, got[max(0, strings.Index(got, "<main")):])
 	}
+	return got
 }
 
 func TestConsolePublishesLikeTheApplication(t *testing.T) {
@@ -102,6 +104,47 @@ func TestConsolePublishesLikeTheApplication(t *testing.T) {
 	u.sees("/topics/t/publish", `200 …are not known now…name="value_schema" value="#1"…name="key_schema" value="t-key"…`)
 }
 
+func TestConsoleKeepsTheBytesOfAKeyOrWarns(t *testing.T) {
+	t.Parallel()
+	registry, _, variable := startRegistry(t, nameSchema)
+	registry.Add("p-key", "PROTOBUF", `syntax = "proto3"; import "confluent/type/decimal.proto"; message Price { confluent.type.Decimal p = 1; }`)
+	registry.Add("j-key", "JSON", `{}`)
+	u := user{T: t, server: harness.StartIn(t, []string{variable})}
+	const python = `"key_base64":"AAAAAAIACgYKAgTOGAI="` // 12.30 without a precision
+	const spaced = `"key":"\u0000\u0000\u0000\u0000\u0003[1, 2]"`
+	u.expect(`POST /topics/p/records?records {"value":"x",`+python+`}`, "200 …", `POST /topics/j/records?records {"value":"x",`+spaced+`}`, "200 …")
+	for _, c := range []struct {
+		topic, page, field, text, key string
+		warns                         bool
+	}{
+		{"p", "publish", "key", `{"p":"12.30"}`, python, false},
+		{"p", "records/0/0/edit", "key_schema", "p-key", python, false},
+		{"p", "records/0/0/edit", "key", `{"p":"12.31"}`, "AAAAAAIACgYKAgTPGAI=", false},
+		{"p", "records/0/0/edit", "key_schema", "p-key in header", "CgYKAgTOGAI=", true},
+		{"j", "records/0/0/edit", "key", "[ 1,2 ]", spaced, false},
+		{"j", "publish", "key", "[1, 2]", "[1,2]", true},
+	} {
+		if page := u.submit("/topics/"+c.topic+"/"+c.page, c.field, c.text); strings.Contains(page, "other bytes") != c.warns {
+			t.Errorf("%+v: %s", c, page)
+		}
+		u.expect("GET /topics/"+c.topic+"/records?from=-1", "200 …"+c.key+"…")
+	}
+}
+
+func TestDownloadSendsHintsInAHeader(t *testing.T) {
+	t.Parallel()
+	u := user{T: t, server: harness.Start(t)}
+	u.publish("t", `{"cups":5}`)
+	answer, err := (&http.Client{Timeout: harness.Patience}).Get("http://" + u.server.HTTP + "/topics/t/download?where=cups<>4")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = answer.Body.Close() }()
+	if got := answer.Header.Get("Trunkline-Warning"); !strings.Contains(got, "the operators are") {
+		t.Errorf("the warning is %q", got)
+	}
+}
+
 func TestSearchesNameWhatTheySkip(t *testing.T) {
 	t.Parallel()
 	_, _, variable := startRegistry(t, nameSchema)
@@ -129,6 +172,7 @@ func TestSearchesNameWhatTheySkip(t *testing.T) {
 	u.sees("/topics/two/download?from=2", `200 …"offset":2,…`)
 	u.sees("/topics/two/search/events?text=tea&from=0", "200 …Found 2 in…1 records were deleted…but has skipped records…")
 
+	earlier := u.follow("GET /topics/keys/records?text=tea")
 	producer, err := kgo.NewClient(kgo.SeedBrokers(u.server.Kafka), kgo.TransactionalID("open"))
 	if err != nil {
 		t.Fatal(err)
@@ -141,6 +185,15 @@ func TestSearchesNameWhatTheySkip(t *testing.T) {
 	u.expect("GET /topics/keys/records?text=tea", `200 {"records":[]…"warnings":[{"code":"TRANSACTION_BUSY",…keys/0@1 on wait for an open transaction…`)
 	u.sees("/topics/keys/search/events?text=tea", "200 …wait for an open transaction…but has skipped records…")
 	u.sees("/topics/keys/download?text=tea", "200 attachment; filename=keys.before-open-transaction.jsonl ")
+	const waits = "warning …TRANSACTION_BUSY…keys/0@1 on wait for an open transaction…"
+	earlier.expect(waits)
+	u.follow("GET /topics/keys/records?text=tea&from=earliest").expect(waits)
+	if err := producer.EndTransaction(t.Context(), kgo.TryAbort); err != nil {
+		t.Fatal(err)
+	}
+	if got := earlier.next(true); !harness.Matches(value("tea"), got) {
+		t.Errorf("after the transaction, the stream sends %s", got)
+	}
 }
 
 func TestConsoleSearchFindsEachMatchOnceNewestFirst(t *testing.T) {

@@ -36,6 +36,9 @@ func (v *visit) download() *errcode.Error {
 		name += ".before-open-transaction"
 		v.w.Header().Set("Trunkline-Warning", w.What)
 	}
+	for _, hint := range page.Hints {
+		v.w.Header().Add("Trunkline-Warning", hint.What)
+	}
 	v.w.Header().Set("Content-Type", "application/x-ndjson")
 	v.w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name + ".jsonl"}))
 	for hadSession := v.sessions.has(v.r); v.writeLines(page.Records) == nil; {

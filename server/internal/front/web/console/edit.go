@@ -37,7 +37,7 @@ func (v *visit) edit(t topicRow) *errcode.Error {
 		}
 		return v.show(data{"Form": form})
 	}
-	return v.finishPublish(v.publishDraft(t, d, v.r.PostForm))
+	return v.publishDraft(t, d, v.r.PostForm)
 }
 
 func (v *visit) readDraft(t topicRow) (*recordDraft, *errcode.Error) {
@@ -58,28 +58,29 @@ func (v *visit) readDraft(t topicRow) (*recordDraft, *errcode.Error) {
 	return newRecordDraft(r, t.setting("subjects")), nil
 }
 
-func (v *visit) publishDraft(t topicRow, d *recordDraft, form url.Values) (records.Receipt, *errcode.Error) {
+func (v *visit) publishDraft(t topicRow, d *recordDraft, form url.Values) *errcode.Error {
 	if form.Get("original") != d.checksum() {
-		return records.Receipt{}, errcode.New(errcode.BadArgs, "another record has this address now", "open the record again")
+		return v.show(data{"Err": errcode.New(errcode.BadArgs, "another record has this address now", "open the record again")})
 	}
 	id, badPartition := parsePartition(form.Get("partition"))
 	headers, badHeaders := d.editedHeaders(headerLines(form))
 	key, badKey := d.key.edited(form, v.encode, &headers)
-	var value []byte
+	var value records.Encoded
 	var badValue *errcode.Error
 	if !form.Has("tombstone") {
 		value, badValue = d.value.edited(form, v.encode, &headers)
 	} else {
-		badValue = checkTombstone(t, key)
+		badValue = checkTombstone(t, key.Data)
 		headers = withSchemaHeader(headers, "value", nil)
 	}
-	edited := record.Record{Key: key, Value: value, Headers: headers}
+	edited := record.Record{Key: key.Data, Value: value.Data, Headers: headers}
 	if err := cmp.Or(badPartition, badKey, badValue, badHeaders, d.complete(&edited)); err != nil {
-		return records.Receipt{}, err
+		return v.show(data{"Err": err})
 	}
-	if id == nil && key != nil && bytes.Equal(key, d.Key) { // its producer may use another partitioner than the topic
+	if id == nil && key.Data != nil && bytes.Equal(key.Data, d.Key) { // its producer may use another partitioner than the topic
 		id = &d.Partition
 	}
 	to := records.Message{Topic: d.Topic, Partition: id}
-	return v.gate.Records.PublishRecord(v.r.Context(), v.client, to, edited)
+	stored, err := v.gate.Records.PublishRecord(v.r.Context(), v.client, to, edited)
+	return v.finishPublish(stored, key, err)
 }

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/url"
 	"slices"
@@ -48,7 +49,7 @@ func (p part) addTo(form url.Values) {
 }
 
 // encode returns the bytes of a part. An empty key is no key.
-func (v *visit) encode(p part) (none records.Encoded, _ *errcode.Error) {
+func (v *visit) encode(p part, model records.Decoded) (none records.Encoded, _ *errcode.Error) {
 	switch {
 	case p.name == "key" && p.text == "":
 		return none, nil
@@ -67,7 +68,7 @@ func (v *visit) encode(p part) (none records.Encoded, _ *errcode.Error) {
 			choice.GUID = rest
 		}
 	}
-	encoded, err := v.gate.Records.Encode(v.r.Context(), choice, []byte(p.text), isInHeader)
+	encoded, err := v.gate.Records.Encode(v.r.Context(), choice, []byte(p.text), isInHeader, model)
 	if err != nil {
 		hint := cmp.Or(err.Hint, "correct it, or clear its schema to publish it unchanged")
 		return none, errcode.New(err.Code, "the "+p.name+" cannot be encoded: "+err.What, hint)
@@ -111,11 +112,17 @@ func (v *visit) publish(t topicRow) *errcode.Error {
 	form := v.r.PostForm
 	m := records.Message{Topic: t.Name, Headers: headerLines(form)}
 	id, badPartition := parsePartition(form.Get("partition"))
-	key, badKey := v.encode(partOf(form, "key"))
+	key, badKey := v.encode(partOf(form, "key"), records.Decoded{})
+	if key.IsUncertain {
+		ctx, cancel := context.WithTimeout(v.r.Context(), sampleTime)
+		defer cancel()
+		newest, _ := v.newestSchemas(ctx, t)
+		key, badKey = v.encode(partOf(form, "key"), newest)
+	}
 	var value records.Encoded
 	var badValue *errcode.Error
 	if !form.Has("tombstone") {
-		value, badValue = v.encode(partOf(form, "value"))
+		value, badValue = v.encode(partOf(form, "value"), records.Decoded{})
 	} else {
 		badValue = checkTombstone(t, key.Data)
 		m.Headers = append(m.Headers, "Null-Value: true")
@@ -125,16 +132,20 @@ func (v *visit) publish(t topicRow) *errcode.Error {
 	}
 	m.Partition, m.Key, m.Value = id, key.Data, value.Data
 	m.Binary = withSchemaHeader(withSchemaHeader(nil, "key", key.Header), "value", value.Header)
-	return v.finishPublish(v.gate.Records.Publish(v.r.Context(), v.client, m))
+	stored, err := v.gate.Records.Publish(v.r.Context(), v.client, m)
+	return v.finishPublish(stored, key, err)
 }
 
-func (v *visit) finishPublish(stored records.Receipt, err *errcode.Error) *errcode.Error {
+func (v *visit) finishPublish(stored records.Receipt, key records.Encoded, err *errcode.Error) *errcode.Error {
 	next := fmt.Sprintf("%s/records/%d/%d", topicPath(stored.Topic), stored.Partition, stored.Offset)
 	if !v.client.May(service.Consume, service.Topic(stored.Topic)) {
 		next = topicPath(stored.Topic) + "/publish"
 	}
 	if stored.Duplicate {
 		return v.finish(err, next+"?done=duplicate")
+	}
+	if key.IsUncertain {
+		return v.finish(err, next+"?done=publish-other-key")
 	}
 	return v.finish(err, next+"?done=publish")
 }

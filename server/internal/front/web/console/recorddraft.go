@@ -135,15 +135,15 @@ const newHeadersMax = 1000
 // draftPart is the key or the value of a draft.
 type draftPart struct {
 	part
-	original  []byte
-	isDecoded bool
-	isBinary  bool // the original is not text
-	isHex     bool // the form shows it in hex
-	hasCRLF   bool // all its lines end in CR LF
+	original []byte
+	decoded  records.Decoded
+	isBinary bool // the original is not text
+	isHex    bool // the form shows it in hex
+	hasCRLF  bool // all its lines end in CR LF
 }
 
 func newDraftPart(name string, original []byte, decoded records.Decoded) draftPart {
-	p := draftPart{part: part{name: name, text: strings.ReplaceAll(string(original), "\r\n", "\n")}, original: original}
+	p := draftPart{part: part{name: name, text: strings.ReplaceAll(string(original), "\r\n", "\n")}, original: original, decoded: decoded}
 	format := draftOf(original).Format
 	p.hasCRLF = format == "crlf"
 	p.isBinary = format == "base64" || name == "key" && strings.Contains(p.text, "\n") // the input for a key has one line
@@ -151,7 +151,6 @@ func newDraftPart(name string, original []byte, decoded records.Decoded) draftPa
 	case decoded.JSON != nil:
 		text := withoutControls(decoded.JSON)
 		p.part = part{name, string(text), schemaOf(decoded), decoded.Message}
-		p.isDecoded = true
 		if name == "value" {
 			p.text = contentOf(text, len(text)).Text
 		}
@@ -162,11 +161,13 @@ func newDraftPart(name string, original []byte, decoded records.Decoded) draftPa
 	return p
 }
 
+type encodeFunc func(p part, model records.Decoded) (records.Encoded, *errcode.Error)
+
 // edited returns the bytes for what the form has now. If their schema changes, it also corrects the headers of the copy.
-func (p draftPart) edited(form url.Values, encode func(part) (records.Encoded, *errcode.Error), headers *[]record.Header) ([]byte, *errcode.Error) {
+func (p draftPart) edited(form url.Values, encode encodeFunc, headers *[]record.Header) (records.Encoded, *errcode.Error) {
 	now := partOf(form, p.name)
 	if now == p.part {
-		return p.original, nil
+		return records.Encoded{Data: p.original}, nil
 	}
 	var e records.Encoded
 	var err *errcode.Error
@@ -177,12 +178,17 @@ func (p draftPart) edited(form url.Values, encode func(part) (records.Encoded, *
 	if now.schema == "" && p.isBinary && hasPrefix {
 		e.Data, err = parseHex(p.name, digits)
 	} else {
-		e, err = encode(now)
+		e, err = encode(now, p.decoded)
 	}
-	if now.schema != "" || p.isDecoded {
+	if e.IsUnchanged {
+		e.Data = p.original
+	}
+	hasOtherSchema := p.decoded.JSON != nil && now.schema != p.schema
+	e.IsUncertain = (e.IsUncertain || hasOtherSchema) && !bytes.Equal(e.Data, p.original)
+	if now.schema != "" || p.decoded.JSON != nil {
 		*headers = withSchemaHeader(*headers, p.name, e.Header)
 	}
-	return e.Data, err
+	return e, err
 }
 
 func parseHex(field, digits string) ([]byte, *errcode.Error) {

@@ -3,10 +3,12 @@ package records
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -21,6 +23,8 @@ const (
 	FollowersMax = 256
 	// quietTime is the longest time without an event. Proxies close connections that are silent for longer.
 	quietTime = 15 * time.Second
+	// delayPause is the time between two checks for open transactions. A stream reports the delays that both have found.
+	delayPause = time.Second
 	// partitionsPerRecord bounds the cost of Event.Next: with more partitions, only some records have it.
 	partitionsPerRecord = 64
 )
@@ -58,6 +62,10 @@ func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send 
 		query: selector, send: send, at: positionsOf(cursors), begun: make(map[partition.ID]bool), cancel: cancel, stopped: ctx.Done(),
 		turns: make(chan *handle.Cursor), turnOver: make(chan bool), warnings: make(chan *errcode.Error, warningsMax),
 	}
+	f.partitions = make(map[partition.ID]*handle.Partition)
+	for i := range cursors {
+		f.partitions[cursors[i].Partition().Name.ID] = cursors[i].Partition()
+	}
 	f.spawn = func(task func(context.Context)) { f.tasks.Go(func() { task(ctx) }) }
 	defer f.tasks.Wait()
 	defer cancel(nil)
@@ -81,13 +89,15 @@ func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send 
 // follower is the service.Subscriber of a Follow. Its feed lends each cursor to the goroutine of Follow for a turn.
 type follower struct {
 	// Only the goroutine of Follow uses these.
-	query     *selector
-	send      func(Event) error
-	sub       *service.Subscription
-	at        Positions
-	begun     map[partition.ID]bool // the cursor has been moved to its position
-	sent      int
-	sinceNext int // records since the last event with Next
+	query      *selector
+	send       func(Event) error
+	sub        *service.Subscription
+	at         Positions
+	begun      map[partition.ID]bool // the cursor has been moved to its position
+	sent       int
+	sinceNext  int // records since the last event with Next
+	partitions map[partition.ID]*handle.Partition
+	sightings  map[words.Delay]int // consecutive checks that have found each delay
 
 	cancel   context.CancelCauseFunc
 	stopped  <-chan struct{}
@@ -102,9 +112,11 @@ type follower struct {
 func (f *follower) run(ctx context.Context, warnings []*errcode.Error) *errcode.Error {
 	quiet := time.NewTicker(quietTime)
 	defer quiet.Stop()
-	goesOn := f.flush()
+	delays := time.NewTicker(delayPause)
+	defer delays.Stop()
+	goesOn := f.flush() && f.warnOfDelays()
 	for _, w := range warnings {
-		goesOn = goesOn && f.send(Event{Warning: w}) == nil && f.flush()
+		goesOn = goesOn && f.warn(w)
 	}
 	for goesOn {
 		select {
@@ -118,7 +130,9 @@ func (f *follower) run(ctx context.Context, warnings []*errcode.Error) *errcode.
 			f.turnOver <- goesOn
 			goesOn = goesOn && (f.sent == before || f.flush())
 		case w := <-f.warnings:
-			goesOn = f.send(Event{Warning: w}) == nil && f.flush()
+			goesOn = f.warn(w)
+		case <-delays.C:
+			goesOn = f.warnOfDelays()
 		case <-quiet.C:
 			goesOn = f.flush()
 		case <-ctx.Done():
@@ -136,6 +150,7 @@ func (f *follower) flush() bool {
 // deliver sends the committed records of a partition, and reports whether the stream continues.
 func (f *follower) deliver(ctx context.Context, cur *handle.Cursor) bool {
 	p := cur.Partition()
+	f.partitions[p.Name.ID] = p
 	if id := p.Name.ID; !f.begun[id] {
 		f.begun[id] = true
 		cur.Advance(max(f.at[id], cur.Offset()))
@@ -153,20 +168,47 @@ func (f *follower) deliver(ctx context.Context, cur *handle.Cursor) bool {
 			end = p.ReadBound() // the log may have been truncated
 		case err != nil || !ok:
 			f.at[p.Name.ID] = cur.Offset()
-			return f.warnOfUndecoded()
+			return f.warnOfSkipped()
 		case f.query.isSelected:
-			if !f.warnOfUndecoded() || !f.sendRecord(&f.query.current) {
+			if !f.warnOfSkipped() || !f.sendRecord(&f.query.current) {
 				return false
 			}
 		}
 	}
 }
 
-// warnOfUndecoded reports whether the stream continues.
-func (f *follower) warnOfUndecoded() bool {
+// warn reports whether the stream continues, as the next two methods do.
+func (f *follower) warn(w *errcode.Error) bool { return f.send(Event{Warning: w}) == nil && f.flush() }
+
+// warnOfSkipped sends the pending warnings, because the limit may end the stream at the next record.
+func (f *follower) warnOfSkipped() bool {
+	for range len(f.warnings) {
+		if !f.warn(<-f.warnings) {
+			return false
+		}
+	}
 	warning := f.query.undecoded.Warning()
 	f.query.undecoded = Undecoded{}
-	return warning == nil || f.send(Event{Warning: warning}) == nil && f.flush()
+	return warning == nil || f.warn(warning)
+}
+
+// warnOfDelays reports each lasting delay once. Short transactions are normal, and cause no warning.
+func (f *follower) warnOfDelays() bool {
+	var lasting []words.Delay
+	earlier := f.sightings
+	f.sightings = make(map[words.Delay]int)
+	for id, p := range f.partitions {
+		if from, delayed := p.Delayed(); delayed > 0 {
+			d := words.Delay{Topic: p.Name.Topic, Partition: id, From: from}
+			f.sightings[d] = earlier[d] + 1
+			if f.sightings[d] == 2 {
+				lasting = append(lasting, d)
+			}
+		}
+	}
+	slices.SortFunc(lasting, func(a, b words.Delay) int { return int(a.Partition - b.Partition) })
+	return lasting == nil || f.warn(errcode.New(errcode.TransactionBusy, "the "+words.Delayed(lasting, nil),
+		"the stream continues when it has ended; trunkline transaction ls shows it"))
 }
 
 func (f *follower) sendRecord(r *Record) bool {

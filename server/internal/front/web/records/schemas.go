@@ -32,14 +32,20 @@ func (l *Log) decodeKey(ctx context.Context, r *Record, reserve func(bytes int) 
 	}
 }
 
+// comparedBytesMax bounds the memory for comparing JSON with its model, which is not reserved. Keys are far smaller.
+const comparedBytesMax = 64 << 10
+
 // Encoded is a key or a value to publish.
 type Encoded struct {
-	Data   []byte
-	Header []byte // value of the header that names the schema; nil: none
+	Data        []byte
+	Header      []byte // value of the header that names the schema; nil: none
+	IsUncertain bool   // the application may write other bytes for the same value
+	IsUnchanged bool   // the schema and the JSON are those of the model
 }
 
-// Encode converts JSON to the wire format of a registered schema. The request keeps the memory for its body meanwhile.
-func (l *Log) Encode(ctx context.Context, choice schema.Choice, text []byte, inHeader bool) (e Encoded, _ *errcode.Error) {
+// Encode converts JSON to the wire format of a registered schema, and imitates the serializer of model, which may be zero.
+// The request keeps the memory for its body meanwhile.
+func (l *Log) Encode(ctx context.Context, choice schema.Choice, text []byte, inHeader bool, model Decoded) (e Encoded, _ *errcode.Error) {
 	if l.Schemas == nil {
 		return e, errNoRegistry
 	}
@@ -49,7 +55,7 @@ func (l *Log) Encode(ctx context.Context, choice schema.Choice, text []byte, inH
 	}
 	memory := budget.FromContext(ctx)
 	held := memory.Bytes()
-	e.Data, err = encoder.Encode(text, func(bytes int) error {
+	encoded, err := encoder.EncodeLike(text, model, func(bytes int) error {
 		if !memory.Try(held + bytes) {
 			return budget.ErrFull
 		}
@@ -60,7 +66,10 @@ func (l *Log) Encode(ctx context.Context, choice schema.Choice, text []byte, inH
 	} else if err != nil {
 		return e, errcode.New(errcode.SchemaMismatch, errcode.Clean(err.Error()), "")
 	}
-	if inHeader || choice.GUID != "" {
+	inHeader = inHeader || choice.GUID != ""
+	e = Encoded{Data: encoded.Data, IsUncertain: encoded.Doubt != ""}
+	e.IsUnchanged = inHeader == model.InHeader && len(text)+len(model.JSON) <= comparedBytesMax && encoder.IsUnchanged(text, model)
+	if inHeader {
 		e.Header, e.Data = encoder.Detach(e.Data)
 	}
 	return e, nil
