@@ -10,8 +10,11 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
+// pluginsPatience is long, because a broker hashes all programs for its first list.
+const pluginsPatience = 10 * Patience
+
 func (d *Report) plugins(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 10*Patience) // for its first list, the server hashes all programs
+	ctx, cancel := context.WithTimeout(ctx, pluginsPatience)
 	defer cancel()
 	list, err := ask(ctx, d.source, request.ListPlugins{Broker: request.AnyBroker})
 	if d.isForbidden("plugins", err) {
@@ -56,7 +59,7 @@ func (d *Report) plugins(ctx context.Context) {
 
 // comparePlugins looks for plugins in use that differ between brokers. The brokers report missing ones themselves.
 func (d *Report) comparePlugins(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, pluginsPatience)
 	defer cancel()
 	running := slices.DeleteFunc(slices.Clone(d.members), func(b answer.ClusterBroker) bool { return b.State != answer.StateRunning })
 	if len(running) < 2 {
