@@ -29,6 +29,7 @@ type opener struct {
 	metadata *topicStore
 	pool     *pluginpool.Pool
 	common   commitlog.Options // for all partitions
+	hasTier  bool              // this broker has a tier.url
 	log      *slog.Logger
 }
 
@@ -284,7 +285,10 @@ func (op *opener) replicate(t *Topic) error {
 	return t.state.replicas.SetTopic(&replication.Topic{
 		ID: t.Meta.ID, MinInSync: t.Set.InSyncMin(), Log: logSettings(t),
 		Sticky: isInternal(t.Meta.Name) && t.Meta.Partitions == 1, Assignments: t.Meta.Parts[:len(t.partitions)],
-		IsUnfit: func() bool { return t.Meta.Name == GroupsTopic && !op.peers.ReachesAll() },
+		IsUnfit: func() bool {
+			lacksTier := t.Current().Set.Tier.IsOn && !op.hasTier
+			return lacksTier || t.Meta.Name == GroupsTopic && !op.peers.ReachesAll()
+		},
 		Partition: func(id int) *commitlog.Partition {
 			if newest := t.Current(); id < len(newest.partitions) {
 				return newest.at(id)

@@ -57,6 +57,7 @@ func (b *Broker) addParts() {
 		peers:    b.peers,
 		metadata: b.metadata,
 		pool:     b.pool,
+		hasTier:  b.tiering.IsConfigured(),
 		common: commitlog.Options{
 			PublishTimeout: b.opt.PublishTimeout, Logger: b.log,
 			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,

@@ -56,7 +56,7 @@ type Topic struct {
 	Log         logdir.Settings
 	Sticky      bool                 // a change of its leader is expensive, so it is not made for balance
 	Assignments []catalog.Assignment // one for each partition
-	// IsUnfit reports whether this broker would yield a leadership, so that it gets none for balance. It may be nil.
+	// IsUnfit reports whether this broker would be a poor leader, so that it gets no leadership for balance. It may be nil.
 	IsUnfit func() bool
 	// Partition returns a partition, or nil while its only replica is here and is not open.
 	Partition func(id int) *commitlog.Partition

@@ -160,6 +160,26 @@ func TestTierHealthReportsChangesOfTheBucket(t *testing.T) {
 	})
 }
 
+func TestPreferredLeaderWithoutTierURLGetsOnlyUntieredTopicsBack(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Bucket: membucket.New()})
+		c.CreateTopic("tiered", "partitions=3 replicas=3 tier=on")
+		c.CreateTopic("plain", "partitions=3 replicas=3")
+		b := c.Brokers[2]
+		b.Stop()
+		b.Setenv("TRUNKLINE_TIER_URL=", "TRUNKLINE_TIER_ACCESS_KEY=", "TRUNKLINE_TIER_SECRET_KEY=")
+		b.Start()
+		c.WaitReplicated()
+		<-time.After(time.Minute)
+		for topic, want := range map[string]bool{"tiered": false, "plain": true} {
+			all := c.WaitInSync(topic)
+			if leads := slices.ContainsFunc(all, func(p testcluster.Partition) bool { return p.Leader == b.ID }); leads != want {
+				t.Errorf("topic %s has the partitions %+v", topic, all)
+			}
+		}
+	})
+}
+
 func TestTierDamageEndsWithAnyReadOfTheRestoredObject(t *testing.T) {
 	const first, last, search = "t/0@0", "t/0@60000", "s.rare@earliest"
 	for name, row := range map[string]struct {
