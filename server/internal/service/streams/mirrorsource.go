@@ -12,7 +12,7 @@ import (
 
 // SourceDetails has what a mirror needs to know about a stream, and what JetStream's API does not say.
 type SourceDetails struct {
-	Error    string `json:"error,omitempty"` // why the other fields are missing
+	Error    string `json:"error,omitempty"` // why other fields are missing
 	Topic    string `json:"topic"`
 	TopicID  string `json:"topic_id"`
 	IsStream bool   `json:"is_stream"` // otherwise a mirror with Kafka's protocol copies it
@@ -37,7 +37,8 @@ func (s *Service) SourceDetails(ctx context.Context, c *service.Client, stream s
 	defer cancel()
 	all, fault := present(ctx, t)
 	if fault != nil {
-		return &SourceDetails{Error: fault.Description}
+		d.Error = fault.Description
+		return d
 	}
 	d.End, d.HasOpenTransaction = service.EndForMirrors(all[0].log) // a mirror refuses a stream with several partitions
 	d.Settings = t.Set.Text()
