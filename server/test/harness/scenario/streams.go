@@ -12,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // PublishIDs publishes a message for each id and returns the sequence numbers and how many were duplicates.
@@ -180,8 +181,11 @@ func WantMessages(t *testing.T, s harness.Endpoint, name, want string) {
 	t.Helper()
 	js, err := jetstream.New(DialNATS(t, s))
 	Must(t, err)
-	made, err := js.Stream(t.Context(), name)
-	Must(t, err)
+	var made jetstream.Stream
+	testcluster.Await(t, "the stream has a coordinator", func() error { // it is elected independently of the stream's leader
+		made, err = js.Stream(t.Context(), name)
+		return err
+	})
 	state := made.CachedInfo().State
 	var got []string
 	for seq := uint64(1); seq <= state.LastSeq; seq++ {
