@@ -49,6 +49,13 @@ type Dismissal struct {
 	Source     string           `json:"source"` // id of the directory that had the copy
 	Generation int64            `json:"generation"`
 	Mark       metadata.Version `json:"mark"` // of that directory, with which it has saved the copy
+
+	Addresses []string `json:"addresses"` // that the recovering brokers advertised
+
+	// The marks in the copy show whether it has the same history as the copy of the given-up broker.
+	SourceVersion metadata.Version `json:"source_version"`
+	LostVersion   metadata.Version `json:"lost_version"`
+	LostProcess   string           `json:"lost_process"`
 }
 
 // entriesIn returns the keys of a copy below a prefix, in order.
@@ -83,7 +90,6 @@ type Recovery struct {
 	Lost       []int32           // brokers whose directories are given up
 	Restored   []int32           // brokers whose directories are older than the copy knows them
 	Diverged   bool              // another copy has changes that this one lacks
-	Dismissal  Dismissal         // is stored for each directory that is given up
 }
 
 // epochGap is added to all leader epochs. A copy lacks the elections of its last moments, whose epochs logs may have.
@@ -103,12 +109,6 @@ func (r Recovery) Write(ctx context.Context, s metadata.Store, c Cluster) error 
 	}
 	if err != nil {
 		return err
-	}
-	dismissal, _ := json.Marshal(r.Dismissal) // a text and numbers: this cannot fail
-	for _, b := range brokers {
-		if slices.Contains(r.Lost, b.ID) && !b.IsLost() {
-			r.Keys[DismissalKey(b.Directory)] = string(dismissal)
-		}
 	}
 	id := r.Keys[clusterIDKey]
 	r.Keys[generationKey] = strconv.FormatInt(r.Generation, 10)

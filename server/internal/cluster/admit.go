@@ -46,6 +46,9 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 	if err != nil {
 		return err
 	}
+	if err := n.checkNotDismissed(ctx, s, c); err != nil {
+		return err
+	}
 	belongedTo := c.ID
 	if c, err = n.admitTo(ctx, s, c); err != nil {
 		now, readErr := catalog.ReadCluster(ctx, s)

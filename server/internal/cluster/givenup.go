@@ -10,6 +10,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // A recovery can give up brokers that are only unreachable. They may keep their own metadata store, so they learn of the
@@ -40,6 +42,17 @@ func (n *Node) checkNotGivenUp() error {
 	return nil
 }
 
+// checkNotDismissed refuses a starting broker whose dismissal is in the store. The refusal is permanent, because at a
+// later start the broker might reach only other given-up brokers, and form a second cluster with them.
+func (n *Node) checkNotDismissed(ctx context.Context, s metadata.Store, c catalog.Cluster) error {
+	isDismissed, err := n.copies.IsDismissed(ctx, s, c)
+	if !isDismissed {
+		return err
+	}
+	n.writeGivenUpFile()
+	return n.errGivenUp()
+}
+
 // giveUp stops the server.
 func (n *Node) giveUp() {
 	if n.givenUp.Swap(true) {
@@ -47,6 +60,10 @@ func (n *Node) giveUp() {
 	}
 	n.log.Error("a recovery has given up this broker, so it stops; the cluster lacks the records that only the given-up brokers have acknowledged")
 	n.opt.Fail(n.errGivenUp())
+	n.writeGivenUpFile()
+}
+
+func (n *Node) writeGivenUpFile() {
 	if err := n.opt.Data.WriteFile(givenUpName, ""); err != nil {
 		n.log.Warn("cannot note that this broker was given up; do not start it again", "err", err)
 	}

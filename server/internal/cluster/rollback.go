@@ -36,7 +36,7 @@ func (n *Node) permitRecovery() error {
 		n.log.Warn("make sure that the lost brokers are stopped; if they are only unreachable, the records that they acknowledge until they learn of the recovery are lost",
 			"lost_brokers", n.opt.LostBrokers)
 	}
-	n.recovery = n.copies.NewRecovery(n.opt.LostBrokers, func(ctx context.Context, broker int32, address string) bool {
+	n.recovery = n.copies.NewRecovery(n.opt.Addresses.Peers, n.opt.LostBrokers, func(ctx context.Context, broker int32, address string) bool {
 		return n.greet(ctx, broker, address) == nil
 	})
 	return nil

@@ -35,7 +35,7 @@ func wantRefusal(t *testing.T, b *testcluster.Broker, text string) {
 }
 
 // recoverFirstAlone gives up brokers 2 and 3 while they are cut off. It may use an older state of the first broker.
-func recoverFirstAlone(t *testing.T, isRestored bool) *testcluster.Cluster {
+func recoverFirstAlone(t *testing.T, isRestored bool, flags ...string) *testcluster.Cluster {
 	c := sim.Start(t, testcluster.Options{})
 	c.CreateTopic("orders", "partitions=1")
 	first := c.Broker(1)
@@ -54,7 +54,7 @@ func recoverFirstAlone(t *testing.T, isRestored bool) *testcluster.Cluster {
 		c.Refuse(b.ID)
 	}
 	emptyStore(t, c)
-	first.SetFlags("--recover-metadata", "--lost-brokers", "2,3")
+	first.SetFlags(append(flags, "--recover-metadata", "--lost-brokers", "2,3")...)
 	first.Start()
 	c.DropCut()
 	return c
@@ -87,7 +87,7 @@ func TestGivenUpBrokerWithAWorkingStoreNeitherHandsOverNorReturns(t *testing.T) 
 		store := sim.Metadata(c)
 		roster, err := catalog.ReadRoster(t.Context(), store)
 		scenario.Must(t, err)
-		dismissal, err := json.Marshal(catalog.Dismissal{Source: roster[0].Directory, Mark: math.MaxInt32})
+		dismissal, err := json.Marshal(catalog.Dismissal{Source: roster[0].Directory, Mark: math.MaxInt32, Addresses: []string{roster[0].Address}})
 		scenario.Must(t, err)
 		_, err = store.Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: catalog.DismissalKey(roster[1].Directory), Value: dismissal}}})
 		scenario.Must(t, err)
@@ -106,34 +106,60 @@ func TestGivenUpBrokerWithAWorkingStoreNeitherHandsOverNorReturns(t *testing.T) 
 func TestGivenUpBrokersStartAgainToUndoTheRecovery(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := recoverFirstAlone(t, false)
+		first, second, third := c.Broker(1), c.Broker(2), c.Broker(3)
+		third.Kill()
 		c.Heal()
-		first := c.Broker(1)
-		for _, b := range c.Others(first) {
-			b.Wait()
-		}
+		second.Wait()
+		wantRefusal(t, third, "has given up")
 		first.Stop()
 		emptyStore(t, c)
+		wantRefusal(t, third, "has given up") // although it has learned that only at a start
+		c.SetFlags("--recover-metadata", "--lost-brokers", "1")
+		c.StartTogether(second, third)
+		c.SetFlags()
 		for _, b := range c.Others(first) {
-			b.SetFlags("--recover-metadata", "--lost-brokers", "1")
+			b.Stop()
+			b.Start()
 		}
-		c.StartTogether(c.Others(first)...)
-		second := c.Broker(2)
-		second.Stop()
-		second.SetFlags()
-		second.Start()
 	})
+}
+
+func wantCopyIgnored(t *testing.T, c *testcluster.Cluster) {
+	t.Helper()
+	<-time.After(time.Minute)
+	for _, b := range c.Others(c.Broker(1)) {
+		if log := b.Log(); !strings.Contains(log, "a restored copy of this cluster runs") || strings.Contains(log, "has given up") {
+			t.Errorf("broker %d has logged:\n%s", b.ID, log)
+		}
+	}
 }
 
 func TestRecoveryOfARestoredCopyStopsNoBroker(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := recoverFirstAlone(t, true)
 		c.Heal()
-		<-time.After(time.Minute)
-		for _, b := range c.Others(c.Broker(1)) {
-			if log := b.Log(); !strings.Contains(log, "a restored copy of this cluster runs") || strings.Contains(log, "has given up") {
-				t.Errorf("broker %d has logged:\n%s", b.ID, log)
-			}
+		wantCopyIgnored(t, c)
+		for _, b := range c.Brokers {
 			scenario.Ask(t, b, "CLUSTER INFO", "DATA")
+		}
+	})
+}
+
+func TestCurrentSnapshotThatRecoversElsewhereAndTakesAnAddressStopsNoBroker(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := recoverFirstAlone(t, false, "--advertise", "127.0.0.99:8765")
+		first, second := c.Broker(1), c.Broker(2)
+		first.Stop()
+		first.SetFlags()
+		first.Start()
+		c.Rejoin(1, 2, 3)
+		wantCopyIgnored(t, c)
+
+		second.Kill()
+		c.Rejoin(2, testcluster.ZooKeeper)
+		wantRefusal(t, second, "has given up")
+		if vfs.MayExist(second.Files(), filepath.Join(second.Data, "given-up")) {
+			t.Error("one start with the store of the copy has disabled the directory")
 		}
 	})
 }

@@ -24,7 +24,7 @@
 //
 // A recovery stores a dismissal for each directory that it gives up. A broker that still runs on such a directory finds
 // the dismissal in its store, or gets it from another broker (cluster/givenup.go). It stops, unless its own copy shows
-// that the recovery has started from a restored directory (dismissal.go).
+// that the recovery has started from a restored directory, or has run at other addresses (dismissal.go).
 //
 // # Terms
 //

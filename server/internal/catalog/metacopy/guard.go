@@ -58,7 +58,7 @@ func (sv *Saver) verify(ctx context.Context, s metadata.Store, e metadata.Entry,
 		if err != nil {
 			return err
 		}
-		if err := sv.readDismissal(ctx, s, c); err != nil {
+		if err := sv.heedStore(ctx, s, c); err != nil {
 			return err
 		}
 		why = sv.Lost(c)

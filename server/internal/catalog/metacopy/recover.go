@@ -20,6 +20,7 @@ import (
 type Recovery struct {
 	Began   time.Time
 	saver   *Saver
+	address string // that this broker advertises
 	lost    []int32
 	answers func(ctx context.Context, broker int32, address string) bool
 	session metadata.Session // nil: there is no report
@@ -30,14 +31,15 @@ type report struct {
 	Cluster   string           `json:"cluster"`
 	Broker    int32            `json:"broker"`
 	Directory string           `json:"directory"`
-	Copy      *Position        `json:"copy"` // nil: it has none
+	Address   string           `json:"address"` // empty from versions before 0.6.0
+	Copy      *Position        `json:"copy"`    // nil: it has none
 	Mark      metadata.Version `json:"mark"`
 	Lost      []int32          `json:"lost"` // the brokers that the operator has named
 }
 
 // NewRecovery returns a recovery that does not wait for the lost brokers. answers reports whether one of them runs.
-func (sv *Saver) NewRecovery(lost []int32, answers func(ctx context.Context, broker int32, address string) bool) *Recovery {
-	return &Recovery{Began: time.Now(), saver: sv, lost: lost, answers: answers}
+func (sv *Saver) NewRecovery(address string, lost []int32, answers func(ctx context.Context, broker int32, address string) bool) *Recovery {
+	return &Recovery{Began: time.Now(), saver: sv, address: address, lost: lost, answers: answers}
 }
 
 // reports returns the reports of the cluster's brokers, the newest copy first.
@@ -100,9 +102,11 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 		if slices.Contains(plan.Lost, b.ID) && r.answers(ctx, b.ID, b.Address) {
 			return catalog.WaitError(fmt.Sprintf("broker %d is named as lost, but runs at %s: restart it with --recover-metadata, or stop it", b.ID, b.Address))
 		}
+		if slices.Contains(plan.Lost, b.ID) && !b.IsLost() {
+			plan.Keys[catalog.DismissalKey(b.Directory)] = own.dismiss(b.Directory, all)
+		}
 	}
 	plan.Generation = max(own.Generation, c.Generation) + 1
-	plan.Dismissal = catalog.Dismissal{Source: r.saver.opt.Data.ID, Generation: own.Generation, Mark: own.Mark}
 	if err := plan.Write(ctx, s, c); err != nil {
 		return err
 	}
@@ -120,7 +124,7 @@ func planRecovery(from *Copy, reports []report) (plan catalog.Recovery, missing 
 		switch {
 		case b.Removed:
 		case at >= 0:
-			latest := from.namedMark(b.Directory)
+			latest := from.markOf(b.Directory).Saved
 			if r := reports[at]; latest > 0 && (r.Copy == nil || r.Copy.Generation < from.Generation || r.Mark < latest) {
 				plan.Restored = append(plan.Restored, b.ID)
 			}
@@ -145,7 +149,7 @@ func (r *Recovery) report(ctx context.Context, s metadata.Store) error {
 		r.Close()
 	}
 	sv := r.saver
-	own := report{Cluster: sv.opt.Data.ClusterID, Broker: int32(sv.opt.Data.BrokerID), Directory: sv.opt.Data.ID, Lost: r.lost}
+	own := report{Cluster: sv.opt.Data.ClusterID, Broker: int32(sv.opt.Data.BrokerID), Directory: sv.opt.Data.ID, Address: r.address, Lost: r.lost}
 	if sv.saved != nil {
 		own.Copy, own.Mark = &sv.saved.Position, sv.saved.Mark
 	}
