@@ -104,12 +104,17 @@ func (n *nemesis) pauseEtcd(s *etcdtest.Server, least, most float64) {
 	n.hold(0.1, 0.5) // for what it does then
 }
 
+// longRun is the length from which a run continues until each kind of fault has occurred, however slow the machine is.
+const longRun = 30 * time.Minute
+
 // run causes faults for a time. Each kind occurs once before any is repeated.
 func (n *nemesis) run(kinds []fault, length time.Duration) {
 	n.awaitProgress()
 	for end := time.Now().Add(length); ; {
 		for _, i := range n.random.Perm(len(kinds)) {
-			if n.cause(kinds[i]); time.Now().After(end) || n.t.Failed() {
+			n.cause(kinds[i])
+			lacksKinds := length >= longRun && len(n.counts) < len(kinds)
+			if time.Now().After(end) && !lacksKinds || n.t.Failed() {
 				return
 			}
 		}
