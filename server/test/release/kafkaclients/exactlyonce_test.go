@@ -135,7 +135,8 @@ type pipeline struct {
 	stopInput func()
 	rounds    atomic.Int64 // of one record for each key
 	received  atomic.Int64
-	counts    map[string]int // by key
+	inputLoss atomic.Pointer[error] // why the client first gave up a record
+	counts    map[string]int        // by key
 }
 
 func seedsOf(c *testcluster.Cluster) (seeds []string) {
@@ -155,6 +156,11 @@ func newPipeline(t *testing.T, seeds []string, rounds int64) *pipeline {
 	p.rounds.Store(rounds)
 	ctx, cancel := context.WithCancel(t.Context())
 	var input sync.WaitGroup
+	noteLoss := func(_ *kgo.Record, err error) {
+		if err != nil {
+			p.inputLoss.CompareAndSwap(nil, &err)
+		}
+	}
 	input.Go(func() {
 		for backoff.Sleep(ctx, 20*time.Millisecond) == nil {
 			if p.sent()-int(p.received.Load()) >= pipelineLagMax {
@@ -162,7 +168,7 @@ func newPipeline(t *testing.T, seeds []string, rounds int64) *pipeline {
 			}
 			value := fmt.Append(nil, p.rounds.Add(1))
 			for key := range pipelineKeys {
-				client.Produce(t.Context(), &kgo.Record{Topic: "in", Key: fmt.Append(nil, key), Value: value}, nil) // a loss shows in out
+				client.Produce(t.Context(), &kgo.Record{Topic: "in", Key: fmt.Append(nil, key), Value: value}, noteLoss)
 			}
 		}
 	})
@@ -178,8 +184,15 @@ func (p *pipeline) awaitOutput(records int) {
 	p.t.Helper()
 	for deadline := time.Now().Add(kafkad.Patience); int(p.received.Load()) < records; {
 		ctx, cancel := context.WithDeadline(p.t.Context(), deadline)
-		fetched := p.client.PollFetches(ctx).Records()
+		fetches := p.client.PollFetches(ctx)
 		cancel()
+		if err := p.inputLoss.Load(); err != nil {
+			p.t.Fatalf("the input at %s has lost a record: %v", p.seeds, *err)
+		}
+		if err := fetches.Err(); err != nil {
+			p.t.Logf("read the output at %s: %v", p.seeds, err)
+		}
+		fetched := fetches.Records()
 		for _, r := range fetched {
 			p.received.Add(1)
 			p.counts[string(r.Key)]++

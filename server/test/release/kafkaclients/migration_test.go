@@ -5,12 +5,28 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
+
+// awaitNoTransaction makes it safe to kill Kafka. If a single Kafka 4.3.1 broker aborts a transaction while it starts, it
+// can store CompleteAbort without writing the markers. Its read_committed consumers then wait indefinitely.
+func (s *side) awaitNoTransaction() {
+	request := kmsg.NewPtrListTransactionsRequest()
+	request.StateFilters = []string{"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"}
+	testcluster.Await(s.t, "all transactions have ended", func() error {
+		open := send(s, request, func(r *kmsg.ListTransactionsResponse) int16 { return r.ErrorCode }).TransactionStates
+		if len(open) > 0 {
+			return fmt.Errorf("%+v", open)
+		}
+		return nil
+	})
+}
 
 // The steps are those of docs/guides/from-kafka.md.
 func TestMirrorMovesStreamsWithExactCountsAcrossKills(t *testing.T) {
@@ -52,8 +68,11 @@ func TestMirrorMovesStreamsWithExactCountsAcrossKills(t *testing.T) {
 	runner.Kill()
 	awaitProgress(c.Others(runner)[0])
 	runner.Start()
+	kill()
+	source.awaitNoTransaction()
 	source.Kill()
 	source.Start(t, source.client.Ping)
+	kill = startCounter(before)
 	awaitProgress(runner)
 
 	before.stopInput()
