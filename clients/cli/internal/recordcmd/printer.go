@@ -231,7 +231,11 @@ func (p *printer) print(ctx context.Context, c *trunkline.Client, r *trunkline.R
 	searched := r
 	searchesHeaders := p.search != nil && p.search.filter.ReadsHeaders()
 	if searchesHeaders {
-		searched = p.stored(ctx, c, r)
+		whole, err := p.readStored(ctx, c, r)
+		if err != nil {
+			return false, fmt.Errorf("read the headers of %s for the search: %w", addressOf(r), err)
+		}
+		searched = whole
 	}
 	if p.search != nil {
 		if isSelected, err := p.selects(ctx, searched); !isSelected {
@@ -288,15 +292,20 @@ func (p *printer) visible(ctx context.Context, r *trunkline.Record) []byte {
 	return append(format.AppendVisible(nil, r.Value), '\n')
 }
 
-// stored returns a record with its headers as they are stored, which their delivery may have changed.
-func (p *printer) stored(ctx context.Context, c *trunkline.Client, r *trunkline.Record) *trunkline.Record {
+// readStored returns a record with its headers as they are stored, which their delivery may have changed.
+func (p *printer) readStored(ctx context.Context, c *trunkline.Client, r *trunkline.Record) (*trunkline.Record, error) {
 	if r.Offset < 0 { // a live message came as it was published
-		return r
+		return r, nil
 	}
 	if p.exact == nil {
 		p.exact = exact.NewReader(c)
 	}
-	whole, err := p.exact.Record(context.WithoutCancel(ctx), r) // also for the last one before an interruption
+	return p.exact.Record(context.WithoutCancel(ctx), r) // also for the last one before an interruption
+}
+
+// stored is like readStored, but after a failure it warns and returns the delivered record.
+func (p *printer) stored(ctx context.Context, c *trunkline.Client, r *trunkline.Record) *trunkline.Record {
+	whole, err := p.readStored(ctx, c, r)
 	if err == nil {
 		return whole
 	}

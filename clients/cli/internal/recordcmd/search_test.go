@@ -10,6 +10,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/internal/shell"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 func TestSearchReportsProgressAndWhereItWasStopped(t *testing.T) {
@@ -44,5 +46,37 @@ func TestSearchCountsValuesThatAreAlmostJSON(t *testing.T) {
 	}
 	if s.summary() != "found 1 of 3; 1 could not be decoded" || !strings.Contains(out.String(), "the value of t/0@0 is not searched") {
 		t.Errorf("%s%s", &out, s.summary())
+	}
+}
+
+func TestNextLineKeepsAnOfflinePartitionWhoseOffsetIsUnknown(t *testing.T) {
+	var out strings.Builder
+	p := &printer{shell: shell.New(shell.Streams{Stdout: &out, Stderr: &out}), positions: newPositions()}
+	from, _ := address.Parse([]byte("t@-1"))
+	p.positions.printed(place{"t", 0}, 4)
+	p.skipOffline(from, &trunkline.Partition{Partition: 1})
+	_ = p.finish(nil, true)
+	if want := "next t/0@5 t/1@-1\n"; out.String() != want {
+		t.Errorf("got %q, want %q", &out, want)
+	}
+}
+
+func TestSearchFailsIfItCannotReadTheStoredHeaders(t *testing.T) {
+	server, err := tlfake.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	c, err := trunkline.Dial(t.Context(), server.Address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var out strings.Builder
+	sh := shell.New(shell.Streams{Stdout: &out, Stderr: &out, Env: func(string) string { return "" }})
+	s, _ := newSearch(sh, []string{"@header.app:type=x"})
+	p := &printer{shell: sh, search: s, positions: newPositions()}
+	if more, err := p.print(t.Context(), c, &trunkline.Record{Topic: "deleted"}); more || err == nil {
+		t.Errorf("the search continues after %q", &out)
 	}
 }

@@ -257,6 +257,8 @@ func offlineStart(from address.Position, start, high trunkline.Offset) (trunklin
 func (p *printer) skipOffline(addr address.Address, part *trunkline.Partition) {
 	at := place{string(addr.Topic), part.Partition}
 	p.unread = append(p.unread, at)
+	addr.Partition = part.Partition
+	p.positions.unreached = append(p.positions.unreached, addr)
 	if _, known := p.positions.taken[at]; !known && part.Log != nil {
 		if next, ok := offlineStart(addr.Position, part.Start, part.HighWatermark); ok {
 			p.positions.taken[at] = next
