@@ -17,7 +17,7 @@ var (
 		time.RFC3339, "2006-01-02T15:04:05", time.DateOnly, "2006-01-02T15:04:05Z0700", "2006-01-02T15:04:05Z07",
 		"2006-01-02T15:04Z07:00", "2006-01-02T15:04", "2006-01-02T15:04:05Z0700 MST",
 	}
-	clockLayouts = []string{time.TimeOnly, "15:04", "15:04:05Z07:00", "15:04Z07:00"}
+	clockLayouts = []string{time.TimeOnly, "15:04", "15:04:05Z07:00"} // a zone needs seconds, because 09:00-17:00 is a range
 )
 
 func parseInstant(text string) (instant, bool) {

@@ -111,6 +111,10 @@ func TestMatchesComparesTimesAsInstants(t *testing.T) {
 	})
 }
 
+func TestMatchesComparesRangesOfHoursAsText(t *testing.T) {
+	expect(t, valued(`{"hours":"09:00-17:00"}`), map[string]bool{"hours=09:00-17:00": true, "hours=10:00-16:00": false})
+}
+
 func TestMatchesLetsPathsOmitUnionBranches(t *testing.T) {
 	r := valued(`{"shop.Shipped":{"order":70,"colour":{"shop.Colour":"RED"},"to":{"city":"Porto"}}}`)
 	expect(t, r, map[string]bool{"order=70": false})
