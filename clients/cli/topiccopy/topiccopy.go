@@ -51,7 +51,7 @@ type Copy struct {
 	Begun    func(records int64)
 	Progress func(records int64)
 	// Warn is called for each partition whose last records cannot be read yet, for records that are deleted before they
-	// are copied, and for a stream. It may be nil.
+	// are copied, for a stream, and for a destination that replaces timestamps. It may be nil.
 	Warn func(error)
 }
 
@@ -146,6 +146,9 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	there, err := c.To.TopicInfo(ctx, c.Destination)
 	switch {
 	case err == nil:
+		if there.Settings[timestampsKey] == "append" && c.Warn != nil {
+			c.Warn(fmt.Errorf("%s has timestamps=append, so the records get new timestamps; to keep theirs, copy to a topic with timestamps=create", c.Destination))
+		}
 		return nil, c.checkEmpty(there, len(source.Partitions))
 	case !errors.Is(err, trunkline.ErrNotFound):
 		return nil, err

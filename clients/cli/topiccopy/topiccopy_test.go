@@ -196,3 +196,18 @@ func TestCopyKeepsJoinedBatchesWithinLimitOfExistingDestination(t *testing.T) {
 	}
 	equal(t, contents(t, c, "t"), contents(t, c, "copy"))
 }
+
+func TestCopyWarnsIfTheDestinationReplacesTimestamps(t *testing.T) {
+	_, c := server(t)
+	fill(t, c, "source", 1)
+	for mode, warns := range map[string]bool{"create": false, "append": true} {
+		if err := c.CreateTopic(t.Context(), mode, trunkline.TopicConfig{Settings: map[string]string{timestampsKey: mode}}); err != nil {
+			t.Fatal(err)
+		}
+		var warning error
+		copying := Copy{From: c, To: c, Source: "source", Destination: mode, Warn: func(err error) { warning = err }}
+		if _, err := copying.Run(t.Context()); err != nil || (warning != nil) != warns {
+			t.Errorf("timestamps=%s: error %v, warning %v", mode, err, warning)
+		}
+	}
+}
