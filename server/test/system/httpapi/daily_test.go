@@ -18,7 +18,7 @@ func TestManyRecordsInOneRequest(t *testing.T) {
 	const lines, records = "POST /topics/t/records?lines", "POST /topics/t/records?records"
 	u.expect(
 		lines+"&id=a&key=k \ufeffone\r\n\ntwo", `200 {"stored":2,"records":[{…"offset":0,…"duplicate":false},{…"offset":1,…"duplicate":false}]}`,
-		lines+"&id=a&key=k one\ntwo\n", `200 {"stored":2,"records":[{…"offset":0,…"duplicate":true},{…"offset":1,…"duplicate":true}]}`,
+		lines+"&id=a&key=k one\ntwo\n", `200 {"stored":2,"duplicates":2,"records":[{…"offset":0,…"duplicate":true},{…"offset":1,…"duplicate":true}]}`,
 		records+` {"value":"lost"}`+"\n\n"+`{"valeu":"x"}`, `400 …nothing was stored, because of line 3…valeu…`,
 		records+` {"key":"b","value_base64":"/w==","headers":{"H":["1"]},"timestamp":"2020-01-01T00:00:00Z"}`, `200 {"stored":1,…"offset":2,…`,
 		"GET /topics/t/records", `200 …"key":"k","value":"one"…"value":"two"…"2020-01-01T00:00:00.000Z","key":"b","value_base64":"/w==","headers":{"H":["1"]}}]…`,

@@ -12,9 +12,10 @@ import (
 
 // receipts is the answer to a request with many records.
 type receipts struct {
-	Error   *web.Fault `json:"error,omitempty"` // of the first record that has failed
-	Stored  int        `json:"stored"`
-	Records []receipt  `json:"records"`
+	Error      *web.Fault `json:"error,omitempty"` // of the first record that has failed
+	Stored     int        `json:"stored"`
+	Duplicates int        `json:"duplicates,omitempty"` // they count as stored, because an earlier record has their id
+	Records    []receipt  `json:"records"`
 }
 
 // receipt has one of its fields.
@@ -63,6 +64,9 @@ func writeReceipts(w http.ResponseWriter, results []records.Result) {
 		if err == nil {
 			all.Records[i].Receipt = &results[i].Receipt
 			all.Stored++
+			if results[i].Receipt.Duplicate {
+				all.Duplicates++
+			}
 			continue
 		}
 		fault := web.FaultOf(withHTTPHint(err))

@@ -626,6 +626,7 @@ components:
       required: [stored, records]
       properties:
         stored: {type: integer, format: int64}
+        duplicates: {type: integer, format: int64, description: "How many of the records in stored were not written, because an earlier record has their id. It is left out if there are none."}
         records: {type: array, items: {$ref: "#/components/schemas/Outcome"}}
         error: {$ref: "#/components/schemas/Fault"}
     Outcome:
