@@ -131,6 +131,20 @@ func TestConsoleKeepsTheBytesOfAKeyOrWarns(t *testing.T) {
 	}
 }
 
+func TestConsoleWarnsOfANewKeyWhoseSchemaIsInAnotherPlace(t *testing.T) {
+	t.Parallel()
+	registry, _, variable := startRegistry(t, nameSchema)
+	registry.Add("k-key", "AVRO", `"int"`)
+	u := user{T: t, server: harness.StartIn(t, []string{variable})}
+	u.expect(`POST /topics/k/records?records {"value":"x","key_base64":"AAAAAAIC"}`, "200 …")
+	for _, schema := range []string{"k-key", "k-key in header"} {
+		page := u.submit("/topics/k/publish", "key", "1", "key_schema", schema)
+		if strings.Contains(page, "other bytes") != strings.HasSuffix(schema, "header") {
+			t.Errorf("%s: %s", schema, page)
+		}
+	}
+}
+
 func TestDownloadSendsHintsInAHeader(t *testing.T) {
 	t.Parallel()
 	u := user{T: t, server: harness.Start(t)}

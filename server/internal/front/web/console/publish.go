@@ -113,7 +113,7 @@ func (v *visit) publish(t topicRow) *errcode.Error {
 	m := records.Message{Topic: t.Name, Headers: headerLines(form)}
 	id, badPartition := parsePartition(form.Get("partition"))
 	key, badKey := v.encode(partOf(form, "key"), records.Decoded{})
-	if key.IsUncertain {
+	if key.Data != nil && partOf(form, "key").schema != "" {
 		ctx, cancel := context.WithTimeout(v.r.Context(), sampleTime)
 		defer cancel()
 		newest, _ := v.newestSchemas(ctx, t)

@@ -67,7 +67,8 @@ func (l *Log) Encode(ctx context.Context, choice schema.Choice, text []byte, inH
 		return e, errcode.New(errcode.SchemaMismatch, errcode.Clean(err.Error()), "")
 	}
 	inHeader = inHeader || choice.GUID != ""
-	e = Encoded{Data: encoded.Data, IsUncertain: encoded.Doubt != ""}
+	isUnlike := model.JSON != nil && (inHeader != model.InHeader || !encoder.HasSchemaOf(model))
+	e = Encoded{Data: encoded.Data, IsUncertain: encoded.Doubt != "" || isUnlike}
 	e.IsUnchanged = inHeader == model.InHeader && len(text)+len(model.JSON) <= comparedBytesMax && encoder.IsUnchanged(text, model)
 	if inHeader {
 		e.Header, e.Data = encoder.Detach(e.Data)
