@@ -27,6 +27,7 @@ type consumerInfo struct {
 	Delivered  natsgo.SequenceInfo `json:"delivered"`
 	AckFloor   natsgo.SequenceInfo `json:"ack_floor"`
 	AckPending int64               `json:"num_ack_pending"`
+	Pending    int64               `json:"num_pending"`
 	Cluster    *natsgo.ClusterInfo `json:"cluster"`
 }
 
@@ -49,6 +50,7 @@ type readers struct {
 	consumers              []consumer
 	shortLived, unselected []string             // these are not copied
 	others                 streams.OtherReaders // nor are these, although the mirror selects them
+	unfinished             []string             // the unselected consumers that still need messages
 }
 
 const (
@@ -96,6 +98,9 @@ func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, t *
 		config, omitted, fault := jsapi.ParseMirroredConsumer(info.Config)
 		if !js.config.Groups.Selects(info.Name) {
 			all.unselected = append(all.unselected, info.Name)
+			if info.Pending+info.AckPending > 0 {
+				all.unfinished = append(all.unfinished, info.Name)
+			}
 			continue
 		}
 		if config.Durable == "" && config.Inactive < int64(time.Hour) && t.stream.Retention() == catalog.RetentionLimits {
@@ -147,6 +152,10 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 	}
 	if all.others.Hidden > 0 {
 		t.warnings = append(t.warnings, hiddenGroups)
+	}
+	if len(all.unfinished) > 0 && t.source.stream.Retention() == catalog.RetentionInterest {
+		t.delay("a promotion may delete unprocessed messages of consumers that the option groups leaves out: " + listNames(all.unfinished) +
+			"; select them, or let them finish their messages")
 	}
 	for _, c := range all.consumers {
 		if c.refusal != nil { // an interest stream would delete its messages after the promotion

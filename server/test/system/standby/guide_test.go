@@ -120,6 +120,20 @@ func TestHiddenConsumerOfInterestStreamDelaysPromotion(t *testing.T) {
 	p.run("trunkline mirror promote old --force", loss)
 }
 
+func TestUnselectedConsumerOfInterestStreamDelaysPromotionUntilItIsFinished(t *testing.T) {
+	p := start(t)
+	_, stream := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS", Retention: jetstream.InterestPolicy})
+	scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "a"})
+	unselected := scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "b"})
+	p.atPrimary("trunkline pub EVENTS 1")
+	p.configure(`mirrors: [{name: old, nats: "primary.example.com:8765", groups: [a]}]`)
+	p.await(`"pending":"a promotion may delete unprocessed messages`)
+	m, err := unselected.Next()
+	scenario.Must(t, err)
+	scenario.Must(t, m.DoubleAck(t.Context()))
+	p.run("trunkline mirror promote old", "leaves out b")
+}
+
 func TestCheckInfoAndPromotionSayThatTheSourceHidesTopics(t *testing.T) {
 	p := start(t)
 	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS"})
