@@ -146,10 +146,7 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	there, err := c.To.TopicInfo(ctx, c.Destination)
 	switch {
 	case err == nil:
-		if there.Settings[timestampsKey] == "append" && c.Warn != nil {
-			c.Warn(fmt.Errorf("%s has timestamps=append, so the records get new timestamps; to keep theirs, copy to a topic with timestamps=create", c.Destination))
-		}
-		return nil, c.checkEmpty(there, len(source.Partitions))
+		return nil, c.checkExisting(there, len(source.Partitions))
 	case !errors.Is(err, trunkline.ErrNotFound):
 		return nil, err
 	case source.Settings["retention.time"] == nil: // the default could delete records that the source keeps
@@ -195,7 +192,7 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	return later, c.To.CreateTopic(ctx, c.Destination, config)
 }
 
-func (c *Copy) checkEmpty(there *trunkline.Topic, partitions int) error {
+func (c *Copy) checkExisting(there *trunkline.Topic, partitions int) error {
 	for _, p := range there.Partitions {
 		if p.Log == nil || p.End > 0 {
 			return fmt.Errorf("%w: topic %s exists; choose another name", ErrNotEmpty, c.Destination)
@@ -204,6 +201,9 @@ func (c *Copy) checkEmpty(there *trunkline.Topic, partitions int) error {
 	if len(there.Partitions) != partitions {
 		return fmt.Errorf("%w: topic %s exists and has %d partitions, %s has %d; choose another name, or delete this empty topic at %s",
 			trunkline.ErrExists, c.Destination, len(there.Partitions), c.Source, partitions, c.To.Address())
+	}
+	if there.Settings[timestampsKey] == "append" && c.Warn != nil {
+		c.Warn(fmt.Errorf("%s has timestamps=append, so the records get new timestamps; to keep theirs, copy to a topic with timestamps=create", c.Destination))
 	}
 	return nil
 }
