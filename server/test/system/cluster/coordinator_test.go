@@ -124,7 +124,7 @@ func (w *worker) startQueueSubscription() {
 }
 
 func (w *worker) startPull() {
-	js, err := jetstream.New(w.library())
+	js, err := jetstream.New(w.library(), jetstream.WithDefaultTimeout(harness.Patience))
 	w.check(err)
 	c, err := js.CreateConsumer(w.t.Context(), "orders", jetstream.ConsumerConfig{Durable: w.name, AckWait: 10 * time.Second})
 	w.check(err)

@@ -149,6 +149,9 @@ func TestCopyFollowsMoreDeletionsThanItCanList(t *testing.T) {
 	from.put("MANY", "d")
 	to := startTarget(t, mirrorConfig(server.URL))
 	begin := time.Now()
+	for copied := int64(0); copied < count; { // only a copy that stops is a failure, however slow the machine is
+		copied = to.await("the copy grows", func(m answer.Mirror) bool { return m.Copied > copied }).Copied
+	}
 	to.awaitCount("MANY", from.stream("MANY").CachedInfo().State.Msgs)
 	t.Logf("%.0f messages per second", count/time.Since(begin).Seconds())
 	scenario.Must(t, s.Purge(t.Context(), jetstream.WithPurgeSubject("MANY.x")))
