@@ -106,7 +106,10 @@ func (g *greeter) greet() error {
 	}
 	upgrade := !l.tlsFirst && (l.tls != nil || g.info.TLSRequired)
 	if upgrade && !g.info.TLSRequired && !g.info.TLSAvailable {
-		return &TLSError{Address: g.to.Address, What: "the server does not support TLS", Fix: "set tls.cert_file and tls.key_file on the server, or connect without TLS"}
+		return &TLSError{
+			Address: g.to.Address, What: "the server does not support TLS",
+			Fix: "set tls.cert_file and tls.key_file on the server, or connect without TLS",
+		}
 	}
 	if upgrade {
 		if err := g.startTLS(); err != nil {

@@ -150,7 +150,10 @@ func (c *Client) NewConsumer(ctx context.Context, addresses []string, opts ...Co
 
 // newConsumer returns a consumer without addresses that has not started.
 func (c *Client) newConsumer(opts []ConsumerOption) *Consumer {
-	opt := fetch.Options{FetchBytes: fetchBytesDefault, PrefetchBytes: prefetchBytesDefault, Wait: fetchWaitDefault, ReplicatedWait: replicatedWaitDefault, MetadataAge: c.opt.metadataAge}
+	opt := fetch.Options{
+		FetchBytes: fetchBytesDefault, PrefetchBytes: prefetchBytesDefault, Wait: fetchWaitDefault,
+		ReplicatedWait: replicatedWaitDefault, MetadataAge: c.opt.metadataAge,
+	}
 	for _, o := range opts {
 		o((*consumerOptions)(&opt))
 	}
@@ -312,7 +315,8 @@ func (c *Consumer) Seek(ctx context.Context, addr string) error {
 	to := make(map[PartitionID]Offset)
 	for _, at := range list {
 		if at.isMissing() {
-			return fmt.Errorf("seek %s: %w", addr, coded(at.Error, fmt.Sprintf("partition %d has the offsets %d to %d", at.Partition, at.LogStart, at.HighWatermark)))
+			return fmt.Errorf("seek %s: %w",
+				addr, coded(at.Error, fmt.Sprintf("partition %d has the offsets %d to %d", at.Partition, at.LogStart, at.HighWatermark)))
 		}
 		to[at.Partition] = at.Offset
 	}

@@ -545,7 +545,8 @@ func checkDependencies(t *testing.T, pkg string, more []string) {
 		first, _, _ := strings.Cut(dep, "/")
 		mine := strings.HasPrefix(dep, ours)
 		switch {
-		case mine && (strings.HasPrefix(dep, ours+"internal/") || strings.HasPrefix(dep, ours+"protocol/") && dep != ours+"protocol/pluginpb" || strings.HasPrefix(dep, ours+"clients/")):
+		case mine && (strings.HasPrefix(dep, ours+"internal/") || strings.HasPrefix(dep, ours+"protocol/") &&
+			dep != ours+"protocol/pluginpb" || strings.HasPrefix(dep, ours+"clients/")):
 		case mine, strings.Contains(dep, "grpc"), strings.Contains(dep, "viper"), strings.Contains(dep, "go-plugin"), strings.Contains(dep, "protobuf"):
 			t.Errorf("it depends on %s", dep)
 		case slices.ContainsFunc(more, func(prefix string) bool { return strings.HasPrefix(dep, prefix) }):

@@ -54,9 +54,15 @@ func TestProducerContinuesAfterFaultOfOneBatch(t *testing.T) {
 		{"unknown and written", RetryUnknown(false), func(s fake) { s.FailAfter(errcode.Timeout, 1) }, ErrOutcomeUnknown, "abc"},
 		{"unknown and not written", RetryUnknown(false), func(s fake) { s.Fail(errcode.Timeout, 1) }, ErrOutcomeUnknown, "ac"},
 		{"unknown, then refused", RetryUnknown(true), func(s fake) { s.FailAfter(errcode.Timeout, 1); s.Fail(errcode.BadBatch, 1) }, ErrOutcomeUnknown, "abc"},
-		{"unknown, then unknown partition", RetryUnknown(true), func(s fake) { s.FailAfter(errcode.Timeout, 1); s.Fail(errcode.UnknownPartition, 1) }, nil, "abc"},
+		{"unknown, then unknown partition", RetryUnknown(true), func(s fake) {
+			s.FailAfter(errcode.Timeout, 1)
+			s.Fail(errcode.UnknownPartition, 1)
+		}, nil, "abc"},
 		{"unknown, then stale plan", RetryUnknown(true), func(s fake) { s.FailAfter(errcode.Timeout, 1); s.Fail(errcode.PlanStale, 1) }, nil, "abc"},
-		{"unknown, and the partition stays unknown", RetryUnknown(true), func(s fake) { s.FailAfter(errcode.Timeout, 1); s.Fail(errcode.UnknownPartition, 8) }, ErrOutcomeUnknown, "abc"},
+		{"unknown, and the partition stays unknown", RetryUnknown(true), func(s fake) {
+			s.FailAfter(errcode.Timeout, 1)
+			s.Fail(errcode.UnknownPartition, 8)
+		}, ErrOutcomeUnknown, "abc"},
 		{"producer has expired", RetryUnknown(false), func(s fake) { s.Fail(errcode.SequenceUnknown, 1) }, nil, "abc"},
 		{"log has lost a batch", RetryIf(func(error) bool { return false }), func(s fake) { s.Fail(errcode.SequenceGap, 1) }, nil, "abc"},
 		{"older server takes over", RetryUnknown(true), func(s fake) { s.Fail(errcode.NotSupported, 1) }, nil, "abc"},

@@ -90,7 +90,8 @@ func TestDialRefusesInvalidLoginWithoutShowingIt(t *testing.T) {
 
 func TestRedactURL(t *testing.T) {
 	for url, want := range map[string]string{
-		"": "", "h:1,i": "h:1,i", "unix:/a@b": "unix:/a@b", "tls://al:p@h,i": "tls://al:***@h,i", "t@h, t@i": "***@h,***@i", "al:p,q@h": "al:***@h", "t@h,u:p@i": "***@i",
+		"": "", "h:1,i": "h:1,i", "unix:/a@b": "unix:/a@b", "tls://al:p@h,i": "tls://al:***@h,i",
+		"t@h, t@i": "***@h,***@i", "al:p,q@h": "al:***@h", "t@h,u:p@i": "***@i",
 	} {
 		if got := RedactURL(url); got != want {
 			t.Errorf("%q: %q, want %q", url, got, want)
@@ -204,9 +205,12 @@ func TestDialExplainsFailureOfTLS(t *testing.T) {
 		"with WithCAFile":            {good, nil}, // the server requires TLS, so the client trusts the system's authorities
 		"does not trust":             {good, []Option{WithCAFile(other.File)}},
 		`["db" "10.1.1.1"], not for`: {serving(ca.Issue(t, testcert.Options{Hosts: []string{"db", "10.1.1.1"}})), []Option{trust}},
-		"renew":                      {serving(ca.Issue(t, testcert.Options{Hosts: []string{"127.0.0.1"}, NotAfter: time.Now().Add(-time.Hour)})), []Option{trust}},
-		"server's tls.ca_file":       {good, []Option{trust, WithCertificate(stranger.CertFile, stranger.KeyFile)}},
-		"do not use WithTLSFirst":    {good, []Option{trust, WithTLSFirst()}},
+		"renew": {
+			serving(ca.Issue(t, testcert.Options{Hosts: []string{"127.0.0.1"}, NotAfter: time.Now().Add(-time.Hour)})),
+			[]Option{trust},
+		},
+		"server's tls.ca_file":    {good, []Option{trust, WithCertificate(stranger.CertFile, stranger.KeyFile)}},
+		"do not use WithTLSFirst": {good, []Option{trust, WithTLSFirst()}},
 	} {
 		_, err := Dial(testContext(t), "s3cret@"+tlsServer(t, c.server, infoWith(tlsRequired), ""), c.opts...)
 		if _, ok := errors.AsType[*TLSError](err); !ok || !errors.Is(err, ErrConnect) || !strings.Contains(err.Error(), want) {
@@ -237,13 +241,14 @@ func TestReconnectChecksCertificateOfReportedBroker(t *testing.T) {
 				"first:1":  tlsServer(t, of(ca, "first"), plain, upgraded(`,"connect_urls":["first:1","second:1"]`)+"> USER LIST\ncut"),
 				"second:1": tlsServer(t, c.second, plain, upgraded("")+"> USER LIST\n< DATA 2\n< []"),
 			}
-			client, err := Dial(testContext(t), "s3cret@first:1", WithCAFile(ca.File), WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-				if at[address] == "" {
-					t.Errorf("the client connects to %s", address)
-					return nil, net.ErrClosed
-				}
-				return new(net.Dialer).DialContext(ctx, network, at[address])
-			}))
+			client, err := Dial(testContext(t), "s3cret@first:1", WithCAFile(ca.File),
+				WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+					if at[address] == "" {
+						t.Errorf("the client connects to %s", address)
+						return nil, net.ErrClosed
+					}
+					return new(net.Dialer).DialContext(ctx, network, at[address])
+				}))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -42,7 +42,8 @@ func receive(t *testing.T, sub *Subscription, n int) (got []string, reports int)
 		switch {
 		case err == nil:
 			got = append(got, fmt.Sprintf("%d %s", r.Partition, r.Value))
-		case errors.As(err, &server) && server.Async && errors.Is(err, ErrUnavailable) && strings.Contains(err.Error(), "t/2 cannot be read now: broker 3 cannot be reached"):
+		case errors.As(err, &server) && server.Async && errors.Is(err, ErrUnavailable) &&
+			strings.Contains(err.Error(), "t/2 cannot be read now: broker 3 cannot be reached"):
 			reports++
 		default:
 			t.Fatal(err)

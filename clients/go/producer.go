@@ -212,7 +212,10 @@ type Producer struct {
 
 // NewProducer returns a producer. It connects when it has something to send. The caller must close it.
 func (c *Client) NewProducer(opts ...ProducerOption) (*Producer, error) {
-	opt := producerOptions{Acks: string(AcksAll), BatchBytes: batchBytesDefault, BufferBytes: bufferBytesDefault, Idempotent: true, RetryUnknown: true, MetadataAge: c.opt.metadataAge}
+	opt := producerOptions{
+		Acks: string(AcksAll), BatchBytes: batchBytesDefault, BufferBytes: bufferBytesDefault,
+		Idempotent: true, RetryUnknown: true, MetadataAge: c.opt.metadataAge,
+	}
 	for _, o := range opts {
 		o(&opt)
 	}
@@ -378,7 +381,9 @@ func (h producerHost) Describe(ctx context.Context, topic string) (*producer.Top
 		return nil, violation("METADATA has no plan or no partitions of %s", topic)
 	}
 	out := &producer.Topic{
-		Placement: *h.placement(m, t), Plan: partition.Plan{Version: t.Plan.Version, Kind: t.Plan.Kind, Partitions: t.Plan.Partitions}, Partitions: len(t.Partitions),
+		Placement: *h.placement(m, t), Plan: partition.Plan{
+			Version: t.Plan.Version, Kind: t.Plan.Kind, Partitions: t.Plan.Partitions,
+		}, Partitions: len(t.Partitions),
 		Compacted: t.Settings["cleanup"] != nil && t.Settings["cleanup"] != "delete",
 	}
 	if n, ok := t.Settings["message.bytes"].(json.Number); ok {

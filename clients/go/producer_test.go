@@ -700,7 +700,8 @@ func TestFlushAndCloseReturnFailuresWithoutCallback(t *testing.T) {
 	p := newTestProducer(t, c)
 	// The first record goes to a missing partition. Once the topic exists, Produce itself refuses such records.
 	for i := 1; i <= 300; i++ {
-		if err := p.Produce(longContext(t), "brandnew/"+strconv.Itoa(i%3), &Message{Value: []byte("x")}, nil); err != nil && !fault.HasCode(err, errcode.UnknownPartition) {
+		if err := p.Produce(longContext(t), "brandnew/"+strconv.Itoa(i%3), &Message{Value: []byte("x")}, nil); err != nil &&
+			!fault.HasCode(err, errcode.UnknownPartition) {
 			t.Fatal(err)
 		}
 	}

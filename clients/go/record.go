@@ -65,7 +65,10 @@ const NoTimestamp = timestamp.None
 // different names, null values, and bytes that are not UTF-8. If the record has any of these, header_list also contains
 // each header in order.
 func (r *Record) MarshalJSON() ([]byte, error) {
-	out := recordjson.Record{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, Record: record.Record{Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value}}
+	out := recordjson.Record{
+		Topic: r.Topic, Partition: r.Partition, Offset: r.Offset,
+		Record: record.Record{Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value},
+	}
 	for _, h := range r.Headers {
 		out.Headers = append(out.Headers, record.Header{Key: append([]byte{}, h.Name...), Value: h.Value})
 	}

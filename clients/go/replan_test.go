@@ -79,7 +79,8 @@ func TestARecordThatWaitsForAPlanIsTriedUntilItsTime(t *testing.T) {
 		s.Fail(errcode.MetadataUnavailable, 1_000_000, line.Metadata)
 		s.Fail(errcode.PlanStale, 1)
 		for range 2 {
-			if _, err := p.ProduceSync(ctx, "t#k", &Message{}); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOutcomeUnknown) || ctx.Err() != nil {
+			if _, err := p.ProduceSync(ctx, "t#k", &Message{}); !errors.Is(err, context.DeadlineExceeded) ||
+				errors.Is(err, ErrOutcomeUnknown) || ctx.Err() != nil {
 				t.Fatal(err)
 			}
 			s.Mend()

@@ -46,7 +46,8 @@ func sameAs(r *Record, m *Message) error {
 		same = r.Headers[i].Name == m.Headers[i].Name && bytes.Equal(r.Headers[i].Value, m.Headers[i].Value)
 	}
 	if !same {
-		return fmt.Errorf("%s/%d@%d: %q, %d bytes, headers %v, where %q, %d bytes, %v were sent", r.Topic, r.Partition, r.Offset, r.Key, len(r.Value), r.Headers, m.Key, len(m.Value), m.Headers)
+		return fmt.Errorf("%s/%d@%d: %q, %d bytes, headers %v, where %q, %d bytes, %v were sent",
+			r.Topic, r.Partition, r.Offset, r.Key, len(r.Value), r.Headers, m.Key, len(m.Value), m.Headers)
 	}
 	return nil
 }

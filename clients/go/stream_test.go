@@ -348,7 +348,9 @@ func (s *Subscription) messages(t *testing.T, err error) map[*Record]error {
 }
 
 func TestAdmin(t *testing.T) {
-	const topic = `{"name":"a","id":"00","settings":{"partitions":2,"segment.bytes":"1GiB"},"plan":{"version":1,"kind":"murmur2","partitions":2},"partitions":[{"partition":0,"leader":1,"epoch":0,"replicas":[1],"isr":[1],"log_start":0,"high_watermark":5,"log_end":6,"bytes":99,"segments":1},{"partition":1,"leader":-1,"epoch":0,"replicas":[1],"isr":[],"error":"STORAGE_UNAVAILABLE"}]}`
+	const topic = `{"name":"a","id":"00","settings":{"partitions":2,"segment.bytes":"1GiB"},"plan":{"version":1,"kind":"murmur2","partitions":2},` +
+		`"partitions":[{"partition":0,"leader":1,"epoch":0,"replicas":[1],"isr":[1],"log_start":0,"high_watermark":5,"log_end":6,` +
+		`"bytes":99,"segments":1},{"partition":1,"leader":-1,"epoch":0,"replicas":[1],"isr":[],"error":"STORAGE_UNAVAILABLE"}]}`
 	const list = `{"topics":[{"name":"a"},{"name":"b","error":"METADATA_UNAVAILABLE"}]}`
 	data := func(s string) string { return fmt.Sprintf("< DATA %d\n< %s\n", len(s), s) }
 	c := dial(t, scripted.Start(t, hello+"> TOPIC CREATE a partitions=2 x=1 y=2\n< +OK a\n> TOPIC CREATE a\n< -ERR TOPIC_EXISTS 'a; b'\n"+

@@ -191,7 +191,10 @@ func explainTLS(address string, err error) error {
 	if !ok {
 		return nil
 	}
-	e := &TLSError{address, "the server's certificate is not trusted: " + strings.TrimPrefix(failure.Err.Error(), "x509: "), "give the server another certificate", err}
+	e := &TLSError{
+		address, "the server's certificate is not trusted: " + strings.TrimPrefix(failure.Err.Error(), "x509: "),
+		"give the server another certificate", err,
+	}
 	switch cause := failure.Err.(type) {
 	case x509.UnknownAuthorityError, x509.SystemRootsError:
 		e.What = fmt.Sprintf("the server's certificate is signed by %q, which this client does not trust", failure.UnverifiedCertificates[0].Issuer)

@@ -208,11 +208,13 @@ func TestRecordsForTheServerToPlaceAreThere(t *testing.T) {
 		opt   []ProducerOption
 		lost  bool // those without an outcome are handed over
 	}{
-		"nothing fails":        {fault: func(*tlfake.Server) {}},
-		"no partitioner":       {fault: func(s *tlfake.Server) { s.Fail(errcode.PartitionerUnavailable, 700) }, again: true},
-		"outcomes unknown":     {fault: func(s *tlfake.Server) { s.FailAfter(errcode.StorageUnknown, 30) }, again: true, twice: true},
-		"a connection ends":    {fault: func(s *tlfake.Server) { s.CutAfter(2000) }, again: true, twice: true},
-		"unknown, handed over": {fault: func(s *tlfake.Server) { s.FailAfter(errcode.StorageUnknown, 30) }, opt: []ProducerOption{RetryUnknown(false)}, lost: true},
+		"nothing fails":     {fault: func(*tlfake.Server) {}},
+		"no partitioner":    {fault: func(s *tlfake.Server) { s.Fail(errcode.PartitionerUnavailable, 700) }, again: true},
+		"outcomes unknown":  {fault: func(s *tlfake.Server) { s.FailAfter(errcode.StorageUnknown, 30) }, again: true, twice: true},
+		"a connection ends": {fault: func(s *tlfake.Server) { s.CutAfter(2000) }, again: true, twice: true},
+		"unknown, handed over": {fault: func(s *tlfake.Server) {
+			s.FailAfter(errcode.StorageUnknown, 30)
+		}, opt: []ProducerOption{RetryUnknown(false)}, lost: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, c := fake(t, nil)

@@ -35,7 +35,8 @@ func (o *options) readURL(url string) error {
 	_, first, _ := splitURL(strings.Split(url, ",")[0])
 	for one := range strings.SplitSeq(url, ",") {
 		if _, userinfo, _ := splitURL(one); userinfo != "" && userinfo != first { // perhaps the parts of a password with a comma
-			return invalid("the URL has credentials that differ from those of its first server; put the credentials before the first host, and write a comma in them as %%2C")
+			return invalid("the URL has credentials that differ from those of its first server; " +
+				"put the credentials before the first host, and write a comma in them as %%2C")
 		}
 	}
 	for one := range strings.SplitSeq(url, ",") {

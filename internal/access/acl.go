@@ -43,7 +43,8 @@ func (a ACL) Covers(name string) bool {
 // Rule returns the stored form of an ACL. Rule.ACL is its inverse.
 func (a ACL) Rule() (Rule, *errcode.Error) {
 	if valid := operationsOn[a.Kind]; !slices.Contains(valid, a.Operation) {
-		return Rule{}, errcode.New(errcode.BadArgs, fmt.Sprintf("the operation %s has no meaning for a %s", a.Operation, a.Kind), fmt.Sprint("use one of ", valid))
+		return Rule{}, errcode.New(errcode.BadArgs,
+			fmt.Sprintf("the operation %s has no meaning for a %s", a.Operation, a.Kind), fmt.Sprint("use one of ", valid))
 	}
 	on, hint := a.resource()
 	if hint != "" {

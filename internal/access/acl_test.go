@@ -34,7 +34,8 @@ func TestACLIsReadBackAndCoversWhatItDoesInKafka(t *testing.T) {
 }
 
 func TestRuleWithoutAnEqualInKafkaIsNoACL(t *testing.T) {
-	for _, text := range []string{"consume topic:*", "consume topic:*.a", "consume topic:a>", "consume group:%2A", "create cluster", "alter group:a", "kafka:write group:a", "kafka:read topic:*"} {
+	for _, text := range []string{"consume topic:*", "consume topic:*.a", "consume topic:a>", "consume group:%2A",
+		"create cluster", "alter group:a", "kafka:write group:a", "kafka:read topic:*"} {
 		action, on := requestOf(text)
 		rule := Rule{Action: action, On: on}
 		if acl, ok := rule.ACL(); ok || (rule.Check() != nil) != action.isKafkas() {
@@ -45,7 +46,8 @@ func TestRuleWithoutAnEqualInKafkaIsNoACL(t *testing.T) {
 
 func TestOnlyNewKindsOfRulesNeedLevel7(t *testing.T) {
 	for rules, want := range map[string]bool{
-		"consume topic:a.>, consume group:>, consume group:a->, consume group:a:>": false, "consume topic:a->": true, "consume group:a>": true, "kafka:read topic:a": true,
+		"consume topic:a.>, consume group:>, consume group:a->, consume group:a:>": false,
+		"consume topic:a->": true, "consume group:a>": true, "kafka:read topic:a": true,
 	} {
 		if got := setOf(rules).User("alice").Level7Feature(); (got != "") != want {
 			t.Errorf("%s: %q", rules, got)

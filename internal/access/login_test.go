@@ -61,7 +61,10 @@ func TestPasswordServesAConversationOfSCRAM(t *testing.T) {
 	}{{scram.SHA256, p.SHA256}, {scram.SHA512, p.SHA512}} {
 		client, _ := test.hash.NewClient("user", "pencil", "")
 		server, _ := test.hash.NewServer(func(string) (scram.StoredCredentials, error) {
-			return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(p.Salt), Iters: p.Iterations}, StoredKey: test.keys.StoredKey, ServerKey: test.keys.ServerKey}, nil
+			return scram.StoredCredentials{
+				KeyFactors: scram.KeyFactors{Salt: string(p.Salt), Iters: p.Iterations},
+				StoredKey:  test.keys.StoredKey, ServerKey: test.keys.ServerKey,
+			}, nil
 		})
 		ours, theirs := server.NewConversation(), client.NewConversation()
 		for message, _ := theirs.Step(""); !ours.Done(); message, _ = theirs.Step(message) {

@@ -78,7 +78,8 @@ func derive(mechanism, text string, salt []byte, count int) Verifier {
 // NewVerifier returns the verifier of a password that a client has salted with a number of iterations.
 func NewVerifier(mechanism string, salted, salt []byte, count int) (Verifier, *errcode.Error) {
 	if count < iterations || count > iterationsMax {
-		return Verifier{}, errcode.New(errcode.BadArgs, fmt.Sprintf("a password cannot have %d iterations", count), fmt.Sprintf("use %d to %d", iterations, iterationsMax))
+		return Verifier{}, errcode.New(errcode.BadArgs, fmt.Sprintf("a password cannot have %d iterations", count),
+			fmt.Sprintf("use %d to %d", iterations, iterationsMax))
 	}
 	if size := hashOf(mechanism)().Size(); len(salted) != size || len(salt) == 0 || len(salt) > saltBytesMax {
 		return Verifier{}, errcode.New(errcode.BadArgs, "the salt or the salted password has a wrong length",

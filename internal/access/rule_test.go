@@ -31,7 +31,8 @@ func TestDecide(t *testing.T) {
 	for _, test := range []struct{ rules, allowed, refused string }{
 		{"produce topic:a", "produce topic:a, describe topic:a", "consume topic:a, produce topic:a.b, produce topic:*, produce group:a, describe cluster"},
 		{"consume topic:a.*", "consume topic:a.b, consume topic:a.*", "consume topic:a, consume topic:a.b.c, consume topic:a.>"},
-		{"consume topic:a.>, !consume topic:a.x", "consume topic:a.b.c, consume topic:a.b.>, describe topic:a.b", "consume topic:a.x, consume topic:a.*, describe topic:a.x"},
+		{"consume topic:a.>, !consume topic:a.x", "consume topic:a.b.c, consume topic:a.b.>, describe topic:a.b",
+			"consume topic:a.x, consume topic:a.*, describe topic:a.x"},
 		{"!consume topic:a, consume topic:a, produce topic:a", "produce topic:a, describe topic:a", "consume topic:a"},
 		{"produce topic:a, !describe topic:>", "produce topic:a", "describe topic:a"},
 		{"consume group:a.*:q", "consume group:a.*:q", "consume group:a.b:q"},
@@ -41,20 +42,24 @@ func TestDecide(t *testing.T) {
 		{"!produce topic:>, !consume topic:>", "produce topic:_INBOX.a.1, consume topic:_INBOX.a, consume topic:_INBOX.a.>", "produce topic:a"},
 		{
 			"produce topic:>, consume topic:>, consume topic:_INBOX.>, consume topic:$JS.>", "consume topic:>, consume " + advisories + "S.*",
-			"consume topic:_INBOX.>, consume topic:_INBOX.*.1, consume topic:$JS.>, consume topic:$JS.API.INFO, produce " + advisories + "S.c, consume " + advisories + ">",
+			"consume topic:_INBOX.>, consume topic:_INBOX.*.1, consume topic:$JS.>, consume topic:$JS.API.INFO, produce " +
+				advisories + "S.c, consume " + advisories + ">",
 		},
 		{"consume topic:a->", "consume topic:a-, consume topic:a-b.c, consume topic:a-b.>", "consume topic:a, consume topic:ab, consume topic:*"},
-		{"consume topic:>, !consume topic:a.x>", "consume topic:a, consume topic:*, consume topic:*.y", "consume topic:a.xy, consume topic:*.*, consume topic:>, consume topic:*.xy.z"},
+		{"consume topic:>, !consume topic:a.x>", "consume topic:a, consume topic:*, consume topic:*.y",
+			"consume topic:a.xy, consume topic:*.*, consume topic:>, consume topic:*.xy.z"},
 		{"consume topic:a>, !consume topic:*.x", "consume topic:ab.y", "consume topic:ab.x, consume topic:ab.*"},
 		{"consume topic:_>, consume topic:$>", "consume topic:_a", "consume topic:_INBOX.>, consume topic:$JS.>"},
 		{"kafka:read topic:a", "consume topic:a, describe topic:a", "kafka:describe-configs topic:a, produce topic:a"},
 		{"kafka:create topic:a", "create topic:a", "describe topic:a"},
 		{"kafka:alter topic:a", "kafka:alter topic:a, describe topic:a", "alter topic:a, kafka:alter-configs topic:a"},
 		{"kafka:alter-configs topic:a", "kafka:describe-configs topic:a", "alter topic:a, kafka:alter topic:a, describe topic:a"},
-		{"kafka:all topic:>, !kafka:all topic:a>, !kafka:read topic:b", "delete topic:b, describe topic:b", "describe topic:ab, consume topic:b, consume topic:*, alter topic:c"},
+		{"kafka:all topic:>, !kafka:all topic:a>, !kafka:read topic:b", "delete topic:b, describe topic:b",
+			"describe topic:ab, consume topic:b, consume topic:*, alter topic:c"},
 		{"alter topic:a, !kafka:alter-configs topic:a", "kafka:alter topic:a, kafka:describe-configs topic:a", "alter topic:a"},
 		{"kafka:all topic:a, !alter topic:a", "produce topic:a", "kafka:alter topic:a, kafka:alter-configs topic:a"},
-		{"kafka:all cluster, !kafka:create topic:a", "create topic:b, kafka:alter cluster", "create topic:a, describe topic:b, alter cluster, describe cluster, create group:a"},
+		{"kafka:all cluster, !kafka:create topic:a", "create topic:b, kafka:alter cluster",
+			"create topic:a, describe topic:b, alter cluster, describe cluster, create group:a"},
 		{"create cluster, kafka:create topic:a, !kafka:create cluster", "create topic:a", "create topic:b"},
 		{"kafka:all group:>, !kafka:read group:a%3A>", "alter group:a, delete group:a:q", "consume group:a:q, consume group:a%3Aq.x, alter group:a:q"},
 		{"consume topic:S", "consume " + advisories + "S.>", "consume " + advisories + "T.c"},
@@ -86,9 +91,11 @@ func TestConsumesSome(t *testing.T) {
 }
 
 func TestParseResource(t *testing.T) {
-	for text, want := range map[string]bool{"group:>": true, "group:a.b:>": true, "group:a.*:q": true, "group:a>": true, "group:a>>": false, "group:>>": false, "group::>": false, "group:a:*": false,
+	for text, want := range map[string]bool{"group:>": true, "group:a.b:>": true, "group:a.*:q": true,
+		"group:a>": true, "group:a>>": false, "group:>>": false, "group::>": false, "group:a:*": false,
 		"group:a.>": true, "group:a->": true, "group:a.b": true, "group:a%20b": true, "group:.>": false, "group:a.*": false,
-		"topic:>": true, "topic:*.a.>": true, "topic:$a/b": true, "topic:a,b": false, "topic:a*": false, "topic:*a": false, "topic:a>": true, "topic:*.a>": false, "topic:a>b": false, "topic:a,b>": false, "topic:a/0": false} {
+		"topic:>": true, "topic:*.a.>": true, "topic:$a/b": true, "topic:a,b": false, "topic:a*": false, "topic:*a": false,
+		"topic:a>": true, "topic:*.a>": false, "topic:a>b": false, "topic:a,b>": false, "topic:a/0": false} {
 		if _, err := ParseResource(text); (err == nil) != want {
 			t.Errorf("%s: %v", text, err)
 		}

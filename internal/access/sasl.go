@@ -71,7 +71,8 @@ func (s *Set) decoyFor(name string) Verifier {
 func (x *Scram) Proof(final string) Proof {
 	rest, proof, _ := strings.Cut(final, ",p=")
 	parts := strings.Split(rest, ",")
-	if len(parts) >= 2 && parts[0] == "c="+base64.StdEncoding.EncodeToString([]byte(x.header)) && strings.HasPrefix(parts[1], "r=") && strings.HasSuffix(parts[1], x.nonce) {
+	if len(parts) >= 2 && parts[0] == "c="+base64.StdEncoding.EncodeToString([]byte(x.header)) &&
+		strings.HasPrefix(parts[1], "r=") && strings.HasSuffix(parts[1], x.nonce) {
 		x.proof, _ = base64.StdEncoding.DecodeString(proof) // a part of it does not verify
 	}
 	x.signed += rest

@@ -40,7 +40,8 @@ func CheckName(name string) *errcode.Error {
 	if namePattern.MatchString(name) {
 		return nil
 	}
-	return errcode.New(errcode.BadName, fmt.Sprintf("user name %.64q is not allowed", name), "use 1 to 64 of A-Z a-z 0-9 . _ - @, and begin with a letter or digit")
+	return errcode.New(errcode.BadName, fmt.Sprintf("user name %.64q is not allowed", name),
+		"use 1 to 64 of A-Z a-z 0-9 . _ - @, and begin with a letter or digit")
 }
 
 // Copy returns a copy of a user that may be changed.

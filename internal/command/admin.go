@@ -142,7 +142,8 @@ func (c subcommand) plugin() (request.PluginInfo, *errcode.Error) {
 			return request.PluginInfo{Plugin: request.Plugin{Kind: strings.ToLower(kind), Name: name}, Broker: broker}, err
 		}
 	}
-	return request.PluginInfo{}, errcode.New(errcode.BadArgs, c.String()+" names no plugin", fmt.Sprintf("use %s <kind>/<name>, as in %s partitioner/murmur2", c, c))
+	return request.PluginInfo{}, errcode.New(errcode.BadArgs, c.String()+" names no plugin",
+		fmt.Sprintf("use %s <kind>/<name>, as in %s partitioner/murmur2", c, c))
 }
 
 // cutBroker removes an argument broker=<id>. Without one it returns AnyBroker.

@@ -73,7 +73,8 @@ func ParseRestore(cmd *line.Command) (request.Restore, *errcode.Error) {
 	}
 	r.Held = int(held)
 	if r.Held > request.RestoreBytesMax-len(r.Body) {
-		return r, errcode.New(errcode.LimitExceeded, fmt.Sprintf("the body of RESTORE exceeds %d bytes", request.RestoreBytesMax), "restore fewer topics at a time")
+		return r, errcode.New(errcode.LimitExceeded,
+			fmt.Sprintf("the body of RESTORE exceeds %d bytes", request.RestoreBytesMax), "restore fewer topics at a time")
 	}
 	return r, nil
 }

@@ -26,7 +26,8 @@ func ParseBegin(cmd *line.Command) (request.Begin, *errcode.Error) {
 		case key == "timeout":
 			d, err := address.ParseDuration(value)
 			if err != nil || d <= 0 {
-				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("timeout %q is not a time", request.Clip(value)), "write a number and a unit, such as timeout=10s")
+				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("timeout %q is not a time", request.Clip(value)),
+					"write a number and a unit, such as timeout=10s")
 			}
 			r.Timeout = d
 		default:

@@ -109,5 +109,6 @@ func appendEvent[T any](dst []byte, head string, items []T, appendItem func([]by
 
 // AppendFence encodes the end of a membership that the client has not asked for.
 func AppendFence(dst []byte, name, reason string) []byte {
-	return line.AppendAsyncErr(dst, errcode.New(errcode.StaleGeneration, "this connection is not a member any more: "+reason, "send LEAVE, then JOIN again"), "JOIN "+name)
+	return line.AppendAsyncErr(dst,
+		errcode.New(errcode.StaleGeneration, "this connection is not a member any more: "+reason, "send LEAVE, then JOIN again"), "JOIN "+name)
 }

@@ -28,7 +28,8 @@ func FuzzFetchJSON(f *testing.F) {
 	for _, s := range []string{
 		`{"max":1000,"wait":0,"min":1,"partitions":[{"topic":"t","partition":0,"offset":0,"epoch":0},{"topic":"x","partition":1,"offset":-5}]}`,
 		`{"wait":"500ms","partitions":[{"topic":"orders","partition":2,"offset":17}]}`, `{"wait":-1,"partitions":[{}]}`, `{"wait":"-5s","partitions":[{}]}`,
-		`{"max":99999999999999999999,"partitions":[{"topic":"t"}]}`, `{"partitions":[]}`, `{"partitions":{}}`, `{"partitions":[{"topic":"a\r\nMSG x 1 0"}]}`, `{]`, ``, `null`,
+		`{"max":99999999999999999999,"partitions":[{"topic":"t"}]}`, `{"partitions":[]}`,
+		`{"partitions":{}}`, `{"partitions":[{"topic":"a\r\nMSG x 1 0"}]}`, `{]`, ``, `null`,
 	} {
 		f.Add([]byte(s))
 	}
@@ -121,7 +122,8 @@ func FuzzBatches(f *testing.F) {
 func FuzzConnectJSON(f *testing.F) {
 	for _, s := range []string{
 		`{}`, `{"verbose":false,"pedantic":true,"echo":false,"headers":true,"no_responders":true,"lang":"go","version":"1.0.0","protocol":1}`,
-		`{"lang":"trunkline-go","timestamps":true,"addresses":true}`, `{"protocol":2}`, `{"no_responders":true,"headers":false}`, `{"verbose":"yes"}`, `[]`, `{`, `null`, "{\"lang\":\"\\u0000\"}",
+		`{"lang":"trunkline-go","timestamps":true,"addresses":true}`, `{"protocol":2}`,
+		`{"no_responders":true,"headers":false}`, `{"verbose":"yes"}`, `[]`, `{`, `null`, "{\"lang\":\"\\u0000\"}",
 	} {
 		f.Add([]byte(s))
 	}

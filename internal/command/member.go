@@ -31,7 +31,8 @@ func ParseJoin(cmd *line.Command) (r request.Join, _ *errcode.Error) {
 		case key == "session":
 			d, err := address.ParseDuration(value)
 			if err != nil || d <= 0 {
-				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("session %q is not a time", request.Clip(value)), "write a number and a unit, such as session=10s")
+				return r, errcode.New(errcode.BadArgs, fmt.Sprintf("session %q is not a time", request.Clip(value)),
+					"write a number and a unit, such as session=10s")
 			}
 			r.Session = d
 		default:
@@ -45,7 +46,8 @@ func ParseJoin(cmd *line.Command) (r request.Join, _ *errcode.Error) {
 func ParseGeneration(arg []byte) (group.Generation, *errcode.Error) {
 	n, err := strconv.ParseUint(string(arg), 10, 63)
 	if err != nil {
-		return 0, errcode.New(errcode.BadArgs, fmt.Sprintf("generation %q is not a number", request.Clip(arg)), "send the number of the newest ASSIGN or REVOKE")
+		return 0, errcode.New(errcode.BadArgs, fmt.Sprintf("generation %q is not a number", request.Clip(arg)),
+			"send the number of the newest ASSIGN or REVOKE")
 	}
 	return group.Generation(n), nil
 }

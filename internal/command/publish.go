@@ -67,7 +67,8 @@ func CheckReplyTo(reply []byte, o *Options) *errcode.Error {
 	if reply == nil || o.Library || IsSubject(reply) {
 		return nil
 	}
-	return errcode.New(errcode.BadAddress, fmt.Sprintf("the reply-to %q is not a subject without wildcards", request.Clip(reply)), "name the one subject for replies")
+	return errcode.New(errcode.BadAddress, fmt.Sprintf("the reply-to %q is not a subject without wildcards", request.Clip(reply)),
+		"name the one subject for replies")
 }
 
 // ParseHeaders parses the header block of an HPUB into rec. library is true if a NATS library has sent it.

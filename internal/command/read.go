@@ -56,7 +56,8 @@ func ParseSub(cmd *line.Command, literal bool) (r request.Sub, err *errcode.Erro
 	}
 	r.From, err = request.ReadAddress(bytes.Clone(cmd.Args[0]), literal)
 	if err == nil && !address.ValidSubject(r.From.Topic) {
-		err = errcode.Wrap(errcode.BadAddress, ErrBadSubject, fmt.Sprintf("%q is not a subject", request.Clip(r.From.Topic)), "join tokens with single dots; > must come last")
+		err = errcode.Wrap(errcode.BadAddress, ErrBadSubject,
+			fmt.Sprintf("%q is not a subject", request.Clip(r.From.Topic)), "join tokens with single dots; > must come last")
 	}
 	return r, err
 }

@@ -44,7 +44,8 @@ func (d *Report) bridges(ctx context.Context) {
 // ExamineBridges returns the number of bridges and their problems. own are the bridges of the source. A bridge may run on
 // any broker, so the others are asked too. Without a network, the check of the cluster reports their stalled bridges.
 // unreached has an error for each running broker that has not answered.
-func ExamineBridges(ctx context.Context, source Source, network Network, own []answer.Bridge, brokers []answer.ClusterBroker) (count int, _ []Fault, unreached []error) {
+func ExamineBridges(ctx context.Context, source Source, network Network, own []answer.Bridge,
+	brokers []answer.ClusterBroker) (count int, _ []Fault, unreached []error) {
 	letters := map[string]*Fault{} // by topic; nil: it has no records
 	examineLetters := func(bridges []answer.Bridge) {
 		for _, b := range bridges {
@@ -118,7 +119,8 @@ func examineFlows(name string, b *answer.Bridge) []Fault {
 				"it retries until the cause is removed; check the NATS server, the topic and the bridge's configuration"})
 		}
 		if f.Dropped > 0 {
-			all = append(all, Fault{false, fmt.Sprintf("%s has lost %s messages, %s: %s", name, humanize.Comma(f.Dropped), what, cmp.Or(f.LastError, "they did not fit in memory")),
+			all = append(all, Fault{false,
+				fmt.Sprintf("%s has lost %s messages, %s: %s", name, humanize.Comma(f.Dropped), what, cmp.Or(f.LastError, "they did not fit in memory")),
 				"import from a stream that keeps its messages, at least until the next backup"})
 		}
 	}
@@ -135,6 +137,7 @@ func deadLetters(ctx context.Context, source Source, b *answer.Bridge) *Fault {
 	if p.Extent == nil || p.HighWatermark == p.Start {
 		return nil
 	}
-	return &Fault{false, fmt.Sprintf("%s has given up on messages that it cannot copy; dead letters in %s: %s", b.Name, t.Name, humanize.Comma(int64(p.HighWatermark-p.Start))),
+	return &Fault{false, fmt.Sprintf("%s has given up on messages that it cannot copy; dead letters in %s: %s",
+		b.Name, t.Name, humanize.Comma(int64(p.HighWatermark-p.Start))),
 		fmt.Sprintf("trunkline sub %s@earliest --exit --json shows them with the cause", t.Name)}
 }

@@ -89,7 +89,10 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 			}
 			fail(fix, "%s", what)
 		} else if b.Draining && b.Replicas == 0 {
-			all = append(all, Fault{What: fmt.Sprintf("broker %d is drained, and does no work", b.ID), Fix: fmt.Sprintf("trunkline cluster rm %d, or trunkline cluster undrain %[1]d", b.ID)})
+			all = append(all, Fault{
+				What: fmt.Sprintf("broker %d is drained, and does no work", b.ID),
+				Fix:  fmt.Sprintf("trunkline cluster rm %d, or trunkline cluster undrain %[1]d", b.ID),
+			})
 		}
 		if b.Version != "" {
 			versions[b.Version] = append(versions[b.Version], strconv.Itoa(int(b.ID)))
@@ -101,7 +104,8 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 			remote = true
 		}
 	}
-	if offline := slices.DeleteFunc(slices.Clone(c.Offline), func(p answer.OfflinePartition) bool { return down[p.Leader] || p.Leader == answer.NoLeader }); len(offline) > 0 {
+	if offline := slices.DeleteFunc(slices.Clone(c.Offline),
+		func(p answer.OfflinePartition) bool { return down[p.Leader] || p.Leader == answer.NoLeader }); len(offline) > 0 {
 		more := ""
 		if len(offline) > 1 {
 			more = fmt.Sprintf("; %d more are offline", len(offline)-1)
@@ -113,7 +117,8 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 	for _, b := range local {
 		if remote {
 			fail("set advertise in the configuration of that broker to an address that the other machines reach, and restart it",
-				"broker %d is not on the same machine as the other brokers, but its address %s can only be reached from its own machine", b.ID, BrokerAddress(b.Broker))
+				"broker %d is not on the same machine as the other brokers, but its address %s can only be reached from its own machine",
+				b.ID, BrokerAddress(b.Broker))
 		}
 	}
 	if lacksMajority(c) { // the cause of most other faults
@@ -132,7 +137,10 @@ func ExamineCluster(c *answer.Cluster) []Fault {
 		for _, v := range slices.Sorted(maps.Keys(versions)) {
 			list = append(list, fmt.Sprintf("%s (%s)", v, strings.Join(versions[v], ", ")))
 		}
-		all = append(all, Fault{What: "the brokers have different versions: " + strings.Join(list, "; "), Fix: "finish the upgrade: install the newest version on all brokers"})
+		all = append(all, Fault{
+			What: "the brokers have different versions: " + strings.Join(list, "; "),
+			Fix:  "finish the upgrade: install the newest version on all brokers",
+		})
 	}
 	if c.GroupsMinInSync == 1 {
 		all = append(all, lowMinInSync(groupsTopic, ""))

@@ -18,7 +18,10 @@ func member(id int32, host, state string) answer.ClusterBroker {
 }
 
 func offline(id partition.ID, leader int32) answer.OfflinePartition {
-	return answer.OfflinePartition{Topic: "t", Partition: id, Leader: leader, Reason: "partition " + nameOf(answer.OfflinePartition{Topic: "t", Partition: id}) + " is offline: gone"}
+	return answer.OfflinePartition{
+		Topic: "t", Partition: id, Leader: leader,
+		Reason: "partition " + nameOf(answer.OfflinePartition{Topic: "t", Partition: id}) + " is offline: gone",
+	}
 }
 
 func TestExamineFindsWhatIsWrongWithACluster(t *testing.T) {
@@ -34,9 +37,11 @@ func TestExamineFindsWhatIsWrongWithACluster(t *testing.T) {
 		{"one server", 0, []answer.ClusterBroker{member(1, "127.0.0.1", answer.StateRunning)}, []answer.OfflinePartition{offline(0, 1)}, nil},
 		{"all is well", 1, []answer.ClusterBroker{member(1, "a", answer.StateRunning), member(2, "b", answer.StateRunning)}, nil, nil},
 		{"all on one machine", 1, []answer.ClusterBroker{member(1, "127.0.0.1", answer.StateRunning), member(2, "localhost", answer.StateRunning)}, nil, nil},
-		{"a broker down", 1, []answer.ClusterBroker{member(1, "a", answer.StateRunning), member(2, "b", "down")}, []answer.OfflinePartition{offline(0, 2), offline(1, 2)},
+		{"a broker down", 1, []answer.ClusterBroker{member(1, "a", answer.StateRunning), member(2, "b", "down")},
+			[]answer.OfflinePartition{offline(0, 2), offline(1, 2)},
 			[]string{"broker 2 is down or cannot be reached: EOF; partitions that are offline with it: 2"}},
-		{"offline although the leader runs", 1, []answer.ClusterBroker{member(1, "a", answer.StateRunning)}, []answer.OfflinePartition{offline(0, 1), offline(1, 1)},
+		{"offline although the leader runs", 1, []answer.ClusterBroker{member(1, "a", answer.StateRunning)},
+			[]answer.OfflinePartition{offline(0, 1), offline(1, 1)},
 			[]string{"t/0 is offline, although its leader, broker 1, runs: gone; 1 more are offline"}},
 		{"an address for one machine", 1, []answer.ClusterBroker{member(1, "127.0.0.1", answer.StateRunning), member(2, "b", answer.StateRunning)}, nil,
 			[]string{"broker 1 is not on the same machine as the other brokers, but its address 127.0.0.1:8765 can only be reached from its own machine"}},
@@ -76,7 +81,10 @@ func TestExamineAdvisesByReason(t *testing.T) {
 }
 
 func TestExamineWarnsOfMissingMetadataStore(t *testing.T) {
-	all := ExamineCluster(&answer.Cluster{Level: 1, Brokers: []answer.ClusterBroker{member(1, "a", answer.StateRunning)}, MetadataError: "ZooKeeper does not answer"})
+	all := ExamineCluster(&answer.Cluster{
+		Level: 1, Brokers: []answer.ClusterBroker{member(1, "a", answer.StateRunning)},
+		MetadataError: "ZooKeeper does not answer",
+	})
 	if len(all) != 1 || all[0].Failed || !strings.HasSuffix(all[0].What, ": ZooKeeper does not answer") || all[0].Fix == "" {
 		t.Errorf("got %+v", all)
 	}
@@ -102,7 +110,10 @@ func TestExamineNamesOneBrokerInTheSingular(t *testing.T) {
 
 func TestAdviceNamesTheMetadataStore(t *testing.T) {
 	for store, want := range map[string]string{"etcd": "start etcd,", "": "start the metadata store,"} {
-		all := ExamineCluster(&answer.Cluster{Level: 1, Brokers: []answer.ClusterBroker{member(1, "a", answer.StateRunning)}, MetadataError: "away", MetadataStore: store})
+		all := ExamineCluster(&answer.Cluster{
+			Level: 1, Brokers: []answer.ClusterBroker{member(1, "a", answer.StateRunning)},
+			MetadataError: "away", MetadataStore: store,
+		})
 		if len(all) != 1 || !strings.HasPrefix(all[0].Fix, want) {
 			t.Errorf("%q: %+v", store, all)
 		}

@@ -81,7 +81,8 @@ func (d *Report) groups(ctx context.Context) {
 			if strings.HasPrefix(g.Name, BridgeGroupPrefix) || d.expires(ctx, d.group) { // the check of bridges covers theirs
 				continue
 			}
-			d.Note("groups", "start its consumers; or, if nobody needs it, trunkline group rm "+g.Name, "%s has no members and a lag of %s", g.Name, words.Records(g.Lag))
+			d.Note("groups", "start its consumers; or, if nobody needs it, trunkline group rm "+g.Name,
+				"%s has no members and a lag of %s", g.Name, words.Records(g.Lag))
 			continue
 		}
 		if lag := lagOf(name); lag != nil && lag.LagSeconds > lagSecondsMax {
@@ -140,7 +141,8 @@ func (d *Report) losses(ctx context.Context, g *answer.Group) {
 		d.Warn("groups", "give its owner the permission, or become the owner: trunkline group alter "+g.Name+" --set dead_letter="+topic,
 			"%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
 	case info.Records.DeadLetterError != "":
-		d.Warn("groups", "see trunkline topic info "+topic+"; the failed records wait meanwhile", "%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
+		d.Warn("groups", "see trunkline topic info "+topic+"; the failed records wait meanwhile",
+			"%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
 	case g.GivenUp == 0:
 	case topic == "":
 		report := d.Warn
@@ -203,7 +205,8 @@ func (d *Report) unknownLag(ctx context.Context, lag *answer.Lag) {
 		}
 		who, _ := describeMember(m.ID, info)
 		report("groups", "see whether that program is stuck; it may also have begun at the end, or keep its offsets elsewhere",
-			"member %s of %s has no commit yet in %s/%d, which has records; its lag is unknown", who, name, lag.Partitions[i].Topic, lag.Partitions[i].Partition)
+			"member %s of %s has no commit yet in %s/%d, which has records; its lag is unknown",
+			who, name, lag.Partitions[i].Topic, lag.Partitions[i].Partition)
 	}
 }
 

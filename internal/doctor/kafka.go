@@ -117,14 +117,25 @@ func ExamineKafka(c *answer.Cluster) (all []Fault) {
 		case b.State != answer.StateRunning:
 			continue
 		case b.Kafka == "":
-			all = append(all, Fault{true, fmt.Sprintf("broker %d has no Kafka port, so Kafka clients cannot use its partitions and groups", b.ID), "set its kafka.listen, and restart it"})
+			all = append(all, Fault{
+				true, fmt.Sprintf("broker %d has no Kafka port, so Kafka clients cannot use its partitions and groups", b.ID),
+				"set its kafka.listen, and restart it",
+			})
 		case len(addresses) < ports:
-			all = append(all, Fault{true, fmt.Sprintf("broker %d has only %d of %d Kafka ports, so clients of the other ports cannot use its partitions and groups", b.ID, len(addresses), ports),
-				"give kafka.listen the same number of addresses on every broker, in the same order"})
+			all = append(all,
+				Fault{true, fmt.Sprintf("broker %d has only %d of %d Kafka ports, so clients of the other ports cannot use its partitions and groups",
+					b.ID, len(addresses), ports),
+					"give kafka.listen the same number of addresses on every broker, in the same order"})
 		case shared >= 0:
-			all = append(all, Fault{true, fmt.Sprintf("brokers %d and %d both send Kafka clients to %s", owners[addresses[shared]], b.ID, addresses[shared]), "give each its own kafka.advertise"})
+			all = append(all, Fault{
+				true, fmt.Sprintf("brokers %d and %d both send Kafka clients to %s", owners[addresses[shared]], b.ID, addresses[shared]),
+				"give each its own kafka.advertise",
+			})
 		case ports == 1 && isLoopback(host) && b.Host != "" && !isLoopback(b.Host):
-			all = append(all, Fault{false, fmt.Sprintf("broker %d sends Kafka clients to %s, which only its own machine reaches", b.ID, b.Kafka), "set its kafka.listen and kafka.advertise"})
+			all = append(all, Fault{
+				false, fmt.Sprintf("broker %d sends Kafka clients to %s, which only its own machine reaches", b.ID, b.Kafka),
+				"set its kafka.listen and kafka.advertise",
+			})
 		}
 		for _, address := range addresses {
 			owners[address] = b.ID

@@ -21,8 +21,9 @@ func ExamineLocalRetention(topic string, settings map[string]any) (all []Fault) 
 			format = func(n int64) string { return address.FormatDuration(time.Duration(n)) }
 		}
 		all = append(all, Fault{
-			What: fmt.Sprintf("%s has local.%s=%s, but retention.%[2]s=%[4]s deletes its records earlier, also from object storage", topic, kind, format(local), format(total)),
-			Fix:  fmt.Sprintf("trunkline topic alter %s --set retention.%s=-1 keeps them", topic, kind),
+			What: fmt.Sprintf("%s has local.%s=%s, but retention.%[2]s=%[4]s deletes its records earlier, also from object storage",
+				topic, kind, format(local), format(total)),
+			Fix: fmt.Sprintf("trunkline topic alter %s --set retention.%s=-1 keeps them", topic, kind),
 		})
 	}
 	return all

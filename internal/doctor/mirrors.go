@@ -34,7 +34,8 @@ func (d *Report) mirror(m *answer.Mirror) {
 	faults := topicFaults(m, details)
 	switch {
 	case m.Error != "":
-		d.Warn("mirrors", "check the source and the mirror's configuration; if the source is permanently unavailable: trunkline mirror promote "+m.Name+" --force, which gives up the records that are not copied",
+		d.Warn("mirrors", "check the source and the mirror's configuration; if the source is permanently unavailable: trunkline mirror promote "+
+			m.Name+" --force, which gives up the records that are not copied",
 			"%s is waiting: %s", m.Name, m.Error)
 	case m.Lag > 0, m.State == answer.MirrorCopying:
 		d.Note("mirrors", details, "%s has copied %s; lag: %s, time remaining: %s",
@@ -62,9 +63,13 @@ func topicFaults(m *answer.Mirror, details string) (faults []Fault) {
 		switch {
 		case t.State == answer.MirrorStopped:
 			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
-				"the copy may have records that the source lacks; save them and delete the copy to start again, or keep it: trunkline mirror promote " + m.Name + " " + t.Name + " --force"})
+				"the copy may have records that the source lacks; save them and delete the copy to start again, or keep it: trunkline mirror promote " +
+					m.Name + " " + t.Name + " --force"})
 		case t.State == answer.MirrorRefused:
-			faults = append(faults, Fault{false, topic + " is not copied: " + t.Error, "remove the cause, or leave the topic out of the mirror's option topics"})
+			faults = append(faults, Fault{
+				false, topic + " is not copied: " + t.Error,
+				"remove the cause, or leave the topic out of the mirror's option topics",
+			})
 		case t.State == answer.MirrorWaiting && m.Error == "":
 			faults = append(faults, Fault{false, topic + " is waiting: " + t.Error, "the mirror retries until the cause is removed"})
 		}

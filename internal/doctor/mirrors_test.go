@@ -16,7 +16,10 @@ func TestMirrorReportsProgressAndFaults(t *testing.T) {
 		topic  answer.MirrorTopic
 		want   []string
 	}{
-		"copying":   {answer.Mirror{State: "copying", Copied: 999, Lag: 1, RemainingSeconds: 90}, answer.MirrorTopic{}, []string{"note m has copied 99%; lag: 1, time remaining: 1m30s"}},
+		"copying": {
+			answer.Mirror{State: "copying", Copied: 999, Lag: 1, RemainingSeconds: 90},
+			answer.MirrorTopic{}, []string{"note m has copied 99%; lag: 1, time remaining: 1m30s"},
+		},
 		"synced":    {answer.Mirror{State: "synced"}, answer.MirrorTopic{State: "synced", Notes: []string{"n"}}, []string{"ok m is synced"}},
 		"warning":   {answer.Mirror{State: "synced", Warnings: []string{"w"}}, answer.MirrorTopic{}, []string{"warn m: w"}},
 		"no source": {answer.Mirror{State: "waiting", Error: "e"}, answer.MirrorTopic{State: "waiting"}, []string{"warn m is waiting: e"}},

@@ -59,7 +59,8 @@ func examineReplicas(c *answer.Cluster) (all []Fault) {
 		if len(orphans) > 1 {
 			fix += ", or trunkline cluster elect --unclean --all --dry-run for all offline partitions"
 		}
-		all = append(all, Fault{true, fmt.Sprintf("%s/%d has no leader, because none of its in-sync replicas %s%s", p.Topic, p.Partition, because, others(orphans)), fix})
+		all = append(all,
+			Fault{true, fmt.Sprintf("%s/%d has no leader, because none of its in-sync replicas %s%s", p.Topic, p.Partition, because, others(orphans)), fix})
 	}
 	if len(refusing) > 0 {
 		p := refusing[0]
@@ -79,12 +80,14 @@ func examineReplicas(c *answer.Cluster) (all []Fault) {
 	}
 	if stopped := stalled(c); len(stopped) > 0 {
 		p := stopped[0]
-		all = append(all, Fault{true, fmt.Sprintf("%s/%d has stopped: an in-sync replica is down, and cannot be removed without the metadata store%s", p.Topic, p.Partition, others(stopped)),
+		all = append(all, Fault{true, fmt.Sprintf("%s/%d has stopped: an in-sync replica is down, and cannot be removed without the metadata store%s",
+			p.Topic, p.Partition, others(stopped)),
 			fixStore(c, "and the brokers that are down")})
 	}
 	if short := slices.DeleteFunc(AboveMinimum(c), func(p answer.PartitionReplicas) bool { return isStalled(c, p) }); len(short) > 0 {
 		p := short[0]
-		all = append(all, Fault{false, fmt.Sprintf("%s/%d works, but has only %d of its %d replicas in sync%s", p.Topic, p.Partition, len(p.Running), len(p.Replicas)+p.Missing, others(short)),
+		all = append(all, Fault{false, fmt.Sprintf("%s/%d works, but has only %d of its %d replicas in sync%s",
+			p.Topic, p.Partition, len(p.Running), len(p.Replicas)+p.Missing, others(short)),
 			fixShort(c, p)})
 	}
 	return all

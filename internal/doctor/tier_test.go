@@ -7,7 +7,8 @@ import (
 )
 
 func TestTierSizesSayWhenTheyAreIncomplete(t *testing.T) {
-	const incomplete = "1.0 KiB local, at least 2.0 KiB in object storage, no backlog; some partitions wait for a leader or for the first response from object storage"
+	const incomplete = "1.0 KiB local, at least 2.0 KiB in object storage, no backlog; " +
+		"some partitions wait for a leader or for the first response from object storage"
 	for _, row := range []struct {
 		name   string
 		second *answer.Tier

@@ -143,7 +143,8 @@ func (d *Report) voters(c *answer.Cluster) {
 	switch {
 	case len(together) > 1 && 2*len(together) >= all:
 		d.Warn("voters", "spread the voters over three or more racks; see docs/guides/voters.md",
-			"rack %s has %d of the %d voters (brokers %s), so if it fails, no leader can be elected and publishing stops", rack, len(together), all, words.Brokers(together))
+			"rack %s has %d of the %d voters (brokers %s), so if it fails, no leader can be elected and publishing stops",
+			rack, len(together), all, words.Brokers(together))
 	case all == 0, running < all, c.MetadataError != "":
 	case all == 1:
 		d.OK("voters", "1 voter stores the metadata")

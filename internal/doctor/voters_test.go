@@ -74,7 +74,8 @@ func TestReportWithoutAMajorityIsQuickAndNamesTheSkippedChecks(t *testing.T) {
 		var d Report
 		d.Examine(t.Context(), withoutMajority{}, nil)
 		got := fmt.Sprint(d.Findings())
-		if time.Since(began) > hurryTime || !strings.Contains(got, fixMajority) || !strings.Contains(got, "voters: groups, transactions,") || strings.Contains(got, "deadline") {
+		if time.Since(began) > hurryTime || !strings.Contains(got, fixMajority) ||
+			!strings.Contains(got, "voters: groups, transactions,") || strings.Contains(got, "deadline") {
 			t.Errorf("after %s: %s", time.Since(began), got)
 		}
 	})
@@ -82,7 +83,10 @@ func TestReportWithoutAMajorityIsQuickAndNamesTheSkippedChecks(t *testing.T) {
 
 // threeVoters returns a cluster in which only broker 1 runs, and the voters have these states.
 func threeVoters(states ...string) *answer.Cluster {
-	c := &answer.Cluster{Level: 8, Brokers: []answer.ClusterBroker{member(1, "a", answer.StateRunning), member(2, "b", answer.StateDown), member(3, "c", answer.StateDown)}}
+	c := &answer.Cluster{
+		Level:   8,
+		Brokers: []answer.ClusterBroker{member(1, "a", answer.StateRunning), member(2, "b", answer.StateDown), member(3, "c", answer.StateDown)},
+	}
 	for i, state := range states {
 		c.Brokers[i].Voter = state
 	}
@@ -118,7 +122,8 @@ func TestLossOfTheMajorityEndsTheRunningChecks(t *testing.T) {
 			var d Report
 			d.Examine(t.Context(), losingMajority{began.Add(after)}, nil)
 			got := fmt.Sprint(d.Findings())
-			if time.Since(began) >= 5*time.Second || d.findings[0].Fix != fixMajority || !strings.Contains(got, "groups, transactions,") || strings.Contains(got, "context") {
+			if time.Since(began) >= 5*time.Second || d.findings[0].Fix != fixMajority ||
+				!strings.Contains(got, "groups, transactions,") || strings.Contains(got, "context") {
 				t.Errorf("noticed after %s, answered after %s: %s", after, time.Since(began), got)
 			}
 		})

@@ -19,9 +19,15 @@ func examineWebSocket(c *answer.Cluster) (all []Fault) {
 		switch {
 		case b.State != answer.StateRunning:
 		case !hasPort(b):
-			all = append(all, Fault{false, fmt.Sprintf("broker %d has no WebSocket port, so such clients cannot fail over to it", b.ID), "set its websocket.listen, and restart it"})
+			all = append(all, Fault{
+				false, fmt.Sprintf("broker %d has no WebSocket port, so such clients cannot fail over to it", b.ID),
+				"set its websocket.listen, and restart it",
+			})
 		case isLoopback(host) && b.Host != "" && !isLoopback(b.Host):
-			all = append(all, Fault{false, fmt.Sprintf("broker %d sends WebSocket clients to %s, which only its own machine reaches", b.ID, b.WebSocket), "set its websocket.advertise"})
+			all = append(all, Fault{
+				false, fmt.Sprintf("broker %d sends WebSocket clients to %s, which only its own machine reaches", b.ID, b.WebSocket),
+				"set its websocket.advertise",
+			})
 		}
 	}
 	return all

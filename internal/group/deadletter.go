@@ -25,7 +25,8 @@ const causeBytesMax = 4096
 // Headers returns the headers that the dead letter of a record has in addition.
 func (f *Failure) Headers(source, group string) []record.Header {
 	return []record.Header{
-		{Key: []byte(HeaderCause), Value: []byte(f.Cause[:min(len(f.Cause), causeBytesMax)])}, {Key: []byte(HeaderAttempts), Value: []byte(strconv.Itoa(f.Attempts))},
+		{Key: []byte(HeaderCause), Value: []byte(f.Cause[:min(len(f.Cause), causeBytesMax)])},
+		{Key: []byte(HeaderAttempts), Value: []byte(strconv.Itoa(f.Attempts))},
 		{Key: []byte(HeaderSource), Value: []byte(source)}, {Key: []byte(HeaderGroup), Value: []byte(group)},
 	}
 }

@@ -389,7 +389,8 @@ func (g *Group) Refusal(name string, err error) *errcode.Error {
 	addr := address.AppendAddress(nil, at.Position.Topic, at.Position.ID, at.Position.Next)
 	if errors.Is(err, ErrBackwards) {
 		next, _ := g.Next(at.Position.Partition)
-		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s is before the committed offset %d of group %s", addr, next, name), "commit higher offsets; GROUP SEEK moves back")
+		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s is before the committed offset %d of group %s", addr, next, name),
+			"commit higher offsets; GROUP SEEK moves back")
 	}
 	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("%s is not owned by this member of group %s in that generation", addr, name),
 		"commit only partitions that were assigned and not revoked, with the generation of the newest event")

@@ -335,7 +335,10 @@ func (g *Group) Restore(now time.Time, generation Generation, positions []Stored
 		}
 	}
 	for _, s := range members {
-		m := &member{id: s.ID, user: s.User, static: true, patterns: s.Patterns, session: s.Session, expires: now.Add(s.Session), owned: make(map[Partition]bool)}
+		m := &member{
+			id: s.ID, user: s.User, static: true, patterns: s.Patterns, session: s.Session,
+			expires: now.Add(s.Session), owned: make(map[Partition]bool),
+		}
 		for _, p := range s.Partitions {
 			if g.partitions[p] == nil {
 				g.partitions[p] = &ownership{owner: s.ID, since: generation, target: s.ID}

@@ -193,7 +193,10 @@ func TestRecordsRandomWalks(t *testing.T) {
 	for seed := range uint64(200) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 7))
-			w := walk{T: t, rnd: rnd, now: time.Unix(1000, 0), held: make(map[record.Offset]flight), done: make(map[record.Offset]bool), second: make(map[record.Offset]bool)}
+			w := walk{
+				T: t, rnd: rnd, now: time.Unix(1000, 0), held: make(map[record.Offset]flight),
+				done: make(map[record.Offset]bool), second: make(map[record.Offset]bool),
+			}
 			w.rules = Rules{Explicit: seed%4 > 0, AckWait: 2 * time.Second, DeliverMax: rnd.IntN(4), KeyOrder: seed%2 == 1}
 			for range 120 {
 				w.keys = append(w.keys, []uint64{0, 1, 1, 2, 3, 4, gone}[rnd.IntN(7)])
@@ -216,7 +219,8 @@ func TestRecordsRandomWalks(t *testing.T) {
 				w.pass(time.Second)
 				w.failures()
 			}
-			if end := record.Offset(len(w.keys)); w.r.Position() != end || w.r.open.count > 0 || len(w.r.open.chunks) > 0 || len(w.r.keys) > 0 || w.r.held != 0 || len(w.r.ready) > 0 {
+			if end := record.Offset(len(w.keys)); w.r.Position() != end || w.r.open.count > 0 ||
+				len(w.r.open.chunks) > 0 || len(w.r.keys) > 0 || w.r.held != 0 || len(w.r.ready) > 0 {
 				t.Fatalf("at the end the position is %d of %d; %+v", w.r.Position(), end, w.r)
 			}
 		})

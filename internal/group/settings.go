@@ -252,7 +252,8 @@ func (s *Settings) CheckFor(name string) *errcode.Error {
 // ErrShareRecords returns the answer to a JOIN of a group whose members share records.
 func ErrShareRecords(name string) *errcode.Error {
 	pattern, queue, _ := strings.Cut(name, ":")
-	return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has share=records", name), fmt.Sprintf("use SUB %s %s <sid>, or JOIN another group", pattern, queue))
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has share=records", name),
+		fmt.Sprintf("use SUB %s %s <sid>, or JOIN another group", pattern, queue))
 }
 
 // Rules returns how records are delivered. If members share partitions, records are not delivered again to the same member
@@ -297,7 +298,8 @@ func needsExplicit(key string) bool {
 func (s *Settings) recordTexts() map[string]string {
 	r := &s.Records
 	all := map[string]string{
-		"ack": "none", "ack_wait": address.FormatDuration(r.AckWait), "backoff": formatBackoff(r.Backoff), "max_deliver": "-1", "order": "none", "dead_letter": r.DeadLetter,
+		"ack": "none", "ack_wait": address.FormatDuration(r.AckWait), "backoff": formatBackoff(r.Backoff),
+		"max_deliver": "-1", "order": "none", "dead_letter": r.DeadLetter,
 		"max_ack_pending": strconv.Itoa(r.InFlightMax),
 	}
 	if r.Explicit {

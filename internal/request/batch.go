@@ -75,7 +75,8 @@ func (rules BatchRules) Check(ctx context.Context, b []byte) (int32, *errcode.Er
 			batch.SetEpoch(-1)
 		}
 		if batch.Transactional() && !rules.AllowsTransactions {
-			return 0, errcode.New(errcode.NotSupported, "transactional batches are supported only on the Kafka port", "send ordinary records between BEGIN and COMMIT")
+			return 0, errcode.New(errcode.NotSupported, "transactional batches are supported only on the Kafka port",
+				"send ordinary records between BEGIN and COMMIT")
 		}
 		if err := sequence.Validate(batch, size == len(b)); err != nil {
 			return 0, err

@@ -35,7 +35,8 @@ func (r *Join) Check() *errcode.Error {
 	case len(r.Patterns) == 0:
 		return errcode.New(errcode.BadArgs, "JOIN names no topic", "use JOIN <group> <topic|pattern>…")
 	case len(r.Patterns) > patternsMax:
-		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("JOIN names %d topics", len(r.Patterns)), fmt.Sprintf("name at most %d, or use a pattern", patternsMax))
+		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("JOIN names %d topics", len(r.Patterns)),
+			fmt.Sprintf("name at most %d, or use a pattern", patternsMax))
 	case r.Session < sessionMin || r.Session > sessionMax:
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("session=%s is out of range", address.FormatDuration(r.Session)), "choose 1s to 1h")
 	case r.Member != "" && group.CheckMemberID(r.Member) != nil:

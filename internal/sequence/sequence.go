@@ -107,7 +107,8 @@ func Validate(b record.Batch, alone bool) *errcode.Error {
 	case b.ProducerID() < 0:
 		return nil
 	case !IsNumbered(b):
-		return errcode.New(errcode.BadBatch, fmt.Sprintf("the batch of producer %d has epoch %d and sequence %d", b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()),
+		return errcode.New(errcode.BadBatch,
+			fmt.Sprintf("the batch of producer %d has epoch %d and sequence %d", b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()),
 			"count both from 0, or send producer id -1")
 	case !alone:
 		return errcode.New(errcode.BadBatch, "a batch with a producer id shares its PRODUCE with another batch", "send each in a request of its own")

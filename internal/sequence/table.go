@@ -109,10 +109,12 @@ func checkOrder(id int64, last, s span) *errcode.Error {
 	case s.first == next:
 		return nil
 	case last == span{}: // the producer may have expired after it wrote this batch
-		return errcode.New(errcode.SequenceUnknown, fmt.Sprintf("the partition has no recent batch of producer %d, and sequence %d is not the first", id, s.first),
+		return errcode.New(errcode.SequenceUnknown,
+			fmt.Sprintf("the partition has no recent batch of producer %d, and sequence %d is not the first", id, s.first),
 			"begin the next epoch with sequence 0")
 	case s.epoch == last.epoch && s.first.IsBefore(next):
-		return errcode.New(errcode.SequenceUnknown, fmt.Sprintf("producer %d has used sequence %d, and this batch is none of its last %d", id, s.first, BatchesMax),
+		return errcode.New(errcode.SequenceUnknown,
+			fmt.Sprintf("producer %d has used sequence %d, and this batch is none of its last %d", id, s.first, BatchesMax),
 			fmt.Sprintf("it may be in the log already, continue with sequence %d", next))
 	}
 	return errcode.New(errcode.SequenceGap, fmt.Sprintf("the next sequence of producer %d in epoch %d is %d, not %d", id, s.epoch, next, s.first),

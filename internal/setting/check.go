@@ -9,12 +9,14 @@ import (
 
 // NoCluster returns the error for several replicas on a server that is alone.
 func NoCluster() *errcode.Error {
-	return errcode.New(errcode.BadSetting, "this server is not part of a cluster, so a topic can have only one replica", "leave replicas out, or try trunkline cluster up")
+	return errcode.New(errcode.BadSetting, "this server is not part of a cluster, so a topic can have only one replica",
+		"leave replicas out, or try trunkline cluster up")
 }
 
 // TooFewBrokers returns the error for more replicas than the n brokers of a cluster.
 func TooFewBrokers(n int) *errcode.Error {
-	return errcode.New(errcode.BadSetting, fmt.Sprintf("each replica needs a broker of its own, and the cluster has %d", n), fmt.Sprintf("choose at most replicas=%d, or add brokers", n))
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("each replica needs a broker of its own, and the cluster has %d", n),
+		fmt.Sprintf("choose at most replicas=%d, or add brokers", n))
 }
 
 // NameRecorded returns the error for a new topic whose name matches a pattern that the topic recorder records.
@@ -27,7 +29,8 @@ func NameRecorded(name, recorder, pattern string) *errcode.Error {
 // and Parse would.
 func (t *Topic) CheckReplicas() error {
 	if t.MinInSync > t.Replicas {
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("min.insync=%d is more than replicas=%d", t.MinInSync, t.Replicas), "lower min.insync, or add replicas")
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("min.insync=%d is more than replicas=%d", t.MinInSync, t.Replicas),
+			"lower min.insync, or add replicas")
 	}
 	if t.Replicas == 1 {
 		t.MinInSync = 0
@@ -41,7 +44,8 @@ func (t *Topic) CheckReplicas() error {
 func (t *Topic) CheckChange(name string, before *Topic) error {
 	switch {
 	case t.Subjects == "" && before.Subjects != "":
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s records subjects and must keep at least one", name), "name the subjects that it is to record")
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s records subjects and must keep at least one", name),
+			"name the subjects that it is to record")
 	case t.Subjects != "" && before.Subjects == "":
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s was created without subjects", name), "create another topic with subjects=")
 	}
@@ -52,7 +56,8 @@ func (t *Topic) CheckChange(name string, before *Topic) error {
 func (t *Topic) CheckSubjects(name string, other *Topic) error {
 	for _, p := range t.Patterns() {
 		if other.Subjects == "" && address.Records(p, name) {
-			return errcode.New(errcode.NameCollision, fmt.Sprintf("%s is a topic of its own, which %s would match", name, p), "choose other subjects, or delete that topic")
+			return errcode.New(errcode.NameCollision, fmt.Sprintf("%s is a topic of its own, which %s would match", name, p),
+				"choose other subjects, or delete that topic")
 		}
 		for _, theirs := range other.Patterns() {
 			if address.Overlap(p, theirs) {

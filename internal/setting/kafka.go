@@ -223,7 +223,8 @@ func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool, p Preset) *errc
 	}
 	text := encodeKafka(next)
 	if len(text) > kafkaBytesMax {
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("the configurations of a topic have at most %d bytes together", kafkaBytesMax), "leave out those without an effect")
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("the configurations of a topic have at most %d bytes together", kafkaBytesMax),
+			"leave out those without an effect")
 	}
 	was := *t
 	for i := range kafkaKeys {
@@ -256,7 +257,8 @@ func (c KafkaChange) apply(t *Topic, configs map[string]string, p Preset) (err *
 		c.Value = cmp.Or(configs[k.name], k.defaultFor(t, p)) + "," + c.Value
 	case c.Op == KafkaSubtract:
 		gone := items(c.Value)
-		c.Value = strings.Join(slices.DeleteFunc(items(cmp.Or(configs[k.name], k.defaultFor(t, p))), func(item string) bool { return slices.Contains(gone, item) }), ",")
+		c.Value = strings.Join(slices.DeleteFunc(items(cmp.Or(configs[k.name], k.defaultFor(t, p))),
+			func(item string) bool { return slices.Contains(gone, item) }), ",")
 	}
 	configs[k.name], err = k.normalize(c.Value)
 	return err
@@ -266,7 +268,8 @@ func findKafkaKey(name string) (*kafkaKey, *errcode.Error) {
 	if i := slices.IndexFunc(kafkaKeys, func(k kafkaKey) bool { return k.name == name }); i >= 0 {
 		return &kafkaKeys[i], nil
 	}
-	return nil, errcode.New(errcode.BadSetting, fmt.Sprintf("the configuration %q is unknown", clip(name)), "use a topic configuration that Apache Kafka supports")
+	return nil, errcode.New(errcode.BadSetting, fmt.Sprintf("the configuration %q is unknown", clip(name)),
+		"use a topic configuration that Apache Kafka supports")
 }
 
 // items splits a list, and leaves out empty and repeated items. It stops when they cannot be stored any more.

@@ -20,13 +20,16 @@ func changes(op KafkaOp, pairs string) (all []KafkaChange) {
 func TestKafkaConfigsBecomeSettingsAndSurviveStorage(t *testing.T) {
 	for _, row := range []struct{ name, configs, settings string }{
 		{"Connect", "cleanup.policy=compact", "cleanup=compact retention.time=-1"},
-		{"Streams repartition", "cleanup.policy=delete message.timestamp.type=CreateTime retention.ms=-1 segment.bytes=52428800", "retention.time=-1 segment.bytes=52428800"},
-		{"Streams windows", "cleanup.policy=delete,compact min.compaction.lag.ms=60000 retention.ms=172800000", "cleanup=compact,delete compact.lag=1m retention.time=2d"},
+		{"Streams repartition", "cleanup.policy=delete message.timestamp.type=CreateTime retention.ms=-1 segment.bytes=52428800",
+			"retention.time=-1 segment.bytes=52428800"},
+		{"Streams windows", "cleanup.policy=delete,compact min.compaction.lag.ms=60000 retention.ms=172800000",
+			"cleanup=compact,delete compact.lag=1m retention.time=2d"},
 		{"Debezium history", "retention.bytes=-1 retention.ms=9223372036854775807", "retention.time=-1"},
 		{"retention without effect", "cleanup.policy=compact retention.bytes=5 retention.ms=5000", "retention.time=-1 retention.bytes=-1"},
 		{"below the ranges", "max.compaction.lag.ms=1 max.message.bytes=0 retention.bytes=-7 retention.ms=0 segment.bytes=14 segment.ms=1",
 			"compact.lag.max=1s message.bytes=1 retention.bytes=-1 retention.time=1s segment.bytes=65536 segment.time=1s"},
-		{"above the ranges", "delete.retention.ms=9223372036854775807 min.insync.replicas=9 segment.ms=9223372036854775807", "compact.tombstones=36500d min.insync=3 segment.time=36500d"},
+		{"above the ranges", "delete.retention.ms=9223372036854775807 min.insync.replicas=9 segment.ms=9223372036854775807",
+			"compact.tombstones=36500d min.insync=3 segment.time=36500d"},
 		{"Kafka's defaults", "max.message.bytes=1048588 message.timestamp.after.max.ms=3600000 min.insync.replicas=1", "message.bytes=1048576 min.insync=1"},
 		{"no effect", "compression.type=lz4 leader.replication.throttled.replicas=0:1,1:2 message.format.version=2.8-IV1", ""},
 	} {
@@ -83,12 +86,14 @@ func TestChangeKafkaKeepsWhatItDoesNotName(t *testing.T) {
 		{KafkaDelete, "cleanup.policy", 5 * time.Second},
 		{KafkaDelete, "retention.ms", Defaults().RetentionTime},
 	} {
-		if err := topic.ChangeKafka(changes(step.op, step.configs), false, nil); err != nil || topic.RetentionTime != step.retention || topic.SegmentTime == Defaults().SegmentTime {
+		if err := topic.ChangeKafka(changes(step.op, step.configs), false, nil); err != nil ||
+			topic.RetentionTime != step.retention || topic.SegmentTime == Defaults().SegmentTime {
 			t.Fatalf("after %s: %+v, %v", step.configs, topic, err)
 		}
 	}
 	before := topic
-	if err := topic.ChangeKafka(changes(KafkaSet, "retention.ms=1 message.format.version="+strings.Repeat("9", kafkaBytesMax)), false, nil); err == nil || topic != before {
+	if err := topic.ChangeKafka(changes(KafkaSet, "retention.ms=1 message.format.version="+strings.Repeat("9", kafkaBytesMax)), false, nil); err == nil ||
+		topic != before {
 		t.Errorf("a long value gives %+v, %v", topic, err)
 	}
 	for _, text := range []string{"colour=red", "retention.ms=x", "retention.ms=01", "flush.ms=1&flush.ms=2", "%"} {

@@ -59,8 +59,11 @@ var kafkaKeys = []kafkaKey{
 		get: func(t *Topic) string { return fmt.Sprint(t.SegmentBytes) }, set: func(t *Topic, v string) { t.SegmentBytes = max(number(v), SegmentBytesMin) }},
 	{name: "max.message.bytes", broker: "message.max.bytes", kind: KafkaInt, setting: "message.bytes", get: batchBytes, set: setBatchBytes},
 	{name: "min.insync.replicas", broker: "min.insync.replicas", kind: KafkaInt, min: 1, setting: "min.insync", // Kafka also requires at most all replicas
-		get: func(t *Topic) string { return fmt.Sprint(t.InSyncMin()) }, set: func(t *Topic, v string) { t.MinInSync = min(int(number(v)), max(t.Replicas, 1)) }},
-	{name: "message.timestamp.type", broker: "log.message.timestamp.type", kind: KafkaString, only: []string{"CreateTime", "LogAppendTime"}, setting: "timestamps",
+		get: func(t *Topic) string {
+			return fmt.Sprint(t.InSyncMin())
+		}, set: func(t *Topic, v string) { t.MinInSync = min(int(number(v)), max(t.Replicas, 1)) }},
+	{name: "message.timestamp.type", broker: "log.message.timestamp.type", kind: KafkaString,
+		only: []string{"CreateTime", "LogAppendTime"}, setting: "timestamps",
 		get: timestampType, set: func(t *Topic, v string) { t.AppendTime = v == "LogAppendTime" }},
 	{name: "min.compaction.lag.ms", broker: "log.cleaner.min.compaction.lag.ms", kind: KafkaLong, setting: "compact.lag",
 		get: func(t *Topic) string { return millisOr(t.CompactLag, "0") }, set: func(t *Topic, v string) { t.CompactLag = timeOf(v) }},
@@ -81,7 +84,8 @@ var kafkaKeys = []kafkaKey{
 	{name: keyTimeAfter, broker: "log." + keyTimeAfter, kind: KafkaLong, initial: noLimit},
 	{name: keyTimeDifference, kind: KafkaLong, initial: noLimit, retired: true},
 
-	{name: "compression.type", broker: "compression.type", kind: KafkaString, initial: "producer", only: []string{"uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"}},
+	{name: "compression.type", broker: "compression.type", kind: KafkaString, initial: "producer",
+		only: []string{"uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"}},
 	{name: "compression.gzip.level", broker: "compression.gzip.level", kind: KafkaInt, min: -1, initial: "-1"},
 	{name: "compression.lz4.level", broker: "compression.lz4.level", kind: KafkaInt, min: 1, initial: "9"},
 	{name: "compression.zstd.level", broker: "compression.zstd.level", kind: KafkaInt, min: -131072, initial: "3"},

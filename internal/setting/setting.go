@@ -107,7 +107,9 @@ func rules() []rule {
 		{"min.insync", func(t *Topic, v string) bool { return readCount(&t.MinInSync, v) }, func(t *Topic) any { return t.InSyncMin() }},
 		{"cleanup", readCleanup, func(t *Topic) any { return cleanupNames[t.Cleanup] }},
 		{"compact.lag", func(t *Topic, v string) bool { return readTime(&t.CompactLag, v) }, func(t *Topic) any { return windowText(t.CompactLag) }},
-		{"compact.tombstones", func(t *Topic, v string) bool { return readTime(&t.CompactTombstones, v) }, func(t *Topic) any { return windowText(t.CompactTombstones) }},
+		{"compact.tombstones", func(t *Topic, v string) bool {
+			return readTime(&t.CompactTombstones, v)
+		}, func(t *Topic) any { return windowText(t.CompactTombstones) }},
 		{"compact.lag.max", readForever(func(t *Topic) *time.Duration { return &t.CompactLagMax }), func(t *Topic) any { return foreverText(t.CompactLagMax) }},
 		{"tier", readTier, func(t *Topic) any { return t.Tier.text() }},
 		{"local.time", readLocalTime, func(t *Topic) any { return t.Tier.localTimeText() }},

@@ -33,7 +33,8 @@ func TestBadSettingsAreRefusedAndSayWhatMayBe(t *testing.T) {
 	for _, in := range []string{
 		"sync=", "sync=always", "sync=interval", "sync=interval:", "sync=interval:1ms", "sync=batch:1s", "retention.time=0",
 		"retention.time=7", "retention.time=-2", "retention.bytes=-2", "retention.bytes=many", "segment.bytes=1KiB",
-		"segment.bytes=2GiB", "segment.time=0s", "message.bytes=0", "message.bytes=3GiB", "timestamps=", "timestamps=mine", "subjects=a..b", "subjects=a b", "subjects=a,*", "subjects=$JS.x", "subjects=,", "subjects=_INBOX.>",
+		"segment.bytes=2GiB", "segment.time=0s", "message.bytes=0", "message.bytes=3GiB", "timestamps=", "timestamps=mine",
+		"subjects=a..b", "subjects=a b", "subjects=a,*", "subjects=$JS.x", "subjects=,", "subjects=_INBOX.>",
 		"duplicate.window=", "duplicate.window=99ms", "duplicate.window=-1", "duplicate.window=2",
 		"replicas=0", "replicas=8", "replicas=+1", "min.insync=0", "min.insync=all", "storage=memory", "colour=red", "=",
 	} {
@@ -47,7 +48,8 @@ func TestBadSettingsAreRefusedAndSayWhatMayBe(t *testing.T) {
 }
 
 func TestATimeWithoutAUnitIsToldSo(t *testing.T) {
-	for in, lacks := range map[string]bool{"retention.time=7": true, "segment.time=60": true, "sync=interval:5": true, "retention.time=7ms": false, "retention.time=0": false,
+	for in, lacks := range map[string]bool{"retention.time=7": true, "segment.time=60": true,
+		"sync=interval:5": true, "retention.time=7ms": false, "retention.time=0": false,
 		"sync=interval:1ms": false, "sync=7": false, "retention.bytes=-2": false} {
 		key, value, _ := strings.Cut(in, "=")
 		set := Defaults()

@@ -8,7 +8,8 @@ import (
 func TestExactStreamStaysExact(t *testing.T) {
 	for _, before := range []Exactness{"", ExactStarting, Exact} {
 		for _, next := range []Exactness{"", ExactStarting, Exact} {
-			if err := (&Topic{Stream: Stream{Exact: next}}).CheckStreamChange(&Topic{Stream: Stream{Exact: before}}, false); (err != nil) != (before != "" && next == "") {
+			if err := (&Topic{Stream: Stream{Exact: next}}).CheckStreamChange(&Topic{Stream: Stream{Exact: before}},
+				false); (err != nil) != (before != "" && next == "") {
 				t.Errorf("from %q to %q: %v", before, next, err)
 			}
 		}

@@ -87,7 +87,8 @@ func (k *kafkaKey) isLocalLimit() bool { return strings.HasPrefix(k.setting, "lo
 func (t *Topic) CheckTier() *errcode.Error {
 	switch {
 	case !t.Tier.IsOn && t.Tier != Untiered():
-		return errcode.New(errcode.BadSetting, "local.time and local.bytes apply only to a tiered topic", "add tier=on, or use retention.time and retention.bytes")
+		return errcode.New(errcode.BadSetting, "local.time and local.bytes apply only to a tiered topic",
+			"add tier=on, or use retention.time and retention.bytes")
 	case t.Tier.IsOn && t.IsCompacted():
 		return errcode.New(errcode.BadSetting, "a compacted topic cannot be tiered", "choose either tier=on or compaction")
 	case t.Tier.IsOn && t.UsesCompaction:

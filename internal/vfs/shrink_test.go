@@ -23,7 +23,8 @@ func TestShrinkCutsOnlyFilesThatNobodyElseCanRead(t *testing.T) {
 		}
 	}
 	reader, err := os.Open(open)
-	err = errors.Join(err, os.Link(linked, filepath.Join(elsewhere, "backup")), os.Symlink(target, filepath.Join(dir, "file")), os.Symlink(elsewhere, filepath.Join(dir, "directory")))
+	err = errors.Join(err, os.Link(linked, filepath.Join(elsewhere, "backup")),
+		os.Symlink(target, filepath.Join(dir, "file")), os.Symlink(elsewhere, filepath.Join(dir, "directory")))
 	if err != nil {
 		t.Fatal(err)
 	}

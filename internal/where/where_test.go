@@ -35,7 +35,8 @@ func TestMatchesComparesFields(t *testing.T) {
 			"customer.name='anna'", `"customer"."name"='anna'`, `customer['name']=anna`, `"customer.name"=anna`,
 		},
 		false: {
-			"customer.name=ann", "customer.name=Anna", "name=anna", "customer.nam=anna", "customer.name.x=anna", "missing!=1", "missing=null", "customer.zip=1234",
+			"customer.name=ann", "customer.name=Anna", "name=anna", "customer.nam=anna",
+			"customer.name.x=anna", "missing!=1", "missing=null", "customer.zip=1234",
 			`paid="true"`, "id=9007199254740992", `id="9007199254740993"`, `total="12.5"`, "items.0.n=10", "items.2.n>0", "customer.name>5", "paid>a",
 		},
 	} {
@@ -68,7 +69,10 @@ func TestMatchesDoesNotAllocate(t *testing.T) {
 }
 
 func TestParseRefusesBadConditions(t *testing.T) {
-	for _, conditions := range [][]string{{""}, {"anna"}, {"=anna"}, {"a..b=1"}, {"@header=1"}, {`a="b" and c="d"`}, {`a="b`}, {strings.Repeat(".a", 33) + "=1"}, slices.Repeat([]string{"a=1"}, 17)} {
+	for _, conditions := range [][]string{
+		{""}, {"anna"}, {"=anna"}, {"a..b=1"}, {"@header=1"}, {`a="b" and c="d"`},
+		{`a="b`}, {strings.Repeat(".a", 33) + "=1"}, slices.Repeat([]string{"a=1"}, 17),
+	} {
 		if _, err := Parse(conditions); err == nil {
 			t.Errorf("%q is accepted", conditions)
 		}
@@ -140,9 +144,11 @@ func TestMatchesReadsKeysAndHeaders(t *testing.T) {
 
 func TestHintsNameOtherSyntax(t *testing.T) {
 	for want, conditions := range [][]string{
-		{"a=war and peace", "a='x and b=1'", `a=">4"`, "a=100%", "first name=anna", "a=", "a=/tmp/", "a=it's", "a=YQ==", "a>=2026-01-31 14:30", "a[*].b=1", "a>2026-01", "a=now"},
+		{"a=war and peace", "a='x and b=1'", `a=">4"`, "a=100%", "first name=anna", "a=",
+			"a=/tmp/", "a=it's", "a=YQ==", "a>=2026-01-31 14:30", "a[*].b=1", "a>2026-01", "a=now"},
 		{
-			"a=x and b=5", "a='x' OR b='y'", "a=x && b=5", "a=1,b=2", "a<>4", "a=>4", "a===4", "a!==4", "a=~x", "a!~x", "a=an*", "a~%an%", "a=True", "a='x", "where a=1", "(a=1)",
+			"a=x and b=5", "a='x' OR b='y'", "a=x && b=5", "a=1,b=2", "a<>4", "a=>4", "a===4",
+			"a!==4", "a=~x", "a!~x", "a=an*", "a~%an%", "a=True", "a='x", "where a=1", "(a=1)",
 			"a->b=1", "/a/b=1", "a.*.b=1", "a[-1]=1", "@value.a=1", "{a=1}", "1<a<5", "a=x|y", "a=(1,2)", "a=1..5", "a=x OR y", "a=4 or 5", "a=an*a",
 			"a>now-1h", "a>31.01.2026", "a>2026-01-31 14:30 CET", `a="2026-01-31T14:30:00.250Z"`,
 		},

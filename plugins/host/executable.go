@@ -140,7 +140,10 @@ func guarded(fd int, path, what string) error {
 		return &ExecutableError{path, ErrInsecure, fmt.Sprintf("%s belongs to user %d; give it to root or to user %d", what, st.Uid, uid)}
 	}
 	if st.Mode&0o022 != 0 {
-		return &ExecutableError{path, ErrInsecure, fmt.Sprintf("%s has mode %04o; remove write permission from group and others (chmod go-w)", what, st.Mode&0o7777)}
+		return &ExecutableError{
+			path, ErrInsecure,
+			fmt.Sprintf("%s has mode %04o; remove write permission from group and others (chmod go-w)", what, st.Mode&0o7777),
+		}
 	}
 	return nil
 }
@@ -160,14 +163,20 @@ func (e *Executable) findInterpreter() error {
 	}
 	e.Interpreter = clean(strings.TrimSpace(rest), interpreterBytesMax)
 	if strings.HasSuffix(line, "\r\n") {
-		return &ExecutableError{e.Path, ErrNoExecutable, "its lines end in CR LF, so that the system looks for an interpreter with a CR in its name; save it with LF"}
+		return &ExecutableError{
+			e.Path, ErrNoExecutable,
+			"its lines end in CR LF, so that the system looks for an interpreter with a CR in its name; save it with LF",
+		}
 	}
 	program := strings.TrimSpace(rest)
 	if i := strings.IndexAny(program, " \t"); i > 0 {
 		program = program[:i]
 	}
 	if _, err := os.Stat(program); errors.Is(err, fs.ErrNotExist) {
-		return &ExecutableError{e.Path, ErrNoExecutable, fmt.Sprintf("its interpreter %s does not exist; install it, or fix the first line", clean(program, interpreterBytesMax))}
+		return &ExecutableError{
+			e.Path, ErrNoExecutable,
+			fmt.Sprintf("its interpreter %s does not exist; install it, or fix the first line", clean(program, interpreterBytesMax)),
+		}
 	}
 	return nil
 }
@@ -182,5 +191,8 @@ func (e *Executable) Matches(pins []string) error {
 			return nil
 		}
 	}
-	return &ExecutableError{e.Path, ErrChecksum, fmt.Sprintf("it is %s, but the configured hash is %s; put the right file there, or configure the other hash", e.SHA256, strings.Join(pins, ", "))}
+	return &ExecutableError{
+		e.Path, ErrChecksum,
+		fmt.Sprintf("it is %s, but the configured hash is %s; put the right file there, or configure the other hash", e.SHA256, strings.Join(pins, ", ")),
+	}
 }

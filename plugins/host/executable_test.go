@@ -96,7 +96,10 @@ func TestAnExecutableIsLookedAt(t *testing.T) {
 		"writable by everybody":   {chmod(place(t, filepath.Join(dir, "world"), "x"), 0o757), ErrInsecure, "mode 0757"},
 		"a directory of everyone": {inOpen, ErrInsecure, "the directory has mode 0770"},
 		"saved on Windows":        {place(t, filepath.Join(dir, "crlf"), "#!/bin/sh\r\nexit\r\n"), ErrNoExecutable, "CR LF"},
-		"without its interpreter": {place(t, filepath.Join(dir, "lost"), "#!/usr/bin/nosuch\t-x\nexit\n"), ErrNoExecutable, "interpreter /usr/bin/nosuch does not exist"},
+		"without its interpreter": {
+			place(t, filepath.Join(dir, "lost"), "#!/usr/bin/nosuch\t-x\nexit\n"),
+			ErrNoExecutable, "interpreter /usr/bin/nosuch does not exist",
+		},
 	} {
 		exe, err := OpenExecutable(test.path)
 		var told *ExecutableError
@@ -116,7 +119,8 @@ func TestAnExecutableIsLookedAt(t *testing.T) {
 	if err := exe.Matches([]string{other, strings.ToUpper(exe.SHA256)}); err != nil {
 		t.Error(err)
 	}
-	if err := exe.Matches([]string{other}); !errors.Is(err, ErrChecksum) || !strings.Contains(err.Error(), other) || !strings.Contains(err.Error(), exe.SHA256) {
+	if err := exe.Matches([]string{other}); !errors.Is(err, ErrChecksum) ||
+		!strings.Contains(err.Error(), other) || !strings.Contains(err.Error(), exe.SHA256) {
 		t.Error(err)
 	}
 	if err := exe.Matches(nil); !errors.Is(err, ErrNoChecksum) || !strings.Contains(err.Error(), "sha256: "+exe.SHA256) {

@@ -119,7 +119,8 @@ func TestReloadEndsWithItsContextAndWithTheSupervisor(t *testing.T) {
 }
 
 func TestTheBreakerStopsWhatCrashesTooOften(t *testing.T) {
-	r := start(t, specOf("probe", shortDir(t)), Options{BackoffMin: time.Millisecond, BackoffMax: time.Millisecond, BreakerCrashes: 3, BreakerWindow: time.Hour})
+	r := start(t, specOf("probe", shortDir(t)),
+		Options{BackoffMin: time.Millisecond, BackoffMax: time.Millisecond, BreakerCrashes: 3, BreakerWindow: time.Hour})
 	for n := uint64(1); n <= 3; n++ {
 		r.ready(t, n).Kill(errors.New("by hand"))
 	}
@@ -135,7 +136,8 @@ func TestTheBreakerStopsWhatCrashesTooOften(t *testing.T) {
 }
 
 func TestTheBreakerForgetsWhatIsLongAgo(t *testing.T) {
-	r := start(t, specOf("probe", shortDir(t)), Options{BackoffMin: time.Millisecond, BackoffMax: time.Millisecond, BreakerCrashes: 2, BreakerWindow: time.Nanosecond})
+	r := start(t, specOf("probe", shortDir(t)),
+		Options{BackoffMin: time.Millisecond, BackoffMax: time.Millisecond, BreakerCrashes: 2, BreakerWindow: time.Nanosecond})
 	for n := uint64(1); n <= 4; n++ {
 		r.ready(t, n).Kill(errors.New("by hand"))
 	}

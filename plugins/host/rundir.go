@@ -74,7 +74,8 @@ func RemoveRunDir(dir string) error {
 		return err
 	}
 	for _, e := range entries {
-		if kind, _, ok := strings.Cut(e.Name(), "-"); ok && e.IsDir() && slices.Contains([]string{"storage", "partitioner", "metadata", "bridge", "objects"}, kind) {
+		if kind, _, ok := strings.Cut(e.Name(), "-"); ok && e.IsDir() &&
+			slices.Contains([]string{"storage", "partitioner", "metadata", "bridge", "objects"}, kind) {
 			if err := removeSockets(filepath.Join(dir, e.Name())); err != nil {
 				return err
 			}

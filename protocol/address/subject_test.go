@@ -16,7 +16,8 @@ func TestValidTopic(t *testing.T) {
 	}
 	for name, why := range map[string]string{
 		"": "empty", strings.Repeat("x", TopicBytesMax+1): "250 bytes", strings.Repeat("x", 300): "300 bytes", ".": "reserved", "..": "reserved",
-		".a": "empty token", "a.": "empty token", "a..b": "empty token", "__x": "begins with __", "__": "begins with __", "a/b": "not allowed", "../../etc": "not allowed",
+		".a": "empty token", "a.": "empty token", "a..b": "empty token", "__x": "begins with __",
+		"__": "begins with __", "a/b": "not allowed", "../../etc": "not allowed",
 		"a b": "not allowed", "a\x00": "not allowed", "a*": "not allowed", "a.>": "not allowed", "é": "not allowed", "a\n": "not allowed", "a#k": "not allowed",
 		"a@1": "not allowed", "$SRV": "not allowed", "_INBOX.x": "_INBOX",
 	} {
@@ -47,8 +48,10 @@ func TestFoldMakesCollidingNamesEqual(t *testing.T) {
 func TestIsLive(t *testing.T) {
 	patterns := []string{"live.>", "metrics.*.cpu", "exact"}
 	for subject, want := range map[string]bool{
-		"orders": false, "orders.live": false, "live": false, "live.a": true, "live.a.b": true, "metrics.x.cpu": true, "metrics.x.y.cpu": false, "metrics.x": false,
-		"exact": true, "exact.a": false, "_INBOX.a": true, "_INBOX.a.b": true, "$SRV.PING": true, "$JS.API": true, "a b": true, "__x": false, "__groups": true, strings.Repeat("x", 250): true, "": true, "a..b": false,
+		"orders": false, "orders.live": false, "live": false, "live.a": true, "live.a.b": true,
+		"metrics.x.cpu": true, "metrics.x.y.cpu": false, "metrics.x": false,
+		"exact": true, "exact.a": false, "_INBOX.a": true, "_INBOX.a.b": true, "$SRV.PING": true, "$JS.API": true,
+		"a b": true, "__x": false, "__groups": true, strings.Repeat("x", 250): true, "": true, "a..b": false,
 	} {
 		if got := IsLive([]byte(subject), patterns); got != want {
 			t.Errorf("%q: %v", subject, got)
@@ -61,9 +64,12 @@ func TestMatch(t *testing.T) {
 		pattern, subject string
 		want             bool
 	}{
-		{"a", "a", true}, {"a", "b", false}, {"a", "a.b", false}, {"a.b", "a", false}, {"*", "a", true}, {"*", "a.b", false}, {"*.b", "a.b", true}, {"a.*", "a.b", true},
-		{"a.*", "a", false}, {"a.*.c", "a.b.c", true}, {">", "a", true}, {">", "a.b.c", true}, {"a.>", "a", false}, {"a.>", "a.b", true}, {"a.>", "a.b.c", true}, {"a.>", "b.c", false},
-		{"*.>", "a.b", true}, {"*.>", "a", false}, {"a*", "a*", true}, {"a*", "ab", false}, {"a>", "a>", true}, {"", "", false}, {">", "", false}, {"*", "", false}, {"a.>", "a.", false},
+		{"a", "a", true}, {"a", "b", false}, {"a", "a.b", false}, {"a.b", "a", false},
+		{"*", "a", true}, {"*", "a.b", false}, {"*.b", "a.b", true}, {"a.*", "a.b", true},
+		{"a.*", "a", false}, {"a.*.c", "a.b.c", true}, {">", "a", true}, {">", "a.b.c", true},
+		{"a.>", "a", false}, {"a.>", "a.b", true}, {"a.>", "a.b.c", true}, {"a.>", "b.c", false},
+		{"*.>", "a.b", true}, {"*.>", "a", false}, {"a*", "a*", true}, {"a*", "ab", false},
+		{"a>", "a>", true}, {"", "", false}, {">", "", false}, {"*", "", false}, {"a.>", "a.", false},
 		{"a.>", "a..b", false}, {">.a", "x.a", false}, {"a.b", "a.b.", false}, {"a.", "a.", true}, {"orders.**", "orders.eu", false},
 	} {
 		if got := Match(test.pattern, []byte(test.subject)); got != test.want {
@@ -74,8 +80,10 @@ func TestMatch(t *testing.T) {
 
 func TestSubjects(t *testing.T) {
 	for subject, want := range map[string][2]bool{ // valid, has a wildcard
-		"a": {true, false}, "a.b": {true, false}, "*": {true, true}, ">": {true, true}, "a.*": {true, true}, "a.*.b": {true, true}, "a.>": {true, true}, "a*": {true, false},
-		"a.b>": {true, false}, ">.a": {false, false}, "a.>.b": {false, false}, "": {false, false}, ".": {false, false}, "a.": {false, false}, ".a": {false, false}, "a..b": {false, false},
+		"a": {true, false}, "a.b": {true, false}, "*": {true, true}, ">": {true, true},
+		"a.*": {true, true}, "a.*.b": {true, true}, "a.>": {true, true}, "a*": {true, false},
+		"a.b>": {true, false}, ">.a": {false, false}, "a.>.b": {false, false}, "": {false, false},
+		".": {false, false}, "a.": {false, false}, ".a": {false, false}, "a..b": {false, false},
 		"a b": {false, false}, "a\tb": {false, false}, "a\x00": {false, false}, "**": {true, false}, "ü.$x/y": {true, false}, "a.*.": {false, true},
 	} {
 		if valid, wild := ValidSubject(subject), HasWildcard(subject); valid != want[0] || wild != want[1] {
@@ -89,7 +97,8 @@ func FuzzSubjects(f *testing.F) {
 	f.Add("live.>", "live.")
 	f.Fuzz(func(t *testing.T, pattern, subject string) {
 		matched := Match(pattern, subject)
-		if matched && (!ValidSubject(pattern) && ValidSubject(subject) || !strings.Contains(pattern, "*") && !strings.Contains(pattern, ">") && pattern != subject) {
+		if matched &&
+			(!ValidSubject(pattern) && ValidSubject(subject) || !strings.Contains(pattern, "*") && !strings.Contains(pattern, ">") && pattern != subject) {
 			t.Fatalf("%q matches %q", pattern, subject)
 		}
 		if ValidSubject(subject) && !HasWildcard(subject) && (!Match(subject, subject) || !Match(">", subject)) {
@@ -107,7 +116,8 @@ func TestOverlap(t *testing.T) {
 		want bool
 	}{
 		{"a", "a", true}, {"a", "b", false}, {"a", "*", true}, {"a", ">", true}, {"a.b", "*", false}, {"a.b", "a.>", true}, {"a", "a.>", false},
-		{"a.*", "*.b", true}, {"a.*.c", "a.b.*", true}, {"a.*.c", "a.b.d", false}, {"a.b.c", "a.b", false}, {">", ">", true}, {"a.>", "*.b.c", true}, {"a.>", "b.>", false},
+		{"a.*", "*.b", true}, {"a.*.c", "a.b.*", true}, {"a.*.c", "a.b.d", false},
+		{"a.b.c", "a.b", false}, {">", ">", true}, {"a.>", "*.b.c", true}, {"a.>", "b.>", false},
 	} {
 		if Overlap(test.a, test.b) != test.want || Overlap(test.b, test.a) != test.want {
 			t.Errorf("%s and %s: want %v", test.a, test.b, test.want)

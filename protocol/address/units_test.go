@@ -11,13 +11,16 @@ import (
 )
 
 func TestParseBytes(t *testing.T) {
-	for s, want := range map[string]int64{"0": 0, "0B": 0, "1B": 1, "64KiB": 65536, "1MiB": 1 << 20, "1GiB": 1 << 30, "3TiB": 3 << 40, "9223372036854775807B": math.MaxInt64, "8388607TiB": 8388607 << 40} {
+	for s, want := range map[string]int64{"0": 0, "0B": 0, "1B": 1, "64KiB": 65536, "1MiB": 1 << 20,
+		"1GiB": 1 << 30, "3TiB": 3 << 40, "9223372036854775807B": math.MaxInt64, "8388607TiB": 8388607 << 40} {
 		if got, err := ParseBytes(s); got != want || err != nil {
 			t.Errorf("%q reads as %d, %v", s, got, err)
 		}
 	}
-	for s, why := range map[string]string{"": "number", "B": "number", "-1": "number", " 1B": "number", "1": "no unit", "4096": "no unit", "1 KiB": "a space", "1K": "not known", "1KB": "not known",
-		"1kib": "not known", "1.5GiB": "fraction", "8388608TiB": "too large", "9223372036854775808B": "too large", "1KiBx": "not known", "1KiB1B": "not known"} {
+	for s, why := range map[string]string{"": "number", "B": "number", "-1": "number", " 1B": "number",
+		"1": "no unit", "4096": "no unit", "1 KiB": "a space", "1K": "not known", "1KB": "not known",
+		"1kib": "not known", "1.5GiB": "fraction", "8388608TiB": "too large",
+		"9223372036854775808B": "too large", "1KiBx": "not known", "1KiB1B": "not known"} {
 		if got, err := ParseBytes(s); !errors.Is(err, errcode.Of(errcode.BadSetting)) || !strings.Contains(err.Error(), why) {
 			t.Errorf("%q reads as %d, %v", s, got, err)
 		}
@@ -25,13 +28,16 @@ func TestParseBytes(t *testing.T) {
 }
 
 func TestParseDuration(t *testing.T) {
-	for s, want := range map[string]time.Duration{"0": 0, "0s": 0, "500ms": 500 * time.Millisecond, "10s": 10 * time.Second, "30m": 30 * time.Minute, "1h": time.Hour, "7d": 7 * 24 * time.Hour,
-		"1h30m": 90 * time.Minute, "1d1ns": 24*time.Hour + 1, "3us": 3 * time.Microsecond, "9223372036854775807ns": math.MaxInt64, "106751d": 106751 * 24 * time.Hour} {
+	for s, want := range map[string]time.Duration{"0": 0, "0s": 0, "500ms": 500 * time.Millisecond,
+		"10s": 10 * time.Second, "30m": 30 * time.Minute, "1h": time.Hour, "7d": 7 * 24 * time.Hour,
+		"1h30m": 90 * time.Minute, "1d1ns": 24*time.Hour +
+			1, "3us": 3 * time.Microsecond, "9223372036854775807ns": math.MaxInt64, "106751d": 106751 * 24 * time.Hour} {
 		if got, err := ParseDuration(s); got != want || err != nil {
 			t.Errorf("%q reads as %v, %v", s, got, err)
 		}
 	}
-	for s, why := range map[string]string{"": "number", "h": "number", "-1h": "number", "10": "no unit", "00": "no unit", "1h30": "no unit", "1w": "not known", "1 h": "a space", "1H": "not known", "1.5h": "fraction",
+	for s, why := range map[string]string{"": "number", "h": "number", "-1h": "number", "10": "no unit",
+		"00": "no unit", "1h30": "no unit", "1w": "not known", "1 h": "a space", "1H": "not known", "1.5h": "fraction",
 		"106752d": "too large", "106751d24h": "too large", "9223372036854775808ns": "too large", "1hm": "not known"} {
 		if got, err := ParseDuration(s); !errors.Is(err, errcode.Of(errcode.BadSetting)) || !strings.Contains(err.Error(), why) {
 			t.Errorf("%q reads as %v, %v", s, got, err)
@@ -40,12 +46,14 @@ func TestParseDuration(t *testing.T) {
 }
 
 func TestAnErrorShowsWhatWasProbablyMeant(t *testing.T) {
-	for s, want := range map[string]string{"1G": "1GiB", "1gb": "1GiB", "10 MB": "10MiB", "4096": "4096B", "5 bytes": "5B", "1.5GiB": "64KiB", "1XB": "64KiB", "": "64KiB", "9999999999T": "64KiB"} {
+	for s, want := range map[string]string{"1G": "1GiB", "1gb": "1GiB", "10 MB": "10MiB", "4096": "4096B",
+		"5 bytes": "5B", "1.5GiB": "64KiB", "1XB": "64KiB", "": "64KiB", "9999999999T": "64KiB"} {
 		if _, err := ParseBytes(s); err == nil || !strings.HasSuffix(err.Error(), "with B, KiB, MiB, GiB or TiB, such as "+want) {
 			t.Errorf("%q: %v", s, err)
 		}
 	}
-	for s, want := range map[string]string{"7days": "7d", "1 hour 30 min": "1h30m", "10H": "10h", "5sec": "5s", "200millis": "200ms", "3months": "7d or 1h30m", "7": "7d or 1h30m", "1w": "7d or 1h30m", strings.Repeat("1hour", 99): "7d or 1h30m"} {
+	for s, want := range map[string]string{"7days": "7d", "1 hour 30 min": "1h30m", "10H": "10h", "5sec": "5s", "200millis": "200ms",
+		"3months": "7d or 1h30m", "7": "7d or 1h30m", "1w": "7d or 1h30m", strings.Repeat("1hour", 99): "7d or 1h30m"} {
 		if _, err := ParseDuration(s); err == nil || !strings.HasSuffix(err.Error(), "with d, h, m, s or ms, such as "+want) {
 			t.Errorf("%q: %v", s, err)
 		}
@@ -54,8 +62,9 @@ func TestAnErrorShowsWhatWasProbablyMeant(t *testing.T) {
 
 func TestASettingsErrorTellsAUnitFromARange(t *testing.T) {
 	for in, want := range map[string]string{
-		"retention.time=7days":     "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 7d: choose BOUNDS",
-		"retention.time=6M":        "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 6m for minutes, or 180d for months: choose BOUNDS",
+		"retention.time=7days": "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 7d: choose BOUNDS",
+		"retention.time=6M": "has a unit that is not known; write whole numbers with d, " +
+			"h, m, s or ms, such as 6m for minutes, or 180d for months: choose BOUNDS",
 		"retention.time=7":         "has no unit; write whole numbers with d, h, m, s or ms, such as 7d or 1h30m: choose BOUNDS",
 		"sync=interval:5sec":       "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 5s: choose BOUNDS",
 		"retention.bytes=1G":       "has a unit that is not known; write a whole number with B, KiB, MiB, GiB or TiB, such as 1GiB: choose BOUNDS",
@@ -73,13 +82,15 @@ func TestASettingsErrorTellsAUnitFromARange(t *testing.T) {
 }
 
 func TestFormatsReadBack(t *testing.T) {
-	for want, n := range map[string]int64{"0B": 0, "1B": 1, "1023B": 1023, "64KiB": 65536, "1025B": 1025, "1MiB": 1 << 20, "1024TiB": 1 << 50, "9223372036854775807B": math.MaxInt64} {
+	for want, n := range map[string]int64{"0B": 0, "1B": 1, "1023B": 1023, "64KiB": 65536,
+		"1025B": 1025, "1MiB": 1 << 20, "1024TiB": 1 << 50, "9223372036854775807B": math.MaxInt64} {
 		back, err := ParseBytes(FormatBytes(n))
 		if FormatBytes(n) != want || back != n || err != nil {
 			t.Errorf("%d is written %q and reads as %d, %v", n, FormatBytes(n), back, err)
 		}
 	}
-	for want, d := range map[string]time.Duration{"0ns": 0, "7d": 7 * 24 * time.Hour, "90m": 90 * time.Minute, "1500ms": 1500 * time.Millisecond, "1ns": 1, "2us": 2000} {
+	for want, d := range map[string]time.Duration{"0ns": 0, "7d": 7 * 24 * time.Hour,
+		"90m": 90 * time.Minute, "1500ms": 1500 * time.Millisecond, "1ns": 1, "2us": 2000} {
 		back, err := ParseDuration(FormatDuration(d))
 		if FormatDuration(d) != want || back != d || err != nil {
 			t.Errorf("%v is written %q and reads as %v, %v", d, FormatDuration(d), back, err)

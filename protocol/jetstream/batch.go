@@ -79,7 +79,8 @@ func ReadBatchPart(r *record.Record) (p BatchPart, _ *errcode.Error) {
 	p.Sequence = uint64(sequence)
 	if level, _ := firstHeader(r, levelHeader); len(level) > 0 {
 		if n, ok := parseSequence(level); !ok || n > APILevel {
-			p.Fault = errcode.Wrap(errcode.NotSupported, number(codeLevel), "this server has API level "+strconv.Itoa(APILevel), "send the batch without "+levelHeader)
+			p.Fault = errcode.Wrap(errcode.NotSupported, number(codeLevel),
+				"this server has API level "+strconv.Itoa(APILevel), "send the batch without "+levelHeader)
 		}
 		r.Headers = slices.DeleteFunc(r.Headers, func(h record.Header) bool { return string(h.Key) == levelHeader })
 	}
@@ -87,7 +88,8 @@ func ReadBatchPart(r *record.Record) (p BatchPart, _ *errcode.Error) {
 	p.Commits = found
 	p.OnlyEnds = string(commit) == "eob"
 	if found && !p.OnlyEnds && string(commit) != "1" {
-		p.Fault = badBatch(codeBatchCommit, fmt.Sprintf("%.64q in %s is neither 1 nor eob", commit, batchCommitHeader), "correct it, and send the whole batch again")
+		p.Fault = badBatch(codeBatchCommit, fmt.Sprintf("%.64q in %s is neither 1 nor eob", commit, batchCommitHeader),
+			"correct it, and send the whole batch again")
 	}
 	return p, nil
 }
@@ -142,5 +144,6 @@ func BatchTooLarge(limit int, unit, hint string) *errcode.Error {
 
 // TooManyBatches is the error for a new batch while a stream or a broker has too many open ones.
 func TooManyBatches(limit int, owner string) *errcode.Error {
-	return errcode.Wrap(errcode.LimitExceeded, number(codeTooManyBatches), fmt.Sprintf("the %s has %d open atomic batches", owner, limit), "commit one, or try again later")
+	return errcode.Wrap(errcode.LimitExceeded, number(codeTooManyBatches),
+		fmt.Sprintf("the %s has %d open atomic batches", owner, limit), "commit one, or try again later")
 }

@@ -9,7 +9,8 @@ import (
 func TestParseDeliveryReadsWhatAppendSubjectWrites(t *testing.T) {
 	for _, d := range []Delivery{
 		{Stream: "orders", Group: "orders:workers", Attempt: 1, Offset: 0, Time: 1_700_000_000_123},
-		{Stream: "orders_eu", Group: "orders.*:a%2Eb", Attempt: 12, Partition: 2047, Offset: 1<<42 - 2, Generation: 8191, Count: 1<<40 - 1, Time: 1, Run: RunMax - 1, Pending: 7},
+		{Stream: "orders_eu", Group: "orders.*:a%2Eb", Attempt: 12, Partition: 2047, Offset: 1<<42 - 2,
+			Generation: 8191, Count: 1<<40 - 1, Time: 1, Run: RunMax - 1, Pending: 7},
 	} {
 		subject := d.AppendSubject(nil)
 		if tokens := strings.Split(string(subject), "."); len(tokens) != 9 {

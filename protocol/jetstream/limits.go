@@ -70,13 +70,15 @@ func (a Allowed) check(h *record.Header) *errcode.Error {
 	switch string(h.Key) {
 	case RollupHeader:
 		if !a.Rollups {
-			return errcode.Wrap(errcode.NotSupported, number(codeRollupFailed), "rollup not permitted", "set allow_rollup_hdrs in the stream, or publish without "+RollupHeader)
+			return errcode.Wrap(errcode.NotSupported, number(codeRollupFailed), "rollup not permitted",
+				"set allow_rollup_hdrs in the stream, or publish without "+RollupHeader)
 		} else if parseRollup(h.Value) == "" {
 			return errcode.Wrap(errcode.BadHeaders, number(codeRollupFailed), fmt.Sprintf("rollup value invalid: %.64q", h.Value), "send sub or all")
 		}
 	case TTLHeader:
 		if !a.TTLs {
-			return errcode.Wrap(errcode.NotSupported, number(codeTTLDisabled), "per-message TTL is disabled", "set allow_msg_ttl in the stream, or publish without "+TTLHeader)
+			return errcode.Wrap(errcode.NotSupported, number(codeTTLDisabled), "per-message TTL is disabled",
+				"set allow_msg_ttl in the stream, or publish without "+TTLHeader)
 		} else if _, ok := parseTTL(h.Value); !ok {
 			return errcode.Wrap(errcode.BadHeaders, number(codeTTLInvalid), fmt.Sprintf("invalid per-message TTL %.64q", h.Value), "send at least 1s, or never")
 		}
@@ -142,7 +144,8 @@ func (m *Stored) Size(inMemory bool) int {
 // Marker returns the record that follows when the last message of a subject has expired. It expires itself after ttl.
 func Marker(subject []byte, ttl time.Duration, now int64) record.Record {
 	r := record.Record{Timestamp: now, Value: []byte{}, Headers: []record.Header{
-		{Key: []byte(markerHeader), Value: []byte("MaxAge")}, {Key: []byte(TTLHeader), Value: []byte(ttl.String())}, {Key: []byte(RollupHeader), Value: []byte(RollupSubject)},
+		{Key: []byte(markerHeader), Value: []byte("MaxAge")}, {Key: []byte(TTLHeader), Value: []byte(ttl.String())},
+		{Key: []byte(RollupHeader), Value: []byte(RollupSubject)},
 	}}
 	SetSubject(&r, subject)
 	return r

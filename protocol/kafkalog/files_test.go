@@ -61,7 +61,8 @@ func TestIndexEntries(t *testing.T) {
 	if got, err := ParseIndexEntry(b, 1000); got != want || err != nil {
 		t.Errorf("reads as %+v, %v", got, err)
 	}
-	for name, e := range map[string]IndexEntry{"below": {Last: 999}, "far": {Last: 1001 + math.MaxInt32}, "position": {Last: 1000, Position: 1 << 31}, "negative": {Last: 1000, Position: -1}} {
+	for name, e := range map[string]IndexEntry{"below": {Last: 999}, "far": {Last: 1001 + math.MaxInt32},
+		"position": {Last: 1000, Position: 1 << 31}, "negative": {Last: 1000, Position: -1}} {
 		if b, err := AppendIndexEntry(nil, 1000, e); !errors.Is(err, ErrIndex) || len(b) != 0 {
 			t.Errorf("%s: % x, %v", name, b, err)
 		}
@@ -136,8 +137,10 @@ func TestEpochsReadBackAsWritten(t *testing.T) {
 }
 
 func TestParseEpochsRefuses(t *testing.T) {
-	for _, text := range []string{"", "0", "0\n", "1\n0\n", "0\nx\n", "0\n1\n", "0\n0\n1 1\n", "0\n-1\n", "0\n1\n1\n", "0\n1\n1 \n", "0\n1\n1 -1\n", "0\n1\n-1 1\n",
-		"0\n1\n2147483648 0\n", "0\n1\n0 9223372036854775808\n", "0\n2\n1 0\n1 5\n", "0\n2\n1 5\n2 5\n", "0\n2\n2 0\n1 5\n", "0\n1\n1 1 1\n", "0\n1\n1  1\n", "0\n1\n1 1\n\n", "\x00\x00"} {
+	for _, text := range []string{"", "0", "0\n", "1\n0\n", "0\nx\n", "0\n1\n",
+		"0\n0\n1 1\n", "0\n-1\n", "0\n1\n1\n", "0\n1\n1 \n", "0\n1\n1 -1\n", "0\n1\n-1 1\n",
+		"0\n1\n2147483648 0\n", "0\n1\n0 9223372036854775808\n", "0\n2\n1 0\n1 5\n", "0\n2\n1 5\n2 5\n",
+		"0\n2\n2 0\n1 5\n", "0\n1\n1 1 1\n", "0\n1\n1  1\n", "0\n1\n1 1\n\n", "\x00\x00"} {
 		if e, err := ParseEpochs([]byte(text)); !errors.Is(err, ErrEpochs) {
 			t.Errorf("%q reads as %v, %v", text, e, err)
 		}

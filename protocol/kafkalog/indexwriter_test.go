@@ -121,7 +121,8 @@ func TestFindOffset(t *testing.T) {
 			t.Errorf("%s-%d: %d, %v, %v", test.topic, test.id, got, ok, err)
 		}
 	}
-	for _, bad := range []string{"", "1\n0\n", "0\n", "0\nx\n", "0\n1\n", "0\n0\na 0 1\n", "0\n1\na 0\n", "0\n1\na 0 1 2\n", "0\n1\na 0 -1\n", "0\n1\na 0 x\n"} {
+	for _, bad := range []string{"", "1\n0\n", "0\n", "0\nx\n", "0\n1\n", "0\n0\na 0 1\n",
+		"0\n1\na 0\n", "0\n1\na 0 1 2\n", "0\n1\na 0 -1\n", "0\n1\na 0 x\n"} {
 		if o, ok, err := FindOffset([]byte(bad), "a", 0); !errors.Is(err, ErrOffsets) || ok {
 			t.Errorf("%q: %d, %v, %v", bad, o, ok, err)
 		}

@@ -171,7 +171,10 @@ func (c *segmentCheck) checkEpoch(b *Walked) {
 	from, last := max(h.BaseOffset(), v.opt.LogStart), h.LastOffset()
 	if !v.had {
 		v.had = true // reported once
-		v.find(Finding{File: EpochCheckpointName, Offset: h.BaseOffset(), Fault: FaultCheckpoint, What: "it is missing, so that no batch's epoch can be judged"})
+		v.find(Finding{
+			File: EpochCheckpointName, Offset: h.BaseOffset(), Fault: FaultCheckpoint,
+			What: "it is missing, so that no batch's epoch can be judged",
+		})
 	}
 	if !v.judge || from > last {
 		return

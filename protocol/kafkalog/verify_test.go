@@ -162,8 +162,12 @@ func TestVerifyNamesEachFault(t *testing.T) {
 	fixed := func(want ...string) func(*disk) []string { return func(*disk) []string { return want } }
 	tests := []damage{
 		{"magic", func(d *disk) { d.segments[0].log[d.segments[0].at(2)+16] = 1 }, func(d *disk) []string { return pos(d, "100.log %d 142 magic", 0, 2) }},
-		{"length too small", func(d *disk) { binary.BigEndian.PutUint32(d.segments[0].batch(3)[8:], 7) }, func(d *disk) []string { return pos(d, "100.log %d 163 length", 0, 3) }},
-		{"length beyond the segment", func(d *disk) { d.segments[0].batch(3)[8] = 0x70 }, func(d *disk) []string { return pos(d, "100.log %d 163 length", 0, 3) }},
+		{"length too small", func(d *disk) {
+			binary.BigEndian.PutUint32(d.segments[0].batch(3)[8:], 7)
+		}, func(d *disk) []string { return pos(d, "100.log %d 163 length", 0, 3) }},
+		{"length beyond the segment", func(d *disk) {
+			d.segments[0].batch(3)[8] = 0x70
+		}, func(d *disk) []string { return pos(d, "100.log %d 163 length", 0, 3) }},
 		{"torn batch", func(d *disk) { g := &d.segments[1]; g.log = g.log[:len(g.log)-1] }, func(d *disk) []string {
 			return []string{fmt.Sprintf("352.log %d 520 length", d.segments[1].at(8))}
 		}},
@@ -180,8 +184,12 @@ func TestVerifyNamesEachFault(t *testing.T) {
 		}, func(d *disk) []string {
 			return append(pos(d, "100.log %d 100 crc", 0, 0), pos(d, "352.log %d 520 crc", 1, 8)...)
 		}},
-		{"codec", func(d *disk) { restamp(d.segments[0].batch(5), func(b record.Batch) { b[22] = 7 }) }, func(d *disk) []string { return pos(d, "100.log %d 205 codec", 0, 5) }},
-		{"count", func(d *disk) { restamp(d.segments[0].batch(5), func(b record.Batch) { b[60]++ }) }, func(d *disk) []string { return pos(d, "100.log %d 205 count", 0, 5) }},
+		{"codec", func(d *disk) {
+			restamp(d.segments[0].batch(5), func(b record.Batch) { b[22] = 7 })
+		}, func(d *disk) []string { return pos(d, "100.log %d 205 codec", 0, 5) }},
+		{"count", func(d *disk) {
+			restamp(d.segments[0].batch(5), func(b record.Batch) { b[60]++ })
+		}, func(d *disk) []string { return pos(d, "100.log %d 205 count", 0, 5) }},
 		{"base above", func(d *disk) { b := d.segments[0].batch(11); b.SetBase(b.BaseOffset() + 7) }, func(d *disk) []string {
 			return append(pos(d, "100.log %d 331 offset", 0, 11), fmt.Sprintf("100.log %d 331 epoch", d.segments[0].at(11)), "352.log 0 359 overlap")
 		}},
@@ -200,13 +208,18 @@ func TestVerifyNamesEachFault(t *testing.T) {
 			d.segments = append(newDisk(t, 3).segments, d.segments...)
 		},
 			fixed("352.log 0 163 missing")},
-		{"overlapping segment", func(d *disk) { d.segments[1].base = 340; d.segments[1].index, d.segments[1].times = nil, nil }, fixed("340.log 0 352 overlap", "340.log 0 340 name")},
+		{"overlapping segment", func(d *disk) {
+			d.segments[1].base = 340
+			d.segments[1].index, d.segments[1].times = nil, nil
+		}, fixed("340.log 0 352 overlap", "340.log 0 340 name")},
 		{"epoch of a batch", func(d *disk) { d.segments[0].batch(6).SetEpoch(2) }, func(d *disk) []string { return pos(d, "100.log %d 226 epoch", 0, 6) }},
 		{"epoch before the first", func(d *disk) { d.epochs = []byte("0\n2\n3 121\n4 352\n") }, fixed("100.log 0 100 epoch")},
 		{"epoch within a batch", func(d *disk) { d.epochs = []byte("0\n2\n3 100\n4 353\n") }, fixed("352.log 0 352 epoch")},
 		{"checkpoint missing", func(d *disk) { d.epochs = nil }, fixed("leader-epoch-checkpoint 0 100 checkpoint")},
 		{"checkpoint unreadable", func(d *disk) { d.epochs = []byte("0\n1\n") }, fixed("leader-epoch-checkpoint 0 -1 checkpoint")},
-		{"checkpoint beyond the log", func(d *disk) { d.epochs = append([]byte("0\n3\n"), "3 100\n4 352\n5 542\n"...) }, fixed("leader-epoch-checkpoint 0 542 checkpoint")},
+		{"checkpoint beyond the log", func(d *disk) {
+			d.epochs = append([]byte("0\n3\n"), "3 100\n4 352\n5 542\n"...)
+		}, fixed("leader-epoch-checkpoint 0 542 checkpoint")},
 	}
 	runDamage(t, tests)
 }

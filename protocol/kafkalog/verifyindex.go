@@ -113,7 +113,8 @@ func (c *indexCheck) fetch() (bool, error) {
 		case c.any && zeros(raw):
 			c.entries.reportDisorder(c.v, c.file, -1, zeroTail)
 		case c.any && (e.Last <= before.Last || e.Position <= before.Position):
-			c.entries.reportDisorder(c.v, c.file, e.Last, fmt.Sprintf("offset %d at %d follows offset %d at %d", e.Last, e.Position, before.Last, before.Position))
+			c.entries.reportDisorder(c.v, c.file, e.Last,
+				fmt.Sprintf("offset %d at %d follows offset %d at %d", e.Last, e.Position, before.Last, before.Position))
 		case e.Position >= c.size:
 			c.find(e.Last, FaultBeyond, fmt.Sprintf("position %d, and the segment has %d bytes", e.Position, c.size))
 		default:

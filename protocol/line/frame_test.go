@@ -64,11 +64,13 @@ func TestFrameParserReadsEveryFrameCutAnywhere(t *testing.T) {
 	}{
 		{"info", "INFO {\"a\": 1} \r\n", Frame{Kind: FrameInfo, Detail: []byte(`{"a": 1}`)}},
 		{"msg", "MSG orders/2@17 9 5\r\nhello\r\n", Frame{Kind: FrameMsg, Subject: []byte("orders/2@17"), SID: []byte("9"), Payload: []byte("hello")}},
-		{"msg with reply and tabs", "msg\ta 9\t_INBOX.1  2\nhi\n", Frame{Kind: FrameMsg, Subject: []byte("a"), SID: []byte("9"), Reply: []byte("_INBOX.1"), Payload: []byte("hi")}},
+		{"msg with reply and tabs", "msg\ta 9\t_INBOX.1  2\nhi\n",
+			Frame{Kind: FrameMsg, Subject: []byte("a"), SID: []byte("9"), Reply: []byte("_INBOX.1"), Payload: []byte("hi")}},
 		{"msg of line ends", "MSG a 9 4\r\n\r\n\r\n\r\n", Frame{Kind: FrameMsg, Subject: []byte("a"), SID: []byte("9"), Payload: []byte("\r\n\r\n")}},
 		{"empty msg", "MSG a 9 0\r\n\r\n", Frame{Kind: FrameMsg, Subject: []byte("a"), SID: []byte("9")}},
 		{"big msg", "MSG a 9 200000\r\n" + big + "\r\n", Frame{Kind: FrameMsg, Subject: []byte("a"), SID: []byte("9"), Payload: []byte(big)}},
-		{"hmsg", "HMSG a 0 12 14\r\nNATS/1.0\r\n\r\nhi\r\n", Frame{Kind: FrameHMsg, Subject: []byte("a"), SID: []byte("0"), Header: []byte("NATS/1.0\r\n\r\n"), Payload: []byte("hi")}},
+		{"hmsg", "HMSG a 0 12 14\r\nNATS/1.0\r\n\r\nhi\r\n",
+			Frame{Kind: FrameHMsg, Subject: []byte("a"), SID: []byte("0"), Header: []byte("NATS/1.0\r\n\r\n"), Payload: []byte("hi")}},
 		{"hmsg with reply", "HMSG a 0 r 2 2\nhh\n", Frame{Kind: FrameHMsg, Subject: []byte("a"), SID: []byte("0"), Reply: []byte("r"), Header: []byte("hh")}},
 		{"ping", "PING\r\n", Frame{Kind: FramePing}},
 		{"pong in small letters", "\r\n\npong\n", Frame{Kind: FramePong}},
@@ -80,7 +82,8 @@ func TestFrameParserReadsEveryFrameCutAnywhere(t *testing.T) {
 		{"async err", "-ERR ASYNC CORRUPT 'SUB a: bad'\n", Frame{Kind: FrameAsyncErr, Code: []byte("CORRUPT"), Detail: []byte("SUB a: bad")}},
 		{"err of nats", "-ERR 'Stale Connection'\r\n", Frame{Kind: FrameAsyncErr, Detail: []byte("Stale Connection")}},
 		{"batch", "BATCH orders/2@17 20 3 70\r\n", Frame{Kind: FrameBatch, Subject: []byte("orders/2@17"), Size: 70, HighWatermark: 20, LogStart: 3}},
-		{"part", "PART orders/2 -1 -1 UNKNOWN_TOPIC\r\n", Frame{Kind: FramePart, Subject: []byte("orders/2"), Code: []byte("UNKNOWN_TOPIC"), HighWatermark: -1, LogStart: -1}},
+		{"part", "PART orders/2 -1 -1 UNKNOWN_TOPIC\r\n",
+			Frame{Kind: FramePart, Subject: []byte("orders/2"), Code: []byte("UNKNOWN_TOPIC"), HighWatermark: -1, LogStart: -1}},
 		{"data", "DATA 3\r\n{}\n\r\n", Frame{Kind: FrameData, Payload: []byte("{}\n")}},
 	}
 	var all []byte

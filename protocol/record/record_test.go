@@ -31,10 +31,15 @@ func cases() map[string][]Record {
 		many[i] = Record{Timestamp: 1_700_000_000_000 + int64(rng.IntN(100_000)) - 50_000, Key: blob(rng.IntN(20)), Value: blob(rng.IntN(300))}
 	}
 	return map[string][]Record{
-		"one":             {{Timestamp: 5, Key: []byte("k"), Value: []byte("v")}},
-		"null and empty":  {{Key: nil, Value: nil}, {Key: []byte{}, Value: []byte{}}, {Key: nil, Value: []byte{}}},
-		"earlier later":   {{Timestamp: 1_700_000_000_000, Value: []byte("a")}, {Timestamp: 0, Value: []byte("b")}, {Timestamp: 1_800_000_000_000, Value: []byte("c")}},
-		"headers":         {{Value: []byte("v"), Headers: []Header{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("a"), Value: nil}, {Key: []byte{}, Value: []byte{}}}}},
+		"one":            {{Timestamp: 5, Key: []byte("k"), Value: []byte("v")}},
+		"null and empty": {{Key: nil, Value: nil}, {Key: []byte{}, Value: []byte{}}, {Key: nil, Value: []byte{}}},
+		"earlier later": {
+			{Timestamp: 1_700_000_000_000, Value: []byte("a")},
+			{Timestamp: 0, Value: []byte("b")}, {Timestamp: 1_800_000_000_000, Value: []byte("c")},
+		},
+		"headers": {
+			{Value: []byte("v"), Headers: []Header{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("a"), Value: nil}, {Key: []byte{}, Value: []byte{}}}},
+		},
 		"length 63":       {{Value: blob(63)}, {Value: blob(64)}, {Key: blob(8191), Value: blob(8192)}},
 		"large":           {{Key: blob(100), Value: blob(1 << 20)}},
 		"many":            many,
@@ -362,7 +367,8 @@ func TestIteratorRefusesWhatItCannotWalk(t *testing.T) {
 func TestEmptiedStandsForItsOffsets(t *testing.T) {
 	for _, next := range []Offset{8, 107, 7 + 1<<31} {
 		b := Emptied(7, next, 3)
-		if err := b.Check(); err != nil || len(b) != HeaderBytes || b.BaseOffset() != 7 || b.NextOffset() != next || b.Count() != 0 || b.Epoch() != 3 || b.MaxTimestamp() != -1 {
+		if err := b.Check(); err != nil || len(b) != HeaderBytes || b.BaseOffset() != 7 ||
+			b.NextOffset() != next || b.Count() != 0 || b.Epoch() != 3 || b.MaxTimestamp() != -1 {
 			t.Errorf("to %d: % x, %v", next, b, err)
 		}
 	}
@@ -375,7 +381,8 @@ func TestEncodedBoundIsABound(t *testing.T) {
 		for i := range records {
 			before := b.Size()
 			b.Append(&records[i])
-			if added, bound := b.Size()-before, EncodedBound(&records[i]); added > bound || added+recordOverheadMax+headerOverheadMax*len(records[i].Headers) < bound {
+			if added, bound := b.Size()-before, EncodedBound(&records[i]); added > bound ||
+				added+recordOverheadMax+headerOverheadMax*len(records[i].Headers) < bound {
 				t.Fatalf("%s: record %d took %d bytes, bound %d", name, i, added, bound)
 			}
 		}

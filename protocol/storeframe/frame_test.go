@@ -62,7 +62,9 @@ func TestHeadersThatCannotBe(t *testing.T) {
 		}
 	}
 	for name, spoil := range map[string]func(h []byte){
-		"a payload": func(h []byte) { h[3] = 1 }, "a place": func(h []byte) { h[5] = 1 }, "a lease": func(h []byte) { h[15] = 1 }, "no limit": func(h []byte) { h[31] = 0 },
+		"a payload": func(h []byte) { h[3] = 1 }, "a place": func(h []byte) {
+			h[5] = 1
+		}, "a lease": func(h []byte) { h[15] = 1 }, "no limit": func(h []byte) { h[31] = 0 },
 		"an epoch": func(h []byte) { h[35] = 1 }, "a time": func(h []byte) { h[47] = 1 },
 	} {
 		h := read.AppendTo(nil)

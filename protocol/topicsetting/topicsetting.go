@@ -22,29 +22,39 @@ type Setting struct {
 func All() []Setting {
 	return []Setting{
 		{Key: "partitions", Range: "1 to 2048",
-			Effect: "The number of partitions. You can add partitions later, but not remove them. The default is the configuration option topics.defaults.partitions."},
+			Effect: "The number of partitions. You can add partitions later, but not remove them. " +
+				"The default is the configuration option topics.defaults.partitions."},
 		{Key: "replicas", Range: "1 to 7, and at most the number of brokers",
-			Effect: "The replication factor, which you can raise or lower later. Values above 1 require storage=filelog. The default is 3 with three or more brokers, and 1 otherwise."},
+			Effect: "The replication factor, which you can raise or lower later. " +
+				"Values above 1 require storage=filelog. The default is 3 with three or more brokers, and 1 otherwise."},
 		{Key: "min.insync", Range: "1 to the topic's replication factor",
-			Effect: "The minimum number of in-sync replicas required for a record to be acknowledged (acks=all) and become readable. The default is 2 with three or more replicas, and 1 otherwise."},
+			Effect: "The minimum number of in-sync replicas required for a record to be acknowledged (acks=all) and become readable. " +
+				"The default is 2 with three or more replicas, and 1 otherwise."},
 		{Key: "partitioner", Default: "murmur2", Range: "murmur2, crc32, fnv1a, jump, roundrobin, sticky, or a plugin's name",
-			Effect: "How record keys map to partitions. murmur2 matches Kafka, crc32 matches librdkafka, fnv1a matches NATS, and jump is a consistent hash. roundrobin and sticky ignore the key."},
+			Effect: "How record keys map to partitions. murmur2 matches Kafka, crc32 matches librdkafka, " +
+				"fnv1a matches NATS, and jump is a consistent hash. roundrobin and sticky ignore the key."},
 		{Key: "storage", Default: "filelog", Range: "filelog, memory, archive, or a plugin's name", Fixed: true,
-			Effect: "Where records are stored: in segment files (filelog), in memory until the server stops (memory), or as separate files in a directory (archive)."},
+			Effect: "Where records are stored: in segment files (filelog), " +
+				"in memory until the server stops (memory), or as separate files in a directory (archive)."},
 		{Key: "sync", Default: "batch", Range: "batch, interval:<time> (at least 50ms), or never",
-			Effect: "When records are flushed to disk: with fsync before they are acknowledged (batch), with fsync at a fixed interval (interval), or when the operating system decides (never)."},
+			Effect: "When records are flushed to disk: with fsync before they are acknowledged (batch), " +
+				"with fsync at a fixed interval (interval), or when the operating system decides (never)."},
 		{Key: "retention.time", Default: "7d", Range: "at least 1s, or -1 for no limit",
-			Effect: "How long records are kept after the server writes them. Deletion can be late by a quarter of this time or by one minute, whichever is longer."},
+			Effect: "How long records are kept after the server writes them. " +
+				"Deletion can be late by a quarter of this time or by one minute, whichever is longer."},
 		{Key: "retention.bytes", Default: "-1", Range: "a size, or -1 for no limit",
-			Effect: "The partition size above which the oldest records are deleted. A partition can grow to 1.25 times this size or to 64 KiB, whichever is larger."},
+			Effect: "The partition size above which the oldest records are deleted. " +
+				"A partition can grow to 1.25 times this size or to 64 KiB, whichever is larger."},
 		{Key: "tier", Default: "off", Range: "on or off",
-			Effect: "Whether closed segments are uploaded to the object storage at the server's tier.url. Retention then covers both local and uploaded records. Turning tiering off deletes the uploaded records, and requires accept_delete=true."},
+			Effect: "Whether closed segments are uploaded to the object storage at the server's tier.url. " +
+				"Retention then covers both local and uploaded records. Turning tiering off deletes the uploaded records, and requires accept_delete=true."},
 		{Key: "local.time", Default: "-1", Range: "a time, 0, or -1 for no limit",
 			Effect: "With tier=on, uploaded records are removed from local disks this long after the server wrote them, or earlier if disk space is low."},
 		{Key: "local.bytes", Default: "-1", Range: "a size, 0, or -1 for no limit",
 			Effect: "With tier=on, uploaded records are removed from local disks when the local size of a partition exceeds this value."},
 		{Key: "cleanup", Default: "delete", Range: "delete, compact, or both (compact,delete)",
-			Effect: "Whether old records are removed by retention (delete), by compaction (compact), or by both. Compaction keeps the newest record of each key, so every record needs a key. The value compact turns retention off."},
+			Effect: "Whether old records are removed by retention (delete), by compaction (compact), or by both. " +
+				"Compaction keeps the newest record of each key, so every record needs a key. The value compact turns retention off."},
 		{Key: "compact.lag", Default: "0", Range: "a time, or 0",
 			Effect: "The minimum time after a record is written before compaction can remove it."},
 		{Key: "compact.lag.max", Default: "-1", Range: "at least 1s and at least compact.lag, or -1 for no limit",
@@ -52,7 +62,8 @@ func All() []Setting {
 		{Key: "compact.tombstones", Default: "1d", Range: "a time, or 0",
 			Effect: "How long a tombstone (a record with a null value) is kept after compaction has removed the older records of its key."},
 		{Key: "segment.bytes", Default: "1GiB", Range: "64KiB to 2147483647",
-			Effect: "The maximum size of a segment file, unless a single batch is larger. The server may start a new segment earlier to meet the retention limits."},
+			Effect: "The maximum size of a segment file, unless a single batch is larger. " +
+				"The server may start a new segment earlier to meet the retention limits."},
 		{Key: "segment.time", Default: "7d", Range: "at least 1s",
 			Effect: "The age at which a segment file is closed and a new segment starts. With tier=on, the default is 1h."},
 		{Key: "message.bytes", Default: "1MiB", Range: "1 to 2147483647 bytes",
@@ -62,11 +73,14 @@ func All() []Setting {
 		{Key: "duplicate.window", Default: "2m", Range: "at least 100ms, or 0 to disable",
 			Effect: "The deduplication window. Records with the same Nats-Msg-Id are stored only once within this time."},
 		{Key: "subjects", Range: "up to 100 comma-separated subjects or patterns that do not overlap, such as sensors.>",
-			Effect: "The topic stores the messages that are published to these subjects, like a JetStream stream. Core NATS subscribers still receive the messages. Each record keeps its subject."},
+			Effect: "The topic stores the messages that are published to these subjects, like a JetStream stream. " +
+				"Core NATS subscribers still receive the messages. Each record keeps its subject."},
 		{Key: "kafka", Range: "name=value pairs joined by &, in at most 2000 bytes",
-			Effect: "Stores the topic configurations that Kafka clients have set, so that the clients can read the same values back. Changing this setting does not change any other setting."},
+			Effect: "Stores the topic configurations that Kafka clients have set, so that the clients can read the same values back. " +
+				"Changing this setting does not change any other setting."},
 		{Key: "adopt", Default: "false", Range: "true or false", Fixed: true,
-			Effect: "Whether the topic is created from existing log directories, such as those of a Kafka broker. Put them under adopt/ in the data directory."},
+			Effect: "Whether the topic is created from existing log directories, " +
+				"such as those of a Kafka broker. Put them under adopt/ in the data directory."},
 	}
 }
 

@@ -90,7 +90,8 @@ when the command started. If the server has users, you must run the command as a
 
 Backups are incremental: each later run copies only new data, and an interrupted run resumes. Earlier runs can still
 be restored, so the directory grows until you delete them with --keep.`,
-		Example: "  trunkline backup /mnt/backup/trunkline\n  trunkline backup /mnt/backup/trunkline --keep 7 --verify\n  trunkline backup /mnt/backup/trunkline --list",
+		Example: "  trunkline backup /mnt/backup/trunkline\n" +
+			"  trunkline backup /mnt/backup/trunkline --keep 7 --verify\n  trunkline backup /mnt/backup/trunkline --list",
 		PreRunE: func(cmd *cobra.Command, args []string) error {
 			if notDirectory.MatchString(args[0]) {
 				return s.Usage("%q is not a directory of this machine; back up to one, and copy it from there. If it is one, begin its name with ./", args[0])

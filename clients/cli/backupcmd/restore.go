@@ -56,7 +56,8 @@ func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 		return err
 	}
 	if err := r.restoreTopics(ctx, from); err != nil {
-		r.note("The restore is incomplete. The same command continues it. trunkline doctor names the unfinished topics. To abandon the restore, delete them with trunkline topic rm.")
+		r.note("The restore is incomplete. The same command continues it. " +
+			"trunkline doctor names the unfinished topics. To abandon the restore, delete them with trunkline topic rm.")
 		return err
 	}
 	return r.restoreUsers(ctx, from.Users)
@@ -156,7 +157,10 @@ func (r *restoring) choose() (*run, error) {
 		if !t.CopiedAt.IsZero() {
 			r.announce(fmt.Sprintf("Topic %s lacks the records after %s, because later backups could not read it.", t.Name, t.CopiedAt.Format(time.RFC3339)))
 		}
-		one := &target{RestoreTopic: backup.RestoreTopic{Topic: t.Topic, Origin: t.ID + "@" + cmp.Or(t.CopiedAt, from.Began).Format(time.RFC3339Nano)}, files: t.Files}
+		one := &target{
+			RestoreTopic: backup.RestoreTopic{Topic: t.Topic, Origin: t.ID + "@" + cmp.Or(t.CopiedAt, from.Began).Format(time.RFC3339Nano)},
+			files:        t.Files,
+		}
 		one.Settings, one.Logs = maps.Clone(t.Settings), slices.Clone(t.Logs)
 		one.Bridging.Clusters = append(slices.Clip(t.Bridging.Clusters), r.dir.Cluster)
 		for i := range one.Logs { // the server does not need them

@@ -100,7 +100,8 @@ func isTransient(err error) bool {
 	if _, cut := errors.AsType[*trunkline.LinkError](err); cut && !errors.Is(err, trunkline.ErrClosed) {
 		return true
 	}
-	return errors.Is(err, errChanged) || errors.Is(err, trunkline.ErrUnavailable) || errors.Is(err, trunkline.ErrOutcomeUnknown) || errors.Is(err, context.DeadlineExceeded)
+	return errors.Is(err, errChanged) || errors.Is(err, trunkline.ErrUnavailable) ||
+		errors.Is(err, trunkline.ErrOutcomeUnknown) || errors.Is(err, context.DeadlineExceeded)
 }
 
 const (
@@ -155,7 +156,8 @@ func (t *task) ask(ctx context.Context, c *trunkline.Client, request string, pay
 	data, err := c.Command(ctx, request, payload)
 	switch {
 	case errors.Is(err, errcode.Of(errcode.BadVerb)):
-		return fmt.Errorf("the server at %s is too old for backups through the client port; upgrade it, or copy its data directory while it is stopped", c.Address())
+		return fmt.Errorf("the server at %s is too old for backups through the client port; upgrade it, or copy its data directory while it is stopped",
+			c.Address())
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the server at %s has not answered for %s: %w", c.Address(), t.wait, err)
 	case err != nil || into == nil:

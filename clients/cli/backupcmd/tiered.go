@@ -25,7 +25,8 @@ func (b *backingUp) copyReadable(ctx context.Context, r *run) error {
 	for _, t := range all {
 		var err error
 		if t.Attached {
-			b.note("topic %s is saved as an attachment, without its records; they are in object storage, and its next or present owner must back them up", t.Name)
+			b.note("topic %s is saved as an attachment, without its records; they are in object storage, and its next or present owner must back them up",
+				t.Name)
 		} else if isApart(t) {
 			err = b.copyTopics(ctx, r, []topic{t})
 		}

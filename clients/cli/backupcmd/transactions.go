@@ -29,7 +29,8 @@ func (b *backingUp) awaitStable(ctx context.Context, c *copying) error {
 		}
 		open := fmt.Errorf("%s has an open transaction at offset %d", c.address(), stable)
 		if time.Since(begin) >= b.wait {
-			return fmt.Errorf("%w, which has not ended in %s; raise --wait, or find it with trunkline transaction ls and end it with trunkline transaction abort", open, b.wait)
+			return fmt.Errorf("%w, which has not ended in %s; "+
+				"raise --wait, or find it with trunkline transaction ls and end it with trunkline transaction abort", open, b.wait)
 		}
 		if time.Since(begin) >= stableQuiet {
 			b.warn(open)

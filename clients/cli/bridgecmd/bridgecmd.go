@@ -28,7 +28,8 @@ type Shell struct {
 	Connected func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error
 	PrintJSON func(any) error
 	// Complete completes one of the names that list returns.
-	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error), begun string) ([]cobra.Completion, cobra.ShellCompDirective)
+	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error),
+		begun string) ([]cobra.Completion, cobra.ShellCompDirective)
 }
 
 // Adapt returns a Shell that delegates to the shell of the trunkline program.
@@ -82,7 +83,8 @@ func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error
 			fmt.Fprintf(t, "%s\t\t\t\t%s\t\t\t\n", b.Name, b.State)
 		}
 		for _, f := range b.Flows {
-			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", b.Name, f.Direction, f.From, f.To, f.State, humanize.Comma(f.Messages), humanize.Comma(int64(f.Rate)), lag(f.Lag))
+			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", b.Name, f.Direction, f.From, f.To,
+				f.State, humanize.Comma(f.Messages), humanize.Comma(int64(f.Rate)), lag(f.Lag))
 		}
 	}
 	return t.Flush()

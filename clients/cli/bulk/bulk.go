@@ -66,7 +66,8 @@ const (
 
 // New returns a publisher. Close it.
 func New(c *trunkline.Client, opt Options) (*Publisher, error) {
-	p, err := c.NewProducer(trunkline.WithAcks(opt.Acks), trunkline.WithBufferBytes(bufferBytes), trunkline.WithRecordTimeout(Patience), trunkline.RetryIf(IsWorthRetry))
+	p, err := c.NewProducer(trunkline.WithAcks(opt.Acks), trunkline.WithBufferBytes(bufferBytes),
+		trunkline.WithRecordTimeout(Patience), trunkline.RetryIf(IsWorthRetry))
 	if err != nil {
 		return nil, err
 	}
@@ -239,7 +240,8 @@ func isField(name string) bool {
 func judged(headers []trunkline.Header) bool {
 	for i := range headers {
 		h := &headers[i]
-		if isField(h.Name) || strings.HasPrefix(h.Name, "Nats-") || h.Name == "" || strings.ContainsFunc(h.Name, unusual) || bytes.ContainsAny(h.Value, "\r\n") {
+		if isField(h.Name) || strings.HasPrefix(h.Name, "Nats-") || h.Name == "" ||
+			strings.ContainsFunc(h.Name, unusual) || bytes.ContainsAny(h.Value, "\r\n") {
 			return true
 		}
 	}
@@ -250,7 +252,8 @@ func judged(headers []trunkline.Header) bool {
 func UnfitHeader(headers []trunkline.Header) (name string, ok bool) {
 	for i := range headers {
 		h := &headers[i]
-		if isField(h.Name) || h.Name == "" || strings.ContainsFunc(h.Name, unusual) || bytes.ContainsAny(h.Value, "\r\n") || len(bytes.Trim(h.Value, " \t")) != len(h.Value) || h.Value == nil {
+		if isField(h.Name) || h.Name == "" || strings.ContainsFunc(h.Name, unusual) ||
+			bytes.ContainsAny(h.Value, "\r\n") || len(bytes.Trim(h.Value, " \t")) != len(h.Value) || h.Value == nil {
 			return h.Name, true
 		}
 	}

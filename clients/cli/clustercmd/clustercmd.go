@@ -29,7 +29,8 @@ type Shell struct {
 	Begin     func()                                 // later errors are not those of the command line
 	Note      func(format string, args ...any)       // prints to standard error
 	// Complete completes one of the names that list gets from the server.
-	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error), begun string) ([]cobra.Completion, cobra.ShellCompDirective)
+	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error),
+		begun string) ([]cobra.Completion, cobra.ShellCompDirective)
 	// Confirm asks a question on a terminal unless yes is true, and returns an error if the answer is no.
 	Confirm func(ctx context.Context, yes bool, question string) error
 	// Terminal returns standard error if it is a terminal, or nil. It first flushes Out.

@@ -48,7 +48,10 @@ func TestDescribeShowsBrokersAndWhatIsOffline(t *testing.T) {
 				"\n" +
 				"OFFLINE  LEADER  REASON\n" +
 				"t/4      3       gone\n"},
-		{"no metadata store", answer.Cluster{ID: "c", Level: 1, Controller: &two, Brokers: []answer.ClusterBroker{member(2, "b", "running")}, MetadataError: "ZooKeeper does not answer"},
+		{"no metadata store", answer.Cluster{
+			ID: "c", Level: 1, Controller: &two, Brokers: []answer.ClusterBroker{member(2, "b", "running")},
+			MetadataError: "ZooKeeper does not answer",
+		},
 			"cluster c, controller: broker 2\n" +
 				"BROKER  ADDRESS  STATE    PARTITIONS  VERSION\n" +
 				"2       b:8765   running  2           v1\n" +

@@ -21,7 +21,8 @@ func describeReplicas(b *strings.Builder, title string, all []trunkline.Partitio
 	t := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, title+"\tLEADER\tREPLICAS\tIN SYNC AND RUNNING\tMIN.INSYNC")
 	for _, p := range all[:min(len(all), partitionsShown)] {
-		fmt.Fprintf(t, "%s/%d\t%s\t%s\t%s\t%d\n", p.Topic, p.Partition, words.Brokers([]int32{p.Leader}), words.Brokers(p.Replicas), words.Brokers(p.Running), p.MinInSync)
+		fmt.Fprintf(t, "%s/%d\t%s\t%s\t%s\t%d\n", p.Topic, p.Partition, words.Brokers([]int32{p.Leader}),
+			words.Brokers(p.Replicas), words.Brokers(p.Running), p.MinInSync)
 	}
 	_ = t.Flush() // a strings.Builder accepts everything
 	noteHidden(b, len(all))

@@ -28,7 +28,8 @@ func (s *Shell) restartCommand() *cobra.Command {
 	}
 	s.takeSubject(cmd, &of)
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until it is safe to stop the broker")
-	cmd.Flags().BoolVar(&allowOffline, "allow-offline", false, "accept that partitions without a spare replica will reject publishes, or that there is no spare voter")
+	cmd.Flags().BoolVar(&allowOffline, "allow-offline", false,
+		"accept that partitions without a spare replica will reject publishes, or that there is no spare voter")
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
 		check, err := c.CheckRestart(ctx, of.broker, allowOffline)
 		if err == nil && wait && !check.Safe && !check.Lasting {

@@ -217,7 +217,8 @@ func (s *Shell) find(o *upOptions, p *plan) (t tools, err error) {
 	}
 	if p.OnEtcd {
 		if t.etcd, err = exec.LookPath("etcd"); err != nil {
-			return t, errors.New("etcd cannot be started, because it is not in PATH; on Debian, run apt install etcd-server; or name an etcd that runs with --etcd HOST:PORT")
+			return t, errors.New("etcd cannot be started, because it is not in PATH; " +
+				"on Debian, run apt install etcd-server; or name an etcd that runs with --etcd HOST:PORT")
 		}
 		return t, nil
 	}

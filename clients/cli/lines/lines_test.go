@@ -99,18 +99,21 @@ func TestParseRecordReadsBackWhatMarshalJSONWrites(t *testing.T) {
 	}
 	at := time.UnixMilli(1764000000123).UTC()
 	for name, m := range map[string]trunkline.Message{
-		"plain":             {Key: []byte("k"), Value: []byte("v"), Timestamp: at},
-		"null and no key":   {Timestamp: at},
-		"empty":             {Key: []byte{}, Value: []byte{}, Timestamp: at},
-		"bytes":             {Key: []byte("\xff\x00"), Value: []byte("\xfe"), Timestamp: at},
-		"replacement":       {Key: []byte("\ufffd"), Value: []byte(`\ud800`), Timestamp: at},
-		"no time":           {Value: []byte("v"), Timestamp: time.UnixMilli(trunkline.NoTimestamp).UTC()},
-		"time in µs":        {Value: []byte("v"), Timestamp: time.UnixMilli(1764000000123000).UTC()},
-		"headers in order":  {Value: []byte("v"), Timestamp: at, Headers: []trunkline.Header{header("b", "2"), header("a", "1"), header("b", "3")}},
-		"names by case":     {Value: []byte("v"), Timestamp: at, Headers: []trunkline.Header{header("key", "1"), header("Key", "2"), header("KEY", "3")}},
-		"binary header":     {Value: []byte("v"), Timestamp: at, Headers: []trunkline.Header{header("retries", "\x00\x00\x01\xff")}},
-		"null header":       {Value: []byte("v"), Timestamp: at, Headers: []trunkline.Header{{Name: "a"}, header("b", "")}},
-		"unusual names":     {Value: []byte("v"), Timestamp: at, Headers: []trunkline.Header{header("spring id", "x"), header("", " y "), header("\xff", "z"), header("\xfe", "z")}},
+		"plain":            {Key: []byte("k"), Value: []byte("v"), Timestamp: at},
+		"null and no key":  {Timestamp: at},
+		"empty":            {Key: []byte{}, Value: []byte{}, Timestamp: at},
+		"bytes":            {Key: []byte("\xff\x00"), Value: []byte("\xfe"), Timestamp: at},
+		"replacement":      {Key: []byte("\ufffd"), Value: []byte(`\ud800`), Timestamp: at},
+		"no time":          {Value: []byte("v"), Timestamp: time.UnixMilli(trunkline.NoTimestamp).UTC()},
+		"time in µs":       {Value: []byte("v"), Timestamp: time.UnixMilli(1764000000123000).UTC()},
+		"headers in order": {Value: []byte("v"), Timestamp: at, Headers: []trunkline.Header{header("b", "2"), header("a", "1"), header("b", "3")}},
+		"names by case":    {Value: []byte("v"), Timestamp: at, Headers: []trunkline.Header{header("key", "1"), header("Key", "2"), header("KEY", "3")}},
+		"binary header":    {Value: []byte("v"), Timestamp: at, Headers: []trunkline.Header{header("retries", "\x00\x00\x01\xff")}},
+		"null header":      {Value: []byte("v"), Timestamp: at, Headers: []trunkline.Header{{Name: "a"}, header("b", "")}},
+		"unusual names": {
+			Value: []byte("v"), Timestamp: at,
+			Headers: []trunkline.Header{header("spring id", "x"), header("", " y "), header("\xff", "z"), header("\xfe", "z")},
+		},
 		"line ends, blanks": {Value: []byte("\r\n"), Timestamp: at, Headers: []trunkline.Header{header("a", " \r\n")}},
 	} {
 		r := trunkline.Record{Topic: "t", Key: m.Key, Value: m.Value, Timestamp: m.Timestamp, Headers: m.Headers}

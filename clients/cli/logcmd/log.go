@@ -81,7 +81,8 @@ func listLog(path string) (*logDir, error) {
 	d := &logDir{path: whole}
 	for _, e := range entries { // in the order of their names, which is that of their offsets
 		if _, _, ok := kafkalog.ParseSwapName(e.Name()); ok {
-			return nil, fmt.Errorf("%s is about to replace other segments; try again, or start the server on this data directory once", filepath.Join(path, e.Name()))
+			return nil, fmt.Errorf("%s is about to replace other segments; try again, or start the server on this data directory once",
+				filepath.Join(path, e.Name()))
 		}
 		base, ok := kafkalog.ParseSegmentName(e.Name())
 		if !ok {

@@ -80,7 +80,8 @@ func (a *Shell) repairLog(ctx context.Context, from, to string, compacted bool) 
 	for _, l := range r.lost {
 		gone += int64(l.To - l.From)
 		if *a.JSON {
-			_ = a.PrintJSON(lostJSON{l.file, l.Position, int64(l.From), int64(l.To), kafkalog.FaultOf(l.Err), l.Err.Error()}) // the writer keeps its first error
+			// The writer keeps its first error.
+			_ = a.PrintJSON(lostJSON{l.file, l.Position, int64(l.From), int64(l.To), kafkalog.FaultOf(l.Err), l.Err.Error()})
 			continue
 		}
 		fmt.Fprintf(a.Out, "%s position %d: %s\n", l.file, l.Position, l)
@@ -166,11 +167,13 @@ func (d *logDir) identity() ([]byte, error) {
 	if id := asideName.FindStringSubmatch(d.path); id != nil {
 		return kafkalog.PartitionMetadata(id[1])
 	}
-	return nil, fmt.Errorf("%s is missing or damaged, so no server would take the directory; copy the one of another partition of the topic", d.file(kafkalog.PartitionMetadataName))
+	return nil, fmt.Errorf("%s is missing or damaged, so no server would take the directory; copy the one of another partition of the topic",
+		d.file(kafkalog.PartitionMetadataName))
 }
 
 // salvage walks through all segments. It calls begin for each segment, take for each valid batch and lose for each gap.
-func (r *repairer) salvage(ctx context.Context, begin func(logSegment) error, take func(*os.File, *kafkalog.Walked) error, lose func(string, kafkalog.Lost) error) error {
+func (r *repairer) salvage(ctx context.Context, begin func(logSegment) error,
+	take func(*os.File, *kafkalog.Walked) error, lose func(string, kafkalog.Lost) error) error {
 	s := kafkalog.Salvager{GapsBelow: r.gaps, End: r.synced}
 	for i, g := range r.dir.segments {
 		f, _, err := r.dir.open(g)

@@ -17,7 +17,8 @@ func TestLatencyKeepsThreeDigits(t *testing.T) {
 	}
 	record(h, -1) // a clock that was set back
 	got := latency(h)
-	for _, c := range []struct{ got, want float64 }{{got.P50, 50}, {got.P90, 90}, {got.P99, 99}, {got.P999, 99.9}, {got.P9999, 99.99}, {got.Max, 100}, {got.Mean, 50}} {
+	for _, c := range []struct{ got, want float64 }{{got.P50, 50}, {got.P90, 90},
+		{got.P99, 99}, {got.P999, 99.9}, {got.P9999, 99.99}, {got.Max, 100}, {got.Mean, 50}} {
 		if c.got < 0.998*c.want || c.got > 1.002*c.want {
 			t.Errorf("%+v: %v is not %v", got, c.got, c.want)
 		}

@@ -27,7 +27,8 @@ func (s *Shell) fileCommands() []*cobra.Command {
 		Use: "test FILE [--kind KIND] [--name NAME] [--config JSON]", Short: "Run the conformance suite on an executable",
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("test"), ValidArgsFunction: completeKind,
 	}, {
-		Use: "install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON]", Short: "Copy an executable into the plugin directory",
+		Use:   "install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON]",
+		Short: "Copy an executable into the plugin directory",
 		Long: "Copy FILE to trunkline-plugin-KIND-NAME in the plugin directory DIR (plugins.dir in the server's configuration),\n" +
 			"and print the lines for the configuration. Before that, check the permissions, start the copy, and compare its\n" +
 			"kind and name. An existing file is replaced atomically; both hashes are printed.\n\n" +

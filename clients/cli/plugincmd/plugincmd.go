@@ -28,7 +28,8 @@ type Shell struct {
 	Note      func(format string, args ...any)       // prints to standard error
 	Warn      func(error)                            // prints an error after which the command continues
 	// Complete completes one of the names that list gets from the server.
-	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error), begun string) ([]cobra.Completion, cobra.ShellCompDirective)
+	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error),
+		begun string) ([]cobra.Completion, cobra.ShellCompDirective)
 	// AsksJSON reports whether arguments that were not parsed ask for JSON.
 	AsksJSON func(args []string) bool
 }

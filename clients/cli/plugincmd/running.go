@@ -137,7 +137,8 @@ func (s *Shell) info(ctx context.Context, c *trunkline.Client, args []string) er
 	t := shell.NewTable(s.Out)
 	t.Row("BROKER", "STATE", "VERSION", "RESTARTS", "FILE", "CONFIGURATION", "LAST ERROR")
 	for _, p := range all {
-		t.Row(strconv.Itoa(int(p.Broker)), p.State, p.Version, strconv.Itoa(p.Restarts), fmt.Sprintf("%.12s", doctor.PluginFile(p.Plugin)), fmt.Sprintf("%.12s", p.ConfigDigest), p.LastError)
+		t.Row(strconv.Itoa(int(p.Broker)), p.State, p.Version, strconv.Itoa(p.Restarts),
+			fmt.Sprintf("%.12s", doctor.PluginFile(p.Plugin)), fmt.Sprintf("%.12s", p.ConfigDigest), p.LastError)
 	}
 	return t.Flush()
 }
@@ -147,7 +148,8 @@ func (s *Shell) describe(p *trunkline.Plugin) error {
 	t := shell.NewTable(s.Out)
 	for _, row := range [][2]string{
 		{"version", p.Version}, {"protocol", orNothing(int64(p.Protocol), strconv.Itoa(p.Protocol))}, {"state", p.State}, {"since", p.Since},
-		{"pid", orNothing(int64(p.PID), strconv.Itoa(p.PID))}, {"restarts", strconv.Itoa(p.Restarts)}, {"memory", orNothing(p.RSS, address.FormatBytes(p.RSS>>10<<10))},
+		{"pid", orNothing(int64(p.PID), strconv.Itoa(p.PID))}, {"restarts", strconv.Itoa(p.Restarts)},
+		{"memory", orNothing(p.RSS, address.FormatBytes(p.RSS>>10<<10))},
 		{"last error", p.LastError}, {"last error at", p.LastErrorAt}, {"file", p.Path}, {"sha256", p.SHA256}, {"interpreter, not verified", p.Interpreter},
 	} {
 		if row[1] != "" {

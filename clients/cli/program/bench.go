@@ -33,7 +33,10 @@ type benchFlags struct {
 
 // codecs returns the codecs for --compression.
 func codecs() map[string]trunkline.Codec {
-	return map[string]trunkline.Codec{"none": trunkline.NoCompression, "gzip": trunkline.Gzip, "snappy": trunkline.Snappy, "lz4": trunkline.LZ4, "zstd": trunkline.Zstd}
+	return map[string]trunkline.Codec{
+		"none": trunkline.NoCompression, "gzip": trunkline.Gzip,
+		"snappy": trunkline.Snappy, "lz4": trunkline.LZ4, "zstd": trunkline.Zstd,
+	}
 }
 
 // publisher returns the sender of the records and the function that closes it.

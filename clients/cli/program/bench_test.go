@@ -34,10 +34,22 @@ $`
 		out, err string // patterns
 	}{
 		"each partition from anywhere on": {"< +OK one/1@7 disk\n< +OK one/0@0 disk\n< +OK one/1@8 disk", 0, ok, `^$`},
-		"an offset is left out":           {"< +OK one/0@0 disk\n< +OK one/0@2 disk\n< +OK one/0@3 disk", 1, `^3 of 3 `, `^trunkline: record 1 was acknowledged as one/0@2, after 0: `},
-		"an offset comes twice":           {"< +OK one/0@0 disk\n< +OK one/0@0 disk\n< +OK one/0@1 disk", 1, `^3 of 3 `, `^trunkline: record 1 was acknowledged as one/0@0, after 0: `},
-		"a record is refused":             {"< +OK one/0@0 disk\n< -ERR STORAGE_FULL 'full; clean'\n< +OK one/0@1 page", 1, `^2 of 3 records acknowledged \(disk, page\), `, `^trunkline: record 1: STORAGE_FULL: full\ncause: The data disk .*\nfix: clean\n$`},
-		"nothing is taken":                {strings.Repeat("< -ERR STORAGE_FULL 'full; clean'\n", 3), 1, `^0 of 3 records acknowledged, partitions: 0`, `^trunkline: record 0: STORAGE_FULL`},
+		"an offset is left out": {
+			"< +OK one/0@0 disk\n< +OK one/0@2 disk\n< +OK one/0@3 disk", 1,
+			`^3 of 3 `, `^trunkline: record 1 was acknowledged as one/0@2, after 0: `,
+		},
+		"an offset comes twice": {
+			"< +OK one/0@0 disk\n< +OK one/0@0 disk\n< +OK one/0@1 disk", 1,
+			`^3 of 3 `, `^trunkline: record 1 was acknowledged as one/0@0, after 0: `,
+		},
+		"a record is refused": {
+			"< +OK one/0@0 disk\n< -ERR STORAGE_FULL 'full; clean'\n< +OK one/0@1 page", 1, `^2 of 3 records acknowledged \(disk, page\), `,
+			`^trunkline: record 1: STORAGE_FULL: full\ncause: The data disk .*\nfix: clean\n$`,
+		},
+		"nothing is taken": {
+			strings.Repeat("< -ERR STORAGE_FULL 'full; clean'\n", 3), 1,
+			`^0 of 3 records acknowledged, partitions: 0`, `^trunkline: record 0: STORAGE_FULL`,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			address := scripted.Start(t, named+pubs(3)+"> PING\n"+c.answers+"\n< PONG")
@@ -51,13 +63,15 @@ $`
 
 func TestBenchProduceAsJSON(t *testing.T) {
 	script := named + "> TOPIC CREATE one partitions=4\n< +OK one\n" + pubs(2) + "> PING\n< +OK one/3@0 disk\n< +OK one/3@1 disk\n< PONG"
-	got := runWith(t, t.Context(), nil, "bench", "produce", "one", "--pub", "--count", "2", "--size", "2", "--partitions", "4", "--json", "-s", scripted.Start(t, script))
+	got := runWith(t, t.Context(), nil, "bench", "produce", "one", "--pub", "--count",
+		"2", "--size", "2", "--partitions", "4", "--json", "-s", scripted.Start(t, script))
 	var p measure.Result
 	if err := json.Unmarshal([]byte(got.out), &p); err != nil || got.code != 0 || got.err != "" {
 		t.Fatalf("%+v: %v", got, err)
 	}
 	if p.Address != "one" || p.Sent != 2 || p.Acknowledged != 2 || p.Durability["disk"] != 2 || p.Partitions != 1 || p.Size != 2 ||
-		p.Seconds <= 0 || p.RecordsPerSecond <= 0 || math.Abs(p.BytesPerSecond-2*p.RecordsPerSecond) > 1e-6*p.BytesPerSecond || p.Answered == nil || p.Answered.P50 <= 0 || p.Answered.Max < p.Answered.P50 {
+		p.Seconds <= 0 || p.RecordsPerSecond <= 0 || math.Abs(p.BytesPerSecond-2*p.RecordsPerSecond) > 1e-6*p.BytesPerSecond ||
+		p.Answered == nil || p.Answered.P50 <= 0 || p.Answered.Max < p.Answered.P50 {
 		t.Errorf("%+v", p)
 	}
 }
@@ -65,7 +79,8 @@ func TestBenchProduceAsJSON(t *testing.T) {
 func TestBenchProduceReportsWhatTheLinkTook(t *testing.T) {
 	script := named + pubs(2) + "< +OK one/0@0 disk\ncut"
 	got := runWith(t, t.Context(), nil, "bench", "produce", "one", "--pub", "--count", "2", "--size", "2", "-s", scripted.Start(t, script))
-	if got.code != 1 || !strings.HasPrefix(got.out, "1 of 2 records acknowledged (disk)") || !strings.HasPrefix(got.err, "trunkline: record 1: connection closed before the response, outcome unknown") {
+	if got.code != 1 || !strings.HasPrefix(got.out, "1 of 2 records acknowledged (disk)") ||
+		!strings.HasPrefix(got.err, "trunkline: record 1: connection closed before the response, outcome unknown") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -83,7 +98,8 @@ func TestBenchProduceKeepsToItsWindow(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	got := runWith(t, t.Context(), nil, "bench", "produce", "one", "--pub", "--count", fmt.Sprint(count), "--window", fmt.Sprint(window), "-s", ln.Addr().String())
+	got := runWith(t, t.Context(), nil, "bench", "produce", "one", "--pub", "--count",
+		fmt.Sprint(count), "--window", fmt.Sprint(window), "-s", ln.Addr().String())
 	wg.Wait()
 	if got.code != 0 || !strings.HasPrefix(got.out, "6 of 6 records acknowledged (disk)") {
 		t.Errorf("%+v", got)
@@ -136,7 +152,9 @@ func TestBenchHearsTheWholeTopicOfAKey(t *testing.T) {
 
 func TestBenchUsage(t *testing.T) {
 	for _, args := range []string{"bench", "bench frob", "bench produce", "bench produce one two", "bench produce one --count 0", "bench produce one --size -1",
-		"bench produce one --partitions 0", "bench produce one --rate 0", "bench produce one --acks 2", "bench produce one --compression zip", "bench produce one --pub --acks 1", "bench produce one --rate NaN", "bench produce one --csv --json", "bench pubsub one --size 15", "bench latency one --size 1", "bench consume one#k", "bench consume one --size 3", "bench produce one --window 0", "bench produce one@3"} {
+		"bench produce one --partitions 0", "bench produce one --rate 0", "bench produce one --acks 2", "bench produce one --compression zip",
+		"bench produce one --pub --acks 1", "bench produce one --rate NaN", "bench produce one --csv --json", "bench pubsub one --size 15",
+		"bench latency one --size 1", "bench consume one#k", "bench consume one --size 3", "bench produce one --window 0", "bench produce one@3"} {
 		if got := runWith(t, t.Context(), nil, strings.Fields(args)...); got.code != 2 || got.out != "" || strings.Count(got.err, "\n") != 1 {
 			t.Errorf("%s: %+v", args, got)
 		}

@@ -32,7 +32,8 @@ func (a *app) clientCommand() *cobra.Command {
 	var order string
 	orders := slices.Sorted(maps.Keys(clientOrders))
 	ls := &cobra.Command{
-		Use: "ls [TEXT] [--sort KEY]", Short: "List the connections of all brokers", Args: shell.ArgCount(0, 1), SuggestFor: []string{"list"}, DisableFlagsInUseLine: true,
+		Use: "ls [TEXT] [--sort KEY]", Short: "List the connections of all brokers",
+		Args: shell.ArgCount(0, 1), SuggestFor: []string{"list"}, DisableFlagsInUseLine: true,
 		Long: "List the connections of all brokers, or those whose address, user or name contains TEXT. IN and OUT count bytes\n" +
 			"from and to the client, and PENDING counts bytes queued for the client. You need the describe permission on the\n" +
 			"cluster.",
@@ -49,7 +50,8 @@ func (a *app) clientCommand() *cobra.Command {
 	ls.RunE = a.shell.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		all, err := c.Connections(ctx)
 		if errors.Is(err, trunkline.ErrInvalid) {
-			return fmt.Errorf("the server has version %s, which cannot list its clients; upgrade it, or read /connz at its HTTP port", c.Info().Trunkline.Version)
+			return fmt.Errorf("the server has version %s, which cannot list its clients; upgrade it, or read /connz at its HTTP port",
+				c.Info().Trunkline.Version)
 		} else if err != nil {
 			return err
 		}
@@ -76,8 +78,10 @@ func (a *app) printClients(all *trunkline.Connections) error {
 	t := a.shell.Table()
 	t.Row("BROKER", "ADDRESS", "USER", "NAME", "LIBRARY", "AGE", "IDLE", "SUBS", "IN", "OUT", "PENDING")
 	for _, c := range all.Connections {
-		t.Row(strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name), words.Name(strings.TrimSpace(c.Protocol+" "+c.Lang+" "+c.Version)),
-			words.Age(max(time.Since(c.Start).Seconds(), c.IdleSeconds)), words.Age(c.IdleSeconds), strconv.Itoa(c.Subscriptions), size(c.BytesIn), size(c.BytesOut), size(c.PendingBytes))
+		t.Row(strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name),
+			words.Name(strings.TrimSpace(c.Protocol+" "+c.Lang+" "+c.Version)),
+			words.Age(max(time.Since(c.Start).Seconds(), c.IdleSeconds)), words.Age(c.IdleSeconds),
+			strconv.Itoa(c.Subscriptions), size(c.BytesIn), size(c.BytesOut), size(c.PendingBytes))
 	}
 	return t.Flush()
 }

@@ -49,9 +49,11 @@ func (a *app) contextCommand() *cobra.Command {
 	cmd.AddCommand(add, rm, &cobra.Command{
 		Use: "ls", Short: "List the contexts", Args: shell.ArgCount(0, 0), RunE: a.withContexts(a.listContexts),
 	}, &cobra.Command{
-		Use: "show [NAME]", Short: "Show a context, or the one that is selected", Args: shell.ArgCount(0, 1), RunE: a.withContexts(a.showContext), ValidArgsFunction: a.shell.CompleteContexts,
+		Use: "show [NAME]", Short: "Show a context, or the one that is selected", Args: shell.ArgCount(0, 1),
+		RunE: a.withContexts(a.showContext), ValidArgsFunction: a.shell.CompleteContexts,
 	}, &cobra.Command{
-		Use: "select NAME", Short: "Use a context by default", Args: shell.ArgCount(1, 1), RunE: a.withContexts(a.selectContext), ValidArgsFunction: a.shell.CompleteContexts,
+		Use: "select NAME", Short: "Use a context by default", Args: shell.ArgCount(1, 1),
+		RunE: a.withContexts(a.selectContext), ValidArgsFunction: a.shell.CompleteContexts,
 	})
 	return cmd
 }
@@ -96,7 +98,8 @@ func (a *app) overriding(selected string) string {
 // noteOverriding says that the selected context is not used, and why.
 func (a *app) noteOverriding(selected string) {
 	if name := a.overriding(selected); name != "" {
-		a.shell.Note("commands use %s=%s instead, as long as it is set in this shell; unset %s to use the context", name, trunkline.RedactURL(a.shell.Env(name)), name)
+		a.shell.Note("commands use %s=%s instead, as long as it is set in this shell; unset %s to use the context",
+			name, trunkline.RedactURL(a.shell.Env(name)), name)
 	}
 }
 

@@ -131,7 +131,8 @@ func (d *checkup) connect(ctx context.Context) *trunkline.Client {
 	case errors.Is(err, trunkline.ErrProtocol):
 		d.Fail("connection", "name the port of a Trunkline server with -s; its ready line says which it is", "%v", err)
 	case errors.Is(err, trunkline.ErrConnect):
-		d.Fail("connection", "start the server, check that it listens there and that no firewall blocks it, or name another with -s"+shell.SilentAdvice(err), "%v", err)
+		d.Fail("connection",
+			"start the server, check that it listens there and that no firewall blocks it, or name another with -s"+shell.SilentAdvice(err), "%v", err)
 	default:
 		d.Fail("connection", "see the server's reason in the message", "%v", err)
 	}
@@ -147,13 +148,15 @@ func (d *checkup) login(ctx context.Context, c *trunkline.Client) {
 	defer cancel()
 	switch u, err := c.UserInfo(ctx, ""); {
 	case !c.Info().AuthRequired && (err != nil || u.Name == ""): // earlier versions do not know the request
-		d.Warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/guides/security.md", "the server has no users, so it ignores the credentials and accepts every client")
+		d.Warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/guides/security.md",
+			"the server has no users, so it ignores the credentials and accepts every client")
 	case err != nil:
 		d.Fail("login", "try again; if it persists, the server's log has details", "%v", err)
 	case u.Admin:
 		d.OK("login", "%s, an administrator", u.Name)
 	default:
-		d.Note("login", "log in as an administrator to check everything", "%s is not an administrator, so only the topics and groups that it may see are checked", u.Name)
+		d.Note("login", "log in as an administrator to check everything",
+			"%s is not an administrator, so only the topics and groups that it may see are checked", u.Name)
 	}
 }
 
@@ -198,7 +201,8 @@ func (d *checkup) httpOf(c *trunkline.Client) string {
 	case ip.IsUnspecified():
 		host = dialledHost
 	case ip.IsLoopback() && !here.IsLoopback() && info.ClientIP != info.Host:
-		d.Warn("health", "run doctor on the server's machine, or "+sayHTTP, "not checked: the server accepts HTTP from its own machine only, at %s", info.Trunkline.HTTP)
+		d.Warn("health", "run doctor on the server's machine, or "+sayHTTP,
+			"not checked: the server accepts HTTP from its own machine only, at %s", info.Trunkline.HTTP)
 		return ""
 	}
 	return net.JoinHostPort(host, port)

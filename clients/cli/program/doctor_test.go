@@ -14,7 +14,8 @@ import (
 )
 
 // alone is the question for the cluster, with the answer of a server that has none.
-var alone = "> CLUSTER INFO\n" + data(`{"cluster":"c","controller":null,"level":0,"brokers":[{"id":1,"host":"127.0.0.1","port":1,"state":"running","partitions":0}],"offline":[]}`)
+var alone = "> CLUSTER INFO\n" +
+	data(`{"cluster":"c","controller":null,"level":0,"brokers":[{"id":1,"host":"127.0.0.1","port":1,"state":"running","partitions":0}],"offline":[]}`)
 
 // TestDoctorAsksWhereTheServerAnswersHTTP: where it says, as that is seen from here, and nowhere else.
 func TestDoctorAsksWhereTheServerAnswersHTTP(t *testing.T) {
@@ -31,14 +32,26 @@ func TestDoctorAsksWhereTheServerAnswersHTTP(t *testing.T) {
 	}
 	says := "ok    health      http://" + at + "/readyz reports ready\n"
 	for name, tc := range map[string]struct{ peers, http, want string }{
-		"its address":                     {`"host":"127.0.0.1","client_ip":"127.0.0.1"`, at, says},
-		"all addresses":                   {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, "[::]:" + port, says},
-		"a forwarded port":                {`"host":"b2","port":1,"client_ip":"10.0.0.2"`, "[::]:" + port, "note  health      not checked: the server's port 1 is "},
-		"all addresses of one kind":       {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, "0.0.0.0:" + port, says},
-		"its own machine, which is ours":  {`"host":"10.0.0.1","client_ip":"10.0.0.1"`, at, says},
-		"its own machine, which is not":   {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, at, "warn  health      not checked: the server accepts HTTP from its own machine only, at " + at + "\n"},
-		"nowhere, or it does not say":     {`"host":"127.0.0.1","client_ip":"127.0.0.1"`, "", "warn  health      not checked: the server names no address for HTTP\n"},
-		"something that cannot be looked": {`"host":"127.0.0.1","client_ip":"127.0.0.1"`, "soon", "warn  health      not checked: the server names no address for HTTP\n"},
+		"its address":   {`"host":"127.0.0.1","client_ip":"127.0.0.1"`, at, says},
+		"all addresses": {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, "[::]:" + port, says},
+		"a forwarded port": {
+			`"host":"b2","port":1,"client_ip":"10.0.0.2"`, "[::]:" + port,
+			"note  health      not checked: the server's port 1 is ",
+		},
+		"all addresses of one kind":      {`"host":"10.0.0.1","client_ip":"10.0.0.2"`, "0.0.0.0:" + port, says},
+		"its own machine, which is ours": {`"host":"10.0.0.1","client_ip":"10.0.0.1"`, at, says},
+		"its own machine, which is not": {
+			`"host":"10.0.0.1","client_ip":"10.0.0.2"`, at,
+			"warn  health      not checked: the server accepts HTTP from its own machine only, at " + at + "\n",
+		},
+		"nowhere, or it does not say": {
+			`"host":"127.0.0.1","client_ip":"127.0.0.1"`, "",
+			"warn  health      not checked: the server names no address for HTTP\n",
+		},
+		"something that cannot be looked": {
+			`"host":"127.0.0.1","client_ip":"127.0.0.1"`, "soon",
+			"warn  health      not checked: the server names no address for HTTP\n",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Chdir(t.TempDir()) // where no data directory is
@@ -68,11 +81,13 @@ func TestOnlyAServersOwnHTTPPortIsTakenForOne(t *testing.T) {
 // TestDoctorReportsAnOfflinePartitionOnce: the check of the cluster names its broker.
 func TestDoctorReportsAnOfflinePartitionOnce(t *testing.T) {
 	t.Chdir(t.TempDir()) // where no data directory is
-	const topic = `{"name":"t","partitions":[{"partition":0,"leader":2,"state":"down","error":"STORAGE_UNAVAILABLE","log_start":0,"high_watermark":3,"log_end":3,"bytes":99,"segments":1}]}`
+	const topic = `{"name":"t","partitions":[{"partition":0,"leader":2,"state":"down",` +
+		`"error":"STORAGE_UNAVAILABLE","log_start":0,"high_watermark":3,"log_end":3,"bytes":99,"segments":1}]}`
 	script := named +
 		"> CLUSTER INFO\n" + data(`{"cluster":"c","controller":1,"level":1,"brokers":[{"id":1,"host":"a","port":1,"state":"running","partitions":0},`+
 		`{"id":2,"host":"b","port":1,"state":"down","reason":"EOF","partitions":1}],"offline":[{"topic":"t","partition":0,"leader":2,"reason":"gone"}]}`) +
-		noPlugins + "> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" + data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
+		noPlugins + "> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" +
+		data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
 	got := runWith(t, t.Context(), nil, "doctor", "--http", "-", "-s", scripted.Start(t, script))
 	want := "fail  cluster     broker 2 is down or cannot be reached: EOF; partitions that are offline with it: 1\n"
 	if got.code != shell.ExitUnhealthy || !strings.Contains(got.out, want) || strings.Contains(got.out, "  topics  ") {
@@ -86,7 +101,8 @@ func TestDoctorReportsAnEarlyTopicOnce(t *testing.T) {
 	for _, problem := range []string{"", `{"kind":"early_topics","broker":1,"what":"t has one replica"}`} {
 		script := named +
 			"> CLUSTER INFO\n" + data(`{"cluster":"c","level":1,"brokers":[{"id":1},{"id":2},{"id":3}],"problems":[`+problem+`]}`) +
-			noPlugins + "> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" + data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
+			noPlugins + "> TOPIC LIST\n" + data(`{"topics":[`+topic+`]}`) + "> TOPIC INFO t\n" +
+			data(topic) + "> GROUP LIST\n" + data(`{"groups":[]}`) + noTransactionsOrBridges
 		got := runWith(t, t.Context(), nil, "doctor", "--http", "-", "-s", scripted.Start(t, script))
 		if strings.Count(got.out, "has one replica") != 1 {
 			t.Errorf("%s: %+v", problem, got)

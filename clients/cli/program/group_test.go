@@ -48,7 +48,8 @@ func TestGroupSeekFailsAfterFirstRequest(t *testing.T) {
 		all = append(all, fmt.Sprintf("t/%d@1", p))
 	}
 	split := groupcmd.SplitSeek(all)
-	script := "> GROUP SEEK g " + strings.Join(split[0], " ") + "\n" + data(`{"group":"g","dry_run":false,"moves":[{"topic":"t","partition":0,"from":7,"to":1}]}`) +
+	script := "> GROUP SEEK g " + strings.Join(split[0], " ") + "\n" +
+		data(`{"group":"g","dry_run":false,"moves":[{"topic":"t","partition":0,"from":7,"to":1}]}`) +
 		"> GROUP SEEK g " + strings.Join(split[1], " ") + "\n< -ERR UNKNOWN_PARTITION 'there is none'\n" +
 		"> GROUP LAG g\n" + data(`{"name":"g","partitions":[{"topic":"t","partition":0,"log_start":8}]}`)
 	at := scripted.Start(t, named+script)

@@ -138,7 +138,8 @@ func TestLogDump(t *testing.T) {
 	big := strings.Repeat("x", 1500)
 	records := log(t, "dump", dir, "--records").out
 	for _, want := range []string{
-		"\n  offset 13 time 2023-11-14T22:13:20.001Z key \"k\" value \"v13\"\n  offset 14 time 2023-11-14T22:13:20.001Z key null value \"" + big + "\" \"h\": \"\\xff\"\n" +
+		"\n  offset 13 time 2023-11-14T22:13:20.001Z key \"k\" value \"v13\"\n  offset 14 time 2023-11-14T22:13:20.001Z key null value \"" +
+			big + "\" \"h\": \"\\xff\"\n" +
 			"  offset 15 time 2023-11-14T22:13:20.000Z key null value null\nposition ",
 	} {
 		if !strings.Contains(records, want) {
@@ -158,8 +159,10 @@ func TestLogDumpJSON(t *testing.T) {
 		t.Fatalf("%d lines, %d, %s", len(lines), got.code, got.err)
 	}
 	var batch logcmd.BatchJSON
-	if err := json.Unmarshal([]byte(lines[4]), &batch); err != nil || batch.File != "00000000000000000010.log" || batch.Position != starts[13] || *batch.Base != 13 ||
-		*batch.Last != 15 || *batch.Records != 3 || batch.Codec != "gzip" || *batch.Epoch != 2 || batch.Timestamps != "create" || batch.Producer != nil || batch.Error != "" {
+	if err := json.Unmarshal([]byte(lines[4]), &batch); err != nil ||
+		batch.File != "00000000000000000010.log" || batch.Position != starts[13] || *batch.Base != 13 ||
+		*batch.Last != 15 || *batch.Records != 3 || batch.Codec != "gzip" || *batch.Epoch != 2 ||
+		batch.Timestamps != "create" || batch.Producer != nil || batch.Error != "" {
 		t.Errorf("%s, %v", lines[4], err)
 	}
 	if want := `{"topic":"or-ders","partition":3,"offset":13,"timestamp":"2023-11-14T22:13:20.001Z","key":"k","value":"v13","headers":{}}`; lines[5] != want {
@@ -278,7 +281,8 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 			if test.offset < 0 || !strings.HasSuffix(test.file, ".log") || test.file == kafkalog.SegmentName(46) {
 				want = test.file + " position "
 			}
-			if got.code != 1 || !strings.HasPrefix(got.out, want) || !strings.Contains(got.out, ": "+string(test.fault)+": ") || !strings.HasPrefix(got.err, "trunkline: "+dir+" is damaged, errors: ") {
+			if got.code != 1 || !strings.HasPrefix(got.out, want) || !strings.Contains(got.out, ": "+string(test.fault)+": ") ||
+				!strings.HasPrefix(got.err, "trunkline: "+dir+" is damaged, errors: ") {
 				t.Errorf("%d\n%s%s\nwant %s", got.code, got.out, got.err, want)
 			}
 			var f logcmd.FindingJSON
@@ -343,8 +347,9 @@ func TestLogExport(t *testing.T) {
 	if want := (outcome{0, fmt.Sprintf("exported to %s: segments 3, batches 12, bytes %d, offsets 10 to 45\n", to, size), ""}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
-	if got, want := names(t, to), []string{"00000000000000000010.index", "00000000000000000010.log", "00000000000000000010.timeindex", "00000000000000000028.index",
-		"00000000000000000028.log", "00000000000000000028.timeindex", "00000000000000000046.log", "leader-epoch-checkpoint"}; !slices.Equal(got, want) {
+	if got, want := names(t, to),
+		[]string{"00000000000000000010.index", "00000000000000000010.log", "00000000000000000010.timeindex", "00000000000000000028.index",
+			"00000000000000000028.log", "00000000000000000028.timeindex", "00000000000000000046.log", "leader-epoch-checkpoint"}; !slices.Equal(got, want) {
 		t.Errorf("there is %v", got)
 	}
 	if got := string(readFile(t, to, kafkalog.EpochCheckpointName)); got != "0\n1\n0 10\n" {
@@ -383,7 +388,8 @@ func TestLogExportLeavesOutWhatIsTrimmed(t *testing.T) {
 		segments []string
 		json     string
 	}{
-		{17, []string{"00000000000000000016.log", "00000000000000000028.log", "00000000000000000046.log"}, `"segments":3,"batches":10,"bytes":%d,"first":16,"next":46}`},
+		{17, []string{"00000000000000000016.log", "00000000000000000028.log", "00000000000000000046.log"},
+			`"segments":3,"batches":10,"bytes":%d,"first":16,"next":46}`},
 		{28, []string{"00000000000000000028.log", "00000000000000000046.log"}, `"segments":2,"batches":6,"bytes":%d,"first":28,"next":46}`},
 		{46, []string{"00000000000000000046.log"}, `"segments":1,"batches":0,"bytes":%d,"first":46,"next":46}`},
 		{70, []string{"00000000000000000070.log"}, `"segments":1,"batches":0,"bytes":%d,"first":70,"next":70}`},
@@ -441,7 +447,8 @@ func TestLogExportRefuses(t *testing.T) {
 		spoil(t, dir, kafkalog.SegmentName(28), change)
 		to := filepath.Join(t.TempDir(), "or-ders-3")
 		got := log(t, "export", dir, "--to", to)
-		if _, err := os.Stat(to); got.code != 1 || got.out != "" || err == nil || !strings.HasPrefix(got.err, kafkalog.SegmentName(28)+" position ") || !strings.Contains(got.err, "nothing was exported. Start the server on it") {
+		if _, err := os.Stat(to); got.code != 1 || got.out != "" || err == nil || !strings.HasPrefix(got.err, kafkalog.SegmentName(28)+" position ") ||
+			!strings.Contains(got.err, "nothing was exported. Start the server on it") {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 	}

@@ -284,7 +284,8 @@ func TestLogRepairOfACompactedLog(t *testing.T) {
 			write(t, dir, kafkalog.AdoptedBelowName, []byte("junk"))
 		}
 		to := filepath.Join(t.TempDir(), "or-ders-3")
-		if got := log(t, append([]string{"repair", dir, "--to", to}, args...)...); got.code != 0 || !strings.Contains(got.out, "batches 10, ") || !strings.Contains(got.out, "of which 0 are lost") {
+		if got := log(t, append([]string{"repair", dir, "--to", to}, args...)...); got.code != 0 ||
+			!strings.Contains(got.out, "batches 10, ") || !strings.Contains(got.out, "of which 0 are lost") {
 			t.Errorf("%s: %+v", name, got)
 		}
 		if got := log(t, "verify", to); got.code != 0 {

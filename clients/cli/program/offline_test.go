@@ -78,7 +78,8 @@ func TestSubWarnsOfOfflinePartition(t *testing.T) {
 
 func TestTopicListCountsOfflinePartitions(t *testing.T) {
 	s, at := offlineTopic(t)
-	if got := runWith(t, t.Context(), nil, "topic", "ls", "-s", at); !strings.HasSuffix(strings.SplitN(got.out, "\n", 2)[0], "  OFFLINE PARTITIONS") || !strings.HasSuffix(got.out, "  1\n") {
+	if got := runWith(t, t.Context(), nil, "topic", "ls", "-s", at); !strings.HasSuffix(strings.SplitN(got.out, "\n", 2)[0], "  OFFLINE PARTITIONS") ||
+		!strings.HasSuffix(got.out, "  1\n") {
 		t.Errorf("got %+v", got)
 	}
 	s.SetOffline(3, false)

@@ -46,9 +46,11 @@ func (a *app) command() *cobra.Command {
 		}
 		return named(cmd, args)
 	}
-	root.PersistentFlags().BoolVar(&a.shell.JSON, "json", false, "print JSON (one object per line for streaming output); errors are JSON too, on standard error")
+	root.PersistentFlags().BoolVar(&a.shell.JSON, "json", false,
+		"print JSON (one object per line for streaming output); errors are JSON too, on standard error")
 	root.AddCommand(topiccmd.Command(a.shell), groupcmd.Command(a.shell), a.benchCommand(), a.logCommand(),
-		a.contextCommand(), a.pluginCommand(), a.bridgeCommand(), a.clusterCommand(), a.doctorCommand(), a.errorsCommand(), a.completionCommand(), a.versionCommand())
+		a.contextCommand(), a.pluginCommand(), a.bridgeCommand(), a.clusterCommand(),
+		a.doctorCommand(), a.errorsCommand(), a.completionCommand(), a.versionCommand())
 	root.AddCommand(a.clientCommand(), txncmd.Command(a.shell), topiccmd.TierCommand(a.shell), mirrorcmd.Command(a.shell))
 	root.AddCommand(recordcmd.Commands(a.shell)...)
 	root.AddCommand(a.accessCommands()...)

@@ -152,7 +152,8 @@ func (p *Plugin) use() string {
 		return fmt.Sprintf("A server whose `tier.url` is `plugin://%s` keeps the old records of tiered topics there.", p.Name)
 	}
 	if p.Kind == "metadata" {
-		return fmt.Sprintf("A server whose configuration says `metadata: %s` keeps its topics there. Choose it before there are any: none are carried over.", p.Name)
+		return fmt.Sprintf("A server whose configuration says `metadata: %s` keeps its topics there. Choose it before there are any: none are carried over.",
+			p.Name)
 	}
 	return fmt.Sprintf("To use it, create a topic with `%s=%s`.", p.Kind, p.Name)
 }

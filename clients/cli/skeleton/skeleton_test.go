@@ -20,7 +20,8 @@ func TestASkeletonCarriesItsName(t *testing.T) {
 			}
 			for _, name := range files {
 				text, err := os.ReadFile(filepath.Join(dir, name))
-				if err != nil || strings.Contains(string(text), "@NAME@") || strings.Contains(string(text), "@KIND@") || strings.Contains(string(text), "@REPLACE@") || strings.Contains(string(text), "@USE@") {
+				if err != nil || strings.Contains(string(text), "@NAME@") || strings.Contains(string(text), "@KIND@") ||
+					strings.Contains(string(text), "@REPLACE@") || strings.Contains(string(text), "@USE@") {
 					t.Errorf("%s/%s: %v\n%s", kind, name, err, text)
 				}
 				if name == "main.go" && !strings.Contains(string(text), `= "my-own_1"`) {

@@ -18,7 +18,8 @@ func (t *Target) Addresses() (all []string, _ error) {
 		all = append(all, at)
 		return nil, errors.New("not dialled")
 	}
-	if _, err := trunkline.Dial(context.Background(), t.URL, append(slices.Clip(t.Options), trunkline.WithDialer(note))...); errors.Is(err, trunkline.ErrInvalid) {
+	if _, err := trunkline.Dial(context.Background(), t.URL,
+		append(slices.Clip(t.Options), trunkline.WithDialer(note))...); errors.Is(err, trunkline.ErrInvalid) {
 		return nil, err
 	}
 	return all, nil

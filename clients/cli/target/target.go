@@ -173,7 +173,8 @@ func LocalURL(dir string) (string, error) {
 	case errors.Is(err, fs.ErrPermission):
 		return "", fmt.Errorf("%w; run this command as the server's user, or as root", err)
 	case err != nil:
-		return "", fmt.Errorf("no server runs on the data directory %s (%w); start it, or name the directory in its ready line", dir, cmp.Or(errors.Unwrap(err), err))
+		return "", fmt.Errorf("no server runs on the data directory %s (%w); start it, or name the directory in its ready line",
+			dir, cmp.Or(errors.Unwrap(err), err))
 	}
 	socket, original, _ := strings.Cut(strings.TrimSuffix(string(path), "\n"), "\n")
 	here, _ := os.Stat(dir) // its file was read

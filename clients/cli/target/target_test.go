@@ -51,7 +51,8 @@ func TestResolveChoosesLogin(t *testing.T) {
 			f.Declare(cmd)
 			for _, err := range []error{
 				store.Add("saved", profile.Context{URL: at, Login: profile.Login{User: "ann", Password: "of ann"}}), store.Select("saved"),
-				os.WriteFile("p", []byte("of p\n"), 0o600), os.WriteFile("t", []byte("of t"), 0o600), cmd.ParseFlags(strings.Fields(strings.ReplaceAll(c.flags, "AT", at))),
+				os.WriteFile("p", []byte("of p\n"), 0o600), os.WriteFile("t", []byte("of t"), 0o600),
+				cmd.ParseFlags(strings.Fields(strings.ReplaceAll(c.flags, "AT", at))),
 			} {
 				if err != nil {
 					t.Fatal(err)
@@ -83,7 +84,8 @@ func TestReadSecretAcceptsFilesAsPeopleSaveThem(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"": "empty", "\ufeff\r\n": "empty", "s3cret\nx": "several lines", "s3cret\xfc": "UTF-8", "s3cret\x00": "UTF-8", strings.Repeat("s3cret", secretBytesMax): "too long",
+		"": "empty", "\ufeff\r\n": "empty", "s3cret\nx": "several lines", "s3cret\xfc": "UTF-8",
+		"s3cret\x00": "UTF-8", strings.Repeat("s3cret", secretBytesMax): "too long",
 	} {
 		if _, err := ReadSecret("f", strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%.20q: %v", text, err)

@@ -66,7 +66,10 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 	records := int64(0)
 	for _, p := range source.Partitions {
 		if p.Log == nil || p.Error != "" { // the extent of a partition that is offline can be old
-			return r, &trunkline.ServerError{Code: p.Error, Text: fmt.Sprintf("%s/%d is offline, so its records cannot be copied; retry when it is back online", c.Source, p.Partition)}
+			return r, &trunkline.ServerError{
+				Code: p.Error,
+				Text: fmt.Sprintf("%s/%d is offline, so its records cannot be copied; retry when it is back online", c.Source, p.Partition),
+			}
 		}
 		records += int64(p.HighWatermark-p.Start) - p.Hidden
 	}
@@ -74,7 +77,8 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 		return r, err
 	}
 	if subjects, _ := source.Settings["subjects"].(string); subjects != "" && c.Warn != nil {
-		c.Warn(fmt.Errorf("if %s is a stream or bucket, its limits and waiting schedules do not apply to the copy; trunkline backup and restore keep them", c.Source))
+		c.Warn(fmt.Errorf("if %s is a stream or bucket, its limits and waiting schedules do not apply to the copy; trunkline backup and restore keep them",
+			c.Source))
 	}
 	if c.Begun != nil {
 		c.Begun(records)

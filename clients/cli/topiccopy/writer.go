@@ -67,7 +67,8 @@ func (w *writer) write(ctx context.Context, b *trunkline.Batches) error {
 		batch := record.Batch(rest[:record.Batch(rest).Size()]) // the consumer has walked over them
 		rest = rest[len(batch):]
 		if err := batch.Check(); err != nil {
-			return fmt.Errorf("%s/%d@%d: %w: %w; trunkline log repair copies the valid records", b.Topic, b.Partition, batch.BaseOffset(), trunkline.ErrCorrupt, err)
+			return fmt.Errorf("%s/%d@%d: %w: %w; trunkline log repair copies the valid records",
+				b.Topic, b.Partition, batch.BaseOffset(), trunkline.ErrCorrupt, err)
 		}
 		if err := w.add(ctx, batch, b); err != nil {
 			return err

@@ -18,7 +18,8 @@ import (
 func (s *Shell) UserCommands() []*cobra.Command {
 	return []*cobra.Command{s.addCommand(), s.alterCommand(), s.passwdCommand(), s.removeCommand(), {
 		Use: "ls", Short: "List the users", Args: s.Args(0, 0), RunE: s.Connected(s.list),
-		Example: "  trunkline user ls\n  trunkline user ls --data /var/lib/trunkline", SuggestFor: []string{"list", "info", "show"}, ValidArgsFunction: cobra.NoFileCompletions,
+		Example:    "  trunkline user ls\n  trunkline user ls --data /var/lib/trunkline",
+		SuggestFor: []string{"list", "info", "show"}, ValidArgsFunction: cobra.NoFileCompletions,
 	}, {
 		Use: "whoami", Short: "Show the user that you are authenticated as", Args: s.Args(0, 0), RunE: s.Connected(s.whoami),
 		Example: "  trunkline user whoami\n  trunkline user whoami --token-file token.txt", ValidArgsFunction: cobra.NoFileCompletions,
@@ -58,7 +59,8 @@ func (s *Shell) alterCommand() *cobra.Command {
 		Use: "alter NAME [flags]", Short: "Change the credentials, limits or role of a user", Args: s.Args(1, 1), ValidArgsFunction: s.completeUser,
 		Long: "Change only the properties that you give as flags. Connections that authenticated with a changed credential are closed.\n" +
 			"--no-password, --token=false, --nkey '' and --certificate '' remove a credential, and 0 removes a limit.",
-		Example:    "  trunkline user alter alice --admin=false\n  trunkline user alter shop --token > token.txt\n  trunkline user alter shop --bytes-in 0 --connections 50",
+		Example: "  trunkline user alter alice --admin=false\n  trunkline user alter shop --token > token.txt\n" +
+			"  trunkline user alter shop --bytes-in 0 --connections 50",
 		SuggestFor: []string{"edit", "update", "set"},
 	}
 	p := s.declare(cmd)
@@ -83,7 +85,8 @@ func (s *Shell) passwdCommand() *cobra.Command {
 		Long: "Set a password, from the terminal, from standard input or from a file. Connections that authenticated with the old\n" +
 			"password are closed. With --data, the command needs no credentials, so you can use it to reset a lost administrator\n" +
 			"password.",
-		Example:    "  trunkline user passwd --user alice\n  trunkline user passwd alice --password-file new.txt\n  trunkline user passwd root --data /var/lib/trunkline",
+		Example: "  trunkline user passwd --user alice\n  trunkline user passwd alice --password-file new.txt\n" +
+			"  trunkline user passwd root --data /var/lib/trunkline",
 		SuggestFor: []string{"password"}, ValidArgsFunction: s.completeUser,
 	}
 	p := new(properties)

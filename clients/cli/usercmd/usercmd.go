@@ -22,7 +22,8 @@ type Shell struct {
 	Usage     func(format string, args ...any) error // returns an error of the command line
 	Note      func(format string, args ...any)       // prints to standard error
 	// Complete completes one of the names that list gets from the server.
-	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error), begun string) ([]cobra.Completion, cobra.ShellCompDirective)
+	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error),
+		begun string) ([]cobra.Completion, cobra.ShellCompDirective)
 	// Confirm asks a question on a terminal unless yes is true, and returns an error if the answer is no.
 	Confirm func(ctx context.Context, yes bool, question string) error
 	// Prompt asks for a password on the terminal. ok is false if there is none.

@@ -165,7 +165,8 @@ func (c *conn) clusterInfo() answer.Cluster {
 					continue
 				}
 				if m.Partitions++; b.offline {
-					info.Offline = append(info.Offline, answer.OfflinePartition{Topic: t.Name, Partition: partition.ID(p.Partition), Leader: p.Leader, Reason: p.Reason})
+					info.Offline = append(info.Offline,
+						answer.OfflinePartition{Topic: t.Name, Partition: partition.ID(p.Partition), Leader: p.Leader, Reason: p.Reason})
 				}
 			}
 		}

@@ -341,7 +341,8 @@ func (c *conn) commit(cmd *line.Command) (string, *errcode.Error) {
 	for _, p := range all {
 		if t := c.server.topics[p.Topic]; t != nil && int(p.ID) < len(t.parts) && p.Next > t.parts[p.ID].next {
 			l := t.parts[p.ID]
-			return "", errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", l, l.next, p.Next), "commit the offset after the last record that was read")
+			return "", errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", l, l.next, p.Next),
+				"commit the offset after the last record that was read")
 		}
 	}
 	if err := g.step(group.Commit{Member: id, Generation: generation, Positions: all}); err != nil {

@@ -37,7 +37,8 @@ func (c *conn) committed(r request.Committed) (any, *errcode.Error) {
 func (c *conn) redrive(r request.Redrive) (any, *errcode.Error) {
 	g, err := c.findGroup(r.Name)
 	if err == nil && g.set.Records.DeadLetter == "" {
-		err = errcode.New(errcode.BadSetting, fmt.Sprintf("group %s stores no dead letters", r.Name), "set dead_letter=<topic> with GROUP ALTER before records fail")
+		err = errcode.New(errcode.BadSetting, fmt.Sprintf("group %s stores no dead letters", r.Name),
+			"set dead_letter=<topic> with GROUP ALTER before records fail")
 	}
 	return answer.Redriven{Group: r.Name, DryRun: r.DryRun}, err
 }
@@ -190,7 +191,10 @@ func (c *conn) groupLag(name string) (any, *errcode.Error) {
 
 // partitionLag compares a position with the extent of the partition.
 func (c *conn) partitionLag(g *consumers, p group.StoredPosition) answer.PartitionLag {
-	j := answer.PartitionLag{Topic: p.Topic, Partition: p.ID, Member: g.state.Owner(p.Partition), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped}
+	j := answer.PartitionLag{
+		Topic: p.Topic, Partition: p.ID, Member: g.state.Owner(p.Partition),
+		Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
+	}
 	t := c.server.topics[p.Topic]
 	if t == nil || t.id != p.TopicID || int(p.ID) >= len(t.parts) {
 		j.Error = errcode.UnknownTopic

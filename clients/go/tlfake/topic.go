@@ -44,7 +44,8 @@ func (s *Server) createLocked(r request.CreateTopic) (*topic, *errcode.Error) {
 	}
 	for other := range s.topics {
 		if address.Fold(other) == address.Fold(t.name) {
-			return nil, errcode.New(errcode.NameCollision, fmt.Sprintf("topic %s: topic name collides with %s", t.name, other), "names may not differ only in . against _")
+			return nil, errcode.New(errcode.NameCollision, fmt.Sprintf("topic %s: topic name collides with %s", t.name, other),
+				"names may not differ only in . against _")
 		}
 	}
 	plan, err := newPlan(cmp.Or(r.Partitioner, partition.KindMurmur2), s.floor+1, cmp.Or(r.Partitions, s.opt.partitions))
@@ -72,7 +73,8 @@ func (s *Server) ensureLocked(name string, id partition.ID) (*topic, *errcode.Er
 		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "create it with TOPIC CREATE "+name)
 	}
 	if id >= partition.ID(s.opt.partitions) {
-		return nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s does not exist, and a publish would create it with %d partitions", name, s.opt.partitions),
+		return nil, errcode.New(errcode.UnknownPartition,
+			fmt.Sprintf("topic %s does not exist, and a publish would create it with %d partitions", name, s.opt.partitions),
 			"create it with TOPIC CREATE "+name+" partitions=N")
 	}
 	return s.createLocked(request.CreateTopic{Name: name, Set: setting.Defaults()})
@@ -149,10 +151,12 @@ func (s *Server) alterLocked(r request.AlterTopic) *errcode.Error {
 	case err != nil:
 		return err
 	case partitions < plan.Partitions:
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s has %d partitions, and their number only grows", t.name, plan.Partitions), "choose a larger one")
+		return errcode.New(errcode.BadSetting,
+			fmt.Sprintf("topic %s has %d partitions, and their number only grows", t.name, plan.Partitions), "choose a larger one")
 	case partitions == plan.Partitions && by == plan.By(): // the plan stays
 	case !r.AcceptReorder && plan.Keyed() && !plan.Places(next.Plan()):
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("keys of %s would move to other partitions", t.name), "add the setting accept_reorder=true to accept that")
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("keys of %s would move to other partitions", t.name),
+			"add the setting accept_reorder=true to accept that")
 	default:
 		t.setPlan(next)
 		s.updateGroupsLocked(nil)

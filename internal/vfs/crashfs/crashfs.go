@@ -1,8 +1,9 @@
 // Package crashfs is a file system in memory that loses at a crash what a disk would lose, for tests of what survives.
 //
 // New gives an empty one. StopAfter makes a chosen call the last one that the machine does, and every call after it fails
-// with ErrGone; Watch sees a copy stopped after every call. Crash then shows the file system as the next boot would find it, once for each seed: what was synced is
-// there, and of the rest each sector, each length and each name is there or not, as the seed decides.
+// with ErrGone; Watch sees a copy stopped after every call. Crash then shows the file system as the next boot would
+// find it, once for each seed: what was synced is there, and of the rest each sector, each length and each name is
+// there or not, as the seed decides.
 //
 // It assumes the order that journalled file systems keep: a directory that is synced takes along every earlier change
 // of a name that one of its own depends on, and a rename is there as a whole or not at all. Data keeps no order.

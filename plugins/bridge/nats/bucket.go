@@ -51,7 +51,8 @@ func (r *recorder) moveToBucket(out *trunkline.Message, subject, prefix string) 
 		r.buf = append(append(r.buf, prefix...), name...)
 		out.Key = r.buf[start:len(r.buf):len(r.buf)]
 	case r.key == nil || !bytes.HasPrefix(out.Key, r.bytes(prefix)):
-		return fmt.Errorf(`the topic is a key-value or object store, and %.200s is none of its subjects; give the import a key such as "%s{subject}"`, subject, prefix)
+		return fmt.Errorf(`the topic is a key-value or object store, and %.200s is none of its subjects; give the import a key such as "%s{subject}"`,
+			subject, prefix)
 	}
 	if !jetstream.IsSubject(out.Key) || !address.ValidSubject(out.Key) || address.HasWildcard(out.Key) {
 		return permanentError{fmt.Errorf("a bucket cannot have the key %.200q", out.Key)}

@@ -258,7 +258,10 @@ func (l *links) cut() {
 func (b *Bridge) dialTrunkline(ctx context.Context, options ...trunkline.Option) (*trunkline.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	usual := []trunkline.Option{trunkline.WithDialer(b.dialer.DialContext), trunkline.WithName("bridge " + b.config.Name), trunkline.WithPingInterval(pingInterval)}
+	usual := []trunkline.Option{
+		trunkline.WithDialer(b.dialer.DialContext),
+		trunkline.WithName("bridge " + b.config.Name), trunkline.WithPingInterval(pingInterval),
+	}
 	server, err := secretOf("server_file", b.config.ServerFile, b.config.Server)
 	if err != nil {
 		return nil, err

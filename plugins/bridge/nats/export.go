@@ -86,7 +86,10 @@ type exportSession struct {
 func (e *export) session(parent context.Context) error {
 	ctx, fail := context.WithCancelCause(parent)
 	defer fail(nil)
-	s := &exportSession{export: e, fail: fail, ring: newRing[published](exportInFlightMax), topics: map[string]*exported{}, positions: map[partition]trunkline.Offset{}}
+	s := &exportSession{
+		export: e, fail: fail, ring: newRing[published](exportInFlightMax),
+		topics: map[string]*exported{}, positions: map[partition]trunkline.Offset{},
+	}
 	s.message.Header = natsgo.Header{}
 	var err error
 	if s.nc, err = e.bridge.connectNATS(ctx, "export "+e.out.Topic, fail); err != nil {

@@ -171,7 +171,8 @@ func TestPastComparesSequenceAndTime(t *testing.T) {
 	d := &destination{topic: "t"}
 	d.Unsure = 9
 	for when, want := range map[time.Time]bool{at: true, at.Add(time.Second): false} {
-		if got, err := p.contains(t.Context(), d, &source{sequence: 7, time: when}, &trunkline.Message{Headers: []trunkline.Header{{Name: headerSubject}}}); got != want || err != nil {
+		if got, err := p.contains(t.Context(), d, &source{sequence: 7, time: when},
+			&trunkline.Message{Headers: []trunkline.Header{{Name: headerSubject}}}); got != want || err != nil {
 			t.Errorf("at %v: %v, %v", when, got, err)
 		}
 	}

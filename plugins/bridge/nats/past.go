@@ -99,7 +99,10 @@ func (p *past) since(ctx context.Context, d *destination, at time.Time) (*topicE
 	if end != nil && !at.Before(end.since) {
 		return end, nil
 	}
-	end = &topicEnd{since: time.UnixMilli(max(at.Add(-clockStep).UnixMilli(), 0)), stored: map[stamp]struct{}{}, newest: map[series]stamp{}, parts: map[letterPart]bool{}}
+	end = &topicEnd{
+		since:  time.UnixMilli(max(at.Add(-clockStep).UnixMilli(), 0)),
+		stored: map[stamp]struct{}{}, newest: map[series]stamp{}, parts: map[letterPart]bool{},
+	}
 	err := p.read(ctx, d, end)
 	if err != nil && !errors.Is(err, trunkline.ErrNotFound) {
 		return nil, fmt.Errorf("read the end of topic %s: %w", d.topic, err)

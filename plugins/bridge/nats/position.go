@@ -139,7 +139,10 @@ func (s *streamSession) raiseFloor(ctx context.Context, d *destination, m *sourc
 	if err != nil {
 		return err
 	}
-	next := bridging.Import{Stream: d.Stream, Placement: d.Placement, Floor: m.sequence - 1, FloorMilli: m.time.UnixMilli(), Unsure: d.Unsure, Restored: d.Restored}
+	next := bridging.Import{
+		Stream: d.Stream, Placement: d.Placement, Floor: m.sequence - 1,
+		FloorMilli: m.time.UnixMilli(), Unsure: d.Unsure, Restored: d.Restored,
+	}
 	err = d.adopt(s.states.store(ctx, d.topic, &d.state, bridging.Flow{Import: &next}))
 	d.positions = slices.Clone(d.state.Positions)
 	return err

@@ -140,7 +140,8 @@ func (s *streamSession) between(ctx context.Context, first, last uint64) iter.Se
 				if at.stream > last {
 					return
 				}
-				if !yield(&source{subject: m.Subject(), header: m.Headers(), data: m.Data(), time: at.time, stream: s.in.Stream, sequence: at.stream}, nil) || at.stream == last {
+				if !yield(&source{subject: m.Subject(), header: m.Headers(), data: m.Data(), time: at.time, stream: s.in.Stream, sequence: at.stream}, nil) ||
+					at.stream == last {
 					return
 				}
 				first, count, pending = at.stream+1, count+1, at.pending

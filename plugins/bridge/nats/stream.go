@@ -293,7 +293,8 @@ func (s *streamSession) message(ctx context.Context, m *natsgo.Msg) {
 		}
 		return
 	}
-	if err := s.submit(ctx, &source{subject: m.Subject, header: m.Header, data: m.Data, time: at.time, stream: s.in.Stream, sequence: at.stream}, m.Reply); err != nil {
+	if err := s.submit(ctx, &source{subject: m.Subject, header: m.Header, data: m.Data, time: at.time, stream: s.in.Stream, sequence: at.stream},
+		m.Reply); err != nil {
 		s.fail(err)
 	}
 }

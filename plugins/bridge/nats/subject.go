@@ -62,7 +62,10 @@ func (in *subjectImport) session(parent context.Context) error {
 	defer func() { _ = client.Close() }() // the outcome of each record was reported
 	server := serverID(client)
 	in.records.self = in.bridge.config.Name + "-" + server
-	s := &subjectSession{subjectImport: in, unlock: make(chan struct{}, 1), oversize: make(chan *source, oversizeMax), dead: in.bridge.deadLetters(in.flow, client)}
+	s := &subjectSession{
+		subjectImport: in, unlock: make(chan struct{}, 1),
+		oversize: make(chan *source, oversizeMax), dead: in.bridge.deadLetters(in.flow, client),
+	}
 	s.opened = make(chan struct{})
 	if s.producer, err = client.NewProducer(); err != nil {
 		return err

@@ -29,7 +29,9 @@ func (p *past) checkUntraced(ctx context.Context, d *destination, m *source) err
 	if *end.isWhole {
 		return nil
 	}
-	return permanentError{fmt.Errorf("it may have been stored and removed before the partitions or the key changed; if consumers lack it, produce it to topic %s", d.topic)}
+	return permanentError{
+		fmt.Errorf("it may have been stored and removed before the partitions or the key changed; if consumers lack it, produce it to topic %s", d.topic),
+	}
 }
 
 // isWhole reports whether no record was removed among those of a search, or directly before them.

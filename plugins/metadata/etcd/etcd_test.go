@@ -199,7 +199,8 @@ func TestCommitWithoutAnswerIsUnknown(t *testing.T) {
 		if errors.Is(err, metadata.ErrUnknown) {
 			return
 		}
-		if _, found := retry(t, func() (metadata.Entry, error) { return s.Get(t.Context(), key) }); err == nil || !errors.Is(found, metadata.ErrNotFound) || round == 20 {
+		if _, found := retry(t, func() (metadata.Entry, error) { return s.Get(t.Context(), key) }); err == nil ||
+			!errors.Is(found, metadata.ErrNotFound) || round == 20 {
 			t.Fatalf("round %d: commit: %v; get: %v", round, err, found)
 		}
 	}

@@ -162,13 +162,16 @@ func warnings(found map[string]status, unexamined, uncompacted error) (all []met
 			all = slices.Compact(slices.Insert(all, 0, metadata.Warning{Fix: repair, ReadOnly: true,
 				What: "etcd has found damaged data (alarm CORRUPT), so topics cannot be changed, leaders are not replaced, and brokers cannot start"}))
 		} else if st.full {
-			all = slices.Compact(slices.Insert(all, 0, metadata.Warning{Fix: makeRoom + ", then run etcdctl alarm disarm; see docs/guides/etcd.md", ReadOnly: true,
-				What: "etcd has reached its quota (alarm NOSPACE), so topics cannot be changed, leaders are not replaced, and brokers cannot start"}))
+			all = slices.Compact(slices.Insert(all, 0,
+				metadata.Warning{Fix: makeRoom + ", then run etcdctl alarm disarm; see docs/guides/etcd.md", ReadOnly: true,
+					What: "etcd has reached its quota (alarm NOSPACE), so topics cannot be changed, leaders are not replaced, and brokers cannot start"}))
 		} else if st.quota > 0 && st.bytes >= st.quota/100*quotaPercent {
-			add(makeRoom+"; see docs/guides/etcd.md", "etcd's database has more than %d%% of its quota of %d MiB, at which it refuses changes", quotaPercent, st.quota>>20)
+			add(makeRoom+"; see docs/guides/etcd.md", "etcd's database has more than %d%% of its quota of %d MiB, at which it refuses changes",
+				quotaPercent, st.quota>>20)
 		}
 		if st.open {
-			add("run etcdctl auth enable; see docs/reference/security.md", "etcd ignores etcd.user, because its authentication is off; its other clients can change the metadata")
+			add("run etcdctl auth enable; see docs/reference/security.md",
+				"etcd ignores etcd.user, because its authentication is off; its other clients can change the metadata")
 		}
 		if revokesRenewedLeases(st.version) {
 			add("upgrade etcd to 3.4.31, 3.5.13 or later",

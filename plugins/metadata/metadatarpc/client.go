@@ -70,7 +70,8 @@ func (c *Client) Describe(ctx context.Context) (metadata.Description, error) {
 	}
 	operations := int(resp.GetOperationsMax())
 	if operations != 0 && operations < metadata.OperationsMin {
-		return metadata.Description{}, fmt.Errorf("%w: describe: a limit of %d operations; the server needs %d", ErrBadAnswer, operations, metadata.OperationsMin)
+		return metadata.Description{}, fmt.Errorf("%w: describe: a limit of %d operations; the server needs %d",
+			ErrBadAnswer, operations, metadata.OperationsMin)
 	}
 	var warnings metadata.Warnings
 	for i, w := range resp.GetWarnings()[:min(len(resp.GetWarnings()), len(warnings))] {

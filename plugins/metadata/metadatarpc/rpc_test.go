@@ -281,7 +281,8 @@ func TestErrorsKeepTheirIdentity(t *testing.T) {
 		metadata.ErrUnknown, metadata.ErrUnavailable, metadata.ErrSessionLost} {
 		c, _ := connect(t, func(s *grpc.Server) { Register(s, failing{fmt.Errorf("%w: the details\n", sentinel)}) })
 		each(t, t.Context(), c, func(name string, err error) {
-			if !errors.Is(err, sentinel) || err.Error() != sentinel.Error()+": the details?" || sentinel != metadata.ErrUnknown && errors.Is(err, metadata.ErrUnknown) {
+			if !errors.Is(err, sentinel) || err.Error() != sentinel.Error()+": the details?" ||
+				sentinel != metadata.ErrUnknown && errors.Is(err, metadata.ErrUnknown) {
 				t.Errorf("%s: %v became %v", name, sentinel, err)
 			}
 		})

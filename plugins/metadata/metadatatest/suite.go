@@ -279,7 +279,8 @@ func testLongList(t TB, s metadata.Store) {
 		mustCommit(t, s, txn)
 	}
 	snap, err := s.List(t.Context(), "/long/")
-	for end := time.Now().Add(patience); errors.Is(err, metadata.ErrUnavailable) && time.Now().Before(end); { // the core retries too, and a busy store may still be reading
+	// The core retries too, and a busy store may still be reading.
+	for end := time.Now().Add(patience); errors.Is(err, metadata.ErrUnavailable) && time.Now().Before(end); {
 		<-time.After(100 * time.Millisecond)
 		snap, err = s.List(t.Context(), "/long/")
 	}

@@ -35,7 +35,8 @@ func TestTLSChecksBothSides(t *testing.T) {
 func TestRefusalAfterTheHandshakeIsNamed(t *testing.T) {
 	t.Parallel()
 	ca := testcert.NewCA(t)
-	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{ca.Server(t).Pair}, ClientAuth: tls.RequireAnyClientCert, MinVersion: tls.VersionTLS13})
+	l, err := tls.Listen("tcp", "127.0.0.1:0",
+		&tls.Config{Certificates: []tls.Certificate{ca.Server(t).Pair}, ClientAuth: tls.RequireAnyClientCert, MinVersion: tls.VersionTLS13})
 	if err != nil {
 		t.Fatal(err)
 	}

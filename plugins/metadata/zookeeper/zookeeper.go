@@ -238,7 +238,8 @@ func (s *Store) readKey(ctx context.Context, key string) (metadata.Entry, error)
 // clarify adds advice to ZooKeeper's errors about access rights.
 func (s *Store) clarify(err error) error {
 	if errors.Is(err, zk.ErrNoAuth) || errors.Is(err, zk.ErrAuthFailed) {
-		return fmt.Errorf("%w below %s: the nodes were made with another digest, or with one where there is none now, or an administrator has restricted them", ErrDenied, s.layout.root+"/")
+		return fmt.Errorf("%w below %s: the nodes were made with another digest, "+
+			"or with one where there is none now, or an administrator has restricted them", ErrDenied, s.layout.root+"/")
 	}
 	return err
 }

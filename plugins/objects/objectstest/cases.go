@@ -50,7 +50,8 @@ func testRanges(ctx context.Context, t *trial) {
 			want := data[min(from, size):][:objects.Info{Size: size}.BodySize(from, length)]
 			got, info, err := t.read(ctx, from, length)
 			if err != nil || !bytes.Equal(got, want) || info.Size != size || info.Version != version {
-				t.Errorf("Get(%d, %d) of %d bytes must return %d of them, and describe the whole object; got %d, %+v, %v", from, length, size, len(want), len(got), info, err)
+				t.Errorf("Get(%d, %d) of %d bytes must return %d of them, and describe the whole object; got %d, %+v, %v",
+					from, length, size, len(want), len(got), info, err)
 			}
 		}
 	}

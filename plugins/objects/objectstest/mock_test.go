@@ -89,7 +89,8 @@ func (m mock) list(w io.Writer, r *http.Request) {
 	_, _ = fmt.Fprintf(w, "<ListBucketResult><IsTruncated>%t</IsTruncated>", len(page) == pageSize)
 	for _, info := range page {
 		after = info.Key
-		_, _ = fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><LastModified>%s</LastModified></Contents>", info.Key, info.Size, info.Modified.Format(time.RFC3339))
+		_, _ = fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><LastModified>%s</LastModified></Contents>",
+			info.Key, info.Size, info.Modified.Format(time.RFC3339))
 	}
 	_, _ = fmt.Fprintf(w, "<NextContinuationToken>%s</NextContinuationToken></ListBucketResult>", after)
 }

@@ -185,7 +185,8 @@ func (s *Store) Get(ctx context.Context, key string, from, length int64) (io.Rea
 	size := info.BodySize(from, length)
 	if err != nil || info.Size < 0 || info.Version == "" || size > 0 && first != from {
 		_ = content.Close() // only read
-		return nil, objects.Info{}, fmt.Errorf("%s answers without the requested range, a size or an ETag; check that tier.endpoint is a service for S3", s.endpoint)
+		return nil, objects.Info{}, fmt.Errorf("%s answers without the requested range, a size or an ETag; check that tier.endpoint is a service for S3",
+			s.endpoint)
 	}
 	return body.NewReadCloser(ctx, content, size), info, nil
 }

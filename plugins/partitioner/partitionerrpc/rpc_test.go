@@ -76,7 +76,8 @@ func TestLiesAreFound(t *testing.T) {
 	}{
 		{"the truth", liar{description: good, plan: partition.Plan{Kind: "murmur2", Partitions: 3}}, [2]error{}},
 		{"nothing", liar{}, [2]error{ErrBadAnswer, ErrBadAnswer}},
-		{"long words", liar{description: partitioner.Description{Name: long}, plan: partition.Plan{Kind: long, Partitions: 3}}, [2]error{ErrBadAnswer, ErrBadAnswer}},
+		{"long words", liar{description: partitioner.Description{Name: long}, plan: partition.Plan{Kind: long, Partitions: 3}},
+			[2]error{ErrBadAnswer, ErrBadAnswer}},
 		{"another number", liar{description: good, plan: partition.Plan{Kind: "murmur2", Partitions: 4}}, [2]error{nil, ErrBadAnswer}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -110,7 +110,8 @@ func judge(t *testing.T, s *archive.Store, w world) {
 	end := o.Lease.Next
 	acked := record.Offset(len(w.acked))
 	if end != acked && end != acked+record.Offset(len(w.maybe)) && end != w.maybeEnd || o.LogStart != w.start && o.LogStart != w.maybeStart {
-		t.Errorf("the log is [%d, %d), expected an end of %d (+%d, or %d) and a start of %d or %d", o.LogStart, end, acked, len(w.maybe), w.maybeEnd, w.start, w.maybeStart)
+		t.Errorf("the log is [%d, %d), expected an end of %d (+%d, or %d) and a start of %d or %d",
+			o.LogStart, end, acked, len(w.maybe), w.maybeEnd, w.start, w.maybeStart)
 		return
 	}
 	want := slices.Concat(w.acked, w.maybe)

@@ -52,7 +52,8 @@ func (s *Store) Adoptable(ctx context.Context, topic string) (storage.Adoption, 
 			return storage.Adoption{}, fmt.Errorf("%s %w", name, err)
 		}
 		if id > 0 && topicID != a.TopicID {
-			return storage.Adoption{}, fmt.Errorf("%s %w: its topic id is %q, that of the partitions before %q; remove partition.metadata from all of them", name, errAdopt, topicID, a.TopicID)
+			return storage.Adoption{}, fmt.Errorf("%s %w: its topic id is %q, that of the partitions before %q; remove partition.metadata from all of them",
+				name, errAdopt, topicID, a.TopicID)
 		}
 		a.TopicID = topicID
 		a.Epochs = append(a.Epochs, epoch)
@@ -255,7 +256,8 @@ func (v *recovery) inspect(ctx context.Context) (err error) {
 		if !last {
 			after := v.content.segments[i+1].base
 			if after < g.Next {
-				return fmt.Errorf("%w: %s begins below offset %d, where the one before ends; start and stop its Kafka broker once, and copy it again", errAdopt, kafkalog.SegmentName(after), g.Next)
+				return fmt.Errorf("%w: %s begins below offset %d, where the one before ends; start and stop its Kafka broker once, and copy it again",
+					errAdopt, kafkalog.SegmentName(after), g.Next)
 			}
 			g.Next = after
 		}
@@ -274,7 +276,8 @@ func (v *recovery) dropAborted(ctx context.Context) (dropped int, err error) {
 		}
 	}
 	if first, open := t.Open(); open {
-		return 0, fmt.Errorf("%w: the transaction that begins at offset %d is neither committed nor aborted; end it in Kafka, and copy the directory again", errAdopt, first)
+		return 0, fmt.Errorf("%w: the transaction that begins at offset %d is neither committed nor aborted; end it in Kafka, and copy the directory again",
+			errAdopt, first)
 	}
 	for i := 0; t.Any() && i < len(v.content.segments); i++ {
 		n, err := v.rewrite(ctx, v.content.segments[i], &t)

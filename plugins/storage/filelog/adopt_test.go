@@ -180,7 +180,9 @@ func TestWhatCannotBeAdopted(t *testing.T) {
 			remove(t, filepath.Join(p, kafkalog.SegmentName(100)))
 			remove(t, filepath.Join(p, kafkalog.SegmentName(110)))
 		}, ".log files", true},
-		"a compaction under way": {func(t *testing.T, p string) { write(t, filepath.Join(p, "00000000000000000100.log.swap"), "x") }, "stop its Kafka broker cleanly", true},
+		"a compaction under way": {func(t *testing.T, p string) {
+			write(t, filepath.Join(p, "00000000000000000100.log.swap"), "x")
+		}, "stop its Kafka broker cleanly", true},
 		"message format 1": {func(t *testing.T, p string) {
 			b, err := os.ReadFile(filepath.Join(p, kafkalog.SegmentName(110)))
 			if err != nil {

@@ -386,7 +386,8 @@ func TestTruncateLeavesTheOldInodeAlone(t *testing.T) {
 	defer func() { _ = reader.Close() }()
 	old := w.Lease()
 	w.Surrender()
-	opened, err := s.Truncate(context.Background(), storage.TruncateRequest{Partition: storagetest.Part(), Instance: "core", Lease: old.Epoch, Next: 6, Epoch: 5})
+	opened, err := s.Truncate(context.Background(),
+		storage.TruncateRequest{Partition: storagetest.Part(), Instance: "core", Lease: old.Epoch, Next: 6, Epoch: 5})
 	if err != nil {
 		t.Fatal(err)
 	}

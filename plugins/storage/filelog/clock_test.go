@@ -30,11 +30,14 @@ func TestRetentionClock(t *testing.T) {
 	}
 	const h = time.Hour
 	for name, steps := range map[string][]step{
-		"time goes by":                   {{pass: h, want: h}, {pass: 50 * h, want: 51 * h}},
-		"a small correction forward":     {{jump: h, want: h}, {pass: h, want: 2 * h}},
-		"a small correction backward":    {{pass: 2 * h, want: 2 * h}, {jump: -h / 2, want: 2 * h}, {pass: h, want: 2*h + h/2}},
-		"years forward":                  {{jump: 2 * year, want: 0}, {pass: 23 * h, want: 23 * h}, {pass: 2 * h, want: 2*year + 25*h}},
-		"years forward and put right":    {{jump: 2 * year, pass: 20 * h, want: 20 * h}, {jump: -2 * year, pass: h, want: 21 * h}, {jump: 2 * year, pass: 23 * h, want: 44 * h}},
+		"time goes by":                {{pass: h, want: h}, {pass: 50 * h, want: 51 * h}},
+		"a small correction forward":  {{jump: h, want: h}, {pass: h, want: 2 * h}},
+		"a small correction backward": {{pass: 2 * h, want: 2 * h}, {jump: -h / 2, want: 2 * h}, {pass: h, want: 2*h + h/2}},
+		"years forward":               {{jump: 2 * year, want: 0}, {pass: 23 * h, want: 23 * h}, {pass: 2 * h, want: 2*year + 25*h}},
+		"years forward and put right": {
+			{jump: 2 * year, pass: 20 * h, want: 20 * h},
+			{jump: -2 * year, pass: h, want: 21 * h}, {jump: 2 * year, pass: 23 * h, want: 44 * h},
+		},
 		"years backward":                 {{pass: h, want: h}, {jump: -3 * year, pass: 100 * h, want: 101 * h}},
 		"years backward and put right":   {{jump: -3 * year, pass: 10 * h, want: 10 * h}, {jump: 3 * year, pass: h, want: 11 * h}},
 		"a short stop":                   {{pass: h, want: h, restart: true}, {jump: h, want: 2 * h}},
@@ -90,7 +93,8 @@ func TestRetentionClockThatCannotBeReadBeginsAnEra(t *testing.T) {
 		t.Fatal(err)
 	}
 	fake := &fakeClock{wall: time.Date(2026, 11, 24, 12, 0, 0, 0, time.UTC)}
-	for generation, text := range []string{"", "1 1 2 3\n", string(withSum([]byte("1 x 3 4\n"))), string(withSum([]byte("2 1 3 4\n"))), string(withSum([]byte("1 1 -3 4\n")))} {
+	for generation, text := range []string{"", "1 1 2 3\n", string(withSum([]byte("1 x 3 4\n"))),
+		string(withSum([]byte("2 1 3 4\n"))), string(withSum([]byte("1 1 -3 4\n")))} {
 		if err := d.writeDurably(d.retentionClock(), []byte(text)); err != nil {
 			t.Fatal(err)
 		}

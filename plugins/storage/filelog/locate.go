@@ -231,7 +231,8 @@ func (w *walk) find(ctx context.Context, from kafkalog.IndexEntry, off record.Of
 		}
 		switch {
 		case position > 0 && position == from.Position && b.LastOffset() != from.Last:
-			return 0, 0, fmt.Errorf("%w: at position %d of segment %d offset %d ends, not %d", errIndexMismatch, position, w.segment.Base, b.LastOffset(), from.Last)
+			return 0, 0, fmt.Errorf("%w: at position %d of segment %d offset %d ends, not %d",
+				errIndexMismatch, position, w.segment.Base, b.LastOffset(), from.Last)
 		case b.BaseOffset() < base || b.BaseOffset() >= w.segment.Next || b.LastDelta() < 0:
 			return 0, 0, fmt.Errorf("batch at position %d of segment %d has base offset %d", position, w.segment.Base, b.BaseOffset())
 		case b.BaseOffset() > off:

@@ -292,7 +292,8 @@ func (v *recovery) addWithoutScan(ctx context.Context, f found, next record.Offs
 	}
 	w := &indexer{disk: v.store.disk, dir: v.dir, base: f.base, x: x}
 	before := x
-	if err := v.store.fill(ctx, w, g.Segment, true); err != nil || w.x.latest != before.latest || w.x.offsets != before.offsets || w.next != next && next > v.gaps {
+	if err := v.store.fill(ctx, w, g.Segment, true); err != nil || w.x.latest != before.latest ||
+		w.x.offsets != before.offsets || w.next != next && next > v.gaps {
 		return nil
 	}
 	g.x = before
@@ -483,7 +484,8 @@ func (s *Store) withOpeningMark(ctx context.Context, which storage.Partition, v 
 		return err
 	}
 	if ends >= pluginEndsMax {
-		return s.setAside(which, fmt.Sprintf("the storage process exited %d times while it opened this partition from offset %d on", ends, v.content.segments[0].base))
+		return s.setAside(which,
+			fmt.Sprintf("the storage process exited %d times while it opened this partition from offset %d on", ends, v.content.segments[0].base))
 	}
 	if ends > 0 {
 		release, err := s.waitUntilAlone(ctx)

@@ -238,7 +238,8 @@ func TestMergedSegmentHasTheAgeOfItsYoungestPart(t *testing.T) {
 	_, err = file.WriteAt(record.Gap(0, 2, 1), 0)
 	info, _ := file.Stat() // Swap refuses a wrong result
 	merged := storage.Segment{Next: 2, Size: info.Size, MaxTimestamp: -1}
-	err = errors.Join(err, lent.Close(), s.Swap(t.Context(), storage.SwapRequest{Partition: part, Instance: "core", Segment: merged, Dev: info.Dev, Ino: info.Ino}))
+	err = errors.Join(err, lent.Close(),
+		s.Swap(t.Context(), storage.SwapRequest{Partition: part, Instance: "core", Segment: merged, Dev: info.Dev, Ino: info.Ino}))
 	stop(t, s)
 	_, opened := restartADayLater()
 	defer stop(t, s)

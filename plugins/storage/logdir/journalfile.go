@@ -228,7 +228,8 @@ func (j *sharedJournal) stop() {
 		_ = j.file.Close() // the fence was logged
 	}
 	if j.marked {
-		j.log.Warn("the journal remains, so earlier versions refuse this directory; to downgrade, check the disk and its free space, then start and stop this version",
+		j.log.Warn("the journal remains, so earlier versions refuse this directory; "+
+			"to downgrade, check the disk and its free space, then start and stop this version",
 			"file", j.path(journal.Name))
 	}
 }

@@ -624,7 +624,8 @@ func TestTwoPartitionsNeverShareASegment(t *testing.T) {
 	}
 	other := part
 	other.ID = 1
-	if _, _, err := b.dir.Open(context.Background(), other, logdir.OpenOptions{Create: true, Settings: logdir.Settings{SegmentBytes: 1 << 20}}); !errors.Is(err, storage.ErrBadAnswer) {
+	if _, _, err := b.dir.Open(context.Background(), other,
+		logdir.OpenOptions{Create: true, Settings: logdir.Settings{SegmentBytes: 1 << 20}}); !errors.Is(err, storage.ErrBadAnswer) {
 		t.Errorf("got %v", err)
 	}
 	mustAdd(t, l, "b")

@@ -83,7 +83,10 @@ func (l *Log) detach(p *Plugin) (storage.CloseRequest, bool) {
 		l.mu.Unlock()
 		return storage.CloseRequest{}, false
 	}
-	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: active.size, Next: l.confirmed, Age: active.ageForStore()}
+	req := storage.CloseRequest{
+		Partition: l.part, Instance: l.dir.instance, Lease: l.lease,
+		Position: active.size, Next: l.confirmed, Age: active.ageForStore(),
+	}
 	l.file = nil
 	l.state = stateParked
 	l.notes = notes{}

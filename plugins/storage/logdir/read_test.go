@@ -16,7 +16,10 @@ import (
 func TestReaderReturnsBatchesOfAnySize(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<30)
-	values := []string{strings.Repeat("x", 64<<20), "behind it", strings.Repeat("y", record.BatchBytesMax), "behind that", strings.Repeat("z", record.BatchBytesMax)}
+	values := []string{
+		strings.Repeat("x", 64<<20), "behind it", strings.Repeat("y", record.BatchBytesMax),
+		"behind that", strings.Repeat("z", record.BatchBytesMax),
+	}
 	for _, v := range values {
 		mustAdd(t, l, v)
 	}

@@ -80,7 +80,8 @@ func (r *replayer) replay(marked bool, discard func(dir string, why error) bool)
 	content, err := vfs.ReadWhole(r.fs, path, journal.FileBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		if marked {
-			r.log.Error("the journal is missing; if the machine has crashed, the last acknowledged records may be lost. A copy of a data directory needs all files",
+			r.log.Error("the journal is missing; if the machine has crashed, "+
+				"the last acknowledged records may be lost. A copy of a data directory needs all files",
 				"file", path)
 			return nil, r.markAllIncomplete(errors.New("the journal is missing"))
 		}

@@ -48,9 +48,10 @@ func deadlineOf(method string) time.Duration {
 	return 5 * time.Second
 }
 
-// NewClient returns the plugin behind cc as a Plugin. An Open reports its progress under storage.WithProgress. Descriptors arrive on sock, which the caller closes after the last
-// call. Errors are the contract's, PluginError, ErrUnavailable, ErrDeadline, ErrBadAnswer or ErrDescriptorLost. After a
-// call that failed with one of the last four the work may still have been done, or may yet be done.
+// NewClient returns the plugin behind cc as a Plugin. An Open reports its progress under storage.WithProgress.
+// Descriptors arrive on sock, which the caller closes after the last call. Errors are the contract's, PluginError,
+// ErrUnavailable, ErrDeadline, ErrBadAnswer or ErrDescriptorLost. After a call that failed with one of the last four
+// the work may still have been done, or may yet be done.
 func NewClient(cc grpc.ClientConnInterface, sock *Socket) storage.Plugin {
 	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: deadlineOf}
 }
@@ -179,7 +180,9 @@ func (c *client) Close(ctx context.Context, r storage.CloseRequest) error {
 }
 
 func (c *client) Delete(ctx context.Context, p storage.Partition) error {
-	return call[*storagepb.DeleteRequest, *storagepb.DeleteResponse]{c, methodDelete, c.rpc.Delete, &storagepb.DeleteRequest{Partition: partitionToWire(p)}}.do(ctx,
+	return call[*storagepb.DeleteRequest, *storagepb.DeleteResponse]{
+		c, methodDelete, c.rpc.Delete, &storagepb.DeleteRequest{Partition: partitionToWire(p)},
+	}.do(ctx,
 		func(context.Context, *storagepb.DeleteResponse) error { return nil })
 }
 

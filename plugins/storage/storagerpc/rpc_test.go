@@ -413,7 +413,8 @@ func TestRollsAndExtentsThatCannotBeRight(t *testing.T) {
 		{Segment: segment, Offset: 6}, {Segment: segment, Offset: 2}, {Segment: segment, Offset: 4, Position: -1},
 		{Segment: segment, Offset: 4, Position: 101}, {Segment: storage.Segment{Base: 3, Next: 2}, Offset: 3},
 		{Segment: storage.Segment{Base: 1, Next: 3, Size: 100}, Offset: 4}, {Segment: storage.Segment{Base: -1, Next: 9, Size: 100}},
-		{Segment: storage.Segment{Base: 3, Next: 9, Size: math.MaxInt64}, Offset: 4}, {Segment: storage.Segment{Base: 3, Next: math.MaxInt64, Size: 100}, Offset: 4},
+		{Segment: storage.Segment{Base: 3, Next: 9, Size: math.MaxInt64}, Offset: 4},
+		{Segment: storage.Segment{Base: 3, Next: math.MaxInt64, Size: 100}, Offset: 4},
 	} {
 		f.extent = e
 		if _, err := c.Locate(ctx, locate); !errors.Is(err, ErrBadAnswer) {

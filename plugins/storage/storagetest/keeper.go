@@ -23,7 +23,8 @@ func parks(t TB, open Opener) {
 		before := w.Lease()
 		w.Surrender()
 		opened := w.Reopen()
-		if l := opened.Lease; l.Next != record.Offset(i+2) || l.Position != w.Position() || l.Ino != before.Ino || l.Epoch <= before.Epoch || opened.Cut != nil {
+		if l := opened.Lease; l.Next != record.Offset(i+2) || l.Position != w.Position() ||
+			l.Ino != before.Ino || l.Epoch <= before.Epoch || opened.Cut != nil {
 			t.Errorf("parked at %d under lease %d, opened %+v, cut %+v", i+2, before.Epoch, l, opened.Cut)
 		}
 		if len(opened.Sealed) != 1 {

@@ -88,7 +88,8 @@ func sample() []record.Record {
 		{Timestamp: 1000, Key: []byte("k"), Value: []byte("v")},
 		{Timestamp: 900},
 		{Timestamp: 1001, Key: []byte{}, Value: []byte{}},
-		{Timestamp: 1002, Value: bytes.Repeat([]byte("big "), 60_000), Headers: []record.Header{{Key: []byte("h"), Value: []byte("1")}, {Key: []byte("h")}, {Key: []byte{}, Value: []byte{0xff}}}},
+		{Timestamp: 1002, Value: bytes.Repeat([]byte("big "), 60_000),
+			Headers: []record.Header{{Key: []byte("h"), Value: []byte("1")}, {Key: []byte("h")}, {Key: []byte{}, Value: []byte{0xff}}}},
 	}
 	for i := range 2000 {
 		records = append(records, record.Record{Timestamp: int64(2000 + i), Value: fmt.Appendf(nil, "value %d", i*i)})
@@ -215,7 +216,10 @@ func TestReaderRefusesWhatCannotBeUnpacked(t *testing.T) {
 			t.Errorf("%s, afterwards: %d records, %v", p.name, len(got), err)
 		}
 	}
-	for _, frame := range []string{xerialMagic, xerialMagic + "\x00\x00\x00\x01\x00\x00\x00\x01\x00", xerialMagic + "\x00\x00\x00\x01\x00\x00\x00\x01\xff\xff\xff\xff"} {
+	for _, frame := range []string{
+		xerialMagic, xerialMagic + "\x00\x00\x00\x01\x00\x00\x00\x01\x00",
+		xerialMagic + "\x00\x00\x00\x01\x00\x00\x00\x01\xff\xff\xff\xff",
+	} {
 		if _, _, err := walk(&r, rebuilt(plain, record.CodecSnappy, []byte(frame)), 1<<20); !errors.Is(err, ErrUnpack) {
 			t.Errorf("%q: %v", frame, err)
 		}
@@ -264,7 +268,9 @@ func TestReaderStopsABatchThatExplodes(t *testing.T) {
 }
 
 func TestReaderDoesNotAllocatePerRecord(t *testing.T) {
-	plain := build(0, slices.Repeat([]record.Record{{Key: []byte("key"), Value: make([]byte, 100), Headers: []record.Header{{Key: []byte("a"), Value: []byte("b")}}}}, 1000)...)
+	plain := build(0, slices.Repeat([]record.Record{
+		{Key: []byte("key"), Value: make([]byte, 100), Headers: []record.Header{{Key: []byte("a"), Value: []byte("b")}}},
+	}, 1000)...)
 	var r Reader
 	defer r.Close()
 	for _, p := range packers() {
@@ -307,7 +313,9 @@ func FuzzReader(f *testing.F) {
 }
 
 func BenchmarkReader(b *testing.B) {
-	plain := build(0, slices.Repeat([]record.Record{{Key: []byte("key"), Value: []byte("a hundred bytes of text that is not quite the same all over, as it is with most records in real life.")}}, 5000)...)
+	plain := build(0, slices.Repeat([]record.Record{
+		{Key: []byte("key"), Value: []byte("a hundred bytes of text that is not quite the same all over, as it is with most records in real life.")},
+	}, 5000)...)
 	for _, p := range packers() {
 		b.Run(p.name, func(b *testing.B) {
 			batch := p.packed(b, plain, plain[record.HeaderBytes:])

@@ -107,7 +107,8 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err := a.checkTransactions(t, &set.Stream, need); err != nil {
 		return err
 	}
-	if err := cmp.Or(set.CheckStreamChange(&t.Set, a.Partitions > t.Meta.Partitions), b.levels.prepareStream(set.Stream, max(a.Partitions, t.Meta.Partitions))); err != nil {
+	if err := cmp.Or(set.CheckStreamChange(&t.Set, a.Partitions > t.Meta.Partitions),
+		b.levels.prepareStream(set.Stream, max(a.Partitions, t.Meta.Partitions))); err != nil {
 		return err
 	}
 	next, err := b.partitioners().replan(ctx, t, a)

@@ -50,7 +50,8 @@ func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Top
 		switch t := bk.topics.lookup([]byte(meta.Name)); {
 		case isInternal(meta.Name) || meta.State != catalog.Live:
 		case t == nil || t.Meta.ID != meta.ID || t.Meta.Partitions < meta.Partitions:
-			return all, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is not served by this broker", meta.Name), "try again; the server's log says if it is offline")
+			return all, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is not served by this broker", meta.Name),
+				"try again; the server's log says if it is offline")
 		case t.Set.Restoring:
 			all.Restoring = append(all.Restoring, meta.Name)
 		default:
@@ -72,7 +73,8 @@ func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Top
 					all.Topics[i].Logs[id], err = t.listedLog(ctx, id, r.Tiered, all.Topics[i].Attached)
 				}
 				if err == nil && !r.Cleaned && t.hasHoles(id) {
-					err = errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is compacted or has removed messages, which this client cannot back up", t.Meta.Name),
+					err = errcode.New(errcode.NotSupported,
+						fmt.Sprintf("topic %s is compacted or has removed messages, which this client cannot back up", t.Meta.Name),
 						"use the program trunkline of the server's version")
 				}
 				return err

@@ -115,7 +115,10 @@ func (b *Broker) Start(ctx context.Context) error {
 func (b *Broker) run() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	b.cancel = cancel
-	tasks := []func(context.Context) error{b.newRetention().run, b.Cleaning().run, b.reconcileLoop, b.called.Run, b.tendTiers, clockTask(b.opt.Clock, b.peers, b.ready)}
+	tasks := []func(context.Context) error{
+		b.newRetention().run, b.Cleaning().run, b.reconcileLoop,
+		b.called.Run, b.tendTiers, clockTask(b.opt.Clock, b.peers, b.ready),
+	}
 	if b.InCluster() {
 		tasks = append(tasks, b.follow, b.storeFlags)
 	}

@@ -24,7 +24,8 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callProgress, partitionArgs{Topic: "t"}, `{"name":"progress","topic":"t"}`)
 	calltest.Command(t, callSaveToken, call.NoArgs{}, `{"name":"save_token","topic":""}`)
 	calltest.Command(t, callSeeToken, ownerArgs{"o"}, `{"name":"see_token","topic":"","owner":"o"}`)
-	calltest.Command(t, callSyncTier, syncArgs{"t", 1, attachedTo("i"), false}, `{"name":"sync_tier","topic":"","topic_id":"t","partition":1,"tier":{"id":"i","attached":true}}`)
+	calltest.Command(t, callSyncTier, syncArgs{"t", 1, attachedTo("i"), false},
+		`{"name":"sync_tier","topic":"","topic_id":"t","partition":1,"tier":{"id":"i","attached":true}}`)
 	calltest.Command(t, callClock, call.NoArgs{}, `{"name":"clock","topic":""}`)
 	calltest.Command(t, callHealth, call.NoArgs{}, `{"name":"health","topic":""}`)
 	calltest.Command(t, callUsage, call.NoArgs{}, `{"name":"usage","topic":""}`)

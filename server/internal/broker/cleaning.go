@@ -80,7 +80,8 @@ func (cl *Cleaning) Compact(ctx context.Context, t *Topic) *errcode.Error {
 			"to keep only the newest record of each key, set cleanup=compact")
 	}
 	if cl.peers.RetentionPaused() {
-		return errcode.New(errcode.BadSetting, "the cleaner is paused, because the recovered metadata may have old settings", "check them, then run trunkline cluster confirm")
+		return errcode.New(errcode.BadSetting, "the cleaner is paused, because the recovered metadata may have old settings",
+			"check them, then run trunkline cluster confirm")
 	}
 	for p := range t.open() {
 		if p.HasRemovals() { // the cleaner sees only stored removals

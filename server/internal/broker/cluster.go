@@ -100,7 +100,8 @@ func (m Member) Placement() placement.Broker {
 func (b *Broker) OwnPartition(ctx context.Context, topicID string, id partition.ID) (*commitlog.Partition, *errcode.Error) {
 	t := b.topics.awaitPartition(ctx, topicID, id)
 	if t == nil {
-		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d does not know the partition yet, or it was deleted", b.peers.cluster.Self().Broker), "try again")
+		return nil, errcode.New(errcode.StorageUnavailable,
+			fmt.Sprintf("broker %d does not know the partition yet, or it was deleted", b.peers.cluster.Self().Broker), "try again")
 	}
 	if l := t.lazyAt(int(id)); l != nil {
 		return l.get(ctx)

@@ -103,7 +103,10 @@ func TestDeletedTopicClosesItsLogsAtOtherBrokers(t *testing.T) {
 	b.queue = newOpenQueue(nil, nil)
 	b.called = keyplacement.New(&calledHost{}, nil, nil)
 	l, state := &remoteLog{}, newTopicState()
-	topic := &Topic{Meta: catalog.Topic{Name: "orders"}, state: state, partitions: []*commitlog.Partition{commitlog.OpenRemote(storage.Partition{}, l, commitlog.Options{})}}
+	topic := &Topic{
+		Meta: catalog.Topic{Name: "orders"}, state: state,
+		partitions: []*commitlog.Partition{commitlog.OpenRemote(storage.Partition{}, l, commitlog.Options{})},
+	}
 	state.newest.Store(topic)
 	b.topics.put(topic)
 	b.dropLocked(topic)

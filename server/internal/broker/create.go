@@ -255,7 +255,8 @@ func (b *Broker) storeNewLocked(ctx context.Context, store metadata.Store, meta 
 			if errors.Is(err, errcode.Of(errcode.StorageUnavailable)) {
 				return nil, err
 			}
-			return nil, errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the brokers of topic %s could not be written to metadata%s", name, because(err)), "try again")
+			return nil, errcode.Wrap(errcode.MetadataUnavailable, err,
+				fmt.Sprintf("the brokers of topic %s could not be written to metadata%s", name, because(err)), "try again")
 		}
 	}
 	err := catalog.Create(ctx, store, &meta)
@@ -316,7 +317,8 @@ func createFailed(name string, err error) error {
 	case errors.Is(err, catalog.ErrCollision):
 		return errcode.New(errcode.NameCollision, fmt.Sprintf("topic %s: %v", name, err), "names may not differ only in . against _")
 	}
-	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be written to metadata%s", name, because(err)), "check with TOPIC LIST, then try again")
+	return errcode.Wrap(errcode.MetadataUnavailable, err,
+		fmt.Sprintf("topic %s could not be written to metadata%s", name, because(err)), "check with TOPIC LIST, then try again")
 }
 
 // checkNew returns the errors of a creation that the served topics decide.

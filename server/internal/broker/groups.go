@@ -66,7 +66,8 @@ func (gs *Groups) Ensure(ctx context.Context, id partition.ID, set setting.Topic
 	if int32(id) >= t.Meta.Partitions {
 		t = gs.topics.awaitPartition(ctx, t.Meta.ID, id)
 		if t == nil {
-			return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d does not know %s/%d yet", gs.peers.id(), GroupsTopic, id), "try again, or use another broker")
+			return nil, errcode.New(errcode.StorageUnavailable,
+				fmt.Sprintf("broker %d does not know %s/%d yet", gs.peers.id(), GroupsTopic, id), "try again, or use another broker")
 		}
 	}
 	return t, nil
@@ -89,7 +90,8 @@ func (gs *Groups) pin(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	if err := catalog.PinSlots(ctx, store); err != nil {
-		return errcode.Wrap(errcode.MetadataUnavailable, err, "the coordinator partitions of the consumer groups could not be written to metadata"+because(err), "try again")
+		return errcode.Wrap(errcode.MetadataUnavailable, err,
+			"the coordinator partitions of the consumer groups could not be written to metadata"+because(err), "try again")
 	}
 	return nil
 }

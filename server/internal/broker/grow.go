@@ -94,7 +94,8 @@ func (b *Broker) takeOverLocked(ctx context.Context, store metadata.Store, t *To
 	if errors.Is(err, catalog.ErrUnknown) {
 		err = errOvertaken
 	} else if err != nil {
-		err = errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the brokers of new partitions of %s could not be written to metadata%s", meta.Name, because(err)), "try again")
+		err = errcode.Wrap(errcode.MetadataUnavailable, err,
+			fmt.Sprintf("the brokers of new partitions of %s could not be written to metadata%s", meta.Name, because(err)), "try again")
 	}
 	return t, meta, err
 }

@@ -80,10 +80,13 @@ const ProblemAccess = "access"
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
-		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits,
+		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy,
+		problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate,
+		problemOpenStore, problemRestoring, problemCleaner, problemLimits,
 		problemStuck, problemDropped, problemOpenLimit, problemForming, problemEarly, problemDefaults, problemMemory, ProblemAccess,
-		problemTierBucket, problemTierUnset, problemTierOwner, problemTierConflict, problemTierDamage, problemTierBacklog, problemTierObjects, problemTierUpkeep,
+		problemTierBucket, problemTierUnset, problemTierOwner, problemTierConflict,
+		problemTierDamage, problemTierBacklog, problemTierObjects, problemTierUpkeep,
 		problemTierRelease, problemTierLocal, problemDiscarded}
 }
 
@@ -179,9 +182,11 @@ func (hc *HealthCheck) Own() Health {
 	hc.noteEndedTransactions(f)
 	hc.tiering.examine(f)
 	missing, disagreeing := hc.called.Problems()
-	f.add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
-	f.add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+
-		"or let the keys move: trunkline topic alter NAME --set accept_reorder=true"+hc.peers.serverFlag())
+	f.add(problemPartitioner, true, missing,
+		"install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
+	f.add(problemMovedKeys, true, disagreeing,
+		"restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+
+			"or let the keys move: trunkline topic alter NAME --set accept_reorder=true"+hc.peers.serverFlag())
 	state, joined := hc.peers.State()
 	if !joined || state.Controller == hc.peers.id() {
 		f.add(problemRestoring, false, hc.unfinishedRestores(), errRestoring("").Hint)
@@ -208,7 +213,8 @@ func (hc *HealthCheck) examineDisk(f *findings) {
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
 		f.add(problemDiscarded, false, describe(hc.data.Discarded(), "%s in the data directory has logs that a takeover or release has set aside"),
 			"they may be the last copy of their records; save these with trunkline log dump before you delete the folder")
-		f.add(problemOutdated, false, hc.pool.Outdated(), "run trunkline plugin reload with --all, or undo the change; otherwise it takes effect when the broker restarts")
+		f.add(problemOutdated, false, hc.pool.Outdated(),
+			"run trunkline plugin reload with --all, or undo the change; otherwise it takes effect when the broker restarts")
 		withoutTopic, movedAway := hc.strayLogs()
 		f.add(problemMovedAway, false, describe(movedAway, "%s in the data directory is an old replica of a partition that is on other brokers"),
 			"delete it if the partition works and has its records")
@@ -219,27 +225,32 @@ func (hc *HealthCheck) examineDisk(f *findings) {
 }
 
 func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
-	f.add(problemStore, false, hc.missingStores(), "install and configure it there and run trunkline plugin reload; until then the broker gets no partitions that use that storage plugin")
+	f.add(problemStore, false, hc.missingStores(),
+		"install and configure it there and run trunkline plugin reload; until then the broker gets no partitions that use that storage plugin")
 	replicas := hc.peers.cluster.Replicas().Trouble()
 	f.health.Lagging = replicas.Lagging
 	f.add(problemRefusing, true, replicas.Refusing, "start the brokers that are down, and look at the disks and logs of the others")
 	f.add(problemReplica, false, replicas.Offline, "it is retried automatically; if this persists, check the disk and the broker's log")
-	f.add(problemInDoubt, true, hc.inDoubt(), "put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
+	f.add(problemInDoubt, true, hc.inDoubt(),
+		"put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
 	f.add(problemMoves, false, state.Stalled, "trunkline cluster moves lists them")
 	f.addError(problemUnreachable, true, state.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
 	if state.LacksBrokers {
-		f.addError(problemForming, true, state.Forming, "no topic can be created meanwhile; start the other brokers, or restart this one with a lower cluster.size")
+		f.addError(problemForming, true, state.Forming,
+			"no topic can be created meanwhile; start the other brokers, or restart this one with a lower cluster.size")
 	}
 	hc.examineEarly(f, state)
 	hc.examineDefaults(f, state)
 	if state.Lost {
-		f.addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading continue; a broker that stops cannot start again until the metadata is recovered")
+		f.addError(problemMetadataLost, true, state.Away,
+			"meanwhile publishing and reading continue; a broker that stops cannot start again until the metadata is recovered")
 	}
 	if err := hc.peers.cluster.Copies().Unsaved(); err != nil {
 		f.add(problemCopy, false, []string{"its copy of the metadata is out of date: " + err.Error()}, "check the disk")
 	}
 	if hc.peers.RetentionPaused() {
-		f.add(problemUnconfirmed, false, []string{"retention is paused, because the metadata was recovered without the changes of some brokers, and may have old settings"},
+		f.add(problemUnconfirmed, false,
+			[]string{"retention is paused, because the metadata was recovered without the changes of some brokers, and may have old settings"},
 			"check the settings of all topics, then run trunkline cluster confirm")
 	}
 }
@@ -301,7 +312,8 @@ func (hc *HealthCheck) strayLogs() (withoutTopic, movedAway []string) {
 			if !data.IsEmpty(l) {
 				withoutTopic = append(withoutTopic, l.Path)
 			}
-		} else if a, ok := t.Assignment(int(l.Partition)); ok && !slices.Contains(a.Replicas, hc.peers.id()) && !slices.Contains(a.Removed, hc.peers.id()) && !data.IsEmpty(l) {
+		} else if a, ok := t.Assignment(int(l.Partition)); ok && !slices.Contains(a.Replicas, hc.peers.id()) &&
+			!slices.Contains(a.Removed, hc.peers.id()) && !data.IsEmpty(l) {
 			movedAway = append(movedAway, l.Path)
 		}
 	}

@@ -32,6 +32,7 @@ func (hc *HealthCheck) examineMemory(f *findings, m Memory) {
 	if m.Used < m.Limit*memoryWarningPercent/100 {
 		return
 	}
-	what := fmt.Sprintf("the server uses %s of memory without its plugins, and limits.memory is %s", humanize.IBytes(uint64(m.Used)), humanize.IBytes(uint64(m.Limit)))
+	what := fmt.Sprintf("the server uses %s of memory without its plugins, and limits.memory is %s",
+		humanize.IBytes(uint64(m.Used)), humanize.IBytes(uint64(m.Limit)))
 	f.add(problemMemory, false, []string{what}, "give it more memory, or fewer connections, schedules and keys; docs/guides/production.md has their costs")
 }

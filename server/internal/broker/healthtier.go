@@ -68,7 +68,8 @@ func (tg *Tiering) examine(f *findings) {
 		"trunkline log repair, which loses only the damaged batch; see docs/guides/troubleshoot.md")
 	report(problemTierDamage, true, "check tier.url and the S3 bucket's lifecycle rules; restore the object, or for a manifest any earlier copy; a "+
 		"reader can continue after a lost object, whereas trunkline topic trim also deletes all earlier records")
-	report(problemTierBacklog, false, "it is retried automatically, and the local log grows meanwhile; check the broker's log, the free space in object storage, and the bandwidth to it")
+	report(problemTierBacklog, false,
+		"it is retried automatically, and the local log grows meanwhile; check the broker's log, the free space in object storage, and the bandwidth to it")
 	report(problemTierUpkeep, false, "it is retried automatically; check the metadata store, the permissions in object storage, and the broker's log")
 	report(problemTierObjects, false, "raise local.bytes, local.time, segment.bytes or segment.time for larger objects, or lower the retention")
 }
@@ -151,7 +152,8 @@ func describeStranded(topic string, id int, s tier.Status) string {
 	if from >= s.LocalEnd {
 		return ""
 	}
-	return fmt.Sprintf("; the %d records from offset %d on may be only in this cluster (trunkline get %s/%d@%d --until latest --json)", s.LocalEnd-from, from, topic, id, from)
+	return fmt.Sprintf("; the %d records from offset %d on may be only in this cluster (trunkline get %s/%d@%d --until latest --json)",
+		s.LocalEnd-from, from, topic, id, from)
 }
 
 // causeText returns the text of an error without the code and the hint for clients.

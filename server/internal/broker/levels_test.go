@@ -53,7 +53,10 @@ func TestNamesAndSettingsOfKafkaWaitForTheLevelOfTheCluster(t *testing.T) {
 	levels := &Levels{peers: &Peers{}}
 	for _, level := range []int{KafkaLevel - 1, KafkaLevel} {
 		levels.peers.cluster = clusterOfLevel{level: level}
-		for name, set := range map[string]setting.Topic{"__x": {}, "a..b": {}, "stored": {Kafka: setting.Kafka{Query: "flush.ms=1"}}, "lag": {Compaction: setting.Compaction{CompactLagMax: time.Hour}}, "plain": {}, GroupsTopic: {}} {
+		for name, set := range map[string]setting.Topic{
+			"__x": {}, "a..b": {}, "stored": {Kafka: setting.Kafka{Query: "flush.ms=1"}},
+			"lag": {Compaction: setting.Compaction{CompactLagMax: time.Hour}}, "plain": {}, GroupsTopic: {},
+		} {
 			if err := admit(name, &set, nil, levels.Prepare); (err == nil) != (level == KafkaLevel || name == "plain" || name == GroupsTopic) {
 				t.Errorf("%s at level %d: %v", name, level, err)
 			}

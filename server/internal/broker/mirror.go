@@ -27,7 +27,8 @@ type Mirrors struct{ restores *Restores }
 func (b *Broker) Mirrors() Mirrors { return Mirrors{b.Restores()} }
 
 func errNotMirrored(name string) *errcode.Error {
-	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s was promoted or deleted, or this broker does not have it yet", request.Clip(name)), "try again")
+	return errcode.New(errcode.StorageUnavailable,
+		fmt.Sprintf("topic %s was promoted or deleted, or this broker does not have it yet", request.Clip(name)), "try again")
 }
 
 // Mirrored returns the topic with a name and id if it is the read-only copy of a mirror.
@@ -77,7 +78,8 @@ func (ms Mirrors) describe(ctx context.Context, t *Topic) (c mirroring.Copy, err
 // Put creates or changes a copy. set has the settings of the source.
 func (ms Mirrors) Put(ctx context.Context, r *mirroring.Topic, set setting.Topic) (mirroring.Copy, error) {
 	if !r.State.IsReadOnly() || r.Partitions < 1 || r.Partitions > partition.CountMax {
-		return mirroring.Copy{}, errcode.New(errcode.BadArgs, fmt.Sprintf("topic %s has no mirror, or %d partitions", r.Name, r.Partitions), "leave this request to mirrors")
+		return mirroring.Copy{}, errcode.New(errcode.BadArgs,
+			fmt.Sprintf("topic %s has no mirror, or %d partitions", r.Name, r.Partitions), "leave this request to mirrors")
 	}
 	put := ms.change
 	if r.ID == "" {
@@ -101,7 +103,8 @@ func (ms Mirrors) create(ctx context.Context, r *mirroring.Topic, set setting.To
 	}
 	t, err := rs.changer.ensure(ctx, r.Name, func(ctx context.Context) (*Topic, error) {
 		return rs.changer.createLocked(ctx, r.Name, NewTopic{
-			Partitions: r.Partitions, Partitioner: r.State.Partitioner, Storage: catalog.DefaultStore, Set: set, Given: given, Stream: r.Stream, mirror: r.State,
+			Partitions: r.Partitions, Partitioner: r.State.Partitioner, Storage: catalog.DefaultStore,
+			Set: set, Given: given, Stream: r.Stream, mirror: r.State,
 		})
 	})
 	if err == nil && (t.Set.Mirror != r.State.Mirror || t.Meta.Mirror.Source != r.State.Source) {

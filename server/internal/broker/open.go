@@ -92,7 +92,8 @@ type opening struct {
 }
 
 // openAs opens a partition of t. If recovery has cut the log, it also returns a description of the removed records.
-func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic, name storage.Partition, o opening) (*commitlog.Partition, *storage.Cut, error) {
+func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic,
+	name storage.Partition, o opening) (*commitlog.Partition, *storage.Cut, error) {
 	var reopened reopened
 	l, cut, err := engine.OpenLog(ctx, name, logdir.OpenOptions{
 		Create: o.create || o.replace, Replace: o.replace, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),

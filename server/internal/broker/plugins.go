@@ -101,7 +101,8 @@ func askAbout[A, R any](ctx context.Context, ps *Peers, id int32, c call.Call[A,
 	if _, answered := errors.AsType[*errcode.Error](err); err == nil || answered {
 		return result, err
 	}
-	return result, errcode.Wrap(errcode.BrokerAway, err, fmt.Sprintf("broker %d does not answer: %v", id, err), "a broker reads its plugins when it starts; CLUSTER INFO shows its state")
+	return result, errcode.Wrap(errcode.BrokerAway, err, fmt.Sprintf("broker %d does not answer: %v", id, err),
+		"a broker reads its plugins when it starts; CLUSTER INFO shows its state")
 }
 
 // Changes compares the configuration of third-party plugins with the one in use.
@@ -115,7 +116,8 @@ func (pl *Plugins) Usable() []string { return pl.pool.Usable() }
 // HasStore reports whether a broker may get partitions on a store. Earlier versions announce nothing, and so may. Of a
 // broker that is not registered, only the included stores are known.
 func (m Member) HasStore(name string) bool {
-	return pluginpool.IsShipped(pluginpool.KindStorage, name) || m.Registered && (m.Plugins == nil || slices.Contains(m.Plugins, pluginpool.KindStorage+"/"+name))
+	return pluginpool.IsShipped(pluginpool.KindStorage, name) ||
+		m.Registered && (m.Plugins == nil || slices.Contains(m.Plugins, pluginpool.KindStorage+"/"+name))
 }
 
 // WithoutTier returns the members that have no tier.url. They cannot upload or read evicted records, so they must not
@@ -207,7 +209,8 @@ const startWait = 6 * time.Second
 func (pl *Plugins) CheckMovable(ctx context.Context, store string) error {
 	d, err := pl.describeStore(ctx, store)
 	if err == nil && !d.Replicated {
-		err = fmt.Errorf("its store, %s, cannot copy records to other brokers; stop its publishers, use trunkline topic copy, and only then delete the topic", store)
+		err = fmt.Errorf("its store, %s, cannot copy records to other brokers; stop its publishers, use trunkline topic copy, and only then delete the topic",
+			store)
 	}
 	return err
 }

@@ -143,7 +143,8 @@ func (pv *provisioner) makeAt(ctx context.Context, id int32, meta *catalog.Topic
 		return pv.makeDirectories(ctx, meta, !meta.Adopt)
 	}
 	if _, err := callMake.Ask(ctx, pv.peers.cluster, id, topicArgs{meta.Name}); err != nil {
-		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("broker %d did not create its partitions of topic %s: %v", id, meta.Name, err), "try again")
+		return errcode.Wrap(errcode.StorageUnavailable, err,
+			fmt.Sprintf("broker %d did not create its partitions of topic %s: %v", id, meta.Name, err), "try again")
 	}
 	return nil
 }

@@ -43,11 +43,13 @@ func (pv *provisioner) replicasMax(ctx context.Context, store metadata.Store, d 
 		lacking, _, err = pv.plugins.lackingStore(ctx, brokers, d.Name)
 	}
 	if err != nil {
-		return 0, nil, errcode.Wrap(errcode.MetadataUnavailable, err, "the brokers could not be read from metadata"+because(err), "nothing was changed; try again")
+		return 0, nil, errcode.Wrap(errcode.MetadataUnavailable, err,
+			"the brokers could not be read from metadata"+because(err), "nothing was changed; try again")
 	}
 	if most := len(brokers) - len(lacking); len(lacking) > 0 {
-		return most, errcode.New(errcode.BadSetting, fmt.Sprintf("the brokers %v lack the store %s, so a partition has at most %d replicas", lacking, d.Name, most),
-			"choose fewer, or install the store there and reload it"), nil
+		return most,
+			errcode.New(errcode.BadSetting, fmt.Sprintf("the brokers %v lack the store %s, so a partition has at most %d replicas", lacking, d.Name, most),
+				"choose fewer, or install the store there and reload it"), nil
 	}
 	return len(brokers), setting.TooFewBrokers(len(brokers)), nil
 }

@@ -92,7 +92,8 @@ func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
 	case t.continues(r), t.Meta.Origin == r.Origin && (!t.Set.Restoring || int(t.Meta.Partitions) == len(r.Logs)):
 		return nil
 	case t.Set.Restoring:
-		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is being restored from another backup or run", r.Name), "complete that restore, or delete the topic")
+		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is being restored from another backup or run", r.Name),
+			"complete that restore, or delete the topic")
 	case t.Meta.Tier.ID != "" && r.TierID != "" && t.Meta.Tier.ID != r.TierID && t.Meta.Origin == "":
 		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and the backup has another tiered topic of that name", r.Name),
 			"choose other topics with --topic, or rename it: trunkline tier release, then topic rm, then tier takeover with --as")
@@ -150,7 +151,8 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 		s.Notes = append(s.Notes, fmt.Sprintf("topic %s has tier=off here, because the server has no tier.url; all its records must fit on the disk", r.Name))
 	}
 	if t.remote != nil && len(r.Sample) == 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("topic %s: its partitioner did not answer during the backup, so it is not checked that keys stay in their partitions", r.Name))
+		s.Notes = append(s.Notes,
+			fmt.Sprintf("topic %s: its partitioner did not answer during the backup, so it is not checked that keys stay in their partitions", r.Name))
 	}
 	for id := range partition.ID(t.Meta.Partitions) {
 		p, fault := t.present(ctx, id)
@@ -217,12 +219,14 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 	if !d.Pinned {
 		set.RetentionBytes = -1
 	}
-	return rs.changer.createLocked(ctx, r.Name, NewTopic{Partitions: int32(len(r.Logs)), Partitioner: r.Plan.By(), Storage: r.Storage, Set: set, Stream: r.Stream, restored: r})
+	return rs.changer.createLocked(ctx, r.Name,
+		NewTopic{Partitions: int32(len(r.Logs)), Partitioner: r.Plan.By(), Storage: r.Storage, Set: set, Stream: r.Stream, restored: r})
 }
 
 // checkPlacement returns an error if a plan would put keys into other partitions than the topic of a backup did.
 func checkPlacement(ctx context.Context, source *backup.Topic, next nextPlan) error {
-	differs := errcode.New(errcode.BadSetting, fmt.Sprintf("the partitioner %s would put the keys of topic %s into other partitions than before the backup", source.Plan.By(), source.Name),
+	differs := errcode.New(errcode.BadSetting,
+		fmt.Sprintf("the partitioner %s would put the keys of topic %s into other partitions than before the backup", source.Plan.By(), source.Name),
 		"install and configure it as it was there")
 	if next.Kind != source.Plan.Kind {
 		return differs
@@ -252,7 +256,8 @@ func (rs *Restores) restoring(name, id string) (*Topic, *errcode.Error) {
 	t := rs.topics.LookupStored([]byte(name))
 	switch {
 	case t == nil || t.Meta.ID != id:
-		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s was deleted during its restore, or this broker does not have it yet", request.Clip(name)), "try again")
+		return nil, errcode.New(errcode.StorageUnavailable,
+			fmt.Sprintf("topic %s was deleted during its restore, or this broker does not have it yet", request.Clip(name)), "try again")
 	case !t.Set.Restoring:
 		return nil, errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is served, and a restore overwrites nothing", name), "run trunkline restore again")
 	}
@@ -334,7 +339,8 @@ func trimRestored(ctx context.Context, p *commitlog.Partition, start record.Offs
 }
 
 func errOtherEnd(p *commitlog.Partition, want record.Offset) *errcode.Error {
-	return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, and in the backup at %d", p.Address(), p.HighWatermark(), want), "continue the restore")
+	return errcode.New(errcode.OffsetOutOfRange,
+		fmt.Sprintf("%s ends at %d, and in the backup at %d", p.Address(), p.HighWatermark(), want), "continue the restore")
 }
 
 // End gives a topic its settings and serves it, if its logs end where those of the backup do.

@@ -78,7 +78,8 @@ func checkCopy(ctx context.Context, t *Topic, source *tiercatalog.Topic) error {
 	}
 	if !canSwitch {
 		return errcode.New(errcode.NotSupported, fmt.Sprintf("the local logs of the restored topic %s do not continue its original history", t.Meta.Name),
-			fmt.Sprintf("the backup has all its records, so run trunkline topic rm %s, then trunkline tier takeover %s, and then the restore again", t.Meta.Name, source.ID))
+			fmt.Sprintf("the backup has all its records, so run trunkline topic rm %s, then trunkline tier takeover %s, and then the restore again",
+				t.Meta.Name, source.ID))
 	}
 	return nil
 }
@@ -119,7 +120,8 @@ func (rs *Restores) Warnings(ctx context.Context, r *backup.RestoreTopic, set *s
 		ends, _, _ := rs.mergedEnds(ctx, t, r) // Begin reports an error
 		for id, end := range ends {
 			if end < r.Logs[id].End {
-				all = append(all, fmt.Sprintf("%s/%d will lack the backup's offsets %d to %d, because the log has continued without them.", r.Name, id, end, r.Logs[id].End-1))
+				all = append(all, fmt.Sprintf("%s/%d will lack the backup's offsets %d to %d, because the log has continued without them.",
+					r.Name, id, end, r.Logs[id].End-1))
 			}
 		}
 		return all
@@ -128,7 +130,10 @@ func (rs *Restores) Warnings(ctx context.Context, r *backup.RestoreTopic, set *s
 	if r.TierID == "" || !set.Tier.IsOn || rs.tiering.checkStore() != nil {
 		return []string{what + "."}
 	}
-	return []string{fmt.Sprintf("%s. Only if its owner is really lost (never in a restore test), add them with trunkline tier takeover %s before clients publish.", what, r.TierID)}
+	return []string{
+		fmt.Sprintf("%s. Only if its owner is really lost (never in a restore test), add them with trunkline tier takeover %s before clients publish.",
+			what, r.TierID),
+	}
 }
 
 // mergedEnds returns up to which offsets a topic has, or can get, the records of a backup, and where its logs end now.

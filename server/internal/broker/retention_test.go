@@ -48,7 +48,10 @@ func TestStoreThatHangsDelaysNoOther(t *testing.T) {
 			set.RetentionTime = time.Second
 			p := commitlog.Open(storage.Partition{Topic: name}, l, commitlog.Options{PublishTimeout: time.Second})
 			defer p.Close(errcode.New(errcode.ShuttingDown, "", ""))
-			rt.topics.byName[name] = &Topic{Meta: catalog.Topic{Name: name, Storage: name}, Set: set, partitions: []*commitlog.Partition{p}, faults: make([]*errcode.Error, 1)}
+			rt.topics.byName[name] = &Topic{
+				Meta: catalog.Topic{Name: name, Storage: name}, Set: set,
+				partitions: []*commitlog.Partition{p}, faults: make([]*errcode.Error, 1),
+			}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 9500*time.Millisecond)
 		defer cancel()

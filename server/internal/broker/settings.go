@@ -26,7 +26,8 @@ func fits(d storage.Description, s setting.Topic) *errcode.Error {
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("a topic on the store %s needs retention.bytes, because memory is limited", d.Name),
 			"say how much each partition may keep, such as retention.bytes=64MiB")
 	case d.Streams && s.Sync != setting.SyncBatch:
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("the store %[2]s does not support sync=%[1]s, because it always stores records before it acknowledges them", s.Sync, d.Name),
+		return errcode.New(errcode.BadSetting,
+			fmt.Sprintf("the store %[2]s does not support sync=%[1]s, because it always stores records before it acknowledges them", s.Sync, d.Name),
 			"leave sync out, or choose sync=batch")
 	}
 	return cmp.Or(s.CheckTier(), s.CheckCleanup())

@@ -86,7 +86,8 @@ func (a *attachment) warnOfMissing(t *Topic, isForeign bool) {
 	case isForeign:
 		a.warn("The owner has not released %s, so its newest records may be missing (%s), and new records reuse their offsets. "+
 			"If it can still run, trunkline tier release there prevents this loss.", a.name, newest)
-		a.warn("A running owner stops accepting records within 30 s. An owner that cannot reach object storage, or has an earlier version, keeps acknowledging them.")
+		a.warn("A running owner stops accepting records within 30 s. " +
+			"An owner that cannot reach object storage, or has an earlier version, keeps acknowledging them.")
 	default:
 		a.warn("Records of %s that are neither uploaded nor in a local log stay missing (%s), and new records reuse their offsets.", a.name, newest)
 	}

@@ -127,7 +127,10 @@ func TestEntriesThatCannotBeAreNotBelieved(t *testing.T) {
 			`{"name":"a","partitions":1,"epochs":[-1],"plan":{"partitions":1}}`, `{"name":"a","partitions":1,"epochs":[0],"plan":{"partitions":2}}`,
 			`{"name":"a","partitions":1,"epochs":[0],"plan":{"partitions":1},"grow":{"partitions":1}}`,
 		},
-		"/tombstones/id": {"", "null", `{"id":"other","partitions":1}`, `{"id":"id","partitions":0}`, `{"id":"id","partitions":-1}`, `{"id":"id","partitions":2147483647}`},
+		"/tombstones/id": {
+			"", "null", `{"id":"other","partitions":1}`, `{"id":"id","partitions":0}`,
+			`{"id":"id","partitions":-1}`, `{"id":"id","partitions":2147483647}`,
+		},
 	} {
 		for _, value := range values {
 			s := open(t)

@@ -84,7 +84,10 @@ func ReadCluster(ctx context.Context, s metadata.Store) (c Cluster, err error) {
 func FoundCluster(ctx context.Context, s metadata.Store, c Cluster) (bool, error) {
 	t := metadata.Txn{
 		Guards: []metadata.Guard{{Key: levelKey, Version: metadata.Absent}, {Key: copyingKey, Version: c.copying}},
-		Puts:   []metadata.Put{{Key: clusterIDKey, Value: []byte(c.ID)}, {Key: levelKey, Value: strconv.AppendInt(nil, int64(c.Level), 10)}, {Key: secretKey, Value: c.Secret}},
+		Puts: []metadata.Put{
+			{Key: clusterIDKey, Value: []byte(c.ID)},
+			{Key: levelKey, Value: strconv.AppendInt(nil, int64(c.Level), 10)}, {Key: secretKey, Value: c.Secret},
+		},
 	}
 	if c.Expected > 0 {
 		t.Puts = append(t.Puts, metadata.Put{Key: expectedKey, Value: []byte(strconv.Itoa(c.Expected))})

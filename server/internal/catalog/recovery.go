@@ -220,7 +220,8 @@ func (r Recovery) putBrokers(ctx context.Context, s metadata.Store, c Cluster, b
 // if another broker has begun the same, or has founded a cluster, since c was read.
 func Replace(ctx context.Context, s metadata.Store, c *Cluster, id string, puts []metadata.Put) error {
 	err := c.commitCopy(ctx, s, metadata.Txn{
-		Guards: []metadata.Guard{{Key: clusterIDKey, Version: c.version}}, Puts: []metadata.Put{{Key: copyingKey, Value: []byte(id)}}, Deletes: []string{clusterIDKey},
+		Guards: []metadata.Guard{{Key: clusterIDKey, Version: c.version}},
+		Puts:   []metadata.Put{{Key: copyingKey, Value: []byte(id)}}, Deletes: []string{clusterIDKey},
 	})
 	if err != nil {
 		return err

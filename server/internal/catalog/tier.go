@@ -73,7 +73,8 @@ func ReadTierOwner(ctx context.Context, s metadata.Store) (TierOwner, error) {
 // Write replaces o.Version of the owner, or returns a *metadata.ConflictError.
 func (o TierOwner) Write(ctx context.Context, s metadata.Store) error {
 	text, _ := json.Marshal(o) // only texts: this cannot fail
-	_, err := s.Commit(ctx, metadata.Txn{Guards: []metadata.Guard{{Key: tierOwnerKey, Version: o.Version}}, Puts: []metadata.Put{{Key: tierOwnerKey, Value: text}}})
+	_, err := s.Commit(ctx,
+		metadata.Txn{Guards: []metadata.Guard{{Key: tierOwnerKey, Version: o.Version}}, Puts: []metadata.Put{{Key: tierOwnerKey, Value: text}}})
 	return err
 }
 

@@ -106,12 +106,14 @@ func TestScripts(t *testing.T) {
 		static = "join a new @x; join b new @y" + settle
 	)
 	for name, script := range map[string]string{
-		"a lone member waits briefly":         "join a invite > a:79; join a; wait 199ms; wait 1ms > a:1/range/a/1; beat a > 0; sync a > store1; stored > a:A",
-		"an invited member is awaited":        "join b invite > b:79; join a new; wait 9s; wait 1s > a:1/range/a/1; join b > b:25",
-		"an invited member leaves":            "join b invite > b:79; join a new; wait 1s; leave b > 0 a:1/range/a/1",
-		"strangers":                           pair + "beat c > 25; sync c > c:25; join c > c:25; leave c > 25; commit c > 25; commit c outside > 25; beat a @x > 25",
-		"old generation":                      pair + "beat a old > 22; sync a old > a:22; commit a old > 22",
-		"a third member":                      pair + "join c new; beat a > 27; commit a > 0; sync a > a:27; join a; join b > a:2/range/a/3 b:2/range/a/0 c:2/range/a/0; commit a > 27",
+		"a lone member waits briefly":  "join a invite > a:79; join a; wait 199ms; wait 1ms > a:1/range/a/1; beat a > 0; sync a > store1; stored > a:A",
+		"an invited member is awaited": "join b invite > b:79; join a new; wait 9s; wait 1s > a:1/range/a/1; join b > b:25",
+		"an invited member leaves":     "join b invite > b:79; join a new; wait 1s; leave b > 0 a:1/range/a/1",
+		"strangers": pair +
+			"beat c > 25; sync c > c:25; join c > c:25; leave c > 25; commit c > 25; commit c outside > 25; beat a @x > 25",
+		"old generation": pair + "beat a old > 22; sync a old > a:22; commit a old > 22",
+		"a third member": pair + "join c new; beat a > 27; commit a > 0; " +
+			"sync a > a:27; join a; join b > a:2/range/a/3 b:2/range/a/0 c:2/range/a/0; commit a > 27",
 		"a follower repeats":                  pair + "join b > b:1/range/a/0; sync b > b:B; beat a > 0",
 		"a follower changes":                  pair + "join b range=owned; beat a > 27; join b range=owned > b:27",
 		"the leader asks for a rebalance":     pair + "join a; beat b > 27",
@@ -119,20 +121,24 @@ func TestScripts(t *testing.T) {
 		"all leave":                           pair + "leave a > 0; leave b > 0 store0; commit c outside > 0; join c new connect; wait 1s > c:3/range/c/1",
 		"a session ends":                      pair + "wait 9s; beat a > 0; wait 1s; beat b > 25; beat a > 27",
 		"a waiting join outlasts its session": pair + "join a; wait 9s; beat b > 27; wait 9s; beat b > 27; wait 9s; beat b > 27; wait 3s > a:2/range/a/1",
-		"the leader never syncs":              "join a new; join b new; wait 1s > a:1/range/a/2 b:1/range/a/0; sync b; wait 9s; beat a > 0; wait 9s; beat a > 0; wait 9s; beat a > 0; wait 3s > b:27; beat a > 25",
-		"no common protocol":                  pair + "join c new sticky= > c:23; join c new connect > c:23; beat a > 0",
-		"most votes win":                      "join a new range= sticky=; join b new sticky= range=; join c new own= sticky= range=; wait 1s > a:1/sticky/a/3 b:1/sticky/a/0 c:1/sticky/a/0",
-		"the store fails":                     "join a new; wait 1s > a:1/range/a/1; sync a > store1; failed > a:15; beat a > 27",
-		"a join overtakes the store":          "join a new; wait 1s > a:1/range/a/1; sync a > store1; join b new > a:27; stored; beat a > 27",
-		"a restart needs no rebalance":        pair + "wait 9s; restart; wait 9s; beat a > 0; sync b > b:B; join b > b:1/range/a/0; wait 10s > store0",
-		"a static follower returns":           static + "join c new @y > store2; stored > c:1/range/a/0; sync c @y > c:B; beat b @y > 82; commit b @y > 82; beat a @x > 0",
-		"a static leader returns":             static + "join c new @x > store2; stored > c:1/range/a/0; sync c @x > c:A",
-		"a static leader skips":               static + "join c new @x skip > store2; stored > c:1/range/c/2/skip; restart; beat c @x > 0",
-		"its new id is not stored":            static + "join c new @y > store2; failed > c:15",
-		"it returns twice":                    static + "join c new @y > store2; join d new @y > c:82 store2; stored; stored > d:1/range/a/0",
-		"it returns in a rebalance":           static + "join a @x; join c new @x > a:82; join b @y > b:2/range/c/0 c:2/range/c/2",
-		"a static member may be slow":         static + "join b @y range=2; wait 9s; beat a @x > 27; wait 9s; beat a @x > 27; wait 9s; beat a @x > 27; wait 3s > b:2/range/b/2",
-		"a static member is removed":          static + "leave c @y > 82; leave c new @y > 0; beat a @x > 27",
+		"the leader never syncs": "join a new; join b new; wait 1s > a:1/range/a/2 b:1/range/a/0; " +
+			"sync b; wait 9s; beat a > 0; wait 9s; beat a > 0; wait 9s; beat a > 0; wait 3s > b:27; beat a > 25",
+		"no common protocol": pair + "join c new sticky= > c:23; join c new connect > c:23; beat a > 0",
+		"most votes win": "join a new range= sticky=; join b new sticky= range=; " +
+			"join c new own= sticky= range=; wait 1s > a:1/sticky/a/3 b:1/sticky/a/0 c:1/sticky/a/0",
+		"the store fails":              "join a new; wait 1s > a:1/range/a/1; sync a > store1; failed > a:15; beat a > 27",
+		"a join overtakes the store":   "join a new; wait 1s > a:1/range/a/1; sync a > store1; join b new > a:27; stored; beat a > 27",
+		"a restart needs no rebalance": pair + "wait 9s; restart; wait 9s; beat a > 0; sync b > b:B; join b > b:1/range/a/0; wait 10s > store0",
+		"a static follower returns": static +
+			"join c new @y > store2; stored > c:1/range/a/0; sync c @y > c:B; beat b @y > 82; commit b @y > 82; beat a @x > 0",
+		"a static leader returns":   static + "join c new @x > store2; stored > c:1/range/a/0; sync c @x > c:A",
+		"a static leader skips":     static + "join c new @x skip > store2; stored > c:1/range/c/2/skip; restart; beat c @x > 0",
+		"its new id is not stored":  static + "join c new @y > store2; failed > c:15",
+		"it returns twice":          static + "join c new @y > store2; join d new @y > c:82 store2; stored; stored > d:1/range/a/0",
+		"it returns in a rebalance": static + "join a @x; join c new @x > a:82; join b @y > b:2/range/c/0 c:2/range/c/2",
+		"a static member may be slow": static +
+			"join b @y range=2; wait 9s; beat a @x > 27; wait 9s; beat a @x > 27; wait 9s; beat a @x > 27; wait 3s > b:2/range/b/2",
+		"a static member is removed": static + "leave c @y > 82; leave c new @y > 0; beat a @x > 27",
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &scene{now: time.Unix(1e9, 0), g: New(time.Time{}, Record{})}
@@ -169,7 +175,8 @@ func TestLimits(t *testing.T) {
 		join(func(j *Join) { j.RequireID = true })
 	}
 	got = append(got, join(func(j *Join) { j.RequireID = true }), join(func(*Join) {}))
-	if want := []Code{InvalidSession, InvalidSession, InconsistentProtocol, InvalidRequest, OK, Full, Failed, MemberIDRequired, Full}; !slices.Equal(got, want) {
+	if want := []Code{InvalidSession, InvalidSession, InconsistentProtocol, InvalidRequest,
+		OK, Full, Failed, MemberIDRequired, Full}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -91,7 +91,8 @@ func (w *walk) deliver() {
 			w.Fatalf("two members of instance %s", m.Instance)
 		}
 	}
-	if waiting != len(w.open) || (w.g.state == Empty) != (len(w.g.members) == 0) || w.g.state != Empty && waiting > 0 && len(w.stores) == 0 && w.g.Deadline().IsZero() {
+	if waiting != len(w.open) || (w.g.state == Empty) != (len(w.g.members) == 0) ||
+		w.g.state != Empty && waiting > 0 && len(w.stores) == 0 && w.g.Deadline().IsZero() {
 		w.Fatalf("%d of %d requests wait in %+v", waiting, len(w.open), w.g)
 	}
 }
@@ -102,7 +103,8 @@ func (w *walk) receive(c *client, a Answer) {
 	case a.Code != OK:
 	case c.next == "sync":
 		i := slices.IndexFunc(w.saved.Members, func(m Member) bool { return m.ID == c.ID })
-		if c.next = "beat"; a.Generation != c.generation || w.saved.Generation != c.generation || i < 0 || !bytes.Equal(w.saved.Members[i].Assignment, a.Assignment) || a.Assignment == nil {
+		if c.next = "beat"; a.Generation != c.generation || w.saved.Generation != c.generation ||
+			i < 0 || !bytes.Equal(w.saved.Members[i].Assignment, a.Assignment) || a.Assignment == nil {
 			w.Fatalf("%+v is not stored in %+v", a, w.saved)
 		}
 	default:

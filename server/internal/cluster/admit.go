@@ -88,11 +88,13 @@ func (n *Node) admitTo(ctx context.Context, s metadata.Store, c catalog.Cluster)
 	dir := n.opt.Data
 	switch {
 	case c.Level > Level:
-		return c, fmt.Errorf("%w: this version is too old for the cluster (cluster level %d, supported level %d); start a newer version", ErrRefused, c.Level, Level)
+		return c, fmt.Errorf("%w: this version is too old for the cluster (cluster level %d, supported level %d); start a newer version",
+			ErrRefused, c.Level, Level)
 	case c.ID == "" || c.ID == dir.ClusterID && c.Level == 0:
 		return n.found(ctx, s, c)
 	case c.Level == 0:
-		return c, fmt.Errorf("%w: the metadata belongs to a broker of an earlier version, which does not support clusters (cluster %.40s); upgrade that broker first, or choose another %s",
+		return c, fmt.Errorf("%w: the metadata belongs to a broker of an earlier version, "+
+			"which does not support clusters (cluster %.40s); upgrade that broker first, or choose another %s",
 			ErrRefused, c.ID, n.opt.Store.Place)
 	case c.ID != dir.ClusterID:
 		topics, err := n.opt.Local.Topics()
@@ -100,7 +102,8 @@ func (n *Node) admitTo(ctx context.Context, s metadata.Store, c catalog.Cluster)
 			return c, err
 		}
 		if len(topics) > 0 {
-			return c, fmt.Errorf("%w: the metadata belongs to cluster %.40s, and %s has topics of cluster %s, such as %s; choose an empty or new directory with --data, or another %s",
+			return c, fmt.Errorf("%w: the metadata belongs to cluster %.40s, and %s has topics of cluster %s, such as %s; "+
+				"choose an empty or new directory with --data, or another %s",
 				ErrRefused, c.ID, dir.Path, dir.ClusterID, topics[0], n.opt.Store.Place)
 		}
 	}
@@ -187,7 +190,8 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, re
 		at := slices.IndexFunc(brokers, func(b catalog.Broker) bool { return b.ID == id })
 		taken := at >= 0 && (dir.ID == "" || brokers[at].Directory != dir.ID)
 		if at >= 0 && brokers[at].Removed && (!taken || !dir.TakesAnyNumber()) {
-			return me, fmt.Errorf("%w: broker %d was removed from the cluster, and its ID is not used again; to add this machine, start with an empty directory and without --broker-id",
+			return me, fmt.Errorf("%w: broker %d was removed from the cluster, and its ID is not used again; "+
+				"to add this machine, start with an empty directory and without --broker-id",
 				ErrRefused, id)
 		}
 		if at >= 0 && brokers[at].HasLost(dir.ID) {
@@ -244,7 +248,8 @@ func (n *Node) mayRenumber(id int32) error {
 	case !n.opt.Data.TakesAnyNumber():
 		return fmt.Errorf("%w: broker %d of the cluster is another data directory; leave --broker-id out to get a free ID", ErrRefused, id)
 	case len(topics) > 0:
-		return fmt.Errorf("%w: broker %d of the cluster is another data directory than %s, which has partitions under the same number, such as one of %s; is one a copy of the other? If an empty directory has replaced this one, its records are out of date",
+		return fmt.Errorf("%w: broker %d of the cluster is another data directory than %s, which has partitions under the same number, "+
+			"such as one of %s; is one a copy of the other? If an empty directory has replaced this one, its records are out of date",
 			ErrRefused, id, n.opt.Data.Path, topics[0])
 	}
 	return nil

@@ -60,7 +60,8 @@ func TestTopicsStayWithTheirBrokerWhenTwoFoundACluster(t *testing.T) {
 		t.Cleanup(n.Close)
 		return n
 	}
-	const topic = `{"name":"orders","id":"0123456789abcdef0123456789abcdef","state":"live","partitions":1,"plan":{"kind":"murmur2","partitions":1,"version":1},"epochs":[0]}`
+	const topic = `{"name":"orders","id":"0123456789abcdef0123456789abcdef","state":"live",` +
+		`"partitions":1,"plan":{"kind":"murmur2","partitions":1,"version":1},"epochs":[0]}`
 	old := node([]string{"orders"}, metadata.Entry{Key: "/topics/orders", Value: []byte(topic)}, metadata.Entry{Key: "/names/orders", Value: []byte("orders")})
 	fresh := node(nil)
 

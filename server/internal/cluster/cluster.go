@@ -253,7 +253,8 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 	}
 	n.fetches = peer.New(peer.Options{
 		Self:  func() peer.Identity { return n.identity(true) },
-		Trust: n.trust(), Dialer: n.opt.Dialer, Logger: n.log.With("for", "replication"), Serve: n.replicas.Serve, Event: func(_ int32, m peer.Message) { m.Free() },
+		Trust: n.trust(), Dialer: n.opt.Dialer, Logger: n.log.With("for", "replication"),
+		Serve: n.replicas.Serve, Event: func(_ int32, m peer.Message) { m.Free() },
 		Gone:   func(*peer.Peer) { n.replicas.Disconnected() },
 		Vacant: func(l *peer.Link) { n.replicas.PresumeDead(l.Broker()) },
 	})

@@ -25,7 +25,8 @@ func (n *Node) copyMetadata(ctx context.Context, s metadata.Store, c *catalog.Cl
 	own := n.opt.Data.ClusterID
 	copying := c.Copying
 	if copying != "" && copying != own {
-		return fmt.Errorf("%w: the metadata of cluster %.40s is being copied to this %s; start that broker again, or choose another %[3]s", ErrRefused, copying, n.opt.Store.Place)
+		return fmt.Errorf("%w: the metadata of cluster %.40s is being copied to this %s; start that broker again, or choose another %[3]s",
+			ErrRefused, copying, n.opt.Store.Place)
 	}
 	snap, err := s.List(ctx, "/")
 	if err != nil {

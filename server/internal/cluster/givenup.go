@@ -86,7 +86,8 @@ func (n *Node) watchAbsent(ctx context.Context) {
 					return
 				}
 				if before, _ := ignored.Swap(id, dismissal); before != dismissal {
-					n.log.Warn("a restored copy of this cluster runs at the address of a broker, and is ignored; stop one of the two clusters", "broker", id, "address", address)
+					n.log.Warn("a restored copy of this cluster runs at the address of a broker, and is ignored; stop one of the two clusters",
+						"broker", id, "address", address)
 				}
 			})
 		}

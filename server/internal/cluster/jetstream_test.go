@@ -15,7 +15,8 @@ func TestParseMessageReadsBothKinds(t *testing.T) {
 		peer.KindJetStreamUser: {"\x00\x05alice" + released, "sub re payload alice"},
 	} {
 		m := &jetstream.Message{User: "earlier", Address: "earlier"}
-		if !parseMessage(m, kind, []byte(test.head+"payload")) || m.Address != "" || fmt.Sprintf("%s %s %s %s", m.Subject, m.Reply, m.Payload, m.User) != test.want {
+		if !parseMessage(m, kind, []byte(test.head+"payload")) || m.Address != "" ||
+			fmt.Sprintf("%s %s %s %s", m.Subject, m.Reply, m.Payload, m.User) != test.want {
 			t.Errorf("kind %d: got %+v", kind, m)
 		}
 		for n := range len(test.head) {

@@ -46,7 +46,8 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	if err := n.checkDead(ctx, s, id); err != nil {
 		return -1, err
 	}
-	n.log.Warn("this empty data directory replaces that of a dead broker; its partitions will be fetched from other replicas", "broker", id, "partitions", replicas)
+	n.log.Warn("this empty data directory replaces that of a dead broker; its partitions will be fetched from other replicas",
+		"broker", id, "partitions", replicas)
 	return at, nil
 }
 
@@ -103,7 +104,8 @@ func (n *Node) checkDead(ctx context.Context, s metadata.Store, id int32) error 
 		return catalog.WaitError(fmt.Sprintf("this data directory can replace that of broker %d when its session has ended", id))
 	}
 	// Joining under another number could not be undone.
-	return fmt.Errorf("%w: broker %d of the cluster is another data directory, and is still registered; to replace it, start again when its session has ended; "+
+	return fmt.Errorf("%w: broker %d of the cluster is another data directory, "+
+		"and is still registered; to replace it, start again when its session has ended; "+
 		"to join as an additional broker, choose a free --broker-id and another address", ErrRefused, id)
 }
 

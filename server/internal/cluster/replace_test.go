@@ -32,7 +32,8 @@ func TestCheckDeadWaitsForTheGrantedSession(t *testing.T) {
 	if _, err := s.Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: catalog.LivePrefix + "3", Value: []byte(`{"id":3}`)}}}); err != nil {
 		t.Fatal(err)
 	}
-	for granted, want := range map[time.Duration]error{time.Second: ErrRefused, time.Hour: catalog.WaitError("this data directory can replace that of broker 3 when its session has ended")} {
+	for granted, want := range map[time.Duration]error{time.Second: ErrRefused,
+		time.Hour: catalog.WaitError("this data directory can replace that of broker 3 when its session has ended")} {
 		n := &Node{admission: admission{waiting: time.Now().Add(-time.Minute)}}
 		if err := n.checkDead(t.Context(), granting{s, granted}, 3); !errors.Is(err, want) {
 			t.Errorf("sessions of %s: %v", granted, err)

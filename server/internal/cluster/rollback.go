@@ -20,7 +20,8 @@ import (
 // that flag.
 const recoveredName = "metadata-recovered"
 
-const spentAdvice = "an earlier start has used it, and a second recovery needs a start without that flag in between, which counts even if it waits or is refused"
+const spentAdvice = "an earlier start has used it, " +
+	"and a second recovery needs a start without that flag in between, which counts even if it waits or is refused"
 
 // permitRecovery prepares a recovery if the flag asks for one, and has not been left over from an earlier start.
 func (n *Node) permitRecovery() error {
@@ -33,7 +34,8 @@ func (n *Node) permitRecovery() error {
 		return nil
 	}
 	if len(n.opt.LostBrokers) > 0 {
-		n.log.Warn("make sure that the lost brokers are stopped; if they are only unreachable, the records that they acknowledge until they learn of the recovery are lost",
+		n.log.Warn("make sure that the lost brokers are stopped; if they are only unreachable, "+
+			"the records that they acknowledge until they learn of the recovery are lost",
 			"lost_brokers", n.opt.LostBrokers)
 	}
 	n.recovery = n.copies.NewRecovery(n.opt.Addresses.Peers, n.opt.LostBrokers, func(ctx context.Context, broker int32, address string) bool {
@@ -73,7 +75,8 @@ func (n *Node) compare(ctx context.Context, s metadata.Store) (c catalog.Cluster
 	case c.ID != dir.ClusterID && (n.copies.HasTopics() || len(topics) > 0 && !dir.HasMetadata()), c.ID == "" && n.copies.HasCopy():
 		err = n.copies.Lost(c)
 	case c.ID == "" && n.opt.Recover:
-		return c, false, catalog.WaitError("this data directory has not been part of a cluster; with --recover-metadata, it waits until other brokers have recovered theirs")
+		return c, false, catalog.WaitError("this data directory has not been part of a cluster; " +
+			"with --recover-metadata, it waits until other brokers have recovered theirs")
 	}
 	lost, isLost := errors.AsType[*metacopy.LostError](err)
 	switch {
@@ -127,11 +130,13 @@ func (n *Node) checkOthers(ctx context.Context, s metadata.Store, id int32, rest
 		var refusal error
 		switch {
 		case b.ID != id && b.Peers == n.opt.Addresses.Peers:
-			refusal = fmt.Errorf("%w: broker %d of the cluster runs with the same address, %s; give each broker its own in advertise", ErrRefused, b.ID, b.Peers)
+			refusal = fmt.Errorf("%w: broker %d of the cluster runs with the same address, %s; give each broker its own in advertise",
+				ErrRefused, b.ID, b.Peers)
 		case b.ID != id:
 			continue
 		default:
-			refusal = fmt.Errorf("%w: broker %d of the cluster runs at %s, and %s is a copy of its directory; stop that broker first, or choose an empty directory to add another",
+			refusal = fmt.Errorf("%w: broker %d of the cluster runs at %s, and %s is a copy of its directory; "+
+				"stop that broker first, or choose an empty directory to add another",
 				ErrRefused, id, b.Peers, n.opt.Data.Path)
 			silence := n.greet(ctx, b.ID, b.Peers)
 			if silence == nil {
@@ -181,7 +186,8 @@ func (n *Node) greet(ctx context.Context, broker int32, address string) error {
 
 // withdrawAll stores that none of this broker's logs counts as in sync, because its directory is an older copy.
 func (n *Node) withdrawAll(ctx context.Context, s metadata.Store, me int32) error {
-	n.log.Warn("this data directory is from a backup, or has lost " + metacopy.FileName + "; its replicas count again when they have fetched the newer records, and partitions without another replica stay offline")
+	n.log.Warn("this data directory is from a backup, or has lost " + metacopy.FileName +
+		"; its replicas count again when they have fetched the newer records, and partitions without another replica stay offline")
 	limit, err := catalog.ReadLimit(ctx, s)
 	if err != nil {
 		return err

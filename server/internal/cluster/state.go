@@ -21,7 +21,10 @@ func (n *Node) ClusterState() broker.ClusterState {
 	lost := n.copies.Away()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	v := broker.ClusterState{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Store: n.opt.Store.Name, Lost: lost != nil, Stalled: n.balancer.Stalled()}
+	v := broker.ClusterState{
+		Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away),
+		Store: n.opt.Store.Name, Lost: lost != nil, Stalled: n.balancer.Stalled(),
+	}
 	v.Voters = n.voters
 	v.Forming = n.forming
 	v.LacksBrokers = n.forming != nil && len(n.roster) < n.expected

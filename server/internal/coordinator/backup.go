@@ -100,7 +100,8 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 			return result, fault
 		}
 	}
-	g, _, fault := c.groups.ensure(ctx, catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner, Transient: from.Transient})
+	g, _, fault := c.groups.ensure(ctx,
+		catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner, Transient: from.Transient})
 	if fault != nil {
 		return result, fault
 	}

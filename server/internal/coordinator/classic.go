@@ -33,7 +33,10 @@ func (g *Group) classicLocked() *classicMembers {
 			return k
 		}
 	}
-	k := &classicMembers{group: &g.groupCore, state: classicgroup.New(time.Now(), classicgroup.Record{}), waiting: make(map[classicgroup.Ticket]chan classicgroup.Answer)}
+	k := &classicMembers{
+		group: &g.groupCore, state: classicgroup.New(time.Now(), classicgroup.Record{}),
+		waiting: make(map[classicgroup.Ticket]chan classicgroup.Answer),
+	}
 	g.kinds = append(g.kinds, k)
 	return k
 }
@@ -47,7 +50,10 @@ func (k *classicMembers) restoreLocked(saved *classicgroup.Record) {
 
 func (k *classicMembers) statusLocked() memberStatus {
 	n := k.state.Members()
-	return memberStatus{protocol: "the Kafka classic protocol", active: n, total: n, generation: int64(k.state.Head().Generation), used: k.used, detached: n > 0, assigned: maps.Keys(k.owners)}
+	return memberStatus{
+		protocol: "the Kafka classic protocol", active: n, total: n, generation: int64(k.state.Head().Generation),
+		used: k.used, detached: n > 0, assigned: maps.Keys(k.owners),
+	}
 }
 
 func (k *classicMembers) subscribesLocked(topic string) bool { return k.state.Subscribes(topic) }
@@ -120,7 +126,8 @@ func (k *classicMembers) runLocked() {
 		if len(s.Record.Members) == 0 {
 			k.group.scheduleLocked(0) // it may expire now
 		}
-		k.group.env.log.Info("consumer group is rebalanced", "group", k.group.meta.Name, "generation", s.Record.Generation, "members", len(s.Record.Members), "protocol", "kafka")
+		k.group.env.log.Info("consumer group is rebalanced", "group", k.group.meta.Name,
+			"generation", s.Record.Generation, "members", len(s.Record.Members), "protocol", "kafka")
 		e := k.group.effects.entryLocked(nil, true)
 		e.Classic = k.saved
 		k.group.store(e, func(err *errcode.Error) {

@@ -61,7 +61,8 @@ func newAPIConsumer(meta *catalog.Group) apiConsumer {
 	stored := entry.ParseConsumer(meta.Consumer)
 	c := &stored.Config
 	return apiConsumer{
-		name: group.UnescapeQueue(name), pushes: c.DeliverSubject != "", skip: stored.Skip, acksAll: c.AckPolicy == "all", pauseEnd: c.PauseUntil, ends: stored.Ends,
+		name: group.UnescapeQueue(name), pushes: c.DeliverSubject != "", skip: stored.Skip,
+		acksAll: c.AckPolicy == "all", pauseEnd: c.PauseUntil, ends: stored.Ends,
 	}
 }
 

@@ -171,7 +171,10 @@ func (dl *deadLetters) dequeue() (all []deadLetter, failures []deadletter.Failed
 			dl.progress.finishLetterLocked(l, time.Now())
 		default:
 			all = append(all, l)
-			failures = append(failures, deadletter.Failed{Failure: l.Failure, Log: l.part.log, Copy: l.part.records.Copies()[l.Offset], IsCopyOnly: l.part.copyLocked(l.Offset) != nil})
+			failures = append(failures, deadletter.Failed{
+				Failure: l.Failure, Log: l.part.log, Copy: l.part.records.Copies()[l.Offset],
+				IsCopyOnly: l.part.copyLocked(l.Offset) != nil,
+			})
 		}
 	}
 	dl.releaseReportsLocked()

@@ -113,7 +113,8 @@ func (s *sender) findPassed(ctx context.Context, p *sharedPartition, before, aft
 		}
 	}
 	if len(passed) > passedMax {
-		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("the new filter adds more than %d waiting jobs of %s", passedMax, t.Meta.Name), "create another consumer for them")
+		return nil, errcode.New(errcode.LimitExceeded,
+			fmt.Sprintf("the new filter adds more than %d waiting jobs of %s", passedMax, t.Meta.Name), "create another consumer for them")
 	}
 	return passed, nil
 }

@@ -49,7 +49,8 @@ func (g *Group) takeOverLocked(now time.Time) {
 }
 
 // await runs a request that gets an Answer, and waits for that.
-func (g *Group) await(ctx context.Context, refusal classicgroup.Code, step func(k *classicMembers, now time.Time, t classicgroup.Ticket)) (classicgroup.Answer, *errcode.Error) {
+func (g *Group) await(ctx context.Context, refusal classicgroup.Code,
+	step func(k *classicMembers, now time.Time, t classicgroup.Ticket)) (classicgroup.Answer, *errcode.Error) {
 	got := make(chan classicgroup.Answer, 1)
 	err := g.withClassic(func(k *classicMembers, now time.Time) {
 		if g.admitClassicLocked(k) != classicgroup.OK {

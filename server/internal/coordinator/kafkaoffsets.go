@@ -116,7 +116,8 @@ func (g *Group) putLocked(member string, all []group.StoredPosition, stored chan
 
 // DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to
 // them.
-func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all []group.Partition) (kept map[string]bool, code classicgroup.Code, _ *errcode.Error) {
+func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string,
+	all []group.Partition) (kept map[string]bool, code classicgroup.Code, _ *errcode.Error) {
 	g, err := c.groups.find(ctx, name)
 	if err == nil {
 		err = c.env.readersChange(ctx, nil, g.topicsRead()...)

@@ -112,7 +112,8 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *commitlog.Partition) {
 	t := g.env.broker.Topics().Lookup([]byte(p.Topic))
 	lag := answer.PartitionLag{
-		Topic: p.Topic, Partition: p.ID, Member: g.kinds.currentLocked().ownerLocked(p.Partition), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
+		Topic: p.Topic, Partition: p.ID, Member: g.kinds.currentLocked().ownerLocked(p.Partition),
+		Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
 	}
 	delivered := g.delivered.partitionLocked(p.Partition)
 	if delivered != nil {

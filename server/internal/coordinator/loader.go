@@ -55,7 +55,8 @@ func (l *loader) keepLoading() bool {
 		case errors.Is(err, errUnreadable):
 			damaged.Do(func() {
 				l.env.log.Error("consumer groups cannot be loaded; will retry", "err", err,
-					"do", "correct the cause or repair the partition "+l.env.address()+"; only if its log is lost permanently, discard it with trunkline group restore")
+					"do", "correct the cause or repair the partition "+l.env.address()+
+						"; only if its log is lost permanently, discard it with trunkline group restore")
 			})
 		default:
 			other.Do(func() {
@@ -170,7 +171,8 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 		lost := errors.Is(err, errUnreadable) || errors.Is(err, catalog.ErrRestoring)
 		mayBeIntact := err != nil && !lost && l.storage.hasSiblings()
 		if errors.Is(err, statelog.ErrNoTerm) || mayBeIntact { // the operator may mean another coordinator partition
-			return done, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the log of the consumer groups is not lost: %v", err), "start the brokers that are down")
+			return done, errcode.Wrap(errcode.StorageUnavailable, err,
+				fmt.Sprintf("the log of the consumer groups is not lost: %v", err), "start the brokers that are down")
 		}
 	}
 	select {
@@ -190,7 +192,8 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 		err = l.env.stateLog.Replace(ctx, l.storage.renew)
 	}
 	if err != nil {
-		return done, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the groups could not be restored: %v", err), "see the server's log, then try again")
+		return done, errcode.Wrap(errcode.StorageUnavailable, err,
+			fmt.Sprintf("the groups could not be restored: %v", err), "see the server's log, then try again")
 	}
 	if err := l.load(); err != nil {
 		return done, errcode.From(err, errcode.StorageUnavailable)

@@ -77,7 +77,8 @@ func (lt *logTracker) checkOnline(t *broker.Topic) *errcode.Error {
 			return err
 		}
 		if lt.isStale(t, log) {
-			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("partition %s is unavailable", log.Address()), "try again; trunkline doctor shows what is offline")
+			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("partition %s is unavailable", log.Address()),
+				"try again; trunkline doctor shows what is offline")
 		}
 	}
 	return nil

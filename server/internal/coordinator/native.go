@@ -155,7 +155,8 @@ func (n *nativeMembers) describeKafkaLocked(d *KafkaGroup, withMembers bool) {
 		kafka, _ := n.group.state.Kafka(m.ID)
 		d.Members = append(d.Members, classicgroup.Member{
 			Identity: classicgroup.Identity{ID: m.ID, Instance: kafka.Instance}, Client: m.ClientName, Address: m.Address,
-			Protocols: []classicgroup.Protocol{{Name: ownProtocol, Metadata: classicgroup.EncodeSubscription(m.Topics)}}, Assignment: classicgroup.EncodeAssignment(n.group.state.Owned(m.ID)),
+			Protocols:  []classicgroup.Protocol{{Name: ownProtocol, Metadata: classicgroup.EncodeSubscription(m.Topics)}},
+			Assignment: classicgroup.EncodeAssignment(n.group.state.Owned(m.ID)),
 		})
 	}
 }

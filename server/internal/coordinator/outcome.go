@@ -88,7 +88,8 @@ func (ps *pendingSet) checkSerialLocked(in InTransaction) *errcode.Error {
 }
 
 func errEnded(in InTransaction) *errcode.Error {
-	return errcode.New(errcode.TransactionState, fmt.Sprintf("transaction %d of %.64q has ended, or does not include the group", in.Serial, in.ID), "begin a new transaction")
+	return errcode.New(errcode.TransactionState,
+		fmt.Sprintf("transaction %d of %.64q has ended, or does not include the group", in.Serial, in.ID), "begin a new transaction")
 }
 
 func (g *Group) askOutcome(ctx context.Context, in InTransaction) (txn.Outcome, *errcode.Error) {

@@ -9,7 +9,10 @@ import (
 func TestOutcomeIsUndecidedOnlyIfTheGroupGetsAMarker(t *testing.T) {
 	holder := txn.Producer{ID: 7, Epoch: 1}
 	open := txn.State{Producer: holder, RetiredID: 6, Serial: 3, Commits: 0b10, Participants: txn.Participants{Groups: []string{"g"}}}
-	wrapped := txn.State{Producer: txn.Producer{ID: 8}, RetiredID: 7, Serial: 1, Last: txn.Decision{Marker: txn.Marker{Producer: holder, Serial: 99, Commit: true}}}
+	wrapped := txn.State{
+		Producer: txn.Producer{ID: 8}, RetiredID: 7, Serial: 1,
+		Last: txn.Decision{Marker: txn.Marker{Producer: holder, Serial: 99, Commit: true}},
+	}
 	for name, row := range map[string]struct {
 		state    txn.State
 		producer txn.Producer

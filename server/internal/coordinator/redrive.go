@@ -52,7 +52,8 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 			"if it had a topic then, set dead_letter=<that topic> with GROUP ALTER, and try again; otherwise move back to them with GROUP SEEK")
 	}
 	if topic == "" {
-		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s stores no dead letters", name), "set dead_letter=<topic> with GROUP ALTER before records fail")
+		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s stores no dead letters", name),
+			"set dead_letter=<topic> with GROUP ALTER before records fail")
 	}
 	if fault := scan.Read(ctx); fault != nil {
 		return result, fault

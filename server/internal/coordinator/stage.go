@@ -126,7 +126,8 @@ func (g *Group) stageLocked(in InTransaction, changes []entry.Change, stored cha
 	}
 	next := entry.Pending{TransactionKey: in.key(), ID: in.ID, Epoch: in.Producer.Epoch, Changes: g.mergeLocked(changes)}
 	if others+weightOf(&next) > pendingMax {
-		what := fmt.Sprintf("open transactions would have more than %d offset commits or %d acknowledgements in group %s", pendingMax, pendingMax*acksPerPosition, g.meta.Name)
+		what := fmt.Sprintf("open transactions would have more than %d offset commits or %d acknowledgements in group %s",
+			pendingMax, pendingMax*acksPerPosition, g.meta.Name)
 		return errcode.New(errcode.LimitExceeded, what, "use fewer or smaller transactions")
 	}
 	g.putPendingLocked(next)

@@ -143,7 +143,8 @@ func (m *groupsMachine) applyToGroup(offset record.Offset, r *record.Record) err
 
 // Damaged implements statelog.Machine.
 func (m *groupsMachine) Damaged(offset record.Offset, err error) {
-	m.log.Error("the state of consumer groups is damaged; groups may continue at an earlier offset, and unfinished transactions may be aborted", "offset", int64(offset), "err", err)
+	m.log.Error("the state of consumer groups is damaged; groups may continue at an earlier offset, and unfinished transactions may be aborted",
+		"offset", int64(offset), "err", err)
 }
 
 // Snapshot implements statelog.Machine.

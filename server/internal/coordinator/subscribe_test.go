@@ -20,7 +20,8 @@ func TestSubscriptionIsRefusedWhileItsStartIsNotStored(t *testing.T) {
 		fault := m.confirmStart(t.Context())
 		g.mu.Lock()
 		g.deleted = true // no tick follows
-		if refused := fault != nil && fault.Code.Retriable(); refused != (failure != nil) || refused != (len(g.native.members) == 0) || refused != m.Finished() {
+		if refused := fault != nil && fault.Code.Retriable(); refused != (failure != nil) ||
+			refused != (len(g.native.members) == 0) || refused != m.Finished() {
 			t.Errorf("after %v: %v, with %d members", failure, fault, len(g.native.members))
 		}
 		g.mu.Unlock()

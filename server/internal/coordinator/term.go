@@ -13,7 +13,8 @@ var ErrMoved = errcode.New(errcode.StorageUnavailable, "the consumer groups are 
 
 var (
 	errShuttingDown = errcode.New(errcode.ShuttingDown, "the server is shutting down", "try again when it is back")
-	errUnconfirmed  = errcode.New(errcode.StorageUnknown, "the replicas of "+topicName+" have not confirmed the change", "it may or may not be stored; try again")
+	errUnconfirmed  = errcode.New(errcode.StorageUnknown,
+		"the replicas of "+topicName+" have not confirmed the change", "it may or may not be stored; try again")
 )
 
 // LeaderCheck is how often the leaders of __groups are looked up. It is a lookup in memory. A notification would need
@@ -70,7 +71,8 @@ func (env *environment) awaitLoaded(ctx context.Context) *errcode.Error {
 			}
 		case <-ctx.Done():
 			if env.stateLog.IsReplicated() {
-				return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; CLUSTER INFO shows whether "+topicName+" lacks replicas")
+				return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(),
+					"try again; CLUSTER INFO shows whether "+topicName+" lacks replicas")
 			}
 			return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; the server's log says what they wait for")
 		}

@@ -274,7 +274,8 @@ func (d *Dir) identify() error {
 	format, err := strconv.Atoi(props["format"])
 	switch {
 	case err != nil && props["format"] == "" && props["version"] != "":
-		return fmt.Errorf("data directory %s belongs to Kafka: choose another with --data; copies of its partitions can be taken in with TOPIC CREATE and adopt=true",
+		return fmt.Errorf("data directory %s belongs to Kafka: choose another with --data; "+
+			"copies of its partitions can be taken in with TOPIC CREATE and adopt=true",
 			d.Path)
 	case err != nil:
 		return fmt.Errorf("%s is damaged: it names no format; restore it from a backup, or choose another data directory with --data", path)
@@ -333,7 +334,8 @@ func (d *Dir) refuseForeign() error {
 	}
 	if len(used) > 0 {
 		return fmt.Errorf("directory %s is %w: it has no meta.properties, but files in %s, where the server would write and delete; "+
-			"choose an empty or new directory with --data, or restore meta.properties from a backup if this was one", d.Path, errForeign, strings.Join(used, ", "))
+			"choose an empty or new directory with --data, or restore meta.properties from a backup if this was one",
+			d.Path, errForeign, strings.Join(used, ", "))
 	}
 	if !holdsPID(d.lock) {
 		return fmt.Errorf("directory %s is %w: its file LOCK belongs to another program; choose an empty or new directory with --data", d.Path, errForeign)

@@ -85,7 +85,8 @@ func TestOpenLeavesLockFileOfAnotherProgram(t *testing.T) {
 	if err := os.WriteFile(path, []byte(theirs), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(context.Background(), vfs.OS(), dir, 1, func(string) {}); err == nil || !strings.Contains(err.Error(), "LOCK belongs to another program") {
+	if _, err := Open(context.Background(), vfs.OS(), dir, 1, func(string) {}); err == nil ||
+		!strings.Contains(err.Error(), "LOCK belongs to another program") {
 		t.Errorf("error is %v, it should name LOCK", err)
 	}
 	if got, err := os.ReadFile(path); err != nil || string(got) != theirs {

@@ -95,23 +95,26 @@ var layers = map[string][]string{
 	"plugins/sdk/plugintest":       {"plugins", "protocol"},
 
 	// Packages outside of internal may import these without an entry in their row; see also frontMayShared and knows.
-	"internal/access":           {"protocol", "internal/group", "internal/typo"},
-	"internal/backoff":          {},
-	"internal/natsbucket":       {"protocol"},
-	"internal/buildinfo":        {},
-	"internal/command":          {"protocol", "internal/access", "internal/group", "internal/request"},
-	"internal/doctor":           {"protocol", "internal/backoff", "internal/group", "internal/request", "internal/words"},
-	"internal/words":            {"protocol"},
-	"internal/group":            {"protocol", "internal/offsetrange"},
-	"internal/offsetrange":      {"protocol"},
-	"internal/iolock":           {},
-	"internal/logio":            {"protocol", "plugins/storage"},
-	"internal/sequence":         {"protocol"},
-	"internal/msgid":            {"protocol"},
-	"internal/patience":         {},
-	"internal/recordjson":       {"protocol"},
-	"internal/reopen":           {"internal/backoff"},
-	"internal/request":          {"protocol", "internal/access", "internal/group", "internal/request/backup", "internal/request/bridging", "internal/sequence", "internal/setting"},
+	"internal/access":      {"protocol", "internal/group", "internal/typo"},
+	"internal/backoff":     {},
+	"internal/natsbucket":  {"protocol"},
+	"internal/buildinfo":   {},
+	"internal/command":     {"protocol", "internal/access", "internal/group", "internal/request"},
+	"internal/doctor":      {"protocol", "internal/backoff", "internal/group", "internal/request", "internal/words"},
+	"internal/words":       {"protocol"},
+	"internal/group":       {"protocol", "internal/offsetrange"},
+	"internal/offsetrange": {"protocol"},
+	"internal/iolock":      {},
+	"internal/logio":       {"protocol", "plugins/storage"},
+	"internal/sequence":    {"protocol"},
+	"internal/msgid":       {"protocol"},
+	"internal/patience":    {},
+	"internal/recordjson":  {"protocol"},
+	"internal/reopen":      {"internal/backoff"},
+	"internal/request": {
+		"protocol", "internal/access", "internal/group", "internal/request/backup",
+		"internal/request/bridging", "internal/sequence", "internal/setting",
+	},
 	"internal/request/backup":   {"protocol", "internal/group", "internal/offsetrange", "internal/request/bridging", "internal/sequence", "internal/setting"},
 	"internal/restorelog":       {"protocol", "internal/request/backup"},
 	"internal/request/bridging": {"protocol", "internal/sequence"},
@@ -147,42 +150,60 @@ var layers = map[string][]string{
 	"clients/cli/bulk":             {"protocol", "clients/go"},
 	"clients/cli/backupcmd":        {"protocol", "clients/go", "clients/cli/platform", "clients/cli/internal/shell"},
 	"clients/cli/bridgecmd":        {"protocol", "clients/go", "clients/cli/internal/remote", "clients/cli/internal/shell"},
-	"clients/cli/clustercmd":       {"protocol", "clients/go", "clients/cli/platform", "clients/cli/target", "clients/cli/internal/remote", "clients/cli/internal/shell"},
-	"clients/cli/doctor":           {"protocol", "clients/go", "clients/cli/internal/remote"},
-	"clients/cli/internal/remote":  {"protocol", "clients/go"},
-	"clients/cli/words":            {},
-	"clients/cli/exact":            {"clients/go"},
-	"clients/cli/format":           {"protocol", "clients/go"},
-	"clients/cli/lines":            {"protocol", "clients/go"},
-	"clients/cli/logcmd":           {"protocol", "clients/go", "clients/cli/platform", "clients/cli/internal/shell"},
-	"clients/cli/measure":          {"clients/go"},
-	"clients/cli/platform":         {},
-	"clients/cli/plugincmd":        {"protocol", "clients/go", "clients/cli/platform", "clients/cli/skeleton", "clients/cli/internal/shell"},
-	"clients/cli/profile":          {"clients/go"},
-	"clients/cli/target":           {"clients/go", "clients/cli/profile"},
-	"clients/cli/usercmd":          {"protocol", "clients/go", "clients/cli/target", "clients/cli/internal/shell"},
-	"clients/cli/skeleton":         {"plugins/sdk/examples"},
-	"clients/cli/together":         {"clients/go"},
-	"clients/cli/failover":         {"clients/go", "clients/cli/internal/lookup"},
-	"clients/cli/topiccopy":        {"protocol", "clients/go", "clients/cli/internal/lookup"},
+	"clients/cli/clustercmd": {
+		"protocol", "clients/go", "clients/cli/platform", "clients/cli/target",
+		"clients/cli/internal/remote", "clients/cli/internal/shell",
+	},
+	"clients/cli/doctor":          {"protocol", "clients/go", "clients/cli/internal/remote"},
+	"clients/cli/internal/remote": {"protocol", "clients/go"},
+	"clients/cli/words":           {},
+	"clients/cli/exact":           {"clients/go"},
+	"clients/cli/format":          {"protocol", "clients/go"},
+	"clients/cli/lines":           {"protocol", "clients/go"},
+	"clients/cli/logcmd":          {"protocol", "clients/go", "clients/cli/platform", "clients/cli/internal/shell"},
+	"clients/cli/measure":         {"clients/go"},
+	"clients/cli/platform":        {},
+	"clients/cli/plugincmd":       {"protocol", "clients/go", "clients/cli/platform", "clients/cli/skeleton", "clients/cli/internal/shell"},
+	"clients/cli/profile":         {"clients/go"},
+	"clients/cli/target":          {"clients/go", "clients/cli/profile"},
+	"clients/cli/usercmd":         {"protocol", "clients/go", "clients/cli/target", "clients/cli/internal/shell"},
+	"clients/cli/skeleton":        {"plugins/sdk/examples"},
+	"clients/cli/together":        {"clients/go"},
+	"clients/cli/failover":        {"clients/go", "clients/cli/internal/lookup"},
+	"clients/cli/topiccopy":       {"protocol", "clients/go", "clients/cli/internal/lookup"},
 
-	"clients/cli/internal/lookup":    {"protocol", "clients/go"},
-	"clients/cli/internal/shell":     {"protocol", "clients/go", "clients/cli/internal/lookup", "clients/cli/platform", "clients/cli/profile", "clients/cli/target"},
-	"clients/cli/internal/topiccmd":  {"protocol", "clients/go", "clients/cli/clustercmd", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/target", "clients/cli/topiccopy"},
+	"clients/cli/internal/lookup": {"protocol", "clients/go"},
+	"clients/cli/internal/shell": {
+		"protocol", "clients/go", "clients/cli/internal/lookup",
+		"clients/cli/platform", "clients/cli/profile", "clients/cli/target",
+	},
+	"clients/cli/internal/topiccmd": {
+		"protocol", "clients/go", "clients/cli/clustercmd", "clients/cli/internal/lookup",
+		"clients/cli/internal/shell", "clients/cli/target", "clients/cli/topiccopy",
+	},
 	"clients/cli/internal/bucketcmd": {"protocol", "clients/go", "clients/cli/format", "clients/cli/internal/shell"},
 	"clients/cli/internal/txncmd":    {"protocol", "clients/go", "clients/cli/internal/shell"},
 	"clients/cli/internal/mirrorcmd": {"protocol", "plugins/bridge", "clients/go", "clients/cli/internal/shell"},
-	"clients/cli/internal/groupcmd":  {"protocol", "clients/go", "clients/cli/bridgecmd", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/platform"},
-	"clients/cli/internal/recordcmd": {"protocol", "clients/go", "clients/cli/bulk", "clients/cli/exact", "clients/cli/format", "clients/cli/internal/lookup", "clients/cli/internal/shell", "clients/cli/lines", "clients/cli/measure", "clients/cli/platform", "clients/cli/together"},
+	"clients/cli/internal/groupcmd": {
+		"protocol", "clients/go", "clients/cli/bridgecmd", "clients/cli/internal/lookup",
+		"clients/cli/internal/shell", "clients/cli/platform",
+	},
+	"clients/cli/internal/recordcmd": {
+		"protocol", "clients/go", "clients/cli/bulk", "clients/cli/exact", "clients/cli/format", "clients/cli/internal/lookup",
+		"clients/cli/internal/shell", "clients/cli/lines", "clients/cli/measure", "clients/cli/platform", "clients/cli/together",
+	},
 
 	"packaging/internal/image":   {},
 	"packaging/internal/notices": {},
 
-	"server":                           {"server/internal/program"},
-	"server/trunkline-server":          {"server/internal/program"},
-	"server/test/harness":              {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
-	"server/test/harness/kafkad":       {"server/test/harness"},
-	"server/test/harness/testcluster":  {"server/test/harness", "clients/go", "plugins/metadata/zookeeper/zookeepertest", "plugins/metadata/etcd/etcdtest", "protocol"},
+	"server":                     {"server/internal/program"},
+	"server/trunkline-server":    {"server/internal/program"},
+	"server/test/harness":        {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
+	"server/test/harness/kafkad": {"server/test/harness"},
+	"server/test/harness/testcluster": {
+		"server/test/harness", "clients/go", "plugins/metadata/zookeeper/zookeepertest",
+		"plugins/metadata/etcd/etcdtest", "protocol",
+	},
 	"server/test/harness/kafkaconn":    {"server/test/harness", "protocol"},
 	"server/test/harness/cputime":      {},
 	"server/test/harness/paused":       {},
@@ -202,7 +223,8 @@ var layers = map[string][]string{
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
-	"program", "mirror", "quorum", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
+	"program", "mirror", "quorum", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement",
+	"replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
 }
 
 // frontMay is what front ends may import of the server. They see the log only through service/handle. Package classicgroup has
@@ -232,7 +254,10 @@ func rowAllows(row []string, pkg, imported string) bool {
 }
 
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
-var frontMayShared = []string{"access", "backoff", "command", "group", "iolock", "natsbucket", "recordjson", "request", "schema", "sequence", "setting", "tlsconf", "where", "words"}
+var frontMayShared = []string{
+	"access", "backoff", "command", "group", "iolock", "natsbucket", "recordjson",
+	"request", "schema", "sequence", "setting", "tlsconf", "where", "words",
+}
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.
 func bypassesService(pkg, imported string) bool {
@@ -249,7 +274,10 @@ func bypassesService(pkg, imported string) bool {
 }
 
 // composers are the packages that put the implementations of plugins together.
-var composers = []string{"server/internal/mirror", "server/internal/program", "server/internal/program/server", "server/internal/quorum", "plugins/sdk", "server/test/harness/sim"}
+var composers = []string{
+	"server/internal/mirror", "server/internal/program", "server/internal/program/server",
+	"server/internal/quorum", "plugins/sdk", "server/test/harness/sim",
+}
 
 // implementations are reached through their contract by all packages but the composers.
 var implementations = []string{"plugins/storage/filelog", "plugins/storage/memory", "plugins/storage/archive", "plugins/partitioner/jump",
@@ -270,7 +298,10 @@ var knows = map[string][]string{
 	"github.com/go-zookeeper":               {"plugins/metadata/zookeeper", "plugins/metadata/zookeeper/zookeepertest"},
 	"github.com/nats-io/nats.go":            {"plugins/bridge/nats", "server/internal/mirror", "server/test/harness/natsd", "server/test/harness/scenario"},
 	"github.com/nats-io/nats-server":        {"server/test/harness/natsd"},
-	"github.com/twmb/franz-go":              {"server/internal/front/kafka", "server/internal/front/kafka/wire", "server/internal/mirror", "server/test/harness/kafkaconn"},
+	"github.com/twmb/franz-go": {
+		"server/internal/front/kafka", "server/internal/front/kafka/wire",
+		"server/internal/mirror", "server/test/harness/kafkaconn",
+	},
 	"github.com/segmentio/kafka-go":         {},
 	"github.com/hanwen/go-fuse":             {},
 	"github.com/coder/websocket":            {"server/internal/transport", "server/test/harness/scenario"},
@@ -285,11 +316,14 @@ var knows = map[string][]string{
 	"github.com/hashicorp/yamux":            {"server/internal/quorum"},
 	"go.etcd.io/etcd":                       {"plugins/metadata/etcd", "server/internal/quorum", "server/internal/quorum/etcdserver"},
 	"go.uber.org/zap":                       {"plugins/metadata/etcd", "server/internal/quorum/etcdserver"},
-	"google.golang.org/grpc":                {"*rpc", "plugins/internal/rpcerror", "plugins/internal/fixture", "plugins/metadata/etcd", "server/internal/quorum", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
-	"google.golang.org/protobuf":            {"*rpc", "internal/schema", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
-	module + "protocol/pluginpb":            {"*rpc"},
-	module + "internal/vfs/faultfs":         {"plugins/storage/storagetest"},
-	module + "internal/vfs/crashfs":         {"server/test/harness/sim"},
+	"google.golang.org/grpc": {
+		"*rpc", "plugins/internal/rpcerror", "plugins/internal/fixture", "plugins/metadata/etcd",
+		"server/internal/quorum", "plugins/host", "plugins/sdk", "protocol/pluginpb/*",
+	},
+	"google.golang.org/protobuf":    {"*rpc", "internal/schema", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
+	module + "protocol/pluginpb":    {"*rpc"},
+	module + "internal/vfs/faultfs": {"plugins/storage/storagetest"},
+	module + "internal/vfs/crashfs": {"server/test/harness/sim"},
 }
 
 // impure are the packages that reach the world outside, which protocol must not.

@@ -136,7 +136,8 @@ func (s *source) comments() []finding {
 
 // spokenFor reports whether a method is one that every Go programmer knows by its name.
 func spokenFor(d *ast.FuncDecl) bool {
-	return d.Recv != nil && slices.Contains([]string{"Error", "Unwrap", "Is", "As", "String", "MarshalJSON", "UnmarshalJSON", "Len", "Less", "Swap"}, d.Name.Name)
+	return d.Recv != nil &&
+		slices.Contains([]string{"Error", "Unwrap", "Is", "As", "String", "MarshalJSON", "UnmarshalJSON", "Len", "Less", "Swap"}, d.Name.Name)
 }
 
 // unfit says why a comment will not do; empty where it does.

@@ -204,11 +204,16 @@ func (js *jetStreamSource) describeStream(info *streamInfo, name string) *source
 	case details != nil && details.Error != "":
 		return &sourceTopic{err: errors.New("the source cannot describe it: " + details.Error)}
 	case info.Created.IsZero() && (details == nil || !details.IsStream):
-		return &sourceTopic{err: refusal{errors.New("it is a topic, whose partitions and groups JetStream's API does not carry; copy it with a mirror that has kafka"), true}}
+		return &sourceTopic{
+			err: refusal{errors.New("it is a topic, whose partitions and groups JetStream's API does not carry; copy it with a mirror that has kafka"), true},
+		}
 	case address.Fold(name) != name:
 		return &sourceTopic{err: refusal{error: errors.New("it is a stream whose topic has a dot in its name; use trunkline backup")}}
 	}
-	t := &sourceTopic{id: info.id(), created: info.Created, details: details, state: info.State, logs: []sourceLog{{start: info.State.start(), end: info.State.Last}}}
+	t := &sourceTopic{
+		id: info.id(), created: info.Created, details: details, state: info.State,
+		logs: []sourceLog{{start: info.State.start(), end: info.State.Last}},
+	}
 	config, omitted, fault := jsapi.ParseMirroredStream(info.Config, name)
 	if fault == nil {
 		t.stream, fault = streams.MirrorStream(config, streams.StreamSource{Created: info.Created, MaxPayload: js.conn.MaxPayload(), Details: details})

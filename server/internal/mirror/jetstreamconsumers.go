@@ -159,7 +159,8 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 	}
 	for _, c := range all.consumers {
 		if c.refusal != nil { // an interest stream would delete its messages after the promotion
-			t.delay(fmt.Sprintf("consumer %s is not copied: %s; change it at the source, or let it finish its messages and exclude it with the option groups", c.Name, c.refusal.Description))
+			t.delay(fmt.Sprintf("consumer %s is not copied: %s; change it at the source, or let it finish its messages and exclude it with the option groups",
+				c.Name, c.refusal.Description))
 			groups.Refused = append(groups.Refused, c.Name)
 			continue
 		}
@@ -198,8 +199,9 @@ func (js *jetStreamSource) resumeAt(ctx context.Context, stream string, t *sourc
 	}
 	next = t.keepExhausted(c, max(next, t.state.start()))
 	if c.AckPending > 0 {
-		c.notes = append(c.notes, fmt.Sprintf("consumer %s has %d unacknowledged messages, so it delivers the remaining sequences from %d to %d again, even acknowledged ones",
-			c.Name, c.AckPending, next+1, c.Delivered.Stream))
+		c.notes = append(c.notes,
+			fmt.Sprintf("consumer %s has %d unacknowledged messages, so it delivers the remaining sequences from %d to %d again, even acknowledged ones",
+				c.Name, c.AckPending, next+1, c.Delivered.Stream))
 	}
 	return next, nil
 }
@@ -214,7 +216,8 @@ func (s *sourceTopic) keepExhausted(c *consumer, floor record.Offset) record.Off
 	case catalog.RetentionWork:
 		return s.state.start()
 	case catalog.RetentionInterest:
-		c.notes = append(c.notes, fmt.Sprintf("messages that have exceeded max_deliver of consumer %s count as acknowledged, so only the source keeps them", c.Name))
+		c.notes = append(c.notes,
+			fmt.Sprintf("messages that have exceeded max_deliver of consumer %s count as acknowledged, so only the source keeps them", c.Name))
 	}
 	return floor
 }
@@ -274,7 +277,8 @@ func (js *jetStreamSource) skipHistory(ctx context.Context, l *copiedLog, c *con
 	stream := l.topic.local.Name
 	end, err := js.offsetAt(ctx, stream, c.Created, l.end)
 	if err == nil && next < end {
-		c.group, _ = streams.MirrorConsumer(stream, c.config, c.Created, streams.SourceEnds{Now: l.source().end, AtCreation: end}) // listConsumers has checked it
+		// listConsumers has checked it.
+		c.group, _ = streams.MirrorConsumer(stream, c.config, c.Created, streams.SourceEnds{Now: l.source().end, AtCreation: end})
 	}
 	return err
 }

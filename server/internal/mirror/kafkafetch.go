@@ -171,7 +171,8 @@ func (k *kafkaSource) copyOnce(ctx context.Context, logs []*copiedLog, size int)
 	})
 }
 
-var errOldFormat = errors.New("it has records in the message format from before Kafka 0.11; copy the topic with MirrorMaker, or wait until retention has deleted them")
+var errOldFormat = errors.New("it has records in the message format from before Kafka 0.11; " +
+	"copy the topic with MirrorMaker, or wait until retention has deleted them")
 
 // cutBatch returns the first batch of a response. It returns nil at the end, where a batch may be cut off.
 func cutBatch(data []byte) (b record.Batch, rest []byte, _ error) {

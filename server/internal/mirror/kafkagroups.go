@@ -183,9 +183,11 @@ func (g *kafkaGroup) convert(topics map[string]*topic) *groupCopy {
 			}
 			l := t.logs[p.Partition]
 			if record.Offset(p.Offset) > l.source().end && t.isStill() {
-				t.notes = append(t.notes, fmt.Sprintf("group %s has committed offset %d after the end of partition %d, so it continues at that end", g.Group, p.Offset, l.id))
+				t.notes = append(t.notes,
+					fmt.Sprintf("group %s has committed offset %d after the end of partition %d, so it continues at that end", g.Group, p.Offset, l.id))
 			}
-			c.group.State.Positions = append(c.group.State.Positions, backup.Position{Place: l.place(), Next: min(record.Offset(p.Offset), l.end), Metadata: textOf(p.Metadata)})
+			c.group.State.Positions = append(c.group.State.Positions,
+				backup.Position{Place: l.place(), Next: min(record.Offset(p.Offset), l.end), Metadata: textOf(p.Metadata)})
 		}
 	}
 	return c

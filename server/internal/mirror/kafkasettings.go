@@ -26,7 +26,10 @@ func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*sourc
 	if err != nil {
 		return err
 	}
-	own, err := k.describeConfigs(ctx, topics, []string{mirroring.ConfigStream, mirroring.ConfigUpdated, mirroring.ConfigPartitioner, mirroring.ConfigSubjects, mirroring.ConfigWindow, probedConfig})
+	own, err := k.describeConfigs(ctx, topics, []string{
+		mirroring.ConfigStream, mirroring.ConfigUpdated, mirroring.ConfigPartitioner,
+		mirroring.ConfigSubjects, mirroring.ConfigWindow, probedConfig,
+	})
 	if err != nil {
 		return err
 	}
@@ -44,7 +47,9 @@ func (k *kafkaSource) describeConfigs(ctx context.Context, topics map[string]*so
 	r := kmsg.NewPtrDescribeConfigsRequest()
 	r.IncludeDocumentation = keys != nil
 	for name := range topics {
-		r.Resources = append(r.Resources, kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: keys})
+		r.Resources = append(r.Resources, kmsg.DescribeConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: keys,
+		})
 	}
 	response, err := ask[*kmsg.DescribeConfigsResponse](ctx, k.client, r)
 	if err != nil {
@@ -67,7 +72,8 @@ func (k *kafkaSource) describeConfigs(ctx context.Context, topics map[string]*so
 
 // isLocalConfig reports whether a configuration concerns replicas or tiering, which each cluster chooses for itself.
 func isLocalConfig(name string) bool {
-	return name == "min.insync.replicas" || strings.HasPrefix(name, "remote.") || strings.HasPrefix(name, "local.") || strings.HasSuffix(name, ".throttled.replicas")
+	return name == "min.insync.replicas" || strings.HasPrefix(name, "remote.") ||
+		strings.HasPrefix(name, "local.") || strings.HasSuffix(name, ".throttled.replicas")
 }
 
 // kafkaDefaults returns Trunkline's defaults under Kafka's names.
@@ -112,7 +118,10 @@ func (s *sourceTopic) applyKafkaConfigs(configs []kafkaConfig) {
 	slices.Sort(s.notes)
 }
 
-var errStream = refusal{errors.New("it is a JetStream stream, whose deletions and consumers Kafka's protocol does not carry; copy it with a mirror that has nats"), true}
+var errStream = refusal{
+	errors.New("it is a JetStream stream, whose deletions and consumers Kafka's protocol does not carry; copy it with a mirror that has nats"),
+	true,
+}
 
 // applyTrunklineConfigs applies what only another Trunkline reports.
 func (s *sourceTopic) applyTrunklineConfigs(name string, configs []kafkaConfig) error {

@@ -108,7 +108,8 @@ func (k *kafkaSource) listOffsets(ctx context.Context, topics map[string]*source
 		for id := range t.logs {
 			if l := &t.logs[id]; l.leader == leader && l.err == nil {
 				open[l] = true
-				asked.Partitions = append(asked.Partitions, kmsg.ListOffsetsRequestTopicPartition{Partition: int32(id), CurrentLeaderEpoch: l.epoch, Timestamp: which})
+				asked.Partitions = append(asked.Partitions,
+					kmsg.ListOffsetsRequestTopicPartition{Partition: int32(id), CurrentLeaderEpoch: l.epoch, Timestamp: which})
 			}
 		}
 		if len(asked.Partitions) > 0 {

@@ -132,15 +132,22 @@ func TestHandshake(t *testing.T) {
 
 		"one has seen the level rise": {meeting: meeting{dialer: upgrading, listener: plain}},
 		"released":                    {meeting: meeting{dialer: upgrading, listener: upgrading, edit: asReleased}},
-		"released, another secret":    {meeting{dialer: upgrading, listener: Trust{Secrets: trusting("a").Secrets, Released: upgrading.Released}, edit: asReleased}, false, "another secret"},
+		"released, another secret": {
+			meeting{dialer: upgrading, listener: Trust{Secrets: trusting("a").Secrets, Released: upgrading.Released}, edit: asReleased},
+			false, "another secret",
+		},
 		"released dialer, too late":   {meeting{dialer: upgrading, listener: plain, edit: asReleased}, false, "versions before 0.3.0"},
 		"released listener, too late": {meeting{dialer: plain, listener: upgrading, edit: asReleased}, false, "versions before 0.3.0"},
 		"released relay":              {meeting{dialer: upgrading, listener: upgrading, relay: true, edit: asReleased}, false, "versions before 0.3.0"},
-		"relay to a released broker":  {meeting{dialer: upgrading, listener: upgrading, relay: true, edit: strings.NewReplacer(`"version":2,`, "", `,"relay":true`, "")}, false, "earlier version"},
+		"relay to a released broker": {
+			meeting{dialer: upgrading, listener: upgrading, relay: true, edit: strings.NewReplacer(`"version":2,`, "", `,"relay":true`, "")},
+			false, "earlier version",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			isTLS, dialed, accepted := test.run(t)
-			if refused := test.refusal != ""; isTLS != test.isTLS || refused != (dialed != nil) || refused != (accepted != nil) || !strings.Contains(fmt.Sprint(dialed), test.refusal) {
+			if refused := test.refusal != ""; isTLS != test.isTLS || refused != (dialed != nil) ||
+				refused != (accepted != nil) || !strings.Contains(fmt.Sprint(dialed), test.refusal) {
 				t.Errorf("TLS %t; dialer: %v; listener: %v", isTLS, dialed, accepted)
 			}
 		})

@@ -36,7 +36,9 @@ func start(t *testing.T, id int32, secret string, change func(*Options)) *broker
 	b := &broker{id: id}
 	var held *Request
 	o := Options{
-		Self: func() Identity { return Identity{Cluster: "c", Broker: id, Incarnation: 1, Level: 1} }, Trust: trusting(secret), Logger: slog.New(slog.DiscardHandler),
+		Self: func() Identity {
+			return Identity{Cluster: "c", Broker: id, Incarnation: 1, Level: 1}
+		}, Trust: trusting(secret), Logger: slog.New(slog.DiscardHandler),
 		Serve: func(r *Request) {
 			switch r.Kind {
 			case kindEcho:
@@ -245,10 +247,13 @@ func TestErrorsNameBrokerAndReason(t *testing.T) {
 		err  error
 		want string
 	}{
-		{&RequestError{2, ErrAway, reasonOf(&net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)})}, "broker 2 cannot be reached: connection refused"},
-		{&RequestError{2, ErrAway, reasonOf(&net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded})}, "broker 2 cannot be reached: it does not respond"},
+		{&RequestError{2, ErrAway, reasonOf(&net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)})},
+			"broker 2 cannot be reached: connection refused"},
+		{&RequestError{2, ErrAway, reasonOf(&net.OpError{Op: "dial", Net: "tcp", Err: os.ErrDeadlineExceeded})},
+			"broker 2 cannot be reached: it does not respond"},
 		{&RequestError{2, ErrBroken, reasonOf(io.ErrUnexpectedEOF)}, "broker 2 has not answered: the connection was closed"},
-		{&RequestError{2, ErrAway, reasonOf(fmt.Errorf("%w: it has another secret", ErrRefused))}, "broker 2 cannot be reached: it refuses the connection: it has another secret"},
+		{&RequestError{2, ErrAway, reasonOf(fmt.Errorf("%w: it has another secret", ErrRefused))},
+			"broker 2 cannot be reached: it refuses the connection: it has another secret"},
 	} {
 		if got := test.err.Error(); got != test.want {
 			t.Errorf("%q, want %q", got, test.want)

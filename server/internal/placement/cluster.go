@@ -97,7 +97,10 @@ type score struct {
 func (s *score) isBetter(than *score, withLeaders bool) bool {
 	ranked := func(s *score) []int64 {
 		if withLeaders {
-			return []int64{s.sharedRacks, s.uneven[replicas][0], s.uneven[replicas][1], s.uneven[leaders][0], s.uneven[leaders][1], s.effort[replicas], s.effort[leaders]}
+			return []int64{
+				s.sharedRacks, s.uneven[replicas][0], s.uneven[replicas][1],
+				s.uneven[leaders][0], s.uneven[leaders][1], s.effort[replicas], s.effort[leaders],
+			}
 		}
 		return []int64{s.sharedRacks, s.uneven[replicas][0], s.uneven[replicas][1], s.effort[replicas]}
 	}

@@ -52,23 +52,32 @@ func TestPlan(t *testing.T) {
 		{"new partition avoids a broker that is away", with(plain(3), 1, Away), newTopic("t", 1, 2), Repair, "[{0 [2 3]}] []"},
 		{"new partition needs a broker that is away", with(plain(3), 1, Away), newTopic("t", 1, 3), Repair, "[{0 [2 3 1]}] []"},
 		{"new partition never gets a leaving broker", with(plain(3), 1, Leaving), newTopic("t", 1, 3), Repair, "[{0 [2 3]}] [{0 too few brokers}]"},
-		{"old partition waits for a broker that is away", with(plain(2), 2, Away), []Partition{{Replicas: ids(1), Wanted: 2}}, Balance, "[] [{0 too few brokers}]"},
+		{"old partition waits for a broker that is away", with(plain(2), 2, Away),
+			[]Partition{{Replicas: ids(1), Wanted: 2}}, Balance, "[] [{0 too few brokers}]"},
 		{"full disk is avoided", full(plain(3), 1), newTopic("t", 2, 2), Balance, "[{0 [2 3]} {1 [3 2]}] []"},
 		{"full disk is the last choice", full(plain(2), 1), newTopic("t", 2, 2), Repair, "[{0 [1 2]} {1 [2 1]}] []"},
 		{"new topic is spread beside an empty broker", plain(2),
 			append(slices.Repeat([]Partition{{Topic: "old", Replicas: ids(1), Fixed: true}}, 3), newTopic("t", 2, 1)...), Repair, "[{3 [2]} {4 [1]}] []"},
 		{"unlisted broker is replaced", plain(2), []Partition{{Replicas: ids(1, 9), Wanted: 2}}, Repair, "[{0 [1 2]}] []"},
 		{"fixed partition stays", plain(2), []Partition{{Replicas: ids(9), Wanted: 2, Fixed: true}}, Balance, "[] []"},
-		{"leaving replica stays without another broker", with(plain(2), 1, Leaving), []Partition{{Replicas: ids(1, 2), Wanted: 2}}, Balance, "[] [{0 too few brokers}]"},
-		{"last broker of a rack leaves", with(brokersIn("a", "a", "b"), 3, Leaving), []Partition{{Replicas: ids(1, 3), Wanted: 2}}, Repair, "[{0 [1 2]}] [{0 too few racks}]"},
+		{"leaving replica stays without another broker", with(plain(2), 1, Leaving),
+			[]Partition{{Replicas: ids(1, 2), Wanted: 2}}, Balance, "[] [{0 too few brokers}]"},
+		{"last broker of a rack leaves", with(brokersIn("a", "a", "b"), 3, Leaving),
+			[]Partition{{Replicas: ids(1, 3), Wanted: 2}}, Repair, "[{0 [1 2]}] [{0 too few racks}]"},
 		{"fewer replicas need fewer racks", with(plain(3), 3, Leaving), []Partition{{Replicas: ids(1, 2, 3), Wanted: 2}}, Repair, "[{0 [1 2]}] []"},
-		{"lagging replica is dropped", plain(3), []Partition{{Replicas: ids(1, 2, 3), Wanted: 2, Lagging: ids(1)}, {Replicas: ids(2, 3)}}, Repair, "[{0 [3 2]}] []"},
+		{"lagging replica is dropped", plain(3), []Partition{
+			{Replicas: ids(1, 2, 3), Wanted: 2, Lagging: ids(1)}, {Replicas: ids(2, 3)},
+		}, Repair, "[{0 [3 2]}] []"},
 		{"leader is not dropped", plain(3), []Partition{{Replicas: ids(2, 1, 3), Wanted: 1}}, Repair, "[{0 [2]}] []"},
 		{"repair leaves racks alone", brokersIn("a", "a", "b"), []Partition{{Replicas: ids(1, 2)}}, Repair, "[] []"},
 		{"balance spreads racks", brokersIn("a", "a", "b"), []Partition{{Replicas: ids(1, 2)}}, Balance, "[{0 [1 3]}] []"},
-		{"smaller partition moves", plain(2), []Partition{{Replicas: ids(1), Bytes: 9}, {Replicas: ids(1), Bytes: 1}, {Replicas: ids(1), Bytes: 5}}, Balance, "[{1 [2]}] []"},
+		{"smaller partition moves", plain(2), []Partition{
+			{Replicas: ids(1), Bytes: 9}, {Replicas: ids(1), Bytes: 1}, {Replicas: ids(1), Bytes: 5},
+		}, Balance, "[{1 [2]}] []"},
 		{"order changes instead of a copy", plain(2), []Partition{{Replicas: ids(1, 2)}, {Replicas: ids(1, 2)}}, Balance, "[{0 [2 1]}] []"},
-		{"sticky leader stays", plain(2), []Partition{{Topic: "s", Replicas: ids(1, 2), Sticky: true}, {Replicas: ids(1, 2), Bytes: 9}}, Balance, "[{1 [2 1]}] []"},
+		{"sticky leader stays", plain(2), []Partition{
+			{Topic: "s", Replicas: ids(1, 2), Sticky: true}, {Replicas: ids(1, 2), Bytes: 9},
+		}, Balance, "[{1 [2 1]}] []"},
 		{"sticky leaders of one topic are spread", plain(2), slices.Repeat([]Partition{{Replicas: ids(1, 2), Sticky: true}}, 2), Balance, "[{0 [2 1]}] []"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -405,7 +414,10 @@ func TestPlanGivesBarredBrokersNoReplica(t *testing.T) {
 		brokers []Broker
 		goal    Goal
 		stuck   bool
-	}{{brokers, Repair, false}, {brokers, Balance, false}, {with(brokers, 1, Leaving), Repair, false}, {with(with(brokers, 1, Leaving), 2, Leaving), Balance, true}} {
+	}{
+		{brokers, Repair, false}, {brokers, Balance, false}, {with(brokers, 1, Leaving), Repair, false},
+		{with(with(brokers, 1, Leaving), 2, Leaving), Balance, true},
+	} {
 		moves, stuck := Plan(step.brokers, parts, step.goal)
 		for _, m := range moves {
 			if parts[m.Partition].Replicas = m.To; slices.Contains(m.To, 4) != (m.Partition == 0) {

@@ -52,7 +52,8 @@ func checkMirrors(args, env []string, stdout, stderr io.Writer) int {
 	}
 	mirrors := slices.DeleteFunc(cfg.Mirrors, func(m bridge.Mirror) bool { return name != "" && m.Name != name })
 	if len(mirrors) == 0 {
-		return refuse(fmt.Errorf("the configuration has no %s; add it to the option mirrors, or name another file with -c", strings.TrimSpace("mirror "+name)), stderr)
+		return refuse(fmt.Errorf("the configuration has no %s; add it to the option mirrors, or name another file with -c",
+			strings.TrimSpace("mirror "+name)), stderr)
 	}
 	printWarnings(cfg.Warnings, stderr)
 	surveys := mirror.Check(context.Background(), mirrors, mirror.Local{URL: launch.LocalURL(cfg.Data), PayloadMax: int64(cfg.Limits.Payload)})

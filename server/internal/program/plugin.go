@@ -62,7 +62,8 @@ func metadataOptions(cfg config.Config) pluginpool.Metadata {
 	case len(z.Servers) > 0:
 		m.Advice = "start ZooKeeper there, or name other servers with --zookeeper"
 		plugin.Zookeeper = zookeeperConfig{
-			Servers: z.Servers, Chroot: z.Chroot, Session: cfg.Cluster.Session, Digest: z.Digest, CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile, Key: z.Key,
+			Servers: z.Servers, Chroot: z.Chroot, Session: cfg.Cluster.Session, Digest: z.Digest,
+			CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile, Key: z.Key,
 		}
 	case len(e.Servers) > 0:
 		m.Advice = "start etcd there, or name other servers with --etcd"
@@ -112,7 +113,8 @@ func refuseLostMetadata(path, logs string) error {
 	}
 	for _, e := range entries {
 		if _, _, ok := kafkalog.ParsePartitionDir(e.Name()); ok && e.IsDir() {
-			return fmt.Errorf("metadata file %s is missing, but %s holds partitions: restore the file from a backup, or move the partitions away to start without their topics",
+			return fmt.Errorf("metadata file %s is missing, but %s holds partitions: "+
+				"restore the file from a backup, or move the partitions away to start without their topics",
 				path, logs)
 		}
 	}

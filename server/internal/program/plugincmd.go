@@ -305,7 +305,8 @@ func (l *looked) print(stdout, stderr io.Writer, asJSON bool) {
 		if l.Replaces != "" {
 			pins = "[" + l.Replaces + ", " + l.SHA256 + "]"
 		}
-		_, _ = fmt.Fprintf(stdout, "plugins:\n  dir: %q\n  %s:\n    %s:\n      sha256: %s\n", filepath.Dir(l.Path), cmp.Or(l.Kind, "KIND"), cmp.Or(l.Name, "NAME"), pins)
+		_, _ = fmt.Fprintf(stdout, "plugins:\n  dir: %q\n  %s:\n    %s:\n      sha256: %s\n",
+			filepath.Dir(l.Path), cmp.Or(l.Kind, "KIND"), cmp.Or(l.Name, "NAME"), pins)
 	}
 	l.warn(stderr)
 }

@@ -62,7 +62,8 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 	}
 	done.print(stdout, stderr, f.json)
 	if !f.json {
-		_, _ = fmt.Fprintf(stderr, "%s/%s %s is installed; write these lines into the configuration (--write-config YAML does that), then trunkline plugin reload %s/%s\n", f.kind, f.name, done.Version, f.kind, f.name)
+		_, _ = fmt.Fprintf(stderr, "%s/%s %s is installed; write these lines into the configuration (--write-config YAML does that), "+
+			"then trunkline plugin reload %s/%s\n", f.kind, f.name, done.Version, f.kind, f.name)
 	}
 	return exitOK
 }

@@ -31,7 +31,8 @@ func TestCheckPluginsRefusesWhatAServerWould(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		path := filepath.Join(dir, "trunkline-plugin-storage-s")
-		if err := errors.Join(os.Chmod(dir, 0o700), os.WriteFile(path, nil, 0o755), tc.change(path)); errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EINVAL) {
+		if err := errors.Join(os.Chmod(dir, 0o700), os.WriteFile(path, nil, 0o755), tc.change(path)); errors.Is(err, syscall.EPERM) ||
+			errors.Is(err, syscall.EINVAL) {
 			continue // only root can change the owner
 		} else if err != nil {
 			t.Fatal(err)

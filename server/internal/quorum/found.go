@@ -78,11 +78,13 @@ func (v view) checkRecovery(lost int) error {
 		return errors.New("this data directory has not been part of a cluster; with --recover-metadata, it waits until other brokers have recovered theirs")
 	}
 	if missing := v.unreachable(); len(missing) > lost {
-		return fmt.Errorf("the recovery waits for %d of the voters at %s; start them with --recover-metadata, or add their IDs to --lost-brokers if their data is gone permanently",
+		return fmt.Errorf("the recovery waits for %d of the voters at %s; "+
+			"start them with --recover-metadata, or add their IDs to --lost-brokers if their data is gone permanently",
 			len(missing)-lost, strings.Join(missing, ", "))
 	}
 	if other, found := v.find(func(s status) bool { return s.Cluster == v.self.Cluster && !s.Recovering }); found {
-		return fmt.Errorf("the recovery waits for broker %d at %s; restart it with --recover-metadata, or stop it if it is one of --lost-brokers", other.Broker, other.Address)
+		return fmt.Errorf("the recovery waits for broker %d at %s; restart it with --recover-metadata, or stop it if it is one of --lost-brokers",
+			other.Broker, other.Address)
 	}
 	return v.checkIsSelf(v.founder())
 }
@@ -94,7 +96,8 @@ func (v view) founder() status {
 		return status{}
 	}
 	return slices.MinFunc(candidates, func(a, b status) int {
-		return cmp.Or(cmp.Compare(b.Contents, a.Contents), cmp.Compare(a.Broker, b.Broker), cmp.Compare(a.Address, b.Address), cmp.Compare(a.Process, b.Process))
+		return cmp.Or(cmp.Compare(b.Contents, a.Contents), cmp.Compare(a.Broker, b.Broker),
+			cmp.Compare(a.Address, b.Address), cmp.Compare(a.Process, b.Process))
 	})
 }
 

@@ -130,7 +130,8 @@ func (n *node) step(v *view) error {
 	}
 	if other, found := v.rival(); found && other.Seat.Quorum != n.rival {
 		n.rival = other.Seat.Quorum
-		n.log.Warn("a broker uses a later metadata quorum of this cluster; these voters do not join it", "broker", other.Broker, "address", other.Address, "do", fixRival)
+		n.log.Warn("a broker uses a later metadata quorum of this cluster; these voters do not join it",
+			"broker", other.Broker, "address", other.Address, "do", fixRival)
 	}
 	roster, admitted := n.admission(v.self.Target)
 	if admitted {

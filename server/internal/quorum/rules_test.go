@@ -46,7 +46,10 @@ func disconnectLast(v *view) {
 
 func addRestoredCopy(v *view) {
 	later := quorumID{2, "second"}
-	v.all = append(v.all, status{Process: "d", Address: "d:1", Broker: 1, Cluster: "ours", Target: later, Seat: seat{Quorum: later, Confirmed: true, Member: "1-d"}})
+	v.all = append(v.all, status{
+		Process: "d", Address: "d:1", Broker: 1, Cluster: "ours", Target: later,
+		Seat: seat{Quorum: later, Confirmed: true, Member: "1-d"},
+	})
 }
 
 type row struct {
@@ -110,7 +113,12 @@ func TestChooseQuorumTakesNewestConfirmedOfOwnCluster(t *testing.T) {
 		{"another cluster", func(v *view) { v.all[1] = status{Cluster: "theirs", Seat: confirmed} }, "first"},
 		{"a restored copy that lists these voters", addRestoredCopy, "first"},
 		{"a new broker beside that copy", func(v *view) { addRestoredCopy(v); v.all[0].Seat = seat{} }, "first"},
-		{"a new broker that reaches only that copy", func(v *view) { disconnectLast(v); v.all = v.all[:1]; addRestoredCopy(v); v.all[0].Seat = seat{} }, "{0 }"},
+		{"a new broker that reaches only that copy", func(v *view) {
+			disconnectLast(v)
+			v.all = v.all[:1]
+			addRestoredCopy(v)
+			v.all[0].Seat = seat{}
+		}, "{0 }"},
 		{"a new broker with a wrong list", func(v *view) { v.listed, v.all[0].Seat = v.listed[:1], seat{} }, "first"},
 		{"a new broker between two clusters", func(v *view) { v.all[0].Cluster, v.all[1].Cluster = "", "theirs" }, "different clusters"},
 	})

@@ -17,7 +17,8 @@ const (
 	guide      = "; see docs/guides/voters.md"
 	quotaIsHit = "the metadata has reached cluster.metadata_quota"
 	raiseQuota = "raise cluster.metadata_quota on all voters, and restart them"
-	fixRival   = "if that broker belongs to a restored copy, stop it or correct its cluster.voters; if it has recovered this cluster, stop the brokers that it has given up"
+	fixRival   = "if that broker belongs to a restored copy, stop it or correct its cluster.voters; " +
+		"if it has recovered this cluster, stop the brokers that it has given up"
 )
 
 // explain returns why a call of the store may have failed, and what to do.
@@ -63,7 +64,10 @@ func (v view) warnings() (all []metadata.Warning) {
 		all = append(all, metadata.Warning{What: fmt.Sprintf(what, args...), Fix: fix + guide})
 	}
 	if v.self.Health.Full {
-		all = append(all, metadata.Warning{What: quotaIsHit + ", so topics cannot be changed, and leaders are not replaced", Fix: raiseQuota + guide, ReadOnly: true})
+		all = append(all, metadata.Warning{
+			What: quotaIsHit + ", so topics cannot be changed, and leaders are not replaced",
+			Fix:  raiseQuota + guide, ReadOnly: true,
+		})
 	} else if v.self.Health.Crowded {
 		warn(raiseQuota, "the metadata takes more than %d%% of cluster.metadata_quota, at which changes are rejected", crowdedPercent)
 	}
@@ -82,12 +86,15 @@ func (v view) warnings() (all []metadata.Warning) {
 		case !host.Health.HasMajority:
 			warn("check that broker's disk, network and log", "the voter on broker %d does not take part: %s", broker, cmp.Or(host.Problem, errStalled.Error()))
 		case host.Health.Corrupt:
-			warn("check that broker's disk; it fetches the metadata again when the other voters have a majority", "the voter on broker %d is corrupt: %s", broker, errCorrupt)
+			warn("check that broker's disk; it fetches the metadata again when the other voters have a majority",
+				"the voter on broker %d is corrupt: %s", broker, errCorrupt)
 		case host.Health.Disputed:
-			warn("start all voters, so that a majority can identify the corrupt voter", "the metadata of the voter on broker %d differs from that of another voter", broker)
+			warn("start all voters, so that a majority can identify the corrupt voter",
+				"the metadata of the voter on broker %d differs from that of another voter", broker)
 		case v.isListed(host):
 		case slices.ContainsFunc(v.listed, func(l listed) bool { return l.address == host.Address && l.process == "" }):
-			warn("check whether that broker is frozen, and look for a firewall", "the voter on broker %d takes part, but accepts no connections at %s", broker, host.Address)
+			warn("check whether that broker is frozen, and look for a firewall",
+				"the voter on broker %d takes part, but accepts no connections at %s", broker, host.Address)
 		default:
 			unlisted = append(unlisted, host.Address)
 		}
@@ -101,7 +108,8 @@ func (v view) warnings() (all []metadata.Warning) {
 		warn("start the broker at that address; "+correctList, "cluster.voters lists an address without a voter: %s", strings.Join(strangers, ", "))
 	}
 	if len(members)%2 == 0 || len(members) == 1 && len(v.all) >= 3 {
-		warn("use three or five voters", "the number of voters is %d, so the metadata becomes unavailable with the failure of %d", len(members), (len(members)+1)/2)
+		warn("use three or five voters", "the number of voters is %d, so the metadata becomes unavailable with the failure of %d",
+			len(members), (len(members)+1)/2)
 	}
 	return all
 }

@@ -75,7 +75,8 @@ func TestLeaderCommitsWhenFollowersHaveSynced(t *testing.T) {
 	expect(t, step(t, r, begin, Synced{1}), Answer{AcksLeader, 1})
 	fetch := Fetch{Leader: brokerA, Epoch: 5, Offset: 1, LastEpoch: 5}
 	expect(t, step(t, r, begin, Requested{brokerB, fetch}), SendRecords{To: brokerB, First: 1, Next: 1})
-	expect(t, step(t, r, begin, Requested{brokerC, fetch}), MoveHighWatermark{1}, Answer{AcksAll, 1}, SendRecords{To: brokerC, First: 1, Next: 1, HighWatermark: 1})
+	expect(t, step(t, r, begin, Requested{brokerC, fetch}), MoveHighWatermark{1},
+		Answer{AcksAll, 1}, SendRecords{To: brokerC, First: 1, Next: 1, HighWatermark: 1})
 }
 
 func TestPublishIsRefused(t *testing.T) {

@@ -122,16 +122,21 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bo
 			"an unclean election is for partitions without one; a dead leader is removed when its session has ended")
 	}
 	if len(logs) == 0 {
-		return Election{}, errcode.New(errcode.StorageUnavailable, "no replica of "+name+" is available", fmt.Sprintf("start one of the brokers %v", a.Replicas))
+		return Election{}, errcode.New(errcode.StorageUnavailable, "no replica of "+name+" is available",
+			fmt.Sprintf("start one of the brokers %v", a.Replicas))
 	}
 	best, fault := p.winnerOf(ctx, a, logs)
 	if fault != nil {
 		return Election{}, fault
 	}
-	e := Election{Leader: best.Broker, Epoch: a.Epoch + 1, End: best.End, Certain: best.HighWatermark, Committed: p.served.HighWatermark(), Lost: a.stored.InSyncBrokers()}
+	e := Election{
+		Leader: best.Broker, Epoch: a.Epoch + 1, End: best.End, Certain: best.HighWatermark,
+		Committed: p.served.HighWatermark(), Lost: a.stored.InSyncBrokers(),
+	}
 	for _, l := range logs {
 		if _, inSync := a.Entry(l.Broker); inSync {
-			return Election{}, errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d has all records of %s, and is about to lead it", l.Broker, name), "no unclean election is needed")
+			return Election{}, errcode.New(errcode.BadArgs,
+				fmt.Sprintf("broker %d has all records of %s, and is about to lead it", l.Broker, name), "no unclean election is needed")
 		}
 		e.Committed = max(e.Committed, l.HighWatermark)
 	}
@@ -180,7 +185,8 @@ func (p *part) elect(ctx context.Context, a *assignment, logs []description) *er
 		p.log.Info("partition continues after the recovery of the metadata", "leader", winner.Broker, "epoch", int(c.Next.Epoch), "log_end", int64(winner.End))
 		return nil
 	}
-	p.log.Warn("unclean election: records beyond the new leader's log are lost", "leader", winner.Broker, "epoch", int(c.Next.Epoch), "log_end", int64(winner.End))
+	p.log.Warn("unclean election: records beyond the new leader's log are lost",
+		"leader", winner.Broker, "epoch", int(c.Next.Epoch), "log_end", int64(winner.End))
 	return nil
 }
 

@@ -181,7 +181,8 @@ func New(o Options) (*Manager, error) {
 // Start starts the background work. The topics that existed at the start of the broker must be set.
 func (m *Manager) Start() {
 	m.checkpoint.forgetLoaded()
-	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick, m.detectSilence, m.electEarly, m.move, m.scrub, m.restoreFiles, m.pollCleaned, m.saveRegularly, m.probeDisk} {
+	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick,
+		m.detectSilence, m.electEarly, m.move, m.scrub, m.restoreFiles, m.pollCleaned, m.saveRegularly, m.probeDisk} {
 		m.tasks.Go(func() { task(m.ctx) })
 	}
 }

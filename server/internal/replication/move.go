@@ -96,7 +96,8 @@ func (m *Manager) step(id catalog.PartID, a catalog.Assignment, adding map[int32
 		}
 		state = state.WithReplicas(self, more)
 	} else {
-		if d, nextLeader := m.driver(id), state.NextLeader(ready); d != nil && nextLeader != (replica.Incarnation{}) && time.Since(d.leading.handoverTried) > handoverEvery {
+		if d, nextLeader := m.driver(id), state.NextLeader(ready); d != nil &&
+			nextLeader != (replica.Incarnation{}) && time.Since(d.leading.handoverTried) > handoverEvery {
 			d.leading.handoverTried = time.Now()
 			d.spawn(func() {
 				if m.assignments.awaitCalm(d.ctx, self.Broker) && d.part.assignment.Load().NextLeader(ready) == nextLeader {

@@ -134,7 +134,10 @@ func (s *Service) recordHistory(ctx context.Context) {
 				was = answer.TopicActivity{}
 			}
 			if t.WrittenRecords > was.WrittenRecords {
-				v := history.Value{Records: float32(t.WrittenRecords-was.WrittenRecords) / seconds, Bytes: float32(max(0, t.WrittenBytes-was.WrittenBytes)) / seconds}
+				v := history.Value{
+					Records: float32(t.WrittenRecords-was.WrittenRecords) / seconds,
+					Bytes:   float32(max(0, t.WrittenBytes-was.WrittenBytes)) / seconds,
+				}
 				values[seriesOf(Topic(name))], total.Records, total.Bytes = v, total.Records+v.Records, total.Bytes+v.Bytes
 			}
 		}

@@ -114,7 +114,8 @@ func (s *Service) CheckWords(words ...string) *errcode.Error {
 	}
 	limit := s.opt.RequestBytesMax
 	if limit > 0 && len(strings.Join(words, " ")) > limit {
-		return errcode.New(errcode.LineTooLong, fmt.Sprintf("the names and values of the request have more than %d bytes", limit), "split the request, or raise limits.control_line")
+		return errcode.New(errcode.LineTooLong, fmt.Sprintf("the names and values of the request have more than %d bytes", limit),
+			"split the request, or raise limits.control_line")
 	}
 	return nil
 }

@@ -38,8 +38,9 @@ func (a topicAdmin) attach(ctx context.Context, r request.Attach) (answer.Tiered
 	})
 	fault := a.concealCollision(metadataError(err), cmp.Or(r.As, r.Source))
 	if fault != nil && fault.Code == errcode.NameCollision {
-		return t, errcode.New(fault.Code, fault.What, "a topic from object storage keeps its subjects, so change those of the other topic or use another cluster (--as "+
-			"helps only if the name collides)")
+		return t, errcode.New(fault.Code, fault.What,
+			"a topic from object storage keeps its subjects, so change those of the other topic or use another cluster (--as "+
+				"helps only if the name collides)")
 	}
 	return t, fault
 }

@@ -61,7 +61,8 @@ func TestOnlyAClientThatMayUseAGroupPlacesIt(t *testing.T) {
 	w.createTopic("shop.orders")
 	c, _ := w.allow("describe topic:>", "describe group:>", "consume group:orders:billing", "create topic:events", "consume topic:shop.orders")
 	for name, want := range map[string]bool{
-		"orders:billing": true, service.StreamGroups("events"): true, service.StreamGroups("shop_orders"): true, service.StreamGroups("orders"): false, "events": false,
+		"orders:billing": true, service.StreamGroups("events"): true,
+		service.StreamGroups("shop_orders"): true, service.StreamGroups("orders"): false, "events": false,
 	} {
 		if c.MayPlace(name) != want {
 			t.Errorf("%s: want %v", name, want)

@@ -33,7 +33,8 @@ func (a backupAdmin) mayBackUp() *errcode.Error {
 	case name == "":
 		return a.refuse(access.ErrNoLogin)
 	default:
-		return a.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is not an administrator, and may not make or restore backups", name), "ask an administrator"))
+		return a.refuse(errcode.New(errcode.NotAllowed,
+			fmt.Sprintf("user %s is not an administrator, and may not make or restore backups", name), "ask an administrator"))
 	}
 }
 
@@ -226,7 +227,8 @@ func (a backupAdmin) restoreTopic(ctx context.Context, r *request.Restore) (s ba
 	}
 	s, err := step(ctx, &t, set)
 	if losesSchedules && r.Word == "END" {
-		s.Notes = append(s.Notes, fmt.Sprintf("topic %s: its schedules are plain messages now, because an earlier version of trunkline has made the backup; publish them again", t.Name))
+		s.Notes = append(s.Notes, fmt.Sprintf("topic %s: its schedules are plain messages now, "+
+			"because an earlier version of trunkline has made the backup; publish them again", t.Name))
 	}
 	return s, metadataError(err)
 }

@@ -32,14 +32,16 @@ func (a bridgeAdmin) bridgeInfo(ctx context.Context, r request.BridgeInfo) (answ
 			return b, nil
 		}
 	}
-	return answer.Bridge{}, cmp.Or(err, errcode.New(errcode.UnknownBridge, fmt.Sprintf("there is no bridge %s", request.Clip(r.Name)), "BRIDGE LIST shows the bridges"))
+	return answer.Bridge{}, cmp.Or(err,
+		errcode.New(errcode.UnknownBridge, fmt.Sprintf("there is no bridge %s", request.Clip(r.Name)), "BRIDGE LIST shows the bridges"))
 }
 
 func describeBridge(b bridge.Status) answer.Bridge {
 	d := answer.Bridge{Name: b.Name, NATS: b.NATS, State: b.State, Error: b.Error, Flows: []answer.BridgeFlow{}, DeadLetter: b.DeadLetter}
 	for _, f := range b.Flows {
 		d.Flows = append(d.Flows, answer.BridgeFlow{
-			Direction: f.Direction, From: f.From, To: f.To, Group: f.Group, State: f.State, Since: formatTime(f.Since), LastError: f.Error, LastErrorAt: formatTime(f.ErrorAt),
+			Direction: f.Direction, From: f.From, To: f.To, Group: f.Group, State: f.State,
+			Since: formatTime(f.Since), LastError: f.Error, LastErrorAt: formatTime(f.ErrorAt),
 			Messages: f.Messages, Bytes: f.Bytes, Rate: f.Rate, Lag: f.Lag, Looped: f.Looped, Dropped: f.Dropped, Restarts: f.Restarts, GivenUp: f.GivenUp,
 		})
 	}

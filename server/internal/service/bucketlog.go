@@ -50,7 +50,8 @@ func (a bucketAdmin) openBucket(ctx context.Context, b answer.Bucket) (*bucketLo
 		return nil, natsbucket.Unknown(b)
 	}
 	if t.Meta.Partitions > 1 {
-		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s has several partitions, so its revisions have no order", b.Topic), "read it as a topic")
+		return nil, errcode.New(errcode.NotSupported,
+			fmt.Sprintf("topic %s has several partitions, so its revisions have no order", b.Topic), "read it as a topic")
 	}
 	p, err := t.Partition(0)
 	if err != nil {
@@ -64,7 +65,8 @@ func (l *bucketLog) close() { l.cursor.Release() }
 
 // missing returns err, or else the error for something that the bucket lacks.
 func (l *bucketLog) missing(err *errcode.Error, noun, name string) *errcode.Error {
-	return cmp.Or(err, errcode.New(errcode.UnknownKey, fmt.Sprintf("bucket %s has no %s %q", l.Name, noun, request.Clip(name)), "check the spelling; the history of a key shows whether it was deleted"))
+	return cmp.Or(err, errcode.New(errcode.UnknownKey, fmt.Sprintf("bucket %s has no %s %q", l.Name, noun, request.Clip(name)),
+		"check the spelling; the history of a key shows whether it was deleted"))
 }
 
 func isLiteral(subject string) bool {
@@ -178,7 +180,8 @@ func (l *bucketLog) read(ctx context.Context, n indexedName) (record.Offset, *re
 // It returns the name after which the next page begins, or "".
 func (l *bucketLog) page(ctx context.Context, p request.BucketPage, add func(string, record.Offset, *record.Record) int) (string, *errcode.Error) {
 	if p.Limit < 0 || p.Limit > request.BucketPageMax {
-		return "", errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", p.Limit), fmt.Sprintf("choose 1 to %d, and continue with next", request.BucketPageMax))
+		return "", errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", p.Limit),
+			fmt.Sprintf("choose 1 to %d, and continue with next", request.BucketPageMax))
 	}
 	names, err := l.names(ctx, p)
 	left := cmp.Or(p.Limit, request.BucketPageMax)

@@ -56,7 +56,10 @@ func (a clusterAdmin) clusterInfo(ctx context.Context, _ request.ClusterInfo) (a
 
 func (s *Service) describeCluster(ctx context.Context, host string, port int) answer.Cluster {
 	health := s.opt.Broker.Health().Cluster(ctx)
-	c := answer.Cluster{ID: s.opt.Cluster, Brokers: []answer.ClusterBroker{}, Offline: []answer.OfflinePartition{}, Problems: health.Problems, Notes: health.Notes}
+	c := answer.Cluster{
+		ID: s.opt.Cluster, Brokers: []answer.ClusterBroker{},
+		Offline: []answer.OfflinePartition{}, Problems: health.Problems, Notes: health.Notes,
+	}
 	state, joined := s.opt.Broker.Peers().State()
 	c.Level = state.Level
 	if joined && state.Controller >= 0 {
@@ -75,7 +78,10 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 	}
 	led, held := s.countLed(&c, topics)
 	for _, m := range s.members(state) {
-		b := answer.ClusterBroker{Broker: answer.Broker{ID: m.ID}, State: answer.StateRunning, Partitions: led[m.ID], Incarnation: m.Incarnation, HTTP: m.HTTP, Version: m.Software}
+		b := answer.ClusterBroker{
+			Broker: answer.Broker{ID: m.ID}, State: answer.StateRunning, Partitions: led[m.ID],
+			Incarnation: m.Incarnation, HTTP: m.HTTP, Version: m.Software,
+		}
 		b.Host, b.Port = splitAddress(cmp.Or(m.Address, m.Peers))
 		if int(b.ID) == s.opt.BrokerID && b.Port == 0 {
 			b.Host = host
@@ -144,7 +150,8 @@ func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held
 				fault = t.InDoubt(int(i))
 			}
 			if fault != nil {
-				c.Offline = appendListed(c.Offline, answer.OfflinePartition{Topic: t.Meta.Name, Partition: partition.ID(i), Leader: at.Leader, Reason: fault.What})
+				c.Offline = appendListed(c.Offline,
+					answer.OfflinePartition{Topic: t.Meta.Name, Partition: partition.ID(i), Leader: at.Leader, Reason: fault.What})
 			}
 		}
 	}
@@ -159,7 +166,8 @@ func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[
 	for i := range t.Meta.Partitions {
 		if offset, found := t.Damage(partition.ID(i)); found {
 			c.Counts.Damaged++
-			c.Damaged = appendListed(c.Damaged, answer.DamagedReplica{Topic: t.Meta.Name, Partition: partition.ID(i), Broker: int32(s.opt.BrokerID), Offset: offset})
+			c.Damaged = appendListed(c.Damaged,
+				answer.DamagedReplica{Topic: t.Meta.Name, Partition: partition.ID(i), Broker: int32(s.opt.BrokerID), Offset: offset})
 		}
 		at := s.placement(t, i)
 		p := answer.PartitionReplicas{

@@ -75,7 +75,8 @@ func startAlone(t *testing.T) *world {
 		Plugins: pluginpool.Options{
 			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
-		Creation: broker.Creation{Auto: true, Max: 100, Partitions: 1}, Snapshots: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: patience, Logger: quiet,
+		Creation:  broker.Creation{Auto: true, Max: 100, Partitions: 1},
+		Snapshots: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: patience, Logger: quiet,
 	})
 	if err == nil {
 		err = b.Start(t.Context())
@@ -174,7 +175,8 @@ func (c outcomes) Resolved(o commitlog.Outcome) { c <- o }
 func (w *world) tryPublish(c *service.Client, to, value string, headers ...string) commitlog.Outcome {
 	addr, now := w.address(to), time.Now().UnixMilli()
 	m := service.Message{
-		Record: record.Record{Timestamp: now, Key: addr.Key, Value: []byte(value)}, Live: &live.Message{Subject: addr.Topic, Payload: []byte(value)}, NowMS: now,
+		Record: record.Record{Timestamp: now, Key: addr.Key, Value: []byte(value)},
+		Live:   &live.Message{Subject: addr.Topic, Payload: []byte(value)}, NowMS: now,
 	}
 	for pair := range slices.Chunk(headers, 2) {
 		m.Record.Headers = append(m.Record.Headers, record.Header{Key: []byte(pair[0]), Value: []byte(pair[1])})

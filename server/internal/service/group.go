@@ -194,7 +194,8 @@ func (a groupAdmin) authorizeCopy(ctx context.Context, r request.Seek, nowMS int
 	planned, err := a.coordinatorOf(r.Name).Seek(ctx, r, nowMS)
 	for _, m := range planned.Moves {
 		if refusal := a.Authorize(Consume, Topic(m.Topic)); refusal != nil && a.isHidden(m.Topic) {
-			return errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s lacks the permission consume on a topic of group %s", a.User(), r.From), "ask an administrator for it")
+			return errcode.New(errcode.NotAllowed,
+				fmt.Sprintf("user %s lacks the permission consume on a topic of group %s", a.User(), r.From), "ask an administrator for it")
 		} else if refusal != nil {
 			return refusal
 		}

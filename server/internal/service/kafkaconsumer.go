@@ -75,7 +75,8 @@ func checkHeartbeat(r *Heartbeat) *errcode.Error {
 	case "", group.UniformAssignor, group.RangeAssignor:
 		return nil
 	}
-	return errcode.Wrap(errcode.BadArgs, ErrAssignor, fmt.Sprintf("there is no assignor %.64q", r.Profile.Assignor), "set group.remote.assignor to uniform or range")
+	return errcode.Wrap(errcode.BadArgs, ErrAssignor, fmt.Sprintf("there is no assignor %.64q", r.Profile.Assignor),
+		"set group.remote.assignor to uniform or range")
 }
 
 // subscriber implements coordinator.Subscriber.

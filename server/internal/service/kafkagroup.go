@@ -202,7 +202,8 @@ func checkOffset(ctx context.Context, t *broker.Topic, o *Offset) *errcode.Error
 		err = log.Refresh(ctx)
 	}
 	if err == nil && o.Next > log.HighWatermark() {
-		err = errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", log.Address(), log.HighWatermark(), o.Next), "commit a lower offset")
+		err = errcode.New(errcode.OffsetOutOfRange,
+			fmt.Sprintf("%s ends at %d, before %d", log.Address(), log.HighWatermark(), o.Next), "commit a lower offset")
 	}
 	return err
 }

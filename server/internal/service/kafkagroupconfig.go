@@ -53,7 +53,8 @@ func (s *Service) alterGroupConfigs(ctx context.Context, r AlterGroupConfigs) *e
 		one := request.Setting{Key: groupConfigKeys[change.Name], Value: group.DefaultValue}
 		switch ms, err := strconv.ParseInt(strings.TrimSpace(change.Value), 10, 32); {
 		case one.Key == "":
-			return errcode.New(errcode.BadSetting, fmt.Sprintf("a group has no configuration %.64q here", change.Name), "there are "+sessionConfig+" and "+heartbeatConfig)
+			return errcode.New(errcode.BadSetting, fmt.Sprintf("a group has no configuration %.64q here", change.Name),
+				"there are "+sessionConfig+" and "+heartbeatConfig)
 		case change.Op == setting.KafkaSet && err == nil:
 			one.Value = fmt.Sprint(ms, "ms")
 		case change.Op != setting.KafkaDelete:

@@ -65,7 +65,8 @@ func withCause(err *errcode.Error, cause error) *errcode.Error {
 
 func (r *CreateKafkaTopic) checkCounts() *errcode.Error {
 	if r.Replicas != -1 && (r.Replicas < 1 || r.Replicas > setting.ReplicasMax) {
-		return errcode.Wrap(errcode.BadSetting, ErrReplicaCount, fmt.Sprintf("a topic cannot have %d replicas", r.Replicas), "choose "+topicsetting.Range("replicas"))
+		return errcode.Wrap(errcode.BadSetting, ErrReplicaCount,
+			fmt.Sprintf("a topic cannot have %d replicas", r.Replicas), "choose "+topicsetting.Range("replicas"))
 	}
 	if r.Partitions == -1 {
 		return nil
@@ -124,7 +125,8 @@ func (a topicAdmin) deleteRecords(ctx context.Context, r DeleteRecords) (record.
 		return 0, err
 	}
 	if t.Set.Cleanup == setting.CleanupCompact {
-		return 0, errcode.Wrap(errcode.BadSetting, ErrCompacted, fmt.Sprintf("topic %s keeps the newest record of each key", r.Name), "add delete to its cleanup.policy")
+		return 0, errcode.Wrap(errcode.BadSetting, ErrCompacted,
+			fmt.Sprintf("topic %s keeps the newest record of each key", r.Name), "add delete to its cleanup.policy")
 	}
 	_, err = cursor.Seek(ctx, p, address.Position{}, address.Latest, 0) // fails for an offline partition
 	end, delayed := p.Transactions().Delayed()

@@ -135,7 +135,8 @@ func (a userAdmin) setVerifiers(ctx context.Context, r SetVerifiers) *errcode.Er
 	return a.changeKafkaUser(ctx, r.User, func(_ *access.Set, u *access.User) *errcode.Error {
 		for mechanism, v := range r.Verifiers {
 			if v.IsEmpty() && u.Iterations(mechanism) == 0 {
-				return errcode.Wrap(errcode.BadArgs, ErrNoPassword, fmt.Sprintf("user %s has no password for %s", r.User, mechanism), "nothing was changed; describe the user to see its mechanisms")
+				return errcode.Wrap(errcode.BadArgs, ErrNoPassword, fmt.Sprintf("user %s has no password for %s", r.User, mechanism),
+					"nothing was changed; describe the user to see its mechanisms")
 			}
 			u.Password = u.Password.With(mechanism, v)
 		}

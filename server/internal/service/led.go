@@ -96,7 +96,8 @@ func (c *Client) lead(ctx context.Context, t *broker.Topic, at At) (l Led, err *
 }
 
 func errNotLeader(at At) *errcode.Error {
-	return errcode.Wrap(errcode.StorageUnavailable, commitlog.ErrNotLeader, fmt.Sprintf("this broker does not lead %s/%d", at.Topic, at.Partition), "ask its leader")
+	return errcode.Wrap(errcode.StorageUnavailable, commitlog.ErrNotLeader,
+		fmt.Sprintf("this broker does not lead %s/%d", at.Topic, at.Partition), "ask its leader")
 }
 
 // Partition describes the partition.

@@ -199,7 +199,8 @@ func describeCopy(t *broker.Topic, d answer.MirrorTopic, failure string) answer.
 	d.Lost = state.Lost
 	d.Warnings = slices.Clone(d.Warnings)
 	if d.Grown > 0 {
-		text := fmt.Sprintf("the source has grown by %d beyond the offsets of the promoted copy; stop its producers, and publish the missing records here", d.Grown)
+		text := fmt.Sprintf("the source has grown by %d beyond the offsets of the promoted copy; stop its producers, and publish the missing records here",
+			d.Grown)
 		if t.Set.Stream.Config.MarkerTTL > 0 {
 			text += ", except for the markers of expired keys, which the source writes by itself"
 		}

@@ -52,7 +52,10 @@ func TestReportWithoutLagExpiresSooner(t *testing.T) {
 		checked float64
 		age     time.Duration
 		want    bool
-	}{{0, 0.1, 5 * time.Second, false}, {0, 0.1, 11 * time.Second, true}, {0, 4, 25 * time.Second, false}, {1, 0.1, time.Minute, false}, {1, 60, 3 * time.Minute, true}} {
+	}{
+		{0, 0.1, 5 * time.Second, false}, {0, 0.1, 11 * time.Second, true},
+		{0, 4, 25 * time.Second, false}, {1, 0.1, time.Minute, false}, {1, 60, 3 * time.Minute, true},
+	} {
 		var r receivedReport
 		r.CheckedSeconds = row.checked
 		r.Topics = []answer.MirrorTopic{{Lag: row.lag}}

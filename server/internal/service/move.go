@@ -18,7 +18,8 @@ func (a clusterAdmin) move(ctx context.Context, r request.Move) (answer.ReplicaM
 	if r.Action == request.ListMoves {
 		return answer.ReplicaMoves{Balance: "off", Moves: []answer.ReplicaMove{}, Stuck: []answer.Obstacle{}}, nil
 	}
-	return answer.ReplicaMoves{}, errcode.New(errcode.NotSupported, "this server has no cluster, so there is no other broker to move replicas to", "see docs/guides/cluster.md")
+	return answer.ReplicaMoves{}, errcode.New(errcode.NotSupported,
+		"this server has no cluster, so there is no other broker to move replicas to", "see docs/guides/cluster.md")
 }
 
 // restartCheck says whether a broker may stop now. request.AnyBroker stands for this one.
@@ -32,7 +33,8 @@ func (a clusterAdmin) restartCheck(ctx context.Context, r request.RestartCheck) 
 		return check, metadataError(err)
 	}
 	if r.Broker != self {
-		return answer.RestartCheck{}, errcode.New(errcode.BadArgs, fmt.Sprintf("there is no broker %d", r.Broker), fmt.Sprintf("this server is broker %d, and has no cluster", self))
+		return answer.RestartCheck{}, errcode.New(errcode.BadArgs, fmt.Sprintf("there is no broker %d", r.Broker),
+			fmt.Sprintf("this server is broker %d, and has no cluster", self))
 	}
 	check := answer.RestartCheck{Broker: self, Safe: r.AllowOffline, Lasting: !r.AllowOffline, Partitions: []answer.Obstacle{}}
 	if !check.Safe {

@@ -33,7 +33,8 @@ func (c *Client) HoldBatch(r *request.Produce) *errcode.Error {
 		return err
 	}
 	if limit := min(t.Set.MessageBytes, record.BatchBytesMax); len(body) > limit {
-		return errcode.New(errcode.TooLarge, fmt.Sprintf("the batch exceeds the topic's limit of %d bytes", limit), "send a smaller one, or raise message.bytes")
+		return errcode.New(errcode.TooLarge, fmt.Sprintf("the batch exceeds the topic's limit of %d bytes", limit),
+			"send a smaller one, or raise message.bytes")
 	}
 	c.held = body
 	return nil

@@ -82,7 +82,8 @@ func (g GroupStager) CheckAck(subject, payload []byte) (jetstream.Delivery, *err
 	}
 	kind, _, _, ok := jetstream.ParseAck(payload)
 	if _, pulls := jetstream.CutNext(payload); !ok || pulls || kind != jetstream.Acked {
-		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q cannot be part of a transaction", request.Clip(payload)), "send +ACK, or send this outside the transaction")
+		return d, errcode.New(errcode.BadArgs, fmt.Sprintf("%q cannot be part of a transaction", request.Clip(payload)),
+			"send +ACK, or send this outside the transaction")
 	}
 	topic := d.Stream
 	if t := g.svc.StreamTopic(d.Stream); t != nil && g.May(Describe, Topic(t.Meta.Name)) {

@@ -66,7 +66,8 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 	for _, pattern := range r.Topics {
 		matches := func(t answer.MirrorTopic) bool { return bridge.Patterns{pattern}.Selects(t.Name) }
 		if !slices.ContainsFunc(m.Topics, matches) {
-			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("mirror %s has no topic %s", m.Name, request.Clip(pattern)), "trunkline mirror info lists its topics")
+			return nil, errcode.New(errcode.UnknownTopic,
+				fmt.Sprintf("mirror %s has no topic %s", m.Name, request.Clip(pattern)), "trunkline mirror info lists its topics")
 		}
 	}
 	for _, t := range m.Topics {
@@ -74,7 +75,8 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 			continue
 		}
 		if !a.May(Describe, Topic(t.Name)) {
-			return nil, a.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s may not alter all selected topics", a.User()), "name your own topics, or ask an administrator"))
+			return nil, a.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s may not alter all selected topics", a.User()),
+				"name your own topics, or ask an administrator"))
 		}
 		if fault := a.Authorize(Alter, Topic(t.Name)); fault != nil {
 			return nil, fault
@@ -85,7 +87,8 @@ func (a mirrorAdmin) choose(m *answer.Mirror, r request.Promote, result *answer.
 			result.Promoted = append(result.Promoted, t.Name)
 			result.Warnings = append(result.Warnings, aboutTopic(t.Name, slices.Concat(t.Warnings, t.Notes)...)...)
 		case getsNoCopy && slices.Contains(r.Topics, t.Name):
-			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s is not copied: %s", t.Name, cmp.Or(t.Error, t.Pending)), "name only the other topics")
+			return nil, errcode.New(errcode.UnknownTopic,
+				fmt.Sprintf("topic %s is not copied: %s", t.Name, cmp.Or(t.Error, t.Pending)), "name only the other topics")
 		case getsNoCopy:
 			result.Warnings = append(result.Warnings, aboutTopic(t.Name, "it is not copied: "+cmp.Or(t.Error, t.Pending))...)
 		case t.State == answer.MirrorStopped && !r.Force:
@@ -163,7 +166,8 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 		}
 	}
 	if force && promoted > 0 {
-		result.Warnings = append(result.Warnings, "recent committed offsets, deletions and topics may be missing too, and a transaction may be copied only in part")
+		result.Warnings = append(result.Warnings,
+			"recent committed offsets, deletions and topics may be missing too, and a transaction may be copied only in part")
 	}
 	slices.Sort(result.Promoted)
 }

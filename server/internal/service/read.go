@@ -60,7 +60,8 @@ func (c *Caller) source(action Action, name []byte) (source, *errcode.Error) {
 	case len(found) == 1:
 		return source{found[0], string(name), c.svc.opt.Subjects}, c.AuthorizeFound(action, string(name), found[0])
 	case len(found) > 1:
-		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("%s matches subjects of the topics %s and %s", request.Clip(name), c.mention(found[0]), c.mention(found[1])),
+		return source{}, errcode.New(errcode.NotSupported,
+			fmt.Sprintf("%s matches subjects of the topics %s and %s", request.Clip(name), c.mention(found[0]), c.mention(found[1])),
 			"name subjects of one topic")
 	case address.HasWildcard(name):
 		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", request.Clip(name)), "name one topic")
@@ -80,7 +81,8 @@ func (s source) filter(p *commitlog.Partition) cursor.Filter {
 }
 
 // cursor returns a cursor at a position of a partition. fallback stands for a missing position.
-func (s source) cursor(ctx context.Context, p *commitlog.Partition, pos address.Position, fallback address.PositionKind, nowMS int64) (cursor.Cursor, *errcode.Error) {
+func (s source) cursor(ctx context.Context, p *commitlog.Partition, pos address.Position,
+	fallback address.PositionKind, nowMS int64) (cursor.Cursor, *errcode.Error) {
 	off, err := cursor.Seek(ctx, p, pos, fallback, nowMS)
 	if err != nil {
 		return cursor.Cursor{}, err

@@ -38,7 +38,10 @@ func (a topicAdmin) listReassignments(_ context.Context, _ ListReassignments) (a
 		for id := range partition.ID(t.Meta.Partitions) {
 			if assigned, _ := t.Assignment(int(id)); assigned.Target != nil {
 				removing := withoutBrokers(assigned.Replicas, assigned.Target)
-				all = append(all, Reassignment{t.Meta.Name, id, slices.Concat(assigned.Target, removing), withoutBrokers(assigned.Target, assigned.Origin), removing})
+				all = append(all, Reassignment{
+					t.Meta.Name, id, slices.Concat(assigned.Target, removing),
+					withoutBrokers(assigned.Target, assigned.Origin), removing,
+				})
 			}
 		}
 	}
@@ -114,7 +117,8 @@ func (a topicAdmin) checkTarget(t *broker.Topic, id partition.ID, to []int32, ne
 	case !inCluster:
 		return a.checkAssignment([][]int32{to})
 	case newCount == 0 && len(to) != t.Set.Replicas && len(to) != len(assigned.Goal()):
-		return errcode.Wrap(errcode.BadSetting, ErrReplicaCount, fmt.Sprintf("each partition of %s has %d replicas, and %d brokers are named", t.Meta.Name, t.Set.Replicas, len(to)),
+		return errcode.Wrap(errcode.BadSetting, ErrReplicaCount,
+			fmt.Sprintf("each partition of %s has %d replicas, and %d brokers are named", t.Meta.Name, t.Set.Replicas, len(to)),
 			"to change that number, name as many brokers for all its partitions in one request that allows the change")
 	}
 	return nil

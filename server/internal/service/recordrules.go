@@ -93,8 +93,9 @@ func (c *Client) settleSubject(t *broker.Topic, r *record.Record) (added bool, _
 	case recordsSubject(t, subject):
 		return false, nil
 	case isKeyValueBucket(t):
-		return false, errcode.New(errcode.KeyRequired, fmt.Sprintf("topic %s is a key-value or object store, and the record names none of its keys", t.Meta.Name),
-			fmt.Sprintf("nothing was written; give it the key %sNAME, or publish to that subject", strings.TrimSuffix(t.Set.Subjects, ">")))
+		return false,
+			errcode.New(errcode.KeyRequired, fmt.Sprintf("topic %s is a key-value or object store, and the record names none of its keys", t.Meta.Name),
+				fmt.Sprintf("nothing was written; give it the key %sNAME, or publish to that subject", strings.TrimSuffix(t.Set.Subjects, ">")))
 	case len(subject) == 0 || string(subject) == t.Meta.Name:
 		return false, nil
 	default:

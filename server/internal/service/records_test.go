@@ -33,7 +33,10 @@ func (w *world) produce(topic string, batches []byte) commitlog.Outcome {
 }
 
 func fetchAt(topic string, offset int64, wait time.Duration) request.Fetch {
-	return request.Fetch{Max: 1 << 20, Min: 1, Wait: wait, Items: []request.FetchItem{{Topic: topic, Position: address.Position{Kind: address.Offset, N: offset}}}}
+	return request.Fetch{
+		Max: 1 << 20, Min: 1, Wait: wait,
+		Items: []request.FetchItem{{Topic: topic, Position: address.Position{Kind: address.Offset, N: offset}}},
+	}
 }
 
 func TestPublishedAndProducedRecordsAreReadAndFetched(t *testing.T) {
@@ -74,7 +77,10 @@ func TestFetchWaitsForRecordsAndReportsFaultsAtOnce(t *testing.T) {
 	for _, test := range []struct {
 		request request.Fetch
 		want    errcode.Code
-	}{{fetchAt("missing", 0, time.Hour), errcode.UnknownTopic}, {fetchAt("orders", 9, time.Hour), errcode.OffsetOutOfRange}, {recreated, errcode.TopicDeleted}} {
+	}{
+		{fetchAt("missing", 0, time.Hour), errcode.UnknownTopic},
+		{fetchAt("orders", 9, time.Hour), errcode.OffsetOutOfRange}, {recreated, errcode.TopicDeleted},
+	} {
 		f := w.client.Fetch(test.request, 0)
 		if f.Run(nil, nil); f.Parts[0].Fault != test.want || f.Parts[0].Batches != nil {
 			t.Errorf("got %+v, want %s", f.Parts[0], test.want)

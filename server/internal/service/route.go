@@ -253,7 +253,8 @@ func (r Route) ensureTopic(ctx context.Context, name []byte, id partition.ID) (t
 	case !address.IsPlain(name):
 		return nil, cmp.Or(c.Authorize(Create, Topic(string(name))), errcode.From(address.ValidPlainTopic(string(name)), errcode.BadName))
 	case r.live:
-		return nil, errcode.New(errcode.BadName, fmt.Sprintf("%q is a live subject by subjects.live", request.Clip(name)), "publish to it with PUB, or name a topic")
+		return nil, errcode.New(errcode.BadName, fmt.Sprintf("%q is a live subject by subjects.live", request.Clip(name)),
+			"publish to it with PUB, or name a topic")
 	default:
 		t, fault = c.createOnDemand(ctx, string(name), id)
 		if fault != nil {

@@ -144,7 +144,8 @@ func (a topicAdmin) cancelSchedule(ctx context.Context, r request.CancelSchedule
 // askSchedules passes a question to the leader of a stream with schedules, which has one partition.
 func askSchedules(ctx context.Context, t *broker.Topic, q commitlog.Question) (commitlog.Reply, *errcode.Error) {
 	if !t.Set.Stream.Config.Schedules {
-		return commitlog.Reply{}, errcode.New(errcode.NotSupported, fmt.Sprintf("%s is not a stream with allow_msg_schedules", t.Meta.Name), jetstream.EnableSchedules)
+		return commitlog.Reply{}, errcode.New(errcode.NotSupported,
+			fmt.Sprintf("%s is not a stream with allow_msg_schedules", t.Meta.Name), jetstream.EnableSchedules)
 	}
 	p, err := t.Partition(0)
 	if err != nil {

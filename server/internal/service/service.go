@@ -79,7 +79,10 @@ type Service struct {
 
 // New returns a service. Its subscriptions notice new topics while Run runs.
 func New(o Options) *Service {
-	s := &Service{opt: o, gate: gate.New(o.Logger), watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{}), started: make(access.Index[*Subscription])}}
+	s := &Service{
+		opt: o, gate: gate.New(o.Logger),
+		watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{}), started: make(access.Index[*Subscription])},
+	}
 	if o.Groups != nil {
 		o.Groups.SetLetterCheck(s.letterRefusal)
 	}

@@ -192,7 +192,8 @@ func (s *Staged) recheckSubject(routes Resolver, m *RecordedMessage) *errcode.Er
 		return err
 	}
 	if !r.recorded || r.topic.Meta.ID != m.topic.first.Meta.ID {
-		return errcode.New(errcode.TransactionAborted, fmt.Sprintf("topic %s does not record %s any more", s.caller.mention(m.topic.first), request.Clip(m.Subject)), runAgain)
+		return errcode.New(errcode.TransactionAborted,
+			fmt.Sprintf("topic %s does not record %s any more", s.caller.mention(m.topic.first), request.Clip(m.Subject)), runAgain)
 	}
 	return r.client.authorizeKey(r.topic, m.key, m.Subject)
 }

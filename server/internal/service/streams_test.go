@@ -79,7 +79,8 @@ func TestStreamIsCreatedOnceAndKeepsItsKind(t *testing.T) {
 			t.Errorf("%s: created is %t", test.config, created)
 		}
 	}
-	_, fault := w.streams.For("S").UpdateStream(t.Context(), w.client, decode[streams.StreamConfig](w, `{"name":"S","subjects":["s.*"],"retention":"workqueue"}`))
+	_, fault := w.streams.For("S").UpdateStream(t.Context(), w.client,
+		decode[streams.StreamConfig](w, `{"name":"S","subjects":["s.*"],"retention":"workqueue"}`))
 	w.fails(fault, 10052)
 }
 

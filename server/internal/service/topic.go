@@ -117,7 +117,8 @@ var errOpening = errcode.New(errcode.StorageUnavailable, "the partition is still
 const noLeader = -1
 
 func errNoLeader(t *broker.Topic, id int32) *errcode.Error {
-	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("partition %s/%d is offline: none of its in-sync replicas can lead it", t.Meta.Name, id), "start their brokers")
+	return errcode.New(errcode.StorageUnavailable,
+		fmt.Sprintf("partition %s/%d is offline: none of its in-sync replicas can lead it", t.Meta.Name, id), "start their brokers")
 }
 
 // placement returns the brokers of a partition according to the metadata.

@@ -21,7 +21,10 @@ func (a topicAdmin) createTopic(ctx context.Context, r request.CreateTopic) *err
 			return err
 		}
 	}
-	topic := broker.NewTopic{Partitions: r.Partitions, Partitioner: r.Partitioner, Storage: r.Storage, Set: r.Set, Given: r.Given, Adopt: r.Adopt, Stream: r.Stream}
+	topic := broker.NewTopic{
+		Partitions: r.Partitions, Partitioner: r.Partitioner, Storage: r.Storage,
+		Set: r.Set, Given: r.Given, Adopt: r.Adopt, Stream: r.Stream,
+	}
 	_, err := a.addTopic(ctx, r.Name, topic, false)
 	return err
 }
@@ -72,7 +75,8 @@ func (c *Caller) checkSubjects(t *setting.Topic, recorded []string) *errcode.Err
 		}
 		for _, l := range s.opt.LiveSubjects {
 			if address.Overlap(p, l) {
-				return errcode.New(errcode.BadSetting, fmt.Sprintf("subjects=%s overlaps with %s of subjects.live, whose subjects are not stored", request.Clip(p), l),
+				return errcode.New(errcode.BadSetting,
+					fmt.Sprintf("subjects=%s overlaps with %s of subjects.live, whose subjects are not stored", request.Clip(p), l),
 					"choose other subjects, or change subjects.live")
 			}
 		}
@@ -81,7 +85,10 @@ func (c *Caller) checkSubjects(t *setting.Topic, recorded []string) *errcode.Err
 }
 
 func (a topicAdmin) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
-	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, AcceptDelete: r.AcceptDelete, Stream: r.Stream}
+	change := broker.Alteration{
+		Partitions: r.Partitions, Partitioner: r.Partitioner,
+		AcceptReorder: r.AcceptReorder, AcceptDelete: r.AcceptDelete, Stream: r.Stream,
+	}
 	var given []string
 	for _, s := range r.Settings {
 		given = append(given, s.Key)

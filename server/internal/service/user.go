@@ -38,7 +38,8 @@ func (c *Caller) needAdmin(users *access.Set, self string) *errcode.Error {
 	case name == "":
 		return c.refuse(access.ErrNoLogin)
 	default:
-		return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is not an administrator, and may not see or change users and rules", name), "ask an administrator"))
+		return c.refuse(errcode.New(errcode.NotAllowed,
+			fmt.Sprintf("user %s is not an administrator, and may not see or change users and rules", name), "ask an administrator"))
 	}
 }
 
@@ -135,7 +136,8 @@ func (a userAdmin) userToPut(users *access.Set, r request.PutUser) (*access.User
 	case !r.Add:
 		return users.Copy(r.Name)
 	case users.User(r.Name) != nil:
-		return nil, errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name), "change it with trunkline user passwd or alter, where --token makes a new token")
+		return nil, errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name),
+			"change it with trunkline user passwd or alter, where --token makes a new token")
 	}
 	return a.newUser(users, r.Name)
 }
@@ -146,10 +148,12 @@ func (c *Caller) checkFirstUser(users *access.Set, name string) *errcode.Error {
 		return nil
 	}
 	if from, _ := netip.ParseAddrPort(c.Address()); !from.Addr().Unmap().IsLoopback() {
-		return c.refuse(errcode.New(errcode.NotAllowed, "the first user is added on a broker's machine", "connect there over loopback, or name the data directory with --data, or set auth.admin"))
+		return c.refuse(errcode.New(errcode.NotAllowed, "the first user is added on a broker's machine",
+			"connect there over loopback, or name the data directory with --data, or set auth.admin"))
 	}
 	if anonymous := c.svc.gate.Anonymous(); anonymous != "" && anonymous != name {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so unauthenticated clients would be locked out", anonymous),
+		return errcode.New(errcode.BadArgs,
+			fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so unauthenticated clients would be locked out", anonymous),
 			fmt.Sprintf("first add the user %s with --admin", anonymous))
 	}
 	return nil
@@ -241,7 +245,8 @@ func addRules(u *access.User, rules []access.Rule) *errcode.Error {
 			return err
 		}
 		if rule.Deny && u.Admin {
-			return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s is an administrator, so deny rules do not apply", u.Name), "change that first with trunkline user alter")
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s is an administrator, so deny rules do not apply", u.Name),
+				"change that first with trunkline user alter")
 		}
 		if len(u.Rules) <= access.RulesMax && !slices.Contains(u.Rules, rule) { // one more is enough for the refusal
 			u.Rules = append(u.Rules, rule)
@@ -293,7 +298,8 @@ func (a userAdmin) testRule(_ context.Context, r request.TestRule) (answer.Decis
 		return answer.Decision{}, err
 	}
 	if r.On.IsPrefix {
-		return answer.Decision{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64s is a prefix, which no request can name", r.On), "test a name that begins with it")
+		return answer.Decision{}, errcode.New(errcode.BadArgs,
+			fmt.Sprintf("%.64s is a prefix, which no request can name", r.On), "test a name that begins with it")
 	}
 	d := users.Decide(r.User, r.Action, r.On)
 	result := answer.Decision{Allowed: d.Allowed, Reason: d.Reason}

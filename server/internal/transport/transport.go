@@ -103,7 +103,8 @@ func (f Files) load() (*loaded, error) {
 	l.brokers.VerifyPeerCertificate = func(chain [][]byte, _ [][]*x509.Certificate) error { return l.verifyBroker(chain, "") }
 	if f.Host != "" {
 		if err := l.verifyBroker(base.Certificates[0].Certificate, f.Host); err != nil {
-			return nil, fmt.Errorf("other brokers would refuse tls.cert_file %s: %w; it must name %s, the host in advertise, and be signed by a CA in cluster.ca_file or tls.ca_file",
+			return nil, fmt.Errorf("other brokers would refuse tls.cert_file %s: %w; "+
+				"it must name %s, the host in advertise, and be signed by a CA in cluster.ca_file or tls.ca_file",
 				f.Cert, err, f.Host)
 		}
 	}

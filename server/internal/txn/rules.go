@@ -17,11 +17,13 @@ var (
 	ErrUnknown = errcode.New(errcode.UnknownTransaction, "the transactional id was never used, or has expired", "check its spelling, or begin again")
 
 	errOtherProducer = errcode.New(errcode.UnknownTransaction, "the transactional id has another producer id", "start the producer again")
-	errFenced        = errcode.New(errcode.ProducerFenced, "the transactional id is used by a newer producer", "stop this producer, or give it an id of its own")
-	errOtherUser     = errcode.New(errcode.NotAllowed, "the transactional id belongs to another user", "choose another id")
-	errNotOpen       = errcode.New(errcode.TransactionState, "the transactional id has no open transaction", "begin one first")
-	errLostMarker    = errcode.New(errcode.TransactionAborted, "the transaction is aborted, because a partition may have lost the abort of an earlier one", "run it again")
-	errNotAdded      = errcode.New(errcode.TransactionState, "the partition or group is not part of an open transaction", "add it to one first")
+	errFenced        = errcode.New(errcode.ProducerFenced,
+		"the transactional id is used by a newer producer", "stop this producer, or give it an id of its own")
+	errOtherUser  = errcode.New(errcode.NotAllowed, "the transactional id belongs to another user", "choose another id")
+	errNotOpen    = errcode.New(errcode.TransactionState, "the transactional id has no open transaction", "begin one first")
+	errLostMarker = errcode.New(errcode.TransactionAborted,
+		"the transaction is aborted, because a partition may have lost the abort of an earlier one", "run it again")
+	errNotAdded = errcode.New(errcode.TransactionState, "the partition or group is not part of an open transaction", "add it to one first")
 )
 
 // Init makes a client the holder of an id.

@@ -111,7 +111,8 @@ func (r *bridgeRun) stream(name string) (jetstream.Stream, error) {
 
 // consume reads the stream with a durable consumer and acknowledges each message, as most programs do.
 func (r *bridgeRun) consume(n int) (float64, error) {
-	c, err := r.js.CreateConsumer(r.ctx, "IN", jetstream.ConsumerConfig{Durable: fmt.Sprint("bare", n), AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 16 << 10})
+	c, err := r.js.CreateConsumer(r.ctx, "IN",
+		jetstream.ConsumerConfig{Durable: fmt.Sprint("bare", n), AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 16 << 10})
 	if err != nil {
 		return 0, err
 	}

@@ -38,7 +38,8 @@ func calledKey(i int) string { return fmt.Sprintf("customer-%07d", i%calledKeys)
 func (c *calledRun) topic(partitioner string) (string, error) {
 	c.topics++
 	name := fmt.Sprintf("%s-%d", partitioner, c.topics)
-	return name, c.client.CreateTopic(context.Background(), name, trunkline.TopicConfig{Partitions: 12, Settings: map[string]string{"partitioner": partitioner}})
+	return name, c.client.CreateTopic(context.Background(), name,
+		trunkline.TopicConfig{Partitions: 12, Settings: map[string]string{"partitioner": partitioner}})
 }
 
 // raw publishes pipelined PUBs by one connection and reads every answer.

@@ -133,7 +133,10 @@ func TestTheClientChecksEveryAnswer(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	for _, line := range []string{"+OK t/1@1 disk\r\n", "+OK t/1@3 disk\r\n", "+OK t/2@0 disk\r\n", "+OK t/0@1 page\r\n", "-ERR TIMEOUT 't/0@1 disk'\r\n", "\r\n"} {
+	for _, line := range []string{
+		"+OK t/1@1 disk\r\n", "+OK t/1@3 disk\r\n", "+OK t/2@0 disk\r\n",
+		"+OK t/0@1 page\r\n", "-ERR TIMEOUT 't/0@1 disk'\r\n", "\r\n",
+	} {
 		if c.check([]byte(line)) == nil {
 			t.Errorf("%q is taken", line)
 		}

@@ -42,7 +42,8 @@ func BenchmarkCompaction(b *testing.B) {
 				awaitRemoval(b, filepath.Join(s.Data, "trash", "*"))
 			}
 			rates = append(rates, took["delete"]/took["compact"])
-			b.Logf("%.2f s without and %.2f s with compaction; %.2f times the live data after %.1f s", took["delete"], took["compact"], sizes[round], waits[round])
+			b.Logf("%.2f s without and %.2f s with compaction; %.2f times the live data after %.1f s",
+				took["delete"], took["compact"], sizes[round], waits[round])
 		}
 		b.ReportMetric(median(rates), "rate/uncompacted")
 		b.ReportMetric(median(sizes), "disk/live")

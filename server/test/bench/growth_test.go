@@ -136,7 +136,8 @@ func growReaders(b *testing.B, n int) {
 	s := harness.Start(b)
 	l := s.Dial()
 	timed(b, l, "TOPIC CREATE t", "+OK")
-	if out, err := exec.Command(harness.Binary("trunkline"), "-s", s.Client, "bench", "produce", "t", "--size", "1000", "--count", "65536").CombinedOutput(); err != nil {
+	if out, err := exec.Command(harness.Binary("trunkline"), "-s", s.Client, "bench",
+		"produce", "t", "--size", "1000", "--count", "65536").CombinedOutput(); err != nil {
 		b.Fatalf("%v: %s", err, out)
 	}
 	before, _, err := memory(s.PID())

@@ -149,7 +149,8 @@ func startMirrorMaker(tb testing.TB) *mirrorMaker {
 	cmd := kafkad.Find(tb).Tuned().Command(tb.Context(), "org.apache.kafka.connect.cli.ConnectStandalone", settingsFile(tb,
 		"bootstrap.servers="+m.target.kafkaAddress(), "listeners="+m.url, "plugin.discovery=service_load",
 		"offset.storage.file.filename="+filepath.Join(tb.TempDir(), "offsets"), "key"+converter, "value"+converter, "header"+converter,
-		"producer.batch.size=500000", "producer.max.request.size=8000000", "producer.enable.idempotence=true", "producer.max.in.flight.requests.per.connection=5"))
+		"producer.batch.size=500000", "producer.max.request.size=8000000",
+		"producer.enable.idempotence=true", "producer.max.in.flight.requests.per.connection=5"))
 	var output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &output, &output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

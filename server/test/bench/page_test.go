@@ -71,7 +71,8 @@ func chart(results []result) string {
 	add(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12" fill="#1f2328">`, width, bottom+28)
 	add(`<rect width="%d" height="%d" rx="6" fill="#f6f8fa"/>`, width, bottom+28)
 	add(`<text x="12" y="22" font-size="14" font-weight="bold">Speed of Trunkline, divided by that of the other system</text>`)
-	add(`<text x="12" y="39">Trunkline waits for fsync on every replica, and the others do not unless noted. Blue is ahead, grey is level, and orange is behind.</text>`)
+	add(`<text x="12" y="39">Trunkline waits for fsync on every replica, and the others do not unless noted. ` +
+		`Blue is ahead, grey is level, and orange is behind.</text>`)
 	for ratio := 0.25; ratio <= 8; ratio *= 2 {
 		add(`<path d="M%.0f %dV%d" stroke="#c5ccd3"/><text x="%.0[1]f" y="%[4]d" text-anchor="middle">%v</text>`, x(ratio), top, bottom, bottom+16, ratio)
 	}
@@ -181,7 +182,8 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 	} {
 		must(t, writePage(path, describeRun(1, time.Second), []result{c.result}))
 		page, _ := os.ReadFile(path)
-		if !strings.Contains(string(page)+goals([]result{c.result}), c.want) || string(generated.ReplaceAll(page, nil)) != string(generated.ReplaceAll(old, nil)) {
+		if !strings.Contains(string(page)+goals([]result{c.result}), c.want) ||
+			string(generated.ReplaceAll(page, nil)) != string(generated.ReplaceAll(old, nil)) {
 			t.Errorf("want %q and the old text in\n%s", c.want, page)
 		}
 		svg, _ := os.ReadFile(filepath.Join(filepath.Dir(path), chartName))

@@ -22,7 +22,8 @@ func BenchmarkStall(b *testing.B) {
 		{"frozen disk", 256 << 20, func(_ *testcluster.Cluster, leader *testcluster.Broker) func() { return leader.Disk.Freeze() }},
 	} {
 		b.Run(fault.name, func(b *testing.B) {
-			c := testcluster.Start(b, testcluster.Options{Session: 6 * time.Second, LagMax: 4 * time.Second, PublishTimeout: 10 * time.Second, DiskBytes: fault.diskBytes})
+			c := testcluster.Start(b,
+				testcluster.Options{Session: 6 * time.Second, LagMax: 4 * time.Second, PublishTimeout: 10 * time.Second, DiskBytes: fault.diskBytes})
 			c.CreateTopic("t", "partitions=1 replicas=3 min.insync=2")
 			leader := c.Broker(c.WaitInSync("t")[0].Leader)
 			publish := func() error {

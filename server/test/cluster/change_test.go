@@ -58,7 +58,8 @@ func TestTopicsAreCreatedAndDeletedEverywhereAtOnce(t *testing.T) {
 				c := brokers[i%3].Line()
 				for n := range 60 {
 					command := []string{
-						"TOPIC CREATE orders partitions=3", "SEND orders x", "TOPIC DELETE orders", "SEND orders/1 x", "TOPIC ALTER orders partitions=6 accept_reorder=true",
+						"TOPIC CREATE orders partitions=3", "SEND orders x", "TOPIC DELETE orders",
+						"SEND orders/1 x", "TOPIC ALTER orders partitions=6 accept_reorder=true",
 					}[(n+i)%5]
 					begin := time.Now()
 					if got := c.Ask(command); strings.Contains(got, "LEASE_HELD") || time.Since(begin) > 20*time.Second {

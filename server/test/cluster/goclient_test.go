@@ -252,7 +252,8 @@ func TestGoClientFollowsLeadersOfKilledBroker(t *testing.T) {
 		}
 		tasks.Wait()
 		direct, forwarded = split(t, c, "orders", count.reset())
-		t.Logf("after the faults: %d to the leader, %d to others; %d records are there twice, %d had an unknown outcome", direct, forwarded, got.twice, unknown.Load())
+		t.Logf("after the faults: %d to the leader, %d to others; %d records are there twice, %d had an unknown outcome",
+			direct, forwarded, got.twice, unknown.Load())
 		if len(got.seen) != l.sent || got.twice > 0 {
 			t.Errorf("%d records, %d twice, %d had an unknown outcome", len(got.seen), got.twice, unknown.Load())
 		}

@@ -163,7 +163,10 @@ func TestOldTransactionIsReportedAndCanBeAborted(t *testing.T) {
 		page, _ := io.ReadAll(res.Body)
 		_ = res.Body.Close()
 		text := string(page) + scenario.Metrics(t, coordinator)
-		for _, want := range []string{"the oldest, shop, began 40", "readers of orders/0 (groups: billing)", "transactions_open 1", "transaction_oldest_seconds 40"} {
+		for _, want := range []string{
+			"the oldest, shop, began 40", "readers of orders/0 (groups: billing)",
+			"transactions_open 1", "transaction_oldest_seconds 40",
+		} {
 			if !strings.Contains(text, want) {
 				t.Errorf("%q is missing in %s", want, page)
 			}

@@ -24,7 +24,8 @@ func TestPartitionsOfAKilledBrokerReturnWithIt(t *testing.T) {
 		}
 		offline := slices.Index(scenario.LeadersOf(t, brokers[0], "orders"), 2)
 		brokers[1].Kill()
-		scenario.Ask(t, brokers[2], fmt.Sprintf("SEND orders/%d during", offline), fmt.Sprintf("-ERR STORAGE_UNAVAILABLE 'orders/%d is offline: broker 2 cannot be reached", offline))
+		scenario.Ask(t, brokers[2], fmt.Sprintf("SEND orders/%d during", offline),
+			fmt.Sprintf("-ERR STORAGE_UNAVAILABLE 'orders/%d is offline: broker 2 cannot be reached", offline))
 		scenario.Ask(t, brokers[2], "TOPIC CREATE new partitions=4", "+OK new") // on the others
 		for id := range 4 {
 			scenario.Ask(t, brokers[0], fmt.Sprintf("SEND new/%d x", id), "+OK")

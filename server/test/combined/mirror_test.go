@@ -15,7 +15,8 @@ func drillMirror(s *script) func() {
 	s.createAtNATS(s.topic, s.name, s.name+".>")
 	s.putAtNATS("a b c d e")
 	s.callNATS("STREAM.PURGE.#", object{"seq": 2})
-	s.callNATS("CONSUMER.CREATE.#.reader", object{"stream_name": s.name, "config": object{"durable_name": "reader", "ack_policy": "explicit", "ack_wait": time.Hour}})
+	s.callNATS("CONSUMER.CREATE.#.reader",
+		object{"stream_name": s.name, "config": object{"durable_name": "reader", "ack_policy": "explicit", "ack_wait": time.Hour}})
 	s.consumeAtNATS("reader")
 	sim.Reload(s.cluster, fmt.Sprintf("mirrors: [{name: old, nats: \"nats://%s\", topics: [%s]}]\n", natsAddress, s.name))
 	s.awaitValues("#", "b c d e")

@@ -180,7 +180,8 @@ func drillActions(s *script) func() {
 	s.without("create", "group").mayNot("GROUP CREATE #-new")
 	return func() {
 		u.close()
-		u.mayNot("CLUSTER MOVE #/0 to=1", "CLUSTER ELECT #/0 unclean=true", "TIER LIST", "BACKUP TOPICS", "BACKUP READ id 0 0", "USER ADD new", "USER DELETE admin")
+		u.mayNot("CLUSTER MOVE #/0 to=1", "CLUSTER ELECT #/0 unclean=true", "TIER LIST",
+			"BACKUP TOPICS", "BACKUP READ id 0 0", "USER ADD new", "USER DELETE admin")
 		s.holds("a1 b1")
 		s.hasCommitted(1)
 	}

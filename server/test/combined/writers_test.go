@@ -60,7 +60,10 @@ var writers = []*action{
 	transacting(producing, action{name: "open Kafka transaction", run: inKafka((*kafkaProducer).leave), companion: "resume a transaction"}),
 	transacting(producing, action{name: "fenced Kafka commit", run: inKafka((*kafkaProducer).outlive)}),
 	transacting(producing, action{name: "late Kafka commit", run: inKafka((*kafkaProducer).repeatLate)}),
-	transacting(producing, action{name: "Kafka commit with position", run: inKafka((*kafkaProducer).advanceGroup), needs: mayConsume, companion: "Kafka commit"}),
+	transacting(producing, action{
+		name: "Kafka commit with position", run: inKafka((*kafkaProducer).advanceGroup),
+		needs: mayConsume, companion: "Kafka commit",
+	}),
 }
 
 func batching(name string, send func(*call, []*draft) (int64, error), success model.Outcome) *action {

@@ -46,7 +46,8 @@ func Main(m *testing.M, tags ...string) int {
 	if raceDetector {
 		args = append(args, "-race")
 	}
-	build := exec.Command("go", append(args, "github.com/trunkline-mq/trunkline/server/trunkline-server", "github.com/trunkline-mq/trunkline/clients/trunkline")...)
+	build := exec.Command("go",
+		append(args, "github.com/trunkline-mq/trunkline/server/trunkline-server", "github.com/trunkline-mq/trunkline/clients/trunkline")...)
 	if out, err := build.CombinedOutput(); err != nil {
 		fmt.Fprintf(os.Stderr, "build the binaries: %v\n%s", err, out)
 		return 1

@@ -29,7 +29,8 @@ func TestConsumerProtocolWithTransactionsToolsAndBackups(t *testing.T) {
 		t.Fatalf("the transaction was aborted: %v", err)
 	}
 	fillTopic(t, s.Kafka, "orders", 1, 1)
-	shell(t, s, "trunkline group info billing | tr -s ' '", "lag: 1 record…Stable, type consumer, assignor uniform… connected 1 orders 127.0.0.1:… biller … ago")
+	shell(t, s, "trunkline group info billing | tr -s ' '",
+		"lag: 1 record…Stable, type consumer, assignor uniform… connected 1 orders 127.0.0.1:… biller … ago")
 	res, err := http.Get("http://" + s.HTTP + "/groups/billing")
 	must(t, err)
 	defer res.Body.Close()

@@ -28,7 +28,10 @@ func TestClientsFollowLeaders(t *testing.T) {
 	roundTrip("at first")
 	leader := c.Broker(c.WaitInSync("a")[0].Leader)
 	follower := c.Others(leader)[0]
-	for _, r := range []kmsg.Request{kafkaconn.Produce("a", 0, kafkaconn.Batch("x")), kafkaconn.Fetch("a", 0, 0), kafkaconn.ListOffsets("a", 0, -1), kafkaconn.EndOfEpoch("a", 0, 0)} {
+	for _, r := range []kmsg.Request{
+		kafkaconn.Produce("a", 0, kafkaconn.Batch("x")), kafkaconn.Fetch("a", 0, 0),
+		kafkaconn.ListOffsets("a", 0, -1), kafkaconn.EndOfEpoch("a", 0, 0),
+	} {
 		expectCode(t, kmsg.NameForKey(r.Key())+" at a follower", ask(t, follower.Kafka, r), kerr.NotLeaderForPartition)
 	}
 	leader.Kill()

@@ -45,7 +45,8 @@ func newMember(t *testing.T, address, group string, options ...kgo.Opt) *kgo.Cli
 // shell runs a command line, whose output must match a pattern in which … stands for any text.
 func shell(t *testing.T, s *harness.Server, command, want string) {
 	t.Helper()
-	if got, _ := harness.NewConsole(t, s.Client).Run(t, command); !regexp.MustCompile("(?s)" + strings.ReplaceAll(regexp.QuoteMeta(want), "…", ".*")).MatchString(got) {
+	if got, _ := harness.NewConsole(t, s.Client).Run(t,
+		command); !regexp.MustCompile("(?s)" + strings.ReplaceAll(regexp.QuoteMeta(want), "…", ".*")).MatchString(got) {
 		t.Fatalf("%s: got\n%s\nwant %s", command, got, want)
 	}
 }
@@ -61,7 +62,8 @@ func TestGroupChangesItsProtocolAndKeepsItsPositions(t *testing.T) {
 	must(t, c.CommitUncommittedOffsets(patient(t)))
 	fillTopic(t, s.Kafka, "orders", 2, 1)
 	shell(t, s, "trunkline group ls | tr -s ' '", name+" 1 2 2")
-	shell(t, s, "trunkline group info "+name+" | tr -s ' '", "Stable, type consumer, assignor cooperative-sticky…biller-… connected 2 orders 127.0.0.1:… biller")
+	shell(t, s, "trunkline group info "+name+" | tr -s ' '",
+		"Stable, type consumer, assignor cooperative-sticky…biller-… connected 2 orders 127.0.0.1:… biller")
 	shell(t, s, "trunkline group lag "+name, "biller-")
 	shell(t, s, "trunkline sub orders --exit --group "+name, "BAD_SETTING…members that use the Kafka")
 	shell(t, s, "trunkline group seek "+name+" orders@earliest", "GROUP_ACTIVE")
@@ -87,7 +89,8 @@ func TestGroupChangesItsProtocolAndKeepsItsPositions(t *testing.T) {
 	if len(g.Members) != 1 || assigned.ReadFrom(g.Members[0].MemberAssignment) != nil || len(assigned.Topics[0].Partitions) != 2 || g.State != "Stable" {
 		t.Fatalf("described as %+v", g)
 	}
-	if all := ask(t, s.Kafka, &kmsg.ListGroupsRequest{Version: 5}).(*kmsg.ListGroupsResponse).Groups; len(all) != 1 || all[0].Group != id || all[0].ProtocolType != "consumer" {
+	if all := ask(t, s.Kafka, &kmsg.ListGroupsRequest{Version: 5}).(*kmsg.ListGroupsResponse).Groups; len(all) != 1 ||
+		all[0].Group != id || all[0].ProtocolType != "consumer" {
 		t.Errorf("listed as %+v", all)
 	}
 	must(t, text.Conn().Close())
@@ -112,7 +115,8 @@ func TestLagIsUnknownBeforeTheFirstCommit(t *testing.T) {
 	poll(t, newMember(t, s.Kafka, "订单服务"), 3)
 	shell(t, s, "trunkline group lag 订单服务 | tr -s ' '", "订单服务: lag unknown…orders/0 … no commit yet 3 unknown")
 	shell(t, s, "trunkline doctor", "of 订单服务 has no commit yet in orders/0")
-	for path, want := range map[string]string{"/groups/订单服务": "no commit yet", "/v1/groups/订单服务/lag": `"offset":-1`, "/metrics": "group_lag_unknown_partitions{"} {
+	for path, want := range map[string]string{"/groups/订单服务": "no commit yet",
+		"/v1/groups/订单服务/lag": `"offset":-1`, "/metrics": "group_lag_unknown_partitions{"} {
 		res, err := http.Get("http://" + s.HTTP + path)
 		must(t, err)
 		page, _ := io.ReadAll(res.Body)
@@ -171,8 +175,11 @@ func TestStaticMemberAndRestartCauseNoRebalance(t *testing.T) {
 	c.Close()
 	s.Kill()
 	s.Restart()
-	expectCode(t, "the member", ask(t, s.Kafka, &kmsg.HeartbeatRequest{Version: 4, Group: "g", Generation: generation, MemberID: id, InstanceID: new("one")}), nil)
-	expectCode(t, "the replaced member", ask(t, s.Kafka, &kmsg.HeartbeatRequest{Version: 4, Group: "g", Generation: generation, MemberID: oldID, InstanceID: new("one")}), kerr.FencedInstanceID)
+	expectCode(t, "the member",
+		ask(t, s.Kafka, &kmsg.HeartbeatRequest{Version: 4, Group: "g", Generation: generation, MemberID: id, InstanceID: new("one")}), nil)
+	expectCode(t, "the replaced member", ask(t, s.Kafka, &kmsg.HeartbeatRequest{
+		Version: 4, Group: "g", Generation: generation, MemberID: oldID, InstanceID: new("one"),
+	}), kerr.FencedInstanceID)
 }
 
 func joinRequest(group, member string) *kmsg.JoinGroupRequest {
@@ -198,7 +205,8 @@ func describeGroup(t *testing.T, address, group string) kmsg.DescribeGroupsRespo
 // expectPosition compares offset, leader epoch and metadata of orders/0.
 func expectPosition(t *testing.T, address, group, want string) {
 	t.Helper()
-	res := ask(t, address, &kmsg.OffsetFetchRequest{Version: 7, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}})
+	res := ask(t, address,
+		&kmsg.OffsetFetchRequest{Version: 7, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}})
 	expectCode(t, "fetch", res, nil)
 	p := res.(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0]
 	if got := fmt.Sprintf("%d %d %s", p.Offset, p.LeaderEpoch, *p.Metadata); got != want {
@@ -240,7 +248,9 @@ func TestAllVersionsOfAMembership(t *testing.T) {
 			expectCode(t, "commit of another generation", c.Ask(commit), kerr.IllegalGeneration)
 			commit.Generation = 1
 			expectCode(t, "commit", c.Ask(commit), nil)
-			fetched := c.Ask(&kmsg.OffsetFetchRequest{Version: max(v, 2), Group: g, Groups: []kmsg.OffsetFetchRequestGroup{{Group: g}}}).(*kmsg.OffsetFetchResponse)
+			fetched := c.Ask(&kmsg.OffsetFetchRequest{
+				Version: max(v, 2), Group: g, Groups: []kmsg.OffsetFetchRequestGroup{{Group: g}},
+			}).(*kmsg.OffsetFetchResponse)
 			if v < 8 && fetched.Topics[0].Partitions[0].Offset != 7 || v >= 8 && fetched.Groups[0].Topics[0].Partitions[0].Offset != 7 {
 				t.Errorf("fetched %+v", fetched)
 			}

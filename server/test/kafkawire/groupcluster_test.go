@@ -37,7 +37,8 @@ func TestGroupOutlivesItsCoordinatorWithoutRebalance(t *testing.T) {
 	_, res := at(cluster.Broker(1), joinRequest(group, ""))
 	id, generation := res.(*kmsg.JoinGroupResponse).MemberID, res.(*kmsg.JoinGroupResponse).Generation
 	sync := &kmsg.SyncGroupRequest{
-		Version: 3, Group: group, MemberID: id, Generation: generation, GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: id, MemberAssignment: []byte("all")}},
+		Version: 3, Group: group, MemberID: id, Generation: generation,
+		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: id, MemberAssignment: []byte("all")}},
 	}
 	at(cluster.Broker(1), sync)
 	commit := commitRequest(group, 2, "")

@@ -52,7 +52,8 @@ func TestEveryMechanismChecksThePassword(t *testing.T) {
 	}{{"anna", "anna-secret", nil}, {"anna", "root-secret", kerr.SaslAuthenticationFailed}, {"berta", "anna-secret", kerr.SaslAuthenticationFailed}} {
 		a := scram.Auth{User: row.user, Pass: row.password}
 		for _, m := range []sasl.Mechanism{plain.Auth{User: row.user, Pass: row.password}.AsMechanism(), a.AsSha256Mechanism(), a.AsSha512Mechanism()} {
-			if _, err := newClient(t, s.Kafka, kgo.SASL(m), kgo.RequestRetries(0)).Request(patient(t), kafkaconn.Metadata("a", false)); !errors.Is(err, row.want) {
+			if _, err := newClient(t, s.Kafka, kgo.SASL(m), kgo.RequestRetries(0)).Request(patient(t),
+				kafkaconn.Metadata("a", false)); !errors.Is(err, row.want) {
 				t.Errorf("%s with %s and %s: %v", row.user, m.Name(), row.password, err)
 			}
 		}
@@ -61,7 +62,8 @@ func TestEveryMechanismChecksThePassword(t *testing.T) {
 	expectCode(t, "before the handshake", c.Ask(&kmsg.SASLAuthenticateRequest{Version: 2}), kerr.IllegalSaslState)
 	expectCode(t, "Kerberos", c.Ask(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "GSSAPI"}), kerr.UnsupportedSaslMechanism)
 	c.Ask(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
-	expectCode(t, "as another user", c.Ask(&kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: []byte("root\x00anna\x00anna-secret")}), kerr.SaslAuthenticationFailed)
+	expectCode(t, "as another user", c.Ask(&kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: []byte("root\x00anna\x00anna-secret")}),
+		kerr.SaslAuthenticationFailed)
 	c.AwaitEnd()
 
 	c = kafkaconn.Dial(t, s.Kafka) // after version 0 of the handshake, the messages have no header
@@ -88,7 +90,8 @@ func TestTLSIsRequiredAndACertificateLogsIn(t *testing.T) {
 	cert := ca.Client(t, "anna.example.com")
 	config, _, err := tlsconf.Files{CA: ca.File, Cert: cert.CertFile, Key: cert.KeyFile}.Load()
 	must(t, err)
-	anna := newClient(t, s.Kafka, kgo.DialTLSConfig(config), kgo.DefaultProduceTopic("a"), kgo.ConsumeTopics("a"), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	anna := newClient(t, s.Kafka, kgo.DialTLSConfig(config), kgo.DefaultProduceTopic("a"),
+		kgo.ConsumeTopics("a"), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	must(t, anna.ProduceSync(patient(t), &kgo.Record{Value: make([]byte, 200_000)}).FirstErr())
 	if got := poll(t, anna, 1); len(got[0].Value) != 200_000 {
 		t.Errorf("the value has %d bytes", len(got[0].Value))
@@ -143,7 +146,8 @@ func TestBadInputEndsOnlyItsConnection(t *testing.T) {
 	res, err := http.Get("http://" + s.HTTP + "/metrics")
 	must(t, err)
 	defer res.Body.Close()
-	if page, _ := io.ReadAll(res.Body); !bytes.Contains(page, []byte("trunkline_kafka_refused_connections_total 7")) || !strings.Contains(s.Stderr(), "another port") {
+	if page, _ := io.ReadAll(res.Body); !bytes.Contains(page, []byte("trunkline_kafka_refused_connections_total 7")) ||
+		!strings.Contains(s.Stderr(), "another port") {
 		t.Errorf("the metrics or the log lack the connections: %s", s.Stderr())
 	}
 }

@@ -31,7 +31,8 @@ func TestCopyTakesWhatTheSourceHasAccepted(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	fillLarge(t, s, make([]byte, 3<<20))
-	out, code := harness.NewConsole(t, s.Client).Run(t, "trunkline topic compact t && trunkline topic alter t --set message.bytes=2MiB && trunkline topic copy t u")
+	out, code := harness.NewConsole(t, s.Client).Run(t,
+		"trunkline topic compact t && trunkline topic alter t --set message.bytes=2MiB && trunkline topic copy t u")
 	if code != "0" {
 		t.Fatal(out)
 	}

@@ -53,7 +53,9 @@ func newClient(t *testing.T, address string, options ...kgo.Opt) *kgo.Client {
 	if c, ok := clusters.Load(t); ok {
 		options = append(options, kgo.Dialer(c.(*testcluster.Cluster).DialContext))
 	}
-	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(address), kgo.MetadataMinAge(20 * time.Millisecond), kgo.FetchMaxWait(200 * time.Millisecond)}, options...)...)
+	c, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(address), kgo.MetadataMinAge(20 * time.Millisecond), kgo.FetchMaxWait(200 * time.Millisecond),
+	}, options...)...)
 	must(t, err)
 	t.Cleanup(c.Close)
 	return c

@@ -217,8 +217,10 @@ func TestFetchFollowsItsLimitsInEveryVersion(t *testing.T) {
 		r.Topics = append(r.Topics, kafkaconn.Fetch("missing", 0, 0).Topics...)
 		all := c.Ask(r).(*kmsg.FetchResponse).Topics
 		first, second := all[0].Partitions[0], all[0].Partitions[1]
-		if len(first.RecordBatches) != len(batch) || record.Batch(first.RecordBatches).Check() != nil || first.HighWatermark != 4 || first.LastStableOffset != 4 ||
-			second.RecordBatches == nil || len(second.RecordBatches) > 0 || second.HighWatermark != 4 || all[1].Partitions[0].ErrorCode != kerr.UnknownTopicOrPartition.Code {
+		if len(first.RecordBatches) != len(batch) || record.Batch(first.RecordBatches).Check() != nil ||
+			first.HighWatermark != 4 || first.LastStableOffset != 4 ||
+			second.RecordBatches == nil || len(second.RecordBatches) > 0 || second.HighWatermark != 4 ||
+			all[1].Partitions[0].ErrorCode != kerr.UnknownTopicOrPartition.Code {
 			t.Errorf("version %d: %.300v", version, fmt.Sprint(second, all[1], first))
 		}
 	}
@@ -291,7 +293,8 @@ func TestOffsetsByTimeAndByEpoch(t *testing.T) {
 	}
 	second := c.Ask(kafkaconn.Metadata("a", false)).(*kmsg.MetadataResponse).Topics[0].Partitions[0].LeaderEpoch
 	for epoch, want := range map[int32]int64{first: 3, second: 5, second + 1: -1} {
-		if p := c.Ask(kafkaconn.EndOfEpoch("a", 0, epoch)).(*kmsg.OffsetForLeaderEpochResponse).Topics[0].Partitions[0]; p.EndOffset != want || second <= first {
+		if p := c.Ask(kafkaconn.EndOfEpoch("a", 0, epoch)).(*kmsg.OffsetForLeaderEpochResponse).Topics[0].Partitions[0]; p.EndOffset != want ||
+			second <= first {
 			t.Errorf("epoch %d of %d and %d: %+v, want %d", epoch, first, second, p, want)
 		}
 	}
@@ -308,7 +311,8 @@ func TestMetadataCreatesTopicsOnlyIfBothSidesAllowIt(t *testing.T) {
 	expectCode(t, "a bad name", c.Ask(kafkaconn.Metadata("a b", true)), kerr.InvalidTopicException)
 	expectCode(t, "a live subject", c.Ask(kafkaconn.Metadata("live.a", true)), kerr.InvalidTopicException)
 	m := c.Ask(kafkaconn.Metadata("a", true)).(*kmsg.MetadataResponse)
-	if b := m.Brokers[0]; kafkaconn.Code(m) != 0 || fmt.Sprint(b.Host, ":", b.Port) != s.Kafka || m.Topics[0].Partitions[0].Leader != b.NodeID || m.ControllerID != b.NodeID {
+	if b := m.Brokers[0]; kafkaconn.Code(m) != 0 || fmt.Sprint(b.Host, ":", b.Port) != s.Kafka ||
+		m.Topics[0].Partitions[0].Leader != b.NodeID || m.ControllerID != b.NodeID {
 		t.Errorf("got %+v", m)
 	}
 	byID := &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{TopicID: m.Topics[0].TopicID}}}
@@ -340,7 +344,8 @@ func TestFetchAnswersStayWithinTheServersLimits(t *testing.T) {
 		r, got := kafkaconn.Fetch(storage, 0, 0), 0
 		r.MaxBytes, r.Topics[0].Partitions = math.MaxInt32, nil
 		for p := range int32(partitions) {
-			r.Topics[0].Partitions = append(r.Topics[0].Partitions, kmsg.FetchRequestTopicPartition{Partition: p, CurrentLeaderEpoch: -1, PartitionMaxBytes: math.MaxInt32})
+			r.Topics[0].Partitions = append(r.Topics[0].Partitions,
+				kmsg.FetchRequestTopicPartition{Partition: p, CurrentLeaderEpoch: -1, PartitionMaxBytes: math.MaxInt32})
 		}
 		for _, p := range c.Ask(r).(*kmsg.FetchResponse).Topics[0].Partitions {
 			got += len(p.RecordBatches)

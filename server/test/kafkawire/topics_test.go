@@ -40,7 +40,8 @@ func validating(r kmsg.Request) kmsg.Request {
 func assigned(topic string, broker int32, ids ...int32) *kmsg.CreateTopicsRequest {
 	r := kafkaconn.CreateTopic(topic, -1, -1)
 	for _, id := range ids {
-		r.Topics[0].ReplicaAssignment = append(r.Topics[0].ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: id, Replicas: []int32{broker}})
+		r.Topics[0].ReplicaAssignment = append(r.Topics[0].ReplicaAssignment,
+			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: id, Replicas: []int32{broker}})
 	}
 	return r
 }
@@ -145,7 +146,9 @@ func TestAdministrationReturnsTheCodesOfKafka(t *testing.T) {
 		{"internal name of Kafka", create("__consumer_offsets", 1, 1), kerr.InvalidTopicException},
 		{"above limits.payload", change("a.b", opSet, "max.message.bytes=2000000000"), nil},
 		{"no policy left", change("a.b", opSubtract, "cleanup.policy=delete"), kerr.InvalidConfig},
-		{"alter a broker", edited(change("1", opSet, "num.io.threads=3"), func(r *kmsg.IncrementalAlterConfigsRequest) { r.Resources[0].ResourceType = ofBroker }), kerr.InvalidRequest},
+		{"alter a broker", edited(change("1", opSet, "num.io.threads=3"), func(r *kmsg.IncrementalAlterConfigsRequest) {
+			r.Resources[0].ResourceType = ofBroker
+		}), kerr.InvalidRequest},
 	} {
 		if got := kerr.TypedErrorForCode(kafkaconn.Code(ask(t, address, row.request))); got != row.want {
 			t.Errorf("%s: got %v, want %v", row.name, got, row.want)
@@ -157,7 +160,8 @@ func TestConfigsComeBackAsTheyWereSet(t *testing.T) {
 	s := start(t)
 	given := []string{"cleanup.policy=compact", "max.message.bytes=1048588", "min.cleanable.dirty.ratio=0.01", "retention.ms=100", "segment.ms=604800000"}
 	made := succeed(t, s.Kafka, kafkaconn.CreateTopic("t", -1, -1, given...)).(*kmsg.CreateTopicsResponse).Topics[0]
-	if id := succeed(t, s.Kafka, kafkaconn.Metadata("t", false)).(*kmsg.MetadataResponse).Topics[0].TopicID; made.TopicID != id || made.NumPartitions != 1 || made.ReplicationFactor != 1 || len(made.Configs) != 33 {
+	if id := succeed(t, s.Kafka, kafkaconn.Metadata("t", false)).(*kmsg.MetadataResponse).Topics[0].TopicID; made.TopicID != id ||
+		made.NumPartitions != 1 || made.ReplicationFactor != 1 || len(made.Configs) != 33 {
 		t.Errorf("created %+v with the id %x", made, id)
 	}
 	expect := func(s *harness.Server, want ...string) {
@@ -225,7 +229,8 @@ func TestDeleteRecordsAndLogDirs(t *testing.T) {
 	succeed(t, s.Kafka, kafkaconn.Produce("t", 1, kafkaconn.Batch("a", "b", "c")))
 	r := &kmsg.DescribeLogDirsRequest{Version: 4}
 	dir := succeed(t, s.Kafka, r).(*kmsg.DescribeLogDirsResponse).Dirs[0]
-	if all := dir.Topics[0].Partitions; dir.Dir != filepath.Join(s.Data, "logs") || dir.TotalBytes <= 0 || len(all) != 2 || all[0].Size != 0 || all[1].Size == 0 {
+	if all := dir.Topics[0].Partitions; dir.Dir != filepath.Join(s.Data, "logs") ||
+		dir.TotalBytes <= 0 || len(all) != 2 || all[0].Size != 0 || all[1].Size == 0 {
 		t.Errorf("got %+v", dir)
 	}
 	r.Topics = []kmsg.DescribeLogDirsRequestTopic{{Topic: "t", Partitions: []int32{1, 7}}}
@@ -233,7 +238,8 @@ func TestDeleteRecordsAndLogDirs(t *testing.T) {
 		t.Errorf("got %+v", all)
 	}
 	for _, step := range [][2]int64{{2, 2}, {1, 2}, {-1, 3}} {
-		if got := succeed(t, s.Kafka, kafkaconn.DeleteRecords("t", 1, step[0])).(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0].LowWatermark; got != step[1] {
+		if got := succeed(t, s.Kafka,
+			kafkaconn.DeleteRecords("t", 1, step[0])).(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0].LowWatermark; got != step[1] {
 			t.Errorf("after a deletion below %d, the log starts at %d", step[0], got)
 		}
 	}
@@ -259,7 +265,10 @@ func TestNamesOfKafkaWorkEverywhere(t *testing.T) {
 		}
 		must(t, newClient(t, s.Kafka).ProduceSync(patient(t), &kgo.Record{Topic: name, Value: []byte("one")}).FirstErr())
 		trunkline(t, s, "pub", name, "two")
-		for _, args := range [][]string{{"get", name}, {"sub", name + "@earliest", "--count", "2"}, {"sub", name, "--group", fmt.Sprint("g", i), "--count", "2"}} {
+		for _, args := range [][]string{
+			{"get", name}, {"sub", name + "@earliest", "--count", "2"},
+			{"sub", name, "--group", fmt.Sprint("g", i), "--count", "2"},
+		} {
 			if out := trunkline(t, s, args...); !strings.Contains(out, "one") || !strings.Contains(out, "two") {
 				t.Errorf("%q prints %q", args, out)
 			}
@@ -317,17 +326,20 @@ func TestConfigsAndPartitionsChangeAtAnyBroker(t *testing.T) {
 		n := int32(i + 1)
 		succeed(t, b.Kafka, kafkaconn.CreatePartitions("__t", n+1))
 		succeed(t, b.Kafka, kafkaconn.ChangeConfigs("__t", opSet, fmt.Sprint("segment.jitter.ms=", n)))
-		if got, want := setConfigs(t, brokers[0].Kafka, "__t"), []string{"min.insync.replicas=3", fmt.Sprint("segment.jitter.ms=", n)}; !slices.Equal(got, want) {
+		if got, want := setConfigs(t, brokers[0].Kafka, "__t"), []string{"min.insync.replicas=3",
+			fmt.Sprint("segment.jitter.ms=", n)}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
-		if got := succeed(t, b.Kafka, kafkaconn.DeleteRecords("__t", 0, int64(n))).(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0]; got.LowWatermark != int64(n) {
+		if got := succeed(t, b.Kafka,
+			kafkaconn.DeleteRecords("__t", 0, int64(n))).(*kmsg.DeleteRecordsResponse).Topics[0].Partitions[0]; got.LowWatermark != int64(n) {
 			t.Errorf("broker %d has trimmed to %d", n, got.LowWatermark)
 		}
 		of := succeed(t, b.Kafka, kafkaconn.DescribeConfigs(ofBroker, fmt.Sprint(n), "default.replication.factor")).(*kmsg.DescribeConfigsResponse).Resources[0]
 		if len(of.Configs) != 1 || *of.Configs[0].Value != "3" {
 			t.Errorf("broker %d has %+v", n, of)
 		}
-		if dir := succeed(t, b.Kafka, &kmsg.DescribeLogDirsRequest{Version: 4}).(*kmsg.DescribeLogDirsResponse).Dirs[0]; len(dir.Topics[0].Partitions) != i+2 || dir.Topics[0].Partitions[0].Size == 0 && i < 2 {
+		if dir := succeed(t, b.Kafka, &kmsg.DescribeLogDirsRequest{Version: 4}).(*kmsg.DescribeLogDirsResponse).Dirs[0]; len(dir.Topics[0].Partitions) != i+
+			2 || dir.Topics[0].Partitions[0].Size == 0 && i < 2 {
 			t.Errorf("broker %d has %+v", n, dir)
 		}
 	}

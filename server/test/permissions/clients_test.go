@@ -102,7 +102,8 @@ func goClient(w *world) {
 }
 
 func commandLine(w *world) {
-	w.do("TOPIC CREATE cli.orders", "TOPIC CREATE cli.secret", "TOPIC CREATE clilog subjects=cli.kept.*", "GROUP CREATE cli.orders:q share=records ack=explicit start=earliest")
+	w.do("TOPIC CREATE cli.orders", "TOPIC CREATE cli.secret", "TOPIC CREATE clilog subjects=cli.kept.*",
+		"GROUP CREATE cli.orders:q share=records ack=explicit start=earliest")
 	const reads = "consume topic:cli.orders"
 	for _, test := range []struct {
 		rules, command, want string

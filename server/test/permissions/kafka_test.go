@@ -60,8 +60,10 @@ func kafkaRows() []kafkaRow {
 		{request: kafkaconn.DescribeConfigs(kmsg.ConfigResourceTypeBroker, "1"), rules: []string{"describe cluster"}},
 		{request: kafkaconn.AlterConfigs("kw-made", "segment.ms=60000"), rules: []string{"alter topic:kw-made"}},
 		{request: kafkaconn.ChangeConfigs("kw-made", kmsg.IncrementalAlterConfigOpSet, "retention.ms=-1"), rules: []string{"alter topic:kw-made"}},
-		{request: kafkaconn.AlterConfigs("kw-made"), rules: []string{"alter topic:kw-made", "delete topic:kw-made"}, before: "TOPIC ALTER kw-made retention.time=-1"},
-		{request: kafkaconn.ChangeConfigs("kw-made", kmsg.IncrementalAlterConfigOpAppend, "cleanup.policy=compact"), rules: []string{"alter topic:kw-made", "delete topic:kw-made"}},
+		{request: kafkaconn.AlterConfigs("kw-made"), rules: []string{"alter topic:kw-made", "delete topic:kw-made"},
+			before: "TOPIC ALTER kw-made retention.time=-1"},
+		{request: kafkaconn.ChangeConfigs("kw-made", kmsg.IncrementalAlterConfigOpAppend, "cleanup.policy=compact"),
+			rules: []string{"alter topic:kw-made", "delete topic:kw-made"}},
 		{request: kafkaconn.DeleteRecords("kw-made", 0, -1), rules: []string{"delete topic:kw-made"}},
 		{request: kafkaconn.DeleteTopics("kw-made"), rules: []string{"delete topic:kw-made"}},
 		{request: kafkaconn.CreateTopic(".kw..made", 1, 1), rules: []string{"create topic:.kw..made"}},
@@ -85,8 +87,10 @@ func kafkaRows() []kafkaRow {
 		}}, rules: []string{"alter group:kw.g", "consume topic:kw"}},
 		{request: &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"kw.g"}}, rules: []string{"describe group:kw.g"}},
 		{request: (&kafkaconn.Member{Group: "kw.new", ID: "m", Epoch: 1}).Heartbeat(), rules: []string{"consume group:kw.new"}},
-		{request: (&kafkaconn.Member{Group: "kw.new", ID: "m", Topics: []string{"kw"}}).Heartbeat(), rules: []string{"consume group:kw.new", "describe topic:kw"}},
-		{request: kafkaconn.ChangeGroupConfigs("kw.set", kmsg.IncrementalAlterConfigOpSet, "consumer.session.timeout.ms=50000"), rules: []string{"kafka:alter-configs group:kw.set"}},
+		{request: (&kafkaconn.Member{Group: "kw.new", ID: "m", Topics: []string{"kw"}}).Heartbeat(),
+			rules: []string{"consume group:kw.new", "describe topic:kw"}},
+		{request: kafkaconn.ChangeGroupConfigs("kw.set", kmsg.IncrementalAlterConfigOpSet, "consumer.session.timeout.ms=50000"),
+			rules: []string{"kafka:alter-configs group:kw.set"}},
 		{request: kafkaconn.DescribeConfigs(kmsg.ConfigResourceTypeGroupConfig, "kw.set"), rules: []string{"describe group:kw.set"}},
 		{request: &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"kw.new"}}, rules: []string{"describe group:kw.new"}},
 		{request: &kmsg.ListGroupsRequest{Version: 5}},
@@ -178,7 +182,10 @@ func tryKafka(w *world) {
 // exceedACLs tries what our nearest actions permit beyond Kafka's operations, and the reverse.
 func exceedACLs(w *world) {
 	u := w.with("kafka:read,kafka:alter topic:kw", "kafka:delete group:kw>", "kafka:all cluster")
-	for _, command := range []string{"TOPIC ALTER kw replicas=1", "GROUP DELETE kw.g force=true", "CLUSTER CLIENTS", "CLUSTER REBALANCE", api("STREAM.INFO.kw", "")} {
+	for _, command := range []string{
+		"TOPIC ALTER kw replicas=1", "GROUP DELETE kw.g force=true",
+		"CLUSTER CLIENTS", "CLUSTER REBALANCE", api("STREAM.INFO.kw", ""),
+	} {
 		w.refused(u, "lacks the permission", command)
 	}
 	w.refused(w.with("kafka:all topic:kw", "kafka:describe topic:kw deny=true"), "a rule denies it", "TOPIC DELETE kw", api("STREAM.DELETE.kw", ""))

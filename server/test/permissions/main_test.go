@@ -108,7 +108,10 @@ func secure(t *testing.T, brokers ...*broker) *world {
 		w.eventually(b, user{}, "CLUSTER INFO", func(got string) bool { return strings.Count(got, `"state":"running"`) == len(brokers) })
 	}
 	var got string
-	w.eventually(brokers[0], user{}, "USER ADD root admin=true token=true", func(text string) bool { got = text; return !strings.Contains(got, "NOT_SUPPORTED") })
+	w.eventually(brokers[0], user{}, "USER ADD root admin=true token=true", func(text string) bool {
+		got = text
+		return !strings.Contains(got, "NOT_SUPPORTED")
+	})
 	w.root = user{"root", w.field(got, "new_token")}
 	w.awaitRules("root", 0)
 	return w
@@ -356,7 +359,8 @@ func api(subject, body string) string { return pub("$JS.API."+subject+" "+inbox,
 
 // consumer returns the request that creates a durable consumer. Its records are not delivered again.
 func consumer(stream, name, more string) string {
-	return api("CONSUMER.CREATE."+stream+"."+name, fmt.Sprintf(`{"stream_name":%q,"config":{"durable_name":%q,"ack_policy":"explicit","ack_wait":3600000000000%s}}`, stream, name, more))
+	return api("CONSUMER.CREATE."+stream+"."+name,
+		fmt.Sprintf(`{"stream_name":%q,"config":{"durable_name":%q,"ack_policy":"explicit","ack_wait":3600000000000%s}}`, stream, name, more))
 }
 
 // stream returns the request that creates a stream for the subjects <name>.*.

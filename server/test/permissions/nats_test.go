@@ -39,7 +39,8 @@ func natsLibrary(w *world) {
 	w.must(err)
 	w.must(m.DoubleAck(w.patient()))
 	w.acl("DELETE", u, "consume group:lib:worker")
-	if _, err = worker.Next(jetstream.FetchContext(w.patient()), jetstream.FetchHeartbeat(harness.Patience/4)); err == nil || !strings.Contains(err.Error(), notAllowed) {
+	if _, err = worker.Next(jetstream.FetchContext(w.patient()), jetstream.FetchHeartbeat(harness.Patience/4)); err == nil ||
+		!strings.Contains(err.Error(), notAllowed) {
 		w.Errorf("a pull after the revocation: %v", err)
 	}
 

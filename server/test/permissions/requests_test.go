@@ -145,7 +145,8 @@ var rows = []row{
 	{"CLUSTER ELECT orders/0 unclean=true dry_run=true", "alter cluster; alter topic:orders", ""}, {"CLUSTER CONFIRM", runsCluster, ""},
 	{"CLUSTER CANCEL dry_run=true", runsCluster, ""}, {"CLUSTER REBALANCE dry_run=true", runsCluster, ""}, {"CLUSTER MOVE orders/0 to=9", runsCluster, ""},
 	{"CLUSTER SCHEMAS", seesCluster, "configured"},
-	{"CLUSTER CLIENTS", seesCluster, "connections"}, {"CLUSTER DRAIN 9", runsCluster, ""}, {"CLUSTER UNDRAIN 9", runsCluster, ""}, {"CLUSTER REMOVE 9", runsCluster, ""},
+	{"CLUSTER CLIENTS", seesCluster, "connections"}, {"CLUSTER DRAIN 9", runsCluster, ""},
+	{"CLUSTER UNDRAIN 9", runsCluster, ""}, {"CLUSTER REMOVE 9", runsCluster, ""},
 	{"PLUGIN LIST", seesCluster, "filelog"}, {"PLUGIN INFO storage/filelog", seesCluster, "filelog"}, {"PLUGIN RELOAD storage/none", runsCluster, "-ERR"},
 	{"TIER LIST", runsCluster, "tier.url"}, {"TIER ATTACH none", runsCluster, "tier.url"}, {"TIER TAKEOVER none", runsCluster, "tier.url"},
 	{"TIER RELEASE none", runsCluster + "; alter topic:none", "UNKNOWN_TOPIC"},
@@ -282,11 +283,13 @@ var rows = []row{
 	{"POST /v1/topics/orders/records?lines x", "produce topic:orders", `"stored":1`}, {"/v1/topics/orders/groups", "describe topic:orders", "groups"},
 	{"/v1/tier", runsCluster, "tier.url"}, {"POST /v1/tier/none/attach", runsCluster, "tier.url"}, {"POST /v1/tier/none/takeover", runsCluster, "tier.url"},
 	{"POST /v1/tier/none/release", runsCluster + "; alter topic:none", "UNKNOWN_TOPIC"},
-	{"/v1/mirrors", seesCluster, "mirrors"}, {"/v1/mirrors/none", seesCluster, "UNKNOWN_MIRROR"}, {"POST /v1/mirrors/none/promote", runsCluster, "UNKNOWN_MIRROR"},
+	{"/v1/mirrors", seesCluster, "mirrors"}, {"/v1/mirrors/none", seesCluster, "UNKNOWN_MIRROR"},
+	{"POST /v1/mirrors/none/promote", runsCluster, "UNKNOWN_MIRROR"},
 	{"/v1/topics/S/schedules", "consume topic:S", "allow_msg_schedules"}, {"DELETE /v1/topics/S/schedules/S.a", "produce topic:S.a", "allow_msg_schedules"},
 	{"/v1/buckets", "describe topic:KV_b", shown + "KV_b"}, {"/v1/buckets/b/keys", readsKeys, treasure},
 	{"/v1/buckets/b/keys/k", readsKeys, treasure}, {"/v1/buckets/b/keys/k/history", readsKeys, treasure},
-	{"PUT /v1/buckets/b/keys/k?revision=9 x", "produce topic:$KV.b.k", "has changed"}, {"DELETE /v1/buckets/b/keys/k?revision=9", "produce topic:$KV.b.k", "has changed"},
+	{"PUT /v1/buckets/b/keys/k?revision=9 x", "produce topic:$KV.b.k", "has changed"},
+	{"DELETE /v1/buckets/b/keys/k?revision=9", "produce topic:$KV.b.k", "has changed"},
 	{"PUT /v1/buckets/none/keys/k x", "produce topic:$KV.none.k", "UNKNOWN_TOPIC"},
 	{"/v1/buckets/b/files", readsFiles, "UNKNOWN_TOPIC"}, {"/v1/buckets/b/files/f", readsFiles, "UNKNOWN_TOPIC"},
 	{"/v1/users", admin, "root"}, {"/v1/users/root", admin, "logins"}, {`POST /v1/users {"name":"root"}`, admin, "USER_EXISTS"},
@@ -482,7 +485,8 @@ func (r row) tryAllowed(w *world) {
 		u = w.root
 	}
 	got := r.try(w, u)
-	if !strings.Contains(got, strings.TrimPrefix(r.want, shown)) || strings.Contains(got, notAllowed) || r.needs != nothing && strings.Contains(got, "NOT_AUTHENTICATED") {
+	if !strings.Contains(got, strings.TrimPrefix(r.want, shown)) || strings.Contains(got, notAllowed) ||
+		r.needs != nothing && strings.Contains(got, "NOT_AUTHENTICATED") {
 		w.Errorf("%q with %s: want %q, got %s", r.request, r.needs, r.want, got)
 	}
 }

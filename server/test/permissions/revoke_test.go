@@ -26,7 +26,10 @@ func revokeRoutes(w *world) {
 	w.do("TOPIC CREATE route.topic", "TOPIC CREATE routelog subjects=route.kept.*")
 	u := w.add("route", "produce topic:route.>")
 	c := w.dial(u)
-	commands := []string{"SEND route.topic x", produce("route.topic/0", -1), "SEND route.kept.a x", live("route.live", "x"), pub("_INBOX.a route.replies.1", "x")}
+	commands := []string{
+		"SEND route.topic x", produce("route.topic/0", -1), "SEND route.kept.a x",
+		live("route.live", "x"), pub("_INBOX.a route.replies.1", "x"),
+	}
 	for _, command := range commands {
 		w.lacks(c.ask(command), "-ERR")
 	}

@@ -41,10 +41,12 @@ func (c *conn) repeat(command, want string) (got string) {
 }
 
 func wildcards(w *world) {
-	w.do("TOPIC CREATE wild.open", "TOPIC CREATE wild.secret", "SEND wild.open early", "SEND wild.secret "+treasure, "TOPIC CREATE wildlog subjects=wild.kept.*", "SEND wild.kept.a "+treasure)
+	w.do("TOPIC CREATE wild.open", "TOPIC CREATE wild.secret", "SEND wild.open early",
+		"SEND wild.secret "+treasure, "TOPIC CREATE wildlog subjects=wild.kept.*", "SEND wild.kept.a "+treasure)
 	c := w.dial(w.with("consume topic:wild.>", "consume topic:wild.secret deny=true", "consume topic:wild.secret.> deny=true"))
 	got := c.expect("SUB >@earliest 1", "early") + c.ask("SUB > 2") + c.repeat(live("wild.live", "ready"), "ready")
-	w.do(live("wild.secret.live", treasure), live("tame.live", treasure), "SEND wild.secret "+treasure, "SEND wild.secret.later "+treasure, live("wild.live", "last"))
+	w.do(live("wild.secret.live", treasure), live("tame.live", treasure),
+		"SEND wild.secret "+treasure, "SEND wild.secret.later "+treasure, live("wild.live", "last"))
 	got += c.until("last")
 	w.do("SEND wild.later late")
 	got += c.until("late") + c.ask("UNSUB 2")
@@ -146,7 +148,8 @@ func ownedIDs(w *world) {
 }
 
 func hiddenNames(w *world) {
-	w.do("TOPIC CREATE vault.one subjects=hid.a.*", "TOPIC CREATE vault.two subjects=hid.b.*", "TOPIC CREATE vault.plain", "TOPIC CREATE hid.own subjects=hid.own.*",
+	w.do("TOPIC CREATE vault.one subjects=hid.a.*", "TOPIC CREATE vault.two subjects=hid.b.*",
+		"TOPIC CREATE vault.plain", "TOPIC CREATE hid.own subjects=hid.own.*",
 		"GROUP CREATE hid", "GROUP SEEK hid vault.plain@0", "GROUP CREATE hid2", "GROUP CREATE hid.own:q share=records ack=explicit dead_letter=vault.letters")
 	w.avoid("hid")
 	w.dial(w.root).expect("JOIN hid vault.plain", "ASSIGN")
@@ -154,8 +157,9 @@ func hiddenNames(w *world) {
 	for command, want := range map[string]string{
 		"GET hid.a.x": notAllowed, "OFFSETS hid.a.x@earliest": notAllowed, "SUB hid.a.x@earliest 1": notAllowed, "GET hid.*.x": "NOT_SUPPORTED",
 		"TOPIC INFO hid.a.x": "UNKNOWN_TOPIC", produce("hid.a.x/0", -1): "BAD_ADDRESS",
-		"TOPIC CREATE hid.a.x": "NAME_COLLISION", "TOPIC CREATE hid.c subjects=hid.a.>": "NAME_COLLISION", "TOPIC ALTER hid.own subjects=hid.a.>": "NAME_COLLISION",
-		"TOPIC CREATE vault_plain": "NAME_COLLISION", api("STREAM.INFO.vault_one", ""): notAllowed,
+		"TOPIC CREATE hid.a.x": "NAME_COLLISION", "TOPIC CREATE hid.c subjects=hid.a.>": "NAME_COLLISION",
+		"TOPIC ALTER hid.own subjects=hid.a.>": "NAME_COLLISION",
+		"TOPIC CREATE vault_plain":             "NAME_COLLISION", api("STREAM.INFO.vault_one", ""): notAllowed,
 		"GROUP INFO hid": "DATA", "GROUP LAG hid": "DATA", "COMMITTED hid": "DATA", "GROUP INFO hid.own:q": "DATA", "GROUP SEEK hid2 from=hid": notAllowed,
 		api("INFO", ""): `"streams":1,`,
 	} {
@@ -202,7 +206,8 @@ func flowControl(w *world) {
 }
 
 func advisories(w *world) {
-	w.do("TOPIC CREATE adv.mine", "TOPIC CREATE adv.theirs", "SEND adv.mine x", "SEND adv.theirs x", consumer("adv_mine", "c", ""), consumer("adv_theirs", "c", ""))
+	w.do("TOPIC CREATE adv.mine", "TOPIC CREATE adv.theirs", "SEND adv.mine x",
+		"SEND adv.theirs x", consumer("adv_mine", "c", ""), consumer("adv_theirs", "c", ""))
 	c := w.dial(w.with("consume topic:adv.mine"))
 	got := c.ask("SUB $JS.EVENT.ADVISORY.> 1") + c.ask("SUB $JS.EVENT.ADVISORY.CONSUMER.*.adv_mine.* 2")
 	root := w.dial(w.root)

@@ -1,5 +1,6 @@
 // Package transcript replays recorded sessions against a real server, and against the fake one that the Go client has for
-// tests: those in testdata, and every one in protocol/SPEC.md and on the pages for users; whole, one byte at a time, and with CRLF. It also holds protocol/SPEC.md against the tables that the
+// tests: those in testdata, and every one in protocol/SPEC.md and on the pages for users; whole, one byte at a time,
+// and with CRLF. It also holds protocol/SPEC.md against the tables that the
 // server is made of.
 //
 // In a session "> " is a line that the client sends, "< " one that the server answers, and "= closed" says that the server

@@ -36,7 +36,10 @@ func Command(sh *shell.Shell) *cobra.Command {
 		"need the consume permission on its topic. To put or delete a key, you need produce on the subject $KV.BUCKET.KEY."
 	cmd.SuggestFor = []string{"kv", "object", "obj"}
 	add := func(use, short, kind string, args int, do action) *cobra.Command {
-		sub := &cobra.Command{Use: use, Short: short, Args: shell.ArgCount(args, args), RunE: sh.Connected(withAdvice(do)), ValidArgsFunction: cs.complete(kind, args)}
+		sub := &cobra.Command{
+			Use: use, Short: short, Args: shell.ArgCount(args, args),
+			RunE: sh.Connected(withAdvice(do)), ValidArgsFunction: cs.complete(kind, args),
+		}
 		cmd.AddCommand(sub)
 		return sub
 	}
@@ -126,7 +129,8 @@ func (cs *commands) list(ctx context.Context, c *trunkline.Client, _ []string) e
 }
 
 // allPages joins the pages of a list.
-func allPages[T any](ctx context.Context, bucket, prefix string, page func(ctx context.Context, bucket, prefix, after string) ([]T, string, error)) ([]T, error) {
+func allPages[T any](ctx context.Context, bucket, prefix string,
+	page func(ctx context.Context, bucket, prefix, after string) ([]T, string, error)) ([]T, error) {
 	all := []T{}
 	for after := ""; ; {
 		some, next, err := page(ctx, bucket, prefix, after)

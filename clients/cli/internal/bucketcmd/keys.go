@@ -52,7 +52,8 @@ func (cs *commands) get(ctx context.Context, c *trunkline.Client, args []string)
 	case cs.shell.JSON:
 		return cs.shell.PrintJSON(e)
 	case e.Operation != answer.OperationPut:
-		return errcode.New(errcode.UnknownKey, fmt.Sprintf("revision %d has no value, because its operation is %s", e.Revision, e.Operation), "choose one that is a put")
+		return errcode.New(errcode.UnknownKey,
+			fmt.Sprintf("revision %d has no value, because its operation is %s", e.Revision, e.Operation), "choose one that is a put")
 	}
 	value := e.Value()
 	if cs.shell.IsTerminal(cs.shell.Out) {

@@ -19,7 +19,8 @@ func (cs *commands) removeGroupCommand() *cobra.Command {
 	var force bool
 	var topic string
 	cmd := &cobra.Command{
-		Use: "rm NAME [--topic TOPIC] [--dry-run] [--force] [--yes]", Short: "Delete a group and its committed offsets", Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteGroups,
+		Use: "rm NAME [--topic TOPIC] [--dry-run] [--force] [--yes]", Short: "Delete a group and its committed offsets",
+		Args: shell.ArgCount(1, 1), ValidArgsFunction: cs.shell.CompleteGroups,
 		SuggestFor: []string{"delete", "remove"}, Example: "  trunkline group rm billing --dry-run",
 	}
 	f.Declare(cmd)
@@ -57,7 +58,8 @@ func (cs *commands) checkBridgeGroup(ctx context.Context, c *trunkline.Client, n
 	bridges, _ := c.Bridges(ctx) // without them, the warning remains
 	i := slices.IndexFunc(bridges, func(b trunkline.Bridge) bool { return usesGroup(&b, name) })
 	if i >= 0 && !force {
-		return fmt.Errorf("group %s holds the committed offsets of bridge %s: %s; trunkline group seek resets them, and --force deletes them", name, bridges[i].Name, loss)
+		return fmt.Errorf("group %s holds the committed offsets of bridge %s: %s; trunkline group seek resets them, and --force deletes them",
+			name, bridges[i].Name, loss)
 	}
 	if i >= 0 || strings.HasPrefix(name, bridgecmd.GroupPrefix) {
 		cs.shell.Note("trunkline: warning: a bridge may keep its committed offsets in %s: %s", name, loss)
@@ -67,7 +69,8 @@ func (cs *commands) checkBridgeGroup(ctx context.Context, c *trunkline.Client, n
 
 // usesGroup reports whether a group belongs to a bridge. The prefix covers its locks, and servers that name no groups.
 func usesGroup(b *trunkline.Bridge, name string) bool {
-	return strings.HasPrefix(name, bridgecmd.GroupPrefix+b.Name+"-") || slices.ContainsFunc(b.Flows, func(f trunkline.BridgeFlow) bool { return f.Group == name })
+	return strings.HasPrefix(name, bridgecmd.GroupPrefix+b.Name+"-") ||
+		slices.ContainsFunc(b.Flows, func(f trunkline.BridgeFlow) bool { return f.Group == name })
 }
 
 // deletePositions deletes the positions of a group in one topic.
@@ -96,7 +99,8 @@ func (cs *commands) deletePositions(ctx context.Context, c *trunkline.Client, na
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)
 	}
-	_, err = fmt.Fprintf(cs.shell.Out, "the committed offsets of %s in %s %s; partitions: %d, lag: %s\n", name, topic, text, loss.Partitions, words.Records(loss.Lag))
+	_, err = fmt.Fprintf(cs.shell.Out, "the committed offsets of %s in %s %s; partitions: %d, lag: %s\n",
+		name, topic, text, loss.Partitions, words.Records(loss.Lag))
 	return err
 }
 
@@ -118,7 +122,8 @@ func (cs *commands) dryDeleteGroup(ctx context.Context, c *trunkline.Client, nam
 	if cs.shell.JSON {
 		err = cs.shell.PrintJSON(groupLossJSON{true, g.Name, g.Members, g.Partitions, g.Lag})
 	} else {
-		_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; members: %d, committed offsets that would be lost: %d, lag: %s\n", name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions))
+		_, err = fmt.Fprintf(cs.shell.Out, "%s would be deleted; members: %d, committed offsets that would be lost: %d, lag: %s\n",
+			name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions))
 	}
 	cs.noteActive(g, force)
 	return err

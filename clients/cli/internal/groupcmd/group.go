@@ -124,7 +124,8 @@ func (cs *commands) alterGroupCommand() *cobra.Command {
 	var list []string
 	var settings map[string]string
 	alter := &cobra.Command{
-		Use: "alter NAME --set key=value…", Short: "Change settings", Args: shell.OnlyName, ValidArgsFunction: cs.shell.CompleteGroups, DisableFlagsInUseLine: true,
+		Use: "alter NAME --set key=value…", Short: "Change settings", Args: shell.OnlyName,
+		ValidArgsFunction: cs.shell.CompleteGroups, DisableFlagsInUseLine: true,
 		Long:    "Change settings of a group:\n\n" + groupSettingsHelp,
 		Example: "  trunkline group alter audit --set inactive_threshold=7d",
 		PreRunE: func(*cobra.Command, []string) (err error) {
@@ -189,7 +190,8 @@ func (cs *commands) describeGroup(ctx context.Context, c *trunkline.Client, args
 	if lag, err := c.GroupLag(ctx, g.Name); err == nil { // the rest is useful without it
 		oldest = oldestOf(lag) + delayedOf(lag)
 	}
-	fmt.Fprintf(cs.shell.Out, "members: %d, partitions: %d, lag: %s%s%s\n", g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions), oldest, state)
+	fmt.Fprintf(cs.shell.Out, "members: %d, partitions: %d, lag: %s%s%s\n",
+		g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions), oldest, state)
 	if r := g.Records; r != nil {
 		fmt.Fprintf(cs.shell.Out, "records: %d in flight, %d delayed, %d given up, at most %d lost\n", r.InFlight, r.Delayed, r.GivenUp, r.Lost)
 		if r.DeadLetterError != "" {

@@ -31,7 +31,8 @@ const lagIntervalMin = 100 * time.Millisecond
 func (cs *commands) lagCommand() *cobra.Command {
 	var f lagFlags
 	cmd := &cobra.Command{
-		Use: "lag NAME [--watch] [--interval TIME]", Short: "Show the lag of a group in each partition", Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
+		Use: "lag NAME [--watch] [--interval TIME]", Short: "Show the lag of a group in each partition",
+		Args: shell.ArgCount(1, 1), DisableFlagsInUseLine: true,
 		Long: "For each partition, show the group's committed offset, the end of the log, the number of records between them (the\n" +
 			"lag), and the age of the oldest unprocessed record. Skipped records were deleted before the group read them. With\n" +
 			"--watch, the command refreshes the table on a terminal, and otherwise prints one line per interval.",

@@ -17,7 +17,8 @@ import (
 func (cs *commands) seekCommand() *cobra.Command {
 	var to trunkline.GroupSeek
 	cmd := &cobra.Command{
-		Use: "seek NAME TOPIC[/PARTITION]@POSITION… [--from GROUP] [--dry-run] [--force]", Short: "Reset the committed offsets of a group", Args: shell.ArgCount(1, shell.AddressesMax+1),
+		Use:   "seek NAME TOPIC[/PARTITION]@POSITION… [--from GROUP] [--dry-run] [--force]",
+		Short: "Reset the committed offsets of a group", Args: shell.ArgCount(1, shell.AddressesMax+1),
 		Long: "Reset the committed offsets of a group, backwards or forwards, in one partition or in all partitions of a topic.\n" +
 			"POSITION is an offset, earliest, latest, -N for the last N records, a timestamp, or a duration such as 1h for an hour\n" +
 			"ago. A command that restores the old offsets is printed to standard error.\n\n" +

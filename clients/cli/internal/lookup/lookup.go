@@ -39,7 +39,8 @@ func Partition(topic *trunkline.Topic, id partition.ID) (*trunkline.Partition, e
 	}
 	part := &topic.Partitions[id]
 	if part.Log == nil {
-		return nil, fmt.Errorf("%s/%d: %w", topic.Name, part.Partition, &trunkline.ServerError{Code: part.Error, Text: "the partition is unavailable; try again"})
+		return nil, fmt.Errorf("%s/%d: %w", topic.Name, part.Partition,
+			&trunkline.ServerError{Code: part.Error, Text: "the partition is unavailable; try again"})
 	}
 	return part, nil
 }

@@ -43,7 +43,8 @@ func (f *schemaFlags) declare(sh *shell.Shell, cmd *cobra.Command) {
 	cmd.Flags().IntVar(&f.choice.Version, f.flag+"-version", 0, "with --"+f.flag+": use version `N` instead of the latest")
 	cmd.Flags().StringVar(&f.choice.Message, f.flag+"-message", "", "with --"+f.flag+": use the Protobuf message `NAME` instead of the first")
 	cmd.Flags().BoolVar(&f.latest, f.flag+"-latest", false, "with --"+f.flag+" and --records: use the latest version instead of each line's schema")
-	cmd.Flags().BoolVar(&f.inHeader, f.flag+"-in-header", false, "with --"+f.flag+": name the schema in the header "+schema.HeaderOf(f.part)+" instead of a prefix")
+	cmd.Flags().BoolVar(&f.inHeader, f.flag+"-in-header", false,
+		"with --"+f.flag+": name the schema in the header "+schema.HeaderOf(f.part)+" instead of a prefix")
 	_ = cmd.RegisterFlagCompletionFunc(f.flag, sh.CompleteSchemas) // fails only for a flag that does not exist
 }
 
@@ -116,9 +117,11 @@ func (f *schemaFlags) currentEncoder() (*schema.Encoder, error) {
 	case err != nil:
 		return nil, err
 	case f.keepsSchema() && !target.HasSameSchema(original):
-		return nil, fmt.Errorf("the id %d names another schema in this subject's context than in that of %s; add --%s-latest", source.ID, source.Subject, f.flag)
+		return nil, fmt.Errorf("the id %d names another schema in this subject's context than in that of %s; add --%s-latest",
+			source.ID, source.Subject, f.flag)
 	case f.choice.Message == "" && original.Name() != "" && target.Name() != "" && original.Name() != target.Name():
-		return nil, fmt.Errorf("the line has the type %s, but the subject has %s; leave --%s-latest and --%[3]s-version out", original.Name(), target.Name(), f.flag)
+		return nil, fmt.Errorf("the line has the type %s, but the subject has %s; leave --%s-latest and --%[3]s-version out",
+			original.Name(), target.Name(), f.flag)
 	}
 	return target, nil
 }

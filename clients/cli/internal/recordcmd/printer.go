@@ -310,7 +310,8 @@ func (p *printer) stored(ctx context.Context, c *trunkline.Client, r *trunkline.
 		return whole
 	}
 	if ctx.Err() == nil {
-		p.shell.Warn(fmt.Errorf("%s/%d@%d is printed as it was delivered, and headers that are not text may be missing or changed: %w", r.Topic, r.Partition, r.Offset, err))
+		p.shell.Warn(fmt.Errorf("%s/%d@%d is printed as it was delivered, and headers that are not text may be missing or changed: %w",
+			r.Topic, r.Partition, r.Offset, err))
 	}
 	return r
 }

@@ -37,7 +37,8 @@ func checkGroupReading(group string, topics []address.Address, other bool) error
 			return shell.Usage("%s is a live subject, whose messages are not stored; a group reads topics", addr.Topic)
 		}
 		if addr.Partition != partition.None || addr.Position.Kind != address.None {
-			return shell.Usage("%s has a partition or position, which a group assigns itself; write %s, and reset the offsets with trunkline group seek", addr, addr.Topic)
+			return shell.Usage("%s has a partition or position, which a group assigns itself; write %s, and reset the offsets with trunkline group seek",
+				addr, addr.Topic)
 		}
 	}
 	topic, queue, scoped := strings.Cut(group, ":")
@@ -270,7 +271,8 @@ func (g *groupReading) checkQueue(ctx context.Context, c *trunkline.Client) (exp
 	case !explicit && g.ack:
 		err = shell.Usage("group %s has ack=none, so its records are done when they are sent; leave out --ack, or use a group with ack=explicit", g.group)
 	case !explicit && g.bounded:
-		err = shell.Usage("group %s has ack=none, so -c would lose the records that the server has sent beyond it; leave out -c, or use a group with ack=explicit", g.group)
+		err = shell.Usage("group %s has ack=none, so -c would lose the records that the server has sent beyond it; "+
+			"leave out -c, or use a group with ack=explicit", g.group)
 	}
 	return explicit, err == nil, err
 }

@@ -87,7 +87,8 @@ func (cs *commands) request(ctx context.Context, c *trunkline.Client, subject st
 		case late && f.replies == 0 && count > 0:
 			return nil
 		case late:
-			return fmt.Errorf("%d of %d replies have arrived within %v; the request may still be handled, and --timeout waits longer", count, max(f.replies, 1), f.timeout)
+			return fmt.Errorf("%d of %d replies have arrived within %v; the request may still be handled, and --timeout waits longer",
+				count, max(f.replies, 1), f.timeout)
 		case errors.Is(err, trunkline.ErrNoResponders):
 			return fmt.Errorf("%w: no client subscribes to %s; check the subject, or start the service", err, subject)
 		case err != nil:

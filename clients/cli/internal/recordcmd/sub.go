@@ -34,7 +34,8 @@ func (cs *commands) subCommand() *cobra.Command {
 			"partitions of the topics. Offsets are committed after the records are written to standard output, and the group\n" +
 			"resumes from these offsets.\n\n" +
 			"A group name with a colon is a queue group: the members of orders:workers share the records of orders, and each record\n" +
-			"goes to one member. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n\n" + formatHelp + "\n\n" + decodeHelp + whereHelp + untilHelp +
+			"goes to one member. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n\n" +
+			formatHelp + "\n\n" + decodeHelp + whereHelp + untilHelp +
 			"Without --exit it waits if that position is in the future.",
 		Example: "  trunkline sub orders@earliest\n" +
 			"  trunkline sub 'orders.>@-10' --format '%t/%p@%o %k %v\\n'\n" +

@@ -290,7 +290,10 @@ func offlineError(ctx context.Context, c *trunkline.Client, all []place, cause e
 	if failed, ok := errors.AsType[*trunkline.ServerError](cause); ok && reason == "" {
 		return &trunkline.ServerError{Code: failed.Code, Text: "not read to the end: " + what + ": " + failed.Text}
 	}
-	return &trunkline.ServerError{Code: errcode.StorageUnavailable, Text: "not read, because offline: " + what + reason + "; read them when they are back online"}
+	return &trunkline.ServerError{
+		Code: errcode.StorageUnavailable,
+		Text: "not read, because offline: " + what + reason + "; read them when they are back online",
+	}
 }
 
 // isUnavailable reports whether a partition could not be read because it is offline.

@@ -61,7 +61,8 @@ func (sh *Shell) CompleteGroupAndTopics(cmd *cobra.Command, args []string, begun
 
 // CompleteNames completes one of the names that list returns. Errors are dropped, because a message would disturb the
 // command line.
-func (sh *Shell) CompleteNames(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error), begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (sh *Shell) CompleteNames(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error),
+	begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	names, _ := sh.askNames(cmd.Context(), list)
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, begun) }), cobra.ShellCompDirectiveNoFileComp
 }

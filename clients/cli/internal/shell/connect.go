@@ -26,7 +26,8 @@ func (sh *Shell) Connected(do func(ctx context.Context, c *trunkline.Client, arg
 }
 
 // Dialled works like Connected, with the given client options.
-func (sh *Shell) Dialled(do func(ctx context.Context, c *trunkline.Client, args []string) error, opts ...trunkline.Option) func(*cobra.Command, []string) error {
+func (sh *Shell) Dialled(do func(ctx context.Context, c *trunkline.Client, args []string) error,
+	opts ...trunkline.Option) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		if err := sh.Resolve(cmd.Context()); err != nil {
 			return err

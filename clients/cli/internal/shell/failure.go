@@ -187,7 +187,8 @@ func exitCode(err error) int {
 		return ExitNotAllowed
 	case unconnected:
 		return ExitUnconnected
-	case answered && strings.HasPrefix(string(server.Code), "UNKNOWN_"), errors.Is(err, errcode.Of(errcode.UnknownTopic)), errors.Is(err, profile.ErrUnknown), noCode:
+	case answered && strings.HasPrefix(string(server.Code), "UNKNOWN_"),
+		errors.Is(err, errcode.Of(errcode.UnknownTopic)), errors.Is(err, profile.ErrUnknown), noCode:
 		return ExitNotFound
 	case errors.Is(err, errcode.Of(errcode.UnknownKey)):
 		return ExitNotFound

@@ -55,7 +55,8 @@ func (cs *commands) attachCommand() *cobra.Command {
 func (cs *commands) releaseCommand() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "release NAME [--yes]", Short: "Stop writes to a topic and upload all its records, so that another cluster can take over", DisableFlagsInUseLine: true,
+		Use: "release NAME [--yes]", Short: "Stop writes to a topic and upload all its records, so that another cluster can take over",
+		DisableFlagsInUseLine: true,
 		Long: "Prepare the move of a tiered topic to another cluster. The command stops the writes, waits for open transactions,\n" +
 			"and uploads the remaining records. The topic stays readable here, as an attached topic. Then run trunkline tier\n" +
 			"takeover in the other cluster, or in this cluster to undo the release. After an interruption, run the command again.",
@@ -82,7 +83,8 @@ func (cs *commands) takeoverCommand() *cobra.Command {
 	var o trunkline.TakeoverOptions
 	var f shell.DestroyFlags
 	cmd := &cobra.Command{
-		Use: "takeover NAME|ID [--as NAME] [--discard-local] [--dry-run] [--yes]", Short: "Make this cluster the owner of a topic in object storage", DisableFlagsInUseLine: true,
+		Use:   "takeover NAME|ID [--as NAME] [--discard-local] [--dry-run] [--yes]",
+		Short: "Make this cluster the owner of a topic in object storage", DisableFlagsInUseLine: true,
 		Long: "Make this cluster the owner of a topic in object storage. New records follow the uploaded ones. First run trunkline\n" +
 			"tier release at the former owner if you can: otherwise the records that it has not uploaded are missing here. The\n" +
 			"command shows what will be lost, and asks for confirmation on a terminal. After an interruption the topic is\n" +
@@ -94,7 +96,8 @@ func (cs *commands) takeoverCommand() *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&o.As, "as", "", asHelp)
-	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false, "if a log differs from object storage or has no leader, set the local logs aside and drop the committed offsets")
+	cmd.Flags().BoolVar(&o.DiscardLocal, "discard-local", false,
+		"if a log differs from object storage or has no leader, set the local logs aside and drop the committed offsets")
 	cmd.Flags().BoolVar(&f.DryRun, "dry-run", false, "show what would be lost without changing anything")
 	cmd.Flags().BoolVar(&f.Yes, "yes", false, "do not ask for confirmation")
 	return cmd

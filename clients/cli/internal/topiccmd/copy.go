@@ -85,7 +85,8 @@ func (cs *commands) copyTopic(ctx context.Context, c *topiccopy.Copy, server str
 	r, err := c.Run(ctx)
 	end()
 	if _, incomplete := errors.AsType[*topiccopy.IncompleteError](err); incomplete {
-		cs.shell.Warn(fmt.Errorf("topic %s is incomplete, with %d records copied; delete it with trunkline topic rm %s%s, and copy again", c.Destination, r.Records, c.Destination, server))
+		cs.shell.Warn(fmt.Errorf("topic %s is incomplete, with %d records copied; delete it with trunkline topic rm %s%s, and copy again",
+			c.Destination, r.Records, c.Destination, server))
 	}
 	if err != nil {
 		return err
@@ -93,6 +94,7 @@ func (cs *commands) copyTopic(ctx context.Context, c *topiccopy.Copy, server str
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(r)
 	}
-	_, err = fmt.Fprintf(cs.shell.Out, "copied %s to %s; partitions: %d, records: %d, %s in %.2f s\n", r.Source, r.Destination, r.Partitions, r.Records, humanize.IBytes(uint64(r.Bytes)), r.Seconds)
+	_, err = fmt.Fprintf(cs.shell.Out, "copied %s to %s; partitions: %d, records: %d, %s in %.2f s\n",
+		r.Source, r.Destination, r.Partitions, r.Records, humanize.IBytes(uint64(r.Bytes)), r.Seconds)
 	return err
 }

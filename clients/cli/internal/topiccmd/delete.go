@@ -211,6 +211,7 @@ func (cs *commands) dryDetach(t *trunkline.Topic) error {
 	if cs.shell.JSON {
 		return cs.shell.PrintJSON(loss)
 	}
-	_, err := fmt.Fprintf(cs.shell.Out, "%s would be detached; its uploaded records stay in object storage; local records that would be lost: %d\n", t.Name, loss.Records)
+	_, err := fmt.Fprintf(cs.shell.Out, "%s would be detached; its uploaded records stay in object storage; local records that would be lost: %d\n",
+		t.Name, loss.Records)
 	return err
 }

@@ -24,7 +24,8 @@ func (cs *commands) describeTiers(t *trunkline.Topic) error {
 		if s.UploadedEnd >= 0 {
 			remote = fmt.Sprintf("%d\t%d\t%d", s.UploadedEnd, s.RemoteBytes, s.Objects)
 		}
-		fmt.Fprintf(w, "%d\t%d\t%d\t%s\t%d\t%v\t\n", p.Partition, s.LocalStart, s.LocalBytes, remote, s.BacklogBytes, time.Duration(s.BacklogSeconds)*time.Second)
+		fmt.Fprintf(w, "%d\t%d\t%d\t%s\t%d\t%v\t\n", p.Partition, s.LocalStart, s.LocalBytes,
+			remote, s.BacklogBytes, time.Duration(s.BacklogSeconds)*time.Second)
 		if s.Error != "" {
 			failures = append(failures, fmt.Sprintf("%s/%d: %s", t.Name, p.Partition, s.Error))
 		}

@@ -61,12 +61,13 @@ func Command(sh *shell.Shell) *cobra.Command {
 	create.Flags().StringArrayVar(&settings, "set", nil, "a setting, `key=value`, as listed above; repeatable")
 	completeSetFlag(create, true)
 	create.DisableFlagsInUseLine = true
-	topic.AddCommand(create, cs.alterCommand(), cs.trimCommand(), cs.compactCommand(), cs.removeCommand(), cs.offsetsCommand(), cs.copyCommand(), cs.groupsCommand(), &cobra.Command{
-		Use: "ls", Short: "List topics", Args: shell.ArgCount(0, 0), RunE: cs.shell.Connected(cs.listTopics),
-	}, &cobra.Command{
-		Use: "info NAME", Short: "Show a topic and its partitions", Args: shell.ArgCount(1, 1), RunE: cs.shell.Connected(cs.describeTopic),
-		ValidArgsFunction: cs.shell.CompleteTopics, SuggestFor: []string{"describe", "show"},
-	})
+	topic.AddCommand(create, cs.alterCommand(), cs.trimCommand(), cs.compactCommand(),
+		cs.removeCommand(), cs.offsetsCommand(), cs.copyCommand(), cs.groupsCommand(), &cobra.Command{
+			Use: "ls", Short: "List topics", Args: shell.ArgCount(0, 0), RunE: cs.shell.Connected(cs.listTopics),
+		}, &cobra.Command{
+			Use: "info NAME", Short: "Show a topic and its partitions", Args: shell.ArgCount(1, 1), RunE: cs.shell.Connected(cs.describeTopic),
+			ValidArgsFunction: cs.shell.CompleteTopics, SuggestFor: []string{"describe", "show"},
+		})
 	return topic
 }
 

@@ -84,7 +84,8 @@ func TopicText(code errcode.Code, about, action, topic string) string {
 	if code != errcode.NotAllowed {
 		return Text(code, about)
 	}
-	return fmt.Sprintf("this user lacks the permission %s on topic:%s; an administrator allows it with: trunkline acl add USER %[1]s topic:%[2]s", action, topic)
+	return fmt.Sprintf("this user lacks the permission %s on topic:%s; an administrator allows it with: trunkline acl add USER %[1]s topic:%[2]s",
+		action, topic)
 }
 
 // Text returns a text for an error code that arrived without one. The text contains the parameter about, which names
@@ -95,6 +96,7 @@ func Text(code errcode.Code, about string) string {
 		return about
 	}
 	advice, _ := code.Advice()
-	do := strings.ReplaceAll(strings.TrimSuffix(advice.Fix, "."), "; ", ", ") // "; " separates the description from the advice, so the advice must not contain it
+	// "; " separates the description from the advice, so the advice must not contain it.
+	do := strings.ReplaceAll(strings.TrimSuffix(advice.Fix, "."), "; ", ", ")
 	return about + ": " + row.Text + "; " + do
 }

@@ -539,7 +539,8 @@ func (r *requester) postpone(a *requested, code errcode.Code) {
 	if p.failures == 1 && code == errcode.StorageUnavailable {
 		level = slog.LevelWarn
 	}
-	r.link.Log.Log(context.Background(), level, "partition cannot be read now; will retry", "component", "consumer", "topic", p.topic, "partition", p.id, "err", err)
+	r.link.Log.Log(context.Background(), level, "partition cannot be read now; will retry",
+		"component", "consumer", "topic", p.topic, "partition", p.id, "err", err)
 	gone := code == errcode.UnknownTopic || code == errcode.TopicDeleted || code == errcode.UnknownPartition // refresh reports these errors
 	if p.failures == 1 && !code.Retriable() && !gone {
 		r.pushLocked(&Chunk{partition: p, epoch: a.epoch, Err: err})

@@ -38,7 +38,8 @@ func (o *Options) DialBroker(ctx context.Context, purpose string, b Broker, fail
 		if isRefusal(err) || errors.Is(err, fault.ErrNotAllowed) {
 			level = slog.LevelWarn
 		}
-		o.Log.Log(ctx, level, "cannot connect to a leader; other brokers forward the requests", "component", purpose, "server", b.Address, "broker", b.ID, "err", err)
+		o.Log.Log(ctx, level, "cannot connect to a leader; other brokers forward the requests",
+			"component", purpose, "server", b.Address, "broker", b.ID, "err", err)
 		return Opened{}, err
 	}
 	o.Log.Info("connected", "component", purpose, "server", d.Address, "broker", b.ID)

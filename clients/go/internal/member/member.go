@@ -319,7 +319,8 @@ func (m *Member) release(ctx context.Context, s *session) {
 	m.hide(e.all)
 	m.host.Revoked(ctx, e.all)
 	if err := m.store(ctx, nil); err != nil {
-		m.link.Log.Warn("offsets were not committed before a rebalance; the next member repeats records", "component", purpose, "group", m.opt.Group, "err", err)
+		m.link.Log.Warn("offsets were not committed before a rebalance; the next member repeats records",
+			"component", purpose, "group", m.opt.Group, "err", err)
 	}
 	m.tracker.end(e.all...)
 	last, cancel := s.within(m.opt.Session) // a new context, because ctx may have ended

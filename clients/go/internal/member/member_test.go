@@ -143,7 +143,8 @@ cut
 }
 
 func TestEventThatCannotBeReadEndsTheConnection(t *testing.T) {
-	for _, event := range []string{"ASSIGN h 1 t/0@0", "ASSIGN g x t/0@0", "ASSIGN g 1 t/0", "ASSIGN g 1 t@0", "REVOKE g 1 t/0@0", "ASSIGN g 1", "MSG t/0@0 1 0\r\n"} {
+	for _, event := range []string{"ASSIGN h 1 t/0@0", "ASSIGN g x t/0@0", "ASSIGN g 1 t/0",
+		"ASSIGN g 1 t@0", "REVOKE g 1 t/0@0", "ASSIGN g 1", "MSG t/0@0 1 0\r\n"} {
 		t.Run(event, func(t *testing.T) {
 			m, host := play(t, "> JOIN g t u.> session=1m\n< +OK m 0\n< "+event, `
 > JOIN g t u.> session=1m

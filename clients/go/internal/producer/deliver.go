@@ -113,7 +113,8 @@ func (q *queue) follow(inFlight []*delivery) *batch {
 		if l := q.chain.link; l != nil && len(inFlight) < q.inFlightMax() && l.Unsent() < unsentBytesMax && !q.isMoved() {
 			return q.dequeueNext(size)
 		}
-	case len(inFlight) < unplacedBatchesMax && size < unplacedBytesMax && records < unplacedRecordsMax && !q.topic.isMissing() && !q.topic.producer.locator.isOffered():
+	case len(inFlight) < unplacedBatchesMax && size < unplacedBytesMax &&
+		records < unplacedRecordsMax && !q.topic.isMissing() && !q.topic.producer.locator.isOffered():
 		// The first record creates a missing topic. Later ones wait for the topic's plan. The servers may also have been
 		// updated meanwhile.
 		b, _ := q.dequeue()
@@ -402,7 +403,8 @@ func (q *queue) isFinal(ctx context.Context, maybeWritten bool, err error) bool 
 
 func (q *queue) reportRetry(d *delivery, unknown bool, err error) {
 	p := q.topic.producer
-	p.link.Log.Debug("sending again", "component", "producer", "topic", q.topic.name, "partition", q.id, "records", len(d.completions), "unknown", unknown, "err", err)
+	p.link.Log.Debug("sending again", "component", "producer", "topic", q.topic.name,
+		"partition", q.id, "records", len(d.completions), "unknown", unknown, "err", err)
 	p.host.Retried(Retried{Topic: q.topic.name, Partition: q.id, Records: len(d.completions), Unknown: unknown, Err: err, Idempotent: d.ordinal > 0})
 }
 

@@ -58,7 +58,10 @@ func start(t testing.TB, n int, flags []string) (all []*Server) {
 	testenv.Program(t, "etcd")
 	var members []string
 	for range n {
-		s := &Server{t: t, Flags: flags, dir: t.TempDir(), Address: testenv.ReserveAddress(t), peer: testenv.ReserveAddress(t), monitor: testenv.ReserveAddress(t)}
+		s := &Server{
+			t: t, Flags: flags, dir: t.TempDir(), Address: testenv.ReserveAddress(t),
+			peer: testenv.ReserveAddress(t), monitor: testenv.ReserveAddress(t),
+		}
 		all, members = append(all, s), append(members, s.peer+"=http://"+s.peer)
 		t.Cleanup(s.Kill)
 	}

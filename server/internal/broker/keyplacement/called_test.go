@@ -32,12 +32,13 @@ const partitions = 64
 
 // process returns one that has the digests of a file, and answers by a function.
 func process(file string, of func(key []byte) uint32) *pluginpool.Process {
-	return &pluginpool.Process{Digests: catalog.Digests{File: file}, Assign: func(_ context.Context, _ time.Time, r partitioner.AssignRequest, to []partition.ID) error {
-		for i, key := range r.Keys.All() {
-			to[i] = partition.ID(of(key) % partitions)
-		}
-		return nil
-	}}
+	return &pluginpool.Process{Digests: catalog.Digests{File: file},
+		Assign: func(_ context.Context, _ time.Time, r partitioner.AssignRequest, to []partition.ID) error {
+			for i, key := range r.Keys.All() {
+				to[i] = partition.ID(of(key) % partitions)
+			}
+			return nil
+		}}
 }
 
 // upTo hashes a key up to a separator.
@@ -73,7 +74,8 @@ func newCluster(t *testing.T, reference string, processes ...*pluginpool.Process
 	t.Cleanup(func() { _ = store.Close() })
 	meta := catalog.Topic{
 		Name: "t", ID: datadir.RandomID(), Partitions: partitions, Epochs: make([]record.Epoch, partitions),
-		Plan: partition.Plan{Kind: partition.KindCalled, Partitions: partitions, Partitioner: "p"}, Reference: catalog.Reference{Digests: catalog.Digests{File: reference}},
+		Plan:      partition.Plan{Kind: partition.KindCalled, Partitions: partitions, Partitioner: "p"},
+		Reference: catalog.Reference{Digests: catalog.Digests{File: reference}},
 	}
 	err = catalog.Create(t.Context(), store, &meta)
 	meta.State = catalog.Live
@@ -150,7 +152,8 @@ func (b *broker) want(key string, reason error) {
 	if reason == nil {
 		_ = b.process.Assign(b.t.Context(), time.Now(), b.topic.request(&keys), want)
 	}
-	if got[0] != want[0] || keys.Len() != 1 || (err == nil) != (reason == nil) || err != nil && (!errors.Is(err, reason) || err.Code != errcode.PartitionerUnavailable) {
+	if got[0] != want[0] || keys.Len() != 1 || (err == nil) != (reason == nil) ||
+		err != nil && (!errors.Is(err, reason) || err.Code != errcode.PartitionerUnavailable) {
 		b.t.Fatalf("%s goes to %d, %v; want %d, %v", key, got[0], err, want[0], reason)
 	}
 	if _, refusing := b.set.Problems(); (len(refusing) > 0) != (reason != nil) {

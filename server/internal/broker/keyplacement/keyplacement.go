@@ -303,7 +303,8 @@ func (s *Set) Vet(ctx context.Context, partitioner string, old, next *pluginpool
 			}
 			return nil
 		}
-		return errcode.Wrap(errcode.PluginNotReplaced, err, fmt.Sprintf("the new process of partitioner/%s is not used for topic %s: %v", partitioner, t.Name, err),
+		return errcode.Wrap(errcode.PluginNotReplaced, err,
+			fmt.Sprintf("the new process of partitioner/%s is not used for topic %s: %v", partitioner, t.Name, err),
 			"restore its file and configuration; to move keys, install it under another name and alter the topic to that with accept_reorder=true")
 	})
 }

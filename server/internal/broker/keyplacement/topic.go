@@ -64,12 +64,14 @@ func (t *Topic) Assign(ctx context.Context, until time.Time, keys *partition.Key
 	case ctx.Err() == nil && !isAbsence(err):
 		plugin.Blame(fmt.Errorf("topic %s: %w", t.Name, err))
 	}
-	return errcode.Wrap(errcode.PartitionerUnavailable, err, fmt.Sprintf("the partitioner of %s chose no partition: %v", t.Name, err), "nothing was written; "+hint)
+	return errcode.Wrap(errcode.PartitionerUnavailable, err,
+		fmt.Sprintf("the partitioner of %s chose no partition: %v", t.Name, err), "nothing was written; "+hint)
 }
 
 // remedy names the two ways out for a broker without a process that may place keys.
 func (t *Topic) remedy(how string) string {
-	return fmt.Sprintf("restore file and configuration of partitioner/%s on this broker, as they were or as others have them, and reload it, or alter the topic %s with accept_reorder=true", t.Partitioner, how)
+	return fmt.Sprintf("restore file and configuration of partitioner/%s on this broker, "+
+		"as they were or as others have them, and reload it, or alter the topic %s with accept_reorder=true", t.Partitioner, how)
 }
 
 // isAbsence reports whether err means a plugin that is down or slow, not an invalid answer.

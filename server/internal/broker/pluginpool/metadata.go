@@ -105,7 +105,8 @@ func (p *Pool) RetryStart(ctx context.Context, step func(context.Context) error)
 		case time.Since(logged) > remindEvery, time.Since(logged) > changeEvery && err.Error() != loggedText:
 			logged = time.Now()
 			loggedText = err.Error()
-			p.log.Warn("waiting for the metadata backend", "err", err, "do", cmp.Or(p.opt.Metadata.Advice, "start the backend of the metadata plugin "+p.metadataName()))
+			p.log.Warn("waiting for the metadata backend", "err", err,
+				"do", cmp.Or(p.opt.Metadata.Advice, "start the backend of the metadata plugin "+p.metadataName()))
 		}
 		if why = err; p.opt.Waiting != nil {
 			p.opt.Waiting(err)

@@ -232,7 +232,8 @@ func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 		if refusal, ok := errors.AsType[*errcode.Error](err); ok && refusal.Code == errcode.PluginNotReplaced { // of Vet
 			return refusal
 		}
-		return errcode.Wrap(errcode.PluginNotReplaced, err, fmt.Sprintf("plugin %s/%s was not replaced: %v", kind, name, err), "PLUGIN INFO shows its current state")
+		return errcode.Wrap(errcode.PluginNotReplaced, err,
+			fmt.Sprintf("plugin %s/%s was not replaced: %v", kind, name, err), "PLUGIN INFO shows its current state")
 	}
 	awaitStarted(ctx, p.supervisor(kind, name))
 	p.log.Info("plugin is replaced", "kind", kind, "name", name)

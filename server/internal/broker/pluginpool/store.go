@@ -269,7 +269,8 @@ func (p *Pool) Healthy() error {
 		var full *logio.FullError
 		switch {
 		case errors.As(err, &full):
-			return fmt.Errorf("%w: the disk of the store %s is full: publishing is refused until there is room, but reading continues (%w)", ErrFull, name, full.Err)
+			return fmt.Errorf("%w: the disk of the store %s is full: publishing is refused until there is room, but reading continues (%w)",
+				ErrFull, name, full.Err)
 		case err != nil:
 			return fmt.Errorf("%s: the store %s takes no records: %w", errcode.StorageUnavailable, name, err)
 		}

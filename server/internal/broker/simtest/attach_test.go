@@ -35,7 +35,8 @@ func TestAttachOnlyReadsAndFollowsTheOwner(t *testing.T) {
 		for _, b := range c.Brokers {
 			expect(t, b, "OFFSETS old/0", `"high_watermark":2`)
 			wantValues(t, b, "old", 0, "a b")
-			for _, change := range []string{"SEND old/0 x", "TOPIC TRIM old/0@1", "TOPIC ALTER old partitions=3", "TOPIC ALTER old tier=off accept_delete=true"} {
+			for _, change := range []string{"SEND old/0 x", "TOPIC TRIM old/0@1",
+				"TOPIC ALTER old partitions=3", "TOPIC ALTER old tier=off accept_delete=true"} {
 				expect(t, b, change, "NOT_SUPPORTED")
 			}
 		}

@@ -20,7 +20,8 @@ func TestCopiedDirectoryDeletesNothingAndLocksNobodyOut(t *testing.T) {
 		drill := copyServer(t, c)
 		drill.Start()
 		wantValues(t, drill, "t", 0, "a b")
-		expect(t, drill, "TIER LIST", "frozen", "TOPIC TRIM t/0@2", "nothing was deleted, because this cluster has lost its ownership", "TOPIC CREATE own tier=on", "+OK", "TOPIC DELETE t", "+OK")
+		expect(t, drill, "TIER LIST", "frozen", "TOPIC TRIM t/0@2", "nothing was deleted, because this cluster has lost its ownership",
+			"TOPIC CREATE own tier=on", "+OK", "TOPIC DELETE t", "+OK")
 		<-time.After(2 * delay)
 		upload(t, owner, "t/0", "c")
 		expect(t, drill, "TIER ATTACH t", `"offsets":3`)

@@ -54,11 +54,15 @@ func (p Position) compare(q Position, all []report) int {
 		}
 		return n
 	}
-	return cmp.Or(cmp.Compare(p.Generation, q.Generation), cmp.Compare(q.lacks(all), p.lacks(all)), cmp.Compare(sum(p), sum(q)), cmp.Compare(p.Revision, q.Revision))
+	return cmp.Or(cmp.Compare(p.Generation, q.Generation), cmp.Compare(q.lacks(all), p.lacks(all)),
+		cmp.Compare(sum(p), sum(q)), cmp.Compare(p.Revision, q.Revision))
 }
 
 func newCopy(c catalog.Cluster, snap metadata.Snapshot) *Copy {
-	made := &Copy{V: formatVersion, Cluster: c.ID, Position: Position{Generation: c.Generation, Versions: make(map[string]metadata.Version), Revision: snap.Revision}, Keys: make(map[string]string, len(snap.Entries))}
+	made := &Copy{
+		V: formatVersion, Cluster: c.ID, Position: Position{Generation: c.Generation, Versions: make(map[string]metadata.Version), Revision: snap.Revision},
+		Keys: make(map[string]string, len(snap.Entries)),
+	}
 	for _, e := range snap.Entries {
 		if e.Session == metadata.NoSession {
 			made.Keys[e.Key] = string(e.Value)

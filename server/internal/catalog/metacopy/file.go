@@ -142,5 +142,6 @@ func load(data *datadir.Dir, log *slog.Logger) (*Copy, error) {
 }
 
 func errDamaged(path string, cause error) error {
-	return fmt.Errorf("%s is damaged (%w): remove it, and the directory counts as one from a backup: partitions with one replica then need trunkline cluster elect --unclean", path, cause)
+	return fmt.Errorf("%s is damaged (%w): remove it, and the directory counts as one from a backup: "+
+		"partitions with one replica then need trunkline cluster elect --unclean", path, cause)
 }

@@ -93,7 +93,8 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	case err != nil:
 		return err
 	case len(missing) > 0:
-		return catalog.WaitError(fmt.Sprintf("the recovery waits for the brokers %v: start or restart them with --recover-metadata; if their data is gone permanently, add --lost-brokers", missing))
+		return catalog.WaitError(fmt.Sprintf("the recovery waits for the brokers %v: "+
+			"start or restart them with --recover-metadata; if their data is gone permanently, add --lost-brokers", missing))
 	case all[0].Directory != r.saver.opt.Data.ID:
 		return catalog.WaitError(fmt.Sprintf("broker %d has the newest copy of the metadata, and recovers it", all[0].Broker))
 	}
@@ -110,7 +111,8 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	if err := plan.Write(ctx, s, c); err != nil {
 		return err
 	}
-	r.saver.opt.Logger.Warn("the metadata was recovered from this broker's copy", "keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost,
+	r.saver.opt.Logger.Warn("the metadata was recovered from this broker's copy",
+		"keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost,
 		"copies_have_diverged", plan.Diverged)
 	return nil
 }

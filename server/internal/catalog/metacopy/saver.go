@@ -71,7 +71,8 @@ func Open(o Options) (*Saver, error) {
 	if saved != nil && saved.Cluster != o.Data.ClusterID { // the directory has joined another cluster since
 		saved = nil
 	}
-	return &Saver{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1), next: &attempt{done: make(chan struct{})},
+	return &Saver{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1),
+		urgent: make(chan struct{}, 1), next: &attempt{done: make(chan struct{})},
 		file: newFile(o.Data), commits: semaphore.NewWeighted(math.MaxInt32)}, err
 }
 
@@ -101,14 +102,21 @@ func (sv *Saver) Lost(c catalog.Cluster) *LostError {
 	own, recovery := sv.opt.Data.ClusterID, "or start all brokers with --recover-metadata, which rebuilds it from their data directories"
 	switch {
 	case c.ID == own:
-		return &LostError{older: true, text: fmt.Sprintf("%s has older metadata than brokers have seen, as after a restore or a move to another store; correct the address, or bring its newest data back, %s", sv.opt.Store, recovery)}
+		return &LostError{
+			older: true,
+			text: fmt.Sprintf("%s has older metadata than brokers have seen, as after a restore or a move to another store; "+
+				"correct the address, or bring its newest data back, %s", sv.opt.Store, recovery),
+		}
 	case c.ID == "" && c.Copying == own:
 		return &LostError{text: fmt.Sprintf("%s is being rebuilt; if that was interrupted, start all brokers with --recover-metadata again", sv.opt.Store)}
 	case c.ID == "" && c.Copying == "":
-		return &LostError{text: fmt.Sprintf("%s is empty, and this broker belongs to cluster %s; correct the address or the %s, or bring its data back, %s", sv.opt.Store, own, sv.opt.Place, recovery)}
+		return &LostError{text: fmt.Sprintf("%s is empty, and this broker belongs to cluster %s; correct the address or the %s, or bring its data back, %s",
+			sv.opt.Store, own, sv.opt.Place, recovery)}
 	}
-	return &LostError{Foreign: true, text: fmt.Sprintf("%s belongs to cluster %.40s, and this broker to cluster %s; correct the address or the %s, or bring its data back, "+
-		"or start all brokers with an empty %[4]s and --recover-metadata; to join that cluster, choose an empty or new directory with --data", sv.opt.Store, cmp.Or(c.ID, c.Copying), own, sv.opt.Place)}
+	return &LostError{Foreign: true,
+		text: fmt.Sprintf("%s belongs to cluster %.40s, and this broker to cluster %s; correct the address or the %s, or bring its data back, "+
+			"or start all brokers with an empty %[4]s and --recover-metadata; to join that cluster, choose an empty or new directory with --data",
+			sv.opt.Store, cmp.Or(c.ID, c.Copying), own, sv.opt.Place)}
 }
 
 // Compare compares the directory with the store of its cluster c, before Begin. It returns a *LostError if the store is

@@ -101,7 +101,10 @@ func (b *Balancer) Run(ctx context.Context) {
 	failures := 0 // in a row
 	for backoff.AwaitTick(ctx, reviewEvery) {
 		state, settings := b.cluster.ClusterState(), *b.settings.Load()
-		now := inputs{fmt.Sprint(brokersOf(state.Members, settings.deadAfter())), b.broker.Topics().Version(), b.cluster.Replicas().Changes(), settings, state.Level, false}
+		now := inputs{
+			fmt.Sprint(brokersOf(state.Members, settings.deadAfter())), b.broker.Topics().Version(),
+			b.cluster.Replicas().Changes(), settings, state.Level, false,
+		}
 		if now.brokers != seen.brokers || now.level != seen.level {
 			changed = time.Now()
 		}

@@ -47,7 +47,8 @@ func (b *Balancer) command(ctx context.Context, r request.Move, decide func(*sna
 func (b *Balancer) try(ctx context.Context, r request.Move, decide func(*snapshot) error, repeated bool) (moves answer.ReplicaMoves, _ error) {
 	changes := r.Action != request.ListMoves
 	if changes && b.broker.Peers().RetentionPaused() {
-		return moves, errcode.New(errcode.BadArgs, "moves are paused, because the metadata was recovered without some brokers", "check the settings of all topics, then use CLUSTER CONFIRM")
+		return moves, errcode.New(errcode.BadArgs, "moves are paused, because the metadata was recovered without some brokers",
+			"check the settings of all topics, then use CLUSTER CONFIRM")
 	}
 	s, err := b.freshSnapshot(ctx, changes)
 	if err != nil {
@@ -122,7 +123,8 @@ func (s *snapshot) checkLevel(r request.Move) error {
 		case m.Registered && m.Level < broker.GrowthLevel && (r.Action != request.Remove || m.ID != r.Broker):
 			return errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d has a version that cannot move replicas", m.ID), "upgrade all brokers")
 		case !m.Registered && r.Action != request.Remove:
-			return errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d is down, and may have a version that cannot move replicas", m.ID), "upgrade and start it, or remove it")
+			return errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d is down, and may have a version that cannot move replicas", m.ID),
+				"upgrade and start it, or remove it")
 		}
 	}
 	if r.Action != request.Remove {
@@ -244,16 +246,19 @@ func (s *snapshot) remove(id int32) error {
 	m := *s.member(id)
 	holds := func(p *part) bool { return slices.Contains(p.Replicas, id) || slices.Contains(p.Target, id) }
 	if names := s.list(holds); m.Registered && m.Draining && names != "" {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d still has replicas of %s", id, names), fmt.Sprintf("wait for its drain; CLUSTER MOVES %d shows it", id))
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d still has replicas of %s", id, names),
+			fmt.Sprintf("wait for its drain; CLUSTER MOVES %d shows it", id))
 	} else if m.Registered && !m.Draining {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d runs and is not drained", id), "drain it first; if it has just died, try again when its session has ended")
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d runs and is not drained", id),
+			"drain it first; if it has just died, try again when its session has ended")
 	}
 	if err := s.checkVotesForRemoval(id); err != nil {
 		return err
 	}
 	s.members = slices.DeleteFunc(s.members, func(other broker.Member) bool { return other.ID == id })
 	if s.isEmpty() {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d is the last one that is not drained", id), "nothing was changed; undrain or add a broker first")
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d is the last one that is not drained", id),
+			"nothing was changed; undrain or add a broker first")
 	}
 	if names := s.list(func(p *part) bool {
 		inSync := p.InSyncBrokers()
@@ -265,7 +270,8 @@ func (s *snapshot) remove(id int32) error {
 				"docs/guides/troubleshoot.md shows; a tiered topic keeps its uploads with trunkline tier takeover --discard-local")
 	}
 	if names := s.list(func(p *part) bool { return holds(p) && p.topic != broker.GroupsTopic && s.wanted(p) < p.minInSync }); names != "" {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, fewer brokers remain than min.insync of %s", id, names), "nothing was changed; add a broker, or lower min.insync")
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, fewer brokers remain than min.insync of %s", id, names),
+			"nothing was changed; add a broker, or lower min.insync")
 	}
 	s.plan(placement.Repair)
 	s.acceptRacks()
@@ -281,7 +287,8 @@ func (s *snapshot) move(p *part, to []int32, room map[int32]int64, redirect bool
 	case why != nil:
 		return refuse("nothing was changed", "%s cannot move: %v", p, why)
 	case len(to) != s.wanted(p):
-		return refuse("name one broker for each replica, or change replicas with TOPIC ALTER", "%s has %d replicas, and %d brokers are named", p, s.wanted(p), len(to))
+		return refuse("name one broker for each replica, or change replicas with TOPIC ALTER",
+			"%s has %d replicas, and %d brokers are named", p, s.wanted(p), len(to))
 	case p.Target != nil && !slices.Equal(p.Target, to) && !redirect:
 		return refuse("wait for that move, or cancel it", "%s is moving to the brokers %v", p, p.Target)
 	}
@@ -334,7 +341,8 @@ func (s *snapshot) keepRequired(pending map[*part][]int32) {
 	moves, _ := s.propose(placement.Repair)
 	for _, m := range moves {
 		if p := &s.parts[m.Partition]; pending[p] != nil {
-			p.to, p.stuck = pending[p], errors.New("its move continues, because the topic's replicas have changed, or one is on a drained, dead or removed broker")
+			p.to, p.stuck = pending[p],
+				errors.New("its move continues, because the topic's replicas have changed, or one is on a drained, dead or removed broker")
 		}
 	}
 	s.hold = s.shape()

@@ -47,7 +47,10 @@ func TestCommandsAreRefusedWithTheirReason(t *testing.T) {
 		{"removal waits for the living", 2, func(s *snapshot) { kill(3)(s); s.member(2).Level = 2 }, request.Remove, "broker 2 has a version that cannot"},
 		{"it is only out of reach", 3, func(s *snapshot) { s.member(3).Down = errors.New("timeout") }, request.Remove, "runs and is not drained"},
 		{"the other copies are down", 3, kill(1, 2, 3), request.Remove, "may have the last replica of t/0"},
-		{"the other copies are behind", 3, func(s *snapshot) { kill(3)(s); s.parts[0].ISR = s.parts[0].ISR[2:] }, request.Remove, "may have the last replica of t/0"},
+		{"the other copies are behind", 3, func(s *snapshot) {
+			kill(3)(s)
+			s.parts[0].ISR = s.parts[0].ISR[2:]
+		}, request.Remove, "may have the last replica of t/0"},
 		{"fewer than min.insync remain", 3, func(s *snapshot) { kill(3)(s); s.parts[0].minInSync = 3 }, request.Remove, "than min.insync of t/0"},
 		{"the others are drained", 3, func(s *snapshot) { s.member(1).Draining, s.member(2).Draining = true, true }, request.Drain, "is the last one"},
 	} {
@@ -72,7 +75,10 @@ func TestPlanFillsNoDisk(t *testing.T) {
 	s := cluster(3)
 	s.parts, s.usage = nil, map[int32]broker.Usage{1: {Logs: map[string][]int64{"": {60, 60, 60}}}, 2: {Room: 100}, 3: {Room: 100}}
 	for i := range 3 {
-		s.parts = append(s.parts, part{Assignment: catalog.Alone(1, 0, 1), id: catalog.PartID{Partition: i}, topic: "t", wanted: 1, minInSync: 1, to: []int32{1}})
+		s.parts = append(s.parts, part{
+			Assignment: catalog.Alone(1, 0, 1), id: catalog.PartID{Partition: i},
+			topic: "t", wanted: 1, minInSync: 1, to: []int32{1},
+		})
 	}
 	r := request.Move{Action: request.Drain, Broker: 1}
 	if err := s.decide(r); err != nil {

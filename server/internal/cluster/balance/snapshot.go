@@ -70,7 +70,8 @@ func (b *Balancer) snapshot(ctx context.Context) (*snapshot, error) {
 	s.deadAfter = s.settings.deadAfter()
 	s.voters = state.Voters
 	if state.Away != nil {
-		return nil, errcode.Wrap(errcode.MetadataUnavailable, state.Away, "the metadata store is unavailable: "+errcode.Clean(state.Away.Error()), "nothing was changed; try again when it is back")
+		return nil, errcode.Wrap(errcode.MetadataUnavailable, state.Away,
+			"the metadata store is unavailable: "+errcode.Clean(state.Away.Error()), "nothing was changed; try again when it is back")
 	}
 	var err error
 	if s.store, err = b.broker.Metadata(ctx); err == nil {

@@ -41,6 +41,7 @@ func (s *snapshot) checkVotesForRemoval(id int32) error {
 	if !votes.IsVoter || votes.AllowsRemoval() {
 		return nil
 	}
-	return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, the metadata would lose its majority, with %d of %d voters running", id, votes.Running, votes.Others),
+	return errcode.New(errcode.BadArgs,
+		fmt.Sprintf("without broker %d, the metadata would lose its majority, with %d of %d voters running", id, votes.Running, votes.Others),
 		"nothing was changed; first start or remove the voters that are down, or add a voter, as docs/guides/voters.md shows")
 }

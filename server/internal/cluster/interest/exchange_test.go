@@ -98,7 +98,8 @@ func TestAllFieldsArrive(t *testing.T) {
 		name []byte
 		want string
 	}{{nil, `x "" true re head body`}, {[]byte("other"), `x "other" false re head body`}} {
-		all[0].Publish(new(live.Cache), &live.Message{Subject: []byte("x"), Name: test.name, Reply: []byte("re"), Header: []byte("head"), Payload: []byte("body")})
+		all[0].Publish(new(live.Cache),
+			&live.Message{Subject: []byte("x"), Name: test.name, Reply: []byte("re"), Header: []byte("head"), Payload: []byte("body")})
 		if text := <-got; text != test.want {
 			t.Errorf("received %s, want %s", text, test.want)
 		}

@@ -186,7 +186,8 @@ func parseState(b []byte) (s state, rest []byte, err error) {
 	}
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
 	s = state{
-		run: at(0), truncations: at(1), fell: record.Offset(at(2)), opened: record.Offset(at(3)), start: record.Offset(at(4)), end: record.Offset(at(5)), bytes: int64(at(6)),
+		run: at(0), truncations: at(1), fell: record.Offset(at(2)), opened: record.Offset(at(3)),
+		start: record.Offset(at(4)), end: record.Offset(at(5)), bytes: int64(at(6)),
 		age: time.Duration(at(7)), segments: int32(binary.BigEndian.Uint32(b[64:])), epoch: record.Epoch(binary.BigEndian.Uint32(b[68:])),
 	}
 	if s.durability, rest, err = cutText(b[stateBytes:]); err == nil {

@@ -30,10 +30,14 @@ func messages() ([][]byte, []any) {
 	h := head{key: key{"0123456789abcdef0123456789abcdef", 7}, known: 3, run: 4, removed: removal.Position{Run: 5, Count: 6}}
 	s := state{run: 1, truncations: 2, fell: -1, opened: 3, start: 4, end: 5, bytes: 6, segments: 7, epoch: 8, age: 9, durability: "disk", down: "full"}
 	e := errcode.New(errcode.StorageFull, "there is no room", "free space")
-	g := commitlog.Forwarded{Records: 2, Batches: append(batch("one"), batch("two")...), Conditions: []commitlog.Conditions{{ID: msgid.ID{1}, Next: 2}, {LastID: msgid.ID{3}}}}
+	g := commitlog.Forwarded{
+		Records: 2, Batches: append(batch("one"), batch("two")...),
+		Conditions: []commitlog.Conditions{{ID: msgid.ID{1}, Next: 2}, {LastID: msgid.ID{3}}},
+	}
 	all := []commitlog.Outcome{{Base: 1, N: 1, Durability: "disk"}, {Base: 2, N: 1, Durability: "disk", Duplicate: true}, {N: 1, Durability: "disk", Err: e}}
 	return [][]byte{
-		h.append(nil), s.append(nil), appendFault(nil, e), append(appendGroup(nil, &g), g.Batches...), appendOutcomes(nil, all), appendEarly(nil, 2, 9), batch("v"),
+		h.append(nil), s.append(nil), appendFault(nil, e), append(appendGroup(nil, &g), g.Batches...),
+		appendOutcomes(nil, all), appendEarly(nil, 2, 9), batch("v"),
 	}, []any{h, s, e, g, all, int32(2), nil}
 }
 

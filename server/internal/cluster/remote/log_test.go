@@ -40,7 +40,8 @@ func TestAppendNamesTheBrokerThatCannotBeReached(t *testing.T) {
 		want    string
 	}{
 		{"not running", nil, "t/0 is offline: broker 2 is not running; nothing was written; try again"},
-		{"refused", map[int32]string{2: testenv.ReserveAddress(t)}, "t/0 is offline: broker 2 cannot be reached: connection refused; nothing was written; try again"},
+		{"refused", map[int32]string{2: testenv.ReserveAddress(t)},
+			"t/0 is offline: broker 2 cannot be reached: connection refused; nothing was written; try again"},
 	} {
 		p.user.Follow(test.brokers)
 		if link := p.user.Link(2); link != nil {

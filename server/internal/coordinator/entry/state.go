@@ -121,7 +121,10 @@ func (s *State) change(e Entry) {
 			delete(s.Copies[at], off)
 			delete(s.Retries[at], off)
 		}
-		s.Positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped, Note: p.Note, Order: p.Order}
+		s.Positions[at] = group.StoredPosition{
+			Position: group.Position{Partition: at, Next: p.Next},
+			TopicID:  p.TopicID, Skipped: p.Skipped, Note: p.Note, Order: p.Order,
+		}
 		log := LogID{p.TopicID, p.Partition}
 		s.Moves[at] = p.Moves
 		s.Epochs[log] = p.Epoch

@@ -59,7 +59,8 @@ func (c coordinatorCall[A, R]) ask(ctx context.Context, r *Roster, args A) (got 
 	case !elsewhere:
 		return c.serve(ctx, r, cp.current.Load(), args)
 	case !r.broker.Peers().Reaches(at.Broker):
-		return got, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d, which runs the consumer groups of %s, cannot be reached", at.Broker, cp), "try again")
+		return got, errcode.New(errcode.StorageUnavailable,
+			fmt.Sprintf("broker %d, which runs the consumer groups of %s, cannot be reached", at.Broker, cp), "try again")
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()

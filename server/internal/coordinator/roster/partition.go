@@ -141,7 +141,8 @@ func (cp *Partition) Elsewhere(ctx context.Context) (_ Remote, elsewhere bool, _
 	if address := b.Peers().AddressOf(leader); address != "" {
 		return Remote{leader, address, moved}, true, nil
 	}
-	return Remote{}, false, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d, which runs the consumer groups of %s, is not running", leader, cp), "start it, or try again")
+	return Remote{}, false, errcode.New(errcode.StorageUnavailable,
+		fmt.Sprintf("broker %d, which runs the consumer groups of %s, is not running", leader, cp), "start it, or try again")
 }
 
 // String returns the address of the partition.
@@ -174,7 +175,8 @@ func (cp *Partition) claim(ctx context.Context, slot catalog.Slot) *errcode.Erro
 	if !ok {
 		var err error
 		if id, err = r.claim(ctx, slot, cp.id); err != nil {
-			return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the coordinator partition of the consumer groups could not be stored: %v", err), "nothing was created; try again")
+			return errcode.Wrap(errcode.MetadataUnavailable, err,
+				fmt.Sprintf("the coordinator partition of the consumer groups could not be stored: %v", err), "nothing was created; try again")
 		}
 	}
 	if id != cp.id {

@@ -167,7 +167,8 @@ func (r *Roster) Locate(ctx context.Context, group string, create bool) (*Partit
 	return cp, fault
 }
 
-var errPartitionUnknown = errcode.New(errcode.MetadataUnavailable, "the broker that runs the group is not known, because the metadata store does not answer", "try again")
+var errPartitionUnknown = errcode.New(errcode.MetadataUnavailable,
+	"the broker that runs the group is not known, because the metadata store does not answer", "try again")
 
 // Find works like Locate, but fails if the coordinator partition is not certain.
 func (r *Roster) Find(ctx context.Context, group string, create bool) (*Partition, *errcode.Error) {

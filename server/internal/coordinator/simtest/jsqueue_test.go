@@ -17,7 +17,8 @@ func TestNextCoordinatorKeepsTheOpenJobOfALimitedQueue(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(3)).Brokers
 		js, err := scenario.NewJetStream(scenario.DialNATS(t, brokers[0]))
 		scenario.Must(t, err)
-		made, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy, MaxMsgs: 2})
+		made, err := js.CreateStream(t.Context(),
+			jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy, MaxMsgs: 2})
 		scenario.Must(t, err)
 		c, err := made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c", FilterSubject: "w.a"})
 		scenario.Must(t, err)
@@ -48,7 +49,8 @@ func TestNextCoordinatorKeepsPausesAndRemovedJobs(t *testing.T) {
 		brokers := cluster.Brokers
 		js, err := scenario.NewJetStream(scenario.DialNATS(t, brokers[0]))
 		scenario.Must(t, err)
-		made, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy, Replicas: 3})
+		made, err := js.CreateStream(t.Context(),
+			jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy, Replicas: 3})
 		scenario.Must(t, err)
 		c, err := made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c", FilterSubject: "w.a"})
 		scenario.Must(t, err)

@@ -187,7 +187,10 @@ func TestPendingPositionsAreLimited(t *testing.T) {
 func TestStagedOffsetsCheckTheMemberDuringARebalance(t *testing.T) {
 	runStage(t, 1, func(s *stage) {
 		c := s.client(s.broker)
-		member := classicgroup.Member{Identity: classicgroup.Identity{Instance: "i"}, SessionMS: 30000, RebalanceMS: 30000, Protocols: []classicgroup.Protocol{{Name: "range"}}}
+		member := classicgroup.Member{
+			Identity: classicgroup.Identity{Instance: "i"}, SessionMS: 30000,
+			RebalanceMS: 30000, Protocols: []classicgroup.Protocol{{Name: "range"}},
+		}
 		joined, err := c.JoinGroup(s.Context(), "g", classicgroup.Join{Member: member, Type: classicgroup.Consumer})
 		s.want(err, "")
 		tx := s.begin("a", "g")

@@ -116,7 +116,8 @@ func TestSeekOverridesAStagedAck(t *testing.T) {
 
 func TestWorkQueueDeletesAJobOnlyAfterTheCommit(t *testing.T) {
 	runStage(t, 1, func(s *stage) {
-		js, stream := scenario.CreateStream(s.T, s.broker, jetstream.StreamConfig{Name: "mails", Subjects: []string{"mail.>"}, Retention: jetstream.WorkQueuePolicy})
+		js, stream := scenario.CreateStream(s.T, s.broker,
+			jetstream.StreamConfig{Name: "mails", Subjects: []string{"mail.>"}, Retention: jetstream.WorkQueuePolicy})
 		scenario.Publish(s.T, js, "mail.a", "a", "b")
 		c := scenario.CreateConsumer(s.T, stream, jetstream.ConsumerConfig{Durable: "c", AckWait: time.Second})
 		tx := s.begin("a", "mails:c")

@@ -35,7 +35,8 @@ func TestMembershipsEndWithAForwardedConnection(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(3)).Brokers
 		scenario.Ask(t, brokers[0], "TOPIC CREATE jobs", "+OK")
-		for _, name := range []string{"jobs:workers share=records ack=explicit max_deliver=1 ack_wait=1h", "second", "third"} { // billing gets the coordinator partition of the first
+		// billing gets the coordinator partition of the first
+		for _, name := range []string{"jobs:workers share=records ack=explicit max_deliver=1 ack_wait=1h", "second", "third"} {
 			scenario.Ask(t, brokers[0], "GROUP CREATE "+name, "+OK")
 		}
 		leader := scenario.Coordinator(t, brokers, "jobs:workers")

@@ -39,7 +39,8 @@ func TestRedriveReachesMembers(t *testing.T) {
 		scenario.Request(t, l, "GROUP CREATE jobs:other share=records", "+OK jobs:other")
 		scenario.Request(t, l, "GROUP REDRIVE jobs:other", "-ERR BAD_SETTING 'group jobs:other stores no dead letters; …'")
 		scenario.Request(t, l, "GROUP ALTER jobs:workers dead_letter=", "+OK jobs:workers")
-		scenario.Request(t, l, "GROUP REDRIVE jobs:workers", "-ERR BAD_SETTING 'group jobs:workers has no dead-letter topic now, but has given up on records; …'")
+		scenario.Request(t, l, "GROUP REDRIVE jobs:workers",
+			"-ERR BAD_SETTING 'group jobs:workers has no dead-letter topic now, but has given up on records; …'")
 	})
 }
 

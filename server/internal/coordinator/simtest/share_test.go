@@ -233,7 +233,8 @@ func TestDeadLetterIsStoredBeforeTheRecordLeaves(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		l := scenario.CreateJobs(t, s, "max_deliver=1 dead_letter=dead.jobs")
-		scenario.Request(t, l, "GROUP CREATE dead.jobs:q share=records ack=explicit dead_letter=dead.jobs", "-ERR BAD_SETTING 'group dead.jobs:q reads the topic dead.jobs itself; …'")
+		scenario.Request(t, l, "GROUP CREATE dead.jobs:q share=records ack=explicit dead_letter=dead.jobs",
+			"-ERR BAD_SETTING 'group dead.jobs:q reads the topic dead.jobs itself; …'")
 		scenario.Request(t, l, "HPUB jobs#k 20 24\r\nNATS/1.0\r\nA: b c\r\n\r\ntext", "+OK jobs/0@0 disk")
 		scenario.Request(t, l, "SEND jobs other", "+OK jobs/0@1 disk")
 		member := s.Line()

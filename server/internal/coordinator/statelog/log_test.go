@@ -96,7 +96,8 @@ func openFiles(t *testing.T) files {
 	set := logdir.Settings{SegmentBytes: 1 << 20, Sync: logdir.Sync{Mode: logdir.SyncNever}}
 	log, _, err := dir.Open(t.Context(), name, logdir.OpenOptions{Create: true, Settings: set})
 	check(t, err)
-	part := commitlog.Open(name, commitlog.Lent(log), commitlog.Options{PublishTimeout: time.Minute, Set: commitlog.Settings{MessageBytes: 1 << 10}, Logger: quiet})
+	part := commitlog.Open(name, commitlog.Lent(log),
+		commitlog.Options{PublishTimeout: time.Minute, Set: commitlog.Settings{MessageBytes: 1 << 10}, Logger: quiet})
 	t.Cleanup(func() {
 		part.Close(errClosed)
 		check(t, log.Close(context.Background()))

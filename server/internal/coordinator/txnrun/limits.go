@@ -87,7 +87,8 @@ func (r *Runner) makeRoomLocked(user string, t *tracked, now time.Time) *errcode
 	if u.bytes < limit {
 		return nil
 	}
-	return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the recent transactional ids of this user need more than %d MiB at their coordinator", userBytesMax>>20),
+	return errcode.New(errcode.LimitExceeded,
+		fmt.Sprintf("the recent transactional ids of this user need more than %d MiB at their coordinator", userBytesMax>>20),
 		"use each id or connection for many transactions, or wait ten minutes")
 }
 

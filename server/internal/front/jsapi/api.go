@@ -177,7 +177,10 @@ func (s *API) dispatch(ctx context.Context, r *Request) *answer {
 	group, rest, stream := split(r.Subject)
 	h, ok := handlers[group]
 	if !ok {
-		return &answer{kind: "system", Error: streams.Refused(r.Subject+" is", "it answers the requests for streams and consumers; trunkline has commands for the rest")}
+		return &answer{
+			kind:  "system",
+			Error: streams.Refused(r.Subject+" is", "it answers the requests for streams and consumers; trunkline has commands for the rest"),
+		}
 	}
 	if len(rest) < h.names {
 		return &answer{kind: h.kind, Error: streams.ErrBadRequest}

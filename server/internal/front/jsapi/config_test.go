@@ -59,9 +59,11 @@ func TestParseConsumerNames(t *testing.T) {
 
 func TestAnswerPutsTypeAndBodyTogether(t *testing.T) {
 	for want, a := range map[string]answer{
-		`{"type":"io.nats.jetstream.api.v1.x_response","success":true}`:                                                         {kind: "x", Body: success{true}},
-		`{"type":"io.nats.jetstream.api.v1.x_response"}`:                                                                        {kind: "x", Body: struct{}{}},
-		`{"type":"io.nats.jetstream.api.v1.x_response","error":{"code":404,"err_code":10059,"description":"stream not found"}}`: {kind: "x", Error: streams.ErrNoStream, Body: success{true}},
+		`{"type":"io.nats.jetstream.api.v1.x_response","success":true}`: {kind: "x",
+			Body: success{true}},
+		`{"type":"io.nats.jetstream.api.v1.x_response"}`: {kind: "x", Body: struct{}{}},
+		`{"type":"io.nats.jetstream.api.v1.x_response","error":{"code":404,"err_code":10059,"description":"stream not found"}}`: {kind: "x",
+			Error: streams.ErrNoStream, Body: success{true}},
 	} {
 		if got, err := json.Marshal(&a); err != nil || string(got) != want {
 			t.Errorf("got  %s, %v\nwant %s", got, err, want)

@@ -38,7 +38,8 @@ func (c *coordinators) consumers(ctx context.Context, broker int32, stream strin
 			Error *streams.Fault `json:"error"`
 			consumerPage
 		}
-		err := c.ask(ctx, broker, &jetstream.Message{Subject: []byte(apiPrefix + "CONSUMER.LIST." + stream), Payload: fmt.Appendf(nil, `{"offset":%d}`, len(all))}, &got)
+		err := c.ask(ctx, broker,
+			&jetstream.Message{Subject: []byte(apiPrefix + "CONSUMER.LIST." + stream), Payload: fmt.Appendf(nil, `{"offset":%d}`, len(all))}, &got)
 		switch {
 		case err != nil:
 			c.noteFailure(broker, streams.Unavailable(err))

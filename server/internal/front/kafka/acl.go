@@ -31,7 +31,8 @@ func (c *conn) describeACLs(ctx context.Context, r *kmsg.DescribeACLsRequest) km
 		resource := access.ACL{Kind: b.Kind, Name: b.Name, IsPrefix: b.IsPrefix}
 		if _, isListed := indexes[resource]; !isListed {
 			indexes[resource] = len(res.Resources)
-			res.Resources = append(res.Resources, kmsg.DescribeACLsResponseResource{ResourceType: resourceTypes[b.Kind], ResourceName: b.Name, ResourcePatternType: b.pattern()})
+			res.Resources = append(res.Resources,
+				kmsg.DescribeACLsResponseResource{ResourceType: resourceTypes[b.Kind], ResourceName: b.Name, ResourcePatternType: b.pattern()})
 		}
 		one := &res.Resources[indexes[resource]]
 		one.ACLs = append(one.ACLs, kmsg.DescribeACLsResponseResourceACL{
@@ -120,7 +121,8 @@ func (c *conn) changeACLs(ctx context.Context, key kmsg.Key, rules map[string][]
 // deletedACLsMax limits the matches of all filters in a request, because the response repeats an ACL for each filter.
 const deletedACLsMax = 10_000
 
-var errTooManyACLs = errcode.New(errcode.BadArgs, fmt.Sprintf("the filters of the request match more than %d ACLs", deletedACLsMax), "delete them in several requests")
+var errTooManyACLs = errcode.New(errcode.BadArgs,
+	fmt.Sprintf("the filters of the request match more than %d ACLs", deletedACLsMax), "delete them in several requests")
 
 func (c *conn) deleteACLs(ctx context.Context, r *kmsg.DeleteACLsRequest) kmsg.Response {
 	users, refusal := service.Do(ctx, c.client, service.ReadUsers{})

@@ -114,6 +114,8 @@ func versionsResponse(code int16) kmsg.Response {
 	res.ApiKeys = offered
 	res.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: transactionFeature, MinVersion: transactionLevel, MaxVersion: transactionLevel}}
 	res.FinalizedFeaturesEpoch = 1
-	res.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: transactionFeature, MinVersionLevel: transactionLevel, MaxVersionLevel: transactionLevel}}
+	res.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{
+		{Name: transactionFeature, MinVersionLevel: transactionLevel, MaxVersionLevel: transactionLevel},
+	}
 	return res
 }

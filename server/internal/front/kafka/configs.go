@@ -105,7 +105,9 @@ func sourceOf(k setting.KafkaConfig, kind kmsg.ConfigResourceType) kmsg.ConfigSo
 func describeConfig(r *kmsg.DescribeConfigsRequest, k setting.KafkaConfig, kind kmsg.ConfigResourceType) kmsg.DescribeConfigsResponseResourceConfig {
 	type synonym = kmsg.DescribeConfigsResponseResourceConfigConfigSynonym
 	isBroker := kind == kmsg.ConfigResourceTypeBroker
-	d := kmsg.DescribeConfigsResponseResourceConfig{Name: k.Name, Value: &k.Value, ReadOnly: isBroker, Source: sourceOf(k, kind), ConfigType: kmsg.ConfigType(k.Type)}
+	d := kmsg.DescribeConfigsResponseResourceConfig{
+		Name: k.Name, Value: &k.Value, ReadOnly: isBroker, Source: sourceOf(k, kind), ConfigType: kmsg.ConfigType(k.Type),
+	}
 	if r.IncludeSynonyms && (k.IsSet || isBroker) {
 		d.ConfigSynonyms = append(d.ConfigSynonyms, synonym{Name: k.Name, Value: &k.Value, Source: d.Source})
 	}

@@ -62,7 +62,10 @@ type seen struct {
 const answersMax = 256
 
 func newConn(s *Server, nc net.Conn, port Port) *conn {
-	c := &conn{srv: s, port: port, tuned: s.tuned.Load(), id: s.opt.Registry.NextID(), nc: transport.NewConn(nc), client: s.opt.Service.NewClient("", nil), answers: make(chan *call, answersMax)}
+	c := &conn{
+		srv: s, port: port, tuned: s.tuned.Load(), id: s.opt.Registry.NextID(), nc: transport.NewConn(nc),
+		client: s.opt.Service.NewClient("", nil), answers: make(chan *call, answersMax),
+	}
 	c.client.SetAddress(nc.RemoteAddr().String())
 	c.ctx, c.abort = context.WithCancel(s.cutOff)
 	c.in.ctx, c.stopRead = context.WithCancel(c.ctx)
@@ -147,7 +150,10 @@ func (c *conn) Stats() registry.ConnStats {
 	one := registry.ConnStats{
 		Protocol: "kafka", ID: c.id, Address: c.client.Address(), User: c.client.User(), Name: c.clientID(),
 		Start: s.start, LastActive: time.UnixMilli(s.active.Load()), Pending: c.Counted(),
-		Traffic: registry.Traffic{MessagesIn: s.records.Load(), ContentIn: s.content.Load(), ContentOut: s.fetched.Load(), BytesIn: s.bytesIn.Load(), BytesOut: s.bytesOut.Load()},
+		Traffic: registry.Traffic{
+			MessagesIn: s.records.Load(), ContentIn: s.content.Load(),
+			ContentOut: s.fetched.Load(), BytesIn: s.bytesIn.Load(), BytesOut: s.bytesOut.Load(),
+		},
 	}
 	if software := s.software.Load(); software != nil {
 		one.Lang, one.ClientVersion = software[0], software[1]

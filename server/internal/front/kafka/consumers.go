@@ -99,7 +99,8 @@ func (c *conn) consumerGroupHeartbeat(ctx context.Context, r *kmsg.ConsumerGroup
 	}
 	res.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
 	for _, t := range a.Assignment {
-		res.Assignment.Topics = append(res.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: topicID(t.ID), Partitions: t.Partitions})
+		res.Assignment.Topics = append(res.Assignment.Topics,
+			kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: topicID(t.ID), Partitions: t.Partitions})
 	}
 	return res
 }

@@ -45,7 +45,8 @@ func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 		return
 	}
 	ask := request.Fetch{
-		Max: int64(min(int(r.MaxBytes), fetchBytesMax, quotaSlices*c.Slice(fetchBytesMax))), Wait: min(time.Duration(max(r.MaxWaitMillis, 0))*time.Millisecond, fetchWaitMax),
+		Max:  int64(min(int(r.MaxBytes), fetchBytesMax, quotaSlices*c.Slice(fetchBytesMax))),
+		Wait: min(time.Duration(max(r.MaxWaitMillis, 0))*time.Millisecond, fetchWaitMax),
 	}
 	ask.Min = min(int64(r.MinBytes), ask.Max)
 	seen := make(map[service.At]bool, k.Elements)

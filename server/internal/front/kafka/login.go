@@ -142,7 +142,8 @@ func (c *conn) authenticate(ctx context.Context, text string) (answer string, er
 	case l.mechanism == mechanismPlain:
 		err = c.enter(ctx, access.ParsePlain(text))
 	case !c.srv.gate.HasUsers():
-		err = errcode.New(errcode.NotAuthenticated, "this server has no users, so it cannot answer SCRAM", "connect without SASL, or add a user with trunkline user add")
+		err = errcode.New(errcode.NotAuthenticated, "this server has no users, so it cannot answer SCRAM",
+			"connect without SASL, or add a user with trunkline user add")
 	case l.scram == nil:
 		l.scram, answer, err = c.srv.gate.BeginScram(l.mechanism, text)
 	default:

@@ -141,7 +141,8 @@ func (c *conn) joinGroup(_ context.Context, r *kmsg.JoinGroupRequest) kmsg.Respo
 // syncGroup waits like joinGroup.
 func (c *conn) syncGroup(_ context.Context, r *kmsg.SyncGroupRequest) kmsg.Response {
 	s := classicgroup.Sync{
-		Identity: identity(r.MemberID, r.InstanceID), Generation: r.Generation, Type: r.ProtocolType, Protocol: r.Protocol, Assignments: make(map[string][]byte),
+		Identity: identity(r.MemberID, r.InstanceID), Generation: r.Generation,
+		Type: r.ProtocolType, Protocol: r.Protocol, Assignments: make(map[string][]byte),
 	}
 	if r.Version >= 5 && (s.Type == nil || s.Protocol == nil) {
 		return &kmsg.SyncGroupResponse{ErrorCode: kerr.InconsistentGroupProtocol.Code}

@@ -102,7 +102,8 @@ func (c *conn) offsetForLeaderEpoch(ctx context.Context, r *kmsg.OffsetForLeader
 		topic := kmsg.OffsetForLeaderEpochResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			epoch, end := record.Epoch(-1), record.Offset(-1)
-			led, err := c.client.Lead(ctx, service.Describe, service.At{Topic: t.Topic, Partition: partition.ID(p.Partition), Epoch: record.Epoch(p.CurrentLeaderEpoch)})
+			led, err := c.client.Lead(ctx, service.Describe,
+				service.At{Topic: t.Topic, Partition: partition.ID(p.Partition), Epoch: record.Epoch(p.CurrentLeaderEpoch)})
 			if err == nil {
 				epoch, end, err = led.EndOf(ctx, record.Epoch(p.LeaderEpoch))
 			}

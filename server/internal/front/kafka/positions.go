@@ -60,7 +60,9 @@ func (c *conn) offsetCommit(ctx context.Context, r *kmsg.OffsetCommitRequest) km
 	for _, t := range r.Topics {
 		topic := kmsg.OffsetCommitResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: cmp.Or(positionCode(all[0].Err), shared)})
+			topic.Partitions = append(topic.Partitions, kmsg.OffsetCommitResponseTopicPartition{
+				Partition: p.Partition, ErrorCode: cmp.Or(positionCode(all[0].Err), shared),
+			})
 			all = all[1:]
 		}
 		res.Topics = append(res.Topics, topic)
@@ -145,7 +147,8 @@ func appendOffset(g *kmsg.OffsetFetchResponseGroup, o service.Offset, code int16
 	}
 	t := &g.Topics[len(g.Topics)-1]
 	t.Partitions = append(t.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{
-		Partition: int32(o.ID), Offset: int64(o.Next), LeaderEpoch: int32(*cmp.Or(o.ClientEpoch, new(record.Epoch(-1)))), Metadata: new(o.Metadata), ErrorCode: code,
+		Partition: int32(o.ID), Offset: int64(o.Next), LeaderEpoch: int32(*cmp.Or(o.ClientEpoch, new(record.Epoch(-1)))),
+		Metadata: new(o.Metadata), ErrorCode: code,
 	})
 }
 

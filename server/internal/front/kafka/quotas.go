@@ -107,7 +107,8 @@ func ratesOf(entry *kmsg.AlterClientQuotasRequestEntry) (ask service.SetRates, t
 		field := fields[op.Key]
 		switch {
 		case field == nil || *field != nil:
-			return ask, "", errcode.New(errcode.NotSupported, fmt.Sprintf("the quota %.64q is repeated, or is not supported here", op.Key), "set "+producerRate+" or "+consumerRate)
+			return ask, "", errcode.New(errcode.NotSupported,
+				fmt.Sprintf("the quota %.64q is repeated, or is not supported here", op.Key), "set "+producerRate+" or "+consumerRate)
 		case op.Remove:
 			*field = new(int64(0))
 		case op.Value >= access.RateMin && op.Value <= rateMax && op.Value == math.Trunc(op.Value):

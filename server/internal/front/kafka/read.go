@@ -102,10 +102,12 @@ func (c *conn) awaitRequest() (int, error) {
 	}
 	size := int(int32(binary.BigEndian.Uint32(head)))
 	if head[0] == 0x16 && head[1] == 0x03 { // a handshake record
-		return 0, errors.New("the client uses TLS, but this server has no certificate; set tls.cert_file, or the client's security.protocol to PLAINTEXT or SASL_PLAINTEXT")
+		return 0, errors.New("the client uses TLS, but this server has no certificate; " +
+			"set tls.cert_file, or the client's security.protocol to PLAINTEXT or SASL_PLAINTEXT")
 	}
 	if size < 2 || size > produceBytesMax {
-		return 0, fmt.Errorf("the input begins with %q, which is not a Kafka request with at most %d bytes; is the client meant for another port?", head, produceBytesMax)
+		return 0, fmt.Errorf("the input begins with %q, which is not a Kafka request with at most %d bytes; is the client meant for another port?",
+			head, produceBytesMax)
 	}
 	head, err = c.in.from.Peek(6)
 	if err != nil {

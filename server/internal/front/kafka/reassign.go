@@ -58,7 +58,9 @@ func (c *conn) alterReassignments(ctx context.Context, r *kmsg.AlterPartitionAss
 		one := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			err := cmp.Or(err, refused[partition.ID(p.Partition)])
-			one.Partitions = append(one.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{Partition: p.Partition, ErrorCode: code(err), ErrorMessage: message(err)})
+			one.Partitions = append(one.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{
+				Partition: p.Partition, ErrorCode: code(err), ErrorMessage: message(err),
+			})
 		}
 		res.Topics = append(res.Topics, one)
 	}

@@ -186,7 +186,8 @@ func newTopic(t *kmsg.CreateTopicsRequestTopic) (service.CreateKafkaTopic, *errc
 	ask.Assignment = make([][]int32, len(t.ReplicaAssignment))
 	for _, a := range t.ReplicaAssignment {
 		if a.Partition < 0 || a.Partition >= ask.Partitions || ask.Assignment[a.Partition] != nil {
-			return ask, errcode.Wrap(errcode.BadSetting, service.ErrAssignment, "the partitions of the assignment are not numbered from 0 without gaps", "leave it out")
+			return ask, errcode.Wrap(errcode.BadSetting, service.ErrAssignment,
+				"the partitions of the assignment are not numbered from 0 without gaps", "leave it out")
 		}
 		ask.Assignment[a.Partition] = a.Replicas
 	}
@@ -266,7 +267,9 @@ func (c *conn) deleteRecords(ctx context.Context, r *kmsg.DeleteRecordsRequest) 
 			if err != nil {
 				start = -1
 			}
-			one.Partitions = append(one.Partitions, kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: int64(start), ErrorCode: code(err)})
+			one.Partitions = append(one.Partitions, kmsg.DeleteRecordsResponseTopicPartition{
+				Partition: p.Partition, LowWatermark: int64(start), ErrorCode: code(err),
+			})
 		}
 		res.Topics = append(res.Topics, one)
 	}

@@ -49,7 +49,9 @@ func (c *conn) describeCredentials(ctx context.Context, r *kmsg.DescribeUserSCRA
 		if asked[name] > 1 {
 			infos, err = nil, errRepeatedUser
 		}
-		res.Results = append(res.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{User: name, ErrorCode: code(err), ErrorMessage: message(err), CredentialInfos: infos})
+		res.Results = append(res.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{
+			User: name, ErrorCode: code(err), ErrorMessage: message(err), CredentialInfos: infos,
+		})
 	}
 	return res
 }
@@ -115,7 +117,8 @@ func (c *conn) alterCredentials(ctx context.Context, r *kmsg.AlterUserSCRAMCrede
 		change := changes[user]
 		err := cmp.Or(refusal, change.err, overdue(ctx))
 		if err == nil {
-			_, err = service.DoAs(ctx, c.client, auditText("AlterUserScramCredentials", change.text, nil), service.SetVerifiers{User: user, Verifiers: change.verifiers})
+			_, err = service.DoAs(ctx, c.client, auditText("AlterUserScramCredentials", change.text, nil),
+				service.SetVerifiers{User: user, Verifiers: change.verifiers})
 		}
 		res.Results = append(res.Results, kmsg.AlterUserSCRAMCredentialsResponseResult{User: user, ErrorCode: code(ofCluster(err)), ErrorMessage: message(err)})
 	}

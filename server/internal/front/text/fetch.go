@@ -62,7 +62,8 @@ func encodeParts(f *service.Fetch) (pieces []outbox.Piece) {
 			}
 			pieces = append(pieces, outbox.Piece{Head: line.AppendEnd(head), Extent: p.Batches, InMemory: p.InMemory})
 		case p.Fault == errcode.TruncationEpoch:
-			pieces = append(pieces, outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.Truncation.End, p.Truncation.Epoch, p.Fault)})
+			pieces = append(pieces,
+				outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.Truncation.End, p.Truncation.Epoch, p.Fault)})
 		case p.Fault != "":
 			pieces = append(pieces, outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.ReadBound, p.LogStart, p.Fault)})
 		}

@@ -18,7 +18,8 @@ func TestSubscriptionReportsErrorsToNATSLibrariesOnlyAtItsEnd(t *testing.T) {
 	sub.Refuse(offline)
 	sub.Refuse(offline)
 	got := output(c)
-	if !strings.HasPrefix(got, "-ERR 'Permissions Violation for Subscription to \"_INBOX.>\"") || strings.Count(got, "-ERR") != 1 || !isClosed(sub.core.Done()) {
+	if !strings.HasPrefix(got, "-ERR 'Permissions Violation for Subscription to \"_INBOX.>\"") ||
+		strings.Count(got, "-ERR") != 1 || !isClosed(sub.core.Done()) {
 		t.Errorf("a refusal is reported as %q, or the subscription continues", got)
 	}
 

@@ -163,7 +163,8 @@ func (c *conn) checkSameUser(cmd *line.Command) *errcode.Error {
 		return nil
 	}
 	if as, err := c.srv.gate.LogIn(c.ctx, c.client.Address(), p); err != nil || as.User != c.login.as.User {
-		return errcode.New(errcode.BadArgs, "these are not the credentials of this connection, which cannot change its user", "connect again, and log in with the first command")
+		return errcode.New(errcode.BadArgs, "these are not the credentials of this connection, which cannot change its user",
+			"connect again, and log in with the first command")
 	}
 	return nil
 }

@@ -67,7 +67,8 @@ func TestPrefetchAsksOncePerRead(t *testing.T) {
 	s := startPrefetcher(t)
 	var chunks []*chunk
 	for _, step := range []struct{ write, keys string }{
-		{"PUB t#a 1\r\nv\r\n" + hpub("t", "Key: b") + "SEND t#c v\r\n" + hpub("t", "A: x\r\nKey-Base64: ZA==") + "PUB t 1\r\nv\r\nPUB t/1 1\r\nv\r\nPUB other#k 1\r\nv\r\nPI",
+		{"PUB t#a 1\r\nv\r\n" + hpub("t", "Key: b") + "SEND t#c v\r\n" + hpub("t", "A: x\r\nKey-Base64: ZA==") +
+			"PUB t 1\r\nv\r\nPUB t/1 1\r\nv\r\nPUB other#k 1\r\nv\r\nPI",
 			"t#a t#b t#c t#d other#k"},
 		{"NG\r\nPUB t#e 1\r\nv\r\nPUB u#f 1\r\nv\r\nPUB t#g 1\r\nv\r\nPUB u#h 1\r\nv\r\nPUB t#i 1\r\n", "t#e u#f t#g u#h"},
 		{"v\r\n", "t#i"},

@@ -66,7 +66,8 @@ func (q *queueMember) join(patient bool) *errcode.Error {
 	if elsewhere {
 		return q.joinElsewhere(s.conn.groups.elsewhere.At(coordPartition.ID()), relay.Target(at))
 	}
-	m, err := s.conn.client.JoinQueue(s.conn.ctx, service.QueueRequest{Pattern: string(s.From.Topic), Queue: s.Queue, Existing: q.existing, Client: s.conn.program()}, q)
+	m, err := s.conn.client.JoinQueue(s.conn.ctx,
+		service.QueueRequest{Pattern: string(s.From.Topic), Queue: s.Queue, Existing: q.existing, Client: s.conn.program()}, q)
 	if err != nil {
 		return err
 	}
@@ -181,7 +182,8 @@ func (q *queueMember) stop(seen []byte) *errcode.Error {
 	if d, ok := jetstream.ParseDelivery(seen); ok {
 		last = &d
 	} else if string(seen) != "none" {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not the reply subject of a record", request.Clip(seen)), "send it as it was received, or seen=none")
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not the reply subject of a record", request.Clip(seen)),
+			"send it as it was received, or seen=none")
 	}
 	if m := q.member.Load(); m != nil {
 		m.Stop(last)

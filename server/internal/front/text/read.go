@@ -169,7 +169,8 @@ func (c *conn) handle(cmd *line.Command) {
 		c.handleUnsub(cmd)
 	case line.Get:
 		c.handleGet(cmd)
-	case line.Topic, line.Metadata, line.Offsets, line.Group, line.Committed, line.Txn, line.Schedule, line.Bucket, line.Tier, line.Mirror, line.Cluster, line.Plugin, line.Bridge, line.User, line.ACL:
+	case line.Topic, line.Metadata, line.Offsets, line.Group, line.Committed, line.Txn, line.Schedule,
+		line.Bucket, line.Tier, line.Mirror, line.Cluster, line.Plugin, line.Bridge, line.User, line.ACL:
 		c.handleAdmin(cmd)
 	case line.Produce:
 		c.handleProduce(cmd)

@@ -71,7 +71,8 @@ func (c *conn) stageMessage(cmd *line.Command, addr *address.Address) (*handle.P
 	switch {
 	case err != nil:
 	case isLive:
-		err = service.NotInTransaction(fmt.Sprintf("a message for the live subject %s", request.Clip(addr.Topic)), "create a topic for it, or publish it after COMMIT")
+		err = service.NotInTransaction(fmt.Sprintf("a message for the live subject %s", request.Clip(addr.Topic)),
+			"create a topic for it, or publish it after COMMIT")
 	case cmd.Verb == line.HPub && !c.opt.Headers:
 		err = errNoHeaders
 	default:

@@ -15,7 +15,8 @@ const (
 	telnetNoMark = "\xff\xfc\x06"
 )
 
-var errTelnet = errcode.New(errcode.NotSupported, "telnet has sent an interrupt, after Ctrl-C or for a character that it cannot send", "connect again, or use nc")
+var errTelnet = errcode.New(errcode.NotSupported,
+	"telnet has sent an interrupt, after Ctrl-C or for a character that it cannot send", "connect again, or use nc")
 
 // isInterrupted reports whether telnet has sent an interrupt in the command that was parsed, or else at the end of an
 // incomplete line. Payloads with a size may contain any bytes, and are not searched.

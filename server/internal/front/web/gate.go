@@ -61,7 +61,8 @@ type Handler func(http.ResponseWriter, *http.Request, *service.Client)
 
 var (
 	errOrigin = errcode.New(errcode.NotAllowed, "the request comes from a web page of another origin", "send it from a program, or from a page of this server")
-	errRemote = errcode.New(errcode.NotAllowed, "this server has no users, so its console and API answer only requests from its own machine to localhost or 127.0.0.1",
+	errRemote = errcode.New(errcode.NotAllowed,
+		"this server has no users, so its console and API answer only requests from its own machine to localhost or 127.0.0.1",
 		"add a user (docs/guides/security.md), or set auth.open_http: true to open them to everybody that reaches this port")
 	errClosing = errcode.New(errcode.ShuttingDown, "the server is shutting down", "try again later, or at another broker")
 	errBusy    = errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d HTTP requests in progress", RequestsMax), "try again later")

@@ -44,7 +44,8 @@ func (d ProgressFiles) Load(p storage.Partition) (progress commitlog.Progress, _
 		return progress, err
 	}
 	var f progressFile
-	if json.Unmarshal(text, &f) != nil || f.Version != progressVersion || f.CRC != crc32.ChecksumIEEE(f.Progress) || json.Unmarshal(f.Progress, &progress) != nil {
+	if json.Unmarshal(text, &f) != nil || f.Version != progressVersion ||
+		f.CRC != crc32.ChecksumIEEE(f.Progress) || json.Unmarshal(f.Progress, &progress) != nil {
 		d.Logger.Error("progress of the cleaner is damaged; it starts over", "file", d.file(p))
 		return commitlog.Progress{}, nil
 	}

@@ -22,7 +22,10 @@ func TestAnswersAboutASubjectWaitForTheHighWatermark(t *testing.T) {
 		p, _, confirm := leadOneFollower(t, &memoryLog{})
 		p.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &limits.Rules{PerSubject: 1}})
 		update := func(value, expected string) Outcomes {
-			r, done := record.Record{Value: []byte(value), Headers: []record.Header{{Key: []byte("Nats-Expected-Last-Subject-Sequence"), Value: []byte(expected)}}}, make(Outcomes, 1)
+			r, done := record.Record{
+				Value:   []byte(value),
+				Headers: []record.Header{{Key: []byte("Nats-Expected-Last-Subject-Sequence"), Value: []byte(expected)}},
+			}, make(Outcomes, 1)
 			jetstream.SetSubject(&r, []byte("k"))
 			if err := p.part.PublishIf(nil, &r, Conditions{Next: -1}, done); err != nil {
 				t.Fatal(err)
@@ -41,7 +44,8 @@ func TestAnswersAboutASubjectWaitForTheHighWatermark(t *testing.T) {
 			t.Fatalf("before the commit: %d, %d and %d answers; the old value is removed: %t", len(won), len(lost), len(got), p.part.Removed().Has(0))
 		}
 		confirm(2)
-		if won, lost, got := <-won, <-lost, <-got; won.Err != nil || jetstream.Number(lost.Err) != 10071 || string(got.Record.Value) != "b" || !p.part.Removed().Has(0) {
+		if won, lost, got := <-won, <-lost, <-got; won.Err != nil || jetstream.Number(lost.Err) != 10071 ||
+			string(got.Record.Value) != "b" || !p.part.Removed().Has(0) {
 			t.Errorf("after the commit: %+v, %+v, %+v", won, lost, got)
 		}
 	})

@@ -17,7 +17,8 @@ func (p *Partition) CheckRecord(r *record.Record) *errcode.Error { return p.queu
 // of conditions, also if it fails. Their ids must differ, and they must have no LastID.
 //
 // Each record has its own completion, so they are forwarded and sent again like other records with conditions.
-func (p *Partition) PublishAtomic(stop <-chan struct{}, records *record.Iterator, conditions []Conditions, completionOf func(i int) Completion) (err *errcode.Error) {
+func (p *Partition) PublishAtomic(stop <-chan struct{}, records *record.Iterator,
+	conditions []Conditions, completionOf func(i int) Completion) (err *errcode.Error) {
 	again := *records
 	var r record.Record
 	bound := 0

@@ -54,7 +54,8 @@ func (l Link) Holds() bool {
 
 // Broken returns the error for a request after a failed one of its chain.
 func Broken(address string) *errcode.Error {
-	return errcode.New(errcode.ChainBroken, "a PRODUCE to "+address+" before this one was not written", "send that one again first, then this one, in a new chain")
+	return errcode.New(errcode.ChainBroken, "a PRODUCE to "+address+" before this one was not written",
+		"send that one again first, then this one, in a new chain")
 }
 
 // begin notes that the request may be written from now on. It returns false if the chain is broken.

@@ -51,7 +51,8 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		return
 	}
 	defer p.writeMu.Unlock()
-	if fault := cmp.Or(p.cfg.checkWriter(g), p.tiering.leaderLog().checkOpenLocked(g), p.rules.checkSchedules(inv, g), p.rules.checkRollup(inv, g)); fault != nil {
+	if fault := cmp.Or(p.cfg.checkWriter(g), p.tiering.leaderLog().checkOpenLocked(g),
+		p.rules.checkSchedules(inv, g), p.rules.checkRollup(inv, g)); fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
 		return
 	}
@@ -59,8 +60,9 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.derived.reset(l)
 	}
 	if g.whole && !g.continues(base) {
-		p.inFlight.resolve(g, Outcome{Err: errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, where the restored batches do not begin", p.Address(), base),
-			"nothing was written; try again")})
+		p.inFlight.resolve(g,
+			Outcome{Err: errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, where the restored batches do not begin", p.Address(), base),
+				"nothing was written; try again")})
 		return
 	}
 	var ids *msgid.Index

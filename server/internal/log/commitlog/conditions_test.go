@@ -154,7 +154,8 @@ type publisher struct {
 
 func openOn(t *testing.T, l *memoryLog, window time.Duration) *publisher {
 	t.Helper()
-	p := Open(storage.Partition{Topic: "t"}, l, Options{PublishTimeout: time.Minute, Durable: "disk", Set: Settings{MessageBytes: 1 << 20, DuplicateWindow: window}})
+	p := Open(storage.Partition{Topic: "t"}, l,
+		Options{PublishTimeout: time.Minute, Durable: "disk", Set: Settings{MessageBytes: 1 << 20, DuplicateWindow: window}})
 	t.Cleanup(func() { p.Close(errcode.New(errcode.ShuttingDown, "over", "")) })
 	return &publisher{t: t, part: p}
 }

@@ -34,7 +34,8 @@ func appendError(cfg *config, r *route, err error) *errcode.Error {
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s has fewer replicas in sync than its min.insync", address),
 			"nothing was written; CLUSTER INFO shows which brokers are down")
 	case errors.Is(err, replica.ErrNoLease):
-		return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the leader of %s cannot reach the metadata store, and may have been replaced", address),
+		return errcode.Wrap(errcode.MetadataUnavailable, err,
+			fmt.Sprintf("the leader of %s cannot reach the metadata store, and may have been replaced", address),
 			"nothing was written; try again when the store or a second replica is back")
 	case errors.Is(err, replica.ErrNotLeader):
 		return notLeader(address)

@@ -174,7 +174,10 @@ func TestTieringEvictsUploadedRecordsAndEndsWithTheLeadership(t *testing.T) {
 			Disk:    func() (free, size int64) { return 0, 0 },
 		})
 		defer bucket.Close()
-		set := tier.Settings{Identity: tier.Identity{ID: "id", Owner: "owner"}, Retention: logdir.Retention{Bytes: -1}, Local: logdir.Retention{Time: time.Second}}
+		set := tier.Settings{
+			Identity:  tier.Identity{ID: "id", Owner: "owner"},
+			Retention: logdir.Retention{Bytes: -1}, Local: logdir.Retention{Time: time.Second},
+		}
 		if _, err := bucket.WriteManifest(t.Context(), tier.FolderOf(set.ID, 0), manifest.New(set.Owner), ""); err != nil {
 			t.Fatal(err)
 		}

@@ -20,7 +20,8 @@ func (dd *Deduplicator) admitImport(producers *sequence.Table, b record.Batch) s
 
 // UnknownImport returns the error for a batch whose import was replaced, or belongs to another topic or user.
 func UnknownImport(topic string, producer int64) *errcode.Error {
-	return errcode.New(errcode.ProducerFenced, fmt.Sprintf("producer %d is none of your imports into topic %s", producer, topic), "BRIDGE STATE shows the present one")
+	return errcode.New(errcode.ProducerFenced,
+		fmt.Sprintf("producer %d is none of your imports into topic %s", producer, topic), "BRIDGE STATE shows the present one")
 }
 
 func (dd *Deduplicator) initialPosition(byPartition []sequence.Position) sequence.Position {

@@ -205,7 +205,8 @@ func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
 		return
 	}
 	t.noteDue(s)
-	if (rolled || s.files.UnsavedBytes >= derived.UnsavedBytesMax) && (s.files.SavedBytes <= smallBytes || s.files.UnsavedBytes >= growthMin*s.files.SavedBytes) {
+	if (rolled || s.files.UnsavedBytes >= derived.UnsavedBytesMax) &&
+		(s.files.SavedBytes <= smallBytes || s.files.UnsavedBytes >= growthMin*s.files.SavedBytes) {
 		t.save(s)
 	}
 }

@@ -40,7 +40,8 @@ type replica struct {
 func newReplica(t *testing.T) *replica {
 	r := &replica{t: t, Tracker: New(Options{
 		Files: derived.Files{
-			Name: storage.Partition{TopicID: fmt.Sprintf("%032d", 1)}, Dir: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, Logger: slog.New(slog.DiscardHandler),
+			Name: storage.Partition{TopicID: fmt.Sprintf("%032d", 1)},
+			Dir:  datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, Logger: slog.New(slog.DiscardHandler),
 		},
 		Window:  func() time.Duration { return time.Minute },
 		Timeout: time.Minute,

@@ -159,7 +159,8 @@ func (t *Tracker) Import(ctx context.Context, ids []byte) (next record.Offset, _
 	defer t.unlockTrimmed()
 	if t.opt.Dir.Path != "" {
 		if err := t.appendTrimmed(ids); err != nil { // the replica must go on, because its restart frees space
-			t.opt.Logger.Warn("ids of trimmed records were not saved; if this replica leads, their retries are stored again", "partition", t.opt.Name.Address(), "err", err)
+			t.opt.Logger.Warn("ids of trimmed records were not saved; if this replica leads, their retries are stored again",
+				"partition", t.opt.Name.Address(), "err", err)
 		}
 	}
 	return entryAt(ids[len(ids)-entryBytes:]).offset + 1, nil

@@ -38,7 +38,10 @@ func TestKeeperIgnoresARebuildFromBeforeDrop(t *testing.T) {
 }
 
 func tempFiles(t *testing.T) Files {
-	return Files{Name: storage.Partition{TopicID: "id", ID: 3}, Dir: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, Logger: slog.New(slog.DiscardHandler)}
+	return Files{
+		Name: storage.Partition{TopicID: "id", ID: 3},
+		Dir:  datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, Logger: slog.New(slog.DiscardHandler),
+	}
 }
 
 func TestSaveKeepsTheRestoredCheckpoint(t *testing.T) {

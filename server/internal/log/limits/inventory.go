@@ -102,8 +102,12 @@ func (inv *Inventory) Take(dst []removal.Range) []removal.Range {
 // describe returns the entry of a record, and what its headers ask for.
 func (inv *Inventory) describe(off record.Offset, r *record.Record) (entry, jetstream.Stored) {
 	rules := &inv.note.Rules
-	m := jetstream.ReadStored(r, inv.topic, jetstream.Allowed{Rollups: rules.Rollups && off >= inv.note.RollupsFrom, TTLs: rules.TTLs && off >= inv.note.TTLsFrom})
-	e := entry{offset: off, written: inv.note.writtenAt(off, r.Timestamp), bytes: uint32(m.Size(rules.InMemory)), lasting: m.TTL == jetstream.Never, marker: m.Marker}
+	m := jetstream.ReadStored(r, inv.topic,
+		jetstream.Allowed{Rollups: rules.Rollups && off >= inv.note.RollupsFrom, TTLs: rules.TTLs && off >= inv.note.TTLsFrom})
+	e := entry{
+		offset: off, written: inv.note.writtenAt(off, r.Timestamp),
+		bytes: uint32(m.Size(rules.InMemory)), lasting: m.TTL == jetstream.Never, marker: m.Marker,
+	}
 	if m.TTL > 0 && off < min(inv.note.StampedTTLs, inv.note.Noted.From) {
 		e.written = min(e.written, r.Timestamp)
 	}
@@ -178,7 +182,8 @@ func (inv *Inventory) limitSubject(newest *entry, most int64) {
 
 // Limit removes the oldest messages while there are too many, as far as the inventory has them. See Wants.
 func (inv *Inventory) Limit() {
-	for r := &inv.note.Rules; !r.DiscardNew && inv.window.live > 0 && (r.MaxMsgs > 0 && inv.count > r.MaxMsgs || r.MaxBytes > 0 && inv.note.Bytes > r.MaxBytes); {
+	for r := &inv.note.Rules; !r.DiscardNew && inv.window.live > 0 &&
+		(r.MaxMsgs > 0 && inv.count > r.MaxMsgs || r.MaxBytes > 0 && inv.note.Bytes > r.MaxBytes); {
 		inv.countDrop(inv.window.oldest())
 		inv.remove(inv.window.oldest())
 	}

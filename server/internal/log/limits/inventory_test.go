@@ -158,7 +158,10 @@ func TestInventoryEqualsTheModelAcrossRestarts(t *testing.T) {
 				l.settle(m.log, now)
 				l.store()
 			default:
-				headers := map[int][]string{20: {"Nats-Rollup", "sub"}, 21: {"Nats-Rollup", "all"}, 22: {"Nats-TTL", "never"}, 23: {"Nats-TTL", "1s"}, 24: {"Nats-TTL", "3"}}[n/2]
+				headers := map[int][]string{
+					20: {"Nats-Rollup", "sub"}, 21: {"Nats-Rollup", "all"},
+					22: {"Nats-TTL", "never"}, 23: {"Nats-TTL", "1s"}, 24: {"Nats-TTL", "3"},
+				}[n/2]
 				r := message(fmt.Sprint("s.", random.IntN(25)), random.IntN(100), now, headers...)
 				m.add(r)
 				l.Add(l.End(), &r, now)

@@ -59,7 +59,8 @@ func TestCopiesAndStoresEqualTheModel(t *testing.T) {
 				clear(removed[end:])
 			}
 			update := leader.Since(nil, mirror.Position())
-			if err := errors.Join(mirror.Apply(update), mirror.Apply(update), store.Save(leader.Since(Change([]byte{byte(round)}), store.Position()))); err != nil {
+			if err := errors.Join(mirror.Apply(update), mirror.Apply(update),
+				store.Save(leader.Since(Change([]byte{byte(round)}), store.Position()))); err != nil {
 				t.Fatal(err)
 			}
 			if round%7 == 6 {

@@ -50,7 +50,8 @@ func TestPatternGivesFirstTimeAndSkipsMissedOnes(t *testing.T) {
 }
 
 func TestCheckRefusesPatternsThatWouldNeverEndOrPanic(t *testing.T) {
-	for _, pattern := range []string{"TZ=UTC", ", * * * * *", "0 0 0 30 2 *", "@every 0s", "@every", " ", "*/0 * * * * *", strings.Repeat("1,", 600) + "1 * * * * *"} {
+	for _, pattern := range []string{"TZ=UTC", ", * * * * *", "0 0 0 30 2 *", "@every 0s",
+		"@every", " ", "*/0 * * * * *", strings.Repeat("1,", 600) + "1 * * * * *"} {
 		h := Headers{Pattern: []byte(pattern)}
 		if err := h.Check([]byte("own"), Stream{}, start); err == nil || jetstream.Number(err) != codePattern {
 			t.Errorf("%.20q: %v", pattern, err)

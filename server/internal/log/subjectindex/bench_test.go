@@ -54,7 +54,8 @@ func openStored(b *testing.B, data string, create bool) *storedLog {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s.part = commitlog.Open(name, commitlog.Lent(s.log), commitlog.Options{PublishTimeout: time.Minute, Set: commitlog.Settings{RecordsSubjects: true}, Logger: quiet})
+	s.part = commitlog.Open(name, commitlog.Lent(s.log),
+		commitlog.Options{PublishTimeout: time.Minute, Set: commitlog.Settings{RecordsSubjects: true}, Logger: quiet})
 	return s
 }
 

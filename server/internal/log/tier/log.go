@@ -202,7 +202,8 @@ func (l *Log) loaded() (*view, error) {
 		return nil, l.unavailable(cmp.Or(l.Problem(), errNotLoaded))
 	case v.Deleted:
 		return nil, errcode.Wrap(errcode.StorageUnavailable, manifest.ErrDeleted,
-			fmt.Sprintf("the old records of %s cannot be read: %v", l.name.Address(), manifest.ErrDeleted), "its owner has deleted it; trunkline doctor says how to save the local records")
+			fmt.Sprintf("the old records of %s cannot be read: %v", l.name.Address(), manifest.ErrDeleted),
+			"its owner has deleted it; trunkline doctor says how to save the local records")
 	}
 	return v, nil
 }

@@ -176,7 +176,8 @@ func (l *Log) loadIndex(ctx context.Context, o *manifest.Object, s span) (subjec
 		if err != nil || subjectlist.Packed(index).CRC() == o.IndexCRC {
 			return index, err
 		}
-		l.bucket.opt.Logger.Warn("the index of subjects in an object is damaged; reading its records instead", "partition", l.name.Address(), "object", l.folder.Key(o.Name))
+		l.bucket.opt.Logger.Warn("the index of subjects in an object is damaged; reading its records instead",
+			"partition", l.name.Address(), "object", l.folder.Key(o.Name))
 	}
 	return l.rebuildIndex(ctx, o, s)
 }

@@ -52,7 +52,8 @@ func (s *state) checkRecords(b record.Batch) *errcode.Error {
 	case epoch < max(p.last.Epoch, p.epoch):
 		return errcode.New(errcode.ProducerFenced, fmt.Sprintf("epoch %d of producer %d has ended", epoch, id), "stop this producer, or start it again")
 	case !b.Transactional() && p.isOpen:
-		return errcode.New(errcode.TransactionState, fmt.Sprintf("producer %d has an open transaction, and the batch is not part of it", id), "commit or abort it first")
+		return errcode.New(errcode.TransactionState,
+			fmt.Sprintf("producer %d has an open transaction, and the batch is not part of it", id), "commit or abort it first")
 	case !b.Transactional():
 		return nil
 	case serialOf(b) <= p.last.Serial || serialOf(b) < p.serial:

@@ -57,7 +57,10 @@ func logOf(words string) *sliceLog {
 		w += "000"
 		m := record.Marker{ProducerID: 1<<62 + int64(w[1]), ProducerEpoch: int16(w[2] - '0'), CoordinatorEpoch: int32(w[3] - '0'), Commit: w[0] == 'c'}
 		data := recordOf(m.ProducerID, m.ProducerEpoch)
-		b := map[byte]record.Batch{'r': data, 'e': data.AppendEmpty(nil), 'c': m.Batch(1), 'a': m.Batch(1), 'g': record.Gap(0, 1, 0), 'l': record.Emptied(0, 1, 0)}[w[0]]
+		b := map[byte]record.Batch{
+			'r': data, 'e': data.AppendEmpty(nil), 'c': m.Batch(1),
+			'a': m.Batch(1), 'g': record.Gap(0, 1, 0), 'l': record.Emptied(0, 1, 0),
+		}[w[0]]
 		b.SetBase(l.End())
 		l.batches = append(l.batches, b)
 	}

@@ -151,7 +151,8 @@ func (r *Registry) HandleCommand(ctx context.Context, command []byte) (any, erro
 	case !hasStarted:
 		return nil, ErrStarting
 	case !isKnown:
-		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the %s %.40q", layer.noun, name), "upgrade all brokers to the same version")
+		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the %s %.40q", layer.noun, name),
+			"upgrade all brokers to the same version")
 	}
 	return h.serve(ctx, object)
 }

@@ -18,14 +18,19 @@ type Auth struct {
 
 func authKeys() []key {
 	return []key{
-		{"auth.admin", "", "", "Name of an administrator to create if there are no users. Changing this option or the password later has no effect. See docs/guides/security.md.",
+		{"auth.admin", "", "", "Name of an administrator to create if there are no users. " +
+			"Changing this option or the password later has no effect. See docs/guides/security.md.",
 			userName(func(c *Config) *string { return &c.Auth.Admin })},
 		{"auth.admin_password", "", "", "Password of auth.admin.",
 			secret(func(c *Config) *string { return &c.Auth.AdminPassword })},
-		{"auth.admin_password_file", "", "", "File whose first line is the password of auth.admin.", file(func(c *Config) *string { return &c.Auth.AdminPasswordFile })},
-		{"auth.anonymous_user", "", "", "User whose permissions apply to unauthenticated clients, for use during a migration. Use the same value on all brokers.",
+		{"auth.admin_password_file", "", "", "File whose first line is the password of auth.admin.",
+			file(func(c *Config) *string { return &c.Auth.AdminPasswordFile })},
+		{"auth.anonymous_user", "", "",
+			"User whose permissions apply to unauthenticated clients, for use during a migration. Use the same value on all brokers.",
 			userName(func(c *Config) *string { return &c.Auth.AnonymousUser })},
-		{"auth.open_http", "false", "", "While there are no users, the console, the HTTP API and WebSocket accept only requests from this machine to a loopback address. true opens them, and therefore all records, to anyone who can reach their ports. localhost opens them only to requests addressed to a loopback host name, for example through the published port of a container. See docs/guides/http.md.",
+		{"auth.open_http", "false", "", "While there are no users, the console, the HTTP API and WebSocket accept only requests from this " +
+			"machine to a loopback address. true opens them, and therefore all records, to anyone who can reach their ports. localhost " +
+			"opens them only to requests addressed to a loopback host name, for example through the published port of a container. See docs/guides/http.md.",
 			word(func(c *Config) *string { return &c.Auth.OpenHTTP }, "true", "false", "localhost")},
 		{"auth.timeout", "20s", "", "Time after which a client that has not authenticated is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Auth.Timeout }, 100*time.Millisecond, 10*time.Minute)},

@@ -30,8 +30,10 @@ type Links struct {
 
 func linkKeys() []key {
 	return []key{
-		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each bridge copies streams and subjects into topics, and topics to subjects. See docs/guides/bridges.md.", bridges()},
-		{mirrorsKey, []any{}, "", "Mirrors of Kafka, JetStream or Trunkline clusters. Each mirror keeps read-only copies with the same offsets. See docs/reference/mirrors.md.", mirrors()},
+		{bridgesKey, []any{}, "",
+			"Bridges to NATS servers. Each bridge copies streams and subjects into topics, and topics to subjects. See docs/guides/bridges.md.", bridges()},
+		{mirrorsKey, []any{}, "", "Mirrors of Kafka, JetStream or Trunkline clusters. " +
+			"Each mirror keeps read-only copies with the same offsets. See docs/reference/mirrors.md.", mirrors()},
 	}
 }
 

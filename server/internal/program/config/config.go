@@ -249,7 +249,10 @@ func loadAll(args, env []string) (Config, *loader, error) {
 }
 
 // clientVariables are the variables of the command line client, without envPrefix.
-var clientVariables = []string{"URL", "CONTEXT", "USER", "PASSWORD", "PASSWORD_FILE", "TOKEN", "TOKEN_FILE", "NKEY_FILE", "CA_FILE", "CERT_FILE", "KEY_FILE", "TLS_FIRST"}
+var clientVariables = []string{
+	"URL", "CONTEXT", "USER", "PASSWORD", "PASSWORD_FILE", "TOKEN",
+	"TOKEN_FILE", "NKEY_FILE", "CA_FILE", "CERT_FILE", "KEY_FILE", "TLS_FIRST",
+}
 
 // serviceLinkPattern matches the variables that Kubernetes sets for each Service, whose name may begin with trunkline.
 var serviceLinkPattern = regexp.MustCompile(`^\w+_(SERVICE_HOST=|SERVICE_PORT(_\w+)?=|PORT=(tcp|udp|sctp)://|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?=)`)
@@ -320,8 +323,9 @@ func (l *loader) apply(c *Config) {
 	for _, k := range l.keys {
 		if value := l.values.Get(k.name); value == hidden && k.shown("x") == hidden { // the file was printed by config show
 			l.values.Set(k.name, k.def)
-			l.warnings = append(l.warnings, fmt.Sprintf("%s%s: %s stands for a value that config show does not print, and counts as not set; write the password itself",
-				k.name, l.from(k.name), hidden))
+			l.warnings = append(l.warnings,
+				fmt.Sprintf("%s%s: %s stands for a value that config show does not print, and counts as not set; write the password itself",
+					k.name, l.from(k.name), hidden))
 		}
 		if err := k.set(c, l.values.Get(k.name)); err != nil {
 			l.bad[k.name] = true

@@ -40,12 +40,16 @@ func defaults() Config {
 	return Config{
 		Data: "./trunkline-data", Listen: "127.0.0.1:8765", HTTP: "127.0.0.1:8766", BrokerID: -1, Metadata: "embedded",
 		Zookeeper: Zookeeper{Chroot: "/trunkline", Session: 6 * time.Second}, Etcd: Etcd{Prefix: "/trunkline", CompactAfter: time.Hour, OperationsMax: 128},
-		Cluster: Cluster{MetadataQuota: 2 << 30, Balance: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20, Session: 6 * time.Second, SilenceTimeout: 2 * time.Second, ReplicaLagMax: 4 * time.Second},
-		TLS:     TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},
-		Auth:    Auth{OpenHTTP: "false", Timeout: 20 * time.Second},
-		Topics:  Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
-		Tier:    Tier{DeleteDelay: time.Hour},
-		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20, PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
+		Cluster: Cluster{
+			MetadataQuota: 2 << 30, Balance: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20,
+			Session: 6 * time.Second, SilenceTimeout: 2 * time.Second, ReplicaLagMax: 4 * time.Second,
+		},
+		TLS:    TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},
+		Auth:   Auth{OpenHTTP: "false", Timeout: 20 * time.Second},
+		Topics: Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
+		Tier:   Tier{DeleteDelay: time.Hour},
+		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20,
+			PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
 			Transaction:  time.Hour,
 			PingInterval: 2 * time.Minute, LameDuck: LameDuck{Grace: 10 * time.Second, Spread: 2 * time.Minute}},
 		Storage: Storage{SyncParallel: 64, Journal: 64 << 10, Reserve: -1, Memory: 256 << 20, CleanerMemory: 128 << 20, CleanerRate: 100 << 20},
@@ -170,7 +174,8 @@ auth: {admin: root, admin_password: pw, anonymous_user: old, open_http: true, ti
 replica: {lag: {max: 7s}}
 topics: {auto_create: false, auto_create_max: 5, defaults: {partitions: 6}}
 subjects: {live: ["live.>", "a.*"]}
-limits: {connections: 10, control_line: 8KiB, payload: 64KiB, pending: 1MiB, pending_total: 64MiB, write_deadline: 500ms, publish_timeout: 1m, transaction_timeout: 2h, subscriptions: 7, ping_interval: 1s, lame_duck_grace: 2s, lame_duck_spread: 3s}
+limits: {connections: 10, control_line: 8KiB, payload: 64KiB, pending: 1MiB, pending_total: 64MiB, write_deadline: 500ms,
+  publish_timeout: 1m, transaction_timeout: 2h, subscriptions: 7, ping_interval: 1s, lame_duck_grace: 2s, lame_duck_spread: 3s}
 storage: {sync_parallel: 2, journal: 4KiB, open_files: 4096, reserve: 1MiB, memory: 1GiB}
 cleaner: {memory: 2MiB, rate: 3MiB}
 tier: {url: "s3://logs/p", endpoint: "https://s3.example/", region: r, addressing: path, access_key: a, secret_key_file: /sk, ca_file: /sa, delete_delay: 3s}
@@ -182,17 +187,26 @@ log: {level: debug, format: json}
 `
 	want := Config{
 		WebSocket: WebSocket{"0.0.0.0:8767", "broker.example:443", []string{"https://shop.example"}},
-		Data:      "/d", Listen: "[::1]:0", Advertise: "broker.example:8765", Kafka: Kafka{[]string{"0.0.0.0:9092"}, []string{"broker.example:9092"}}, BrokerID: 7, Metadata: "zookeeper",
-		Zookeeper: Zookeeper{Servers: []string{"zk1:2181", "zk2:2181"}, Chroot: "/a/b", Session: 3 * time.Second, Digest: "user:pass:word", CAFile: "/za", CertFile: "/zc", KeyFile: "/zk"},
-		Cluster:   Cluster{MetadataQuota: 2 << 30, Size: 3, SecretFile: "/s", OldSecretFile: "/o", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, SilenceTimeout: silenceTimeoutMin, ReplicaLagMax: 7 * time.Second},
-		TLS:       TLS{CertFile: "/tc", KeyFile: "/tk", CAFile: "/ta", HandshakeFirst: "true", AllowPlain: true, HandshakeTimeout: 2 * time.Second},
-		Etcd:      Etcd{Prefix: "/e", CompactAfter: 2 * time.Hour, OperationsMax: 256, User: "u", Password: "p", CAFile: "/ca", CertFile: "/c", KeyFile: "/k"},
-		Auth:      Auth{Admin: "root", AdminPassword: "pw", AnonymousUser: "old", OpenHTTP: "true", Timeout: 3 * time.Second},
-		Topics:    Topics{AutoCreateMax: 5, Partitions: 6, LiveSubjects: []string{"live.>", "a.*"}},
-		Limits: Limits{Connections: 10, ControlLine: 8 << 10, Payload: 64 << 10, Pending: 1 << 20, PendingTotal: 64 << 20, WriteDeadline: 500 * time.Millisecond, PublishTimeout: time.Minute,
+		Data:      "/d", Listen: "[::1]:0", Advertise: "broker.example:8765",
+		Kafka: Kafka{[]string{"0.0.0.0:9092"}, []string{"broker.example:9092"}}, BrokerID: 7, Metadata: "zookeeper",
+		Zookeeper: Zookeeper{
+			Servers: []string{"zk1:2181", "zk2:2181"}, Chroot: "/a/b", Session: 3 * time.Second,
+			Digest: "user:pass:word", CAFile: "/za", CertFile: "/zc", KeyFile: "/zk",
+		},
+		Cluster: Cluster{
+			MetadataQuota: 2 << 30, Size: 3, SecretFile: "/s", OldSecretFile: "/o", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute,
+			MoveRate: 1 << 20, Session: 3 * time.Second, SilenceTimeout: silenceTimeoutMin, ReplicaLagMax: 7 * time.Second,
+		},
+		TLS:    TLS{CertFile: "/tc", KeyFile: "/tk", CAFile: "/ta", HandshakeFirst: "true", AllowPlain: true, HandshakeTimeout: 2 * time.Second},
+		Etcd:   Etcd{Prefix: "/e", CompactAfter: 2 * time.Hour, OperationsMax: 256, User: "u", Password: "p", CAFile: "/ca", CertFile: "/c", KeyFile: "/k"},
+		Auth:   Auth{Admin: "root", AdminPassword: "pw", AnonymousUser: "old", OpenHTTP: "true", Timeout: 3 * time.Second},
+		Topics: Topics{AutoCreateMax: 5, Partitions: 6, LiveSubjects: []string{"live.>", "a.*"}},
+		Limits: Limits{Connections: 10, ControlLine: 8 << 10, Payload: 64 << 10, Pending: 1 << 20,
+			PendingTotal: 64 << 20, WriteDeadline: 500 * time.Millisecond, PublishTimeout: time.Minute,
 			Transaction:   2 * time.Hour,
 			Subscriptions: 7, PingInterval: time.Second, LameDuck: LameDuck{Grace: 2 * time.Second, Spread: 3 * time.Second}},
-		Storage: Storage{SyncParallel: 2, Journal: 4 << 10, OpenFiles: 4096, Reserve: 1 << 20, Memory: 1 << 30, CleanerMemory: 2 << 20, CleanerRate: 3 << 20}, Plugins: Plugins{Dir: "/p", BreakerCrashes: 5, BreakerWindow: 30 * time.Second},
+		Storage: Storage{SyncParallel: 2, Journal: 4 << 10, OpenFiles: 4096, Reserve: 1 << 20, Memory: 1 << 30, CleanerMemory: 2 << 20, CleanerRate: 3 << 20},
+		Plugins: Plugins{Dir: "/p", BreakerCrashes: 5, BreakerWindow: 30 * time.Second},
 		Links: Links{
 			Bridges: []bridge.Config{{Name: "b", NATS: "nats://n", Import: []bridge.Import{{Stream: "S", To: "t"}}}},
 			Mirrors: []bridge.Mirror{{Name: "m", Kafka: "k:9092"}},
@@ -208,26 +222,38 @@ log: {level: debug, format: json}
 		t.Errorf("file: %v\n%s", err, diff)
 	}
 	env := []string{"TRUNKLINE_DATA=/d", "TRUNKLINE_LISTEN=[::1]:0", "TRUNKLINE_HTTP=", "TRUNKLINE_ADVERTISE=broker.example:8765", "TRUNKLINE_BROKER_ID=7",
-		"TRUNKLINE_METADATA=zookeeper", "TRUNKLINE_ZOOKEEPER_SERVERS=zk1:2181, zk2:2181", "TRUNKLINE_ZOOKEEPER_CHROOT=/a/b", "TRUNKLINE_ZOOKEEPER_SESSION=3s", "TRUNKLINE_REPLICA_LAG_MAX=7s",
-		"TRUNKLINE_ETCD_SERVERS=", "TRUNKLINE_ETCD_PREFIX=/e", "TRUNKLINE_ETCD_COMPACT_AFTER=2h", "TRUNKLINE_ETCD_MAX_TXN_OPS=256", "TRUNKLINE_ETCD_USER=u", "TRUNKLINE_ETCD_PASSWORD=p",
+		"TRUNKLINE_METADATA=zookeeper", "TRUNKLINE_ZOOKEEPER_SERVERS=zk1:2181, zk2:2181",
+		"TRUNKLINE_ZOOKEEPER_CHROOT=/a/b", "TRUNKLINE_ZOOKEEPER_SESSION=3s", "TRUNKLINE_REPLICA_LAG_MAX=7s",
+		"TRUNKLINE_ETCD_SERVERS=", "TRUNKLINE_ETCD_PREFIX=/e", "TRUNKLINE_ETCD_COMPACT_AFTER=2h",
+		"TRUNKLINE_ETCD_MAX_TXN_OPS=256", "TRUNKLINE_ETCD_USER=u", "TRUNKLINE_ETCD_PASSWORD=p",
 		"TRUNKLINE_ETCD_CA_FILE=/ca", "TRUNKLINE_ETCD_CERT_FILE=/c", "TRUNKLINE_ETCD_KEY_FILE=/k", "TRUNKLINE_CLUSTER_SESSION=3s",
-		"TRUNKLINE_TLS_CERT_FILE=/tc", "TRUNKLINE_TLS_KEY_FILE=/tk", "TRUNKLINE_TLS_CA_FILE=/ta", "TRUNKLINE_TLS_HANDSHAKE_FIRST=true", "TRUNKLINE_TLS_ALLOW_PLAIN=true",
-		"TRUNKLINE_CLEANER_MEMORY=2MiB", "TRUNKLINE_CLEANER_RATE=3MiB", "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2s", "TRUNKLINE_CLUSTER_CA_FILE=/ba", "TRUNKLINE_CLUSTER_OLD_SECRET_FILE=/o",
-		"TRUNKLINE_AUTH_ADMIN=root", "TRUNKLINE_AUTH_ADMIN_PASSWORD=pw", "TRUNKLINE_AUTH_ADMIN_PASSWORD_FILE=", "TRUNKLINE_AUTH_ANONYMOUS_USER=old", "TRUNKLINE_AUTH_OPEN_HTTP=true", "TRUNKLINE_AUTH_TIMEOUT=3s",
+		"TRUNKLINE_TLS_CERT_FILE=/tc", "TRUNKLINE_TLS_KEY_FILE=/tk", "TRUNKLINE_TLS_CA_FILE=/ta",
+		"TRUNKLINE_TLS_HANDSHAKE_FIRST=true", "TRUNKLINE_TLS_ALLOW_PLAIN=true",
+		"TRUNKLINE_CLEANER_MEMORY=2MiB", "TRUNKLINE_CLEANER_RATE=3MiB", "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2s",
+		"TRUNKLINE_CLUSTER_CA_FILE=/ba", "TRUNKLINE_CLUSTER_OLD_SECRET_FILE=/o",
+		"TRUNKLINE_AUTH_ADMIN=root", "TRUNKLINE_AUTH_ADMIN_PASSWORD=pw", "TRUNKLINE_AUTH_ADMIN_PASSWORD_FILE=",
+		"TRUNKLINE_AUTH_ANONYMOUS_USER=old", "TRUNKLINE_AUTH_OPEN_HTTP=true", "TRUNKLINE_AUTH_TIMEOUT=3s",
 		"TRUNKLINE_TLS_KEY=", "TRUNKLINE_ZOOKEEPER_KEY=", "TRUNKLINE_ETCD_KEY=",
-		"TRUNKLINE_ZOOKEEPER_DIGEST_FILE=", "TRUNKLINE_ETCD_PASSWORD_FILE=", "TRUNKLINE_CLUSTER_SECRET=", "TRUNKLINE_CLUSTER_OLD_SECRET=", "TRUNKLINE_LIMITS_MEMORY=off",
+		"TRUNKLINE_ZOOKEEPER_DIGEST_FILE=", "TRUNKLINE_ETCD_PASSWORD_FILE=",
+		"TRUNKLINE_CLUSTER_SECRET=", "TRUNKLINE_CLUSTER_OLD_SECRET=", "TRUNKLINE_LIMITS_MEMORY=off",
 		"TRUNKLINE_ZOOKEEPER_CA_FILE=/za", "TRUNKLINE_ZOOKEEPER_CERT_FILE=/zc", "TRUNKLINE_ZOOKEEPER_KEY_FILE=/zk",
-		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_SIZE=3", "TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",
-		"TRUNKLINE_ZOOKEEPER_DIGEST=user:pass:word", "TRUNKLINE_CLUSTER_SECRET_FILE=/s", "TRUNKLINE_TOPICS_AUTO_CREATE=false", "TRUNKLINE_TOPICS_AUTO_CREATE_MAX=5", "TRUNKLINE_TOPICS_DEFAULTS_PARTITIONS=6",
+		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_SIZE=3",
+		"TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",
+		"TRUNKLINE_ZOOKEEPER_DIGEST=user:pass:word", "TRUNKLINE_CLUSTER_SECRET_FILE=/s", "TRUNKLINE_TOPICS_AUTO_CREATE=false",
+		"TRUNKLINE_TOPICS_AUTO_CREATE_MAX=5", "TRUNKLINE_TOPICS_DEFAULTS_PARTITIONS=6",
 		"TRUNKLINE_SUBJECTS_LIVE=live.>, a.*", "TRUNKLINE_LIMITS_CONNECTIONS=10", "TRUNKLINE_LIMITS_CONTROL_LINE=8KiB", "TRUNKLINE_LIMITS_PAYLOAD=64KiB",
 		"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_PENDING_TOTAL=64MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=500ms", "TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=1m",
 		"TRUNKLINE_LIMITS_TRANSACTION_TIMEOUT=2h", "TRUNKLINE_LIMITS_SUBSCRIPTIONS=7",
-		"TRUNKLINE_LIMITS_PING_INTERVAL=1s", "TRUNKLINE_LIMITS_LAME_DUCK_GRACE=2s", "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=3s", "TRUNKLINE_STORAGE_SYNC_PARALLEL=2", "TRUNKLINE_STORAGE_JOURNAL=4KiB",
-		"TRUNKLINE_STORAGE_OPEN_FILES=4096", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_STORAGE_MEMORY=1GiB", "TRUNKLINE_PLUGINS_DIR=/p", "TRUNKLINE_PLUGINS_BREAKER_CRASHES=5", "TRUNKLINE_PLUGINS_BREAKER_WINDOW=30s",
+		"TRUNKLINE_LIMITS_PING_INTERVAL=1s", "TRUNKLINE_LIMITS_LAME_DUCK_GRACE=2s",
+		"TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=3s", "TRUNKLINE_STORAGE_SYNC_PARALLEL=2", "TRUNKLINE_STORAGE_JOURNAL=4KiB",
+		"TRUNKLINE_STORAGE_OPEN_FILES=4096", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_STORAGE_MEMORY=1GiB",
+		"TRUNKLINE_PLUGINS_DIR=/p", "TRUNKLINE_PLUGINS_BREAKER_CRASHES=5", "TRUNKLINE_PLUGINS_BREAKER_WINDOW=30s",
 		"TRUNKLINE_WEBSOCKET_LISTEN=0.0.0.0:8767", "TRUNKLINE_WEBSOCKET_ADVERTISE=broker.example:443", "TRUNKLINE_WEBSOCKET_ORIGINS=https://shop.example",
 		`TRUNKLINE_MIRRORS=[{name: m, kafka: "k:9092"}]`,
-		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
-	env = append(env, "TRUNKLINE_CLUSTER_NO_ADVERTISE=false", "TRUNKLINE_CLUSTER_SILENCE_TIMEOUT=auto", "TRUNKLINE_CLUSTER_VOTERS=", "TRUNKLINE_CLUSTER_METADATA_QUOTA=2GiB")
+		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092",
+		"TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
+	env = append(env, "TRUNKLINE_CLUSTER_NO_ADVERTISE=false", "TRUNKLINE_CLUSTER_SILENCE_TIMEOUT=auto",
+		"TRUNKLINE_CLUSTER_VOTERS=", "TRUNKLINE_CLUSTER_METADATA_QUOTA=2GiB")
 	for _, entry := range strings.Fields("URL=s3://logs/p ENDPOINT=https://s3.example REGION=r ADDRESSING=path ACCESS_KEY=a ACCESS_KEY_FILE= SECRET_KEY= " +
 		"SECRET_KEY_FILE=/sk MACHINE_CREDENTIALS=false CA_FILE=/sa DELETE_DELAY=3s") {
 		env = append(env, "TRUNKLINE_TIER_"+entry)
@@ -245,7 +271,10 @@ log: {level: debug, format: json}
 	if diff := cmp.Diff(want, got); diff != "" || err != nil {
 		t.Errorf("environment: %v\n%s", err, diff)
 	}
-	got, err = open([]string{"-t", "--data", "/d", "--listen", "[::1]:0", "--http", "-", "--advertise", "broker.example:8765", "--broker-id", "7", "--metadata", "zookeeper", "--zookeeper", "zk1:2181,zk2:2181"}, env[7:])
+	got, err = open([]string{
+		"-t", "--data", "/d", "--listen", "[::1]:0", "--http", "-", "--advertise", "broker.example:8765",
+		"--broker-id", "7", "--metadata", "zookeeper", "--zookeeper", "zk1:2181,zk2:2181",
+	}, env[7:])
 	want.Test = true
 	if diff := cmp.Diff(want, got); diff != "" || err != nil {
 		t.Errorf("flags: %v\n%s", err, diff)
@@ -285,8 +314,10 @@ func TestFaults(t *testing.T) {
 		{"a fraction", "limits: {connections: 1.50}\n", nil, nil, `"1.50" is not a whole number`},
 		{"a time where a number belongs", "broker_id: 2026-11-22\n", nil, nil, `"2026-11-22" is not`},
 		{"a size without unit", "limits: {payload: 1048576}\n", nil, nil, `size "1048576" has no unit; write`},
-		{"a size of another spelling", "limits: {payload: 2MB}\n", nil, nil, `has a unit that is not known; write a whole number with B, KiB, MiB, GiB or TiB, such as 2MiB`},
-		{"a time of another spelling", "limits: {write_deadline: 10sec}\n", nil, nil, `has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 10s`},
+		{"a size of another spelling", "limits: {payload: 2MB}\n", nil, nil,
+			`has a unit that is not known; write a whole number with B, KiB, MiB, GiB or TiB, such as 2MiB`},
+		{"a time of another spelling", "limits: {write_deadline: 10sec}\n", nil, nil,
+			`has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 10s`},
 		{"a time without unit", "limits: {write_deadline: 10}\n", nil, nil, `time "10" has no unit; write`},
 		{"a size out of range", "limits: {payload: 1GiB}\n", nil, nil, "not a size from 1KiB to 64MiB"},
 		{"a time out of range", "limits: {publish_timeout: 1ns}\n", nil, nil, "not a time from 10ms to 1h"},
@@ -334,16 +365,21 @@ func TestFaults(t *testing.T) {
 		{"a chroot that leads up", "zookeeper: {chroot: /a/..}\n", nil, nil, "is not a path"},
 		{"a digest without password", "zookeeper: {digest: user}\n", nil, nil, "not USER:PASSWORD"},
 		{"bridges by name", "bridges: {house: {nats: n}}\n", nil, nil, ":1: bridges is not a list"},
-		{"a bridge with an unknown option", "bridges:\n  - {name: b, nats: n, import: [{strem: S, to: t}]}\n", nil, nil, "bridges b: import 1: unknown option strem; did you mean stream?"},
+		{"a bridge with an unknown option", "bridges:\n  - {name: b, nats: n, import: [{strem: S, to: t}]}\n",
+			nil, nil, "bridges b: import 1: unknown option strem; did you mean stream?"},
 		{"a bridge to nowhere", "bridges: [{name: b, import: [{stream: S, to: t}]}]\n", nil, nil, "nats is missing"},
 		{"the line of a key of a bridge", "bridges:\n  - name: b\n    nats: n\n    password: 007123\n", nil, nil, ":4: bridges b: password is not a text"},
-		{"the line of a key of an import", "bridges:\n  - name: b\n    nats: n\n    import:\n      - stream: S\n        to: a b\n", nil, nil, ":6: bridges b: import 1: to: "},
+		{"the line of a key of an import", "bridges:\n  - name: b\n    nats: n\n    import:\n      - stream: S\n        to: a b\n",
+			nil, nil, ":6: bridges b: import 1: to: "},
 		{"a bridge from config show", "bridges: [{name: b, nats: n, token: (hidden), import: [{stream: S, to: t}]}]\n", nil, nil, "write the value itself"},
-		{"in the environment", "", nil, []string{"TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=loud"}, "log.level (from TRUNKLINE_LOG_LEVEL)"},
+		{"in the environment", "", nil, []string{
+			"TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=loud",
+		}, "log.level (from TRUNKLINE_LOG_LEVEL)"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := load(t, test.file, test.args, test.env)
-			if e, ok := errors.AsType[*Error](err); !ok || len(e.Faults) != 1 || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "\n") {
+			if e, ok := errors.AsType[*Error](err); !ok || len(e.Faults) != 1 ||
+				!strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "\n") {
 				t.Fatalf("got %v, want one fault with %q", err, test.want)
 			}
 			if diff := cmp.Diff(Config{}, c); diff != "" {
@@ -362,7 +398,10 @@ func TestNoBreakSpaceIsNamedBeforeItsConsequences(t *testing.T) {
 }
 
 func TestValuesAsOtherSystemsWriteThem(t *testing.T) {
-	c, err := load(t, "broker_id: 010\r\ntopics: {auto_create: False}\r\ndata: ~/log\r\n", nil, []string{"HOME=/home/ann\r", "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=warn\r"})
+	c, err := load(t, "broker_id: 010\r\ntopics: {auto_create: False}\r\ndata: ~/log\r\n", nil, []string{
+		"HOME=/home/ann\r", "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092",
+		"TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=warn\r",
+	})
 	if err != nil || c.BrokerID != 8 || c.Topics.AutoCreate || c.Data != "/home/ann/log" || c.Log.Level != slog.LevelWarn {
 		t.Errorf("%+v, %v", c, err)
 	}
@@ -405,13 +444,15 @@ func TestNamedServersAreAWishForZookeeper(t *testing.T) {
 }
 
 func TestAllFaultsAreReportedAtOnceWithTheirLines(t *testing.T) {
-	const file = "listn: x\nlog: {level: loud}\n\n# a comment\nlimits:\n  payload: 7\n  pending: 100KiB\n  connections: 0\nsubjects:\n  live: [a..b]\nfoo: {bar: 1}\n"
+	const file = "listn: x\nlog: {level: loud}\n\n# a comment\nlimits:\n  payload: 7\n" +
+		"  pending: 100KiB\n  connections: 0\nsubjects:\n  live: [a..b]\nfoo: {bar: 1}\n"
 	_, err := load(t, file, []string{"--broker-id", "x", "extra"}, []string{"TRUNKLINE_HTTP=nowhere", "TRUNKLINE_LIMITS_PAYLOAD=1MiB"})
 	e, ok := errors.AsType[*Error](err)
 	if !ok {
 		t.Fatal(err)
 	}
-	want := []string{`unexpected argument "extra"`, "t.conf:1: unknown option listn; did you mean listen?", "t.conf:11: unknown option foo.bar", "http (from TRUNKLINE_HTTP): ",
+	want := []string{`unexpected argument "extra"`, "t.conf:1: unknown option listn; did you mean listen?",
+		"t.conf:11: unknown option foo.bar", "http (from TRUNKLINE_HTTP): ",
 		"broker_id (from --broker-id): ", "t.conf:10: subjects.live ", "t.conf:8: limits.connections ", "t.conf:2: log.level ", "limits.pending (from "}
 	for i, fault := range e.Faults {
 		if i >= len(want) || !strings.Contains(fault, want[i]) {
@@ -473,11 +514,13 @@ func TestAGroupWithoutKeysIsNothing(t *testing.T) {
 
 func TestUnknownVariablesWarnWithTheNearestOne(t *testing.T) {
 	for variable, near := range map[string]string{
-		"TRUNKLINE_LISTN": "; did you mean TRUNKLINE_LISTEN?", "TRUNKLINE_LOGLEVEL": "; did you mean TRUNKLINE_LOG_LEVEL?", "TRUNKLINE_limits_paylod": "; did you mean TRUNKLINE_LIMITS_PAYLOAD?", "TRUNKLINE_CONFG": "; did you mean TRUNKLINE_CONFIG?",
+		"TRUNKLINE_LISTN": "; did you mean TRUNKLINE_LISTEN?", "TRUNKLINE_LOGLEVEL": "; did you mean TRUNKLINE_LOG_LEVEL?",
+		"TRUNKLINE_limits_paylod": "; did you mean TRUNKLINE_LIMITS_PAYLOAD?", "TRUNKLINE_CONFG": "; did you mean TRUNKLINE_CONFIG?",
 		"TRUNKLINE_": "", "TRUNKLINE_COLOUR": "",
 	} {
 		c, err := open(nil, []string{variable + "=secret"})
-		if want := "environment variable " + variable + " is not known and changes nothing" + near; err != nil || len(c.Warnings) != 1 || c.Warnings[0] != want {
+		if want := "environment variable " + variable + " is not known and changes nothing" + near; err != nil ||
+			len(c.Warnings) != 1 || c.Warnings[0] != want {
 			t.Errorf("%q, %v; want %q", c.Warnings, err, want)
 		}
 	}
@@ -494,7 +537,8 @@ func TestHelp(t *testing.T) {
 		}
 	}
 	usage := Usage()
-	for _, want := range []string{"-c, --config FILE ", "-t, --test ", "--data DIR ", "--listen HOST:PORT ", "--http HOST:PORT ", "--advertise HOST:PORT ", "--broker-id N ",
+	for _, want := range []string{"-c, --config FILE ", "-t, --test ", "--data DIR ",
+		"--listen HOST:PORT ", "--http HOST:PORT ", "--advertise HOST:PORT ", "--broker-id N ",
 		"--metadata NAME ", "--zookeeper HOST:PORT,... ", "(default 127.0.0.1:8765)"} {
 		if !strings.Contains(usage, want) {
 			t.Errorf("usage lacks %q:\n%s", want, usage)

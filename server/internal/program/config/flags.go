@@ -31,8 +31,10 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 
 		version: f.Bool("version", false, "print the version and exit"),
 	}
-	opt.recover = f.Bool("recover-metadata", false, "rebuild a new, empty or outdated metadata store from the data directories; start all brokers with this flag, which counts for one start")
-	opt.lost = f.Int32Slice("lost-brokers", nil, "with --recover-metadata: do not wait for the brokers with these `IDS`, and reject their directories from then on")
+	opt.recover = f.Bool("recover-metadata", false,
+		"rebuild a new, empty or outdated metadata store from the data directories; start all brokers with this flag, which counts for one start")
+	opt.lost = f.Int32Slice("lost-brokers", nil,
+		"with --recover-metadata: do not wait for the brokers with these `IDS`, and reject their directories from then on")
 	f.Lookup("lost-brokers").DefValue = ""
 	for _, k := range l.keys {
 		if k.flag != "" {
@@ -50,7 +52,8 @@ func natsDefaults() map[string]string {
 // placeholders returns the word for each flag's value in the help.
 func placeholders() map[string]string {
 	return map[string]string{"data": "DIR", "listen": "HOST:PORT", "http": "HOST:PORT", "advertise": "HOST:PORT", "broker-id": "N",
-		"kafka": "HOST:PORT", "websocket": "HOST:PORT", "rack": "NAME", "metadata": "NAME", "zookeeper": "HOST:PORT,...", "etcd": "HOST:PORT,...", "voters": "HOST:PORT,..."}
+		"kafka": "HOST:PORT", "websocket": "HOST:PORT", "rack": "NAME", "metadata": "NAME",
+		"zookeeper": "HOST:PORT,...", "etcd": "HOST:PORT,...", "voters": "HOST:PORT,..."}
 }
 
 // flagValue is a flag's text as it was given; a word is shown in place of a type.

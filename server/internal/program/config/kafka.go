@@ -26,7 +26,8 @@ func kafkaKeys() []key {
 		{kafkaListenKey, "", "kafka", "Listen addresses for Kafka clients, such as 127.0.0.1:9092, one for each network. If empty, the Kafka port is " +
 			"disabled. In a cluster, every broker needs the same number of addresses, in the same order.",
 			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Listen }, checkListen)},
-		{kafkaAdvertiseKey, "", "", "Addresses that this broker advertises to Kafka clients, one for each address in kafka.listen. If empty, the broker advertises kafka.listen, with the host from advertise if it listens on all interfaces.",
+		{kafkaAdvertiseKey, "", "", "Addresses that this broker advertises to Kafka clients, one for each address in kafka.listen. " +
+			"If empty, the broker advertises kafka.listen, with the host from advertise if it listens on all interfaces.",
 			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Advertise }, checkAdvertise)},
 	}
 }

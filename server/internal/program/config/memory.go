@@ -65,6 +65,7 @@ func (l *loader) warnOfMemory(c *Config) {
 	need := baseMemory + 2*int64(c.Limits.Budget()) + c.Storage.Memory + c.Storage.CleanerMemory
 	if limit := c.Limits.Memory; limit > 0 && need > limit {
 		l.warnings = append(l.warnings, fmt.Sprintf("the server may need %s, and be killed at its memory limit of %s; "+
-			"raise the limit, or lower limits.pending_total, limits.pending, storage.memory or cleaner.memory", address.FormatBytes(need), address.FormatBytes(limit)))
+			"raise the limit, or lower limits.pending_total, limits.pending, storage.memory or cleaner.memory",
+			address.FormatBytes(need), address.FormatBytes(limit)))
 	}
 }

@@ -27,16 +27,21 @@ const (
 
 func zookeeperKeys() []key {
 	return []key{
-		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At startup, the broker waits until they respond.",
+		{"zookeeper.servers", []string{}, "zookeeper",
+			"Servers of the ZooKeeper ensemble, version 3.5 or later. At startup, the broker waits until they respond.",
 			servers(func(c *Config) *[]string { return &c.Zookeeper.Servers }, "zk1:2181", "zk2:2181")},
-		{"zookeeper.chroot", "/trunkline", "", "ZooKeeper path under which all metadata is stored. It is created if it does not exist.", chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},
+		{"zookeeper.chroot", "/trunkline", "", "ZooKeeper path under which all metadata is stored. It is created if it does not exist.",
+			chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},
 		{zookeeperSessionKey, sessionDefault.String(), "", "Another name for cluster.session.",
 			span(func(c *Config) *time.Duration { return &c.Zookeeper.Session }, time.Second, time.Minute)},
-		{"zookeeper.digest", "", "", "User and password that protect the metadata in ZooKeeper. If empty, anyone who can connect may read and change the metadata.", digest()},
+		{"zookeeper.digest", "", "",
+			"User and password that protect the metadata in ZooKeeper. If empty, anyone who can connect may read and change the metadata.", digest()},
 		{"zookeeper.digest_file", "", "", "File whose first line is zookeeper.digest.", file(func(c *Config) *string { return &c.Zookeeper.DigestFile })},
-		{"zookeeper.ca_file", "", "", "PEM file with the CA certificates for verifying ZooKeeper. If you set this option or zookeeper.cert_file, the broker uses TLS.",
+		{"zookeeper.ca_file", "", "",
+			"PEM file with the CA certificates for verifying ZooKeeper. If you set this option or zookeeper.cert_file, the broker uses TLS.",
 			file(func(c *Config) *string { return &c.Zookeeper.CAFile })},
-		{"zookeeper.cert_file", "", "", "PEM file with the broker's certificate, for a ZooKeeper that requires one.", file(func(c *Config) *string { return &c.Zookeeper.CertFile })},
+		{"zookeeper.cert_file", "", "", "PEM file with the broker's certificate, for a ZooKeeper that requires one.",
+			file(func(c *Config) *string { return &c.Zookeeper.CertFile })},
 		{"zookeeper.key_file", "", "", "PEM file with the private key for zookeeper.cert_file.", file(func(c *Config) *string { return &c.Zookeeper.KeyFile })},
 		{"zookeeper.key", "", "", "The private key itself, in place of zookeeper.key_file.", privateKey(func(c *Config) *string { return &c.Zookeeper.Key })},
 	}
@@ -50,9 +55,11 @@ func etcdKeys() []key {
 		{"etcd.servers", []string{}, "etcd", "Members of the etcd cluster, version 3.4 or later. At startup, the broker waits until they respond.",
 			servers(func(c *Config) *[]string { return &c.Etcd.Servers }, "etcd1:2379", "etcd2:2379")},
 		{"etcd.prefix", "/trunkline", "", "Prefix of all keys in etcd.", chroot(func(c *Config) *string { return &c.Etcd.Prefix })},
-		{"etcd.compact_after", "1h", "", "Age at which the brokers compact etcd's history, including the history of other prefixes. Use off for a shared etcd that something else compacts. Without compaction, etcd fills up.",
+		{"etcd.compact_after", "1h", "", "Age at which the brokers compact etcd's history, including the history of other prefixes. " +
+			"Use off for a shared etcd that something else compacts. Without compaction, etcd fills up.",
 			compactAfter()},
-		{"etcd.max_txn_ops", 128, "", "Maximum number of operations in one etcd transaction. Set it to etcd's --max-txn-ops. Draining or removing a broker needs two operations for each broker in the cluster.",
+		{"etcd.max_txn_ops", 128, "", "Maximum number of operations in one etcd transaction. Set it to etcd's --max-txn-ops. " +
+			"Draining or removing a broker needs two operations for each broker in the cluster.",
 			count(func(c *Config) *int { return &c.Etcd.OperationsMax }, 64, 1_000_000)},
 		{"etcd.user", "", "", "User for an etcd with authentication.", field("a name or empty", func(e *Etcd) *string { return &e.User })},
 		{"etcd.password", "", "", "Password of etcd.user.", field("a password or empty", func(e *Etcd) *string { return &e.Password })},
@@ -100,7 +107,8 @@ func (l *loader) applyMetadata(c *Config) {
 			continue
 		}
 		if named.name != "" {
-			l.fault("%s%s and %s%s both name servers, and a cluster has one metadata store; leave one of them out", named.key, l.from(named.key), s.key, l.from(s.key))
+			l.fault("%s%s and %s%s both name servers, and a cluster has one metadata store; leave one of them out",
+				named.key, l.from(named.key), s.key, l.from(s.key))
 			return
 		}
 		named = s
@@ -113,9 +121,11 @@ func (l *loader) applyMetadata(c *Config) {
 	isPlugin = isPlugin && c.Metadata != MetadataZookeeper // this name has always been reserved
 	switch {
 	case isNamed && c.Metadata != named.name:
-		l.fault("metadata%s is %s, and %s%s names some, which would do nothing; leave one of them out", l.from("metadata"), c.Metadata, named.key, l.from(named.key))
+		l.fault("metadata%s is %s, and %s%s names some, which would do nothing; leave one of them out",
+			l.from("metadata"), c.Metadata, named.key, l.from(named.key))
 	case isNamed && isPlugin:
-		l.fault("plugins.metadata.%s takes the place of the included plugin, so %s%s would do nothing; leave one of them out", named.name, named.key, l.from(named.key))
+		l.fault("plugins.metadata.%s takes the place of the included plugin, so %s%s would do nothing; leave one of them out",
+			named.name, named.key, l.from(named.key))
 	case isNamed, isPlugin, c.Metadata == MetadataEmbedded:
 	case chosen.name != "":
 		l.fault("metadata%s is %s, and %s names none; write --%s HOST:PORT", l.from("metadata"), c.Metadata, chosen.key, chosen.flag)
@@ -164,6 +174,7 @@ func (l *loader) applySession(c *Config) {
 
 func (l *loader) warnOfSize(c *Config) {
 	if c.Cluster.Size > 1 && c.Metadata == MetadataEmbedded {
-		l.warnings = append(l.warnings, "cluster.size"+l.from("cluster.size")+" has no effect, because this is a standalone server; set cluster.voters, zookeeper.servers or etcd.servers")
+		l.warnings = append(l.warnings, "cluster.size"+l.from("cluster.size")+
+			" has no effect, because this is a standalone server; set cluster.voters, zookeeper.servers or etcd.servers")
 	}
 }

@@ -33,14 +33,16 @@ func TestShowHasBothSessionsAndNoPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 	text, err := Show([]string{"-c", path}, nil, true)
-	if err != nil || strings.Count(text, "  session: 3s") != 2 || strings.Contains(text, "password: 314159") || !strings.Contains(text, "metadata: etcd  # etcd.servers") {
+	if err != nil || strings.Count(text, "  session: 3s") != 2 || strings.Contains(text, "password: 314159") ||
+		!strings.Contains(text, "metadata: etcd  # etcd.servers") {
 		t.Errorf("%v:\n%s", err, text)
 	}
 }
 
 func TestEtcdKeysAreRead(t *testing.T) {
 	c, err := load(t, "etcd: {prefix: /p, compact_after: off, max_txn_ops: 500, ca_file: ca.pem}", []string{"--etcd", "a:1,b:2"}, nil)
-	if e := c.Etcd; err != nil || c.Metadata != MetadataEtcd || len(e.Servers) != 2 || e.Prefix != "/p" || e.CompactAfter != 0 || e.OperationsMax != 500 || !filepath.IsAbs(e.CAFile) {
+	if e := c.Etcd; err != nil || c.Metadata != MetadataEtcd || len(e.Servers) != 2 ||
+		e.Prefix != "/p" || e.CompactAfter != 0 || e.OperationsMax != 500 || !filepath.IsAbs(e.CAFile) {
 		t.Errorf("%+v, %v", c, err)
 	}
 }

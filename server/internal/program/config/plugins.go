@@ -41,7 +41,8 @@ func sha256Text() *regexp.Regexp { return regexp.MustCompile(`^[0-9a-fA-F]{64}$`
 // pluginKeys returns the keys that apply to all plugins. Keys below plugins.<kind>.<name> can only be set in the file.
 func pluginKeys() []key {
 	return []key{
-		{"plugins.dir", "", "", "Directory of third-party plugins, named trunkline-plugin-<kind>-<name>. A plugin starts only if plugins.<kind>.<name>.sha256 matches its file. It receives plugins.<kind>.<name>.config.",
+		{"plugins.dir", "", "", "Directory of third-party plugins, named trunkline-plugin-<kind>-<name>. " +
+			"A plugin starts only if plugins.<kind>.<name>.sha256 matches its file. It receives plugins.<kind>.<name>.config.",
 			parsed("a directory or empty", func(c *Config, s string) error {
 				c.Plugins.Dir = s
 				if strings.ContainsRune(s, 0) {
@@ -49,7 +50,8 @@ func pluginKeys() []key {
 				}
 				return nil
 			})},
-		{"plugins.breaker_crashes", 0, "", "Number of crashes within plugins.breaker_window after which a plugin stays stopped until it is reloaded. With 0, the plugin is always restarted, with increasing backoff.",
+		{"plugins.breaker_crashes", 0, "", "Number of crashes within plugins.breaker_window after which a plugin stays stopped until it is reloaded. " +
+			"With 0, the plugin is always restarted, with increasing backoff.",
 			count(func(c *Config) *int { return &c.Plugins.BreakerCrashes }, 0, 1000)},
 		{"plugins.breaker_window", "1m", "", "Time in which crashes are counted for plugins.breaker_crashes.",
 			span(func(c *Config) *time.Duration { return &c.Plugins.BreakerWindow }, time.Second, 24*time.Hour)},

@@ -66,7 +66,8 @@ func TestFaultsOfNamedPluginsAreAllTold(t *testing.T) {
 		}
 	}
 	two := "plugins:\n  dir: /p\n  partitioner:\n    a: {sha256: x}\n    b: {}\n"
-	if _, err := load(t, two, nil, nil); err == nil || !strings.Contains(err.Error(), ":4: plugins.partitioner.a") || !strings.Contains(err.Error(), ":5: plugins.partitioner.b") {
+	if _, err := load(t, two, nil, nil); err == nil || !strings.Contains(err.Error(), ":4: plugins.partitioner.a") ||
+		!strings.Contains(err.Error(), ":5: plugins.partitioner.b") {
 		t.Errorf("two faults: %v", err)
 	}
 }

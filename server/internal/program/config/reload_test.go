@@ -52,7 +52,8 @@ func TestEveryReloadableKeyIsOne(t *testing.T) {
 }
 
 func TestShownConfigurationIsOneThatCanBeRead(t *testing.T) {
-	const file = "zookeeper: {servers: [a:1], digest: \"me:hunter2\"}\nsubjects: {live: [\"a.>\"]}\nplugins: {dir: /p, partitioner: {mine: {sha256: %, config: {Key: hunter2}}}}\n"
+	const file = "zookeeper: {servers: [a:1], digest: \"me:hunter2\"}\nsubjects: {live: [\"a.>\"]}\n" +
+		"plugins: {dir: /p, partitioner: {mine: {sha256: %, config: {Key: hunter2}}}}\n"
 	path := filepath.Join(t.TempDir(), "t.yaml")
 	if err := os.WriteFile(path, []byte(strings.ReplaceAll(file, "%", strings.Repeat("ab", 32))), 0o600); err != nil {
 		t.Fatal(err)
@@ -61,7 +62,8 @@ func TestShownConfigurationIsOneThatCanBeRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"http: '-'  # --http\n", "  level: warn  # TRUNKLINE_LOG_LEVEL\n", "metadata: zookeeper  # zookeeper.servers\n", "  live: [a.>]  # " + path + ":2\n",
+	for _, want := range []string{"http: '-'  # --http\n", "  level: warn  # TRUNKLINE_LOG_LEVEL\n",
+		"metadata: zookeeper  # zookeeper.servers\n", "  live: [a.>]  # " + path + ":2\n",
 		"  digest: (hidden)  # " + path + ":1\n", "limits:\n", "broker_id: auto  # default\n", "      sha256: [", "# Its config is not shown."} {
 		if !strings.Contains(text, want) {
 			t.Errorf("it has no %q", want)

@@ -22,16 +22,21 @@ const schemasURLKey = "schemas.url"
 
 func schemaKeys() []key {
 	return []key{
-		{schemasURLKey, "", "", "URL of a schema registry with Confluent's API. The console and the HTTP API use it to show Avro, Protobuf and JSON Schema records as JSON. See docs/guides/schemas.md.",
+		{schemasURLKey, "", "", "URL of a schema registry with Confluent's API. " +
+			"The console and the HTTP API use it to show Avro, Protobuf and JSON Schema records as JSON. See docs/guides/schemas.md.",
 			registryURL()},
-		{"schemas.user", "", "", "User for the registry's basic authentication.", parsed("a name or empty", func(c *Config, s string) error { c.Schemas.User = s; return nil })},
+		{"schemas.user", "", "", "User for the registry's basic authentication.",
+			parsed("a name or empty", func(c *Config, s string) error { c.Schemas.User = s; return nil })},
 		{"schemas.password", "", "", "Password of schemas.user.", secret(func(c *Config) *string { return &c.Schemas.Password })},
 		{"schemas.password_file", "", "", "File whose first line is schemas.password.", file(func(c *Config) *string { return &c.Schemas.PasswordFile })},
-		{"schemas.token", "", "", "Bearer token for the registry, in place of a user and a password.", secret(func(c *Config) *string { return &c.Schemas.Token })},
+		{"schemas.token", "", "", "Bearer token for the registry, in place of a user and a password.",
+			secret(func(c *Config) *string { return &c.Schemas.Token })},
 		{"schemas.token_file", "", "", "File whose first line is schemas.token.", file(func(c *Config) *string { return &c.Schemas.TokenFile })},
-		{"schemas.ca_file", "", "", "PEM file with the CA certificates for verifying an https registry. If empty, the broker uses the system's CA certificates.",
+		{"schemas.ca_file", "", "",
+			"PEM file with the CA certificates for verifying an https registry. If empty, the broker uses the system's CA certificates.",
 			file(func(c *Config) *string { return &c.Schemas.CAFile })},
-		{"schemas.cert_file", "", "", "PEM file with the broker's certificate, for a registry that requires one.", file(func(c *Config) *string { return &c.Schemas.CertFile })},
+		{"schemas.cert_file", "", "", "PEM file with the broker's certificate, for a registry that requires one.",
+			file(func(c *Config) *string { return &c.Schemas.CertFile })},
 		{"schemas.key_file", "", "", "PEM file with the private key for schemas.cert_file.", file(func(c *Config) *string { return &c.Schemas.KeyFile })},
 		{"schemas.key", "", "", "The private key itself, in place of schemas.key_file.", privateKey(func(c *Config) *string { return &c.Schemas.Key })},
 	}

@@ -120,7 +120,8 @@ func TestPluginConfigFileAddsKeys(t *testing.T) {
 
 func TestServiceLinksAreIgnored(t *testing.T) {
 	env := []string{"TRUNKLINE_PORT=8765", "TRUNKLINE_URL=u", "TRUNKLINE_PASSWORD_FILE=/p"}
-	for _, link := range []string{"SERVICE_HOST=10.0.0.1", "SERVICE_PORT=80", "SERVICE_PORT_HTTP=80", "PORT=tcp://10.0.0.1:80", "PORT_80_TCP=tcp://10.0.0.1:80", "PORT_80_TCP_PORT=80"} {
+	for _, link := range []string{"SERVICE_HOST=10.0.0.1", "SERVICE_PORT=80", "SERVICE_PORT_HTTP=80",
+		"PORT=tcp://10.0.0.1:80", "PORT_80_TCP=tcp://10.0.0.1:80", "PORT_80_TCP_PORT=80"} {
 		env = append(env, "TRUNKLINE_"+link, "TRUNKLINE_AUTH_PROXY_"+link)
 	}
 	if c, err := open(nil, env); err != nil || len(c.Warnings) != 1 {

@@ -13,7 +13,8 @@ const (
 )
 
 func silenceKey() key {
-	return key{"cluster.silence_timeout", auto, "", "Time without any data from another broker, after which its partitions fail over although its session has not expired. With auto, it is a third of cluster.session, but at least 1.5 seconds. With off, this broker waits for the session to expire.",
+	return key{"cluster.silence_timeout", auto, "", "Time without any data from another broker, after which its partitions fail over although its session " +
+		"has not expired. With auto, it is a third of cluster.session, but at least 1.5 seconds. With off, this broker waits for the session to expire.",
 		silenceTimeout()}
 }
 

@@ -41,7 +41,8 @@ const (
 
 func tierKeys() []key {
 	return []key{
-		{tierURLKey, "", "", "Object storage for the old records of topics with tier=on, the same for all brokers. The S3 bucket or directory must exist. plugin://NAME selects plugins.objects.NAME. If empty, tiered storage is disabled.",
+		{tierURLKey, "", "", "Object storage for the old records of topics with tier=on, the same for all brokers. " +
+			"The S3 bucket or directory must exist. plugin://NAME selects plugins.objects.NAME. If empty, tiered storage is disabled.",
 			parsed("empty, "+tierURLForms, setTierURL)},
 		{"tier.endpoint", "", "", "Address of an S3-compatible service, such as https://s3.example.com:9000. If empty, the server uses Amazon S3.",
 			parsed("http(s)://HOST[:PORT] or empty", setTierEndpoint)},
@@ -54,11 +55,13 @@ func tierKeys() []key {
 		{"tier.access_key_file", "", "", "File whose first line is tier.access_key.", file(func(c *Config) *string { return &c.Tier.AccessKeyFile })},
 		{"tier.secret_key", "", "", "Secret access key for tier.access_key.", tierLogin(func(c *Config) *string { return &c.Tier.SecretKey })},
 		{"tier.secret_key_file", "", "", "File whose first line is tier.secret_key.", file(func(c *Config) *string { return &c.Tier.SecretKeyFile })},
-		{"tier.machine_credentials", false, "", "Whether the S3 credentials come from the machine instead: from the AWS_* environment variables, the role of the pod or container, ~/.aws/credentials, or the role of the instance.",
+		{"tier.machine_credentials", false, "", "Whether the S3 credentials come from the machine instead: " +
+			"from the AWS_* environment variables, the role of the pod or container, ~/.aws/credentials, or the role of the instance.",
 			boolean(func(c *Config) *bool { return &c.Tier.MachineCredentials })},
 		{"tier.ca_file", "", "", "PEM file with the CA certificates for verifying tier.endpoint. If empty, the server uses the system's CA certificates.",
 			file(func(c *Config) *string { return &c.Tier.CAFile })},
-		{"tier.delete_delay", "1h", "", "How long expired and deleted objects stay in object storage. The token that marks this cluster as their owner is rotated six times during this period. Use the same value on all brokers.",
+		{"tier.delete_delay", "1h", "", "How long expired and deleted objects stay in object storage. " +
+			"The token that marks this cluster as their owner is rotated six times during this period. Use the same value on all brokers.",
 			span(func(c *Config) *time.Duration { return &c.Tier.DeleteDelay }, 3*time.Second, 365*24*time.Hour)},
 	}
 }
@@ -78,7 +81,8 @@ func setTierURL(c *Config, text string) error {
 	case scheme == "s3":
 		rest = strings.TrimSuffix(rest, "/")
 		if objects.CheckKey(rest) != nil {
-			return errors.New("is not s3://BUCKET[/PREFIX] with names of letters, digits, . _ and -; the address belongs in tier.endpoint, and the credentials in tier.access_key and tier.secret_key")
+			return errors.New("is not s3://BUCKET[/PREFIX] with names of letters, digits, . _ and -; " +
+				"the address belongs in tier.endpoint, and the credentials in tier.access_key and tier.secret_key")
 		}
 		t.Plugin = TierS3
 		t.Bucket, t.Path, _ = strings.Cut(rest, "/")
@@ -97,7 +101,8 @@ func setTierEndpoint(c *Config, text string) error {
 	c.Tier.Endpoint = strings.TrimSuffix(text, "/")
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || c.Tier.Endpoint != "https://"+u.Host && c.Tier.Endpoint != "http://"+u.Host {
-		return errors.New("is not https://HOST[:PORT] or http://HOST[:PORT]; the bucket belongs in tier.url, and the credentials in tier.access_key and tier.secret_key")
+		return errors.New("is not https://HOST[:PORT] or http://HOST[:PORT]; " +
+			"the bucket belongs in tier.url, and the credentials in tier.access_key and tier.secret_key")
 	}
 	return nil
 }
@@ -143,7 +148,8 @@ func (l *loader) applyTier(t *Tier) {
 		l.faultOf(tierURLKey, "names a plugin, and no plugins.objects.%s is configured; trunkline plugin install shows what to write", t.Plugin)
 	case t.Plugin != TierS3:
 		if hasAccess || hasSecret || t.MachineCredentials || t.Endpoint+t.Region+t.Addressing+t.CAFile != "" {
-			l.warnings = append(l.warnings, "tier.endpoint, tier.region, tier.addressing, tier.ca_file and the credentials have no effect unless tier.url begins with s3://")
+			l.warnings = append(l.warnings,
+				"tier.endpoint, tier.region, tier.addressing, tier.ca_file and the credentials have no effect unless tier.url begins with s3://")
 		}
 	case t.MachineCredentials && (hasAccess || hasSecret):
 		l.faultOf("tier.machine_credentials", "excludes tier.access_key and tier.secret_key; choose one source of credentials")

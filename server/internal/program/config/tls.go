@@ -23,13 +23,16 @@ type TLS struct {
 
 func tlsKeys() []key {
 	return []key{
-		{"tls.cert_file", "", "", "PEM file with the server's certificate, followed by its intermediate certificates. If it is set, clients, HTTP and other brokers use TLS. Turning TLS on or off needs a restart. See docs/guides/tls.md.",
+		{"tls.cert_file", "", "", "PEM file with the server's certificate, followed by its intermediate certificates. " +
+			"If it is set, clients, HTTP and other brokers use TLS. Turning TLS on or off needs a restart. See docs/guides/tls.md.",
 			file(func(c *Config) *string { return &c.TLS.CertFile })},
 		{"tls.key_file", "", "", "PEM file with the private key for tls.cert_file.", file(func(c *Config) *string { return &c.TLS.KeyFile })},
 		{"tls.key", "", "", "The private key itself, in place of tls.key_file.", privateKey(func(c *Config) *string { return &c.TLS.Key })},
-		{"tls.ca_file", "", "", "PEM file with the CA certificates for verifying clients and other brokers. If empty, the server does not request client certificates.",
+		{"tls.ca_file", "", "",
+			"PEM file with the CA certificates for verifying clients and other brokers. If empty, the server does not request client certificates.",
 			file(func(c *Config) *string { return &c.TLS.CAFile })},
-		{"tls.handshake_first", false, "", "Whether clients start TLS before they get INFO, as openssl s_client does. With auto, a client that is silent for 250ms gets INFO first.",
+		{"tls.handshake_first", false, "",
+			"Whether clients start TLS before they get INFO, as openssl s_client does. With auto, a client that is silent for 250ms gets INFO first.",
 			word(func(c *Config) *string { return &c.TLS.HandshakeFirst }, "true", "false", auto)},
 		{"tls.allow_plain", false, "", "Whether clients and brokers without TLS are still accepted, during a migration.",
 			boolean(func(c *Config) *bool { return &c.TLS.AllowPlain })},

@@ -11,7 +11,8 @@ const votersKey = "cluster.voters"
 
 func voterKeys() []key {
 	return []key{
-		{votersKey, []string{}, "voters", "Client addresses of the one, three or five brokers that store the cluster's metadata, so that it needs no ZooKeeper or etcd. Use the same list on all brokers. Requires cluster.secret_file.",
+		{votersKey, []string{}, "voters", "Client addresses of the one, three or five brokers that store the cluster's metadata, " +
+			"so that it needs no ZooKeeper or etcd. Use the same list on all brokers. Requires cluster.secret_file.",
 			voters()},
 		{"cluster.metadata_quota", "2GiB", "", "Maximum size of the metadata on each broker in cluster.voters. Use the same value on all voters.",
 			size(func(c *Config) *int64 { return &c.Cluster.MetadataQuota }, 1<<20, 8<<30)},
@@ -24,7 +25,8 @@ func voters() kind {
 		entries, _ := list(value, "server", "") // addresses reports the error
 		for _, entry := range entries {
 			if _, address, hasID := strings.Cut(entry, "@"); hasID {
-				return fmt.Errorf("%q has a broker ID, as in Kafka's controller.quorum.voters; write only HOST:PORT of the client port, as in %s, and set the ID with --broker-id", entry, address)
+				return fmt.Errorf("%q has a broker ID, as in Kafka's controller.quorum.voters; "+
+					"write only HOST:PORT of the client port, as in %s, and set the ID with --broker-id", entry, address)
 			}
 		}
 		if err := addresses.set(c, value); err != nil {
@@ -40,7 +42,8 @@ func voters() kind {
 			}
 		}
 		if !slices.Contains([]int{0, 1, 3, 5}, len(all)) {
-			return fmt.Errorf("%d voters are listed; list one, three or five, because the metadata needs a majority of them; other brokers join without being listed", len(all))
+			return fmt.Errorf("%d voters are listed; list one, three or five, because the metadata needs a majority of them; "+
+				"other brokers join without being listed", len(all))
 		}
 		return nil
 	}}
@@ -53,14 +56,16 @@ func (l *loader) applyVoters(c *Config) {
 		return
 	}
 	if c.Cluster.Secret == "" && c.Cluster.SecretFile == "" {
-		l.fault("%s%s needs the cluster's secret, which protects the metadata; set cluster.secret_file to a file with at least 16 random bytes, the same on all brokers",
+		l.fault("%s%s needs the cluster's secret, which protects the metadata; "+
+			"set cluster.secret_file to a file with at least 16 random bytes, the same on all brokers",
 			votersKey, l.from(votersKey))
 	}
 	if c.Cluster.Size == 0 {
 		c.Cluster.Size = len(all)
 	}
 	if !IsRemote(c.Listen) && slices.ContainsFunc(all, IsRemote) {
-		l.warnings = append(l.warnings, fmt.Sprintf("listen is %s, which other machines in %s cannot reach; set listen to an address such as 0.0.0.0:8765", c.Listen, votersKey))
+		l.warnings = append(l.warnings,
+			fmt.Sprintf("listen is %s, which other machines in %s cannot reach; set listen to an address such as 0.0.0.0:8765", c.Listen, votersKey))
 	}
 }
 

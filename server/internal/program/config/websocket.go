@@ -17,7 +17,8 @@ const webSocketListenKey = "websocket.listen"
 
 func webSocketKeys() []key {
 	return []key{
-		{webSocketListenKey, "", "websocket", "Address for the text protocol over WebSocket, such as 127.0.0.1:8767. If empty, the WebSocket port is disabled. See docs/guides/websocket.md.",
+		{webSocketListenKey, "", "websocket",
+			"Address for the text protocol over WebSocket, such as 127.0.0.1:8767. If empty, the WebSocket port is disabled. See docs/guides/websocket.md.",
 			parsed("HOST:PORT or empty", func(c *Config, address string) error {
 				if address == "" || address == "-" {
 					return nil
@@ -25,7 +26,8 @@ func webSocketKeys() []key {
 				c.WebSocket.Listen = address
 				return checkListen(address)
 			})},
-		{"websocket.advertise", "", "", "Address that this broker advertises to WebSocket clients for reconnecting. If empty, the broker advertises websocket.listen, with the host from advertise if it listens on all interfaces.",
+		{"websocket.advertise", "", "", "Address that this broker advertises to WebSocket clients for reconnecting. " +
+			"If empty, the broker advertises websocket.listen, with the host from advertise if it listens on all interfaces.",
 			parsed("HOST:PORT or empty", func(c *Config, address string) error {
 				c.WebSocket.Advertise = address
 				return checkAdvertise(address)

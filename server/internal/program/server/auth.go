@@ -80,7 +80,8 @@ func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
 		return []metadata.Warning{{What: fmt.Sprintf("there are no users, so everybody who reaches %s may read and delete everything", at),
 			Fix: "add an administrator with trunkline user add NAME --admin; see docs/guides/security.md"}}
 	case users.IsEmpty() && s.http != nil && s.opt.Config.Auth.OpenHTTP != "false":
-		return []metadata.Warning{{What: fmt.Sprintf("there are no users and auth.open_http is on, so everybody that reaches %s may read and delete everything", s.opt.Listeners.HTTPAddress()),
+		return []metadata.Warning{{What: fmt.Sprintf("there are no users and auth.open_http is on, "+
+			"so everybody that reaches %s may read and delete everything", s.opt.Listeners.HTTPAddress()),
 			Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting; see docs/reference/http-api.md"}}
 	case users.IsEmpty():
 		return nil
@@ -88,8 +89,9 @@ func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
 		return []metadata.Warning{{What: "the metadata has lost its users, so nobody is admitted",
 			Fix: "restore the metadata, or add an administrator with trunkline user add NAME --admin --data DIR"}}
 	case anonymous != "" && users.User(anonymous) == nil:
-		all = append(all, metadata.Warning{What: fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so unauthenticated clients are refused", anonymous),
-			Fix: "add that user, or remove the setting"})
+		all = append(all,
+			metadata.Warning{What: fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so unauthenticated clients are refused", anonymous),
+				Fix: "add that user, or remove the setting"})
 	case anonymous != "":
 		all = append(all, metadata.Warning{What: "unauthenticated clients have the permissions of user " + anonymous,
 			Fix: "remove auth.anonymous_user when all clients log in; /connz shows their users"})
@@ -102,14 +104,20 @@ func (s *Server) loginWarnings(users *access.Set) (all []metadata.Warning) {
 		}
 	}
 	if t := s.certs.tls; t != nil && !t.IsRequired() {
-		all = append(all, metadata.Warning{What: "tls.allow_plain is on, so clients may send passwords and tokens without TLS", Fix: "remove it when all clients use TLS"})
+		all = append(all, metadata.Warning{
+			What: "tls.allow_plain is on, so clients may send passwords and tokens without TLS",
+			Fix:  "remove it when all clients use TLS",
+		})
 	} else if t == nil && !at.IP.IsLoopback() {
 		all = append(all, metadata.Warning{What: fmt.Sprintf("clients at %s send passwords and tokens without TLS", at), Fix: "see docs/guides/tls.md"})
 	}
 	if t := s.certs.tls; t == nil || t.ForClients().ClientCAs == nil {
 		for _, u := range users.Users() {
 			if u.Certificate != "" {
-				return append(all, metadata.Warning{What: fmt.Sprintf("user %s has a certificate, but clients are not asked for one", u.Name), Fix: "set tls.ca_file"})
+				return append(all, metadata.Warning{
+					What: fmt.Sprintf("user %s has a certificate, but clients are not asked for one", u.Name),
+					Fix:  "set tls.ca_file",
+				})
 			}
 		}
 	}

@@ -25,11 +25,13 @@ import (
 func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.Node, error) {
 	if cfg.Metadata == config.MetadataEmbedded {
 		if data.ID != "" {
-			return nil, fmt.Errorf("data directory %s belongs to broker %d of cluster %s: name the cluster's voters with --voters, its ZooKeeper with --zookeeper or its etcd with --etcd, or choose another directory with --data",
+			return nil, fmt.Errorf("data directory %s belongs to broker %d of cluster %s: name the cluster's voters with --voters, "+
+				"its ZooKeeper with --zookeeper or its etcd with --etcd, or choose another directory with --data",
 				data.Path, data.BrokerID, data.ClusterID)
 		}
 		if cfg.Recovery.Wanted {
-			return nil, errors.New("--recover-metadata is for the brokers of a cluster: name its voters with --voters, its ZooKeeper with --zookeeper, or its etcd with --etcd")
+			return nil, errors.New("--recover-metadata is for the brokers of a cluster: " +
+				"name its voters with --voters, its ZooKeeper with --zookeeper, or its etcd with --etcd")
 		}
 		return nil, checkOwnMetadata(data)
 	}
@@ -45,7 +47,10 @@ func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.
 	o.Secrets = secrets
 	o.Size = cfg.Cluster.Size
 	o.Rack = cfg.Cluster.Rack
-	o.Timing = replication.Timing{LagMax: cfg.Cluster.ReplicaLagMax, Session: cfg.Cluster.Session, Silence: cfg.Cluster.SilenceTimeout, Publish: cfg.Limits.PublishTimeout}
+	o.Timing = replication.Timing{
+		LagMax: cfg.Cluster.ReplicaLagMax, Session: cfg.Cluster.Session,
+		Silence: cfg.Cluster.SilenceTimeout, Publish: cfg.Limits.PublishTimeout,
+	}
 	o.Recover, o.LostBrokers, o.Store = cfg.Recovery.Wanted, cfg.Recovery.LostBrokers, storeNames(cfg)
 	return cluster.New(o)
 }

@@ -130,7 +130,8 @@ func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *d
 func (s *Server) newIdentity() text.Identity {
 	return text.Identity{
 		ServerID: datadir.RandomID(), Name: fmt.Sprintf("trunkline-%d", s.data.BrokerID), Version: s.opt.Version,
-		Cluster: s.data.ClusterID, Broker: s.data.BrokerID, Advertise: s.cfg.Advertise, NoAdvertise: s.cfg.Cluster.NoAdvertise, HTTP: strings.TrimPrefix(s.opt.Listeners.HTTPAddress(), "-"),
+		Cluster: s.data.ClusterID, Broker: s.data.BrokerID, Advertise: s.cfg.Advertise,
+		NoAdvertise: s.cfg.Cluster.NoAdvertise, HTTP: strings.TrimPrefix(s.opt.Listeners.HTTPAddress(), "-"),
 	}
 }
 

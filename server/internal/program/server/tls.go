@@ -46,7 +46,10 @@ func watchCertificates(cfg config.Config) *fileWatch {
 }
 
 func (c *certificates) files(cfg config.Config) transport.Files {
-	return transport.Files{Cert: cfg.TLS.CertFile, Key: cfg.TLS.KeyFile, KeyText: cfg.TLS.Key, ClientCA: cfg.TLS.CAFile, BrokerCA: cfg.Cluster.CAFile, Host: c.host}
+	return transport.Files{
+		Cert: cfg.TLS.CertFile, Key: cfg.TLS.KeyFile, KeyText: cfg.TLS.Key,
+		ClientCA: cfg.TLS.CAFile, BrokerCA: cfg.Cluster.CAFile, Host: c.host,
+	}
 }
 
 func (c *certificates) loadStore(cfg config.Config) error {

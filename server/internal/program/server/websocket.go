@@ -49,10 +49,12 @@ func (s *Server) webSocketWarnings() (all []metadata.Warning) {
 	at, _ := s.opt.Listeners.WebSocket.Addr().(*net.TCPAddr)
 	switch {
 	case !users.HasUsers() && s.gate.Audience != web.ThisMachine:
-		all = append(all, metadata.Warning{What: fmt.Sprintf("there are no users and auth.open_http is on, so every WebSocket at %s may read and delete everything", at),
-			Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting"})
+		all = append(all,
+			metadata.Warning{What: fmt.Sprintf("there are no users and auth.open_http is on, so every WebSocket at %s may read and delete everything", at),
+				Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting"})
 	case users.HasUsers() && s.certs.tls == nil && !at.IP.IsLoopback():
-		all = append(all, metadata.Warning{What: fmt.Sprintf("WebSocket clients at %s send passwords and tokens without TLS", at), Fix: "see docs/guides/tls.md"})
+		all = append(all,
+			metadata.Warning{What: fmt.Sprintf("WebSocket clients at %s send passwords and tokens without TLS", at), Fix: "see docs/guides/tls.md"})
 	}
 	return all
 }

@@ -21,7 +21,8 @@ func TestClientLeavesItsOwnBrokerForTheNextLeader(t *testing.T) {
 			c := startTrouble(t, testcluster.Options{})
 			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience/2)
 			defer cancel()
-			client, err := trunkline.Dial(ctx, c.Leader.Address, trunkline.WithDialer(c.DialContext), trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Hour))
+			client, err := trunkline.Dial(ctx, c.Leader.Address, trunkline.WithDialer(c.DialContext),
+				trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Hour))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -122,7 +122,8 @@ func TestCopiedRecordsKeepTheirAgeAtTheNextLeader(t *testing.T) {
 		_, err = fmt.Sscanf(string(text), "1 %d %d", &era, &now)
 		scenario.Must(t, err)
 		text = fmt.Appendf(nil, "1 %d %d 0\n", era, now+(48*time.Hour).Milliseconds())
-		scenario.Must(t, vfs.WriteFile(c.Leader.Files(), path, fmt.Appendf(text, "crc32c %08x\n", crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli))), vfs.Synced))
+		scenario.Must(t,
+			vfs.WriteFile(c.Leader.Files(), path, fmt.Appendf(text, "crc32c %08x\n", crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli))), vfs.Synced))
 		c.Leader.Start()
 		c.Must(c.Leader, "TOPIC ALTER t replicas=3")
 		c.Leader.WaitFor("t", "three replicas are in sync", func(p testcluster.Partition) bool { return len(p.ISR) == 3 })

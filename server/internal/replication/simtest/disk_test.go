@@ -20,7 +20,10 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/trouble"
 )
 
-var marked = jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, MaxMsgsPerSubject: 1, AllowRollup: true, AllowMsgTTL: true, SubjectDeleteMarkerTTL: time.Hour}
+var marked = jetstream.StreamConfig{
+	Name: "S", Subjects: []string{"s.*"}, MaxMsgsPerSubject: 1,
+	AllowRollup: true, AllowMsgTTL: true, SubjectDeleteMarkerTTL: time.Hour,
+}
 
 func TestAnsweredTrimSurvivesAFailover(t *testing.T) {
 	for _, forwarded := range []bool{false, true} {
@@ -197,7 +200,8 @@ func TestQueueWithOneOpenJobLeavesAFullDisk(t *testing.T) {
 	for _, alone := range []bool{true, false} {
 		sim.Run(t, func(t *testing.T) {
 			c := sim.Start(t, testcluster.Options{Alone: alone, DiskBytes: 32 << 20})
-			js, stream := scenario.CreateStream(t, c.Brokers[0], jetstream.StreamConfig{Name: "W", Subjects: []string{"w"}, Retention: jetstream.WorkQueuePolicy})
+			js, stream := scenario.CreateStream(t, c.Brokers[0],
+				jetstream.StreamConfig{Name: "W", Subjects: []string{"w"}, Retention: jetstream.WorkQueuePolicy})
 			worker := scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "c", AckWait: time.Hour})
 			var jobs []jetstream.Msg
 			for range 12 {

@@ -154,7 +154,8 @@ func TestFollowerThatCannotStoreRemovalsStillTrims(t *testing.T) {
 		}
 		follower := c.Others(leader)[0]
 		first, removed := filepath.Join(follower.Dir("S", 0), "00000000000000000000.log"), filepath.Join(follower.Data, "removed")
-		if _, err := follower.Files().Stat(first); errors.Join(err, follower.Files().Rename(removed, removed+".away"), vfs.WriteNew(follower.Files(), removed, nil)) != nil {
+		if _, err := follower.Files().Stat(first); errors.Join(err,
+			follower.Files().Rename(removed, removed+".away"), vfs.WriteNew(follower.Files(), removed, nil)) != nil {
 			t.Fatal("the files of the follower are not as expected")
 		}
 		scenario.Must(t, nc.PublishRequest("$JS.API.STREAM.MSG.DELETE.S", nats.NewInbox(), []byte(`{"seq":5}`))) // it waits for the follower

@@ -137,7 +137,8 @@ func (l Login) revoked() *errcode.Error {
 	if l.User == "" {
 		return errcode.Wrap(errcode.NotAuthenticated, errcode.ErrRevoked, "the server requires authentication from now on", "connect again, and log in")
 	}
-	return errcode.Wrap(errcode.NotAuthenticated, errcode.ErrRevoked, fmt.Sprintf("user %s was removed, or its credential was changed", l.User), "connect again with valid credentials")
+	return errcode.Wrap(errcode.NotAuthenticated, errcode.ErrRevoked,
+		fmt.Sprintf("user %s was removed, or its credential was changed", l.User), "connect again with valid credentials")
 }
 
 // errWrong has no reason, because that would show which users exist.
@@ -182,7 +183,8 @@ func (g *Gate) LogIn(ctx context.Context, address string, p access.Proof) (Login
 func (g *Gate) BeginScram(mechanism, first string) (*access.Scram, string, *errcode.Error) {
 	x, answer := g.state.Load().users.BeginScram(mechanism, first)
 	if x == nil {
-		return nil, "", errcode.New(errcode.NotAuthenticated, "the first message of SCRAM is malformed", "send it without channel binding, and for the user itself")
+		return nil, "", errcode.New(errcode.NotAuthenticated, "the first message of SCRAM is malformed",
+			"send it without channel binding, and for the user itself")
 	}
 	return x, answer, nil
 }

@@ -69,7 +69,8 @@ func TestAuditCountsWhatItLeavesOut(t *testing.T) {
 		_ = backoff.Sleep(t.Context(), reportPause)
 		synctest.Wait()
 		got := log.String()
-		if strings.Count(got, "\n") != failureBurst+changeBurst+3 || !strings.Contains(got, "kind=refused count=7") || !strings.Contains(got, `request="TOPIC DELETE t" outcome=OK`) {
+		if strings.Count(got, "\n") != failureBurst+changeBurst+3 || !strings.Contains(got, "kind=refused count=7") ||
+			!strings.Contains(got, `request="TOPIC DELETE t" outcome=OK`) {
 			t.Errorf("the log ends with\n%s", got[len(got)-500:])
 		}
 	})

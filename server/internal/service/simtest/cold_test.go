@@ -287,7 +287,8 @@ func TestColdStreamServesRecentRecordsWithoutBucket(t *testing.T) {
 			_, stream := streamAt(t, b)
 			_, err := stream.GetLastMsgForSubject(t.Context(), "s.new")
 			scenario.Must(t, err)
-			scenario.Pass(t, js, scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{FilterSubject: "s.live", DeliverPolicy: jetstream.DeliverNewPolicy}), "s.live")
+			scenario.Pass(t, js,
+				scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{FilterSubject: "s.live", DeliverPolicy: jetstream.DeliverNewPolicy}), "s.live")
 			wantRead(t, b, "s.new@-2", "x x")
 			wantRead(t, b, "s.new@2", "x x")
 			c.wantHTTP(b, "/v1/topics/t/records?from=0@2", `"offset":2`)

@@ -49,7 +49,8 @@ func TestTimeFindsRecordsThatTransactionDelays(t *testing.T) {
 		for r, err := range bounded.Records(t.Context()) {
 			t.Fatalf("got %v, %v", r, err)
 		}
-		consumer, err := stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c", DeliverPolicy: jetstream.DeliverByStartTimePolicy, OptStartTime: &since})
+		consumer, err := stream.CreateConsumer(t.Context(),
+			jetstream.ConsumerConfig{Durable: "c", DeliverPolicy: jetstream.DeliverByStartTimePolicy, OptStartTime: &since})
 		scenario.Must(t, err)
 		open.end(true)
 		for _, l := range subscribers {

@@ -17,7 +17,8 @@ func TestForwardedRequestsOfProducersGetTheirOwnOutcomes(t *testing.T) {
 		for i, s := range brokers { // one of them forwards
 			a, b, at := int64(2*i), int64(2*i+1), 10*i
 			scenario.Pipeline(t, s, fmt.Sprintf("%d %d %[1]d SEQUENCE_GAP %[3]d SEQUENCE_UNKNOWN %d %d %[2]d", at, at+2, at+4, at+6, at+8),
-				scenario.NumberedRequest(a, 0), scenario.NumberedRequest(b, 0), scenario.NumberedRequest(a, 0), scenario.NumberedRequest(b, 2), scenario.NumberedRequest(a, 1),
+				scenario.NumberedRequest(a, 0), scenario.NumberedRequest(b, 0), scenario.NumberedRequest(a, 0),
+				scenario.NumberedRequest(b, 2), scenario.NumberedRequest(a, 1),
 				scenario.NumberedRequest(9, 1), scenario.NumberedRequest(-1, 0), scenario.NumberedRequest(b, 1), scenario.NumberedRequest(b, 0))
 			scenario.Pipeline(t, brokers[1-i], strconv.Itoa(at+4), scenario.NumberedRequest(a, 1))
 			chained := func(n int) string { return strings.Replace(scenario.NumberedRequest(a, n), "t/0", "t/0 chain=1", 1) }

@@ -130,7 +130,8 @@ func TestJetStreamConsumerHasAtMostItsLimitInFlight(t *testing.T) {
 func TestJetStreamStreamWithPartitionsKeepsTheOrderOfSubjects(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
-		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Metadata: map[string]string{"trunkline.partitions": "4"}})
+		js, made := scenario.CreateStream(t, s,
+			jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Metadata: map[string]string{"trunkline.partitions": "4"}})
 		const subjects, each = 20, 10
 		for i := range each {
 			for n := range subjects {
@@ -168,15 +169,19 @@ func TestJetStreamRefusesWhatTopicsCannotDo(t *testing.T) {
 		defer cancel()
 		for want, c := range map[string]jetstream.StreamConfig{
 			"mirror": {Name: "A", Mirror: &jetstream.StreamSource{Name: "S"}}, "sources": {Name: "A", Sources: []*jetstream.StreamSource{{Name: "S"}}},
-			"max_msgs_per_subject": {Name: "A", MaxMsgsPerSubject: 1, Metadata: map[string]string{"trunkline.partitions": "2"}}, "replicas": {Name: "A", Replicas: 5}, "overlap": {Name: "A", Subjects: []string{">"}},
-			"discard": {Name: "A", DiscardNewPerSubject: true}, "no_ack": {Name: "A", NoAck: true}, "mirror direct": {Name: "A", MirrorDirect: true}, "already in use": {Name: "S", Subjects: []string{"s", "t"}},
+			"max_msgs_per_subject": {Name: "A", MaxMsgsPerSubject: 1, Metadata: map[string]string{"trunkline.partitions": "2"}},
+			"replicas":             {Name: "A", Replicas: 5}, "overlap": {Name: "A", Subjects: []string{">"}},
+			"discard": {Name: "A", DiscardNewPerSubject: true}, "no_ack": {Name: "A", NoAck: true},
+			"mirror direct": {Name: "A", MirrorDirect: true}, "already in use": {Name: "S", Subjects: []string{"s", "t"}},
 		} {
 			if _, err := js.CreateStream(ctx, c); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("stream with %s: %v", want, err)
 			}
 		}
 		for want, c := range map[string]jetstream.ConsumerConfig{
-			"sample_freq": {SampleFrequency: "50%"}, "priority_groups": {PriorityPolicy: jetstream.PriorityPolicyOverflow, PriorityGroups: []string{"a"}}, "original": {ReplayPolicy: jetstream.ReplayOriginalPolicy},
+			"sample_freq": {SampleFrequency: "50%"}, "priority_groups": {
+				PriorityPolicy: jetstream.PriorityPolicyOverflow, PriorityGroups: []string{"a"},
+			}, "original": {ReplayPolicy: jetstream.ReplayOriginalPolicy},
 		} {
 			if _, err := made.CreateConsumer(ctx, c); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("consumer with %s: %v", want, err)

@@ -33,7 +33,8 @@ func TestAckAllCountsForEarlierMessagesAlsoAfterARestart(t *testing.T) {
 		scenario.WantFetch(t, c, "S=5")
 
 		_, parted := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "P", Metadata: map[string]string{"trunkline.partitions": "2"}})
-		if _, err := parted.CreateConsumer(t.Context(), jetstream.ConsumerConfig{AckPolicy: jetstream.AckAllPolicy}); err == nil || !strings.Contains(err.Error(), "several partitions") {
+		if _, err := parted.CreateConsumer(t.Context(), jetstream.ConsumerConfig{AckPolicy: jetstream.AckAllPolicy}); err == nil ||
+			!strings.Contains(err.Error(), "several partitions") {
 			t.Errorf("with partitions: %v", err)
 		}
 	})
@@ -46,7 +47,8 @@ func TestLastPerSubjectOutlastsARestart(t *testing.T) {
 		for i, key := range []string{"a", "b", "a", "other.x", "c", "b", "c"} {
 			scenario.Publish(t, js, "s."+key, fmt.Sprint(i+1))
 		}
-		c := scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "c", DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubject: "s.*"})
+		c := scenario.CreateConsumer(t, made,
+			jetstream.ConsumerConfig{Durable: "c", DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubject: "s.*"})
 		ordered, err := made.OrderedConsumer(t.Context(), jetstream.OrderedConsumerConfig{
 			DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubjects: []string{"s.a", "s.c"}, HeadersOnly: true,
 		})

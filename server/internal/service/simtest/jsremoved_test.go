@@ -20,7 +20,10 @@ func TestJetStreamRemovedMessageIsNotDeliveredAgain(t *testing.T) {
 		for _, key := range []string{"a", "b", "c", "d"} {
 			scenario.Publish(t, js, "s."+key, "1")
 		}
-		c := scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "c", DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: 2, MaxAckPending: 3, AckWait: time.Hour})
+		c := scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{
+			Durable: "c", DeliverPolicy: jetstream.DeliverByStartSequencePolicy,
+			OptStartSeq: 2, MaxAckPending: 3, AckWait: time.Hour,
+		})
 		_, delayed, due := scenario.PullOne(t, c), scenario.PullOne(t, c), scenario.PullOne(t, c)
 		scenario.Must(t, delayed.NakWithDelay(time.Hour))
 		scenario.Must(t, due.Nak())
@@ -38,7 +41,8 @@ func TestJetStreamPendingLeavesRemovedMessagesOut(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, MaxMsgsPerSubject: 2})
-		all, some := scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "all"}), scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "some", FilterSubject: "s.*"})
+		all, some := scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "all"}),
+			scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "some", FilterSubject: "s.*"})
 		scenario.Publish(t, js, "s.a", "1")
 		scenario.Publish(t, js, "s.b", "2", "3", "4")
 		scenario.Publish(t, js, "s.x.y", "5")
@@ -101,7 +105,8 @@ func TestJetStreamInterestBeginsWithTheConsumer(t *testing.T) {
 func TestJetStreamFullQueueHasRoomAfterAConfirmedAck(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
-		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "W", Retention: jetstream.WorkQueuePolicy, MaxMsgs: 2, Discard: jetstream.DiscardNew})
+		js, made := scenario.CreateStream(t, s,
+			jetstream.StreamConfig{Name: "W", Retention: jetstream.WorkQueuePolicy, MaxMsgs: 2, Discard: jetstream.DiscardNew})
 		c := scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "c", AckWait: time.Hour})
 		scenario.Publish(t, js, "W", "held")
 		scenario.PullOne(t, c)
@@ -113,7 +118,8 @@ func TestJetStreamFullQueueHasRoomAfterAConfirmedAck(t *testing.T) {
 			scenario.WantFetch(t, c, fmt.Sprint("W=", i))
 		}
 		scenario.Publish(t, js, "W", "waits")
-		made, err := js.UpdateStream(t.Context(), jetstream.StreamConfig{Name: "W", Retention: jetstream.WorkQueuePolicy, MaxMsgs: 1, Discard: jetstream.DiscardNew})
+		made, err := js.UpdateStream(t.Context(),
+			jetstream.StreamConfig{Name: "W", Retention: jetstream.WorkQueuePolicy, MaxMsgs: 1, Discard: jetstream.DiscardNew})
 		scenario.Must(t, err)
 		if now := scenario.StreamState(t, made); now.Msgs != 2 {
 			t.Errorf("a lower limit has removed a job: %+v", now)

@@ -55,7 +55,10 @@ func TestKafkasRequestsSetUpAUserForAllPortsAndBrokers(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c, as := startWithRoot(t)
 		root, other := as("root", 1), as("root", 2)
-		acls := []string{"a@b.c ALLOW CREATE TOPIC PREFIXED shop", "a@b.c ALLOW READ GROUP PREFIXED my shop:", "a@b.c ALLOW WRITE TOPIC LITERAL *", "a@b.c DENY ALL TOPIC PREFIXED shop-x"}
+		acls := []string{
+			"a@b.c ALLOW CREATE TOPIC PREFIXED shop", "a@b.c ALLOW READ GROUP PREFIXED my shop:",
+			"a@b.c ALLOW WRITE TOPIC LITERAL *", "a@b.c DENY ALL TOPIC PREFIXED shop-x",
+		}
 		wantKafkaAnswer(t, root, kafkaconn.CreateACLs(acls...), nil)
 		wantACLs(t, other, kafkaconn.AllACLs, acls...)
 		admin := loggedIn(t, c.Broker(1), "root hush")
@@ -94,7 +97,8 @@ func TestKafkasRequestsSetUpAUserForAllPortsAndBrokers(t *testing.T) {
 		wantKafkaAnswer(t, root, kafkaconn.DeleteACLs(kafkaconn.AllACLs), nil)
 		wantAnswer(t, admin, "USER INFO a@b.c", `"logins":[]`)
 		for text, want := range map[string]bool{
-			"ACL ADD a@b.c kafka:read group:my%20shop%3A": true, "ACL DELETE a@b.c consume": true, `"AlterUserScramCredentials a@b.c set SCRAM-SHA-512"`: true, "hush": false,
+			"ACL ADD a@b.c kafka:read group:my%20shop%3A": true, "ACL DELETE a@b.c consume": true,
+			`"AlterUserScramCredentials a@b.c set SCRAM-SHA-512"`: true, "hush": false,
 		} {
 			if strings.Contains(c.Broker(1).Log(), text) != want {
 				t.Errorf("%s in the log: %t", text, !want)
@@ -116,7 +120,8 @@ func TestRefusedACLsAndPasswordsChangeNothing(t *testing.T) {
 			many = append(many, fmt.Sprint(valid, i))
 		}
 		for _, acls := range [][]string{
-			{valid, "* DENY READ TOPIC LITERAL t*"}, {"* ALLOW READ TOPIC LITERAL t", "root DENY READ TOPIC LITERAL t"}, {"root DENY READ TOPIC LITERAL t"}, {"ANONYMOUS DENY READ TOPIC LITERAL t"}, {"a ALLOW READ TOPIC LITERAL t.*"},
+			{valid, "* DENY READ TOPIC LITERAL t*"}, {"* ALLOW READ TOPIC LITERAL t", "root DENY READ TOPIC LITERAL t"},
+			{"root DENY READ TOPIC LITERAL t"}, {"ANONYMOUS DENY READ TOPIC LITERAL t"}, {"a ALLOW READ TOPIC LITERAL t.*"},
 			{"a ALLOW CLUSTER_ACTION CLUSTER LITERAL kafka-cluster"}, {"a ALLOW ALL CLUSTER LITERAL other"}, {"a ALLOW ALL DELEGATION_TOKEN LITERAL t"},
 			{"a ALLOW WRITE GROUP LITERAL g"}, {"a ALLOW READ GROUP PREFIXED "}, {"a ANY READ TOPIC LITERAL t"}, {"a ALLOW READ TOPIC MATCH t"}, many,
 		} {
@@ -203,7 +208,8 @@ func TestACLsPrefixesAndSCRAMNeedLevel7(t *testing.T) {
 		} {
 			wantAnswer(t, admin, request, "needs version 0.4.0")
 		}
-		for _, r := range []kmsg.Request{kafkaconn.CreateACLs("a DENY READ TOPIC LITERAL t"), kafkaconn.SetPassword("b", "x", 4096), kafkaconn.DeletePassword("a")} {
+		for _, r := range []kmsg.Request{kafkaconn.CreateACLs("a DENY READ TOPIC LITERAL t"),
+			kafkaconn.SetPassword("b", "x", 4096), kafkaconn.DeletePassword("a")} {
 			wantKafkaAnswer(t, root, r, kerr.InvalidRequest)
 		}
 		wantACLs(t, root, kafkaconn.AllACLs, "a ALLOW READ GROUP PREFIXED shop-", "a ALLOW READ TOPIC PREFIXED shop.")
@@ -267,7 +273,10 @@ func TestRulesForAllUsersApplyToLaterUsersAndRunningReaders(t *testing.T) {
 		c, as := startWithRoot(t)
 		root := as("root", 1)
 		wantKafkaAnswer(t, root, kafkaconn.CreateTopics([]string{"public", "closed"}, 1), nil)
-		acls := []string{"* ALLOW ALL TOPIC LITERAL public", "* ALLOW DESCRIBE CLUSTER LITERAL kafka-cluster", "* DENY ALL TOPIC LITERAL closed", "shop ALLOW WRITE TOPIC LITERAL closed"}
+		acls := []string{
+			"* ALLOW ALL TOPIC LITERAL public", "* ALLOW DESCRIBE CLUSTER LITERAL kafka-cluster",
+			"* DENY ALL TOPIC LITERAL closed", "shop ALLOW WRITE TOPIC LITERAL closed",
+		}
 		wantKafkaAnswer(t, root, kafkaconn.CreateACLs(acls...), nil)
 		wantKafkaAnswer(t, root, kafkaconn.SetPassword("shop", "hush", 4096), nil)
 		wantKafkaAnswer(t, root, kafkaconn.SetPassword("*", "hush", 4096), kerr.UnacceptableCredential)
@@ -299,11 +308,13 @@ func TestKafkasRequestSetsOnlyTheByteRatesOfNamedUsers(t *testing.T) {
 		root := as("root", 1)
 		dryRun := kafkaconn.SetQuota("user", "other", in, 2048)
 		dryRun.ValidateOnly = true
-		for _, r := range []kmsg.Request{dryRun, kafkaconn.SetQuota("user", "shop", in, 2048), kafkaconn.SetQuota("user", "shop", out, 4096), kafkaconn.SetQuota("user", "shop", in, 0)} {
+		for _, r := range []kmsg.Request{dryRun, kafkaconn.SetQuota("user", "shop", in, 2048),
+			kafkaconn.SetQuota("user", "shop", out, 4096), kafkaconn.SetQuota("user", "shop", in, 0)} {
 			wantKafkaAnswer(t, root, r, nil)
 		}
 		for _, r := range []kmsg.Request{
-			kafkaconn.SetQuota("client-id", "shop", in, 2048), kafkaconn.SetQuota("user", "*", in, 2048), kafkaconn.SetQuota("user", "shop", "request_percentage", 2048),
+			kafkaconn.SetQuota("client-id", "shop", in, 2048), kafkaconn.SetQuota("user", "*", in, 2048),
+			kafkaconn.SetQuota("user", "shop", "request_percentage", 2048),
 			kafkaconn.SetQuota("user", "shop", in, 1), kafkaconn.SetQuota("user", "shop", in, 2048.5), kafkaconn.SetQuota("user", "shop", in, math.NaN()),
 		} {
 			wantKafkaAnswer(t, root, r, kerr.InvalidRequest)

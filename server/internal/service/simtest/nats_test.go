@@ -57,7 +57,8 @@ func TestJetStreamWorksAtAnyBroker(t *testing.T) {
 				t.Fatal(err)
 			}
 			for n := range messages / len(brokers) {
-				if _, err := js.Publish(t.Context(), "orders.new", fmt.Appendf(nil, "%d-%d", i, n), jetstream.WithMsgID(fmt.Sprintf("%d-%d", i, n))); err != nil {
+				if _, err := js.Publish(t.Context(), "orders.new", fmt.Appendf(nil, "%d-%d", i, n),
+					jetstream.WithMsgID(fmt.Sprintf("%d-%d", i, n))); err != nil {
 					t.Fatalf("publish at broker %d: %v", i+1, err)
 				}
 			}
@@ -221,7 +222,8 @@ func TestJetStreamReplicasAreThoseOfTheTopic(t *testing.T) {
 			asked, want int // want 0: it is refused
 		}{
 			{"A", false, 0, 3}, {"A", false, 1, 3}, {"A", false, 3, 3}, {"A", true, 1, 3}, {"A", true, 3, 3}, {"A", false, 0, 3},
-			{"A", false, 2, 0}, {"A", true, 2, 2}, {"A", true, 3, 3}, {"B", false, 2, 2}, {"B", false, 2, 2}, {"B", true, 3, 3}, {"C", false, 4, 0}, {"C", false, 2, 2},
+			{"A", false, 2, 0}, {"A", true, 2, 2}, {"A", true, 3, 3}, {"B", false, 2, 2},
+			{"B", false, 2, 2}, {"B", true, 3, 3}, {"C", false, 4, 0}, {"C", false, 2, 2},
 		} {
 			send, got := js.CreateStream, 0
 			if step.update {

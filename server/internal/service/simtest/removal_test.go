@@ -140,7 +140,8 @@ func TestGetsFindRecordsInLargeAndSmallBatches(t *testing.T) {
 			kv := bucket(t, s, jetstream.KeyValueConfig{Bucket: "b"})
 			for _, i := range rand.Perm(keys)[:300] {
 				e, err := kv.Get(t.Context(), fmt.Sprint(i))
-				if scenario.Must(t, err); !bytes.Equal(e.Value(), value(keys+i)) || e.Revision() != uint64(keys+i+1) || time.Since(e.Created()).Abs() > time.Hour {
+				if scenario.Must(t, err); !bytes.Equal(e.Value(), value(keys+i)) ||
+					e.Revision() != uint64(keys+i+1) || time.Since(e.Created()).Abs() > time.Hour {
 					t.Fatalf("key %d: %q at %d, %v", i, e.Value(), e.Revision(), e.Created())
 				}
 			}

@@ -213,7 +213,10 @@ func TestBatchesScheduleOnlyAfterTheStreamAllowsIt(t *testing.T) {
 		produce := func(name string, n int, more ...string) {
 			var all []record.Record
 			for i := range n {
-				headers := []string{"Nats-Schedule", "@daily", "Nats-Schedule-Target", "due", "Nats-Schedule-Author", "forged", "Nats-Subject", fmt.Sprint("later.", name, i)}
+				headers := []string{
+					"Nats-Schedule", "@daily", "Nats-Schedule-Target", "due",
+					"Nats-Schedule-Author", "forged", "Nats-Subject", fmt.Sprint("later.", name, i),
+				}
 				all = append(all, withHeaders("", append(headers, more...)...))
 			}
 			wantProduced(t, kafka, kafkaconn.Produce("S", 0, packedBatch(t, all...)), nil)

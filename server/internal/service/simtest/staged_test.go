@@ -137,7 +137,8 @@ func TestStagedTransactionIsHiddenFromItsConnectionWithoutEcho(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		b := sim.StartServer(t)
 		l := b.Line()
-		scenario.RequestLines(t, l, "CONNECT {\"echo\":false,\"verbose\":false}\nTOPIC CREATE t\nSUB t 1\nBEGIN\nPUB t 3\nown\nCOMMIT", "+OK t", "+OK", "+OK t/0@0 disk")
+		scenario.RequestLines(t, l, "CONNECT {\"echo\":false,\"verbose\":false}\nTOPIC CREATE t\nSUB t 1\nBEGIN\nPUB t 3\nown\nCOMMIT",
+			"+OK t", "+OK", "+OK t/0@0 disk")
 		scenario.Ask(t, b, "SEND t other", "+OK")
 		scenario.ExpectLines(t, l, "MSG t…", "other")
 	})

@@ -152,7 +152,8 @@ func TestReadsOfSubjectsAreRefusedWithAdvice(t *testing.T) {
 			{"GET x.a.1/3", "-ERR UNKNOWN_PARTITION 'topic a has partitions 0 to 0, not 3; name one of these, or none'"},
 			{"GET x.a.1/0@9", "-ERR OFFSET_OUT_OF_RANGE 'a/0 can be read from offsets 0 to 0, not 9; read from one of these, or from @earliest or @latest'"},
 			{"OFFSETS x.a.1", "-ERR UNKNOWN_TOPIC 'x.a.1 is a live subject, which topic a records; add a position, such as x.a.1@latest'"},
-			{"SUB $x@earliest 1", `-ERR BAD_ADDRESS '"$x" is a live subject and has neither partitions nor positions; subscribe to the bare subject, or to a topic'`},
+			{"SUB $x@earliest 1",
+				`-ERR BAD_ADDRESS '"$x" is a live subject and has neither partitions nor positions; subscribe to the bare subject, or to a topic'`},
 		} {
 			if got := l.Ask(step[0]); got != step[1] {
 				t.Errorf("%s\ngot  %s\nwant %s", step[0], got, step[1])

@@ -88,7 +88,8 @@ func TestSubjectsOfTwoTopicsDoNotOverlapAfterARestart(t *testing.T) {
 			{"TOPIC CREATE plain", "+OK plain"},
 			{"TOPIC ALTER plain subjects=x", "-ERR BAD_SETTING 'topic plain was created without subjects; create another topic with subjects='"},
 			{"TOPIC ALTER a subjects=", "-ERR BAD_SETTING 'topic a records subjects and must keep at least one; name the subjects that it is to record'"},
-			{"TOPIC CREATE c subjects=plain", "-ERR NAME_COLLISION 'plain is a topic of its own, which plain would match; choose other subjects, or delete that topic'"},
+			{"TOPIC CREATE c subjects=plain",
+				"-ERR NAME_COLLISION 'plain is a topic of its own, which plain would match; choose other subjects, or delete that topic'"},
 		} {
 			if got := l.Ask(step[0]); got != step[1] {
 				t.Errorf("%s\ngot  %s\nwant %s", step[0], got, step[1])

@@ -86,7 +86,8 @@ func TestTransactStaysFenced(t *testing.T) {
 			c.Brokers[0].Kill()
 			c.Brokers[0].Start()
 			err := publish(former, "fenced")
-			if refusal, ok := errors.AsType[*trunkline.ServerError](err); !ok || refusal.Code != errcode.ProducerFenced || errors.Is(err, trunkline.ErrTransactionAborted) {
+			if refusal, ok := errors.AsType[*trunkline.ServerError](err); !ok ||
+				refusal.Code != errcode.ProducerFenced || errors.Is(err, trunkline.ErrTransactionAborted) {
 				t.Fatalf("got %v", err)
 			}
 		}

@@ -68,7 +68,8 @@ func TestUsersHoldAtAllBrokers(t *testing.T) {
 			l := loggedIn(t, b, "root x")
 			l.Send("PUB $JS.API.STREAM.PURGE.t _INBOX.r 0\n\n")
 			harness.Eventually(t, "the purge is in an audit log", func() bool {
-				return strings.Contains(brokers[0].Log()+brokers[1].Log(), `"user":"root","address":"`+l.Conn().LocalAddr().String()+`","request":"$JS.API.STREAM.PURGE.t"`)
+				return strings.Contains(brokers[0].Log()+brokers[1].Log(),
+					`"user":"root","address":"`+l.Conn().LocalAddr().String()+`","request":"$JS.API.STREAM.PURGE.t"`)
 			})
 		}
 

@@ -54,7 +54,8 @@ func TestWorkQueueDeliversWaitingJobsOfAnAddedSubject(t *testing.T) {
 		scenario.Request(t, s.Line(), "GROUP ALTER W:c filter=w.*", "+OK…")
 		scenario.StreamState(t, made)
 		scenario.WantFetch(t, c, "w.c=1")
-		harness.Eventually(t, "no messages are left", func() bool { return scenario.StreamState(t, made).Msgs == 0 }) // in a cluster, all coordinator partitions must have a coordinator again
+		// in a cluster, all coordinator partitions must have a coordinator again
+		harness.Eventually(t, "no messages are left", func() bool { return scenario.StreamState(t, made).Msgs == 0 })
 	})
 }
 
@@ -120,7 +121,8 @@ func TestConsumerWithAJobInFlightIsNotInactive(t *testing.T) {
 		s := sim.StartServer(t)
 		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S"})
 		scenario.Publish(t, js, "S", "job")
-		m := scenario.PullOne(t, scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "busy", InactiveThreshold: time.Second, AckWait: time.Hour}))
+		m := scenario.PullOne(t,
+			scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "busy", InactiveThreshold: time.Second, AckWait: time.Hour}))
 		scenario.Fetch(t, scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "later", InactiveThreshold: 2 * time.Second}), 1)
 		gone := func(name string) bool {
 			_, err := made.Consumer(t.Context(), name)
@@ -171,7 +173,8 @@ func TestAdvisoriesAreSentAndRecorded(t *testing.T) {
 		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S"})
 		sub, err := js.Conn().SubscribeSync("$JS.EVENT.ADVISORY.CONSUMER.*.S.c")
 		scenario.Must(t, err)
-		c := scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "c", MaxDeliver: 1, AckWait: 3 * time.Second}) // the consumer has no member by then
+		// the consumer has no member by then
+		c := scenario.CreateConsumer(t, made, jetstream.ConsumerConfig{Durable: "c", MaxDeliver: 1, AckWait: 3 * time.Second})
 		scenario.Publish(t, js, "S", "1", "2")
 		scenario.Must(t, scenario.PullOne(t, c).TermWithReason("bad"))
 		scenario.PullOne(t, c)

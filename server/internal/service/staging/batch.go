@@ -86,7 +86,8 @@ func (b *Batch) keep(m *Message) *errcode.Error {
 	case m.Refusal != nil:
 		return m.Refusal
 	case m.Partition != b.Partition:
-		return errcode.New(errcode.NotSupported, fmt.Sprintf("the atomic batch has messages for partitions %d and %d of %s", b.Partition, m.Partition, b.key.Topic),
+		return errcode.New(errcode.NotSupported,
+			fmt.Sprintf("the atomic batch has messages for partitions %d and %d of %s", b.Partition, m.Partition, b.key.Topic),
 			"give them the same subject or the same header Key, or use a stream with one partition")
 	case b.hasID(m.Conditions.ID):
 		return jetstream.DuplicateInBatch()

@@ -59,7 +59,8 @@ func TestConsumerConfigRefusesContradictions(t *testing.T) {
 
 func TestConsumerSettings(t *testing.T) {
 	for text, want := range map[string]string{
-		`{}`: "", `{"filter_subject":"a.*"}`: "a.*", `{"filter_subject":">"}`: "", `{"filter_subject":"a.b"}`: "a.b", `{"filter_subjects":["a.b","a.c"]}`: "a.b,a.c",
+		`{}`: "", `{"filter_subject":"a.*"}`: "a.*", `{"filter_subject":">"}`: "",
+		`{"filter_subject":"a.b"}`: "a.b", `{"filter_subjects":["a.b","a.c"]}`: "a.b,a.c",
 	} {
 		c := decode[ConsumerConfig](t, text)
 		c.setDefaults()

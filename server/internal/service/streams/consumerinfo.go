@@ -39,7 +39,8 @@ func (s *Service) describeConsumer(ctx context.Context, client *service.Client, 
 	}
 	stored := storedOf(g)
 	info := ConsumerInfo{
-		Stream: streamName(t), Name: g.Name, Created: stored.Created, Config: stored.Config, Delivered: sequences(progress.Delivered), AckFloor: sequences(progress.AckFloor),
+		Stream: streamName(t), Name: g.Name, Created: stored.Created, Config: stored.Config,
+		Delivered: sequences(progress.Delivered), AckFloor: sequences(progress.AckFloor),
 		AckPending: progress.Unacknowledged, Redelivered: progress.Redelivered, Pending: progress.Pending, Time: time.Now().UTC(),
 	}
 	info.PauseLeft = max(time.Until(stored.Config.PauseUntil), 0)

@@ -73,7 +73,10 @@ func (s *Service) join(ctx context.Context, id consumerID, topicID string, store
 	if c := s.courier(id); c != nil {
 		return c, nil
 	}
-	c := &courier{service: s, id: id, cfg: cfg, batch: live.Batch{Publisher: s.role.lastCourier.Add(1)<<2 | 3, Number: 1}, calmAt: time.Now(), paused: make(map[live.Receiver]bool)}
+	c := &courier{
+		service: s, id: id, cfg: cfg, batch: live.Batch{Publisher: s.role.lastCourier.Add(1)<<2 | 3, Number: 1},
+		calmAt: time.Now(), paused: make(map[live.Receiver]bool),
+	}
 	member, err := s.groups.Subscribe(ctx, coordinator.QueueRequest{Pattern: id.topic, Queue: id.name, Existing: []string{topicID}, MustExist: true}, c)
 	if err != nil {
 		return nil, faultOf(err)

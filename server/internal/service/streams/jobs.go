@@ -189,7 +189,8 @@ func (j *jobs) evict(ctx context.Context, from record.Offset, most size) (to rec
 	}
 	err = j.each(ctx, from, read, func(off record.Offset, bytes int64) bool {
 		open = size{open.messages - 1, open.bytes - bytes}
-		exceeds := most.messages >= 0 && open.messages >= most.messages || read && (j.exact && open.bytes+bytes > most.bytes || open.messages > 0 && open.bytes >= most.bytes)
+		exceeds := most.messages >= 0 && open.messages >= most.messages ||
+			read && (j.exact && open.bytes+bytes > most.bytes || open.messages > 0 && open.bytes >= most.bytes)
 		if exceeds {
 			to = off + 1
 		}

@@ -36,7 +36,8 @@ func MirrorStream(c StreamConfig, from StreamSource) (*MirroredStream, *Fault) {
 	maps.DeleteFunc(c.Metadata, isServerMetadata)
 	switch {
 	case c.AllowSchedules:
-		return nil, Refused("mirroring a stream with schedules (allow_msg_schedules) is", "publish its schedules again, or use a backup between Trunkline clusters")
+		return nil, Refused("mirroring a stream with schedules (allow_msg_schedules) is",
+			"publish its schedules again, or use a backup between Trunkline clusters")
 	case c.partitions() > 1:
 		return nil, Refused("mirroring a stream with several partitions is", "use trunkline backup")
 	}

@@ -258,7 +258,8 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	if next.Exact != "" {
 		fault = s.settleLocked(ctx, t)
 		if fault != nil && t.Set.Replicas > 1 { // a failover could bring removed messages back, if the limits are raised again
-			return info, faultOf(errcode.New(errcode.StorageUnknown, "the stream is updated, but its replicas have not confirmed the limits: "+fault.Description, "try again"))
+			return info, faultOf(errcode.New(errcode.StorageUnknown,
+				"the stream is updated, but its replicas have not confirmed the limits: "+fault.Description, "try again"))
 		}
 		if fault != nil {
 			s.log.Warn("the replicas of a stream have not confirmed its new limits yet", "stream", t.Meta.Name, "err", fault.Description)
@@ -332,7 +333,8 @@ func hasEvicted(t *broker.Topic) bool {
 type AskCoordinator func(ctx context.Context, broker int32, stream string) ([]ConsumerInfo, *Fault)
 
 // StreamWithConsumers describes a stream and its consumers, whichever broker runs them.
-func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client, stream string, ask AskCoordinator) (info StreamInfo, all []ConsumerInfo, _ *Fault) {
+func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client,
+	stream string, ask AskCoordinator) (info StreamInfo, all []ConsumerInfo, _ *Fault) {
 	t, fault := s.openWithConfig(c, service.Describe, stream)
 	switch leader, _ := s.coordPartition.Leader(); {
 	case fault != nil || !s.mayHaveGroups():

@@ -94,5 +94,8 @@ func Reassign(topic string, targets ...[]int32) *kmsg.AlterPartitionAssignmentsR
 	for id, to := range targets {
 		t.Partitions = append(t.Partitions, kmsg.AlterPartitionAssignmentsRequestTopicPartition{Partition: int32(id), Replicas: to})
 	}
-	return &kmsg.AlterPartitionAssignmentsRequest{Version: 1, TimeoutMillis: 30_000, AllowReplicationFactorChange: true, Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{t}}
+	return &kmsg.AlterPartitionAssignmentsRequest{
+		Version: 1, TimeoutMillis: 30_000, AllowReplicationFactorChange: true,
+		Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{t},
+	}
 }

@@ -60,7 +60,8 @@ func (c *Conn) ACLs(filter string) (all []string) {
 	c.t.Helper()
 	for _, r := range c.Ask(DescribeACLs(filter)).(*kmsg.DescribeACLsResponse).Resources {
 		for _, a := range r.ACLs {
-			all = append(all, fmt.Sprintf("%s %s %s %s %s %s", strings.TrimPrefix(a.Principal, "User:"), a.PermissionType, a.Operation, r.ResourceType, r.ResourcePatternType, r.ResourceName))
+			all = append(all, fmt.Sprintf("%s %s %s %s %s %s", strings.TrimPrefix(a.Principal, "User:"),
+				a.PermissionType, a.Operation, r.ResourceType, r.ResourcePatternType, r.ResourceName))
 		}
 	}
 	slices.Sort(all)

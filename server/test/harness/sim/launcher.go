@@ -74,7 +74,9 @@ func (l *launcher) openStore(name string, inst *launch.Instance, log *slog.Logge
 	client := new(storeClient)
 	switch name {
 	case filelog.Name:
-		client.store, err = filelog.New(filelog.Options{Data: l.data.Path, FS: l.data.FS, Reserve: l.cfg.Storage.Reserve, Clock: &l.process.machine.clock, Logger: log})
+		client.store, err = filelog.New(filelog.Options{
+			Data: l.data.Path, FS: l.data.FS, Reserve: l.cfg.Storage.Reserve, Clock: &l.process.machine.clock, Logger: log,
+		})
 	case memory.Name:
 		client.store, err = memory.New(memory.Options{Data: l.data.Path, FS: l.data.FS, Cap: l.cfg.Storage.Memory})
 	default:

@@ -51,7 +51,8 @@ func (c *storeClient) start(call func()) bool {
 }
 
 // ask calls a method of the store, and waits at most for limit.
-func ask[Request, Answer any](ctx context.Context, c *storeClient, limit time.Duration, method func(context.Context, Request) (Answer, error), r Request) (Answer, error) {
+func ask[Request, Answer any](ctx context.Context, c *storeClient, limit time.Duration,
+	method func(context.Context, Request) (Answer, error), r Request) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var answer, none Answer

@@ -84,7 +84,10 @@ func (s *Secured) addUsers(ctx context.Context, c *trunkline.Client) (bool, erro
 	seed, _ := key.Seed()
 	public, _ := key.PublicKey()
 	s.Seed = string(seed)
-	logins := []trunkline.UserOption{trunkline.UserPassword(s.Password), trunkline.UserToken(true), trunkline.UserNKey(public), trunkline.UserCertificate("client.example.com")}
+	logins := []trunkline.UserOption{
+		trunkline.UserPassword(s.Password), trunkline.UserToken(true),
+		trunkline.UserNKey(public), trunkline.UserCertificate("client.example.com"),
+	}
 	for i, name := range Methods {
 		set := c.AddUser
 		if slices.ContainsFunc(users, func(u trunkline.User) bool { return u.Name == name }) {

@@ -49,7 +49,8 @@ func (c *Cluster) WaitConnected() (controller *Broker) {
 			if err := b.Query("CLUSTER INFO", &info); err != nil {
 				return err
 			}
-			if !slices.ContainsFunc(c.Brokers, func(b *Broker) bool { return b.ID == info.Controller }) || info.MetadataError != "" || !slices.Equal(info.Brokers, slices.Repeat([]member{{"running"}}, len(c.Brokers))) {
+			if !slices.ContainsFunc(c.Brokers, func(b *Broker) bool { return b.ID == info.Controller }) ||
+				info.MetadataError != "" || !slices.Equal(info.Brokers, slices.Repeat([]member{{"running"}}, len(c.Brokers))) {
 				return fmt.Errorf("%+v", info)
 			}
 			controller = c.Broker(info.Controller)
@@ -199,7 +200,8 @@ func (c *Cluster) CompareCopies(topic string, partition int) error {
 	for _, b := range c.Brokers {
 		other, _ := b.Copy(topic, partition)
 		if isReplica := slices.Contains(replicas, b.ID); isReplica && !bytes.Equal(first, other) || !isReplica && len(other) > 0 {
-			return fmt.Errorf("%s/%d has the replicas %v; the first has %d bytes, and broker %d has %d", topic, partition, replicas, len(first), b.ID, len(other))
+			return fmt.Errorf("%s/%d has the replicas %v; the first has %d bytes, and broker %d has %d",
+				topic, partition, replicas, len(first), b.ID, len(other))
 		}
 	}
 	return nil

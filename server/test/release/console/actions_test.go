@@ -332,7 +332,8 @@ func TestPutAndDeleteKey(t *testing.T) {
 	b.follow("Save", "The value was stored", markup)
 	b.looksWhole("key-actions")
 	expect("\n</textarea>" + markup)
-	for _, value := range []string{"", "\n\na\n", "\r\na\r\nb", "a\rb\nc\r\n", "\x00\xff", "\ufeff\u2028\uffff &amp; ", "\u0085", strings.Repeat("long ", 1000)} {
+	for _, value := range []string{"", "\n\na\n", "\r\na\r\nb", "a\rb\nc\r\n", "\x00\xff",
+		"\ufeff\u2028\uffff &amp; ", "\u0085", strings.Repeat("long ", 1000)} {
 		put(value)
 		b.follow("Edit")
 		b.follow("Save", "The value was stored")

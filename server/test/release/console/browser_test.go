@@ -176,7 +176,8 @@ func (b *tab) lacks(texts ...string) {
 // press clicks the first control whose text includes label. Pages replace their parts, so it finds and clicks in one step.
 func (b *tab) press(label string) {
 	b.t.Helper()
-	b.await(`(e => e && (e.click(), true))([...document.querySelectorAll("a, button, summary, label")].find(e => e.checkVisibility() && e.textContent.includes(%q)))`, label)
+	b.await(`(e => e && (e.click(), true))([...document.querySelectorAll("a, button, `+
+		`summary, label")].find(e => e.checkVisibility() && e.textContent.includes(%q)))`, label)
 }
 
 // follow presses a link or a button that leads to a page.

@@ -73,7 +73,8 @@ func watchMove(b *tab, c conn) {
 func TestBridgeWithoutItsServer(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "trunkline.yaml")
-	config := fmt.Sprintf("bridges:\n  - name: edge\n    nats: nats://%s\n    export:\n      - topic: orders\n        subject: shop.orders\n", harness.FreeAddress(t))
+	config := fmt.Sprintf("bridges:\n  - name: edge\n    nats: nats://%s\n    export:\n      - topic: orders\n        subject: shop.orders\n",
+		harness.FreeAddress(t))
 	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -89,7 +89,8 @@ func startShop(t *testing.T) shop {
 	s := shop{Server: harness.StartIn(t, rarePings)}
 	s.admin = dial(t, s.Server, connectAs(markup), "TOPIC CREATE orders partitions=3", "TOPIC CREATE payments partitions=2 retention.time=30d",
 		"TOPIC CREATE mail partitions=1", "TOPIC CREATE odd partitions=1", "SEND mail#anna welcome "+markup,
-		"GROUP CREATE mail:senders share=records ack=explicit max_deliver=1 dead_letter=mail.failed", "GROUP CREATE audit", "GROUP SEEK audit payments@earliest")
+		"GROUP CREATE mail:senders share=records ack=explicit max_deliver=1 dead_letter=mail.failed",
+		"GROUP CREATE audit", "GROUP SEEK audit payments@earliest")
 	s.admin.order("orders", 0, 120)
 	s.admin.order("payments", 0, 30)
 	head := "NATS/1.0\r\nKey: " + markup + "\r\nNote: " + markup + "\r\n\r\n"

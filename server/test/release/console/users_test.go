@@ -44,7 +44,8 @@ func TestUserWithFewPermissions(t *testing.T) {
 	b.open("/users/clerk", "allow consume topic:orders")
 	b.looksWhole("user")
 	for _, path := range []string{
-		"/topics/payroll", "/topics/payroll/records/0/0", "/topics/tips", "/topics/tips/tail", "/topics/tips?text=two", "/topics/tips/records/0/0", "/groups/wages",
+		"/topics/payroll", "/topics/payroll/records/0/0", "/topics/tips", "/topics/tips/tail",
+		"/topics/tips?text=two", "/topics/tips/records/0/0", "/groups/wages",
 		"/groups/billing/seek?to=0", "/groups/billing/redrive", "/users/root", "/moves", "/plugins", "/bridges", "/mirrors", "/connections", "/brokers",
 	} {
 		b.open(path, "Not allowed")

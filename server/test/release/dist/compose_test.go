@@ -29,7 +29,8 @@ func readCompose(t *testing.T, file string) map[string]composeService {
 	t.Helper()
 	var project struct{ Services map[string]composeService }
 	path := filepath.Join(checkouts[0], "packaging", "compose", file)
-	decode(t, output(t, "env", "TRUNKLINE_CLUSTER_SECRET=0123456789abcdef", testenv.Program(t, "docker-compose"), "-f", path, "config", "--format", "json"), &project)
+	decode(t, output(t, "env", "TRUNKLINE_CLUSTER_SECRET=0123456789abcdef", testenv.Program(t, "docker-compose"), "-f", path, "config", "--format", "json"),
+		&project)
 	return project.Services
 }
 

@@ -40,7 +40,8 @@ func TestGoInstallGivesProgramsThatKnowTheirVersion(t *testing.T) {
 	proxy, bin := filepath.Join(dir, "proxy"), filepath.Join(dir, "bin")
 	publish(t, filepath.Join(proxy, module, "@v"))
 	cached := strings.TrimSpace(output(t, "go", "env", "GOMODCACHE")) // has the modules that ours needs
-	install := exec.CommandContext(t.Context(), "go", "install", "-modcacherw", "-trimpath", "-ldflags=-s", module+"/clients/trunkline@latest", module+"/server/trunkline-server@latest")
+	install := exec.CommandContext(t.Context(), "go", "install", "-modcacherw", "-trimpath",
+		"-ldflags=-s", module+"/clients/trunkline@latest", module+"/server/trunkline-server@latest")
 	install.Dir = dir
 	install.Env = append(os.Environ(), "GOPROXY=file://"+proxy+",file://"+filepath.Join(cached, "cache", "download"), "GOSUMDB=off", "GOWORK=off",
 		"GOFLAGS="+regexp.MustCompile(`-gcflags=\S+`).FindString(os.Getenv("GOFLAGS")), // to share the build cache

@@ -85,7 +85,8 @@ func compareKafka(t *testing.T, got []*kgo.Record, want []published) {
 	}
 	for i, r := range got {
 		w := want[i]
-		same := r.Offset == w.offset && r.Timestamp.UnixMilli() == w.Timestamp.UnixMilli() && equal(r.Key, w.Key) && equal(r.Value, w.Value) && len(r.Headers) == len(w.Headers)
+		same := r.Offset == w.offset && r.Timestamp.UnixMilli() == w.Timestamp.UnixMilli() &&
+			equal(r.Key, w.Key) && equal(r.Value, w.Value) && len(r.Headers) == len(w.Headers)
 		for n := 0; same && n < len(r.Headers); n++ {
 			same = r.Headers[n].Key == w.Headers[n].Name && equal(r.Headers[n].Value, w.Headers[n].Value)
 		}
@@ -108,12 +109,16 @@ func compressed(t *testing.T, b *broker) []string {
 	for round := range 3 {
 		for name, codec := range map[string]kgo.CompressionCodec{"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
 			"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression()} {
-			c := b.client(t, kgo.DefaultProduceTopic("codecs"), kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(50*time.Millisecond), kgo.ProducerBatchMaxBytes(1<<20))
+			c := b.client(t, kgo.DefaultProduceTopic("codecs"), kgo.ProducerBatchCompression(codec),
+				kgo.ProducerLinger(50*time.Millisecond), kgo.ProducerBatchMaxBytes(1<<20))
 			var records []*kgo.Record
 			for i := range 200 {
 				value := fmt.Sprintf("%s %d/%d %s", name, round, i, strings.Repeat("abcdefgh", i))
 				values = append(values, value)
-				records = append(records, &kgo.Record{Key: fmt.Appendf(nil, "%d", i), Value: []byte(value), Headers: []kgo.RecordHeader{{Key: "codec", Value: []byte(name)}}})
+				records = append(records, &kgo.Record{
+					Key: fmt.Appendf(nil, "%d", i), Value: []byte(value),
+					Headers: []kgo.RecordHeader{{Key: "codec", Value: []byte(name)}},
+				})
 			}
 			if err := c.ProduceSync(ctx, records...).FirstErr(); err != nil {
 				t.Fatal(err)

@@ -91,8 +91,10 @@ func keyed(t *testing.T, b *broker, topic string) int {
 	defer cancel()
 	n := 0
 	for round := range 4 {
-		for _, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
-			c := b.client(t, kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(100_000), kgo.ProducerLinger(5*time.Millisecond))
+		for _, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(),
+			kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
+			c := b.client(t, kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(codec),
+				kgo.ProducerBatchMaxBytes(100_000), kgo.ProducerLinger(5*time.Millisecond))
 			var records []*kgo.Record
 			for i := range 500 {
 				key := fmt.Sprintf("key %d", i%37)

@@ -43,7 +43,10 @@ func messages() []trunkline.Message {
 		case 1:
 			m.Key = fmt.Appendf(nil, "key-%d", i%97)
 		case 2:
-			m.Headers = []trunkline.Header{{Name: "Trace", Value: fmt.Appendf(nil, "t%d", i)}, {Name: "Trace", Value: []byte("again")}, {Name: "Empty", Value: []byte{}}}
+			m.Headers = []trunkline.Header{
+				{Name: "Trace", Value: fmt.Appendf(nil, "t%d", i)},
+				{Name: "Trace", Value: []byte("again")}, {Name: "Empty", Value: []byte{}},
+			}
 		case 3:
 			m.Key, m.Headers = []byte("both"), []trunkline.Header{{Name: "Lang", Value: []byte("de, Grüße")}}
 		case 4:

@@ -48,7 +48,8 @@ func TestToolsSetUpAUserWhoseStreamsRunWithPrefixes(t *testing.T) {
 	run := func(command, want string) {
 		t.Helper()
 		words := strings.Fields(command)
-		if out, errs := java.Run(t, "", words[0], append(words[1:], "--bootstrap-server", s.Kafka, "--command-config", loginFile(t, "root"))...); !harness.Matches(want, out) {
+		if out, errs := java.Run(t, "", words[0],
+			append(words[1:], "--bootstrap-server", s.Kafka, "--command-config", loginFile(t, "root"))...); !harness.Matches(want, out) {
 			t.Fatalf("%s:\n%s%swant\n%s", command, out, errs, want)
 		}
 	}
@@ -73,7 +74,8 @@ func TestToolsSetUpAUserWhoseStreamsRunWithPrefixes(t *testing.T) {
 		t.Errorf("%q are restored as %q", written, restored)
 	}
 	run(configs+" --describe", "…producer_byte_rate=1048576…SCRAM-SHA-512=iterations=8192…")
-	plan := tools + "reassign.ReassignPartitionsCommand --reassignment-json-file " + fileWith(t, `{"version":1,"partitions":[{"topic":"in","partition":0,"replicas":[1]}]}`)
+	plan := tools + "reassign.ReassignPartitionsCommand --reassignment-json-file " +
+		fileWith(t, `{"version":1,"partitions":[{"topic":"in","partition":0,"replicas":[1]}]}`)
 	run(plan+" --execute", "…Successfully started…")
 	run(plan+" --verify", "…in-0 is completed…")
 
@@ -104,7 +106,8 @@ func TestScriptOfTheManualSetsUpAUser(t *testing.T) {
 	java, s, dir := kafkad.Find(t), startSecured(t), t.TempDir()
 	for name, class := range map[string]string{"kafka-configs.sh": "kafka.admin.ConfigCommand", "kafka-acls.sh": tools + "AclCommand"} {
 		launcher := fmt.Sprintf("#!/bin/sh\nexec '%s' \"$@\"\n", strings.Join(java.Command(t.Context(), class).Args, "' '"))
-		install := exec.CommandContext(t.Context(), "install", fileWith(t, launcher), filepath.Join(dir, name)) // a file written here could be busy after a fork
+		// a file written here could be busy after a fork
+		install := exec.CommandContext(t.Context(), "install", fileWith(t, launcher), filepath.Join(dir, name))
 		scenario.Must(t, install.Run())
 	}
 	files := map[string]string{}

@@ -163,7 +163,8 @@ func TestConsumersShareAGroupAcrossTheKillOfItsCoordinator(t *testing.T) {
 	g.awaitSettled()
 	g.pass("mixed", killCoordinator)
 	awaitCommits()
-	out, errs := java.Run(t, "", tools+"consumer.group.ConsumerGroupCommand", "--bootstrap-server", g.broker.Kafka, "--describe", "--group", "billing", "--members", "--verbose")
+	out, errs := java.Run(t, "", tools+"consumer.group.ConsumerGroupCommand", "--bootstrap-server",
+		g.broker.Kafka, "--describe", "--group", "billing", "--members", "--verbose")
 	if strings.Count(out, " orders:") != 2*len(g.outputs) { // the assignment and the target of each
 		t.Errorf("Kafka's tool shows:\n%s%s", out, errs)
 	}

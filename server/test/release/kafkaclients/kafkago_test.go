@@ -25,7 +25,10 @@ func (s *shell) write(t *testing.T, codec kafka.Compression, records ...string) 
 	t.Helper()
 	transport := &kafka.Transport{}
 	defer transport.CloseIdleConnections()
-	w := &kafka.Writer{Addr: kafka.TCP(s.Kafka), Topic: "orders", Transport: transport, Compression: codec, RequiredAcks: kafka.RequireAll, BatchSize: len(records)}
+	w := &kafka.Writer{
+		Addr: kafka.TCP(s.Kafka), Topic: "orders", Transport: transport,
+		Compression: codec, RequiredAcks: kafka.RequireAll, BatchSize: len(records),
+	}
 	defer func() { _ = w.Close() }()
 	var messages []kafka.Message
 	for _, r := range records {

@@ -39,7 +39,8 @@ func startSecuredSource(t *testing.T, settings ...string) securedKafka {
 	pair := ca.Server(t).Pair
 	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	scenario.Must(t, err)
-	keystore := slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]}))
+	keystore := slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]}))
 	sasl, tls := harness.FreeAddress(t), harness.FreeAddress(t)
 	listeners := kafkad.Listeners + ",SASL://" + sasl + ",TLS://" + tls
 	for _, prefix := range []string{"listener.name.sasl.", "listener.name.tls."} {
@@ -59,11 +60,13 @@ func startSecuredSource(t *testing.T, settings ...string) securedKafka {
 	send(k.side, &kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{user}},
 		func(r *kmsg.AlterUserSCRAMCredentialsResponse) int16 { return r.Results[0].ErrorCode })
 	for operation, resource := range map[kmsg.ACLOperation]kmsg.ACLResourceType{
-		kmsg.ACLOperationRead: kmsg.ACLResourceTypeTopic, kmsg.ACLOperationDescribeConfigs: kmsg.ACLResourceTypeTopic, kmsg.ACLOperationDescribe: kmsg.ACLResourceTypeGroup,
+		kmsg.ACLOperationRead: kmsg.ACLResourceTypeTopic, kmsg.ACLOperationDescribeConfigs: kmsg.ACLResourceTypeTopic,
+		kmsg.ACLOperationDescribe: kmsg.ACLResourceTypeGroup,
 	} {
 		rule := kmsg.CreateACLsRequestCreation{ResourceType: resource, ResourceName: "*", ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
 			Principal: "User:reader", Host: "*", Operation: operation, PermissionType: kmsg.ACLPermissionTypeAllow}
-		send(k.side, &kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{rule}}, func(r *kmsg.CreateACLsResponse) int16 { return r.Results[0].ErrorCode })
+		send(k.side, &kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{rule}},
+			func(r *kmsg.CreateACLsResponse) int16 { return r.Results[0].ErrorCode })
 	}
 	return securedKafka{k, fmt.Sprintf("kafka: %q", sasl), fmt.Sprintf("kafka: %q, tls: {ca: %q}", tls, ca.File)}
 }
@@ -94,7 +97,8 @@ func (m *mirrored) compare(topic string, id int32, records int) {
 // Each case prepares the source, and returns its steps for the time when the mirror runs.
 var mirrorCases = map[string]func(m *mirrored, topic string) func(){
 	"compressed": copyCompressed, "compacted": copyCompacted, "transactions": copyTransactions, "trimmed": copyTrimmed, "stamped": copyAppendTimes,
-	"large": copyLargeBatches, "defaults": copyDefaults, "keyed": copyPartitioner, "grown": copyNewPartitions, "consumed": copyGroups, "recreated": keepRecreated,
+	"large": copyLargeBatches, "defaults": copyDefaults, "keyed": copyPartitioner,
+	"grown": copyNewPartitions, "consumed": copyGroups, "recreated": keepRecreated,
 }
 
 func TestMirrorCopiesKafkaFaithfully(t *testing.T) {
@@ -153,7 +157,8 @@ func checkLogins(t *testing.T, source securedKafka) {
 
 func copyCompressed(m *mirrored, topic string) func() {
 	m.source.create(topic, 1)
-	for _, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
+	for _, codec := range []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(),
+		kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()} {
 		m.source.with(kgo.ProducerBatchCompression(codec)).produce(topic, 0, "a", "", "c")
 	}
 	return func() { m.compare(topic, 0, 15) }

@@ -85,7 +85,8 @@ func passwords(s *script) {
 	s.ask("delete", kafkaconn.DeletePassword("a@b.c"))
 	s.ask("delete again", kafkaconn.DeletePassword("a@b.c"))
 	for _, match := range []*string{new("app"), nil} {
-		s.ask("a user", &kmsg.DescribeClientQuotasRequest{Version: 1, Components: []kmsg.DescribeClientQuotasRequestComponent{{EntityType: "user", Match: match}}})
+		s.ask("a user",
+			&kmsg.DescribeClientQuotasRequest{Version: 1, Components: []kmsg.DescribeClientQuotasRequestComponent{{EntityType: "user", Match: match}}})
 	}
 	for _, rate := range []float64{1e9, 2048.5, -1, 0} {
 		s.ask(fmt.Sprint("the rate ", rate), kafkaconn.SetQuota("user", "app", "producer_byte_rate", rate))
@@ -100,7 +101,9 @@ func reassign(s *script) {
 	s.ask("an unknown partition", in(0, kafkaconn.Reassign("a-1", []int32{1}, []int32{1})))
 	s.ask("an unknown topic", kafkaconn.Reassign("b", []int32{1}))
 	s.ask("all", kmsg.NewPtrListPartitionReassignmentsRequest())
-	s.ask("an unknown topic", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 30_000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{{Topic: "b", Partitions: []int32{0}}}})
+	s.ask("an unknown topic", &kmsg.ListPartitionReassignmentsRequest{
+		TimeoutMillis: 30_000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{{Topic: "b", Partitions: []int32{0}}},
+	})
 }
 
 func listResources(s *script) {
@@ -135,7 +138,8 @@ func decide(s *script) {
 		"CLUSTER LITERAL kafka-cluster": "ALL CREATE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE",
 	}) {
 		for operation := range strings.FieldsSeq(operations) {
-			for _, acls := range [][]string{{"app ALLOW " + operation + " " + resource}, {"app ALLOW ALL " + resource, "app DENY " + operation + " " + resource}} {
+			for _, acls := range [][]string{{"app ALLOW " + operation + " " + resource},
+				{"app ALLOW ALL " + resource, "app DENY " + operation + " " + resource}} {
 				s.conn.Ask(create("a-2", 1, 1))
 				s.setACLs(acls...)
 				for _, r := range probes {
@@ -149,9 +153,11 @@ func decide(s *script) {
 
 func filterACLs(s *script) {
 	s.setACLs("a@b.c ALLOW READ TOPIC LITERAL *", "a@b.c DENY ALL TOPIC PREFIXED a.", "b ALLOW READ TOPIC PREFIXED a.", "b ALLOW WRITE TOPIC LITERAL a.b",
-		"b ALLOW READ GROUP PREFIXED *", "b ALLOW READ GROUP LITERAL a.b", "b ALLOW WRITE TRANSACTIONAL_ID PREFIXED ä >", "b ALLOW ALTER CLUSTER LITERAL kafka-cluster")
+		"b ALLOW READ GROUP PREFIXED *", "b ALLOW READ GROUP LITERAL a.b",
+		"b ALLOW WRITE TRANSACTIONAL_ID PREFIXED ä >", "b ALLOW ALTER CLUSTER LITERAL kafka-cluster")
 	s.ask("again", in(1, kafkaconn.CreateACLs("b ALLOW READ GROUP LITERAL a.b")))
-	for _, subject := range []string{"ANY ANY ANY ANY", "b ANY ANY TOPIC", "* ANY ANY ANY", "ANY DENY ANY ANY", "ANY ANY READ ANY", "ANY ANY ALL ANY", "ANY ANY DESCRIBE ANY"} {
+	for _, subject := range []string{"ANY ANY ANY ANY", "b ANY ANY TOPIC", "* ANY ANY ANY",
+		"ANY DENY ANY ANY", "ANY ANY READ ANY", "ANY ANY ALL ANY", "ANY ANY DESCRIBE ANY"} {
 		for _, pattern := range []string{"ANY", "MATCH", "LITERAL", "PREFIXED"} {
 			for _, name := range []string{"ANY", "*", "a.", "a.b", "a", ""} {
 				filter := subject + " " + pattern + " " + name

@@ -22,9 +22,10 @@ func create(name string, partitions int32, replicas int16, configs ...string) *k
 
 func administer(s *script) {
 	for name, r := range sorted(map[string]*kmsg.CreateTopicsRequest{
-		"1 a topic":          create("a", 2, 1),
-		"2 again":            create("a", 2, 1),
-		"configurations":     create("table", 1, 1, "cleanup.policy=compact", "max.message.bytes=2000", "max.compaction.lag.ms=600000", "min.cleanable.dirty.ratio=0.1"),
+		"1 a topic": create("a", 2, 1),
+		"2 again":   create("a", 2, 1),
+		"configurations": create("table", 1, 1, "cleanup.policy=compact",
+			"max.message.bytes=2000", "max.compaction.lag.ms=600000", "min.cleanable.dirty.ratio=0.1"),
 		"the defaults":       create("__odd..name", -1, -1),
 		"no partitions":      create("b", 0, 1),
 		"no replicas":        create("b", 1, 0),
@@ -43,7 +44,8 @@ func administer(s *script) {
 		s.ask(name, r, "Configs", "TopicID")
 	}
 	for _, grow := range []kmsg.CreatePartitionsRequestTopic{{Topic: "a", Count: 3}, {Topic: "a", Count: 3}, {Topic: "a", Count: 1}, {Topic: "b", Count: 2}} {
-		s.ask(fmt.Sprint(grow.Topic, " to ", grow.Count), &kmsg.CreatePartitionsRequest{Version: 3, TimeoutMillis: 30_000, Topics: []kmsg.CreatePartitionsRequestTopic{grow}})
+		s.ask(fmt.Sprint(grow.Topic, " to ", grow.Count),
+			&kmsg.CreatePartitionsRequest{Version: 3, TimeoutMillis: 30_000, Topics: []kmsg.CreatePartitionsRequestTopic{grow}})
 	}
 	s.await(kafkaconn.ListOffsets("a", 2, -1))
 	for _, c := range []kmsg.IncrementalAlterConfigsRequestResourceConfig{
@@ -57,9 +59,15 @@ func administer(s *script) {
 			{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "table", Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{c}},
 		}})
 	}
-	s.ask("an unknown topic", &kmsg.AlterConfigsRequest{Version: 2, Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "b"}}})
+	s.ask("an unknown topic", &kmsg.AlterConfigsRequest{
+		Version:   2,
+		Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "b"}},
+	})
 	for version := int16(5); version <= 6; version++ {
-		s.ask("c.d", &kmsg.DeleteTopicsRequest{Version: version, TimeoutMillis: 30_000, TopicNames: []string{"c.d"}, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: new("c.d")}}}, "TopicID")
+		s.ask("c.d", &kmsg.DeleteTopicsRequest{
+			Version: version, TimeoutMillis: 30_000, TopicNames: []string{"c.d"},
+			Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: new("c.d")}},
+		}, "TopicID")
 	}
 	s.ask("an unknown id", &kmsg.DeleteTopicsRequest{Version: 6, TimeoutMillis: 30_000, Topics: []kmsg.DeleteTopicsRequestTopic{{TopicID: [16]byte{1, 2}}}})
 }
@@ -80,9 +88,14 @@ func describe(s *script) {
 	for _, topic := range []string{"table", "b"} {
 		s.ask(topic, &kmsg.DescribeConfigsRequest{Version: 4, Resources: []kmsg.DescribeConfigsRequestResource{{
 			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
-			ConfigNames: []string{"cleanup.policy", "max.message.bytes", "max.compaction.lag.ms", "retention.ms", "delete.retention.ms", "message.timestamp.type", "nothing"},
+			ConfigNames: []string{
+				"cleanup.policy", "max.message.bytes", "max.compaction.lag.ms",
+				"retention.ms", "delete.retention.ms", "message.timestamp.type", "nothing",
+			},
 		}}})
 	}
-	s.ask("a topic", &kmsg.DescribeLogDirsRequest{Version: 4, Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "a", Partitions: []int32{1, 9}}}}, "Dir", "TotalBytes", "UsableBytes")
+	s.ask("a topic", &kmsg.DescribeLogDirsRequest{
+		Version: 4, Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "a", Partitions: []int32{1, 9}}},
+	}, "Dir", "TotalBytes", "UsableBytes")
 	s.ask("all", &kmsg.DescribeACLsRequest{Version: 3, ResourceType: 1, ResourcePatternType: 1, Operation: 1, PermissionType: 1})
 }

@@ -74,7 +74,8 @@ func heartbeat(s *script) {
 	next.Instance = berta.Instance
 	s.reconcile("the instance returns", map[*kafkaconn.Member]int{anna: 2, next: 1})
 	s.ask("a replaced instance", berta.Heartbeat())
-	s.ask("a consumer and a stranger", &kmsg.LeaveGroupRequest{Version: 5, Group: "new", Members: []kmsg.LeaveGroupRequestMember{{InstanceID: next.Instance}, {MemberID: "m"}}})
+	s.ask("a consumer and a stranger",
+		&kmsg.LeaveGroupRequest{Version: 5, Group: "new", Members: []kmsg.LeaveGroupRequestMember{{InstanceID: next.Instance}, {MemberID: "m"}}})
 	anna.Topics = []string{}
 	anna.Regex = new("[a]")
 	s.reconcile("an expression", map[*kafkaconn.Member]int{anna: 3})

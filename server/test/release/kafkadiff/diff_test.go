@@ -54,7 +54,8 @@ func TestAnswersEqualThoseOfKafka(t *testing.T) {
 	var both [2]*script
 	for i, address := range []string{kafka.Address, harness.Start(t, "--kafka", "127.0.0.1:0").Kafka} {
 		s := &script{T: t, address: address, conn: kafkaconn.Dial(t, address), names: map[string]string{}}
-		for _, part := range []func(*script){administer, produce, fetch, fetchByID, offsets, describe, commit, join, heartbeat, transact, configureGroup, closeConnections} {
+		for _, part := range []func(*script){administer, produce, fetch, fetchByID, offsets,
+			describe, commit, join, heartbeat, transact, configureGroup, closeConnections} {
 			part(s)
 		}
 		both[i] = s

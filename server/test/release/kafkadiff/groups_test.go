@@ -18,9 +18,10 @@ type position struct {
 }
 
 func commitOf(group, member string, generation int32, at position) *kmsg.OffsetCommitRequest {
-	return &kmsg.OffsetCommitRequest{Version: 9, Group: group, MemberID: member, Generation: generation, RetentionTimeMillis: -1, Topics: []kmsg.OffsetCommitRequestTopic{
-		{Topic: at.topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: at.partition, Offset: at.offset, Metadata: new("note")}}},
-	}}
+	return &kmsg.OffsetCommitRequest{Version: 9, Group: group, MemberID: member,
+		Generation: generation, RetentionTimeMillis: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+			{Topic: at.topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Partition: at.partition, Offset: at.offset, Metadata: new("note")}}},
+		}}
 }
 
 func positionsOf(group string, partitions ...int32) *kmsg.OffsetFetchRequest {
@@ -33,7 +34,10 @@ func positionsOf(group string, partitions ...int32) *kmsg.OffsetFetchRequest {
 }
 
 func (s *script) deletePosition(name, group string) {
-	s.ask(name, &kmsg.OffsetDeleteRequest{Group: group, Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "a", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}}}})
+	s.ask(name, &kmsg.OffsetDeleteRequest{
+		Group:  group,
+		Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "a", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}}},
+	})
 }
 
 func commit(s *script) {
@@ -53,7 +57,9 @@ func commit(s *script) {
 	s.ask("beyond the end", commitOf(g, "", -1, position{"a", 1, 999}))
 	s.ask("an unknown topic", commitOf(g, "", -1, position{"b", 0, 1}))
 	s.ask("an unknown partition", commitOf(g, "", -1, position{"a", 9, 1}))
-	s.ask("long metadata", with(commitOf(g, "", -1, position{"a", 0, 1}), func(r *kmsg.OffsetCommitRequest) { r.Topics[0].Partitions[0].Metadata = new(strings.Repeat("m", 5000)) }))
+	s.ask("long metadata", with(commitOf(g, "", -1, position{"a", 0, 1}), func(r *kmsg.OffsetCommitRequest) {
+		r.Topics[0].Partitions[0].Metadata = new(strings.Repeat("m", 5000))
+	}))
 	s.ask("before the start", commitOf(g, "", -1, position{"a", 0, 1}))
 	s.ask("all", positionsOf(g))
 	s.ask("only positions", &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{g, "unknown"}})
@@ -69,7 +75,10 @@ func commit(s *script) {
 var subscription = (&kmsg.ConsumerMemberMetadata{Topics: []string{"a"}}).AppendTo(nil)
 
 func joinOf(group, member string, protocols ...string) *kmsg.JoinGroupRequest {
-	r := &kmsg.JoinGroupRequest{Version: 9, Group: group, MemberID: member, SessionTimeoutMillis: 60_000, RebalanceTimeoutMillis: 60_000, ProtocolType: "consumer"}
+	r := &kmsg.JoinGroupRequest{
+		Version: 9, Group: group, MemberID: member, SessionTimeoutMillis: 60_000,
+		RebalanceTimeoutMillis: 60_000, ProtocolType: "consumer",
+	}
 	for _, name := range protocols {
 		r.Protocols = append(r.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: subscription})
 	}
@@ -138,7 +147,8 @@ func join(s *script) {
 	s.receive(second, "the follower", syncOf(berta, 2))
 	s.ask("a follower without a change", joinOf(g, berta, "range"))
 	s.ask("stable ones", &kmsg.ListGroupsRequest{Version: 4, StatesFilter: []string{"Stable"}})
-	s.ask("both and a stranger", &kmsg.LeaveGroupRequest{Version: 5, Group: g, Members: []kmsg.LeaveGroupRequestMember{{MemberID: anna}, {MemberID: berta}, {MemberID: "m"}}})
+	s.ask("both and a stranger",
+		&kmsg.LeaveGroupRequest{Version: 5, Group: g, Members: []kmsg.LeaveGroupRequestMember{{MemberID: anna}, {MemberID: berta}, {MemberID: "m"}}})
 	s.ask("a stranger", &kmsg.LeaveGroupRequest{Group: g, MemberID: "m"})
 	show("empty")
 	s.ask("in the end", positionsOf(g))

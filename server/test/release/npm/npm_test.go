@@ -116,7 +116,8 @@ func TestClientOfNPMLogsInOverTLSAndFollowsFailover(t *testing.T) {
 	node, dir := tools(t)
 	s := testcluster.StartSecured(t)
 	logins, err := json.Marshal(map[string]string{
-		"server": s.Leader.Address, "ca": s.CA.File, "password": s.Password, "token": s.Token, "seed": s.Seed, "cert": s.Certificate.CertFile, "key": s.Certificate.KeyFile,
+		"server": s.Leader.Address, "ca": s.CA.File, "password": s.Password, "token": s.Token,
+		"seed": s.Seed, "cert": s.Certificate.CertFile, "key": s.Certificate.KeyFile,
 	})
 	if err != nil {
 		t.Fatal(err)

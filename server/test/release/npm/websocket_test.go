@@ -41,7 +41,8 @@ func TestBrowserAndPythonShareABucketAcrossAFailover(t *testing.T) {
 	defer cancel()
 	const python = "../../../../bin/tools/python/bin/python3"
 	packages := t.TempDir()
-	if out, err := exec.CommandContext(ctx, python, "-m", "pip", "install", "--only-binary", ":all:", "--target", packages, "aiohttp==3.14.5").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, python, "-m", "pip", "install", "--only-binary",
+		":all:", "--target", packages, "aiohttp==3.14.5").CombinedOutput(); err != nil {
 		harness.Missing(t, "aiohttp cannot be installed; make python-tools installs pip: %v\n%s", err, out)
 	}
 	cmd := exec.CommandContext(ctx, python, "websocket.py")

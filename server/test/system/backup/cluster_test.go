@@ -47,7 +47,8 @@ func restoreIntoCluster(t *testing.T, c *testcluster.Cluster) {
 	from, to, dir := connect(t, harness.Start(t).Client), connect(t, c.URL()), t.TempDir()
 	from.run("trunkline topic create a --partitions 6", 0)
 	from.fill("a", 12000, 2<<10)
-	from.run("trunkline topic trim a/1@77 --yes; set -e; for g in 1 2 3 4; do trunkline group create g$g; trunkline group seek g$g a@10$g; done; trunkline backup "+dir, 0)
+	from.run("trunkline topic trim a/1@77 --yes; set -e; for g in 1 2 3 4; "+
+		"do trunkline group create g$g; trunkline group seek g$g a@10$g; done; trunkline backup "+dir, 0)
 	killMeanwhile(t, c.Brokers[1], func() bool { return hasWritten(c.Brokers[1], "a") }, "restore", dir)
 	for id, p := range c.WaitInSync("a") {
 		if len(p.ISR) != 3 {

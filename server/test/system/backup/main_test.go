@@ -86,7 +86,10 @@ func (s *site) fill(topic string, records, size int) {
 	must(s.t, err)
 	messages := make([]*trunkline.Message, records)
 	for i := range messages {
-		messages[i] = &trunkline.Message{Key: fmt.Append(nil, "key", i), Value: bytes.Repeat([]byte{byte(i)}, size), Headers: []trunkline.Header{{Name: "n", Value: fmt.Append(nil, i)}}}
+		messages[i] = &trunkline.Message{
+			Key: fmt.Append(nil, "key", i), Value: bytes.Repeat([]byte{byte(i)}, size),
+			Headers: []trunkline.Header{{Name: "n", Value: fmt.Append(nil, i)}},
+		}
 	}
 	_, err = p.ProduceAll(patient(s.t), topic, messages...)
 	must(s.t, errors.Join(err, p.Close(patient(s.t))))

@@ -35,7 +35,8 @@ func logFiles(dir string) []string {
 
 func TestIncrementsFollowTheServer(t *testing.T) {
 	from, to, dir := pair(t)
-	from.run("trunkline topic create a --partitions 3 --set timestamps=append --set retention.bytes=1GiB --set sync=never && trunkline topic create b && trunkline topic create c && trunkline topic create empty", 0)
+	from.run("trunkline topic create a --partitions 3 --set timestamps=append --set retention.bytes=1GiB --set "+
+		"sync=never && trunkline topic create b && trunkline topic create c && trunkline topic create empty", 0)
 	from.run("trunkline topic create m --set storage=memory --set retention.bytes=8MiB && head -c 1048576 /dev/zero | tr '\\0' x | trunkline pub large", 0)
 	for _, topic := range []string{"a", "b", "c", "m"} {
 		from.fill(topic, 100, 100)
@@ -126,7 +127,8 @@ func TestInterruptedCommandsContinue(t *testing.T) {
 	target.Kill()
 	target.Restart()
 	to = connect(t, target.Client)
-	for _, request := range []string{"SEND a x", "SEND a.b x", "GET a", "TOPIC INFO a", "TOPIC CREATE a", "TOPIC CREATE b subjects=a.b", "TOPIC ALTER a sync=never"} {
+	for _, request := range []string{"SEND a x", "SEND a.b x", "GET a", "TOPIC INFO a",
+		"TOPIC CREATE a", "TOPIC CREATE b subjects=a.b", "TOPIC ALTER a sync=never"} {
 		if got := target.Dial().Ask(request); !strings.HasPrefix(got, "-ERR") {
 			t.Errorf("%s during a restore: %s", request, got)
 		}
@@ -223,7 +225,8 @@ func TestStreamsAndGroupsContinue(t *testing.T) {
 			message(l)
 		}
 	}
-	from.run("set -e; for g in both other; do trunkline group create $g; trunkline group seek $g a@2; trunkline group seek $g b@3; done; trunkline backup "+dir, 0)
+	from.run("set -e; for g in both other; do trunkline group create $g; "+
+		"trunkline group seek $g a@2; trunkline group seek $g b@3; done; trunkline backup "+dir, 0)
 
 	to.run("trunkline group create other --set start=latest && trunkline restore "+dir+" --topic a", 0, "2 groups", "group other exists")
 	to.run("trunkline restore "+dir, 0, "Restored 2 topics, 4 groups")

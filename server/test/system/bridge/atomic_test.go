@@ -21,7 +21,8 @@ func TestMessagesOfAtomicBatchesAreCopiedOneByOne(t *testing.T) {
 	}
 	c := h.dial()
 	h.read(c, "in", 2)
-	store(t, c, "out", &trunkline.Message{Headers: []trunkline.Header{{Name: "Nats-Batch-Id", Value: []byte("x")}, {Name: "Nats-Batch-Sequence", Value: []byte("1")}}})
+	store(t, c, "out",
+		&trunkline.Message{Headers: []trunkline.Header{{Name: "Nats-Batch-Id", Value: []byte("x")}, {Name: "Nats-Batch-Sequence", Value: []byte("1")}}})
 	if got := fetch(t, out, 1)[0].Headers(); got.Get("Nats-Batch-Id") != "" {
 		t.Errorf("exported with %v", got)
 	}

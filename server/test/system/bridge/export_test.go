@@ -20,7 +20,10 @@ func produce(t *testing.T, c *trunkline.Client, topic string, from, to int) {
 		t.Fatal(err)
 	}
 	for i := from; i < to; i++ {
-		m := &trunkline.Message{Key: fmt.Appendf(nil, "k%d", i%2), Value: fmt.Appendf(nil, "%d", i), Headers: []trunkline.Header{{Name: "Origin", Value: []byte("test")}}}
+		m := &trunkline.Message{
+			Key: fmt.Appendf(nil, "k%d", i%2), Value: fmt.Appendf(nil, "%d", i),
+			Headers: []trunkline.Header{{Name: "Origin", Value: []byte("test")}},
+		}
 		if err := p.Produce(t.Context(), topic, m, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -62,7 +65,8 @@ func TestExportCopiesTopicToStream(t *testing.T) {
 	c := h.dial()
 	produce(t, c, "invoices", 0, 5000)
 	for i, m := range fetch(t, s, 5000) {
-		if string(m.Data()) != fmt.Sprint(i) || m.Subject() != fmt.Sprintf("invoices.k%d", i%2) || m.Headers().Get("Origin") != "test" || m.Headers().Get("Key") != fmt.Sprintf("k%d", i%2) {
+		if string(m.Data()) != fmt.Sprint(i) || m.Subject() != fmt.Sprintf("invoices.k%d", i%2) ||
+			m.Headers().Get("Origin") != "test" || m.Headers().Get("Key") != fmt.Sprintf("k%d", i%2) {
 			t.Fatalf("message %d is %s %q %v", i, m.Subject(), m.Data(), m.Headers())
 		}
 	}
@@ -102,7 +106,8 @@ func TestExportCopiesARecordWithTheHeadersOfAnImportedOne(t *testing.T) {
 	h := prepare(t, "", "import: [{stream: IN, to: t}]\nexport: [{topic: t, subject: out, jetstream: true}]")
 	h.stream("IN", "in")
 	out := h.stream("OUT", "out")
-	_, err := h.js.PublishMsg(t.Context(), &nats.Msg{Subject: "in", Data: []byte("0"), Header: nats.Header{"A": {"\xff", ""}, "Timestamp": {"noon"}, "Key": {"k"}}})
+	_, err := h.js.PublishMsg(t.Context(),
+		&nats.Msg{Subject: "in", Data: []byte("0"), Header: nats.Header{"A": {"\xff", ""}, "Timestamp": {"noon"}, "Key": {"k"}}})
 	scenario.Must(t, err)
 	c := h.run()
 	r := h.read(c, "t", 1)[0]

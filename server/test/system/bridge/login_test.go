@@ -69,7 +69,8 @@ func certificate(t *testing.T) (cert, key string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return write(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: raw})), write(t, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}))
+	return write(t, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: raw})), write(t,
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}))
 }
 
 // credentials sets up accounts with tokens in o, and returns a user's file.
@@ -151,7 +152,8 @@ func TestBridgeLogsIn(t *testing.T) {
 			if !nats.ReadyForConnections(harness.Patience) {
 				t.Fatal("the NATS server is not ready")
 			}
-			s := harness.StartIn(t, []string{"TRUNKLINE_BRIDGES=[{name: house, nats: " + nats.Addr().String() + ", " + login + ", import: [{subject: a, to: a}]}]"})
+			s := harness.StartIn(t,
+				[]string{"TRUNKLINE_BRIDGES=[{name: house, nats: " + nats.Addr().String() + ", " + login + ", import: [{subject: a, to: a}]}]"})
 			h := &house{t: t, trunkline: s}
 			c := h.dial()
 			harness.Eventually(t, "the bridge runs", func() bool { return h.isRunning(c) })

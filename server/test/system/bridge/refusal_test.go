@@ -107,7 +107,8 @@ func TestExportGivesUpWhatNoStreamCanStore(t *testing.T) {
 			client := h.dial()
 			store(t, client, "t", keyed("a", "0"), c.bad, keyed("a", "2"))
 			letter := h.read(client, deadLetters, 1)[0]
-			if !strings.Contains(header(letter, "Dead-Letter-Cause"), c.cause) || header(letter, "Dead-Letter-Source") != "t/0@1" || !bytes.Equal(letter.Key, c.bad.Key) {
+			if !strings.Contains(header(letter, "Dead-Letter-Cause"), c.cause) ||
+				header(letter, "Dead-Letter-Source") != "t/0@1" || !bytes.Equal(letter.Key, c.bad.Key) {
 				t.Errorf("the dead letter has the headers %s", letter.Headers)
 			}
 			harness.Eventually(t, "all are counted", func() bool {
@@ -130,7 +131,8 @@ func TestExportRetriesTheRefusedRecordAlone(t *testing.T) {
 	later := h.subscribe("out.b")
 	c := h.dial()
 	store(t, c, "t", keyed("a", "0"), keyed("a", "1"), keyed("b", "2"))
-	h.waits(c, "publish t/0@1 to out.a: stream refuses the message: maximum messages per subject exceeded; to skip this record: trunkline group seek bridge-house-t t/0@2 --force")
+	h.waits(c, "publish t/0@1 to out.a: stream refuses the message: maximum messages per subject exceeded; "+
+		"to skip this record: trunkline group seek bridge-house-t t/0@2 --force")
 	config.MaxMsgsPerSubject = 10
 	if _, err := h.js.UpdateStream(t.Context(), config); err != nil {
 		t.Fatal(err)
@@ -219,14 +221,16 @@ func TestImportGivesUpWhatNoTopicCanStore(t *testing.T) {
 			}
 			all := h.read(c, deadLetters, 3)
 			if !bytes.Equal(slices.Concat(all[0].Value, all[1].Value), large) || header(all[1], "Dead-Letter-Part") != "2/2" ||
-				!strings.Contains(header(all[0], "Dead-Letter-Cause"), "message.bytes") || !strings.Contains(header(all[2], "Dead-Letter-Cause"), "begins with __") {
+				!strings.Contains(header(all[0], "Dead-Letter-Cause"), "message.bytes") ||
+				!strings.Contains(header(all[2], "Dead-Letter-Cause"), "begins with __") {
 				t.Errorf("the dead letters have the headers %s, %s and %s", all[0].Headers, all[1].Headers, all[2].Headers)
 			}
 			harness.Eventually(t, "all are counted", func() bool { f := h.flow(c); return f.Messages == 2 && f.GivenUp == 2 })
 			if _, text := get(t, "http://"+h.trunkline.HTTP+"/metrics"); !strings.Contains(text, "trunkline_bridge_given_up_total{") {
 				t.Error("the metric is missing")
 			}
-			if out, _ := harness.NewConsole(t, h.trunkline.Client).Run(t, "trunkline doctor --http -"); !strings.Contains(out, "dead letters in "+deadLetters+": 3") {
+			if out, _ := harness.NewConsole(t, h.trunkline.Client).Run(t,
+				"trunkline doctor --http -"); !strings.Contains(out, "dead letters in "+deadLetters+": 3") {
 				t.Errorf("doctor says\n%s", out)
 			}
 		})

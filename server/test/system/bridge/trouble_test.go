@@ -61,7 +61,8 @@ func TestImportWaitsForStreamAndCredentials(t *testing.T) {
 		t.Errorf("without the NATS server, /readyz says %d %s", code, text)
 	}
 	console := harness.NewConsole(t, h.trunkline.Client)
-	if out, code := console.Run(t, "trunkline doctor --http -"); code != "0" || !strings.Contains(out, "warn  bridges     house waits, import ORDERS → orders: ") {
+	if out, code := console.Run(t, "trunkline doctor --http -"); code != "0" ||
+		!strings.Contains(out, "warn  bridges     house waits, import ORDERS → orders: ") {
 		t.Errorf("doctor says %s\n%s", code, out)
 	}
 	h.nats.User = "somebody"
@@ -102,7 +103,10 @@ func TestImportKeepsWhatCoreMessagesSay(t *testing.T) {
 	harness.Eventually(t, "the bridge runs", func() bool { return h.isRunning(c) })
 	nc := h.nats.Connect()
 	for i := range 3 {
-		m := &nats.Msg{Subject: "sensors.kitchen.temp", Data: []byte("x"), Header: nats.Header{"Device": {fmt.Sprint("d", i)}, "Nats-Msg-Id": {fmt.Sprint("id", i)}}}
+		m := &nats.Msg{
+			Subject: "sensors.kitchen.temp", Data: []byte("x"),
+			Header: nats.Header{"Device": {fmt.Sprint("d", i)}, "Nats-Msg-Id": {fmt.Sprint("id", i)}},
+		}
 		if err := nc.PublishMsg(m); err != nil {
 			t.Fatal(err)
 		}
@@ -134,7 +138,8 @@ export:
 	produce(t, c, "a", 100, 200)
 	harness.Eventually(t, "all messages are copied or have returned", func() bool {
 		b, err := c.BridgeInfo(t.Context(), "house")
-		return err == nil && len(b.Flows) == 2 && b.Flows[0].Messages == 100 && b.Flows[0].Looped == 100 && b.Flows[1].Messages == 100 && b.Flows[1].Looped == 100
+		return err == nil && len(b.Flows) == 2 && b.Flows[0].Messages == 100 &&
+			b.Flows[0].Looped == 100 && b.Flows[1].Messages == 100 && b.Flows[1].Looped == 100
 	})
 	info, err := s.Info(t.Context())
 	if err != nil || info.State.Msgs != 200 {
@@ -203,7 +208,8 @@ func TestServerEndsWithItsBridges(t *testing.T) {
 	if code := h.trunkline.Term(); code != 0 {
 		t.Errorf("the server ended with %d", code)
 	}
-	if said := h.trunkline.Stderr(); slices.ContainsFunc(strings.Split(said, "\n"), func(line string) bool { return strings.Contains(line, `"level":"ERROR"`) }) {
+	if said := h.trunkline.Stderr(); slices.ContainsFunc(strings.Split(said, "\n"),
+		func(line string) bool { return strings.Contains(line, `"level":"ERROR"`) }) {
 		t.Errorf("the server said\n%s", said)
 	}
 }

@@ -31,6 +31,7 @@ func TestBridgeBetweenTrunklineServers(t *testing.T) {
 	}
 	harness.Eventually(t, "the topic with two partitions is refused", func() bool {
 		b, err := c.BridgeInfo(t.Context(), "house")
-		return err == nil && len(b.Flows) == 2 && b.Flows[1].LastError == "stream many is a Trunkline topic with 2 partitions, which can only be exported; add the bridge to that server"
+		return err == nil && len(b.Flows) == 2 &&
+			b.Flows[1].LastError == "stream many is a Trunkline topic with 2 partitions, which can only be exported; add the bridge to that server"
 	})
 }

@@ -108,7 +108,8 @@ func denying(t *testing.T) string {
 // deny ends with the client.
 func deny(nc net.Conn) {
 	defer func() { _ = nc.Close() }()
-	fmt.Fprintf(nc, "INFO %s\r\n", `{"server_id":"D","version":"2.12.0","proto":1,"headers":true,"max_payload":100,"trunkline":{"version":"dev","protocol":1,"broker":1,"cluster":"c"}}`)
+	fmt.Fprintf(nc, "INFO %s\r\n",
+		`{"server_id":"D","version":"2.12.0","proto":1,"headers":true,"max_payload":100,"trunkline":{"version":"dev","protocol":1,"broker":1,"cluster":"c"}}`)
 	lines := bufio.NewScanner(nc)
 	for lines.Scan() {
 		answer := "-ERR NOT_ALLOWED 'you may not do that; ask who runs the server'"

@@ -184,7 +184,8 @@ func TestInterruptedLargeLineHasNoKnownOutcome(t *testing.T) {
 	harness.Eventually(t, "both lines are there", func() bool { return strings.HasPrefix(l.Ask("GET t/0@latest"), "+OK t/0@2") })
 	out, code := p.interrupt(t)
 	said := p.err.String()
-	if code != 130 || out != "" || !strings.HasPrefix(said, "1 of 2 records acknowledged (disk), ") || !strings.Contains(said, "\ntrunkline: interrupted: line 2: connection closed before the response, outcome unknown") {
+	if code != 130 || out != "" || !strings.HasPrefix(said, "1 of 2 records acknowledged (disk), ") ||
+		!strings.Contains(said, "\ntrunkline: interrupted: line 2: connection closed before the response, outcome unknown") {
 		t.Errorf("exit code %d, %q, it says %q", code, out, said)
 	}
 }
@@ -229,7 +230,8 @@ func TestInterruptedMeasurementIsReported(t *testing.T) {
 	l := s.Dial()
 	harness.Eventually(t, "records are there", func() bool { return !strings.HasPrefix(l.Ask("GET t/0@latest"), "-ERR") })
 	out, code := p.interrupt(t)
-	if m := regexp.MustCompile(`^(\d+) of (\d+) records acknowledged`).FindStringSubmatch(out); code != 130 || m == nil || m[1] != m[2] || p.err.String() != "" {
+	if m := regexp.MustCompile(`^(\d+) of (\d+) records acknowledged`).FindStringSubmatch(out); code != 130 ||
+		m == nil || m[1] != m[2] || p.err.String() != "" {
 		t.Errorf("exit code %d, %q, it says %q", code, out, p.err.String())
 	}
 }

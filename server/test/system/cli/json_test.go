@@ -57,7 +57,8 @@ func jsonCases() []jsonCase {
 		{"group rm", "group rm g --dry-run --json; trunkline group rm g"},
 		{"topic trim", "topic trim t/0@1 --dry-run --json; trunkline topic trim t/0@1"},
 		{"topic compact", "topic create kept --set cleanup=compact > /dev/null; trunkline topic compact kept"},
-		{"log verify", `log verify "$DATA/logs/t-0" --json; cp -r "$DATA/logs/t-0" x-0; printf x | dd of=x-0/00000000000000000000.log bs=1 seek=60 conv=notrunc; trunkline log verify x-0`},
+		{"log verify", `log verify "$DATA/logs/t-0" --json; cp -r "$DATA/logs/t-0" x-0; ` +
+			`printf x | dd of=x-0/00000000000000000000.log bs=1 seek=60 conv=notrunc; trunkline log verify x-0`},
 		{"log dump", `log dump "$DATA/logs/t-0" --records --json; trunkline log dump x-0`},
 		{"log repair", `log repair x-0 --to repaired`},
 		{"log export", `log export "$DATA/logs/t-0" --to exported`},
@@ -69,7 +70,8 @@ func jsonCases() []jsonCase {
 		{"plugin info", "plugin info storage/filelog"},
 		{"plugin reload", "plugin reload partitioner/murmur2"},
 		{"plugin verify", "plugin verify mine/trunkline-plugin-partitioner-mine"},
-		{"plugin install", "plugin install trunkline-plugin-partitioner-murmur2 --dir mine --json; printf '\n' >> trunkline-plugin-partitioner-murmur2; trunkline plugin install trunkline-plugin-partitioner-murmur2 --dir mine"},
+		{"plugin install", "plugin install trunkline-plugin-partitioner-murmur2 --dir mine --json; printf '\n" +
+			"' >> trunkline-plugin-partitioner-murmur2; trunkline plugin install trunkline-plugin-partitioner-murmur2 --dir mine"},
 		{"plugin new", "plugin new partitioner begun"},
 		{"plugin test", "plugin test murmur2 --kind partitioner --match 'says what it is'"},
 		{"bridge ls", "bridge ls"},
@@ -95,7 +97,8 @@ func jsonCases() []jsonCase {
 		{"acl rm", `acl rm al produce topic:t --data "$SECURED_DATA"`},
 		{"user rm", `user rm al --data "$SECURED_DATA"`},
 		{"topic groups", "topic groups t"},
-		{"bucket ls", `request '$JS.API.STREAM.CREATE.KV_b' '{"name":"KV_b","subjects":["$KV.b.>"],"max_msgs_per_subject":5}' > /dev/null; trunkline bucket ls`},
+		{"bucket ls",
+			`request '$JS.API.STREAM.CREATE.KV_b' '{"name":"KV_b","subjects":["$KV.b.>"],"max_msgs_per_subject":5}' > /dev/null; trunkline bucket ls`},
 		{"bucket keys", `pub KV_b x --key '$KV.b.k' > /dev/null; trunkline bucket keys b`},
 		{"bucket put", "bucket put b other x"},
 		{"bucket rm", "bucket rm b other"},
@@ -107,7 +110,8 @@ func jsonCases() []jsonCase {
 		{"schedule enable", "schedule enable JOBS mail"},
 		{"schedule ls", "pub mail x --after 1h --schedule later.1.mail > /dev/null; trunkline schedule ls JOBS"},
 		{"schedule cancel", "schedule cancel JOBS later.1.mail"},
-		{"tier ls", `topic create old --set tier=on -s "$TIERED" > /dev/null; until trunkline tier ls -s "$TIERED" | grep -q old; do :; done; trunkline tier ls -s "$TIERED"`},
+		{"tier ls", `topic create old --set tier=on -s "$TIERED" > /dev/null; ` +
+			`until trunkline tier ls -s "$TIERED" | grep -q old; do :; done; trunkline tier ls -s "$TIERED"`},
 		{"tier attach", `tier attach old --as older -s "$TIERED"`},
 		{"tier release", `tier release old -s "$TIERED" 2> /dev/null`},
 		{"tier takeover", `tier takeover old -s "$TIERED"`},
@@ -123,13 +127,18 @@ func jsonCases() []jsonCase {
 // noJSON are the commands that print something else, and those that need a cluster. These have tests in
 // server/test/system/cluster.
 func noJSON() []string {
-	return []string{"cluster cancel", "cluster drain", "cluster elect", "cluster move", "cluster rebalance", "cluster rm", "cluster undrain", "cluster up", "completion"}
+	return []string{
+		"cluster cancel", "cluster drain", "cluster elect", "cluster move",
+		"cluster rebalance", "cluster rm", "cluster undrain", "cluster up", "completion",
+	}
 }
 
 // failures are command lines that fail in different ways; what they say on standard error is one shape, "error".
 func failures() []string {
-	return []string{"topic info nosuch", "topic create t", "topic nosuch", "pub t/7 x", "get t/0@99 --nosuch", `pub "t@1" x`, "topic ls -s 127.0.0.1:1", `topic ls -s "$DENYING"`,
-		"errors NOSUCH", "log verify nowhere", "context show nosuch", "plugin verify nowhere", "plugin install nowhere --dir mine", "plugin test nowhere", "sub nosuch.*@earliest --exit"}
+	return []string{"topic info nosuch", "topic create t", "topic nosuch", "pub t/7 x",
+		"get t/0@99 --nosuch", `pub "t@1" x`, "topic ls -s 127.0.0.1:1", `topic ls -s "$DENYING"`,
+		"errors NOSUCH", "log verify nowhere", "context show nosuch", "plugin verify nowhere",
+		"plugin install nowhere --dir mine", "plugin test nowhere", "sub nosuch.*@earliest --exit"}
 }
 
 // withoutGroups returns the address of a server that has lost the log of its groups.
@@ -154,7 +163,8 @@ func TestJSONKeepsItsKeys(t *testing.T) {
 	s := harness.StartIn(t, []string{"TRUNKLINE_BRIDGES=[{name: away, nats: 127.0.0.1:1, import: [{stream: S, to: t}]}]"})
 	console := harness.NewConsole(t, s.Client)
 	console.Set("DATA", s.Data)
-	console.Run(t, `printf '#!/bin/sh\nexec trunkline-server plugin partitioner murmur2\n' > trunkline-plugin-partitioner-murmur2; mkdir -m 755 mine; printf '#!/bin/sh\n' > mine/trunkline-plugin-partitioner-mine; chmod 755 mine/*`)
+	console.Run(t, `printf '#!/bin/sh\nexec trunkline-server plugin partitioner murmur2\n' > trunkline-plugin-partitioner-murmur2; `+
+		`mkdir -m 755 mine; printf '#!/bin/sh\n' > mine/trunkline-plugin-partitioner-mine; chmod 755 mine/*`)
 	console.Set("DENYING", denying(t))
 	console.Set("DAMAGED", withoutGroups(t))
 	console.Set("TIERED", harness.StartIn(t, []string{"TRUNKLINE_TIER_URL=file://" + t.TempDir()}).Client)
@@ -174,7 +184,8 @@ func TestJSONKeepsItsKeys(t *testing.T) {
 			said, _ := console.Run(t, "cat said")
 			t.Fatalf("trunkline %s printed %q, %v\n%s", c.typed, out, err, said)
 		}
-		maps.DeleteFunc(found, func(path string, _ []string) bool { return strings.Contains(path, "last_error") }) // of a plugin that was restarted: on a slow machine
+		// of a plugin that was restarted: on a slow machine
+		maps.DeleteFunc(found, func(path string, _ []string) bool { return strings.Contains(path, "last_error") })
 		shapes[c.command] = found
 		left = slices.DeleteFunc(left, func(name string) bool { return name == c.command })
 	}
@@ -222,15 +233,18 @@ func TestJSONKeepsItsKeys(t *testing.T) {
 
 // contract is what the protocol's page promises of JSON, by the commands that print the same objects.
 func contract() map[string][]string {
-	topic := keys("name id settings plan.version plan.kind partitions[].partition partitions[].leader partitions[].epoch partitions[].replicas[] partitions[].isr[]")
+	topic := keys("name id settings plan.version plan.kind partitions[].partition " +
+		"partitions[].leader partitions[].epoch partitions[].replicas[] partitions[].isr[]")
 	log := keys("partitions[].log_start partitions[].high_watermark partitions[].log_end partitions[].bytes partitions[].segments")
 	plugin := keys("kind name version protocol state pid restarts rss sha256 shipped")
 	group := keys("name id generation members partitions lag")
 	record := keys("topic partition offset timestamp key value headers key_base64 value_base64")
 	return map[string][]string{
 		"topic ls": under("topics[].", topic), "topic info": append(topic, log...), "plugin ls": under("plugins[].", plugin), "plugin info": plugin,
-		"group ls": under("groups[].", group), "group info": append(keys("settings settled member_list[].id member_list[].connected member_list[].topics[] member_list[].partitions"), group...),
-		"group lag":  append(keys("name lag lag_seconds"), under("partitions[].", keys("topic partition member offset log_start high_watermark lag lag_seconds skipped"))...),
+		"group ls":   under("groups[].", group),
+		"group info": append(keys("settings settled member_list[].id member_list[].connected member_list[].topics[] member_list[].partitions"), group...),
+		"group lag": append(keys("name lag lag_seconds"),
+			under("partitions[].", keys("topic partition member offset log_start high_watermark lag lag_seconds skipped"))...),
 		"group seek": keys("group dry_run moves[].topic moves[].partition moves[].from moves[].to"),
 		"get":        record, "sub": record, "version": keys("version commit go protocol"),
 	}
@@ -250,7 +264,8 @@ func checkContract(t *testing.T, shapes map[string]shape) {
 	t.Helper()
 	for command, want := range contract() {
 		for _, key := range want {
-			if shapes[command][key] == nil && !slices.ContainsFunc(slices.Collect(maps.Keys(shapes[command])), func(k string) bool { return strings.HasPrefix(k, key+".") }) {
+			if shapes[command][key] == nil &&
+				!slices.ContainsFunc(slices.Collect(maps.Keys(shapes[command])), func(k string) bool { return strings.HasPrefix(k, key+".") }) {
 				t.Errorf("trunkline %s --json has no %s, which the protocol promises", command, key)
 			}
 		}

@@ -20,12 +20,14 @@ func TestCommandsUseTLS(t *testing.T) {
 	public, _ := key.PublicKey()
 	console := harness.NewConsole(t, s.Client)
 	for name, value := range map[string]string{
-		"CA": ca.File, "CERT": own.CertFile, "KEY": own.KeyFile, "OTHER_CERT": stranger.CertFile, "OTHER_KEY": stranger.KeyFile, "SEED": string(seed), "PUBLIC": public,
+		"CA": ca.File, "CERT": own.CertFile, "KEY": own.KeyFile, "OTHER_CERT": stranger.CertFile,
+		"OTHER_KEY": stranger.KeyFile, "SEED": string(seed), "PUBLIC": public,
 	} {
 		console.Set(name, value)
 	}
 	console.Play(t, harness.Steps(t, `$ trunkline topic ls
-trunkline: cannot connect to 127.0.0.1:8765: the server's certificate is signed by "CN=test authority …", which this client does not trust; name the certificate of that CA with --ca-file or TRUNKLINE_CA_FILE
+trunkline: cannot connect to 127.0.0.1:8765: the server's certificate is signed by "CN=test authority …", which this client does not trust; `+
+		`name the certificate of that CA with --ca-file or TRUNKLINE_CA_FILE
 [3]
 $ trunkline topic ls --ca-file "$OTHER_CERT"
 trunkline: … that CA is not in …, so name its certificate with --ca-file
@@ -56,7 +58,8 @@ root (administrator)
 	s.Term()
 	s.Setenv("TRUNKLINE_TLS_HANDSHAKE_FIRST=true")
 	s.Restart()
-	if out, _ := console.Run(t, "TRUNKLINE_TLS_FIRST=true trunkline user whoami --ca-file ca.pem --nkey-file seed -s "+s.Client); out != "root (administrator)\n" {
+	if out, _ := console.Run(t,
+		"TRUNKLINE_TLS_FIRST=true trunkline user whoami --ca-file ca.pem --nkey-file seed -s "+s.Client); out != "root (administrator)\n" {
 		t.Errorf("with the handshake first: %s", out)
 	}
 	if out, _ := console.Run(t, "trunkline doctor --ca-file ca.pem -s "+s.Client); !strings.Contains(out, "needs --tls-first") {

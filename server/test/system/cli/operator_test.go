@@ -48,7 +48,8 @@ func TestDoctorReportsGroupsThatAreOffline(t *testing.T) {
 	}
 	s.Restart()
 	console := harness.NewConsole(t, s.Client)
-	if out, code := console.Run(t, "trunkline doctor --http -"); code != "10" || !strings.Contains(out, "fail  groups      list groups: STORAGE_UNAVAILABLE: ") {
+	if out, code := console.Run(t, "trunkline doctor --http -"); code != "10" ||
+		!strings.Contains(out, "fail  groups      list groups: STORAGE_UNAVAILABLE: ") {
 		t.Errorf("%s [%s]", out, code)
 	}
 }
@@ -73,7 +74,8 @@ func TestHUPTakesAllOrNothingOver(t *testing.T) {
 	}
 	const reloaded, refused = "configuration reloaded", "configuration not reloaded, because it has errors; nothing was changed"
 	reload("topics: {auto_create: false}\nlimits: {subscriptions: 1}\nlog: {level: debug}\n", reloaded)
-	for _, want := range []string{`"key":"topics.auto_create","old":"true","new":"false"`, `"key":"limits.subscriptions","old":"0","new":"1"`, `"key":"log.level","old":"info","new":"debug"`} {
+	for _, want := range []string{`"key":"topics.auto_create","old":"true","new":"false"`,
+		`"key":"limits.subscriptions","old":"0","new":"1"`, `"key":"log.level","old":"info","new":"debug"`} {
 		harness.Eventually(t, "the log has "+want, func() bool { return strings.Contains(s.Stderr(), want) })
 	}
 	if got := l.Ask("SEND other x"); !strings.HasPrefix(got, "-ERR UNKNOWN_TOPIC") {
@@ -160,7 +162,8 @@ func askedWhileItWaits(t *testing.T, s *harness.Server) bool {
 	}()
 	first, err := bufio.NewReader(out).ReadString('\n')
 	var said struct{ Msg, Holder, HTTP string }
-	if err != nil || json.Unmarshal([]byte(first), &said) != nil || !strings.HasPrefix(said.Msg, "another server uses the data directory") || said.Holder != fmt.Sprintf("pid %d", s.PID()) {
+	if err != nil || json.Unmarshal([]byte(first), &said) != nil ||
+		!strings.HasPrefix(said.Msg, "another server uses the data directory") || said.Holder != fmt.Sprintf("pid %d", s.PID()) {
 		t.Fatalf("%v, it says %q", err, first)
 	}
 	for path, want := range map[string]string{
@@ -226,7 +229,10 @@ func TestSecondServerSaysThatItTakesOver(t *testing.T) {
 		_ = second.Wait()
 	}()
 	lines := bufio.NewScanner(out)
-	for _, want := range []string{`"msg":"another server uses the data directory; this one will take over when that server exits"`, `"msg":"the other server has exited; this one uses the data directory now"`} {
+	for _, want := range []string{
+		`"msg":"another server uses the data directory; this one will take over when that server exits"`,
+		`"msg":"the other server has exited; this one uses the data directory now"`,
+	} {
 		if !lines.Scan() || !strings.Contains(lines.Text(), want) {
 			t.Fatalf("it says %q, %v; want %s", lines.Text(), lines.Err(), want)
 		}

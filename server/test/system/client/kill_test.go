@@ -142,7 +142,8 @@ func TestKillsLoseAndDuplicateNothing(t *testing.T) {
 	if book.found != total || book.twice > 0 {
 		t.Errorf("%d of %d records are there; %d are there twice, of %d with an unknown outcome", book.found, total, book.twice, unknown.Load())
 	}
-	t.Logf("%d kills under %d records: 0 lost, %d twice, of %d that had an unknown outcome; %d sent again in all", kills, total, book.twice, unknown.Load(), resent.Load())
+	t.Logf("%d kills under %d records: 0 lost, %d twice, of %d that had an unknown outcome; %d sent again in all",
+		kills, total, book.twice, unknown.Load(), resent.Load())
 }
 
 // produce produces all records.

@@ -62,7 +62,8 @@ func TestReadersEndWhenTheirPermissionIsRevoked(t *testing.T) {
 	_, produced := p.ProduceSync(ctx, "t.a", &trunkline.Message{})
 	_, consumed := c.NewConsumer(ctx, []string{"t.a"})
 	for name, err := range map[string]error{
-		"subscription": lastError(single.Messages(ctx)), "group": lastError(group.Records(ctx)), "queue": lastError(queue.Records(ctx)), "consumer": consumed, "producer": produced,
+		"subscription": lastError(single.Messages(ctx)), "group": lastError(group.Records(ctx)),
+		"queue": lastError(queue.Records(ctx)), "consumer": consumed, "producer": produced,
 	} {
 		want := "consume on topic:t.a"
 		if name == "producer" {

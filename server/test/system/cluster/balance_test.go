@@ -42,14 +42,16 @@ func TestBrokerJoinsIsDrainedAndRemoved(t *testing.T) {
 	c := testcluster.Start(t, scenario.Options(3))
 	brokers := c.Brokers
 	run := shellAt(t, brokers[0])
-	run("trunkline topic create orders --partitions 4 && for p in 0 1 2 3; do trunkline pub orders/$p $p; done && trunkline sub orders --group billing --exit", true, "…")
+	run("trunkline topic create orders --partitions 4 && for p in 0 1 2 3; "+
+		"do trunkline pub orders/$p $p; done && trunkline sub orders --group billing --exit", true, "…")
 	run("trunkline cluster drain 3", false, "…without broker 3, too few brokers run for the replicas of orders/0, …nothing was changed…")
 	brokers = append(brokers, c.Add())
 	harness.Eventually(t, "the new broker gets its share", func() bool { return slices.Min(replicaCounts(t, brokers[3])) >= 2 })
 	run("trunkline cluster rebalance", true, "…the brokers are balanced\n")
 	run("trunkline __complete cluster drain ''", true, "1\n2\n3\n4\n:…")
 	run("trunkline cluster drain 1 --dry-run --json", true, `{"dry_run":true,…"state":"planned"…`)
-	run("trunkline cluster drain 1 && trunkline cluster undrain 1 && trunkline cluster drain 1", true, "…broker 1 is drained; …broker 1 may have replicas…broker 1 is drained; …")
+	run("trunkline cluster drain 1 && trunkline cluster undrain 1 && trunkline cluster drain 1",
+		true, "…broker 1 is drained; …broker 1 may have replicas…broker 1 is drained; …")
 	if left, _ := filepath.Glob(filepath.Join(brokers[0].Data, "logs", "*-[0-9]")); len(left) > 0 {
 		t.Errorf("the drained broker has %v", left)
 	}
@@ -63,7 +65,8 @@ func TestBrokerJoinsIsDrainedAndRemoved(t *testing.T) {
 	if err := brokers[0].TryStart(); err == nil || !strings.Contains(err.Error(), "broker 1 was removed from the cluster") {
 		t.Errorf("the removed broker starts: %v", err)
 	}
-	shellAt(t, brokers[3])("trunkline pub orders/0 new && trunkline sub orders --group billing --exit && trunkline doctor >/dev/null", true, "orders/0@1 disk\nnew\n")
+	shellAt(t, brokers[3])("trunkline pub orders/0 new && trunkline sub orders --group billing --exit && trunkline doctor >/dev/null",
+		true, "orders/0@1 disk\nnew\n")
 	scenario.AwaitAnswer(t, harness.Start(t, "--zookeeper", c.ZooKeepers[0].Address), "CLUSTER INFO", `{"id":5,`)
 }
 
@@ -102,7 +105,9 @@ func TestDrainKeepsRacksAndNamesWhatCannotMove(t *testing.T) {
 	scenario.Ask(t, brokers[0], "GROUP CREATE g", "+OK")
 	run("trunkline cluster drain 3", false, "…without broker 3, the replicas of t/0, t/1, t/2, t/3… would be in fewer racks…--fewer-racks…")
 	run("trunkline cluster drain 3 --fewer-racks && trunkline cluster info", true, "…RACK\n…broker 3 is being drained, or is drained; replicas left: 0\n…")
-	harness.Eventually(t, "the groups need only two replicas", func() bool { return !strings.Contains(scenario.Query(brokers[0], "CLUSTER INFO"), "under_replicated") })
+	harness.Eventually(t, "the groups need only two replicas", func() bool {
+		return !strings.Contains(scenario.Query(brokers[0], "CLUSTER INFO"), "under_replicated")
+	})
 	run("trunkline topic create m --partitions 2 --set storage=memory --set retention.bytes=8MiB && trunkline cluster undrain 3", true, "…")
 	run("trunkline cluster drain 2", false, "…STUCK…its store, memory, cannot copy records…partitions that cannot move: 1; …")
 	run("trunkline cluster rm 2", false, "…broker 2 still has replicas of m/…")

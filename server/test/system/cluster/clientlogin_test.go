@@ -26,9 +26,13 @@ func TestClientsLogInOverTLSAndFollowFailover(t *testing.T) {
 	}
 	public, _ := key.PublicKey()
 	cert := s.Certificate
-	theirs := []nats.Option{nats.UserInfo("password", s.Password), nats.Token(s.Token), nats.Nkey(public, key.Sign), nats.ClientCert(cert.CertFile, cert.KeyFile)}
+	theirs := []nats.Option{
+		nats.UserInfo("password", s.Password), nats.Token(s.Token),
+		nats.Nkey(public, key.Sign), nats.ClientCert(cert.CertFile, cert.KeyFile),
+	}
 	ours := []trunkline.Option{
-		trunkline.WithPassword("password", s.Password), trunkline.WithToken(s.Token), trunkline.WithNKey(s.Seed), trunkline.WithCertificate(cert.CertFile, cert.KeyFile),
+		trunkline.WithPassword("password", s.Password), trunkline.WithToken(s.Token),
+		trunkline.WithNKey(s.Seed), trunkline.WithCertificate(cert.CertFile, cert.KeyFile),
 	}
 	var echoes []func(text string)
 	for i, method := range testcluster.Methods {

@@ -133,7 +133,9 @@ func (w *worker) startPull() {
 			w.t.Errorf("%s: its request was lost without a status", w.name)
 		}
 	})
-	run, err := c.Consume(func(m jetstream.Msg) { w.process(string(m.Data()), m.DoubleAck) }, jetstream.PullExpiry(time.Hour), jetstream.PullHeartbeat(30*time.Second), stalled)
+	run, err := c.Consume(func(m jetstream.Msg) {
+		w.process(string(m.Data()), m.DoubleAck)
+	}, jetstream.PullExpiry(time.Hour), jetstream.PullHeartbeat(30*time.Second), stalled)
 	w.check(err)
 	w.t.Cleanup(run.Stop)
 }

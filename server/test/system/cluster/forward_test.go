@@ -41,7 +41,9 @@ func TestSubscriptionBeginsWhenItsLeaderReturns(t *testing.T) {
 		exact      bool // the first new record arrives
 	}{
 		{"restarted", func(s *testcluster.Broker) { s.Kill() }, func(s *testcluster.Broker) { s.Start() }, true},
-		{"paused", func(s *testcluster.Broker) { _ = testenv.Signal(s.Server.PID(), syscall.SIGSTOP) }, func(s *testcluster.Broker) { _ = syscall.Kill(s.Server.PID(), syscall.SIGCONT) }, false},
+		{"paused", func(s *testcluster.Broker) {
+			_ = testenv.Signal(s.Server.PID(), syscall.SIGSTOP)
+		}, func(s *testcluster.Broker) { _ = syscall.Kill(s.Server.PID(), syscall.SIGCONT) }, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()

@@ -30,7 +30,8 @@ func TestRetriesAreRecognizedAfterRollsAndRestarts(t *testing.T) {
 	restart := func() {
 		t.Helper()
 		s.Restart()
-		scenario.Pipeline(t, s, "2 SEQUENCE_UNKNOWN 54 62 SEQUENCE_GAP 1 64", scenario.NumberedRequest(1, 0), scenario.NumberedRequest(2, 24), scenario.NumberedRequest(2, 25),
+		scenario.Pipeline(t, s, "2 SEQUENCE_UNKNOWN 54 62 SEQUENCE_GAP 1 64",
+			scenario.NumberedRequest(1, 0), scenario.NumberedRequest(2, 24), scenario.NumberedRequest(2, 25),
 			scenario.NumberedRequest(2, 29), scenario.NumberedRequest(2, 31), scenario.IDRequest("a", ""), scenario.IDRequest("b", ""))
 	}
 	s.Kill()

@@ -143,7 +143,8 @@ func startJobs(t *testing.T, addresses []string) *jobs {
 	t.Helper()
 	j := &jobs{t: t, seen: map[string]bool{}}
 	connect := func() jetstream.JetStream {
-		nc, err := nats.Connect("nats://"+strings.Join(addresses, ",nats://"), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), nats.Timeout(harness.Patience))
+		nc, err := nats.Connect("nats://"+strings.Join(addresses, ",nats://"), nats.MaxReconnects(-1),
+			nats.ReconnectWait(50*time.Millisecond), nats.Timeout(harness.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -158,7 +159,8 @@ func startJobs(t *testing.T, addresses []string) *jobs {
 	if _, err := worker.CreateStream(t.Context(), jetstream.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.>"}}); err != nil {
 		t.Fatal(err)
 	}
-	c, err := worker.CreateConsumer(t.Context(), "JOBS", jetstream.ConsumerConfig{Durable: "workers", AckPolicy: jetstream.AckExplicitPolicy, AckWait: 2 * time.Second})
+	c, err := worker.CreateConsumer(t.Context(), "JOBS",
+		jetstream.ConsumerConfig{Durable: "workers", AckPolicy: jetstream.AckExplicitPolicy, AckWait: 2 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -52,7 +52,8 @@ func TestInstallationGrowsIntoACluster(t *testing.T) {
 	scenario.Ask(t, second, "GROUP ALTER billing start=latest", "+OK billing")
 	scenario.Ask(t, second, "SEND orders/1 after", "+OK orders/1@1")
 	scenario.Ask(t, second, "TOPIC ALTER orders partitions=4 accept_reorder=true", "+OK orders")
-	if got := scenario.Query(first, "CLUSTER INFO"); !strings.Contains(got, `"id":2,`) || !strings.Contains(got, `"partitions":3,`) || !strings.Contains(got, `"partitions":1,`) {
+	if got := scenario.Query(first, "CLUSTER INFO"); !strings.Contains(got, `"id":2,`) ||
+		!strings.Contains(got, `"partitions":3,`) || !strings.Contains(got, `"partitions":1,`) {
 		t.Errorf("CLUSTER INFO: %s", got)
 	}
 	if code := first.Term(); code != 0 {
@@ -88,7 +89,8 @@ func TestDirectoryThatDoesNotFitIsRefused(t *testing.T) {
 	zk := zookeepertest.Start(t)
 	first := harness.Start(t, "--zookeeper", zk.Address)
 	data := t.TempDir()
-	if why := refused(t, data, "--zookeeper", zk.Address, "--broker-id", "1"); !strings.Contains(why, "another data directory") || !strings.Contains(why, "--broker-id") {
+	if why := refused(t, data, "--zookeeper", zk.Address, "--broker-id", "1"); !strings.Contains(why, "another data directory") ||
+		!strings.Contains(why, "--broker-id") {
 		t.Errorf("a second broker 1: %s", why)
 	}
 	fifth := harness.Start(t, "--zookeeper", zk.Address, "--broker-id", "5")
@@ -165,7 +167,8 @@ func TestTopicsGoOnWithoutZooKeeper(t *testing.T) {
 		return strings.HasPrefix(brokers[1].Line().Ask("TOPIC CREATE during"), "-ERR METADATA_UNAVAILABLE")
 	})
 	harness.Eventually(t, "the brokers report it", func() bool {
-		return strings.Contains(scenario.Query(brokers[0], "CLUSTER INFO"), `"metadata_error":"`) && strings.Contains(scenario.Metrics(t, brokers[1]), "trunkline_metadata_up 0\n")
+		return strings.Contains(scenario.Query(brokers[0], "CLUSTER INFO"), `"metadata_error":"`) &&
+			strings.Contains(scenario.Metrics(t, brokers[1]), "trunkline_metadata_up 0\n")
 	})
 	c.Stores[0].Restart()
 	harness.Eventually(t, "topics can be created again", func() bool {

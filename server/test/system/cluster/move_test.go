@@ -71,7 +71,8 @@ func TestTroubleDuringAMove(t *testing.T) {
 		scenario.Ask(t, brokers[0], "CLUSTER MOVE "+topic+"/0 to=1", "DATA")
 		scenario.AwaitMoved(t, brokers[0])
 		scenario.FillTo(t, brokers[0], topic, 3_000_000)
-		run("trunkline cluster move "+topic+"/0 --to 2 --no-wait", true, "PARTITION …\n"+topic+"/0 …planned\nmoves: 1; to copy: 2.9 MiB, in about 3m…s at 16 KiB/s\nautomatic balancing pauses…")
+		run("trunkline cluster move "+topic+"/0 --to 2 --no-wait", true,
+			"PARTITION …\n"+topic+"/0 …planned\nmoves: 1; to copy: 2.9 MiB, in about 3m…s at 16 KiB/s\nautomatic balancing pauses…")
 		scenario.AwaitAnswer(t, brokers[1], "CLUSTER MOVES", `"state":"copying"`)
 	}
 	begin("t")

@@ -183,7 +183,8 @@ func TestClusterUpStartsAKilledBrokerAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	harness.Eventually(t, "broker 2 runs again", func() bool { return strings.Contains(l.stderr(), "\nbroker 2 runs again, with pid ") })
-	if said := l.stderr(); !strings.Contains(said, "\nbroker 2 has exited (signal: killed); it starts again after 1s\n") || !strings.Contains(said, " WARN  no connection to a broker") {
+	if said := l.stderr(); !strings.Contains(said, "\nbroker 2 has exited (signal: killed); it starts again after 1s\n") ||
+		!strings.Contains(said, " WARN  no connection to a broker") {
 		t.Errorf("it said\n%s", said)
 	}
 	harness.Eventually(t, "all brokers are connected", func() bool {

@@ -18,7 +18,8 @@ import (
 
 func TestNewestRecordsStayWithMoreKeysThanMemory(t *testing.T) {
 	t.Parallel()
-	s := open(t, harness.StartIn(t, []string{"TRUNKLINE_CLEANER_MEMORY=64KiB"}, "--listen", harness.FreeAddress(t)), "segment.bytes=64KiB", "compact.tombstones=1h")
+	s := open(t, harness.StartIn(t, []string{"TRUNKLINE_CLEANER_MEMORY=64KiB"}, "--listen", harness.FreeAddress(t)),
+		"segment.bytes=64KiB", "compact.tombstones=1h")
 	s.update(0, 3000, "one")
 	s.update(0, 2000, strings.Repeat("two", 20), trunkline.WithCompression(trunkline.Zstd))
 	s.update(1000, 1500, "")

@@ -141,7 +141,8 @@ func TestClusterRunsOnAThirdPartysFile(t *testing.T) {
 	var brokers []*harness.Server
 	for i, name := range []string{"other", "other", "etcd"} { // the last one takes the place of the included plugin
 		config := filepath.Join(dir, fmt.Sprint(i, ".yaml"))
-		text := fmt.Sprintf("metadata: %s\ncluster: {session: 10s}\nplugins: {dir: %q, metadata: {%[1]s: {sha256: \"%[3]x\", config: {name: %[1]s, servers: [%[4]q], prefix: /p, session: 10000000000}}}}",
+		text := fmt.Sprintf("metadata: %s\ncluster: {session: 10s}\nplugins: {dir: %q, metadata: {%[1]s: "+
+			"{sha256: \"%[3]x\", config: {name: %[1]s, servers: [%[4]q], prefix: /p, session: 10000000000}}}}",
 			name, dir, sha256.Sum256(program), server.Address)
 		if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -81,7 +81,8 @@ func TestConsolePublishesLikeTheApplication(t *testing.T) {
 	u.expect("GET /topics/eu/records?decode", `200 …{"city":"anna"}…{"city":"Porto"}…{"city":"Faro"}…`)
 
 	const key, header = `"key":"\u0008anna"`, `"\u0000\u0000\u0000\u0000\u0001"`
-	u.expect(`POST /topics/h/records?records {`+key+`,"value":"\u0006ben","headers":{"__key_schema_id":[`+header+`],"__value_schema_id":[`+header+`]}}`, "200 …")
+	u.expect(`POST /topics/h/records?records {`+key+`,"value":"\u0006ben","headers":{"__key_schema_id":[`+
+		header+`],"__value_schema_id":[`+header+`]}}`, "200 …")
 	u.submit("/topics/h/publish", "key", `{"name":"anna"}`, "tombstone", "on")
 	u.submit("/topics/h/records/0/0/edit", "value", `{"name":"eve"}`, "headers", "")
 	u.submit("/topics/h/records/0/0/edit", "value_schema", "t-value", "headers", "__value_schema_id: stale")
@@ -219,7 +220,8 @@ func TestConsoleSearchFindsEachMatchOnceNewestFirst(t *testing.T) {
 	at := time.Now().Add(-time.Hour).UTC()
 	for n := range 1500 {
 		isMatch := n%5 == 0 || n > 1100
-		lines[min(n%4, 2)] += fmt.Sprintf(`{"timestamp":%q,"key":"n%d.","value":"%t"}`+"\n", at.Add(time.Duration(n)*time.Second).Format(time.RFC3339), n, isMatch)
+		lines[min(n%4, 2)] += fmt.Sprintf(`{"timestamp":%q,"key":"n%d.","value":"%t"}`+"\n",
+			at.Add(time.Duration(n)*time.Second).Format(time.RFC3339), n, isMatch)
 		if isMatch {
 			want = slices.Insert(want, 0, fmt.Sprint(n))
 		}

@@ -21,7 +21,8 @@ func TestManyRecordsInOneRequest(t *testing.T) {
 		lines+"&id=a&key=k one\ntwo\n", `200 {"stored":2,"duplicates":2,"records":[{…"offset":0,…"duplicate":true},{…"offset":1,…"duplicate":true}]}`,
 		records+` {"value":"lost"}`+"\n\n"+`{"valeu":"x"}`, `400 …nothing was stored, because of line 3…valeu…`,
 		records+` {"key":"b","value_base64":"/w==","headers":{"H":["1"]},"timestamp":"2020-01-01T00:00:00Z"}`, `200 {"stored":1,…"offset":2,…`,
-		"GET /topics/t/records", `200 …"key":"k","value":"one"…"value":"two"…"2020-01-01T00:00:00.000Z","key":"b","value_base64":"/w==","headers":{"H":["1"]}}]…`,
+		"GET /topics/t/records",
+		`200 …"key":"k","value":"one"…"value":"two"…"2020-01-01T00:00:00.000Z","key":"b","value_base64":"/w==","headers":{"H":["1"]}}]…`,
 		records+`&key=k {"value":"x"}`, refusal(400, "BAD_ARGS"),
 		lines+" \n", refusal(400, "BAD_ARGS"),
 		lines+" \xff\xfea\x00", `400 …UTF-16…`,
@@ -136,7 +137,8 @@ func TestBucketAsFiles(t *testing.T) {
 		"GET /buckets/b/files?prefix=d", `200 {"files":[]}`, download, "200 "+content, "GET /buckets/b/files/empty", "200 ",
 		"GET /buckets/b/files/deleted", refusal(404, "UNKNOWN_KEY"), "GET /buckets/b/files/link", "400 …is a link…",
 	)
-	u.expectOfCLI("trunkline bucket files b", "0 FILE…488 KiB…link to…", command+" | wc -c", "0 500000", command+" -o f", "0 saved f, 488 KiB", command+" -o f", "1 …file exists…")
+	u.expectOfCLI("trunkline bucket files b", "0 FILE…488 KiB…link to…", command+" | wc -c",
+		"0 500000", command+" -o f", "0 saved f, 488 KiB", command+" -o f", "1 …file exists…")
 
 	stream, err := js.Stream(ctx, "OBJ_b")
 	scenario.Must(t, err)
@@ -164,7 +166,8 @@ func TestRestoreAttachAndTakeOverATieredTopic(t *testing.T) {
 	env := []string{"TRUNKLINE_TIER_URL=file://" + t.TempDir()}
 	owner := user{T: t, server: harness.StartIn(t, env)}
 	owner.expectOfCLI("trunkline topic create t --set tier=on --set local.bytes=0 --set segment.time=1s --set segment.bytes=64KiB && "+
-		"seq 30000 | trunkline pub t --lines && trunkline topic trim t/0@10000 && trunkline backup saved && trunkline topic rm t && trunkline restore saved", "0 …")
+		"seq 30000 | trunkline pub t --lines && trunkline topic trim t/0@10000 && trunkline backup saved && trunkline topic rm t && trunkline restore saved",
+		"0 …")
 	u := user{T: t, server: harness.StartIn(t, env)}
 	scenario.AwaitAnswer(t, owner.server, "TIER LIST", `"offsets":20000`)
 	harness.Eventually(t, "the deleted topic is marked", func() bool { return strings.Count(scenario.Query(u.server, "TIER LIST"), `"id"`) == 1 })

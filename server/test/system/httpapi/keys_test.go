@@ -45,7 +45,8 @@ func TestNATSClientSeesKeysChangedThroughAnyBroker(t *testing.T) {
 			t.Fatalf("the watcher has not received revision %d", revision)
 		}
 		e, err := kv.Get(t.Context(), key)
-		if op == jetstream.KeyValueDelete && !errors.Is(err, jetstream.ErrKeyNotFound) || op == jetstream.KeyValuePut && (err != nil || string(e.Value()) != value) {
+		if op == jetstream.KeyValueDelete && !errors.Is(err, jetstream.ErrKeyNotFound) ||
+			op == jetstream.KeyValuePut && (err != nil || string(e.Value()) != value) {
 			t.Errorf("revision %d: got %+v, %v", revision, e, err)
 		}
 	}
@@ -81,7 +82,8 @@ func TestChangeKeyRefusesBadNamesAndOtherUsers(t *testing.T) {
 	u.expect("PUT /buckets/c/keys/k x", unknown, "PUT /buckets/c/keys/k?revision=0 x", unknown, "DELETE /buckets/b.x/keys/k", unknown,
 		"PUT /buckets/b/keys/k?revision=x x", refusal(400, "BAD_ARGS"), "PUT /buckets/b/keys/k "+strings.Repeat("x", 1<<20+1), refusal(400, "TOO_LARGE"))
 	u.expectOfCLI(
-		"trunkline bucket put c k x", "5 …trunkline bucket ls…", "trunkline bucket rm c a/b --yes", "5 …no bucket…", "trunkline bucket put b 'a#b' x", "… not a valid key…",
+		"trunkline bucket put c k x", "5 …trunkline bucket ls…", "trunkline bucket rm c a/b --yes",
+		"5 …no bucket…", "trunkline bucket put b 'a#b' x", "… not a valid key…",
 		"head -c 3000000 /dev/zero | trunkline bucket put b k", "… longer than…",
 		"trunkline bucket rm b never --yes", "5 …no key…", "trunkline topic ls | wc -l", "0 2", "trunkline bucket keys b | wc -l", "0 1",
 		"trunkline bucket put b key x && trunkline __complete bucket rm b k", "0 stored key, revision 1 key…",

@@ -52,7 +52,8 @@ func TestDecodeContinuesAfterBadRecords(t *testing.T) {
 	u.expect(
 		"GET /topics/t/records?decode=true", `200 …"value_schema_id":1,"value_decoded":{"name":"anna"}}…"value_decode_error":…"value_decode_error":"…9…`+
 			`"headers":{}},…"key_decoded":{"name":"anna"},"value_schema_id":1,"value_decoded":{"name":"ben"}}],"next":"0@5","scanned":5,"remaining":0}`,
-		"GET /topics/t/records?where=name=anna&where=name~nn", `200 …"offset":0,…"headers":{}},{"topic":"t","partition":0,"offset":3,…SCHEMA_MISMATCH…could not decode 2 of…`,
+		"GET /topics/t/records?where=name=anna&where=name~nn",
+		`200 …"offset":0,…"headers":{}},{"topic":"t","partition":0,"offset":3,…SCHEMA_MISMATCH…could not decode 2 of…`,
 		`GET /topics/t/records?decode&key={"name":"anna"}&text="ben"`, `200 {"records":[{"topic":"t","partition":0,"offset":4,…`,
 		"GET /topics/t/records?where=name", refusal(400, "BAD_ARGS"),
 	)
@@ -63,7 +64,8 @@ func TestSearchWithoutRegistryWarns(t *testing.T) {
 	t.Parallel()
 	u := user{T: t, server: harness.Start(t)}
 	u.publish("t", anna)
-	u.expect("GET /topics/t/records?decode", "…NOT_SUPPORTED…schemas.url…", "GET /topics/t/records?where=name=anna", `200 {"records":[]…could not decode 1 of…schemas.url…`)
+	u.expect("GET /topics/t/records?decode", "…NOT_SUPPORTED…schemas.url…",
+		"GET /topics/t/records?where=name=anna", `200 {"records":[]…could not decode 1 of…schemas.url…`)
 }
 
 // download returns the status and the body of a download from the console.
@@ -101,7 +103,8 @@ func TestDecodeWaitsForMemory(t *testing.T) {
 	t.Parallel()
 	const records, items = 12, 100_000
 	_, _, variable := startRegistry(t, `{"type":"array","items":"boolean"}`)
-	u := user{T: t, server: harness.StartIn(t, []string{variable, "TRUNKLINE_LIMITS_PENDING_TOTAL=1MiB", "TRUNKLINE_LIMITS_PENDING=128KiB", "TRUNKLINE_LIMITS_PAYLOAD=128KiB"})}
+	u := user{T: t, server: harness.StartIn(t,
+		[]string{variable, "TRUNKLINE_LIMITS_PENDING_TOTAL=1MiB", "TRUNKLINE_LIMITS_PENDING=128KiB", "TRUNKLINE_LIMITS_PAYLOAD=128KiB"})}
 	array := string(binary.AppendVarint([]byte(anna[:5]), items)) + strings.Repeat("\x00", items+1)
 	u.publish("t", slices.Repeat([]string{array}, records)...)
 	var readers sync.WaitGroup

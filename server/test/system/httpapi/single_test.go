@@ -37,7 +37,8 @@ func publish(u user) {
 		"POST /topics/cafe/records?key=&id=7&header=B:1&header=A:%202", `200 {…"offset":1,…"duplicate":false}`,
 		"POST /topics/cafe/records?key=&id=7 again", `200 {…"offset":1,…"duplicate":true}`,
 		"POST /topics/cafe/records?key=%ff&header=Null-Value:true&header=Timestamp:2026-01-02T03:04:05Z", `200 {…"offset":2,…`,
-		"GET /topics/cafe/records", `200 {"records":[{…"key":null,"value":"a=1\u0026b=%zz",…"key":"","value":"","headers":{"A":["2"],"B":["1"],"Nats-Msg-Id":["7"]}…`+
+		"GET /topics/cafe/records", `200 {"records":[{…"key":null,"value":"a=1\u0026b=%zz",…"key":"",`+
+			`"value":"","headers":{"A":["2"],"B":["1"],"Nats-Msg-Id":["7"]}…`+
 			`"timestamp":"2026-01-02T03:04:05.000Z","key_base64":"/w==","value":null,"headers":{}}],"next":"0@3","scanned":3,"remaining":0}`,
 		"POST /topics/cafe/records?partition=1 x", refusal(404, "UNKNOWN_PARTITION"),
 		"POST /topics/cafe/records?header=Nats-Expected-Last-Sequence:99 x", refusal(400, "EXPECTATION_FAILED"),
@@ -107,7 +108,8 @@ func recordSubjects(u user) {
 	ok(u.T, l, "SUB temp.* 1")
 	events := u.follow("GET /topics/temp.roof/records")
 	u.expect(
-		"POST /topics/wind.roof/records 3", `200 {"topic":"sensors",…`, "POST /topics/temp.roof/records 21", "200 …", "POST /topics/wind.roof/records 4", "200 …",
+		"POST /topics/wind.roof/records 3", `200 {"topic":"sensors",…`,
+		"POST /topics/temp.roof/records 21", "200 …", "POST /topics/wind.roof/records 4", "200 …",
 		"GET /topics/temp.*/records", `200 {…"value":"21"…"next":"0@3","scanned":1,"remaining":0}`,
 		"GET /topics/temp.*/records?follow", refusal(400, "BAD_ADDRESS"),
 		"POST /topics/temp.a%0D%0Ab/records x", refusal(400, "BAD_NAME"),
@@ -161,7 +163,8 @@ func sendBadInput(u user) {
 		"POST /groups/no/seek {}", badArgs, `POST /groups/no/seek {"to":["force=true"]}`, refusal(400, "BAD_ADDRESS"),
 		"GET /groups/a%0D%0ATOPIC%20LIST", badArgs, "POST /topics/no/trim", badArgs, "GET /topics/no@1/offsets", refusal(400, "BAD_NAME"),
 		`POST /groups {"name":"büro\n"}`, badArgs,
-		"POST /topics", badJSON, "POST /topics name=no", badJSON, "POST /topics []", badJSON, `POST /topics {"name":"no"}}`, badJSON, "POST /topics {}", badArgs,
+		"POST /topics", badJSON, "POST /topics name=no", badJSON, "POST /topics []",
+		badJSON, `POST /topics {"name":"no"}}`, badJSON, "POST /topics {}", badArgs,
 		`POST /topics {"name":"no","partitions":1}`, badJSON, `POST /topics {"name":"no","settings":[]}`, badJSON,
 		`POST /topics {"name":"no","settings":{"sync":null}}`, badJSON, `POST /topics {"name":"no","settings":{"partitons":1}}`, refusal(400, "BAD_SETTING"),
 		"PATCH /topics/no {}", badArgs, "POST /topics "+strings.Repeat(" ", 64<<10+1), refusal(400, "TOO_LARGE"),
@@ -196,7 +199,10 @@ func sendBadInput(u user) {
 func refuseStrangers(u user) {
 	u.expect("POST /topics/secret/records x", "200 …")
 	for _, header := range []string{"Host: rebound.example", "Origin: http://other.example", "Sec-Fetch-Site: cross-site", "X-Forwarded-For: 192.0.2.1"} {
-		for _, request := range []string{"GET /topics/secret/records", "GET /topics/secret/records?follow", "POST /topics/secret/records x", "DELETE /topics/secret"} {
+		for _, request := range []string{
+			"GET /topics/secret/records", "GET /topics/secret/records?follow",
+			"POST /topics/secret/records x", "DELETE /topics/secret",
+		} {
 			u.with(header).expect(request, refusal(403, "NOT_ALLOWED"))
 		}
 	}

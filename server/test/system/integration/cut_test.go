@@ -79,7 +79,8 @@ func TestALinkThatIsCutLosesNothingAcknowledged(t *testing.T) {
 			}
 			got := trunkline(t, cutAfter(t, s, true, int64(len(file)/2)), bytes.NewReader(file), append([]string{"pub", topic, "--lines"}, args...)...)
 			var acked, sent int
-			if _, err := fmt.Sscanf(got.err[strings.LastIndex(got.err[:strings.Index(got.err, " records acknowledged")], "\n")+1:], "%d of %d", &acked, &sent); err != nil ||
+			if _, err := fmt.Sscanf(got.err[strings.LastIndex(got.err[:strings.Index(got.err, " records acknowledged")], "\n")+1:], "%d of %d",
+				&acked, &sent); err != nil ||
 				got.code != 0 || acked != len(lines) || sent != len(lines) {
 				t.Fatalf("%+v: %v", got, err)
 			}

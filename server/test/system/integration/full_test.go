@@ -44,7 +44,8 @@ func TestFullDiskRefusesRecordsAndHealsByItself(t *testing.T) {
 	if got := l.Ask("SEND t small"); !strings.HasPrefix(got, "-ERR STORAGE_FULL '") {
 		t.Errorf("while the disk is full: %q", got)
 	}
-	if code, text := get(t, s, "/readyz"); code != 503 || !strings.HasPrefix(text, "STORAGE_FULL: the disk of the store filelog is full: publishing is refused until there is room, but reading continues (") {
+	if code, text := get(t, s, "/readyz"); code != 503 ||
+		!strings.HasPrefix(text, "STORAGE_FULL: the disk of the store filelog is full: publishing is refused until there is room, but reading continues (") {
 		t.Errorf("/readyz says %d, %q", code, text)
 	}
 	if code, text := get(t, s, "/livez"); code != 200 || text != "ok\n" {

@@ -37,7 +37,8 @@ func TestOlderJetStreamAPI(t *testing.T) {
 	}
 	<-js.PublishAsyncComplete()
 	for name, options := range map[string][]nats.SubOpt{
-		"ephemeral": nil, "ordered": {nats.OrderedConsumer()}, "durable": {nats.Durable("d"), nats.ManualAck()}, "flow control": {nats.EnableFlowControl(), nats.IdleHeartbeat(time.Second)},
+		"ephemeral": nil, "ordered": {nats.OrderedConsumer()}, "durable": {nats.Durable("d"), nats.ManualAck()},
+		"flow control": {nats.EnableFlowControl(), nats.IdleHeartbeat(time.Second)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sub, err := js.SubscribeSync("logs.>", options...)

@@ -111,7 +111,8 @@ func TestLiveSubjectsByHand(t *testing.T) {
 	scenario.RequestLines(t, ear, "SUB _INBOX.> 3", "+OK")
 	scenario.RequestLines(t, mouth, "HPUB _INBOX.c 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\nhi", "+OK")
 	scenario.ExpectLines(t, ear, "HMSG _INBOX.c 1 18 20", "NATS/1.0", "A: 1", "", "hi", "MSG _INBOX.c 3 2", "hi") // the older SUB reads headers still
-	scenario.RequestLines(t, ear, `CONNECT {}`, "+OK")                                                            // again: as in NATS, its subscriptions are gone
+	// again: as in NATS, its subscriptions are gone
+	scenario.RequestLines(t, ear, `CONNECT {}`, "+OK")
 	scenario.RequestLines(t, mouth, "PUB _INBOX.c 2\r\nhi", "+OK")
 	scenario.RequestLines(t, ear, "PING", "PONG")
 }
@@ -203,7 +204,8 @@ func TestAcknowledgementsAreJetStreams(t *testing.T) {
 	scenario.ExpectLines(t, l, "PONG")
 	for _, test := range []struct{ publish, want string }{
 		{"PUB orders.eu/2 re.1 2\r\nhi\r\n", `{"stream":"orders_eu","seq":8796093022209,"partition":2,"offset":0,"durability":"disk"}`},
-		{"HPUB orders.eu/2 re.1 28 30\r\nNATS/1.0\r\nNats-Msg-Id: 7\r\n\r\nhi\r\n", `{"stream":"orders_eu","seq":8796093022210,"partition":2,"offset":1,"durability":"disk"}`},
+		{"HPUB orders.eu/2 re.1 28 30\r\nNATS/1.0\r\nNats-Msg-Id: 7\r\n\r\nhi\r\n",
+			`{"stream":"orders_eu","seq":8796093022210,"partition":2,"offset":1,"durability":"disk"}`},
 		{"PUB orders.eu/7 re.1 2\r\nhi\r\n", `{"error":{"code":404,"err_code":10059,"description":"UNKNOWN_PARTITION: …`},
 		{"PUB orders.eu/0 re.1 1025\r\n" + strings.Repeat("x", 1025) + "\r\n", `{"error":{"code":400,"err_code":10054,"description":"TOO_LARGE: …`},
 		{"HPUB orders.eu/0 re.1 25 27\r\nNATS/1.0\r\nNats-TTL: 5\r\n\r\nhi\r\n", `{"error":{"code":400,"err_code":10166,"description":"NOT_SUPPORTED: …`},

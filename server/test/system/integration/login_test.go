@@ -134,7 +134,10 @@ func TestLoginEndsWithItsCredential(t *testing.T) {
 	scenario.RequestLines(t, byPassword, "AUTH shop hunter2", "+OK shop")
 	scenario.RequestLines(t, byPassword, "AUTH root root's hunter2", "-ERR BAD_ARGS …")
 	scenario.RequestLines(t, byPassword, `CONNECT {"user":"root","pass":"root's hunter2"}`, "-ERR BAD_ARGS …")
-	for _, request := range []string{"USER ALTER shop admin=true", "USER ALTER shop password=x connections=0", "USER ALTER bot password=x", "USER INFO root", "ACL LIST"} {
+	for _, request := range []string{
+		"USER ALTER shop admin=true", "USER ALTER shop password=x connections=0",
+		"USER ALTER bot password=x", "USER INFO root", "ACL LIST",
+	} {
 		scenario.RequestLines(t, byPassword, request, "-ERR NOT_ALLOWED …")
 	}
 	scenario.RequestLines(t, logIn(t, s, token), "USER ALTER shop password=thief", "-ERR NOT_ALLOWED …")
@@ -156,7 +159,8 @@ func TestLoginEndsWithItsCredential(t *testing.T) {
 	_ = root.Conn().Close()
 	s.Term()
 	log := s.Stderr()
-	for _, want := range []string{`"request":"USER ADD shop password=(hidden) token=true","outcome":"OK"`, `"event":"refused","user":"shop","address":"127.0.0.1:`,
+	for _, want := range []string{`"request":"USER ADD shop password=(hidden) token=true","outcome":"OK"`,
+		`"event":"refused","user":"shop","address":"127.0.0.1:`,
 		`"event":"login failed","user":"","address":"127.0.0.1:`, `"request":"GROUP DELETE ?\"x","outcome":"`} {
 		wantPart(t, log, want)
 	}

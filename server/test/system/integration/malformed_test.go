@@ -207,7 +207,8 @@ func rewriteMalformed(t *testing.T, s *harness.Server, text string) {
 		}
 		out.WriteString(line)
 		if input, ok := strings.CutPrefix(line, "> "); ok {
-			fmt.Fprintln(&out, strings.ReplaceAll("< "+strings.Join(send(t, s, unescape(strings.TrimSuffix(input, "\n")), 1<<30).lines(), "\n< "), "\n< = closed", "\n= closed"))
+			fmt.Fprintln(&out, strings.ReplaceAll("< "+strings.Join(send(t, s, unescape(strings.TrimSuffix(input, "\n")), 1<<30).lines(), "\n< "),
+				"\n< = closed", "\n= closed"))
 		}
 	}
 	if err := os.WriteFile(malformedFile, out.Bytes(), 0o644); err != nil {

@@ -35,7 +35,8 @@ var metricNames = []string{
 	"trunkline_group_lag_unknown_partitions",
 	"trunkline_group_members", "trunkline_group_skipped_records_total", "trunkline_partitions", "trunkline_pending_bytes", "trunkline_plugin_restarts_total",
 	"trunkline_plugin_up", "trunkline_problems", "trunkline_ready", "trunkline_received_bytes_total", "trunkline_received_messages_total",
-	"trunkline_refused_requests_total", "trunkline_sent_bytes_total", "trunkline_sent_messages_total", "trunkline_slow_consumers_total", "trunkline_stored_bytes",
+	"trunkline_refused_requests_total", "trunkline_sent_bytes_total",
+	"trunkline_sent_messages_total", "trunkline_slow_consumers_total", "trunkline_stored_bytes",
 	"trunkline_subscriptions", "trunkline_sync_seconds", "trunkline_topic_records", "trunkline_topic_stored_bytes", "trunkline_topic_written_bytes_total",
 	"trunkline_topic_written_records_total", "trunkline_topics", "trunkline_topics_without_metrics",
 	"trunkline_transaction_oldest_seconds", "trunkline_transactions_open", "trunkline_write_errors_total", "trunkline_write_seconds",
@@ -120,7 +121,8 @@ func TestMonitoringPagesOfNATS(t *testing.T) {
 	}
 	page(t, s, "/subsz")
 	scenario.Request(t, s.Dial(), "TOPIC CREATE t subjects=t.*", "+OK t")
-	if all := page(t, s, "/jsz?streams=true&consumers=true&config=true"); !strings.Contains(all, `"stream_detail":[{"name":`) || !strings.Contains(all, `"subjects":`) {
+	if all := page(t, s, "/jsz?streams=true&consumers=true&config=true"); !strings.Contains(all, `"stream_detail":[{"name":`) ||
+		!strings.Contains(all, `"subjects":`) {
 		t.Errorf("/jsz: %s", all)
 	}
 	page(t, s, "/healthz")

@@ -241,12 +241,14 @@ func TestJetStreamPublishWorksUnmodified(t *testing.T) {
 	if _, err := js.PublishMsg(ctx, m, jetstream.WithExpectLastSequence(7)); !errors.As(err, &refused) || refused.ErrorCode != 10003 {
 		t.Errorf("an expectation is answered %v", err)
 	}
-	if _, err := js.Publish(ctx, "no.such.topic", nil, jetstream.WithRetryAttempts(1), jetstream.WithRetryWait(time.Millisecond)); !errors.Is(err, jetstream.ErrNoStreamResponse) {
+	if _, err := js.Publish(ctx, "no.such.topic", nil, jetstream.WithRetryAttempts(1),
+		jetstream.WithRetryWait(time.Millisecond)); !errors.Is(err, jetstream.ErrNoStreamResponse) {
 		t.Errorf("a publish to no topic is answered %v", err)
 	}
 	l := s.Dial()
 	p := first.Sequence >> 42
-	scenario.RequestLines(t, l, fmt.Sprintf("GET orders.eu/%d", p), fmt.Sprintf("HMSG orders.eu/%d@0 0 …", p), "NATS/1.0", "Key: alice", "Nats-Msg-Id: id-1", "", "one", "HMSG…")
+	scenario.RequestLines(t, l, fmt.Sprintf("GET orders.eu/%d", p), fmt.Sprintf("HMSG orders.eu/%d@0 0 …", p),
+		"NATS/1.0", "Key: alice", "Nats-Msg-Id: id-1", "", "one", "HMSG…")
 }
 
 func TestJetStreamPublishAsyncLosesNothing(t *testing.T) {

@@ -109,9 +109,11 @@ func TestATopicIsSpreadAsItsPartitionerSays(t *testing.T) {
 	harness.Eventually(t, "the partitioner answers", func() bool { return strings.HasPrefix(l.Ask("SEND t-jump#k y"), where+"@") })
 	for in, code := range map[string]string{
 		"TOPIC CREATE u partitioner=": "BAD_SETTING", "TOPIC CREATE u partitioner=../../x": "BAD_SETTING", "TOPIC CREATE u partitioner=mine": "BAD_SETTING",
-		"TOPIC ALTER t-crc32 partitioner=mine": "BAD_SETTING", "TOPIC ALTER t-crc32 partitioner=": "BAD_SETTING", "TOPIC ALTER t-crc32 partitions=0": "BAD_SETTING",
-		"TOPIC ALTER t-crc32 partitions=2049": "BAD_SETTING", "TOPIC ALTER t-crc32 partitions=4": "BAD_SETTING", "TOPIC ALTER t-crc32 accept_reorder=maybe": "BAD_SETTING",
-		"TOPIC ALTER t-crc32 adopt=true": "BAD_SETTING", "TOPIC ALTER nothere partitions=4": "UNKNOWN_TOPIC",
+		"TOPIC ALTER t-crc32 partitioner=mine": "BAD_SETTING",
+		"TOPIC ALTER t-crc32 partitioner=":     "BAD_SETTING", "TOPIC ALTER t-crc32 partitions=0": "BAD_SETTING",
+		"TOPIC ALTER t-crc32 partitions=2049": "BAD_SETTING", "TOPIC ALTER t-crc32 partitions=4": "BAD_SETTING",
+		"TOPIC ALTER t-crc32 accept_reorder=maybe": "BAD_SETTING",
+		"TOPIC ALTER t-crc32 adopt=true":           "BAD_SETTING", "TOPIC ALTER nothere partitions=4": "UNKNOWN_TOPIC",
 	} {
 		if got := l.Ask(in); !strings.HasPrefix(got, "-ERR "+code+" ") || !strings.Contains(got, "; ") {
 			t.Errorf("%s: %q, want %s", in, got, code)
@@ -169,11 +171,13 @@ func TestARefusalSaysWhichShareOfTheKeysWouldMove(t *testing.T) {
 	}
 	for change := range would {
 		want := fmt.Sprintf("%d of %d recent keys of t (", moved[change], keys)
-		if got := l.Ask("TOPIC ALTER t " + change); !strings.HasPrefix(got, "-ERR BAD_SETTING ") || !strings.Contains(got, want) || !strings.Contains(got, "accept_reorder=true") {
+		if got := l.Ask("TOPIC ALTER t " + change); !strings.HasPrefix(got, "-ERR BAD_SETTING ") ||
+			!strings.Contains(got, want) || !strings.Contains(got, "accept_reorder=true") {
 			t.Errorf("%s: %q, want %q", change, got, want)
 		}
 	}
-	if got := l.Ask("TOPIC ALTER t partitioner=jump"); !strings.HasPrefix(got, "-ERR BAD_SETTING ") || !strings.Contains(got, fmt.Sprintf(" of %d recent keys", keys)) {
+	if got := l.Ask("TOPIC ALTER t partitioner=jump"); !strings.HasPrefix(got, "-ERR BAD_SETTING ") ||
+		!strings.Contains(got, fmt.Sprintf(" of %d recent keys", keys)) {
 		t.Errorf("to a called one: %q", got)
 	}
 	ask(t, l, "TOPIC ALTER t partitioner=murmur2", "+OK t") // it is that already
@@ -183,7 +187,8 @@ func TestARefusalSaysWhichShareOfTheKeysWouldMove(t *testing.T) {
 	ask(t, l, "TOPIC ALTER t partitioner=roundrobin accept_reorder=true", "+OK t")
 	ask(t, l, "TOPIC ALTER t partitioner=sticky", "+OK t") // no key was kept together
 	ask(t, l, "TOPIC ALTER t partitions=5 retention.time=1d", "+OK t")
-	if told := topicInfo(t, l, "t"); told.Plan.Version != 4 || told.Plan.Kind != "sticky" || len(told.Partitions) != 5 || told.Settings["retention.time"] != "1d" {
+	if told := topicInfo(t, l, "t"); told.Plan.Version != 4 || told.Plan.Kind != "sticky" ||
+		len(told.Partitions) != 5 || told.Settings["retention.time"] != "1d" {
 		t.Errorf("%+v", told)
 	}
 }

@@ -17,7 +17,10 @@ func TestStartSurvivesDamagedStateFiles(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	for _, command := range []string{"TOPIC CREATE t", "SEND t old", "SEND t kept", "TOPIC TRIM t/0@1", "TOPIC CREATE m storage=memory retention.bytes=1MiB", "SEND m x"} {
+	for _, command := range []string{
+		"TOPIC CREATE t", "SEND t old", "SEND t kept", "TOPIC TRIM t/0@1",
+		"TOPIC CREATE m storage=memory retention.bytes=1MiB", "SEND m x",
+	} {
 		if got := l.Ask(command); !strings.HasPrefix(got, "+OK") {
 			t.Fatalf("%s: %s", command, got)
 		}

@@ -69,7 +69,10 @@ func (r *run) call(what string, do func(context.Context, *buckets) (any, error))
 }
 
 func (r *run) createBuckets() {
-	config := jetstream.KeyValueConfig{Bucket: r.stream, History: oneOf[uint8](r, 1, 1, 2, 5), MaxValueSize: oneOf[int32](r, 0, 200), MaxBytes: oneOf[int64](r, 0, 0, 700)}
+	config := jetstream.KeyValueConfig{
+		Bucket: r.stream, History: oneOf[uint8](r, 1, 1, 2, 5),
+		MaxValueSize: oneOf[int32](r, 0, 200), MaxBytes: oneOf[int64](r, 0, 0, 700),
+	}
 	for _, s := range r.sides {
 		var err error
 		s.js, err = jetstream.New(s.nc)
@@ -192,7 +195,8 @@ func (r *run) objectStep() {
 	case n < 40:
 		content := strings.Repeat(fmt.Sprint(len(r.history)), r.IntN(100))
 		r.call("put object "+name, func(ctx context.Context, b *buckets) (any, error) {
-			return describeObject(b.objects.Put(ctx, jetstream.ObjectMeta{Name: name, Opts: &jetstream.ObjectMetaOptions{ChunkSize: 64}}, strings.NewReader(content)))
+			return describeObject(b.objects.Put(ctx,
+				jetstream.ObjectMeta{Name: name, Opts: &jetstream.ObjectMetaOptions{ChunkSize: 64}}, strings.NewReader(content)))
 		})
 	case n < 60:
 		r.call("get object "+name, func(ctx context.Context, b *buckets) (any, error) { return b.objects.GetString(ctx, name) })

@@ -42,7 +42,10 @@ const (
 )
 
 // untested are the differences in what the steps never ask for.
-var untested = []string{"limits of queues", "secure erasure", "stored bytes", "restarts", "timestamps", "reserved headers", "retention policy changes", "atomic batches", "schedules"}
+var untested = []string{
+	"limits of queues", "secure erasure", "stored bytes", "restarts", "timestamps",
+	"reserved headers", "retention policy changes", "atomic batches", "schedules",
+}
 
 // readDifferences returns the headings of the manual's list of differences, in lowercase.
 func readDifferences(t *testing.T) map[string]bool {
@@ -63,7 +66,10 @@ func readDifferences(t *testing.T) map[string]bool {
 }
 
 func TestManualListsTheAcceptedDifferences(t *testing.T) {
-	known := append([]string{removedMessages, changedFilter, failedMessages, redeliveryOrder, lateReports, positions, noWait, pendingLimit, purgeBeyond, otherAdvisories, directGets}, untested...)
+	known := append([]string{
+		removedMessages, changedFilter, failedMessages, redeliveryOrder, lateReports,
+		positions, noWait, pendingLimit, purgeBeyond, otherAdvisories, directGets,
+	}, untested...)
 	slices.Sort(known)
 	if listed := slices.Sorted(maps.Keys(readDifferences(t))); !slices.Equal(listed, known) {
 		t.Errorf("manual: %q\ntest:   %q", listed, known)

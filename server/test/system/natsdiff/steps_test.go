@@ -72,7 +72,8 @@ func (r *run) publish() {
 	subject := r.subject()
 	header := oneOf(r, nil, nil, nats.Header{"A": {"1", "2"}}, nats.Header{"Nats-Msg-Id": {fmt.Sprint(r.IntN(5))}},
 		nats.Header{"Key": {subject}, "Nats-Subject": {"z"}}, nats.Header{"Key": {"k"}, "Timestamp": {"2020-01-01T00:00:00Z"}},
-		oneOf(r, nil, nats.Header{"Nats-Rollup": {oneOf(r, "sub", "sub", "all")}}, nats.Header{"Nats-Expected-Last-Subject-Sequence": {fmt.Sprint(r.IntN(r.published + 1))}}))
+		oneOf(r, nil, nats.Header{"Nats-Rollup": {oneOf(r, "sub", "sub", "all")}},
+			nats.Header{"Nats-Expected-Last-Subject-Sequence": {fmt.Sprint(r.IntN(r.published + 1))}}))
 	if header["Nats-Rollup"] != nil && (r.config["max_msgs"] != -1 || r.config["max_bytes"] != -1 || r.hasPending()) && r.accepts[removedMessages] {
 		header = nil
 	}
@@ -131,7 +132,8 @@ func (r *run) deleteMessage() {
 func (r *run) updateStream() {
 	config := maps.Clone(r.config)
 	maps.Copy(config, oneOf(r, object{"deny_purge": r.IntN(2) == 0}, object{"deny_delete": r.IntN(2) == 0}, object{"storage": "file"},
-		r.limits(), r.limits(), object{"description": "new"}, object{"max_consumers": 2}, object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
+		r.limits(), r.limits(), object{"description": "new"}, object{"max_consumers": 2},
+		object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
 	if r.isQueue() { // nats-server keeps acknowledged messages whose subjects have left the stream
 		config["subjects"] = r.config["subjects"]
 	}
@@ -166,7 +168,10 @@ func (r *run) filter() object {
 func (r *run) createConsumer(name string) {
 	config := object{"durable_name": name, "ack_policy": "none"}
 	if r.IntN(6) > 0 {
-		maps.Copy(config, object{"ack_policy": oneOf(r, "explicit", "explicit", "explicit", "all"), "ack_wait": never, "max_deliver": oneOf(r, -1, -1, 1, 2, 3), "max_ack_pending": oneOf(r, 0, 1, 2, 5, 200_000)})
+		maps.Copy(config, object{
+			"ack_policy": oneOf(r, "explicit", "explicit", "explicit", "all"), "ack_wait": never,
+			"max_deliver": oneOf(r, -1, -1, 1, 2, 3), "max_ack_pending": oneOf(r, 0, 1, 2, 5, 200_000),
+		})
 	}
 	filter := r.filter()
 	maps.Copy(config, filter)

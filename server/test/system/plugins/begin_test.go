@@ -52,7 +52,8 @@ func TestANewPluginPassesItsSuite(t *testing.T) {
 			if commands < 5 {
 				t.Errorf("the README has only %d commands", commands)
 			}
-			if out, code := client(t, filepath.Dir(a.dir), "plugin", "new", kind, "mine", "--dir", "begun"); code != 1 || !strings.Contains(out, "is not empty") {
+			if out, code := client(t, filepath.Dir(a.dir), "plugin", "new", kind, "mine", "--dir", "begun"); code != 1 ||
+				!strings.Contains(out, "is not empty") {
 				t.Errorf("a second time: [%d] %s", code, out)
 			}
 		})
@@ -97,7 +98,8 @@ func TestANewPluginIsTheExample(t *testing.T) {
 
 func TestWhatCannotBeBegunIsRefused(t *testing.T) {
 	for args, want := range map[string]string{
-		"bridge mine": "there is a skeleton of a partitioner, of storage, of metadata and of objects, not of", "partitioner Mine": "lowercase letters", "partitioner ../mine": "lowercase letters",
+		"bridge mine":      "there is a skeleton of a partitioner, of storage, of metadata and of objects, not of",
+		"partitioner Mine": "lowercase letters", "partitioner ../mine": "lowercase letters",
 		"partitioner -mine": "--help", "storage": "an argument is missing",
 	} {
 		dir := t.TempDir()
@@ -106,7 +108,8 @@ func TestWhatCannotBeBegunIsRefused(t *testing.T) {
 			t.Errorf("%s: [%d] %s, and %d files, %v", args, code, out, len(entries), err)
 		}
 	}
-	if out, code := client(t, t.TempDir(), "plugin", "new", "storage", "mine", "--checkout", "."); code != 1 || !strings.Contains(out, "is not a Trunkline source tree") {
+	if out, code := client(t, t.TempDir(), "plugin", "new", "storage", "mine", "--checkout", "."); code != 1 ||
+		!strings.Contains(out, "is not a Trunkline source tree") {
 		t.Errorf("[%d] %s", code, out)
 	}
 }
@@ -129,7 +132,8 @@ func TestAnInstalledPluginIsWhatTheServerStarts(t *testing.T) {
 	shelf := newShelf(t)
 	i := install(t, built("prefix"), "--kind", "partitioner", "--name", "prefix", "--dir", shelf.dir)
 	e := &entry{kind: "partitioner", name: "prefix", path: i.Path, sha256: i.SHA256}
-	if i.Version != "1.0.0" || i.Kind != "partitioner" || i.Name != "prefix" || i.Replaces != "" || i.Path != filepath.Join(shelf.dir, "trunkline-plugin-partitioner-prefix") {
+	if i.Version != "1.0.0" || i.Kind != "partitioner" || i.Name != "prefix" || i.Replaces != "" ||
+		i.Path != filepath.Join(shelf.dir, "trunkline-plugin-partitioner-prefix") {
 		t.Errorf("%+v", i)
 	}
 	shelf.named = append(shelf.named, e)
@@ -185,9 +189,11 @@ func TestWhatIsNoPluginIsNotInstalled(t *testing.T) {
 		code int
 		want string
 	}{
-		"a script that ends":            {[]string{script, "--dir", good}, 1, "exit status 7"},
-		"another name":                  {append(sound, "--name", "other", "--dir", good), 1, "does not start as this plugin"},
-		"another kind":                  {[]string{built("prefix"), "--kind", "storage", "--name", "prefix", "--dir", good}, 1, "does not start as this plugin"},
+		"a script that ends": {[]string{script, "--dir", good}, 1, "exit status 7"},
+		"another name":       {append(sound, "--name", "other", "--dir", good), 1, "does not start as this plugin"},
+		"another kind": {
+			[]string{built("prefix"), "--kind", "storage", "--name", "prefix", "--dir", good}, 1, "does not start as this plugin",
+		},
 		"a bad configuration":           {append(sound, "--name", "prefix", "--dir", good, "--config", `{"separator":"two"}`), 1, "is not one byte long"},
 		"a configuration that is none":  {append(sound, "--name", "prefix", "--dir", good, "--config", `{`), 2, "is not valid JSON"},
 		"no kind there is":              {append(sound[:1:1], "--kind", "bridge", "--name", "prefix", "--dir", good), 2, "storage, partitioner or metadata"},

@@ -288,7 +288,8 @@ func TestPublishesAreRefusedWhenAStartFailsOrTheirTimeEnds(t *testing.T) {
 			}
 			harness.Eventually(t, "it has ended", func() bool { return info(t, l, "partitioner/prefix").PID != pid })
 			answers := pipeline(l, 600)
-			if slices.ContainsFunc(answers, func(got string) bool { return !strings.HasPrefix(got, "-ERR PARTITIONER_UNAVAILABLE ") }) || !strings.Contains(answers[0], c.says) {
+			if slices.ContainsFunc(answers, func(got string) bool { return !strings.HasPrefix(got, "-ERR PARTITIONER_UNAVAILABLE ") }) ||
+				!strings.Contains(answers[0], c.says) {
 				t.Errorf("the answers are %q to %q", answers[0], answers[len(answers)-1])
 			}
 			if n := len(published(t, s)); n > 0 {
@@ -347,7 +348,9 @@ func wantDoctor(t *testing.T, s *harness.Server, text string) {
 	harness.Eventually(t, fmt.Sprintf("doctor says %q", text), func() bool {
 		out, _, _ = cli(t, s, "doctor")
 		has := func(text string) bool {
-			return slices.ContainsFunc(strings.Split(out, "\n"), func(line string) bool { return !strings.HasPrefix(line, "ok") && strings.Contains(line, text) })
+			return slices.ContainsFunc(strings.Split(out, "\n"), func(line string) bool {
+				return !strings.HasPrefix(line, "ok") && strings.Contains(line, text)
+			})
 		}
 		if text == "" {
 			return !has("partitioner/") && !has("storage/")

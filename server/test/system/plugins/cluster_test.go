@@ -112,7 +112,8 @@ func TestBrokersThatDifferMoveNoKey(t *testing.T) {
 		b[i].configure(config)
 	}
 	third := info(t, b[2].Dial(), "partitioner/prefix").PID
-	b[2].run("plugin reload partitioner/prefix --all", 1, "broker 1: reloaded\nbroker 2: failed\nbroker 3: left out\n", "stopped at broker 2", "would move keys")
+	b[2].run("plugin reload partitioner/prefix --all", 1,
+		"broker 1: reloaded\nbroker 2: failed\nbroker 3: left out\n", "stopped at broker 2", "would move keys")
 	if info(t, b[2].Dial(), "partitioner/prefix").PID != third {
 		t.Error("the third broker has reloaded its plugin")
 	}

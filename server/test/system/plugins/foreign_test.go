@@ -113,7 +113,8 @@ func TestExecutablesThatAreNotStarted(t *testing.T) {
 	shelf.put("partitioner", "typo", built("prefix"), `{seperator: x}`)
 	for name, script := range map[string]string{
 		"garbage": "echo hello, world; exec sleep 600", "version": "echo '1|99|unix|/nowhere/plugin1|grpc|'; exec sleep 600",
-		"crash": "echo the flux capacitor is missing >&2; exit 7", "hang": "exec sleep 600", "elsewhere": "echo '1|1|unix|/nowhere/plugin1|grpc|'; exec sleep 600",
+		"crash": "echo the flux capacitor is missing >&2; exit 7", "hang": "exec sleep 600",
+		"elsewhere": "echo '1|1|unix|/nowhere/plugin1|grpc|'; exec sleep 600",
 	} {
 		shelf.putText("partitioner", name, "#!/bin/sh\n"+script+"\n", "")
 	}
@@ -172,7 +173,8 @@ func TestAPluginOfAnotherProtocolIsNamedAtOnce(t *testing.T) {
 			if p := info(t, l, plugin); p.State != "stopped" || p.PID != 0 || !strings.Contains(p.LastError, "the plugin speaks version 2") {
 				t.Errorf("%+v", p)
 			}
-			if said := s.Stderr(); strings.Count(said, "its interpreter is not verified") != 1 || strings.Count(said, "plugin speaks no supported protocol version") != 1 {
+			if said := s.Stderr(); strings.Count(said, "its interpreter is not verified") != 1 ||
+				strings.Count(said, "plugin speaks no supported protocol version") != 1 {
 				t.Errorf("it was started more than once:\n%s", said)
 			}
 			e.write(t, "#!/bin/sh\nexec "+built(of.name)+"\n")
@@ -213,7 +215,8 @@ func TestLiesAreFound(t *testing.T) {
 				}
 			}
 			if lie != "late" && lie != "hang" && lie != "crash" { // of which one answer may be an accident
-				if p := info(t, l, "partitioner/liar"); p.State != "ready" || !strings.Contains(p.LastError, "topic t: ") || !strings.Contains(p.LastError, says) {
+				if p := info(t, l, "partitioner/liar"); p.State != "ready" ||
+					!strings.Contains(p.LastError, "topic t: ") || !strings.Contains(p.LastError, says) {
 					t.Errorf("the operator is told %+v", p)
 				}
 				if log := s.Stderr(); strings.Count(log, "plugin has failed") != 1 || !strings.Contains(log, says) {
@@ -244,7 +247,8 @@ func TestAPlanOfItsOwnIsRefused(t *testing.T) {
 	shelf := newShelf(t)
 	shelf.put("partitioner", "liar", built("liar"), "{lie: plan}")
 	l := shelf.serve().Dial()
-	if got := l.Ask("TOPIC CREATE t partitioner=liar"); !strings.HasPrefix(got, "-ERR PARTITIONER_UNAVAILABLE ") || !strings.Contains(got, `kind "mine" is not known`) {
+	if got := l.Ask("TOPIC CREATE t partitioner=liar"); !strings.HasPrefix(got, "-ERR PARTITIONER_UNAVAILABLE ") ||
+		!strings.Contains(got, `kind "mine" is not known`) {
 		t.Error(got)
 	}
 }
@@ -278,7 +282,8 @@ func TestConfigurationThatCannotBe(t *testing.T) {
 	} {
 		shelf.rest = test.rest
 		shelf.save()
-		out, err := exec.Command(harness.Binary("trunkline-server"), "-c", shelf.file, "--data", t.TempDir(), "--listen", "127.0.0.1:0", "--http", "-").CombinedOutput()
+		out, err := exec.Command(harness.Binary("trunkline-server"), "-c", shelf.file,
+			"--data", t.TempDir(), "--listen", "127.0.0.1:0", "--http", "-").CombinedOutput()
 		if err == nil || !strings.Contains(string(out), test.says) {
 			t.Errorf("%q: %v, %s", test.rest, err, out)
 		}

@@ -334,7 +334,8 @@ func TestAWildcardSubscriptionTakesUpWhatHeals(t *testing.T) {
 			got = c.Read()
 		}
 		if !strings.HasPrefix(got, "-ERR ASYNC STORAGE_UNAVAILABLE 'SUB "+at+": partition shop.orders/1 is offline: ") ||
-			!strings.HasSuffix(got, "; the subscription resumes when it is served again'") || strings.Contains(got, "(and 1 more of its topic)") != (position == "") {
+			!strings.HasSuffix(got, "; the subscription resumes when it is served again'") ||
+			strings.Contains(got, "(and 1 more of its topic)") != (position == "") {
 			t.Errorf("%q is told %s", position, got)
 		}
 	}

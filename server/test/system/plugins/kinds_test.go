@@ -134,7 +134,8 @@ func TestAServerWithoutItsMetadataSaysWhy(t *testing.T) {
 			test.spoil(shelf.put("metadata", "keeper", built("keeper"), ""))
 			shelf.rest = "metadata: keeper\n"
 			shelf.save()
-			out, err := exec.Command(harness.Binary("trunkline-server"), "-c", shelf.file, "--data", t.TempDir(), "--listen", "127.0.0.1:0", "--http", "-").CombinedOutput()
+			out, err := exec.Command(harness.Binary("trunkline-server"), "-c", shelf.file,
+				"--data", t.TempDir(), "--listen", "127.0.0.1:0", "--http", "-").CombinedOutput()
 			if err == nil || !strings.Contains(string(out), test.says) {
 				t.Errorf("%v: %s", err, out)
 			}

@@ -57,7 +57,8 @@ func TestHUPSaysWhichPluginsItLeavesAlone(t *testing.T) {
 	shelf.put("storage", "onefile", built("onefile"), "")
 	e.config = "{separator: /}"
 	shelf.named = slices.DeleteFunc(shelf.named, func(e *entry) bool { return e.name == "spare" })
-	added, changed, removed := "WARN storage/onefile added: trunkline plugin reload storage/onefile", "WARN partitioner/prefix changed: trunkline plugin reload partitioner/prefix",
+	added, changed, removed := "WARN storage/onefile added: trunkline plugin reload storage/onefile",
+		"WARN partitioner/prefix changed: trunkline plugin reload partitioner/prefix",
 		"WARN partitioner/spare removed: restart the server"
 	want("all three", changed, removed, added)
 	ask(t, l, "PLUGIN RELOAD storage/onefile", "+OK storage/onefile")

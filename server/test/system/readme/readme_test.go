@@ -277,7 +277,8 @@ func playPage(t *testing.T, page string) {
 			if downloadLine.MatchString("$ " + step.Command) { // its output depends on caches
 				step.Want, step.Code = "…", "0"
 			}
-			step.Command = strings.NewReplacer("/var/lib", home, shownNATS, `"$NATS"`, "go run github.com/", `go -C "$TRUNKLINE" run github.com/`).Replace(step.Command)
+			step.Command = strings.NewReplacer("/var/lib", home, shownNATS, `"$NATS"`,
+				"go run github.com/", `go -C "$TRUNKLINE" run github.com/`).Replace(step.Command)
 			console.Play(t, []harness.Step{step}, here)
 		}
 	}

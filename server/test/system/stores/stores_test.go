@@ -292,7 +292,8 @@ func TestArchiveKeepsObjectsAndLetsThemGo(t *testing.T) {
 	// A batch goes to a client as it lies there.
 	c = s.Dial()
 	var offset, end, from, size int
-	if _, err := fmt.Sscanf(c.Ask("FETCH a/0@299"), "BATCH a/0@%d %d %d %d", &offset, &end, &from, &size); err != nil || offset != 299 || end != 300 || from != 299 {
+	if _, err := fmt.Sscanf(c.Ask("FETCH a/0@299"), "BATCH a/0@%d %d %d %d", &offset, &end, &from, &size); err != nil ||
+		offset != 299 || end != 300 || from != 299 {
 		t.Fatalf("fetch: %d %d %d %d, %v", offset, end, from, size, err)
 	}
 	if batch := c.ReadN(size); !strings.Contains(batch, body) {

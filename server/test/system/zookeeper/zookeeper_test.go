@@ -284,8 +284,9 @@ func TestBrokerUsesTLSAndNotesTheOpenStore(t *testing.T) {
 	t.Parallel()
 	ca := testcert.NewCA(t)
 	own := ca.Client(t, "broker")
-	s := harness.StartIn(t, []string{"TRUNKLINE_ZOOKEEPER_CA_FILE=" + ca.File, "TRUNKLINE_ZOOKEEPER_CERT_FILE=" + own.CertFile, "TRUNKLINE_ZOOKEEPER_KEY_FILE=" + own.KeyFile,
-		"TRUNKLINE_CLUSTER_SESSION=20s"}, "--zookeeper", zookeepertest.StartTLS(t, ca))
+	s := harness.StartIn(t,
+		[]string{"TRUNKLINE_ZOOKEEPER_CA_FILE=" + ca.File, "TRUNKLINE_ZOOKEEPER_CERT_FILE=" + own.CertFile, "TRUNKLINE_ZOOKEEPER_KEY_FILE=" + own.KeyFile,
+			"TRUNKLINE_CLUSTER_SESSION=20s"}, "--zookeeper", zookeepertest.StartTLS(t, ca))
 	ask(t, s, "TOPIC CREATE orders", "+OK orders")
 	console := harness.NewConsole(t, s.Client)
 	harness.Eventually(t, "doctor succeeds with a note", func() bool {

@@ -118,7 +118,10 @@ func elements(v reflect.Value) (n int) {
 
 func TestALongNameCountsForEachOfItsPartitions(t *testing.T) {
 	for bytes, want := range map[int]error{249: nil, 30_000: ErrTooMany} {
-		r := &kmsg.OffsetFetchRequest{Version: 7, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: string(make([]byte, bytes)), Partitions: make([]int32, 90_000)}}}
+		r := &kmsg.OffsetFetchRequest{
+			Version: 7,
+			Topics:  []kmsg.OffsetFetchRequestTopic{{Topic: string(make([]byte, bytes)), Partitions: make([]int32, 90_000)}},
+		}
 		if _, err := Decode(kmsg.NewRequestFormatter().AppendRequest(nil, r, 1)[4:]); err != want {
 			t.Errorf("a name of %d bytes: %v", bytes, err)
 		}

@@ -128,7 +128,8 @@ func TestFailedCommandNamesTheReason(t *testing.T) {
 		name, address, want string
 	}{
 		{"nothing listens", testenv.ReserveAddress(t), "connection refused"},
-		{"connection is refused", listen(t, func(string) string { return "-ERR LIMIT_EXCEEDED 'too many connections'\r\n" }), "it refuses the connection: -ERR LIMIT_EXCEEDED ’too many connections’"},
+		{"connection is refused", listen(t, func(string) string { return "-ERR LIMIT_EXCEEDED 'too many connections'\r\n" }),
+			"it refuses the connection: -ERR LIMIT_EXCEEDED ’too many connections’"},
 		{"no answer to CONNECT", listen(t, func(string) string { return "PING\r\n" }), "it does not answer"},
 		{"connection ends", listen(t, accepting("")), "the connection was closed"},
 		{"malformed answer", listen(t, accepting("HMSG x 1 9 5\r\n")), `malformed frame: bad size in a message for "x"`},

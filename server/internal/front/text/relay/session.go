@@ -352,7 +352,8 @@ func (s *Session) Ended(reason error) {
 		return
 	}
 	for group := range joined {
-		e := errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member any more, because the broker that runs the consumer groups has gone: %v", reason), "send LEAVE, then JOIN again")
+		e := errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is not a member any more, "+
+			"because the broker that runs the consumer groups has gone: %v", reason), "send LEAVE, then JOIN again")
 		s.Box.Send(func(dst []byte) []byte { return line.AppendAsyncErr(dst, e, "JOIN "+group) })
 	}
 	for _, sub := range subs {

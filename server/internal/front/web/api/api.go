@@ -121,7 +121,8 @@ func New(g *web.Gate) http.Handler {
 
 func unknownRoute(w http.ResponseWriter, r *http.Request, _ *service.Client) {
 	web.Fail(w, r, errcode.New(errcode.UnknownRoute, fmt.Sprintf("the API has no path %q", request.Clip(r.URL.Path)),
-		"paths begin with /v1/topics, /v1/groups, /v1/transactions, /v1/buckets, /v1/tier, /v1/mirrors, /v1/users or /v1/cluster, and a / in a name is %2F; GET /v1/openapi.yaml describes them"))
+		"paths begin with /v1/topics, /v1/groups, /v1/transactions, /v1/buckets, /v1/tier, /v1/mirrors, "+
+			"/v1/users or /v1/cluster, and a / in a name is %2F; GET /v1/openapi.yaml describes them"))
 }
 
 func (c *call) dispatch(byMethod map[string]route) *errcode.Error {

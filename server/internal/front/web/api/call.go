@@ -132,7 +132,8 @@ func (c *call) decode(into any, example string) *errcode.Error {
 		err = errors.New("it is empty")
 	}
 	if err != nil {
-		return errcode.New(errcode.BadJSON, "the body cannot be read: "+errcode.Clean(strings.TrimPrefix(request.JSONFault(err), "json: ")), "send JSON such as "+example)
+		return errcode.New(errcode.BadJSON,
+			"the body cannot be read: "+errcode.Clean(strings.TrimPrefix(request.JSONFault(err), "json: ")), "send JSON such as "+example)
 	}
 	return nil
 }

@@ -41,7 +41,8 @@ var templates = sync.OnceValue(func() *template.Template {
 })
 
 // policy allows only the console's own files, and no inline script or style.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
+	"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 // section is an entry of the navigation.
 type section struct {
@@ -263,7 +264,8 @@ func (v *visit) authorizeSome(action service.Action, pattern string) *errcode.Er
 func (v *visit) checkConfirmed(noun, name, id string) *errcode.Error {
 	switch form := v.r.PostForm; {
 	case form.Has("id") && form.Get("id") != id:
-		return errcode.New(errcode.ExpectationFailed, "another "+noun+" has this name now", "nothing was deleted; check the numbers below before you confirm again")
+		return errcode.New(errcode.ExpectationFailed, "another "+noun+" has this name now",
+			"nothing was deleted; check the numbers below before you confirm again")
 	case form.Get("confirm") != name:
 		return errcode.New(errcode.BadArgs, "that is not the name of this "+noun, "type "+name)
 	}

@@ -161,7 +161,8 @@ func TestStreamBeyondTheLimitEndsWithAReason(t *testing.T) {
 }
 
 func TestPagesWithoutALoginHaveThePolicy(t *testing.T) {
-	for path, want := range map[string]int{"/static/console.js": http.StatusOK, "/static/nothing": http.StatusNotFound, "/pages/layout.html": http.StatusNotFound} {
+	for path, want := range map[string]int{"/static/console.js": http.StatusOK,
+		"/static/nothing": http.StatusNotFound, "/pages/layout.html": http.StatusNotFound} {
 		w := httptest.NewRecorder()
 		New(nil).ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 		if w.Code != want || w.Header().Get("Content-Security-Policy") != policy {
@@ -173,7 +174,9 @@ func TestPagesWithoutALoginHaveThePolicy(t *testing.T) {
 // The browser tests have no moves, because they end too soon to be seen.
 func TestMovesShowProgressAndObstacles(t *testing.T) {
 	moves := answer.ReplicaMoves{
-		Moves: []answer.ReplicaMove{{Topic: "orders", From: []int32{1, 2}, To: []int32{2, 3}, Bytes: 9, Copied: 4, State: answer.MoveStalled, Reason: "disk full"}},
+		Moves: []answer.ReplicaMove{
+			{Topic: "orders", From: []int32{1, 2}, To: []int32{2, 3}, Bytes: 9, Copied: 4, State: answer.MoveStalled, Reason: "disk full"},
+		},
 		Stuck: []answer.Obstacle{{Topic: "tips", Reason: "no leader"}}, StuckCount: 1,
 	}
 	var page strings.Builder

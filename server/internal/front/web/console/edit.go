@@ -50,7 +50,8 @@ func (v *visit) readDraft(t topicRow) (*recordDraft, *errcode.Error) {
 		shown += len(h.Key) + len(": \n") + len(h.Value)
 	}
 	if shown > singleBytes {
-		return nil, errcode.New(errcode.TooLarge, "the console edits records of up to "+size(singleBytes), "use trunkline get --json and trunkline pub --records")
+		return nil, errcode.New(errcode.TooLarge, "the console edits records of up to "+size(singleBytes),
+			"use trunkline get --json and trunkline pub --records")
 	}
 	if !budget.FromContext(v.r.Context()).Try(editGrowth*shown + 2*int(v.r.ContentLength)) {
 		return nil, budget.ErrFull

@@ -138,7 +138,8 @@ func (v *visit) group(g answer.GroupInfo) *errcode.Error {
 	v.set(data{"DelayedOffsets": offsets})
 	drawn := v.charts(service.Group(g.Name), lagSeries)
 	return v.show(data{
-		"State": groupState(g.Members, g.UnknownPartitions, lag.LagSeconds), "Lag": lag, "Members": members(g, lag), "Charts": drawn, "Trend": trend(drawn.points),
+		"State": groupState(g.Members, g.UnknownPartitions, lag.LagSeconds), "Lag": lag,
+		"Members": members(g, lag), "Charts": drawn, "Trend": trend(drawn.points),
 		"List": paginate(v.r.Form, lag.Partitions, nil, nil),
 	})
 }

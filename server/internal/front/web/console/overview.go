@@ -42,7 +42,10 @@ type finding struct {
 }
 
 // checkPages has the page for the findings of a check.
-var checkPages = map[string]string{"cluster": "/brokers", "plugins": "/plugins", "bridges": "/bridges", "mirrors": "/mirrors", "topics": "/topics", "groups": "/groups"}
+var checkPages = map[string]string{
+	"cluster": "/brokers", "plugins": "/plugins", "bridges": "/bridges",
+	"mirrors": "/mirrors", "topics": "/topics", "groups": "/groups",
+}
 
 // findings shows the worst first. The parameter problems limits them to those for the overview.
 func (v *visit) findings() *errcode.Error {

@@ -64,7 +64,8 @@ func newRecordDraft(r *records.Record, subjects string) *recordDraft {
 }
 
 func isRecorded(patterns string, subject []byte) bool {
-	return address.ValidSubject(subject) && slices.ContainsFunc(strings.Split(patterns, ","), func(pattern string) bool { return address.Records(pattern, subject) })
+	return address.ValidSubject(subject) &&
+		slices.ContainsFunc(strings.Split(patterns, ","), func(pattern string) bool { return address.Records(pattern, subject) })
 }
 
 // complete adds the subject to the edited record, and refuses edits that would not have the intended effect.

@@ -38,7 +38,8 @@ func (v *visit) schedules(t topicRow) *errcode.Error {
 	return v.show(data{"List": list, "From": from, "Err": err})
 }
 
-var errScheduleEnded = errcode.New(errcode.ExpectationFailed, "the schedule has been published, replaced or cancelled meanwhile", "nothing was changed; open the list of schedules again")
+var errScheduleEnded = errcode.New(errcode.ExpectationFailed,
+	"the schedule has been published, replaced or cancelled meanwhile", "nothing was changed; open the list of schedules again")
 
 // cancel identifies a schedule by its subject and its offset, because a new schedule replaces the one of its subject.
 func (v *visit) cancel(t topicRow) *errcode.Error {

@@ -71,12 +71,16 @@ func TestPagesDoNotShowErrorsAsEmptyResults(t *testing.T) {
 		data       data
 		want, lack string
 	}{
-		"overview": {data{"Topics": 0, "Sum": answer.TopicActivity{}, "Busiest": []topicRow{{}}, "ActivityErr": failure, "GroupsErr": failure}, "≥ 0", "No groups"},
-		"letters":  {data{"Group": answer.GroupInfo{}, "Letters": "dead", "Offline": []int{1}}, "cannot be read now: 1", "No recent dead letters"},
+		"overview": {
+			data{"Topics": 0, "Sum": answer.TopicActivity{}, "Busiest": []topicRow{{}}, "ActivityErr": failure, "GroupsErr": failure},
+			"≥ 0", "No groups",
+		},
+		"letters": {data{"Group": answer.GroupInfo{}, "Letters": "dead", "Offline": []int{1}}, "cannot be read now: 1", "No recent dead letters"},
 	} {
 		c.data["May"] = allOffers{}
 		var text strings.Builder
-		if err := templates().ExecuteTemplate(&text, page, c.data); err != nil || !strings.Contains(text.String(), c.want) || strings.Contains(text.String(), c.lack) {
+		if err := templates().ExecuteTemplate(&text, page, c.data); err != nil ||
+			!strings.Contains(text.String(), c.want) || strings.Contains(text.String(), c.lack) {
 			t.Errorf("%s: %v\n%s", page, err, &text)
 		}
 	}

@@ -245,8 +245,9 @@ func (v *visit) alter(t topicRow) *errcode.Error {
 		return slices.ContainsFunc(changes, func(f field) bool { return strings.HasPrefix(f.Key, prefix) })
 	}
 	v.set(data{"Changes": changes, "Retains": changed("retention."), "Reorders": changed("partition"),
-		"Untiers":  t.setting("tier") == "on" && changed("tier"),
-		"Compacts": changed("compact.") || slices.ContainsFunc(changes, func(f field) bool { return f.Key == "cleanup" && strings.Contains(f.Value, "compact") })})
+		"Untiers": t.setting("tier") == "on" && changed("tier"),
+		"Compacts": changed("compact.") ||
+			slices.ContainsFunc(changes, func(f field) bool { return f.Key == "cleanup" && strings.Contains(f.Value, "compact") })})
 	if !v.isPost() {
 		return v.show(nil)
 	}

@@ -134,7 +134,8 @@ func (v *visit) changePassword() *errcode.Error {
 		return err
 	}
 	if !v.client.MaySetPassword(info.Name) {
-		return errcode.New(errcode.NotAllowed, "you have not logged in with your password, so you may not change it", "log in with the password, or ask an administrator")
+		return errcode.New(errcode.NotAllowed, "you have not logged in with your password, so you may not change it",
+			"log in with the password, or ask an administrator")
 	}
 	v.set(data{"Info": info})
 	if !v.isPost() {

@@ -19,16 +19,18 @@ var (
 	topicWrittenBytes   = desc("topic_written_bytes_total", "Bytes of record batches that this broker has written to the topic as the leader.", "topic")
 	topicRecords        = desc("topic_records", "Records in the partitions of the topic that this broker leads.", "topic")
 	topicBytes          = desc("topic_stored_bytes", "Size of the partitions of the topic that this broker leads.", "topic")
-	topicReplicaLag     = desc("topic_replica_lag_records", "Largest follower lag, in records, among the topic's partitions that this broker leads. Only in a cluster.", "topic")
-	topicsLeftOut       = desc("topics_without_metrics", "Topics that have no metrics, because this broker reports at most 1,000 topics.")
-	replicaLag          = desc("replica_lag_records", "Lag of the follower, in records, summed over all partitions that this broker leads. Only in a cluster.", "follower")
-	isrShrinks          = desc("isr_shrinks_total", "Times that a partition led by this broker has lost in-sync replicas. Only in a cluster.")
-	isrExpansions       = desc("isr_expansions_total", "Times that a partition led by this broker has gained in-sync replicas. Only in a cluster.")
-	elections           = desc("elections_total", "Times that this broker has become the leader of a partition. Only in a cluster.")
-	uncleanElections    = desc("unclean_elections_total", "Unclean leader elections, which may have lost records. Only in a cluster.")
-	movesEnded          = desc("moves_total", "Replica moves that have finished in partitions led by this broker. Only in a cluster.")
-	diskFree            = desc("disk_free_bytes", "Free space on the disk of the data directory.")
-	diskSize            = desc("disk_size_bytes", "Size of the disk that holds the data directory.")
+	topicReplicaLag     = desc("topic_replica_lag_records",
+		"Largest follower lag, in records, among the topic's partitions that this broker leads. Only in a cluster.", "topic")
+	topicsLeftOut = desc("topics_without_metrics", "Topics that have no metrics, because this broker reports at most 1,000 topics.")
+	replicaLag    = desc("replica_lag_records",
+		"Lag of the follower, in records, summed over all partitions that this broker leads. Only in a cluster.", "follower")
+	isrShrinks       = desc("isr_shrinks_total", "Times that a partition led by this broker has lost in-sync replicas. Only in a cluster.")
+	isrExpansions    = desc("isr_expansions_total", "Times that a partition led by this broker has gained in-sync replicas. Only in a cluster.")
+	elections        = desc("elections_total", "Times that this broker has become the leader of a partition. Only in a cluster.")
+	uncleanElections = desc("unclean_elections_total", "Unclean leader elections, which may have lost records. Only in a cluster.")
+	movesEnded       = desc("moves_total", "Replica moves that have finished in partitions led by this broker. Only in a cluster.")
+	diskFree         = desc("disk_free_bytes", "Free space on the disk of the data directory.")
+	diskSize         = desc("disk_size_bytes", "Size of the disk that holds the data directory.")
 )
 
 // samples receives the values of one page.

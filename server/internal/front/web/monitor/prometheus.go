@@ -41,7 +41,9 @@ func NewWrites() *Writes {
 		}),
 		bytes:   prometheus.NewCounter(prometheus.CounterOpts{Name: "trunkline_written_bytes_total", Help: "Bytes of record batches written to logs."}),
 		records: prometheus.NewCounter(prometheus.CounterOpts{Name: "trunkline_written_records_total", Help: "Records written to logs."}),
-		failed:  prometheus.NewCounter(prometheus.CounterOpts{Name: "trunkline_write_errors_total", Help: "Groups of records that were not written, or whose outcome is unknown."}),
+		failed: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "trunkline_write_errors_total", Help: "Groups of records that were not written, or whose outcome is unknown.",
+		}),
 	}
 }
 
@@ -69,15 +71,16 @@ var bridgeLabels = []string{"bridge", "direction", "from", "to"}
 
 // The metrics. None has a label for partitions or clients, because there can be too many.
 var (
-	buildInfo       = desc("build_info", "Always 1. The label contains the server version.", "version")
-	up              = desc("ready", "1 if the broker is ready, as reported by /readyz.")
-	connections     = desc("connections", "Open client connections.")
-	connectionsAll  = desc("connections_total", "Client connections since the start.")
-	subscriptions   = desc("subscriptions", "Subscriptions of all clients.")
-	pendingBytes    = desc("pending_bytes", "Bytes that wait to be sent to clients.")
-	slowConsumers   = desc("slow_consumers_total", "Clients that were disconnected because they did not read live messages.")
-	kafkaRequests   = desc("kafka_requests_total", "Kafka protocol requests. Only with kafka.listen.", "request")
-	kafkaClosed     = desc("kafka_refused_connections_total", "Connections of Kafka clients that the server has closed, because of their input or a limit. Only with kafka.listen.")
+	buildInfo      = desc("build_info", "Always 1. The label contains the server version.", "version")
+	up             = desc("ready", "1 if the broker is ready, as reported by /readyz.")
+	connections    = desc("connections", "Open client connections.")
+	connectionsAll = desc("connections_total", "Client connections since the start.")
+	subscriptions  = desc("subscriptions", "Subscriptions of all clients.")
+	pendingBytes   = desc("pending_bytes", "Bytes that wait to be sent to clients.")
+	slowConsumers  = desc("slow_consumers_total", "Clients that were disconnected because they did not read live messages.")
+	kafkaRequests  = desc("kafka_requests_total", "Kafka protocol requests. Only with kafka.listen.", "request")
+	kafkaClosed    = desc("kafka_refused_connections_total",
+		"Connections of Kafka clients that the server has closed, because of their input or a limit. Only with kafka.listen.")
 	failedLogins    = desc("failed_logins_total", "Failed authentication attempts.")
 	refusals        = desc("refused_requests_total", "Requests that lacked a permission, and connections above the quota of their user.")
 	quotaWaits      = desc("quota_wait_seconds_total", "Time that the connections of a user have waited for its quota.", "user")
@@ -101,8 +104,10 @@ var (
 	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a running leader. Only in a cluster.")
 	damaged         = desc("damaged_replicas", "Replicas of this broker with corruption that could not be repaired. Only in a cluster.")
 	problems        = desc("problems", "Problems of this broker that need an operator, or the logs that have them; see CLUSTER INFO.", "kind")
-	certificateDue  = desc("certificate_renewal_timestamp_seconds", "Time at which the certificate file in this configuration option becomes overdue for renewal.", "key")
-	certificateEnd  = desc("certificate_expiry_timestamp_seconds", "Earliest expiry time of the certificates in the file that this configuration option names.", "key")
+	certificateDue  = desc("certificate_renewal_timestamp_seconds",
+		"Time at which the certificate file in this configuration option becomes overdue for renewal.", "key")
+	certificateEnd = desc("certificate_expiry_timestamp_seconds",
+		"Earliest expiry time of the certificates in the file that this configuration option names.", "key")
 	pluginUp        = desc("plugin_up", "1 if the plugin is ready.", "kind", "name")
 	pluginRestarts  = desc("plugin_restarts_total", "Restarts of the plugin.", "kind", "name")
 	groupMembers    = desc("group_members", "Connected members of the consumer group.", "group")
@@ -121,7 +126,8 @@ var (
 	groupLagSeconds = desc("group_lag_seconds", "Age of the oldest record that the consumer group has not processed.", "group")
 
 	transactionsOpen = desc("transactions_open", "Transactions that this broker coordinates and that have not ended.")
-	transactionAge   = desc("transaction_oldest_seconds", "Age of the oldest open transaction that this broker coordinates, or that is in a partition that it leads.")
+	transactionAge   = desc("transaction_oldest_seconds",
+		"Age of the oldest open transaction that this broker coordinates, or that is in a partition that it leads.")
 )
 
 // collector reads all values that are not recorded.

@@ -10,9 +10,10 @@ var (
 	tierCache     = desc("tier_cache_bytes", "Memory for records that were read from object storage.")
 	tierDeletions = desc("tier_pending_deletions", "Deleted topics whose objects are still in object storage. Only the controller counts them.")
 
-	tierLocal      = desc("tier_local_bytes", "Size on disk of the partitions of the tiered topic that this broker leads.", "topic")
-	tierRemote     = desc("tier_remote_bytes", "Size in object storage of the topic's partitions that this broker leads. Absent while it is unknown.", "topic")
-	tierObjects    = desc("tier_objects", "Objects that hold the records of the topic's partitions that this broker leads. Absent while it is unknown.", "topic")
+	tierLocal   = desc("tier_local_bytes", "Size on disk of the partitions of the tiered topic that this broker leads.", "topic")
+	tierRemote  = desc("tier_remote_bytes", "Size in object storage of the topic's partitions that this broker leads. Absent while it is unknown.", "topic")
+	tierObjects = desc("tier_objects",
+		"Objects that hold the records of the topic's partitions that this broker leads. Absent while it is unknown.", "topic")
 	tierBacklog    = desc("tier_backlog_bytes", "Size of the topic's closed segments that this broker has yet to upload.", "topic")
 	tierBacklogAge = desc("tier_backlog_seconds", "How long the topic's oldest segment has been waiting for upload at this leader.", "topic")
 	tierFailing    = desc("tier_failing_partitions", "Partitions of the topic that this broker leads and for which TOPIC INFO shows a tiering error.", "topic")

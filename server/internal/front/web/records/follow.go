@@ -44,7 +44,8 @@ type Event struct {
 func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send func(Event) error) *errcode.Error {
 	defer l.followers.Add(-1)
 	if l.followers.Add(1) > FollowersMax {
-		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d streams over HTTP", FollowersMax), "close one, or use another broker or a client library")
+		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d streams over HTTP", FollowersMax),
+			"close one, or use another broker or a client library")
 	}
 	if address.HasWildcard(q.Topic) {
 		return errcode.New(errcode.BadAddress, "a stream follows one topic or subject, not a pattern", "name the topic")

@@ -33,7 +33,8 @@ func (l *Log) ChangeKey(ctx context.Context, client *service.Client, c natsbucke
 	case err.Code == errcode.UnknownTopic, err.Code == errcode.NotSupported && !client.IsStored([]byte(subject)):
 		return none, natsbucket.Unknown(natsbucket.Keys(c.Bucket))
 	case err.Code == errcode.ExpectationFailed && c.Expected != nil:
-		return none, errcode.New(err.Code, fmt.Sprintf("the key %s has changed, and is not at revision %d", c.Key, *c.Expected), "nothing was stored; read the current value, and try again")
+		return none, errcode.New(err.Code, fmt.Sprintf("the key %s has changed, and is not at revision %d", c.Key, *c.Expected),
+			"nothing was stored; read the current value, and try again")
 	}
 	return none, err
 }

@@ -67,7 +67,8 @@ func (l *Log) PublishLines(ctx context.Context, client *service.Client, m Messag
 }
 
 // ErrTooManyLines refuses a request beyond the limits of PublishLines.
-var ErrTooManyLines = errcode.New(errcode.TooLarge, fmt.Sprintf("the request has more than %d records or %d bytes", LinesMax, LinesBytesMax), "nothing was stored; split it")
+var ErrTooManyLines = errcode.New(errcode.TooLarge,
+	fmt.Sprintf("the request has more than %d records or %d bytes", LinesMax, LinesBytesMax), "nothing was stored; split it")
 
 func (l *Log) prepareLine(m Message, format LineFormat) (prepared, *errcode.Error) {
 	line := m.Value

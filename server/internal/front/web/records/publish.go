@@ -186,7 +186,8 @@ func (f *inFlight) result() Result {
 
 // TooLarge returns the error for a record that exceeds PayloadMax.
 func (l *Log) TooLarge() *errcode.Error {
-	return errcode.New(errcode.TooLarge, fmt.Sprintf("the value and the headers have more than %d bytes", l.PayloadMax), "send less, or raise limits.payload and the topic's message.bytes")
+	return errcode.New(errcode.TooLarge, fmt.Sprintf("the value and the headers have more than %d bytes", l.PayloadMax),
+		"send less, or raise limits.payload and the topic's message.bytes")
 }
 
 func (l *Log) prepare(m Message) (address.Address, *service.Message, *errcode.Error) {

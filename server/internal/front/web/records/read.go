@@ -150,7 +150,8 @@ func ParseFrom(text string) (address.Position, Positions, *errcode.Error) {
 		id, badID := strconv.ParseUint(left, 10, 31)
 		off, badOffset := strconv.ParseUint(right, 10, 63)
 		if badID != nil || badOffset != nil {
-			return address.Position{}, nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not <partition>@<offset>", request.Clip(part)), "pass next or the id of an event unchanged")
+			return address.Position{}, nil, errcode.New(errcode.BadAddress,
+				fmt.Sprintf("%q is not <partition>@<offset>", request.Clip(part)), "pass next or the id of an event unchanged")
 		}
 		at[partition.ID(id)] = record.Offset(off)
 	}
@@ -179,7 +180,8 @@ func open(ctx context.Context, client *service.Client, q *Query, fallback string
 	}
 	for id := range at {
 		if q.Partition == nil && int(id) >= len(all) {
-			return nil, nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("%s has no partition %d", q.Topic, id), "continue only with offsets from the same topic")
+			return nil, nil, errcode.New(errcode.UnknownPartition,
+				fmt.Sprintf("%s has no partition %d", q.Topic, id), "continue only with offsets from the same topic")
 		}
 	}
 	deleted := record.Offset(0)
@@ -200,7 +202,8 @@ func open(ctx context.Context, client *service.Client, q *Query, fallback string
 		}
 	}
 	if deleted > 0 {
-		warnings = append(warnings, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%d records were deleted before they were read", deleted), "read sooner, or raise the retention of the topic"))
+		warnings = append(warnings, errcode.New(errcode.OffsetOutOfRange,
+			fmt.Sprintf("%d records were deleted before they were read", deleted), "read sooner, or raise the retention of the topic"))
 	}
 	return all, warnings, nil
 }
@@ -265,7 +268,8 @@ func (l *Log) Locate(ctx context.Context, client *service.Client, q Query) (Page
 func (l *Log) newScan(ctx context.Context, client *service.Client, q Query) (*scan, *errcode.Error) {
 	q.Limit = cmp.Or(q.Limit, LimitDefault)
 	if q.Limit < 0 || q.Limit > LimitMax {
-		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", q.Limit), fmt.Sprintf("choose 1 to %d, and continue with next", LimitMax))
+		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", q.Limit),
+			fmt.Sprintf("choose 1 to %d, and continue with next", LimitMax))
 	}
 	selector, err := l.newSelector(q)
 	if err != nil {

@@ -153,7 +153,8 @@ func (b *bank) readPage(ctx context.Context, name, from string, observe observer
 }
 
 func (b *bank) startJetStream(servers string) {
-	nc, err := nats.Connect(servers, nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+	nc, err := nats.Connect(servers, nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	if err != nil {
 		b.t.Fatal(err)
 	}

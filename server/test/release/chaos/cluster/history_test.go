@@ -193,7 +193,8 @@ func (h *history) summary() string {
 	for _, p := range h.polls {
 		read += len(p.records)
 	}
-	return fmt.Sprintf("%d records acknowledged (%d idempotent), %d refused, %d unknown, %d read; %d + %d commits, %d + %d positions, %d high watermarks; errors: %v",
+	return fmt.Sprintf("%d records acknowledged (%d idempotent), %d refused, %d unknown, %d read; "+
+		"%d + %d commits, %d + %d positions, %d high watermarks; errors: %v",
 		outcomes[testcluster.Acked], idempotent, outcomes[testcluster.Refused], outcomes[testcluster.Unknown], read,
 		len(h.commits), len(h.kafkaCommits), len(h.positions), len(h.kafkaPositions), len(h.watermarks), codes)
 }

@@ -49,7 +49,8 @@ func connectKafka(brokers []*testcluster.Broker, options ...kgo.Opt) *kgo.Client
 	for _, b := range brokers {
 		seeds = append(seeds, b.Kafka)
 	}
-	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(seeds...), kgo.MetadataMinAge(250*time.Millisecond), kgo.RequestTimeoutOverhead(3*time.Second), kgo.DialTimeout(2*time.Second),
+	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(seeds...), kgo.MetadataMinAge(250*time.Millisecond),
+		kgo.RequestTimeoutOverhead(3*time.Second), kgo.DialTimeout(2*time.Second),
 		kgo.AlwaysRetryEOF(), // the proxy of a dead broker accepts connections, and closes them
 		kgo.RetryBackoffFn(func(int) time.Duration { return 200 * time.Millisecond }))...)
 	if err != nil {
@@ -84,7 +85,8 @@ func (k *kafkaLoad) produce(ctx context.Context, name string, compression kgo.Co
 }
 
 func (k *kafkaLoad) consume(ctx context.Context, as poll, options ...kgo.Opt) {
-	c := connectKafka(k.brokers, append(options, kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()), kgo.FetchMaxWait(500*time.Millisecond))...)
+	c := connectKafka(k.brokers,
+		append(options, kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()), kgo.FetchMaxWait(500*time.Millisecond))...)
 	defer c.CloseAllowingRebalance()
 	for as.partition = range partitions {
 		k.history.addPoll(as)
@@ -133,7 +135,9 @@ func (k *kafkaLoad) watchPositions(ctx context.Context) {
 	c := connectKafka(k.brokers)
 	defer c.Close()
 	for pause(ctx, 300*time.Millisecond) {
-		begin, r := time.Now(), &kmsg.OffsetFetchRequest{Group: kafkaGroup, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0, 1, 2}}}}
+		begin, r := time.Now(), &kmsg.OffsetFetchRequest{
+			Group: kafkaGroup, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0, 1, 2}}},
+		}
 		res, err := r.RequestWith(ctx, c)
 		if err != nil || kafkaconn.Code(res) != 0 {
 			continue

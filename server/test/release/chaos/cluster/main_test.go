@@ -57,7 +57,10 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 		t.Fatalf("-faults %q selects no fault", *faultsFlag)
 	}
 	objects := startObjectStore(t)
-	c := testcluster.Start(t, testcluster.Options{Kafka: true, Etcd: *storeFlag == "etcd", Quorum: *storeFlag == "quorum", Ensemble: true, DiskBytes: diskBytes, Env: objects.env()})
+	c := testcluster.Start(t, testcluster.Options{
+		Kafka: true, Etcd: *storeFlag == "etcd", Quorum: *storeFlag == "quorum",
+		Ensemble: true, DiskBytes: diskBytes, Env: objects.env(),
+	})
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB %s", partitions, tieredTopics[topic]))
 	h := newHistory()
 	w := startWorkload(t, c, h)

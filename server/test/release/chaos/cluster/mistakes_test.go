@@ -14,7 +14,10 @@ import (
 func (n *nemesis) harmFiles(harm func(file string) error) {
 	n.WaitReplicated()
 	partition := n.random.IntN(partitions)
-	logs := []string{n.either.Dir(topic, partition), n.either.Dir(topic, partition), n.either.Dir(table, 0), n.either.Dir(queue, 0), n.either.Dir("__groups", 0)}
+	logs := []string{
+		n.either.Dir(topic, partition), n.either.Dir(topic, partition),
+		n.either.Dir(table, 0), n.either.Dir(queue, 0), n.either.Dir("__groups", 0),
+	}
 	postings := books[n.random.IntN(len(books))]
 	logs = append(logs, n.either.Dir(postings.topic, postings.partition), n.either.Dir(untiered, 0))
 	log := logs[n.random.IntN(len(logs))]

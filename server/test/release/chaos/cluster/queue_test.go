@@ -34,7 +34,8 @@ type jobs struct {
 
 // startQueue starts a publisher that repeats each job with its id until it is acknowledged, and two workers.
 func startQueue(t *testing.T, c *testcluster.Cluster, start func(reader bool, run func(context.Context))) *jobs {
-	nc, err := nats.Connect(c.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+	nc, err := nats.Connect(c.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +44,8 @@ func startQueue(t *testing.T, c *testcluster.Cluster, start func(reader bool, ru
 	j := &jobs{sequence: map[string]uint64{}, done: map[string]bool{}, found: findings{}}
 	var workers jetstream.Consumer
 	testcluster.Await(t, "the work queue is created", func() (err error) {
-		j.stream, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: queue, Retention: jetstream.WorkQueuePolicy, Replicas: 3, Duplicates: time.Hour})
+		j.stream, err = js.CreateStream(t.Context(),
+			jetstream.StreamConfig{Name: queue, Retention: jetstream.WorkQueuePolicy, Replicas: 3, Duplicates: time.Hour})
 		if err == nil {
 			workers, err = j.stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "workers", AckWait: 3 * time.Second})
 		}
