@@ -40,35 +40,6 @@ type Config struct {
 	Server string `json:"server"`
 }
 
-// source reads Kafka or JetStream. It changes nothing there.
-type source interface {
-	// describe returns the selected topics by name.
-	describe(ctx context.Context) (map[string]*sourceTopic, error)
-	// continues reports whether a source topic is the source of its copy, although its id has changed.
-	continues(ctx context.Context, t *topic) (bool, error)
-	// verify returns a stopError if the source no longer has the records of a copied log.
-	verify(ctx context.Context, l *copiedLog, tail mirroring.Tail) error
-	// follow copies what can change apart from the ends of the logs, such as committed offsets. It notes the
-	// groups and the failures in the topics.
-	follow(ctx context.Context, topics []*topic)
-	// copy appends records until a time, or until it has nothing to do. It notes failures in the logs.
-	copy(ctx context.Context, logs []*copiedLog, until time.Time)
-	// omissions returns the notes that concern the whole mirror. It is called after follow or survey. payloadMax is
-	// limits.payload of the local server.
-	omissions(topics []*sourceTopic, payloadMax int64) []string
-	// survey adds sizes, groups and users to the result of Check.
-	survey(ctx context.Context, topics map[string]*sourceTopic, s *Survey) error
-	close()
-}
-
-// openSource connects to the source. fail is called if the connection becomes unusable.
-func openSource(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, fail func(error)) (source, error) {
-	if c.NATS != "" {
-		return openJetStream(ctx, c, dialer, fail)
-	}
-	return openKafka(ctx, c, dialer)
-}
-
 // Start starts a mirror, which connects in the background. The caller must close it.
 func Start(c Config, dialer nats.Dialer, log *slog.Logger) (bridge.Bridge, error) {
 	if err := c.Check(); err != nil {

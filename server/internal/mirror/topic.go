@@ -12,48 +12,11 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
-	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
-
-// sourceTopic is a topic or stream as one check has found it.
-type sourceTopic struct {
-	id          string // see mirroring.State.Source; may be empty with err
-	err         error  // why it cannot be copied; a refusal unless a retry may help
-	logs        []sourceLog
-	settings    setting.Topic
-	partitioner string   // empty: the source does not store it
-	notes       []string // about settings that the copy does not honour
-	localKeys   []string // the source's settings for replication and tiering, which each cluster chooses for itself
-
-	isTrunkline     bool // only known with Kafka's protocol
-	kafkaID         [16]byte
-	stream          *streams.MirroredStream // nil for Kafka
-	listedConsumers int                     // including those that are not copied
-	state           streamState
-	address         string                 // of a stream; see mirroring.State.Address
-	created         time.Time              // of a stream
-	details         *streams.SourceDetails // nil unless the source is a Trunkline that reports them
-	recordsRequests bool                   // the mirror's own requests add messages to the stream
-}
-
-// sourceLog has the offsets [start, end).
-type sourceLog struct {
-	start, end    record.Offset
-	withheld      record.Offset // further offsets of a stream, which cannot be read yet
-	leader, epoch int32         // only in Kafka; the epoch is -1 if it is unknown
-	err           error         // why the offsets are unknown
-}
-
-// refusal is the reason why a topic gets no copy.
-type refusal struct {
-	error
-	needsOtherProtocol bool
-}
 
 // stopError means that the source does not continue a copy.
 type stopError string
