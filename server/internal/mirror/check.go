@@ -99,7 +99,7 @@ func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror, local Loca
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	names := slices.Sorted(maps.Keys(topics))
-	s.Notes = append(unmatchedPatterns(c.Topics, names), hiddenNotes(c, from)...)
+	s.Notes = append(unmatchedPatterns(c.Topics, names), from.visibility().notes...)
 	if len(names) == 0 && len(c.Topics) > 0 {
 		return errors.New("the option topics selects nothing")
 	}
@@ -113,9 +113,9 @@ func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror, local Loca
 		d.fail(t.err)
 		s.Topics = append(s.Topics, d)
 	}
-	err = from.survey(ctx, topics, s)
-	copiable := slices.DeleteFunc(slices.Collect(maps.Values(topics)), func(t *sourceTopic) bool { return t.err != nil })
-	s.Notes = append(s.Notes, mirrorNotes(from, copiable, local.PayloadMax)...)
+	err = from.survey(ctx, s)
+	maps.DeleteFunc(topics, func(_ string, t *sourceTopic) bool { return t.err != nil })
+	s.Notes = append(s.Notes, mirrorNotes(from, topics, local.PayloadMax)...)
 	return cmp.Or(context.Cause(ctx), err)
 }
 

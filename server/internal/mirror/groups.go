@@ -16,6 +16,9 @@ const (
 	seekShownMax = 32
 )
 
+// copiedGroup has the names of a group here and at the source.
+type copiedGroup struct{ localName, sourceName string }
+
 // listNames joins the first names in order, and counts the others.
 func listNames(names []string) string {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))

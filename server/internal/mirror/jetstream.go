@@ -32,6 +32,33 @@ type jetStreamSource struct {
 	prefix string // of the API's subjects
 	// isTrunkline allows the field trunkline_mirror in requests. nats-server rejects unknown fields.
 	isTrunkline bool
+	streams     map[string]*sourceStream // from the last call of describe
+}
+
+// sourceStream is a stream of a jetStreamSource. It implements topicRules.
+type sourceStream struct {
+	sourceTopic
+	source          *jetStreamSource
+	stream          *streams.MirroredStream
+	state           streamState
+	listedConsumers int    // including those that are not copied
+	address         string // see mirroring.State.Address
+	created         time.Time
+	details         *streams.SourceDetails // nil unless the source is a Trunkline that reports them
+}
+
+func (js *jetStreamSource) streamOf(t *topic) *sourceStream { return js.streams[t.local.Name] }
+
+func (s *sourceStream) countsLosses(*topic) bool { return s.stream.IsLog() }
+
+func (s *sourceStream) configure(ctx context.Context, t *topic, change *mirroring.Topic) error {
+	exact, err := s.nextExactness(ctx, t)
+	if err != nil {
+		return err
+	}
+	change.Stream = s.stream.Encode(exact)
+	change.State.Address = s.address
+	return nil
 }
 
 // natsIDLength is the length of a nats-server's id, which is a public key.
@@ -170,6 +197,7 @@ func (js *jetStreamSource) describe(ctx context.Context) (map[string]*sourceTopi
 	if err != nil {
 		return nil, err
 	}
+	js.streams = make(map[string]*sourceStream)
 	topics := make(map[string]*sourceTopic)
 	for _, name := range listed.Missing {
 		topics[name] = &sourceTopic{err: errNoLeader}
@@ -190,30 +218,40 @@ func (js *jetStreamSource) describe(ctx context.Context) (map[string]*sourceTopi
 		}
 		found := js.describeStream(&info, config.Name)
 		found.address = strings.TrimSpace(bridge.Redacted(js.config.NATS) + " " + js.config.Domain)
-		topics[config.Name] = found
+		js.streams[config.Name] = found
+		topics[config.Name] = &found.sourceTopic
 	}
 	maps.DeleteFunc(topics, func(name string, _ *sourceTopic) bool { return !js.config.Topics.Selects(name) })
 	return topics, nil
 }
 
-func (js *jetStreamSource) describeStream(info *streamInfo, name string) *sourceTopic {
+// check returns why a stream cannot be copied, whatever its configuration is.
+func (info *streamInfo) check(name string) error {
 	details := info.Details
 	switch {
 	case isLeaderless(info.Cluster):
-		return &sourceTopic{err: errNoLeader}
+		return errNoLeader
 	case details != nil && details.Error != "":
-		return &sourceTopic{err: errors.New("the source cannot describe it: " + details.Error)}
+		return errors.New("the source cannot describe it: " + details.Error)
 	case info.Created.IsZero() && (details == nil || !details.IsStream):
-		return &sourceTopic{
-			err: refusal{errors.New("it is a topic, whose partitions and groups JetStream's API does not carry; copy it with a mirror that has kafka"), true},
-		}
+		err := errors.New("it is a topic, whose partitions and groups JetStream's API does not carry; copy it with a mirror that has kafka")
+		return refusal{error: err, needsOtherProtocol: true}
 	case address.Fold(name) != name:
-		return &sourceTopic{err: refusal{error: errors.New("it is a stream whose topic has a dot in its name; use trunkline backup")}}
+		return refusal{error: errors.New("it is a stream whose topic has a dot in its name; use trunkline backup")}
 	}
-	t := &sourceTopic{
-		id: info.id(), created: info.Created, details: details, state: info.State,
-		logs: []sourceLog{{start: info.State.start(), end: info.State.Last}},
+	return nil
+}
+
+func (js *jetStreamSource) describeStream(info *streamInfo, name string) *sourceStream {
+	details := info.Details
+	t := &sourceStream{source: js, created: info.Created, details: details, state: info.State}
+	t.err = info.check(name)
+	if t.err != nil {
+		return t
 	}
+	t.id = info.id()
+	t.logs = []sourceLog{{start: info.State.start(), end: info.State.Last}}
+	t.rules = t
 	config, omitted, fault := jsapi.ParseMirroredStream(info.Config, name)
 	if fault == nil {
 		t.stream, fault = streams.MirrorStream(config, streams.StreamSource{Created: info.Created, MaxPayload: js.conn.MaxPayload(), Details: details})
@@ -229,8 +267,9 @@ func (js *jetStreamSource) describeStream(info *streamInfo, name string) *source
 	if config.Replicas > 1 {
 		t.localKeys = append(t.localKeys, "num_replicas")
 	}
-	t.recordsRequests = !js.isTrunkline && slices.ContainsFunc(config.Subjects, func(pattern string) bool { return address.Match(pattern, apiAdvisories) })
-	if t.recordsRequests {
+	recordsRequests := !js.isTrunkline && slices.ContainsFunc(config.Subjects, func(pattern string) bool { return address.Match(pattern, apiAdvisories) })
+	if recordsRequests {
+		t.whyGrowing = recordedRequests
 		t.notes = append(t.notes, recordedRequests)
 	}
 	if details != nil {
@@ -245,8 +284,11 @@ const apiAdvisories = "$JS.EVENT.ADVISORY.API"
 const recordedRequests = "it records " + apiAdvisories + ", so the mirror's own requests keep it growing; " +
 	"promote the other streams by name, and this stream by name with --force"
 
-func (s *sourceTopic) applyDetails() {
+func (s *sourceStream) applyDetails() {
 	s.logs[0].withheld = max(s.details.End-s.state.Last, 0)
+	if s.details.HasOpenTransaction {
+		s.whyWithheld = fmt.Sprintf("an open transaction in the source withholds the messages from sequence %d on", s.state.Last+1)
+	}
 	if s.details.Settings["tier"] != "" {
 		s.localKeys = append(s.localKeys, "tier")
 	}
@@ -255,16 +297,29 @@ func (s *sourceTopic) applyDetails() {
 	}
 }
 
-func (js *jetStreamSource) omissions(topics []*sourceTopic, payloadMax int64) (notes []string) {
+func (js *jetStreamSource) visibility() visibility {
+	c := js.config
+	hasLogin := cmp.Or(c.User, c.Token, c.TokenFile, c.NKey, c.NKeyText, c.Creds, c.CredsText) != "" ||
+		strings.Contains(c.NATS, "@") || c.TLS != nil && c.TLS.Cert != ""
+	switch {
+	case !hasLogin:
+		return visibility{}
+	case js.isTrunkline:
+		return visibility{notes: []string{hiddenNote("the streams and consumers that %s may not describe", c.User)}}
+	}
+	return visibility{notes: []string{hiddenNote("the streams outside the account of %s", c.User)}}
+}
+
+func (js *jetStreamSource) omissions(topics []string, payloadMax int64) (notes []string) {
 	var largest int64
-	for _, t := range topics {
-		largest = max(largest, min(int64(t.settings.MessageBytes), js.conn.MaxPayload()))
+	for _, name := range topics {
+		largest = max(largest, min(int64(js.streams[name].settings.MessageBytes), js.conn.MaxPayload()))
 	}
 	if largest > payloadMax {
 		notes = append(notes, fmt.Sprintf("the source's max_payload and max_msg_size allow messages of %d bytes, but limits.payload is %d here; "+
 			"raise it before clients publish such messages", largest, payloadMax))
 	}
-	if js.isTrunkline && slices.ContainsFunc(topics, func(t *sourceTopic) bool { return t.details == nil }) {
+	if js.isTrunkline && slices.ContainsFunc(topics, func(name string) bool { return js.streams[name].details == nil }) {
 		notes = append(notes, "the source is an earlier Trunkline, which does not report open transactions, the groups of Kafka clients, "+
 			"or keys and headers that change in the copy; it also reports retention.time as a stream limit; upgrade it first")
 	}
@@ -280,7 +335,7 @@ func (js *jetStreamSource) currentState(ctx context.Context, t *topic, withDelet
 	case err != nil:
 	case isLeaderless(info.Cluster):
 		err = errNoLeader
-	case !info.Created.Equal(t.source.created) || info.State.Last < t.source.state.Last:
+	case !info.Created.Equal(js.streamOf(t).created) || info.State.Last < js.streamOf(t).state.Last:
 		err = errors.New("the source stream has changed while it was read")
 	}
 	return info.State, err
@@ -321,21 +376,21 @@ func (js *jetStreamSource) compareTail(ctx context.Context, stream string, tail 
 
 // continues compares the messages, because older versions of nats-server change the creation time of a stream that was
 // declared or updated before a restart.
-func (js *jetStreamSource) continues(ctx context.Context, t *topic) (bool, error) {
+func (s *sourceStream) continues(ctx context.Context, t *topic) (bool, error) {
 	var tail mirroring.Tail
 	if err := t.target.step(ctx, mirroring.StepTail, (&copiedLog{topic: t}).place(), &tail); err != nil {
 		return false, err
 	}
-	exists, isSame, err := js.compareTail(ctx, t.local.Name, tail)
-	if exists || err != nil || js.isTrunkline {
+	exists, isSame, err := s.source.compareTail(ctx, t.local.Name, tail)
+	if exists || err != nil || s.source.isTrunkline {
 		return isSame, err
 	}
-	return t.source.hasDrained(tail, t.local.State.Address), nil
+	return s.hasDrained(tail, t.local.State.Address), nil
 }
 
 // hasDrained reports whether a stream that lacks the last message of a copy has deleted it, and was not recreated.
 // address is where the copy came from.
-func (s *sourceTopic) hasDrained(tail mirroring.Tail, address string) bool {
+func (s *sourceStream) hasDrained(tail mirroring.Tail, address string) bool {
 	state := &s.state
 	isBeforeTail := func(at time.Time) bool { return !at.IsZero() && at.UnixMilli() <= tail.Time }
 	switch {

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
-func (js *jetStreamSource) survey(ctx context.Context, _ map[string]*sourceTopic, s *Survey) error {
+func (js *jetStreamSource) survey(ctx context.Context, s *Survey) error {
 	s.Notes = append(s.Notes, "JetStream's API lists no users or permissions; take them from the source's configuration")
 	if js.isTrunkline {
 		s.Notes = append(s.Notes, "only some records were examined for keys and headers that change in the copy, such as those of Kafka producers; "+
@@ -18,7 +18,7 @@ func (js *jetStreamSource) survey(ctx context.Context, _ map[string]*sourceTopic
 	}
 	for i := range s.Topics {
 		if d := &s.Topics[i]; d.Error == "" {
-			d.Bytes = d.source.state.Bytes
+			d.Bytes = js.streams[d.Name].state.Bytes
 			d.fail(js.surveyMessages(ctx, d))
 			d.fail(js.surveyConsumers(ctx, d, s))
 		}
@@ -32,8 +32,9 @@ const sampledMessages = 16
 // surveyMessages reads the first message, which shows a missing permission. At a Trunkline it also looks for records that
 // would be altered: among the newest, and among those without a subject, which Kafka producers write.
 func (js *jetStreamSource) surveyMessages(ctx context.Context, d *SurveyedTopic) error {
-	state := &d.source.state
-	details := d.source.details
+	source := js.streams[d.Name]
+	state := &source.state
+	details := source.details
 	starts := []record.Offset{state.start()}
 	for off := max(state.Last-sampledMessages, state.start()+1); details != nil && off < state.Last; off++ {
 		starts = append(starts, off)
@@ -56,14 +57,15 @@ func (js *jetStreamSource) surveyMessages(ctx context.Context, d *SurveyedTopic)
 }
 
 func (js *jetStreamSource) surveyConsumers(ctx context.Context, d *SurveyedTopic, s *Survey) error {
-	state := &d.source.state
-	all, err := js.listConsumers(ctx, d.Name, d.source)
+	source := js.streams[d.Name]
+	state := &source.state
+	all, err := js.listConsumers(ctx, d.Name, source)
 	if err != nil {
 		return err
 	}
-	d.Notes = append(d.Notes, all.notes(d.source)...)
-	hasHidden := all.others.HiddenConsumers > 0 || state.Consumers > d.source.listedConsumers
-	if hasHidden && d.source.stream.Retention() == catalog.RetentionInterest {
+	d.Notes = append(d.Notes, all.notes(source)...)
+	hasHidden := all.others.HiddenConsumers > 0 || state.Consumers > source.listedConsumers
+	if hasHidden && source.stream.Retention() == catalog.RetentionInterest {
 		s.Groups = append(s.Groups, SurveyedGroup{Name: "(hidden)", Topic: d.Name, Lag: -1, Error: "stream " + d.Name + ": " + hiddenInterest})
 	} else if hasHidden {
 		s.Notes = append(s.Notes, "stream "+d.Name+": "+hiddenConsumers)
@@ -75,7 +77,7 @@ func (js *jetStreamSource) surveyConsumers(ctx context.Context, d *SurveyedTopic
 		s.Groups = append(s.Groups, SurveyedGroup{Name: name, Topic: d.Name, Lag: -1, Error: otherGroup})
 	}
 	for _, c := range all.consumers {
-		next, err := js.resumeAt(ctx, d.Name, d.source, &c)
+		next, err := js.resumeAt(ctx, d.Name, source, &c)
 		if err != nil {
 			return err
 		}

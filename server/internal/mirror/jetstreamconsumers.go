@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -60,7 +61,7 @@ const (
 )
 
 // notes describes the consumers and groups that are left out on purpose.
-func (r *readers) notes(t *sourceTopic) (all []string) {
+func (r *readers) notes(t *sourceStream) (all []string) {
 	if len(r.shortLived) > 0 {
 		all = append(all, "consumers without a durable name and with an inactive_threshold below one hour are not copied: "+listNames(r.shortLived))
 	}
@@ -75,7 +76,7 @@ func (r *readers) notes(t *sourceTopic) (all []string) {
 }
 
 // listConsumers selects all consumers of a work queue or an interest stream, because they decide which messages it keeps.
-func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, t *sourceTopic) (all readers, _ error) {
+func (js *jetStreamSource) listConsumers(ctx context.Context, stream string, t *sourceStream) (all readers, _ error) {
 	listed, err := js.list(ctx, "CONSUMER.LIST."+stream)
 	if err != nil {
 		return all, err
@@ -132,7 +133,8 @@ func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) {
 	}
 	t.failGroups(err)
 	for _, g := range groups.Groups {
-		t.groups = append(t.groups, g.Name)
+		name := group.UnescapeQueue(strings.TrimPrefix(g.Name, t.local.Name+":"))
+		t.groups = append(t.groups, copiedGroup{g.Name, name})
 		if slices.Contains(kept, g.Name) {
 			t.noteKept(g)
 		}
@@ -141,19 +143,20 @@ func (js *jetStreamSource) followConsumers(ctx context.Context, l *copiedLog) {
 
 func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (groups mirroring.Groups, _ error) {
 	t := l.topic
+	found := js.streamOf(t)
 	groups.Stream = t.local.Name
-	all, err := js.listConsumers(ctx, t.local.Name, t.source)
+	all, err := js.listConsumers(ctx, t.local.Name, found)
 	if err != nil {
 		return groups, err
 	}
-	t.notes = append(t.notes, all.notes(t.source)...)
+	t.notes = append(t.notes, all.notes(found)...)
 	for _, name := range all.others.Groups {
 		t.warnings = append(t.warnings, fmt.Sprintf("group %s is not copied: %s", name, otherGroup))
 	}
 	if all.others.Hidden > 0 {
 		t.warnings = append(t.warnings, hiddenGroups)
 	}
-	if len(all.unfinished) > 0 && t.source.stream.Retention() == catalog.RetentionInterest {
+	if len(all.unfinished) > 0 && found.stream.Retention() == catalog.RetentionInterest {
 		t.delay("a promotion may delete unprocessed messages of consumers that the option groups leaves out: " + listNames(all.unfinished) +
 			"; select them, or let them finish their messages")
 	}
@@ -164,7 +167,7 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 			groups.Refused = append(groups.Refused, c.Name)
 			continue
 		}
-		next, err := js.resumeAt(ctx, t.local.Name, t.source, &c)
+		next, err := js.resumeAt(ctx, t.local.Name, found, &c)
 		if err != nil {
 			return groups, err
 		}
@@ -176,14 +179,14 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 		groups.Groups = append(groups.Groups, c.group)
 	}
 	groups.IsPartial = all.others.HiddenConsumers > 0
-	if len(all.consumers) > 0 || t.source.state.Consumers > 0 { // a recreated stream must not replace the consumers of the copy
+	if len(all.consumers) > 0 || found.state.Consumers > 0 { // a recreated stream must not replace the consumers of the copy
 		var after streamState
 		after, err = js.currentState(ctx, t, false)
-		if min(t.source.state.Consumers, after.Consumers) > t.source.listedConsumers {
+		if min(found.state.Consumers, after.Consumers) > found.listedConsumers {
 			groups.IsPartial = true
 		}
 	}
-	if groups.IsPartial && t.source.stream.Retention() == catalog.RetentionInterest {
+	if groups.IsPartial && found.stream.Retention() == catalog.RetentionInterest {
 		t.delay(hiddenInterest)
 	} else if groups.IsPartial {
 		t.warnings = append(t.warnings, hiddenConsumers)
@@ -192,7 +195,7 @@ func (js *jetStreamSource) convertConsumers(ctx context.Context, l *copiedLog) (
 }
 
 // resumeAt returns the offset at which the copy of a consumer continues, and notes how that differs from the source.
-func (js *jetStreamSource) resumeAt(ctx context.Context, stream string, t *sourceTopic, c *consumer) (record.Offset, error) {
+func (js *jetStreamSource) resumeAt(ctx context.Context, stream string, t *sourceStream, c *consumer) (record.Offset, error) {
 	next, err := js.floorOf(ctx, stream, c)
 	if err != nil {
 		return 0, err
@@ -208,7 +211,7 @@ func (js *jetStreamSource) resumeAt(ctx context.Context, stream string, t *sourc
 
 // keepExhausted corrects the floor of a consumer with max_deliver, which passes the messages that have failed too often.
 // A work queue delivers them again, because it would otherwise delete them as finished. Its finished jobs are gaps.
-func (s *sourceTopic) keepExhausted(c *consumer, floor record.Offset) record.Offset {
+func (s *sourceStream) keepExhausted(c *consumer, floor record.Offset) record.Offset {
 	if c.config.MaxDeliver <= 0 || floor == s.state.start() {
 		return floor
 	}

@@ -32,8 +32,8 @@ type deletions struct {
 
 // nextExactness returns the next step towards a copy that can have gaps. A stream takes these steps only when it needs
 // them, because it cannot be tiered afterwards.
-func (t *topic) nextExactness(ctx context.Context) (setting.Exactness, error) {
-	isWanted := t.source.stream.WantsExact() || t.source.state.gaps() > 0
+func (s *sourceStream) nextExactness(ctx context.Context, t *topic) (setting.Exactness, error) {
+	isWanted := s.stream.WantsExact() || s.state.gaps() > 0
 	switch {
 	case t.local.Exact == setting.ExactStarting:
 		return setting.Exact, t.target.step(ctx, mirroring.StepRemove, mirroring.Removal{Place: t.logs[0].place()}, nil)
@@ -50,13 +50,13 @@ func (t *topic) nextExactness(ctx context.Context) (setting.Exactness, error) {
 func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (err error) {
 	t := l.topic
 	d := &t.deletions
-	state := &t.source.state
+	state := &js.streamOf(t).state
 	total := int64(state.Last) - state.Messages
 	switch {
 	case state.gaps() == 0 || l.end <= state.start():
 		*d = deletions{applied: total}
 	case d.applied == total, t.local.Exact != setting.Exact:
-	case l.hasSameCount(ctx): // only the start has moved
+	case l.hasSameCount(ctx, state): // only the start has moved
 		*d = deletions{applied: total}
 	case state.gaps() <= deletedListMax, !js.isTrunkline && state.gaps() <= min(longListShare*state.Messages, longListMax):
 		err = js.removeListed(ctx, l, total)
@@ -70,9 +70,8 @@ func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (e
 }
 
 // hasSameCount reports whether a complete copy has as many messages as its source, and therefore the same messages.
-func (l *copiedLog) hasSameCount(ctx context.Context) bool {
+func (l *copiedLog) hasSameCount(ctx context.Context, state *streamState) bool {
 	var tail mirroring.Tail
-	state := &l.topic.source.state
 	return l.end == state.Last && l.topic.target.step(ctx, mirroring.StepTail, l.place(), &tail) == nil && tail.Live == state.Messages
 }
 

@@ -123,7 +123,7 @@ func (js *jetStreamSource) first(ctx context.Context, stream string, within offs
 // read returns all messages of a range that are below next. It stops when it has its share of the memory, or a second
 // has passed.
 func (js *jetStreamSource) read(ctx context.Context, l *copiedLog, within offsetrange.Range) (all []*message, next record.Offset, _ error) {
-	state := &l.topic.source.state
+	state := &js.streamOf(l.topic).state
 	until := time.Now().Add(copyTimeMin)
 	s := sweep{
 		pace: &l.pace, bytesMax: readBytes(js.config, connectionsMax), usualBytes: int(state.Bytes / max(state.Messages, 1)),
@@ -172,7 +172,7 @@ func (js *jetStreamSource) copyOnce(ctx context.Context, l *copiedLog) error {
 		}
 		return w.Fill(ctx, next)
 	})
-	if t.source.stream.IsLog() {
+	if js.streamOf(t).stream.IsLog() {
 		t.overtaken += gaps.CountBelow(min(start, l.end))
 	}
 	return err

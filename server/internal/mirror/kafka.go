@@ -29,6 +29,7 @@ import (
 type kafkaSource struct {
 	config *bridge.Mirror
 	client *kgo.Client
+	topics map[string]*kafkaTopic // from the last call of describe
 	// committing has the groups with offsets, because ListGroups silently omits a group whose coordinator is offline.
 	committing map[string]bool
 	// These groups of the last listing are not copied.
@@ -155,6 +156,17 @@ func ping(ctx context.Context, client *kgo.Client) error {
 }
 
 func (k *kafkaSource) close() { k.client.Close() }
+
+func (k *kafkaSource) visibility() (v visibility) {
+	c := k.config
+	if c.User != "" || c.TLS != nil && c.TLS.Cert != "" {
+		v.notes = []string{hiddenNote("the topics and groups that %s may not describe", c.User)}
+	}
+	if c.User != "" || c.TLS != nil {
+		v.withoutGroups = []string{"no committed offsets are copied; if it has groups, the mirror's user needs Describe on them"}
+	}
+	return v
+}
 
 // ask sends a request, to one broker or wherever the client routes it.
 func ask[R kmsg.Response](ctx context.Context, to kmsg.Requestor, r kmsg.Request) (response R, _ error) {

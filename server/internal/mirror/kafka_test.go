@@ -91,6 +91,7 @@ func TestLogInFindsTheMechanismWhileTheLastBrokerIsDown(t *testing.T) {
 func TestFetchNamesATopicWithoutAnID(t *testing.T) {
 	k := openOldKafka(t, bridge.Mirror{Kafka: "up:1"})
 	copied := &topic{local: mirroring.Copy{Name: "t"}, source: &sourceTopic{logs: []sourceLog{{end: 1}}}}
+	k.topics = map[string]*kafkaTopic{"t": {}}
 	copied.logs = []*copiedLog{{topic: copied}}
 	if b, err := k.fetchBatch(t.Context(), copied.logs[0], 0); b == nil || err != nil {
 		t.Errorf("got %v, %v", b, err)
@@ -100,8 +101,9 @@ func TestFetchNamesATopicWithoutAnID(t *testing.T) {
 func TestKafkaContinuesOnlyATopicThatGetsItsFirstID(t *testing.T) {
 	none, first := strings.Repeat("00", 16), strings.Repeat("01", 16)
 	for stored, want := range map[string]bool{"a/" + none: true, "b/" + none: false, "a/" + strings.Repeat("02", 16): false} {
-		copied := &topic{local: mirroring.Copy{State: mirroring.State{Source: stored}}, source: &sourceTopic{id: "a/" + first}}
-		if got, _ := new(kafkaSource).continues(t.Context(), copied); got != want {
+		copied := &topic{local: mirroring.Copy{State: mirroring.State{Source: stored}}}
+		found := kafkaTopic{sourceTopic: sourceTopic{id: "a/" + first}}
+		if got, _ := found.continues(t.Context(), copied); got != want {
 			t.Errorf("%s: got %t", stored, got)
 		}
 	}

@@ -17,7 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
-func (k *kafkaSource) survey(ctx context.Context, topics map[string]*sourceTopic, s *Survey) error {
+func (k *kafkaSource) survey(ctx context.Context, s *Survey) error {
+	topics := k.topics
 	sizes, err := k.topicSizes(ctx, topics)
 	if err != nil {
 		s.Notes = append(s.Notes, "the sizes are unknown; they need the permission Describe on the cluster: "+err.Error())
@@ -32,7 +33,7 @@ func (k *kafkaSource) survey(ctx context.Context, topics map[string]*sourceTopic
 			readable = append(readable, d)
 		}
 	}
-	each(readable, func(d *SurveyedTopic) { d.fail(k.tryRead(ctx, d.Name, topics[d.Name])) })
+	each(readable, func(d *SurveyedTopic) { d.fail(k.tryRead(ctx, d.Name, d.source)) })
 	if err := k.surveyUsers(ctx, s); err != nil {
 		s.Notes = append(s.Notes, "the SCRAM users cannot be listed: "+err.Error())
 	}
@@ -61,7 +62,7 @@ func (k *kafkaSource) tryRead(ctx context.Context, name string, source *sourceTo
 }
 
 // topicSizes returns the bytes that the leaders have.
-func (k *kafkaSource) topicSizes(ctx context.Context, topics map[string]*sourceTopic) (map[string]int64, error) {
+func (k *kafkaSource) topicSizes(ctx context.Context, topics map[string]*kafkaTopic) (map[string]int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	sizes := make(map[string]int64)
@@ -127,7 +128,7 @@ func (k *kafkaSource) surveyACLs(ctx context.Context, s *Survey) error {
 	return accessError(response.ErrorCode)
 }
 
-func (k *kafkaSource) surveyGroups(ctx context.Context, topics map[string]*sourceTopic, s *Survey) error {
+func (k *kafkaSource) surveyGroups(ctx context.Context, topics map[string]*kafkaTopic, s *Survey) error {
 	groups, err := k.listGroups(ctx)
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		g := groups[name]

@@ -56,9 +56,9 @@ func (k *kafkaSource) fetch(ctx context.Context, plan fetchPlan) (map[*copiedLog
 		t := l.topic
 		if byName[t.local.Name] == nil {
 			byName[t.local.Name] = t
-			byID[t.source.kafkaID] = t
+			byID[k.topics[t.local.Name].kafkaID] = t
 			index[t] = len(r.Topics)
-			r.Topics = append(r.Topics, kmsg.FetchRequestTopic{Topic: t.local.Name, TopicID: t.source.kafkaID})
+			r.Topics = append(r.Topics, kmsg.FetchRequestTopic{Topic: t.local.Name, TopicID: k.topics[t.local.Name].kafkaID})
 		}
 		p := kmsg.NewFetchRequestTopicPartition()
 		p.Partition = int32(l.id)
@@ -115,7 +115,7 @@ func (k *kafkaSource) checkTopicIDs(ctx context.Context, leader kmsg.Requestor, 
 		return err
 	}
 	for _, found := range response.Topics {
-		if t := topics[textOf(found.Topic)]; t != nil && t.source.kafkaID != found.TopicID {
+		if t := topics[textOf(found.Topic)]; t != nil && k.topics[t.local.Name].kafkaID != found.TopicID {
 			return fmt.Errorf("source topic %s has changed during a fetch", t.local.Name)
 		}
 	}
@@ -159,7 +159,7 @@ func (k *kafkaSource) copyOnce(ctx context.Context, logs []*copiedLog, size int)
 		case int64(l.position()) >= p.LastStableOffset:
 			l.err = nil
 			l.isBlocked = p.LastStableOffset < p.HighWatermark
-		case hadRoom && l.topic.source.settings.IsCompacted() && !l.topic.source.isTrunkline:
+		case hadRoom && l.topic.source.settings.IsCompacted() && !k.topics[l.topic.local.Name].isTrunkline:
 			l.emptyFetches++
 			if l.emptyFetches >= emptyFetchesMax {
 				due = append(due, l)

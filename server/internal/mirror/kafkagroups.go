@@ -35,7 +35,7 @@ func (g *kafkaGroup) hasMembers() bool {
 }
 
 // check returns why the group's offsets in a topic cannot be copied.
-func (g *kafkaGroup) check(name string, t *sourceTopic) error {
+func (g *kafkaGroup) check(name string, t *kafkaTopic) error {
 	if fault := group.CheckName(group.FromKafka(g.Group)); fault != nil {
 		return fault
 	}
@@ -137,7 +137,7 @@ func (k *kafkaSource) follow(ctx context.Context, topics []*topic) {
 	}
 	var copies []*groupCopy
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		if c := groups[name].convert(byName); len(c.group.State.Positions) > 0 {
+		if c := groups[name].convert(byName, k.topics); len(c.group.State.Positions) > 0 {
 			copies = append(copies, c)
 		}
 	}
@@ -148,21 +148,21 @@ func (k *kafkaSource) follow(ctx context.Context, topics []*topic) {
 		}
 		for _, t := range c.topics {
 			t.failGroups(c.err)
-			t.groups = append(t.groups, c.group.Name)
+			t.groups = append(t.groups, copiedGroup{c.group.Name, group.ToKafka(c.group.Name)})
 		}
 	}
 }
 
 // convert leaves out leader epochs, which the copy does not share. It lowers an offset to the end of the copy, because a
 // consumer would otherwise reset it.
-func (g *kafkaGroup) convert(topics map[string]*topic) *groupCopy {
+func (g *kafkaGroup) convert(topics map[string]*topic, sources map[string]*kafkaTopic) *groupCopy {
 	c := &groupCopy{group: backup.Group{Name: group.FromKafka(g.Group), Settings: group.DefaultSettings().Text(), Transient: true}}
 	for _, committed := range g.offsets {
 		t := topics[committed.Topic]
 		if t == nil {
 			continue
 		}
-		if err := g.check(committed.Topic, t.source); err != nil {
+		if err := g.check(committed.Topic, sources[committed.Topic]); err != nil {
 			t.warnings = append(t.warnings, fmt.Sprintf("group %s is not copied: %v", g.Group, err))
 			continue
 		}
@@ -197,14 +197,14 @@ func (k *kafkaSource) shareGroupsNote() string {
 	return "Trunkline has no share groups, so these groups are not copied for any topic: " + listNames(k.shareGroups)
 }
 
-func (k *kafkaSource) omissions(topics []*sourceTopic, _ int64) (notes []string) {
+func (k *kafkaSource) omissions(topics []string, _ int64) (notes []string) {
 	if len(k.shareGroups) > 0 {
 		notes = append(notes, k.shareGroupsNote())
 	}
 	if len(k.unselected) > 0 {
 		notes = append(notes, "the option groups leaves out "+listNames(k.unselected))
 	}
-	if slices.ContainsFunc(topics, func(t *sourceTopic) bool { return t.isTrunkline }) && len(k.committing) > 0 {
+	if slices.ContainsFunc(topics, func(name string) bool { return k.topics[name].isTrunkline }) && len(k.committing) > 0 {
 		notes = append(notes, "the settings of groups and the state of bridges are not copied")
 	}
 	return notes

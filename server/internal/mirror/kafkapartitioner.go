@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"context"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -43,11 +44,12 @@ func (s *keySample) add(b record.Batch, id partition.ID, partitions int32) {
 	}
 }
 
-// choosePartitioner replaces a partitioner that the source or the sampled keys contradict.
-func (t *topic) choosePartitioner(state *mirroring.State) {
-	if t.source.partitioner != "" || t.source.stream != nil {
-		state.Partitioner = t.source.partitioner
-		return
+// configure replaces a partitioner that the source or the sampled keys contradict.
+func (s *kafkaTopic) configure(_ context.Context, t *topic, change *mirroring.Topic) error {
+	state := &change.State
+	if s.partitioner != "" {
+		state.Partitioner = s.partitioner
+		return nil
 	}
 	var fitting []string
 	for i, kind := range partitioners {
@@ -61,4 +63,5 @@ func (t *topic) choosePartitioner(state *mirroring.State) {
 	case !slices.Contains(fitting, state.Partitioner):
 		state.Partitioner = fitting[0]
 	}
+	return nil
 }

@@ -21,7 +21,7 @@ type kafkaConfig = kmsg.DescribeConfigsResponseResourceConfig
 const probedConfig = "preallocate"
 
 // readSettings sets the effective settings of topics.
-func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*sourceTopic) error {
+func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*kafkaTopic) error {
 	usual, err := k.describeConfigs(ctx, topics, nil)
 	if err != nil {
 		return err
@@ -43,7 +43,7 @@ func (k *kafkaSource) readSettings(ctx context.Context, topics map[string]*sourc
 }
 
 // describeConfigs returns configurations by topic, and notes the failures in the topics.
-func (k *kafkaSource) describeConfigs(ctx context.Context, topics map[string]*sourceTopic, keys []string) (map[string][]kafkaConfig, error) {
+func (k *kafkaSource) describeConfigs(ctx context.Context, topics map[string]*kafkaTopic, keys []string) (map[string][]kafkaConfig, error) {
 	r := kmsg.NewPtrDescribeConfigsRequest()
 	r.IncludeDocumentation = keys != nil
 	for name := range topics {
@@ -86,7 +86,7 @@ var kafkaDefaults = sync.OnceValue(func() map[string]string {
 })
 
 // applyKafkaConfigs applies the topic's own values, and the broker's defaults where they differ from Trunkline's.
-func (s *sourceTopic) applyKafkaConfigs(configs []kafkaConfig) {
+func (s *kafkaTopic) applyKafkaConfigs(configs []kafkaConfig) {
 	s.settings = setting.Defaults()
 	policy := "delete"
 	if i := slices.IndexFunc(configs, func(c kafkaConfig) bool { return c.Name == "cleanup.policy" }); i >= 0 {
@@ -119,12 +119,14 @@ func (s *sourceTopic) applyKafkaConfigs(configs []kafkaConfig) {
 }
 
 var errStream = refusal{
-	errors.New("it is a JetStream stream, whose deletions and consumers Kafka's protocol does not carry; copy it with a mirror that has nats"),
-	true,
+	error: errors.New("it is a JetStream stream, whose deletions and consumers Kafka's protocol does not carry; copy it with a mirror that has nats"),
+	stop:  errStopped("the source topic has become a JetStream stream with limits or deleted messages, which only a mirror with nats copies"),
+
+	needsOtherProtocol: true,
 }
 
 // applyTrunklineConfigs applies what only another Trunkline reports.
-func (s *sourceTopic) applyTrunklineConfigs(name string, configs []kafkaConfig) error {
+func (s *kafkaTopic) applyTrunklineConfigs(name string, configs []kafkaConfig) error {
 	for _, c := range configs {
 		switch value := textOf(c.Value); {
 		case c.Name == probedConfig:

@@ -16,13 +16,24 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
+// kafkaTopic is a topic of a kafkaSource. It implements topicRules.
+type kafkaTopic struct {
+	sourceTopic
+	kafkaID     [16]byte
+	isTrunkline bool
+	partitioner string // empty: the source does not store it
+}
+
 func (k *kafkaSource) describe(ctx context.Context) (map[string]*sourceTopic, error) {
 	topics, err := k.listTopics(ctx)
+	k.topics = topics
 	if err != nil || len(topics) == 0 {
 		return nil, err
 	}
 	leaders := make(map[int32]bool)
-	for _, t := range topics {
+	described := make(map[string]*sourceTopic)
+	for name, t := range topics {
+		described[name] = &t.sourceTopic
 		for _, l := range t.logs {
 			if l.leader >= 0 {
 				leaders[l.leader] = true
@@ -33,22 +44,24 @@ func (k *kafkaSource) describe(ctx context.Context) (map[string]*sourceTopic, er
 		k.listOffsets(ctx, topics, leader, earliestOffset) // first, so that no start is after its end
 		k.listOffsets(ctx, topics, leader, latestOffset)
 	})
-	return topics, k.readSettings(ctx, topics)
+	return described, k.readSettings(ctx, topics)
 }
 
 // listTopics returns the selected topics with their ids and leaders.
-func (k *kafkaSource) listTopics(ctx context.Context) (map[string]*sourceTopic, error) {
+func (k *kafkaSource) listTopics(ctx context.Context) (map[string]*kafkaTopic, error) {
 	metadata, err := ask[*kmsg.MetadataResponse](ctx, k.client, kmsg.NewPtrMetadataRequest())
 	if err != nil {
 		return nil, err
 	}
-	topics := make(map[string]*sourceTopic)
+	topics := make(map[string]*kafkaTopic)
 	for _, found := range metadata.Topics {
 		name := textOf(found.Topic)
 		if found.IsInternal || !k.config.Topics.Selects(name) {
 			continue
 		}
-		t := &sourceTopic{kafkaID: found.TopicID, err: kafkaError(found.ErrorCode, "Describe")}
+		t := &kafkaTopic{kafkaID: found.TopicID}
+		t.rules = t
+		t.err = kafkaError(found.ErrorCode, "Describe")
 		topics[name] = t
 		if t.err != nil {
 			continue
@@ -75,18 +88,23 @@ func (k *kafkaSource) listTopics(ctx context.Context) (map[string]*sourceTopic, 
 var noTopicID [16]byte
 
 // continues accepts the first id of a topic, which an upgrade of the source assigns. verify then compares the records.
-func (k *kafkaSource) continues(_ context.Context, t *topic) (bool, error) {
+func (s *kafkaTopic) continues(_ context.Context, t *topic) (bool, error) {
 	cluster, hadNoID := strings.CutSuffix(t.local.State.Source, fmt.Sprintf("/%x", noTopicID))
 	for _, l := range t.logs {
 		l.isVerified = false
 	}
-	return hadNoID && strings.HasPrefix(t.source.id, cluster+"/"), nil
+	return hadNoID && strings.HasPrefix(s.id, cluster+"/"), nil
+}
+
+// countsLosses is false for the repartition topics of Kafka Streams, which have no retention.
+func (s *kafkaTopic) countsLosses(t *topic) bool {
+	return !strings.HasSuffix(t.local.Name, "-repartition") || s.settings.RetentionTime != 0 || s.settings.RetentionBytes >= 0
 }
 
 func textOf(text *string) string { return *cmp.Or(text, new("")) }
 
 // logAt returns nil if the topic or the partition does not exist.
-func (s *sourceTopic) logAt(id int32) *sourceLog {
+func (s *kafkaTopic) logAt(id int32) *sourceLog {
 	if s == nil || id < 0 || int(id) >= len(s.logs) {
 		return nil
 	}
@@ -100,7 +118,7 @@ const (
 )
 
 // listOffsets sets the starts or the ends of the logs that one broker leads.
-func (k *kafkaSource) listOffsets(ctx context.Context, topics map[string]*sourceTopic, leader int32, which int64) {
+func (k *kafkaSource) listOffsets(ctx context.Context, topics map[string]*kafkaTopic, leader int32, which int64) {
 	r := kmsg.NewPtrListOffsetsRequest()
 	open := make(map[*sourceLog]bool)
 	for name, t := range topics {

@@ -33,12 +33,12 @@ type copiedLog struct {
 	err        error // the last failure, until the log makes progress or is complete
 	retryAt    time.Time
 
-	pace pace // only for JetStream
+	isBlocked  bool // by an open transaction
+	tombstones tombstones
 
-	// Only for Kafka.
-	isBlocked    bool // by an open transaction
-	emptyFetches int  // in a row, below the stable offset
-	tombstones   tombstones
+	// Only the source uses these fields. They last as long as the copy.
+	pace         pace
+	emptyFetches int // in a row, below the stable offset
 	keys         keySample
 }
 

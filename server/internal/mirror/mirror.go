@@ -7,6 +7,11 @@
 // and changes the copies, verifies that each source log still continues its copy, applies deletions and committed
 // offsets, and sends a report to the server. Every check is complete, so a promotion only has to wait for the next
 // report. The end of a copied log is the mirror's position, and the server refuses a batch at any other offset.
+//
+// # Sources
+//
+// The files whose names begin with kafka or jetstream implement the interfaces in source.go, and keep their own
+// description of each topic. A further kind of source needs such an implementation, and a case in openSource.
 package mirror
 
 import (
@@ -79,7 +84,7 @@ func (r *runner) round(ctx context.Context) error {
 	if err := r.listTopics(ctx); err != nil {
 		return err
 	}
-	each(r.topics, func(t *topic) { t.recognize(ctx, r.source) })
+	each(r.topics, func(t *topic) { t.recognize(ctx) })
 	each(r.topics, func(t *topic) { t.prepare(ctx, r.config.Name) })
 	each(logsOf(r.activeTopics()), func(l *copiedLog) { l.open(ctx, r.source) })
 	each(r.activeTopics(), func(t *topic) { t.update(ctx) })

@@ -7,10 +7,8 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
@@ -24,10 +22,10 @@ func (r *runner) report() (report mirroring.Report) {
 	report.Name = r.config.Name
 	var lag int64
 	var names []string
-	var sources []*sourceTopic
+	sources := make(map[string]*sourceTopic)
 	for _, t := range r.topics {
 		if t.source != nil && t.source.err == nil && !t.isPromoted() {
-			sources = append(sources, t.source)
+			sources[t.local.Name] = t.source
 		}
 		d := t.describe()
 		if d.Error != t.logged && d.Error != "" {
@@ -42,7 +40,7 @@ func (r *runner) report() (report mirroring.Report) {
 		report.Topics = append(report.Topics, d)
 	}
 	report.Warnings = unmatchedPatterns(r.config.Topics, names)
-	report.Notes = hiddenNotes(r.config, r.source)
+	report.Notes = r.source.visibility().notes
 	if len(sources) > 0 {
 		report.Notes = append(report.Notes, mirrorNotes(r.source, sources, r.target.payloadMax.Load())...)
 	}
@@ -51,30 +49,9 @@ func (r *runner) report() (report mirroring.Report) {
 	return report
 }
 
-// hiddenNotes says what a source leaves out of its listings for a mirror that logs in. The mirror cannot tell whether
-// there is any such thing.
-func hiddenNotes(c *bridge.Mirror, from source) []string {
-	hasLogin := cmp.Or(c.User, c.Token, c.TokenFile, c.NKey, c.NKeyText, c.Creds, c.CredsText) != "" ||
-		strings.Contains(c.NATS, "@") || c.TLS != nil && c.TLS.Cert != ""
-	if !hasLogin {
-		return nil
-	}
-	user := "the mirror's user"
-	if c.User != "" {
-		user = "user " + c.User
-	}
-	hidden := "the topics and groups that " + user + " may not describe"
-	if js, ok := from.(*jetStreamSource); ok && js.isTrunkline {
-		hidden = "the streams and consumers that " + user + " may not describe"
-	} else if ok {
-		hidden = "the streams outside the account of " + user
-	}
-	return []string{"the source hides " + hidden + ", and they are not copied"}
-}
-
 // mirrorNotes returns what a mirror leaves out or changes, apart from the notes of single topics.
-func mirrorNotes(from source, topics []*sourceTopic, payloadMax int64) []string {
-	notes := from.omissions(topics, payloadMax)
+func mirrorNotes(from source, topics map[string]*sourceTopic, payloadMax int64) []string {
+	notes := from.omissions(slices.Collect(maps.Keys(topics)), payloadMax)
 	var keys []string
 	for _, t := range topics {
 		keys = append(keys, t.localKeys...)
@@ -89,11 +66,8 @@ func mirrorNotes(from source, topics []*sourceTopic, payloadMax int64) []string 
 func (r *runner) reportGroups(report *mirroring.Report) {
 	sourceNames := make(map[string]string) // by local name
 	for _, t := range r.topics {
-		for _, name := range t.groups {
-			sourceNames[name] = group.ToKafka(name)
-			if r.config.NATS != "" {
-				sourceNames[name] = group.UnescapeQueue(strings.TrimPrefix(name, t.local.Name+":"))
-			}
+		for _, g := range t.groups {
+			sourceNames[g.localName] = g.sourceName
 		}
 	}
 	report.Groups = len(sourceNames)
@@ -106,10 +80,9 @@ func (r *runner) reportGroups(report *mirroring.Report) {
 			report.Warnings = append(report.Warnings, fmt.Sprintf("no copied group matches %q", pattern))
 		}
 	}
-	mayBeHidden := r.config.Kafka != "" && (r.config.User != "" || r.config.TLS != nil)
 	for i := range report.Topics {
-		if t := &report.Topics[i]; mayBeHidden && len(names) == 0 && t.Error == "" {
-			t.Notes = append(t.Notes, "no committed offsets are copied; if it has groups, the mirror's user needs Describe on them")
+		if t := &report.Topics[i]; len(names) == 0 && t.Error == "" {
+			t.Notes = append(t.Notes, r.source.visibility().withoutGroups...)
 		}
 	}
 }
@@ -174,9 +147,7 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 			d.Pending = fmt.Sprintf("partition %d has an open transaction at offset %d in the source", l.id, l.end)
 		}
 	}
-	if details := t.source.details; details != nil && details.HasOpenTransaction {
-		d.Pending = fmt.Sprintf("an open transaction in the source withholds the messages from sequence %d on", t.source.state.Last+1)
-	}
+	d.Pending = cmp.Or(t.source.whyWithheld, d.Pending)
 	if isLagKnown {
 		d.Lag = lag
 	}
@@ -196,8 +167,8 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 		d.State = answer.MirrorSynced
 		d.Pending = t.pending
 	}
-	if t.source.recordsRequests && d.Pending != "" {
-		d.Pending = recordedRequests
+	if d.Pending != "" {
+		d.Pending = cmp.Or(t.source.whyGrowing, d.Pending)
 	}
 }
 

@@ -53,7 +53,7 @@ func TestSpeedEstimatesFromTheShrinkingLag(t *testing.T) {
 
 func TestStreamsOfAnEarlierTrunklineAreRefusedOrNoted(t *testing.T) {
 	configs := []kafkaConfig{{Name: probedConfig, Documentation: new("It has no effect in Trunkline.")}}
-	var s sourceTopic
+	var s kafkaTopic
 	if err := s.applyTrunklineConfigs("KV_a", configs); !errors.Is(err, errStream) {
 		t.Errorf("a key-value store: %v", err)
 	}
@@ -86,7 +86,7 @@ func TestHasDrainedSeparatesADrainedQueueFromARecreatedOne(t *testing.T) {
 		if fault != nil {
 			t.Fatal(fault)
 		}
-		s := sourceTopic{stream: stream, created: row.created, state: row.state}
+		s := sourceStream{stream: stream, created: row.created, state: row.state}
 		if got := s.hasDrained(row.tail, ""); got != row.want {
 			t.Errorf("%s: got %t", name, got)
 		}
@@ -125,17 +125,16 @@ func TestTopicIsNotSyncedWhileItKeepsDeletedMessages(t *testing.T) {
 
 func TestHiddenNotesNameWhatALoginMayNotSee(t *testing.T) {
 	for _, row := range []struct {
-		config bridge.Mirror
-		from   source
-		want   string
+		from source
+		want string
 	}{
-		{bridge.Mirror{}, new(kafkaSource), ""},
-		{bridge.Mirror{User: "u"}, new(kafkaSource), "topics and groups that user u may not"},
-		{bridge.Mirror{TLS: &bridge.TLS{Cert: "c"}}, new(kafkaSource), "that the mirror's user may not"},
-		{bridge.Mirror{NATS: "nats://u:p@h"}, &jetStreamSource{isTrunkline: true}, "streams and consumers"},
-		{bridge.Mirror{Creds: "c"}, new(jetStreamSource), "outside the account"},
+		{&kafkaSource{config: &bridge.Mirror{}}, ""},
+		{&kafkaSource{config: &bridge.Mirror{User: "u"}}, "topics and groups that user u may not"},
+		{&kafkaSource{config: &bridge.Mirror{TLS: &bridge.TLS{Cert: "c"}}}, "that the mirror's user may not"},
+		{&jetStreamSource{config: &bridge.Mirror{NATS: "nats://u:p@h"}, isTrunkline: true}, "streams and consumers"},
+		{&jetStreamSource{config: &bridge.Mirror{Creds: "c"}}, "outside the account"},
 	} {
-		if got := strings.Join(hiddenNotes(&row.config, row.from), ""); !strings.Contains(got, row.want) || (got == "") != (row.want == "") {
+		if got := strings.Join(row.from.visibility().notes, ""); !strings.Contains(got, row.want) || (got == "") != (row.want == "") {
 			t.Errorf("got %q, want %q", got, row.want)
 		}
 	}

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -9,15 +10,12 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
-	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
-// source reads Kafka or JetStream. It changes nothing there.
+// source reads the system that a mirror copies. It changes nothing there.
 type source interface {
-	// describe returns the selected topics by name.
+	// describe returns the selected topics by name. The following calls concern only these topics.
 	describe(ctx context.Context) (map[string]*sourceTopic, error)
-	// continues reports whether a source topic is the source of its copy, although its id has changed.
-	continues(ctx context.Context, t *topic) (bool, error)
 	// verify returns a stopError if the source no longer has the records of a copied log.
 	verify(ctx context.Context, l *copiedLog, tail mirroring.Tail) error
 	// follow copies what can change apart from the ends of the logs, such as committed offsets. It notes the
@@ -25,15 +23,44 @@ type source interface {
 	follow(ctx context.Context, topics []*topic)
 	// copy appends records until a time, or until it has nothing to do. It notes failures in the logs.
 	copy(ctx context.Context, logs []*copiedLog, until time.Time)
-	// omissions returns the notes that concern the whole mirror. It is called after follow or survey. payloadMax is
-	// limits.payload of the local server.
-	omissions(topics []*sourceTopic, payloadMax int64) []string
+	// visibility describes what the source may hide from the mirror's user.
+	visibility() visibility
+	// omissions returns the notes that concern the whole mirror. It is called after follow or survey, with the topics
+	// that can be copied. payloadMax is limits.payload of the local server.
+	omissions(topics []string, payloadMax int64) []string
 	// survey adds sizes, groups and users to the result of Check.
-	survey(ctx context.Context, topics map[string]*sourceTopic, s *Survey) error
+	survey(ctx context.Context, s *Survey) error
 	close()
 }
 
-// openSource connects to the source. fail is called if the connection becomes unusable.
+// topicRules are the decisions about a single topic that depend on its source.
+type topicRules interface {
+	// continues reports whether the source topic is the source of its copy, although its id has changed.
+	continues(ctx context.Context, t *topic) (bool, error)
+	// configure completes a request that creates or changes the copy.
+	configure(ctx context.Context, t *topic, change *mirroring.Topic) error
+	// countsLosses is false if the source deletes records because they are processed or replaced.
+	countsLosses(t *topic) bool
+}
+
+// visibility has the notes about a source that silently leaves entries out of its listings. The mirror cannot detect
+// whether there are such entries.
+type visibility struct {
+	notes         []string // for the whole mirror
+	withoutGroups []string // for each topic, while the mirror copies no group at all
+}
+
+// hiddenNote returns a note for visibility. format describes the hidden entries, with %s for the user.
+func hiddenNote(format, user string) string {
+	name := "the mirror's user"
+	if user != "" {
+		name = "user " + user
+	}
+	return "the source hides " + fmt.Sprintf(format, name) + ", and they are not copied"
+}
+
+// openSource connects to the source. It is the only function that distinguishes the kinds of sources. fail is called if
+// the connection becomes unusable.
 func openSource(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, fail func(error)) (source, error) {
 	if c.NATS != "" {
 		return openJetStream(ctx, c, dialer, fail)
@@ -43,30 +70,24 @@ func openSource(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, fail 
 
 // sourceTopic is a topic or stream as one check has found it.
 type sourceTopic struct {
-	id          string // see mirroring.State.Source; may be empty with err
-	err         error  // why it cannot be copied; a refusal unless a retry may help
-	logs        []sourceLog
-	settings    setting.Topic
-	partitioner string   // empty: the source does not store it
-	notes       []string // about settings that the copy does not honour
-	localKeys   []string // the source's settings for replication and tiering, which each cluster chooses for itself
+	id        string // see mirroring.State.Source; may be empty with err
+	err       error  // why it cannot be copied; a refusal unless a retry may help
+	logs      []sourceLog
+	settings  setting.Topic
+	rules     topicRules // may be nil with err
+	notes     []string   // about settings that the copy does not honour
+	localKeys []string   // the source's settings for replication and tiering, which each cluster chooses for itself
 
-	isTrunkline     bool // only known with Kafka's protocol
-	kafkaID         [16]byte
-	stream          *streams.MirroredStream // nil for Kafka
-	listedConsumers int                     // including those that are not copied
-	state           streamState
-	address         string                 // of a stream; see mirroring.State.Address
-	created         time.Time              // of a stream
-	details         *streams.SourceDetails // nil unless the source is a Trunkline that reports them
-	recordsRequests bool                   // the mirror's own requests add messages to the stream
+	// These texts replace the usual reason for which a promotion waits, unless they are empty.
+	whyWithheld string // why the last records cannot be read yet
+	whyGrowing  string // why the topic never stops growing
 }
 
 // sourceLog has the offsets [start, end).
 type sourceLog struct {
 	start, end    record.Offset
-	withheld      record.Offset // further offsets of a stream, which cannot be read yet
-	leader, epoch int32         // only in Kafka; the epoch is -1 if it is unknown
+	withheld      record.Offset // further offsets, which cannot be read yet
+	leader, epoch int32         // 0 if the source has none; the epoch is -1 if it is unknown
 	err           error         // why the offsets are unknown
 }
 
@@ -74,4 +95,5 @@ type sourceLog struct {
 type refusal struct {
 	error
 	needsOtherProtocol bool
+	stop               error // the stopError for a topic that has a copy already; nil: that copy waits
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -50,14 +49,14 @@ type topic struct {
 	grown      time.Time // when the source was last seen with other ends
 	logged     string    // the last error in the log
 	deletions  deletions
-	overtaken  int64 // offsets that a stream has lost while it was read, until the next check stores them
+	overtaken  int64 // offsets that the source has lost while it was read, until the next check stores them
 
 	// These are the results of the present check.
 	err             error
-	pending         string   // why its groups are incomplete
-	lacksDeletions  bool     // the copy may have messages that the source has deleted
-	groupsFailure   string   // why committed offsets were not copied
-	groups          []string // that follow the source
+	pending         string        // why its groups are incomplete
+	lacksDeletions  bool          // the copy may have messages that the source has deleted
+	groupsFailure   string        // why committed offsets were not copied
+	groups          []copiedGroup // that follow the source
 	warnings, notes []string
 }
 
@@ -97,12 +96,12 @@ func (s *sourceTopic) ends() (all []record.Offset) {
 
 // recognize stores the new id of a source topic that continues its copy. After a failure the topic waits, because its id
 // decides nothing yet.
-func (t *topic) recognize(ctx context.Context, from source) {
+func (t *topic) recognize(ctx context.Context) {
 	state := t.local.State
 	if !state.IsReadOnly() || state.Stopped != "" || !t.source.isOther(&t.local) || t.source.err != nil {
 		return
 	}
-	isSame, err := from.continues(ctx, t)
+	isSame, err := t.source.rules.continues(ctx, t)
 	if isSame {
 		state.Source = t.source.id
 		err = t.store(ctx, state)
@@ -140,10 +139,11 @@ func (t *topic) prepare(ctx context.Context, mirror string) {
 		t.err = stopError("the source topic was deleted, or the mirror's user may no longer describe it; the copy is kept")
 	case t.source.isOther(&t.local):
 		t.err = errRecreated
-	case t.local.ID != "" && errors.Is(t.source.err, errStream):
-		t.err = errStopped("the source topic has become a JetStream stream with limits or deleted messages, which only a mirror with nats copies")
 	case t.source.err != nil:
 		t.err = t.source.err
+		if refused, _ := errors.AsType[refusal](t.err); refused.stop != nil && t.local.ID != "" {
+			t.err = refused.stop
+		}
 	case t.local.ID == "":
 		t.err = t.create(ctx, mirror)
 	case len(t.source.logs) < int(t.local.Partitions):
@@ -156,9 +156,6 @@ func (t *topic) prepare(ctx context.Context, mirror string) {
 
 func (t *topic) create(ctx context.Context, mirror string) error {
 	state := mirroring.State{Mirror: mirror, Source: t.source.id, SyncedMilli: t.checked.UnixMilli()}
-	if t.source.stream == nil {
-		state.Partitioner = cmp.Or(t.source.partitioner, partition.KindMurmur2)
-	}
 	for _, l := range t.source.logs {
 		if l.err != nil {
 			return l.err
@@ -197,7 +194,7 @@ func (t *topic) update(ctx context.Context) {
 		}
 		state.Epochs[id] = l.epoch
 		lost := l.source().start - max(l.end, state.Starts[id])
-		if lost > 0 && t.countsLosses() {
+		if lost > 0 && t.source.rules.countsLosses(t) {
 			state.Lost += int64(lost)
 			state.Starts[id] = l.source().start
 		}
@@ -206,22 +203,11 @@ func (t *topic) update(ctx context.Context) {
 	if set.IsCompacted() && synced.Sub(time.UnixMilli(state.SyncedMilli)) > max(set.CompactTombstones/syncedShare, syncedPauseMin) {
 		state.SyncedMilli = synced.UnixMilli()
 	}
-	t.choosePartitioner(&state)
 	state.Lost += t.overtaken
 	t.err = t.put(ctx, state)
 	if t.err == nil {
 		t.overtaken = 0
 	}
-}
-
-// countsLosses is false if the source deletes records because they are processed or replaced. Kafka Streams does that in
-// its repartition topics, which have no retention.
-func (t *topic) countsLosses() bool {
-	if t.source.stream != nil {
-		return t.source.stream.IsLog()
-	}
-	set := &t.source.settings
-	return !strings.HasSuffix(t.local.Name, "-repartition") || set.RetentionTime != 0 || set.RetentionBytes >= 0
 }
 
 // extended returns a copy of a slice with at least n items.
@@ -232,13 +218,8 @@ func extended[T any](items []T, n int, filler T) []T {
 // put gives the copy a state and the source's configuration, unless it has them.
 func (t *topic) put(ctx context.Context, state mirroring.State) error {
 	change := mirroring.Topic{Name: t.local.Name, ID: t.local.ID, Partitions: int32(len(t.source.logs)), Settings: t.source.settings.Text(), State: state}
-	if t.source.stream != nil {
-		exact, err := t.nextExactness(ctx)
-		if err != nil {
-			return err
-		}
-		change.Stream = t.source.stream.Encode(exact)
-		change.State.Address = t.source.address
+	if err := t.source.rules.configure(ctx, t, &change); err != nil {
+		return err
 	}
 	change.State.Config = fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%v %s", change.Settings, change.Stream)))
 	if change.Partitions == t.local.Partitions && reflect.DeepEqual(change.State, t.local.State) {
