@@ -122,7 +122,7 @@ func (s *sender) applyDeferred() {
 }
 
 func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
-	p := s.partitionOfLocked(&a.Of)
+	p := s.findOrUnlockToOpenLocked(&a.Of)
 	now := time.Now()
 	before := s.openingsLocked(p)
 	known := p != nil && s.group.set.Records.Explicit && a.Of.SameGeneration(p.stamp)
@@ -192,9 +192,9 @@ func (s *sender) findLocked(d *jetstream.Delivery) *sharedPartition {
 	return s.parts.byName[group.Partition{Topic: topic, ID: d.Partition}]
 }
 
-// partitionOfLocked works like findLocked. If no member has used the partition's log in this term, the log is opened,
+// findOrUnlockToOpenLocked works like findLocked. If no member has used the partition's log in this term, the log is opened,
 // and the group is unlocked meanwhile.
-func (s *sender) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
+func (s *sender) findOrUnlockToOpenLocked(d *jetstream.Delivery) *sharedPartition {
 	p := s.findLocked(d)
 	if p == nil || p.log != nil {
 		return p

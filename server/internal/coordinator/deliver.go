@@ -49,13 +49,13 @@ func (s *sender) deliver(ctx context.Context, p *sharedPartition, turns *tier.Tu
 		}
 		if !from.Loaded || from.Offset != at {
 			p.pauseSourcesLocked(from)
-			err := s.readLocked(ctx, p, from, at)
+			err := s.unlockToReadLocked(ctx, p, from, at)
 			if isTiered { // downloads must not count against the ack wait
 				now = time.Now()
 			}
 			from.Loaded = from.Loaded && (from == &p.fresh || from.Offset == at) // otherwise the record has left the log
 			if !from.Loaded {
-				s.skipDamageLocked(ctx, from, err)
+				s.unlockToSkipDamageLocked(ctx, from, err)
 			}
 			switch {
 			case p.removed || ctx.Err() != nil:
@@ -119,8 +119,8 @@ func (p *sharedPartition) releaseFreshLocked() {
 	p.fresh.Release()
 }
 
-// readLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
-func (s *sender) readLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset) error {
+// unlockToReadLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
+func (s *sender) unlockToReadLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset) error {
 	filter := s.filter
 	if from == &p.again {
 		if c := p.copyLocked(at); c != nil {
@@ -129,7 +129,7 @@ func (s *sender) readLocked(ctx context.Context, p *sharedPartition, from *sourc
 			return from.ReadCopy(ctx, s.group.env.broker, s.group.meta.Name, at, c)
 		}
 		if filter.Text != "" {
-			return s.readAgainLocked(ctx, p, at)
+			return s.unlockToReadAgainLocked(ctx, p, at)
 		}
 	}
 	if from.ReadBuffered(p.log, at, filter) {
@@ -140,9 +140,9 @@ func (s *sender) readLocked(ctx context.Context, p *sharedPartition, from *sourc
 	return from.Read(ctx, p.log, at, filter)
 }
 
-// readAgainLocked reads a record that was read before, whatever the filter selects now. It counts the new records that
+// unlockToReadAgainLocked reads a record that was read before, whatever the filter selects now. It counts the new records that
 // the filter selects as pending.
-func (s *sender) readAgainLocked(ctx context.Context, p *sharedPartition, at record.Offset) error {
+func (s *sender) unlockToReadAgainLocked(ctx context.Context, p *sharedPartition, at record.Offset) error {
 	f := s.filter
 	next := p.records.Next()
 	selected := p.fresh.Selected
@@ -158,9 +158,9 @@ func (s *sender) readAgainLocked(ctx context.Context, p *sharedPartition, at rec
 	return err
 }
 
-// skipDamageLocked moves the cursor past the damaged records that err reports, if any. It unlocks the group for that,
+// unlockToSkipDamageLocked moves the cursor past the damaged records that err reports, if any. It unlocks the group for that,
 // because it reads the log.
-func (s *sender) skipDamageLocked(ctx context.Context, from *source.Source, err error) {
+func (s *sender) unlockToSkipDamageLocked(ctx context.Context, from *source.Source, err error) {
 	if _, isDamage := errors.AsType[*logio.CorruptError](err); !isDamage {
 		return
 	}

@@ -22,7 +22,7 @@ func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (an
 	return c.seek(ctx, r, nowMS, false)
 }
 
-// seek works like Seek. With isNew, it sets the first positions of a group, and needs no storeAheadLocked.
+// seek works like Seek. With isNew, it sets the first positions of a group, and needs no unlockToStoreAheadLocked.
 func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isNew bool) (answer.Moves, *errcode.Error) {
 	name := r.Name
 	moves := answer.Moves{Group: name, DryRun: r.DryRun, Moves: []answer.Move{}}
@@ -55,7 +55,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	if g.kinds.statusLocked().total > 0 && !r.Force {
 		fault = g.errActive()
 	} else if !isNew {
-		fault = g.storeAheadLocked(to, ids)
+		fault = g.unlockToStoreAheadLocked(to, ids)
 	}
 	if fault != nil {
 		g.mu.Unlock()
@@ -87,9 +87,9 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	return moves, nil
 }
 
-// storeAheadLocked stores the positions of a seek before they take effect, because deliveries cannot be taken back. It
+// unlockToStoreAheadLocked stores the positions of a seek before they take effect, because deliveries cannot be taken back. It
 // unlocks the group meanwhile. So other entries may follow, and the caller stores the positions again.
-func (g *Group) storeAheadLocked(to []group.Position, topicIDs map[string]string) *errcode.Error {
+func (g *Group) unlockToStoreAheadLocked(to []group.Position, topicIDs map[string]string) *errcode.Error {
 	var e entry.Entry
 	for _, p := range to {
 		one := g.delivered.entryLocked(group.StoredPosition{Position: p, TopicID: topicIDs[p.Topic], Order: g.state.Order()})
