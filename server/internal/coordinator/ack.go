@@ -106,7 +106,7 @@ func (s *sender) applyDeferred() {
 	for i := 0; i < len(s.deferred); i++ { // the list grows while the group is unlocked
 		a := s.deferred[i]
 		topic := s.replies.streams[a.Of.Stream]
-		if t := env.broker.Topics().Lookup([]byte(topic)); t != nil && !tried[topic] {
+		if t := env.topics.lookup(topic); t != nil && !tried[topic] {
 			tried[topic] = true
 			s.group.mu.Unlock()
 			env.logs.refreshTopic(t)
@@ -200,12 +200,12 @@ func (s *sender) findOrUnlockToOpenLocked(d *jetstream.Delivery) *sharedPartitio
 		return p
 	}
 	at := p.name
-	t := s.group.env.broker.Topics().Lookup([]byte(at.Topic))
+	t := s.group.env.topics.lookup(at.Topic)
 	if !hasPartition(t, p.topicID, at.ID) {
 		return p
 	}
 	s.group.mu.Unlock()
-	log, _ := t.Partition(at.ID) // may have to open it
+	log, _ := s.group.env.logs.open(t, at.ID) // may have to open it
 	s.group.mu.Lock()
 	if log != nil && s.parts.byName[at] == p && p.log == nil {
 		s.openLocked(p, log)

@@ -41,8 +41,8 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	}
 	state := recode[backup.State](e)
 	for i, p := range e.Positions {
-		if t := c.env.broker.Topics().Lookup([]byte(p.Topic)); t != nil && t.Meta.ID == p.TopicID {
-			a, _ := t.Assignment(int(p.Partition))
+		if t := c.env.topics.lookup(p.Topic); t != nil && t.Meta.ID == p.TopicID {
+			a, _ := c.env.logs.assignment(t, p.Partition)
 			if end, isCut := a.Truncations().EndAfter(p.Epoch); isCut { // the group has not followed that election yet
 				state.Positions[i].Cut(end)
 			}
@@ -58,12 +58,12 @@ func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.E
 	positions := g.state.Positions()
 	g.mu.Unlock()
 	for _, p := range positions {
-		t := c.env.broker.Topics().Lookup([]byte(p.Topic))
+		t := c.env.topics.lookup(p.Topic)
 		if !hasPartition(t, p.TopicID, p.ID) {
 			continue
 		}
 		certain := false
-		if log, _ := t.Open(p.ID); log != nil {
+		if log, _ := c.env.logs.peek(t, p.ID); log != nil {
 			_, certain = g.reading(t, log)
 		}
 		if !certain {

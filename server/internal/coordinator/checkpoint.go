@@ -67,7 +67,7 @@ const lastCheckpointTime = 3 * time.Second
 func (cp *checkpointer) checkpoint(ctx context.Context) error {
 	changed := slices.DeleteFunc(cp.groups.all(), func(g *Group) bool { return !g.hasChanged() })
 	for groups := range slices.Chunk(changed, catalog.CheckpointPuts) {
-		store, err := cp.env.broker.Metadata(ctx)
+		store, err := cp.env.metadata(ctx)
 		if err != nil {
 			return err
 		}

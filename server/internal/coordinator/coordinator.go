@@ -68,6 +68,8 @@ const writeTimeoutMin = 10 * time.Second
 func New(o Options, part Partition, host txnrun.Host) *Coordinator {
 	env := &environment{partition: part, broker: o.Broker, subjects: o.Subjects, log: o.Logger, run: rand.Int64N(jetstream.RunMax)}
 	env.describeTransaction = o.DescribeTransaction
+	env.topics = servedTopics{o.Broker.Topics()}
+	env.metadata = o.Broker.Metadata
 	groups := newRegistry(env)
 	load := &loader{
 		env:     env,
@@ -88,7 +90,7 @@ func New(o Options, part Partition, host txnrun.Host) *Coordinator {
 		ErrUnconfirmed: errUnconfirmed,
 	})
 	env.ctx = env.stateLog.Context()
-	env.logs = &logTracker{broker: o.Broker, stateLog: env.stateLog}
+	env.logs = &logTracker{logAccess: servedLogs{}, topics: env.topics, broker: o.Broker, stateLog: env.stateLog}
 	transactions := txnrun.New(env.stateLog, host, o.Logger)
 	load.machine.transactions = transactions
 	c := &Coordinator{env: env, groups: groups, loader: load, transactions: transactions, replaced: make(chan struct{})}

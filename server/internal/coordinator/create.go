@@ -42,7 +42,7 @@ func (c *Coordinator) beginNow(ctx context.Context, name string) {
 		return
 	}
 	r := request.Seek{Name: name}
-	for _, t := range c.env.broker.Topics().Matching(pattern) {
+	for _, t := range c.env.topics.Matching(pattern) {
 		r.To = append(r.To, address.Address{Topic: []byte(t.Meta.Name), Partition: partition.None, Position: address.Position{Kind: address.Earliest}})
 	}
 	if len(r.To) > 0 {

@@ -6,7 +6,7 @@
 // # Parts
 //
 //	Coordinator            the requests, for one coordinator partition and one term
-//	 ├── environment       what all groups use: the broker, the statelog.Log, the logTracker
+//	 ├── environment       what all groups use: the broker and its topics (served.go), the statelog.Log, the logTracker
 //	 ├── loader            reads the groups at the beginning of the term
 //	 ├── txnrun.Runner     runs the transactional ids that share the state log
 //	 ├── topicWatcher      passes changes of topics on

@@ -25,6 +25,8 @@ import (
 type environment struct {
 	partition Partition
 	broker    *broker.Broker
+	topics    topicFinder
+	metadata  func(context.Context) (metadata.Store, error) // the method of the broker
 	subjects  *subjectindex.Set
 	log       *slog.Logger
 	stateLog  *statelog.Log
@@ -58,7 +60,7 @@ func (env *environment) prepareConsumer(meta *catalog.Group) *errcode.Error {
 func (env *environment) keepFailed(name string, set *group.Settings) {
 	topic, _, _ := strings.Cut(name, ":")
 	if r := &set.Records; r.Explicit && r.DeliverMax > 0 && r.DeadLetter == "" {
-		if t := env.broker.Topics().Lookup([]byte(topic)); t != nil && t.Meta.IsQueue() {
+		if t := env.topics.lookup(topic); t != nil && t.Meta.IsQueue() {
 			r.DeadLetter = topic + FailedSuffix
 		}
 	}
@@ -66,7 +68,7 @@ func (env *environment) keepFailed(name string, set *group.Settings) {
 
 // confirmedStore returns the metadata store for a change, see Confirm.
 func (env *environment) confirmedStore(ctx context.Context) (metadata.Store, error) {
-	store, err := env.broker.Metadata(ctx)
+	store, err := env.metadata(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +82,7 @@ func (env *environment) confirmedStore(ctx context.Context) (metadata.Store, err
 func (env *environment) storedTopicID(ctx context.Context, name string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
-	store, err := env.broker.Metadata(ctx)
+	store, err := env.metadata(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -94,7 +96,7 @@ func (env *environment) storedTopicID(ctx context.Context, name string) (string,
 // streamID returns the id of the topic in a consumer's name, or "" if this broker does not know one.
 func (env *environment) streamID(name string) string {
 	topic, _, _ := strings.Cut(name, ":")
-	if t := env.broker.Topics().LookupStored([]byte(topic)); t != nil {
+	if t := env.topics.lookupStored(topic); t != nil {
 		return t.Meta.ID
 	}
 	return ""
@@ -115,11 +117,11 @@ func (env *environment) address() string { return fmt.Sprintf("%s/%d", topicName
 
 // openLog returns the log of a partition, or nil if it is not open or its topic has another id now.
 func (env *environment) openLog(at group.Partition, topicID string) *commitlog.Partition {
-	t := env.broker.Topics().Lookup([]byte(at.Topic))
+	t := env.topics.lookup(at.Topic)
 	if !hasPartition(t, topicID, at.ID) {
 		return nil
 	}
-	log, _ := t.Open(at.ID)
+	log, _ := env.logs.peek(t, at.ID)
 	return log
 }
 

@@ -79,11 +79,11 @@ const passedMax = 100_000
 // findPassed returns the jobs that are done and that only the patterns after a change select.
 func (s *sender) findPassed(ctx context.Context, p *sharedPartition, before, after []string) (passed []record.Offset, _ *errcode.Error) {
 	env := s.group.env
-	t := env.broker.Topics().Lookup([]byte(p.name.Topic))
+	t := env.topics.lookup(p.name.Topic)
 	if t == nil || t.Meta.ID != p.topicID || t.Meta.Retention() != catalog.RetentionWork {
 		return nil, nil
 	}
-	log, fault := t.Partition(p.name.ID)
+	log, fault := env.logs.open(t, p.name.ID)
 	if fault == nil {
 		fault = log.Refresh(ctx)
 	}

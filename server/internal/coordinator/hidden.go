@@ -92,7 +92,7 @@ func (g *Group) readsTransactions() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for at := range g.state.Partitions() {
-		if t := g.env.broker.Topics().Lookup([]byte(at.Topic)); t != nil && t.UsesTransactions() {
+		if t := g.env.topics.lookup(at.Topic); t != nil && t.UsesTransactions() {
 			return true
 		}
 	}

@@ -165,14 +165,14 @@ func (ps *positionSet) checkEnds(positions []group.Position) (starts []group.Pos
 	ctx, cancel := context.WithTimeout(ps.group.env.ctx, refreshTime)
 	defer cancel()
 	for _, p := range positions {
-		t := ps.group.env.broker.Topics().Lookup([]byte(p.Topic))
+		t := ps.group.env.topics.lookup(p.Topic)
 		if t == nil || int32(p.ID) >= t.Meta.Partitions {
 			continue // the group does not own it either
 		}
-		if hasNoLeader(t, p.ID) {
+		if ps.group.env.logs.hasNoLeader(t, p.ID) {
 			continue
 		}
-		part, _ := t.Partition(p.ID)
+		part, _ := ps.group.env.logs.open(t, p.ID)
 		if part == nil {
 			continue // it is offline, which must not hold up the commits for others
 		}

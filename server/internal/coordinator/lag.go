@@ -110,7 +110,7 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 
 // partitionLag compares a position with the extent of the partition, which it returns if it is open.
 func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *commitlog.Partition) {
-	t := g.env.broker.Topics().Lookup([]byte(p.Topic))
+	t := g.env.topics.lookup(p.Topic)
 	lag := answer.PartitionLag{
 		Topic: p.Topic, Partition: p.ID, Member: g.kinds.currentLocked().ownerLocked(p.Partition),
 		Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
@@ -123,7 +123,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		lag.Error = errcode.UnknownTopic
 		return lag, nil
 	}
-	part, err := t.Open(p.ID)
+	part, err := g.env.logs.peek(t, p.ID)
 	if part == nil || g.env.logs.isStale(t, part) {
 		lag.Lag = answer.Unknown
 		lag.Error = errcode.StorageUnavailable
@@ -181,7 +181,7 @@ func (g *Group) reportedLocked() []group.StoredPosition {
 		delete(missing, p.Partition)
 	}
 	for at := range missing {
-		t := g.env.broker.Topics().Lookup([]byte(at.Topic))
+		t := g.env.topics.lookup(at.Topic)
 		exists := t != nil && at.ID >= 0 && int32(at.ID) < t.Meta.Partitions
 		if exists && members.ownerLocked(at) != "" {
 			all = append(all, group.StoredPosition{Position: group.Position{Partition: at, Next: answer.Unknown}, TopicID: t.Meta.ID})

@@ -96,7 +96,7 @@ func (l *loader) loadLocked() error {
 		return nil
 	default:
 	}
-	store, err := l.env.broker.Metadata(l.env.ctx)
+	store, err := l.env.metadata(l.env.ctx)
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (l *loader) load() error {
 	if err := l.env.stateLog.Begin(); err != nil {
 		return err
 	}
-	store, err := l.env.broker.Metadata(l.env.ctx)
+	store, err := l.env.metadata(l.env.ctx)
 	if err != nil {
 		return err
 	}
@@ -180,7 +180,7 @@ func (l *loader) restore(ctx context.Context) (done []answer.RestoredGroup, _ *e
 		return done, ErrInService
 	default:
 	}
-	store, err := l.env.broker.Metadata(ctx)
+	store, err := l.env.metadata(ctx)
 	if err != nil {
 		return done, errcode.From(err, errcode.MetadataUnavailable)
 	}

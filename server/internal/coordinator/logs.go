@@ -21,6 +21,8 @@ import (
 
 // logTracker refreshes the logs that groups read, and records how they grow. It is safe for concurrent use.
 type logTracker struct {
+	logAccess
+	topics   topicFinder
 	broker   *broker.Broker
 	stateLog *statelog.Log
 	seen     sync.Map // a *seenLog for the name of each partition that refreshLog has seen
@@ -35,7 +37,7 @@ const (
 
 // refreshLog opens a partition and brings its high watermark up to date. Requests for the partition report failures.
 func (lt *logTracker) refreshLog(ctx context.Context, t *broker.Topic, id partition.ID) {
-	log, _ := t.Partition(id)
+	log, _ := lt.open(t, id)
 	if log == nil {
 		return
 	}
@@ -53,26 +55,26 @@ func (lt *logTracker) refreshLog(ctx context.Context, t *broker.Topic, id partit
 }
 
 // needsRefresh reports whether refreshLog has something to do.
-func needsRefresh(t *broker.Topic, id partition.ID) bool {
-	log, err := t.Open(id)
-	return err == nil && (log == nil || log.NeedsRefresh()) && !hasNoLeader(t, id)
+func (lt *logTracker) needsRefresh(t *broker.Topic, id partition.ID) bool {
+	log, err := lt.peek(t, id)
+	return err == nil && (log == nil || log.NeedsRefresh()) && !lt.hasNoLeader(t, id)
 }
 
 // hasNoLeader reports whether no in-sync replica of a partition runs. That may last long, so groups do not wait for it.
-func hasNoLeader(t *broker.Topic, id partition.ID) bool {
-	leader, ok := t.Leader(int(id))
-	return ok && leader == catalog.NoBroker
+func (lt *logTracker) hasNoLeader(t *broker.Topic, id partition.ID) bool {
+	a, ok := lt.assignment(t, id)
+	return ok && a.Leader == catalog.NoBroker
 }
 
 // isStale reports whether the end of an open log is unknown, because it has no leader or its last refresh has failed.
 func (lt *logTracker) isStale(t *broker.Topic, log *commitlog.Partition) bool {
-	return hasNoLeader(t, log.Name.ID) || log.NeedsRefresh() && lt.seenOf(log).failed.Load()
+	return lt.hasNoLeader(t, log.Name.ID) || log.NeedsRefresh() && lt.seenOf(log).failed.Load()
 }
 
 // checkOnline returns an error if the end of one of a topic's logs is unknown. Call it after a refresh.
 func (lt *logTracker) checkOnline(t *broker.Topic) *errcode.Error {
 	for id := range partition.ID(t.Meta.Partitions) {
-		log, err := t.Partition(id)
+		log, err := lt.open(t, id)
 		if err != nil {
 			return err
 		}
@@ -108,14 +110,14 @@ func (lt *logTracker) refreshGroups(ctx context.Context, all ...*Group) {
 		}
 		g.mu.Unlock()
 		for _, p := range positions {
-			t := lt.broker.Topics().Lookup([]byte(p.Topic))
+			t := lt.topics.lookup(p.Topic)
 			if seen[p.Partition] || !hasPartition(t, p.TopicID, p.ID) {
 				continue
 			}
 			seen[p.Partition] = true
-			if needsRefresh(t, p.ID) {
+			if lt.needsRefresh(t, p.ID) {
 				tasks.Go(func() error { lt.refreshLog(ctx, t, p.ID); return nil })
-			} else if log, _ := t.Open(p.ID); log != nil && !log.NeedsRefresh() {
+			} else if log, _ := lt.peek(t, p.ID); log != nil && !log.NeedsRefresh() {
 				lt.seenOf(log).note(log.ReadBound(), time.Now())
 			}
 		}
@@ -130,7 +132,7 @@ func (lt *logTracker) refreshTopic(t *broker.Topic) {
 	ctx, cancel := context.WithTimeout(lt.stateLog.Context(), lt.stateLog.Timeout())
 	defer cancel()
 	for id := range partition.ID(t.Meta.Partitions) {
-		if needsRefresh(t, id) {
+		if lt.needsRefresh(t, id) {
 			tasks.Go(func() error { lt.refreshLog(ctx, t, id); return nil })
 		}
 	}
@@ -154,7 +156,7 @@ func (lt *logTracker) endBefore(log *commitlog.Partition) (end record.Offset, ce
 // refreshMatching opens the partitions of the topics that match, so that "from now" can be resolved. Partitions that
 // are offline join the group later.
 func (lt *logTracker) refreshMatching(pattern string) {
-	for _, t := range lt.broker.Topics().Matching(pattern) {
+	for _, t := range lt.topics.Matching(pattern) {
 		lt.refreshTopic(t) // "from now" is after everything that was acknowledged anywhere
 	}
 }

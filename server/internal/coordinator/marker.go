@@ -69,7 +69,7 @@ func (g *Group) endTransaction(ctx context.Context, m txn.Marker) *errcode.Error
 func (env *environment) withoutDeletedTopics(ctx context.Context, all []entry.Change) (kept []entry.Change, _ *errcode.Error) {
 	storedIDs := make(map[string]string)
 	for _, c := range all {
-		if t := env.broker.Topics().LookupStored([]byte(c.Topic)); t != nil && t.Meta.ID == c.TopicID {
+		if t := env.topics.lookupStored(c.Topic); t != nil && t.Meta.ID == c.TopicID {
 			kept = append(kept, c)
 			continue
 		}

@@ -67,7 +67,7 @@ func (g *Group) awaitsPromotionLocked() bool {
 }
 
 func (env *environment) isReadOnly(topic string) bool {
-	t := env.broker.Topics().Lookup([]byte(topic))
+	t := env.topics.lookup(topic)
 	return t != nil && t.Set.Mirror != ""
 }
 
@@ -134,7 +134,7 @@ func (c *Coordinator) followGroup(ctx context.Context, from *backup.Group) (diff
 // checkMirrored refuses positions in topics that are not read-only copies.
 func (env *environment) checkMirrored(from *backup.Group) *errcode.Error {
 	for _, p := range from.State.Positions {
-		t, fault := env.broker.Topics().Mirrored(p.Topic, p.TopicID)
+		t, fault := env.topics.Mirrored(p.Topic, p.TopicID)
 		if fault != nil {
 			return fault
 		}

@@ -67,7 +67,7 @@ func (m *Consumer) Assign(_ string, generation group.Generation, positions []gro
 		s.stampLocked(p)
 		p.stamp += int64(generation)
 		s.parts.add(p)
-		s.openLogLocked(s.group.env.broker.Topics().Lookup([]byte(at.Topic)), p)
+		s.openLogLocked(s.group.env.topics.lookup(at.Topic), p)
 	}
 	s.signal()
 }

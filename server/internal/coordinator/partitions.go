@@ -150,7 +150,7 @@ func (s *sender) removeDeletedLocked(changed map[string]bool) {
 		if changed != nil && !changed[p.name.Topic] {
 			continue
 		}
-		if t := s.group.env.broker.Topics().LookupStored([]byte(p.name.Topic)); t == nil || t.Meta.ID != p.topicID {
+		if t := s.group.env.topics.lookupStored(p.name.Topic); t == nil || t.Meta.ID != p.topicID {
 			s.removeWithTopicLocked(p)
 		}
 	}
@@ -183,11 +183,11 @@ func (s *sender) openLogLocked(t *broker.Topic, p *sharedPartition) {
 	if t == nil || p.log != nil {
 		return
 	}
-	if log, _ := t.Open(p.name.ID); log != nil {
+	if log, _ := s.group.env.logs.peek(t, p.name.ID); log != nil {
 		s.openLocked(p, log)
 		return
 	}
-	s.group.env.tasks.Go(func() { _, _ = t.Partition(p.name.ID) })
+	s.group.env.tasks.Go(func() { _, _ = s.group.env.logs.open(t, p.name.ID) })
 	s.topics.noteTopicLocked(t.Meta.Name, startRetry)
 }
 
@@ -264,7 +264,7 @@ func (s *sender) checkRestoredLocked(p *sharedPartition) bool {
 func (s *sender) retryRestoredLocked() {
 	for at := range s.positions.restored {
 		if p := s.parts.byName[at]; p != nil && p.log != nil && !s.checkRestoredLocked(p) {
-			if t := s.group.env.broker.Topics().Lookup([]byte(at.Topic)); t != nil {
+			if t := s.group.env.topics.lookup(at.Topic); t != nil {
 				s.topics.openTopicLocked(t)
 			}
 		}

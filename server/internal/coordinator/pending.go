@@ -134,11 +134,11 @@ func (g *Group) deliveredLocked(at group.Partition, topicID string) *sharedParti
 
 // lostSince reports whether a partition has had an unclean election after a change, and where its log ended then.
 func (env *environment) lostSince(c *entry.Change) (end record.Offset, isCut bool) {
-	t := env.broker.Topics().Lookup([]byte(c.Topic))
+	t := env.topics.lookup(c.Topic)
 	if !hasPartition(t, c.TopicID, c.Partition) {
 		return 0, false
 	}
-	a, _ := t.Assignment(int(c.Partition))
+	a, _ := env.logs.assignment(t, c.Partition)
 	return a.Truncations().EndAfter(c.Epoch)
 }
 
@@ -153,7 +153,7 @@ func (c *Coordinator) PendingPartitions(ctx context.Context, name string) (all m
 	defer g.mu.Unlock()
 	for _, t := range g.pending.transactions {
 		for _, change := range t.Changes {
-			if topic := c.env.broker.Topics().Lookup([]byte(change.Topic)); topic == nil || topic.Meta.ID == change.TopicID {
+			if topic := c.env.topics.lookup(change.Topic); topic == nil || topic.Meta.ID == change.TopicID {
 				put(&all, change.At(), true)
 			}
 		}

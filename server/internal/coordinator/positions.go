@@ -59,7 +59,7 @@ func (ps *positionSet) restoreLocked(s *entry.State) {
 // mayLoseRecords reports whether a log can be shorter than in an earlier term. A takeover continues a lost tiered log
 // after its uploaded records.
 func (ps *positionSet) mayLoseRecords(at group.Partition) bool {
-	t := ps.group.env.broker.Topics().Lookup([]byte(at.Topic))
+	t := ps.group.env.topics.lookup(at.Topic)
 	return t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || t.Set.Tier.IsOn || ps.ends[at] > 0
 }
 
@@ -95,13 +95,13 @@ func (ps *positionSet) holdLocked() func(*errcode.Error) {
 // its log.
 func (ps *positionSet) entryLocked(p group.StoredPosition, isFollowed bool) entry.Position {
 	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped, Note: p.Note, Order: p.Order}
-	if t := ps.group.env.broker.Topics().Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
+	if t := ps.group.env.topics.lookup(p.Topic); t != nil && int(p.ID) < len(t.Meta.Epochs) {
 		if t.UsesTransactions() {
 			e.Hidden, _ = ps.noteHiddenLocked(p)
 		}
 		e.Epoch = ps.epochLocked(t, p.Partition, isFollowed)
 		if t.Meta.Store() != catalog.DefaultStore {
-			if log, _ := t.Open(p.ID); log != nil && log.InMemory() {
+			if log, _ := ps.group.env.logs.peek(t, p.ID); log != nil && log.InMemory() {
 				e.End = log.HighWatermark()
 			}
 		}
@@ -197,7 +197,7 @@ func (g *Group) correctedLocked() []group.StoredPosition {
 // group drops these in the background, also after a restart.
 func (g *Group) currentLocked() []group.StoredPosition {
 	return slices.DeleteFunc(g.positions.confirmedLocked(), func(p group.StoredPosition) bool {
-		t := g.env.broker.Topics().Lookup([]byte(p.Topic))
+		t := g.env.topics.lookup(p.Topic)
 		return t != nil && p.TopicID != "" && t.Meta.ID != p.TopicID
 	})
 }
@@ -205,11 +205,11 @@ func (g *Group) currentLocked() []group.StoredPosition {
 // aboveLogStartLocked moves positions up whose records were deleted before the group read them.
 func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position {
 	for i, p := range positions {
-		t := g.env.broker.Topics().Lookup([]byte(p.Topic))
+		t := g.env.topics.lookup(p.Topic)
 		if t == nil || int32(p.ID) >= t.Meta.Partitions {
 			continue
 		}
-		part, _ := t.Open(p.ID)
+		part, _ := g.env.logs.peek(t, p.ID)
 		if part == nil {
 			continue
 		}

@@ -93,7 +93,7 @@ func (r *registry) findStored(ctx context.Context, name string) (*Group, *errcod
 	if g != nil || fault.Code != errcode.UnknownGroup || r.unserved.Load() {
 		return g, fault
 	}
-	store, err := r.env.broker.Metadata(ctx)
+	store, err := r.env.metadata(ctx)
 	if err != nil {
 		return nil, errcode.From(err, errcode.MetadataUnavailable)
 	}

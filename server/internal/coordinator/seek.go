@@ -151,7 +151,7 @@ func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, 
 	}
 	for i := range r.To {
 		addr := &r.To[i]
-		t := c.env.broker.Topics().Lookup(addr.Topic)
+		t := c.env.topics.lookup(string(addr.Topic))
 		if t == nil {
 			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %.64s does not exist", addr.Topic), "TOPIC LIST shows the topics")
 		}
@@ -163,7 +163,7 @@ func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, 
 			last = partition.ID(t.Meta.Partitions - 1)
 		}
 		for id := first; id <= last; id++ {
-			p, err := t.Partition(id)
+			p, err := c.env.logs.open(t, id)
 			if err != nil {
 				return nil, err
 			}
@@ -200,7 +200,7 @@ func (c *Coordinator) PositionsToCopy(ctx context.Context, name string) ([]group
 	defer g.mu.Unlock()
 	all := g.withoutPendingAcksLocked(g.correctedLocked())
 	for i, p := range all {
-		exists := hasPartition(c.env.broker.Topics().Lookup([]byte(p.Topic)), p.TopicID, p.ID)
+		exists := hasPartition(c.env.topics.lookup(p.Topic), p.TopicID, p.ID)
 		if !exists || !g.positions.restored[p.Partition] {
 			continue
 		}

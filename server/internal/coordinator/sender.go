@@ -92,7 +92,7 @@ func (s *sender) setMembers() {
 	s.members.Turns = !set.Explicit
 	s.members.Short = set.KeyOrder
 	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
-	t := s.group.env.broker.Topics().Lookup([]byte(topic))
+	t := s.group.env.topics.lookup(topic)
 	if f := source.NewFilter(set, s.api.ends, s.api.name != "" && t != nil && t.Set.UsesCompaction, s.group.env.subjects); s.filter.Text != f.Text {
 		s.filter = f
 	}

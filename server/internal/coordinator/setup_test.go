@@ -27,6 +27,7 @@ func stalledCoordinator(t *testing.T) *Coordinator {
 	log := statelog.New(statelog.Options{Storage: stalledStorage{}, Timeout: time.Hour, ErrMoved: ErrMoved, ErrUnconfirmed: errUnconfirmed})
 	t.Cleanup(func() { log.Close(ErrMoved) })
 	env := &environment{ctx: t.Context(), broker: emptyBroker(t), stateLog: log}
+	env.topics = servedTopics{env.broker.Topics()}
 	return &Coordinator{env: env, groups: newRegistry(env)}
 }
 

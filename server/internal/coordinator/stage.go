@@ -103,10 +103,10 @@ func (g *Group) stage(ctx context.Context, in InTransaction, locked func(stored 
 
 func (g *Group) newChangeLocked(kind entry.ChangeKind, to group.Position, topicID string) entry.Change {
 	c := entry.Change{Place: entry.Place{Topic: to.Topic, Partition: to.ID}, TopicID: topicID, Order: g.state.Order() + 1, Kind: kind, Next: to.Next}
-	if t := g.env.broker.Topics().Lookup([]byte(to.Topic)); hasPartition(t, topicID, to.ID) {
-		a, _ := t.Assignment(int(to.ID))
+	if t := g.env.topics.lookup(to.Topic); hasPartition(t, topicID, to.ID) {
+		a, _ := g.env.logs.assignment(t, to.ID)
 		c.Epoch = a.Epoch
-		if log, _ := t.Open(to.ID); log != nil {
+		if log, _ := g.env.logs.peek(t, to.ID); log != nil {
 			c.Start = log.Log().LogStart()
 		}
 	}

@@ -37,7 +37,7 @@ type topicSet struct {
 // restorePatternsLocked takes the patterns that the members of an earlier term have read.
 func (ts *topicSet) restorePatternsLocked(patterns []string) {
 	ts.patterns = map[string][]string{"": patterns}
-	for _, t := range ts.group.env.broker.Topics().All() { // created while the groups were not loaded
+	for _, t := range ts.group.env.topics.All() { // created while the groups were not loaded
 		if _, ok := ts.group.state.Next(group.Partition{Topic: t.Meta.Name}); !ok && ts.group.set.Start == group.Latest && ts.readsLocked(t.Meta.Name) {
 			ts.noteCreatedLocked(t.Meta.ID)
 		}
@@ -122,7 +122,7 @@ func (ts *topicSet) noteCreatedSinceLocked(r *QueueRequest) (found bool) {
 	for _, id := range r.Existing {
 		existing[id] = true
 	}
-	for _, t := range ts.group.env.broker.Topics().Matching(r.Pattern) {
+	for _, t := range ts.group.env.topics.Matching(r.Pattern) {
 		if !existing[t.Meta.ID] && !ts.created[t.Meta.ID] {
 			ts.noteCreatedLocked(t.Meta.ID)
 			found = true
@@ -142,13 +142,13 @@ func (ts *topicSet) updateAllLocked(now time.Time) []*broker.Topic {
 	for _, p := range slices.Concat(ts.patternsLocked(), ts.group.state.KafkaTopics()) {
 		if address.HasWildcard(p) {
 			wildcard = true
-		} else if t := ts.group.env.broker.Topics().Lookup([]byte(p)); t != nil && !named[p] && !ts.group.hasLostStreamLocked() {
+		} else if t := ts.group.env.topics.lookup(p); t != nil && !named[p] && !ts.group.hasLostStreamLocked() {
 			named[p] = true
 			found = append(found, t)
 		}
 	}
 	if wildcard {
-		found = slices.DeleteFunc(ts.group.env.broker.Topics().All(), func(t *broker.Topic) bool { return !ts.readsLocked(t.Meta.Name) })
+		found = slices.DeleteFunc(ts.group.env.topics.All(), func(t *broker.Topic) bool { return !ts.readsLocked(t.Meta.Name) })
 	}
 	slices.SortFunc(found, func(a, b *broker.Topic) int { return strings.Compare(a.Meta.Name, b.Meta.Name) })
 	ts.group.stepLocked(now, group.Topics{Topics: ts.startsLocked(found)})
@@ -162,7 +162,7 @@ func (ts *topicSet) updateChangedLocked(now time.Time) (found []*broker.Topic, n
 	news = ts.news
 	ts.news = nil
 	for _, name := range slices.Sorted(maps.Keys(news)) {
-		if t := ts.group.env.broker.Topics().Lookup([]byte(name)); t != nil && ts.readsLocked(name) {
+		if t := ts.group.env.topics.lookup(name); t != nil && ts.readsLocked(name) {
 			found = append(found, t)
 		} else {
 			change.Removed = append(change.Removed, name)
@@ -204,7 +204,7 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		at := group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)}
 		if ts.positions.restored[at] {
 			isChecked := ts.group.progress.checkRestoredLocked(t, at)
-			if !isChecked && !hasNoLeader(t, at.ID) {
+			if !isChecked && !ts.group.env.logs.hasNoLeader(t, at.ID) {
 				ts.openTopicLocked(t)
 				return nil, false
 			}
@@ -217,10 +217,10 @@ func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		if ts.group.state.HasPosition(at, t.Meta.ID) || wasAdded && !hasKafkaReader {
 			continue // a position, or a partition that was added: from its first record
 		}
-		p, err := t.Open(at.ID)
+		p, err := ts.group.env.logs.peek(t, at.ID)
 		stale := p != nil && ts.group.progress.needsRefreshLocked(t.Meta.Name, p)
 		mustOpen := p == nil && err == nil || stale
-		if mustOpen && !hasNoLeader(t, at.ID) {
+		if mustOpen && !ts.group.env.logs.hasNoLeader(t, at.ID) {
 			ts.openTopicLocked(t)
 			return nil, false
 		}
@@ -291,7 +291,7 @@ func (g *Group) topicsChanged(names []string, others bool) {
 			continue
 		}
 		g.topics.noteTopicLocked(name, 0)
-		if t := g.env.broker.Topics().Lookup([]byte(name)); t != nil {
+		if t := g.env.topics.lookup(name); t != nil {
 			g.topics.noteCreatedLocked(t.Meta.ID)
 		}
 	}

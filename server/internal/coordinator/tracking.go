@@ -109,7 +109,7 @@ func (offsetProgress) staysWithinLogs(from *entry.State) bool { return len(from.
 func (offsetProgress) hasAllOldTopicsLocked() bool { return false }
 
 func (op offsetProgress) checkRestoredLocked(t *broker.Topic, at group.Partition) bool {
-	log, err := t.Open(at.ID)
+	log, err := op.topics.group.env.logs.peek(t, at.ID)
 	if log == nil {
 		return err != nil // the group does not wait for an offline partition
 	}

@@ -17,16 +17,16 @@ import (
 // takeTruncationLocked reports whether a partition has had a truncation that its position does not account for, and where
 // the log ended then. The caller corrects the position.
 func (ps *positionSet) takeTruncationLocked(at group.Partition) (end record.Offset, cut bool) {
-	t := ps.group.env.broker.Topics().Lookup([]byte(at.Topic))
+	t := ps.group.env.topics.lookup(at.Topic)
 	if t == nil || !hasPartition(t, t.Meta.ID, at.ID) {
 		return 0, false
 	}
 	seen := ps.epochLocked(t, at, false)
-	newest, _ := t.TruncationEpoch(at.ID)
+	newest, _ := ps.group.env.logs.truncationEpoch(t, at.ID)
 	if seen >= newest {
 		return 0, false
 	}
-	all, ok := t.Truncations(at.ID)
+	all, ok := ps.group.env.logs.truncations(t, at.ID)
 	if ok {
 		put(&ps.epochs, entry.LogID{TopicID: t.Meta.ID, ID: at.ID}, max(newest, all.LastEpoch()))
 	}
@@ -36,8 +36,8 @@ func (ps *positionSet) takeTruncationLocked(at group.Partition) (end record.Offs
 // epochLocked returns the leader epoch to store with a position. It stays below the epoch of a truncation until the
 // position is corrected.
 func (ps *positionSet) epochLocked(t *broker.Topic, at group.Partition, isFollowed bool) record.Epoch {
-	a, _ := t.Assignment(int(at.ID)) // first, so that it is not newer than a truncation that this call misses
-	newest, ok := t.TruncationEpoch(at.ID)
+	a, _ := ps.group.env.logs.assignment(t, at.ID) // first, so that it is not newer than a truncation that this call misses
+	newest, ok := ps.group.env.logs.truncationEpoch(t, at.ID)
 	if !ok {
 		return t.Meta.Epochs[at.ID]
 	}
@@ -96,11 +96,11 @@ func (g *Group) followTruncations() (isDone bool) {
 	isDone = true
 	for _, p := range g.state.Positions() {
 		g.progress.followTruncationLocked(p.Partition)
-		t := g.env.broker.Topics().Lookup([]byte(p.Topic))
+		t := g.env.topics.lookup(p.Topic)
 		if !hasUnchecked || !g.positions.restored[p.Partition] || !hasPartition(t, p.TopicID, p.ID) {
 			continue
 		}
-		log, fault := t.Open(p.ID)
+		log, fault := g.env.logs.peek(t, p.ID)
 		key := entry.LogID{TopicID: p.TopicID, ID: p.ID}
 		if _, known := g.positions.epochs[key]; fault != nil && !known { // so that members notice a takeover or a repair of this log
 			put(&g.positions.epochs, key, t.Meta.Epochs[p.ID])
@@ -122,7 +122,7 @@ func (g *Group) followTruncations() (isDone bool) {
 // discards the local logs replaces its topic so quickly that these clients would keep their offsets.
 func (w *topicWatcher) rejoinReaders(created []string) {
 	for _, name := range created {
-		t := w.env.broker.Topics().Lookup([]byte(name))
+		t := w.env.topics.lookup(name)
 		if t == nil || !t.Set.Tier.IsOn {
 			continue
 		}

@@ -132,7 +132,7 @@ func (w *topicWatcher) concernedBy(names []string) []*Group {
 func (w *topicWatcher) findMissing(names []string) {
 	only := make(map[string]bool, len(names))
 	for _, name := range names {
-		if t := w.env.broker.Topics().Lookup([]byte(name)); t == nil || w.hasEarlierTopic(name, t.Meta.ID) {
+		if t := w.env.topics.lookup(name); t == nil || w.hasEarlierTopic(name, t.Meta.ID) {
 			only[name] = true
 		}
 	}
@@ -145,7 +145,7 @@ func (w *topicWatcher) findMissing(names []string) {
 			if len(only) > 0 && !only[p.Topic] {
 				continue
 			}
-			if t := w.env.broker.Topics().Lookup([]byte(p.Topic)); t == nil || t.Meta.ID != p.TopicID {
+			if t := w.env.topics.lookup(p.Topic); t == nil || t.Meta.ID != p.TopicID {
 				w.missing[topicRef{p.Topic, p.TopicID}] = true
 			}
 		}
@@ -189,7 +189,7 @@ func (w *topicWatcher) forgetDeleted() {
 
 // isDeleted asks the metadata store, because a topic that exists may not be served.
 func (w *topicWatcher) isDeleted(ref topicRef) (bool, error) {
-	if t := w.env.broker.Topics().Lookup([]byte(ref.name)); t != nil {
+	if t := w.env.topics.lookup(ref.name); t != nil {
 		return t.Meta.ID != ref.id, nil
 	}
 	id, err := w.env.storedTopicID(w.env.ctx, ref.name)
