@@ -19,7 +19,10 @@ import (
 )
 
 // oldKafka is the broker up:1. It offers only PLAIN, and its topic t has no id. Other addresses refuse connections.
-type oldKafka struct{ serving sync.WaitGroup }
+type oldKafka struct {
+	serving sync.WaitGroup
+	respond func(kmsg.Request, kmsg.Response) // changes the usual response; may be nil
+}
 
 func (k *oldKafka) DialContext(_ context.Context, _, address string) (net.Conn, error) {
 	if address != "up:1" {
@@ -51,6 +54,11 @@ func (k *oldKafka) serve(conn net.Conn) error {
 		for key, version := range map[kmsg.Key]int16{kmsg.Produce: 9, kmsg.Fetch: 13, kmsg.Metadata: 12, kmsg.SASLHandshake: 1, kmsg.SASLAuthenticate: 1} {
 			r.ApiKeys = append(r.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: version})
 		}
+		for key, version := range map[kmsg.Key]int16{
+			kmsg.ListOffsets: 4, kmsg.OffsetForLeaderEpoch: 3, kmsg.DescribeConfigs: 3, kmsg.ListGroups: 4, kmsg.OffsetFetch: 8, kmsg.FindCoordinator: 3,
+		} {
+			r.ApiKeys = append(r.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MaxVersion: version})
+		}
 	case *kmsg.SASLHandshakeResponse:
 		if !strings.HasSuffix(string(frame), "PLAIN") {
 			r.ErrorCode = kerr.UnsupportedSaslMechanism.Code
@@ -64,6 +72,16 @@ func (k *oldKafka) serve(conn net.Conn) error {
 			r.ErrorCode = kerr.UnknownTopicID.Code
 		}
 	}
+	if k.respond != nil {
+		body := frame[10+binary.BigEndian.Uint16(frame[8:]):] // after the client id
+		if request.IsFlexible() {
+			body = body[1:]
+		}
+		if err := request.ReadFrom(body); err != nil {
+			return err
+		}
+		k.respond(request, response)
+	}
 	out := frame[4:8:8] // the correlation id
 	if response.IsFlexible() && response.Key() != kmsg.ApiVersions.Int16() {
 		out = append(out, 0)
@@ -74,13 +92,18 @@ func (k *oldKafka) serve(conn net.Conn) error {
 }
 
 func openOldKafka(t *testing.T, c bridge.Mirror) *kafkaSource {
-	var broker oldKafka
+	return openFakeKafka(t, c, nil)
+}
+
+func openFakeKafka(t *testing.T, c bridge.Mirror, respond func(kmsg.Request, kmsg.Response)) *kafkaSource {
+	broker := oldKafka{respond: respond}
 	t.Cleanup(broker.serving.Wait)
 	k, err := openKafka(t.Context(), &c, &broker)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(k.close)
+	k.topics = map[string]*kafkaTopic{"t": {}}
 	return k
 }
 
@@ -91,7 +114,6 @@ func TestLogInFindsTheMechanismWhileTheLastBrokerIsDown(t *testing.T) {
 func TestFetchNamesATopicWithoutAnID(t *testing.T) {
 	k := openOldKafka(t, bridge.Mirror{Kafka: "up:1"})
 	copied := &topic{local: mirroring.Copy{Name: "t"}, source: &sourceTopic{logs: []sourceLog{{end: 1}}}}
-	k.topics = map[string]*kafkaTopic{"t": {}}
 	copied.logs = []*copiedLog{{topic: copied}}
 	if b, err := k.fetchBatch(t.Context(), copied.logs[0], 0); b == nil || err != nil {
 		t.Errorf("got %v, %v", b, err)

@@ -35,6 +35,9 @@ type target struct {
 	limiter    *rate.Limiter // of bytes; nil: no limit
 	written    atomic.Int64  // offsets
 	payloadMax atomic.Int64  // limits.payload; 0 before the first request
+
+	// send is sendToServer, except in tests.
+	send func(ctx context.Context, c *connection, word string, body []byte) ([]byte, error)
 }
 
 type connection struct {
@@ -44,6 +47,7 @@ type connection struct {
 
 func newTarget(session nats.Session, bytesPerSecond int64) *target {
 	t := &target{session: session, idle: make(chan *connection, connectionsMax)}
+	t.send = t.sendToServer
 	for range connectionsMax {
 		t.idle <- new(connection)
 	}
@@ -76,7 +80,7 @@ func (t *target) step(ctx context.Context, word string, body, result any) error 
 	return json.Unmarshal(text, result)
 }
 
-func (t *target) send(ctx context.Context, c *connection, word string, body []byte) (result []byte, err error) {
+func (t *target) sendToServer(ctx context.Context, c *connection, word string, body []byte) (result []byte, err error) {
 	if err := cmp.Or(ctx.Err(), t.session.CheckLock()); err != nil {
 		return nil, err
 	}
