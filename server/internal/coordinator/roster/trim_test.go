@@ -3,6 +3,7 @@
 package roster_test
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"os"
@@ -12,22 +13,80 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
+	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/program"
 )
 
-// TestMain lets the test program stand for the plugins of the broker.
-func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "plugin" {
-		program.Main("")
-	}
-	os.Exit(m.Run())
+// localPlugins runs the default plugins inside the test's process.
+type localPlugins struct {
+	launch.Launcher
+	data *datadir.Dir
 }
+
+func (l localPlugins) Supervise(spec launch.Spec, _ host.Options) launch.Supervisor {
+	return &localPlugin{spec: spec, data: l.data}
+}
+
+// localPlugin is never restarted.
+type localPlugin struct {
+	launch.Supervisor
+	spec     launch.Spec
+	data     *datadir.Dir
+	instance launch.Instance
+	stop     func() error
+}
+
+func (p *localPlugin) Start(ctx context.Context) error {
+	p.instance = launch.Instance{PID: os.Getpid, Kill: func(error) {}}
+	switch p.spec.Kind {
+	case launch.KindStorage:
+		store, err := filelog.New(filelog.Options{Data: p.data.Path})
+		if err != nil {
+			return err
+		}
+		p.instance.Storage = store
+		p.stop = store.Stop
+	case launch.KindMetadata:
+		store, err := embedded.Open(embedded.Options{Path: p.data.MetadataPath()})
+		if err != nil {
+			return err
+		}
+		p.instance.Metadata = store
+		p.stop = store.Close
+	default:
+		planner, _ := stated.New(p.spec.Name)
+		p.instance.Partitioner = localPartitioner{planner}
+		p.stop = p.instance.Partitioner.Close
+	}
+	return p.spec.OnUp(ctx, &p.instance)
+}
+
+func (p *localPlugin) Run(ctx context.Context) error {
+	<-ctx.Done()
+	p.spec.OnDown(&p.instance, host.ErrStopped)
+	return p.stop()
+}
+
+func (*localPlugin) Status() host.Status { return host.Status{State: host.StateReady} }
+func (*localPlugin) Unfit() bool         { return false }
+
+type localPartitioner struct{ partitioner.Partitioner }
+
+func (localPartitioner) AssignWithin(context.Context, time.Duration, partitioner.AssignRequest, []partition.ID) error {
+	return errors.ErrUnsupported
+}
+
+func (localPartitioner) Close() error { return nil }
 
 // start returns the roster of a single broker, and its topic jobs.
 func start(t *testing.T) (*roster.Roster, *broker.Topic) {
@@ -36,13 +95,9 @@ func start(t *testing.T) (*roster.Roster, *broker.Topic) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plugins, err := launch.NewProcesses(data, "/proc/self/exe", quiet)
-	if err != nil {
-		t.Fatal(err)
-	}
 	b, err := broker.New(broker.Options{
 		Plugins: pluginpool.Options{
-			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
+			Data: data, Launcher: localPlugins{data: data}, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
 		Creation: broker.Creation{Partitions: 1}, Snapshots: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: time.Minute, Logger: quiet,
 	})
@@ -55,7 +110,7 @@ func start(t *testing.T) (*roster.Roster, *broker.Topic) {
 	r := roster.New(coordinator.Options{Broker: b, WriteTimeout: time.Minute, Logger: quiet})
 	t.Cleanup(func() {
 		r.Close()
-		if err := errors.Join(b.Close(), plugins.Close(), data.Close()); err != nil {
+		if err := errors.Join(b.Close(), data.Close()); err != nil {
 			t.Error(err)
 		}
 	})
