@@ -41,3 +41,20 @@ func TestCheckpointLeavesNoCopyOfAGroupDeletedMeanwhile(t *testing.T) {
 		t.Errorf("keys %v, error %v", keys, err)
 	}
 }
+
+func TestCheckpointStaysDueUntilAllOffsetsAreCopied(t *testing.T) {
+	type row struct {
+		before func(*fixture)
+		isDue  bool
+	}
+	runRows(t, map[string]row{
+		"copied":               {nothing, false},
+		"metadata store fails": {failMetadata, true},
+		"pending commit":       {func(f *fixture) { f.beginCommit(4) }, true},
+	}, func(f *fixture, row row) {
+		f.apply(commitAt(3), row.before)
+		cp := checkpointer{f.c.env, f.c.groups}
+		f.expect("has failed", cp.checkpoint(f.Context()) != nil, f.store.failure != nil)
+		f.expect("due", f.group().hasChanged(), row.isDue)
+	})
+}

@@ -48,3 +48,21 @@ func TestAFurtherKindOfMembersIsCountedAndExcludesTheOthers(t *testing.T) {
 		t.Error("a kind without members excludes the others")
 	}
 }
+
+func TestIsQueueNeedsMoreThanTheName(t *testing.T) {
+	type row struct {
+		before func(*fixture)
+		want   bool
+	}
+	runRows(t, map[string]row{
+		"only the name":       {func(f *fixture) { f.create("", "") }, false},
+		"shared records":      {func(f *fixture) { f.create("share=records", "") }, true},
+		"acknowledgements":    {func(f *fixture) { f.create(ordered, "") }, true},
+		"offset in the topic": {commitAt(1), true},
+	}, func(f *fixture, row row) {
+		f.apply(row.before)
+		got, fault := f.c.IsQueue(f.Context(), groupName)
+		f.must(fault)
+		f.expect("is a queue", got, row.want)
+	})
+}

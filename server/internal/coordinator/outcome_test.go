@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
@@ -49,4 +50,24 @@ func TestGroupForgetsProducersBeyondItsLimit(t *testing.T) {
 	if accepted != producersMax {
 		t.Errorf("%d producers are accepted without a question", accepted)
 	}
+}
+
+func TestLookUpEndsTransactionWhoseMarkerIsLost(t *testing.T) {
+	type row struct {
+		change func(*txn.State)
+		want   offsets
+	}
+	runRows(t, map[string]row{
+		"open":      {func(*txn.State) {}, nil},
+		"committed": {func(s *txn.State) { s.Serial, s.Commits = 4, 1 }, offsets{4}},
+		"aborted":   {func(s *txn.State) { s.Serial = 4 }, offsets{2}},
+		"forgotten": {func(s *txn.State) { *s = txn.State{} }, offsets{2}},
+	}, func(f *fixture, row row) {
+		f.apply(commitAt(2), stageAt(4))
+		m := f.join()
+		f.pass(lookupAfter + time.Second)
+		row.change(&f.transaction)
+		f.pass(2 * lookupAfter)
+		f.expect("assigned", m.starts, row.want)
+	})
 }

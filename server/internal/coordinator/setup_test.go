@@ -6,7 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
+	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
@@ -31,23 +32,23 @@ func stalledCoordinator(t *testing.T) *Coordinator {
 	return &Coordinator{env: env, groups: newRegistry(env)}
 }
 
+type idleLauncher struct{ launch.Launcher }
+
+func (idleLauncher) Supervise(launch.Spec, host.Options) launch.Supervisor { return nil }
+
 // emptyBroker returns a broker without topics. It is not started.
 func emptyBroker(t *testing.T) *broker.Broker {
 	quiet := slog.New(slog.DiscardHandler)
-	data, err := datadir.Open(t.Context(), vfs.OS(), t.TempDir(), 1, nil)
+	data, err := datadir.Open(t.Context(), crashfs.New(crashfs.Options{}), "/data", 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = data.Close() })
-	plugins, err := launch.NewProcesses(data, "never-started", quiet)
-	if err != nil {
-		t.Fatal(err)
-	}
 	b, err := broker.New(broker.Options{
 		Plugins: pluginpool.Options{
-			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
+			Data: data, Launcher: idleLauncher{}, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
-		Creation: broker.Creation{Partitions: 1}, Snapshots: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: time.Minute, Logger: quiet,
+		Creation: broker.Creation{Partitions: 1}, Snapshots: datadir.PartitionDir{FS: data.FS, Path: "/snapshots"}, PublishTimeout: time.Minute, Logger: quiet,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -41,5 +42,33 @@ func TestShortenDelaysKeepsTheirLengths(t *testing.T) {
 	e.ShortenDelays(5 * time.Second)
 	if p := e.Positions[0]; p.Delay != 4000 || p.Tried[0][2] != 3000 || p.Tried[1][2] != 0 {
 		t.Errorf("got %+v", p)
+	}
+}
+
+func TestApplyKeepsFinishedRecordsUntilTheyAreReplaced(t *testing.T) {
+	for name, row := range map[string]struct {
+		next            Position
+		isSnapshot      bool
+		done            group.Ranges
+		retries, copies int
+	}{
+		"further records": {Position{TopicID: "1", Next: 1, Done: [][2]record.Offset{{5, 6}}}, false, group.Ranges{{From: 3, To: 6}}, 2, 1},
+		"higher offset":   {Position{TopicID: "1", Next: 4}, false, group.Ranges{{From: 4, To: 5}}, 1, 1},
+		"finished copy":   {Position{TopicID: "1", Next: 1, Uncopied: []record.Offset{2}}, false, group.Ranges{{From: 3, To: 5}}, 1, 0},
+		"reset":           {next: Position{TopicID: "1", Reset: true}},
+		"new topic":       {next: Position{TopicID: "2"}},
+		"snapshot":        {next: Position{TopicID: "1"}, isSnapshot: true},
+	} {
+		var s State
+		s.Apply(Entry{Positions: []Position{{
+			TopicID: "1", Next: 1, Done: [][2]record.Offset{{3, 5}}, Tried: []Retry{{1, 1}, {2, 1}},
+			Copies: CopiesOf(map[record.Offset]group.Copy{2: {TopicID: "letters"}}),
+		}}})
+		s.Apply(Entry{Snapshot: row.isSnapshot, Positions: []Position{row.next}})
+		at := row.next.At()
+		if !slices.Equal(s.Done[at], row.done) || len(s.Retries[at]) != row.retries || len(s.Copies[at]) != row.copies {
+			t.Errorf("%s: got %v, retries %v and copies %v, want %v, %d and %d",
+				name, s.Done[at], s.Retries[at], s.Copies[at], row.done, row.retries, row.copies)
+		}
 	}
 }

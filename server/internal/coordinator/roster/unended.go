@@ -133,10 +133,15 @@ func (r *Roster) resolve(ctx context.Context, old []oldTransaction) ([]txn.Outco
 	if fault != nil {
 		return nil, fault
 	}
-	outcomes := slices.Repeat([]txn.Outcome{txn.Forgotten}, len(old))
+	return mergeOutcomes(replies, len(old))
+}
+
+// mergeOutcomes combines the replies of all coordinators about count transactions.
+func mergeOutcomes(replies [][]txn.Outcome, count int) ([]txn.Outcome, error) {
+	outcomes := slices.Repeat([]txn.Outcome{txn.Forgotten}, count)
 	for _, reply := range replies {
-		if len(reply) != len(old) {
-			return nil, fmt.Errorf("a coordinator has returned %d outcomes for %d transactions", len(reply), len(old))
+		if len(reply) != count {
+			return nil, fmt.Errorf("a coordinator has returned %d outcomes for %d transactions", len(reply), count)
 		}
 		for i, outcome := range reply {
 			if outcome != txn.Forgotten {

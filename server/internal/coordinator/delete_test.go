@@ -1,0 +1,63 @@
+package coordinator
+
+import (
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+func TestDeleteKeepsGroupThatIsInUse(t *testing.T) {
+	type row struct {
+		before func(*fixture)
+		force  bool
+		want   errcode.Code
+	}
+	runRows(t, map[string]row{
+		"idle":                      {nothing, false, ""},
+		"member":                    {addMember, false, errcode.GroupActive},
+		"forced":                    {addMember, true, ""},
+		"classic member":            {addClassicMember, false, errcode.GroupActive},
+		"Kafka member that is away": {func(f *fixture) { f.apply(addConsumerMember, stopConsumerMember) }, false, errcode.GroupActive},
+		"open transaction":          {stageAt(4), false, errcode.GroupActive},
+		"metadata store fails":      {failMetadata, true, errcode.MetadataUnavailable},
+		"stream refuses":            {refuseReadersChange, true, errRefused.Code},
+	}, func(f *fixture, row row) {
+		f.apply(commitAt(1), row.before)
+		g := f.group()
+		f.expect("response", codeOf(f.c.Delete(f.Context(), groupName, row.force)), row.want)
+		f.expect("exists", f.group() != nil, row.want != "")
+		f.expect("usable", g.checkUsableLocked() == nil, row.want != "")
+	})
+}
+
+func TestGroupExpiresOnlyAfterItWasUnusedForItsThreshold(t *testing.T) {
+	type row struct {
+		settings, consumer string
+		use                func(*fixture)
+		exists             bool
+	}
+	const minute = "inactive_threshold=1m "
+	runRows(t, map[string]row{
+		"unused":           {minute, "", nothing, false},
+		"longer threshold": {"inactive_threshold=62s", "", nothing, true},
+		"no threshold":     {"inactive_threshold=-1", "", func(f *fixture) { f.must(f.join().Leave()) }, true},
+		"member":           {minute, "", addMember, true},
+		"member has left recently": {"inactive_threshold=62s", "", func(f *fixture) {
+			m := f.join()
+			f.pass(time.Minute)
+			f.must(m.Leave())
+		}, true},
+		"records in progress":       {minute + sharing + "ack_wait=1h", "{}", func(f *fixture) { f.subscribe().consumer.Leave() }, true},
+		"mirrored consumer":         {minute + sharing, mirroredConsumer, makeMirror, true},
+		"transient with an offset":  {"", "", commitAt(1), true},
+		"transient without offsets": {"", "", commitAt(-1), false},
+	}, func(f *fixture, row row) {
+		if row.settings != "" {
+			f.create(row.settings, row.consumer)
+		}
+		f.apply(row.use)
+		f.pass(61 * time.Second)
+		f.expect("exists", f.group() != nil, row.exists)
+	})
+}
