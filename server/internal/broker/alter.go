@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/bridgeflow"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -56,12 +57,12 @@ func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name str
 			}
 		}
 	}
-	err := b.tiering.retrySlow(ctx, func() error { return b.changes.run(ctx, change) })
+	err := b.tiering.RetrySlow(ctx, func() error { return b.changes.run(ctx, change) })
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
 	}
 	if err == nil && !a.DryRun && (a.Settings != nil || a.Partitions > 0) { // publishers wait for other changes
-		b.tiering.describeNow(ctx, name)
+		b.tiering.DescribeNow(ctx, name)
 	}
 	return err
 }
@@ -93,7 +94,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if a.Stream != nil {
 		stream = a.Stream
 	}
-	if err := cmp.Or(a.checkMirror(t, &set), b.tiering.checkAlteration(t, &set, &a)); err != nil {
+	if err := cmp.Or(a.checkMirror(t, &set), b.tiering.CheckChange(t.served(), &set, a.tierChange())); err != nil {
 		return err
 	}
 	need := b.levels.Prepare
@@ -118,14 +119,14 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if t.Meta.Grow != nil && next.Plan != t.Meta.Plan {
 		return errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("broker %d is adding partitions to topic %s", t.Meta.Creator.Broker, name), "try again")
 	}
-	tier, err := b.tiering.nextTier(ctx, &t.Meta, set.Tier.IsOn, next.Partitions)
+	tier, err := b.tiering.NextTier(ctx, &t.Meta, set.Tier.IsOn, next.Partitions)
 	if err != nil {
 		return err
 	}
 	if next.Partitions > t.Meta.Partitions {
 		return b.growLocked(ctx, store, t, growth{next, set, tier})
 	}
-	flows, err := changedFlows(&meta, a.flow)
+	flows, err := bridgeflow.Changed(&meta, a.flow)
 	if err != nil {
 		return err
 	}

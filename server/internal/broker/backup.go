@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
@@ -29,7 +30,7 @@ type Backups struct {
 	topics   *Table
 	peers    *Peers
 	metadata *topicStore
-	tiering  *Tiering
+	tiering  *tiercatalog.Tiering
 }
 
 // Topics describes all topics for a backup. It takes their names from the metadata store, and fails if a topic or
@@ -57,7 +58,7 @@ func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Top
 		default:
 			topics = append(topics, t)
 			d := bk.describe(ctx, t)
-			if r.Tiered && t.IsAttached() && !bk.hasOwnRecords(ctx, t) { // its owner has the records and the state of the bridges
+			if r.Tiered && t.IsAttached() && !bk.tiering.HasOwnRecords(ctx, t.served()) { // its owner has the records and the state of the bridges
 				d.Attached = true
 				d.Bridging = bridging.Topic{}
 			}
@@ -126,19 +127,6 @@ func (bk *Backups) samplePlacement(ctx context.Context, t *Topic) (sample []back
 	return sample
 }
 
-// hasOwnRecords reports whether an attached topic may have local records that the bucket lacks, as after a failed takeover.
-func (bk *Backups) hasOwnRecords(ctx context.Context, t *Topic) bool {
-	logs := t.successors(ctx)
-	states := bk.tiering.Partitions(ctx, t)
-	for id, local := range logs {
-		s, hasAnswered := states[id]
-		if !hasAnswered || s.LocalBytes > 0 && (s.Error != "" || local.End > s.UploadedEnd) {
-			return true
-		}
-	}
-	return false
-}
-
 // listedLog is backupLog. For a client that knows tiered topics, an attached log is empty, and a failing bucket is no error.
 func (t *Topic) listedLog(ctx context.Context, id partition.ID, knowsTiers, isAttachment bool) (backup.Log, error) {
 	if !knowsTiers || !t.Set.Tier.IsOn {
@@ -153,7 +141,7 @@ func (t *Topic) listedLog(ctx context.Context, id partition.ID, knowsTiers, isAt
 		return backup.Log{Start: end, End: end}, nil
 	}
 	if err := p.Tiering().CheckStart(); err != nil {
-		return backup.Log{Unreadable: causeText(err)}, nil
+		return backup.Log{Unreadable: tiercatalog.CauseText(err)}, nil
 	}
 	return t.backupLog(ctx, id)
 }

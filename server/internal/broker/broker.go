@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
@@ -79,7 +80,7 @@ type Broker struct {
 	plugins *Plugins
 	health  *HealthCheck
 	groups  *Groups
-	tiering *Tiering
+	tiering *tiercatalog.Tiering
 
 	ready  chan struct{} // closed when Start is done
 	cancel context.CancelCauseFunc
@@ -122,9 +123,6 @@ func (b *Broker) run() {
 	if b.InCluster() {
 		tasks = append(tasks, b.follow, b.storeFlags)
 	}
-	if b.opt.Tier.Store != nil {
-		tasks = append(tasks, func(ctx context.Context) error { return b.tiering.meter.Check(ctx, b.tiering.bucket) })
-	}
 	for _, task := range tasks {
 		b.tasks.Go(func() error { return task(ctx) })
 	}
@@ -157,7 +155,7 @@ func (b *Broker) Close() error {
 		}
 	}
 	logs.Wait()
-	b.tiering.bucket.Close()
+	b.tiering.Bucket().Close()
 	b.cancel(errors.New("broker is closing"))
 	return errors.Join(b.tasks.Wait(), b.pool.Close())
 }

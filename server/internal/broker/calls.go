@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/ageclock"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
@@ -36,16 +36,16 @@ var (
 	callCompact = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "compact")
 	// callTierStatus describes the tiered partitions of a topic that the broker leads.
 	callTierStatus = call.New[topicArgs, map[int]answer.Tier](call.Broker, "tier_status")
-	// callTightDisk is Tiering.noteTightDisk.
-	callTightDisk = call.New[diskArgs, call.NoResult](call.Broker, "tight_disk")
+	// callTightDisk is Tiering.NoteTightDisk.
+	callTightDisk = call.New[tiercatalog.DiskReport, call.NoResult](call.Broker, "tight_disk")
 	// callProgress returns what a backup needs from the leader of a partition.
 	callProgress = call.New[partitionArgs, backup.CleanedLog](call.Broker, "progress")
 	// callSaveToken makes the asked broker read the tokens of tiered storage, and save its copy of the metadata.
 	callSaveToken = call.New[call.NoArgs, call.NoResult](call.Broker, "save_token")
 	// callSeeToken returns why the broker's configuration keeps it from reading the token of an owner, or "".
 	callSeeToken = call.New[ownerArgs, string](call.Broker, "see_token")
-	// callSyncTier is Attachments.syncOwn.
-	callSyncTier = call.New[syncArgs, syncResult](call.Broker, "sync_tier")
+	// callSyncTier is Attachments.SyncOwn.
+	callSyncTier = call.New[tiercatalog.SyncArgs, tiercatalog.SyncResult](call.Broker, "sync_tier")
 
 	callClock   = call.New[call.NoArgs, ageclock.Reading](call.Broker, "clock")
 	callHealth  = call.New[call.NoArgs, Health](call.Broker, "health")
@@ -67,13 +67,6 @@ type partitionArgs struct {
 
 type ownerArgs struct {
 	Owner string `json:"owner"`
-}
-
-type syncArgs struct {
-	TopicID   string       `json:"topic_id"`
-	Partition partition.ID `json:"partition"`
-	Tier      catalog.Tier `json:"tier"`              // that the topic must have
-	Release   bool         `json:"release,omitempty"` // the leader completes a release instead; from level 8
 }
 
 type pluginArgs struct {
@@ -121,22 +114,22 @@ func (b *Broker) registerCalls() {
 			return b.Cleaning().ownStatus(a.Topic, true), nil
 		}),
 		callTierStatus.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Tier, error) {
-			return b.tiering.ownStatus(b.topics.Lookup([]byte(a.Topic))), nil
+			return b.tiering.OwnStatus(b.topics.Lookup([]byte(a.Topic)).served()), nil
 		}),
-		callTightDisk.Handler(func(_ context.Context, a diskArgs) (call.NoResult, error) {
-			b.tiering.noteTightDisk(a)
+		callTightDisk.Handler(func(_ context.Context, a tiercatalog.DiskReport) (call.NoResult, error) {
+			b.tiering.NoteTightDisk(a)
 			return nil, nil
 		}),
 		callProgress.Handler(func(_ context.Context, a partitionArgs) (backup.CleanedLog, error) {
 			return b.Backups().leaderProgress(a.Topic, a.Partition)
 		}),
 		callSaveToken.Handler(func(ctx context.Context, _ call.NoArgs) (call.NoResult, error) {
-			return nil, b.tiering.saveToken(ctx)
+			return nil, b.tiering.SaveToken(ctx)
 		}),
 		callSeeToken.Handler(func(ctx context.Context, a ownerArgs) (string, error) {
-			return b.tiering.seeToken(ctx, a.Owner), nil
+			return b.tiering.SeeToken(ctx, a.Owner), nil
 		}),
-		callSyncTier.Handler(b.Attachments().syncOwn),
+		callSyncTier.Handler(b.Attachments().SyncOwn),
 		callClock.Handler(func(context.Context, call.NoArgs) (ageclock.Reading, error) {
 			return b.opt.Clock.Reading(), nil
 		}),

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call/calltest"
 )
@@ -20,11 +21,11 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callCleaning, topicArgs{"t"}, `{"name":"cleaning","topic":"t"}`)
 	calltest.Command(t, callTierStatus, topicArgs{"t"}, `{"name":"tier_status","topic":"t"}`)
 	calltest.Command(t, callCompact, topicArgs{"t"}, `{"name":"compact","topic":"t"}`)
-	calltest.Command(t, callTightDisk, diskArgs{1, 2, 3}, `{"name":"tight_disk","topic":"","follower":1,"free":2,"size":3}`)
+	calltest.Command(t, callTightDisk, tiercatalog.DiskReport{Follower: 1, Free: 2, Size: 3}, `{"name":"tight_disk","topic":"","follower":1,"free":2,"size":3}`)
 	calltest.Command(t, callProgress, partitionArgs{Topic: "t"}, `{"name":"progress","topic":"t"}`)
 	calltest.Command(t, callSaveToken, call.NoArgs{}, `{"name":"save_token","topic":""}`)
 	calltest.Command(t, callSeeToken, ownerArgs{"o"}, `{"name":"see_token","topic":"","owner":"o"}`)
-	calltest.Command(t, callSyncTier, syncArgs{"t", 1, attachedTo("i"), false},
+	calltest.Command(t, callSyncTier, tiercatalog.SyncArgs{TopicID: "t", Partition: 1, Tier: tiercatalog.AttachedTo("i")},
 		`{"name":"sync_tier","topic":"","topic_id":"t","partition":1,"tier":{"id":"i","attached":true}}`)
 	calltest.Command(t, callClock, call.NoArgs{}, `{"name":"clock","topic":""}`)
 	calltest.Command(t, callHealth, call.NoArgs{}, `{"name":"health","topic":""}`)

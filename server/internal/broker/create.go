@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/bridgeflow"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
@@ -94,7 +95,7 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 		t, err = b.createLocked(ctx, name, n)
 		return err
 	}
-	err := b.tiering.retrySlow(ctx, func() error {
+	err := b.tiering.RetrySlow(ctx, func() error {
 		if n.Set.Subjects != "" || n.Adopt { // its subjects or its id may be those of another topic
 			return b.changes.run(ctx, create)
 		}
@@ -102,7 +103,7 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 	})
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
-		b.tiering.describeNow(ctx, name)
+		b.tiering.DescribeNow(ctx, name)
 	}
 	return t, err
 }
@@ -197,7 +198,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	meta.Early = n.isEarly
 	meta.Mirror = n.mirror
 	if n.attached != nil {
-		meta.Tier = attachedTo(n.attached.ID)
+		meta.Tier = tiercatalog.AttachedTo(n.attached.ID)
 		meta.Transactions = n.attached.Transactions
 	}
 	if meta.Partitions == 0 {
@@ -216,8 +217,8 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	first, err := b.partitioners().plan(ctx, name, n.Partitioner, meta.Partitions)
 	if err == nil && n.restored != nil {
 		meta.Transactions = n.restored.UsesTransactions()
-		meta.Bridging = restoredBridging(&n.restored.Topic)
-		meta.Restored = restoredState(n.restored, n.Set.Tier.IsOn)
+		meta.Bridging = bridgeflow.Restored(&n.restored.Topic)
+		meta.Restored = tiercatalog.RestoredState(n.restored, n.Set.Tier.IsOn)
 		err = checkPlacement(ctx, &n.restored.Topic, first)
 	}
 	if err != nil {
@@ -232,7 +233,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		}
 	}
 	b.changes.bucket.Lock()
-	meta.Tier, err = b.tiering.nextTier(ctx, &meta, n.Set.Tier.IsOn, meta.Partitions)
+	meta.Tier, err = b.tiering.NextTier(ctx, &meta, n.Set.Tier.IsOn, meta.Partitions)
 	b.changes.bucket.Unlock()
 	if err != nil {
 		return nil, err

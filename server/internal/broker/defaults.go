@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -61,7 +62,7 @@ func (b *Broker) applyDefaults(ctx context.Context, name string, n *NewTopic) (s
 		return d, err
 	}
 	n.Set = n.settingsOn(d)
-	if err := b.tiering.checkStore(); err != nil && n.Set.Tier.IsOn {
+	if err := b.tiering.CheckStore(); err != nil && n.Set.Tier.IsOn {
 		return d, err
 	}
 	return d, nil
@@ -81,7 +82,7 @@ func (n *NewTopic) settingsOn(d storage.Description) setting.Topic {
 	if !d.Compacts {
 		supported = supported.Without("cleanup")
 	}
-	if !canTier(d) {
+	if !tiercatalog.CanTier(d) {
 		supported = supported.Without("tier")
 	}
 	if d.Streams {

@@ -13,8 +13,8 @@
 //   - A new partition needs a plan (partitioners), brokers and directories (provisioner), and its log (opener).
 //   - openQueue and lazyOpener open the partitions of existing topics.
 //   - retention and Cleaning remove records in the background.
-//   - Tiering prepares the bucket for tiered topics, and keeps it in order in the background; see package tiercatalog.
-//   - Groups, Restores, Attachments and Seals request changes of topics, each through a small interface.
+//   - Package tiercatalog manages tiered topics in the bucket, and tiering.go gives it what it needs of the broker.
+//   - Groups, Restores, Seals and tiercatalog.Attachments request changes of topics, each through a small interface.
 //   - Users, Plugins, HealthCheck, Meter and Backups change no topic.
 //
 // # A partition cannot be opened

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -104,4 +105,33 @@ func (t *Topic) storeUnclean(ctx context.Context, store metadata.Store, id int, 
 	}
 	t.state.replicas.Note(change[0].ID, change[0].Next)
 	return nil
+}
+
+// giveUpOnlyCopy puts the only replica of a tiered partition in doubt while its broker is dead, so that an empty directory
+// can replace it. The alternative, a deletion of the topic, would also delete the uploaded records.
+func (op *opener) giveUpOnlyCopy(ctx context.Context, t *Topic, id int, dryRun bool) (e Election, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	a, _ := t.Assignment(id)
+	end, err := op.tiering.UploadedEnd(ctx, t.served(), id)
+	if err != nil {
+		return e, errcode.From(err, errcode.StorageUnavailable)
+	}
+	store, err := op.metadata.connect(ctx)
+	if err != nil {
+		return e, err
+	}
+	live, _, err := catalog.LiveBrokers(ctx, store)
+	if err != nil {
+		return e, err
+	}
+	if a.IsReplicated() || slices.ContainsFunc(live, func(b catalog.LiveBroker) bool { return b.ID == a.Leader }) {
+		return e, replication.ErrSingleReplica
+	}
+	e = Election{Leader: a.Leader, Epoch: a.Epoch + 1, End: end, Certain: end}
+	if dryRun {
+		return e, nil
+	}
+	change := catalog.PartChange{ID: catalog.PartID{TopicID: t.Meta.ID, Partition: id}, Next: a.Withdrawn(a.Leader)}
+	return e, catalog.ChangeParts(ctx, store, []catalog.PartChange{change})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
@@ -42,7 +43,7 @@ const (
 	problemBackend        = "metadata_warning"
 	problemBridge         = "stalled_bridges"
 	problemGivenUp        = "given_up_records"
-	problemUnconfirmed    = "unconfirmed_settings"
+	problemUnconfirmed    = tiercatalog.ProblemUnconfirmed
 	problemMoves          = "stalled_moves"
 	problemMovedAway      = "moved_logs"
 	problemPartitioner    = "missing_partitioners"
@@ -61,17 +62,7 @@ const (
 	problemForming        = "awaited_brokers"
 	problemEarly          = "early_topics"
 	problemDefaults       = "default_replicas"
-	problemTierBucket     = "tier_bucket"
-	problemTierUnset      = "tier_unconfigured"
-	problemTierOwner      = "tier_owner"
-	problemTierRelease    = "tier_release"
-	problemTierLocal      = "tier_local_damage"
 	problemDiscarded      = "discarded_logs"
-	problemTierConflict   = "tier_conflict"
-	problemTierDamage     = "tier_damage"
-	problemTierBacklog    = "tier_backlog"
-	problemTierObjects    = "tier_objects"
-	problemTierUpkeep     = "tier_upkeep"
 )
 
 // ProblemAccess is the kind of problems with logins.
@@ -79,15 +70,13 @@ const ProblemAccess = "access"
 
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
-	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
+	return slices.Concat([]string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy,
 		problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate,
 		problemOpenStore, problemRestoring, problemCleaner, problemLimits,
 		problemStuck, problemDropped, problemOpenLimit, problemForming, problemEarly, problemDefaults, problemMemory, ProblemAccess,
-		problemTierBucket, problemTierUnset, problemTierOwner, problemTierConflict,
-		problemTierDamage, problemTierBacklog, problemTierObjects, problemTierUpkeep,
-		problemTierRelease, problemTierLocal, problemDiscarded}
+	}, tiercatalog.ProblemKinds(), []string{problemDiscarded})
 }
 
 // Health is what only a broker itself can see.
@@ -118,7 +107,7 @@ type HealthCheck struct {
 	data     *datadir.Dir
 	cleaner  *cleaner.Cleaner
 	creation func() Creation
-	tiering  *Tiering
+	tiering  *tiercatalog.Tiering
 
 	reported atomic.Pointer[Reported]
 }
@@ -180,7 +169,7 @@ func (hc *HealthCheck) Own() Health {
 	hc.addSchedules(f)
 	hc.examineTransactions(f)
 	hc.noteEndedTransactions(f)
-	hc.tiering.examine(f)
+	hc.tiering.Examine(hc.peers.serverFlag(), f.add)
 	missing, disagreeing := hc.called.Problems()
 	f.add(problemPartitioner, true, missing,
 		"install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")

@@ -268,3 +268,12 @@ func (lz *lazyOpener) changeTopicOf(ctx context.Context, p *lazyPartition, f fun
 		}
 	})
 }
+
+// storeLoss returns a new leader epoch for an only replica that has lost its log.
+func (lz *lazyOpener) storeLoss(ctx context.Context, t *Topic, name storage.Partition) (record.Epoch, error) {
+	end, err := lz.opener.tiering.EndOfLost(ctx, t.served(), int(name.ID))
+	if err != nil {
+		return 0, err
+	}
+	return lz.metadata.storeTruncation(ctx, t, name, end)
+}

@@ -4,12 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -113,7 +115,7 @@ func admit(name string, set *setting.Topic, stream json.RawMessage, need func(le
 		if err := checkTierable(name, stream); err != nil {
 			return err
 		}
-		return need(Level7, tierFeature)
+		return need(Level7, tiercatalog.Feature)
 	case setting.ParseStream(stream).Config.Atomic:
 		return need(Level7, "allow_atomic")
 	case setting.ParseStream(stream).Config.Schedules:
@@ -130,4 +132,25 @@ func admit(name string, set *setting.Topic, stream json.RawMessage, need func(le
 		return need(RemovalLevel, "compaction")
 	}
 	return nil
+}
+
+// checkTierable refuses a topic whose records can leave the middle of its logs.
+func checkTierable(name string, stream json.RawMessage) *errcode.Error {
+	s := setting.ParseStream(stream)
+	kind := kindWithoutTransactions(name, &s)
+	switch {
+	case isInternal(name):
+		kind = "an internal topic"
+	case s.Config.Schedules:
+		kind = "a stream with schedules"
+	case len(stream) > 0 && strings.HasPrefix(name, "KV_"):
+		kind = "a key-value store"
+	case kind == "" && s.Exact != "":
+		kind = "a stream with limits or deleted messages"
+	case kind == "":
+		return nil
+	}
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s cannot be both tiered and %s", name, kind),
+		"tiering works only for a topic, or for a plain stream that has never had a limit such as max_age; to limit such a "+
+			"stream, set retention.time or retention.bytes with TOPIC ALTER")
 }

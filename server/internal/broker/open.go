@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
@@ -29,7 +30,7 @@ type opener struct {
 	metadata *topicStore
 	pool     *pluginpool.Pool
 	common   commitlog.Options // for all partitions
-	hasTier  bool              // this broker has a tier.url
+	tiering  *tiercatalog.Tiering
 	log      *slog.Logger
 }
 
@@ -104,7 +105,7 @@ func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic
 		return nil, nil, err
 	}
 	op.logCut(name, cut)
-	if err := op.continueLost(ctx, t, name, l); err != nil {
+	if err := op.tiering.ContinueLost(ctx, t.served(), int(name.ID), l); err != nil {
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout) // the lease must be returned
 		defer cancel()
 		return nil, nil, errors.Join(err, l.Close(closing))
@@ -287,7 +288,7 @@ func (op *opener) replicate(t *Topic) error {
 		ID: t.Meta.ID, MinInSync: t.Set.InSyncMin(), Log: logSettings(t),
 		Sticky: isInternal(t.Meta.Name) && t.Meta.Partitions == 1, Assignments: t.Meta.Parts[:len(t.partitions)],
 		IsUnfit: func() bool {
-			lacksTier := t.Current().Set.Tier.IsOn && !op.hasTier
+			lacksTier := t.Current().Set.Tier.IsOn && !op.tiering.IsConfigured()
 			return lacksTier || t.Meta.Name == GroupsTopic && !op.peers.ReachesAll()
 		},
 		Partition: func(id int) *commitlog.Partition {
@@ -325,16 +326,16 @@ func (op *opener) endOfClosedLog(ctx context.Context, t *Topic, id int, epoch re
 	}
 	l, cut, err := engine.OpenLog(ctx, t.name(id), logdir.OpenOptions{Create: create, Epoch: epoch, Settings: logSettings(t)})
 	if errors.Is(err, storage.ErrDataMissing) && !create {
-		return op.uploadedEnd(ctx, t, id)
+		return op.tiering.UploadedEnd(ctx, t.served(), id)
 	} else if err != nil {
 		return 0, err
 	}
 	op.logCut(t.name(id), cut)
 	var uploaded record.Offset
 	if create {
-		err = op.matchBucket(ctx, t, id, l)
+		err = op.tiering.MatchBucket(ctx, t.served(), id, l)
 	} else {
-		uploaded, err = op.uploadedEnd(ctx, t, id)
+		uploaded, err = op.tiering.UploadedEnd(ctx, t.served(), id)
 	}
 	return max(l.End(), uploaded), errors.Join(err, l.Close(ctx))
 }

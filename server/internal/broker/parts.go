@@ -3,6 +3,7 @@ package broker
 import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -57,12 +58,12 @@ func (b *Broker) addParts() {
 		peers:    b.peers,
 		metadata: b.metadata,
 		pool:     b.pool,
-		hasTier:  b.tiering.IsConfigured(),
+		tiering:  b.tiering,
 		common: commitlog.Options{
 			PublishTimeout: b.opt.PublishTimeout, Logger: b.log,
 			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
 			Removals: b.opt.Removals, KeepLimits: b.peers.RetentionPaused, Budget: b.opt.Budget,
-			AuthorizeDue: b.users.authorizeDue, Bucket: b.tiering.bucket, Clock: b.opt.Clock,
+			AuthorizeDue: b.users.authorizeDue, Bucket: b.tiering.Bucket(), Clock: b.opt.Clock,
 		},
 		log: b.log,
 	}
@@ -105,7 +106,7 @@ func (b *Broker) newRetention() *retention {
 func (b *Broker) partitioners() *partitioners { return &partitioners{peers: b.peers, pool: b.pool} }
 
 // Tiering returns the part that connects topics with the bucket.
-func (b *Broker) Tiering() *Tiering { return b.tiering }
+func (b *Broker) Tiering() *tiercatalog.Tiering { return b.tiering }
 
 // Topics returns the served topics.
 func (b *Broker) Topics() *Table { return b.topics }
@@ -154,14 +155,6 @@ func (b *Broker) Restores() *Restores {
 		attachments:    b.Attachments(),
 		publishTimeout: b.opt.PublishTimeout,
 		changer:        b,
-	}
-}
-
-// Attachments returns the part that serves topics from the bucket.
-func (b *Broker) Attachments() *Attachments {
-	return &Attachments{
-		tiering: b.tiering, topics: b.topics, peers: b.peers, levels: b.levels, metadata: b.metadata, plugins: b.plugins,
-		provisioner: b.provisioner, changer: b,
 	}
 }
 

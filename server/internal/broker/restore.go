@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
@@ -35,8 +36,8 @@ type Restores struct {
 	metadata       *topicStore
 	plugins        *Plugins
 	provisioner    *provisioner
-	tiering        *Tiering
-	attachments    *Attachments
+	tiering        *tiercatalog.Tiering
+	attachments    *tiercatalog.Attachments
 	publishTimeout time.Duration
 	changer        restoreChanger
 }
@@ -89,7 +90,7 @@ func (rs *Restores) Check(ctx context.Context, r *backup.RestoreTopic, set setti
 
 func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
 	switch {
-	case t.continues(r), t.Meta.Origin == r.Origin && (!t.Set.Restoring || int(t.Meta.Partitions) == len(r.Logs)):
+	case t.served().Continues(r), t.Meta.Origin == r.Origin && (!t.Set.Restoring || int(t.Meta.Partitions) == len(r.Logs)):
 		return nil
 	case t.Set.Restoring:
 		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is being restored from another backup or run", r.Name),
@@ -121,11 +122,11 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 			return s, fault
 		}
 	}
-	if t := rs.topics.lookup([]byte(r.Name)); t != nil && t.continues(r) {
-		return rs.beginMerge(ctx, t, r)
+	if t := rs.topics.lookup([]byte(r.Name)); t != nil && t.served().Continues(r) {
+		return rs.attachments.BeginMerge(ctx, t.served(), r)
 	}
 	if r.Attached {
-		return rs.beginAttachment(ctx, r, set)
+		return rs.attachments.BeginAttachment(ctx, r, set)
 	}
 	t, err := rs.changer.ensure(ctx, r.Name, func(ctx context.Context) (*Topic, error) { return rs.createHiddenLocked(ctx, r, set) })
 	if err == nil {
@@ -205,7 +206,7 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 			return nil, fault
 		}
 	}
-	if rs.tiering.checkStore() != nil {
+	if rs.tiering.CheckStore() != nil {
 		set.Tier = setting.Untiered()
 	}
 	// Retention deletes whole segments, so they must be as small as it will need them.
@@ -338,11 +339,6 @@ func trimRestored(ctx context.Context, p *commitlog.Partition, start record.Offs
 	return nil
 }
 
-func errOtherEnd(p *commitlog.Partition, want record.Offset) *errcode.Error {
-	return errcode.New(errcode.OffsetOutOfRange,
-		fmt.Sprintf("%s ends at %d, and in the backup at %d", p.Address(), p.HighWatermark(), want), "continue the restore")
-}
-
 // End gives a topic its settings and serves it, if its logs end where those of the backup do.
 func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
 	t := rs.topics.LookupStored([]byte(r.Name))
@@ -351,8 +347,8 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 	}
 	s.ID = t.Meta.ID
 	s.Served = true
-	if t.continues(r) {
-		return s, rs.finishMerge(ctx, t, r.Origin)
+	if t.served().Continues(r) {
+		return s, rs.attachments.FinishMerge(ctx, t.served(), r.Origin)
 	}
 	if err := checkOrigin(t, r); err != nil || !t.Set.Restoring {
 		return s, err
@@ -360,7 +356,7 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 	for id, want := range r.Logs {
 		p, fault := t.present(ctx, partition.ID(id))
 		if fault == nil && p.HighWatermark() != want.End {
-			fault = errOtherEnd(p, want.End)
+			fault = tiercatalog.ErrOtherEnd(p.Address(), p.HighWatermark(), want.End)
 		}
 		if fault == nil {
 			fault = trimRestored(ctx, p, want.Start)
@@ -381,4 +377,9 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 		}
 		return nil
 	}})
+}
+
+// Warnings says which records a tiered topic will lack after its restore.
+func (rs *Restores) Warnings(ctx context.Context, r *backup.RestoreTopic, set *setting.Topic) []string {
+	return rs.attachments.RestoreWarnings(ctx, rs.topics.lookup([]byte(r.Name)).served(), r, set)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
@@ -20,7 +21,7 @@ func fits(d storage.Description, s setting.Topic) *errcode.Error {
 	switch {
 	case s.IsCompacted() && !d.Compacts:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("the store %s does not support compaction", d.Name), "leave cleanup out, or choose storage=filelog")
-	case s.Tier.IsOn && !canTier(d):
+	case s.Tier.IsOn && !tiercatalog.CanTier(d):
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("a topic on the store %s cannot be tiered", d.Name), "leave tier out, or choose storage=filelog")
 	case d.Pinned && s.RetentionBytes < 0:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("a topic on the store %s needs retention.bytes, because memory is limited", d.Name),
@@ -53,7 +54,7 @@ func logSettings(t *Topic) logdir.Settings {
 		Retention: &logdir.Retention{Time: t.Set.StoreAge(), Bytes: s.RetentionBytes},
 	}
 	if s.Tier.IsOn {
-		return tieredLogSettings(t, all)
+		return tiercatalog.LogSettings(s.Tier, t.diskBytes, all)
 	}
 	if s.Mirror != "" { // the copy follows the log start of its source
 		all = all.Bounded()
@@ -69,7 +70,7 @@ func partitionSettings(t *Topic) commitlog.Settings {
 		Imports: t.Meta.Bridging.Imports(), Transactions: t.UsesTransactions(), IsRestoring: s.Restoring, Mirror: s.Mirror,
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 		Limits: limits.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,
-		Tier: tierSettings(t),
+		Tier: tiercatalog.SettingsOf(&t.Meta, s),
 	}
 }
 

@@ -210,3 +210,6 @@ func (t *Topic) present(ctx context.Context, id partition.ID) (*commitlog.Partit
 	}
 	return p, fault
 }
+
+// IsAttached reports whether the topic is only read from the bucket.
+func (t *Topic) IsAttached() bool { return t.Meta.Tier.Attached }

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -138,7 +139,7 @@ func addLeaders(meta *catalog.Topic, parts []catalog.Assignment) error {
 }
 
 // errOvertaken means that another broker has changed a topic since this one has read it.
-var errOvertaken = errcode.New(errcode.MetadataUnavailable, "another broker changes the topic at the same time", "try again")
+var errOvertaken = tiercatalog.ErrOvertaken
 
 // because returns the text of the metadata backend's error for a client, if the error may disappear without an
 // operator.

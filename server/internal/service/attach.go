@@ -50,6 +50,6 @@ func (a topicAdmin) releaseTopic(ctx context.Context, r request.Release) (answer
 	if fault != nil {
 		return answer.TieredTopic{}, fault
 	}
-	released, err := a.broker.Attachments().Release(ctx, t)
+	released, err := a.broker.ReleaseTopic(ctx, t)
 	return released, metadataError(err)
 }

@@ -55,7 +55,7 @@ func (a topicAdmin) topicInfo(_ context.Context, r request.TopicInfo) (answer.To
 	for i := range states {
 		d.Partitions[i].Cleaning = &states[i]
 	}
-	for id, tier := range a.broker.Tiering().Partitions(context.Background(), t) { // it has a time limit
+	for id, tier := range a.broker.TieredPartitions(context.Background(), t) { // it has a time limit
 		d.Partitions[id].Tier = &tier
 	}
 	return d, nil

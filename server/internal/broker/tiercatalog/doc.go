@@ -4,6 +4,12 @@
 //	takeover               changes with each takeover, so that owners need not poll their manifests
 //	<tier id>/topic.json   what another cluster needs to serve the topic
 //
+// # Parts
+//
+// Tiering prepares the bucket for new partitions (tiering.go), runs the background jobs (upkeep.go, fence.go, space.go),
+// and reports their state (status.go, health.go, list.go). Attachments changes topics: it attaches them, releases them,
+// takes them over, and merges backups with them (restore.go). Both use the broker only through the interfaces in host.go.
+//
 // # Owners
 //
 // A copy of a data directory has the same owner as the original. So the controller replaces the token regularly, first in

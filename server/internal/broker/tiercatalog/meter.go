@@ -87,7 +87,7 @@ func (m *Meter) Failure() error {
 }
 
 // Check reads from the bucket whenever it is idle or failing, until ctx ends. The bucket's store is m.
-func (m *Meter) Check(ctx context.Context, bucket *tier.Bucket) error {
+func (m *Meter) Check(ctx context.Context, bucket *tier.Bucket) {
 	for ctx.Err() == nil {
 		if m.Failure() != nil || m.isIdle() {
 			short, cancel := context.WithTimeout(ctx, checkTime)
@@ -96,7 +96,6 @@ func (m *Meter) Check(ctx context.Context, bucket *tier.Bucket) error {
 		}
 		_ = backoff.Sleep(ctx, checkPause)
 	}
-	return nil
 }
 
 func (m *Meter) isIdle() bool {

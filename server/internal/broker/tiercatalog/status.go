@@ -1,4 +1,4 @@
-package broker
+package tiercatalog
 
 import (
 	"cmp"
@@ -8,26 +8,25 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // led yields the states of the tiered partitions that this broker leads. t may be nil.
-func (tg *Tiering) led(t *Topic) iter.Seq2[int, tier.Status] {
+func (tg *Tiering) led(t *Served) iter.Seq2[int, tier.Status] {
 	return func(yield func(int, tier.Status) bool) {
 		if t == nil || t.Meta.Tier.ID == "" {
 			return
 		}
-		for p := range t.open() {
-			if l := p.Tiering().Uploaded(); l != nil && !yield(int(p.Name.ID), l.Status()) {
+		for id, l := range t.Led() {
+			if !yield(id, l.Status()) {
 				return
 			}
 		}
 	}
 }
 
-// ownStatus describes the result of led for clients.
-func (tg *Tiering) ownStatus(t *Topic) map[int]answer.Tier {
+// OwnStatus describes the result of led for clients.
+func (tg *Tiering) OwnStatus(t *Served) map[int]answer.Tier {
 	all := make(map[int]answer.Tier)
 	for id, s := range tg.led(t) {
 		one := answer.Tier{
@@ -38,7 +37,7 @@ func (tg *Tiering) ownStatus(t *Topic) map[int]answer.Tier {
 			one.UploadedEnd = s.Uploaded
 		}
 		if err := cmp.Or(s.Conflict, s.Problem, s.Damage); err != nil {
-			one.Error = errcode.Clean(causeText(err))
+			one.Error = errcode.Clean(CauseText(err))
 		}
 		all[id] = one
 	}
@@ -46,17 +45,17 @@ func (tg *Tiering) ownStatus(t *Topic) map[int]answer.Tier {
 }
 
 // Partitions describes the partitions of a tiered topic whose leaders answer in time. It does not wait for the bucket.
-func (tg *Tiering) Partitions(ctx context.Context, t *Topic) map[int]answer.Tier {
+func (tg *Tiering) Partitions(ctx context.Context, t *Served) map[int]answer.Tier {
 	if t.Meta.Tier.ID == "" {
 		return nil
 	}
-	all := tg.ownStatus(t)
-	if len(all) == len(t.partitions) {
+	all := tg.OwnStatus(t)
+	if len(all) == int(t.Meta.Partitions) {
 		return all
 	}
-	byBroker := askOthers(ctx, tg.peers, callTierStatus, topicArgs{t.Meta.Name})
-	for id := range t.partitions {
-		leader, _ := t.Leader(id)
+	byBroker := tg.opt.Calls.Status(ctx, t.Meta.Name)
+	for id := range int(t.Meta.Partitions) {
+		leader, _ := t.leader(id)
 		if s, ok := byBroker[leader][id]; ok {
 			all[id] = s
 		}
@@ -64,17 +63,17 @@ func (tg *Tiering) Partitions(ctx context.Context, t *Topic) map[int]answer.Tier
 	return all
 }
 
-// TierUsage describes how one broker uses the bucket.
-type TierUsage struct {
-	Traffic     []tiercatalog.Traffic // nil without tier.url
+// Usage describes how one broker uses the bucket.
+type Usage struct {
+	Traffic     []Traffic // nil without tier.url
 	IsFailing   bool
 	CachedBytes int64
-	Deletions   int // see TierStatus
-	Topics      []TierTotals
+	Deletions   int // see Status
+	Topics      []Totals
 }
 
-// TierTotals has the sums of the partitions of a topic that one broker leads.
-type TierTotals struct {
+// Totals has the sums of the partitions of a topic that one broker leads.
+type Totals struct {
 	Topic                                 string
 	LocalBytes, RemoteBytes, BacklogBytes int64
 	BacklogAge                            time.Duration // the highest
@@ -85,13 +84,13 @@ type TierTotals struct {
 }
 
 // Usage calls no other process.
-func (tg *Tiering) Usage() TierUsage {
-	u := TierUsage{IsFailing: tg.meter.Failure() != nil, CachedBytes: tg.bucket.CachedBytes(), Deletions: tg.Status().Deletions}
+func (tg *Tiering) Usage() Usage {
+	u := Usage{IsFailing: tg.meter.Failure() != nil, CachedBytes: tg.bucket.CachedBytes(), Deletions: tg.Status().Deletions}
 	if tg.opt.Store != nil {
 		u.Traffic = tg.meter.Traffic()
 	}
-	for _, t := range tg.tieredTopics() {
-		sum := TierTotals{Topic: t.Meta.Name, IsAttached: t.IsAttached(), IsLoaded: true}
+	for _, t := range tg.topics.Tiered() {
+		sum := Totals{Topic: t.Meta.Name, IsAttached: t.IsAttached(), IsLoaded: true}
 		leads := false
 		for _, s := range tg.led(t) {
 			sum.add(s)
@@ -104,7 +103,7 @@ func (tg *Tiering) Usage() TierUsage {
 	return u
 }
 
-func (sum *TierTotals) add(s tier.Status) {
+func (sum *Totals) add(s tier.Status) {
 	sum.LocalBytes += s.LocalBytes
 	sum.RemoteBytes += s.RemoteBytes
 	sum.BacklogBytes += s.BacklogBytes
@@ -114,4 +113,17 @@ func (sum *TierTotals) add(s tier.Status) {
 	if cmp.Or(s.Conflict, s.Problem, s.Damage) != nil {
 		sum.Failing++
 	}
+}
+
+// HasOwnRecords reports whether an attached topic may have local records that the bucket lacks, as after a failed takeover.
+func (tg *Tiering) HasOwnRecords(ctx context.Context, t *Served) bool {
+	logs := t.successors(ctx)
+	states := tg.Partitions(ctx, t)
+	for id, local := range logs {
+		s, hasAnswered := states[id]
+		if !hasAnswered || s.LocalBytes > 0 && (s.Error != "" || local.End > s.UploadedEnd) {
+			return true
+		}
+	}
+	return false
 }

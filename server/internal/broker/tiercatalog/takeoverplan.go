@@ -1,4 +1,4 @@
-package broker
+package tiercatalog
 
 import (
 	"cmp"
@@ -22,22 +22,22 @@ type takeoverPlan struct {
 }
 
 // planTakeover refuses a takeover, or adds its effects to a.warnings. It changes nothing. t may be nil.
-func (at *Attachments) planTakeover(ctx context.Context, t *Topic, a *attachment, discardLocal bool) (takeoverPlan, error) {
-	plan := takeoverPlan{level: Level7, isForeign: at.tiering.owner.Owns(ctx, a.source.Describer, false) != nil}
-	if err := at.levels.Check(Level7, tierFeature); err != nil {
+func (at *Attachments) planTakeover(ctx context.Context, t *Served, a *attachment, discardLocal bool) (takeoverPlan, error) {
+	plan := takeoverPlan{level: level7, isForeign: at.tiering.owner.Owns(ctx, a.source.Describer, false) != nil}
+	if err := at.levels.Check(level7, Feature); err != nil {
 		return plan, err
 	}
 	if err := at.checkUnowned(ctx, a); err != nil {
 		return plan, err
 	}
-	hasLevel8 := at.levels.Check(Level8, "") == nil
+	hasLevel8 := at.levels.Check(level8, "") == nil
 	set := a.set
 	if t != nil {
 		plan.topicID = t.Meta.ID
-		set = a.takenSettings(t.Set, plan.isForeign)
+		set = a.takenSettings(*t.Set, plan.isForeign)
 	}
 	if t != nil && set.Subjects != t.Set.Subjects {
-		if err := at.topics.checkSubjects(a.name, set); err != nil {
+		if err := at.topics.CheckSubjects(a.name, set); err != nil {
 			return plan, err
 		}
 	}
@@ -46,7 +46,7 @@ func (at *Attachments) planTakeover(ctx context.Context, t *Topic, a *attachment
 		if err := checkCopy(ctx, t, &a.source); err != nil {
 			return plan, err
 		}
-		plan.level = Level8
+		plan.level = level8
 		a.warn("The restored topic %s returns to its original history. Records that were deleted there stay only in the backup.", a.name)
 	}
 	if t != nil && discardLocal {
@@ -60,7 +60,7 @@ func (at *Attachments) planTakeover(ctx context.Context, t *Topic, a *attachment
 	mayBeOutdated := plan.isForeign && !a.source.IsReleased
 	plan.pausesRetention = hasLevel8 && (hasExpired || hasLimit && mayBeOutdated)
 	if plan.pausesRetention {
-		plan.level = Level8
+		plan.level = level8
 		a.warn("The retention of %s pauses, because it could delete old records at once. Check its limits, then run trunkline cluster confirm.", a.name)
 	} else if hasExpired {
 		a.warn("Retention will delete old records of %s at once. It can pause only when all brokers are upgraded. "+
@@ -76,7 +76,7 @@ func (a *attachment) warn(format string, args ...any) {
 	a.warnings = append(a.warnings, fmt.Sprintf(format, args...))
 }
 
-func (a *attachment) warnOfMissing(t *Topic, isForeign bool) {
+func (a *attachment) warnOfMissing(t *Served, isForeign bool) {
 	newest := "no records were uploaded"
 	if a.source.Written > 0 {
 		newest = "the uploaded records end at about " + time.UnixMilli(a.source.Written).UTC().Format(time.RFC3339)

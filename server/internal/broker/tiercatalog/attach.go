@@ -1,4 +1,4 @@
-package broker
+package tiercatalog
 
 import (
 	"cmp"
@@ -17,27 +17,21 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
 
 // Attachments serves topics that exist in the bucket, and takes them over.
 type Attachments struct {
-	tiering     *Tiering
-	topics      *Table
-	peers       *Peers
-	levels      *Levels
-	metadata    *topicStore
-	plugins     *Plugins
-	provisioner *provisioner
-	changer     attachChanger
+	tiering *Tiering
+	topics  Topics
+	levels  Levels
+	changer Changer
 }
 
-// attachChanger makes the changes of topics that Attachments needs. A Broker is one.
-type attachChanger interface {
-	restoreChanger
-	detach(ctx context.Context, t *Topic) error
+// Attachments returns the part that changes topics.
+func (tg *Tiering) Attachments(changer Changer) *Attachments {
+	return &Attachments{tiering: tg, topics: tg.topics, levels: tg.opt.Levels, changer: changer}
 }
 
 // AttachCheck refuses a topic with this name and these settings, or returns nil. It is called before any change.
@@ -46,7 +40,7 @@ type AttachCheck func(name string, set *setting.Topic) *errcode.Error
 // attachment is a topic of the bucket, and the name under which it is to be served.
 type attachment struct {
 	name     string
-	source   tiercatalog.Topic
+	source   Topic
 	set      setting.Topic // those of source
 	warnings []string      // about the effects of a takeover
 }
@@ -54,7 +48,7 @@ type attachment struct {
 // Attach carries out a request, which can be repeated after an error. Only a takeover writes to the bucket.
 func (at *Attachments) Attach(ctx context.Context, r *request.Attach, check AttachCheck) (shown answer.TieredTopic, _ error) {
 	tg := at.tiering
-	if err := tg.checkStore(); err != nil {
+	if err := tg.CheckStore(); err != nil {
 		return shown, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, tierRequestTime)
@@ -66,11 +60,11 @@ func (at *Attachments) Attach(ctx context.Context, r *request.Attach, check Atta
 	if err := check(a.name, &a.set); err != nil {
 		return shown, err
 	}
-	t := at.topics.Lookup([]byte(a.name))
+	t := at.topics.Lookup(a.name)
 	switch {
 	case r.TakesOver && (t == nil || t.Meta.Tier.ID == a.source.ID || t.isCopyOf(a.source.ID)):
 		t, err = at.takeOver(ctx, a, r)
-	case t != nil && t.Meta.Tier != attachedTo(a.source.ID):
+	case t != nil && t.Meta.Tier != AttachedTo(a.source.ID):
 		err = errOtherTopic(a.name)
 	default:
 		t, err = at.serve(ctx, a)
@@ -96,7 +90,7 @@ func (at *Attachments) resolve(ctx context.Context, r *request.Attach) (*attachm
 		return nil, err
 	}
 	a := &attachment{name: cmp.Or(r.As, source.Name), source: source}
-	named := at.topics.Lookup([]byte(r.Source))
+	named := at.topics.Lookup(r.Source)
 	switch served := at.tiering.byTierID()[source.ID]; {
 	case r.As != "":
 	case named != nil && (named.Meta.Tier.ID == source.ID || named.isCopyOf(source.ID)):
@@ -110,39 +104,25 @@ func (at *Attachments) resolve(ctx context.Context, r *request.Attach) (*attachm
 }
 
 // serve returns the attached topic, which it creates if necessary, when its readers get all uploaded records.
-func (at *Attachments) serve(ctx context.Context, a *attachment) (*Topic, error) {
-	t, err := at.changer.ensure(ctx, a.name, func(ctx context.Context) (*Topic, error) { return at.createLocked(ctx, a) })
+func (at *Attachments) serve(ctx context.Context, a *attachment) (*Served, error) {
+	source := a.source.Description
+	source.Stream = renameStream(source.Stream, address.Fold(a.name))
+	set := a.set
+	if set.Replicas == 1 { // it may come from a single server
+		set.Replicas = 0
+	}
+	t, err := at.changer.EnsureAttached(ctx, a.name, &source, set)
 	if err != nil {
 		return nil, err
 	}
-	if t.Meta.Tier != attachedTo(a.source.ID) {
+	if t.Meta.Tier != AttachedTo(a.source.ID) {
 		return nil, errOtherTopic(a.name)
 	}
 	return t, at.catchUp(ctx, t, a)
 }
 
-func attachedTo(id string) catalog.Tier { return catalog.Tier{ID: id, Attached: true} }
-
-func (at *Attachments) createLocked(ctx context.Context, a *attachment) (*Topic, error) {
-	store, err := at.metadata.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	d, err := at.plugins.describeStore(ctx, catalog.DefaultStore)
-	if err != nil {
-		return nil, err
-	}
-	set := a.set
-	if set.Replicas == 1 { // it may come from a single server
-		set.Replicas = 0
-	}
-	if err := at.provisioner.fitReplicas(ctx, store, d, &set); err != nil {
-		return nil, err
-	}
-	s := &a.source.Description
-	stream := renameStream(s.Stream, address.Fold(a.name))
-	return at.changer.createLocked(ctx, a.name, NewTopic{Partitions: s.Partitions, Partitioner: s.Plan.By(), Set: set, Stream: stream, attached: s})
-}
+// AttachedTo returns the Tier of a topic that only reads a history.
+func AttachedTo(id string) catalog.Tier { return catalog.Tier{ID: id, Attached: true} }
 
 // renameStream returns a catalog.Topic.Stream with another name in its configuration, if it has one.
 func renameStream(stored json.RawMessage, name string) json.RawMessage {
@@ -156,32 +136,27 @@ func renameStream(stored json.RawMessage, name string) json.RawMessage {
 	return renamed
 }
 
-// alter fails if the name belongs to another topic now.
-func (at *Attachments) alter(ctx context.Context, t *Topic, change Alteration) error {
-	return at.changer.alter(ctx, at.topics.lookupSame(t), t.Meta.Name, change)
-}
-
 // alterAttached fails unless the topic is still attached.
-func (at *Attachments) alterAttached(ctx context.Context, t *Topic, change Alteration) error {
-	change.needsAttached = true
-	return at.alter(ctx, t, change)
+func (at *Attachments) alterAttached(ctx context.Context, t *Served, change Change) error {
+	change.NeedsAttached = true
+	return at.changer.Alter(ctx, t, change)
 }
 
 // follow gives an attached topic the partitions and the flag for transactions that it has in the bucket.
-func (at *Attachments) follow(ctx context.Context, t *Topic, source *tiercatalog.Description) error {
+func (at *Attachments) follow(ctx context.Context, t *Served, source *Description) error {
 	t = t.Current()
-	if source.Transactions && !t.UsesTransactions() {
-		if err := at.alterAttached(ctx, t, Alteration{transactions: true}); err != nil {
+	if source.Transactions && !t.Meta.Transactions {
+		if err := at.alterAttached(ctx, t, Change{Transactions: true}); err != nil {
 			return err
 		}
 	}
 	if source.Partitions <= t.Meta.Partitions {
 		return nil
 	}
-	return at.alterAttached(ctx, t, Alteration{Partitions: source.Partitions, AcceptReorder: true})
+	return at.alterAttached(ctx, t, Change{Partitions: source.Partitions, AcceptReorder: true})
 }
 
-func (at *Attachments) catchUp(ctx context.Context, t *Topic, a *attachment) error {
+func (at *Attachments) catchUp(ctx context.Context, t *Served, a *attachment) error {
 	if err := at.follow(ctx, t, &a.source.Description); err != nil {
 		return err
 	}
@@ -199,24 +174,32 @@ var syncPauses = backoff.Backoff{Min: 20 * time.Millisecond, Max: time.Second, J
 // syncTime limits one attempt of a leader.
 const syncTime = 10 * time.Second
 
-// syncResult is the answer of a working leader. It is zero if its log continues the bucket.
-type syncResult struct {
+// SyncArgs are the arguments of SyncOwn. They travel as JSON.
+type SyncArgs struct {
+	TopicID   string       `json:"topic_id"`
+	Partition partition.ID `json:"partition"`
+	Tier      catalog.Tier `json:"tier"`              // that the topic must have
+	Release   bool         `json:"release,omitempty"` // the leader completes a release instead; from level 8
+}
+
+// SyncResult is the answer of a working leader. It is zero if its log continues the bucket.
+type SyncResult struct {
 	Mismatch string `json:"mismatch,omitempty"` // why the log cannot continue the bucket
 	Failure  string `json:"failure,omitempty"`  // why they could not be compared
 
 	IsRepairable bool `json:"repairable,omitempty"` // Mismatch names the command that repairs the log
 }
 
-// syncAll calls syncOwn at the leader of each partition.
-func (at *Attachments) syncAll(ctx context.Context, t *Topic) error {
-	return tiercatalog.ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error { return at.syncPartition(ctx, t, id) })
+// syncAll calls SyncOwn at the leader of each partition.
+func (at *Attachments) syncAll(ctx context.Context, t *Served) error {
+	return ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error { return at.syncPartition(ctx, t, id) })
 }
 
 // syncPartition waits through elections and failures of the bucket.
-func (at *Attachments) syncPartition(ctx context.Context, t *Topic, id int) error {
+func (at *Attachments) syncPartition(ctx context.Context, t *Served, id int) error {
 	wait, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	address := t.name(id).Address()
+	address := t.address(id)
 	var failure string // the last one of a working leader
 	for try := 1; ; try++ {
 		result, err := at.askLeader(wait, t, id, false)
@@ -245,48 +228,48 @@ func (at *Attachments) syncPartition(ctx context.Context, t *Topic, id int) erro
 	}
 }
 
-func (at *Attachments) askLeader(ctx context.Context, t *Topic, id int, release bool) (syncResult, error) {
+func (at *Attachments) askLeader(ctx context.Context, t *Served, id int, release bool) (SyncResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, syncTime+askTime) // so a leader can report its own timeout
 	defer cancel()
-	args := syncArgs{TopicID: t.Meta.ID, Partition: partition.ID(id), Tier: t.Meta.Tier, Release: release}
-	switch leader, inCluster := t.Leader(id); {
-	case !inCluster, leader == at.peers.id():
-		return at.syncOwn(ctx, args)
+	args := SyncArgs{TopicID: t.Meta.ID, Partition: partition.ID(id), Tier: t.Meta.Tier, Release: release}
+	switch leader, inCluster := t.leader(id); {
+	case !inCluster, leader == at.tiering.cluster.BrokerID():
+		return at.SyncOwn(ctx, args)
 	case leader == catalog.NoBroker:
-		return syncResult{}, errors.New("the partition has no leader")
+		return SyncResult{}, errors.New("the partition has no leader")
 	default:
-		return callSyncTier.Ask(ctx, at.peers.cluster, leader, args)
+		return at.tiering.opt.Calls.Sync(ctx, leader, args)
 	}
 }
 
 var errNotLed = errors.New("this broker does not lead the present version of the partition")
 
-// syncOwn compares a log with its manifest. It returns an error unless this broker is a working leader of the partition.
-func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, error) {
+// SyncOwn compares a log with its manifest. It returns an error unless this broker is a working leader of the partition.
+func (at *Attachments) SyncOwn(ctx context.Context, args SyncArgs) (SyncResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, syncTime)
 	defer cancel()
 	t := at.topics.ByID(args.TopicID)
 	if t == nil || t.Meta.Tier != args.Tier {
-		return syncResult{}, errNotLed
+		return SyncResult{}, errNotLed
 	}
 	p, fault := t.Partition(args.Partition)
 	switch {
-	case t.lacksLastCopy(args.Partition) && !t.IsAttached():
-		return syncResult{Mismatch: "its last replica is missing"}, nil
+	case t.LacksLastCopy(args.Partition) && !t.IsAttached():
+		return SyncResult{Mismatch: "its last replica is missing"}, nil
 	case fault == nil:
 	case errors.Is(fault, storage.ErrQuarantined): // it can have records that were never uploaded
-		return syncResult{Mismatch: fault.What, IsRepairable: true}, nil
+		return SyncResult{Mismatch: fault.What, IsRepairable: true}, nil
 	case errors.Is(fault, storage.ErrDataMissing) && !t.IsAttached():
-		return syncResult{Mismatch: fault.What}, nil
+		return SyncResult{Mismatch: fault.What}, nil
 	case errors.Is(fault, errEndUnknown):
-		return syncResult{Failure: fault.What}, nil
+		return SyncResult{Failure: fault.What}, nil
 	default:
-		return syncResult{}, fault
+		return SyncResult{}, fault
 	}
 	var err error
 	switch cold := p.Tiering().Uploaded(); {
 	case cold == nil:
-		return syncResult{}, errNotLed
+		return SyncResult{}, errNotLed
 	case args.Release:
 		err = p.Tiering().Release(ctx, p)
 	case t.IsAttached():
@@ -294,18 +277,18 @@ func (at *Attachments) syncOwn(ctx context.Context, args syncArgs) (syncResult, 
 	case t.Meta.Closed:
 		err = p.Tiering().CheckDrained(ctx)
 	case errors.Is(cold.Problem(), manifest.ErrStale):
-		return syncResult{Mismatch: manifest.ErrStale.Error()}, nil
+		return SyncResult{Mismatch: manifest.ErrStale.Error()}, nil
 	default:
 		err = cold.Reload(ctx)
 		if conflict := cold.Conflict(); conflict != nil {
-			return syncResult{Mismatch: conflict.Error()}, nil
+			return SyncResult{Mismatch: conflict.Error()}, nil
 		}
 	}
 	switch {
 	case errors.Is(err, manifest.ErrDiverged):
-		return syncResult{Mismatch: err.Error()}, nil
+		return SyncResult{Mismatch: err.Error()}, nil
 	case err != nil:
-		return syncResult{Failure: causeText(err)}, nil
+		return SyncResult{Failure: CauseText(err)}, nil
 	}
-	return syncResult{}, nil
+	return SyncResult{}, nil
 }

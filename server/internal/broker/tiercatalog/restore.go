@@ -1,4 +1,4 @@
-package broker
+package tiercatalog
 
 import (
 	"cmp"
@@ -11,9 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/bridgeflow"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
@@ -28,19 +27,19 @@ import (
 const mergeFeature = "a restore into a topic that was taken over"
 
 // isCopyOf reports whether the topic was restored from a backup of a history, and has another history now.
-func (t *Topic) isCopyOf(tierID string) bool {
+func (t *Served) isCopyOf(tierID string) bool {
 	return t.Meta.OriginTier == tierID && t.Meta.Tier.Owner != "" && !t.Meta.IsMerging()
 }
 
-// continues reports whether the topic has the history of a topic in a backup, and so needs no copy of it.
-func (t *Topic) continues(r *backup.RestoreTopic) bool {
+// Continues reports whether the topic has the history of a topic in a backup, and so needs no copy of it.
+func (t *Served) Continues(r *backup.RestoreTopic) bool {
 	isOtherRestore := t.Set.Restoring && t.Meta.Origin != r.Origin
 	hasHistory := r.TierID != "" && t.Meta.Tier.ID == r.TierID && int(t.Meta.Partitions) >= len(r.Logs)
 	return hasHistory && t.Meta.ID != r.ID && !isOtherRestore && (r.Attached || !t.IsAttached())
 }
 
-// restoredState returns the state of a topic that a restore creates.
-func restoredState(r *backup.RestoreTopic, isTiered bool) catalog.Restored {
+// RestoredState returns the state of a topic that a restore creates.
+func RestoredState(r *backup.RestoreTopic, isTiered bool) catalog.Restored {
 	state := catalog.Restored{Origin: r.Origin, TTLsFrom: r.TTLsFrom()}
 	if isTiered && r.TierID != "" {
 		state.OriginTier = r.TierID
@@ -57,7 +56,7 @@ func forgetOrigin(m *catalog.Topic) {
 }
 
 // checkCopy returns an error unless a restored topic can continue with its original history without losing a record.
-func checkCopy(ctx context.Context, t *Topic, source *tiercatalog.Topic) error {
+func checkCopy(ctx context.Context, t *Served, source *Topic) error {
 	hasChanged := errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s has got new records or partitions since its restore", t.Meta.Name),
 		fmt.Sprintf("read the original history with trunkline tier attach %s --as NAME (the restored copy has the id %s)", source.ID, t.Meta.Tier.ID))
 	if int(t.Meta.Partitions) != len(t.Meta.OriginEnds) || t.Meta.Partitions > source.Partitions {
@@ -65,16 +64,16 @@ func checkCopy(ctx context.Context, t *Topic, source *tiercatalog.Topic) error {
 	}
 	canSwitch := true
 	for id, end := range t.Meta.OriginEnds {
-		p, fault := t.present(ctx, partition.ID(id))
+		local, fault := t.Extent(ctx, id)
 		if fault != nil {
 			return errcode.Wrap(fault.Code, fault, fault.What, "try again; to continue the restored copy instead, name its id "+t.Meta.Tier.ID)
 		}
-		if p.HighWatermark() != end {
+		if local.End != end {
 			return hasChanged
 		}
 		uploaded := source.Parts[id]
 		shared := uploaded.SharedEnd(end, backup.TimeOf(t.Meta.Origin).UnixMilli())
-		canSwitch = canSwitch && shared >= min(end, uploaded.End) && max(p.Tiering().EvictedBelow(), p.Log().LogStart()) <= uploaded.End
+		canSwitch = canSwitch && shared >= min(end, uploaded.End) && local.Start <= uploaded.End
 	}
 	if !canSwitch {
 		return errcode.New(errcode.NotSupported, fmt.Sprintf("the local logs of the restored topic %s do not continue its original history", t.Meta.Name),
@@ -85,39 +84,38 @@ func checkCopy(ctx context.Context, t *Topic, source *tiercatalog.Topic) error {
 }
 
 // closeCopy ends the writes to a restored topic, and repeats checkCopy.
-func (at *Attachments) closeCopy(ctx context.Context, t *Topic, source *tiercatalog.Topic) error {
-	if err := at.alter(ctx, t, Alteration{state: setClosed(true)}); err != nil {
+func (at *Attachments) closeCopy(ctx context.Context, t *Served, source *Topic) error {
+	if err := at.changer.Alter(ctx, t, Change{State: setClosed(true)}); err != nil {
 		return err
 	}
 	err := at.syncAll(ctx, t.Current()) // it waits for the writes in flight
 	if refusal := cmp.Or(err, checkCopy(ctx, t.Current(), source)); refusal != nil {
-		return cmp.Or(at.alter(ctx, t, Alteration{state: setClosed(false)}), refusal)
+		return cmp.Or(at.changer.Alter(ctx, t, Change{State: setClosed(false)}), refusal)
 	}
 	return nil
 }
 
 // inspect reads the history that a topic of a backup had.
-func (rs *Restores) inspect(ctx context.Context, r *backup.RestoreTopic) (tiercatalog.Topic, error) {
-	if err := rs.tiering.checkStore(); err != nil {
-		return tiercatalog.Topic{}, tier.ErrNoStore
+func (at *Attachments) inspect(ctx context.Context, r *backup.RestoreTopic) (Topic, error) {
+	if err := at.tiering.CheckStore(); err != nil {
+		return Topic{}, tier.ErrNoStore
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	d, err := tiercatalog.ReadDescription(ctx, rs.tiering.bucket, r.TierID)
+	d, err := ReadDescription(ctx, at.tiering.bucket, r.TierID)
 	if err != nil {
-		return tiercatalog.Topic{}, err
+		return Topic{}, err
 	}
-	return tiercatalog.Inspect(ctx, rs.tiering.bucket, d)
+	return Inspect(ctx, at.tiering.bucket, d)
 }
 
-// Warnings says which records a tiered topic will lack after its restore.
-func (rs *Restores) Warnings(ctx context.Context, r *backup.RestoreTopic, set *setting.Topic) (all []string) {
-	t := rs.topics.lookup([]byte(r.Name))
+// RestoreWarnings says which records a tiered topic will lack after its restore. t has its name, or is nil.
+func (at *Attachments) RestoreWarnings(ctx context.Context, t *Served, r *backup.RestoreTopic, set *setting.Topic) (all []string) {
 	switch {
 	case r.TierID == "" && !set.Tier.IsOn, t != nil && t.Meta.Origin == r.Origin, t == nil && r.Attached:
 		return nil
 	case t != nil:
-		ends, _, _ := rs.mergedEnds(ctx, t, r) // Begin reports an error
+		ends, _, _ := at.mergedEnds(ctx, t, r) // BeginMerge reports an error
 		for id, end := range ends {
 			if end < r.Logs[id].End {
 				all = append(all, fmt.Sprintf("%s/%d will lack the backup's offsets %d to %d, because the log has continued without them.",
@@ -127,7 +125,7 @@ func (rs *Restores) Warnings(ctx context.Context, r *backup.RestoreTopic, set *s
 		return all
 	}
 	what := fmt.Sprintf("Topic %s is restored as a copy, and lacks the records that were uploaded after the backup", r.Name)
-	if r.TierID == "" || !set.Tier.IsOn || rs.tiering.checkStore() != nil {
+	if r.TierID == "" || !set.Tier.IsOn || at.tiering.CheckStore() != nil {
 		return []string{what + "."}
 	}
 	return []string{
@@ -137,22 +135,22 @@ func (rs *Restores) Warnings(ctx context.Context, r *backup.RestoreTopic, set *s
 }
 
 // mergedEnds returns up to which offsets a topic has, or can get, the records of a backup, and where its logs end now.
-func (rs *Restores) mergedEnds(ctx context.Context, t *Topic, r *backup.RestoreTopic) (merged, present []record.Offset, _ error) {
+func (at *Attachments) mergedEnds(ctx context.Context, t *Served, r *backup.RestoreTopic) (merged, present []record.Offset, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	source, err := rs.tiering.inspect(ctx, t)
+	source, err := at.tiering.inspect(ctx, t)
 	if err != nil {
-		return nil, nil, rs.tiering.explain(err)
+		return nil, nil, at.tiering.explain(err)
 	}
 	if len(source.Parts) < len(r.Logs) {
-		return nil, nil, errOvertaken
+		return nil, nil, ErrOvertaken
 	}
 	for id, l := range r.Logs {
-		p, fault := t.present(ctx, partition.ID(id))
+		local, fault := t.Extent(ctx, id)
 		if fault != nil {
 			return nil, nil, fault
 		}
-		end := p.HighWatermark()
+		end := local.End
 		shared := min(source.Parts[id].SharedEnd(l.End, backup.TimeOf(r.Origin).UnixMilli()), end)
 		if restarts := source.Parts[id].Restarts; len(restarts) > 0 && !r.Attached { // the takeover counts whatever the clocks show
 			shared = min(shared, restarts[len(restarts)-1].End)
@@ -168,14 +166,14 @@ func (rs *Restores) mergedEnds(ctx context.Context, t *Topic, r *backup.RestoreT
 	return merged, present, nil
 }
 
-// beginMerge is Begin for a topic that continues the backup's history. It hides the topic only if it has to add records.
-func (rs *Restores) beginMerge(ctx context.Context, t *Topic, r *backup.RestoreTopic) (s backup.RestoreProgress, _ error) {
+// BeginMerge begins the restore of a topic that continues the backup's history. It hides the topic only if it has to add records.
+func (at *Attachments) BeginMerge(ctx context.Context, t *Served, r *backup.RestoreTopic) (s backup.RestoreProgress, _ error) {
 	s.ID = t.Meta.ID
 	s.Served = t.Meta.Origin == r.Origin && !t.Set.Restoring
 	if s.Served {
 		return s, nil
 	}
-	merged, present, err := rs.mergedEnds(ctx, t, r)
+	merged, present, err := at.mergedEnds(ctx, t, r)
 	if err != nil {
 		return s, err
 	}
@@ -190,14 +188,14 @@ func (rs *Restores) beginMerge(ctx context.Context, t *Topic, r *backup.RestoreT
 		}
 		s.Ends[id] = present[id]
 		if !t.Set.Restoring {
-			if err := rs.hide(ctx, t, r); err != nil {
+			if err := at.hide(ctx, t, r); err != nil {
 				return s, err
 			}
-			return rs.beginMerge(ctx, t.Current(), r) // records may have arrived meanwhile
+			return at.BeginMerge(ctx, t.Current(), r) // records may have arrived meanwhile
 		}
 	}
 	s.Merged = merged
-	s.WriteBytes = min(logSettings(t).SegmentBytes, restoreWriteBytes)
+	s.WriteBytes = at.topics.RestoreWriteBytes(t)
 	s.WriteOffsets = math.MaxInt32
 	if !t.Set.Restoring || t.Meta.OriginEnds != nil {
 		return s, nil
@@ -206,8 +204,8 @@ func (rs *Restores) beginMerge(ctx context.Context, t *Topic, r *backup.RestoreT
 	if err != nil {
 		return s, err
 	}
-	state = mergeBridging(state, restoredBridging(&r.Topic), lacksRecords)
-	return s, rs.attachments.alter(ctx, t, Alteration{state: func(m *catalog.Topic) {
+	state = bridgeflow.Merge(state, bridgeflow.Restored(&r.Topic), lacksRecords)
+	return s, at.changer.Alter(ctx, t, Change{State: func(m *catalog.Topic) {
 		m.OriginEnds = merged
 		m.Bridging = state
 	}})
@@ -220,39 +218,39 @@ func setRestoring(isRestoring bool) func(*setting.Topic) *errcode.Error {
 	}
 }
 
-func (rs *Restores) hide(ctx context.Context, t *Topic, r *backup.RestoreTopic) error {
+func (at *Attachments) hide(ctx context.Context, t *Served, r *backup.RestoreTopic) error {
 	if t.Meta.Closed {
 		return commitlog.ErrReleased(r.Name)
 	}
-	if err := rs.levels.Prepare(Level8, mergeFeature); err != nil {
+	if err := at.levels.Prepare(level8, mergeFeature); err != nil {
 		return err
 	}
-	return rs.attachments.alter(ctx, t, Alteration{Settings: setRestoring(true), state: func(m *catalog.Topic) {
+	return at.changer.Alter(ctx, t, Change{Settings: setRestoring(true), State: func(m *catalog.Topic) {
 		m.Restored = catalog.Restored{Origin: r.Origin, OriginTier: r.TierID}
 		m.Transactions = m.Transactions || r.UsesTransactions()
 	}})
 }
 
-// finishMerge is End for such a topic.
-func (rs *Restores) finishMerge(ctx context.Context, t *Topic, origin string) error {
+// FinishMerge ends the restore of such a topic.
+func (at *Attachments) FinishMerge(ctx context.Context, t *Served, origin string) error {
 	if !t.Set.Restoring { // with the origin, a repeated restore changes nothing
-		return rs.attachments.alter(ctx, t, Alteration{state: func(m *catalog.Topic) { m.Origin = origin }})
+		return at.changer.Alter(ctx, t, Change{State: func(m *catalog.Topic) { m.Origin = origin }})
 	}
 	for id, want := range t.Meta.OriginEnds {
-		p, fault := t.present(ctx, partition.ID(id))
+		local, fault := t.Extent(ctx, id)
 		if fault != nil {
 			return fault
 		}
-		if p.HighWatermark() < want {
-			return errOtherEnd(p, want)
+		if local.End < want {
+			return ErrOtherEnd(t.address(id), local.End, want)
 		}
 	}
-	return rs.attachments.alter(ctx, t, Alteration{Settings: setRestoring(false), state: forgetOrigin})
+	return at.changer.Alter(ctx, t, Change{Settings: setRestoring(false), State: forgetOrigin})
 }
 
-// beginAttachment is Begin for a topic that was attached. It leaves the topic out if the bucket lacks its history.
-func (rs *Restores) beginAttachment(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
-	source, err := rs.inspect(ctx, r)
+// BeginAttachment begins the restore of a topic that was attached. It leaves the topic out if the bucket lacks its history.
+func (at *Attachments) BeginAttachment(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
+	source, err := at.inspect(ctx, r)
 	if !set.Tier.IsOn {
 		err = errors.New("an attachment needs tier=on")
 	}
@@ -261,11 +259,16 @@ func (rs *Restores) beginAttachment(ctx context.Context, r *backup.RestoreTopic,
 		return backup.RestoreProgress{Served: true, Notes: []string{note}}, nil
 	}
 	if err != nil {
-		return s, rs.tiering.explain(err)
+		return s, at.tiering.explain(err)
 	}
-	t, err := rs.attachments.serve(ctx, &attachment{name: r.Name, source: source, set: set})
+	t, err := at.serve(ctx, &attachment{name: r.Name, source: source, set: set})
 	if err != nil {
-		return s, rs.tiering.explain(err)
+		return s, at.tiering.explain(err)
 	}
-	return rs.beginMerge(ctx, t.Current(), r)
+	return at.BeginMerge(ctx, t.Current(), r)
+}
+
+// ErrOtherEnd returns the refusal to end a restore while a partition does not end where its backup does.
+func ErrOtherEnd(address string, end, want record.Offset) *errcode.Error {
+	return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, and in the backup at %d", address, end, want), "continue the restore")
 }

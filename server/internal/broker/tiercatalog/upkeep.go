@@ -1,11 +1,10 @@
-package broker
+package tiercatalog
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
@@ -44,25 +42,25 @@ func (tg *Tiering) repeat(ctx context.Context, j *tierJob, name string, round fu
 	}
 }
 
-// tendTiers runs the jobs until ctx ends.
-func (b *Broker) tendTiers(ctx context.Context) error {
-	tg := b.tiering
+// Run runs the jobs until ctx ends. Until ready is closed, it only checks that the bucket answers.
+func (tg *Tiering) Run(ctx context.Context, ready <-chan struct{}, changer Changer) error {
 	if tg.opt.Store == nil {
 		return nil
 	}
+	var jobs sync.WaitGroup
+	jobs.Go(func() { tg.meter.Check(ctx, tg.bucket) })
 	select {
-	case <-b.ready:
+	case <-ready:
 	case <-ctx.Done():
 	}
-	var jobs sync.WaitGroup
 	tokens := &tokenKeeper{tiering: tg}
-	descriptions := &describer{tiering: tg, attachments: b.Attachments()}
+	descriptions := &describer{tiering: tg, attachments: tg.Attachments(changer)}
 	jobs.Go(func() { tg.repeat(ctx, &tg.tokenJob, "token", tokens.round) })
 	jobs.Go(func() { tg.repeat(ctx, &tg.descriptionJob, "descriptions", descriptions.round) })
 	jobs.Go(func() { tg.repeat(ctx, &tg.deletionJob, "deletions", tg.deleteDue) })
 	jobs.Go(func() { tg.repeat(ctx, &tg.startJob, "starts", tg.tendStarts) })
 	jobs.Go(func() { tg.repeat(ctx, new(tierJob), "leftovers", tg.deleteLeftovers) })
-	jobs.Go(func() { tg.reportTightDisk(ctx, b.Data().LogDisk) })
+	jobs.Go(func() { tg.reportTightDisk(ctx) })
 	takeovers := &takeoverWatch{tiering: tg}
 	jobs.Go(func() { tg.repeat(ctx, new(tierJob), "takeovers", takeovers.round) })
 	jobs.Wait()
@@ -84,9 +82,9 @@ func (k *tokenKeeper) round(ctx context.Context) error {
 	}
 	err = cmp.Or(tg.owner.Owns(ctx, owner, false), err)
 	switch {
-	case errors.Is(err, tiercatalog.ErrLost) && !tg.hasTopicsOf(owner):
+	case errors.Is(err, ErrLost) && !tg.topics.HasOwner(owner):
 		return nil
-	case err != nil, !tg.peers.isController(), time.Now().Before(k.due):
+	case err != nil, !tg.cluster.IsController(), time.Now().Before(k.due):
 		return err
 	}
 	began := time.Now()
@@ -117,17 +115,17 @@ func (d *describer) round(ctx context.Context) (failure error) {
 	tg := d.tiering
 	before := d.visits
 	d.visits = make(map[string]descriptionVisit)
-	if !tg.peers.isController() {
+	if !tg.cluster.IsController() {
 		return nil
 	}
-	for _, t := range tg.tieredTopics() {
+	for _, t := range tg.topics.Tiered() {
 		visit := before[t.Meta.ID]
 		if visit.version != t.Meta.Version || time.Now().After(visit.next) {
 			pause, err := d.visit(ctx, t)
 			switch {
 			case errors.Is(err, objects.ErrConflict):
 				continue
-			case err == nil, tiercatalog.IsNotOwned(err), errors.Is(err, manifest.ErrDeleted): // the partitions report these
+			case err == nil, IsNotOwned(err), errors.Is(err, manifest.ErrDeleted): // the partitions report these
 				visit = descriptionVisit{t.Meta.Version, time.Now().Add(pause)}
 			default:
 				failure = cmp.Or(failure, fmt.Errorf("topic %s: %w", t.Meta.Name, err))
@@ -138,12 +136,12 @@ func (d *describer) round(ctx context.Context) (failure error) {
 	return failure
 }
 
-func (d *describer) visit(ctx context.Context, t *Topic) (pause time.Duration, _ error) {
+func (d *describer) visit(ctx context.Context, t *Served) (pause time.Duration, _ error) {
 	tg := d.tiering
 	if !t.IsAttached() {
 		return tg.opt.DeleteDelay, tg.owner.Describe(ctx, t.Meta.Name, t.Meta.Tier)
 	}
-	source, err := tiercatalog.ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
+	source, err := ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
 	if errors.Is(err, objects.ErrMissing) { // a deletion leaves only the manifests
 		if m, err := tg.bucket.ReadManifest(ctx, tier.FolderOf(t.Meta.Tier.ID, 0)); err == nil && m.Deleted {
 			return tg.opt.DeleteDelay, manifest.ErrDeleted
@@ -155,9 +153,9 @@ func (d *describer) visit(ctx context.Context, t *Topic) (pause time.Duration, _
 	return followPause, d.attachments.follow(ctx, t, &source)
 }
 
-// describeNow lets other clusters see the change of a topic when it is answered. After a failure, describer repeats it.
-func (tg *Tiering) describeNow(ctx context.Context, name string) {
-	t := tg.topics.Lookup([]byte(name))
+// DescribeNow lets other clusters see the change of a topic when it is answered. After a failure, describer repeats it.
+func (tg *Tiering) DescribeNow(ctx context.Context, name string) {
+	t := tg.topics.Lookup(name)
 	if t == nil || t.Meta.Tier.Owner == "" {
 		return
 	}
@@ -166,14 +164,9 @@ func (tg *Tiering) describeNow(ctx context.Context, name string) {
 	_ = tg.owner.Describe(ctx, name, t.Meta.Tier)
 }
 
-// tieredTopics leaves out those that are being restored.
-func (tg *Tiering) tieredTopics() []*Topic {
-	return slices.DeleteFunc(tg.topics.All(), func(t *Topic) bool { return t.Meta.Tier.ID == "" })
-}
-
 // deleteDue continues the stored deletions at the controller.
 func (tg *Tiering) deleteDue(ctx context.Context) error {
-	if !tg.peers.isController() || tg.owner.ID() == "" {
+	if !tg.cluster.IsController() || tg.owner.ID() == "" {
 		tg.deletions.Store(0)
 		return nil
 	}
@@ -183,11 +176,11 @@ func (tg *Tiering) deleteDue(ctx context.Context) error {
 	}
 	tg.deletions.Store(int64(len(all)))
 	for _, d := range all {
-		if tg.peers.RetentionPaused() || !tg.peers.isController() {
+		if tg.cluster.RetentionPaused() || !tg.cluster.IsController() {
 			break
 		}
 		err := tg.owner.Delete(ctx, d)
-		if tiercatalog.IsNotOwned(err) {
+		if IsNotOwned(err) {
 			tg.log.Warn("the history of a deleted topic stays in object storage", "topic", d.Name, "tier_id", d.ID, "reason", err)
 		} else if err != nil {
 			failure = cmp.Or(failure, fmt.Errorf("delete the history of %s (%s): %w", d.Name, d.ID, err))
@@ -196,8 +189,8 @@ func (tg *Tiering) deleteDue(ctx context.Context) error {
 	return failure
 }
 
-// TierStatus has the problems of tiered storage that belong to no single partition.
-type TierStatus struct {
+// Status has the problems of tiered storage that belong to no single partition.
+type Status struct {
 	URL    string
 	Frozen []string // topics whose owner the cluster has lost; each needs a takeover
 	Token  error    // why this broker cannot read or change the token
@@ -209,17 +202,17 @@ type TierStatus struct {
 }
 
 // Status returns the results of the last rounds. It makes no request.
-func (tg *Tiering) Status() TierStatus {
-	s := TierStatus{
+func (tg *Tiering) Status() Status {
+	s := Status{
 		URL: tg.opt.URL, Token: tg.tokenJob.problem(), Description: tg.descriptionJob.problem(),
 		Deletions: int(tg.deletions.Load()), Deletion: cmp.Or(tg.deletionJob.problem(), tg.startJob.problem()),
 	}
 	present := tg.owner.ID()
-	isLost := errors.Is(s.Token, tiercatalog.ErrLost)
+	isLost := errors.Is(s.Token, ErrLost)
 	if isLost {
 		s.Token = nil
 	}
-	for _, t := range tg.tieredTopics() {
+	for _, t := range tg.topics.Tiered() {
 		switch owner := t.Meta.Tier.Owner; {
 		case tg.opt.Store == nil:
 			s.Token = tier.ErrNoStore

@@ -1,4 +1,4 @@
-package broker
+package tiercatalog
 
 import (
 	"errors"
@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/objects"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier/manifest"
 )
@@ -24,7 +23,7 @@ func TestTierCasesNameOneCause(t *testing.T) {
 		"failed step":      {tier.Status{Problem: errors.New("x")}, problemTierBacklog},
 		"conflict":         {tier.Status{Conflict: manifest.ErrForeign, BacklogAge: time.Hour}, problemTierConflict},
 		"deleted history":  {tier.Status{Problem: manifest.ErrDeleted}, problemTierConflict},
-		"lost owner":       {tier.Status{Problem: tiercatalog.ErrLost, BacklogAge: time.Hour}, problemTierOwner},
+		"lost owner":       {tier.Status{Problem: ErrLost, BacklogAge: time.Hour}, problemTierOwner},
 		"missing manifest": {tier.Status{Problem: objects.ErrMissing}, problemTierDamage},
 		"damaged object":   {tier.Status{Damage: manifest.ErrDamaged}, problemTierDamage},
 		"many objects":     {tier.Status{Objects: objectsAdvised + 1}, problemTierObjects},

@@ -1,4 +1,4 @@
-package broker
+package tiercatalog
 
 import (
 	"cmp"
@@ -8,7 +8,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -23,7 +22,7 @@ func setClosed(isClosed bool) func(*catalog.Topic) {
 
 // Release ends the writes to a topic, uploads all its records, and leaves it attached, so that another cluster can take it
 // over without a loss. After an error the topic may be read-only: a repetition continues, and a takeover cancels the release.
-func (at *Attachments) Release(ctx context.Context, t *Topic) (shown answer.TieredTopic, _ error) {
+func (at *Attachments) Release(ctx context.Context, t *Served) (shown answer.TieredTopic, _ error) {
 	tg := at.tiering
 	if t.Meta.Tier.ID == "" {
 		return shown, errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s is not tiered", t.Meta.Name),
@@ -50,7 +49,7 @@ func (at *Attachments) Release(ctx context.Context, t *Topic) (shown answer.Tier
 	return tg.show(ctx, &source, t.Current()), nil
 }
 
-func (at *Attachments) release(ctx context.Context, t *Topic) error {
+func (at *Attachments) release(ctx context.Context, t *Served) error {
 	owner := at.tiering.owner
 	if err := owner.CheckTopic(ctx, t.Meta.Tier); err != nil {
 		return err
@@ -58,43 +57,43 @@ func (at *Attachments) release(ctx context.Context, t *Topic) error {
 	if err := at.tiering.probe(ctx); err != nil { // with a full or failing bucket, the publishers would stop in vain
 		return err
 	}
-	if err := at.levels.Prepare(Level8, releaseFeature); err != nil {
+	if err := at.levels.Prepare(level8, releaseFeature); err != nil {
 		return err
 	}
 	closing := func(m *catalog.Topic) {
 		m.Closed = true
 		forgetOrigin(m) // so the takeover that cancels the release of a restored copy means that copy
 	}
-	if err := at.alter(ctx, t, Alteration{state: closing}); err != nil {
+	if err := at.changer.Alter(ctx, t, Change{State: closing}); err != nil {
 		return err
 	}
 	t = t.Current()
 	if t.Meta.Grow != nil {
-		return errOvertaken
+		return ErrOvertaken
 	}
 	if err := owner.Describe(ctx, t.Meta.Name, t.Meta.Tier); err != nil {
 		return err
 	}
-	err := tiercatalog.ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error { return at.releasePartition(ctx, t, id) })
+	err := ForEach(ctx, int(t.Meta.Partitions), func(ctx context.Context, id int) error { return at.releasePartition(ctx, t, id) })
 	if err != nil {
 		return err
 	}
-	return at.alter(ctx, t, Alteration{tier: attachedTo(t.Meta.Tier.ID), state: setClosed(false), needsClosed: true})
+	return at.changer.Alter(ctx, t, Change{Tier: AttachedTo(t.Meta.Tier.ID), State: setClosed(false), NeedsClosed: true})
 }
 
 // releasePartition waits for open transactions, uploads and elections.
-func (at *Attachments) releasePartition(ctx context.Context, t *Topic, id int) error {
+func (at *Attachments) releasePartition(ctx context.Context, t *Served, id int) error {
 	reason := "its leader has not answered"
 	for try := 1; ; try++ {
 		result, err := at.askLeader(ctx, t, id, true)
-		if err == nil && result == (syncResult{}) {
+		if err == nil && result == (SyncResult{}) {
 			return nil
 		}
 		if ctx.Err() == nil {
 			reason = cmp.Or(result.Mismatch, result.Failure, fmt.Sprint(err))
 		}
 		if result.Mismatch != "" || syncPauses.Wait(ctx, try) != nil {
-			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the release of %s is incomplete: %s", t.name(id).Address(), reason),
+			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the release of %s is incomplete: %s", t.address(id), reason),
 				"the topic is read-only until you repeat the request, or cancel the release with trunkline tier takeover "+t.Meta.Name)
 		}
 	}

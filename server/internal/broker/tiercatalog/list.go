@@ -1,4 +1,4 @@
-package broker
+package tiercatalog
 
 import (
 	"cmp"
@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -21,7 +20,7 @@ const tierRequestTime = 2 * time.Minute
 // List describes the topics in the bucket.
 func (tg *Tiering) List(ctx context.Context) (answer.TieredTopics, error) {
 	list := answer.TieredTopics{URL: tg.opt.URL, Topics: []answer.TieredTopic{}}
-	if err := tg.checkStore(); err != nil {
+	if err := tg.CheckStore(); err != nil {
 		return list, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, tierRequestTime)
@@ -38,23 +37,23 @@ func (tg *Tiering) List(ctx context.Context) (answer.TieredTopics, error) {
 	return list, nil
 }
 
-// search is tiercatalog.List without the topics that this cluster is about to mark as deleted.
-func (tg *Tiering) search(ctx context.Context, wanted string) ([]tiercatalog.Topic, error) {
+// search is List without the topics that this cluster is about to mark as deleted.
+func (tg *Tiering) search(ctx context.Context, wanted string) ([]Topic, error) {
 	deletions, err := tg.owner.Deletions(ctx)
 	if err != nil {
 		return nil, errcode.From(err, errcode.MetadataUnavailable)
 	}
-	all, err := tiercatalog.List(ctx, tg.bucket, wanted)
-	return slices.DeleteFunc(all, func(t tiercatalog.Topic) bool {
+	all, err := List(ctx, tg.bucket, wanted)
+	return slices.DeleteFunc(all, func(t Topic) bool {
 		isDecided := slices.ContainsFunc(deletions, func(d catalog.TierDeletion) bool { return d.ID == t.ID && d.Owner == t.Owner })
 		return isDecided && tg.owner.Owns(ctx, t.Owner, false) == nil
 	}), err
 }
 
 // byTierID returns a served topic for each tier id. It prefers one that is not attached.
-func (tg *Tiering) byTierID() map[string]*Topic {
-	served := make(map[string]*Topic)
-	for _, t := range tg.tieredTopics() {
+func (tg *Tiering) byTierID() map[string]*Served {
+	served := make(map[string]*Served)
+	for _, t := range tg.topics.Tiered() {
 		if served[t.Meta.Tier.ID] == nil || !t.IsAttached() {
 			served[t.Meta.Tier.ID] = t
 		}
@@ -63,7 +62,7 @@ func (tg *Tiering) byTierID() map[string]*Topic {
 }
 
 // show describes a topic of the bucket. served may be nil.
-func (tg *Tiering) show(ctx context.Context, t *tiercatalog.Topic, served *Topic) answer.TieredTopic {
+func (tg *Tiering) show(ctx context.Context, t *Topic, served *Served) answer.TieredTopic {
 	shown := answer.TieredTopic{Name: t.Name, ID: t.ID, Partitions: t.Partitions, Offsets: t.Offsets, Bytes: t.Bytes, State: answer.TierDetached}
 	shown.Released = t.IsReleased
 	if t.CopyOf != t.ID {
@@ -82,7 +81,7 @@ func (tg *Tiering) show(ctx context.Context, t *tiercatalog.Topic, served *Topic
 	switch owner := served.Meta.Tier.Owner; {
 	case served.IsAttached():
 		shown.State = answer.TierAttached
-	case t.IsShared, cmp.Or(t.Owner, owner) != owner, tiercatalog.IsNotOwned(tg.owner.Owns(ctx, owner, false)):
+	case t.IsShared, cmp.Or(t.Owner, owner) != owner, IsNotOwned(tg.owner.Owns(ctx, owner, false)):
 		shown.State = answer.TierFrozen
 	default:
 		shown.State = answer.TierOwned
@@ -91,12 +90,12 @@ func (tg *Tiering) show(ctx context.Context, t *tiercatalog.Topic, served *Topic
 }
 
 // find returns the topic of the bucket that a request means.
-func (tg *Tiering) find(ctx context.Context, r *request.Attach) (tiercatalog.Topic, error) {
+func (tg *Tiering) find(ctx context.Context, r *request.Attach) (Topic, error) {
 	all, err := tg.search(ctx, r.Source)
 	if err != nil {
-		return tiercatalog.Topic{}, err
+		return Topic{}, err
 	}
-	target := tg.topics.Lookup([]byte(cmp.Or(r.As, r.Source)))
+	target := tg.topics.Lookup(cmp.Or(r.As, r.Source))
 	var ids []string
 	for _, t := range all {
 		isOwn := target != nil && target.Meta.Tier.ID == t.ID
@@ -114,22 +113,22 @@ func (tg *Tiering) find(ctx context.Context, r *request.Attach) (tiercatalog.Top
 	}
 	if len(ids) > 0 {
 		what := fmt.Sprintf("object storage has %d topics named %s, with the ids %.400s", len(ids), r.Source, strings.Join(ids, ", "))
-		return tiercatalog.Topic{}, errcode.New(errcode.BadArgs, what, "name one by its id; trunkline tier ls describes them")
+		return Topic{}, errcode.New(errcode.BadArgs, what, "name one by its id; trunkline tier ls describes them")
 	}
-	if t := tg.topics.Lookup([]byte(r.Source)); t != nil && t.Meta.Tier.ID != "" { // it has another name there
+	if t := tg.topics.Lookup(r.Source); t != nil && t.Meta.Tier.ID != "" { // it has another name there
 		return tg.inspect(ctx, t)
 	}
-	return tiercatalog.Topic{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("object storage %s has no topic %s", tg.opt.URL, request.Clip(r.Source)),
+	return Topic{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("object storage %s has no topic %s", tg.opt.URL, request.Clip(r.Source)),
 		"trunkline tier ls shows its topics")
 }
 
 // inspect reads the state of a served topic from the bucket. Its metadata replace a lost description.
-func (tg *Tiering) inspect(ctx context.Context, t *Topic) (tiercatalog.Topic, error) {
-	d, err := tiercatalog.ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
-	if tiercatalog.IsDamage(err) {
-		d = tiercatalog.DescriptionOf(&t.Meta)
+func (tg *Tiering) inspect(ctx context.Context, t *Served) (Topic, error) {
+	d, err := ReadDescription(ctx, tg.bucket, t.Meta.Tier.ID)
+	if IsDamage(err) {
+		d = DescriptionOf(t.Meta)
 	} else if err != nil {
-		return tiercatalog.Topic{}, err
+		return Topic{}, err
 	}
-	return tiercatalog.Inspect(ctx, tg.bucket, d)
+	return Inspect(ctx, tg.bucket, d)
 }

@@ -1,12 +1,9 @@
-package broker
+package tiercatalog
 
 import (
 	"context"
 	"sync/atomic"
 	"time"
-
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // takeoverPause is the time between two checks for takeovers by other clusters.
@@ -16,7 +13,7 @@ const takeoverPause = 10 * time.Second
 // which they could never upload.
 type takeoverWatch struct {
 	tiering *Tiering
-	seen    string // the result of tiercatalog.LastTakeover that all leaders have followed
+	seen    string // the result of LastTakeover that all leaders have followed
 	due     time.Time
 }
 
@@ -28,13 +25,13 @@ func (w *takeoverWatch) round(ctx context.Context) error {
 	if len(w.ownedLogs()) == 0 {
 		return nil
 	}
-	last, err := tiercatalog.LastTakeover(ctx, w.tiering.bucket)
+	last, err := LastTakeover(ctx, w.tiering.bucket)
 	if err != nil || last == w.seen {
 		return err
 	}
 	logs := w.ownedLogs() // after the read, because later leaders load their manifests anyway
 	var isIncomplete atomic.Bool
-	err = tiercatalog.ForEach(ctx, len(logs), func(ctx context.Context, i int) error {
+	err = ForEach(ctx, len(logs), func(ctx context.Context, i int) error {
 		err := logs[i].Reload(ctx)
 		if err != nil && logs[i].Conflict() == nil && logs[i].Problem() == nil { // after a problem, the leader retries by itself
 			isIncomplete.Store(true)
@@ -47,10 +44,10 @@ func (w *takeoverWatch) round(ctx context.Context) error {
 	return err
 }
 
-func (w *takeoverWatch) ownedLogs() (all []*tier.Log) {
-	for _, t := range w.tiering.tieredTopics() {
-		for p := range t.open() {
-			if l := p.Tiering().Uploaded(); l != nil && !t.IsAttached() {
+func (w *takeoverWatch) ownedLogs() (all []LeaderLog) {
+	for _, t := range w.tiering.topics.Tiered() {
+		for _, l := range t.Led() {
+			if !t.IsAttached() {
 				all = append(all, l)
 			}
 		}

@@ -1,4 +1,4 @@
-package broker
+package tiercatalog
 
 import (
 	"context"
@@ -10,26 +10,24 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/tiercatalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // takeOver makes this cluster the owner of a topic. Until the last step the topic is attached, so it takes no record while
 // the former owner can still upload. It updates a. The result of a dry run may be nil.
-func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.Attach) (*Topic, error) {
+func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.Attach) (*Served, error) {
 	tg := at.tiering
-	t := at.topics.Lookup([]byte(a.name))
+	t := at.topics.Lookup(a.name)
 	plan, err := at.planTakeover(ctx, t, a, r.DiscardLocal)
 	if err != nil || r.DryRun {
 		return t, err
 	}
-	isReleased := slices.ContainsFunc(a.source.Parts, func(p tiercatalog.Part) bool { return p.Released })
+	isReleased := slices.ContainsFunc(a.source.Parts, func(p Part) bool { return p.Released })
 	isOwned := t != nil && !plan.isForeign && t.Meta.Tier == catalog.Tier{ID: a.source.ID, Owner: a.source.Owner}
 	if isOwned && t.Meta.Closed && !isReleased { // this cancels a release without a write to the bucket, which may be full
 		a.warnings = nil
-		return t, at.alter(ctx, t, Alteration{state: setClosed(false), needsClosed: true})
+		return t, at.changer.Alter(ctx, t, Change{State: setClosed(false), NeedsClosed: true})
 	}
 	if err := at.levels.Prepare(plan.level, takeoverFeature); err != nil { // before an owner is stored
 		return nil, err
@@ -54,7 +52,7 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 		return nil, err
 	}
 	t = t.Current()
-	if err := tiercatalog.TakeOver(ctx, tg.bucket, &a.source, owner, t.successors(ctx)); err != nil {
+	if err := TakeOver(ctx, tg.bucket, &a.source, owner, t.successors(ctx)); err != nil {
 		return nil, err
 	}
 	a.source, err = tg.inspect(ctx, t)
@@ -71,31 +69,19 @@ func (at *Attachments) takeOver(ctx context.Context, a *attachment, r *request.A
 	return t, at.own(ctx, t.Current(), a, plan)
 }
 
-// successors describes the local logs of an attached topic. The end of an offline log is 0.
-func (t *Topic) successors(ctx context.Context) []tier.Successor {
-	t.RefreshAll(ctx)
-	all := slices.Repeat([]tier.Successor{{IsCopy: t.Meta.IsMerging()}}, int(t.Meta.Partitions))
-	for id := range all {
-		if p, _ := t.Open(partition.ID(id)); p != nil {
-			all[id].End = p.HighWatermark()
-		}
-	}
-	return all
-}
-
 // own ends a takeover: the topic gets the state of its former owner, and accepts records.
-func (at *Attachments) own(ctx context.Context, t *Topic, a *attachment, plan takeoverPlan) error {
+func (at *Attachments) own(ctx context.Context, t *Served, a *attachment, plan takeoverPlan) error {
 	inherits := a.source.Cluster != "" && (plan.isForeign || t.Meta.ID != plan.topicID || t.Meta.IsMerging())
 	state, err := takenBridging(ctx, t, &a.source, inherits)
 	if err != nil {
 		return err
 	}
-	last := Alteration{tier: catalog.Tier{ID: a.source.ID, Owner: a.source.Owner}}
+	last := Change{Tier: catalog.Tier{ID: a.source.ID, Owner: a.source.Owner}}
 	last.Settings = func(set *setting.Topic) *errcode.Error {
 		*set = a.takenSettings(*set, plan.isForeign)
 		return nil
 	}
-	last.state = func(m *catalog.Topic) {
+	last.State = func(m *catalog.Topic) {
 		m.Bridging = state
 		m.Closed = false
 		m.RetentionPaused = m.RetentionPaused || plan.pausesRetention
@@ -122,14 +108,14 @@ func mayDiscard(err error, discardLocal bool) bool {
 }
 
 // serveInstead is serve for a name that may have a topic t which is not attached.
-func (at *Attachments) serveInstead(ctx context.Context, t *Topic, a *attachment, discardLocal bool) (*Topic, error) {
+func (at *Attachments) serveInstead(ctx context.Context, t *Served, a *attachment, discardLocal bool) (*Served, error) {
 	if t != nil && t.isCopyOf(a.source.ID) {
 		if err := at.closeCopy(ctx, t, &a.source); err != nil {
 			return nil, err
 		}
 	}
 	if t != nil && !t.IsAttached() {
-		if err := at.alter(ctx, t, Alteration{tier: attachedTo(a.source.ID), state: setClosed(true)}); err != nil {
+		if err := at.changer.Alter(ctx, t, Change{Tier: AttachedTo(a.source.ID), State: setClosed(true)}); err != nil {
 			return nil, err
 		}
 	}
@@ -138,11 +124,11 @@ func (at *Attachments) serveInstead(ctx context.Context, t *Topic, a *attachment
 		return t, err
 	}
 	at.tiering.log.Warn("a takeover discards the local records of a topic", "topic", a.name, "reason", err)
-	raiseRetention(&a.set, &t.Current().Set)
-	if err := at.alterAttached(ctx, t, Alteration{state: setClosed(true)}); err != nil { // so the deletion keeps the logs
+	raiseRetention(&a.set, t.Current().Set)
+	if err := at.alterAttached(ctx, t, Change{State: setClosed(true)}); err != nil { // so the deletion keeps the logs
 		return nil, err
 	}
-	if err := at.changer.detach(ctx, t); err != nil {
+	if err := at.changer.Detach(ctx, t); err != nil {
 		return nil, err
 	}
 	return at.serve(ctx, a)
@@ -179,7 +165,7 @@ func raiseRetention(set, other *setting.Topic) {
 func (at *Attachments) checkUnowned(ctx context.Context, a *attachment) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	store, err := at.metadata.connect(ctx)
+	store, err := at.tiering.opt.Metadata(ctx)
 	if err != nil {
 		return err
 	}
@@ -212,4 +198,12 @@ func (at *Attachments) awaitNoDeletion(ctx context.Context, owned catalog.Tier) 
 			return errcode.New(errcode.StorageUnavailable, "an earlier deletion of this topic is pending", "try again; trunkline doctor shows what delays it")
 		}
 	}
+}
+
+// successors describes the local logs of an attached topic. The end of an offline log is 0.
+func (t *Served) successors(ctx context.Context) (all []tier.Successor) {
+	for _, end := range t.Ends(ctx) {
+		all = append(all, tier.Successor{End: end, IsCopy: t.Meta.IsMerging()})
+	}
+	return all
 }

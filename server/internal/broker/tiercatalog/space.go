@@ -1,4 +1,4 @@
-package broker
+package tiercatalog
 
 import (
 	"context"
@@ -16,7 +16,7 @@ func (tg *Tiering) tendStarts(ctx context.Context) error {
 	if err := tg.starts.Load(ctx); err != nil {
 		return err
 	}
-	if !tg.peers.isController() || tg.meter.Failure() != nil {
+	if !tg.cluster.IsController() || tg.meter.Failure() != nil {
 		return nil
 	}
 	return tg.starts.ForgetStored(ctx)
@@ -26,28 +26,29 @@ func (tg *Tiering) deleteLeftovers(ctx context.Context) error {
 	return tg.leftovers.Delete(ctx, tg.bucket)
 }
 
-type diskArgs struct {
+// DiskReport describes the tight disk of a broker, in bytes. It travels as JSON.
+type DiskReport struct {
 	Follower int32 `json:"follower"`
 	Free     int64 `json:"free"`
 	Size     int64 `json:"size"`
 }
 
 // reportTightDisk asks the other brokers for evictions whenever this broker's disk is tight, until ctx ends.
-func (tg *Tiering) reportTightDisk(ctx context.Context, measure func() (free, size int64)) {
-	for tg.peers.inCluster() && backoff.Sleep(ctx, tier.DiskReportPause) == nil {
+func (tg *Tiering) reportTightDisk(ctx context.Context) {
+	for tg.cluster.InCluster() && backoff.Sleep(ctx, tier.DiskReportPause) == nil {
 		if tg.bucket.Space() != tier.SpaceAmple {
-			free, size := measure()
-			askOthers(ctx, tg.peers, callTightDisk, diskArgs{tg.peers.id(), free, size})
+			free, size := tg.opt.Disk()
+			tg.opt.Calls.ReportTightDisk(ctx, DiskReport{tg.cluster.BrokerID(), free, size})
 		}
 	}
 }
 
-// noteTightDisk passes such a report to the partitions that this broker leads and the sender follows.
-func (tg *Tiering) noteTightDisk(disk diskArgs) {
-	for _, t := range tg.tieredTopics() {
-		for p := range t.open() {
-			a, isAssigned := t.Assignment(int(p.Name.ID))
-			if l := p.Tiering().Uploaded(); l != nil && isAssigned && slices.Contains(a.Replicas, disk.Follower) {
+// NoteTightDisk passes such a report to the partitions that this broker leads and the sender follows.
+func (tg *Tiering) NoteTightDisk(disk DiskReport) {
+	for _, t := range tg.topics.Tiered() {
+		for id, l := range t.Led() {
+			a, isAssigned := t.Assignment(id)
+			if isAssigned && slices.Contains(a.Replicas, disk.Follower) {
 				l.NoteTightFollower(disk.Free, disk.Size)
 			}
 		}
