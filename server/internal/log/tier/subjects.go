@@ -193,8 +193,8 @@ func (l *Log) trailerForIndex(ctx context.Context, o *manifest.Object, s span) (
 	return manifest.DecodeTrailer(o, packed)
 }
 
-// beginRebuild acquires Bucket.rebuilds.
-func (l *Log) beginRebuild(ctx context.Context) error {
+// lockRebuilds acquires Bucket.rebuilds, which the caller releases.
+func (l *Log) lockRebuilds(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readWait)
 	defer cancel()
 	if l.bucket.rebuilds.Acquire(ctx, 1) != nil {
@@ -209,7 +209,7 @@ func (l *Log) rebuildIndex(ctx context.Context, o *manifest.Object, s span) (sub
 	if err != nil {
 		return nil, err
 	}
-	if err := l.beginRebuild(ctx); err != nil {
+	if err := l.lockRebuilds(ctx); err != nil {
 		return nil, err
 	}
 	defer l.bucket.rebuilds.Release(1)
@@ -241,7 +241,7 @@ func (l *Log) plainIndex(ctx context.Context, o *manifest.Object, s span) (subje
 	if err != nil {
 		return nil, err
 	}
-	if err := l.beginRebuild(ctx); err != nil {
+	if err := l.lockRebuilds(ctx); err != nil {
 		return nil, err
 	}
 	defer l.bucket.rebuilds.Release(1)
