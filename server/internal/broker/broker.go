@@ -135,6 +135,13 @@ const closeTimeout = 2 * time.Second
 // Close writes and answers queued records, closes the partitions and stops the plugins. Call it once, after the last
 // connection has closed.
 func (b *Broker) Close() error {
+	b.closeTopics()
+	b.cancel(errors.New("broker is closing"))
+	return errors.Join(b.tasks.Wait(), b.pool.Close())
+}
+
+// closeTopics ends all changes and closes all partitions, while the plugins still run.
+func (b *Broker) closeTopics() {
 	b.EndChanges() // so that no partition is opened during Close
 	b.queue.close()
 	if b.InCluster() {
@@ -156,8 +163,6 @@ func (b *Broker) Close() error {
 	}
 	logs.Wait()
 	b.tiering.Bucket().Close()
-	b.cancel(errors.New("broker is closing"))
-	return errors.Join(b.tasks.Wait(), b.pool.Close())
 }
 
 // Ready returns why the broker cannot serve, or nil.

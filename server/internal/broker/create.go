@@ -145,7 +145,7 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 			return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("there are %d topics and topics.auto_create_max is %d", n, limit),
 				"create it with TOPIC CREATE, or raise the limit")
 		}
-		engine, err := b.pool.Engine(ctx, catalog.DefaultStore)
+		engine, err := b.plugins.source.Engine(ctx, catalog.DefaultStore)
 		if err != nil {
 			return nil, err
 		}
@@ -206,7 +206,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	meta.Epochs = make([]record.Epoch, meta.Partitions)
 	if n.Adopt {
-		engine, err := b.pool.Engine(ctx, meta.Storage)
+		engine, err := b.plugins.source.Engine(ctx, meta.Storage)
 		if err == nil {
 			err = b.prepareAdoption(ctx, engine, &meta, n.Partitions)
 		}

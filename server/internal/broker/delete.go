@@ -129,7 +129,7 @@ func (b *Broker) finishDeletionLocked(ctx context.Context, store metadata.Store,
 			return nil
 		}
 	}
-	engine, err := b.pool.Engine(ctx, grave.Store())
+	engine, err := b.plugins.source.Engine(ctx, grave.Store())
 	if err != nil {
 		return err
 	}

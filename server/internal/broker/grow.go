@@ -139,7 +139,7 @@ func (b *Broker) shrinkLocked(ctx context.Context, store metadata.Store, t *Topi
 		return err
 	}
 	for i := t.Meta.Partitions; i < count && !b.InCluster(); i++ { // in a cluster, another broker may use them by now
-		engine, err := b.pool.Engine(ctx, t.Meta.Store())
+		engine, err := b.plugins.source.Engine(ctx, t.Meta.Store())
 		if err != nil {
 			return err
 		}

@@ -99,7 +99,7 @@ type lazyOpener struct {
 	metadata *topicStore
 	opener   *opener
 	changes  *changes
-	pool     *pluginpool.Pool
+	pool     pluginSource
 	log      *slog.Logger
 }
 

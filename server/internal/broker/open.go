@@ -28,7 +28,7 @@ const openParallel = 32
 type opener struct {
 	peers    *Peers
 	metadata *topicStore
-	pool     *pluginpool.Pool
+	pool     pluginSource
 	common   commitlog.Options // for all partitions
 	tiering  *tiercatalog.Tiering
 	log      *slog.Logger

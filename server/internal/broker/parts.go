@@ -25,7 +25,7 @@ func New(o Options) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.addParts()
+	b.addParts(b.pool)
 	host.pool = b.pool
 	host.metadata = b.metadata
 	b.registerCalls()
@@ -48,16 +48,16 @@ func (b *Broker) poolOptions() pluginpool.Options {
 }
 
 // addParts creates the parts that need the pool. Each uses only earlier ones.
-func (b *Broker) addParts() {
+func (b *Broker) addParts(source pluginSource) {
 	b.levels = &Levels{peers: b.peers, data: b.Data()}
-	b.metadata = &topicStore{peers: b.peers, pool: b.pool, log: b.log}
+	b.metadata = &topicStore{peers: b.peers, pool: source, log: b.log}
 	b.users = &Users{peers: b.peers, levels: b.levels, metadata: b.metadata, data: b.Data(), log: b.log}
-	b.plugins = &Plugins{peers: b.peers, metadata: b.metadata, pool: b.pool, called: b.called, data: b.Data()}
+	b.plugins = &Plugins{peers: b.peers, metadata: b.metadata, pool: b.pool, source: source, called: b.called, data: b.Data()}
 	b.tiering = b.newTiering()
 	b.opener = &opener{
 		peers:    b.peers,
 		metadata: b.metadata,
-		pool:     b.pool,
+		pool:     source,
 		tiering:  b.tiering,
 		common: commitlog.Options{
 			PublishTimeout: b.opt.PublishTimeout, Logger: b.log,
@@ -72,7 +72,7 @@ func (b *Broker) addParts() {
 		peers:    b.peers,
 		metadata: b.metadata,
 		plugins:  b.plugins,
-		pool:     b.pool,
+		pool:     source,
 		log:      b.log,
 	}
 	b.health = &HealthCheck{
@@ -93,7 +93,7 @@ func (b *Broker) addParts() {
 		metadata: b.metadata,
 		opener:   b.opener,
 		changes:  b.changes,
-		pool:     b.pool,
+		pool:     source,
 		log:      b.log,
 	}
 	b.queue = newOpenQueue(lazy.attempt, b.changes.over)
@@ -103,7 +103,9 @@ func (b *Broker) newRetention() *retention {
 	return &retention{topics: b.topics, changes: b.changes, storeRuns: b.pool.StoreRuns, log: b.log}
 }
 
-func (b *Broker) partitioners() *partitioners { return &partitioners{peers: b.peers, pool: b.pool} }
+func (b *Broker) partitioners() *partitioners {
+	return &partitioners{peers: b.peers, pool: b.plugins.source}
+}
 
 // Tiering returns the part that connects topics with the bucket.
 func (b *Broker) Tiering() *tiercatalog.Tiering { return b.tiering }

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/keyplacement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
@@ -19,11 +21,20 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
+// pluginSource has the methods of pluginpool.Pool that the changes of topics need.
+type pluginSource interface {
+	Metadata(ctx context.Context) (metadata.Store, error)
+	Engine(ctx context.Context, name string) (pluginpool.Engine, error)
+	RunningEngine(name string) (pluginpool.Engine, error)
+	Plan(ctx context.Context, topic, by string, partitions int32) (partition.Plan, *pluginpool.Process, error)
+}
+
 // Plugins lists, starts and reloads the plugins of any broker in the cluster.
 type Plugins struct {
 	peers    *Peers
 	metadata *topicStore
 	pool     *pluginpool.Pool
+	source   pluginSource
 	called   *keyplacement.Set
 	data     *datadir.Dir
 }
@@ -176,7 +187,7 @@ func (pl *Plugins) describeStore(ctx context.Context, name string) (d storage.De
 
 // ownStore returns the description of a store of this broker, under the name that topics use.
 func (pl *Plugins) ownStore(ctx context.Context, name string) (d storage.Description, _ error) {
-	e, err := pl.pool.Engine(ctx, name)
+	e, err := pl.source.Engine(ctx, name)
 	if err == nil {
 		d = e.Description()
 		d.Name = name

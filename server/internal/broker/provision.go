@@ -15,7 +15,6 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -36,7 +35,7 @@ type provisioner struct {
 	peers    *Peers
 	metadata *topicStore
 	plugins  *Plugins
-	pool     *pluginpool.Pool
+	pool     pluginSource
 	log      *slog.Logger
 
 	unserved unserved

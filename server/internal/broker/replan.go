@@ -32,7 +32,7 @@ type nextPlan struct {
 // partitioners gets the plans of new and altered topics, and refuses those that would move keys unasked.
 type partitioners struct {
 	peers *Peers
-	pool  *pluginpool.Pool
+	pool  pluginSource
 }
 
 // plan requests a plan from a partitioner. If that is called, every running broker must have it.

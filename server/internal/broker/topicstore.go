@@ -17,7 +17,7 @@ import (
 // assignments.
 type topicStore struct {
 	peers *Peers
-	pool  *pluginpool.Pool
+	pool  pluginSource
 	log   *slog.Logger
 
 	unstored unstoredFlags
