@@ -40,3 +40,29 @@ func TestTierCasesNameOneCause(t *testing.T) {
 		}
 	}
 }
+
+func TestExamineReportsTopicsThatNeedOperator(t *testing.T) {
+	for name, row := range map[string]struct {
+		prepare step
+		want    string
+	}{
+		"healthy":                   {unchanged, "[]"},
+		"closed":                    {closeTopic, "[tier_release]"},
+		"closed, at another broker": {steps(closeTopic, loseControl), "[]"},
+		"paused retention":          {func(f *fixture) { f.meta.RetentionPaused = true }, "[unconfirmed_settings]"},
+		"former owner":              {func(f *fixture) { f.meta.Tier.Owner = "former" }, "[tier_owner]"},
+		"no tier.url":               {func(f *fixture) { f.tiering.opt.Store = nil }, "[tier_unconfigured]"},
+		"full bucket":               {func(f *fixture) { fillStore(f); _ = f.tiering.probe(f.Context()) }, "[tier_bucket]"},
+	} {
+		runRow(t, name, func(f *fixture) {
+			row.prepare(f)
+			var kinds []string
+			f.tiering.Examine("", func(kind string, _ bool, cases []string, _ string) {
+				if len(cases) > 0 {
+					kinds = append(kinds, kind)
+				}
+			})
+			equal(f, "problems", kinds, row.want)
+		})
+	}
+}
