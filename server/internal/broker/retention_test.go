@@ -11,10 +11,12 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
 
 // keptLog counts how often its store is asked about retention, and how often its segment is aged.
@@ -104,5 +106,76 @@ func TestRetentionScheduleVisitsAShortSegmentTimeUntilTheDeletion(t *testing.T) 
 	table.remove(due[0])
 	if due, _ := schedule.next(table); len(due) > 0 {
 		t.Error("a topic is visited during its deletion")
+	}
+}
+
+func TestTrimStopsAtEndAndAtOpenTransaction(t *testing.T) {
+	for name, row := range map[string]struct {
+		prepare   step
+		to, start record.Offset
+		want      errcode.Code
+	}{
+		"inside":                    {unchanged, 1, 1, ""},
+		"at the end":                {unchanged, 3, 3, ""},
+		"after the end":             {unchanged, 4, 0, errcode.OffsetOutOfRange},
+		"up to an open transaction": {openTransaction, 3, 3, ""},
+		"into an open transaction":  {openTransaction, 4, 0, errcode.OffsetOutOfRange},
+	} {
+		runRow(t, name, func(f *fixture) {
+			f.create("")
+			row.prepare(f)
+			_, err := Trim(f.Context(), f.part(0), row.to)
+			f.wantCode(err, row.want)
+			equal(f, "start", f.part(0).Log().LogStart(), row.start)
+		})
+	}
+}
+
+// expiringLog notes the rules with which its store is asked.
+type expiringLog struct {
+	keptLog
+	rules []logdir.Retention
+}
+
+func (l *expiringLog) Expire(_ context.Context, age time.Duration, bytes int64, _ record.Offset) (record.Offset, error) {
+	l.rules = append(l.rules, logdir.Retention{Time: age, Bytes: bytes})
+	return 0, nil
+}
+
+func TestStoreAppliesOnlyLimitsThatNoOtherPartEnforces(t *testing.T) {
+	for name, row := range map[string]struct {
+		settings, stream, mirror string
+		want                     []logdir.Retention
+	}{
+		"topic":                       {"", "", "", []logdir.Retention{{Time: time.Hour, Bytes: 1 << 30}}},
+		"work queue":                  {"", queueStream, "", []logdir.Retention{{Time: time.Hour, Bytes: -1}}},
+		"exact stream":                {"", exactStream, "", []logdir.Retention{{Time: time.Hour, Bytes: -1}}},
+		"messages with their own TTL": {"", `{"config":{"allow_msg_ttl":true}}`, "", []logdir.Retention{{Bytes: 1 << 30}}},
+		"mirrored":                    {"", "", "m", nil},
+		"tiered":                      {"tier=on", "", "", nil},
+	} {
+		runRow(t, name, func(f *fixture) {
+			topic := &Topic{Set: settingsWith(row.settings + " retention.time=1h retention.bytes=1GiB")}
+			topic.Meta.Stream = []byte(row.stream)
+			topic.Meta.Mirror.Mirror = row.mirror
+			deriveSettings(&topic.Set, &topic.Meta)
+			var ofLog []logdir.Retention
+			if rule := logSettings(topic).Retention; rule != nil {
+				ofLog = append(ofLog, *rule)
+			}
+			equal(f, "rule of the log", ofLog, row.want)
+			o := commitlog.Options{PublishTimeout: time.Second}
+			if topic.Set.Tier.IsOn {
+				o.Set.Tier = &tier.Settings{}
+			}
+			l := &expiringLog{}
+			topic.partitions = []*commitlog.Partition{commitlog.Open(storage.Partition{}, l, o)}
+			defer topic.partitions[0].Close(errShuttingDown)
+			w := retentionWorker{retention: &retention{log: f.log, storeRuns: func(string) bool { return true }}}
+			for range 2 {
+				w.expireAll(f.Context(), []*Topic{topic}, true)
+			}
+			equal(f, "rules of two rounds", l.rules, row.want)
+		})
 	}
 }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -66,5 +67,33 @@ func TestTableReportsAnAlterationBesideACreation(t *testing.T) {
 	}
 	if _, _, ok := table.Altered(seen); ok {
 		t.Error("overwritten names are not reported")
+	}
+}
+
+func TestLookupsHideInternalIncompleteAndReplacedTopics(t *testing.T) {
+	for name, row := range map[string]struct {
+		name                               string
+		isRestoring, isReplaced, isVisible bool
+	}{
+		"ordinary":       {"t", false, false, true},
+		"internal":       {GroupsTopic, false, false, false},
+		"being restored": {"t", true, false, false},
+		"replaced":       {"t", false, true, false},
+	} {
+		table := newTable(nil)
+		topic := putTopic(table, row.name, setting.Topic{Restoring: row.isRestoring})
+		if row.isReplaced {
+			table.remove(topic)
+			next := &Topic{Meta: catalog.Topic{Name: row.name, ID: "next"}, state: newTopicState()}
+			next.state.newest.Store(next)
+			table.put(next)
+			table.remove(topic) // a late repetition
+		}
+		equal(t, name+": topics", table.count(), 1)
+		equal(t, name+": Lookup", table.Lookup([]byte(row.name)) == topic, row.isVisible)
+		equal(t, name+": LookupID", table.LookupID(topic.Meta.ID) != nil, row.isVisible)
+		equal(t, name+": All", slices.Contains(table.All(), topic), row.isVisible)
+		equal(t, name+": Matching", slices.Contains(table.Matching(">"), topic), row.isVisible)
+		equal(t, name+": lookupSame", table.lookupSame(topic)([]byte(row.name)) == nil, row.isReplaced)
 	}
 }
