@@ -86,3 +86,24 @@ func TestReadReturnsOnlyCommittedRecords(t *testing.T) {
 		})
 	}
 }
+
+func TestTopicsOmitsRecordsOfAttachedTopicOnlyIfUploaded(t *testing.T) {
+	for name, row := range map[string]struct {
+		prepare step
+		start   record.Offset
+	}{
+		"records only on the disk": {attachTopic, 0},
+		"released": {func(f *fixture) {
+			_, err := f.ReleaseTopic(f.Context(), f.topic())
+			f.must(err)
+		}, 3},
+	} {
+		runRow(t, name, func(f *fixture) {
+			f.create("tier=on")
+			row.prepare(f)
+			all, err := f.Backups().Topics(f.Context(), request.Backup{Tiered: true})
+			f.must(err)
+			equal(f, "log", all.Topics[0].Logs[0], backup.Log{Start: row.start, End: 3})
+		})
+	}
+}

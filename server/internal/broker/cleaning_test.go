@@ -3,6 +3,9 @@ package broker
 import (
 	"fmt"
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 func TestCleaningJobCompactsOnlyCompleteCompactedTopics(t *testing.T) {
@@ -24,4 +27,17 @@ func TestCleaningJobCompactsOnlyCompleteCompactedTopics(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCleaningJobOfStreamDeletesOnlyRemovedMessages(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		topic, err := f.CreateTopic(f.Context(), "t", NewTopic{Set: setting.Defaults(), Stream: []byte(exactStream)})
+		f.must(err)
+		f.wantCode(f.produce(batchOf(0, 3)), "")
+		equal(f, "has holes before the removal", topic.hasHoles(0), false)
+		f.must(f.part(0).Remove(f.Context(), []record.Offset{1}))
+		equal(f, "has holes", topic.hasHoles(0), true)
+		job, ok := cleaningJob(topic, f.part(0))
+		equal(f, "follows the removals instead of keys", ok && job.Rules.Removed != nil, true)
+	})
 }

@@ -69,3 +69,12 @@ func TestDetachSetsAsideLogsOfAttachedTopicOnly(t *testing.T) {
 		})
 	}
 }
+
+func TestFinishDeletionKeepsLogsOfBrokerThatTombstoneOmits(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		joinCluster(f)
+		grave := catalog.Tombstone{Name: "t", ID: f.create("").Meta.ID, Partitions: 2, Brokers: []int32{2}}
+		f.must(f.finishDeletionLocked(f.Context(), f.store, grave))
+		equal(f, "logs", f.logCount(), 2)
+	})
+}

@@ -144,3 +144,20 @@ func TestRemoveDeletesExactlyNamedRecords(t *testing.T) {
 		})
 	}
 }
+
+func TestCopiesListsOnlyTopicsOfOneMirror(t *testing.T) {
+	for name, row := range map[string]struct {
+		mirror string
+		copies int
+	}{
+		"its creator":    {"m", 1},
+		"another mirror": {"n", 0},
+	} {
+		runRow(t, name, func(f *fixture) {
+			promoteMirror(f)
+			got, err := f.Mirrors().Copies(f.Context(), row.mirror)
+			f.must(err)
+			equal(f, "copies", len(got), row.copies)
+		})
+	}
+}

@@ -1,10 +1,13 @@
 package broker
 
 import (
+	"context"
 	"slices"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -95,5 +98,44 @@ func TestLookupsHideInternalIncompleteAndReplacedTopics(t *testing.T) {
 		equal(t, name+": All", slices.Contains(table.All(), topic), row.isVisible)
 		equal(t, name+": Matching", slices.Contains(table.Matching(">"), topic), row.isVisible)
 		equal(t, name+": lookupSame", table.lookupSame(topic)([]byte(row.name)) == nil, row.isReplaced)
+	}
+}
+
+func TestAwaitDeletionWaitsForFilesOfEarlierTopic(t *testing.T) {
+	for name, row := range map[string]struct {
+		id                   string
+		isForgotten, mayOpen bool
+	}{
+		"files remain":      {"next", false, false},
+		"files are deleted": {"next", true, true},
+		"same topic":        {"t", false, true},
+	} {
+		table := newTable(nil)
+		earlier := putTopic(table, "t", setting.Topic{})
+		table.remove(earlier)
+		if row.isForgotten {
+			table.forget(earlier)
+		}
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		equal(t, name, table.awaitDeletion(ended, &catalog.Topic{Name: "t", ID: row.id}) == nil, row.mayOpen)
+	}
+}
+
+func TestOwnPartitionFindsOnlyExistingPartition(t *testing.T) {
+	for name, row := range map[string]struct {
+		id   partition.ID
+		want errcode.Code
+	}{
+		"last":           {1, ""},
+		"after the last": {2, errcode.StorageUnavailable},
+	} {
+		runRow(t, name, func(f *fixture) {
+			joinCluster(f)
+			id := f.create("").Meta.ID
+			p, fault := f.OwnPartition(f.Context(), id, row.id)
+			f.wantCode(fault, row.want)
+			equal(f, "OpenPartition agrees", f.topics.OpenPartition(id, row.id) == p, true)
+		})
 	}
 }

@@ -1,10 +1,15 @@
 package broker
 
 import (
+	"context"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 func (f *fixture) putUser(name string, u *access.User) *errcode.Error {
@@ -43,5 +48,42 @@ func TestCurrentAdmitsOnlyLocalUserAfterUsersAreLost(t *testing.T) {
 		addAdmin(f)
 		withoutUsers := &Users{data: f.data}
 		equal(f, "is locked", withoutUsers.Current() == access.OnlyLocal, true)
+	})
+}
+
+func TestChangeWaitsForLevelOfRuleForAllUsers(t *testing.T) {
+	for name, row := range map[string]struct {
+		level int
+		want  errcode.Code
+	}{
+		"level 7": {Level7, errcode.NotSupported},
+		"level 8": {Level8, ""},
+	} {
+		runRow(t, name, func(f *fixture) {
+			addAdmin(f)
+			joinCluster(f)
+			f.cluster.state.Level = row.level
+			rules := []access.Rule{{Action: access.Consume, On: access.Topic("t"), Deny: true}}
+			f.wantCode(f.putUser(access.Everybody, &access.User{Name: access.Everybody, Rules: rules}), row.want)
+		})
+	}
+}
+
+func TestFollowAppliesAndRecordsUsersOfOtherBrokers(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		ctx, cancel := context.WithCancel(f.Context())
+		var following sync.WaitGroup
+		defer following.Wait()
+		defer cancel()
+		var reported atomic.Pointer[access.Set]
+		following.Go(func() { f.users.Follow(ctx, func() { reported.Store(f.users.Current()) }) })
+		synctest.Wait()
+		stored, err := new(catalog.UserCache).Load(ctx, f.store)
+		f.must(err)
+		_, err = stored.Put(ctx, f.store, "root", &access.User{Name: "root", Admin: true, Certificate: "root"})
+		f.must(err)
+		synctest.Wait()
+		equal(f, "is reported", reported.Load().User("root") != nil, true)
+		equal(f, "is recorded on the disk", f.data.HasUsers(), true)
 	})
 }
