@@ -192,6 +192,7 @@ func (f *fixture) create(settings string) *Topic {
 	for range 3 {
 		f.wantCode(f.produce(batchOf(0, 1)), "")
 	}
+	synctest.Wait() // a tiered partition claims its manifest in the background
 	return t
 }
 
