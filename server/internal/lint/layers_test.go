@@ -217,6 +217,7 @@ var layers = map[string][]string{
 	"server/test/harness/trouble":      {"server/test/harness", "server/internal/broker"},
 
 	"server/test/harness/s3server":      {},
+	"server/test/harness/membroker":     {"server/test/harness/sim/memstore", "server/internal", "plugins", "protocol"},
 	"server/test/harness/sim/membucket": {"plugins/objects"},
 }
 
@@ -276,7 +277,7 @@ func bypassesService(pkg, imported string) bool {
 // composers are the packages that put the implementations of plugins together.
 var composers = []string{
 	"server/internal/mirror", "server/internal/program", "server/internal/program/server",
-	"server/internal/quorum", "plugins/sdk", "server/test/harness/sim",
+	"server/internal/quorum", "plugins/sdk", "server/test/harness/sim", "server/test/harness/membroker",
 }
 
 // implementations are reached through their contract by all packages but the composers.
@@ -323,7 +324,7 @@ var knows = map[string][]string{
 	"google.golang.org/protobuf":    {"*rpc", "internal/schema", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
 	module + "protocol/pluginpb":    {"*rpc"},
 	module + "internal/vfs/faultfs": {"plugins/storage/storagetest"},
-	module + "internal/vfs/crashfs": {"server/test/harness/sim"},
+	module + "internal/vfs/crashfs": {"server/test/harness/sim", "server/test/harness/membroker"},
 }
 
 // impure are the packages that reach the world outside, which protocol must not.

@@ -1,12 +1,10 @@
 //go:build linux
 
-package service_test
+package flowtest
 
 import (
 	"context"
-	"errors"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -15,38 +13,22 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
-	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
-	"github.com/trunkline-mq/trunkline/server/internal/program"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
+	"github.com/trunkline-mq/trunkline/server/test/harness/membroker"
 )
-
-// TestMain lets the test program stand for the plugins of the broker.
-func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "plugin" {
-		program.Main("")
-	}
-	os.Exit(m.Run())
-}
 
 // patience is how long a test waits for a condition.
 const patience = time.Minute
 
-// world is a service on a real broker, without a front end.
+// world is a service on a broker in memory, without a front end.
 type world struct {
 	*testing.T
 	svc     *service.Service
@@ -63,29 +45,10 @@ func start(t *testing.T) *world {
 
 // startAlone is start for a test that runs beside no other.
 func startAlone(t *testing.T) *world {
-	data, err := datadir.Open(t.Context(), vfs.OS(), t.TempDir(), 1, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	plugins, err := launch.NewProcesses(data, "/proc/self/exe", quiet)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := broker.New(broker.Options{
-		Plugins: pluginpool.Options{
-			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
-		},
-		Creation:  broker.Creation{Auto: true, Max: 100, Partitions: 1},
-		Snapshots: datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: patience, Logger: quiet,
-	})
-	if err == nil {
-		err = b.Start(t.Context())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	w, router, subjects := &world{T: t}, live.NewRouter(), subjectindex.NewSet(vfs.OS(), t.TempDir(), quiet)
-	groups := roster.New(coordinator.Options{Broker: b, Subjects: subjects, WriteTimeout: patience, Logger: quiet})
+	parts := membroker.Start(t)
+	b, groups, subjects := parts.Broker, parts.Groups, parts.Subjects
+	w := &world{T: t}
+	router := live.NewRouter()
 	w.svc = service.New(service.Options{
 		Broker: b, Groups: groups, Subjects: subjects, Router: router, BrokerID: 1, LiveSubjects: []string{"live.>"}, Logger: quiet,
 	})
@@ -99,24 +62,13 @@ func startAlone(t *testing.T) *world {
 		stop()
 		w.streams.Close()
 		tasks.Wait()
-		groups.Close()
-		subjects.Close()
-		if err := errors.Join(b.Close(), plugins.Close(), data.Close()); err != nil {
-			t.Error(err)
-		}
 	})
 	return w
 }
 
 // allow makes alice the only user, with rules such as "produce topic:a", and returns a new client of hers.
 func (w *world) allow(rules ...string) (*service.Client, *access.User) {
-	alice := &access.User{Name: "alice"}
-	for _, text := range rules {
-		action, name, _ := strings.Cut(text, " ")
-		on, err := access.ParseResource(name)
-		w.must(err)
-		alice.Rules = append(alice.Rules, access.Rule{Action: access.Action(action), On: on})
-	}
+	alice := &access.User{Name: "alice", Rules: membroker.Rules(w.T, strings.Join(rules, ", "))}
 	w.svc.SetAccess(access.NewSet(alice), access.Change{Everybody: true})
 	return w.svc.NewClient(alice.Name, nil), alice
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-package service_test
+package flowtest
 
 import (
 	"fmt"
@@ -10,7 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
-	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // The tests of all requests are in server/test/permissions.
@@ -53,20 +52,6 @@ func TestResolvingAllocatesNothingPerRecord(t *testing.T) {
 	})
 	if allocations > 0 {
 		t.Errorf("%v allocations", allocations)
-	}
-}
-
-func TestOnlyAClientThatMayUseAGroupPlacesIt(t *testing.T) {
-	w := start(t)
-	w.createTopic("shop.orders")
-	c, _ := w.allow("describe topic:>", "describe group:>", "consume group:orders:billing", "create topic:events", "consume topic:shop.orders")
-	for name, want := range map[string]bool{
-		"orders:billing": true, service.StreamGroups("events"): true,
-		service.StreamGroups("shop_orders"): true, service.StreamGroups("orders"): false, "events": false,
-	} {
-		if c.MayPlace(name) != want {
-			t.Errorf("%s: want %v", name, want)
-		}
 	}
 }
 

@@ -1,6 +1,6 @@
 //go:build linux
 
-package service_test
+package flowtest
 
 import (
 	"testing"
