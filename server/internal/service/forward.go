@@ -79,13 +79,18 @@ func (a Admin) forward(ctx context.Context, call Call, op operation) *Forwarded 
 		case call.IsForwarded:
 			return &Forwarded{Err: ErrMoved}
 		}
-		result := forwarder.Forward(ctx, a.Caller, to, call.Request)
-		if result.Progress == Unanswered && op.isChange {
-			result.Err = errcode.Wrap(errcode.StorageUnknown, result.Err.Err, result.Err.What, "the change may or may not have been made; look at the group")
-			return &result
-		}
-		if result.Progress == Finished || attempt == forwardAttempts || ctx.Err() != nil {
+		result, isFinal := concludeAttempt(forwarder.Forward(ctx, a.Caller, to, call.Request), op.isChange)
+		if isFinal || attempt == forwardAttempts || ctx.Err() != nil {
 			return &result
 		}
 	}
+}
+
+// concludeAttempt returns the result for the client, and whether the request must not be sent again.
+func concludeAttempt(result Forwarded, isChange bool) (_ Forwarded, isFinal bool) {
+	if result.Progress == Unanswered && isChange {
+		result.Err = errcode.Wrap(errcode.StorageUnknown, result.Err.Err, result.Err.What, "the change may or may not have been made; look at the group")
+		return result, true
+	}
+	return result, result.Progress == Finished
 }

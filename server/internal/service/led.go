@@ -84,15 +84,21 @@ func (c *Client) lead(ctx context.Context, t *broker.Topic, at At) (l Led, err *
 	}
 	leadership := l.log.Leadership()
 	l.Since = leadership.Since
-	switch {
-	case !leadership.Leads:
-		err = errNotLeader(at)
-	case at.Epoch >= 0 && at.Epoch < l.Epoch:
-		err = errcode.Wrap(errcode.StorageUnavailable, ErrOldEpoch, ErrOldEpoch.Error(), "try again")
-	case at.Epoch > l.Epoch:
-		err = errcode.Wrap(errcode.StorageUnavailable, ErrNewEpoch, ErrNewEpoch.Error(), "try again")
+	if !leadership.Leads {
+		return l, errNotLeader(at)
 	}
-	return l, err
+	return l, checkEpoch(at.Epoch, l.Epoch)
+}
+
+// checkEpoch compares the leader epoch in a request, which may be AnyEpoch, with the current epoch.
+func checkEpoch(known, current record.Epoch) *errcode.Error {
+	switch {
+	case known >= 0 && known < current:
+		return errcode.Wrap(errcode.StorageUnavailable, ErrOldEpoch, ErrOldEpoch.Error(), "try again")
+	case known > current:
+		return errcode.Wrap(errcode.StorageUnavailable, ErrNewEpoch, ErrNewEpoch.Error(), "try again")
+	}
+	return nil
 }
 
 func errNotLeader(at At) *errcode.Error {
@@ -221,24 +227,32 @@ func (l Led) EpochOf(ctx context.Context, off record.Offset) record.Epoch {
 // EndOf returns the end of the records that were written up to a leader epoch, and the epoch of the last of them. With
 // it, a client finds out whether records that it has read were replaced. It returns twice -1 for an impossible epoch.
 func (l Led) EndOf(ctx context.Context, asked record.Epoch) (record.Epoch, record.Offset, *errcode.Error) {
-	log := l.log.Log()
-	epoch, end := asked, log.End() // before the list, which then has the epochs of all these records
+	end := l.log.Log().End() // before the list, which then has the epochs of all these records
 	all, err := l.epochs(ctx)
 	switch {
 	case err != nil:
 		return -1, -1, cursor.ReadFailed(l.log, err)
 	case l.log.IsRemote() || l.log.Leadership().Since != l.Since:
 		return -1, -1, errNotLeader(At{Topic: l.topic.Meta.Name, Partition: l.log.Name.ID})
-	case asked < 0 || asked > l.Epoch:
-		return -1, -1, nil
-	case asked == l.Epoch:
-		return epoch, end, nil
 	}
-	for _, e := range all {
+	epoch, end := endOfEpoch(all, asked, l.Epoch, end)
+	return epoch, end, nil
+}
+
+// endOfEpoch returns the result of EndOf for a log with these epoch starts.
+func endOfEpoch(starts []storage.EpochStart, asked, current record.Epoch, logEnd record.Offset) (record.Epoch, record.Offset) {
+	switch {
+	case asked < 0 || asked > current:
+		return -1, -1
+	case asked == current:
+		return asked, logEnd
+	}
+	epoch := asked
+	for _, e := range starts {
 		if e.Epoch > asked {
-			return epoch, e.Start, nil
+			return epoch, e.Start
 		}
 		epoch = e.Epoch
 	}
-	return epoch, end, nil
+	return epoch, logEnd
 }

@@ -48,9 +48,14 @@ func (p *Part) checkTruncation(it *request.FetchItem) {
 		p.fail(errcode.New(errcode.StorageUnavailable, "", ""))
 		return
 	}
-	p.Truncation = answer.Truncation{Epoch: newest, End: record.Offset(it.Position.N)}
-	if end, isCut := all.EndAfter(known); isCut && known >= 0 {
-		p.Truncation.End = min(p.Truncation.End, end)
-	}
+	p.Truncation = answer.Truncation{Epoch: newest, End: resumeOffset(all, known, record.Offset(it.Position.N))}
 	p.fail(errcode.New(errcode.TruncationEpoch, "", ""))
+}
+
+// resumeOffset returns where a reader continues that has seen the truncations up to the epoch known.
+func resumeOffset(all answer.Truncations, known record.Epoch, at record.Offset) record.Offset {
+	if end, isCut := all.EndAfter(known); isCut && known >= 0 {
+		return min(at, end)
+	}
+	return at
 }

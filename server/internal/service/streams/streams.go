@@ -79,6 +79,7 @@ func (r *Role) at(h *roster.Partition) *Service {
 		return s
 	}
 	s = newService(r, h)
+	s.start()
 	r.services[h] = s
 	if r.isClosed() {
 		s.close()
@@ -148,6 +149,11 @@ func newService(r *Role, h *roster.Partition) *Service {
 	s.advisories.wake = make(chan struct{}, 1)
 	s.queues.swept, s.queues.waiting = make(map[storage.Partition]*sweep), make(map[string][]func())
 	s.groups.SetStreams(s)
+	return s
+}
+
+// start starts the background tasks, which wait until the groups are loaded.
+func (s *Service) start() {
 	for _, task := range []func(){s.keepLimits, s.runPushes, s.sendAdvisories, s.followAccess} {
 		s.tasks.Go(func() {
 			select {
@@ -157,7 +163,6 @@ func newService(r *Role, h *roster.Partition) *Service {
 			}
 		})
 	}
-	return s
 }
 
 func (s *Service) close() {
