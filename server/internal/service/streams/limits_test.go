@@ -1,0 +1,115 @@
+package streams
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+)
+
+// makeInexact turns S into a stream of an earlier version, whose limits only this package applies.
+func (f fixture) makeInexact(fields string) {
+	c := streamOf(f.T, fields)
+	c.setDefaults()
+	f.must(removalFault(f.s.broker.AlterTopic(f.Context(), "S", broker.Alteration{Stream: storedStream{Config: c}.encode()})))
+}
+
+func TestApplyLimitsDeletesOnlyFinishedAndSurplusMessages(t *testing.T) {
+	type reading struct{ filter, acked string }
+	for name, row := range map[string]struct {
+		stream         string
+		readers        []reading
+		exact, inexact string
+	}{
+		"log":                   {"", []reading{{">", "12345"}}, "12345", "12345"},
+		"log at its limit":      {`"max_msgs":5`, nil, "12345", "12345"},
+		"log above its limit":   {`"max_msgs":4`, nil, "2345", "2345"},
+		"queue without readers": {workQueue, nil, "12345", "12345"},
+		"queue with gaps":       {workQueue, []reading{{">", "135"}}, "24", "2345"},
+		"finished queue":        {workQueue, []reading{{">", "12345"}}, "", ""},
+		"unselected jobs":       {workQueue, []reading{{"s.a", "135"}}, "24", "2345"},
+		"two workers":           {workQueue, []reading{{"s.a", "15"}, {"s.b", "2"}}, "34", "345"},
+		"only open jobs count":  {workQueue + `,"max_msgs":3`, []reading{{">", "23"}}, "145", "12345"},
+		"too many open jobs":    {workQueue + `,"max_msgs":2`, []reading{{">", "3"}}, "45", "345"},
+		"no interest":           {interest, nil, "", ""},
+		"interest in a subject": {interest, []reading{{"s.b", ""}}, "24", "2345"},
+		"slowest reader":        {interest, []reading{{">", "124"}, {">", "134"}}, "235", "2345"},
+	} {
+		for isExact, want := range map[bool]string{true: row.exact, false: row.inexact} {
+			retention, _, _ := strings.Cut(row.stream, ",")
+			if !isExact {
+				retention = ""
+			}
+			f := withStream(t, retention, "")
+			for i, r := range row.readers {
+				f.must(f.putConsumer(f.local, fmt.Sprint("c", i), `"filter_subject":"`+r.filter+`"`))
+			}
+			f.publish("ababa")
+			for i, r := range row.readers {
+				f.consume(fmt.Sprint("c", i), r.acked)
+				f.s.applyLimits(t.Context(), f.topic())
+			}
+			if isExact {
+				f.must(faultIn(f.s.UpdateStream(t.Context(), f.local, streamOf(t, row.stream))))
+			} else {
+				f.makeInexact(row.stream)
+			}
+			expect(t, name+": done", f.s.applyLimits(t.Context(), f.topic()), true)
+			expect(t, fmt.Sprint(name, ", exact ", isExact), f.left(), want)
+		}
+	}
+}
+
+func TestFullQueueDiscardsOldJobsOnlyByItsPolicy(t *testing.T) {
+	const jobBytes = 34 // 30 for a message in a file, its subject and its value
+	for fields, want := range map[string]string{
+		fmt.Sprint(`"max_bytes":`, 2*jobBytes): "23", fmt.Sprint(`"max_bytes":`, 2*jobBytes-1): "3", `"max_msgs":3,"discard":"new"`: "123",
+	} {
+		f := withStream(t, workQueue+","+fields, "aaa")
+		f.s.applyLimits(t.Context(), f.topic())
+		expect(t, fields, f.left(), want)
+	}
+}
+
+func TestNewConsumerGetsNoJobThatItsPredecessorHasFinished(t *testing.T) {
+	for _, fields := range []string{"", `"filter_subject":"s.a"`} {
+		f := withStream(t, workQueue, "aaa")
+		f.must(f.putConsumer(f.local, "old", fields))
+		f.consume("old", "2")
+		f.must(f.s.DeleteConsumer(t.Context(), f.local, "S", "old"))
+		f.must(f.putConsumer(f.local, "new", fields))
+		expect(t, fields, f.consume("new", ""), "13")
+	}
+}
+
+func TestAcknowledgementMakesRoomBeforeItIsConfirmed(t *testing.T) {
+	for _, limit := range []string{`"max_msgs_per_subject":2`, `"discard":"new","max_msgs":2`, `"discard":"new","max_bytes":100`} {
+		f := withStream(t, workQueue+","+limit, "aa")
+		f.must(f.putConsumer(f.local, "c", ""))
+		f.consume("c", "2")
+		expect(t, limit, f.left(), "1")
+	}
+}
+
+func TestCopyOfAMirrorHasNoLimitsOfItsOwn(t *testing.T) {
+	for _, fields := range []string{workQueue, `"max_msgs":1`} {
+		for mirror, want := range map[string]bool{"": true, "m": false} {
+			set := setting.Topic{Mirror: mirror, Stream: setting.ParseStream([]byte(`{"config":{` + fields + `}}`))}
+			expect(t, fields+" "+mirror, hasLimits(&broker.Topic{Set: set}), want)
+		}
+	}
+}
+
+func TestFinishedJobsOfAnInexactQueueEvictNothingAfterTheirConsumerIsDeleted(t *testing.T) {
+	f := withStream(t, "", "ab")
+	f.must(f.putConsumer(f.local, "a", `"filter_subject":"s.a"`))
+	f.must(f.putConsumer(f.local, "b", `"filter_subject":"s.b"`))
+	f.consume("b", "2")
+	f.makeInexact(interest + `,"max_msgs":1`)
+	f.must(f.s.DeleteConsumer(t.Context(), f.local, "S", "b"))
+	f.must(f.putConsumer(f.local, "all", ""))
+	f.s.applyLimits(t.Context(), f.topic())
+	expect(t, "messages", f.left(), "12")
+}
