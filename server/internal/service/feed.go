@@ -72,6 +72,8 @@ func (s *Subscription) start(f, previous *feed) {
 			select {
 			case <-previous.done:
 			case <-s.stop:
+			}
+			if isClosed(s.stop) { // previous may have ended without a cursor, and f would then repeat records
 				return
 			}
 			if f.granted {
