@@ -133,7 +133,7 @@ func openForBackup(path, cluster string) (_ *directory, err error) {
 			return nil, fmt.Errorf("%s has other files, such as %s, and no %s; choose an empty directory", path, e.Name(), indexName)
 		}
 	}
-	if err := d.acquire(os.O_RDWR | os.O_CREATE); err != nil {
+	if err := d.acquireLock(os.O_RDWR | os.O_CREATE); err != nil {
 		return nil, err
 	}
 	switch err = d.readIndex(); {
@@ -160,7 +160,7 @@ func openForRestore(path string, note func(format string, args ...any)) (*direct
 		return nil, fmt.Errorf("there is no directory %s; name one that trunkline backup has written", path)
 	}
 	d := &directory{path: path}
-	if err := d.acquire(os.O_RDONLY); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := d.acquireLock(os.O_RDONLY); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	if err := d.loadRuns(note); err != nil {
@@ -186,7 +186,7 @@ func (d *directory) loadRuns(note func(format string, args ...any)) error {
 	return err
 }
 
-func (d *directory) acquire(flag int) (err error) {
+func (d *directory) acquireLock(flag int) (err error) {
 	if d.lock, err = os.OpenFile(filepath.Join(d.path, lockName), flag, fileMode); err != nil {
 		return err
 	}

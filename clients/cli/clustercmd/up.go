@@ -249,7 +249,7 @@ func (s *Shell) up(ctx context.Context, o *upOptions, p *plan) (err error) {
 	if err != nil {
 		return err
 	}
-	release, err := p.prepare()
+	release, err := p.lockDirectory()
 	if err != nil {
 		return err
 	}
@@ -283,8 +283,8 @@ func (s *Shell) up(ctx context.Context, o *upOptions, p *plan) (err error) {
 	}
 }
 
-// prepare makes the data directory and locks it. The returned function releases it, and deletes it if it is temporary.
-func (p *plan) prepare() (release func() error, err error) {
+// lockDirectory makes the data directory and locks it. The returned function releases it, and deletes it if it is temporary.
+func (p *plan) lockDirectory() (release func() error, err error) {
 	if p.dir == "" {
 		if p.dir, err = os.MkdirTemp("", "trunkline-cluster-"); err != nil {
 			return nil, err

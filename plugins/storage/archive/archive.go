@@ -253,8 +253,8 @@ func (s *Store) find(name storage.Partition) (*part, error) {
 	return p, nil
 }
 
-// enter is find for a call that changes the log, on behalf of a core. leave must follow.
-func (s *Store) enter(name storage.Partition, instance string) (*part, error) {
+// lockOpen returns the partition that instance has opened, for a call that changes the log. The caller unlocks p.calls.
+func (s *Store) lockOpen(name storage.Partition, instance string) (*part, error) {
 	p, err := s.find(name)
 	if err != nil {
 		return nil, err

@@ -12,7 +12,7 @@ import (
 
 // Append implements storage.Streamer: one group, one object.
 func (s *Store) Append(_ context.Context, r storage.AppendRequest) error {
-	p, err := s.enter(r.Partition, r.Instance)
+	p, err := s.lockOpen(r.Partition, r.Instance)
 	if err != nil {
 		return err
 	}

@@ -228,7 +228,7 @@ func (p *part) openedLocked() storage.Opened {
 
 // Close implements storage.Streamer.
 func (s *Store) Close(_ context.Context, r storage.CloseRequest) error {
-	p, err := s.enter(r.Partition, r.Instance)
+	p, err := s.lockOpen(r.Partition, r.Instance)
 	if errors.Is(err, storage.ErrNotOpen) {
 		return nil
 	}

@@ -17,7 +17,7 @@ func (s *Store) Expire(_ context.Context, r storage.ExpireRequest) (record.Offse
 	if r.RetentionTime < 0 {
 		return 0, fmt.Errorf("%w: retention of %s", storage.ErrInvalid, r.RetentionTime)
 	}
-	p, err := s.enter(r.Partition, r.Instance)
+	p, err := s.lockOpen(r.Partition, r.Instance)
 	if err != nil {
 		return 0, err
 	}
@@ -42,7 +42,7 @@ func (s *Store) Expire(_ context.Context, r storage.ExpireRequest) (record.Offse
 
 // Trim implements storage.Keeper: the new start is put, then the old one and the objects below go.
 func (s *Store) Trim(ctx context.Context, r storage.TrimRequest) (storage.Trimmed, error) {
-	p, err := s.enter(r.Partition, r.Instance)
+	p, err := s.lockOpen(r.Partition, r.Instance)
 	if err != nil {
 		return storage.Trimmed{}, err
 	}
@@ -86,7 +86,7 @@ func (s *Store) Trim(ctx context.Context, r storage.TrimRequest) (storage.Trimme
 
 // Truncate implements storage.Keeper.
 func (s *Store) Truncate(_ context.Context, r storage.TruncateRequest) (storage.Opened, error) {
-	p, err := s.enter(r.Partition, r.Instance)
+	p, err := s.lockOpen(r.Partition, r.Instance)
 	if err != nil {
 		return storage.Opened{}, err
 	}

@@ -100,17 +100,17 @@ func (l *Log) Sync() error {
 		l.mu.Unlock()
 		return err
 	}
-	return l.syncUnlock(l.confirmed)
+	return l.syncAndUnlock(l.confirmed)
 }
 
 // syncBelow syncs the records below next in their segment, also if the log is offline or their append has not returned.
 func (l *Log) syncBelow(next record.Offset) error {
 	l.mu.Lock()
-	return l.syncUnlock(next)
+	return l.syncAndUnlock(next)
 }
 
-// syncUnlock is syncBelow for a caller that holds the lock. It releases the lock.
-func (l *Log) syncUnlock(next record.Offset) error {
+// syncAndUnlock is syncBelow for a caller that holds the lock. It releases the lock.
+func (l *Log) syncAndUnlock(next record.Offset) error {
 	if l.durable.synced.next >= next {
 		l.mu.Unlock()
 		return nil

@@ -13,7 +13,7 @@ import (
 
 // Roll implements storage.Store. ErrFull where the next segment does not fit into the cap; the active one stays as it is.
 func (s *Store) Roll(_ context.Context, r storage.RollRequest) (storage.Lease, error) {
-	p, err := s.enter(r.Partition)
+	p, err := s.lockOpen(r.Partition)
 	if err != nil {
 		return storage.Lease{}, err
 	}
@@ -86,7 +86,7 @@ func (done rolled) is(r storage.RollRequest) bool {
 
 // Locate implements storage.Store.
 func (s *Store) Locate(_ context.Context, r storage.LocateRequest) (storage.Extent, error) {
-	p, err := s.enter(r.Partition)
+	p, err := s.lockOpen(r.Partition)
 	if err != nil {
 		return storage.Extent{}, err
 	}
@@ -118,7 +118,7 @@ func (s *Store) Locate(_ context.Context, r storage.LocateRequest) (storage.Exte
 
 // Note implements storage.Store: it learns where the active segment ends.
 func (s *Store) Note(_ context.Context, n storage.Note) error {
-	p, err := s.enterAs(n.Partition, n.Instance, n.Lease)
+	p, err := s.lockLeased(n.Partition, n.Instance, n.Lease)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (s *Store) Note(_ context.Context, n storage.Note) error {
 
 // Close implements storage.Store. It sets the floor to the end of the log, so that the next server leaves no gap.
 func (s *Store) Close(_ context.Context, r storage.CloseRequest) error {
-	p, err := s.enter(r.Partition)
+	p, err := s.lockOpen(r.Partition)
 	if errors.Is(err, storage.ErrNotOpen) {
 		return nil
 	}
@@ -178,7 +178,7 @@ func (s *Store) Delete(_ context.Context, name storage.Partition) error {
 	if err := name.Valid(); err != nil {
 		return err
 	}
-	p := s.part(name)
+	p := s.lockOrCreate(name)
 	defer p.mu.Unlock()
 	if len(p.segments) > 0 && p.name != name {
 		return nil // another topic's

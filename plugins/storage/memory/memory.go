@@ -140,8 +140,8 @@ type rolled struct {
 
 func (p *part) active() *segment { return p.segments[len(p.segments)-1] }
 
-// enter finds a partition of that id and locks it; ErrNotOpen where it was never opened here.
-func (s *Store) enter(name storage.Partition) (*part, error) {
+// lockOpen finds a partition of that id and locks it; ErrNotOpen where it was never opened here.
+func (s *Store) lockOpen(name storage.Partition) (*part, error) {
 	if err := name.Valid(); err != nil {
 		return nil, err
 	}
@@ -159,9 +159,9 @@ func (s *Store) enter(name storage.Partition) (*part, error) {
 	return p, nil
 }
 
-// enterAs is enter for a call that carries a lease.
-func (s *Store) enterAs(name storage.Partition, instance string, lease storage.LeaseEpoch) (*part, error) {
-	p, err := s.enter(name)
+// lockLeased is lockOpen for a call that carries a lease.
+func (s *Store) lockLeased(name storage.Partition, instance string, lease storage.LeaseEpoch) (*part, error) {
+	p, err := s.lockOpen(name)
 	if err != nil {
 		return nil, err
 	}

@@ -18,7 +18,7 @@ func (s *Store) Open(_ context.Context, r storage.OpenRequest) (storage.Opened, 
 	if r.Adopt {
 		return storage.Opened{}, fmt.Errorf("%w: nothing is adopted into memory", storage.ErrDataMissing)
 	}
-	p := s.part(r.Partition)
+	p := s.lockOrCreate(r.Partition)
 	defer p.mu.Unlock()
 	var cut *storage.Cut
 	var err error
@@ -52,8 +52,8 @@ func (s *Store) Open(_ context.Context, r storage.OpenRequest) (storage.Opened, 
 	return o, err
 }
 
-// part returns the partition of that name, locked, and makes it where it is not known yet.
-func (s *Store) part(name storage.Partition) *part {
+// lockOrCreate returns the locked partition of that name, which it creates if necessary.
+func (s *Store) lockOrCreate(name storage.Partition) *part {
 	for {
 		s.mu.Lock()
 		p := s.parts[name.String()]

@@ -15,7 +15,7 @@ func (s *Store) Expire(_ context.Context, r storage.ExpireRequest) (record.Offse
 	if r.RetentionTime < 0 {
 		return 0, fmt.Errorf("%w: retention of %s", storage.ErrInvalid, r.RetentionTime)
 	}
-	p, err := s.enter(r.Partition)
+	p, err := s.lockOpen(r.Partition)
 	if err != nil {
 		return 0, err
 	}
@@ -42,7 +42,7 @@ func (s *Store) Expire(_ context.Context, r storage.ExpireRequest) (record.Offse
 
 // Trim implements storage.Keeper. The core keeps the log start, because the log ends with the server.
 func (s *Store) Trim(_ context.Context, r storage.TrimRequest) (storage.Trimmed, error) {
-	p, err := s.enter(r.Partition)
+	p, err := s.lockOpen(r.Partition)
 	if err != nil {
 		return storage.Trimmed{}, err
 	}
@@ -61,7 +61,7 @@ func (s *Store) Trim(_ context.Context, r storage.TrimRequest) (storage.Trimmed,
 
 // Truncate implements storage.Keeper.
 func (s *Store) Truncate(_ context.Context, r storage.TruncateRequest) (storage.Opened, error) {
-	p, err := s.enter(r.Partition)
+	p, err := s.lockOpen(r.Partition)
 	if err != nil {
 		return storage.Opened{}, err
 	}

@@ -101,7 +101,7 @@ func (p *Partition) lockForWrite(g *writeGroup, l Log) (record.Offset, *inventor
 		if fault := p.txns.prepareWrite(g); fault != nil {
 			return 0, nil, fault
 		}
-		inv, fault := p.rules.beforeAppend(g) // takes writeMu
+		inv, fault := p.rules.lockWithInventory(g)
 		if fault != nil {
 			return 0, nil, fault
 		}

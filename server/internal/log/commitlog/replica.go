@@ -111,18 +111,18 @@ func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) 
 	_, _ = r.machine.Step(time.Now(), replica.Lease{Until: a.Lease}) // cannot fail
 	p.inFlight.mu.Lock()
 	p.inFlight.replica = r
-	_, err = r.stepUnlock(replica.Assigned{Assignment: a.Assignment, Latest: true})
+	_, err = r.stepAndUnlock(replica.Assigned{Assignment: a.Assignment, Latest: true})
 	return r, err
 }
 
 // Step passes an event to the state machine, and carries out its effects. For replica.Requested it returns the answer.
 func (r *Replica) Step(e replica.Event) (answer replica.Effect, _ error) {
 	r.part.inFlight.mu.Lock()
-	return r.stepUnlock(e)
+	return r.stepAndUnlock(e)
 }
 
-// stepUnlock is Step for a caller that holds inFlight.mu. It releases the lock.
-func (r *Replica) stepUnlock(e replica.Event) (replica.Effect, error) {
+// stepAndUnlock is Step for a caller that holds inFlight.mu. It releases the lock.
+func (r *Replica) stepAndUnlock(e replica.Event) (replica.Effect, error) {
 	p := r.part
 	hw := p.HighWatermark()
 	before := p.route.Load()
@@ -239,7 +239,7 @@ func (r *Replica) IsDrained() bool {
 // reportWritten lets followers fetch the leader's newest write group while the leader syncs it.
 func (r *Replica) reportWritten() {
 	r.part.inFlight.mu.Lock()
-	_, _ = r.stepUnlock(replica.Appended{Next: r.machine.End()}) // a closed replica has abandoned the write group
+	_, _ = r.stepAndUnlock(replica.Appended{Next: r.machine.End()}) // a closed replica has abandoned the write group
 	r.driver.Written()
 }
 
@@ -254,7 +254,7 @@ func (r *Replica) reportSynced(g *writeGroup) {
 	}
 	// These fail only for a closed replica, which has abandoned the write group.
 	_, _ = r.stepLocked(replica.Appended{Next: g.next})
-	_, _ = r.stepUnlock(replica.Synced{Next: g.next})
+	_, _ = r.stepAndUnlock(replica.Synced{Next: g.next})
 }
 
 // leadsAtLocked reports whether the state machine leads a log with this end and epoch.
@@ -350,7 +350,7 @@ func (r *Replica) Receive(ctx context.Context, e replica.Received, g logio.Write
 	if r.part.UsesTransactions() {
 		_, _, _ = r.part.txns.tracker.Commit(r.machine.HighWatermark()) // only to free memory
 	}
-	_, syncedErr := r.stepUnlock(replica.Synced{Next: g.Next})
+	_, syncedErr := r.stepAndUnlock(replica.Synced{Next: g.Next})
 	return cmp.Or(err, syncedErr)
 }
 

@@ -38,9 +38,9 @@ func newStreamRules(c *core, txns *Transactions, queue *writeQueue, canCommit fu
 	return &streamRules{core: c, txns: txns, queue: queue, canCommit: canCommit, due: make(chan struct{}, 1)}
 }
 
-// beforeAppend takes writeMu for the writer, as soon as the inventory is up to date. It returns the inventory, or nil if
-// g needs none. After an error, it does not hold writeMu.
-func (sr *streamRules) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) {
+// lockWithInventory takes writeMu for the writer, as soon as the inventory is up to date. It returns the inventory, or
+// nil if g needs none. After an error, it does not hold writeMu.
+func (sr *streamRules) lockWithInventory(g *writeGroup) (*inventory, *errcode.Error) {
 	needed := g.expectsOfSubjects()
 	err := sr.writeMu.lockAsLeader(context.Background())
 	if err != nil {
