@@ -41,28 +41,13 @@ func (p *Partition) commitAll() {
 
 // write writes g to the leader's log and syncs it. Its publishers get the outcome when it is committed.
 func (p *Partition) write(g *writeGroup, l Log) {
-	if fault := p.tiering.admit(g); fault != nil {
-		p.inFlight.resolve(g, Outcome{Err: fault})
-		return
-	}
 	base, inv, fault := p.lockForWrite(g, l)
+	if fault == nil {
+		defer p.writeMu.Unlock()
+		fault = p.admitLocked(g, l, base, inv)
+	}
 	if fault != nil {
 		p.inFlight.resolve(g, Outcome{Err: fault})
-		return
-	}
-	defer p.writeMu.Unlock()
-	if fault := cmp.Or(p.cfg.checkWriter(g), p.tiering.leaderLog().checkOpenLocked(g),
-		p.rules.checkSchedules(inv, g), p.rules.checkRollup(inv, g)); fault != nil {
-		p.inFlight.resolve(g, Outcome{Err: fault})
-		return
-	}
-	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
-		p.derived.reset(l)
-	}
-	if g.whole && !g.continues(base) {
-		p.inFlight.resolve(g,
-			Outcome{Err: errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, where the restored batches do not begin", p.Address(), base),
-				"nothing was written; try again")})
 		return
 	}
 	var ids *msgid.Index
@@ -91,11 +76,30 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	r.reportSynced(g)
 }
 
+// admitLocked returns the reason why no record of g may be written at base, if there is one.
+func (p *Partition) admitLocked(g *writeGroup, l Log, base record.Offset, inv *inventory) *errcode.Error {
+	fault := cmp.Or(p.cfg.checkWriter(g), p.tiering.leaderLog().checkOpenLocked(g), p.rules.checkSchedules(inv, g), p.rules.checkRollup(inv, g))
+	if fault != nil {
+		return fault
+	}
+	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
+		p.derived.reset(l)
+	}
+	if g.whole && !g.continues(base) {
+		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, where the restored batches do not begin", p.Address(), base),
+			"nothing was written; try again")
+	}
+	return nil
+}
+
 // lockForWrite takes writeMu, unless it returns an error. It returns the end of the log, and the inventory if g needs one.
 //
 // A recovered log accepts appends before it calls Reopened. So the writer must report a shorter log itself: otherwise g
 // could restore the old end, and readers there would skip its records.
 func (p *Partition) lockForWrite(g *writeGroup, l Log) (record.Offset, *inventory, *errcode.Error) {
+	if fault := p.tiering.admit(g); fault != nil {
+		return 0, nil, fault
+	}
 	for {
 		truncations := p.Truncations()
 		if fault := p.txns.prepareWrite(g); fault != nil {
