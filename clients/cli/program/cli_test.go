@@ -299,7 +299,11 @@ func TestReadCommands(t *testing.T) {
 		{"pub stopped tells how far it came", "pub one x --count 3", "",
 			[]string{"> PUB one 1\n> x\n> PUB one 1\n> x\n> PUB one 1\n> x\n< +OK one/0@0 disk\ncut"},
 			outcome{1, "one/0@0 disk\n", "outcome unknown: server closed the connection\n"}},
+	})
+}
 
+func TestReadCommandsFormatRecordsAndStopAtTheEnd(t *testing.T) {
+	runCommands(t, []commandCase{
 		{"sub format", `sub one@earliest -c 1 -f %t/%p@%o=%v|`, "", []string{
 			stands("one@earliest"), follow("one@earliest") + "< +OK\n" + delivered("one/0@0", "ab"),
 		}, outcome{0, "one/0@0=ab|", "next one/0@1 one/1@4\n"}},

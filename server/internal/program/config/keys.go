@@ -55,7 +55,25 @@ func keys() []key {
 			"The default changes to quorum if you set cluster.voters, to zookeeper if you set zookeeper.servers, and to etcd if you set etcd.servers.",
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", "+MetadataQuorum+", or a plugin's name",
 				func(c *Config, s string) error { c.Metadata = s; return nil })},
-	}, kafkaKeys(), webSocketKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), voterKeys(), []key{
+	}, kafkaKeys(), webSocketKeys(), tlsKeys(), authKeys(), zookeeperKeys(), etcdKeys(), voterKeys(), clusterKeys(), []key{
+		{"topics.auto_create", true, "", "Whether publishing to a topic that does not exist creates it. With own, " +
+			"only hand-typed sessions and Trunkline clients create topics, and NATS libraries do not. A publish with a reply subject never creates a topic.",
+			autoCreate()},
+		{"topics.auto_create_max", 10000, "", "Number of topics at which the server stops creating topics automatically.",
+			count(func(c *Config) *int { return &c.Topics.AutoCreateMax }, 0, 1_000_000)},
+		{"topics.defaults.partitions", 1, "", "Default number of partitions for a new topic.",
+			count(func(c *Config) *int32 { return &c.Topics.Partitions }, 1, partition.CountMax)},
+	}, topicDefaultKeys(), []key{
+		{"subjects.live", []string{}, "", "Patterns of subjects that never become topics, such as [\"live.>\"].", subjects()},
+	}, limitKeys(), storageKeys(), tierKeys(), schemaKeys(), pluginKeys(), linkKeys(), []key{
+		{"log.level", "info", "", "Minimum level of log messages.", level()},
+		{"log.format", "auto", "", "Log format. With auto, the format is console on a terminal and json elsewhere.",
+			word(func(c *Config) *string { return &c.Log.Format }, "auto", "console", "json", "text")},
+	})
+}
+
+func clusterKeys() []key {
+	return []key{
 		{"cluster.size", 0, "", "Number of brokers that a new cluster expects. No topic is created until that many have joined once; after that, " +
 			"the option has no effect. Use the same value on all brokers. With 0, a cluster that this broker founds waits only for cluster.voters.",
 			count(func(c *Config) *int { return &c.Cluster.Size }, 0, 1000)},
@@ -90,17 +108,11 @@ func keys() []key {
 		{"replica.lag.max", "4s", "",
 			"How long a follower may lag before the leader removes it from the in-sync replicas (ISR). Keep it below limits.publish_timeout.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.ReplicaLagMax }, 100*time.Millisecond, 10*time.Minute)},
+	}
+}
 
-		{"topics.auto_create", true, "", "Whether publishing to a topic that does not exist creates it. With own, " +
-			"only hand-typed sessions and Trunkline clients create topics, and NATS libraries do not. A publish with a reply subject never creates a topic.",
-			autoCreate()},
-		{"topics.auto_create_max", 10000, "", "Number of topics at which the server stops creating topics automatically.",
-			count(func(c *Config) *int { return &c.Topics.AutoCreateMax }, 0, 1_000_000)},
-		{"topics.defaults.partitions", 1, "", "Default number of partitions for a new topic.",
-			count(func(c *Config) *int32 { return &c.Topics.Partitions }, 1, partition.CountMax)},
-	}, topicDefaultKeys(), []key{
-		{"subjects.live", []string{}, "", "Patterns of subjects that never become topics, such as [\"live.>\"].", subjects()},
-
+func limitKeys() []key {
+	return []key{
 		{"limits.connections", 10000, "", "Maximum number of client connections.",
 			count(func(c *Config) *int { return &c.Limits.Connections }, 1, 1_000_000)},
 		{"limits.subscriptions", 0, "", "Maximum number of subscriptions per connection; 0 means no limit.",
@@ -131,7 +143,11 @@ func keys() []key {
 			span(func(c *Config) *time.Duration { return &c.Limits.LameDuck.Grace }, time.Millisecond, time.Hour)},
 		{"limits.lame_duck_spread", "2m", "", "Time over which the remaining clients are then disconnected, one by one.",
 			span(func(c *Config) *time.Duration { return &c.Limits.LameDuck.Spread }, time.Millisecond, 24*time.Hour)},
+	}
+}
 
+func storageKeys() []key {
+	return []key{
 		{"storage.sync_parallel", 64, "", "Maximum number of partitions that run fsync at the same time.",
 			count(func(c *Config) *int { return &c.Storage.SyncParallel }, 1, 1024)},
 		{"storage.journal", "64KiB", "", "Largest write that goes through the journal (logs/journal), where several partitions share one fsync. Such data is " +
@@ -151,11 +167,7 @@ func keys() []key {
 			size(func(c *Config) *int64 { return &c.Storage.CleanerMemory }, 64<<10, 1<<40)},
 		{"cleaner.rate", "100MiB", "", "Maximum bytes per second that the cleaner reads and writes together. 0 means no limit.",
 			rate(func(c *Config) *int64 { return &c.Storage.CleanerRate })},
-	}, tierKeys(), schemaKeys(), pluginKeys(), linkKeys(), []key{
-		{"log.level", "info", "", "Minimum level of log messages.", level()},
-		{"log.format", "auto", "", "Log format. With auto, the format is console on a terminal and json elsewhere.",
-			word(func(c *Config) *string { return &c.Log.Format }, "auto", "console", "json", "text")},
-	})
+	}
 }
 
 func text(value any) (string, error) {
