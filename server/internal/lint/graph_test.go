@@ -3,6 +3,7 @@ package lint
 import (
 	"fmt"
 	"go/ast"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -10,6 +11,7 @@ import (
 const (
 	ruleText   = "the service and the layers below it do not depend on the text protocol"
 	ruleShared = "code that only the server uses is below server"
+	ruleTwice  = "the tests of a package make Go compile no part of the server a second time"
 	ruleBound  = "readers take their end from ReadBound, not from HighWatermark"
 )
 
@@ -68,6 +70,52 @@ func dependencies(files []*source) (found []finding) {
 		}
 	}
 	return found
+}
+
+func TestNoTestRecompilesTheServer(t *testing.T) {
+	judge(t, []string{ruleTwice}, recompilations(tree(t)))
+}
+
+// recompilations finds tests that reach their own package through another package of the server. If the tested package
+// also has internal tests, Go compiles every package on that path again.
+func recompilations(files []*source) (found []finding) {
+	product := graph{}
+	tests := graph{}
+	hasInternalTests := map[string]bool{}
+	for _, s := range files {
+		if !s.test {
+			product.add(s)
+			continue
+		}
+		tests.add(s)
+		if !strings.HasSuffix(s.ast.Name.Name, "_test") {
+			hasInternalTests[s.pkg] = true
+		}
+	}
+	for pkg := range hasInternalTests {
+		for _, imported := range slices.Compact(slices.Sorted(slices.Values(tests[pkg]))) {
+			reached := map[string]bool{}
+			product.reach(imported, reached)
+			if reached[pkg] && below(imported, "server") {
+				found = append(found, finding{rule: ruleTwice, place: pkg, what: "move the tests that import " + imported + " to a simtest folder"})
+			}
+		}
+	}
+	return found
+}
+
+func TestRecompilationsFindsImportThatLeadsBackToTestedPackage(t *testing.T) {
+	files := []*source{
+		parse(t, "server/program/a.go", []byte(`package program; import _ "`+module+`server/p"`)),
+		parse(t, "server/p/a_test.go", []byte(`package p_test; import _ "`+module+`server/program"`)),
+	}
+	if found := recompilations(files); len(found) != 0 {
+		t.Errorf("without internal tests: got %v, want nothing", found)
+	}
+	files = append(files, parse(t, "server/p/b_test.go", []byte("package p")))
+	if found := recompilations(files); len(found) != 1 || found[0].place != "server/p" {
+		t.Errorf("with internal tests: got %v, want server/p", found)
+	}
 }
 
 func TestReadersUseTheReadBound(t *testing.T) {

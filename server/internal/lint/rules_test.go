@@ -21,6 +21,7 @@ func TestRulesFindWhatTheyLookFor(t *testing.T) {
 	for _, test := range []struct{ name, file, text, want string }{
 		{"long function", "p/a.go", doc + "func f() {\n" + lines(99) + "}\n", ruleFunction},
 		{"long test", "p/a_test.go", "package p\nfunc f() {\n" + lines(99) + "}\n", ruleFunction},
+		{"long line", "p/a_test.go", "package p\n\t// " + strings.Repeat("é", 154) + "\n", ruleLine},
 		{"long file", "p/a.go", doc + strings.Repeat("\n", 800), ruleFile},
 		{"wide interface", "p/a.go", doc + "type i interface {\n" + members(9, "m%d()\n") + "}\n", ruleInterface},
 		{"wide struct", "p/a.go", doc + "type s struct {\n" + members(21, "f%d int\n") + "}\n", ruleStruct},

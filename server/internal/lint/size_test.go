@@ -4,10 +4,14 @@ import (
 	"fmt"
 	"go/ast"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
+	"unicode/utf8"
 )
 
 const (
+	ruleLine      = "a line of Go has at most 160 columns, with 4 for a tab"
 	ruleFunction  = "a function has at most 100 lines"
 	ruleFile      = "a file has at most 800 lines"
 	ruleInterface = "an interface has at most 8 methods"
@@ -16,6 +20,8 @@ const (
 )
 
 const (
+	lineColumnsMax      = 160
+	tabColumns          = 4
 	functionLinesMax    = 100
 	fileLinesMax        = 800
 	interfaceMethodsMax = 8
@@ -24,7 +30,7 @@ const (
 )
 
 func TestSizes(t *testing.T) {
-	judge(t, []string{ruleFunction, ruleFile, ruleInterface, ruleStruct, ruleParams}, sizes(tree(t)))
+	judge(t, []string{ruleLine, ruleFunction, ruleFile, ruleInterface, ruleStruct, ruleParams}, sizes(tree(t)))
 }
 
 func sizes(files []*source) []finding {
@@ -42,7 +48,10 @@ func sizes(files []*source) []finding {
 				found = append(found, finding{rule, place, size, fmt.Sprintf("%d", size)})
 			}
 		}
-		limit(ruleFile, "", s.lines, fileLinesMax)
+		limit(ruleFile, "", strings.Count(s.text, "\n"), fileLinesMax)
+		for i, line := range strings.Split(s.text, "\n") {
+			limit(ruleLine, strconv.Itoa(i+1), utf8.RuneCountInString(line)+(tabColumns-1)*strings.Count(line, "\t"), lineColumnsMax)
+		}
 		for _, d := range s.ast.Decls {
 			switch d := d.(type) {
 			case *ast.FuncDecl:

@@ -23,7 +23,7 @@ type source struct {
 	pkg       string // the directory of path
 	test      bool
 	generated bool
-	lines     int
+	text      string
 	fset      *token.FileSet
 	ast       *ast.File
 }
@@ -47,7 +47,7 @@ func parse(t *testing.T, name string, text []byte) *source {
 	}
 	return &source{
 		path: name, pkg: path.Dir(name), test: strings.HasSuffix(name, "_test.go"), generated: ast.IsGenerated(f),
-		lines: strings.Count(string(text), "\n"), fset: fset, ast: f,
+		text: string(text), fset: fset, ast: f,
 	}
 }
 
