@@ -194,7 +194,7 @@ func (f Filter) Matches(r *recordjson.Record) bool {
 		}
 	}
 	// This comes last, because most records do not match.
-	return !f.ReadsValue() || json.Valid(documentOf(r.Value, &r.DecodedValue))
+	return !f.ReadsValue() || isValid(documentOf(r.Value, &r.DecodedValue))
 }
 
 // ErrMalformed is the reason why a key or value that is almost JSON, such as one with NaN or a cut one, is not searched.
@@ -218,7 +218,16 @@ func (f Filter) MalformedPart(r *recordjson.Record) string {
 
 func isMalformed(document []byte) bool {
 	document = bytes.TrimLeft(document, " \t\r\n")
-	return len(document) > 0 && (document[0] == '{' || document[0] == '[') && !json.Valid(document) && beginsLikeJSON(document)
+	return len(document) > 0 && (document[0] == '{' || document[0] == '[') && !isValid(document) && beginsLikeJSON(document)
+}
+
+// isValid equals json.Valid. gjson is faster, but recurses without a limit, so it only gets documents that cannot nest deeply.
+func isValid(document []byte) bool {
+	const shortBytes = 16 << 10
+	if len(document) <= shortBytes {
+		return gjson.ValidBytes(document)
+	}
+	return json.Valid(document)
 }
 
 // documentOf returns nil for data that has a schema, but was not decoded.
@@ -250,7 +259,7 @@ func (c *condition) holdsInRecord(r *recordjson.Record) bool {
 		return r.DecodedKey.Err == nil && holdsForText(r.Key)
 	}
 	key := documentOf(r.Key, &r.DecodedKey)
-	return walk{c, r.DecodedKey.Branches()}.holdsIn(gjson.Parse(view(key)), c.path, 0) && json.Valid(key)
+	return walk{c, r.DecodedKey.Branches()}.holdsIn(gjson.Parse(view(key)), c.path, 0) && isValid(key)
 }
 
 // A walk applies a condition to one document.

@@ -1,6 +1,7 @@
 package where
 
 import (
+	"encoding/json"
 	"math/big"
 	"slices"
 	"strings"
@@ -177,6 +178,23 @@ func TestMalformedPartSeparatesBrokenJSONFromText(t *testing.T) {
 	for condition, want := range map[string]string{"@key.id=1": "key", "@key=a": "", "@header.a=1": ""} {
 		if got := filter(t, condition).MalformedPart(r); got != want {
 			t.Errorf("%s: got %q", condition, got)
+		}
+	}
+}
+
+func TestIsValidAgreesWithStandardLibraryOnDamagedDocuments(t *testing.T) {
+	const whole = ` {"a":[0,-10.25e+3,true,false,null,{},[]], "b":"\n\u00e9é"} `
+	documents := []string{strings.Repeat("[", 1<<20) + strings.Repeat("]", 1<<20)}
+	for at := range len(whole) {
+		documents = append(documents, whole[:at], whole[:at]+whole[at+1:])
+		for value := range 256 {
+			head := whole[:at] + string([]byte{byte(value)})
+			documents = append(documents, head+whole[at:], head+whole[at+1:])
+		}
+	}
+	for _, document := range documents {
+		if got, want := isValid([]byte(document)), json.Valid([]byte(document)); got != want {
+			t.Errorf("isValid(%.80q) = %t, want %t", document, got, want)
 		}
 	}
 }

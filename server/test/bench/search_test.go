@@ -48,6 +48,7 @@ func searchInConsole(ctx context.Context, s *harness.Server) error {
 // publishAtRate offers a rate in records per second for two seconds, and returns the rate that was acknowledged.
 func publishAtRate(b *testing.B, c *client, offered float64) float64 {
 	const chunks = 100 // in flight
+	must(b, c.nc.SetDeadline(time.Now().Add(runPatience)))
 	begin, sent := time.Now(), 0.0
 	for time.Since(begin) < 2*time.Second {
 		if _, err := c.publishAcknowledged(chunks); err != nil {
