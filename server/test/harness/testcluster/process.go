@@ -113,7 +113,10 @@ func (p *processes) proxyTo(b *Broker, listen string) string {
 
 // BrokerOf returns a running process that belongs to no Cluster, for requests and for a look at its files.
 func BrokerOf(t testing.TB, s *harness.Server) *Broker {
-	return &Broker{Address: s.Client, HTTP: s.HTTP, Data: s.Data, Server: s, t: t, cluster: &Cluster{Platform: &processes{}}, volume: realVolume{}}
+	return &Broker{
+		Address: s.Client, Kafka: s.Kafka, HTTP: s.HTTP, Data: s.Data, Server: s,
+		t: t, cluster: &Cluster{Platform: &processes{}}, volume: realVolume{},
+	}
 }
 
 // process is the Machine of Broker.Server.

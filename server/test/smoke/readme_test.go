@@ -1,0 +1,60 @@
+// Package smoke is the part of the first tier that runs the real programs with their plugins. It stays small, because it
+// runs again after every change to the server.
+package smoke
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
+)
+
+func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
+
+// The examples from the bridge on need further servers, so system/readme and system/cluster run them.
+func TestReadmeExamplesWorkOnOneServer(t *testing.T) {
+	t.Parallel()
+	server := harness.Start(t)
+	console := harness.NewConsole(t, server.Client)
+	played := map[string]int{}
+	for _, block := range manual.Blocks(t, "../../../README.md") {
+		if block.File == "bridge.yaml" {
+			break
+		}
+		played[block.Kind]++
+		want, startsServer := strings.CutPrefix(block.Text, "$ make run\n")
+		switch {
+		case startsServer:
+			if !harness.Matches(server.Ports().Replace(want), server.Stderr()) {
+				t.Errorf("the server prints\n%swant\n%s", server.Stderr(), want)
+			}
+		case block.Kind == "nc":
+			typeSession(t, server.DialRaw(), block.Text)
+		default:
+			console.Play(t, harness.Steps(t, block.Text), server.Ports())
+		}
+	}
+	if played["nc"] < 1 || played["console"] < 2 {
+		t.Errorf("played the blocks %v, want the start, a netcat session and commands", played)
+	}
+	for _, kind := range []string{"storage", "partitioner", "metadata"} {
+		if server.Plugins()[kind] == 0 {
+			t.Errorf("the %s plugin has no process", kind)
+		}
+	}
+}
+
+// typeSession sends the lines marked with ">", and expects those marked with "<".
+func typeSession(t *testing.T, conn *harness.Line, session string) {
+	t.Helper()
+	for line := range strings.Lines(session) {
+		mark, text, _ := strings.Cut(line, " ")
+		if mark == ">" {
+			conn.Send(text)
+		} else if got := conn.Read() + "\n"; !harness.Matches(text, got) {
+			t.Fatalf("got %q, want %q", got, text)
+		}
+	}
+}
