@@ -63,7 +63,11 @@ func Main(m *testing.M, tags ...string) int {
 func Race() bool { return raceDetector }
 
 // Binary is the path of one of the binaries: "trunkline-server" or "trunkline".
-func Binary(name string) string { return filepath.Join(os.Getenv(binEnv), name) }
+func Binary(name string) string {
+	// make puts a checksum of the binaries here. Go's test cache reruns a test if a variable that it has read changes.
+	_ = os.Getenv("TRUNKLINE_TEST_CHECKSUM")
+	return filepath.Join(os.Getenv(binEnv), name)
+}
 
 // Server is a running server, and can be started again on the same data after its end.
 type Server struct {

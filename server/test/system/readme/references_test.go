@@ -30,7 +30,7 @@ func TestPagesNamedOutsideTheManualExist(t *testing.T) {
 		}
 		return err
 	}
-	for _, top := range []string{"Containerfile", "Makefile", "clients", "conf", "internal", "packaging", "plugins", "protocol", "server/internal"} {
+	for _, top := range []string{"Containerfile", "Makefile", "mk", "clients", "conf", "internal", "packaging", "plugins", "protocol", "server/internal"} {
 		if err := fs.WalkDir(tree, top, check); err != nil {
 			t.Fatal(err)
 		}

@@ -1,0 +1,35 @@
+# The linters of each language.
+
+.PHONY: lint-go lint-python lint-javascript
+
+lint-go: ## check formatting, go vet, staticcheck and the house rules
+	@unformatted="$$(gofmt -l clients internal packaging plugins protocol server)"; \
+		[ -z "$$unformatted" ] || { echo 'make lint: run gofmt -w on:' $$unformatted >&2; exit 1; }
+	$(TOOL_GC) $(GO) vet ./...
+	$(TOOL_GC) GOMEMLIMIT=3GiB $(GO) run -exec 'env $(TESTEXEC)' $(STATICCHECK) ./...
+	$(GO) test -vet=off -count=1 ./server/internal/lint
+
+# example prints the block of a guide that has the kind and the name $(1), without the indentation of its step.
+example = awk -v title="$(1)" '/^ *```/ { at = index($$0, "`"); shown = substr($$0, at + 3) == title; next } \
+	shown { print substr($$0, at) }' docs/guides/*.md
+
+# The examples of the manual are checked as files. Tests need no types.
+PYTHON_FILES = $(shell find clients internal packaging plugins protocol server -name '*.py' -not -path '*/node_modules/*') $(PYTHON_EXAMPLES:%=bin/tools/%)
+PYTHON_EXAMPLES := worker.py receipts.py batch.py
+lint-python: python-tools ## check the Python code with ruff and mypy
+	@for name in $(PYTHON_EXAMPLES); do \
+		$(call example,python $$name) >bin/tools/$$name && [ -s bin/tools/$$name ] || exit 1; done
+	$(VENV)/bin/ruff check -q $(PYTHON_FILES)
+	$(VENV)/bin/ruff format -q --diff $(PYTHON_FILES)
+	$(VENV)/bin/python3 -m mypy --strict --cache-dir bin/tools/mypy-cache $(filter-out server/test/%,$(PYTHON_FILES))
+
+# The tools are installed below bin, and check a copy of the script there. The go.mod hides the Go files of npm packages.
+CONSOLE  := server/internal/front/web/console
+JS_TOOLS := bin/tools/javascript
+lint-javascript: ## check the JavaScript of the console and the manual with eslint and tsc; needs npm
+	$(call apt-install,$(if $(shell command -v npm 2>/dev/null),,npm))
+	@mkdir -p $(JS_TOOLS) && echo 'module tools' >$(JS_TOOLS)/go.mod && cp $(CONSOLE)/lint/* $(CONSOLE)/static/*.js $(JS_TOOLS)
+	@$(call example,js shop.mjs) >$(JS_TOOLS)/shop.mjs && [ -s $(JS_TOOLS)/shop.mjs ]
+	@cd $(JS_TOOLS) && { cmp -s package-lock.json node_modules/pins || \
+		{ npm ci --loglevel=error --ignore-scripts --no-audit --no-fund && cp package-lock.json node_modules/pins; }; }
+	cd $(JS_TOOLS) && node_modules/.bin/eslint --max-warnings 0 console.js shop.mjs && node_modules/.bin/tsc

@@ -1,0 +1,88 @@
+# The tiers of tests, which CONTRIBUTING.md describes.
+
+.PHONY: test-programs race-programs test-sim test-paused test-system test-combined test-race test-release test-all test-cluster
+
+# The folder of a test decides its tier. The first tier has all folders that these four lists do not name.
+SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service) \
+	$(addprefix server/test/,cluster kafkawire permissions transcript harness/sim) $(addprefix plugins/storage/,filelog logdir storagetest)
+SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(addprefix plugins/metadata/,zookeeper etcd metadatatest)
+COMBINED := server/test/combined
+RELEASE  := server/test/release
+# The second tier repeats these folders with the race detector.
+RACED    := $(addprefix server/internal/,broker cluster coordinator front/text log peer replication service) \
+	$(addprefix server/test/,cluster kafkawire) clients/go plugins/host plugins/storage/logdir plugins/storage/stream
+
+# packages lists the packages with tests in the folders $(1), except those in the folders $(2).
+packages = $$($(GO) list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(1:%=./%/...) \
+	$(if $(2),| grep -Ev '^$(MODULE)/($(subst $() ,|,$(2)))(/|$$)'))
+FIRST_TIER = $(call packages,.,$(SIM) $(SYSTEM) $(COMBINED) $(RELEASE)) ./$(COMBINED)/model
+
+# Many tests mostly wait, so more of them run at once than there are cores. TESTFLAGS='-run Name -v' adds flags.
+TESTJOBS  ?= 4
+TESTFLAGS ?=
+# A program through which each test program and staticcheck are started. It turns Go's test cache off.
+TESTEXEC  ?=
+# The same for the compiler and the linker.
+TOOLEXEC  ?=
+PAUSEGAP  ?= 400ms
+
+# programs builds the programs for all tests into the directory $(1), with the build flags $(2). Without symbol tables (-s),
+# programs are linked and hashed faster.
+programs = $(TOOL_GC) $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
+
+# go-test runs go test with the programs in $(1) and the arguments $(2). Go's test cache does not track programs, but it tracks
+# the variables that a test reads, so harness.Binary reads their checksum. make lint runs go vet.
+go-test = TRUNKLINE_TEST_REQUIRE=1 TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' TRUNKLINE_TEST_CHECKSUM="$$(cat $(1)/* | cksum)" \
+	$(GO) test -toolexec 'env $(TOOL_GC) $(TOOLEXEC)' $(if $(TESTEXEC),-exec '$(TESTEXEC)') -vet=off -p $(TESTJOBS) -timeout 30m \
+	$(if $(filter $@,$(CACHED_TARGETS)),,-count=1) $(2) $(TESTFLAGS)
+
+# The results of the other targets depend on installed programs or on chance, so these targets always run their tests.
+CACHED_TARGETS := test test-sim
+
+# GOFLAGS reaches the builds that tests start, so that all share one build cache.
+PLAIN_TARGETS := lint-go test test-sim test-system test-combined test-release test-cluster test-programs
+TEST_GOFLAGS  := $(shell $(GO) env GOFLAGS) $(COMPILE_FLAGS) -ldflags=-s
+$(PLAIN_TARGETS) test-race race-programs: export GOFLAGS := $(TEST_GOFLAGS)
+$(PLAIN_TARGETS): export CGO_ENABLED := 0
+
+.PHONY: bin/tools/cputime bin/tools/paused
+bin/tools/cputime bin/tools/paused:
+	$(GO_BUILD) -o $@ ./server/test/harness/$(@F)
+
+test-programs:
+	$(call programs,bin/test)
+
+race-programs:
+	$(call programs,bin/test-race,-race)
+
+test-sim: test-programs ## of the second tier: whole brokers inside the tests, and the segment store; needs only Go, make and git
+	$(call go-test,bin/test,-parallel 4 $(call packages,$(SIM)))
+
+# PAUSEGAP is the mean time between two pauses. To examine one test: PAUSEGAP=5ms TESTFLAGS='-run Name -count 20'.
+test-paused: bin/tools/paused ## test and test-sim, while their processes are repeatedly stopped for 400 ms; needs Linux
+	$(MAKE) -j1 -k --no-print-directory test test-sim TESTEXEC='$(TESTEXEC) $(CURDIR)/bin/tools/paused -gap $(PAUSEGAP)'
+
+# With more packages at a time, brokers on two cores miss their own time limits.
+test-system test-cluster test-release test-race: TESTJOBS := 3
+test-system: system-tools test-programs ## of the second tier: real processes, disks, ZooKeeper and etcd, and the manual
+	$(call go-test,bin/test,-parallel 3 $(call packages,$(SYSTEM)))
+
+test-combined: test-programs ## of the second tier: a fixed number of random scenarios that combine all features
+	$(call go-test,bin/test,./$(COMBINED) -scenarios 200)
+
+# A process with the race detector waits a second before it ends, unless GORACE says otherwise. -cpu 1: the timers of a
+# synctest bubble share one context of the detector, which crashes if two threads run timers at once (Go issue 78156).
+test-race: export GORACE := atexit_sleep_ms=0
+test-race: race-programs ## of the second tier: the folders in RACED with the race detector; needs gcc
+	$(call go-test,bin/test-race,-race -cpu 1 -parallel 2 $(call packages,$(RACED)))
+
+test-release: export PATH := $(PATH):$(CONDA)/bin
+test-release: test-tools test-programs ## the third tier: real Kafka, Chromium, packaging, seeded bugs, random faults
+	$(call go-test,bin/test,-parallel 3 $(call packages,$(RELEASE)))
+
+test-all: ## all three tiers; as root on Debian it installs what it needs
+	$(MAKE) -j1 -k --no-print-directory test test-sim test-system test-combined test-race test-release
+
+test-cluster: test-programs ## the tests of clusters and replication; needs Java, ZooKeeper, etcd and python3-grpcio
+	$(call go-test,bin/test,-parallel 3 $(addprefix ./server/test/system/,cluster replication zookeeper etcd quorum) ./server/test/cluster \
+		$(addprefix ./server/internal/,coordinator/... replication/... service/...) ./plugins/metadata/zookeeper ./plugins/metadata/etcd)
