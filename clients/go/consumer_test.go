@@ -81,7 +81,7 @@ func take(t testing.TB, r *Consumer, n int) []Record {
 	return all
 }
 
-func TestConsumersGoOnWhereTheirPositionsSay(t *testing.T) {
+func TestConsumerResumesFromGivenPositions(t *testing.T) {
 	_, c := fake(t, nil)
 	fill(t, c, "t", 3, span{0, 3000})
 	fill(t, c, "u", 1, span{0, 10})
@@ -108,7 +108,7 @@ func TestConsumersGoOnWhereTheirPositionsSay(t *testing.T) {
 	take(t, second, 10)
 }
 
-func TestConsumersFromNowSeeWhatComesThen(t *testing.T) {
+func TestConsumerFromLatestReadsOnlyNewRecords(t *testing.T) {
 	_, c := fake(t, nil)
 	fill(t, c, "t", 2, span{0, 100})
 	r := consumer(t, c, []string{"t"})
@@ -120,7 +120,7 @@ func TestConsumersFromNowSeeWhatComesThen(t *testing.T) {
 	}
 }
 
-func TestPollReturnsWhatIsThere(t *testing.T) {
+func TestPollReturnsAvailableRecords(t *testing.T) {
 	_, c := fake(t, nil)
 	fill(t, c, "t", 1, span{0, 100})
 	r := consumer(t, c, []string{"t/0@earliest"}, UntilLatest())
@@ -226,7 +226,7 @@ func TestNewPartitionsAreConsumedFromTheirFirstRecord(t *testing.T) {
 	}
 }
 
-func TestADeletedTopicIsToldAndComesBack(t *testing.T) {
+func TestConsumerReportsDeletedTopicAndReadsRecreatedOne(t *testing.T) {
 	_, c := fake(t, nil, WithMetadataAge(20*time.Millisecond))
 	fill(t, c, "t", 1, span{0, 10})
 	ctx := longContext(t)
@@ -245,8 +245,8 @@ func TestADeletedTopicIsToldAndComesBack(t *testing.T) {
 	}
 }
 
-// TestATopicThatWasMadeAnewUnseenIsReadFromItsStart: it was deleted and filled again while nothing was asked of it.
-func TestATopicThatWasMadeAnewUnseenIsReadFromItsStart(t *testing.T) {
+// TestConsumerReadsSilentlyRecreatedTopicFromStart: it was deleted and filled again while nothing was asked of it.
+func TestConsumerReadsSilentlyRecreatedTopicFromStart(t *testing.T) {
 	for name, now := range map[string]int{"shorter": 3, "longer": 20} {
 		t.Run(name, func(t *testing.T) {
 			withFakeClock(t, func(t *testing.T) {
@@ -284,8 +284,8 @@ func TestATopicThatWasMadeAnewUnseenIsReadFromItsStart(t *testing.T) {
 	}
 }
 
-// TestASeekToTheEndEndsWhoReadsUntilLatest, also one that waits.
-func TestASeekToTheEndEndsWhoReadsUntilLatest(t *testing.T) {
+// TestSeekToEndStopsConsumerThatReadsUntilLatest, also one that waits.
+func TestSeekToEndStopsConsumerThatReadsUntilLatest(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)
 	fill(t, c, "t", 1, span{0, 10})
@@ -299,7 +299,7 @@ func TestASeekToTheEndEndsWhoReadsUntilLatest(t *testing.T) {
 	}
 }
 
-func TestRecordsThatWereRemovedAreAGap(t *testing.T) {
+func TestConsumerReportsRemovedRecordsAsGap(t *testing.T) {
 	_, c := fake(t, nil)
 	fill(t, c, "t", 1, span{0, 1000})
 	ctx := longContext(t)
@@ -325,7 +325,7 @@ func TestRecordsThatWereRemovedAreAGap(t *testing.T) {
 	}
 }
 
-func TestConsumersOutliveConnections(t *testing.T) {
+func TestConsumerSurvivesReconnects(t *testing.T) {
 	s, c := fake(t, nil)
 	fill(t, c, "t", 3, span{0, 6000})
 	r := consumer(t, c, []string{"t@earliest"}, WithFetchBytes(2000), WithPrefetchBytes(8000))
@@ -375,7 +375,7 @@ func TestManyPartitionsAreAskedForInJSON(t *testing.T) {
 	}
 }
 
-func TestConsumersRefuseWhatCannotBe(t *testing.T) {
+func TestConsumerRejectsInvalidArguments(t *testing.T) {
 	_, c := fake(t, nil)
 	fill(t, c, "t", 1, span{0, 10})
 	ctx := longContext(t)
@@ -527,8 +527,8 @@ func readThrough(t testing.TB, c *Client, topic string) []Offset {
 	return all
 }
 
-// TestDependencies keeps the client small: it imports the protocol, the codecs and nkeys, and no package of the server.
-func TestDependencies(t *testing.T) {
+// TestClientImportsOnlyAllowedPackages keeps the client small: it imports the protocol, the codecs and nkeys, and no package of the server.
+func TestClientImportsOnlyAllowedPackages(t *testing.T) {
 	// tlfake shares the server's parser of requests, whose package for users checks passwords.
 	for pkg, more := range map[string][]string{".": nil, "./tlfake": {"github.com/xdg-go/", "golang.org/x/text/"}} {
 		t.Run(pkg, func(t *testing.T) { checkDependencies(t, pkg, more) })

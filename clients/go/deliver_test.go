@@ -48,8 +48,8 @@ func behindGate(t *testing.T) (*gate, *tlfake.Server, *Client) {
 	return g, s, c
 }
 
-// TestSeveralBatchesOfAPartitionAreUnderWay, but not more than the server can have ready.
-func TestSeveralBatchesOfAPartitionAreUnderWay(t *testing.T) {
+// TestSeveralBatchesOfAPartitionAreInFlight, but not more than the server can have ready.
+func TestSeveralBatchesOfAPartitionAreInFlight(t *testing.T) {
 	g, s, c := behindGate(t)
 	ctx := longContext(t)
 	free, err := Dial(ctx, s.Address())
@@ -160,8 +160,8 @@ func TestOrderSurvivesFailuresAmongSeveralBatches(t *testing.T) {
 	}
 }
 
-// TestWhatIsBehindAnUnknownOutcomeIsWritten where that one is handed to the caller instead of being sent again.
-func TestWhatIsBehindAnUnknownOutcomeIsWritten(t *testing.T) {
+// TestBatchesAfterUnknownOutcomeAreWritten where that one is handed to the caller instead of being sent again.
+func TestBatchesAfterUnknownOutcomeAreWritten(t *testing.T) {
 	g, s, c := behindGate(t)
 	ctx := longContext(t)
 	_, opts := oneABatch(0)
@@ -191,8 +191,8 @@ func TestWhatIsBehindAnUnknownOutcomeIsWritten(t *testing.T) {
 	}
 }
 
-// TestWhatIsBehindAFailureIsTriedWithoutRetry: the server has not tried it.
-func TestWhatIsBehindAFailureIsTriedWithoutRetry(t *testing.T) {
+// TestBatchesAfterFailureAreSentWithRetryDisabled: the server has not tried it.
+func TestBatchesAfterFailureAreSentWithRetryDisabled(t *testing.T) {
 	for code, failed := range map[errcode.Code]int{errcode.StorageUnavailable: 1, errcode.PlanStale: 0} {
 		t.Run(string(code), func(t *testing.T) {
 			g, s, c := behindGate(t)

@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-func TestAServerErrorTellsAllThatIsKnownOfItsCode(t *testing.T) {
+func TestServerErrorExposesPropertiesOfItsCode(t *testing.T) {
 	for _, row := range errcode.Table {
 		e := &ServerError{Code: row.Code, Text: "it happened; while so; do that"}
 		advice, _ := row.Code.Advice()
@@ -38,7 +38,7 @@ func TestServerErrorWithUnknownCodeHasUnknownOutcome(t *testing.T) {
 	}
 }
 
-func TestACodeWithoutATextIsTaughtWhatToDo(t *testing.T) {
+func TestServerErrorWithoutTextGetsDefaultAdvice(t *testing.T) {
 	for _, row := range errcode.Table {
 		e := coded(row.Code, "topic t")
 		if e.Code != row.Code || e.What() != "topic t: "+row.Text || len(e.Hint()) < 10 || strings.Contains(e.Hint(), ";") {

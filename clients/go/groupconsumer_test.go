@@ -165,7 +165,7 @@ func TestGroupConsumersShareThePartitionsWithoutRepeatingRecords(t *testing.T) {
 	}
 }
 
-func TestGroupConsumersComeAndGoWithoutRepeatingRecords(t *testing.T) {
+func TestGroupConsumersJoinAndLeaveWithoutRepeatingRecords(t *testing.T) {
 	_, c := fake(t, nil)
 	const partitions, rounds, each = 7, 40, 500
 	seed := uint64(time.Now().UnixNano())
@@ -295,7 +295,7 @@ func TestManualCommitStoresOnlyWhatTheApplicationCommits(t *testing.T) {
 	}
 }
 
-func TestRevokedPartitionsWaitForTheRecordInHand(t *testing.T) {
+func TestRevokeWaitsForRecordBeingProcessed(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)
 	fill(t, c, "t", 2, span{0, 20})
@@ -423,9 +423,9 @@ func TestGroupConsumerSurvivesRestartsOfTheServer(t *testing.T) {
 	}
 }
 
-// TestGroupConsumerStopsWhenItsSessionCannotBeKnown holds everything that the server sends. The consumer still has records,
+// TestGroupConsumerStopsWhenItsSessionMayHaveExpired holds everything that the server sends. The consumer still has records,
 // but other members may have its partitions.
-func TestGroupConsumerStopsWhenItsSessionCannotBeKnown(t *testing.T) {
+func TestGroupConsumerStopsWhenItsSessionMayHaveExpired(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		g, c, direct := gated(t)
 		ctx := longContext(t)

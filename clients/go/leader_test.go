@@ -183,9 +183,9 @@ func checkOffsets(t *testing.T, all []Record) {
 	}
 }
 
-// TestLeadersWithoutUsableAddressCostNoFunction uses networks in which only the address given to Dial leads to its
+// TestClientUsesForwardingForUnreachableLeaders uses networks in which only the address given to Dial leads to its
 // broker.
-func TestLeadersWithoutUsableAddressCostNoFunction(t *testing.T) {
+func TestClientUsesForwardingForUnreachableLeaders(t *testing.T) {
 	var dialer net.Dialer
 	for name, elsewhere := range map[string]func(ctx context.Context, home string) (net.Conn, error){
 		"refused":       func(context.Context, string) (net.Conn, error) { return nil, errors.New("refused") },

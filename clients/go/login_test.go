@@ -99,7 +99,7 @@ func TestRedactURL(t *testing.T) {
 	}
 }
 
-func TestRefusedLoginSaysHowToLogIn(t *testing.T) {
+func TestRefusedLoginExplainsHowToLogIn(t *testing.T) {
 	const refusal = "< -ERR NOT_AUTHENTICATED 'no login; send AUTH'\ncut"
 	at := scripted.Start(t, infoWith("")+connectWith("")+refusal, infoWith("")+connectWith(tokenField)+refusal)
 	for _, c := range [][2]string{{"", "WithPassword"}, {"s3cret@", "send AUTH"}} {

@@ -61,8 +61,8 @@ func (c *heldConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// TestABatchThatWasGivenUpIsNotWrittenOver while the link still writes it from where it lies: its memory goes to no other batch.
-func TestABatchThatWasGivenUpIsNotWrittenOver(t *testing.T) {
+// TestAbandonedBatchIsNotOverwritten while the link still writes it from where it lies: its memory goes to no other batch.
+func TestAbandonedBatchIsNotOverwritten(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		g := newWriteGate()
 		_, c := fake(t, nil, WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -107,8 +107,8 @@ func TestABatchThatWasGivenUpIsNotWrittenOver(t *testing.T) {
 	})
 }
 
-// TestTheNextBatchGoesBeforeTheCallbacksOfTheOneThatWasAcknowledged: the server need not wait for what callers do with an outcome.
-func TestTheNextBatchGoesBeforeTheCallbacksOfTheOneThatWasAcknowledged(t *testing.T) {
+// TestNextBatchIsSentBeforeCallbacksOfAcknowledgedBatch: the server need not wait for what callers do with an outcome.
+func TestNextBatchIsSentBeforeCallbacksOfAcknowledgedBatch(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
 	if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {

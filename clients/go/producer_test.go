@@ -95,7 +95,7 @@ func readAll(t testing.TB, c *Client, addresses ...string) []Record {
 	return all
 }
 
-func TestProducedRecordsComeBackAsTheyWere(t *testing.T) {
+func TestProducedRecordsRoundTrip(t *testing.T) {
 	_, c := fake(t, nil)
 	at := time.Date(2026, 11, 22, 8, 0, 0, 123e6, time.UTC)
 	for _, codec := range []Codec{NoCompression, Gzip, Snappy, LZ4, Zstd} {
@@ -150,7 +150,7 @@ func TestProducedRecordsComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-func TestKeysGoWhereTheServerPutsThem(t *testing.T) {
+func TestProducerPartitionsKeysLikeServer(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)
 	p := newTestProducer(t, c)
@@ -243,7 +243,7 @@ func checkKeyed(t *testing.T, all []Record, total int) (duplicates int) {
 	return duplicates
 }
 
-func TestAGrownTopicIsPartitionedAnewAndKeepsTheOrderOfKeys(t *testing.T) {
+func TestProducerRepartitionsGrownTopicAndKeepsKeyOrder(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
 	if err := c.CreateTopic(ctx, "t", TopicConfig{Partitions: 1}); err != nil {
@@ -296,7 +296,7 @@ func TestAGrownTopicIsPartitionedAnewAndKeepsTheOrderOfKeys(t *testing.T) {
 	_ = s
 }
 
-func TestARecordOfAnUnknownOutcomeIsSentAgain(t *testing.T) {
+func TestProducerRetriesUnknownOutcome(t *testing.T) {
 	var unknown, retried atomic.Int64
 	s, c := fake(t, nil, WithHooks(Hooks{Retried: func(r Retried) {
 		retried.Add(1)
@@ -334,7 +334,7 @@ func TestARecordOfAnUnknownOutcomeIsSentAgain(t *testing.T) {
 	}
 }
 
-func TestUnknownOutcomesAreHandedOverIfSoAsked(t *testing.T) {
+func TestProducerReturnsUnknownOutcomesIfConfigured(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
 	p := newTestProducer(t, c, RetryUnknown(false))
@@ -363,7 +363,7 @@ func TestUnknownOutcomesAreHandedOverIfSoAsked(t *testing.T) {
 	}
 }
 
-func TestWhatWillNotPassIsNotTriedAgain(t *testing.T) {
+func TestProducerDoesNotRetryPermanentErrors(t *testing.T) {
 	s, c := fake(t, []tlfake.Option{tlfake.WithMaxPayload(5000)})
 	ctx := longContext(t)
 	if err := c.CreateTopic(ctx, "t", TopicConfig{Partitions: 2, Settings: map[string]string{"message.bytes": "2KiB"}}); err != nil {
@@ -400,7 +400,7 @@ func TestWhatWillNotPassIsNotTriedAgain(t *testing.T) {
 	}
 }
 
-func TestATopicThatIsMissingIsMadeOrNotFound(t *testing.T) {
+func TestMissingTopicIsCreatedOrReportedAsNotFound(t *testing.T) {
 	_, c := fake(t, []tlfake.Option{tlfake.WithPartitions(5)})
 	ctx := longContext(t)
 	p := newTestProducer(t, c)
@@ -432,7 +432,7 @@ func TestATopicThatIsMissingIsMadeOrNotFound(t *testing.T) {
 	}
 }
 
-func TestABufferThatIsFullHoldsBack(t *testing.T) {
+func TestFullBufferBlocksProduce(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
 	if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {
@@ -512,7 +512,7 @@ func TestCloseGivesEveryRecordItsOutcome(t *testing.T) {
 	}
 }
 
-func TestTheCallersContextEndsTheWaitingOnly(t *testing.T) {
+func TestCallerContextCancelsOnlyTheWait(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		s, c := fake(t, nil)
 		ctx := longContext(t)
@@ -599,7 +599,7 @@ func TestConcurrentProducersAndFlushes(t *testing.T) {
 	checkKeyed(t, readAll(t, c, "t@earliest"), goroutines*each)
 }
 
-func TestHooksTellOfBatches(t *testing.T) {
+func TestHooksReportBatches(t *testing.T) {
 	var mu sync.Mutex
 	var produced []Produced
 	var connected []string
@@ -724,7 +724,7 @@ func TestFlushAndCloseReturnFailuresWithoutCallback(t *testing.T) {
 	}
 }
 
-func TestRetryIfEndsTheTrying(t *testing.T) {
+func TestRetryIfStopsRetries(t *testing.T) {
 	s, c := fake(t, nil)
 	p := newTestProducer(t, c, RetryIf(func(err error) bool { return !fault.HasCode(err, errcode.StorageFull) }))
 	defer p.Close(longContext(t))

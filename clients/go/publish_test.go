@@ -96,7 +96,7 @@ func TestPublishSyncAndFlush(t *testing.T) {
 	}
 }
 
-func TestFlushTellsWhyItWasRefused(t *testing.T) {
+func TestFlushReturnsReasonForRejection(t *testing.T) {
 	c := dial(t, scripted.Start(t, hello+"> PING\n< -ERR SHUTTING_DOWN 'going; come back'\n> PING\n< PONG"))
 	if err := c.Flush(testContext(t)); !errors.Is(err, ErrUnavailable) {
 		t.Fatal(err)
@@ -106,7 +106,7 @@ func TestFlushTellsWhyItWasRefused(t *testing.T) {
 	}
 }
 
-func TestPublishRefusesWhatWouldBreakTheStream(t *testing.T) {
+func TestPublishRejectsInputThatBreaksFraming(t *testing.T) {
 	c := dial(t, scripted.Start(t, hello))
 	cases := []struct {
 		name, address string
@@ -179,7 +179,7 @@ cut`), WithErrorHandler(func(err error) { notices <- err }))
 	}
 }
 
-func TestWhatWasNeverWrittenIsDefinite(t *testing.T) {
+func TestUnsentPublishFailsDefinitely(t *testing.T) {
 	client, server := net.Pipe()
 	t.Cleanup(func() { server.Close() })
 	var wg sync.WaitGroup
@@ -274,7 +274,7 @@ func TestProtocolViolationsEndTheLink(t *testing.T) {
 	}
 }
 
-func TestSilentServerIsGivenUp(t *testing.T) {
+func TestUnresponsiveServerTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan error, 1)
 		client, server := net.Pipe()
@@ -307,7 +307,7 @@ func TestClosingErrorAnswersItsRequest(t *testing.T) {
 	}
 }
 
-func TestUnknownOutcomeCodesSaySo(t *testing.T) {
+func TestUnknownOutcomeCodesReportUnknownOutcome(t *testing.T) {
 	for code, want := range map[string][]error{
 		"TIMEOUT":             {ErrOutcomeUnknown, ErrUnavailable},
 		"STORAGE_UNKNOWN":     {ErrOutcomeUnknown, ErrUnavailable},
@@ -436,7 +436,7 @@ func TestCloseTwice(t *testing.T) {
 	}
 }
 
-func TestPublishedBytesAreWhatTheServersParserReads(t *testing.T) {
+func TestServerParserReadsPublishedBytes(t *testing.T) {
 	m := &Message{Key: []byte("a\x00b"), Value: bytes.Repeat([]byte("\r\n"), 700), Headers: []Header{{"X-Y", []byte("1 2")}, {"X-Y", nil}}}
 	buf, total := publish.Append(nil, "orders/3", &encode(m).record)
 	p := line.NewParser(line.Limits{ControlLine: 4096, Payload: 1 << 20})

@@ -17,7 +17,7 @@ import (
 // shortly is the record timeout of the tests that wait for it under the fake clock.
 const shortly = 2 * time.Second
 
-func TestARecordIsTriedUntilItsTime(t *testing.T) {
+func TestRecordIsRetriedUntilTimeout(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		s, c := fake(t, nil)
 		ctx := longContext(t)
@@ -34,8 +34,8 @@ func TestARecordIsTriedUntilItsTime(t *testing.T) {
 	})
 }
 
-// TestARecordThatWaitedTooLongIsNotSent: the one before it in its partition took all of its time.
-func TestARecordThatWaitedTooLongIsNotSent(t *testing.T) {
+// TestTimedOutRecordIsNotSent: the one before it in its partition took all of its time.
+func TestTimedOutRecordIsNotSent(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		s, c := fake(t, nil)
 		ctx := longContext(t)
@@ -64,8 +64,8 @@ func TestARecordThatWaitedTooLongIsNotSent(t *testing.T) {
 	})
 }
 
-// TestARecordThatWaitsForAPlanIsTriedUntilItsTime, where the plan cannot be had.
-func TestARecordThatWaitsForAPlanIsTriedUntilItsTime(t *testing.T) {
+// TestRecordWithoutPlanIsRetriedUntilTimeout, where the plan cannot be had.
+func TestRecordWithoutPlanIsRetriedUntilTimeout(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		s, c := fake(t, nil)
 		ctx := longContext(t)
@@ -107,8 +107,8 @@ func keyOf(t *testing.T, id PartitionID, n int32) string {
 	}
 }
 
-// TestATopicThatComesBackSmallerLosesNoRecord: what waited for a partition that there is no more goes where it belongs now.
-func TestATopicThatComesBackSmallerLosesNoRecord(t *testing.T) {
+// TestTopicRecreatedWithFewerPartitionsLosesNoRecord: what waited for a partition that there is no more goes where it belongs now.
+func TestTopicRecreatedWithFewerPartitionsLosesNoRecord(t *testing.T) {
 	tried := make(chan struct{}, 1_000_000)
 	s, c := fake(t, nil, WithHooks(Hooks{Retried: func(Retried) { tried <- struct{}{} }}))
 	ctx := longContext(t)
@@ -139,8 +139,8 @@ func TestATopicThatComesBackSmallerLosesNoRecord(t *testing.T) {
 	}
 }
 
-// TestATopicThatComesBackLargerIsNoticed: its plan begins above that of the old one, so that the first record is refused.
-func TestATopicThatComesBackLargerIsNoticed(t *testing.T) {
+// TestTopicRecreatedWithMorePartitionsIsDetected: its plan begins above that of the old one, so that the first record is refused.
+func TestTopicRecreatedWithMorePartitionsIsDetected(t *testing.T) {
 	stale := make(chan struct{}, 10)
 	_, c := fake(t, nil, WithHooks(Hooks{Retried: func(r Retried) {
 		if !fault.HasCode(r.Err, errcode.PlanStale) {
@@ -166,8 +166,8 @@ func TestATopicThatComesBackLargerIsNoticed(t *testing.T) {
 	}
 }
 
-// TestBatchesBecomeSmallerWhereTheTopicTakesLess than it did when the producer asked.
-func TestBatchesBecomeSmallerWhereTheTopicTakesLess(t *testing.T) {
+// TestBatchesShrinkToTopicLimit lowers the limit after the producer has requested it.
+func TestBatchesShrinkToTopicLimit(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)
 	p := newTestProducer(t, c, WithLinger(time.Hour))
@@ -198,8 +198,8 @@ func TestBatchesBecomeSmallerWhereTheTopicTakesLess(t *testing.T) {
 	}
 }
 
-// TestATopicThatIsGoneKeepsTheOrder of what waits for it and what is produced when its end was heard of.
-func TestATopicThatIsGoneKeepsTheOrder(t *testing.T) {
+// TestProducerKeepsOrderAcrossTopicDeletion covers pending records and records produced after the deletion was reported.
+func TestProducerKeepsOrderAcrossTopicDeletion(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		g, s, c := behindGate(t)
 		ctx := longContext(t)

@@ -28,7 +28,7 @@ func subscribe(t testing.TB, c *Client, addr string) *Subscription {
 	return sub
 }
 
-func TestASubscriptionGoesOnWhereItsConnectionEnded(t *testing.T) {
+func TestSubscriptionResumesAfterReconnect(t *testing.T) {
 	for _, addr := range []string{"t", "t@earliest", "t.>", "t/1@earliest"} {
 		t.Run(addr, func(t *testing.T) {
 			s, c := fake(t, nil)
@@ -92,8 +92,8 @@ func TestASubscriptionGoesOnWhereItsConnectionEnded(t *testing.T) {
 	}
 }
 
-// TestASubscriptionMissesNothingThatCameWhileItWasAway has the server hang up on it until records have come.
-func TestASubscriptionMissesNothingThatCameWhileItWasAway(t *testing.T) {
+// TestSubscriptionReadsRecordsPublishedWhileDisconnected has the server hang up on it until records have come.
+func TestSubscriptionReadsRecordsPublishedWhileDisconnected(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
 	fill(t, c, "t", 2, span{0, 10})
@@ -135,7 +135,7 @@ func away(t *testing.T, s *tlfake.Server, f func(*Client)) {
 	s.Mend()
 }
 
-func TestASubscriptionHearsThatItsTopicIsAnotherOne(t *testing.T) {
+func TestSubscriptionReportsRecreatedTopic(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
 	fill(t, c, "t", 1, span{0, 10})
@@ -182,7 +182,7 @@ func TestASubscriptionHearsThatItsTopicIsAnotherOne(t *testing.T) {
 	}
 }
 
-func TestASubscriptionTellsWhatItHasMissed(t *testing.T) {
+func TestSubscriptionReportsMissedRecords(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
 	fill(t, c, "t", 1, span{0, 10})
@@ -226,7 +226,7 @@ func TestASubscriptionTellsWhatItHasMissed(t *testing.T) {
 	}
 }
 
-func TestASubscriptionThatWaitsForItsTopicFindsItAfterwards(t *testing.T) {
+func TestWaitingSubscriptionFindsTopicCreatedLater(t *testing.T) {
 	s, c := fake(t, nil)
 	sub := subscribe(t, c, "t")
 	away(t, s, func(other *Client) { fill(t, other, "t", 2, span{0, 6}) })
@@ -241,7 +241,7 @@ func TestASubscriptionThatWaitsForItsTopicFindsItAfterwards(t *testing.T) {
 	}
 }
 
-func TestASubscriptionThatIsRefusedForGoodEnds(t *testing.T) {
+func TestSubscriptionEndsOnPermanentRejection(t *testing.T) {
 	s, c := fake(t, nil)
 	fill(t, c, "t", 1, span{0, 1})
 	sub := subscribe(t, c, "t")
@@ -368,9 +368,9 @@ const oneTopic = `{"topics":[{"name":"a","id":"00"}]}`
 // data is the script of an answer in JSON.
 func data(s string) string { return fmt.Sprintf("< DATA %d\n< %s\n", len(s), s) }
 
-// TestASubscriptionFollowsALogThatWasCutOff has the server say that a log is shorter than what was delivered, as after a disk
+// TestSubscriptionFollowsTruncatedLog has the server say that a log is shorter than what was delivered, as after a disk
 // failed: what is written there since is new.
-func TestASubscriptionFollowsALogThatWasCutOff(t *testing.T) {
+func TestSubscriptionFollowsTruncatedLog(t *testing.T) {
 	at := func(o int, body string) string { return hmsg("a/0@"+strconv.Itoa(o), "1", body) }
 	c, err := Dial(testContext(t), scripted.Start(t, hello, hello+"> METADATA a\n> OFFSETS a\n> SUB a 1\n"+
 		data(oneTopic)+data(`{"partitions":[{"partition":0,"offset":10,"log_start":0,"high_watermark":10}]}`)+"< +OK\n"+at(10, "x")+at(11, "y")+
@@ -422,9 +422,9 @@ func TestAPatternKeepsItsOtherTopicsWhenOneIsDeleted(t *testing.T) {
 	})
 }
 
-// TestAPartitionThatCameMeanwhileIsReadFromItsStart: its records come by the new subscription before it is known that it has
+// TestPartitionAddedWhileDisconnectedIsReadFromStart: its records come by the new subscription before it is known that it has
 // others.
-func TestAPartitionThatCameMeanwhileIsReadFromItsStart(t *testing.T) {
+func TestPartitionAddedWhileDisconnectedIsReadFromStart(t *testing.T) {
 	const before = `{"partitions":[{"partition":0,"offset":1,"log_start":0,"high_watermark":1}]}`
 	const after = `{"partitions":[{"partition":0,"offset":1,"log_start":0,"high_watermark":1},{"partition":1,"offset":2,"log_start":0,"high_watermark":2}]}`
 	c, err := Dial(testContext(t), scripted.Start(t, hello,
@@ -489,9 +489,9 @@ func TestWildcardSubscriptionReportsManyTopicsDeletedMeanwhile(t *testing.T) {
 	}
 }
 
-// TestWildcardSubscriptionReadsTopicThatComesBack deletes the topic while there is no connection, so that the server does
+// TestWildcardSubscriptionReadsRecreatedTopic deletes the topic while there is no connection, so that the server does
 // not report it.
-func TestWildcardSubscriptionReadsTopicThatComesBack(t *testing.T) {
+func TestWildcardSubscriptionReadsRecreatedTopic(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
 	fill(t, c, "t.a", 1, span{0, 2})

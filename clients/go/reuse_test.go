@@ -52,7 +52,7 @@ func sameAs(r *Record, m *Message) error {
 	return nil
 }
 
-func TestReusedRecordsAreWholeUntilTheNext(t *testing.T) {
+func TestReusedRecordIsValidUntilNextRecord(t *testing.T) {
 	_, c := fake(t, nil)
 	for _, codec := range []Codec{NoCompression, Zstd} {
 		topic := fmt.Sprintf("t%d", codec)
@@ -134,7 +134,7 @@ func TestReusedRecordsCostNoMemory(t *testing.T) {
 	}
 }
 
-func TestAClonedRecordOutlivesTheOthers(t *testing.T) {
+func TestClonedRecordSurvivesBufferReuse(t *testing.T) {
 	_, c := fake(t, nil)
 	varied(t, c, "t", NoCompression)
 	r := consumer(t, c, []string{"t@earliest"}, ReuseRecords(), UntilLatest(), WithFetchBytes(600<<10), WithPrefetchBytes(600<<10))

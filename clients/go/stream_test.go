@@ -171,7 +171,7 @@ func TestCloseEndsAnIterationThatWaits(t *testing.T) {
 	}
 }
 
-func TestIterationEndsWithItsContextAndGoesOn(t *testing.T) {
+func TestIterationEndsWithItsContextAndCanResume(t *testing.T) {
 	c := dial(t, scripted.Start(t, hello, hello+"> SUB a 1\n< +OK\n"+hmsg("a/0@0", "1", "x")+hmsg("a/0@1", "1", "y")))
 	sub, err := c.Subscribe(testContext(t), "a")
 	if err != nil {
@@ -302,7 +302,7 @@ func TestGetYieldsRecordsAndNextAddresses(t *testing.T) {
 	}
 }
 
-func TestGetCanBeLeft(t *testing.T) {
+func TestGetIterationCanStopEarly(t *testing.T) {
 	c := dial(t, scripted.Start(t, hello, hello+"> GET a 9\n"+hmsg("a/0@0", "0", "x")))
 	r, err := c.Get(testContext(t), "a", 9)
 	if err != nil {
@@ -347,7 +347,7 @@ func (s *Subscription) messages(t *testing.T, err error) map[*Record]error {
 	return all
 }
 
-func TestAdmin(t *testing.T) {
+func TestAdminRequestsParseAndCheckResponses(t *testing.T) {
 	const topic = `{"name":"a","id":"00","settings":{"partitions":2,"segment.bytes":"1GiB"},"plan":{"version":1,"kind":"murmur2","partitions":2},` +
 		`"partitions":[{"partition":0,"leader":1,"epoch":0,"replicas":[1],"isr":[1],"log_start":0,"high_watermark":5,"log_end":6,` +
 		`"bytes":99,"segments":1},{"partition":1,"leader":-1,"epoch":0,"replicas":[1],"isr":[],"error":"STORAGE_UNAVAILABLE"}]}`
@@ -425,7 +425,7 @@ func TestLiveMessagesComeAmongRecords(t *testing.T) {
 	sub.Stop()
 }
 
-func TestPublishToALiveSubjectIsAcknowledgedWithoutAPlace(t *testing.T) {
+func TestPublishToALiveSubjectIsAcknowledgedWithoutOffset(t *testing.T) {
 	c := dial(t, scripted.Start(t, hello+"> PUB $a 1\n> x\n< +OK\n> PUB a 1\n> y\n< +OK a/0@0 disk"))
 	ack, err := c.PublishSync(testContext(t), "$a", &Message{Value: []byte("x")})
 	if err != nil || ack.Offset != -1 || ack.Durability != DurabilityLive {

@@ -123,8 +123,8 @@ func stored(t *testing.T, c *Client) int {
 	return int(n)
 }
 
-// TestBatchesForTheServerToPlaceDoNotWaitForAnswers, but for so many that what is produced meanwhile is gathered.
-func TestBatchesForTheServerToPlaceDoNotWaitForAnswers(t *testing.T) {
+// TestServerPartitionedBatchesArePipelined, but for so many that what is produced meanwhile is gathered.
+func TestServerPartitionedBatchesArePipelined(t *testing.T) {
 	g, c, free := gated(t)
 	last := 0 // number of records in the last batch
 	c.opt.hooks.Produced = func(p Produced) { last = p.Records }
@@ -197,9 +197,9 @@ func TestClosingLeavesNoRecordWithoutItsResult(t *testing.T) {
 	}
 }
 
-// TestRecordsForTheServerToPlaceAreThere whatever fails meanwhile: once where nothing has an unknown outcome, and then in the
+// TestServerPartitionedRecordsSurviveFaults: they are stored once where nothing has an unknown outcome, and then in the
 // order of their keys where nothing had to be sent again.
-func TestRecordsForTheServerToPlaceAreThere(t *testing.T) {
+func TestServerPartitionedRecordsSurviveFaults(t *testing.T) {
 	const records, keys = 5000, 50
 	for name, tt := range map[string]struct {
 		fault func(s *tlfake.Server)
@@ -265,7 +265,7 @@ func TestRecordsForTheServerToPlaceAreThere(t *testing.T) {
 	}
 }
 
-func TestARecordForTheServerToPlaceIsTriedUntilItsTime(t *testing.T) {
+func TestServerPartitionedRecordIsRetriedUntilTimeout(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		s, c := fake(t, nil)
 		ctx := longContext(t)

@@ -21,7 +21,7 @@ func offline(id trunkline.PartitionID, leader int32) trunkline.OfflinePartition 
 	return trunkline.OfflinePartition{Topic: "t", Partition: id, Leader: leader, Reason: fmt.Sprintf("partition t/%d is offline: gone", id)}
 }
 
-func TestDescribeShowsBrokersAndWhatIsOffline(t *testing.T) {
+func TestDescribeShowsBrokersAndOfflinePartitions(t *testing.T) {
 	two := int32(2)
 	unknown := member(3, "", "down")
 	unknown.Port, unknown.Version = 0, ""

@@ -19,7 +19,7 @@ func options(set func(o *upOptions), given ...string) *upOptions {
 	return o
 }
 
-func TestPlanRefusesWhatCannotBeStarted(t *testing.T) {
+func TestPlanRejectsInvalidOptions(t *testing.T) {
 	full := t.TempDir()
 	if err := os.WriteFile(filepath.Join(full, "letter.txt"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func TestPlanRefusesWhatCannotBeStarted(t *testing.T) {
 	}
 }
 
-func TestPlanPutsPortsNextToEachOther(t *testing.T) {
+func TestPlanAssignsConsecutivePorts(t *testing.T) {
 	p, err := options(func(*upOptions) {}).plan()
 	if err != nil {
 		t.Fatal(err)

@@ -33,7 +33,7 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-func TestFormatsThatCannotBeRead(t *testing.T) {
+func TestInvalidFormatsAreRejected(t *testing.T) {
 	for pattern, want := range map[string]string{
 		"%": "ends in %", "a%": "ends in %", "%z": "verb %z", "%1": "verb %1", `\`: `has "\\"`, `\q`: `there are \n`, `\x`: "has", `\x1`: "has", `\xg0`: "has",
 	} {

@@ -129,7 +129,7 @@ func TestParseRecordReadsBackWhatMarshalJSONWrites(t *testing.T) {
 	}
 }
 
-func TestParseRecordRefusesWhatWouldBeMisread(t *testing.T) {
+func TestParseRecordRejectsAmbiguousInput(t *testing.T) {
 	for text, want := range map[string]string{
 		`{}`: "no value", `null`: "no value", `{"key":"k"}`: "no value", ` `: "EOF", `[]`: "array", ` [{`: "array", `"x"`: "write an object",
 		"{\"value\":\"\xe9\"}": "not UTF-8", `{"value":"\ud800"}`: "surrogate", `{"value":"\udc00x"}`: "surrogate", `{"value":"\ud800\u0041"}`: "surrogate",

@@ -51,7 +51,7 @@ func TestPacerGivesEachRecordItsTime(t *testing.T) {
 	}
 }
 
-func TestStampTellsRunAndNumber(t *testing.T) {
+func TestStampEncodesRunAndNumber(t *testing.T) {
 	v := Payload(StampBytes + 3)
 	stamp(v, 7, 123_456)
 	if n, ok := stamped(v, 7); !ok || n != 123_456 {

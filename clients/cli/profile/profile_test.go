@@ -18,7 +18,7 @@ func open(t *testing.T) (Store, string) {
 	return s, dir
 }
 
-func TestContextsAreKeptForTheirOwner(t *testing.T) {
+func TestContextsAreStoredWithOwnerOnlyAccess(t *testing.T) {
 	s, dir := open(t)
 	if names, err := s.Names(); names != nil || err != nil {
 		t.Error(names, err)
@@ -58,7 +58,7 @@ func TestContextsAreKeptForTheirOwner(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoContextIsRefused(t *testing.T) {
+func TestInvalidContextIsRejected(t *testing.T) {
 	s, dir := open(t)
 	for _, name := range []string{"", "..", "../x", "a/b", "-x", "a b", strings.Repeat("x", 65)} {
 		if err := s.Add(name, Context{URL: "x"}); err == nil {

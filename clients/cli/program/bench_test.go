@@ -76,7 +76,7 @@ func TestBenchProduceAsJSON(t *testing.T) {
 	}
 }
 
-func TestBenchProduceReportsWhatTheLinkTook(t *testing.T) {
+func TestBenchProduceReportsConnectionLoss(t *testing.T) {
 	script := named + pubs(2) + "< +OK one/0@0 disk\ncut"
 	got := runWith(t, t.Context(), nil, "bench", "produce", "one", "--pub", "--count", "2", "--size", "2", "-s", scripted.Start(t, script))
 	if got.code != 1 || !strings.HasPrefix(got.out, "1 of 2 records acknowledged (disk)") ||
@@ -140,7 +140,7 @@ func answerByTwos(ln net.Listener, count, window int) error {
 	return nil
 }
 
-func TestBenchHearsTheWholeTopicOfAKey(t *testing.T) {
+func TestBenchSubscribesToWholeTopicForKeyAddress(t *testing.T) {
 	for _, kind := range []string{"latency", "pubsub"} {
 		address := scripted.Start(t, named, named+"> SUB one 1\n< -ERR NOT_SUPPORTED 'later; wait'")
 		got := runWith(t, t.Context(), nil, "bench", kind, "one#k", "-s", address)

@@ -397,8 +397,8 @@ func TestPublishLines(t *testing.T) {
 	}
 }
 
-// TestPublishLinesWithinWhatTheServerTakes: what a batch has around a record must not make it too large for the server.
-func TestPublishLinesWithinWhatTheServerTakes(t *testing.T) {
+// TestPublishLinesStaysWithinServerLimit: what a batch has around a record must not make it too large for the server.
+func TestPublishLinesStaysWithinServerLimit(t *testing.T) {
 	known := "> METADATA one\n" + data(`{"topics":[{"topic":"one","plan":{"version":1,"kind":"murmur2",`+
 		`"partitions":1},"settings":{"message.bytes":1048576},"partitions":[{"partition":0}]}]}`)
 	line := strings.Repeat("y", 100)
@@ -409,7 +409,7 @@ func TestPublishLinesWithinWhatTheServerTakes(t *testing.T) {
 	}
 }
 
-func TestPublishLinesTellsWhichLineIsTooLong(t *testing.T) {
+func TestPublishLinesReportsWhichLineIsTooLong(t *testing.T) {
 	in := strings.Repeat("y", 100) + "\n" + strings.Repeat("x", 101) + "\nz\n"
 	script := named + noTopic + "> PUB one 100\n> " + strings.Repeat("y", 100) + "\n< +OK one/0@0 disk\n" + noTopic + "> PING\n< PONG"
 	got := runWith(t, t.Context(), strings.NewReader(in), "pub", "one", "--lines", "-s", scripted.Start(t, script))
@@ -483,7 +483,7 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-func TestNoConnectionIsGivenUpAfterFiveSeconds(t *testing.T) {
+func TestConnectTimesOutAfterFiveSeconds(t *testing.T) {
 	t.Parallel()
 	address := testenv.ReserveAddress(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -495,7 +495,7 @@ func TestNoConnectionIsGivenUpAfterFiveSeconds(t *testing.T) {
 	})
 }
 
-func TestAPeerThatIsNoServerIsNotConnected(t *testing.T) {
+func TestConnectRejectsPeerThatIsNotAServer(t *testing.T) {
 	got := runWith(t, t.Context(), nil, "topic", "ls", "-s", scripted.Start(t, "< HTTP/1.1 400 Bad Request"))
 	if got.code != 3 || got.out != "" {
 		t.Errorf("%+v", got)
@@ -576,7 +576,7 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
-func TestOutputThatFailsFailsTheCommand(t *testing.T) {
+func TestOutputErrorFailsTheCommand(t *testing.T) {
 	var errs bytes.Buffer
 	full := writerFunc(func([]byte) (int, error) { return 0, io.ErrShortWrite })
 	args := []string{"sub", "one", "-s", scripted.Start(t, named+stands("one"), named+follow("one")+"< +OK\n"+delivered("one/0@0", "a"))}

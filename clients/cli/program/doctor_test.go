@@ -17,8 +17,8 @@ import (
 var alone = "> CLUSTER INFO\n" +
 	data(`{"cluster":"c","controller":null,"level":0,"brokers":[{"id":1,"host":"127.0.0.1","port":1,"state":"running","partitions":0}],"offline":[]}`)
 
-// TestDoctorAsksWhereTheServerAnswersHTTP: where it says, as that is seen from here, and nowhere else.
-func TestDoctorAsksWhereTheServerAnswersHTTP(t *testing.T) {
+// TestDoctorRequestsHTTPAddressOfServer: where it says, as that is seen from here, and nowhere else.
+func TestDoctorRequestsHTTPAddressOfServer(t *testing.T) {
 	ready := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/readyz" {
 			w.WriteHeader(http.StatusNotFound)
@@ -66,8 +66,8 @@ func TestDoctorAsksWhereTheServerAnswersHTTP(t *testing.T) {
 	}
 }
 
-// TestOnlyAServersOwnHTTPPortIsTakenForOne, and no other web server's.
-func TestOnlyAServersOwnHTTPPortIsTakenForOne(t *testing.T) {
+// TestOnlyServersOwnHTTPPortIsRecognized, and no other web server's.
+func TestOnlyServersOwnHTTPPortIsRecognized(t *testing.T) {
 	for text, want := range map[string]bool{"ok\n": true, "ok": false, "ok\nand more": false, "<html>": false} {
 		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) }))
 		at := web.Listener.Addr().String()

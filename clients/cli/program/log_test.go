@@ -173,7 +173,7 @@ func TestLogDumpJSON(t *testing.T) {
 	}
 }
 
-func TestLogDumpShowsDamageAndGoesOn(t *testing.T) {
+func TestLogDumpShowsDamageAndContinues(t *testing.T) {
 	dir, starts := logOnDisk(t)
 	spoil(t, dir, kafkalog.SegmentName(10), func(b []byte) []byte { b[starts[19]+100] ^= 1; return b[:len(b)-1] })
 	got := log(t, "dump", dir, "--records")
@@ -295,7 +295,7 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 	}
 }
 
-func TestLogVerifyKnowsTrimsAndCompaction(t *testing.T) {
+func TestLogVerifyAcceptsTrimsAndCompaction(t *testing.T) {
 	dir, starts := logOnDisk(t)
 	write(t, dir, kafkalog.EpochCheckpointName, []byte("0\n2\n2 14\n5 28\n"))
 	if got := log(t, "verify", dir); got.code != 1 {
@@ -382,7 +382,7 @@ func TestLogExport(t *testing.T) {
 	}
 }
 
-func TestLogExportLeavesOutWhatIsTrimmed(t *testing.T) {
+func TestLogExportOmitsTrimmedRecords(t *testing.T) {
 	for _, test := range []struct {
 		start    record.Offset
 		segments []string
@@ -487,7 +487,7 @@ func TestLogOfAnEmptyPartition(t *testing.T) {
 	}
 }
 
-func TestLogCommandsOnWhatIsNoLog(t *testing.T) {
+func TestLogCommandsRejectPathThatIsNotALog(t *testing.T) {
 	empty := t.TempDir()
 	odd := t.TempDir()
 	if err := os.Mkdir(filepath.Join(odd, kafkalog.SegmentName(0)), 0o755); err != nil {

@@ -56,8 +56,8 @@ func repaired(t *testing.T, dir string) (sound map[record.Offset]string, end rec
 	return sound, end
 }
 
-// TestLogRepairLosesOnlyWhatIsDamaged flips bytes all over a log.
-func TestLogRepairLosesOnlyWhatIsDamaged(t *testing.T) {
+// TestLogRepairLosesOnlyDamagedRecords flips bytes all over a log.
+func TestLogRepairLosesOnlyDamagedRecords(t *testing.T) {
 	dir, starts := logOnDisk(t)
 	whole, end := repaired(t, dir)
 	if len(whole) != 12 || end != 46 {
@@ -173,8 +173,8 @@ func TestLogRepair(t *testing.T) {
 	}
 }
 
-// TestLogRepairKnowsHowFarTheLogWent: no offset that was acknowledged is given to another record.
-func TestLogRepairKnowsHowFarTheLogWent(t *testing.T) {
+// TestLogRepairReusesNoAcknowledgedOffset: no offset that was acknowledged is given to another record.
+func TestLogRepairReusesNoAcknowledgedOffset(t *testing.T) {
 	dir, starts := logOnDisk(t)
 	if err := os.Remove(filepath.Join(dir, kafkalog.SegmentName(46))); err != nil {
 		t.Fatal(err)
@@ -197,8 +197,8 @@ func TestLogRepairKnowsHowFarTheLogWent(t *testing.T) {
 	}
 }
 
-// TestLogRepairTakesNoValueForABatch damages the length of a batch whose record holds batches, as a mirror's may.
-func TestLogRepairTakesNoValueForABatch(t *testing.T) {
+// TestLogRepairIgnoresBatchesInsideValues damages the length of a batch whose record holds batches, as a mirror's may.
+func TestLogRepairIgnoresBatchesInsideValues(t *testing.T) {
 	batch := func(base record.Offset, value string) string {
 		var b record.Builder
 		b.Reset(nil)
@@ -231,8 +231,8 @@ func TestLogRepairTakesNoValueForABatch(t *testing.T) {
 	}
 }
 
-// TestLogRepairAgain: what was repaired or adopted once has gaps, and is damaged again at its end.
-func TestLogRepairAgain(t *testing.T) {
+// TestLogRepairHandlesPreviouslyRepairedLog: what was repaired or adopted once has gaps, and is damaged again at its end.
+func TestLogRepairHandlesPreviouslyRepairedLog(t *testing.T) {
 	dir, starts := logOnDisk(t)
 	write(t, dir, kafkalog.AdoptedBelowName, kafkalog.AppendAdoptedBelow(nil, 46))
 	if err := os.Remove(filepath.Join(dir, kafkalog.SegmentName(46))); err != nil {
@@ -255,8 +255,8 @@ func TestLogRepairAgain(t *testing.T) {
 	}
 }
 
-// TestLogRepairLeavesGapsThatNoIndexCanTell: a lost range that reaches farther than a segment may.
-func TestLogRepairLeavesGapsThatNoIndexCanTell(t *testing.T) {
+// TestLogRepairLeavesGapsBeyondIndexRange: a lost range that reaches farther than a segment may.
+func TestLogRepairLeavesGapsBeyondIndexRange(t *testing.T) {
 	dir, _ := logOnDisk(t)
 	const far = 3_000_000_000
 	var b record.Builder

@@ -111,7 +111,7 @@ func TestPubLinesRetriesUnknownOutcomes(t *testing.T) {
 	}
 }
 
-func TestCommandsPassASilentFirstServer(t *testing.T) {
+func TestCommandsSkipUnresponsiveFirstServer(t *testing.T) {
 	s, at := offlineTopic(t)
 	s.SetOffline(3, false)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestASkeletonCarriesItsName(t *testing.T) {
+func TestSkeletonContainsPluginName(t *testing.T) {
 	for _, kind := range Kinds() {
 		for _, checkout := range []string{"", "/a/check out"} {
 			dir := filepath.Join(t.TempDir(), "deep", "mine")
@@ -41,7 +41,7 @@ func TestASkeletonCarriesItsName(t *testing.T) {
 	}
 }
 
-func TestWhatThereIsNoSkeletonOf(t *testing.T) {
+func TestUnsupportedSkeletonIsRejected(t *testing.T) {
 	for p, want := range map[Plugin]error{
 		{Kind: "bridge", Name: "mine"}: ErrKind, {Kind: "storage/../partitioner", Name: "mine"}: ErrKind, {Kind: "", Name: "mine"}: ErrKind,
 		{Kind: "storage", Name: ""}: ErrName, {Kind: "storage", Name: "../mine"}: ErrName, {Kind: "storage", Name: "_mine"}: ErrName,

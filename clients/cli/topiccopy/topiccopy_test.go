@@ -110,7 +110,7 @@ func TestCopyWritesEachRecordOnceWhateverFails(t *testing.T) {
 	}
 }
 
-func TestCopyRefusesWhatItWouldSpoil(t *testing.T) {
+func TestCopyRejectsUnsuitableSourceOrDestination(t *testing.T) {
 	_, c := server(t)
 	fill(t, c, "t", 1)
 	fill(t, c, "used", 1)

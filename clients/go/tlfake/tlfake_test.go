@@ -98,7 +98,7 @@ func TestFailRefusesAndFailAfterDoesNot(t *testing.T) {
 	}
 }
 
-func TestCutAfterCarriesOutAndDoesNotAnswer(t *testing.T) {
+func TestCutAfterExecutesRequestWithoutResponse(t *testing.T) {
 	ctx, s, c := start(t)
 	s.CutAfter(2)
 	for i, want := range []error{nil, trunkline.ErrOutcomeUnknown} {
@@ -116,7 +116,7 @@ func TestCutAfterCarriesOutAndDoesNotAnswer(t *testing.T) {
 	}
 }
 
-func TestRefuseHangsUp(t *testing.T) {
+func TestRefuseClosesConnections(t *testing.T) {
 	ctx, s, c := start(t)
 	s.Refuse(true)
 	if _, err := trunkline.Dial(ctx, s.Address(), trunkline.WithoutRetry()); !errors.Is(err, trunkline.ErrConnect) {
@@ -263,7 +263,7 @@ func TestATopicHasAtMostOneReplicaPerBroker(t *testing.T) {
 	}
 }
 
-func TestOptions(t *testing.T) {
+func TestOptionsSetPartitionsAndMaxPayload(t *testing.T) {
 	ctx, _, c := start(t, tlfake.WithPartitions(4), tlfake.WithMaxPayload(2000))
 	if _, err := c.PublishSync(ctx, "t", &trunkline.Message{Value: make([]byte, 3000)}); !errors.Is(err, trunkline.ErrTooLarge) {
 		t.Errorf("%v", err)

@@ -39,7 +39,7 @@ func outsideLeader(t *testing.T, enter func() (net.Conn, error)) (*Options, *Lea
 	return o, leaders.Find(Broker{Cluster: "c", ID: 1, Address: "advertised"})
 }
 
-func TestSearchForABrokerWithoutASeedSlowsDown(t *testing.T) {
+func TestSearchForABrokerWithoutASeedBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var searches atomic.Int32
 		_, leader := outsideLeader(t, func() (net.Conn, error) {

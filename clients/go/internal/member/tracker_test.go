@@ -50,7 +50,7 @@ func TestRecordCountsAsProcessedWhenTheNextOneIsAskedFor(t *testing.T) {
 	}
 }
 
-func TestManualTrackerWaitsForTheApplicationsWord(t *testing.T) {
+func TestManualTrackerWaitsForExplicitCommit(t *testing.T) {
 	k := newTracker(true)
 	all := k.assign(1, positions(0))
 	k.handOver(all[0], 10)
@@ -88,7 +88,7 @@ func TestNoRecordIsHandedOverAfterTheEndOfAnAssignment(t *testing.T) {
 	}
 }
 
-func TestSeekIsNotUndoneByTheRecordInHand(t *testing.T) {
+func TestSeekIsNotUndoneByRecordBeingProcessed(t *testing.T) {
 	k := newTracker(false)
 	a := k.assign(1, positions(50))[0]
 	k.handOver(a, 51)
