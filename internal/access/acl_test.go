@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestACLIsReadBackAndCoversWhatItDoesInKafka(t *testing.T) {
+func TestACLRoundTripsAndMatchesKafkaSemantics(t *testing.T) {
 	names := []string{"*", "a", "ab", "a-", "a.", "a.b", "a..", "a..b", ".", ".a", "a:", "a:b", "a:b.c", "a.>:q", "a b", "a>", ">", "a%41", "a:%41", "ä"}
 	for _, kind := range []string{"topic", "group", "transaction"} {
 		for _, name := range names {
@@ -33,7 +33,7 @@ func TestACLIsReadBackAndCoversWhatItDoesInKafka(t *testing.T) {
 	}
 }
 
-func TestRuleWithoutAnEqualInKafkaIsNoACL(t *testing.T) {
+func TestRuleWithoutKafkaEquivalentHasNoACL(t *testing.T) {
 	for _, text := range []string{"consume topic:*", "consume topic:*.a", "consume topic:a>", "consume group:%2A",
 		"create cluster", "alter group:a", "kafka:write group:a", "kafka:read topic:*"} {
 		action, on := requestOf(text)

@@ -53,7 +53,7 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-func TestPasswordServesAConversationOfSCRAM(t *testing.T) {
+func TestPasswordWorksInSCRAMExchange(t *testing.T) {
 	p := NewPassword("pencil")
 	for _, test := range []struct {
 		hash scram.HashGeneratorFcn

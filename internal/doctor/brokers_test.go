@@ -24,7 +24,7 @@ func offline(id partition.ID, leader int32) answer.OfflinePartition {
 	}
 }
 
-func TestExamineFindsWhatIsWrongWithACluster(t *testing.T) {
+func TestExamineFindsClusterProblems(t *testing.T) {
 	newer := member(2, "b", answer.StateRunning)
 	newer.Version = "v2"
 	for _, tc := range []struct {

@@ -6,7 +6,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
-func TestTierSizesSayWhenTheyAreIncomplete(t *testing.T) {
+func TestTierSizesAreMarkedWhenIncomplete(t *testing.T) {
 	const incomplete = "1.0 KiB local, at least 2.0 KiB in object storage, no backlog; " +
 		"some partitions wait for a leader or for the first response from object storage"
 	for _, row := range []struct {

@@ -183,7 +183,7 @@ func TestRecreatedTopicIsReadFromItsStart(t *testing.T) {
 	}
 }
 
-func TestSeekTellsMembersWhereToContinue(t *testing.T) {
+func TestSeekSendsNewOffsetsToMembers(t *testing.T) {
 	g := New()
 	step(t, g, epoch, Join{Member: "a", Patterns: []string{"t"}, Session: session})
 	step(t, g, epoch, Topics{[]Topic{topic("t", 2)}})

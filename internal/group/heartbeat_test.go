@@ -105,7 +105,7 @@ func TestRangeKeepsEqualPartitionsTogether(t *testing.T) {
 	}
 }
 
-func TestKafkaMemberHasItsOwnTimeForARelease(t *testing.T) {
+func TestKafkaMemberHasItsOwnReleaseTimeout(t *testing.T) {
 	g := New()
 	step(t, g, epoch, Topics{[]Topic{topic("t", 2)}})
 	slow := newKafkaClient("slow", "t")

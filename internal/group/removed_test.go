@@ -50,7 +50,7 @@ func TestRemovedRecordIsRedrivenFromItsCopy(t *testing.T) {
 	}
 }
 
-func TestAckBelowLeavesWhatWasNotDelivered(t *testing.T) {
+func TestAckBelowSkipsUndeliveredRecords(t *testing.T) {
 	r, _ := inFlight(2)
 	r.Read(2, 1) // waits for record 0
 	if !r.AckBelow(9, false) || r.Position() != 2 || r.AckBelow(9, false) {

@@ -161,7 +161,7 @@ func on(does outcome, bad ...record.Offset) func(record.Offset) outcome {
 	}
 }
 
-func TestCrashesGiveUpOnlyTheirCause(t *testing.T) {
+func TestOnlyRecordThatCausesCrashesIsGivenUp(t *testing.T) {
 	for limit := 1; limit <= 3; limit++ {
 		for _, takes := range []time.Duration{0, 100 * time.Millisecond, 7 * time.Second} {
 			for workers := 1; workers <= 3; workers++ {

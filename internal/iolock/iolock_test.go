@@ -51,7 +51,7 @@ func TestFreeLockAllocatesNothing(t *testing.T) {
 	}
 }
 
-func TestRWMutexKeepsWritersApartFromAllOthers(t *testing.T) {
+func TestRWMutexGivesWritersExclusiveAccess(t *testing.T) {
 	const goroutines, rounds = 8, 2000
 	var m RWMutex
 	var all sync.WaitGroup

@@ -66,7 +66,7 @@ func TestExpireFreesMemoryAfterTheLastID(t *testing.T) {
 	}
 }
 
-func TestIndexUsesTheMemoryOfOldIDsAgain(t *testing.T) {
+func TestIndexReusesMemoryOfOldIDs(t *testing.T) {
 	const window = 1000
 	x, slots := &Index{Window: window * time.Second}, 0
 	for i := range 50 * window {

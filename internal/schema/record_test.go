@@ -137,7 +137,7 @@ func TestForbiddenSchemasDoNotStopOtherLookups(t *testing.T) {
 	must(0, r.try(t.Context(), 1))
 }
 
-func TestCacheHoldsManyWideSchemasAndKnowsTheirMemory(t *testing.T) {
+func TestCacheHoldsManyWideSchemasAndTracksTheirMemory(t *testing.T) {
 	const copies = 4
 	for format, text := range map[string]string{
 		formatAvro:     `{"type":"record","name":"R","fields":[` + series(280, `{"name":"column_000§","type":["null","string"]}`, ",") + `]}`,

@@ -72,7 +72,7 @@ func TestAllShownKafkaConfigsCanBeSet(t *testing.T) {
 	}
 }
 
-func TestChangeKafkaKeepsWhatItDoesNotName(t *testing.T) {
+func TestChangeKafkaKeepsUnspecifiedSettings(t *testing.T) {
 	topic := Defaults()
 	topic.SegmentTime += time.Microsecond
 	for _, step := range []struct {

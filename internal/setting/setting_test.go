@@ -29,7 +29,7 @@ func TestSettingsAreReadAndWrittenBack(t *testing.T) {
 	}
 }
 
-func TestBadSettingsAreRefusedAndSayWhatMayBe(t *testing.T) {
+func TestInvalidSettingErrorsListAllowedValues(t *testing.T) {
 	for _, in := range []string{
 		"sync=", "sync=always", "sync=interval", "sync=interval:", "sync=interval:1ms", "sync=batch:1s", "retention.time=0",
 		"retention.time=7", "retention.time=-2", "retention.bytes=-2", "retention.bytes=many", "segment.bytes=1KiB",
@@ -47,7 +47,7 @@ func TestBadSettingsAreRefusedAndSayWhatMayBe(t *testing.T) {
 	}
 }
 
-func TestATimeWithoutAUnitIsToldSo(t *testing.T) {
+func TestDurationWithoutUnitReportsMissingUnit(t *testing.T) {
 	for in, lacks := range map[string]bool{"retention.time=7": true, "segment.time=60": true,
 		"sync=interval:5": true, "retention.time=7ms": false, "retention.time=0": false,
 		"sync=interval:1ms": false, "sync=7": false, "retention.bytes=-2": false} {

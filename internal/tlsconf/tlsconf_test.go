@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/testcert"
 )
 
-func TestValidityEndsWithNotice(t *testing.T) {
+func TestValidityReportsExpiringAndExpired(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Now()
 	for _, test := range []struct {
@@ -31,7 +31,7 @@ func TestValidityEndsWithNotice(t *testing.T) {
 	}
 }
 
-func TestLoadSkipsMarksAndUnusedAuthorities(t *testing.T) {
+func TestLoadSkipsByteOrderMarksAndUnusedCAs(t *testing.T) {
 	ca := testcert.NewCA(t)
 	own := ca.Issue(t, testcert.Options{CommonName: "own"})
 	expired, err := os.ReadFile(ca.Issue(t, testcert.Options{CommonName: "old", NotAfter: time.Now().Add(-time.Hour)}).CertFile)

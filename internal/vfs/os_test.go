@@ -135,7 +135,7 @@ func TestReopenSharesTheInodeAndNothingElse(t *testing.T) {
 	}
 }
 
-func TestClosedFile(t *testing.T) {
+func TestCallsOnClosedFileFail(t *testing.T) {
 	f := create(t, filepath.Join(t.TempDir(), "f"))
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
@@ -152,8 +152,8 @@ func TestClosedFile(t *testing.T) {
 	}
 }
 
-// TestCloseBesideCalls closes files under writers: a writer may meet fs.ErrClosed and never another file.
-func TestCloseBesideCalls(t *testing.T) {
+// TestCloseIsSafeDuringConcurrentCalls closes files under writers: a writer may meet fs.ErrClosed and never another file.
+func TestCloseIsSafeDuringConcurrentCalls(t *testing.T) {
 	dir := t.TempDir()
 	victim := create(t, filepath.Join(dir, "victim"))
 	if _, err := victim.WriteAt(make([]byte, 4096), 0); err != nil {
@@ -216,7 +216,7 @@ func TestRenameDoesNotReplace(t *testing.T) {
 	}
 }
 
-func TestDirectories(t *testing.T) {
+func TestDirectoriesAreCreatedSyncedAndListed(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "d")
 	if err := vfs.OS().Mkdir(dir); err != nil {
 		t.Fatal(err)
@@ -267,7 +267,7 @@ func TestProbeAndDropCache(t *testing.T) {
 	}
 }
 
-func TestWriteToAFullDeviceSaysWhy(t *testing.T) {
+func TestWriteToFullDeviceReportsNoSpace(t *testing.T) {
 	if f, err := os.OpenFile("/dev/full", os.O_RDWR, 0); err != nil {
 		t.Skip("no /dev/full here")
 	} else {

@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
-func TestShrinkCutsOnlyFilesThatNobodyElseCanRead(t *testing.T) {
+func TestShrinkTruncatesOnlyUnsharedFiles(t *testing.T) {
 	const size = 9 << 20
 	dir, elsewhere := t.TempDir(), t.TempDir()
 	if v, err := vfs.OS().(vfs.Room).Volume(dir); err != nil || v.Free < v.Size/9 {

@@ -78,7 +78,7 @@ func outcomes(fsys *crashfs.FS, look func(after *crashfs.FS) string) map[string]
 	return seen
 }
 
-func TestWhatWasSyncedSurvives(t *testing.T) {
+func TestSyncedDataSurvivesCrash(t *testing.T) {
 	fsys := crashfs.New(crashfs.Options{Torn: true, Unordered: true})
 	must(t, fsys.Mkdir("/d"), fsys.SyncDir("/"))
 	f := create(t, fsys, "/d/f", strings.Repeat("a", 1300))
@@ -91,7 +91,7 @@ func TestWhatWasSyncedSurvives(t *testing.T) {
 	}
 }
 
-func TestNamesNeedTheirDirectory(t *testing.T) {
+func TestNewFileNeedsDirectorySyncToSurvive(t *testing.T) {
 	fsys := crashfs.New(crashfs.Options{})
 	f, err := fsys.Open("/f", vfs.Create)
 	must(t, err)
@@ -103,7 +103,7 @@ func TestNamesNeedTheirDirectory(t *testing.T) {
 	}
 }
 
-func TestSectorsSurviveEachByItself(t *testing.T) {
+func TestSectorsSurviveIndependently(t *testing.T) {
 	fsys := crashfs.New(crashfs.Options{})
 	f := create(t, fsys, "/f", strings.Repeat("a", 1536))
 	_, err := f.WriteAt(bytes.Repeat([]byte("b"), 1024), 256)
@@ -163,7 +163,7 @@ func TestTornSectorsAreAnOption(t *testing.T) {
 	}
 }
 
-func TestALongerLengthMayHoldZeros(t *testing.T) {
+func TestExtendedFileMayHoldZerosAfterCrash(t *testing.T) {
 	fsys := crashfs.New(crashfs.Options{})
 	f := create(t, fsys, "/f", "a")
 	_, err := f.WriteAt([]byte("b"), 1)
@@ -177,7 +177,7 @@ func TestALongerLengthMayHoldZeros(t *testing.T) {
 	}
 }
 
-func TestAnUnsyncedCutMayComeBack(t *testing.T) {
+func TestCrashMayUndoUnsyncedTruncation(t *testing.T) {
 	fsys := crashfs.New(crashfs.Options{})
 	f := create(t, fsys, "/f", "abcd")
 	must(t, f.Truncate(2))
@@ -195,7 +195,7 @@ func TestAnUnsyncedCutMayComeBack(t *testing.T) {
 	}
 }
 
-func TestNamesSurviveInOrder(t *testing.T) {
+func TestDirectoryChangesSurviveInOrder(t *testing.T) {
 	for _, unordered := range []bool{false, true} {
 		t.Run(fmt.Sprintf("unordered=%v", unordered), func(t *testing.T) {
 			fsys := crashfs.New(crashfs.Options{Unordered: unordered})
@@ -231,7 +231,7 @@ func TestNamesSurviveInOrder(t *testing.T) {
 	}
 }
 
-func TestASyncTakesAlongWhatItDependsOn(t *testing.T) {
+func TestSyncPersistsChangesItDependsOn(t *testing.T) {
 	fsys := crashfs.New(crashfs.Options{Unordered: true})
 	must(t, fsys.Mkdir("/a"), fsys.Mkdir("/b"), fsys.Mkdir("/c"), fsys.SyncDir("/"))
 	create(t, fsys, "/a/old", "1")
@@ -252,7 +252,7 @@ func TestASyncTakesAlongWhatItDependsOn(t *testing.T) {
 	}
 }
 
-func TestRemovedTreesMayComeBackInPart(t *testing.T) {
+func TestCrashMayPartlyUndoTreeRemoval(t *testing.T) {
 	fsys := crashfs.New(crashfs.Options{})
 	must(t, fsys.Mkdir("/d"), fsys.SyncDir("/"))
 	create(t, fsys, "/d/1", "x")
@@ -338,7 +338,7 @@ func TestCrashEndsTheMachine(t *testing.T) {
 	}
 }
 
-func TestLyingSyncsAreAnswered(t *testing.T) {
+func TestLostSyncsReportSuccess(t *testing.T) {
 	fsys := crashfs.New(crashfs.Options{Lie: func(c crashfs.Call) bool { return c.Path == "/liar" || c.Path == "/d" }})
 	must(t, fsys.Mkdir("/d"), fsys.SyncDir("/"))
 	create(t, fsys, "/liar", "x")
@@ -349,7 +349,7 @@ func TestLyingSyncsAreAnswered(t *testing.T) {
 	}
 }
 
-func TestEveryCallCanBeTheLast(t *testing.T) {
+func TestCrashCanFollowEveryCall(t *testing.T) {
 	fsys := crashfs.New(crashfs.Options{})
 	var stopped []*crashfs.FS
 	var calls []crashfs.Call
@@ -388,8 +388,8 @@ func TestEveryCallCanBeTheLast(t *testing.T) {
 	}
 }
 
-// TestLikeTheRealOne runs the same calls here and on the machine's file system and compares the answers.
-func TestLikeTheRealOne(t *testing.T) {
+// TestCallsMatchRealFileSystem runs the same calls here and on the machine's file system and compares the answers.
+func TestCallsMatchRealFileSystem(t *testing.T) {
 	machines, ours := answers(t, vfs.OS(), t.TempDir()), answers(t, crashfs.New(crashfs.Options{}), "/")
 	if machines != ours {
 		t.Errorf("the machine's:\n%s\nhere:\n%s", machines, ours)

@@ -23,7 +23,7 @@ func newFile(t *testing.T) (*faultfs.FS, vfs.File, string) {
 	return fsys, f, path
 }
 
-func TestFaultsTakeTheCallsTheyMatch(t *testing.T) {
+func TestFaultsApplyToMatchingCalls(t *testing.T) {
 	fsys, f, _ := newFile(t)
 	fsys.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*.log"), Skip: 1, Times: 2, Err: syscall.EIO})
 	fsys.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*.other"), Times: -1, Err: syscall.EPERM})
@@ -69,7 +69,7 @@ func TestShortAndLostWrites(t *testing.T) {
 	}
 }
 
-func TestCallsAreWrittenDown(t *testing.T) {
+func TestCallsAreRecorded(t *testing.T) {
 	fsys, f, path := newFile(t)
 	again, err := fsys.Reopen(f)
 	if err != nil {
@@ -101,7 +101,7 @@ func TestCallsAreWrittenDown(t *testing.T) {
 	}
 }
 
-func TestEveryOtherCallGoesThrough(t *testing.T) {
+func TestCallsWithoutFaultPassThrough(t *testing.T) {
 	fsys, f, path := newFile(t)
 	dir := filepath.Dir(path)
 	w := fsys.Wrap(vfs.FromFd(f.Fd(), "adopted"), "lent.log")
