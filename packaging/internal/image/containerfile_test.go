@@ -2,7 +2,7 @@ package main
 
 import "testing"
 
-func TestParseRefusesWhatItWouldBuildDifferently(t *testing.T) {
+func TestParseRejectsUnsupportedSyntax(t *testing.T) {
 	for _, line := range []string{
 		"FROM debian", "RUN true", "COPY file /", "COPY --chmod=644 a/ /b/", `ENV A="b c"`, "ENV A b", "EXPOSE 53/udp",
 		"ENTRYPOINT server", `HEALTHCHECK --retries=1 CMD ["a"]`,
