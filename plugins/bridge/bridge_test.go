@@ -72,7 +72,7 @@ func group(more map[string]any) []any {
 	return []any{all}
 }
 
-func TestParseFaults(t *testing.T) {
+func TestParseRejectsInvalidConfig(t *testing.T) {
 	imports := func(in ...any) []any { return group(map[string]any{"import": in}) }
 	exports := func(out ...any) []any { return group(map[string]any{"export": out}) }
 	type m = map[string]any

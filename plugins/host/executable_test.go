@@ -57,7 +57,7 @@ func pinned(path string, pins ...string) func() (*Executable, error) {
 	}
 }
 
-func TestAnExecutableIsLookedAt(t *testing.T) {
+func TestExecutableIsValidated(t *testing.T) {
 	dir := t.TempDir()
 	good := script(t, dir, "probe")
 	link := filepath.Join(dir, "link")
@@ -128,7 +128,7 @@ func TestAnExecutableIsLookedAt(t *testing.T) {
 	}
 }
 
-func TestAnExecutableOfSomebodyElseIsRefused(t *testing.T) {
+func TestExecutableOfAnotherUserIsRejected(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files away")
 	}
@@ -151,7 +151,7 @@ func TestAnExecutableOfSomebodyElseIsRefused(t *testing.T) {
 	}
 }
 
-func TestWhatWasHashedIsWhatRuns(t *testing.T) {
+func TestStartRunsTheHashedFile(t *testing.T) {
 	dir := t.TempDir()
 	path := script(t, dir, "probe")
 	pin := sum(t, path)

@@ -19,7 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 )
 
-func TestPluginServesAndEndsInOrder(t *testing.T) {
+func TestPluginServesAndStopsGracefully(t *testing.T) {
 	marker := filepath.Join(t.TempDir(), "closed")
 	r := start(t, specOf("probe", shortDir(t), marker), Options{})
 	inst := r.latest()
@@ -51,7 +51,7 @@ func TestPluginServesAndEndsInOrder(t *testing.T) {
 	}
 }
 
-func TestStartTellsWhyNot(t *testing.T) {
+func TestStartReportsCauseOfFailure(t *testing.T) {
 	quick := Options{StartTimeout: time.Second}
 	for _, tc := range []struct {
 		name, mode string
@@ -95,7 +95,7 @@ func TestStartTellsWhyNot(t *testing.T) {
 	}
 }
 
-func TestStartRefusesWhatCannotRun(t *testing.T) {
+func TestStartRejectsUnrunnablePlugin(t *testing.T) {
 	open := filepath.Join(shortDir(t), "open")
 	if err := os.Mkdir(open, 0o700); err != nil {
 		t.Fatal(err)
@@ -149,7 +149,7 @@ func TestStartEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestKilledPluginIsBack(t *testing.T) {
+func TestKilledPluginIsRestarted(t *testing.T) {
 	r := start(t, specOf("probe", shortDir(t)), Options{})
 	first := r.latest()
 	begin := time.Now()
@@ -207,7 +207,7 @@ func TestStarvedPluginIsNotKilled(t *testing.T) {
 	}
 }
 
-func TestStoppedPluginDoesNotHoldTheEndUp(t *testing.T) {
+func TestStoppedPluginDoesNotBlockShutdown(t *testing.T) {
 	opt := Options{ShutdownTimeout: 300 * time.Millisecond, HeartbeatEvery: time.Hour}
 	r := start(t, specOf("probe", shortDir(t)), opt)
 	pid := r.latest().PID()
@@ -247,7 +247,7 @@ func TestPluginThatGivesUpIsRestarted(t *testing.T) {
 	}
 }
 
-func TestAdoptionThatFailsKills(t *testing.T) {
+func TestFailedAdoptionKillsPlugin(t *testing.T) {
 	refused := errors.New("not this one")
 	var pid int
 	spec := specOf("probe", shortDir(t))
@@ -264,7 +264,7 @@ func TestAdoptionThatFailsKills(t *testing.T) {
 	}
 }
 
-func TestAdoptionThatFailsLaterIsTriedAgain(t *testing.T) {
+func TestLaterAdoptionFailureIsRetried(t *testing.T) {
 	spec := specOf("probe", shortDir(t))
 	spec.OnUp = func(_ context.Context, inst *Instance) error {
 		if inst.Number() == 2 {
@@ -418,7 +418,7 @@ func TestGrandchildThatHoldsThePipesDelaysNothing(t *testing.T) {
 	}
 }
 
-func TestSocketsAreSwept(t *testing.T) {
+func TestStaleSocketsAreRemoved(t *testing.T) {
 	dir := shortDir(t)
 	r := start(t, specOf("probe", dir), Options{})
 	for n := uint64(1); n <= 3; n++ {
@@ -446,7 +446,7 @@ func TestSocketsAreSwept(t *testing.T) {
 	}
 }
 
-func TestRunByHandItSaysWhatItIs(t *testing.T) {
+func TestPluginRunByHandDescribesItself(t *testing.T) {
 	out, err := exec.Command("/proc/self/exe", "child", "probe").CombinedOutput()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != 1 || string(out) != "this is a Trunkline plugin, run by trunkline-server\n" {

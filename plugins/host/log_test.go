@@ -68,7 +68,7 @@ func TestLinesBecomeLogRecords(t *testing.T) {
 	}
 }
 
-func TestLongLinesAreCut(t *testing.T) {
+func TestLongLinesAreTruncated(t *testing.T) {
 	var p page
 	newLineLog(p.logger(), time.Now).readAll(strings.NewReader(strings.Repeat("x", 1<<20) + "\nnext"))
 	if got := p.String(); len(got) > 2*lineBytesMax || !strings.Contains(got, "msg=next") {
@@ -109,7 +109,7 @@ func TestLinesAreLimitedInRate(t *testing.T) {
 	}
 }
 
-func TestNoisyPluginIsHeardWithinLimits(t *testing.T) {
+func TestNoisyPluginIsLoggedWithinLimits(t *testing.T) {
 	var p page
 	r := start(t, specOf("noisy", shortDir(t)), Options{Logger: p.logger()})
 	r.stop()
@@ -135,7 +135,7 @@ func TestPrintingWhileServedGoesToTheLog(t *testing.T) {
 	eventually(t, "the printed line is logged", func() bool { return strings.Contains(p.String(), "printed while served") })
 }
 
-func TestPluginPrintsALongLineAndGoesOn(t *testing.T) {
+func TestPluginContinuesAfterLongLine(t *testing.T) {
 	var p page
 	r := start(t, specOf("probe", shortDir(t)), Options{Logger: p.logger()})
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

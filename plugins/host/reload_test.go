@@ -41,7 +41,7 @@ func TestReloadReplacesTheProcess(t *testing.T) {
 	}
 }
 
-func TestReloadThatFailsKeepsWhatOverlaps(t *testing.T) {
+func TestFailedOverlappingReloadKeepsOldProcess(t *testing.T) {
 	var wrong error
 	spec := specOf("probe", shortDir(t))
 	spec.Overlap = true
@@ -61,7 +61,7 @@ func TestReloadThatFailsKeepsWhatOverlaps(t *testing.T) {
 	}
 }
 
-func TestReloadThatFailsElseIsTriedAgain(t *testing.T) {
+func TestFailedReloadWithoutOverlapIsRetried(t *testing.T) {
 	var mu sync.Mutex
 	failures := 0
 	spec := specOf("probe", shortDir(t))
@@ -83,7 +83,7 @@ func TestReloadThatFailsElseIsTriedAgain(t *testing.T) {
 	r.ready(t, 4)
 }
 
-func TestReloadStartsWhatWaitsAtOnce(t *testing.T) {
+func TestReloadSkipsRestartBackoff(t *testing.T) {
 	r := start(t, specOf("probe", shortDir(t)), Options{BackoffMin: time.Hour, BackoffMax: time.Hour})
 	r.latest().Kill(errors.New("by hand"))
 	eventually(t, "it waits", func() bool { return r.Status().State == StateRestarting && r.Status().PID == 0 })
@@ -118,7 +118,7 @@ func TestReloadEndsWithItsContextAndWithTheSupervisor(t *testing.T) {
 	}
 }
 
-func TestTheBreakerStopsWhatCrashesTooOften(t *testing.T) {
+func TestBreakerStopsCrashLoopingPlugin(t *testing.T) {
 	r := start(t, specOf("probe", shortDir(t)),
 		Options{BackoffMin: time.Millisecond, BackoffMax: time.Millisecond, BreakerCrashes: 3, BreakerWindow: time.Hour})
 	for n := uint64(1); n <= 3; n++ {
@@ -135,7 +135,7 @@ func TestTheBreakerStopsWhatCrashesTooOften(t *testing.T) {
 	r.ready(t, 5) // it counts from the reload on
 }
 
-func TestTheBreakerForgetsWhatIsLongAgo(t *testing.T) {
+func TestBreakerIgnoresOldCrashes(t *testing.T) {
 	r := start(t, specOf("probe", shortDir(t)),
 		Options{BackoffMin: time.Millisecond, BackoffMax: time.Millisecond, BreakerCrashes: 2, BreakerWindow: time.Nanosecond})
 	for n := uint64(1); n <= 4; n++ {
@@ -144,7 +144,7 @@ func TestTheBreakerForgetsWhatIsLongAgo(t *testing.T) {
 	r.ready(t, 5)
 }
 
-func TestTheNewestCommonProtocolIsSpoken(t *testing.T) {
+func TestNewestCommonProtocolIsNegotiated(t *testing.T) {
 	for _, test := range []struct {
 		mode string
 		host []int
@@ -177,7 +177,7 @@ func TestTheNewestCommonProtocolIsSpoken(t *testing.T) {
 	}
 }
 
-func TestTheDataDirectoryIsTold(t *testing.T) {
+func TestPluginReceivesDataDirectory(t *testing.T) {
 	spec := specOf("probe", shortDir(t))
 	spec.Data = "/var/lib/somewhere"
 	if got := ask(t, start(t, spec, Options{}).latest(), "data"); !strings.Contains(got, "/var/lib/somewhere") {
@@ -188,9 +188,9 @@ func TestTheDataDirectoryIsTold(t *testing.T) {
 	}
 }
 
-// TestWhatDoesNotFitIsNotStartedAgain puts a plugin of another protocol into the place of one that runs, and then the right
+// TestIncompatiblePluginIsNotRestarted puts a plugin of another protocol into the place of one that runs, and then the right
 // one again.
-func TestWhatDoesNotFitIsNotStartedAgain(t *testing.T) {
+func TestIncompatiblePluginIsNotRestarted(t *testing.T) {
 	path := script(t, t.TempDir(), "probe")
 	put := func(mode string) {
 		t.Helper()

@@ -82,7 +82,7 @@ func orphan() error {
 	return err
 }
 
-func TestPluginEndsWithAHostThatOnlyDies(t *testing.T) {
+func TestPluginExitsWhenHostDies(t *testing.T) {
 	out, err := exec.Command("/proc/self/exe", "child", "orphan").Output()
 	if err != nil {
 		t.Fatal(err)

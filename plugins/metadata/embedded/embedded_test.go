@@ -40,7 +40,7 @@ func put(t *testing.T, s *Store, key, value string) metadata.Revision {
 	return rev
 }
 
-func TestEverythingIsThereAfterReopening(t *testing.T) {
+func TestDataSurvivesReopening(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a", "b", "embedded.db")
 	s := open(t, path)
 	put(t, s, "/k", "one")
@@ -101,7 +101,7 @@ func TestLockedFileIsAClearError(t *testing.T) {
 	}
 }
 
-func TestFileThatIsNotOursIsAClearError(t *testing.T) {
+func TestForeignFileIsAClearError(t *testing.T) {
 	dir := t.TempDir()
 	for _, tc := range []struct {
 		name  string
@@ -175,7 +175,7 @@ func TestDamagedEntryIsReported(t *testing.T) {
 	}
 }
 
-func TestHalfMadeFileIsMadeAgain(t *testing.T) {
+func TestPartlyCreatedFileIsRecreated(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "embedded.db")
 	if err := os.WriteFile(path+".new", []byte("half"), 0o600); err != nil {
 		t.Fatal(err)
@@ -186,7 +186,7 @@ func TestHalfMadeFileIsMadeAgain(t *testing.T) {
 	}
 }
 
-func TestClosedStoreAnswersSo(t *testing.T) {
+func TestClosedStoreReturnsError(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "embedded.db"))
 	w, err := s.Watch(t.Context(), "/", 0)
 	if err != nil {
@@ -209,7 +209,7 @@ func TestClosedStoreAnswersSo(t *testing.T) {
 	}
 }
 
-func TestCommitThatWaitsForItsTurnCanBeGivenUp(t *testing.T) {
+func TestQueuedCommitCanBeCanceled(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "embedded.db"))
 	s.turn <- struct{}{} // somebody is writing
 	waiting, stop := context.WithTimeout(t.Context(), 20*time.Millisecond)
@@ -310,7 +310,7 @@ func TestInheritedKeysAreDeletedUnlessTakenOver(t *testing.T) {
 	})
 }
 
-func TestFileOfAnOlderVersionIsTakenOn(t *testing.T) {
+func TestFileOfOlderVersionIsAccepted(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "embedded.db")
 	if err := change(path, func(*bbolt.Tx) error { return nil }); err != nil { // it has no owners yet
 		t.Fatal(err)

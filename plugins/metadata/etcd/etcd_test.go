@@ -141,7 +141,7 @@ func TestOpenRefusesWrongOptions(t *testing.T) {
 	}
 }
 
-func TestWarningsNameWhatNeedsAnOperator(t *testing.T) {
+func TestWarningsReportProblemsForOperator(t *testing.T) {
 	for _, tc := range []struct {
 		status status
 		err    error
@@ -162,7 +162,7 @@ func TestWarningsNameWhatNeedsAnOperator(t *testing.T) {
 	}
 }
 
-func TestWatchAndSessionOutliveAnAbsence(t *testing.T) {
+func TestWatchAndSessionSurviveOutage(t *testing.T) {
 	t.Parallel()
 	server := etcdtest.Start(t)
 	s := open(t, options(server))
@@ -296,7 +296,7 @@ func TestOnlyOldHistoryIsCompacted(t *testing.T) {
 	})
 }
 
-func TestQuotaIsReportedAndCanBeLeft(t *testing.T) {
+func TestExceededQuotaIsReportedAndRecoverable(t *testing.T) {
 	t.Parallel()
 	s := open(t, options(etcdtest.Start(t, "--quota-backend-bytes", fmt.Sprint(4<<20), "--backend-batch-limit", "1")))
 	n := begin(t, s)

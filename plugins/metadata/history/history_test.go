@@ -58,7 +58,7 @@ func TestHistoryIsBounded(t *testing.T) {
 	}
 }
 
-func TestHugeCommitStaysForThoseWhoWait(t *testing.T) {
+func TestHugeCommitIsKeptForWaitingWatchers(t *testing.T) {
 	h := New(0)
 	w, err := h.Watch("/", 0)
 	if err != nil {
@@ -74,7 +74,7 @@ func event(key string, revision metadata.Revision) []metadata.Event {
 	return []metadata.Event{{Entry: metadata.Entry{Key: key, Revision: revision}}}
 }
 
-func TestResetTellsWatchersToListAgain(t *testing.T) {
+func TestResetForcesWatchersToListAgain(t *testing.T) {
 	h := New(5)
 	behind, err := h.Watch("/", 5)
 	if err != nil {

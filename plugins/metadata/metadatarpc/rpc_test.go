@@ -106,7 +106,7 @@ func entry(key string, version, revision int64) *metadatapb.Entry {
 	return &metadatapb.Entry{Key: key, Value: []byte("v"), Version: version, Revision: revision}
 }
 
-func TestLiesAreFound(t *testing.T) {
+func TestInvalidResponsesAreDetected(t *testing.T) {
 	list := func(rs ...*metadatapb.ListResponse) *liar { return &liar{list: rs} }
 	entries := func(revision int64, es ...*metadatapb.Entry) *metadatapb.ListResponse {
 		return &metadatapb.ListResponse{Revision: revision, Entries: es}
@@ -151,7 +151,7 @@ func TestLiesAreFound(t *testing.T) {
 	}
 }
 
-func TestLiesInAWatchAreFound(t *testing.T) {
+func TestInvalidWatchEventsAreDetected(t *testing.T) {
 	event := func(e *metadatapb.Entry, deleted bool) *metadatapb.Event {
 		return &metadatapb.Event{Entry: e, Deleted: deleted}
 	}
@@ -302,14 +302,14 @@ func TestErrorsKeepTheirIdentity(t *testing.T) {
 	})
 }
 
-func TestStrangersReasonsAreNotOurs(t *testing.T) {
+func TestForeignErrorReasonsAreNotMapped(t *testing.T) {
 	c := lying(t, &liar{err: status.Error(codes.NotFound, "NOT_FOUND: no such key")})
 	if _, err := c.Get(t.Context(), "/k"); errors.Is(err, metadata.ErrNotFound) || !errors.Is(err, ErrPlugin) {
 		t.Fatalf("an error without our reason became %v", err)
 	}
 }
 
-func TestLiesAboutSessionsAreFound(t *testing.T) {
+func TestInvalidSessionResponsesAreDetected(t *testing.T) {
 	if _, err := lying(t, &liar{session: []*metadatapb.SessionResponse{{}}, hang: true}).Session(t.Context()); !errors.Is(err, ErrBadAnswer) {
 		t.Errorf("a session without id: %v", err)
 	}

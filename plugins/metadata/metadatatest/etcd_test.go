@@ -13,8 +13,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
 )
 
-// TestEtcd runs all cases on one etcd, each with its own prefix. So each store also sees the revisions of others.
-func TestEtcd(t *testing.T) {
+// TestEtcdConformance runs all cases on one etcd, each with its own prefix. So each store also sees the revisions of others.
+func TestEtcdConformance(t *testing.T) {
 	server := etcdtest.Start(t)
 	var prefixes atomic.Int64
 	options := func() etcd.Options {

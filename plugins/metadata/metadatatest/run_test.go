@@ -96,11 +96,11 @@ func each(t *testing.T, open func(t *testing.T) metadata.Store) {
 	}
 }
 
-func TestDirectly(t *testing.T) {
+func TestConformanceDirectly(t *testing.T) {
 	each(t, func(t *testing.T) metadata.Store { return openEmbedded(t) })
 }
 
-func TestThroughPipe(t *testing.T) {
+func TestConformanceThroughPipe(t *testing.T) {
 	t.Parallel()
 	Run(t, func(TB) metadata.Store { return throughPipe(t, openEmbedded(t)) })
 }
@@ -113,7 +113,7 @@ func throughPipe(t *testing.T, impl metadata.Store) metadata.Store {
 	return metadatarpc.NewClientTimeout(conn, patience)
 }
 
-func TestAsProcess(t *testing.T) {
+func TestConformanceAsProcess(t *testing.T) {
 	each(t, func(t *testing.T) metadata.Store { return asProcess(t, embedded.Name, embeddedConfig(t)) })
 }
 
@@ -137,7 +137,7 @@ func TestKeysAreTakenOverFromEndedProcess(t *testing.T) {
 	TakeOver(t, reloaded, reloaded.sup.Reload)
 }
 
-func TestSecondProcessIsToldToStopTheFirst(t *testing.T) {
+func TestSecondProcessFailsWithHintToStopFirst(t *testing.T) {
 	p := startProcess(t, embedded.Name, embeddedConfig(t))
 	spec := p.spec
 	spec.RunDir, spec.OnUp, spec.OnDown = fixture.RunDir(t), nil, nil

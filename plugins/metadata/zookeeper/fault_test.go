@@ -106,7 +106,7 @@ func follow(t *testing.T, w metadata.Watcher, first, count int) {
 	}
 }
 
-func TestExpiredSessionIsToldOnceAndLosesItsKeys(t *testing.T) {
+func TestExpiredSessionIsReportedOnceAndLosesItsKeys(t *testing.T) {
 	server := zookeepertest.Start(t)
 	proxy := zookeepertest.NewProxy(t, server.Address)
 	behind, beside := open(t, options(proxy.Address)), open(t, options(server.Address))
@@ -301,7 +301,7 @@ func TestLeaderOfTheEnsembleKilled(t *testing.T) {
 	wantKey(t, other, "/live", "", 1)
 }
 
-func TestStoreThatOpensBeforeItsServer(t *testing.T) {
+func TestStoreCanOpenBeforeServerStarts(t *testing.T) {
 	server := zookeepertest.Start(t)
 	server.Kill()
 	s := open(t, options(server.Address))
@@ -319,7 +319,7 @@ func TestStoreThatOpensBeforeItsServer(t *testing.T) {
 	})
 }
 
-func TestStoreThatFellBehindReadsAnew(t *testing.T) {
+func TestLaggingStoreReloads(t *testing.T) {
 	server := zookeepertest.Start(t)
 	proxy := zookeepertest.NewProxy(t, server.Address)
 	behind, beside := open(t, options(proxy.Address)), open(t, options(server.Address))

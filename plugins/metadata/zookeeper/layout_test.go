@@ -25,7 +25,7 @@ func behindItsBack(t *testing.T, s *Store, call func(c *zk.Conn) error) {
 	}
 }
 
-func TestOnAHealthyServer(t *testing.T) {
+func TestStoreScenariosOnHealthyServer(t *testing.T) {
 	server := zookeepertest.Start(t)
 	for name, test := range map[string]func(*testing.T, Options){
 		"the log turns to the next generation":             testLogTurnsToTheNextGeneration,
@@ -335,7 +335,7 @@ func TestRingTriesEveryServerBeforeItPauses(t *testing.T) {
 	}
 }
 
-func TestWireGivesUpOnASilentServer(t *testing.T) {
+func TestWireTimesOutOnUnresponsiveServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		defer far.Close()

@@ -83,7 +83,7 @@ func TestLeaderWithoutAMajorityRenewsNoSession(t *testing.T) {
 	}
 }
 
-func TestNamesOutlastASlowOrFailedNameServer(t *testing.T) {
+func TestResolvedNamesSurviveSlowOrFailedDNS(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

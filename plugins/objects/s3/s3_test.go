@@ -158,7 +158,7 @@ func TestRequestsNameTheConfiguredHost(t *testing.T) {
 	}
 }
 
-func TestWrongEndpointIsNoMissingObject(t *testing.T) {
+func TestWrongEndpointIsNotReportedAsMissingObject(t *testing.T) {
 	s := serve(t, http.NotFound)
 	_, _, err := s.Get(t.Context(), "a", 0, 1)
 	expect(t, err, objects.ErrDenied, "tier.endpoint")
@@ -176,7 +176,7 @@ func TestGetRefusesAnIgnoredRange(t *testing.T) {
 	expect(t, err, nil, "requested range")
 }
 
-func TestOwnAuthorityNeedsItsFile(t *testing.T) {
+func TestPrivateCANeedsCAFile(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }))
 	defer server.Close()
 	expect(t, open(t, server.URL, "").Delete(t.Context(), "a"), objects.ErrDenied, "tier.ca_file")
@@ -199,7 +199,7 @@ func (roleService) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestMachineUsesTheSourceThatIsSetUp(t *testing.T) {
+func TestMachineCredentialsUseConfiguredSource(t *testing.T) {
 	for _, entry := range os.Environ() {
 		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "AWS_") {
 			t.Setenv(name, "")

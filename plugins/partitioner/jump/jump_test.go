@@ -6,7 +6,7 @@ import (
 )
 
 // The values are the ones by which other implementations check themselves, such as dgryski/go-jump.
-func TestBucketIsWhatOthersCompute(t *testing.T) {
+func TestBucketMatchesReferenceValues(t *testing.T) {
 	for _, tt := range []struct {
 		key     uint64
 		buckets int32

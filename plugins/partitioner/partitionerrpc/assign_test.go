@@ -160,7 +160,7 @@ func TestAnswersOfAnotherLengthOrNumberAreFound(t *testing.T) {
 	}
 }
 
-func TestALateCallLeavesTheOthersAlone(t *testing.T) {
+func TestLateCallDoesNotAffectOtherCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := connectRaw(t, rawServer{assign: func(stream grpc.BidiStreamingServer[partitionerpb.AssignRequest, partitionerpb.AssignResponse]) error {
 			late := uint64(0) // the first request is answered after the second
@@ -192,7 +192,7 @@ func TestALateCallLeavesTheOthersAlone(t *testing.T) {
 	})
 }
 
-func TestAHangingPluginIsAskedAgain(t *testing.T) {
+func TestHangingPluginIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		c, _ := connect(t, called{assign: func(ctx context.Context, r partitioner.AssignRequest, to []partition.ID) error {
@@ -236,7 +236,7 @@ func TestAPluginThatDoesNotReadEndsTheStream(t *testing.T) {
 	}
 }
 
-func TestAssignRefusesWhatIsTooMuch(t *testing.T) {
+func TestAssignRejectsOversizedRequest(t *testing.T) {
 	c, _ := connect(t, called{assign: byLength})
 	many := &partition.Keys{Lengths: make([]uint32, assignKeysMax+1)}
 	err := c.Assign(t.Context(), partitioner.AssignRequest{Partitions: 1, Keys: many}, make([]partition.ID, many.Len()))
@@ -248,7 +248,7 @@ func TestAssignRefusesWhatIsTooMuch(t *testing.T) {
 	}
 }
 
-func TestRequestsThatDoNotAddUpAreRefused(t *testing.T) {
+func TestInconsistentRequestsAreRejected(t *testing.T) {
 	impl := called{assign: func(context.Context, partitioner.AssignRequest, []partition.ID) error {
 		t.Error("the implementation was asked")
 		return nil
@@ -280,7 +280,7 @@ func TestAServerThatIsGoneIsUnavailable(t *testing.T) {
 	})
 }
 
-func TestCloseEndsCallsUnderWay(t *testing.T) {
+func TestCloseEndsCallsInFlight(t *testing.T) {
 	asked := make(chan struct{})
 	c, _ := connect(t, called{assign: func(ctx context.Context, _ partitioner.AssignRequest, _ []partition.ID) error {
 		close(asked)
@@ -306,7 +306,7 @@ func TestCloseEndsCallsUnderWay(t *testing.T) {
 	}
 }
 
-func TestCallsThatFallWithAStuckOneAreLateAndNotUnavailable(t *testing.T) {
+func TestCallsAbortedWithStuckCallAreLateNotUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := make(chan struct{}, 1)
 		c, _ := connectRaw(t, rawServer{assign: func(stream grpc.BidiStreamingServer[partitionerpb.AssignRequest, partitionerpb.AssignResponse]) error {

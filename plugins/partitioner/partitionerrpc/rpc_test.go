@@ -66,7 +66,7 @@ func each(ctx context.Context, c *Client, check func(name string, err error)) {
 	check("plan", err)
 }
 
-func TestLiesAreFound(t *testing.T) {
+func TestInvalidResponsesAreDetected(t *testing.T) {
 	good := partitioner.Description{Name: "liar", Version: "1"}
 	long := strings.Repeat("x", 1000)
 	for _, tc := range []struct {

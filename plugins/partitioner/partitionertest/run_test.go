@@ -54,7 +54,7 @@ func suite(t *testing.T, open func(t *testing.T) partitioner.Partitioner) {
 	}
 }
 
-func TestDirectly(t *testing.T) {
+func TestConformanceDirectly(t *testing.T) {
 	each(t, func(t *testing.T, name string, p partitioner.Partitioner) {
 		suite(t, func(t *testing.T) partitioner.Partitioner {
 			if d, err := p.Describe(t.Context()); err != nil || d.Name != name {
@@ -65,7 +65,7 @@ func TestDirectly(t *testing.T) {
 	})
 }
 
-func TestThroughPipe(t *testing.T) {
+func TestConformanceThroughPipe(t *testing.T) {
 	each(t, func(t *testing.T, _ string, p partitioner.Partitioner) {
 		Run(t, func(TB) partitioner.Partitioner { return throughPipe(t, p) })
 	})
@@ -80,7 +80,7 @@ func throughPipe(t testing.TB, p partitioner.Partitioner) *partitionerrpc.Client
 	return c
 }
 
-func TestAsProcess(t *testing.T) {
+func TestConformanceAsProcess(t *testing.T) {
 	each(t, func(t *testing.T, name string, _ partitioner.Partitioner) {
 		suite(t, func(t *testing.T) partitioner.Partitioner {
 			p, _ := startProcess(t, name)

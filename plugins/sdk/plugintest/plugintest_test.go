@@ -47,7 +47,7 @@ func failed(ctx context.Context, t *testing.T, kind, defect, match string) map[s
 	return found
 }
 
-func TestASoundPluginPasses(t *testing.T) {
+func TestCorrectPluginPasses(t *testing.T) {
 	for _, kind := range []string{sdk.KindPartitioner, sdk.KindMetadata, sdk.KindStorage} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -118,7 +118,7 @@ func TestRunEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestTheTesterIsATest(t *testing.T) {
+func TestTesterBehavesLikeTestingT(t *testing.T) {
 	var order []string
 	var dir string
 	failures := run(t.Context(), func(t *tester) {

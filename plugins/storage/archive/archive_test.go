@@ -161,7 +161,7 @@ func TestPowerLossAfterEveryCall(t *testing.T) {
 	}
 }
 
-func TestACallThatFailsIsNotAnswered(t *testing.T) {
+func TestFailedCallIsNotAcknowledged(t *testing.T) {
 	for _, after := range []bool{false, true} {
 		for n := 0; ; n++ {
 			dir := t.TempDir()
@@ -195,7 +195,7 @@ func TestACallThatFailsIsNotAnswered(t *testing.T) {
 	}
 }
 
-func TestAFullDiskIsDefinite(t *testing.T) {
+func TestFullDiskIsADefiniteFailure(t *testing.T) {
 	fsys := faultfs.New(vfs.OS())
 	dir := t.TempDir()
 	s := start(t, archive.Options{Data: dir, FS: fsys})
@@ -225,7 +225,7 @@ func TestAFullDiskIsDefinite(t *testing.T) {
 	}
 }
 
-func TestAnAnswerComesAfterObjectAndNameAreSynced(t *testing.T) {
+func TestAckFollowsSyncOfObjectAndDirectory(t *testing.T) {
 	fsys := faultfs.New(vfs.OS())
 	s := start(t, archive.Options{Data: t.TempDir(), FS: fsys})
 	w, _ := storagetest.NewSender(t, s, storagetest.Creating(storagetest.Part(), "a"))
@@ -240,7 +240,7 @@ func TestAnAnswerComesAfterObjectAndNameAreSynced(t *testing.T) {
 	}
 }
 
-func TestDamageIsNamedAndTouchesNothing(t *testing.T) {
+func TestDamageIsReportedAndFilesAreUnchanged(t *testing.T) {
 	for name, c := range map[string]struct {
 		spoil func(t *testing.T, f vfs.FS, dir string, objects []string)
 		want  error
@@ -307,7 +307,7 @@ type hands struct{ now time.Duration }
 func (h *hands) Wall() time.Time        { return time.Unix(1_700_000_000, 0).Add(h.now) }
 func (h *hands) Elapsed() time.Duration { return h.now }
 
-func TestObjectsGrowOldOverRestarts(t *testing.T) {
+func TestObjectsKeepAgingAcrossRestarts(t *testing.T) {
 	data, clock := t.TempDir(), &hands{}
 	s := start(t, archive.Options{Data: data, Clock: clock})
 	w, _ := storagetest.NewSender(t, s, storagetest.Creating(storagetest.Part(), "a"))

@@ -45,11 +45,11 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func TestEveryCallMayBeTheLast(t *testing.T) { crashEverywhere(t, script) }
+func TestRecoveryFromCrashAtEveryCall(t *testing.T) { crashEverywhere(t, script) }
 
-func TestEveryCallWithAJournalMayBeTheLast(t *testing.T) { crashEverywhere(t, journalScript) }
+func TestRecoveryFromCrashAtEveryCallWithJournal(t *testing.T) { crashEverywhere(t, journalScript) }
 
-func TestEveryCallOfAGrowingJournalMayBeTheLast(t *testing.T) { crashEverywhere(t, growthScript) }
+func TestRecoveryFromCrashAtEveryCallOfGrowingJournal(t *testing.T) { crashEverywhere(t, growthScript) }
 
 func crashEverywhere(t *testing.T, script func() []step) {
 	var points []point

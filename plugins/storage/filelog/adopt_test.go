@@ -146,7 +146,7 @@ func TestAdoptsALogThatEndsInFiller(t *testing.T) {
 	}
 }
 
-func TestEpochsAreGatheredWhereTheCheckpointIsMissing(t *testing.T) {
+func TestEpochsAreRebuiltWithoutCheckpoint(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	for id := range partition.ID(3) {
@@ -161,7 +161,7 @@ func TestEpochsAreGatheredWhereTheCheckpointIsMissing(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeAdopted(t *testing.T) {
+func TestAdoptRejectsUnsuitableLogs(t *testing.T) {
 	ctx := context.Background()
 	for name, c := range map[string]struct {
 		spoil func(t *testing.T, path string)

@@ -89,9 +89,9 @@ func TestOperatorPutsAQuarantinedPartitionBack(t *testing.T) {
 	}
 }
 
-// TestWhatIsSetAsideTwiceKeepsItsLogStart: a repaired copy is served from where the log began, over restarts, and what is to be
+// TestPartitionQuarantinedTwiceKeepsLogStart: a repaired copy is served from where the log began, over restarts, and what is to be
 // repaired is the newest of what was set aside.
-func TestWhatIsSetAsideTwiceKeepsItsLogStart(t *testing.T) {
+func TestPartitionQuarantinedTwiceKeepsLogStart(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	threeSegments(t, s)
@@ -125,8 +125,8 @@ func TestWhatIsSetAsideTwiceKeepsItsLogStart(t *testing.T) {
 	}
 }
 
-// TestASegmentThatIsGoneIsMissed: also where the recovery point has passed it, and no segment has to be scanned.
-func TestASegmentThatIsGoneIsMissed(t *testing.T) {
+// TestMissingSegmentIsDetected: also where the recovery point has passed it, and no segment has to be scanned.
+func TestMissingSegmentIsDetected(t *testing.T) {
 	for _, adopted := range []bool{false, true} {
 		dir := t.TempDir()
 		s := newStore(t, dir, nil)
@@ -143,8 +143,8 @@ func TestASegmentThatIsGoneIsMissed(t *testing.T) {
 	}
 }
 
-// TestADeletedTopicLeavesNothingOfWhatWasSetAside: one of the same name begins anew.
-func TestADeletedTopicLeavesNothingOfWhatWasSetAside(t *testing.T) {
+// TestTopicDeletionRemovesQuarantinedData: one of the same name begins anew.
+func TestTopicDeletionRemovesQuarantinedData(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	threeSegments(t, s)

@@ -34,8 +34,8 @@ func logBytesRead(fsys *faultfs.FS) (n int) {
 	return n
 }
 
-// TestRestartScansOnlyWhatWasNotNoted: a process is killed in the middle of much, a second after the last note.
-func TestRestartScansOnlyWhatWasNotNoted(t *testing.T) {
+// TestRestartScansOnlyAfterRecoveryPoint: a process is killed in the middle of much, a second after the last note.
+func TestRestartScansOnlyAfterRecoveryPoint(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
@@ -59,7 +59,7 @@ func TestRestartScansOnlyWhatWasNotNoted(t *testing.T) {
 	}
 }
 
-func TestCheckpointsThatAreOfNoUseCostOnlyTime(t *testing.T) {
+func TestUnusableCheckpointsOnlySlowRecovery(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
@@ -137,7 +137,7 @@ func flipAt(path string, at int64) error {
 	return os.WriteFile(path, b, 0o600)
 }
 
-func TestUnreadDamageBelowTheRecoveryPointIsTheReadersToFind(t *testing.T) {
+func TestUnreadDamageBelowRecoveryPointIsLeftToReader(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
@@ -157,8 +157,8 @@ func TestUnreadDamageBelowTheRecoveryPointIsTheReadersToFind(t *testing.T) {
 	}
 }
 
-// TestRecoveryPointIsLoweredBeforeACut: else a crash in between would leave a log that ends below what it is to have.
-func TestRecoveryPointIsLoweredBeforeACut(t *testing.T) {
+// TestRecoveryPointIsLoweredBeforeTruncation: else a crash in between would leave a log that ends below what it is to have.
+func TestRecoveryPointIsLoweredBeforeTruncation(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
@@ -197,7 +197,7 @@ func TestRecoveryPointIsLoweredBeforeACut(t *testing.T) {
 	}
 }
 
-func TestDeletedPartitionLeavesTheCheckpoints(t *testing.T) {
+func TestDeletedPartitionIsRemovedFromCheckpoints(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	ctx := context.Background()
@@ -228,7 +228,7 @@ func TestDeletedPartitionLeavesTheCheckpoints(t *testing.T) {
 	}
 }
 
-func TestLogStartIsDurableBeforeAnythingGoes(t *testing.T) {
+func TestLogStartIsDurableBeforeSegmentsAreDeleted(t *testing.T) {
 	dir := t.TempDir()
 	fsys := faultfs.New(vfs.OS())
 	s := newStore(t, dir, fsys)
@@ -273,7 +273,7 @@ func TestLogStartIsDurableBeforeAnythingGoes(t *testing.T) {
 	}
 }
 
-func TestLogStartAboveTheEndIsAnEmptyLogThere(t *testing.T) {
+func TestLogStartAboveEndOpensEmptyLog(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))

@@ -89,7 +89,7 @@ func stop(t *testing.T, s *filelog.Store) {
 	}
 }
 
-func TestIndexesAreKafkas(t *testing.T) {
+func TestIndexesMatchKafkaFormat(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
@@ -113,7 +113,7 @@ func TestIndexesAreKafkas(t *testing.T) {
 	}
 }
 
-func TestIndexesAreMadeInRecovery(t *testing.T) {
+func TestRecoveryBuildsIndexes(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
@@ -195,7 +195,7 @@ func TestEveryPrefixOfBothIndexes(t *testing.T) {
 	}
 }
 
-func TestIndexesThatLieAreMadeAgain(t *testing.T) {
+func TestWrongIndexesAreRebuilt(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))

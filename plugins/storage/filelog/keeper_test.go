@@ -61,7 +61,7 @@ func TestParkedPartitionThatChangedIsScanned(t *testing.T) {
 	}
 }
 
-func TestTruncationNeedsToKnowWhereTheLogEnds(t *testing.T) {
+func TestTruncateFailsIfLogEndIsUnknown(t *testing.T) {
 	s := newStore(t, t.TempDir(), nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
 	fill(w, 3, 10)
@@ -93,8 +93,8 @@ func TestDamagedAdoptedBelowAllowsGapsAnywhere(t *testing.T) {
 	}
 }
 
-// TestCallsBesideEachOther writes, rolls and notes while others locate, expire and trim.
-func TestCallsBesideEachOther(t *testing.T) {
+// TestWritesRunConcurrentlyWithLocateAndTrim writes, rolls and notes while others locate, expire and trim.
+func TestWritesRunConcurrentlyWithLocateAndTrim(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -181,8 +181,8 @@ func (f *interrupted) Open(path string, flag vfs.Flag) (vfs.File, error) {
 	return f.FS.Open(path, flag)
 }
 
-// TestATruncationDoesNotHideWhatItLeaves from who was just looking for it.
-func TestATruncationDoesNotHideWhatItLeaves(t *testing.T) {
+// TestLookupDuringTruncationFindsKeptRecords truncates the log in the middle of a lookup.
+func TestLookupDuringTruncationFindsKeptRecords(t *testing.T) {
 	fsys := &interrupted{FS: vfs.OS()}
 	s := newStore(t, t.TempDir(), fsys)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))

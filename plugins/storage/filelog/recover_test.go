@@ -116,7 +116,7 @@ func TestDamageAtEveryByte(t *testing.T) {
 	}
 }
 
-func TestTornOrDirty(t *testing.T) {
+func TestRecoveryClassifiesCutAsTornOrDirty(t *testing.T) {
 	big := strings.Repeat("x", 3<<20)
 	kept := storagetest.Batch(0, 1, 7, "kept")
 	for name, c := range map[string]struct {
@@ -150,9 +150,9 @@ func TestTornOrDirty(t *testing.T) {
 	}
 }
 
-// TestDamageIsToldFromATornEnd: while the machine stays up, a process that is killed leaves the beginning of what it wrote. All else
+// TestRecoveryDistinguishesDamageFromTornEnd: while the machine stays up, a process that is killed leaves the beginning of what it wrote. All else
 // has been whole, and was acknowledged.
-func TestDamageIsToldFromATornEnd(t *testing.T) {
+func TestRecoveryDistinguishesDamageFromTornEnd(t *testing.T) {
 	first := storagetest.Batch(0, 1, 7, "one", "two")
 	last := storagetest.Batch(2, 1, 7, "three")
 	whole := append(bytes.Clone(first), last...)
@@ -192,8 +192,8 @@ func TestDamageIsToldFromATornEnd(t *testing.T) {
 	}
 }
 
-// TestFillerIsNoCut: what a core wrote behind the end for records to come is taken off without a word, unless records were there.
-func TestFillerIsNoCut(t *testing.T) {
+// TestRemovedFillerIsNotReportedAsCut: what a core wrote behind the end for records to come is taken off without a word, unless records were there.
+func TestRemovedFillerIsNotReportedAsCut(t *testing.T) {
 	filler := func(n int) []byte { return bytes.Repeat([]byte{kafkalog.Filler}, n) }
 	for name, c := range map[string]struct {
 		tail []byte
@@ -304,7 +304,7 @@ func truncate(t *testing.T, path string, size int64) {
 	}
 }
 
-func TestSealedSegmentThatLostItsEnd(t *testing.T) {
+func TestRecoveryHandlesTruncatedSealedSegment(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))

@@ -157,8 +157,8 @@ type volatileFS struct {
 func (f volatileFS) Volume(string) (vfs.Volume, error) { return vfs.Volume{Volatile: f.volatile}, nil }
 func (f volatileFS) Allocate(vfs.File, int64) error    { return errors.ErrUnsupported }
 
-// TestAPartitionThatEndsTheProcessIsSetAside lets the process die while it opens one partition, twice.
-func TestAPartitionThatEndsTheProcessIsSetAside(t *testing.T) {
+// TestPartitionThatCrashesPluginIsQuarantined lets the process die while it opens one partition, twice.
+func TestPartitionThatCrashesPluginIsQuarantined(t *testing.T) {
 	for _, deaths := range []int{1, 2} {
 		dir := t.TempDir()
 		s := newStore(t, dir, nil)
@@ -203,7 +203,7 @@ func TestAPartitionThatEndsTheProcessIsSetAside(t *testing.T) {
 	}
 }
 
-func TestAFailedOpenIsNoDeath(t *testing.T) {
+func TestFailedOpenDoesNotCountAsCrash(t *testing.T) {
 	dir := t.TempDir()
 	fsys := faultfs.New(vfs.OS())
 	s := newStore(t, dir, fsys)
@@ -285,7 +285,7 @@ func (l *lines) String() string {
 	return l.text.String()
 }
 
-func TestRecoverySaysHowFarItIs(t *testing.T) {
+func TestRecoveryReportsProgress(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	p := plant(t, dir, partition.ID(2), nil)
@@ -325,7 +325,7 @@ func TestRecoverySaysHowFarItIs(t *testing.T) {
 	})
 }
 
-func TestStartWithoutSpaceOrReserveSaysWhatToDo(t *testing.T) {
+func TestStartWithoutSpaceOrReserveGivesAdvice(t *testing.T) {
 	fsys := faultfs.New(vfs.OS())
 	fsys.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Create, ".generation.tmp"), Times: -1, Err: syscall.ENOSPC})
 	_, err := filelog.New(filelog.Options{Data: t.TempDir(), FS: fsys})

@@ -81,8 +81,8 @@ func TestStampsOfSegmentsThatAreGoneAreDropped(t *testing.T) {
 	}
 }
 
-// TestTornStampIsOfNow damages the last line, as a power loss does.
-func TestTornStampIsOfNow(t *testing.T) {
+// TestSegmentWithTornStampCountsAsNew damages the last line, as a power loss does.
+func TestSegmentWithTornStampCountsAsNew(t *testing.T) {
 	for name, damage := range map[string]func(b []byte) []byte{
 		"cut":     func(b []byte) []byte { return b[:len(b)-5] },
 		"flipped": func(b []byte) []byte { b[len(b)-12] ^= 1; return b },

@@ -136,7 +136,7 @@ func TestEveryMissingParentIsSynced(t *testing.T) {
 	}
 }
 
-func TestStartRemovesOnlyWhatTheStoreMade(t *testing.T) {
+func TestStartRemovesOnlyStoresOwnFiles(t *testing.T) {
 	dir := t.TempDir()
 	const id = "0123456789abcdef0123456789abcdef"
 	for _, d := range []string{"tmp/" + id + "-2", "tmp/thesis", "trash/" + id + "-4", "trash/" + id + "-4.2", "trash/photos-2", "quarantine/keep.me"} {
@@ -183,7 +183,7 @@ func TestTrashThatStaysIsReported(t *testing.T) {
 	eventually(t, "trash empty", func() bool { return len(names(t, filepath.Join(dir, "trash"))) == 0 })
 }
 
-func TestCanaryIsMadeAgain(t *testing.T) {
+func TestCanaryIsRecreated(t *testing.T) {
 	dir := t.TempDir()
 	canary := filepath.Join(dir, "logs", ".canary")
 	if err := newStore(t, dir, nil).Stop(); err != nil {
@@ -298,7 +298,7 @@ func TestRollWithoutASpare(t *testing.T) {
 	}
 }
 
-func TestFullDisk(t *testing.T) {
+func TestFullDiskFailsCreateRollAndRecoveryCleanly(t *testing.T) {
 	dir := t.TempDir()
 	fsys := faultfs.New(vfs.OS())
 	s := newStore(t, dir, fsys)
@@ -429,7 +429,7 @@ func TestLentFileUnwraps(t *testing.T) {
 	}
 }
 
-func TestStartOnADiskThatFails(t *testing.T) {
+func TestStartReportsDiskErrors(t *testing.T) {
 	for at := 0; ; at++ {
 		fsys := faultfs.New(vfs.OS())
 		fsys.Inject(faultfs.Fault{Match: faultfs.Changing, Skip: at, Err: syscall.ENOSPC})
@@ -660,7 +660,7 @@ func TestLeaderEpochs(t *testing.T) {
 	checkpoint("0\n3\n1 0\n4 1\n5 3\n")
 }
 
-func TestIndexThatLies(t *testing.T) {
+func TestReadSurvivesWrongIndex(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))

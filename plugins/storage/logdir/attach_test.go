@@ -29,7 +29,7 @@ func (s *slowProbe) Probe(f vfs.File) error {
 	return s.FS.Probe(f)
 }
 
-func TestPluginThatRestartsBesideASyncFencesNothing(t *testing.T) {
+func TestPluginRestartDuringSyncFencesNothing(t *testing.T) {
 	b := newBench(t)
 	fs := &slowProbe{FS: b.fs, entered: make(chan struct{}), goOn: make(chan struct{})}
 	d := logdir.NewDir(logdir.Options{FS: fs, Instance: "core-2"})

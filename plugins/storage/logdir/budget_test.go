@@ -46,8 +46,8 @@ func TestDirectoriesShareOneBudget(t *testing.T) {
 	eventually(t, "three segments are open at most", func() bool { return a.descriptors()+b.descriptors() <= 3 })
 }
 
-// TestADirectoryThatIsFencedHoldsUpNoOther has the least recently used logs where nothing can be parked.
-func TestADirectoryThatIsFencedHoldsUpNoOther(t *testing.T) {
+// TestFencedDirectoryDoesNotBlockOthers has the least recently used logs where nothing can be parked.
+func TestFencedDirectoryDoesNotBlockOthers(t *testing.T) {
 	shared := logdir.NewBudget(3)
 	a, b := newBench(t).sharing(shared), newBench(t).sharing(shared)
 	set := logdir.Settings{SegmentBytes: 1 << 20}

@@ -48,7 +48,7 @@ func TestExtentsHoldWholeBatchesWithinTheirBounds(t *testing.T) {
 	}
 }
 
-func TestExtentIsSentAsItLies(t *testing.T) {
+func TestExtentIsSentAsStored(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	for i := range 100 {

@@ -11,8 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// TestAFetchFindsALogThatIsBeingCut: there is a moment without segments.
-func TestAFetchFindsALogThatIsBeingCut(t *testing.T) {
+// TestFetchFindsLogDuringTruncation: there is a moment without segments.
+func TestFetchFindsLogDuringTruncation(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	mustAdd(t, l, "a")

@@ -228,7 +228,7 @@ func TestOpenedLogReadsWhatAnotherCoreWrote(t *testing.T) {
 	want(t, read(t, l, 19), "v19", "more")
 }
 
-func TestAppendsGoOnWithoutAStoreUntilTheLogRolls(t *testing.T) {
+func TestAppendsContinueWithoutAStoreUntilTheLogRolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		l := b.open(true, 300)
@@ -382,7 +382,7 @@ func (b *bench) freshStore() *filelog.Store {
 	return s
 }
 
-func TestStoreThatDiesInARollIsAskedAgain(t *testing.T) {
+func TestRollIsRetriedAfterStoreDies(t *testing.T) {
 	for name, after := range map[string]bool{"before it": false, "after it": true} {
 		t.Run(name, func(t *testing.T) {
 			b := newBench(t)
@@ -512,7 +512,7 @@ func TestAgedSegmentIsRolledAndAnEmptyOneNever(t *testing.T) {
 	want(t, read(t, l, 0), "a", "b")
 }
 
-func TestDamageIsNamedAndPassedOver(t *testing.T) {
+func TestDamageIsReportedAndSkipped(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	mustAdd(t, l, "a")
@@ -576,7 +576,7 @@ func TestReadErrorIsDamageOfThatPlaceOnly(t *testing.T) {
 	mustAdd(t, l, "b")
 }
 
-func TestWhatTheStoreSaysIsChecked(t *testing.T) {
+func TestStoreResponsesAreValidated(t *testing.T) {
 	lies := map[string]func(*storage.Opened){
 		"no descriptor": func(o *storage.Opened) { o.Lease.File = nil },
 		"position":      func(o *storage.Opened) { o.Lease.Position += 10 },

@@ -52,7 +52,7 @@ func (b *bench) descriptors() (n int) {
 	return n
 }
 
-func TestManyPartitionsLiveOnFewDescriptors(t *testing.T) {
+func TestManyPartitionsShareFewDescriptors(t *testing.T) {
 	b := newBench(t) // two descriptors
 	logs := b.openMany(12, true, logdir.Settings{SegmentBytes: 300})
 	for round := range 6 {
@@ -76,7 +76,7 @@ func TestManyPartitionsLiveOnFewDescriptors(t *testing.T) {
 	}
 }
 
-func TestReaderOfAParkedLogGoesOnWhereItStood(t *testing.T) {
+func TestReaderOfParkedLogResumesAtItsOffset(t *testing.T) {
 	b := newBench(t)
 	logs := b.openMany(5, true, logdir.Settings{SegmentBytes: 1 << 20})
 	ctx := context.Background()

@@ -36,7 +36,7 @@ func (s lookedUpLast) Locate(context.Context, storage.LocateRequest) (storage.Ex
 	return storage.Extent{}, fmt.Errorf("%w: locate", storage.ErrGone)
 }
 
-func TestAReaderOutlivesThePluginThatItAsks(t *testing.T) {
+func TestReaderSurvivesPluginExitDuringLookup(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	mustAdd(t, l, "a")

@@ -62,7 +62,7 @@ func behind(more ...string) []string {
 	return append([]string{"a", strings.Repeat("x", large), "b"}, more...)
 }
 
-func TestBlocksAheadAreGivenBack(t *testing.T) {
+func TestPreallocatedBlocksAreReleased(t *testing.T) {
 	for name, end := range map[string]func(*bench, *logdir.Log) error{
 		"at seal": func(b *bench, l *logdir.Log) error {
 			eventually(b.t, "it is rolled", func() bool { // which does nothing when another call seems to be under way
@@ -113,7 +113,7 @@ func TestBlocksAheadAreGivenBack(t *testing.T) {
 	}
 }
 
-func TestALogIsCutWhereItEnds(t *testing.T) {
+func TestTruncateAtEndOfPreallocatedLogKeepsRecords(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, roomy)
 	b.mustBeAhead(l)
@@ -134,7 +134,7 @@ func TestBlocksThatCannotBeReleasedDoNotPreventARoll(t *testing.T) {
 	want(t, read(t, l, 0), behind("c")...)
 }
 
-func TestBlocksAheadGrowAndEndWithTheSegment(t *testing.T) {
+func TestPreallocationGrowsUpToSegmentSize(t *testing.T) {
 	b := newBench(t)
 	const segment = 5 << 20
 	l := b.open(true, segment)
@@ -176,7 +176,7 @@ func TestRefusedPreallocationIsNoError(t *testing.T) {
 	}
 }
 
-func TestAFullDiskGetsBackWhatOthersHaveAhead(t *testing.T) {
+func TestFullDiskReclaimsPreallocationOfOtherLogs(t *testing.T) {
 	b := newBench(t)
 	logs := b.openMany(2, true, logdir.Settings{SegmentBytes: roomy})
 	b.mustBeAhead(logs...)
@@ -203,7 +203,7 @@ func TestSmallPartitionsHoldNoMoreThanTheirBlocks(t *testing.T) {
 	}
 }
 
-func TestIdlePartitionGivesBlocksBack(t *testing.T) {
+func TestIdlePartitionReleasesBlocks(t *testing.T) {
 	b := newBench(t)
 	l := b.openMany(1, true, logdir.Settings{SegmentBytes: roomy})[0]
 	b.mustBeAhead(l)

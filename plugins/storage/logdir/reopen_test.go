@@ -68,7 +68,7 @@ func upAgain(t *testing.T, l *logdir.Log) {
 	eventually(t, "the log is back", func() bool { return l.Stats().Down == nil })
 }
 
-func TestALogThatHadNoAnswerInReadoptionKeepsWhatItHolds(t *testing.T) {
+func TestLogKeepsItsLeaseAfterUnansweredReadoption(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	mustAdd(t, l, "a")
@@ -104,7 +104,7 @@ func TestALogThatHadNoAnswerInReadoptionKeepsWhatItHolds(t *testing.T) {
 	}
 }
 
-func TestALogThatWasRefusedInReadoptionIsTriedAgain(t *testing.T) {
+func TestRefusedReadoptionIsRetried(t *testing.T) {
 	for name, refusal := range map[string]error{
 		"an error": errors.New("the moon is full"), "full": storage.ErrFull, "set aside": storage.ErrQuarantined, "missing": storage.ErrDataMissing,
 	} {
@@ -133,8 +133,8 @@ func TestALogThatWasRefusedInReadoptionIsTriedAgain(t *testing.T) {
 	}
 }
 
-// TestWhatTheStoreDeniesIsNotAdopted: neither by trying again, nor by another plugin.
-func TestWhatTheStoreDeniesIsNotAdopted(t *testing.T) {
+// TestDeniedAdoptionIsNotRetried: neither by trying again, nor by another plugin.
+func TestDeniedAdoptionIsNotRetried(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	mustAdd(t, l, "a")
@@ -166,7 +166,7 @@ func TestWhatTheStoreDeniesIsNotAdopted(t *testing.T) {
 	}
 }
 
-func TestAPluginIsNotAskedAgainForWhatItLiedAbout(t *testing.T) {
+func TestInvalidResponseIsNotRetriedOnSamePlugin(t *testing.T) {
 	b := newBench(t)
 	open := func() error {
 		l, _, err := b.dir.Open(context.Background(), part, logdir.OpenOptions{Create: true, Settings: logdir.Settings{SegmentBytes: 1 << 20}})
@@ -190,7 +190,7 @@ func TestAPluginIsNotAskedAgainForWhatItLiedAbout(t *testing.T) {
 	}
 }
 
-func TestAPluginThatHoldsWhatNobodyKnowsOfIsEnded(t *testing.T) {
+func TestPluginHoldingUnknownLeaseIsKilled(t *testing.T) {
 	b := newBench(t)
 	open := func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -222,7 +222,7 @@ func TestAPluginThatHoldsWhatNobodyKnowsOfIsEnded(t *testing.T) {
 	}
 }
 
-func TestADeletionWaitsForNoOpenThatHadNoAnswer(t *testing.T) {
+func TestDeleteDoesNotWaitForUnansweredOpen(t *testing.T) {
 	b := newBench(t)
 	r, killed := reluctantStore(b, always(fmt.Errorf("%w: open", storage.ErrNoAnswer)))
 	if _, _, err := b.dir.Open(context.Background(), part, logdir.OpenOptions{Create: true}); !errors.Is(err, storage.ErrNoAnswer) {
@@ -240,9 +240,9 @@ func TestADeletionWaitsForNoOpenThatHadNoAnswer(t *testing.T) {
 	}
 }
 
-// TestASegmentThatIsSaidToBeEndlessIsDamage: whatever a store says of a segment's size, what is read is bounded by the
+// TestImpossibleSegmentSizeIsReportedAsDamage: whatever a store says of a segment's size, what is read is bounded by the
 // file.
-func TestASegmentThatIsSaidToBeEndlessIsDamage(t *testing.T) {
+func TestImpossibleSegmentSizeIsReportedAsDamage(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 200)
 	for i := range 4 {
@@ -299,8 +299,8 @@ func endsOver(b *bench, which storage.Partition, says func(storage.OpenRequest) 
 	return ends
 }
 
-// TestAStoreThatNeverOpensAPartitionIsEndedEverMoreSeldom has one partition that hangs for ever, and one that is well.
-func TestAStoreThatNeverOpensAPartitionIsEndedEverMoreSeldom(t *testing.T) {
+// TestStoreThatNeverOpensPartitionIsKilledWithBackoff has one partition that hangs for ever, and one that is well.
+func TestStoreThatNeverOpensPartitionIsKilledWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		well := b.open(true, 1<<20)
@@ -337,8 +337,8 @@ func TestAStoreThatNeverOpensAPartitionIsEndedEverMoreSeldom(t *testing.T) {
 	})
 }
 
-// TestAStoreThatHoldsAPartitionForNobodyIsEndedEverMoreSeldom has one that says LEASE_HELD of a partition for ever.
-func TestAStoreThatHoldsAPartitionForNobodyIsEndedEverMoreSeldom(t *testing.T) {
+// TestStoreWithOrphanedLeaseIsKilledWithBackoff has one that says LEASE_HELD of a partition for ever.
+func TestStoreWithOrphanedLeaseIsKilledWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.open(true, 1<<20)

@@ -135,7 +135,7 @@ func TestLoweredRetentionKeepsTheNewestRecords(t *testing.T) {
 	}
 }
 
-func TestTrimMovesTheLogStartAndLetsOldSegmentsGo(t *testing.T) {
+func TestTrimMovesLogStartAndDeletesOldSegments(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 200)
 	for i := range 20 {
@@ -221,7 +221,7 @@ func TestTrimWithoutAnswerTakesEffectAtTheNextPlugin(t *testing.T) {
 	}
 }
 
-func TestRetentionByBytesTakesWholeSegments(t *testing.T) {
+func TestRetentionByBytesDeletesWholeSegments(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1000)
 	const n = 100

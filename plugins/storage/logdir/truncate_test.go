@@ -127,7 +127,7 @@ func TestTruncateThatFailsAtAnyCallLeavesAWholeLog(t *testing.T) {
 	}
 }
 
-func TestTruncateRefusesWhatNoStoreCanDo(t *testing.T) {
+func TestTruncateRejectsInvalidArguments(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	mustAdd(t, l, "a", "b")
@@ -152,7 +152,7 @@ func TestTruncateRefusesWhatNoStoreCanDo(t *testing.T) {
 	want(t, read(t, l, 0), "a", "b", "e", "f", "g")
 }
 
-func TestTruncateTakesTheEndAndItsReadersKeepTheirs(t *testing.T) {
+func TestTruncateRemovesTailWithoutBreakingReaders(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 300)
 	for i := range 20 {

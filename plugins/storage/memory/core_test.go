@@ -65,7 +65,7 @@ func read(t *testing.T, l *logdir.Log) int {
 	}
 }
 
-func TestTheCoreKeepsEverySegmentOverTheStoresLives(t *testing.T) {
+func TestCoreKeepsEverySegmentAcrossStoreRestarts(t *testing.T) {
 	dir := t.TempDir()
 	s := start(t, dir, room)
 	d := core(t, s)
@@ -121,7 +121,7 @@ func TestASegmentTakesNoMoreRecordsThanItsFloorCovers(t *testing.T) {
 	}
 }
 
-func TestAFullStoreIsDefiniteAndClosesNobodyElseOut(t *testing.T) {
+func TestFullStoreRejectsLargeAppendAndAcceptsSmallOne(t *testing.T) {
 	d := core(t, start(t, t.TempDir(), 64<<10))
 	l := openLog(t, d, logdir.Settings{SegmentBytes: 40_000})
 	put(t, l, string(make([]byte, 30_000)))

@@ -33,7 +33,7 @@ func rolled(t *testing.T, s *memory.Store, n int) *storagetest.Writer {
 	return w
 }
 
-func TestALogOutlivesItsStoreInTheHandsOfTheCore(t *testing.T) {
+func TestLogHeldByCoreSurvivesStoreRestart(t *testing.T) {
 	dir := t.TempDir()
 	w := rolled(t, start(t, dir, room), 3)
 	for life := range 3 {
@@ -52,7 +52,7 @@ func TestALogOutlivesItsStoreInTheHandsOfTheCore(t *testing.T) {
 	}
 }
 
-func TestWhatWasTrimmedStaysTrimmedOverTheStoresLife(t *testing.T) {
+func TestTrimSurvivesStoreRestart(t *testing.T) {
 	s := start(t, t.TempDir(), room)
 	rolled(t, s, 4)
 	ctx := context.Background()
@@ -95,7 +95,7 @@ func TestTruncatesBetweenBatches(t *testing.T) {
 	}
 }
 
-func TestOffsetsAreNeverGivenTwice(t *testing.T) {
+func TestOffsetsAreNeverReused(t *testing.T) {
 	dir := t.TempDir()
 	last := offset(0)
 	for life := range 6 {
@@ -121,7 +121,7 @@ func TestOffsetsAreNeverGivenTwice(t *testing.T) {
 	}
 }
 
-func TestTheCapIsKept(t *testing.T) {
+func TestMemoryCapIsEnforced(t *testing.T) {
 	s := start(t, t.TempDir(), 3<<20) // a segment of the suite has 1 MiB
 	ctx := context.Background()
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "a"))
@@ -172,7 +172,7 @@ func openOnce(ctx context.Context, s *memory.Store, p storage.Partition) (storag
 	return o, err
 }
 
-func TestWhatIsHeldIsTakenWhateverTheCapSays(t *testing.T) {
+func TestHeldSegmentsAreAdoptedBeyondCap(t *testing.T) {
 	dir := t.TempDir()
 	w := rolled(t, start(t, dir, room), 3)
 	s := start(t, dir, 1<<20)
@@ -183,7 +183,7 @@ func TestWhatIsHeldIsTakenWhateverTheCapSays(t *testing.T) {
 	w.Append("on")
 }
 
-func TestWhatIsHeldHasToBeWhatCameWithIt(t *testing.T) {
+func TestHeldSegmentsMustMatchTheirFiles(t *testing.T) {
 	dir := t.TempDir()
 	w := rolled(t, start(t, dir, room), 2)
 	s := start(t, dir, room)
@@ -281,7 +281,7 @@ func TestNoSegmentIsLentWithoutItsFloor(t *testing.T) {
 	w.Append("one")
 }
 
-func TestRetentionTakesWhatIsOldAndWhatIsTooMuch(t *testing.T) {
+func TestRetentionDeletesByAgeAndSize(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	s, err := memory.New(memory.Options{Data: t.TempDir(), Cap: room, Now: func() time.Time { return now }})
 	if err != nil {

@@ -23,7 +23,7 @@ func truncated() storage.Opened {
 	}
 }
 
-func TestKeeperTravels(t *testing.T) {
+func TestKeeperCallsRoundTrip(t *testing.T) {
 	f := &fake{dir: t.TempDir(), lends: true}
 	c, _ := connect(t, f)
 	ctx := context.Background()
@@ -68,7 +68,7 @@ func TestKeeperTravels(t *testing.T) {
 	}
 }
 
-func TestKeepersAnswersThatCannotBeRight(t *testing.T) {
+func TestInvalidKeeperResponsesAreRejected(t *testing.T) {
 	f := &fake{dir: t.TempDir(), lends: true}
 	c, _ := connect(t, f)
 	ctx := context.Background()
@@ -110,9 +110,9 @@ func TestKeepersAnswersThatCannotBeRight(t *testing.T) {
 	}
 }
 
-// TestOpenLivesOnProgress: an open takes several times its patience and is waited for while its figures change; when
+// TestProgressExtendsOpenDeadline: an open takes several times its patience and is waited for while its figures change; when
 // they stay the same it is given up.
-func TestOpenLivesOnProgress(t *testing.T) {
+func TestProgressExtendsOpenDeadline(t *testing.T) {
 	f := &fake{dir: t.TempDir(), lends: true, steps: make(chan storage.Progress)}
 	f.opened = storage.Opened{Lease: storage.Lease{Epoch: 1, Base: 0, Next: 1, Position: 70}}
 	c, _ := connect(t, f)
@@ -171,7 +171,7 @@ func (m *muteStream) Recv() (*storagepb.OpenResponse, error) {
 	return next, nil
 }
 
-func TestOpensThatEndOddly(t *testing.T) {
+func TestMalformedOpenStreamsAreRejected(t *testing.T) {
 	core, _ := pair(t)
 	for name, answers := range map[string][]*storagepb.OpenResponse{
 		"nothing":           nil,

@@ -226,7 +226,7 @@ func TestErrorsKeepTheirIdentity(t *testing.T) {
 	}
 }
 
-func TestEveryFieldTravels(t *testing.T) {
+func TestEveryFieldRoundTrips(t *testing.T) {
 	f := &fake{
 		dir: t.TempDir(), lends: true,
 		opened: storage.Opened{
@@ -325,7 +325,7 @@ func openDescriptors(t *testing.T) int {
 	return len(entries)
 }
 
-func TestAnswersThatCannotBeRight(t *testing.T) {
+func TestInvalidResponsesAreRejected(t *testing.T) {
 	f := &fake{dir: t.TempDir(), lends: true}
 	c, _ := connect(t, f)
 	good := storage.Opened{
@@ -387,7 +387,7 @@ func TestAnswersThatCannotBeRight(t *testing.T) {
 	}
 }
 
-func TestRollsAndExtentsThatCannotBeRight(t *testing.T) {
+func TestInvalidRollsAndExtentsAreRejected(t *testing.T) {
 	f := &fake{dir: t.TempDir(), lends: true}
 	c, _ := connect(t, f)
 	ctx := context.Background()
@@ -648,7 +648,7 @@ func TestTheSocketIsDrainedWhateverHappens(t *testing.T) {
 	}
 }
 
-func TestSocketThatEnds(t *testing.T) {
+func TestTakeFailsAfterSocketCloses(t *testing.T) {
 	core, plugin := pair(t)
 	file, err := os.Open(os.DevNull)
 	if err != nil {
@@ -674,7 +674,7 @@ func TestSocketThatEnds(t *testing.T) {
 	}
 }
 
-func TestDescriptorThatIsNoSocket(t *testing.T) {
+func TestNonSocketDescriptorIsRejected(t *testing.T) {
 	file, err := os.CreateTemp(t.TempDir(), "f")
 	if err != nil {
 		t.Fatal(err)
@@ -696,7 +696,7 @@ func TestDescriptorThatIsNoSocket(t *testing.T) {
 	}
 }
 
-func TestNoDescriptorsLeft(t *testing.T) {
+func TestDescriptorExhaustionIsReported(t *testing.T) {
 	core, plugin := pair(t)
 	file, err := os.Open(os.DevNull)
 	if err != nil {

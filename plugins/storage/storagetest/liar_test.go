@@ -221,7 +221,7 @@ func honest(t *testing.T, l *logdir.Log) {
 	}
 }
 
-func TestLiesAtAnOpenStopThatPartition(t *testing.T) {
+func TestInvalidOpenResponseStopsOnePartition(t *testing.T) {
 	for lie, want := range map[string]error{
 		"a wrong offset": storagerpc.ErrBadAnswer, "a wrong position": storage.ErrBadAnswer, "another partition": storage.ErrBadAnswer,
 		"a wrong count": storagerpc.ErrBadAnswer, "another inode": storage.ErrBadAnswer, "no descriptor": storagerpc.ErrBadAnswer,
@@ -249,7 +249,7 @@ func TestLiesAtAnOpenStopThatPartition(t *testing.T) {
 	}
 }
 
-func TestLiesAtARoll(t *testing.T) {
+func TestInvalidRollResponseFailsAppend(t *testing.T) {
 	for _, lie := range []string{"a crash", "a hang", "a late answer", "a roll to elsewhere", "a roll into the same file"} {
 		t.Run(lie, func(t *testing.T) {
 			t.Parallel()
@@ -291,7 +291,7 @@ func TestLiesAtARoll(t *testing.T) {
 	}
 }
 
-func TestLiesAboutWhereThingsLie(t *testing.T) {
+func TestInvalidLocationsAreDetected(t *testing.T) {
 	for lie, named := range map[string]func(error) bool{
 		"an extent beyond the file": func(err error) bool {
 			var damage *logdir.CorruptError

@@ -211,7 +211,7 @@ func TestADeadProcessIsUnavailable(t *testing.T) {
 	w.Append("two") // what is lent stays lent
 }
 
-func TestAStoppedProcessMeetsTheDeadline(t *testing.T) {
+func TestCallToStoppedProcessTimesOut(t *testing.T) {
 	c := startChild(t, t.TempDir())
 	defer c.close(t)
 	if _, err := c.store.Locate(context.Background(), storage.LocateRequest{Partition: storagetest.Part()}); !errors.Is(err, storage.ErrNotOpen) {
@@ -233,9 +233,9 @@ func TestAStoppedProcessMeetsTheDeadline(t *testing.T) {
 	c.kill(t)
 }
 
-// TestKilledAgainAndAgain kills the process at moments of no choosing while it rolls, notes and opens, and re-adopts or
+// TestRecordsSurviveRepeatedKills kills the process at moments of no choosing while it rolls, notes and opens, and re-adopts or
 // recovers; everything written stays.
-func TestKilledAgainAndAgain(t *testing.T) {
+func TestRecordsSurviveRepeatedKills(t *testing.T) {
 	dir := t.TempDir()
 	c := startChild(t, dir)
 	w, _ := storagetest.NewWriter(t, c.store, storagetest.Creating(storagetest.Part(), "a"))

@@ -60,7 +60,7 @@ func soon(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-func TestALogThatWasRefusedInAdoptionIsTriedAgain(t *testing.T) {
+func TestRefusedAdoptionIsRetried(t *testing.T) {
 	for name, why := range map[string]error{"an error": errors.New("the moon is full"), "missing": storage.ErrDataMissing} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -84,7 +84,7 @@ func TestALogThatWasRefusedInAdoptionIsTriedAgain(t *testing.T) {
 	}
 }
 
-func TestAPluginThatDoesNotAnswerIsNotAskedTwice(t *testing.T) {
+func TestUnresponsivePluginIsNotRetried(t *testing.T) {
 	m := newMachine(t, newFakeStore())
 	l := m.open(0)
 	put(t, l, "one")
@@ -110,8 +110,8 @@ func TestAStoreThatRefusesOneLogServesTheOthers(t *testing.T) {
 	}
 }
 
-// TestAStoreThatNeverOpensAPartitionGoesOn: it is ended for it once, and its successor is left to the others.
-func TestAStoreThatNeverOpensAPartitionGoesOn(t *testing.T) {
+// TestStoreThatNeverOpensPartitionIsKilledOnce: it is ended for it once, and its successor is left to the others.
+func TestStoreThatNeverOpensPartitionIsKilledOnce(t *testing.T) {
 	m := newMachine(t, newFakeStore())
 	never := fmt.Errorf("%w: open", storage.ErrNoAnswer)
 	open := func() error {

@@ -26,7 +26,7 @@ func readFull(r io.Reader, p []byte) (int, error) { return io.ReadFull(r, p) }
 
 var errStore = errors.New("the disk is odd")
 
-func TestAGroupWhoseAnswerIsLostIsThereOnce(t *testing.T) {
+func TestGroupWithLostAckIsStoredOnce(t *testing.T) {
 	for name, where := range map[string]func(k *fakeStore, f func(storage.AppendRequest) error){
 		"before it was stored": func(k *fakeStore, f func(storage.AppendRequest) error) { k.before = f },
 		"after it was stored":  func(k *fakeStore, f func(storage.AppendRequest) error) { k.after = f },
@@ -60,7 +60,7 @@ func TestAGroupWhoseAnswerIsLostIsThereOnce(t *testing.T) {
 	}
 }
 
-func TestAnOutcomeThatNobodyCanTellIsUnknownAndSettledLater(t *testing.T) {
+func TestUnknownOutcomeIsReportedAndResolvedLater(t *testing.T) {
 	for name, stored := range map[string]bool{"it was stored": true, "it was not": false} {
 		t.Run(name, func(t *testing.T) {
 			k := newFakeStore()
@@ -214,8 +214,8 @@ func TestAPluginThatDiesInAdoptionStopsNoLog(t *testing.T) {
 	wantContents(t, l, "one", "two", "three", "four")
 }
 
-// TestAReaderDoesNotAskForTheSameAgain: a store that answers only what lies before the offset would say so for ever.
-func TestAReaderDoesNotAskForTheSameAgain(t *testing.T) {
+// TestReaderDoesNotRepeatReadWithoutProgress: a store that answers only what lies before the offset would say so for ever.
+func TestReaderDoesNotRepeatReadWithoutProgress(t *testing.T) {
 	k := newFakeStore()
 	m := newMachine(t, k)
 	l := m.open(0)
@@ -246,7 +246,7 @@ func TestAReaderDoesNotAskForTheSameAgain(t *testing.T) {
 	}
 }
 
-func TestADamagedBatchIsReportedAndPassedOver(t *testing.T) {
+func TestDamagedBatchIsReportedAndSkipped(t *testing.T) {
 	k := newFakeStore()
 	m := newMachine(t, k)
 	l := m.open(0)
@@ -288,7 +288,7 @@ func TestADamagedBatchIsReportedAndPassedOver(t *testing.T) {
 	}
 }
 
-func TestExtentsHoldWhatWasAskedFor(t *testing.T) {
+func TestExtentsHoldRequestedRange(t *testing.T) {
 	m := newMachine(t, newFakeStore())
 	l := m.open(0)
 	for i := range 10 {
@@ -359,7 +359,7 @@ func answer(conn net.Conn, a storeframe.Answer, payload []byte) {
 	_, _ = conn.Write(append(a.AppendTo(nil), payload...)) // who is gone hears nothing
 }
 
-func TestAcknowledgementsThatCannotBeRight(t *testing.T) {
+func TestInvalidAcknowledgementsAreRejected(t *testing.T) {
 	ack := func(r storeframe.Request) storeframe.Answer {
 		return storeframe.Answer{Op: r.Op, Base: r.Base, Epoch: r.Epoch, Sum: r.Sum}
 	}
@@ -416,7 +416,7 @@ func TestAcknowledgementsThatCannotBeRight(t *testing.T) {
 	}
 }
 
-func TestALogWhoseStoreLiesStopsAlone(t *testing.T) {
+func TestInvalidStoreResponseStopsOnlyItsLog(t *testing.T) {
 	k := newFakeStore()
 	m := newMachine(t, k)
 	other := m.open(1)
@@ -455,7 +455,7 @@ func TestALogWhoseStoreLiesStopsAlone(t *testing.T) {
 	}
 }
 
-func TestReadsThatCannotBeRight(t *testing.T) {
+func TestInvalidReadResponsesAreRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer func(batches []byte) ([]byte, error)
 		want   func(error) bool
@@ -490,7 +490,7 @@ func isDamage(err error) bool {
 	return errors.As(err, &damage)
 }
 
-func TestWhatIsLentHasToBeAChannel(t *testing.T) {
+func TestLentDescriptorMustBeAChannel(t *testing.T) {
 	null, err := os.Open(os.DevNull)
 	if err != nil {
 		t.Fatal(err)
@@ -502,7 +502,7 @@ func TestWhatIsLentHasToBeAChannel(t *testing.T) {
 	}
 }
 
-func TestASendersFrameThatIsMalformedEndsItsChannelOnly(t *testing.T) {
+func TestMalformedFrameClosesOnlyItsChannel(t *testing.T) {
 	k := newFakeStore()
 	s := Serve(k)
 	defer func() { _ = s.Stop() }()
@@ -529,7 +529,7 @@ func TestASendersFrameThatIsMalformedEndsItsChannelOnly(t *testing.T) {
 	}
 }
 
-func TestBytesUnderWayAreBounded(t *testing.T) {
+func TestInFlightBytesAreBounded(t *testing.T) {
 	k := newFakeStore()
 	m := newMachine(t, k)
 	l := m.open(0)

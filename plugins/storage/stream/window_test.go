@@ -156,7 +156,7 @@ func TestGroupsOfAllSizesArriveWhole(t *testing.T) {
 	wantWindows(t, 2, 0) // both ends map it, and need no descriptor any more
 }
 
-func TestALargeGroupWhoseAnswerIsLostIsThereOnce(t *testing.T) {
+func TestLargeGroupWithLostAckIsStoredOnce(t *testing.T) {
 	k := newFakeStore()
 	m := newMachine(t, k)
 	l := m.open(0)
@@ -215,7 +215,7 @@ func TestAStoreThatIsLateStillSeesItsGroup(t *testing.T) {
 	close(leave)
 }
 
-func TestHangingUpBesideAppends(t *testing.T) {
+func TestChannelCloseIsSafeDuringAppends(t *testing.T) {
 	for range 20 {
 		p := newPairing(t, newFakeStore())
 		p.append(t, p.sized(t, windowBytes))
@@ -239,8 +239,8 @@ func TestHangingUpBesideAppends(t *testing.T) {
 	}
 }
 
-// TestAStoreThatKnowsNoWindowsIsSentEverything: it reads the socket, drops the descriptor and says nothing of it.
-func TestAStoreThatKnowsNoWindowsIsSentEverything(t *testing.T) {
+// TestStoreWithoutWindowSupportGetsGroupsInline: it reads the socket, drops the descriptor and says nothing of it.
+func TestStoreWithoutWindowSupportGetsGroupsInline(t *testing.T) {
 	var groups atomic.Int32
 	p := &puppet{play: func(conn net.Conn) {
 		for {
@@ -385,7 +385,7 @@ func TestOnlyOneSealedWindowIsTaken(t *testing.T) {
 	}
 }
 
-func TestAGroupThatIsPlacedNowhereEndsItsChannelOnly(t *testing.T) {
+func TestGroupOutsideWindowClosesOnlyItsChannel(t *testing.T) {
 	for name, c := range map[string]struct {
 		window bool
 		length int
