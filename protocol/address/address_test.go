@@ -67,7 +67,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestParseRefuses(t *testing.T) {
+func TestParseRejectsInvalidAddresses(t *testing.T) {
 	for name, field := range map[string]string{
 		"nothing": "", "no topic before a key": "#k", "no topic before a partition": "/1", "no topic before a position": "@1",
 		"empty key": "orders#", "empty partition": "orders/", "partition no number": "orders/x", "partition negative": "orders/-1",
@@ -123,7 +123,7 @@ func TestParseLiteralTakesTheWholeField(t *testing.T) {
 	}
 }
 
-func TestUseOfAnAddress(t *testing.T) {
+func TestAddressIsValidatedForItsUse(t *testing.T) {
 	for field, want := range map[string][2]bool{ // fit for publish, for read
 		"orders": {true, true}, "orders/1": {true, true}, "orders#k": {true, false}, "orders@1": {false, true}, "orders/1@latest": {false, true},
 	} {
@@ -193,7 +193,7 @@ func BenchmarkParse(b *testing.B) {
 	}
 }
 
-func TestOffsetsThatAreTimesAreToldHowThoseAreWritten(t *testing.T) {
+func TestTimeGivenAsOffsetGetsSyntaxHint(t *testing.T) {
 	const ranges = "t/0 can be read from offsets 3 to 7, not "
 	const hint = "; read from one of these, or from @earliest or @latest"
 	for field, want := range map[string]string{

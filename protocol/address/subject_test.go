@@ -78,7 +78,7 @@ func TestMatch(t *testing.T) {
 	}
 }
 
-func TestSubjects(t *testing.T) {
+func TestSubjectValidityAndWildcards(t *testing.T) {
 	for subject, want := range map[string][2]bool{ // valid, has a wildcard
 		"a": {true, false}, "a.b": {true, false}, "*": {true, true}, ">": {true, true},
 		"a.*": {true, true}, "a.*.b": {true, true}, "a.>": {true, true}, "a*": {true, false},

@@ -45,7 +45,7 @@ func TestParseDuration(t *testing.T) {
 	}
 }
 
-func TestAnErrorShowsWhatWasProbablyMeant(t *testing.T) {
+func TestErrorSuggestsLikelyValue(t *testing.T) {
 	for s, want := range map[string]string{"1G": "1GiB", "1gb": "1GiB", "10 MB": "10MiB", "4096": "4096B",
 		"5 bytes": "5B", "1.5GiB": "64KiB", "1XB": "64KiB", "": "64KiB", "9999999999T": "64KiB"} {
 		if _, err := ParseBytes(s); err == nil || !strings.HasSuffix(err.Error(), "with B, KiB, MiB, GiB or TiB, such as "+want) {
@@ -60,7 +60,7 @@ func TestAnErrorShowsWhatWasProbablyMeant(t *testing.T) {
 	}
 }
 
-func TestASettingsErrorTellsAUnitFromARange(t *testing.T) {
+func TestSettingErrorDistinguishesUnitFromRange(t *testing.T) {
 	for in, want := range map[string]string{
 		"retention.time=7days": "has a unit that is not known; write whole numbers with d, h, m, s or ms, such as 7d: choose BOUNDS",
 		"retention.time=6M": "has a unit that is not known; write whole numbers with d, " +

@@ -72,7 +72,7 @@ func wrapped(text string) string {
 	return b.String()
 }
 
-func TestThePageOfErrorsIsTheTable(t *testing.T) {
+func TestErrorsPageMatchesTable(t *testing.T) {
 	got, err := os.ReadFile(page)
 	if err != nil || string(got) != errorsPage() {
 		t.Errorf("write it anew with go test ./protocol/errcode -rewrite (%v)", err)

@@ -27,7 +27,7 @@ func TestParseDeliveryReadsWhatAppendSubjectWrites(t *testing.T) {
 	}
 }
 
-func TestSubjectWriterWritesWhatAppendSubjectWrites(t *testing.T) {
+func TestSubjectWriterMatchesAppendSubject(t *testing.T) {
 	var w SubjectWriter
 	d := Delivery{Stream: "orders", Group: "c", Attempt: 1, Offset: 7, Time: 1, Pending: 1001}
 	check := func() {
@@ -50,7 +50,7 @@ func TestSubjectWriterWritesWhatAppendSubjectWrites(t *testing.T) {
 	}
 }
 
-func TestParseDeliveryRefuses(t *testing.T) {
+func TestParseDeliveryRejectsInvalidSubjects(t *testing.T) {
 	for _, subject := range []string{
 		"", "$JS.ACK.", "$JS.ACK.a.b", "$JS.ACK.a.b.1.1.1.1", "$JS.ACK.a.b.1.1.1.1.1.1", "$JS.ACK.a.b.0.1.1.1.1", "$JS.ACK.a.b.1.0.1.1.1",
 		"$JS.ACK.a.b.1.x.1.1.1", "$JS.ACK.a.b%.1.1.1.1.1", "$JS.ACK.a.b%GG.1.1.1.1.1", "$JS.ACK..b.1.1.1.1.1", "$JS.ACK.a.b.-1.1.1.1.1",

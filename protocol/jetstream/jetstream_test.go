@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-func TestAckIsJetStreams(t *testing.T) {
+func TestAckMatchesJetStreamFormat(t *testing.T) {
 	ack := Ack{Topic: "orders.eu", Partition: 2, Offset: 17, Durability: "disk"}
 	const want = `{"stream":"orders_eu","seq":8796093022226,"partition":2,"offset":17,"durability":"disk"}`
 	if got := string(AppendAck(nil, ack)); got != want {
@@ -31,7 +31,7 @@ func TestAckIsJetStreams(t *testing.T) {
 	}
 }
 
-func TestErrorCarriesJetStreamsNumbers(t *testing.T) {
+func TestErrorCarriesJetStreamCodes(t *testing.T) {
 	for _, row := range errcode.Table {
 		text := AppendError(nil, Refuse(errcode.New(row.Code, `what "happened"`, "what to do")))
 		var got struct {
@@ -54,7 +54,7 @@ func TestErrorCarriesJetStreamsNumbers(t *testing.T) {
 	}
 }
 
-func TestHeadersThatAskForMoreAreRefused(t *testing.T) {
+func TestUnsupportedHeadersAreRejected(t *testing.T) {
 	for name, want := range map[string]int{
 		"Nats-Expected-Last-Subject-Sequence": 10003, "Nats-Expected-Stream": 0, "Nats-Expected-Last-Sequence": 0, "Nats-TTL": 10166, "Nats-Rollup": 10003,
 		"Nats-Batch-Id": 10174, "Nats-Batch-Commit": 10174, "Nats-Schedule": 10188, "Nats-Schedule-Target": 10188, "Nats-Incr": 10168,
@@ -97,7 +97,7 @@ func TestReadConditionsTakesTheFirstOfEachHeader(t *testing.T) {
 	}
 }
 
-func TestExpectationsFailWithJetStreamsNumbers(t *testing.T) {
+func TestExpectationsFailWithJetStreamCodes(t *testing.T) {
 	failed := func(e *errcode.Error) int {
 		t.Helper()
 		if e == nil {

@@ -35,7 +35,7 @@ func TestParseReturnsTheWholeEntriesOfAnyPrefix(t *testing.T) {
 	}
 }
 
-func TestParseTellsDamageFromATornSync(t *testing.T) {
+func TestParseDistinguishesDamageFromTornSync(t *testing.T) {
 	file, _, ends := sample()
 	for at := range file {
 		damaged := slices.Clone(file)

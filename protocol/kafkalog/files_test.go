@@ -136,7 +136,7 @@ func TestEpochsReadBackAsWritten(t *testing.T) {
 	}
 }
 
-func TestParseEpochsRefuses(t *testing.T) {
+func TestParseEpochsRejectsInvalidInput(t *testing.T) {
 	for _, text := range []string{"", "0", "0\n", "1\n0\n", "0\nx\n", "0\n1\n",
 		"0\n0\n1 1\n", "0\n-1\n", "0\n1\n1\n", "0\n1\n1 \n", "0\n1\n1 -1\n", "0\n1\n-1 1\n",
 		"0\n1\n2147483648 0\n", "0\n1\n0 9223372036854775808\n", "0\n2\n1 0\n1 5\n", "0\n2\n1 5\n2 5\n",

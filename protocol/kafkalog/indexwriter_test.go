@@ -87,7 +87,7 @@ func TestIndexWriterInPieces(t *testing.T) {
 	}
 }
 
-func TestIndexWriterRefusesWhatAnIndexCannotSay(t *testing.T) {
+func TestIndexWriterRejectsUnrepresentableEntries(t *testing.T) {
 	for name, e := range map[string]IndexEntry{
 		"offset too far": {Last: 1 << 31}, "offset below": {Last: -1}, "position too far": {Last: 2, Position: math.MaxInt32 + 1},
 	} {

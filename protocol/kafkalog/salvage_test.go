@@ -50,8 +50,8 @@ func writeLog(r *rand.Rand) *written {
 	return w
 }
 
-// TestSalvageKeepsWhatWasNotTouched damages logs at random. What is whole comes back as it was, where it was, and every offset once.
-func TestSalvageKeepsWhatWasNotTouched(t *testing.T) {
+// TestSalvageKeepsUndamagedBatches damages logs at random. What is whole comes back as it was, where it was, and every offset once.
+func TestSalvageKeepsUndamagedBatches(t *testing.T) {
 	for seed := range uint64(3000) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		w := writeLog(r)
@@ -166,8 +166,8 @@ func (c *counted) ReadAt(p []byte, off int64) (int, error) {
 	return c.ReaderAt.ReadAt(p, off)
 }
 
-// TestSalvageIsNotHeldUpByWhatLooksLikeBatches: a value of thousands of headers, each of which claims all that is behind it.
-func TestSalvageIsNotHeldUpByWhatLooksLikeBatches(t *testing.T) {
+// TestSalvageIsNotSlowedByFalseBatchHeaders: a value of thousands of headers, each of which claims all that is behind it.
+func TestSalvageIsNotSlowedByFalseBatchHeaders(t *testing.T) {
 	var value []byte
 	for range 5000 {
 		h := record.Emptied(1, 2, 0)

@@ -46,7 +46,7 @@ func scan(t testing.TB, opt ScanOptions, data []byte, n int) (*Scanner, []int64)
 	return s, starts
 }
 
-func TestScannerFindsBatchesHoweverCut(t *testing.T) {
+func TestScannerFindsBatchesInInputSplitAnywhere(t *testing.T) {
 	data, want := segment(100, 3, 1, 5, 1, 40, 2)
 	for n := 1; n <= len(data)+1; n++ {
 		s, got := scan(t, ScanOptions{Base: 100, Size: int64(len(data))}, data, n)
@@ -149,7 +149,7 @@ func TestScannerNamesTheFault(t *testing.T) {
 	}
 }
 
-func TestScannerGathersNothingForALengthThatLeadsBeyondTheSegment(t *testing.T) {
+func TestScannerBuffersNothingForLengthBeyondSegment(t *testing.T) {
 	data, _ := segment(0, 0, 1, 1)
 	data[8] = 0x7f // two gigabytes
 	s, got := scan(t, ScanOptions{Size: int64(len(data))}, data, 70)

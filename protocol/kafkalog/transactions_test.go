@@ -62,7 +62,7 @@ func TestAppendEmptyKeepsTheOffsetsOfABatch(t *testing.T) {
 	}
 }
 
-func TestTransactionsAbortsWhatMayHaveLostItsMarker(t *testing.T) {
+func TestTransactionsAbortsIfMarkerMayBeLost(t *testing.T) {
 	for serial, want := range map[int32]bool{1: false, 2: true} {
 		var all Transactions
 		for _, b := range []record.Batch{

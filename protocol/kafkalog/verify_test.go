@@ -115,7 +115,7 @@ func (d *disk) verify(t testing.TB, o VerifyOptions) (*Verifier, []string) {
 	return v, found
 }
 
-func TestVerifyPassesASoundLog(t *testing.T) {
+func TestVerifyAcceptsIntactLog(t *testing.T) {
 	d := newDisk(t, 12, 9, 0)
 	if len(d.segments[0].index) < 2*IndexEntryBytes || len(d.segments[0].times) < 2*TimeIndexEntryBytes {
 		t.Fatalf("indexes of %d and %d bytes", len(d.segments[0].index), len(d.segments[0].times))
@@ -132,8 +132,8 @@ func TestVerifyPassesASoundLog(t *testing.T) {
 	}
 }
 
-// TestVerifyPassesWhatIsBeingWritten: the last segment's writer may have filled it for batches to come.
-func TestVerifyPassesWhatIsBeingWritten(t *testing.T) {
+// TestVerifyAcceptsLogBeingWritten: the last segment's writer may have filled it for batches to come.
+func TestVerifyAcceptsLogBeingWritten(t *testing.T) {
 	for _, n := range []int{1, record.HeaderBytes, 5000, 300_000} {
 		d := newDisk(t, 3, 2)
 		last := &d.segments[1]

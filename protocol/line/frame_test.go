@@ -108,7 +108,7 @@ func TestFrameParserReadsEveryFrameCutAnywhere(t *testing.T) {
 	}
 }
 
-func TestFrameParserRefusesWhatIsNoFrame(t *testing.T) {
+func TestFrameParserRejectsInvalidFrames(t *testing.T) {
 	cases := map[string]string{
 		"unknown verb":         "HELLO\r\n",
 		"no size":              "MSG a 1\r\n",
@@ -144,7 +144,7 @@ func TestFrameParserRefusesWhatIsNoFrame(t *testing.T) {
 	}
 }
 
-func TestTheBodyBehindABatchIsTakenFromTheParserAndFromBehindIt(t *testing.T) {
+func TestBatchBodyIsReadFromParserBufferAndRemainingInput(t *testing.T) {
 	body := strings.Repeat("+OK\r\n", 100)
 	stream := fmt.Sprintf("BATCH a/0@0 9 0 %d\r\n%s\r\nPART a/1 5 4 CORRUPT\r\n+OK\r\n", len(body), body)
 	for cut := 1; cut < len(stream); cut++ {
@@ -180,7 +180,7 @@ func TestTheBodyBehindABatchIsTakenFromTheParserAndFromBehindIt(t *testing.T) {
 	}
 }
 
-func TestFrameParserTakesMemoryOnlyForWhatCame(t *testing.T) {
+func TestFrameParserAllocatesOnlyForReceivedBytes(t *testing.T) {
 	p := NewFrameParser(Limits{ControlLine: 256, Payload: 512 << 20})
 	p.Advance(copy(p.Buffer(), "DATA 500000000\r\nabc"))
 	var f Frame
@@ -192,7 +192,7 @@ func TestFrameParserTakesMemoryOnlyForWhatCame(t *testing.T) {
 	}
 }
 
-func TestFrameParserLetsALargeBufferGo(t *testing.T) {
+func TestFrameParserReleasesLargeBuffer(t *testing.T) {
 	p := NewFrameParser(frameLimits())
 	in := []byte("DATA 900000\r\n" + strings.Repeat("x", 900_000) + "\r\n")
 	var f Frame

@@ -77,7 +77,7 @@ func TestParseHeaders(t *testing.T) {
 	}
 }
 
-func TestParseHeadersRefuses(t *testing.T) {
+func TestParseHeadersRejectsInvalidInput(t *testing.T) {
 	for name, block := range map[string]string{
 		"nothing": "", "no version": "\r\n", "another version": "NATS/2.0\r\n\r\n",
 		"a longer version": "NATS/1.05\r\n\r\n", "a status": "NATS/1.0 503\r\n\r\n", "HTTP": "HTTP/1.1 200 OK\r\n\r\n",

@@ -50,7 +50,7 @@ func transcript(input []byte, portion int) string {
 	return strings.TrimSuffix(out.String(), "\n")
 }
 
-func TestParserTakesCommandsApart(t *testing.T) {
+func TestParserSplitsCommandsIntoFields(t *testing.T) {
 	long := strings.Repeat("x", 101)
 	tests := []struct{ name, in, want string }{
 		{"crlf", "PING\r\nPONG\r\n", "PING\nPONG"},

@@ -7,7 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
-func TestIsTellsLibrariesFromOwnClientsAndPeople(t *testing.T) {
+func TestIsDistinguishesLibrariesFromOtherClients(t *testing.T) {
 	for lang, want := range map[string]bool{"": false, "trunkline-go": false, "go": true, "nats.js": true, "python3": true} {
 		if Is(lang) != want {
 			t.Errorf("%q is a library: %t", lang, !want)

@@ -8,7 +8,7 @@ import (
 )
 
 // The values are those of Kafka's own UtilsTest.
-func TestMurmur2IsKafkas(t *testing.T) {
+func TestMurmur2MatchesKafka(t *testing.T) {
 	for key, want := range map[string]int32{
 		"21":                         -973932308,
 		"foobar":                     -790332482,
@@ -23,7 +23,7 @@ func TestMurmur2IsKafkas(t *testing.T) {
 	}
 }
 
-func TestNextGoesRound(t *testing.T) {
+func TestNextCyclesThroughPartitions(t *testing.T) {
 	e, err := NewEvaluator(Plan{Kind: KindMurmur2, Partitions: 3})
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestNextSpreadsEvenlyAmongCallers(t *testing.T) {
 	}
 }
 
-func TestEvaluatorRefusesPlans(t *testing.T) {
+func TestEvaluatorRejectsInvalidPlans(t *testing.T) {
 	for _, p := range []Plan{{}, {Kind: "murmur3", Partitions: 1}, {Kind: KindMurmur2},
 		{Kind: KindMurmur2, Partitions: -1}, {Kind: KindMurmur2, Partitions: CountMax + 1}} {
 		t.Run(fmt.Sprintf("%s %d", p.Kind, p.Partitions), func(t *testing.T) {

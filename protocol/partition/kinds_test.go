@@ -16,14 +16,14 @@ func evaluator(t testing.TB, kind string, partitions int32) *Evaluator {
 }
 
 // The check value is the one of the catalogue of CRCs for CRC-32/ISO-HDLC.
-func TestCRC32OfTheCheckValue(t *testing.T) {
+func TestCRC32MatchesCheckValue(t *testing.T) {
 	const sum, n = uint32(0xcbf43926), 1000
 	if got := evaluator(t, KindCRC32, n).ForKey([]byte("123456789")); got != ID(sum%n) {
 		t.Errorf("got %d", got)
 	}
 }
 
-func TestCRC32TakesAnEmptyKeyForNone(t *testing.T) {
+func TestCRC32TreatsEmptyKeyAsNoKey(t *testing.T) {
 	e := evaluator(t, KindCRC32, 3)
 	for i := range 6 {
 		if got := e.ForKey([]byte{}); got != ID(i%3) {
@@ -33,7 +33,7 @@ func TestCRC32TakesAnEmptyKeyForNone(t *testing.T) {
 }
 
 // The values are from the FNV authors' test suite.
-func TestFNV1aIsItsAuthors(t *testing.T) {
+func TestFNV1aMatchesReferenceValues(t *testing.T) {
 	for key, want := range map[string]uint32{"": 0x811c9dc5, "a": 0xe40c292c, "foobar": 0xbf9cf968} {
 		if got := fnv1a([]byte(key)); got != want {
 			t.Errorf("fnv1a(%q) = %#x, want %#x", key, got, want)
@@ -130,7 +130,7 @@ func TestCalledPlansChooseNothingForAKey(t *testing.T) {
 	}
 }
 
-func TestPlansSayWhetherKeysStay(t *testing.T) {
+func TestPlansReportWhetherKeyPlacementIsStable(t *testing.T) {
 	for _, tt := range []struct {
 		from, to Plan
 		want     bool

@@ -335,7 +335,7 @@ func TestCheckNamesTheFault(t *testing.T) {
 	}
 }
 
-func TestIteratorRefusesWhatItCannotWalk(t *testing.T) {
+func TestIteratorRejectsUnreadableBatches(t *testing.T) {
 	good := build([]Record{{Value: []byte("value")}, {Value: []byte("w"), Headers: []Header{{Key: []byte("h")}}}}, 5, 1)
 	tests := map[string]struct {
 		change func(Batch) Batch
@@ -364,7 +364,7 @@ func TestIteratorRefusesWhatItCannotWalk(t *testing.T) {
 	}
 }
 
-func TestEmptiedStandsForItsOffsets(t *testing.T) {
+func TestEmptiedBatchKeepsItsOffsetRange(t *testing.T) {
 	for _, next := range []Offset{8, 107, 7 + 1<<31} {
 		b := Emptied(7, next, 3)
 		if err := b.Check(); err != nil || len(b) != HeaderBytes || b.BaseOffset() != 7 ||
@@ -374,7 +374,7 @@ func TestEmptiedStandsForItsOffsets(t *testing.T) {
 	}
 }
 
-func TestEncodedBoundIsABound(t *testing.T) {
+func TestEncodedBoundCoversEncodedSize(t *testing.T) {
 	for name, records := range cases() {
 		var b Builder
 		b.Reset(nil)

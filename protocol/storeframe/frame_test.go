@@ -29,7 +29,7 @@ func answers() []storeframe.Answer {
 	}
 }
 
-func TestHeadersComeBack(t *testing.T) {
+func TestHeadersRoundTrip(t *testing.T) {
 	for _, r := range requests() {
 		h := r.AppendTo([]byte("x"))[1:]
 		if got, err := storeframe.ParseRequest(h); err != nil || got != r {
@@ -44,7 +44,7 @@ func TestHeadersComeBack(t *testing.T) {
 	}
 }
 
-func TestHeadersThatCannotBe(t *testing.T) {
+func TestInvalidHeadersAreRejected(t *testing.T) {
 	good, read := requests()[0], requests()[2]
 	for name, spoil := range map[string]func(h []byte) []byte{
 		"short":               func(h []byte) []byte { return h[:len(h)-1] },
@@ -96,7 +96,7 @@ func batch(base record.Offset, value string) []byte {
 	return b.Finish(base, 1)
 }
 
-func TestSumTellsGroupsApart(t *testing.T) {
+func TestSumDistinguishesGroups(t *testing.T) {
 	group := append(batch(0, "one"), batch(1, "two")...)
 	sum, err := storeframe.Sum(group)
 	if err != nil {

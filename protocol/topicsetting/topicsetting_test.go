@@ -8,7 +8,7 @@ import (
 
 const page = "../../docs/reference/settings.md"
 
-func TestPageHasTheTableOfToday(t *testing.T) {
+func TestPageMatchesCurrentTable(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)

@@ -162,7 +162,7 @@ func TestReaderKeepsGapsAndAppendTimes(t *testing.T) {
 	}
 }
 
-func TestReaderRefuses(t *testing.T) {
+func TestReaderRejectsInvalidBatches(t *testing.T) {
 	plain := build(5, record.Record{Value: []byte("one")}, record.Record{Value: []byte("two")}, record.Record{Value: bytes.Repeat([]byte{'x'}, 3000)})
 	body := []byte(plain[record.HeaderBytes:])
 	size := 1 + int(body[0]/2) // of the first record
@@ -198,7 +198,7 @@ func TestReaderRefuses(t *testing.T) {
 	}
 }
 
-func TestReaderRefusesWhatCannotBeUnpacked(t *testing.T) {
+func TestReaderRejectsInvalidCompressedData(t *testing.T) {
 	plain := build(0, sample()...)
 	var r Reader
 	defer r.Close()
@@ -237,8 +237,8 @@ func TestReaderRefusesWhatCannotBeUnpacked(t *testing.T) {
 	}
 }
 
-// TestReaderStopsABatchThatExplodes has records below the limit that unpack together to more than BatchLimit.
-func TestReaderStopsABatchThatExplodes(t *testing.T) {
+// TestReaderStopsDecompressionBomb has records below the limit that unpack together to more than BatchLimit.
+func TestReaderStopsDecompressionBomb(t *testing.T) {
 	big := record.Record{Value: make([]byte, 1<<20)}
 	plain := build(0, slices.Repeat([]record.Record{big}, 70)...)
 	var r Reader

@@ -57,7 +57,7 @@ func TestPackedBatchesReadBack(t *testing.T) {
 	}
 }
 
-func TestWhatDoesNotBecomeSmallerIsLeftAsItIs(t *testing.T) {
+func TestIncompressibleBatchStaysUncompressed(t *testing.T) {
 	noise := make([]byte, 4096)
 	dice := rand.New(rand.NewPCG(1, 2))
 	for i := range noise {
