@@ -68,7 +68,7 @@ func TestChooseAllSplitsManyKeysIntoCalls(t *testing.T) {
 	}
 }
 
-func TestAheadAsksOnceForAWrite(t *testing.T) {
+func TestAheadMakesOnePartitionerCallPerWrite(t *testing.T) {
 	o := &oracle{}
 	topic := calledTopic(t, o)
 	var a KeyPrefetch
@@ -114,9 +114,9 @@ func TestAheadAsksOnceForAWrite(t *testing.T) {
 	}
 }
 
-// TestWhatWasAskedIsTakenWhileItIsAnswered: two questions are out at once, and nobody waits for the second one's answer but who
+// TestAheadReturnsResultsWhileAnotherCallIsPending: two questions are out at once, and nobody waits for the second one's answer but who
 // takes of it.
-func TestWhatWasAskedIsTakenWhileItIsAnswered(t *testing.T) {
+func TestAheadReturnsResultsWhileAnotherCallIsPending(t *testing.T) {
 	const n = 100
 	var both sync.WaitGroup
 	both.Add(2)

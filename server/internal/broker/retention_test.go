@@ -41,7 +41,7 @@ func (l *keptLog) Expire(ctx context.Context, _ time.Duration, _ int64, _ record
 	return 0, ctx.Err()
 }
 
-func TestStoreThatHangsDelaysNoOther(t *testing.T) {
+func TestHungStoreDoesNotDelayRetentionOfOtherStores(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logs := map[string]*keptLog{"archive": {hangs: true}, "filelog": {}}
 		rt := &retention{log: slog.New(slog.DiscardHandler), topics: newTable(nil), storeRuns: func(string) bool { return true }}

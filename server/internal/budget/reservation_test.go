@@ -15,7 +15,7 @@ func newBudget() *Budget {
 	return b
 }
 
-func TestLargeReadersTakeTurnsAndDelayNoUsualOne(t *testing.T) {
+func TestLargeReadersTakeTurnsWithoutDelayingNormalReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, begin := newBudget(), time.Now()
 		var readers sync.WaitGroup
@@ -71,7 +71,7 @@ func TestIdleReadersKeepOnlyTheirPart(t *testing.T) {
 	}
 }
 
-func TestRunRepeatsWorkThatHasFoundNoRoom(t *testing.T) {
+func TestRunRetriesWorkThatExceededTheBudget(t *testing.T) {
 	b := New()
 	b.SetMax(64 << 20)
 	other := b.NewReservation(Read)

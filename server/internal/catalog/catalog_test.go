@@ -69,7 +69,7 @@ func removed(t *testing.T, s metadata.Store, topic Topic) {
 	}
 }
 
-func TestAPlanBeginsAboveThoseOfDeletedTopics(t *testing.T) {
+func TestPlanVersionStartsAboveVersionsOfDeletedTopics(t *testing.T) {
 	s := open(t)
 	a, b := made(t, s, "a"), made(t, s, "b")
 	if a.Plan.Version != 1 || b.Plan.Version != 1 {
@@ -87,7 +87,7 @@ func TestAPlanBeginsAboveThoseOfDeletedTopics(t *testing.T) {
 	}
 }
 
-func TestADeletionAtTheSameMomentIsSeen(t *testing.T) {
+func TestPlanVersionAccountsForConcurrentDeletion(t *testing.T) {
 	s := open(t)
 	a, b := made(t, s, "a"), made(t, s, "b")
 	replan(t, s, &a, 7)
@@ -104,7 +104,7 @@ func TestADeletionAtTheSameMomentIsSeen(t *testing.T) {
 	}
 }
 
-func TestNamesThatAreTaken(t *testing.T) {
+func TestCreateRejectsExistingAndCollidingNames(t *testing.T) {
 	s := open(t)
 	a := made(t, s, "a.b")
 	if err := Create(t.Context(), s, &Topic{Name: "a.b", Partitions: 1}); !errors.Is(err, ErrExists) {
@@ -119,7 +119,7 @@ func TestNamesThatAreTaken(t *testing.T) {
 	}
 }
 
-func TestEntriesThatCannotBeAreNotBelieved(t *testing.T) {
+func TestInvalidCatalogEntriesAreRejected(t *testing.T) {
 	for key, values := range map[string][]string{
 		"/topics/a": {
 			"", "null", "7", `{"name":"b","partitions":1,"epochs":[0],"plan":{"partitions":1}}`, `{"name":"a","partitions":1,"plan":{"partitions":1}}`,

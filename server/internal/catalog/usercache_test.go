@@ -122,7 +122,7 @@ func TestUserCacheKeepsItsUsersWhileOneIsUnreadable(t *testing.T) {
 	}
 }
 
-func TestUserCacheAppliesChangesAfterTheStoreHasGoneBack(t *testing.T) {
+func TestUserCacheAppliesChangesAfterStoreRollback(t *testing.T) {
 	for name, kept := range map[string][]string{"empty": nil, "older": {"a"}} {
 		t.Run(name, func(t *testing.T) {
 			var c UserCache

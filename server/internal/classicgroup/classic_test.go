@@ -99,7 +99,7 @@ func describe(a Answer) string {
 	return fmt.Sprintf("%d/%s/%s/%d", a.Generation, a.Protocol, a.Leader, len(a.Members))
 }
 
-func TestScripts(t *testing.T) {
+func TestGroupProducesScriptedEffects(t *testing.T) {
 	const (
 		settle = "; wait 200ms > a:1/range/a/2 b:1/range/a/0; sync b; sync a > store2; stored > a:A b:B; "
 		pair   = "join a new; join b new" + settle
@@ -152,7 +152,7 @@ func TestScripts(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestGroupEnforcesLimits(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	g := New(now, Record{})
 	join := func(change func(*Join)) Code {
@@ -181,7 +181,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-func TestConsumerBytes(t *testing.T) {
+func TestSubscriptionAndAssignmentRoundTrip(t *testing.T) {
 	topics, parts := []string{"a", "bc"}, []group.Partition{{Topic: "a", ID: 1}, {Topic: "a", ID: 70000}, {Topic: "bc"}}
 	metadata, assignment := EncodeSubscription(topics), EncodeAssignment(parts)
 	if diff := cmp.Diff(topics, Subscription(metadata)) + cmp.Diff(parts, Assigned(assignment)); diff != "" {

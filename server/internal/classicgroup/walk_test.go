@@ -160,7 +160,7 @@ func (w *walk) disturb() {
 }
 
 // Each request gets one answer, assignments are stored before clients get them, and the group settles after any faults.
-func TestRandomWalks(t *testing.T) {
+func TestRandomWalksKeepGroupInvariants(t *testing.T) {
 	for seed := range uint64(*walks) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			w := &walk{T: t, random: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(1e9, 0), g: New(time.Time{}, Record{}), open: make(map[Ticket]bool)}

@@ -18,7 +18,7 @@ import (
 // unusedMember is a client that gets no calls.
 type unusedMember struct{ Member }
 
-func TestFirstJoinOfATermKeepsTheTopicsOfMembersThatAreAway(t *testing.T) {
+func TestFirstJoinOfATermKeepsTopicsOfAbsentMembers(t *testing.T) {
 	c := stalledCoordinator(t)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()

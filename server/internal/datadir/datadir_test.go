@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
-func TestOpenTakesOnlyDirectoriesThatHoldNothingOfOthers(t *testing.T) {
+func TestOpenRejectsDirectoriesWithForeignFiles(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		files   []string
@@ -60,7 +60,7 @@ func TestOpenTakesOnlyDirectoriesThatHoldNothingOfOthers(t *testing.T) {
 	}
 }
 
-func TestOpenExplainsWhatIsWrongWithTheIdentity(t *testing.T) {
+func TestOpenExplainsIdentityErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                       "is damaged: it names no format",
 		"format=":                                "is damaged: it names no format",

@@ -15,7 +15,7 @@ const ruleClock = "a test lets time pass only under the fake clock: no bare <-ti
 // realTimeFolders have the measurements and the long fault runs, for which real durations are the input.
 var realTimeFolders = []string{"server/test/bench", "server/test/release/chaos"}
 
-func TestClocks(t *testing.T) { judge(t, []string{ruleClock}, clocks(tree(t))) }
+func TestTestsDoNotWaitInRealTime(t *testing.T) { judge(t, []string{ruleClock}, clocks(tree(t))) }
 
 // clocks finds the bare waits that a test reaches without starting a fake clock. It follows names through the test files
 // of a folder, and treats the methods of a type as a part of that type.

@@ -15,7 +15,7 @@ const (
 	ruleBound  = "readers take their end from ReadBound, not from HighWatermark"
 )
 
-func TestDependencies(t *testing.T) {
+func TestSourceFollowsDependencyRules(t *testing.T) {
 	judge(t, []string{ruleText, ruleShared}, dependencies(tree(t)))
 }
 

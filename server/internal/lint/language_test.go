@@ -25,7 +25,7 @@ var habits = regexp.MustCompile(`(?i)\b(who|whoever|whom|anew|told|hears?|nobody
 // cited finds names of pages in comments.
 var cited = regexp.MustCompile(`[A-Za-z][A-Za-z0-9_./-]*\.md\b`)
 
-func TestLanguage(t *testing.T) {
+func TestSourceAndPagesFollowLanguageRules(t *testing.T) {
 	pages := markdown(t)
 	judge(t, []string{ruleLanguage, ruleWidth, ruleCited}, append(language(tree(t), pages), prose(pages)...))
 }

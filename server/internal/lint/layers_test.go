@@ -330,7 +330,7 @@ var knows = map[string][]string{
 // impure are the packages that reach the world outside, which protocol must not.
 var impure = []string{"os", "os/exec", "net", "net/http", "log", "log/slog", "syscall", "path/filepath"}
 
-func TestLayers(t *testing.T) {
+func TestImportsFollowLayers(t *testing.T) {
 	judge(t, []string{ruleLayer, ruleRow, ruleModule, ruleService, rulePure}, imports(tree(t), layers))
 }
 

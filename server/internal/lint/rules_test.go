@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestRulesFindWhatTheyLookFor gives each rule a source that breaks it, so that a rule that has gone blind is noticed.
-func TestRulesFindWhatTheyLookFor(t *testing.T) {
+// TestRulesReportViolations gives each rule a source that breaks it, so that a rule that has gone blind is noticed.
+func TestRulesReportViolations(t *testing.T) {
 	lines := func(n int) string { return strings.Repeat("\t_ = 0\n", n) }
 	members := func(n int, format string) string {
 		var b strings.Builder
@@ -80,7 +80,7 @@ func TestRulesFindWhatTheyLookFor(t *testing.T) {
 	}
 }
 
-func TestRulesLeaveGoodCodeAlone(t *testing.T) {
+func TestRulesAcceptValidCode(t *testing.T) {
 	const text = `// Package record is here.
 package record
 

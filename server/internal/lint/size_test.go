@@ -29,7 +29,7 @@ const (
 	parametersMax       = 4
 )
 
-func TestSizes(t *testing.T) {
+func TestSourceStaysWithinSizeLimits(t *testing.T) {
 	judge(t, []string{ruleLine, ruleFunction, ruleFile, ruleInterface, ruleStruct, ruleParams}, sizes(tree(t)))
 }
 

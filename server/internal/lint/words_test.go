@@ -21,7 +21,7 @@ const (
 	ruleError   = "an error says what happened: no \"failed to\""
 )
 
-func TestWords(t *testing.T) {
+func TestSourceFollowsCommentNameAndCallRules(t *testing.T) {
 	judge(t, []string{ruleComment, rulePkgDoc, ruleName, ruleGo, ruleSleep, ruleTodo, ruleError}, words(tree(t)))
 }
 
@@ -155,7 +155,7 @@ func unfit(name, text string) string {
 	return ""
 }
 
-func TestEveryPackageIsAWord(t *testing.T) {
+func TestPackageNamesAreSingleWords(t *testing.T) {
 	for _, s := range tree(t) {
 		base := path.Base(s.pkg)
 		if s.ast.Name.Name != "main" && !s.test && strings.ContainsAny(base, "_-") {

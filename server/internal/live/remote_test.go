@@ -113,7 +113,7 @@ func TestQueueGroupChoosesAmongOtherBrokers(t *testing.T) {
 	}
 }
 
-func TestReceiveDeliversOnlyHere(t *testing.T) {
+func TestReceiveDeliversOnlyLocally(t *testing.T) {
 	for _, test := range []struct {
 		groups string // separated by commas
 		want   [3]int // deliveries to the plain subscription, and to groups g and h
@@ -138,7 +138,7 @@ func TestReceiveDeliversOnlyHere(t *testing.T) {
 	}
 }
 
-func TestQuestionsAboutReceiversIncludeOtherBrokers(t *testing.T) {
+func TestReceiverQueriesIncludeOtherBrokers(t *testing.T) {
 	for _, test := range []struct {
 		sub                     string
 		service                 bool

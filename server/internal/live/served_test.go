@@ -44,7 +44,7 @@ func TestServedSubjects(t *testing.T) {
 	}
 }
 
-func TestUnheardSubjects(t *testing.T) {
+func TestUnheardIsTrueOnlyWithoutMatchingSubscription(t *testing.T) {
 	for pattern, want := range map[string]bool{
 		">": false, "$JS.>": false, "$JS.ACK.a.>": false, "$JS.*.a.b.c": false, "$JS.ACK.a.b.c.d": false, "*.*.*.*.*": false,
 		"$JS": true, "$JS.ACK.a.b": true, "$JS.ACK.a.c.>": true, "$JS.API.>": true, "jobs": true,

@@ -123,7 +123,7 @@ func TestTopicIsNotSyncedWhileItKeepsDeletedMessages(t *testing.T) {
 	}
 }
 
-func TestHiddenNotesNameWhatALoginMayNotSee(t *testing.T) {
+func TestHiddenNotesReportResourcesHiddenFromTheLogin(t *testing.T) {
 	for _, row := range []struct {
 		from source
 		want string

@@ -139,7 +139,7 @@ func TestBrokenConnectionFailsRequestsAndIsReplaced(t *testing.T) {
 	}
 }
 
-func TestLeaveAnswersWhatWasSent(t *testing.T) {
+func TestLeaveAnswersInFlightRequests(t *testing.T) {
 	arrived := make(chan *Request, 1)
 	a, b := start(t, 1, "secret", nil), start(t, 2, "secret", func(o *Options) { o.Serve = func(r *Request) { arrived <- r } })
 	l := connect(t, a, b)
@@ -171,8 +171,8 @@ func TestRequestWithoutConnectionIsNotSent(t *testing.T) {
 	}
 }
 
-// TestCloseEndsConnectionThatBegins closes a mesh while one of its links is in the handshake.
-func TestCloseEndsConnectionThatBegins(t *testing.T) {
+// TestCloseEndsConnectionBeingEstablished closes a mesh while one of its links is in the handshake.
+func TestCloseEndsConnectionBeingEstablished(t *testing.T) {
 	begun, closing := make(chan struct{}, 1), make(chan struct{})
 	b := start(t, 2, "secret", func(o *Options) {
 		self := o.Self
@@ -286,7 +286,7 @@ func TestCallEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestSilentBrokerIsGivenUp(t *testing.T) {
+func TestSilentBrokerIsDisconnected(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
-func TestCheckPluginsRefusesWhatAServerWould(t *testing.T) {
+func TestCheckPluginsRejectsSamePluginsAsServer(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change   func(path string) error
 		isValid  bool

@@ -146,7 +146,7 @@ func TestLeaderChangesMembersWithoutLosingMajority(t *testing.T) {
 	check(t, formed, after(1), []row{{"the leader is removed", func(*view) {}, "[{hand over to {2 2-b false}}]"}})
 }
 
-func TestWarningsNameWhatNeedsAnOperator(t *testing.T) {
+func TestWarningsReportProblemsThatNeedAnOperator(t *testing.T) {
 	check(t, formed, func(v view) any { return v.warnings() }, []row{
 		{"healthy", func(*view) {}, "[]"},
 		{"down", disconnectLast, "trunkline cluster rm 3"},
@@ -273,7 +273,7 @@ func TestReserveIsReleasedWhileTheMemberIsStarved(t *testing.T) {
 	}
 }
 
-func TestOnlyAMajorityConvictsAMember(t *testing.T) {
+func TestMemberIsCorruptOnlyIfAMajorityDiffers(t *testing.T) {
 	for name, c := range map[string]struct {
 		others []uint32
 		voters int

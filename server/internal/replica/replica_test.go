@@ -79,7 +79,7 @@ func TestLeaderCommitsWhenFollowersHaveSynced(t *testing.T) {
 		Answer{AcksAll, 1}, SendRecords{To: brokerC, First: 1, Next: 1, HighWatermark: 1})
 }
 
-func TestPublishIsRefused(t *testing.T) {
+func TestPublishIsRefusedUnlessPreconditionsHold(t *testing.T) {
 	late := begin.Add(2 * time.Hour)
 	for _, test := range []struct {
 		name string
@@ -144,7 +144,7 @@ func TestNewLeaderServesReadersWhenEarlierEpochsAreCommitted(t *testing.T) {
 	}
 }
 
-func TestLaggingFollowerLeaves(t *testing.T) {
+func TestLaggingFollowerLeavesISR(t *testing.T) {
 	late := begin.Add(lagMax + time.Second)
 	for _, test := range []struct {
 		name      string
@@ -163,7 +163,7 @@ func TestLaggingFollowerLeaves(t *testing.T) {
 	}
 }
 
-func TestRequestIsRefused(t *testing.T) {
+func TestInvalidFetchRequestIsRefused(t *testing.T) {
 	r := newLeader(t, 2, Log{}, brokerA, brokerB)
 	step(t, r, begin, Requested{Incarnation{2, 2}, Fetch{Leader: brokerA, Epoch: 5, LastEpoch: -1}})
 	for _, test := range []struct {

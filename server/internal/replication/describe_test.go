@@ -58,7 +58,7 @@ func TestMostCompleteKeepsTheMostRecords(t *testing.T) {
 	}
 }
 
-func TestMostCompletePassesOverAFailedLeader(t *testing.T) {
+func TestMostCompleteSkipsAFailedLeader(t *testing.T) {
 	committed, failed := logOf(1, 1, 1, 1), logOf(2, 1, 2, 2, 2)
 	committed.HighWatermark = 3
 	if got := mostComplete(replica.Assignment{}, []description{committed, failed}).Broker; got != 1 {

@@ -198,7 +198,7 @@ func TestLastSerialLeadsToANewProducerID(t *testing.T) {
 	}
 }
 
-func TestResolveCommitsOnlyWhatIsCertain(t *testing.T) {
+func TestResolveReportsCommitOnlyIfCertain(t *testing.T) {
 	for name, c := range map[string]struct {
 		steps func(b *bench)
 		want  Outcome // of the first transaction, in partition 0

@@ -164,7 +164,7 @@ func (b *broker) want(key string, reason error) {
 	}
 }
 
-func TestRestartWithOtherAnswersIsRefusedAndOneWithTheSameBecomesTheReference(t *testing.T) {
+func TestRestartedProcessBecomesReferenceOnlyWithSameAnswers(t *testing.T) {
 	c := newCluster(t, "v1", process("v1", upTo(":")))
 	b := c.brokers[0]
 	b.want("anna:cart", nil)
@@ -205,7 +205,7 @@ func TestDifferingProcessNeedsASampleOrAllBrokers(t *testing.T) {
 	}
 }
 
-func TestSampleOfAnotherBrokerCountsWhileThatIsDown(t *testing.T) {
+func TestSampleOfAnOfflineBrokerIsStillUsed(t *testing.T) {
 	c := newCluster(t, "v1", process("v1", upTo(":")), process("v1", upTo(":")))
 	first, second := c.brokers[0], c.brokers[1]
 	first.want("anna:cart", nil)
@@ -285,7 +285,7 @@ func TestLogsCountWhenAllSamplesAreLost(t *testing.T) {
 	c.brokers[0].want("plain", nil)
 }
 
-func TestDamagedSampleProvesNothing(t *testing.T) {
+func TestDamagedSampleLeavesChangedProcessUnproven(t *testing.T) {
 	c := newCluster(t, "v1", process("v1", upTo(":")))
 	b := c.brokers[0]
 	b.want("anna:cart", nil)

@@ -142,7 +142,7 @@ func TestRepeatedTakeoverListsNoStray(t *testing.T) {
 	})
 }
 
-func TestTakeoverFindsWhatTheDescriptionLacks(t *testing.T) {
+func TestTakeoverFindsDataMissingFromTheDescription(t *testing.T) {
 	withHistory(t, func(t *testing.T, bucket *membucket.Bucket, _ *testcluster.Cluster, owner *testcluster.Broker) {
 		fail(bucket, errAway, func(c membucket.Call) bool { return c.Op == membucket.Put && strings.HasSuffix(c.Key, ".json") })
 		growAndCommit(t, owner)

@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-func TestCopiedDirectoryDeletesNothingAndLocksNobodyOut(t *testing.T) {
+func TestCopiedDirectoryNeitherDeletesObjectsNorFencesTheOwner(t *testing.T) {
 	withHistory(t, func(t *testing.T, _ *membucket.Bucket, c *testcluster.Cluster, owner *testcluster.Broker) {
 		drill := copyServer(t, c)
 		drill.Start()

@@ -81,7 +81,7 @@ func TestTieringIsRefusedByNameAndItsDefaultGivesWay(t *testing.T) {
 	})
 }
 
-func TestTierOnNamesWhatIsWrongWithTheBucket(t *testing.T) {
+func TestTierOnReportsTheCauseOfBucketErrors(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		const create = "TOPIC CREATE t tier=on"
 		bucket := membucket.New()

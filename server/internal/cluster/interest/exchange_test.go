@@ -86,7 +86,7 @@ func TestMessageCrossesEachLinkOnce(t *testing.T) {
 	}
 }
 
-func TestAllFieldsArrive(t *testing.T) {
+func TestForwardedMessageKeepsAllFields(t *testing.T) {
 	all := cluster(t, 2)
 	got := make(chan string, 3)
 	i := &inbox{then: func(m *live.Message) {

@@ -41,7 +41,7 @@ func messages() ([][]byte, []any) {
 	}, []any{h, s, e, g, all, int32(2), nil}
 }
 
-func TestDecodersReadWhatWasEncoded(t *testing.T) {
+func TestCodecsRoundTrip(t *testing.T) {
 	encoded, want := messages()
 	for i, decode := range decoders {
 		if got, err := decode(encoded[i]); err != nil || !reflect.DeepEqual(got, want[i]) {

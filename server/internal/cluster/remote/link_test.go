@@ -190,9 +190,9 @@ func check(all []*sent, stored []string) error {
 	return nil
 }
 
-// TestCutLinkLosesAndRepeatsNothing cuts the connection between two brokers after each number of bytes of a handshake,
+// TestCutLinkLosesAndDuplicatesNothing cuts the connection between two brokers after each number of bytes of a handshake,
 // and of an exchange.
-func TestCutLinkLosesAndRepeatsNothing(t *testing.T) {
+func TestCutLinkLosesAndDuplicatesNothing(t *testing.T) {
 	p := newPair(t, nil)
 	var cuts []cut
 	for i, handshake := range []bool{true, false} {

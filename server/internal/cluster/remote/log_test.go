@@ -198,8 +198,8 @@ func TestDamagedBatchIsRefused(t *testing.T) {
 	}
 }
 
-// TestReadAboveTheLogIsItsEnd: the log has become shorter, and the reader has not noticed.
-func TestReadAboveTheLogIsItsEnd(t *testing.T) {
+// TestReadBeyondTheLogReportsEndOfLog: the log has become shorter, and the reader has not noticed.
+func TestReadBeyondTheLogReportsEndOfLog(t *testing.T) {
 	p := newPair(t, nil)
 	to := p.create(1)
 	defer to.close()

@@ -45,7 +45,7 @@ func TestGroupCreatedTwiceExpiresOnce(t *testing.T) {
 	})
 }
 
-func TestMemberThatLeftStaysAwayAfterRestart(t *testing.T) {
+func TestMemberThatLeftIsNotRestoredAfterRestart(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		l := s.Line()

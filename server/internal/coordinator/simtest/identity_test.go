@@ -152,7 +152,7 @@ func TestLargeRecordIsRedrivenFromItsLetter(t *testing.T) {
 }
 
 // The first user has no id, like those of earlier versions.
-func TestUserWithoutIDLeavesNothingToItsName(t *testing.T) {
+func TestNewUserInheritsNothingFromSameNamedUserWithoutID(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		login := func(name string) *harness.Line {
@@ -252,7 +252,7 @@ func TestTopicDeleteRemovesOnlyConsumers(t *testing.T) {
 	})
 }
 
-func TestRightsOfGroupsFollowTheirUser(t *testing.T) {
+func TestGroupPermissionsFollowTheirUser(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		l := scenario.CreateJobs(t, s, "")

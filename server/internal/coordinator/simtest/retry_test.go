@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
-func TestRecordThatCrashesMembersTakesNoOthersAlong(t *testing.T) {
+func TestPoisonRecordDoesNotFailOtherRecords(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		scenario.CreateJobs(t, s, "max_deliver=1")

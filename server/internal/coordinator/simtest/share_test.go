@@ -352,7 +352,7 @@ func TestDeliveriesAreCountedOverARestart(t *testing.T) {
 	})
 }
 
-func TestGroupSettingsThatContradictAreRefused(t *testing.T) {
+func TestConflictingGroupSettingsAreRefused(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		l := sim.StartServer(t).Line()
 		for _, row := range [][2]string{
@@ -393,7 +393,7 @@ func TestQueueGroupReadsTopicsThatCameWithoutIt(t *testing.T) {
 	})
 }
 
-func TestLateAcknowledgements(t *testing.T) {
+func TestLateAckCountsAndLateNakIsIgnored(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		l := scenario.CreateJobs(t, s, "")
@@ -421,7 +421,7 @@ func TestLateAcknowledgements(t *testing.T) {
 }
 
 // The only record that may be in flight is delivered again as soon as its time is over.
-func TestFullGroupDeliversAgainInTime(t *testing.T) {
+func TestFullGroupRedeliversOnTime(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		l := scenario.CreateJobs(t, s, "ack_wait=20ms max_ack_pending=1")

@@ -57,7 +57,7 @@ func TestParseConsumerNames(t *testing.T) {
 	}
 }
 
-func TestAnswerPutsTypeAndBodyTogether(t *testing.T) {
+func TestAnswerCombinesTypeAndBody(t *testing.T) {
 	for want, a := range map[string]answer{
 		`{"type":"io.nats.jetstream.api.v1.x_response","success":true}`: {kind: "x",
 			Body: success{true}},

@@ -8,7 +8,7 @@ import (
 )
 
 // A partition forgets a producer in the middle of its requests if the topic is deleted and created again.
-func TestABatchAfterTheLastWrittenOneMayBeTheFirst(t *testing.T) {
+func TestBatchAfterLastWrittenBatchMayStartASequence(t *testing.T) {
 	var c conn
 	send := func(epoch int16, sequence int32, want bool) *outcome {
 		t.Helper()

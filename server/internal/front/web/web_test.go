@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestRequestsFromWebPages(t *testing.T) {
+func TestCrossOriginRequestsAreRestricted(t *testing.T) {
 	s := New(func(Probe) error { return errors.New("a disk is full") })
 	tests := []struct {
 		name, method, site string
@@ -42,7 +42,7 @@ func TestRequestsFromWebPages(t *testing.T) {
 	}
 }
 
-func TestAnswerAfterTheRequestsTimeIsOver(t *testing.T) {
+func TestTimeWritesRenewsExpiredWriteDeadline(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		timed := TimeWrites(w)
 		if err := http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-func TestProgressFilesReturnWhatWasSavedAndNothingAfterDamage(t *testing.T) {
+func TestProgressFilesRoundTripAndIgnoreDamagedData(t *testing.T) {
 	var logged bytes.Buffer
 	d := ProgressFiles{datadir.PartitionDir{FS: vfs.OS(), Path: t.TempDir()}, slog.New(slog.NewTextHandler(&logged, nil))}
 	p := storage.Partition{TopicID: "id", ID: 3}

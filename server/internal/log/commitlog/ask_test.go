@@ -17,7 +17,7 @@ func (otherBrokers) Restart(context.Context, record.Offset, record.Offset) error
 func (otherBrokers) AwaitRemovals(context.Context) error { return nil }
 
 // A failover can lose a record that is not committed, so no answer may depend on it.
-func TestAnswersAboutASubjectWaitForTheHighWatermark(t *testing.T) {
+func TestSubjectQueriesWaitForTheHighWatermark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _, confirm := leadOneFollower(t, &memoryLog{})
 		p.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &limits.Rules{PerSubject: 1}})

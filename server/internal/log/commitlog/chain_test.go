@@ -72,8 +72,8 @@ func batchOf(size int) []byte {
 	return b.Finish(0, -1)
 }
 
-// TestWhatIsBehindAFailureInItsChainIsNotWritten: whether it lies in a group of its own or among others'.
-func TestWhatIsBehindAFailureInItsChainIsNotWritten(t *testing.T) {
+// TestRequestsAfterAFailureInTheirChainAreNotWritten: whether it lies in a group of its own or among others'.
+func TestRequestsAfterAFailureInTheirChainAreNotWritten(t *testing.T) {
 	for _, size := range []int{10, KeepBytesLeast} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			l := &gatedLog{gate: make(chan struct{}), begun: make(chan struct{}, 1)}

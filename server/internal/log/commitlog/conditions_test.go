@@ -340,7 +340,7 @@ func TestIDsAreFoundAgainAfterARestart(t *testing.T) {
 	}
 }
 
-func TestIDsBehindDamageAreFound(t *testing.T) {
+func TestIDsAfterDamagedRecordsAreFound(t *testing.T) {
 	l := &memoryLog{damaged: map[record.Offset]bool{1: true}}
 	p := openOn(t, l, time.Minute)
 	for _, w := range []string{"a:1", "b:2", "c:3"} {
@@ -429,7 +429,7 @@ func TestTruncationForgetsIDs(t *testing.T) {
 	}
 }
 
-func TestWindowMayChange(t *testing.T) {
+func TestDeduplicationWindowCanChange(t *testing.T) {
 	l := &memoryLog{}
 	p := openOn(t, l, 0)
 	p.publish("a:1", "b:1")

@@ -44,8 +44,8 @@ type nobody struct{}
 
 func (nobody) Resolved(Outcome) {}
 
-// TestOwnersAreToldOnce: of a group that is written, of those that are dropped when the partition is closed, and of what is refused.
-func TestOwnersAreToldOnce(t *testing.T) {
+// TestOwnersAreNotifiedExactlyOnce: of a group that is written, of those that are dropped when the partition is closed, and of what is refused.
+func TestOwnersAreNotifiedExactlyOnce(t *testing.T) {
 	l := &gatedLog{gate: make(chan struct{})}
 	p := Open(storage.Partition{Topic: "t"}, l, Options{PublishTimeout: 50 * time.Millisecond, Set: Settings{MessageBytes: 1 << 20}})
 	owners := make([]lender, 7)

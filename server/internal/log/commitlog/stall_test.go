@@ -69,7 +69,7 @@ func (s *stall) expectWritten(t *testing.T, records int) {
 	}
 }
 
-func TestStalledPartitionQueuesWhatItsPublisherLends(t *testing.T) {
+func TestStalledPartitionQueuesRequestsWithLoans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, begin := openStall(t, 3), time.Now()
 		for _, err := range []*errcode.Error{s.publish(s), s.Produce(nil, Batches{Bytes: batchOf(groupBytesMax * 2 / 3), Records: 1}, s), s.publish(s)} {

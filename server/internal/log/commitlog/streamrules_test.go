@@ -54,7 +54,7 @@ func (s *limited) wantMessages(n int64) {
 	}
 }
 
-func TestLimitThatIsRaisedDuringARestartBringsNothingBack(t *testing.T) {
+func TestLimitRaisedDuringRestartRestoresNoMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openLimited(t, limits.Rules{MaxMsgs: 2})
 		s.publish("a", "b")
@@ -70,7 +70,7 @@ func TestLimitThatIsRaisedDuringARestartBringsNothingBack(t *testing.T) {
 	})
 }
 
-func TestAgeThatIsRaisedDuringAnOutageKeepsTheMessagesThatHadNotExpired(t *testing.T) {
+func TestMaxAgeRaisedDuringOutageKeepsUnexpiredMessages(t *testing.T) {
 	for _, perSubject := range []int64{0, 9} {
 		synctest.Test(t, func(t *testing.T) {
 			s := openLimited(t, limits.Rules{MaxAge: time.Hour, PerSubject: perSubject})

@@ -27,7 +27,7 @@ func fallTo(p *Partition, l *cutLog, end record.Offset) {
 	p.Reopened()
 }
 
-func TestFallsBeyondTheBoundTellOfNoLessThanWasLost(t *testing.T) {
+func TestTruncationsBeyondHistoryLimitNeverUnderreportLoss(t *testing.T) {
 	l := &cutLog{}
 	p := newPartition(storage.Partition{}, route{role: roleLeading, log: l}, Options{})
 	const falls = 3 * truncationsMax

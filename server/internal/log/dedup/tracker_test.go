@@ -179,7 +179,7 @@ func TestLargeLogWithoutSnapshotIsReadInPart(t *testing.T) {
 	}
 }
 
-func TestFailedRebuildIsRepeated(t *testing.T) {
+func TestFailedRebuildIsRetried(t *testing.T) {
 	r := newReplica(t)
 	r.grow(110)
 	r.Drop()

@@ -7,7 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-func TestTallyCountsWhatIsNotRemoved(t *testing.T) {
+func TestTallyExcludesRemovedRecords(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 0))
 	for _, first := range []record.Offset{0, 1<<partBits - 100_000} {
 		var s Set

@@ -194,7 +194,7 @@ func (w *world) checkLatest(pattern string, all []record.Offset) error {
 	}
 }
 
-func TestIndexFindsWhatTheLogHas(t *testing.T) {
+func TestIndexLookupsMatchTheLog(t *testing.T) {
 	for seed := range uint64(20) {
 		w := &world{t: t, rand: rand.New(rand.NewPCG(seed, 0)), log: &memoryLog{}, dir: t.TempDir()}
 		w.part = openPartition(t, w.log)

@@ -162,7 +162,7 @@ func TestNextReturnsDamagedRecords(t *testing.T) {
 }
 
 // Only the offline repair of a log removes records from its middle.
-func TestCursorContinuesBehindRecordsThatARepairHasRemoved(t *testing.T) {
+func TestCursorContinuesAfterRecordsRemovedByRepair(t *testing.T) {
 	l := &memoryLog{}
 	p := openPartition(t, l)
 	for range 6 {

@@ -156,7 +156,7 @@ func TestLogIsReadAgainIfNoCheckpointCanBeWritten(t *testing.T) {
 	}
 }
 
-func TestEntriesGoWithTheLogStartAndWithPurgedMarkers(t *testing.T) {
+func TestEntriesAreDroppedAtLogStartAndWithPurgedMarkers(t *testing.T) {
 	dir := t.TempDir()
 	l := logOf("r1 a101 r1 a102 r1 a103")
 	tracker := track(t, l, dir)

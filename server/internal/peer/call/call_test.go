@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestHandleCommandRefusesWhatItCannotAnswer(t *testing.T) {
+func TestHandleCommandRejectsUnanswerableCalls(t *testing.T) {
 	var r Registry
 	ok := func(context.Context, struct{ N int }) (NoResult, error) { return nil, nil }
 	r.Register(New[struct{ N int }, NoResult](Broker, "a").Handler(ok))

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestHalfAnAdministratorIsRefused(t *testing.T) {
+func TestIncompleteAdminCredentialsAreRejected(t *testing.T) {
 	for env, want := range map[string]string{
 		"TRUNKLINE_AUTH_ADMIN=root":       "needs either",
 		"TRUNKLINE_AUTH_ADMIN_PASSWORD=x": "auth.admin is missing",

@@ -83,7 +83,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-func TestConfFilesSayTheDefaults(t *testing.T) {
+func TestConfFilesMatchTheDefaults(t *testing.T) {
 	for _, file := range []string{fullFile, minimalFile} {
 		want := defaults()
 		want.File = file
@@ -377,7 +377,7 @@ var faultyConfigurations = []struct {
 	}, "log.level (from TRUNKLINE_LOG_LEVEL)"},
 }
 
-func TestFaults(t *testing.T) {
+func TestLoadRejectsInvalidConfigurations(t *testing.T) {
 	for _, test := range faultyConfigurations {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := load(t, test.file, test.args, test.env)
@@ -400,7 +400,7 @@ func TestNoBreakSpaceIsNamedBeforeItsConsequences(t *testing.T) {
 	}
 }
 
-func TestValuesAsOtherSystemsWriteThem(t *testing.T) {
+func TestLoadAcceptsValueSyntaxOfOtherSystems(t *testing.T) {
 	c, err := load(t, "broker_id: 010\r\ntopics: {auto_create: False}\r\ndata: ~/log\r\n", nil, []string{
 		"HOME=/home/ann\r", "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092",
 		"TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=warn\r",
@@ -435,7 +435,7 @@ func TestDataInADirectoryWithTheLiteralNameIsNamed(t *testing.T) {
 	}
 }
 
-func TestNamedServersAreAWishForZookeeper(t *testing.T) {
+func TestZooKeeperServersSelectZooKeeperMetadata(t *testing.T) {
 	c, err := open([]string{"--zookeeper", "zk1:2181"}, nil)
 	if err != nil || c.Metadata != MetadataZookeeper {
 		t.Errorf("metadata is %q, %v", c.Metadata, err)
@@ -467,7 +467,7 @@ func TestAllFaultsAreReportedAtOnceWithTheirLines(t *testing.T) {
 	}
 }
 
-func TestFileIsFoundWhereNoneIsNamed(t *testing.T) {
+func TestDefaultFileIsFoundIfNoneIsSpecified(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 	write := func(path, listen string) string {
@@ -509,13 +509,13 @@ func TestFileIsFoundWhereNoneIsNamed(t *testing.T) {
 	}
 }
 
-func TestAGroupWithoutKeysIsNothing(t *testing.T) {
+func TestEmptySectionIsAccepted(t *testing.T) {
 	if _, err := load(t, "limits:\n  # payload: 1MiB\nlog: {}\n", nil, nil); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestUnknownVariablesWarnWithTheNearestOne(t *testing.T) {
+func TestUnknownVariableWarningSuggestsClosestName(t *testing.T) {
 	for variable, near := range map[string]string{
 		"TRUNKLINE_LISTN": "; did you mean TRUNKLINE_LISTEN?", "TRUNKLINE_LOGLEVEL": "; did you mean TRUNKLINE_LOG_LEVEL?",
 		"TRUNKLINE_limits_paylod": "; did you mean TRUNKLINE_LIMITS_PAYLOAD?", "TRUNKLINE_CONFG": "; did you mean TRUNKLINE_CONFIG?",
@@ -554,7 +554,7 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-func TestDataRefusesPathsThatNothingExpands(t *testing.T) {
+func TestDataRejectsUnexpandedPaths(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, path := range []string{`"/var/lib/x"`, "'/var/lib/x'", "~ann/x", "$HOME/x", "${HOME}/x", "%h/x", " /var/lib/x", "file:///var/lib/x"} {
 		if _, err := open(nil, []string{"HOME=/home/ann", "TRUNKLINE_DATA=" + path}); err == nil || !strings.Contains(err.Error(), "write the whole path") {

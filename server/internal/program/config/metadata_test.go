@@ -57,7 +57,7 @@ func TestThirdPartysEtcdTakesPrecedence(t *testing.T) {
 	}
 }
 
-func TestEtcdPasswordThatLooksLikeANumberStaysAsItIs(t *testing.T) {
+func TestNumericEtcdPasswordIsKeptVerbatim(t *testing.T) {
 	c, err := load(t, "etcd: {servers: h:1, user: 007, password: 0123456}\n", nil, nil)
 	if err != nil || c.Etcd.User != "007" || c.Etcd.Password != "0123456" || len(c.Warnings) > 0 {
 		t.Errorf("%+v, %v", c, err)

@@ -42,7 +42,7 @@ plugins:
 	}
 }
 
-func TestFaultsOfNamedPluginsAreAllTold(t *testing.T) {
+func TestAllErrorsOfNamedPluginsAreReported(t *testing.T) {
 	pin := strings.Repeat("0", 64)
 	for name, test := range map[string]struct{ file, says string }{
 		"no directory":         {"plugins: {partitioner: {a: {sha256: " + pin + "}}}", "plugins.dir is not set"},

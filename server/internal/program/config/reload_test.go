@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestReadingAgainTellsWhatChanged(t *testing.T) {
+func TestReloadReportsChangedKeys(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "t.yaml")
 	write := func(text string) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -42,7 +42,7 @@ func TestReadingAgainTellsWhatChanged(t *testing.T) {
 	}
 }
 
-func TestEveryReloadableKeyIsOne(t *testing.T) {
+func TestEveryReloadableKeyExists(t *testing.T) {
 	l := newLoader()
 	for _, name := range reloadable() {
 		if !l.known(name) {
@@ -51,7 +51,7 @@ func TestEveryReloadableKeyIsOne(t *testing.T) {
 	}
 }
 
-func TestShownConfigurationIsOneThatCanBeRead(t *testing.T) {
+func TestShownConfigurationCanBeLoaded(t *testing.T) {
 	const file = "zookeeper: {servers: [a:1], digest: \"me:hunter2\"}\nsubjects: {live: [\"a.>\"]}\n" +
 		"plugins: {dir: /p, partitioner: {mine: {sha256: %, config: {Key: hunter2}}}}\n"
 	path := filepath.Join(t.TempDir(), "t.yaml")

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestTextsAreTakenAsTyped(t *testing.T) {
+func TestStringValuesAreKeptVerbatim(t *testing.T) {
 	for _, text := range []string{"007123456", "0x1F", "1_000", "True", "1e3", "1.10", "2026-01-02"} {
 		c, err := load(t, fmt.Sprintf("rack: %s\ndata: %[1]s\nauth: {admin: root, admin_password: %[1]s}", text), nil, nil)
 		if err != nil || c.Auth.AdminPassword != text || c.Cluster.Rack != text || c.Data != text || len(c.Warnings) > 0 {
@@ -18,7 +18,7 @@ func TestTextsAreTakenAsTyped(t *testing.T) {
 	}
 }
 
-func TestFaultsRepeatNoSecret(t *testing.T) {
+func TestErrorsContainNoSecrets(t *testing.T) {
 	for _, text := range []string{
 		"auth: {admin_password: {hunter2}}", "auth: {admin_password: !!int hunter2}", "auth: {admin_password:hunter2}",
 		"auth: {admin: root, admin_password: !hunter2 x}", "etcd: {password: *hunter2}", "zookeeper: {digest: [hunter2]}",

@@ -20,7 +20,7 @@ func TestTierURLSelectsThePlugin(t *testing.T) {
 	}
 }
 
-func TestTierFaultsNameTheCureAndNoSecret(t *testing.T) {
+func TestTierErrorsSuggestAFixAndHideSecrets(t *testing.T) {
 	const login = "url: 's3://logs', access_key: a, secret_key: hunter2, "
 	for text, want := range map[string]string{
 		"url: /srv/tier":                    "file:///DIRECTORY",

@@ -26,7 +26,7 @@ func TestTopicDefaultsAreReadInEveryForm(t *testing.T) {
 	}
 }
 
-func TestTopicDefaultsRefuseWhatNoTopicCouldHave(t *testing.T) {
+func TestTopicDefaultsRejectInvalidSettings(t *testing.T) {
 	for defaults, want := range map[string]string{
 		"retention.time: soon":                 "choose at least 1s",
 		"retention.time: 1000":                 "has no unit",

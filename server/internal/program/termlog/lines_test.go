@@ -41,7 +41,7 @@ func (p *pipe) String() string {
 	return p.text.String()
 }
 
-func TestLinesDropsWhatAStuckReaderDoesNotTake(t *testing.T) {
+func TestLinesDropsOutputWhileReaderIsStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipe{stuck: make(chan struct{})}
 		l := NewLines(p)
@@ -61,7 +61,7 @@ func TestLinesDropsWhatAStuckReaderDoesNotTake(t *testing.T) {
 	})
 }
 
-func TestLinesGoesOnWhenAReaderComesBack(t *testing.T) {
+func TestLinesResumesWhenReaderRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &pipe{err: syscall.EPIPE}
 		l := NewLines(p)

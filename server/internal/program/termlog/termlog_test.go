@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestRecordsAreLinesForPeople(t *testing.T) {
+func TestRecordsAreFormattedAsReadableLines(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(New(&out, slog.LevelInfo, false))
 	log.Debug("not seen")

@@ -64,7 +64,7 @@ func (c *keyed) awaitCopies(what string, ok func(testcluster.Replayed) bool, bro
 func isClean(r testcluster.Replayed) bool  { return r.Records == len(r.State)+r.Tombstones }
 func isPurged(r testcluster.Replayed) bool { return r.Records == len(r.State) }
 
-func TestDeletedKeysDoNotReturnFromAReplicaThatWasAway(t *testing.T) {
+func TestDeletedKeysDoNotReturnFromAReplicaThatWasOffline(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := startKeyed(t)
 		c.put("t", "old", "deleted", "kept")
@@ -143,7 +143,7 @@ func TestCleanedLogsAreRepairedFromEachOther(t *testing.T) {
 	})
 }
 
-func TestUncleanElectionBringsBackTheValuesThatLostRecordsHaveReplaced(t *testing.T) {
+func TestUncleanElectionRestoresValuesReplacedByLostRecords(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := startKeyed(t)
 		c.put("t", "old", "changed")

@@ -59,7 +59,7 @@ func TestLeaderWhosePortRefusesBecomesAFollower(t *testing.T) {
 	})
 }
 
-func TestLeaderReplacedWithinItsLeaseGivesNoOldAnswer(t *testing.T) {
+func TestLeaderReplacedWithinItsLeaseGivesNoStaleAnswer(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := trouble.StartEarly(t, sim.Start)
 		if a := c.Leader.Ask("GROUP CREATE g"); a.Outcome != testcluster.Acked {

@@ -30,7 +30,7 @@ func createQueueGroup(c *trouble.Cluster, pattern string) *testcluster.Broker {
 	return c.Broker(info.Broker)
 }
 
-func TestSubscribersGoOnAtABrokerCutFromZooKeeper(t *testing.T) {
+func TestSubscribersContinueAtABrokerCutFromZooKeeper(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := startTrouble(t, testcluster.Options{})
 		patterns := []string{"t", "*", ">"} // each gets another home

@@ -12,7 +12,7 @@ import (
 )
 
 // A partition stalls because its followers are frozen. It gets more records than it writes ahead and queues.
-func TestStalledPartitionDelaysNoOther(t *testing.T) {
+func TestStalledPartitionDoesNotDelayOtherPartitions(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		const records, recordBytes = 256, 64 << 10
 		c := startTrouble(t, testcluster.Options{

@@ -168,7 +168,7 @@ func TestTroubleISRChangeWhoseAnswerIsLost(t *testing.T) {
 	})
 }
 
-func TestTroubleZooKeeperAwayTreatsAllPublishesAsAcksAll(t *testing.T) {
+func TestTroubleZooKeeperOutageTreatsAllPublishesAsAcksAll(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := startTrouble(t, testcluster.Options{LagMax: 20 * time.Second, PublishTimeout: 2 * time.Second})
 		c.Stores[0].Kill()
@@ -190,7 +190,7 @@ func TestTroubleZooKeeperAwayTreatsAllPublishesAsAcksAll(t *testing.T) {
 	})
 }
 
-func TestTroubleZooKeeperAwayKeepsASingleReplicaGoing(t *testing.T) {
+func TestTroubleZooKeeperOutageKeepsSingleReplicaAvailable(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := startTrouble(t, testcluster.Options{})
 		c.CreateTopic("single", "partitions=1 replicas=1 sync=never")

@@ -14,7 +14,7 @@ import (
 
 // The tests of all requests are in server/test/permissions.
 
-func TestNoCheckRunsPerRecord(t *testing.T) {
+func TestAuthorizationDoesNotRunPerRecord(t *testing.T) {
 	w := start(t)
 	w.createTopic("orders")
 	w.createTopic("sensors", "subjects=sensor.*")
@@ -55,7 +55,7 @@ func TestResolvingAllocatesNothingPerRecord(t *testing.T) {
 	}
 }
 
-func TestRecordsArriveOnceWhileThePermissionComesAndGoes(t *testing.T) {
+func TestRecordsArriveOnceWhilePermissionIsToggled(t *testing.T) {
 	w := start(t)
 	w.createTopic("shop.orders")
 	c, _ := w.allow("consume topic:shop.>")

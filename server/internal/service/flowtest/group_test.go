@@ -158,7 +158,7 @@ func TestRecordOfAFailedMemberGoesToTheNextOne(t *testing.T) {
 	}
 }
 
-func TestRecordThatFailsTooOftenIsADeadLetterUntilItIsRedriven(t *testing.T) {
+func TestRepeatedlyFailingRecordIsDeadLetteredAndRedriven(t *testing.T) {
 	w := start(t)
 	w.publish("mails", "bad")
 	k, m := w.work("mails", "senders", request.Setting{Key: "max_deliver", Value: "2"}, request.Setting{Key: "dead_letter", Value: "failed"})

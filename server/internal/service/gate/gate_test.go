@@ -55,7 +55,7 @@ func TestFailedLoginsSlowDownOnlyTheirAddress(t *testing.T) {
 	})
 }
 
-func TestAuditCountsWhatItLeavesOut(t *testing.T) {
+func TestAuditCountsSuppressedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		g := gateWith(slog.NewTextHandler(&log, nil))

@@ -383,7 +383,7 @@ func checkStalledReaders(t *testing.T, c coldCluster, cause string, mend func())
 	}
 }
 
-func TestColdProducersAreRemembered(t *testing.T) {
+func TestColdProducerStateIsKept(t *testing.T) {
 	runCold(t, "partitions=1 replicas=1 duplicate.window=1h", func(t *testing.T, c coldCluster) {
 		for round, change := range []func(){c.crash, c.move, c.move} {
 			requests := []string{scenario.NumberedRequest(7, round), scenario.IDRequest(fmt.Sprint(round), "")}
@@ -399,7 +399,7 @@ func TestColdProducersAreRemembered(t *testing.T) {
 	})
 }
 
-func TestColdProducersAreRememberedByFollowers(t *testing.T) {
+func TestColdProducerStateIsKeptByFollowers(t *testing.T) {
 	runCold(t, "partitions=1 replicas=3", func(t *testing.T, c coldCluster) {
 		leader := c.leader()
 		scenario.Pipeline(t, leader, "0", scenario.NumberedRequest(7, 0))

@@ -48,7 +48,7 @@ func TestTopicDefaultsApplyToEveryProtocol(t *testing.T) {
 	})
 }
 
-func TestTopicDefaultsGiveWayToGivenSettings(t *testing.T) {
+func TestExplicitSettingsOverrideTopicDefaults(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Kafka: true, Config: "topics: {defaults: {cleanup: compact, compact.lag: 1h, replicas: 2}}"})
 		b := c.Brokers[0]

@@ -53,7 +53,7 @@ func TestJetStreamConsumerContinuesAfterARestart(t *testing.T) {
 	})
 }
 
-func TestJetStreamWorkQueueKeepsWhatIsNotAcknowledged(t *testing.T) {
+func TestJetStreamWorkQueueKeepsUnacknowledgedMessages(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "WORK", Subjects: []string{"work.*"}, Retention: jetstream.WorkQueuePolicy})
@@ -160,8 +160,8 @@ func TestJetStreamStreamWithPartitionsKeepsTheOrderOfSubjects(t *testing.T) {
 	})
 }
 
-// TestJetStreamRefusesWhatTopicsCannotDo checks that no field of a configuration is ignored.
-func TestJetStreamRefusesWhatTopicsCannotDo(t *testing.T) {
+// TestJetStreamRejectsUnsupportedFeatures checks that no field of a configuration is ignored.
+func TestJetStreamRejectsUnsupportedFeatures(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
@@ -250,7 +250,7 @@ func TestJetStreamAcknowledgementCountsAfterARestart(t *testing.T) {
 	})
 }
 
-func TestJetStreamInterestKeepsWhatAGroupReads(t *testing.T) {
+func TestJetStreamInterestRetainsMessagesForAGroup(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "I", Subjects: []string{"i"}, Retention: jetstream.InterestPolicy})

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
-func TestEveryBrokerShowsConsumersAndPassesOnAdvisories(t *testing.T) {
+func TestEveryBrokerShowsConsumersAndForwardsAdvisories(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(3)).Brokers
 		js, err := scenario.NewJetStream(scenario.DialNATS(t, brokers[0]))

@@ -146,7 +146,7 @@ func TestRefusedACLsAndPasswordsChangeNothing(t *testing.T) {
 	})
 }
 
-func TestUserKeepsItsIDWhileAToolReplacesAllItHas(t *testing.T) {
+func TestUserKeepsItsIDWhenPasswordAndACLsAreReplaced(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c, as := startWithRoot(t)
 		root, admin := as("root", 1), loggedIn(t, c.Broker(1), "root hush")

@@ -84,7 +84,7 @@ func TestFetchWithMinimumWaitsOnlyWithoutBacklog(t *testing.T) {
 	})
 }
 
-func TestKafkaProducerContinuesWhileTheMetadataStoreIsAway(t *testing.T) {
+func TestKafkaProducerContinuesDuringMetadataOutage(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Kafka: true})
 		c.CreateTopic("t", "partitions=1 replicas=3")

@@ -186,7 +186,7 @@ func TestEveryBrokerFindsTheNewestMessage(t *testing.T) {
 	})
 }
 
-func TestJetStreamSaysThatItsBrokerIsAway(t *testing.T) {
+func TestJetStreamReportsUnavailableBroker(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(2)).Brokers
 		scenario.Ask(t, brokers[0], "GROUP CREATE any", "+OK any") // its broker runs the groups

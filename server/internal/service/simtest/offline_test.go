@@ -71,7 +71,7 @@ func TestStreamRequestsFailWhilePartitionIsOffline(t *testing.T) {
 	})
 }
 
-func TestFailedConsumerRequestStoresNothingUnlessItSaysSo(t *testing.T) {
+func TestFailedConsumerRequestStoresNothingUnlessReported(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))
 		c.CreateTopic("S", "partitions=3 replicas=1")

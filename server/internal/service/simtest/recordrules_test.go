@@ -73,7 +73,7 @@ func hpub(subject, header string) string {
 
 var bucketConfig = jetstream.StreamConfig{Name: "KV_b", Subjects: []string{"$KV.b.>"}, MaxMsgsPerSubject: 1, AllowRollup: true, AllowDirect: true}
 
-func TestRecordNeedsThePermissionForWhatItRemoves(t *testing.T) {
+func TestRecordThatRemovesMessagesNeedsPermission(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		b, k := startAlone(t)
 		scenario.CreateStream(t, b, bucketConfig)

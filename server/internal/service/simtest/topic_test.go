@@ -78,7 +78,7 @@ func TestCreateDoesNotFindATopicThatWasDeletedElsewhere(t *testing.T) {
 	})
 }
 
-func TestCreateFindsItsTopicWhileTheMetadataStoreIsAway(t *testing.T) {
+func TestCreateFindsItsTopicDuringMetadataOutage(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))
 		c.CreateTopic("t", "replicas=3")

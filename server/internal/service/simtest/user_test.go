@@ -34,7 +34,7 @@ func wantAnswer(t *testing.T, l *harness.Line, request, want string) {
 	}
 }
 
-func TestUsersHoldAtAllBrokers(t *testing.T) {
+func TestUserChangesApplyAtAllBrokers(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(2))
 		brokers := c.Brokers

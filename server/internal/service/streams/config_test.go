@@ -19,7 +19,7 @@ func decode[T any](t *testing.T, text string) (c T) {
 	return c
 }
 
-func TestStreamConfigRefusesWhatTopicsCannotDo(t *testing.T) {
+func TestStreamConfigRejectsUnsupportedFeatures(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"name":"S","max_age":1}`:                             "max age",
 		`{"name":"S","metadata":{"trunkline.partitions":"x"}}`: "is not a number",

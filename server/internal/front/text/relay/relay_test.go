@@ -113,7 +113,7 @@ func (c *client) do(address string, v line.Verb, args ...string) string {
 	return c.out.Text()
 }
 
-func TestCommandIsPassedOn(t *testing.T) {
+func TestCommandIsRelayed(t *testing.T) {
 	t.Parallel()
 	at := listen(t, func(command string) string { return "+OK " + command + "\r\n" })
 	if got := newClient(t).do(at, line.Join, "billing", "orders"); got != "+OK JOIN billing orders" {

@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 )
 
-func TestSearchFindsWhatIsShown(t *testing.T) {
+func TestSearchMatchesDisplayedText(t *testing.T) {
 	r := &records.Record{}
 	r.Record = record.Record{Key: []byte{0, 2, 0x57}, Value: []byte(`"\u5f20三 \uD83D\ude00 \\u0041 \u0022\u001b\ud83d"`)}
 	shown := newRow(r, listedBytes)

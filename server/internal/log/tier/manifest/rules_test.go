@@ -98,7 +98,7 @@ func TestFirstClaimTakesTheStartOfTheLog(t *testing.T) {
 	}
 }
 
-func TestOnlyTheOwnerDeletesAndNobodyRevives(t *testing.T) {
+func TestDeleteRequiresOwnerAndIsPermanent(t *testing.T) {
 	if _, err := three().Delete("b"); !errors.Is(err, ErrForeign) {
 		t.Errorf("deletion by another owner: %v", err)
 	}

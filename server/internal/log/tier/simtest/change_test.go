@@ -100,7 +100,7 @@ func TestFollowerEvictsNothingUntilItHasSeenTierOn(t *testing.T) {
 	})
 }
 
-func TestUploadsGoOnAfterPowerLossesWithoutSyncs(t *testing.T) {
+func TestUploadsContinueAfterPowerLossesWithoutSyncs(t *testing.T) {
 	for _, replicas := range []string{"1", "3"} {
 		run(t, testcluster.Options{}, evicting+" sync=never replicas="+replicas, func(t *testing.T, c *tiered) {
 			sim.LoseAllUnsynced(c.Cluster)
@@ -118,7 +118,7 @@ func TestUploadsGoOnAfterPowerLossesWithoutSyncs(t *testing.T) {
 	}
 }
 
-func TestUploadsGoOnWhileASoleReplicaGainsAndLosesOthers(t *testing.T) {
+func TestUploadsContinueWhileReplicasAreAddedAndRemoved(t *testing.T) {
 	run(t, testcluster.Options{}, evicting+" replicas=1 segment.time=1s", func(t *testing.T, c *tiered) {
 		for _, replicas := range []int{3, 1, 2} {
 			for range 2 {

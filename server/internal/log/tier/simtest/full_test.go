@@ -129,7 +129,7 @@ func TestFormerOwnerDeletesNothingInAFullBucket(t *testing.T) {
 	})
 }
 
-func TestFullBucketIsFreedAlthoughItBreaksUploadsOff(t *testing.T) {
+func TestFullBucketIsFreedAlthoughItAbortsUploads(t *testing.T) {
 	run(t, alone, evicting, func(t *testing.T, c *tiered) {
 		c.publish(c.Brokers[0], 20)
 		c.awaitEvicted(c.Brokers...)

@@ -19,7 +19,7 @@ func awaitOtherLeader(c *tiered, former *testcluster.Broker) *testcluster.Broker
 	})[0].Leader)
 }
 
-func TestPublishesRecentReadsAndFailoversGoOnWithoutTheBucket(t *testing.T) {
+func TestPublishesRecentReadsAndFailoversWorkWithoutBucket(t *testing.T) {
 	for name, hook := range map[string]membucket.Hook{"it refuses": refuse, "it hangs": hang} {
 		t.Run(name, func(t *testing.T) {
 			run(t, testcluster.Options{}, evicting, func(t *testing.T, c *tiered) {
@@ -47,7 +47,7 @@ func TestPublishesRecentReadsAndFailoversGoOnWithoutTheBucket(t *testing.T) {
 	}
 }
 
-func TestNothingIsEvictedWhileTheBucketIsAway(t *testing.T) {
+func TestNothingIsEvictedWhileBucketIsUnavailable(t *testing.T) {
 	run(t, alone, "tier=on local.time=10s", func(t *testing.T, c *tiered) {
 		c.publish(c.Brokers[0], 30)
 		pause(2 * time.Second)

@@ -95,7 +95,7 @@ func TestNearlyFullDiskRefusesTieredTopicsFirst(t *testing.T) {
 	})
 }
 
-func TestObjectThatIsGoneBeforeTheEvictionIsUploadedAgain(t *testing.T) {
+func TestObjectLostBeforeEvictionIsUploadedAgain(t *testing.T) {
 	run(t, alone, "tier=on", func(t *testing.T, c *tiered) {
 		b := c.Brokers[0]
 		c.publish(b, 30)
