@@ -26,7 +26,7 @@ chaos: system-tools chaos-groups chaos-bridge chaos-brokers ## long fault runs: 
 	$(GO) test -count=1 -v -timeout 2h ./server/test/release/chaos/step -rounds $(STEPS)
 	$(GO) test -count=1 -v -timeout 2h ./plugins/storage/crashtest -seeds $(SEEDS)
 	$(GO) test -count=1 -v -timeout 2h -run Kills ./server/test/system/client -kills $(KILLS) -records $(RECORDS)
-	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h -run EnsembleAway ./server/test/system/zookeeper -outage $(OUTAGE)
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h -run EnsembleOutage ./server/test/system/zookeeper -outage $(OUTAGE)
 
 chaos-combined: ## random scenarios that combine all features, for CHAOSTIME; CHAOSSEED repeats one
 	$(GO) test -count=1 -v -timeout 0 ./$(COMBINED) -time $(CHAOSTIME) -seed $(CHAOSSEED)
@@ -59,7 +59,7 @@ chaos-plugins: system-tools ## swap and reload partitioners SWAPS times in a clu
 chaos-brokers: ## kill the brokers of a cluster in turn under load
 	$(GO) test -count=1 -v -timeout 2h -run Killed ./server/test/system/cluster -kills $(BROKERKILLS) -interval 10s
 	$(GO) test -count=1 -timeout 2h -run InACluster ./server/test/transcript -everywhere
-	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck \
+	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|NoEchoSkips' -skip LameDuck \
 		./server/test/system/integration ./server/test/system/natsdiff ./server/internal/service/simtest -brokers 3
 
 # Each fuzz target for FUZZTIME; go test takes one at a time. FUZZTIME=10s is a quick look.

@@ -140,10 +140,10 @@ func TestPathsAllocateNothingForARecord(t *testing.T) {
 	}
 }
 
-// TestLargePayloadsAreReadIntoMemoryThatIsThere: whoever sends batches of 1 MiB one after the other would else have the
+// TestLargePayloadsReusePooledBuffers: whoever sends batches of 1 MiB one after the other would else have the
 // collector run all the time. A pool loses some of what it is given, with -race a quarter; one that is given nothing costs
 // a payload for each.
-func TestLargePayloadsAreReadIntoMemoryThatIsThere(t *testing.T) {
+func TestLargePayloadsReusePooledBuffers(t *testing.T) {
 	s := startInside(t)
 	if err := s.create("t", 1); err != nil {
 		t.Fatal(err)

@@ -254,7 +254,7 @@ func hasValidChecksum(batch []byte) bool {
 	return len(batch) > coveredFrom && crc32.Checksum(batch[coveredFrom:], castagnoli) == binary.BigEndian.Uint32(batch[checksumAt:])
 }
 
-func TestBareServerStoresWhatItAcknowledges(t *testing.T) {
+func TestBareServerStoresAcknowledgedRecords(t *testing.T) {
 	const producers, records = 4, 6 // enough commits to reuse a half of the journal
 	value := []byte("a value to look for")
 	for _, mode := range supportedModes(t) {

@@ -105,7 +105,7 @@ func inPairs[T any](b *testing.B, count int, ours []int, round func(n int) T, ke
 	}
 }
 
-func TestOthersAreNoticed(t *testing.T) {
+func TestWatchOthersMeasuresCPUOfOtherProcesses(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

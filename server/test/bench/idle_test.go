@@ -82,7 +82,7 @@ func memory(pid int) (rss, pss float64, err error) {
 	return rss, pss, nil
 }
 
-func TestMemoryIsThatOfTheProcess(t *testing.T) {
+func TestMemoryMeasurementMatchesTheProcess(t *testing.T) {
 	rss, pss, err := memory(os.Getpid())
 	if err != nil || rss < 1 || pss > rss {
 		t.Errorf("%v, %v, %v", rss, pss, err)

@@ -120,7 +120,7 @@ func cpuSeconds(pid int) (float64, error) {
 	return float64(ts.Nano()) / 1e9, nil
 }
 
-func TestProcessorTimeIsThatOfTheProcess(t *testing.T) {
+func TestCPUTimeMeasurementMatchesTheProcess(t *testing.T) {
 	before, err := cpuSeconds(os.Getpid())
 	if err != nil {
 		t.Fatal(err)

@@ -58,7 +58,7 @@ func TestWaitingPublishesOutliveTheirClient(t *testing.T) {
 	})
 }
 
-func TestRequestsThatANewClusterRefusesCanBeRepeated(t *testing.T) {
+func TestRequestsRefusedByNewClusterCanBeRetried(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Brokers: 1, Config: "cluster: {size: 3}\nauth: {open_http: true}"})
 		first := c.Brokers[0]
@@ -90,7 +90,7 @@ func TestRequestsThatANewClusterRefusesCanBeRepeated(t *testing.T) {
 	})
 }
 
-func TestKafkaClientRepeatsCreateTopicsUntilTheClusterHasFormed(t *testing.T) {
+func TestKafkaClientRetriesCreateTopicsUntilClusterHasFormed(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c, first := startFirstOfThree(t)
 		client, err := kgo.NewClient(kgo.SeedBrokers(first.Kafka), kgo.Dialer(c.DialContext))

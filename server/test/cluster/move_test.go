@@ -42,7 +42,7 @@ func TestMoveContinuesAfterAKillAtEachStep(t *testing.T) {
 	})
 }
 
-func TestMoveIsTakenBackWhenItsTargetFills(t *testing.T) {
+func TestMoveIsRolledBackWhenItsTargetFills(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(2, "cluster: {move_rate: 16KiB}")).Brokers
 		scenario.Ask(t, brokers[0], "TOPIC CREATE t replicas=1 segment.bytes=64KiB", "+OK")

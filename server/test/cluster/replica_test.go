@@ -133,7 +133,7 @@ func TestTooFewInSyncRefusesAcksAllAndHidesAcksOne(t *testing.T) {
 	})
 }
 
-func TestFollowerRestartsBehindTrimmedRecords(t *testing.T) {
+func TestFollowerRestartsAfterTrimmedRecords(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		b := sim.Start(t, scenario.Options(3)).Brokers
 		scenario.Ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-func TestSilentClientIsAskedAndGivenUp(t *testing.T) {
+func TestSilentClientIsPingedAndDisconnected(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.Start(t, testcluster.Options{Alone: true, Config: "limits: {ping_interval: 2s}"}).Brokers[0]
 		byHand := s.Line() // sends no CONNECT, so it gets no PING
@@ -66,7 +66,7 @@ func TestIncompleteKafkaRequestEndsItsConnection(t *testing.T) {
 	})
 }
 
-func TestRecordsAreDeliveredAgain(t *testing.T) {
+func TestRecordsAreRedeliveredAfterTimeoutOrNak(t *testing.T) {
 	for _, row := range []struct{ name, settings, answer string }{
 		{"after ack_wait", "ack_wait=2s", ""},
 		{"after backoff", "backoff=200ms,24h", ""},

@@ -320,7 +320,7 @@ func TestPositionsFollowKafkasRules(t *testing.T) {
 	expectPosition(t, s.Kafka, "g", "1 -1 ")
 }
 
-func TestWorkQueueDeletesWhatKafkasClientsCommit(t *testing.T) {
+func TestWorkQueueDeletesJobsCommittedByKafkaClients(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	nc, err := nats.Connect(s.Client)

@@ -163,7 +163,7 @@ func TestUnfinishedRequestsStayWithinTheBudget(t *testing.T) {
 	expectCode(t, "another client", good.Ask(kafkaconn.Metadata("a", true)), nil)
 }
 
-func TestStrangersShareTheLimitOfConnections(t *testing.T) {
+func TestUnauthenticatedClientsShareConnectionLimit(t *testing.T) {
 	t.Parallel()
 	s := start(t, "TRUNKLINE_LIMITS_CONNECTIONS=6", "TRUNKLINE_AUTH_TIMEOUT=10m")
 	withUsers(t, s, "")

@@ -27,7 +27,7 @@ func fillLarge(t *testing.T, s *harness.Server, value []byte) {
 	expectCode(t, "produce", ask(t, s.Kafka, kafkaconn.Produce("t", 0, kafkaconn.Batch(string(value[:len(value)/2])))), nil)
 }
 
-func TestCopyTakesWhatTheSourceHasAccepted(t *testing.T) {
+func TestTopicCopyAcceptsLargeRecordsOfTheSource(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	fillLarge(t, s, make([]byte, 3<<20))

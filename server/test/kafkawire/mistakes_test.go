@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 )
 
-func TestLogExplainsWhatClientsCannotShow(t *testing.T) {
+func TestLogExplainsErrorsThatClientsCannotShow(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	do(t, s, "TOPIC CREATE small message.bytes=100")

@@ -82,7 +82,7 @@ func TestLargeRequestsReachAllTheirPartitions(t *testing.T) {
 	}
 }
 
-func TestProduceRefusesWhatKafkaRefuses(t *testing.T) {
+func TestProduceRejectsSameRequestsAsKafka(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	do(t, s, "TOPIC CREATE a")

@@ -156,7 +156,7 @@ func TestAdministrationReturnsTheCodesOfKafka(t *testing.T) {
 	}
 }
 
-func TestConfigsComeBackAsTheyWereSet(t *testing.T) {
+func TestConfigsRoundTrip(t *testing.T) {
 	s := start(t)
 	given := []string{"cleanup.policy=compact", "max.message.bytes=1048588", "min.cleanable.dirty.ratio=0.01", "retention.ms=100", "segment.ms=604800000"}
 	made := succeed(t, s.Kafka, kafkaconn.CreateTopic("t", -1, -1, given...)).(*kmsg.CreateTopicsResponse).Topics[0]

@@ -27,15 +27,15 @@ func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 // scenarios are tests that share the brokers. Each uses names of its own.
 var scenarios = map[string]func(*world){}
 
-func TestSingleServer(t *testing.T) {
+func TestPermissionsOnSingleServer(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "--kafka", "127.0.0.1:0")
 	w := run(t, brokerOf(s))
 	t.Run("the CLI needs few rules", func(t *testing.T) { commandLine(w.in(t)) })
 }
 
-// TestCluster runs in real time, because a fake clock allows no subtests.
-func TestCluster(t *testing.T) {
+// TestPermissionsInCluster runs in real time, because a fake clock allows no subtests.
+func TestPermissionsInCluster(t *testing.T) {
 	t.Parallel()
 	o := scenario.Options(2)
 	o.Kafka = true

@@ -183,7 +183,7 @@ func revokeLetters(w *world) {
 	w.eventually(w.at, w.root, "GET mail.failed", func(got string) bool { return strings.Contains(got, treasure) })
 }
 
-func TestOwnersOutlastARestart(t *testing.T) {
+func TestConsumerOwnersSurviveRestart(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	b := brokerOf(s)

@@ -52,7 +52,7 @@ func echo(nc net.Conn) {
 	}
 }
 
-func TestPlayerTellsWhereASessionGoesOtherwise(t *testing.T) {
+func TestPlayerReportsWhereASessionDiverges(t *testing.T) {
 	for name, tt := range map[string]struct {
 		text string
 		want string // in the error; empty where all is well

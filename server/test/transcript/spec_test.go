@@ -24,8 +24,8 @@ func section(t *testing.T, page, heading string) string {
 	return text
 }
 
-// TestTheSpecNamesNoOtherCode finds codes that were misspelt or do not exist.
-func TestTheSpecNamesNoOtherCode(t *testing.T) {
+// TestSpecUsesOnlyDefinedErrorCodes finds codes that were misspelt or do not exist.
+func TestSpecUsesOnlyDefinedErrorCodes(t *testing.T) {
 	for _, m := range regexp.MustCompile(`-ERR (?:ASYNC )?([A-Z]+_[A-Z_]+) '`).FindAllStringSubmatch(spec(t), -1) {
 		if _, ok := errcode.Lookup(errcode.Code(m[1])); !ok {
 			t.Errorf("%s is no code", m[1])
@@ -68,7 +68,7 @@ func TestTheSpecHasEveryVerbWithItsGrammar(t *testing.T) {
 	}
 }
 
-func TestTheSpecsLinksLeadSomewhere(t *testing.T) {
+func TestSpecLinksResolve(t *testing.T) {
 	page := spec(t)
 	anchors := map[string]bool{}
 	for _, m := range heading.FindAllStringSubmatch(page, -1) {

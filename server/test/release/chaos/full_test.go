@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-func TestFullDiskRefusesWithCertaintyAndHeals(t *testing.T) {
+func TestFullDiskRejectsDefinitelyAndRecovers(t *testing.T) {
 	for _, kind := range []string{"ext4", "xfs"} {
 		t.Run(kind, func(t *testing.T) {
 			d := harness.NewDisk(t, kind)

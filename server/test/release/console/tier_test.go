@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-func TestTieredTopic(t *testing.T) {
+func TestConsoleShowsTieredTopic(t *testing.T) {
 	t.Parallel()
 	bucket := t.TempDir()
 	s := harness.StartIn(t, append([]string{"TRUNKLINE_TIER_URL=file://" + bucket}, rarePings...))

@@ -37,7 +37,7 @@ func (v visitor) gets(path, text string) bool {
 	return strings.Contains(string(page), text)
 }
 
-func TestOverHTTPS(t *testing.T) {
+func TestConsoleWorksOverHTTPS(t *testing.T) {
 	t.Parallel()
 	ca := testcert.NewCA(t)
 	s := harness.StartIn(t, append(ca.Env(ca.Server(t)), rarePings...))

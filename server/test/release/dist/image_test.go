@@ -95,7 +95,7 @@ func (c *container) checkRecords(t *testing.T, url string) {
 	}
 }
 
-func TestImageHasTheManualAndAuthorities(t *testing.T) {
+func TestImageHasManualAndCACertificates(t *testing.T) {
 	c := unpackImage(t)
 	checkPages(t, filepath.Join(c.root, docDir))
 	checkNotices(t, filepath.Join(c.root, docDir), filepath.Join(c.root, "usr/bin"))

@@ -33,9 +33,9 @@ func TestGoInstallOfTheManualWorksInAClone(t *testing.T) {
 	}
 }
 
-// TestGoInstallGivesProgramsThatKnowTheirVersion installs both programs from a module proxy of files, as if the
+// TestGoInstallBuildsProgramsThatReportTheirVersion installs both programs from a module proxy of files, as if the
 // module were published.
-func TestGoInstallGivesProgramsThatKnowTheirVersion(t *testing.T) {
+func TestGoInstallBuildsProgramsThatReportTheirVersion(t *testing.T) {
 	dir := t.TempDir()
 	proxy, bin := filepath.Join(dir, "proxy"), filepath.Join(dir, "bin")
 	publish(t, filepath.Join(proxy, module, "@v"))

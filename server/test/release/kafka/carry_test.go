@@ -20,8 +20,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkad"
 )
 
-// TestDirectoriesGoToKafkaAndComeFromIt uses one broker for both ways: starting it is what takes the time.
-func TestDirectoriesGoToKafkaAndComeFromIt(t *testing.T) {
+// TestLogDirectoriesMoveToAndFromKafka uses one broker for both ways: starting it is what takes the time.
+func TestLogDirectoriesMoveToAndFromKafka(t *testing.T) {
 	j := kafkad.Find(t)
 	s := harness.Start(t, "--kafka", "127.0.0.1:0")
 	ours := fill(t, s, "carried")

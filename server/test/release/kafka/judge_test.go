@@ -230,7 +230,7 @@ func sizeOf(b []byte) int64 {
 // partitionDir is where a server keeps a partition.
 func partitionDir(s *harness.Server, name string) string { return filepath.Join(s.Data, "logs", name) }
 
-func TestKafkasToolReadsWhatWeWrite(t *testing.T) {
+func TestKafkaToolReadsOurSegments(t *testing.T) {
 	j := kafkad.Find(t)
 	s := harness.Start(t)
 	want := fill(t, s, "judged")

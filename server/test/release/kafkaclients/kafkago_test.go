@@ -59,7 +59,7 @@ func (s *shell) read(t *testing.T, group string, want ...string) {
 	}
 }
 
-func TestKafkaGoReadsWhatItWritesWithEachCodec(t *testing.T) {
+func TestKafkaGoRoundTripsWithEachCodec(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.play(t, `$ trunkline topic create orders > /dev/null`)

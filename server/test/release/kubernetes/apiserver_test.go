@@ -117,7 +117,7 @@ func (s *apiServer) secretsAndPod(t *testing.T) (secrets, pod string) {
 	return string(both.Data), string(both.Spec.Template)
 }
 
-func TestAPIServer(t *testing.T) {
+func TestChartWorksWithAPIServer(t *testing.T) {
 	s := startAPIServer(t)
 	s.defineMonitoring(t)
 	t.Run("accepts all variants as restricted pods", s.testVariants)

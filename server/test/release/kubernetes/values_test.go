@@ -81,7 +81,7 @@ func TestChartRefusesWrongValues(t *testing.T) {
 	}
 }
 
-func TestChartRefusesANameThatNoServiceCanHave(t *testing.T) {
+func TestChartRejectsInvalidServiceName(t *testing.T) {
 	out, err := exec.Command(testenv.Program(t, "helm"), "template", "1a.b", chart).CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "must begin with a letter") {
 		t.Errorf("%v, %.300s", err, out)

@@ -29,7 +29,7 @@ var records = []struct{ topic, flags, key, value string }{
 	{"json", "", `"k1"`, `{"id":18446744073709551615,"customer":{"name":"änna <&>"}}`},
 }
 
-func TestRecordsTravelBothWaysWithConfluentKafka(t *testing.T) {
+func TestRecordsRoundTripWithConfluentKafka(t *testing.T) {
 	registry := httptest.NewServer(registrytest.New())
 	defer registry.Close()
 	server := harness.Start(t, "--kafka", harness.FreeAddress(t))

@@ -7,7 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-func TestRestoredStreamHasAndTakesAtomicBatches(t *testing.T) {
+func TestRestoredStreamKeepsAndAcceptsAtomicBatches(t *testing.T) {
 	t.Parallel()
 	source, other := harness.Start(t), harness.Start(t)
 	from, to, dir := connect(t, source.Client), connect(t, other.Client), t.TempDir()

@@ -87,7 +87,7 @@ func TestRunsOfACompactedTopicNeverBringAKeyBack(t *testing.T) {
 	}
 }
 
-func TestKeyThatIsReplacedDuringARunIsInIt(t *testing.T) {
+func TestBackupIncludesKeyReplacedDuringTheRun(t *testing.T) {
 	t.Parallel()
 	source := harness.Start(t)
 	from, to, dir := connect(t, source.Client), connect(t, harness.Start(t).Client), t.TempDir()
@@ -102,7 +102,7 @@ func TestKeyThatIsReplacedDuringARunIsInIt(t *testing.T) {
 	to.expectKeys("t", map[string]string{"a": "2", "b": "1"})
 }
 
-func TestTombstoneThatGoesDuringARunDeletesItsKey(t *testing.T) {
+func TestTombstonePurgedDuringARunDeletesItsKey(t *testing.T) {
 	t.Parallel()
 	source := harness.Start(t)
 	from, to, dir := connect(t, source.Client), connect(t, harness.Start(t).Client), t.TempDir()

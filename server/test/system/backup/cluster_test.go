@@ -18,7 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-func TestCluster(t *testing.T) {
+func TestBackupAndRestoreInCluster(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{})
 	c.WaitConnected()

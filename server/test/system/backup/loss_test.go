@@ -82,7 +82,7 @@ func intercept(t *testing.T, server, verb string, do func() bool) string {
 	return l.Addr().String()
 }
 
-func TestFirstRunReportsWhatIsDeletedMeanwhile(t *testing.T) {
+func TestFirstRunReportsConcurrentDeletions(t *testing.T) {
 	for name, verb := range map[string]string{"between two attempts": "METADATA", "while it reads": "FETCH"} {
 		t.Run(name, func(t *testing.T) {
 			from, to, dir := pair(t)

@@ -145,9 +145,9 @@ func TestInterruptedCommandsContinue(t *testing.T) {
 	to.run("trunkline pub a.b x", 0)
 }
 
-// TestLogThatHasGoneBackIsCopiedAgain starts a server on an older copy of its directory, so that other records get the
+// TestRolledBackLogIsCopiedAgain starts a server on an older copy of its directory, so that other records get the
 // same offsets in the same epoch.
-func TestLogThatHasGoneBackIsCopiedAgain(t *testing.T) {
+func TestRolledBackLogIsCopiedAgain(t *testing.T) {
 	t.Parallel()
 	source, to, dir := harness.Start(t), connect(t, harness.Start(t).Client), t.TempDir()
 	from := connect(t, source.Client)

@@ -151,7 +151,7 @@ func TestRestoreContinuesABucketThatEndsInsideABatch(t *testing.T) {
 	s.next.wantNumbers("orders@earliest", 13, 15)
 }
 
-func TestDrillLeavesTheOwnerAlone(t *testing.T) {
+func TestRestoreDrillDoesNotAffectOwner(t *testing.T) {
 	s := startTiered(t)
 	s.run("trunkline backup nightly && trunkline restore nightly -s $NEW", 0)
 	s.next.publish(101, 101)

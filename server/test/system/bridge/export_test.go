@@ -161,7 +161,7 @@ func TestExportRepeatsAnEarlierIDOnlyIfAnotherBridgeHasUsedIt(t *testing.T) {
 	wantStream(t, out, "house", "garden", "1", "2")
 }
 
-func TestExportPassesATTLOnWhereTheStreamAllowsIt(t *testing.T) {
+func TestExportForwardsTTLIfTheStreamAllowsIt(t *testing.T) {
 	t.Parallel()
 	h := prepare(t, "", `export: [{topic: t, subject: "{key}", jetstream: true}]`)
 	c := h.run()

@@ -28,9 +28,9 @@ var (
 // killKeys is the number of keys, whose messages must stay in order.
 const killKeys = 20
 
-// TestKillsLoseAndRepeatNothing kills the bridge and both servers while messages are copied in both directions. In the
+// TestKillsLoseAndDuplicateNothing kills the bridge and both servers while messages are copied in both directions. In the
 // end, each side must have the messages of the other one: all, once, and in order per key.
-func TestKillsLoseAndRepeatNothing(t *testing.T) {
+func TestKillsLoseAndDuplicateNothing(t *testing.T) {
 	seed := *killSeed
 	if seed == 0 {
 		seed = rand.Uint64()

@@ -85,7 +85,7 @@ func wantStream(t *testing.T, s jetstream.Stream, want ...string) {
 	}
 }
 
-func TestExportGivesUpWhatNoStreamCanStore(t *testing.T) {
+func TestExportGivesUpUnstorableRecords(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string
@@ -198,7 +198,7 @@ func TestExportKeepsHeaderValues(t *testing.T) {
 	}
 }
 
-func TestImportGivesUpWhatNoTopicCanStore(t *testing.T) {
+func TestImportGivesUpUnstorableMessages(t *testing.T) {
 	t.Parallel()
 	for name, source := range map[string]string{"stream": "stream: IN, ", "core": ""} {
 		t.Run(name, func(t *testing.T) {

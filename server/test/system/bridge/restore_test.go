@@ -63,7 +63,7 @@ func TestImportCompletesOnlyTheRestoredTopic(t *testing.T) {
 	}
 }
 
-func TestImportReportsWhatAWorkQueueLacksAfterARestore(t *testing.T) {
+func TestImportReportsMissingWorkQueueJobsAfterRestore(t *testing.T) {
 	t.Parallel()
 	h := prepare(t, "", `import: [{stream: S, subject: "in.*", to: "{1}"}]`)
 	config := jetstream.StreamConfig{Name: "S", Subjects: []string{"in.*"}, Retention: jetstream.WorkQueuePolicy}

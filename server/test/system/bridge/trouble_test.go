@@ -95,7 +95,7 @@ func TestImportContinuesAfterServerHung(t *testing.T) {
 	}
 }
 
-func TestImportKeepsWhatCoreMessagesSay(t *testing.T) {
+func TestImportPreservesCoreMessageFields(t *testing.T) {
 	t.Parallel()
 	h := start(t, `import:
   - {subject: "sensors.*.temp", to: "temp.{1}", key: "{header.Device}"}`)
@@ -125,7 +125,7 @@ func TestImportKeepsWhatCoreMessagesSay(t *testing.T) {
 	}
 }
 
-func TestMessagesDoNotReturnToWhereTheyCameFrom(t *testing.T) {
+func TestMessagesDoNotLoopBackToTheirSource(t *testing.T) {
 	t.Parallel()
 	h := start(t, `import:
   - {stream: A, to: a}

@@ -79,9 +79,9 @@ func (p *process) line(t *testing.T) string {
 	return text
 }
 
-// TestInterruptedPublishTellsEveryAnswer checks three counts against each other: what was printed, what the summary says,
+// TestInterruptedPublishReportsEveryAnswer checks three counts against each other: what was printed, what the summary says,
 // and what is in the log.
-func TestInterruptedPublishTellsEveryAnswer(t *testing.T) {
+func TestInterruptedPublishReportsEveryAnswer(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	p := start(t, s, "pub", "t", "record {{.Count}}", "--count", "100000000")
@@ -102,7 +102,7 @@ func TestInterruptedPublishTellsEveryAnswer(t *testing.T) {
 	}
 }
 
-func TestInterruptedLinesTellWhatWasAcknowledged(t *testing.T) {
+func TestInterruptedPubReportsAcknowledgedLines(t *testing.T) {
 	t.Parallel()
 	for name, how := range map[string]struct {
 		acks  string
@@ -190,7 +190,7 @@ func TestInterruptedLargeLineHasNoKnownOutcome(t *testing.T) {
 	}
 }
 
-func TestInterruptedSubscriptionSaysWhereToGoOn(t *testing.T) {
+func TestInterruptedSubPrintsResumePosition(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -209,8 +209,8 @@ func TestInterruptedSubscriptionSaysWhereToGoOn(t *testing.T) {
 	}
 }
 
-// TestASubscriptionSaysWhereItHeardNothing has a record in one of two partitions.
-func TestASubscriptionSaysWhereItHeardNothing(t *testing.T) {
+// TestSubResumePositionIncludesIdlePartition has a record in one of two partitions.
+func TestSubResumePositionIncludesIdlePartition(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()

@@ -31,7 +31,7 @@ func logged(s *harness.Server, message string) int {
 	return strings.Count(s.Stderr(), fmt.Sprintf("%q:%q", "msg", message))
 }
 
-// TestHUPTakesAllOrNothingOver changes the configuration of a running server: well, with faults, and in what it cannot
+// TestHUPAppliesAllChangesOrNone changes the configuration of a running server: well, with faults, and in what it cannot
 // change.
 func TestDoctorReportsGroupsThatAreOffline(t *testing.T) {
 	t.Parallel()
@@ -54,7 +54,7 @@ func TestDoctorReportsGroupsThatAreOffline(t *testing.T) {
 	}
 }
 
-func TestHUPTakesAllOrNothingOver(t *testing.T) {
+func TestHUPAppliesAllChangesOrNone(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "t.yaml")
 	write(t, file, "log: {level: info}\n")
@@ -138,9 +138,9 @@ func TestLogsAreJSONWithStableKeys(t *testing.T) {
 	}
 }
 
-// TestSecondServerSaysWhatItWaitsFor, in its log at once and to whoever asks over HTTP. It does not wait for its end, and begins
+// TestSecondServerReportsWhyItWaits, in its log at once and to whoever asks over HTTP. It does not wait for its end, and begins
 // anew where the second server has given up before it was asked.
-func TestSecondServerSaysWhatItWaitsFor(t *testing.T) {
+func TestSecondServerReportsWhyItWaits(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	harness.Eventually(t, "the second server is asked while it waits", func() bool { return askedWhileItWaits(t, s) })
@@ -212,8 +212,8 @@ func TestSignalEndsTheWaitForAnAddress(t *testing.T) {
 	})
 }
 
-// TestSecondServerSaysThatItTakesOver: whoever started it by mistake is to find out why there is a server elsewhere.
-func TestSecondServerSaysThatItTakesOver(t *testing.T) {
+// TestSecondServerReportsTakeover: whoever started it by mistake is to find out why there is a server elsewhere.
+func TestSecondServerReportsTakeover(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	second := exec.CommandContext(t.Context(), harness.Binary("trunkline-server"), "--data", s.Data, "--listen", "127.0.0.1:0", "--http", "-")
@@ -288,8 +288,8 @@ func TestLinesToATopicWhoseNameBecameLive(t *testing.T) {
 	}
 }
 
-// TestADamagedPartitionIsRepairedByWhatItsErrorSays spoils a record that was on disk long ago, and does as it is told.
-func TestADamagedPartitionIsRepairedByWhatItsErrorSays(t *testing.T) {
+// TestAdviceInErrorRepairsDamagedPartition spoils a record that was on disk long ago, and does as it is told.
+func TestAdviceInErrorRepairsDamagedPartition(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	console := harness.NewConsole(t, s.Client)

@@ -15,8 +15,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestSchemas uses a registry that requires a client certificate, and a password or a token.
-func TestSchemas(t *testing.T) {
+// TestCommandsUseSecuredSchemaRegistry uses a registry that requires a client certificate, and a password or a token.
+func TestCommandsUseSecuredSchemaRegistry(t *testing.T) {
 	t.Parallel()
 	registry := registrytest.New()
 	registry.Add("orders-value", "AVRO", `{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}`)

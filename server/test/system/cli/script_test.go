@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 	os.Exit(harness.Main(m))
 }
 
-func TestSessions(t *testing.T) {
+func TestSessionsMatchTranscripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%d sessions, %v", len(files), err)

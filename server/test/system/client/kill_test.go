@@ -276,8 +276,8 @@ func TestASubscriptionToRecordedSubjectsOutlivesTheServer(t *testing.T) {
 	}
 }
 
-// TestEveryCodecIsUnpackedByTheServerToo produces compressed batches and has the server deliver their records one by one.
-func TestEveryCodecIsUnpackedByTheServerToo(t *testing.T) {
+// TestServerDecompressesEveryCodec produces compressed batches and has the server deliver their records one by one.
+func TestServerDecompressesEveryCodec(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.Patience)
 	defer cancel()
 	s := start(t)

@@ -77,8 +77,8 @@ func spoil(t *testing.T, s *server, partition string, record int) (from, to int6
 	return 0, 0
 }
 
-// TestADamagedHeaderStopsItsPartitionAloneUntilASeek damages the disk under a running server.
-func TestADamagedHeaderStopsItsPartitionAloneUntilASeek(t *testing.T) {
+// TestDamagedHeaderStopsOnlyItsPartitionUntilSeek damages the disk under a running server.
+func TestDamagedHeaderStopsOnlyItsPartitionUntilSeek(t *testing.T) {
 	s := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*harness.Patience)
 	defer cancel()
@@ -156,8 +156,8 @@ func TestADamagedHeaderStopsItsPartitionAloneUntilASeek(t *testing.T) {
 	}
 }
 
-// TestAConsumerOvertakenByRetentionIsToldTheGap stands still while the server removes what it would read next.
-func TestAConsumerOvertakenByRetentionIsToldTheGap(t *testing.T) {
+// TestConsumerOvertakenByRetentionReportsGap stands still while the server removes what it would read next.
+func TestConsumerOvertakenByRetentionReportsGap(t *testing.T) {
 	s := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*harness.Patience)
 	defer cancel()

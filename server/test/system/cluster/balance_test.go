@@ -92,7 +92,7 @@ func TestDeadBrokerIsReplacedAndRemoved(t *testing.T) {
 	run("trunkline pub orders/0 more && trunkline cluster info", true, "…UNDER-REPLICATED…")
 }
 
-func TestDrainKeepsRacksAndNamesWhatCannotMove(t *testing.T) {
+func TestDrainKeepsRacksAndListsUnmovableReplicas(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, scenario.Options(2, "rack: a"))
 	c.SetConfig("rack: b")
@@ -113,7 +113,7 @@ func TestDrainKeepsRacksAndNamesWhatCannotMove(t *testing.T) {
 	run("trunkline cluster rm 2", false, "…broker 2 still has replicas of m/…")
 }
 
-func TestRestartCheckWaitsForTheOtherCopies(t *testing.T) {
+func TestRestartCheckWaitsForOtherReplicas(t *testing.T) {
 	t.Parallel()
 	brokers := testcluster.Start(t, scenario.Options(3)).Brokers
 	run := shellAt(t, brokers[0])

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-func TestCommandsThatConflictSayWhatRemains(t *testing.T) {
+func TestConflictingCommandsReportRemainingState(t *testing.T) {
 	t.Parallel()
 	brokers := testcluster.Start(t, scenario.Options(3, "cluster: {balance: off, move_rate: 4KiB}")).Brokers
 	run := shellAt(t, brokers[0])

@@ -291,7 +291,7 @@ func TestPausedCoordinatorDeletesNoMessages(t *testing.T) {
 }
 
 // Commits are in flight when the coordinator ends.
-func TestNoAcknowledgedCommitGoesBack(t *testing.T) {
+func TestAcknowledgedCommitsNeverRollBack(t *testing.T) {
 	t.Parallel()
 	const commits = 3000
 	c := testcluster.Start(t, scenario.Options(3))

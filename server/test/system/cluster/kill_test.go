@@ -81,9 +81,9 @@ func (l *load) run() {
 	}
 }
 
-// TestKilledBrokersDisturbNoOthers kills one broker after the other, under producers, a NATS service and a JetStream
+// TestKilledBrokersDoNotAffectOthers kills one broker after the other, under producers, a NATS service and a JetStream
 // consumer.
-func TestKilledBrokersDisturbNoOthers(t *testing.T) {
+func TestKilledBrokersDoNotAffectOthers(t *testing.T) {
 	o := scenario.Options(3)
 	o.Session = 6 * time.Second
 	c := testcluster.Start(t, o)

@@ -93,9 +93,9 @@ func (c *cutter) count(n int) (pass int, cut bool) {
 	return pass, true
 }
 
-// TestCutLinksLoseAndRepeatNothing cuts the connections to a broker again and again, while clients publish to its
+// TestCutLinksLoseAndDuplicateNothing cuts the connections to a broker again and again, while clients publish to its
 // partitions through another one.
-func TestCutLinksLoseAndRepeatNothing(t *testing.T) {
+func TestCutLinksLoseAndDuplicateNothing(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)

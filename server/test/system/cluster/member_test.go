@@ -84,7 +84,7 @@ func TestBrokersFoundAClusterTogether(t *testing.T) {
 	scenario.Ask(t, brokers[0], "TOPIC CREATE orders partitions=3", "+OK orders")
 }
 
-func TestDirectoryThatDoesNotFitIsRefused(t *testing.T) {
+func TestMismatchedDirectoryIsRefused(t *testing.T) {
 	t.Parallel()
 	zk := zookeepertest.Start(t)
 	first := harness.Start(t, "--zookeeper", zk.Address)
@@ -110,7 +110,7 @@ func TestDirectoryThatDoesNotFitIsRefused(t *testing.T) {
 
 // Each successor of the plugin must take over the broker's entry before the session of its predecessor ends. The sessions
 // are as long as possible, and the next fault waits for the takeover: otherwise the delays of all starts would add up.
-func TestDeathOfTheMetadataPluginIsNotThatOfTheBroker(t *testing.T) {
+func TestBrokerSurvivesMetadataPluginCrash(t *testing.T) {
 	t.Parallel()
 	o := scenario.Options(2)
 	o.Session = 20 * time.Second
@@ -146,7 +146,7 @@ func TestDeathOfTheMetadataPluginIsNotThatOfTheBroker(t *testing.T) {
 	}
 }
 
-func TestTopicsGoOnWithoutZooKeeper(t *testing.T) {
+func TestTopicsWorkWithoutZooKeeper(t *testing.T) {
 	t.Parallel()
 	o := scenario.Options(2)
 	o.Session = 3 * time.Second

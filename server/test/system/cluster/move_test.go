@@ -60,7 +60,7 @@ func TestSingleReplicaMovesUnderLoadAndReturns(t *testing.T) {
 	scenario.AwaitHolders(t, brokers, "t", scenario.Placements(t, brokers[0], "t")[0].Replicas[0])
 }
 
-func TestTroubleDuringAMove(t *testing.T) {
+func TestMoveHandlesFaults(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, scenario.Options(3, "cluster: {move_rate: 16KiB}"))
 	brokers := c.Brokers

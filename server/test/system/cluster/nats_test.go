@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-func TestNATSClientGoesToAnotherBroker(t *testing.T) {
+func TestNATSClientFailsOverToAnotherBroker(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, scenario.Options(1))
 	first := c.Brokers[0]

@@ -45,7 +45,7 @@ func TestEmptyDirectoryIsRefusedWhileItsPredecessorIsRegistered(t *testing.T) {
 	}
 }
 
-func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
+func TestDamagedReplicaStartingFirstTruncatesNoOthers(t *testing.T) {
 	cutLast := func(paths []string) error {
 		path := paths[len(paths)-1]
 		data, err := os.ReadFile(path)

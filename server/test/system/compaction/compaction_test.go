@@ -53,7 +53,7 @@ func TestReadersGetTheStateWhileSegmentsAreReplaced(t *testing.T) {
 	s.compactTo(len(s.want))
 }
 
-func TestGroupsAndPositionsPassOverRemovedRecords(t *testing.T) {
+func TestGroupsAndPositionsSkipRemovedRecords(t *testing.T) {
 	t.Parallel()
 	s := open(t, harness.Start(t))
 	s.update(0, 100, "one")
@@ -127,7 +127,7 @@ func TestRecordWithoutKeyIsRefused(t *testing.T) {
 	must(t, errors.Join(err, p.Close(patient(t))))
 }
 
-func TestSettingsThatContradictAreRefused(t *testing.T) {
+func TestConflictingSettingsAreRefused(t *testing.T) {
 	t.Parallel()
 	l := open(t, harness.Start(t)).server.Dial()
 	for _, c := range [][2]string{
@@ -145,7 +145,7 @@ func TestSettingsThatContradictAreRefused(t *testing.T) {
 	}
 }
 
-func TestProducerContinuesAfterItsRecordsHaveGone(t *testing.T) {
+func TestProducerContinuesAfterItsRecordsAreCompacted(t *testing.T) {
 	t.Parallel()
 	s := open(t, harness.Start(t))
 	l := s.server.Dial()

@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-func TestConsumerCountsAndRepeatsOnlyWhatTheCleanerHasLeft(t *testing.T) {
+func TestConsumerCountsAndRedeliversOnlyRetainedRecords(t *testing.T) {
 	t.Parallel()
 	s := open(t, harness.Start(t))
 	connect := func() jetstream.JetStream {

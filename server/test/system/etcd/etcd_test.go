@@ -192,7 +192,7 @@ func TestLoneServerFoundsAClusterOnEtcd(t *testing.T) {
 	awaitOutput(t, s.Client, "trunkline get t69/69@0", "kept")
 }
 
-func TestClusterOutlivesTroubleOfEtcd(t *testing.T) {
+func TestClusterSurvivesEtcdFaults(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, calm(true))
 	first, server := c.Brokers[0], c.Etcds[0]

@@ -14,9 +14,9 @@ const (
 	wide           = 600 // partitions: more than twice what may be open
 )
 
-// TestManyPartitionsLiveOnFewDescriptors has more partitions than descriptors: all of them take records and are read,
+// TestManyPartitionsNeedFewFileDescriptors has more partitions than descriptors: all of them take records and are read,
 // while a plugin and then the server are killed.
-func TestManyPartitionsLiveOnFewDescriptors(t *testing.T) {
+func TestManyPartitionsNeedFewFileDescriptors(t *testing.T) {
 	t.Setenv("TRUNKLINE_LIMITS_PUBLISH_TIMEOUT", "1m") // all partitions wait for a descriptor at once
 	s := harness.StartLimited(t, fewDescriptors)
 	c := s.Dial()

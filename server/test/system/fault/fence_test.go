@@ -56,7 +56,7 @@ func sendWhenRecovered(t *testing.T, l *harness.Line, topic, text string) (answe
 	return answer
 }
 
-func TestReaderBeyondTheRecoveredEndIsTold(t *testing.T) {
+func TestReaderBeyondRecoveredEndGetsError(t *testing.T) {
 	s := harness.Start(t)
 	l := s.Dial()
 	if got := l.Ask("TOPIC CREATE lazy sync=never"); got != "+OK lazy" {
@@ -125,8 +125,8 @@ func spoil(t *testing.T) func(path string) {
 	}
 }
 
-// TestAnOfflineDirectoryIsSaidAtOnce fails the directory twice, which gives it up.
-func TestAnOfflineDirectoryIsSaidAtOnce(t *testing.T) {
+// TestOfflineDirectoryIsReportedAtOnce fails the directory twice, which gives it up.
+func TestOfflineDirectoryIsReportedAtOnce(t *testing.T) {
 	s := harness.Start(t)
 	l := s.Dial()
 	for _, topic := range []string{"a", "b", "c"} {
@@ -160,9 +160,9 @@ func restartPlugin(t *testing.T, s *harness.Server, kind string) {
 	})
 }
 
-// TestTermDoesNotWaitForAStoreThatDoesNotComeBack has a change of topics, and the comparison with metadata behind it,
+// TestSIGTERMDoesNotWaitForUnavailableStore has a change of topics, and the comparison with metadata behind it,
 // wait for a store that can no longer start.
-func TestTermDoesNotWaitForAStoreThatDoesNotComeBack(t *testing.T) {
+func TestSIGTERMDoesNotWaitForUnavailableStore(t *testing.T) {
 	s := harness.Start(t)
 	l := s.Dial()
 	l.Ask("SEND a x")

@@ -53,7 +53,7 @@ func TestKilledPluginLosesNothingAndRefusesNothing(t *testing.T) {
 	t.Log(h)
 }
 
-func TestStoppedPluginIsReplacedWhileProducersGoOn(t *testing.T) {
+func TestStoppedPluginIsReplacedWhileProducersContinue(t *testing.T) {
 	s := harness.Start(t)
 	l := harness.StartLoad(t, s, "load", harness.LoadOptions{})
 	for _, kind := range []string{"storage", "metadata", "partitioner"} {

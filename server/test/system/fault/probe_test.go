@@ -15,9 +15,9 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
-// TestProbeTellsAFullDiskFromADeadOne asks for a block that is there already: on a disk without any other one, and then
+// TestProbeDistinguishesFullFromFailedDisk asks for a block that is there already: on a disk without any other one, and then
 // after the file system was shut down.
-func TestProbeTellsAFullDiskFromADeadOne(t *testing.T) {
+func TestProbeDistinguishesFullFromFailedDisk(t *testing.T) {
 	for _, kind := range []string{"ext4", "xfs"} {
 		t.Run(kind, func(t *testing.T) {
 			at := mount(t, kind)

@@ -160,7 +160,7 @@ func TestDownloadSendsHintsInAHeader(t *testing.T) {
 	}
 }
 
-func TestSearchesNameWhatTheySkip(t *testing.T) {
+func TestSearchesReportSkippedRecords(t *testing.T) {
 	t.Parallel()
 	_, _, variable := startRegistry(t, nameSchema)
 	u := user{T: t, server: harness.StartIn(t, []string{variable}, "--kafka", harness.FreeAddress(t))}

@@ -97,9 +97,9 @@ func TestInterruptedAdoptionKeepsItsRecordsAndIsCompleted(t *testing.T) {
 	}
 }
 
-// TestAdoptedKafkaTopicsShowWhatKafkaShows takes in directories that a Kafka 4.3 broker wrote: one with a transaction that
+// TestAdoptedTopicsShowSameRecordsAsKafka takes in directories that a Kafka 4.3 broker wrote: one with a transaction that
 // was aborted, and one whose first records were deleted.
-func TestAdoptedKafkaTopicsShowWhatKafkaShows(t *testing.T) {
+func TestAdoptedTopicsShowSameRecordsAsKafka(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	if err := os.CopyFS(filepath.Join(s.Data, "adopt"), os.DirFS("testdata/kafka")); err != nil {

@@ -32,7 +32,7 @@ func killAll(t *testing.T, s *harness.Server) {
 	s.Kill()
 }
 
-func TestAFileComesBackByteForByteAfterKill(t *testing.T) {
+func TestFileRoundTripsExactlyAfterKill(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	file := append(bytes.Join(corpus(corpusLines), []byte("\n")), '\n')
@@ -171,7 +171,7 @@ func requireNC(t *testing.T) {
 	}
 }
 
-func TestLinesSentByNCComeBackByteForByte(t *testing.T) {
+func TestLinesSentByNetcatRoundTripExactly(t *testing.T) {
 	t.Parallel()
 	requireNC(t)
 	s := harness.Start(t)
@@ -257,7 +257,7 @@ func TestExitCodesOfRealFailures(t *testing.T) {
 	})
 }
 
-func TestKeysAndHeadersArriveAsTheyWere(t *testing.T) {
+func TestKeysAndHeadersArriveUnchanged(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	succeeds(t, s, nil, "topic", "create", "keyed", "--partitions", "3")

@@ -66,8 +66,8 @@ func (c *cutter) pass(to, from net.Conn, counted bool) {
 	_, _ = io.Copy(to, from)
 }
 
-// TestALinkThatIsCutLosesNothingAcknowledged cuts pub --lines, which sends batches where the topic is there.
-func TestALinkThatIsCutLosesNothingAcknowledged(t *testing.T) {
+// TestCutLinkLosesNoAcknowledgedRecord cuts pub --lines, which sends batches where the topic is there.
+func TestCutLinkLosesNoAcknowledgedRecord(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	lines := corpus(corpusLines / 4)
@@ -98,7 +98,7 @@ func TestALinkThatIsCutLosesNothingAcknowledged(t *testing.T) {
 	}
 }
 
-func TestAReaderSaysThatItsLinkWasCut(t *testing.T) {
+func TestReaderReportsLostConnection(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	file := append(bytes.Join(corpus(corpusLines/4), []byte("\n")), '\n')

@@ -13,9 +13,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-// TestWhoWantsNoEchoHearsOnlyOthersOnATopicToo: as with live subjects, also where the record that makes the topic is the
+// TestNoEchoSkipsOwnRecordsOnATopic: as with live subjects, also where the record that makes the topic is the
 // connection's own, where partitions are added, and whichever verb published.
-func TestWhoWantsNoEchoHearsOnlyOthersOnATopicToo(t *testing.T) {
+func TestNoEchoSkipsOwnRecordsOnATopic(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	me, other := s.Dial(), s.Dial()
@@ -56,7 +56,7 @@ func TestWhoWantsNoEchoHearsOnlyOthersOnATopicToo(t *testing.T) {
 	scenario.RequestLines(t, me, "PING", "PONG")
 }
 
-func TestTheLibrarysNoEchoHoldsOnATopic(t *testing.T) {
+func TestLibraryNoEchoAppliesToTopics(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	me, other := connectNATS(t, s, nats.NoEcho()), connectNATS(t, s)
@@ -83,8 +83,8 @@ func TestTheLibrarysNoEchoHoldsOnATopic(t *testing.T) {
 	}
 }
 
-// TestNewsFollowTheFirstPing: who speaks protocol 1 is told of the server once more, behind the PONG that a library waits for.
-func TestNewsFollowTheFirstPing(t *testing.T) {
+// TestInfoUpdateFollowsFirstPong: who speaks protocol 1 is told of the server once more, behind the PONG that a library waits for.
+func TestInfoUpdateFollowsFirstPong(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -105,7 +105,7 @@ func TestNewsFollowTheFirstPing(t *testing.T) {
 	}
 }
 
-func TestWhoReadsNoHeadersSendsNone(t *testing.T) {
+func TestHPUBFailsIfHeadersAreDisabled(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	scenario.RequestLines(t, s.Dial(), "TOPIC CREATE t", "+OK t")
@@ -136,9 +136,9 @@ func TestWhoReadsNoHeadersSendsNone(t *testing.T) {
 	scenario.RequestLines(t, s.Dial(), "GET t", "+OK t/0@0")
 }
 
-// TestWhatQueuesBehindABlockedRequestIsBounded: a connection whose oldest publish waits for a plugin that does not answer
+// TestQueueAfterBlockedRequestIsBounded: a connection whose oldest publish waits for a plugin that does not answer
 // sends fetch upon fetch. The server stops reading it, and answers everything when the plugin is back.
-func TestWhatQueuesBehindABlockedRequestIsBounded(t *testing.T) {
+func TestQueueAfterBlockedRequestIsBounded(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})
 	l := s.Dial()

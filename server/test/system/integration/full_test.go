@@ -14,8 +14,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestFullDiskRefusesRecordsAndHealsByItself fills a real, small file system.
-func TestFullDiskRefusesRecordsAndHealsByItself(t *testing.T) {
+// TestFullDiskRefusesRecordsAndRecovers fills a real, small file system.
+func TestFullDiskRefusesRecordsAndRecovers(t *testing.T) {
 	t.Parallel()
 	testenv.Root(t)
 	disk := t.TempDir()
@@ -72,8 +72,8 @@ func TestFullDiskRefusesRecordsAndHealsByItself(t *testing.T) {
 	ask(t, l, "SEND t more", fmt.Sprintf("+OK t/0@%d memory", acked+1))
 }
 
-// TestFullDiskIsLeftByDeletingRecords: each way that the server's advice names frees the space of the only topic, within seconds.
-func TestFullDiskIsLeftByDeletingRecords(t *testing.T) {
+// TestDeletingRecordsFreesFullDisk: each way that the server's advice names frees the space of the only topic, within seconds.
+func TestDeletingRecordsFreesFullDisk(t *testing.T) {
 	t.Parallel()
 	testenv.Root(t)
 	disk := t.TempDir()

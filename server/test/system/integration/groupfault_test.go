@@ -111,7 +111,7 @@ func TestPositionFollowsTruncatedLog(t *testing.T) {
 	scenario.Expect(t, l, "MSG t/0@3 …")
 }
 
-func TestOfflinePartitionDoesNotHoldUpCommits(t *testing.T) {
+func TestOfflinePartitionDoesNotBlockCommits(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()

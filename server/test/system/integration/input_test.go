@@ -28,7 +28,7 @@ func TestAnswersComeInOrderAndPingWaitsForPublishes(t *testing.T) {
 	}
 }
 
-func TestQuietConnectionHearsOnlyOfFailures(t *testing.T) {
+func TestQuietConnectionReceivesOnlyErrors(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -73,7 +73,7 @@ func TestSubscriptionWaitsForItsTopicAndOutlivesIt(t *testing.T) {
 
 // The records come after the UNSUB is answered: a feed may deliver existing records before the server reads the UNSUB.
 // They are sent together, so that the feed finds more of them than it may deliver.
-func TestUnsubAfterMaxDeliversExactlyThat(t *testing.T) {
+func TestUnsubWithMaxDeliversExactCount(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l, pub := s.Dial(), s.Dial()
@@ -91,7 +91,7 @@ func TestUnsubAfterMaxDeliversExactlyThat(t *testing.T) {
 	scenario.Request(t, l, "PING", "PONG")
 }
 
-func TestPositionsMeanWhatTheySay(t *testing.T) {
+func TestGetResolvesPositionsToOffsets(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()

@@ -49,7 +49,7 @@ func TestPauseOutlastsAnUpdateAndARestart(t *testing.T) {
 	}
 }
 
-func TestNewSettingsOfConsumersKeepEarlierVersionsAway(t *testing.T) {
+func TestNewConsumerSettingsPreventDowngrade(t *testing.T) {
 	t.Parallel()
 	for _, c := range []jetstream.ConsumerConfig{
 		{AckPolicy: jetstream.AckAllPolicy}, {PauseUntil: new(time.Now())}, {DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubject: "S"},

@@ -27,7 +27,7 @@ func publishAndCheck(t *testing.T, s *harness.Server, sub *nats.Subscription, su
 	}
 }
 
-func TestWorkQueueKeepsItsSubject(t *testing.T) {
+func TestWorkQueueSubjectStaysLive(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	worker := connectNATS(t, s)
@@ -38,7 +38,7 @@ func TestWorkQueueKeepsItsSubject(t *testing.T) {
 	publishAndCheck(t, s, sub, "work")
 }
 
-func TestServiceKeepsItsSubject(t *testing.T) {
+func TestServiceSubjectStaysLive(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	service, client := connectNATS(t, s), connectNATS(t, s)

@@ -17,9 +17,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-// TestWhichSubjectIsATopic states the one rule: a subject is a topic when one of that name exists, or when a publish
+// TestSubjectIsTopicIfExistingOrAutoCreated states the one rule: a subject is a topic when one of that name exists, or when a publish
 // without reply-to may make it; all others are live.
-func TestWhichSubjectIsATopic(t *testing.T) {
+func TestSubjectIsTopicIfExistingOrAutoCreated(t *testing.T) {
 	t.Parallel()
 	const (
 		topic   = "topic"
@@ -90,7 +90,7 @@ func TestWhichSubjectIsATopic(t *testing.T) {
 	}
 }
 
-func TestLiveSubjectsByHand(t *testing.T) {
+func TestLiveSubjectsOverRawConnection(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	ear, mouth := s.Dial(), s.Dial()
@@ -195,7 +195,7 @@ func ackOf(t *testing.T, l *harness.Line, publish string) string {
 	return l.Read()
 }
 
-func TestAcknowledgementsAreJetStreams(t *testing.T) {
+func TestAcksHaveJetStreamFormat(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -222,7 +222,7 @@ func TestAcknowledgementsAreJetStreams(t *testing.T) {
 	scenario.ExpectLines(t, l, "+OK orders.eu/0@0")
 }
 
-func TestVerboseConnectionHearsAnswerAndAcknowledgement(t *testing.T) {
+func TestVerboseConnectionGetsAnswerAndAcknowledgement(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -283,7 +283,7 @@ func stalled(t *testing.T, s *harness.Server, connect, subject string) *net.TCPC
 	return nc
 }
 
-func TestStalledSubscriberIsCutOffAndToldWhy(t *testing.T) {
+func TestStalledSubscriberIsDisconnectedWithReason(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB"})
 	for connect, want := range map[string]string{
@@ -340,8 +340,8 @@ func TestStalledSubscriberIsCutOffAndToldWhy(t *testing.T) {
 	}
 }
 
-// TestLogBackedSubscriberWaitsInsteadOfBeingCutOff: what it does not take now it reads from the log later.
-func TestLogBackedSubscriberWaitsInsteadOfBeingCutOff(t *testing.T) {
+// TestLogBackedSubscriberWaitsAndStaysConnected: what it does not take now it reads from the log later.
+func TestLogBackedSubscriberWaitsAndStaysConnected(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})
 	mouth := s.Dial()
@@ -409,7 +409,7 @@ func TestManyStalledReadersTakeBoundedMemory(t *testing.T) {
 	t.Logf("%d stalled readers took %d MiB at most", readers, most>>20)
 }
 
-func TestConnectionsAreBoundedAndToldSo(t *testing.T) {
+func TestConnectionBeyondLimitGetsError(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_CONNECTIONS=2"})
 	s.Dial()
@@ -425,7 +425,7 @@ func TestConnectionsAreBoundedAndToldSo(t *testing.T) {
 	scenario.RequestLines(t, last, "PING", "PONG")
 }
 
-func TestLameDuckLetsItsClientsGo(t *testing.T) {
+func TestLameDuckNotifiesClientsAndExits(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_LAME_DUCK_GRACE=1h"}, "--advertise", "example.com:4222")
 	l := s.DialRaw()
@@ -475,8 +475,8 @@ func TestLameDuckDisconnectsClientsAfterTheGrace(t *testing.T) {
 	}
 }
 
-// TestPongComesAfterTheUnsubBehindIt: nats.py drains a subscription so, and drops what comes after the PONG.
-func TestPongComesAfterTheUnsubBehindIt(t *testing.T) {
+// TestPongWaitsForPipelinedUnsub: nats.py drains a subscription so, and drops what comes after the PONG.
+func TestPongWaitsForPipelinedUnsub(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	const records = 200

@@ -85,7 +85,7 @@ func TestNothingButHelpIsAnsweredBeforeTheLogin(t *testing.T) {
 	scenario.RequestLines(t, l, "SEND t x", "+OK t/0@0 disk")
 }
 
-func TestStrangersDoNotKeepTheirPlaces(t *testing.T) {
+func TestUnauthenticatedClientsAreEvicted(t *testing.T) {
 	t.Parallel()
 	endsWith(t, startWithRoot(t, "TRUNKLINE_AUTH_TIMEOUT=100ms").Dial(), "-ERR NOT_AUTHENTICATED 'the client did not authenticate…")
 
@@ -200,7 +200,7 @@ func TestUsersOutlastRestartsAndTheirLossAdmitsNoOne(t *testing.T) {
 	wantPart(t, out, "which is a copy of")
 }
 
-func TestFirstUserIsNotAddedFromElsewhere(t *testing.T) {
+func TestFirstUserCannotBeAddedRemotely(t *testing.T) {
 	t.Parallel()
 	addresses, _ := net.InterfaceAddrs()
 	at := slices.IndexFunc(addresses, func(a net.Addr) bool { ip := a.(*net.IPNet).IP; return ip.To4() != nil && !ip.IsLoopback() })

@@ -150,7 +150,7 @@ func TestBadBatchesAreRefusedAndNothingIsWritten(t *testing.T) {
 	ask(t, l, "GET t/0", "+OK t/0@0")
 }
 
-func TestFetchTellsTroubleByPartition(t *testing.T) {
+func TestFetchReportsErrorsPerPartition(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -332,7 +332,7 @@ func gzipped(t *testing.T, b record.Batch) []byte {
 	return out
 }
 
-func TestCompressedBatchesAreStoredAsTheyCameAndReadUnpacked(t *testing.T) {
+func TestCompressedBatchesAreStoredUnchangedAndReadDecompressed(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -366,7 +366,7 @@ func TestCompressedBatchesAreStoredAsTheyCameAndReadUnpacked(t *testing.T) {
 	ask(t, l, "GET t/0@3 1", "MSG t/0@3 0 1")
 }
 
-func TestFetchBeforeTheEndIsStillAnswered(t *testing.T) {
+func TestFetchBeforeQuitIsAnswered(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()

@@ -65,8 +65,8 @@ func TestUnmodifiedNATSClientPublishesAndFlushMeansDurable(t *testing.T) {
 	}
 }
 
-// TestAHeaderBlockOfNoBytesIsNone: npm's client publishes so, where a record has no headers.
-func TestAHeaderBlockOfNoBytesIsNone(t *testing.T) {
+// TestEmptyHeaderBlockMeansNoHeaders: npm's client publishes so, where a record has no headers.
+func TestEmptyHeaderBlockMeansNoHeaders(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -98,7 +98,7 @@ func TestUnmodifiedNATSClientSubscribesToATopic(t *testing.T) {
 	}
 }
 
-func TestNATSClientSurvivesWhatIsNotOffered(t *testing.T) {
+func TestNATSClientSurvivesUnsupportedRequests(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -177,7 +177,7 @@ func (m *movable) Dial(network, _ string) (net.Conn, error) {
 	return net.DialTimeout(network, m.addr.Load().(string), harness.Patience)
 }
 
-func TestClientReconnectsAndGoesOn(t *testing.T) {
+func TestClientReconnectsAndContinues(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	back := make(chan struct{}, 1)
@@ -285,7 +285,7 @@ func TestJetStreamPublishAsyncLosesNothing(t *testing.T) {
 	}
 }
 
-func TestLameDuckIsHeardByTheLibrary(t *testing.T) {
+func TestLibraryDetectsLameDuckMode(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_LAME_DUCK_GRACE=200ms", "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=1ms"})
 	heard := make(chan struct{}, 1)

@@ -71,7 +71,7 @@ func partitionerPID(s *harness.Server, name string) int {
 	return 0
 }
 
-func TestATopicIsSpreadAsItsPartitionerSays(t *testing.T) {
+func TestRecordsArePlacedByTopicPartitioner(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -121,8 +121,8 @@ func TestATopicIsSpreadAsItsPartitionerSays(t *testing.T) {
 	}
 }
 
-// TestKeysThatClientsPlacedAreSeenToo: those of batches, as far as these are looked at.
-func TestKeysThatClientsPlacedAreSeenToo(t *testing.T) {
+// TestKeysPlacedByClientsAreSampled: those of batches, as far as these are looked at.
+func TestKeysPlacedByClientsAreSampled(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -133,7 +133,7 @@ func TestKeysThatClientsPlacedAreSeenToo(t *testing.T) {
 	}
 }
 
-func TestARefusalSaysWhichShareOfTheKeysWouldMove(t *testing.T) {
+func TestRefusalReportsShareOfKeysThatWouldMove(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -401,7 +401,7 @@ func TestPartitionsGrowUnderPublishes(t *testing.T) {
 	}
 }
 
-func TestAGrowthThatIsCutOffIsFinishedOrNeverWas(t *testing.T) {
+func TestInterruptedGrowthCompletesOrRollsBack(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	count := 1
@@ -439,7 +439,7 @@ func TestAGrowthThatIsCutOffIsFinishedOrNeverWas(t *testing.T) {
 	}
 }
 
-func TestAGrowthWithoutRoomLeavesTheTopicAsItWas(t *testing.T) {
+func TestGrowthWithoutSpaceLeavesTopicUnchanged(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()

@@ -16,7 +16,7 @@ func ask(t *testing.T, l *harness.Line, text, want string) {
 	}
 }
 
-func TestAcksSayWhatWasReached(t *testing.T) {
+func TestAcksReportDurabilityLevel(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -46,7 +46,7 @@ func TestAcksSayWhatWasReached(t *testing.T) {
 	ask(t, l, "SEND t d", "+OK t/0@4 page") // settings and records outlive the server
 }
 
-func TestAppendTimeOverridesTheClients(t *testing.T) {
+func TestAppendTimeOverridesClientTimestamp(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()

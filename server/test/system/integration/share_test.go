@@ -97,7 +97,7 @@ func TestQueueGroupReadsALaterTopicFromItsStart(t *testing.T) {
 }
 
 // A member that does not read holds only what was sent to it, and others get the rest.
-func TestStoppedMemberDelaysNobody(t *testing.T) {
+func TestStoppedMemberDoesNotDelayOthers(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-func TestTopicCommandsTellWhatIsThere(t *testing.T) {
+func TestTopicCommandsReportCurrentState(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	if got := succeeds(t, s, nil, "topic", "ls"); got.out != "TOPIC  PARTITIONS  RECORDS  SIZE\n" {

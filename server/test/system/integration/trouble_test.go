@@ -38,7 +38,7 @@ func wants(t *testing.T, out string, parts ...string) {
 	}
 }
 
-func TestPortInUseIsSaidInOneLine(t *testing.T) {
+func TestPortInUseIsReportedInOneLine(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	out := refused(t, 1, "--data", t.TempDir(), "--listen", s.Client, "--http", "-")
@@ -89,7 +89,7 @@ func TestReadOnlyDirectoryIsRefused(t *testing.T) {
 	wants(t, out, dir, "read-only", "--data")
 }
 
-func TestBadConfigurationIsUsage(t *testing.T) {
+func TestBadConfigurationIsUsageError(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "c.yaml")
 	if err := os.WriteFile(file, []byte("lisen: here\ntopics: {auto_create: maybe}\n"), 0o600); err != nil {
@@ -108,7 +108,7 @@ func TestBadConfigurationIsUsage(t *testing.T) {
 	refused(t, 0, "--help")
 }
 
-func TestTermAnswersWhatIsQueuedAndExitsWithZero(t *testing.T) {
+func TestSIGTERMAnswersQueuedRequestsAndExitsZero(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	busy, idle := s.Dial(), s.Dial()
@@ -149,7 +149,7 @@ func TestTermAnswersWhatIsQueuedAndExitsWithZero(t *testing.T) {
 	}
 }
 
-func TestHealthIsToldOverHTTP(t *testing.T) {
+func TestHealthIsReportedOverHTTP(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	for path, want := range map[string]int{"/livez": 200, "/readyz": 200, "/": 200, "/nothing": 404} {
@@ -184,7 +184,7 @@ func TestMissingDirectoryOfALiveTopicIsNotAnEmptyLog(t *testing.T) {
 	}
 }
 
-func TestDeletedNameStartsAfresh(t *testing.T) {
+func TestRecreatedTopicStartsEmpty(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()

@@ -105,7 +105,7 @@ func TestStoresKeepRevisionsAndObjects(t *testing.T) {
 	expect(t, "the object is the same", bytes.Equal(got, large), true)
 }
 
-func TestLimitsRestUntilPromotionAndCountFromOriginalTime(t *testing.T) {
+func TestLimitsApplyAfterPromotionAndCountFromOriginalTime(t *testing.T) {
 	t.Parallel()
 	const age = 5 * time.Second
 	server, from := startSource(t)

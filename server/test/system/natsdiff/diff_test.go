@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 // scripts is how many are compared.
 const scripts = 200
 
-func TestClientsCannotTellTheServersApart(t *testing.T) {
+func TestBothServersSendSameResponses(t *testing.T) {
 	theirs := startNATS(t)
 	ours := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE=false"}).Client
 	frames, kinds := 0, map[string]int{}

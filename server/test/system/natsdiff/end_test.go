@@ -64,8 +64,8 @@ func TestConnectionsEndAlike(t *testing.T) {
 	}
 }
 
-// TestSilentClientsAreGivenUpAlike: both ask twice, and say why they end it. When they ask is the clock's.
-func TestSilentClientsAreGivenUpAlike(t *testing.T) {
+// TestSilentClientsTimeOutAlike: both ask twice, and say why they end it. When they ask is the clock's.
+func TestSilentClientsTimeOutAlike(t *testing.T) {
 	theirs := startNATSWith(t, &natsd.Options{PingInterval: 50 * time.Millisecond, MaxPingsOut: 2})
 	ours := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PING_INTERVAL=50ms"}).Client
 	for name, addr := range map[string]string{"nats-server": theirs, "trunkline": ours} {
@@ -149,9 +149,9 @@ func leave(t *testing.T, addr, requests string, retire func()) (told []string) {
 	}
 }
 
-// TestTheGreetingHasWhatLibrariesRead: the fields by which the Go library decides what it may do, with the same values
+// TestInfoHasFieldsThatLibrariesRead: the fields by which the Go library decides what it may do, with the same values
 // where they do not say which server it is.
-func TestTheGreetingHasWhatLibrariesRead(t *testing.T) {
+func TestInfoHasFieldsThatLibrariesRead(t *testing.T) {
 	read := func(addr string) map[string]any {
 		c := dial(t, addr, strings.TrimSpace(library))
 		defer func() { _ = c.nc.Close() }()

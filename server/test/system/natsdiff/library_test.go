@@ -9,10 +9,10 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestALibraryIsToldTheSameByBoth: what a library makes of a refusal hangs on its exact words. The Go one takes
+// TestLibraryGetsSameResultsFromBoth: what a library makes of a refusal hangs on its exact words. The Go one takes
 // "Permissions Violation …" for its error handler, and closes itself on "Invalid Publish Subject", which only who asked
 // to be pedantic is told.
-func TestALibraryIsToldTheSameByBoth(t *testing.T) {
+func TestLibraryGetsSameResultsFromBoth(t *testing.T) {
 	servers := map[string]string{
 		"nats-server": startNATS(t),
 		"trunkline":   harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE=false"}).Client,

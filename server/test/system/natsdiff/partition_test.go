@@ -23,7 +23,7 @@ func evaluator(t testing.TB, kind string, partitions int32) *partition.Evaluator
 	return e
 }
 
-func TestForKeyIsKafkasDefault(t *testing.T) {
+func TestForKeyMatchesKafkaDefault(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	theirs := kgo.StickyKeyPartitioner(nil).ForTopic("t")
 	for _, n := range []int{1, 2, 3, 6, 7, 12, 100, partition.CountMax} {
@@ -43,7 +43,7 @@ func TestForKeyIsKafkasDefault(t *testing.T) {
 	}
 }
 
-func TestCRC32IsLibrdkafkas(t *testing.T) {
+func TestCRC32MatchesLibrdkafka(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	theirs := kafka.CRC32Balancer{Consistent: true}
 	for _, n := range []int{1, 2, 3, 7, 12, 100, partition.CountMax} {
@@ -64,7 +64,7 @@ func TestCRC32IsLibrdkafkas(t *testing.T) {
 	}
 }
 
-func TestFNV1aIsNATSs(t *testing.T) {
+func TestFNV1aMatchesNATS(t *testing.T) {
 	for _, n := range []int32{1, 2, 3, 10, 64, 1000} {
 		e := evaluator(t, partition.KindFNV1a, n)
 		theirs, err := server.NewSubjectTransform("k.*", fmt.Sprintf("p.{{partition(%d,1)}}", n))

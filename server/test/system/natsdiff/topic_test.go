@@ -27,7 +27,7 @@ func both(t *testing.T, test func(t *testing.T, addr string)) {
 	t.Run("trunkline", func(t *testing.T) { test(t, harness.Start(t).Client) })
 }
 
-func TestDrainDeliversWhatWasPublishedBefore(t *testing.T) {
+func TestDrainDeliversEarlierPublishes(t *testing.T) {
 	const n = 500
 	both(t, func(t *testing.T, addr string) {
 		nc, other := connect(t, addr), connect(t, addr)
@@ -61,7 +61,7 @@ func TestDrainDeliversWhatWasPublishedBefore(t *testing.T) {
 	})
 }
 
-func TestHeadersReachOtherLibrariesAsTheyWere(t *testing.T) {
+func TestHeadersReachOtherLibrariesUnchanged(t *testing.T) {
 	both(t, func(t *testing.T, addr string) {
 		nc := connect(t, addr)
 		sub, err := nc.SubscribeSync("headers")
@@ -86,7 +86,7 @@ func TestHeadersReachOtherLibrariesAsTheyWere(t *testing.T) {
 }
 
 // nats-server has the same text, but may close the connection before a library has read it.
-func TestFullServerSaysSoInWordsThatLibrariesKnow(t *testing.T) {
+func TestConnectionLimitErrorIsRecognizedByLibraries(t *testing.T) {
 	addr := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_CONNECTIONS=1"}).Client
 	connect(t, addr)
 	if _, err := nats.Connect("nats://"+addr, nats.Timeout(harness.Patience)); err == nil || !strings.Contains(err.Error(), "maximum connections exceeded") {

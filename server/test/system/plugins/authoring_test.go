@@ -28,7 +28,7 @@ type author struct {
 	wg  sync.WaitGroup
 }
 
-func TestThePageForAuthorsIsFollowedWordForWord(t *testing.T) {
+func TestAuthoringGuideWorksAsWritten(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestThePageForAuthorsIsFollowedWordForWord(t *testing.T) {
 	}
 }
 
-func TestThePageForAuthorsShowsTheExample(t *testing.T) {
+func TestAuthoringGuideShowsTheExample(t *testing.T) {
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)

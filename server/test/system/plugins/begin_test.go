@@ -60,8 +60,8 @@ func TestANewPluginPassesItsSuite(t *testing.T) {
 	}
 }
 
-// TestANewPluginIsTheExample compares what is written with the examples, which are tested by themselves.
-func TestANewPluginIsTheExample(t *testing.T) {
+// TestPluginSkeletonMatchesExample compares what is written with the examples, which are tested by themselves.
+func TestPluginSkeletonMatchesExample(t *testing.T) {
 	for kind, name := range map[string]string{"partitioner": "prefix", "storage": "onefile", "metadata": "journal", "objects": "flat"} {
 		dir := t.TempDir()
 		out, code := client(t, dir, "plugin", "new", kind, name, "--json")
@@ -96,7 +96,7 @@ func TestANewPluginIsTheExample(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeBegunIsRefused(t *testing.T) {
+func TestPluginSkeletonRejectsBadArguments(t *testing.T) {
 	for args, want := range map[string]string{
 		"bridge mine":      "there is a skeleton of a partitioner, of storage, of metadata and of objects, not of",
 		"partitioner Mine": "lowercase letters", "partitioner ../mine": "lowercase letters",
@@ -127,8 +127,8 @@ func install(t *testing.T, args ...string) installed {
 	return i
 }
 
-// TestAnInstalledPluginIsWhatTheServerStarts installs a plugin, and another file in its place while the server runs.
-func TestAnInstalledPluginIsWhatTheServerStarts(t *testing.T) {
+// TestServerStartsInstalledPlugin installs a plugin, and another file in its place while the server runs.
+func TestServerStartsInstalledPlugin(t *testing.T) {
 	shelf := newShelf(t)
 	i := install(t, built("prefix"), "--kind", "partitioner", "--name", "prefix", "--dir", shelf.dir)
 	e := &entry{kind: "partitioner", name: "prefix", path: i.Path, sha256: i.SHA256}
@@ -166,7 +166,7 @@ func TestAnInstalledPluginIsWhatTheServerStarts(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoPluginIsNotInstalled(t *testing.T) {
+func TestInstallRejectsFileThatIsNotAPlugin(t *testing.T) {
 	dir := t.TempDir()
 	shelf := func(name string, mode os.FileMode) string {
 		path := filepath.Join(dir, name)

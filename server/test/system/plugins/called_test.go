@@ -41,8 +41,8 @@ func calls(t *testing.T, file string) (count, keys int) {
 	return count, keys
 }
 
-// TestTheKeysOfAWriteAreAskedForTogether, whether they stand in the address or in a header.
-func TestTheKeysOfAWriteAreAskedForTogether(t *testing.T) {
+// TestKeysOfAWriteShareAPartitionerCall, whether they stand in the address or in a header.
+func TestKeysOfAWriteShareAPartitionerCall(t *testing.T) {
 	const records = 2000
 	file := filepath.Join(t.TempDir(), "calls")
 	shelf := newShelf(t)
@@ -269,7 +269,7 @@ func TestPublishesWaitInOrderForAPartitionerThatStartsOrIsLate(t *testing.T) {
 	}
 }
 
-func TestPublishesAreRefusedWhenAStartFailsOrTheirTimeEnds(t *testing.T) {
+func TestPublishesFailOnPartitionerStartErrorOrTimeout(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ commands, timeout, says string }{
 		"fails":          {"exit 7", "1h", "exit status 7"},
@@ -299,7 +299,7 @@ func TestPublishesAreRefusedWhenAStartFailsOrTheirTimeEnds(t *testing.T) {
 	}
 }
 
-func TestRestartedServerRemembersWhereKeysGo(t *testing.T) {
+func TestKeyPlacementSurvivesServerRestart(t *testing.T) {
 	t.Parallel()
 	shelf := newShelf(t)
 	e := shelf.put("partitioner", "prefix", built("prefix"), "")

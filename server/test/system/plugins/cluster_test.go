@@ -198,7 +198,7 @@ func (m *member) replicas(topic string) (brokers []int) {
 	return slices.Compact(brokers)
 }
 
-func TestPartitionsGoOnlyWhereTheirStoreIs(t *testing.T) {
+func TestPartitionsNeedBrokerWithTheirStore(t *testing.T) {
 	t.Parallel()
 	mood := fmt.Sprintf("{mood: %q}", filepath.Join(t.TempDir(), "mood"))
 	b := startCluster(t, func(id int, s *shelf) {

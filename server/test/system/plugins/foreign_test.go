@@ -79,9 +79,9 @@ func TestAThirdPartysPartitionerServes(t *testing.T) {
 	send(t, s.Dial(), "SEND t#anna/cart x")
 }
 
-// TestExecutablesThatAreNotStarted: each fault has its name, in the answer to who needs the plugin, and in PLUGIN INFO; the
+// TestUnusableExecutablesAreReported: each fault has its name, in the answer to who needs the plugin, and in PLUGIN INFO; the
 // server and other topics go on.
-func TestExecutablesThatAreNotStarted(t *testing.T) {
+func TestUnusableExecutablesAreReported(t *testing.T) {
 	shelf := newShelf(t)
 	sound := func(name string) *entry { return shelf.put("partitioner", name, built("prefix"), "") }
 	says := map[string]string{
@@ -145,8 +145,8 @@ func TestExecutablesThatAreNotStarted(t *testing.T) {
 	}
 }
 
-// TestAPluginOfAnotherProtocolIsNamedAtOnce: nobody waits for it, it is not started again and again, and another file heals it.
-func TestAPluginOfAnotherProtocolIsNamedAtOnce(t *testing.T) {
+// TestPluginProtocolMismatchIsReportedAtOnce: nobody waits for it, it is not started again and again, and another file heals it.
+func TestPluginProtocolMismatchIsReportedAtOnce(t *testing.T) {
 	for _, of := range []struct{ kind, name, create string }{
 		{"partitioner", "prefix", "TOPIC CREATE t partitioner=prefix"}, {"storage", "onefile", "TOPIC CREATE t storage=onefile"},
 	} {
@@ -185,8 +185,8 @@ func TestAPluginOfAnotherProtocolIsNamedAtOnce(t *testing.T) {
 	}
 }
 
-// TestLiesAreFound: a partitioner that breaks its contract refuses the publishes that need it, by name, and no other.
-func TestLiesAreFound(t *testing.T) {
+// TestContractViolationsAreDetected: a partitioner that breaks its contract refuses the publishes that need it, by name, and no other.
+func TestContractViolationsAreDetected(t *testing.T) {
 	for lie, says := range map[string]string{
 		"range": "partition 4 of 4", "count": "answers to", "unsteady": "different partitions for the same key", "error": "the moon is full",
 		"late": "did not answer in time", "hang": "did not answer in time", "crash": "plugin",
@@ -243,7 +243,7 @@ func TestLiesAreFound(t *testing.T) {
 	}
 }
 
-func TestAPlanOfItsOwnIsRefused(t *testing.T) {
+func TestUnknownPlanKindIsRejected(t *testing.T) {
 	shelf := newShelf(t)
 	shelf.put("partitioner", "liar", built("liar"), "{lie: plan}")
 	l := shelf.serve().Dial()
@@ -272,7 +272,7 @@ func TestAScriptIsAPluginAndItsInterpreterIsNotVerified(t *testing.T) {
 	}
 }
 
-func TestConfigurationThatCannotBe(t *testing.T) {
+func TestInvalidPluginConfigIsRejected(t *testing.T) {
 	shelf := newShelf(t)
 	shelf.put("partitioner", "murmur2", built("prefix"), "")
 	shelf.save()

@@ -204,7 +204,7 @@ func TestStartServesWhileAPartitionIsStillBeingOpened(t *testing.T) {
 	}
 }
 
-func TestAStoreThatComesLateServes(t *testing.T) {
+func TestLateStartingStoreServes(t *testing.T) {
 	t.Parallel()
 	k := newSick(t)
 	ask(t, k.s.Dial(), "TOPIC CREATE gone storage=moody", "+OK gone")
@@ -231,8 +231,8 @@ func TestAStoreThatComesLateServes(t *testing.T) {
 	})
 }
 
-// TestDirectoriesThatArePutBackAreServed: what is missing is never made anew, and asked for seldom, until it is there.
-func TestDirectoriesThatArePutBackAreServed(t *testing.T) {
+// TestRestoredDirectoriesAreServed: what is missing is never made anew, and asked for seldom, until it is there.
+func TestRestoredDirectoriesAreServed(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -296,9 +296,9 @@ func TestDirectoriesThatArePutBackAreServed(t *testing.T) {
 	}
 }
 
-// TestAWildcardSubscriptionTakesUpWhatHeals: of a topic that is down in part it delivers what can be read, and the rest from
+// TestWildcardSubscriptionReadsRecoveredPartition: of a topic that is down in part it delivers what can be read, and the rest from
 // where it would have been.
-func TestAWildcardSubscriptionTakesUpWhatHeals(t *testing.T) {
+func TestWildcardSubscriptionReadsRecoveredPartition(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -380,7 +380,7 @@ func TestAWildcardSubscriptionTakesUpWhatHeals(t *testing.T) {
 	}
 }
 
-func TestATopicIsDeletedWhileItsPartitionsAreTried(t *testing.T) {
+func TestTopicIsDeletedDuringPartitionOpenRetries(t *testing.T) {
 	t.Parallel()
 	for _, mood := range []string{"error", "hang"} {
 		t.Run(mood, func(t *testing.T) {
@@ -413,7 +413,7 @@ func TestATopicIsDeletedWhileItsPartitionsAreTried(t *testing.T) {
 	}
 }
 
-func TestAServerEndsWhilePartitionsAreTried(t *testing.T) {
+func TestServerStopsDuringPartitionOpenRetries(t *testing.T) {
 	t.Parallel()
 	k := newSick(t)
 	if code := k.s.Term(); code != 0 {
@@ -433,8 +433,8 @@ func TestAServerEndsWhilePartitionsAreTried(t *testing.T) {
 	back(t, k.s, "t", 0, "zero")
 }
 
-// TestALogThatHasNoAnswerInReadoptionComesBack: it takes no records meanwhile, keeps its lease, and needs nobody's help.
-func TestALogThatHasNoAnswerInReadoptionComesBack(t *testing.T) {
+// TestLogRecoversAfterReadoptionTimeout: it takes no records meanwhile, keeps its lease, and needs nobody's help.
+func TestLogRecoversAfterReadoptionTimeout(t *testing.T) {
 	t.Parallel()
 	k := newSick(t)
 	l := k.s.Dial()

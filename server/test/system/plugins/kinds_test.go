@@ -93,7 +93,7 @@ func metadataServes(t *testing.T, name, version, file string) {
 	}
 }
 
-func TestAStartOutlastsAFailureOfEachCallForMetadata(t *testing.T) {
+func TestStartSurvivesFailureOfEachMetadataCall(t *testing.T) {
 	t.Parallel()
 	shelf := newShelf(t)
 	shelf.put("metadata", "fickle", built("fickle"), "")
@@ -116,8 +116,8 @@ func TestAStartOutlastsAFailureOfEachCallForMetadata(t *testing.T) {
 	}
 }
 
-// TestAServerWithoutItsMetadataSaysWhy: there is nothing that it could serve.
-func TestAServerWithoutItsMetadataSaysWhy(t *testing.T) {
+// TestServerReportsWhyMetadataIsUnavailable: there is nothing that it could serve.
+func TestServerReportsWhyMetadataIsUnavailable(t *testing.T) {
 	for name, test := range map[string]struct {
 		spoil func(e *entry)
 		says  string

@@ -17,8 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestHUPSaysWhichPluginsItLeavesAlone, and what takes each over.
-func TestHUPSaysWhichPluginsItLeavesAlone(t *testing.T) {
+// TestHUPReportsPluginsItDoesNotReload, and what takes each over.
+func TestHUPReportsPluginsItDoesNotReload(t *testing.T) {
 	shelf := newShelf(t)
 	e := shelf.put("partitioner", "prefix", built("prefix"), "")
 	shelf.put("partitioner", "spare", built("prefix"), "")
@@ -79,7 +79,7 @@ func TestHUPSaysWhichPluginsItLeavesAlone(t *testing.T) {
 	want("one that runs is configured no more", "WARN partitioner/prefix removed: restart the server")
 }
 
-func TestReloadTakesTheFileThatIsConfiguredNow(t *testing.T) {
+func TestReloadUsesCurrentlyConfiguredFile(t *testing.T) {
 	shelf := newShelf(t)
 	e := shelf.put("partitioner", "prefix", built("prefix"), "")
 	s := shelf.serve()

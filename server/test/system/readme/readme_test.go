@@ -59,7 +59,7 @@ func blocks(t *testing.T, page string) []manual.Block {
 	return all
 }
 
-func TestEveryBlockIsOfAKindThatIsRun(t *testing.T) {
+func TestEveryCodeBlockHasATestedKind(t *testing.T) {
 	count := map[string]int{}
 	for _, page := range pages {
 		for _, b := range blocks(t, page) {
@@ -123,7 +123,7 @@ var runElsewhere = map[string]string{
 	"docs/guides/javascript.md": "release/guides",
 }
 
-func TestCommands(t *testing.T) {
+func TestDocumentedCommandsRun(t *testing.T) {
 	t.Parallel()
 	for _, page := range pages {
 		text := read(t, page)

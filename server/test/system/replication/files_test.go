@@ -28,7 +28,7 @@ func TestSegmentLostWhileThePluginIsKilledIsFetchedAgain(t *testing.T) {
 	c.Verify()
 }
 
-func TestOnlyReplicaStopsWhenItsFilesAreGone(t *testing.T) {
+func TestSoleReplicaStopsWhenItsFilesAreMissing(t *testing.T) {
 	s := harness.Start(t)
 	c := fixture{trouble.New(t, nil)}
 	b := testcluster.BrokerOf(t, s)
@@ -75,7 +75,7 @@ func TestOnlyReplicaStopsWhenItsFilesAreGone(t *testing.T) {
 	}
 }
 
-func TestOnlyReplicaReportsWhatItLostWhileItWasStopped(t *testing.T) {
+func TestSoleReplicaReportsRecordsLostWhileStopped(t *testing.T) {
 	s := harness.Start(t)
 	c, b := fixture{trouble.New(t, nil)}, testcluster.BrokerOf(t, s)
 	c.Must(b, "SEND all x")

@@ -39,7 +39,7 @@ func (c fixture) singleOn(b *testcluster.Broker, settings string) (partition int
 	return 0
 }
 
-func TestLostMetadataCountAsAwayUntilTheyAreBack(t *testing.T) {
+func TestLostMetadataIsUnavailableUntilRestored(t *testing.T) {
 	c := startTrouble(t, testcluster.Options{})
 	older := testcluster.Backup(t, c.ZooKeepers[0].Data())
 	c.CreateTopic("later", "")
@@ -174,7 +174,7 @@ func TestBrokerThatWasDownLearnsOfAnOlderStore(t *testing.T) {
 	c.awaitOutput(c.Third, "trunkline topic info t --json", "0", "365d")
 }
 
-func TestRecoveryFromDivergedCopiesTakesThatOfMostBrokers(t *testing.T) {
+func TestRecoveryFromDivergedCopiesUsesMajorityCopy(t *testing.T) {
 	c := startTrouble(t, testcluster.Options{})
 	c.Third.Stop()
 	c.Publish(c.Leader)
@@ -200,7 +200,7 @@ func TestRecoveryFromDivergedCopiesTakesThatOfMostBrokers(t *testing.T) {
 	c.awaitOutput(c.Third, "trunkline doctor", "0", "retention is paused")
 }
 
-func TestRecoveryWithoutMostBrokersElectsNoOne(t *testing.T) {
+func TestRecoveryWithoutMajorityElectsNoLeader(t *testing.T) {
 	c := startTrouble(t, testcluster.Options{})
 	c.Third.Kill()
 	c.Publish(c.Leader)
@@ -261,7 +261,7 @@ func TestCopyOfADirectoryIsRefusedOrFetchedAgain(t *testing.T) {
 	}
 }
 
-func TestBrokerEndsWhenACopyHasTakenItsPlace(t *testing.T) {
+func TestBrokerExitsWhenReplacedByACopy(t *testing.T) {
 	c := startTrouble(t, testcluster.Options{})
 	original := harness.Start(t, "--zookeeper", c.ZooKeepers[0].Address)
 	thaw := original.Freeze()

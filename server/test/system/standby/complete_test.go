@@ -16,7 +16,7 @@ func (p *pair) check() string {
 	return "trunkline-server mirror check -c trunkline.yaml --data " + p.standby.Data
 }
 
-func TestStreamOfKafkaClientsIsPromotedCompletelyOrNamesWhatDiffers(t *testing.T) {
+func TestStreamOfKafkaClientsIsFullyPromotedOrReportsDifferences(t *testing.T) {
 	p := start(t)
 	js, _ := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}})
 	scenario.Publish(t, js, "s.a", "first")

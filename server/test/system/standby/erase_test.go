@@ -38,7 +38,7 @@ func awaitFileWith(t *testing.T, dir, pattern, text string) {
 	})
 }
 
-func TestErasureByTheGuideLeavesNoByteOfThePerson(t *testing.T) {
+func TestErasureByTheGuideLeavesNoPersonalData(t *testing.T) {
 	testenv.Root(t)
 	t.Parallel()
 	const erased, kept = "anna@example.com", "bert@example.com"

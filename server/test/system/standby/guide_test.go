@@ -56,7 +56,7 @@ func TestPlannedSwitchByTheGuideLosesNothing(t *testing.T) {
 	}
 }
 
-func TestFailoverByTheGuideReportsWhatIsMissing(t *testing.T) {
+func TestFailoverByTheGuideReportsMissingData(t *testing.T) {
 	p := startByGuide(t)
 	p.primary.Kill()
 	p.run("! trunkline mirror promote topics --wait 1s")
@@ -72,7 +72,7 @@ func TestFailoverByTheGuideReportsWhatIsMissing(t *testing.T) {
 	p.run("trunkline get orders/0@5", "new")
 }
 
-func TestCheckNamesWhatCannotBeCopied(t *testing.T) {
+func TestCheckListsItemsThatCannotBeCopied(t *testing.T) {
 	p := start(t)
 	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS"})
 	p.atPrimary("seq 5 | trunkline pub orders --lines; trunkline pub billing.eu 1; trunkline group create g; trunkline group seek g orders/0@3")
@@ -134,7 +134,7 @@ func TestUnselectedConsumerOfInterestStreamDelaysPromotionUntilItIsFinished(t *t
 	p.run("trunkline mirror promote old", "leaves out b")
 }
 
-func TestCheckInfoAndPromotionSayThatTheSourceHidesTopics(t *testing.T) {
+func TestCheckInfoAndPromotionReportHiddenSourceTopics(t *testing.T) {
 	p := start(t)
 	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS"})
 	p.atPrimary("trunkline pub orders 1; trunkline group create g; trunkline group seek g EVENTS/0@0")

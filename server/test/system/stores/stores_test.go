@@ -74,7 +74,7 @@ func infoOf(t *testing.T, s *harness.Server, topic string) info {
 	return i
 }
 
-func TestATopicOnEachStoreSurvivesWhatItsStoreDoes(t *testing.T) {
+func TestTopicOnEachStoreSurvivesPluginFaults(t *testing.T) {
 	for _, k := range kinds() {
 		t.Run(k.name, func(t *testing.T) {
 			s := harness.StartIn(t, []string{"TRUNKLINE_STORAGE_MEMORY=1GiB"})
@@ -112,7 +112,7 @@ func TestATopicOnEachStoreSurvivesWhatItsStoreDoes(t *testing.T) {
 	}
 }
 
-func TestAStoreThatHangsIsNoOtherStoresTrouble(t *testing.T) {
+func TestHungStoreDoesNotAffectOtherStores(t *testing.T) {
 	s := harness.StartIn(t, []string{"TRUNKLINE_STORAGE_MEMORY=1GiB"})
 	for _, k := range kinds() {
 		create(t, s, k.name, k.settings)
@@ -138,7 +138,7 @@ func TestAStoreThatHangsIsNoOtherStoresTrouble(t *testing.T) {
 	}
 }
 
-func TestMemoryEndsWithItsServerAndOffsetsGoOn(t *testing.T) {
+func TestRestartEmptiesMemoryStoreButKeepsOffsets(t *testing.T) {
 	s := harness.Start(t)
 	create(t, s, "m", "storage=memory retention.bytes=8MiB")
 	h := harness.NewHistory("m")
@@ -219,7 +219,7 @@ func TestMemoryStaysWithinItsCap(t *testing.T) {
 	create(t, s, "greedy", "storage=memory retention.bytes=4MiB")
 }
 
-func TestSettingsThatAStoreCannotKeepAreRefused(t *testing.T) {
+func TestSettingsUnsupportedByStoreAreRefused(t *testing.T) {
 	s := harness.Start(t)
 	c := s.Dial()
 	for command, want := range map[string]string{
@@ -252,7 +252,7 @@ func TestSettingsThatAStoreCannotKeepAreRefused(t *testing.T) {
 	}
 }
 
-func TestArchiveKeepsObjectsAndLetsThemGo(t *testing.T) {
+func TestArchiveStoresAndDeletesObjects(t *testing.T) {
 	s := harness.Start(t)
 	c := s.Dial()
 	create(t, s, "a", "storage=archive retention.bytes=100KiB")

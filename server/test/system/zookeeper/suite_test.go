@@ -26,7 +26,7 @@ func TestShippedPluginPassesItsSuite(t *testing.T) {
 	}
 }
 
-func TestSuiteSaysWhatThePluginMisses(t *testing.T) {
+func TestSuiteReportsPluginConfigErrors(t *testing.T) {
 	t.Parallel()
 	zookeepertest.Require(t)
 	for config, says := range map[string]string{

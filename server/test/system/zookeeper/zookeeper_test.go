@@ -65,7 +65,7 @@ func heals(t *testing.T, s *harness.Server, name string) {
 	}
 }
 
-func TestWholeLife(t *testing.T) {
+func TestTopicLifecycleOnZooKeeper(t *testing.T) {
 	t.Parallel() // they mostly wait
 	zk := zookeepertest.Start(t)
 	s := harness.StartIn(t, []string{"TRUNKLINE_ZOOKEEPER_DIGEST=broker:secret"}, "--zookeeper", zk.Address)
@@ -133,7 +133,7 @@ func run(t *testing.T, data, digest, servers string) (code int, said string) {
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-func TestEnsembleAway(t *testing.T) {
+func TestServerSurvivesEnsembleOutage(t *testing.T) {
 	t.Parallel() // they mostly wait
 	all := zookeepertest.StartEnsemble(t)
 	s := start(t, zookeepertest.Addresses(all))
@@ -156,7 +156,7 @@ func TestEnsembleAway(t *testing.T) {
 	l.undisturbed(s)
 }
 
-func TestLeaderKilled(t *testing.T) {
+func TestServerSurvivesZooKeeperLeaderKill(t *testing.T) {
 	t.Parallel() // they mostly wait
 	all := zookeepertest.StartEnsemble(t)
 	s := start(t, zookeepertest.Addresses(all))
@@ -174,7 +174,7 @@ func TestLeaderKilled(t *testing.T) {
 	l.undisturbed(s)
 }
 
-func TestServerPaused(t *testing.T) {
+func TestServerSurvivesZooKeeperPause(t *testing.T) {
 	t.Parallel() // they mostly wait
 	zk := zookeepertest.Start(t)
 	s := start(t, zk.Address)
@@ -189,7 +189,7 @@ func TestServerPaused(t *testing.T) {
 	l.undisturbed(s)
 }
 
-func TestConnectionCutOneWay(t *testing.T) {
+func TestServerSurvivesOneWayLinkCut(t *testing.T) {
 	t.Parallel() // they mostly wait
 	zk := zookeepertest.Start(t)
 	proxy := zookeepertest.NewProxy(t, zk.Address)
@@ -213,7 +213,7 @@ func TestConnectionCutOneWay(t *testing.T) {
 	l.undisturbed(s)
 }
 
-func TestSessionExpired(t *testing.T) {
+func TestServerSurvivesSessionExpiry(t *testing.T) {
 	t.Parallel() // they mostly wait
 	zk := zookeepertest.Start(t)
 	proxy := zookeepertest.NewProxy(t, zk.Address)
@@ -256,7 +256,7 @@ func TestStartWaitsForZooKeeper(t *testing.T) {
 	}
 }
 
-func TestStartThatWaitsCanBeEnded(t *testing.T) {
+func TestWaitingStartCanBeInterrupted(t *testing.T) {
 	t.Parallel() // they mostly wait
 	zookeepertest.Require(t)
 	cmd := exec.Command(harness.Binary("trunkline-server"), "--data", t.TempDir(), "--listen", "127.0.0.1:0", "--http", "-",
