@@ -17,12 +17,14 @@ import (
 
 // This file connects package tiercatalog with the parts of the broker.
 
-// The types of tiered storage that higher layers use.
-type (
-	TierOptions = tiercatalog.StoreOptions
-	TierUsage   = tiercatalog.Usage
-	TierTotals  = tiercatalog.Totals
-)
+// TierOptions configures the object store.
+type TierOptions = tiercatalog.StoreOptions
+
+// TierUsage is tiercatalog.Usage for higher layers.
+type TierUsage = tiercatalog.Usage
+
+// TierTotals is tiercatalog.Totals for higher layers.
+type TierTotals = tiercatalog.Totals
 
 func (b *Broker) newTiering() *tiercatalog.Tiering {
 	return tiercatalog.New(tiercatalog.Options{

@@ -16,7 +16,7 @@ import (
 // decides which of them are removed, sends the due ones, and answers questions about them. Without limits or expectations
 // about subjects, it does nothing.
 //
-// The path of a record calls it at three places: beforeAppend, afterAppend and commitLocked. Its loop does the work
+// The path of a record calls it at three places: lockWithInventory, afterAppend and commitLocked. Its loop does the work
 // that depends on time. It shares writeMu with the writer, so that the inventory changes in step with the log.
 type streamRules struct {
 	*core
