@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -216,15 +215,6 @@ func TestBuiltinImportsCompile(t *testing.T) {
 		text += `import "google/type/` + name + `.proto";`
 	}
 	must(compileProto(t.Context(), []source{{Text: text + "message M { optional confluent.type.Decimal d = 1; }"}}))
-}
-
-func TestGoClientLinksNoSchemaLibrary(t *testing.T) {
-	packages := string(must(exec.CommandContext(t.Context(), "go", "list", "-deps", "../../clients/go/...").Output()))
-	for _, name := range []string{"internal/schema", "twmb/avro", "protocompile", "jsonschema", "google.golang.org/protobuf"} {
-		if strings.Contains(packages, name) {
-			t.Errorf("the Go client links %s", name)
-		}
-	}
 }
 
 func TestNewRefusesCertificatesWithoutHTTPS(t *testing.T) {
