@@ -2,7 +2,8 @@
 
 .DEFAULT_GOAL := build
 .PHONY: build run test lint help clean
-include $(addprefix mk/,go.mk tests.mk lint.mk dist.mk proto.mk tools.mk chaos.mk bench.mk)
+# The first two files define variables that the others use.
+include $(addprefix mk/,go.mk tools.mk tests.mk lint.mk dist.mk proto.mk chaos.mk bench.mk)
 
 build: ## build bin/trunkline-server and bin/trunkline; DEBUG=1 adds debug information
 	$(GO_BUILD) -o bin/trunkline-server ./server

@@ -4,7 +4,7 @@
 
 # The folder of a test decides its tier. The first tier has all folders that these four lists do not name.
 SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service) \
-	$(addprefix server/test/,cluster kafkawire permissions transcript harness/sim) $(addprefix plugins/storage/,filelog logdir storagetest)
+	$(addprefix server/test/,cluster kafkawire permissions transcript harness/sim) $(addprefix plugins/,host objects sdk storage)
 SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(addprefix plugins/metadata/,zookeeper etcd metadatatest)
 COMBINED := server/test/combined
 RELEASE  := server/test/release
@@ -55,8 +55,8 @@ test-programs:
 race-programs:
 	$(call programs,bin/test-race,-race)
 
-test-sim: test-programs ## of the second tier: whole brokers inside the tests, and the segment store; needs only Go, make and git
-	$(call go-test,bin/test,-parallel 4 $(call packages,$(SIM)))
+test-sim: test-programs ## of the second tier: whole brokers inside the tests, and plugins on disks and in processes; needs only Go, make and git
+	$(call go-test,bin/test,-parallel 4 $(call packages,$(SIM),$(SYSTEM)))
 
 # PAUSEGAP is the mean time between two pauses. To examine one test: PAUSEGAP=5ms TESTFLAGS='-run Name -count 20'.
 test-paused: bin/tools/paused ## test and test-sim, while their processes are repeatedly stopped for 400 ms; needs Linux
