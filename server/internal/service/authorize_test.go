@@ -205,3 +205,84 @@ func TestConcealSettingsLeavesOnlyTheLayout(t *testing.T) {
 		expect(t, rules, a.concealSettings(answer.Topic{Name: "t", Settings: map[string]any{"partitions": 1, "sync": "batch"}}).Settings, want)
 	}
 }
+
+func TestResponsesShowANameOnlyWithARuleForItsKind(t *testing.T) {
+	f := withTopics(t, "t", "secret")
+	f.commit("g", "secret", 0)
+	f.commit("secret", "t", 0)
+	f.openTransaction("secret", "t")
+	f.openTransaction("x", "secret")
+	ctx := t.Context()
+	f.must(f.local.AddGroupToTransaction(ctx, f.openTransaction("y", "t"), "secret"))
+	text := func(v any, err *errcode.Error) string { return fmt.Sprintf("%+v %v", v, err) }
+	for _, allowed := range []string{"topic:secret", "group:secret", "transaction:secret", "cluster"} {
+		c := f.allow("describe topic:t, describe group:g, describe transaction:x, describe transaction:y, describe " + allowed)
+		ask := func(r request.Admin) string { return text(c.Administer(ctx, Call{Request: r})) }
+		for needed, responses := range map[string]map[string]string{
+			"topic:secret": {
+				"TopicNames":      text(c.TopicNames(), nil),
+				"TopicName":       text(c.TopicName(f.svc.StreamTopic("secret").Meta.ID)),
+				"FetchOffsets":    text(c.FetchOffsets(ctx, "g", nil)),
+				"OwnActivity":     text(c.Monitor().OwnActivity(), nil),
+				"ListTopics":      ask(request.ListTopics{}),
+				"Metadata":        ask(request.Metadata{}),
+				"GroupLag":        ask(request.GroupLag{Name: "g"}),
+				"Committed":       ask(request.Committed{Name: "g"}),
+				"TransactionInfo": ask(request.TransactionInfo{Transaction: request.Transaction{Name: "x"}}),
+			},
+			"group:secret": {
+				"ListKafkaGroups": text(c.ListKafkaGroups(ctx)),
+				"GroupsOf":        text(c.Monitor().GroupsOf(ctx, "t")),
+				"TopicGroups":     ask(request.TopicGroups{Name: "t"}),
+				"TransactionInfo": ask(request.TransactionInfo{Transaction: request.Transaction{Name: "y"}}),
+			},
+		} {
+			for name, response := range responses {
+				expect(t, name+" with "+allowed+": "+response, strings.Contains(response, "secret"), allowed == needed)
+			}
+		}
+		expect(t, "ListGroups with "+allowed, strings.Contains(ask(request.ListGroups{}), "Name:secret"), allowed == "group:secret")
+	}
+}
+
+func TestChecksWithoutARefusalAcceptNoNeighbouringRule(t *testing.T) {
+	f := withTopics(t, "n")
+	f.openTransaction("n", "n")
+	ctx := t.Context()
+	for _, action := range []string{"describe", "produce", "consume", "create", "alter", "delete"} {
+		for _, on := range []string{"topic:n", "group:n", "transaction:n", "cluster"} {
+			rule := action + " " + on
+			c := f.allow(rule)
+			kafka, err := c.ListKafkaTransactions(ctx)
+			f.must(err)
+			native, err := Do(ctx, c, request.ListTransactions{})
+			f.must(err)
+			open, _ := c.Monitor().OwnTransactions(ctx)
+			activity := c.Monitor().describableActivity(answer.Activity{
+				Brokers: []answer.BrokerActivity{{ID: 1}}, Replicas: []answer.ReplicaLag{{Topic: "n"}},
+			})
+			delay := transactionAdmin{&c.Caller}.describeTransaction(&TransactionInfo{Delay: "offline"}, 0).Error
+			mirror := answer.Mirror{Topics: []answer.MirrorTopic{{Name: "n"}}}
+			mirrorAdmin{&c.Caller}.conceal(&mirror)
+			for name, row := range map[string]struct{ got, want bool }{
+				"ListKafkaTransactions": {len(kafka) == 1, on == "transaction:n"},
+				"ListTransactions":      {len(native.Transactions) == 1, on == "transaction:n"},
+				"OwnTransactions":       {open == 1, on == "cluster"},
+				"cause of a delay":      {delay != "", on == "cluster"},
+				"brokers":               {len(activity.Brokers) == 1, on == "cluster"},
+				"lagging replicas":      {len(activity.Replicas) == 1, on == "cluster" || on == "topic:n"},
+				"mirrored topics":       {len(mirror.Topics) == 1, on == "topic:n"},
+				"HasTopic":              {c.HasTopic([]byte("n")), on == "topic:n"},
+				"SettingsOf":            {c.SettingsOf("n").MessageBytes > 0, on == "topic:n"},
+				"MayWrite":              {c.MayWrite("n"), rule == "produce topic:n"},
+				"MayAbort":              {c.MayAbort("n", "alice"), rule == "produce transaction:n"},
+				"MayCancel by stream":   {c.MayCancel("n", "other"), rule == "delete topic:n"},
+				"MayCancel by subject":  {c.MayCancel("other", "n"), rule == "produce topic:n"},
+				"reader of letters":     {groupAdmin{&c.Caller}.mayReadLetters("bob", "n"), rule == "consume topic:n"},
+				"owner of letters":      {groupAdmin{&f.svc.NewClient("bob", nil).Caller}.mayReadLetters("alice", "n"), rule == "consume topic:n"},
+			} {
+				expect(t, name+" with "+rule, row.got, row.want)
+			}
+		}
+	}
+}

@@ -89,3 +89,37 @@ func TestTranslateOwnersReachesTheStoredConsumer(t *testing.T) {
 	translateOwners(&g, strings.ToUpper)
 	expect(t, "owners", g.Owner+string(g.Consumer), `A{"owner":"B","x":1}`)
 }
+
+func TestRestoreWritesTheCommittedRecordsOfABackupOnce(t *testing.T) {
+	for commit, want := range map[bool]string{true: "[b x c]", false: "[b c]"} {
+		from, to := withTopics(t, "t"), withTopics(t)
+		ctx := t.Context()
+		from.publish("t", "a", "b")
+		by := from.openTransaction("x", "t")
+		read := request.Backup{Word: "READ", TopicID: from.svc.StreamTopic("t").Meta.ID, From: 2}
+		expectCode(t, "read at an open transaction", errorOf(from.local.Backup(ctx, read)), errcode.StorageUnavailable)
+		from.end(by, commit, "t")
+		from.publish("t", "c")
+		read.From = 0
+		batches, err := typed[backup.Batches](from.local.Backup(ctx, read))
+		from.must(err)
+		all, err := typed[backup.Topics](from.local.Backup(ctx, request.Backup{Word: "TOPICS", Cleaned: true}))
+		from.must(err)
+		expectCode(t, "read without being an administrator", errorOf(from.allow("all").Backup(ctx, read)), errcode.NotAllowed)
+
+		topic := backup.RestoreTopic{Topic: all.Topics[0], Origin: "run"}
+		begun := to.restore("BEGIN", topic).(backup.RestoreProgress)
+		head := `{"topic":"t","id":"` + begun.ID + `","start":1}` + "\n"
+		write := func(c *Client, data []byte) *errcode.Error {
+			return errorOf(c.Restore(ctx, request.Restore{Word: "WRITE", Body: append([]byte(head), data...)}))
+		}
+		expectCode(t, "write without being an administrator", write(to.allow("all"), batches), errcode.NotAllowed)
+		expectCode(t, "truncated batch", write(to.local, batches[:len(batches)-1]), errcode.BadBatch)
+		to.must(write(to.local, batches))
+		_ = write(to.local, batches) // a retry may be refused, but must add nothing
+		expect(t, "readable before END", errorOf(to.local.Read(ctx, to.address("t"), 0)) == nil, false)
+		to.restore("END", topic)
+		expect(t, "writable after END", write(to.local, batches) == nil, false)
+		expect(t, "records", to.read("t"), want)
+	}
+}

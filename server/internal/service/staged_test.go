@@ -10,8 +10,11 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/txnrun"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
+	"github.com/trunkline-mq/trunkline/server/internal/txn"
 )
 
 func (f fixture) begin(h *Holder, c *Client, id string) *Staged {
@@ -197,4 +200,43 @@ func TestCommitFailsWithThePositionsOfAFormerMember(t *testing.T) {
 	by := Committer{Routes: f.local, MemberID: func(string) string { return "m" }}
 	expectCode(t, "commit", errorOf(s.Commit(t.Context(), by)), errcode.StaleGeneration)
 	expect(t, "records", f.read("t"), "[a]")
+}
+
+func TestCommitReportsAnUnknownOutcomeUnlessTheAbortIsCertain(t *testing.T) {
+	for name, row := range map[string]struct {
+		change func(*txn.Producer) // makes the coordinator refuse the last step
+		want   errcode.Code
+	}{
+		"other epoch":      {func(p *txn.Producer) { p.Epoch += 5 }, errcode.ProducerFenced},
+		"id created again": {func(p *txn.Producer) { p.ID++ }, errcode.StorageUnknown},
+	} {
+		f := withTopics(t, "t")
+		var h Holder
+		s := f.begin(&h, f.local, "x")
+		f.must(f.stage(s, f.local, "t", "a"))
+		duringWrite := func(*handle.Partition, record.Offset, int32) { row.change(&h.granted.Producer) }
+		expectCode(t, name, errorOf(s.Commit(t.Context(), Committer{Routes: f.local, Own: duringWrite})), row.want)
+		expect(t, name+": id in doubt", h.confirmed.IsZero(), true)
+	}
+}
+
+// failingRoutes resolves every subject to an error.
+type failingRoutes errcode.Code
+
+func (r failingRoutes) Resolve([]byte) (Route, *errcode.Error) {
+	return Route{}, errcode.New(errcode.Code(r), "", "")
+}
+
+func TestCommitReportsAFailedPreparationAsDefinite(t *testing.T) {
+	for cause, want := range map[errcode.Code]errcode.Code{
+		errcode.StorageUnknown: errcode.StorageUnavailable, errcode.StorageFull: errcode.StorageFull,
+	} {
+		f := withTopics(t, "rec subjects=s.*")
+		c := f.allow("all")
+		s := f.begin(new(Holder), c, "x")
+		f.must(f.stage(s, c, "s.a", "a"))
+		f.allow("all") // new rules make Commit resolve the subject again
+		expectCode(t, string(cause), errorOf(s.Commit(t.Context(), Committer{Routes: failingRoutes(cause)})), want)
+		expect(t, "records", f.read("rec"), "[]")
+	}
 }

@@ -149,3 +149,28 @@ func TestWorkQueueDeletesFinishedJobsAndReportsFailedOnes(t *testing.T) {
 	}
 	w.eventually("only the open job is left", func() bool { return w.state().FirstSeq == 3 })
 }
+
+func TestGetReturnsAFailedJobOnlyToReadersOfTheDeadLetters(t *testing.T) {
+	w := start(t)
+	s := w.stream(`,"retention":"workqueue"`, "good", "bad", "open")
+	w.fails(w.createConsumer(`{"durable_name":"c","ack_policy":"explicit","max_deliver":1}`), 0)
+	in := w.pull("c", streams.PullRequest{Batch: 2})
+	w.must(w.ack(w.client, in.expect("good").reply, jetstream.Acked))
+	w.must(w.ack(w.client, in.expect("bad").reply, jetstream.Refused))
+	w.eventually("only the open job is left", func() bool { return w.state().FirstSeq == 3 })
+	for name, row := range map[string]struct {
+		rules string
+		seq   uint64
+		want  string
+	}{
+		"failed job":       {"consume topic:S, consume topic:S_failed", 2, "bad"},
+		"finished job":     {"all", 1, ""},
+		"all other rights": {"all, deny consume topic:S_failed", 2, ""},
+	} {
+		c, _ := w.allow(row.rules)
+		m, fault := s.Get(t.Context(), c, "S", streams.GetRequest{Seq: row.seq})
+		if string(m.Data) != row.want || (fault == streams.ErrNoMessage) != (row.want == "") {
+			t.Errorf("%s: got %q and %v, want %q", name, m.Data, fault, row.want)
+		}
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -125,5 +127,52 @@ func TestReviewStopsDeliveriesThatHaveLostAPermission(t *testing.T) {
 		pusher.reviewLocked()
 		pusher.tickPushLocked(pusher.now)
 		expect(t, "push with "+rule+" again", pusher.pushLocked(1), true)
+	}
+}
+
+func TestRepeatedReviewsKeepAPushConsumerPausedAndReportItOnce(t *testing.T) {
+	f := withStream(t, "", "")
+	f.allow(consumes)
+	c, in := f.courier(`"deliver_subject":"a"`)
+	c.push.owner = "alice"
+	for range 3 {
+		c.reviewLocked()
+		c.tickPushLocked(c.now)
+		expect(t, "pushes", c.pushLocked(1), false)
+	}
+	expect(t, "messages", in.drain(), "[a:100]")
+}
+
+func TestTakesOverNeedsAlterAndAnOwnerWithoutRights(t *testing.T) {
+	f := withStream(t, "", "")
+	for name, row := range map[string]struct {
+		owner, subject, rules string
+		want                  bool
+	}{
+		"deleted owner":     {"gone", "out", "alter group:S:c", true},
+		"all other rights":  {"gone", "out", "all, deny alter group:S:c", false},
+		"pull consumer":     {"gone", "", "all", false},
+		"owner with rights": {"alice", "out", "all", false},
+	} {
+		before := storedConsumer{Owner: row.owner}
+		before.Config.DeliverSubject = row.subject
+		expect(t, name, f.s.takesOver(f.allow(row.rules), consumerID{"S", "c"}, &before), row.want)
+	}
+}
+
+func TestOtherReadersOnlyCountsGroupsThatTheUserMayNotDescribe(t *testing.T) {
+	f := withStream(t, "", "a")
+	f.must(f.putConsumer(f.local, "c", ""))
+	offsets := []service.Offset{{Position: group.Position{Partition: group.Partition{Topic: "S"}}}}
+	_, err := f.local.CommitOffsets(t.Context(), "g", classicgroup.Identity{}, -1, offsets)
+	f.must(faultOf(err))
+	for on, want := range map[string]OtherReaders{
+		"topic:>":   {Hidden: 1, HiddenConsumers: 1},
+		"group:S:c": {Hidden: 1},
+		"group:g":   {Groups: []string{"g"}, HiddenConsumers: 1},
+	} {
+		got, fault := f.s.OtherReaders(t.Context(), f.allow("describe topic:S, describe "+on), "S")
+		f.must(fault)
+		expect(t, on, *got, want)
 	}
 }

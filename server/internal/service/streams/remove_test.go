@@ -4,12 +4,16 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 func TestPurgeDeletesExactlyTheSelectedMessages(t *testing.T) {
@@ -94,5 +98,66 @@ func TestAddsNoLimitIgnoresOnlyThePresentRetention(t *testing.T) {
 		c := streamOf(t, fields)
 		c.setDefaults()
 		expect(t, fields, addsNoLimit(topic, c), want)
+	}
+}
+
+// openTransaction writes a message to S, and leaves its transaction open.
+func (f fixture) openTransaction() {
+	ctx := f.Context()
+	by, err := f.local.InitTransactions(ctx, service.KafkaTransaction{Name: "x"}, time.Minute)
+	f.must(faultOf(err))
+	var builder record.Builder
+	builder.Reset(nil)
+	builder.Append(&record.Record{Timestamp: time.Now().UnixMilli(), Value: []byte("x")})
+	b := builder.Finish(0, -1)
+	b.SetProducer(by.ID, by.Epoch, 0)
+	b.SetTransactional(true)
+	led, err := f.local.Lead(ctx, service.Produce, service.At{Topic: "S", Epoch: service.AnyEpoch})
+	f.must(faultOf(err))
+	admitted, err := led.Admit(ctx, b)
+	f.must(faultOf(err))
+	all := []service.TransactionalBatch{{Target: led, Batches: admitted}}
+	f.local.Enlist(ctx, "x", false, all)
+	f.must(faultOf(all[0].Err))
+	done := fencedOutcomes{make(commitlog.Outcomes, 1), all[0].Target.Since}
+	f.must(faultOf(all[0].Target.Produce(nil, all[0].Batches, done)))
+	f.must(faultOf((<-done.Outcomes).Err))
+}
+
+type fencedOutcomes struct {
+	commitlog.Outcomes
+	since record.Epoch
+}
+
+func (o fencedOutcomes) LeaderEpoch() record.Epoch { return o.since }
+
+func TestPurgeStopsAtAnOpenTransactionAndReportsIt(t *testing.T) {
+	for name, row := range map[string]struct {
+		request PurgeRequest
+		fails   bool
+		left    string
+	}{
+		"all":                   {PurgeRequest{}, true, ""},
+		"up to the transaction": {PurgeRequest{Seq: 4}, false, ""},
+		"into the transaction":  {PurgeRequest{Seq: 5}, true, ""},
+		"keep one":              {PurgeRequest{Keep: 1}, true, "3"},
+		"keep the readable":     {PurgeRequest{Keep: 3}, true, "123"},
+		"keep all":              {PurgeRequest{Keep: 4}, false, "123"},
+		"subject":               {PurgeRequest{Filter: "s.a"}, true, "2"},
+	} {
+		f := withStream(t, "", "aba")
+		f.openTransaction()
+		purged, fault := f.s.Purge(t.Context(), f.local, "S", row.request)
+		expect(t, name, []any{purged, fault != nil, f.left()}, []any{3 - len(row.left), row.fails, row.left})
+	}
+}
+
+func TestDeleteMessageDistinguishesDelayedFromMissingMessages(t *testing.T) {
+	f := withStream(t, "", "aaa")
+	f.openTransaction()
+	f.must(faultIn(f.s.Purge(t.Context(), f.local, "S", PurgeRequest{Seq: 2})))
+	f.must(f.s.DeleteMessage(t.Context(), f.local, "S", 3))
+	for seq, want := range map[uint64]int{1: codeNoSequence, 3: codeNoSequence, 4: codeOf(delayedFault("S/0")), 5: codeNoSequence} {
+		expect(t, fmt.Sprint("sequence ", seq), codeOf(f.s.DeleteMessage(t.Context(), f.local, "S", seq)), want)
 	}
 }
