@@ -106,3 +106,21 @@ func TestAcksKeepsDeliveriesOfDifferentOriginsApart(t *testing.T) {
 		f.expect("accepted after a change of the groups", acks.Add(r.replies[4]), false)
 	})
 }
+
+func TestAcknowledgeAdvancesOnlyThePartitionOfTheDelivery(t *testing.T) {
+	runRows(t, map[string]string{"shared records": sharing, "ordered": ordered}, func(f *fixture, settings string) {
+		f.topic.Meta.Partitions = 2 // both partitions read the same log
+		f.topic.Meta.Epochs = append(f.topic.Meta.Epochs, 0)
+		f.create(settings, "")
+		r := f.subscribe()
+		f.expect("deliveries", len(r.got), 10)
+		for i := range r.got {
+			if d := r.delivery(i); d.Partition == 1 && d.Offset < 3 {
+				f.ack(r, i)
+			}
+		}
+		f.restart()
+		f.expect("committed", f.committed(), offsets{0, 3})
+		f.expect("deliveries in the next term", len(f.subscribe().got), 7)
+	})
+}

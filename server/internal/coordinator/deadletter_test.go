@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 func TestDeadLetterIsRetriedUntilItIsNoLongerNeeded(t *testing.T) {
@@ -23,5 +25,28 @@ func TestDeadLetterIsRetriedUntilItIsNoLongerNeeded(t *testing.T) {
 		f.pass(2 * deadLetterRetry)
 		f.expect("queued letters", len(f.group().sender.letters.queue), row.queued)
 		f.expectStored(row.stored)
+	})
+}
+
+func TestFollowTopicPostponesRecordThatHasLostItsOnlyCopy(t *testing.T) {
+	type row struct {
+		topicID string // of the letters, after the redrive of offset 2
+		trim    func(*fixture)
+		waits   bool
+	}
+	runRows(t, map[string]row{
+		"letter remains":   {"letters", trimTo(3), false},
+		"original remains": {"recreated", trimTo(2), false},
+		"both are deleted": {"recreated", trimTo(3), true},
+	}, func(f *fixture, row row) {
+		f.createWithLetters(storedLetter{offset: 2})
+		f.redrive(false, false)
+		f.apply(row.trim)
+		g := f.group()
+		g.mu.Lock()
+		addTopic(f.c.env.broker, &broker.Topic{Meta: catalog.Topic{Name: "failed", ID: row.topicID}})
+		g.sender.letters.followTopicLocked()
+		g.mu.Unlock()
+		f.expect("letter waits", f.stored().Redriven[0].Waiting.Contains(0), row.waits)
 	})
 }

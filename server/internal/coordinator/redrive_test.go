@@ -1,10 +1,17 @@
 package coordinator
 
 import (
+	"cmp"
+	"fmt"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 
@@ -44,5 +51,101 @@ func TestRedriveReopensEachPermittedRecordOnce(t *testing.T) {
 			f.expect("letter waits", stored.Redriven[0].Waiting.Contains(0), row.want[0] == leftWaiting)
 			f.expect("letter is in use", len(stored.Copies[onlyPartition]) > 0, row.want[0] != leftWaiting)
 		}
+	})
+}
+
+// storedLetter is an unsigned dead letter of the record at an even offset of t.
+type storedLetter struct {
+	offset record.Offset
+	value  string // empty: the value of that record
+	group  string // empty: groupName
+}
+
+// createWithLetters creates a group that has finished t, and the topic with its dead letters.
+func (f *fixture) createWithLetters(letters ...storedLetter) {
+	log := &memoryLog{end: record.Offset(len(letters))}
+	for i, l := range letters {
+		r := record.Record{Value: []byte(cmp.Or(l.value, "v"))}
+		jetstream.SetLibrarySubject(&r, []byte("t.even"))
+		var failure group.Failure
+		r.Headers = append(r.Headers, failure.Headers(fmt.Sprintf("t/0@%d", l.offset), cmp.Or(l.group, groupName))...)
+		var builder record.Builder
+		builder.Reset(nil)
+		builder.Append(&r)
+		log.batches = append(log.batches, builder.Finish(record.Offset(i), 0))
+	}
+	failed := &broker.Topic{Meta: catalog.Topic{Name: "failed", ID: "letters", Partitions: 1}}
+	addTopic(f.c.env.broker, failed, f.openLog("letters", log))
+	addTopic(f.c.env.broker, &f.topic.Topic, f.topic.log)
+	f.create(sharing+"max_deliver=1 dead_letter=failed", "")
+	f.apply(seekTo(5))
+}
+
+// redrive returns the number of redriven records.
+func (f *fixture) redrive(dryRun, mayRead bool) int64 {
+	result, fault := f.c.Redrive(f.Context(), groupName, dryRun, func(_, topic string) bool { return mayRead && topic == "failed" })
+	f.must(fault)
+	f.settle()
+	return int64(result.Records)
+}
+
+func TestRedriveDeliversEachLetterOfTheGroupOnce(t *testing.T) {
+	type row struct {
+		letters []storedLetter
+		before  func(*fixture)
+		want    offsets
+	}
+	two := []storedLetter{{offset: 0}, {offset: 2}}
+	runRows(t, map[string]row{
+		"two records":         {two, nothing, offsets{0, 2}},
+		"deleted original":    {two, trimTo(1), offsets{0, 2}},
+		"letter stored twice": {[]storedLetter{{offset: 2}, {offset: 2}}, nothing, offsets{2}},
+		"another group":       {[]storedLetter{{group: "t:h"}, {offset: 4}}, nothing, offsets{4}},
+	}, func(f *fixture, row row) {
+		f.createWithLetters(row.letters...)
+		f.apply(row.before)
+		f.expect("records of a dry run", f.redrive(true, false), len(row.want))
+		f.expectStored("5")
+		f.expect("records", f.redrive(false, false), len(row.want))
+		f.expect("stored end of the letters", f.stored().Redriven.Next("letters", 0), 2)
+		r := f.subscribe()
+		f.expect("delivered", r.got, row.want)
+		for i := range r.got {
+			f.ack(r, i)
+		}
+		f.expect("records of the next redrive", f.redrive(false, false), 0)
+		f.expectStored("5")
+	})
+}
+
+func TestRedriveKeepsInheritedLetterUntilItIsPermitted(t *testing.T) {
+	runRows(t, map[string]int{"refused once": 1, "refused twice": 2}, func(f *fixture, refusals int) {
+		f.createWithLetters(storedLetter{offset: 2, value: "of an earlier topic"})
+		for range refusals {
+			f.expect("records without the permission", f.redrive(false, false), 0)
+			f.expect("waiting letters", f.stored().Redriven[0].Waiting, group.Ranges{{To: 1}})
+		}
+		f.expect("records with the permission", f.redrive(false, true), 1)
+		f.expect("records of the next redrive", f.redrive(false, true), 0)
+		f.expect("deliveries", len(f.subscribe().got), 1)
+	})
+}
+
+func TestRedriveReportsThatItWasNotStored(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.createWithLetters(storedLetter{})
+		f.apply(fillDisk)
+		_, fault := f.c.Redrive(f.Context(), groupName, false, func(_, _ string) bool { return true })
+		f.expect("response", codeOf(fault), errcode.StorageUnknown)
+	})
+}
+
+func TestRedrivenLetterWaitsAgainWhenItsSourceIsRecreated(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.createWithLetters(storedLetter{offset: 2})
+		f.redrive(false, false)
+		f.apply(recreateTopic)
+		f.subscribe()
+		f.expect("waiting letters", f.stored().Redriven[0].Waiting, group.Ranges{{To: 1}})
 	})
 }

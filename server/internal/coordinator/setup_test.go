@@ -3,11 +3,13 @@ package coordinator
 import (
 	"context"
 	"log/slog"
+	"reflect"
 	"testing"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
@@ -54,4 +56,15 @@ func emptyBroker(t *testing.T) *broker.Broker {
 		t.Fatal(err)
 	}
 	return b
+}
+
+// addTopic adds a topic to an emptyBroker. It sets unexported fields, because only a running broker creates topics.
+func addTopic(b *broker.Broker, t *broker.Topic, logs ...*commitlog.Partition) {
+	field := func(owner any, name string) reflect.Value {
+		v := reflect.ValueOf(owner).Elem().FieldByName(name)
+		return reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Elem()
+	}
+	field(t, "partitions").Set(reflect.ValueOf(logs))
+	field(t, "faults").Set(reflect.ValueOf(make([]*errcode.Error, len(logs))))
+	field(b.Topics(), "byName").SetMapIndex(reflect.ValueOf(t.Meta.Name), reflect.ValueOf(t))
 }
