@@ -29,6 +29,7 @@ type fakeStream struct {
 	last         record.Offset
 	unreadable   record.Offset // the stream counts this sequence, but does not return it
 	omitsDeleted bool
+	fieldsSum    *uint32 // of each message
 	consumers    listing
 	change       func(*streamInfo) // what has happened to the stream since the listing; may be nil
 }
@@ -71,7 +72,9 @@ func (s *fakeStream) respond(api string, body []byte) any {
 	}
 	for _, sequence := range s.sequences {
 		if sequence >= asked.Seq && sequence != s.unreadable {
-			return getResponse{Message: storedMessage(sequence)}
+			response := getResponse{Message: storedMessage(sequence)}
+			response.Details.FieldsSum = s.fieldsSum
+			return response
 		}
 	}
 	return apiResponse{Error: &natsgo.APIError{ErrorCode: natsgo.JSErrCodeMessageNotFound}}

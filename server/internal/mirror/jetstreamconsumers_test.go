@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"testing"
 	"time"
@@ -82,5 +83,31 @@ func TestFollowConsumersDelaysPromotionWhileConsumerIsMissing(t *testing.T) {
 		expect(t, "refused consumers", len(server.groups.Refused), row.refused)
 		expect(t, "partial", server.groups.IsPartial, row.isPartial)
 		expect(t, "promotion waits", l.topic.pending != "", row.waits)
+	})
+}
+
+func TestFollowConsumersSkipsOnlyHistoryFromBeforeTheCreation(t *testing.T) {
+	type row struct {
+		policy    string
+		delivered uint64
+		want      offsets // the end of the history
+	}
+	runInBubbles(t, map[string]row{
+		"nothing delivered":  {"last_per_subject", 0, offsets{4}},
+		"within the history": {"last_per_subject", 3, offsets{4}},
+		"after the history":  {"last_per_subject", 4, nil},
+		"another policy":     {"all", 0, nil},
+	}, func(t *testing.T, row row) {
+		c := durable("c", fmt.Sprintf(`"deliver_policy":%q,"filter_subject":"t",`, row.policy))
+		c.Delivered.Stream = row.delivered
+		stream := fakeStream{sequences: offsets{1, 2, 3, 4, 5, 6}, last: 6, consumers: listing{Total: 1, Consumers: []consumerInfo{c}}}
+		js, l, server := stream.open(t, 6)
+		js.followConsumers(t.Context(), l)
+		expect(t, "committed offsets", server.committed(), []uint64{row.delivered})
+		for _, g := range server.groups.Groups {
+			var stored struct{ Ends offsets }
+			expectEffect(t, json.Unmarshal(g.Consumer, &stored), proceeds)
+			expect(t, "end of the history", stored.Ends, row.want)
+		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
 func TestJetStreamCopyWritesMessagesAtTheirSequences(t *testing.T) {
@@ -42,5 +43,31 @@ func TestJetStreamCopyWritesMessagesAtTheirSequences(t *testing.T) {
 		expectEffect(t, l.err, row.effect)
 		expect(t, "batches", server.batches(), row.want)
 		expect(t, "lost offsets", l.topic.overtaken, row.overtaken)
+	})
+}
+
+func TestJetStreamCopyMarksTheCopyBeforeItWritesAlteredRecords(t *testing.T) {
+	type row struct {
+		sum       *uint32
+		refused   string
+		isAltered bool
+		want      string
+		effect    effect
+	}
+	var r record.Record
+	expectEffect(t, storedMessage(1).convert(&r), proceeds)
+	sum := mirroring.FieldsSum(&r)
+	runInBubbles(t, map[string]row{
+		"no checksum":        {want: "data 0-1"},
+		"same fields":        {sum: &sum, want: "data 0-1"},
+		"other fields":       {sum: new(sum + 1), isAltered: true, want: "data 0-1"},
+		"mark is not stored": {sum: new(sum + 1), refused: mirroring.StepTopic, effect: retries},
+	}, func(t *testing.T, row row) {
+		stream := fakeStream{sequences: offsets{1}, last: 1, fieldsSum: row.sum}
+		js, l, server := stream.open(t, 0)
+		server.refused = row.refused
+		expectEffect(t, js.copyOnce(t.Context(), l), row.effect)
+		expect(t, "altered", server.topic.State.Altered, row.isAltered)
+		expect(t, "batches", server.batches(), row.want)
 	})
 }

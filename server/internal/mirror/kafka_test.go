@@ -8,9 +8,11 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
@@ -129,4 +131,45 @@ func TestKafkaContinuesOnlyATopicThatGetsItsFirstID(t *testing.T) {
 			t.Errorf("%s: got %t", stored, got)
 		}
 	}
+}
+
+func TestLogInSendsRefusedPasswordWithPlainOnlyOverTLS(t *testing.T) {
+	type row struct {
+		config  bridge.Mirror
+		offered string // the SCRAM mechanism of the broker, which refuses the password
+		isSent  bool
+	}
+	runInBubbles(t, map[string]row{
+		"only PLAIN is offered": {isSent: true},
+		"refused by SHA-512":    {offered: "SCRAM-SHA-512"},
+		"refused by SHA-256":    {offered: "SCRAM-SHA-256"},
+		"refused over TLS":      {config: bridge.Mirror{TLS: new(bridge.TLS)}, offered: "SCRAM-SHA-512", isSent: true},
+		"PLAIN is configured":   {config: bridge.Mirror{SASL: bridge.SASLPlain}, offered: "SCRAM-SHA-512", isSent: true},
+		"SCRAM is configured":   {config: bridge.Mirror{SASL: "scram-sha-512"}},
+	}, func(t *testing.T, row row) {
+		var isSent atomic.Bool
+		broker := oldKafka{respond: func(asked kmsg.Request, response kmsg.Response) {
+			switch r := asked.(type) {
+			case *kmsg.SASLHandshakeRequest:
+				if r.Mechanism == row.offered {
+					response.(*kmsg.SASLHandshakeResponse).ErrorCode = 0
+				}
+			case *kmsg.SASLAuthenticateRequest:
+				if strings.HasSuffix(string(r.SASLAuthBytes), "\x00secret") {
+					isSent.Store(true)
+					return
+				}
+				response.(*kmsg.SASLAuthenticateResponse).ErrorCode = kerr.SaslAuthenticationFailed.Code
+			}
+		}}
+		defer broker.serving.Wait()
+		row.config.User, row.config.Password = "u", "secret"
+		options := []kgo.Opt{kgo.SeedBrokers("up:1"), kgo.Dialer(broker.DialContext), kgo.DisableClientMetrics()}
+		client, err := logIn(t.Context(), &row.config, options)
+		if err == nil {
+			client.Close()
+		}
+		expect(t, "logged in", err == nil, row.isSent)
+		expect(t, "password was sent", isSent.Load(), row.isSent)
+	})
 }
