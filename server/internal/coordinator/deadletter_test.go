@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -48,5 +49,22 @@ func TestFollowTopicPostponesRecordThatHasLostItsOnlyCopy(t *testing.T) {
 		g.sender.letters.followTopicLocked()
 		g.mu.Unlock()
 		f.expect("letter waits", f.stored().Redriven[0].Waiting.Contains(0), row.waits)
+	})
+}
+
+func TestFailedStoreKeepsEachDeadLetterQueuedOnce(t *testing.T) {
+	runRows(t, map[string][]int{"two letters": {0, 1}, "letters with a gap": {0, 2}}, func(f *fixture, offsets []int) {
+		f.create(sharing+"max_deliver=1 dead_letter=failed", "")
+		worker := f.subscribe()
+		for _, offset := range offsets {
+			f.report(Ack{Of: worker.delivery(offset), Kind: jetstream.Refused})
+		}
+		f.pass(2 * deadLetterRetry)
+		var queued []int
+		for _, letter := range f.group().sender.letters.queue {
+			queued = append(queued, int(letter.Offset))
+		}
+		slices.Sort(queued)
+		f.expect("queued offsets", queued, offsets)
 	})
 }
