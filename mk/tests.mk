@@ -4,7 +4,8 @@
 
 # The folder of a test decides its tier. The first tier has all folders that these four lists do not name.
 SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service) \
-	$(addprefix server/test/,cluster kafkawire permissions transcript harness/sim) $(addprefix plugins/,host objects sdk storage)
+	$(addprefix server/test/,cluster kafkawire permissions transcript harness/sim) \
+	plugins clients/go internal/schema protocol/kafkalog $(addprefix server/internal/,lint quorum)
 SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(addprefix plugins/metadata/,zookeeper etcd metadatatest)
 COMBINED := server/test/combined
 RELEASE  := server/test/release
@@ -30,9 +31,8 @@ PAUSEGAP  ?= 400ms
 # programs are linked and hashed faster.
 programs = $(TOOL_GC) $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
 
-# go-test runs go test with the programs in $(1) and the arguments $(2). Go's test cache does not track programs, but it tracks
-# the variables that a test reads, so harness.Binary reads their checksum. make lint runs go vet.
-go-test = TRUNKLINE_TEST_REQUIRE=1 TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' TRUNKLINE_TEST_CHECKSUM="$$(cat $(1)/* | cksum)" \
+# go-test runs go test with the programs in $(1) and the arguments $(2). make lint runs go vet.
+go-test = TRUNKLINE_TEST_REQUIRE=1 TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' \
 	$(GO) test -toolexec 'env $(TOOL_GC) $(TOOLEXEC)' $(if $(TESTEXEC),-exec '$(TESTEXEC)') -vet=off -p $(TESTJOBS) -timeout 30m \
 	$(if $(filter $@,$(CACHED_TARGETS)),,-count=1) $(2) $(TESTFLAGS)
 
@@ -55,7 +55,7 @@ test-programs:
 race-programs:
 	$(call programs,bin/test-race,-race)
 
-test-sim: test-programs ## of the second tier: whole brokers inside the tests, and plugins on disks and in processes; needs only Go, make and git
+test-sim: test-programs ## of the second tier: whole brokers inside the tests, plugins and other slow packages; needs only Go, make and git
 	$(call go-test,bin/test,-parallel 4 $(call packages,$(SIM),$(SYSTEM)))
 
 # PAUSEGAP is the mean time between two pauses. To examine one test: PAUSEGAP=5ms TESTFLAGS='-run Name -count 20'.

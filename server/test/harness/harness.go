@@ -64,9 +64,10 @@ func Race() bool { return raceDetector }
 
 // Binary is the path of one of the binaries: "trunkline-server" or "trunkline".
 func Binary(name string) string {
-	// make puts a checksum of the binaries here. Go's test cache reruns a test if a variable that it has read changes.
-	_ = os.Getenv("TRUNKLINE_TEST_CHECKSUM")
-	return filepath.Join(os.Getenv(binEnv), name)
+	path := filepath.Join(os.Getenv(binEnv), name)
+	// Go's test cache tracks the files in the repository that a test looks at, so each build by make reruns this test.
+	_, _ = os.Stat(path)
+	return path
 }
 
 // Server is a running server, and can be started again on the same data after its end.

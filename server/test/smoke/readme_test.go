@@ -1,5 +1,5 @@
 // Package smoke is the part of the first tier that runs the real programs with their plugins. It stays small, because it
-// runs again after every change to the server.
+// runs again in every make test.
 package smoke
 
 import (
