@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -128,7 +129,8 @@ func (c *Console) Play(t testing.TB, steps []Step, here *strings.Replacer) {
 		}
 		out, code := c.Run(t, here.Replace(step.Command))
 		if want := here.Replace(step.Want); !Matches(want, out) || step.Code != "" && code != step.Code {
-			t.Errorf("line %d: $ %s\n%s[%s]\nwant\n%s[%s]", step.Line, step.Command, out, code, want, step.Code)
+			t.Errorf("line %d of the example: $ %s\ngot, with exit code %s:\n%swant, with exit code %s:\n%s",
+				step.Line, step.Command, code, out, cmp.Or(step.Code, "any"), want)
 		}
 	}
 }
