@@ -29,7 +29,10 @@ PAUSEGAP  ?= 400ms
 
 # programs builds the programs for all tests into the directory $(1), with the build flags $(2). Without symbol tables (-s),
 # programs are linked and hashed faster.
-programs = $(TOOL_GC) $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
+define programs
+$(TOOL_GC) $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/trunkline-server ./server
+$(TOOL_GC) $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/trunkline ./clients/cli
+endef
 
 # go-test runs go test with the programs in $(1) and the arguments $(2). make lint runs go vet.
 go-test = TRUNKLINE_TEST_REQUIRE=1 TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' \
