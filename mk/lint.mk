@@ -2,11 +2,11 @@
 
 .PHONY: lint-go lint-python lint-javascript
 
-lint-go: ## check formatting, go vet, staticcheck and the house rules
+lint-go: go-tools ## check formatting, go vet, staticcheck and the house rules
 	@unformatted="$$(gofmt -l clients internal packaging plugins protocol server)"; \
 		[ -z "$$unformatted" ] || { echo 'make lint: run gofmt -w on:' $$unformatted >&2; exit 1; }
 	$(TOOL_GC) $(GO) vet ./...
-	$(TOOL_GC) GOMEMLIMIT=3GiB $(GO) run -exec 'env $(TESTEXEC)' $(STATICCHECK) ./...
+	$(TOOL_GC) GOMEMLIMIT=3GiB $(TESTEXEC) $(STATICCHECK_PROGRAM) ./...
 	$(GO) test -vet=off -count=1 ./server/internal/lint
 
 # example prints the block of a guide that has the kind and the name $(1), without the indentation of its step.

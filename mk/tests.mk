@@ -43,7 +43,7 @@ go-test = TRUNKLINE_TEST_REQUIRE=1 TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' \
 CACHED_TARGETS := test test-sim
 
 # GOFLAGS reaches the builds that tests start, so that all share one build cache.
-PLAIN_TARGETS := lint-go test test-sim test-system test-combined test-release test-cluster test-programs
+PLAIN_TARGETS := go-tools lint-go test test-sim test-system test-combined test-release test-cluster test-programs
 TEST_GOFLAGS  := $(shell $(GO) env GOFLAGS) $(COMPILE_FLAGS) -ldflags=-s
 $(PLAIN_TARGETS) test-race race-programs: export GOFLAGS := $(TEST_GOFLAGS)
 $(PLAIN_TARGETS): export CGO_ENABLED := 0

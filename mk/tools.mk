@@ -1,9 +1,10 @@
 # Installs the programs that the linters and the later tiers of tests need.
 
-.PHONY: system-tools test-tools conda-tools python-tools
+.PHONY: go-tools system-tools test-tools conda-tools python-tools
 
 # Development tools, pinned here and not in go.mod: what builds the product does not depend on them.
-STATICCHECK            := honnef.co/go/tools/cmd/staticcheck@v0.8.2
+STATICCHECK            := v0.8.2
+STATICCHECK_PROGRAM    := bin/tools/staticcheck-$(STATICCHECK)/staticcheck
 PROTOC_GEN_GO          := v1.36.12
 PROTOC_GEN_GO_GRPC     := v1.6.2
 # The linters for Python with all that they need, and the libraries that our Python code imports.
@@ -73,6 +74,11 @@ conda-tools: ## install helm, kube-apiserver, weed, minio and docker-compose bel
 		rm -rf '$(CONDA)' && micromamba create -q -y -p '$(CONDA)' --override-channels -c conda-forge $(CONDA_PACKAGES) && \
 		echo '$(CONDA_PACKAGES)' >'$(CONDA)/pins'; } || \
 		{ echo 'make $@: put helm, kube-apiserver, weed, minio and docker-compose on the PATH, or micromamba, which installs $(CONDA_PACKAGES)' >&2; exit 1; }
+
+go-tools: $(STATICCHECK_PROGRAM) ## install staticcheck below bin
+
+$(STATICCHECK_PROGRAM):
+	GOBIN='$(CURDIR)/$(@D)' $(TOOL_GC) $(GO) install honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK)
 
 python-tools: ## install the pinned Python linters and libraries below bin; needs python3 with venv
 	$(call apt-install,$(VENV_PACKAGES))
