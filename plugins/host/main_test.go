@@ -25,7 +25,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
-// The test binary is also every child: "child MODE [ARGS]" as its arguments, since the environment is not passed on.
+// TestMain runs the test binary as a child process if its arguments are "child MODE [ARGS]". The mode is an argument
+// because children do not inherit the environment.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == "child" {
 		childMain(os.Args[2], os.Args[3:])

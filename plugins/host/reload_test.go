@@ -188,8 +188,8 @@ func TestPluginReceivesDataDirectory(t *testing.T) {
 	}
 }
 
-// TestIncompatiblePluginIsNotRestarted puts a plugin of another protocol into the place of one that runs, and then the right
-// one again.
+// TestIncompatiblePluginIsNotRestarted replaces the executable of a running plugin with a plugin of another protocol
+// version. The plugin must start again once the compatible executable is restored.
 func TestIncompatiblePluginIsNotRestarted(t *testing.T) {
 	path := script(t, t.TempDir(), "probe")
 	put := func(mode string) {

@@ -10,7 +10,7 @@ import (
 
 const page = "../ERRORS.md"
 
-// TestMain takes the flag -rewrite, which writes the page of errors anew from the table.
+// TestMain accepts the flag -rewrite, which regenerates protocol/ERRORS.md from the table of error codes.
 func TestMain(m *testing.M) {
 	rewrite := flag.Bool("rewrite", false, "write protocol/ERRORS.md anew")
 	flag.Parse()

@@ -50,7 +50,8 @@ func writeLog(r *rand.Rand) *written {
 	return w
 }
 
-// TestSalvageKeepsUndamagedBatches damages logs at random. What is whole comes back as it was, where it was, and every offset once.
+// TestSalvageKeepsUndamagedBatches damages logs at random. Every undamaged batch must be returned unchanged at its
+// original offset, and every offset must be reported exactly once, as salvaged or as lost.
 func TestSalvageKeepsUndamagedBatches(t *testing.T) {
 	for seed := range uint64(3000) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -133,7 +134,8 @@ func salvaged(t *testing.T, s Salvager, log io.ReaderAt, size int64) (sound []re
 	return sound, lost
 }
 
-// TestSalvageMovesNoRecordOfACompactedLog: between gaps, nothing tells which offset a damaged one was.
+// In a log with gaps, a damaged base offset cannot be derived from the neighbouring batches, so the batch must be
+// reported as lost.
 func TestSalvageMovesNoRecordOfACompactedLog(t *testing.T) {
 	var log []byte
 	var want []record.Offset
@@ -166,7 +168,8 @@ func (c *counted) ReadAt(p []byte, off int64) (int, error) {
 	return c.ReaderAt.ReadAt(p, off)
 }
 
-// TestSalvageIsNotSlowedByFalseBatchHeaders: a value of thousands of headers, each of which claims all that is behind it.
+// The damaged batch has a value that consists of 5000 batch headers, each of which claims a length of 1 MiB. The test
+// limits the number of bytes that the salvager reads.
 func TestSalvageIsNotSlowedByFalseBatchHeaders(t *testing.T) {
 	var value []byte
 	for range 5000 {

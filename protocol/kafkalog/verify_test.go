@@ -132,7 +132,8 @@ func TestVerifyAcceptsIntactLog(t *testing.T) {
 	}
 }
 
-// TestVerifyAcceptsLogBeingWritten: the last segment's writer may have filled it for batches to come.
+// The last segment may end in filler that its writer added for future batches. Any other byte after the filler is
+// reported.
 func TestVerifyAcceptsLogBeingWritten(t *testing.T) {
 	for _, n := range []int{1, record.HeaderBytes, 5000, 300_000} {
 		d := newDisk(t, 3, 2)
@@ -325,7 +326,8 @@ func TestVerifyBelowTheLogStart(t *testing.T) {
 	}
 }
 
-// TestVerifyFindsEveryFlippedBit flips each bit of a small log, each with its indexes beside it.
+// TestVerifyFindsEveryFlippedBit flips each bit of a small segment. The first finding must give the position of the
+// damaged batch.
 func TestVerifyFindsEveryFlippedBit(t *testing.T) {
 	d := &disk{epochs: []byte("0\n1\n1 0\n")}
 	data, starts := segment(0, 1, 2, 1, 1)

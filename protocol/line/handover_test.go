@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestCommandsAreHandedOverWhereverReadsAreCut reads the same twice, by the same parsers and with handing over; payloads that
-// exceed a parser's own buffer among them.
+// TestCommandsAreHandedOverWhereverReadsAreCut parses the same stream with a single parser and with two parsers that
+// call HandOver after every read. Some payloads are larger than a parser's own buffer.
 func TestCommandsAreHandedOverWhereverReadsAreCut(t *testing.T) {
 	few := "PUB a 3\r\nabc\r\n\r\nPING\nSEND a#k some text\r\nPUB b 0\r\n\r\nHPUB c 12 14\r\nNATS/1.0\r\n\r\nhi\r\nPUB d 3000\r\n" +
 		strings.Repeat("x", 3000) + "\r\nPUB e 1\r\ny\r\nQUIT\r\n"
@@ -108,8 +108,8 @@ func TestHeaderKey(t *testing.T) {
 	}
 }
 
-// TestParsersShareBuffers reads several streams by turns, with payloads below and above what a parser's own buffer takes: what
-// one gave back is the next one's, and nobody sees it change under a command, or while it holds a payload that was taken.
+// TestParsersShareBuffers reads several streams in turn, with payloads smaller and larger than a parser's own buffer.
+// Reusing a released buffer must not change the payload of a current command or a body kept with TakeBody.
 func TestParsersShareBuffers(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	type stream struct {

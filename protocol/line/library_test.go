@@ -9,8 +9,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// What one NATS library publishes reaches another one as it was, whatever its headers are called. Other clients get a block
-// that they can read.
+// Headers that a NATS library publishes must reach another NATS library unchanged, whatever their names are. Other
+// clients must receive a header block that they can parse.
 func TestLibraryHeaders(t *testing.T) {
 	const now = 5
 	tests := []struct {

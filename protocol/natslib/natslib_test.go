@@ -15,7 +15,7 @@ func TestIsDistinguishesLibrariesFromOtherClients(t *testing.T) {
 	}
 }
 
-// Libraries compare these texts whole.
+// NATS client libraries match these error texts exactly.
 func TestConnectionEndedHasTheExactTextsOfNATS(t *testing.T) {
 	for _, tt := range []struct {
 		err  *errcode.Error

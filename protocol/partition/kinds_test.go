@@ -15,7 +15,7 @@ func evaluator(t testing.TB, kind string, partitions int32) *Evaluator {
 	return e
 }
 
-// The check value is the one of the catalogue of CRCs for CRC-32/ISO-HDLC.
+// The expected sum is the check value that the CRC catalogue lists for CRC-32/ISO-HDLC.
 func TestCRC32MatchesCheckValue(t *testing.T) {
 	const sum, n = uint32(0xcbf43926), 1000
 	if got := evaluator(t, KindCRC32, n).ForKey([]byte("123456789")); got != ID(sum%n) {

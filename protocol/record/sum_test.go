@@ -21,7 +21,8 @@ func TestSumsOfPiecesAreJoined(t *testing.T) {
 	}
 }
 
-// TestLargeBatchesAreSummedAsTheyGrow builds batches whose records end at all places of the pieces that are summed at once.
+// The builder updates the checksum whenever sumBytes have accumulated. The test varies the record sizes so that these
+// updates happen at many different positions.
 func TestLargeBatchesAreSummedAsTheyGrow(t *testing.T) {
 	var b Builder
 	var buf []byte

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// Each byte of the records takes each value. A batch that is still usual must pass the Iterator.
+// TestUsualBatchesAreValid sets each byte from the last offset delta onwards to every possible value. If IsUsual still
+// accepts the batch, the Iterator must read it without error.
 func TestUsualBatchesAreValid(t *testing.T) {
 	var builder Builder
 	builder.Reset(nil)

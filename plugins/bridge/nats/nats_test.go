@@ -178,7 +178,8 @@ func TestPastComparesSequenceAndTime(t *testing.T) {
 	}
 }
 
-// TestAckFloorIsTheStartOfANewConsumer uses the answer of nats-server 2.10.
+// TestAckFloorIsTheStartOfANewConsumer uses the consumer info of nats-server 2.10, which reports an ack floor of 0
+// until the first acknowledgement.
 func TestAckFloorIsTheStartOfANewConsumer(t *testing.T) {
 	s := &streamSession{consumer: &jetstream.ConsumerInfo{
 		Config: jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverNewPolicy}, Delivered: jetstream.SequenceInfo{Stream: 50},

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The values are the ones by which other implementations check themselves, such as dgryski/go-jump.
+// Other implementations, such as dgryski/go-jump, are tested with the same values.
 func TestBucketMatchesReferenceValues(t *testing.T) {
 	for _, tt := range []struct {
 		key     uint64

@@ -15,7 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
 )
 
-// The test binary is also every child: "child KIND DEFECT" as its arguments.
+// TestMain runs the test binary as a child process if its arguments are "child KIND DEFECT".
 func TestMain(m *testing.M) {
 	if len(os.Args) == 4 && os.Args[1] == "child" {
 		childMain(os.Args[2], os.Args[3])
@@ -61,7 +61,8 @@ func TestCorrectPluginPasses(t *testing.T) {
 // defectTime bounds the search for one defect. It takes a second, unless a case waits for what never comes.
 const defectTime = 10 * time.Second
 
-// TestSeededDefectsAreFoundByName seeds one defect at a time; the case of its name has to fail.
+// TestSeededDefectsAreFoundByName gives a plugin one defect at a time. The conformance case that the row names must
+// fail.
 func TestSeededDefectsAreFoundByName(t *testing.T) {
 	for _, test := range []struct{ kind, defect, found, says string }{
 		{sdk.KindPartitioner, "garbage", "starts and says what it is", `printed "Hello!" first`},

@@ -328,7 +328,7 @@ func TestObjectsKeepAgingAcrossRestarts(t *testing.T) {
 	}
 }
 
-// Lease epochs grow with the counter of starts, so a lost one must not begin at 1 again.
+// Lease epochs are derived from the start counter, so a damaged counter must not restart at 1.
 func TestLostCounterOfStartsContinuesHigher(t *testing.T) {
 	for _, text := range []string{"", "\x00\x00\x00", "many\n"} {
 		data := t.TempDir()

@@ -80,7 +80,8 @@ func crashEverywhere(t *testing.T, script func() []step) {
 	t.Logf("%d steps, %d points (%d calls of the core, %d of the plugin), %d crashes", len(script()), len(points), core, plugin, crashes.Load())
 }
 
-// TestALostSyncIsNoticed lets the disk lie, one kind of sync at a time: each has to be one that something depends on.
+// TestALostSyncIsNoticed makes the disk skip one kind of sync at a time while it reports success. The crash checks must
+// find a violation for each kind, which shows that they would detect a missing sync.
 func TestALostSyncIsNoticed(t *testing.T) {
 	in := func(dir string) func(string) bool {
 		return func(name string) bool { return filepath.Dir(name) == filepath.Join(data, dir) }

@@ -125,7 +125,7 @@ func TestAdoptsFromKafka(t *testing.T) {
 	}
 }
 
-// A killed server of ours leaves filler behind the last batch.
+// A Trunkline server that was killed may have left filler after the last batch.
 func TestAdoptsALogThatEndsInFiller(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)

@@ -89,8 +89,8 @@ func TestOperatorPutsAQuarantinedPartitionBack(t *testing.T) {
 	}
 }
 
-// TestPartitionQuarantinedTwiceKeepsLogStart: a repaired copy is served from where the log began, over restarts, and what is to be
-// repaired is the newest of what was set aside.
+// The error must name the newest quarantined directory as the one to repair. After several restarts, the repaired
+// directory must still open with its earlier log start.
 func TestPartitionQuarantinedTwiceKeepsLogStart(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
@@ -125,7 +125,8 @@ func TestPartitionQuarantinedTwiceKeepsLogStart(t *testing.T) {
 	}
 }
 
-// TestMissingSegmentIsDetected: also where the recovery point has passed it, and no segment has to be scanned.
+// TestMissingSegmentIsDetected removes a segment below the recovery point, where recovery scans nothing. The gap is
+// accepted only in an adopted log, which may have been compacted.
 func TestMissingSegmentIsDetected(t *testing.T) {
 	for _, adopted := range []bool{false, true} {
 		dir := t.TempDir()
@@ -143,7 +144,7 @@ func TestMissingSegmentIsDetected(t *testing.T) {
 	}
 }
 
-// TestTopicDeletionRemovesQuarantinedData: one of the same name begins anew.
+// A new topic of the same name must not inherit the log start of the deleted partition.
 func TestTopicDeletionRemovesQuarantinedData(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)

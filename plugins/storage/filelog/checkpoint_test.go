@@ -34,7 +34,8 @@ func logBytesRead(fsys *faultfs.FS) (n int) {
 	return n
 }
 
-// TestRestartScansOnlyAfterRecoveryPoint: a process is killed in the middle of much, a second after the last note.
+// TestRestartScansOnlyAfterRecoveryPoint simulates a kill by abandoning a store that holds 12 MB, of which the last 200
+// KB were written after the checkpoint.
 func TestRestartScansOnlyAfterRecoveryPoint(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
@@ -157,7 +158,7 @@ func TestUnreadDamageBelowRecoveryPointIsLeftToReader(t *testing.T) {
 	}
 }
 
-// TestRecoveryPointIsLoweredBeforeTruncation: else a crash in between would leave a log that ends below what it is to have.
+// In the opposite order, a crash between the two steps would leave a log that ends below its recovery point.
 func TestRecoveryPointIsLoweredBeforeTruncation(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
@@ -299,8 +300,8 @@ func TestLogStartAboveEndOpensEmptyLog(t *testing.T) {
 	}
 }
 
-// TestCrashAtEveryCallOfTrimAndTruncate lets the store die at each call of both; the next life finds one end or the
-// other, and what the recovery point covers is never missing.
+// TestCrashAtEveryCallOfTrimAndTruncate crashes the store at each file system call that changes the disk. After a
+// restart, the log must open without a cut, return every record from its start to its end, and accept appends.
 func TestCrashAtEveryCallOfTrimAndTruncate(t *testing.T) {
 	ctx := context.Background()
 	ops := map[string]func(s storage.Plugin, lease storage.LeaseEpoch) error{

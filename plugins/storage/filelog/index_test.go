@@ -162,8 +162,8 @@ func TestRecoveryBuildsIndexes(t *testing.T) {
 	}
 }
 
-// TestEveryPrefixOfBothIndexes: they are not synced while the segment is written, so a power loss leaves any beginning of
-// either.
+// The offset index and the time index are not synced while their segment is active, so a power loss can leave any
+// prefix of either file.
 func TestEveryPrefixOfBothIndexes(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)

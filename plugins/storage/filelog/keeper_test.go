@@ -93,7 +93,8 @@ func TestDamagedAdoptedBelowAllowsGapsAnywhere(t *testing.T) {
 	}
 }
 
-// TestWritesRunConcurrentlyWithLocateAndTrim writes, rolls and notes while others locate, expire and trim.
+// TestWritesRunConcurrentlyWithLocateAndTrim appends, rolls, trims and truncates in one goroutine while four other
+// goroutines call Locate.
 func TestWritesRunConcurrentlyWithLocateAndTrim(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
@@ -181,7 +182,6 @@ func (f *interrupted) Open(path string, flag vfs.Flag) (vfs.File, error) {
 	return f.FS.Open(path, flag)
 }
 
-// TestLookupDuringTruncationFindsKeptRecords truncates the log in the middle of a lookup.
 func TestLookupDuringTruncationFindsKeptRecords(t *testing.T) {
 	fsys := &interrupted{FS: vfs.OS()}
 	s := newStore(t, t.TempDir(), fsys)

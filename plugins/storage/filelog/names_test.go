@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
-// A name may have room for a topic id and none for the number of a second time.
+// Near the length limit of file names, the topic ID may still fit while the numeric suffix of a repeated move does not.
 func TestMoveAsideFindsNamesForEveryTopic(t *testing.T) {
 	id := strings.Repeat("0f", 16)
 	for _, length := range []int{1, 215, 217, 218, 219, 220, 221, 222, 223, 249} {

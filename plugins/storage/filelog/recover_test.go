@@ -51,8 +51,8 @@ func beforeBoot(t *testing.T, path string) {
 	}
 }
 
-// TestDamageAtEveryByte cuts a segment of three batches at every byte, flips every byte, and turns every suffix into
-// zeros: what is left is always the batches before the damage, and never a record that nobody wrote.
+// TestDamageAtEveryByte damages a segment of three batches at every byte in three ways: it truncates the segment, flips
+// a bit, or zeroes the rest. Recovery must keep exactly the batches before the damage.
 func TestDamageAtEveryByte(t *testing.T) {
 	values := [][]string{{"one", "two"}, {"three"}, {"four", "", "six"}}
 	var whole []byte
@@ -150,8 +150,8 @@ func TestRecoveryClassifiesCutAsTornOrDirty(t *testing.T) {
 	}
 }
 
-// TestRecoveryDistinguishesDamageFromTornEnd: while the machine stays up, a process that is killed leaves the beginning of what it wrote. All else
-// has been whole, and was acknowledged.
+// If the machine stays up, a killed process leaves a prefix of its last write. Any other defect is damage to a batch
+// that was complete and may have been acknowledged.
 func TestRecoveryDistinguishesDamageFromTornEnd(t *testing.T) {
 	first := storagetest.Batch(0, 1, 7, "one", "two")
 	last := storagetest.Batch(2, 1, 7, "three")
@@ -192,7 +192,8 @@ func TestRecoveryDistinguishesDamageFromTornEnd(t *testing.T) {
 	}
 }
 
-// TestRemovedFillerIsNotReportedAsCut: what a core wrote behind the end for records to come is taken off without a word, unless records were there.
+// Recovery silently removes filler after the last batch. It reports a cut only if the tail also holds other bytes, or
+// if the log is not synced on every write.
 func TestRemovedFillerIsNotReportedAsCut(t *testing.T) {
 	filler := func(n int) []byte { return bytes.Repeat([]byte{kafkalog.Filler}, n) }
 	for name, c := range map[string]struct {
@@ -225,7 +226,7 @@ func TestRemovedFillerIsNotReportedAsCut(t *testing.T) {
 	}
 }
 
-// TestFillerInASealedSegmentCostsNoRecord: the disk may have brought back what was cut off.
+// Filler can reappear in a sealed segment if a crash undoes the truncation that removed it.
 func TestFillerInASealedSegmentCostsNoRecord(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
@@ -432,8 +433,8 @@ func TestSavedCutsAreKeptApart(t *testing.T) {
 	}
 }
 
-// TestCrashAtEveryCallOfARecovery lets a recovery that has to cut two segments die at each of its calls; whatever was
-// done by then, the next one ends with the same log, and knows that records are missing.
+// TestCrashAtEveryCallOfARecovery crashes a recovery that has to cut two segments, at each file system call that
+// changes the disk. The next recovery must produce the same log and still report that records are missing.
 func TestCrashAtEveryCallOfARecovery(t *testing.T) {
 	for at := 0; ; at++ {
 		dir := t.TempDir()
@@ -479,8 +480,8 @@ func lastCall(fsys *faultfs.FS) bool {
 	return len(fsys.Calls(faultfs.On(faultfs.Remove, "cut-pending"))) > 0
 }
 
-// TestCrashAtEveryCall lets the store die at each call of a partition's life. What the core wrote and synced is there
-// afterwards, unless the partition was on its way out.
+// TestCrashAtEveryCall crashes the store at each file system call that changes the disk, from the creation of a
+// partition to its deletion. Synced records must survive unless the deletion had begun.
 func TestCrashAtEveryCall(t *testing.T) {
 	for at := 0; ; at++ {
 		dir := t.TempDir()

@@ -157,7 +157,8 @@ type volatileFS struct {
 func (f volatileFS) Volume(string) (vfs.Volume, error) { return vfs.Volume{Volatile: f.volatile}, nil }
 func (f volatileFS) Allocate(vfs.File, int64) error    { return errors.ErrUnsupported }
 
-// TestPartitionThatCrashesPluginIsQuarantined lets the process die while it opens one partition, twice.
+// TestPartitionThatCrashesPluginIsQuarantined simulates crashes while the plugin opens one partition. One crash is
+// tolerated, and the second crash quarantines only that partition.
 func TestPartitionThatCrashesPluginIsQuarantined(t *testing.T) {
 	for _, deaths := range []int{1, 2} {
 		dir := t.TempDir()

@@ -30,7 +30,8 @@ func stampedUpTo(t *testing.T, dir string, base int) {
 	})
 }
 
-// TestStampsAreAppended counts what is written of them over many rolls.
+// TestStampsAreAppended counts the bytes written to the segment-times file over 100 rolls, to show that a roll does not
+// rewrite the file.
 func TestStampsAreAppended(t *testing.T) {
 	dir := t.TempDir()
 	fsys := faultfs.New(vfs.OS())
@@ -81,7 +82,7 @@ func TestStampsOfSegmentsThatAreGoneAreDropped(t *testing.T) {
 	}
 }
 
-// TestSegmentWithTornStampCountsAsNew damages the last line, as a power loss does.
+// TestSegmentWithTornStampCountsAsNew damages the last line of the segment-times file, as a power loss can.
 func TestSegmentWithTornStampCountsAsNew(t *testing.T) {
 	for name, damage := range map[string]func(b []byte) []byte{
 		"cut":     func(b []byte) []byte { return b[:len(b)-5] },
@@ -153,7 +154,7 @@ func TestStampThatCannotBeAppendedIsWrittenLater(t *testing.T) {
 	}
 }
 
-// TestActiveSegmentKeepsItsAgeOverRestarts: a server that is restarted often must not keep records for ever.
+// If a restart reset the age, a server that restarts often would never expire its records.
 func TestActiveSegmentKeepsItsAgeOverRestarts(t *testing.T) {
 	for name, c := range map[string]struct {
 		told bool // the core has noted where the log ends; else it was killed right after writing

@@ -10,7 +10,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 )
 
-// A store that starts can write: what the file system lacks is found out before, on a new directory and on an old one.
+// New must detect an unsupported call at startup, in a new and in an existing data directory, so that writes do not
+// fail later. Only preallocation is optional.
 func TestNewRefusesFileSystemsThatLackACall(t *testing.T) {
 	old := t.TempDir()
 	s, err := filelog.New(filelog.Options{Data: old})

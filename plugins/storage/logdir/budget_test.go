@@ -46,7 +46,8 @@ func TestDirectoriesShareOneBudget(t *testing.T) {
 	eventually(t, "three segments are open at most", func() bool { return a.descriptors()+b.descriptors() <= 3 })
 }
 
-// TestFencedDirectoryDoesNotBlockOthers has the least recently used logs where nothing can be parked.
+// Two directories share a descriptor budget. The least recently used logs are in the fenced directory, where they
+// cannot be parked.
 func TestFencedDirectoryDoesNotBlockOthers(t *testing.T) {
 	shared := logdir.NewBudget(3)
 	a, b := newBench(t).sharing(shared), newBench(t).sharing(shared)

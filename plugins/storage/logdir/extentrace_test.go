@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// TestFetchFindsLogDuringTruncation: there is a moment without segments.
+// During a truncation, the log briefly has no segments.
 func TestFetchFindsLogDuringTruncation(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)

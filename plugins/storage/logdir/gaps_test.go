@@ -170,7 +170,8 @@ func TestCompactedLogIsFetchedFromEveryOffset(t *testing.T) {
 	}
 }
 
-// TestGapsAboveTheAdoptedLogAreDamage moves a batch up that was written here.
+// TestGapsAboveTheAdoptedLogAreDamage creates a gap by raising the base offset of a batch that was appended after the
+// adoption.
 func TestGapsAboveTheAdoptedLogAreDamage(t *testing.T) {
 	b := newBench(t)
 	l := b.adoptGaps()

@@ -301,7 +301,8 @@ func (w writerFunc) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Only one of two syncs of a file gets its error, so the other one must not have ended before the fence.
+// If two syncs of a file overlap, the kernel reports a write error to only one of them. The second sync must therefore
+// wait until the failed sync has fenced the directory.
 func TestSyncsOfASegmentDoNotOverlap(t *testing.T) {
 	var failing atomic.Bool
 	var others sync.WaitGroup

@@ -148,7 +148,8 @@ func TestParkedLogsOutliveAFence(t *testing.T) {
 	}
 }
 
-// TestUnsyncedLogIsSyncedBeforeItIsParked has one that is acknowledged from the page cache.
+// TestUnsyncedLogIsSyncedBeforeItIsParked uses SyncNever, so appends are acknowledged from the page cache. If the sync
+// before parking fails, the directory must be fenced.
 func TestUnsyncedLogIsSyncedBeforeItIsParked(t *testing.T) {
 	b := newBench(t)
 	logs := b.openMany(4, true, logdir.Settings{SegmentBytes: 1 << 20, Sync: logdir.Sync{Mode: logdir.SyncNever}})
@@ -175,7 +176,7 @@ func TestUnsyncedLogIsSyncedBeforeItIsParked(t *testing.T) {
 	}
 }
 
-// TestAStoreThatFailsWhileParkingIsReplaced loses the answer to what takes a lease back.
+// TestAStoreThatFailsWhileParkingIsReplaced fails the Close call that returns the lease of a log that is being parked.
 func TestAStoreThatFailsWhileParkingIsReplaced(t *testing.T) {
 	b := newBench(t)
 	var fail atomic.Bool
@@ -222,7 +223,7 @@ func (d deaf) Close(ctx context.Context, r storage.CloseRequest) error {
 	return d.Plugin.Close(ctx, r)
 }
 
-// TestPublishersReadersAndRestartsShareFewDescriptors is for the race detector, and for deadlocks.
+// TestPublishersReadersAndRestartsShareFewDescriptors is mainly meant to expose data races and deadlocks.
 func TestPublishersReadersAndRestartsShareFewDescriptors(t *testing.T) {
 	const partitions, records, restarts = 6, 16, 3 // a log goes offline if four plugins end while they open it
 	b := newBench(t)
@@ -360,7 +361,8 @@ func TestAnAgedSegmentOfAParkedLogIsRolled(t *testing.T) {
 	}
 }
 
-// TestExtentsHoldNoMoreThanTheBudget is a fetch of many partitions: what does not fit is said, and comes later.
+// TestExtentsHoldNoMoreThanTheBudget simulates a fetch from many partitions. Extents beyond the budget fail with
+// ErrNoDescriptor, and succeed after the other extents are released.
 func TestExtentsHoldNoMoreThanTheBudget(t *testing.T) {
 	b := newBench(t) // two descriptors
 	logs := b.openMany(4, true, logdir.Settings{SegmentBytes: 1 << 20})

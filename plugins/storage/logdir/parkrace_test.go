@@ -60,7 +60,8 @@ func TestReaderSurvivesPluginExitDuringLookup(t *testing.T) {
 	<-restarted
 }
 
-// TestALogThatIsParkedWhileItIsLookedUpCostsNoDescriptor: the reader's file must not stand where the writer's is to go.
+// TestALogThatIsParkedWhileItIsLookedUpCostsNoDescriptor appends to another log while a reader's Locate call is in
+// flight. The file that the reader receives must not take the place of the writer's file.
 func TestALogThatIsParkedWhileItIsLookedUpCostsNoDescriptor(t *testing.T) {
 	b := newBench(t) // two descriptors
 	var meanwhile func()

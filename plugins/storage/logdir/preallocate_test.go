@@ -189,7 +189,7 @@ func TestFullDiskReclaimsPreallocationOfOtherLogs(t *testing.T) {
 	want(t, read(t, logs[0], 0), behind("c")...)
 }
 
-// TestSmallPartitionsHoldNoMoreThanTheirBlocks: thousands of them would fill a disk with nothing.
+// Otherwise, thousands of small partitions would fill the disk with unused preallocated blocks.
 func TestSmallPartitionsHoldNoMoreThanTheirBlocks(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, roomy)

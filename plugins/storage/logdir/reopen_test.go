@@ -133,7 +133,8 @@ func TestRefusedReadoptionIsRetried(t *testing.T) {
 	}
 }
 
-// TestDeniedAdoptionIsNotRetried: neither by trying again, nor by another plugin.
+// TestDeniedAdoptionIsNotRetried replaces the active segment with a copy, so that its inode no longer matches the
+// lease. The log must stay offline through three plugin restarts.
 func TestDeniedAdoptionIsNotRetried(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
@@ -240,8 +241,7 @@ func TestDeleteDoesNotWaitForUnansweredOpen(t *testing.T) {
 	}
 }
 
-// TestImpossibleSegmentSizeIsReportedAsDamage: whatever a store says of a segment's size, what is read is bounded by the
-// file.
+// The store reports a segment size of math.MaxInt64. The reader must stop at the real end of the file.
 func TestImpossibleSegmentSizeIsReportedAsDamage(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 200)
@@ -299,7 +299,7 @@ func endsOver(b *bench, which storage.Partition, says func(storage.OpenRequest) 
 	return ends
 }
 
-// TestStoreThatNeverOpensPartitionIsKilledWithBackoff has one partition that hangs for ever, and one that is well.
+// Every Open of one partition times out, while a second partition stays healthy. A successful Open resets the backoff.
 func TestStoreThatNeverOpensPartitionIsKilledWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
@@ -337,7 +337,7 @@ func TestStoreThatNeverOpensPartitionIsKilledWithBackoff(t *testing.T) {
 	})
 }
 
-// TestStoreWithOrphanedLeaseIsKilledWithBackoff has one that says LEASE_HELD of a partition for ever.
+// The store answers every Open of one partition with ErrLeaseHeld.
 func TestStoreWithOrphanedLeaseIsKilledWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)

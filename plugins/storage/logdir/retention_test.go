@@ -65,7 +65,7 @@ func TestAgedByRetention(t *testing.T) {
 	}
 }
 
-// TestLogStaysWithinRetentionBytes writes without a pause, so that nothing but the writer itself can keep the bound.
+// TestLogStaysWithinRetentionBytes never calls Expire, so the append path alone has to enforce the limit.
 func TestLogStaysWithinRetentionBytes(t *testing.T) {
 	b := newBench(t)
 	keep := logdir.Retention{Bytes: 200_000}
@@ -78,7 +78,7 @@ func TestLogStaysWithinRetentionBytes(t *testing.T) {
 	}
 }
 
-// Retention goes on with a log that is deleted meanwhile.
+// A log can be deleted while a retention pass still holds a reference to it.
 func TestRetentionOfDeletedLogDoesNothing(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
@@ -106,7 +106,8 @@ func TestRetentionOfDeletedLogDoesNothing(t *testing.T) {
 	}
 }
 
-// A segment from before the limit is longer than the limit allows. It is deleted when newer records fill the limit, not before.
+// The first segment was written before the limit was set, and exceeds it. The segment must be deleted only when the
+// newer records alone reach the limit.
 func TestLoweredRetentionKeepsTheNewestRecords(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<30)

@@ -54,7 +54,8 @@ func firstSince(t *testing.T, l *logdir.Log, ms int64) (found record.Offset, pas
 	}
 }
 
-// The answer is the first record that is not older, also where timestamps are out of order, and little is read for it.
+// A reader that starts at FirstSince must reach the first record at or after the given time within 200 records, even if
+// timestamps are out of order.
 func TestFirstSinceLeadsNearTheRecord(t *testing.T) {
 	const seed = 23
 	random := rand.New(rand.NewPCG(seed, 0))

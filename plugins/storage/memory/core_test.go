@@ -137,7 +137,7 @@ func TestFullStoreRejectsLargeAppendAndAcceptsSmallOne(t *testing.T) {
 	}
 }
 
-// TestFullMemoryIsFreed: to delete records the segment that holds them has to end, and there is no memory for the next one.
+// Deleting records requires sealing their segment, which must work even if there is no memory for the next segment.
 func TestFullMemoryIsFreed(t *testing.T) {
 	for name, free := range map[string]func(l *logdir.Log) error{
 		"by a trim": func(l *logdir.Log) error {

@@ -110,8 +110,7 @@ func TestInvalidKeeperResponsesAreRejected(t *testing.T) {
 	}
 }
 
-// TestProgressExtendsOpenDeadline: an open takes several times its patience and is waited for while its figures change; when
-// they stay the same it is given up.
+// An Open may take longer than its deadline as long as it reports progress. An Open that reports no progress times out.
 func TestProgressExtendsOpenDeadline(t *testing.T) {
 	f := &fake{dir: t.TempDir(), lends: true, steps: make(chan storage.Progress)}
 	f.opened = storage.Opened{Lease: storage.Lease{Epoch: 1, Base: 0, Next: 1, Position: 70}}

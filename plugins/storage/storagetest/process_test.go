@@ -233,8 +233,8 @@ func TestCallToStoppedProcessTimesOut(t *testing.T) {
 	c.kill(t)
 }
 
-// TestRecordsSurviveRepeatedKills kills the process at moments of no choosing while it rolls, notes and opens, and re-adopts or
-// recovers; everything written stays.
+// TestRecordsSurviveRepeatedKills kills the plugin process after varying delays while it serves Note and Roll calls.
+// After each kill, the test alternates between readopting and recovering the partition.
 func TestRecordsSurviveRepeatedKills(t *testing.T) {
 	dir := t.TempDir()
 	c := startChild(t, dir)

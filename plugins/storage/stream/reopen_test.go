@@ -101,7 +101,7 @@ func TestUnresponsivePluginIsNotRetried(t *testing.T) {
 	wantContents(t, l, "one", "two")
 }
 
-// TestAStoreThatRefusesOneLogServesTheOthers: an answer, whatever it says, is no reason to replace who gave it.
+// An error response shows that the store is still running, so it is no reason to restart the store.
 func TestAStoreThatRefusesOneLogServesTheOthers(t *testing.T) {
 	m := newMachine(t, newFakeStore())
 	_, killed := m.refuse(errors.New("the moon is full"))
@@ -110,7 +110,7 @@ func TestAStoreThatRefusesOneLogServesTheOthers(t *testing.T) {
 	}
 }
 
-// TestStoreThatNeverOpensPartitionIsKilledOnce: it is ended for it once, and its successor is left to the others.
+// The restarted store is not killed for the same partition again, so that it can serve the other partitions.
 func TestStoreThatNeverOpensPartitionIsKilledOnce(t *testing.T) {
 	m := newMachine(t, newFakeStore())
 	never := fmt.Errorf("%w: open", storage.ErrNoAnswer)

@@ -214,7 +214,7 @@ func TestAPluginThatDiesInAdoptionStopsNoLog(t *testing.T) {
 	wantContents(t, l, "one", "two", "three", "four")
 }
 
-// TestReaderDoesNotRepeatReadWithoutProgress: a store that answers only what lies before the offset would say so for ever.
+// The store returns only batches before the requested offset, so a reader that retried would loop forever.
 func TestReaderDoesNotRepeatReadWithoutProgress(t *testing.T) {
 	k := newFakeStore()
 	m := newMachine(t, k)

@@ -181,7 +181,8 @@ func TestLargeGroupWithLostAckIsStoredOnce(t *testing.T) {
 	}
 }
 
-// TestAStoreThatIsLateStillSeesItsGroup: the core has given up, has opened again and goes on, while the store still reads.
+// The core abandons an append, reopens the log and appends more groups while the store still reads the first group. The
+// bytes of the first group must not change.
 func TestAStoreThatIsLateStillSeesItsGroup(t *testing.T) {
 	k := newFakeStore()
 	p := newPairing(t, k)
@@ -239,7 +240,7 @@ func TestChannelCloseIsSafeDuringAppends(t *testing.T) {
 	}
 }
 
-// TestStoreWithoutWindowSupportGetsGroupsInline: it reads the socket, drops the descriptor and says nothing of it.
+// The fake store reads requests from the socket, but discards the window's descriptor and never confirms the window.
 func TestStoreWithoutWindowSupportGetsGroupsInline(t *testing.T) {
 	var groups atomic.Int32
 	p := &puppet{play: func(conn net.Conn) {
@@ -412,7 +413,7 @@ func TestGroupOutsideWindowClosesOnlyItsChannel(t *testing.T) {
 	}
 }
 
-// TestAGroupThatIsDamagedInItsWindowIsRefused: what lies there is checked as what is sent.
+// The store verifies the checksum of a group in the window, as it does for a group that is sent over the socket.
 func TestAGroupThatIsDamagedInItsWindowIsRefused(t *testing.T) {
 	k := newFakeStore()
 	p := newPairing(t, k)

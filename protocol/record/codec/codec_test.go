@@ -237,7 +237,7 @@ func TestReaderRejectsInvalidCompressedData(t *testing.T) {
 	}
 }
 
-// TestReaderStopsDecompressionBomb has records below the limit that unpack together to more than BatchLimit.
+// Each record is small, but together the decompressed records exceed BatchLimit.
 func TestReaderStopsDecompressionBomb(t *testing.T) {
 	big := record.Record{Value: make([]byte, 1<<20)}
 	plain := build(0, slices.Repeat([]record.Record{big}, 70)...)
