@@ -108,9 +108,9 @@ func TestHeaderKey(t *testing.T) {
 	}
 }
 
-// TestParsersShareBuffers reads several streams in turn, with payloads smaller and larger than a parser's own buffer.
-// Reusing a released buffer must not change the payload of a current command or a body kept with TakeBody.
-func TestParsersShareBuffers(t *testing.T) {
+// TestSharedBuffersKeepPayloadsIntact reads several streams in turn, with payloads smaller and larger than a parser's
+// own buffer. Reusing a released buffer must not change the payload of a current command or a body kept with TakeBody.
+func TestSharedBuffersKeepPayloadsIntact(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	type stream struct {
 		parser *Parser

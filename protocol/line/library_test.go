@@ -11,7 +11,7 @@ import (
 
 // Headers that a NATS library publishes must reach another NATS library unchanged, whatever their names are. Other
 // clients must receive a header block that they can parse.
-func TestLibraryHeaders(t *testing.T) {
+func TestLibraryHeadersRoundTripUnchanged(t *testing.T) {
 	const now = 5
 	tests := []struct {
 		name, sent, body string

@@ -23,7 +23,7 @@ func TestSumsOfPiecesAreJoined(t *testing.T) {
 
 // The builder updates the checksum whenever sumBytes have accumulated. The test varies the record sizes so that these
 // updates happen at many different positions.
-func TestLargeBatchesAreSummedAsTheyGrow(t *testing.T) {
+func TestIncrementalChecksumOfLargeBatchIsValid(t *testing.T) {
 	var b Builder
 	var buf []byte
 	for size := range 300 {

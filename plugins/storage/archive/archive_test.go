@@ -329,7 +329,7 @@ func TestObjectsKeepAgingAcrossRestarts(t *testing.T) {
 }
 
 // Lease epochs are derived from the start counter, so a damaged counter must not restart at 1.
-func TestLostCounterOfStartsContinuesHigher(t *testing.T) {
+func TestLeaseEpochGrowsAfterStartCounterIsDamaged(t *testing.T) {
 	for _, text := range []string{"", "\x00\x00\x00", "many\n"} {
 		data := t.TempDir()
 		s := start(t, archive.Options{Data: data})

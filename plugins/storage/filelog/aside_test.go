@@ -145,7 +145,7 @@ func TestMissingSegmentIsDetected(t *testing.T) {
 }
 
 // A new topic of the same name must not inherit the log start of the deleted partition.
-func TestTopicDeletionRemovesQuarantinedData(t *testing.T) {
+func TestDeleteOfQuarantinedPartitionRemovesItsLogStart(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	threeSegments(t, s)

@@ -300,9 +300,9 @@ func TestLogStartAboveEndOpensEmptyLog(t *testing.T) {
 	}
 }
 
-// TestCrashAtEveryCallOfTrimAndTruncate crashes the store at each file system call that changes the disk. After a
+// TestCrashDuringTrimOrTruncateLeavesValidLog crashes the store at each file system call that changes the disk. After a
 // restart, the log must open without a cut, return every record from its start to its end, and accept appends.
-func TestCrashAtEveryCallOfTrimAndTruncate(t *testing.T) {
+func TestCrashDuringTrimOrTruncateLeavesValidLog(t *testing.T) {
 	ctx := context.Background()
 	ops := map[string]func(s storage.Plugin, lease storage.LeaseEpoch) error{
 		"trim": func(s storage.Plugin, _ storage.LeaseEpoch) error {

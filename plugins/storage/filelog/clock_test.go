@@ -21,9 +21,9 @@ func (c *fakeClock) pass(d time.Duration) { c.wall, c.elapsed = c.wall.Add(d), c
 
 const year = 365 * 24 * time.Hour
 
-// TestRetentionClock moves the wall clock and the monotonic clock. Each step states how far the retention clock must
-// have advanced since the start of the test.
-func TestRetentionClock(t *testing.T) {
+// TestRetentionClockDelaysLargeJumpsAndNeverGoesBack moves the wall clock and the monotonic clock. Each step states how
+// far the retention clock must have advanced since the start of the test.
+func TestRetentionClockDelaysLargeJumpsAndNeverGoesBack(t *testing.T) {
 	type step struct {
 		jump, pass time.Duration // of the time of day alone; of both
 		restart    bool          // with a new Elapsed, at the end of the step

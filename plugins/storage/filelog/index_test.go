@@ -164,7 +164,7 @@ func TestRecoveryBuildsIndexes(t *testing.T) {
 
 // The offset index and the time index are not synced while their segment is active, so a power loss can leave any
 // prefix of either file.
-func TestEveryPrefixOfBothIndexes(t *testing.T) {
+func TestRecoveryRebuildsIndexesFromAnyPrefix(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))

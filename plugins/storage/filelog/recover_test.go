@@ -51,9 +51,9 @@ func beforeBoot(t *testing.T, path string) {
 	}
 }
 
-// TestDamageAtEveryByte damages a segment of three batches at every byte in three ways: it truncates the segment, flips
-// a bit, or zeroes the rest. Recovery must keep exactly the batches before the damage.
-func TestDamageAtEveryByte(t *testing.T) {
+// TestRecoveryKeepsBatchesBeforeDamageAtAnyByte damages a segment of three batches at every byte in three ways: it
+// truncates the segment, flips a bit, or zeroes the rest. Recovery must keep exactly the batches before the damage.
+func TestRecoveryKeepsBatchesBeforeDamageAtAnyByte(t *testing.T) {
 	values := [][]string{{"one", "two"}, {"three"}, {"four", "", "six"}}
 	var whole []byte
 	var ends []int
@@ -433,9 +433,9 @@ func TestSavedCutsAreKeptApart(t *testing.T) {
 	}
 }
 
-// TestCrashAtEveryCallOfARecovery crashes a recovery that has to cut two segments, at each file system call that
+// TestCrashDuringRecoveryLeadsToSameLog crashes a recovery that has to cut two segments, at each file system call that
 // changes the disk. The next recovery must produce the same log and still report that records are missing.
-func TestCrashAtEveryCallOfARecovery(t *testing.T) {
+func TestCrashDuringRecoveryLeadsToSameLog(t *testing.T) {
 	for at := 0; ; at++ {
 		dir := t.TempDir()
 		s := newStore(t, dir, nil)
@@ -480,9 +480,9 @@ func lastCall(fsys *faultfs.FS) bool {
 	return len(fsys.Calls(faultfs.On(faultfs.Remove, "cut-pending"))) > 0
 }
 
-// TestCrashAtEveryCall crashes the store at each file system call that changes the disk, from the creation of a
-// partition to its deletion. Synced records must survive unless the deletion had begun.
-func TestCrashAtEveryCall(t *testing.T) {
+// TestSyncedRecordsSurviveCrashAtAnyCall crashes the store at each file system call that changes the disk, from the
+// creation of a partition to its deletion. Synced records must survive unless the deletion had begun.
+func TestSyncedRecordsSurviveCrashAtAnyCall(t *testing.T) {
 	for at := 0; ; at++ {
 		dir := t.TempDir()
 		fsys := faultfs.New(vfs.OS())

@@ -276,7 +276,7 @@ func TestSpareIsMadeAndUsed(t *testing.T) {
 	}
 }
 
-func TestRollWithoutASpare(t *testing.T) {
+func TestRollSucceedsIfSpareCannotBeCreated(t *testing.T) {
 	dir := t.TempDir()
 	fsys := faultfs.New(vfs.OS())
 	s := newStore(t, dir, fsys)
@@ -393,7 +393,7 @@ func TestRollThatFailedHalfwayIsRepeated(t *testing.T) {
 	}
 }
 
-func TestRollOverAFileThatIsInUse(t *testing.T) {
+func TestRollRejectsExistingSegmentAndStaleLease(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
@@ -452,7 +452,7 @@ func TestStartReportsDiskErrors(t *testing.T) {
 	}
 }
 
-func TestDiskErrorsWhileRecovering(t *testing.T) {
+func TestRecoveryReportsDiskErrorsAndCanBeRetried(t *testing.T) {
 	dir := t.TempDir()
 	fsys := faultfs.New(vfs.OS())
 	s := newStore(t, dir, fsys)
@@ -509,7 +509,7 @@ func TestForeignDirectoryIsSetAside(t *testing.T) {
 	}
 }
 
-func TestOpenWithoutPartitionMetadata(t *testing.T) {
+func TestOpenWithoutPartitionMetadataNeedsCheckpointEntry(t *testing.T) {
 	garbage := func(p string) error { return os.WriteFile(p, []byte("?"), 0o600) }
 	empty := func(p string) error { return os.Truncate(p, 0) }
 	for _, test := range []struct {
@@ -568,7 +568,7 @@ func TestOpenWithoutPartitionMetadata(t *testing.T) {
 	}
 }
 
-func TestUnidentifiedDirectoryInTheWayOfANewPartition(t *testing.T) {
+func TestCreateQuarantinesUnidentifiedDirectory(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	if err := os.Mkdir(partDir(dir), 0o700); err != nil {
@@ -603,7 +603,7 @@ func TestNewerFormatIsLeftAlone(t *testing.T) {
 	}
 }
 
-func TestLeaderEpochs(t *testing.T) {
+func TestOpenUpdatesEpochCheckpointAndRejectsOlderEpoch(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
 	path := filepath.Join(partDir(dir), kafkalog.EpochCheckpointName)

@@ -12,7 +12,7 @@ import (
 )
 
 // During a truncation, the log briefly has no segments.
-func TestFetchFindsLogDuringTruncation(t *testing.T) {
+func TestExtentDuringTruncationFailsOnlyWithTransientErrors(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	mustAdd(t, l, "a")

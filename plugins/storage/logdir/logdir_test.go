@@ -426,7 +426,7 @@ func (b *bench) openLazy(s logdir.Sync) *logdir.Log {
 	return l
 }
 
-func TestSyncIsASetting(t *testing.T) {
+func TestSyncModeDeterminesWhenAppendsAreSynced(t *testing.T) {
 	t.Run("never", func(t *testing.T) {
 		b := newBench(t)
 		l := b.openLazy(logdir.Sync{Mode: logdir.SyncNever})

@@ -60,9 +60,9 @@ func TestReaderSurvivesPluginExitDuringLookup(t *testing.T) {
 	<-restarted
 }
 
-// TestALogThatIsParkedWhileItIsLookedUpCostsNoDescriptor appends to another log while a reader's Locate call is in
-// flight. The file that the reader receives must not take the place of the writer's file.
-func TestALogThatIsParkedWhileItIsLookedUpCostsNoDescriptor(t *testing.T) {
+// TestParkingDuringLookupLeaksNoDescriptor appends to another log while a reader's Locate call is in flight. The file
+// that the reader receives must not take the place of the writer's file.
+func TestParkingDuringLookupLeaksNoDescriptor(t *testing.T) {
 	b := newBench(t) // two descriptors
 	var meanwhile func()
 	if err := b.dir.Attach(context.Background(), &logdir.Plugin{Store: tardy{b.freshStore(), &meanwhile}, Kill: func(error) { b.killed++ }}); err != nil {

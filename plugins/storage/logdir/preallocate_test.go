@@ -190,7 +190,7 @@ func TestFullDiskReclaimsPreallocationOfOtherLogs(t *testing.T) {
 }
 
 // Otherwise, thousands of small partitions would fill the disk with unused preallocated blocks.
-func TestSmallPartitionsHoldNoMoreThanTheirBlocks(t *testing.T) {
+func TestPreallocationOfSmallLogIsProportionalToItsSize(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, roomy)
 	for size := int64(0); size < 1<<20; size = l.Stats().Bytes {

@@ -133,9 +133,9 @@ func TestRefusedReadoptionIsRetried(t *testing.T) {
 	}
 }
 
-// TestDeniedAdoptionIsNotRetried replaces the active segment with a copy, so that its inode no longer matches the
-// lease. The log must stay offline through three plugin restarts.
-func TestDeniedAdoptionIsNotRetried(t *testing.T) {
+// TestLogStaysOfflineAfterReadoptionMismatch replaces the active segment with a copy, so that its inode no longer
+// matches the lease. The log must stay offline through three plugin restarts.
+func TestLogStaysOfflineAfterReadoptionMismatch(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	mustAdd(t, l, "a")

@@ -248,7 +248,7 @@ func TestRetentionByBytesDeletesWholeSegments(t *testing.T) {
 }
 
 // A trim to the end seals the active segment, which must not happen during an append.
-func TestTrimWhileRecordsAreAppended(t *testing.T) {
+func TestConcurrentTrimsAndAppendsSucceed(t *testing.T) {
 	b := newBench(t)
 	l := b.open(true, 1<<20)
 	stop, ended := make(chan struct{}), make(chan error, 1)

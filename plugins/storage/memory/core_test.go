@@ -138,7 +138,7 @@ func TestFullStoreRejectsLargeAppendAndAcceptsSmallOne(t *testing.T) {
 }
 
 // Deleting records requires sealing their segment, which must work even if there is no memory for the next segment.
-func TestFullMemoryIsFreed(t *testing.T) {
+func TestTrimAndRetentionFreeFullMemory(t *testing.T) {
 	for name, free := range map[string]func(l *logdir.Log) error{
 		"by a trim": func(l *logdir.Log) error {
 			_, err := l.Trim(t.Context(), l.End())

@@ -484,7 +484,7 @@ func plant(t *testing.T, s *Socket, message []byte, fds ...int) {
 	}
 }
 
-func TestWrongMessagesOnTheSocket(t *testing.T) {
+func TestSocketRejectsMalformedMessages(t *testing.T) {
 	id := func(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 	null, err := os.Open(os.DevNull)
 	if err != nil {
@@ -624,7 +624,7 @@ func TestUnclaimedDescriptorsAreClosedWithTheirCall(t *testing.T) {
 	}
 }
 
-func TestTheSocketIsDrainedWhateverHappens(t *testing.T) {
+func TestSocketIsDrainedAfterMalformedMessage(t *testing.T) {
 	core, plugin := pair(t)
 	file, err := os.Open(os.DevNull)
 	if err != nil {
@@ -648,7 +648,7 @@ func TestTheSocketIsDrainedWhateverHappens(t *testing.T) {
 	}
 }
 
-func TestTakeFailsAfterSocketCloses(t *testing.T) {
+func TestAwaitAfterPluginClosesReturnsOnlyDescriptorsAlreadySent(t *testing.T) {
 	core, plugin := pair(t)
 	file, err := os.Open(os.DevNull)
 	if err != nil {

@@ -102,7 +102,7 @@ func TestUnresponsivePluginIsNotRetried(t *testing.T) {
 }
 
 // An error response shows that the store is still running, so it is no reason to restart the store.
-func TestAStoreThatRefusesOneLogServesTheOthers(t *testing.T) {
+func TestStoreThatRefusesOpenIsNotKilled(t *testing.T) {
 	m := newMachine(t, newFakeStore())
 	_, killed := m.refuse(errors.New("the moon is full"))
 	if _, _, err := m.dir.Open(t.Context(), part(7), logdir.OpenOptions{Create: true}); err == nil || len(killed) > 0 {

@@ -183,7 +183,7 @@ func TestLargeGroupWithLostAckIsStoredOnce(t *testing.T) {
 
 // The core abandons an append, reopens the log and appends more groups while the store still reads the first group. The
 // bytes of the first group must not change.
-func TestAStoreThatIsLateStillSeesItsGroup(t *testing.T) {
+func TestAbandonedGroupIsNotOverwrittenWhileStoreReadsIt(t *testing.T) {
 	k := newFakeStore()
 	p := newPairing(t, k)
 	p.append(t, p.sized(t, windowMin)) // takes the window
