@@ -253,3 +253,21 @@ func TestReadoptedIndexesAreCompletedAtTheSeal(t *testing.T) {
 	verified(t, partDir(dir), kafkalog.VerifyOptions{})
 	wantIndexes(t, partDir(dir), 0, true)
 }
+
+func TestReadSurvivesWrongIndex(t *testing.T) {
+	dir := t.TempDir()
+	s := newStore(t, dir, nil)
+	w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
+	long := strings.Repeat("x", 50_000)
+	for range 10 {
+		w.Append(long)
+	}
+	n := w.NoteRequest()
+	n.Entries = []storage.Entry{{Last: 3, Position: 200_001}, {Last: 5, Position: 300_007}}
+	if err := s.Note(context.Background(), n); err != nil {
+		t.Fatal(err)
+	}
+	if got := storagetest.Read(t, s, storagetest.Part(), 10); len(got) != 10 {
+		t.Errorf("read %d records", len(got))
+	}
+}
