@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// The restored log ends below the last redrive, as after the loss of its tail.
+// The restored dead-letter topic ends before the offset that the last redrive reached, as if it had lost its tail.
 func TestRedriveTakesOnlyNewLettersOfRestoredTopic(t *testing.T) {
 	t.Parallel()
 	server := harness.Start(t)

@@ -14,7 +14,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// After a crash has cut a log, new records get the offsets that the groups had finished.
+// After a crash has truncated a log, new records reuse offsets that the groups have already committed. The groups must
+// still have these records to read after a backup and a restore.
 func TestGroupsDoNotSkipRecordsThatReplaceLostOnes(t *testing.T) {
 	t.Parallel()
 	source, to, dir := harness.Start(t), connect(t, harness.Start(t).Client), t.TempDir()

@@ -14,7 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-// TestBrokersRunABridgeOnce gives three brokers one configuration, and kills the one that imports the stream.
+// Three brokers have the same bridge configuration, and the test kills the broker that imports the stream.
 func TestBrokersRunABridgeOnce(t *testing.T) {
 	t.Parallel()
 	zookeepertest.Require(t)

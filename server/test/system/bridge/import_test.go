@@ -24,7 +24,7 @@ func TestImportCopiesStreamInOrder(t *testing.T) {
 	harness.Eventually(t, "all are counted", func() bool { return h.flow(c).Messages == 5000 })
 }
 
-// TestImportAcknowledges kills the bridge while it copies from streams that keep messages only until they are acknowledged.
+// These streams keep a message only until it is acknowledged. The bridge is killed while it copies them.
 func TestImportAcknowledges(t *testing.T) {
 	t.Parallel()
 	for _, retention := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {

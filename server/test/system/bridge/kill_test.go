@@ -28,8 +28,8 @@ var (
 // killKeys is the number of keys, whose messages must stay in order.
 const killKeys = 20
 
-// TestKillsLoseAndDuplicateNothing kills the bridge and both servers while messages are copied in both directions. In the
-// end, each side must have the messages of the other one: all, once, and in order per key.
+// The bridge and both servers are killed while messages are copied in both directions. In the end, each side must have
+// every message of the other side exactly once, and in order per key.
 func TestKillsLoseAndDuplicateNothing(t *testing.T) {
 	seed := *killSeed
 	if seed == 0 {

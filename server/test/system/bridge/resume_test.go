@@ -124,7 +124,7 @@ func TestWaitingExportReportsUnknownLag(t *testing.T) {
 	}
 }
 
-// TestResumeCopiesMessagesWithOddHeaders has messages in flight that nats.go cannot parse, or takes for a status.
+// The messages in flight have headers that nats.go cannot parse, or that it mistakes for a status message.
 func TestResumeCopiesMessagesWithOddHeaders(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

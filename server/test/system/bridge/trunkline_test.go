@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestBridgeBetweenTrunklineServers uses one server as the NATS server of the other one's bridge.
+// The bridge connects to a second Trunkline server instead of a NATS server.
 func TestBridgeBetweenTrunklineServers(t *testing.T) {
 	t.Parallel()
 	far := (&house{t: t, trunkline: harness.Start(t)}).dial()

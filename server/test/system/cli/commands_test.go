@@ -48,7 +48,7 @@ func commands(t *testing.T, console *harness.Console) []string {
 	return all
 }
 
-// TestSessionsRunEveryCommandAndMeetEveryExitCode reads the sessions of testdata.
+// This test checks the coverage of the sessions in testdata without running them.
 func TestSessionsRunEveryCommandAndMeetEveryExitCode(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txt")

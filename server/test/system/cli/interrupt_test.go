@@ -79,8 +79,7 @@ func (p *process) line(t *testing.T) string {
 	return text
 }
 
-// TestInterruptedPublishReportsEveryAnswer checks three counts against each other: what was printed, what the summary says,
-// and what is in the log.
+// Three counts must be equal: the printed acknowledgements, the count in the summary, and the records in the log.
 func TestInterruptedPublishReportsEveryAnswer(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -170,8 +169,8 @@ func muted(t *testing.T, s *harness.Server) (address string) {
 	return l.Addr().String()
 }
 
-// TestInterruptedLargeLineHasNoKnownOutcome has a line that fits into no batch with others, and so travels by itself: it is
-// written, and the answer never comes.
+// The second line is too large to share a batch, so it is sent in its own request. The server stores the line, but the
+// response never reaches the client.
 func TestInterruptedLargeLineHasNoKnownOutcome(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -209,7 +208,6 @@ func TestInterruptedSubPrintsResumePosition(t *testing.T) {
 	}
 }
 
-// TestSubResumePositionIncludesIdlePartition has a record in one of two partitions.
 func TestSubResumePositionIncludesIdlePartition(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -236,7 +234,7 @@ func TestInterruptedMeasurementIsReported(t *testing.T) {
 	}
 }
 
-// TestInterruptWhileConnecting lets the client wait for a greeting.
+// The listener accepts the connection but sends no greeting.
 func TestInterruptWhileConnecting(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -157,7 +157,7 @@ func withoutGroups(t *testing.T) string {
 	return s.Client
 }
 
-// TestJSONKeepsItsKeys runs every command with --json.
+// The test runs the commands with --json, and compares the keys and types of their output with shapesFile.
 func TestJSONKeepsItsKeys(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_BRIDGES=[{name: away, nats: 127.0.0.1:1, import: [{stream: S, to: t}]}]"})

@@ -31,8 +31,6 @@ func logged(s *harness.Server, message string) int {
 	return strings.Count(s.Stderr(), fmt.Sprintf("%q:%q", "msg", message))
 }
 
-// TestHUPAppliesAllChangesOrNone changes the configuration of a running server: well, with faults, and in what it cannot
-// change.
 func TestDoctorReportsGroupsThatAreOffline(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -54,6 +52,7 @@ func TestDoctorReportsGroupsThatAreOffline(t *testing.T) {
 	}
 }
 
+// The test reloads a valid configuration, an invalid configuration, and changes to options that require a restart.
 func TestHUPAppliesAllChangesOrNone(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "t.yaml")
@@ -112,7 +111,7 @@ func TestHUPAppliesAllChangesOrNone(t *testing.T) {
 	}
 }
 
-// TestLogsAreJSONWithStableKeys reads every line that a server logs to what is no terminal.
+// The server logs JSON because its standard error is not a terminal.
 func TestLogsAreJSONWithStableKeys(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -138,8 +137,8 @@ func TestLogsAreJSONWithStableKeys(t *testing.T) {
 	}
 }
 
-// TestSecondServerReportsWhyItWaits, in its log at once and to whoever asks over HTTP. It does not wait for its end, and begins
-// anew where the second server has given up before it was asked.
+// A second server on the same data directory gives the reason in its log and over HTTP. The test starts it again if it
+// times out before the HTTP request arrives.
 func TestSecondServerReportsWhyItWaits(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -212,7 +211,7 @@ func TestSignalEndsTheWaitForAnAddress(t *testing.T) {
 	})
 }
 
-// TestSecondServerReportsTakeover: whoever started it by mistake is to find out why there is a server elsewhere.
+// An operator who started the second server by mistake needs these log lines to find out why it is now serving.
 func TestSecondServerReportsTakeover(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -240,7 +239,7 @@ func TestSecondServerReportsTakeover(t *testing.T) {
 	}
 }
 
-// TestALameDuckIsNotReady: whoever sends clients to it is to send them elsewhere.
+// A load balancer that polls /readyz must send new clients to other servers.
 func TestALameDuckIsNotReady(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "t.yaml")
@@ -265,8 +264,7 @@ func TestALameDuckIsNotReady(t *testing.T) {
 	}
 }
 
-// TestLinesToATopicWhoseNameBecameLive restarts the server with the topic's name in subjects.live: lines are live messages
-// then, as whatever PUB sends is.
+// The server restarts with a pattern in subjects.live that matches an existing topic.
 func TestLinesToATopicWhoseNameBecameLive(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "t.yaml")
@@ -288,7 +286,7 @@ func TestLinesToATopicWhoseNameBecameLive(t *testing.T) {
 	}
 }
 
-// TestAdviceInErrorRepairsDamagedPartition spoils a record that was on disk long ago, and does as it is told.
+// The test corrupts a record while the server is stopped, and then runs the command that the error message suggests.
 func TestAdviceInErrorRepairsDamagedPartition(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

@@ -319,7 +319,8 @@ func TestServerDecompressesEveryCodec(t *testing.T) {
 	}
 }
 
-// TestPlansAreEvaluatedAsTheServerDoes compares where keys go, for each partitioner, and while the topic grows.
+// The client and the server must choose the same partition for a key, with each partitioner, and also after partitions
+// are added.
 func TestPlansAreEvaluatedAsTheServerDoes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.Patience)
 	defer cancel()

@@ -77,7 +77,7 @@ func spoil(t *testing.T, s *server, partition string, record int) (from, to int6
 	return 0, 0
 }
 
-// TestDamagedHeaderStopsOnlyItsPartitionUntilSeek damages the disk under a running server.
+// The segment file is corrupted while the server runs.
 func TestDamagedHeaderStopsOnlyItsPartitionUntilSeek(t *testing.T) {
 	s := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*harness.Patience)
@@ -156,7 +156,7 @@ func TestDamagedHeaderStopsOnlyItsPartitionUntilSeek(t *testing.T) {
 	}
 }
 
-// TestConsumerOvertakenByRetentionReportsGap stands still while the server removes what it would read next.
+// The consumer stops polling while retention deletes the records that it would read next.
 func TestConsumerOvertakenByRetentionReportsGap(t *testing.T) {
 	s := start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*harness.Patience)

@@ -15,8 +15,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-// TestClientsLogInOverTLSAndFollowFailover connects nats.go and the Go client by each method to the leader alone, and kills
-// it. They must find the other brokers, and log in there.
+// nats.go and the Go client connect with each authentication method, and are given only the leader's address. After the
+// leader is killed, they must find the other brokers and log in there.
 func TestClientsLogInOverTLSAndFollowFailover(t *testing.T) {
 	t.Parallel()
 	s := testcluster.StartSecured(t)

@@ -19,8 +19,7 @@ const confDir = "../../../../conf/cluster"
 // shell matches a block of commands on a page.
 var shell = regexp.MustCompile("(?ms)^```console\n(.*?)^```$")
 
-// TestShippedConfigurationRunsThreeBrokers follows docs/guides/cluster.md. Only addresses, directories
-// and the owner of the secret are other ones.
+// The test follows docs/guides/cluster.md, and changes only the addresses, the directories and the owner of the secret.
 func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 	t.Parallel()
 	page := manual.Read(t, "../../../../docs/guides/cluster.md")

@@ -260,7 +260,8 @@ func TestPausedCoordinatorChangesNothing(t *testing.T) {
 	}
 }
 
-// To the former coordinator, the stream has no consumer, and so no message of interest.
+// The consumer is created while the former coordinator is paused. In that broker's stale state the stream has no
+// consumer, so interest retention would delete the message.
 func TestPausedCoordinatorDeletesNoMessages(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, scenario.Options(3))
@@ -290,7 +291,7 @@ func TestPausedCoordinatorDeletesNoMessages(t *testing.T) {
 	scenario.AwaitAnswer(t, old, "TOPIC INFO JOBS", `"log_start":1,`)
 }
 
-// Commits are in flight when the coordinator ends.
+// Commits are in flight when the coordinator receives SIGKILL or SIGTERM.
 func TestAcknowledgedCommitsNeverRollBack(t *testing.T) {
 	t.Parallel()
 	const commits = 3000

@@ -81,8 +81,7 @@ func (l *load) run() {
 	}
 }
 
-// TestKilledBrokersDoNotAffectOthers kills one broker after the other, under producers, a NATS service and a JetStream
-// consumer.
+// The brokers are killed in turn while producers, a NATS service and a JetStream consumer are running.
 func TestKilledBrokersDoNotAffectOthers(t *testing.T) {
 	o := scenario.Options(3)
 	o.Session = 6 * time.Second

@@ -93,8 +93,7 @@ func (c *cutter) count(n int) (pass int, cut bool) {
 	return pass, true
 }
 
-// TestCutLinksLoseAndDuplicateNothing cuts the connections to a broker again and again, while clients publish to its
-// partitions through another one.
+// The connections to a broker are cut repeatedly while clients publish to its partitions through another broker.
 func TestCutLinksLoseAndDuplicateNothing(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()

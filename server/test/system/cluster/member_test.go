@@ -108,8 +108,8 @@ func TestMismatchedDirectoryIsRefused(t *testing.T) {
 	}
 }
 
-// Each successor of the plugin must take over the broker's entry before the session of its predecessor ends. The sessions
-// are as long as possible, and the next fault waits for the takeover: otherwise the delays of all starts would add up.
+// Each new plugin process must take over the broker's entry before the previous process's session expires. The session
+// timeout is as long as possible, and each fault waits for the previous takeover, so that slow starts do not add up.
 func TestBrokerSurvivesMetadataPluginCrash(t *testing.T) {
 	t.Parallel()
 	o := scenario.Options(2)

@@ -139,7 +139,7 @@ func TestTopicIsCopiedBetweenAClusterAndASingleBroker(t *testing.T) {
 	scenario.AwaitAnswer(t, at, "TOPIC INFO lone", `"isr":[1,2,3]`)
 }
 
-// Package readme runs the other sections of the page.
+// This test runs the section "Kill a broker" of README.md. Package readme runs the other sections.
 func TestReadmeKillsABrokerAndReadsEverything(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../../../README.md")

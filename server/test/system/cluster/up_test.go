@@ -224,8 +224,8 @@ func TestClusterUpLeavesNothingWhenItIsKilled(t *testing.T) {
 	gone(t, all, tmp)
 }
 
-// TestClusterUpContinuesWithItsData uses an ensemble that runs already. The second start finds it in the data
-// directory.
+// The first start is given the address of a running ZooKeeper ensemble. The second start must find that address in the
+// data directory.
 func TestClusterUpContinuesWithItsData(t *testing.T) {
 	t.Parallel()
 	zk := zookeepertest.Start(t)

@@ -14,8 +14,8 @@ const (
 	wide           = 600 // partitions: more than twice what may be open
 )
 
-// TestManyPartitionsNeedFewFileDescriptors has more partitions than descriptors: all of them take records and are read,
-// while a plugin and then the server are killed.
+// The topic has more partitions than the server has file descriptors. Every partition must stay writable and readable,
+// although the storage plugin and then the server are killed.
 func TestManyPartitionsNeedFewFileDescriptors(t *testing.T) {
 	t.Setenv("TRUNKLINE_LIMITS_PUBLISH_TIMEOUT", "1m") // all partitions wait for a descriptor at once
 	s := harness.StartLimited(t, fewDescriptors)

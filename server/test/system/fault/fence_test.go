@@ -93,7 +93,7 @@ func TestReaderBeyondRecoveredEndGetsError(t *testing.T) {
 	}
 }
 
-// TestHighWatermarkFallsWithoutAnotherCommit looks at it before anything else is written.
+// The log loses its last record, and the test reads the high watermark before anything else is written.
 func TestHighWatermarkFallsWithoutAnotherCommit(t *testing.T) {
 	s := harness.Start(t)
 	l := s.Dial()
@@ -125,7 +125,7 @@ func spoil(t *testing.T) func(path string) {
 	}
 }
 
-// TestOfflineDirectoryIsReportedAtOnce fails the directory twice, which gives it up.
+// The directory fails twice, because the second failure takes it offline.
 func TestOfflineDirectoryIsReportedAtOnce(t *testing.T) {
 	s := harness.Start(t)
 	l := s.Dial()
@@ -160,8 +160,8 @@ func restartPlugin(t *testing.T, s *harness.Server, kind string) {
 	})
 }
 
-// TestSIGTERMDoesNotWaitForUnavailableStore has a change of topics, and the comparison with metadata behind it,
-// wait for a store that can no longer start.
+// A topic deletion waits for a storage plugin that can no longer start, and the reconciliation with the metadata is
+// queued after the deletion.
 func TestSIGTERMDoesNotWaitForUnavailableStore(t *testing.T) {
 	s := harness.Start(t)
 	l := s.Dial()

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestStartOnAFullDiskServesAndDeletes fills the disk under a server that is down.
+// Another file fills the disk while the server is stopped.
 func TestStartOnAFullDiskServesAndDeletes(t *testing.T) {
 	testenv.Root(t)
 	disk := t.TempDir()

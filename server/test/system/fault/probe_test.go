@@ -15,8 +15,8 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
-// TestProbeDistinguishesFullFromFailedDisk asks for a block that is there already: on a disk without any other one, and then
-// after the file system was shut down.
+// The probed file already has its block, so the probe must succeed on a full disk. It must fail after the file system
+// is shut down.
 func TestProbeDistinguishesFullFromFailedDisk(t *testing.T) {
 	for _, kind := range []string{"ext4", "xfs"} {
 		t.Run(kind, func(t *testing.T) {

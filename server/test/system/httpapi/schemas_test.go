@@ -98,7 +98,8 @@ func TestDownloadFailsIfTheRegistryHidesResults(t *testing.T) {
 	}
 }
 
-// Each record needs all memory for HTTP, so the readers must wait for each other without skipping or repeating one.
+// Decoding one record takes the whole memory budget for HTTP, so the readers must wait for each other without skipping
+// or repeating a record.
 func TestDecodeWaitsForMemory(t *testing.T) {
 	t.Parallel()
 	const records, items = 12, 100_000

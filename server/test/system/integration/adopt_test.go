@@ -97,8 +97,8 @@ func TestInterruptedAdoptionKeepsItsRecordsAndIsCompleted(t *testing.T) {
 	}
 }
 
-// TestAdoptedTopicsShowSameRecordsAsKafka takes in directories that a Kafka 4.3 broker wrote: one with a transaction that
-// was aborted, and one whose first records were deleted.
+// A Kafka 4.3 broker wrote the directories. The topic tx has an aborted transaction, and the first records of the topic
+// trimmed were deleted.
 func TestAdoptedTopicsShowSameRecordsAsKafka(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

@@ -66,7 +66,8 @@ func (c *cutter) pass(to, from net.Conn, counted bool) {
 	_, _ = io.Copy(to, from)
 }
 
-// TestCutLinkLosesNoAcknowledgedRecord cuts pub --lines, which sends batches where the topic is there.
+// The connection of pub --lines is cut halfway through the input. The command sends batches only if the topic exists,
+// so the cases cover both a new and an existing topic.
 func TestCutLinkLosesNoAcknowledgedRecord(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

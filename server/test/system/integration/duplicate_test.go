@@ -38,7 +38,7 @@ func TestRetryAfterTheServerWasKilledIsADuplicate(t *testing.T) {
 	}
 }
 
-// TestTopicsOfEarlierVersionsStoreEveryRecord takes the setting out of the metadata, where earlier versions did not write it.
+// Earlier versions did not store duplicate.window, so the test removes that setting from the topic's metadata.
 func TestTopicsOfEarlierVersionsStoreEveryRecord(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

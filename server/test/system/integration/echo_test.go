@@ -13,8 +13,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-// TestNoEchoSkipsOwnRecordsOnATopic: as with live subjects, also where the record that makes the topic is the
-// connection's own, where partitions are added, and whichever verb published.
+// echo=false works on topics as on live subjects, for every verb that publishes. It also covers a record that creates
+// its topic, and partitions that are added later.
 func TestNoEchoSkipsOwnRecordsOnATopic(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -83,7 +83,8 @@ func TestLibraryNoEchoAppliesToTopics(t *testing.T) {
 	}
 }
 
-// TestInfoUpdateFollowsFirstPong: who speaks protocol 1 is told of the server once more, behind the PONG that a library waits for.
+// A client that connects with protocol 1 receives a second INFO. It must come after the first PONG, because client
+// libraries wait for that PONG to complete the handshake.
 func TestInfoUpdateFollowsFirstPong(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -136,8 +137,8 @@ func TestHPUBFailsIfHeadersAreDisabled(t *testing.T) {
 	scenario.RequestLines(t, s.Dial(), "GET t", "+OK t/0@0")
 }
 
-// TestQueueAfterBlockedRequestIsBounded: a connection whose oldest publish waits for a plugin that does not answer
-// sends fetch upon fetch. The server stops reading it, and answers everything when the plugin is back.
+// A publish waits for a stopped plugin while the same connection sends many fetches. The server must stop reading from
+// the connection, and answer every request after the plugin resumes.
 func TestQueueAfterBlockedRequestIsBounded(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})

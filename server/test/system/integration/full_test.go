@@ -72,7 +72,7 @@ func TestFullDiskRefusesRecordsAndRecovers(t *testing.T) {
 	ask(t, l, "SEND t more", fmt.Sprintf("+OK t/0@%d memory", acked+1))
 }
 
-// TestDeletingRecordsFreesFullDisk: each way that the server's advice names frees the space of the only topic, within seconds.
+// One topic fills the disk. The test tries each remedy that the server suggests for a full disk.
 func TestDeletingRecordsFreesFullDisk(t *testing.T) {
 	t.Parallel()
 	testenv.Root(t)

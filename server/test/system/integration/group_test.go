@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-// The state of groups is compacted after 16 MiB, and complete afterwards.
+// Compaction starts after 16 MiB of group state. The committed offsets must survive the compaction and a restart.
 func TestGroupStateIsCompacted(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

@@ -74,7 +74,8 @@ func TestOfflinePartitionDoesNotStopItsTopic(t *testing.T) {
 	scenario.Expect(t, l, "ASSIGN g 2 t/2@1") // the server opens it again
 }
 
-// With sync=never, a failure of the machine can lose records that a group has processed. New records have their offsets.
+// With sync=never, a machine failure can lose records that a group has processed. New records reuse the lost offsets,
+// so the group must not skip them.
 func TestPositionFollowsTruncatedLog(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

@@ -71,8 +71,8 @@ func TestSubscriptionWaitsForItsTopicAndOutlivesIt(t *testing.T) {
 	}
 }
 
-// The records come after the UNSUB is answered: a feed may deliver existing records before the server reads the UNSUB.
-// They are sent together, so that the feed finds more of them than it may deliver.
+// The records are published after the UNSUB is answered, because a feed may deliver existing records before the server
+// reads the UNSUB. They are sent together, so that the feed finds more records than it may deliver.
 func TestUnsubWithMaxDeliversExactCount(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

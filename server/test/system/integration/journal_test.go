@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// A power loss is simulated: the server is killed, and the segments lose what the journal has.
+// To simulate a power loss, the test kills the server and zeroes the segment bytes that the last journal entry covers.
 func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 	const partitions = 8
 	s := harness.Start(t)

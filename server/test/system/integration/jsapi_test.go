@@ -17,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-// TestOlderJetStreamAPI uses push consumers, which the older API of nats.go has by default.
+// The older JetStream API of nats.go uses push consumers by default.
 func TestOlderJetStreamAPI(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

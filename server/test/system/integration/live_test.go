@@ -17,8 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-// TestSubjectIsTopicIfExistingOrAutoCreated states the one rule: a subject is a topic when one of that name exists, or when a publish
-// without reply-to may make it; all others are live.
+// A subject is a topic if a topic of that name exists, or if a publish without a reply subject may create the topic.
+// All other subjects are live.
 func TestSubjectIsTopicIfExistingOrAutoCreated(t *testing.T) {
 	t.Parallel()
 	const (
@@ -340,7 +340,8 @@ func TestStalledSubscriberIsDisconnectedWithReason(t *testing.T) {
 	}
 }
 
-// TestLogBackedSubscriberWaitsAndStaysConnected: what it does not take now it reads from the log later.
+// The subscriber stalls while more than limits.pending is published. The server must deliver the records from the log
+// later, instead of disconnecting the subscriber as a slow consumer.
 func TestLogBackedSubscriberWaitsAndStaysConnected(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})
@@ -475,7 +476,7 @@ func TestLameDuckDisconnectsClientsAfterTheGrace(t *testing.T) {
 	}
 }
 
-// TestPongWaitsForPipelinedUnsub: nats.py drains a subscription so, and drops what comes after the PONG.
+// nats.py drains a subscription by sending PING and then UNSUB, and drops the messages that arrive after the PONG.
 func TestPongWaitsForPipelinedUnsub(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -499,7 +500,6 @@ func TestPongWaitsForPipelinedUnsub(t *testing.T) {
 	}
 }
 
-// The sid of a subscription is free as soon as the client has its last record.
 func TestSidIsFreeAfterTheLastRecord(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

@@ -13,7 +13,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestServerOutlivesTheReaderOfItsLog closes the pipe that a server logs to, and has it log and end.
+// The test closes the pipe that the server logs to. The server must still reload a plugin, store a record and exit
+// cleanly.
 func TestServerOutlivesTheReaderOfItsLog(t *testing.T) {
 	t.Parallel()
 	r, w, err := os.Pipe()

@@ -82,9 +82,9 @@ func readMalformed(t *testing.T) (rows []*malformed, text string) {
 	return rows, string(b)
 }
 
-// TestMalformedInputIsAnsweredExactly sends each input of the table on a connection of its own, whole and one byte at a
-// time, and compares every line that comes for it. Where the stream is in step a PING behind it is answered; where it is
-// not, the connection ends after the answer.
+// Each input is sent on its own connection, first whole and then one byte at a time, and every line of the response is
+// compared. If the parser can find the next command, a PING after the input is answered; otherwise the server closes
+// the connection after its response.
 func TestMalformedInputIsAnsweredExactly(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_SUBJECTS_LIVE=never.>"})

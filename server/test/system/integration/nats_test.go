@@ -65,7 +65,7 @@ func TestUnmodifiedNATSClientPublishesAndFlushMeansDurable(t *testing.T) {
 	}
 }
 
-// TestEmptyHeaderBlockMeansNoHeaders: npm's client publishes so, where a record has no headers.
+// The NATS client from npm sends HPUB with an empty header block for a message without headers.
 func TestEmptyHeaderBlockMeansNoHeaders(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

@@ -121,7 +121,8 @@ func TestRecordsArePlacedByTopicPartitioner(t *testing.T) {
 	}
 }
 
-// TestKeysPlacedByClientsAreSampled: those of batches, as far as these are looked at.
+// pub --lines chooses the partitions itself and sends batches. The server must sample keys from these batches too,
+// because it reports how many recent keys a new partition count would move.
 func TestKeysPlacedByClientsAreSampled(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -360,7 +361,8 @@ func TestThePartitionerIsSwappedUnderPublishes(t *testing.T) {
 	}
 }
 
-// This test runs alone: the server gives the plugin 50 ms for each answer, and kills it after 20 late ones in a row.
+// This test is not parallel, because the server gives the plugin 50 ms for each call, and kills it after 20 consecutive
+// timeouts.
 func TestACalledPartitionerIsSwappedInAndOutUnderPublishes(t *testing.T) {
 	s := harness.Start(t)
 	l := s.Dial()
@@ -519,7 +521,8 @@ func TestSubscriptionReadsPartitionsThatAreAddedLater(t *testing.T) {
 	}
 }
 
-// TestThePlanOfADeletedTopicIsStale: a topic made anew under the name does not take what was placed by the old one's plan.
+// A topic that is created again under the same name must reject batches that were partitioned with a plan of the
+// deleted topic.
 func TestThePlanOfADeletedTopicIsStale(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

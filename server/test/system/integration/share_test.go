@@ -96,7 +96,7 @@ func TestQueueGroupReadsALaterTopicFromItsStart(t *testing.T) {
 	c.checkOnce(t, 200)
 }
 
-// A member that does not read holds only what was sent to it, and others get the rest.
+// A member that does not read holds only the records already sent to it, and the other member receives the rest.
 func TestStoppedMemberDoesNotDelayOthers(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

@@ -11,8 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestStartSurvivesDamagedStateFiles damages each small file that outlives a server. The server has to start, to serve
-// every record above the log start and none below it, and to take new ones.
+// The test damages each small state file in turn. The server must start, serve exactly the records from the log start
+// offset on, and accept new records.
 func TestStartSurvivesDamagedStateFiles(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)

@@ -88,7 +88,7 @@ func object(t *testing.T, out string, into any) {
 	}
 }
 
-// Clients find the answer for a topic by its name.
+// Clients look up a topic in the response by its name, so a long name must not be truncated.
 func TestMetadataRepeatsTheWholeNameOfAMissingTopic(t *testing.T) {
 	t.Parallel()
 	l, name := harness.Start(t).Dial(), strings.Repeat("n", 249)

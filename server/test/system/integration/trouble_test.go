@@ -73,7 +73,7 @@ func TestOtherBrokersDirectoryIsRefused(t *testing.T) {
 	wants(t, out, "belongs to broker 1", "--broker-id 1")
 }
 
-// TestReadOnlyDirectoryIsRefused needs a real read-only mount: root is not stopped by modes.
+// The test needs a real read-only mount, because file permissions do not apply to root.
 func TestReadOnlyDirectoryIsRefused(t *testing.T) {
 	t.Parallel()
 	testenv.Root(t)

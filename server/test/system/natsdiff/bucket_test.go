@@ -17,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestBucketsBehaveAlike makes random calls of the Go library on a bucket of each kind, at both servers. It takes a
+// The test makes the same random nats.go calls on a key-value store and an object store of both servers. It uses a
 // fifth of the seeds of TestJetStreamBehavesAlike.
 func TestBucketsBehaveAlike(t *testing.T) {
 	t.Parallel()

@@ -45,8 +45,8 @@ func lastWords(t *testing.T, addr, text string) []string {
 	}
 }
 
-// TestConnectionsEndAlike: what ends a connection at nats-server ends it here, and with the same last word, by which a
-// library decides whether it may connect again.
+// Both servers must close the connection with the same error, because client libraries decide by its text whether to
+// reconnect.
 func TestConnectionsEndAlike(t *testing.T) {
 	theirs, ours := startNATS(t), harness.Start(t).Client
 	for name, text := range map[string]string{
@@ -64,7 +64,7 @@ func TestConnectionsEndAlike(t *testing.T) {
 	}
 }
 
-// TestSilentClientsTimeOutAlike: both ask twice, and say why they end it. When they ask is the clock's.
+// Both servers send two PINGs and then the same error. The timing is not compared.
 func TestSilentClientsTimeOutAlike(t *testing.T) {
 	theirs := startNATSWith(t, &natsd.Options{PingInterval: 50 * time.Millisecond, MaxPingsOut: 2})
 	ours := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PING_INTERVAL=50ms"}).Client
@@ -82,7 +82,8 @@ func TestLameDucksServeAlike(t *testing.T) {
 	compareLameDucks(t, time.Hour, "PUB foo 2\r\nhi\r\nPING\r\n")
 }
 
-// After the grace period, it closes a connection without an error that would keep a library from connecting elsewhere.
+// After the grace period, a server in lame duck mode closes the connection. It sends no error that would keep a client
+// library from reconnecting to another server.
 func TestLameDucksLeaveAlike(t *testing.T) { compareLameDucks(t, 100*time.Millisecond, "") }
 
 func compareLameDucks(t *testing.T, grace time.Duration, requests string) {
@@ -149,8 +150,8 @@ func leave(t *testing.T, addr, requests string, retire func()) (told []string) {
 	}
 }
 
-// TestInfoHasFieldsThatLibrariesRead: the fields by which the Go library decides what it may do, with the same values
-// where they do not say which server it is.
+// nats.go enables features based on these fields. Their values must equal those of nats-server, except that fields
+// which identify the server or the connection need only the same type.
 func TestInfoHasFieldsThatLibrariesRead(t *testing.T) {
 	read := func(addr string) map[string]any {
 		c := dial(t, addr, strings.TrimSpace(library))

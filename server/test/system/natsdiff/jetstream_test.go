@@ -76,9 +76,9 @@ func TestManualListsTheAcceptedDifferences(t *testing.T) {
 	}
 }
 
-// TestJetStreamBehavesAlike sends random requests to both servers. It compares each answer, and the state after it.
-// Use -seed N -seeds 1 to repeat a failure, and a higher -seeds to search for one. Check which server is right: about
-// one seed in 100 meets a wrong count of nats-server after a purge.
+// The test sends random requests to both servers, and compares each response and the state after it. Use -seed N -seeds
+// 1 to repeat a failure, and a higher -seeds to search for failures. Check which server is right, because nats-server
+// reports a wrong count after a purge for about one seed in 100.
 func TestJetStreamBehavesAlike(t *testing.T) {
 	theirs, ours := startNATSWith(t, &natsd.Options{JetStream: true, StoreDir: t.TempDir()}), harness.Start(t, "--nats").Client
 	accepted := readDifferences(t)

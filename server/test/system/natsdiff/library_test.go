@@ -9,9 +9,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestLibraryGetsSameResultsFromBoth: what a library makes of a refusal hangs on its exact words. The Go one takes
-// "Permissions Violation …" for its error handler, and closes itself on "Invalid Publish Subject", which only who asked
-// to be pedantic is told.
+// Client libraries react to the exact text of an error. For example, nats.go passes "Permissions Violation …" to its
+// error handler, but closes the connection on "Invalid Publish Subject", which only pedantic clients receive.
 func TestLibraryGetsSameResultsFromBoth(t *testing.T) {
 	servers := map[string]string{
 		"nats-server": startNATS(t),

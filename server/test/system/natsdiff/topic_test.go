@@ -85,7 +85,8 @@ func TestHeadersReachOtherLibrariesUnchanged(t *testing.T) {
 	})
 }
 
-// nats-server has the same text, but may close the connection before a library has read it.
+// nats-server sends the same error text. The test does not run against it, because it may close the connection before
+// the library has read the error.
 func TestConnectionLimitErrorIsRecognizedByLibraries(t *testing.T) {
 	addr := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_CONNECTIONS=1"}).Client
 	connect(t, addr)

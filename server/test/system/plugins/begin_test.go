@@ -26,8 +26,8 @@ func client(t *testing.T, dir string, args ...string) (out string, code int) {
 	return string(b), cmd.ProcessState.ExitCode()
 }
 
-// TestANewPluginPassesItsSuite begins a plugin of each kind and does what its README says: it is built against this
-// checkout, runs the conformance suite, and is installed.
+// The test generates a plugin of each kind and follows its README, which builds the plugin against this checkout, runs
+// the conformance suite and installs the plugin.
 func TestANewPluginPassesItsSuite(t *testing.T) {
 	checkout, err := filepath.Abs(root)
 	if err != nil {
@@ -60,7 +60,7 @@ func TestANewPluginPassesItsSuite(t *testing.T) {
 	}
 }
 
-// TestPluginSkeletonMatchesExample compares what is written with the examples, which are tested by themselves.
+// The examples have their own tests, which also cover the generated files as long as both are identical.
 func TestPluginSkeletonMatchesExample(t *testing.T) {
 	for kind, name := range map[string]string{"partitioner": "prefix", "storage": "onefile", "metadata": "journal", "objects": "flat"} {
 		dir := t.TempDir()
@@ -127,7 +127,7 @@ func install(t *testing.T, args ...string) installed {
 	return i
 }
 
-// TestServerStartsInstalledPlugin installs a plugin, and another file in its place while the server runs.
+// The test also replaces the installed file while the server runs, and reloads the plugin.
 func TestServerStartsInstalledPlugin(t *testing.T) {
 	shelf := newShelf(t)
 	i := install(t, built("prefix"), "--kind", "partitioner", "--name", "prefix", "--dir", shelf.dir)

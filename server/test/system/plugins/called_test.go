@@ -41,7 +41,7 @@ func calls(t *testing.T, file string) (count, keys int) {
 	return count, keys
 }
 
-// TestKeysOfAWriteShareAPartitionerCall, whether they stand in the address or in a header.
+// The server must batch the keys both when they are in the address and when they are in a header.
 func TestKeysOfAWriteShareAPartitionerCall(t *testing.T) {
 	const records = 2000
 	file := filepath.Join(t.TempDir(), "calls")
@@ -110,7 +110,8 @@ func published(t *testing.T, s *harness.Server) map[string]bool {
 	return there
 }
 
-// TestAProducerOutlivesItsTopicsPartitioner: its records wait for the next process.
+// When the partitioner plugin is killed, pending records must wait for its next process instead of failing or being
+// retried.
 func TestAProducerOutlivesItsTopicsPartitioner(t *testing.T) {
 	s := harness.Start(t)
 	ask(t, s.Dial(), "TOPIC CREATE t partitions=5 partitioner=jump", "+OK t")

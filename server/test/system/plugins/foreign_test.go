@@ -79,8 +79,8 @@ func TestAThirdPartysPartitionerServes(t *testing.T) {
 	send(t, s.Dial(), "SEND t#anna/cart x")
 }
 
-// TestUnusableExecutablesAreReported: each fault has its name, in the answer to who needs the plugin, and in PLUGIN INFO; the
-// server and other topics go on.
+// A request that needs the plugin fails with PARTITIONER_UNAVAILABLE, and PLUGIN INFO gives the specific cause. Other
+// topics keep working.
 func TestUnusableExecutablesAreReported(t *testing.T) {
 	shelf := newShelf(t)
 	sound := func(name string) *entry { return shelf.put("partitioner", name, built("prefix"), "") }
@@ -145,7 +145,8 @@ func TestUnusableExecutablesAreReported(t *testing.T) {
 	}
 }
 
-// TestPluginProtocolMismatchIsReportedAtOnce: nobody waits for it, it is not started again and again, and another file heals it.
+// Requests do not wait for the plugin, and the server does not restart it. Replacing the file and reloading the plugin
+// fixes the error.
 func TestPluginProtocolMismatchIsReportedAtOnce(t *testing.T) {
 	for _, of := range []struct{ kind, name, create string }{
 		{"partitioner", "prefix", "TOPIC CREATE t partitioner=prefix"}, {"storage", "onefile", "TOPIC CREATE t storage=onefile"},
@@ -185,7 +186,8 @@ func TestPluginProtocolMismatchIsReportedAtOnce(t *testing.T) {
 	}
 }
 
-// TestContractViolationsAreDetected: a partitioner that breaks its contract refuses the publishes that need it, by name, and no other.
+// If a partitioner breaks its contract, the publishes that need it fail with an error that names the violation. Other
+// publishes succeed.
 func TestContractViolationsAreDetected(t *testing.T) {
 	for lie, says := range map[string]string{
 		"range": "partition 4 of 4", "count": "answers to", "unsteady": "different partitions for the same key", "error": "the moon is full",

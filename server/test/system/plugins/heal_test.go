@@ -231,7 +231,8 @@ func TestLateStartingStoreServes(t *testing.T) {
 	})
 }
 
-// TestRestoredDirectoriesAreServed: what is missing is never made anew, and asked for seldom, until it is there.
+// The server must not recreate a missing partition directory. It logs each unavailable partition once, and serves the
+// partition again when its directory is restored.
 func TestRestoredDirectoriesAreServed(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -296,8 +297,8 @@ func TestRestoredDirectoriesAreServed(t *testing.T) {
 	}
 }
 
-// TestWildcardSubscriptionReadsRecoveredPartition: of a topic that is down in part it delivers what can be read, and the rest from
-// where it would have been.
+// While some partitions of a topic are offline, the subscription delivers records from the other partitions. When a
+// partition recovers, delivery starts at the position that the subscription requested.
 func TestWildcardSubscriptionReadsRecoveredPartition(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
@@ -433,7 +434,8 @@ func TestServerStopsDuringPartitionOpenRetries(t *testing.T) {
 	back(t, k.s, "t", 0, "zero")
 }
 
-// TestLogRecoversAfterReadoptionTimeout: it takes no records meanwhile, keeps its lease, and needs nobody's help.
+// The restarted storage plugin hangs when it is asked to adopt the open logs, so their partitions go offline. They must
+// recover without an operator when the plugin responds again.
 func TestLogRecoversAfterReadoptionTimeout(t *testing.T) {
 	t.Parallel()
 	k := newSick(t)

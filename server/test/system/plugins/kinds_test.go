@@ -116,7 +116,7 @@ func TestStartSurvivesFailureOfEachMetadataCall(t *testing.T) {
 	}
 }
 
-// TestServerReportsWhyMetadataIsUnavailable: there is nothing that it could serve.
+// The server can serve nothing without its metadata plugin, so it exits with the cause.
 func TestServerReportsWhyMetadataIsUnavailable(t *testing.T) {
 	for name, test := range map[string]struct {
 		spoil func(e *entry)

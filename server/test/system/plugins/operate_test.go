@@ -17,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestHUPReportsPluginsItDoesNotReload, and what takes each over.
+// Each warning also names the action that applies the change: a plugin reload or a server restart.
 func TestHUPReportsPluginsItDoesNotReload(t *testing.T) {
 	shelf := newShelf(t)
 	e := shelf.put("partitioner", "prefix", built("prefix"), "")
@@ -195,7 +195,8 @@ func TestTheBreakerOpensAndReloadClosesIt(t *testing.T) {
 	send(t, l, "SEND t#k x")
 }
 
-// TestAStoppedPluginIsReplaced: within four seconds, where the machine is not to blame for more.
+// The server detects the stopped process by its missed heartbeats. The time until the replacement is only logged,
+// because it depends on the load of the machine.
 func TestAStoppedPluginIsReplaced(t *testing.T) {
 	s := harness.Start(t)
 	l := s.Dial()

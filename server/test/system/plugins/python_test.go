@@ -27,7 +27,7 @@ func play(t *testing.T, console *harness.Console, session string) {
 	console.Play(t, harness.Steps(t, session), strings.NewReplacer())
 }
 
-// The tour of docs/guides/plugins.md runs the suite with Debian's modules.
+// TestManualSwapsInAPythonPartitioner runs the same conformance suite with Debian's Python modules.
 func TestPythonPartitionerPassesWithModulesOfPyPI(t *testing.T) {
 	t.Parallel()
 	python, err := filepath.Abs(root + "/bin/tools/python/bin/python3")
@@ -97,7 +97,8 @@ t/1@0 disk
 	})
 }
 
-// A server also lets the kernel kill its plugins, so a shell is the parent here.
+// The parent is a shell, because a server makes the kernel kill its plugins, which would hide whether the plugin exits
+// by itself.
 func TestPythonPartitionerEndsWithItsParent(t *testing.T) {
 	t.Parallel()
 	file := harness.PythonPartitioner(t, "mine", "")

@@ -57,7 +57,7 @@ func TestSpecListsItsSections(t *testing.T) {
 
 var makeTarget = regexp.MustCompile("(?m)(?:`|^\\$ |^)make ([a-z/-]+)")
 
-// TestMakeHasTheTargetsThatPagesName asks make what it would do, without doing it.
+// The test uses make -n, so no target is built.
 func TestMakeHasTheTargetsThatPagesName(t *testing.T) {
 	t.Parallel()
 	named := map[string]bool{}

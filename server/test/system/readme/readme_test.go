@@ -322,8 +322,7 @@ func TestTheProgramWithTransactionsIsTheExample(t *testing.T) {
 	}
 }
 
-// TestOtherGoCodeIsFromAnExample compares the page's pieces of programs with the examples, which run as tests of their
-// package.
+// Each Go snippet on the page must appear in an example, because the examples run as tests of their package.
 func TestOtherGoCodeIsFromAnExample(t *testing.T) {
 	examples := strings.ReplaceAll(read(t, "clients/go/examples_test.go"), "\n\t", "\n")
 	for _, b := range blocks(t, goPage) {

@@ -20,7 +20,7 @@ import (
 
 const root = "../../../.."
 
-// TestGeneratedCodeIsFresh makes all generated code anew, as make proto does, and compares.
+// The test runs make proto into a temporary directory, and compares the output with the committed files.
 func TestGeneratedCodeIsFresh(t *testing.T) {
 	testenv.Program(t, "protoc")
 	testenv.Program(t, "make")

@@ -23,8 +23,8 @@ type listed struct {
 	ImportMap       map[string]string
 }
 
-// TestProgramsCompileForEverySystem type-checks both programs with everything below them, as the compiler would for another
-// system, where the server only says that it needs Linux. That takes seconds, where a build takes minutes unless it is cached.
+// The test type-checks both programs and their dependencies for each system, which takes seconds, whereas an uncached
+// build takes minutes. On these systems the server only reports that it needs Linux.
 func TestProgramsCompileForEverySystem(t *testing.T) {
 	t.Parallel()
 	for _, target := range []string{"darwin/amd64", "darwin/arm64", "windows/amd64", "windows/arm64"} {

@@ -15,7 +15,7 @@ import (
 // payloadMost is the largest limits.payload.
 const payloadMost = 64 << 20
 
-// What a server acknowledges can be read in every way, and so can the records behind it.
+// GET, SUB and FETCH must each return the largest record that the server accepts, and the record after it.
 func TestLargestRecordIsReadableOnEveryStore(t *testing.T) {
 	if harness.Race() {
 		t.Skip("the detector makes copies of 64 MiB take minutes")
