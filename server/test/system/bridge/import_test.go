@@ -25,7 +25,7 @@ func TestImportCopiesStreamInOrder(t *testing.T) {
 }
 
 // These streams keep a message only until it is acknowledged. The bridge is killed while it copies them.
-func TestImportAcknowledges(t *testing.T) {
+func TestImportEmptiesWorkQueueAndInterestStreams(t *testing.T) {
 	t.Parallel()
 	for _, retention := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
 		t.Run(retention.String(), func(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 )
 
 // The bridge connects to a second Trunkline server instead of a NATS server.
-func TestBridgeBetweenTrunklineServers(t *testing.T) {
+func TestBridgeImportsOnlySinglePartitionTopicsFromTrunkline(t *testing.T) {
 	t.Parallel()
 	far := (&house{t: t, trunkline: harness.Start(t)}).dial()
 	produce(t, far, "one", 0, 3000)

@@ -235,7 +235,7 @@ func TestInterruptedMeasurementIsReported(t *testing.T) {
 }
 
 // The listener accepts the connection but sends no greeting.
-func TestInterruptWhileConnecting(t *testing.T) {
+func TestInterruptWhileConnectingExitsSilently(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

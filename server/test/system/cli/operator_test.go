@@ -265,7 +265,7 @@ func TestALameDuckIsNotReady(t *testing.T) {
 }
 
 // The server restarts with a pattern in subjects.live that matches an existing topic.
-func TestLinesToATopicWhoseNameBecameLive(t *testing.T) {
+func TestPubSendsLiveMessagesWhenTopicNameBecomesLive(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "t.yaml")
 	write(t, file, "log: {level: info}\n")

@@ -126,7 +126,7 @@ func spoil(t *testing.T) func(path string) {
 }
 
 // The directory fails twice, because the second failure takes it offline.
-func TestOfflineDirectoryIsReportedAtOnce(t *testing.T) {
+func TestOfflineDirectoryRefusesPublishAndCreate(t *testing.T) {
 	s := harness.Start(t)
 	l := s.Dial()
 	for _, topic := range []string{"a", "b", "c"} {

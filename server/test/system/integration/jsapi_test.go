@@ -18,7 +18,7 @@ import (
 )
 
 // The older JetStream API of nats.go uses push consumers by default.
-func TestOlderJetStreamAPI(t *testing.T) {
+func TestOlderJetStreamAPIReceivesAllMessagesInOrder(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	nc := connectNATS(t, s)

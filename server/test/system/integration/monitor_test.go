@@ -77,7 +77,7 @@ func TestMetricsKeepTheirNames(t *testing.T) {
 }
 
 // These are the fields that nats-top, Telegraf and prometheus-nats-exporter read.
-func TestMonitoringPagesOfNATS(t *testing.T) {
+func TestMonitoringPagesHaveFieldsThatNATSToolsRead(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	nc := connectNATS(t, s)
