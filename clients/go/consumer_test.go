@@ -193,7 +193,7 @@ func TestSeekPauseAndResume(t *testing.T) {
 	}
 }
 
-// TestSeekEndsALongPoll would wait for the poll's end otherwise.
+// Otherwise the records at the new position would arrive only after the pending FETCH has waited for a minute.
 func TestSeekEndsALongPoll(t *testing.T) {
 	_, c := fake(t, nil)
 	fill(t, c, "t", 1, span{0, 10})
@@ -245,7 +245,8 @@ func TestConsumerReportsDeletedTopicAndReadsRecreatedOne(t *testing.T) {
 	}
 }
 
-// TestConsumerReadsSilentlyRecreatedTopicFromStart: it was deleted and filled again while nothing was asked of it.
+// The topic is deleted and created again while the consumer has no FETCH in flight, so the server cannot report the
+// deletion.
 func TestConsumerReadsSilentlyRecreatedTopicFromStart(t *testing.T) {
 	for name, now := range map[string]int{"shorter": 3, "longer": 20} {
 		t.Run(name, func(t *testing.T) {
@@ -284,7 +285,7 @@ func TestConsumerReadsSilentlyRecreatedTopicFromStart(t *testing.T) {
 	}
 }
 
-// TestSeekToEndStopsConsumerThatReadsUntilLatest, also one that waits.
+// Poll is already blocked on a paused topic when Seek is called.
 func TestSeekToEndStopsConsumerThatReadsUntilLatest(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)

@@ -48,7 +48,7 @@ func behindGate(t *testing.T) (*gate, *tlfake.Server, *Client) {
 	return g, s, c
 }
 
-// TestSeveralBatchesOfAPartitionAreInFlight, but not more than the server can have ready.
+// The responses are held back, so the producer must send exactly inFlightMax batches and then wait.
 func TestSeveralBatchesOfAPartitionAreInFlight(t *testing.T) {
 	g, s, c := behindGate(t)
 	ctx := longContext(t)
@@ -95,8 +95,8 @@ func TestSeveralBatchesOfAPartitionAreInFlight(t *testing.T) {
 	}
 }
 
-// TestOrderSurvivesFailuresAmongSeveralBatches: records are there in their order, also those that are there a second time, and
-// those whose failure was definite are there once.
+// Records must be stored in order, and so must their duplicates. A record whose failed attempt was not written must be
+// stored only once.
 func TestOrderSurvivesFailuresAmongSeveralBatches(t *testing.T) {
 	for name, test := range map[string]struct {
 		fail func(s *tlfake.Server)
@@ -160,7 +160,7 @@ func TestOrderSurvivesFailuresAmongSeveralBatches(t *testing.T) {
 	}
 }
 
-// TestBatchesAfterUnknownOutcomeAreWritten where that one is handed to the caller instead of being sent again.
+// With RetryUnknown(false), the batch with the unknown outcome is reported to the caller instead of being retried.
 func TestBatchesAfterUnknownOutcomeAreWritten(t *testing.T) {
 	g, s, c := behindGate(t)
 	ctx := longContext(t)
@@ -191,7 +191,7 @@ func TestBatchesAfterUnknownOutcomeAreWritten(t *testing.T) {
 	}
 }
 
-// TestBatchesAfterFailureAreSentWithRetryDisabled: the server has not tried it.
+// The server did not try to write the batches after the failed batch, so sending them again does not count as a retry.
 func TestBatchesAfterFailureAreSentWithRetryDisabled(t *testing.T) {
 	for code, failed := range map[errcode.Code]int{errcode.StorageUnavailable: 1, errcode.PlanStale: 0} {
 		t.Run(string(code), func(t *testing.T) {

@@ -423,8 +423,8 @@ func TestGroupConsumerSurvivesRestartsOfTheServer(t *testing.T) {
 	}
 }
 
-// TestGroupConsumerStopsWhenItsSessionMayHaveExpired holds everything that the server sends. The consumer still has records,
-// but other members may have its partitions.
+// The test holds back everything that the server sends. The consumer must not return its buffered records, because
+// other members may own its partitions by now.
 func TestGroupConsumerStopsWhenItsSessionMayHaveExpired(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		g, c, direct := gated(t)

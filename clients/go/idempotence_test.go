@@ -117,8 +117,7 @@ func TestFailedRequestForProducerIDLeavesNoUnknownOutcome(t *testing.T) {
 	}
 }
 
-// TestProducerStoresNoRecordTwiceUnderRandomFaults keeps several batches in flight, some of which fail for good, while
-// the topic grows.
+// Several batches are in flight while partitions are added, and some batches fail permanently.
 func TestProducerStoresNoRecordTwiceUnderRandomFaults(t *testing.T) {
 	seed := rand.Uint64()
 	t.Log("seed", seed)

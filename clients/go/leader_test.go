@@ -183,8 +183,7 @@ func checkOffsets(t *testing.T, all []Record) {
 	}
 }
 
-// TestClientUsesForwardingForUnreachableLeaders uses networks in which only the address given to Dial leads to its
-// broker.
+// Only the address given to Dial works. The other addresses refuse the connection, hang, or lead to the wrong broker.
 func TestClientUsesForwardingForUnreachableLeaders(t *testing.T) {
 	var dialer net.Dialer
 	for name, elsewhere := range map[string]func(ctx context.Context, home string) (net.Conn, error){
@@ -224,7 +223,8 @@ func TestClientUsesForwardingForUnreachableLeaders(t *testing.T) {
 	}
 }
 
-// Without the list of brokers, the producer would keep its links to the silent ones.
+// The placement must list the brokers even if only one is left. Otherwise the producer would keep its links to brokers
+// that no longer respond.
 func TestProducerGetsPlacementFromTheLastBroker(t *testing.T) {
 	s, c := fake(t, []tlfake.Option{tlfake.WithBrokers(2)})
 	if err := c.CreateTopic(longContext(t), "t", TopicConfig{Partitions: 1}); err != nil {

@@ -61,7 +61,8 @@ func (c *heldConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// TestAbandonedBatchIsNotOverwritten while the link still writes it from where it lies: its memory goes to no other batch.
+// The batch times out while the link is still writing it to the socket, so its buffer must not be reused for another
+// batch.
 func TestAbandonedBatchIsNotOverwritten(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		g := newWriteGate()
@@ -107,7 +108,7 @@ func TestAbandonedBatchIsNotOverwritten(t *testing.T) {
 	})
 }
 
-// TestNextBatchIsSentBeforeCallbacksOfAcknowledgedBatch: the server need not wait for what callers do with an outcome.
+// A slow completion callback must not leave the server idle.
 func TestNextBatchIsSentBeforeCallbacksOfAcknowledgedBatch(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)

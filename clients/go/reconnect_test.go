@@ -40,7 +40,7 @@ func TestClientContinuesAtAnotherBroker(t *testing.T) {
 	}
 }
 
-// TestClientAvoidsAddressOfAnotherCluster has a server of another cluster at the address of broker 2.
+// A server of another cluster listens at the address of broker 2. The client must send nothing to it.
 func TestClientAvoidsAddressOfAnotherCluster(t *testing.T) {
 	var home atomic.Pointer[string]
 	var foreign atomic.Int64 // connections to the other cluster

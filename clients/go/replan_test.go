@@ -34,7 +34,7 @@ func TestRecordIsRetriedUntilTimeout(t *testing.T) {
 	})
 }
 
-// TestTimedOutRecordIsNotSent: the one before it in its partition took all of its time.
+// The callback of the previous record blocks the partition until the second record has timed out.
 func TestTimedOutRecordIsNotSent(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		s, c := fake(t, nil)
@@ -64,7 +64,7 @@ func TestTimedOutRecordIsNotSent(t *testing.T) {
 	})
 }
 
-// TestRecordWithoutPlanIsRetriedUntilTimeout, where the plan cannot be had.
+// The producer's plan is stale, and every METADATA request for the new plan fails.
 func TestRecordWithoutPlanIsRetriedUntilTimeout(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		s, c := fake(t, nil)
@@ -107,7 +107,7 @@ func keyOf(t *testing.T, id PartitionID, n int32) string {
 	}
 }
 
-// TestTopicRecreatedWithFewerPartitionsLosesNoRecord: what waited for a partition that there is no more goes where it belongs now.
+// A record is pending for a partition that no longer exists, so the producer must partition it again.
 func TestTopicRecreatedWithFewerPartitionsLosesNoRecord(t *testing.T) {
 	tried := make(chan struct{}, 1_000_000)
 	s, c := fake(t, nil, WithHooks(Hooks{Retried: func(Retried) { tried <- struct{}{} }}))
@@ -139,7 +139,8 @@ func TestTopicRecreatedWithFewerPartitionsLosesNoRecord(t *testing.T) {
 	}
 }
 
-// TestTopicRecreatedWithMorePartitionsIsDetected: its plan begins above that of the old one, so that the first record is refused.
+// The new topic's plan has a higher version than the old topic's plan, so the server rejects the first batch with
+// PLAN_STALE.
 func TestTopicRecreatedWithMorePartitionsIsDetected(t *testing.T) {
 	stale := make(chan struct{}, 10)
 	_, c := fake(t, nil, WithHooks(Hooks{Retried: func(r Retried) {
@@ -166,7 +167,7 @@ func TestTopicRecreatedWithMorePartitionsIsDetected(t *testing.T) {
 	}
 }
 
-// TestBatchesShrinkToTopicLimit lowers the limit after the producer has requested it.
+// The test lowers message.bytes after the producer has cached the old limit.
 func TestBatchesShrinkToTopicLimit(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)

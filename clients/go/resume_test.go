@@ -92,7 +92,7 @@ func TestSubscriptionResumesAfterReconnect(t *testing.T) {
 	}
 }
 
-// TestSubscriptionReadsRecordsPublishedWhileDisconnected has the server hang up on it until records have come.
+// The subscription has received no record before the disconnect, and a partition is added before it reconnects.
 func TestSubscriptionReadsRecordsPublishedWhileDisconnected(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
@@ -368,8 +368,8 @@ const oneTopic = `{"topics":[{"name":"a","id":"00"}]}`
 // data is the script of an answer in JSON.
 func data(s string) string { return fmt.Sprintf("< DATA %d\n< %s\n", len(s), s) }
 
-// TestSubscriptionFollowsTruncatedLog has the server say that a log is shorter than what was delivered, as after a disk
-// failed: what is written there since is new.
+// The server reports that delivered records were truncated, as after a disk failure. The records that reuse their
+// offsets are new, and must not be dropped as duplicates.
 func TestSubscriptionFollowsTruncatedLog(t *testing.T) {
 	at := func(o int, body string) string { return hmsg("a/0@"+strconv.Itoa(o), "1", body) }
 	c, err := Dial(testContext(t), scripted.Start(t, hello, hello+"> METADATA a\n> OFFSETS a\n> SUB a 1\n"+
@@ -392,7 +392,7 @@ func TestSubscriptionFollowsTruncatedLog(t *testing.T) {
 	}
 }
 
-// TestAPatternKeepsItsOtherTopicsWhenOneIsDeleted: what another topic got while the connection was away is not lost with it.
+// After one topic is deleted, the subscription must still resume the other topic at its last offset when it reconnects.
 func TestAPatternKeepsItsOtherTopicsWhenOneIsDeleted(t *testing.T) {
 	s, c := fake(t, nil)
 	ctx := longContext(t)
@@ -422,8 +422,8 @@ func TestAPatternKeepsItsOtherTopicsWhenOneIsDeleted(t *testing.T) {
 	})
 }
 
-// TestPartitionAddedWhileDisconnectedIsReadFromStart: its records come by the new subscription before it is known that it has
-// others.
+// The resumed subscription delivers a record of the new partition before the client has found out that the partition
+// has earlier records.
 func TestPartitionAddedWhileDisconnectedIsReadFromStart(t *testing.T) {
 	const before = `{"partitions":[{"partition":0,"offset":1,"log_start":0,"high_watermark":1}]}`
 	const after = `{"partitions":[{"partition":0,"offset":1,"log_start":0,"high_watermark":1},{"partition":1,"offset":2,"log_start":0,"high_watermark":2}]}`

@@ -90,8 +90,8 @@ func TestReusedRecordIsValidUntilNextRecord(t *testing.T) {
 	}
 }
 
-// TestReusedRecordsCostNoMemory reads more than is ever there at a time. A pool loses some of what it is given, with -race a
-// quarter, and the fake server is in this process: so it is compared with what the same costs without.
+// The test reads much more than the prefetch buffer holds. It compares runs with and without ReuseRecords, because the
+// fake server allocates in the same process, and because sync.Pool drops some buffers (a quarter with -race).
 func TestReusedRecordsCostNoMemory(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)
@@ -155,7 +155,7 @@ func TestClonedRecordSurvivesBufferReuse(t *testing.T) {
 	}
 }
 
-// TestTheFirstRecordsDoNotWaitForMegabytes: a consumer asks for little first, and for more as long as there is so much.
+// A consumer starts with a small fetch, and increases the size as long as the responses are full.
 func TestTheFirstRecordsDoNotWaitForMegabytes(t *testing.T) {
 	var sizes []int
 	_, c := fake(t, nil, WithHooks(Hooks{Fetched: func(f Fetched) { sizes = append(sizes, f.Bytes) }}))

@@ -203,8 +203,8 @@ func TestIterationEndsWithItsContextAndCanResume(t *testing.T) {
 	}
 }
 
-// TestSlowConsumerLosesNothing delivers far more than is buffered to a consumer that comes an hour late: a server that is
-// held back is not a silent one.
+// The server sends far more than the client buffers, and the application starts to read an hour later. The client must
+// not mistake this backpressure for an unresponsive server.
 func TestSlowConsumerLosesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const records = 20_000

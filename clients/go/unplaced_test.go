@@ -123,7 +123,7 @@ func stored(t *testing.T, c *Client) int {
 	return int(n)
 }
 
-// TestServerPartitionedBatchesArePipelined, but for so many that what is produced meanwhile is gathered.
+// At most unplacedMax batches are in flight. Records that are produced at this limit are collected in one batch.
 func TestServerPartitionedBatchesArePipelined(t *testing.T) {
 	g, c, free := gated(t)
 	last := 0 // number of records in the last batch
@@ -197,8 +197,8 @@ func TestClosingLeavesNoRecordWithoutItsResult(t *testing.T) {
 	}
 }
 
-// TestServerPartitionedRecordsSurviveFaults: they are stored once where nothing has an unknown outcome, and then in the
-// order of their keys where nothing had to be sent again.
+// Each record must be stored exactly once, unless an unknown outcome is retried. The order per key must hold if nothing
+// is retried.
 func TestServerPartitionedRecordsSurviveFaults(t *testing.T) {
 	const records, keys = 5000, 50
 	for name, tt := range map[string]struct {
@@ -299,7 +299,7 @@ func TestServerPartitionedRecordIsRetriedUntilTimeout(t *testing.T) {
 	})
 }
 
-// TestARecordThatCannotBeSentFailsAlone, and what was produced behind it stays in order.
+// One record exceeds the payload limit. The records after it must be stored in order.
 func TestARecordThatCannotBeSentFailsAlone(t *testing.T) {
 	const records, large = 2000, 777
 	_, c := fake(t, []tlfake.Option{tlfake.WithMaxPayload(4096)})

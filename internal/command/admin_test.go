@@ -70,7 +70,7 @@ func TestParseAdminSeparatesPartitionsFromSettings(t *testing.T) {
 	}
 }
 
-// Another broker parses the words of a forwarded request.
+// A request is forwarded to another broker as words, so request.Words must return the command that was parsed.
 func TestWordsOfARequestAreItsCommand(t *testing.T) {
 	for _, text := range []string{
 		"TOPIC CREATE a partitions=2 sync=never", "TOPIC ALTER a partitions=3 accept_reorder=true", "TOPIC TRIM a/1@5", "TOPIC COMPACT a", "TOPIC DELETE a",

@@ -297,7 +297,8 @@ func TestChooseSpreadsEvenlyAroundBlockedMembers(t *testing.T) {
 	}
 }
 
-// A member with a short window gets more records as long as it runs out of them.
+// A short window doubles each time the member runs out of records, and shrinks to shortMin while the member always has
+// a record left.
 func TestShortWindowFollowsTheMember(t *testing.T) {
 	c := Consumers{InFlightMax: 1000, Short: true}
 	c.Add(1)

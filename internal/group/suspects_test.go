@@ -282,7 +282,8 @@ func TestRetriedRestoresDelaysAndSuspects(t *testing.T) {
 	next.want(t)
 }
 
-// A suspect among the other records would be offered while no member can take it, and the caller would spin.
+// If a suspect record stayed among the other records, Again would return it while no member can receive it, and the
+// caller would spin.
 func TestWaitingSuspectsAreSetApartWhenMaxDeliverIsAdded(t *testing.T) {
 	now, rules := time.Unix(1, 0), Rules{Explicit: true, AckWait: time.Minute}
 	members := &Consumers{InFlightMax: 10}

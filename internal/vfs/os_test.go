@@ -152,7 +152,7 @@ func TestCallsOnClosedFileFail(t *testing.T) {
 	}
 }
 
-// TestCloseIsSafeDuringConcurrentCalls closes files under writers: a writer may meet fs.ErrClosed and never another file.
+// A concurrent write may fail with fs.ErrClosed, but must never reach another file that reuses the descriptor.
 func TestCloseIsSafeDuringConcurrentCalls(t *testing.T) {
 	dir := t.TempDir()
 	victim := create(t, filepath.Join(dir, "victim"))

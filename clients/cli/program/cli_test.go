@@ -397,7 +397,7 @@ func TestPublishLines(t *testing.T) {
 	}
 }
 
-// TestPublishLinesStaysWithinServerLimit: what a batch has around a record must not make it too large for the server.
+// The line fits the server's payload limit only without the overhead of a batch, so it must be sent with PUB.
 func TestPublishLinesStaysWithinServerLimit(t *testing.T) {
 	known := "> METADATA one\n" + data(`{"topics":[{"topic":"one","plan":{"version":1,"kind":"murmur2",`+
 		`"partitions":1},"settings":{"message.bytes":1048576},"partitions":[{"partition":0}]}]}`)

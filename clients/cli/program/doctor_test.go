@@ -17,7 +17,8 @@ import (
 var alone = "> CLUSTER INFO\n" +
 	data(`{"cluster":"c","controller":null,"level":0,"brokers":[{"id":1,"host":"127.0.0.1","port":1,"state":"running","partitions":0}],"offline":[]}`)
 
-// TestDoctorRequestsHTTPAddressOfServer: where it says, as that is seen from here, and nowhere else.
+// doctor requests only the HTTP address that the server advertises, and replaces a wildcard host with the host that the
+// client connected to.
 func TestDoctorRequestsHTTPAddressOfServer(t *testing.T) {
 	ready := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/readyz" {
@@ -66,7 +67,7 @@ func TestDoctorRequestsHTTPAddressOfServer(t *testing.T) {
 	}
 }
 
-// TestOnlyServersOwnHTTPPortIsRecognized, and no other web server's.
+// Only the exact response "ok\n" identifies a Trunkline server, so that other web servers are not mistaken for it.
 func TestOnlyServersOwnHTTPPortIsRecognized(t *testing.T) {
 	for text, want := range map[string]bool{"ok\n": true, "ok": false, "ok\nand more": false, "<html>": false} {
 		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) }))
@@ -78,7 +79,7 @@ func TestOnlyServersOwnHTTPPortIsRecognized(t *testing.T) {
 	}
 }
 
-// TestDoctorReportsAnOfflinePartitionOnce: the check of the cluster names its broker.
+// The cluster check already reports the partition with its broker, so the topics check must not repeat it.
 func TestDoctorReportsAnOfflinePartitionOnce(t *testing.T) {
 	t.Chdir(t.TempDir()) // where no data directory is
 	const topic = `{"name":"t","partitions":[{"partition":0,"leader":2,"state":"down",` +

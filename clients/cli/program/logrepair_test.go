@@ -173,7 +173,7 @@ func TestLogRepair(t *testing.T) {
 	}
 }
 
-// TestLogRepairReusesNoAcknowledgedOffset: no offset that was acknowledged is given to another record.
+// The tail of the log is missing, so only the recovery point checkpoint shows which offsets were acknowledged.
 func TestLogRepairReusesNoAcknowledgedOffset(t *testing.T) {
 	dir, starts := logOnDisk(t)
 	if err := os.Remove(filepath.Join(dir, kafkalog.SegmentName(46))); err != nil {
@@ -197,7 +197,8 @@ func TestLogRepairReusesNoAcknowledgedOffset(t *testing.T) {
 	}
 }
 
-// TestLogRepairIgnoresBatchesInsideValues damages the length of a batch whose record holds batches, as a mirror's may.
+// The test corrupts the length of a batch whose record value contains encoded batches. The search for the next intact
+// batch must not accept these inner batches.
 func TestLogRepairIgnoresBatchesInsideValues(t *testing.T) {
 	batch := func(base record.Offset, value string) string {
 		var b record.Builder
@@ -231,7 +232,7 @@ func TestLogRepairIgnoresBatchesInsideValues(t *testing.T) {
 	}
 }
 
-// TestLogRepairHandlesPreviouslyRepairedLog: what was repaired or adopted once has gaps, and is damaged again at its end.
+// A log that was repaired or adopted may have gaps in its offsets. A missing tail must still be reported as lost.
 func TestLogRepairHandlesPreviouslyRepairedLog(t *testing.T) {
 	dir, starts := logOnDisk(t)
 	write(t, dir, kafkalog.AdoptedBelowName, kafkalog.AppendAdoptedBelow(nil, 46))
@@ -255,7 +256,7 @@ func TestLogRepairHandlesPreviouslyRepairedLog(t *testing.T) {
 	}
 }
 
-// TestLogRepairLeavesGapsBeyondIndexRange: a lost range that reaches farther than a segment may.
+// The lost range has more offsets than one segment can span.
 func TestLogRepairLeavesGapsBeyondIndexRange(t *testing.T) {
 	dir, _ := logOnDisk(t)
 	const far = 3_000_000_000
@@ -275,7 +276,8 @@ func TestLogRepairLeavesGapsBeyondIndexRange(t *testing.T) {
 	}
 }
 
-// TestLogRepairOfACompactedLog: where records may be missing is told by a file, which may be damaged, or by the user.
+// Gaps are allowed if the user passes --compacted, or if the log has the marker file of an adopted log, even a damaged
+// file.
 func TestLogRepairOfACompactedLog(t *testing.T) {
 	for name, args := range map[string][]string{"the file is damaged": nil, "by the flag": {"--compacted"}} {
 		dir, starts := logOnDisk(t)

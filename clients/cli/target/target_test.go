@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 )
 
-// TestResolveChoosesLogin has files p and t with a password and a token, and the selected context saved.
+// In every case, the file p contains a password, the file t contains a token, and the context "saved" is selected.
 func TestResolveChoosesLogin(t *testing.T) {
 	const saved = `,"user":"ann","pass":"of ann"`
 	for _, c := range []struct{ name, flags, env, want, refusal string }{

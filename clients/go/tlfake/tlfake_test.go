@@ -277,7 +277,7 @@ func TestOptionsSetPartitionsAndMaxPayload(t *testing.T) {
 	}
 }
 
-// TestCloseEndsConnectionsThatWait has one that says nothing and one in a long poll.
+// One connection has sent no complete command, one is in a long poll, and one has a subscription.
 func TestCloseEndsConnectionsThatWait(t *testing.T) {
 	s, err := tlfake.New()
 	if err != nil {

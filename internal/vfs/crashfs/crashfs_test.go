@@ -388,7 +388,6 @@ func TestCrashCanFollowEveryCall(t *testing.T) {
 	}
 }
 
-// TestCallsMatchRealFileSystem runs the same calls here and on the machine's file system and compares the answers.
 func TestCallsMatchRealFileSystem(t *testing.T) {
 	machines, ours := answers(t, vfs.OS(), t.TempDir()), answers(t, crashfs.New(crashfs.Options{}), "/")
 	if machines != ours {

@@ -114,8 +114,8 @@ func TestAheadMakesOnePartitionerCallPerWrite(t *testing.T) {
 	}
 }
 
-// TestAheadReturnsResultsWhileAnotherCallIsPending: two questions are out at once, and nobody waits for the second one's answer but who
-// takes of it.
+// Two partitioner calls are in flight concurrently, and a third has not started. Choose must wait only for the call
+// that contains its key.
 func TestAheadReturnsResultsWhileAnotherCallIsPending(t *testing.T) {
 	const n = 100
 	var both sync.WaitGroup

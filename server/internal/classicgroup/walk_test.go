@@ -159,7 +159,8 @@ func (w *walk) disturb() {
 	w.deliver()
 }
 
-// Each request gets one answer, assignments are stored before clients get them, and the group settles after any faults.
+// Each request must get one response, assignments must be stored before clients receive them, and the group must become
+// stable after the faults stop.
 func TestRandomWalksKeepGroupInvariants(t *testing.T) {
 	for seed := range uint64(*walks) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {

@@ -8,7 +8,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// A full disk can refuse the start positions and accept the shorter entry of Confirm.
+// A full disk can reject the entry with the start positions but accept the shorter entry that Confirm writes, so a
+// successful Confirm is not enough.
 func TestSubscriptionIsRefusedWhileItsStartIsNotStored(t *testing.T) {
 	for _, failure := range []*errcode.Error{nil, errcode.New(errcode.StorageFull, "the disk is full", "")} {
 		g, err := stalledCoordinator(t).groups.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})

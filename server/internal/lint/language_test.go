@@ -30,7 +30,7 @@ func TestSourceAndPagesFollowLanguageRules(t *testing.T) {
 	judge(t, []string{ruleLanguage, ruleWidth, ruleCited}, append(language(tree(t), pages), prose(pages)...))
 }
 
-// The pages for contributors and the package comments name a source file by the end of its path.
+// ARCHITECTURE.md, CONTRIBUTING.md and the package comments may name a source file by a suffix of its path.
 func TestSourceFilesOnThePagesExist(t *testing.T) {
 	pages, files := markdown(t), tree(t)
 	texts := map[string]string{"ARCHITECTURE.md": pages["server/ARCHITECTURE.md"], "CONTRIBUTING.md": pages["CONTRIBUTING.md"]}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestRulesReportViolations gives each rule a source that breaks it, so that a rule that has gone blind is noticed.
+// Each rule gets a source file that violates it, so that the test fails if a rule stops detecting violations.
 func TestRulesReportViolations(t *testing.T) {
 	lines := func(n int) string { return strings.Repeat("\t_ = 0\n", n) }
 	members := func(n int, format string) string {

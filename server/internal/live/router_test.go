@@ -240,7 +240,6 @@ func naive(pattern, subject []string) bool {
 	return len(pattern) == len(subject)
 }
 
-// TestRouterAgreesWithAModel runs random scripts on a router and on the model.
 func TestRouterAgreesWithAModel(t *testing.T) {
 	for seed := range uint64(200) {
 		runScript(t, rand.New(rand.NewPCG(seed, 1)))

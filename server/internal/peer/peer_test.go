@@ -200,8 +200,8 @@ func TestCloseEndsConnectionBeingEstablished(t *testing.T) {
 	task.Wait()
 }
 
-// TestEarlierConnectionIsRefused: a connection that has ended during the handshake may carry requests that must not be
-// carried out after later ones.
+// The first connection completes its handshake only after a newer connection is in use. Its requests must not be
+// executed after the requests of the newer connection.
 func TestEarlierConnectionIsRefused(t *testing.T) {
 	served := make(chan string, 10)
 	a, b := start(t, 1, "secret", nil), start(t, 2, "secret", func(o *Options) {

@@ -80,7 +80,8 @@ func TestLogBelowACommittedOffsetDoesNotLead(t *testing.T) {
 	}
 }
 
-// A work queue is trimmed all the time, and the saved high watermarks are seconds old.
+// A work queue is trimmed continuously, and the saved high watermarks are seconds old, so the other replica's log may
+// start at any offset.
 func TestRestoredLogDoesNotLeadWhereverAnotherIsTrimmed(t *testing.T) {
 	own := description{Broker: 1, LastEpoch: 7, Start: 94, LastEpochStart: 94, PriorEpoch: -1, HighWatermark: 94, End: 96, IntactStart: true}
 	a := replica.Assignment{Unclean: 3, InSync: []replica.Incarnation{{Broker: 1, Number: 1}, {Broker: 3, Number: 1}}}

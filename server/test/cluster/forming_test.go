@@ -111,7 +111,8 @@ func TestKafkaClientRetriesCreateTopicsUntilClusterHasFormed(t *testing.T) {
 	})
 }
 
-// Only a server that had topics before it founded the cluster has jobs and a stream during the wait.
+// The first broker already has topics when the cluster starts to form, because otherwise there would be no job and no
+// stream during the wait for the other brokers.
 func TestDeadLettersAndImportsWaitForANewCluster(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Brokers: 1})

@@ -78,7 +78,8 @@ func TestGivenUpBrokerStopsWhenItReachesABrokerOrTheStore(t *testing.T) {
 	})
 }
 
-// With voters, given-up brokers may keep a working store. The simulation has one store, so the test writes the dismissal.
+// In a cluster with voters, a dismissed broker may still reach a working metadata store. The simulation has only one
+// store, so the test writes the dismissal itself.
 func TestGivenUpBrokerWithAWorkingStoreNeitherHandsOverNorReturns(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{})

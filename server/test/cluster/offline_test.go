@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
-// TestSubscriptionReadsOtherPartitionsWhileBrokerIsDown also ends the broker to which the client is connected.
+// The test also kills the broker to which the client is connected.
 func TestSubscriptionReadsOtherPartitionsWhileBrokerIsDown(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(3)).Brokers

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// The partitions write large batches from the memory of their requests, which is used again afterwards.
+// Partitions write large batches directly from the request buffers, which are reused afterwards.
 func TestBulkRequestsAreStoredIntact(t *testing.T) {
 	t.Parallel()
 	s := start(t)

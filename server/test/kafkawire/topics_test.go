@@ -200,7 +200,7 @@ func TestConfigsRoundTrip(t *testing.T) {
 	}
 }
 
-// Without the configuration, so little work waits for a minute.
+// Without max.compaction.lag.ms, the cleaner would wait for a minute before it compacts so few records.
 func TestMaxCompactionLagStartsTheCleaner(t *testing.T) {
 	s := start(t)
 	succeed(t, s.Kafka, kafkaconn.CreateTopic("t", 1, 1, "cleanup.policy=compact", "max.compaction.lag.ms=1"))

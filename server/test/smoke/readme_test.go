@@ -13,7 +13,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// The examples from the bridge on need further servers, so system/readme and system/cluster run them.
+// The test stops at the bridge example. That example and the later examples need more servers, so system/readme and
+// system/cluster run them.
 func TestReadmeExamplesWorkOnOneServer(t *testing.T) {
 	t.Parallel()
 	server := harness.Start(t)

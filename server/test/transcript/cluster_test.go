@@ -21,8 +21,8 @@ var single = map[string]string{
 	"SPEC.md/Moves a":             "it has no cluster",
 }
 
-// TestRecordedSessionsInACluster replays sessions at a broker that leads none of their first partitions: those are on
-// the broker that was started first.
+// By default, the sessions are replayed at the second broker. The first partition of each topic is on the first broker,
+// so its requests are forwarded.
 func TestRecordedSessionsInACluster(t *testing.T) {
 	count, at := 2, []int{1}
 	if *everywhere {

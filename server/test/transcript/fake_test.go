@@ -29,7 +29,7 @@ var fakeSessions = []string{
 	"netcat.md/Publish and read c", "netcat.md/Check the result a", "nats-compatibility.md/Typing the protocol a",
 }
 
-// TestTheFakeServerPassesTheSameSessions replays what the real one is held to.
+// The test replays against tlfake the sessions in fakeSessions, which the real server must pass too.
 func TestTheFakeServerPassesTheSameSessions(t *testing.T) {
 	all := sessions(t)
 	for _, name := range fakeSessions {

@@ -10,7 +10,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// A client that speaks first gets an HTTP response that nothing stands before, which is what browsers and curl show.
+// If the request arrives before the server has sent its greeting, the server sends only an HTTP response, so that
+// browsers and curl can show the error.
 func TestHTTPRequestIsAnsweredAndNotExecuted(t *testing.T) {
 	s := harness.Start(t)
 	client := http.Client{Timeout: harness.Patience, Transport: &http.Transport{DisableKeepAlives: true}}

@@ -24,7 +24,6 @@ func section(t *testing.T, page, heading string) string {
 	return text
 }
 
-// TestSpecUsesOnlyDefinedErrorCodes finds codes that were misspelt or do not exist.
 func TestSpecUsesOnlyDefinedErrorCodes(t *testing.T) {
 	for _, m := range regexp.MustCompile(`-ERR (?:ASYNC )?([A-Z]+_[A-Z_]+) '`).FindAllStringSubmatch(spec(t), -1) {
 		if _, ok := errcode.Lookup(errcode.Code(m[1])); !ok {

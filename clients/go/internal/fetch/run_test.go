@@ -93,7 +93,7 @@ func readBody(r *requester, conn *slowConn, size int) error {
 	return r.readBatch()
 }
 
-// TestReadBatchAcceptsSlowBody: the time limit starts again with each read.
+// The timeout applies to each read from the connection, not to the whole body.
 func TestReadBatchAcceptsSlowBody(t *testing.T) {
 	r, body := stoppedRequester(0), batches(3)
 	if err := readBody(r, &slowConn{rest: body}, len(body)); err != nil {

@@ -52,8 +52,8 @@ func newTestProducer(topic *Topic) *Producer {
 	return New(host{topic}, session, shared, Options{BufferBytes: 1 << 20, BatchBytes: 1 << 20, MetadataAge: time.Hour})
 }
 
-// TestChainOnNewLinkWaitsForAnswersOnOldLink covers a batch whose delivery time ended before its answer. The server may
-// still write that batch, so the next one must not be sent to another broker yet.
+// A batch has timed out before its response arrived. The old leader may still write that batch, so the next batch must
+// not be sent to the new leader yet.
 func TestChainOnNewLinkWaitsForAnswersOnOldLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one, two := link.Broker{Cluster: "c", ID: 1, Address: "one"}, link.Broker{Cluster: "c", ID: 2, Address: "two"}

@@ -210,7 +210,7 @@ func TestTopicDeletedForgetsOnlyThatTopicOfAWildcard(t *testing.T) {
 	o.expect("subscribed <nil>")
 }
 
-// TestTopicDeletedKeepsPositionsInTheNewTopic has the new topic deliver a record before its id is known.
+// A record of the recreated topic is delivered before the client has the topic's new id.
 func TestTopicDeletedKeepsPositionsInTheNewTopic(t *testing.T) {
 	r, o := wildcard(t)
 	check(t, delivered(r, MainSID, "a.b/1", 3), 3)
@@ -249,8 +249,8 @@ func TestResumeAcceptsTopicThatIsCreatedLater(t *testing.T) {
 	check(t, delivered(r, MainSID, "a.b/0", 0, 1), 0, 1)
 }
 
-// TestTopicDeletedIsReportedOnceWhileCatchingUp: two subscriptions report the deletion, and records of the old topic
-// may follow.
+// Both the main subscription and the catch-up subscription report the deletion, and records of the old topic may still
+// follow.
 func TestTopicDeletedIsReportedOnceWhileCatchingUp(t *testing.T) {
 	for name, missed := range map[string][]record.Offset{
 		"records are missing": {5},
@@ -286,8 +286,8 @@ func TestTopicDeletedIsReportedOnceWhileCatchingUp(t *testing.T) {
 	}
 }
 
-// TestResumeIgnoresAnswersAfterRefusedSubscription: a topic must not be forgotten before the main subscription waits
-// for it.
+// A deleted topic must stay tracked until the main subscription is accepted, or the records of a recreated topic would
+// be missed.
 func TestResumeIgnoresAnswersAfterRefusedSubscription(t *testing.T) {
 	r, o := wildcard(t)
 	r.Lost()

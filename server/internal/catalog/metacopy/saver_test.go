@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
-// The saver does not run, so no watcher advances the mark before the change is read.
+// The saver's loop is not started, so no watcher advances the copy's position before the change is read.
 func TestCopyWithAChangeIsAheadOfAStoreWithoutIt(t *testing.T) {
 	ctx, quiet := t.Context(), slog.New(slog.DiscardHandler)
 	must := func(err error) {

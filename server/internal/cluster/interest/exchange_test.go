@@ -130,7 +130,8 @@ func TestQueueGroupGetsMessageOnceInTheCluster(t *testing.T) {
 	}
 }
 
-// TestAnswerFindsNewInbox sends requests right after the subscription for the answer, as clients do.
+// Each request is sent right after its reply subject is subscribed, as clients do. The other broker must already have
+// that interest when the service replies.
 func TestAnswerFindsNewInbox(t *testing.T) {
 	all := cluster(t, 2)
 	a, b := all[0], all[1]

@@ -99,7 +99,7 @@ func FuzzDecoders(f *testing.F) {
 	})
 }
 
-// TestGroupWithOtherBatchesIsNoMalformedMessage: such a group is refused, and the connection continues.
+// errCodec would close the connection, but only the group with the wrong batches should fail.
 func TestGroupWithOtherBatchesIsNoMalformedMessage(t *testing.T) {
 	g := commitlog.Forwarded{Records: 2, Batches: batch("one")}
 	if _, _, err := parseGroup(append(appendGroup(nil, &g), g.Batches...)); err == nil || errors.Is(err, errCodec) {

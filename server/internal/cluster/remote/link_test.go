@@ -190,8 +190,8 @@ func check(all []*sent, stored []string) error {
 	return nil
 }
 
-// TestCutLinkLosesAndDuplicatesNothing cuts the connection between two brokers after each number of bytes of a handshake,
-// and of an exchange.
+// The connection between two brokers is cut at every byte position of the handshake and of an exchange of requests, in
+// both directions.
 func TestCutLinkLosesAndDuplicatesNothing(t *testing.T) {
 	p := newPair(t, nil)
 	var cuts []cut

@@ -71,7 +71,7 @@ func TestAppendToBrokerThatDoesNotLeadIsRefused(t *testing.T) {
 	}
 }
 
-// TestRestartOfTheLeaderTruncates has a leader that lost records, and has new ones at their offsets.
+// The restarted leader has lost records, and has already written new records at their offsets.
 func TestRestartOfTheLeaderTruncates(t *testing.T) {
 	p := newPair(t, nil)
 	to := p.create(1)
@@ -178,7 +178,7 @@ func TestMalformedRequestEndsTheConnection(t *testing.T) {
 	}
 }
 
-// TestDamagedBatchIsRefused: other requests on the connection are not affected.
+// The next request on the same connection must still succeed.
 func TestDamagedBatchIsRefused(t *testing.T) {
 	p := newPair(t, nil)
 	to := p.create(1)
@@ -198,7 +198,7 @@ func TestDamagedBatchIsRefused(t *testing.T) {
 	}
 }
 
-// TestReadBeyondTheLogReportsEndOfLog: the log has become shorter, and the reader has not noticed.
+// A reader can be beyond the end if the log was truncated and the reader has not detected the truncation yet.
 func TestReadBeyondTheLogReportsEndOfLog(t *testing.T) {
 	p := newPair(t, nil)
 	to := p.create(1)

@@ -37,7 +37,8 @@ func TestCommitWithoutReplicasIsAnsweredAndGroupsReturn(t *testing.T) {
 	})
 }
 
-// The next coordinator has opened its logs when they were empty, and has seen the other logs empty.
+// The next coordinator has a stale view of the topic: all partitions were empty when it opened its own logs and last
+// queried the other brokers.
 func TestNextCoordinatorKeepsPositionsAndLateAcknowledgements(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))

@@ -11,7 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
-// Only one of several clients creates the group. The attempts of the others must not delete it later.
+// Several clients create the group concurrently, and only one succeeds. The failed attempts must not cause the group to
+// expire early.
 func TestGroupCreatedTwiceExpiresOnce(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
@@ -105,7 +106,7 @@ func TestCommitBeyondEndIsRefusedAfterRestart(t *testing.T) {
 	})
 }
 
-// The records that retention has deleted are counted, also after the next commit.
+// Records that were trimmed before the group read them count as skipped, also after the next commit.
 func TestSkippedRecordsStayCounted(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
@@ -124,7 +125,8 @@ func TestSkippedRecordsStayCounted(t *testing.T) {
 	})
 }
 
-// A request that was late must not delete a newer group of the same name.
+// Exactly one of several concurrent deletions may succeed, because a late deletion could otherwise remove a newer group
+// of the same name.
 func TestGroupIsDeletedOnce(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
@@ -197,7 +199,8 @@ func TestPositionsOfDeletedTopicsAreRemoved(t *testing.T) {
 	})
 }
 
-// After the server was killed, a topic in memory continues some million offsets later. These are no lost records.
+// After the server is killed, an in-memory topic continues millions of offsets later. The offsets in this gap never had
+// records.
 func TestOffsetsThatWereNeverUsedAreNotSkippedRecords(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)

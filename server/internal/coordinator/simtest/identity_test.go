@@ -151,7 +151,7 @@ func TestLargeRecordIsRedrivenFromItsLetter(t *testing.T) {
 	})
 }
 
-// The first user has no id, like those of earlier versions.
+// The first user of a server has no id, like the users that earlier versions created.
 func TestNewUserInheritsNothingFromSameNamedUserWithoutID(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-// Each entry has all members, so one for each change would make a rebalance quadratic.
+// Each entry lists all members, so one entry per change would make the cost of a rebalance quadratic.
 func TestChangesOfALargeKafkaGroupShareEntries(t *testing.T) {
 	runKafkaGroup(t, 1, func(g *kafkaGroup) {
 		const size, partitions = 500, 500

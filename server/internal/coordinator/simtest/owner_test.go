@@ -139,7 +139,8 @@ func TestOwnerAcknowledgesAllEarlierRecords(t *testing.T) {
 	})
 }
 
-// The next owner of a partition waits for the acknowledgements of the last one.
+// The previous owner acknowledges its record after it has unsubscribed. The next owner must not receive that record
+// again.
 func TestPartitionMovesAfterItsRecordsAreAcknowledged(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)

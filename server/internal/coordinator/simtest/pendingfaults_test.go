@@ -13,7 +13,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
-// Streams deletes records as soon as its commit is answered, which can be before the group has the marker.
+// Kafka Streams deletes records as soon as its commit is acknowledged, which can be before the group has received the
+// transaction marker.
 func TestRecordsBelowAPendingPositionAreNotSkipped(t *testing.T) {
 	runStage(t, 1, func(s *stage) {
 		s.send(5)

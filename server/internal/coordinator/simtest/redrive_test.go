@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
-// A member that is connected receives the records at once.
+// The member is already connected, and must receive the redriven records without subscribing again.
 func TestRedriveReachesMembers(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
@@ -44,7 +44,8 @@ func TestRedriveReachesMembers(t *testing.T) {
 	})
 }
 
-// The original is deleted before or after the redrive, and the server is killed in between.
+// The original records are trimmed before or after the redrive, and the server is killed before they are delivered
+// again.
 func TestRedriveOutlivesTheOriginal(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		for _, steps := range [][]string{

@@ -119,7 +119,8 @@ func TestLetterAtTheOffsetOfALostOneIsDeliveredOnce(t *testing.T) {
 	})
 }
 
-// A broker that has not seen the seal signs with this key.
+// A broker that has not seen the topic's seal yet signs dead letters with a key that it can determine in advance. A
+// seal that is added later must use the same key.
 func TestLateSealHasAKeyThatIsKnownBefore(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))

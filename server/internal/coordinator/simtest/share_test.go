@@ -168,7 +168,7 @@ func TestRecordIsGivenUpAfterMaxDeliver(t *testing.T) {
 	})
 }
 
-// Ten members work on one partition, and the records of each key are processed one after another.
+// All members read the same partition. Records with different keys must still be processed concurrently.
 func TestOrderByKeyWithTenMembers(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
@@ -374,7 +374,8 @@ func TestConflictingGroupSettingsAreRefused(t *testing.T) {
 	})
 }
 
-// A topic that is created while neither a member nor the server runs is read from its first record, too.
+// A matching topic is created while the group has no member, and the server then restarts. The group must read that
+// topic from its first record.
 func TestQueueGroupReadsTopicsThatCameWithoutIt(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
@@ -420,7 +421,7 @@ func TestLateAckCountsAndLateNakIsIgnored(t *testing.T) {
 	})
 }
 
-// The only record that may be in flight is delivered again as soon as its time is over.
+// The group is at max_ack_pending, which must not delay the redelivery of a record whose ack_wait has expired.
 func TestFullGroupRedeliversOnTime(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)

@@ -10,7 +10,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
-// The clock is fake, so a consumer that only its periodic check wakes gets its message measurably late.
+// With the fake clock, the test can detect a message that is delivered only by the consumer's periodic check, because
+// it arrives late.
 func TestConsumerOfARareSubjectIsWokenForIt(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		js, err := scenario.NewJetStream(scenario.DialNATS(t, sim.Start(t, scenario.Options(3)).Brokers[0]))

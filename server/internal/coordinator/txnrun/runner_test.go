@@ -217,7 +217,8 @@ func TestLimitOfAUserDisplacesOnlyItsOwnOldIDs(t *testing.T) {
 	})
 }
 
-// To this coordinator, the commit of a later transaction in the same epoch looks like a repetition.
+// A replaced coordinator has stale state, so it would mistake the commit of a later transaction in the same epoch for a
+// retry of the earlier commit.
 func TestReplacedCoordinatorConfirmsNoCommit(t *testing.T) {
 	inWorld(t, func(w *world) {
 		p := w.do(commitOf(w.open()), "")

@@ -9,7 +9,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
-// A client may take every other code as "not written", and then give new numbers to a batch that the log has.
+// A Kafka client may interpret any other code as "not written", and then resend a stored batch with new sequence
+// numbers.
 func TestUnknownOutcomesAreTimeouts(t *testing.T) {
 	for _, row := range errcode.Table {
 		err := errcode.Wrap(row.Code, handle.ErrNotLeader, "", "")

@@ -7,7 +7,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
-// A partition forgets a producer in the middle of its requests if the topic is deleted and created again.
+// If a topic is deleted and created again, its partition loses the producer's state while the producer still has
+// requests in flight.
 func TestBatchAfterLastWrittenBatchMayStartASequence(t *testing.T) {
 	var c conn
 	send := func(epoch int16, sequence int32, want bool) *outcome {

@@ -111,7 +111,7 @@ func TestFeedContinuesWhileTheReaderIsPaused(t *testing.T) {
 	}
 }
 
-// Many readers may wait for their clients, and a batch can have megabytes.
+// Many readers may be blocked by slow clients at the same time, and each batch can be several megabytes large.
 func TestStalledReadersReleaseTheirBatch(t *testing.T) {
 	for name, read := range map[string]func(*conn, *subscription, *feed, *handle.Cursor) bool{
 		"SUB": func(_ *conn, _ *subscription, f *feed, cur *handle.Cursor) bool { return f.Deliver(cur) },
@@ -148,7 +148,8 @@ type outcomes chan handle.Outcome
 
 func (s outcomes) Resolved(o handle.Outcome) { s <- o }
 
-// The truncated records were the connection's own. Other connections have published the records that have their offsets now.
+// With echo off, the feed hides the offsets of the connection's own records. After a truncation, other connections'
+// records reuse these offsets and must be delivered.
 func TestFeedSendsRecordsThatReplaceTruncatedOwnOnes(t *testing.T) {
 	log := &memoryLog{end: 10}
 	c, _, f, p := newTestFeed(t, log)

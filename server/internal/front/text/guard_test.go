@@ -124,7 +124,7 @@ func TestPanicEndsOnlyItsConnection(t *testing.T) {
 	eventually(t, "every goroutine has ended", func() bool { return runtime.NumGoroutine() <= before })
 }
 
-// Other connections deliver to the outbox and must not block.
+// Other connections deliver messages to the outbox, and would block forever if it stayed locked.
 func TestPanicUnlocksTheOutbox(t *testing.T) {
 	c, sub := listener(t, 1<<20)
 	if c.guard(func() {

@@ -70,7 +70,8 @@ type flushCounter struct {
 
 func (f *flushCounter) Flush() { f.flushes.Add(1) }
 
-// The reader does not flush between the records of recorded subjects. The connection's limit has no room for a loan.
+// The reader does not flush between the records of recorded subjects. The connection's pending limit is too small to
+// hold the records that the partition cannot queue, so the reader blocks.
 func TestReaderSendsEarlierLiveMessagesBeforeItWaitsForAHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := listener(t, 64<<10)

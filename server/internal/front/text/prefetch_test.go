@@ -62,7 +62,8 @@ func verbs(t *testing.T, ch *chunk) string {
 	}
 }
 
-// TestPrefetchAsksOncePerRead also checks that reading continues before the questions are answered.
+// The keys of each socket read are collected for the partitioner together, and reading continues before the partitioner
+// responds.
 func TestPrefetchAsksOncePerRead(t *testing.T) {
 	s := startPrefetcher(t)
 	var chunks []*chunk

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
-// Otherwise a client could fill the connection's memory with control lines.
+// The connection stores the address of each chain, so overlong addresses would let a client fill the server's memory.
 func TestNextInChainIgnoresInvalidAddresses(t *testing.T) {
 	var c conn
 	for _, address := range []string{"t/0", strings.Repeat("t", chainBytesMax) + "/0"} {
@@ -23,7 +23,8 @@ func TestNextInChainIgnoresInvalidAddresses(t *testing.T) {
 	}
 }
 
-// An unbroken chain without requests in flight is equivalent to a new one. Broken chains must stay.
+// An unbroken chain without requests in flight is equivalent to a new chain, so it can be dropped. Broken chains must
+// be kept.
 func TestNextInChainDropsUnbrokenChainsAtTheLimit(t *testing.T) {
 	c := conn{box: outbox.New(outbox.Options{Limit: 1 << 20}), lifetime: lifetime{stop: make(chan struct{})}}
 	begin := func(i int) (handle.Link, *errcode.Error) { return c.nextInChain(fmt.Appendf(nil, "t/%d", i), 1) }

@@ -72,7 +72,7 @@ func batchOf(size int) []byte {
 	return b.Finish(0, -1)
 }
 
-// TestRequestsAfterAFailureInTheirChainAreNotWritten: whether it lies in a group of its own or among others'.
+// The failed request is either alone in its write group, or shares the group with requests of other chains.
 func TestRequestsAfterAFailureInTheirChainAreNotWritten(t *testing.T) {
 	for _, size := range []int{10, KeepBytesLeast} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {

@@ -44,7 +44,8 @@ type nobody struct{}
 
 func (nobody) Resolved(Outcome) {}
 
-// TestOwnersAreNotifiedExactlyOnce: of a group that is written, of those that are dropped when the partition is closed, and of what is refused.
+// The test covers requests that are written, requests that are dropped when the partition closes, and requests that are
+// rejected because the queue is full.
 func TestOwnersAreNotifiedExactlyOnce(t *testing.T) {
 	l := &gatedLog{gate: make(chan struct{})}
 	p := Open(storage.Partition{Topic: "t"}, l, Options{PublishTimeout: 50 * time.Millisecond, Set: Settings{MessageBytes: 1 << 20}})

@@ -23,7 +23,8 @@ func (r *reused) Free() {
 	r.lender.Free()
 }
 
-// Each of four requests of a group is written or removed. The group has room for one request that is kept.
+// The test tries every combination of written and removed requests in a group of four. At most one request is large
+// enough to be kept in its own buffer instead of being copied.
 func TestGroupWritesCopiedAndKeptRequestsInTheirOrder(t *testing.T) {
 	const requests = 4
 	for choice := range (requests + 1) << requests {

@@ -99,7 +99,7 @@ func TestRecoveredSettingsDoNotBringALiftedLimitBack(t *testing.T) {
 	})
 }
 
-// Another broker may have newer or older settings than the leader.
+// The query can come from another broker, whose topic settings may be newer or older than the leader's.
 func TestLastMessageIsFoundAlsoIfTheRulesNeedNoSubjects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openLimited(t, limits.Rules{})
@@ -159,7 +159,8 @@ func TestRollupWithAWildcardRemovesTheEarlierMatches(t *testing.T) {
 	})
 }
 
-// PRODUCE stores any header.
+// PRODUCE stores headers without checking them, so a log can contain TTL and rollup headers from before the stream
+// allowed them.
 func TestHeadersThatWereNotAllowedNeverTakeEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openLimited(t, limits.Rules{})

@@ -43,7 +43,7 @@ type settled chan Outcome
 
 func (c settled) Resolved(o Outcome) { c <- o }
 
-// TestTickComesBeforeWaitingGroups: under steady load there is always a group that waits.
+// Under steady load a write group is always pending, so a tick with lower priority would never run.
 func TestTickComesBeforeWaitingGroups(t *testing.T) {
 	l := &heldLog{calls: make(chan string, 8), goOn: make(chan struct{})}
 	p := Open(storage.Partition{Topic: "t"}, l, Options{PublishTimeout: time.Minute, Set: Settings{MessageBytes: 1 << 20}})

@@ -68,7 +68,7 @@ func (l *unsureLog) Append(_ context.Context, g logio.WriteGroup) error {
 	return logio.ErrUnknown
 }
 
-// Publishers are told to read the log after an unknown outcome, so a record that is there has to be visible.
+// Publishers are advised to read the log after an unknown outcome, so a record that was stored must be visible.
 func TestRecordOfUnknownOutcomeIsVisibleAfterRecovery(t *testing.T) {
 	for _, keeps := range []bool{false, true} {
 		l := &unsureLog{keeps: keeps}
@@ -99,7 +99,8 @@ func TestRecordOfUnknownOutcomeIsVisibleAfterRecovery(t *testing.T) {
 	}
 }
 
-// A recovered log accepts appends before it calls Reopened. The new record then hides that the log was shorter.
+// A recovered log accepts appends before it calls Reopened. The new record restores the old end offset, which must not
+// hide the truncation.
 func TestWriteBeforeReopenedReportsTheTruncation(t *testing.T) {
 	l := &memoryLog{}
 	p := openOn(t, l, 0)

@@ -29,7 +29,8 @@ func writeFile(t *testing.T, subjects []string) (path string, s span) {
 	return path, s
 }
 
-// Only blocks that may have a subject are read, so each filter must reach every block that has one.
+// A search reads only the blocks that may contain a matching subject, so it must not skip a block that does contain a
+// match.
 func TestFilesOfManyBlocksAreSearchedCompletely(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	subjects := make([]string, 20_000)

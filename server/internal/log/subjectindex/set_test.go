@@ -223,7 +223,7 @@ func TestUnreadableLogIsReportedAndReadLater(t *testing.T) {
 	}
 }
 
-// Consumers call both for each record.
+// Consumers call Next and Count for each record.
 func TestRepeatedCallsAllocateNothing(t *testing.T) {
 	p := openPartition(t, &memoryLog{})
 	publish(t, p, "a", "b", "a", "b", "a", "b", "a")

@@ -17,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
-// TestMain takes the flag -rewrite, which writes the full configuration anew from the keys.
+// TestMain adds the flag -rewrite, which regenerates conf/trunkline-full.yaml from the configuration options.
 func TestMain(m *testing.M) {
 	rewriteFull := flag.Bool("rewrite", false, "write conf/trunkline-full.yaml anew")
 	flag.Parse()

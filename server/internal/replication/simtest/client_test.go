@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/trouble"
 )
 
-// PINGs and the periodic METADATA are too rare to help the client here.
+// The intervals for PING and for the metadata refresh are an hour, so the client must detect the failover without them.
 func TestClientLeavesItsOwnBrokerForTheNextLeader(t *testing.T) {
 	for name, fail := range map[string]func(*trouble.Cluster){
 		"silent":   func(c *trouble.Cluster) { c.Leader.Pause() },

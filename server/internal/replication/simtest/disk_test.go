@@ -195,7 +195,8 @@ func TestCleanerSkipsASegmentThatWouldFillTheDisk(t *testing.T) {
 	})
 }
 
-// While all disks of a cluster are full, its groups are not available. So it needs a trim.
+// A single server frees the space of acknowledged jobs by itself. A cluster needs a TOPIC TRIM, because its groups are
+// unavailable while all its disks are full.
 func TestQueueWithOneOpenJobLeavesAFullDisk(t *testing.T) {
 	for _, alone := range []bool{true, false} {
 		sim.Run(t, func(t *testing.T) {

@@ -36,7 +36,7 @@ func TestLeaderCutFromItsFollowersHandsOver(t *testing.T) {
 	})
 }
 
-// The leader writes eight groups without its followers. Each request is large enough for a group of its own.
+// The leader writes up to eight groups ahead of its followers. Each request is large enough to fill a write group.
 func TestTimedOutChainKeepsItsWrittenRecords(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := startTrouble(t, testcluster.Options{Session: 20 * time.Second, LagMax: time.Minute})

@@ -126,7 +126,7 @@ func removalFiles(t *testing.T, b *testcluster.Broker) (all []fs.DirEntry) {
 	return all
 }
 
-// A purge is what makes room on a full disk.
+// On a full disk, the follower cannot save the list of removed records, and trimming is the way to free space.
 func TestFollowerThatCannotStoreRemovalsStillTrims(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{})

@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-// A partition stalls because its followers are frozen. It gets more records than it writes ahead and queues.
+// A partition stalls because its followers are paused. It receives more records than it can write ahead and queue.
 func TestStalledPartitionDoesNotDelayOtherPartitions(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		const records, recordBytes = 256, 64 << 10

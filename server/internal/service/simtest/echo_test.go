@@ -14,8 +14,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
-// TestEchoIsOffForPartitionsOfOtherBrokers: a client with echo=false publishes to a topic that it reads, while another
-// one publishes to the same partitions through the other broker.
+// A client with echo=false publishes to a topic that it reads, while a second client publishes to the same partitions
+// through the other broker.
 func TestEchoIsOffForPartitionsOfOtherBrokers(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		brokers := sim.Start(t, scenario.Options(2)).Brokers

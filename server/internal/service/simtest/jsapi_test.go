@@ -160,7 +160,7 @@ func TestJetStreamStreamWithPartitionsKeepsTheOrderOfSubjects(t *testing.T) {
 	})
 }
 
-// TestJetStreamRejectsUnsupportedFeatures checks that no field of a configuration is ignored.
+// An unsupported field of a stream or consumer configuration must cause an error instead of being ignored.
 func TestJetStreamRejectsUnsupportedFeatures(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)

@@ -228,7 +228,8 @@ func TestStagedCommitOutlivesItsClient(t *testing.T) {
 	})
 }
 
-// Over the rows, the killed broker is the coordinator, a leader and a follower, at each step of the commit.
+// Each round kills the next broker slightly later in the commit, so that the failures hit the coordinator, leaders and
+// followers at different steps.
 func TestStagedCommitSurvivesFailover(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))
@@ -254,7 +255,7 @@ func TestStagedCommitSurvivesFailover(t *testing.T) {
 	})
 }
 
-// The disk stops at each step of the commit.
+// Each round freezes the disk slightly later in the commit.
 func TestStagedCommitReportsOnlyTrueOutcomes(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		b := sim.StartServer(t)

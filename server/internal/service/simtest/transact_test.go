@@ -55,7 +55,8 @@ func joinInput(t *testing.T, client *trunkline.Client, kind string) readInto {
 	}
 }
 
-// The function fails, the server refuses a record, and the disk stops at each step of the commit.
+// The faults are an error from the callback, a record that the server rejects, and a disk that freezes at different
+// steps of the commit.
 func TestTransactCopiesEachRecordOnce(t *testing.T) {
 	for _, kind := range []string{"member", "static", "records", "partitions"} {
 		t.Run(kind, func(t *testing.T) { sim.Run(t, func(t *testing.T) { copyWithFaults(t, kind) }) })

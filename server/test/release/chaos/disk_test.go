@@ -10,7 +10,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// The tests of the packaging make mount namespaces while other tests run.
+// The packaging tests create mount namespaces while other tests run, and each new namespace inherits the mounts of the
+// test disks.
 func TestDiskWorksAfterPowerLossThoughAnotherNamespaceHasIt(t *testing.T) {
 	disk := harness.NewDisk(t, "ext4")
 	other := exec.CommandContext(t.Context(), "sleep", "600")

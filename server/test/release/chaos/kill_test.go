@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// TestKilledProcessesLoseNothingAcknowledged kills server and plugins at random moments, one or all.
+// At random moments, the test kills the server, one plugin, or all plugins.
 func TestKilledProcessesLoseNothingAcknowledged(t *testing.T) {
 	r := dice(t)
 	s := harness.Start(t)

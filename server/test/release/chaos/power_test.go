@@ -134,7 +134,8 @@ func acknowledgesNothing(t *testing.T, l *harness.Line, topic string) {
 	}
 }
 
-// TestPowerLossIsNoticed shows that the tests above would see a loss: without syncs there is one.
+// This test shows that the other power loss tests can detect a loss: with sync=never, acknowledged records must go
+// missing.
 func TestPowerLossIsNoticed(t *testing.T) {
 	d, r := harness.NewDisk(t, "ext4"), dice(t)
 	s := harness.StartOn(t, filepath.Join(d.At, "data"))

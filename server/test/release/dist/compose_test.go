@@ -98,7 +98,7 @@ func TestComposeServerServesRecordsAndTheConsole(t *testing.T) {
 	c.checkRecords(t, "127.0.0.1:8765")
 }
 
-// TestContainerGuideBacksUpAndRestores does what Docker would do for each command of the guide.
+// The test emulates each Docker command of docs/guides/containers.md.
 func TestContainerGuideBacksUpAndRestores(t *testing.T) {
 	server, client := unpackImage(t), unpackImage(t)
 	server.Env = append(server.Env, readCompose(t, "compose.yaml")["trunkline"].env()...)

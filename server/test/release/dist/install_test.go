@@ -33,8 +33,7 @@ func TestGoInstallOfTheManualWorksInAClone(t *testing.T) {
 	}
 }
 
-// TestGoInstallBuildsProgramsThatReportTheirVersion installs both programs from a module proxy of files, as if the
-// module were published.
+// The test installs both programs from a file-based module proxy, as if the module were published.
 func TestGoInstallBuildsProgramsThatReportTheirVersion(t *testing.T) {
 	dir := t.TempDir()
 	proxy, bin := filepath.Join(dir, "proxy"), filepath.Join(dir, "bin")

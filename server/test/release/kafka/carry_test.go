@@ -20,7 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkad"
 )
 
-// TestLogDirectoriesMoveToAndFromKafka uses one broker for both ways: starting it is what takes the time.
+// Both directions share one Kafka broker, because starting the broker takes most of the time.
 func TestLogDirectoriesMoveToAndFromKafka(t *testing.T) {
 	j := kafkad.Find(t)
 	s := harness.Start(t, "--kafka", "127.0.0.1:0")

@@ -25,8 +25,7 @@ type held struct {
 	value  string
 }
 
-// TestCompactedLogComesFromKafka has a broker compact a topic, batches of every codec among them, and takes its
-// directory over.
+// A Kafka broker compacts a topic that has batches of every codec, and Trunkline then adopts the partition directory.
 func TestCompactedLogComesFromKafka(t *testing.T) {
 	j := kafkad.Find(t)
 	b := newBroker(t, j, "log.cleaner.enable=true", "log.cleaner.backoff.ms=100", "log.cleaner.dedupe.buffer.size=1100000")

@@ -138,7 +138,7 @@ func (s *shell) acls(t *testing.T) []string {
 	return c.ACLs(kafkaconn.AllACLs)
 }
 
-// A call that the client retries ends with a TimeoutException.
+// If the server returned a retriable error, the call would end with a TimeoutException and fail the test.
 func TestAdminGetsAnAnswerOrARefusalForEveryCall(t *testing.T) {
 	t.Parallel()
 	java, s := kafkad.Find(t), startSecured(t)

@@ -43,7 +43,8 @@ func copyWithFranz(seeds string) error {
 	return err
 }
 
-// The values of each key in the topic in count from 1. A program copies or counts them, so those in out do the same.
+// In the topic "in", the values of each key count up from 1. Each program copies or counts the records, so the values
+// in the topic "out" must also count up from 1.
 func TestProgramsProcessExactlyOnceAcrossKills(t *testing.T) {
 	for name, command := range map[string]func(t *testing.T, seeds string) *exec.Cmd{
 		"Streams": func(t *testing.T, seeds string) *exec.Cmd {

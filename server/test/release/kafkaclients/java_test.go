@@ -38,7 +38,8 @@ func TestJavaProducesConsumesAndMovesAGroup(t *testing.T) {
 		soup`)
 }
 
-// A client that retries runs into the deadline, or reports a timeout instead of the reason.
+// If the server returned a retriable error, the client would exceed the deadline, or report a timeout instead of the
+// reason.
 func TestJavaReportsMissingFeaturesAndEnds(t *testing.T) {
 	t.Parallel()
 	java, s := kafkad.Find(t), start(t)

@@ -86,7 +86,7 @@ func TestKafkaGoGroupContinuesAtItsCommit(t *testing.T) {
 	s.read(t, "billing", "2 c=3")
 }
 
-// The cleaner removes whole batches, and the first and last records of others.
+// Compaction removes some batches completely, and the first and last records of other batches.
 func TestKafkaGoReadsACompactedLog(t *testing.T) {
 	t.Parallel()
 	s := start(t)

@@ -29,7 +29,7 @@ func brokerID(asked, p *pod) string {
 	return found[1]
 }
 
-// The update relies on the probes alone, without their initial delay.
+// The rolling update waits only for the probes, and ignores their initial delay.
 func TestPodsStartTogetherAndAreReplacedWithoutAFailedRecord(t *testing.T) {
 	zookeepertest.Require(t)
 	n := newNetwork(t)

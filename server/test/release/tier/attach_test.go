@@ -9,7 +9,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-// Each topic has more objects than a page of the listing, which then skips to a key that does not exist.
+// Each topic has more objects than fit on one page of an S3 listing, so the listing skips ahead to an object key that
+// does not exist.
 func TestFreshServerFindsAndTakesOverTopicsInS3(t *testing.T) { s3server.WithEach(t, testTakeover) }
 
 func testTakeover(t *testing.T, service *s3server.Server) {

@@ -169,7 +169,7 @@ func TestSettledDoesNotAllocatePerRecord(t *testing.T) {
 	}
 }
 
-// The later requests fail too if they were written together with the one that timed out.
+// The later requests must fail even if they were written together with the request that timed out.
 func TestExpireFailsLaterRequestsOfTheChain(t *testing.T) {
 	b, peer := talk(t, 1<<20)
 	part := &handle.Partition{}

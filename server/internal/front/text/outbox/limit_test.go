@@ -16,7 +16,7 @@ func room(b *Outbox) bool {
 	return b.WaitRoom(now)
 }
 
-// Everything counts that is queued behind a request without an outcome, not only encoded answers.
+// Everything that is queued after an unfinished request counts toward the limit, not only the encoded responses.
 func TestWaitRoomLimitsTheBytesOfAllRequests(t *testing.T) {
 	const limit = 64 << 10
 	long := strings.Repeat("r", 4000)
@@ -72,7 +72,7 @@ func TestWaitRoomLimitsTheBytesOfAllRequests(t *testing.T) {
 	}
 }
 
-// The request may be a long poll, and the reader must receive the verb that ends it.
+// The large request may be a long poll, so the reader must still be able to read the command that ends the poll.
 func TestWaitRoomAcceptsOneLargeRequest(t *testing.T) {
 	b := New(Options{Limit: 1000})
 	a := b.Reserve(Request{Memory: 1 << 20})
@@ -89,7 +89,7 @@ func TestWaitRoomAcceptsOneLargeRequest(t *testing.T) {
 	}
 }
 
-// One burst must not increase the memory of a connection for ever.
+// One burst must not increase the memory of a connection permanently.
 func TestCollectKeepsOnlySmallAnswersForReuse(t *testing.T) {
 	b := New(Options{Limit: 64 << 20})
 	part := &handle.Partition{}

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A full socket leaves a part of a frame to the writer. The last message must not replace that part.
+// When the socket is full, SendNow leaves the rest of a frame to the writer. SendLast must not discard that rest.
 func TestSendNowKeepsTheRestOfAFrame(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

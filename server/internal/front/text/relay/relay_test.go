@@ -145,7 +145,7 @@ func TestFailedCommandNamesTheReason(t *testing.T) {
 	}
 }
 
-// TestEndOfTheConnectionEndsMemberships: the client joins again, and gets a new connection.
+// The client receives STALE_GENERATION, and its next JOIN opens a new connection.
 func TestEndOfTheConnectionEndsMemberships(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ name, last string }{
@@ -269,7 +269,7 @@ func TestCommitHasAnUnknownOutcomeWhenTheRoleMoves(t *testing.T) {
 	}
 }
 
-// The caller retries after the error. With Lost it would retry twice, and become two members.
+// The caller retries after the error. If Lost were also called, the caller would retry twice and create two members.
 func TestFailedSubscribeIsNotAlsoLost(t *testing.T) {
 	t.Parallel()
 	at := Target{Address: listen(t, accepting(""))}

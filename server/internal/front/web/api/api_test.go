@@ -10,8 +10,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestDescriptionHasExactlyTheRoutes compares methods, paths, parameters and bodies. Package httpapi validates the file,
-// and real answers against it.
+// The test compares the methods, paths, parameters and bodies in openapi.yaml with the routes. Package httpapi
+// validates the file itself, and validates real responses against it.
 func TestDescriptionHasExactlyTheRoutes(t *testing.T) {
 	type parameter struct {
 		Name, In string

@@ -171,7 +171,7 @@ func TestPagesWithoutALoginHaveThePolicy(t *testing.T) {
 	}
 }
 
-// The browser tests have no moves, because they end too soon to be seen.
+// The browser tests cannot cover replica moves, because a move finishes before the page shows it.
 func TestMovesShowProgressAndObstacles(t *testing.T) {
 	moves := answer.ReplicaMoves{
 		Moves: []answer.ReplicaMove{
