@@ -35,7 +35,7 @@ func TestRecordIsRetriedUntilTimeout(t *testing.T) {
 }
 
 // The callback of the previous record blocks the partition until the second record has timed out.
-func TestTimedOutRecordIsNotSent(t *testing.T) {
+func TestRecordThatTimesOutInTheQueueHasAKnownOutcome(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		s, c := fake(t, nil)
 		ctx := longContext(t)

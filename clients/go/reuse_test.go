@@ -92,7 +92,7 @@ func TestReusedRecordIsValidUntilNextRecord(t *testing.T) {
 
 // The test reads much more than the prefetch buffer holds. It compares runs with and without ReuseRecords, because the
 // fake server allocates in the same process, and because sync.Pool drops some buffers (a quarter with -race).
-func TestReusedRecordsCostNoMemory(t *testing.T) {
+func TestReuseRecordsReducesAllocatedBytes(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)
 	if err := c.CreateTopic(ctx, "t", TopicConfig{}); err != nil {

@@ -278,7 +278,7 @@ func TestLogRepairLeavesGapsBeyondIndexRange(t *testing.T) {
 
 // Gaps are allowed if the user passes --compacted, or if the log has the marker file of an adopted log, even a damaged
 // file.
-func TestLogRepairOfACompactedLog(t *testing.T) {
+func TestLogRepairDoesNotCountCompactedOffsetsAsLost(t *testing.T) {
 	for name, args := range map[string][]string{"the file is damaged": nil, "by the flag": {"--compacted"}} {
 		dir, starts := logOnDisk(t)
 		spoil(t, dir, kafkalog.SegmentName(28), func(b []byte) []byte { return append(b[:starts[31]:starts[31]], b[starts[37]:]...) })

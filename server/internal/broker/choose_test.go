@@ -116,7 +116,7 @@ func TestAheadMakesOnePartitionerCallPerWrite(t *testing.T) {
 
 // Two partitioner calls are in flight concurrently, and a third has not started. Choose must wait only for the call
 // that contains its key.
-func TestAheadReturnsResultsWhileAnotherCallIsPending(t *testing.T) {
+func TestKeyPrefetchReturnsResultsWhileAnotherCallIsPending(t *testing.T) {
 	const n = 100
 	var both sync.WaitGroup
 	both.Add(2)

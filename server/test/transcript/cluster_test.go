@@ -23,7 +23,7 @@ var single = map[string]string{
 
 // By default, the sessions are replayed at the second broker. The first partition of each topic is on the first broker,
 // so its requests are forwarded.
-func TestRecordedSessionsInACluster(t *testing.T) {
+func TestRecordedSessionsPassInACluster(t *testing.T) {
 	count, at := 2, []int{1}
 	if *everywhere {
 		count, at = 3, []int{0, 1, 2}

@@ -100,7 +100,7 @@ func FuzzDecoders(f *testing.F) {
 }
 
 // errCodec would close the connection, but only the group with the wrong batches should fail.
-func TestGroupWithOtherBatchesIsNoMalformedMessage(t *testing.T) {
+func TestParseGroupRejectsWrongBatchesWithoutCodecError(t *testing.T) {
 	g := commitlog.Forwarded{Records: 2, Batches: batch("one")}
 	if _, _, err := parseGroup(append(appendGroup(nil, &g), g.Batches...)); err == nil || errors.Is(err, errCodec) {
 		t.Errorf("one record instead of two: %v", err)

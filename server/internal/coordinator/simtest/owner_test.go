@@ -141,7 +141,7 @@ func TestOwnerAcknowledgesAllEarlierRecords(t *testing.T) {
 
 // The previous owner acknowledges its record after it has unsubscribed. The next owner must not receive that record
 // again.
-func TestPartitionMovesAfterItsRecordsAreAcknowledged(t *testing.T) {
+func TestNextOwnerContinuesAfterRecordAcknowledgedByPreviousOwner(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		l := ownerGroup(t, s, 1, "ack=explicit")

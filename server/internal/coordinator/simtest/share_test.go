@@ -169,7 +169,7 @@ func TestRecordIsGivenUpAfterMaxDeliver(t *testing.T) {
 }
 
 // All members read the same partition. Records with different keys must still be processed concurrently.
-func TestOrderByKeyWithTenMembers(t *testing.T) {
+func TestOrderByKeySerializesEachKeyAcrossTenMembers(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		scenario.CreateJobs(t, s, "order=key")
