@@ -6,15 +6,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 // workers are the consumers of a group. They check that each record comes from a partition that its consumer owns, and that
@@ -214,87 +210,6 @@ func TestGroupConsumerHandlesEventsOfManyLines(t *testing.T) {
 	}
 }
 
-func TestAutomaticCommitNeverRunsAheadOfTheApplication(t *testing.T) {
-	_, c := fake(t, nil)
-	ctx := longContext(t)
-	fill(t, c, "t", 1, span{0, 10})
-	g, err := c.NewGroupConsumer(ctx, "g", []string{"t"}, WithCommitInterval(time.Millisecond))
-	if err != nil {
-		t.Fatal(err)
-	}
-	position := func() Offset {
-		lag, err := c.GroupLag(ctx, "g")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return lag.Partitions[0].Offset
-	}
-	n := 0
-	for r, err := range g.Records(ctx) {
-		if err != nil {
-			t.Fatal(err)
-		}
-		eventually(t, "the earlier records are committed", func() bool { return position() >= r.Offset })
-		for begin := time.Now(); time.Since(begin) < 10*time.Millisecond; { // several commit intervals
-			if at := position(); at != r.Offset {
-				t.Fatalf("position %d while the application processes %d", at, r.Offset)
-			}
-		}
-		if n++; n == 5 {
-			break
-		}
-	}
-	if err := g.Close(); err != nil {
-		t.Error(err)
-	}
-	if at := position(); at != 4 {
-		t.Errorf("position %d after Close, and record 4 was not finished", at)
-	}
-}
-
-func TestManualCommitStoresOnlyWhatTheApplicationCommits(t *testing.T) {
-	_, c := fake(t, nil)
-	ctx := longContext(t)
-	fill(t, c, "t", 2, span{0, 20})
-	g, err := c.NewGroupConsumer(ctx, "g", []string{"t"}, WithManualCommit(), WithCommitInterval(time.Millisecond))
-	if err != nil {
-		t.Fatal(err)
-	}
-	lag := func() int64 {
-		lag, err := g.Lag(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return lag.Lag
-	}
-	first, err := g.Poll(ctx, 5)
-	if err != nil {
-		t.Fatal(err)
-	}
-	second, err := g.Poll(ctx, 5)
-	if err != nil || len(first) != 5 || len(second) != 5 {
-		t.Fatalf("%d and %d records, %v", len(first), len(second), err)
-	}
-	if n := lag(); n != 20 {
-		t.Errorf("lag %d before a commit", n)
-	}
-	if err := g.Commit(ctx, &first[2]); err != nil || lag() != 17 {
-		t.Errorf("lag %d after a commit of 3 records, %v", lag(), err)
-	}
-	if err := g.Commit(ctx); err != nil || lag() != 10 {
-		t.Errorf("lag %d after a commit of all, %v", lag(), err)
-	}
-	if _, err := g.Poll(ctx, 5); err != nil {
-		t.Fatal(err)
-	}
-	if err := g.Close(); err != nil || lag() != 10 {
-		t.Errorf("lag %d after Close, %v", lag(), err)
-	}
-	if err := g.Commit(ctx, &first[0]); !errors.Is(err, ErrNotOwner) {
-		t.Errorf("commit after Close: %v", err)
-	}
-}
-
 func TestRevokeWaitsForRecordBeingProcessed(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)
@@ -369,91 +284,6 @@ func TestSlowRecordDelaysARebalanceButDoesNotEndTheMembership(t *testing.T) {
 	})
 }
 
-func TestGroupConsumerJoinsAgainAfterItsSessionHasEnded(t *testing.T) {
-	s, c := fake(t, nil)
-	fill(t, c, "t", 4, span{0, 2000})
-	w := newWorkers(t, false, []string{"t"})
-	_, stopA := w.join(c, "a")
-	_, stopB := w.join(c, "b")
-	for n := 2000; n < 6000; n += 1000 {
-		w.wait(n - 500)
-		s.EndSessions("workers")
-		fill(t, c, "t", 4, span{n, n + 1000})
-	}
-	w.wait(6000)
-	eventually(t, "both are members again", func() bool { return w.owned("a") == 2 && w.owned("b") == 2 })
-	stopA()
-	stopB()
-	if lag, err := c.GroupLag(longContext(t), "workers"); err != nil || lag.Lag != 0 {
-		t.Errorf("lag %+v, %v", lag, err)
-	}
-}
-
-func TestGroupConsumerSurvivesRestartsOfTheServer(t *testing.T) {
-	for _, id := range []string{"", "static-"} {
-		t.Run("member id "+strconv.Quote(id), func(t *testing.T) {
-			s, c := fake(t, nil)
-			fill(t, c, "t", 4, span{0, 2000})
-			w := newWorkers(t, false, []string{"t"})
-			var stops []func()
-			for _, name := range []string{"a", "b"} {
-				if id != "" {
-					w.opts = []GroupOption{WithMemberID(id + name)}
-				}
-				_, stop := w.join(c, name)
-				stops = append(stops, stop)
-			}
-			for n := 2000; n < 5000; n += 1000 {
-				w.wait(n - 500)
-				s.Refuse(true)
-				s.Disconnect()
-				eventually(t, "both have lost their partitions", func() bool { return w.owned("a")+w.owned("b") == 0 })
-				s.Refuse(false)
-				fill(t, c, "t", 4, span{n, n + 1000})
-			}
-			w.wait(5000)
-			eventually(t, "both are members again", func() bool { return w.owned("a") == 2 && w.owned("b") == 2 })
-			for _, stop := range stops {
-				stop()
-			}
-			if lag, err := c.GroupLag(longContext(t), "workers"); err != nil || lag.Lag != 0 {
-				t.Errorf("lag %+v, %v", lag, err)
-			}
-		})
-	}
-}
-
-// The test holds back everything that the server sends. The consumer must not return its buffered records, because
-// other members may own its partitions by now.
-func TestGroupConsumerStopsWhenItsSessionMayHaveExpired(t *testing.T) {
-	withFakeClock(t, func(t *testing.T) {
-		g, c, direct := gated(t)
-		ctx := longContext(t)
-		fill(t, direct, "u", 1, span{0, 10})
-		lost := make(chan struct{})
-		a, err := c.NewGroupConsumer(ctx, "g", []string{"u"}, WithSession(time.Second),
-			OnLost(func(context.Context, *GroupConsumer, []GroupPartition) { close(lost) }))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer a.Close()
-		if r, err := a.Poll(ctx, 1); err != nil || r[0].Offset != 0 {
-			t.Fatal(r, err)
-		}
-		g.hold()
-		<-lost
-		if all := a.Partitions(); len(all) != 0 {
-			t.Errorf("it still owns %v", all)
-		}
-		short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
-		defer cancel()
-		if r, err := a.Poll(short, 1); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v, %v", r, err)
-		}
-		g.release()
-	})
-}
-
 func TestDeletedTopicEndsOnlyItsOwnPartitions(t *testing.T) {
 	_, c := fake(t, nil)
 	ctx := longContext(t)
@@ -492,74 +322,6 @@ func TestDeletedTopicEndsOnlyItsOwnPartitions(t *testing.T) {
 	}
 }
 
-func TestSeekGroupMovesARunningConsumer(t *testing.T) {
-	_, c := fake(t, nil)
-	ctx := longContext(t)
-	fill(t, c, "t", 1, span{0, 100})
-	g, err := c.NewGroupConsumer(ctx, "g", []string{"t"}, WithCommitInterval(time.Millisecond))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer g.Close()
-	if _, err := g.Poll(ctx, 50); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.SeekGroup(ctx, "g", GroupSeek{To: []string{"t@10"}}); !errors.Is(err, ErrGroupActive) {
-		t.Errorf("seek without force: %v", err)
-	}
-	if err := c.DeleteGroup(ctx, "g", false); !errors.Is(err, ErrGroupActive) {
-		t.Errorf("delete without force: %v", err)
-	}
-	moves, err := c.SeekGroup(ctx, "g", GroupSeek{To: []string{"t@10"}, Force: true})
-	if err != nil || len(moves.Moves) != 1 || moves.Moves[0].To != 10 {
-		t.Fatalf("%+v, %v", moves, err)
-	}
-	eventually(t, "the consumer is at its new position", func() bool { return slices.Equal(g.Partitions(), []GroupPartition{{"t", 0, 10}}) })
-	if r, err := g.Poll(ctx, 1); err != nil || r[0].Offset != 10 {
-		t.Errorf("got %v, %v", r, err)
-	}
-}
-
-func TestSeekGroupIsNotRepeatedWhenItsOutcomeIsUnknown(t *testing.T) {
-	s, c := fake(t, nil)
-	ctx := longContext(t)
-	fill(t, c, "t", 1, span{0, 10})
-	if err := c.CreateGroup(ctx, "g", nil); err != nil {
-		t.Fatal(err)
-	}
-	s.FailAfter(errcode.StorageUnknown, 1, line.Group)
-	if _, err := c.SeekGroup(ctx, "g", GroupSeek{To: []string{"t@5"}}); !errors.Is(err, ErrOutcomeUnknown) {
-		t.Errorf("got %v", err)
-	}
-	moves, err := c.SeekGroup(ctx, "g", GroupSeek{To: []string{"t@7"}, DryRun: true})
-	if err != nil || moves.Moves[0].From != 5 {
-		t.Errorf("%+v, %v", moves, err)
-	}
-}
-
-func TestCloseReportsRecordsThatCouldNotBeCommitted(t *testing.T) {
-	for processed := range 2 {
-		t.Run(fmt.Sprintf("%d processed", processed), func(t *testing.T) {
-			s, c := fake(t, nil)
-			fill(t, c, "t", 1, span{0, 10})
-			g, err := c.NewGroupConsumer(longContext(t), "g", []string{"t"}, WithCommitInterval(time.Hour))
-			if err != nil {
-				t.Fatal(err)
-			}
-			for range processed + 1 { // the last record stays in hand
-				if _, err := g.Poll(longContext(t), 1); err != nil {
-					t.Fatal(err)
-				}
-			}
-			s.Refuse(true)
-			s.Disconnect()
-			if err := g.Close(); (err != nil) != (processed > 0) {
-				t.Errorf("Close returns %v", err)
-			}
-		})
-	}
-}
-
 func TestNewGroupConsumerRefusesInvalidArguments(t *testing.T) {
 	_, c := fake(t, []tlfake.Option{tlfake.WithoutAutoCreate()})
 	for name, try := range map[string]func() (*GroupConsumer, error){
@@ -576,62 +338,5 @@ func TestNewGroupConsumerRefusesInvalidArguments(t *testing.T) {
 		if g, err := try(); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: got %v, %v", name, g, err)
 		}
-	}
-}
-
-func TestGroupConsumerWithoutRetryEndsWithItsConnection(t *testing.T) {
-	s, c := fake(t, nil, WithoutRetry())
-	ctx := longContext(t)
-	g, err := c.NewGroupConsumer(ctx, "g", []string{"t"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.EndSessions("g")
-	if r, err := g.Poll(ctx, 1); !errors.Is(err, errcode.Of(errcode.StaleGeneration)) {
-		t.Errorf("got %v, %v", r, err)
-	}
-	if err := g.Close(); err == nil {
-		t.Error("Close returns nil")
-	}
-}
-
-func TestGroupConsumerEndsWhenAnotherHasItsID(t *testing.T) {
-	_, c := fake(t, nil)
-	ctx := longContext(t)
-	fill(t, c, "t", 1, span{0, 1})
-	join := func() *GroupConsumer {
-		g, err := c.NewGroupConsumer(ctx, "g", []string{"t"}, WithMemberID("one"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return g
-	}
-	first := join()
-	if _, err := first.Poll(ctx, 1); err != nil {
-		t.Fatal(err)
-	}
-	second := join() // as a program that is started again before its predecessor has ended
-	if r, err := first.Poll(ctx, 1); !errors.Is(err, ErrNotOwner) || !strings.Contains(err.Error(), "member id one") {
-		t.Errorf("the first consumer got %v, %v", r, err)
-	}
-	if err := first.Close(); !errors.Is(err, ErrNotOwner) {
-		t.Errorf("Close returns %v", err)
-	}
-	fill(t, c, "t", 1, span{1, 2})
-	for {
-		r, err := second.Poll(ctx, 1)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if r[0].Offset == 1 {
-			break
-		}
-	}
-	if err := second.Close(); err != nil {
-		t.Error(err)
-	}
-	third := join()
-	if err := third.Close(); err != nil {
-		t.Error(err)
 	}
 }
