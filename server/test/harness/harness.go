@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
 // Patience is how long a test waits for an expected event.
@@ -33,6 +34,28 @@ const binEnv = "TRUNKLINE_TEST_BIN"
 // Main builds the binaries, with build tags if given, runs the tests of a package and returns their exit code. TestMain
 // calls it. If the environment names a directory with binaries, these are used, unless there are tags.
 func Main(m *testing.M, tags ...string) int {
+	code := buildAndRun(m, tags)
+	if code != 0 {
+		fmt.Fprint(os.Stderr, tempDirAdvice(os.Getenv))
+	}
+	return code
+}
+
+// tempDirAdvice returns a line of advice if the directories of t.TempDir are in memory, and otherwise "".
+func tempDirAdvice(getenv func(string) string) string {
+	variable := "TMPDIR"
+	if getenv("GOTMPDIR") != "" {
+		variable = "GOTMPDIR"
+	}
+	dir := cmp.Or(getenv(variable), "/tmp")
+	volume, err := vfs.OS().(vfs.Room).Volume(dir)
+	if err != nil || !volume.Volatile {
+		return ""
+	}
+	return fmt.Sprintf("%s is in memory, so the server acknowledges records as \"memory\"; set %s to a directory on a disk\n", dir, variable)
+}
+
+func buildAndRun(m *testing.M, tags []string) int {
 	if os.Getenv(binEnv) != "" && len(tags) == 0 {
 		return m.Run()
 	}
