@@ -28,9 +28,11 @@ TOOLEXEC  ?=
 PAUSEGAP  ?= 400ms
 
 # Tests and benchmarks need a disk, because the server acknowledges records in a tmpfs as "memory". Many distributions mount
-# a tmpfs on /tmp.
-ifneq ($(filter tmpfs ramfs,$(shell stat -f -c %T '$(or $(TMPDIR),/tmp)' 2>/dev/null)),)
-test test-% chaos chaos-% bench bench-%: export TMPDIR := /var/tmp
+# a tmpfs on /tmp. t.TempDir prefers GOTMPDIR to TMPDIR.
+DISK_TARGETS := test test-% chaos chaos-% bench bench-%
+ifneq ($(filter tmpfs ramfs,$(shell stat -f -c %T '$(or $(TMPDIR),/tmp)' '$(GOTMPDIR)' 2>/dev/null)),)
+$(DISK_TARGETS): override export TMPDIR := /var/tmp
+$(DISK_TARGETS): override export GOTMPDIR := /var/tmp
 endif
 
 # programs builds the programs for all tests into the directory $(1), with the build flags $(2). Without symbol tables (-s),
