@@ -71,7 +71,7 @@ func TestProducerReturnsUnknownOutcomesIfConfigured(t *testing.T) {
 	if _, err := p.ProduceSync(ctx, "t", &Message{Value: []byte("3")}); err != nil {
 		t.Errorf("full: %v", err)
 	}
-	s.Fail("FROM_THE_FUTURE", 1) // nobody knows
+	s.Fail("FROM_THE_FUTURE", 1) // an error code that the client does not recognise
 	if _, err := p.ProduceSync(ctx, "t", &Message{Value: []byte("4")}); !errors.Is(err, ErrOutcomeUnknown) {
 		t.Errorf("a code of a later version: %v", err)
 	}

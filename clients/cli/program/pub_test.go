@@ -35,7 +35,7 @@ func TestPubCommands(t *testing.T) {
 	})
 }
 
-// noTopic is the answer to whoever asks whether "one" is a topic.
+// noTopic is the part of a script in which the server reports that the topic "one" does not exist.
 var noTopic = "> METADATA one\n" + data(`{"topics":[{"topic":"one","error":"UNKNOWN_TOPIC"}]}`)
 
 func TestPublishLines(t *testing.T) {

@@ -162,6 +162,6 @@ func TestStartReportsDiskErrors(t *testing.T) {
 		if !errors.Is(err, storage.ErrFull) {
 			t.Errorf("call %d: %v", at, err)
 		}
-		newStore(t, filepath.Join(dir, "data"), nil) // what was made by then is no hindrance
+		newStore(t, filepath.Join(dir, "data"), nil) // files from the failed start must not prevent the next start
 	}
 }

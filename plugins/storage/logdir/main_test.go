@@ -60,7 +60,7 @@ func (b *bench) runDir() {
 	b.end = func() { cancel(); <-done }
 }
 
-// patience is how long a test waits for what has to happen, on a machine that is slow.
+// patience is how long a test waits for an expected event. It is long enough for a slow machine.
 const patience = 2 * time.Minute
 
 // eventually waits until ok.

@@ -33,8 +33,8 @@ type fake struct {
 	lends  bool
 	noted  storage.Note
 	asked  storage.OpenRequest
-	hang   chan struct{}         // not nil: calls wait for it, whatever their context says
-	steps  chan storage.Progress // not nil: Open reports what comes, until it is closed
+	hang   chan struct{}         // if set, calls wait for it even after their context ends
+	steps  chan storage.Progress // if set, Open reports its values as progress until it is closed
 
 	kept kept
 }

@@ -147,7 +147,7 @@ func TestUnclaimedDescriptorsAreClosedWithTheirCall(t *testing.T) {
 	}
 	_ = f.Close()
 	core.endCall(long)
-	// Everything was dropped, and what comes now belongs to nobody.
+	// The call has ended, so its descriptors are dropped, including any that arrive later.
 	gone, stop := context.WithTimeout(context.Background(), 30*time.Millisecond)
 	defer stop()
 	if _, err := core.await(gone, last); !errors.Is(err, ErrDeadline) {
