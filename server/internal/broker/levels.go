@@ -26,6 +26,7 @@ const (
 	KafkaLevel    = datadir.FormatKafka    // the state that only Kafka's clients cause
 	Level7        = datadir.Format7        // the state that docs/guides/upgrade.md lists
 	Level8        = datadir.Format8        // likewise
+	Level9        = datadir.Format9        // likewise
 )
 
 // firstVersion returns the first release that supports a level. Errors name it, because operators install versions.
@@ -37,8 +38,10 @@ func firstVersion(level int) string {
 		return "0.3.0"
 	case level == Level7:
 		return "0.4.0"
-	default:
+	case level == Level8:
 		return "0.5.0"
+	default:
+		return "0.6.0"
 	}
 }
 
