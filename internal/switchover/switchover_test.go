@@ -1,0 +1,62 @@
+package switchover
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestNextRefusesStatesThatNeedAnOperator(t *testing.T) {
+	for name, row := range map[string]struct {
+		target, other State
+		want          error
+	}{
+		"the target is fenced":        {State{Fenced, 1}, State{Standby, 0}, ErrOpposite},
+		"the target has returned":     {State{Primary, 0}, State{Primary, 1}, ErrSuperseded},
+		"both were forced":            {State{Primary, 1}, State{Primary, 1}, ErrSuperseded},
+		"no primary":                  {State{Standby, 0}, State{Standby, 0}, ErrNoPrimary},
+		"a fence for a later primary": {State{Primary, 1}, State{Fenced, 2}, ErrSuperseded},
+	} {
+		if move, err := Next(row.target, row.other); !errors.Is(err, row.want) {
+			t.Errorf("%s: got %v and %v, want %v", name, move, err, row.want)
+		}
+	}
+}
+
+func TestFirstStateMakesTheClusterWithoutTopicsTheStandby(t *testing.T) {
+	for name, row := range map[string]struct {
+		Encounter
+		want State // zero: undecided
+	}{
+		"new standby":                     {Encounter{SourceHasTopics: true}, State{Standby, 0}},
+		"standby with topics of its own":  {Encounter{SourceHasTopics: true, HasTopics: true}, State{Standby, 0}},
+		"two new clusters, one mirror":    {Encounter{}, State{Standby, 0}},
+		"the way back comes first":        {Encounter{HasTopics: true}, State{}},
+		"two mirrors, no topics":          {Encounter{IsSourceUndecided: true}, State{}},
+		"two mirrors, topics at both":     {Encounter{IsSourceUndecided: true, HasTopics: true, SourceHasTopics: true}, State{}},
+		"two mirrors, topics here":        {Encounter{IsSourceUndecided: true, HasTopics: true}, State{}},
+		"two mirrors, topics there":       {Encounter{IsSourceUndecided: true, SourceHasTopics: true}, State{Standby, 0}},
+		"the source copies this cluster":  {Encounter{Source: State{Standby, 0}, HasTopics: true, SourceHasTopics: true}, State{Primary, 0}},
+		"the source has chosen first":     {Encounter{Source: State{Primary, 0}, HasTopics: true}, State{Standby, 0}},
+		"return after a forced promotion": {Encounter{Source: State{Primary, 1}, HasTopics: true}, State{Primary, 0}},
+		"empty after a forced promotion":  {Encounter{Source: State{Primary, 1}}, State{Standby, 1}},
+	} {
+		got, isDecided := row.FirstState()
+		if isDecided != (row.want != State{}) || isDecided && got != row.want {
+			t.Errorf("%s: got %v (decided: %t), want %v", name, got, isDecided, row.want)
+		}
+	}
+}
+
+func TestLinksIgnoreMirrorsThatSelectTopics(t *testing.T) {
+	all := Links{
+		"some": {State: State{Role: Standby}, Peer: "x", IsPartial: true},
+		"b":    {State: State{Role: Fenced}, Peer: "x"},
+		"a":    {State: State{Role: Primary}, Peer: "y"},
+	}
+	with, _ := all.With("x")
+	fence, _ := all.Fence()
+	inactive, _ := all.Inactive()
+	if none, _ := all.With("z"); with != "b" || fence != "b" || inactive != "b" || none != "" {
+		t.Errorf("got %q, %q, %q and %q", with, fence, inactive, none)
+	}
+}
