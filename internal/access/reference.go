@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"strings"
 )
 
@@ -17,10 +18,25 @@ func NewID(name, random string) string { return name + idSeparator + random }
 
 // Reference returns the reference of the present user with a name.
 func (s *Set) Reference(name string) string {
-	if u := s.User(name); u != nil && u.ID != "" {
-		return u.ID
+	if u := s.User(name); u != nil {
+		return u.Reference()
 	}
 	return name
+}
+
+// Reference returns the user's id, or else its name.
+func (u *User) Reference() string { return cmp.Or(u.ID, u.Name) }
+
+// Translate returns the reference in one cluster for a reference of another cluster whose users it copies. A user without
+// an id gets the id of its own cluster, so that it differs from a local user of that name. The way back undoes this.
+func Translate(reference, fromCluster, toCluster string) string {
+	switch {
+	case reference == "", reference == Local, reference == Everybody, strings.HasSuffix(reference, removedSuffix):
+		return reference
+	case !strings.Contains(reference, idSeparator):
+		return NewID(reference, fromCluster)
+	}
+	return strings.TrimSuffix(reference, idSeparator+toCluster)
 }
 
 // Resolve returns the name of the user with a reference. For a removed user it returns a name that has no rights.

@@ -21,6 +21,7 @@ type User struct {
 	Certificate string    `json:"certificate,omitempty"`  // a name in the client's certificate
 	Quota       Quota     `json:"quota,omitzero"`
 	Rules       []Rule    `json:"rules,omitempty"`
+	Mirror      string    `json:"mirror,omitempty"` // that has last copied the user from another cluster
 }
 
 // Quota limits a user at each broker. 0 is no limit.

@@ -5,8 +5,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -35,6 +37,10 @@ func ParseBackup(cmd *line.Command) (r request.Backup, err *errcode.Error) {
 		}
 	case "LOG", "READ":
 		err = parseBackupLog(&r, c)
+	case "CHANGES":
+		r.Changes, err = parseBackupChanges(c)
+	case "DELETED":
+		r.Deleted, err = parseBackupDeleted(c)
 	case "GROUP":
 		r.Group, err = c.name()
 	default:
@@ -44,24 +50,69 @@ func ParseBackup(cmd *line.Command) (r request.Backup, err *errcode.Error) {
 }
 
 func parseBackupLog(r *request.Backup, c subcommand) *errcode.Error {
-	usage := "<topic id> <partition> <offset>"
+	usage := "<topic id> <partition> <offset> [<bytes>]"
 	args := c.args
-	if r.Word == "LOG" {
+	switch {
+	case r.Word == "LOG":
 		usage = "<topic id> <partition>"
+		args = append(args, "0", "0")
+	case len(args) == 3:
 		args = append(args, "0")
 	}
-	if len(args) != 3 {
+	if len(args) != 4 {
 		return c.miscounted(usage)
 	}
 	id, badID := strconv.ParseUint(args[1], 10, 31)
 	from, badOffset := strconv.ParseUint(args[2], 10, 63)
-	if badID != nil || badOffset != nil {
-		return errcode.New(errcode.BadArgs, "a partition or an offset is not a number", "use BACKUP "+r.Word+" "+usage)
+	bytes, badBytes := strconv.ParseUint(args[3], 10, 31)
+	if badID != nil || badOffset != nil || badBytes != nil {
+		return errcode.New(errcode.BadArgs, "a partition, an offset or a size is not a number", "use BACKUP "+r.Word+" "+usage)
 	}
 	r.TopicID = args[0]
 	r.Partition = partition.ID(id)
 	r.From = record.Offset(from)
+	r.Bytes = int(bytes)
 	return nil
+}
+
+// changesWaitMax limits how long BACKUP CHANGES keeps its connection from other requests.
+const changesWaitMax = 10 * time.Second
+
+func parseBackupChanges(c subcommand) (r request.BackupChanges, _ *errcode.Error) {
+	const usage = "<last number> [topics] [logs] [groups] [users] [confirm] [wait=<duration>]"
+	if len(c.args) == 0 {
+		return r, c.miscounted(usage)
+	}
+	refuse := func(arg string) *errcode.Error {
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not an argument of %s", request.Clip(arg), c), "use BACKUP CHANGES "+usage)
+	}
+	after, err := strconv.ParseUint(c.args[0], 10, 63)
+	if err != nil {
+		return r, refuse(c.args[0])
+	}
+	r.After = int64(after)
+	for _, arg := range c.args[1:] {
+		text, isWait := strings.CutPrefix(arg, "wait=")
+		wait, err := time.ParseDuration(text)
+		switch {
+		case slices.Contains([]string{backup.PartTopics, backup.PartLogs, backup.PartGroups, backup.PartUsers}, arg):
+			r.Parts = append(r.Parts, arg)
+		case arg == "confirm":
+			r.Confirm = true
+		case isWait && err == nil && wait >= 0:
+			r.Wait = min(wait, changesWaitMax)
+		default:
+			return r, refuse(arg)
+		}
+	}
+	return r, nil
+}
+
+func parseBackupDeleted(c subcommand) (request.BackupDeleted, *errcode.Error) {
+	if len(c.args) != 3 || c.args[0] != backup.DeletedGroup && c.args[0] != backup.DeletedUser {
+		return request.BackupDeleted{}, c.miscounted("group|user <name> <id>")
+	}
+	return request.BackupDeleted{Kind: c.args[0], Name: c.args[1], ID: c.args[2]}, nil
 }
 
 // ParseRestore parses RESTORE.

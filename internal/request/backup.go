@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -14,7 +16,7 @@ import (
 
 // Backup is a request for a part of a backup.
 type Backup struct {
-	Word  string // LIST, GROUP, TOPICS, LOG or READ
+	Word  string // LIST, GROUP, TOPICS, LOG, READ, CHANGES or DELETED
 	Group string
 	// Cleaned is true if the client of TOPICS can copy logs with backup.Log.Cleaned.
 	Cleaned bool
@@ -25,6 +27,26 @@ type Backup struct {
 	TopicID   string
 	Partition partition.ID
 	From      record.Offset
+	// Bytes is the size after which READ adds no further batch; 0: the server chooses.
+	Bytes int
+
+	Changes BackupChanges
+	Deleted BackupDeleted
+}
+
+// BackupChanges has the arguments of BACKUP CHANGES.
+type BackupChanges struct {
+	After   int64    // the number of the last result; any other number asks for the whole state
+	Parts   []string // see backup.PartTopics
+	Wait    time.Duration
+	Confirm bool // see backup.Changes.IsConfirmed
+}
+
+// BackupDeleted has the arguments of BACKUP DELETED.
+type BackupDeleted struct {
+	Kind string // backup.DeletedGroup or backup.DeletedUser
+	Name string
+	ID   string // of a group, or the reference of a user
 }
 
 // RestoreBytesMax limits the body of a RESTORE with its parts. The largest batch must fit.
@@ -78,7 +100,7 @@ func (r *Restore) Batches() (w RestoredBatches, _ *errcode.Error) {
 		if b.Control() { // Kafka's format requires a producer, and no server grants this one
 			b.SetProducer(0, 0, -1)
 			w.HasMarkers = true
-		} else if b.ProducerID() >= 0 || b.Transactional() {
+		} else if keeps := w.KeepsImports && sequence.IsImport(b.ProducerID()); !keeps && b.ProducerID() >= 0 || b.Transactional() {
 			b.SetTransactional(false)
 			b.SetProducer(-1, -1, -1)
 		}

@@ -2,12 +2,14 @@ package request
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
-// Requests that show or promote mirrors.
+// Requests that show, promote and switch mirrors.
 type (
 	// ListMirrors asks for all mirrors of the cluster.
 	ListMirrors struct {
@@ -27,7 +29,28 @@ type (
 		// Waited is the time since the client's first attempt. Only a later check of the source counts.
 		Waited time.Duration
 	}
+	// Switch is one cluster's part in a switchover.
+	Switch struct {
+		Returns[answer.Mirror]
+		Name string
+		Step switchover.Step // without an action, the request only reads the stored role
+	}
+	// ResumeMirror lets a mirror with the option trunkline follow its source as that is now.
+	ResumeMirror struct {
+		Returns[Name]
+		Name string
+	}
 )
+
+func (r Switch) words() []string {
+	words := []string{"MIRROR", "SWITCH", r.Name}
+	if r.Step.Action != "" {
+		words = append(words, string(r.Step.Action), strconv.FormatInt(r.Step.Term, 10))
+	}
+	return words
+}
+
+func (r ResumeMirror) words() []string { return []string{"MIRROR", "RESUME", r.Name} }
 
 func (r Promote) words() []string {
 	words := append([]string{"MIRROR", "PROMOTE", r.Name}, r.Topics...)

@@ -35,12 +35,27 @@ func (t *Topic) HasSameMirrored(other *Topic) bool {
 	return !slices.ContainsFunc(MirroredKeys(), func(key string) bool { return own[key] != others[key] })
 }
 
-// CheckWritable refuses a change to the records of a mirror's copy.
+// CheckWritable refuses a change to the records of a mirror's copy, or of a fenced cluster.
 func (t *Topic) CheckWritable(name string) *errcode.Error {
-	if t.Mirror == "" {
+	switch {
+	case t.Mirror == "":
 		return nil
+	case t.IsFenced:
+		return ErrFenced("topic "+name+" is read-only", t.Mirror)
 	}
 	return ErrMirrored(name, t.Mirror)
+}
+
+// ErrFenced returns the refusal of a change in a cluster that a switchover has fenced.
+func ErrFenced(refusal, mirror string) *errcode.Error {
+	return errcode.New(errcode.TopicMirrored, refusal+", because a switchover has fenced this cluster",
+		"use the cluster that is the primary now, which is the source of mirror "+mirror)
+}
+
+// ErrFollows returns the refusal of a change to a group or user that a standby has copied.
+func ErrFollows(subject, mirror string) *errcode.Error {
+	return errcode.New(errcode.TopicMirrored, fmt.Sprintf("%s is read-only, because mirror %s copies it", subject, mirror),
+		"use the primary cluster, choose another name, or run trunkline mirror promote "+mirror)
 }
 
 // ErrMirrored returns the refusal of a change to a mirror's copy.

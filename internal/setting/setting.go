@@ -59,6 +59,9 @@ type Topic struct {
 	Stream Stream
 	// Mirror names the mirror whose read-only copy the topic is. The broker derives it too.
 	Mirror string
+	// IsFenced is set if the topic is no copy, and has Mirror only because a switchover has fenced the cluster. Open
+	// transactions may still write to it.
+	IsFenced bool
 }
 
 // restoringKey stores Topic.Restoring. Earlier versions refuse the key, so they do not serve such a topic either.

@@ -17,6 +17,8 @@ import (
 const (
 	ProtocolKafka = "kafka"
 	ProtocolNATS  = "nats"
+	// ProtocolTrunkline copies everything that a backup has.
+	ProtocolTrunkline = "trunkline"
 )
 
 // The values of Mirror.SASL.
@@ -31,9 +33,13 @@ const mirrorRateMin = 64 << 10
 
 // Mirror configures a mirror, which is a bridge that keeps offsets. Its credentials are like those of Config.
 type Mirror struct {
-	Name   string   `json:"name"`
-	Kafka  string   `json:"kafka,omitempty"` // HOST:PORT of brokers, with commas between them
-	NATS   string   `json:"nats,omitempty"`
+	Name  string `json:"name"`
+	Kafka string `json:"kafka,omitempty"` // HOST:PORT of brokers, with commas between them
+	NATS  string `json:"nats,omitempty"`
+	// Trunkline has HOST:PORT of brokers, with commas between them.
+	Trunkline string `json:"trunkline,omitempty"`
+	Users     *bool  `json:"users,omitempty"` // false: the users of a Trunkline source are not copied
+
 	Domain string   `json:"domain,omitempty"`
 	Topics Patterns `json:"topics,omitempty"` // or streams
 	Groups Patterns `json:"groups,omitempty"` // or durable consumers
@@ -97,6 +103,10 @@ func (m *Mirror) Describe() Status {
 		flow.Direction = ProtocolNATS
 		flow.From = Redacted(m.NATS)
 	}
+	if m.Trunkline != "" {
+		flow.Direction = ProtocolTrunkline
+		flow.From = m.Trunkline
+	}
 	return Status{Name: MirrorPrefix + m.Name, State: StateStarting, Flows: []Flow{flow}}
 }
 
@@ -106,9 +116,19 @@ func (m *Mirror) BytesPerSecond() int64 {
 	return n
 }
 
-// Brokers returns the addresses of Kafka.
+// Brokers returns the addresses of Kafka or Trunkline.
 func (m *Mirror) Brokers() []string {
-	return strings.Split(strings.ReplaceAll(m.Kafka, ", ", ","), ",")
+	return strings.Split(strings.ReplaceAll(m.Kafka+m.Trunkline, ", ", ","), ",")
+}
+
+// CopiesCluster reports whether the mirror makes a standby of a whole Trunkline cluster, which can switch over.
+func (m *Mirror) CopiesCluster() bool {
+	return m.Trunkline != "" && m.Topics == nil && m.Groups == nil
+}
+
+// CopiesUsers reports whether the users and their permissions follow the source.
+func (m *Mirror) CopiesUsers() bool {
+	return m.Trunkline != "" && m.Topics == nil && (m.Users == nil || *m.Users)
 }
 
 // Check returns the first fault of a configuration.
@@ -117,8 +137,14 @@ func (m *Mirror) Check() error {
 		return err
 	}
 	switch {
-	case m.Kafka == "" && m.NATS == "":
-		return errors.New("it has neither kafka nor nats; name the source, such as kafka: 127.0.0.1:9092")
+	case m.Kafka == "" && m.NATS == "" && m.Trunkline == "":
+		return errors.New("it has neither kafka nor nats nor trunkline; name the source, such as kafka: 127.0.0.1:9092")
+	case m.Trunkline != "" && m.Kafka+m.NATS != "":
+		return errors.New("trunkline excludes kafka and nats; it copies both topics and streams")
+	case m.Users != nil && m.Trunkline == "":
+		return errors.New("users applies only to trunkline; leave it out")
+	case m.Users != nil && *m.Users && m.Topics != nil:
+		return errors.New("users are not copied together with topics; leave one of the options out")
 	case m.Kafka != "" && m.NATS != "":
 		return errors.New("kafka and nats are mutually exclusive; use one mirror for each")
 	case m.Topics != nil && len(m.Topics) == 0:
@@ -127,7 +153,7 @@ func (m *Mirror) Check() error {
 		return errors.New("groups is empty; name the groups, or leave the option out to copy all")
 	case m.Rate != "" && m.BytesPerSecond() < mirrorRateMin:
 		return fmt.Errorf("rate %.64q is not a size of at least 64KiB; write the bytes per second, such as 50MiB", m.Rate)
-	case m.SASL != "" && (m.NATS != "" || m.User == ""):
+	case m.SASL != "" && (m.Kafka == "" || m.User == ""):
 		return errors.New("sasl needs kafka and user; add them, or leave sasl out")
 	}
 	isPattern := regexp.MustCompile(`^[\w.*-]+$`).MatchString
@@ -140,16 +166,34 @@ func (m *Mirror) Check() error {
 	if m.NATS != "" {
 		return c.checkConnection()
 	}
+	if m.Trunkline != "" {
+		return cmp.Or(m.checkTrunkline(), c.checkLogin())
+	}
 	return cmp.Or(m.checkKafka(), c.checkLogin())
 }
 
-func (m *Mirror) checkKafka() error {
+// checkBrokers does not repeat the addresses, because they may contain a password.
+func (m *Mirror) checkBrokers(option, example string) error {
 	for _, broker := range m.Brokers() {
 		host, port, _ := net.SplitHostPort(broker)
 		_, err := strconv.ParseUint(port, 10, 16)
-		if err != nil || host == "" || strings.ContainsAny(host, "/@ ") { // it may contain a password, so it is not repeated
-			return errors.New("kafka is not an address such as 127.0.0.1:9092, or several with commas between them")
+		if err != nil || host == "" || strings.ContainsAny(host, "/@ ") {
+			return fmt.Errorf("%s is not an address such as %s, or several with commas between them", option, example)
 		}
+	}
+	return nil
+}
+
+func (m *Mirror) checkTrunkline() error {
+	if m.Domain+m.Creds+m.CredsText != "" {
+		return errors.New("domain and creds apply only to nats; use user and password, token, nkey or tls")
+	}
+	return m.checkBrokers("trunkline", "127.0.0.1:8765")
+}
+
+func (m *Mirror) checkKafka() error {
+	if err := m.checkBrokers("kafka", "127.0.0.1:9092"); err != nil {
+		return err
 	}
 	if !slices.Contains([]string{"", SASLPlain, SASLScram256, SASLScram512}, strings.ToLower(m.SASL)) {
 		return fmt.Errorf("sasl %.64q is not supported; choose %s, %s or %s", m.SASL, SASLPlain, SASLScram256, SASLScram512)

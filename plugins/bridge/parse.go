@@ -78,7 +78,7 @@ func decode(value any, into reflect.Value) error {
 	case reflect.Struct:
 		return decodeGroup(value, into)
 	case reflect.Pointer:
-		if _, isBool := value.(bool); isBool {
+		if _, isBool := value.(bool); isBool && into.Type().Elem().Kind() != reflect.Bool {
 			return errors.New("is not a mapping of options; write {} for the defaults, or leave it out")
 		}
 		into.Set(reflect.New(into.Type().Elem()))

@@ -18,12 +18,13 @@ const (
 	MirrorStopped  = "stopped" // the source topic no longer continues the copy
 	MirrorRefused  = "refused" // the topic has no copy, or no topic of the mirror has one
 	MirrorPromoted = "promoted"
+	MirrorIdle     = "idle" // the cluster is the primary of the mirror's source; only a Mirror has this state
 )
 
 // Mirror is the answer to MIRROR INFO. Its numbers count offsets, and leave out promoted and refused topics.
 type Mirror struct {
 	Name     string  `json:"name"`
-	Protocol string  `json:"protocol,omitempty"` // "kafka" or "nats"; empty: no running broker has its configuration
+	Protocol string  `json:"protocol,omitempty"` // "kafka", "nats" or "trunkline"; empty: no running broker has its configuration
 	Source   string  `json:"source,omitempty"`   // addresses without credentials
 	State    string  `json:"state"`
 	Error    string  `json:"error,omitempty"`
@@ -39,6 +40,50 @@ type Mirror struct {
 	Warnings       []string      `json:"warnings,omitempty"`
 	Notes          []string      `json:"notes,omitempty"` // what the mirror leaves out, apart from the notes of its topics
 	Topics         []MirrorTopic `json:"topics"`
+	Standby        *Standby      `json:"standby,omitempty"` // only for a mirror with the option trunkline
+}
+
+// Standby describes the roles of two Trunkline clusters, as the mirror of one cluster sees them.
+type Standby struct {
+	Cluster string `json:"cluster"` // the id of the cluster that answers
+	// Role is "standby", "promoting", "primary", "fenced" or "rejoining". It is empty until the roles are decided.
+	Role string `json:"role,omitempty"`
+	Term int64  `json:"term"` // grows with each switchover, abandoned switchover and promotion
+	// Peer is the id of the source. PeerRole and PeerTerm are from the last check.
+	Peer      string `json:"peer,omitempty"`
+	PeerRole  string `json:"peer_role,omitempty"`
+	PeerTerm  int64  `json:"peer_term,omitempty"`
+	IsPartial bool   `json:"partial,omitempty"` // the mirror selects topics or groups
+	// Stopped says why the mirror does not follow its source until MIRROR RESUME.
+	Stopped string `json:"stopped,omitempty"`
+	// IsConfirmed is set if the last check has asked all leaders and coordinators of the source.
+	IsConfirmed bool `json:"confirmed,omitempty"`
+	// Fence is the term of the source's fence, if the whole source had confirmed it before the last check.
+	Fence int64 `json:"fence,omitempty"`
+	// A switchover waits for Pending. Obstacles need an operator.
+	Pending   []string `json:"pending,omitempty"`
+	Obstacles []string `json:"obstacles,omitempty"`
+	// Kept names the copies of topics that the source does not have. A switchover leaves them read-only.
+	Kept        []string     `json:"kept,omitempty"`
+	Differences []Difference `json:"differences,omitempty"`
+}
+
+// Difference describes a topic of a former primary that does not continue at the new primary.
+type Difference struct {
+	Topic      string                `json:"topic"`
+	Partitions []PartitionDifference `json:"partitions"`
+	// Save is the command that prints the records which may exist only in this cluster. Its -s is left out.
+	Save string `json:"save,omitempty"`
+}
+
+// PartitionDifference describes one partition of a Difference.
+type PartitionDifference struct {
+	Partition int32 `json:"partition"`
+	// The offsets [From, To) may have records that exist only in this cluster.
+	From record.Offset `json:"from"`
+	To   record.Offset `json:"to"`
+	// Cause is empty if those records are the only difference.
+	Cause string `json:"cause,omitempty"`
 }
 
 // MirrorTopic is a topic or stream that a mirror selects or has copied.

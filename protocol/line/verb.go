@@ -109,7 +109,7 @@ var verbs = [verbCount]struct {
 	Txn:        {"TXN", fields, 0, 0, "TXN LIST|INFO|ABORT …", true},
 	Schedule:   {"SCHEDULE", fields, 0, 0, "SCHEDULE LIST|CANCEL …", true},
 	Tier:       {"TIER", fields, 0, 0, "TIER LIST|ATTACH|RELEASE|TAKEOVER …", true},
-	Mirror:     {"MIRROR", fields, 0, 0, "MIRROR LIST|INFO|PROMOTE …", true},
+	Mirror:     {"MIRROR", fields, 0, 0, "MIRROR LIST|INFO|PROMOTE|SWITCH|RESUME …", true},
 	Bucket:     {"BUCKET", fields, 0, 0, "BUCKET LIST|KEYS|GET|HISTORY|FILES|READ …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
@@ -118,7 +118,7 @@ var verbs = [verbCount]struct {
 	Auth:       {"AUTH", rest, 0, 0, "AUTH <user> <password>, or AUTH <token>", true},
 	User:       {"USER", fields, 0, 0, "USER ADD|ALTER|DELETE|LIST|INFO …", true},
 	ACL:        {"ACL", fields, 0, 0, "ACL ADD|DELETE|LIST|TEST …", true},
-	Backup:     {"BACKUP", fields, 0, 0, "BACKUP LIST|GROUP|TOPICS|LOG|READ …", true},
+	Backup:     {"BACKUP", fields, 0, 0, "BACKUP LIST|GROUP|TOPICS|LOG|READ|CHANGES|DELETED …", true},
 	Restore:    {"RESTORE", payload, 2, 2, "RESTORE CHECK|BEGIN|WRITE|GROUP|END|USERS|PART … <#bytes>", true},
 	Peer:       {name: "PEER", shape: rest},
 }

@@ -223,6 +223,8 @@ type RestorePlan struct {
 type RestoreWrite struct {
 	Place
 	Start record.Offset `json:"start"` // the log is trimmed up to it
+	// KeepsImports leaves the positions of imports in their batches, because the topic has the same imports as its source.
+	KeepsImports bool `json:"imports,omitempty"`
 }
 
 // RestoreProgress is the state of a topic after RESTORE BEGIN or RESTORE END.

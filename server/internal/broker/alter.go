@@ -40,6 +40,8 @@ type Alteration struct {
 	needsClosed   bool                 // the change ends a release, unless another request has done so
 	needsMirror   bool                 // the change is that of a mirror or its promotion
 	needsAttached bool                 // the change is for an attached topic, and may add partitions to it
+	needsFence    bool                 // the change makes the topic of a former primary a copy
+	isIndependent bool                 // the change concerns no other topic, so others may run beside it
 }
 
 // AlterTopic changes a topic. On return the change is durable and applies to all later publishes; pending publishes do
@@ -57,7 +59,12 @@ func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name str
 			}
 		}
 	}
-	err := b.tiering.RetrySlow(ctx, func() error { return b.changes.run(ctx, change) })
+	err := b.tiering.RetrySlow(ctx, func() error {
+		if a.isIndependent {
+			return b.changes.runBeside(ctx, name, 1, change)
+		}
+		return b.changes.run(ctx, change)
+	})
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
 	}
@@ -108,7 +115,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err := a.checkTransactions(t, &set.Stream, need); err != nil {
 		return err
 	}
-	if err := cmp.Or(set.CheckStreamChange(&t.Set, a.Partitions > t.Meta.Partitions),
+	if err := cmp.Or(set.CheckStreamChange(&t.Set, a.Partitions > t.Meta.Partitions && !a.needsMirror),
 		b.levels.prepareStream(set.Stream, max(a.Partitions, t.Meta.Partitions))); err != nil {
 		return err
 	}
@@ -189,7 +196,7 @@ func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topi
 // replaceLocked serves a topic with new metadata and settings. The caller has opened any new partitions.
 func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) (*Topic, error) {
 	next := *t
-	deriveSettings(&set, &meta)
+	b.links.derive(&set, &meta)
 	next.Meta = meta
 	next.Set = set
 	next.altered = make(chan struct{})
@@ -211,6 +218,17 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 		errs = append(errs, next.applyTo(p))
 	}
 	return &next, settingsError(errs...)
+}
+
+// refenceLocked serves a topic anew if the fence has changed its settings.
+func (b *Broker) refenceLocked(t *Topic) error {
+	set := t.Set
+	b.links.derive(&set, &t.Meta)
+	if set.Mirror == t.Set.Mirror && set.IsFenced == t.Set.IsFenced {
+		return nil
+	}
+	_, err := b.replaceLocked(t, t.Meta, set)
+	return err
 }
 
 // catchUpLocked applies changes in meta that t does not have yet, for example after a change with an unknown outcome.

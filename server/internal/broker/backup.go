@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,8 +52,7 @@ func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Top
 		switch t := bk.topics.lookup([]byte(meta.Name)); {
 		case isInternal(meta.Name) || meta.State != catalog.Live:
 		case t == nil || t.Meta.ID != meta.ID || t.Meta.Partitions < meta.Partitions:
-			return all, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is not served by this broker", meta.Name),
-				"try again; the server's log says if it is offline")
+			return all, errUnserved(meta.Name)
 		case t.Set.Restoring:
 			all.Restoring = append(all.Restoring, meta.Name)
 		default:
@@ -151,17 +151,27 @@ func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _
 	if fault != nil {
 		return l, fault
 	}
+	return t.describeLog(ctx, p)
+}
+
+// lossEpoch returns backup.Log.Epoch.
+func (t *Topic) lossEpoch(p *commitlog.Partition) record.Epoch {
+	switch a, _ := t.Assignment(int(p.Name.ID)); {
+	case !a.IsReplicated(): // a log that is cut after a crash gets a new epoch
+		return p.Log().Epoch()
+	case t.Set.Sync != setting.SyncBatch: // all replicas may have lost records
+		return a.Epoch
+	default:
+		return a.Unclean
+	}
+}
+
+// describeLog describes a log as far as this broker knows its end.
+func (t *Topic) describeLog(ctx context.Context, p *commitlog.Partition) (l backup.Log, _ error) {
 	if err := p.Tiering().CheckStart(); err != nil {
 		return l, err
 	}
-	switch a, _ := t.Assignment(int(id)); {
-	case !a.IsReplicated(): // a log that is cut after a crash gets a new epoch
-		l.Epoch = p.Log().Epoch()
-	case t.Set.Sync != setting.SyncBatch: // all replicas may have lost records
-		l.Epoch = a.Epoch
-	default:
-		l.Epoch = a.Unclean
-	}
+	l.Epoch = t.lossEpoch(p)
 	l.End = p.HighWatermark()
 	l.Cleaned = t.Set.UsesCompaction || t.Set.IsExact() || p.HasRemovals()
 	l.Start = min(p.Log().Stats().LogStart, l.End)
@@ -199,29 +209,43 @@ func (bk *Backups) Log(ctx context.Context, topicID string, id partition.ID) (l 
 		return l, fault
 	}
 	var err error
-	var removed offsetrange.List
-	if p.HasRemovals() { // before the end, which then includes the records that have caused the removals
-		removed = offsetrange.Missing(p.Removed(), p.Log().LogStart(), p.HighWatermark())
-	}
+	removed := removedIn(p)
 	if t.Set.UsesCompaction {
 		l, err = bk.askProgress(ctx, t, p)
 	}
 	if err == nil {
 		l.Log, err = t.backupLog(ctx, id)
 	}
-	if err == nil && t.Set.IsExact() { // after the end, so that all records have their arrivals
-		var noted backup.CleanedLog
-		noted, err = bk.askProgress(ctx, t, p)
-		l.TTLsFrom = min(noted.TTLsFrom, l.End)
-		l.Arrivals = noted.Arrivals
-		l.Schedules = noted.Schedules.Below(l.End)
+	if err == nil {
+		err = bk.addNote(ctx, t, p, &l.Log)
 	}
 	if err != nil {
 		return l, errcode.From(err, errcode.StorageUnavailable)
 	}
-	l.Removed = backup.Ranges(removed)
+	l.Removed = removed
 	l.Bytes = p.Log().Stats().Bytes
 	return l, nil
+}
+
+// removedIn returns the removed messages of a stream. Read the end afterwards, so that it includes the records that have
+// caused the removals.
+func removedIn(p *commitlog.Partition) backup.Ranges {
+	if !p.HasRemovals() {
+		return nil
+	}
+	return backup.Ranges(offsetrange.Missing(p.Removed(), p.Log().LogStart(), p.HighWatermark()))
+}
+
+// addNote adds what only the leader of an exact stream knows. l must have its end, so that all records have their arrivals.
+func (bk *Backups) addNote(ctx context.Context, t *Topic, p *commitlog.Partition, l *backup.Log) error {
+	if !t.Set.IsExact() {
+		return nil
+	}
+	noted, err := bk.askProgress(ctx, t, p)
+	l.TTLsFrom = min(noted.TTLsFrom, l.End)
+	l.Arrivals = noted.Arrivals
+	l.Schedules = noted.Schedules.Below(l.End)
+	return err
 }
 
 // askProgress calls leaderProgress at the leader.
@@ -251,10 +275,12 @@ const backupReadBytes = 2 << 20
 
 // Read returns committed batches, from the one that contains an offset on. Unlike FETCH, it includes removed
 // messages. Otherwise a message that is replaced during a backup would be missing, together with its successor.
-func (bk *Backups) Read(ctx context.Context, topicID string, id partition.ID, from record.Offset) (all backup.Batches, _ *errcode.Error) {
+func (bk *Backups) Read(ctx context.Context, q request.Backup) (all backup.Batches, _ *errcode.Error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	_, p, fault := bk.find(ctx, topicID, id)
+	from := q.From
+	bytesMax := min(cmp.Or(q.Bytes, backupReadBytes), backupReadBytes)
+	p, fault := bk.findReadable(ctx, q)
 	if fault != nil {
 		return nil, fault
 	}
@@ -266,7 +292,7 @@ func (bk *Backups) Read(ctx context.Context, topicID string, id partition.ID, fr
 	}
 	for from < end {
 		r, err := p.Records(ctx, from)
-		for err == nil && len(all) < backupReadBytes {
+		for err == nil && len(all) < bytesMax {
 			var batch record.Batch
 			if batch, err = r.Next(ctx, end); err == nil {
 				all = appendUnlessAborted(all, p, batch)
@@ -285,6 +311,17 @@ func (bk *Backups) Read(ctx context.Context, topicID string, id partition.ID, fr
 		}
 	}
 	return all, nil
+}
+
+// findReadable asks no leader if a standby reads records that this broker knows to be committed.
+func (bk *Backups) findReadable(ctx context.Context, q request.Backup) (*commitlog.Partition, *errcode.Error) {
+	if t := bk.topics.LookupID(q.TopicID); t != nil && q.Bytes > 0 && int32(q.Partition) < t.Meta.Partitions {
+		if p, _ := t.Open(q.Partition); p != nil && q.From < p.ReadBound() {
+			return p, p.Down()
+		}
+	}
+	_, p, fault := bk.find(ctx, q.TopicID, q.Partition)
+	return p, fault
 }
 
 func appendUnlessAborted(all []byte, p *commitlog.Partition, b record.Batch) []byte {

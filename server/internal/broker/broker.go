@@ -77,6 +77,7 @@ type Broker struct {
 	peers   *Peers
 	levels  *Levels
 	users   *Users
+	links   *Links
 	plugins *Plugins
 	health  *HealthCheck
 	groups  *Groups
@@ -98,6 +99,9 @@ func (b *Broker) Start(ctx context.Context) error {
 		err = b.metadata.unstored.load(b.Data())
 	}
 	b.run()
+	if err == nil {
+		err = b.pool.RetryStart(ctx, func(ctx context.Context) error { _, err := b.links.Refresh(ctx); return err })
+	}
 	if err == nil {
 		err = b.pool.RetryStart(ctx, b.reconcile)
 	}
@@ -121,7 +125,7 @@ func (b *Broker) run() {
 		b.called.Run, b.tendTiers, clockTask(b.opt.Clock, b.peers, b.ready),
 	}
 	if b.InCluster() {
-		tasks = append(tasks, b.follow, b.storeFlags)
+		tasks = append(tasks, b.follow, b.storeFlags, b.links.follow)
 	}
 	for _, task := range tasks {
 		b.tasks.Go(func() error { return task(ctx) })

@@ -44,6 +44,8 @@ var (
 	callSaveToken = call.New[call.NoArgs, call.NoResult](call.Broker, "save_token")
 	// callSeeToken returns why the broker's configuration keeps it from reading the token of an owner, or "".
 	callSeeToken = call.New[ownerArgs, string](call.Broker, "see_token")
+	// callLinks makes the asked broker read and apply the links. It returns the number of changes that it has admitted and not ended.
+	callLinks = call.New[call.NoArgs, int64](call.Broker, "links")
 	// callSyncTier is Attachments.SyncOwn.
 	callSyncTier = call.New[tiercatalog.SyncArgs, tiercatalog.SyncResult](call.Broker, "sync_tier")
 
@@ -129,6 +131,7 @@ func (b *Broker) registerCalls() {
 		callSeeToken.Handler(func(ctx context.Context, a ownerArgs) (string, error) {
 			return b.tiering.SeeToken(ctx, a.Owner), nil
 		}),
+		callLinks.Handler(func(ctx context.Context, _ call.NoArgs) (int64, error) { return b.links.reload(ctx) }),
 		callSyncTier.Handler(b.Attachments().SyncOwn),
 		callClock.Handler(func(context.Context, call.NoArgs) (ageclock.Reading, error) {
 			return b.opt.Clock.Reading(), nil

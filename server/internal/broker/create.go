@@ -76,6 +76,7 @@ type NewTopic struct {
 	restored *backup.RestoreTopic     // nil: it is not from a backup
 	attached *tiercatalog.Description // nil: it is not from the bucket
 	mirror   mirroring.State          // zero: no mirror creates it
+	details  *backup.Topic            // see mirroring.Topic
 	isEarly  bool                     // see catalog.Topic
 	defaults setting.Preset           // set by applyDefaults
 }
@@ -165,6 +166,9 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err := b.topics.checkNew(name, &n); err != nil {
 		return nil, err
 	}
+	if fault := b.links.checkCreation(name); fault != nil && n.details == nil {
+		return nil, fault
+	}
 	store, err := b.Metadata(ctx)
 	if err != nil {
 		return nil, err
@@ -221,12 +225,16 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		meta.Restored = tiercatalog.RestoredState(n.restored, n.Set.Tier.IsOn)
 		err = checkPlacement(ctx, &n.restored.Topic, first)
 	}
+	if err == nil && n.details != nil {
+		err = checkPlacement(ctx, n.details, first)
+	}
 	if err != nil {
 		return nil, err
 	}
 	meta.Plan = first.Plan
 	meta.Reference = first.reference
 	meta.Seal = b.Seals().firstSeal(&n)
+	followDetails(&meta, n.details)
 	if n.Set.Tier.IsOn { // nothing deletes the manifests of a refused topic, and publishers may retry for ever
 		if err := catalog.CheckCollision(ctx, store, name); err != nil {
 			return nil, createFailed(name, err)

@@ -27,6 +27,9 @@ func (b *Broker) DeleteTopic(ctx context.Context, name, id string) error {
 	}
 	err := b.changes.runBeside(ctx, name, partitions, func(ctx context.Context) error {
 		if t := b.topics.LookupStored([]byte(name)); t != nil && (id == "" || t.Meta.ID == id) {
+			if t.Set.IsFenced {
+				return t.Set.CheckWritable(name)
+			}
 			return b.deleteLocked(ctx, t)
 		} else if id == "" && b.giveUpAdoptionLocked(ctx, name) {
 			return nil

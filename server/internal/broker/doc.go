@@ -15,6 +15,7 @@
 //   - retention and Cleaning remove records in the background.
 //   - Package tiercatalog manages tiered topics in the bucket, and tiering.go gives it what it needs of the broker.
 //   - Groups, Restores, Seals and tiercatalog.Attachments request changes of topics, each through a small interface.
+//   - Links has the roles towards other clusters, and the fence of a switchover. Mirrors keeps the copies (handover.go).
 //   - Users, Plugins, HealthCheck, Meter and Backups change no topic.
 //
 // # A partition cannot be opened
@@ -72,11 +73,12 @@
 //     token of its owner; not while a recovery is unconfirmed
 //   - the logs of an unfinished creation or growth (create.go, provision.go, grow.go): the topic's state in the
 //     metadata, in which they never took a record
+//   - a copied group or user (mirror/trunklinedeletion.go): the source's record of its deletion
 //   - a log of __groups (trunkline group restore): the operator's command
 //
 // # Lock order
 //
-//   - Broker.changes, held during a change of topics → Table.mu or openQueue.mu, never both
+//   - Links.loading → Broker.changes, held during a change of topics → Table.mu or openQueue.mu, never both
 //   - Broker.changes → unserved.mu → replication.Manager.mu
 //
 // # Terms

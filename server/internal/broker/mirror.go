@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -21,10 +20,13 @@ import (
 )
 
 // Mirrors keeps the copies of mirrors. Their records arrive through Restores.Write.
-type Mirrors struct{ restores *Restores }
+type Mirrors struct {
+	restores *Restores
+	links    *Links
+}
 
 // Mirrors returns the part that keeps the copies of mirrors.
-func (b *Broker) Mirrors() Mirrors { return Mirrors{b.Restores()} }
+func (b *Broker) Mirrors() Mirrors { return Mirrors{b.Restores(), b.links} }
 
 func errNotMirrored(name string) *errcode.Error {
 	return errcode.New(errcode.StorageUnavailable,
@@ -34,7 +36,7 @@ func errNotMirrored(name string) *errcode.Error {
 // Mirrored returns the topic with a name and id if it is the read-only copy of a mirror.
 func (tt *Table) Mirrored(name, id string) (*Topic, *errcode.Error) {
 	t := tt.Lookup([]byte(name))
-	if t == nil || t.Meta.ID != id || t.Set.Mirror == "" {
+	if t == nil || t.Meta.ID != id || !t.Meta.Mirror.IsReadOnly() {
 		return nil, errNotMirrored(name)
 	}
 	return t, nil
@@ -43,10 +45,13 @@ func (tt *Table) Mirrored(name, id string) (*Topic, *errcode.Error) {
 // checkMirror leaves the partitions, the stream and the mirrored settings of a copy to its mirror, until the promotion.
 func (a *Alteration) checkMirror(t *Topic, next *setting.Topic) *errcode.Error {
 	changesStream := a.Stream != nil && !bytes.Equal(a.Stream, t.Meta.Stream)
+	followsAll := t.Set.IsFenced || t.Meta.Mirror.Cluster != ""
 	switch {
-	case a.needsMirror && t.Set.Mirror == "":
+	case a.needsMirror && t.Set.Mirror == "", a.needsMirror && a.needsFence != t.Set.IsFenced:
 		return errNotMirrored(t.Meta.Name)
 	case a.needsMirror, t.Set.Mirror == "":
+	case followsAll && (a.flow != nil || a.Partitioner != ""), t.Set.IsFenced && a.Settings != nil:
+		return t.Set.CheckWritable(t.Meta.Name)
 	case changesStream, a.Partitions > t.Meta.Partitions, !next.HasSameMirrored(&t.Set):
 		return t.Set.CheckWritable(t.Meta.Name)
 	}
@@ -81,8 +86,14 @@ func (ms Mirrors) Put(ctx context.Context, r *mirroring.Topic, set setting.Topic
 		return mirroring.Copy{}, errcode.New(errcode.BadArgs,
 			fmt.Sprintf("topic %s has no mirror, or %d partitions", r.Name, r.Partitions), "leave this request to mirrors")
 	}
+	if r.State.Cluster != "" && !ms.links.Follows(r.State.Mirror) {
+		return mirroring.Copy{}, ErrNotFollowing(r.State.Mirror)
+	}
 	put := ms.change
-	if r.ID == "" {
+	switch {
+	case r.Adopts:
+		put = ms.adopt
+	case r.ID == "":
 		put = ms.create
 	}
 	t, err := put(ctx, r, set)
@@ -101,10 +112,14 @@ func (ms Mirrors) create(ctx context.Context, r *mirroring.Topic, set setting.To
 	if set.SegmentTime != setting.Defaults().SegmentTime { // otherwise a tiered copy gets its shorter default
 		given = append(given, "segment.time")
 	}
+	storage := catalog.DefaultStore
+	if r.Details != nil {
+		storage = r.Details.Storage
+	}
 	t, err := rs.changer.ensure(ctx, r.Name, func(ctx context.Context) (*Topic, error) {
 		return rs.changer.createLocked(ctx, r.Name, NewTopic{
-			Partitions: r.Partitions, Partitioner: r.State.Partitioner, Storage: catalog.DefaultStore,
-			Set: set, Given: given, Stream: r.Stream, mirror: r.State,
+			Partitions: r.Partitions, Partitioner: r.State.Partitioner, Storage: storage,
+			Set: set, Given: given, Stream: r.Stream, mirror: r.State, details: r.Details,
 		})
 	})
 	if err == nil && (t.Set.Mirror != r.State.Mirror || t.Meta.Mirror.Source != r.State.Source) {
@@ -131,6 +146,9 @@ func (ms Mirrors) change(ctx context.Context, r *mirroring.Topic, set setting.To
 		m.Mirror.Forced = before.Forced
 		m.Mirror.Altered = before.Altered || r.State.Altered
 		m.Mirror.Lost = max(before.Lost, r.State.Lost)
+		if r.State.Config != before.Config {
+			followDetails(m, r.Details)
+		}
 	}}
 	if r.State.Partitioner != t.Meta.Mirror.Partitioner {
 		a.Partitioner = r.State.Partitioner
@@ -143,6 +161,17 @@ func (ms Mirrors) change(ctx context.Context, r *mirroring.Topic, set setting.To
 		}
 	}
 	return t, ms.alter(ctx, t, a)
+}
+
+// followDetails gives a topic the state of a Trunkline source that neither its settings nor its records have. from may be nil.
+func followDetails(m *catalog.Topic, from *backup.Topic) {
+	if from == nil {
+		return
+	}
+	m.Seal = from.Seal
+	m.Bridging = from.Bridging
+	m.TTLsFrom = from.TTLsFrom()
+	m.Transactions = m.Transactions || from.UsesTransactions()
 }
 
 func (ms Mirrors) alter(ctx context.Context, t *Topic, a Alteration) error {
@@ -195,10 +224,13 @@ func (ms Mirrors) Remove(ctx context.Context, r *mirroring.Removal) error {
 	if fault == nil {
 		fault = trimRestored(ctx, p, r.Start)
 	}
+	if fault == nil && r.Schedules != nil {
+		fault = p.RestoreNote(ctx, r.Arrivals, *r.Schedules)
+	}
 	if fault != nil {
 		return fault
 	}
-	if p.Limits() == nil && len(r.Removed) == 0 {
+	if len(r.Removed) == 0 && (p.Limits() == nil || r.Schedules != nil) {
 		return nil
 	}
 	var offsets []record.Offset
@@ -225,19 +257,12 @@ func (ms Mirrors) Promote(ctx context.Context, t *Topic, sourceEnds []record.Off
 			return nil, err
 		}
 	}
-	var ends []record.Offset
-	for id := range partition.ID(t.Meta.Partitions) {
-		p, fault := t.present(ctx, id)
-		if fault != nil {
-			return nil, fault
-		}
-		ends = append(ends, p.HighWatermark())
+	at, err := readHandover(ctx, t)
+	if err != nil {
+		return nil, err
 	}
-	if sourceEnds != nil && !slices.Equal(ends, sourceEnds) {
-		return nil, errors.New("the copy has changed since the last check of the source")
+	if sourceEnds != nil && !slices.Equal(at.ends, sourceEnds) {
+		return nil, errCopyChanged
 	}
-	return ends, ms.alter(ctx, t, Alteration{state: func(m *catalog.Topic) {
-		m.Mirror.Ends = ends
-		m.Mirror.Forced = sourceEnds == nil
-	}})
+	return at.ends, ms.storeHandover(ctx, t, at, sourceEnds == nil)
 }

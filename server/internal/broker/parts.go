@@ -52,6 +52,7 @@ func (b *Broker) addParts(source pluginSource) {
 	b.levels = &Levels{peers: b.peers, data: b.Data()}
 	b.metadata = &topicStore{peers: b.peers, pool: source, log: b.log}
 	b.users = &Users{peers: b.peers, levels: b.levels, metadata: b.metadata, data: b.Data(), log: b.log}
+	b.links = &Links{topics: b.topics, peers: b.peers, levels: b.levels, metadata: b.metadata, changes: b.changes, log: b.log, refence: b.refenceLocked}
 	b.plugins = &Plugins{peers: b.peers, metadata: b.metadata, pool: b.pool, source: source, called: b.called, data: b.Data()}
 	b.tiering = b.newTiering()
 	b.opener = &opener{
@@ -121,6 +122,9 @@ func (b *Broker) Levels() *Levels { return b.levels }
 
 // Users returns the users and their permissions.
 func (b *Broker) Users() *Users { return b.users }
+
+// Links returns the roles of this cluster towards other clusters.
+func (b *Broker) Links() *Links { return b.links }
 
 // Plugins returns the plugins of all brokers.
 func (b *Broker) Plugins() *Plugins { return b.plugins }

@@ -122,7 +122,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 	if err != nil {
 		return nil, err
 	}
-	deriveSettings(&set, &meta)
+	b.links.derive(&set, &meta)
 	if meta.State != catalog.Live {
 		if err := b.provisioner.makeEverywhere(ctx, &meta, 0); err != nil {
 			return nil, err

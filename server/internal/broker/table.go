@@ -105,6 +105,13 @@ func (tt *Table) count() int {
 	return len(tt.byName)
 }
 
+// HasAny reports whether there is a topic, apart from the broker's own.
+func (tt *Table) HasAny() bool {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	return len(tt.byName) > 1 || len(tt.byName) == 1 && tt.byName[GroupsTopic] == nil
+}
+
 // withDeleted returns all topics that may have files.
 func (tt *Table) withDeleted() (all []*Topic) {
 	tt.mu.RLock()

@@ -24,7 +24,7 @@ func (t *Topic) CheckTransactions() *errcode.Error {
 	if t.IsAttached() {
 		return commitlog.ErrAttached(t.Meta.Name)
 	}
-	if fault := t.Set.CheckWritable(t.Meta.Name); fault != nil {
+	if fault := t.Set.CheckWritable(t.Meta.Name); fault != nil && !t.Set.IsFenced { // there, the coordinator refuses new transactions
 		return fault
 	}
 	kind := kindWithoutTransactions(t.Meta.Name, &t.Set.Stream)

@@ -7,6 +7,7 @@
 // A name with @ has the key /users/_x<hexadecimal>. /tier/owner is the cluster's name in the bucket of tiered storage.
 // /tier/deletions/<tier id> is a history to delete there. /tier/takeovers/<tier id> keeps two topics from taking over one.
 // /tier/starts/<tier id>-<partition> is the start of a log whose manifest a full bucket has refused.
+// /standby/links has the roles of the cluster towards others. /deletions/<hash> records a deleted group or user.
 //
 // Only clusters have the others. /cluster/ has the cluster's id, level, secret and generation. /brokers/<id> is a
 // broker that has joined, and /live/<id> exists while it runs. /controller names the controller.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -27,6 +28,7 @@ type Group struct {
 	Owner     string            `json:"owner,omitempty"`     // reference of the user whose rights dead letters need; empty: there were no users
 	Transient bool              `json:"transient,omitempty"` // one of Kafka's clients has created it, and it ends with its members and positions
 	TopicID   string            `json:"topic_id,omitempty"`  // with Consumer: of its stream; empty from earlier versions
+	Mirror    string            `json:"mirror,omitempty"`    // that has last copied the group, with its id, from another cluster
 	Volatile  bool              `json:"-"`                   // neither the group nor its progress is stored
 	Version   metadata.Version  `json:"-"`
 }
@@ -140,10 +142,16 @@ func putGroup(ctx context.Context, s metadata.Store, g Group) (Group, error) {
 	return g, err
 }
 
-// DeleteGroup removes g. It returns nil if g does not exist any more.
+// DeleteGroup removes g, and records that. It returns nil if g does not exist any more.
 func DeleteGroup(ctx context.Context, s metadata.Store, g Group) error {
 	for {
-		_, err := s.Commit(ctx, metadata.Txn{Guards: []metadata.Guard{{Key: g.key(), Version: g.Version}}, Deletes: []string{g.key()}})
+		_, err := s.Commit(ctx, metadata.Txn{
+			Guards: []metadata.Guard{{Key: g.key(), Version: g.Version}}, Deletes: []string{g.key()},
+			Puts: []metadata.Put{recordOfDeletion(backup.DeletedGroup, g.ID)},
+		})
+		if err == nil {
+			afterDeletion(ctx, s)
+		}
 		if !isConflict(err) {
 			return err
 		}

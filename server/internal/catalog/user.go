@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -141,6 +142,10 @@ func (users Users) Put(ctx context.Context, s metadata.Store, name string, u *ac
 		txn.Deletes = []string{userKey(name)}
 	} else {
 		txn.Puts = append(txn.Puts, metadata.Put{Key: userKey(name), Value: text})
+	}
+	if old := users.Holder(name); old != nil && (u == nil || u.ID != old.ID) {
+		txn.Puts = append(txn.Puts, recordOfDeletion(backup.DeletedUser, old.Reference()))
+		defer afterDeletion(ctx, s)
 	}
 	revision, err := s.Commit(ctx, txn)
 	if isConflict(err) {

@@ -181,6 +181,9 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	if err == nil && !done {
 		err = n.whyNot(ctx, s, me)
 	}
+	if err == nil && at < 0 { // a fence may have been confirmed without this broker
+		_, err = n.broker.Links().Load(ctx, s)
+	}
 	if err != nil {
 		return nil, entry, errors.Join(err, session.Close())
 	}

@@ -41,6 +41,9 @@ func (c *Coordinator) Acknowledge(ctx context.Context, a *Ack) *errcode.Error {
 	if !g.hasSenderLocked() {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("group %s has no queue subscriptions", a.Of.Group), "commit offsets with COMMIT")
 	}
+	if err := g.checkFrozenLocked(); err != nil {
+		return err
+	}
 	if a.Accepted != nil {
 		a.Accepted()
 	}
@@ -123,6 +126,12 @@ func (s *sender) applyDeferred() {
 
 func (s *sender) applyAllLocked(a *Ack, records []deliveredRecord) {
 	p := s.findOrUnlockToOpenLocked(&a.Of)
+	if err := s.group.checkFrozenLocked(); err != nil {
+		if a.Stored != nil {
+			a.Stored(err)
+		}
+		return
+	}
 	now := time.Now()
 	before := s.openingsLocked(p)
 	known := p != nil && s.group.set.Records.Explicit && a.Of.SameGeneration(p.stamp)

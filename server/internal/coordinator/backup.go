@@ -29,9 +29,14 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	if fault != nil {
 		return backup.Group{}, fault
 	}
-	if fault := c.correctPositions(ctx, g); fault != nil {
+	c.env.logs.refreshGroups(ctx, g)
+	if fault := c.comparePositions(g); fault != nil {
 		return backup.Group{}, fault
 	}
+	return c.export(g), nil
+}
+
+func (c *Coordinator) export(g *Group) backup.Group {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	e := entry.Entry{Topics: g.topics.patternsLocked()}
@@ -48,12 +53,12 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 			}
 		}
 	}
-	return backup.Group{Name: name, Settings: g.meta.Settings, Consumer: g.meta.Consumer, Owner: g.meta.Owner, Transient: g.meta.Transient, State: state}, nil
+	return backup.Group{Name: g.meta.Name, Settings: g.meta.Settings, Consumer: g.meta.Consumer, Owner: g.meta.Owner, Transient: g.meta.Transient, State: state}
 }
 
-// correctPositions moves positions back whose records were lost. A group otherwise does that at their first use.
-func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.Error {
-	c.env.logs.refreshGroups(ctx, g)
+// comparePositions moves positions back whose records were lost. A group otherwise does that at their first use. It returns
+// an error if a log cannot be compared.
+func (c *Coordinator) comparePositions(g *Group) (fault *errcode.Error) {
 	g.mu.Lock()
 	positions := g.state.Positions()
 	g.mu.Unlock()
@@ -66,12 +71,12 @@ func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.E
 		if log, _ := c.env.logs.peek(t, p.ID); log != nil {
 			_, certain = g.reading(t, log)
 		}
-		if !certain {
-			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the committed offset in %s/%d cannot be compared with its log now", p.Topic, p.ID),
+		if !certain && fault == nil {
+			fault = errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the committed offset in %s/%d cannot be compared with its log now", p.Topic, p.ID),
 				"try again; trunkline doctor shows what is offline")
 		}
 	}
-	return nil
+	return fault
 }
 
 // exportLocked returns a position with the acknowledgements that are about to be stored.

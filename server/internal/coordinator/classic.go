@@ -106,7 +106,7 @@ func (k *classicMembers) endLocked(e ending) {
 	switch e.cause {
 	case termEnded: // the members are stored, and continue at the next coordinator
 		return
-	case rightsChanged:
+	case rightsChanged, groupFollows:
 		k.state.Expel(time.Now(), func(m *classicgroup.Member) bool { return e.refused(m.User) })
 	case groupDeleted, positionsMoved: // clients read positions only after they have joined
 		k.state.Expel(time.Now(), func(*classicgroup.Member) bool { return true })

@@ -48,7 +48,7 @@ func (ps *positionSet) trackLocked(c *commit, done func(*errcode.Error)) func(*e
 	return func(err *errcode.Error) {
 		if err == nil {
 			c.outcome.Store(commitStored)
-			ps.group.env.changes.Add(1)
+			ps.group.noteChange()
 			done(nil)
 			return
 		}

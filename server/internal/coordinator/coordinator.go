@@ -59,6 +59,7 @@ type Coordinator struct {
 	loader       *loader
 	transactions *txnrun.Runner
 	replaced     chan struct{} // see Replaced
+	stamps       changeStamps
 }
 
 // writeTimeoutMin is the least Options.WriteTimeout. An entry must outlast the removal of a dead replica from the ISR.
@@ -92,6 +93,7 @@ func New(o Options, part Partition, host txnrun.Host) *Coordinator {
 	env.ctx = env.stateLog.Context()
 	env.logs = &logTracker{logAccess: servedLogs{}, topics: env.topics, broker: o.Broker, stateLog: env.stateLog}
 	transactions := txnrun.New(env.stateLog, host, o.Logger)
+	transactions.CheckNew = env.checkNewTransaction
 	load.machine.transactions = transactions
 	c := &Coordinator{env: env, groups: groups, loader: load, transactions: transactions, replaced: make(chan struct{})}
 	env.tasks.Go(c.serve)

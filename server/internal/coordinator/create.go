@@ -65,6 +65,11 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	if fault != nil {
 		return fault
 	}
+	done, fault := g.admitAlteration()
+	if fault != nil {
+		return fault
+	}
+	defer done()
 	store, err := c.env.confirmedStore(ctx)
 	if err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
@@ -102,7 +107,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	}
 	meta.Settings = set.Text()
 	meta.Owner = cmp.Or(next.Owner, meta.Owner)
-	meta.Transient = false
+	meta.Transient = false // the settings are worth keeping
 	if consumer != nil {
 		meta.Consumer = consumer
 		meta.TopicID = cmp.Or(meta.TopicID, c.env.streamID(name))
@@ -113,7 +118,13 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	if err != nil {
 		return metadataFailed(name, "changed", err)
 	}
-	defer c.groups.reindex(g)
+	g.applyMeta(meta, set)
+	return nil
+}
+
+// applyMeta takes the changed metadata of the group, which the store has.
+func (g *Group) applyMeta(meta catalog.Group, set group.Settings) {
+	defer g.registry.reindex(g)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before := g.set.Records.Rules
@@ -123,10 +134,11 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	g.meta.Version = meta.Version
 	g.set = set
 	g.meta.TopicID = meta.TopicID
-	g.meta.Transient = false // the settings are worth keeping
+	g.meta.Transient = meta.Transient
+	g.meta.Mirror = meta.Mirror
+	g.noteChange()
 	g.delivery.alterLocked(before)
 	g.scheduleLocked(0)
-	return nil
 }
 
 func (g *Group) checkAlterLocked(set *group.Settings) *errcode.Error {

@@ -241,7 +241,7 @@ func (dl *deadLetters) postponeLocked(letters []group.Copy) {
 // keepLetters makes the retention of the group's dead letters follow that of their sources, and its ends their topic.
 func (g *Group) keepLetters() {
 	g.mu.Lock()
-	if g.set.Records.DeadLetter == "" {
+	if g.set.Records.DeadLetter == "" || g.isFrozenLocked() {
 		g.mu.Unlock()
 		return
 	}

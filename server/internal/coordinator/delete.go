@@ -17,6 +17,11 @@ func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errc
 	if fault != nil {
 		return fault
 	}
+	done, fault := c.env.admitChange(g.isCopiable, name+" cannot be deleted")
+	if fault != nil {
+		return fault
+	}
+	defer done()
 	return g.delete(ctx, func() bool { return !force && g.isInUseLocked() })
 }
 

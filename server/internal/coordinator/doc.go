@@ -69,6 +69,12 @@
 // it a spare offset (redrive.go). A deleted group leaves marks in the seal, from which a new group of its
 // name continues to redrive (deadletter/inherit.go).
 //
+// # Standby clusters
+//
+// A standby reads the groups that have changed (changes.go), and replaces the whole state of their copies (replace.go).
+// These copies, and all groups of a fenced cluster, are frozen (frozen.go). The mirrors of other systems set only
+// positions (mirror.go).
+//
 // # A coordinator changes
 //
 // A Coordinator and its streams.Service last for one term of their statelog.Log. The term ends with the leadership of the
@@ -81,5 +87,6 @@
 //   - Group.admin, held during changes of the metadata → deadLetters.box, held while letters are stored or redriven →
 //     groupCore.mu → statelog.Log.queueMu, outbox.Outbox.mu or subjectWatches.mu
 //   - loader.mu or Group.admin → registry.mu → groupCore.mu
+//   - changeStamps.mu → registry.mu
 //   - kafkaMembers.storing → groupCore.mu
 package coordinator

@@ -25,6 +25,8 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 	positions := g.state.Positions()
 	i := slices.IndexFunc(positions, func(p group.StoredPosition) bool { return p.Topic == topic })
 	switch {
+	case g.isFrozenLocked():
+		fault = g.checkFrozenLocked()
 	case i < 0:
 		fault = errcode.New(errcode.UnknownTopic, fmt.Sprintf("group %s has no committed offset in topic %.64s", name, topic), "GROUP LAG shows its topics")
 	case g.sharesRecords():

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -48,6 +49,10 @@ type groupCore struct {
 	idleFrom  time.Time // when the last member left
 	inherited bool      // the group was created in an earlier term
 	deleted   bool
+
+	isCopiable bool        // immutable
+	isStamped  atomic.Bool // the group has not changed since it got its stamp
+	stamp      uint64      // see changeStamps
 }
 
 // groupEffects is what a part may cause in the whole group. Group implements it.
@@ -70,6 +75,7 @@ func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
 	}
 	g := &Group{registry: r}
 	g.groupCore = groupCore{env: r.env, effects: g, meta: meta, set: set, share: set.Share, state: group.New(), idleFrom: time.Now()}
+	g.isCopiable = isCopiable(&meta)
 	g.positions = positionSet{group: &g.groupCore, staged: &g.pending}
 	g.topics = topicSet{group: &g.groupCore, positions: &g.positions}
 	g.native = nativeMembers{group: &g.groupCore, topics: &g.topics}

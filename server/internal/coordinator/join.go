@@ -144,6 +144,10 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 		done(group.ErrGone(m.group.meta.Name))
 		return
 	}
+	if err := g.checkFrozenLocked(); err != nil {
+		done(err)
+		return
+	}
 	for _, p := range positions {
 		g.correctBeforeCommitLocked(p.Partition)
 	}

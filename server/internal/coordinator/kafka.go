@@ -82,6 +82,9 @@ func (c *Coordinator) JoinKafka(ctx context.Context, name string, j classicgroup
 	}
 	g, err := c.openKafka(ctx, name, j.ID == "")
 	if err == nil {
+		err = g.checkFrozen()
+	}
+	if err == nil {
 		err = g.replaceConsumer(&j)
 	}
 	if err != nil {

@@ -113,7 +113,7 @@ func (k *kafkaMembers) endLocked(e ending) {
 	switch e.cause {
 	case groupDeleted, termEnded: // after a term, the members continue at the next coordinator
 		k.releaseLocked()
-	case rightsChanged:
+	case rightsChanged, groupFollows:
 		var refused []classicgroup.Identity
 		for id := range k.sessions {
 			if e.refused(k.group.state.UserOf(id)) {

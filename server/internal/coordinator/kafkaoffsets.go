@@ -93,6 +93,10 @@ func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Err
 
 // putLocked sets or removes positions, and sends the outcome to a channel with room. member may be empty.
 func (g *Group) putLocked(member string, all []group.StoredPosition, stored chan<- *errcode.Error) {
+	if err := g.checkFrozenLocked(); err != nil {
+		stored <- err
+		return
+	}
 	var save group.Save
 	for _, p := range all {
 		save.Positions = append(save.Positions, p.Position)

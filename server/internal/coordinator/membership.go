@@ -55,7 +55,7 @@ type memberStatus struct {
 // ending is an event that may end memberships.
 type ending struct {
 	cause endCause
-	// With rightsChanged.
+	// With rightsChanged. With groupFollows, all users are refused.
 	isQueue bool                   // see Coordinator.IsQueue
 	refused func(user string) bool // for members that have no connection to ask
 }
@@ -67,6 +67,7 @@ const (
 	termEnded
 	positionsMoved // by a seek
 	rightsChanged
+	groupFollows // a group of the primary cluster
 )
 
 // memberKinds has the kinds of members that have used a group. It is never empty.
@@ -111,6 +112,9 @@ func (g *Group) admitLocked(retry string) *errcode.Error {
 	}
 	if g.deleted {
 		return g.errDeleted(retry)
+	}
+	if err := g.checkFrozenLocked(); err != nil {
+		return err
 	}
 	if other := g.kinds.otherLocked(&g.native); other != nil {
 		status := other.statusLocked()

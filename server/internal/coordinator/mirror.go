@@ -55,12 +55,12 @@ func (g *Group) hasDelivered() bool {
 	return g.delivered.statusLocked().hasDelivered
 }
 
-// awaitsPromotionLocked reports whether the group is the copy of a consumer, which must not expire while its source is
-// unavailable. It also returns true for the first call after the promotion, so that clients have the whole threshold.
+// awaitsPromotionLocked reports whether the group is frozen or the copy of a consumer, which must not expire while its
+// source is unavailable. It also returns true for the first call after the promotion, so that clients have the whole threshold.
 func (g *Group) awaitsPromotionLocked() bool {
 	before := g.positions.wasMirrored
-	g.positions.wasMirrored = false
-	if topic, _, _ := strings.Cut(g.meta.Name, ":"); g.env.isReadOnly(topic) {
+	g.positions.wasMirrored = g.isFrozenLocked()
+	if topic, _, _ := strings.Cut(g.meta.Name, ":"); !g.positions.wasMirrored && g.env.isReadOnly(topic) {
 		_, g.positions.wasMirrored = cutMirrored(g.meta.Consumer)
 	}
 	return before || g.positions.wasMirrored

@@ -177,6 +177,10 @@ func (n *nativeMembers) endLocked(e ending) {
 		clear(n.members)
 	case rightsChanged:
 		n.expelRefusedLocked(e.isQueue)
+	case groupFollows:
+		for id := range n.members {
+			n.expelLocked(id, time.Now(), "this cluster is a standby now")
+		}
 	case positionsMoved: // the members get the new positions with an Assign
 	}
 }

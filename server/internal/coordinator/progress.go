@@ -108,6 +108,7 @@ func (s *sender) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 				p.stored.note(&e.Positions[i], err == nil)
 			}
 		}
+		s.group.isStamped.Store(false) // an export depends on the outcome
 		if err != nil && s.group.env.stateLog.Ended() != ErrMoved {
 			s.saving.failed.Store(true)
 			s.signal()

@@ -26,6 +26,11 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 		return result, fault
 	}
 	if !dryRun {
+		done, fault := g.admitAlteration()
+		if fault != nil {
+			return result, fault
+		}
+		defer done()
 		g.admin.Lock() // the settings must stay
 		defer g.admin.Unlock()
 	}

@@ -24,8 +24,9 @@ type registry struct {
 	env       *environment
 	unserved  atomic.Bool  // a stored group is missing in byName
 	creating  atomic.Int32 // creations in progress
-	joined    groupMarks   // may have members that Expel checks
-	unindexed groupMarks   // unbound groups that may use other topics than index.used has for them
+	removals  atomic.Uint64
+	joined    groupMarks // may have members that Expel checks
+	unindexed groupMarks // unbound groups that may use other topics than index.used has for them
 
 	mu     sync.Mutex
 	byName map[string]*Group
@@ -151,10 +152,19 @@ func (r *registry) ensure(ctx context.Context, meta catalog.Group) (_ *Group, cr
 	}
 	r.creating.Add(1)
 	defer r.creating.Add(-1)
-	meta.ID = datadir.RandomID()
+	if meta.Mirror == "" { // a copy has the id of its source
+		meta.ID = datadir.RandomID()
+	}
 	if meta.Consumer != nil {
 		meta.TopicID = r.env.streamID(name)
 		meta.Volatile = entry.ParseConsumer(meta.Consumer).IsVolatile()
+	}
+	if meta.Mirror == "" {
+		done, fault := r.env.admitChange(isCopiable(&meta), name+" cannot be created")
+		if fault != nil {
+			return nil, false, fault
+		}
+		defer done()
 	}
 	meta, fault := r.register(ctx, meta)
 	if fault != nil {
@@ -281,5 +291,6 @@ func (r *registry) remove(g *Group) {
 	}
 	r.joined.remove(g)
 	r.unindexed.remove(g)
+	r.removals.Add(1)
 	r.env.changes.Add(1)
 }

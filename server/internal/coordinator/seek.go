@@ -30,6 +30,13 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	if fault != nil {
 		return moves, fault
 	}
+	if !r.DryRun {
+		done, fault := g.admitAlteration()
+		if fault != nil {
+			return moves, fault
+		}
+		defer done()
+	}
 	ids := make(map[string]string)
 	to, fault := c.resolve(ctx, r, nowMS, ids)
 	if fault != nil {

@@ -242,7 +242,7 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 	s.members.Isolating = slices.ContainsFunc(s.parts.list, func(p *sharedPartition) bool {
 		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
 	})
-	ready := s.positions.isStartStoredLocked() // the start is stored before the first delivery
+	ready := s.positions.isStartStoredLocked() && !g.isFrozenLocked() // the start is stored before the first delivery
 	idle := ready
 	room := !g.dispatch.isFullLocked(s)
 	for _, p := range s.parts.list {
@@ -276,6 +276,9 @@ func (s *sender) plan() (work []*sharedPartition, next time.Time) {
 
 // updateLocked handles timeouts and deleted records in all partitions. It returns the time of the next call.
 func (s *sender) updateLocked(now time.Time) (next time.Time) {
+	if s.group.isFrozenLocked() {
+		return time.Time{}
+	}
 	for _, p := range s.parts.list {
 		if p.log == nil {
 			continue

@@ -116,7 +116,7 @@ func (g *Group) newChangeLocked(kind entry.ChangeKind, to group.Position, topicI
 // stageLocked adds changes to a transaction. Unless it returns an error, it sends the outcome of their entry to a channel
 // with room. If that entry fails, the changes stay pending, and the client repeats them or aborts.
 func (g *Group) stageLocked(in InTransaction, changes []entry.Change, stored chan<- *errcode.Error) *errcode.Error {
-	if err := cmp.Or(g.checkUsableLocked(), g.pending.checkSerialLocked(in)); err != nil {
+	if err := cmp.Or(g.checkUsableLocked(), g.checkFollowsLocked(), g.pending.checkSerialLocked(in)); err != nil {
 		return err
 	}
 	others := g.pending.weight

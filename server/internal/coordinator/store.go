@@ -19,7 +19,7 @@ const (
 
 // store stores an entry after the earlier ones. done is called once, possibly before store returns, and must not block.
 func (g *groupCore) store(e entry.Entry, done func(*errcode.Error)) {
-	g.env.changes.Add(1)
+	g.noteChange()
 	g.effects.markUnindexedLocked()
 	if g.meta.Volatile {
 		done(nil)

@@ -53,7 +53,11 @@ func (g *Group) tick() {
 	for _, kind := range g.kinds {
 		kind.tickLocked(now)
 	}
-	if g.topics.hasChangesLocked() {
+	switch {
+	case !g.topics.hasChangesLocked():
+	case g.isFrozenLocked(): // new partitions would get positions
+		g.scheduleLocked(thawCheck)
+	default:
 		g.followTopicsLocked(now)
 	}
 	g.reassignLocked()

@@ -40,7 +40,14 @@ func (a backupAdmin) mayBackUp() *errcode.Error {
 
 // Backup returns a part of a backup.
 func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Error) {
-	return backupAdmin{&c.Caller}.backUp(ctx, r)
+	a := backupAdmin{&c.Caller}
+	if r.Word != "CHANGES" {
+		return a.backUp(ctx, r)
+	}
+	if err := a.mayBackUp(); err != nil {
+		return nil, err
+	}
+	return c.changes(ctx, r.Changes)
 }
 
 func (a backupAdmin) backUp(ctx context.Context, r request.Backup) (any, *errcode.Error) {
@@ -63,7 +70,9 @@ func (a backupAdmin) backUp(ctx context.Context, r request.Backup) (any, *errcod
 		}
 		return l, err
 	case "READ":
-		return a.broker.Backups().Read(ctx, r.TopicID, r.Partition, r.From)
+		return a.broker.Backups().Read(ctx, r)
+	case "DELETED":
+		return a.deletion(ctx, r.Deleted)
 	}
 	list, err := a.backupList(ctx)
 	a.audit("BACKUP LIST", metadataError(err))
@@ -88,7 +97,9 @@ func (a backupAdmin) backupList(ctx context.Context) (backup.List, error) {
 	if err != nil {
 		return list, err
 	}
-	for _, u := range users.Holders() {
+	for _, stored := range users.Holders() {
+		u := *stored
+		u.Mirror = ""              // a restored user follows no cluster
 		text, _ := json.Marshal(u) // texts and numbers: this cannot fail
 		if u.Level7Feature() != "" {
 			text = backup.WrapUser(text)
@@ -147,6 +158,12 @@ func (a backupAdmin) restore(ctx context.Context, r request.Restore) (any, *errc
 		return mirrorStep(ctx, &r, a.svc.opt.Groups.Follow)
 	case mirroring.StepReport:
 		return mirrorStep(ctx, &r, a.svc.mirrors.store)
+	case mirroring.StepLink:
+		return mirrorStep(ctx, &r, a.mirrorLink)
+	case mirroring.StepReplace:
+		return mirrorStep(ctx, &r, a.mirrorGroup)
+	case mirroring.StepUser:
+		return mirrorStep(ctx, &r, a.mirrorUser)
 	}
 	return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("RESTORE %q is not known", r.Word), "HELP RESTORE lists the steps")
 }
@@ -319,6 +336,11 @@ func (a backupAdmin) restoreUsers(ctx context.Context, r *request.Restore) (resu
 	if fault != nil {
 		return result, fault
 	}
+	done, fault := a.broker.Links().Admit("users cannot be restored")
+	if fault != nil {
+		return result, fault
+	}
+	defer done()
 	defer func() { a.auditRestore(r, strconv.Itoa(result.Added), fault) }()
 	defer a.svc.applyUsers()
 	result.First = a.svc.users.Load().IsEmpty()
@@ -355,6 +377,7 @@ func (a backupAdmin) restoreUsers(ctx context.Context, r *request.Restore) (resu
 
 func sameUser(a, b access.User) bool {
 	a.ID = b.ID
+	a.Mirror = b.Mirror
 	one, _ := json.Marshal(a) // texts and numbers: this cannot fail
 	other, _ := json.Marshal(b)
 	return bytes.Equal(one, other)

@@ -18,7 +18,8 @@ type Client struct {
 	enlisted    enlisted
 	topicIDs    map[string]string // by name: the ids that fetches have named for existing topics
 	truncations namedTruncations
-	held        []byte // the beginning of the next RESTORE or PRODUCE
+	held        []byte      // the beginning of the next RESTORE or PRODUCE
+	feed        *changeFeed // nil before the first BACKUP CHANGES
 }
 
 // Hooks are the calls to a front end while its client publishes.

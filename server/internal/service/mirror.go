@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -29,11 +30,19 @@ const (
 	mirrorSlack      = 10 * time.Second
 )
 
-var callMirrors = call.New[call.NoArgs, []mirrorProcess](call.Service, "mirrors")
+var callMirrors = call.New[mirrorArgs, []mirrorProcess](call.Service, "mirrors")
+
+type mirrorArgs struct {
+	Promoted string `json:"promoted,omitempty"` // the mirror for whose confirmed check a promotion waits
+}
+
+// awaitedTime is how long a mirror confirms its checks after a promotion has asked for that.
+const awaitedTime = 5 * time.Second
 
 // mirrorReports has the last report of each mirror that has run on this broker.
 type mirrorReports struct {
-	byName sync.Map // of receivedReport
+	byName  sync.Map // of receivedReport
+	awaited sync.Map // when a promotion has last waited for the mirror
 }
 
 type receivedReport struct {
@@ -41,9 +50,10 @@ type receivedReport struct {
 	received time.Time
 }
 
-func (all *mirrorReports) store(_ context.Context, r mirroring.Report) (string, *errcode.Error) {
+func (all *mirrorReports) store(_ context.Context, r mirroring.Report) (isAwaited bool, _ *errcode.Error) {
 	all.byName.Store(r.Name, receivedReport{r, time.Now()})
-	return "", nil
+	last, ok := all.awaited.Load(r.Name)
+	return ok && time.Since(last.(time.Time)) < awaitedTime, nil
 }
 
 // isOverdue reports whether the report is too old to describe the copies.
@@ -62,7 +72,7 @@ type mirrorProcess struct {
 	IsOverdue        bool `json:"overdue,omitempty"`
 }
 
-func (s *Service) ownMirrors(ctx context.Context) (all []mirrorProcess) {
+func (s *Service) ownMirrors(ctx context.Context, a mirrorArgs) (all []mirrorProcess) {
 	if s.opt.Mirrors == nil {
 		return nil
 	}
@@ -70,6 +80,9 @@ func (s *Service) ownMirrors(ctx context.Context) (all []mirrorProcess) {
 		flow := status.Flows[0]
 		p := mirrorProcess{IsRunning: status.State == bridge.StateRunning}
 		p.CheckedSeconds = -1
+		if flow.To == a.Promoted {
+			s.mirrors.awaited.Store(flow.To, time.Now())
+		}
 		if value, ok := s.mirrors.byName.Load(flow.To); ok {
 			last := value.(receivedReport)
 			p.Report = last.Report
@@ -88,9 +101,13 @@ func (s *Service) ownMirrors(ctx context.Context) (all []mirrorProcess) {
 
 // Mirrors describes the mirrors of the whole cluster, ordered by name. It checks no permission.
 func (s *Service) Mirrors(ctx context.Context) []answer.Mirror {
-	others, unanswered := broker.Survey(ctx, s.opt.Broker.Peers(), callMirrors, call.NoArgs{})
+	return s.describeMirrors(ctx, mirrorArgs{})
+}
+
+func (s *Service) describeMirrors(ctx context.Context, a mirrorArgs) []answer.Mirror {
+	others, unanswered := broker.Survey(ctx, s.opt.Broker.Peers(), callMirrors, a)
 	newest := make(map[string]mirrorProcess)
-	for _, p := range append(s.ownMirrors(ctx), slices.Concat(others...)...) {
+	for _, p := range append(s.ownMirrors(ctx, a), slices.Concat(others...)...) {
 		other, isKnown := newest[p.Name]
 		hasNewer := isKnown && other.CheckedSeconds >= 0 && (p.CheckedSeconds < 0 || other.CheckedSeconds < p.CheckedSeconds)
 		if hasNewer {
@@ -99,15 +116,26 @@ func (s *Service) Mirrors(ctx context.Context) []answer.Mirror {
 		p.Error = cmp.Or(p.Error, other.Error)
 		newest[p.Name] = p
 	}
+	addUnconfigured := func(name string) {
+		if _, isKnown := newest[name]; !isKnown {
+			missing := answer.Mirror{Name: name, CheckedSeconds: -1, Error: "no running broker has this mirror in its configuration"}
+			newest[name] = mirrorProcess{Report: mirroring.Report{Mirror: missing}}
+		}
+	}
+	links := s.opt.Broker.Links().Current().Links
+	for name, l := range links {
+		if !l.IsPartial && l.Role != switchover.Primary {
+			addUnconfigured(name)
+		}
+	}
 	copies := make(map[string]*broker.Topic)
 	for _, t := range s.opt.Broker.Topics().All() {
 		name := t.Meta.Mirror.Mirror
 		if name != "" {
 			copies[t.Meta.Name] = t
 		}
-		if _, isKnown := newest[name]; !isKnown && t.Set.Mirror != "" {
-			missing := answer.Mirror{Name: name, CheckedSeconds: -1, Error: "no running broker has this mirror in its configuration"}
-			newest[name] = mirrorProcess{Report: mirroring.Report{Mirror: missing}}
+		if t.Meta.Mirror.IsReadOnly() {
+			addUnconfigured(name)
 		}
 	}
 	covered := make(map[string]bool) // by a mirror with the right protocol
@@ -122,7 +150,11 @@ func (s *Service) Mirrors(ctx context.Context) []answer.Mirror {
 		if !p.IsRunning && len(unanswered) > 0 {
 			p.Error = strings.TrimPrefix(fmt.Sprintf("%s; the brokers %v do not respond", p.Error, unanswered), "; ")
 		}
-		all = append(all, p.describe(copies, covered))
+		m := p.describe(copies, covered)
+		if l := links[name]; p.Protocol == bridge.ProtocolTrunkline || p.Protocol == "" && l.Role != "" {
+			describeStandby(&m, s.ClusterID(), l, copies)
+		}
+		all = append(all, m)
 	}
 	return all
 }
@@ -278,17 +310,21 @@ func (a mirrorAdmin) listMirrors(ctx context.Context, _ request.ListMirrors) (an
 
 // conceal removes the topics that the client may not describe.
 func (a mirrorAdmin) conceal(m *answer.Mirror) {
-	m.Topics = slices.DeleteFunc(m.Topics, func(t answer.MirrorTopic) bool { return !a.May(Describe, Topic(t.Name)) })
+	m.Topics = slices.DeleteFunc(m.Topics, func(t answer.MirrorTopic) bool { return a.isHidden(t.Name) })
+	if s := m.Standby; s != nil && !a.svc.users.Load().IsAdmin(a.User()) { // only an administrator can switch over
+		m.Standby = &answer.Standby{Cluster: s.Cluster, Role: s.Role, Term: s.Term, Peer: s.Peer, PeerRole: s.PeerRole, IsPartial: s.IsPartial}
+		m.Standby.Differences = slices.DeleteFunc(s.Differences, func(d answer.Difference) bool { return a.isHidden(d.Topic) })
+	}
 }
 
 func (a mirrorAdmin) mirrorInfo(ctx context.Context, r request.MirrorInfo) (answer.Mirror, *errcode.Error) {
-	m, fault := a.find(ctx, r.Name)
+	m, fault := a.find(ctx, r.Name, mirrorArgs{})
 	a.conceal(&m)
 	return m, fault
 }
 
-func (a mirrorAdmin) find(ctx context.Context, name string) (answer.Mirror, *errcode.Error) {
-	for _, m := range a.svc.Mirrors(ctx) {
+func (a mirrorAdmin) find(ctx context.Context, name string, args mirrorArgs) (answer.Mirror, *errcode.Error) {
+	for _, m := range a.svc.describeMirrors(ctx, args) {
 		if m.Name == name {
 			return m, nil
 		}

@@ -1,13 +1,18 @@
 package service
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"reflect"
 	"strconv"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -48,6 +53,51 @@ func (a backupAdmin) mirrorTopic(ctx context.Context, r mirroring.Topic) (mirror
 
 func (a backupAdmin) mirrorRemoval(ctx context.Context, r mirroring.Removal) (string, *errcode.Error) {
 	return "", metadataError(a.broker.Mirrors().Remove(ctx, &r))
+}
+
+func (a backupAdmin) mirrorGroup(ctx context.Context, r mirroring.Replacement) (string, *errcode.Error) {
+	fault := a.svc.opt.Groups.Replace(ctx, r)
+	if fault == nil && r.IsDeleted {
+		a.audit("RESTORE "+mirroring.StepReplace+" "+request.Clip(r.Name)+" deleted=true", nil)
+	}
+	return "", fault
+}
+
+func (a backupAdmin) mirrorUser(ctx context.Context, r mirroring.UserChange) (string, *errcode.Error) {
+	if fault := access.CheckHolder(r.Name); fault != nil || r.User != nil && r.User.Name != r.Name {
+		return "", cmp.Or(fault, errcode.New(errcode.BadArgs, "the user has another name", "leave this request to mirrors"))
+	}
+	defer a.svc.applyUsers()
+	fault := a.broker.Users().Change(ctx, r.Name, func(newest *access.Set) (*access.User, *errcode.Error) {
+		present := ""
+		if u := newest.Holder(r.Name); u != nil {
+			present = u.Reference()
+		}
+		switch {
+		case !a.broker.Links().Follows(r.Mirror) || newest.IsEmpty():
+			return nil, broker.ErrNotFollowing(r.Mirror)
+		case present != r.Replaces:
+			return nil, errcode.New(errcode.MetadataUnavailable, "user "+r.Name+" has just been changed here", "try again")
+		}
+		return r.User, nil
+	})
+	if fault == nil { // the mirror repeats a refused request in every round
+		a.audit(fmt.Sprintf("RESTORE %s %s deleted=%t", mirroring.StepUser, r.Name, r.User == nil), nil)
+	}
+	return "", fault
+}
+
+func (a backupAdmin) mirrorLink(ctx context.Context, r mirroring.LinkChange) (string, *errcode.Error) {
+	if r.Finishes {
+		return "", metadataError(mirrorAdmin(a).finish(ctx, r.Mirror, r.Link.State))
+	}
+	return "", metadataError(a.broker.Links().Change(ctx, r.Mirror, func(l *switchover.Link) *errcode.Error {
+		if !reflect.DeepEqual(*l, r.Before) {
+			return errcode.New(errcode.MetadataUnavailable, "the role of this cluster has just changed", "try again")
+		}
+		*l = r.Link
+		return nil
+	}))
 }
 
 // MirrorConfigPrefix begins the topic configurations that a client gets only if it asks for them by name.

@@ -223,6 +223,10 @@ func (a mirrorAdmin) operationOf(r request.Admin) *operation {
 		return query(r, a.mirrorInfo, permission{Describe, Cluster()})
 	case request.Promote:
 		return change(r, a.promote, permission{Alter, Cluster()})
+	case request.Switch:
+		return change(r, a.switchRole, checkedByHandler).unlessDryRun(r.Step.Action == "")
+	case request.ResumeMirror:
+		return change(r, named(r.Name, a.resume), checkedByHandler)
 	}
 	return nil
 }

@@ -22,18 +22,18 @@ const (
 	promotePause = 100 * time.Millisecond
 )
 
-// promote makes copies writable once a check of the source, which began after the client's first attempt, has found all
+// promoteCopies makes copies writable once a check of the source, which began after the client's first attempt, has found all
 // of them complete. No intention is stored, so an interrupted promotion does not continue by itself.
-func (a mirrorAdmin) promote(ctx context.Context, r request.Promote) (answer.Promotion, *errcode.Error) {
+func (a mirrorAdmin) promoteCopies(ctx context.Context, r request.Promote) (answer.Promotion, *errcode.Error) {
 	for begin := time.Now(); ; {
 		waited := r.Waited + time.Since(begin)
 		result := answer.Promotion{Mirror: r.Name, Promoted: []string{}}
-		m, fault := a.find(ctx, r.Name)
+		m, fault := a.find(ctx, r.Name, mirrorArgs{Promoted: r.Name})
 		if fault != nil {
 			return result, fault
 		}
 		chosen, fault := a.choose(&m, r, &result)
-		isFresh := m.CheckedSeconds >= 0 && m.CheckedSeconds <= waited.Seconds()
+		isFresh := m.CheckedSeconds >= 0 && m.CheckedSeconds <= waited.Seconds() && (m.Standby == nil || m.Standby.IsConfirmed)
 		// The next check may find other topics. A mirror whose topics are all promoted shows no error without its source.
 		isOverdue := m.State == answer.MirrorPromoted && waited >= promoteWait
 		mayChange := !isFresh && !r.Force && m.Error == "" && m.Protocol != "" && !isOverdue
@@ -46,6 +46,9 @@ func (a mirrorAdmin) promote(ctx context.Context, r request.Promote) (answer.Pro
 		}
 		if !r.Force && !isDone {
 			result.Waiting = pendingOf(&m, chosen, isFresh)
+		}
+		if !r.Force && !isDone && m.Standby != nil && m.Standby.Stopped != "" {
+			return result, errcode.New(errcode.TopicMirrored, m.Error, "accept the copies as they are with --force")
 		}
 		if len(result.Waiting) == 0 && len(chosen) == 0 && !isDone {
 			return result, errcode.New(errcode.UnknownTopic, fmt.Sprintf("mirror %s has no copy to promote", r.Name), "trunkline mirror info shows why")

@@ -45,6 +45,7 @@ type Options struct {
 	LiveSubjects    []string                              // patterns of subjects that are never topics
 	Bridges         func(context.Context) []bridge.Status // nil: there are none
 	Mirrors         func(context.Context) []bridge.Status // the processes of mirrors; nil: there are none
+	MirrorOptions   func() []bridge.Mirror                // the configured mirrors; nil: there are none
 	Connections     func() []answer.Connection            // of this broker; never nil
 	CheckSchemas    func(context.Context) error           // contacts the schema registry; nil: there is none
 	Logger          *slog.Logger

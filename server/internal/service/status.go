@@ -85,7 +85,7 @@ func (m Monitor) Mirrors(ctx context.Context) []answer.Mirror {
 		return nil
 	}
 	hasCopy := slices.ContainsFunc(m.broker.Topics().All(), func(t *broker.Topic) bool { return t.Set.Mirror != "" })
-	if !hasCopy && len(m.svc.ownMirrors(ctx)) == 0 {
+	if !hasCopy && len(m.svc.ownMirrors(ctx, mirrorArgs{})) == 0 {
 		return nil
 	}
 	return m.svc.Mirrors(ctx)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
@@ -98,13 +99,33 @@ func (a userAdmin) changeUser(ctx context.Context, name, self string, change fun
 	if err := a.needAdmin(a.svc.users.Load(), self); err != nil {
 		return err
 	}
+	done, fault := a.broker.Links().Admit("users and rules are read-only")
+	if fault != nil {
+		return fault
+	}
+	defer done()
 	defer a.svc.applyUsers()
 	return a.broker.Users().Change(ctx, name, func(newest *access.Set) (*access.User, *errcode.Error) {
 		if err := a.needAdmin(newest, self); err != nil { // such as the second of two clients that add the first user
 			return nil, err
 		}
-		return change(newest)
+		u, err := change(newest)
+		if err == nil && u != nil {
+			err = a.checkFollows(newest.Holder(name))
+		}
+		return u, err
 	})
+}
+
+// checkFollows refuses a change to a copied user, because the mirror would undo it. u may be nil.
+func (a userAdmin) checkFollows(u *access.User) *errcode.Error {
+	if u == nil {
+		return nil
+	}
+	if l := a.broker.Links().Current().Links[u.Mirror]; l.Users && l.Role.Follows() {
+		return setting.ErrFollows("user "+u.Name, u.Mirror)
+	}
+	return nil
 }
 
 // putUser adds or changes a user. A user that has logged in with its password may replace it; a stolen token must not

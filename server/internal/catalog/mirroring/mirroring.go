@@ -5,10 +5,14 @@ package mirroring
 import (
 	"encoding/binary"
 	"encoding/json"
+	"fmt"
 	"hash/crc32"
+	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -20,7 +24,12 @@ const (
 	StepTail   = "MIRROR-TAIL"   // backup.Place; Tail
 	StepRemove = "MIRROR-REMOVE" // Removal
 	StepGroups = "MIRROR-GROUPS" // Groups; the names of the groups that keep other, local offsets
-	StepReport = "MIRROR-REPORT" // Report
+	StepReport = "MIRROR-REPORT" // Report; whether a promotion waits for a confirmed check
+
+	// Only a mirror with the option trunkline sends these steps.
+	StepLink    = "MIRROR-LINK"    // LinkChange
+	StepReplace = "MIRROR-REPLACE" // Replacement
+	StepUser    = "MIRROR-USER"    // UserChange
 )
 
 // The read-only configurations with which Trunkline describes a topic to a mirror that asks for them by name.
@@ -38,6 +47,8 @@ type State struct {
 	Mirror string `json:"name"`
 	// Source identifies the source topic, also among topics that had the same name.
 	Source string `json:"source"`
+	// Cluster is the id of a source that is read with Trunkline's own protocol.
+	Cluster string `json:"cluster,omitempty"`
 	// Address is where a stream with that id was last found, as configured and without credentials.
 	Address string `json:"address,omitempty"`
 	// Config is a digest of the source's settings that were last applied.
@@ -48,10 +59,11 @@ type State struct {
 	OddKeys bool `json:"odd_keys,omitempty"`
 	// Epochs are the source's leader epochs in which the copy was last known to be a prefix of its logs; -1: unknown.
 	Epochs []int32 `json:"epochs,omitempty"`
-	// Starts are the source's log start offsets when the copy was created, or when Lost last grew.
+	// Starts are the source's log start offsets when the copy was created, or when Lost last grew; -1: unknown.
 	Starts []record.Offset `json:"starts,omitempty"`
 	Lost   int64           `json:"lost,omitempty"`
-	// SyncedMilli is the time up to which the copy has all of the source's tombstones.
+	// SyncedMilli is the time up to which the copy has all of the source's tombstones. With OwnEpochs, it is the time of
+	// the promotion.
 	SyncedMilli int64 `json:"synced,omitempty"`
 	// SlowFirstCopy is set if the source may have purged a tombstone during the first copy.
 	SlowFirstCopy bool `json:"slow_first_copy,omitempty"`
@@ -62,6 +74,21 @@ type State struct {
 	// Forced and Ends are set by the promotion. Forced comes first, and keeps the mirror from writing.
 	Forced bool            `json:"forced,omitempty"`
 	Ends   []record.Offset `json:"ends,omitempty"`
+	// OwnEpochs has backup.Log.Epoch of the copy at its promotion, if there is a Cluster.
+	OwnEpochs []int32 `json:"own_epochs,omitempty"`
+	// Adopted has the ends with which the topic of a former primary has become this copy.
+	Adopted []record.Offset `json:"adopted,omitempty"`
+	// Differences says why such a topic is Stopped instead.
+	Differences []answer.PartitionDifference `json:"differences,omitempty"`
+}
+
+// Describe returns the state for a mirror of this cluster.
+func (s *State) Describe() backup.Copy {
+	d := backup.Copy{Mirror: s.Mirror, Cluster: s.Cluster, IsReadOnly: s.IsReadOnly()}
+	if s.OwnEpochs != nil && s.Stopped == "" {
+		d.Handover = &backup.Handover{Source: s.Source, Ends: s.Ends, Epochs: s.OwnEpochs, SourceEpochs: s.Epochs, Milli: s.SyncedMilli}
+	}
+	return d
 }
 
 // IsReadOnly reports whether the topic is a copy that has not been promoted.
@@ -75,6 +102,12 @@ type Topic struct {
 	Settings   map[string]string `json:"settings"`
 	Stream     json.RawMessage   `json:"stream,omitempty"`
 	State      State             `json:"state"`
+	// Details has the rest of a Trunkline topic. Its logs have only TTLsFrom and Transactions.
+	Details *backup.Topic `json:"details,omitempty"`
+	// Adopts turns the fenced topic with the id into a copy. Nothing but its state changes.
+	Adopts bool `json:"adopts,omitempty"`
+	// Digest stands for Details in State.Config.
+	Digest []byte `json:"-"`
 }
 
 // Copy is a local topic that a mirror has created.
@@ -130,6 +163,9 @@ type Removal struct {
 	backup.Place
 	Start   record.Offset `json:"start"`
 	Removed backup.Ranges `json:"removed,omitempty"` // only in an exact stream
+	// Schedules and Arrivals precede the records of an exact stream that they describe.
+	Schedules *backup.Schedules `json:"schedules,omitempty"`
+	Arrivals  []backup.Arrival  `json:"arrivals,omitempty"`
 }
 
 // Groups has one consumer group, or all durable consumers of a stream.
@@ -147,4 +183,42 @@ type Report struct {
 	answer.Mirror
 	// OtherProtocol names the refused topics that a mirror with the other protocol can copy.
 	OtherProtocol []string `json:"other_protocol,omitempty"`
+}
+
+// LinkChange stores what a mirror has found out about its source.
+type LinkChange struct {
+	Mirror string          `json:"mirror"`
+	Before switchover.Link `json:"before"` // the change is refused unless this is the stored link; zero: there is none
+	Link   switchover.Link `json:"link"`
+	// Finishes applies switchover.Finish to the State of Link instead.
+	Finishes bool `json:"finishes,omitempty"`
+}
+
+// Replacement gives a group the whole state that it has at the source, or deletes it.
+type Replacement struct {
+	backup.ChangedGroup
+	IsDeleted bool `json:"deleted,omitempty"`
+}
+
+// UserChange adds, replaces or deletes a copied user.
+type UserChange struct {
+	Mirror   string       `json:"mirror"`
+	Name     string       `json:"name"`
+	Replaces string       `json:"replaces,omitempty"` // the reference of the user that has the name now
+	User     *access.User `json:"user"`               // nil: the user is deleted
+}
+
+// DifferenceOf describes the differences of a topic, with the command that saves its records.
+func DifferenceOf(topic string, partitions []answer.PartitionDifference) answer.Difference {
+	d := answer.Difference{Topic: topic, Partitions: partitions}
+	var addresses []string
+	for _, p := range partitions {
+		if p.From < p.To {
+			addresses = append(addresses, fmt.Sprintf("%s/%d@%d", topic, p.Partition, p.From))
+		}
+	}
+	if len(addresses) > 0 {
+		d.Save = "trunkline sub " + strings.Join(addresses, " ") + " --exit --json"
+	}
+	return d
 }

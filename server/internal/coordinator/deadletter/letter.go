@@ -45,13 +45,14 @@ type Origin struct {
 	floor     record.Offset // of a signed letter; otherwise its offset
 }
 
-// MayBeOf reports whether the record may be of a topic, and not of an earlier one with its name. A restored topic has a
-// new id. Then, and without an id, the record must not be older than createdMS.
+// MayBeOf reports whether the record may be of a topic, and not of an earlier one with its name. A restored or copied
+// topic has a new id. Then, and without an id, the record must not be older than createdMS.
 func (o Origin) MayBeOf(t *broker.Topic, createdMS int64) bool {
 	if o.topicID == "" {
 		return predatesSeals(t) && o.timestamp >= createdMS
 	}
-	return o.topicID == t.Meta.ID || t.Meta.Origin != "" && o.timestamp >= createdMS
+	isCopy := t.Meta.Origin != "" || t.Meta.Mirror.Cluster != ""
+	return o.topicID == t.Meta.ID || o.topicID == t.Meta.Mirror.Source || isCopy && o.timestamp >= createdMS
 }
 
 // predatesSeals reports whether a topic was created without a seal. A letter without an id belongs to the topic that had

@@ -48,6 +48,9 @@ func (r *Roster) registerCalls() {
 		callExport.handler(r),
 		callImport.handler(r),
 		callFollow.handler(r),
+		callReplace.handler(r),
+		callChanged.handler(r),
+		callFenced.handler(r),
 		callLinks.handler(r),
 		callConfigure.handler(r),
 	)

@@ -36,3 +36,23 @@ func (r *Roster) Follow(ctx context.Context, from mirroring.Groups) (kept []stri
 	}
 	return callFollow.askPatiently(ctx, r, followArgs{target{cp.id}, from})
 }
+
+var callReplace = newCall("replace", serveReplace)
+
+type replaceArgs struct {
+	target
+	Group mirroring.Replacement `json:"replace"`
+}
+
+func serveReplace(ctx context.Context, _ *Roster, c *term, a replaceArgs) (termReply, *errcode.Error) {
+	return termReply{c.id}, c.Replace(ctx, &a.Group)
+}
+
+// Replace passes a group of the primary cluster to its coordinator, see the method of Coordinator.
+func (r *Roster) Replace(ctx context.Context, from mirroring.Replacement) *errcode.Error {
+	cp, fault := r.Locate(ctx, from.Name, !from.IsDeleted)
+	if fault == nil {
+		_, fault = callReplace.ask(ctx, r, replaceArgs{target{cp.id}, from})
+	}
+	return fault
+}

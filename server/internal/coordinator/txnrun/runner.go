@@ -43,6 +43,9 @@ type Host interface {
 
 // Runner has the transactional ids. It is safe for concurrent use.
 type Runner struct {
+	// CheckNew returns why no transaction may begin now, or nil. It may be nil, and must be set before the first request.
+	CheckNew func() *errcode.Error
+
 	log    Log
 	host   Host
 	logger *slog.Logger
@@ -190,6 +193,11 @@ func (r *Runner) step(q Request) stepResult {
 		t = &tracked{name: q.Name}
 	}
 	r.advanceLocked(t, env)
+	if q.Add != nil && t.state.Phase != txn.Open && r.CheckNew != nil {
+		if err := r.CheckNew(); err != nil {
+			return stepResult{refusal: err}
+		}
+	}
 	next := t.state
 	refusal := q.apply(&next, env)
 	isChange := next.Revision != t.state.Revision

@@ -41,6 +41,8 @@ const (
 	AskLast   Action = "last"   // the newest message of the subject
 	// AskPositions asks any topic for its committed end, and for the positions of its imports there.
 	AskPositions Action = "positions"
+	// AskFenced succeeds in any topic when its leader has the fence, and nothing in its log can change any more.
+	AskFenced Action = "fenced"
 	// AskRemove removes the messages at the offsets, if there are any. All removals so far are then stored by the in-sync
 	// replicas.
 	AskRemove    Action = "remove"
@@ -109,6 +111,9 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	}
 	if q.Action == AskCount && len(q.Offsets) == 2 {
 		return p.tiering.answerCount(ctx, q.Offsets[0], q.Offsets[1])
+	}
+	if q.Action == AskFenced {
+		return Reply{}, p.confirmFence(ctx)
 	}
 	if q.Action == AskPositions {
 		return p.dedup.answerPositions(ctx)

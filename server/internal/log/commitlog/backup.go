@@ -3,6 +3,7 @@ package commitlog
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -90,4 +91,23 @@ func (p *Partition) RestoreNote(ctx context.Context, all []backup.Arrival, sched
 	}
 	_, err := p.Ask(ctx, q)
 	return err
+}
+
+// confirmFence answers AskFenced.
+func (p *Partition) confirmFence(ctx context.Context) error {
+	if !p.cfg.settings().IsFenced {
+		return unavailable(p.Address(), errOldSettings, "try again")
+	}
+	if _, err := p.rules.lockInventory(ctx, false); err != nil { // it waits for the writer, and ends the expiry of messages
+		return err
+	}
+	end := p.LocalLog().End()
+	p.writeMu.Unlock()
+	if err := p.watchers.await(ctx, func() (bool, error) { return p.HighWatermark() >= end, nil }); err != nil {
+		return err
+	}
+	if bound := p.ReadBound(); bound < end {
+		return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("%s has an open transaction at offset %d", p.Address(), bound), "try again")
+	}
+	return nil
 }

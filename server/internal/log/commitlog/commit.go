@@ -160,7 +160,11 @@ func (p *Partition) append(g *writeGroup, l Log, base record.Offset, inv *invent
 	out.Written = r.written
 	out.Urgent = r.driver == nil && g.isUrgent() // otherwise another replica takes over
 	begin := time.Now()
-	err = r.append(ctx, out, dedup.Written)
+	origin := dedup.Written
+	if g.restored && p.cfg.settings().Mirror != "" { // the writer has not seen the message ids of these batches
+		origin = dedup.Old
+	}
+	err = r.append(ctx, out, origin)
 	if p.cfg.Observe != nil {
 		p.cfg.Observe(int(out.Next-out.Base), out.Size(), time.Since(begin), err)
 	}

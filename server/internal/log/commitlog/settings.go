@@ -84,6 +84,8 @@ type Settings struct {
 	IsRestoring bool
 	// Mirror names the mirror that alone may write to the log; empty: none.
 	Mirror string
+	// IsFenced replaces that mirror with the transactions that are open.
+	IsFenced bool
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
 	TTLsFrom map[partition.ID]record.Offset
 }
@@ -91,10 +93,21 @@ type Settings struct {
 // checkWriter refuses clients in the copy of a mirror, and the mirror after the promotion.
 func (c *config) checkWriter(g *writeGroup) *errcode.Error {
 	switch set := c.settings(); {
+	case set.IsFenced && g.transactional: // the coordinators begin no further transaction
+	case set.IsFenced:
+		return c.checkFence()
 	case set.Mirror != "" && !g.restored:
 		return setting.ErrMirrored(c.name.Topic, set.Mirror)
 	case g.restored && set.Mirror == "" && !set.IsRestoring:
 		return errcode.New(errcode.StorageUnavailable, c.address+" is neither being restored nor mirrored", "nothing was written; try again")
+	}
+	return nil
+}
+
+// checkFence refuses a change in a fenced cluster.
+func (c *config) checkFence() *errcode.Error {
+	if set := c.settings(); set.IsFenced {
+		return setting.ErrFenced("topic "+c.name.Topic+" is read-only", set.Mirror)
 	}
 	return nil
 }

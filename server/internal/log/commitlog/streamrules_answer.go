@@ -177,6 +177,9 @@ func (sr *streamRules) remove(ctx context.Context, q *Question) error {
 	if off, ok := inv.ScheduleOf(q.Subject); ok && q.Action == AskCancel {
 		q.Offsets = []record.Offset{off}
 	}
+	if fault := sr.cfg.checkFence(); fault != nil && len(q.Offsets) > 0 {
+		err = fault
+	}
 	if err != nil || len(q.Offsets) > 0 && inv.Rules().Sealed {
 		sr.writeMu.Unlock()
 		return cmp.Or[error](err, jetstream.Sealed())

@@ -117,6 +117,9 @@ func (sr *streamRules) runRound(ctx context.Context, r *route) (time.Duration, e
 	}
 	wait := min(sr.storeDue(inv), time.Duration(min(inv.due-inv.clock.now(), time.Hour.Milliseconds()))*time.Millisecond)
 	ttl := inv.Rules().MarkerTTL
+	if inv.Rules().Mirrored && !sr.cfg.settings().IsFenced { // a former primary drops the markers that the fence has refused
+		ttl = 0
+	}
 	sr.writeMu.Unlock()
 	if err != nil && inv.markers.needLog() {
 		first = 0

@@ -25,7 +25,7 @@ func (tx *Transactions) WriteMarker(stop <-chan struct{}, m txn.Marker, done Com
 
 // isNumbered reports whether the writer checks a batch against the earlier ones of its producer.
 func isNumbered(b record.Batch) bool {
-	return sequence.IsNumbered(b) || b.Control() && b.Epoch() != record.KeepOffsets
+	return (sequence.IsNumbered(b) || b.Control()) && b.Epoch() != record.KeepOffsets
 }
 
 // prepareWrite waits until the writer can check a numbered write group. The caller does not hold writeMu yet.

@@ -45,6 +45,9 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 		return 0, err
 	}
 	if to > 0 {
+		if err := p.cfg.checkFence(); err != nil {
+			return 0, err
+		}
 		if err := p.rules.dropSchedules(ctx, to); err != nil {
 			return 0, err
 		}
@@ -90,6 +93,9 @@ func (p *Partition) Expire(ctx context.Context, rule logdir.Retention) (start re
 		return err
 	})
 	p.derived.evicted.Save() // this or an earlier deletion may have made room on a full disk
+	if start > before {
+		p.watchers.wake() // a standby follows the start
+	}
 	if start > before && r.driver != nil {
 		r.driver.Wake()
 		_ = r.driver.AwaitStart(cancelled, start) // without a wait, which would delay other partitions

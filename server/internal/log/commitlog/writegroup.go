@@ -116,6 +116,7 @@ type groupKind struct {
 
 	schedulesChecked bool // see Batches
 	rollupDenied     bool // see Batches
+	transactional    bool // the batches and markers of transactions, which a fence admits
 }
 
 // isUrgent reports whether g is needed to end transactions, and has nothing else.

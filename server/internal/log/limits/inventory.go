@@ -213,6 +213,10 @@ func (inv *Inventory) SetRules(r Rules, logEnd record.Offset) {
 	if r.Schedules != inv.note.Rules.Schedules {
 		inv.resetSchedules(logEnd)
 	}
+	if r.Restoring && !inv.note.Rules.Restoring { // a fence stops the schedules
+		inv.note.Schedules = inv.scheduleState()
+		clear(inv.timetable.failures)
+	}
 	inv.note.Rules = r
 	if !r.TTLs {
 		inv.deadlines = nil

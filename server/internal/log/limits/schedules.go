@@ -150,8 +150,17 @@ func (inv *Inventory) ActingAuthor(off record.Offset, stored []byte) []byte {
 
 // RestoreSchedules takes a result of ExportSchedules, if it is not nil and the stream is being restored.
 func (inv *Inventory) RestoreSchedules(state *backup.Schedules) {
-	if state != nil && inv.note.Rules.Restoring {
-		inv.note.Schedules = *state
+	if state == nil || !inv.note.Rules.Restoring {
+		return
+	}
+	inv.note.Schedules = *state
+	for s := range inv.timetable.repeating { // a copy may never get the messages of these turns, because they are removed
+		i, ok := slices.BinarySearchFunc(state.Repeats, backup.Repeat{Offset: s.offset}, compareRepeats)
+		if ok && state.Repeats[i].Last > s.last {
+			s.last = state.Repeats[i].Last
+			s.due = state.Repeats[i].Due
+			inv.timetable.requeue(s, s.due)
+		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -38,6 +39,8 @@ type bridges struct {
 	log      *slog.Logger
 	launcher launch.Launcher
 	server   string // address of this server for them
+
+	links atomic.Pointer[config.Links] // the configuration, which is known before its processes start
 
 	mu      iolock.Mutex     // held while bridges stop
 	running []*bridgeProcess // guarded by mu; in the order of the configuration
@@ -78,6 +81,7 @@ func (b *bridges) processes(links config.Links) (all []*bridgeProcess) {
 func (b *bridges) apply(links config.Links) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.links.Store(&links)
 	old := b.running
 	b.running = b.processes(links)
 	var added []*bridgeProcess
@@ -149,6 +153,8 @@ func (p *bridgeProcess) connected(ask func(context.Context) (bridge.Status, erro
 func (b *bridges) status(ctx context.Context) []bridge.Status { return b.askAll(ctx, false) }
 
 func (b *bridges) mirrorStatus(ctx context.Context) []bridge.Status { return b.askAll(ctx, true) }
+
+func (b *bridges) mirrorOptions() []bridge.Mirror { return b.links.Load().Mirrors }
 
 // askAll asks all bridges or all mirrors for their status, concurrently. A bridge without a process is waiting.
 func (b *bridges) askAll(ctx context.Context, mirrors bool) []bridge.Status {

@@ -122,7 +122,7 @@ func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *d
 	return service.Options{
 		Advertise: cfg.Advertise, RequestBytesMax: cfg.Limits.ControlLine,
 		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.Topics.LiveSubjects,
-		Bridges: links.status, Mirrors: links.mirrorStatus, Logger: links.log,
+		Bridges: links.status, Mirrors: links.mirrorStatus, MirrorOptions: links.mirrorOptions, Logger: links.log,
 	}
 }
 

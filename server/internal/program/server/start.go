@@ -136,6 +136,7 @@ func (s *Server) startLayers(identity text.Identity) error {
 	s.local = localListener{socket, reachable(ports.Clients)}
 	s.closeLater(s.local.Close)
 	s.bridges = &bridges{log: s.log, launcher: s.launcher, server: "unix:" + s.local.Addr().String()}
+	s.bridges.links.Store(new(s.cfg.Links))
 	front := s.textOptions(identity)
 	services := serviceOptions(s.cfg, s.broker, s.bridges, s.data)
 	services.Kafka = s.kafkaAddresses()

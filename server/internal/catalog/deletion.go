@@ -1,0 +1,107 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+)
+
+// The deletion of a group or user leaves a record, with its time in milliseconds. A standby deletes its copy only because of
+// such a record, since a restored or recovered store also lacks groups and users.
+const (
+	deletionsPrefix = "/deletions/"
+	// forgottenKey has the time of the newest record that was dropped.
+	forgottenKey = deletionsPrefix + "_forgotten"
+	// deletionsKept is the number of records that remain when the oldest ones are dropped.
+	deletionsKept = 4096
+	// dropEvery is the mean number of deletions between two such drops. Chance needs no counter that outlasts a restart.
+	dropEvery = 256
+)
+
+func deletionKey(kind, id string) string {
+	return fmt.Sprintf("%s%s-%.16x", deletionsPrefix, kind, sha256.Sum256([]byte(id)))
+}
+
+// recordOfDeletion returns the write that belongs in the transaction of a deletion.
+func recordOfDeletion(kind, id string) metadata.Put {
+	return metadata.Put{Key: deletionKey(kind, id), Value: strconv.AppendInt(nil, time.Now().UnixMilli(), 10)}
+}
+
+// afterDeletion sometimes drops old records.
+func afterDeletion(ctx context.Context, s metadata.Store) {
+	if rand.N(dropEvery) == 0 {
+		_ = dropDeletions(ctx, s, deletionsKept) // a later deletion repeats it
+	}
+}
+
+// dropDeletions keeps only the newest records.
+func dropDeletions(ctx context.Context, s metadata.Store, kept int) error {
+	snap, err := s.List(ctx, deletionsPrefix)
+	if err != nil {
+		return err
+	}
+	milli := func(e metadata.Entry) int64 {
+		n, _ := strconv.ParseInt(string(e.Value), 10, 64) // an unreadable record is the oldest
+		return n
+	}
+	records := slices.DeleteFunc(snap.Entries, func(e metadata.Entry) bool { return e.Key == forgottenKey })
+	slices.SortFunc(records, func(a, b metadata.Entry) int { return cmp.Compare(milli(a), milli(b)) })
+	for some := range slices.Chunk(records[:max(len(records)-kept, 0)], 2*CheckpointPuts) {
+		txn := metadata.Txn{Puts: []metadata.Put{{Key: forgottenKey, Value: strconv.AppendInt(nil, milli(some[len(some)-1]), 10)}}}
+		for _, e := range some {
+			txn.Deletes = append(txn.Deletes, e.Key)
+		}
+		if _, err := s.Commit(ctx, txn); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ReadDeletion says what has become of the group or user with a name and an id. The id of a user is its reference.
+func ReadDeletion(ctx context.Context, s metadata.Store, kind, name, id string) (d backup.Deletion, _ error) {
+	present, err := presentID(ctx, s, kind, name)
+	d.Exists = present == id
+	if err != nil || d.Exists {
+		return d, err
+	}
+	deleted, err := readNumber(ctx, s, deletionKey(kind, id))
+	if err != nil {
+		return d, err
+	}
+	d.IsRecorded = deleted != 0
+	d.ForgottenMilli, err = readNumber(ctx, s, forgottenKey) // last, because a drop may just have removed the record
+	return d, err
+}
+
+// presentID returns the id of a group or the reference of a user, or "" if the name is free.
+func presentID(ctx context.Context, s metadata.Store, kind, name string) (string, error) {
+	key := userKey(name)
+	if kind == backup.DeletedGroup {
+		key = Group{Name: name}.key()
+	}
+	e, err := s.Get(ctx, key)
+	switch {
+	case errors.Is(err, metadata.ErrNotFound):
+		return "", nil
+	case err != nil:
+		return "", fmt.Errorf("read %s: %w", key, err)
+	case kind == backup.DeletedGroup:
+		g, err := decodeGroup(e)
+		return g.ID, err
+	}
+	users, err := Users{}.with(metadata.Event{Entry: e})
+	if u := users.Holder(name); u != nil {
+		return u.Reference(), nil
+	}
+	return "", err
+}

@@ -1,0 +1,108 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// A group is frozen in a fenced cluster, and while it follows a group of the primary cluster. It then admits no member,
+// delivers nothing, refuses commits and acknowledgements, and does not expire. So nothing that it confirms can be missing
+// in the other cluster.
+
+// thawCheck is how often a frozen group with work to do looks whether it may continue.
+const thawCheck = time.Second
+
+// checkFrozenLocked returns the refusal of a change to a frozen group, or nil.
+func (g *groupCore) checkFrozenLocked() *errcode.Error {
+	if mirror := g.env.broker.Links().Fence(); mirror != "" && g.isCopiable {
+		return setting.ErrFenced("group "+g.meta.Name+" is read-only", mirror)
+	}
+	return g.checkFollowsLocked()
+}
+
+// isCopiable is false for the groups that only this cluster has.
+func isCopiable(meta *catalog.Group) bool { return !meta.Volatile && !group.IsLock(meta.Name) }
+
+// checkFollowsLocked is checkFrozenLocked for the changes of an open transaction, which a fence admits.
+func (g *groupCore) checkFollowsLocked() *errcode.Error {
+	mirror := g.meta.Mirror
+	if mirror == "" || !g.env.broker.Links().Follows(mirror) || g.readsPromotedLocked() {
+		return nil
+	}
+	return setting.ErrFollows("group "+g.meta.Name, mirror)
+}
+
+// readsPromotedLocked reports whether the group's clients may have moved here with one of its topics.
+func (g *groupCore) readsPromotedLocked() bool {
+	isPromoted := func(name string) bool {
+		t := g.env.topics.lookup(name)
+		return t != nil && t.Meta.Mirror.Mirror == g.meta.Mirror && t.Set.Mirror == ""
+	}
+	for at := range g.state.Partitions() {
+		if isPromoted(at.Topic) {
+			return true
+		}
+	}
+	topic, _, isScoped := strings.Cut(g.meta.Name, ":")
+	return isScoped && isPromoted(topic)
+}
+
+func (g *groupCore) isFrozenLocked() bool { return g.checkFrozenLocked() != nil }
+
+func (g *groupCore) checkFrozen() *errcode.Error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.checkFrozenLocked()
+}
+
+// admitChange is broker.Links.Admit for a client's change to the metadata of a group.
+func (env *environment) admitChange(isCopiable bool, refusal string) (done func(), _ *errcode.Error) {
+	if !isCopiable {
+		return func() {}, nil
+	}
+	return env.broker.Links().Admit("group " + refusal)
+}
+
+// admitAlteration works like admitChange, and also refuses a group that follows its source.
+func (g *Group) admitAlteration() (done func(), _ *errcode.Error) {
+	if fault := g.checkFrozen(); fault != nil {
+		return nil, fault
+	}
+	return g.env.admitChange(g.isCopiable, g.meta.Name+" cannot be changed")
+}
+
+// checkNewTransaction refuses a transaction that would begin in a fenced cluster.
+func (env *environment) checkNewTransaction() *errcode.Error {
+	if mirror := env.broker.Links().Fence(); mirror != "" {
+		return setting.ErrFenced("no transaction can begin", mirror)
+	}
+	return nil
+}
+
+// ConfirmFence returns nil when the coordinator has the fence, its transactions have ended, and its groups are stored.
+func (c *Coordinator) ConfirmFence(ctx context.Context) *errcode.Error {
+	if fault := c.Wait(ctx); fault != nil {
+		return fault
+	}
+	if c.env.broker.Links().Fence() == "" {
+		return errcode.New(errcode.StorageUnavailable, "the coordinator of "+c.env.address()+" does not have the fence", "try again")
+	}
+	if open := c.transactions.List(0); len(open) > 0 {
+		return errcode.New(errcode.StorageUnavailable,
+			fmt.Sprintf("transaction %.64q has not ended; wait for it, or end it with trunkline transaction abort", open[0].Name), "try again")
+	}
+	for _, g := range c.groups.all() {
+		_ = g.checkFrozen() // its lock waits for a change that has begun before the fence
+	}
+	if !c.env.stateLog.IsIdle() {
+		return c.env.stateLog.Flush(ctx)
+	}
+	return c.env.stateLog.CheckRole(ctx)
+}
