@@ -105,10 +105,11 @@ func (r Rule) nearestACL() ACL {
 	return a
 }
 
-// Check refuses a rule with one of Kafka's operations that Kafka's tools could not show.
+// Check refuses a rule whose action does not apply to its resource. It also refuses a rule with one of Kafka's operations
+// that Kafka's tools could not show.
 func (r Rule) Check() *errcode.Error {
 	if _, ok := r.ACL(); ok || !r.Action.isKafkas() {
-		return nil
+		return r.Action.CheckResource(r.On)
 	}
 	return errcode.New(errcode.BadArgs, fmt.Sprintf("Kafka has no ACL to %.256s", r), "use "+strings.Join(ActionNames, ", "))
 }
@@ -121,6 +122,9 @@ func (u *User) CheckLifted(deleted Rule) *errcode.Error {
 	}
 	for _, r := range u.Rules {
 		if r.Deny || r.On.Kind != deleted.On.Kind || !deleted.reaches(r.On) && !r.On.overlaps(deleted.On) {
+			continue
+		}
+		if r.Action == Backup && deleted.Action != KafkaAll { // no other ACL can deny a backup
 			continue
 		}
 		if _, isVisible := r.ACL(); !isVisible || !deleted.Action.isKafkas() {

@@ -35,7 +35,7 @@ const (
 
 func (a Action) isKafkas() bool { return strings.HasPrefix(string(a), "kafka:") }
 
-// own returns the one of our six actions that includes a right, or "".
+// own returns the one of our actions that includes a right, or "".
 func (a Action) own() Action {
 	switch a {
 	case KafkaRead:
@@ -99,6 +99,8 @@ type need struct {
 func needOf(action Action, kind string) need {
 	n := need{own: action.own(), operation: action.operation()}
 	switch {
+	case action == Backup: // not even KafkaAll permits it
+		n.operation = ""
 	case kind == "topic" && n.own == Create:
 		n.onCluster = KafkaCreate
 	case action == DeleteTopic:

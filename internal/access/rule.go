@@ -23,10 +23,22 @@ const (
 	Create   Action = "create"
 	Alter    Action = "alter"
 	Delete   Action = "delete" // also records, by a trim or a purge
+
+	// Backup reads the whole cluster for a backup or a standby, and changes nothing. It reveals all records and verifiers,
+	// so no other action implies it, and it implies no other action.
+	Backup Action = "backup"
 )
 
 // ActionNames lists our own actions.
-var ActionNames = []string{string(Produce), string(Consume), string(Describe), string(Create), string(Alter), string(Delete)}
+var ActionNames = []string{string(Produce), string(Consume), string(Describe), string(Create), string(Alter), string(Delete), string(Backup)}
+
+// CheckResource refuses a resource for which an action has no meaning.
+func (a Action) CheckResource(on Resource) *errcode.Error {
+	if a != Backup || on == Cluster() {
+		return nil
+	}
+	return errcode.New(errcode.BadArgs, fmt.Sprintf("the action backup does not apply to %.256s", on), "use the resource cluster, which covers all topics")
+}
 
 // ParseActions parses a list with commas.
 func ParseActions(list string) (all []Action, _ *errcode.Error) {
@@ -134,7 +146,7 @@ type Decision struct {
 }
 
 // Decide reports whether a user may act on a resource. A pattern is allowed only if all names that match it are. Each
-// of our own actions includes Describe.
+// of our own actions except Backup includes Describe.
 func (s *Set) Decide(user string, action Action, on Resource) Decision {
 	u := s.User(user)
 	switch {

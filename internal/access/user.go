@@ -85,6 +85,9 @@ func (s *Set) CheckChange(name string, u *User) *errcode.Error {
 		return nil
 	case name == Everybody && (u.Admin || len(u.Credentials()) > 0):
 		return CheckName(name)
+	case name == Everybody && slices.Contains(u.Rules, Rule{Action: Backup, On: Cluster()}):
+		return errcode.New(errcode.BadArgs, "the action backup cannot be allowed for all users, because it reveals all records and verifiers",
+			"allow it for one user")
 	case u.ruleBytes() > RulesMax*resourceBytesMax:
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("the names in the rules of user %s would be too long", name), "use patterns, such as group:shop->")
 	case len(u.Rules) > RulesMax:
@@ -139,6 +142,14 @@ func (u *User) Level7Feature() string {
 		return "a password for one mechanism of SCRAM"
 	case slices.ContainsFunc(u.Rules, Rule.needsLevel7):
 		return "a rule with such a prefix, or with a Kafka operation,"
+	}
+	return u.Level9Feature()
+}
+
+// Level9Feature is Level7Feature for the versions before level 9. They would ignore such a rule, and could not delete it.
+func (u *User) Level9Feature() string {
+	if u != nil && slices.ContainsFunc(u.Rules, func(r Rule) bool { return r.Action == Backup }) {
+		return "a rule with the action backup"
 	}
 	return ""
 }

@@ -24,7 +24,7 @@ type ChangedUser struct {
 // Rule allows or denies one action of a user.
 type Rule struct {
 	User string `json:"user"`
-	// Action is produce, consume, describe, create, alter or delete. ACL ADD and ACL DELETE accept several, with commas.
+	// Action is produce, consume, describe, create, alter, delete or backup. ACL ADD and ACL DELETE accept several, with commas.
 	// A rule from one of Kafka's ACLs has its operation, such as kafka:read.
 	Action string `json:"action"`
 	// Resource is topic:NAME, topic:PATTERN, group:NAME, transaction:ID or cluster. A > at the end stands for any rest.

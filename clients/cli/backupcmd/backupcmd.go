@@ -86,7 +86,8 @@ func (s *Shell) backupCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "backup DIR", Short: "Back up a running server or cluster", Args: s.Args(1, 1), ValidArgsFunction: completeDir,
 		Long: `Copy topics, records, groups, streams and users to a directory. The backup contains everything that was acknowledged
-when the command started. If the server has users, you must run the command as an administrator.
+when the command started. If the server has users, run the command as an administrator, or as a user with the rule
+that this command adds: trunkline acl add USER backup cluster
 
 Backups are incremental: each later run copies only new data, and an interrupted run resumes. Earlier runs can still
 be restored, so the directory grows until you delete them with --keep.`,

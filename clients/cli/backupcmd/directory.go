@@ -25,6 +25,7 @@ const (
 	formatRemovals = 2
 	formatLevel7   = 3
 	formatLevel8   = 4
+	formatLevel9   = 5
 )
 
 // Names in a backup directory.
@@ -63,6 +64,8 @@ type run struct {
 
 func (r *run) format() int {
 	switch {
+	case slices.ContainsFunc(r.Users, backup.UserNeedsLevel9):
+		return formatLevel9
 	case slices.ContainsFunc(r.Users, userNeedsLevel8),
 		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel8() }),
 		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel8() }):
@@ -310,8 +313,8 @@ func readJSON(path string, into any) error {
 	}
 	var e envelope
 	switch err = json.Unmarshal(text, &e); {
-	case e.Format > formatLevel8:
-		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, formatLevel8)
+	case e.Format > formatLevel9:
+		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, formatLevel9)
 	case err == nil && (e.Format < 1 || crc32.Checksum(e.Content, castagnoli) != e.CRC):
 		err = errors.New("it fails its checksum")
 	case err == nil:

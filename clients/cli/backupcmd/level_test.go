@@ -22,3 +22,10 @@ func TestSharedRulesAndKafkaSettingsNeedLevel8(t *testing.T) {
 		}
 	}
 }
+
+func TestUserWithBackupRuleNeedsLevel9(t *testing.T) {
+	from := &run{Users: []json.RawMessage{[]byte(`{"name":"*"}`), []byte(`[9,{"name":"a"}]`)}}
+	if level, _ := new(restoring).neededLevel(from); level != backup.Level9 || from.format() != formatLevel9 {
+		t.Errorf("level %d and format %d", level, from.format())
+	}
+}

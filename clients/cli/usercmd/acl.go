@@ -16,7 +16,8 @@ import (
 )
 
 // RulesHelp explains the arguments of trunkline acl.
-const RulesHelp = "Actions: produce, consume, describe, create, alter, delete. Kafka ACLs have actions such as kafka:read.\n" +
+const RulesHelp = "Actions: produce, consume, describe, create, alter, delete, backup. Kafka ACLs have actions such as kafka:read.\n" +
+	"The action backup applies only to cluster. It allows reading all records and credential verifiers, and no changes.\n" +
 	"Resources: topic:NAME, topic:PATTERN with * or >, group:NAME, transaction:ID, cluster. A > at the end matches any\n" +
 	"suffix, as in topic:shop->, group:> and transaction:billing->. Quote * and > for the shell.\n" +
 	"Deny rules take precedence, and anything that no rule allows is denied. Administrators need no rules.\n" +
@@ -27,7 +28,8 @@ func (s *Shell) ACLCommands() []*cobra.Command {
 	add := s.ruleCommand("add", "added", (*trunkline.Client).AddRule)
 	add.Short, add.SuggestFor = "Allow or deny actions of a user", []string{"allow", "deny", "grant"}
 	add.Example = "  trunkline acl add shop produce topic:orders\n  trunkline acl add billing consume 'topic:orders.>'\n" +
-		"  trunkline acl add billing consume group:billing\n  trunkline acl add billing consume topic:orders.secret --deny"
+		"  trunkline acl add billing consume group:billing\n  trunkline acl add billing consume topic:orders.secret --deny\n" +
+		"  trunkline acl add nightly backup cluster"
 	rm := s.ruleCommand("rm", "deleted", (*trunkline.Client).DeleteRule)
 	rm.Short, rm.SuggestFor = "Delete rules of a user", []string{"delete", "remove", "revoke"}
 	rm.Example = "  trunkline acl rm shop produce topic:orders\n  trunkline acl rm billing consume topic:orders.secret --deny"

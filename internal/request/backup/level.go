@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 )
@@ -16,23 +17,41 @@ const Level7 = 7
 // Level8 follows the fourth release.
 const Level8 = 8
 
+// Level9 follows the fifth release.
+const Level9 = 9
+
 // RestoreCheck is the result of RESTORE CHECK for a plan with a level. Versions before Level7 return none.
 type RestoreCheck struct {
 	Level    int      `json:"level"`
 	Warnings []string `json:"warnings,omitempty"` // about records that the restored topics will lack
 }
 
+// level9Opening begins the array of a user that needs Level9. Servers at Level7 and Level8 remove only the brackets, so
+// they cannot parse the rest.
+const level9Opening = "[9,"
+
 // WrapUser puts a user that needs Level7 into an array, which earlier servers refuse to restore. They would drop its
 // denials, and an earlier CLI does not raise the format of the run.
 func WrapUser(text json.RawMessage) json.RawMessage {
-	return slices.Concat([]byte("["), text, []byte("]"))
+	var u access.User
+	_ = json.Unmarshal(text, &u) // the caller has encoded it
+	opening := "["
+	if u.Level9Feature() != "" {
+		opening = level9Opening
+	}
+	return slices.Concat([]byte(opening), text, []byte("]"))
 }
 
 // UnwrapUser returns the object of a user, whether or not it is wrapped.
-func UnwrapUser(text json.RawMessage) json.RawMessage { return bytes.Trim(text, "[]") }
+func UnwrapUser(text json.RawMessage) json.RawMessage {
+	return bytes.Trim(bytes.TrimPrefix(text, []byte(level9Opening)), "[]")
+}
 
 // UserNeedsLevel7 reports whether a user is wrapped.
 func UserNeedsLevel7(text json.RawMessage) bool { return bytes.HasPrefix(text, []byte("[")) }
+
+// UserNeedsLevel9 reports whether a user is wrapped for Level9.
+func UserNeedsLevel9(text json.RawMessage) bool { return bytes.HasPrefix(text, []byte(level9Opening)) }
 
 // NeedsLevel7 reports whether earlier versions would restore a topic with another meaning.
 func (t *Topic) NeedsLevel7() bool {

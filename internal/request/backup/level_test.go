@@ -1,6 +1,10 @@
 package backup
 
-import "testing"
+import (
+	"bytes"
+	"encoding/json"
+	"testing"
+)
 
 func TestSchedulesWithoutTheirStateAreVoid(t *testing.T) {
 	topic := Topic{Logs: []Log{{End: 5}, {End: 5, Schedules: Schedules{From: 2, Cluster: "c"}}}}
@@ -27,6 +31,17 @@ func TestOnlyAnExactStreamWithTransactionsNeedsLevel8(t *testing.T) {
 		topic.Stream = []byte(stream)
 		if got := topic.NeedsLevel8(); got != want {
 			t.Errorf("%s: got %t", stream, got)
+		}
+	}
+}
+
+func TestWrapUserMakesABackupRuleUnreadableBeforeLevel9(t *testing.T) {
+	for action, want := range map[string]bool{"backup": true, "kafka:all": false} {
+		text := []byte(`{"name":"a","rules":[{"action":"` + action + `","on":{"kind":"cluster"}}]}`)
+		wrapped := WrapUser(text)
+		isReadableAtLevel8 := json.Valid(bytes.Trim(wrapped, "[]"))
+		if UserNeedsLevel9(wrapped) != want || isReadableAtLevel8 == want || !json.Valid(wrapped) || !bytes.Equal(UnwrapUser(wrapped), text) {
+			t.Errorf("%s is wrapped as %s", text, wrapped)
 		}
 	}
 }

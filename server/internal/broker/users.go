@@ -154,6 +154,9 @@ func (us *Users) Change(ctx context.Context, name string, change func(*access.Se
 		if refusal == nil {
 			refusal = users.CheckChange(name, u)
 		}
+		if feature := u.Level9Feature(); refusal == nil && feature != "" { // first, so that a refusal names a version that is enough
+			refusal = us.levels.Prepare(Level9, feature)
+		}
 		if feature := u.Level7Feature(); refusal == nil && feature != "" {
 			refusal = us.levels.Prepare(Level7, feature)
 		}

@@ -116,7 +116,8 @@ var layers = map[string][]string{
 		"internal/request/bridging", "internal/sequence", "internal/setting", "internal/switchover",
 	},
 	"internal/request/backup": {
-		"protocol", "internal/group", "internal/offsetrange", "internal/request/bridging", "internal/sequence", "internal/setting", "internal/switchover",
+		"protocol", "internal/access", "internal/group", "internal/offsetrange", "internal/request/bridging", "internal/sequence", "internal/setting",
+		"internal/switchover",
 	},
 	"internal/restorelog":       {"protocol", "internal/request/backup"},
 	"internal/request/bridging": {"protocol", "internal/sequence"},

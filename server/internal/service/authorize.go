@@ -55,6 +55,24 @@ func (c *Caller) Authorize(action Action, on ...Resource) *errcode.Error {
 	return nil
 }
 
+// authorizeRead is Authorize for the requests with which a backup reads a topic: FETCH, GET, OFFSETS, METADATA and TOPIC
+// INFO. A request that changes anything must not use it.
+func (c *Caller) authorizeRead(action Action, topic string) *errcode.Error {
+	if err := c.readRefusal(action, topic); err != nil {
+		return c.refuse(err)
+	}
+	return nil
+}
+
+// readRefusal works like authorizeRead outside a request. The permission for backups overrides the topic's deny rules,
+// because a backup must be complete.
+func (c *Caller) readRefusal(action Action, topic string) *errcode.Error {
+	if c.May(access.Backup, Cluster()) {
+		return nil
+	}
+	return c.refusal(action, Topic(topic))
+}
+
 // May is the check for lists and guesses, which refuse no request.
 func (c *Caller) May(action Action, on Resource) bool {
 	return c.svc.users.Load().Decide(c.User(), action, c.svc.deciding(action, on)).Allowed

@@ -45,6 +45,7 @@ func TestHandlersCheckThePermissionsThatDependOnData(t *testing.T) {
 		request request.Admin
 		needs   string
 	}{
+		{"show a topic", request.TopicInfo{Name: "t"}, "describe topic:t"},
 		{"offsets", request.Offsets{At: *f.address("t")}, "describe topic:t"},
 		{"offsets of a subject", request.Offsets{At: *f.address("s.a@0")}, "describe topic:s.a, describe topic:rec"},
 		{"record subjects", f.creation("n subjects=n.*"), "create topic:n, consume topic:n.*"},

@@ -24,9 +24,11 @@ import (
 // backupAdmin makes and restores backups. Its requests do not pass Admin, so it authorises and audits them itself.
 type backupAdmin struct{ *Caller }
 
-// mayBackUp refuses a client that is no administrator. A backup has the users' verifiers, and must never lack what a
-// rule hides. A restore sets owners and rules.
-func (a backupAdmin) mayBackUp() *errcode.Error {
+// mayBackUp is the only check of a BACKUP request, because a backup must never lack what a rule for a topic or group hides.
+func (a backupAdmin) mayBackUp() *errcode.Error { return a.Authorize(access.Backup, Cluster()) }
+
+// mayRestore refuses a client that is no administrator, because a restore sets owners and rules.
+func (a backupAdmin) mayRestore() *errcode.Error {
 	switch name := a.User(); {
 	case a.svc.users.Load().IsAdmin(name):
 		return nil
@@ -34,7 +36,7 @@ func (a backupAdmin) mayBackUp() *errcode.Error {
 		return a.refuse(access.ErrNoLogin)
 	default:
 		return a.refuse(errcode.New(errcode.NotAllowed,
-			fmt.Sprintf("user %s is not an administrator, and may not make or restore backups", name), "ask an administrator"))
+			fmt.Sprintf("user %s is not an administrator, and may not restore backups", name), "ask an administrator"))
 	}
 }
 
@@ -112,7 +114,7 @@ func (a backupAdmin) backupList(ctx context.Context) (backup.List, error) {
 // Restore carries out a step of a restore. Each may be repeated after an unknown outcome.
 func (c *Client) Restore(ctx context.Context, r request.Restore) (any, *errcode.Error) {
 	a := backupAdmin{&c.Caller}
-	if err := a.mayBackUp(); err != nil {
+	if err := a.mayRestore(); err != nil {
 		return nil, err
 	}
 	if r.Held > 0 || r.Word == "PART" || c.held != nil {
@@ -129,7 +131,7 @@ func (c *Client) Restore(ctx context.Context, r request.Restore) (any, *errcode.
 	return a.restore(ctx, r)
 }
 
-// restore carries out a step whose body is complete. mayBackUp must have allowed it.
+// restore carries out a step whose body is complete. mayRestore must have allowed it.
 func (a backupAdmin) restore(ctx context.Context, r request.Restore) (any, *errcode.Error) {
 	switch r.Word {
 	case "WRITE":
@@ -177,7 +179,7 @@ func (a backupAdmin) checkRestore(ctx context.Context, r *request.Restore) (any,
 	if err := a.checkPlan(ctx, &plan); err != nil || plan.Level == 0 && !plan.Warn {
 		return "", err
 	}
-	result := backup.RestoreCheck{Level: broker.Level8}
+	result := backup.RestoreCheck{Level: broker.Level9}
 	for i := range plan.Topics {
 		if set, _ := a.restoredSettings(&plan.Topics[i]); plan.Warn { // checkPlan has accepted the settings
 			result.Warnings = append(result.Warnings, a.broker.Restores().Warnings(ctx, &plan.Topics[i], &set)...)

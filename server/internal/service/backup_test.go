@@ -84,6 +84,20 @@ func TestCheckSharedDenialsRefusesUsersThatWouldGainRights(t *testing.T) {
 	}
 }
 
+func TestWaitingFetchFollowsTheBackupPermission(t *testing.T) {
+	for rules, want := range map[string]errcode.Code{
+		"backup cluster, deny consume topic:t": "",
+		"backup cluster, deny backup cluster":  errcode.NotAllowed,
+		"":                                     errcode.NotAllowed,
+	} {
+		f := withTopics(t, "t")
+		fetch := f.allow("backup cluster").Fetch(fetchAt("t", 0), 0)
+		f.allow(rules)
+		fetch.review()
+		expectCode(t, rules, fetch.Parts[0].Err, want)
+	}
+}
+
 func TestTranslateOwnersReachesTheStoredConsumer(t *testing.T) {
 	g := backup.Group{Owner: "a", Consumer: []byte(`{"owner":"b","x":1}`)}
 	translateOwners(&g, strings.ToUpper)

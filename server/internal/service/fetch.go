@@ -101,7 +101,7 @@ func (c *Client) fetchFrom(it *request.FetchItem) (*broker.Topic, errcode.Code) 
 		}
 		it.Topic = t.Meta.Name
 	}
-	if err := c.Authorize(Consume, Topic(it.Topic)); err != nil {
+	if err := c.authorizeRead(Consume, it.Topic); err != nil {
 		return nil, err.Code
 	}
 	t := c.broker.Topics().Lookup([]byte(it.Topic))

@@ -53,7 +53,7 @@ func (a topicAdmin) operationOf(r request.Admin) *operation {
 	case request.ListTopics:
 		return query(r, a.listTopics, checkedByHandler)
 	case request.TopicInfo:
-		return query(r, a.topicInfo, permission{Describe, Topic(r.Name)})
+		return query(r, a.topicInfo, checkedByHandler)
 	case request.TopicGroups:
 		return query(r, a.topicGroups, permission{Describe, Topic(r.Name)})
 	case request.Metadata:

@@ -13,7 +13,7 @@ import (
 func TestOperationOfNamesPermissionAuditAndRoute(t *testing.T) {
 	page := request.BucketPage{Bucket: "b"}
 	for want, requests := range map[string][]request.Admin{
-		"query describe topic:t":      {request.TopicInfo{Name: "t"}, request.TopicGroups{Name: "t"}},
+		"query describe topic:t":      {request.TopicGroups{Name: "t"}},
 		"change create topic:t":       {request.CreateTopic{Name: "t"}, CreateKafkaTopic{Name: "t"}},
 		"query create topic:t":        {CreateKafkaTopic{Name: "t", DryRun: true}},
 		"change alter topic:t":        {request.AlterTopic{Name: "t"}, request.CompactTopic{Name: "t"}},

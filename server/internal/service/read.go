@@ -49,7 +49,7 @@ type source struct {
 
 // source finds the records of a name. It returns UNKNOWN_TOPIC for a subject that no topic records.
 func (c *Caller) source(action Action, name []byte) (source, *errcode.Error) {
-	if err := c.Authorize(action, Topic(string(name))); err != nil {
+	if err := c.authorizeRead(action, string(name)); err != nil {
 		return source{}, err
 	}
 	if t := c.broker.Topics().Lookup(name); t != nil && (action != Consume || !address.IsLive(name, c.svc.opt.LiveSubjects)) {

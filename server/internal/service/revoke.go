@@ -164,7 +164,7 @@ func (f *Fetch) review() {
 		if f.Items[i].Topic == "" { // its id is unknown
 			continue
 		}
-		if err := f.client.refusal(Consume, Topic(f.Items[i].Topic)); err != nil {
+		if err := f.client.readRefusal(Consume, f.Items[i].Topic); err != nil {
 			f.Parts[i] = Part{Fault: err.Code, Err: err, ReadBound: -1, HighWatermark: -1, LogStart: -1}
 		}
 	}

@@ -46,7 +46,7 @@ func (c *Client) TopicNames() (names []string) {
 }
 
 func (a topicAdmin) topicInfo(_ context.Context, r request.TopicInfo) (answer.Topic, *errcode.Error) {
-	t, err := a.existingTopic(r.Name)
+	t, err := a.topicToDescribe(r.Name)
 	if err != nil {
 		return answer.Topic{}, err
 	}
@@ -69,13 +69,21 @@ func (a topicAdmin) metadata(_ context.Context, r request.Metadata) (answer.Meta
 		}
 	}
 	for _, name := range r.Topics {
-		if t, err := a.topic(Describe, name); err == nil {
+		if t, err := a.topicToDescribe(name); err == nil {
 			m.Topics = append(m.Topics, a.concealSettings(a.svc.describe(t, nil, t.Open)))
 		} else {
 			m.Topics = append(m.Topics, answer.MissingTopic{Name: name, Error: err.Code})
 		}
 	}
 	return m, nil
+}
+
+// topicToDescribe returns a topic that the client may describe or back up.
+func (a topicAdmin) topicToDescribe(name string) (*broker.Topic, *errcode.Error) {
+	if err := a.authorizeRead(Describe, name); err != nil {
+		return nil, err
+	}
+	return a.existingTopic(name)
 }
 
 // topic returns a topic on which the client may act.

@@ -318,6 +318,9 @@ func (a userAdmin) testRule(_ context.Context, r request.TestRule) (answer.Decis
 	if _, err := a.visibleUser(users, r.User); err != nil {
 		return answer.Decision{}, err
 	}
+	if err := r.Action.CheckResource(r.On); err != nil {
+		return answer.Decision{}, err
+	}
 	if r.On.IsPrefix {
 		return answer.Decision{}, errcode.New(errcode.BadArgs,
 			fmt.Sprintf("%.64s is a prefix, which no request can name", r.On), "test a name that begins with it")

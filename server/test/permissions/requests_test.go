@@ -46,6 +46,7 @@ const (
 	readsFiles  = "consume topic:OBJ_b"
 	seesCluster = "describe cluster"
 	runsCluster = "alter cluster"
+	backsUp     = "backup cluster"
 )
 
 func produce(to string, producer int64) string {
@@ -161,8 +162,8 @@ var rows = []row{
 	{`BRIDGE STORE orders {"name":"f","import":{}}`, "produce topic:orders", "PRODUCER_FENCED"},
 	{`BRIDGE STORE orders {"name":"f","export":{}}`, "consume topic:orders", "PRODUCER_FENCED"},
 
-	{"BACKUP LIST", admin, "root"}, {"BACKUP GROUP clerks", admin, "positions"}, {"BACKUP TOPICS", admin, "orders"},
-	{"BACKUP LOG id 0", admin, "UNKNOWN_TOPIC"}, {"BACKUP READ id 0 0", admin, "UNKNOWN_TOPIC"},
+	{"BACKUP LIST", backsUp, "root"}, {"BACKUP GROUP clerks", backsUp, "positions"}, {"BACKUP TOPICS", backsUp, "orders"},
+	{"BACKUP LOG id 0", backsUp, "UNKNOWN_TOPIC"}, {"BACKUP READ id 0 0", backsUp, "UNKNOWN_TOPIC"},
 	{"RESTORE CHECK 0 2\r\n{}", admin, "+OK"}, {"RESTORE PART 0 1\r\n{", admin, "+OK"}, {"RESTORE BEGIN 0 2\r\n{}", admin, "BAD_NAME"},
 	{"RESTORE WRITE 0 2\r\n{}", admin, "BAD_BATCH"}, {"RESTORE GROUP 0 2\r\n{}", admin, "BAD_NAME"},
 	{"RESTORE END 0 12\r\n{\"name\":\"a\"}", admin, "has not begun"}, {"RESTORE USERS 0 2\r\n{}", admin, "added"},
@@ -436,9 +437,10 @@ func tryRefused(w *world, all []row) {
 		if r.needs != nothing {
 			r.tryRefused(w, user{}, "without a login")
 		}
-		if r.needs == admin {
-			r.tryRefused(w, everything, "with all rules")
+		if r.needs == admin || r.needs == backsUp {
+			r.tryRefused(w, everything, "with all other rules")
 		}
+		r.tryWithBackupRule(w)
 		for i, rule := range r.rules(w) {
 			others := slices.Delete(r.rules(w), i, i+1)
 			if on, ok := strings.CutPrefix(rule, "describe"); !ok || !strings.Contains(strings.Join(others, ""), on) { // each action includes describe

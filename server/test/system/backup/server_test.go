@@ -267,7 +267,7 @@ func TestUsersAreRestoredLastAndNeverReplaced(t *testing.T) {
 	must(t, err)
 	asRoot, asShop := "export TRUNKLINE_TOKEN="+root+"; ", "export TRUNKLINE_TOKEN="+shop+"; "
 	from.run(asRoot+"trunkline acl add a-shop consume,describe 'topic:>'", 0)
-	from.run(asShop+"trunkline backup "+dir, 4, "not an administrator")
+	from.run(asShop+"trunkline backup "+dir, 4, "lacks the permission backup on cluster")
 	from.run(asRoot+"trunkline backup "+dir, 0, "2 users")
 
 	to.run("trunkline restore --no-users "+dir+" && trunkline topic ls", 0, "0 users")
