@@ -127,6 +127,18 @@ type Group struct {
 	State     State             `json:"state"`
 }
 
+// TranslateOwners replaces the owner of a group, and the one that package streams has stored.
+func (g *Group) TranslateOwners(translate func(reference string) string) {
+	g.Owner = translate(g.Owner)
+	var fields map[string]json.RawMessage
+	var owner string
+	if json.Unmarshal(g.Consumer, &fields) != nil || json.Unmarshal(fields["owner"], &owner) != nil {
+		return
+	}
+	fields["owner"], _ = json.Marshal(translate(owner)) // texts and valid JSON: this cannot fail
+	g.Consumer, _ = json.Marshal(fields)
+}
+
 // State is the progress of a group. Its keys are those of the entries in __groups.
 type State struct {
 	Topics    []string   `json:"topics,omitempty"`

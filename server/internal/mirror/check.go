@@ -12,6 +12,7 @@ import (
 	"strconv"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
@@ -28,6 +29,8 @@ type Survey struct {
 	Users    []string        `json:"users,omitempty"`
 	ACLs     []string        `json:"acls,omitempty"`
 	Notes    []string        `json:"notes,omitempty"`
+
+	local Local
 }
 
 // SurveyedTopic is a selected topic or stream.
@@ -61,6 +64,16 @@ func (s *Survey) HasErrors() bool {
 type Local struct {
 	URL        string // empty: it does not run
 	PayloadMax int64  // limits.payload
+	Defaults   setting.Preset
+}
+
+func (l Local) dial(ctx context.Context) (*trunkline.Client, error) {
+	if l.URL == "" {
+		return nil, errors.New("this account finds no running server in the data directory")
+	}
+	ctx, cancel := context.WithTimeout(ctx, targetTimeout)
+	defer cancel()
+	return trunkline.Dial(ctx, l.URL, trunkline.WithoutRetry())
 }
 
 // Check examines the sources of mirrors, and changes nothing.
@@ -70,10 +83,10 @@ func Check(ctx context.Context, mirrors []bridge.Mirror, local Local) []Survey {
 	for i := range mirrors {
 		flow := mirrors[i].Describe().Flows[0]
 		s := &all[i]
-		*s = Survey{Name: flow.To, Protocol: flow.Direction, Source: flow.From, Topics: []SurveyedTopic{}, Groups: []SurveyedGroup{}}
-		if err := s.examineSource(ctx, &mirrors[i], local); err != nil {
+		*s = Survey{Name: flow.To, Protocol: flow.Direction, Source: flow.From, Topics: []SurveyedTopic{}, Groups: []SurveyedGroup{}, local: local}
+		if err := s.examineSource(ctx, &mirrors[i]); err != nil {
 			s.Error = err.Error()
-		} else if err := s.compareNames(ctx, local.URL); err != nil {
+		} else if err := s.compareNames(ctx); err != nil {
 			s.Notes = append(s.Notes, "the names were not compared with the local topics: "+err.Error())
 		}
 		for _, t := range s.Topics {
@@ -86,10 +99,10 @@ func Check(ctx context.Context, mirrors []bridge.Mirror, local Local) []Survey {
 	return all
 }
 
-func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror, local Local) error {
+func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	from, err := openSource(ctx, c, new(net.Dialer), fail)
+	from, err := openSource(ctx, c, new(net.Dialer), s.local.dial, fail)
 	if err != nil {
 		return err
 	}
@@ -115,7 +128,7 @@ func (s *Survey) examineSource(ctx context.Context, c *bridge.Mirror, local Loca
 	}
 	err = from.survey(ctx, s)
 	maps.DeleteFunc(topics, func(_ string, t *sourceTopic) bool { return t.err != nil })
-	s.Notes = append(s.Notes, mirrorNotes(from, topics, local.PayloadMax)...)
+	s.Notes = append(s.Notes, mirrorNotes(from, topics, s.local.PayloadMax)...)
 	return cmp.Or(context.Cause(ctx), err)
 }
 
@@ -128,13 +141,10 @@ func (t *SurveyedTopic) fail(err error) {
 }
 
 // compareNames finds the topics whose names are taken by local topics that do not follow them.
-func (s *Survey) compareNames(ctx context.Context, server string) error {
-	if server == "" {
-		return errors.New("this account finds no running server in the data directory")
-	}
+func (s *Survey) compareNames(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, targetTimeout)
 	defer cancel()
-	client, err := trunkline.Dial(ctx, server, trunkline.WithoutRetry())
+	client, err := s.local.dial(ctx)
 	if err != nil {
 		return err
 	}
@@ -177,7 +187,7 @@ func (t *SurveyedTopic) compareCopy(c *mirroring.Copy) {
 	case c.State.Stopped != "":
 		t.fail(stopError(c.State.Stopped))
 	case t.source.isOther(c):
-		t.fail(errRecreated)
+		t.fail(cmp.Or(t.source.whyOther, error(errRecreated)))
 	}
 	if c.State.Lost > 0 {
 		t.Notes = append(t.Notes, fmt.Sprintf("its copy has missed %d offsets, which the source has deleted", c.State.Lost))

@@ -52,7 +52,7 @@ func (js *jetStreamSource) streamOf(t *topic) *sourceStream { return js.streams[
 func (s *sourceStream) countsLosses(*topic) bool { return s.stream.IsLog() }
 
 func (s *sourceStream) configure(ctx context.Context, t *topic, change *mirroring.Topic) error {
-	exact, err := s.nextExactness(ctx, t)
+	exact, err := t.nextExactness(ctx, s.stream.WantsExact() || s.state.gaps() > 0)
 	if err != nil {
 		return err
 	}

@@ -30,21 +30,6 @@ type deletions struct {
 	rest    offsetrange.Range // of that scan
 }
 
-// nextExactness returns the next step towards a copy that can have gaps. A stream takes these steps only when it needs
-// them, because it cannot be tiered afterwards.
-func (s *sourceStream) nextExactness(ctx context.Context, t *topic) (setting.Exactness, error) {
-	isWanted := s.stream.WantsExact() || s.state.gaps() > 0
-	switch {
-	case t.local.Exact == setting.ExactStarting:
-		return setting.Exact, t.target.step(ctx, mirroring.StepRemove, mirroring.Removal{Place: t.logs[0].place()}, nil)
-	case t.local.Exact == setting.Exact, isWanted && t.local.ID == "":
-		return setting.Exact, nil
-	case isWanted:
-		return setting.ExactStarting, nil
-	}
-	return "", nil
-}
-
 // followDeletions removes the copied messages that the source has deleted since. If there are too many deleted
 // sequences to list, it scans the remaining messages instead, which can take several checks.
 func (js *jetStreamSource) followDeletions(ctx context.Context, l *copiedLog) (err error) {

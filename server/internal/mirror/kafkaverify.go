@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
@@ -34,16 +33,11 @@ func (k *kafkaSource) verify(ctx context.Context, l *copiedLog, tail mirroring.T
 	if err != nil || b == nil {
 		return err
 	}
-	var reader codec.Reader
-	reader.Reset(b, record.BatchBytesMax)
-	defer reader.Close()
-	var r record.Record
-	for off, ok := reader.Next(&r); ok; off, ok = reader.Next(&r) {
-		if off == tail.Last && mirroring.Sum(&r) != tail.Sum {
-			return l.errDiverged("the source has another record at offset %d", off)
-		}
+	sum, hasRecord, err := sumAt(b, tail.Last)
+	if hasRecord && sum != tail.Sum {
+		return l.errDiverged("the source has another record at offset %d", tail.Last)
 	}
-	return reader.Err()
+	return err
 }
 
 // fetchBatch returns the first batch from an offset on, or nil.

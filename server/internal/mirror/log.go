@@ -40,6 +40,8 @@ type copiedLog struct {
 	pace         pace
 	emptyFetches int // in a row, below the stable offset
 	keys         keySample
+	released     record.Offset // see sourceTopic.holdsStart
+	progress     logProgress
 }
 
 func (l *copiedLog) source() *sourceLog { return &l.topic.source.logs[l.id] }
@@ -50,6 +52,14 @@ func (l *copiedLog) place() backup.Place {
 
 // position returns the next offset to read from the source.
 func (l *copiedLog) position() record.Offset { return max(l.end, l.source().start) }
+
+// start returns the offset up to which the copy is trimmed.
+func (l *copiedLog) start() record.Offset {
+	if l.topic.source.holdsStart && l.end > 0 {
+		return min(l.source().start, l.released)
+	}
+	return l.source().start
+}
 
 // fail excludes the log until the next check has opened it again. It does nothing for nil.
 func (l *copiedLog) fail(err error) {
@@ -114,7 +124,7 @@ func (l *copiedLog) followStart(ctx context.Context) error {
 	if found.start == found.end && l.end < found.end {
 		return l.topic.target.write(ctx, l, func(w *restorelog.Writer) error { return w.Fill(ctx, found.end) })
 	}
-	start := min(found.start, l.end)
+	start := min(l.start(), l.end)
 	if start <= l.trimmed {
 		return nil
 	}

@@ -1,5 +1,5 @@
-// Package mirror copies the topics of Kafka or the streams of JetStream, with their offsets. It runs as a bridge, in a
-// process of its own, and writes to its server with the steps of RESTORE in package mirroring.
+// Package mirror copies the topics of Kafka, the streams of JetStream or a Trunkline cluster, with their offsets. It runs
+// as a bridge, in a process of its own, and writes to its server with the steps of RESTORE in package mirroring.
 //
 // # Rounds
 //
@@ -10,7 +10,7 @@
 //
 // # Sources
 //
-// The files whose names begin with kafka or jetstream implement the interfaces in source.go, and keep their own
+// The files whose names begin with kafka, jetstream or trunkline implement the interfaces in source.go, and keep their own
 // description of each topic. A further kind of source needs such an implementation, and a case in openSource.
 package mirror
 
@@ -55,7 +55,7 @@ func Start(c Config, dialer nats.Dialer, log *slog.Logger) (bridge.Bridge, error
 	return nats.StartTask(options, c.Describe().Flows[0], func(ctx context.Context, session nats.Session) error {
 		ctx, fail := context.WithCancelCause(ctx)
 		defer fail(nil)
-		from, err := openSource(ctx, &c.Mirror, dialer, fail)
+		from, err := openSource(ctx, &c.Mirror, dialer, session.Dial, fail)
 		if err != nil {
 			return err
 		}
@@ -63,7 +63,11 @@ func Start(c Config, dialer nats.Dialer, log *slog.Logger) (bridge.Bridge, error
 		r := &runner{config: &c.Mirror, log: log, source: from, target: newTarget(session, c.BytesPerSecond())}
 		defer r.target.close()
 		for err == nil {
-			err = r.round(ctx)
+			if own, ok := from.(roundSource); ok {
+				err = own.round(ctx, r)
+			} else {
+				err = r.round(ctx)
+			}
 		}
 		return cmp.Or(context.Cause(ctx), err)
 	}), nil
@@ -81,7 +85,20 @@ type runner struct {
 
 func (r *runner) round(ctx context.Context) error {
 	begin := time.Now()
-	if err := r.listTopics(ctx); err != nil {
+	if err := r.check(ctx, begin); err != nil {
+		return err
+	}
+	if _, err := r.send(ctx, r.report(), begin); err != nil {
+		return err
+	}
+	until := time.Now().Add(min(max(copyShare*time.Since(begin), copyTimeMin), copyTimeMax))
+	r.source.copy(ctx, r.readyLogs(), until)
+	return backoff.Sleep(ctx, time.Until(until))
+}
+
+// check gives the copies everything of their sources but new records. The source is described after begin.
+func (r *runner) check(ctx context.Context, begin time.Time) error {
+	if err := r.listTopics(ctx, begin); err != nil {
 		return err
 	}
 	each(r.topics, func(t *topic) { t.recognize(ctx) })
@@ -90,25 +107,25 @@ func (r *runner) round(ctx context.Context) error {
 	each(r.activeTopics(), func(t *topic) { t.update(ctx) })
 	each(r.readyLogs(), func(l *copiedLog) { l.fail(l.followStart(ctx)) })
 	r.source.follow(ctx, r.activeTopics())
-	report := r.report()
+	return nil
+}
+
+// send sends the report of a check, and returns whether a promotion waits for a confirmed check.
+func (r *runner) send(ctx context.Context, report mirroring.Report, begin time.Time) (isAwaited bool, _ error) {
 	report.CheckedSeconds = time.Since(begin).Seconds()
-	if err := r.target.step(ctx, mirroring.StepReport, report, nil); err != nil {
-		return err
+	if err := r.target.step(ctx, mirroring.StepReport, report, &isAwaited); err != nil {
+		return false, err
 	}
 	r.target.session.Running()
-
-	until := time.Now().Add(min(max(copyShare*time.Since(begin), copyTimeMin), copyTimeMax))
-	r.source.copy(ctx, r.readyLogs(), until)
-	return backoff.Sleep(ctx, time.Until(until))
+	return isAwaited, nil
 }
 
 // listTopics pairs the source's topics with their copies.
-func (r *runner) listTopics(ctx context.Context) error {
+func (r *runner) listTopics(ctx context.Context, begin time.Time) error {
 	var copies []mirroring.Copy
 	if err := r.target.step(ctx, mirroring.StepList, r.config.Name, &copies); err != nil {
 		return err
 	}
-	begin := time.Now()
 	described, err := r.source.describe(ctx)
 	if err != nil {
 		return err

@@ -173,7 +173,7 @@ func (t *topic) describeLogs(d *answer.MirrorTopic) {
 }
 
 // isStill reports whether the source's producers seem to have stopped.
-func (t *topic) isStill() bool { return t.checked.Sub(t.grown) >= stillTime }
+func (t *topic) isStill() bool { return t.source.isFinal || t.checked.Sub(t.grown) >= stillTime }
 
 // speedChecks is the number of checks over which the rate is measured.
 const speedChecks = 10

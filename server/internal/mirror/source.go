@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
@@ -33,6 +34,12 @@ type source interface {
 	close()
 }
 
+// roundSource is a source that reports its changes, and so decides itself when a check is due.
+type roundSource interface {
+	// round replaces the method of the runner.
+	round(ctx context.Context, r *runner) error
+}
+
 // topicRules are the decisions about a single topic that depend on its source.
 type topicRules interface {
 	// continues reports whether the source topic is the source of its copy, although its id has changed.
@@ -59,11 +66,17 @@ func hiddenNote(format, user string) string {
 	return "the source hides " + fmt.Sprintf(format, name) + ", and they are not copied"
 }
 
+// ownDialer connects to the mirror's own server.
+type ownDialer func(context.Context) (*trunkline.Client, error)
+
 // openSource connects to the source. It is the only function that distinguishes the kinds of sources. fail is called if
 // the connection becomes unusable.
-func openSource(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, fail func(error)) (source, error) {
-	if c.NATS != "" {
+func openSource(ctx context.Context, c *bridge.Mirror, dialer nats.Dialer, dialOwn ownDialer, fail func(error)) (source, error) {
+	switch {
+	case c.NATS != "":
 		return openJetStream(ctx, c, dialer, fail)
+	case c.Trunkline != "":
+		return newTrunklineSource(c, dialer, dialOwn), nil
 	}
 	return openKafka(ctx, c, dialer)
 }
@@ -77,6 +90,11 @@ type sourceTopic struct {
 	rules     topicRules // may be nil with err
 	notes     []string   // about settings that the copy does not honour
 	localKeys []string   // the source's settings for replication and tiering, which each cluster chooses for itself
+
+	createsEarly bool  // the copy is created although some logs have an error
+	holdsStart   bool  // a copy with records is trimmed only up to copiedLog.released
+	isFinal      bool  // the source has confirmed that it accepts no more records
+	whyOther     error // replaces errRecreated, unless it is nil
 
 	// These texts replace the usual reason for which a promotion waits, unless they are empty.
 	whyWithheld string // why the last records cannot be read yet

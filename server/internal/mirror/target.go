@@ -129,7 +129,7 @@ func (t *target) write(ctx context.Context, l *copiedLog, gather func(*restorelo
 		l.err = nil
 		return nil
 	}
-	w.Reset(backup.RestoreWrite{Place: l.place(), Start: l.source().start}, l.end)
+	w.Reset(backup.RestoreWrite{Place: l.place(), Start: l.start(), KeepsImports: l.topic.local.State.Cluster != ""}, l.end)
 	if err := gather(w); err != nil {
 		return err
 	}

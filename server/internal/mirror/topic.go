@@ -11,6 +11,7 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -138,7 +139,7 @@ func (t *topic) prepare(ctx context.Context, mirror string) {
 	case t.source == nil:
 		t.err = stopError("the source topic was deleted, or the mirror's user may no longer describe it; the copy is kept")
 	case t.source.isOther(&t.local):
-		t.err = errRecreated
+		t.err = cmp.Or(t.source.whyOther, error(errRecreated))
 	case t.source.err != nil:
 		t.err = t.source.err
 		if refused, _ := errors.AsType[refusal](t.err); refused.stop != nil && t.local.ID != "" {
@@ -157,8 +158,11 @@ func (t *topic) prepare(ctx context.Context, mirror string) {
 func (t *topic) create(ctx context.Context, mirror string) error {
 	state := mirroring.State{Mirror: mirror, Source: t.source.id, SyncedMilli: t.checked.UnixMilli()}
 	for _, l := range t.source.logs {
-		if l.err != nil {
+		if l.err != nil && !t.source.createsEarly {
 			return l.err
+		}
+		if l.err != nil {
+			l = sourceLog{start: -1, epoch: -1}
 		}
 		state.Starts = append(state.Starts, l.start)
 		state.Epochs = append(state.Epochs, l.epoch)
@@ -193,6 +197,9 @@ func (t *topic) update(ctx context.Context) {
 			continue
 		}
 		state.Epochs[id] = l.epoch
+		if state.Starts[id] < 0 {
+			state.Starts[id] = l.source().start
+		}
 		lost := l.source().start - max(l.end, state.Starts[id])
 		if lost > 0 && t.source.rules.countsLosses(t) {
 			state.Lost += int64(lost)
@@ -221,7 +228,7 @@ func (t *topic) put(ctx context.Context, state mirroring.State) error {
 	if err := t.source.rules.configure(ctx, t, &change); err != nil {
 		return err
 	}
-	change.State.Config = fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%v %s", change.Settings, change.Stream)))
+	change.State.Config = fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%v %s%s", change.Settings, change.Stream, change.Digest)))
 	if change.Partitions == t.local.Partitions && reflect.DeepEqual(change.State, t.local.State) {
 		return nil
 	}
@@ -231,4 +238,23 @@ func (t *topic) put(ctx context.Context, state mirroring.State) error {
 	}
 	t.local = changed
 	return nil
+}
+
+// nextExactness returns the next step towards a copy that can have gaps. A stream takes these steps only when it needs
+// them, because it cannot be tiered afterwards.
+func (t *topic) nextExactness(ctx context.Context, isWanted bool) (setting.Exactness, error) {
+	switch {
+	case t.local.Exact == setting.ExactStarting:
+		for _, l := range t.logs {
+			if err := t.target.step(ctx, mirroring.StepRemove, mirroring.Removal{Place: l.place()}, nil); err != nil {
+				return "", err
+			}
+		}
+		return setting.Exact, nil
+	case t.local.Exact == setting.Exact, isWanted && t.local.ID == "":
+		return setting.Exact, nil
+	case isWanted:
+		return setting.ExactStarting, nil
+	}
+	return "", nil
 }

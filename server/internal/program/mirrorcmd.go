@@ -56,7 +56,8 @@ func checkMirrors(args, env []string, stdout, stderr io.Writer) int {
 			strings.TrimSpace("mirror "+name)), stderr)
 	}
 	printWarnings(cfg.Warnings, stderr)
-	surveys := mirror.Check(context.Background(), mirrors, mirror.Local{URL: launch.LocalURL(cfg.Data), PayloadMax: int64(cfg.Limits.Payload)})
+	local := mirror.Local{URL: launch.LocalURL(cfg.Data), PayloadMax: int64(cfg.Limits.Payload), Defaults: cfg.Topics.Defaults}
+	surveys := mirror.Check(context.Background(), mirrors, local)
 	code := exitOK
 	for _, s := range surveys {
 		if s.HasErrors() {

@@ -260,7 +260,7 @@ func (a backupAdmin) restoreGroup(ctx context.Context, r *request.Restore) (resu
 	}
 	if fault == nil {
 		if g.Cluster != a.svc.ClusterID() {
-			translateOwners(&g, a.svc.users.Load().Adopt)
+			g.TranslateOwners(a.svc.users.Load().Adopt)
 		}
 		result, fault = a.svc.opt.Groups.Import(ctx, &g)
 		a.auditRestore(r, g.Name, fault)

@@ -100,7 +100,7 @@ func TestWaitingFetchFollowsTheBackupPermission(t *testing.T) {
 
 func TestTranslateOwnersReachesTheStoredConsumer(t *testing.T) {
 	g := backup.Group{Owner: "a", Consumer: []byte(`{"owner":"b","x":1}`)}
-	translateOwners(&g, strings.ToUpper)
+	g.TranslateOwners(strings.ToUpper)
 	expect(t, "owners", g.Owner+string(g.Consumer), `A{"owner":"B","x":1}`)
 }
 

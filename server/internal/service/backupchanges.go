@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
-	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -166,7 +165,7 @@ func (f *changeFeed) checkFence(ctx context.Context, into *backup.Changes) (term
 	_, l := into.Cluster.Links.Fence()
 	hasEverything := f.groups != nil && slices.Contains(f.parts, backup.PartLogs)
 	switch {
-	case l.Role != switchover.Fenced || !hasEverything:
+	case l.Role == "" || !hasEverything:
 		return 0, false
 	case f.last.Fence == l.Term:
 		return l.Term, true

@@ -22,7 +22,7 @@ func (c *Caller) flowOwner() string {
 	return c.Reference()
 }
 
-// translateFlowOwners works like translateOwners for the imports and exports of a topic.
+// translateFlowOwners works like backup.Group.TranslateOwners for the imports and exports of a topic.
 func translateFlowOwners(t *bridging.Topic, translate func(reference string) string) {
 	t.Flows = slices.Clone(t.Flows)
 	for i := range t.Flows {

@@ -3,7 +3,6 @@ package service
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
@@ -45,18 +44,6 @@ func (a userAdmin) newUser(users *access.Set, name string) (*access.User, *errco
 func (a backupAdmin) exportGroup(ctx context.Context, name string) (backup.Group, *errcode.Error) {
 	g, err := a.svc.opt.Groups.Export(ctx, name)
 	g.Cluster = a.svc.ClusterID()
-	translateOwners(&g, a.svc.users.Load().Export)
+	g.TranslateOwners(a.svc.users.Load().Export)
 	return g, err
-}
-
-// translateOwners replaces the owner of a group, and the one that package streams has stored.
-func translateOwners(g *backup.Group, translate func(reference string) string) {
-	g.Owner = translate(g.Owner)
-	var fields map[string]json.RawMessage
-	var owner string
-	if json.Unmarshal(g.Consumer, &fields) != nil || json.Unmarshal(fields["owner"], &owner) != nil {
-		return
-	}
-	fields["owner"], _ = json.Marshal(translate(owner)) // texts and valid JSON: this cannot fail
-	g.Consumer, _ = json.Marshal(fields)
 }

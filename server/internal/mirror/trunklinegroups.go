@@ -1,0 +1,280 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// followedGroup is a group of the source, in the terms of the copies.
+type followedGroup struct {
+	mirroring.Replacement
+	selectedAs string   // the name that the option groups matches
+	topics     []string // in which it has a position at the source
+	sent       sentGroup
+
+	isIncomplete bool   // a position is ahead of its copy, or has no copy yet
+	obstacle     string // why a local group does not follow it
+	err          error
+}
+
+// sentGroup identifies the state that a group has last got.
+type sentGroup struct {
+	digest      [sha256.Size]byte
+	isConfirmed bool
+}
+
+// selectedName returns a name of the group that the option groups selects, or "". As for the other sources, that can be the
+// name that Kafka's or JetStream's clients know.
+func (s *trunklineSource) selectedName(name string) string {
+	_, short, _ := strings.Cut(name, ":")
+	for _, one := range []string{name, group.ToKafka(name), short} {
+		if one != "" && s.config.Groups.Selects(one) {
+			return one
+		}
+	}
+	return ""
+}
+
+// scopeOf returns the topic with which the name of a consumer or queue group begins.
+func scopeOf(name string, topics map[string]*topic) *topic {
+	scope, _, isScoped := strings.Cut(name, ":")
+	if !isScoped {
+		return nil
+	}
+	return topics[scope]
+}
+
+// isFollowed reports whether a topic, which may be nil, is a copy that follows its source in this check.
+func (t *topic) isFollowed() bool { return t != nil && t.err == nil && !t.isPromoted() }
+
+// isKept reports whether a topic, which may be nil, is a copy that has stopped.
+func (t *topic) isKept() bool {
+	if t == nil {
+		return false
+	}
+	_, isStopped := errors.AsType[stopError](t.err)
+	return isStopped
+}
+
+// vanishedGroups returns the local groups that the source does not have, and may have had. The consumers of a kept copy
+// stay with it.
+func (s *trunklineSource) vanishedGroups(topics map[string]*topic) (all []*vanished) {
+	for name, g := range s.own.groups {
+		found := s.source.groups[name]
+		if (found == nil || found.ID != g.ID) && s.mayBeCopy(g.Mirror, g.ID) && !scopeOf(name, topics).isKept() {
+			all = append(all, &vanished{kind: backup.DeletedGroup, name: name, id: g.ID, localID: g.ID, isCopied: g.Mirror == s.config.Name})
+		}
+	}
+	return all
+}
+
+func (s *trunklineSource) followGroups(ctx context.Context, topics map[string]*topic, vanishedGroups []*vanished) {
+	state := &s.state
+	for _, v := range vanishedGroups {
+		if !v.isDeleted {
+			continue
+		}
+		if err := s.deleteGroup(ctx, v.name, v.localID); err != nil {
+			state.fail(fmt.Errorf("delete group %s: %w", v.name, err))
+			continue
+		}
+		delete(s.own.groups, v.name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.source.groups)) {
+		if g := s.convertGroup(s.source.groups[name], topics); g != nil {
+			state.groups = append(state.groups, g)
+		}
+	}
+	each(state.groups, func(g *followedGroup) { g.err = s.sendGroup(ctx, g, topics) })
+	clear(state.sent)
+	for _, g := range state.groups {
+		state.sent[g.ID] = g.sent
+	}
+}
+
+func (s *trunklineSource) deleteGroup(ctx context.Context, name, id string) error {
+	deletion := mirroring.Replacement{ChangedGroup: backup.ChangedGroup{ID: id, Mirror: s.config.Name}, IsDeleted: true}
+	deletion.Name = name
+	return s.target.step(ctx, mirroring.StepReplace, deletion, nil)
+}
+
+// convertGroup returns nil for a group that is not copied.
+func (s *trunklineSource) convertGroup(from *backup.ChangedGroup, topics map[string]*topic) *followedGroup {
+	g := &followedGroup{Replacement: mirroring.Replacement{ChangedGroup: *from}, selectedAs: s.selectedName(from.Name), sent: s.state.sent[from.ID]}
+	g.Mirror = s.config.Name
+	g.TranslateOwners(s.translate)
+	var local backup.State
+	if own := s.own.groups[from.Name]; own != nil && own.ID == from.ID {
+		local = own.State
+	}
+	g.State.Positions = s.convertPositions(g, from.State.Positions, local.Positions, topics)
+	scope := scopeOf(from.Name, topics)
+	if scope != nil {
+		g.topics = append(g.topics, scope.local.Name)
+	}
+	g.topics = slices.Compact(slices.Sorted(slices.Values(g.topics)))
+	lacksStream := from.Consumer != nil && (scope == nil || scope.source == nil || scope.isKept() || scope.isPromoted())
+	if g.selectedAs == "" || lacksStream || s.config.Topics != nil && len(g.topics) == 0 {
+		return nil
+	}
+	letters := followedGroup{}
+	g.State.Redriven = s.convertPositions(&letters, from.State.Redriven, local.Redriven, topics)
+	g.isIncomplete = g.isIncomplete || letters.isIncomplete
+	return g
+}
+
+// convertPositions lowers each position to the end of its copy, because a reader would otherwise reset it. In a log that
+// cannot follow now, the group keeps its local position.
+func (s *trunklineSource) convertPositions(g *followedGroup, source, local []backup.Position, topics map[string]*topic) (all []backup.Position) {
+	for _, p := range source {
+		l, isDue := s.copyAt(p.Place, topics)
+		if isDue {
+			g.topics = append(g.topics, p.Topic)
+		}
+		if l == nil {
+			g.isIncomplete = g.isIncomplete || isDue
+			continue
+		}
+		before := p
+		p.Place = l.place()
+		p.Done = slices.Clone(p.Done)
+		p.Tried = slices.Clone(p.Tried)
+		p.Cut(l.end)
+		g.isIncomplete = g.isIncomplete || p.Next != before.Next || !slices.Equal(p.Done, before.Done) || len(p.Tried) != len(before.Tried)
+		p.Copies = nil
+		for _, redriven := range before.Copies {
+			letters, isDue := s.copyAt(redriven.Place, topics)
+			if letters != nil {
+				redriven.Place = letters.place()
+				p.Copies = append(p.Copies, redriven)
+			}
+			g.isIncomplete = g.isIncomplete || letters == nil && isDue
+		}
+		all = append(all, p)
+	}
+	for _, p := range local {
+		t := topics[p.Topic]
+		if t != nil && t.local.ID == p.TopicID && (!t.isFollowed() || int(p.Partition) >= len(t.logs) || !t.logs[p.Partition].isVerified) {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// copyAt returns the copy of a source log if it follows in this check. isDue is also true if it will follow later.
+func (s *trunklineSource) copyAt(at backup.Place, topics map[string]*topic) (_ *copiedLog, isDue bool) {
+	t, from := topics[at.Topic], s.source.topics[at.TopicID]
+	if t == nil || t.source == nil || from == nil || t.source.id != s.source.sourceID(from) || t.isKept() {
+		return nil, false
+	}
+	if !t.isFollowed() || at.Partition < 0 || int(at.Partition) >= len(t.logs) || !t.logs[at.Partition].isVerified {
+		return nil, true
+	}
+	return t.logs[at.Partition], true
+}
+
+// sendGroup replaces the local group, unless it has this state.
+func (s *trunklineSource) sendGroup(ctx context.Context, g *followedGroup, topics map[string]*topic) error {
+	if scope := scopeOf(g.Name, topics); g.Consumer != nil && !scope.isFollowed() {
+		g.isIncomplete = true
+		return nil
+	}
+	local := s.own.groups[g.Name]
+	isPromoted := func(name string) bool { return topics[name].isPromoted() }
+	if slices.ContainsFunc(g.topics, isPromoted) { // its clients may have moved here
+		_, err := s.sendOffsets(ctx, g, topics)
+		return err
+	}
+	if local != nil && local.ID != g.ID {
+		if isFree, err := s.yieldName(ctx, g, local, topics); !isFree {
+			return err
+		}
+		local = nil
+	}
+	next := sentGroup{digestOf(g.ChangedGroup), s.source.IsConfirmed}
+	isSent := next.digest == g.sent.digest && (g.sent.isConfirmed || !next.isConfirmed)
+	if local != nil && (isSent || next.digest == digestOf(*local)) {
+		return nil
+	}
+	g.sent = sentGroup{}
+	err := s.target.step(ctx, mirroring.StepReplace, g.Replacement, nil)
+	if isRefusal(err) {
+		g.obstacle = fmt.Sprintf("group %s is not copied: %v", g.Name, err)
+		return nil
+	}
+	if err == nil {
+		g.sent = next
+	}
+	return err
+}
+
+// digestOf does not depend on the order of the positions.
+func digestOf(g backup.ChangedGroup) [sha256.Size]byte {
+	byPlace := func(a, b backup.Position) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	}
+	g.State.Positions = slices.SortedFunc(slices.Values(g.State.Positions), byPlace)
+	g.State.Redriven = slices.SortedFunc(slices.Values(g.State.Redriven), byPlace)
+	text, _ := json.Marshal(g) // it was read from JSON
+	return sha256.Sum256(text)
+}
+
+// yieldName deletes a local group that only has the offsets which another mirror has copied. Any other local group stays.
+func (s *trunklineSource) yieldName(ctx context.Context, g *followedGroup, local *backup.ChangedGroup, topics map[string]*topic) (isFree bool, _ error) {
+	isKept, err := s.sendOffsets(ctx, g, topics)
+	if err != nil {
+		return false, err
+	}
+	isCovered := func(p backup.Position) bool {
+		return slices.ContainsFunc(g.State.Positions, func(q backup.Position) bool { return q.Place == p.Place })
+	}
+	isUnused := len(local.State.Positions) > 0 && !slices.ContainsFunc(local.State.Positions, func(p backup.Position) bool { return !isCovered(p) })
+	if isKept || !isUnused {
+		g.obstacle = fmt.Sprintf("group %s does not follow the source, because a local group has that name; delete it with trunkline group rm", g.Name)
+		return false, nil
+	}
+	err = s.deleteGroup(ctx, local.Name, local.ID)
+	return err == nil, err
+}
+
+// sendOffsets copies only the committed offsets, as the other sources do. It reports whether the group keeps others.
+func (s *trunklineSource) sendOffsets(ctx context.Context, g *followedGroup, topics map[string]*topic) (isKept bool, _ error) {
+	offsets := g.Group
+	offsets.State = backup.State{Positions: slices.DeleteFunc(slices.Clone(g.State.Positions), func(p backup.Position) bool {
+		return !topics[p.Topic].isFollowed()
+	})}
+	if len(offsets.State.Positions) == 0 {
+		return false, nil
+	}
+	var kept []string
+	err := s.target.step(ctx, mirroring.StepGroups, mirroring.Groups{Groups: []backup.Group{offsets}}, &kept)
+	return len(kept) > 0, err
+}
+
+// describe adds the outcome to the group's topics.
+func (g *followedGroup) describe(topics map[string]*topic) {
+	for _, name := range g.topics {
+		t := topics[name]
+		if !t.isFollowed() {
+			continue
+		}
+		t.groups = append(t.groups, copiedGroup{g.Name, g.selectedAs})
+		if g.err != nil {
+			t.failGroups(fmt.Errorf("group %s: %w", g.Name, g.err))
+		}
+		if g.obstacle != "" {
+			t.warnings = append(t.warnings, g.obstacle)
+		}
+	}
+}

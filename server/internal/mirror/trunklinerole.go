@@ -1,0 +1,259 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// peer returns the link that the source has stored for this cluster. Without one, it has no role.
+func (s *trunklineSource) peer() switchover.Link {
+	_, l := s.source.Cluster.Links.With(s.own.Cluster.ID)
+	return l
+}
+
+func (s *trunklineSource) isFollowing() bool { return s.link.Role.Follows() && s.whyStopped() == "" }
+
+// isSplit reports whether both clusters accept writes. A source without an entry for this cluster never becomes a standby.
+func (s *trunklineSource) isSplit() bool {
+	peer := s.peer()
+	lacksEntry := peer.Role == "" && s.link.Term > 0 && s.source.Cluster.HasTopics && !s.source.Cluster.IsUndecided
+	return s.link.Role == switchover.Primary && (peer.Role == switchover.Primary || lacksEntry)
+}
+
+// isSuperseded reports whether this cluster is the former primary of a split.
+func (s *trunklineSource) isSuperseded() bool {
+	return s.isSplit() && s.peer().Role != "" && s.peer().Term >= s.link.Term
+}
+
+const resumeAdvice = "; nothing is copied or deleted, because the standby may have what the source has lost; " +
+	"promote it with trunkline mirror promote --force, or accept the source as it is with trunkline mirror resume"
+
+// whyStopped returns the evidence that the source is not the cluster that the standby has followed, or "".
+func (s *trunklineSource) whyStopped() string {
+	l, found := &s.link, &s.source.Cluster
+	switch {
+	case !l.Role.Follows():
+		return ""
+	case l.Stopped != "":
+		return l.Stopped + resumeAdvice
+	case l.Peer != "" && l.Peer != found.ID:
+		return fmt.Sprintf("the source is cluster %s instead of %s, so it was restored from a backup, or its address is wrong", found.ID, l.Peer) + resumeAdvice
+	case l.Peer != "" && l.Generation != found.Generation:
+		return "the metadata of the source was recovered" + resumeAdvice
+	}
+	return ""
+}
+
+// stop stores the evidence that the source has gone back in time. It is safe for concurrent use.
+func (s *trunklineSource) stop(ctx context.Context, evidence string) error {
+	s.linkMu.Lock()
+	defer s.linkMu.Unlock()
+	if s.link.Stopped != "" {
+		return nil
+	}
+	next := s.link
+	next.Stopped = evidence + ", so it was restored from a snapshot or has lost data"
+	return s.storeLink(ctx, next)
+}
+
+func (s *trunklineSource) storeLink(ctx context.Context, next switchover.Link) error {
+	if reflect.DeepEqual(next, s.link) {
+		return nil
+	}
+	if err := s.target.step(ctx, mirroring.StepLink, mirroring.LinkChange{Mirror: s.config.Name, Before: s.link, Link: next}, nil); err != nil {
+		return fmt.Errorf("store the role of this cluster: %w", err)
+	}
+	s.link = next
+	return nil
+}
+
+// finish ends the role Promoting or Rejoining. The next round reads the new role.
+func (s *trunklineSource) finish(ctx context.Context) error {
+	return s.target.step(ctx, mirroring.StepLink, mirroring.LinkChange{Mirror: s.config.Name, Link: s.link, Finishes: true}, nil)
+}
+
+var (
+	errOwnCluster = errors.New("the source is this cluster, or a copy of its data directory; name the other cluster")
+	errNoUsers    = errors.New("the source has users, and this cluster has none, so everybody could read the copies; " +
+		"add an administrator with trunkline user add --admin")
+)
+
+// settleLink stores the first role, and what the mirror has to remember about its source.
+func (s *trunklineSource) settleLink(ctx context.Context) error {
+	found := &s.source.Cluster
+	if found.ID == s.own.Cluster.ID {
+		return errOwnCluster
+	}
+	next, isDecided := s.nextLink()
+	switch {
+	case !isDecided || s.whyStopped() != "":
+		return nil
+	case next.IsPartial && next.Role != switchover.Standby:
+		return fmt.Errorf("this cluster has the role %s, so the mirror cannot select topics or groups; remove these options, or use another name", next.Role)
+	case next.Role.Follows() && s.lacksUsers():
+		return errNoUsers
+	}
+	return s.storeLink(ctx, next)
+}
+
+func (s *trunklineSource) lacksUsers() bool {
+	return s.source.Cluster.HasUsers && !s.own.Cluster.HasUsers
+}
+
+// nextLink returns false while the roles of the two clusters cannot be told apart.
+func (s *trunklineSource) nextLink() (next switchover.Link, isDecided bool) {
+	found := &s.source.Cluster
+	next = s.link
+	next.IsPartial = !s.config.CopiesCluster()
+	next.Users = s.config.CopiesUsers()
+	switch {
+	case next.Role != "":
+		isDecided = true
+	case next.IsPartial:
+		next.Role, isDecided = switchover.Standby, true
+	default:
+		next.State, isDecided = switchover.Encounter{
+			Source: s.peer().State, IsSourceUndecided: found.IsUndecided, HasTopics: s.own.Cluster.HasTopics, SourceHasTopics: found.HasTopics,
+		}.FirstState()
+	}
+	if next.Peer == "" || next.Role == switchover.Primary { // a primary accepts a new standby
+		next.Peer = found.ID
+		next.Generation = found.Generation
+	}
+	if next.Peer == found.ID {
+		next.Brokers = slices.Clone(next.Brokers)
+		for _, address := range found.Brokers { // a broker that is down is not listed, and may be the one that returns
+			if !slices.Contains(next.Brokers, address) {
+				next.Brokers = slices.Clone(found.Brokers)
+			}
+		}
+	}
+	return next, isDecided
+}
+
+func (s *trunklineSource) describeRoles() *answer.Standby {
+	peer := s.peer()
+	d := &answer.Standby{
+		Role: string(s.link.Role), Term: s.link.Term, PeerRole: string(peer.Role), PeerTerm: peer.Term,
+		IsPartial: !s.config.CopiesCluster(), Stopped: s.whyStopped(), IsConfirmed: s.source.IsConfirmed,
+	}
+	if peer.Role == switchover.Fenced && peer.Term == s.source.Fence {
+		d.Fence = s.source.Fence
+	}
+	return d
+}
+
+// reportPaused describes a mirror that has no role, or has stopped.
+func (s *trunklineSource) reportPaused(ctx context.Context) (report mirroring.Report, _ error) {
+	report.Name = s.config.Name
+	report.Standby = s.describeRoles()
+	if s.link.Role == "" {
+		reason := "it is not clear yet which cluster is the primary; the one that alone has topics becomes the primary, " +
+			"or run trunkline mirror resume " + s.config.Name + " on the standby"
+		report.Standby.Pending = []string{reason}
+		report.Warnings = []string{reason}
+		return report, nil
+	}
+	var copies []mirroring.Copy
+	err := s.target.step(ctx, mirroring.StepList, s.config.Name, &copies)
+	for _, c := range copies {
+		report.Topics = append(report.Topics, answer.MirrorTopic{Name: c.Name, State: answer.MirrorStopped, Lag: -1, Error: "the whole mirror has stopped"})
+	}
+	return report, err
+}
+
+// completeReport adds what a switchover has to know.
+func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*topic) {
+	d := s.describeRoles()
+	report.Standby = d
+	if s.config.Topics == nil { // the user sees all topics, and there may be none
+		report.Warnings = slices.DeleteFunc(report.Warnings, func(text string) bool { return slices.Contains(unmatchedPatterns(nil, nil), text) })
+	}
+	d.Differences = s.handover.differences
+	d.Pending = slices.Clone(s.handover.pending)
+	switch {
+	case s.isSuperseded():
+		report.Warnings = append(report.Warnings, "the source was promoted, and both clusters accept writes; "+
+			"make this cluster the standby with trunkline mirror switchover at the source")
+	case s.isSplit():
+		report.Warnings = append(report.Warnings, "the former primary runs, and both clusters accept writes; "+
+			"make it the standby with trunkline mirror switchover "+s.config.Name+", for which it needs an entry for this cluster")
+	}
+	if !s.link.Role.Follows() {
+		if s.lacksUsers() {
+			d.Obstacles = append(d.Obstacles, errNoUsers.Error())
+		}
+		return
+	}
+	s.state.describe(report)
+	if s.source.FencePending != "" {
+		d.Pending = append(d.Pending, s.source.FencePending)
+	}
+	if isFarBehind(topics) {
+		d.Pending = append(d.Pending, "the copies are far behind")
+	}
+	byName := s.source.byName()
+	for i, t := range topics {
+		classify(t, byName[t.local.Name], &report.Topics[i], d)
+	}
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		if byName[name].Attached && s.config.Topics.Selects(name) {
+			report.Notes = append(report.Notes, attachedNote(name))
+		}
+	}
+}
+
+// classify adds a topic to the kept copies, or to what a switchover waits for.
+func classify(t *topic, from *viewedTopic, d *answer.MirrorTopic, into *answer.Standby) {
+	obstacle := ""
+	switch {
+	case t.source == nil && t.local.State.IsReadOnly():
+		into.Kept = append(into.Kept, d.Name)
+	case t.source == nil:
+	case t.isPromoted():
+		obstacle = "its copy is promoted, and the source still has it; delete one of them"
+	case d.State == answer.MirrorStopped || d.State == answer.MirrorRefused:
+		obstacle = d.Error
+	case from.Copy.IsReadOnly:
+		obstacle = fmt.Sprintf("mirror %s still copies it at the source; promote or delete it there", from.Copy.Mirror)
+	}
+	if obstacle != "" {
+		into.Obstacles = append(into.Obstacles, "topic "+d.Name+": "+obstacle)
+	}
+}
+
+// A switchover does not fence the source while the copies lack more bytes, or records that are older.
+const (
+	behindBytesMax = 32 << 20
+	behindTimeMax  = 5 * time.Second
+)
+
+func isFarBehind(topics []*topic) bool {
+	var bytes int64
+	for _, t := range topics {
+		if t.err != nil || t.isPromoted() {
+			continue
+		}
+		for id, l := range t.logs {
+			found := rulesOf(t).log(partition.ID(id))
+			if !l.isVerified || l.position() >= found.Stable {
+				continue
+			}
+			if t.checked.Sub(l.tombstones.synced) > behindTimeMax {
+				return true
+			}
+			bytes += found.Bytes / int64(found.End-found.Start) * int64(found.Stable-l.position())
+		}
+	}
+	return bytes > behindBytesMax
+}

@@ -1,0 +1,195 @@
+package mirror
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+)
+
+// trunklineTopic is a topic of the source in one check.
+type trunklineTopic struct {
+	*viewedTopic
+	source *trunklineSource
+	stream setting.Stream
+}
+
+// rulesOf needs a topic whose source has no error.
+func rulesOf(t *topic) *trunklineTopic { return t.source.rules.(*trunklineTopic) }
+
+var (
+	errRestored  = errStopped("the source topic was restored from a backup")
+	errRestoring = refusal{error: errors.New("it is being restored at the source; finish the restore, or delete the topic there")}
+)
+
+func attachedNote(topic string) string {
+	return fmt.Sprintf("topic %s is attached at the source, and is not copied; attach it here with trunkline tier attach", topic)
+}
+
+func (s *trunklineSource) describe(ctx context.Context) (map[string]*sourceTopic, error) {
+	if s.target == nil {
+		if err := s.pollForSurvey(ctx); err != nil {
+			return nil, err
+		}
+	}
+	all := make(map[string]*sourceTopic)
+	local := s.own.byName()
+	for name, t := range s.source.byName() {
+		if s.isLeftOut(t) {
+			continue
+		}
+		d := s.describeTopic(t)
+		if own := local[name]; s.link.Role == switchover.Rejoining && own != nil && own.isFenced() {
+			d.err = errors.New("the local topic is being compared with it")
+		}
+		all[name] = d
+	}
+	if s.target != nil && !s.link.Role.Follows() { // only the growth of promoted topics is of interest
+		var copies []mirroring.Copy
+		err := s.target.step(ctx, mirroring.StepList, s.config.Name, &copies)
+		promoted := make(map[string]*sourceTopic)
+		for _, c := range copies {
+			if d := all[c.Name]; d != nil && !c.State.IsReadOnly() {
+				promoted[c.Name] = d
+			}
+		}
+		return promoted, err
+	}
+	return all, nil
+}
+
+// isLeftOut is also true for the copies that the source has made of this cluster's topics.
+func (s *trunklineSource) isLeftOut(t *viewedTopic) bool {
+	isOwn := t.Copy.IsReadOnly && t.Copy.Cluster != "" && t.Copy.Cluster == s.own.Cluster.ID
+	return t.Attached || isOwn || !s.config.Topics.Selects(t.Name)
+}
+
+func (s *trunklineSource) describeTopic(t *viewedTopic) *sourceTopic {
+	rules := &trunklineTopic{viewedTopic: t, source: s, stream: setting.ParseStream(t.Stream)}
+	d := &sourceTopic{id: s.source.sourceID(t), rules: rules, createsEarly: true, holdsStart: rules.stream.Exact != "", isFinal: s.source.Fence != 0}
+	if t.WasRestored {
+		d.whyOther = errRestored
+	}
+	set, err := setting.Parse(t.Settings)
+	switch {
+	case t.Error != "":
+		d.err = errors.New(t.Error)
+		return d
+	case t.IsRestoring:
+		d.err = errRestoring
+		return d
+	case err != nil:
+		d.err = fmt.Errorf("%w; upgrade the standby before its primary", err)
+		return d
+	}
+	d.settings = setting.Defaults()
+	d.settings.Follow(set)
+	for id := range partition.ID(t.Plan.Partitions) {
+		l := t.log(id)
+		found := sourceLog{start: l.Start, end: l.Stable, withheld: l.End - l.Stable, epoch: int32(l.Epoch)}
+		if l.Error != "" {
+			found.err = errors.New(l.Error)
+		}
+		if found.withheld > 0 {
+			d.whyWithheld = fmt.Sprintf("partition %d has an open transaction at offset %d in the source", id, l.Stable)
+		}
+		d.logs = append(d.logs, found)
+	}
+	return d
+}
+
+func (*trunklineTopic) continues(context.Context, *topic) (bool, error) { return false, nil }
+
+// countsLosses is false for a stream that replaces or consumes its messages, and for a log that a restart empties.
+func (from *trunklineTopic) countsLosses(*topic) bool {
+	c := &from.stream.Config
+	isLog := (c.Retention == "" || c.Retention == "limits") && c.PerSubject <= 0 && !c.Rollups && !c.Schedules
+	return isLog && !from.isInMemory()
+}
+
+func (t *viewedTopic) isInMemory() bool { return t.Storage == "memory" }
+
+func (from *trunklineTopic) configure(ctx context.Context, t *topic, change *mirroring.Topic) error {
+	exact, err := t.nextExactness(ctx, from.stream.Exact != "")
+	if err != nil {
+		return err
+	}
+	change.Stream, err = withExactness(from.Stream, exact)
+	if err != nil {
+		return err
+	}
+	change.State.Cluster = from.source.source.Cluster.ID
+	change.State.Partitioner = from.Plan.By()
+	change.State.OddKeys = false
+	if t.local.ID != "" && len(from.described) < int(from.Plan.Partitions) && (exact != "" || from.Bridging.Imports() != nil) {
+		return nil // the copy keeps what it knows about the offline log
+	}
+	change.Details = from.details()
+	text, err := json.Marshal([]any{change.Details.Seal, change.Details.Bridging, change.Details.TTLsFrom(), change.Details.UsesTransactions()})
+	digest := sha256.Sum256(text)
+	change.Digest = digest[:]
+	from.addPositions(change.Details.Bridging) // afterwards, because the batches carry their changes
+	return err
+}
+
+// withExactness returns the configuration of a stream with another value of setting.Stream.Exact.
+func withExactness(stream json.RawMessage, exact setting.Exactness) (json.RawMessage, error) {
+	if len(stream) == 0 || setting.ParseStream(stream).Exact == exact {
+		return stream, nil
+	}
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(stream, &fields); err != nil {
+		return nil, err
+	}
+	fields["exact"] = strconv.AppendQuote(nil, string(exact))
+	return json.Marshal(fields)
+}
+
+// details returns mirroring.Topic.Details, without the positions of imports.
+func (from *trunklineTopic) details() *backup.Topic {
+	s := from.source
+	d := &backup.Topic{Name: from.Name, Storage: from.Storage, Plan: from.Plan, Seal: from.Seal, Sample: from.Sample}
+	for id := range partition.ID(from.Plan.Partitions) {
+		l := from.log(id)
+		d.Logs = append(d.Logs, backup.Log{TTLsFrom: l.TTLsFrom, Transactions: l.Transactions})
+	}
+	isEither := func(cluster string) bool { return cluster == s.own.Cluster.ID || cluster == s.source.Cluster.ID }
+	d.Bridging.Clusters = append(slices.DeleteFunc(slices.Clone(from.Bridging.Clusters), isEither), s.source.Cluster.ID)
+	for _, f := range from.Bridging.Flows {
+		f.Owner = s.translate(f.Owner)
+		if f.Export != nil { // the copy has another id, and so has each message
+			f.Export = &bridging.Export{Ends: f.Export.Ends}
+		}
+		if f.Import != nil { // after a promotion, it fetches what the copy lacks
+			f.Import = new(*f.Import)
+			f.Import.Restored = true
+			f.Import.Initial = nil
+		}
+		d.Bridging.Flows = append(d.Bridging.Flows, f)
+	}
+	return d
+}
+
+// addPositions gives the imports their positions, which count in the partitions whose copied batches have none.
+func (from *trunklineTopic) addPositions(state bridging.Topic) {
+	for _, f := range state.Flows {
+		if f.Import == nil {
+			continue
+		}
+		f.Import.Initial = make([]sequence.Position, from.Plan.Partitions)
+		for id := range f.Import.Initial {
+			f.Import.Initial[id] = from.log(partition.ID(id)).Imports[f.Import.Producer]
+		}
+	}
+}
