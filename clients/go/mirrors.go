@@ -14,7 +14,7 @@ import (
 const promotePause = 200 * time.Millisecond
 
 type (
-	// Mirror describes the progress of a copy from a Kafka cluster or from JetStream.
+	// Mirror describes the progress of a copy from a Kafka cluster, from JetStream or from another Trunkline cluster.
 	Mirror = answer.Mirror
 	// MirrorTopic describes one topic or stream of a Mirror.
 	MirrorTopic = answer.MirrorTopic
@@ -41,6 +41,18 @@ func (c *Client) MirrorInfo(ctx context.Context, name string) (*Mirror, error) {
 		return nil, fmt.Errorf("mirror %s: %w", name, err)
 	}
 	return m, nil
+}
+
+// ResumeMirror lets a mirror with the option trunkline follow its source as it is now, after a restore or a metadata
+// recovery of the source has stopped the mirror. Copied groups and users may be replaced by an older state.
+func (c *Client) ResumeMirror(ctx context.Context, name string) error {
+	if err := checkField("mirror name", name); err != nil {
+		return err
+	}
+	if _, _, err := c.ask(ctx, "MIRROR RESUME "+name); err != nil {
+		return fmt.Errorf("resume mirror %s: %w", name, err)
+	}
+	return nil
 }
 
 // PromoteOptions configure PromoteMirror.

@@ -1,9 +1,13 @@
 package words
 
 import (
+	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/dustin/go-humanize"
+
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // Progress returns the share of a mirror's offsets that are copied, rounded down. It returns "-" for an unknown lag.
@@ -31,4 +35,16 @@ func Remaining(seconds int64) string {
 		return "unknown"
 	}
 	return Age(float64(seconds))
+}
+
+// Difference describes how a partition of a former primary differs from that of the new primary.
+func Difference(p answer.PartitionDifference) string {
+	var parts []string
+	if p.From < p.To {
+		parts = append(parts, fmt.Sprintf("the offsets %d to %d may exist only in the former primary", p.From, p.To-1))
+	}
+	if p.Cause != "" {
+		parts = append(parts, p.Cause)
+	}
+	return fmt.Sprintf("partition %d: %s", p.Partition, strings.Join(parts, "; "))
 }

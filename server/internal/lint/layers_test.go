@@ -187,7 +187,7 @@ var layers = map[string][]string{
 	},
 	"clients/cli/internal/bucketcmd": {"protocol", "clients/go", "clients/cli/format", "clients/cli/internal/shell"},
 	"clients/cli/internal/txncmd":    {"protocol", "clients/go", "clients/cli/internal/shell"},
-	"clients/cli/internal/mirrorcmd": {"protocol", "plugins/bridge", "clients/go", "clients/cli/internal/shell"},
+	"clients/cli/internal/mirrorcmd": {"protocol", "plugins/bridge", "clients/go", "clients/cli/internal/shell", "clients/cli/target"},
 	"clients/cli/internal/groupcmd": {
 		"protocol", "clients/go", "clients/cli/bridgecmd", "clients/cli/internal/lookup",
 		"clients/cli/internal/shell", "clients/cli/platform",

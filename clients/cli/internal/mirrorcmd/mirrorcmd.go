@@ -1,10 +1,11 @@
-// Package mirrorcmd contains the commands that show and promote mirrors.
+// Package mirrorcmd contains the commands that show and promote mirrors, and that switch over to a standby.
 package mirrorcmd
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -26,11 +27,11 @@ func Command(sh *shell.Shell) *cobra.Command {
 		Use: "info NAME", Short: "Show the progress of a mirror and of its topics", Args: shell.ArgCount(1, 1),
 		RunE: sh.Connected(cs.describe), ValidArgsFunction: cs.completeName, SuggestFor: []string{"describe", "show", "status"},
 	}
-	cmd := shell.Parent("mirror", "Show and promote the copies of Kafka topics and JetStream streams")
-	cmd.Long = "Show and promote mirrors. A mirror copies Kafka topics or JetStream streams with their offsets. The copies are\n" +
-		"read-only until you promote them. The server's configuration lists the mirrors under mirrors, and\n" +
-		"trunkline-server mirror check examines their sources."
-	cmd.AddCommand(list, info, cs.promoteCommand())
+	cmd := shell.Parent("mirror", "Show and promote the copies of other servers, and switch over to a standby")
+	cmd.Long = "Show and promote mirrors. A mirror copies Kafka topics, JetStream streams or a whole Trunkline cluster with\n" +
+		"their offsets. The copies are read-only until you promote them or switch over. The server's configuration lists the\n" +
+		"mirrors under mirrors, and trunkline-server mirror check examines their sources."
+	cmd.AddCommand(list, info, cs.promoteCommand(), cs.switchoverCommand(), cs.resumeCommand())
 	return cmd
 }
 
@@ -66,10 +67,29 @@ func (cs commands) list(ctx context.Context, c *trunkline.Client, _ []string) er
 		return cs.shell.PrintJSON(answer.Mirrors{Mirrors: all})
 	}
 	table := cs.shell.Table()
-	table.Row("MIRROR", "SOURCE", "STATE", "TOPICS", "PROGRESS", "LAG", "REMAINING")
+	header := []string{"MIRROR", "SOURCE", "STATE", "TOPICS", "PROGRESS", "LAG", "REMAINING"}
+	hasRoles := slices.ContainsFunc(all, func(m trunkline.Mirror) bool { return m.Standby != nil })
+	if hasRoles {
+		header = append(header, "ROLE", "SOURCE'S ROLE")
+	}
+	table.Row(header...)
 	for _, m := range all {
-		table.Row(m.Name, cmp.Or(m.Source, "-"), m.State, countTopics(m.Topics),
-			words.Progress(m.Copied, m.Lag), words.Lag(m.Lag), words.Remaining(m.RemainingSeconds))
+		row := []string{
+			m.Name, cmp.Or(m.Source, "-"), m.State, countTopics(m.Topics),
+			words.Progress(m.Copied, m.Lag), words.Lag(m.Lag), words.Remaining(m.RemainingSeconds),
+		}
+		if s := m.Standby; s != nil {
+			row = append(row, cmp.Or(s.Role, "undecided"), cmp.Or(s.PeerRole, "-"))
+		} else if hasRoles {
+			row = append(row, "-", "-")
+		}
+		table.Row(row...)
+	}
+	for _, m := range all {
+		if s := m.Standby; s != nil && len(s.Pending)+len(s.Obstacles)+len(s.Kept)+len(s.Differences) > 0 {
+			table.Row(fmt.Sprintf("mirror %s: pending: %d, obstacles: %d, kept copies: %d, differences: %d; see trunkline mirror info %[1]s",
+				m.Name, len(s.Pending), len(s.Obstacles), len(s.Kept), len(s.Differences)))
+		}
 	}
 	return table.Flush()
 }
@@ -103,6 +123,10 @@ func (cs commands) describe(ctx context.Context, c *trunkline.Client, args []str
 		table.Row("  source", m.Source+" ("+m.Protocol+")")
 	}
 	table.Row("  state", m.State)
+	if s := m.Standby; s != nil {
+		table.Row("  role", fmt.Sprintf("%s, in term %d", cmp.Or(s.Role, "undecided"), s.Term))
+		table.Row("  source's role", cmp.Or(s.PeerRole, "none known"))
+	}
 	table.Row("  progress", words.Progress(m.Copied, m.Lag))
 	table.Row("  lag", words.Lag(m.Lag))
 	table.Row("  rate", fmt.Sprintf("%.0f offsets/s", m.Rate))
@@ -130,6 +154,12 @@ func (cs commands) describe(ctx context.Context, c *trunkline.Client, args []str
 	remark("error", m.Error)
 	remark("warning", m.Warnings...)
 	remark("note", m.Notes...)
+	if s := m.Standby; s != nil {
+		remark("obstacle", s.Obstacles...)
+		remark("pending", s.Pending...)
+		remark("kept", describeKept(s.Kept, cs.shell.Server.Text())...)
+		remark("difference", describeDifferences(s.Differences, cs.shell.Server.Text())...)
+	}
 	for _, t := range m.Topics {
 		topic := ": topic " + words.Name(t.Name)
 		remark("error"+topic, t.Error)

@@ -81,17 +81,25 @@ func (p *promotion) run(ctx context.Context, c *trunkline.Client, args []string)
 	return err
 }
 
-// printReasons prints the reasons that the previous response did not have.
-func (p *promotion) printReasons(ctx context.Context, c *trunkline.Client, name string, reasons []string) {
-	changed := slices.DeleteFunc(slices.Clone(reasons), func(reason string) bool { return slices.Contains(p.reasons, reason) })
-	p.reasons = reasons
-	if len(changed) == 0 || p.shell.JSON {
-		return
+// printNewReasons prints the reasons that the previous response did not have, and reports whether it has printed any.
+func printNewReasons(sh *shell.Shell, name string, previous, reasons []string) bool {
+	changed := slices.DeleteFunc(slices.Clone(reasons), func(reason string) bool { return slices.Contains(previous, reason) })
+	if len(changed) == 0 || sh.JSON {
+		return false
 	}
 	if more := len(changed) - reasonsShownMax; more > 0 {
 		changed = append(changed[:reasonsShownMax], fmt.Sprintf("and %d more, which trunkline mirror info %s shows", more, name))
 	}
-	p.shell.Note("waiting: %s", strings.Join(changed, "\nwaiting: "))
+	sh.Note("waiting: %s", strings.Join(changed, "\nwaiting: "))
+	return true
+}
+
+func (p *promotion) printReasons(ctx context.Context, c *trunkline.Client, name string, reasons []string) {
+	hasPrinted := printNewReasons(p.shell, name, p.reasons, reasons)
+	p.reasons = reasons
+	if !hasPrinted {
+		return
+	}
 	if m, err := c.MirrorInfo(ctx, name); err == nil && m.Error != "" && !p.options.Force {
 		p.shell.Note("hint: if the source is permanently unavailable, --force promotes the copies as they are, without the records that they lack")
 	}
