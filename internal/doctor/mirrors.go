@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/internal/words"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
@@ -31,8 +32,14 @@ func (d *Report) mirrors(ctx context.Context) {
 
 func (d *Report) mirror(m *answer.Mirror) {
 	details := "trunkline mirror info " + m.Name + " has details"
-	faults := topicFaults(m, details)
-	switch {
+	faults := append(standbyFaults(m, details), topicFaults(m, details)...)
+	isHealthy := d.roles(m) && len(faults) == 0 && len(m.Warnings) == 0
+	switch s := m.Standby; {
+	case s != nil && s.Stopped != "":
+		d.Warn("mirrors", "this cluster may have newer data than its source; to keep that data: trunkline mirror promote "+m.Name+
+			" --force; to follow the source as it is now: trunkline mirror resume "+m.Name, "%s has stopped: %s", m.Name, s.Stopped)
+	case m.Error != "" && s != nil && s.Role != "" && !switchover.Role(s.Role).Follows():
+		d.Warn("mirrors", "check the other cluster and the mirror's configuration", "%s cannot check the other cluster: %s", m.Name, m.Error)
 	case m.Error != "":
 		d.Warn("mirrors", "check the source and the mirror's configuration; if the source is permanently unavailable: trunkline mirror promote "+
 			m.Name+" --force, which gives up the records that are not copied",
@@ -42,9 +49,15 @@ func (d *Report) mirror(m *answer.Mirror) {
 			m.Name, words.Progress(m.Copied, m.Lag), words.Lag(m.Lag), words.Remaining(m.RemainingSeconds))
 	case m.State == answer.MirrorStarting:
 		d.Note("mirrors", details, "%s is starting, so its lag is unknown", m.Name)
-	case len(faults) > 0, len(m.Warnings) > 0:
+	case !isHealthy:
+	case s != nil && s.Role != "":
+		d.OK("mirrors", "%s is %s, and this cluster is the %s", m.Name, m.State, s.Role)
 	case m.State == answer.MirrorSynced, m.State == answer.MirrorPromoted:
 		d.OK("mirrors", "%s is %s", m.Name, m.State)
+	}
+	if m.IsSourceTrunkline && m.State != answer.MirrorPromoted {
+		d.Note("mirrors", "for a standby, use one mirror with the option trunkline, which copies them and can switch over",
+			"%s reads a Trunkline with the option %s, which leaves out users, schedules and queue groups", m.Name, m.Protocol)
 	}
 	for _, warning := range m.Warnings {
 		d.Warn("mirrors", details, "%s: %s", m.Name, warning)
@@ -57,10 +70,61 @@ func (d *Report) mirror(m *answer.Mirror) {
 	}
 }
 
+// roles reports an incomplete switchover or two primaries, and then returns false.
+func (d *Report) roles(m *answer.Mirror) (areSettled bool) {
+	if m.Standby == nil || m.Standby.IsPartial {
+		return true
+	}
+	const repeat = "unless it is still running, repeat trunkline mirror switchover at the cluster that is to become the primary"
+	const orAbandon = repeat + ", or add --abandon"
+	switch role, peer := switchover.Role(m.Standby.Role), switchover.Role(m.Standby.PeerRole); {
+	case role == switchover.Fenced:
+		d.Fail("mirrors", orAbandon, "%s: a switchover has fenced this cluster, so it refuses writes", m.Name)
+	case role == switchover.Standby && peer == switchover.Fenced:
+		d.Fail("mirrors", orAbandon, "%s: a switchover has fenced the primary, so neither cluster accepts writes", m.Name)
+	case role == switchover.Promoting:
+		d.Fail("mirrors", repeat, "%s: a switchover is incomplete, so some copies may still be read-only", m.Name)
+	case role == switchover.Rejoining, peer.HasFence():
+		d.Warn("mirrors", repeat, "%s: a switchover is incomplete, because the former primary is not a standby yet", m.Name)
+	case role == switchover.Primary && peer == switchover.Primary:
+		d.Fail("mirrors", "run trunkline mirror switchover at the cluster that was promoted last, which fences the other cluster",
+			"%s: both clusters are primaries, and accept writes", m.Name)
+	default:
+		return true
+	}
+	return false
+}
+
+// standbyFaults returns what would prevent a switchover, and the differences of a former primary.
+func standbyFaults(m *answer.Mirror, details string) (faults []Fault) {
+	s := m.Standby
+	if s == nil {
+		return nil
+	}
+	isChecked := m.Error == "" && m.CheckedSeconds >= 0 && len(s.Pending) == 0
+	if isChecked && s.Role == string(switchover.Standby) && s.PeerRole == "" && !s.IsPartial {
+		faults = append(faults, Fault{
+			false, "its source has no mirror of this cluster, so no switchover is possible",
+			"add a mirror with the option trunkline to the configuration of the primary",
+		})
+	}
+	for _, obstacle := range s.Obstacles {
+		faults = append(faults, Fault{false, "no switchover is possible: " + obstacle, details})
+	}
+	for _, d := range s.Differences {
+		faults = append(faults, Fault{
+			false, "topic " + words.Name(d.Topic) + " differs from the new primary, and does not follow it",
+			"save its records with the command that trunkline mirror info " + m.Name + " shows, and delete the topic here to copy it again",
+		})
+	}
+	return faults
+}
+
 func topicFaults(m *answer.Mirror, details string) (faults []Fault) {
 	for _, t := range m.Topics {
 		topic := "topic " + words.Name(t.Name)
 		switch {
+		case m.Standby != nil && slices.ContainsFunc(m.Standby.Differences, func(d answer.Difference) bool { return d.Topic == t.Name }):
 		case t.State == answer.MirrorStopped:
 			faults = append(faults, Fault{false, topic + " has stopped: " + t.Error,
 				"the copy may have records that the source lacks; save them and delete the copy to start again, or keep it: trunkline mirror promote " +

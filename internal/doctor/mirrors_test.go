@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -39,6 +40,42 @@ func TestMirrorReportsProgressAndFaults(t *testing.T) {
 		}
 		if !slices.Equal(got, row.want) {
 			t.Errorf("%s: got %q, want %q", name, got, row.want)
+		}
+	}
+}
+
+func TestMirrorReportsRoles(t *testing.T) {
+	for name, row := range map[string]struct {
+		mirror  answer.Mirror
+		standby answer.Standby
+		want    string // the beginning of the only finding
+	}{
+		"standby":        {answer.Mirror{State: "synced"}, answer.Standby{Role: "standby", PeerRole: "primary"}, "ok m is synced, and this cluster is"},
+		"primary":        {answer.Mirror{State: "idle"}, answer.Standby{Role: "primary", PeerRole: "standby"}, "ok m is idle"},
+		"lost standby":   {answer.Mirror{Error: "e"}, answer.Standby{Role: "primary"}, "warn m cannot check the other cluster: e"},
+		"fenced":         {answer.Mirror{}, answer.Standby{Role: "fenced"}, "fail m: a switchover has fenced this cluster"},
+		"fenced source":  {answer.Mirror{}, answer.Standby{Role: "standby", PeerRole: "fenced"}, "fail m: a switchover has fenced the primary"},
+		"promoting":      {answer.Mirror{}, answer.Standby{Role: "promoting"}, "fail m: a switchover is incomplete"},
+		"not demoted":    {answer.Mirror{}, answer.Standby{Role: "primary", PeerRole: "fenced"}, "warn m: a switchover is incomplete"},
+		"two primaries":  {answer.Mirror{}, answer.Standby{Role: "primary", PeerRole: "primary"}, "fail m: both clusters are primaries"},
+		"stopped":        {answer.Mirror{Error: "e"}, answer.Standby{Role: "standby", Stopped: "e"}, "warn m has stopped: e"},
+		"no mirror back": {answer.Mirror{}, answer.Standby{Role: "standby"}, "warn m: its source has no mirror of this cluster"},
+		"partial":        {answer.Mirror{}, answer.Standby{Role: "standby", IsPartial: true}, "ok"},
+		"obstacle":       {answer.Mirror{}, answer.Standby{Role: "primary", Obstacles: []string{"o"}}, "warn m: no switchover is possible: o"},
+		"other protocol": {answer.Mirror{Protocol: "nats", IsSourceTrunkline: true}, answer.Standby{}, "note m reads a Trunkline with the option nats"},
+		"difference": {
+			answer.Mirror{Topics: []answer.MirrorTopic{{Name: "t", State: "stopped"}}},
+			answer.Standby{Role: "standby", PeerRole: "primary", Differences: []answer.Difference{{Topic: "t"}}}, "warn m: topic t differs",
+		},
+	} {
+		row.mirror.Name = "m"
+		if row.standby.Role != "" {
+			row.mirror.Standby = &row.standby
+		}
+		var d Report
+		d.mirror(&row.mirror)
+		if len(d.findings) != 1 || !strings.HasPrefix(d.findings[0].State+" "+d.findings[0].What, row.want) {
+			t.Errorf("%s: got %v, want %q", name, d.findings, row.want)
 		}
 	}
 }

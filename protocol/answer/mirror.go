@@ -41,6 +41,8 @@ type Mirror struct {
 	Notes          []string      `json:"notes,omitempty"` // what the mirror leaves out, apart from the notes of its topics
 	Topics         []MirrorTopic `json:"topics"`
 	Standby        *Standby      `json:"standby,omitempty"` // only for a mirror with the option trunkline
+	// IsSourceTrunkline is set if a mirror with the option kafka or nats has found that its source is a Trunkline.
+	IsSourceTrunkline bool `json:"source_is_trunkline,omitempty"`
 }
 
 // Standby describes the roles of two Trunkline clusters, as the mirror of one cluster sees them.

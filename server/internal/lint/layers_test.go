@@ -100,7 +100,7 @@ var layers = map[string][]string{
 	"internal/natsbucket":  {"protocol"},
 	"internal/buildinfo":   {},
 	"internal/command":     {"protocol", "internal/access", "internal/group", "internal/request", "internal/switchover"},
-	"internal/doctor":      {"protocol", "internal/backoff", "internal/group", "internal/request", "internal/words"},
+	"internal/doctor":      {"protocol", "internal/backoff", "internal/group", "internal/request", "internal/switchover", "internal/words"},
 	"internal/words":       {"protocol"},
 	"internal/group":       {"protocol", "internal/offsetrange"},
 	"internal/offsetrange": {"protocol"},
@@ -261,7 +261,7 @@ func rowAllows(row []string, pkg, imported string) bool {
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
 var frontMayShared = []string{
 	"access", "backoff", "command", "group", "iolock", "natsbucket", "recordjson",
-	"request", "schema", "sequence", "setting", "tlsconf", "where", "words",
+	"request", "schema", "sequence", "setting", "switchover", "tlsconf", "where", "words",
 }
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.
