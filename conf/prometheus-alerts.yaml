@@ -214,6 +214,13 @@ groups:
         annotations:
           summary: "The source of mirror {{ $labels.mirror }} has records that a promoted copy lacks"
           description: Stop the source's producers, and publish those records here. Run trunkline mirror info.
+      - alert: TrunklineSwitchoverIncomplete
+        expr: max by (job, mirror) (trunkline_mirror_role{role=~"fenced|promoting|rejoining"}) == 1
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "The switchover of mirror {{ $labels.mirror }} is incomplete, so this cluster refuses writes"
+          description: Run trunkline mirror info. Repeat trunkline mirror switchover, or add --abandon.
       - alert: TrunklineCertificateExpires
         expr: trunkline_certificate_renewal_timestamp_seconds < time()
         labels: {severity: warning}

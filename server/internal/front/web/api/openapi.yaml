@@ -1020,6 +1020,7 @@ components:
         name: {type: string}
         protocol: {type: string}
         source: {type: string}
+        source_is_trunkline: {type: boolean}
         state: {type: string}
         error: {type: string}
         broker: {type: integer}
@@ -1032,6 +1033,40 @@ components:
         warnings: {type: array, items: {type: string}}
         notes: {type: array, items: {type: string}}
         topics: {type: array, items: {$ref: "#/components/schemas/MirrorTopic"}}
+        standby: {$ref: "#/components/schemas/Standby"}
+    Standby:
+      type: object
+      required: [cluster, term]
+      properties:
+        cluster: {type: string}
+        role: {type: string}
+        term: {type: integer, format: int64}
+        peer: {type: string}
+        peer_role: {type: string}
+        peer_term: {type: integer, format: int64}
+        partial: {type: boolean}
+        stopped: {type: string}
+        confirmed: {type: boolean}
+        fence: {type: integer, format: int64}
+        pending: {type: array, items: {type: string}}
+        obstacles: {type: array, items: {type: string}}
+        kept: {type: array, items: {type: string}}
+        differences: {type: array, items: {$ref: "#/components/schemas/Difference"}}
+    Difference:
+      type: object
+      required: [topic, partitions]
+      properties:
+        topic: {type: string}
+        partitions: {type: array, items: {$ref: "#/components/schemas/PartitionDifference"}}
+        save: {type: string}
+    PartitionDifference:
+      type: object
+      required: [partition, from, to]
+      properties:
+        partition: {type: integer}
+        from: {type: integer, format: int64}
+        to: {type: integer, format: int64}
+        cause: {type: string}
     MirrorTopic:
       type: object
       required: [name, state, partitions, copied, lag]

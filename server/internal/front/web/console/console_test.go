@@ -187,3 +187,17 @@ func TestMovesShowProgressAndObstacles(t *testing.T) {
 		}
 	}
 }
+
+func TestMirrorsShowRolesAndDifferences(t *testing.T) {
+	standby := answer.Standby{
+		Role: "fenced", Obstacles: []string{"no users"}, Pending: []string{"far behind"}, Kept: []string{"gone"},
+		Differences: []answer.Difference{{Topic: "orders", Partitions: []answer.PartitionDifference{{From: 3, To: 5}}, Save: "trunkline sub"}},
+	}
+	var page strings.Builder
+	err := templates().ExecuteTemplate(&page, "mirrors", data{"Mirrors": []answer.Mirror{{Name: "kafka"}, {Name: "west", Standby: &standby}}})
+	for _, want := range []string{`fail">fenced`, "no role known", "no users", "far behind", "/topics/gone", "offsets 3 to 4", "trunkline sub"} {
+		if !strings.Contains(page.String(), want) {
+			t.Errorf("%q is missing: %v", want, err)
+		}
+	}
+}

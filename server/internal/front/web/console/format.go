@@ -28,7 +28,7 @@ var functions = template.FuncMap{
 	"topic":     topicPath, "group": groupPath, "bucket": bucketPath, "segment": url.PathEscape,
 	"tone": func(state string) string { return tones[state] }, "headline": headline, "sentence": sentence,
 	"has": slices.Contains[[]int32], "partitionState": partitionState, "effect": effect, "commands": commands.Replace,
-	"progress": words.Progress, "transaction": transactionPath, "abort": abortPath, "due": dueTime,
+	"progress": words.Progress, "transaction": transactionPath, "abort": abortPath, "due": dueTime, "difference": words.Difference,
 }
 
 // commands replaces the verbs of the protocol in a hint by commands of the CLI.
@@ -46,6 +46,7 @@ var tones = map[string]string{
 	"warn": "warn", "under-replicated": "warn", "behind": "warn", "lag unknown": "warn",
 	"absent": "warn", "stalled": "warn", "waiting": "warn", "full": "warn", "refused": "warn",
 	"fail": "fail", "offline": "fail", "down": "fail", "failed": "fail", "stuck": "fail", "damaged": "fail", "refuses records": "fail",
+	"idle": "ok", "primary": "ok", "standby": "note", "promoting": "warn", "rejoining": "warn", "fenced": "fail",
 }
 
 func topicPath(name string) string { return "/topics/" + url.PathEscape(name) }

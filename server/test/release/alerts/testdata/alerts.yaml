@@ -63,3 +63,12 @@ tests:
     promql_expr_test:
       - {eval_time: 50m, expr: 'count(ALERTS{alertstate="firing"})', exp_samples: [{labels: '{}', value: 4}]}
       - {eval_time: 200m, expr: count(ALERTS), exp_samples: []}
+  - name: a primary is fenced briefly, and later stays in a switchover that changes its role
+    interval: 1m
+    input_series:
+      - {series: 'trunkline_mirror_role{job="trunkline",instance="a",mirror="m",role="primary"}', values: 1x9 0 1x8 0x10}
+      - {series: 'trunkline_mirror_role{job="trunkline",instance="a",mirror="m",role="fenced"}', values: 0x9 1 0x8 1x1 0x8}
+      - {series: 'trunkline_mirror_role{job="trunkline",instance="a",mirror="m",role="rejoining"}', values: 0x21 1x8}
+    promql_expr_test:
+      - {eval_time: 15m, expr: count(ALERTS), exp_samples: []}
+      - {eval_time: 24m, expr: 'count by (alertname) (ALERTS{alertstate="firing"})', exp_samples: [{labels: '{alertname="TrunklineSwitchoverIncomplete"}', value: 1}]}
