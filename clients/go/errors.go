@@ -34,7 +34,7 @@ var (
 	ErrCorrupt = errors.New("stored bytes are damaged")
 	// ErrGroupActive means that the consumer group has members, and the request needs a group without members.
 	ErrGroupActive = errors.New("consumer group has members")
-	// ErrMirrored means that the topic is the read-only copy of a mirror.
+	// ErrMirrored means that the topic is the read-only copy of a mirror, or that a switchover has fenced the cluster.
 	ErrMirrored = errors.New("topic is the read-only copy of a mirror")
 	// ErrNotOwner means that this client does not own the partition in its consumer group any more.
 	ErrNotOwner = fault.ErrNotOwner

@@ -52,7 +52,9 @@ var helpTexts = []struct {
 		"  BUCKET GET config shop.colour\n  BUCKET HISTORY config shop.colour\n  BUCKET FILES pictures\n  BUCKET READ pictures logo.png"},
 	{line.Txn, "shows and aborts transactions. With a serial, INFO and ABORT report the outcome of that transaction.\n" +
 		"  TXN LIST\n  TXN INFO billing-1 7\n  TXN ABORT billing-1"},
-	{line.Mirror, "shows the mirrors of other clusters, and makes their copies writable.\n  MIRROR LIST\n  MIRROR INFO old\n  MIRROR PROMOTE old orders"},
+	{line.Mirror, "shows the mirrors of other clusters, and makes their copies writable.\n  MIRROR LIST\n  MIRROR INFO old\n  MIRROR PROMOTE old orders\n" +
+		"  MIRROR SWITCH primary          (shows the roles; trunkline mirror switchover sends the steps)\n" +
+		"  MIRROR RESUME primary          (follows a source that was restored or recovered)"},
 	{line.Tier, "lists the tiered topics in object storage (tier.url), and serves those of other clusters.\n" +
 		"  TIER LIST\n  TIER ATTACH orders as=old      (read-only)\n" +
 		"  TIER RELEASE orders            (stops writes, and uploads all records)\n  TIER TAKEOVER orders           (its former owner can no longer upload)"},
@@ -63,7 +65,9 @@ var helpTexts = []struct {
 	{line.ProducerID, "returns a new producer id, or the next epoch of one; for programs. Batches with\n" +
 		"  an id and sequence numbers are written once, even if they are retried.\n  PRODUCERID"},
 	{line.Fetch, "reads record batches as they are stored; for programs. With wait it is a long poll.\n  FETCH orders/0@0 max=1MiB wait=500ms min=1"},
-	{line.Backup, "returns what a backup needs besides the records; for trunkline backup.\n  BACKUP TOPICS"},
+	{line.Backup, "returns what a backup needs besides the records; for trunkline backup and for a standby.\n  BACKUP TOPICS\n" +
+		"  BACKUP CHANGES 0 topics logs   (with the number of a result, only what has changed since then)\n" +
+		"  BACKUP DELETED group old 1f    (whether the group with this id was deleted)"},
 	{line.Restore, "creates topics, groups and users as a backup has them; for trunkline restore.\n  RESTORE CHECK 0 2\n  {}"},
 	{line.Ping, "returns PONG when all your earlier publishes have succeeded or failed.\n  PING"},
 	{line.Connect, "sets options of this connection. After CONNECT, the server sends PING when the connection is idle,\n" +

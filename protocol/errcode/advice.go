@@ -161,8 +161,9 @@ var advice = map[Code]Advice{
 		"Acknowledge, delete or purge messages, cancel schedules, or raise the limit. Then publish again."},
 	UnknownMirror: {"No running broker has a mirror of this name in its configuration, and no topic belongs to such a mirror.",
 		"trunkline mirror ls lists the mirrors. Add the mirror to the configuration option mirrors, and send SIGHUP to the server."},
-	TopicMirrored: {"A mirror copies this topic from another cluster, so only the source can change its records and settings.",
-		"Run trunkline mirror info to see the state of the copy, and trunkline mirror promote to make it writable."},
+	TopicMirrored: {"A mirror copies this topic, group or user, so only its source can change it. Or a switchover has fenced this cluster.",
+		"Use the source or the new primary; trunkline mirror info shows the roles. trunkline mirror promote makes a copy writable. " +
+			"If a switchover was interrupted, repeat trunkline mirror switchover, or add --abandon."},
 	SchemaUnavailable: {"The schema registry does not respond, or refuses the server's login. Clients can still publish and read raw records.",
 		"Run trunkline doctor, and check the registry and the configuration options in schemas."},
 	SchemaMismatch: {"The registry does not have the schema, or the data does not follow the schema or exceeds a limit of decoding.",

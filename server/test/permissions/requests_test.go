@@ -157,6 +157,7 @@ var rows = []row{
 	{"TXN ABORT none", "produce transaction:none", "UNKNOWN_TRANSACTION"},
 	{"TXN INFO _TXN.none 1", login, "UNKNOWN_TRANSACTION"}, {"TXN ABORT _TXN.none 1", login, "UNKNOWN_TRANSACTION"},
 	{"MIRROR LIST", seesCluster, "mirrors"}, {"MIRROR INFO none", seesCluster, "UNKNOWN_MIRROR"}, {"MIRROR PROMOTE none", runsCluster, "UNKNOWN_MIRROR"},
+	{"MIRROR SWITCH none", admin, "UNKNOWN_MIRROR"}, {"MIRROR SWITCH none fence 1", admin, "UNKNOWN_MIRROR"}, {"MIRROR RESUME none", admin, "UNKNOWN_MIRROR"},
 	{"BRIDGE LIST", seesCluster, "bridges"}, {"BRIDGE INFO none", seesCluster, "UNKNOWN_BRIDGE"},
 	{"BRIDGE STATE orders f", "describe topic:orders", "topic_id"},
 	{`BRIDGE STORE orders {"name":"f","import":{}}`, "produce topic:orders", "PRODUCER_FENCED"},
@@ -164,12 +165,15 @@ var rows = []row{
 
 	{"BACKUP LIST", backsUp, "root"}, {"BACKUP GROUP clerks", backsUp, "positions"}, {"BACKUP TOPICS", backsUp, "orders"},
 	{"BACKUP LOG id 0", backsUp, "UNKNOWN_TOPIC"}, {"BACKUP READ id 0 0", backsUp, "UNKNOWN_TOPIC"},
+	{"BACKUP CHANGES 0 users", backsUp, "root"}, {"BACKUP DELETED group none id", backsUp, "{}"},
 	{"RESTORE CHECK 0 2\r\n{}", admin, "+OK"}, {"RESTORE PART 0 1\r\n{", admin, "+OK"}, {"RESTORE BEGIN 0 2\r\n{}", admin, "BAD_NAME"},
 	{"RESTORE WRITE 0 2\r\n{}", admin, "BAD_BATCH"}, {"RESTORE GROUP 0 2\r\n{}", admin, "BAD_NAME"},
 	{"RESTORE END 0 12\r\n{\"name\":\"a\"}", admin, "has not begun"}, {"RESTORE USERS 0 2\r\n{}", admin, "added"},
 	{"RESTORE MIRROR-LIST 0 1\r\n{", admin, "BAD_JSON"}, {"RESTORE MIRROR-TOPIC 0 1\r\n{", admin, "BAD_JSON"},
 	{"RESTORE MIRROR-TAIL 0 1\r\n{", admin, "BAD_JSON"}, {"RESTORE MIRROR-REMOVE 0 1\r\n{", admin, "BAD_JSON"},
 	{"RESTORE MIRROR-GROUPS 0 1\r\n{", admin, "BAD_JSON"}, {"RESTORE MIRROR-REPORT 0 1\r\n{", admin, "BAD_JSON"},
+	{"RESTORE MIRROR-LINK 0 1\r\n{", admin, "BAD_JSON"}, {"RESTORE MIRROR-REPLACE 0 1\r\n{", admin, "BAD_JSON"},
+	{"RESTORE MIRROR-USER 0 1\r\n{", admin, "BAD_JSON"},
 
 	{"USER INFO", login, "rules"}, {"USER INFO root", admin, "rules"}, {"USER LIST", admin, "root"},
 	{"USER ADD new", admin, "DATA"}, {"USER ALTER new admin=false", admin, "DATA"},
