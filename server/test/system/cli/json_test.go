@@ -124,12 +124,12 @@ func jsonCases() []jsonCase {
 	}
 }
 
-// noJSON are the commands that print something else, and those that need a cluster. These have tests in
-// server/test/system/cluster.
+// noJSON are the commands that print something else, and those that need a cluster or a standby. These have tests in
+// server/test/system/cluster and clients/cli/program.
 func noJSON() []string {
 	return []string{
 		"cluster cancel", "cluster drain", "cluster elect", "cluster move",
-		"cluster rebalance", "cluster rm", "cluster undrain", "cluster up", "completion",
+		"cluster rebalance", "cluster rm", "cluster undrain", "cluster up", "completion", "mirror resume", "mirror switchover",
 	}
 }
 
