@@ -218,6 +218,7 @@ func (js *jetStreamSource) describe(ctx context.Context) (map[string]*sourceTopi
 		}
 		found := js.describeStream(&info, config.Name)
 		found.address = strings.TrimSpace(bridge.Redacted(js.config.NATS) + " " + js.config.Domain)
+		found.isTrunkline = js.isTrunkline
 		js.streams[config.Name] = found
 		topics[config.Name] = &found.sourceTopic
 	}

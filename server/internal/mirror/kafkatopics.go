@@ -20,7 +20,6 @@ import (
 type kafkaTopic struct {
 	sourceTopic
 	kafkaID     [16]byte
-	isTrunkline bool
 	partitioner string // empty: the source does not store it
 }
 

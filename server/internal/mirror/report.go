@@ -26,6 +26,7 @@ func (r *runner) report() (report mirroring.Report) {
 	for _, t := range r.topics {
 		if t.source != nil && t.source.err == nil && !t.isPromoted() {
 			sources[t.local.Name] = t.source
+			report.IsSourceTrunkline = report.IsSourceTrunkline || t.source.isTrunkline
 		}
 		d := t.describe()
 		if d.Error != t.logged && d.Error != "" {

@@ -91,6 +91,7 @@ type sourceTopic struct {
 	notes     []string   // about settings that the copy does not honour
 	localKeys []string   // the source's settings for replication and tiering, which each cluster chooses for itself
 
+	isTrunkline  bool  // it is from a Trunkline, but is read with another protocol
 	createsEarly bool  // the copy is created although some logs have an error
 	holdsStart   bool  // a copy with records is trimmed only up to copiedLog.released
 	isFinal      bool  // the source has confirmed that it accepts no more records

@@ -217,7 +217,7 @@ func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*top
 func classify(t *topic, from *viewedTopic, d *answer.MirrorTopic, into *answer.Standby) {
 	obstacle := ""
 	switch {
-	case t.source == nil && t.local.State.IsReadOnly():
+	case t.source == nil && t.local.State.IsReadOnly() && t.local.State.Differences == nil:
 		into.Kept = append(into.Kept, d.Name)
 	case t.source == nil:
 	case t.isPromoted():

@@ -273,7 +273,9 @@ func sumMirror(m *answer.Mirror) {
 	switch promoted := counts[answer.MirrorPromoted]; {
 	case promoted > 0 && promoted+counts[answer.MirrorRefused] == len(m.Topics):
 		m.State = answer.MirrorPromoted
-		m.Error = "" // the source may be gone
+		if m.Protocol != bridge.ProtocolTrunkline { // the source may be gone; a Trunkline is needed for the next switchover
+			m.Error = ""
+		}
 		isLagKnown = true
 	case m.Error != "", counts[answer.MirrorWaiting] > 0:
 		m.State = answer.MirrorWaiting

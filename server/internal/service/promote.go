@@ -37,6 +37,9 @@ func (a mirrorAdmin) promoteCopies(ctx context.Context, r request.Promote) (answ
 		// The next check may find other topics. A mirror whose topics are all promoted shows no error without its source.
 		isOverdue := m.State == answer.MirrorPromoted && waited >= promoteWait
 		mayChange := !isFresh && !r.Force && m.Error == "" && m.Protocol != "" && !isOverdue
+		if isAllowed := fault == nil || fault.Code != errcode.NotAllowed; isAllowed && !r.Force && m.Standby != nil && m.Standby.Stopped != "" {
+			return result, errcode.New(errcode.TopicMirrored, m.Error, "accept the copies as they are with --force")
+		}
 		if fault != nil && (fault.Code == errcode.NotAllowed || !mayChange) {
 			return result, fault
 		}
@@ -46,9 +49,6 @@ func (a mirrorAdmin) promoteCopies(ctx context.Context, r request.Promote) (answ
 		}
 		if !r.Force && !isDone {
 			result.Waiting = pendingOf(&m, chosen, isFresh)
-		}
-		if !r.Force && !isDone && m.Standby != nil && m.Standby.Stopped != "" {
-			return result, errcode.New(errcode.TopicMirrored, m.Error, "accept the copies as they are with --force")
 		}
 		if len(result.Waiting) == 0 && len(chosen) == 0 && !isDone {
 			return result, errcode.New(errcode.UnknownTopic, fmt.Sprintf("mirror %s has no copy to promote", r.Name), "trunkline mirror info shows why")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -28,7 +29,9 @@ type pair struct {
 // start starts both servers without a mirror. env is that of the standby.
 func start(t *testing.T, env ...string) *pair {
 	t.Parallel()
-	p := &pair{t: t, primary: harness.Start(t, "--kafka", harness.FreeAddress(t)), console: harness.NewConsole(t, "")}
+	p := &pair{t: t, console: harness.NewConsole(t, "")}
+	scenario.Must(t, os.WriteFile(filepath.Join(p.console.Dir, "primary.yaml"), []byte("mirrors: []"), 0o600))
+	p.primary = harness.Start(t, "-c", filepath.Join(p.console.Dir, "primary.yaml"), "--listen", harness.FreeAddress(t), "--kafka", harness.FreeAddress(t))
 	p.writeConfig("mirrors: []")
 	p.standby = harness.StartIn(t, env, "-c", filepath.Join(p.console.Dir, "trunkline.yaml"), "--kafka", harness.FreeAddress(t))
 	return p
@@ -43,6 +46,38 @@ func (p *pair) writeConfig(text string) {
 func (p *pair) configure(text string) {
 	p.writeConfig(text)
 	scenario.Must(p.t, syscall.Kill(p.standby.PID(), syscall.SIGHUP))
+}
+
+// configurePrimary works like configure.
+func (p *pair) configurePrimary(text string) {
+	text = strings.ReplaceAll(text, "standby.example.com:8765", p.standby.Client)
+	scenario.Must(p.t, os.WriteFile(filepath.Join(p.console.Dir, "primary.yaml"), []byte(text), 0o600))
+	scenario.Must(p.t, syscall.Kill(p.primary.PID(), syscall.SIGHUP))
+}
+
+// copyCluster starts the mirror primary with the option trunkline, and further options.
+func (p *pair) copyCluster(options ...string) {
+	p.configure(`mirrors: [{name: primary, trunkline: "primary.example.com:8765", ` + strings.Join(options, ", ") + "}]")
+}
+
+// link gives each server an entry for the other, and waits until both have a role.
+func (p *pair) link(options ...string) {
+	p.t.Helper()
+	p.copyCluster(options...)
+	p.configurePrimary(`mirrors: [{name: standby, trunkline: "standby.example.com:8765", ` + strings.Join(options, ", ") + "}]")
+	p.eventually("trunkline mirror info primary --json", `"peer_role":"primary"`, `"state":"synced"`)
+}
+
+// eventually repeats a command until it succeeds and prints the texts.
+func (p *pair) eventually(command string, texts ...string) {
+	p.t.Helper()
+	testcluster.Await(p.t, command, func() error {
+		out, code := p.try(command)
+		if code != "0" || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(out, text) }) {
+			return fmt.Errorf("exit status %s, want %q in:\n%s", code, texts, out)
+		}
+		return nil
+	})
 }
 
 // mirror starts the mirror old, with more options.
@@ -101,4 +136,10 @@ func (p *pair) awaitSameRecords(topic string) {
 		got, _ := p.try(read)
 		return got == want
 	})
+}
+
+// idOf returns the id of a topic at the server with an address.
+func (p *pair) idOf(topic, address string) string {
+	p.t.Helper()
+	return p.run("trunkline topic info " + topic + " --json -s " + address + ` | grep -o '"id":"[0-9a-f]*"'`)
 }
