@@ -132,7 +132,8 @@ func (q *writeQueue) addBatchesLocked(b *Batches, completion Completion) (added,
 	kind := groupKind{whole: true, numbered: isNumbered(b.Bytes), leaderOnly: leaderOnly, urgent: b.Urgent, schedulesChecked: b.SchedulesChecked}
 	kind.rollupDenied = b.RollupDenied
 	kind.restored = record.Batch(b.Bytes).Epoch() == record.KeepOffsets
-	kind.transactional = record.Batch(b.Bytes).Transactional() && kind.numbered
+	kind.isFenced = q.cfg.settings().IsFenced
+	kind.passesFence = kind.isFenced && record.Batch(b.Bytes).Transactional()
 	g := q.groupLocked(kind, len(b.Bytes))
 	if g == nil {
 		return false, false

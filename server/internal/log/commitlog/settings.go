@@ -93,7 +93,7 @@ type Settings struct {
 // checkWriter refuses clients in the copy of a mirror, and the mirror after the promotion.
 func (c *config) checkWriter(g *writeGroup) *errcode.Error {
 	switch set := c.settings(); {
-	case set.IsFenced && g.transactional: // the coordinators begin no further transaction
+	case set.IsFenced && g.isTransactional(): // the coordinators begin no further transaction
 	case set.IsFenced:
 		return c.checkFence()
 	case set.Mirror != "" && !g.restored:

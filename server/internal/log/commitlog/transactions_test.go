@@ -278,3 +278,27 @@ func TestFetchesCopyOnlyAroundAbortedBatches(t *testing.T) {
 		}
 	})
 }
+
+func TestFenceAdmitsOnlyTransactions(t *testing.T) {
+	for _, row := range []struct{ name, before, after, outcomes string }{
+		{"queued before the fence", "1 0 1 0,1 0 1 commit", "2 0 0 0", "1 2 TOPIC_MIRRORED"},
+		{"queued after the fence", "2 0 0 0", "1 0 1 0,1 0 1 commit", "TOPIC_MIRRORED 1 2"},
+		{"queued together before the fence", "1 0 1 0,2 0 0 0", "1 0 1 abort", "TOPIC_MIRRORED TOPIC_MIRRORED 1"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := &memoryLog{gate: make(chan struct{}), begun: make(chan struct{}, 9)}
+				p := openOn(t, l, 0)
+				p.publish("a")
+				synctest.Wait()
+				p.transact(strings.Split(row.before, ",")...)
+				fenced := *p.part.cfg.settings()
+				fenced.Mirror, fenced.IsFenced = "m", true
+				p.part.cfg.current.Store(&fenced)
+				p.transact(strings.Split(row.after, ",")...)
+				close(l.gate)
+				p.wantOutcomes("0 " + row.outcomes)
+			})
+		})
+	}
+}

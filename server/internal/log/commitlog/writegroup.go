@@ -116,7 +116,21 @@ type groupKind struct {
 
 	schedulesChecked bool // see Batches
 	rollupDenied     bool // see Batches
-	transactional    bool // the batches and markers of transactions, which a fence admits
+	// These separate transactions from the batches that a switchover's fence refuses. Without it, they share their syncs.
+	isFenced, passesFence bool
+}
+
+// isTransactional reports whether g has only the batches and markers of transactions.
+func (g *writeGroup) isTransactional() bool {
+	if !g.numbered {
+		return false
+	}
+	for b := range g.batches {
+		if !b.Transactional() {
+			return false
+		}
+	}
+	return true
 }
 
 // isUrgent reports whether g is needed to end transactions, and has nothing else.
