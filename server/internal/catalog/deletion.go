@@ -6,7 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"math/rand/v2"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -23,7 +23,7 @@ const (
 	forgottenKey = deletionsPrefix + "_forgotten"
 	// deletionsKept is the number of records that remain when the oldest ones are dropped.
 	deletionsKept = 4096
-	// dropEvery is the mean number of deletions between two such drops. Chance needs no counter that outlasts a restart.
+	// dropEvery is the mean number of deletions between two such drops.
 	dropEvery = 256
 )
 
@@ -36,9 +36,11 @@ func recordOfDeletion(kind, id string) metadata.Put {
 	return metadata.Put{Key: deletionKey(kind, id), Value: strconv.AppendInt(nil, time.Now().UnixMilli(), 10)}
 }
 
-// afterDeletion sometimes drops old records.
-func afterDeletion(ctx context.Context, s metadata.Store) {
-	if rand.N(dropEvery) == 0 {
+// afterDeletion sometimes drops old records. The revision of the deletion decides, so that no counter has to outlast a
+// restart. It is scrambled, because deletions may get only every n-th revision.
+func afterDeletion(ctx context.Context, s metadata.Store, revision metadata.Revision) {
+	const mix = 0x9e3779b97f4a7c15
+	if uint64(revision)*mix < math.MaxUint64/dropEvery {
 		_ = dropDeletions(ctx, s, deletionsKept) // a later deletion repeats it
 	}
 }
@@ -53,10 +55,20 @@ func dropDeletions(ctx context.Context, s metadata.Store, kept int) error {
 		n, _ := strconv.ParseInt(string(e.Value), 10, 64) // an unreadable record is the oldest
 		return n
 	}
+	var forgotten metadata.Entry
+	if i := slices.IndexFunc(snap.Entries, func(e metadata.Entry) bool { return e.Key == forgottenKey }); i >= 0 {
+		forgotten = snap.Entries[i]
+	}
 	records := slices.DeleteFunc(snap.Entries, func(e metadata.Entry) bool { return e.Key == forgottenKey })
 	slices.SortFunc(records, func(a, b metadata.Entry) int { return cmp.Compare(milli(a), milli(b)) })
 	for some := range slices.Chunk(records[:max(len(records)-kept, 0)], 2*CheckpointPuts) {
-		txn := metadata.Txn{Puts: []metadata.Put{{Key: forgottenKey, Value: strconv.AppendInt(nil, milli(some[len(some)-1]), 10)}}}
+		// The time must never go back, although clocks differ, and another broker may drop records too.
+		forgotten.Value = strconv.AppendInt(nil, max(milli(forgotten), milli(some[len(some)-1])), 10)
+		txn := metadata.Txn{
+			Guards: []metadata.Guard{{Key: forgottenKey, Version: forgotten.Version}},
+			Puts:   []metadata.Put{{Key: forgottenKey, Value: forgotten.Value}},
+		}
+		forgotten.Version++
 		for _, e := range some {
 			txn.Deletes = append(txn.Deletes, e.Key)
 		}

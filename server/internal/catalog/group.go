@@ -145,12 +145,12 @@ func putGroup(ctx context.Context, s metadata.Store, g Group) (Group, error) {
 // DeleteGroup removes g, and records that. It returns nil if g does not exist any more.
 func DeleteGroup(ctx context.Context, s metadata.Store, g Group) error {
 	for {
-		_, err := s.Commit(ctx, metadata.Txn{
+		revision, err := s.Commit(ctx, metadata.Txn{
 			Guards: []metadata.Guard{{Key: g.key(), Version: g.Version}}, Deletes: []string{g.key()},
 			Puts: []metadata.Put{recordOfDeletion(backup.DeletedGroup, g.ID)},
 		})
 		if err == nil {
-			afterDeletion(ctx, s)
+			afterDeletion(ctx, s, revision)
 		}
 		if !isConflict(err) {
 			return err

@@ -143,9 +143,10 @@ func (users Users) Put(ctx context.Context, s metadata.Store, name string, u *ac
 	} else {
 		txn.Puts = append(txn.Puts, metadata.Put{Key: userKey(name), Value: text})
 	}
-	if old := users.Holder(name); old != nil && (u == nil || u.ID != old.ID) {
+	old := users.Holder(name)
+	isDeletion := old != nil && (u == nil || u.ID != old.ID)
+	if isDeletion {
 		txn.Puts = append(txn.Puts, recordOfDeletion(backup.DeletedUser, old.Reference()))
-		defer afterDeletion(ctx, s)
 	}
 	revision, err := s.Commit(ctx, txn)
 	if isConflict(err) {
@@ -153,6 +154,9 @@ func (users Users) Put(ctx context.Context, s metadata.Store, name string, u *ac
 	}
 	if err != nil {
 		return Users{}, err
+	}
+	if isDeletion {
+		afterDeletion(ctx, s, revision)
 	}
 	written := metadata.Event{Entry: metadata.Entry{Key: userKey(name), Value: text, Revision: revision}, Deleted: u == nil}
 	users.UsersStamp = UsersStamp{users.Version + 1, revision}
