@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -33,8 +34,9 @@ type BackupWatch struct {
 	withLogs bool
 	woken    chan struct{}
 
-	version uint64                   // of the table, plus 1; 0 before the first call
-	topics  map[string]*watchedTopic // by id
+	version  uint64                   // of the table, plus 1; 0 before the first call
+	topics   map[string]*watchedTopic // by id
+	unserved map[string]catalog.Topic // by id; the stored topics that were reported with an error
 }
 
 type watchedTopic struct {
@@ -61,7 +63,10 @@ type logExtent struct {
 
 // Watch returns a watch of all topics, which the caller must close.
 func (bk *Backups) Watch(withLogs bool) *BackupWatch {
-	return &BackupWatch{backups: bk, withLogs: withLogs, woken: make(chan struct{}, 1), topics: make(map[string]*watchedTopic)}
+	return &BackupWatch{
+		backups: bk, withLogs: withLogs, woken: make(chan struct{}, 1),
+		topics: make(map[string]*watchedTopic), unserved: make(map[string]catalog.Topic),
+	}
 }
 
 // Woken returns a channel that gets an element when a log may have changed.
@@ -75,10 +80,15 @@ func (w *BackupWatch) Close() {
 }
 
 func (w *BackupWatch) forget(topicID string) {
-	for _, l := range w.topics[topicID].logs {
+	w.forgetLogs(w.topics[topicID])
+	delete(w.topics, topicID)
+}
+
+func (w *BackupWatch) forgetLogs(known *watchedTopic) {
+	for _, l := range known.logs {
 		w.follow(l, nil)
 	}
-	delete(w.topics, topicID)
+	known.logs = nil
 }
 
 // follow moves the watch of a log to another partition, which may be nil.
@@ -97,23 +107,33 @@ func (w *BackupWatch) follow(l *watchedLog, p *commitlog.Partition) {
 
 // Collect adds the changes to a result. With confirms, it asks the metadata store and all leaders.
 func (w *BackupWatch) Collect(ctx context.Context, confirms bool, into *backup.Changes) error {
-	unserved := make(map[string]string) // names by id
 	if confirms {
 		stored, err := unservedTopics(ctx, w.backups.topics, w.backups.metadata)
 		if err != nil {
 			return err
 		}
-		for _, meta := range stored {
-			unserved[meta.ID] = meta.Name
-		}
-		w.version = 0
+		w.reportUnserved(stored, into)
 	}
-	w.collectTopics(ctx, unserved, into)
+	w.collectTopics(ctx, into)
 	w.collectLogs(ctx, confirms, into)
 	if w.withLogs { // the settings must not be older than the records
-		w.collectTopics(ctx, unserved, into)
+		w.collectTopics(ctx, into)
 	}
 	return nil
+}
+
+// reportUnserved describes stored topics with an error. They do not count as gone until the store is read again.
+func (w *BackupWatch) reportUnserved(stored []catalog.Topic, into *backup.Changes) {
+	w.version = 0
+	clear(w.unserved)
+	for _, meta := range stored {
+		if w.topics[meta.ID] != nil {
+			w.forget(meta.ID)
+		}
+		w.topics[meta.ID] = &watchedTopic{}
+		w.unserved[meta.ID] = meta
+		into.Topics = append(into.Topics, backup.ChangedTopic{Topic: backup.Topic{Name: meta.Name, ID: meta.ID}, Error: errUnserved(meta.Name).What})
+	}
 }
 
 // topicVersion is what the description of a topic depends on.
@@ -122,7 +142,7 @@ type topicVersion struct {
 	transactions bool
 }
 
-func (w *BackupWatch) collectTopics(ctx context.Context, unserved map[string]string, into *backup.Changes) {
+func (w *BackupWatch) collectTopics(ctx context.Context, into *backup.Changes) {
 	version := w.backups.topics.Version() + 1
 	if version == w.version {
 		return
@@ -130,21 +150,17 @@ func (w *BackupWatch) collectTopics(ctx context.Context, unserved map[string]str
 	w.version = version
 	gone := maps.Clone(w.topics)
 	for _, t := range w.backups.topics.Stored() {
-		if unserved[t.Meta.ID] == "" {
-			delete(gone, t.Meta.ID)
+		delete(gone, t.Meta.ID)
+		if stored, ok := w.unserved[t.Meta.ID]; !ok || t.Meta.Version >= stored.Version {
+			delete(w.unserved, t.Meta.ID)
 			w.collectTopic(ctx, t, into)
 		}
 	}
 	for id := range gone {
-		w.forget(id)
-		if unserved[id] == "" {
+		if _, isUnserved := w.unserved[id]; !isUnserved {
+			w.forget(id)
 			into.GoneTopics = append(into.GoneTopics, id)
 		}
-	}
-	for id, name := range unserved {
-		w.topics[id] = &watchedTopic{}
-		w.version = 0 // the next call looks again
-		into.Topics = append(into.Topics, backup.ChangedTopic{Topic: backup.Topic{Name: name, ID: id}, Error: errUnserved(name).What})
 	}
 }
 
@@ -165,6 +181,7 @@ func (w *BackupWatch) collectTopic(ctx context.Context, t *Topic, into *backup.C
 	d.Logs = nil
 	into.Topics = append(into.Topics, d)
 	if !w.withLogs || d.Attached || d.IsRestoring {
+		w.forgetLogs(known)
 		return
 	}
 	for len(known.logs) < int(t.Meta.Partitions) {
