@@ -74,7 +74,7 @@ type Encounter struct {
 	HasTopics, SourceHasTopics bool
 }
 
-// FirstState returns the state with which a cluster begins. It returns false while the roles cannot be told apart.
+// FirstState returns the state with which a cluster begins. It returns false while the roles cannot be distinguished.
 // HasTopics must have been read after the other fields. Then two clusters that decide at the same time never both
 // become standbys.
 func (e Encounter) FirstState() (State, bool) {

@@ -220,7 +220,7 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 	return &next, settingsError(errs...)
 }
 
-// refenceLocked serves a topic anew if the fence has changed its settings.
+// refenceLocked replaces a served topic if the fence has changed its settings.
 func (b *Broker) refenceLocked(t *Topic) error {
 	set := t.Set
 	b.links.derive(&set, &t.Meta)

@@ -50,7 +50,7 @@ func TestBackupsHideInternalAndIncompleteTopics(t *testing.T) {
 		f.must(err)
 		equal(f, "topics and incomplete topics", fmt.Sprint(all.Topics, all.Restoring), "[] [t]")
 		for _, hidden := range []*Topic{groups, f.topic()} {
-			_, fault := f.Backups().Read(f.Context(), hidden.Meta.ID, 0, 0)
+			_, fault := f.Backups().Read(f.Context(), request.Backup{TopicID: hidden.Meta.ID})
 			f.wantCode(fault, errcode.UnknownTopic)
 		}
 	})
@@ -74,7 +74,7 @@ func TestReadReturnsOnlyCommittedRecords(t *testing.T) {
 		runRow(t, name, func(f *fixture) {
 			id := f.create("").Meta.ID
 			row.prepare(f)
-			batches, fault := f.Backups().Read(f.Context(), id, 0, row.from)
+			batches, fault := f.Backups().Read(f.Context(), request.Backup{TopicID: id, From: row.from})
 			f.wantCode(fault, row.want)
 			var got []record.Offset
 			for b := record.Batch(batches); len(b) > 0; b = b[b.Size():] {

@@ -83,7 +83,12 @@ type Broker struct {
 	groups  *Groups
 	tiering *tiercatalog.Tiering
 
-	ready  chan struct{} // closed when Start is done
+	ready chan struct{} // closed when Start is done
+	background
+}
+
+// background has the tasks that run from Start to Close.
+type background struct {
 	cancel context.CancelCauseFunc
 	tasks  errgroup.Group
 }

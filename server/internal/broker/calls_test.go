@@ -27,6 +27,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callSeeToken, ownerArgs{"o"}, `{"name":"see_token","topic":"","owner":"o"}`)
 	calltest.Command(t, callSyncTier, tiercatalog.SyncArgs{TopicID: "t", Partition: 1, Tier: tiercatalog.AttachedTo("i")},
 		`{"name":"sync_tier","topic":"","topic_id":"t","partition":1,"tier":{"id":"i","attached":true}}`)
+	calltest.Command(t, callLinks, call.NoArgs{}, `{"name":"links","topic":""}`)
 	calltest.Command(t, callClock, call.NoArgs{}, `{"name":"clock","topic":""}`)
 	calltest.Command(t, callHealth, call.NoArgs{}, `{"name":"health","topic":""}`)
 	calltest.Command(t, callUsage, call.NoArgs{}, `{"name":"usage","topic":""}`)
@@ -37,6 +38,7 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 
 	calltest.Result(t, callMake, nil, ``)
 	calltest.Result(t, callStart, nil, ``)
+	calltest.Result(t, callLinks, 2, `2`)
 	calltest.Result(t, callRecent, [][]byte{[]byte("k")}, `["aw=="]`)
 	calltest.Result(t, callHealth, Health{}, `{"problems":null,"lagging":null}`)
 	calltest.Result(t, callUsage, Usage{1, map[string][]int64{"id": {2}}, map[string]string{"t/0": "x"}}, `{"room":1,"logs":{"id":[2]},"faults":{"t/0":"x"}}`)

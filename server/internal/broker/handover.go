@@ -154,7 +154,7 @@ func unservedTopics(ctx context.Context, table *Table, stored *topicStore) (all 
 	contents, err := catalog.Load(ctx, store)
 	for _, meta := range contents.Topics {
 		t := table.lookup([]byte(meta.Name))
-		// A single server changes the version with each leader epoch, and does not serve the topic anew.
+		// A single server changes the version with each leader epoch, and does not replace the served topic.
 		isServed := t != nil && t.Meta.ID == meta.ID && (t.Meta.Version >= meta.Version || !stored.peers.inCluster())
 		if meta.State == catalog.Live && !isInternal(meta.Name) && !isServed {
 			all = append(all, meta)

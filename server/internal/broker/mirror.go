@@ -170,6 +170,9 @@ func followDetails(m *catalog.Topic, from *backup.Topic) {
 	}
 	m.Seal = from.Seal
 	m.Bridging = from.Bridging
+	if source := m.Mirror.Cluster; !slices.Contains(m.Bridging.Clusters, source) { // bridges have another name in each cluster
+		m.Bridging.Clusters = append(slices.Clip(m.Bridging.Clusters), source)
+	}
 	m.TTLsFrom = from.TTLsFrom()
 	m.Transactions = m.Transactions || from.UsesTransactions()
 }

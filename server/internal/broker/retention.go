@@ -246,7 +246,8 @@ func Trim(ctx context.Context, p *commitlog.Partition, off record.Offset) (recor
 	defer cancel()
 	start, err := p.Trim(ctx, off)
 	isAttached := errors.Is(err, errcode.Of(errcode.NotSupported))
-	if isAttached || errors.Is(err, tier.ErrNotTrimmed) {
+	isFenced := errors.Is(err, errcode.Of(errcode.TopicMirrored))
+	if isAttached || isFenced || errors.Is(err, tier.ErrNotTrimmed) {
 		return 0, err
 	}
 	if err != nil && (p.IsReplicated() || p.IsTiered()) {
