@@ -11,7 +11,7 @@ const (
 	StateStarting = "starting"
 	StateRunning  = "running"
 	StateWaiting  = "waiting" // Error says for what; the bridge retries
-	StateStandby  = "standby" // another process with the same configuration copies the messages
+	StateStandby  = "standby" // another process with the same configuration copies the messages, or the cluster is no primary
 	StateStopped  = "stopped"
 )
 

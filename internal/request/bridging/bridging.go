@@ -12,7 +12,7 @@ import (
 // Topic is the state of all imports and exports of a topic. Its slices are replaced, and never changed.
 type Topic struct {
 	Flows []Flow `json:"flows,omitempty"`
-	// Clusters are those from which the topic was restored or taken over.
+	// Clusters are those from which the topic was restored, taken over or copied by a standby.
 	Clusters []string `json:"clusters,omitempty"`
 }
 
@@ -108,6 +108,10 @@ type Restored struct {
 	Topics []string `json:"topics"`
 	// Digests reports that the server stores Export.Digests.
 	Digests bool `json:"digests,omitempty"`
+	// Inactive says why no bridge may run in this cluster now. It is empty in a primary.
+	Inactive string `json:"inactive,omitempty"`
+	// IsFenced is set if the cause is a switchover that may still be abandoned.
+	IsFenced bool `json:"fenced,omitempty"`
 }
 
 // Find returns a flow and its index, or the zero Flow and -1.

@@ -50,7 +50,7 @@ func Start(o Options) (*Bridge, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	b := newBridge(o)
 	b.cancel = cancel
-	var sessions []func(context.Context) error
+	var guards []*roleGuard
 	for i := range b.config.Import {
 		in := &b.config.Import[i]
 		f := newFlow(bridge.DirectionImport, in.From(), in.To, b.log)
@@ -60,11 +60,14 @@ func Start(o Options) (*Bridge, error) {
 			cancel()
 			return nil, err
 		}
-		session := (&subjectImport{flow: f, bridge: b, in: in, records: convert, lock: l}).session
-		if in.Stream != "" {
-			session = (&streamImport{flow: f, bridge: b, in: in, records: convert, lock: l}).session
+		guard := &roleGuard{bridge: b, flow: f}
+		if in.Stream == "" {
+			guard.session = (&subjectImport{flow: f, bridge: b, in: in, records: convert, lock: l}).session
+			guard.outlastsFence = in.Consumer == "" // in a named queue group, it would take messages from the new primary
+		} else {
+			guard.session = (&streamImport{flow: f, bridge: b, in: in, records: convert, lock: l}).session
 		}
-		b.flows, sessions = append(b.flows, f), append(sessions, session)
+		b.flows, guards = append(b.flows, f), append(guards, guard)
 	}
 	for i := range b.config.Export {
 		out := &b.config.Export[i]
@@ -76,10 +79,10 @@ func Start(o Options) (*Bridge, error) {
 		}
 		e := &export{flow: f, bridge: b, out: out, subject: subject, lock: newLock(b, o.Standalone, b.config.GroupName(out)), outcomes: map[string]error{}}
 		e.idTag = idTag(out, b.config.Export[:i])
-		b.flows, sessions = append(b.flows, f), append(sessions, e.session)
+		b.flows, guards = append(b.flows, f), append(guards, &roleGuard{bridge: b, flow: f, session: e.session})
 	}
 	for i, f := range b.flows {
-		b.wg.Go(func() { f.run(ctx, sessions[i]) })
+		b.wg.Go(func() { f.run(ctx, guards[i].run) })
 	}
 	b.wg.Go(func() { b.measure(ctx) })
 	return b, nil

@@ -20,6 +20,7 @@
 // works in sessions (plugins/bridge/nats/flow.go), which end with the first failure. In a cluster, a session is the
 // only member of a consumer group, so one broker at a time runs it (lock.go). After a refusal, an export publishes the
 // records in doubt one at a time (refusal.go). Messages that can never be copied go to deadletter.go.
+// Imports and exports run only in a primary cluster, while the tasks of mirrors run in any role (inactive.go).
 //
 // # The position of an import
 //

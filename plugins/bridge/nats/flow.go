@@ -38,6 +38,9 @@ type flow struct {
 
 	stalled                     int   // guarded by mu; seconds without progress while messages wait
 	sampledProgress, sampledLag int64 // guarded by mu
+
+	inactive      string    // guarded by mu; why the cluster runs no bridges, which then hides state
+	inactiveSince time.Time // guarded by mu
 }
 
 func newFlow(direction, from, to string, log *slog.Logger) *flow {
@@ -57,7 +60,7 @@ func (f *flow) run(ctx context.Context, session func(context.Context) error) {
 			f.change(bridge.StateStopped)
 			return
 		}
-		if errors.Is(err, errStandby) || errors.Is(err, errChanged) {
+		if errors.Is(err, errStandby) || errors.Is(err, errChanged) || errors.Is(err, errInactive) {
 			continue
 		}
 		if time.Since(begin) > healthyAfter || f.progress() != before {
@@ -122,6 +125,25 @@ func (f *flow) standby() {
 	}
 }
 
+// setInactive records why the cluster runs no bridges, or "" if it does.
+func (f *flow) setInactive(reason string) {
+	f.mu.Lock()
+	isNew := f.inactive != reason
+	if isNew {
+		f.inactive, f.inactiveSince, f.stalled = reason, time.Now(), 0
+	}
+	f.mu.Unlock()
+	if isNew && reason != "" {
+		f.log.Info("bridge stands by", "reason", reason)
+	}
+}
+
+func (f *flow) isInactive() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.inactive != ""
+}
+
 // change sets the state and reports whether it was another one.
 func (f *flow) change(state string) bool {
 	f.mu.Lock()
@@ -163,6 +185,9 @@ func (f *flow) status() bridge.Flow {
 	if st.State == bridge.StateRunning && f.stalled >= stallSeconds {
 		st.State, st.Since, st.ErrorAt = bridge.StateWaiting, new(time.Now().Add(-time.Duration(f.stalled)*time.Second)), new(time.Now())
 		st.Error = fmt.Sprintf("nothing was copied for %ds, although %d messages wait", f.stalled, st.Lag)
+	}
+	if f.inactive != "" {
+		st.State, st.Since, st.Error, st.ErrorAt = bridge.StateStandby, new(f.inactiveSince), f.inactive, nil
 	}
 	st.Rate = float64(f.samples[0]-f.samples[rateSeconds]) / rateSeconds
 	return st

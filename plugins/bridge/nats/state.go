@@ -29,12 +29,17 @@ func (b *Bridge) openStates(ctx context.Context, c *trunkline.Client, identity .
 	sum := sha256.Sum256([]byte(strings.Join(identity, "\n")))
 	s := &states{client: c, name: fmt.Sprintf("%s-%x", b.config.Name, sum[:8])}
 	list, err := s.restored(ctx)
-	if errors.Is(err, trunkline.ErrNotSupported) || errors.Is(err, errcode.Of(errcode.BadArgs)) {
+	if lacksStates(err) {
 		return s, nil, nil
 	}
 	s.offered = true
 	s.digests = list.Digests
 	return s, list.Topics, err
+}
+
+// lacksStates reports whether an error of restored comes from a server below level 7.
+func lacksStates(err error) bool {
+	return errors.Is(err, trunkline.ErrNotSupported) || errors.Is(err, errcode.Of(errcode.BadArgs))
 }
 
 func (s *states) restored(ctx context.Context) (bridging.Restored, error) {

@@ -40,12 +40,14 @@ type subjectSession struct {
 	*subjectImport
 	producer   *trunkline.Producer
 	subscribed atomic.Bool
+	handling   atomic.Bool   // the subscription's goroutine has a message, which the subscription still counts as pending
 	opened     chan struct{} // closed when targets is set, or the session has given up its messages
 	unlock     chan struct{} // one slot; the lock is lost, or another process should get it
 	oversize   chan *source  // messages that the server has refused, because a limit was lowered during the session
-	inFlight   atomic.Int64  // messages that have left the subscription and have no outcome
-	waiting    int           // messages in the subscription at the last look
-	overflown  int           // messages that the subscription had dropped at the last look
+	refused    refusals
+	inFlight   atomic.Int64 // messages that have left the subscription and have no outcome
+	waiting    int          // messages in the subscription at the last look
+	overflown  int          // messages that the subscription had dropped at the last look
 
 	mu      iolock.Mutex // held while a message is handled
 	targets *targets     // guarded by mu once opened is closed
@@ -67,6 +69,7 @@ func (in *subjectImport) session(parent context.Context) error {
 		oversize: make(chan *source, oversizeMax), dead: in.bridge.deadLetters(in.flow, client),
 	}
 	s.opened = make(chan struct{})
+	s.refused.added = make(chan struct{}, 1)
 	if s.producer, err = client.NewProducer(); err != nil {
 		return err
 	}
@@ -82,7 +85,7 @@ func (in *subjectImport) session(parent context.Context) error {
 	copying, stop := context.WithCancel(context.WithoutCancel(ctx)) // messages that have arrived are copied after the end of ctx
 	var workers sync.WaitGroup
 	workers.Go(func() { s.open(copying, client) })
-	workers.Go(func() { s.resubmit(copying) })
+	workers.Go(func() { s.resubmit(copying, client) })
 	defer workers.Wait()
 	defer stop()
 	sub, err := nc.QueueSubscribe(in.in.Subject, in.bridge.config.ConsumerName(in.in, server), func(m *natsgo.Msg) { s.message(copying, m) })
@@ -207,16 +210,21 @@ func (s *subjectSession) message(ctx context.Context, m *natsgo.Msg) {
 		return
 	}
 	s.inFlight.Add(1)
+	s.handling.Store(true)
+	defer s.handling.Store(false)
 	s.copy(ctx, in)
 }
 
-// resubmit compares oversize messages with the present limits, and so makes them dead letters, until ctx ends.
-func (s *subjectSession) resubmit(ctx context.Context) {
+// resubmit compares oversize messages with the present limits, and so makes them dead letters. It also repeats the
+// messages that a fence has refused. It works until ctx ends.
+func (s *subjectSession) resubmit(ctx context.Context, client *trunkline.Client) {
 	for {
 		select {
 		case m := <-s.oversize:
 			m.again = true
 			s.copy(ctx, m)
+		case <-s.refused.added:
+			s.outlastFence(ctx, client)
 		case <-ctx.Done():
 			return
 		}
@@ -228,6 +236,10 @@ func (s *subjectSession) copy(ctx context.Context, in *source) {
 	<-s.opened
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.copyLocked(ctx, in)
+}
+
+func (s *subjectSession) copyLocked(ctx context.Context, in *source) {
 	if in.again {
 		clear(s.targets.known)
 	}
@@ -277,6 +289,10 @@ func (s *subjectSession) submit(ctx context.Context, m *source) error {
 
 // handleFailure handles the failure of a message in flight. It does not block.
 func (s *subjectSession) handleFailure(m *source, err error) {
+	if errors.Is(err, trunkline.ErrMirrored) {
+		s.refused.add(m)
+		return
+	}
 	if errors.Is(err, trunkline.ErrTooLarge) && !m.again {
 		select {
 		case s.oversize <- m:
@@ -331,11 +347,14 @@ func (s *subjectSession) end(sub *natsgo.Subscription, stop func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	s.drain(ctx, sub)
+	if s.handling.Load() && s.waiting > 0 { // copy counts that message
+		s.waiting--
+	}
 	s.flow.dropped.Add(int64(s.waiting))
 	_ = sub.Unsubscribe() // the connection is closed next
 	stop()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_ = s.producer.Close(ctx) // the outcome of each record is reported
-	s.flow.dropped.Add(int64(len(s.oversize)))
+	s.flow.dropped.Add(int64(len(s.oversize) + len(s.refused.take())))
 }

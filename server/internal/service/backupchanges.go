@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -213,12 +214,21 @@ func (f *changeFeed) collectUsers(into *backup.Changes) {
 func (s *Service) describeForStandby() backup.Cluster {
 	b := s.opt.Broker
 	links := b.Links().Current()
-	lacksLink := func(m bridge.Mirror) bool { return m.CopiesCluster() && links.Links[m.Name].Role == "" }
 	return backup.Cluster{
 		ID: s.ClusterID(), Generation: links.Generation, Brokers: s.Addresses(true), Links: links.Links,
-		IsUndecided: slices.ContainsFunc(s.configuredMirrors(), lacksLink), HasTopics: b.Topics().HasAny(),
+		IsUndecided: s.undecidedMirror(links.Links) != "", HasTopics: b.Topics().HasAny(),
 		HasUsers: !b.Users().Current().IsEmpty(), NowMilli: time.Now().UnixMilli(),
 	}
+}
+
+// undecidedMirror returns a configured mirror of a whole cluster that has no role yet, or "".
+func (s *Service) undecidedMirror(links switchover.Links) string {
+	for _, m := range s.configuredMirrors() {
+		if m.CopiesCluster() && links[m.Name].Role == "" {
+			return m.Name
+		}
+	}
+	return ""
 }
 
 func (s *Service) configuredMirrors() []bridge.Mirror {

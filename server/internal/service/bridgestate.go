@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -36,7 +37,10 @@ func (a bridgeAdmin) flowState(ctx context.Context, r request.FlowState) (bridgi
 	if fault != nil {
 		return bridging.State{}, fault
 	}
-	state := bridging.State{TopicID: t.Meta.ID, Clusters: t.Meta.Bridging.Clusters, Schedules: t.Set.Stream.Config.Schedules, Mirror: t.Set.Mirror}
+	state := bridging.State{TopicID: t.Meta.ID, Clusters: t.Meta.Bridging.Clusters, Schedules: t.Set.Stream.Config.Schedules}
+	if !t.Set.IsFenced {
+		state.Mirror = t.Set.Mirror
+	}
 	state.Flow, _ = t.Meta.Bridging.Find(a.flowOwner(), r.Name)
 	if state.Import == nil {
 		return state, nil
@@ -86,6 +90,9 @@ func (a bridgeAdmin) storeFlow(ctx context.Context, r request.StoreFlow) (bridgi
 // restoredTopics returns the topics that an import of the client's user has to complete after a restore.
 func (a bridgeAdmin) restoredTopics(_ context.Context, r request.RestoredTopics) (bridging.Restored, *errcode.Error) {
 	list := bridging.Restored{Topics: []string{}, Digests: a.broker.Levels().Check(broker.Level8, "") == nil}
+	hasTopics := a.broker.Topics().HasAny() // first, because a mirror stores its role before it creates a copy
+	links := a.broker.Links().Current().Links
+	list.Inactive, list.IsFenced = whyBridgesWait(links, a.svc.undecidedMirror(links), hasTopics)
 	owner := a.flowOwner()
 	for _, t := range a.broker.Topics().All() {
 		f, _ := t.Meta.Bridging.Find(owner, r.Name)
@@ -94,6 +101,21 @@ func (a bridgeAdmin) restoredTopics(_ context.Context, r request.RestoredTopics)
 		}
 	}
 	return list, a.broker.Levels().Check(broker.Level7, broker.BridgeState)
+}
+
+// whyBridgesWait returns bridging.Restored.Inactive and IsFenced. A cluster with topics keeps its bridges while its role is
+// undecided, because a primary gets its mirror before the standby exists. In an empty cluster, a bridge would create a
+// topic, and so keep the cluster from becoming the standby.
+func whyBridgesWait(links switchover.Links, undecided string, hasTopics bool) (reason string, isFenced bool) {
+	switch mirror, l := links.Inactive(); {
+	case l.Role == switchover.Fenced:
+		return "bridges are inactive, because a switchover of mirror " + mirror + " has fenced this cluster", true
+	case mirror != "":
+		return "bridges are inactive until this cluster is promoted, because it is the standby of mirror " + mirror, false
+	case undecided != "" && !hasTopics:
+		return "bridges are inactive, because this cluster has no topics, and may become the standby of mirror " + undecided, false
+	}
+	return "", false
 }
 
 // checkImport refuses the producer id of another user's import. With it, a client could move that import's position.

@@ -10,7 +10,8 @@ import (
 func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callActivity, call.NoArgs{}, `{"name":"survey","topic":"","survey":{"about":"activity"}}`)
 	calltest.Command(t, callConnections, call.NoArgs{}, `{"name":"survey","topic":"","survey":{"about":"connections"}}`)
-	calltest.Command(t, callMirrors, call.NoArgs{}, `{"name":"survey","topic":"","survey":{"about":"mirrors"}}`)
+	calltest.Command(t, callMirrors, mirrorArgs{}, `{"name":"survey","topic":"","survey":{"about":"mirrors"}}`)
+	calltest.Command(t, callMirrors, mirrorArgs{"m"}, `{"name":"survey","topic":"","survey":{"about":"mirrors","promoted":"m"}}`)
 	calltest.Command(t, callHistory, historyArgs{}, `{"name":"survey","topic":"","survey":{"about":"history"}}`)
 	calltest.Command(t, callHistory, historyArgs{"s"}, `{"name":"survey","topic":"","survey":{"about":"history","series":"s"}}`)
 
