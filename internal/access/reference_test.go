@@ -14,3 +14,16 @@ func TestReferenceEndsWithItsUser(t *testing.T) {
 		}
 	}
 }
+
+func TestTranslateKeepsCopiedAndLocalUsersApart(t *testing.T) {
+	for reference, want := range map[string]string{
+		"": "", Local: Local, Everybody: Everybody, "app (removed)": "app (removed)", "app#2": "app#2",
+		"app":   "app#a", // a user of cluster a without an id
+		"app#b": "app",   // its copy of such a user of cluster b
+	} {
+		got := Translate(reference, "a", "b")
+		if back := Translate(got, "b", "a"); got != want || back != reference {
+			t.Errorf("%q is %q, and on the way back %q, want %q", reference, got, back, want)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
@@ -26,6 +27,9 @@ func TestParseAdminReturnsTypedRequests(t *testing.T) {
 		"GROUP SEEK g from=h dry_run=true":     request.Seek{Name: "g", From: "h", DryRun: true},
 		"PLUGIN RELOAD Storage/filelog":        request.ReloadPlugin{Plugin: request.Plugin{Kind: "storage", Name: "filelog"}, Broker: request.AnyBroker},
 		"PLUGIN INFO storage/filelog broker=2": request.PluginInfo{Plugin: request.Plugin{Kind: "storage", Name: "filelog"}, Broker: 2},
+		"MIRROR SWITCH m":                      request.Switch{Name: "m"},
+		"MIRROR SWITCH m fence 3":              request.Switch{Name: "m", Step: switchover.Step{Action: switchover.Fence, Term: 3}},
+		"MIRROR RESUME m":                      request.ResumeMirror{Name: "m"},
 		"PLUGIN LIST broker=0":                 request.ListPlugins{Broker: 0},
 	} {
 		if got, err := parse(text); err != nil || !reflect.DeepEqual(got, want) {
@@ -52,6 +56,11 @@ func TestParseAdminRefusesBadArguments(t *testing.T) {
 		"GROUP REDRIVE g now":                    errcode.BadArgs,
 		"MIRROR PROMOTE":                         errcode.BadArgs,
 		"MIRROR PROMOTE old waited=-1s":          errcode.BadArgs,
+		"MIRROR SWITCH":                          errcode.BadArgs,
+		"MIRROR SWITCH m fence":                  errcode.BadArgs,
+		"MIRROR SWITCH m fence -1":               errcode.BadArgs,
+		"MIRROR SWITCH m force 1":                errcode.BadArgs,
+		"MIRROR RESUME":                          errcode.BadArgs,
 		"BRIDGE RELOAD":                          errcode.BadArgs,
 	} {
 		_, err := parse(text)

@@ -35,7 +35,15 @@ func TestCallsKeepTheirReleasedJSON(t *testing.T) {
 	calltest.Command(t, callLinks.remote, target{1}, `{"name":"groups","topic":"","groups":{"kind":"links","home":1}}`)
 	calltest.Command(t, callFollow.remote, followArgs{target{1}, mirroring.Groups{Stream: "S"}},
 		`{"name":"groups","topic":"","groups":{"kind":"follow","home":1,"follow":{"stream":"S","groups":null}}}`)
+	calltest.Command(t, callFenced.remote, target{1}, `{"name":"groups","topic":"","groups":{"kind":"fenced","home":1}}`)
+	calltest.Command(t, callChanged.remote, changedArgs{target{1}, 7, coordinator.Cursor{Stamp: 2, Removals: 3}, true},
+		`{"name":"groups","topic":"","groups":{"kind":"changed","home":1,"term":7,"after":{"stamp":2,"removals":3},"confirms":true}}`)
+	calltest.Command(t, callReplace.remote, replaceArgs{target{1}, mirroring.Replacement{}},
+		`{"name":"groups","topic":"","groups":{"kind":"replace","home":1,"replace":`+calltest.JSON(mirroring.Replacement{})+`}}`)
 
+	calltest.Result(t, callChanged.remote, changedReply{7, coordinator.Changed{Names: []string{}, IsCut: true}},
+		`{"term":7,"cursor":{},"names":[],"more":true}`)
+	calltest.Result(t, callChanged.remote, changedReply{Term: 7}, `{"term":7,"cursor":{},"names":null}`)
 	calltest.Result(t, callList.remote, listReply{Term: 7, Groups: []answer.Group{{}}}, `{"term":7,"groups":`+calltest.JSON([]answer.Group{{}})+`}`)
 	calltest.Result(t, callRestore.remote, restoreReply{Term: 7, Restored: []answer.RestoredGroup{{}}},
 		`{"term":7,"restored":`+calltest.JSON([]answer.RestoredGroup{{}})+`}`)
