@@ -23,7 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-var mirrorMiB = flag.Int("backlog", 1024, "MiB of values in each backlog of BenchmarkMirror")
+var mirrorMiB = flag.Int("backlog", 1024, "MiB of values in each backlog of BenchmarkMirror and BenchmarkStandby")
 
 const (
 	mirrorValueBytes = 1 << 10
@@ -73,10 +73,14 @@ func BenchmarkMirror(b *testing.B) {
 	})
 }
 
-// fillBacklog writes batches of 16 KiB without compression, like Kafka's producer with its defaults.
 func fillBacklog(tb testing.TB, k *kafkaServers, topic string, partitions int) kafkaBacklog {
-	log := kafkaBacklog{k.kafkaAddress(), topic, int64(*mirrorMiB) << 20 / mirrorValueBytes}
 	k.create(tb, topic, partitions)
+	return fillKafkaTopic(tb, k.kafkaAddress(), topic)
+}
+
+// fillKafkaTopic writes batches of 16 KiB without compression, like Kafka's producer with its defaults.
+func fillKafkaTopic(tb testing.TB, source, topic string) kafkaBacklog {
+	log := kafkaBacklog{source, topic, int64(*mirrorMiB) << 20 / mirrorValueBytes}
 	client, err := kgo.NewClient(kgo.SeedBrokers(log.source), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(16<<10), kgo.MaxBufferedRecords(100_000), kgo.UnknownTopicRetries(-1))
 	must(tb, err)
@@ -100,7 +104,12 @@ func settingsFile(tb testing.TB, lines ...string) string {
 
 // mirror copies the backlog to a new server. It returns MiB per second, and the peak memory of the mirror in MiB.
 func (log kafkaBacklog) mirror(tb testing.TB) (rate, peak float64) {
-	s := harness.Start(tb, "-c", settingsFile(tb, fmt.Sprintf("mirrors: [{name: old, kafka: %q, topics: [%s]}]", log.source, log.topic)))
+	return log.mirrorFrom(tb, "kafka", log.source)
+}
+
+// mirrorFrom works like mirror, with the option that names the source.
+func (log kafkaBacklog) mirrorFrom(tb testing.TB, option, source string) (rate, peak float64) {
+	s := harness.Start(tb, "-c", settingsFile(tb, fmt.Sprintf("mirrors: [{name: old, %s: %q, topics: [%s]}]", option, source, log.topic)))
 	client, err := trunkline.Dial(tb.Context(), s.Client)
 	must(tb, err)
 	rate = log.awaitCopy(tb, client, log.topic)
