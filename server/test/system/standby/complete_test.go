@@ -84,7 +84,7 @@ func TestTopicThatAnUpdateMakesAStreamStaysWithOneMirror(t *testing.T) {
 		scenario.Must(t, err)
 		scenario.Publish(t, js, "shop.a", "x")
 	}
-	p.configure(configOf(t, "standby.md"))
+	p.configure(twoMirrors)
 	p.awaitEnds("[0]")
 	update(0)
 	p.await("its stream configuration is not copied")

@@ -163,18 +163,3 @@ func TestMirrorWithTopicsCopiesOnlyTheirGroups(t *testing.T) {
 	p.run("! trunkline group info of-b; ! trunkline topic info b; ! trunkline mirror switchover primary", "selects topics or groups")
 	p.run("trunkline mirror promote primary; trunkline group seek of-a a/0@2; trunkline pub a 4", "a/0@3")
 }
-
-func TestChangeFromKafkasProtocolKeepsTheCopiesOfTopics(t *testing.T) {
-	p := start(t)
-	p.atPrimary("seq 5 | trunkline pub t --lines; trunkline group create g; trunkline group seek g t/0@2")
-	p.mirror()
-	p.awaitOffset("g", 2)
-	p.eventually("trunkline doctor || true", "option trunkline")
-	before := p.idOf("t", "$STANDBY")
-	p.configure(`mirrors: [{name: old, trunkline: "primary.example.com:8765"}]`)
-	p.atPrimary("trunkline pub t 6; trunkline group seek g t/0@4")
-	p.awaitOffset("g", 4)
-	p.awaitSameRecords("t")
-	p.eventually("! trunkline group seek g t/0@4", "read-only")
-	p.run("trunkline topic info t --json", strings.TrimSpace(before))
-}

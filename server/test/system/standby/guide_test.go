@@ -2,7 +2,6 @@ package standby
 
 import (
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -12,10 +11,19 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
-func configOf(t *testing.T, page string) string {
-	blocks := manual.Blocks(t, guides+page)
-	return blocks[slices.IndexFunc(blocks, func(b manual.Block) bool { return b.Kind == "yaml" })].Text
+// twoMirrors is the configuration of a standby of version 0.5.0.
+const twoMirrors = `mirrors: [{name: topics, kafka: "primary.example.com:9092"}, {name: streams, nats: "nats://primary.example.com:8765"}]`
+
+func configsOf(t *testing.T, page string) (all []string) {
+	for _, b := range manual.Blocks(t, guides+page) {
+		if b.Kind == "yaml" {
+			all = append(all, b.Text)
+		}
+	}
+	return all
 }
+
+func configOf(t *testing.T, page string) string { return configsOf(t, page)[0] }
 
 // follow runs the commands in a section of the guide, and returns their output.
 func (p *pair) follow(heading string) (out string) {
@@ -31,16 +39,24 @@ func (p *pair) follow(heading string) (out string) {
 	return out
 }
 
+// fillForGuide gives the primary a stream, a topic and a group.
+func (p *pair) fillForGuide() {
+	js, _ := scenario.CreateStream(p.t, p.primary, jetstream.StreamConfig{Name: "EVENTS", Subjects: []string{"events.*"}})
+	scenario.Publish(p.t, js, "events.a", "one", "two")
+	p.atPrimary("seq 5 | trunkline pub orders --lines; trunkline group create g; trunkline group seek g orders/0@3")
+}
+
 func startByGuide(t *testing.T) *pair {
 	p := start(t)
-	js, _ := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "EVENTS", Subjects: []string{"events.*"}})
-	scenario.Publish(t, js, "events.a", "one", "two")
-	p.atPrimary("seq 5 | trunkline pub orders --lines; trunkline group create g; trunkline group seek g orders/0@3")
-	p.writeConfig(configOf(t, "standby.md"))
+	p.fillForGuide()
+	configs := configsOf(t, "standby.md")
+	p.writeConfig(configs[0])
 	p.follow("Set up the standby")
-	p.configure(configOf(t, "standby.md"))
+	p.configurePrimary(configs[1])
+	p.configure(configs[0])
 	p.awaitOffset("g", 3)
 	p.awaitEnds("[2]")
+	p.await(`"peer_role":"primary"`)
 	p.follow("Check the result")
 	return p
 }
@@ -51,7 +67,8 @@ func TestPlannedSwitchByTheGuideLosesNothing(t *testing.T) {
 	p.follow("Switch over as planned")
 	p.follow("Switch over as planned")
 	p.run("trunkline pub orders 7; trunkline pub events.a three", "orders/0@6", "EVENTS/0@2")
-	if got := p.run("trunkline sub orders --group g --exit"); got != "5\n6\n7\n" {
+	p.follow("Go back")
+	if got := p.atPrimary("trunkline sub orders --group g --exit"); got != "5\n6\n7\n" {
 		t.Errorf("the group reads %q", got)
 	}
 }
@@ -59,17 +76,53 @@ func TestPlannedSwitchByTheGuideLosesNothing(t *testing.T) {
 func TestFailoverByTheGuideReportsMissingData(t *testing.T) {
 	p := startByGuide(t)
 	p.primary.Kill()
-	p.run("! trunkline mirror promote topics --wait 1s")
+	p.run("! trunkline mirror promote primary --wait 1s")
 	p.run("! trunkline pub orders early", "read-only")
 	if out := p.follow("Fail over after a disaster"); !strings.Contains(out, "offsets [5] on may be missing") {
 		t.Error(out)
 	}
 	p.run("trunkline pub orders new", "orders/0@5")
 	p.primary.Restart()
+	p.follow("Bring the former primary back")
+	p.eventually("trunkline get orders/0@5 -s $PRIMARY", "new")
+}
+
+func TestStandbyWithTwoMirrorsIsPromotedWithoutALoss(t *testing.T) {
+	p := start(t)
+	p.fillForGuide()
+	p.configure(twoMirrors)
+	p.awaitOffset("g", 3)
+	p.awaitEnds("[2]")
+	p.atPrimary("trunkline pub orders 6; trunkline group seek g orders/0@4")
+	p.run("trunkline mirror promote topics; trunkline mirror promote streams")
+	p.run("trunkline pub orders 7; trunkline pub events.a three", "orders/0@6", "EVENTS/0@2")
+	p.awaitOffset("g", 4)
 	p.atPrimary("trunkline pub orders stranded")
 	p.await(`"grown":1`)
-	p.follow("Go back")
-	p.run("trunkline get orders/0@5", "new")
+}
+
+func TestChangeFromTwoMirrorsCopiesOnlyTheStreamsAgain(t *testing.T) {
+	p := start(t)
+	p.fillForGuide()
+	_, stream := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "JOBS"})
+	scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "d"})
+	p.configure(twoMirrors)
+	p.awaitOffset("g", 3)
+	p.awaitEnds("[2]")
+	p.eventually("trunkline group info JOBS:d; trunkline doctor || true", "option trunkline")
+	id := p.idOf("orders", "$STANDBY")
+	p.configure(`mirrors: [{name: topics, trunkline: "primary.example.com:8765"}]`)
+	p.eventually("trunkline mirror info topics", "refused")
+	p.run("trunkline topic rm EVENTS --yes; trunkline topic rm JOBS --yes")
+	p.configurePrimary(configsOf(t, "standby.md")[1])
+	p.atPrimary("trunkline pub orders 6; trunkline group seek g orders/0@4")
+	p.awaitSameRecords("EVENTS")
+	p.await(`"peer_role":"primary"`)
+	p.run("trunkline mirror switchover topics; trunkline pub orders 7; trunkline group info JOBS:d", "orders/0@6")
+	p.awaitOffset("g", 4)
+	if got := p.idOf("orders", "$STANDBY"); got != id {
+		t.Errorf("the copy has %s, and had %s", got, id)
+	}
 }
 
 func TestCheckListsItemsThatCannotBeCopied(t *testing.T) {

@@ -78,7 +78,8 @@ func TestSwitchoverNeedsTheWayBackAndAllTopics(t *testing.T) {
 
 func TestReturningPrimaryReportsItsDifferencesAndFollowsOnlyEqualLogs(t *testing.T) {
 	p := start(t)
-	p.atPrimary("trunkline topic create t --set partitions=2; trunkline pub t/0 1; trunkline pub t/1 1; trunkline pub same 1; seq 2 | trunkline pub cut --lines")
+	p.atPrimary("trunkline topic create t --set partitions=2; trunkline pub t/0 1; trunkline pub t/1 1")
+	p.atPrimary("trunkline pub same 1; seq 2 | trunkline pub cut --lines")
 	p.link()
 	p.primary.Kill()
 	p.run("trunkline mirror promote primary --force", "accepts writes until it is fenced")
