@@ -73,7 +73,7 @@
 //     token of its owner; not while a recovery is unconfirmed
 //   - the logs of an unfinished creation or growth (create.go, provision.go, grow.go): the topic's state in the
 //     metadata, in which they never took a record
-//   - a copied group or user (mirror/trunklinedeletion.go): the source's record of its deletion
+//   - a copied group or user (mirror/trunklinestate.go): the source's record of its deletion
 //   - a log of __groups (trunkline group restore): the operator's command
 //
 // # Lock order

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -26,7 +27,7 @@ func TestListTopicsKeepsOnlyResultsThatAreStillValid(t *testing.T) {
 		server.copies = []mirroring.Copy{{Name: "t", ID: row.id}}
 		from := &fakeSource{topics: map[string]*sourceTopic{"t": {logs: []sourceLog{{end: row.end}}}}}
 		r := runner{config: new(bridge.Mirror), source: from, target: l.topic.target, topics: []*topic{l.topic}}
-		expectEffect(t, r.listTopics(t.Context()), proceeds)
+		expectEffect(t, r.listTopics(t.Context(), time.Now()), proceeds)
 		expect(t, "verified", len(r.readyLogs()) == 1, row.isVerified)
 		expect(t, "still", r.topics[0].isStill(), row.isStill)
 	})

@@ -154,7 +154,8 @@ func followRemovals(ctx context.Context, l *copiedLog) error {
 	}
 	start := min(p.goal.Start, l.end)
 	if len(removed) > 0 || start > l.trimmed {
-		if err := l.topic.target.step(ctx, mirroring.StepRemove, mirroring.Removal{Place: l.place(), Start: start, Removed: backup.Ranges(removed)}, nil); err != nil {
+		removal := mirroring.Removal{Place: l.place(), Start: start, Removed: backup.Ranges(removed)}
+		if err := l.topic.target.step(ctx, mirroring.StepRemove, removal, nil); err != nil {
 			return err
 		}
 	}

@@ -110,7 +110,7 @@ func (s *trunklineSource) lacksUsers() bool {
 	return s.source.Cluster.HasUsers && !s.own.Cluster.HasUsers
 }
 
-// nextLink returns false while the roles of the two clusters cannot be told apart.
+// nextLink returns false while it is unclear which cluster is the primary.
 func (s *trunklineSource) nextLink() (next switchover.Link, isDecided bool) {
 	found := &s.source.Cluster
 	next = s.link

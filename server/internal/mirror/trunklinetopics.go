@@ -90,7 +90,7 @@ func (s *trunklineSource) describeTopic(t *viewedTopic) *sourceTopic {
 		d.err = errRestoring
 		return d
 	case err != nil:
-		d.err = fmt.Errorf("%w; upgrade the standby before its primary", err)
+		d.err = fmt.Errorf("%w; upgrade this cluster", err)
 		return d
 	}
 	d.settings = setting.Defaults()
@@ -164,8 +164,7 @@ func (from *trunklineTopic) details() *backup.Topic {
 		l := from.log(id)
 		d.Logs = append(d.Logs, backup.Log{TTLsFrom: l.TTLsFrom, Transactions: l.Transactions})
 	}
-	isEither := func(cluster string) bool { return cluster == s.own.Cluster.ID || cluster == s.source.Cluster.ID }
-	d.Bridging.Clusters = append(slices.DeleteFunc(slices.Clone(from.Bridging.Clusters), isEither), s.source.Cluster.ID)
+	d.Bridging.Clusters = slices.DeleteFunc(slices.Clone(from.Bridging.Clusters), func(cluster string) bool { return cluster == s.own.Cluster.ID })
 	for _, f := range from.Bridging.Flows {
 		f.Owner = s.translate(f.Owner)
 		if f.Export != nil { // the copy has another id, and so has each message

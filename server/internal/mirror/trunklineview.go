@@ -117,7 +117,7 @@ func (v *view) setUsers(texts []json.RawMessage) error {
 		decoder := json.NewDecoder(bytes.NewReader(text))
 		decoder.DisallowUnknownFields() // such a field may restrict the user
 		if err := decoder.Decode(&all[i]); err != nil {
-			return fmt.Errorf("a user cannot be read: %w; upgrade the standby before its primary", err)
+			return fmt.Errorf("a user cannot be read: %w; upgrade this cluster", err)
 		}
 	}
 	v.users = access.NewSet(all...)

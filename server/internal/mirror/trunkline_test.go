@@ -1,0 +1,288 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/restorelog"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// viewedLog returns the topic t with one log.
+func viewedLog(l backup.ChangedLog) *viewedTopic {
+	t := &viewedTopic{logs: map[partition.ID]*backup.ChangedLog{0: &l}}
+	t.Topic = backup.Topic{Name: "t", ID: "id", Plan: partition.Plan{Partitions: 1}}
+	return t
+}
+
+func logOf(start, end record.Offset, removed ...record.Offset) backup.ChangedLog {
+	l := backup.ChangedLog{Log: backup.Log{Start: start, End: end}, Stable: end}
+	for _, off := range removed {
+		l.Removed = append(l.Removed, backup.Ranges{{From: off, To: off + 1}}...)
+	}
+	return l
+}
+
+// newStandby returns the source of a standby, and the only log of its copy, which ends at end.
+func newStandby(found backup.ChangedLog, end record.Offset) (*trunklineSource, *copiedLog, *fakeServer) {
+	l, server := newCopy(sourceLog{}, end)
+	s := newTrunklineSource(&bridge.Mirror{Name: "m", Trunkline: "source:1"}, nil, nil)
+	s.target = l.topic.target
+	s.link.Role = switchover.Standby
+	s.own.Cluster.ID = "own"
+	s.source.Cluster.ID = "source"
+	s.source.topics = map[string]*viewedTopic{"id": viewedLog(found)}
+	l.topic.source = s.describeTopic(s.source.topics["id"])
+	return s, l, server
+}
+
+func TestViewAddsUpChanges(t *testing.T) {
+	topic := []backup.ChangedTopic{{Topic: backup.Topic{Name: "t", ID: "id"}}}
+	group := []backup.ChangedGroup{{Group: backup.Group{Name: "g"}}}
+	first := backup.Changes{IsFull: true, Topics: topic, Groups: group, Logs: []backup.ChangedLog{{TopicID: "id", Stable: 5}}}
+	first.Users = []json.RawMessage{[]byte(`{"name":"u"}`)}
+	type row struct {
+		next backup.Changes
+		want string
+	}
+	runRows(t, map[string]row{
+		"nothing":           {backup.Changes{}, "1 groups, 1 users, log 5 "},
+		"a changed topic":   {backup.Changes{Topics: topic}, "1 groups, 1 users, log 5 "},
+		"an offline log":    {backup.Changes{Logs: []backup.ChangedLog{{TopicID: "id", Error: "offline"}}}, "1 groups, 1 users, log 5 offline"},
+		"deletions":         {backup.Changes{GoneTopics: []string{"id"}, GoneGroups: []string{"g"}, Users: []json.RawMessage{}}, "0 groups, 0 users"},
+		"a recreated group": {backup.Changes{GoneGroups: []string{"g"}, Groups: group}, "1 groups, 1 users, log 5 "},
+		"a full result":     {backup.Changes{IsFull: true}, "0 groups, 0 users"},
+		"a newer user":      {backup.Changes{Users: []json.RawMessage{[]byte(`{"name":"u","expires":1}`)}}, "an error"},
+	}, func(t *testing.T, r row) {
+		var v view
+		expect(t, "the first result", v.apply(first), nil)
+		err := v.apply(r.next)
+		got := fmt.Sprintf("%d groups, %d users", len(v.groups), len(v.users.Users()))
+		if found := v.topics["id"]; found != nil {
+			got += fmt.Sprintf(", log %d %s", found.log(0).Stable, found.log(0).Error)
+		}
+		if err != nil {
+			got = "an error"
+		}
+		expect(t, "the view", got, r.want)
+	})
+}
+
+func TestFormerPrimaryKeepsOnlyLogsThatContinue(t *testing.T) {
+	cut := func(l backup.ChangedLog, epoch record.Epoch, end record.Offset) backup.ChangedLog {
+		l.Truncations = answer.Truncations{{Epoch: epoch, End: end}}
+		return l
+	}
+	type row struct {
+		own, source backup.ChangedLog
+		isUnrelated bool
+		want        string // the offsets that only the former primary may have, and whether there is a further cause
+	}
+	runRows(t, map[string]row{
+		"equal":                          {logOf(0, 10), logOf(0, 10), false, ""},
+		"the new primary has grown":      {logOf(2, 10, 5), logOf(4, 20, 5, 7), false, ""},
+		"a truncation before":            {cut(logOf(0, 10), 3, 4), cut(logOf(0, 10), 7, 4), false, ""},
+		"a truncation at the handover":   {logOf(0, 10), cut(logOf(0, 20), 8, 10), false, ""},
+		"both have grown to equal ends":  {logOf(0, 12), logOf(0, 12), false, "10-12 false"},
+		"the former primary has regrown": {cut(logOf(0, 10), 4, 6), logOf(0, 10), false, "6-10 true"},
+		"the new primary has regrown":    {logOf(0, 10), cut(logOf(0, 10), 8, 6), false, "6-10 true"},
+		"the former primary is shorter":  {logOf(0, 8), logOf(0, 10), false, "8-8 true"},
+		"a trim":                         {logOf(3, 10), logOf(0, 10), false, "10-10 true"},
+		"a removal":                      {logOf(0, 10, 5), logOf(0, 10), false, "10-10 true"},
+		"removals that a trim covers":    {logOf(0, 10, 5), logOf(6, 10), false, ""},
+		"further records were trimmed":   {logOf(12, 12), logOf(12, 20), false, "12-12 true"},
+		"another topic":                  {logOf(0, 10), logOf(0, 10), true, "0-10 true"},
+		"another topic, which is empty":  {logOf(0, 0), logOf(0, 10), true, ""},
+	}, func(t *testing.T, r row) {
+		c := &comparison{own: viewedLog(r.own), source: viewedLog(r.source)}
+		c.source.Copy.Handover = &backup.Handover{Source: "own", Ends: offsets{10}, Epochs: []int32{7}, SourceEpochs: []int32{3}}
+		if r.isUnrelated {
+			c.source.Copy.Handover.Source = "other"
+		}
+		c.handover = chooseHandover(c, "own", "source")
+		c.differences = []answer.PartitionDifference{c.compareLog(0)}
+		got := ""
+		for _, d := range c.found() {
+			got = fmt.Sprintf("%d-%d %t", d.From, d.To, d.Cause != "")
+		}
+		expect(t, "the difference", got, r.want)
+	})
+}
+
+func TestLaterHandoverCountsWhicheverClusterHasIt(t *testing.T) {
+	c := &comparison{own: viewedLog(logOf(0, 20)), source: viewedLog(logOf(0, 20))}
+	c.source.Copy.Handover = &backup.Handover{Source: "own", Ends: offsets{10}, Epochs: []int32{1}, SourceEpochs: []int32{2}}
+	c.own.Copy.Handover = &backup.Handover{Source: "source", Ends: offsets{20}, Epochs: []int32{3}, SourceEpochs: []int32{4}}
+	h := chooseHandover(c, "own", "source")
+	expect(t, "the ends and the epochs", []any{h.Ends, h.Epochs, h.SourceEpochs}, "[[20] [4] [3]]")
+}
+
+func TestRemovalsWaitForTheRecordsThatHaveCausedThem(t *testing.T) {
+	s, l, server := newStandby(logOf(1, 10, 3), 5)
+	follow := func(found backup.ChangedLog, end record.Offset, want string) {
+		t.Helper()
+		s.source.topics["id"].logs[0] = &found
+		l.end = end
+		expect(t, "the error", followRemovals(t.Context(), l), nil)
+		expect(t, "the last removal", fmt.Sprint(server.start, server.removed), want)
+	}
+	follow(logOf(1, 10, 3), 5, "0 []")
+	follow(logOf(2, 20, 3, 8), 10, "1 [{3 4}]")
+	follow(logOf(2, 30, 3, 8, 15), 19, "1 [{3 4}]")
+	follow(logOf(2, 30, 3, 8, 15), 30, "2 [{8 9} {15 16}]")
+}
+
+func TestRemovedAndAbortedRecordsBecomeGaps(t *testing.T) {
+	batch := func(base record.Offset, records int) record.Batch {
+		var b record.Builder
+		b.Reset(nil)
+		for range records {
+			b.Append(&record.Record{Value: []byte("x")})
+		}
+		return b.Finish(base, 0)
+	}
+	type row struct {
+		found   backup.ChangedLog
+		end     record.Offset // of the copy
+		batches []record.Batch
+		want    string
+	}
+	runRows(t, map[string]row{
+		"plain":                 {logOf(0, 4), 0, []record.Batch{batch(0, 2), batch(2, 2)}, "data 0-2, data 2-4"},
+		"removed":               {logOf(0, 4, 0, 2), 0, []record.Batch{batch(0, 1), batch(1, 3)}, "gap 0-1, data 1-4"},
+		"aborted":               {logOf(0, 4), 0, []record.Batch{record.Emptied(0, 3, 0), batch(3, 1)}, "gap 0-3, data 3-4"},
+		"a gap at the end":      {logOf(0, 4), 2, nil, "gap 2-4"},
+		"a partly copied batch": {logOf(0, 3), 2, []record.Batch{batch(0, 3)}, "data 2-3"},
+	}, func(t *testing.T, r row) {
+		s, l, server := newStandby(r.found, r.end)
+		err := s.target.write(t.Context(), l, func(w *restorelog.Writer) error { return l.addBatches(t.Context(), w, r.batches, r.found.End) })
+		expect(t, "the error", err, nil)
+		expect(t, "the batches", server.batches(), r.want)
+	})
+}
+
+func TestGroupIsCutAtTheEndOfItsCopy(t *testing.T) {
+	type row struct {
+		change func(*copiedLog)
+		want   string
+	}
+	runRows(t, map[string]row{
+		"complete":   {func(l *copiedLog) { l.end = 10 }, "[copy 4 [[6 9]]] false"},
+		"lagging":    {func(l *copiedLog) { l.end = 7 }, "[copy 4 [[6 7]]] true"},
+		"far behind": {func(l *copiedLog) { l.end = 2 }, "[copy 2 []] true"},
+		"offline":    {func(l *copiedLog) { l.isVerified = false }, "[copy 1 []] true"},
+		"stopped":    {func(l *copiedLog) { l.topic.err = errRecreated }, "[copy 1 []] false"},
+	}, func(t *testing.T, r row) {
+		s, l, _ := newStandby(logOf(0, 10), 10)
+		r.change(l)
+		group := func(p backup.Position) *backup.ChangedGroup {
+			return &backup.ChangedGroup{ID: "g", Group: backup.Group{Name: "g", Owner: "bob", State: backup.State{Positions: []backup.Position{p}}}}
+		}
+		s.own.groups = map[string]*backup.ChangedGroup{"g": group(backup.Position{Place: l.place(), Next: 1})}
+		from := group(backup.Position{Place: backup.Place{Topic: "t", TopicID: "id"}, Next: 4, Done: [][2]record.Offset{{6, 9}}})
+		g := s.convertGroup(from, map[string]*topic{"t": l.topic})
+		p := g.State.Positions[0]
+		expect(t, "the position", fmt.Sprint([]any{p.TopicID, p.Next, p.Done}, " ", g.isIncomplete), r.want)
+		expect(t, "the owner", g.Owner, "bob#source")
+		expect(t, "the source's state", from.State.Positions[0].Done, "[[6 9]]")
+	})
+}
+
+func TestUsersFollowInASafeOrder(t *testing.T) {
+	denial := &access.User{Name: access.Everybody, Rules: []access.Rule{{Deny: true}}}
+	type row struct {
+		source, own []*access.User
+		deleted     string // a copied user whose deletion the source has recorded
+		refused     string
+		want        string
+	}
+	runRows(t, map[string]row{
+		"rules for all, and then administrators": {source: []*access.User{{Name: "a"}, {Name: "root", Admin: true}, denial}, want: "[* root a] 0"},
+		"no user without the rules for all":      {source: []*access.User{{Name: "a"}, denial}, refused: "*", want: "[*] 0"},
+		"a local user of that name":              {source: []*access.User{{Name: "a"}}, own: []*access.User{{Name: "a"}}, want: "[] 1"},
+		"an unchanged copy": {
+			source: []*access.User{{Name: "a"}}, own: []*access.User{{Name: "a", ID: "a#source", Mirror: "m"}}, want: "[] 0",
+		},
+		"a user that has come from here": {source: []*access.User{{Name: "a", ID: "a#own"}}, own: []*access.User{{Name: "a"}}, want: "[a] 0"},
+		"a reused name": {
+			source: []*access.User{{Name: "a", ID: "a#2"}}, own: []*access.User{{Name: "a", ID: "a#1", Mirror: "m"}}, deleted: "a", want: "[a] 0",
+		},
+		"a deletion after the new administrator": {
+			source: []*access.User{{Name: "z", Admin: true}}, own: []*access.User{{Name: "a", ID: "a#1", Mirror: "m"}}, deleted: "a", want: "[z a] 0",
+		},
+		"no deletion without a record": {source: []*access.User{{Name: "z"}}, own: []*access.User{{Name: "a", ID: "a#1", Mirror: "m"}}, want: "[z] 0"},
+	}, func(t *testing.T, r row) {
+		s, _, _ := newStandby(logOf(0, 0), 0)
+		s.source.users = access.NewSet(r.source...)
+		s.own.users = access.NewSet(r.own...)
+		changed := []string{}
+		s.target.send = func(_ context.Context, _ *connection, _ string, body []byte) ([]byte, error) {
+			var change struct{ Name string }
+			err := json.Unmarshal(body, &change)
+			if changed = append(changed, change.Name); change.Name == r.refused {
+				return nil, errInjected
+			}
+			return nil, err
+		}
+		missing := s.vanishedUsers()
+		for _, v := range missing {
+			v.isDeleted = v.name == r.deleted
+		}
+		s.followUsers(t.Context(), missing)
+		expect(t, "the changes and the warnings", fmt.Sprint(changed, len(s.state.warnings)), r.want)
+	})
+}
+
+func TestStandbyStopsForAnotherOrARecoveredSource(t *testing.T) {
+	standby := switchover.State{Role: switchover.Standby}
+	type row struct {
+		link      switchover.Link
+		isStopped bool
+	}
+	runRows(t, map[string]row{
+		"the same":        {switchover.Link{State: standby, Peer: "source"}, false},
+		"resumed":         {switchover.Link{State: standby}, false},
+		"another cluster": {switchover.Link{State: standby, Peer: "other"}, true},
+		"recovered":       {switchover.Link{State: standby, Peer: "source", Generation: -1}, true},
+		"stored evidence": {switchover.Link{State: standby, Peer: "source", Stopped: "lost"}, true},
+		"a new standby":   {switchover.Link{State: switchover.State{Role: switchover.Primary}, Peer: "other"}, false},
+	}, func(t *testing.T, r row) {
+		s, _, _ := newStandby(logOf(0, 0), 0)
+		s.link = r.link
+		expect(t, "stopped", s.whyStopped() != "", r.isStopped)
+	})
+}
+
+func TestSwitchoverWaitsForACopyThatIsFarBehind(t *testing.T) {
+	type row struct {
+		end   record.Offset
+		age   time.Duration
+		isFar bool
+	}
+	runRows(t, map[string]row{
+		"complete":    {100, time.Hour, false},
+		"a short lag": {99, time.Second, false},
+		"old records": {99, time.Minute, true},
+		"many bytes":  {10, time.Second, true},
+	}, func(t *testing.T, r row) {
+		found := logOf(0, 100)
+		found.Bytes = 100 << 20
+		_, l, _ := newStandby(found, r.end)
+		l.tombstones.synced = l.topic.checked.Add(-r.age)
+		expect(t, "far behind", isFarBehind([]*topic{l.topic}), r.isFar)
+	})
+}
+
+func TestTroubledBrokerIsTriedLast(t *testing.T) {
+	expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, ""), "[a b c]")
+	expect(t, "the addresses", orderAddresses([]string{"a"}, []string{"b", "a", "c"}, "a"), "[b c a]")
+}
