@@ -50,7 +50,7 @@ var ErrFrame = errors.New("malformed frame")
 
 // FrameParser parses the bytes that a server sends, as Parser does for a client's. Read into Buffer, report the number
 // of bytes to Advance, then call Next until it returns false. It allocates nothing per frame and holds at most twice
-// the bytes received of one frame. It is not safe for concurrent use.
+// the bytes received of one frame, or up to 8 MiB once it has received 64 KiB of it. It is not safe for concurrent use.
 type FrameParser struct {
 	limits Limits
 	buf    []byte
@@ -66,12 +66,17 @@ func NewFrameParser(l Limits) *FrameParser {
 	return &FrameParser{limits: l, buf: make([]byte, bufferBytesMin)}
 }
 
+// frameJumpMax is the largest size that an announcement gives the buffer.
+const frameJumpMax = 8 << 20
+
 // Buffer returns free space to read into, at least one byte. Slices of earlier frames are void after the call.
 func (p *FrameParser) Buffer() []byte {
 	pending := p.w - p.r
 	full := p.w == len(p.buf)
 	size := len(p.buf)
 	switch {
+	case pending == size && size >= bufferBytesMax: // a frame of some MiB needs only one further buffer
+		size = max(2*size, min(p.need, frameJumpMax))
 	case pending == size || (full && size < bufferBytesMax):
 		// The buffer doubles instead of growing to the announced size, so that memory follows the bytes received.
 		size *= 2

@@ -295,7 +295,7 @@ func (bk *Backups) Read(ctx context.Context, q request.Backup) (all backup.Batch
 		for err == nil && len(all) < bytesMax {
 			var batch record.Batch
 			if batch, err = r.Next(ctx, end); err == nil {
-				all = appendUnlessAborted(all, p, batch)
+				all = appendUnlessAborted(reserve(all, batch, end, bytesMax), p, batch)
 			}
 		}
 		if r != nil {
@@ -313,6 +313,32 @@ func (bk *Backups) Read(ctx context.Context, q request.Backup) (all backup.Batch
 	return all, nil
 }
 
+// ReadStored works like Read for a standby, but the batches can go from their file to the socket. It returns nil where only
+// Read gives the right batches, and after a failure, which Read describes. The caller must release the extent.
+func (bk *Backups) ReadStored(ctx context.Context, q request.Backup) commitlog.Extent {
+	if q.Bytes == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, describeTime)
+	defer cancel()
+	p, fault := bk.findReadable(ctx, q)
+	if fault != nil {
+		return nil
+	}
+	end := p.ReadBound() // first, so that the flags cover all records
+	if q.From >= end || p.UsesTransactions() || p.HasRemovals() || p.IsTiered() {
+		return nil
+	}
+	e, err := p.Extent(ctx, q.From, end, int64(min(q.Bytes, storedReadBytes)))
+	if err != nil {
+		return nil
+	}
+	return e
+}
+
+// storedReadBytes limits the result of ReadStored, unless its first batch is larger.
+const storedReadBytes = 4 << 20
+
 // findReadable asks no leader if a standby reads records that this broker knows to be committed.
 func (bk *Backups) findReadable(ctx context.Context, q request.Backup) (*commitlog.Partition, *errcode.Error) {
 	if t := bk.topics.LookupID(q.TopicID); t != nil && q.Bytes > 0 && int32(q.Partition) < t.Meta.Partitions {
@@ -322,6 +348,15 @@ func (bk *Backups) findReadable(ctx context.Context, q request.Backup) (*commitl
 	}
 	_, p, fault := bk.find(ctx, q.TopicID, q.Partition)
 	return p, fault
+}
+
+// reserve allocates the result of Read once. It estimates the size of the records up to end from the first batch.
+func reserve(all []byte, first record.Batch, end record.Offset, bytesMax int) []byte {
+	if all != nil {
+		return all
+	}
+	batches := min(int64(end-first.BaseOffset())/int64(first.LastDelta()+1), int64(bytesMax/len(first)))
+	return make([]byte, 0, int(batches+1)*len(first)*9/8)
 }
 
 func appendUnlessAborted(all []byte, p *commitlog.Partition, b record.Batch) []byte {

@@ -100,6 +100,9 @@ func (s *trunklineSource) copyLog(ctx context.Context, l *copiedLog, bytes int, 
 
 func (s *trunklineSource) startRead(ctx context.Context, l *copiedLog, from record.Offset, bytes int) *pendingRead {
 	read := &pendingRead{from: from, begin: time.Now(), done: make(chan struct{})}
+	if l.err != nil { // without a size, the source checks each batch, and so notices a damaged replica
+		bytes = 0
+	}
 	text := readRequest(rulesOf(l.topic).ID, l.id, from, bytes)
 	conns, isSlow := s.conns, l.progress.isSlow
 	s.reads.Go(func() {

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -72,6 +73,10 @@ func (a backupAdmin) backUp(ctx context.Context, r request.Backup) (any, *errcod
 		}
 		return l, err
 	case "READ":
+		if e := a.broker.Backups().ReadStored(ctx, r); e != nil {
+			_, isInMemory := e.(*stream.Extent)
+			return Part{Batches: e, InMemory: isInMemory}, nil
+		}
 		return a.broker.Backups().Read(ctx, r)
 	case "DELETED":
 		return a.deletion(ctx, r.Deleted)

@@ -1,9 +1,13 @@
 package text
 
 import (
+	"fmt"
+
 	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // handleBackup returns a part of a backup. It includes this connection's earlier publishes.
@@ -18,6 +22,12 @@ func (c *conn) handleBackup(cmd *line.Command) {
 	}
 	if batches, ok := result.(backup.Batches); ok && err == nil {
 		c.box.Answer(func(dst []byte) []byte { return line.AppendData(dst, batches) })
+		return
+	}
+	if part, ok := result.(service.Part); ok {
+		_, size := part.Batches.Place()
+		piece := outbox.Piece{Head: fmt.Appendf(nil, "DATA %d\r\n", size), Extent: part.Batches, InMemory: part.InMemory}
+		c.box.Reserve(outbox.Request{}).Complete([]outbox.Piece{piece}, nil)
 		return
 	}
 	c.reply(cmd, result, err)
