@@ -112,6 +112,11 @@ func (ls *Links) Load(ctx context.Context, store metadata.Store) (metadata.Revis
 		ls.current.Store(next)
 		return read.Revision, nil
 	}
+	if _, l := read.Inactive(); next.fence == "" && l.Role == switchover.Standby {
+		if err := ls.checkAdopted(short, store); err != nil {
+			return 0, err
+		}
+	}
 	return read.Revision, ls.changes.run(ctx, func(context.Context) error {
 		ls.current.Store(next)
 		ls.log.Warn("the fence of a switchover has changed", "fenced", next.fence != "")
@@ -122,6 +127,24 @@ func (ls *Links) Load(ctx context.Context, store metadata.Store) (metadata.Revis
 		}
 		return nil
 	})
+}
+
+// checkAdopted returns an error if only the fence protects a topic that has become a copy. Topics and links have separate
+// watches, so a slow broker can read the role Standby first, and would accept writes beside the new primary.
+func (ls *Links) checkAdopted(ctx context.Context, store metadata.Store) error {
+	for _, t := range ls.topics.All() {
+		if !t.Set.IsFenced {
+			continue
+		}
+		stored, err := catalog.Get(ctx, store, t.Meta.Name)
+		if err != nil {
+			return err
+		}
+		if stored.Mirror.IsReadOnly() {
+			return errUnserved(stored.Name)
+		}
+	}
+	return nil
 }
 
 // Refresh returns the links that the store has now.

@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
@@ -112,6 +113,27 @@ func TestAdoptedTopicContinuesItsLogAndIsPromotedAgain(t *testing.T) {
 		equal(f, "ends of the handover", state.Describe().Handover.Ends, "[5 0]")
 		f.wantCode(f.produce(batchOf(0, 1)), "")
 		synctest.Wait()
+	})
+}
+
+func TestFenceStaysUntilTheBrokerServesAnAdoptedTopicAsACopy(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.create("")
+		f.setRole(switchover.Rejoining)
+		f.editStored(func(m *catalog.Topic) { m.Mirror = mirroring.State{Mirror: "m", Source: "s", Cluster: "c"} })
+		links, err := catalog.ReadLinks(f.Context(), f.store)
+		f.must(err)
+		_, err = links.Put(f.Context(), f.store, "m", switchover.Link{State: switchover.State{Role: switchover.Standby}})
+		f.must(err)
+		_, err = f.links.Refresh(f.Context())
+		f.wantCode(f.produce(batchOf(0, 1)), errcode.TopicMirrored)
+		f.wantCode(err, errcode.StorageUnavailable)
+
+		f.must(f.reconcile(f.Context()))
+		_, err = f.links.Refresh(f.Context())
+		f.must(err)
+		equal(f, "fence", f.links.Fence(), "")
+		f.wantCode(f.produce(batchOf(0, 1)), errcode.TopicMirrored)
 	})
 }
 
