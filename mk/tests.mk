@@ -90,6 +90,7 @@ test-race: race-programs ## of the second tier: the folders in RACED with the ra
 test-release: export PATH := $(PATH):$(CONDA)/bin
 test-release: test-tools test-programs ## the third tier: real Kafka, Chromium, packaging, seeded bugs, random faults
 	$(call go-test,bin/test,-parallel 3 $(call packages,$(RELEASE)))
+	$(call go-test,bin/test,./server/test/system/standby -run UnderLoadAndKills -switchovers 10)
 
 test-all: ## all three tiers; as root on Debian it installs what it needs
 	$(MAKE) -j1 -k --no-print-directory test test-sim test-system test-combined test-race test-release
