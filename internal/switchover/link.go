@@ -41,8 +41,18 @@ func (l *Link) Take(step Step) error {
 type Links map[string]Link
 
 // With returns the name and the link of a mirror that copies, or would copy, a whole cluster. The name is empty if there is none.
+// A renamed entry of a primary leaves its link behind, which takes part in no further switchover.
 func (all Links) With(cluster string) (string, Link) {
-	return all.find(func(l Link) bool { return l.Peer == cluster })
+	if name, l := all.find(func(l Link) bool { return l.Peer == cluster && l.Role != Primary }); name != "" {
+		return name, l
+	}
+	var term int64
+	for _, l := range all {
+		if l.Peer == cluster {
+			term = max(term, l.Term)
+		}
+	}
+	return all.find(func(l Link) bool { return l.Peer == cluster && l.Term == term })
 }
 
 // Fence returns the name and the link of a mirror whose role makes the cluster refuse changes.

@@ -27,7 +27,7 @@ func (b *Broker) DeleteTopic(ctx context.Context, name, id string) error {
 	}
 	err := b.changes.runBeside(ctx, name, partitions, func(ctx context.Context) error {
 		if t := b.topics.LookupStored([]byte(name)); t != nil && (id == "" || t.Meta.ID == id) {
-			if t.Set.IsFenced {
+			if t.Set.IsFenced && !b.links.Follows(t.Set.Mirror) { // a former primary cannot rejoin with a partition that is lost for good
 				return t.Set.CheckWritable(name)
 			}
 			return b.deleteLocked(ctx, t)

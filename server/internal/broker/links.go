@@ -79,11 +79,12 @@ func (ls *Links) Admit(refusal string) (done func(), _ *errcode.Error) {
 // checkCreation refuses a topic in a fenced cluster, and also after the switchover. A producer that was left behind would
 // otherwise write to a topic that the new primary does not have.
 func (ls *Links) checkCreation(name string) *errcode.Error {
-	mirror, l := ls.Current().Inactive()
-	if isInternal(name) || !l.Role.HasFence() && !l.WasPrimary {
-		return nil
+	for mirror, l := range ls.Current().Links {
+		if !isInternal(name) && (l.Role.HasFence() || l.WasPrimary) {
+			return setting.ErrFenced("topic "+name+" cannot be created", mirror)
+		}
 	}
-	return setting.ErrFenced("topic "+name+" cannot be created", mirror)
+	return nil
 }
 
 // derive works like deriveSettings, and adds the fence.
@@ -200,6 +201,11 @@ func (ls *Links) changeOnce(ctx context.Context, store metadata.Store, mirror st
 	}
 	if reflect.DeepEqual(next, all.Links[mirror]) {
 		return true, nil
+	}
+	isFencing := next.Role == switchover.Fenced && all.Links[mirror].Role == switchover.Primary
+	if other, l := all.Inactive(); isFencing && other != "" { // two standbys would become primaries
+		return false, errcode.New(errcode.NotSupported, fmt.Sprintf("this cluster has the role %s towards the source of mirror %s", l.Role, other),
+			"complete or abandon that switchover first")
 	}
 	return all.Put(ctx, store, mirror, next)
 }

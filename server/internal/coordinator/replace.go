@@ -60,12 +60,19 @@ func (c *Coordinator) Replace(ctx context.Context, from *mirroring.Replacement) 
 func (c *Coordinator) deleteCopy(ctx context.Context, from *mirroring.Replacement) *errcode.Error {
 	g, fault := c.groups.find(ctx, from.Name)
 	if fault == nil && g.meta.ID == from.ID {
-		fault = g.delete(ctx, func() bool { return false })
+		fault = g.delete(ctx, func() bool { return from.IfUnused && !g.hasOnlyMirroredLocked() })
 	}
 	if fault != nil && fault.Code == errcode.UnknownGroup {
 		return nil
 	}
 	return fault
+}
+
+// hasOnlyMirroredLocked reports whether a mirror has set all positions of the group, and no client has used it here.
+func (g *Group) hasOnlyMirroredLocked() bool {
+	positions := g.state.Positions()
+	isLocal := func(p group.StoredPosition) bool { return !p.Mirrored }
+	return len(positions) > 0 && !slices.ContainsFunc(positions, isLocal) && !g.isInUseLocked() && !g.delivered.statusLocked().hasDelivered
 }
 
 // checkServed refuses a position in a partition that this broker does not have, because the group would drop it.

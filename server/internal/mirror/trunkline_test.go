@@ -88,20 +88,21 @@ func TestFormerPrimaryKeepsOnlyLogsThatContinue(t *testing.T) {
 		want        string // the offsets that only the former primary may have, and whether there is a further cause
 	}
 	runRows(t, map[string]row{
-		"equal":                          {logOf(0, 10), logOf(0, 10), false, ""},
-		"the new primary has grown":      {logOf(2, 10, 5), logOf(4, 20, 5, 7), false, ""},
-		"a truncation before":            {cut(logOf(0, 10), 3, 4), cut(logOf(0, 10), 7, 4), false, ""},
-		"a truncation at the handover":   {logOf(0, 10), cut(logOf(0, 20), 8, 10), false, ""},
-		"both have grown to equal ends":  {logOf(0, 12), logOf(0, 12), false, "10-12 false"},
-		"the former primary has regrown": {cut(logOf(0, 10), 4, 6), logOf(0, 10), false, "6-10 true"},
-		"the new primary has regrown":    {logOf(0, 10), cut(logOf(0, 10), 8, 6), false, "6-10 true"},
-		"the former primary is shorter":  {logOf(0, 8), logOf(0, 10), false, "8-8 true"},
-		"a trim":                         {logOf(3, 10), logOf(0, 10), false, "10-10 true"},
-		"a removal":                      {logOf(0, 10, 5), logOf(0, 10), false, "10-10 true"},
-		"removals that a trim covers":    {logOf(0, 10, 5), logOf(6, 10), false, ""},
-		"further records were trimmed":   {logOf(12, 12), logOf(12, 20), false, "12-12 true"},
-		"another topic":                  {logOf(0, 10), logOf(0, 10), true, "0-10 true"},
-		"another topic, which is empty":  {logOf(0, 0), logOf(0, 10), true, ""},
+		"equal":                           {logOf(0, 10), logOf(0, 10), false, ""},
+		"the new primary has grown":       {logOf(2, 10, 5), logOf(4, 20, 5, 7), false, ""},
+		"a truncation before":             {cut(logOf(0, 10), 3, 4), cut(logOf(0, 10), 7, 4), false, ""},
+		"a truncation at the handover":    {logOf(0, 10), cut(logOf(0, 20), 8, 10), false, ""},
+		"both have grown to equal ends":   {logOf(0, 12), logOf(0, 12), false, "10-12 false"},
+		"the former primary has regrown":  {cut(logOf(0, 10), 4, 6), logOf(0, 10), false, "6-10 true"},
+		"the new primary has regrown":     {logOf(0, 10), cut(logOf(0, 10), 8, 6), false, "6-10 true"},
+		"the former primary is shorter":   {logOf(0, 8), logOf(0, 10), false, "8-8 true"},
+		"a trim":                          {logOf(3, 10), logOf(0, 10), false, "10-10 true"},
+		"a removal":                       {logOf(0, 10, 5), logOf(0, 10), false, "10-10 true"},
+		"removals that a trim covers":     {logOf(0, 10, 5), logOf(6, 10), false, ""},
+		"further records were trimmed":    {logOf(12, 12), logOf(12, 20), false, "12-12 true"},
+		"another topic, which is trimmed": {logOf(10, 10), logOf(0, 10), true, "10-10 true"},
+		"another topic":                   {logOf(0, 10), logOf(0, 10), true, "0-10 true"},
+		"another topic, which is empty":   {logOf(0, 0), logOf(0, 10), true, ""},
 	}, func(t *testing.T, r row) {
 		c := &comparison{own: viewedLog(r.own), source: viewedLog(r.source)}
 		c.source.Copy.Handover = &backup.Handover{Source: "own", Ends: offsets{10}, Epochs: []int32{7}, SourceEpochs: []int32{3}}
@@ -115,6 +116,41 @@ func TestFormerPrimaryKeepsOnlyLogsThatContinue(t *testing.T) {
 			got = fmt.Sprintf("%d-%d %t", d.From, d.To, d.Cause != "")
 		}
 		expect(t, "the difference", got, r.want)
+	})
+}
+
+func TestPartitionThatBothClustersHaveAddedDiffersEvenIfItIsTrimmed(t *testing.T) {
+	c := &comparison{own: viewedLog(logOf(5, 5)), source: viewedLog(logOf(0, 9)), handover: backup.Handover{Ends: offsets{}}}
+	expect(t, "the cause", c.compareLog(0).Cause, "this cluster has got further records, and has deleted them")
+}
+
+func TestOffsetsInAnAttachedTopicFollowOrAreReported(t *testing.T) {
+	type row struct {
+		localTier string // empty: the topic is not attached here
+		want      string
+	}
+	runRows(t, map[string]row{
+		"the same history": {"h", "[{local 7}] false"},
+		"another history":  {"other", "[{local 2}] true"},
+		"not attached":     {"", "[] true"},
+	}, func(t *testing.T, r row) {
+		s, l, _ := newStandby(logOf(0, 0), 0)
+		attached := func(tier string) *viewedTopic {
+			return &viewedTopic{ChangedTopic: backup.ChangedTopic{Topic: backup.Topic{Name: "old", TierID: tier, Attached: true}}}
+		}
+		s.source.topics["theirs"] = attached("h")
+		if r.localTier != "" {
+			s.own.topics = map[string]*viewedTopic{"local": attached(r.localTier)}
+		}
+		at := func(id string, next record.Offset) []backup.Position {
+			return []backup.Position{{Place: backup.Place{Topic: "old", TopicID: id}, Next: next}}
+		}
+		var g followedGroup
+		got := []any{}
+		for _, p := range s.convertPositions(&g, at("theirs", 7), at("local", 2), map[string]*topic{"t": l.topic}) {
+			got = append(got, fmt.Sprintf("{%s %d}", p.TopicID, p.Next))
+		}
+		expect(t, "the positions and the warning", fmt.Sprint(got, g.warning != ""), r.want)
 	})
 }
 

@@ -11,8 +11,11 @@ import (
 	"slices"
 	"strings"
 
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/switchover"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
 )
 
@@ -25,6 +28,7 @@ type followedGroup struct {
 
 	isIncomplete bool   // a position is ahead of its copy, or has no copy yet
 	obstacle     string // why a local group does not follow it
+	warning      string
 	err          error
 }
 
@@ -85,7 +89,7 @@ func (s *trunklineSource) followGroups(ctx context.Context, topics map[string]*t
 		if !v.isDeleted {
 			continue
 		}
-		if err := s.deleteGroup(ctx, v.name, v.localID); err != nil {
+		if err := s.deleteGroup(ctx, v.name, v.localID, false); err != nil {
 			state.fail(fmt.Errorf("delete group %s: %w", v.name, err))
 			continue
 		}
@@ -103,8 +107,8 @@ func (s *trunklineSource) followGroups(ctx context.Context, topics map[string]*t
 	}
 }
 
-func (s *trunklineSource) deleteGroup(ctx context.Context, name, id string) error {
-	deletion := mirroring.Replacement{ChangedGroup: backup.ChangedGroup{ID: id, Mirror: s.config.Name}, IsDeleted: true}
+func (s *trunklineSource) deleteGroup(ctx context.Context, name, id string, ifUnused bool) error {
+	deletion := mirroring.Replacement{ChangedGroup: backup.ChangedGroup{ID: id, Mirror: s.config.Name}, IsDeleted: true, IfUnused: ifUnused}
 	deletion.Name = name
 	return s.target.step(ctx, mirroring.StepReplace, deletion, nil)
 }
@@ -135,9 +139,17 @@ func (s *trunklineSource) convertGroup(from *backup.ChangedGroup, topics map[str
 }
 
 // convertPositions lowers each position to the end of its copy, because a reader would otherwise reset it. In a log that
-// cannot follow now, the group keeps its local position.
+// does not follow now, the group keeps its local position.
 func (s *trunklineSource) convertPositions(g *followedGroup, source, local []backup.Position, topics map[string]*topic) (all []backup.Position) {
 	for _, p := range source {
+		if from := s.source.topics[p.TopicID]; from != nil && from.Attached && s.config.Topics.Selects(from.Name) {
+			if p.TopicID = s.attachedID(from); p.TopicID != "" {
+				all = append(all, p)
+			} else {
+				g.warning = fmt.Sprintf("group %s lacks its offsets in topic %s, because that topic is not attached here", g.Name, p.Topic)
+			}
+			continue
+		}
 		l, isDue := s.copyAt(p.Place, topics)
 		if isDue {
 			g.topics = append(g.topics, p.Topic)
@@ -165,11 +177,24 @@ func (s *trunklineSource) convertPositions(g *followedGroup, source, local []bac
 	}
 	for _, p := range local {
 		t := topics[p.Topic]
-		if t != nil && t.local.ID == p.TopicID && (!t.isFollowed() || int(p.Partition) >= len(t.logs) || !t.logs[p.Partition].isVerified) {
+		isCopy := t != nil && t.local.ID == p.TopicID
+		follows := isCopy && t.isFollowed() && int(p.Partition) < len(t.logs) && t.logs[p.Partition].isVerified
+		exists := isCopy || s.own.topics[p.TopicID] != nil
+		if exists && !follows && !slices.ContainsFunc(all, func(q backup.Position) bool { return q.Place == p.Place }) {
 			all = append(all, p)
 		}
 	}
 	return all
+}
+
+// attachedID returns the id of the local topic that has the name and the history of an attached topic, or "".
+func (s *trunklineSource) attachedID(from *viewedTopic) string {
+	for id, t := range s.own.topics {
+		if t.Attached && t.Name == from.Name && t.TierID == from.TierID && t.Plan.Partitions >= from.Plan.Partitions {
+			return id
+		}
+	}
+	return ""
 }
 
 // copyAt returns the copy of a source log if it follows in this check. isDue is also true if it will follow later.
@@ -186,18 +211,20 @@ func (s *trunklineSource) copyAt(at backup.Place, topics map[string]*topic) (_ *
 
 // sendGroup replaces the local group, unless it has this state.
 func (s *trunklineSource) sendGroup(ctx context.Context, g *followedGroup, topics map[string]*topic) error {
+	local := s.own.groups[g.Name]
 	if scope := scopeOf(g.Name, topics); g.Consumer != nil && !scope.isFollowed() {
 		g.isIncomplete = true
+		if local != nil && local.ID == g.ID && s.link.Role == switchover.Rejoining { // only the fence freezes it so far
+			return scope.err
+		}
 		return nil
 	}
-	local := s.own.groups[g.Name]
 	isPromoted := func(name string) bool { return topics[name].isPromoted() }
 	if slices.ContainsFunc(g.topics, isPromoted) { // its clients may have moved here
-		_, err := s.sendOffsets(ctx, g, topics)
-		return err
+		return s.sendOffsets(ctx, g, topics)
 	}
 	if local != nil && local.ID != g.ID {
-		if isFree, err := s.yieldName(ctx, g, local, topics); !isFree {
+		if isFree, err := s.yieldName(ctx, g, local); !isFree {
 			return err
 		}
 		local = nil
@@ -230,36 +257,33 @@ func digestOf(g backup.ChangedGroup) [sha256.Size]byte {
 	return sha256.Sum256(text)
 }
 
-// yieldName deletes a local group that only has the offsets which another mirror has copied. Any other local group stays.
-func (s *trunklineSource) yieldName(ctx context.Context, g *followedGroup, local *backup.ChangedGroup, topics map[string]*topic) (isFree bool, _ error) {
-	isKept, err := s.sendOffsets(ctx, g, topics)
-	if err != nil {
-		return false, err
+// yieldName deletes a local group that only has the offsets which a mirror with kafka or nats has copied. Any other group stays.
+func (s *trunklineSource) yieldName(ctx context.Context, g *followedGroup, local *backup.ChangedGroup) (isFree bool, err error) {
+	if local.Mirror == "" {
+		err = s.deleteGroup(ctx, local.Name, local.ID, true)
+		if fault, _ := errors.AsType[*trunkline.ServerError](err); fault == nil || fault.Code != errcode.GroupActive {
+			return err == nil, err
+		}
 	}
-	isCovered := func(p backup.Position) bool {
-		return slices.ContainsFunc(g.State.Positions, func(q backup.Position) bool { return q.Place == p.Place })
-	}
-	isUnused := len(local.State.Positions) > 0 && !slices.ContainsFunc(local.State.Positions, func(p backup.Position) bool { return !isCovered(p) })
-	if isKept || !isUnused {
-		g.obstacle = fmt.Sprintf("group %s does not follow the source, because a local group has that name; delete it with trunkline group rm", g.Name)
-		return false, nil
-	}
-	err = s.deleteGroup(ctx, local.Name, local.ID)
-	return err == nil, err
+	g.obstacle = fmt.Sprintf("group %s does not follow the source, because a local group has that name; delete it here with trunkline group rm", g.Name)
+	return false, nil
 }
 
-// sendOffsets copies only the committed offsets, as the other sources do. It reports whether the group keeps others.
-func (s *trunklineSource) sendOffsets(ctx context.Context, g *followedGroup, topics map[string]*topic) (isKept bool, _ error) {
+// sendOffsets copies only the committed offsets, as the other sources do.
+func (s *trunklineSource) sendOffsets(ctx context.Context, g *followedGroup, topics map[string]*topic) error {
 	offsets := g.Group
 	offsets.State = backup.State{Positions: slices.DeleteFunc(slices.Clone(g.State.Positions), func(p backup.Position) bool {
 		return !topics[p.Topic].isFollowed()
 	})}
 	if len(offsets.State.Positions) == 0 {
-		return false, nil
+		return nil
 	}
 	var kept []string
 	err := s.target.step(ctx, mirroring.StepGroups, mirroring.Groups{Groups: []backup.Group{offsets}}, &kept)
-	return len(kept) > 0, err
+	if len(kept) > 0 {
+		g.obstacle = fmt.Sprintf("group %s keeps its local offsets, because it has been used here", g.Name)
+	}
+	return err
 }
 
 // describe adds the outcome to the group's topics.

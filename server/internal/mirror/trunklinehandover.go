@@ -45,7 +45,8 @@ func (s *trunklineSource) compareWithPrimary(ctx context.Context) error {
 	isRejoining := s.link.Role == switchover.Rejoining
 	switch {
 	case isRejoining && s.own.Fence == 0: // the logs may still grow
-		s.handover.pending = []string{cmp.Or(s.own.FencePending, s.own.GroupsError, "the fence is not confirmed yet")}
+		s.handover.pending = []string{cmp.Or(s.own.FencePending, s.own.GroupsError, "the fence is not confirmed yet") +
+			"; if a partition is lost for good, delete its topic here, and it is copied anew"}
 		return nil
 	case isRejoining && s.peer().Role != switchover.Primary && s.peer().Role != switchover.Fenced:
 		s.handover.pending = []string{"the source is not the primary"}
@@ -158,11 +159,12 @@ func (c *comparison) compareLog(id partition.ID) answer.PartitionDifference {
 	case h.Ends == nil && own.End > 0:
 		d.Cause = "the topic of the new primary does not continue this topic"
 		return d
-	case int(id) >= min(len(h.Ends), len(h.Epochs), len(h.SourceEpochs)):
-		return d
 	}
-	source, end := c.source.log(id), h.Ends[id]
-	ownEnd, sourceEnd := keptEnd(own, h.SourceEpochs[id]), keptEnd(source, h.Epochs[id])
+	source := c.source.log(id)
+	var end, ownEnd, sourceEnd record.Offset // a later partition has nothing in common
+	if int(id) < min(len(h.Ends), len(h.Epochs), len(h.SourceEpochs)) {
+		end, ownEnd, sourceEnd = h.Ends[id], keptEnd(own, h.SourceEpochs[id]), keptEnd(source, h.Epochs[id])
+	}
 	d.From = min(max(min(end, ownEnd, sourceEnd), own.Start), own.End)
 	switch {
 	case ownEnd < end:

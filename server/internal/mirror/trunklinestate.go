@@ -98,6 +98,9 @@ func (state *followedState) describe(report *mirroring.Report) {
 	report.Warnings = append(report.Warnings, state.warnings...)
 	report.Groups = 0
 	for _, g := range state.groups {
+		if g.warning != "" {
+			report.Warnings = append(report.Warnings, g.warning)
+		}
 		switch {
 		case g.obstacle != "":
 			d.Obstacles = append(d.Obstacles, g.obstacle)

@@ -198,6 +198,8 @@ type LinkChange struct {
 type Replacement struct {
 	backup.ChangedGroup
 	IsDeleted bool `json:"deleted,omitempty"`
+	// IfUnused refuses the deletion with GROUP_ACTIVE, unless the group has only what StepGroups has given it.
+	IfUnused bool `json:"if_unused,omitempty"`
 }
 
 // UserChange adds, replaces or deletes a copied user.

@@ -108,7 +108,11 @@ func TestStandbyDeletesGroupsButKeepsTopicsAndLocalGroups(t *testing.T) {
 	p.eventually("! trunkline group info a", "UNKNOWN_GROUP")
 	p.awaitOffset("b", 1)
 	p.eventually("trunkline mirror info primary --json", `"kept":["gone"]`)
-	p.run("trunkline group info local; trunkline get gone/0@0")
+	p.run("trunkline get gone/0@0; trunkline group seek local t/0@3")
+	p.atPrimary("trunkline group create local; trunkline group seek local t/0@3")
+	p.await("because a local group has that name")
+	p.run("trunkline group seek local t/0@4; trunkline group rm local --yes")
+	p.awaitOffset("local", 3)
 }
 
 func TestPrimaryFromASnapshotStopsTheWholeMirror(t *testing.T) {

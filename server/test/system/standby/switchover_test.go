@@ -1,11 +1,15 @@
 package standby
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
@@ -97,4 +101,21 @@ func TestReturningPrimaryReportsItsDifferencesAndFollowsOnlyEqualLogs(t *testing
 	p.atPrimary("for t in t cut; do trunkline topic rm $t --yes; done")
 	p.eventually("trunkline get t/1@1 -s $PRIMARY; trunkline get cut/0@0 -s $PRIMARY", "new")
 	p.atPrimary("trunkline mirror switchover standby; trunkline pub t/1 again")
+}
+
+func TestOnlyOneOfTwoStandbysIsPromoted(t *testing.T) {
+	p := start(t)
+	p.atPrimary("trunkline pub t 1")
+	p.link()
+	config := filepath.Join(t.TempDir(), "third.yaml")
+	scenario.Must(t, os.WriteFile(config, fmt.Appendf(nil, "mirrors: [{name: primary, trunkline: %q}]", p.primary.Client), 0o600))
+	third := harness.Start(t, "-c", config)
+	scenario.AwaitAnswer(t, third, "MIRROR LIST", `"role":"standby"`)
+	p.configurePrimary(fmt.Sprintf(`mirrors: [{name: renamed, trunkline: "standby.example.com:8765"}, {name: third, trunkline: %q}]`, third.Client))
+	scenario.AwaitAnswer(t, third, "MIRROR LIST", `"peer_role":"primary"`)
+	scenario.AwaitAnswer(t, p.primary, "MIRROR INFO renamed", `"peer_role":"standby"`)
+	scenario.Ask(t, p.primary, "MIRROR SWITCH renamed fence 1", "DATA")
+	p.run("! trunkline mirror switchover primary -s "+third.Client, "has the role fenced")
+	p.run("trunkline mirror switchover primary; trunkline pub t 2")
+	p.eventually("trunkline get t/0@1 -s " + third.Client)
 }
