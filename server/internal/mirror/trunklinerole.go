@@ -202,8 +202,11 @@ func (s *trunklineSource) completeReport(report *mirroring.Report, topics []*top
 	if isFarBehind(topics) {
 		d.Pending = append(d.Pending, "the copies are far behind")
 	}
-	byName := s.source.byName()
+	byName, own := s.source.byName(), s.own.byName()
 	for i, t := range topics {
+		if local := own[t.local.Name]; s.link.Role == switchover.Rejoining && local != nil && local.isFenced() {
+			continue // it is about to become a copy
+		}
 		classify(t, byName[t.local.Name], &report.Topics[i], d)
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
