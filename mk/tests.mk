@@ -87,6 +87,7 @@ test-race: export GORACE := atexit_sleep_ms=0
 test-race: race-programs ## of the second tier: the folders in RACED with the race detector; needs gcc
 	$(call go-test,bin/test-race,-race -cpu 1 -parallel 2 $(call packages,$(RACED)))
 
+# The test of switchovers is in the second tier, where it makes only two of them.
 test-release: export PATH := $(PATH):$(CONDA)/bin
 test-release: test-tools test-programs ## the third tier: real Kafka, Chromium, packaging, seeded bugs, random faults
 	$(call go-test,bin/test,-parallel 3 $(call packages,$(RELEASE)))

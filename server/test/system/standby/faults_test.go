@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -149,6 +150,9 @@ func (s *site) readLogs() (map[place]string, error) {
 	return logs, nil
 }
 
+// troubles matches the output of a switchover that needs an operator.
+var troubles = regexp.MustCompile(`difference: |kept: |delete one of them`)
+
 // drill runs switchovers with faults.
 type drill struct {
 	t      *testing.T
@@ -198,7 +202,7 @@ func (d *drill) switchOver(target *site, abandons bool) {
 	second.awaitSteps(1 + d.random.IntN(4))
 	d.pause()
 	faults[1]()
-	if out, err := second.wait(); err != nil || strings.Contains(out, "difference") || strings.Contains(out, "kept: ") {
+	if out, err := second.wait(); err != nil || troubles.MatchString(out) {
 		d.t.Fatalf("the repeated command: %v:\n%s", err, out)
 	}
 	sites[0].StartAll()
