@@ -10,6 +10,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,10 +25,29 @@ import (
 // Start starts a cluster and returns when all its brokers are connected. Outside Run, it runs in real time.
 func Start(t testing.TB, o testcluster.Options) *testcluster.Cluster {
 	t.Helper()
+	return startIn(t, 0, o)
+}
+
+// StartRemote is Start for a second cluster, whose brokers have other addresses. See Connect.
+func StartRemote(t testing.TB, o testcluster.Options) *testcluster.Cluster {
+	t.Helper()
+	return startIn(t, 2, o)
+}
+
+// Connect lets a cluster of Start and one of StartRemote reach each other's ports, in the place of an earlier pair. Each
+// sees the other as a part of its node testcluster.Clients.
+func Connect(a, b *testcluster.Cluster) {
+	first, second := a.Platform.(*world), b.Platform.(*world)
+	first.neighbour.Store(second)
+	second.neighbour.Store(first)
+}
+
+func startIn(t testing.TB, subnet byte, o testcluster.Options) *testcluster.Cluster {
+	t.Helper()
 	if o.Etcd || o.Ensemble {
 		t.Fatal("use testcluster.Start for a test that needs etcd or an ensemble")
 	}
-	w := &world{t: t, metadata: memstore.NewBackend(), ports: make(map[string]port)}
+	w := &world{t: t, subnet: subnet, metadata: memstore.NewBackend(), ports: make(map[string]port)}
 	return testcluster.StartOn(t, w, o)
 }
 
@@ -64,6 +84,9 @@ type world struct {
 	losesAll bool           // see LoseAllUnsynced
 	servers  sync.WaitGroup // all runs of servers, also the killed ones that still stop their goroutines
 
+	subnet    byte                  // the third byte of its addresses
+	neighbour atomic.Pointer[world] // see Connect; may be nil
+
 	mu       sync.Mutex
 	ports    map[string]port // by address
 	lastPort uint16          // of the connections that were dialled
@@ -95,8 +118,8 @@ const (
 
 func (w *world) NewMachine(b *testcluster.Broker) (testcluster.Machine, testcluster.Volume) {
 	o := w.cluster.Options
-	b.Address = addressOf(b.ID, 8765).String()
-	b.HTTP = addressOf(b.ID, 8766).String()
+	b.Address = w.addressOf(b.ID, 8765).String()
+	b.HTTP = w.addressOf(b.ID, 8766).String()
 	b.Data = "/simulated"
 	m := &machine{
 		world: w, broker: b,
@@ -108,15 +131,15 @@ func (w *world) NewMachine(b *testcluster.Broker) (testcluster.Machine, testclus
 		m.Setenv("TRUNKLINE_TIER_URL=s3://simulated", "TRUNKLINE_TIER_ACCESS_KEY=none", "TRUNKLINE_TIER_SECRET_KEY=none")
 	}
 	if o.WebSocket {
-		b.WebSocket = addressOf(b.ID, 8767).String()
+		b.WebSocket = w.addressOf(b.ID, 8767).String()
 		m.args = append(m.args, "--websocket", b.WebSocket)
 	}
 	if o.Kafka {
-		b.Kafka = addressOf(b.ID, 9092).String()
+		b.Kafka = w.addressOf(b.ID, 9092).String()
 		m.args = append(m.args, "--kafka", b.Kafka)
 	}
 	if !o.Alone { // the launcher starts a client of w.metadata in the place of that plugin
-		m.args = append(m.args, "--zookeeper", addressOf(testcluster.ZooKeeper, 2181).String())
+		m.args = append(m.args, "--zookeeper", w.addressOf(testcluster.ZooKeeper, 2181).String())
 	}
 	w.machines = append(w.machines, m)
 	return m, &volume{Disk: m.disk, world: w, files: m.disk.Mount()}

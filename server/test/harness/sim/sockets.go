@@ -16,8 +16,8 @@ import (
 
 // addressOf returns an address of a node. It is a loopback address, so a client that lacks the cluster's dialer cannot
 // leave the machine.
-func addressOf(node int, port uint16) *net.TCPAddr {
-	return &net.TCPAddr{IP: net.IPv4(127, 77, 0, byte(node)), Port: int(port)}
+func (w *world) addressOf(node int, port uint16) *net.TCPAddr {
+	return &net.TCPAddr{IP: net.IPv4(127, 77, w.subnet, byte(node)), Port: int(port)}
 }
 
 // port is a listener, which may be closed.
@@ -86,18 +86,30 @@ func (s *sockets) DialContext(ctx context.Context, network, address string) (con
 	return conn, nil
 }
 
+// entranceFor returns the sockets whose links lead to an address. For a port of the neighbour, these are its clients.
+func (s *sockets) entranceFor(address string) *sockets {
+	s.world.mu.Lock()
+	_, isOwn := s.world.ports[address]
+	s.world.mu.Unlock()
+	if other := s.world.neighbour.Load(); other != nil && !isOwn {
+		return other.clients
+	}
+	return s
+}
+
 // dialTCP waits while the link is cut.
 func (s *sockets) dialTCP(ctx context.Context, address string) (net.Conn, error) {
-	w := s.world
+	entrance := s.entranceFor(address)
+	w := entrance.world
 	w.mu.Lock()
 	target, known := w.ports[address]
 	w.lastPort++
-	source := addressOf(s.node, w.lastPort)
+	source := s.world.addressOf(s.node, w.lastPort)
 	w.mu.Unlock()
 	if !known {
 		return nil, syscall.ECONNREFUSED
 	}
-	way := link{s, target.owner.node}
+	way := link{entrance, target.owner.node}
 	if err := cmp.Or(way.Send(ctx, nil), way.Receive(ctx)); err != nil {
 		return nil, err
 	}
@@ -111,7 +123,7 @@ func (s *sockets) dialTCP(ctx context.Context, address string) (net.Conn, error)
 		return nil, err
 	}
 	dialled, near := s.pipe(source, target.Addr())
-	w.cluster.Join(s.node, target.owner.node, near, far)
+	w.cluster.Join(entrance.node, target.owner.node, near, far)
 	return dialled, nil
 }
 
