@@ -3,6 +3,7 @@
 package bridging
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
@@ -61,6 +62,14 @@ type Export struct {
 	EarlierEnd record.Offset `json:"earlier_end,omitempty"`
 	// Digests is set when the message ids have a digest of their record, so that a reused offset gets a new id.
 	Digests *Digests `json:"digests,omitempty"`
+	// Origin takes the place of the topic's id in message ids. It is empty unless a standby has copied the topic.
+	Origin string `json:"origin,omitempty"`
+}
+
+// ForCopy returns the state for a standby's copy of the topic with an id. The copy continues the message ids, so that a
+// stream drops what both clusters publish. Each id has a digest, because a forced promotion can reuse any offset.
+func (e *Export) ForCopy(topicID string) *Export {
+	return &Export{Ends: e.Ends, Digests: new(Digests), Origin: cmp.Or(e.Origin, topicID)}
 }
 
 // Digests describes the records that an earlier version may have published with ids that lack the digest.

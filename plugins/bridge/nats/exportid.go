@@ -169,6 +169,9 @@ func (s *exportSession) topic(ctx context.Context, name string) (*exported, erro
 	if err != nil {
 		return nil, err
 	}
+	if state.Export != nil && state.Export.Origin != "" {
+		id = state.Export.Origin
+	}
 	t.prefix = name + "-" + id[:min(len(id), idBytes)]
 	t.state = state.Export
 	t.aliases = s.bridge.aliases(s.self, state.Clusters)

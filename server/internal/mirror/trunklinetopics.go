@@ -167,8 +167,8 @@ func (from *trunklineTopic) details() *backup.Topic {
 	d.Bridging.Clusters = slices.DeleteFunc(slices.Clone(from.Bridging.Clusters), func(cluster string) bool { return cluster == s.own.Cluster.ID })
 	for _, f := range from.Bridging.Flows {
 		f.Owner = s.translate(f.Owner)
-		if f.Export != nil { // the copy has another id, and so has each message
-			f.Export = &bridging.Export{Ends: f.Export.Ends}
+		if f.Export != nil {
+			f.Export = f.Export.ForCopy(from.ID)
 		}
 		if f.Import != nil { // after a promotion, it fetches what the copy lacks
 			f.Import = new(*f.Import)
