@@ -63,6 +63,7 @@ func checkCluster(c *call) error {
 func (w *world) audit(compared []*action) {
 	w.row = "audit"
 	w.settle()
+	w.tendStandby()
 	for _, t := range w.topics {
 		w.row = "audit"
 		w.insist(t, "read the log and the position", readPosition)

@@ -82,6 +82,8 @@ func restoreElsewhere(c *call) error {
 func (c *call) replaceCluster(prepare func()) {
 	c.finishClients()
 	testcluster.Kill(c.cluster.Brokers...)
+	c.allowStop(wholeMirror)
+	c.allowStop(allTopics)
 	c.startCluster()
 	prepare()
 	c.insist(c.topic, "restore all topics", func(c *call) error { return c.runCLI("restore", c.backupDir) })
@@ -102,23 +104,25 @@ func (c *call) replaceCluster(prepare func()) {
 	}
 }
 
-// runCLI runs the command backup or restore of the command line program.
-func (c *call) runCLI(args ...string) error {
+// dialClient connects with the Go client, on which the commands of the command line program are built.
+func (c *call) dialClient(ctx context.Context) (*trunkline.Client, error) {
 	dialer := trunkline.WithDialer(func(ctx context.Context, _, address string) (net.Conn, error) {
 		return c.dial(ctx, address, 1)
 	})
-	dial := func(ctx context.Context) (*trunkline.Client, error) {
-		return trunkline.Dial(ctx, c.tokens[c.user]+"@"+c.broker().Address, dialer)
-	}
+	return trunkline.Dial(ctx, c.tokens[c.user]+"@"+c.broker().Address, dialer)
+}
+
+// runCLI runs the command backup or restore of the command line program.
+func (c *call) runCLI(args ...string) error {
 	shell := backupcmd.Shell{
 		JSON:      new(true),
 		Args:      cobra.RangeArgs,
-		Dial:      dial,
+		Dial:      c.dialClient,
 		PrintJSON: func(any) error { return nil },
 		Usage:     fmt.Errorf,
 		Connected: func(run func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
 			return func(cmd *cobra.Command, args []string) error {
-				client, err := dial(cmd.Context())
+				client, err := c.dialClient(cmd.Context())
 				if err != nil {
 					return err
 				}

@@ -137,8 +137,8 @@ func (c *call) atNATS() *textConn {
 }
 
 func (w *world) startBridges() {
-	config := "bridges:\n" + w.bridgeConfig("first", withImport, withExport) + w.bridgeConfig("second", 0, withSecondExport)
-	sim.Reload(w.cluster, config)
+	w.bridges = "bridges:\n" + w.bridgeConfig("first", withImport, withExport) + w.bridgeConfig("second", 0, withSecondExport)
+	w.configure()
 	w.nats.isBridged = true
 }
 
@@ -162,7 +162,8 @@ func (w *world) bridgeConfig(name string, imported, exported parts) string {
 
 // stopBridges stops all bridges, and discards what they have exported from some topics.
 func (w *world) stopBridges(topics ...*topic) {
-	sim.Reload(w.cluster, "bridges: []\n")
+	w.bridges = ""
+	w.configure()
 	w.nats.isBridged = false
 	pause(time.Second)
 	for _, t := range topics {

@@ -25,6 +25,7 @@ var (
 	runCount  = flag.Int("scenarios", 0, "run this number of scenarios, and more until each row has run")
 	firstSeed = flag.Int64("seed", -1, "seed of the first scenario, which without -time and -scenarios is the only one; 0: random")
 	onlyRows  = flag.String("rows", "", "regular expression; each scenario includes one of the rows that match")
+	standbys  = flag.Bool("standby", false, "give each scenario a standby, as -time does")
 	showSteps = flag.Bool("steps", false, "print all steps")
 	showLogs  = flag.Bool("logs", false, "print the logs of the brokers")
 )
@@ -61,8 +62,16 @@ func TestFeaturesKeepPromisesTogether(t *testing.T) {
 
 func isLong() bool { return *runTime > 0 || *runCount > 0 }
 
+// standbyEvery is the distance between the seeds that always have a standby, which makes a scenario 2.5 times as costly.
+const standbyEvery = 9
+
+func hasStandby(seed uint64) bool { return *standbys || *runTime > 0 || seed%standbyEvery == 0 }
+
 func repeatCommand(seed uint64) string {
 	command := fmt.Sprintf("go test ./server/test/combined -seed %d -count 10 -failfast", seed)
+	if hasStandby(seed) {
+		command += " -standby"
+	}
 	if *onlyRows != "" {
 		command += fmt.Sprintf(" -rows %q", *onlyRows)
 	}
@@ -78,7 +87,11 @@ func runScenario(t *testing.T, seed uint64) *journal {
 	j := &journal{counts: map[string]int{}}
 	pprof.Do(t.Context(), pprof.Labels("seed", fmt.Sprint(seed)), func(context.Context) {
 		passed := t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			sim.Run(t, func(t *testing.T) { play(t, newPlan(seed), j) })
+			sim.Run(t, func(t *testing.T) {
+				p := newPlan(seed)
+				p.hasStandby = hasStandby(seed)
+				play(t, p, j)
+			})
 		})
 		if !passed || *showSteps {
 			fmt.Println("steps of", repeatCommand(seed))

@@ -240,6 +240,7 @@ func drillBackup(s *script) func() {
 	s.do("GROUP CREATE #", "GROUP SEEK # #/0@4")
 	run("backup", dir)
 	s.jetStream("STREAM.DELETE.#", nil)
+	s.allowStop(s.name)
 	run("restore", dir, "--topic", s.name)
 	return func() {
 		s.put("c3", "Nats-Msg-Id", "once")

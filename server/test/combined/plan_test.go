@@ -67,6 +67,8 @@ type plan struct {
 	roles   []*role  // of the concurrent clients
 	drills  []*drill // if there are any, they take the place of the steps
 	variant uint64   // for the choices that belong to no step
+
+	hasStandby bool
 }
 
 func (p *plan) hasTiers() bool {

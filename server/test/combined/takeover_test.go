@@ -92,6 +92,7 @@ func (c *call) reuseOffsets(lose func()) {
 		})
 		t.Position.Set(end, model.Acked)
 	}
+	c.allowStop(t.name)
 	lose()
 	clear(c.pool)
 	c.settle()
@@ -105,6 +106,7 @@ func takeOverLostLog(c *call) error {
 	c.insist(c.topic, "take the topic back", takeOver)
 	c.settle()
 	c.intercept(refuseObjects)
+	c.allowStop(wholeMirror)
 	c.reuseOffsets(func() {
 		b := c.broker()
 		b.Stop()

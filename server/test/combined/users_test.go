@@ -64,7 +64,7 @@ func (w *world) addUser(u *user) {
 		var added struct {
 			Token string `json:"new_token"`
 		}
-		err := c.query(fmt.Sprintf("USER ADD %s admin=%t token=true", u.name, u == admin), &added)
+		err := c.query(fmt.Sprintf("USER ADD %s admin=%t token=true", u.name, u.rights&mayAdminister != 0), &added)
 		w.tokens[u] = added.Token
 		return err
 	})

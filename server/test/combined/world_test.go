@@ -30,6 +30,8 @@ type world struct {
 	cluster      *testcluster.Cluster
 	objects      *membucket.Bucket // nil without tiered topics; it outlasts the cluster
 	nats         *natsServer       // nil without bridges
+	standby      *standby          // may be nil
+	bridges      string            // their section of the configuration
 	tokens       map[*user]string
 	rights       map[*user]rights
 	pool         map[poolKey]pooled
@@ -62,6 +64,7 @@ func play(t *testing.T, p plan, j *journal) {
 	w.setUp()
 	if len(p.drills) > 0 {
 		w.runDrills()
+		w.switchOver()
 		return
 	}
 	for _, s := range p.steps {
@@ -73,6 +76,7 @@ func play(t *testing.T, p plan, j *journal) {
 	w.rebuild()
 	w.audit(readers)
 	w.finishClients()
+	w.auditStandby()
 	w.finish()
 	w.compareReplicas()
 }
@@ -97,6 +101,7 @@ func (w *world) startCluster() {
 			w.addUser(u)
 		}
 	}
+	w.connectStandby()
 }
 
 func (w *world) setUp() {
@@ -132,6 +137,7 @@ func (w *world) close() {
 		}
 	}
 	w.repair()
+	w.closeStandby()
 	testcluster.Kill(w.cluster.Brokers...)
 	w.stopClients()
 	if w.nats != nil {
@@ -150,6 +156,7 @@ func (w *world) runStep(s step) {
 	}
 	w.allowLossOfMemory(s.strike) // for what the step reads
 	w.perform(s)
+	w.disturbStandby(s)
 	w.allowLossOfMemory(s.strike) // for what it has written
 	switch {
 	case s.ending == endFaultsAndAudit:
