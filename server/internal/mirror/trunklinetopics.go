@@ -55,7 +55,7 @@ func (s *trunklineSource) describe(ctx context.Context) (map[string]*sourceTopic
 		}
 		all[name] = d
 	}
-	if s.target != nil && !s.link.Role.Follows() { // only the growth of promoted topics is of interest
+	if s.target != nil && !s.link.Role.Follows() && len(all) > 0 { // only the growth of promoted topics is of interest
 		var copies []mirroring.Copy
 		err := s.target.step(ctx, mirroring.StepList, s.config.Name, &copies)
 		promoted := make(map[string]*sourceTopic)

@@ -150,7 +150,7 @@ func measureWideStandby(b *testing.B) {
 		alone = idlePercentWithPlugins(b, s)
 	})
 	for b.Loop() {
-		b.ReportMetric(idlePercentWithPlugins(b, p.primary)-alone, "idle-%")
+		idle := idlePercentWithPlugins(b, p.primary)
 		var refused []float64
 		for _, to := range [][2]*trunkline.Client{{p.toStandby, p.toPrimary}, {p.toPrimary, p.toStandby}} {
 			result, err := to[0].SwitchOver(b.Context(), "other", to[1], trunkline.SwitchoverOptions{})
@@ -158,6 +158,8 @@ func measureWideStandby(b *testing.B) {
 			refused = append(refused, result.RefusedSeconds)
 		}
 		b.ReportMetric(slices.Max(refused), "refused-s")
+		b.ReportMetric(idle-alone, "idle-%")
+		b.ReportMetric(idlePercentWithPlugins(b, p.primary)-alone, "idle-afterwards-%")
 	}
 }
 
