@@ -50,6 +50,10 @@ func Words(r Admin) []string {
 		return []string{"SCHEDULE", "CANCEL", r.Stream, r.Subject}
 	case Promote:
 		return r.words()
+	case Switch:
+		return r.words()
+	case ResumeMirror:
+		return r.words()
 	case Release:
 		return []string{"TIER", "RELEASE", r.Topic}
 	case Attach:

@@ -55,11 +55,11 @@ func ErrFenced(refusal, mirror string) *errcode.Error {
 // ErrFollows returns the refusal of a change to a group or user that a standby has copied.
 func ErrFollows(subject, mirror string) *errcode.Error {
 	return errcode.New(errcode.TopicMirrored, fmt.Sprintf("%s is read-only, because mirror %s copies it", subject, mirror),
-		"use the primary cluster, choose another name, or run trunkline mirror promote "+mirror)
+		"use the primary cluster, or choose another name")
 }
 
 // ErrMirrored returns the refusal of a change to a mirror's copy.
 func ErrMirrored(topic, mirror string) *errcode.Error {
 	return errcode.New(errcode.TopicMirrored, fmt.Sprintf("topic %s is read-only, because mirror %s copies it", topic, mirror),
-		"use the source, or run trunkline mirror promote "+mirror)
+		"use the source, or run trunkline mirror promote "+mirror+"; between two Trunkline clusters, use mirror switchover instead")
 }

@@ -33,10 +33,37 @@ func isCopiable(meta *catalog.Group) bool { return !meta.Volatile && !group.IsLo
 // checkFollowsLocked is checkFrozenLocked for the changes of an open transaction, which a fence admits.
 func (g *groupCore) checkFollowsLocked() *errcode.Error {
 	mirror := g.meta.Mirror
-	if mirror == "" || !g.env.broker.Links().Follows(mirror) || g.readsPromotedLocked() {
+	if mirror == "" || !g.env.broker.Links().Follows(mirror) {
+		return g.checkLocalLocked()
+	}
+	if g.readsPromotedLocked() {
 		return nil
 	}
 	return setting.ErrFollows("group "+g.meta.Name, mirror)
+}
+
+// checkLocalLocked refuses a standby's own group that reads the copy of a queue.
+func (g *groupCore) checkLocalLocked() *errcode.Error {
+	if len(g.env.broker.Links().Current().Links) == 0 {
+		return nil
+	}
+	for at := range g.state.Partitions() {
+		if fault := g.env.checkLocalReader(at.Topic); fault != nil {
+			return fault
+		}
+	}
+	return nil
+}
+
+// checkLocalReader refuses a local group in a standby's copy of a work queue or an interest stream. The promotion would delete
+// the messages that the group has finished, although no worker has got them.
+func (env *environment) checkLocalReader(topic string) *errcode.Error {
+	t := env.topics.lookup(topic)
+	if t == nil || !t.Meta.IsQueue() || !t.Meta.Mirror.IsReadOnly() || !env.broker.Links().Follows(t.Meta.Mirror.Mirror) {
+		return nil
+	}
+	return errcode.New(errcode.TopicMirrored, fmt.Sprintf("no local group can read %s, because it is a queue that mirror %s copies", topic, t.Set.Mirror),
+		"read it without a group, or use the primary cluster")
 }
 
 // readsPromotedLocked reports whether the group's clients may have moved here with one of its topics.

@@ -93,8 +93,12 @@ func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Err
 
 // putLocked sets or removes positions, and sends the outcome to a channel with room. member may be empty.
 func (g *Group) putLocked(member string, all []group.StoredPosition, stored chan<- *errcode.Error) {
-	if err := g.checkFrozenLocked(); err != nil {
-		stored <- err
+	fault := g.checkFrozenLocked()
+	for i := 0; i < len(all) && fault == nil; i++ {
+		fault = g.env.checkLocalReader(all[i].Topic)
+	}
+	if fault != nil {
+		stored <- fault
 		return
 	}
 	var save group.Save

@@ -165,6 +165,11 @@ func (r *registry) ensure(ctx context.Context, meta catalog.Group) (_ *Group, cr
 			return nil, false, fault
 		}
 		defer done()
+		if topic, _, isScoped := strings.Cut(name, ":"); isScoped && !meta.Volatile {
+			if fault := r.env.checkLocalReader(topic); fault != nil {
+				return nil, false, fault
+			}
+		}
 	}
 	meta, fault := r.register(ctx, meta)
 	if fault != nil {

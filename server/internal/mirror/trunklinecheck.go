@@ -84,7 +84,12 @@ func (s *trunklineSource) surveyGroups(into *Survey) {
 		for _, p := range s.source.groups[name].State.Positions {
 			if t := s.source.topics[p.TopicID]; t != nil && !s.isLeftOut(t) {
 				l := t.log(p.Partition)
-				lags[p.Topic] += int64(max(l.End-max(p.Next, l.Start), 0))
+				from := max(p.Next, l.Start)
+				lag := l.End - from
+				for _, done := range p.Done {
+					lag -= max(done[1]-max(done[0], from), 0)
+				}
+				lags[p.Topic] += int64(max(lag, 0))
 			}
 		}
 		for _, topic := range slices.Sorted(maps.Keys(lags)) {

@@ -302,3 +302,23 @@ func (g *followedGroup) describe(topics map[string]*topic) {
 		}
 	}
 }
+
+// findLocalWorkers reports the local groups with a position in the copy of a queue, which would count after the promotion.
+func (s *trunklineSource) findLocalWorkers(topics map[string]*topic) {
+	for _, name := range slices.Sorted(maps.Keys(s.own.groups)) {
+		g := s.own.groups[name]
+		if found := s.source.groups[name]; g.Mirror == s.config.Name || found != nil {
+			continue
+		}
+		isInQueue := func(p backup.Position) bool {
+			t := topics[p.Topic]
+			return t.isFollowed() && t.local.ID == p.TopicID && rulesOf(t).isQueue()
+		}
+		if i := slices.IndexFunc(g.State.Positions, isInQueue); i >= 0 {
+			text := fmt.Sprintf("the local group %s has offsets in the queue %s, so a promotion may delete jobs; delete it here with trunkline group rm",
+				name, g.State.Positions[i].Topic)
+			s.state.obstacles = append(s.state.obstacles, text)
+			s.state.warnings = append(s.state.warnings, text)
+		}
+	}
+}

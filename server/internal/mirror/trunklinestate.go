@@ -73,6 +73,7 @@ func (s *trunklineSource) copyState(ctx context.Context, topics map[string]*topi
 	}
 	s.followUsers(ctx, users)
 	s.followGroups(ctx, topics, groups)
+	s.findLocalWorkers(topics)
 	if text := cmp.Or(s.source.GroupsError, s.own.GroupsError); text != "" {
 		state.pending = append(state.pending, "the groups are incomplete: "+text)
 	}

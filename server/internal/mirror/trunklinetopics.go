@@ -56,6 +56,9 @@ func (s *trunklineSource) describe(ctx context.Context) (map[string]*sourceTopic
 		all[name] = d
 	}
 	if s.target != nil && !s.link.Role.Follows() && len(all) > 0 { // only the growth of promoted topics is of interest
+		if s.isSuperseded() {
+			return nil, nil
+		}
 		var copies []mirroring.Copy
 		err := s.target.step(ctx, mirroring.StepList, s.config.Name, &copies)
 		promoted := make(map[string]*sourceTopic)
@@ -114,8 +117,11 @@ func (*trunklineTopic) continues(context.Context, *topic) (bool, error) { return
 // countsLosses is false for a stream that replaces or consumes its messages, and for a log that a restart empties.
 func (from *trunklineTopic) countsLosses(*topic) bool {
 	c := &from.stream.Config
-	isLog := (c.Retention == "" || c.Retention == "limits") && c.PerSubject <= 0 && !c.Rollups && !c.Schedules
-	return isLog && !from.isInMemory()
+	return !from.isQueue() && c.PerSubject <= 0 && !c.Rollups && !c.Schedules && !from.isInMemory()
+}
+
+func (from *trunklineTopic) isQueue() bool {
+	return from.stream.Config.Retention != "" && from.stream.Config.Retention != "limits"
 }
 
 func (t *viewedTopic) isInMemory() bool { return t.Storage == "memory" }

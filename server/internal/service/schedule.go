@@ -136,6 +136,8 @@ func (a topicAdmin) cancelSchedule(ctx context.Context, r request.CancelSchedule
 		return none, errcode.New(errcode.BadArgs, "a schedule has a subject without wildcards", "cancel each by itself, or purge the pattern from the stream")
 	case t == nil, !recordsSubject(t, []byte(r.Subject)) && !a.May(Describe, Topic(t.Meta.Name)):
 		return none, request.UnknownTopic(r.Stream)
+	case t.Set.Mirror != "":
+		return none, t.Set.CheckWritable(t.Meta.Name)
 	}
 	reply, err := askSchedules(ctx, t, commitlog.Question{Action: commitlog.AskCancel, Subject: []byte(r.Subject)})
 	return answer.Cancellation{Subject: r.Subject, Cancelled: reply.Cancelled}, err

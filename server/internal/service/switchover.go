@@ -112,7 +112,7 @@ func addPendingCopies(m answer.Mirror) answer.Mirror {
 	}
 	s.Pending = slices.Clone(s.Pending)
 	for _, t := range m.Topics {
-		needsCopy := switchover.Role(s.Role).Follows() && (t.State == answer.MirrorStarting || t.State == answer.MirrorWaiting)
+		needsCopy := switchover.Role(s.Role) == switchover.Standby && (t.State == answer.MirrorStarting || t.State == answer.MirrorWaiting)
 		if reason := cmp.Or(t.Error, t.Pending); reason != "" && (needsCopy || s.Fence != 0 && t.State != answer.MirrorStopped) {
 			s.Pending = append(s.Pending, aboutTopic(t.Name, reason)...)
 		}

@@ -111,19 +111,18 @@ func (a userAdmin) changeUser(ctx context.Context, name, self string, change fun
 		}
 		u, err := change(newest)
 		if err == nil && u != nil {
-			err = a.checkFollows(newest.Holder(name))
+			err = a.checkFollows(name, newest.Holder(name))
 		}
 		return u, err
 	})
 }
 
-// checkFollows refuses a change to a copied user, because the mirror would undo it. u may be nil.
-func (a userAdmin) checkFollows(u *access.User) *errcode.Error {
-	if u == nil {
-		return nil
-	}
-	if l := a.broker.Links().Current().Links[u.Mirror]; l.Users && l.Role.Follows() {
-		return setting.ErrFollows("user "+u.Name, u.Mirror)
+// checkFollows refuses a change to a copied user or to the rules for all users, because the mirror would undo it. u may be nil.
+func (a userAdmin) checkFollows(name string, u *access.User) *errcode.Error {
+	for mirror, l := range a.broker.Links().Current().Links {
+		if l.Users && l.Role.Follows() && (name == access.Everybody || u != nil && u.Mirror == mirror) {
+			return setting.ErrFollows("user "+name, mirror)
+		}
 	}
 	return nil
 }

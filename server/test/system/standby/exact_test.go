@@ -60,6 +60,19 @@ func TestStandbyFollowsRemovedMessagesAndWorkQueues(t *testing.T) {
 	scenario.WantFetch(t, worker, "q=1", "q=3")
 }
 
+func TestLocalGroupFinishesNoJobOfACopiedQueue(t *testing.T) {
+	p := start(t)
+	js, _ := scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "Q", Subjects: []string{"q"}, Retention: jetstream.WorkQueuePolicy})
+	scenario.Publish(t, js, "q", "1", "2", "3")
+	p.copyCluster()
+	p.awaitEnds("[3]")
+	p.run("! trunkline sub Q --group try --exit", "no local group can read Q")
+	scenario.Ask(t, p.standby, "GROUP CREATE Q:workers", "-ERR TOPIC_MIRRORED")
+	p.await("the local group try has offsets in the queue Q")
+	p.run("trunkline mirror promote primary --force")
+	scenario.WantMessages(t, p.standby, "Q", "1 2 3")
+}
+
 func TestSchedulesAndDeadLettersContinueAfterThePromotion(t *testing.T) {
 	p := start(t)
 	scenario.CreateStream(t, p.primary, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, AllowMsgSchedules: true})
@@ -73,6 +86,7 @@ func TestSchedulesAndDeadLettersContinueAfterThePromotion(t *testing.T) {
 	p.awaitSameRecords("failed")
 	p.atPrimary("trunkline pub s.due later --after 2d; trunkline pub s.due soon --after 4s")
 	p.eventually("trunkline schedule ls S --json", `"waiting":2`)
+	scenario.Ask(t, p.standby, "SCHEDULE CANCEL S s.any", "-ERR TOPIC_MIRRORED")
 	p.eventually("trunkline group info jobs:workers --json", `"given_up":1`, `"lag":0`)
 	p.primary.Kill()
 	p.run("trunkline mirror promote primary --force")

@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -85,6 +86,20 @@ func TestFailoverByTheGuideReportsMissingData(t *testing.T) {
 	p.primary.Restart()
 	p.follow("Bring the former primary back")
 	p.eventually("trunkline get orders/0@5 -s $PRIMARY", "new")
+}
+
+func TestEmptyClusterReplacesALostPrimary(t *testing.T) {
+	p := startByGuide(t)
+	p.primary.Kill()
+	p.follow("Fail over after a disaster")
+	p.run("trunkline pub orders 6")
+	scenario.Must(t, os.RemoveAll(p.primary.Data))
+	p.primary.Restart()
+	p.eventually("trunkline mirror info standby --json -s $PRIMARY", `"role":"standby"`, `"peer_role":"primary"`)
+	p.follow("Go back")
+	if got := p.atPrimary("trunkline sub orders --group g --exit"); got != "4\n5\n6\n" {
+		t.Errorf("the group reads %q", got)
+	}
 }
 
 func TestStandbyWithTwoMirrorsIsPromotedWithoutALoss(t *testing.T) {

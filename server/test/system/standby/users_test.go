@@ -34,6 +34,7 @@ func TestUsersFollowThePrimaryAndLocalUsersStay(t *testing.T) {
 	p.run(as("twin")+"! trunkline get t/0@0", "NOT_ALLOWED")
 	p.eventually(as("root")+"trunkline mirror info primary", "user twin is not copied")
 	p.run(as("root")+"! trunkline user alter shop --connections 1", "read-only")
+	p.run(as("root")+"! trunkline acl add '*' consume topic:t", "read-only")
 	p.run(p.check(), "user twin is not copied")
 
 	p.atPrimary(as("root") + "trunkline user rm shop --yes; trunkline user rm twin --yes")
