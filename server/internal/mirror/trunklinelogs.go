@@ -88,7 +88,7 @@ func logRequest(l *copiedLog) string {
 	return fmt.Sprintf("BACKUP LOG %s %d", rulesOf(l.topic).ID, l.id)
 }
 
-// dropEmptied deletes a copy in memory that a restart has emptied, so that the next check copies the topic anew.
+// dropEmptied deletes a copy in memory that a restart has emptied, so that the next check copies the topic again.
 func (s *trunklineSource) dropEmptied(ctx context.Context, t *topic) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
