@@ -43,6 +43,9 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 		return moves, fault
 	}
 	to, fault = g.checkSeek(to, r.From != "")
+	for i := 0; i < len(to) && fault == nil; i++ {
+		fault = c.env.checkLocalReader(to[i].Topic)
+	}
 	if fault != nil {
 		return moves, fault
 	}

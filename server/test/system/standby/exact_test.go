@@ -67,6 +67,7 @@ func TestLocalGroupFinishesNoJobOfACopiedQueue(t *testing.T) {
 	p.copyCluster()
 	p.awaitEnds("[3]")
 	p.run("! trunkline sub Q --group try --exit", "no local group can read Q")
+	p.run("trunkline group create sought; ! trunkline group seek sought Q/0@3", "no local group can read Q")
 	scenario.Ask(t, p.standby, "GROUP CREATE Q:workers", "-ERR TOPIC_MIRRORED")
 	p.await("the local group try has offsets in the queue Q")
 	p.run("trunkline mirror promote primary --force")
