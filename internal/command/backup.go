@@ -105,12 +105,20 @@ func parseBackupChanges(c subcommand) (r request.BackupChanges, _ *errcode.Error
 			return r, refuse(arg)
 		}
 	}
+	if slices.Contains(r.Parts, backup.PartLogs) && !slices.Contains(r.Parts, backup.PartTopics) {
+		return r, errcode.New(errcode.BadArgs, "the part logs needs the part topics", "name both")
+	}
 	return r, nil
 }
 
 func parseBackupDeleted(c subcommand) (request.BackupDeleted, *errcode.Error) {
-	if len(c.args) != 3 || c.args[0] != backup.DeletedGroup && c.args[0] != backup.DeletedUser {
-		return request.BackupDeleted{}, c.miscounted("group|user <name> <id>")
+	const usage = "group|user <name> <id>"
+	if len(c.args) != 3 {
+		return request.BackupDeleted{}, c.miscounted(usage)
+	}
+	if c.args[0] != backup.DeletedGroup && c.args[0] != backup.DeletedUser {
+		return request.BackupDeleted{}, errcode.New(errcode.BadArgs,
+			fmt.Sprintf("%q is neither group nor user", request.Clip(c.args[0])), "use BACKUP DELETED "+usage)
 	}
 	return request.BackupDeleted{Kind: c.args[0], Name: c.args[1], ID: c.args[2]}, nil
 }
