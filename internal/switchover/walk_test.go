@@ -169,7 +169,7 @@ func (w *walk) run(target int, next func(target, other State) (Move, error)) err
 	return nil
 }
 
-// complete makes a cluster the only primary, as an operator would who follows the errors.
+// complete makes a cluster the only primary. It follows the advice in the errors of the command.
 func (w *walk) complete(target int) {
 	if w.run(target, Next) != nil {
 		if err := w.run(1-target, Next); err != nil {

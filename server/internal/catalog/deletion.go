@@ -79,7 +79,7 @@ func dropDeletions(ctx context.Context, s metadata.Store, kept int) error {
 	return nil
 }
 
-// ReadDeletion says what has become of the group or user with a name and an id. The id of a user is its reference.
+// ReadDeletion reports whether a group or user still exists, or was deleted. The id of a user is its reference.
 func ReadDeletion(ctx context.Context, s metadata.Store, kind, name, id string) (d backup.Deletion, _ error) {
 	present, err := presentID(ctx, s, kind, name)
 	d.Exists = present == id

@@ -143,7 +143,8 @@ func (s *trunklineSource) convertGroup(from *backup.ChangedGroup, topics map[str
 func (s *trunklineSource) convertPositions(g *followedGroup, source, local []backup.Position, topics map[string]*topic) (all []backup.Position) {
 	for _, p := range source {
 		if from := s.source.topics[p.TopicID]; from != nil && from.Attached && s.config.Topics.Selects(from.Name) {
-			if p.TopicID = s.attachedID(from); p.TopicID != "" {
+			p.TopicID = s.attachedID(from)
+			if p.TopicID != "" {
 				all = append(all, p)
 			} else {
 				g.warning = fmt.Sprintf("group %s lacks its offsets in topic %s, because that topic is not attached here", g.Name, p.Topic)

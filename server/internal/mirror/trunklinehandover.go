@@ -190,7 +190,8 @@ func keptEnd(l *backup.ChangedLog, epoch int32) record.Offset {
 // deleted returns the offsets below an end whose records were trimmed or removed.
 func deleted(l *backup.ChangedLog, end record.Offset) (all offsetrange.List) {
 	for _, r := range append(offsetrange.List{{To: l.Start}}, l.Removed...) {
-		if r.To = min(r.To, end); r.From < r.To {
+		r.To = min(r.To, end)
+		if r.From < r.To {
 			all = all.Add(r)
 		}
 	}
@@ -238,7 +239,6 @@ func (s *trunklineSource) adopt(ctx context.Context, c *comparison) error {
 		state.Stopped = string(errDiffers)
 	} else {
 		for id := range partition.ID(c.own.Plan.Partitions) {
-			state.Adopted = append(state.Adopted, c.own.log(id).End)
 			state.Epochs = append(state.Epochs, int32(c.source.log(id).Epoch))
 		}
 	}

@@ -120,7 +120,8 @@ func (s *trunklineSource) nextLink() (next switchover.Link, isDecided bool) {
 	case next.Role != "":
 		isDecided = true
 	case next.IsPartial:
-		next.Role, isDecided = switchover.Standby, true
+		next.Role = switchover.Standby
+		isDecided = true
 	default:
 		next.State, isDecided = switchover.Encounter{
 			Source: s.peer().State, IsSourceUndecided: found.IsUndecided, HasTopics: s.own.Cluster.HasTopics, SourceHasTopics: found.HasTopics,
@@ -130,13 +131,9 @@ func (s *trunklineSource) nextLink() (next switchover.Link, isDecided bool) {
 		next.Peer = found.ID
 		next.Generation = found.Generation
 	}
-	if next.Peer == found.ID {
-		next.Brokers = slices.Clone(next.Brokers)
-		for _, address := range found.Brokers { // a broker that is down is not listed, and may be the one that returns
-			if !slices.Contains(next.Brokers, address) {
-				next.Brokers = slices.Clone(found.Brokers)
-			}
-		}
+	isNew := func(address string) bool { return !slices.Contains(next.Brokers, address) }
+	if next.Peer == found.ID && slices.ContainsFunc(found.Brokers, isNew) { // a shorter list only means that a broker is down
+		next.Brokers = found.Brokers
 	}
 	return next, isDecided
 }

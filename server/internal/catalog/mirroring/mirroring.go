@@ -76,9 +76,7 @@ type State struct {
 	Ends   []record.Offset `json:"ends,omitempty"`
 	// OwnEpochs has backup.Log.Epoch of the copy at its promotion, if there is a Cluster.
 	OwnEpochs []int32 `json:"own_epochs,omitempty"`
-	// Adopted has the ends with which the topic of a former primary has become this copy.
-	Adopted []record.Offset `json:"adopted,omitempty"`
-	// Differences says why such a topic is Stopped instead.
+	// Differences says why the topic of a former primary is Stopped.
 	Differences []answer.PartitionDifference `json:"differences,omitempty"`
 }
 

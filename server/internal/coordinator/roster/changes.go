@@ -107,7 +107,8 @@ func (w *GroupWatch) Collect(ctx context.Context, confirms bool, into *backup.Ch
 		into.Groups = append(into.Groups, one.Groups...)
 		into.GoneGroups = append(into.GoneGroups, one.GoneGroups...)
 	}
-	if fault = cmp.Or(fault, failure); fault != nil {
+	fault = cmp.Or(fault, failure)
+	if fault != nil {
 		into.GroupsError = fault.What
 	}
 }
