@@ -22,7 +22,9 @@ type Stream struct {
 	Exact   Exactness `json:"exact"`
 	// ByDeletion is set if only deletions have made the stream exact, and it has had no new limit since then.
 	ByDeletion bool `json:"by_deletion"`
-	Config     struct {
+	// Owner refers to the user whose rights apply to the stream's sources, transform and republishing.
+	Owner  string `json:"owner"`
+	Config struct {
 		Retention     string        `json:"retention"`
 		Discard       string        `json:"discard"`
 		Storage       string        `json:"storage"`
@@ -38,7 +40,22 @@ type Stream struct {
 		Schedules     bool          `json:"allow_msg_schedules"`
 		DenyPurge     bool          `json:"deny_purge"` // also set in a sealed stream
 		Sealed        bool          `json:"sealed"`
+		Transform     Transform     `json:"subject_transform"`
+		Republish     Republish     `json:"republish"`
 	} `json:"config"`
+}
+
+// Transform renames the subjects that match Source.
+type Transform struct {
+	Source      string `json:"src"`
+	Destination string `json:"dest"`
+}
+
+// Republish publishes the stored messages whose subjects match Source again. It is off while Destination is empty.
+type Republish struct {
+	Source      string `json:"src,omitempty"`
+	Destination string `json:"dest"`
+	HeadersOnly bool   `json:"headers_only,omitempty"`
 }
 
 // ParseStream returns the zero value for a topic that JetStream's API has not created.

@@ -37,6 +37,7 @@ type StreamConfig struct {
 	MarkerTTL    int64    `json:"subject_delete_marker_ttl,omitempty"` // ns
 
 	streamFlags
+	streamFlows
 	Limits   json.RawMessage   `json:"consumer_limits,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"`
 }
@@ -203,6 +204,8 @@ type storedStream struct {
 	Config     StreamConfig      `json:"config"`
 	Exact      setting.Exactness `json:"exact,omitempty"`
 	ByDeletion bool              `json:"by_deletion,omitempty"` // see setting.Stream
+	// Owner refers to the user whose rights apply to the stream's sources, transform and republishing.
+	Owner string `json:"owner,omitempty"`
 	// SourceMsgSize is the max_payload of the server from which a mirror has copied the stream, if it exceeds the default
 	// of message.bytes. It applies while the stream has no max_msg_size.
 	SourceMsgSize int64 `json:"source_msg_size,omitempty"`
