@@ -199,6 +199,7 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 	b.links.derive(&set, &meta)
 	next.Meta = meta
 	next.Set = set
+	next.Transform = compileTransform(&set)
 	next.altered = make(chan struct{})
 	if meta.Plan != t.Meta.Plan || t.Plan.Plan() != meta.Plan {
 		evaluator, err := partition.NewEvaluator(meta.Plan)

@@ -129,7 +129,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 		}
 	}
 	t := &Topic{
-		Meta: meta, Set: set, Plan: evaluator, state: newTopicState(), altered: make(chan struct{}),
+		Meta: meta, Set: set, Plan: evaluator, Transform: compileTransform(&set), state: newTopicState(), altered: make(chan struct{}),
 		partitions: make([]*commitlog.Partition, meta.Partitions), faults: make([]*errcode.Error, meta.Partitions),
 	}
 	if meta.Store() == catalog.DefaultStore {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/transform"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -70,7 +71,7 @@ func partitionSettings(t *Topic) commitlog.Settings {
 		Imports: t.Meta.Bridging.Imports(), Transactions: t.UsesTransactions(), IsRestoring: s.Restoring, Mirror: s.Mirror, IsFenced: s.IsFenced,
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 		Limits: limits.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,
-		Tier: tiercatalog.SettingsOf(&t.Meta, s),
+		Tier: tiercatalog.SettingsOf(&t.Meta, s), Transform: t.Transform,
 	}
 }
 
@@ -81,6 +82,16 @@ func deriveSettings(set *setting.Topic, meta *catalog.Topic) {
 	if meta.Mirror.IsReadOnly() {
 		set.Mirror = meta.Mirror.Mirror
 	}
+}
+
+// compileTransform returns the subject transform of a stream, or nil.
+func compileTransform(set *setting.Topic) *transform.Transform {
+	config := set.Stream.Config.Transform
+	if config.Destination == "" {
+		return nil
+	}
+	compiled, _ := transform.New(config.Source, config.Destination) // it was checked before it was stored
+	return compiled
 }
 
 // applyTo applies the settings of t to one of its partitions.

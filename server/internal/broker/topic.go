@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/transform"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -34,6 +35,7 @@ type Topic struct {
 	Meta           catalog.Topic
 	Set            setting.Topic
 	Plan           *partition.Evaluator   // for records without a key; for others use ChooseAll
+	Transform      *transform.Transform   // the stream's subject transform; nil: it has none
 	remote         assigner               // nil: Plan assigns the keys
 	partitions     []*commitlog.Partition // an element is nil if the partition could not be opened
 	faults         []*errcode.Error       // why an element of partitions is nil

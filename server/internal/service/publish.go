@@ -32,6 +32,8 @@ type placement struct {
 	headers    jetstream.Conditions // of the newest record that has some
 	conditions commitlog.Conditions // the same, for its partition
 
+	subject []byte // of the newest record, if its stream has renamed it
+
 	keyless      partition.ID // of the last record without a key
 	keylessTopic *broker.Topic
 	keylessRead  uint64
@@ -73,7 +75,8 @@ func (t Target) Publish(stop <-chan struct{}, m *Message, done handle.Completion
 }
 
 // Place checks a message and returns its target. It creates a missing topic, unless it refuses the message. If the
-// subject is recorded, its subscribers receive the message, and the record gets the subject as a header.
+// subject is recorded, its subscribers receive the message, and the record gets the subject as a header, after the
+// stream's subject transform.
 //
 // A message for which IsAtomic is true belongs to Stage instead.
 func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to Target, _ *jetstream.Refusal) {
@@ -85,17 +88,25 @@ func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to
 			return to, refusal
 		}
 	}
+	subject := addr.Topic
 	if r.recorded {
+		if r.topic.Transform != nil {
+			var err *errcode.Error
+			subject, err = r.client.rename(r.topic, subject)
+			if err != nil {
+				return to, Refusal(err)
+			}
+		}
 		if r.client.dialect.Library && len(r.topic.Meta.Stream) > 0 {
-			jetstream.SetLibrarySubject(rec, addr.Topic)
+			jetstream.SetLibrarySubject(rec, subject)
 			rec.Timestamp = m.NowMS // consumers start by the time of arrival; a header Timestamp stays a header
 		} else {
-			jetstream.SetSubject(rec, addr.Topic)
+			jetstream.SetSubject(rec, subject)
 		}
 	}
 	t, err := r.ensureTopic(ctx, addr.Topic, addr.Partition)
 	if err == nil {
-		err = r.admit(t, addr.Topic, m)
+		err = r.admit(t, subject, m)
 	}
 	if err == nil && t.Set.Stream.Config.Schedules {
 		to.conditions = r.client.placed.markSchedulesChecked(to.conditions)

@@ -44,6 +44,7 @@ type routeCache struct {
 	// recorder records the subjects that match pattern, and the client may publish to all of them.
 	recorder *broker.Topic
 	pattern  string
+	renamer  *broker.Topic // its subject transform is authorised
 
 	isUser      bool            // the client has logged in or need not, so it may publish to inboxes
 	replies     []byte          // ends with a dot; the client may publish to this and one more token
@@ -67,6 +68,7 @@ func (k *routeCache) reset() {
 	clear(k.acked)
 	k.topic = nil
 	k.recorder = nil
+	k.renamer = nil
 	k.replies = nil
 	k.producerID = 0
 	k.isUser = false

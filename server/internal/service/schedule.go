@@ -30,11 +30,15 @@ func concernsSchedules(t *broker.Topic, r *record.Record) bool {
 // checkSchedule checks such a record, whose subject must be set. A client may cancel a schedule if it could replace it.
 func (c *Caller) checkSchedule(t *broker.Topic, r *record.Record, nowMS int64) *errcode.Error {
 	h := schedule.Read(r)
-	stream := schedule.Stream{AllowsTTLs: t.Set.Stream.Config.TTLs, Records: func(subject []byte) bool { return recordsSubject(t, subject) }}
+	own := jetstream.Subject(r, t.Meta.Name)
+	records := func(subject []byte) bool {
+		return recordsSubject(t, subject) || bytes.Equal(subject, own) && isRenamed(t, own)
+	}
+	stream := schedule.Stream{AllowsTTLs: t.Set.Stream.Config.TTLs, Records: records}
 	if jetstream.ReadStored(r, nil, jetstream.Allowed{TTLs: stream.AllowsTTLs}).TTL != jetstream.Never {
 		stream.MaxAge = t.Set.MaxAge()
 	}
-	if err := h.Check(jetstream.Subject(r, t.Meta.Name), stream, time.UnixMilli(nowMS)); err != nil {
+	if err := h.Check(own, stream, time.UnixMilli(nowMS)); err != nil {
 		return err
 	}
 	if h.IsSchedule() {

@@ -195,5 +195,12 @@ func (s *Staged) recheckSubject(routes Resolver, m *RecordedMessage) *errcode.Er
 		return errcode.New(errcode.TransactionAborted,
 			fmt.Sprintf("topic %s does not record %s any more", s.caller.mention(m.topic.first), request.Clip(m.Subject)), runAgain)
 	}
-	return r.client.authorizeKey(r.topic, m.key, m.Subject)
+	subject := m.Subject
+	if r.topic.Transform != nil {
+		subject, err = r.client.rename(r.topic, subject)
+		if err != nil {
+			return err
+		}
+	}
+	return r.client.authorizeKey(r.topic, m.key, subject)
 }

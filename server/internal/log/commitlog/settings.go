@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/transform"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -88,6 +89,8 @@ type Settings struct {
 	IsFenced bool
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
 	TTLsFrom map[partition.ID]record.Offset
+	// Transform renames the due messages of schedules, and may be nil. A client's broker renames its messages.
+	Transform *transform.Transform
 }
 
 // checkWriter refuses clients in the copy of a mirror, and the mirror after the promotion.

@@ -104,6 +104,11 @@ func (sr *streamRules) dueMessage(ctx context.Context, inv *inventory, turn limi
 	if err != nil {
 		return none, err
 	}
+	if t := sr.cfg.settings().Transform; t != nil {
+		if renamed, matches := t.Append(nil, h.Target); matches && schedule.IsLiteral(renamed) {
+			h.Target = renamed
+		}
+	}
 	return h.Message(subject, content, time.UnixMilli(turn.Due), time.UnixMilli(inv.clock.now()))
 }
 

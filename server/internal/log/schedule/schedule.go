@@ -124,7 +124,7 @@ func (h *Headers) Check(subject []byte, stream Stream, now time.Time) *errcode.E
 			return err
 		}
 	}
-	cancels := h.Ends() && isLiteral(h.Scheduler) && !bytes.Equal(h.Scheduler, subject)
+	cancels := h.Ends() && IsLiteral(h.Scheduler) && !bytes.Equal(h.Scheduler, subject)
 	if len(h.next)+len(h.Scheduler) > 0 && !cancels {
 		return invalid(codeScheduler, "a client sends "+schedulerHeader+" and "+nextHeader+" only to cancel the schedule of another subject",
 			"send that subject and purge, or leave both headers out")
@@ -137,7 +137,7 @@ func (h *Headers) checkSchedule(subject []byte, stream Stream, now time.Time) *e
 	if err != nil {
 		return err
 	}
-	isOther := func(s []byte) bool { return isLiteral(s) && !bytes.Equal(s, subject) && stream.Records(s) }
+	isOther := func(s []byte) bool { return IsLiteral(s) && !bytes.Equal(s, subject) && stream.Records(s) }
 	switch first, comes := pattern.First(now); {
 	case !comes:
 		return invalid(codePattern, fmt.Sprintf("the schedule %.64q is not due within five years", h.Pattern), "correct its day and month")
@@ -155,7 +155,7 @@ func (h *Headers) checkSchedule(subject []byte, stream Stream, now time.Time) *e
 	case len(h.Source) > 0 && (!isOther(h.Source) || bytes.Equal(h.Source, h.Target)):
 		return invalid(codeSource, fmt.Sprintf("%.64q cannot be the source of the schedule", h.Source),
 			"name a third subject of the same stream in "+sourceHeader+", without wildcards")
-	case h.ownRollup != nil && !bytes.EqualFold(h.ownRollup, []byte(jetstream.RollupSubject)), !isLiteral(subject):
+	case h.ownRollup != nil && !bytes.EqualFold(h.ownRollup, []byte(jetstream.RollupSubject)), !IsLiteral(subject):
 		return invalid(codeRollup, "a schedule replaces only the messages of its own subject", "leave "+jetstream.RollupHeader+" and wildcards out")
 	case stream.MaxAge > 0 && first.Sub(now) >= stream.MaxAge: // JetStream accepts and loses it
 		return invalid(codePattern, fmt.Sprintf("the stream would remove the schedule after %s, before it is due", address.FormatDuration(stream.MaxAge)),
@@ -164,7 +164,8 @@ func (h *Headers) checkSchedule(subject []byte, stream Stream, now time.Time) *e
 	return nil
 }
 
-func isLiteral(subject []byte) bool {
+// IsLiteral reports whether a subject is valid and has no wildcards.
+func IsLiteral(subject []byte) bool {
 	return jetstream.IsSubject(subject) && address.ValidSubject(subject) && !address.HasWildcard(subject)
 }
 

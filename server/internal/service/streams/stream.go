@@ -126,9 +126,12 @@ func (s *Service) mayHaveGroups() bool {
 }
 
 // checkStream sets the defaults of a configuration and checks it.
-func (s *Service) checkStream(c *StreamConfig) *Fault {
+func (s *Service) checkStream(client *service.Client, c *StreamConfig) *Fault {
 	c.setDefaults()
 	fault := c.check()
+	if fault == nil {
+		fault = checkRenaming(client, c)
+	}
 	if fault == nil && c.needsExact() {
 		fault = faultOf(s.broker.Levels().Check(broker.RemovalLevel, "a stream with rules for subjects, rollups, times to live or discard new"))
 	}
@@ -148,7 +151,7 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 		t, fault = s.open(client, service.Create, c.Name)
 	}
 	if fault == nil || fault == ErrNoStream {
-		fault = s.checkStream(&c)
+		fault = s.checkStream(client, &c)
 	}
 	switch {
 	case fault != nil:
@@ -199,7 +202,7 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	namesWindow := c.Duplicates != 0
 	t, fault := s.open(client, service.Alter, c.Name)
 	if fault == nil {
-		fault = s.checkStream(&c)
+		fault = s.checkStream(client, &c)
 	}
 	if fault != nil {
 		return info, fault

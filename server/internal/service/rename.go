@@ -1,0 +1,48 @@
+package service
+
+import (
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+)
+
+// rename returns the subject under which a stream with a subject transform stores a message. The result is valid until the
+// client's next message.
+func (c *Client) rename(t *broker.Topic, subject []byte) ([]byte, *errcode.Error) {
+	renamed, matches := t.Transform.Append(c.placed.subject[:0], subject)
+	if !matches {
+		return subject, nil
+	}
+	c.placed.subject = renamed
+	if !jetstream.IsSubject(renamed) || !address.ValidSubject(renamed) {
+		return nil, errcode.New(errcode.BadName, fmt.Sprintf("the stream's subject transform turns %q into an invalid subject", request.Clip(subject)),
+			"publish to another subject, or change subject_transform")
+	}
+	if c.routes.renamer != t {
+		if err := c.authorizeRenaming(t); err != nil {
+			return nil, err
+		}
+		c.routes.renamer = t
+	}
+	return renamed, nil
+}
+
+// authorizeRenaming requires that the stream's owner or the client may produce to all results of the transform. Otherwise the
+// permission to alter a stream would let a user write to any subject through one permitted subject.
+func (c *Client) authorizeRenaming(t *broker.Topic) *errcode.Error {
+	results := Topic(t.Transform.Pattern())
+	if c.May(Produce, results) || c.svc.Refusal(c.svc.ActingUser(t.Set.Stream.Owner), Produce, results) == nil {
+		return nil
+	}
+	return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("the owner of stream %s may not produce to the results of its subject transform", c.mention(t)),
+		"give the owner that permission, or update the stream as a user who has it"))
+}
+
+// isRenamed reports whether a subject can be a result of the topic's subject transform.
+func isRenamed(t *broker.Topic, subject []byte) bool {
+	return t.Transform != nil && string(subject) != t.Meta.Name && address.Match(t.Transform.Pattern(), subject)
+}
