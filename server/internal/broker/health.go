@@ -76,7 +76,7 @@ func ProblemKinds() []string {
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate,
 		problemOpenStore, problemRestoring, problemCleaner, problemLimits,
 		problemStuck, problemDropped, problemOpenLimit, problemForming, problemEarly, problemDefaults, problemMemory, ProblemAccess,
-	}, tiercatalog.ProblemKinds(), []string{problemDiscarded})
+	}, tiercatalog.ProblemKinds(), []string{problemDiscarded, problemRepublishPaused, problemRepublishDropped})
 }
 
 // Health is what only a broker itself can see.
@@ -167,6 +167,7 @@ func (hc *HealthCheck) Own() Health {
 	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried automatically, and the log grows meanwhile; see docs/reference/compaction.md")
 	f.add(problemLimits, true, hc.failedLimits(), "it is retried automatically; check the disk")
 	hc.addSchedules(f)
+	hc.addRepublishing(f)
 	hc.examineTransactions(f)
 	hc.noteEndedTransactions(f)
 	hc.tiering.Examine(hc.peers.serverFlag(), f.add)

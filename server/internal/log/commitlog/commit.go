@@ -153,6 +153,7 @@ func (p *Partition) append(g *writeGroup, l Log, base record.Offset, inv *invent
 	if err != nil {
 		return nil, err
 	}
+	p.Republishing().beforeAppend(g)
 	// The deadline applies to the wait for a plugin, if the log has to roll, and not to the disk.
 	ctx := &Deadline{Parent: context.Background(), Limit: p.cfg.PublishTimeout}
 	defer ctx.Cancel()

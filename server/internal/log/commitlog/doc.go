@@ -84,6 +84,7 @@
 //     txnstate.Tracker.mu
 //   - watermark.mu → txnstate.Tracker.mu → derived.Keeper.mu or removal.Set.mu
 //   - watchers.mu → remote.Log.mu → peer.Mesh.mu
+//   - inventory.mu → Backlog.mu, which is a leaf lock like Republishing.mu
 //
 // # Terms
 //

@@ -124,7 +124,8 @@ func (p *Partition) InMemory() bool {
 
 // Alter changes the settings for new records.
 func (p *Partition) Alter(s Settings) {
-	p.cfg.current.Store(&s)
+	before := p.cfg.current.Swap(&s)
+	p.Republishing().alter(before, &s)
 	if s.Transactions {
 		if s.IsRestoring || s.Mirror != "" { // the empty batches of aborted records precede the first marker
 			p.txns.tracker.Expect(0)

@@ -91,6 +91,8 @@ type Settings struct {
 	TTLsFrom map[partition.ID]record.Offset
 	// Transform renames the due messages of schedules, and may be nil. A client's broker renames its messages.
 	Transform *transform.Transform
+	// HasRepublish is set if the stream has that option; see Republishing.
+	HasRepublish bool
 }
 
 // checkWriter refuses clients in the copy of a mirror, and the mirror after the promotion.

@@ -20,9 +20,10 @@ import (
 // that depends on time. It shares writeMu with the writer, so that the inventory changes in step with the log.
 type streamRules struct {
 	*core
-	txns      *Transactions
-	queue     *writeQueue  // gets the markers of expired messages, and the messages of schedules
-	canCommit func() error // returns why no record could be committed now
+	txns         *Transactions
+	queue        *writeQueue  // gets the markers of expired messages, and the messages of schedules
+	canCommit    func() error // returns why no record could be committed now
+	republishing Republishing
 
 	inventory atomic.Pointer[inventory] // changed with writeMu held; nil: there is none
 	buildErr  atomic.Pointer[error]     // of the last attempt to build the inventory, or nil
@@ -35,7 +36,9 @@ type streamRules struct {
 }
 
 func newStreamRules(c *core, txns *Transactions, queue *writeQueue, canCommit func() error) *streamRules {
-	return &streamRules{core: c, txns: txns, queue: queue, canCommit: canCommit, due: make(chan struct{}, 1)}
+	return &streamRules{
+		core: c, txns: txns, queue: queue, canCommit: canCommit, republishing: Republishing{core: c, txns: txns}, due: make(chan struct{}, 1),
+	}
 }
 
 // lockWithInventory takes writeMu for the writer, as soon as the inventory is up to date. It returns the inventory, or
@@ -80,7 +83,7 @@ func (sr *streamRules) afterAppend(inv *inventory, g *writeGroup) {
 	defer ctx.Cancel()
 	end, aborted, err := sr.decided(inv)
 	if err == nil && inv.End() == g.base && end == g.next && len(aborted) == 0 {
-		inv.addGroup(g, now)
+		sr.addGroup(inv, g, now)
 	} else {
 		_ = sr.addDecided(ctx, inv) // the loop repeats this, and reports a failure
 	}
@@ -88,10 +91,11 @@ func (sr *streamRules) afterAppend(inv *inventory, g *writeGroup) {
 	sr.wake()
 }
 
-func (inv *inventory) addGroup(g *writeGroup, now int64) {
+func (sr *streamRules) addGroup(inv *inventory, g *writeGroup, now int64) {
 	inv.mu.Lock()
 	defer inv.mu.Unlock()
 	err := inv.eachRecord(g, func(off record.Offset, r *record.Record) bool {
+		sr.republishing.beforeAdd(inv, off, r)
 		inv.Add(off, r, now)
 		return true
 	})

@@ -199,6 +199,7 @@ func (sr *streamRules) buildInventory(ctx context.Context, r *route) error {
 func (sr *streamRules) replay(ctx context.Context, inv *inventory, want selection, end record.Offset) error {
 	now := inv.clock.now()
 	err := sr.scan(ctx, inv, want, removal.Range{From: inv.End(), To: end}, func(off record.Offset, r *record.Record) bool {
+		sr.republishing.beforeAdd(inv, off, r)
 		inv.Add(off, r, now)
 		return true
 	})

@@ -129,6 +129,7 @@ func (sr *streamRules) runRound(ctx context.Context, r *route) (time.Duration, e
 		wait = min(wait, roundRetry)
 	}
 	wait = min(wait, sr.sendDue(ctx, inv))
+	first = sr.republishing.limitTrim(first)
 	if first > inv.log.LogStart() && sr.isCurrent(inv) {
 		trim, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin
 		defer cancel()

@@ -48,6 +48,7 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 		if err := p.cfg.checkFence(); err != nil {
 			return 0, err
 		}
+		p.Republishing().awaitBelow(ctx, to)
 		if err := p.rules.dropSchedules(ctx, to); err != nil {
 			return 0, err
 		}

@@ -1,6 +1,7 @@
 package subjectindex
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -110,6 +111,29 @@ func (x *Index) Last(ctx context.Context, pattern string) (record.Offset, bool, 
 			before = newest
 		default:
 			return max(off, 0), err == nil && off >= x.start(), err
+		}
+	}
+}
+
+// LastBelow returns the newest record below end that has a subject and is not removed, or -1.
+func (x *Index) LastBelow(ctx context.Context, subject []byte, end record.Offset) (record.Offset, error) {
+	f := subjectlist.NewFilter([]string{string(subject)})
+	for {
+		last := record.Offset(-1)
+		err := x.each(ctx, f, nil, func(s span, found []byte, records []uint32) bool {
+			for i := place(records, end-s.base) - 1; i >= 0 && last < 0 && bytes.Equal(found, subject); i-- {
+				if off := s.base + record.Offset(records[i]); !x.part.Removed().Has(off) {
+					last = off
+				}
+			}
+			return last < 0
+		})
+		switch {
+		case errors.Is(err, errMoved):
+		case last < x.start():
+			return -1, err
+		default:
+			return last, err
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -50,10 +51,13 @@ func authorizeResults(authorize authorizer, source, destination string) *errcode
 	return authorize(service.Produce, service.Topic(t.Pattern()))
 }
 
-// checkRenaming checks the subject transform of a configuration, and the client's permissions for it.
+// checkRenaming checks the subject transform and the republishing of a configuration, and the client's permissions for them.
 func checkRenaming(client *service.Client, c *StreamConfig) *Fault {
-	if fault := c.checkTransform(); fault != nil {
+	if fault := cmp.Or(c.checkTransform(), c.checkRepublish()); fault != nil {
 		return fault
 	}
-	return faultOf(authorizeTransform(client.Authorize, c.Transform))
+	if err := authorizeTransform(client.Authorize, c.Transform); err != nil {
+		return faultOf(err)
+	}
+	return faultOf(authorizeRepublish(client.Authorize, c.Name, c.Republish))
 }

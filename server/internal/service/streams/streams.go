@@ -49,6 +49,7 @@ type Role struct {
 func NewRole(o Options) *Role {
 	r := &Role{opt: o, stop: make(chan struct{}), services: make(map[*roster.Partition]*Service)}
 	r.at(o.Groups.Partitions()[0])
+	r.tasks.Go(r.runRepublishers)
 	r.tasks.Go(func() {
 		for {
 			elected := o.Groups.Elected() // a new coordinator partition gets a leader

@@ -228,6 +228,7 @@ type run struct {
 	terminated []uint64 // sequences
 	removes    bool     // the steps include limits, rollups and other removals from the middle
 	consumers  map[string]*consumer
+	renaming   renaming
 }
 
 // consumer is what the steps know of a consumer.
@@ -302,6 +303,7 @@ func (r *run) compareState() {
 		}
 		r.converge("consumer "+name, func(s *side) string { return s.api("CONSUMER.INFO."+r.stream+"."+name, nil, fields...) })
 	}
+	r.compareRepublished()
 	r.converge("advisories", func(s *side) string { return s.advisoryList(!r.accepts[otherAdvisories]) })
 }
 

@@ -17,7 +17,7 @@ func oneOf[T any](r *run, all ...T) T { return all[r.IntN(len(all))] }
 
 func (r *run) isQueue() bool { return r.config["retention"] != "limits" }
 
-func (r *run) subject() string { return r.stream + "." + oneOf(r, "a", "b", "c") }
+func (r *run) subject() string { return r.orRenamed(r.stream + "." + oneOf(r, "a", "b", "c")) }
 
 func (r *run) createStream() {
 	r.removes = r.IntN(3) > 0
@@ -27,6 +27,7 @@ func (r *run) createStream() {
 		"allow_rollup_hdrs": r.removes && r.IntN(3) > 0,
 	}
 	maps.Copy(r.config, r.limits())
+	r.drawRenaming(r.config)
 	r.api("STREAM.CREATE."+r.stream, r.config, "config.retention")
 }
 
@@ -134,6 +135,7 @@ func (r *run) updateStream() {
 	maps.Copy(config, oneOf(r, object{"deny_purge": r.IntN(2) == 0}, object{"deny_delete": r.IntN(2) == 0}, object{"storage": "file"},
 		r.limits(), r.limits(), object{"description": "new"}, object{"max_consumers": 2},
 		object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
+	r.drawRenaming(config)
 	if r.isQueue() { // nats-server keeps acknowledged messages whose subjects have left the stream
 		config["subjects"] = r.config["subjects"]
 	}
