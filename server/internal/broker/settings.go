@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
-	"github.com/trunkline-mq/trunkline/internal/transform"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -15,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
+	"github.com/trunkline-mq/trunkline/server/internal/transform"
 )
 
 // fits returns an error for settings that the topic's store does not support.

@@ -127,7 +127,6 @@ var layers = map[string][]string{
 	"internal/testenv":          {},
 	"internal/setting":          {"protocol"},
 	"internal/tlsconf":          {},
-	"internal/transform":        {"protocol"},
 	"internal/typo":             {},
 	"internal/switchover":       {},
 	"internal/vfs":              {"internal/backoff"},
@@ -230,7 +229,7 @@ var layers = map[string][]string{
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
 	"program", "mirror", "quorum", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement",
-	"replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "seeded", "lint",
+	"replica", "classicgroup", "txn", "peer", "live", "datadir", "transport", "budget", "taskset", "patterntree", "transform", "seeded", "lint",
 }
 
 // frontMay is what front ends may import of the server. They see the log only through service/handle. Package classicgroup has
@@ -262,7 +261,7 @@ func rowAllows(row []string, pkg, imported string) bool {
 // frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
 var frontMayShared = []string{
 	"access", "backoff", "command", "group", "iolock", "natsbucket", "recordjson",
-	"request", "schema", "sequence", "setting", "switchover", "tlsconf", "transform", "where", "words",
+	"request", "schema", "sequence", "setting", "switchover", "tlsconf", "where", "words",
 }
 
 // bypassesService reports whether an import breaks the division between the front ends and the service.

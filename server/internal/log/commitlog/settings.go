@@ -7,7 +7,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/setting"
-	"github.com/trunkline-mq/trunkline/internal/transform"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -19,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/schedule"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
+	"github.com/trunkline-mq/trunkline/server/internal/transform"
 )
 
 // Options configure a partition.

@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
-	"github.com/trunkline-mq/trunkline/internal/transform"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/transform"
 )
 
 // checkRepublish sets the defaults of republish, and refuses an invalid one.

@@ -8,8 +8,8 @@ import (
 
 	natsd "github.com/nats-io/nats-server/v2/server"
 
-	"github.com/trunkline-mq/trunkline/internal/transform"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/server/internal/transform"
 )
 
 // tokens joins between one and three random tokens, and perhaps an ending.
