@@ -3,7 +3,7 @@
 .PHONY: test-programs race-programs test-sim test-paused test-system test-combined test-race test-release test-all test-cluster
 
 # The folder of a test decides its tier. The first tier has all folders that these four lists do not name.
-SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service) \
+SIM      := $(patsubst %,server/internal/%/simtest,broker coordinator log/tier replication service service/sourcing) \
 	$(addprefix server/test/,cluster kafkawire permissions transcript harness/sim) \
 	plugins clients/go internal/schema protocol/kafkalog $(addprefix server/internal/,lint quorum)
 SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(addprefix plugins/metadata/,zookeeper etcd metadatatest)

@@ -43,10 +43,10 @@ func (t *Topic) CheckReplicas() error {
 // from one to the other.
 func (t *Topic) CheckChange(name string, before *Topic) error {
 	switch {
-	case t.Subjects == "" && before.Subjects != "":
+	case !t.IsRecording() && before.IsRecording():
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s records subjects and must keep at least one", name),
 			"name the subjects that it is to record")
-	case t.Subjects != "" && before.Subjects == "":
+	case t.IsRecording() && !before.IsRecording():
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s was created without subjects", name), "create another topic with subjects=")
 	}
 	return nil
@@ -55,7 +55,7 @@ func (t *Topic) CheckChange(name string, before *Topic) error {
 // CheckSubjects returns an error if t would record a subject that belongs to another topic, which has this name.
 func (t *Topic) CheckSubjects(name string, other *Topic) error {
 	for _, p := range t.Patterns() {
-		if other.Subjects == "" && address.Records(p, name) {
+		if !other.IsRecording() && address.Records(p, name) {
 			return errcode.New(errcode.NameCollision, fmt.Sprintf("%s is a topic of its own, which %s would match", name, p),
 				"choose other subjects, or delete that topic")
 		}

@@ -42,6 +42,7 @@ type Stream struct {
 		Sealed        bool          `json:"sealed"`
 		Transform     Transform     `json:"subject_transform"`
 		Republish     Republish     `json:"republish"`
+		Sources       presence      `json:"sources"`
 	} `json:"config"`
 }
 
@@ -98,8 +99,8 @@ func (s *Stream) CheckPartitions(n int32) *errcode.Error {
 	if c := &s.Config; n > 1 && (c.PerSubject > 0 || c.Rollups) {
 		return errcode.New(errcode.BadSetting, "a stream with max_msgs_per_subject or rollups has only one partition", "leave the partitions at 1")
 	}
-	if n > 1 && s.Config.Republish.Destination != "" {
-		return errcode.New(errcode.BadSetting, "a stream with republish has only one partition", "leave the partitions at 1")
+	if n > 1 && (s.HasSources() || s.Config.Republish.Destination != "") {
+		return errcode.New(errcode.BadSetting, "a stream with sources or republish has only one partition", "leave the partitions at 1")
 	}
 	return nil
 }

@@ -86,8 +86,8 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 
 // neededLevel returns the highest level that a selected part of a run needs, and names that part. It may be 0.
 func (r *restoring) neededLevel(from *run) (level int, part string) {
-	if slices.ContainsFunc(from.Users, backup.UserNeedsLevel9) {
-		return backup.Level9, "the users"
+	if part := r.findPart(from, (*target).NeedsLevel9, func(*backup.Group) bool { return false }, backup.UserNeedsLevel9); part != "" {
+		return backup.Level9, part
 	}
 	if part := r.findPart(from, (*target).NeedsLevel8, (*backup.Group).NeedsLevel8, userNeedsLevel8); part != "" {
 		return backup.Level8, part

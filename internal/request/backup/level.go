@@ -64,6 +64,12 @@ func (t *Topic) NeedsLevel8() bool {
 	return t.Attached || t.UsesTransactions() && setting.ParseStream(t.Stream).Exact != ""
 }
 
+// NeedsLevel9 is NeedsLevel8 for the next level.
+func (t *Topic) NeedsLevel9() bool {
+	stream := setting.ParseStream(t.Stream)
+	return stream.HasFlows()
+}
+
 // NeedsLevel7 reports whether earlier versions would misread the state of a group, or take its owner's id for a name.
 func (g *Group) NeedsLevel7() bool {
 	var consumer struct {

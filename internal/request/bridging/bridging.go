@@ -15,6 +15,8 @@ type Topic struct {
 	Flows []Flow `json:"flows,omitempty"`
 	// Clusters are those from which the topic was restored, taken over or copied by a standby.
 	Clusters []string `json:"clusters,omitempty"`
+	// Ancestors are the topics whose offsets this topic continues, the newest last.
+	Ancestors []Ancestor `json:"ancestors,omitempty"`
 }
 
 // Flow is the state of one import or one export.
@@ -23,6 +25,7 @@ type Flow struct {
 	Owner  string  `json:"owner,omitempty"` // empty: the server and its administrators
 	Import *Import `json:"import,omitempty"`
 	Export *Export `json:"export,omitempty"`
+	Source *Source `json:"source,omitempty"` // set if the import is one partition of a stream's source
 }
 
 // Import gives the positions in the batches of a producer their meaning.

@@ -31,6 +31,7 @@ type Alteration struct {
 	DryRun          bool            // the change is only checked
 	ChoosesReplicas bool            // Settings names their number, so the topic is not catalog.Topic.Early any more
 
+	sources      []bridging.Change                                     // see StoreSources
 	flow         *bridging.Change                                      // see StoreFlow; nil: no change
 	marks        func([]group.RedrivePosition) []group.RedrivePosition // see StoreMarks; nil: no change
 	transactions bool                                                  // see UseTransactions; nothing else changes
@@ -97,10 +98,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err != nil {
 		return err
 	}
-	stream := t.Meta.Stream
-	if a.Stream != nil {
-		stream = a.Stream
-	}
+	stream := a.nextStream(t)
 	if err := cmp.Or(a.checkMirror(t, &set), b.tiering.CheckChange(t.served(), &set, a.tierChange())); err != nil {
 		return err
 	}
@@ -111,7 +109,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err := admit(name, &set, stream, need); err != nil {
 		return err
 	}
-	set.Stream = setting.ParseStream(stream) // a.Settings may have replaced all settings
+	set.Stream = setting.ParseStream(stream)
 	if err := a.checkTransactions(t, &set.Stream, need); err != nil {
 		return err
 	}
@@ -138,7 +136,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		return err
 	}
 	meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
-		m.Bridging.Flows = flows
+		m.Bridging.Flows = bridgeflow.ChangedSources(flows, a.sources, stream)
 		if m.Seal.Key == "" || m.Seal.Key == a.seal.Key {
 			m.Seal.Key = a.seal.Key
 			m.Seal.From = a.seal.From
@@ -167,6 +165,14 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	return err
 }
 
+// nextStream returns the configuration of the topic's stream after the alteration.
+func (a *Alteration) nextStream(t *Topic) json.RawMessage {
+	if a.Stream != nil {
+		return a.Stream
+	}
+	return t.Meta.Stream
+}
+
 // nextSettings returns the topic's settings after the alteration a.
 func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topic, a Alteration) (setting.Topic, error) {
 	set := t.Set
@@ -176,6 +182,7 @@ func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topi
 	if err := a.Settings(&set); err != nil {
 		return set, err
 	}
+	set.Stream = setting.ParseStream(a.nextStream(t)) // a.Settings may have replaced all settings
 	d, err := b.plugins.describeStore(ctx, t.Meta.Store())
 	if err != nil {
 		return set, err

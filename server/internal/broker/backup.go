@@ -88,7 +88,7 @@ func (bk *Backups) Topics(ctx context.Context, r request.Backup) (all backup.Top
 func (bk *Backups) describe(ctx context.Context, t *Topic) backup.Topic {
 	d := backup.Topic{
 		Name: t.Meta.Name, ID: t.Meta.ID, Storage: t.Meta.Store(), Settings: t.Set.Text(), Plan: t.Meta.Plan, Stream: t.Meta.Stream,
-		Logs: make([]backup.Log, t.Meta.Partitions), Bridging: t.Meta.Bridging,
+		Logs: make([]backup.Log, t.Meta.Partitions), Bridging: t.Meta.Lineage(),
 		Seal: t.Meta.Seal, TierID: t.Meta.Tier.ID,
 	}
 	if bk.peers.inCluster() {

@@ -82,3 +82,13 @@ func (t *Topic) addImports(ctx context.Context, p *commitlog.Partition, l *backu
 	l.Imports = reply.Positions
 	return nil
 }
+
+// StoreSources changes the positions of a stream's sources. It leaves out the changes whose flows were replaced.
+func (b *Broker) StoreSources(ctx context.Context, t *Topic, changes []bridging.Change) error {
+	return b.alter(ctx, b.topics.lookupSame(t), t.Meta.Name, Alteration{sources: changes, isIndependent: true})
+}
+
+// WriteLimits returns the bytes and the records that one batch of a topic may have.
+func (b *Broker) WriteLimits(ctx context.Context, t *Topic) (bytes, records int64, _ error) {
+	return b.Restores().writeLimits(ctx, t)
+}

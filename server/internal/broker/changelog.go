@@ -50,3 +50,10 @@ func (r *nameRing) since(n uint64) (names []string, next uint64, ok bool) {
 	}
 	return names, r.count, true
 }
+
+// NextChange returns a channel that is closed by the next change of any topic.
+func (tt *Table) NextChange() <-chan struct{} {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	return tt.changeLog.changed
+}

@@ -340,6 +340,7 @@ func (tt *Table) checkNew(name string, n *NewTopic) error {
 	case !isInternal(name) && isInternal(address.Fold(name)): // even before that topic exists
 		return createFailed(name, fmt.Errorf("%w with %s", catalog.ErrCollision, GroupsTopic))
 	}
+	n.Set.Stream = setting.ParseStream(n.Stream)
 	return tt.checkSubjects(name, n.Set)
 }
 

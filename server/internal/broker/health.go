@@ -57,6 +57,8 @@ const (
 	problemLimits         = "stream_limits"
 	problemStuck          = "stuck_schedules"
 	problemDropped        = "dropped_schedules"
+	problemSource         = "stalled_sources"
+	problemSourceGap      = "source_gaps"
 	problemNoTransactions = "refused_transactions"
 	problemOpenLimit      = "transaction_limit"
 	problemForming        = "awaited_brokers"
@@ -76,7 +78,7 @@ func ProblemKinds() []string {
 		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate,
 		problemOpenStore, problemRestoring, problemCleaner, problemLimits,
 		problemStuck, problemDropped, problemOpenLimit, problemForming, problemEarly, problemDefaults, problemMemory, ProblemAccess,
-	}, tiercatalog.ProblemKinds(), []string{problemDiscarded, problemRepublishPaused, problemRepublishDropped})
+	}, tiercatalog.ProblemKinds(), []string{problemDiscarded, problemSource, problemSourceGap, problemRepublishPaused, problemRepublishDropped})
 }
 
 // Health is what only a broker itself can see.
@@ -94,7 +96,8 @@ type Reported struct {
 	Access                  []metadata.Warning // about logins
 	OpenStore               metadata.Warning   // zero: the metadata store needs credentials
 	Memory                  Memory
-	OpenStoreIsNote         bool // it endangers no users yet
+	Sources                 struct{ Stalled, Full, Gaps []string } // of streams
+	OpenStoreIsNote         bool                                   // it endangers no users yet
 }
 
 // HealthCheck finds the problems that need an operator.
@@ -141,6 +144,9 @@ func (f *findings) addError(kind string, failed bool, err error, fix string) {
 
 func (f *findings) addReported(r *Reported) {
 	f.add(problemBridge, true, r.StalledBridges, "it is retried automatically; trunkline bridge info says more")
+	f.add(problemSource, true, r.Sources.Stalled, "it is retried automatically; see docs/reference/stream-flows.md")
+	f.add(problemSource, false, r.Sources.Full, "consume or purge the stream, or raise its limits, before the origin deletes the messages")
+	f.add(problemSourceGap, false, r.Sources.Gaps, "this is shown for a day; see docs/reference/stream-flows.md")
 	f.add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
 	f.add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file; see docs/guides/tls.md")
 	if w := r.OpenStore; r.OpenStoreIsNote {

@@ -110,6 +110,11 @@ func (lv *Levels) checkFirstUser(ctx context.Context, store metadata.Store) erro
 // admit returns an error if a topic cannot have this name and these settings. stream is that of catalog.Topic. need is
 // Levels.Prepare before they are stored, and otherwise Levels.Check.
 func admit(name string, set *setting.Topic, stream json.RawMessage, need func(level int, feature string) *errcode.Error) *errcode.Error {
+	if s := setting.ParseStream(stream); s.HasFlows() {
+		if err := need(Level9, "a stream with sources, a subject transform or republishing"); err != nil {
+			return err
+		}
+	}
 	switch {
 	case set.IsCompacted() && len(stream) > 0:
 		return errcode.New(errcode.BadSetting, "a topic cannot both be compacted and have the configuration of a JetStream stream",

@@ -177,6 +177,13 @@ func askOthers[A, R any](ctx context.Context, ps *Peers, c call.Call[A, R], args
 	return all
 }
 
+// AskBroker makes a call at another broker of the cluster.
+func AskBroker[A, R any](ctx context.Context, ps *Peers, c call.Call[A, R], id int32, args A) (R, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	return c.Ask(ctx, ps.cluster, id, args)
+}
+
 // Survey makes a call at all other brokers. It returns their answers, and the brokers that are down, have an earlier
 // version, or take too long.
 func Survey[A, R any](ctx context.Context, ps *Peers, c call.Call[A, R], args A) (all []R, unanswered []int32) {

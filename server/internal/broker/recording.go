@@ -85,11 +85,11 @@ func (tt *Table) Recorders(pattern string) []*Topic {
 func (t *Topic) Records(pattern string) bool { return address.RecordsSome(t.Set.Patterns(), pattern) }
 
 // IsRecording reports whether the topic records subjects. Otherwise its name is the only subject that it stores.
-func (t *Topic) IsRecording() bool { return t.Set.Subjects != "" }
+func (t *Topic) IsRecording() bool { return t.Set.IsRecording() }
 
 // checkSubjects returns an error if a topic cannot record its subjects, or if another topic records its name.
 func (tt *Table) checkSubjects(name string, set setting.Topic) error {
-	if set.Subjects == "" {
+	if !set.IsRecording() {
 		if t, pattern := tt.recorder([]byte(name)); t != nil && !isInternal(name) {
 			return setting.NameRecorded(name, t.Meta.Name, pattern)
 		}

@@ -85,6 +85,7 @@ func (rs *Restores) Check(ctx context.Context, r *backup.RestoreTopic, set setti
 	if err := fits(d, set); err != nil {
 		return err
 	}
+	set.Stream = setting.ParseStream(r.Stream)
 	return rs.topics.checkSubjects(r.Name, set)
 }
 

@@ -1,6 +1,11 @@
 package catalog
 
-import "encoding/json"
+import (
+	"encoding/json"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+)
 
 // Retention is a stream's rule for deleting messages, with JetStream's names.
 type Retention string
@@ -27,3 +32,12 @@ func (t *Topic) Retention() Retention {
 
 // IsQueue reports whether acknowledgements delete the topic's records. Its limits then count only the other records.
 func (t *Topic) IsQueue() bool { return t.Retention() != RetentionLimits }
+
+// Lineage returns Bridging, with the topic that a standby has copied among its ancestors.
+func (t *Topic) Lineage() bridging.Topic {
+	id, ok := strings.CutPrefix(t.Mirror.Source, t.Mirror.Cluster+"/")
+	if !ok || t.Mirror.Cluster == "" {
+		return t.Bridging
+	}
+	return t.Bridging.WithAncestor(bridging.Ancestor{ID: id, Ends: t.Mirror.Ends})
+}

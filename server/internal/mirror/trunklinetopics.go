@@ -131,7 +131,7 @@ func (from *trunklineTopic) configure(ctx context.Context, t *topic, change *mir
 	if err != nil {
 		return err
 	}
-	change.Stream, err = withExactness(from.Stream, exact)
+	change.Stream, err = withExactness(setting.TranslateOwner(from.Stream, from.source.translate), exact)
 	if err != nil {
 		return err
 	}
@@ -171,6 +171,7 @@ func (from *trunklineTopic) details() *backup.Topic {
 		d.Logs = append(d.Logs, backup.Log{TTLsFrom: l.TTLsFrom, Transactions: l.Transactions})
 	}
 	d.Bridging.Clusters = slices.DeleteFunc(slices.Clone(from.Bridging.Clusters), func(cluster string) bool { return cluster == s.own.Cluster.ID })
+	d.Bridging.Ancestors = from.Bridging.Ancestors
 	for _, f := range from.Bridging.Flows {
 		f.Owner = s.translate(f.Owner)
 		if f.Export != nil {

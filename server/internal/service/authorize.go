@@ -209,6 +209,9 @@ func (c *Caller) authorizeQueue(ctx context.Context, name string, reserved bool)
 	return c.Authorize(Consume, Topic(pattern))
 }
 
+// Refuse is for a refusal that the caller has found with Service.Refusal. It writes the audit log, as Authorize does.
+func (c *Caller) Refuse(err *errcode.Error) *errcode.Error { return c.refuse(err) }
+
 // refuse records a refusal, and returns it.
 func (c *Caller) refuse(err *errcode.Error) *errcode.Error {
 	c.svc.gate.Refused(c.User(), c.Address(), err)

@@ -63,7 +63,7 @@ func (a backupAdmin) backUp(ctx context.Context, r request.Backup) (any, *errcod
 	case "TOPICS":
 		all, err := a.broker.Backups().Topics(ctx, r)
 		for i := range all.Topics {
-			translateFlowOwners(&all.Topics[i].Bridging, a.svc.users.Load().Export)
+			translateOwners(&all.Topics[i], a.svc.users.Load().Export)
 		}
 		return all, metadataError(err)
 	case "LOG":
@@ -240,7 +240,7 @@ func (a backupAdmin) restoreTopic(ctx context.Context, r *request.Restore) (s ba
 	if fault != nil {
 		return s, fault
 	}
-	translateFlowOwners(&t.Bridging, a.svc.users.Load().Adopt) // without its position, an import would leave a gap
+	translateOwners(&t.Topic, a.svc.users.Load().Adopt) // without its position, an import would leave a gap
 	losesSchedules := t.VoidUnknownSchedules()
 	for i := range t.Logs {
 		a.svc.adoptAuthors(&t.Logs[i].Schedules)

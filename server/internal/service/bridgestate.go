@@ -6,8 +6,10 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/internal/switchover"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -23,12 +25,14 @@ func (c *Caller) flowOwner() string {
 	return c.Reference()
 }
 
-// translateFlowOwners works like backup.Group.TranslateOwners for the imports and exports of a topic.
-func translateFlowOwners(t *bridging.Topic, translate func(reference string) string) {
-	t.Flows = slices.Clone(t.Flows)
-	for i := range t.Flows {
-		t.Flows[i].Owner = translate(t.Flows[i].Owner)
+// translateOwners works like backup.Group.TranslateOwners for the stream, the imports and the exports of a topic.
+func translateOwners(t *backup.Topic, translate func(reference string) string) {
+	t.Stream = setting.TranslateOwner(t.Stream, translate)
+	flows := slices.Clone(t.Bridging.Flows)
+	for i := range flows {
+		flows[i].Owner = translate(flows[i].Owner)
 	}
+	t.Bridging.Flows = flows
 }
 
 // flowState returns what a topic keeps for an import or export of the client's user.

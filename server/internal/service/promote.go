@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/service/sourcing"
 )
 
 const (
@@ -168,11 +169,24 @@ func (a mirrorAdmin) promoteAll(ctx context.Context, m *answer.Mirror, force boo
 			result.Warnings = append(result.Warnings, aboutTopic(d.Name, forcedWarnings(m, &d, ends)...)...)
 		}
 	}
+	result.Warnings = append(result.Warnings, a.sourceWarnings(ctx, m, result.Promoted)...)
 	if force && promoted > 0 {
 		result.Warnings = append(result.Warnings,
 			"recent committed offsets, deletions and topics may be missing too, and a transaction may be copied only in part")
 	}
 	slices.Sort(result.Promoted)
+}
+
+// sourceWarnings names the sources of promoted streams that do not continue by themselves.
+func (a mirrorAdmin) sourceWarnings(ctx context.Context, m *answer.Mirror, promoted []string) (all []string) {
+	ctx, cancel := context.WithTimeout(ctx, promoteWait/2)
+	defer cancel()
+	for _, name := range promoted {
+		if t := a.copyOf(m, name); t != nil && t.Set.Stream.HasSources() {
+			all = append(all, aboutTopic(name, sourcing.MigrationWarnings(ctx, a.broker.Topics(), t)...)...)
+		}
+	}
+	return all
 }
 
 // forcedWarnings describes what a copy may lack after a forced promotion. Only a successful check finds the groups and

@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 )
 
 // This file has the rules for the keys, headers and timestamps of new records, for all protocols. A record needs a
@@ -33,18 +34,12 @@ func (c *Caller) checkRecord(t *broker.Topic, r *record.Record, nowMS int64) *er
 			return err
 		}
 	}
-	if t.Set.Stream.Config.Rollups && rollsUpOthers(r) {
+	if t.Set.Stream.Config.Rollups && limits.RollsUpOthers(r) {
 		if err := c.Authorize(Delete, Topic(t.Meta.Name)); err != nil {
 			return err
 		}
 	}
 	return t.Set.CheckTimestamp(r.Timestamp, nowMS)
-}
-
-// rollsUpOthers reports whether a record removes those of other subjects, if its stream allows rollups.
-func rollsUpOthers(r *record.Record) bool {
-	m := jetstream.ReadStored(r, nil, jetstream.Allowed{Rollups: true})
-	return m.Rollup == jetstream.RollupAll || m.Rollup == jetstream.RollupSubject && address.HasWildcard(m.Subject)
 }
 
 // authorizeKey checks the key of a record for a recorded subject. Compaction removes the earlier records with this key:
@@ -144,7 +139,7 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 			shieldImported(t, r)
 			added, err := settle(c, t, r)
 			needsRewrite = needsRewrite || added
-			hasRollupAsData = hasRollupAsData || t.IsRecording() && !t.Set.Stream.Config.Rollups && rollsUpOthers(r)
+			hasRollupAsData = hasRollupAsData || t.IsRecording() && !t.Set.Stream.Config.Rollups && limits.RollsUpOthers(r)
 			return cmp.Or(err, c.checkRecord(t, r, nowMS))
 		}
 	}

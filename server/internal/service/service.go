@@ -24,6 +24,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 	"github.com/trunkline-mq/trunkline/server/internal/service/history"
+	"github.com/trunkline-mq/trunkline/server/internal/service/sourcing"
 	"github.com/trunkline-mq/trunkline/server/internal/service/staging"
 	"github.com/trunkline-mq/trunkline/server/internal/service/waitlist"
 )
@@ -74,6 +75,7 @@ type Service struct {
 	creations    *creations
 	batches      *staging.Area // atomic batches before their commit
 	mirrors      mirrorReports
+	sources      *sourcing.Runner
 	history      history.Store
 	rates        atomic.Pointer[map[string]history.Value] // of its last step
 }
@@ -92,19 +94,21 @@ func New(o Options) *Service {
 	s.tuned.Store(&Tuning{})
 	if o.Broker != nil { // tests of live subjects have none
 		s.registerCalls()
+		s.sources = sourcing.NewRunner(o.Broker, o.Logger)
 		s.batches = staging.New(o.Broker.Budget(), o.Logger)
 	}
 	return s
 }
 
-// Run reports new topics to subscriptions, applies changes of users, and records the history. ctx must not end before all
-// subscriptions are closed.
+// Run reports new topics to subscriptions, applies changes of users, runs the sources of streams, and records the history.
+// ctx must not end before all subscriptions are closed.
 func (s *Service) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	tasks.Go(func() { s.opt.Broker.Users().Follow(ctx, s.applyUsers) })
 	tasks.Go(func() { s.recordHistory(ctx) })
 	tasks.Go(func() { s.creations.run(ctx) })
+	tasks.Go(func() { s.sources.Run(ctx) })
 	s.watchTopics(ctx)
 	s.waitlist.Wait()
 }
@@ -114,6 +118,9 @@ func (s *Service) Tune(t Tuning) {
 	s.tuned.Store(&t)
 	s.applyUsers()
 }
+
+// Sources returns the part that runs the sources of streams.
+func (s *Service) Sources() *sourcing.Runner { return s.sources }
 
 // Budget returns the broker's budget for memory.
 func (s *Service) Budget() *budget.Budget { return s.opt.Broker.Budget() }

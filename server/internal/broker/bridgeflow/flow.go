@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -33,6 +34,7 @@ func Changed(meta *catalog.Topic, c *bridging.Change) ([]bridging.Flow, error) {
 		return nil, errcode.New(errcode.ProducerFenced, fmt.Sprintf("topic %s or its import was replaced", meta.Name), "BRIDGE STATE shows the present one")
 	}
 	next := c.Flow
+	next.Source = nil
 	switch {
 	case old.Export != nil && old.Export.Digests == nil && c.Export != nil && c.Export.Digests != nil:
 		next.Export = new(*old.Export)
@@ -83,7 +85,7 @@ func exceedsRoom(flows []bridging.Flow, owner string) bool {
 	var ownBytes, userBytes int
 	for _, f := range flows {
 		text, _ := json.Marshal(f) // texts and numbers: this cannot fail
-		if f.Owner == owner {
+		if f.Owner == owner && f.Source == nil {
 			ownBytes += len(text)
 		}
 		if f.Owner != "" {
@@ -98,7 +100,12 @@ func exceedsRoom(flows []bridging.Flow, owner string) bool {
 
 // Restored returns the state for bridges that a restored topic begins with.
 func Restored(from *backup.Topic) bridging.Topic {
-	state := bridging.Topic{Clusters: from.Bridging.Clusters}
+	var ends []record.Offset
+	for _, l := range from.Logs {
+		ends = append(ends, l.End)
+	}
+	state := from.Bridging.WithAncestor(bridging.Ancestor{ID: from.ID}).EndingAt(ends)
+	state.Flows = nil
 	for _, f := range from.Bridging.Flows {
 		if f.Export != nil { // the topic has a new id, and so has each message
 			f.Export = &bridging.Export{Ends: f.Export.Ends}
@@ -133,6 +140,10 @@ func Merge(state, other bridging.Topic, isLonger func(id int) bool) bridging.Top
 		switch {
 		case i < 0:
 			state.Flows = append(state.Flows, f)
+		case f.Source != nil:
+			if isLonger(0) {
+				state.Flows[i] = f
+			}
 		case f.Import != nil && state.Flows[i].Import != nil:
 			raisePositions(state.Flows[i].Import, f.Import, isLonger)
 		}

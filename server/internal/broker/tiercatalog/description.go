@@ -53,7 +53,8 @@ type Description struct {
 func DescriptionOf(t *catalog.Topic) Description {
 	return Description{
 		ID: t.Tier.ID, Format: descriptionFormat, Name: t.Name, Owner: t.Tier.Owner, Partitions: t.Partitions, Plan: t.Plan,
-		Settings: t.Settings, Stream: t.Stream, Transactions: t.Transactions, Bridging: t.Bridging, Seal: t.Seal, CopyOf: t.OriginTier,
+		Settings: t.Settings, Stream: t.Stream, Transactions: t.Transactions, Seal: t.Seal, CopyOf: t.OriginTier,
+		Bridging: t.Lineage().WithAncestor(bridging.Ancestor{ID: t.ID}),
 	}
 }
 

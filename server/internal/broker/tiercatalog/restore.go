@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/objects"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -205,6 +207,11 @@ func (at *Attachments) BeginMerge(ctx context.Context, t *Served, r *backup.Rest
 		return s, err
 	}
 	state = bridgeflow.Merge(state, bridgeflow.Restored(&r.Topic), lacksRecords)
+	shared := slices.Clone(merged)
+	for id := range shared {
+		shared[id] = max(shared[id], present[id])
+	}
+	state = state.WithAncestor(bridging.Ancestor{ID: r.ID, Ends: shared})
 	return s, at.changer.Alter(ctx, t, Change{State: func(m *catalog.Topic) {
 		m.OriginEnds = merged
 		m.Bridging = state

@@ -6,6 +6,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/bridgeflow"
 )
 
@@ -18,7 +19,12 @@ func takenBridging(ctx context.Context, t *Served, source *Topic, inherits bool)
 	}
 	state := t.Meta.Bridging
 	if inherits {
-		state = source.Bridging
+		ends := make([]record.Offset, len(source.Parts))
+		for id, p := range source.Parts {
+			own, _ := t.Extent(ctx, id)
+			ends[id] = max(p.End, own.End)
+		}
+		state = source.Bridging.EndingAt(ends)
 		clusters := slices.Concat(state.Clusters, local.Clusters, []string{source.Cluster})
 		slices.Sort(clusters)
 		state.Clusters = slices.Compact(clusters)

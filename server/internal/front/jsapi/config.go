@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
@@ -94,4 +95,24 @@ var streamHints = map[string]string{
 var consumerHints = map[string]string{
 	"rate_limit_bps": "clients may read as slowly as they like", "sample_freq": "read trunkline group lag, or /metrics",
 	"priority_groups": "let workers ask for less", "priority_policy": "let workers ask for less", "direct": "leave it out",
+}
+
+// sourceHints say what to do in place of the fields of a source that reach other servers.
+var sourceHints = map[string]string{
+	"external": "copy a stream of another domain, account or cluster with a bridge; see docs/guides/bridges.md",
+	"consumer": "leave it out; the stream stores the position of its source",
+}
+
+// checkSourceFields refuses the unknown fields of the sources in a valid configuration of a stream.
+func checkSourceFields(text []byte) *streams.Fault {
+	var config struct {
+		Sources []json.RawMessage `json:"sources"`
+	}
+	_ = json.Unmarshal(text, &config) // the caller has parsed it
+	for _, source := range config.Sources {
+		if fault := parseConfig(source, new(setting.Source), sourceHints); fault != nil {
+			return fault
+		}
+	}
+	return nil
 }

@@ -24,7 +24,7 @@ func parseStream(text []byte, name string) (c streams.StreamConfig, _ *streams.F
 	case len(c.Limits) > 0 && !asksNothing(c.Limits):
 		return c, streams.Refused("consumer_limits are", "set them for each consumer")
 	}
-	return c, nil
+	return c, checkSourceFields(text)
 }
 
 // createStream answers STREAM.CREATE.<stream>.

@@ -134,7 +134,10 @@ func (s *Settings) lacksKey(r *record.Record) bool { return r.Key == nil && s.Ke
 
 // tooLarge reports whether key, value and headers of r together exceed the topic's limit. The subject that a topic
 // records does not count.
-func (s *Settings) tooLarge(r *record.Record) bool {
+func (s *Settings) tooLarge(r *record.Record) bool { return MessageBytes(r) > s.MessageBytes }
+
+// MessageBytes returns the size of a record that counts for Settings.MessageBytes.
+func MessageBytes(r *record.Record) int {
 	if len(r.Headers) > 0 {
 		_, plain := jetstream.CutSubject(r)
 		r = &plain
@@ -143,5 +146,5 @@ func (s *Settings) tooLarge(r *record.Record) bool {
 	for i := range r.Headers {
 		n += len(r.Headers[i].Key) + len(r.Headers[i].Value)
 	}
-	return n > s.MessageBytes
+	return n
 }

@@ -349,6 +349,12 @@ func (c *Cursor) Advance(off record.Offset) {
 	}
 }
 
+// Rewind moves back to off, so that the records from there on are returned again.
+func (c *Cursor) Rewind(off record.Offset) {
+	c.Release()
+	c.next = min(c.next, off)
+}
+
 // Skip continues behind damaged data.
 func (c *Cursor) Skip(ctx context.Context) {
 	c.in = false

@@ -35,3 +35,10 @@ func (inv *Inventory) RollUp(off record.Offset, r *record.Record) bool {
 
 // RolledUp ends what RollsUp has begun.
 func (inv *Inventory) RolledUp() { inv.rollups = nil }
+
+// RollsUpOthers reports whether a record removes those of other subjects, if its stream allows rollups. Its writer needs the
+// permission to delete.
+func RollsUpOthers(r *record.Record) bool {
+	m := jetstream.ReadStored(r, nil, jetstream.Allowed{Rollups: true})
+	return m.Rollup == jetstream.RollupAll || m.Rollup == jetstream.RollupSubject && address.HasWildcard(m.Subject)
+}

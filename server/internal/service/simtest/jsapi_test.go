@@ -168,7 +168,8 @@ func TestJetStreamRejectsUnsupportedFeatures(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 		defer cancel()
 		for want, c := range map[string]jetstream.StreamConfig{
-			"mirror": {Name: "A", Mirror: &jetstream.StreamSource{Name: "S"}}, "sources": {Name: "A", Sources: []*jetstream.StreamSource{{Name: "S"}}},
+			"mirror":               {Name: "A", Mirror: &jetstream.StreamSource{Name: "S"}},
+			"external":             {Name: "A", Sources: []*jetstream.StreamSource{{Name: "S", Domain: "hub"}}},
 			"max_msgs_per_subject": {Name: "A", MaxMsgsPerSubject: 1, Metadata: map[string]string{"trunkline.partitions": "2"}},
 			"replicas":             {Name: "A", Replicas: 5}, "overlap": {Name: "A", Subjects: []string{">"}},
 			"discard": {Name: "A", DiscardNewPerSubject: true}, "no_ack": {Name: "A", NoAck: true},

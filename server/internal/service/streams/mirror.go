@@ -45,6 +45,9 @@ func MirrorStream(c StreamConfig, from StreamSource) (*MirroredStream, *Fault) {
 		return nil, fault
 	}
 	stream := &MirroredStream{stored: storedStream{Created: from.Created.UTC(), Config: c}}
+	for _, s := range c.Sources {
+		stream.stored.Migrated = append(stream.stored.Migrated, s.Key())
+	}
 	if from.Details == nil && from.MaxPayload > int64(setting.Defaults().MessageBytes) {
 		stream.stored.SourceMsgSize = from.MaxPayload
 	}

@@ -1,7 +1,6 @@
 package streams
 
 import (
-	"cmp"
 	"errors"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -49,15 +48,4 @@ func authorizeResults(authorize authorizer, source, destination string) *errcode
 		return errcode.From(err, errcode.BadSetting)
 	}
 	return authorize(service.Produce, service.Topic(t.Pattern()))
-}
-
-// checkRenaming checks the subject transform and the republishing of a configuration, and the client's permissions for them.
-func checkRenaming(client *service.Client, c *StreamConfig) *Fault {
-	if fault := cmp.Or(c.checkTransform(), c.checkRepublish()); fault != nil {
-		return fault
-	}
-	if err := authorizeTransform(client.Authorize, c.Transform); err != nil {
-		return faultOf(err)
-	}
-	return faultOf(authorizeRepublish(client.Authorize, c.Name, c.Republish))
 }

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -263,8 +264,8 @@ func (r *republisher) endBacklog() {
 
 // republishBelow handles the next records below end. After an error, the cursor is at the record that has failed.
 func (r *republisher) republishBelow(ctx context.Context, end record.Offset) error {
-	if r.refusal != nil {
-		r.skip(end, r.refusal)
+	if refusal := cmp.Or(r.refusal, r.opt.Service.Sources().CycleRefusal(r.topic.Meta.Name, "")); refusal != nil {
+		r.skip(end, refusal)
 		return nil
 	}
 	r.out.message.NowMS = time.Now().UnixMilli()

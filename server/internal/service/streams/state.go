@@ -38,6 +38,7 @@ func describeConfig(t *broker.Topic) StreamInfo {
 // describeLogs describes a stream without its consumers.
 func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) (StreamInfo, *Fault) {
 	info := describeConfig(t)
+	info.Sources = s.describeSources(ctx, t) // first, so that the state includes what the lag does not
 	all, fault := extents(ctx, t)
 	if fault != nil {
 		return info, fault

@@ -47,6 +47,7 @@ type StreamInfo struct {
 	Config  StreamConfig `json:"config"`
 	Created time.Time    `json:"created"`
 	State   StreamState  `json:"state"`
+	Sources []SourceInfo `json:"sources,omitempty"`
 	Time    time.Time    `json:"ts"`
 }
 
@@ -126,12 +127,9 @@ func (s *Service) mayHaveGroups() bool {
 }
 
 // checkStream sets the defaults of a configuration and checks it.
-func (s *Service) checkStream(client *service.Client, c *StreamConfig) *Fault {
+func (s *Service) checkStream(c *StreamConfig) *Fault {
 	c.setDefaults()
 	fault := c.check()
-	if fault == nil {
-		fault = checkRenaming(client, c)
-	}
 	if fault == nil && c.needsExact() {
 		fault = faultOf(s.broker.Levels().Check(broker.RemovalLevel, "a stream with rules for subjects, rollups, times to live or discard new"))
 	}
@@ -151,7 +149,7 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 		t, fault = s.open(client, service.Create, c.Name)
 	}
 	if fault == nil || fault == ErrNoStream {
-		fault = s.checkStream(client, &c)
+		fault = s.checkStream(&c)
 	}
 	switch {
 	case fault != nil:
@@ -174,6 +172,9 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 	if s.wantsExact(&c) {
 		stream.Exact = setting.Exact
 	}
+	if fault := s.admitFlows(client, &stream, new(StreamConfig)); fault != nil {
+		return info, false, fault
+	}
 	r, err := request.ParseCreateTopic(c.Name, append(c.settings(), fmt.Sprintf("partitions=%d", c.partitions())))
 	if err == nil {
 		err = s.coordPartition.Claim(ctx, catalog.StreamGroups(c.Name))
@@ -190,6 +191,9 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 		return info, false, fault
 	}
 	created = err == nil
+	if fault := s.undoCycle(ctx, t, &stream, new(storedStream)); fault != nil {
+		return info, false, fault
+	}
 	info, fault = s.describe(ctx, t)
 	if fault != nil && created { // the stream was empty when it was created
 		return describeConfig(t), true, nil
@@ -202,7 +206,7 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	namesWindow := c.Duplicates != 0
 	t, fault := s.open(client, service.Alter, c.Name)
 	if fault == nil {
-		fault = s.checkStream(client, &c)
+		fault = s.checkStream(&c)
 	}
 	if fault != nil {
 		return info, fault
@@ -210,7 +214,8 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	s.altering.Lock()
 	defer s.altering.Unlock()
 	t = t.Current()
-	next := stored(t)
+	before := stored(t)
+	next := before
 	next.Config = c
 	next.ByDeletion = next.ByDeletion && addsNoLimit(t, c)
 	staysInexact := (t.UsesTransactions() || t.Set.Tier.IsOn) && addsNoLimit(t, c)
@@ -237,6 +242,9 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	case c.partitions() != int64(t.Meta.Partitions):
 		return info, newFault(500, codeInvalidConfig, "the number of partitions is changed with trunkline topic alter")
 	}
+	if fault := s.admitFlows(client, &next, &before.Config); fault != nil {
+		return info, fault
+	}
 	if !namesWindow && t.Set.DuplicateWindow == 0 { // the client has sent back what it has read
 		c.Duplicates = 0
 	}
@@ -257,6 +265,9 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	}
 	if err != nil {
 		return info, streamFault(err)
+	}
+	if fault := s.undoCycle(ctx, t, &next, &before); fault != nil {
+		return info, fault
 	}
 	if next.Exact != "" {
 		fault = s.settleLocked(ctx, t)

@@ -69,7 +69,7 @@ const (
 
 // setDefaults sets missing fields to the defaults of JetStream.
 func (c *StreamConfig) setDefaults() {
-	if len(c.Subjects) == 0 {
+	if len(c.Subjects) == 0 && len(c.Sources) == 0 {
 		c.Subjects = []string{c.Name}
 	}
 	orElse(&c.Retention, retentionLimits)
@@ -93,7 +93,7 @@ func (c *StreamConfig) setDefaults() {
 	if c.Sealed {
 		c.MaxAge, c.MarkerTTL, c.Discard, c.DenyDelete, c.DenyPurge, c.AllowRollup = 0, 0, "new", true, true, false
 	}
-	if c.Duplicates == 0 {
+	if c.Duplicates == 0 && len(c.Sources) == 0 {
 		c.Duplicates = int64(duplicatesDefault)
 		if c.MaxAge > 0 {
 			c.Duplicates = min(c.Duplicates, c.MaxAge)
@@ -144,7 +144,7 @@ func (c *StreamConfig) check() *Fault {
 			return newFault(500, codeInvalidConfig, fmt.Sprintf("the metadata %s=%q is not a number", partitionsKey, text))
 		}
 	}
-	return nil
+	return cmp.Or(c.checkSources(), c.checkTransform(), c.checkRepublish())
 }
 
 // needsExact reports whether the stream cannot be had without removals from the middle of its log.
@@ -178,7 +178,7 @@ func (c *StreamConfig) settings() []string {
 	}
 	all := []string{
 		"subjects=" + strings.Join(c.Subjects, ","), "retention.time=" + age, "retention.bytes=" + strconv.FormatInt(max(bytes, -1), 10), "sync=" + sync,
-		"duplicate.window=" + address.FormatDuration(time.Duration(c.Duplicates)),
+		"duplicate.window=" + c.duplicateWindow(),
 	}
 	if c.Replicas > 1 { // libraries send 1 by default, which must not turn replication off
 		all = append(all, "replicas="+strconv.Itoa(c.Replicas))
@@ -190,11 +190,19 @@ func (c *StreamConfig) settings() []string {
 	return append(all, "message.bytes="+size)
 }
 
+// duplicateWindow returns the value of that setting. A stream with sources has no window by default.
+func (c *StreamConfig) duplicateWindow() string {
+	if c.Duplicates == 0 {
+		return "0"
+	}
+	return address.FormatDuration(time.Duration(c.Duplicates))
+}
+
 // changedSettings returns the settings for an update. It leaves sync as it is, because the storage type cannot change, and
 // also a duplicate window that is off.
 func (c *StreamConfig) changedSettings() []string {
 	return slices.DeleteFunc(c.settings(), func(s string) bool {
-		return strings.HasPrefix(s, "sync=") || c.Duplicates == 0 && strings.HasPrefix(s, "duplicate.window=")
+		return strings.HasPrefix(s, "sync=") || c.Duplicates == 0 && len(c.Sources) == 0 && strings.HasPrefix(s, "duplicate.window=")
 	})
 }
 
@@ -206,6 +214,8 @@ type storedStream struct {
 	ByDeletion bool              `json:"by_deletion,omitempty"` // see setting.Stream
 	// Owner refers to the user whose rights apply to the stream's sources, transform and republishing.
 	Owner string `json:"owner,omitempty"`
+	// Migrated: see setting.Sources.
+	Migrated []string `json:"migrated_sources,omitempty"`
 	// SourceMsgSize is the max_payload of the server from which a mirror has copied the stream, if it exceeds the default
 	// of message.bytes. It applies while the stream has no max_msg_size.
 	SourceMsgSize int64 `json:"source_msg_size,omitempty"`

@@ -16,7 +16,12 @@ type Transactor struct {
 
 // NewTransactor becomes the holder of a transactional id.
 func NewTransactor(t testing.TB, address, id string) *Transactor {
-	w := &Transactor{t: t, conn: Dial(t, address), state: Transaction{ID: id, NewEpochs: true}}
+	return TransactorOn(t, Dial(t, address), id)
+}
+
+// TransactorOn is NewTransactor for an open connection.
+func TransactorOn(t testing.TB, conn *Conn, id string) *Transactor {
+	w := &Transactor{t: t, conn: conn, state: Transaction{ID: id, NewEpochs: true}}
 	w.do(&kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: id, CoordinatorType: 1})
 	return w.do(w.state.Init(time.Hour))
 }

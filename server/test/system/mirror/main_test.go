@@ -195,17 +195,18 @@ func (to target) awaitTopic(name, state, text string) {
 	})
 }
 
-func (to target) promote(options ...string) {
+func (to target) promote(options ...string) (result answer.Promotion) {
 	to.t.Helper()
 	begin := time.Now()
 	testcluster.Await(to.t, "the mirror is promoted", func() error {
-		var result answer.Promotion
+		result = answer.Promotion{}
 		err := to.broker.Query(fmt.Sprintf("MIRROR PROMOTE old %s waited=%dms", strings.Join(options, " "), time.Since(begin).Milliseconds()), &result)
 		if err == nil && len(result.Waiting) > 0 {
 			return fmt.Errorf("it waits for %q", result.Waiting)
 		}
 		return err
 	})
+	return result
 }
 
 func expect[T comparable](t *testing.T, what string, got, want T) bool {

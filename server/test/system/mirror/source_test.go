@@ -23,8 +23,7 @@ func TestMirrorRefusesFieldsByName(t *testing.T) {
 	from.create(jetstream.StreamConfig{Name: "S", Compression: jetstream.S2Compression}, "a")
 	from.consumer("S", jetstream.ConsumerConfig{Durable: "pinned", PriorityPolicy: jetstream.PriorityPolicyPinned, PriorityGroups: []string{"a"}})
 	refused := []jetstream.StreamConfig{
-		{Name: "sources", Sources: []*jetstream.StreamSource{{Name: "S"}}},
-		{Name: "republish", RePublish: &jetstream.RePublish{Source: ">", Destination: "again.>"}},
+		{Name: "external", Sources: []*jetstream.StreamSource{{Name: "S", Domain: "hub"}}},
 		{Name: "allow_msg_schedules", AllowMsgSchedules: true},
 	}
 	for _, config := range refused {

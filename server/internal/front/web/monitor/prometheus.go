@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -69,6 +70,9 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 // bridgeLabels identify an import or export in the configuration.
 var bridgeLabels = []string{"bridge", "direction", "from", "to"}
 
+// sourceLabels identify a source of a stream.
+var sourceLabels = []string{"stream", "origin", "subjects"}
+
 // The metrics. None has a label for partitions or clients, because there can be too many.
 var (
 	buildInfo      = desc("build_info", "Always 1. The label contains the server version.", "version")
@@ -124,6 +128,11 @@ var (
 	bridgeDropped   = desc("bridge_dropped_total", "Messages of core subjects that were lost.", bridgeLabels...)
 	groupLagUnknown = desc("group_lag_unknown_partitions", "Partitions of the consumer group that are offline, or have records and no commit yet.", "group")
 	groupLagSeconds = desc("group_lag_seconds", "Age of the oldest record that the consumer group has not processed.", "group")
+
+	sourceUp      = desc("source_up", "1 if the source of a stream that this broker leads copies messages, or waits for room.", sourceLabels...)
+	sourceLag     = desc("source_lag_messages", "Messages of the origin that the source has not read.", sourceLabels...)
+	sourceMissed  = desc("source_missed_total", "Messages that the origin has deleted before the source read them.", sourceLabels...)
+	sourceRewinds = desc("source_rewinds_total", "Times that the origin has lost messages after the source read them.", sourceLabels...)
 
 	transactionsOpen = desc("transactions_open", "Transactions that this broker coordinates and that have not ended.")
 	transactionAge   = desc("transaction_oldest_seconds",
@@ -221,6 +230,12 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	c.collectCoordinators(gauge, counter)
 	c.collectMirrors(out)
+	c.collectSources(samples(out))
+	c.collectBridges(samples(out))
+}
+
+func (c collector) collectBridges(out samples) {
+	gauge, counter := out.gauge, out.counter
 	bridges, _ := service.Do(context.Background(), c.client, request.ListBridges{}) // it has a time limit of its own
 	for _, b := range bridges.Bridges {
 		for _, f := range b.Flows {
@@ -238,6 +253,16 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 				gauge(bridgeLag, float64(f.Lag), labels...)
 			}
 		}
+	}
+}
+
+func (c collector) collectSources(out samples) {
+	for _, s := range c.Service.Sources().Own() {
+		labels := []string{s.Stream, s.Source.Name, strings.ReplaceAll(s.Source.Subjects(), "\f", ",")}
+		out.gauge(sourceUp, number(s.Error == "" || s.IsFull), labels...)
+		out.gauge(sourceLag, float64(s.Lag), labels...)
+		out.counter(sourceMissed, s.Missed, labels...)
+		out.counter(sourceRewinds, s.Rewinds, labels...)
 	}
 }
 

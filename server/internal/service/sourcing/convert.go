@@ -1,0 +1,108 @@
+package sourcing
+
+import (
+	"bytes"
+	"strconv"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/transform"
+)
+
+// The value of sourceHeader is "<origin> <sequence> <filters> <destinations> <original subject>".
+var sourceHeader = []byte("Nats-Stream-Source")
+
+// mapping has the compiled subjects of a source. It is immutable.
+type mapping struct {
+	name       string
+	subjects   string // see setting.Source.Subjects
+	transforms []*transform.Transform
+	last       *transform.Transform // the stream's own transform; may be nil
+}
+
+func newMapping(s *setting.Source, last *transform.Transform) (mapping, error) {
+	m := mapping{name: s.Name, subjects: s.Subjects(), last: last}
+	for _, t := range s.Selection() {
+		compiled, err := transform.New(t.Source, t.Destination)
+		if err != nil {
+			return m, err
+		}
+		m.transforms = append(m.transforms, compiled)
+	}
+	return m, nil
+}
+
+// converter turns the records of an origin into those of the stream.
+type converter struct {
+	*mapping
+	topic       []byte // the origin's name
+	isRecording bool   // the origin's records have subjects
+
+	copy                   record.Record
+	renamed, stored, value []byte
+}
+
+// convert returns nil if the source does not select the record. The result is valid until the next call.
+func (c *converter) convert(r *record.Record, sequence uint64, nowMS int64) *record.Record {
+	subject := c.topic
+	plain := *r
+	if c.isRecording {
+		if own, rest := jetstream.CutSubject(r); jetstream.IsSubject(own) {
+			subject = own
+			plain = rest
+		}
+	}
+	stored := c.rename(subject)
+	if stored == nil {
+		return nil
+	}
+	c.value = append(append(c.value[:0], c.name...), ' ')
+	c.value = append(strconv.AppendUint(c.value, sequence, 10), ' ')
+	c.value = append(append(c.value, c.subjects...), ' ')
+	c.value = append(c.value, subject...)
+	headers := c.copy.Headers[:0]
+	for _, h := range plain.Headers {
+		if !jetstream.AppliesOnce(h) && !bytes.Equal(h.Key, sourceHeader) {
+			headers = append(headers, h)
+		}
+	}
+	headers = append(headers, record.Header{Key: sourceHeader, Value: c.value})
+	c.copy = record.Record{Timestamp: nowMS, Key: plain.Key, Value: plain.Value, Headers: headers}
+	jetstream.SetLibrarySubject(&c.copy, stored)
+	return &c.copy
+}
+
+// rename returns the subject under which a message is stored, or nil if the source does not select it.
+func (c *converter) rename(subject []byte) []byte {
+	matches := false
+	for i := 0; i < len(c.transforms) && !matches; i++ {
+		c.renamed, matches = c.transforms[i].Append(c.renamed[:0], subject)
+	}
+	if !matches {
+		return nil
+	}
+	if c.last != nil {
+		c.stored, matches = c.last.Append(c.stored[:0], c.renamed)
+		if matches {
+			return c.stored
+		}
+	}
+	return c.renamed
+}
+
+// sequenceIn returns the origin's sequence of a record, if this source has copied it.
+func (m *mapping) sequenceIn(r *record.Record) (sequence uint64, ok bool) {
+	for _, h := range r.Headers {
+		if !bytes.Equal(h.Key, sourceHeader) {
+			continue
+		}
+		fields := bytes.Split(h.Value, []byte(" "))
+		isOwn := len(fields) == 2 || len(fields) >= 4 && string(fields[2])+" "+string(fields[3]) == m.subjects // before 2.10, there were two
+		if isOwn && string(fields[0]) == m.name {
+			sequence, err := strconv.ParseUint(string(fields[1]), 10, 64)
+			return sequence, err == nil
+		}
+	}
+	return 0, false
+}

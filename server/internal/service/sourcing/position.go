@@ -1,0 +1,89 @@
+package sourcing
+
+import (
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// history says which records the offsets of an origin's partition stand for.
+type history struct {
+	topicID     string
+	partition   partition.ID
+	ancestors   []bridging.Ancestor
+	isCopy      bool // a promotion or takeover may still give it ancestors
+	epoch       record.Epoch
+	truncations answer.Truncations
+	start, end  record.Offset // end is the high watermark
+}
+
+// resumption is where a source continues.
+type resumption struct {
+	state bridging.Source
+	next  record.Offset
+	// isNew means that the flow must be replaced first, because its positions have another meaning now.
+	isNew bool
+}
+
+var errOriginIsCopy = errcode.New(errcode.TopicMirrored, "the origin is a read-only copy, and the source waits for its final end",
+	"promote the origin, or take it over")
+
+// resume compares the stored state of a source, which has copied the offsets below next, with its origin.
+func (h *history) resume(state bridging.Source, next record.Offset, nowMS int64) (resumption, *errcode.Error) {
+	valid := min(next, h.end)
+	switch i := slices.IndexFunc(h.ancestors, func(a bridging.Ancestor) bool { return a.ID == state.Origin }); {
+	case state.Origin == h.topicID:
+		if end, isCut := h.truncations.EndAfter(state.Epoch); isCut {
+			valid = min(valid, end)
+		}
+	case h.isCopy:
+		return resumption{}, errOriginIsCopy
+	case i < 0: // the topic was created again
+		next = h.start
+		valid = h.start
+	case int(h.partition) < len(h.ancestors[i].Ends):
+		valid = min(valid, h.ancestors[i].Ends[h.partition])
+	default: // the ancestor has got the partition later
+		valid = 0
+	}
+	if state.Origin == h.topicID && state.Epoch >= h.epoch && valid == next {
+		if passed := state.Passed; passed.From <= next && next < passed.To && passed.To <= h.end {
+			next = passed.To
+		}
+		return resumption{state: state, next: next}, nil
+	}
+	if valid < next {
+		state.Rewinds++
+		state.Gap = bridging.Gap{Span: bridging.Span{From: valid, To: next}, IsRewind: true, Milli: nowMS}
+	}
+	state.Origin = h.topicID
+	state.Epoch = h.epoch
+	state.Passed = bridging.Span{}
+	state.Counted = 0
+	return resumption{state: state, next: valid, isNew: true}, nil
+}
+
+// noteGap returns the state after the origin has deleted offsets that were not copied.
+func noteGap(state bridging.Source, gap bridging.Span, nowMS int64) bridging.Source {
+	gap.From = max(gap.From, state.Counted)
+	if gap.From < gap.To {
+		state.Counted = gap.To
+		state.Missed += int64(gap.To - gap.From)
+		state.Gap = bridging.Gap{Span: gap, Milli: nowMS}
+	}
+	return state
+}
+
+// mayOvertake reports whether missing messages at the start of an origin count as a gap. A key-value store replaces its
+// messages all the time, so they count only after an interruption, and only if it also has other limits.
+func mayOvertake(origin *setting.Topic, wasInterrupted bool) bool {
+	c := &origin.Stream.Config
+	replaces := c.PerSubject > 0 || c.Schedules
+	expires := origin.RetentionTime > 0 || c.Discard != "new" && (c.MaxMsgs > 0 || c.MaxBytes > 0)
+	return !replaces || expires && wasInterrupted
+}

@@ -1,0 +1,99 @@
+package sourcing
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+)
+
+// Runner runs the sources of the streams that this broker leads. It is safe for concurrent use.
+type Runner struct {
+	broker *broker.Broker
+	log    *slog.Logger
+	cycles atomic.Pointer[[]Cycle]
+	closed chan struct{} // closed when the context of Run has ended
+
+	mu      sync.Mutex
+	streams map[string]*stream // by topic id
+}
+
+// NewRunner returns a Runner that works while Run runs.
+func NewRunner(b *broker.Broker, log *slog.Logger) *Runner {
+	r := &Runner{broker: b, log: log, closed: make(chan struct{})}
+	r.cycles.Store(new([]Cycle))
+	b.Peers().Calls().Register(callStatus.Handler(r.ownStatus))
+	return r
+}
+
+// scanPause is the least time between two scans of all topics.
+const scanPause = 100 * time.Millisecond
+
+// Run follows the changes of topics until ctx ends.
+func (r *Runner) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	defer close(r.closed)
+	for {
+		changed := r.broker.Topics().NextChange()
+		r.scan(ctx, &tasks)
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+		_ = backoff.Sleep(ctx, scanPause) // the next select ends the loop
+	}
+}
+
+// scan starts a task for each stream with sources, and replaces the task when the configuration has changed.
+func (r *Runner) scan(ctx context.Context, tasks *sync.WaitGroup) {
+	topics := r.broker.Topics().All()
+	var cycles []Cycle
+	if slices.ContainsFunc(topics, func(t *broker.Topic) bool { return t.Set.Stream.HasFlows() }) {
+		cycles = NewGraph(Nodes(topics)).Cycles()
+	}
+	r.cycles.Store(&cycles)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	before := r.streams
+	r.streams = make(map[string]*stream)
+	for _, t := range topics {
+		if !t.Set.Stream.HasSources() {
+			continue
+		}
+		s := before[t.Meta.ID]
+		if s == nil || !bytes.Equal(s.topic.Meta.Stream, t.Meta.Stream) {
+			earlier := s
+			s = newStream(r, t)
+			own, cancel := context.WithCancel(ctx)
+			s.cancel = cancel
+			tasks.Go(func() { s.run(own, earlier) })
+		}
+		r.streams[t.Meta.ID] = s
+	}
+	for id, s := range before {
+		if r.streams[id] != s {
+			s.cancel()
+		}
+	}
+}
+
+// CycleRefusal returns an error if a source of a topic is a part of a cycle. The empty key stands for its republishing.
+// Requests refuse a cycle, but a restore, a mirror or a change of subjects can still close one.
+func (r *Runner) CycleRefusal(topic, sourceKey string) *errcode.Error {
+	all := *r.cycles.Load()
+	i := slices.IndexFunc(all, func(c Cycle) bool { return c.SourceKey == sourceKey && c.Holder == address.Fold(topic) })
+	if i < 0 {
+		return nil
+	}
+	return all[i].Err()
+}

@@ -1,0 +1,2 @@
+// Package simtest tests the sources of streams through whole brokers.
+package simtest
