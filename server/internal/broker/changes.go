@@ -17,6 +17,7 @@ type changes struct {
 	room     *semaphore.Weighted // has changesRoom units; a change that runs alone takes all
 	running  nameSet             // of the changes that run beside each other
 	reserved nameSet             // see Reservations
+	subjects patternSet          // of the creations that run beside each other
 	bucket   iolock.Mutex        // held while a creation prepares the bucket
 
 	over               <-chan struct{} // closed by close
@@ -87,6 +88,23 @@ func (c *changes) close() {
 func (c *changes) runBeside(ctx context.Context, name string, partitions int32, f func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
+	return c.beside(ctx, name, partitions, f)
+}
+
+// runCreation works like runBeside for a new topic. It also waits for creations with overlapping subjects, because f
+// compares the topic only with the served ones.
+func (c *changes) runCreation(ctx context.Context, name string, patterns []string, partitions int32, f func(ctx context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
+	defer cancel()
+	release := c.subjects.add(ctx, append([]string{name}, patterns...))
+	if release == nil {
+		return errChanging
+	}
+	defer release()
+	return c.beside(ctx, name, partitions, f)
+}
+
+func (c *changes) beside(ctx context.Context, name string, partitions int32, f func(ctx context.Context) error) error {
 	if !c.running.addAlone(ctx, name) {
 		return errChanging
 	}

@@ -97,10 +97,10 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 		return err
 	}
 	err := b.tiering.RetrySlow(ctx, func() error {
-		if n.Set.Subjects != "" || n.Adopt { // its subjects or its id may be those of another topic
+		if n.Adopt { // its id may be that of another topic
 			return b.changes.run(ctx, create)
 		}
-		return b.changes.runBeside(ctx, name, cmp.Or(n.Partitions, b.Creation().Partitions), create)
+		return b.changes.runCreation(ctx, name, n.Set.Patterns(), cmp.Or(n.Partitions, b.Creation().Partitions), create)
 	})
 	if err == nil {
 		b.peers.awaitApplied(ctx, name)
