@@ -108,6 +108,8 @@ func (s *API) reply(r *Request, header, payload []byte) {
 
 var caches = sync.Pool{New: func() any { return new(live.Cache) }}
 
+const answerTypePrefix = "io.nats.jetstream.api.v1."
+
 // answer is the JSON of an answer: its type, an error or the fields of Body.
 type answer struct {
 	kind  string
@@ -120,7 +122,7 @@ func (a *answer) MarshalJSON() ([]byte, error) {
 	head := struct {
 		Type  string         `json:"type"`
 		Error *streams.Fault `json:"error,omitempty"`
-	}{"io.nats.jetstream.api.v1." + a.kind + "_response", a.Error}
+	}{answerTypePrefix + a.kind + "_response", a.Error}
 	text, err := json.Marshal(head)
 	if err != nil || a.Error != nil || a.Body == nil {
 		return text, err

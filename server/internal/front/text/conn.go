@@ -162,6 +162,7 @@ func (c *conn) serve(refusal *errcode.Error) {
 	if ended := c.login.ended.Load(); ended != nil {
 		reason = ended
 	}
+	c.awaitAllCreations() // a client may close its connection without waiting for their answers
 	c.halt()
 	c.endTransaction()
 	c.subs.endAll()

@@ -27,6 +27,10 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 	if !isAck && svc.HasQueue(subject) { // a client serves the API in our place
 		return false, nil
 	}
+	if !isAck && c.mayCreateAside(cmd, subject) {
+		c.startCreation(cmd, route, subject)
+		return true, nil
+	}
 	if isAck && c.addAck(cmd, route, subject) {
 		return true, nil
 	}
@@ -116,6 +120,11 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 	}
 	c.awaitAnswersBeforeNak(cmd)
 	c.ok()
+	if len(reply) > 0 && jsapi.IsStreamCreation(subject) { // later messages wait, as they do for a creation here
+		c.createAt(at, &jsapi.Request{Subject: string(subject), Reply: reply, Payload: cmd.Payload})
+		c.pub.waitedMS = time.Now().UnixMilli()
+		return true, nil
+	}
 	m := jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload, User: c.client.Owner()}
 	if !jetstream.IsAck(subject) { // this broker has authorised it
 		m.Address = c.client.Address()

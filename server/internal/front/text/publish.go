@@ -32,6 +32,8 @@ type publisher struct {
 
 	chains map[string]*chain // newest chain of PRODUCE requests, by address
 
+	creations []*creation // oldest first; some may have ended
+
 	transaction *transaction    // nil: none is open
 	holder      *service.Holder // nil before the first transaction
 }

@@ -127,6 +127,9 @@ func (c *conn) handle(cmd *line.Command) {
 	if c.poll != nil && cmd.Verb != line.Pong {
 		c.endPoll()
 	}
+	if len(c.pub.creations) > 0 {
+		c.awaitConcernedCreations(cmd)
+	}
 	if publishes(cmd.Verb) {
 		c.handlePublish(cmd)
 		return
