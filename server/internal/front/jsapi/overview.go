@@ -13,6 +13,9 @@ import (
 // Overview is what the monitoring page /jsz shows, in the form of NATS servers.
 type Overview struct {
 	stats
+	// Meta has no cluster_size, with which KEDA would search the other brokers for the leader, although each has all numbers.
+	Meta *streams.ClusterInfo `json:"meta_cluster,omitempty"`
+
 	ServerID  string    `json:"server_id"`
 	Now       time.Time `json:"now"`
 	Streams   int       `json:"streams"`
@@ -51,6 +54,7 @@ type account struct {
 type streamDetail struct {
 	Name      string                 `json:"name"`
 	Created   time.Time              `json:"created"`
+	Cluster   *streams.ClusterInfo   `json:"cluster,omitempty"`
 	Config    *streams.StreamConfig  `json:"config,omitempty"`
 	State     streams.StreamState    `json:"state"`
 	Consumers []streams.ConsumerInfo `json:"consumer_detail,omitempty"`
@@ -73,7 +77,7 @@ const accountName = "$G"
 // Overview describes all streams, in the same way on every broker. It returns an error if the consumers are not
 // available, because autoscalers would take their absence for an empty backlog.
 func (s *API) Overview(ctx context.Context, c *service.Client, d Details, configs bool) (Overview, error) {
-	o := Overview{Now: time.Now().UTC(), stats: stats{Accounts: 1, API: s.calls()}}
+	o := Overview{Now: time.Now().UTC(), stats: stats{Accounts: 1, API: s.calls()}, Meta: s.streams.Controller()}
 	var all []streamDetail
 	elsewhere := coordinators{api: s, client: c}
 	for _, name := range s.streams.For("").Topics(c, "") {
@@ -94,7 +98,7 @@ func (s *API) Overview(ctx context.Context, c *service.Client, d Details, config
 		if d < StreamDetails {
 			continue
 		}
-		one := streamDetail{Name: info.Config.Name, Created: info.Created, State: info.State}
+		one := streamDetail{Name: info.Config.Name, Created: info.Created, Cluster: info.Cluster, State: info.State}
 		if configs {
 			one.Config = &info.Config
 		}

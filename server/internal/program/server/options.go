@@ -20,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
 // brokerOptions configure the broker. node is nil if the metadata are the server's own.
@@ -129,7 +130,7 @@ func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *d
 // newIdentity returns what INFO reports about this run of the server.
 func (s *Server) newIdentity() text.Identity {
 	return text.Identity{
-		ServerID: datadir.RandomID(), Name: fmt.Sprintf("trunkline-%d", s.data.BrokerID), Version: s.opt.Version,
+		ServerID: datadir.RandomID(), Name: streams.ServerName(int32(s.data.BrokerID)), Version: s.opt.Version,
 		Cluster: s.data.ClusterID, Broker: s.data.BrokerID, Advertise: s.cfg.Advertise,
 		NoAdvertise: s.cfg.Cluster.NoAdvertise, HTTP: strings.TrimPrefix(s.opt.Listeners.HTTPAddress(), "-"),
 	}

@@ -21,6 +21,7 @@ type ConsumerInfo struct {
 	Redelivered int            `json:"num_redelivered"`
 	Waiting     int            `json:"num_waiting"`
 	Pending     int64          `json:"num_pending"`
+	Cluster     *ClusterInfo   `json:"cluster,omitempty"`
 	PushBound   bool           `json:"push_bound,omitempty"`
 	Time        time.Time      `json:"ts"`
 	Paused      bool           `json:"paused,omitempty"`
@@ -43,6 +44,7 @@ func (s *Service) describeConsumer(ctx context.Context, client *service.Client, 
 		Delivered: sequences(progress.Delivered), AckFloor: sequences(progress.AckFloor),
 		AckPending: progress.Unacknowledged, Redelivered: progress.Redelivered, Pending: progress.Pending, Time: time.Now().UTC(),
 	}
+	info.Cluster = s.role.ledBy(s.broker.ID()) // only the coordinator describes a consumer
 	info.PauseLeft = max(time.Until(stored.Config.PauseUntil), 0)
 	info.Paused = info.PauseLeft > 0
 	if !g.Settings.Records.Explicit { // it is done when it was sent

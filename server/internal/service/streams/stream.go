@@ -48,6 +48,7 @@ type StreamInfo struct {
 	Created time.Time    `json:"created"`
 	State   StreamState  `json:"state"`
 	Sources []SourceInfo `json:"sources,omitempty"`
+	Cluster *ClusterInfo `json:"cluster,omitempty"`
 	Time    time.Time    `json:"ts"`
 }
 
