@@ -21,9 +21,10 @@ import (
 type Alteration struct {
 	// Settings changes the settings in place, or returns why it cannot. nil: no change.
 	Settings    func(s *setting.Topic) *errcode.Error
-	seal        group.Seal // ignored if the topic has another key
-	Partitioner string     // empty: no change
-	Partitions  int32      // 0: no change
+	seal        group.Seal     // ignored if the topic has another key
+	Partitioner string         // empty: no change
+	Partitions  int32          // 0: no change
+	Chosen      ChosenReplicas // of the new partitions
 	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
 	AcceptReorder   bool
 	AcceptDelete    bool            // tier=off may delete the uploaded records
@@ -117,6 +118,12 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		b.levels.prepareStream(set.Stream, max(a.Partitions, t.Meta.Partitions))); err != nil {
 		return err
 	}
+	if err := a.Chosen.CheckCounts(a.Partitions-t.Meta.Partitions, max(set.Replicas, 1)); err != nil {
+		return err
+	}
+	if err := b.provisioner.checkChosen(ctx, store, &t.Meta, a.Chosen); err != nil {
+		return err
+	}
 	next, err := b.partitioners().replan(ctx, t, a)
 	if err != nil || a.DryRun {
 		return err
@@ -129,7 +136,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		return err
 	}
 	if next.Partitions > t.Meta.Partitions {
-		return b.growLocked(ctx, store, t, growth{next, set, tier})
+		return b.growLocked(ctx, store, t, growth{next, set, tier, a.Chosen})
 	}
 	flows, err := bridgeflow.Changed(&meta, a.flow)
 	if err != nil {

@@ -72,6 +72,7 @@ type NewTopic struct {
 	DeadLetters bool            // the server creates it for the dead letters of a group
 	Adopt       bool            // the topic is adopted: its directories are moved here from the adopt directory
 	Stream      json.RawMessage // see catalog.Topic
+	Chosen      ChosenReplicas  // must have passed CheckCounts
 
 	restored *backup.RestoreTopic     // nil: it is not from a backup
 	attached *tiercatalog.Description // nil: it is not from the bucket
@@ -246,15 +247,16 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err != nil {
 		return nil, err
 	}
-	return b.storeNewLocked(ctx, store, meta)
+	return b.storeNewLocked(ctx, store, meta, n.Chosen)
 }
 
 // storeNewLocked writes a new topic to the metadata, and serves it.
-func (b *Broker) storeNewLocked(ctx context.Context, store metadata.Store, meta catalog.Topic) (*Topic, error) {
+func (b *Broker) storeNewLocked(ctx context.Context, store metadata.Store, meta catalog.Topic, chosen ChosenReplicas) (*Topic, error) {
 	name := meta.Name
 	if b.InCluster() {
 		meta.State = catalog.Creating
 		meta.Creator = b.peers.creator()
+		chosen.addTo(&meta)
 		defer b.provisioner.unserved.forget(meta.ID)
 		if err := b.provisioner.assign(ctx, store, &meta); err != nil {
 			b.metadata.unassign(ctx, store, meta, err)

@@ -19,8 +19,9 @@ import (
 // growth is a plan with more partitions, and what changes together with it.
 type growth struct {
 	nextPlan
-	set  setting.Topic
-	tier catalog.Tier
+	set    setting.Topic
+	tier   catalog.Tier
+	chosen ChosenReplicas
 }
 
 // growLocked adds partitions in three steps: it writes the intention to the metadata, creates the directories, and
@@ -39,6 +40,9 @@ func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic,
 	}
 	if t, err = b.replaceLocked(t, meta, next.set); err != nil {
 		return err
+	}
+	if b.InCluster() {
+		next.chosen.addTo(&meta)
 	}
 	_, err = b.finishGrowthLocked(ctx, store, t, meta)
 	if errors.Is(err, errcode.Of(errcode.StorageUnavailable)) {

@@ -43,6 +43,7 @@ type provisioner struct {
 
 // assign chooses brokers for the partitions that a topic is getting. An earlier attempt may have chosen some, and stays
 // valid for brokers that can be reached and have not failed. Directories at the others are empty, and are not used.
+// Partitions with ChosenReplicas get no other brokers.
 func (pv *provisioner) assign(ctx context.Context, store metadata.Store, meta *catalog.Topic, failed ...int32) error {
 	first, end := newPartitions(meta)
 	parts := make([]catalog.Assignment, 0, end)
@@ -59,6 +60,16 @@ func (pv *provisioner) assign(ctx context.Context, store metadata.Store, meta *c
 	}
 	for len(parts) < end {
 		parts = append(parts, catalog.Assignment{Leader: catalog.NoBroker})
+	}
+	for i := first; i < min(end, len(meta.Parts)); i++ {
+		if meta.Parts[i].IsChosen {
+			a, err := placer.placeAt(meta.Parts[i].Replicas)
+			if err != nil {
+				return err
+			}
+			a.Version = parts[i].Version
+			parts[i] = a
+		}
 	}
 	for _, i := range pv.place(placer, meta, parts[first:]) {
 		if id := first + i; id < len(meta.Epochs) {

@@ -70,6 +70,11 @@ func (pv *provisioner) chooseReplicas(ctx context.Context, store metadata.Store,
 	if err := pv.peers.checkFormed(); err != nil && !isInternal(name) { // see Groups.Replicate
 		return err
 	}
+	if len(n.Chosen) > 0 {
+		if err := pv.checkChosen(ctx, store, &catalog.Topic{Name: name, Storage: n.Storage, Settings: n.Set.Text()}, n.Chosen); err != nil {
+			return err
+		}
+	}
 	most, tooMany, err := pv.replicasMax(ctx, store, d)
 	switch set := &n.Set; {
 	case err != nil:

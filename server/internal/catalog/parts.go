@@ -47,6 +47,7 @@ type Assignment struct {
 
 	Version  metadata.Version  `json:"-"`
 	Revision metadata.Revision `json:"-"`
+	IsChosen bool              `json:"-"` // a client has named the replicas; only the broker that creates the partition knows it
 
 	others map[string]json.RawMessage // fields of later versions, which a rewrite keeps
 }

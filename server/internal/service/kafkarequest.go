@@ -6,6 +6,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/classicgroup"
 )
 
@@ -15,9 +16,9 @@ type (
 	CreateKafkaTopic struct {
 		request.Returns[CreatedTopic]
 		Name       string
-		Partitions int32     // -1: the default
-		Replicas   int       // -1: the default
-		Assignment [][]int32 // the brokers of each partition; may be empty
+		Partitions int32 // -1: the default
+		Replicas   int   // -1: the default
+		Assignment broker.ChosenReplicas
 		Configs    []setting.KafkaChange
 		DryRun     bool
 	}
@@ -25,8 +26,8 @@ type (
 	AddPartitions struct {
 		request.Returns[request.Name]
 		Name       string
-		Partitions int32     // afterwards
-		Assignment [][]int32 // the brokers of each new partition; may be empty
+		Partitions int32 // afterwards
+		Assignment broker.ChosenReplicas
 		DryRun     bool
 	}
 	// AlterConfigs applies all changes to a topic, or none. See setting.Topic.ChangeKafka.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -21,17 +22,21 @@ import (
 var (
 	ErrPartitionCount = errors.New("invalid number of partitions")
 	ErrReplicaCount   = errors.New("invalid number of replicas")
-	ErrAssignment     = errors.New("invalid assignment of replicas")
+	ErrAssignment     = broker.ErrAssignment
 	ErrCompacted      = errors.New("topic is only compacted")
 )
 
 // createKafkaTopic translates the request for addTopic.
 func (a topicAdmin) createKafkaTopic(ctx context.Context, r CreateKafkaTopic) (CreatedTopic, *errcode.Error) {
-	err := cmp.Or(a.checkAssignment(r.Assignment), r.checkCounts(), metadataError(address.ValidTopic(r.Name)))
+	if len(r.Assignment) > 0 {
+		r.Replicas = len(r.Assignment[0])
+	}
+	err := cmp.Or(r.Assignment.CheckCounts(r.Partitions, r.Replicas), a.checkOnlyBroker(r.Assignment),
+		r.checkCounts(), metadataError(address.ValidTopic(r.Name)))
 	if err != nil {
 		return CreatedTopic{}, err
 	}
-	topic := broker.NewTopic{Partitions: max(r.Partitions, 0), Set: setting.Defaults()}
+	topic := broker.NewTopic{Partitions: max(r.Partitions, 0), Set: setting.Defaults(), Chosen: r.Assignment}
 	if r.Replicas != -1 {
 		topic.Set.Replicas = r.Replicas
 	}
@@ -52,12 +57,26 @@ func (a topicAdmin) createKafkaTopic(ctx context.Context, r CreateKafkaTopic) (C
 		topic.Given = append(topic.Given, change.Setting())
 	}
 	topic.Set.Replicas = max(r.Replicas, 0) // a default must not look like the client's choice
+	if !r.DryRun && a.holdsBalancing(r.Assignment) {
+		if _, err := a.addTopic(ctx, r.Name, topic, true); err != nil {
+			return CreatedTopic{}, err
+		}
+		if err := a.svc.opt.Balancer.Hold(ctx); err != nil {
+			return CreatedTopic{}, metadataError(err)
+		}
+	}
 	return a.addTopic(ctx, r.Name, topic, r.DryRun)
 }
 
-// withCause adds a cause to a BAD_SETTING. It returns other errors and nil unchanged.
+// holdsBalancing reports whether automatic balancing must pause before new partitions are created, because it would move
+// them off the chosen brokers. The pause concerns all topics, so it needs the permission for a reassignment.
+func (a topicAdmin) holdsBalancing(chosen broker.ChosenReplicas) bool {
+	return len(chosen) > 0 && a.svc.opt.Balancer != nil && a.May(access.KafkaAlter, Cluster())
+}
+
+// withCause adds a cause to a BAD_SETTING that is not about an assignment. It returns other errors and nil unchanged.
 func withCause(err *errcode.Error, cause error) *errcode.Error {
-	if err == nil || err.Code != errcode.BadSetting {
+	if err == nil || err.Code != errcode.BadSetting || errors.Is(err, ErrAssignment) {
 		return err
 	}
 	return errcode.Wrap(err.Code, cause, err.What, err.Hint)
@@ -82,14 +101,10 @@ func checkPartitionCount(n, least int32) *errcode.Error {
 		fmt.Sprintf("choose at least %d, and at most %d", least, partition.CountMax))
 }
 
-// checkAssignment accepts the only assignment that a server without a cluster can have.
-func (a topicAdmin) checkAssignment(brokers [][]int32) *errcode.Error {
+// checkOnlyBroker accepts the only assignment that a server without a cluster can have. In a cluster, it accepts all.
+func (a topicAdmin) checkOnlyBroker(brokers [][]int32) *errcode.Error {
 	self := int32(a.svc.opt.BrokerID)
-	switch {
-	case len(brokers) > 0 && a.broker.InCluster():
-		return errcode.Wrap(errcode.BadSetting, ErrAssignment, "the cluster chooses the brokers of new partitions",
-			"leave the assignment out; trunkline cluster move changes the brokers afterwards")
-	case slices.ContainsFunc(brokers, func(ids []int32) bool { return len(ids) != 1 || ids[0] != self }):
+	if !a.broker.InCluster() && slices.ContainsFunc(brokers, func(ids []int32) bool { return len(ids) != 1 || ids[0] != self }) {
 		return errcode.Wrap(errcode.BadSetting, ErrAssignment, fmt.Sprintf("the only broker is %d", self), "leave the assignment out")
 	}
 	return nil
@@ -100,16 +115,23 @@ func (a topicAdmin) addPartitions(ctx context.Context, r AddPartitions) *errcode
 	if err != nil {
 		return err
 	}
-	err = cmp.Or(checkPartitionCount(r.Partitions, t.Meta.Partitions+1), a.checkAssignment(r.Assignment))
+	err = cmp.Or(checkPartitionCount(r.Partitions, t.Meta.Partitions+1), a.checkOnlyBroker(r.Assignment))
 	if err != nil {
 		return err
 	}
-	added := int(r.Partitions - t.Meta.Partitions)
-	if n := len(r.Assignment); n > 0 && n != added {
-		return errcode.Wrap(errcode.BadSetting, ErrAssignment, fmt.Sprintf("the assignment has %d of %d new partitions", n, added), "leave it out")
+	grow := func(dryRun bool) *errcode.Error {
+		failure := a.broker.AlterTopic(ctx, r.Name, broker.Alteration{Partitions: r.Partitions, Chosen: r.Assignment, AcceptReorder: true, DryRun: dryRun})
+		return withCause(metadataError(failure), ErrPartitionCount)
 	}
-	failure := a.broker.AlterTopic(ctx, r.Name, broker.Alteration{Partitions: r.Partitions, AcceptReorder: true, DryRun: r.DryRun})
-	return withCause(metadataError(failure), ErrPartitionCount)
+	if !r.DryRun && a.holdsBalancing(r.Assignment) {
+		if err := grow(true); err != nil {
+			return err
+		}
+		if err := a.svc.opt.Balancer.Hold(ctx); err != nil {
+			return metadataError(err)
+		}
+	}
+	return grow(r.DryRun)
 }
 
 func (a topicAdmin) deleteRecords(ctx context.Context, r DeleteRecords) (record.Offset, *errcode.Error) {

@@ -107,15 +107,16 @@ func (a topicAdmin) checkTarget(t *broker.Topic, id partition.ID, to []int32, ne
 		return errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s has no partition %d", t.Meta.Name, id), "TOPIC INFO shows its partitions")
 	}
 	assigned, inCluster := t.Assignment(int(id))
+	invalid := broker.ChosenReplicas{to}.CheckCounts(1, len(to))
 	switch {
 	case to == nil && !inCluster:
 		return moveRefusal(ErrNotMoving)
 	case to == nil:
 		return nil
-	case len(to) == 0 || len(slices.Compact(slices.Sorted(slices.Values(to)))) < len(to):
-		return errcode.Wrap(errcode.BadSetting, ErrAssignment, "the replicas of a partition are empty, or repeat a broker", "name each broker once")
+	case invalid != nil:
+		return invalid
 	case !inCluster:
-		return a.checkAssignment([][]int32{to})
+		return a.checkOnlyBroker([][]int32{to})
 	case newCount == 0 && len(to) != t.Set.Replicas && len(to) != len(assigned.Goal()):
 		return errcode.Wrap(errcode.BadSetting, ErrReplicaCount,
 			fmt.Sprintf("each partition of %s has %d replicas, and %d brokers are named", t.Meta.Name, t.Set.Replicas, len(to)),

@@ -318,8 +318,8 @@ func TestConfigsAndPartitionsChangeAtAnyBroker(t *testing.T) {
 	if must(t, err); kafkaconn.Code(res) != 0 || res.Topics[0].ReplicationFactor != 3 {
 		t.Fatalf("got %+v", res)
 	}
-	if code := kafkaconn.Code(ask(t, brokers[0].Kafka, assigned("x", 1, 0))); code != kerr.InvalidReplicaAssignment.Code {
-		t.Errorf("an assignment gets %d", code)
+	if code := kafkaconn.Code(ask(t, brokers[0].Kafka, assigned("x", 9, 0))); code != kerr.InvalidReplicaAssignment.Code {
+		t.Errorf("an assignment to an unknown broker gets %d", code)
 	}
 	must(t, c.ProduceSync(patient(t), &kgo.Record{Topic: "__t"}, &kgo.Record{Topic: "__t"}, &kgo.Record{Topic: "__t"}).FirstErr())
 	for i, b := range brokers {

@@ -66,6 +66,8 @@ func kafkaRows() []kafkaRow {
 			rules: []string{"alter topic:kw-made", "delete topic:kw-made"}},
 		{request: kafkaconn.DeleteRecords("kw-made", 0, -1), rules: []string{"delete topic:kw-made"}},
 		{request: kafkaconn.DeleteTopics("kw-made"), rules: []string{"delete topic:kw-made"}},
+		{request: kafkaconn.CreateAssigned("kw-placed", []int32{1}), rules: []string{"create topic:kw-placed"}},
+		{request: kafkaconn.CreatePartitions("kw-placed", 2, 1), rules: []string{"alter topic:kw-placed"}},
 		{request: kafkaconn.CreateTopic(".kw..made", 1, 1), rules: []string{"create topic:.kw..made"}},
 		{request: &kmsg.DescribeLogDirsRequest{Version: 4}, rules: []string{"describe cluster"}},
 

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // ErrNotMoving refuses to cancel the move of a partition that has none.
@@ -66,4 +67,15 @@ func (s *snapshot) reassign(r Reassignment) map[partition.ID]error {
 		}
 	}
 	return refused
+}
+
+// Hold pauses automatic balancing as a move does, so that new partitions stay on the brokers that a client has chosen.
+func (b *Balancer) Hold(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, planTime)
+	defer cancel()
+	s, err := b.snapshot(ctx)
+	if err != nil || s.isHeld() {
+		return err
+	}
+	return catalog.SetHold(ctx, s.store, s.shape())
 }

@@ -187,7 +187,7 @@ func newTopic(t *kmsg.CreateTopicsRequestTopic) (service.CreateKafkaTopic, *errc
 	for _, a := range t.ReplicaAssignment {
 		if a.Partition < 0 || a.Partition >= ask.Partitions || ask.Assignment[a.Partition] != nil {
 			return ask, errcode.Wrap(errcode.BadSetting, service.ErrAssignment,
-				"the partitions of the assignment are not numbered from 0 without gaps", "leave it out")
+				"the partitions of the assignment are not numbered from 0 without gaps", "name each partition once")
 		}
 		ask.Assignment[a.Partition] = a.Replicas
 	}

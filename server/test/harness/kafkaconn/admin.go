@@ -47,6 +47,16 @@ func CreatePartitions(topic string, count int32, brokers ...int32) *kmsg.CreateP
 	return &kmsg.CreatePartitionsRequest{Version: 3, TimeoutMillis: 30_000, Topics: []kmsg.CreatePartitionsRequestTopic{t}}
 }
 
+// CreateAssigned returns a request for a topic whose partitions have these replicas.
+func CreateAssigned(topic string, replicas ...[]int32) *kmsg.CreateTopicsRequest {
+	r := CreateTopic(topic, -1, -1)
+	for id, brokers := range replicas {
+		one := kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(id), Replicas: brokers}
+		r.Topics[0].ReplicaAssignment = append(r.Topics[0].ReplicaAssignment, one)
+	}
+	return r
+}
+
 // DeleteRecords returns a request for one partition.
 func DeleteRecords(topic string, partition int32, below int64) *kmsg.DeleteRecordsRequest {
 	return &kmsg.DeleteRecordsRequest{Version: 2, TimeoutMillis: 30_000, Topics: []kmsg.DeleteRecordsRequestTopic{
