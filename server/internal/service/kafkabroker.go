@@ -91,3 +91,21 @@ func (a clusterAdmin) describeLogDir(_ context.Context, _ DescribeLogDir) (LogDi
 	}
 	return d, nil
 }
+
+func (a clusterAdmin) checkLogDir(_ context.Context, r CheckLogDir) *errcode.Error {
+	if filepath.Clean(r.Path) != a.logDir() {
+		return errcode.Wrap(errcode.BadArgs, ErrOtherLogDir, "the only log directory of this broker is "+a.logDir(), "name that directory")
+	}
+	t, err := a.existingTopic(r.Topic)
+	if err == nil {
+		err = checkPartitionID(t, r.Partition)
+	}
+	if err != nil {
+		return err
+	}
+	assigned, inCluster := t.Assignment(int(r.Partition))
+	if inCluster && !slices.Contains(slices.Concat(assigned.Replicas, assigned.Target), a.broker.ID()) {
+		return errcode.Wrap(errcode.BadArgs, ErrNoReplica, ErrNoReplica.Error(), "reassign the partition first")
+	}
+	return nil
+}

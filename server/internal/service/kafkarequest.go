@@ -61,6 +61,13 @@ type (
 	DescribeLogDir struct {
 		request.Returns[LogDir]
 	}
+	// CheckLogDir succeeds if this broker stores a partition in a directory, or will do so after a pending move.
+	CheckLogDir struct {
+		request.Returns[request.Name]
+		Path      string
+		Topic     string
+		Partition partition.ID
+	}
 	// ReadUsers asks for the users, with the changes that other brokers have just made.
 	ReadUsers struct {
 		request.Returns[*access.Set]

@@ -24,6 +24,8 @@ var (
 	ErrReplicaCount   = errors.New("invalid number of replicas")
 	ErrAssignment     = broker.ErrAssignment
 	ErrCompacted      = errors.New("topic is only compacted")
+	ErrOtherLogDir    = errors.New("not the broker's log directory")
+	ErrNoReplica      = errors.New("the broker has no replica of the partition")
 )
 
 // createKafkaTopic translates the request for addTopic.

@@ -253,6 +253,8 @@ func (a Admin) kafkaOperation(r request.Admin) *operation {
 		return query(r, clusterAdmin(a).brokerConfigs, permission{access.KafkaDescribeConfigs, Cluster()})
 	case DescribeLogDir:
 		return query(r, clusterAdmin(a).describeLogDir, permission{access.KafkaDescribe, Cluster()})
+	case CheckLogDir:
+		return query(r, named(r.Topic, clusterAdmin(a).checkLogDir), permission{access.KafkaAlter, Cluster()})
 	case ReadUsers:
 		return query(r, userAdmin(a).readUsers, checkedByHandler)
 	case ChangeACLs:

@@ -101,10 +101,17 @@ func (r *Reassign) newCount(t *broker.Topic) int {
 	return count
 }
 
-// checkTarget makes the checks that need no plan. newCount is the result of Reassign.newCount.
-func (a topicAdmin) checkTarget(t *broker.Topic, id partition.ID, to []int32, newCount int) *errcode.Error {
+func checkPartitionID(t *broker.Topic, id partition.ID) *errcode.Error {
 	if id < 0 || int32(id) >= t.Meta.Partitions {
 		return errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s has no partition %d", t.Meta.Name, id), "TOPIC INFO shows its partitions")
+	}
+	return nil
+}
+
+// checkTarget makes the checks that need no plan. newCount is the result of Reassign.newCount.
+func (a topicAdmin) checkTarget(t *broker.Topic, id partition.ID, to []int32, newCount int) *errcode.Error {
+	if err := checkPartitionID(t, id); err != nil {
+		return err
 	}
 	assigned, inCluster := t.Assignment(int(id))
 	invalid := broker.ChosenReplicas{to}.CheckCounts(1, len(to))

@@ -233,6 +233,7 @@ func TestDeleteRecordsAndLogDirs(t *testing.T) {
 		dir.TotalBytes <= 0 || len(all) != 2 || all[0].Size != 0 || all[1].Size == 0 {
 		t.Errorf("got %+v", dir)
 	}
+	succeed(t, s.Kafka, kafkaconn.AlterLogDir("t", 1, dir.Dir))
 	r.Topics = []kmsg.DescribeLogDirsRequestTopic{{Topic: "t", Partitions: []int32{1, 7}}}
 	if all := succeed(t, s.Kafka, r).(*kmsg.DescribeLogDirsResponse).Dirs[0].Topics[0].Partitions; len(all) != 1 {
 		t.Errorf("got %+v", all)

@@ -48,6 +48,8 @@ func kafkaRows() []kafkaRow {
 		{request: new(kmsg.ListPartitionReassignmentsRequest), rules: []string{"describe cluster"}},
 		{request: kafkaconn.Reassign("kw", nil), rules: []string{"alter cluster"}},
 		{request: kafkaconn.Reassign("kw", []int32{1, 9}), rules: []string{"kafka:alter cluster"}},
+		{request: kafkaconn.AlterLogDir("kw", 0, "/logs"), rules: []string{"alter cluster"}},
+		{request: kafkaconn.AlterLogDir("kw", 0, "/logs"), rules: []string{"kafka:alter cluster"}},
 		{request: &kmsg.ListConfigResourcesRequest{Version: 1}, rules: []string{"describe cluster"}},
 		{request: kafkaconn.CreateTopic("kw-app-log", 1, 1), rules: []string{"create topic:kw-app->"}},
 		{request: kafkaconn.CreatePartitions("kw-app-log", 2), rules: []string{"kafka:alter topic:kw-app>"}},

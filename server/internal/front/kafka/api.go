@@ -72,6 +72,7 @@ var handlers = map[kmsg.Key]handler{
 	// Moves.
 	kmsg.ListPartitionReassignments: serve((*conn).listReassignments),
 	kmsg.AlterPartitionAssignments:  serve((*conn).alterReassignments),
+	kmsg.AlterReplicaLogDirs:        serve((*conn).alterLogDirs),
 
 	// Users and their rules.
 	kmsg.DescribeUserSCRAMCredentials: serve((*conn).describeCredentials),

@@ -33,7 +33,9 @@ var causes = []struct {
 	{service.ErrAssignment, kerr.InvalidReplicaAssignment},
 	{service.ErrCompacted, kerr.PolicyViolation},
 	{service.ErrNotMoving, kerr.NoReassignmentInProgress},
-	{service.ErrNoUsers, kerr.SecurityDisabled}, // as in Kafka without an authorizer; consoles then continue without ACLs
+	{service.ErrOtherLogDir, kerr.LogDirNotFound},
+	{service.ErrNoReplica, kerr.ReplicaNotAvailable}, // Kafka's tool repeats the request until the broker knows the move
+	{service.ErrNoUsers, kerr.SecurityDisabled},      // as in Kafka without an authorizer; consoles then continue without ACLs
 	{service.ErrNoPassword, kerr.ResourceNotFound},
 	{errMechanism, kerr.UnsupportedSaslMechanism},
 	{errCredential, kerr.UnacceptableCredential},

@@ -67,6 +67,32 @@ func (c *conn) alterReassignments(ctx context.Context, r *kmsg.AlterPartitionAss
 	return res
 }
 
+// alterLogDirs moves nothing, because a broker has one log directory. The rollback files of Kafka's tool name it.
+func (c *conn) alterLogDirs(ctx context.Context, r *kmsg.AlterReplicaLogDirsRequest) kmsg.Response {
+	refusal := c.client.Authorize(access.KafkaAlter, service.Cluster()) // so that the audit log has one refusal
+	res := kmsg.NewPtrAlterReplicaLogDirsResponse()
+	indexes := make(map[string]int)
+	for _, dir := range r.Dirs {
+		for _, t := range dir.Topics {
+			i, isListed := indexes[t.Topic]
+			if !isListed {
+				i = len(res.Topics)
+				indexes[t.Topic] = i
+				res.Topics = append(res.Topics, kmsg.AlterReplicaLogDirsResponseTopic{Topic: t.Topic})
+			}
+			for _, id := range t.Partitions {
+				err := refusal
+				if err == nil {
+					_, err = service.Do(ctx, c.client, service.CheckLogDir{Path: dir.Dir, Topic: t.Topic, Partition: partition.ID(id)})
+				}
+				one := kmsg.AlterReplicaLogDirsResponseTopicPartition{Partition: id, ErrorCode: code(ofCluster(err))}
+				res.Topics[i].Partitions = append(res.Topics[i].Partitions, one)
+			}
+		}
+	}
+	return res
+}
+
 // brokerThrottles are never set here. Kafka's tool deletes them when it verifies or cancels a reassignment.
 var brokerThrottles = []string{"leader.replication.throttled.rate", "follower.replication.throttled.rate", "replica.alter.log.dirs.io.max.bytes.per.second"}
 

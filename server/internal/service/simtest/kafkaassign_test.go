@@ -113,3 +113,19 @@ func TestAssignmentOfAUserWhoMayNotReassignDoesNotPauseBalancing(t *testing.T) {
 		}
 	})
 }
+
+func TestAlterLogDirsAcceptsOnlyTheDirectoryOfAPresentOrPlannedReplica(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Kafka: true})
+		k := kafkaAt(t, c, c.Broker(1))
+		wantKafkaAnswer(t, k, kafkaconn.CreateAssigned("t", []int32{2}, []int32{1}), nil)
+		dir := k.Ask(&kmsg.DescribeLogDirsRequest{Version: 4}).(*kmsg.DescribeLogDirsResponse).Dirs[0].Dir
+		wantKafkaAnswer(t, k, kafkaconn.AlterLogDir("t", 1, dir), nil)
+		wantKafkaAnswer(t, k, kafkaconn.AlterLogDir("t", 1, dir+"2"), kerr.LogDirNotFound)
+		wantKafkaAnswer(t, k, kafkaconn.AlterLogDir("t", 0, dir), kerr.ReplicaNotAvailable)
+		wantKafkaAnswer(t, k, kafkaconn.AlterLogDir("t", -1, dir), kerr.UnknownTopicOrPartition)
+		wantKafkaAnswer(t, k, kafkaconn.AlterLogDir("other", 0, dir), kerr.UnknownTopicOrPartition)
+		wantKafkaAnswer(t, k, kafkaconn.Reassign("t", []int32{1}), nil)
+		wantKafkaAnswer(t, k, kafkaconn.AlterLogDir("t", 0, dir), nil)
+	})
+}

@@ -57,6 +57,13 @@ func CreateAssigned(topic string, replicas ...[]int32) *kmsg.CreateTopicsRequest
 	return r
 }
 
+// AlterLogDir returns a request that moves one replica into a directory.
+func AlterLogDir(topic string, partition int32, dir string) *kmsg.AlterReplicaLogDirsRequest {
+	return &kmsg.AlterReplicaLogDirsRequest{Version: 2, Dirs: []kmsg.AlterReplicaLogDirsRequestDir{
+		{Dir: dir, Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: topic, Partitions: []int32{partition}}}},
+	}}
+}
+
 // DeleteRecords returns a request for one partition.
 func DeleteRecords(topic string, partition int32, below int64) *kmsg.DeleteRecordsRequest {
 	return &kmsg.DeleteRecordsRequest{Version: 2, TimeoutMillis: 30_000, Topics: []kmsg.DeleteRecordsRequestTopic{

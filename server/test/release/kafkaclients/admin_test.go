@@ -146,11 +146,12 @@ func TestAdminGetsAnAnswerOrARefusalForEveryCall(t *testing.T) {
 	want := map[string]string{
 		"clientInstanceId":               "IllegalStateException", // the client's telemetry is off
 		"removeMembersFromConsumerGroup": "UnknownMemberIdException",
+		"alterReplicaLogDirs":            "LogDirNotFoundException",
 		"deleteShareGroups":              "GroupIdNotFoundException",
 		"deleteStreamsGroups":            "GroupIdNotFoundException",
 	}
 	for name := range strings.FieldsSeq(`abortTransaction addRaftVoter removeRaftVoter describeMetadataQuorum unregisterBroker updateFeatures electLeaders
-		alterReplicaLogDirs createDelegationToken renewDelegationToken expireDelegationToken describeDelegationToken
+		createDelegationToken renewDelegationToken expireDelegationToken describeDelegationToken
 		describeShareGroups alterShareGroupOffsets listShareGroupOffsets deleteShareGroupOffsets describeStreamsGroups`) {
 		want[name] = "UnsupportedVersionException"
 	}

@@ -56,6 +56,7 @@ var layouts = map[kmsg.Key]layout{
 	kmsg.DeleteACLs:              {1, 3, "[ 1 s 1 s s 1 1 ]"},
 	kmsg.DescribeConfigs:         {1, 4, "[ 1 s ( s ) ] 1 1:3-"},
 	kmsg.AlterConfigs:            {0, 2, "[ 1 s [ s s ] ] 1"},
+	kmsg.AlterReplicaLogDirs:     {1, 2, "[ s [ s ( 4 ) ] ]"},
 	kmsg.DescribeLogDirs:         {1, 4, "[ s ( 4 ) ]"},
 	kmsg.SASLAuthenticate:        {0, 2, "b"},
 	kmsg.CreatePartitions:        {0, 3, "[ s 4 [ ( 4 ) ] ] 4 1"},
