@@ -13,7 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/bridgeflow"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -32,8 +31,7 @@ type Alteration struct {
 	DryRun          bool            // the change is only checked
 	ChoosesReplicas bool            // Settings names their number, so the topic is not catalog.Topic.Early any more
 
-	sources      []bridging.Change                                     // see StoreSources
-	flow         *bridging.Change                                      // see StoreFlow; nil: no change
+	flows        func(*catalog.Topic) ([]bridging.Flow, error)         // see StoreFlow and StoreSources; nil: no change
 	marks        func([]group.RedrivePosition) []group.RedrivePosition // see StoreMarks; nil: no change
 	transactions bool                                                  // see UseTransactions; nothing else changes
 
@@ -138,12 +136,15 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if next.Partitions > t.Meta.Partitions {
 		return b.growLocked(ctx, store, t, growth{next, set, tier, a.Chosen})
 	}
-	flows, err := bridgeflow.Changed(&meta, a.flow)
+	flows := meta.Bridging.Flows
+	if a.flows != nil {
+		flows, err = a.flows(&meta)
+	}
 	if err != nil {
 		return err
 	}
 	meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
-		m.Bridging.Flows = bridgeflow.ChangedSources(flows, a.sources, stream)
+		m.Bridging.Flows = flows
 		if m.Seal.Key == "" || m.Seal.Key == a.seal.Key {
 			m.Seal.Key = a.seal.Key
 			m.Seal.From = a.seal.From

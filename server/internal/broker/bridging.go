@@ -13,6 +13,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/bridgeflow"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -28,7 +30,8 @@ func (b *Broker) StoreFlow(ctx context.Context, t *Topic, c bridging.Change) err
 	if c.Export != nil {
 		c.Export.Ends = t.knownEnds(ctx)
 	}
-	return b.AlterTopic(ctx, t.Meta.Name, Alteration{flow: &c})
+	flows := func(m *catalog.Topic) ([]bridging.Flow, error) { return bridgeflow.Changed(m, &c) }
+	return b.AlterTopic(ctx, t.Meta.Name, Alteration{flows: flows})
 }
 
 // knownEnds returns the end of each partition, or the highest offset for one that is offline.
@@ -85,7 +88,8 @@ func (t *Topic) addImports(ctx context.Context, p *commitlog.Partition, l *backu
 
 // StoreSources changes the positions of a stream's sources. It leaves out the changes whose flows were replaced.
 func (b *Broker) StoreSources(ctx context.Context, t *Topic, changes []bridging.Change) error {
-	return b.alter(ctx, b.topics.lookupSame(t), t.Meta.Name, Alteration{sources: changes, isIndependent: true})
+	flows := func(m *catalog.Topic) ([]bridging.Flow, error) { return bridgeflow.ChangedSources(m, changes), nil }
+	return b.alter(ctx, b.topics.lookupSame(t), t.Meta.Name, Alteration{flows: flows, isIndependent: true})
 }
 
 // WriteLimits returns the bytes and the records that one batch of a topic may have.

@@ -50,7 +50,7 @@ func (a *Alteration) checkMirror(t *Topic, next *setting.Topic) *errcode.Error {
 	case a.needsMirror && t.Set.Mirror == "", a.needsMirror && a.needsFence != t.Set.IsFenced:
 		return errNotMirrored(t.Meta.Name)
 	case a.needsMirror, t.Set.Mirror == "":
-	case followsAll && (a.flow != nil || a.sources != nil || a.Partitioner != ""), t.Set.IsFenced && a.Settings != nil:
+	case followsAll && (a.flows != nil || a.Partitioner != ""), t.Set.IsFenced && a.Settings != nil:
 		return t.Set.CheckWritable(t.Meta.Name)
 	case changesStream, a.Partitions > t.Meta.Partitions, !next.HasSameMirrored(&t.Set):
 		return t.Set.CheckWritable(t.Meta.Name)

@@ -23,12 +23,9 @@ const (
 	userFlowBytesMax = 64 << 10
 )
 
-// Changed returns the flows of a topic after a change, which may be nil.
+// Changed returns the flows of a topic after a change.
 func Changed(meta *catalog.Topic, c *bridging.Change) ([]bridging.Flow, error) {
 	flows := slices.Clone(meta.Bridging.Flows)
-	if c == nil {
-		return flows, nil
-	}
 	old, i := meta.Bridging.Find(c.Owner, c.Name)
 	if c.TopicID != meta.ID || c.Replaces != old.Producer() {
 		return nil, errcode.New(errcode.ProducerFenced, fmt.Sprintf("topic %s or its import was replaced", meta.Name), "BRIDGE STATE shows the present one")

@@ -7,15 +7,14 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// ChangedSources applies the changes that replace the present producers of their flows, and may change flows. An import
+// ChangedSources returns the flows of a topic after those changes that replace their present producers. An import
 // without a producer gets a new one. The flows of removed sources stay until their room is needed, so that a source that
 // is added again continues.
-func ChangedSources(flows []bridging.Flow, changes []bridging.Change, stream json.RawMessage) []bridging.Flow {
-	if len(changes) == 0 {
-		return flows
-	}
+func ChangedSources(meta *catalog.Topic, changes []bridging.Change) []bridging.Flow {
+	flows := slices.Clone(meta.Bridging.Flows)
 	for _, c := range changes {
 		state := bridging.Topic{Flows: flows}
 		old, i := state.Find("", c.Name)
@@ -32,7 +31,7 @@ func ChangedSources(flows []bridging.Flow, changes []bridging.Change, stream jso
 			flows = append(flows, c.Flow)
 		}
 	}
-	return withoutOldSources(flows, stream)
+	return withoutOldSources(flows, meta.Stream)
 }
 
 func withoutOldSources(flows []bridging.Flow, stream json.RawMessage) []bridging.Flow {
