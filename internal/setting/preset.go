@@ -22,6 +22,15 @@ func (p Preset) Without(keys ...string) Preset {
 // Replicas returns the default of replicas, or 0 if there is none.
 func (p Preset) Replicas() int { return int(number(p["replicas"])) }
 
+// MessageBytes returns the default of message.bytes.
+func (p Preset) MessageBytes() int {
+	t := Defaults()
+	if value, ok := p["message.bytes"]; ok {
+		_ = t.Set("message.bytes", value) // the configuration has checked it
+	}
+	return t.MessageBytes
+}
+
 // MinInSync returns the default of min.insync for a topic with so many replicas, or 0 if there is none.
 func (p Preset) MinInSync(replicas int) int { return min(int(number(p["min.insync"])), replicas) }
 

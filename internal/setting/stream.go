@@ -43,7 +43,24 @@ type Stream struct {
 		Transform     Transform     `json:"subject_transform"`
 		Republish     Republish     `json:"republish"`
 		Sources       presence      `json:"sources"`
+		StreamOptions
 	} `json:"config"`
+}
+
+// StreamOptions are the parts of a stream's configuration that remove no messages.
+type StreamOptions struct {
+	MaxMsgSize int64 `json:"max_msg_size"`
+}
+
+// MessageLimit returns the message.bytes that applies on a server with this default for new topics. A stream without
+// max_msg_size stores the built-in default, and follows a higher default of the server.
+func (t *Topic) MessageLimit(serverDefault int) int {
+	c := &t.Stream.Config
+	isStream := c.Retention != ""
+	if isStream && c.MaxMsgSize <= 0 && t.MessageBytes == Defaults().MessageBytes {
+		return max(t.MessageBytes, serverDefault)
+	}
+	return t.MessageBytes
 }
 
 // Transform renames the subjects that match Source.

@@ -136,6 +136,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 		_, t.diskBytes = b.opt.Plugins.Data.LogDisk()
 	}
 	t.state.timeout = b.opt.PublishTimeout
+	t.state.defaultMessageBytes = b.Creation().Defaults.MessageBytes()
 	if b.InCluster() {
 		t.state.replicas = b.peers.cluster.Replicas()
 	}

@@ -67,7 +67,7 @@ func logSettings(t *Topic) logdir.Settings {
 func partitionSettings(t *Topic) commitlog.Settings {
 	s := &t.Set
 	return commitlog.Settings{
-		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(), RecordsSubjects: t.IsRecording(),
+		MessageBytes: t.MessageBytes(), AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(), RecordsSubjects: t.IsRecording(),
 		Imports: t.Meta.Bridging.Imports(), Transactions: t.UsesTransactions(), IsRestoring: s.Restoring, Mirror: s.Mirror, IsFenced: s.IsFenced,
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 		Limits: limits.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,

@@ -55,6 +55,16 @@ type topicState struct {
 
 	timeout  time.Duration        // of publishes
 	replicas *replication.Manager // nil: there is no cluster
+
+	defaultMessageBytes int // from topics.defaults, when this broker began to serve the topic
+}
+
+// MessageBytes returns the size limit of a record or batch, which can exceed that in Set for a stream.
+func (t *Topic) MessageBytes() int {
+	if t.state == nil { // it is not served
+		return t.Set.MessageBytes
+	}
+	return t.Set.MessageLimit(t.state.defaultMessageBytes)
 }
 
 // firstWait is the time limit of the requests that wait for the topic's partitions after a start.

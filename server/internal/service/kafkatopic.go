@@ -181,7 +181,9 @@ func (a topicAdmin) topicConfigs(_ context.Context, r TopicConfigs) ([]setting.K
 	if err != nil {
 		return nil, err
 	}
-	return append(t.Set.KafkaConfigs(a.TopicDefaults()), configsForMirrors(t)...), nil
+	set := t.Set
+	set.MessageBytes = t.MessageBytes()
+	return append(set.KafkaConfigs(a.TopicDefaults()), configsForMirrors(t)...), nil
 }
 
 func (a topicAdmin) alterConfigs(ctx context.Context, r AlterConfigs) *errcode.Error {

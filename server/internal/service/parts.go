@@ -32,7 +32,7 @@ func (c *Client) HoldBatch(r *request.Produce) *errcode.Error {
 	if err := cmp.Or(refusal, err); err != nil {
 		return err
 	}
-	if limit := min(t.Set.MessageBytes, record.BatchBytesMax); len(body) > limit {
+	if limit := min(t.MessageBytes(), record.BatchBytesMax); len(body) > limit {
 		return errcode.New(errcode.TooLarge, fmt.Sprintf("the batch exceeds the topic's limit of %d bytes", limit),
 			"send a smaller one, or raise message.bytes")
 	}

@@ -40,7 +40,7 @@ func (c *Client) Produce(ctx context.Context, r *request.Produce, link handle.Li
 	if err := r.CheckPlan(t.Meta.Plan.Version); err != nil {
 		return err
 	}
-	batches, err := c.admitBatches(ctx, t, r.Batches, request.BatchRules{BytesMax: t.Set.MessageBytes})
+	batches, err := c.admitBatches(ctx, t, r.Batches, request.BatchRules{BytesMax: t.MessageBytes()})
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ const stagedBatchBytes = 1 << 20
 
 // append returns the bytes that it has added.
 func (p *stagedPartition) append(r *record.Record) int {
-	if p.open.Size()+record.EncodedBound(r) > min(p.topic.Set.MessageBytes, stagedBatchBytes) {
+	if p.open.Size()+record.EncodedBound(r) > min(p.topic.MessageBytes(), stagedBatchBytes) {
 		p.finishBatch()
 	}
 	before := p.open.Size()

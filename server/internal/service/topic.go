@@ -149,6 +149,7 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 		Settings: t.Set.Show(), Ignored: t.Set.Ignored(), Live: address.IsLive([]byte(t.Meta.Name), s.opt.LiveSubjects),
 	}
 	d.Settings["partitions"] = t.Meta.Partitions
+	d.Settings["message.bytes"] = t.MessageBytes()
 	d.Settings["partitioner"], d.Settings["storage"] = t.Meta.Plan.By(), t.Meta.Store()
 	for i := range t.Meta.Partitions {
 		p := s.placement(t, i)
