@@ -86,7 +86,9 @@ func (d *Report) ignoredConfigs(topics []answer.Topic) {
 	names := make(map[string][]string) // of the topics, by configuration
 	for _, t := range topics {
 		for _, config := range t.Ignored {
-			names[config] = append(names[config], t.Name)
+			if !strings.HasPrefix(config, "compression=") { // an option of JetStream, which applications often cannot leave out
+				names[config] = append(names[config], t.Name)
+			}
 		}
 	}
 	for _, config := range slices.Sorted(maps.Keys(names)) {

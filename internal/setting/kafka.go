@@ -56,10 +56,14 @@ func (t *Topic) KafkaConfigs(p Preset) (all []KafkaConfig) {
 	return all
 }
 
-// Ignored returns the configurations, each as name=value, that are stored but do not apply as they would in Kafka.
+// Ignored returns the configurations, each as name=value, that are stored but do not apply as they would in Kafka or
+// JetStream.
 func (t *Topic) Ignored() (all []string) {
+	if codec := t.Stream.Config.Compression; codec != "" {
+		all = append(all, "compression="+codec+" (messages are stored uncompressed)")
+	}
 	if t.Kafka.Query == "" {
-		return nil
+		return all
 	}
 	for name, value := range t.kafkaStored() {
 		k, _ := findKafkaKey(name)

@@ -49,7 +49,21 @@ type Stream struct {
 
 // StreamOptions are the parts of a stream's configuration that remove no messages.
 type StreamOptions struct {
-	MaxMsgSize int64 `json:"max_msg_size"`
+	MaxMsgSize  int64  `json:"max_msg_size"`
+	Compression string `json:"compression"`
+	PersistMode string `json:"persist_mode"`
+}
+
+// PersistAsync is the persist_mode of a stream that is created with sync=interval.
+const PersistAsync = "async"
+
+// Level9Feature names an option that the versions before level 9 would ignore wrongly, or returns "".
+func (s *Stream) Level9Feature() string {
+	switch c := &s.Config; {
+	case c.PersistMode == PersistAsync:
+		return "persist_mode async"
+	}
+	return ""
 }
 
 // MessageLimit returns the message.bytes that applies on a server with this default for new topics. A stream without

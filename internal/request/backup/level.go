@@ -67,7 +67,7 @@ func (t *Topic) NeedsLevel8() bool {
 // NeedsLevel9 is NeedsLevel8 for the next level.
 func (t *Topic) NeedsLevel9() bool {
 	stream := setting.ParseStream(t.Stream)
-	return stream.HasFlows()
+	return stream.Level9Feature() != ""
 }
 
 // NeedsLevel7 reports whether earlier versions would misread the state of a group, or take its owner's id for a name.

@@ -110,23 +110,20 @@ func (lv *Levels) checkFirstUser(ctx context.Context, store metadata.Store) erro
 // admit returns an error if a topic cannot have this name and these settings. stream is that of catalog.Topic. need is
 // Levels.Prepare before they are stored, and otherwise Levels.Check.
 func admit(name string, set *setting.Topic, stream json.RawMessage, need func(level int, feature string) *errcode.Error) *errcode.Error {
-	if s := setting.ParseStream(stream); s.HasFlows() {
-		if err := need(Level9, "a stream with sources, a subject transform or republishing"); err != nil {
-			return err
-		}
-	}
+	options := setting.ParseStream(stream)
 	switch {
 	case set.IsCompacted() && len(stream) > 0:
 		return errcode.New(errcode.BadSetting, "a topic cannot both be compacted and have the configuration of a JetStream stream",
 			"use max_msgs_per_subject for a stream, and TOPIC ALTER for a compacted topic")
+	case set.Tier.IsOn && checkTierable(name, stream) != nil:
+		return checkTierable(name, stream)
+	case options.Level9Feature() != "":
+		return need(Level9, options.Level9Feature())
 	case set.Tier.IsOn:
-		if err := checkTierable(name, stream); err != nil {
-			return err
-		}
 		return need(Level7, tiercatalog.Feature)
-	case setting.ParseStream(stream).Config.Atomic:
+	case options.Config.Atomic:
 		return need(Level7, "allow_atomic")
-	case setting.ParseStream(stream).Config.Schedules:
+	case options.Config.Schedules:
 		return need(Level7, "allow_msg_schedules")
 	case set.Kafka.TimeLimits.NeedsLevel7():
 		return need(Level7, "a limit for timestamps")

@@ -179,10 +179,11 @@ func (s *API) dispatch(ctx context.Context, r *Request) *answer {
 	group, rest, stream := split(r.Subject)
 	h, ok := handlers[group]
 	if !ok {
-		return &answer{
-			kind:  "system",
-			Error: streams.Refused(r.Subject+" is", "it answers the requests for streams and consumers; trunkline has commands for the rest"),
+		hint := "it answers the requests for streams and consumers; trunkline has commands for the rest"
+		if group == "STREAM.SNAPSHOT" || group == "STREAM.RESTORE" {
+			hint = "use trunkline backup and trunkline restore, or a mirror to copy a stream from nats-server"
 		}
+		return &answer{kind: "system", Error: streams.Refused(r.Subject+" is", hint)}
 	}
 	if len(rest) < h.names {
 		return &answer{kind: h.kind, Error: streams.ErrBadRequest}

@@ -88,12 +88,13 @@ func isNothing(v any) bool {
 var streamHints = map[string]string{
 	"mirror": "copy the topic with trunkline topic copy, or consume it", "sources": "let one topic record the subjects of all",
 	"placement": "the cluster chooses the brokers", "republish": "subscribe to the subjects: they stay live", "no_ack": "publish without a reply subject",
-	"subject_transform": "publish to the other subject", "first_seq": "sequences begin at 1",
+	"subject_transform": "publish to the other subject",
+	"allow_msg_counter": "keep the counter in a key-value store, and update it with its revision",
 }
 
 // consumerHints say what to do in place of fields that groups do not have.
 var consumerHints = map[string]string{
-	"rate_limit_bps": "clients may read as slowly as they like", "sample_freq": "read trunkline group lag, or /metrics",
+	"rate_limit_bps":  "clients may read as slowly as they like",
 	"priority_groups": "let workers ask for less", "priority_policy": "let workers ask for less", "direct": "leave it out",
 }
 

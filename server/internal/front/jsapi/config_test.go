@@ -15,9 +15,12 @@ func TestParseStreamRefusesUnknownFieldsByName(t *testing.T) {
 		`{"name":"S","a_later_field":1}`:                       `"a_later_field" is not supported`,
 		`{"name":"S","no_ack":true}`:                           "publish without a reply subject",
 		`{"name":"S","consumer_limits":{"max_ack_pending":1}}`: "consumer_limits",
-		`{"name":"T"}`: "does not match",
-		`{"name":"S"`:  "invalid JSON",
-		``:             "bad request",
+		`{"name":"S","pedantic":true,"max_msgs":-1}`:           "",
+		`{"name":"S","pedantic":true,"max_msgs":-2}`:           "pedantic mode",
+		`{"name":"S","allow_msg_counter":true}`:                "key-value store",
+		`{"name":"T"}`:                                         "does not match",
+		`{"name":"S"`:                                          "invalid JSON",
+		``:                                                     "bad request",
 	} {
 		_, fault := parseStream([]byte(text), "S")
 		if got := description(fault); want == "" && got != "" || !strings.Contains(got, want) {
@@ -67,6 +70,20 @@ func TestAnswerCombinesTypeAndBody(t *testing.T) {
 	} {
 		if got, err := json.Marshal(&a); err != nil || string(got) != want {
 			t.Errorf("got  %s, %v\nwant %s", got, err, want)
+		}
+	}
+}
+
+func TestMirrorOmitsOnlyUnsupportedOptions(t *testing.T) {
+	const config = `{"name":"S","compression":"s2","persist_mode":"async","first_seq":5,"placement":{"tags":["a"]}}`
+	stream, omitted, fault := ParseMirroredStream([]byte(config), "S")
+	if fault != nil || stream.Compression != "s2" || stream.PersistMode != "async" || strings.Join(omitted, " ") != "placement first_seq" {
+		t.Errorf("%+v without %q: %v", stream, omitted, fault)
+	}
+	for value, want := range map[string]string{"0%": "0%", "50%": ""} {
+		c, omitted, fault := ParseMirroredConsumer([]byte(`{"sample_freq":"` + value + `"}`))
+		if fault != nil || c.SampleFreq != want || (len(omitted) > 0) != (want == "") {
+			t.Errorf("sample_freq %s: %q without %q: %v", value, c.SampleFreq, omitted, fault)
 		}
 	}
 }

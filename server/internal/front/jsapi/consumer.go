@@ -28,9 +28,10 @@ func parseConsumer(names []string, payload []byte) (action string, c streams.Con
 		return &streams.Fault{Code: 400, ErrCode: errCode, Description: text}
 	}
 	var ask struct {
-		Stream string          `json:"stream_name"`
-		Action string          `json:"action"`
-		Config json.RawMessage `json:"config"`
+		Stream   string          `json:"stream_name"`
+		Action   string          `json:"action"`
+		Config   json.RawMessage `json:"config"`
+		Pedantic bool            `json:"pedantic"`
 	}
 	if err := json.Unmarshal(payload, &ask); err != nil {
 		return "", c, streams.InvalidJSON(err)
@@ -52,6 +53,7 @@ func parseConsumer(names []string, payload []byte) (action string, c streams.Con
 	case len(names) > 1:
 		c.Name = names[1]
 	}
+	c.IsPedantic = ask.Pedantic
 	return ask.Action, c, nil
 }
 

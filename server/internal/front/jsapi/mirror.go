@@ -32,15 +32,22 @@ type messageDetails struct {
 // ParseMirroredStream parses the configuration of another server's stream. It returns the fields that it has left out,
 // because they change neither the messages nor their delivery.
 func ParseMirroredStream(text []byte, name string) (_ streams.StreamConfig, omitted []string, _ *streams.Fault) {
-	text, omitted = omitFields(text, "compression", "consumer_limits", "first_seq", "persist_mode", "placement")
+	text, omitted = omitFields(text, "consumer_limits", "placement")
 	c, fault := parseStream(text, name)
+	if c.FirstSeq > 1 {
+		c.FirstSeq = 0
+		omitted = append(omitted, "first_seq")
+	}
 	return c, omitted, fault
 }
 
 // ParseMirroredConsumer works like ParseMirroredStream for a consumer.
 func ParseMirroredConsumer(text []byte) (c streams.ConsumerConfig, omitted []string, _ *streams.Fault) {
-	text, omitted = omitFields(text, "sample_freq")
 	fault := parseConfig(text, &c, consumerHints)
+	if c.Samples() {
+		c.SampleFreq = ""
+		omitted = append(omitted, "sample_freq")
+	}
 	return c, omitted, fault
 }
 

@@ -15,14 +15,22 @@ import (
 var errNameMismatch = &streams.Fault{Code: 400, ErrCode: 10056, Description: "stream name in subject does not match request"}
 
 // parseStream parses the configuration of a stream.
-func parseStream(text []byte, name string) (c streams.StreamConfig, _ *streams.Fault) {
-	switch fault := parseConfig(text, &c, streamHints); {
+func parseStream(text []byte, name string) (streams.StreamConfig, *streams.Fault) {
+	var ask struct {
+		streams.StreamConfig
+		Pedantic bool `json:"pedantic"`
+	}
+	fault := parseConfig(text, &ask, streamHints)
+	c := ask.StreamConfig
+	switch {
 	case fault != nil:
 		return c, fault
 	case c.Name != name:
 		return c, errNameMismatch
 	case len(c.Limits) > 0 && !asksNothing(c.Limits):
 		return c, streams.Refused("consumer_limits are", "set them for each consumer")
+	case ask.Pedantic:
+		return c, c.CheckPedantic()
 	}
 	return c, checkSourceFields(text)
 }

@@ -55,9 +55,15 @@ func (s *Service) isForgotten(g *coordinator.StreamConsumer) bool {
 // CreateConsumer creates or changes a consumer. action is "create", "update", or empty for either.
 func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, stream, action string, c ConsumerConfig) (info ConsumerInfo, _ *Fault) {
 	c.Name = cmp.Or(c.Name, c.Durable, datadir.RandomID()[:8])
-	c.setDefaults()
 	t, id, fault := s.openConsumer(client, service.Consume, stream, c.Name)
-	if fault = cmp.Or(fault, checkName(stream, c.Name), c.check()); fault != nil {
+	if fault != nil {
+		return info, fault
+	}
+	if fault := c.checkPedantic(); fault != nil {
+		return info, fault
+	}
+	c.setDefaults()
+	if fault := cmp.Or(checkName(stream, c.Name), c.check()); fault != nil {
 		return info, fault
 	}
 	if configOf(t).Retention == retentionWork { // two consumers must not get the same messages

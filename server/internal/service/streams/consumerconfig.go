@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -32,6 +33,7 @@ type ConsumerConfig struct {
 	MemoryStorage bool              `json:"mem_storage,omitempty"`
 	Metadata      map[string]string `json:"metadata,omitempty"`
 	PauseUntil    time.Time         `json:"pause_until,omitzero"`
+	IsPedantic    bool              `json:"-"` // a property of the request, see checkPedantic
 	startConfig
 	ackConfig
 	pullConfig
@@ -51,6 +53,7 @@ type ackConfig struct {
 	AckWait    int64   `json:"ack_wait,omitempty"`
 	MaxDeliver int     `json:"max_deliver,omitempty"`
 	Backoff    []int64 `json:"backoff,omitempty"`
+	SampleFreq string  `json:"sample_freq,omitempty"` // only values that turn sampling off
 }
 
 // pullConfig limits the requests for messages.
@@ -136,6 +139,8 @@ func (c *ConsumerConfig) check() *Fault {
 		return badConsumer(10094, "consumer delivery policy is deliver by start time, but optional start time is not set")
 	case c.DeliverPolicy == deliverSubjects && len(c.filters()) == 0:
 		return badConsumer(10094, "consumer delivery policy is deliver last per subject, but optional filter subject is not set")
+	case c.Samples():
+		return Refused("a sample_freq above 0% is", "read trunkline group lag, or /metrics")
 	case c.Replicas < 0:
 		return badConsumer(10133, "replicas count cannot be negative")
 	case c.AckWait < 0:
@@ -150,6 +155,12 @@ func (c *ConsumerConfig) check() *Fault {
 		return c.checkPush()
 	}
 	return c.checkPull()
+}
+
+// Samples reports whether the consumer asks for samples of its acknowledgements.
+func (c *ConsumerConfig) Samples() bool {
+	percent, err := strconv.Atoi(strings.TrimSuffix(c.SampleFreq, "%"))
+	return c.SampleFreq != "" && (err != nil || percent != 0)
 }
 
 func (c *ConsumerConfig) checkFilters() *Fault {

@@ -64,6 +64,7 @@ const (
 	codeReplicas        = 10074
 	codeInvalidConsumer = 10012
 	codeOffline         = 10118
+	codePedantic        = 10157
 )
 
 // The faults that callers tell apart.

@@ -230,6 +230,8 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 		return info, newFault(500, codeInvalidConfig, "stream configuration update can not change retention policy")
 	case c.Storage != now.Storage:
 		return info, newFault(500, codeInvalidConfig, "stream configuration update can not change storage type")
+	case c.PersistMode != now.PersistMode:
+		return info, newFault(500, codeInvalidConfig, "stream configuration update can not change persist mode")
 	case now.Sealed && !c.Sealed:
 		return info, newFault(500, codeInvalidConfig, "stream configuration update can not unseal a sealed stream")
 	case now.AllowTTL && !c.AllowTTL:

@@ -30,16 +30,23 @@ type StreamConfig struct {
 	MaxMsgsPer   int64    `json:"max_msgs_per_subject"`
 	MaxMsgSize   int64    `json:"max_msg_size,omitempty"`
 	Discard      string   `json:"discard"`
-	Storage      string   `json:"storage"`
 	Replicas     int      `json:"num_replicas"`
-	Duplicates   int64    `json:"duplicate_window,omitempty"` // ns
-	Compression  string   `json:"compression,omitempty"`
+	Duplicates   int64    `json:"duplicate_window,omitempty"`          // ns
 	MarkerTTL    int64    `json:"subject_delete_marker_ttl,omitempty"` // ns
 
+	streamStorage
 	streamFlags
 	streamFlows
 	Limits   json.RawMessage   `json:"consumer_limits,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"`
+}
+
+// streamStorage are the parts of a StreamConfig that say how its log is written.
+type streamStorage struct {
+	Storage     string `json:"storage"`
+	Compression string `json:"compression,omitempty"` // only reported
+	PersistMode string `json:"persist_mode,omitempty"`
+	FirstSeq    uint64 `json:"first_seq,omitempty"` // at most 1
 }
 
 // streamFlags are the parts of a StreamConfig that allow or forbid requests.
@@ -78,6 +85,9 @@ func (c *StreamConfig) setDefaults() {
 	orElse(&c.Replicas, 1)
 	if c.Compression == "none" {
 		c.Compression = ""
+	}
+	if c.PersistMode == "default" {
+		c.PersistMode = ""
 	}
 	for _, limit := range []*int64{&c.MaxMsgs, &c.MaxBytes, &c.MaxMsgsPer, &c.MaxMsgSize} {
 		orElse(limit, -1)
@@ -118,10 +128,6 @@ func (c *StreamConfig) check() *Fault {
 		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the retention %q is unknown: use limits, interest or workqueue", c.Retention))
 	case c.Discard != "old" && c.Discard != "new":
 		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the discard policy %q is unknown: use old or new", c.Discard))
-	case c.Storage != "file" && c.Storage != "memory":
-		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the storage %q is unknown: use file or memory", c.Storage))
-	case c.Compression != "":
-		return Refused("compression is", "leave it out, or let producers send compressed batches")
 	case c.DiscardNewPer && c.Discard != "new":
 		return invalid("discard new per subject requires discard new policy to be set")
 	case c.DiscardNewPer && c.MaxMsgsPer <= 0:
@@ -144,7 +150,26 @@ func (c *StreamConfig) check() *Fault {
 			return newFault(500, codeInvalidConfig, fmt.Sprintf("the metadata %s=%q is not a number", partitionsKey, text))
 		}
 	}
-	return cmp.Or(c.checkSources(), c.checkTransform(), c.checkRepublish())
+	return cmp.Or(c.checkStorage(), c.checkSources(), c.checkTransform(), c.checkRepublish())
+}
+
+func (c *StreamConfig) checkStorage() *Fault {
+	isAsync := c.PersistMode == setting.PersistAsync
+	switch {
+	case c.Storage != "file" && c.Storage != "memory":
+		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the storage %q is unknown: use file or memory", c.Storage))
+	case c.Compression != "" && c.Compression != "s2":
+		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the compression %q is unknown: use none or s2", c.Compression))
+	case c.PersistMode != "" && !isAsync:
+		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the persist mode %q is unknown: use default or async", c.PersistMode))
+	case isAsync && c.Storage != "file":
+		return newFault(500, codeInvalidConfig, "async persist mode is only supported on file storage")
+	case isAsync && c.AllowAtomic:
+		return newFault(500, codeInvalidConfig, "async persist mode is not supported with atomic batch publish")
+	case c.FirstSeq > 1:
+		return Refused("a first_seq above 1 is", "leave it out, or use a mirror to keep the sequences of another server's stream")
+	}
+	return nil
 }
 
 // needsExact reports whether the stream cannot be had without removals from the middle of its log.
@@ -175,6 +200,8 @@ func (c *StreamConfig) settings() []string {
 	}
 	if c.Storage == "memory" {
 		sync = "never"
+	} else if c.PersistMode == setting.PersistAsync {
+		sync = "interval:1s"
 	}
 	all := []string{
 		"subjects=" + strings.Join(c.Subjects, ","), "retention.time=" + age, "retention.bytes=" + strconv.FormatInt(max(bytes, -1), 10), "sync=" + sync,
@@ -198,8 +225,8 @@ func (c *StreamConfig) duplicateWindow() string {
 	return address.FormatDuration(time.Duration(c.Duplicates))
 }
 
-// changedSettings returns the settings for an update. It leaves sync as it is, because the storage type cannot change, and
-// also a duplicate window that is off.
+// changedSettings returns the settings for an update. It leaves sync as it is, because the storage type and the persist
+// mode cannot change, and also a duplicate window that is off.
 func (c *StreamConfig) changedSettings() []string {
 	return slices.DeleteFunc(c.settings(), func(s string) bool {
 		return strings.HasPrefix(s, "sync=") || c.Duplicates == 0 && len(c.Sources) == 0 && strings.HasPrefix(s, "duplicate.window=")

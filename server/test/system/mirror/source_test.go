@@ -20,7 +20,7 @@ import (
 func TestMirrorRefusesFieldsByName(t *testing.T) {
 	t.Parallel()
 	server, from := startSource(t)
-	from.create(jetstream.StreamConfig{Name: "S", Compression: jetstream.S2Compression}, "a")
+	from.create(jetstream.StreamConfig{Name: "S", Compression: jetstream.S2Compression, FirstSeq: 5}, "a")
 	from.consumer("S", jetstream.ConsumerConfig{Durable: "pinned", PriorityPolicy: jetstream.PriorityPolicyPinned, PriorityGroups: []string{"a"}})
 	refused := []jetstream.StreamConfig{
 		{Name: "external", Sources: []*jetstream.StreamSource{{Name: "S", Domain: "hub"}}},
@@ -33,7 +33,7 @@ func TestMirrorRefusesFieldsByName(t *testing.T) {
 	for _, config := range refused {
 		to.awaitTopic(config.Name, answer.MirrorRefused, config.Name)
 	}
-	to.awaitTopic("S", answer.MirrorSynced, "compression is not copied")
+	to.awaitTopic("S", answer.MirrorSynced, "first_seq is not copied")
 	to.awaitTopic("S", answer.MirrorSynced, "consumer pinned is not copied")
 }
 
