@@ -49,9 +49,17 @@ type Stream struct {
 
 // StreamOptions are the parts of a stream's configuration that remove no messages.
 type StreamOptions struct {
-	MaxMsgSize  int64  `json:"max_msg_size"`
-	Compression string `json:"compression"`
-	PersistMode string `json:"persist_mode"`
+	MaxMsgSize     int64          `json:"max_msg_size"`
+	Compression    string         `json:"compression"`
+	PersistMode    string         `json:"persist_mode"`
+	NoAck          bool           `json:"no_ack"`
+	ConsumerLimits ConsumerLimits `json:"consumer_limits"`
+}
+
+// ConsumerLimits are the defaults for a stream's consumers. Positive values are also their upper limits.
+type ConsumerLimits struct {
+	Inactive      int64 `json:"inactive_threshold,omitempty"` // ns
+	MaxAckPending int   `json:"max_ack_pending,omitempty"`
 }
 
 // PersistAsync is the persist_mode of a stream that is created with sync=interval.
@@ -62,6 +70,10 @@ func (s *Stream) Level9Feature() string {
 	switch c := &s.Config; {
 	case c.PersistMode == PersistAsync:
 		return "persist_mode async"
+	case c.NoAck:
+		return "no_ack"
+	case c.ConsumerLimits.Inactive > 0 || c.ConsumerLimits.MaxAckPending > 0:
+		return "consumer_limits"
 	}
 	return ""
 }

@@ -30,6 +30,9 @@ type Route struct {
 // IsRecorded reports whether a topic records the subject.
 func (r Route) IsRecorded() bool { return r.recorded }
 
+// SendsAcks reports whether the outcome of a publish goes to its reply subject. It is false for a stream with no_ack.
+func (r Route) SendsAcks() bool { return r.topic == nil || !r.topic.Set.Stream.Config.NoAck }
+
 // Broadcast delivers a message to the current subscribers of the subject, and returns their number.
 func (r Route) Broadcast(m *live.Message) int {
 	return r.client.svc.opt.Router.Publish(&r.client.routes.subscribers, m)

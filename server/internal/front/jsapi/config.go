@@ -87,7 +87,7 @@ func isNothing(v any) bool {
 // streamHints say what to do in place of fields that topics do not have.
 var streamHints = map[string]string{
 	"mirror": "copy the topic with trunkline topic copy, or consume it", "sources": "let one topic record the subjects of all",
-	"placement": "the cluster chooses the brokers", "republish": "subscribe to the subjects: they stay live", "no_ack": "publish without a reply subject",
+	"placement": "the cluster chooses the brokers", "republish": "subscribe to the subjects: they stay live",
 	"subject_transform": "publish to the other subject",
 	"allow_msg_counter": "keep the counter in a key-value store, and update it with its revision",
 }

@@ -12,15 +12,13 @@ func TestParseStreamRefusesUnknownFieldsByName(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"name":"S"}`: "",
 		`{"name":"S","sealed":false,"mirror":null,"sources":[],"republish":{"src":"","dest":""},"placement":{},"persist_mode":"default","a_later_field":0}`: "",
-		`{"name":"S","a_later_field":1}`:                       `"a_later_field" is not supported`,
-		`{"name":"S","no_ack":true}`:                           "publish without a reply subject",
-		`{"name":"S","consumer_limits":{"max_ack_pending":1}}`: "consumer_limits",
-		`{"name":"S","pedantic":true,"max_msgs":-1}`:           "",
-		`{"name":"S","pedantic":true,"max_msgs":-2}`:           "pedantic mode",
-		`{"name":"S","allow_msg_counter":true}`:                "key-value store",
-		`{"name":"T"}`:                                         "does not match",
-		`{"name":"S"`:                                          "invalid JSON",
-		``:                                                     "bad request",
+		`{"name":"S","a_later_field":1}`:             `"a_later_field" is not supported`,
+		`{"name":"S","pedantic":true,"max_msgs":-1}`: "",
+		`{"name":"S","pedantic":true,"max_msgs":-2}`: "pedantic mode",
+		`{"name":"S","allow_msg_counter":true}`:      "key-value store",
+		`{"name":"T"}`:                               "does not match",
+		`{"name":"S"`:                                "invalid JSON",
+		``:                                           "bad request",
 	} {
 		_, fault := parseStream([]byte(text), "S")
 		if got := description(fault); want == "" && got != "" || !strings.Contains(got, want) {

@@ -32,7 +32,7 @@ type messageDetails struct {
 // ParseMirroredStream parses the configuration of another server's stream. It returns the fields that it has left out,
 // because they change neither the messages nor their delivery.
 func ParseMirroredStream(text []byte, name string) (_ streams.StreamConfig, omitted []string, _ *streams.Fault) {
-	text, omitted = omitFields(text, "consumer_limits", "placement")
+	text, omitted = omitFields(text, "placement")
 	c, fault := parseStream(text, name)
 	if c.FirstSeq > 1 {
 		c.FirstSeq = 0

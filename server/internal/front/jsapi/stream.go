@@ -27,8 +27,6 @@ func parseStream(text []byte, name string) (streams.StreamConfig, *streams.Fault
 		return c, fault
 	case c.Name != name:
 		return c, errNameMismatch
-	case len(c.Limits) > 0 && !asksNothing(c.Limits):
-		return c, streams.Refused("consumer_limits are", "set them for each consumer")
 	case ask.Pedantic:
 		return c, c.CheckPedantic()
 	}

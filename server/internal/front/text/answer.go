@@ -44,7 +44,7 @@ func (c *conn) reportFor(cmd *line.Command) outbox.Report {
 		return outbox.ReportAllNATS
 	case cmd.Verb == line.Send || c.opt.Verbose:
 		return outbox.ReportAll
-	case len(cmd.Args) > 1:
+	case len(c.pub.ackTo) > 0:
 		return outbox.ReportNone
 	case c.opt.Library:
 		return outbox.ReportErrorsNATS

@@ -20,6 +20,7 @@ import (
 // publisher holds what a connection remembers between publishes.
 type publisher struct {
 	message service.Message // the newest; its NowMS and Read are those of the last read from the socket
+	ackTo   []byte          // the subject for its acknowledgement; empty: none
 
 	run       *outbox.Answer // the newest answer, if it can also answer the next publish; otherwise nil
 	runPart   *handle.Partition
@@ -86,6 +87,10 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 	if err == nil && !isSend {
 		isLive, err = route.IsLive(&addr, len(reply) > 0)
 	}
+	if len(reply) > 0 && !route.SendsAcks() {
+		reply = nil // subscribers still get it
+	}
+	c.pub.ackTo = reply
 	if err == nil && cmd.Verb == line.HPub && !c.opt.Headers {
 		err = errNoHeaders
 		if isLive {
@@ -214,7 +219,7 @@ func (c *conn) queueRecord(cmd *line.Command, to service.Target) {
 
 // requestFor describes the answer to a publish.
 func (c *conn) requestFor(cmd *line.Command, to *handle.Partition) outbox.Request {
-	return outbox.Request{Partition: to, Report: c.reportFor(cmd), Verb: cmd.Verb, Due: c.due(c.srv.opt.Publish), Own: !c.opt.Echo, Reply: command.ReplyTo(cmd)}
+	return outbox.Request{Partition: to, Report: c.reportFor(cmd), Verb: cmd.Verb, Due: c.due(c.srv.opt.Publish), Own: !c.opt.Echo, Reply: c.pub.ackTo}
 }
 
 // stageRecord adds the newest message to its atomic batch. Only the commit gets an acknowledgement with a position.
@@ -231,8 +236,8 @@ func (c *conn) stageRecord(cmd *line.Command, route service.Route, addr *address
 		return nil
 	}
 	c.ok()
-	if reply := command.ReplyTo(cmd); len(reply) > 0 {
-		c.replyNow(reply, nil)
+	if len(c.pub.ackTo) > 0 {
+		c.replyNow(c.pub.ackTo, nil)
 	}
 	return nil
 }

@@ -172,7 +172,7 @@ func TestJetStreamRejectsUnsupportedFeatures(t *testing.T) {
 			"external":             {Name: "A", Sources: []*jetstream.StreamSource{{Name: "S", Domain: "hub"}}},
 			"max_msgs_per_subject": {Name: "A", MaxMsgsPerSubject: 1, Metadata: map[string]string{"trunkline.partitions": "2"}},
 			"replicas":             {Name: "A", Replicas: 5}, "overlap": {Name: "A", Subjects: []string{">"}},
-			"discard": {Name: "A", DiscardNewPerSubject: true}, "no_ack": {Name: "A", NoAck: true},
+			"discard": {Name: "A", DiscardNewPerSubject: true}, "first_seq": {Name: "A", FirstSeq: 2},
 			"mirror direct": {Name: "A", MirrorDirect: true}, "already in use": {Name: "S", Subjects: []string{"s", "t"}},
 		} {
 			if _, err := js.CreateStream(ctx, c); err == nil || !strings.Contains(err.Error(), want) {

@@ -62,6 +62,9 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 	if fault := c.checkPedantic(); fault != nil {
 		return info, fault
 	}
+	if fault := c.inheritLimits(t.Set.Stream.Config.ConsumerLimits); fault != nil {
+		return info, fault
+	}
 	c.setDefaults()
 	if fault := cmp.Or(checkName(stream, c.Name), c.check()); fault != nil {
 		return info, fault

@@ -61,6 +61,7 @@ const (
 	codeStreamExists    = 10058
 	codeNoStream        = 10059
 	codeOverlap         = 10065
+	codeUpdateFailed    = 10069
 	codeReplicas        = 10074
 	codeInvalidConsumer = 10012
 	codeOffline         = 10118

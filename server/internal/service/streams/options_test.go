@@ -3,6 +3,8 @@ package streams
 import (
 	"fmt"
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
 )
 
 func TestStorageOptionsAreCheckedAndReported(t *testing.T) {
@@ -48,5 +50,27 @@ func TestSamplingIsAcceptedOnlyIfItIsOff(t *testing.T) {
 	for value, want := range map[string]int{"": 0, "0": 0, "0%": 0, "1%": codeInvalidConfig, "%": codeInvalidConfig} {
 		c := consumerOf(t, `"sample_freq":"`+value+`"`)
 		expect(t, value, codeOf(c.check()), want)
+	}
+}
+
+func TestConsumerLimitsAreDefaultsAndLimits(t *testing.T) {
+	limits := setting.ConsumerLimits{Inactive: 7, MaxAckPending: 5}
+	for fields, want := range map[string]string{
+		"": "0 5 7", `"max_ack_pending":2,"inactive_threshold":3`: "0 2 3", `"deliver_subject":"a"`: "0 0 7",
+		`"max_ack_pending":6`: "10121 6 7", `"inactive_threshold":8`: "10153 5 8",
+	} {
+		c := decode[ConsumerConfig](t, "{"+fields+"}")
+		code := codeOf(c.inheritLimits(limits))
+		expect(t, fields, fmt.Sprint(code, c.MaxAckPending, c.Inactive), want)
+	}
+	expect(t, "pedantic", codeOf((&ConsumerConfig{IsPedantic: true}).inheritLimits(limits)), codePedantic)
+}
+
+func TestUpdateRefusesLimitsThatAConsumerExceeds(t *testing.T) {
+	f := withStream(t, `"consumer_limits":{"max_ack_pending":5}`, "")
+	f.must(f.putConsumer(f.local, "c", ""))
+	for limit, want := range map[string]int{"4": codeUpdateFailed, "5": 0, "6": 0, "-1": 0} {
+		_, fault := f.s.UpdateStream(t.Context(), f.local, streamOf(t, `"consumer_limits":{"max_ack_pending":`+limit+"}"))
+		expect(t, limit, codeOf(fault), want)
 	}
 }

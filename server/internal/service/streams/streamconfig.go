@@ -37,8 +37,8 @@ type StreamConfig struct {
 	streamStorage
 	streamFlags
 	streamFlows
-	Limits   json.RawMessage   `json:"consumer_limits,omitempty"`
-	Metadata map[string]string `json:"metadata,omitempty"`
+	Limits   setting.ConsumerLimits `json:"consumer_limits"`
+	Metadata map[string]string      `json:"metadata,omitempty"`
 }
 
 // streamStorage are the parts of a StreamConfig that say how its log is written.
@@ -62,6 +62,7 @@ type streamFlags struct {
 	AllowBatched   bool `json:"allow_batched,omitempty"` // nats bench always sets it; such batches are refused
 	AllowSchedules bool `json:"allow_msg_schedules,omitempty"`
 	DiscardNewPer  bool `json:"discard_new_per_subject,omitempty"`
+	NoAck          bool `json:"no_ack,omitempty"`
 }
 
 // partitionsKey is the name in metadata for the number of partitions.
@@ -305,6 +306,5 @@ func sameStream(a, b StreamConfig) bool {
 	a.Subjects, b.Subjects = slices.Clone(a.Subjects), slices.Clone(b.Subjects)
 	slices.Sort(a.Subjects)
 	slices.Sort(b.Subjects)
-	a.Limits = b.Limits // they are absent or empty
 	return string(storedStream{Config: a}.encode()) == string(storedStream{Config: b}.encode())
 }
