@@ -65,7 +65,8 @@ type run struct {
 func (r *run) format() int {
 	switch {
 	case slices.ContainsFunc(r.Users, backup.UserNeedsLevel9),
-		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel9() }):
+		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel9() }),
+		slices.ContainsFunc(r.Groups, func(g backup.Group) bool { return g.NeedsLevel9() }):
 		return formatLevel9
 	case slices.ContainsFunc(r.Users, userNeedsLevel8),
 		slices.ContainsFunc(r.Topics, func(t topic) bool { return t.NeedsLevel8() }),

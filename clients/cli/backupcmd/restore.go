@@ -86,7 +86,7 @@ func (r *restoring) check(ctx context.Context, from *run) error {
 
 // neededLevel returns the highest level that a selected part of a run needs, and names that part. It may be 0.
 func (r *restoring) neededLevel(from *run) (level int, part string) {
-	if part := r.findPart(from, (*target).NeedsLevel9, func(*backup.Group) bool { return false }, backup.UserNeedsLevel9); part != "" {
+	if part := r.findPart(from, (*target).NeedsLevel9, (*backup.Group).NeedsLevel9, backup.UserNeedsLevel9); part != "" {
 		return backup.Level9, part
 	}
 	if part := r.findPart(from, (*target).NeedsLevel8, (*backup.Group).NeedsLevel8, userNeedsLevel8); part != "" {

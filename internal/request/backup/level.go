@@ -84,6 +84,17 @@ func (g *Group) NeedsLevel8() bool {
 	return g.Settings[group.SessionSetting] != "" || g.Settings[group.HeartbeatSetting] != ""
 }
 
+// NeedsLevel9 reports whether earlier versions would ignore the priority policy of a consumer.
+func (g *Group) NeedsLevel9() bool {
+	var consumer struct {
+		Config struct {
+			Policy string `json:"priority_policy"`
+		} `json:"config"`
+	}
+	_ = json.Unmarshal(g.Consumer, &consumer) // most groups have none
+	return consumer.Config.Policy != ""
+}
+
 // VoidUnknownSchedules turns the schedules of a run from an earlier CLI into plain messages, and reports whether there
 // may be any. Such a run lacks Schedules.From, below which a client may have written any author.
 func (t *Topic) VoidUnknownSchedules() (mayHaveAny bool) {

@@ -45,3 +45,15 @@ func TestWrapUserMakesABackupRuleUnreadableBeforeLevel9(t *testing.T) {
 		}
 	}
 }
+
+func TestOptionsThatEarlierVersionsIgnoreNeedLevel9(t *testing.T) {
+	for config, want := range map[string]bool{
+		`{}`: false, `{"compression":"s2","consumer_limits":{"max_ack_pending":-1}}`: false, `{"no_ack":true}`: true,
+		`{"persist_mode":"async"}`: true, `{"consumer_limits":{"inactive_threshold":1}}`: true, `{"priority_policy":"overflow"}`: true,
+	} {
+		stored := json.RawMessage(`{"config":` + config + "}")
+		if got := (&Topic{Stream: stored}).NeedsLevel9() || (&Group{Consumer: stored}).NeedsLevel9(); got != want {
+			t.Errorf("%s: got %v", config, got)
+		}
+	}
+}

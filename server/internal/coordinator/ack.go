@@ -334,10 +334,7 @@ func (s *sender) subjectLocked(p *sharedPartition, from *source.Source) []byte {
 	if !s.group.set.Records.Explicit && s.api.name == "" {
 		return nil
 	}
-	pending := from.Pending
-	if from == &p.again && s.filter.Text == "" { // later records that were not delivered yet, as for any other delivery
-		pending = source.Pending(p.log, p.records.Next())
-	}
+	pending := s.pendingLocked(p, from)
 	d := jetstream.Delivery{
 		Stream: p.name.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.Offset) + 1, Partition: p.name.ID, Offset: from.Offset,
 		Generation: p.stamp, Count: s.replies.delivered + 1, Time: from.Record.Timestamp, Run: s.group.env.run, Pending: pending,
@@ -346,6 +343,14 @@ func (s *sender) subjectLocked(p *sharedPartition, from *source.Source) []byte {
 		d.Group = s.api.name
 	}
 	return s.replies.subjects.Subject(&d)
+}
+
+// pendingLocked returns the number of later records in a partition that were not delivered yet.
+func (s *sender) pendingLocked(p *sharedPartition, from *source.Source) int64 {
+	if from == &p.again && s.filter.Text == "" {
+		return source.Pending(p.log, p.records.Next())
+	}
+	return from.Pending
 }
 
 // GroupOf returns the full name of the group in an acknowledgement of a consumer that JetStream's API has created. Its

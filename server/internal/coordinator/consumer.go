@@ -95,11 +95,15 @@ func (s *sender) isFullLocked() bool {
 	if s.api.name == "" || !set.Explicit || set.KeyOrder {
 		return false
 	}
-	open := 0
+	return s.openRecordsLocked() >= set.InFlightMax
+}
+
+// openRecordsLocked returns the number of records that were read and are not done.
+func (s *sender) openRecordsLocked() (open int) {
 	for _, p := range s.parts.list {
 		open += p.records.Open()
 	}
-	return open >= set.InFlightMax
+	return open
 }
 
 // blockUnaskedLocked blocks a member that has no request for records, and reports whether it is one. Reading ahead for

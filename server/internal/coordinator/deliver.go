@@ -274,13 +274,17 @@ func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Ti
 		from.Loaded = false
 		return true
 	}
-	for {
+	for isDeclined := false; ; {
 		id, ok := s.group.dispatch.chooseLocked(s, p, from.Offset)
 		if !ok {
+			if isDeclined { // the next read counts the pending records again
+				p.releaseFreshLocked()
+				p.again.Release()
+			}
 			return false
 		}
 		m := s.consumers[id]
-		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, Reply: s.subjectLocked(p, from)}
+		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, Reply: s.subjectLocked(p, from), sender: s, part: p, from: from}
 		s.out.Number = s.replies.delivered + 1
 		s.out.Explicit = s.group.set.Records.Explicit
 		sent := m.receiver.Send(&s.out)
@@ -288,8 +292,9 @@ func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Ti
 			sent = Full
 		}
 		switch sent {
-		case Full:
+		case Full, Declined:
 			s.members.Block(id, true)
+			isDeclined = isDeclined || sent == Declined
 		case Ended:
 			s.leaveLocked(m)
 		default:

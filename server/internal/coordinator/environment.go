@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
@@ -46,6 +47,8 @@ type environment struct {
 func (env *environment) prepareConsumer(meta *catalog.Group) *errcode.Error {
 	switch a := newAPIConsumer(meta); {
 	case meta.Volatile:
+	case a.name != "" && entry.ParseConsumer(meta.Consumer).Config.PriorityPolicy != "":
+		return env.broker.Levels().Prepare(broker.Level9, "a consumer with a priority_policy")
 	case a.acksAll:
 		return env.broker.Levels().Prepare(broker.RemovalLevel, "ack_policy all")
 	case a.ends != nil:

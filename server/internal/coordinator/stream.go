@@ -142,6 +142,15 @@ func (g *Group) consumer() StreamConsumer {
 	return StreamConsumer{Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Inherited: g.inherited, group: g}
 }
 
+// CheckAlteration returns the error with which a read-only copy or a fenced cluster refuses changes of the consumer.
+func (s *StreamConsumer) CheckAlteration() *errcode.Error {
+	done, fault := s.group.admitAlteration()
+	if fault == nil {
+		done()
+	}
+	return fault
+}
+
 // Progress counts the records of a consumer that the coordinator has returned. It may read the logs of t, the
 // consumer's topic. It fails if a partition is offline, because its records would look consumed.
 func (s *StreamConsumer) Progress(ctx context.Context, t *broker.Topic) (Progress, *errcode.Error) {

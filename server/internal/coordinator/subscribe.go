@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -49,6 +50,29 @@ type Delivery struct {
 	Reply    []byte // subject for the acknowledgement; empty: none is needed
 	Explicit bool   // the client acknowledges the record
 	Number   uint64 // of this delivery in the group, from 1 on in each term
+
+	sender *sender
+	part   *sharedPartition
+	from   *source.Source
+}
+
+// Backlog is the work of a group before a delivery.
+type Backlog struct {
+	Pending        int64 // records of the partition that were not delivered, including this one
+	Unacknowledged int64 // delivered records of all partitions
+}
+
+// Backlog may be called only during Receiver.Send.
+func (d *Delivery) Backlog() Backlog {
+	b := Backlog{Pending: d.sender.pendingLocked(d.part, d.from) + 1}
+	if !d.Explicit {
+		return b
+	}
+	b.Unacknowledged = int64(d.sender.openRecordsLocked())
+	if d.part.records.Attempts(d.Offset) == 0 {
+		b.Unacknowledged--
+	}
+	return b
 }
 
 // SendResult is the result of Receiver.Send.
@@ -61,6 +85,7 @@ const (
 	SentComplete            // Consumer.Progress will not report the record
 	Full                    // the record was not queued. Consumer.Progress is called when there is room
 	Ended                   // the record was not queued, because the subscription has ended
+	Declined                // like Full, but the next attempt has a new Backlog
 )
 
 // QueueRequest describes a queue subscription.

@@ -205,6 +205,7 @@ var rows = []row{
 	{pub(ack, "+ACK"), puller, "+OK"}, {pub(ack, "+TERM"), puller, "+OK"}, {pub(ack, "-NAK"), puller, "+OK"},
 	{pub("$JS.FC.S.c.1", ""), login, "+OK"}, // it has no answer, and without the permissions no effect
 	{api("CONSUMER.PAUSE.D.d", ""), "describe topic:D; alter group:D:d", "paused"},
+	{api("CONSUMER.UNPIN.D.d", `{"group":"a"}`), "describe topic:D; alter group:D:d", "priority group does not exist"},
 	{api("CONSUMER.DELETE.D.d", ""), "describe topic:D; delete group:D:d", "success"},
 	{api("STREAM.PURGE.D", ""), "delete topic:D", "purged"},
 	{api("STREAM.DELETE.D", ""), "delete topic:D", "success"},

@@ -197,7 +197,8 @@ func (s *API) dispatch(ctx context.Context, r *Request) *answer {
 
 func (h handler) handle(ctx context.Context, c call) (any, *streams.Fault) {
 	switch h.kind {
-	case "stream_create", "stream_update", "stream_delete", "stream_purge", "stream_msg_delete", "consumer_create", "consumer_delete", "consumer_pause":
+	case "stream_create", "stream_update", "stream_delete", "stream_purge", "stream_msg_delete",
+		"consumer_create", "consumer_delete", "consumer_pause", "consumer_unpin":
 		return streams.Change(c.Client, c.Subject, func() (any, *streams.Fault) { return h.run(c, ctx) })
 	}
 	return h.run(c, ctx)
@@ -251,6 +252,7 @@ var handlers = map[string]handler{
 	"CONSUMER.LIST":           {"consumer_list", 1, call.consumerList},
 	"CONSUMER.DELETE":         {"consumer_delete", 2, call.deleteConsumer},
 	"CONSUMER.PAUSE":          {"consumer_pause", 2, call.pauseConsumer},
+	"CONSUMER.UNPIN":          {"consumer_unpin", 2, call.unpinConsumer},
 	"CONSUMER.MSG.NEXT":       {"consumer_next", 2, call.next},
 }
 

@@ -94,8 +94,7 @@ var streamHints = map[string]string{
 
 // consumerHints say what to do in place of fields that groups do not have.
 var consumerHints = map[string]string{
-	"rate_limit_bps":  "clients may read as slowly as they like",
-	"priority_groups": "let workers ask for less", "priority_policy": "let workers ask for less", "direct": "leave it out",
+	"rate_limit_bps": "clients may read as slowly as they like", "direct": "leave it out",
 }
 
 // sourceHints say what to do in place of the fields of a source that reach other servers.

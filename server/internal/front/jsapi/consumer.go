@@ -123,6 +123,17 @@ func (c call) pauseConsumer(ctx context.Context) (any, *streams.Fault) {
 	return c.streams.PauseConsumer(ctx, c.Client, c.names[0], c.names[1], ask.Until)
 }
 
+// unpinConsumer answers CONSUMER.UNPIN.<stream>.<consumer>.
+func (c call) unpinConsumer(ctx context.Context) (any, *streams.Fault) {
+	var ask struct {
+		Group string `json:"group"`
+	}
+	if fault := c.parse(&ask); fault != nil {
+		return nil, fault
+	}
+	return struct{}{}, c.streams.UnpinConsumer(ctx, c.Client, c.names[0], c.names[1], ask.Group)
+}
+
 func parsePull(payload []byte) (q streams.PullRequest, err error) {
 	text := bytes.TrimSpace(payload)
 	if len(text) > 0 && text[0] == '{' {

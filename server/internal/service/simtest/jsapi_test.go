@@ -180,9 +180,7 @@ func TestJetStreamRejectsUnsupportedFeatures(t *testing.T) {
 			}
 		}
 		for want, c := range map[string]jetstream.ConsumerConfig{
-			"sample_freq": {SampleFrequency: "50%"}, "priority_groups": {
-				PriorityPolicy: jetstream.PriorityPolicyOverflow, PriorityGroups: []string{"a"},
-			}, "original": {ReplayPolicy: jetstream.ReplayOriginalPolicy},
+			"sample_freq": {SampleFrequency: "50%"}, "original": {ReplayPolicy: jetstream.ReplayOriginalPolicy},
 		} {
 			if _, err := made.CreateConsumer(ctx, c); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("consumer with %s: %v", want, err)

@@ -2,6 +2,7 @@ package simtest
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -48,6 +49,69 @@ func TestStreamWithNoAckLeavesTheReplyToAService(t *testing.T) {
 		}
 		if info, err := stream.Info(t.Context()); err != nil || info.State.Msgs != 2 || !info.Config.NoAck {
 			t.Errorf("%+v, %v", info, err)
+		}
+	})
+}
+
+// priorityConsumer creates the stream S and its consumer c with the priority group g.
+func priorityConsumer(t *testing.T, c jetstream.ConsumerConfig) (jetstream.JetStream, jetstream.Stream, jetstream.Consumer) {
+	js, stream := scenario.CreateStream(t, sim.StartServer(t), jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}})
+	c.Durable = "c"
+	c.AckWait = time.Hour
+	c.PriorityGroups = []string{"g"}
+	consumer, err := stream.CreateConsumer(t.Context(), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return js, stream, consumer
+}
+
+// startFetch asks for one message of the group g. The result waits for its payload, or returns the error.
+func startFetch(t *testing.T, c jetstream.Consumer, options ...jetstream.FetchOpt) func() string {
+	batch, err := c.Fetch(1, append(options, jetstream.FetchPriorityGroup("g"), jetstream.FetchMaxWait(8*time.Second))...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return func() string {
+		if m := <-batch.Messages(); m != nil {
+			return string(m.Data())
+		}
+		return fmt.Sprint(batch.Error())
+	}
+}
+
+func TestOverflowRequestIsServedWhenTheBacklogGrows(t *testing.T) {
+	for _, filter := range []string{"", "s.a"} {
+		sim.Run(t, func(t *testing.T) {
+			js, _, c := priorityConsumer(t, jetstream.ConsumerConfig{PriorityPolicy: jetstream.PriorityPolicyOverflow, FilterSubject: filter})
+			scenario.Publish(t, js, "s.a", "1", "2")
+			got := []string{startFetch(t, c, jetstream.FetchMinPending(3))()}
+			waiting := startFetch(t, c, jetstream.FetchMinPending(3))
+			<-time.After(time.Second)
+			scenario.Publish(t, js, "s.a", "3")
+			got = append(got, waiting(), startFetch(t, c, jetstream.FetchMinAckPending(2))(), startFetch(t, c, jetstream.FetchMinAckPending(1))())
+			if fmt.Sprint(got) != "[<nil> 1 <nil> 2]" {
+				t.Errorf("with the filter %q: %v", filter, got)
+			}
+		})
+	}
+}
+
+func TestPinMovesAfterItsTimeoutAndAfterUnpin(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		js, stream, first := priorityConsumer(t, jetstream.ConsumerConfig{PriorityPolicy: jetstream.PriorityPolicyPinned, PinnedTTL: 12 * time.Second})
+		second, err := stream.Consumer(t.Context(), "c")
+		if err != nil {
+			t.Fatal(err)
+		}
+		scenario.Publish(t, js, "s.a", "1", "2", "3")
+		got := []string{startFetch(t, first)(), startFetch(t, second)(), startFetch(t, second)(), startFetch(t, first)()}
+		if err := stream.UnpinConsumer(t.Context(), "c", "g"); err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, startFetch(t, first)())
+		if want := fmt.Sprint([]any{1, nil, 2, jetstream.ErrPinIDMismatch, 3}); fmt.Sprint(got) != want {
+			t.Errorf("got %v, want %s", got, want)
 		}
 	})
 }

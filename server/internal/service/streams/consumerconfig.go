@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -38,6 +39,7 @@ type ConsumerConfig struct {
 	ackConfig
 	pullConfig
 	pushConfig
+	priorityConfig
 }
 
 // startConfig says where a consumer begins.
@@ -104,6 +106,7 @@ func (c *ConsumerConfig) setDefaults() {
 	orElse(&c.ReplayPolicy, "instant")
 	orElse(&c.MaxDeliver, -1)
 	c.PauseUntil = c.PauseUntil.UTC()
+	c.setPriorityDefaults()
 	if c.AckPolicy != ackNone {
 		orElse(&c.AckWait, int64(ackWaitDefault))
 		orElse(&c.MaxAckPending, maxAckDefault)
@@ -148,7 +151,7 @@ func (c *ConsumerConfig) check() *Fault {
 	case len(c.Backoff) > 0 && c.MaxDeliver != -1 && len(c.Backoff) > c.MaxDeliver:
 		return badConsumer(10116, "max deliver is required to be > length of backoff values")
 	}
-	if fault := c.checkFilters(); fault != nil {
+	if fault := cmp.Or(c.checkFilters(), c.checkPriority()); fault != nil {
 		return fault
 	}
 	if c.DeliverSubject != "" {

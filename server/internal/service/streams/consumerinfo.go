@@ -26,6 +26,8 @@ type ConsumerInfo struct {
 	Time        time.Time      `json:"ts"`
 	Paused      bool           `json:"paused,omitempty"`
 	PauseLeft   time.Duration  `json:"pause_remaining,omitempty"`
+
+	PriorityGroups []PriorityGroupState `json:"priority_groups,omitempty"`
 }
 
 type sequences struct {
@@ -52,9 +54,11 @@ func (s *Service) describeConsumer(ctx context.Context, client *service.Client, 
 	}
 	info.PushBound = stored.Config.DeliverSubject != "" && s.isBound(stored.Config.pushConfig)
 	id := consumerID{t.Meta.Name, g.Name}
-	if c := s.courier(id); c != nil {
+	c := s.courier(id)
+	if c != nil {
 		info.Waiting = c.waiting()
 	}
+	info.PriorityGroups = describePriority(&stored.Config, c)
 	if !client.May(service.Consume, service.Topic(id.topic)) || !client.May(service.Consume, id.group()) {
 		info.Config.DeliverSubject = "" // every subscriber of an inbox gets the messages
 	}

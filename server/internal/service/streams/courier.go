@@ -37,6 +37,8 @@ type courier struct {
 	push   push
 	paused map[live.Receiver]bool // connections with much unread data
 
+	selection selection
+
 	cache   live.Cache
 	message live.Message // its Subject is a buffer that all messages use
 	header  []byte
@@ -106,6 +108,10 @@ func (s *Service) join(ctx context.Context, id consumerID, topicID string, store
 func (c *courier) configure(stored storedConsumer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if stored.Config.PriorityPolicy != c.cfg.PriorityPolicy {
+		c.selection.unpin()
+		c.member.Progress(0)
+	}
 	c.cfg, c.push.owner = stored.Config, stored.Owner
 	c.reviewLocked()
 }
@@ -173,6 +179,12 @@ func (c *courier) wakeLocked(now time.Time) {
 			}
 		}
 	}
+	if c.selection.isDeclined {
+		next = min(next, backlogTime)
+	}
+	if c.selection.isPinned() {
+		next = min(next, max(c.selection.pinEnd.Sub(now), time.Millisecond))
+	}
 	if c.timer == nil {
 		c.timer = time.AfterFunc(next, c.tick)
 	} else {
@@ -190,10 +202,11 @@ func (c *courier) tick() {
 	}
 	c.expireLocked(now)
 	c.beatLocked(now)
+	c.tickSelectionLocked(now)
 	if slices.ContainsFunc(c.pulls, func(p *pull) bool { return p.skipped }) {
 		c.member.Progress(0)
 	}
-	wanted := len(c.pulls) > 0
+	wanted := len(c.pulls) > 0 || c.selection.isPinned() // the pin would end with the courier
 	if c.cfg.DeliverSubject != "" {
 		wanted = c.tickPushLocked(now)
 	}
@@ -218,6 +231,9 @@ func (c *courier) Send(d *coordinator.Delivery) coordinator.SendResult {
 		return coordinator.Ended
 	}
 	c.encodeLocked(d)
+	if c.cfg.PriorityPolicy != "" {
+		c.prepareSelectionLocked(d)
+	}
 	size := len(c.message.Header) + len(c.message.Payload) + len(c.message.Name) + len(c.message.Reply)
 	sent := false
 	if c.cfg.DeliverSubject != "" {
@@ -227,7 +243,7 @@ func (c *courier) Send(d *coordinator.Delivery) coordinator.SendResult {
 	}
 	c.message.Payload = nil // it would keep a whole batch in memory
 	if !sent {
-		return coordinator.Full
+		return c.declineLocked()
 	}
 	c.newest = coordinator.StreamPosition{Consumer: d.Number, Stream: jetstream.Sequence(d.Log.Name.ID, d.Offset)}
 	if !d.Explicit {

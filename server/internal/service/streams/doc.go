@@ -9,7 +9,8 @@
 // front/text/jetstream.go passes messages for $JS.API.> to jsapi, which parses them, calls service/streams and
 // publishes the answers on live subjects. The messages of a consumer leave through its courier, a member of the
 // consumer's group: pull.go sends them to the requests that wait, and push.go to the subject in the
-// configuration. coordinator/consumer.go has the rules in which these groups differ from others.
+// configuration. coordinator/consumer.go has the rules in which these groups differ from others. priority.go selects
+// among the waiting requests.
 //
 // # Work queues and interest streams
 //

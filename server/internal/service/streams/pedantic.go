@@ -50,6 +50,8 @@ func (c *ConsumerConfig) checkPedantic() *Fault {
 		return pedanticFault("idle_heartbeat must not be negative")
 	case c.Inactive < 0:
 		return pedanticFault("inactive_threshold must not be negative")
+	case c.PriorityTimeout < 0:
+		return pedanticFault("priority_timeout must not be negative")
 	case len(c.Backoff) > 0 && c.AckWait != c.Backoff[0] && !c.hasDefaultAckWait(c.Backoff[0]):
 		return pedanticFault("first backoff value has to equal batch AckWait")
 	}

@@ -28,6 +28,7 @@ type pull struct {
 	// keepUntil is the time until which the request stays although its reply subject has no subscription.
 	keepUntil time.Time
 	skipped   bool // it has missed a message for that reason
+	PullPriority
 }
 
 // interestTime is how long a request from another broker waits until the subscriptions there are known. After a start
@@ -45,6 +46,7 @@ type PullRequest struct {
 	NoWait    bool          `json:"no_wait"`
 	MaxBytes  int           `json:"max_bytes"`
 	Heartbeat time.Duration `json:"idle_heartbeat"`
+	PullPriority
 }
 
 // check returns the status for a request that exceeds the consumer's limits, or "".
@@ -59,7 +61,7 @@ func (q *PullRequest) check(c *ConsumerConfig) string {
 	case c.pullConfig.MaxBytes > 0 && q.MaxBytes > c.pullConfig.MaxBytes:
 		return fmt.Sprintf("409 Exceeded MaxRequestMaxBytes of %d", c.pullConfig.MaxBytes)
 	}
-	return ""
+	return q.checkPriority(&c.priorityConfig)
 }
 
 // Status returns the header block of a message that only has a status.
@@ -121,8 +123,13 @@ func (c *courier) request(client *service.Client, q PullRequest) bool {
 		c.service.reply(q.Reply, Status(refusal), nil)
 		return true
 	}
+	now := time.Now()
+	if !c.renewPinLocked(&q.PullPriority, now) {
+		c.service.reply(q.Reply, Status("423 Nats-Pin-Id mismatch"), nil)
+		return true
+	}
 	if len(c.pulls) >= c.cfg.MaxWaiting {
-		c.expireLocked(time.Now())
+		c.expireLocked(now)
 	}
 	if len(c.pulls) >= c.cfg.MaxWaiting {
 		if q.Heartbeat == 0 { // otherwise the missing heartbeat makes the client ask again, later
@@ -130,8 +137,8 @@ func (c *courier) request(client *service.Client, q PullRequest) bool {
 		}
 		return true
 	}
-	now := time.Now()
 	p := &pull{client: client, reply: q.Reply, from: q.From, left: q.Batch, bytes: q.MaxBytes, noWait: q.NoWait, heartbeat: q.Heartbeat}
+	p.PullPriority = q.PullPriority
 	if q.Remote {
 		p.keepUntil = now.Add(interestTime)
 	}
@@ -189,6 +196,17 @@ func (c *courier) pullLocked(size int) bool {
 		case !p.served && !p.expires.IsZero() && !c.now.Before(p.expires):
 			c.endLocked(0, p.rest("408 Request Timeout"))
 			continue
+		case c.hasWrongPinLocked(&p.PullPriority):
+			c.endLocked(0, p.rest("423 Nats-Wrong-Pin-Id"))
+			continue
+		case c.isPassedOverLocked(p):
+			if p.endsWhenIdle() {
+				c.endLocked(0, Status("404 No Messages"))
+				continue
+			}
+			c.pulls = append(c.pulls[1:], p)
+			looked++
+			continue
 		case p.bytes > 0 && size > p.bytes:
 			c.endLocked(0, p.rest("409 Message Size Exceeds MaxBytes"))
 			continue
@@ -202,6 +220,7 @@ func (c *courier) pullLocked(size int) bool {
 			continue
 		}
 		c.pauseLocked(p.from)
+		c.pinLocked(p)
 		p.left--
 		p.delivered++
 		if p.bytes > 0 {
@@ -223,10 +242,13 @@ func (c *courier) pullLocked(size int) bool {
 	return false
 }
 
+// endsWhenIdle reports whether the request ends as soon as there is no message for it.
+func (p *pull) endsWhenIdle() bool { return p.noWait && (p.expires.IsZero() || p.delivered > 0) }
+
 // idleLocked ends the requests that do not wait, because there are no more messages.
 func (c *courier) idleLocked() {
 	for i := len(c.pulls) - 1; i >= 0; i-- {
-		if p := c.pulls[i]; p.noWait && p.seen && (p.expires.IsZero() || p.delivered > 0) {
+		if p := c.pulls[i]; p.seen && p.endsWhenIdle() {
 			c.endLocked(i, Status("404 No Messages"))
 		}
 	}

@@ -22,6 +22,7 @@ func TestMirrorRefusesFieldsByName(t *testing.T) {
 	server, from := startSource(t)
 	from.create(jetstream.StreamConfig{Name: "S", Compression: jetstream.S2Compression, FirstSeq: 5}, "a")
 	from.consumer("S", jetstream.ConsumerConfig{Durable: "pinned", PriorityPolicy: jetstream.PriorityPolicyPinned, PriorityGroups: []string{"a"}})
+	from.consumer("S", jetstream.ConsumerConfig{Durable: "paced", ReplayPolicy: jetstream.ReplayOriginalPolicy})
 	refused := []jetstream.StreamConfig{
 		{Name: "external", Sources: []*jetstream.StreamSource{{Name: "S", Domain: "hub"}}},
 		{Name: "allow_msg_schedules", AllowMsgSchedules: true},
@@ -34,7 +35,7 @@ func TestMirrorRefusesFieldsByName(t *testing.T) {
 		to.awaitTopic(config.Name, answer.MirrorRefused, config.Name)
 	}
 	to.awaitTopic("S", answer.MirrorSynced, "first_seq is not copied")
-	to.awaitTopic("S", answer.MirrorSynced, "consumer pinned is not copied")
+	to.awaitTopic("S", answer.MirrorSynced, "consumer paced is not copied")
 }
 
 func TestOnlyReplacedAndRolledBackStreamsStop(t *testing.T) {

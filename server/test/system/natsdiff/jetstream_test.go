@@ -44,7 +44,7 @@ const (
 // untested are the differences in what the steps never ask for.
 var untested = []string{
 	"limits of queues", "secure erasure", "stored bytes", "restarts", "timestamps",
-	"reserved headers", "retention policy changes", "atomic batches", "schedules", "compression",
+	"reserved headers", "retention policy changes", "atomic batches", "schedules", "compression", "priority groups",
 }
 
 // readDifferences returns the headings of the manual's list of differences, in lowercase.
