@@ -60,7 +60,7 @@ func (d *Delivery) AppendSubject(dst []byte) []byte {
 	dst = appendToken(append(dst, '.'), d.Group)
 	dst = strconv.AppendInt(append(dst, '.'), int64(d.Attempt), 10)
 	dst = strconv.AppendUint(append(dst, '.'), Sequence(d.Partition, d.Offset), 10)
-	dst = strconv.AppendUint(append(dst, '.'), uint64(d.Generation&generationMax)<<generationBits|d.Count&(1<<generationBits-1), 10)
+	dst = strconv.AppendUint(append(dst, '.'), ConsumerSequence(d.Generation, d.Count), 10)
 	ms := d.Time
 	if ms < 0 || ms >= math.MaxInt64/RunMax { // the record has no time, or one that is out of range
 		ms = 0
@@ -204,6 +204,11 @@ func (d *Delivery) ParseNumbers(text []byte) bool {
 	d.Generation, d.Count = int64(numbers[2]>>generationBits), numbers[2]&(1<<generationBits-1)
 	d.Time, d.Run, d.Pending = int64(numbers[3])/RunMax, int64(numbers[3])%RunMax, int64(numbers[4])
 	return true
+}
+
+// ConsumerSequence returns the consumer sequence that a client reads from a reply subject.
+func ConsumerSequence(generation int64, count uint64) uint64 {
+	return uint64(generation&generationMax)<<generationBits | count&(1<<generationBits-1)
 }
 
 // SameGeneration reports whether the subject of d was made in a generation, of which it has only the lower bits.

@@ -46,7 +46,7 @@ func (c *Coordinator) beginNow(ctx context.Context, name string) {
 		r.To = append(r.To, address.Address{Topic: []byte(t.Meta.Name), Partition: partition.None, Position: address.Position{Kind: address.Earliest}})
 	}
 	if len(r.To) > 0 {
-		if _, err := c.seek(ctx, r, time.Now().UnixMilli(), true); err != nil {
+		if _, err := c.seek(ctx, r, time.Now().UnixMilli(), seekCreates); err != nil {
 			c.env.log.Warn("a new consumer group has no committed offsets yet; its first member sets them", "group", name, "err", err)
 		}
 	}

@@ -286,6 +286,7 @@ func (s *sender) sendLocked(p *sharedPartition, from *source.Source, now time.Ti
 		m := s.consumers[id]
 		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, Reply: s.subjectLocked(p, from), sender: s, part: p, from: from}
 		s.out.Number = s.replies.delivered + 1
+		s.out.Generation = p.stamp
 		s.out.Explicit = s.group.set.Records.Explicit
 		sent := m.receiver.Send(&s.out)
 		if sent == Ended && s.group.dispatch.isPacedLocked(s, m) { // Leave or Disconnect follows, which has the reason for the end

@@ -19,11 +19,20 @@ import (
 // Seek moves positions of a group and returns the old and new ones. It is stored when Seek returns. Relative
 // positions refer to nowMS.
 func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (answer.Moves, *errcode.Error) {
-	return c.seek(ctx, r, nowMS, false)
+	return c.seek(ctx, r, nowMS, seekMoves)
 }
 
-// seek works like Seek. With isNew, it sets the first positions of a group, and needs no unlockToStoreAheadLocked.
-func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isNew bool) (answer.Moves, *errcode.Error) {
+// seekKind says what a seek does besides setting positions.
+type seekKind uint8
+
+const (
+	seekMoves    seekKind = iota
+	seekCreates           // the positions are the group's first ones, and need no unlockToStoreAheadLocked
+	seekRestarts          // the deliveries are numbered from 1 again
+)
+
+func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, kind seekKind) (answer.Moves, *errcode.Error) {
+	isNew := kind == seekCreates
 	name := r.Name
 	moves := answer.Moves{Group: name, DryRun: r.DryRun, Moves: []answer.Move{}}
 	g, fault := c.groups.find(ctx, name)
@@ -77,6 +86,9 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	}
 	g.kinds.endLocked(ending{cause: positionsMoved})
 	g.delivery.seekLocked(to)
+	if kind == seekRestarts && g.sender != nil {
+		g.sender.replies.delivered = 0
+	}
 	stored := make(chan *errcode.Error, 1)
 	for _, e := range effects {
 		if s, ok := e.(group.Save); ok {

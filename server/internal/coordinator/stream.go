@@ -61,7 +61,7 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 	if !created {
 		return errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", name), "use it, or choose another name")
 	}
-	_, err = c.seek(ctx, request.Seek{Name: name, To: start}, time.Now().UnixMilli(), true)
+	_, err = c.seek(ctx, request.Seek{Name: name, To: start}, time.Now().UnixMilli(), seekCreates)
 	if err != nil {
 		_ = c.Delete(context.WithoutCancel(ctx), name, true) // else it would begin elsewhere
 	}
@@ -78,6 +78,24 @@ func (c *Coordinator) AlterConsumer(ctx context.Context, s StreamConsumer) *errc
 		set.Records.KeyOrder = order
 		return nil
 	})
+}
+
+// ResetConsumer moves a consumer although it has clients, forgets its deliveries, and numbers the next ones from 1.
+func (c *Coordinator) ResetConsumer(ctx context.Context, s *StreamConsumer, to []address.Address) *errcode.Error {
+	_, err := c.seek(ctx, request.Seek{Name: group.QueueName(s.Topic, s.Name), To: to, Force: true}, time.Now().UnixMilli(), seekRestarts)
+	return err
+}
+
+// AckFloor returns the offset in a log below which the consumer has finished all records.
+func (s *StreamConsumer) AckFloor(log *commitlog.Partition) record.Offset {
+	g := s.group
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	floor := source.First(log)
+	if p := g.sender.parts.byName[group.Partition{Topic: s.Topic, ID: log.Name.ID}]; p != nil {
+		floor = max(floor, p.records.Position())
+	}
+	return min(floor, log.ReadBound())
 }
 
 // Consumer returns one consumer of a topic.

@@ -44,12 +44,13 @@ type Waiter interface {
 
 // Delivery is a record on its way to a member. It is valid during the call.
 type Delivery struct {
-	Log      *commitlog.Partition
-	Offset   record.Offset
-	Record   *record.Record
-	Reply    []byte // subject for the acknowledgement; empty: none is needed
-	Explicit bool   // the client acknowledges the record
-	Number   uint64 // of this delivery in the group, from 1 on in each term
+	Log        *commitlog.Partition
+	Offset     record.Offset
+	Record     *record.Record
+	Reply      []byte // subject for the acknowledgement; empty: none is needed
+	Explicit   bool   // the client acknowledges the record
+	Number     uint64 // of this delivery in the group, from 1 on in each term
+	Generation int64  // as in Reply
 
 	sender *sender
 	part   *sharedPartition

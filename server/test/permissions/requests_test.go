@@ -206,6 +206,7 @@ var rows = []row{
 	{pub("$JS.FC.S.c.1", ""), login, "+OK"}, // it has no answer, and without the permissions no effect
 	{api("CONSUMER.PAUSE.D.d", ""), "describe topic:D; alter group:D:d", "paused"},
 	{api("CONSUMER.UNPIN.D.d", `{"group":"a"}`), "describe topic:D; alter group:D:d", "priority group does not exist"},
+	{api("CONSUMER.RESET.D.d", ""), "consume topic:D; alter group:D:d", "reset_seq"},
 	{api("CONSUMER.DELETE.D.d", ""), "describe topic:D; delete group:D:d", "success"},
 	{api("STREAM.PURGE.D", ""), "delete topic:D", "purged"},
 	{api("STREAM.DELETE.D", ""), "delete topic:D", "success"},

@@ -198,7 +198,7 @@ func (s *API) dispatch(ctx context.Context, r *Request) *answer {
 func (h handler) handle(ctx context.Context, c call) (any, *streams.Fault) {
 	switch h.kind {
 	case "stream_create", "stream_update", "stream_delete", "stream_purge", "stream_msg_delete",
-		"consumer_create", "consumer_delete", "consumer_pause", "consumer_unpin":
+		"consumer_create", "consumer_delete", "consumer_pause", "consumer_unpin", "consumer_reset":
 		return streams.Change(c.Client, c.Subject, func() (any, *streams.Fault) { return h.run(c, ctx) })
 	}
 	return h.run(c, ctx)
@@ -253,6 +253,7 @@ var handlers = map[string]handler{
 	"CONSUMER.DELETE":         {"consumer_delete", 2, call.deleteConsumer},
 	"CONSUMER.PAUSE":          {"consumer_pause", 2, call.pauseConsumer},
 	"CONSUMER.UNPIN":          {"consumer_unpin", 2, call.unpinConsumer},
+	"CONSUMER.RESET":          {"consumer_reset", 2, call.resetConsumer},
 	"CONSUMER.MSG.NEXT":       {"consumer_next", 2, call.next},
 }
 

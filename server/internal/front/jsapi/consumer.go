@@ -134,6 +134,17 @@ func (c call) unpinConsumer(ctx context.Context) (any, *streams.Fault) {
 	return struct{}{}, c.streams.UnpinConsumer(ctx, c.Client, c.names[0], c.names[1], ask.Group)
 }
 
+// resetConsumer answers CONSUMER.RESET.<stream>.<consumer>.
+func (c call) resetConsumer(ctx context.Context) (any, *streams.Fault) {
+	var ask struct {
+		Seq uint64 `json:"seq"`
+	}
+	if fault := c.parse(&ask); fault != nil {
+		return nil, fault
+	}
+	return c.streams.ResetConsumer(ctx, c.Client, c.names[0], c.names[1], ask.Seq)
+}
+
 func parsePull(payload []byte) (q streams.PullRequest, err error) {
 	text := bytes.TrimSpace(payload)
 	if len(text) > 0 && text[0] == '{' {

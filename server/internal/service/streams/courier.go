@@ -245,7 +245,7 @@ func (c *courier) Send(d *coordinator.Delivery) coordinator.SendResult {
 	if !sent {
 		return c.declineLocked()
 	}
-	c.newest = coordinator.StreamPosition{Consumer: d.Number, Stream: jetstream.Sequence(d.Log.Name.ID, d.Offset)}
+	c.newest = coordinator.StreamPosition{Consumer: jetstream.ConsumerSequence(d.Generation, d.Number), Stream: jetstream.Sequence(d.Log.Name.ID, d.Offset)}
 	if !d.Explicit {
 		return coordinator.SentComplete
 	}

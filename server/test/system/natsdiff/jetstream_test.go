@@ -45,6 +45,7 @@ const (
 var untested = []string{
 	"limits of queues", "secure erasure", "stored bytes", "restarts", "timestamps",
 	"reserved headers", "retention policy changes", "atomic batches", "schedules", "compression", "priority groups",
+	"consumer resets",
 }
 
 // readDifferences returns the headings of the manual's list of differences, in lowercase.
