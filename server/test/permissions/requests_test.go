@@ -192,6 +192,8 @@ var rows = []row{
 	{api("STREAM.MSG.GET.S", `{"seq":1}`), "consume topic:S", `"seq":1`},
 	{api("STREAM.MSG.DELETE.D", `{"seq":1}`), "delete topic:D", `"success":true`},
 	{api("DIRECT.GET.S", `{"seq":1}`), "consume topic:S", treasure},
+	{api("DIRECT.GET.S", `{"seq":1,"batch":9}`), "consume topic:S", treasure},
+	{api("DIRECT.GET.S", `{"multi_last":["S.*"]}`), "consume topic:S", treasure},
 	{api("DIRECT.GET.S.S.b", ""), "consume topic:S", treasure},
 	{consumer("D", "new", ""), "consume topic:D; consume group:D:new", "ack_floor"},
 	{consumer("D", "pushes", `,"deliver_subject":"live.b"`), "consume topic:D; consume group:D:pushes; produce topic:live.b", "live.b"},

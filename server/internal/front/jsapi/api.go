@@ -25,12 +25,16 @@ type API struct {
 	log              *slog.Logger
 	peers            Peers // nil: there is no cluster
 	requests, errors atomic.Int64
+	pendingMax       atomic.Int64 // bytes; 0: not known
 }
 
 // New returns an API, which needs no closing.
 func New(svc *service.Service, all *streams.Role, peers Peers, log *slog.Logger) *API {
 	return &API{service: svc, streams: all, log: log, peers: peers}
 }
+
+// Tune sets limits.pending, the number of bytes that may be queued for a client.
+func (s *API) Tune(pendingMax int) { s.pendingMax.Store(int64(pendingMax)) }
 
 // Request is a message to a subject of the API. Its slices are valid during Handle.
 type Request struct {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
@@ -193,14 +192,24 @@ func (c call) deleteMessage(ctx context.Context) (any, *streams.Fault) {
 // noResponders is the status for a subject without subscribers.
 const noResponders = "503"
 
-// directGet answers DIRECT.GET.<stream> and DIRECT.GET.<stream>.<subject> with the message itself.
+// directGet answers DIRECT.GET.<stream> and DIRECT.GET.<stream>.<subject> with the messages themselves.
 func (c call) directGet(ctx context.Context) (any, *streams.Fault) {
 	ask := streams.GetRequest{Last: strings.Join(c.names[2:], ".")}
+	if len(c.Reply) == 0 {
+		return nil, nil
+	}
 	if c.names[0] != "GET" {
 		return c.status(noResponders)
 	}
 	isMalformed := len(c.names) == 2 && c.parse(&ask) != nil
-	m, fault := c.streams.Get(ctx, c.Client, c.names[1], ask)
+	var m streams.Message
+	var fault *streams.Fault
+	isBatch := ask.IsBatch() && !isMalformed
+	if isBatch {
+		fault = c.streams.GetBatch(ctx, c.Client, c.names[1], ask, c.batchReply())
+	} else {
+		m, fault = c.streams.Get(ctx, c.Client, c.names[1], ask)
+	}
 	switch {
 	case fault == streams.ErrNoStream:
 		return c.status(noResponders)
@@ -212,15 +221,21 @@ func (c call) directGet(ctx context.Context) (any, *streams.Fault) {
 		return c.status("404 Message Not Found")
 	case fault == streams.ErrBadRequest:
 		return c.status("408 Bad Request")
+	case fault == streams.ErrEmptyRequest, fault == streams.ErrNoResults, fault == streams.ErrTooManyResults:
+		return c.status(strconv.Itoa(fault.Code) + " " + fault.Description)
 	case fault != nil:
 		return c.status("408 Bad Request: " + fault.Description)
+	case !isBatch:
+		c.api.reply(c.Request, m.DirectHeader(), m.Data)
 	}
-	header := slices.Grow(m.Header, len(m.Stream)+len(m.Subject)+128)
-	header = streams.OpenHeaders(header, "Nats-Stream", "Nats-Subject", "Nats-Sequence", "Nats-Time-Stamp")
-	header = append(append(header, "Nats-Stream: "...), m.Stream...)
-	header = append(append(header, "\r\nNats-Subject: "...), m.Subject...)
-	header = strconv.AppendUint(append(header, "\r\nNats-Sequence: "...), m.Seq, 10)
-	header = append(m.Time.AppendFormat(append(header, "\r\nNats-Time-Stamp: "...), time.RFC3339Nano), "\r\n\r\n"...)
-	c.api.reply(c.Request, header, m.Data)
 	return nil, nil
+}
+
+// batchReply limits the batch for a client of another broker, because that broker does not report a slow client.
+func (c call) batchReply() streams.BatchReply {
+	to := streams.BatchReply{Subject: string(c.Reply)}
+	if c.Remote {
+		to.Room = int(c.api.pendingMax.Load() / 2)
+	}
+	return to
 }

@@ -15,11 +15,15 @@ import (
 // these records for all others, which must have the same patterns. It is safe for concurrent use.
 type Latest struct {
 	end   record.Offset
+	limit int                             // 0: none
 	found atomic.Pointer[[]record.Offset] // ascending; nil: not known yet
 }
 
 // NewLatest returns a Latest for the records below end.
 func NewLatest(end record.Offset) *Latest { return &Latest{end: end} }
+
+// NewLimitedLatest works like NewLatest, but stops its search once it has found more than limit records.
+func NewLimitedLatest(end record.Offset, limit int) *Latest { return &Latest{end: end, limit: limit} }
 
 // End returns the offset from which on all records are left.
 func (l *Latest) End() record.Offset { return l.end }
@@ -41,7 +45,8 @@ func (l *Latest) load(ctx context.Context, x *Index, f subjectlist.Filter) error
 					found = append(found, s.base+record.Offset(records[len(records)-1]))
 				}
 			}
-			return len(seen) < len(f) || f.IsWild()
+			isFull := l.limit > 0 && len(found) > l.limit
+			return !isFull && (len(seen) < len(f) || f.IsWild())
 		})
 		if err == nil {
 			slices.Sort(found)

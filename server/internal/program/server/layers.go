@@ -81,6 +81,7 @@ func (l *layers) tune(cfg config.Config, log *slog.Logger) {
 	total := limits.Budget()
 	l.budget.SetMax(int64(total))
 	l.kafka.Tune(kafka.Tuning{Pending: limits.Pending, PendingTotal: total, WriteDeadline: limits.WriteDeadline, LoginTimeout: cfg.Auth.Timeout})
+	l.jetStream.Tune(limits.Pending)
 	l.registry.SetMax(connections(cfg, log))
 	l.clients.Tune(text.Tuning{Pending: limits.Pending, WriteDeadline: limits.WriteDeadline, Subscriptions: limits.Subscriptions,
 		LoginTimeout: cfg.Auth.Timeout})

@@ -3,6 +3,8 @@ package simtest
 import (
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -112,6 +114,39 @@ func TestPinMovesAfterItsTimeoutAndAfterUnpin(t *testing.T) {
 		got = append(got, startFetch(t, first)())
 		if want := fmt.Sprint([]any{1, nil, 2, jetstream.ErrPinIDMismatch, 3}); fmt.Sprint(got) != want {
 			t.Errorf("got %v, want %s", got, want)
+		}
+	})
+}
+
+// The batch is larger than limits.pending, and the clients of all brokers read it in as many requests as they need.
+func TestBatchOfDirectGetsDoesNotOverflowAConnection(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		const messages = 40
+		c := sim.Start(t, testcluster.Options{Config: "limits: {pending: 1MiB}"})
+		js, _ := scenario.CreateStream(t, c.Brokers[0], jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
+		scenario.Publish(t, js, "s", slices.Repeat([]string{strings.Repeat("x", 100<<10)}, messages)...)
+		for _, b := range c.Brokers {
+			nc := scenario.DialNATS(t, b)
+			sub, err := nc.SubscribeSync(nats.NewInbox())
+			for got, asks := 0, true; got < messages; {
+				if asks && err == nil {
+					err = nc.PublishRequest("$JS.API.DIRECT.GET.S", sub.Subject, fmt.Appendf(nil, `{"batch":99,"seq":%d}`, got+1))
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				m, err := sub.NextMsg(time.Minute)
+				if err != nil {
+					t.Fatalf("after %d messages: %v", got, err)
+				}
+				asks = m.Header.Get("Status") == "204"
+				if !asks {
+					got++
+				}
+				if seq := m.Header.Get("Nats-Sequence"); !asks && seq != fmt.Sprint(got) {
+					t.Fatalf("message %d has the headers %v", got, m.Header)
+				}
+			}
 		}
 	})
 }

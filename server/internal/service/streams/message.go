@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -18,20 +20,25 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// GetRequest selects one message of a stream.
+// GetRequest selects one message of a stream, or a batch of messages.
 type GetRequest struct {
-	Seq    uint64     `json:"seq"`
-	Last   string     `json:"last_by_subj"`
-	Next   string     `json:"next_by_subj"`
-	Since  *time.Time `json:"start_time"`
-	Batch  int        `json:"batch"`
-	Multi  []any      `json:"multi_last"`
-	UpSeq  uint64     `json:"up_to_seq"`
-	UpTime string     `json:"up_to_time"`
+	Seq      uint64     `json:"seq"`
+	Last     string     `json:"last_by_subj"`
+	Next     string     `json:"next_by_subj"`
+	Since    *time.Time `json:"start_time"`
+	Batch    int        `json:"batch"`
+	MaxBytes int        `json:"max_bytes"`
+	Multi    []string   `json:"multi_last"`
+	UpSeq    uint64     `json:"up_to_seq"`
+	UpTime   *time.Time `json:"up_to_time"`
 }
+
+// IsBatch reports whether the request is for GetBatch.
+func (q *GetRequest) IsBatch() bool { return q.Batch != 0 || len(q.Multi) > 0 }
 
 // Message is a stored message. Its slices are its own.
 type Message struct {
@@ -45,14 +52,24 @@ type Message struct {
 	FieldsSum uint32 `json:"-"`
 }
 
+// DirectHeader returns the header block of a direct get. It may change m.Header.
+func (m *Message) DirectHeader() []byte {
+	header := slices.Grow(m.Header, len(m.Stream)+len(m.Subject)+128)
+	header = OpenHeaders(header, "Nats-Stream", "Nats-Subject", "Nats-Sequence", "Nats-Time-Stamp")
+	header = append(append(header, "Nats-Stream: "...), m.Stream...)
+	header = append(append(header, "\r\nNats-Subject: "...), m.Subject...)
+	header = strconv.AppendUint(append(header, "\r\nNats-Sequence: "...), m.Seq, 10)
+	return append(m.Time.AppendFormat(append(header, "\r\nNats-Time-Stamp: "...), time.RFC3339Nano), "\r\n\r\n"...)
+}
+
 // Get returns the message that a request selects.
 func (s *Service) Get(ctx context.Context, c *service.Client, stream string, ask GetRequest) (Message, *Fault) {
 	t, fault := s.openSwept(ctx, c, service.Consume, stream)
 	switch {
 	case fault != nil:
 		return Message{}, fault
-	case ask.Batch > 1 || len(ask.Multi) > 0 || ask.UpSeq > 0 || ask.UpTime != "":
-		return Message{}, Refused("getting several messages at once is", "use a consumer")
+	case ask.Batch > 1 || len(ask.Multi) > 0 || ask.UpSeq > 0 || ask.UpTime != nil:
+		return Message{}, Refused("a batch or an upper bound in this request is", "use DIRECT.GET with batch or multi_last")
 	case ask.Since != nil && (ask.Seq > 0 || ask.Last != ""):
 	case ask.Since != nil:
 		return s.firstSince(ctx, t, cmp.Or(ask.Next, ">"), *ask.Since)
@@ -179,8 +196,13 @@ func (s *Service) following(ctx context.Context, t *broker.Topic, subject string
 	if err != nil {
 		return Message{}, faultOf(err)
 	}
-	selected := s.index.Of(p).NewReader([]string{subject})
-	for from := jetstream.OffsetOf(seq); ; {
+	return s.nextSelected(ctx, t, p, s.index.Of(p).NewReader([]string{subject}), jetstream.OffsetOf(seq))
+}
+
+// nextSelected returns the first message from an offset on that a reader selects.
+func (s *Service) nextSelected(ctx context.Context, t *broker.Topic, p *commitlog.Partition,
+	selected *subjectindex.Reader, from record.Offset) (Message, *Fault) {
+	for {
 		off, ok, err := selected.Next(ctx, from)
 		if err != nil {
 			return Message{}, faultOf(cursor.ReadFailed(p, err))
