@@ -38,6 +38,7 @@ const (
 	pendingLimit    = "limit of pending messages"
 	purgeBeyond     = "purge beyond the end"
 	directGets      = "direct gets"
+	resets          = "consumer resets"
 	otherAdvisories = "advisories"
 )
 
@@ -45,7 +46,6 @@ const (
 var untested = []string{
 	"limits of queues", "secure erasure", "stored bytes", "restarts", "timestamps",
 	"reserved headers", "retention policy changes", "atomic batches", "schedules", "compression", "priority groups",
-	"consumer resets",
 }
 
 // readDifferences returns the headings of the manual's list of differences, in lowercase.
@@ -69,7 +69,7 @@ func readDifferences(t *testing.T) map[string]bool {
 func TestManualListsTheAcceptedDifferences(t *testing.T) {
 	known := append([]string{
 		removedMessages, changedFilter, failedMessages, redeliveryOrder, lateReports,
-		positions, noWait, pendingLimit, purgeBeyond, otherAdvisories, directGets,
+		positions, noWait, pendingLimit, purgeBeyond, otherAdvisories, directGets, resets,
 	}, untested...)
 	slices.Sort(known)
 	if listed := slices.Sorted(maps.Keys(readDifferences(t))); !slices.Equal(listed, known) {
@@ -109,10 +109,12 @@ type side struct {
 	pushed     map[string]*nats.Subscription // by consumer
 	buckets
 	replies map[string]string // reply subjects by delivery.id
+	pins    map[string]string // pin ids by consumer
 }
 
 func newSide(t *testing.T, address, stream string) *side {
 	s := &side{t: t, nc: connect(t, address), pushed: make(map[string]*nats.Subscription), replies: make(map[string]string)}
+	s.pins = make(map[string]string)
 	s.advisories = s.subscribe("$JS.EVENT.ADVISORY.CONSUMER.*." + stream + ".*")
 	return s
 }
@@ -195,7 +197,11 @@ func (s *side) receive(sub *nats.Subscription, n int) (all []delivery, text stri
 		if err != nil {
 			return all, text + "status " + m.Header.Get("Status") + " " + m.Header.Get("Description")
 		}
-		d := delivery{meta.Consumer, meta.Sequence.Stream, meta.NumDelivered, meta.Sequence.Consumer}
+		if id := m.Header.Get("Nats-Pin-Id"); id != "" {
+			m.Header.Set("Nats-Pin-Id", fmt.Sprint("new=", id != s.pins[meta.Consumer]))
+			s.pins[meta.Consumer] = id
+		}
+		d := delivery{meta.Consumer, meta.Sequence.Stream, meta.NumDelivered, meta.Sequence.Consumer % (1 << 40)} // without the number of resets
 		all, s.replies[d.id()] = append(all, d), m.Reply
 		text += fmt.Sprintf("%s %q %v %+v pending=%d; ", m.Subject, m.Data, m.Header, d, meta.NumPending)
 	}
@@ -296,10 +302,11 @@ func (r *run) compareState() {
 		if !c.failed || !r.accepts[failedMessages] {
 			fields = append(fields, "num_redelivered")
 		}
-		if !c.filtered && !r.removes || !r.accepts[positions] {
+		skips := c.filtered || r.removes || r.config["retention"] == "interest"
+		if !skips || !r.accepts[positions] {
 			fields = append(fields, "delivered.stream_seq")
 		}
-		if !c.filtered && !r.removes && !c.reordered || !r.accepts[positions] {
+		if !skips && !c.reordered || !r.accepts[positions] {
 			fields = append(fields, "ack_floor.stream_seq", "ack_floor.consumer_seq")
 		}
 		r.converge("consumer "+name, func(s *side) string { return s.api("CONSUMER.INFO."+r.stream+"."+name, nil, fields...) })

@@ -27,8 +27,9 @@ func (r *run) createStream() {
 		"allow_rollup_hdrs": r.removes && r.IntN(3) > 0,
 	}
 	maps.Copy(r.config, r.limits())
+	maps.Copy(r.config, r.streamOptions())
 	r.drawRenaming(r.config)
-	r.api("STREAM.CREATE."+r.stream, r.config, "config.retention")
+	r.api("STREAM.CREATE."+r.stream, r.config, "config.retention", "config.persist_mode", "config.first_seq", "config.consumer_limits")
 }
 
 // limits returns random limits of a stream.
@@ -54,14 +55,20 @@ func (r *run) step() {
 		r.deleteMessage()
 	case n < 34:
 		r.updateStream()
-	case n < 39:
+	case n < 37:
 		r.get()
+	case n < 39:
+		r.getBatch()
 	case c == nil:
 		r.createConsumer(name)
 	case n < 41:
 		r.deleteConsumer(name)
 	case n < 47:
 		r.updateConsumer(name, c)
+	case n < 49:
+		r.reset(name, c)
+	case n < 50:
+		r.unpin(name)
 	case n < 68 || len(c.held) == 0:
 		r.pull(name, c)
 	default:
@@ -77,6 +84,10 @@ func (r *run) publish() {
 			nats.Header{"Nats-Expected-Last-Subject-Sequence": {fmt.Sprint(r.IntN(r.published + 1))}}))
 	if header["Nats-Rollup"] != nil && (r.config["max_msgs"] != -1 || r.config["max_bytes"] != -1 || r.hasPending()) && r.accepts[removedMessages] {
 		header = nil
+	}
+	isFiltered := func(c *consumer) bool { return c.filtered }
+	if header.Get("Nats-Rollup") == "all" && slices.ContainsFunc(slices.Collect(maps.Values(r.consumers)), isFiltered) && r.accepts[removedMessages] {
+		header = nil // nats-server keeps counting the removed messages
 	}
 	r.published++
 	r.both(fmt.Sprint("publish ", subject, " ", header), func(s *side) string {
@@ -134,6 +145,7 @@ func (r *run) updateStream() {
 	config := maps.Clone(r.config)
 	maps.Copy(config, oneOf(r, object{"deny_purge": r.IntN(2) == 0}, object{"deny_delete": r.IntN(2) == 0}, object{"storage": "file"},
 		r.limits(), r.limits(), object{"description": "new"}, object{"max_consumers": 2},
+		oneOf(r, object{"persist_mode": "async"}, object{"max_msgs": -2, "pedantic": true}, object{"consumer_limits": object{"inactive_threshold": 2 * never}}),
 		object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
 	r.drawRenaming(config)
 	if r.isQueue() { // nats-server keeps acknowledged messages whose subjects have left the stream
@@ -154,10 +166,7 @@ func (r *run) get() {
 	r.api("STREAM.MSG.GET."+r.stream, body, "message.subject", "message.seq", "message.data")
 	r.both("DIRECT.GET", func(s *side) string {
 		m := s.request("$JS.API.DIRECT.GET."+r.stream, nil, encode(body))
-		delete(m.Header, "Nats-Time-Stamp")
-		if all := m.Header["Nats-Subject"]; len(all) > 1 && r.accepts[directGets] {
-			m.Header["Nats-Subject"] = all[len(all)-1:]
-		}
+		r.normalizeDirect(m)
 		return fmt.Sprintf("%v %q", m.Header, m.Data)
 	})
 }
@@ -198,6 +207,10 @@ func (r *run) createConsumer(name string) {
 			s.pushed[name] = s.subscribe(config["deliver_subject"].(string))
 		}
 	}
+	r.addConsumerOptions(config)
+	for _, s := range r.sides {
+		delete(s.pins, name)
+	}
 	if r.setConsumer(name, "create", config) {
 		r.consumers[name] = &consumer{config: config, due: make(map[uint64]bool), delayed: make(map[uint64]bool), filtered: len(filter) > 0}
 	}
@@ -206,10 +219,14 @@ func (r *run) createConsumer(name string) {
 func (r *run) setConsumer(name, action string, config object) bool {
 	r.t.Helper()
 	return r.api("CONSUMER.CREATE."+r.stream+"."+name, object{"stream_name": r.stream, "action": action, "config": config},
-		"config.max_deliver", "config.max_ack_pending", "config.filter_subject", "config.filter_subjects", "config.deliver_policy")
+		"config.max_deliver", "config.max_ack_pending", "config.filter_subject", "config.filter_subjects", "config.deliver_policy",
+		"config.sample_freq", "config.priority_policy", "config.priority_timeout", "config.inactive_threshold")
 }
 
 func (r *run) deleteConsumer(name string) {
+	if r.config["retention"] == "interest" && r.lastSeq() == 0 && r.accepts[purgeBeyond] { // nats-server would report a first_seq of 1
+		return
+	}
 	r.api("CONSUMER.DELETE."+r.stream+"."+name, nil, "success")
 	delete(r.consumers, name)
 }
@@ -284,8 +301,14 @@ func (r *run) ask(what string, c *consumer, batch int, to func(*side) (subject, 
 		sub := s.subscribe(nats.NewInbox())
 		defer func() { s.check(sub.Unsubscribe()) }()
 		subject, prefix := to(s)
-		s.check(s.nc.PublishRequest(subject, sub.Subject, append([]byte(prefix), encode(object{"batch": batch, "no_wait": true})...)))
-		return s.receive(sub, batch)
+		body := object{"batch": batch, "no_wait": true}
+		maps.Copy(body, s.priorityFields(c))
+		s.check(s.nc.PublishRequest(subject, sub.Subject, append([]byte(prefix), encode(body)...)))
+		all, text := s.receive(sub, batch)
+		if strings.Contains(text, "status 423") {
+			delete(s.pins, c.config["durable_name"].(string))
+		}
+		return all, text
 	})
 }
 
