@@ -68,6 +68,8 @@ const PersistAsync = "async"
 // Level9Feature names an option that the versions before level 9 would ignore wrongly, or returns "".
 func (s *Stream) Level9Feature() string {
 	switch c := &s.Config; {
+	case s.HasFlows():
+		return "a stream with sources, a subject transform or republishing"
 	case c.PersistMode == PersistAsync:
 		return "persist_mode async"
 	case c.NoAck:

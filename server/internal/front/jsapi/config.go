@@ -86,9 +86,8 @@ func isNothing(v any) bool {
 
 // streamHints say what to do in place of fields that topics do not have.
 var streamHints = map[string]string{
-	"mirror": "copy the topic with trunkline topic copy, or consume it", "sources": "let one topic record the subjects of all",
-	"placement": "the cluster chooses the brokers", "republish": "subscribe to the subjects: they stay live",
-	"subject_transform": "publish to the other subject",
+	"mirror":            "name the stream in sources, or copy a stream of another cluster with the server's option mirrors",
+	"placement":         "the cluster chooses the brokers",
 	"allow_msg_counter": "keep the counter in a key-value store, and update it with its revision",
 }
 

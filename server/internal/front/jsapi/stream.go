@@ -1,6 +1,7 @@
 package jsapi
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -27,7 +28,7 @@ func parseStream(text []byte, name string) (streams.StreamConfig, *streams.Fault
 	case c.Name != name:
 		return c, errNameMismatch
 	case ask.Pedantic:
-		return c, c.CheckPedantic()
+		return c, cmp.Or(c.CheckPedantic(), checkSourceFields(text))
 	}
 	return c, checkSourceFields(text)
 }

@@ -94,7 +94,7 @@ func (c *copier) begin(ctx context.Context, h *history) error {
 		return c.await(ctx, nil)
 	case config.StartSeq > 0:
 		start = max(start, record.Offset(config.StartSeq-1))
-	case config.StartTime != nil:
+	case config.StartTime != nil && !config.StartTime.IsZero():
 		ms := config.StartTime.Add(time.Millisecond - 1).UnixMilli()
 		start, fault = cursor.Seek(ctx, c.from, address.Position{Kind: address.Time, N: ms}, address.Earliest, 0)
 	}

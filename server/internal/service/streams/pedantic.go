@@ -20,6 +20,10 @@ func (c *StreamConfig) CheckPedantic() *Fault {
 		return pedanticFault("max_consumers must be set to -1")
 	case c.Duplicates == 0 && len(c.Sources) == 0 && c.MaxAge > 0 && c.MaxAge < int64(duplicatesDefault):
 		return pedanticFault("duplicate window cannot be bigger than max age")
+	case c.Republish != nil && c.Republish.Destination != "" && c.Republish.Source == "":
+		return pedanticFault("republish source can not be empty")
+	case c.Republish != nil && c.republishesRenamed(*c.Republish):
+		return pedanticFault("implicit republish based on subject transform")
 	case c.MarkerTTL > 0 && !c.AllowTTL:
 		return newFault(500, codeInvalidConfig, "subject delete marker cannot be set if message TTLs are disabled")
 	case c.MarkerTTL > 0 && !c.AllowRollup:

@@ -20,8 +20,7 @@ func (c *StreamConfig) checkRepublish() *Fault {
 	}
 	r := *c.Republish
 	r.Source = cmp.Or(r.Source, ">")
-	renamesAll := c.Transform != nil && slices.Equal(c.Subjects, []string{c.Transform.Source})
-	if r.Source == ">" && r.Destination == ">" && renamesAll { // JetStream takes this to mean the transformed subjects
+	if c.republishesRenamed(r) {
 		r.Source = c.Transform.Destination
 		r.Destination = c.Transform.Destination
 	}
@@ -38,6 +37,12 @@ func (c *StreamConfig) checkRepublish() *Fault {
 		return Refused("republish on a stream with several partitions is", "leave "+partitionsKey+" out")
 	}
 	return nil
+}
+
+// republishesRenamed reports whether JetStream takes a republish to mean the results of the stream's subject transform.
+func (c *StreamConfig) republishesRenamed(r setting.Republish) bool {
+	renamesAll := c.Transform != nil && slices.Equal(c.Subjects, []string{c.Transform.Source})
+	return renamesAll && r.Source == ">" && r.Destination == ">"
 }
 
 // authorizeRepublish checks the reading of a topic and the destination of its republish, which may be nil.

@@ -47,8 +47,6 @@ func (c *StreamConfig) checkSources() *Fault {
 			return newFault(400, codeSourceTwice, "duplicate source configuration detected")
 		case s.Filter != "" && len(s.Transforms) > 0:
 			return newFault(400, codeSourceFilters, "source with multiple subject transforms cannot also have a single subject filter")
-		case s.StartSeq > 0 && s.StartTime != nil:
-			return newFault(500, codeInvalidConfig, "a source cannot have both opt_start_seq and opt_start_time")
 		}
 		if fault := checkSelection(s.Selection()); fault != nil {
 			return fault
