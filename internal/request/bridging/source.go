@@ -17,6 +17,8 @@ const SourcesMax = 1000
 type Source struct {
 	Origin string       `json:"origin"`          // topic id
 	Epoch  record.Epoch `json:"epoch,omitempty"` // of the newest truncation that the offsets account for
+	// Shared has the ancestors of the origin by their ids, each with the offset below which it has the origin's records.
+	Shared map[string]record.Offset `json:"shared,omitempty"`
 	// Passed has offsets without a message to copy. Only a batch moves the position, so it stays before them.
 	Passed Span `json:"passed,omitzero"`
 	// Counted is the end of the offsets that Missed includes. A source that reads them again does not count them twice.
@@ -57,14 +59,14 @@ type Ancestor struct {
 	Ends []record.Offset `json:"ends,omitempty"`
 }
 
-// ancestorsMax limits Topic.Ancestors. A running source needs only the newest one.
+// ancestorsMax limits Topic.Ancestors. The oldest one always stays, so that all relatives of a topic have a common ancestor.
 const ancestorsMax = 3
 
 // WithAncestor returns the state with one more ancestor.
 func (t Topic) WithAncestor(a Ancestor) Topic {
 	all := slices.DeleteFunc(slices.Clone(t.Ancestors), func(earlier Ancestor) bool { return earlier.ID == a.ID })
 	all = append(all, a)
-	t.Ancestors = all[max(len(all)-ancestorsMax, 0):]
+	t.Ancestors = slices.Delete(all, 1, 1+max(len(all)-ancestorsMax, 0))
 	return t
 }
 

@@ -2,9 +2,13 @@ package sourcing
 
 import (
 	"bytes"
+	"cmp"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/transform"
@@ -17,8 +21,9 @@ var sourceHeader = []byte("Nats-Stream-Source")
 type mapping struct {
 	name       string
 	subjects   string // see setting.Source.Subjects
-	transforms []*transform.Transform
-	last       *transform.Transform // the stream's own transform; may be nil
+	filters    []string
+	transforms []*transform.Transform // one for each filter
+	last       *transform.Transform   // the stream's own transform; may be nil
 }
 
 func newMapping(s *setting.Source, last *transform.Transform) (mapping, error) {
@@ -28,6 +33,7 @@ func newMapping(s *setting.Source, last *transform.Transform) (mapping, error) {
 		if err != nil {
 			return m, err
 		}
+		m.filters = append(m.filters, cmp.Or(t.Source, ">"))
 		m.transforms = append(m.transforms, compiled)
 	}
 	return m, nil
@@ -39,7 +45,10 @@ type converter struct {
 	topic       []byte // the origin's name
 	isRecording bool   // the origin's records have subjects
 
-	copy                   record.Record
+	copy      record.Record
+	subject   []byte // of copy
+	isRenamed bool   // a transform has changed that subject
+
 	renamed, stored, value []byte
 }
 
@@ -53,10 +62,12 @@ func (c *converter) convert(r *record.Record, sequence uint64, nowMS int64) *rec
 			plain = rest
 		}
 	}
-	stored := c.rename(subject)
-	if stored == nil {
+	i := slices.IndexFunc(c.filters, func(filter string) bool { return filter == ">" || address.Match(filter, subject) })
+	if i < 0 {
 		return nil
 	}
+	c.subject = rename(c.last, &c.stored, rename(c.transforms[i], &c.renamed, subject))
+	c.isRenamed = !bytes.Equal(c.subject, subject)
 	c.value = append(append(c.value[:0], c.name...), ' ')
 	c.value = append(strconv.AppendUint(c.value, sequence, 10), ' ')
 	c.value = append(append(c.value, c.subjects...), ' ')
@@ -69,26 +80,21 @@ func (c *converter) convert(r *record.Record, sequence uint64, nowMS int64) *rec
 	}
 	headers = append(headers, record.Header{Key: sourceHeader, Value: c.value})
 	c.copy = record.Record{Timestamp: nowMS, Key: plain.Key, Value: plain.Value, Headers: headers}
-	jetstream.SetLibrarySubject(&c.copy, stored)
+	jetstream.SetLibrarySubject(&c.copy, c.subject)
 	return &c.copy
 }
 
-// rename returns the subject under which a message is stored, or nil if the source does not select it.
-func (c *converter) rename(subject []byte) []byte {
-	matches := false
-	for i := 0; i < len(c.transforms) && !matches; i++ {
-		c.renamed, matches = c.transforms[i].Append(c.renamed[:0], subject)
+// rename uses a buffer for its result. The subject stays if t is nil or does not match it, or if it has a wildcard.
+func rename(t *transform.Transform, buffer *[]byte, subject []byte) []byte {
+	if t == nil {
+		return subject
 	}
+	renamed, matches := t.Append((*buffer)[:0], subject)
 	if !matches {
-		return nil
+		return subject
 	}
-	if c.last != nil {
-		c.stored, matches = c.last.Append(c.stored[:0], c.renamed)
-		if matches {
-			return c.stored
-		}
-	}
-	return c.renamed
+	*buffer = renamed
+	return renamed
 }
 
 // sequenceIn returns the origin's sequence of a record, if this source has copied it.
@@ -97,10 +103,10 @@ func (m *mapping) sequenceIn(r *record.Record) (sequence uint64, ok bool) {
 		if !bytes.Equal(h.Key, sourceHeader) {
 			continue
 		}
-		fields := bytes.Split(h.Value, []byte(" "))
-		isOwn := len(fields) == 2 || len(fields) >= 4 && string(fields[2])+" "+string(fields[3]) == m.subjects // before 2.10, there were two
-		if isOwn && string(fields[0]) == m.name {
-			sequence, err := strconv.ParseUint(string(fields[1]), 10, 64)
+		fields := strings.SplitN(string(h.Value), " ", 3)
+		isOwn := len(fields) == 2 || len(fields) == 3 && strings.HasPrefix(fields[2]+" ", m.subjects+" ") // before 2.10, there were two
+		if isOwn && fields[0] == m.name {
+			sequence, err := strconv.ParseUint(fields[1], 10, 64)
 			return sequence, err == nil
 		}
 	}

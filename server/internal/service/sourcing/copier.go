@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -82,13 +83,14 @@ func (c *copier) run(ctx context.Context) {
 
 // attempt finds the position, and copies from there. It returns nil if the position must be found again at once.
 func (c *copier) attempt(ctx context.Context) error {
-	fault := c.source.refusal(c.origin.Current())
-	if fault == nil {
-		c.from, fault = c.origin.Current().Partition(c.id)
+	if fault := c.source.refusal(c.origin.Current()); fault != nil {
+		return fault
 	}
+	from, fault := c.origin.Current().Partition(c.id)
 	if fault != nil {
 		return fault
 	}
+	c.from = from
 	bytesMax, recordsMax, err := c.source.stream.runner.broker.WriteLimits(ctx, c.source.stream.topic.Current())
 	if err != nil {
 		return err
@@ -147,15 +149,23 @@ type batch struct {
 	record.Builder
 	gaps         []bridging.Span
 	rollsUpOther bool
+
+	owner     Owner
+	writesAll bool   // the owner may write to the stream's name, and so needs no permission for each subject
+	permitted string // the last subject that was checked
 }
 
 var batches = sync.Pool{New: func() any { return new([]byte) }}
 
 // step copies one batch, if the origin has records to copy.
 func (c *copier) step(ctx context.Context, reader *cursor.Cursor, limit record.Offset, recordsMax int32) error {
+	owner, fault := c.source.owner()
+	if fault != nil {
+		return fault
+	}
 	memory := c.from.Budget().NewReservation(budget.Read)
 	buffer := batches.Get().(*[]byte)
-	var b batch
+	b := batch{owner: owner, writesAll: owner.refusal(access.Produce, written(c.source.stream.topic.Current())...) == nil}
 	b.Reset(*buffer)
 	c.recordsMax = min(c.recordsMax, recordsMax)
 	err := c.read(ctx, reader, memory, &b, min(c.from.ReadBound(), limit))
@@ -241,9 +251,12 @@ func endEarly(reader *cursor.Cursor, b *batch, at record.Offset, err error) erro
 // admit returns why a record cannot be added to a batch, or nil. The header of the source does not count for its size.
 func (c *copier) admit(b *batch, original, copied *record.Record, off record.Offset) error {
 	t := c.source.stream.topic.Current()
-	if commitlog.MessageBytes(original) > t.Set.MessageBytes {
-		return errcode.New(errcode.TooLarge, fmt.Sprintf("%s@%d exceeds the stream's limit of %d bytes", c.from.Address(), off, t.Set.MessageBytes),
+	if commitlog.MessageBytes(original) > t.MessageBytes() {
+		return errcode.New(errcode.TooLarge, fmt.Sprintf("%s@%d exceeds the stream's limit of %d bytes", c.from.Address(), off, t.MessageBytes()),
 			"raise max_msg_size, or delete that message")
+	}
+	if err := c.checkSubject(b, off); err != nil {
+		return err
 	}
 	if b.Count() > 0 && b.Size()+record.EncodedBound(copied) > 2*c.bytesMax {
 		return errRestart
@@ -251,10 +264,7 @@ func (c *copier) admit(b *batch, original, copied *record.Record, off record.Off
 	if !limits.RollsUpOthers(copied) {
 		return nil
 	}
-	owner, err := c.source.owner()
-	if err == nil {
-		err = owner.refusal(access.Delete, t.Meta.Name)
-	}
+	err := b.owner.refusal(access.Delete, t.Meta.Name)
 	if err != nil && t.Set.Stream.Config.Rollups {
 		return errcode.New(err.Code, fmt.Sprintf("%s@%d is a rollup of other subjects, and %s", c.from.Address(), off, err.What), err.Hint)
 	}
@@ -262,10 +272,25 @@ func (c *copier) admit(b *batch, original, copied *record.Record, off record.Off
 	return nil
 }
 
+// checkSubject returns why the stream may not store the converted record under its subject, or nil. The origin can have
+// any subject, because of its own sources and transforms.
+func (c *copier) checkSubject(b *batch, off record.Offset) *errcode.Error {
+	subject := c.converter.subject
+	switch {
+	case c.converter.isRenamed && (!jetstream.IsSubject(subject) || !address.ValidSubject(subject)):
+		return errcode.New(errcode.BadName, fmt.Sprintf("a transform gives %s@%d an invalid subject", c.from.Address(), off),
+			"change the transform, or delete that message")
+	case c.converter.isRenamed || b.writesAll || b.permitted == string(subject):
+		return nil
+	}
+	b.permitted = string(subject)
+	return b.owner.refusal(access.Produce, b.permitted)
+}
+
 // gapIn returns those of the skipped offsets [from, to) that were deleted from the start of the origin. Other offsets are
 // missing because of transactions, compaction or the deletion of single messages.
 func (c *copier) gapIn(from, to record.Offset) bridging.Span {
-	if from >= to || !mayOvertake(&c.origin.Current().Set, c.isResuming) {
+	if from >= to || !mayOvertake(c.origin.Meta.Name, &c.origin.Current().Set, c.isResuming) {
 		return bridging.Span{}
 	}
 	first := c.from.Log().LogStart()
@@ -288,7 +313,7 @@ func (c *copier) check(ctx context.Context, b *batch) error {
 	for _, gap := range b.gaps {
 		state = noteGap(state, gap, time.Now().UnixMilli())
 	}
-	if state == *c.flow.Source {
+	if state.Missed == c.flow.Source.Missed {
 		return nil
 	}
 	if time.Since(time.UnixMilli(c.flow.Source.Gap.Milli)) > time.Minute {
@@ -298,11 +323,25 @@ func (c *copier) check(ctx context.Context, b *batch) error {
 	return c.update(ctx, state)
 }
 
+// noteDeletion reports the messages that a deleted origin has taken with it. The copier must have ended.
+func (c *copier) noteDeletion(ctx context.Context) {
+	next := record.Offset(c.next.Load())
+	if c.flow.Source == nil || c.flow.Source.Origin != c.origin.Meta.ID || next < 0 {
+		return
+	}
+	state := noteGap(*c.flow.Source, bridging.Span{From: next, To: c.from.ReadBound()}, time.Now().UnixMilli())
+	if state.Missed > c.flow.Source.Missed {
+		err := c.update(ctx, state)
+		c.source.stream.runner.log.Warn("the origin of a source was deleted before all its messages were copied",
+			"stream", c.source.to.Name.Topic, "origin", c.from.Address(), "from", state.Gap.From, "to", state.Gap.To, "err", err)
+	}
+}
+
 // storePassed keeps a restart from reading the records below next again, and from reporting their deletion as a gap.
 func (c *copier) storePassed(ctx context.Context, next record.Offset) error {
 	state := *c.flow.Source
 	state.Passed = bridging.Span{From: c.written, To: next}
-	if next == c.written || state == *c.flow.Source {
+	if next == c.written || state.Passed == c.flow.Source.Passed {
 		return nil
 	}
 	return c.update(ctx, state)

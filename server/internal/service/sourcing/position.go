@@ -1,7 +1,8 @@
 package sourcing
 
 import (
-	"slices"
+	"math"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -36,19 +37,17 @@ var errOriginIsCopy = errcode.New(errcode.TopicMirrored, "the origin is a read-o
 // resume compares the stored state of a source, which has copied the offsets below next, with its origin.
 func (h *history) resume(state bridging.Source, next record.Offset, nowMS int64) (resumption, *errcode.Error) {
 	valid := min(next, h.end)
-	switch i := slices.IndexFunc(h.ancestors, func(a bridging.Ancestor) bool { return a.ID == state.Origin }); {
+	switch shared, isRelated := h.sharedWith(&state); {
 	case state.Origin == h.topicID:
 		if end, isCut := h.truncations.EndAfter(state.Epoch); isCut {
 			valid = min(valid, end)
 		}
 	case h.isCopy:
 		return resumption{}, errOriginIsCopy
-	case i < 0: // the topic was created again
-		next = h.start
-		valid = h.start
-	case int(h.partition) < len(h.ancestors[i].Ends):
-		valid = min(valid, h.ancestors[i].Ends[h.partition])
-	default: // the ancestor has got the partition later
+	case isRelated:
+		valid = min(valid, shared)
+	default: // the topic was created again
+		next = 0
 		valid = 0
 	}
 	if state.Origin == h.topicID && state.Epoch >= h.epoch && valid == next {
@@ -63,9 +62,40 @@ func (h *history) resume(state bridging.Source, next record.Offset, nowMS int64)
 	}
 	state.Origin = h.topicID
 	state.Epoch = h.epoch
+	state.Shared = h.shared()
 	state.Passed = bridging.Span{}
 	state.Counted = 0
 	return resumption{state: state, next: valid, isNew: true}, nil
+}
+
+// shared returns bridging.Source.Shared.
+func (h *history) shared() map[string]record.Offset {
+	all := make(map[string]record.Offset)
+	for _, a := range h.ancestors {
+		all[a.ID] = 0 // the ancestor may lack the partition
+		if int(h.partition) < len(a.Ends) {
+			all[a.ID] = a.Ends[h.partition]
+		}
+	}
+	return all
+}
+
+// sharedWith returns the offset below which the origin has the same records as the former origin of a source.
+func (h *history) sharedWith(former *bridging.Source) (end record.Offset, isRelated bool) {
+	own := h.shared()
+	own[h.topicID] = math.MaxInt64
+	for id, ownEnd := range own {
+		formerEnd, ok := former.Shared[id]
+		if id == former.Origin {
+			formerEnd = math.MaxInt64
+			ok = true
+		}
+		if ok {
+			end = max(end, min(ownEnd, formerEnd))
+			isRelated = true
+		}
+	}
+	return end, isRelated
 }
 
 // noteGap returns the state after the origin has deleted offsets that were not copied.
@@ -79,11 +109,17 @@ func noteGap(state bridging.Source, gap bridging.Span, nowMS int64) bridging.Sou
 	return state
 }
 
-// mayOvertake reports whether missing messages at the start of an origin count as a gap. A key-value store replaces its
-// messages all the time, so they count only after an interruption, and only if it also has other limits.
-func mayOvertake(origin *setting.Topic, wasInterrupted bool) bool {
+// mayOvertake reports whether missing messages at the start of an origin count as a gap. An origin with a limit for each
+// subject replaces its messages all the time, so there it takes another limit or an interruption of the source. In a key-value
+// store it takes both.
+func mayOvertake(name string, origin *setting.Topic, wasInterrupted bool) bool {
 	c := &origin.Stream.Config
-	replaces := c.PerSubject > 0 || c.Schedules
 	expires := origin.RetentionTime > 0 || c.Discard != "new" && (c.MaxMsgs > 0 || c.MaxBytes > 0)
-	return !replaces || expires && wasInterrupted
+	switch {
+	case c.PerSubject <= 0:
+		return true
+	case strings.HasPrefix(name, "KV_"):
+		return expires && wasInterrupted
+	}
+	return expires || wasInterrupted
 }

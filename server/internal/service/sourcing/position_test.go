@@ -28,7 +28,8 @@ func TestResumeContinuesWhereTheOffsetsStillMeanTheSameRecords(t *testing.T) {
 		"restored":                {bridging.Source{Origin: "old"}, 10, 10, true, 0},
 		"restored to less":        {bridging.Source{Origin: "old"}, 15, 12, true, 1},
 		"partition added again":   {bridging.Source{Origin: "narrow"}, 15, 0, true, 1},
-		"created again":           {bridging.Source{Origin: "other"}, 15, 2, true, 0},
+		"created again":           {bridging.Source{Origin: "other"}, 15, 0, true, 0},
+		"restored again":          {bridging.Source{Origin: "other", Shared: map[string]record.Offset{"old": 11}}, 15, 11, true, 1},
 	} {
 		got, err := origin.resume(c.state, c.next, 1)
 		if err != nil || got.next != c.want || got.isNew != c.isNew || got.state.Rewinds != c.rewinds || got.state.Origin != "new" || got.state.Epoch != 3 {

@@ -91,7 +91,7 @@ func (s *source) copyAll(ctx context.Context, origin *broker.Topic) {
 	var tasks sync.WaitGroup
 	defer s.setCopiers(nil, nil)
 	defer tasks.Wait()
-	ctx, cancel := context.WithCancel(ctx)
+	copying, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var copiers []*copier
 	for {
@@ -99,7 +99,12 @@ func (s *source) copyAll(ctx context.Context, origin *broker.Topic) {
 		for id := len(copiers); id < min(int(origin.Meta.Partitions), bridging.SourcesMax); id++ {
 			c := newCopier(s, origin, partition.ID(id))
 			copiers = append(copiers, c)
-			tasks.Go(func() { c.run(ctx) })
+			tasks.Go(func() {
+				c.run(copying)
+				if ctx.Err() == nil {
+					c.noteDeletion(ctx)
+				}
+			})
 		}
 		s.setCopiers(origin, copiers)
 		select {
@@ -143,12 +148,19 @@ func (s *source) refusal(origin *broker.Topic) *errcode.Error {
 	case origin.Set.Restoring:
 		return errcode.New(errcode.StorageUnavailable, "the origin is being restored", "finish the restore")
 	}
+	if t.Transform != nil {
+		err = owner.refusal(access.Produce, t.Transform.Pattern())
+	}
 	return cmp.Or(
-		owner.Refusal(&s.config, origin, append(t.Set.Patterns(), t.Meta.Name)),
+		err,
+		owner.Refusal(&s.config, origin, written(t)),
 		OriginRefusal(&s.config, origin),
 		s.stream.runner.CycleRefusal(t.Meta.Name, s.key),
 	)
 }
+
+// written returns what a write to the name of a topic reaches.
+func written(t *broker.Topic) []string { return append(t.Set.Patterns(), t.Meta.Name) }
 
 // SizeRefusal returns an error if the origins of some sources have too many partitions. A missing origin counts as one.
 func SizeRefusal(topics *broker.Table, sources []setting.Source) *errcode.Error {

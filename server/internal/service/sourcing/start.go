@@ -76,8 +76,9 @@ func (c *copier) begin(ctx context.Context, h *history) error {
 	if fault != nil {
 		return fault
 	}
-	state := bridging.Source{Origin: h.topicID, Epoch: h.epoch}
-	if c.source.isMigrated {
+	state := bridging.Source{Origin: h.topicID, Epoch: h.epoch, Shared: h.shared()}
+	isNewPartition := c.id > 0 && len(c.origin.Current().Meta.Mirror.Ends) == 1
+	if c.source.isMigrated && !isNewPartition {
 		start, isKnown, fault := migratedStart(ctx, c.source.stream.topic.Current(), c.origin.Current(), &c.source.mapping)
 		if fault != nil {
 			return fault

@@ -42,4 +42,7 @@ func TestMigratedSourcesContinueAfterThePromotion(t *testing.T) {
 	drained.Sources[0].OptStartSeq = 4
 	scenario.Must(t, errorOf(to.UpdateStream(t.Context(), drained)))
 	to.awaitCount("JOBS", 1)
+	scenario.Ask(t, to.broker, "TOPIC ALTER A partitions=2 accept_reorder=true", "+OK")
+	scenario.Ask(t, to.broker, "SEND A.a/1 later", "+OK")
+	to.awaitCount("ALL", 4)
 }

@@ -62,6 +62,14 @@ func TestSourceNeedsTheRightsOfItsOwner(t *testing.T) {
 		_, err = scenario.DialNATS(t, s, root).RequestMsg(&nats.Msg{Subject: "a.y", Header: nats.Header{"Nats-Rollup": {"all"}}}, time.Second)
 		scenario.Must(t, err)
 		expect(`"lag":1,`, "rollup of other subjects")
+
+		// The permission for the name of an origin does not cover the subjects that it has copied from elsewhere.
+		rules("ACL ADD shop create topic:C", "ACL ADD shop consume topic:B", "ACL ADD shop produce topic:B", "ACL ADD shop produce topic:b.z deny=true")
+		scenario.API(t, s, "STREAM.CREATE.C", `{"name":"C","sources":[{"name":"B"}]}`, shop)
+		<-time.After(10 * time.Second)
+		if got := scenario.API(t, s, "STREAM.INFO.C", "", root); !strings.Contains(got, `"messages":2,`) || !strings.Contains(got, "b.z") {
+			t.Fatal(got)
+		}
 		rules("USER DELETE shop")
 		expect("is not a user")
 		declare("UPDATE", root)

@@ -166,7 +166,10 @@ func TestSourceWaitsForItsOriginAndCopiesANewOneFromTheStart(t *testing.T) {
 }
 
 func TestFullStreamMakesTheSourceWaitAndAGapIsReported(t *testing.T) {
-	for name, origin := range map[string]string{"purge": `"subjects":["c"]`, "limit": `"subjects":["c"],"max_msgs":100`} {
+	for name, origin := range map[string]string{
+		"purge": `"subjects":["c"]`,
+		"limit": `"subjects":["c"],"max_msgs":100`, "limit for each subject": `"subjects":["c"],"max_msgs_per_subject":100`,
+	} {
 		t.Run(name, func(t *testing.T) {
 			onServer(t, func(t *testing.T, s *testcluster.Broker) {
 				create(t, s, "C", origin)
@@ -188,6 +191,16 @@ func TestFullStreamMakesTheSourceWaitAndAGapIsReported(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDeletionOfAnOriginWithUncopiedMessagesIsAGap(t *testing.T) {
+	onServer(t, func(t *testing.T, s *testcluster.Broker) {
+		send(t, s, "a.x", "1 2 3")
+		create(t, s, "B", fromA+`,"max_msgs":1,"discard":"new"`)
+		scenario.AwaitStream(t, s, "B", `"lag":2,`, "maximum messages")
+		scenario.API(t, s, "STREAM.DELETE.A", "")
+		scenario.AwaitStream(t, s, "B", `"missed":2}`)
+	})
 }
 
 func TestDeletedMessagesThatASourceHasPassedAreNoGap(t *testing.T) {
@@ -256,6 +269,10 @@ func TestMessageThatTheStreamRefusesStopsTheSource(t *testing.T) {
 		scenario.AwaitStream(t, s, "B", `"messages":1,`, "A/0@1 exceeds")
 		update(t, s, "B", fromA+`,"max_msg_size":10`)
 		scenario.AwaitSourced(t, s, "B", "1 1234567890 2")
+		update(t, s, "B", fromA+`,"subject_transform":{"src":"a.*","dest":"{{sliceFromLeft(1,1)}}"}`)
+		_, err := scenario.DialNATS(t, s).Request("a.>x", nil, time.Second)
+		scenario.Must(t, err)
+		scenario.AwaitStream(t, s, "B", "A/0@3 an invalid subject")
 	})
 }
 
