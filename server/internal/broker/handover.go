@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // ErrNotFollowing refuses a late step of a mirror whose cluster has been promoted.
@@ -40,12 +41,25 @@ func readHandover(ctx context.Context, t *Topic) (handover, error) {
 			if fault != nil {
 				return fault
 			}
+			if t.Current().Meta.Mirror.Forced {
+				awaitMirrorWrites(ctx, p)
+			}
 			at.epochs[id] = int32(t.lossEpoch(p))
 			at.ends[id] = p.HighWatermark()
 			return nil
 		})
 	}
 	return at, reads.Wait()
+}
+
+// awaitMirrorWrites waits until the batches that a mirror has sent before a forced promotion are committed or refused. The
+// promotion continues after a failure, because it must also work while replicas are missing.
+func awaitMirrorWrites(ctx context.Context, p *commitlog.Partition) {
+	ctx, cancel := context.WithTimeout(ctx, 2*askTime)
+	defer cancel()
+	if _, fault := p.Ask(ctx, commitlog.Question{Action: commitlog.AskFenced}); fault == nil {
+		_ = p.Refresh(ctx) // the leader may be another broker
+	}
 }
 
 // storeHandover makes a copy writable.

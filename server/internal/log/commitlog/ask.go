@@ -41,7 +41,7 @@ const (
 	AskLast   Action = "last"   // the newest message of the subject
 	// AskPositions asks any topic for its committed end, and for the positions of its imports there.
 	AskPositions Action = "positions"
-	// AskFenced succeeds in any topic when its leader has the fence, and nothing in its log can change any more.
+	// AskFenced succeeds in any topic when its leader has the fence or a forced promotion, and its log cannot change any more.
 	AskFenced Action = "fenced"
 	// AskRemove removes the messages at the offsets, if there are any. All removals so far are then stored by the in-sync
 	// replicas.

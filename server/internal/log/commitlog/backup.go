@@ -95,7 +95,7 @@ func (p *Partition) RestoreNote(ctx context.Context, all []backup.Arrival, sched
 
 // confirmFence answers AskFenced.
 func (p *Partition) confirmFence(ctx context.Context) error {
-	if !p.cfg.settings().IsFenced {
+	if set := p.cfg.settings(); !set.IsFenced && !set.IsForced {
 		return unavailable(p.Address(), errOldSettings, "try again")
 	}
 	if _, err := p.rules.lockInventory(ctx, false); err != nil { // it waits for the writer, and ends the expiry of messages

@@ -87,6 +87,8 @@ type Settings struct {
 	Mirror string
 	// IsFenced replaces that mirror with the transactions that are open.
 	IsFenced bool
+	// IsForced refuses the mirror too, because a forced promotion reads the end of the copy.
+	IsForced bool
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
 	TTLsFrom map[partition.ID]record.Offset
 	// Transform renames the due messages of schedules, and may be nil. A client's broker renames its messages.
@@ -101,7 +103,7 @@ func (c *config) checkWriter(g *writeGroup) *errcode.Error {
 	case set.IsFenced && g.isTransactional(): // the coordinators begin no further transaction
 	case set.IsFenced:
 		return c.checkFence()
-	case set.Mirror != "" && !g.restored:
+	case set.Mirror != "" && (!g.restored || set.IsForced):
 		return setting.ErrMirrored(c.name.Topic, set.Mirror)
 	case g.restored && set.Mirror == "" && !set.IsRestoring:
 		return errcode.New(errcode.StorageUnavailable, c.address+" is neither being restored nor mirrored", "nothing was written; try again")

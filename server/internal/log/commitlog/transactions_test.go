@@ -302,3 +302,13 @@ func TestFenceAdmitsOnlyTransactions(t *testing.T) {
 		})
 	}
 }
+
+func TestForcedPromotionRefusesTheMirror(t *testing.T) {
+	var c config
+	for _, isForced := range []bool{false, true} {
+		c.current.Store(&Settings{Mirror: "m", IsForced: isForced})
+		if err := c.checkWriter(&writeGroup{groupKind: groupKind{restored: true}}); (err != nil) != isForced {
+			t.Errorf("forced %t: %v", isForced, err)
+		}
+	}
+}
