@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"strings"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // Source selects the messages that a stream copies from another topic, its origin.
@@ -36,7 +38,7 @@ func (s *Source) Subjects() string {
 }
 
 // Key identifies the source within its stream. The start position is no part of it.
-func (s *Source) Key() string { return s.Name + " " + s.Subjects() }
+func (s *Source) Key() string { return address.Fold(s.Name) + " " + s.Subjects() }
 
 // Sources has the parts of a stream's stored configuration that concern its sources.
 type Sources struct {

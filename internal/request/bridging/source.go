@@ -19,6 +19,10 @@ type Source struct {
 	Epoch  record.Epoch `json:"epoch,omitempty"` // of the newest truncation that the offsets account for
 	// Shared has the ancestors of the origin by their ids, each with the offset below which it has the origin's records.
 	Shared map[string]record.Offset `json:"shared,omitempty"`
+	// Former has the ids of unrelated earlier origins and their ancestors, each with the offset below which it was copied.
+	Former map[string]record.Offset `json:"former,omitempty"`
+	// Began is the end of the origin when the source was new. Messages below it may have been deleted before.
+	Began record.Offset `json:"began,omitempty"`
 	// Passed has offsets without a message to copy. Only a batch moves the position, so it stays before them.
 	Passed Span `json:"passed,omitzero"`
 	// Counted is the end of the offsets that Missed includes. A source that reads them again does not count them twice.

@@ -20,7 +20,7 @@ import (
 const (
 	switchoverWaitDefault = 5 * time.Minute
 	switchoverLimits      = "a retry across the switch can be stored twice, and unacknowledged deliveries repeat; " +
-		"bridges miss the core NATS messages that arrive meanwhile"
+		"bridges miss the core NATS messages that arrive meanwhile, and streams may not republish their last messages"
 	resumeWarning = "copied groups and users that the source lacks are kept, and the others are replaced by the source's state, which may be older"
 )
 

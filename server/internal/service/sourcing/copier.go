@@ -1,6 +1,7 @@
 package sourcing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,7 +84,7 @@ func (c *copier) run(ctx context.Context) {
 
 // attempt finds the position, and copies from there. It returns nil if the position must be found again at once.
 func (c *copier) attempt(ctx context.Context) error {
-	if fault := c.source.refusal(c.origin.Current()); fault != nil {
+	if fault := cmp.Or(c.loadPosition(ctx), c.source.refusal(c.origin.Current())); fault != nil {
 		return fault
 	}
 	from, fault := c.origin.Current().Partition(c.id)
@@ -217,11 +218,14 @@ func (c *copier) read(ctx context.Context, reader *cursor.Cursor, memory *budget
 			off = reader.Offset()
 		}
 		if gap := c.gapIn(expected, off); gap.From < gap.To {
-			if b.Count() > 0 { // a gap counts only when all earlier records are stored
+			if b.Count() > 0 { // the origin has deleted these records too, so they must be stored first
 				reader.Rewind(expected)
 				return nil
 			}
 			b.gaps = append(b.gaps, gap)
+		}
+		if from := max(expected, c.flow.Source.Began); from < off && keepsAll(&c.origin.Current().Set) && !c.from.UsesTransactions() {
+			b.gaps = append(b.gaps, bridging.Span{From: from, To: off})
 		}
 		if !ok {
 			return nil
@@ -287,8 +291,7 @@ func (c *copier) checkSubject(b *batch, off record.Offset) *errcode.Error {
 	return b.owner.refusal(access.Produce, b.permitted)
 }
 
-// gapIn returns those of the skipped offsets [from, to) that were deleted from the start of the origin. Other offsets are
-// missing because of transactions, compaction or the deletion of single messages.
+// gapIn returns those of the skipped offsets [from, to) that were deleted from the start of the origin.
 func (c *copier) gapIn(from, to record.Offset) bridging.Span {
 	if from >= to || !mayOvertake(c.origin.Meta.Name, &c.origin.Current().Set, c.isResuming) {
 		return bridging.Span{}

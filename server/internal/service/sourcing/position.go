@@ -1,7 +1,10 @@
 package sourcing
 
 import (
+	"cmp"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
@@ -37,18 +40,23 @@ var errOriginIsCopy = errcode.New(errcode.TopicMirrored, "the origin is a read-o
 // resume compares the stored state of a source, which has copied the offsets below next, with its origin.
 func (h *history) resume(state bridging.Source, next record.Offset, nowMS int64) (resumption, *errcode.Error) {
 	valid := min(next, h.end)
-	switch shared, isRelated := h.sharedWith(&state); {
+	switch {
 	case state.Origin == h.topicID:
 		if end, isCut := h.truncations.EndAfter(state.Epoch); isCut {
 			valid = min(valid, end)
 		}
 	case h.isCopy:
 		return resumption{}, errOriginIsCopy
-	case isRelated:
-		valid = min(valid, shared)
-	default: // the topic was created again
-		next = 0
-		valid = 0
+	default:
+		copied := copiedOffsets(&state, next)
+		var isRelated bool
+		valid, isRelated = h.sharedWith(copied)
+		if !isRelated { // the topic was created again, or an earlier origin has returned
+			valid, next = h.continueFormer(state.Former)
+			state.Former = mergeFormer(copied, state.Former)
+			state.Began = 0
+		}
+		valid = min(valid, h.end)
 	}
 	if state.Origin == h.topicID && state.Epoch >= h.epoch && valid == next {
 		if passed := state.Passed; passed.From <= next && next < passed.To && passed.To <= h.end {
@@ -68,6 +76,38 @@ func (h *history) resume(state bridging.Source, next record.Offset, nowMS int64)
 	return resumption{state: state, next: valid, isNew: true}, nil
 }
 
+// copiedOffsets returns the ids of a source's origin and its ancestors, each with the offset below which the source has
+// copied that topic's records.
+func copiedOffsets(state *bridging.Source, next record.Offset) map[string]record.Offset {
+	all := map[string]record.Offset{state.Origin: next}
+	for id, end := range state.Shared {
+		all[id] = min(end, next)
+	}
+	return all
+}
+
+// formerMax limits bridging.Source.Former, unless one origin needs more entries.
+const formerMax = 4
+
+// mergeFormer adds the older entries to the newest ones while there is room, those with the most records first.
+func mergeFormer(newest, older map[string]record.Offset) map[string]record.Offset {
+	for _, id := range slices.SortedFunc(maps.Keys(older), func(a, b string) int { return cmp.Compare(older[b], older[a]) }) {
+		if _, isKnown := newest[id]; !isKnown && len(newest) < formerMax {
+			newest[id] = older[id]
+		}
+	}
+	return newest
+}
+
+// continueFormer returns where an origin continues a former one, and how far that was copied. Both are 0 if it is new.
+func (h *history) continueFormer(former map[string]record.Offset) (valid, next record.Offset) {
+	valid, _ = h.sharedWith(former)
+	for id := range h.shared() {
+		next = max(next, former[id])
+	}
+	return valid, max(valid, next)
+}
+
 // shared returns bridging.Source.Shared.
 func (h *history) shared() map[string]record.Offset {
 	all := make(map[string]record.Offset)
@@ -80,18 +120,13 @@ func (h *history) shared() map[string]record.Offset {
 	return all
 }
 
-// sharedWith returns the offset below which the origin has the same records as the former origin of a source.
-func (h *history) sharedWith(former *bridging.Source) (end record.Offset, isRelated bool) {
+// sharedWith returns the offset below which the origin has records that were copied from some topics.
+func (h *history) sharedWith(copied map[string]record.Offset) (end record.Offset, isRelated bool) {
 	own := h.shared()
 	own[h.topicID] = math.MaxInt64
 	for id, ownEnd := range own {
-		formerEnd, ok := former.Shared[id]
-		if id == former.Origin {
-			formerEnd = math.MaxInt64
-			ok = true
-		}
-		if ok {
-			end = max(end, min(ownEnd, formerEnd))
+		if copiedEnd, ok := copied[id]; ok {
+			end = max(end, min(ownEnd, copiedEnd))
 			isRelated = true
 		}
 	}
@@ -122,4 +157,10 @@ func mayOvertake(name string, origin *setting.Topic, wasInterrupted bool) bool {
 		return expires && wasInterrupted
 	}
 	return expires || wasInterrupted
+}
+
+// keepsAll reports whether only deletions and times to live remove messages from the middle of an origin.
+func keepsAll(origin *setting.Topic) bool {
+	c := &origin.Stream.Config
+	return origin.IsExact() && c.PerSubject <= 0 && !c.Rollups && !c.Schedules
 }

@@ -29,6 +29,8 @@ func TestResumeContinuesWhereTheOffsetsStillMeanTheSameRecords(t *testing.T) {
 		"restored to less":        {bridging.Source{Origin: "old"}, 15, 12, true, 1},
 		"partition added again":   {bridging.Source{Origin: "narrow"}, 15, 0, true, 1},
 		"created again":           {bridging.Source{Origin: "other"}, 15, 0, true, 0},
+		"returned":                {bridging.Source{Origin: "other", Former: map[string]record.Offset{"old": 11}}, 1, 11, true, 0},
+		"returned with less":      {bridging.Source{Origin: "other", Former: map[string]record.Offset{"old": 14}}, 1, 12, true, 1},
 		"restored again":          {bridging.Source{Origin: "other", Shared: map[string]record.Offset{"old": 11}}, 15, 11, true, 1},
 	} {
 		got, err := origin.resume(c.state, c.next, 1)

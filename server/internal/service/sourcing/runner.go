@@ -19,8 +19,10 @@ import (
 type Runner struct {
 	broker *broker.Broker
 	log    *slog.Logger
-	cycles atomic.Pointer[[]Cycle]
+	cycles atomic.Pointer[knownCycles]
 	closed chan struct{} // closed when the context of Run has ended
+
+	searching sync.Mutex // held during a search for cycles
 
 	mu      sync.Mutex
 	streams map[string]*stream // by topic id
@@ -29,7 +31,6 @@ type Runner struct {
 // NewRunner returns a Runner that works while Run runs.
 func NewRunner(b *broker.Broker, log *slog.Logger) *Runner {
 	r := &Runner{broker: b, log: log, closed: make(chan struct{})}
-	r.cycles.Store(new([]Cycle))
 	b.Peers().Calls().Register(callStatus.Handler(r.ownStatus))
 	return r
 }
@@ -57,11 +58,6 @@ func (r *Runner) Run(ctx context.Context) {
 // scan starts a task for each stream with sources, and replaces the task when the configuration has changed.
 func (r *Runner) scan(ctx context.Context, tasks *sync.WaitGroup) {
 	topics := r.broker.Topics().All()
-	var cycles []Cycle
-	if slices.ContainsFunc(topics, func(t *broker.Topic) bool { return t.Set.Stream.HasFlows() }) {
-		cycles = NewGraph(Nodes(topics)).Cycles()
-	}
-	r.cycles.Store(&cycles)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before := r.streams
@@ -87,10 +83,31 @@ func (r *Runner) scan(ctx context.Context, tasks *sync.WaitGroup) {
 	}
 }
 
+// knownCycles are the cycles in one version of the table of topics.
+type knownCycles struct {
+	version uint64
+	all     []Cycle
+}
+
+func (r *Runner) currentCycles() []Cycle {
+	topics := r.broker.Topics()
+	version := topics.Version()
+	if known := r.cycles.Load(); known != nil && known.version >= version {
+		return known.all
+	}
+	r.searching.Lock()
+	defer r.searching.Unlock()
+	if known := r.cycles.Load(); known == nil || known.version < version {
+		version = topics.Version() // before the topics
+		r.cycles.Store(&knownCycles{version, NewGraph(Nodes(topics.All())).Cycles()})
+	}
+	return r.cycles.Load().all
+}
+
 // CycleRefusal returns an error if a source of a topic is a part of a cycle. The empty key stands for its republishing.
 // Requests refuse a cycle, but a restore, a mirror or a change of subjects can still close one.
 func (r *Runner) CycleRefusal(topic, sourceKey string) *errcode.Error {
-	all := *r.cycles.Load()
+	all := r.currentCycles()
 	i := slices.IndexFunc(all, func(c Cycle) bool { return c.SourceKey == sourceKey && c.Holder == address.Fold(topic) })
 	if i < 0 {
 		return nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
@@ -17,26 +18,38 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
-// resume finds the copier's position. It returns false if it has stored a new flow instead, or has waited for the start.
+// loadPosition reads the copier's flow, and its position if it has a flow.
+func (c *copier) loadPosition(ctx context.Context) *errcode.Error {
+	c.flow, _ = c.source.stream.topic.Current().Meta.Bridging.Find("", c.name)
+	if c.flow.Source == nil {
+		return nil
+	}
+	reply, fault := c.source.to.Ask(ctx, commitlog.Question{Action: commitlog.AskPositions})
+	if fault != nil {
+		return fault
+	}
+	position, ok := reply.Positions[c.flow.Producer()]
+	if !ok {
+		return errReplaced
+	}
+	c.written = record.Offset(c.flow.Import.Floor + position.Count)
+	isOwn := c.flow.Source.Origin == c.origin.Meta.ID
+	isInherited := slices.ContainsFunc(c.origin.Meta.Lineage().Ancestors, func(a bridging.Ancestor) bool { return a.ID == c.flow.Source.Origin })
+	if isOwn || isInherited { // for the lag, even if the source may not run
+		c.next.Store(max(c.next.Load(), int64(c.written)))
+	}
+	return nil
+}
+
+// resume compares the copier's position with the origin. It returns false if it has stored a new flow, or has waited for the start.
 func (c *copier) resume(ctx context.Context) (isReady bool, _ error) {
 	h, fault := c.history(ctx)
 	if fault != nil {
 		return false, fault
 	}
-	c.flow, _ = c.source.stream.topic.Current().Meta.Bridging.Find("", c.name)
 	if c.flow.Source == nil {
 		return false, c.begin(ctx, h)
 	}
-	reply, fault := c.source.to.Ask(ctx, commitlog.Question{Action: commitlog.AskPositions})
-	position, ok := reply.Positions[c.flow.Producer()]
-	if fault != nil {
-		return false, fault
-	}
-	if !ok {
-		return false, errReplaced
-	}
-	c.written = record.Offset(c.flow.Import.Floor + position.Count)
-	c.next.Store(int64(c.written))
 	r, fault := h.resume(*c.flow.Source, c.written, time.Now().UnixMilli())
 	if fault != nil {
 		return false, fault
@@ -76,7 +89,7 @@ func (c *copier) begin(ctx context.Context, h *history) error {
 	if fault != nil {
 		return fault
 	}
-	state := bridging.Source{Origin: h.topicID, Epoch: h.epoch, Shared: h.shared()}
+	state := bridging.Source{Origin: h.topicID, Epoch: h.epoch, Shared: h.shared(), Began: h.end}
 	isNewPartition := c.id > 0 && len(c.origin.Current().Meta.Mirror.Ends) == 1
 	if c.source.isMigrated && !isNewPartition {
 		start, isKnown, fault := migratedStart(ctx, c.source.stream.topic.Current(), c.origin.Current(), &c.source.mapping)
@@ -153,8 +166,8 @@ func migratedStart(ctx context.Context, t, origin *broker.Topic, m *mapping) (_ 
 		return 0, false, cursor.ReadFailed(p, err)
 	case at < 0:
 		return 0, false, errNeedsStart("the stream has no message from it")
-	case t.Meta.IsQueue() && p.Removed().Live(at, end) < int64(end-at):
-		return 0, false, errNeedsStart(fmt.Sprintf("workers have finished messages that may follow its sequence %d", sequence))
+	case p.Removed().Live(at, end) < int64(end-at):
+		return 0, false, errNeedsStart(fmt.Sprintf("the stream has removed messages after the copy of its sequence %d", sequence))
 	case sequence > jetstream.Sequence(0, origin.Meta.Mirror.Ends[0]-1):
 		return 0, false, errNeedsStart(fmt.Sprintf("the stream has its sequence %d, which the copy of the origin lacks", sequence))
 	}

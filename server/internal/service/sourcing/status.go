@@ -151,6 +151,9 @@ func (s *Status) addGaps(flows []bridging.Flow) {
 			s.Gap = describeGap(s.Source.Name+"/"+id, gap)
 		}
 	}
+	if s.Gap != "" && s.Missed > 0 {
+		s.Gap += fmt.Sprintf("; it has missed %d offsets in total", s.Missed)
+	}
 }
 
 func describeGap(origin string, gap bridging.Gap) string {
@@ -192,9 +195,11 @@ func lagOf(origin *broker.Topic, next []record.Offset) (lag int64) {
 		if int(id) < len(next) {
 			from = max(from, next[id])
 		}
-		if end := p.ReadBound(); from < end {
-			lag += p.Removed().Live(from, end)
+		bound := p.ReadBound()
+		if from < bound {
+			lag += p.Removed().Live(from, bound)
 		}
+		lag += int64(max(p.HighWatermark()-max(from, bound), 0)) // an open transaction delays these records
 	}
 	return lag
 }

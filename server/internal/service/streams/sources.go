@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -39,7 +40,7 @@ func (c *StreamConfig) checkSources() *Fault {
 	}
 	keys := make(map[string]bool)
 	for _, s := range c.Sources {
-		key := address.Fold(s.Name) + " " + s.Subjects()
+		key := s.Key()
 		switch {
 		case address.ValidTopic(s.Name) != nil:
 			return newFault(400, codeSourceName, "sourced stream name is invalid")
@@ -85,6 +86,10 @@ func (s *Service) checkOrigins(c *StreamConfig) *Fault {
 		}
 		if err := sourcing.OriginRefusal(&source, origin); err != nil {
 			return newFault(400, codeInvalidConfig, err.Text())
+		}
+		if strings.HasPrefix(c.Name, "KV_") && c.MaxMsgsPer > 0 && !origin.IsRecording() {
+			return Refused("a topic without subjects as the origin of a key-value store is",
+				"all its records would get one key, so write them to the store with their record keys instead")
 		}
 		if c.MaxMsgSize > 0 && c.MaxMsgSize < stored(origin).Config.MaxMsgSize {
 			return newFault(400, codeSourceSize, "stream source must have max message size >= target")
@@ -139,8 +144,8 @@ func (s *Service) describeSources(ctx context.Context, t *broker.Topic) (all []S
 		if status.IsRunning {
 			info.Active = status.Waited + time.Since(begin)
 		}
-		if text := cmp.Or(status.Error, status.Gap); text != "" {
-			info.Error = newFault(500, codeSourceFailed, text)
+		if texts := slices.DeleteFunc([]string{status.Error, status.Gap}, func(text string) bool { return text == "" }); len(texts) > 0 {
+			info.Error = newFault(500, codeSourceFailed, strings.Join(texts, "; "))
 		}
 		all = append(all, info)
 	}

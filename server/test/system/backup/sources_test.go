@@ -33,4 +33,12 @@ func TestSourcesContinueAfterRestores(t *testing.T) {
 	scenario.DeclareStream(t, first, "UPDATE", "ALL", `"sources":[{"name":"t"}]`)
 	scenario.AwaitSourced(t, first, "ALL", "2 3 4 5 lost lost 6 7 8")
 	scenario.AwaitStream(t, first, "ALL", "the offsets 5 to 6 of t/0 were lost")
+
+	restore := "trunkline topic rm t --yes && trunkline restore " + dir + " --topic t && trunkline pub t "
+	from.run(restore+"9", 0)
+	scenario.AwaitSourced(t, first, "ALL", "2 3 4 5 lost lost 6 7 8 9")
+	from.run("trunkline topic rm t --yes && trunkline pub t stray", 0)
+	scenario.AwaitSourced(t, first, "ALL", "2 3 4 5 lost lost 6 7 8 9 stray")
+	from.run(restore+"10", 0)
+	scenario.AwaitSourced(t, first, "ALL", "2 3 4 5 lost lost 6 7 8 9 stray 10")
 }

@@ -203,6 +203,30 @@ func TestDeletionOfAnOriginWithUncopiedMessagesIsAGap(t *testing.T) {
 	})
 }
 
+func TestMessagesThatLeaveTheMiddleOfAnOriginAreAGapUnlessTheSourceIsNewer(t *testing.T) {
+	onServer(t, func(t *testing.T, s *testcluster.Broker) {
+		send(t, s, "a.x", "1 2 3")
+		scenario.API(t, s, "STREAM.MSG.DELETE.A", `{"seq":2}`)
+		create(t, s, "B", fromA+`,"max_msgs":1,"discard":"new"`)
+		scenario.AwaitStream(t, s, "B", "maximum messages")
+		send(t, s, "a.x", "4 5")
+		scenario.API(t, s, "STREAM.MSG.DELETE.A", `{"seq":4}`)
+		update(t, s, "B", fromA)
+		scenario.AwaitSourced(t, s, "B", "1 3 5")
+		scenario.AwaitStream(t, s, "B", `"missed":1}`)
+	})
+}
+
+func TestCycleThroughChangedSubjectsCopiesNothing(t *testing.T) {
+	onServer(t, func(t *testing.T, s *testcluster.Broker) {
+		create(t, s, "B", fromA+`,"republish":{"src":">","dest":"loop.>"}`)
+		scenario.AwaitSourced(t, s, "B", "")
+		scenario.Ask(t, s, "TOPIC ALTER A subjects=a.>,loop.>", "+OK")
+		send(t, s, "a.x", "1")
+		scenario.AwaitStream(t, s, "B", "detected cycle", `"messages":0,`)
+	})
+}
+
 func TestDeletedMessagesThatASourceHasPassedAreNoGap(t *testing.T) {
 	onServer(t, func(t *testing.T, s *testcluster.Broker) {
 		create(t, s, "B", `"sources":[{"name":"A","filter_subject":"a.x"}]`)
@@ -256,7 +280,7 @@ func TestSourceCopiesOnlyCommittedRecords(t *testing.T) {
 		producer.Write("t", "2").Commit()
 		producer.Write("t", "3")
 		send(t, s, "t", "4")
-		scenario.AwaitSourced(t, s, "B", "1 2")
+		scenario.AwaitStream(t, s, "B", `"messages":2,`, `"lag":2,`)
 		producer.Abort()
 		scenario.AwaitSourced(t, s, "B", "1 2 4")
 	})
@@ -281,6 +305,10 @@ func TestSourcesAreRefusedByName(t *testing.T) {
 		create(t, s, "Q", `"retention":"workqueue"`)
 		create(t, s, "R", `"sources":[{"name":"B"}],"republish":{"src":">","dest":"a.>"}`)
 		scenario.Ask(t, s, "TOPIC CREATE wide partitions=2", "+OK")
+		bucket := `{"name":"KV_B","max_msgs_per_subject":1,"sources":[{"name":"wide"}]}`
+		if got := scenario.API(t, s, "STREAM.CREATE.KV_B", bucket); !strings.Contains(got, "one key") {
+			t.Error(got)
+		}
 		for fields, want := range map[string]string{
 			`"sources":[{"name":"Q"}]`:                                       "retention workqueue",
 			`"sources":[{"name":"A","external":{"api":"$JS.x.API"}}]`:        "with a bridge",
