@@ -56,7 +56,7 @@ func (s *Service) describeConsumer(ctx context.Context, client *service.Client, 
 	id := consumerID{t.Meta.Name, g.Name}
 	c := s.courier(id)
 	if c != nil {
-		info.Waiting = c.waiting()
+		info.Waiting = c.waiting(time.Now())
 	}
 	info.PriorityGroups = describePriority(&stored.Config, c)
 	if !client.May(service.Consume, service.Topic(id.topic)) || !client.May(service.Consume, id.group()) {

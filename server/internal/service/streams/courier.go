@@ -116,10 +116,11 @@ func (c *courier) configure(stored storedConsumer) {
 	c.reviewLocked()
 }
 
-// waiting returns the number of requests that wait.
-func (c *courier) waiting() int {
+// waiting ends the abandoned requests, and returns the number of the others.
+func (c *courier) waiting(now time.Time) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.endAbandonedLocked(now)
 	return len(c.pulls)
 }
 

@@ -130,6 +130,7 @@ func (c *courier) request(client *service.Client, q PullRequest) bool {
 	}
 	if len(c.pulls) >= c.cfg.MaxWaiting {
 		c.expireLocked(now)
+		c.endAbandonedLocked(now)
 	}
 	if len(c.pulls) >= c.cfg.MaxWaiting {
 		if q.Heartbeat == 0 { // otherwise the missing heartbeat makes the client ask again, later
@@ -175,11 +176,26 @@ func (c *courier) expireLocked(now time.Time) {
 	for i := len(c.pulls) - 1; i >= 0; i-- {
 		switch p := c.pulls[i]; {
 		case p.expires.IsZero():
-			if !now.Before(p.keepUntil) && !c.service.router.HasReceiver([]byte(p.reply)) {
+			if c.isAbandoned(p, now) {
 				c.endLocked(i, nil)
 			}
 		case !now.Before(p.expires):
 			c.endLocked(i, p.rest("408 Request Timeout"))
+		}
+	}
+}
+
+// isAbandoned reports whether the client of a request has gone, or has unsubscribed from the reply subject.
+func (c *courier) isAbandoned(p *pull, now time.Time) bool {
+	return !now.Before(p.keepUntil) && !c.service.router.HasReceiver([]byte(p.reply))
+}
+
+// endAbandonedLocked ends the abandoned requests, even before their time is over. It runs only when the requests are counted,
+// so that a request usually survives a short interruption of the link to its client's broker.
+func (c *courier) endAbandonedLocked(now time.Time) {
+	for i := len(c.pulls) - 1; i >= 0; i-- {
+		if c.isAbandoned(c.pulls[i], now) {
+			c.endLocked(i, nil)
 		}
 	}
 }

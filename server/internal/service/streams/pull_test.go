@@ -30,7 +30,7 @@ func TestPullServesRequestsInTurnWithinTheirLimits(t *testing.T) {
 			expect(t, fmt.Sprint(name, ": sends message ", i), c.pullLocked(10), i < strings.Count(row.want, ":m"))
 		}
 		expect(t, name, in.drain(), row.want)
-		expect(t, name+": waiting", c.waiting(), row.waiting)
+		expect(t, name+": waiting", len(c.pulls), row.waiting)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestIdleRequestEndsOnlyWhenItIsDue(t *testing.T) {
 			c.beatLocked(now)
 		}
 		expect(t, name, in.drain(), row.want)
-		expect(t, name+": waiting", c.waiting(), row.waiting)
+		expect(t, name+": waiting", len(c.pulls), row.waiting)
 	}
 }
 
@@ -73,6 +73,19 @@ func TestRequestIsRefusedAboveTheConsumersLimits(t *testing.T) {
 		for range 2 {
 			c.request(f.local, PullRequest{Reply: "a", Batch: 5, MaxBytes: 5, Expires: time.Hour})
 		}
-		expect(t, fields, c.waiting(), want)
+		expect(t, fields, c.waiting(time.Now()), want)
 	}
+}
+
+func TestAbandonedRequestDoesNotCountAsWaiting(t *testing.T) {
+	f := withStream(t, "", "")
+	c, in := f.courier(`"max_waiting":2`)
+	request := func(reply string) { c.request(f.local, PullRequest{Reply: reply, Batch: 1, Expires: time.Hour}) }
+	request("a")
+	request("gone")
+	expect(t, "num_waiting", c.waiting(time.Now()), 1)
+	request("gone")
+	request("b")
+	expect(t, "refusals at max_waiting", in.drain(), "[]")
+	expect(t, "num_waiting with the new request", c.waiting(time.Now()), 2)
 }
