@@ -108,9 +108,9 @@ func AppendError(dst []byte, r Refusal) []byte {
 		ErrCode     int    `json:"err_code"`
 		Description string `json:"description"`
 	}
-	description := r.Err.Text()
-	if !strings.HasPrefix(description, wrongLastText) { // programs read the revision of a key from the start of this one
-		description = string(r.Err.Code) + ": " + description
+	description := string(r.Err.Code) + ": " + r.Err.Text()
+	if strings.HasPrefix(r.Err.What, wrongLastText) { // programs read the revision of a key from this text, so it has no code and no hint
+		description = r.Err.What
 	}
 	text, _ := json.Marshal(struct { // cannot fail: numbers and a string
 		Error fault `json:"error"`

@@ -124,3 +124,10 @@ func TestExpectationsFailWithJetStreamCodes(t *testing.T) {
 		}
 	}
 }
+
+func TestWrongRevisionHasExactlyTheTextOfJetStream(t *testing.T) {
+	got := string(AppendError(nil, Refuse(WrongLastOfSubject(6))))
+	if want := `{"error":{"code":400,"err_code":10071,"description":"wrong last sequence: 7"}}`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
