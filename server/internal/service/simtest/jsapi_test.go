@@ -181,6 +181,7 @@ func TestJetStreamRejectsUnsupportedFeatures(t *testing.T) {
 		}
 		for want, c := range map[string]jetstream.ConsumerConfig{
 			"sample_freq": {SampleFrequency: "50%"}, "original": {ReplayPolicy: jetstream.ReplayOriginalPolicy},
+			"flow_control": {AckPolicy: jetstream.AckFlowControlPolicy},
 		} {
 			if _, err := made.CreateConsumer(ctx, c); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("consumer with %s: %v", want, err)

@@ -126,6 +126,8 @@ func (c *ConsumerConfig) setDefaults() {
 func (c *ConsumerConfig) check() *Fault {
 	starts := c.StartSeq > 0 || c.StartTime != nil
 	switch {
+	case c.AckPolicy == "flow_control":
+		return Refused("ack_policy flow_control is", "use explicit; the sources of a stream need no consumer")
 	case c.AckPolicy != ackExplicit && c.AckPolicy != ackAll && c.AckPolicy != ackNone:
 		return badConsumer(10181, "consumer ack policy invalid")
 	case c.ReplayPolicy == "original":
