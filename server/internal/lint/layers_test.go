@@ -308,6 +308,7 @@ var knows = map[string][]string{
 		"server/internal/mirror", "server/test/harness/kafkaconn",
 	},
 	"github.com/segmentio/kafka-go":         {},
+	"github.com/nats-io/jsm.go":             {},
 	"github.com/hanwen/go-fuse":             {},
 	"github.com/coder/websocket":            {"server/internal/transport", "server/test/harness/scenario"},
 	"github.com/go-rod/rod":                 {},
