@@ -20,6 +20,7 @@ func (w *world) settle() {
 		w.insist(w.topics[0], "wait for the cluster", checkCluster)
 	}
 	w.endTransactions()
+	w.subscribe(w)
 	w.doubtful = false
 	w.moving = false
 	for _, t := range w.topics {
@@ -76,6 +77,7 @@ func (w *world) audit(compared []*action) {
 			}
 		}
 	}
+	w.auditSources()
 }
 
 // compare checks that a reader gets the same records as GET, also among those that the model leaves open.
@@ -109,6 +111,7 @@ func compare(c *call) error {
 
 // finish checks that each broker writes and reads each topic, and that workers and exports get all that is due.
 func (w *world) finish() {
+	w.finishSources()
 	for _, t := range w.topics {
 		for entry := range w.brokers {
 			w.perform(step{action: writers[0], topic: t, user: admin, shape: ordinary, key: keys[0], entry: entry, pinned: true})

@@ -35,6 +35,7 @@ func backUp(c *call) error {
 	}
 	for _, t := range c.topics {
 		t.backup = t.Backup()
+		t.collector.isRecreated = false
 	}
 	return nil
 }
@@ -49,6 +50,7 @@ func restore(c *call) error {
 	if isStream(t.kind) {
 		remove = deleteStream
 	}
+	t.collector.mayRepeat = t.collector.mayRepeat || t.collector.isRecreated
 	c.replaceTopic(remove, func() {
 		c.insist(t, "restore the topic", restoreTopic)
 		t.Restore(t.backup, c.action.name)
@@ -82,6 +84,7 @@ func restoreElsewhere(c *call) error {
 func (c *call) replaceCluster(prepare func()) {
 	c.finishClients()
 	testcluster.Kill(c.cluster.Brokers...)
+	c.subscribers.reset() // the restored streams use their sequences again
 	c.allowStop(wholeMirror)
 	c.allowStop(allTopics)
 	c.startCluster()
@@ -92,6 +95,7 @@ func (c *call) replaceCluster(prepare func()) {
 		t.Restore(t.backup, c.action.name)
 		t.backup = nil
 		t.repeatable = nil
+		t.collector.stored = nil
 	}
 	c.backupDir = "" // a directory belongs to one cluster
 	if c.nats != nil {

@@ -67,6 +67,7 @@ type topic struct {
 	exported   map[string][]model.Record // read at NATS so far, by bridge
 	backup     *model.Topic              // nil before the first backup
 	repeatable *idempotentWrite          // nil if the server need not remember any write
+	collector  collector
 
 	mayTransact   bool
 	mayHaveLimits bool // an update may have given the stream a max_age, so it refuses transactions
@@ -80,6 +81,7 @@ const (
 	withImport
 	withExport
 	withSecondExport
+	withSource // a stream has the topic as its source
 
 	withBridges = withImport | withExport | withSecondExport
 )

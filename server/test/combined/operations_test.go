@@ -19,6 +19,7 @@ var operations = []*action{
 	{name: "cancel a schedule", run: cancelSchedule, fits: hasSchedules, needs: mayProduce | mayConsume, companion: "schedule"},
 	{name: "clean", run: clean, fits: hasCleaner, needs: mayAlter},
 	{name: "move", run: move, fits: isReplicated, needs: mayAdminister},
+	{name: "move a stream with a source", run: moveCollector, fits: allowsGroups, parts: withSource, needs: mayAdminister},
 	{name: "redrive", run: redrive, parts: withWorkers, needs: mayAlter | mayConsume, companion: "failing worker"},
 	{name: "name for dead letters", run: nameForDeadLetters, fits: hasRetention, needs: mayProduce | mayConsume},
 	{name: "back up", run: backUp, global: true, needs: mayAdminister, companion: "restore"},
@@ -122,8 +123,10 @@ func deleteMessage(c *call, r *model.Removal) error {
 
 func clean(c *call) error { return c.command("TOPIC COMPACT %s", c.topic.name) }
 
-// move gives the partition another leader. With four brokers, it also replaces a replica.
-func move(c *call) error {
+func move(c *call) error { return c.movePartition(c.topic.name) }
+
+// movePartition gives a topic's partition another leader. With four brokers, it also replaces a replica.
+func (c *call) movePartition(topic string) error {
 	brokers := len(c.cluster.Brokers)
 	if brokers == 1 {
 		return errNothingToDo
@@ -131,7 +134,7 @@ func move(c *call) error {
 	target := fmt.Sprintf("%d,%d,%d", 1+c.number%brokers, 1+(c.number+1)%brokers, 1+(c.number+2)%brokers)
 	c.notef("to %s", target)
 	c.moving = true
-	return c.command("CLUSTER MOVE %s/0 to=%s", c.topic.name, target)
+	return c.command("CLUSTER MOVE %s/0 to=%s", topic, target)
 }
 
 func deleteTopic(c *call) error {
@@ -147,6 +150,7 @@ func recreating(remove func(*call) error) func(*call) error {
 		if !c.isAllowed() {
 			return remove(c)
 		}
+		c.topic.collector.isRecreated = true
 		c.replaceTopic(remove, func() {
 			c.insist(c.topic, "create the topic", createTopic)
 			c.settle()

@@ -39,6 +39,7 @@ type standby struct {
 	*world                    // has only the cluster and the token of an administrator
 	causes     map[string]int // for which a copy may still stop, by the arguments of allowStop
 	hasWayBack bool           // the primary has a mirror too
+	demoted    time.Time      // the end of the last switchover
 }
 
 // connectStandby starts the standby, or points it at the cluster that has replaced its source.
@@ -169,6 +170,7 @@ func (s *standby) tend(c *call) error {
 func (w *world) tendStandby() {
 	if s := w.standby; s != nil {
 		s.insist(w.topics[0], "wait for the standby", s.tend)
+		w.subscribe(s.world)
 	}
 }
 
@@ -196,6 +198,7 @@ func (w *world) switchOver() {
 	w.cluster, s.cluster = s.cluster, w.cluster
 	w.brokers, s.brokers = s.brokers, w.brokers
 	s.tokens[admin] = w.tokens[admin]
+	s.demoted = time.Now()
 	clear(s.causes)
 	clear(w.pool)
 }

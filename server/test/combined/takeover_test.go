@@ -69,6 +69,9 @@ func takeOverElsewhere(c *call) error {
 	return nil
 }
 
+// lostValue is the value of the record that reuseOffsets writes.
+const lostValue = "lost"
+
 // reuseOffsets lets the group commit a record that lose removes again. It must then return to that record's offset. The
 // model never learns of the record, so topics whose limits or bridges would notice it get none.
 func (c *call) reuseOffsets(lose func()) {
@@ -87,7 +90,7 @@ func (c *call) reuseOffsets(lose func()) {
 			if t.kind.subjects {
 				subject = t.prefix + "lost"
 			}
-			return errors.Join(c.command("SEND %s lost", subject), ignore(c.command("GROUP CREATE %s", t.group()), "GROUP_EXISTS"),
+			return errors.Join(c.command("SEND %s %s", subject, lostValue), ignore(c.command("GROUP CREATE %s", t.group()), "GROUP_EXISTS"),
 				c.command("GROUP SEEK %s %s/0@latest force=true", t.group(), t.name))
 		})
 		t.Position.Set(end, model.Acked)

@@ -3,6 +3,7 @@ package combined
 import (
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -36,7 +37,8 @@ type world struct {
 	rights       map[*user]rights
 	pool         map[poolKey]pooled
 	workload     *workload // nil unless concurrent clients run
-	lastID       int       // of a record
+	subscribers  *subscribers
+	lastID       int // of a record
 	backupDir    string
 	transactions []*transaction // since the last settle
 	row          string         // the action that runs
@@ -48,7 +50,10 @@ var errAbandoned = errors.New("the scenario is abandoned")
 func pause(d time.Duration) { <-time.After(d) }
 
 func newWorld(t *testing.T, p plan, j *journal) *world {
-	return &world{plan: p, journal: j, t: t, tokens: map[*user]string{}, rights: map[*user]rights{}, pool: map[poolKey]pooled{}}
+	return &world{
+		plan: p, journal: j, t: t, tokens: map[*user]string{}, rights: map[*user]rights{}, pool: map[poolKey]pooled{},
+		subscribers: &subscribers{conns: map[*broker]net.Conn{}},
+	}
 }
 
 // play runs a scenario in a bubble, up to its first finding.
@@ -110,6 +115,9 @@ func (w *world) setUp() {
 		w.insist(t, "create the topic", createTopic)
 		w.equip(t)
 	}
+	for _, t := range w.origins() {
+		w.insist(t, "create the stream with a source", createCollector)
+	}
 	if slices.ContainsFunc(w.topics, func(t *topic) bool { return t.has(withBridges) }) {
 		w.startNATS()
 		w.startBridges()
@@ -140,6 +148,7 @@ func (w *world) close() {
 	w.closeStandby()
 	testcluster.Kill(w.cluster.Brokers...)
 	w.stopClients()
+	w.subscribers.reset()
 	if w.nats != nil {
 		w.nats.close()
 	}
