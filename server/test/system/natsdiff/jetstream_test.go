@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("seed", 0, "first seed of TestJetStreamBehavesAlike")
-	seeds     = flag.Uint64("seeds", 30, "number of its seeds")
+	firstSeed = flag.Uint64("seed", 0, "first seed of TestJetStreamBehavesAlike and TestSourcesBehaveAlike")
+	seeds     = flag.Uint64("seeds", 30, "number of their seeds")
 )
 
 // steps is the number of random requests for each seed.
@@ -39,6 +39,7 @@ const (
 	purgeBeyond     = "purge beyond the end"
 	directGets      = "direct gets"
 	resets          = "consumer resets"
+	sources         = "sources"
 	otherAdvisories = "advisories"
 )
 
@@ -69,7 +70,7 @@ func readDifferences(t *testing.T) map[string]bool {
 func TestManualListsTheAcceptedDifferences(t *testing.T) {
 	known := append([]string{
 		removedMessages, changedFilter, failedMessages, redeliveryOrder, lateReports,
-		positions, noWait, pendingLimit, purgeBeyond, otherAdvisories, directGets, resets,
+		positions, noWait, pendingLimit, purgeBeyond, otherAdvisories, directGets, resets, sources,
 	}, untested...)
 	slices.Sort(known)
 	if listed := slices.Sorted(maps.Keys(readDifferences(t))); !slices.Equal(listed, known) {
