@@ -35,7 +35,6 @@ func backUp(c *call) error {
 	}
 	for _, t := range c.topics {
 		t.backup = t.Backup()
-		t.collector.isRecreated = false
 	}
 	return nil
 }
@@ -50,7 +49,6 @@ func restore(c *call) error {
 	if isStream(t.kind) {
 		remove = deleteStream
 	}
-	t.collector.mayRepeat = t.collector.mayRepeat || t.collector.isRecreated
 	c.replaceTopic(remove, func() {
 		c.insist(t, "restore the topic", restoreTopic)
 		t.Restore(t.backup, c.action.name)

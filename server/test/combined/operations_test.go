@@ -150,7 +150,6 @@ func recreating(remove func(*call) error) func(*call) error {
 		if !c.isAllowed() {
 			return remove(c)
 		}
-		c.topic.collector.isRecreated = true
 		c.replaceTopic(remove, func() {
 			c.insist(c.topic, "create the topic", createTopic)
 			c.settle()

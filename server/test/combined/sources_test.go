@@ -22,9 +22,7 @@ const (
 
 // collector is the stream that has a topic as its source, and republishes its records.
 type collector struct {
-	stored      []model.Record // at the last audit
-	isRecreated bool           // the topic was created again after the last backup
-	mayRepeat   bool           // see model.Source
+	stored []model.Record // at the last audit
 }
 
 func (t *topic) collectorName() string { return "all_" + t.name }
@@ -106,7 +104,6 @@ func checkCollector(c *call) error {
 	missing := t.ReadSourced(c.originalsOf(stored), model.Source{
 		MayMiss:   source.Missed > 0 || isStream(t.kind) || t.kind.limits.Compacted || t.kind.volatile,
 		IsRewound: source.Rewinds > 0,
-		MayRepeat: t.collector.mayRepeat,
 	})
 	c.collect(t)
 	if len(missing) > 0 {

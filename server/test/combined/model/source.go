@@ -6,7 +6,6 @@ import "fmt"
 type Source struct {
 	MayMiss   bool // it has reported deleted records, or the topic removes records without such a report
 	IsRewound bool // it has reported lost records, which an import stores again
-	MayRepeat bool // a restore has replaced a newer topic of this name, so the source has started again
 }
 
 // ReadSourced checks the records of a stream that has had this topic as its source since the topic was created. Their
@@ -20,7 +19,7 @@ func (t *Topic) ReadSourced(records []Record, s Source) (missing []int) {
 			continue
 		}
 		switch {
-		case e.imported && s.IsRewound, seen[e] && s.MayRepeat:
+		case e.imported && s.IsRewound:
 		case seen[e]:
 			t.report(e, Duplicated, "was copied twice by a source")
 		case e.former || !e.hasOffset():

@@ -17,7 +17,6 @@ func TestReadSourcedFindsBrokenPromises(t *testing.T) {
 		"reported gap":   {records: []Record{first}, source: Source{MayMiss: true}, missing: []int{3}},
 		"unreported gap": {records: []Record{first, second}, missing: []int{1}},
 		"twice":          {records: []Record{trimmed, first, second, second}, source: Source{IsRewound: true}, symptom: Duplicated},
-		"started again":  {records: []Record{trimmed, first, trimmed, first, second}, source: Source{MayRepeat: true}},
 		"out of order":   {records: []Record{trimmed, second, first}, symptom: Reordered},
 		"wrong sequence": {records: []Record{trimmed, first, {ID: 3, Offset: 7}}, symptom: Changed},
 		"aborted":        {records: []Record{trimmed, first, second, aborted}, symptom: Uncommitted},
