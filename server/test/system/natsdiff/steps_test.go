@@ -29,7 +29,16 @@ func (r *run) createStream() {
 	maps.Copy(r.config, r.limits())
 	maps.Copy(r.config, r.streamOptions())
 	r.drawRenaming(r.config)
-	r.api("STREAM.CREATE."+r.stream, r.config, "config.retention", "config.persist_mode", "config.first_seq", "config.consumer_limits")
+	create := func() bool {
+		return r.api("STREAM.CREATE."+r.stream, r.config, "config.retention", "config.persist_mode", "config.first_seq", "config.consumer_limits")
+	}
+	if create() {
+		return
+	}
+	r.config["pedantic"] = false // both servers refuse a pedantic republish without src
+	if !create() {
+		r.t.Fatalf("both servers refuse %v", r.config)
+	}
 }
 
 // limits returns random limits of a stream.
