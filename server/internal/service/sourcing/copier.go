@@ -46,7 +46,7 @@ type copier struct {
 	next    atomic.Int64 // the offsets below it are copied or passed; -1: unknown
 	trouble trouble      // guarded by source.mu
 
-	from      *commitlog.Partition
+	from      *commitlog.Partition // nil until it was online
 	flow      bridging.Flow
 	written   record.Offset // the position in the stream's log
 	converter converter
@@ -84,14 +84,13 @@ func (c *copier) run(ctx context.Context) {
 
 // attempt finds the position, and copies from there. It returns nil if the position must be found again at once.
 func (c *copier) attempt(ctx context.Context) error {
-	if fault := cmp.Or(c.loadPosition(ctx), c.source.refusal(c.origin.Current())); fault != nil {
+	from, offline := c.origin.Current().Partition(c.id)
+	if offline == nil {
+		c.from = from
+	}
+	if fault := cmp.Or(c.loadPosition(ctx), c.source.refusal(c.origin.Current()), offline); fault != nil {
 		return fault
 	}
-	from, fault := c.origin.Current().Partition(c.id)
-	if fault != nil {
-		return fault
-	}
-	c.from = from
 	bytesMax, recordsMax, err := c.source.stream.runner.broker.WriteLimits(ctx, c.source.stream.topic.Current())
 	if err != nil {
 		return err
@@ -329,7 +328,7 @@ func (c *copier) check(ctx context.Context, b *batch) error {
 // noteDeletion reports the messages that a deleted origin has taken with it. The copier must have ended.
 func (c *copier) noteDeletion(ctx context.Context) {
 	next := record.Offset(c.next.Load())
-	if c.flow.Source == nil || c.flow.Source.Origin != c.origin.Meta.ID || next < 0 {
+	if c.from == nil || c.flow.Source == nil || c.flow.Source.Origin != c.origin.Meta.ID || next < 0 {
 		return
 	}
 	state := noteGap(*c.flow.Source, bridging.Span{From: next, To: c.from.ReadBound()}, time.Now().UnixMilli())

@@ -224,6 +224,11 @@ func TestCycleThroughChangedSubjectsCopiesNothing(t *testing.T) {
 		scenario.Ask(t, s, "TOPIC ALTER A subjects=a.>,loop.>", "+OK")
 		send(t, s, "a.x", "1")
 		scenario.AwaitStream(t, s, "B", "detected cycle", `"messages":0,`)
+		s.Stop()
+		s.Start()
+		scenario.AwaitStream(t, s, "B", "detected cycle", `"lag":1,`)
+		scenario.Ask(t, s, "TOPIC DELETE A", "+OK") // the source has not run since the start
+		scenario.AwaitStream(t, s, "B", `"missed":1}`)
 	})
 }
 
