@@ -46,12 +46,12 @@ func (r *Runner) Run(ctx context.Context) {
 	for {
 		changed := r.broker.Topics().NextChange()
 		r.scan(ctx, &tasks)
+		_ = backoff.Sleep(ctx, scanPause) // the select ends the loop
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return
 		}
-		_ = backoff.Sleep(ctx, scanPause) // the next select ends the loop
 	}
 }
 

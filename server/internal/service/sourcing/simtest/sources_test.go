@@ -220,10 +220,11 @@ func TestMessagesThatLeaveTheMiddleOfAnOriginAreAGapUnlessTheSourceIsNewer(t *te
 func TestCycleThroughChangedSubjectsCopiesNothing(t *testing.T) {
 	onServer(t, func(t *testing.T, s *testcluster.Broker) {
 		create(t, s, "B", fromA+`,"republish":{"src":">","dest":"loop.>"}`)
-		scenario.AwaitSourced(t, s, "B", "")
+		send(t, s, "a.x", "0")
+		scenario.AwaitSourced(t, s, "B", "0")
 		scenario.Ask(t, s, "TOPIC ALTER A subjects=a.>,loop.>", "+OK")
 		send(t, s, "a.x", "1")
-		scenario.AwaitStream(t, s, "B", "detected cycle", `"messages":0,`)
+		scenario.AwaitStream(t, s, "B", "detected cycle", `"messages":1,`)
 		s.Stop()
 		s.Start()
 		scenario.AwaitStream(t, s, "B", "detected cycle", `"lag":1,`)
