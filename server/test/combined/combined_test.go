@@ -53,6 +53,9 @@ func TestFeaturesKeepPromisesTogether(t *testing.T) {
 	r := &run{began: time.Now(), firstSeed: seed, counts: map[string]int{}, classes: map[string][]uint64{}}
 	for ; r.continues(); seed++ {
 		r.add(t, seed, runScenario(t, seed))
+		if r.scenarios == *runCount && len(r.missingRows()) > 0 {
+			fmt.Printf("the run continues until these rows have taken effect: %q\n", r.missingRows())
+		}
 	}
 	fmt.Print(r)
 	if missing := r.missingRows(); isLong() && len(missing) > 0 && !t.Failed() {

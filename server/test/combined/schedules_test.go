@@ -18,7 +18,7 @@ const scheduleToken = "later"
 
 func hasSchedules(k *kind) bool { return k.stream["allow_msg_schedules"] == true }
 
-// publishSchedule has a record stored at once, or during the next steps.
+// publishSchedule has a record stored at once, or during the next steps. Many wait for 8 s, so that a step can cancel them.
 func publishSchedule(c *call, drafts []*draft) (int64, error) {
 	due := drafts[0]
 	due.Scheduled = true
@@ -33,7 +33,7 @@ func publishSchedule(c *call, drafts []*draft) (int64, error) {
 
 	headers := textHeaders(&schedule)
 	delete(headers, "Key")
-	headers["Nats-Schedule"] = "@at " + time.Now().Add(time.Millisecond<<(c.number%13)).Format(time.RFC3339Nano)
+	headers["Nats-Schedule"] = "@at " + time.Now().Add(time.Millisecond<<min(c.number%20, 13)).Format(time.RFC3339Nano)
 	headers["Nats-Schedule-Target"] = due.Subject
 	return c.library().publish(schedule.Subject, headers, due.Value)
 }
