@@ -73,7 +73,7 @@ func TestClusterReportsWhatWasDeclared(t *testing.T) {
 	applyAll(t, provider{connect(t, c.Brokers[0].Address), connect(t, c.Brokers[1].Address), 3})
 }
 
-// provider reads on another connection than it writes, because the real provider connects anew for each operation.
+// provider uses separate connections for reads and writes, because the real provider opens one for each operation.
 type provider struct {
 	writer, reader *jsm.Manager
 	replicas       int
