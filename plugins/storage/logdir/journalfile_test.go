@@ -163,6 +163,7 @@ func TestCheckpointsAreRareWhileWritesContinue(t *testing.T) {
 		s := simulate(t, 1, logdir.JournalOptions{Bytes: 1 << 16})
 		s.write(logdir.CreateAfter, 1)
 		s.fs.Forget()
+		<-time.After(time.Second / 2) // a write at the instant of a checkpoint may cause a second sync
 		for range logdir.CheckpointAfter/time.Second + 10 {
 			<-time.After(time.Second)
 			s.write(1, 1)
