@@ -256,6 +256,9 @@ func (h fetchHost) topic(m *Metadata, t *Topic) fetch.Topic {
 	out := fetch.Topic{Name: t.Name, ID: t.ID, Error: t.Error, Terms: t.terms()}
 	for i := range t.Partitions {
 		out.Partitions = append(out.Partitions, t.Partitions[i].Partition)
+		if !h.c.opt.Local {
+			out.Followers = append(out.Followers, m.followersIn(h.c.opt.rack, &t.Partitions[i]))
+		}
 	}
 	_, out.Leaders = h.c.placement(m, t)
 	return out

@@ -25,6 +25,8 @@ type Metadata struct {
 	Brokers []Broker `json:"brokers"`
 	// Topics contains all topics or the requested ones. A topic that does not exist has an Error.
 	Topics []Topic `json:"topics"`
+	// Unreachable has the ids of the Brokers to which the answering broker has no connection.
+	Unreachable []int32 `json:"unreachable,omitempty"`
 }
 
 // Broker is a server of the cluster.
@@ -76,6 +78,10 @@ func (m *Metadata) addresses() (all []string) {
 	return all
 }
 
+func (m *Metadata) link(b Broker) link.Broker {
+	return link.Broker{Cluster: m.Cluster, ID: b.ID, Address: net.JoinHostPort(b.Host, strconv.Itoa(b.Port))}
+}
+
 // placement returns the running brokers of a cluster and the leader of each partition of a topic. The zero value stands
 // for a leader that is not running. If the client uses only one broker, placement returns nil.
 func (c *Client) placement(m *Metadata, t *Topic) (brokers, leaders []link.Broker) {
@@ -84,7 +90,7 @@ func (c *Client) placement(m *Metadata, t *Topic) (brokers, leaders []link.Broke
 	}
 	for _, b := range m.Brokers {
 		if b.Port > 0 { // otherwise clients use another broker
-			brokers = append(brokers, link.Broker{Cluster: m.Cluster, ID: b.ID, Address: net.JoinHostPort(b.Host, strconv.Itoa(b.Port))})
+			brokers = append(brokers, m.link(b))
 		}
 	}
 	several := c.clustered.Load() || len(m.Brokers) > 1

@@ -17,6 +17,7 @@ type Option func(*options)
 type options struct {
 	link.Options
 	name        string
+	rack        string
 	dial        func(ctx context.Context, network, address string) (net.Conn, error)
 	onAsync     func(error)
 	hooks       Hooks

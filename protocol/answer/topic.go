@@ -105,6 +105,7 @@ type Broker struct {
 	ID   int32  `json:"id"`
 	Host string `json:"host"`
 	Port int    `json:"port"`
+	Rack string `json:"rack,omitempty"` // only in Metadata; a ClusterBroker has its own field
 }
 
 // MissingTopic describes a requested topic that does not exist.

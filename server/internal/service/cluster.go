@@ -20,9 +20,11 @@ func (s *Service) brokers(host string, port int) []answer.Broker {
 	all := []answer.Broker{{ID: int32(s.opt.BrokerID), Host: host, Port: port}}
 	state, _ := s.opt.Broker.Peers().State()
 	for _, m := range state.Members {
-		if m.Registered && int(m.ID) != s.opt.BrokerID {
+		if int(m.ID) == s.opt.BrokerID {
+			all[0].Rack = m.Rack
+		} else if m.Registered {
 			host, port := splitAddress(m.Address)
-			all = append(all, answer.Broker{ID: m.ID, Host: host, Port: port})
+			all = append(all, answer.Broker{ID: m.ID, Host: host, Port: port, Rack: m.Rack})
 		}
 	}
 	slices.SortFunc(all, func(a, b answer.Broker) int { return cmp.Compare(a.ID, b.ID) })

@@ -84,6 +84,8 @@ func (f *Fetcher) verifyIfPending(ctx context.Context, p *partitionState) {
 	}
 	f.link.Log.Warn("fetched a damaged batch; will fetch it again", "component", purpose, "topic", p.topic, "partition", p.id, "offset", v.offset, "err", err)
 	f.mu.Lock()
+	p.choice.pause(time.Now()) // the damage may be only in a follower's replica
+	f.routeLocked(p)
 	p.verification.pending = p.verification.pending && p.verification.offset != v.offset // another one may have begun
 	f.mu.Unlock()
 	f.findLeaders()

@@ -66,6 +66,8 @@ type Topic struct {
 	Partitions []partition.ID
 	Leaders    []link.Broker // by index in Partitions; the zero value stands for a broker that is not running; empty: there is only one broker
 	Terms      []link.Term   // by index in Partitions
+	// Followers has, by index in Partitions, the brokers that are preferred to the leader. It may be empty.
+	Followers [][]link.Broker
 }
 
 // Fetched describes batches that have arrived.
@@ -100,7 +102,7 @@ type Fetcher struct {
 	queue      []*Chunk                // guarded by mu
 	bytes      int64                   // guarded by mu; size of the chunks that are not released
 	reserved   int64                   // guarded by mu; sum of the sizes that the requests in flight ask for
-	leaders    []*requester            // guarded by mu; one for each broker that leads partitions
+	leaders    []*requester            // guarded by mu; one for each broker that leads partitions or is a chosen follower
 	final      error                   // guarded by mu; the error that ended the fetching
 }
 
@@ -134,7 +136,9 @@ type partitionState struct {
 	damaged    bool       // waits for a Seek past damage with an unknown end
 	failures   int        // number of failures in a row
 	retryAt    time.Time  // time from which the partition may be fetched again
-	leader     *requester // nil: the leader is not known, or there is only one broker
+	leader     *requester // nil: the leader is not known, a follower is read, or there is only one broker
+	follower   *requester // of choice.broker; nil: there is none
+	choice     followerChoice
 
 	leadership   link.Leadership // guarded by Fetcher.mu
 	stall        stall           // guarded by Fetcher.mu

@@ -22,17 +22,19 @@ const (
 // errIdle ends a connection that has no partitions to fetch.
 var errIdle = errors.New("there is nothing to fetch")
 
-// placeLocked applies the leaders of a topic's partitions. It reports whether a partition has another leader now.
+// placeLocked applies the leaders and followers of a topic's partitions. It reports whether a partition has another
+// requester now.
 func (f *Fetcher) placeLocked(t *Topic) (moved bool) {
 	for i, id := range t.Partitions {
 		p := f.byKey[key{t.Name, id}]
 		if p == nil {
 			continue
 		}
-		p.leadership.Update(link.LeadershipAt(t.Leaders, t.Terms, i))
-		if leader := f.leaderLocked(p.leadership.Leader); leader != p.leader {
-			p.leader, p.retryAt, moved = leader, time.Time{}, true
+		isCurrent := p.leadership.Update(link.LeadershipAt(t.Leaders, t.Terms, i))
+		if isCurrent && i < len(t.Followers) {
+			p.choice.update(t.Followers[i], id, time.Now())
 		}
+		moved = f.routeLocked(p) || moved
 		if p.leadership.IsReplicated() && f.suspect == nil {
 			f.suspect = make(chan struct{}, 1)
 			f.wg.Go(func() { link.Watch(f.stop, f.checkOverdue) })
@@ -40,6 +42,22 @@ func (f *Fetcher) placeLocked(t *Topic) (moved bool) {
 		}
 	}
 	return moved
+}
+
+// routeLocked sets the requesters of a partition, and reports whether they have changed. The leader is not connected
+// while a follower is read. Only goroutines of wg may call it.
+func (f *Fetcher) routeLocked(p *partitionState) (moved bool) {
+	leader, follower := p.leader, p.follower
+	p.follower = f.leaderLocked(p.choice.broker)
+	p.leader = nil
+	if !p.readsFollowerLocked() {
+		p.leader = f.leaderLocked(p.leadership.Leader)
+	}
+	if p.leader == leader && p.follower == follower {
+		return false
+	}
+	p.retryAt = time.Time{}
+	return true
 }
 
 // leaderLocked returns the requester for a broker, and starts it if there is none. It returns nil for the zero Broker.
@@ -65,6 +83,9 @@ func (r *requester) servesLocked(p *partitionState) bool { return r == r.request
 
 // requesterLocked returns the requester that fetches a partition.
 func (f *Fetcher) requesterLocked(p *partitionState) *requester {
+	if p.readsFollowerLocked() {
+		return p.follower
+	}
 	if p.leader == nil || p.leader.state == unreachable {
 		return f.home
 	}
@@ -106,7 +127,7 @@ func (r *requester) awaitPartitions(ctx context.Context) error {
 	}
 }
 
-// follow fetches from a leader until it leads no partition that is read.
+// follow fetches from a leader or follower until no partition is read from it.
 func (r *requester) follow() {
 	ctx, cancel := link.Until(context.Background(), r.stop)
 	defer cancel()
@@ -155,22 +176,28 @@ func (r *requester) endWaiting() {
 	}
 }
 
-// setState changes the state, and lets the home requester fetch the leader's partitions or end that.
+// setState changes the state. While a broker is unreachable, the home requester fetches the partitions that it leads,
+// and the leaders serve the partitions that it follows.
 func (r *requester) setState(s leaderState) {
 	r.mu.Lock()
 	changed := r.state != s
 	r.state = s
+	for _, p := range r.partitions {
+		if p.follower == r {
+			changed = r.routeLocked(p) || changed
+		}
+	}
 	r.mu.Unlock()
 	if changed {
 		r.interrupt()
 	}
 }
 
-// removeIfUnused removes the requester if the broker leads no partition that is read.
+// removeIfUnused removes the requester if no partition is read from its broker.
 func (r *requester) removeIfUnused() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if slices.ContainsFunc(r.partitions, func(p *partitionState) bool { return p.leader == r }) {
+	if slices.ContainsFunc(r.partitions, func(p *partitionState) bool { return p.leader == r || p.follower == r }) {
 		return false
 	}
 	r.leaders = slices.DeleteFunc(r.leaders, func(other *requester) bool { return other == r })

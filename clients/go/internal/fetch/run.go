@@ -483,6 +483,7 @@ func (r *requester) handlePart() error {
 	}
 	delete(r.truncations, a.partition.key) // the server may not have kept the epoch
 	r.postpone(a, code)
+	r.returnToLeader(a.partition)
 	if code == errcode.StorageUnavailable && a.from < high {
 		r.noteStall(*a, high)
 	}
