@@ -92,6 +92,8 @@ monitoring:
 # Pod anti-affinity. With required, two brokers never share a node, nor do two ZooKeeper servers.
 # With preferred, the chart also runs on a single node.
 spread: preferred
+# Whether each broker's rack is the zone of its node. It needs Kubernetes 1.35, which copies that label to the pod.
+zoneAsRack: false
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""

@@ -46,6 +46,11 @@ spec:
             - name: TRUNKLINE_KAFKA_ADVERTISE
               value: {{ $host }}:9092{{ if .Values.external.enabled }},$(POD_NAME).{{ .Values.external.domain }}:9094{{ end }}
             {{- end }}
+            {{- if .Values.zoneAsRack }}
+            - name: TRUNKLINE_RACK
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            {{- end }}
             # The next variables are for "kubectl exec POD -- trunkline".
             - name: TRUNKLINE_URL
               value: {{ $host }}:8765

@@ -58,8 +58,23 @@
 {{- fail "external.enabled needs external.domain, below which each broker has its name" }}
 {{- end }}
 
-{{- range $key, $_ := pick .Values.config "data" "listen" "http" "advertise" "broker_id" "kafka" }}
+{{- range $key, $_ := pick .Values.config "data" "listen" "http" "advertise" "broker_id" }}
 {{- fail (printf "the chart sets %s; remove it from config" $key) }}
+{{- end }}
+{{- if and (hasKey .Values.config "kafka") (not (kindIs "map" .Values.config.kafka)) }}
+{{- fail "config.kafka must contain options, such as follower_fetch" }}
+{{- end }}
+{{- range $key, $_ := pick (.Values.config.kafka | default dict) "listen" "advertise" }}
+{{- fail (printf "the chart sets kafka.%s; remove it from config" $key) }}
+{{- end }}
+
+{{- if .Values.zoneAsRack }}
+{{- if .Values.config.rack }}
+{{- fail "set zoneAsRack or config.rack, not both" }}
+{{- end }}
+{{- if semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version }}
+{{- fail (printf "zoneAsRack needs Kubernetes 1.35, and this is %s; see docs/reference/containers.md#racks" .Capabilities.KubeVersion.Version) }}
+{{- end }}
 {{- end }}
 
 {{- /* New members have no data, and could outvote the old ones. */ -}}

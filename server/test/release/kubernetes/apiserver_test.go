@@ -41,6 +41,7 @@ func startAPIServer(t *testing.T) *apiServer {
   contexts: [{name: test, context: {cluster: test, user: test}}], users: [{name: test, user: {token: %s}}],
   clusters: [{name: test, cluster: {server: %q, certificate-authority: %q}}]}`, token, s.url, ca.File), 0o600)
 	start(t, "kube-apiserver", exec.Command(program,
+		"--feature-gates=PodTopologyLabelsAdmission=true", // the default from Kubernetes 1.35 on
 		"--etcd-servers=http://"+etcdtest.Start(t).Address,
 		"--bind-address="+host, "--secure-port="+port, "--advertise-address="+host, "--endpoint-reconciler-type=none",
 		"--tls-cert-file="+cert.CertFile, "--tls-private-key-file="+cert.KeyFile,
@@ -123,6 +124,7 @@ func TestChartWorksWithAPIServer(t *testing.T) {
 	t.Run("accepts all variants as restricted pods", s.testVariants)
 	t.Run("upgrades keep the secrets", s.testUpgrades)
 	t.Run("upgrades keep the metadata store", s.testStoreChanges)
+	t.Run("the rack is the zone of the node", s.testRack)
 	t.Run("manual", s.testManual)
 }
 
@@ -172,6 +174,32 @@ func (s *apiServer) testStoreChanges(t *testing.T) {
 		if (err == nil) != (step.refusal == "") || !strings.Contains(string(out), step.refusal) {
 			t.Fatalf("%s: %v, %s", step.values, err, out)
 		}
+	}
+}
+
+// testRack takes the place of the scheduler, and then looks up the label that the kubelet would put into the variable.
+func (s *apiServer) testRack(t *testing.T) {
+	path := ""
+	for _, v := range render(t, "--set", "zoneAsRack=true", "--kube-version", "1.35.0")["StatefulSet/trunkline"].Spec.Template.Spec.Containers[0].Env {
+		if v.Name == "TRUNKLINE_RACK" {
+			path = v.ValueFrom.FieldRef.FieldPath
+		}
+	}
+	const pods = "/api/v1/namespaces/default/pods"
+	s.create(t, "/api/v1/nodes", "metadata: {name: node, labels: {topology.kubernetes.io/zone: north}}")
+	s.create(t, "/api/v1/namespaces/default/serviceaccounts", "metadata: {name: default}")
+	s.create(t, pods, `{metadata: {name: broker},
+  spec: {containers: [{name: trunkline, image: trunkline, env: [{name: TRUNKLINE_RACK, valueFrom: {fieldRef: {fieldPath: %q}}}]}]}}`, path)
+	s.create(t, pods+"/broker/binding", "{metadata: {name: broker}, target: {kind: Node, name: node}}")
+	body, err := s.request(http.MethodGet, pods+"/broker", "")
+	must(t, err)
+	var pod struct {
+		Metadata struct{ Labels map[string]string }
+	}
+	must(t, json.Unmarshal(body, &pod))
+	label := strings.TrimSuffix(strings.TrimPrefix(path, "metadata.labels['"), "']")
+	if pod.Metadata.Labels[label] != "north" {
+		t.Errorf("the variable is %s, and the pod has the labels %v", path, pod.Metadata.Labels)
 	}
 }
 

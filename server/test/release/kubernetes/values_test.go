@@ -59,6 +59,10 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"etcd.servers={http://a:1}": "servers",
 		"external.enabled=true":     "needs external.domain",
 		"config.listen=:1":          "the chart sets listen",
+		"config.kafka.listen=:1":    "the chart sets kafka.listen",
+		"config.kafka.advertise=a":  "the chart sets kafka.advertise",
+		"config.kafka=true":         "must contain options",
+		"zoneAsRack=a":              "zoneAsRack",
 		"config.etcd.servers={a:1}": "set etcd.servers instead",
 		"zookeeper.digestSecret=a":  "also set zookeeper.servers",
 		"tier.credentialsSecret=a":  "also set config.tier.url",
@@ -73,11 +77,28 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"voters=3,etcd.servers={a:1}":       "one metadata store",
 		"config.cluster.voters={a:1}":       "set voters instead",
 		"admin.password=a,existingSecret=b": "has no effect",
+		"zoneAsRack=true,config.rack=a":     "not both",
 	} {
 		out, err := helmTemplate(t, "--set", values).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%s: %v, %.300s", values, err, out)
 		}
+	}
+}
+
+func TestZoneAsRackNeedsKubernetesThatLabelsPods(t *testing.T) {
+	for version, works := range map[string]bool{"1.34.9": false, "1.35.0": true, "1.35.0-gke.1": true} {
+		out, err := helmTemplate(t, "--set", "zoneAsRack=true", "--kube-version", version).CombinedOutput()
+		if (err == nil) != works || strings.Contains(string(out), "needs Kubernetes 1.35") == works {
+			t.Errorf("%s: %v, %.300s", version, err, out)
+		}
+	}
+}
+
+func TestKafkaOptionsJoinThoseOfTheChart(t *testing.T) {
+	got := render(t, "--set", "config.kafka.follower_fetch=true")["ConfigMap/trunkline"].Data["trunkline.yaml"]
+	if !strings.Contains(got, "kafka:\n  follower_fetch: true\n  listen:\n") {
+		t.Error(got)
 	}
 }
 
