@@ -29,7 +29,7 @@ var scenarios = map[string]func(*world){}
 
 func TestPermissionsOnSingleServer(t *testing.T) {
 	t.Parallel()
-	s := harness.Start(t, "--kafka", "127.0.0.1:0")
+	s := harness.StartIn(t, []string{"TRUNKLINE_HTTP_PROFILES=true"}, "--kafka", "127.0.0.1:0")
 	w := run(t, brokerOf(s))
 	t.Run("the CLI needs few rules", func(t *testing.T) { commandLine(w.in(t)) })
 }
@@ -37,7 +37,7 @@ func TestPermissionsOnSingleServer(t *testing.T) {
 // TestPermissionsInCluster runs in real time, because a fake clock allows no subtests.
 func TestPermissionsInCluster(t *testing.T) {
 	t.Parallel()
-	o := scenario.Options(2)
+	o := scenario.Options(2, "http_profiles: true")
 	o.Kafka = true
 	c := sim.Start(t, o)
 	c.SetLatency(0)

@@ -62,6 +62,8 @@ type Config struct {
 	Links
 	Log Log
 
+	HTTPProfiles bool // the HTTP port serves /debug/pprof/
+
 	Warnings []string // problems that do not prevent the start
 }
 

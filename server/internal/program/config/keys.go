@@ -44,6 +44,8 @@ func keys() []key {
 			socket(func(c *Config) *string { return &c.Listen }, false)},
 		{"http", "127.0.0.1:8766", "http", "Address for the console, the HTTP API, metrics and health checks. \"-\" turns HTTP off; port 0 picks a free port.",
 			socket(func(c *Config) *string { return &c.HTTP }, true)},
+		{"http_profiles", false, "", "Whether administrators can fetch Go's profiles from /debug/pprof/ on the HTTP port. See docs/guides/troubleshoot.md.",
+			boolean(func(c *Config) *bool { return &c.HTTPProfiles })},
 		{"advertise", "", "advertise", "Address that this broker advertises to clients and other brokers. " +
 			"If empty, clients get the address that they connected to, and brokers get one of this machine's addresses.", advertised()},
 		{"broker_id", auto, "broker-id",

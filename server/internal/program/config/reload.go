@@ -9,7 +9,7 @@ import (
 // reloadable lists the keys that a running server takes over when it is sent HUP. All others need a restart.
 func reloadable() []string {
 	all := []string{
-		"tls.cert_file", "tls.key_file", "tls.ca_file", "cluster.ca_file",
+		"http_profiles", "tls.cert_file", "tls.key_file", "tls.ca_file", "cluster.ca_file",
 		"cluster.balance", "cluster.replace_after", "cluster.move_rate", "cleaner.memory", "cleaner.rate",
 		"topics.auto_create", "topics.auto_create_max", "topics.defaults.partitions",
 		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline", "limits.transaction_timeout",

@@ -45,6 +45,7 @@ const fileWithEveryKey = `
 data: /d
 listen: "[::1]:0"
 http: "-"
+http_profiles: true
 advertise: broker.example:8765
 kafka: {listen: "0.0.0.0:9092", advertise: "broker.example:9092"}
 websocket: {listen: "0.0.0.0:8767", advertise: "broker.example:443", origins: [https://shop.example]}
@@ -98,7 +99,7 @@ func TestEveryKeyCanBeSetEverywhere(t *testing.T) {
 			Bridges: []bridge.Config{{Name: "b", NATS: "nats://n", Import: []bridge.Import{{Stream: "S", To: "t"}}}},
 			Mirrors: []bridge.Mirror{{Name: "m", Kafka: "k:9092"}},
 		},
-		Log:     Log{Level: slog.LevelDebug, Format: "json"},
+		Log: Log{Level: slog.LevelDebug, Format: "json"}, HTTPProfiles: true,
 		Schemas: Schemas{URL: "https://r", User: "u", PasswordFile: "/rp", CAFile: "/ra", CertFile: "/rc", KeyFile: "/rk"},
 		Tier: Tier{URL: "s3://logs/p", Plugin: "s3", Bucket: "logs", Path: "p", Endpoint: "https://s3.example", Region: "r", Addressing: "path",
 			AccessKey: "a", SecretKeyFile: "/sk", CAFile: "/sa", DeleteDelay: 3 * time.Second},
@@ -140,7 +141,7 @@ func TestEveryKeyCanBeSetEverywhere(t *testing.T) {
 		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092",
 		"TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
 	env = append(env, "TRUNKLINE_CLUSTER_NO_ADVERTISE=false", "TRUNKLINE_CLUSTER_SILENCE_TIMEOUT=auto",
-		"TRUNKLINE_CLUSTER_VOTERS=", "TRUNKLINE_CLUSTER_METADATA_QUOTA=2GiB")
+		"TRUNKLINE_CLUSTER_VOTERS=", "TRUNKLINE_CLUSTER_METADATA_QUOTA=2GiB", "TRUNKLINE_HTTP_PROFILES=true")
 	for _, entry := range strings.Fields("URL=s3://logs/p ENDPOINT=https://s3.example REGION=r ADDRESSING=path ACCESS_KEY=a ACCESS_KEY_FILE= SECRET_KEY= " +
 		"SECRET_KEY_FILE=/sk MACHINE_CREDENTIALS=false CA_FILE=/sa DELETE_DELAY=3s") {
 		env = append(env, "TRUNKLINE_TIER_"+entry)

@@ -31,7 +31,7 @@ func (s *Server) serveHTTP() {
 	})
 }
 
-// addMonitoring serves the metrics and the monitoring pages of NATS.
+// addMonitoring serves the metrics, the monitoring pages of NATS, and the profiles.
 func (s *Server) addMonitoring(identity text.Identity, start time.Time) {
 	if s.http == nil {
 		return
@@ -46,6 +46,8 @@ func (s *Server) addMonitoring(identity text.Identity, start time.Time) {
 	for path, page := range source.Pages() {
 		s.http.Handle(path, page)
 	}
+	s.profiles.Store(s.cfg.HTTPProfiles)
+	s.http.Mount("GET "+monitor.ProfilesPath, monitor.Profiles(s.gate, s.profiles.Load))
 }
 
 // addConsoleAndAPI serves both, and logs the address of the console.

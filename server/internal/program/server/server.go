@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/retention"
@@ -92,6 +93,7 @@ type Server struct {
 	*layers
 
 	health    health
+	profiles  atomic.Bool    // the newest value of http_profiles
 	accepting sync.WaitGroup // the loops of the ports for clients
 	closers   []func() error // of the parts that were started, in that order
 }
@@ -132,6 +134,7 @@ func (s *Server) end(why error) {
 func (s *Server) Reload(next config.Reading) {
 	cfg := next.Config
 	s.cfg = cfg
+	s.profiles.Store(cfg.HTTPProfiles)
 	s.broker.Tune(creation(cfg))
 	s.broker.Cleaning().Cleaner().Tune(cleanerLimits(cfg))
 	s.tune(cfg, s.log)

@@ -84,6 +84,20 @@ func TestEveryCodeBlockHasATestedKind(t *testing.T) {
 // serviceLine is a command that ends or starts the service: the test's server takes its place.
 var serviceLine = regexp.MustCompile(`^systemctl (stop|start|restart) trunkline$`)
 
+// reloadLine makes the server read its configuration file again.
+const reloadLine = "systemctl reload trunkline"
+
+// reload gives the server the page's configuration file, and waits until it is applied.
+func reload(t *testing.T, s *harness.Server, console *harness.Console, home string) {
+	t.Helper()
+	const done = "configuration reloaded"
+	before := strings.Count(s.Stderr(), done)
+	if out, code := console.Run(t, fmt.Sprintf("cp trunkline.yaml '%s' && kill -HUP %d", home, s.PID())); code != "0" {
+		t.Fatal(out)
+	}
+	harness.Eventually(t, "the configuration is reloaded", func() bool { return strings.Count(s.Stderr(), done) > before })
+}
+
 // exportLine sets a variable for the later commands.
 var exportLine = regexp.MustCompile(`^export (TRUNKLINE_CONTEXT)=(\w+)$`)
 
@@ -183,6 +197,13 @@ func prepare(t *testing.T, page, home string) (*harness.Server, *harness.Console
 		natsURL, config = besideNATS(t, all[bridge].Text)
 		args = []string{"-c", config}
 	}
+	if strings.Contains(read(t, page), "$ "+reloadLine) {
+		config = filepath.Join(home, "trunkline.yaml")
+		if err := os.WriteFile(config, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		args = []string{"-c", config}
+	}
 	if slices.ContainsFunc(all, usesKafka) {
 		args = append(args, "--kafka", harness.FreeAddress(t))
 	}
@@ -267,6 +288,10 @@ func playPage(t *testing.T, page string) {
 					console.Set("TRUNKLINE_URL", s.Client)
 					here = s.Ports()
 				}
+				continue
+			}
+			if step.Command == reloadLine {
+				reload(t, s, console, home)
 				continue
 			}
 			if m := exportLine.FindStringSubmatch(step.Command); m != nil {

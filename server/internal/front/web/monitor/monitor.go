@@ -1,5 +1,5 @@
-// Package monitor shows the state of the server over HTTP: /metrics for Prometheus, and the pages of NATS servers that
-// monitoring tools read.
+// Package monitor shows the state of the server over HTTP: /metrics for Prometheus, the pages of NATS servers that
+// monitoring tools read, and Go's profiles.
 //
 // Values are read when a page is requested. Only the duration of writes is recorded while the server works.
 package monitor
