@@ -291,7 +291,7 @@ func (bk *Backups) Read(ctx context.Context, q request.Backup) (all backup.Batch
 			"try again when it has ended; trunkline transaction ls shows it, and trunkline transaction abort ends it")
 	}
 	for from < end {
-		r, err := p.Records(ctx, from)
+		r, err := p.LeadersRecords(ctx, from)
 		for err == nil && len(all) < bytesMax {
 			var batch record.Batch
 			if batch, err = r.Next(ctx, end); err == nil {
@@ -329,7 +329,7 @@ func (bk *Backups) ReadStored(ctx context.Context, q request.Backup) commitlog.E
 	if q.From >= end || p.UsesTransactions() || p.HasRemovals() || p.IsTiered() {
 		return nil
 	}
-	e, err := p.Extent(ctx, q.From, end, int64(min(q.Bytes, storedReadBytes)))
+	e, err := p.LeadersExtent(ctx, q.From, end, int64(min(q.Bytes, storedReadBytes)))
 	if err != nil {
 		return nil
 	}

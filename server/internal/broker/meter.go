@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
@@ -26,6 +27,9 @@ func (u Usage) Bytes(id catalog.PartID) int64 {
 	}
 	return 0
 }
+
+// Reads returns how much the broker has read for its readers.
+func (b *Broker) Reads() *commitlog.ReadCounts { return b.opener.common.Reads }
 
 // Meter measures the logs of brokers, for operators and for planning moves.
 type Meter struct {

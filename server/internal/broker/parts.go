@@ -64,7 +64,7 @@ func (b *Broker) addParts(source pluginSource) {
 			PublishTimeout: b.opt.PublishTimeout, Logger: b.log,
 			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
 			Removals: b.opt.Removals, KeepLimits: b.peers.RetentionPaused, Budget: b.opt.Budget,
-			AuthorizeDue: b.users.authorizeDue, Bucket: b.tiering.Bucket(), Clock: b.opt.Clock,
+			AuthorizeDue: b.users.authorizeDue, Bucket: b.tiering.Bucket(), Clock: b.opt.Clock, Reads: new(commitlog.ReadCounts),
 		},
 		log: b.log,
 	}

@@ -316,6 +316,7 @@ func (c *cluster) check() {
 	if len(c.committed) > 0 && copies+c.wiped < c.settings.MinInSync {
 		c.fail("%d replicas can become leader after %d disks were wiped", copies, c.wiped)
 	}
+	c.checkAgreed(a.Epoch)
 	for _, one := range a.InSync {
 		m := &c.machines[one.Broker]
 		if !c.counts(one) {
@@ -324,6 +325,22 @@ func (c *cluster) check() {
 		for at, id := range c.committed {
 			if at >= m.synced || m.log[at].id != id {
 				c.fail("%v is in sync (%v) and lacks the committed record %d at offset %d", one, a.InSync, id, at)
+				return
+			}
+		}
+	}
+}
+
+// checkAgreed checks the records that followers would give to readers.
+func (c *cluster) checkAgreed(epoch record.Epoch) {
+	for i := range c.machines {
+		m := &c.machines[i]
+		if m.replica == nil || m.replica.Epoch() != epoch {
+			continue
+		}
+		for at := range min(int(m.replica.Agreed()), len(c.committed)) {
+			if m.log[at].id != c.committed[at] {
+				c.fail("broker %d would serve record %d instead of %d at offset %d", i, m.log[at].id, c.committed[at], at)
 				return
 			}
 		}

@@ -12,6 +12,7 @@ type following struct {
 	request       Fetch // the last one
 	fetching      bool  // the answer is pending
 	truncating    bool
+	isAccepted    bool          // the leader has continued the log in this epoch, so the log is a part of its own
 	highWatermark record.Offset // of the leader
 }
 
@@ -39,6 +40,18 @@ func (r *Replica) answered(request Fetch) bool {
 	}
 	r.following.fetching = false
 	return true
+}
+
+// Agreed returns the offset below which a follower is known to have the log of the leader of Epoch. It is 0 for other
+// roles. It is also 0 outside the in-sync set, where a replica may have missed a trim or an unclean election.
+func (r *Replica) Agreed() record.Offset {
+	switch {
+	case r.role != follower || r.following.truncating || !slices.Contains(r.assignment.InSync, r.me):
+		return 0
+	case r.following.isAccepted:
+		return r.log.written
+	}
+	return r.log.highWatermark // the leader of an idle partition does not answer
 }
 
 // Run is a sequence of records with one leader epoch. It ends at the offset Next.
@@ -70,6 +83,7 @@ func (e Received) apply(r *Replica, now time.Time) error {
 	for _, run := range e.Runs {
 		r.append(run.Epoch, run.Next)
 	}
+	r.following.isAccepted = true
 	r.following.highWatermark = max(r.following.highWatermark, e.HighWatermark)
 	r.advance(now)
 	r.fetchNext()

@@ -369,7 +369,7 @@ func (p *Part) read(ctx context.Context, f *Fetch, limit int64, first bool) (int
 // readLed returns batches without the empty ones, and sets Aborted.
 func (p *Part) readLed(ctx context.Context, end record.Offset, limit int64, uncommitted bool) (e commitlog.Extent, err error) {
 	purged := p.log.Fetcher().PurgedMarkers()
-	e, p.InMemory, err = p.log.Fetcher().DenseExtent(ctx, &p.off, end, limit)
+	e, p.InMemory, err = p.log.Fetcher().DenseExtent(ctx, commitlog.Marked, &p.off, end, limit)
 	if err != nil || uncommitted {
 		return e, err
 	}

@@ -20,13 +20,14 @@ func (c *Client) Monitor() Monitor { return Monitor{&c.Caller} }
 
 // Status counts what one broker has.
 type Status struct {
-	Topics      int
-	Partitions  map[string]int // that the broker leads, by state: online, offline or opening
-	StoredBytes int64          // in its open logs, without the bucket
-	Problems    map[string]int // by kind; it has all kinds
-	InCluster   bool
-	Cleaner     cleaner.Totals
-	Tier        TierUsage // with the topics that the client may describe, the oldest backlog first
+	Topics                   int
+	Partitions               map[string]int // that the broker leads, by state: online, offline or opening
+	StoredBytes              int64          // in its open logs, without the bucket
+	Problems                 map[string]int // by kind; it has all kinds
+	InCluster                bool
+	ReadLocal, ReadForwarded int64 // see commitlog.ReadCounts
+	Cleaner                  cleaner.Totals
+	Tier                     TierUsage // with the topics that the client may describe, the oldest backlog first
 }
 
 // TierUsage describes how one broker uses the bucket of tiered storage.
@@ -40,6 +41,8 @@ func (m Monitor) Status() (Status, *errcode.Error) {
 	all := m.broker.Topics().All()
 	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: m.broker.InCluster(), Cleaner: m.broker.Cleaning().Cleaner().Totals()}
 	s.Partitions, s.StoredBytes = m.countPartitions(all)
+	s.ReadLocal = m.broker.Reads().Local.Load()
+	s.ReadForwarded = m.broker.Reads().Forwarded.Load()
 	s.Tier = m.broker.Tiering().Usage()
 	s.Tier.Topics = slices.DeleteFunc(s.Tier.Topics, func(t broker.TierTotals) bool { return m.isHidden(t.Topic) })
 	slices.SortFunc(s.Tier.Topics, func(a, b broker.TierTotals) int {

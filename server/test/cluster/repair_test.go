@@ -28,7 +28,7 @@ func TestDamageOnEveryReplicaIsRepaired(t *testing.T) {
 		}
 
 		isWhole := scenario.FlipByte(t, b[0], scenario.SegmentsOf(b[0], "t")[2], scenario.InRecord)
-		h.Check(t, b[2], 1) // readers get no error
+		h.Check(t, b[0], 1) // readers get no error
 		if p := scenario.Placements(t, b[0], "t")[0]; p.Leader == 1 {
 			t.Errorf("the damaged leader has not resigned: %+v", p)
 		}

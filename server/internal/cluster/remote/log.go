@@ -40,7 +40,8 @@ type Log struct {
 	known      state // as the leader has reported it last
 	first      firstState
 	bound      *commitlog.Partition
-	follows    bool
+	follows    bool        // the leader is to report
+	unfollow   *time.Timer // ends that; nil: there are watchers, or it has ended
 	closed     bool
 	pending    map[*pending]struct{}
 }
@@ -234,6 +235,7 @@ func (l *Log) note(s state) error {
 			s.start = min(max(s.start, before.start), s.end)
 		}
 		s.end = max(s.end, before.end)
+		s.epoch = max(s.epoch, before.epoch)
 	case before.run != s.run: // the leader has started again, and may have lost records
 		fell = s.opened
 	case s.truncations < before.truncations:
@@ -268,6 +270,18 @@ func (l *Log) call(ctx context.Context, kind peer.Kind, read func(data []byte) e
 
 // Refresh implements commitlog.Remote.
 func (l *Log) Refresh(ctx context.Context) error { return l.call(ctx, peer.KindState, nil) }
+
+// RefreshAt implements commitlog.Remote. It is a read of no bytes, which earlier versions answer with one batch.
+func (l *Log) RefreshAt(ctx context.Context, off record.Offset) error {
+	ctx, cancel := context.WithTimeout(ctx, fetchTime)
+	defer cancel()
+	ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(off)), 0)
+	err := l.call(ctx, peer.KindRead, func([]byte) error { return nil }, ask)
+	if errors.Is(err, errcode.Of(errcode.OffsetOutOfRange)) || errors.Is(err, errcode.Of(errcode.Corrupt)) {
+		return l.Refresh(ctx) // of an earlier version
+	}
+	return err
+}
 
 // Ask implements commitlog.Uplink.
 func (l *Log) Ask(ctx context.Context, q commitlog.Question) (reply commitlog.Reply, _ error) {
@@ -320,13 +334,35 @@ func forwarded(g *commitlog.Forwarded, all []commitlog.Outcome, err error) commi
 	return commitlog.Answer{Outcome: all[0]}
 }
 
+// followLinger is how long the reports continue without watchers. Readers often return within that time, and each start
+// costs the leader a round to its followers.
+const followLinger = 5 * time.Second
+
 // Follow implements commitlog.Remote.
 func (l *Log) Follow(on bool) {
 	l.mu.Lock()
-	on = on && !l.closed
-	l.follows = on
-	l.mu.Unlock()
-	l.sendFollow(l.Leader(), on)
+	defer l.mu.Unlock()
+	switch {
+	case l.closed:
+	case on && l.unfollow != nil:
+		l.unfollow.Stop()
+		l.unfollow = nil
+	case on && !l.follows:
+		l.follows = true
+		l.sendFollow(l.leader, true)
+	case !on && l.follows && l.unfollow == nil:
+		var timer *time.Timer
+		timer = time.AfterFunc(followLinger, func() {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			if l.unfollow == timer && !l.closed {
+				l.unfollow = nil
+				l.follows = false
+				l.sendFollow(l.leader, false)
+			}
+		})
+		l.unfollow = timer
+	}
 }
 
 // followQueueMax is the number of bytes that may wait on a connection before a request to follow is dropped. The
@@ -370,7 +406,7 @@ func (l *Log) End() record.Offset { return l.state().end }
 // Durable returns the same, because the leader acknowledges only durable records.
 func (l *Log) Durable() record.Offset { return l.state().end }
 
-// Epoch returns the leader epoch.
+// Epoch returns the highest leader epoch that was reported.
 func (l *Log) Epoch() record.Epoch { return l.state().epoch }
 
 // Durability implements commitlog.Remote.

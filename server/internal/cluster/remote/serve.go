@@ -166,6 +166,9 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 		return nil, nil
 	case peer.KindRead:
 		limit := at(1)
+		if limit == 0 { // see Log.RefreshAt
+			return nil, nil
+		}
 		if limit >= flagAborted {
 			ctx = tier.WithPatience(ctx, time.Duration(limit>>patienceShift)*time.Millisecond)
 			if limit&flagSparse != 0 {
@@ -204,7 +207,7 @@ const readBytesMax = 1 << 20
 
 // read returns whole batches below the high watermark, which a repair needs. Readers stop at their own read bound.
 func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit int64) ([]byte, error) {
-	r, err := p.Records(ctx, from)
+	r, err := p.LeadersRecords(ctx, from)
 	if err != nil {
 		return nil, err
 	}
@@ -260,7 +263,7 @@ func (c *client) state(p *commitlog.Partition, h *head, outcome byte) []byte {
 }
 
 func (c *client) stateOf(p *commitlog.Partition, h *head) state {
-	s := state{run: c.server.run, age: time.Since(c.server.from), fell: -1, opened: p.Opened(), epoch: p.Log().Epoch(), durability: p.Durability()}
+	s := state{run: c.server.run, age: time.Since(c.server.from), fell: -1, opened: p.Opened(), durability: p.Durability()}
 	if began := p.Leadership().Began; p.IsReplicated() && !began.IsZero() {
 		s.age = time.Since(began)
 	}
@@ -273,6 +276,7 @@ func (c *client) stateOf(p *commitlog.Partition, h *head) state {
 	}
 	report := p.Report(h.removed) // before the start of the log, below which it hides all offsets
 	s.end = report.HighWatermark
+	s.epoch = max(p.Log().Epoch(), p.Leadership().Epoch) // after the end, so that no later leader has committed below that
 	s.stable = report.Stable
 	s.openedBound = report.Opened
 	s.hidden = string(report.Hidden)

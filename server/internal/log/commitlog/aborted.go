@@ -58,11 +58,40 @@ func (f *Fetcher) checkStart(off record.Offset) error {
 	return nil
 }
 
+// View says what a DenseExtent does with aborted transactions.
+type View uint8
+
+const (
+	// Marked keeps them, for a client that filters them with AbortedIn or wants them. Only the leader has this view.
+	Marked View = iota
+	// Committed leaves them out, so that the client needs no list. A follower's own list may be incomplete.
+	Committed
+	// Uncommitted keeps them, for a client that wants them, at any broker.
+	Uncommitted
+)
+
+func (f *Fetcher) extentIn(ctx context.Context, view View, off *record.Offset, end record.Offset, limit int64) (Extent, error) {
+	switch {
+	case view == Marked:
+		return f.markedExtent(ctx, off, end, limit)
+	case view == Committed || !f.txns.inUse():
+		return f.extent(ctx, *off, end, limit)
+	}
+	if err := f.awaitRemoved(ctx); err != nil {
+		return nil, err
+	}
+	if f.removals.inUse.Load() {
+		return f.liveExtent(ctx, *off, end, limit)
+	}
+	return f.storedExtent(ctx, *off, end, limit)
+}
+
 // markedExtent is Extent at the leader for a client that filters aborted transactions itself. It advances *off over
 // those whose marker is lost.
 func (f *Fetcher) markedExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (Extent, error) {
 	if t := f.tiering.coldAt(*off); t != nil {
-		return t.extent(ctx, stream.Bounds{Offset: *off, End: end, Limit: limit}, true)
+		e, err := t.extent(ctx, stream.Bounds{Offset: *off, End: end, Limit: limit}, true)
+		return f.counted(e, false), err
 	}
 	if !f.txns.inUse() {
 		return f.extent(ctx, *off, end, limit)

@@ -15,16 +15,18 @@ import (
 
 // DenseExtent is Extent without the batches that have no record from *off on. Several libraries for Kafka stall or
 // crash on those. It advances *off over them. copied reports that the extent is in memory.
-// It keeps markers and aborted batches; see AbortedIn.
-func (f *Fetcher) DenseExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (_ Extent, copied bool, _ error) {
+func (f *Fetcher) DenseExtent(ctx context.Context, view View, off *record.Offset, end record.Offset, limit int64) (_ Extent, copied bool, _ error) {
+	if *off >= end {
+		return nil, false, logio.ErrEnd
+	}
 	memory := f.cfg.Budget.NewReservation(budget.Read)
 	defer memory.Release() // the connection counts the result
-	for thinned := f.mayBeThinned(*off); ctx.Err() == nil; thinned = true {
+	for thinned := f.mayBeThinned(*off) || view == Committed && f.txns.inUse(); ctx.Err() == nil; thinned = true {
 		if thinned {
 			limit = min(limit, thinBytesMax)
 		}
 		memory.Release()
-		e, err := f.markedExtent(ctx, off, end, limit)
+		e, err := f.extentIn(ctx, view, off, end, limit)
 		if errors.Is(err, logio.ErrMoved) {
 			continue
 		} else if err != nil {
@@ -62,6 +64,9 @@ func (f *Fetcher) DenseExtent(ctx context.Context, off *record.Offset, end recor
 // after a repair, and an empty batch does harm only at the beginning of an extent.
 func (f *Fetcher) mayBeThinned(off record.Offset) bool {
 	files, hasFiles := f.tiering.wholeLog().(ReplicaLog)
+	if c, ok := f.ownCopyAt(f.route.Load(), off); ok {
+		files, hasFiles = c.replica.files, true
+	}
 	cleaned, err := f.cleaning.load()
 	if err != nil || f.cfg.settings().KeyRequired {
 		return true
@@ -118,11 +123,11 @@ func hasRecordFrom(ctx context.Context, memory *budget.Reservation, b record.Bat
 	return found, err
 }
 
-// IsInLastSegment reports whether an extent from an offset can reach the end of the log.
+// IsInLastSegment reports whether an extent from an offset is known to reach the end of the log, unless a limit cuts it.
 func (f *Fetcher) IsInLastSegment(off record.Offset) bool {
 	files, ok := f.tiering.wholeLog().(ReplicaLog)
 	if !ok {
-		return true
+		return !f.route.isRemote()
 	}
 	_, next := files.SegmentOf(off)
 	return next >= f.watermark.readBound()

@@ -52,6 +52,11 @@
 // Each leadership has a tieredLog, which readers get instead of the local log (tieredlog.go), and a goroutine that makes
 // the steps of package tier (tiering.go).
 //
+// # Reads at a follower
+//
+// The leader reports the bounds, and this broker's replica supplies the batches where it can (owncopy.go). Each read checks
+// the epoch and the cuts of the log before and afterwards, because a former leader's log may have other records.
+//
 // # Large batches are not copied
 //
 // Batches of 512 KiB or more are written from the memory of their requests (parts.go). They are copied if the
@@ -83,7 +88,7 @@
 //   - core.writeMu → derivedState.summaryMu → inFlight.mu, derived.Evicted.mu or dedup.State.tableMu →
 //     txnstate.Tracker.mu
 //   - watermark.mu → txnstate.Tracker.mu → derived.Keeper.mu or removal.Set.mu
-//   - watchers.mu → remote.Log.mu → peer.Mesh.mu
+//   - watchers.mu → Changes.mu, or remote.Log.mu → removal.Set.mu or peer.Mesh.mu
 //   - inventory.mu → Backlog.mu, which is a leaf lock like Republishing.mu
 //
 // # Terms

@@ -16,6 +16,7 @@ type Fetcher struct {
 	rules    *streamRules
 	tiering  *Tiering
 	cleaning *cleaning
+	ownCopy  func() ownCopy
 }
 
 // awaitRemoved waits until a leader on this broker has the offsets that readers leave out.
@@ -27,6 +28,19 @@ func (f *Fetcher) awaitRemoved(ctx context.Context) error {
 }
 
 func (f *Fetcher) records(ctx context.Context, off record.Offset) (Reader, error) {
+	r, err := f.leadersRecords(ctx, off)
+	if err != nil {
+		return nil, err
+	}
+	if r.route.role == roleLeading {
+		r.reads = f.cfg.Reads
+	} else {
+		r.Reader = &nearReader{fetcher: f, route: r.route, next: off, far: r.Reader}
+	}
+	return r, nil
+}
+
+func (f *Fetcher) leadersRecords(ctx context.Context, off record.Offset) (*routedReader, error) {
 	if err := f.awaitRemoved(ctx); err != nil {
 		return nil, err
 	}
@@ -45,7 +59,8 @@ func (f *Fetcher) extent(ctx context.Context, off, end record.Offset, limit int6
 		return nil, err
 	}
 	if t := f.tiering.coldAt(off); t != nil { // aborted batches from the bucket are empty
-		return t.Extent(ctx, off, end, limit)
+		e, err := t.Extent(ctx, off, end, limit)
+		return f.counted(e, false), err
 	}
 	if f.txns.inUse() {
 		end = min(end, f.watermark.readBound())
@@ -79,6 +94,15 @@ func (f *Fetcher) liveExtent(ctx context.Context, off, end record.Offset, limit 
 
 // storedExtent is Extent with the removed records.
 func (f *Fetcher) storedExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
+	r := f.route.Load()
+	if e, err := f.ownExtent(ctx, r, off, end, limit); e != nil || err != nil {
+		return f.counted(e, false), err
+	}
+	e, err := f.leadersExtent(ctx, off, end, limit)
+	return f.counted(e, r.role != roleLeading), err
+}
+
+func (f *Fetcher) leadersExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
 	r, l := f.tiering.readersRoute()
 	e, err := l.Extent(ctx, off, end, limit)
 	if err != nil {
@@ -87,12 +111,22 @@ func (f *Fetcher) storedExtent(ctx context.Context, off, end record.Offset, limi
 	return e, nil
 }
 
+// counted adds an extent, which may be nil, to the broker's counts.
+func (f *Fetcher) counted(e Extent, isForwarded bool) Extent {
+	if e != nil {
+		_, size := e.Place()
+		f.cfg.Reads.add(size, isForwarded)
+	}
+	return e
+}
+
 // routedReader reads only as long as its route is valid. The log of a former leader can differ from the new leader's.
 type routedReader struct {
 	Reader
 	tiering *Tiering
 	route   *route
-	tiered  *tieredLog // may be nil
+	tiered  *tieredLog  // may be nil
+	reads   *ReadCounts // nil: it does not count
 
 	evicted record.Offset // Tiering.EvictedBelow at its creation
 	hasRead bool          // so the next batch may come from a buffer
@@ -117,6 +151,7 @@ func (r *routedReader) Next(ctx context.Context, end record.Offset) (record.Batc
 			break
 		}
 		r.hasRead = r.hasRead || err == nil
+		r.reads.add(int64(len(b)), false)
 		if err == nil || !r.route.isReplicated() {
 			return b, err
 		}

@@ -21,8 +21,8 @@ type Remote interface {
 	Forward(g Forwarded, answer func(Answer))
 	// Refresh returns when the offsets include everything that was acknowledged before the call.
 	Refresh(ctx context.Context) error
-	// Durability returns the word for synced records.
-	Durability() string
+	// RefreshAt is Refresh for a read of a committed record, for which the leader asks no follower.
+	RefreshAt(ctx context.Context, off record.Offset) error
 	// Opened returns where the log ended when the leader opened it. It returns false as long as the leader has not
 	// answered anything.
 	Opened() (record.Offset, bool)
@@ -43,6 +43,8 @@ type Uplink interface {
 	Follow(on bool)
 	// Ask sends a question to the leader.
 	Ask(ctx context.Context, q Question) (Reply, error)
+	// Durability returns the word for synced records.
+	Durability() string
 }
 
 // Forwarded is a write group for another broker. Its slices are valid until the answer.

@@ -24,6 +24,7 @@ func (p *Partition) rerouteLocked(next route) {
 // Leadership says whether this broker leads a partition.
 type Leadership struct {
 	Leads   bool
+	Epoch   record.Epoch    // the newest known one; 0 with a single replica
 	Since   record.Epoch    // identifies one uninterrupted leadership, see Fenced
 	Began   time.Time       // since when this leader serves readers; zero: it does not
 	Changed <-chan struct{} // closed when the leader may have changed
@@ -32,7 +33,7 @@ type Leadership struct {
 // Leadership returns the present leadership.
 func (p *Partition) Leadership() Leadership {
 	r := p.route.Load()
-	return Leadership{Leads: r.role == roleLeading, Since: r.since, Began: r.began, Changed: r.changed}
+	return Leadership{Leads: r.role == roleLeading, Epoch: r.epoch, Since: r.since, Began: r.began, Changed: r.changed}
 }
 
 // IsRemote reports whether requests go to another broker. For a replicated partition, this can change at any time.
@@ -40,6 +41,9 @@ func (p *Partition) IsRemote() bool { return p.route.isRemote() }
 
 // IsReplicated reports whether the partition has several replicas.
 func (p *Partition) IsReplicated() bool { return p.route.Load().isReplicated() }
+
+// HasLeader reports whether a leader can answer readers now, here or over a connection.
+func (p *Partition) HasLeader() bool { return p.route.Load().whyUnreadable() == nil }
 
 // MayBeBehind reports whether this broker may not learn of another leader, because it does not reach the metadata store.
 func (p *Partition) MayBeBehind() bool {
@@ -123,11 +127,12 @@ func (p *Partition) SetLeader(l Leader) {
 // CheckLeader notes and reports whether a replicated partition has a usable leader, and ends the waits for one that are
 // too long. Call it when that may have changed, and several times a second while there is none.
 func (p *Partition) CheckLeader(now time.Time) (usable bool) {
-	usable = p.route.Load().whyUnreadable() == nil
+	usable = p.HasLeader()
 	if usable {
 		p.route.outage.Store(nil)
 	} else if p.route.outage.Load() == nil {
 		p.route.outage.Store(new(now))
+		p.watchers.wake() // a follower sends its Kafka clients back
 	}
 	p.inFlight.changed.Broadcast()
 	return usable

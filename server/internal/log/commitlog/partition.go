@@ -62,7 +62,7 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.tiering = Tiering{core: &p.core, txns: p.txns, derived: p.derived, segments: &p.segments}
 	p.forwarder = forwarder{cfg: cfg, queue: &p.queue, inFlight: &p.inFlight, moved: p.Moved}
 	p.dedup = Deduplicator{core: &p.core, derived: p.derived, inFlight: &p.inFlight, wholeLog: p.tiering.wholeLog}
-	p.fetcher = Fetcher{core: &p.core, txns: p.txns, rules: p.rules, tiering: &p.tiering, cleaning: &p.cleaning}
+	p.fetcher = Fetcher{core: &p.core, txns: p.txns, rules: p.rules, tiering: &p.tiering, cleaning: &p.cleaning, ownCopy: p.lookAtOwnCopy}
 	p.Alter(o.Set)
 	return p
 }

@@ -112,6 +112,29 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 	return p.fetcher.records(ctx, off)
 }
 
+// LeadersRecords is Records without this broker's replica, unless that leads. Replicas are cleaned separately, so a
+// copy of a log must come from the one that describes it.
+func (p *Partition) LeadersRecords(ctx context.Context, off record.Offset) (Reader, error) {
+	r, err := p.fetcher.leadersRecords(ctx, off)
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// LeadersExtent is to Log.Extent what LeadersRecords is to Log.Reader. It includes the removed records.
+func (p *Partition) LeadersExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
+	return p.fetcher.leadersExtent(ctx, off, end, limit)
+}
+
+// VerifyLeader checks the batches of [from, end) if this broker leads and has followers. After damage, it waits until
+// another replica has taken over, if one can.
+func (p *Partition) VerifyLeader(ctx context.Context, from, end record.Offset) {
+	if r := p.route.Load(); r.role == roleLeading && r.isReplicated() && !p.tiering.IsCold(from) {
+		_ = p.route.readFailed(ctx, r, findDamage(ctx, r.log, from, end))
+	}
+}
+
 // Extent works like Log.Extent, without the removed records. After damage it returns logio.ErrMoved, if another
 // replica has taken over.
 func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {

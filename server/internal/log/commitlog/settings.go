@@ -31,6 +31,7 @@ type Options struct {
 	Removals       datadir.PartitionDir
 	KeepLimits     func() bool     // reports that Settings.Limits may be old ones; nil: they never are
 	Budget         *budget.Budget  // of the broker; may be nil
+	Reads          *ReadCounts     // of the broker; may be nil
 	Bucket         *tier.Bucket    // only tiered topics need it
 	Clock          *ageclock.Clock // for limits and schedules; may be nil
 	Logger         *slog.Logger

@@ -260,7 +260,7 @@ func TestFetchesCopyOnlyAroundAbortedBatches(t *testing.T) {
 		describe := func(off record.Offset, forKafka bool) string {
 			e, err := p.part.Extent(t.Context(), off, 7, 1<<20)
 			if forKafka {
-				e, _, err = p.part.fetcher.DenseExtent(t.Context(), &off, 7, 1<<20)
+				e, _, err = p.part.fetcher.DenseExtent(t.Context(), Marked, &off, 7, 1<<20)
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -92,6 +92,7 @@ var (
 	bytesIn         = desc("received_bytes_total", "Bytes received from clients.")
 	messagesOut     = desc("sent_messages_total", "Records and messages delivered to subscriptions.")
 	bytesOut        = desc("sent_bytes_total", "Bytes sent to clients.")
+	readBytes       = desc("read_bytes_total", "Bytes of batches that were read for consumers, by source: local, or forwarded from the leader.", "source")
 	topics          = desc("topics", "Topics.")
 	partitions      = desc("partitions", "Partitions that this broker leads by state: online, offline, or opening after a start.", "state")
 	storedBytes     = desc("stored_bytes", "Size of all logs that are open.")
@@ -196,6 +197,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		gauge(partitions, float64(n), state)
 	}
 	gauge(storedBytes, float64(status.StoredBytes))
+	counter(readBytes, status.ReadLocal, "local")
+	counter(readBytes, status.ReadForwarded, "forwarded")
 	counter(cleanerPasses, status.Cleaner.Passes)
 	counter(cleanerFailures, status.Cleaner.Failures)
 	counter(cleanerRead, status.Cleaner.ReadBytes)
