@@ -143,6 +143,29 @@ func ExamineKafka(c *answer.Cluster) (all []Fault) {
 			owners[address] = b.ID
 		}
 	}
+	return append(all, examineFollowerFetch(c.Brokers)...)
+}
+
+// examineFollowerFetch finds brokers that leave the consumers of a rack with the leaders, although others do not.
+func examineFollowerFetch(brokers []answer.ClusterBroker) (all []Fault) {
+	if !slices.ContainsFunc(brokers, func(b answer.ClusterBroker) bool { return b.FollowerFetch }) {
+		return nil
+	}
+	for _, b := range brokers {
+		switch {
+		case b.State != answer.StateRunning:
+		case !b.FollowerFetch:
+			all = append(all, Fault{
+				false, fmt.Sprintf("broker %d lacks kafka.follower_fetch, so Kafka consumers read from leaders in other racks", b.ID),
+				"give it the same value on every broker, and restart them",
+			})
+		case b.Rack == "":
+			all = append(all, Fault{
+				false, fmt.Sprintf("broker %d has kafka.follower_fetch but no rack, so no Kafka consumer is sent to it", b.ID),
+				"set its rack, and restart it",
+			})
+		}
+	}
 	return all
 }
 

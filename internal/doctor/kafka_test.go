@@ -45,3 +45,19 @@ func TestExamineKafkaComparesEveryPort(t *testing.T) {
 		}
 	}
 }
+
+func TestExamineKafkaFindsBrokersWithoutFollowerFetching(t *testing.T) {
+	for want, second := range map[string]answer.ClusterBroker{
+		"[]":                                  {Rack: "b", FollowerFetch: true},
+		"broker 2 lacks kafka.follower_fetch": {Rack: "b"},
+		"broker 2 has kafka.follower_fetch but no rack": {FollowerFetch: true},
+	} {
+		first := answer.ClusterBroker{Broker: answer.Broker{ID: 1}, State: answer.StateRunning, Kafka: "a:9092", Rack: "a", FollowerFetch: true}
+		second.ID = 2
+		second.State = answer.StateRunning
+		second.Kafka = "b:9092"
+		if got := fmt.Sprint(ExamineKafka(&answer.Cluster{Brokers: []answer.ClusterBroker{first, second}})); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}

@@ -72,6 +72,8 @@ type ClusterBroker struct {
 	Draining    bool   `json:"draining,omitempty"`
 	Full        bool   `json:"full,omitempty"`  // its disk is nearly full, so it gets no replicas
 	Voter       string `json:"voter,omitempty"` // "running", "joining" or "down" if the broker stores the metadata
+
+	FollowerFetch bool `json:"follower_fetch,omitempty"` // it has kafka.follower_fetch
 }
 
 // KafkaAddresses returns the advertised address of each port for Kafka's clients.

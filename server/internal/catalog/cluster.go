@@ -198,6 +198,8 @@ type LiveBroker struct {
 	Full        bool               `json:"full,omitempty"`    // its disk is nearly full
 	NoTier      bool               `json:"no_tier,omitempty"` // it has no tier.url; earlier versions do not announce that
 	Session     metadata.SessionID `json:"-"`
+	// FollowerFetch means that it serves Kafka's clients as a follower. Earlier versions refuse them.
+	FollowerFetch bool `json:"follower_fetch,omitempty"`
 	// Plugins are those that it can run, as KIND/NAME. Earlier versions announce none.
 	Plugins []string `json:"plugins,omitempty"`
 }

@@ -316,3 +316,8 @@ func DeleteParts(ctx context.Context, s metadata.Store, topicID string) error {
 	}
 	return nil
 }
+
+// Keeps reports whether a broker has a replica that the pending move, if there is one, does not take away.
+func (a Assignment) Keeps(broker int32) bool {
+	return slices.Contains(a.Replicas, broker) && (a.Target == nil || slices.Contains(a.Target, broker))
+}

@@ -55,19 +55,20 @@ const Level = broker.Level9
 
 // Options configure a Node.
 type Options struct {
-	Data      *datadir.Dir
-	Local     Local
-	Secrets   Secrets
-	TLS       *transport.TLS // nil: there is none
-	Software  string         // version of the server
-	Addresses Addresses
-	Listener  net.Addr // at which this process accepts clients
-	Dialer    transport.Dialer
-	Timing    replication.Timing
-	Rack      string
-	Size      int // brokers that a new cluster expects; 0: not configured
-	Store     Store
-	Voting    metadata.Voting // nil unless the brokers themselves store the metadata
+	Data          *datadir.Dir
+	Local         Local
+	Secrets       Secrets
+	TLS           *transport.TLS // nil: there is none
+	Software      string         // version of the server
+	Addresses     Addresses
+	Listener      net.Addr // at which this process accepts clients
+	Dialer        transport.Dialer
+	Timing        replication.Timing
+	Rack          string
+	FollowerFetch bool // see catalog.LiveBroker
+	Size          int  // brokers that a new cluster expects; 0: not configured
+	Store         Store
+	Voting        metadata.Voting // nil unless the brokers themselves store the metadata
 	// Recover and LostBrokers are the flags of a recovery of the metadata.
 	Recover     bool
 	LostBrokers []int32
@@ -240,6 +241,7 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 	n.replicas, err = replication.New(replication.Options{
 		Broker: me.ID, Incarnation: me.Incarnation, Data: n.opt.Data, Timing: n.opt.Timing, Store: n.store, Logger: n.log,
 		SaveCopy:       n.saveCopy,
+		FollowerFetch:  n.opt.FollowerFetch,
 		Lost:           func() bool { return n.copies.Away() != nil },
 		Link:           func(id int32) *peer.Link { return n.fetches.Link(id) },
 		Remote:         func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },

@@ -169,7 +169,7 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	}
 	entry = catalog.LiveBroker{
 		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP,
-		WebSocket: n.opt.Addresses.WebSocket, Level: Level, Software: n.opt.Software,
+		WebSocket: n.opt.Addresses.WebSocket, Level: Level, Software: n.opt.Software, FollowerFetch: n.opt.FollowerFetch,
 		Session: session.ID(), Plugins: n.broker.Plugins().Usable(), NoTier: !n.broker.Tiering().IsConfigured(),
 	}
 	entry.Kafka, entry.KafkaMore = catalog.EncodeKafka(n.opt.Addresses.Kafka)

@@ -66,6 +66,17 @@ func (a Assignment) WithLeader(leader Incarnation) Assignment {
 	return a
 }
 
+// WithEpochAfterLoss begins a new epoch if the in-sync set lacks a broker that it had before in this epoch.
+func (a Assignment) WithEpochAfterLoss(before Assignment) Assignment {
+	isLost := func(one Incarnation) bool {
+		return !slices.ContainsFunc(a.InSync, func(other Incarnation) bool { return other.Broker == one.Broker })
+	}
+	if a.Epoch == before.Epoch && slices.ContainsFunc(before.InSync, isLost) {
+		return a.WithLeader(a.Leader)
+	}
+	return a
+}
+
 // WithInSync replaces the in-sync set. A new replica is complete when it joins the set for the first time.
 func (a Assignment) WithInSync(set []Incarnation) Assignment {
 	a.InSync = set

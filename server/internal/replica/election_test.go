@@ -39,3 +39,22 @@ func TestNewReplicaCountsOnceItWasInSync(t *testing.T) {
 		t.Errorf("%+v, then %+v", grown, left)
 	}
 }
+
+func TestOnlyALossFromTheInSyncSetBeginsAnEpoch(t *testing.T) {
+	one, two, three := Incarnation{1, 1}, Incarnation{2, 1}, Incarnation{3, 1}
+	before := Assignment{Epoch: 4, Leader: one, InSync: []Incarnation{one, two}}
+	for name, row := range map[string]struct {
+		next  Assignment
+		epoch int
+	}{
+		"a loss":            {before.WithInSync([]Incarnation{one}), 5},
+		"an exchange":       {before.WithInSync([]Incarnation{one, three}), 5},
+		"a new member":      {before.WithInSync([]Incarnation{one, two, three}), 4},
+		"a renewed entry":   {before.WithInSync([]Incarnation{one, {2, 2}}), 4},
+		"with a new leader": {before.WithLeader(two).WithInSync([]Incarnation{two}), 5},
+	} {
+		if got := row.next.WithEpochAfterLoss(before); int(got.Epoch) != row.epoch || got.Leader != row.next.Leader {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}

@@ -38,6 +38,7 @@ type Options struct {
 	DetectsSilence func() bool         // likewise; earlier versions send too few heartbeats
 	Meshes         func() []*peer.Mesh // all connections with other brokers
 	IsConnected    func() bool         // with all running brokers; otherwise this one gets no leadership for balance
+	FollowerFetch  bool                // Kafka's clients may read from followers
 	Logger         *slog.Logger
 }
 

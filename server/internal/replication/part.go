@@ -107,6 +107,9 @@ func (p *part) assignLocked(a catalog.Assignment) {
 
 // change returns the change from a to next. It is made only if this broker and the others have not registered again.
 func (p *part) change(a *assignment, next replica.Assignment, others ...replica.Incarnation) catalog.PartChange {
+	if p.m.opt.FollowerFetch { // franz-go leaves a dead follower only for a new epoch, or after half an hour
+		next = next.WithEpochAfterLoss(a.Assignment)
+	}
 	return catalog.PartChange{ID: p.id, Next: a.stored.WithState(next), Current: append(others, p.m.self())}
 }
 

@@ -94,7 +94,7 @@ func TestRequestsForRecordsCheckTheirPermissions(t *testing.T) {
 		}},
 		"read":                 {"consume topic:t", func(c *Client) *errcode.Error { return errorOf(c.Read(ctx, f.address("t"), 0)) }},
 		"read a subject":       {"consume topic:s.a, consume topic:rec", func(c *Client) *errcode.Error { return errorOf(c.Read(ctx, f.address("s.a"), 0)) }},
-		"fetch":                {"consume topic:t", func(c *Client) *errcode.Error { return c.Fetch(fetchAt("t", 0), 0).Parts[0].Err }},
+		"fetch":                {"consume topic:t", func(c *Client) *errcode.Error { return fetchFault(c.Fetch(fetchAt("t", 0), 0)) }},
 		"layout":               {"describe topic:t", func(c *Client) *errcode.Error { return errorOf(c.Layout(ctx, "t", false)) }},
 		"history":              {"describe topic:t", func(c *Client) *errcode.Error { return errorOf(c.Monitor().History(ctx, Topic("t"))) }},
 		"plugins":              {"describe cluster", func(c *Client) *errcode.Error { return errorOf(c.Monitor().PluginStates()) }},

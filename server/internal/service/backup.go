@@ -20,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/mirroring"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // backupAdmin makes and restores backups. Its requests do not pass Admin, so it authorises and audits them itself.
@@ -75,7 +76,7 @@ func (a backupAdmin) backUp(ctx context.Context, r request.Backup) (any, *errcod
 	case "READ":
 		if e := a.broker.Backups().ReadStored(ctx, r); e != nil {
 			_, isInMemory := e.(*stream.Extent)
-			return Part{Batches: e, InMemory: isInMemory}, nil
+			return StoredBatches{Batches: e, InMemory: isInMemory}, nil
 		}
 		return a.broker.Backups().Read(ctx, r)
 	case "DELETED":
@@ -388,4 +389,10 @@ func sameUser(a, b access.User) bool {
 	one, _ := json.Marshal(a) // texts and numbers: this cannot fail
 	other, _ := json.Marshal(b)
 	return bytes.Equal(one, other)
+}
+
+// StoredBatches is a result of BACKUP READ that can go from its file to the socket. The caller releases Batches.
+type StoredBatches struct {
+	Batches  handle.Extent
+	InMemory bool
 }

@@ -92,6 +92,7 @@ func TestWaitingFetchFollowsTheBackupPermission(t *testing.T) {
 	} {
 		f := withTopics(t, "t")
 		fetch := f.allow("backup cluster").Fetch(fetchAt("t", 0), 0)
+		expectCode(t, "before", fetchFault(fetch), "")
 		f.allow(rules)
 		fetch.review()
 		expectCode(t, rules, fetch.Parts[0].Err, want)

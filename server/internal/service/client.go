@@ -5,8 +5,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
 
-// Client is one connection or HTTP request. One goroutine at a time may publish, batch acknowledgements, fetch, subscribe
-// or set the dialect. The other methods are safe for concurrent use.
+// Client is one connection or HTTP request. One goroutine at a time may publish, batch acknowledgements, subscribe or
+// set the dialect, and one may run a fetch. The other methods are safe for concurrent use.
 type Client struct {
 	Caller
 	hooks Hooks // may be nil
@@ -18,8 +18,9 @@ type Client struct {
 	enlisted    enlisted
 	topicIDs    map[string]string // by name: the ids that fetches have named for existing topics
 	truncations namedTruncations
-	held        []byte      // the beginning of the next RESTORE or PRODUCE
-	feed        *changeFeed // nil before the first BACKUP CHANGES
+	fetches     *fetchSession // nil before the first fetch
+	held        []byte        // the beginning of the next RESTORE or PRODUCE
+	feed        *changeFeed   // nil before the first BACKUP CHANGES
 }
 
 // Hooks are the calls to a front end while its client publishes.
@@ -40,7 +41,7 @@ type Dialect struct {
 	SubjectsOnly bool
 }
 
-// NewClient returns a client, which needs no closing. An empty user is anonymous, and hooks may be nil.
+// NewClient returns a client, which needs no closing unless it fetches. An empty user is anonymous, and hooks may be nil.
 func (s *Service) NewClient(user string, hooks Hooks) *Client {
 	c := &Client{Caller: Caller{svc: s, broker: s.opt.Broker}, hooks: hooks}
 	c.user.Store(&user)

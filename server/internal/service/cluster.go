@@ -97,6 +97,7 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 		} else {
 			b.Replicas = held[b.ID]
 			b.Rack = m.Rack
+			b.FollowerFetch = m.FollowerFetch
 			b.Draining = m.Draining
 			b.Full = m.Full
 			b.Voter = voterState(state, m.ID)

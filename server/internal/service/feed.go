@@ -187,7 +187,7 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 			}
 		}
 		for i := range r.Cursors {
-			if !f.to.Deliver(handle.OfCursor(&r.Cursors[i])) {
+			if cur := &r.Cursors[i]; cur.IsBehind() && !f.to.Deliver(handle.OfCursor(cur)) {
 				return feedOver
 			}
 		}

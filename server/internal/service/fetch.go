@@ -1,23 +1,19 @@
 package service
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
@@ -25,37 +21,67 @@ import (
 // fetchReadTime is the time limit for reading, in addition to the wait for new records.
 const fetchReadTime = 10 * time.Second
 
-// Fetch is a long poll for record batches.
+// Fetch is a long poll for record batches. The fetches of a client run one at a time, and share a session.
 type Fetch struct {
 	request.Fetch
-	Parts []Part // the results of Run, one for each item
-	// Uncommitted lets a FetchLed read undecided transactions. Set it before Run.
-	Uncommitted bool
-	nowMS       int64
+	LedFetch
+	// IsIncremental makes Items and Forgotten changes to the last fetch, and leaves the parts without news out of the result.
+	IsIncremental bool
+	Forgotten     []request.FetchItem
+	// Parts are the result of Run. They are valid until the client's next fetch runs.
+	Parts []*Part
 
 	client    *Client
+	session   *fetchSession
+	nowMS     int64
 	led       bool   // see FetchLed
 	copiedMax int64  // see FetchLed
 	access    uint64 // the changes of the rules that Parts reflect
 	turns     tier.Turns
 }
 
-// Part is the result for one partition. It has batches, a fault, or neither.
-type Part struct {
-	Batches                 commitlog.Extent // nil: there are no new ones, or they did not fit; the caller releases them
-	Fault                   errcode.Code
-	Err                     *errcode.Error    // the reason for Fault
-	InMemory                bool              // Batches were copied from the log
-	HighWatermark, LogStart record.Offset     // with Batches or Fault; -1: unknown
-	ReadBound               record.Offset     // set with HighWatermark
-	Aborted                 []handle.Aborted  // the transactions that the client of a FetchLed must leave out
-	Truncation              answer.Truncation // with the Fault TruncationEpoch: the new epoch, and the offset to continue at
+// LedFetch has the options of a FetchLed. Set them before Run.
+type LedFetch struct {
+	Uncommitted bool   // it reads undecided transactions
+	MayFollow   bool   // the client can read from a follower
+	Rack        string // of such a client; may be empty
+	Port        int    // the client's index in Options.Kafka
+}
 
+// Part is one partition of a fetch. Its result has batches, a fault, a follower, or none of these.
+type Part struct {
+	request.FetchItem
+	result
+	reading
+	membership
+}
+
+// Bounds are the offsets of a log.
+type Bounds struct{ LogStart, ReadBound, HighWatermark record.Offset }
+
+var unknownBounds = Bounds{-1, -1, -1}
+
+type result struct {
+	Batches    commitlog.Extent // nil: there are no new ones, or they did not fit; the caller releases them
+	InMemory   bool             // Batches were copied from the log
+	Fault      errcode.Code
+	Err        *errcode.Error    // the reason for Fault
+	Bounds                       // with Batches or Fault, and always in a FetchLed; -1: unknown
+	Aborted    []handle.Aborted  // the transactions that the client of a FetchLed must leave out
+	Truncation answer.Truncation // with the Fault TruncationEpoch: the new epoch, and the offset to continue at
+
+	IsRedirected bool // the client of a FetchLed is to continue at Follower
+	Follower     int32
+}
+
+// reading is where a Part reads.
+type reading struct {
 	topic       *broker.Topic
 	log         *commitlog.Partition // nil unless locate has found it
 	off         record.Offset
 	truncations uint64        // of the partition when off was resolved
 	knownEpoch  *record.Epoch // see request.FetchItem.TruncationEpoch
+	isFollower  bool          // this broker serves a FetchLed although it does not lead
 	isCut       bool          // the last read has left records out
 	isDeferred  bool          // its records are not downloaded yet
 	isPending   bool          // the same at another broker, as of the last read
@@ -64,24 +90,14 @@ type Part struct {
 // copiedBytesMax limits the batches of a Fetch that cannot be sent from a file, such as those of another broker.
 const copiedBytesMax = 8 << 20
 
-// Fetch resolves the names in a request. Relative positions refer to nowMS.
+// Fetch returns a fetch that has not run. Relative positions refer to nowMS. The client then needs EndFetches.
 func (c *Client) Fetch(r request.Fetch, nowMS int64) *Fetch {
-	f := &Fetch{Fetch: r, Parts: make([]Part, len(r.Items)), nowMS: nowMS, client: c, access: c.svc.changes.count.Load()}
-	f.copiedMax = copiedBytesMax
-	for i := range r.Items {
-		var code errcode.Code
-		f.Parts[i].topic, code = c.fetchFrom(&r.Items[i])
-		if code != "" {
-			f.Parts[i].fail(errcode.New(code, "", ""))
-			continue
-		}
-		f.Parts[i].knownEpoch = c.truncations.epochOf(f.Parts[i].topic, &r.Items[i])
-	}
-	return f
+	return &Fetch{Fetch: r, nowMS: nowMS, client: c, copiedMax: copiedBytesMax}
 }
 
-// FetchLed is Fetch for a client that reads offsets at their leaders, as Lead describes. Each part gets its high
-// watermark, and no batch without a record for the client. copiedMax limits the bytes that are read into memory.
+// FetchLed is Fetch for a client that reads offsets at their leaders, as Lead describes, or at the followers that
+// these name. Each partition gets one part with its bounds, and no batch without a record for the client. copiedMax limits
+// the bytes that are read into memory.
 func (c *Client) FetchLed(r request.Fetch, copiedMax int64) *Fetch {
 	f := c.Fetch(r, 0)
 	f.led = true
@@ -89,60 +105,27 @@ func (c *Client) FetchLed(r request.Fetch, copiedMax int64) *Fetch {
 	return f
 }
 
-// fetchFrom returns the topic of an item. It refuses one that was deleted and created again, because the offset belongs
-// to the earlier one. An id beside a name also holds for later requests, so that these need not repeat it. An item with
-// only an id gets the name.
-func (c *Client) fetchFrom(it *request.FetchItem) (*broker.Topic, errcode.Code) {
-	isByID := it.Topic == "" && it.TopicID != ""
-	if isByID {
-		t := c.broker.Topics().LookupID(it.TopicID)
-		if t == nil {
-			return nil, errcode.UnknownTopic
-		}
-		it.Topic = t.Meta.Name
-	}
-	if err := c.authorizeRead(Consume, it.Topic); err != nil {
-		return nil, err.Code
-	}
-	t := c.broker.Topics().Lookup([]byte(it.Topic))
-	if t == nil {
-		return nil, errcode.UnknownTopic
-	}
-	if it.TopicID != "" && !isByID {
-		if c.topicIDs == nil {
-			c.topicIDs = make(map[string]string)
-		}
-		c.topicIDs[it.Topic] = strings.Clone(request.Clip(it.TopicID))
-	}
-	if want := cmp.Or(it.TopicID, c.topicIDs[it.Topic]); want != "" && want != t.Meta.ID {
-		return nil, errcode.TopicDeleted
-	}
-	return t, ""
-}
-
 // Run sets Parts when enough batches exist, or a partition has a fault. When the wait is over or one of the channels is
 // closed, it takes the batches that exist. It may run beside other requests of the client.
 func (f *Fetch) Run(stop, end <-chan struct{}) {
 	ctx, cancel := context.WithTimeout(context.Background(), f.Wait+fetchReadTime)
 	defer cancel()
-	wake := make(chan struct{}, 1)
-	leaders, endLeaders := context.WithTimeout(ctx, leaderWait)
-	defer endLeaders()
-	searches := tier.WithSharedWait(ctx)
-	for i := range f.Parts {
-		if p := &f.Parts[i]; f.led && p.topic != nil {
-			p.locateLed(leaders, f.client, &f.Items[i])
-		} else {
-			p.locate(searches, &f.Items[i], f.nowMS)
-		}
-		if p := f.Parts[i].log; p != nil {
-			p.Watch(wake)
-			defer p.Unwatch(wake)
-		}
+	f.access = f.client.svc.changes.count.Load()
+	f.session = f.client.fetchSession()
+	f.Parts = f.session.begin(f)
+	f.locateAll(ctx)
+	if len(f.session.parts) > 0 {
+		f.poll(ctx, stop, end)
 	}
+	f.Parts = f.session.end(f.IsIncremental)
+}
+
+func (f *Fetch) poll(ctx context.Context, stop, end <-chan struct{}) {
+	wake := f.session.changes.Wake()
 	timer := time.NewTimer(f.Wait)
 	defer timer.Stop()
 	for over := f.Wait == 0; ; {
+		f.Parts = f.session.withChanged()
 		f.awaitDownloads(ctx, wake, stop)
 		changed := f.client.svc.accessChangedFor(f.client.User())
 		f.review()
@@ -175,8 +158,8 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 
 // Release releases the batches of all parts.
 func (f *Fetch) Release() {
-	for i := range f.Parts {
-		f.Parts[i].Release()
+	for _, p := range f.Parts {
+		p.Release()
 	}
 }
 
@@ -189,49 +172,18 @@ func (p *Part) Release() {
 	}
 }
 
-// locateLed is locate for FetchLed. Only a refusal needs the followers' confirmation, because it makes clients jump.
-func (p *Part) locateLed(ctx context.Context, c *Client, it *request.FetchItem) {
-	at := At{it.Topic, it.Partition, it.Epoch}
-	l, err := c.lead(ctx, p.topic, at)
-	if err == nil {
-		p.log = l.log
-		p.truncations = l.log.Truncations()
-		p.off = record.Offset(it.Position.N)
-		defer p.noteBounds() // gather may end before this part
-		if l.log.AwaitReadable(ctx, -1) != nil {
-			err = errNotLeader(at)
-		} else if p.off > l.log.HighWatermark() || p.off < l.log.Log().LogStart() {
-			err = l.Refresh(ctx)
-			if err == nil && (p.off > l.log.Log().End() || p.off < l.log.Log().LogStart()) {
-				err = errcode.New(errcode.OffsetOutOfRange, "", "")
-			}
-		}
-	}
-	if err != nil {
-		p.fail(err)
-	}
-}
-
-// locate finds the partition and resolves the start position.
-func (p *Part) locate(ctx context.Context, it *request.FetchItem, nowMS int64) {
-	p.ReadBound = -1
-	p.HighWatermark = -1
-	p.LogStart = -1
-	if p.topic == nil {
-		return
-	}
-	log, err := p.topic.Partition(it.Partition)
-	if err == nil {
-		p.log = log
-		p.truncations = log.Truncations()
-		p.off, err = cursor.Seek(ctx, log, it.Position, address.Earliest, nowMS)
-	}
-	if err != nil {
-		p.fail(err)
-	}
+// TakeBatches passes the batches on to the caller.
+func (p *Part) TakeBatches() commitlog.Extent {
+	batches := p.Batches
+	p.Batches = nil
+	return batches
 }
 
 func (p *Part) fail(err *errcode.Error) {
+	if p.isFollower && err.Code == errcode.OffsetOutOfRange { // only the leader may make a client jump
+		err = errNotLeader(p.at())
+	}
+	p.isQuiet = false
 	p.Fault = err.Code
 	p.Err = err
 	if p.log != nil {
@@ -262,10 +214,16 @@ const (
 func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 	room := f.copiedMax
 	unused := int64(0) // of the limits that have cut a part
-	for i := range f.Parts {
-		p := &f.Parts[i]
+	for _, p := range f.Parts {
+		if p.isQuiet {
+			continue
+		}
 		if p.Fault == "" && isClosed(p.topic.Gone()) {
 			p.fail(errcode.New(errcode.TopicDeleted, "", ""))
+		}
+		if p.IsRedirected {
+			after = gatherAnswer
+			continue
 		}
 		limit := f.Max - size
 		if room <= 0 && !f.led {
@@ -273,9 +231,9 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 			after = gatherAnswer
 		}
 		if p.Fault == "" && f.led {
-			limit = min(limit, f.Items[i].Max)
-			if p.log.IsRemote() {
-				p.fail(errNotLeader(At{Topic: f.Items[i].Topic, Partition: f.Items[i].Partition}))
+			limit = min(limit, p.Max)
+			if !p.isServed() {
+				p.fail(errNotLeader(p.at()))
 			}
 			p.noteBounds()
 			if _, hasFiles := p.log.Log().(commitlog.ReplicaLog); !hasFiles || room <= 0 {
@@ -301,12 +259,20 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 				room -= n
 			}
 		}
-		p.checkTruncation(&f.Items[i])
+		p.checkTruncation()
 		if p.Fault != "" {
 			after = gatherAnswer
 		}
 	}
 	return size + unused, after
+}
+
+// isServed reports whether this broker still serves a part of a FetchLed. A follower without its leader would look idle.
+func (p *Part) isServed() bool {
+	if p.isFollower {
+		return p.log.HasLeader() && !p.needsBucket()
+	}
+	return !p.log.IsRemote()
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -329,6 +295,7 @@ func (p *Part) read(ctx context.Context, f *Fetch, limit int64, first bool) (int
 	if f.Uncommitted {
 		end = p.log.HighWatermark()
 	}
+	p.isQuiet = p.off >= end
 	var e commitlog.Extent
 	var err error
 	if f.led {
@@ -368,9 +335,15 @@ func (p *Part) read(ctx context.Context, f *Fetch, limit int64, first bool) (int
 
 // readLed returns batches without the empty ones, and sets Aborted.
 func (p *Part) readLed(ctx context.Context, end record.Offset, limit int64, uncommitted bool) (e commitlog.Extent, err error) {
+	view := commitlog.Marked
+	if p.isFollower && uncommitted {
+		view = commitlog.Uncommitted
+	} else if p.isFollower {
+		view = commitlog.Committed
+	}
 	purged := p.log.Fetcher().PurgedMarkers()
-	e, p.InMemory, err = p.log.Fetcher().DenseExtent(ctx, commitlog.Marked, &p.off, end, limit)
-	if err != nil || uncommitted {
+	e, p.InMemory, err = p.log.Fetcher().DenseExtent(ctx, view, &p.off, end, limit)
+	if err != nil || uncommitted || p.isFollower {
 		return e, err
 	}
 	p.Aborted, err = p.log.Fetcher().AbortedIn(ctx, p.off, e.End())

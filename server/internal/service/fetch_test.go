@@ -36,6 +36,12 @@ func fetched(f *Fetch) string {
 	return strings.Join(all, ", ")
 }
 
+// fetchFault runs a fetch, and returns the error of its first part.
+func fetchFault(f *Fetch) *errcode.Error {
+	fetched(f)
+	return f.Parts[0].Err
+}
+
 func TestFetchStaysWithinTheLogAndItsLimit(t *testing.T) {
 	f := withTopics(t, "t")
 	f.publish("t", "a", "b", "c", "d")
@@ -57,7 +63,9 @@ func TestFetchStaysWithinTheLogAndItsLimit(t *testing.T) {
 		r := fetchAt("t", row.offsets...)
 		r.Max = row.bytes
 		expect(t, name, fetched(f.local.Fetch(r, 0)), row.want)
-		expect(t, name+", at the leader", fetched(f.local.FetchLed(r, 1<<20)), row.want)
+		if len(row.offsets) == 1 { // a FetchLed ignores a repeated partition
+			expect(t, name+", at the leader", fetched(f.local.FetchLed(r, 1<<20)), row.want)
+		}
 	}
 }
 
@@ -67,7 +75,8 @@ func TestFetchWithholdsOpenAndReportsAbortedTransactions(t *testing.T) {
 		f.publish("t", "a")
 		by := f.openTransaction("x", "t")
 		expect(t, "open", fetched(f.local.Fetch(fetchAt("t", 0), 0)), "0-1")
-		expect(t, "open, at the leader", fetched(f.local.FetchLed(fetchAt("t", 0, 2), 1<<20)), "0-1, none")
+		expect(t, "open, at the leader", fetched(f.local.FetchLed(fetchAt("t", 0, 2), 1<<20)), "0-1")
+		expect(t, "after the open one", fetched(f.local.FetchLed(fetchAt("t", 2), 1<<20)), "none")
 		uncommitted := f.local.FetchLed(fetchAt("t", 0), 1<<20)
 		uncommitted.Uncommitted = true
 		expect(t, "uncommitted", fetched(uncommitted), "0-2")

@@ -25,12 +25,13 @@ func (f *Fetch) awaitDownloads(ctx context.Context, wake, stop <-chan struct{}) 
 		}
 		select {
 		case <-wake:
+			f.Parts = f.session.withChanged()
 		case <-time.After(coldGrace):
 		case <-stop:
 			return
 		case <-ctx.Done():
-			for i := range f.Parts {
-				f.Parts[i].isDeferred = false // the read reports the timeout
+			for _, p := range f.Parts {
+				p.isDeferred = false // the read reports the timeout
 			}
 			return
 		}
@@ -39,7 +40,7 @@ func (f *Fetch) awaitDownloads(ctx context.Context, wake, stop <-chan struct{}) 
 
 // awaitLeaders pauses and returns true if another broker is downloading the records of a part.
 func (f *Fetch) awaitLeaders(stop <-chan struct{}) bool {
-	if !slices.ContainsFunc(f.Parts, func(p Part) bool { return p.isPending }) {
+	if !slices.ContainsFunc(f.Parts, func(p *Part) bool { return p.isPending }) {
 		return false
 	}
 	select {
@@ -60,12 +61,12 @@ type partKinds struct {
 // prefetch starts the downloads, and sets Part.isDeferred.
 func (f *Fetch) prefetch() (found partKinds) {
 	coldParts := 0
-	for i := range f.Parts {
-		p := &f.Parts[i]
+	for _, p := range f.Parts {
 		p.isDeferred = false
 		switch {
+		case p.isQuiet:
 		case p.Fault != "" || !p.log.Tiering().IsCold(p.off):
-			found.local = found.local || p.Fault != "" || p.off < p.log.ReadBound()
+			found.local = found.local || p.Fault != "" || p.IsRedirected || p.off < p.log.ReadBound()
 		case coldParts == coldPartsMax:
 			p.isDeferred = true
 		default:

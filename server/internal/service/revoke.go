@@ -160,12 +160,16 @@ func (f *Fetch) review() {
 		return
 	}
 	f.access = count
-	for i := range f.Parts {
-		if f.Items[i].Topic == "" { // its id is unknown
+	for _, p := range f.session.parts {
+		if p.Topic == "" { // its id is unknown
 			continue
 		}
-		if err := f.client.readRefusal(Consume, f.Items[i].Topic); err != nil {
-			f.Parts[i] = Part{Fault: err.Code, Err: err, ReadBound: -1, HighWatermark: -1, LogStart: -1}
+		if err := f.client.readRefusal(Consume, p.Topic); err != nil {
+			p.result = result{Bounds: unknownBounds}
+			p.reading = reading{}
+			p.fail(err)
+			f.session.visit(p)
 		}
 	}
+	f.Parts = f.session.withChanged()
 }

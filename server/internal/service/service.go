@@ -42,6 +42,7 @@ type Options struct {
 	Forwarder       Forwarder                             // not used without a cluster
 	RequestBytesMax int                                   // of the words of an administrative request; 0: no limit
 	Kafka           []string                              // the advertised HOST:PORT of each port for Kafka's clients
+	FollowerFetch   bool                                  // these clients may read from followers
 	WebSocket       string                                // advertised address of that port; empty: there is none
 	LiveSubjects    []string                              // patterns of subjects that are never topics
 	Bridges         func(context.Context) []bridge.Status // nil: there are none

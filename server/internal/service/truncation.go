@@ -32,23 +32,23 @@ func (n *namedTruncations) epochOf(t *broker.Topic, it *request.FetchItem) *reco
 
 // checkTruncation replaces the result of a part if its offset may not account for the newest truncation. It follows the
 // read, so that no record from after a truncation reaches the client first.
-func (p *Part) checkTruncation(it *request.FetchItem) {
+func (p *Part) checkTruncation() {
 	mayContinue := p.Fault == "" || p.Fault == errcode.OffsetOutOfRange
 	if p.knownEpoch == nil || !mayContinue {
 		return
 	}
 	known := *p.knownEpoch
-	newest, _ := p.topic.TruncationEpoch(it.Partition)
+	newest, _ := p.topic.TruncationEpoch(p.Partition)
 	if newest <= known {
 		return
 	}
 	p.Release()
-	all, ok := p.topic.Truncations(it.Partition)
+	all, ok := p.topic.Truncations(p.Partition)
 	if !ok {
 		p.fail(errcode.New(errcode.StorageUnavailable, "", ""))
 		return
 	}
-	p.Truncation = answer.Truncation{Epoch: newest, End: resumeOffset(all, known, record.Offset(it.Position.N))}
+	p.Truncation = answer.Truncation{Epoch: newest, End: resumeOffset(all, known, record.Offset(p.Position.N))}
 	p.fail(errcode.New(errcode.TruncationEpoch, "", ""))
 }
 

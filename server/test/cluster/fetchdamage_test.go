@@ -31,7 +31,9 @@ func TestConsumerReportsDamageOnlyWithoutAnIntactReplica(t *testing.T) {
 				defer cancel()
 				scenario.Ask(t, b[0], "TOPIC CREATE "+row.topic, "+OK")
 				scenario.AwaitInSync(t, b[0], row.topic, 3)
-				c, err := trunkline.Dial(ctx, b[0].Address, trunkline.WithDialer(b[0].DialContext))
+				leader := scenario.Placements(t, b[0], row.topic)[0].Leader - 1
+				follower := b[(leader+1)%3] // its GET reads its own replica, and so does not check the leader's
+				c, err := trunkline.Dial(ctx, follower.Address, trunkline.WithDialer(b[0].DialContext))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -47,7 +49,6 @@ func TestConsumerReportsDamageOnlyWithoutAnIntactReplica(t *testing.T) {
 				scenario.Ask(t, b[0], "SEND "+row.topic+" "+strings.Repeat("a", scenario.InRecord), "+OK")
 				scenario.Ask(t, b[0], "SEND "+row.topic+" b", "+OK")
 				scenario.AwaitEqualFiles(t, row.topic, b...)
-				leader := scenario.Placements(t, b[0], row.topic)[0].Leader - 1
 				for i := range row.copies {
 					scenario.FlipByte(t, b[(leader+i)%3], scenario.SegmentsOf(b[(leader+i)%3], row.topic)[0], row.at)
 				}

@@ -45,7 +45,7 @@ type Host interface {
 	Describe(ctx context.Context, topics []string) ([]Topic, error)
 	// Survey asks several brokers for the leaders of topics. It returns the topics of all answers.
 	Survey(ctx context.Context, topics []string) []Topic
-	// Verify reads one record with GET, which makes the leader check its batch.
+	// Verify reads one record with GET, which makes a broker check its batch.
 	Verify(ctx context.Context, topic string, id partition.ID, at record.Offset) error
 	// Clustered reports whether there are several brokers.
 	Clustered() bool

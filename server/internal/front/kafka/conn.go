@@ -43,6 +43,7 @@ type conn struct {
 	login   login
 	memory  memory
 	seen    seen
+	fetches fetchSession    // of the writer
 	runs    map[runKey]*run // of the reader
 }
 
@@ -89,6 +90,7 @@ func (c *conn) run() {
 	defer c.srv.opt.Registry.Remove(c)
 	defer func() { c.login.session.Load().Close() }()
 	defer c.memory.close()
+	defer c.client.EndFetches()
 	var writer sync.WaitGroup
 	writer.Go(func() { c.guard(c.write) })
 	c.guard(func() {

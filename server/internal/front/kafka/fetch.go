@@ -30,6 +30,8 @@ const (
 	copyBytesMax = 8 << 10
 	// quotaSlices is how many slices of a user's quota one answer may take. A longer one could exceed the client's timeout.
 	quotaSlices = 10
+	// partitionBytes is the size of a partition without batches in a response.
+	partitionBytes = 42
 )
 
 // readUncommitted is the isolation level of a client that also reads undecided and aborted transactions.
@@ -38,65 +40,90 @@ const readUncommitted = 0
 // fetchByID is the first version of Fetch that names topics by their ids.
 const fetchByID = 13
 
-// fetch answers a Fetch. It has no sessions, so each request names all its partitions.
+// The first versions of Fetch with sessions, and with reads from followers.
+const fetchInSessions, fetchAtFollowers = 7, 11
+
+// fetch answers a Fetch.
 func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
-	if r.SessionEpoch > 0 && r.Version >= 7 {
-		c.respond(k, &kmsg.FetchResponse{ErrorCode: kerr.FetchSessionIDNotFound.Code})
+	isIncremental, refusal := c.fetches.advance(r)
+	if refusal != nil {
+		c.respond(k, &kmsg.FetchResponse{ErrorCode: refusal.Code})
 		return
 	}
 	ask := request.Fetch{
-		Max:  int64(min(int(r.MaxBytes), fetchBytesMax, quotaSlices*c.Slice(fetchBytesMax))),
-		Wait: min(time.Duration(max(r.MaxWaitMillis, 0))*time.Millisecond, fetchWaitMax),
+		Max:   int64(min(int(r.MaxBytes), fetchBytesMax, quotaSlices*c.Slice(fetchBytesMax))),
+		Wait:  min(time.Duration(max(r.MaxWaitMillis, 0))*time.Millisecond, fetchWaitMax),
+		Items: fetchItems(r, k.Elements),
 	}
 	ask.Min = min(int64(r.MinBytes), ask.Max)
-	seen := make(map[service.At]bool, k.Elements)
+	f := c.client.FetchLed(ask, int64(c.tuned.Pending))
+	f.LedFetch = service.LedFetch{
+		Uncommitted: r.IsolationLevel == readUncommitted, MayFollow: r.Version >= fetchAtFollowers, Rack: r.Rack, Port: c.port.Index,
+	}
+	f.IsIncremental = isIncremental
+	f.Forgotten = forgottenItems(r)
+	f.Run(c.in.ctx.Done(), nil)
+	defer f.Release()
+	c.memory.keep(c.client.FetchBytes())
+	c.sendFetched(k, f)
+}
+
+// fetchItems returns the partitions of a request, which are at most count.
+func fetchItems(r *kmsg.FetchRequest, count int) []request.FetchItem {
+	items := make([]request.FetchItem, 0, count)
 	for _, t := range r.Topics {
-		id := ""
-		if r.Version >= fetchByID {
-			id = hex.EncodeToString(t.TopicID[:])
-		}
-		for _, p := range t.Partitions {
-			at := service.At{Topic: cmp.Or(id, t.Topic), Partition: partition.ID(p.Partition)}
-			if seen[at] {
-				continue
-			}
-			seen[at] = true
-			ask.Items = append(ask.Items, request.FetchItem{
-				Topic: t.Topic, TopicID: id, Partition: at.Partition, Position: address.Position{Kind: address.Offset, N: p.FetchOffset},
+		id := fetchedID(r, t.TopicID)
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			items = append(items, request.FetchItem{
+				Topic: t.Topic, TopicID: id, Partition: partition.ID(p.Partition), Position: address.Position{Kind: address.Offset, N: p.FetchOffset},
 				Epoch: record.Epoch(p.CurrentLeaderEpoch), Max: int64(p.PartitionMaxBytes),
 			})
 		}
 	}
-	if len(ask.Items) == 0 {
-		ask.Wait = 0
+	return items
+}
+
+// forgottenItems returns the partitions that a request removes from its session.
+func forgottenItems(r *kmsg.FetchRequest) (items []request.FetchItem) {
+	for _, t := range r.ForgottenTopics {
+		id := fetchedID(r, t.TopicID)
+		for _, p := range t.Partitions {
+			items = append(items, request.FetchItem{Topic: t.Topic, TopicID: id, Partition: partition.ID(p)})
+		}
 	}
-	f := c.client.FetchLed(ask, int64(c.tuned.Pending))
-	f.Uncommitted = r.IsolationLevel == readUncommitted
-	f.Run(c.in.ctx.Done(), nil)
-	defer f.Release()
-	c.sendFetched(k, f)
+	return items
+}
+
+// fetchedID returns the id of a topic in a request, or "" if that has names.
+func fetchedID(r *kmsg.FetchRequest, id [16]byte) string {
+	if r.Version < fetchByID {
+		return ""
+	}
+	return hex.EncodeToString(id[:])
 }
 
 // sendFetched encodes the response itself, because kmsg needs the batches in memory.
 func (c *conn) sendFetched(k *call, f *service.Fetch) {
-	e := encoder{bytes: kbin.AppendInt32(wire.AppendHeader(nil, &k.Request), 0), version: k.Version} // no throttle time
-	if k.Version >= 7 {
-		e.bytes = kbin.AppendInt32(kbin.AppendInt16(e.bytes, 0), 0) // no error, no session
+	e := encoder{bytes: make([]byte, 0, partitionBytes*(2+len(f.Parts))), version: k.Version}
+	e.bytes = kbin.AppendInt32(wire.AppendHeader(e.bytes, &k.Request), 0) // no throttle time
+	if k.Version >= fetchInSessions {
+		e.bytes = kbin.AppendInt32(kbin.AppendInt16(e.bytes, 0), c.fetches.id) // no error
 	}
-	var topics []int // where each begins in f.Items
-	for i := range f.Items {
-		if i == 0 || f.Items[i].Topic != f.Items[i-1].Topic || f.Items[i].TopicID != f.Items[i-1].TopicID {
+	var topics []int // where each begins in f.Parts
+	for i, p := range f.Parts {
+		if i == 0 || p.Topic != f.Parts[i-1].Topic || p.TopicID != f.Parts[i-1].TopicID {
 			topics = append(topics, i)
 		}
 	}
 	e.length(len(topics))
-	topics = append(topics, len(f.Items))
-	places, total, copied := make([]int, len(f.Items)), int64(0), 0 // where the batches of each belong in e.bytes
+	topics = append(topics, len(f.Parts))
+	places, total, copied := make([]int, len(f.Parts)), int64(0), 0 // where the batches of each belong in e.bytes
 	for t, from := range topics[:len(topics)-1] {
-		e.topic(&f.Items[from])
+		e.topic(&f.Parts[from].FetchItem)
 		e.length(topics[t+1] - from)
 		for i := from; i < topics[t+1]; i++ {
-			size := e.partition(f.Items[i].Partition, &f.Parts[i])
+			size := e.partition(f.Parts[i])
 			if places[i], total = len(e.bytes), total+size; f.Parts[i].InMemory {
 				copied += int(size)
 			}
@@ -110,8 +137,8 @@ func (c *conn) sendFetched(k *call, f *service.Fetch) {
 	defer c.memory.add(-copied)
 	c.seen.fetched.Add(total)
 	sent := 0
-	for i := range f.Parts {
-		if p := &f.Parts[i]; p.Batches != nil {
+	for i, p := range f.Parts {
+		if p.Batches != nil {
 			c.out.buf, sent = append(c.out.buf, e.bytes[sent:places[i]]...), places[i]
 			if err := c.sendBatches(p.Batches); err != nil {
 				c.abort()
@@ -178,12 +205,12 @@ func (e *encoder) end() {
 }
 
 // partition writes the fields before the batches, and returns the size of these.
-func (e *encoder) partition(id partition.ID, p *service.Part) (size int64) {
+func (e *encoder) partition(p *service.Part) (size int64) {
 	end, stable, start := int64(p.HighWatermark), int64(p.ReadBound), int64(p.LogStart)
 	if p.Err != nil {
 		end, stable, start = -1, -1, -1
 	}
-	e.bytes = kbin.AppendInt16(kbin.AppendInt32(e.bytes, int32(id)), e.code(p.Err))
+	e.bytes = kbin.AppendInt16(kbin.AppendInt32(e.bytes, int32(p.Partition)), e.code(p.Err))
 	e.bytes = kbin.AppendInt64(kbin.AppendInt64(e.bytes, end), stable)
 	if e.version >= 5 {
 		e.bytes = kbin.AppendInt64(e.bytes, start)
@@ -193,8 +220,12 @@ func (e *encoder) partition(id partition.ID, p *service.Part) (size int64) {
 		e.bytes = kbin.AppendInt64(kbin.AppendInt64(e.bytes, a.ProducerID), int64(a.First))
 		e.end()
 	}
-	if e.version >= 11 {
-		e.bytes = kbin.AppendInt32(e.bytes, -1) // no preferred replica
+	preferred := int32(-1)
+	if p.IsRedirected {
+		preferred = p.Follower
+	}
+	if e.version >= fetchAtFollowers {
+		e.bytes = kbin.AppendInt32(e.bytes, preferred)
 	}
 	if p.Batches != nil {
 		_, size = p.Batches.Place()

@@ -16,6 +16,7 @@ type memory struct {
 	mu     sync.Mutex
 	share  budget.Share
 	used   int
+	kept   int // between fetches; only share counts them, because no answer frees them
 	lent   int // to stalled partitions; share does not count them
 	closed bool
 }
@@ -25,12 +26,20 @@ func (m *memory) add(bytes int) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.used += bytes; !m.closed {
-		m.share.Set(m.used)
+		m.share.Set(m.used + m.kept)
 	}
 	if bytes < 0 {
 		signal(m.freed)
 	}
 	return m.used
+}
+
+// keep sets how many bytes the connection keeps between fetches.
+func (m *memory) keep(bytes int) {
+	m.mu.Lock()
+	m.kept = bytes
+	m.mu.Unlock()
+	m.add(0)
 }
 
 func (m *memory) close() {

@@ -10,7 +10,8 @@
 // queues batches and continues. The writer answers in order, and runs all other requests. Compressed batches are opened
 // before they are written. A producer that a partition does not know may begin with any sequence number, unless an
 // earlier batch on its connection is not written (sequence.go). Fetch uses sendfile, except where a log may have
-// empty batches. These stall several libraries, so commitlog/dense.go copies the others.
+// empty batches. These stall several libraries, so commitlog/dense.go copies the others. The service keeps the
+// partitions of a connection's last fetch for all clients, so a fetch session only shortens requests and responses.
 package kafka
 
 import (

@@ -24,7 +24,7 @@ func (c *conn) handleBackup(cmd *line.Command) {
 		c.box.Answer(func(dst []byte) []byte { return line.AppendData(dst, batches) })
 		return
 	}
-	if part, ok := result.(service.Part); ok {
+	if part, ok := result.(service.StoredBatches); ok {
 		_, size := part.Batches.Place()
 		piece := outbox.Piece{Head: fmt.Appendf(nil, "DATA %d\r\n", size), Extent: part.Batches, InMemory: part.InMemory}
 		c.box.Reserve(outbox.Request{}).Complete([]outbox.Piece{piece}, nil)

@@ -98,6 +98,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 // ends only this connection.
 func (c *conn) run(refusal *errcode.Error) {
 	defer func() { c.login.session.Load().Close() }()
+	defer c.client.EndFetches()
 	if c.guard(func() { c.serve(refusal) }) {
 		return
 	}

@@ -37,6 +37,7 @@ func (c *conn) handleFetch(cmd *line.Command) {
 			return
 		}
 		f.Run(c.stop, end)
+		c.box.SetFetching(c.client.FetchBytes())
 		answer.Complete(encodeParts(f), []byte("+OK\r\n"))
 	})
 }
@@ -51,21 +52,20 @@ func (c *conn) endPoll() {
 
 // encodeParts returns a BATCH for each partition with batches, and a PART for each with a fault.
 func encodeParts(f *service.Fetch) (pieces []outbox.Piece) {
-	for i := range f.Parts {
-		it, p := &f.Items[i], &f.Parts[i]
+	for _, p := range f.Parts {
 		switch {
 		case p.Batches != nil:
 			base, size := p.Batches.Place()
-			head := address.AppendAddress(append(make([]byte, 0, 64+len(it.Topic)), "BATCH "...), it.Topic, it.Partition, base)
+			head := address.AppendAddress(append(make([]byte, 0, 64+len(p.Topic)), "BATCH "...), p.Topic, p.Partition, base)
 			for _, n := range [...]int64{int64(p.ReadBound), int64(p.LogStart), size} {
 				head = strconv.AppendInt(append(head, ' '), n, 10)
 			}
-			pieces = append(pieces, outbox.Piece{Head: line.AppendEnd(head), Extent: p.Batches, InMemory: p.InMemory})
+			pieces = append(pieces, outbox.Piece{Head: line.AppendEnd(head), Extent: p.TakeBatches(), InMemory: p.InMemory})
 		case p.Fault == errcode.TruncationEpoch:
 			pieces = append(pieces,
-				outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.Truncation.End, p.Truncation.Epoch, p.Fault)})
+				outbox.Piece{Head: fmt.Appendf(p.AppendName([]byte("PART ")), " %d %d %s\r\n", p.Truncation.End, p.Truncation.Epoch, p.Fault)})
 		case p.Fault != "":
-			pieces = append(pieces, outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.ReadBound, p.LogStart, p.Fault)})
+			pieces = append(pieces, outbox.Piece{Head: fmt.Appendf(p.AppendName([]byte("PART ")), " %d %d %s\r\n", p.ReadBound, p.LogStart, p.Fault)})
 		}
 	}
 	return pieces

@@ -12,18 +12,31 @@ type watchers struct {
 	closed <-chan struct{} // ends await
 
 	mu   sync.Mutex
-	list map[chan<- struct{}]struct{}
+	list map[watcher]struct{}
+}
+
+// watcher is comparable. Its method must not block.
+type watcher interface{ notify() }
+
+// signal is the watcher for a channel with a buffer of one element.
+type signal chan<- struct{}
+
+func (s signal) notify() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
 }
 
 // Watch sends on c whenever the high watermark has moved, or the partition was trimmed or closed. It never blocks.
 // c needs a buffer of one element, so that a change between two checks is not missed. Unwatch ends this.
-func (p *Partition) Watch(c chan<- struct{}) { p.watchers.add(c) }
+func (p *Partition) Watch(c chan<- struct{}) { p.watchers.add(signal(c)) }
 
-func (w *watchers) add(c chan<- struct{}) {
+func (w *watchers) add(c watcher) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.list == nil {
-		w.list = make(map[chan<- struct{}]struct{})
+		w.list = make(map[watcher]struct{})
 	}
 	w.list[c] = struct{}{}
 	if remote := w.route.Load().remote; remote != nil && len(w.list) == 1 {
@@ -32,9 +45,9 @@ func (w *watchers) add(c chan<- struct{}) {
 }
 
 // Unwatch ends Watch.
-func (p *Partition) Unwatch(c chan<- struct{}) { p.watchers.remove(c) }
+func (p *Partition) Unwatch(c chan<- struct{}) { p.watchers.remove(signal(c)) }
 
-func (w *watchers) remove(c chan<- struct{}) {
+func (w *watchers) remove(c watcher) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.list, c)
@@ -47,10 +60,7 @@ func (w *watchers) wake() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for c := range w.list {
-		select {
-		case c <- struct{}{}:
-		default:
-		}
+		c.notify()
 	}
 }
 
@@ -63,8 +73,8 @@ func (w *watchers) await(ctx context.Context, check func() (bool, error)) error 
 		return err
 	}
 	woken := make(chan struct{}, 1)
-	w.add(woken)
-	defer w.remove(woken)
+	w.add(signal(woken))
+	defer w.remove(signal(woken))
 	for {
 		if done, err := check(); done || err != nil {
 			return err

@@ -174,6 +174,8 @@ func (r *fileReader) key(name string, line int, value *yaml.Node) {
 		r.value(name, line, value)
 	case r.known(name) && null:
 		r.faultAt(line, "%s has no value; write one, or leave the option out", name)
+	case name == "replica.selector.class":
+		r.faultAt(line, "%s is not supported; for Kafka's RackAwareReplicaSelector, set kafka.follower_fetch to true", name)
 	case whyNoDefault(name) != "":
 		r.faultAt(line, "%s", whyNoDefault(name))
 	case r.takesText(name) && !(mapping && r.isGroup(name)):

@@ -8,10 +8,12 @@ import (
 	"strings"
 )
 
-// Kafka holds the addresses for Kafka's protocol. The two lists are paired by position.
+// Kafka holds the options of Kafka's protocol. The two lists are paired by position.
 type Kafka struct {
 	Listen    []string // empty: it is not offered
 	Advertise []string // empty, or as long as Listen; an empty entry is derived from its port
+
+	FollowerFetch bool
 }
 
 const (
@@ -29,6 +31,9 @@ func kafkaKeys() []key {
 		{kafkaAdvertiseKey, "", "", "Addresses that this broker advertises to Kafka clients, one for each address in kafka.listen. " +
 			"If empty, the broker advertises kafka.listen, with the host from advertise if it listens on all interfaces.",
 			kafkaAddresses(func(c *Config) *[]string { return &c.Kafka.Advertise }, checkAdvertise)},
+		{"kafka.follower_fetch", false, "", "Lets Kafka consumers that set client.rack read from an in-sync follower in that rack. " +
+			"It needs rack, and the same value on every broker.",
+			boolean(func(c *Config) *bool { return &c.Kafka.FollowerFetch })},
 	}
 }
 

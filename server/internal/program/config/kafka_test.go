@@ -43,3 +43,11 @@ func TestKafkaRefusesBadLists(t *testing.T) {
 		}
 	}
 }
+
+func TestReplicaSelectorIsRefusedByName(t *testing.T) {
+	for _, file := range []string{"replica.selector.class: a.B", "replica: {selector: {class: a.B}}"} {
+		if _, err := load(t, file, nil, nil); err == nil || !strings.Contains(err.Error(), "set kafka.follower_fetch") {
+			t.Errorf("%s: %v", file, err)
+		}
+	}
+}

@@ -47,7 +47,7 @@ listen: "[::1]:0"
 http: "-"
 http_profiles: true
 advertise: broker.example:8765
-kafka: {listen: "0.0.0.0:9092", advertise: "broker.example:9092"}
+kafka: {listen: "0.0.0.0:9092", advertise: "broker.example:9092", follower_fetch: true}
 websocket: {listen: "0.0.0.0:8767", advertise: "broker.example:443", origins: [https://shop.example]}
 broker_id: 7
 metadata: zookeeper
@@ -76,7 +76,7 @@ func TestEveryKeyCanBeSetEverywhere(t *testing.T) {
 	want := Config{
 		WebSocket: WebSocket{"0.0.0.0:8767", "broker.example:443", []string{"https://shop.example"}},
 		Data:      "/d", Listen: "[::1]:0", Advertise: "broker.example:8765",
-		Kafka: Kafka{[]string{"0.0.0.0:9092"}, []string{"broker.example:9092"}}, BrokerID: 7, Metadata: "zookeeper",
+		Kafka: Kafka{[]string{"0.0.0.0:9092"}, []string{"broker.example:9092"}, true}, BrokerID: 7, Metadata: "zookeeper",
 		Zookeeper: Zookeeper{
 			Servers: []string{"zk1:2181", "zk2:2181"}, Chroot: "/a/b", Session: 3 * time.Second,
 			Digest: "user:pass:word", CAFile: "/za", CertFile: "/zc", KeyFile: "/zk",
@@ -141,7 +141,7 @@ func TestEveryKeyCanBeSetEverywhere(t *testing.T) {
 		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092",
 		"TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
 	env = append(env, "TRUNKLINE_CLUSTER_NO_ADVERTISE=false", "TRUNKLINE_CLUSTER_SILENCE_TIMEOUT=auto",
-		"TRUNKLINE_CLUSTER_VOTERS=", "TRUNKLINE_CLUSTER_METADATA_QUOTA=2GiB", "TRUNKLINE_HTTP_PROFILES=true")
+		"TRUNKLINE_CLUSTER_VOTERS=", "TRUNKLINE_CLUSTER_METADATA_QUOTA=2GiB", "TRUNKLINE_HTTP_PROFILES=true", "TRUNKLINE_KAFKA_FOLLOWER_FETCH=true")
 	for _, entry := range strings.Fields("URL=s3://logs/p ENDPOINT=https://s3.example REGION=r ADDRESSING=path ACCESS_KEY=a ACCESS_KEY_FILE= SECRET_KEY= " +
 		"SECRET_KEY_FILE=/sk MACHINE_CREDENTIALS=false CA_FILE=/sa DELETE_DELAY=3s") {
 		env = append(env, "TRUNKLINE_TIER_"+entry)

@@ -47,6 +47,7 @@ func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.
 	o.Secrets = secrets
 	o.Size = cfg.Cluster.Size
 	o.Rack = cfg.Cluster.Rack
+	o.FollowerFetch = cfg.Kafka.FollowerFetch
 	o.Timing = replication.Timing{
 		LagMax: cfg.Cluster.ReplicaLagMax, Session: cfg.Cluster.Session,
 		Silence: cfg.Cluster.SilenceTimeout, Publish: cfg.Limits.PublishTimeout,

@@ -121,7 +121,7 @@ func connections(cfg config.Config, log *slog.Logger) int {
 
 func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *datadir.Dir) service.Options {
 	return service.Options{
-		Advertise: cfg.Advertise, RequestBytesMax: cfg.Limits.ControlLine,
+		Advertise: cfg.Advertise, RequestBytesMax: cfg.Limits.ControlLine, FollowerFetch: cfg.Kafka.FollowerFetch,
 		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.Topics.LiveSubjects,
 		Bridges: links.status, Mirrors: links.mirrorStatus, MirrorOptions: links.mirrorOptions, Logger: links.log,
 	}

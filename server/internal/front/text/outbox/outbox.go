@@ -90,12 +90,13 @@ func (b *Outbox) Sent() Sent {
 
 // pending counts the memory in use for this connection in addition to buf and held.
 type pending struct {
-	share   budget.Share
-	sending int // bytes that the writer took out of buf and has not sent
-	input   int // bytes of an incomplete command
-	parts   int // bytes of an incomplete batch, from earlier commands
-	staged  int // bytes of a transaction
-	lent    int // bytes of loans, which share does not count
+	share    budget.Share
+	sending  int // bytes that the writer took out of buf and has not sent
+	input    int // bytes of an incomplete command
+	parts    int // bytes of an incomplete batch, from earlier commands
+	fetching int // bytes that are kept between fetches
+	staged   int // bytes of a transaction
+	lent     int // bytes of loans, which share does not count
 }
 
 const (
@@ -123,7 +124,7 @@ func (b *Outbox) countLocked() {
 		b.pending.share.Set(b.pending.staged)
 		return
 	}
-	b.pending.share.Set(len(b.buf) + b.held + b.pending.sending + b.pending.input + b.pending.parts + b.pending.staged)
+	b.pending.share.Set(len(b.buf) + b.held + b.pending.sending + b.pending.input + b.pending.parts + b.pending.fetching + b.pending.staged)
 }
 
 // SetInput sets how many bytes of an incomplete command have arrived, which the budget counts too.
@@ -139,6 +140,14 @@ func (b *Outbox) SetParts(bytes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.pending.parts = bytes
+	b.countLocked()
+}
+
+// SetFetching is SetInput for the partitions that the connection watches between fetches.
+func (b *Outbox) SetFetching(bytes int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.pending.fetching = bytes
 	b.countLocked()
 }
 
