@@ -35,17 +35,19 @@ const driverValueBytes = 1 << 10
 //go:embed testdata/Driver.java testdata/driver.c
 var driverSources embed.FS
 
-// driver is a process that runs the producers of a library with their default settings. It serves many loads, so that a
+// driver is a process that runs the clients of a library with their default settings. It serves many loads, so that a
 // JVM warms up only once. It reads these commands:
 //
 //	transact NANOSECONDS RECORDS                          only Java: the next producers commit after either limit
 //	set NAME VALUE                                        the next producers have this setting
 //	open ADDRESS TOPIC PARTITIONS PRODUCERS BYTES KEYED   each new producer sends one record to every partition
 //	send NANOSECONDS RECORDS RATE                         each producer sends until either limit; rate 0 is full speed
-//	close                                                 ends the producers
+//	assign ADDRESS TOPIC PARTITIONS                       a new consumer reads the partitions from offset 0
+//	receive RECORDS                                       the consumer waits for this number of records
+//	close                                                 ends the producers and the consumer
 //
-// When all records of a command are acknowledged, the driver writes a line with their number. At a fixed rate, the
-// latency of each follows, in µs. Any error ends the process.
+// When all records of a command are acknowledged or received, the driver writes a line with their number. At a fixed
+// rate, the latency of each follows, in µs. Any error ends the process.
 type driver struct {
 	cmd      *exec.Cmd
 	commands io.Writer

@@ -1,6 +1,7 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -10,16 +11,20 @@ import java.util.Scanner;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.concurrent.locks.LockSupport;
 
+import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Runs Kafka's producers. driver_test.go describes the commands. */
+/** Runs Kafka's producers and its consumer. driver_test.go describes the commands. */
 public class Driver {
     private final List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
     private final LongAdder acknowledged = new LongAdder();
     private final StringBuffer latencies = new StringBuffer();
     private final Map<String, Object> settings = new HashMap<>();
+    private KafkaConsumer<byte[], byte[]> consumer;
     private String topic;
     private byte[] value;
     private boolean keyed;
@@ -55,6 +60,8 @@ public class Driver {
             case "set" -> settings.put(words.next(), words.next());
             case "open" -> open(words);
             case "send" -> send(words.nextLong(), words.nextLong(), words.nextLong());
+            case "assign" -> assign(words.next(), words.next(), words.nextInt());
+            case "receive" -> receive(words.nextLong());
             case "close" -> close();
             default -> throw new IllegalArgumentException("unknown command");
         }
@@ -147,7 +154,28 @@ public class Driver {
         });
     }
 
+    private void assign(String address, String name, int count) {
+        settings.put("bootstrap.servers", address);
+        consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer());
+        List<TopicPartition> partitions = new ArrayList<>();
+        for (int partition = 0; partition < count; partition++) {
+            partitions.add(new TopicPartition(name, partition));
+        }
+        consumer.assign(partitions);
+        partitions.forEach(partition -> consumer.seek(partition, 0));
+    }
+
+    private void receive(long records) {
+        while (acknowledged.sum() < records) {
+            acknowledged.add(consumer.poll(Duration.ofSeconds(1)).count());
+        }
+    }
+
     private void close() {
+        if (consumer != null) {
+            consumer.close();
+            consumer = null;
+        }
         producers.forEach(KafkaProducer::close);
         producers.clear();
         settings.clear();

@@ -1,4 +1,4 @@
-// Runs librdkafka's producers with their default settings. driver_test.go describes the commands.
+// Runs librdkafka's producers and its consumer with their default settings. driver_test.go describes the commands.
 
 #include <librdkafka/rdkafka.h>
 #include <stdbool.h>
@@ -14,6 +14,7 @@ static struct producer {
 	rd_kafka_topic_t *topic;
 } producers[PRODUCERS_MAX];
 static int producer_count;
+static rd_kafka_t *consumer;
 
 static char value[VALUE_BYTES_MAX];
 static int value_bytes;
@@ -114,7 +115,50 @@ static void handle_send(void) {
 	flush_all();
 }
 
+static void handle_assign(void) {
+	char address[256], topic[256], reason[512];
+	int count;
+	if (scanf("%255s %255s %d", address, topic, &count) != 3)
+		fail("invalid arguments of assign");
+	// The library needs a group even for an assignment. The consumer neither joins it nor commits.
+	const char *pairs[][2] = {{"bootstrap.servers", address}, {"group.id", "driver"}, {"enable.auto.commit", "false"}};
+	rd_kafka_conf_t *settings = rd_kafka_conf_new();
+	for (size_t i = 0; i < sizeof pairs / sizeof *pairs; i++)
+		if (rd_kafka_conf_set(settings, pairs[i][0], pairs[i][1], reason, sizeof reason))
+			fail(reason);
+	consumer = rd_kafka_new(RD_KAFKA_CONSUMER, settings, reason, sizeof reason);
+	if (!consumer)
+		fail(reason);
+	rd_kafka_topic_partition_list_t *partitions = rd_kafka_topic_partition_list_new(count);
+	for (int partition = 0; partition < count; partition++)
+		rd_kafka_topic_partition_list_add(partitions, topic, partition)->offset = 0;
+	rd_kafka_resp_err_t error = rd_kafka_assign(consumer, partitions);
+	if (error)
+		fail(rd_kafka_err2str(error));
+	rd_kafka_topic_partition_list_destroy(partitions);
+}
+
+static void handle_receive(void) {
+	long records;
+	if (scanf("%ld", &records) != 1)
+		fail("invalid arguments of receive");
+	while (acknowledged < records) {
+		rd_kafka_message_t *message = rd_kafka_consumer_poll(consumer, 1000);
+		if (!message)
+			continue;
+		if (message->err)
+			fail(rd_kafka_message_errstr(message));
+		rd_kafka_message_destroy(message);
+		acknowledged++;
+	}
+}
+
 static void handle_close(void) {
+	if (consumer) {
+		rd_kafka_consumer_close(consumer);
+		rd_kafka_destroy(consumer);
+		consumer = NULL;
+	}
 	for (int i = 0; i < producer_count; i++) {
 		rd_kafka_topic_destroy(producers[i].topic);
 		rd_kafka_destroy(producers[i].client);
@@ -145,6 +189,10 @@ int main(void) {
 			handle_open();
 		else if (strcmp(command, "send") == 0)
 			handle_send();
+		else if (strcmp(command, "assign") == 0)
+			handle_assign();
+		else if (strcmp(command, "receive") == 0)
+			handle_receive();
 		else if (strcmp(command, "close") == 0)
 			handle_close();
 		else
