@@ -168,8 +168,13 @@ func (k franz) connect(ctx context.Context, tb testing.TB, topic string, done fu
 }
 
 func (k franz) consume(ctx context.Context, topic string, each func(value []byte) bool) error {
-	c, err := kgo.NewClient(kgo.SeedBrokers(string(k)), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+	return k.consumeWith(ctx, topic, each)
+}
+
+func (k franz) consumeWith(ctx context.Context, topic string, each func(value []byte) bool, options ...kgo.Opt) error {
+	options = append(options, kgo.SeedBrokers(string(k)), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchMaxPartitionBytes(8<<20))
+	c, err := kgo.NewClient(options...)
 	if err != nil {
 		return err
 	}

@@ -52,6 +52,11 @@ func newTopic(tb testing.TB, s logServers, partitions int) string {
 // filledTopic returns a newTopic with 12 partitions that holds a number of records.
 func filledTopic(tb testing.TB, s logServers, records, valueBytes int) string {
 	topic := newTopic(tb, s, 12)
+	produceRecords(tb, s, topic, records, valueBytes)
+	return topic
+}
+
+func produceRecords(tb testing.TB, s logServers, topic string, records, valueBytes int) {
 	value := bytes.Repeat([]byte("v"), valueBytes)
 	ctx, check := limited(tb, *roundTime)
 	to := s.connect(ctx, tb, topic, check)
@@ -60,7 +65,6 @@ func filledTopic(tb testing.TB, s logServers, records, valueBytes int) string {
 	}
 	to.flush()
 	to.close()
-	return topic
 }
 
 // limited returns the context of a turn. It ends after a failure, which it reports, or if the turn is stuck.

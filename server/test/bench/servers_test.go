@@ -48,15 +48,23 @@ func startTrunkline(tb testing.TB, n int) *trunklineServers { return thisBuild.s
 
 // start starts n brokers.
 func (b build) start(tb testing.TB, n int) *trunklineServers {
-	var dirs []string
+	return b.startOn(tb, tempDirs(tb, n)...)
+}
+
+func tempDirs(tb testing.TB, n int) (dirs []string) {
 	for range n {
 		dirs = append(dirs, tb.TempDir())
 	}
-	return b.startOn(tb, dirs...)
+	return dirs
 }
 
 // startOn starts a broker on each data directory.
 func (b build) startOn(tb testing.TB, dirs ...string) *trunklineServers {
+	return b.startWith(tb, dirs, func(int, *harness.Server) {})
+}
+
+// startWith works like startOn, and calls configure before it starts each broker.
+func (b build) startWith(tb testing.TB, dirs []string, configure func(i int, broker *harness.Server)) *trunklineServers {
 	s := &trunklineServers{}
 	s.processes = started(func() {
 		args := []string{"--kafka", "127.0.0.1:0"}
@@ -65,9 +73,10 @@ func (b build) startOn(tb testing.TB, dirs ...string) *trunklineServers {
 			tb.Cleanup(zk.Kill) // if the next cluster reused it, it would not be among that cluster's processes
 			args = append(args, "--zookeeper", zk.Address)
 		}
-		for _, dir := range dirs {
+		for i, dir := range dirs {
 			broker := harness.Prepare(tb, dir, args...)
 			broker.Program = b.program
+			configure(i, broker)
 			broker.Restart()
 			tb.Cleanup(broker.Kill)
 			s.brokers = append(s.brokers, broker)
