@@ -55,6 +55,7 @@ func BenchmarkPeers(b *testing.B) {
 	if *pagePath != "" && isFullRun && len(results) > 0 {
 		must(b, writePage(*pagePath, run, results))
 		must(b, replaceGenerated("README.md", goals(results)))
+		must(b, replaceGenerated(projectReadme, readmeSection(results)))
 	}
 }
 
@@ -82,21 +83,24 @@ func (c comparison) runGroup(b *testing.B, group []row) {
 
 func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
 	var all []contender
+	hasPeer := *withPeers && r.peer() != idempotent
+	hasColumns := hasPeer && r.isIn(*equalList)
 	for _, build := range builds() {
 		ours := build.start(b, r.servers)
 		all = append(all, r.contender(b, system{build.name, ours, ours.streams()}, c.drivers, *roundTime))
 		if r.peer() == idempotent && build == thisBuild {
 			all = append(all, r.withoutTransactions().contender(b, system{name: idempotent, log: ours}, c.drivers, *roundTime))
 		}
-	}
-	if *withPeers && r.peer() != idempotent {
-		peer := system{name: r.peer()}
-		if kafka != nil {
-			peer.log = kafka.withSyncs(r.peerSyncs)
-		} else {
-			peer.streams = startJetStream(b, r.servers)
+		if hasColumns && build == thisBuild {
+			unsynced := ours.withoutSyncs()
+			all = append(all, r.contender(b, system{unsyncedName, unsynced, unsynced.streams()}, c.drivers, *roundTime))
 		}
-		all = append(all, r.contender(b, peer, c.drivers, *roundTime))
+	}
+	if hasPeer {
+		all = append(all, r.contender(b, r.defaultPeer(b, kafka), c.drivers, *roundTime))
+	}
+	if hasColumns {
+		all = append(all, r.contender(b, r.syncingPeer(b, kafka), c.drivers, *roundTime))
 	}
 	if *withBare && r.hasBare {
 		all = append(all, r.onDriver.bareContenders(b, c.drivers.get(b, java), *roundTime)...)
@@ -106,6 +110,22 @@ func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
 		measured.peerCold = kafka != nil && kafka.cold
 		c.results[r.id] = measured
 	}
+}
+
+// defaultPeer returns Kafka if it runs, and otherwise starts JetStream.
+func (r row) defaultPeer(tb testing.TB, kafka *kafkaServers) system {
+	if kafka != nil {
+		return system{name: r.peer(), log: kafka}
+	}
+	return system{name: r.peer(), streams: startJetStream(tb, r.servers)}
+}
+
+// syncingPeer works like defaultPeer, but the peer waits for fsync.
+func (r row) syncingPeer(tb testing.TB, kafka *kafkaServers) system {
+	if kafka != nil {
+		return system{name: syncedPeerName, log: kafka.withSyncs()}
+	}
+	return system{name: syncedPeerName, streams: startJetStreamWith(tb, r.servers, syncAlways)}
 }
 
 // TestEveryLoadIsMeasurable leaves out the JVM and clusters of nats-server, which take long to start.

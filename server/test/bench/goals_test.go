@@ -27,6 +27,7 @@ func (r result) verdicts() (all []string) {
 	if len(r.theirs) > 0 {
 		all = append(all, r.peerVerdicts()...)
 	}
+	all = append(all, r.equalVerdicts()...)
 	if disk := r.diskPerCopy(r.ours); r.goal.disk > 0 && disk > 0 {
 		all = append(all, costVerdict("disk", disk, r.goal.disk))
 	}
@@ -48,6 +49,16 @@ func (r result) peerVerdicts() (all []string) {
 	}
 	if r.goal.memory > 0 {
 		all = append(all, costVerdict("memory", r.ours.memory()/r.theirs.memory(), r.goal.memory))
+	}
+	return all
+}
+
+// equalVerdicts judges the rates at equal durability.
+func (r result) equalVerdicts() (all []string) {
+	for _, c := range equalColumns {
+		if pair, ok := r.in(c); ok && r.kind == byRate {
+			all = append(all, ratioVerdict(strings.ToLower(string(c)), pair.ratio(), pair.equalRatioMin()))
+		}
 	}
 	return all
 }

@@ -63,10 +63,10 @@ func (k *kafkaServers) warmUp(tb testing.TB, d *driver, length time.Duration) {
 	}
 }
 
-// withSyncs returns the same brokers with another setting for new topics.
-func (k *kafkaServers) withSyncs(syncs bool) *kafkaServers {
+// withSyncs returns the same brokers, whose new topics call fsync for each batch on every replica.
+func (k *kafkaServers) withSyncs() *kafkaServers {
 	changed := *k
-	changed.syncs = syncs
+	changed.syncs = true
 	return &changed
 }
 

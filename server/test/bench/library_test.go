@@ -77,34 +77,43 @@ func untilPong(r *bufio.Reader) error {
 // publishAsync publishes with the unmodified library and waits for every acknowledgement. It returns thousand records a
 // second.
 func publishAsync(addr, subject string, records int, options ...nats.Option) (float64, error) {
-	nc, err := nats.Connect("nats://"+addr, append(options, nats.Timeout(harness.Patience))...)
+	_, took, err := publishAsyncWhile(addr, subject, func(sent int) bool { return sent < records }, options...)
 	if err != nil {
 		return 0, err
+	}
+	return float64(records) / 1e3 / took.Seconds(), nil
+}
+
+// publishAsyncWhile calls more before each record. It must allow the first record.
+func publishAsyncWhile(addr, subject string, more func(sent int) bool, options ...nats.Option) (sent int, took time.Duration, _ error) {
+	nc, err := nats.Connect("nats://"+addr, append(options, nats.Timeout(harness.Patience))...)
+	if err != nil {
+		return 0, 0, err
 	}
 	defer nc.Close()
 	js, err := jetstream.New(nc)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	body := bytes.Repeat([]byte("v"), recordBytes)
 	var last jetstream.PubAckFuture
 	start := time.Now()
-	for range records {
+	for ; more(sent); sent++ {
 		if last, err = js.PublishAsync(subject, body, jetstream.WithStallWait(harness.Patience)); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 	}
 	select {
 	case <-js.PublishAsyncComplete():
 	case <-time.After(runPatience):
-		return 0, fmt.Errorf("%d are not acknowledged", js.PublishAsyncPending())
+		return 0, 0, fmt.Errorf("%d are not acknowledged", js.PublishAsyncPending())
 	}
-	took := time.Since(start)
+	took = time.Since(start)
 	select {
 	case <-last.Ok():
-		return float64(records) / 1e3 / took.Seconds(), nil
+		return sent, took, nil
 	case err := <-last.Err():
-		return 0, err
+		return 0, 0, err
 	}
 }
 

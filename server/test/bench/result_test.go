@@ -7,6 +7,8 @@ type result struct {
 	row
 	peerCold     bool // Kafka's warm-up ended before its compiler had finished
 	ours, theirs readings
+	unsynced     readings // of Trunkline with sync=never
+	syncedPeer   readings // of the peer with fsync
 	other        readings // of the flag -other
 	bare         readings // of the bare server in its fastest mode
 	bareMode     syncMode
@@ -89,7 +91,8 @@ func besideOtherBuild(results []result) []result {
 		r := &results[i]
 		r.theirs = r.other
 		r.peerCold = false
-		r.peerSyncs = false
+		r.unsynced = nil
+		r.syncedPeer = nil
 	}
 	return results
 }

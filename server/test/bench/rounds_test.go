@@ -141,7 +141,7 @@ func (r row) compare(tb testing.TB, all []contender, count int, length time.Dura
 		for i := range all {
 			c := all[(round+i)%len(all)]
 			s := c.measure(tb, round, length)
-			fmt.Printf("row %s, round %d, %-13s %v\n", r.id, round, c.name+":", s)
+			fmt.Printf("row %s, round %d, %-15s %v\n", r.id, round, c.name+":", s)
 			if round > 0 {
 				byName[c.name] = append(byName[c.name], s)
 			}
@@ -150,7 +150,8 @@ func (r row) compare(tb testing.TB, all []contender, count int, length time.Dura
 			diskLimits = append(diskLimits, r.measureDisk(tb, length))
 		}
 	}
-	measured := result{row: r, ours: byName[thisName], theirs: byName[r.peer()], other: byName[otherName], diskLimits: diskLimits}
+	measured := result{row: r, ours: byName[thisName], theirs: byName[r.peer()], other: byName[otherName], diskLimits: diskLimits,
+		unsynced: byName[unsyncedName], syncedPeer: byName[syncedPeerName]}
 	measured.chooseBareMode(byName)
 	return measured
 }

@@ -26,7 +26,6 @@ type row struct {
 	onDriver  *defaultLoad
 
 	sameClient bool // onLog uses franz-go for Trunkline too
-	peerSyncs  bool // Kafka syncs each batch before it acknowledges it
 	hasBare    bool // the bare server runs too
 }
 
@@ -82,6 +81,7 @@ var rows = []row{
 	{id: "12a", load: "franz-go: 100 B records in large batches, 12 partitions", servers: 1,
 		goal: franzGoal, sameClient: true, onLog: producing{100, 12, 0}.prepare},
 	{id: "12b", load: "franz-go: consuming 100 B records, 12 partitions", servers: 1, goal: franzGoal, sameClient: true, onLog: consuming(100)},
+	{id: "12c", load: "franz-go: 100 B records in large batches, 12 partitions", servers: copies, sameClient: true, onLog: producing{100, 12, 0}.prepare},
 	defaultRow("13a", 1, goal{bareShare: javaGoal.bareShare}, defaultLoad{library: java, partitions: 1}).withBareServer(),
 	defaultRow("13b", 1, javaGoal, defaultLoad{library: java, partitions: 100}).withBareServer(),
 	defaultRow("13c", 1, javaGoal, defaultLoad{library: java, partitions: 100, keyed: true}).withBareServer(),
@@ -97,7 +97,6 @@ var rows = []row{
 	defaultRow("16a", copies, diskGoal, defaultLoad{library: librdkafka, partitions: 1}),
 	defaultRow("16b", copies, diskGoal, defaultLoad{library: librdkafka, partitions: 100}),
 	defaultRow("16c", copies, diskGoal, defaultLoad{library: librdkafka, partitions: 100, keyed: true}),
-	defaultRow("17", 1, goal{}, defaultLoad{library: java, partitions: 100}).withSyncingPeer(),
 	defaultRow("18a", 1, steadyGoal, defaultLoad{library: java, partitions: 100, steady: true}),
 	defaultRow("18b", 1, goal{}, defaultLoad{library: java, partitions: 100, steady: true, backlog: true}),
 	defaultRow("18c", 1, steadyGoal, defaultLoad{library: librdkafka, partitions: 100, steady: true}),
@@ -115,11 +114,6 @@ func defaultRow(id string, servers int, g goal, load defaultLoad) row {
 	if load.steady {
 		r.kind = byTail
 	}
-	return r
-}
-
-func (r row) withSyncingPeer() row {
-	r.peerSyncs = true
 	return r
 }
 

@@ -20,8 +20,9 @@ import (
 // trunklineServers are the logServers of Trunkline: one broker, or a cluster with ZooKeeper.
 type trunklineServers struct {
 	processes
-	brokers []*harness.Server
-	client  *trunkline.Client
+	brokers  []*harness.Server
+	client   *trunkline.Client
+	unsynced bool // new topics and streams have sync=never
 }
 
 var otherBuild = flag.String("other", "", "folder with another build of trunkline-server, which BenchmarkPeers and BenchmarkCloudDisk also measure")
@@ -104,8 +105,15 @@ func awaitCluster(tb testing.TB, brokers []*harness.Server) {
 
 // createInSync creates a topic, and waits until all its replicas are in sync and the preferred ones lead.
 func createInSync(tb testing.TB, c *trunkline.Client, topic string, partitions, replicas int) {
-	settings := map[string]string{"replicas": strconv.Itoa(replicas), "min.insync": strconv.Itoa(replicas/2 + 1)}
-	must(tb, c.CreateTopic(tb.Context(), topic, trunkline.TopicConfig{Partitions: partitions, Settings: settings}))
+	must(tb, c.CreateTopic(tb.Context(), topic, trunkline.TopicConfig{Partitions: partitions, Settings: replicaSettings(replicas)}))
+	awaitInSync(tb, c, topic, partitions, replicas)
+}
+
+func replicaSettings(replicas int) map[string]string {
+	return map[string]string{"replicas": strconv.Itoa(replicas), "min.insync": strconv.Itoa(replicas/2 + 1)}
+}
+
+func awaitInSync(tb testing.TB, c *trunkline.Client, topic string, partitions, replicas int) {
 	harness.Eventually(tb, "all replicas are in sync", func() bool {
 		m, err := c.Metadata(tb.Context(), topic)
 		must(tb, err)
@@ -124,10 +132,34 @@ func awaitRemoval(tb testing.TB, pattern string) {
 	})
 }
 
+// withoutSyncs returns the same brokers, whose new topics and streams do not wait for fsync.
+func (s *trunklineServers) withoutSyncs() *trunklineServers {
+	changed := *s
+	changed.unsynced = true
+	return &changed
+}
+
+// stopSyncing sets sync=never, for which JetStream's API has no option, and waits until every broker reports it.
+func (s *trunklineServers) stopSyncing(tb testing.TB, stream string) {
+	must(tb, s.client.AlterTopic(tb.Context(), stream, map[string]string{"sync": "never"}))
+	for _, b := range s.brokers {
+		line := b.Dial()
+		harness.Eventually(tb, "the broker has the setting", func() bool {
+			return strings.HasPrefix(line.Ask("TOPIC INFO "+stream), "DATA") && strings.Contains(line.Read(), `"sync":"never"`)
+		})
+		must(tb, line.Conn().Close())
+	}
+}
+
 func (s *trunklineServers) kafkaAddress() string { return s.brokers[0].Kafka }
 
 func (s *trunklineServers) create(tb testing.TB, topic string, partitions int) {
-	createInSync(tb, s.client, topic, partitions, len(s.brokers))
+	settings := replicaSettings(len(s.brokers))
+	if s.unsynced {
+		settings["sync"] = "never"
+	}
+	must(tb, s.client.CreateTopic(tb.Context(), topic, trunkline.TopicConfig{Partitions: partitions, Settings: settings}))
+	awaitInSync(tb, s.client, topic, partitions, len(s.brokers))
 }
 
 func (s *trunklineServers) partitionDirs(topic string) (patterns []string) {
@@ -151,7 +183,7 @@ func (s *trunklineServers) connect(ctx context.Context, tb testing.TB, topic str
 	p, err := s.client.NewProducer(trunkline.WithBatchBytes(largeBatch), trunkline.WithLinger(0))
 	must(tb, err)
 	acknowledged := func(a trunkline.Ack, err error) {
-		if err == nil && a.Durability != "disk" {
+		if err == nil && (a.Durability == "disk") == s.unsynced {
 			err = fmt.Errorf("acknowledged as %q", a.Durability)
 		}
 		done(err)
@@ -188,6 +220,9 @@ func (s *trunklineServers) streams() streamServers {
 	all := streamServers{processes: s.processes}
 	for _, b := range s.brokers {
 		all.addresses = append(all.addresses, b.Client)
+	}
+	if s.unsynced {
+		all.configure = s.stopSyncing
 	}
 	all.runnerOf = func(tb testing.TB, c *jetstream.ConsumerInfo) int {
 		group, err := s.client.GroupInfo(tb.Context(), c.Stream+":"+c.Name)

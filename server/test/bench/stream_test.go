@@ -26,15 +26,22 @@ type streamServers struct {
 	addresses []string
 	// runnerOf returns the index of the server that runs a consumer in a cluster.
 	runnerOf func(testing.TB, *jetstream.ConsumerInfo) int
+	// configure, unless nil, changes a new stream before its first record.
+	configure func(tb testing.TB, stream string)
 }
 
-func startJetStream(tb testing.TB, n int) (s streamServers) {
+// syncAlways makes nats-server call fsync before it acknowledges. It has no such setting for a single stream.
+const syncAlways = "jetstream { sync_interval: always }"
+
+func startJetStream(tb testing.TB, n int) streamServers { return startJetStreamWith(tb, n, "") }
+
+func startJetStreamWith(tb testing.TB, n int, config string) (s streamServers) {
 	var servers []*natsd.Server
 	s.processes = started(func() {
 		if n == 1 {
-			servers = append(servers, natsd.Start(tb))
+			servers = append(servers, natsd.StartWith(tb, config))
 		} else {
-			servers = natsd.StartCluster(tb, n)
+			servers = natsd.StartClusterWith(tb, n, config)
 		}
 	})
 	for _, server := range servers {
@@ -75,6 +82,9 @@ func (s streamServers) create(tb testing.TB, count int) []string {
 			return !errors.As(err, &refused) || refused.ErrorCode != noPeers
 		})
 		must(tb, err)
+		if s.configure != nil {
+			s.configure(tb, all[i])
+		}
 	}
 	for n := range s.addresses {
 		js := s.connect(tb, n)
@@ -113,14 +123,18 @@ func waitingPublishers(streams int) func(testing.TB, streamServers, time.Duratio
 	}
 }
 
-// publishAhead is PublishAsync with the library's default of 4,000 pending records.
+// publishAhead is PublishAsync with the library's default of 4,000 pending records. It stops early at the end of the
+// round, because a server with an fsync for each record would take many times as long.
 func publishAhead(tb testing.TB, s streamServers, length time.Duration) turn {
 	subject, records := s.create(tb, 1)[0], perSecond(streamRecords, length)
 	return func(round int, timed func(func() reading)) {
 		timed(func() reading {
-			_, err := publishAsync(s.address(round), subject, records)
+			end := time.Now().Add(length)
+			sent, _, err := publishAsyncWhile(s.address(round), subject, func(sent int) bool {
+				return sent < records && (sent == 0 || sent%256 > 0 || time.Now().Before(end))
+			})
 			must(tb, err)
-			return reading{records: records, valueBytes: recordBytes}
+			return reading{records: sent, valueBytes: recordBytes}
 		})
 	}
 }

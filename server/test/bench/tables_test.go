@@ -17,9 +17,8 @@ type section struct{ title, rows string }
 
 var sections = []section{
 	{"Producing with Kafka's Java client", "13,15"},
-	{"Producing when Kafka also waits for fsync", "17"},
 	{"Producing with librdkafka", "14,16"},
-	{"Producing with Go clients", "5,6,8,12a"},
+	{"Producing with Go clients", "5,6,8,12a,12c"},
 	{"Consuming with Go clients", "9,12b"},
 	{"Latency compared with Kafka", "11b,18"},
 	{"Small transactions", "20"},
@@ -51,25 +50,36 @@ func peerChapters(results []result) []chapter {
 	return slices.DeleteFunc(chapters(results), func(c chapter) bool { return c.peer == idempotent })
 }
 
-// summary counts the loads of each section in which Trunkline is ahead, level and behind.
+// summary counts the loads of each column, and shows the main loads.
 func summary(results []result) string {
+	intro := fmt.Sprintf("The table counts the loads in which Trunkline is ahead, level (within %d %%) or behind, with their ratios.", noisePercent)
+	return titled("Summary", intro, countTable(results)) + durabilityTable(results)
+}
+
+// useTable counts the loads of each section.
+func useTable(results []result) string {
 	var lines string
 	for _, c := range peerChapters(results) {
-		var ahead, level, behind []float64
-		for _, r := range c.results {
-			switch {
-			case r.isLevel():
-				level = append(level, r.ratio())
-			case r.ratio() > 1:
-				ahead = append(ahead, r.ratio())
-			default:
-				behind = append(behind, r.ratio())
-			}
-		}
-		lines += tableLine(c.title, c.peer, countText(ahead), countText(level), countText(behind))
+		lines += tableLine(append([]string{c.title, c.peer}, counts(c.results)...)...)
 	}
-	intro := fmt.Sprintf("The table counts the loads in which Trunkline is ahead, level (within %d %%) or behind, with their ratios.", noisePercent)
-	return titled("Summary", intro, table(lines, "Use", "Compared with", "Ahead", "Level", "Behind"))
+	const intro = "In this table and the following tables, all systems have their default durability unless noted."
+	return titled("All loads with default durability", intro, table(lines, "Use", "Compared with", "Ahead", "Level", "Behind"))
+}
+
+// counts returns the cells for the results in which Trunkline is ahead, level and behind.
+func counts(results []result) []string {
+	var ahead, level, behind []float64
+	for _, r := range results {
+		switch {
+		case r.isLevel():
+			level = append(level, r.ratio())
+		case r.ratio() > 1:
+			ahead = append(ahead, r.ratio())
+		default:
+			behind = append(behind, r.ratio())
+		}
+	}
+	return []string{countText(ahead), countText(level), countText(behind)}
 }
 
 // isLevel judges the ratio as the page prints it.
@@ -92,17 +102,16 @@ func rangeText(ratios []float64) string {
 }
 
 // tables returns all results in Markdown: the speeds, the limits of the machine, and the costs.
-func tables(results []result) (text string) {
-	var ordered []result
+func tables(results []result) string {
+	text := useTable(results)
 	for _, c := range chapters(results) {
-		column := c.peer
+		peer := c.peer
 		if c.peer == idempotent {
-			column = "Without transactions"
+			peer = "Without transactions"
 		}
-		text += titled(c.title, "", speedTable(c.results, column))
-		ordered = append(ordered, c.results...)
+		text += titled(c.title, "", speedTable(c.results, peer))
 	}
-	return text + percentileTable(ordered) + bareTable(results) + diskTable(results) + costTable(ordered)
+	return text + percentileTable(ordered(results)) + bareTable(results) + diskTable(results) + costTable(ordered(results))
 }
 
 // otherBuildTables compares this build with that of the flag -other.
@@ -118,13 +127,25 @@ func speedTable(results []result, peer string) string {
 		for i := range r.ours {
 			rounds = append(rounds, r.speed(r.ours[i:i+1])/r.speed(r.theirs[i:i+1]))
 		}
-		ratio := fmt.Sprintf("%.2f", r.ratio())
-		if r.isBehind() {
-			ratio = "**" + ratio + "**"
-		}
-		lines += tableLine(r.speedName(), r.speedText(r.ours), r.speedText(r.theirs), ratio+" ("+rangeText(rounds)+")", r.id)
+		lines += tableLine(r.speedName(), r.speedText(r.ours), r.speedText(r.theirs), r.markedRatio()+" ("+rangeText(rounds)+")", r.id)
 	}
 	return table(lines, "Load", "Trunkline", peer, "Ratio", "Row")
+}
+
+func (r result) ratioText() string {
+	if r.isBehind() {
+		return fmt.Sprintf("**%.2f**", r.ratio())
+	}
+	return fmt.Sprintf("%.2f", r.ratio())
+}
+
+// markedRatio adds the marks that the page explains above its results.
+func (r result) markedRatio() string {
+	text := r.ratioText()
+	if r.isClientBound() {
+		text += "†"
+	}
+	return text
 }
 
 const pairNote = "Each cell has Trunkline's figure first, and then that of the system that it is compared with above."
@@ -132,8 +153,16 @@ const pairNote = "Each cell has Trunkline's figure first, and then that of the s
 func percentileTable(results []result) string {
 	var lines string
 	for _, r := range results {
-		if r.kind == byTail {
-			lines += tableLine(r.name(), r.percentiles(50), r.percentiles(99), r.percentiles(99.9), r.id)
+		for _, c := range columns {
+			pair, ok := r.in(c)
+			if !ok || r.kind != byTail {
+				continue
+			}
+			name := r.name()
+			if c != withDefaults {
+				name += ", " + strings.ToLower(string(c))
+			}
+			lines += tableLine(name, pair.percentiles(50), pair.percentiles(99), pair.percentiles(99.9), r.id)
 		}
 	}
 	return titled("Latency percentiles", pairNote, table(lines, "Load", "p50, ms", "p99, ms", "p99.9, ms", "Row"))
@@ -191,9 +220,6 @@ func (r result) name() string {
 	if r.servers > 1 {
 		name += fmt.Sprintf(", %d servers", r.servers)
 	}
-	if r.peerSyncs {
-		name += ", Kafka with fsync"
-	}
 	if r.peerCold {
 		name += " (cold)"
 	}
@@ -239,11 +265,11 @@ func rateText(rate float64) string {
 func tableLine(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
 
 // table puts a head above the lines. Without lines, it is empty.
-func table(lines string, columns ...string) string {
+func table(lines string, heads ...string) string {
 	if lines == "" {
 		return ""
 	}
-	return tableLine(columns...) + strings.Repeat("|---", len(columns)) + "|\n" + lines
+	return tableLine(heads...) + strings.Repeat("|---", len(heads)) + "|\n" + lines
 }
 
 // titled puts a heading and an optional paragraph above a body. Without a body, it is empty.

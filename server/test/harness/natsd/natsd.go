@@ -53,13 +53,19 @@ func StartWith(t testing.TB, config string) *Server {
 // StartCluster starts a cluster of n servers, and waits until it is ready. The name of a server is its index.
 func StartCluster(t testing.TB, n int) []*Server {
 	t.Helper()
+	return StartClusterWith(t, n, "")
+}
+
+// StartClusterWith works like StartCluster, with more text for each configuration file.
+func StartClusterWith(t testing.TB, n int, config string) []*Server {
+	t.Helper()
 	addresses, servers := make([]string, n), make([]*Server, n)
 	for i := range n {
 		addresses[i] = testenv.ReserveAddress(t)
 	}
 	routes := `"nats://` + strings.Join(addresses, `", "nats://`) + `"`
 	for i := range n {
-		servers[i] = launch(t, fmt.Sprintf("server_name: \"%d\"\ncluster { name: c, listen: %q, routes: [%s] }", i, addresses[i], routes))
+		servers[i] = launch(t, fmt.Sprintf("server_name: \"%d\"\ncluster { name: c, listen: %q, routes: [%s] }\n%s", i, addresses[i], routes, config))
 	}
 	for _, s := range servers {
 		s.await()
