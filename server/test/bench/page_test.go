@@ -202,7 +202,7 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 		{madeUp("5a", 440e3, 300e3, 512), "| ratio 1.47 ≥ 1.2 |"},
 		{madeUp("5a", 440e3, 900e3, 512), "| **missed:** 440 k/s, not ≥ 450 k/s |"},
 		{madeUp("11a", 0.8, 0.5, 0.2), "| **missed:** 0.80 ms, not ≤ 0.70 ms |"},
-		{madeUp("11b", 1, 25, 0), "3 servers | 1.00 / 25.0 | 1.00 / 25.0 | 1.00 / 25.0 | 11b |"},
+		{madeUp("11b", 1, 25, 0), "3 servers | 1.00 / 25.0 | 1.00 / 25.0 | 1.00 / 25.0 | 1.00 / 25.0 | – / – | 11b |"},
 		{madeUp("12a", 2, 1, 0), "≥ 1; **missed:** CPU 1.00, not ≤ 0.7; **missed:** memory 1.00, not ≤ 0.25;"},
 		{madeUp("13f", 2, 1, 0), "**missed:** disk 3.00, not ≤ 1.2 |"},
 		{madeUp("16c", 2, 1, 0), "| 16c | disk 1.00 ≤ 1.2 |"},

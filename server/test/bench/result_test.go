@@ -39,6 +39,11 @@ func (all readings) percentile(percent float64) float64 {
 	return percentile(latencies, percent)
 }
 
+// typicalTail is the median of the rounds' p99, which one stall cannot decide.
+func (all readings) typicalTail() float64 {
+	return all.median(func(s reading) float64 { return percentile(s.latencies, 99) })
+}
+
 // diskPerCopy returns the bytes on the disk for each byte of a value on one server, or 0 if they are unknown. It covers
 // all rounds, because a server may write in one round what it uses in the next.
 func (r row) diskPerCopy(all readings) float64 {

@@ -24,6 +24,7 @@ type reading struct {
 	server, client        float64 // processor time per record in µs
 	mib                   float64 // memory of the servers at the end
 	diskRead, diskWritten float64 // bytes, with the writeback after the turn
+	disturbance
 }
 
 // processes are children of this process. They stand for their descendants, too.
@@ -94,10 +95,16 @@ type contender struct {
 
 func (c contender) measure(tb testing.TB, round int, length time.Duration) (s reading) {
 	c.turn(round, func(work func() reading) {
+		probe := newDiskProbe(tb)
+		defer probe.remove(tb)
 		settle(length)
 		readBefore, writtenBefore := deviceBytes(tb)
 		before, _ := c.usage(tb)
-		own, err := clocked(os.Getpid(), func() error { s = work(); return nil })
+		var own cost
+		var err error
+		disturbed := probe.watch(tb, func() {
+			own, err = clocked(os.Getpid(), func() error { s = work(); return nil })
+		})
 		after, mib := c.usage(tb)
 		if err != nil || s.records == 0 || tb.Failed() {
 			tb.Fatalf("%d records, %v", s.records, err)
@@ -112,7 +119,8 @@ func (c contender) measure(tb testing.TB, round int, length time.Duration) (s re
 		s.client = (own.client + s.driverSeconds) * 1e6 / n
 		s.mib = mib
 		s.diskRead = read - readBefore
-		s.diskWritten = written - writtenBefore
+		s.diskWritten = max(written-writtenBefore-probe.writtenBytes(), 0)
+		s.disturbance = disturbed
 	})
 	return s
 }
@@ -161,6 +169,10 @@ func (s reading) String() string {
 		s.rate, s.server, s.client, float64(s.records*s.valueBytes)/1e6, s.diskWritten/1e6, s.diskRead/1e6)
 	if len(s.latencies) > 0 {
 		text += fmt.Sprintf("; ms: p50 %.2f, p99 %.2f", median(s.latencies), percentile(s.latencies, 99))
+	}
+	text += fmt.Sprintf("; steal %.1f %%, disk probe %.1f ms", s.stealPercent, s.probeMillis)
+	if s.isDisturbed() {
+		text += "; disturbed"
 	}
 	return text
 }

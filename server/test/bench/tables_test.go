@@ -145,6 +145,9 @@ func (r result) markedRatio() string {
 	if r.isClientBound() {
 		text += "†"
 	}
+	if r.ours.isDisturbed() || r.theirs.isDisturbed() {
+		text += "‡"
+	}
 	return text
 }
 
@@ -162,10 +165,12 @@ func percentileTable(results []result) string {
 			if c != withDefaults {
 				name += ", " + strings.ToLower(string(c))
 			}
-			lines += tableLine(name, pair.percentiles(50), pair.percentiles(99), pair.percentiles(99.9), r.id)
+			disturbed := pair.ours.disturbedRounds() + " / " + pair.theirs.disturbedRounds()
+			lines += tableLine(name, pair.percentiles(50), pair.percentiles(99), pair.pair(readings.typicalTail), pair.percentiles(99.9), disturbed, r.id)
 		}
 	}
-	return titled("Latency percentiles", pairNote, table(lines, "Load", "p50, ms", "p99, ms", "p99.9, ms", "Row"))
+	heads := []string{"Load", "p50, ms", "p99, ms", "Median of the rounds' p99, ms", "p99.9, ms", "Disturbed rounds", "Row"}
+	return titled("Latency percentiles", pairNote, table(lines, heads...))
 }
 
 func bareTable(results []result) string {
