@@ -10,6 +10,7 @@ bench: ## run the benchmarks that match BENCH
 # ROWS=2,13,18a selects rows, and leaves the page as it is. ROUNDS and ROUND are the number and length of the rounds.
 # OTHER is a folder with another build, which takes turns too. PEERS=false leaves out Kafka and JetStream, and
 # BARE=false the bare server. EQUAL=13,14 chooses the rows that also run at equal durability.
+# RESULTS is a file that keeps the finished rows, so that a second run measures only the missing rows.
 bench-peers: BARE := true
 bench-peers: ROUNDS := 3
 bench-peers: PEERS := true
@@ -20,4 +21,4 @@ bench-peers: ## measure beside Kafka and JetStream, and rewrite docs/reference/b
 	$(call apt-install,$(BENCH_PACKAGES))
 	$(GO) test -run '^$$' -bench 'Peers$$' -benchtime 1x -timeout 0 ./server/test/bench \
 		-rows '$(ROWS)' -rounds $(ROUNDS) -round $(ROUND) -peers=$(PEERS) -bare=$(BARE) -other '$(abspath $(OTHER))' \
-		$(if $(EQUAL),-equal '$(EQUAL)') -page '$(CURDIR)/docs/reference/benchmarks.md'
+		-results '$(abspath $(RESULTS))' $(if $(EQUAL),-equal '$(EQUAL)') -page '$(CURDIR)/docs/reference/benchmarks.md'

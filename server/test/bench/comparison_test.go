@@ -20,7 +20,7 @@ var (
 // comparison is a run of BenchmarkPeers.
 type comparison struct {
 	drivers drivers
-	results map[string]result // by id; a row that failed has none
+	run     savedRun
 }
 
 // BenchmarkPeers is make bench-peers. docs/reference/benchmarks.md describes the method.
@@ -30,30 +30,34 @@ func BenchmarkPeers(b *testing.B) {
 	if len(chosen) == 0 || *roundCount < 1 || *roundTime <= 0 {
 		b.Fatalf("-rows %q selects nothing, or there is no round", *rowList)
 	}
-	run := describeRun(*roundCount, *roundTime)
+	flags := fmt.Sprintf("-peers=%v -bare=%v -equal=%s -other=%s", *withPeers, *withBare, *equalList, *otherBuild)
+	run, err := savedRun{describeRun(*roundCount, *roundTime), flags, map[string]measurement{}}.resume(*savedPath, chosen)
+	must(b, err)
+	must(b, run.save(*savedPath))   // a wrong path fails before the first row
 	b.Setenv("TMPDIR", b.TempDir()) // killed servers leave the directories of their sockets there
-	c := comparison{drivers: newDrivers(b), results: map[string]result{}}
+	c := comparison{drivers: newDrivers(b), run: run}
 	for _, servers := range []int{1, copies} {
 		for _, peer := range []string{"Kafka", idempotent, "JetStream"} {
-			group := slices.DeleteFunc(slices.Clone(chosen), func(r row) bool { return r.servers != servers || r.peer() != peer })
+			group := slices.DeleteFunc(run.missing(chosen), func(r row) bool { return r.servers != servers || r.peer() != peer })
 			if len(group) > 0 {
 				b.Run(fmt.Sprint(servers, peer), func(b *testing.B) { c.runGroup(b, group) })
 			}
 		}
 	}
 	var results []result
+	description := run.Description
 	for _, r := range chosen {
-		if found, ok := c.results[r.id]; ok {
-			results = append(results, found)
+		if found, ok := run.Rows[r.id]; ok {
+			results = append(results, r.result(found))
 		} else {
 			b.Errorf("row %s has no result", r.id)
-			run += fmt.Sprintf("**Row %s failed.**\n", r.id)
+			description += fmt.Sprintf("**Row %s failed.**\n", r.id)
 		}
 	}
 	printResults(results)
 	isFullRun := *rowList == "" && *withPeers && *withBare
 	if *pagePath != "" && isFullRun && len(results) > 0 {
-		must(b, writePage(*pagePath, run, results))
+		must(b, writePage(*pagePath, description, results))
 		must(b, replaceGenerated("README.md", goals(results)))
 		must(b, replaceGenerated(projectReadme, readmeSection(results)))
 	}
@@ -107,8 +111,9 @@ func (c comparison) runRow(b *testing.B, r row, kafka *kafkaServers) {
 	}
 	for b.Loop() {
 		measured := r.compare(b, all, *roundCount, *roundTime)
-		measured.peerCold = kafka != nil && kafka.cold
-		c.results[r.id] = measured
+		measured.PeerCold = kafka != nil && kafka.cold
+		c.run.Rows[r.id] = measured
+		must(b, c.run.save(*savedPath))
 	}
 }
 

@@ -15,6 +15,14 @@ type result struct {
 	diskLimits   []float64 // by round; see measureDisk
 }
 
+func (r row) result(m measurement) result {
+	byName := m.Readings
+	measured := result{row: r, peerCold: m.PeerCold, ours: byName[thisName], theirs: byName[r.peer()], other: byName[otherName],
+		unsynced: byName[unsyncedName], syncedPeer: byName[syncedPeerName], diskLimits: m.DiskLimits}
+	measured.chooseBareMode(byName)
+	return measured
+}
+
 // readings are those of one system, by round.
 type readings []reading
 

@@ -142,7 +142,7 @@ func (r row) contender(tb testing.TB, s system, clients drivers, length time.Dur
 }
 
 // compare runs a round to warm up, and then count rounds. The systems take turns to be first.
-func (r row) compare(tb testing.TB, all []contender, count int, length time.Duration) result {
+func (r row) compare(tb testing.TB, all []contender, count int, length time.Duration) measurement {
 	byName := map[string]readings{}
 	var diskLimits []float64
 	for round := range 1 + count {
@@ -158,10 +158,7 @@ func (r row) compare(tb testing.TB, all []contender, count int, length time.Dura
 			diskLimits = append(diskLimits, r.measureDisk(tb, length))
 		}
 	}
-	measured := result{row: r, ours: byName[thisName], theirs: byName[r.peer()], other: byName[otherName], diskLimits: diskLimits,
-		unsynced: byName[unsyncedName], syncedPeer: byName[syncedPeerName]}
-	measured.chooseBareMode(byName)
-	return measured
+	return measurement{Readings: byName, DiskLimits: diskLimits}
 }
 
 func (s reading) String() string {
