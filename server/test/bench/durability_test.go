@@ -117,10 +117,13 @@ func readmeSection(results []result) string {
 	const intro = "By default, Trunkline waits for fsync on every replica, and Kafka and JetStream do not. The table shows Trunkline's\n" +
 		"speed divided by the other system's, so **a ratio below 1 means that Trunkline is slower**. The client and all servers\n" +
 		"share the cores and the disk of one small machine.\n\n"
-	var lines string
+	var lines, coldNote string
 	for _, r := range ordered(results) {
 		if !r.hasAllColumns() || !r.isIn(readmeRows) {
 			continue
+		}
+		if r.peerCold {
+			coldNote = "\nIn a row marked \"cold\", Kafka's JVM was still compiling, so the ratios favour Trunkline.\n"
 		}
 		cells := []string{r.speedName(), r.peer()}
 		for _, c := range columns {
@@ -131,7 +134,8 @@ func readmeSection(results []result) string {
 	}
 	countIntro := fmt.Sprintf("\nThe next table counts all measured loads, where level means within %d %%. Only the main loads run at equal durability.\n\n",
 		noisePercent)
-	return intro + table(lines, "Load", "Compared with", string(withoutFsync), string(withFsync), string(withDefaults)) + countIntro + countTable(results)
+	loads := table(lines, "Load", "Compared with", string(withoutFsync), string(withFsync), string(withDefaults))
+	return intro + loads + coldNote + countIntro + countTable(results)
 }
 
 func TestColumnsShareTheirContenders(t *testing.T) {
@@ -188,6 +192,11 @@ func TestReadmeShowsItsLoadsAndCountsAll(t *testing.T) {
 		if !strings.Contains(text, want) {
 			t.Errorf("want %q in\n%s", want, text)
 		}
+	}
+	cold := madeUp("15b", 1, 1, 0)
+	cold.peerCold = true
+	if strings.Contains(text, "cold") || !strings.Contains(readmeSection([]result{cold}), `marked "cold"`) {
+		t.Error("the note about a cold JVM does not follow the results")
 	}
 	for id := range strings.SplitSeq(readmeRows, ",") {
 		if chosen := selectRows(id); len(chosen) != 1 || !chosen[0].isIn(mainRows) {
