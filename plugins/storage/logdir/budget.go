@@ -12,8 +12,8 @@ import (
 
 // Budget limits the open segments of one or more directories, for writers and readers. A caller reserves a descriptor
 // before it opens a file (Dir.makeRoom). At the limit, the caller frees the least recently used descriptor. A reader's
-// file is closed at once. A writer's log is parked: it is synced, its file is closed, and the plugin can lend the file
-// again without a scan.
+// file is closed at once. A writer's log is parked: it is synced, its file is closed, and it can be opened again
+// without a scan.
 //
 // The files of a store in memory are pinned. They count too, but they are never closed and never wait for a descriptor.
 // At least a quarter of the budget always remains for other stores.

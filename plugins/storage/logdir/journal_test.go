@@ -46,7 +46,7 @@ func (b *bench) startWithJournal(o logdir.JournalOptions, log *slog.Logger) {
 	if o.Mark == nil {
 		o.Mark = func(bool) error { return nil }
 	}
-	b.dir = logdir.NewDir(logdir.Options{FS: b.fs, Instance: b.data, Journal: o, Logger: log})
+	b.dir = logdir.NewDir(logdir.Options{FS: b.fs, Instance: b.data, Budget: b.files, Journal: o, Logger: log})
 	b.runDir()
 	b.t.Cleanup(func() {
 		b.end()

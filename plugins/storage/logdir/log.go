@@ -92,8 +92,8 @@ const (
 	stateOpening state = iota
 	// stateAttached: the core has the lease and the active file, and the log accepts appends.
 	stateAttached
-	// stateParked: the core has returned the lease to the plugin, and gets it again when the log is used. The whole log
-	// is durable, and Log.segments still describes its files.
+	// stateParked: the core has closed the active file, and opens it again when the log is used. It may have returned the
+	// lease; see activeUse.keepsLease. The whole log is durable, and Log.segments still describes its files.
 	stateParked
 	// stateOffline: the log refuses appends until it is opened again. It keeps its files and its lease if the plugin
 	// did not answer. Otherwise it has no segments.
@@ -133,7 +133,7 @@ type Log struct {
 	start    logStart
 	gaps     record.Offset // offset below which batches may be missing; see storage.Opened.GapsBelow
 	lease    storage.LeaseEpoch
-	file     vfs.File // active segment, open for writing; nil without a lease
+	file     vfs.File // active segment, open for writing; nil without a lease, and while the log is parked
 	// confirmed is the end of the records that readers may see. With SyncBatch these are the synced records, otherwise
 	// the written ones.
 	// Invariant: start.offset <= confirmed, durable.end() <= confirmed.
@@ -356,6 +356,7 @@ func (l *Log) closeFiles(to state, cause error) {
 	}
 	segments := l.segments
 	l.file = nil
+	l.use.keepsLease = false
 	if to == stateClosed || l.state < stateRejected {
 		l.state = to
 		l.outage.reason = cause
@@ -387,7 +388,7 @@ func (l *Log) closeRequest() storage.CloseRequest {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: -1, Next: l.confirmed}
-	if l.file != nil && l.durable.synced.next == l.confirmed {
+	if (l.file != nil || l.use.keepsLease) && l.durable.synced.next == l.confirmed {
 		req.Position = l.activeLocked().size
 		req.Age = l.activeLocked().ageForStore()
 	}

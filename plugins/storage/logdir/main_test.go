@@ -30,6 +30,8 @@ type bench struct {
 	dir  *logdir.Dir
 	end  func()
 
+	files *logdir.Budget // for startWithJournal; nil: the default
+
 	mu     sync.Mutex
 	store  *filelog.Store
 	killed int

@@ -143,7 +143,8 @@ func (d *Dir) noteAll(ctx context.Context, logs []*Log) {
 
 func (l *Log) needsNoteLocked() bool {
 	awaitsCheckpoint := l.notes.next == l.durable.synced.next && l.durable.journal.next > l.durable.synced.next
-	return l.state == stateAttached && l.notes.pending && !l.notes.sending && !awaitsCheckpoint
+	hasLease := l.state == stateAttached || l.use.keepsLease
+	return hasLease && l.notes.pending && !l.notes.sending && !awaitsCheckpoint
 }
 
 // sendNotes sends a log's durable end and its new index entries to p. It returns false if p needs no further notes,

@@ -8,7 +8,9 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -18,6 +20,7 @@ type activeUse struct {
 	idle       *sync.Cond   // signalled when count falls, when appends resume, and when the log goes offline
 	paused     bool         // no append may begin, because the log is being parked, sealed or truncated
 	busy       bool         // the log is among the busyLogs
+	keepsLease bool         // the log is parked, and the plugin still counts its lease as held
 	appended   int64        // bytes of all appends so far
 	syncMu     iolock.Mutex // held during a sync; see Log.syncActive
 	rewriteMu  iolock.Mutex // held during Replace and Mend
@@ -33,8 +36,13 @@ func (l *Log) parked() bool {
 	return l.state == stateParked
 }
 
-// park closes the file of an idle log and returns its lease to the plugin, which frees a descriptor. If the log is in
-// use or the plugin cannot be reached, it returns false.
+// park closes the file of an idle log, which frees a descriptor. If the log is in use or the plugin cannot be reached, it
+// returns false.
+//
+// If the core knows the file's name, as it does for the journal, the log keeps its lease and later opens the file itself.
+// The calls that return a lease and get it again cost several times as much as an append.
+//
+// The file is synced even if the journal has its records, because the kernel may forget a failed write of a closed file.
 func (l *Log) park(ctx context.Context) bool {
 	select {
 	case l.callMu <- struct{}{}:
@@ -51,52 +59,99 @@ func (l *Log) park(ctx context.Context) bool {
 		return false
 	}
 	l.use.paused = true
+	isNamed := l.durable.journal.dir != ""
 	l.mu.Unlock()
 	defer l.resumeAppends()
-	if l.Sync() != nil || l.releaseBlocks() != nil {
+	if l.Sync() != nil || l.releaseBlocks() != nil || !l.detach(p) {
 		return false
 	}
+	if !isNamed {
+		l.endLease(ctx, p)
+	}
+	return true
+}
+
+// endLease returns the lease of a parked log to p. The caller holds callMu.
+func (l *Log) endLease(ctx context.Context, p *Plugin) {
 	// With these notes the plugin need not read the segment to build its index.
 	l.sendNotes(context.WithoutCancel(ctx), p)
-	req, ok := l.detach(p)
-	if !ok {
-		return false
+	req := l.closeRequest()
+	if !l.forgetLease() {
+		return
 	}
 	// The plugin must get this call even if the caller no longer needs the descriptor. If the call fails, the plugin is
 	// replaced.
 	if err := p.Store.Close(context.WithoutCancel(ctx), req); err != nil {
 		l.dir.kill(p, fmt.Errorf("park %s: %w", l.part, err))
 	}
+}
+
+// forgetLease drops the lease of a parked log, and the notes that need it. It reports whether the log had one.
+func (l *Log) forgetLease() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.use.keepsLease {
+		return false
+	}
+	l.use.keepsLease = false
+	l.notes = notes{}
 	return true
 }
 
 // detach closes the active file. It returns false if the log is in use again or p has been replaced.
-func (l *Log) detach(p *Plugin) (storage.CloseRequest, bool) {
+func (l *Log) detach(p *Plugin) bool {
 	l.mu.Lock()
 	if l.state != stateAttached || l.use.count > 0 || l.durable.synced.next != l.confirmed || !l.dir.isPlugin(p) {
 		l.mu.Unlock()
-		return storage.CloseRequest{}, false
+		return false
 	}
-	active := l.activeLocked()
-	file, ok := l.dir.files.detach(active)
+	file, ok := l.dir.files.detach(l.activeLocked())
 	if !ok {
 		l.mu.Unlock()
-		return storage.CloseRequest{}, false
-	}
-	req := storage.CloseRequest{
-		Partition: l.part, Instance: l.dir.instance, Lease: l.lease,
-		Position: active.size, Next: l.confirmed, Age: active.ageForStore(),
+		return false
 	}
 	l.file = nil
 	l.state = stateParked
-	l.notes = notes{}
+	l.use.keepsLease = true
 	l.mu.Unlock()
 	_ = file.Close() // all data in it is synced
 	l.dir.files.unreserve()
-	return req, true
+	return true
 }
 
-// unpark gets the lease of a parked log again, so that the log can be used as before. It waits for a plugin until ctx
+// reopenLeased opens the file of a parked log that has kept its lease from p. The caller has reserved a descriptor, which
+// is used if the result is true. It is false if the file is not as the log has left it.
+func (l *Log) reopenLeased(p *Plugin) bool {
+	l.mu.Lock()
+	if !l.use.keepsLease {
+		l.mu.Unlock()
+		return false
+	}
+	active := l.activeLocked()
+	name := journal.Entry{Dir: l.durable.journal.dir, Segment: active.base}
+	l.mu.Unlock()
+	file, err := l.dir.fs.Open(l.dir.journal.path(name.Path()), vfs.Write)
+	if err != nil {
+		return false
+	}
+	info, err := file.Stat()
+	l.mu.Lock()
+	isUnchanged := err == nil && info.Size == active.size && inode{info.Dev, info.Ino} == active.inode
+	if !isUnchanged || !l.use.keepsLease || !l.dir.isPlugin(p) {
+		l.mu.Unlock()
+		_ = file.Close() // not used
+		return false
+	}
+	l.dir.files.pin(active, file, l)
+	l.file = file
+	l.state = stateAttached
+	l.use.keepsLease = false
+	l.durable.journal.anchor = journal.Anchor{} // the next append syncs the segment, because the next parking would do so anyway
+	l.mu.Unlock()
+	return true
+}
+
+// unpark opens the file of a parked log again, so that the log can be used as before. It waits for a plugin until ctx
 // ends, and for a descriptor until the second context ends. After an invalid answer of the plugin, the log goes
 // offline. If the log is not parked, unpark does nothing, but returns an error if the log refuses appends.
 func (l *Log) unpark(ctx, room context.Context) error {
@@ -125,8 +180,8 @@ func (l *Log) unpark(ctx, room context.Context) error {
 	})
 }
 
-// unparkOnce opens a parked log at the plugin. If the plugin was replaced during the call, it reports that a retry may
-// help.
+// unparkOnce opens a parked log, at the plugin if necessary. If the plugin was replaced during the call, it reports that a
+// retry may help.
 func (l *Log) unparkOnce(ctx, room context.Context) (retry bool, err error) {
 	p, err := l.dir.waitForPlugin(ctx)
 	if err != nil {
@@ -137,6 +192,14 @@ func (l *Log) unparkOnce(ctx, room context.Context) (retry bool, err error) {
 	}
 	if err := l.dir.makeRoom(room); err != nil {
 		return false, fmt.Errorf("lend %s again: %w", l.part, err)
+	}
+	if l.reopenLeased(p) {
+		return false, nil
+	}
+	l.endLease(ctx, p) // the plugin finds out what has happened to the file
+	if !l.dir.isPlugin(p) {
+		l.dir.files.unreserve()
+		return true, errReplaced
 	}
 	release := l.dir.transit()
 	defer release()

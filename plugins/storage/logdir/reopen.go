@@ -180,6 +180,7 @@ func (l *Log) retryAt(ctx context.Context, p *Plugin) (held bool, err error) {
 // reopen opens l at p, which is being attached. If the core still has the log's files, p takes them over. Otherwise p
 // recovers the log. After a fence, reopen first closes the files.
 func (l *Log) reopen(ctx context.Context, p *Plugin) error {
+	l.forgetLease() // p does not know the parked logs
 	if l.dir.fenceErr() != nil {
 		if l.resetParked() {
 			l.reopened() // readers may have got errors
