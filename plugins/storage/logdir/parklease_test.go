@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
@@ -154,5 +155,18 @@ func TestParkedLogGoesOfflineIfItsFileHasLostRecords(t *testing.T) {
 			}
 			addToEach(t, logs[1:], "b")
 		})
+	}
+}
+
+func TestExpireAsksTheStoreOnlyAboutSealedSegments(t *testing.T) {
+	_, store, logs := parkWithLeases(t)
+	l := logs[0]
+	for sealed := range int32(2) {
+		if start, err := l.Expire(t.Context(), time.Hour, -1, l.End()); start != 0 || err != nil || store.expires.Load() != sealed {
+			t.Errorf("%d sealed segments: start %d, error %v, %d calls", sealed, start, err, store.expires.Load())
+		}
+		if err := l.Roll(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

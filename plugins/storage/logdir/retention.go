@@ -70,6 +70,11 @@ func CheckTrimmed(t storage.Trimmed, end record.Offset) error {
 
 // propose asks the plugin which log start the retention settings require.
 func (l *Log) propose(ctx context.Context, age time.Duration, bytes int64, limit record.Offset) (start record.Offset, err error) {
+	// Only sealed segments expire. Stores other than filelog are asked anyway, because they may keep the rule.
+	isFilelog := l.dir.journal.opt.Dir != ""
+	if s := l.Stats(); isFilelog && s.Segments == 1 && s.Down == nil {
+		return s.LogStart, nil
+	}
 	err = l.callPlugin(ctx, func(p *Plugin) error {
 		start, err = p.Store.Expire(ctx, storage.ExpireRequest{
 			Partition: l.part, Instance: l.dir.instance, RetentionTime: age, RetentionBytes: bytes, Limit: limit,
