@@ -48,3 +48,6 @@ func (d *Dir) Replay() error {
 	_, err := d.journal.replayer.run(true, func(string, error) bool { return false })
 	return err
 }
+
+// SearchesOfflineLogs reports whether the next search for offline logs visits all logs.
+func (d *Dir) SearchesOfflineLogs() bool { return d.logs.offline.Load() }

@@ -360,6 +360,8 @@ func (l *Log) closeFiles(to state, cause error) {
 	if to == stateClosed || l.state < stateRejected {
 		l.state = to
 		l.outage.reason = cause
+	}
+	if l.state == stateOffline {
 		l.dir.logs.offline.Store(true)
 	}
 	l.use.idle.Broadcast()

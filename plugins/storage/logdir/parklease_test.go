@@ -170,3 +170,11 @@ func TestExpireAsksTheStoreOnlyAboutSealedSegments(t *testing.T) {
 		}
 	}
 }
+
+func TestCloseStartsNoSearchForOfflineLogs(t *testing.T) {
+	b := newBench(t)
+	b.end() // a search would reset the flag
+	if err := b.open(true, 1<<20).Close(t.Context()); err != nil || b.dir.SearchesOfflineLogs() {
+		t.Errorf("error %v, search %v", err, b.dir.SearchesOfflineLogs())
+	}
+}
