@@ -35,6 +35,10 @@ const (
 // longer.
 const checkpointEvery = time.Second
 
+// pointsPerPause is the number of partitions for which that time grows by another checkpointEvery. Each write has all
+// partitions, so a fixed time would take a growing share of the CPU.
+const pointsPerPause = 2000
+
 // errCheckpoint means that a checkpoint cannot be read.
 var errCheckpoint = errors.New("checkpoint cannot be read")
 
@@ -172,7 +176,7 @@ func (c *checkpoint) get(p storage.Partition) (record.Offset, bool) {
 	return got.offset, ok
 }
 
-// set changes the partition's offset. It is on disk a second later or after flush.
+// set changes the partition's offset. It is on disk after the next pause or flush.
 func (c *checkpoint) set(p storage.Partition, offset record.Offset) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -241,14 +245,20 @@ func (c *checkpoint) run(ctx context.Context, failed func(error)) {
 		case <-ctx.Done():
 			return
 		}
-		// Further changes within the second are written together.
-		if backoff.Sleep(ctx, checkpointEvery) != nil {
+		if backoff.Sleep(ctx, c.pause()) != nil {
 			return
 		}
 		if err := c.flush(ctx); err != nil && ctx.Err() == nil {
 			failed(err)
 		}
 	}
+}
+
+// pause returns for how long changes are collected before they are written together.
+func (c *checkpoint) pause() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return checkpointEvery * time.Duration(1+len(c.points)/pointsPerPause)
 }
 
 func (c *checkpoint) sortedLocked() []pointKey {
