@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -224,7 +223,7 @@ func (s *assignments) writeAll(ctx context.Context) {
 					again := s.write(ctx, some)
 					s.mu.Lock()
 					defer s.mu.Unlock()
-					s.queue = append(again, s.queue...)
+					s.queue = append(s.queue, again...)
 				})
 			}
 			writers.Wait()
@@ -261,23 +260,29 @@ func changesOf(batch []proposal) []catalog.PartChange {
 	return changes
 }
 
-// dequeue returns the next proposals, one per partition at most. It completes those that are based on an old version.
+// dequeue returns the next proposals, one per partition at most. On the way, it completes those that are based on an old
+// version. It leaves the rest of the queue alone, because a failover queues a proposal for every partition.
 func (s *assignments) dequeue() (batch []proposal) {
-	var outdated []proposal
+	var outdated, repeated []proposal
 	taken := make(map[catalog.PartID]bool)
 	s.mu.Lock()
-	s.queue = slices.DeleteFunc(s.queue, func(p proposal) bool {
+	for len(s.queue) > 0 && len(batch) < catalog.PartChangesMax {
+		p := s.queue[0]
+		s.queue = s.queue[1:]
 		switch {
 		case s.all[p.ID].Version != p.Next.Version:
 			outdated = append(outdated, p)
-		case taken[p.ID] || len(batch) == catalog.PartChangesMax:
-			return false
+		case taken[p.ID]:
+			repeated = append(repeated, p)
 		default:
 			batch = append(batch, p)
 			taken[p.ID] = true
 		}
-		return true
-	})
+	}
+	if len(s.queue) == 0 {
+		s.queue = nil // frees the memory
+	}
+	s.queue = append(s.queue, repeated...)
 	s.mu.Unlock()
 	for _, p := range outdated {
 		s.changed(p.ID) // another goroutine may be between storing the new version and reporting it

@@ -120,3 +120,23 @@ func TestConflictReadsOnlyItsAssignment(t *testing.T) {
 		}
 	}
 }
+
+func TestDequeueVisitsOnlyTheStartOfALongQueue(t *testing.T) {
+	s := newAssignments(nil, func(catalog.PartID) {}, slog.New(slog.DiscardHandler))
+	completed := 0
+	propose := func(partition int, version metadata.Version) {
+		s.propose(catalog.PartChange{ID: catalog.PartID{Partition: partition}, Next: catalog.Assignment{Version: version}}, func() { completed++ })
+	}
+	const current, outdated = 0, 1
+	propose(0, outdated)
+	propose(0, current) // the next proposal for this partition must wait for another batch
+	for partition := range catalog.PartChangesMax {
+		propose(partition, current)
+	}
+	propose(1, outdated)
+	for i, want := range []struct{ batch, completed int }{{catalog.PartChangesMax, 1}, {1, 2}, {0, 2}} {
+		if batch := s.dequeue(); len(batch) != want.batch || completed != want.completed {
+			t.Errorf("call %d: %d proposals, and %d are completed; want %+v", i, len(batch), completed, want)
+		}
+	}
+}
