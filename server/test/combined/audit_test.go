@@ -73,7 +73,11 @@ func (w *world) audit(compared []*action) {
 			if a.list != nil && a.fitsKind(t.kind) {
 				comparison := *a
 				comparison.run = compare
-				w.perform(step{action: &comparison, topic: t, user: admin, entry: i})
+				entry := i
+				if t.kind.limits.Compacted { // each replica compacts by itself, and some readers use only the leader's
+					entry = w.leaderIndex(t)
+				}
+				w.perform(step{action: &comparison, topic: t, user: admin, entry: entry, number: entry})
 			}
 		}
 	}

@@ -40,6 +40,7 @@ var roles = []*role{
 	following("subscribers", startSubscriber),
 	following("polling readers", startPolling),
 	following("waiting Kafka fetches", startFetcher),
+	following("Kafka sessions in a rack", startInRack),
 	sharingPartitions("text members", joinInText, joinInText),
 	sharingPartitions("classic members", joinClassic, joinClassic),
 	sharingPartitions("consumer members", joinAsConsumer, joinAsConsumer),

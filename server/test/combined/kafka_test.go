@@ -18,7 +18,10 @@ import (
 )
 
 // kafkaConn is a connection to Kafka's port.
-type kafkaConn struct{ kafkaconn.Conn }
+type kafkaConn struct {
+	kafkaconn.Conn
+	session fetchSession
+}
 
 // ask returns the answer, or the first error code in it.
 func (c *kafkaConn) ask(request kmsg.Request) (kmsg.Response, error) {
@@ -66,7 +69,7 @@ func (c *call) connectKafka(b *broker, preamble int) (*kafkaConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := &kafkaConn{kafkaconn.Conn{Conn: socket}}
+	conn := &kafkaConn{Conn: kafkaconn.Conn{Conn: socket}}
 	for _, request := range []kmsg.Request{
 		&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"},
 		&kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: []byte("\x00" + c.user.name + "\x00" + c.tokens[c.user])},
@@ -94,14 +97,21 @@ func (c *call) bootstrap(request kmsg.Request) (kmsg.Response, error) {
 
 func (c *call) kafkaLeader() (*kafkaConn, error) { return c.leaderOf(0) }
 
-func (c *call) leaderOf(partition int) (*kafkaConn, error) {
+func (c *call) findLeader(partition int) (*broker, error) {
 	answer, err := c.bootstrap(kafkaconn.Metadata(c.topic.name, false))
 	if err != nil {
 		return nil, err
 	}
 	leader := answer.(*kmsg.MetadataResponse).Topics[0].Partitions[partition].Leader
 	c.notef("leader %d", leader)
-	b := c.cluster.Broker(int(leader))
+	return c.cluster.Broker(int(leader)), nil
+}
+
+func (c *call) leaderOf(partition int) (*kafkaConn, error) {
+	b, err := c.findLeader(partition)
+	if err != nil {
+		return nil, err
+	}
 	return reuse(c, b, "Kafka", func() (*kafkaConn, error) { return c.connectKafka(b, 2) })
 }
 

@@ -34,6 +34,7 @@ var operations = []*action{
 	{name: "resume a transaction", run: resumeInKafka, fits: allowsTransactions, global: true, companion: "open Kafka transaction"},
 	{name: "repeat a write", run: repeatWrite, fits: isReplicated, companion: "Kafka idempotent"},
 	stalledReplication,
+	measuredReads,
 	{name: "clean restart", run: restart, global: true, rare: true},
 	{name: "deleted log", run: damaging(deleteLog), fits: isReplicated, brokers: 3, global: true, rare: true},
 	{name: "shortened segment", run: damaging(shortenSegment), fits: isReplicated, brokers: 3, global: true, rare: true},

@@ -192,6 +192,9 @@ func drawPlan(random *rand.Rand) plan {
 	if p.brokers == stalledReplication.brokers {
 		p.insert(stalledReplication, p.IntN(len(p.steps)))
 	}
+	if p.brokers > 1 {
+		p.insert(measuredReads, len(p.steps))
+	}
 	if p.oneIn(2) { // the last audit then finds aborted records that were compacted, evicted or recovered
 		p.insert(named(writers, "Kafka abort"), len(p.steps))
 	}

@@ -16,6 +16,7 @@ var readers = []*action{
 	{name: "text fetch", run: read, list: fetchText, needs: mayConsume, survives: anyOutage},
 	{name: "text fetch from earliest", run: read, list: fetchEarliest, needs: mayConsume, survives: anyOutage},
 	{name: "Kafka fetch", run: read, list: fetchKafka, needs: mayConsume, survives: anyOutage},
+	{name: "Kafka fetch in a rack", run: read, list: fetchInAnyRack, needs: mayConsume, survives: anyOutage},
 	{name: "HTTP get", run: read, list: getHTTP, needs: mayConsume, survives: anyOutage},
 	{name: "JetStream get", run: read, list: getJetStream, needs: mayConsume, survives: oneBroker | noSpace},
 	{name: "JetStream consumer", run: read, list: consumeJetStream, fits: allowsGroups, needs: mayConsume, survives: oneBroker | noSpace},

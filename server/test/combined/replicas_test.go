@@ -159,8 +159,15 @@ func damaging(damage func(c *call, b *broker, segments []string) error) func(*ca
 		}
 		victim.Start()
 		c.settle()
+		readAtVictim := func(c *call) error { // another broker would read its own replica
+			c.entry = victim.ID - 1
+			return c.refreshModel()
+		}
+		if c.number/2%2 == 0 {
+			c.insist(c.topic, "read the damaged log", readAtVictim)
+		}
 		c.makeLeader(c.topic, victim.ID-1)
-		c.insist(c.topic, "read the repaired log", (*call).refreshModel)
+		c.insist(c.topic, "read the repaired log", readAtVictim)
 		c.settle()
 		return err
 	}

@@ -46,6 +46,10 @@ var writers = []*action{
 		name: "schedule", run: write, fits: hasSchedules, needs: mayProduce, survives: oneBroker | metadata,
 		writer: &writer{send: publishSchedule, success: model.Queued},
 	},
+	{
+		name: "produce and read at a follower", run: writeAndReadAtFollower, fits: isReplicated, brokers: 3,
+		writer: &writer{send: produceKafka(-1), success: model.Acked, timestamps: true, batches: true},
+	},
 	expecting("conditional publish", 0, model.Acked),
 	expecting("conditional publish that fails", 1_000_000, model.Refused),
 	batching("atomic batch", publishAtomically, model.Acked),

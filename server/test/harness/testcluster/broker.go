@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,6 +30,9 @@ type Broker struct {
 	running atomic.Bool
 	resume  func() // nil unless paused
 }
+
+// Rack returns the rack that the broker has with Options.Racks.
+func (b *Broker) Rack() string { return fmt.Sprint("rack-", b.ID) }
 
 // Setenv adds KEY=VALUE pairs to the environment of later starts.
 func (b *Broker) Setenv(env ...string) { b.machine.Setenv(env...) }

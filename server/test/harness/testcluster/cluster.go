@@ -35,6 +35,7 @@ type Options struct {
 	Quorum         bool          // the first brokers are voters, in place of ZooKeeper; only for processes
 	Kafka          bool          // each broker has a port for Kafka's clients
 	WebSocket      bool          // the same for WebSocket; processes get no proxy for it
+	Racks          bool          // each broker is alone in its rack, and has kafka.follower_fetch
 	Ensemble       bool          // three servers of the metadata store instead of one
 	DiskBytes      int64         // size of the disk of each broker; 0: processes get plain directories
 	Session        time.Duration // at most 20 s; 0: 3 s
@@ -121,6 +122,9 @@ func (c *Cluster) newBroker(id int) *Broker {
 		fmt.Sprintf("TRUNKLINE_ZOOKEEPER_SESSION=%dms", o.Session.Milliseconds()),
 		fmt.Sprintf("TRUNKLINE_REPLICA_LAG_MAX=%dms", o.LagMax.Milliseconds()),
 		fmt.Sprintf("TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=%dms", o.PublishTimeout.Milliseconds()))
+	if o.Racks {
+		b.Setenv("TRUNKLINE_RACK="+b.Rack(), "TRUNKLINE_KAFKA_FOLLOWER_FETCH=true")
+	}
 	b.Setenv(o.Env...)
 	if o.Prepare != nil {
 		o.Prepare(b)

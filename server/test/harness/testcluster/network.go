@@ -35,6 +35,7 @@ type Network struct {
 	cuts      map[direction]bool
 	refusing  map[int]bool         // brokers
 	triggers  map[direction][]byte // see CutAnswersAfter
+	sent      map[direction]int    // bytes
 	drops     int                  // calls of DropCut
 	links     map[*link]bool
 	listeners []net.Listener
@@ -53,6 +54,7 @@ type link struct {
 
 func newNetwork(t testing.TB) *Network {
 	n := &Network{cuts: map[direction]bool{}, refusing: map[int]bool{}, triggers: map[direction][]byte{}, links: map[*link]bool{}}
+	n.sent = map[direction]int{}
 	n.changed = sync.NewCond(&n.mu)
 	t.Cleanup(n.close)
 	return n
@@ -97,6 +99,13 @@ func (n *Network) IsCut(from, to int) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.cuts[direction{from, to}]
+}
+
+// Sent returns the bytes that all connections have carried from one node to another.
+func (n *Network) Sent(from, to int) int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.sent[direction{from, to}]
 }
 
 // Heal ends all cuts and refusals. The bytes that were held back arrive late.
@@ -292,6 +301,7 @@ func (n *Network) waitUntilOpen(l *link, to net.Conn, data []byte) {
 	for n.cuts[way] && n.links[l] {
 		n.changed.Wait()
 	}
+	n.sent[way] += len(data)
 	n.triggerLocked(way, data)
 }
 
