@@ -40,6 +40,9 @@ var differences = map[string]string{
 	"ListOffsets: twice":                        "each entry of a repeated partition gets the error, and not only one",
 	"EndTxn: timed out, commit in timeout-true": "PRODUCER_FENCED as in earlier versions, instead of INVALID_TXN_STATE",
 	"DescribeTransactions: recovered":           "the state stays CompleteAbort until the next transaction, instead of Empty",
+	"Fetch: session, of another connection":     "FETCH_SESSION_ID_NOT_FOUND, because a session belongs to its connection",
+	"Fetch: session, no partition is left":      "the empty session stays open, so the client need not open another one",
+	"Fetch: session, after a second one":        "FETCH_SESSION_ID_NOT_FOUND, because a connection has one session",
 }
 
 func TestAnswersEqualThoseOfKafka(t *testing.T) {
@@ -54,7 +57,7 @@ func TestAnswersEqualThoseOfKafka(t *testing.T) {
 	var both [2]*script
 	for i, address := range []string{kafka.Address, harness.Start(t, "--kafka", "127.0.0.1:0").Kafka} {
 		s := &script{T: t, address: address, conn: kafkaconn.Dial(t, address), names: map[string]string{}}
-		for _, part := range []func(*script){administer, produce, fetch, fetchByID, offsets,
+		for _, part := range []func(*script){administer, produce, fetch, fetchByID, fetchInSessions, offsets,
 			describe, commit, join, heartbeat, transact, configureGroup, closeConnections} {
 			part(s)
 		}
