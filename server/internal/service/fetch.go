@@ -48,7 +48,7 @@ type LedFetch struct {
 	Port        int    // the client's index in Options.Kafka
 }
 
-// Part is one partition of a fetch. Its result has batches, a fault, a follower, or none of these.
+// Part is one partition of a fetch. Its result has batches, or a fault, a redirect or both, or none of these.
 type Part struct {
 	request.FetchItem
 	result
@@ -70,7 +70,7 @@ type result struct {
 	Aborted    []handle.Aborted  // the transactions that the client of a FetchLed must leave out
 	Truncation answer.Truncation // with the Fault TruncationEpoch: the new epoch, and the offset to continue at
 
-	IsRedirected bool // the client of a FetchLed is to continue at Follower
+	IsRedirected bool // the client of a FetchLed is to continue at Follower, which after a Fault is the leader
 	Follower     int32
 }
 
@@ -118,6 +118,7 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 		f.poll(ctx, stop, end)
 	}
 	f.Parts = f.session.end(f.IsIncremental)
+	f.returnToLeaders()
 }
 
 func (f *Fetch) poll(ctx context.Context, stop, end <-chan struct{}) {

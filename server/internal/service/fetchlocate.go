@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/log/tier"
 )
@@ -238,6 +240,25 @@ func (f *Fetch) redirect() {
 		if len(able) > 0 {
 			p.IsRedirected = true
 			p.Follower = able[int(p.Partition)%len(able)]
+		}
+	}
+}
+
+// returnToLeaders adds a redirect to the leader to each refusal of a client with a rack. After the error alone, franz-go
+// and librdkafka 2.0 stay with their follower for many minutes, unless the metadata has another leader.
+func (f *Fetch) returnToLeaders() {
+	if f.Rack == "" || !f.client.svc.opt.FollowerFetch {
+		return
+	}
+	for _, p := range f.Parts {
+		if p.Err == nil || !errors.Is(p.Err, commitlog.ErrNotLeader) {
+			continue
+		}
+		placed := f.client.svc.placementOf(p.topic, p.Partition)
+		isCurrent := checkEpoch(p.Epoch, placed.Epoch) == nil // otherwise the client or this broker is about to learn of another leader
+		if isCurrent && placed.Leader >= 0 && placed.Leader != f.client.svc.BrokerID() {
+			p.IsRedirected = true
+			p.Follower = placed.Leader
 		}
 	}
 }
