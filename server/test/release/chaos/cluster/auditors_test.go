@@ -19,8 +19,9 @@ import (
 
 // startReaders starts a reader of each kind, which follows the books during the faults.
 func (b *bank) startReaders(servers string) {
-	b.startKafkaReader("read_committed", exactlyOnce)
-	b.startKafkaReader("read_uncommitted", uncommitted)
+	b.startKafkaReader("read_committed", exactlyOnce, "")
+	b.startKafkaReader("read_committed in a rack", exactlyOnce, b.brokers[2].Rack())
+	b.startKafkaReader("read_uncommitted", uncommitted, b.brokers[1].Rack())
 	b.startConsumer("the Go consumer", bankTopics...)
 	b.startConsumer("the Go consumer of the statement", statement)
 	b.startJetStream(servers)
@@ -54,13 +55,13 @@ func (b *bank) join(name string, options ...trunkline.GroupOption) (member *trun
 	return member
 }
 
-func (b *bank) startKafkaReader(name string, promised promise) {
+func (b *bank) startKafkaReader(name string, promised promise, rack string) {
 	level := kgo.ReadCommitted()
 	if promised == uncommitted {
 		level = kgo.ReadUncommitted()
 	}
 	observe := b.addAuditor(name, promised)
-	c := connectKafka(b.brokers, kgo.FetchIsolationLevel(level), kgo.ConsumeTopics(bankTopics...),
+	c := connectKafka(b.brokers, kgo.FetchIsolationLevel(level), kgo.ConsumeTopics(bankTopics...), kgo.Rack(rack),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()), kgo.FetchMaxWait(500*time.Millisecond))
 	b.readers.start(func(ctx context.Context) {
 		defer c.Close()

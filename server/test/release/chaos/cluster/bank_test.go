@@ -72,7 +72,7 @@ func startBank(t *testing.T, c *testcluster.Cluster) *bank {
 
 // finish reads the books again, and checks all readers. The tellers have stopped, after faults of the given length.
 func (b *bank) finish(c *testcluster.Cluster, length time.Duration) {
-	b.startKafkaReader("a final read_committed", exactlyOnce)
+	b.startKafkaReader("a final read_committed", exactlyOnce, "")
 	b.awaitReaders()
 	b.stage.stop()
 	if err := testcluster.Retry(b.checkEnded); err != nil {

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -29,16 +30,19 @@ type kafkaLoad struct {
 	uncertain sync.Map
 }
 
-// startKafka starts two idempotent producers, a consumer, a group of two, and a watcher of its positions.
+// startKafka starts two idempotent producers, two consumers, a group of two, and a watcher of its positions.
 func (w *workload) startKafka(c *testcluster.Cluster, start func(reader bool, run func(context.Context))) {
 	k := &kafkaLoad{workload: w, brokers: slices.Clone(c.Brokers)}
 	start(false, func(ctx context.Context) { k.produce(ctx, "franz-1", kgo.NoCompression()) })
 	start(false, func(ctx context.Context) { k.produce(ctx, "franz-2", kgo.Lz4Compression()) })
 	start(true, func(ctx context.Context) { k.consume(ctx, poll{consumer: "franz-consumer"}) })
-	for range 2 {
+	if c.Options.Racks {
+		start(true, func(ctx context.Context) { k.consumeInRack(ctx, k.brokers[0]) })
+	}
+	for _, rack := range []string{"", k.brokers[1].Rack()} {
 		start(true, func(ctx context.Context) {
 			k.consume(ctx, poll{consumer: "franz-group", inGroup: true}, kgo.ConsumerGroup(kafkaGroup), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
-				kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(10*time.Second), kgo.HeartbeatInterval(time.Second))
+				kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(10*time.Second), kgo.HeartbeatInterval(time.Second), kgo.Rack(rack))
 		})
 	}
 	start(true, k.watchPositions)
@@ -51,6 +55,7 @@ func connectKafka(brokers []*testcluster.Broker, options ...kgo.Opt) *kgo.Client
 	}
 	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(seeds...), kgo.MetadataMinAge(250*time.Millisecond),
 		kgo.RequestTimeoutOverhead(3*time.Second), kgo.DialTimeout(2*time.Second),
+		kgo.RecheckPreferredReplicaInterval(5*time.Second), // until then, a consumer waits for a follower that is down
 		kgo.AlwaysRetryEOF(), // the proxy of a dead broker accepts connections, and closes them
 		kgo.RetryBackoffFn(func(int) time.Duration { return 200 * time.Millisecond }))...)
 	if err != nil {
@@ -113,6 +118,36 @@ func (k *kafkaLoad) consume(ctx context.Context, as poll, options ...kgo.Opt) {
 			k.commit(ctx, c, last)
 			c.AllowRebalance()
 		}
+	}
+}
+
+// origins counts the records that a consumer has fetched, by the rack of their broker.
+type origins struct {
+	near    *testcluster.Broker
+	inRack  [partitions]atomic.Int64
+	outside atomic.Int64
+}
+
+// OnFetchBatchRead implements kgo.HookFetchBatchRead.
+func (o *origins) OnFetchBatchRead(from kgo.BrokerMetadata, _ string, partition int32, batch kgo.FetchBatchMetrics) {
+	if int(from.NodeID) == o.near.ID {
+		o.inRack[partition].Add(int64(batch.NumRecords))
+	} else {
+		o.outside.Add(int64(batch.NumRecords))
+	}
+}
+
+// consumeInRack must get records of every partition from the broker in its rack, which at first leads only one of them.
+func (k *kafkaLoad) consumeInRack(ctx context.Context, near *testcluster.Broker) {
+	fetched := &origins{near: near}
+	k.consume(ctx, poll{consumer: "franz-in-rack"}, kgo.Rack(near.Rack()), kgo.WithHooks(fetched))
+	var inRack []int64
+	for p := range partitions {
+		inRack = append(inRack, fetched.inRack[p].Load())
+	}
+	k.t.Logf("franz-in-rack has fetched %v records from broker %d, and %d from other racks", inRack, near.ID, fetched.outside.Load())
+	if slices.Contains(inRack, 0) {
+		k.t.Error("franz-in-rack has not read every partition in its rack")
 	}
 }
 

@@ -58,7 +58,7 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 	}
 	objects := startObjectStore(t)
 	c := testcluster.Start(t, testcluster.Options{
-		Kafka: true, Etcd: *storeFlag == "etcd", Quorum: *storeFlag == "quorum",
+		Kafka: true, Racks: true, Etcd: *storeFlag == "etcd", Quorum: *storeFlag == "quorum",
 		Ensemble: true, DiskBytes: diskBytes, Env: objects.env(),
 	})
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB %s", partitions, tieredTopics[topic]))
