@@ -74,6 +74,9 @@ func (c *Client) SwitchOver(ctx context.Context, name string, other *Client, o S
 		return s.result, err
 	}
 	if err := s.run(ctx); err != nil {
+		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) { // the end of ctx has prevented a retry
+			err = fmt.Errorf("%w, after %w", ctx.Err(), err)
+		}
 		if ctx.Err() != nil && len(s.reasons) > 0 {
 			err = fmt.Errorf("%w (waiting: %s)", err, s.reasons[0])
 		}
