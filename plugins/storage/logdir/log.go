@@ -403,15 +403,19 @@ func (l *Log) Close(ctx context.Context) error {
 	syncErr := l.Sync()
 	l.releaseBlocksIfIdle()
 	req := l.closeRequest()
+	wasParked := l.parked()
 	l.closeLocal()
 	if req.Position < 0 {
 		return syncErr
 	}
 	p, err := l.dir.waitForPlugin(ctx)
-	if err != nil {
-		return errors.Join(syncErr, err)
+	if err == nil {
+		err = p.Store.Close(ctx, req)
 	}
-	return errors.Join(syncErr, p.Store.Close(ctx, req))
+	if wasParked && ctx.Err() != nil { // it is synced, and a broker with many such logs cannot return all leases in time
+		return syncErr
+	}
+	return errors.Join(syncErr, err)
 }
 
 // Delete deletes the partition. It is a method of Dir because a partition that was never opened can be deleted too.

@@ -178,3 +178,16 @@ func TestCloseStartsNoSearchForOfflineLogs(t *testing.T) {
 		t.Errorf("error %v, search %v", err, b.dir.SearchesOfflineLogs())
 	}
 }
+
+func TestParkedLogClosesWithoutItsStore(t *testing.T) {
+	b, _, logs := parkWithLeases(t)
+	b.dir.Detach()
+	late, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := logs[0].Close(late); err != nil {
+		t.Errorf("a parked log: %v", err)
+	}
+	if logs[3].Close(late) == nil {
+		t.Error("an open log reports no error")
+	}
+}
