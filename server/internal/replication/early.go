@@ -69,7 +69,7 @@ func (m *Manager) electEarly(ctx context.Context) {
 		for _, p := range m.allParts() {
 			a := p.assignment.Load()
 			if next, changed := a.ReviewEarly(p.topic.Load().MinInSync, s); changed && p.active.Load() != nil {
-				changes = append(changes, p.change(a, next))
+				changes = append(changes, p.change(a, m.withoutDead(a, next)))
 			}
 		}
 		if len(changes) > 0 && m.isLeased() {

@@ -60,7 +60,7 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 		a, t := known[i], p.topic.Load()
 		switch next, changed := a.Review(t.MinInSync, live.has); {
 		case changed && next.HasLeader():
-			changes = append(changes, p.change(a, next, next.Leader))
+			changes = append(changes, p.change(a, m.withoutDead(a, next), next.Leader))
 		case changed:
 			p.log.Warn("partition has no leader, because no replica that is in sync is ready", "isr", a.stored.InSyncBrokers())
 			changes = append(changes, p.change(a, next))

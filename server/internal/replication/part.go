@@ -107,10 +107,16 @@ func (p *part) assignLocked(a catalog.Assignment) {
 
 // change returns the change from a to next. It is made only if this broker and the others have not registered again.
 func (p *part) change(a *assignment, next replica.Assignment, others ...replica.Incarnation) catalog.PartChange {
-	if p.m.opt.FollowerFetch { // franz-go leaves a dead follower only for a new epoch, or after half an hour
-		next = next.WithEpochAfterLoss(a.Assignment)
-	}
 	return catalog.PartChange{ID: p.id, Next: a.stored.WithState(next), Current: append(others, p.m.self())}
+}
+
+// withoutDead completes a change that may remove dead followers. franz-go leaves such a follower only for a new epoch, or
+// after half an hour. A follower that merely lags still answers its clients, so its removal needs no epoch.
+func (m *Manager) withoutDead(before *assignment, next replica.Assignment) replica.Assignment {
+	if !m.opt.FollowerFetch {
+		return next
+	}
+	return next.WithEpochAfterLoss(before.Assignment)
 }
 
 func (p *part) settings() replica.Settings {
