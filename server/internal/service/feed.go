@@ -176,6 +176,9 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 	r := f.cursor
 	idle := time.NewTimer(0) // a feed without new records is added to the waitlist at once
 	defer idle.Stop()
+	if len(r.Cursors) > 1 && r.Behind() { // the waitlist would watch all partitions again for each record
+		idle.Reset(idleTime)
+	}
 	again := (<-chan time.Time)(nil) // fires when unreadable partitions are to be retried; nil: no retry is due
 	var coldAgain <-chan time.Time   // the same for records in the bucket
 	for {
