@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -36,7 +37,7 @@ func ParseFetch(cmd *line.Command) (request.Fetch, *errcode.Error) {
 	switch {
 	case err != nil:
 		return f, err
-	case len(f.Items) == 0:
+	case len(f.Items) == 0 && !f.IsIncremental:
 		err = errcode.New(errcode.BadArgs, "FETCH names no partition", "use "+line.Fetch.Usage())
 	case len(f.Items) > fetchItemsMax:
 		err = errTooManyItems(len(f.Items))
@@ -103,14 +104,29 @@ type fetchJSON struct {
 	Max        *int64          `json:"max"`
 	Min        *int64          `json:"min"`
 	Wait       json.RawMessage `json:"wait"` // "500ms", or a number of milliseconds
-	Partitions []struct {
-		Topic     string       `json:"topic"`
-		TopicID   string       `json:"topic_id"`
-		Partition partition.ID `json:"partition"`
-		Offset    int64        `json:"offset"`
+	Session    string          `json:"session"`
+	Partitions []fetchItemJSON `json:"partitions"`
+	Forget     []fetchItemJSON `json:"forget"`
+}
 
-		TruncationEpoch *record.Epoch `json:"truncation_epoch"`
-	} `json:"partitions"`
+type fetchItemJSON struct {
+	Topic     string       `json:"topic"`
+	TopicID   string       `json:"topic_id"`
+	Partition partition.ID `json:"partition"`
+	Offset    int64        `json:"offset"`
+
+	TruncationEpoch *record.Epoch `json:"truncation_epoch"`
+}
+
+func fetchItems(all []fetchItemJSON) (items []request.FetchItem) {
+	items = slices.Grow(items, len(all))
+	for _, p := range all {
+		items = append(items, request.FetchItem{
+			Topic: p.Topic, TopicID: p.TopicID, Partition: p.Partition, Position: address.Position{Kind: address.Offset, N: p.Offset},
+			TruncationEpoch: p.TruncationEpoch,
+		})
+	}
+	return items
 }
 
 func readFetchJSON(f *request.Fetch, text []byte) *errcode.Error {
@@ -132,12 +148,13 @@ func readFetchJSON(f *request.Fetch, text []byte) *errcode.Error {
 	if err := readFetchWait(f, ask.Wait); err != nil {
 		return errcode.New(errcode.BadJSON, "wait of FETCH is not a time", `send "500ms", or a number of milliseconds`)
 	}
-	for _, p := range ask.Partitions {
-		f.Items = append(f.Items, request.FetchItem{
-			Topic: p.Topic, TopicID: p.TopicID, Partition: p.Partition, Position: address.Position{Kind: address.Offset, N: p.Offset},
-			TruncationEpoch: p.TruncationEpoch,
-		})
+	f.OpensSession = ask.Session == "open"
+	f.IsIncremental = ask.Session == "continue"
+	if !f.IsIncremental && (len(ask.Forget) > 0 || ask.Session != "" && !f.OpensSession) {
+		return errcode.New(errcode.BadJSON, "session or forget of FETCH is wrong", `send "session":"open", or "session":"continue" with an optional forget`)
 	}
+	f.Items = fetchItems(ask.Partitions)
+	f.Forgotten = fetchItems(ask.Forget)
 	return nil
 }
 

@@ -16,6 +16,12 @@ type Fetch struct {
 	Min   int64         // bytes that end the wait
 	Wait  time.Duration // for Min bytes
 	Items []FetchItem
+
+	// OpensSession asks for a confirmation that the next fetch may be incremental.
+	OpensSession bool
+	// IsIncremental makes Items and Forgotten changes to the connection's last fetch.
+	IsIncremental bool
+	Forgotten     []FetchItem
 }
 
 // FetchItem is one partition of a Fetch.

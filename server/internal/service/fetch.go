@@ -25,10 +25,8 @@ const fetchReadTime = 10 * time.Second
 type Fetch struct {
 	request.Fetch
 	LedFetch
-	// IsIncremental makes Items and Forgotten changes to the last fetch, and leaves the parts without news out of the result.
-	IsIncremental bool
-	Forgotten     []request.FetchItem
-	// Parts are the result of Run. They are valid until the client's next fetch runs.
+	// Parts are the result of Run, and are valid until the client's next fetch runs. An incremental fetch has only those
+	// with news.
 	Parts []*Part
 
 	client    *Client

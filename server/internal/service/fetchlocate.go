@@ -66,24 +66,30 @@ func (p *Part) verifyRepeated(ctx context.Context) {
 // resolveAll forgets the earlier results, and finds and authorises the topics.
 func (f *Fetch) resolveAll() {
 	var before *Part
+	var beforeID string
 	for _, p := range f.Parts {
 		p.result = result{Bounds: unknownBounds}
 		p.reading = reading{}
 		p.isQuiet = false
 		p.hasChanged = false
 		var code errcode.Code
-		if before != nil && before.key.topic == p.key.topic && before.key.topicID == p.key.topicID {
+		if before != nil && before.key.topic == p.key.topic && beforeID == p.TopicID {
 			p.Topic, p.topic, code = before.Topic, before.topic, before.Fault
 		} else {
 			p.Topic = p.key.topic
 			p.topic, code = f.client.fetchFrom(&p.FetchItem)
 		}
 		before = p
-		if code != "" {
+		beforeID = p.TopicID
+		if code == "" {
+			p.knownEpoch = f.client.truncations.epochOf(p.topic, &p.FetchItem)
+		} else {
 			p.fail(errcode.New(code, "", ""))
-			continue
 		}
-		p.knownEpoch = f.client.truncations.epochOf(p.topic, &p.FetchItem)
+		if p.topic != nil { // the connection has kept these, and a later request may replace them
+			p.TopicID = p.key.topicID
+			p.TruncationEpoch = nil
+		}
 	}
 }
 

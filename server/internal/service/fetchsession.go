@@ -26,7 +26,7 @@ type fetchSession struct {
 	reviewed time.Time // when all parts were last visited
 }
 
-// partKey is a partition as a request names it.
+// partKey is a partition as a request names it, by the name of its topic or else by the id.
 type partKey struct {
 	topic, topicID string
 	id             partition.ID
@@ -34,7 +34,10 @@ type partKey struct {
 }
 
 func keyOf(it *request.FetchItem) partKey {
-	return partKey{topic: it.Topic, topicID: it.TopicID, id: it.Partition}
+	if it.Topic == "" {
+		return partKey{topicID: it.TopicID, id: it.Partition}
+	}
+	return partKey{topic: it.Topic, id: it.Partition}
 }
 
 // bytes estimates the memory of a part and its watch.
@@ -88,8 +91,9 @@ func (s *fetchSession) begin(f *Fetch) []*Part {
 		s.replace(f.Items, !f.led)
 	}
 	basis := fetchBasis{f.client.User(), f.access, f.LedFetch}
-	// An acknowledgement can precede the signal for its record, so a fetch that does not wait must look itself.
-	if basis != s.basis || !f.led || f.Wait == 0 || time.Since(s.reviewed) >= reviewEvery {
+	// An acknowledgement can precede the signal for its record, so a fetch that must include it has to look itself.
+	isCompleteRead := f.Wait == 0 || !f.led && !f.IsIncremental
+	if basis != s.basis || isCompleteRead || time.Since(s.reviewed) >= reviewEvery {
 		s.basis = basis
 		s.reviewed = time.Now()
 		s.visitAll()
@@ -158,7 +162,7 @@ func (s *fetchSession) add(key partKey) *Part {
 }
 
 func (s *fetchSession) set(p *Part, it *request.FetchItem) {
-	if p.Position != it.Position || p.Epoch != it.Epoch || p.Max != it.Max {
+	if p.Position != it.Position || p.Epoch != it.Epoch || p.Max != it.Max || p.TopicID != it.TopicID || it.TruncationEpoch != nil {
 		s.visit(p)
 	}
 	name := cmp.Or(it.Topic, p.Topic) // an item with only an id has got it from resolve

@@ -109,3 +109,22 @@ func TestIncrementalFetchStarvesNoPartition(t *testing.T) {
 		moved = want[:3] + "@" + want[len(want)-1:]
 	}
 }
+
+func TestTextSessionVisitsOnlyChangesAndKeepsTopicIDs(t *testing.T) {
+	f := withTopics(t, "a", "b")
+	first := request.Fetch{Max: 1 << 20, Items: itemsOf("a/0@0 b/0@0")}
+	first.Items[0].TopicID = f.svc.StreamTopic("a").Meta.ID
+	fetched(f.local.Fetch(first, 0))
+	next := func(items string) string {
+		f.local.fetches.reviewed = time.Now().Add(time.Hour)
+		return answered(f.local.Fetch(request.Fetch{Max: 1 << 20, Min: 1, Wait: time.Minute, IsIncremental: true, Items: itemsOf(items)}, 0))
+	}
+	f.publish("a", "x")
+	expect(t, "a record", next(""), "a/0 0-1")
+	f.publish("a", "y")
+	expect(t, "continued without the id", next("a/0@1"), "a/0 1-2")
+	expect(t, "visited", len(f.local.fetches.visited), 1)
+	f.must(f.do(f.local, request.DeleteTopic{Name: "a"}))
+	f.publish("a", "z")
+	expect(t, "created again", next("a/0@0"), "a/0 TOPIC_DELETED")
+}

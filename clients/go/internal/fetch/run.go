@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"time"
 
@@ -41,19 +42,25 @@ type requester struct {
 
 	isExplaining bool // guarded by Fetcher.mu; explainStall runs
 
-	dialer      link.Dialer
-	refreshed   time.Time // time of the last METADATA; zero: request it again
-	rotate      int       // index of the first partition in the next request
-	requested   []requested
-	found       int // index in requested at which the next call of find starts
-	text        []byte
-	named       map[string]string    // by topic: the ids that the server checks on this connection
+	dialer    link.Dialer
+	refreshed time.Time // time of the last METADATA; zero: request it again
+	rotate    int       // index of the first partition in the next request
+	requested []requested
+	found     int // index in requested at which the next call of find starts
+	text      []byte
+	remembered
+	frame   line.Frame
+	conn    net.Conn
+	parser  *line.FrameParser
+	limit   int64    // limit for the bytes of one request
+	ballast *ballast // held while there is much to read
+}
+
+// remembered is what the server keeps for the connection.
+type remembered struct {
+	named       map[string]string    // by topic: the ids that it checks
 	truncations map[key]record.Epoch // likewise, the truncation epochs
-	frame       line.Frame
-	conn        net.Conn
-	parser      *line.FrameParser
-	limit       int64    // limit for the bytes of one request
-	ballast     *ballast // held while there is much to read
+	session     session
 }
 
 func newRequester(f *Fetcher) *requester {
@@ -70,6 +77,7 @@ type requested struct {
 	end        record.Offset
 	topicID    string
 	truncation record.Epoch
+	isKept     bool // the session has it with this offset
 }
 
 // isCurrentLocked reports whether the partition still waits for the requested records. Another requester may have
@@ -123,8 +131,9 @@ func (f *Fetcher) isFinal(err error) bool {
 
 // use fetches over a connection until it ends, and closes it. worked means that at least one FETCH was answered.
 func (r *requester) use(ctx context.Context, conn net.Conn, parser *line.FrameParser) (worked bool, _ error) {
-	r.conn, r.parser, r.named = conn, parser, make(map[string]string)
-	r.truncations = make(map[key]record.Epoch)
+	r.conn = conn
+	r.parser = parser
+	r.remembered = remembered{named: make(map[string]string), truncations: make(map[key]record.Epoch)}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	defer r.setBallast(false)
@@ -180,7 +189,7 @@ func (r *requester) choose() (room int64, pause time.Duration) {
 		case p.retryAt.After(now):
 			pause = min(pause, p.retryAt.Sub(now))
 		default:
-			r.requested = append(r.requested, requested{p, p.epoch.Load(), p.next, p.end, p.topicID, p.truncation})
+			r.requested = append(r.requested, requested{p, p.epoch.Load(), p.next, p.end, p.topicID, p.truncation, false})
 			if p.leadership.IsReplicated() {
 				wait = r.opt.ReplicatedWait
 			}
@@ -299,19 +308,18 @@ const requestBytesMost = 4000
 // namingBytesMax keeps a request for thousands of topics within the server's limit. Later requests name their ids.
 const namingBytesMax = 256 << 10
 
-// encode encodes a FETCH for the chosen partitions. It uses JSON if their addresses do not fit on one line, or if
-// the server needs the id of a topic or a truncation epoch.
+// encode encodes a FETCH for the chosen partitions. It uses JSON for a session, if their addresses do not fit on one
+// line, or if the server needs the id of a topic or a truncation epoch.
 func (r *requester) encode(room int64, wait time.Duration) {
 	ms := max(wait.Milliseconds(), 1)
 	b := append(r.text[:0], "FETCH"...)
-	fits := true
-	for i := range r.requested {
+	lacksID := func(a requested) bool { return r.named[a.partition.topic] != a.topicID } // it must precede the topic's other partitions
+	mode, forgotten := r.session.advance(r.requested, slices.ContainsFunc(r.requested, lacksID))
+	fits := mode == ""
+	for i := 0; fits && i < len(r.requested); i++ {
 		a := &r.requested[i]
 		b = address.AppendAddress(append(b, ' '), a.partition.topic, a.partition.id, a.from)
-		fits = len(b) <= requestBytesMost && r.named[a.partition.topic] == a.topicID && r.hasNamedTruncation(a)
-		if !fits {
-			break
-		}
+		fits = len(b) <= requestBytesMost && r.isNamed(a)
 	}
 	if fits {
 		b = strconv.AppendInt(append(b, " max="...), room, 10)
@@ -319,14 +327,21 @@ func (r *requester) encode(room int64, wait time.Duration) {
 		r.text = append(b, "ms\r\n"...)
 		return
 	}
-	body := fmt.Appendf(nil, `{"max":%d,"wait":%d,"partitions":[`, room, ms)
+	body := fmt.Appendf(nil, `{"max":%d,"wait":%d,`, room, ms)
+	if mode != "" {
+		body = fmt.Appendf(body, `"session":%q,"forget":[`, mode)
+		for _, k := range forgotten {
+			body = append(beginItem(body, k), '}')
+		}
+		body = append(body, "],"...)
+	}
+	body = append(body, `"partitions":[`...)
 	for i := range r.requested {
 		a := &r.requested[i]
-		if i > 0 {
-			body = append(body, ',')
+		if mode == sessionContinues && a.isKept && r.isNamed(a) {
+			continue
 		}
-		name, _ := json.Marshal(a.partition.topic) // cannot fail for a string
-		body = fmt.Appendf(body, `{"topic":%s,"partition":%d,"offset":%d`, name, a.partition.id, a.from)
+		body = fmt.Appendf(beginItem(body, a.partition.key), `,"offset":%d`, a.from)
 		if r.named[a.partition.topic] != a.topicID && len(body) < namingBytesMax {
 			r.named[a.partition.topic] = a.topicID
 			id, _ := json.Marshal(a.topicID)
@@ -341,6 +356,20 @@ func (r *requester) encode(room int64, wait time.Duration) {
 	body = append(body, "]}"...)
 	b = strconv.AppendInt(append(b[:0], "FETCH "...), int64(len(body)), 10)
 	r.text = append(append(append(b, '\r', '\n'), body...), '\r', '\n')
+}
+
+// isNamed reports whether the connection has the topic id and the truncation epoch of a partition.
+func (r *requester) isNamed(a *requested) bool {
+	return r.named[a.partition.topic] == a.topicID && r.hasNamedTruncation(a)
+}
+
+// beginItem appends the beginning of a partition's object to a JSON array.
+func beginItem(body []byte, k key) []byte {
+	if body[len(body)-1] != '[' {
+		body = append(body, ',')
+	}
+	name, _ := json.Marshal(k.topic) // cannot fail for a string
+	return fmt.Appendf(body, `{"topic":%s,"partition":%d`, name, k.id)
 }
 
 // fetch sends one request and reads its answer.
@@ -383,6 +412,7 @@ func (r *requester) fetch(room int64, wait time.Duration) error {
 				return err
 			}
 		case line.FrameOK:
+			r.session.isConfirmed = r.session.isConfirmed || string(r.frame.Detail) == "session"
 			r.noteAnswer()
 			return nil
 		case line.FrameErr:
@@ -404,8 +434,11 @@ func (r *requester) setWaiting(conn io.Writer) {
 // find returns the request for the partition in the current frame.
 func (r *requester) find() (*requested, error) {
 	a, err := address.Parse(r.frame.Subject)
+	if kept, ok := r.session.kept[key{string(a.Topic), a.Partition}]; ok && err == nil {
+		return &r.requested[kept.index], nil
+	}
 	if err == nil {
-		for range r.requested { // answers have the order of the request
+		for range r.requested { // other answers have the order of the request
 			at := &r.requested[r.found%len(r.requested)]
 			r.found++
 			if at.partition.id == a.Partition && at.partition.topic == string(a.Topic) {

@@ -53,15 +53,13 @@ func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 	ask := request.Fetch{
 		Max:   int64(min(int(r.MaxBytes), fetchBytesMax, quotaSlices*c.Slice(fetchBytesMax))),
 		Wait:  min(time.Duration(max(r.MaxWaitMillis, 0))*time.Millisecond, fetchWaitMax),
-		Items: fetchItems(r, k.Elements),
+		Items: fetchItems(r, k.Elements), IsIncremental: isIncremental, Forgotten: forgottenItems(r),
 	}
 	ask.Min = min(int64(r.MinBytes), ask.Max)
 	f := c.client.FetchLed(ask, int64(c.tuned.Pending))
 	f.LedFetch = service.LedFetch{
 		Uncommitted: r.IsolationLevel == readUncommitted, MayFollow: r.Version >= fetchAtFollowers, Rack: r.Rack, Port: c.port.Index,
 	}
-	f.IsIncremental = isIncremental
-	f.Forgotten = forgottenItems(r)
 	f.Run(c.in.ctx.Done(), nil)
 	defer f.Release()
 	c.memory.keep(c.client.FetchBytes())

@@ -38,7 +38,11 @@ func (c *conn) handleFetch(cmd *line.Command) {
 		}
 		f.Run(c.stop, end)
 		c.box.SetFetching(c.client.FetchBytes())
-		answer.Complete(encodeParts(f), []byte("+OK\r\n"))
+		ok := "+OK\r\n"
+		if r.OpensSession {
+			ok = "+OK session\r\n"
+		}
+		answer.Complete(encodeParts(f), []byte(ok))
 	})
 }
 
