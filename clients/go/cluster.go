@@ -86,6 +86,9 @@ type ClusterBroker struct {
 	Voter       string `json:"voter,omitempty"`      // "running", "joining" or "down" if the broker stores the metadata
 	Kafka       string `json:"kafka,omitempty"`      // HOST:PORT for Kafka's clients
 	KafkaMore   string `json:"kafka_more,omitempty"` // the same for the ports after the first, joined by commas
+	WebSocket   string `json:"websocket,omitempty"`  // HOST:PORT for such clients
+
+	FollowerFetch bool `json:"follower_fetch,omitempty"` // it has the option kafka.follower_fetch
 }
 
 // OfflinePartition is a partition that cannot be used now.
