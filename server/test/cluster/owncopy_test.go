@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
@@ -128,6 +130,28 @@ func TestFollowerReadsAroundItsDamageAndRepairsIt(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestFollowerRepairsAnOffsetAtTheEndOfAFetch(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		c.CreateTopic("t", "partitions=1 replicas=3")
+		leader := c.Broker(c.WaitInSync("t")[0].Leader)
+		follower := c.Others(leader)[0]
+		scenario.Ask(t, leader, "SEND t a", "+OK")
+		scenario.Ask(t, leader, "SEND t b", "+OK")
+		<-time.After(time.Second) // a repair needs the high watermark
+		batches, _ := follower.Copy("t", 0)
+		file, err := follower.Files().Open(scenario.SegmentsOf(follower, "t")[0], vfs.Write)
+		scenario.Must(t, err)
+		_, err = file.WriteAt(make([]byte, 8), int64(len(batches)/2)) // the second batch now begins at offset 0
+		scenario.Must(t, errors.Join(err, file.Close()))
+		if got := scenario.FetchValues(t, follower, "t"); !slices.Equal(got, []string{"a", "b"}) {
+			t.Fatalf("got %q", got)
+		}
+		<-time.After(5 * time.Second)
+		wantSource(t, follower, "local", func() { wantValues(t, follower, "t", "a", "b") })
+	})
 }
 
 func TestFormerLeaderServesNoneOfItsDivergedRecords(t *testing.T) {

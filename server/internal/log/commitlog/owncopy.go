@@ -110,7 +110,7 @@ func (f *Fetcher) ownExtent(ctx context.Context, r *route, off, end record.Offse
 	}
 	switch {
 	case !isIntact(e, off, c.replica.files.GapsBelow()):
-		c.reportDamage(findDamage(ctx, c.replica.log, off, min(e.End(), c.end)))
+		c.reportDamage(findDamage(ctx, c.replica.log, off, min(end, c.end))) // the extent's end may be damaged too
 	case f.ownCopy().continues(c):
 		return e, nil
 	}
