@@ -92,7 +92,7 @@ var (
 	bytesIn         = desc("received_bytes_total", "Bytes received from clients.")
 	messagesOut     = desc("sent_messages_total", "Records and messages delivered to subscriptions.")
 	bytesOut        = desc("sent_bytes_total", "Bytes sent to clients.")
-	readBytes       = desc("read_bytes_total", "Bytes of batches that were read for consumers, by source: local, or forwarded from the leader.", "source")
+	readBytes       = desc("read_bytes_total", "Bytes of batches that were read from logs, by source: local, or forwarded from the leader.", "source")
 	topics          = desc("topics", "Topics.")
 	partitions      = desc("partitions", "Partitions that this broker leads by state: online, offline, or opening after a start.", "state")
 	storedBytes     = desc("stored_bytes", "Size of all logs that are open.")
