@@ -196,7 +196,7 @@ func (l *Log) unparkOnce(ctx, room context.Context) (retry bool, err error) {
 	if l.reopenLeased(p) {
 		return false, nil
 	}
-	l.endLease(ctx, p) // the plugin finds out what has happened to the file
+	l.endLease(ctx, p) // so that the plugin checks the file when it opens the log
 	if !l.dir.isPlugin(p) {
 		l.dir.files.unreserve()
 		return true, errReplaced

@@ -2,8 +2,8 @@ package commitlog
 
 import "sync"
 
-// Changes tells a reader of many partitions which of them have changed. The reader names each by a key. It is safe for
-// concurrent use.
+// Changes is the set of watched partitions that have changed. Each is identified by a key that the reader chooses. It is
+// safe for concurrent use.
 type Changes[Key comparable] struct {
 	wake chan struct{}
 
