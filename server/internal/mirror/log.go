@@ -82,6 +82,10 @@ func (l *copiedLog) open(ctx context.Context, from source) {
 	found := l.source()
 	if found.err != nil {
 		l.fail(found.err)
+		if l.located.IsZero() { // the report shows the copy's end, also while the source is offline
+			_, err := l.readTail(ctx)
+			l.fail(err)
+		}
 		return
 	}
 	if found.epoch != l.epoch || found.end < l.end {
@@ -100,13 +104,20 @@ func (l *copiedLog) open(ctx context.Context, from source) {
 	l.tombstones.advance(l.end, found, l.topic.checked)
 }
 
-func (l *copiedLog) locate(ctx context.Context, from source) error {
-	var tail mirroring.Tail
+func (l *copiedLog) readTail(ctx context.Context) (tail mirroring.Tail, _ error) {
 	if err := l.topic.target.step(ctx, mirroring.StepTail, l.place(), &tail); err != nil {
-		return err
+		return tail, err
 	}
 	l.end = tail.End
 	l.located = time.Now()
+	return tail, nil
+}
+
+func (l *copiedLog) locate(ctx context.Context, from source) error {
+	tail, err := l.readTail(ctx)
+	if err != nil {
+		return err
+	}
 	if !l.isVerified && l.end > 0 {
 		if err := from.verify(ctx, l, tail); err != nil {
 			return err

@@ -49,6 +49,16 @@ func TestOpenContinuesAtTheEndThatTheServerReports(t *testing.T) {
 	})
 }
 
+func TestNewProcessKnowsTheEndOfACopyWhoseSourceIsOffline(t *testing.T) {
+	known, server := newCopy(sourceLog{err: errInjected}, 5)
+	server.tail.End = 5
+	l := &copiedLog{topic: known.topic}
+	l.open(t.Context(), new(fakeSource))
+	expect(t, "end", l.end, 5)
+	expect(t, "verified", l.isVerified, false)
+	expectEffect(t, l.err, retries)
+}
+
 func TestFollowStartDeletesOnlyWhatTheSourceHasDeleted(t *testing.T) {
 	type row struct {
 		found               sourceLog
