@@ -61,8 +61,21 @@ func Matches(pattern, got string) bool {
 	return regexp.MustCompile("(?s)^" + strings.Join(parts, ".*") + "$").MatchString(got)
 }
 
+// Replacer adapts the text of a page to a test.
+type Replacer interface{ Replace(text string) string }
+
+// ports has the test's values for the matches of defaultPort.
+type ports map[string]string
+
+// defaultPort matches only whole numbers, because temporary directories and ports contain random digits.
+var defaultPort = regexp.MustCompile(`\b(8765|8766|127\.0\.0\.1:9092)\b`)
+
+func (p ports) Replace(text string) string {
+	return defaultPort.ReplaceAllStringFunc(text, func(shown string) string { return cmp.Or(p[shown], shown) })
+}
+
 // Ports turns the default addresses of a page into those of s.
-func (s *Server) Ports() *strings.Replacer {
+func (s *Server) Ports() Replacer {
 	s.t.Helper()
 	_, client, err := net.SplitHostPort(s.Client)
 	if err != nil {
@@ -72,11 +85,7 @@ func (s *Server) Ports() *strings.Replacer {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	ports := []string{"8765", client, "8766", web}
-	if s.Kafka != "" {
-		ports = append(ports, "127.0.0.1:9092", s.Kafka)
-	}
-	return strings.NewReplacer(ports...)
+	return ports{"8765": client, "8766": web, "127.0.0.1:9092": s.Kafka}
 }
 
 // Console is where commands are run: a directory of its own, with the binaries in the path and in bin.
@@ -119,7 +128,7 @@ var curlCommand = regexp.MustCompile(`(^|[\s(|;])curl `)
 
 // Play runs steps in order and reports every difference from the expected output. If curl is neither installed nor
 // required, Play omits the steps that run it.
-func (c *Console) Play(t testing.TB, steps []Step, here *strings.Replacer) {
+func (c *Console) Play(t testing.TB, steps []Step, here Replacer) {
 	t.Helper()
 	_, noCurl := exec.LookPath("curl")
 	for _, step := range steps {
