@@ -128,10 +128,10 @@ type watchedStore struct {
 	unsettled func()
 }
 
-// Commit commits and reports a temporary error.
+// Commit commits and reports a temporary error, unless the transaction only checks versions.
 func (s watchedStore) Commit(ctx context.Context, t metadata.Txn) (metadata.Revision, error) {
 	rev, err := s.Store.Commit(ctx, t)
-	if Temporary(err) {
+	if Temporary(err) && len(t.Puts)+len(t.Deletes) > 0 {
 		s.unsettled()
 	}
 	return rev, err

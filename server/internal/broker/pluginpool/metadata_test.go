@@ -1,0 +1,38 @@
+package pluginpool
+
+import (
+	"context"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+)
+
+// failingStore fails every commit.
+type failingStore struct {
+	metadata.Store
+	err error
+}
+
+func (s failingStore) Commit(context.Context, metadata.Txn) (metadata.Revision, error) {
+	return 0, s.err
+}
+
+func TestOnlyAWriteWithATemporaryErrorIsUnsettled(t *testing.T) {
+	put := metadata.Txn{Puts: []metadata.Put{{Key: "/a"}}}
+	for name, row := range map[string]struct {
+		txn  metadata.Txn
+		err  error
+		want bool
+	}{
+		"put":      {put, metadata.ErrUnknown, true},
+		"deletion": {metadata.Txn{Deletes: []string{"/a"}}, metadata.ErrUnavailable, true},
+		"check":    {metadata.Txn{Guards: []metadata.Guard{{Key: "/a"}}}, metadata.ErrUnknown, false},
+		"conflict": {put, &metadata.ConflictError{Key: "/a"}, false},
+	} {
+		got := false
+		_, _ = watchedStore{failingStore{err: row.err}, func() { got = true }}.Commit(t.Context(), row.txn)
+		if got != row.want {
+			t.Errorf("%s: unsettled is %v", name, got)
+		}
+	}
+}
