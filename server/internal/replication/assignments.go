@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -66,16 +67,27 @@ func (s *assignments) get(id catalog.PartID) (catalog.Assignment, bool) {
 	return a.Assignment, ok
 }
 
-// changedAfter returns the assignments with a higher number.
-func (s *assignments) changedAfter(number uint64) map[catalog.PartID]noted {
+// changedAfter returns the first assignments with a higher number, at most limit of them.
+func (s *assignments) changedAfter(number uint64, limit int) map[catalog.PartID]noted {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if number == s.changes {
 		return nil
 	}
-	changed := make(map[catalog.PartID]noted)
-	for id, a := range s.all {
+	var later []uint64
+	for _, a := range s.all {
 		if a.number > number {
+			later = append(later, a.number)
+		}
+	}
+	last := s.changes
+	if len(later) > limit {
+		slices.Sort(later)
+		last = later[limit-1]
+	}
+	changed := make(map[catalog.PartID]noted, min(len(later), limit))
+	for id, a := range s.all {
+		if number < a.number && a.number <= last {
 			changed[id] = a
 		}
 	}

@@ -140,3 +140,17 @@ func TestDequeueVisitsOnlyTheStartOfALongQueue(t *testing.T) {
 		}
 	}
 }
+
+func TestChangedAfterReturnsTheOldestChangesUpToTheLimit(t *testing.T) {
+	s, _ := startWriter(t, 5)
+	for after, want := range map[uint64][]uint64{0: {1, 2}, 2: {3, 4}, 3: {4, 5}, 4: {5}, 5: nil} {
+		var got []uint64
+		for _, a := range s.changedAfter(after, 2) {
+			got = append(got, a.number)
+		}
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
+			t.Errorf("after %d: %v, want %v", after, got, want)
+		}
+	}
+}

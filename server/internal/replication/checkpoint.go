@@ -26,8 +26,10 @@ const (
 	checkpointName = "replication-offset-checkpoint"
 	// cleanName is an empty file that exists between a stop that has synced all replicas and the next start.
 	cleanName = "clean-stop"
-	// saveEvery is the time between two checkpoints.
-	saveEvery = 5 * time.Second
+	// saveEvery is the time between two checkpoints. It grows by as much for each savesPerPause partitions, because each
+	// checkpoint has all of them.
+	saveEvery     = 5 * time.Second
+	savesPerPause = 2000
 )
 
 // watermarks are high watermarks by the names of the partitions' directories.
@@ -156,7 +158,7 @@ func (m *Manager) save() {
 }
 
 func (m *Manager) saveRegularly(ctx context.Context) {
-	for sleep(ctx, saveEvery) {
+	for sleep(ctx, saveEvery*time.Duration(1+len(m.allParts())/savesPerPause)) {
 		if m.due.save.Swap(false) { // each change of a high watermark leads to a tick
 			m.save()
 		}

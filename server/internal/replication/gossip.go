@@ -1,11 +1,8 @@
 package replication
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"maps"
-	"slices"
 	"sync"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -97,15 +94,15 @@ func (m *Manager) serveAssignments(r *peer.Request) {
 	if answer.Next.Incarnation != m.opt.Incarnation {
 		answer.Next = gossipCursor{Incarnation: m.opt.Incarnation}
 	}
-	changed := m.assignments.changedAfter(answer.Next.Changes)
-	ids := slices.SortedFunc(maps.Keys(changed), func(a, b catalog.PartID) int { return cmp.Compare(changed[a].number, changed[b].number) })
-	for _, id := range ids[:min(len(ids), gossipPartsMax)] {
-		stored, err := changed[id].Stored(id)
+	changed := m.assignments.changedAfter(answer.Next.Changes, gossipPartsMax)
+	for id, a := range changed {
+		stored, err := a.Stored(id)
 		if err != nil {
 			r.Reject(err)
 			return
 		}
-		answer.Parts, answer.Next.Changes = append(answer.Parts, stored), changed[id].number
+		answer.Parts = append(answer.Parts, stored)
+		answer.Next.Changes = max(answer.Next.Changes, a.number)
 	}
 	text, _ := json.Marshal(answer) // numbers, texts and valid JSON: this cannot fail
 	r.Answer(text)
