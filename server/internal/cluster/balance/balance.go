@@ -72,6 +72,8 @@ const (
 	// visits all partitions, so its share of the processor would otherwise grow with them.
 	changeRestFactor = 100
 	changeRestMax    = 5 * time.Second
+	// partitionsPerRest is the number of partitions for which restEvery and changeRestMax grow by their own length.
+	partitionsPerRest = 10_000
 	// planTime limits one plan with its calls of the metadata store.
 	planTime = 8 * time.Second
 	// quietFailures is how many plans in a row must fail before a warning. A few fail because of concurrent changes.
@@ -120,10 +122,11 @@ func (b *Balancer) Run(ctx context.Context) {
 		}
 		begin := time.Now()
 		busy, err := b.review(ctx, now.settled && settings.Automatic)
-		if planned, due = now, begin.Add(restEvery); err != nil || busy {
+		crowding := time.Duration(1 + b.partitions()/partitionsPerRest)
+		if planned, due = now, begin.Add(crowding*restEvery); err != nil || busy {
 			due = begin.Add(2 * time.Second)
 		}
-		rested = begin.Add(min(changeRestFactor*time.Since(begin), changeRestMax))
+		rested = begin.Add(min(changeRestFactor*time.Since(begin), crowding*changeRestMax))
 		if failures++; err == nil {
 			failures = 0
 		} else if failures == quietFailures {
@@ -131,6 +134,13 @@ func (b *Balancer) Run(ctx context.Context) {
 		}
 		_ = backoff.Sleep(ctx, min(4*time.Since(begin), settleTime)) // so that a large cluster does not plan all the time
 	}
+}
+
+func (b *Balancer) partitions() (sum int) {
+	for _, t := range b.broker.Topics().Stored() {
+		sum += int(t.Meta.Partitions)
+	}
+	return sum
 }
 
 // deadAfter returns the time after which the replicas of a dead broker are replaced without a command.
