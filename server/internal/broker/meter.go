@@ -90,13 +90,33 @@ func (mt *Meter) ClusterUsage(ctx context.Context) map[int32]Usage {
 	return all
 }
 
+// Written returns only the numbers of written records and bytes, by topic. It costs a fraction of Activity.
+func (mt *Meter) Written() map[string]answer.TopicActivity {
+	topics := make(map[string]answer.TopicActivity)
+	for _, t := range mt.topics.withInternal() {
+		if t.Meta.Name != GroupsTopic {
+			topics[t.Meta.Name] = t.written()
+		}
+	}
+	return topics
+}
+
+func (t *Topic) written() (sum answer.TopicActivity) {
+	for p := range t.open() {
+		records, bytes := p.Written()
+		sum.WrittenRecords += records
+		sum.WrittenBytes += bytes
+	}
+	return sum
+}
+
 // Activity describes this broker, and the partitions that it leads. It calls no other process, and opens no log.
 func (mt *Meter) Activity() answer.Activity {
 	own := answer.BrokerActivity{ID: int32(mt.data.BrokerID)}
 	own.DiskFree, own.DiskSize = mt.data.Disk()
 	a := answer.Activity{Topics: make(map[string]answer.TopicActivity)}
 	for _, t := range mt.topics.withInternal() {
-		sum := answer.TopicActivity{}
+		sum := t.written()
 		leads := false
 		for i := range t.partitions {
 			p := t.at(i)
@@ -106,9 +126,6 @@ func (mt *Meter) Activity() answer.Activity {
 			if _, found := t.Damage(partition.ID(i)); found {
 				own.Damaged++
 			}
-			records, bytes := p.Written()
-			sum.WrittenRecords += records
-			sum.WrittenBytes += bytes
 			stored := t.StoredBytes(i)
 			own.Stored += stored
 			if !p.IsRemote() {

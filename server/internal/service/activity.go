@@ -124,7 +124,7 @@ func (s *Service) recordHistory(ctx context.Context) {
 		case <-time.After(time.Until(time.Now().Add(time.Second).Truncate(history.Step).Add(history.Step))):
 		}
 		now := time.Now()
-		topics := s.opt.Broker.Meter().Activity().Topics
+		topics := s.opt.Broker.Meter().Written()
 		values := make(map[string]history.Value)
 		total := history.Value{}
 		for name, t := range topics {
