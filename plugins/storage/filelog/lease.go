@@ -149,6 +149,10 @@ func (s *Store) mustBeEmpty(path string) error {
 	return err
 }
 
+// spareAfterBytes is the size from which a first segment gets a spare. Many partitions never grow that large, and a spare
+// costs two syncs.
+const spareAfterBytes = 16 << 10
+
 // makeSpare prepares the segment that the next Roll of a partition will need.
 func (s *Store) makeSpare(ctx context.Context, name string) {
 	p, err := s.enter(ctx, name)
@@ -227,7 +231,7 @@ func (p *part) note(n storage.Note, now int64) (wantsSpare bool, err error) {
 		st.date(n.Age, now)
 	}
 	st.noted = max(st.noted, n.Next)
-	return !st.spare && g.Size > 0, nil
+	return !st.spare && g.Size >= spareAfterBytes, nil
 }
 
 // checkEntries returns an error unless the entries are in order and within the synced part of their segment.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -16,6 +17,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 )
 
+// largeValue makes a segment large enough for a spare.
+var largeValue = strings.Repeat("x", 16<<10)
+
 func TestSpareIsMadeAndUsed(t *testing.T) {
 	dir := t.TempDir()
 	s := newStore(t, dir, nil)
@@ -24,7 +28,7 @@ func TestSpareIsMadeAndUsed(t *testing.T) {
 	if exists(spare) {
 		t.Error("a spare for a partition that nobody writes")
 	}
-	w.Append("one")
+	w.Append(largeValue)
 	w.Note()
 	for range 3 {
 		eventually(t, "spare made", func() bool { return exists(spare) })
@@ -100,7 +104,7 @@ func TestRollThatFailedHalfwayIsRepeated(t *testing.T) {
 		fsys := faultfs.New(vfs.OS())
 		s := newStore(t, dir, fsys)
 		w, _ := storagetest.NewWriter(t, s, storagetest.Creating(storagetest.Part(), "core"))
-		w.Append("one")
+		w.Append(largeValue)
 		if withSpare {
 			w.Note()
 			eventually(t, "spare made", func() bool { return exists(filepath.Join(partDir(dir), "next.spare")) })
@@ -112,7 +116,7 @@ func TestRollThatFailedHalfwayIsRepeated(t *testing.T) {
 		w.Roll() // the new name is there already
 		w.Append("two")
 		w.Note()
-		if got := storagetest.Read(t, s, storagetest.Part(), 2); !slices.Equal(got, []string{"one", "two"}) {
+		if got := storagetest.Read(t, s, storagetest.Part(), 2); !slices.Equal(got, []string{largeValue, "two"}) {
 			t.Errorf("read %q", got)
 		}
 	}
