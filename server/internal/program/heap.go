@@ -67,10 +67,10 @@ func heapWarnings(limit int64) []string {
 // trimHeap returns memory to the system when the server is calm after a burst, until ctx ends. Without it, the process keeps
 // the memory until its next garbage collection, which can take minutes. Slow readers of large batches cause such bursts.
 func trimHeap(ctx context.Context) {
-	allocated := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	samples := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	read := func() uint64 {
-		metrics.Read(allocated)
-		return allocated[0].Value.Uint64()
+		metrics.Read(samples)
+		return samples[0].Value.Uint64()
 	}
 	tick := time.NewTicker(heapTick)
 	defer tick.Stop()
@@ -81,7 +81,8 @@ func trimHeap(ctx context.Context) {
 		case <-tick.C:
 		}
 		now := read()
-		if now-before < heapCalm && now-trimmed > heapBurst {
+		burst := max(heapBurst, samples[1].Value.Uint64()) // the cost of a collection grows with the memory in use
+		if now-before < heapCalm && now-trimmed > burst {
 			debug.FreeOSMemory()
 			trimmed = now
 		}
