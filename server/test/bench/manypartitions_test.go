@@ -13,8 +13,13 @@ import (
 // sendWindow is the number of records that BenchmarkManyPartitions sends before it reads their answers.
 const sendWindow = 500
 
+// idlePeriods is the number of periods of which the calmest counts as idle. In the first ones, the brokers still save
+// the indexes and write times of all partitions.
+const idlePeriods = 4
+
 // BenchmarkManyPartitions creates the partitions of -many on three voters. It sends a first and a second record to each
-// partition, leaves the cluster idle, kills a broker, and at once sends a third record to each partition.
+// partition, leaves the cluster idle, kills a broker, and at once sends a third record to each partition. Then it starts that
+// broker again, and waits until it leads its partitions.
 func BenchmarkManyPartitions(b *testing.B) {
 	describe()
 	c := startVoters(b)
@@ -25,14 +30,26 @@ func BenchmarkManyPartitions(b *testing.B) {
 	c.timeStep("s-first", c.sendToEach)
 	c.timeStep("s-second", c.sendToEach)
 
-	<-time.After(*idleFor) // the brokers sync their segments and save their indexes
-	cpu := c.timeStep("", func() { <-time.After(*idleFor) })
-	b.ReportMetric(100*cpu/idleFor.Seconds()/copies, "%-idle-broker")
-	b.ReportMetric(c.residentMiB()/copies, "MiB-broker")
+	cpu := math.Inf(1)
+	for range idlePeriods {
+		cpu = min(cpu, c.timeStep("", func() { <-time.After(*idleFor) }))
+	}
+	share := 100 * cpu / idleFor.Seconds() / copies
+	resident := c.residentMiB() / copies
+	b.ReportMetric(share, "%-idle-broker")
+	b.ReportMetric(resident, "MiB-broker")
+	b.Logf("an idle broker uses %.1f %% of a core and %.0f MiB", share, resident)
 
-	c.brokers[copies-1].Kill()
-	c.brokers = c.brokers[:copies-1]
+	all := c.brokers
+	victim := all[copies-1]
+	victim.Kill()
+	c.brokers = all[:copies-1]
 	c.timeStep("s-after-kill", c.sendToEach)
+	c.timeStep("s-rejoin", func() {
+		victim.Restart()
+		c.brokers = all
+		c.settle()
+	})
 	b.ReportMetric(0, "ns/op")
 }
 
