@@ -45,10 +45,9 @@ func startKafka(tb testing.TB, n int) *kafkaServers {
 }
 
 // warmUp runs Java's producer and a load with many small requests in turn, until the JVM's compiler takes less than a
-// sixth of Kafka's processor time. A turn of both takes length. It gives up after ten lengths for one broker, and twenty
-// for three.
+// sixth of Kafka's processor time. A turn of both takes length.
 func (k *kafkaServers) warmUp(tb testing.TB, d *driver, length time.Duration) {
-	end := time.Now().Add(time.Duration(5+5*len(k.brokers)) * length)
+	end := time.Now().Add(warmUpMax(len(k.brokers), length))
 	small := contender{processes: k.processes, turn: producing{recordBytes, 12, 50}.prepare(tb, k, length/2)}
 	k.cold = true
 	for k.cold && time.Now().Before(end) {
@@ -61,6 +60,14 @@ func (k *kafkaServers) warmUp(tb testing.TB, d *driver, length time.Duration) {
 		k.cold = share > 1.0/6
 		fmt.Printf("Kafka warms up: %.0f/s; its compiler takes %.0f %% of its processor time\n", last.rate, 100*share)
 	}
+}
+
+// warmUpMax returns the time after which warmUp gives up. Short rounds do not shorten it for published figures.
+func warmUpMax(brokers int, length time.Duration) time.Duration {
+	if *pagePath != "" {
+		return time.Duration(2+2*brokers) * time.Minute
+	}
+	return time.Duration(5+5*brokers) * length
 }
 
 // withSyncs returns the same brokers, whose new topics call fsync for each batch on every replica.
