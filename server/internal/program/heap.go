@@ -74,6 +74,7 @@ func trimHeap(ctx context.Context) {
 	}
 	tick := time.NewTicker(heapTick)
 	defer tick.Stop()
+	burst := uint64(heapBurst)
 	for before, trimmed := read(), uint64(0); ; {
 		select {
 		case <-ctx.Done():
@@ -81,10 +82,10 @@ func trimHeap(ctx context.Context) {
 		case <-tick.C:
 		}
 		now := read()
-		burst := max(heapBurst, samples[1].Value.Uint64()) // the cost of a collection grows with the memory in use
 		if now-before < heapCalm && now-trimmed > burst {
 			debug.FreeOSMemory()
-			trimmed = now
+			trimmed = read()
+			burst = max(heapBurst, samples[1].Value.Uint64()) // the cost of a collection grows with the memory that remains
 		}
 		before = now
 	}
