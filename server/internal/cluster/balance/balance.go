@@ -123,7 +123,9 @@ func (b *Balancer) Run(ctx context.Context) {
 		begin := time.Now()
 		busy, err := b.review(ctx, now.settled && settings.Automatic)
 		crowding := time.Duration(1 + b.partitions()/partitionsPerRest)
-		if planned, due = now, begin.Add(crowding*restEvery); err != nil || busy {
+		planned = now
+		due = begin.Add(crowding * restEvery)
+		if err != nil || busy {
 			due = begin.Add(2 * time.Second)
 		}
 		rested = begin.Add(min(changeRestFactor*time.Since(begin), crowding*changeRestMax))
