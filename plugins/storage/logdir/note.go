@@ -59,10 +59,12 @@ func (n *notes) replay() {
 const (
 	// noteEvery is the least interval between the notes of a log.
 	noteEvery = time.Second
-	// notePause separates the notes of two logs. The store writes three files for each, so a burst would delay records.
+	// notePause separates the steps of a pass over the logs. The store writes three files for each note, so a burst would delay records.
 	notePause = 30 * time.Millisecond
-	// notePausesMax limits the sum of these pauses in one pass over the logs.
-	notePausesMax = 3 * time.Second
+	// noteSteps is the number of steps above which a step has several notes. Concurrent notes share their system calls.
+	noteSteps = 100
+	// noteParallel limits the notes of a step.
+	noteParallel = 64
 )
 
 // tick is the interval of the periodic work. It is short enough for the shortest useful sync interval.
@@ -131,11 +133,13 @@ func (d *Dir) noteAll(ctx context.Context, logs []*Log) {
 		defer l.mu.Unlock()
 		return !l.needsNoteLocked()
 	})
-	for _, l := range logs {
-		if !l.sendNotes(ctx, p) {
-			return
+	for step := range slices.Chunk(logs, min(1+(len(logs)-1)/noteSteps, noteParallel)) {
+		var calls sync.WaitGroup
+		for _, l := range step {
+			calls.Go(func() { l.sendNotes(ctx, p) })
 		}
-		if backoff.Sleep(ctx, min(notePause, notePausesMax/time.Duration(len(logs)))) != nil {
+		calls.Wait()
+		if !d.isPlugin(p) || backoff.Sleep(ctx, notePause) != nil {
 			return
 		}
 	}
@@ -147,13 +151,12 @@ func (l *Log) needsNoteLocked() bool {
 	return hasLease && l.notes.pending && !l.notes.sending && !awaitsCheckpoint
 }
 
-// sendNotes sends a log's durable end and its new index entries to p. It returns false if p needs no further notes,
-// because it was replaced or ctx has ended.
-func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
+// sendNotes sends a log's durable end and its new index entries to p.
+func (l *Log) sendNotes(ctx context.Context, p *Plugin) {
 	l.mu.Lock()
 	if !l.needsNoteLocked() {
 		l.mu.Unlock()
-		return true
+		return
 	}
 	n := storage.Note{
 		Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: l.durable.synced.position, Next: l.durable.synced.next,
@@ -182,11 +185,10 @@ func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
 	if err != nil {
 		l.notes.replay()
 		l.dir.log.Debug("plugin did not accept a note; it is sent again", "partition", l.part.Address(), "err", err)
-		return ctx.Err() == nil && l.dir.isPlugin(p)
+		return
 	}
 	if n.Lease == l.lease {
 		l.notes.entries = append(l.notes.entries[:0], l.notes.entries[l.notes.sent:]...)
 	}
 	l.notes.sent = 0
-	return true
 }

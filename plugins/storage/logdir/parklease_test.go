@@ -23,6 +23,7 @@ import (
 type countingStore struct {
 	*filelog.Store
 	opens, closes, expires atomic.Int32
+	notes                  atomic.Int32
 	notedEnd               atomic.Int64 // of partition 0
 }
 
@@ -43,6 +44,7 @@ func (s *countingStore) Expire(ctx context.Context, r storage.ExpireRequest) (re
 
 func (s *countingStore) Note(ctx context.Context, n storage.Note) error {
 	err := s.Store.Note(ctx, n)
+	s.notes.Add(1)
 	if err == nil && n.Partition.ID == 0 {
 		s.notedEnd.Store(int64(n.Next))
 	}
@@ -95,6 +97,15 @@ func TestParkingNeedsNoCallOfTheStore(t *testing.T) {
 func TestParkedLogSendsItsNotes(t *testing.T) {
 	_, store, _ := parkWithLeases(t)
 	eventually(t, "the store has the end of the log", func() bool { return store.notedEnd.Load() == 1 })
+}
+
+func TestEachOfManyLogsSendsItsNote(t *testing.T) {
+	const logs = 101 // so that a step has several notes
+	b := &bench{t: t, data: t.TempDir(), fs: faultfs.New(vfs.OS()), files: logdir.NewBudget(logs)}
+	b.startWithJournal(logdir.JournalOptions{}, nil)
+	store := b.attachCounting()
+	addToEach(t, b.openMany(logs, true, logdir.Settings{SegmentBytes: 1 << 20}), "a")
+	eventually(t, "the store has one note of each log", func() bool { return store.notes.Load() == logs })
 }
 
 func TestCloseReturnsTheLeaseOfAParkedLog(t *testing.T) {
