@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -174,6 +175,13 @@ func ChangeParts(ctx context.Context, s metadata.Store, changes []PartChange) er
 		changes[i].Next.written(revision)
 	}
 	return nil
+}
+
+// IsReplicaChange reports whether a transaction is one of ChangeParts for registered brokers, which changes no topic.
+func IsReplicaChange(t metadata.Txn) bool {
+	isOtherKey := func(p metadata.Put) bool { return !strings.HasPrefix(p.Key, PartsPrefix) }
+	isBroker := func(g metadata.Guard) bool { return strings.HasPrefix(g.Key, brokersPrefix) }
+	return len(t.Deletes) == 0 && !slices.ContainsFunc(t.Puts, isOtherKey) && slices.ContainsFunc(t.Guards, isBroker)
 }
 
 // CheckPart returns nil if an assignment still has a version. A read would not show that, because a server of the store

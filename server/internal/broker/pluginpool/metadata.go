@@ -128,10 +128,11 @@ type watchedStore struct {
 	unsettled func()
 }
 
-// Commit commits and reports a temporary error, unless the transaction only checks versions.
+// Commit commits and reports a temporary error, unless the transaction only checks versions or changes replicas.
+// The watch of the assignments delivers such changes.
 func (s watchedStore) Commit(ctx context.Context, t metadata.Txn) (metadata.Revision, error) {
 	rev, err := s.Store.Commit(ctx, t)
-	if Temporary(err) && len(t.Puts)+len(t.Deletes) > 0 {
+	if Temporary(err) && len(t.Puts)+len(t.Deletes) > 0 && !catalog.IsReplicaChange(t) {
 		s.unsettled()
 	}
 	return rev, err

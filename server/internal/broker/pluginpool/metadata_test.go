@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // failingStore fails every commit.
@@ -19,15 +20,20 @@ func (s failingStore) Commit(context.Context, metadata.Txn) (metadata.Revision, 
 
 func TestOnlyAWriteWithATemporaryErrorIsUnsettled(t *testing.T) {
 	put := metadata.Txn{Puts: []metadata.Put{{Key: "/a"}}}
+	byBroker := []metadata.Guard{{Key: "/brokers/1"}}
+	assignment := []metadata.Put{{Key: catalog.PartsPrefix + "a/0"}}
 	for name, row := range map[string]struct {
 		txn  metadata.Txn
 		err  error
 		want bool
 	}{
-		"put":      {put, metadata.ErrUnknown, true},
-		"deletion": {metadata.Txn{Deletes: []string{"/a"}}, metadata.ErrUnavailable, true},
-		"check":    {metadata.Txn{Guards: []metadata.Guard{{Key: "/a"}}}, metadata.ErrUnknown, false},
-		"conflict": {put, &metadata.ConflictError{Key: "/a"}, false},
+		"put":         {put, metadata.ErrUnknown, true},
+		"deletion":    {metadata.Txn{Deletes: []string{"/a"}}, metadata.ErrUnavailable, true},
+		"check":       {metadata.Txn{Guards: []metadata.Guard{{Key: "/a"}}}, metadata.ErrUnknown, false},
+		"replicas":    {metadata.Txn{Guards: byBroker, Puts: assignment}, metadata.ErrUnknown, false},
+		"epoch":       {metadata.Txn{Puts: assignment}, metadata.ErrUnknown, true},
+		"guarded put": {metadata.Txn{Guards: byBroker, Puts: put.Puts}, metadata.ErrUnknown, true},
+		"conflict":    {put, &metadata.ConflictError{Key: "/a"}, false},
 	} {
 		got := false
 		_, _ = watchedStore{failingStore{err: row.err}, func() { got = true }}.Commit(t.Context(), row.txn)
