@@ -14,7 +14,7 @@ import (
 
 // watchAhead is how many messages are fetched before Next asks for them. If the reader is slower, the plugin waits. A
 // plugin that cannot keep the missed changes ends the watch with ErrCompacted.
-const watchAhead = 4
+const watchAhead = 32
 
 // watcher pumps a stream into a channel, because a stream's Recv cannot be given up without losing the stream.
 type watcher struct {

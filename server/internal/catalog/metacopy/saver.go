@@ -179,8 +179,8 @@ func (sv *Saver) Seal(ctx context.Context) error {
 }
 
 const (
-	// updateTime limits the calls of the store for one copy.
-	updateTime = 10 * time.Second
+	// updateTime limits the calls of the store for one copy, which can include two reads of the whole store.
+	updateTime = 30 * time.Second
 	// retryPause is the pause after the store or the disk has failed.
 	retryPause = 500 * time.Millisecond
 	// After an update, changes wait restFactor times as long as it took, so that copies need little of the machine.
