@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -17,7 +17,9 @@ import (
 const (
 	// storeTime limits a call of the metadata store.
 	storeTime = 5 * time.Second
-	// storePause is the pause after such a call has failed.
+	// loadTime limits a read of all assignments, which takes seconds in a large, busy cluster.
+	loadTime = 30 * time.Second
+	// storePause is the pause after a call has failed.
 	storePause = 100 * time.Millisecond
 	// calmTime is how long the brokers keep the store busy after a change, with their copies of the metadata.
 	calmTime = 200 * time.Millisecond
@@ -31,6 +33,8 @@ type assignments struct {
 	changed func(id catalog.PartID)
 	log     *slog.Logger
 	due     signal
+	loads   atomic.Int32 // calls of load in progress
+	isStale atomic.Bool  // no watch runs, because the assignments could not be loaded
 
 	mu        sync.Mutex
 	all       map[catalog.PartID]noted
@@ -45,15 +49,6 @@ type assignments struct {
 type noted struct {
 	catalog.Assignment
 	number uint64
-}
-
-// proposal is a change of an assignment by compare-and-set.
-type proposal struct {
-	catalog.PartChange
-	// done is called when the change was made or can never be made. By then, get returns the result. It must not
-	// block. Calls for different partitions may be concurrent.
-	done    func()
-	unknown bool // an earlier attempt may still succeed
 }
 
 func newAssignments(store func(context.Context) (metadata.Store, error), changed func(catalog.PartID), log *slog.Logger) *assignments {
@@ -140,7 +135,9 @@ func (s *assignments) forget(id catalog.PartID, at metadata.Revision) {
 
 // load reads all assignments.
 func (s *assignments) load(ctx context.Context, store metadata.Store) (metadata.Revision, error) {
-	ctx, cancel := context.WithTimeout(ctx, storeTime)
+	s.loads.Add(1)
+	defer s.loads.Add(-1)
+	ctx, cancel := context.WithTimeout(ctx, loadTime)
 	defer cancel()
 	all, revision, err := catalog.ListParts(ctx, store)
 	if err != nil {
@@ -158,198 +155,22 @@ func (s *assignments) load(ctx context.Context, store metadata.Store) (metadata.
 	return revision, nil
 }
 
-// loadOne reads the assignment with a key, and reports whether there is one. After a conflict that is enough, because
-// the watch delivers the other changes meanwhile.
-func (s *assignments) loadOne(ctx context.Context, store metadata.Store, key string) bool {
-	if !strings.HasPrefix(key, catalog.PartsPrefix) {
-		return false
+// loadOne reads the assignment with a key. After a conflict that is enough, because the watch delivers the other changes
+// meanwhile. It reads all assignments if the topic was deleted.
+func (s *assignments) loadOne(ctx context.Context, store metadata.Store, key string) error {
+	short, cancel := context.WithTimeout(ctx, storeTime)
+	defer cancel()
+	e, err := store.Get(short, key)
+	if errors.Is(err, metadata.ErrNotFound) {
+		_, err = s.load(ctx, store)
+		return err
 	}
-	e, err := store.Get(ctx, key)
 	if err != nil {
-		return false
+		return err
 	}
 	id, a, err := catalog.DecodePart(metadata.Event{Entry: e})
 	if err == nil {
 		s.note(id, a)
 	}
-	return err == nil
-}
-
-// watch follows the metadata store until ctx ends.
-func (s *assignments) watch(ctx context.Context) {
-	catalog.Watch(ctx, catalog.WatchOptions{
-		Prefixes: []string{catalog.PartsPrefix},
-		Store:    s.store,
-		Load:     s.load,
-		Apply:    s.applyEvents,
-		Failed:   func(err error) { s.log.Debug("the assignments of partitions are read again", "err", err) },
-		Pause:    storePause,
-	})
-}
-
-func (s *assignments) applyEvents(_ context.Context, events []metadata.Event) error {
-	for _, e := range events {
-		switch id, a, err := catalog.DecodePart(e); {
-		case err != nil:
-			return err
-		case e.Deleted:
-			s.forget(id, e.Revision)
-		default:
-			s.note(id, a)
-		}
-	}
-	return nil
-}
-
-// propose queues a change. See proposal for done.
-func (s *assignments) propose(c catalog.PartChange, done func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.queue = append(s.queue, proposal{PartChange: c, done: done})
-	s.due.raise()
-}
-
-// commit proposes changes and waits until all are done, or ctx ends.
-func (s *assignments) commit(ctx context.Context, changes ...catalog.PartChange) {
-	done := make(chan struct{}, len(changes))
-	for _, c := range changes {
-		s.propose(c, func() { done <- struct{}{} })
-	}
-	for range changes {
-		select {
-		case <-done:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// writeAll writes the proposals until ctx ends. Many share a transaction, so that a failover of thousands of partitions
-// takes a few.
-func (s *assignments) writeAll(ctx context.Context) {
-	for s.due.wait(ctx, time.Hour) {
-		for batch := s.dequeue(); len(batch) > 0 && ctx.Err() == nil; batch = s.dequeue() {
-			var writers sync.WaitGroup
-			for _, some := range s.split(ctx, batch) { // their order does not matter, and the store can sync them together
-				writers.Go(func() {
-					again := s.write(ctx, some)
-					s.mu.Lock()
-					defer s.mu.Unlock()
-					s.queue = append(s.queue, again...)
-				})
-			}
-			writers.Wait()
-		}
-	}
-}
-
-// split divides proposals into transactions that the store takes.
-func (s *assignments) split(ctx context.Context, batch []proposal) (all [][]proposal) {
-	limit := catalog.Limit(metadata.OperationsMin / 2) // suits every store
-	if len(batch) > 1 {
-		short, cancel := context.WithTimeout(ctx, storeTime)
-		defer cancel()
-		if store, err := s.store(short); err == nil { // write handles a store that is away
-			if known, err := catalog.ReadLimit(short, store); err == nil {
-				limit = known
-			}
-		}
-	}
-	for changes := changesOf(batch); len(batch) > 0; {
-		n := limit.Changes(changes)
-		all = append(all, batch[:n])
-		batch = batch[n:]
-		changes = changes[n:]
-	}
-	return all
-}
-
-func changesOf(batch []proposal) []catalog.PartChange {
-	changes := make([]catalog.PartChange, len(batch))
-	for i := range batch {
-		changes[i] = batch[i].PartChange
-	}
-	return changes
-}
-
-// dequeue returns the next proposals, one per partition at most. On the way, it completes those that are based on an old
-// version. It leaves the rest of the queue alone, because a failover queues a proposal for every partition.
-func (s *assignments) dequeue() (batch []proposal) {
-	var outdated, repeated []proposal
-	taken := make(map[catalog.PartID]bool)
-	s.mu.Lock()
-	for len(s.queue) > 0 && len(batch) < catalog.PartChangesMax {
-		p := s.queue[0]
-		s.queue = s.queue[1:]
-		switch {
-		case s.all[p.ID].Version != p.Next.Version:
-			outdated = append(outdated, p)
-		case taken[p.ID]:
-			repeated = append(repeated, p)
-		default:
-			batch = append(batch, p)
-			taken[p.ID] = true
-		}
-	}
-	if len(s.queue) == 0 {
-		s.queue = nil // frees the memory
-	}
-	s.queue = append(s.queue, repeated...)
-	s.mu.Unlock()
-	for _, p := range outdated {
-		s.changed(p.ID) // another goroutine may be between storing the new version and reporting it
-		p.done()
-	}
-	return batch
-}
-
-// write tries one transaction, and returns the proposals that are not done.
-//
-// A change with an unknown outcome is repeated until it succeeds or one of its conditions fails. A read would not be
-// enough, because the first attempt can arrive later. A condition that has failed never holds again.
-func (s *assignments) write(ctx context.Context, batch []proposal) (again []proposal) {
-	short, cancel := context.WithTimeout(ctx, storeTime)
-	defer cancel()
-	changes := changesOf(batch)
-	store, err := s.store(short)
-	if err == nil {
-		err = catalog.ChangeParts(short, store, changes)
-	}
-	if err == nil {
-		for i, c := range changes {
-			s.note(c.ID, c.Next)
-			s.changed(c.ID) // as in dequeue
-			batch[i].done()
-		}
-		return nil
-	}
-	isDone := func(p *proposal) bool { return !p.unknown }
-	unknown := errors.Is(err, metadata.ErrUnknown) || short.Err() != nil
-	conflict, isConflict := errors.AsType[*metadata.ConflictError](err)
-	switch {
-	case isConflict && s.loadOne(short, store, conflict.Key):
-		err = nil
-		isDone = func(*proposal) bool { return false }
-	case isConflict:
-		var brokers []catalog.Broker
-		brokers, err = catalog.Brokers(short, store)
-		if err == nil { // first, so that the assignments are at least as new
-			_, err = s.load(ctx, store)
-		}
-		isDone = func(p *proposal) bool { return err == nil && p.IsFencedBy(brokers) }
-	}
-	if err != nil {
-		s.log.Debug("assignments of partitions were not changed", "partitions", len(batch), "err", err)
-		sleep(ctx, storePause)
-	}
-	for _, p := range batch {
-		p.unknown = p.unknown || unknown
-		if isDone(&p) {
-			s.changed(p.ID) // as in dequeue
-			p.done()
-		} else {
-			again = append(again, p)
-		}
-	}
-	return again
+	return err
 }

@@ -108,6 +108,23 @@ func TestCommitRefusesOnlyTheChangesOfAnOldIncarnation(t *testing.T) {
 	}
 }
 
+func TestFencedChangeReadsTheAssignmentsOnlyAfterAnUnknownOutcome(t *testing.T) {
+	for firstErr, want := range map[error]record.Epoch{&metadata.ConflictError{Key: "/brokers/2"}: 0, metadata.ErrUnknown: 1} {
+		s, store := startWriter(t, 2)
+		unseen := nextEpoch(s, 1, 1) // no watch runs
+		changeErr := catalog.ChangeParts(t.Context(), store, []catalog.PartChange{unseen})
+		_, err := catalog.UpdateBroker(t.Context(), store, catalog.Broker{ID: 2, Incarnation: 2, Version: 1})
+		if err != nil || changeErr != nil {
+			t.Fatal(err, changeErr)
+		}
+		store.first = func(metadata.Txn) error { return firstErr }
+		s.commit(t.Context(), nextEpoch(s, 0, 2))
+		if a, _ := s.get(unseen.ID); a.Epoch != want {
+			t.Errorf("after %v, the other partition has epoch %d", firstErr, a.Epoch)
+		}
+	}
+}
+
 func TestConflictReadsOnlyItsAssignment(t *testing.T) {
 	s, store := startWriter(t, 3)
 	if err := catalog.ChangeParts(t.Context(), store, []catalog.PartChange{nextEpoch(s, 0, 2), nextEpoch(s, 2, 2)}); err != nil {
@@ -135,7 +152,7 @@ func TestDequeueVisitsOnlyTheStartOfALongQueue(t *testing.T) {
 	}
 	propose(1, outdated)
 	for i, want := range []struct{ batch, completed int }{{catalog.PartChangesMax, 1}, {1, 2}, {0, 2}} {
-		if batch := s.dequeue(); len(batch) != want.batch || completed != want.completed {
+		if batch := s.dequeue(catalog.PartChangesMax); len(batch) != want.batch || completed != want.completed {
 			t.Errorf("call %d: %d proposals, and %d are completed; want %+v", i, len(batch), completed, want)
 		}
 	}

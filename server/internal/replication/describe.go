@@ -131,7 +131,9 @@ func (m *Manager) serveDescription(r *peer.Request) {
 	if d := m.driver(id); d != nil {
 		l := d.describe()
 		isUnfit := d.part.topic.Load().IsUnfit
-		l.Unfit = !m.opt.IsConnected() || isUnfit != nil && isUnfit()
+		// A broker that has not seen itself join the ISR would not see the handover either.
+		seesAssignments := slices.Contains(d.part.assignment.Load().InSync, d.self)
+		l.Unfit = !seesAssignments || !m.opt.IsConnected() || isUnfit != nil && isUnfit()
 		text, _ = json.Marshal(l) // numbers: this cannot fail
 	}
 	r.Answer(text)

@@ -38,7 +38,7 @@
 // The controller replaces dead leaders (election.go); a living one hands over (handover.go). Every broker
 // watches the assignments and changes the route of its commitlog.Partition, which stays the same object. Forwarded
 // write groups carry the leader epoch. A former leader returns them, and their sender repeats them in order
-// (commitlog/dispatch.go). A broker without a lease also polls the others for assignments (gossip.go).
+// (commitlog/dispatch.go). A broker without a lease or a watch also polls the others for assignments (gossip.go).
 //
 // # Replicas move
 //
@@ -66,8 +66,15 @@
 // # An idle partition rests
 //
 // It gets no ticks until its state machine gets an event, a connection ends, or its leader trims or fails a write. A poll
-// finds rolls and failed logs (tick.go). Checkpoints and the controller's reviews run only after a change. Reviews and
-// moves visit only the partitions that it concerns (partset.go).
+// finds rolls, failed logs and due handovers (tick.go). Checkpoints and the controller's reviews run only after a change.
+// Reviews and moves visit only the partitions that it concerns (partset.go).
+//
+// # Many partitions change at once
+//
+// A failover or a start is complete when the metadata store has a change for each partition, so waiting partitions must
+// leave it the CPU. Ticks and retries become rarer (tick.go, follower.go), and logs are opened only as fast as proposals
+// are written (proposals.go). An interrupted watch resumes without reading all assignments (watch.go). Leaderships return to
+// their preferred replicas in portions (preferred.go).
 //
 // # A replica starts
 //

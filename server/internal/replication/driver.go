@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
@@ -25,8 +26,9 @@ type driver struct {
 	assignment *assignment // that the state machine has
 	following  following
 
-	leading leading
-	appends appendWatch
+	leading       leading
+	appends       appendWatch
+	backsOffUntil atomic.Pointer[time.Time] // see backOff; may be nil
 
 	altering iolock.Mutex // held while settings are applied
 
@@ -168,7 +170,7 @@ func (d *driver) applyAssignment() {
 			return
 		}
 		if l.unverified && !d.verify(a) {
-			d.following.retry = time.After(verifyPause)
+			d.backOff(max(verifyPause, d.fetchPauses().Pause(d.following.failures)))
 			return
 		}
 		if err := d.replica.PrepareLead(); err != nil {
@@ -184,6 +186,7 @@ func (d *driver) applyAssignment() {
 	}
 	if d.assignment = a; a.Epoch != before.Epoch {
 		d.following.reset()
+		d.backsOffUntil.Store(nil)
 	}
 	d.step(replica.Assigned{Assignment: a.Assignment})
 	if a.Target != nil { // the next step may have waited for this leader

@@ -42,6 +42,7 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 	if len(parts) == 0 {
 		return nil
 	}
+	slices.SortFunc(parts, compareParts) // concurrent changes by other brokers then conflict with few transactions
 	known := make([]*assignment, len(parts))
 	for i, p := range parts {
 		known[i] = p.assignment.Load()

@@ -137,8 +137,25 @@ func (d *driver) compareStart(e replica.Fetch) error {
 	return nil
 }
 
-// fetchPauses are short at first, because a follower can see a new epoch before its leader does.
-var fetchPauses = backoff.Backoff{Min: 2 * time.Millisecond, Max: tickMax, Jitter: 0.2}
+// fetchPauses are short at first, because a follower can see a new epoch before its leader does. They grow with
+// Manager.crowding, because the retries of thousands of replicas would take the CPU from the work that they wait for.
+func (t Timing) fetchPauses(crowding int) backoff.Backoff {
+	factor := time.Duration(crowding)
+	return backoff.Backoff{Min: 2 * time.Millisecond * factor, Max: min(t.tickEvery()*factor, t.LagMax/2), Jitter: 0.2}
+}
+
+func (d *driver) fetchPauses() backoff.Backoff { return d.part.m.opt.fetchPauses(d.part.m.crowding()) }
+
+// backOff gives the state machine its next tick after a pause.
+func (d *driver) backOff(pause time.Duration) {
+	d.following.retry = time.After(pause)
+	d.backsOffUntil.Store(new(time.Now().Add(pause)))
+}
+
+func (d *driver) isBackingOff(now time.Time) bool {
+	until := d.backsOffUntil.Load()
+	return until != nil && now.Before(*until)
+}
 
 // quietFailures is the number of failed requests in a row that a change of the leader explains.
 const quietFailures = 20
@@ -146,15 +163,17 @@ const quietFailures = 20
 func (d *driver) fetchFailed(err error) {
 	f := &d.following
 	d.step(replica.FetchFailed{Fetch: f.fetch})
-	if !errors.Is(err, peer.ErrAway) { // otherwise the next tick is soon enough, and the link has logged the reason
-		d.retryLater(err)
+	if errors.Is(err, peer.ErrAway) { // the link has logged the reason
+		d.backOff(min(d.fetchPauses().Max, d.part.m.opt.LagMax/4)) // a short outage must not make it lag
+		return
 	}
+	d.retryLater(err)
 }
 
 func (d *driver) retryLater(err error) {
 	f := &d.following
 	f.failures++
-	f.retry = time.After(fetchPauses.Pause(f.failures))
+	d.backOff(d.fetchPauses().Pause(f.failures))
 	if f.failures > quietFailures && err.Error() != f.reported {
 		f.reported = err.Error()
 		d.part.log.Warn("replica cannot follow its leader; will retry", "leader", f.fetch.Leader.Broker, "err", err)

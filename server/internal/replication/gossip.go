@@ -10,8 +10,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
-// A broker without a lease also gets assignments from the other brokers. If it alone is cut off from the metadata
-// store, it thus finds the new leaders, and its clients go on. These assignments are copies of stored ones with their
+// A broker also gets assignments from the other brokers while it has no lease, or cannot read them from the metadata store.
+// It thus finds the new leaders, and its clients go on. These assignments are copies of stored ones with their
 // revisions, so they are as safe as the events of a watch.
 
 // gossipCursor is a position in the changes that one process has seen. It is the body of peer.KindAssignments, as JSON.
@@ -30,7 +30,7 @@ type gossipAnswer struct {
 // gossipPartsMax keeps an answer below 1 MiB.
 const gossipPartsMax = 2000
 
-// gossip polls the other brokers while there is no lease, until ctx ends.
+// gossip polls the other brokers while the watch may miss changes, until ctx ends.
 func (m *Manager) gossip(ctx context.Context) {
 	cursors := make(map[int32]*gossipCursor)
 	for backoff.AwaitTick(ctx, tickMax) {
@@ -39,7 +39,8 @@ func (m *Manager) gossip(ctx context.Context) {
 				cursors[broker] = new(gossipCursor)
 			}
 		}
-		if m.isLeased() || m.self().Number == 0 || m.opt.Lost() {
+		isWatching := m.isLeased() && !m.assignments.isStale.Load()
+		if isWatching || m.self().Number == 0 || m.opt.Lost() {
 			continue
 		}
 		var polls sync.WaitGroup

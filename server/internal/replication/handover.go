@@ -32,8 +32,8 @@ type leading struct {
 	highWatermark record.Offset // at the last tick
 	began         time.Time     // since when a handover is possible, and was not tried
 	healthy       time.Time     // when the partition last committed, or could not have done better elsewhere
-	balanced      time.Time     // when the preferred leader was last not ready to take over
 	searched      time.Time     // when it last searched a successor because of its disk
+	balance       balanceTimer
 }
 
 // trouble is the state of handovers and repairs. Guarded by driver.mu.
@@ -49,8 +49,6 @@ type trouble struct {
 }
 
 const (
-	// balanceAfter is how long the preferred leader must be in sync before it leads again.
-	balanceAfter = 30 * time.Second
 	// giveUpEvery limits handovers because of a full disk. The other disks may be full, too.
 	giveUpEvery = 30 * time.Second
 	// drainTime is how long publishes wait for the followers before a handover that can also be left undone.
@@ -70,7 +68,7 @@ func (d *driver) Failed(err error) {
 	d.part.wake.raise()
 }
 
-// reviewLeadership hands the partition over if another replica is the better leader. It reports whether that can
+// reviewLeadership hands the partition over if this leader is in trouble. It reports whether that can
 // happen without another event.
 //
 // A leader that commits nothing although its followers are registered is cut off from them, or its disk hangs.
@@ -78,7 +76,7 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 	l, m, a := &d.leading, d.part.m, d.part.assignment.Load()
 	if l.healthy.IsZero() || a.Leader != d.self || !m.isLeased() || a.Successor(m.lives) == d.self {
 		pending = a.Leader == d.self && (l.healthy.IsZero() || !m.isLeased())
-		l.began, l.healthy, l.balanced = now, now, now
+		l.began, l.healthy = now, now
 		return pending
 	}
 	idle, healthy := false, false
@@ -98,13 +96,7 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 		}
 		stalled = min(stalled+m.disconnectTime()+m.opt.LagMax, now.Sub(l.began))
 	}
-	preferred, inSync := a.Entry(a.Replicas[0])
-	balanced := !inSync || preferred == d.self || !m.lives(preferred) || d.part.topic.Load().Sticky || a.Target != nil
-	if balanced {
-		l.balanced = now
-	}
 	h := handover{drain: drainTime}
-	run := func(h handover) { d.handOver(d.ctx, h) }
 	switch {
 	case stalled > m.opt.stallMax():
 		h = handover{reason: "it cannot commit records", force: true}
@@ -118,14 +110,11 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 		}
 		d.spawn(func() { d.leaveDisk(h) })
 		return true
-	case now.Sub(l.balanced) > balanceAfter:
-		run = d.handOverIfBetter
-		h.reason, h.to = "the preferred leader is in sync", preferred
 	default:
-		return !healthy || !balanced || d.part.hasDiskTrouble(slowWrite)
+		return !healthy || d.part.hasDiskTrouble(slowWrite)
 	}
-	l.began, l.healthy, l.balanced = now, now, now
-	d.spawn(func() { run(h) })
+	l.began, l.healthy = now, now
+	d.spawn(func() { d.handOver(d.ctx, h) })
 	return true
 }
 

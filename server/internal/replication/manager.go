@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -99,11 +100,11 @@ type Manager struct {
 
 // due says which periodic work has something to do.
 type due struct {
-	tick, ticks    atomic.Bool // of the partitions that do not rest; of all
-	save           atomic.Bool
-	reviews, moves partSet
-	probe          signal // see Manager.probeDisk
-	review, move   signal // wake the work on these sets
+	tick, ticks              atomic.Bool // of the partitions that do not rest; of all
+	save                     atomic.Bool
+	reviews, moves, balances partSet
+	probe                    signal // see Manager.probeDisk
+	review, move, balance    signal // wake the work on these sets
 }
 
 // session is the registration of this broker.
@@ -167,7 +168,7 @@ func New(o Options) (*Manager, error) {
 	}
 	m := &Manager{
 		opt: o, log: o.Logger, checkpoint: saved, opening: make(chan struct{}, openParallel),
-		due:    due{move: make(signal, 1), review: make(signal, 1), probe: make(signal, 1)},
+		due:    due{move: make(signal, 1), review: make(signal, 1), balance: make(signal, 1), probe: make(signal, 1)},
 		topics: make(map[string]*Topic), parts: make(map[catalog.PartID]*part),
 	}
 	m.assignments = newAssignments(o.Store, m.assigned, o.Logger)
@@ -183,7 +184,7 @@ func New(o Options) (*Manager, error) {
 func (m *Manager) Start() {
 	m.checkpoint.forgetLoaded()
 	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick,
-		m.detectSilence, m.electEarly, m.move, m.scrub, m.restoreFiles, m.pollCleaned, m.saveRegularly, m.probeDisk} {
+		m.detectSilence, m.electEarly, m.move, m.balance, m.scrub, m.restoreFiles, m.pollCleaned, m.saveRegularly, m.probeDisk} {
 		m.tasks.Go(func() { task(m.ctx) })
 	}
 }
@@ -203,10 +204,15 @@ func (m *Manager) Close() {
 func (m *Manager) Registered(incarnation int64, lease time.Time) {
 	self := replica.Incarnation{Broker: m.opt.Broker, Number: incarnation}
 	if m.session.Swap(&session{self, lease}).self != self {
-		for _, p := range m.allParts() {
+		// All brokers open their logs in the same order, so that few replicas wait for each other after a common start.
+		for _, p := range slices.SortedFunc(slices.Values(m.allParts()), compareParts) {
 			p.wake.raise()
 		}
 	}
+}
+
+func compareParts(a, b *part) int {
+	return cmp.Or(cmp.Compare(a.id.TopicID, b.id.TopicID), cmp.Compare(a.id.Partition, b.id.Partition))
 }
 
 // IsRegistered reports whether this broker has a lease, and is among those of SetLive.

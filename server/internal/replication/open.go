@@ -143,6 +143,7 @@ func (p *part) openLog(replace bool) error {
 	case <-p.ctx.Done():
 		return p.ctx.Err()
 	}
+	p.m.assignments.awaitCapacity(p.ctx)
 	t := p.topic.Load()
 	var l commitlog.Log
 	l, cut, err := t.OpenLog(p.work, p.served.Name, logdir.OpenOptions{
@@ -217,7 +218,7 @@ func (p *part) lowerCommitted(end record.Offset) error {
 	return p.m.checkpoint.lower(p.served.Name, end, p.m.allParts)
 }
 
-// verifyPause is the pause before an elected replica asks the others again.
+// verifyPause is the shortest pause before an elected replica asks the others again.
 const verifyPause = 100 * time.Millisecond
 
 // verify reports whether a replica that was elected after a crash may lead. Recovery cannot distinguish damage at the

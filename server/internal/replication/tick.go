@@ -48,16 +48,19 @@ func (d *driver) logState() logState {
 
 // tick reports the time to the partitions that do not rest, until ctx ends.
 func (m *Manager) tick(ctx context.Context) {
-	for n := 0; backoff.AwaitTick(ctx, min(tickMax, m.opt.LagMax/8)); n++ {
+	var poll, followerPoll pollTimer
+	for n := 0; backoff.AwaitTick(ctx, m.opt.tickEvery()); n++ {
 		all := m.due.ticks.Swap(false) || m.opt.Data.Writes.Pending() > m.opt.hangMax()
 		pollsEarly := n%pollTicks == 0 && hasTrouble(&m.opt.Data.Writes, slowWrite)
-		polls := pollsEarly || n%(pollTicks*m.crowding()) == 0
+		begin := time.Now()
+		unit := m.opt.tickEvery() * time.Duration(m.crowding())
+		everyLog := followerPoll.isDue(begin, followerPollTicks*unit)
+		polls := poll.isDue(begin, pollTicks*unit) || everyLog || pollsEarly
 		if !m.due.tick.Swap(false) && !all && !polls {
 			continue
 		}
-		everyLog := n%(followerPollTicks*m.crowding()) == 0
 		for _, p := range m.allParts() {
-			if p.rest.lasts.Load() && !all && (!polls || !p.hasChanged(everyLog)) {
+			if p.rest.lasts.Load() && !all && (!polls || !p.hasChanged(begin, everyLog)) {
 				continue
 			}
 			if p.rest.lasts.Store(true); !p.tick(time.Now()) {
@@ -65,7 +68,27 @@ func (m *Manager) tick(ctx context.Context) {
 			}
 			m.due.save.Store(true)
 		}
+		sleep(ctx, m.opt.pauseAfterTicks(time.Since(begin)))
 	}
+}
+
+// pollTimer schedules a poll by time, because a busy broker has fewer ticks.
+type pollTimer struct{ period time.Time } // the start of the period with the last poll
+
+// isDue returns true once in each period.
+func (t *pollTimer) isDue(now time.Time, every time.Duration) bool {
+	last := t.period
+	t.period = now.Truncate(every)
+	return !t.period.Equal(last)
+}
+
+func (t Timing) tickEvery() time.Duration { return min(tickMax, t.LagMax/8) }
+
+// pauseAfterTicks returns the pause after a pass over the partitions. No partition rests during a failover, and continuous
+// passes would take the CPU from the elections that end it. The pause is limited, because ticks also keep idle followers in
+// sync, and pass on the renewed lease.
+func (t Timing) pauseAfterTicks(pass time.Duration) time.Duration {
+	return max(0, min(4*pass, min(t.LagMax, t.Session/2)/3-pass))
 }
 
 // crowding is the factor by which checks of all logs become rarer, so that their cost does not grow with the partitions.
@@ -93,10 +116,17 @@ func (d *driver) lease() time.Time {
 }
 
 // hasChanged polls a resting partition.
-func (p *part) hasChanged(everyLog bool) bool {
+func (p *part) hasChanged(now time.Time, everyLog bool) bool {
 	r := &p.rest
-	return p.active.Load() != r.driver || p.failing.Load() != nil || r.leads && p.hasDiskTrouble(slowWrite) ||
-		r.driver != nil && (r.leads || everyLog) && r.driver.logState() != r.log
+	switch {
+	case p.active.Load() != r.driver || p.failing.Load() != nil:
+		return true
+	case r.driver == nil:
+		return false
+	case r.leads && (p.hasDiskTrouble(slowWrite) || r.driver.leading.balance.hasExpired(now)):
+		return true
+	}
+	return (r.leads || everyLog) && r.driver.logState() != r.log
 }
 
 // tick does the periodic work, and reports whether the partition can rest. It does not block.
@@ -123,14 +153,18 @@ func (d *driver) tick(now time.Time) bool {
 		return false
 	}
 	if l := &d.leading; l.rested {
-		l.rested, l.healthy, l.balanced = false, now, now
+		l.rested = false
+		l.healthy = now
 	}
 	d.answerParked(true)
-	d.step(replica.Tick{})
+	if !d.isBackingOff(now) { // a tick repeats a failed request
+		d.step(replica.Tick{})
+	}
 	d.watchAppends(now)
 	if !d.leads() && d.part.diskHangs() {
 		d.leaveInSync()
 	}
+	d.reviewBalance(now)
 	return !d.reviewLeadership(now) && d.part.pendingAppend() == 0
 }
 

@@ -8,7 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim/memstore"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -129,5 +131,21 @@ func TestIdlePartitionsReturnToTheirPreferredLeader(t *testing.T) {
 		c.Leader.Start()
 		c.WaitInSync("idle")
 		c.Follower.WaitFor("idle", "the preferred replicas lead", func(p testcluster.Partition) bool { return p.Leader == p.Replicas[0] })
+	})
+}
+
+func TestFailoverCompletesWhileTheAssignmentsCannotBeListed(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{})
+		store := c.Stores[0].(*memstore.Backend)
+		store.SetUnreadable(catalog.PartsPrefix)
+		c.Leader.Kill()
+		c.AwaitFailover()
+		c.Publish(c.Third)
+		if !strings.Contains(c.Follower.Log()+c.Third.Log(), "the assignments of partitions cannot be read") {
+			t.Error("no broker has logged the failure")
+		}
+		store.SetUnreadable("")
+		c.Verify()
 	})
 }

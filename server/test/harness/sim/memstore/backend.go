@@ -25,6 +25,7 @@ type Backend struct {
 	leases      map[metadata.SessionID]*lease
 	lastSession metadata.SessionID
 	restarted   chan struct{} // closed by Restart; nil while the backend runs
+	unreadable  string        // see SetUnreadable
 }
 
 // lease is the backend's side of a session.
@@ -52,6 +53,20 @@ func (b *Backend) Kill() {
 	if b.restarted == nil {
 		b.restarted = make(chan struct{})
 	}
+}
+
+// SetUnreadable makes lists of a prefix fail, as if they took too long, and its watches with their next event. The empty
+// prefix ends the fault.
+func (b *Backend) SetUnreadable(prefix string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.unreadable = prefix
+}
+
+func (b *Backend) isUnreadable(prefix string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return prefix == b.unreadable
 }
 
 // Restart undoes Kill. As in ZooKeeper and etcd, each session gets its whole timeout again.

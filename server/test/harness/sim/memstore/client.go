@@ -107,6 +107,9 @@ func (c *Client) List(ctx context.Context, prefix string) (metadata.Snapshot, er
 	if err := metadata.CheckPrefix(prefix); err != nil {
 		return metadata.Snapshot{}, err
 	}
+	if c.backend.isUnreadable(prefix) {
+		return metadata.Snapshot{}, metadata.ErrUnavailable
+	}
 	return ask(ctx, c, nil, func() (metadata.Snapshot, error) { return c.backend.listLocked(prefix), nil })
 }
 
@@ -148,13 +151,14 @@ func (c *Client) Watch(ctx context.Context, prefix string, after metadata.Revisi
 	if err != nil {
 		return nil, err
 	}
-	return &watcher{Watcher: changes, client: c}, nil
+	return &watcher{Watcher: changes, client: c, prefix: prefix}, nil
 }
 
 // watcher delivers the changes that have passed the link.
 type watcher struct {
 	metadata.Watcher
 	client   *Client
+	prefix   string
 	inFlight []metadata.Event
 }
 
@@ -164,6 +168,9 @@ func (w *watcher) Next(ctx context.Context) (events []metadata.Event, err error)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if w.client.backend.isUnreadable(w.prefix) {
+		return nil, metadata.ErrUnavailable
 	}
 	for w.client.receive(ctx) != nil { // a watch outlives its connection
 		if ctx.Err() != nil {
