@@ -105,7 +105,8 @@ func (c *wideCluster) create(partitions int) {
 
 func (c *wideCluster) await(what string, ok func() bool) {
 	c.b.Helper()
-	for end := time.Now().Add(settleMax); !ok(); <-time.After(time.Second) {
+	pause := time.Second * time.Duration(max(1, len(c.partitions)/5000)) // a check may fetch the metadata of all partitions
+	for end := time.Now().Add(settleMax); !ok(); <-time.After(pause) {
 		if time.Now().After(end) {
 			c.b.Fatalf("not within %s: %s", settleMax, what)
 		}

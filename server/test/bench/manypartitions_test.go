@@ -13,10 +13,6 @@ import (
 // sendWindow is the number of records that BenchmarkManyPartitions sends before it reads their answers.
 const sendWindow = 500
 
-// idlePeriods is the number of periods of which the calmest counts as idle. In the first ones, the brokers still save
-// the indexes and write times of all partitions.
-const idlePeriods = 4
-
 // BenchmarkManyPartitions creates the partitions of -many on three voters. It sends a first and a second record to each
 // partition, leaves the cluster idle, kills a broker, and at once sends a third record to each partition. Then it starts that
 // broker again, and waits until it leads its partitions.
@@ -30,15 +26,12 @@ func BenchmarkManyPartitions(b *testing.B) {
 	c.timeStep("s-first", c.sendToEach)
 	c.timeStep("s-second", c.sendToEach)
 
-	cpu := math.Inf(1)
-	for range idlePeriods {
-		cpu = min(cpu, c.timeStep("", func() { <-time.After(*idleFor) }))
-	}
-	share := 100 * cpu / idleFor.Seconds() / copies
+	settling := c.idleShare(*idleFor)  // the brokers still save the indexes and write times of all partitions
+	share := c.idleShare(2 * *idleFor) // Go collects garbage at least every two minutes
 	resident := c.residentMiB() / copies
 	b.ReportMetric(share, "%-idle-broker")
 	b.ReportMetric(resident, "MiB-broker")
-	b.Logf("an idle broker uses %.1f %% of a core and %.0f MiB", share, resident)
+	b.Logf("an idle broker uses %.1f %% of a core at first, then %.1f %%, and %.0f MiB", settling, share, resident)
 
 	all := c.brokers
 	victim := all[copies-1]
@@ -51,6 +44,12 @@ func BenchmarkManyPartitions(b *testing.B) {
 		c.settle()
 	})
 	b.ReportMetric(0, "ns/op")
+}
+
+// idleShare waits, and returns the percentage of a core that a broker has used meanwhile.
+func (c *wideCluster) idleShare(period time.Duration) float64 {
+	cpu := c.timeStep("", func() { <-time.After(period) })
+	return 100 * cpu / period.Seconds() / copies
 }
 
 // timeStep reports the duration of a step, unless the unit is empty. It logs and returns the CPU seconds of all brokers.
