@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
@@ -26,9 +25,8 @@ type driver struct {
 	assignment *assignment // that the state machine has
 	following  following
 
-	leading       leading
-	appends       appendWatch
-	backsOffUntil atomic.Pointer[time.Time] // see backOff; may be nil
+	leading leading
+	appends appendWatch
 
 	altering iolock.Mutex // held while settings are applied
 
@@ -186,7 +184,7 @@ func (d *driver) applyAssignment() {
 	}
 	if d.assignment = a; a.Epoch != before.Epoch {
 		d.following.reset()
-		d.backsOffUntil.Store(nil)
+		d.part.rest.backsOffUntil.Store(nil)
 	}
 	d.step(replica.Assigned{Assignment: a.Assignment})
 	if a.Target != nil { // the next step may have waited for this leader

@@ -149,11 +149,11 @@ func (d *driver) fetchPauses() backoff.Backoff { return d.part.m.opt.fetchPauses
 // backOff gives the state machine its next tick after a pause.
 func (d *driver) backOff(pause time.Duration) {
 	d.following.retry = time.After(pause)
-	d.backsOffUntil.Store(new(time.Now().Add(pause)))
+	d.part.rest.backsOffUntil.Store(new(time.Now().Add(pause)))
 }
 
 func (d *driver) isBackingOff(now time.Time) bool {
-	until := d.backsOffUntil.Load()
+	until := d.part.rest.backsOffUntil.Load()
 	return until != nil && now.Before(*until)
 }
 

@@ -95,6 +95,7 @@ func (p *part) attach() (*driver, error) {
 // detach ends the use of the log, which stays open.
 func (p *part) detach(d *driver) {
 	p.active.Store(nil)
+	p.rest.backsOffUntil.Store(nil)
 	d.close()
 	d.replica.Inspect(func(m *replica.Replica) {
 		p.local.end, p.local.epoch = m.Synced(), m.Epoch()

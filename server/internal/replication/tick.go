@@ -23,9 +23,10 @@ const (
 	followerPollTicks = 4 * pollTicks
 )
 
-// rest is the state of a partition when it began to rest.
+// rest says which ticks a partition does without, and has its state from when it began to rest.
 type rest struct {
-	lasts atomic.Bool
+	lasts         atomic.Bool
+	backsOffUntil atomic.Pointer[time.Time] // the state machine gets no ticks before; see driver.backOff; may be nil
 
 	// Used only by tick.
 	assignment *assignment
