@@ -76,6 +76,7 @@ test-paused: bin/tools/paused ## test and test-sim, while their processes are re
 # With more packages at a time, brokers on two cores miss their own time limits.
 test-system test-cluster test-release test-race: TESTJOBS := 3
 test-system: system-tools test-programs ## of the second tier: real processes, disks, ZooKeeper and etcd, and the manual
+	$(GO) tool -n pprof >/dev/null # compiles it, which can exceed the time limit of the example that uses it
 	$(call go-test,bin/test,-parallel 3 $(call packages,$(SYSTEM)))
 
 test-combined: test-programs ## of the second tier: a fixed number of random scenarios that combine all features
