@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -111,8 +112,31 @@ func TestLeaderSendsConsumersToTheFollowerInTheirRack(t *testing.T) {
 		}
 
 		atFollower.want("idle", 3, time.Second, "[] of 3")
-		c.Cut(near.ID, leader.ID)
+		c.Isolate(near) // with the metadata store, it could become the leader
 		atFollower.want("cut off", 3, time.Minute, notLeader)
+	})
+}
+
+func TestPollAtAFollowerMissesNoRecordWhenThatBecomesTheLeader(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, inRacks(2))
+		c.CreateTopic("t", "partitions=1 replicas=2 min.insync=1")
+		leader := c.Broker(c.WaitInSync("t")[0].Leader)
+		near := c.Others(leader)[0]
+		reader := readerAt(t, near, rackOf(near))
+		reader.want("idle", 0, time.Second, "[] of 0")
+		c.Isolate(leader)
+		var poll sync.WaitGroup
+		defer poll.Wait()
+		poll.Go(func() {
+			if got := reader.fetch(0, time.Minute); got != "[a] of 1" && got != notLeader {
+				t.Errorf("got %s", got)
+			}
+		})
+		near.WaitFor("t", "the follower leads", func(p testcluster.Partition) bool { return p.Leader == near.ID })
+		scenario.Ask(t, near, "SEND t a", "+OK")
+		poll.Wait()
+		reader.want("at the new leader", 0, time.Minute, "[a] of 1")
 	})
 }
 
