@@ -156,19 +156,28 @@ func (s *assignments) load(ctx context.Context, store metadata.Store) (metadata.
 }
 
 // loadOne reads the assignment with a key. After a conflict that is enough, because the watch delivers the other changes
-// meanwhile. It reads all assignments if the topic was deleted.
+// meanwhile. If the topic was deleted, it reads all assignments, unless that is known to fail.
 func (s *assignments) loadOne(ctx context.Context, store metadata.Store, key string) error {
 	short, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
+	id, _, err := catalog.DecodePart(metadata.Event{Entry: metadata.Entry{Key: key}, Deleted: true})
+	if err != nil {
+		return err
+	}
+	known, _ := s.get(id)
 	e, err := store.Get(short, key)
 	if errors.Is(err, metadata.ErrNotFound) {
+		s.forget(id, known.Revision)
+		if s.isStale.Load() {
+			return nil
+		}
 		_, err = s.load(ctx, store)
 		return err
 	}
 	if err != nil {
 		return err
 	}
-	id, a, err := catalog.DecodePart(metadata.Event{Entry: e})
+	_, a, err := catalog.DecodePart(metadata.Event{Entry: e})
 	if err == nil {
 		s.note(id, a)
 	}

@@ -171,3 +171,21 @@ func TestChangedAfterReturnsTheOldestChangesUpToTheLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestChangeOfADeletedPartitionBlocksNoOtherWhileLoadsFail(t *testing.T) {
+	s, store := startWriter(t, 3)
+	s.isStale.Store(true)
+	deleted, kept, unseen := nextEpoch(s, 0, 1), nextEpoch(s, 1, 1), nextEpoch(s, 2, 1)
+	changeErr := catalog.ChangeParts(t.Context(), store, []catalog.PartChange{unseen})
+	_, err := store.Commit(t.Context(), metadata.Txn{Deletes: []string{catalog.PartsPrefix + "a/0"}})
+	if err != nil || changeErr != nil {
+		t.Fatal(err, changeErr)
+	}
+	s.commit(t.Context(), deleted, kept)
+	if a, _ := s.get(kept.ID); a.Epoch != 1 {
+		t.Errorf("the other partition has %+v", a)
+	}
+	if a, _ := s.get(unseen.ID); a.Epoch != 0 {
+		t.Error("the change has needed a read of all assignments")
+	}
+}

@@ -112,7 +112,8 @@ func (s *assignments) awaitCapacity(ctx context.Context) {
 func (s *assignments) isBusy() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.queue) > batchMax || s.loads.Load() > 0 && len(s.all) > batchMax
+	isLoading := s.loads.Load() > 0 && !s.isStale.Load() // failing loads follow each other without end
+	return len(s.queue) > batchMax || isLoading && len(s.all) > batchMax
 }
 
 // gather waits until the queue fills a transaction, at most for gatherTime.

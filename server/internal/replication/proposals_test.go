@@ -89,12 +89,14 @@ func TestAwaitCapacityWaitsOnlyInALargeBusyCluster(t *testing.T) {
 	for name, row := range map[string]struct {
 		partitions, queued int
 		loads              int32
+		isStale            bool
 		want               time.Duration
 	}{
-		"short queue": {many, batchMax, 0, 0},
-		"long queue":  {many, many, 0, storeTime},
-		"small load":  {10, 0, 1, 0},
-		"large load":  {many, 0, 1, storeTime},
+		"short queue":  {many, batchMax, 0, false, 0},
+		"long queue":   {many, many, 0, false, storeTime},
+		"small load":   {10, 0, 1, false, 0},
+		"large load":   {many, 0, 1, false, storeTime},
+		"failing load": {many, 0, 1, true, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newBareAssignments(nil)
@@ -103,6 +105,7 @@ func TestAwaitCapacityWaitsOnlyInALargeBusyCluster(t *testing.T) {
 			}
 			s.queue = make([]proposal, row.queued)
 			s.loads.Store(row.loads)
+			s.isStale.Store(row.isStale)
 			begin := time.Now()
 			s.awaitCapacity(t.Context())
 			if waited := time.Since(begin); waited != row.want {

@@ -149,3 +149,27 @@ func TestFailoverCompletesWhileTheAssignmentsCannotBeListed(t *testing.T) {
 		c.Verify()
 	})
 }
+
+// The lease outlasts the wait for the handover, so the broker gets no assignments from the others either.
+func TestPreferredLeaderThatMissesAssignmentsGetsNoHandover(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{Session: time.Minute})
+		c.Leader.Stop()
+		c.AwaitFailover()
+		c.Leader.Start()
+		c.WaitInSync("t")
+		c.CutFromPeers(c.Leader)
+		c.Publish(c.Follower)
+		c.AwaitShrink()
+		c.Leader.WaitFor("t", "it has left the ISR", func(p testcluster.Partition) bool { return len(p.ISR) == 2 })
+		c.Cut(c.Leader.ID, testcluster.ZooKeeper)
+		c.Rejoin(c.Leader.ID, c.Follower.ID, c.Third.ID)
+		before := c.Follower.WaitFor("t", "it has joined the ISR", func(p testcluster.Partition) bool { return len(p.ISR) == 3 })[0]
+		<-time.After(35 * time.Second)
+		if now, err := c.Follower.Partitions("t"); err != nil || now[0].Epoch != before.Epoch {
+			t.Fatalf("%+v has become %+v: %v", before, now, err)
+		}
+		c.Heal()
+		c.Follower.WaitFor("t", "the preferred replica leads", func(p testcluster.Partition) bool { return p.Leader == c.Leader.ID })
+	})
+}

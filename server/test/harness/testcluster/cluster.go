@@ -38,7 +38,7 @@ type Options struct {
 	Racks          bool          // each broker is alone in its rack, and has kafka.follower_fetch
 	Ensemble       bool          // three servers of the metadata store instead of one
 	DiskBytes      int64         // size of the disk of each broker; 0: processes get plain directories
-	Session        time.Duration // at most 20 s; 0: 3 s
+	Session        time.Duration // at most 20 s with ZooKeeper; 0: 3 s
 	LagMax         time.Duration // 0: 1.5 s
 	PublishTimeout time.Duration // 0: 5 s
 	Env            []string      // more KEY=VALUE pairs for the brokers
