@@ -319,6 +319,11 @@ func (p *Part) read(ctx context.Context, f *Fetch, limit int64, first bool) (int
 	case err != nil:
 		return 0, err
 	}
+	if err := f.recheckEpoch(p); err != nil {
+		e.Release()
+		p.Aborted = nil
+		return 0, err
+	}
 	_, size := e.Place()
 	if size > limit && !first {
 		e.Release()

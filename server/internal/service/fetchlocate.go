@@ -167,6 +167,15 @@ func (f *Fetch) locateLed(ctx context.Context, p *Part) {
 	p.noteBounds() // gather may end before this part
 }
 
+// recheckEpoch refuses the batches of a FetchLed if a new leader epoch has begun during its wait. librdkafka would deliver
+// them twice, because it returns to the offset that it was validating meanwhile.
+func (f *Fetch) recheckEpoch(p *Part) *errcode.Error {
+	if !f.led || p.Epoch < 0 {
+		return nil
+	}
+	return checkEpoch(p.Epoch, f.client.svc.placementOf(p.topic, p.Partition).Epoch)
+}
+
 func (p *Part) at() At { return At{p.Topic, p.Partition, p.Epoch} }
 
 // isCommitted reports whether the offset is within the committed records, or at their end.

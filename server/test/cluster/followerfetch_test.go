@@ -140,6 +140,34 @@ func TestPollAtAFollowerMissesNoRecordWhenThatBecomesTheLeader(t *testing.T) {
 	})
 }
 
+func TestWaitingFetchGetsNoRecordsOfALaterEpoch(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, inRacks(3))
+		c.CreateTopic("t", "partitions=1 replicas=3")
+		leader := c.Broker(c.WaitInSync("t")[0].Leader)
+		follower, victim := c.Others(leader)[0], c.Others(leader)[1]
+		var polls sync.WaitGroup
+		defer polls.Wait()
+		for _, b := range []*testcluster.Broker{leader, follower} {
+			conn := readerAt(t, b, rackOf(b)).conn
+			ask := kafkaconn.Fetch("t", 0, 0)
+			ask.MaxWaitMillis = 30_000
+			ask.Topics[0].Partitions[0].CurrentLeaderEpoch = 0
+			polls.Go(func() {
+				p := conn.Ask(ask).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+				isRefused := p.ErrorCode == kerr.FencedLeaderEpoch.Code || p.ErrorCode == kerr.NotLeaderForPartition.Code
+				if !isRefused || len(p.RecordBatches) > 0 {
+					t.Errorf("broker %d: %d bytes, %v", b.ID, len(p.RecordBatches), kerr.ErrorForCode(p.ErrorCode))
+				}
+			})
+		}
+		<-time.After(time.Second)
+		victim.Kill()
+		follower.WaitFor("t", "a new epoch begins", func(p testcluster.Partition) bool { return p.Epoch > 0 })
+		scenario.Ask(t, leader, "SEND t a", "+OK")
+	})
+}
+
 func TestOnlyFollowersThatServeConsumersGetThem(t *testing.T) {
 	for name, spoil := range map[string]func(t *testing.T, c *testcluster.Cluster, leader, near *testcluster.Broker){
 		"without the option": func(t *testing.T, c *testcluster.Cluster, _, near *testcluster.Broker) {
