@@ -14,13 +14,15 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-// expectProfile compares the status and the body of a response with a pattern. login is empty or "USER:PASSWORD@".
+// expectProfile compares the status and the body of a response, or the error, with a pattern. login is empty or "USER:PASSWORD@".
 func expectProfile(t *testing.T, b *testcluster.Broker, login, name, want string) {
 	t.Helper()
 	client := &http.Client{Transport: b.HTTPClient().Transport}
 	response, err := client.Get("http://" + login + b.HTTP + "/debug/pprof/" + name)
 	if err != nil {
-		t.Error(err)
+		if !harness.Matches(want, err.Error()) {
+			t.Error(err)
+		}
 		return
 	}
 	defer func() { _ = response.Body.Close() }()
@@ -40,14 +42,18 @@ func TestProfilesFollowReloadsAndEndAtShutdown(t *testing.T) {
 		expectProfile(t, b, root, "heap", off)
 		sim.Reload(c, config+"http_profiles: true")
 		expectProfile(t, b, root, "allocs?seconds=30", gzipped)
-		expectProfile(t, b, root, "cmdline", "404 …")
+		expectProfile(t, b, root, "cmdline", "400 …no such profile…")
+		expectProfile(t, b, root, "profile?seconds=-1", "400 …above 0…")
+		harness.Eventually(t, "the audit log has the refusals", func() bool {
+			return strings.Count(b.Log(), `"outcome":"BAD_ARGS"`) == 2 && strings.Contains(b.Log(), `"outcome":"NOT_SUPPORTED"`)
+		})
 		expectProfile(t, b, "", "heap", "401 …")
 		sim.Reload(c, config)
 		expectProfile(t, b, root, "heap", off)
 
 		sim.Reload(c, config+"http_profiles: true")
 		var recording sync.WaitGroup
-		recording.Go(func() { expectProfile(t, b, root, "allocs?seconds=3600", "500 …canceled…") })
+		recording.Go(func() { expectProfile(t, b, root, "allocs?seconds=3600", "Get …EOF") })
 		harness.Eventually(t, "the audit log has the request", func() bool {
 			return strings.Contains(b.Log(), `"request":"GET /debug/pprof/allocs?seconds=3600"`)
 		})

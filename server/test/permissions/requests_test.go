@@ -217,7 +217,7 @@ var rows = []row{
 	{"/metrics", seesCluster, "trunkline_"}, {"/varz", seesCluster, "server_id"}, {"/connz", seesCluster, "server_id"}, {"/subsz", seesCluster, "server_id"},
 	{"/jsz?consumers=true", seesCluster, "server_id"}, {"/restartz", seesCluster, ""},
 	{"/debug/pprof/", admin, "Types of profiles"}, {"/debug/pprof/goroutine?debug=1", admin, "goroutine profile"},
-	{"/debug/pprof/trace?seconds=0.01", admin, " trace"}, {"/debug/pprof/cmdline", admin, "Unknown profile"},
+	{"/debug/pprof/trace?seconds=0.01", admin, " trace"}, {"/debug/pprof/cmdline", admin, "no such profile"},
 
 	// The console. A form that changes nothing yet needs only the permission to see its topic.
 	{"/login", nothing, "Password"}, {"POST /login", nothing, "is wrong"}, {"POST /logout", nothing, "Password"}, {"/static/console.js", nothing, "200"},
