@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -15,7 +17,7 @@ const sendWindow = 500
 
 // BenchmarkManyPartitions creates the partitions of -many on three voters. It sends a first and a second record to each
 // partition, leaves the cluster idle, kills a broker, and at once sends a third record to each partition. Then it starts that
-// broker again, and waits until it leads its partitions.
+// broker again, and waits until it leads its partitions. At last it kills and restarts all brokers, and sends a fourth record.
 func BenchmarkManyPartitions(b *testing.B) {
 	describe()
 	c := startVoters(b)
@@ -42,6 +44,19 @@ func BenchmarkManyPartitions(b *testing.B) {
 		victim.Restart()
 		c.brokers = all
 		c.settle()
+	})
+	for _, s := range all {
+		s.Kill()
+	}
+	c.brokers = nil
+	c.timeStep("s-after-crash", func() {
+		var starts errgroup.Group
+		for _, s := range all {
+			starts.Go(s.Launch)
+		}
+		must(b, starts.Wait())
+		c.brokers = all
+		c.sendToEach()
 	})
 	b.ReportMetric(0, "ns/op")
 }
