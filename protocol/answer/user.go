@@ -4,7 +4,7 @@ package answer
 type User struct {
 	Name  string `json:"name"`
 	Admin bool   `json:"admin"`
-	// Logins lists the ways in which the user can log in: password, token, nkey and certificate.
+	// Logins lists the ways in which the user can log in: password, token, nkey, certificate and identity.
 	Logins      []string `json:"logins"`
 	NKey        string   `json:"nkey,omitempty"`        // the public key
 	Certificate string   `json:"certificate,omitempty"` // the name in the client certificate
@@ -13,6 +13,9 @@ type User struct {
 	BytesOut    int64 `json:"bytes_out,omitempty"`
 	Connections int   `json:"connections,omitempty"`
 	Rules       int   `json:"rules"` // their number
+
+	Identities []Identity `json:"identities,omitempty"`
+	Session    *Session   `json:"session,omitempty"` // only in the answer to USER INFO without a name, if the login expires
 }
 
 // ChangedUser is the answer to USER ADD and USER ALTER.

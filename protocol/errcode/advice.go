@@ -184,8 +184,11 @@ var advice = map[Code]Advice{
 		"Continue from the offset in the PART line, and send the epoch from that line as truncation_epoch."},
 	BrokerAway: {"The request is about the plugins of another broker, which is down or cannot be reached. A reload may still have happened.",
 		"trunkline cluster info shows the brokers. A broker that is down loads its plugins when it next starts."},
-	NotAuthenticated: {"The server requires authentication. The client has sent no credentials or wrong ones, or its user or credential was removed.",
+	NotAuthenticated: {"The server requires authentication. The client has sent no credentials or wrong ones, its token has expired, " +
+		"or its user or credential was removed.",
 		"Authenticate with AUTH, or with credentials in CONNECT or in the URL. The server's audit log shows why authentication failed."},
+	AuthUnavailable: {"The auth plugin does not respond, or lacks the signing keys of an identity provider. A connection that has not logged in yet is closed.",
+		"Try again. Users with a stored password or token can still log in, and trunkline doctor shows the state of each provider."},
 	NotAllowed: {"No rule allows the action on the resource that the error names, or a rule denies it.",
 		"trunkline acl test names the deciding rule. An administrator can add a rule with trunkline acl add."},
 	UnknownUser: {"The request names a user that was never added, or was removed.",

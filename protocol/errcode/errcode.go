@@ -63,6 +63,7 @@ const (
 	ProducerFenced         Code = "PRODUCER_FENCED"
 	BrokerAway             Code = "BROKER_AWAY"
 	NotAuthenticated       Code = "NOT_AUTHENTICATED"
+	AuthUnavailable        Code = "AUTH_UNAVAILABLE"
 	NotAllowed             Code = "NOT_ALLOWED"
 	UnknownUser            Code = "UNKNOWN_USER"
 	UserExists             Code = "USER_EXISTS"
@@ -149,6 +150,7 @@ var Table = []Info{
 	{Code: ProducerFenced, Text: "the producer id has a newer epoch", HTTP: 409, JetStream: 10077},
 	{Code: BrokerAway, Text: "the requested broker is unavailable", HTTP: 503, JetStream: 10008},
 	{Code: NotAuthenticated, Text: "authentication is missing, has failed or was revoked", Closes: true, HTTP: 401, JetStream: 10003},
+	{Code: AuthUnavailable, Text: "the credentials cannot be checked at present", Retriable: true, HTTP: 503, JetStream: 10008},
 	{Code: NotAllowed, Text: "the user lacks a permission", HTTP: 403, JetStream: 10003},
 	{Code: UnknownUser, Text: "there is no such user", HTTP: 404, JetStream: 10003},
 	{Code: UserExists, Text: "a user of this name exists", HTTP: 400, JetStream: 10003},
@@ -196,6 +198,9 @@ type Error struct {
 	Hint string // what to do: "send exactly the announced number of bytes"
 	Err  error  // the cause, for logs; not sent to clients
 }
+
+// ErrExpired is the cause of a NOT_AUTHENTICATED that ends a login together with its token.
+var ErrExpired = errors.New("the login has expired")
 
 // ErrRevoked is the cause of a NOT_AUTHENTICATED that ends a login which was valid.
 var ErrRevoked = errors.New("the credentials are no longer valid")

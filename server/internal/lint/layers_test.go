@@ -49,6 +49,7 @@ var layers = map[string][]string{
 	"plugins/partitioner":        {"protocol"},
 	"plugins/metadata":           {"protocol"},
 	"plugins/objects":            {},
+	"plugins/auth":               {},
 	"plugins/metadata/history":   {"plugins/metadata"},
 	"plugins/bridge":             {"protocol"},
 	"plugins/bridge/bridgerpc":   {"plugins/bridge", "protocol"},

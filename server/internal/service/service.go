@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -50,6 +51,7 @@ type Options struct {
 	MirrorOptions   func() []bridge.Mirror                // the configured mirrors; nil: there are none
 	Connections     func() []answer.Connection            // of this broker; never nil
 	CheckSchemas    func(context.Context) error           // contacts the schema registry; nil: there is none
+	Auth            auth.Authenticator                    // nil: there is no auth plugin
 	Logger          *slog.Logger
 }
 
@@ -59,6 +61,7 @@ type Tuning struct {
 	AutoCreateOwn bool   // exception: publishes by NATS libraries create no topics
 	Anonymous     string // the user of clients without a login; may be empty
 
+	SessionMax            time.Duration // of a login through the auth plugin; 0: only its expiry limits it
 	TransactionTimeoutMax time.Duration // 0: txn.TimeoutMax
 }
 
