@@ -75,7 +75,7 @@ func RemoveRunDir(dir string) error {
 	}
 	for _, e := range entries {
 		if kind, _, ok := strings.Cut(e.Name(), "-"); ok && e.IsDir() &&
-			slices.Contains([]string{"storage", "partitioner", "metadata", "bridge", "objects"}, kind) {
+			slices.Contains([]string{"storage", "partitioner", "metadata", "bridge", "objects", "auth"}, kind) {
 			if err := removeSockets(filepath.Join(dir, e.Name())); err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth/authrpc"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/bridgerpc"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
@@ -29,7 +30,7 @@ type served struct {
 // prepare picks p's implementation. The caller calls release in the end.
 func (p Plugin) prepare() (*served, error) {
 	given := 0
-	for _, v := range []any{p.Storage, p.Metadata, p.Partitioner, p.Bridge, p.Objects} {
+	for _, v := range []any{p.Storage, p.Metadata, p.Partitioner, p.Bridge, p.Objects, p.Auth} {
 		if v != nil {
 			given++
 		}
@@ -52,6 +53,9 @@ func (p Plugin) prepare() (*served, error) {
 	case p.Kind == KindObjects && p.Objects != nil:
 		register := func(s *grpc.Server) { objectsrpc.Register(s, p.Objects) }
 		return &served{impl: p.Objects, register: register, release: nothing}, nil
+	case p.Kind == KindAuth && p.Auth != nil:
+		register := func(s *grpc.Server) { authrpc.Register(s, p.Auth) }
+		return &served{impl: p.Auth, register: register, release: nothing}, nil
 	case p.Kind == KindStorage && p.Storage != nil:
 		sock, err := storagerpc.SocketFromFd(lendFd)
 		if err != nil {

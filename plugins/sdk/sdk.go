@@ -28,6 +28,7 @@ import (
 	"google.golang.org/grpc"
 	grpcmetadata "google.golang.org/grpc/metadata"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -43,6 +44,7 @@ const (
 	KindPartitioner = "partitioner"
 	KindBridge      = "bridge"
 	KindObjects     = "objects"
+	KindAuth        = "auth"
 )
 
 // Plugin describes the implementation that a process serves. A process serves one kind.
@@ -63,6 +65,7 @@ type Plugin struct {
 	Partitioner partitioner.Partitioner
 	Bridge      bridge.Bridge
 	Objects     objects.Store
+	Auth        auth.Authenticator // may also be an auth.Redeemer
 }
 
 // notByHand is printed if a person starts a plugin.
@@ -210,7 +213,7 @@ func Config(v any) error {
 	return nil
 }
 
-// DataDir returns the absolute path of the server's data directory. Storage, metadata and objects plugins may keep
+// DataDir returns the absolute path of the server's data directory. Storage, metadata, objects and auth plugins may keep
 // files there, in a directory of their own. It is empty for other kinds.
 func DataDir() string { return os.Getenv(handshake.DataEnv) }
 

@@ -38,6 +38,7 @@ var layers = map[string][]string{
 	"protocol/pluginpb/partitioner/v1": {},
 	"protocol/pluginpb/metadata/v1":    {},
 	"protocol/pluginpb/bridge/v1":      {},
+	"protocol/pluginpb/auth/v1":        {},
 	"protocol/pluginpb/objects/v1":     {},
 
 	"plugins/internal/handshake": {},
@@ -58,6 +59,7 @@ var layers = map[string][]string{
 
 	"plugins/storage/storagerpc":         {"plugins/storage", "protocol", "plugins/internal/rpcerror"},
 	"plugins/partitioner/partitionerrpc": {"plugins/partitioner", "protocol", "plugins/internal/rpcerror"},
+	"plugins/auth/authrpc":               {"plugins/auth", "protocol", "plugins/internal/rpcerror"},
 	"plugins/metadata/metadatarpc":       {"plugins/metadata", "protocol", "plugins/internal/rpcerror"},
 
 	"plugins/objects/internal/body": {},
@@ -207,7 +209,7 @@ var layers = map[string][]string{
 	"server/test/harness/kafkad": {"server/test/harness"},
 	"server/test/harness/testcluster": {
 		"server/test/harness", "clients/go", "plugins/metadata/zookeeper/zookeepertest",
-		"plugins/metadata/etcd/etcdtest", "protocol",
+		"plugins/metadata/etcd/etcdtest", "plugins/auth", "protocol",
 	},
 	"server/test/harness/kafkaconn":    {"server/test/harness", "protocol"},
 	"server/test/harness/cputime":      {},

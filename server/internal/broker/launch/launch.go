@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -23,6 +24,7 @@ const (
 	KindMetadata    = "metadata"
 	KindBridge      = "bridge"
 	KindObjects     = "objects"
+	KindAuth        = "auth"
 )
 
 // Launcher runs the plugins of one data directory.
@@ -63,6 +65,7 @@ type Instance struct {
 	Voting      metadata.Voting // its calls fail unless the metadata plugin implements them
 	Partitioner Partitioner
 	Objects     objects.Store
+	Auth        auth.Authenticator // may also be an auth.Redeemer
 	Bridge      func(ctx context.Context) (bridge.Status, error)
 
 	Executable *host.Executable // of a third party's plugin

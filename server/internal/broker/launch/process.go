@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/plugins/auth/authrpc"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/bridgerpc"
 	"github.com/trunkline-mq/trunkline/plugins/host"
@@ -51,7 +52,7 @@ func (p *Processes) Supervise(spec Spec, o host.Options) Supervisor {
 		process.Data = p.data.Path
 		process.Files = c.inheritedFiles
 	}
-	if spec.Kind == KindObjects { // without the lock: a process that hangs on its mount must not delay the next server
+	if spec.Kind == KindObjects || spec.Kind == KindAuth { // without the lock: a process that hangs on its mount must not delay the next server
 		process.Data = p.data.Path
 	}
 	return host.New(process, o)
@@ -151,6 +152,8 @@ func (c *child) up(ctx context.Context, process *host.Instance) error {
 			return err
 		}
 		inst.Objects = client
+	case KindAuth:
+		inst.Auth = authrpc.NewClient(conn)
 	case KindBridge:
 		inst.Bridge = func(ctx context.Context) (bridge.Status, error) { return bridgerpc.Status(ctx, conn) }
 	}

@@ -26,6 +26,7 @@ const (
 	KindPartitioner = launch.KindPartitioner
 	KindMetadata    = launch.KindMetadata
 	KindObjects     = launch.KindObjects
+	KindAuth        = launch.KindAuth
 )
 
 // Shipped returns the names of the plugins of a kind that are part of the server's binary.
@@ -39,6 +40,8 @@ func Shipped(kind string) []string {
 		return []string{defaultMetadata, "zookeeper", "etcd", "quorum"}
 	case KindObjects:
 		return []string{"dir", "s3"}
+	case KindAuth:
+		return []string{"oidc"}
 	}
 	return nil
 }
@@ -64,8 +67,8 @@ func (p *Pool) Plugins() []Plugin {
 			all = append(all, p.state(kind, name))
 		}
 	}
-	if store := p.opt.Objects; store != nil {
-		all = append(all, p.state(KindObjects, store.name))
+	for _, o := range p.optionals {
+		all = append(all, p.state(o.kind, o.name))
 	}
 	return all
 }
@@ -149,7 +152,7 @@ func (p *Pool) known(kind, what, name string) *errcode.Error {
 	return errcode.New(errcode.BadSetting, fmt.Sprintf("there is no %s %q", what, name[:min(len(name), 64)]), "choose "+strings.Join(names, ", "))
 }
 
-// runner returns the runner of a store or partitioner, or nil if the plugin was never needed.
+// runner returns the runner of a plugin, or nil for the metadata plugin and for a plugin that was never needed.
 func (p *Pool) runner(kind, name string) *runner {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -159,6 +162,11 @@ func (p *Pool) runner(kind, name string) *runner {
 	if one := p.partitioners[name]; one != nil && kind == KindPartitioner {
 		return &one.runner
 	}
+	for _, o := range p.optionals {
+		if o.kind == kind {
+			return &o.runner
+		}
+	}
 	return nil
 }
 
@@ -166,9 +174,6 @@ func (p *Pool) runner(kind, name string) *runner {
 func (p *Pool) supervisor(kind, name string) launch.Supervisor {
 	if kind == KindMetadata {
 		return p.metadataSup
-	}
-	if kind == KindObjects {
-		return p.opt.Objects.supervisor()
 	}
 	if r := p.runner(kind, name); r != nil {
 		return r.supervisor()
@@ -217,7 +222,8 @@ const reloadTimeout = 30 * time.Second
 //
 // A partitioner has no state, so the new process starts first, and calls in progress are repeated there. A store needs
 // its directory for itself, and a metadata plugin needs a file or a session. So their old process is stopped first,
-// after the new executable was checked. An objects plugin starts first too, but its calls in progress fail.
+// after the new executable was checked. An objects plugin starts first too, but its calls in progress fail. An auth
+// plugin is replaced like a partitioner.
 func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 	if err := p.thirdParty.refresh(); err != nil {
 		return errcode.Wrap(errcode.BadSetting, err, fmt.Sprintf("the configuration has errors: %v", err), "nothing was changed; fix it, then try again")
@@ -268,8 +274,8 @@ func (p *Pool) reload(ctx context.Context, kind, name string) error {
 			return fault
 		}
 		return one.replace(ctx, starts)
-	case KindObjects:
-		return p.opt.Objects.reload(ctx)
+	case KindObjects, KindAuth:
+		return p.runner(kind, name).reload(ctx)
 	}
 	return p.metadataSup.Reload(ctx)
 }

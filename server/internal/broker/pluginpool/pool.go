@@ -1,5 +1,6 @@
 // Package pluginpool runs the plugins of one broker and hands out their clients: the metadata store, the stores, the
-// partitioners and the object store. The last one and the defaults run from the start, others when a topic needs them.
+// partitioners, the object store and the auth plugin. Stores and partitioners other than the defaults start when a topic
+// needs them.
 //
 // A plugin that crashes is restarted. Callers either wait for it or get the reason why it does not run.
 //
@@ -38,6 +39,7 @@ type Options struct {
 	Launcher     launch.Launcher
 	Metadata     Metadata
 	Objects      *Objects                   // nil: there is no object store
+	Auth         *Auth                      // nil: there is no auth plugin
 	ThirdParty   func() (ThirdParty, error) // called at the start and at each reload; nil: no third-party plugins
 	Breaker      Breaker
 	SyncParallel int
@@ -91,6 +93,7 @@ type Pool struct {
 	metadataSup launch.Supervisor // immutable after New
 	metadata    current[metadata.Store]
 	thirdParty  thirdParty
+	optionals   []*optional // immutable after New
 
 	instance string         // identifies this process to the stores; new at each start
 	files    *logdir.Budget // open files of all stores
@@ -121,6 +124,9 @@ func New(o Options) (*Pool, error) {
 	p.newPartitionerLocked(DefaultPartitioner)
 	if o.Objects != nil {
 		o.Objects.attach(p)
+	}
+	if o.Auth != nil {
+		o.Auth.attach(p)
 	}
 	return p, nil
 }
@@ -155,10 +161,13 @@ func (p *Pool) Start(ctx context.Context) error {
 	for _, run := range started {
 		p.spawn(run)
 	}
-	if err == nil && p.opt.Objects != nil {
-		p.spawn(p.opt.Objects.run)
+	if err != nil {
+		return err
 	}
-	return err
+	for _, o := range p.optionals {
+		p.spawn(o.run)
+	}
+	return nil
 }
 
 // Close stops the plugins and releases the logs that are still open. Call it once, after Start.

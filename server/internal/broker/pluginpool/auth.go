@@ -1,0 +1,76 @@
+package pluginpool
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/plugins/auth"
+)
+
+// authTimeout limits a call, including the wait for a process. It is less than reloadTimeout, because of Redeem.
+const authTimeout = 15 * time.Second
+
+// Auth is the auth plugin of a broker, across its processes. A reload fails no call.
+type Auth struct {
+	optional
+	redeeming iolock.RWMutex // read-locked during Redeem
+}
+
+// NewAuth returns a plugin for Options.Auth. config is that of a shipped plugin.
+func NewAuth(name string, config []byte) *Auth {
+	a := &Auth{optional: optional{pluginID: pluginID{KindAuth, name}, config: config}}
+	a.drain = func() {
+		a.redeeming.Lock()
+		defer a.redeeming.Unlock()
+	}
+	return a
+}
+
+// Authenticate implements auth.Authenticator.
+func (a *Auth) Authenticate(ctx context.Context, c auth.Credentials) (auth.Identity, error) {
+	return callAuth(ctx, a, func(ctx context.Context, plugin auth.Authenticator) (auth.Identity, error) {
+		return plugin.Authenticate(ctx, c)
+	})
+}
+
+// Providers implements auth.Authenticator.
+func (a *Auth) Providers(ctx context.Context, probe bool) ([]auth.Provider, error) {
+	return callAuth(ctx, a, func(ctx context.Context, plugin auth.Authenticator) ([]auth.Provider, error) {
+		return plugin.Providers(ctx, probe)
+	})
+}
+
+// Redeem implements auth.Redeemer. A reload waits for the call, because a provider accepts each code only once.
+func (a *Auth) Redeem(ctx context.Context, g auth.Grant) (string, error) {
+	a.redeeming.RLock()
+	defer a.redeeming.RUnlock()
+	return callAuth(ctx, a, func(ctx context.Context, plugin auth.Authenticator) (string, error) {
+		redeemer, ok := plugin.(auth.Redeemer)
+		if !ok {
+			return "", errors.New("the auth plugin offers no login with a browser")
+		}
+		return redeemer.Redeem(ctx, g)
+	})
+}
+
+// callAuth repeats a failed call if its process has been replaced. It does not wait for the successor of a process that
+// crashed during the call, because the secret may have caused the crash.
+func callAuth[T any](ctx context.Context, a *Auth, call func(context.Context, auth.Authenticator) (T, error)) (result T, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, authTimeout)
+	defer cancel()
+	for {
+		inst, err := a.instance(ctx)
+		if err != nil {
+			return result, err
+		}
+		result, err = call(ctx, inst.Auth)
+		if err == nil || auth.IsRejected(err) || ctx.Err() != nil {
+			return result, err
+		}
+		if newest, isUp := a.inst.now(); !isUp || newest == inst {
+			return result, err
+		}
+	}
+}
