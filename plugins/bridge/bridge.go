@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/configlist"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -140,7 +141,7 @@ func (c *Config) Check() error {
 // flowFault returns a fault of the import or export with this index.
 func flowFault(direction string, index int, err error) error {
 	number := strconv.Itoa(index + 1)
-	return within(err, direction+" "+number+":", direction, number)
+	return configlist.Within(err, direction+" "+number+":", direction, number)
 }
 
 // From describes the source: a subject, a stream, or a stream and the subject to import from it.
@@ -294,4 +295,12 @@ func word(subject string) string {
 		}
 		return '_'
 	}, subject)
+}
+
+// PathError is a fault at a place in the configuration.
+type PathError = configlist.PathError
+
+// Parse reads and checks a list of bridges as YAML or JSON decodes it. Unknown keys are faults.
+func Parse(value any) ([]Config, error) {
+	return configlist.Parse(value, "bridge", func(c *Config) (string, error) { return c.Name, c.Check() })
 }

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/configlist"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -80,7 +81,7 @@ func matches(pattern, name string) bool {
 
 // ParseMirrors works like Parse for a list of mirrors.
 func ParseMirrors(value any) ([]Mirror, error) {
-	return parseList(value, "mirror", func(m *Mirror) (string, error) { return m.Name, m.Check() })
+	return configlist.Parse(value, "mirror", func(m *Mirror) (string, error) { return m.Name, m.Check() })
 }
 
 // MirrorPrefix begins the name of a mirror's process. No bridge can have such a name.

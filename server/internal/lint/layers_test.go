@@ -102,6 +102,7 @@ var layers = map[string][]string{
 	"internal/backoff":     {},
 	"internal/natsbucket":  {"protocol"},
 	"internal/buildinfo":   {},
+	"internal/configlist":  {"internal/typo"},
 	"internal/command":     {"protocol", "internal/access", "internal/group", "internal/request", "internal/switchover"},
 	"internal/doctor":      {"protocol", "internal/backoff", "internal/group", "internal/request", "internal/switchover", "internal/words"},
 	"internal/words":       {"protocol"},

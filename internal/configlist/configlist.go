@@ -1,4 +1,6 @@
-package bridge
+// Package configlist decodes a list of named entries in the configuration, such as the bridges, into structs with JSON tags.
+// Its errors name the entry and the option, but no value, which may be a secret.
+package configlist
 
 import (
 	"errors"
@@ -23,9 +25,9 @@ func (e *PathError) Error() string { return e.Err.Error() }
 // Unwrap returns the fault.
 func (e *PathError) Unwrap() error { return e.Err }
 
-// within returns a fault of the part that steps lead to. Its text begins with the name of that part. A fault that has no
+// Within returns a fault of the part that steps lead to. Its text begins with the name of that part. A fault that has no
 // path yet begins with the key that it is about, if there is one.
-func within(err error, name string, steps ...string) error {
+func Within(err error, name string, steps ...string) error {
 	if inner := new(PathError); errors.As(err, &inner) {
 		steps = append(steps, inner.Path...)
 	} else {
@@ -35,13 +37,8 @@ func within(err error, name string, steps ...string) error {
 	return &PathError{steps, fmt.Errorf("%s %w", name, err)}
 }
 
-// Parse reads and checks a list of bridges as YAML or JSON decodes it. Unknown keys are faults.
-func Parse(value any) ([]Config, error) {
-	return parseList(value, "bridge", func(c *Config) (string, error) { return c.Name, c.Check() })
-}
-
-// parseList decodes a list of entries with unique names. check returns the name and the first fault of an entry.
-func parseList[T any](value any, noun string, check func(*T) (string, error)) ([]T, error) {
+// Parse decodes a list of entries with unique names. check returns the name and the first fault of an entry.
+func Parse[T any](value any, noun string, check func(*T) (string, error)) ([]T, error) {
 	items, ok := value.([]any)
 	if !ok {
 		return nil, fmt.Errorf("is not a list; begin each %s with \"- name: …\"", noun)
@@ -62,10 +59,10 @@ func parseList[T any](value any, noun string, check func(*T) (string, error)) ([
 			name, err = check(c)
 		}
 		if err != nil {
-			return nil, within(err, where+":", strconv.Itoa(i+1))
+			return nil, Within(err, where+":", strconv.Itoa(i+1))
 		}
 		if names[name] {
-			return nil, within(errors.New("is there twice; rename one of them"), where, strconv.Itoa(i+1), "name")
+			return nil, Within(errors.New("is there twice; rename one of them"), where, strconv.Itoa(i+1), "name")
 		}
 		names[name] = true
 	}
@@ -94,7 +91,7 @@ func decode(value any, into reflect.Value) error {
 		into.Set(reflect.MakeSlice(into.Type(), len(items), len(items)))
 		for i, item := range items {
 			if err := decode(item, into.Index(i)); err != nil {
-				return within(err, strconv.Itoa(i+1)+":", strconv.Itoa(i+1))
+				return Within(err, strconv.Itoa(i+1)+":", strconv.Itoa(i+1))
 			}
 		}
 	case reflect.Bool:
@@ -141,7 +138,7 @@ func decodeGroup(value any, into reflect.Value) error {
 			return &PathError{[]string{key}, fmt.Errorf("unknown option %.64s; %s", shownKey(key), hint)}
 		}
 		if err := decode(group[key], into.Field(i)); err != nil {
-			return within(err, strings.ToLower(key), key)
+			return Within(err, strings.ToLower(key), key)
 		}
 	}
 	return nil
