@@ -3,6 +3,7 @@ package trunkline
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"strconv"
@@ -45,7 +46,8 @@ type greeter struct {
 	parser *line.FrameParser
 	frame  line.Frame
 	info   serverGreeting
-	asks   bool // the connection is that of a request
+	asks   bool   // the connection is that of a request
+	token  string // that CONNECT has sent
 }
 
 // connect opens one connection, starts TLS if that is due, and logs in. If to has no cluster, it may be any server.
@@ -60,8 +62,8 @@ func (c *Client) connect(ctx context.Context, to link.Broker) (net.Conn, *line.F
 	}
 	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
 	g := &greeter{opt: c.opt, to: to, conn: conn, parser: newParser(), asks: ctx.Value(requesting{}) != nil}
-	err = g.greet()
-	if !stop() && ctx.Err() != nil {
+	err = g.greet(ctx)
+	if !stop() && ctx.Err() != nil && !errors.Is(err, ErrNoToken) {
 		err = fmt.Errorf("%w to %s: %w", ErrConnect, to.Address, context.Cause(ctx))
 	}
 	if err != nil {
@@ -84,7 +86,7 @@ func newParser() *line.FrameParser {
 	return line.NewFrameParser(line.Limits{ControlLine: frameLineBytesMax, Payload: frameBodyBytesMax})
 }
 
-func (g *greeter) greet() error {
+func (g *greeter) greet(ctx context.Context) error {
 	l := &g.opt.login
 	if l.tlsFirst {
 		if err := g.startTLS(); err != nil {
@@ -116,7 +118,7 @@ func (g *greeter) greet() error {
 			return err
 		}
 	}
-	return g.logIn(upgrade)
+	return g.logIn(ctx, upgrade)
 }
 
 // checkInfo parses the frame, which is an INFO, and returns an error if it is not from the expected server.
@@ -143,17 +145,19 @@ func (g *greeter) checkInfo() error {
 
 // logIn sends CONNECT and waits for the answer. If TLS has started after INFO, an attacker may have changed that
 // INFO and its addresses of brokers. So logIn replaces it with the INFO that follows the first PONG.
-func (g *greeter) logIn(upgraded bool) error {
+func (g *greeter) logIn(ctx context.Context, upgraded bool) error {
 	hello := connectJSON{
 		Verbose: true, Lang: "trunkline-go", Version: Version, Name: g.opt.name, Protocol: 1,
 		Echo: true, Headers: true, Timestamps: true, Addresses: true, NoResponders: g.asks,
 	}
 	var err error
-	if get := g.opt.login.credentials; get != nil {
-		if hello.credentials, err = get(g.info.Nonce); err != nil {
-			return fmt.Errorf("log in at %s: %w", g.to.Address, err)
-		}
+	hello.credentials, err = g.opt.login.credentialsFor(ctx, &g.info)
+	if errors.Is(err, ErrNoToken) {
+		return fmt.Errorf("%w to %s: %w", ErrConnect, g.to.Address, err)
+	} else if err != nil {
+		return fmt.Errorf("log in at %s: %w", g.to.Address, err)
 	}
+	g.token = hello.Token
 	text, err := json.Marshal(hello)
 	if err != nil {
 		return err
@@ -191,6 +195,12 @@ func (g *greeter) refusal() error {
 	e := &ServerError{Code: errcode.Code(g.frame.Code), Text: string(g.frame.Detail), Async: g.frame.Kind == line.FrameAsyncErr}
 	if e.Code == errcode.NotAuthenticated && g.opt.login.isAnonymous() {
 		e.Text = e.What() + "; log in with USER:PASSWORD@ or TOKEN@ in the URL, or with WithPassword, WithToken, WithNKey or WithCertificate"
+	}
+	if expiry, hasExpired := expiredAt(g.token); hasExpired && e.Code == errcode.NotAuthenticated {
+		e.Text = "the token expired at " + expiry.Format(time.RFC3339) + "; get a new token from the identity provider"
+	}
+	if e.Code == errcode.AuthUnavailable {
+		return fmt.Errorf("%w to %s: %w", ErrConnect, g.to.Address, e)
 	}
 	return fmt.Errorf("connect to %s: %w", g.to.Address, e)
 }

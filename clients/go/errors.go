@@ -24,7 +24,7 @@ var (
 	ErrNotSupported = errors.New("not supported by this server")
 	// ErrNotAllowed means that this client lacks the permission, or a valid login.
 	ErrNotAllowed = fault.ErrNotAllowed
-	// ErrNotAuthenticated means that the login is missing, wrong or revoked. Such an error also matches ErrNotAllowed.
+	// ErrNotAuthenticated means that the login is missing, wrong, expired or revoked. Such an error also matches ErrNotAllowed.
 	ErrNotAuthenticated = errors.New("not authenticated")
 	// ErrTooLarge is the error for a record above a limit.
 	ErrTooLarge = fault.ErrTooLarge
@@ -46,6 +46,8 @@ var (
 	ErrClosed = fault.ErrClosed
 	// ErrConnect means that no connection could be opened.
 	ErrConnect = fault.ErrConnect
+	// ErrNoToken means that the function of WithTokenFunc has failed. Such an error also matches ErrConnect.
+	ErrNoToken = fault.ErrNoToken
 	// ErrProtocol means that the other side does not follow the protocol.
 	ErrProtocol = fault.ErrProtocol
 )

@@ -1,6 +1,7 @@
 package trunkline
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/base64"
 	"strings"
@@ -12,6 +13,8 @@ import (
 type login struct {
 	// credentials is nil if there are none. It is a function, so that printing the options shows no secret.
 	credentials func(nonce string) (credentials, error)
+	token       func(context.Context) (string, error) // from WithTokenFunc; applies only if credentials is nil
+	tokenUser   string
 	tls         *tls.Config // nil: TLS only if the server requires it
 	tlsFirst    bool
 	trusted     []string // HOST:PORT that the user has named to another client of the same cluster
@@ -26,13 +29,29 @@ type credentials struct {
 	Signature string `json:"sig,omitempty"`
 }
 
+func (l *login) hasCredentials() bool { return l.credentials != nil || l.token != nil }
+
+// credentialsFor returns the credentials for a new connection to a server.
+func (l *login) credentialsFor(ctx context.Context, server *serverGreeting) (c credentials, err error) {
+	hasUsers := server.AuthRequired || server.Nonce != ""
+	if l.credentials != nil {
+		c, err = l.credentials(server.Nonce)
+	} else if l.token != nil && hasUsers {
+		c.Token, err = l.freshToken(context.WithValue(ctx, recipientKey{}, server.ServerInfo))
+	}
+	if c.Token != "" && !IsServerToken(c.Token) {
+		c.User = l.tokenUser
+	}
+	return c, err
+}
+
 // isAnonymous reports whether the client has neither credentials nor a certificate.
 func (l *login) isAnonymous() bool {
-	return l.credentials == nil && (l.tls == nil || l.tls.GetClientCertificate == nil && len(l.tls.Certificates) == 0)
+	return !l.hasCredentials() && (l.tls == nil || l.tls.GetClientCertificate == nil && len(l.tls.Certificates) == 0)
 }
 
 // WithPassword logs in with a password. Without TLS it crosses the network in plain text. Of the options WithPassword,
-// WithToken and WithNKey, the last one applies.
+// WithToken, WithTokenFunc and WithNKey, the last one applies.
 func WithPassword(user, password string) Option {
 	return func(o *options) {
 		if user == "" || password == "" {
@@ -42,11 +61,12 @@ func WithPassword(user, password string) Option {
 	}
 }
 
-// WithToken logs in with a token. Without TLS it crosses the network in plain text.
+// WithToken logs in with a token. Without TLS it crosses the network in plain text. For tokens that expire, use
+// WithTokenFunc.
 func WithToken(token string) Option {
 	return func(o *options) {
-		if token == "" {
-			o.err = invalid("the token is empty")
+		if err := checkTokenSize(token); err != nil {
+			o.err = invalid("%v", err)
 		}
 		o.login.credentials = func(string) (credentials, error) { return credentials{Token: token}, nil }
 	}

@@ -49,7 +49,7 @@ func (o *options) readURL(url string) error {
 			o.login.demandTLS()
 		}
 	}
-	if first == "" || o.login.credentials != nil {
+	if first == "" || o.login.hasCredentials() {
 		return nil
 	}
 	user, password, both := strings.Cut(first, ":")

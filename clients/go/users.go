@@ -39,6 +39,25 @@ func UserNKey(public string) UserOption { return userOption("nkey", public) }
 // is empty.
 func UserCertificate(name string) UserOption { return userOption("certificate", name) }
 
+// UserIdentities replaces the identities that may log in as the user. Each has the form PROVIDER:sub=SUBJECT or
+// PROVIDER:group=GROUP. Without arguments it removes all identities.
+func UserIdentities(identities ...string) UserOption {
+	if len(identities) == 0 {
+		return userOption("identity", "")
+	}
+	return func(r *userRequest) {
+		for _, identity := range identities {
+			userOption("identity", identity)(r)
+		}
+	}
+}
+
+// UserAddIdentity adds an identity, and keeps the user's other identities. It may be given several times.
+func UserAddIdentity(identity string) UserOption { return userOption("add_identity", identity) }
+
+// UserRemoveIdentity removes an identity, which ends its sessions. It may be given several times.
+func UserRemoveIdentity(identity string) UserOption { return userOption("remove_identity", identity) }
+
 // UserBytesIn limits the bytes per second that each broker receives from the user. 0 means no limit.
 func UserBytesIn(n int64) UserOption { return userOption("bytes_in", fmt.Sprint(n, "B")) }
 
@@ -49,8 +68,11 @@ func UserBytesOut(n int64) UserOption { return userOption("bytes_out", fmt.Sprin
 // consumers and subscriptions, has its own.
 func UserConnections(n int) UserOption { return userOption("connections", n) }
 
-// withoutPassword returns a request for logs and errors. It leaves out the options of a user.
+// withoutPassword returns a request for logs and errors. It leaves out the options of a user, and a tested token.
 func withoutPassword(request string) string {
+	if strings.HasPrefix(request, "USER TEST ") {
+		return "USER TEST"
+	}
 	if words := strings.Fields(request); len(words) > 3 && words[0] == "USER" {
 		return strings.Join(words[:3], " ")
 	}
@@ -119,6 +141,26 @@ func (c *Client) UserInfo(ctx context.Context, name string) (*User, error) {
 		return nil, fmt.Errorf("describe user: %w", err)
 	}
 	return u, nil
+}
+
+// TokenTest names the user that a token selects, or the check that it fails.
+type TokenTest = answer.TokenTest
+
+// TestToken reports how the server would treat a login with a token. user is the choice of WithTokenUser, or "". A refused
+// token is a result, and not an error. Only administrators may test tokens.
+func (c *Client) TestToken(ctx context.Context, token, user string) (*TokenTest, error) {
+	if err := checkTokenSize(token); err != nil {
+		return nil, invalid("%v", err)
+	}
+	text, err := withUser("USER TEST "+url.PathEscape(token), user)
+	if err != nil {
+		return nil, err
+	}
+	result := new(TokenTest)
+	if err := c.callJSON(ctx, text, result); err != nil {
+		return nil, fmt.Errorf("test token: %w", err)
+	}
+	return result, nil
 }
 
 // withUser appends a user's name to a request, unless it is empty.

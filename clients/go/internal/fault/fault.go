@@ -20,6 +20,7 @@ var (
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 	ErrClosed         = errors.New("closed")
 	ErrConnect        = errors.New("cannot connect")
+	ErrNoToken        = errors.New("no token is available")
 	ErrProtocol       = errors.New("protocol violation")
 
 	// ErrLink is matched by every error of Maker.Link.

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"bytes"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -117,7 +118,7 @@ func (l *Link) Unsent() int64 {
 // SendBody queues a request with its payload, or without one if body is nil. A large payload is written from the
 // caller's memory. That memory must not change while uses is greater than 0.
 func (l *Link) SendBody(text, body []byte, uses *atomic.Int32, r Request) error {
-	if len(text) > l.opt.ControlLine {
+	if len(text) > l.opt.ControlLine && !hasToken(text) {
 		return fault.Invalid("the request is longer than a control line of %d bytes", l.opt.ControlLine)
 	}
 	l.out.Lock()
@@ -141,6 +142,11 @@ func (l *Link) SendBody(text, body []byte, uses *atomic.Int32, r Request) error 
 	}
 	l.commitAndUnlock(r, len(l.out.buf)-before+extra)
 	return nil
+}
+
+// hasToken reports whether a request contains a token, for which servers accept a longer line.
+func hasToken(text []byte) bool {
+	return bytes.HasPrefix(text, []byte("AUTH ")) || bytes.HasPrefix(text, []byte("USER TEST "))
 }
 
 // Call sends a request and waits for its answer. If ctx ends first, the server may still carry out the request.

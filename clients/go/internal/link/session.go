@@ -231,9 +231,10 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 	}
 }
 
-// isRefusal reports whether a running server has refused a connection for a reason that may last.
+// isRefusal reports whether a connection to a running server has failed for a reason that may last.
 func isRefusal(err error) bool {
-	return errors.Is(err, fault.ErrTLS) || fault.HasCode(err, errcode.LimitExceeded)
+	return errors.Is(err, fault.ErrTLS) || errors.Is(err, fault.ErrNoToken) ||
+		fault.HasCode(err, errcode.LimitExceeded) || fault.HasCode(err, errcode.AuthUnavailable)
 }
 
 // connectOne tries to connect to the first of some servers that are left to try. If there are others, it uses only its
