@@ -11,10 +11,12 @@ import (
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-// secretBytesMax limits a file with a secret. It has room for an nkey seed with comments.
-const secretBytesMax = 16 << 10
+// secretBytesMax limits a file with a secret. It has room for the longest token in UTF-16, with line ends.
+const secretBytesMax = 2*trunkline.TokenBytesMax + 64
 
 // ReadSecretFile returns the password or token in a file.
 func ReadSecretFile(path string) (string, error) {
@@ -45,8 +47,8 @@ func oneLine(name, text string) (string, error) {
 	return text, nil
 }
 
-// looksSecret matches tokens and the seeds of nkeys.
-var looksSecret = regexp.MustCompile(`^(tl_|SU)[A-Z2-7]{50,}$`)
+// looksSecret matches the server's tokens, JWTs and the seeds of nkeys.
+var looksSecret = regexp.MustCompile(`^(tl_|SU)[A-Z2-7]{50,}$|\beyJ[\w-]{8,}\.[\w-]{8,}`)
 
 func readText(path string) (string, error) {
 	f, err := os.Open(path)

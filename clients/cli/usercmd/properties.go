@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,7 +22,9 @@ type properties struct {
 	passwordFile, nkey, certificate string
 	bytesIn, bytesOut               string
 	connections                     int
+	identities, added, removed      []string
 
+	earlier     []string               // the identities that --identity replaces
 	askPassword bool                   // from the terminal or from standard input
 	options     []trunkline.UserOption // set by check: for the given flags, except for a new password
 }
@@ -36,10 +39,12 @@ func (s *Shell) declare(cmd *cobra.Command) *properties {
 	f.BoolVar(&p.token, "token", false, "create a token, which is printed only once")
 	f.StringVar(&p.nkey, "nkey", "", "accept the nkey with the `PUBLIC` key, which begins with U")
 	f.StringVar(&p.certificate, "certificate", "", "accept client certificates with the common or alternative `NAME`")
+	f.StringArrayVar(&p.identities, "identity", nil, "accept tokens with the `IDENTITY`, and remove the identities that are not named")
+	f.StringArrayVar(&p.added, "add-identity", nil, "also accept tokens with the `IDENTITY`")
 	f.StringVar(&p.bytesIn, "bytes-in", "", "let each broker receive at most `SIZE` a second from the user, such as 10MiB")
 	f.StringVar(&p.bytesOut, "bytes-out", "", "let each broker send at most `SIZE` a second to the user")
 	f.IntVar(&p.connections, "connections", 0, "allow at most `N` connections to each broker; a client needs several")
-	for _, name := range []string{"nkey", "certificate", "bytes-in", "bytes-out"} {
+	for _, name := range []string{"nkey", "certificate", "identity", "add-identity", "bytes-in", "bytes-out"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions) // fails only for a flag that does not exist
 	}
 	cmd.PreRunE = func(*cobra.Command, []string) error { return p.check() }
@@ -53,6 +58,10 @@ func (p *properties) check() error {
 		return errors.New("--nkey has a seed, which must stay secret; name the public key, which begins with U")
 	case strings.HasPrefix(p.certificate, "CN="), strings.HasSuffix(p.certificate, ".pem"), strings.HasSuffix(p.certificate, ".crt"):
 		return errors.New("--certificate takes a name that the certificate has, such as shop for CN=shop, and no file")
+	case len(p.identities) > 1 && slices.Contains(p.identities, ""):
+		return errors.New("--identity '' removes all identities, and contradicts another --identity; leave one of them out")
+	case slices.Contains(p.added, ""), slices.Contains(p.removed, ""):
+		return errors.New("an identity is empty; write PROVIDER:sub=SUBJECT or PROVIDER:group=GROUP")
 	case p.connections < 0:
 		return errors.New("--connections is negative; 0 means no limit")
 	case p.noPassword && p.passwordFile != "":
@@ -78,6 +87,8 @@ func (p *properties) check() error {
 			p.options = append(p.options, trunkline.UserNKey(p.nkey))
 		case "certificate":
 			p.options = append(p.options, trunkline.UserCertificate(p.certificate))
+		case "identity":
+			p.options = append(p.options, trunkline.UserIdentities(p.identities...))
 		case "bytes-in":
 			p.options = append(p.options, trunkline.UserBytesIn(size(f)))
 		case "bytes-out":
@@ -86,13 +97,26 @@ func (p *properties) check() error {
 			p.options = append(p.options, trunkline.UserConnections(p.connections))
 		}
 	})
+	for _, identity := range p.added {
+		p.options = append(p.options, trunkline.UserAddIdentity(identity))
+	}
+	for _, identity := range p.removed {
+		p.options = append(p.options, trunkline.UserRemoveIdentity(identity))
+	}
 	return err
+}
+
+// hasCredential reports whether a flag gives the user a way to log in.
+func (p *properties) hasCredential() bool {
+	hasIdentity := len(p.added) > 0 || len(p.identities) > 0 && p.identities[0] != ""
+	return p.passwordFile != "" || p.token || p.nkey != "" || p.certificate != "" || hasIdentity
 }
 
 // userJSON is a user after a change.
 type userJSON struct {
 	*trunkline.User
-	Token string `json:"new_token,omitempty"`
+	Token   string   `json:"new_token,omitempty"`
+	Dropped []string `json:"removed_identities,omitempty"` // by --identity
 }
 
 // setUser is AddUser or AlterUser of a client.
@@ -111,15 +135,21 @@ func (s *Shell) apply(ctx context.Context, p *properties, name, done string, set
 		p.options = append(p.options, trunkline.UserPassword(password))
 	}
 	u, token, err := set(ctx, name, p.options...)
+	if err != nil {
+		return nil, err
+	}
+	dropped := droppedIdentities(p.earlier, u)
 	switch {
-	case err != nil:
 	case *s.JSON:
-		err = s.PrintJSON(userJSON{u, token})
+		return u, s.PrintJSON(userJSON{u, token, dropped})
 	case token != "":
 		s.Note("%s user %s; keep this token, because it is not shown again", done, name)
 		_, err = fmt.Fprintln(s.Out, token)
 	default:
 		_, err = fmt.Fprintf(s.Out, "%s user %s\n", done, name)
+	}
+	for _, identity := range dropped {
+		s.Note("removed the identity %s, because --identity replaces the list", identity)
 	}
 	return u, err
 }

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,10 +18,13 @@ import (
 
 // UserCommands returns the commands of trunkline user.
 func (s *Shell) UserCommands() []*cobra.Command {
-	return []*cobra.Command{s.addCommand(), s.alterCommand(), s.passwdCommand(), s.removeCommand(), {
+	return []*cobra.Command{s.addCommand(), s.alterCommand(), s.passwdCommand(), s.removeCommand(), s.testTokenCommand(), {
 		Use: "ls", Short: "List the users", Args: s.Args(0, 0), RunE: s.Connected(s.list),
 		Example:    "  trunkline user ls\n  trunkline user ls --data /var/lib/trunkline",
-		SuggestFor: []string{"list", "info", "show"}, ValidArgsFunction: cobra.NoFileCompletions,
+		SuggestFor: []string{"list"}, ValidArgsFunction: cobra.NoFileCompletions,
+	}, {
+		Use: "info [NAME]", Short: "Show a user with its identities, or your own user and session", Args: s.Args(0, 1), RunE: s.Connected(s.info),
+		Example: "  trunkline user info support\n  trunkline user info", SuggestFor: []string{"show"}, ValidArgsFunction: s.completeUser,
 	}, {
 		Use: "whoami", Short: "Show the user that you are authenticated as", Args: s.Args(0, 0), RunE: s.Connected(s.whoami),
 		Example: "  trunkline user whoami\n  trunkline user whoami --token-file token.txt", ValidArgsFunction: cobra.NoFileCompletions,
@@ -31,13 +36,15 @@ func (s *Shell) addCommand() *cobra.Command {
 		Use: "add NAME [flags]", Short: "Add a user", Args: s.Args(1, 1), SuggestFor: []string{"create", "new"}, ValidArgsFunction: cobra.NoFileCompletions,
 		Long: "Add a user. Unless a flag sets another credential, the command reads a password from the terminal or from standard\n" +
 			"input. A user that is not an administrator has no permissions until you grant them with trunkline acl add.\n\n" +
-			"The first user must be an administrator, and be added on the server's machine. From then on, clients must authenticate.",
+			"The first user must be an administrator, and be added on the server's machine. From then on, clients must authenticate.\n\n" +
+			identityHelp,
 		Example: "  trunkline user add root --admin\n  trunkline user add alice --password-file alice.txt\n" +
-			"  trunkline user add shop --token --bytes-in 10MiB > token.txt\n  trunkline user add billing --certificate billing.example.com",
+			"  trunkline user add shop --token --bytes-in 10MiB > token.txt\n  trunkline user add billing --certificate billing.example.com\n" +
+			"  trunkline user add support --identity corp:group=helpdesk",
 	}
 	p := s.declare(cmd)
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
-		p.askPassword = p.passwordFile == "" && !p.token && p.nkey == "" && p.certificate == ""
+		p.askPassword = !p.hasCredential()
 		before, _ := c.UserInfo(ctx, "") // only for the note below
 		u, err := s.apply(ctx, p, args[0], "added", c.AddUser)
 		switch {
@@ -58,13 +65,16 @@ func (s *Shell) alterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "alter NAME [flags]", Short: "Change the credentials, limits or role of a user", Args: s.Args(1, 1), ValidArgsFunction: s.completeUser,
 		Long: "Change only the properties that you give as flags. Connections that authenticated with a changed credential are closed.\n" +
-			"--no-password, --token=false, --nkey '' and --certificate '' remove a credential, and 0 removes a limit.",
+			"--no-password, --token=false, --nkey '', --certificate '' and --identity '' remove a credential, and 0 removes a limit.\n\n" +
+			identityHelp,
 		Example: "  trunkline user alter alice --admin=false\n  trunkline user alter shop --token > token.txt\n" +
-			"  trunkline user alter shop --bytes-in 0 --connections 50",
+			"  trunkline user alter shop --bytes-in 0 --connections 50\n  trunkline user alter shop --add-identity corp:sub=robot",
 		SuggestFor: []string{"edit", "update", "set"},
 	}
 	p := s.declare(cmd)
 	cmd.Flags().BoolVar(&p.noPassword, "no-password", false, "remove the password")
+	cmd.Flags().StringArrayVar(&p.removed, "remove-identity", nil, "remove the `IDENTITY`, and close its connections")
+	_ = cmd.RegisterFlagCompletionFunc("remove-identity", s.completeIdentity) // the flag exists
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		err := p.check()
 		if err == nil && len(p.options) == 0 && p.passwordFile == "" {
@@ -73,6 +83,13 @@ func (s *Shell) alterCommand() *cobra.Command {
 		return err
 	}
 	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		if len(p.identities) > 0 {
+			before, err := c.UserInfo(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			p.earlier = identityNames(before)
+		}
 		_, err := s.apply(ctx, p, args[0], "changed", c.AlterUser)
 		return err
 	})
@@ -141,15 +158,44 @@ func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error
 		return nil
 	}
 	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "USER\tADMIN\tLOGINS\tRULES\tLIMITS")
+	fmt.Fprint(t, "USER\tADMIN\tLOGINS\tRULES\tLIMITS")
+	hasIdentities := slices.ContainsFunc(users, func(u trunkline.User) bool { return len(u.Identities) > 0 })
+	if hasIdentities {
+		fmt.Fprint(t, "\tIDENTITIES")
+	}
+	fmt.Fprintln(t)
 	for _, u := range users {
-		admin := "no"
-		if u.Admin {
-			admin = "yes"
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s", u.Name, yesOrNo(u.Admin), cmp.Or(strings.Join(u.Logins, ","), "none"), u.Rules, cmp.Or(limits(&u), "none"))
+		if hasIdentities {
+			fmt.Fprint(t, "\t", cmp.Or(strings.Join(identityNames(&u), ", "), "none"))
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\n", u.Name, admin, cmp.Or(strings.Join(u.Logins, ","), "none"), u.Rules, cmp.Or(limits(&u), "none"))
+		fmt.Fprintln(t)
 	}
 	return t.Flush()
+}
+
+func (s *Shell) info(ctx context.Context, c *trunkline.Client, args []string) error {
+	u, err := c.UserInfo(ctx, strings.Join(args, ""))
+	switch {
+	case err != nil:
+		return err
+	case *s.JSON:
+		return s.PrintJSON(u)
+	case u.Name == "":
+		s.Note(noUsers)
+		return nil
+	}
+	rows := [][2]string{
+		{"user", u.Name}, {"admin", yesOrNo(u.Admin)}, {"logins", cmp.Or(strings.Join(u.Logins, ","), "none")},
+		{"nkey", u.NKey}, {"certificate", u.Certificate}, {"rules", strconv.Itoa(u.Rules)}, {"limits", cmp.Or(limits(u), "none")},
+	}
+	for _, identity := range u.Identities {
+		rows = append(rows, [2]string{"identity", identity.Name + " (" + identity.Issuer + ")"})
+	}
+	if u.Session != nil {
+		rows = append(rows, [2]string{"session", u.Session.Identity + ", until " + u.Session.Expires.UTC().Format(time.RFC3339)})
+	}
+	return s.printFields(rows)
 }
 
 const noUsers = "the server has no users, so every client may do everything; trunkline user add NAME --admin adds the first"
