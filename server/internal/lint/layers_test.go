@@ -78,6 +78,9 @@ var layers = map[string][]string{
 	"plugins/metadata/zookeeper": {"plugins/metadata", "protocol"},
 	"plugins/metadata/etcd":      {"plugins/metadata"},
 
+	"plugins/auth/oidc":          {"plugins/auth", "protocol"},
+	"plugins/auth/oidc/oidctest": {},
+
 	"plugins/storage/storagetest":         {"plugins/storage", "plugins/storage/stream", "protocol"},
 	"plugins/partitioner/partitionertest": {"plugins/partitioner", "protocol"},
 	"plugins/metadata/metadatatest":       {"plugins/metadata", "protocol"},
@@ -112,6 +115,7 @@ var layers = map[string][]string{
 	"internal/logio":       {"protocol", "plugins/storage"},
 	"internal/sequence":    {"protocol"},
 	"internal/msgid":       {"protocol"},
+	"internal/oauthflow":   {"protocol"},
 	"internal/patience":    {},
 	"internal/recordjson":  {"protocol"},
 	"internal/reopen":      {"internal/backoff"},
@@ -301,6 +305,7 @@ var asThirdParty = []string{"plugins/metadata/etcd"}
 var knows = map[string][]string{
 	"github.com/KimMachineGun/automemlimit": {"server/internal/program/config"},
 	"github.com/minio/minio-go":             {"plugins/objects/s3", "server/test/harness/s3server"},
+	"github.com/go-jose/go-jose":            {"plugins/auth/oidc", "plugins/auth/oidc/oidctest"},
 	"github.com/robfig/cron":                {"server/internal/log/schedule"},
 	"github.com/spf13/viper":                {"server/internal/program/config"},
 	"github.com/hashicorp/go-plugin":        {"plugins/host", "plugins/sdk", "plugins/internal/handshake"},
