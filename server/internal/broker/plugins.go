@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
@@ -120,6 +121,9 @@ func askAbout[A, R any](ctx context.Context, ps *Peers, id int32, c call.Call[A,
 func (pl *Plugins) Changes(next pluginpool.ThirdParty) []pluginpool.Change {
 	return pl.pool.Changes(next)
 }
+
+// Auth returns the auth plugin of this broker, or nil.
+func (pl *Plugins) Auth() auth.Authenticator { return pl.pool.Auth() }
 
 // Usable returns the plugins that the broker announces.
 func (pl *Plugins) Usable() []string { return pl.pool.Usable() }

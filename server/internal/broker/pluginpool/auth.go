@@ -28,6 +28,14 @@ func NewAuth(name string, config []byte) *Auth {
 	return a
 }
 
+// Auth returns the auth plugin, which is also an auth.Redeemer, or nil if none is configured.
+func (p *Pool) Auth() auth.Authenticator {
+	if p.opt.Auth == nil {
+		return nil
+	}
+	return p.opt.Auth
+}
+
 // Authenticate implements auth.Authenticator.
 func (a *Auth) Authenticate(ctx context.Context, c auth.Credentials) (auth.Identity, error) {
 	return callAuth(ctx, a, func(ctx context.Context, plugin auth.Authenticator) (auth.Identity, error) {

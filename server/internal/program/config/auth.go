@@ -1,6 +1,9 @@
 package config
 
 import (
+	"errors"
+	"net/url"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
@@ -14,7 +17,16 @@ type Auth struct {
 	AnonymousUser     string // empty: all clients log in once there are users
 	OpenHTTP          string // "true", "false" or "localhost"
 	Timeout           time.Duration
+
+	Plugin     string // AuthOIDC, or the name of a third party's plugin; empty: there is no auth plugin
+	SessionMax time.Duration
+	ConsoleURL string // without a slash at its end; empty: derived from each request
 }
+
+// AuthOIDC is the included auth plugin.
+const AuthOIDC = "oidc"
+
+const authPluginKey = "auth.plugin"
 
 func authKeys() []key {
 	return []key{
@@ -34,6 +46,38 @@ func authKeys() []key {
 			word(func(c *Config) *string { return &c.Auth.OpenHTTP }, "true", "false", "localhost")},
 		{"auth.timeout", "20s", "", "Time after which a client that has not authenticated is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Auth.Timeout }, 100*time.Millisecond, 10*time.Minute)},
+		{authPluginKey, "", "", "Name of a third-party plugin under plugins.auth that checks the secrets of clients, in place of auth.oidc.",
+			parsed("a plugin's name or empty", func(c *Config, s string) error { c.Auth.Plugin = s; return nil })},
+		{"auth.session_max", "24h", "", "Longest time for which a login through auth.oidc or auth.plugin lasts, even if its token expires later.",
+			span(func(c *Config) *time.Duration { return &c.Auth.SessionMax }, time.Second, 365*24*time.Hour)},
+		{"auth.console_url", "", "", "Address at which browsers reach the console, such as https://mq.example.com. After a login, the provider " +
+			"redirects to /login/callback at this address. If empty, the server uses the address in the request.",
+			parsed("http(s)://HOST[:PORT] or empty", setConsoleURL)},
+	}
+}
+
+func setConsoleURL(c *Config, text string) error {
+	c.Auth.ConsoleURL = strings.TrimSuffix(text, "/")
+	if text != "" && !isWebOrigin(c.Auth.ConsoleURL) {
+		return errors.New("is not https://HOST[:PORT] or http://HOST[:PORT]; leave out any path, such as /login/callback")
+	}
+	return nil
+}
+
+// isWebOrigin reports whether a URL has the form http(s)://HOST[:PORT].
+func isWebOrigin(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && u.Hostname() != "" && (text == "https://"+u.Host || text == "http://"+u.Host)
+}
+
+// applyAuthPlugin selects the auth plugin.
+func (l *loader) applyAuthPlugin(a *Auth) {
+	_, isConfigured := l.plugins["auth"][a.Plugin]
+	switch {
+	case a.Plugin == AuthOIDC:
+		l.faultOf(authPluginKey, "is only for third-party plugins; remove it, and list the providers in auth.oidc")
+	case a.Plugin != "" && !isConfigured:
+		l.faultOf(authPluginKey, "names a plugin, and no plugins.auth.%s is configured; trunkline plugin install shows what to write", clipped(a.Plugin))
 	}
 }
 

@@ -349,6 +349,7 @@ func (l *loader) apply(c *Config) {
 	l.applySchemas(&c.Schemas)
 	l.applyTLS(c)
 	l.checkAuth(c)
+	l.applyAuthPlugin(&c.Auth)
 	l.checkSecrets(c)
 	l.warnOfVariables(c)
 	l.warnOfLineEnds(c)

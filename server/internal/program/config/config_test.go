@@ -43,7 +43,7 @@ func defaults() Config {
 			Session: 6 * time.Second, SilenceTimeout: 2 * time.Second, ReplicaLagMax: 4 * time.Second,
 		},
 		TLS:    TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},
-		Auth:   Auth{OpenHTTP: "false", Timeout: 20 * time.Second},
+		Auth:   Auth{OpenHTTP: "false", Timeout: 20 * time.Second, SessionMax: 24 * time.Hour},
 		Topics: Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
 		Tier:   Tier{DeleteDelay: time.Hour},
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20,

@@ -31,7 +31,7 @@ type Plugin struct {
 }
 
 // pluginKinds are the kinds of plugins there are.
-func pluginKinds() []string { return []string{"storage", "partitioner", "metadata", "objects"} }
+func pluginKinds() []string { return []string{"storage", "partitioner", "metadata", "objects", "auth"} }
 
 // pluginName bounds a name: it is part of a file's name, of a socket's path, and of a topic's setting.
 func pluginName() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,23}$`) }

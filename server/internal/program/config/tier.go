@@ -3,7 +3,6 @@ package config
 import (
 	"errors"
 	"fmt"
-	"net/url"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -99,8 +98,7 @@ func setTierEndpoint(c *Config, text string) error {
 		return nil
 	}
 	c.Tier.Endpoint = strings.TrimSuffix(text, "/")
-	u, err := url.Parse(text)
-	if err != nil || u.Hostname() == "" || c.Tier.Endpoint != "https://"+u.Host && c.Tier.Endpoint != "http://"+u.Host {
+	if !isWebOrigin(c.Tier.Endpoint) {
 		return errors.New("is not https://HOST[:PORT] or http://HOST[:PORT]; " +
 			"the bucket belongs in tier.url, and the credentials in tier.access_key and tier.secret_key")
 	}

@@ -56,6 +56,9 @@ func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 		o.Plugins.Objects = pluginpool.NewObjects(cfg.Tier.Plugin, s.opt.Objects)
 		o.Tier.Store = o.Plugins.Objects
 	}
+	if cfg.Auth.Plugin != "" {
+		o.Plugins.Auth = pluginpool.NewAuth(cfg.Auth.Plugin, s.opt.Auth)
+	}
 	if node != nil {
 		o.Cluster = node
 		o.Plugins.Admit = node.Admit
@@ -122,7 +125,7 @@ func connections(cfg config.Config, log *slog.Logger) int {
 func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *datadir.Dir) service.Options {
 	return service.Options{
 		Advertise: cfg.Advertise, RequestBytesMax: cfg.Limits.ControlLine, FollowerFetch: cfg.Kafka.FollowerFetch,
-		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.Topics.LiveSubjects,
+		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.Topics.LiveSubjects, Auth: b.Plugins().Auth(),
 		Bridges: links.status, Mirrors: links.mirrorStatus, MirrorOptions: links.mirrorOptions, Logger: links.log,
 	}
 }

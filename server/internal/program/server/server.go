@@ -37,6 +37,7 @@ type Options struct {
 	Launcher func(data *datadir.Dir) (launch.Launcher, error)
 	Metadata pluginpool.Metadata
 	Objects  []byte // configuration of a shipped objects plugin
+	Auth     []byte // configuration of a shipped auth plugin
 	Version  string
 	Logger   *slog.Logger
 }

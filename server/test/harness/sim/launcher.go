@@ -58,6 +58,8 @@ func (l *launcher) open(spec launch.Spec, inst *launch.Instance, log *slog.Logge
 		return l.openMetadata(inst)
 	case spec.Kind == launch.KindObjects:
 		return l.openObjects(inst)
+	case spec.Kind == launch.KindAuth:
+		return l.openAuth(inst)
 	case spec.Kind == launch.KindBridge && strings.HasPrefix(spec.Name, bridge.MirrorPrefix):
 		return l.openMirror(spec.Config, inst, log)
 	case spec.Kind == launch.KindBridge:
@@ -108,6 +110,14 @@ func (l *launcher) openObjects(inst *launch.Instance) (stop func() error, _ erro
 		return nil, errNeedsProcess
 	}
 	inst.Objects = bucket.Connect(m.broker.ID, link{l.process.sockets, testcluster.Bucket})
+	return func() error { return nil }, nil
+}
+
+func (l *launcher) openAuth(inst *launch.Instance) (stop func() error, _ error) {
+	inst.Auth = l.process.machine.world.cluster.Options.Auth
+	if inst.Auth == nil {
+		return nil, errNeedsProcess
+	}
 	return func() error { return nil }, nil
 }
 

@@ -60,6 +60,9 @@ func (m *machine) SetFlags(flags ...string) { m.flags = flags }
 func (m *machine) readConfig() (config.Config, error) {
 	env := (&exec.Cmd{Env: m.env}).Environ() // as for a process, the last value of a variable counts
 	cfg, _, err := config.Open(slices.Concat(m.args, m.flags), env)
+	if m.world.cluster.Options.Auth != nil {
+		cfg.Auth.Plugin = config.AuthOIDC
+	}
 	return cfg, err
 }
 

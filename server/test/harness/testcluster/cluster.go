@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/plugins/auth"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/membucket"
@@ -46,7 +47,8 @@ type Options struct {
 	Config         string        // their configuration file, in YAML
 	Prepare        func(*Broker) // called before the first start of each broker; may be nil
 
-	Bucket *membucket.Bucket // the object store of all brokers; only for package sim
+	Bucket *membucket.Bucket  // the object store of all brokers; only for package sim
+	Auth   auth.Authenticator // takes the place of the plugin auth/oidc on all brokers; only for package sim
 }
 
 // Cluster is a running cluster. It ends with the test.

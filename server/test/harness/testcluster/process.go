@@ -25,6 +25,9 @@ func Start(t testing.TB, o Options) *Cluster {
 	if o.Bucket != nil {
 		t.Fatal("set TRUNKLINE_TIER_URL in Env for the object store of processes")
 	}
+	if o.Auth != nil {
+		t.Fatal("set auth.oidc in Config for the auth plugin of processes")
+	}
 	return StartOn(t, &processes{}, o)
 }
 
