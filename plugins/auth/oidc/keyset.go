@@ -45,6 +45,10 @@ func (s keySet) ids() []string {
 	return ids
 }
 
+func (s keySet) lacksKey(key jose.JSONWebKey) bool {
+	return !slices.ContainsFunc(s.Keys, func(own jose.JSONWebKey) bool { return reflect.DeepEqual(own.Key, key.Key) })
+}
+
 func (s keySet) lacksKeyID(t *token) bool {
 	return t.header.KeyID != "" && !slices.Contains(s.ids(), t.header.KeyID)
 }
@@ -107,7 +111,7 @@ func (f keyFile) store(s keySet) error {
 		return nil
 	}
 	// A restart must not restore a withdrawn key. A removal also works on a full disk.
-	if old, _ := f.load(); !reflect.DeepEqual(old.Keys, s.Keys) {
+	if old, _ := f.load(); slices.ContainsFunc(old.Keys, s.lacksKey) {
 		_ = os.Remove(f.path())
 	}
 	return fmt.Errorf("store the keys for a restart: %w", err)
