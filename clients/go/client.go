@@ -124,6 +124,9 @@ func Dial(ctx context.Context, url string, opts ...Option) (*Client, error) {
 		return nil, err
 	}
 	c.opt.Connect = c.connect
+	if l := &c.opt.login; l.token != nil && l.credentials == nil {
+		c.opt.Token = l.freshToken
+	}
 	c.main = link.NewSession(link.NewDialer(&c.opt.Options, "client", false), &publisherLink{c, false})
 	if _, err := c.main.Get(ctx); err != nil {
 		if cut, ok := errors.AsType[*LinkError](err); ok {

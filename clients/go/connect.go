@@ -118,6 +118,9 @@ func (g *greeter) greet(ctx context.Context) error {
 			return err
 		}
 	}
+	if g.opt.providers != nil {
+		return g.listProviders(upgrade || l.tlsFirst)
+	}
 	return g.logIn(ctx, upgrade)
 }
 

@@ -171,7 +171,7 @@ func (e *ServerError) family() error {
 // LinkError means that the link to the server ended before a request was answered. It matches ErrOutcomeUnknown if any
 // part of the request was sent.
 type LinkError struct {
-	// Sent is false if no part of the request was written, so that the server cannot have seen it.
+	// Sent is false if no part of the request was written, or if the login expired before the server read the request.
 	Sent bool
 	// Err is the reason for which the link ended. It is ErrClosed if the client closed it.
 	Err error

@@ -11,8 +11,8 @@ type Hooks struct {
 	Connected func(Connected)
 	// Disconnected is called after a connection has ended, unless this client closed it.
 	Disconnected func(Disconnected)
-	// Refused is called if a limit of a server or a failure of TLS prevents a connection, and the client keeps trying. It
-	// is called once for each series of attempts.
+	// Refused is called if a limit of a server, a failure of TLS, a failing token function or an outage of the server's auth
+	// plugin prevents a connection, and the client keeps trying. It is called once for each series of attempts.
 	Refused func(error)
 	// Produced is called when a batch of a Producer has its outcome.
 	Produced func(Produced)

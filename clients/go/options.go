@@ -23,7 +23,8 @@ type options struct {
 	hooks       Hooks
 	metadataAge time.Duration
 	login       login
-	err         error // of an option whose argument is not valid
+	providers   *ProviderList // set by Providers, whose connection fills it instead of logging in
+	err         error         // of an option whose argument is not valid
 }
 
 const (

@@ -40,7 +40,8 @@ type requester struct {
 	waiting io.Writer     // guarded by Fetcher.mu; the connection while a FETCH is in flight, or nil
 	due     time.Time     // guarded by Fetcher.mu; when the answer is overdue; zero: the last request was answered
 
-	isExplaining bool // guarded by Fetcher.mu; explainStall runs
+	isExplaining bool           // guarded by Fetcher.mu; explainStall runs
+	logins       []loginRequest // guarded by Fetcher.mu; link.Renewal limits their number
 
 	dialer    link.Dialer
 	refreshed time.Time // time of the last METADATA; zero: request it again
@@ -134,6 +135,9 @@ func (r *requester) use(ctx context.Context, conn net.Conn, parser *line.FramePa
 	r.conn = conn
 	r.parser = parser
 	r.remembered = remembered{named: make(map[string]string), truncations: make(map[key]record.Epoch)}
+	if r.link.Token != nil {
+		defer r.startRenewal(ctx)()
+	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	defer r.setBallast(false)
@@ -149,6 +153,9 @@ func (r *requester) serve(ctx context.Context) (worked bool, _ error) {
 		select { // choose sees the changes so far
 		case <-r.wake:
 		default:
+		}
+		if err := r.sendLogins(); err != nil {
+			return worked, err
 		}
 		if r == r.home && r.stale.Load() { // refreshIfDue has not seen this change
 			continue
@@ -269,6 +276,9 @@ func (r *requester) next(patience time.Duration) error {
 		ok, err := r.parser.Next(&r.frame)
 		if err != nil {
 			return fmt.Errorf("%w: %w", fault.ErrProtocol, err)
+		}
+		if ok && r.link.IsExpiry(&r.frame) {
+			return errcode.ErrExpired
 		}
 		if ok {
 			switch r.frame.Kind {

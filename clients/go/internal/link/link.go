@@ -39,6 +39,8 @@ type Options struct {
 	// Connect opens a connection to a broker and greets it. It returns an error if another broker answers at the
 	// address. If b has only an address, any server may answer.
 	Connect func(ctx context.Context, b Broker) (net.Conn, *line.FrameParser, error)
+	// Token returns a token with which a connection renews its login. It is nil if logins are not renewed.
+	Token func(context.Context) (string, error)
 
 	Servers []string // HOST:PORT; named by the user
 	Local   bool     // the server is a Unix socket, and no other broker is used
@@ -49,7 +51,7 @@ type Options struct {
 	// Connected and Disconnected are called after a connection was opened or has ended, unless this side closed it.
 	Connected    func(purpose, address string, tries int)
 	Disconnected func(purpose, address string, err error)
-	// Refused is called if a limit or a failure of TLS prevents a connection, and the attempts continue.
+	// Refused is called if a limit, a failure of TLS or an outage of the login prevents a connection, and the attempts continue.
 	Refused func(err error)
 }
 
@@ -84,8 +86,9 @@ type Request struct {
 	Done func(Answer)
 	Ping bool
 
-	start int64 // position of the request's first byte in all output of the link
-	size  int   // bytes counted as in flight
+	isRenewal bool  // a refusal does not end the connection
+	start     int64 // position of the request's first byte in all output of the link
+	size      int   // bytes counted as in flight
 }
 
 func (r *Request) finish(ack Ack, a Answer) {
@@ -105,6 +108,7 @@ type Link struct {
 	parser  *line.FrameParser // reader only
 	handler Handler
 	opt     *Options
+	renewal *Renewal  // nil without Options.Token
 	acks    ackReader // reader only
 
 	reads   atomic.Int64 // counts reads from the socket
@@ -135,6 +139,11 @@ func Prepare(conn net.Conn, parser *line.FrameParser, h Handler, opt *Options) *
 	l.dying = make(chan struct{})
 	l.writerGone = make(chan struct{})
 	l.out.room = make(chan struct{})
+	if opt.Token != nil {
+		l.renewal = NewRenewal(opt, func(text string, done func(Answer)) {
+			_ = l.Send(text, Request{Done: done, isRenewal: true}) // it fails only if the link has ended
+		})
+	}
 	return l
 }
 
@@ -142,6 +151,13 @@ func Prepare(conn net.Conn, parser *line.FrameParser, h Handler, opt *Options) *
 func (l *Link) Start() {
 	l.wg.Go(l.read)
 	l.wg.Go(l.write)
+	if l.renewal != nil {
+		l.wg.Go(func() {
+			ctx, cancel := Until(context.Background(), l.dying)
+			defer cancel()
+			l.renewal.Run(ctx)
+		})
+	}
 }
 
 // Close ends the link and waits for its goroutines. It may be called twice, but not from a callback.
@@ -182,6 +198,7 @@ func (l *Link) reason() error {
 
 func (l *Link) read() {
 	err := l.readFrames()
+	hasExpired := errors.Is(err, errcode.ErrExpired) // the server has not read the pending requests
 	l.Fail(err)
 	<-l.writerGone // afterwards, l.out.written does not change
 	l.out.Lock()
@@ -194,7 +211,7 @@ func (l *Link) read() {
 		if !ok {
 			break
 		}
-		r.finish(Ack{}, Answer{Err: l.opt.Errors.Link(r.start < written, err)})
+		r.finish(Ack{}, Answer{Err: l.opt.Errors.Link(r.start < written && !hasExpired, err)})
 	}
 	l.handler.Ended(err)
 }
@@ -212,6 +229,11 @@ func (l *Link) readFrames() error {
 			}
 			if !ok {
 				break
+			}
+			if l.opt.IsExpiry(&f) {
+				l.Fail(errcode.ErrExpired)
+				_ = l.handler.Drained() // delivers the records before this frame; the link has ended in any case
+				return errcode.ErrExpired
 			}
 			n, word, err := l.handle(&f)
 			if err != nil {
@@ -278,7 +300,7 @@ func (l *Link) handle(f *line.Frame) (freed int, notice, err error) {
 		return 0, nil, fault.Violation("an answer that no request waits for")
 	}
 	err = l.answer(&r, f)
-	if f.Kind == line.FrameErr && errcode.Code(f.Code).Closes() {
+	if f.Kind == line.FrameErr && errcode.Code(f.Code).Closes() && !r.isRenewal {
 		notice = ServerError(f, l.opt.Errors)
 	}
 	return r.size, notice, err
