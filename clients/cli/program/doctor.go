@@ -125,6 +125,8 @@ func (d *checkup) connect(ctx context.Context) *trunkline.Client {
 		d.Fail("tls", untrusted.Fix, "%s: %s", untrusted.Address, untrusted.What)
 	case errors.Is(err, trunkline.ErrNotAuthenticated):
 		d.Fail("login", refusal.Hint(), "%s", refusal.What())
+	case errors.Is(err, trunkline.ErrNoToken), errors.Is(err, errcode.Of(errcode.AuthUnavailable)):
+		d.Fail("login", "run doctor as an administrator with a stored password or token, which shows the state of each provider", "%v", err)
 	case err == nil:
 		d.OK("connection", "%s answers as a Trunkline server", c.Address())
 		return c

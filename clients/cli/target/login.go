@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -98,7 +97,7 @@ func combine(prompt Prompt, sources ...source) (*Target, error) {
 }
 
 // addCredentials adds the credentials of the first source that has any, and none if an earlier one has a certificate. A
-// user and a password may come from different sources, unless these name different users.
+// user and a password or token may come from different sources, unless these name different users.
 func (t *Target) addCredentials(prompt Prompt, sources []source) error {
 	first := slices.IndexFunc(sources, func(s source) bool {
 		return s.User != "" || len(s.secrets()) > 0 || trunkline.RedactURL(s.url) != s.url
@@ -109,10 +108,13 @@ func (t *Target) addCredentials(prompt Prompt, sources []source) error {
 	s := sources[first]
 	for _, later := range sources[first+1:] {
 		switch {
-		case s.User == "" && s.hasPassword():
+		case s.User == "" && s.hasPassword(), s.User == "" && s.hasToken() && later.url == "" && len(later.secrets()) == 0:
 			s.User = later.User
 		case s.User != "" && len(s.secrets()) == 0 && cmp.Or(later.User, s.User) == s.User:
 			s.Password, s.PasswordFile = later.Password, later.PasswordFile
+			if !s.hasPassword() && later.hasProviderToken() {
+				s.Token, s.TokenFile = later.Token, later.TokenFile
+			}
 		}
 	}
 	t.origin = "the login from " + s.name
@@ -120,7 +122,7 @@ func (t *Target) addCredentials(prompt Prompt, sources []source) error {
 		return nil
 	}
 	option, err := s.credentials(prompt)
-	t.Options = append(t.Options, option)
+	t.Options = append(t.Options, option, trunkline.WithTokenUser(s.User))
 	return err
 }
 
@@ -134,8 +136,7 @@ func (s *source) credentials(prompt Prompt) (trunkline.Option, error) {
 		seed, err := readText(s.NKeyFile)
 		return trunkline.WithNKey(seed), err
 	case s.TokenFile != "":
-		s.Token, err = ReadSecretFile(s.TokenFile)
-		return trunkline.WithToken(strings.TrimSpace(s.Token)), err
+		return tokenFileOption(s.TokenFile)
 	case s.Token != "":
 		return trunkline.WithToken(s.Token), nil
 	case s.User == "":

@@ -48,7 +48,7 @@ func (f *Flags) Declare(cmd *cobra.Command) {
 	flags := cmd.PersistentFlags()
 	flags.StringVarP(&f.Server, "server", "s", "", "server's `URL`, HOST[:PORT]; default $TRUNKLINE_URL, the selected context, or 127.0.0.1:8765")
 	flags.StringVar(&f.Context, "context", "", "use the server of the context `NAME`; default $TRUNKLINE_CONTEXT")
-	flags.StringVar(&f.Login.User, "user", "", "authenticate as `NAME` with a password; see trunkline help login")
+	flags.StringVar(&f.Login.User, "user", "", "authenticate as `NAME` with a password, or choose the user of a token; see trunkline help login")
 	flags.BoolVar(&f.Login.TLSFirst, "tls-first", false, "use TLS, with the handshake before the server's greeting")
 	for _, file := range fileFlags(&f.Login) {
 		flags.StringVar(file.value, file.name, "", file.help)

@@ -21,10 +21,16 @@ func TestResolveChoosesLogin(t *testing.T) {
 		{name: "variables before the selected context", env: "TOKEN=x", want: `,"auth_token":"x"`},
 		{name: "--context before variables", flags: "--context saved", env: "TOKEN=x", want: saved},
 		{name: "-s before variables", flags: "-s al:a=b@AT", env: "TOKEN=x", want: `,"user":"al","pass":"a=b"`},
-		{name: "variables before TRUNKLINE_URL", env: "URL=al:y@AT TOKEN_FILE=t", want: `,"auth_token":"of t"`},
-		{name: "flags before all", flags: "-s al:y@AT --token-file t", env: "TOKEN=x", want: `,"auth_token":"of t"`},
+		{name: "variables before TRUNKLINE_URL", env: "URL=al:y@AT TOKEN_FILE=t", want: `,"auth_token":"of-t"`},
+		{name: "flags before all", flags: "-s al:y@AT --token-file t", env: "TOKEN=x", want: `,"auth_token":"of-t"`},
 		{name: "user from a flag, password from a variable", flags: "--user al", env: "PASSWORD=x", want: `,"user":"al","pass":"x"`},
 		{name: "password from a flag, user from the context", flags: "--login-password-file p", want: `,"user":"ann","pass":"of p"`},
+		{name: "user beside a token", flags: "--user al --token-file t", want: `,"user":"al","auth_token":"of-t"`},
+		{name: "user from a flag, token from a variable", flags: "--user al", env: "TOKEN=x", want: `,"user":"al","auth_token":"x"`},
+		{name: "token from a flag, user from a variable", flags: "--token-file t", env: "USER=al", want: `,"user":"al","auth_token":"of-t"`},
+		{name: "no user for a server's token", env: "USER=al TOKEN=tl_x", want: `,"auth_token":"tl_x"`},
+		{name: "no server's token for a named user", flags: "--user al", env: "TOKEN=tl_s3cret", refusal: "user al has no password"},
+		{name: "token as a file name", flags: "--token-file eyJhbGciOiJS.eyJs3cret0.x", refusal: "instead of a file name"},
 		{name: "no password of another user", flags: "--user al", env: "USER=bo PASSWORD=s3cret", refusal: "user al has no password"},
 		{name: "password without a user", flags: "-s AT", env: "PASSWORD=s3cret", refusal: "no user"},
 		{name: "two secrets", env: "PASSWORD=s3cret TOKEN=s3cret", refusal: "both a password and a token"},
@@ -37,6 +43,7 @@ func TestResolveChoosesLogin(t *testing.T) {
 			t.Chdir(dir)
 			if c.refusal == "" {
 				hello := strings.Replace(scripted.Hello, `"protocol":1,"echo"`, `"name":"trunkline-cli","protocol":1,"echo"`, 1)
+				hello = strings.Replace(hello, `"proto":1`, `"proto":1,"auth_required":true`, 1) + "\ncut"
 				at = scripted.Start(t, strings.Replace(hello, `"addresses":true`, `"addresses":true`+c.want, 1))
 			}
 			variables := map[string]string{"XDG_CONFIG_HOME": dir}
@@ -51,7 +58,7 @@ func TestResolveChoosesLogin(t *testing.T) {
 			f.Declare(cmd)
 			for _, err := range []error{
 				store.Add("saved", profile.Context{URL: at, Login: profile.Login{User: "ann", Password: "of ann"}}), store.Select("saved"),
-				os.WriteFile("p", []byte("of p\n"), 0o600), os.WriteFile("t", []byte("of t"), 0o600),
+				os.WriteFile("p", []byte("of p\n"), 0o600), os.WriteFile("t", []byte("of-t"), 0o600),
 				cmd.ParseFlags(strings.Fields(strings.ReplaceAll(c.flags, "AT", at))),
 			} {
 				if err != nil {

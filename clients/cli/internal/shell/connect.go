@@ -84,7 +84,7 @@ func Dial(ctx context.Context, to *target.Target, opts ...trunkline.Option) (*tr
 		switch {
 		case err == nil:
 			return c, nil
-		case silent:
+		case silent && !isRunning(err):
 			if at := HTTPPort(limit, to); at != "" {
 				return nil, &connectError{fmt.Errorf("%s is a server's HTTP port; %s", at, ClientPort(at))}
 			}
@@ -93,7 +93,7 @@ func Dial(ctx context.Context, to *target.Target, opts ...trunkline.Option) (*tr
 			return nil, AsUsage(err)
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
-		case errors.Is(err, errcode.Of(errcode.LimitExceeded)):
+		case isRunning(err):
 		case untrusted, !errors.Is(err, trunkline.ErrConnect) && limit.Err() == nil:
 			return nil, &connectError{err}
 		case !errors.Is(err, trunkline.ErrConnect): // our own deadline
@@ -108,12 +108,17 @@ func Dial(ctx context.Context, to *target.Target, opts ...trunkline.Option) (*tr
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
-			if errors.Is(first, errcode.Of(errcode.LimitExceeded)) {
+			if isRunning(first) {
 				return nil, &connectError{first}
 			}
 			return nil, &connectError{fmt.Errorf("%w; start a server, or name another with -s%s", first, SilentAdvice(first))}
 		}
 	}
+}
+
+// isRunning reports whether a connection to a running server has failed for a reason that may pass.
+func isRunning(err error) bool {
+	return errors.Is(err, errcode.Of(errcode.LimitExceeded)) || errors.Is(err, errcode.Of(errcode.AuthUnavailable)) || errors.Is(err, trunkline.ErrNoToken)
 }
 
 // ConnectionHooks reports the end and the return of connections whose purpose begins with a word, and where the command
